@@ -8,7 +8,7 @@ use meridian_cluster::CatalogView;
 use meridian_proto::archive::{ARCHIVE_HEAD, ARCHIVE_START, StepName};
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::sqlstate::{DATA_CORRUPTED, OBJECT_NOT_IN_PREREQUISITE_STATE, UNDEFINED_FILE};
-use meridian_proto::time_mark::TimeMark;
+use meridian_proto::time_index::TimeIndexEntry;
 use meridian_proto::transfer::{LAST_BACKUP, TransferKind};
 use meridian_proto::wire::{CatalogCheckpoint, StepDescriptor};
 use meridian_proto::{Refusal, TimeUs, Ts};
@@ -17,8 +17,8 @@ use prost::Message;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
-use crate::cut::Cut;
-use crate::runner::{Runner, deadline, if_same, set, unset, with_hint};
+use crate::cut::BackupCut;
+use crate::runner::{BackupRunner, deadline, if_same, set, unset, with_hint};
 use crate::step::{ArchivedStep, StepCatalog, unplaced};
 
 /// Age of the head at which an idle cluster writes a step, to show that the archive is alive.
@@ -45,7 +45,7 @@ pub(crate) enum StepReason {
 
 /// One attempt at a step.
 struct StepWriter<'a> {
-    runner: &'a Runner,
+    runner: &'a BackupRunner,
     files: &'a ArchiveFiles,
     reason: StepReason,
     /// The view that names the head.
@@ -54,7 +54,7 @@ struct StepWriter<'a> {
     head: Option<ArchivedStep>,
 }
 
-impl Runner {
+impl BackupRunner {
     /// Whether the backup policy asks for an archive, even if it is paused.
     pub(crate) fn has_archive(&self, view: &CatalogView) -> bool {
         view.jobs().any(|job| job.is_backup_policy() && (self.archive_period)(job).is_some())
@@ -69,7 +69,7 @@ impl Runner {
     }
 
     /// Returns when all earlier commits are in the archive, with the cut of the new step.
-    pub async fn archive_now(&self) -> Result<TimeMark, Refusal> {
+    pub async fn archive_now(&self) -> Result<TimeIndexEntry, Refusal> {
         if !self.has_archive(&*self.cluster.confirmed_view(deadline()).await?) {
             let hint = "Give the backup policy an archive_every.".to_owned();
             return Err(with_hint(OBJECT_NOT_IN_PREREQUISITE_STATE, "the archive is not enabled".to_owned(), hint));
@@ -81,7 +81,7 @@ impl Runner {
             self.wait_for_first_backup().await?;
             written = self.write_step(StepReason::Request).await;
         }
-        Ok(written?.0.mark)
+        Ok(written?.0.time_entry)
     }
 
     /// Steps restore nothing without the backup before them.
@@ -101,7 +101,7 @@ impl Runner {
     }
 
     /// Takes a cut, and returns it with the step that has its state.
-    pub(crate) async fn write_step(&self, reason: StepReason) -> Result<(Cut, StepName), Refusal> {
+    pub(crate) async fn write_step(&self, reason: StepReason) -> Result<(BackupCut, StepName), Refusal> {
         let mut last_step = self.last_step.lock().await;
         let (store, cluster) = self.open_mounted().await?;
         let (files, until, mut attempts) = (store.archive(cluster), deadline(), 0);
@@ -161,7 +161,7 @@ impl Runner {
         files: &ArchiveFiles,
         reason: StepReason,
         last_step: &mut Option<ArchivedStep>,
-    ) -> Result<(Cut, StepName), Refusal> {
+    ) -> Result<(BackupCut, StepName), Refusal> {
         let view = match reason {
             StepReason::Period => self.unclaimed_view().await?,
             _ => self.cluster.confirmed_view(deadline()).await?,
@@ -196,7 +196,7 @@ impl Runner {
 
 impl StepWriter<'_> {
     /// Returns the new head.
-    async fn write(self, cut: &Cut) -> Result<ArchivedStep, Refusal> {
+    async fn write(self, cut: &BackupCut) -> Result<ArchivedStep, Refusal> {
         let objects = |has_chunks| cut.catalog(cut.chunks().take_while(|_| has_chunks).map(|chunk| unplaced(chunk)));
         let catalog =
             Arc::new(StepCatalog::of_view(&cut.view, self.head.as_ref().map(|head| &*head.catalog), objects)?);
@@ -204,7 +204,7 @@ impl StepWriter<'_> {
         let descriptor = StepDescriptor {
             format: ARCHIVE_FORMAT_VERSION,
             name: name.to_string(),
-            cut: Some(TimeMark { time: name.time, ..cut.mark }.into()),
+            cut: Some(TimeIndexEntry { time: name.time, ..cut.time_entry }.into()),
             ..StepDescriptor::default()
         };
         let mut step = ArchivedStep { name, descriptor, checkpoint: Arc::clone(&catalog), catalog };
@@ -224,12 +224,15 @@ impl StepWriter<'_> {
         self.publish(&step).await.map(|()| step)
     }
 
-    fn name(&self, cut: &Cut) -> Result<StepName, Refusal> {
+    fn name(&self, cut: &BackupCut) -> Result<StepName, Refusal> {
         let last = head_of(&self.view);
         Ok(StepName {
             number: last.map_or(1, |last| last.number + 1),
             // The clocks of two access nodes may differ.
-            time: self.head.as_ref().map_or(cut.mark.time, |head| cut.mark.time.max(TimeUs(head.name.time.0 + 1))),
+            time: self
+                .head
+                .as_ref()
+                .map_or(cut.time_entry.time, |head| cut.time_entry.time.max(TimeUs(head.name.time.0 + 1))),
             nonce: step_nonce()?,
             parent: self.head.as_ref().map_or(0, |head| head.name.nonce),
             origin: cut.view.timeline().tip(),
@@ -297,7 +300,9 @@ pub fn restorable_head(view: &CatalogView) -> Option<StepName> {
 }
 
 pub(crate) fn is_backup_running(view: &CatalogView) -> bool {
-    view.workspaces().flat_map(|workspace| &workspace.transfer).any(|transfer| transfer.kind == TransferKind::Backup)
+    view.pending_ddls()
+        .flat_map(|pending_ddl| &pending_ddl.transfer)
+        .any(|transfer| transfer.kind == TransferKind::Backup)
 }
 
 fn no_first_backup() -> Refusal {

@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 
 use crate::archive::{StepReason, has_first_backup, is_backup_running};
-use crate::runner::{Runner, now, set};
+use crate::runner::{BackupRunner, now, set};
 use crate::take::BackupOptions;
 
 /// The least pause after a step is the period divided by this.
@@ -19,7 +19,7 @@ const STEP_RETRY_PERIOD: Duration = Duration::from_secs(2);
 /// Pause after a failed backup.
 const BACKUP_RETRY_PAUSE: Duration = Duration::from_secs(30);
 
-impl Runner {
+impl BackupRunner {
     pub async fn archive_for_ever(&self) {
         tokio::join!(self.write_steps(), self.take_first_backups());
     }

@@ -7,7 +7,7 @@ use meridian_proto::sqlstate::DATA_CORRUPTED;
 use meridian_proto::timeline::CatalogTimeline;
 use meridian_proto::{Refusal, TimeUs};
 
-use crate::runner::{tell_time, with_hint};
+use crate::runner::{format_time, with_hint};
 
 /// The listed steps of a cluster. Each has one parent, and several children if the cluster was copied.
 pub(crate) struct StepTree {
@@ -111,7 +111,7 @@ impl StepTree {
 
 /// The error of a replay that cannot go on. No step is ever skipped.
 pub(crate) fn broken_chain(flaw: &str, last_good: TimeUs) -> Refusal {
-    let time = tell_time(last_good);
+    let time = format_time(last_good);
     let hint = format!("as_of => '{time}', or --as-of, restores that state.");
     with_hint(DATA_CORRUPTED, format!("the archive is damaged: {flaw}; its last good time is {time}"), hint)
 }

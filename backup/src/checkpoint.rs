@@ -2,7 +2,7 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use meridian_proto::Refusal;
-use meridian_proto::command::Command;
+use meridian_proto::command::MetaCommand;
 use meridian_proto::wire::{BackupContents, ChunkImage, StoredObject};
 use meridian_store::objects_of;
 use prost::Message;
@@ -27,7 +27,7 @@ impl StoreWriter<'_> {
         self.runner
             .cluster
             .meta
-            .propose(Command::SetSetting { name: CHECKPOINT.to_owned(), value }, deadline())
+            .propose(MetaCommand::SetSetting { name: CHECKPOINT.to_owned(), value }, deadline())
             .await?;
         Ok(object.bytes)
     }

@@ -7,19 +7,19 @@ use meridian_cluster::{CatalogView, sequence_reached};
 use meridian_proto::archive::StepName;
 use meridian_proto::catalog::{CatalogObject, Chunk, Table};
 use meridian_proto::database::{Databases, stored_or_initial};
-use meridian_proto::object::{Object, ObjectKind};
+use meridian_proto::object::{ObjectKind, SchemaObject};
 use meridian_proto::role::{EVERYBODY, PREDEFINED};
 use meridian_proto::sqlstate::{AMBIGUOUS_PARAMETER, SNAPSHOT_TOO_OLD, UNDEFINED_OBJECT};
-use meridian_proto::time_mark::TimeMark;
+use meridian_proto::time_index::TimeIndexEntry;
 use meridian_proto::timeline::CatalogTimeline;
 use meridian_proto::{ClusterId, Refusal, RoleId, TableId, TimeUs, Ts, wire};
-use meridian_store::{Backup, Store, Url};
+use meridian_store::{Backup, BlobStore, UrlSetting};
 
-use crate::runner::{Runner, tell_time, with_hint};
+use crate::runner::{BackupRunner, format_time, with_hint};
 
 /// The state to restore. With no field set it is the newest one in the store.
 #[derive(Clone, Debug, Default)]
-pub struct Point {
+pub struct RecoveryTarget {
     /// `NAME` or `CLUSTER/NAME`.
     pub backup: Option<String>,
     pub as_of: Option<TimeUs>,
@@ -31,9 +31,9 @@ pub struct Point {
 
 /// The backups in the stores that a node reads.
 #[derive(Debug, Default)]
-pub struct Listed {
+pub struct AvailableBackups {
     /// Oldest first, each with its store.
-    pub backups: Vec<(Url, Backup)>,
+    pub backups: Vec<(UrlSetting, Backup)>,
     /// The errors of descriptors that could not be read, each with its cluster.
     pub unreadable: Vec<(ClusterId, Refusal)>,
     /// The notice that the choice has passed over backups of other timelines.
@@ -41,9 +41,9 @@ pub struct Listed {
 }
 
 /// A backup that is read.
-pub(crate) struct Source {
-    pub url: Url,
-    pub store: Store,
+pub(crate) struct RestoreSource {
+    pub url: UrlSetting,
+    pub store: BlobStore,
     pub backup: Backup,
     /// The backup before it.
     pub earlier: Option<Backup>,
@@ -54,14 +54,14 @@ pub(crate) struct Source {
     /// The archived steps that are replayed onto the backup. The catalog is then that of the last one.
     pub steps: Vec<StepName>,
     /// The cut of the last step, or else of the backup.
-    pub cut: TimeMark,
+    pub cut: TimeIndexEntry,
     /// The warning that the cut lies long before the time that was asked for.
     pub gap_warning: Option<String>,
 }
 
-impl Runner {
-    pub async fn list(&self) -> Result<Listed, Refusal> {
-        let mut listed = Listed::default();
+impl BackupRunner {
+    pub async fn list(&self) -> Result<AvailableBackups, Refusal> {
+        let mut listed = AvailableBackups::default();
         for url in self.locations.readable() {
             let store = self.locations.open(url).await?;
             for cluster in store.clusters().await? {
@@ -79,9 +79,9 @@ impl Runner {
     /// The backups of one cluster that fit a point, the best first. `own` is preferred over other clusters.
     pub(crate) async fn candidates(
         &self,
-        point: &Point,
+        point: &RecoveryTarget,
         own: Option<ClusterId>,
-    ) -> Result<(Listed, Vec<usize>), Refusal> {
+    ) -> Result<(AvailableBackups, Vec<usize>), Refusal> {
         let mut listed = self.list().await?;
         let named = point.cluster.or_else(|| point.backup.as_ref()?.split_once('/')?.0.parse().ok());
         listed.unreadable.retain(|(cluster, _)| named.is_none_or(|named| named == *cluster));
@@ -119,14 +119,14 @@ impl Runner {
         Ok((listed, Vec::from_iter(covering)))
     }
 
-    pub(crate) async fn open_source(&self, listed: &Listed, at: usize) -> Result<Source, Refusal> {
+    pub(crate) async fn open_source(&self, listed: &AvailableBackups, at: usize) -> Result<RestoreSource, Refusal> {
         let (url, backup) = listed.backups[at].clone();
         let store = self.locations.open(url).await?;
         let mut contents = store.contents(&backup).await?;
         let catalog = contents.catalog.drain(..).map(TryInto::try_into).collect::<Result<_, _>>()?;
         let earlier = listed.backups[..at].last().filter(|(of, _)| *of == url).map(|(_, backup)| backup.clone());
         let (fork_notice, cut) = (listed.fork_notice.clone(), backup.cut());
-        Ok(Source {
+        Ok(RestoreSource {
             url,
             store,
             backup,
@@ -141,13 +141,14 @@ impl Runner {
     }
 }
 
-impl Listed {
+impl AvailableBackups {
     /// The error for a time after all backups and steps.
-    pub(crate) fn too_early_for(&self, point: &Point, time: TimeUs) -> Refusal {
+    pub(crate) fn too_early_for(&self, point: &RecoveryTarget, time: TimeUs) -> Refusal {
         let is_meant = |backup: &&Backup| point.backup.as_ref().is_none_or(|name| backup.is_called(name));
-        let newest = self.backups.iter().map(|(_, backup)| backup).rfind(is_meant).map(tell).unwrap_or_default();
+        let newest =
+            self.backups.iter().map(|(_, backup)| backup).rfind(is_meant).map(describe_backup).unwrap_or_default();
         let hint = format!("The newest is {newest}. A cluster that still runs can take one now.");
-        with_hint(SNAPSHOT_TOO_OLD, format!("no backup reaches up to {}", tell_time(time)), hint)
+        with_hint(SNAPSHOT_TOO_OLD, format!("no backup reaches up to {}", format_time(time)), hint)
     }
 
     /// Keeps the backups on the timeline of the named one, else on the `own` timeline, else on the newest one's (R45).
@@ -156,7 +157,9 @@ impl Listed {
         let meant = || backups().filter(|backup| name.is_none_or(|name| backup.is_called(name)));
         let own = own.filter(|own| name.is_none() || meant().any(|backup| !backup.is_foreign_to(own)));
         let Some(timeline) = own.or_else(|| meant().next_back()?.timeline()) else { return Ok(()) };
-        let Some(foreign) = backups().rfind(|backup| backup.is_foreign_to(&timeline)).map(tell) else { return Ok(()) };
+        let Some(foreign) = backups().rfind(|backup| backup.is_foreign_to(&timeline)).map(describe_backup) else {
+            return Ok(());
+        };
         self.backups.retain(|(_, backup)| !backup.is_foreign_to(&timeline));
         if self.backups.is_empty() {
             let hint = format!("A backup of another timeline is restored only by its name. The newest is {foreign}.");
@@ -169,12 +172,12 @@ impl Listed {
     }
 }
 
-impl Source {
+impl RestoreSource {
     pub fn tables(&self) -> impl Iterator<Item = &Table> {
         self.catalog.iter().filter_map(|of| if let CatalogObject::Table(table) = of { Some(table) } else { None })
     }
 
-    pub fn objects(&self) -> impl Iterator<Item = &Object> {
+    pub fn objects(&self) -> impl Iterator<Item = &SchemaObject> {
         self.catalog.iter().filter_map(|of| if let CatalogObject::Object(object) = of { Some(object) } else { None })
     }
 
@@ -210,12 +213,12 @@ impl Source {
     }
 
     /// The time index entry at which one table, or the whole cluster, is restored.
-    pub fn mark(&self, as_of: Option<TimeUs>, table: Option<TableId>) -> Result<TimeMark, Refusal> {
+    pub fn time_entry(&self, as_of: Option<TimeUs>, table: Option<TableId>) -> Result<TimeIndexEntry, Refusal> {
         let cut = self.cut;
         let Some(time) = as_of.filter(|time| *time < cut.time) else { return Ok(cut) };
         let (older, newer) = self.contents.marks.split_at(self.contents.marks.partition_point(|of| of.time <= time.0));
         let is_unsure = newer.first().is_some_and(|next| self.contents.gaps.contains(&next.snapshot));
-        let Some(mark) = older.last().filter(|_| !is_unsure).map(|mark| TimeMark::from(*mark)) else {
+        let Some(mark) = older.last().filter(|_| !is_unsure).map(|mark| TimeIndexEntry::from(*mark)) else {
             return Err(self.out_of_reach(time, "no backup knows the state at that time"));
         };
         // Two clocks may differ.
@@ -235,7 +238,7 @@ impl Source {
     }
 
     /// The object for a restore at a past time. A sequence that was set back since would repeat the ids of those rows.
-    pub fn object_at(&self, mark: TimeMark, mut object: Object) -> Object {
+    pub fn object_at(&self, mark: TimeIndexEntry, mut object: SchemaObject) -> SchemaObject {
         let ObjectKind::Sequence(sequence) = &mut object.kind else { return object };
         let name = sequence_reached(object.oid);
         let reached = self.catalog.iter().find_map(|of| match of {
@@ -255,16 +258,18 @@ impl Source {
         if self.cut.time > time {
             return self.out_of_reach(time, &format!("the next backup has no {what}"));
         }
-        let message = format!("cannot restore to {}: the archive has no {what} at that time", tell_time(time));
-        with_hint(SNAPSHOT_TOO_OLD, message, format!("Its last step before then is of {}.", tell_time(self.cut.time)))
+        let message = format!("cannot restore to {}: the archive has no {what} at that time", format_time(time));
+        with_hint(SNAPSHOT_TOO_OLD, message, format!("Its last step before then is of {}.", format_time(self.cut.time)))
     }
 
     fn out_of_reach(&self, time: TimeUs, reason: &str) -> Refusal {
         let hint = match &self.earlier {
-            Some(earlier) => format!("The nearest backups are {} and {}.", tell(earlier), tell(&self.backup)),
-            None => format!("The nearest backup is {}.", tell(&self.backup)),
+            Some(earlier) => {
+                format!("The nearest backups are {} and {}.", describe_backup(earlier), describe_backup(&self.backup))
+            }
+            None => format!("The nearest backup is {}.", describe_backup(&self.backup)),
         };
-        with_hint(SNAPSHOT_TOO_OLD, format!("cannot restore to {}: {reason}", tell_time(time)), hint)
+        with_hint(SNAPSHOT_TOO_OLD, format!("cannot restore to {}: {reason}", format_time(time)), hint)
     }
 }
 
@@ -279,12 +284,12 @@ fn one_cluster(clusters: Vec<ClusterId>, own: Option<ClusterId>) -> Result<Optio
     }
 }
 
-fn missing(point: &Point) -> Refusal {
+fn missing(point: &RecoveryTarget) -> Refusal {
     let message =
         point.backup.as_ref().map_or("there is no backup".to_owned(), |of| format!("backup \"{of}\" does not exist"));
     with_hint(UNDEFINED_OBJECT, message, "The view meridian_information.backups lists the backups.".to_owned())
 }
 
-fn tell(backup: &Backup) -> String {
-    format!("\"{}\" of {}", backup.name(), tell_time(backup.cut().time))
+fn describe_backup(backup: &Backup) -> String {
+    format!("\"{}\" of {}", backup.name(), format_time(backup.cut().time))
 }

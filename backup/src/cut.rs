@@ -6,28 +6,28 @@ use std::time::Duration;
 
 use meridian_cluster::CatalogView;
 use meridian_cluster::sequence_reached;
-use meridian_proto::catalog::Setting;
+use meridian_proto::catalog::ClusterSetting;
 use meridian_proto::catalog::{CatalogObject, Chunk, Table};
 use meridian_proto::database::{Database, bucket_setting};
 use meridian_proto::job::Job;
-use meridian_proto::object::{Comment, Object, ObjectKind, Sequence};
-use meridian_proto::time_mark::TimeMark;
-use meridian_proto::workspace::workspace_of;
+use meridian_proto::object::{ObjectComment, ObjectKind, SchemaObject, Sequence};
+use meridian_proto::pending_ddl::pending_ddl_of;
+use meridian_proto::time_index::TimeIndexEntry;
 use meridian_proto::{DatabaseId, FIRST_OID, Refusal, Ts, wire};
 
-use crate::runner::{Runner, deadline, now};
+use crate::runner::{BackupRunner, deadline, now};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-pub(crate) struct Cut {
-    pub mark: TimeMark,
+pub(crate) struct BackupCut {
+    pub time_entry: TimeIndexEntry,
     pub view: Arc<CatalogView>,
     facts: wire::CutFacts,
 }
 
-impl Runner {
+impl BackupRunner {
     /// The time index entries reach back to the timestamp `marks_from`.
-    pub(crate) async fn cut(&self, marks_from: Ts) -> Result<Cut, Refusal> {
+    pub(crate) async fn cut(&self, marks_from: Ts) -> Result<BackupCut, Refusal> {
         let until = deadline();
         while tokio::time::Instant::now() < until {
             if let Some(cut) = self.try_cut(marks_from).await? {
@@ -38,21 +38,21 @@ impl Runner {
         Err(Refusal::Unavailable("a change of the schema stays undecided, so no backup can begin".to_owned()))
     }
 
-    async fn try_cut(&self, marks_from: Ts) -> Result<Option<Cut>, Refusal> {
+    async fn try_cut(&self, marks_from: Ts) -> Result<Option<BackupCut>, Refusal> {
         let before = self.cluster.catalog.current();
         let (snapshot, version, view) = self.transactions.snapshot(deadline()).await?;
         view.check_replayed()?;
         let time = now();
         let has_later_drop = view.version() > version && view.all_dropping().any(|of| before.dropping(of.id).is_none());
-        if has_later_drop || view.workspaces().any(|workspace| workspace.in_doubt().is_some()) {
+        if has_later_drop || view.pending_ddls().any(|pending_ddl| pending_ddl.in_doubt().is_some()) {
             return Ok(None);
         }
         let facts = self.cluster.meta.cut(marks_from, deadline()).await?;
         // A sequence that was restarted since the snapshot would give the values of the backup's rows again.
         let after = self.cluster.confirmed_view(deadline()).await?;
-        let cut = Cut { mark: TimeMark { time, snapshot, version: view.version() }, view, facts };
+        let cut = BackupCut { time_entry: TimeIndexEntry { time, snapshot, version: view.version() }, view, facts };
         let later: Vec<_> = after.objects().collect();
-        let is_kept = |object: &Arc<Object>| {
+        let is_kept = |object: &Arc<SchemaObject>| {
             later.binary_search_by_key(&object.oid, |of| of.oid).is_ok_and(|at| continues(later[at], object))
         };
         let is_whole = cut.objects().filter(|object| is_sequence(object)).all(is_kept);
@@ -60,10 +60,10 @@ impl Runner {
     }
 }
 
-impl Cut {
+impl BackupCut {
     /// Temporary objects, those of open transactions, and those of unfinished databases are left out.
     fn has(&self, database: DatabaseId, namespace: &str) -> bool {
-        workspace_of(namespace).is_none() && self.view.database(database).is_some_and(|of| of.builder.is_none())
+        pending_ddl_of(namespace).is_none() && self.view.database(database).is_some_and(|of| of.builder.is_none())
     }
 
     pub fn tables(&self) -> impl Iterator<Item = &Arc<Table>> {
@@ -74,7 +74,7 @@ impl Cut {
         self.tables().flat_map(|table| self.view.chunks_of(table.id))
     }
 
-    fn objects(&self) -> impl Iterator<Item = &Arc<Object>> {
+    fn objects(&self) -> impl Iterator<Item = &Arc<SchemaObject>> {
         self.view.objects().filter(|object| self.has(object.database, &object.namespace))
     }
 
@@ -98,11 +98,11 @@ impl Cut {
             catalog.push(CatalogObject::Object(self.with_position(object)?));
             let name = sequence_reached(object.oid);
             let reached = view.setting(&name).map(str::to_owned);
-            catalog.extend(reached.map(|value| CatalogObject::Setting(Setting { name, value })));
+            catalog.extend(reached.map(|value| CatalogObject::Setting(ClusterSetting { name, value })));
         }
         for name in oids.iter().copied().map(bucket_setting) {
             let bucket = view.setting(&name).map(str::to_owned);
-            catalog.extend(bucket.map(|value| CatalogObject::Setting(Setting { name, value })));
+            catalog.extend(bucket.map(|value| CatalogObject::Setting(ClusterSetting { name, value })));
         }
         catalog.extend(view.roles().map(|role| CatalogObject::Role((*role).clone())));
         let home = |job: &Job| if job.action.is_some() { job.database.0 } else { job.table.0 };
@@ -110,12 +110,12 @@ impl Cut {
         catalog.extend(jobs.map(|job| CatalogObject::Job((**job).clone())));
         oids.extend(self.tables().flat_map(|table| table.part_oids()));
         let comments = view.comments().filter(|((object, _), _)| *object < FIRST_OID || oids.contains(object));
-        let comments = comments.map(|((object, column), text)| Comment { object, column, text: text.to_owned() });
+        let comments = comments.map(|((object, column), text)| ObjectComment { object, column, text: text.to_owned() });
         catalog.extend(comments.map(CatalogObject::Comment));
         Ok(catalog)
     }
 
-    fn with_position(&self, object: &Object) -> Result<Object, Refusal> {
+    fn with_position(&self, object: &SchemaObject) -> Result<SchemaObject, Refusal> {
         if !is_sequence(object) {
             return Ok(object.clone());
         }
@@ -126,7 +126,7 @@ impl Cut {
 }
 
 /// Whether a sequence has at most advanced. Views get its position now and then.
-fn continues(later: &Object, earlier: &Object) -> bool {
+fn continues(later: &SchemaObject, earlier: &SchemaObject) -> bool {
     let (ObjectKind::Sequence(now), ObjectKind::Sequence(was)) = (&later.kind, &earlier.kind) else { return false };
     let has_advanced = match now.next.zip(was.next) {
         Some((now, before)) => now == before || (now > before) == (was.increment > 0),
@@ -135,6 +135,6 @@ fn continues(later: &Object, earlier: &Object) -> bool {
     (has_advanced || was.cycles) && Sequence { next: was.next, ..now.clone() } == *was
 }
 
-fn is_sequence(object: &Object) -> bool {
+fn is_sequence(object: &SchemaObject) -> bool {
     matches!(object.kind, ObjectKind::Sequence(_))
 }

@@ -6,15 +6,15 @@ use meridian_proto::wire::{ChunkImage, StoredObject};
 use meridian_proto::{ChunkId, Refusal, SqlType, TimeUs};
 use meridian_store::objects_of;
 
-use crate::choose::Source;
-use crate::runner::tell_time;
+use crate::choose::RestoreSource;
+use crate::runner::format_time;
 
 /// A chunk of the backup, and what is wrong with it.
-pub(crate) type Flaws<'a> = std::collections::BTreeMap<ChunkId, (&'a Chunk, String)>;
+pub(crate) type DamagedChunks<'a> = std::collections::BTreeMap<ChunkId, (&'a Chunk, String)>;
 
-impl Source {
+impl RestoreSource {
     /// Finds missing objects before hours are spent on the others.
-    pub async fn listed_flaws<'a>(&self, chunks: &[(&'a Chunk, &ChunkImage)]) -> Result<Flaws<'a>, Refusal> {
+    pub async fn listed_flaws<'a>(&self, chunks: &[(&'a Chunk, &ChunkImage)]) -> Result<DamagedChunks<'a>, Refusal> {
         let objects: Vec<&StoredObject> = chunks.iter().flat_map(|(_, image)| objects_of(image)).collect();
         let inventory = self.store.inventory_of(self.backup.cluster, &objects).await?;
         let flaws = chunks.iter().filter_map(|(chunk, image)| {
@@ -68,7 +68,7 @@ fn bounds(table: &Table, chunk: &Chunk) -> Option<String> {
     let time = table.schema.column(table.hypertable()?.time_column)?;
     let tell = |at: TimeUs| match time.sql_type {
         SqlType::Int2 | SqlType::Int4 | SqlType::Int8 => at.0.to_string(),
-        _ if at.is_finite() => format!("'{}'", tell_time(at)),
+        _ if at.is_finite() => format!("'{}'", format_time(at)),
         _ => format!("'{}infinity'", if at.0 < 0 { "-" } else { "" }),
     };
     let slot = match table.space_cells_at(chunk.range.start).iter().product::<u32>() {

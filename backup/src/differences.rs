@@ -10,16 +10,16 @@ use meridian_proto::wire::archive_client::ArchiveClient;
 use meridian_proto::wire::{ChunkToArchive, DifferencesRequest, StepObject, StepTable};
 use meridian_proto::{ChunkId, NodeId, Refusal, TableId, WIRE_VERSION};
 
-use crate::cut::Cut;
-use crate::runner::Runner;
+use crate::cut::BackupCut;
+use crate::runner::BackupRunner;
 use crate::step::ArchivedStep;
 
-impl Runner {
+impl BackupRunner {
     /// The objects of the step from `head` to `cut`, and the tables that have records in them.
     pub(crate) async fn write_differences(
         &self,
         head: &ArchivedStep,
-        cut: &Cut,
+        cut: &BackupCut,
         key_id: u64,
     ) -> Result<(Vec<StepObject>, Vec<StepTable>), Refusal> {
         let mut by_node = BTreeMap::<NodeId, (Vec<ChunkToArchive>, Vec<TableId>)>::new();
@@ -36,7 +36,7 @@ impl Runner {
                 catalog_version: cut.view.version().0,
                 number: head.name.number + 1,
                 since: head.cut().snapshot.0,
-                upto: cut.mark.snapshot.0,
+                upto: cut.time_entry.snapshot.0,
                 tables: stored_tables(cut, tables),
                 chunks,
                 key_id,
@@ -53,7 +53,7 @@ impl Runner {
         &self,
         node: NodeId,
         request: DifferencesRequest,
-        cut: &Cut,
+        cut: &BackupCut,
     ) -> Result<Vec<StepObject>, Refusal> {
         let channel = self.cluster.channels.node_channel(node, &self.cluster.address_of(node)?);
         let mut client = ArchiveClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
@@ -75,12 +75,12 @@ impl Runner {
     }
 }
 
-fn stored_tables(cut: &Cut, ids: impl IntoIterator<Item = TableId>) -> Vec<StepTable> {
+fn stored_tables(cut: &BackupCut, ids: impl IntoIterator<Item = TableId>) -> Vec<StepTable> {
     let stored = |table: &Table| StepTable { table: table.id.0, schema: Some(table.schema.clone().into()) };
     ids.into_iter().filter_map(|id| Some(stored(cut.view.table(id)?))).collect()
 }
 
-fn first_chunk_on(cut: &Cut, node: NodeId) -> String {
+fn first_chunk_on(cut: &BackupCut, node: NodeId) -> String {
     let chunk = cut.chunks().find(|chunk| chunk.primary == node);
     let named = chunk.and_then(|chunk| Some((chunk.id, cut.view.table(chunk.table)?)));
     named.map_or_else(String::new, |(id, table)| {

@@ -2,40 +2,42 @@
 
 use std::time::Duration;
 
-use meridian_cluster::{Cluster, OwnWorkspace};
+use meridian_cluster::{Cluster, PendingDdlGuard};
 use meridian_proto::Refusal;
 use meridian_proto::catalog::Table;
-use meridian_proto::command::{Command, Reply};
+use meridian_proto::command::{CommandReply, MetaCommand};
+use meridian_proto::pending_ddl::{PendingDdlStep, TableFence};
 use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::sqlstate::OBJECT_IN_USE;
-use meridian_proto::transfer::{Floors, Resumption, Transfer, TransferKind, TransferProgress, TransferStep};
-use meridian_proto::workspace::{Claim, WorkspaceStep};
+use meridian_proto::transfer::{
+    BackupTransfer, CounterFloors, ResumeKey, TransferKind, TransferProgress, TransferStep,
+};
 
-use crate::runner::{Runner, deadline, now};
+use crate::runner::{BackupRunner, deadline, now};
 
 /// Pause between looks for the end of another transfer.
 const TURN_PAUSE: Duration = Duration::from_millis(200);
 
-pub(crate) struct Lease {
+pub(crate) struct TransferLease {
     cluster: Cluster,
-    workspace: OwnWorkspace,
+    pending_ddl: PendingDdlGuard,
     /// Number of the backup.
     pub number: u64,
 }
 
-impl Runner {
+impl BackupRunner {
     /// A transfer that writes to the store waits for its turn, and gets a number above `number`.
     pub(crate) async fn lease(
         &self,
         kind: TransferKind,
         number: u64,
         name: &str,
-        floors: Floors,
-        resumption: Option<Resumption>,
-    ) -> Result<Lease, Refusal> {
+        floors: CounterFloors,
+        resumption: Option<ResumeKey>,
+    ) -> Result<TransferLease, Refusal> {
         loop {
             let progress = TransferProgress::default();
-            let transfer = Transfer {
+            let transfer = BackupTransfer {
                 kind,
                 number,
                 name: name.to_owned(),
@@ -44,13 +46,13 @@ impl Runner {
                 forgettable: None,
                 resumption: resumption.clone(),
             };
-            let workspace = self.transactions.open_workspace(self.node).await?;
-            let lease = Lease { cluster: self.cluster.clone(), workspace, number };
+            let pending_ddl = self.transactions.open_pending_ddl(self.node).await?;
+            let lease = TransferLease { cluster: self.cluster.clone(), pending_ddl, number };
             match lease.step(TransferStep::Begin(transfer, floors)).await {
                 Ok(_) => {
                     let view = self.cluster.catalog.current();
-                    let begun = view.workspace(lease.workspace.oid()).and_then(|of| of.transfer.as_ref());
-                    return Ok(Lease { number: begun.ok_or_else(lost)?.number, ..lease });
+                    let begun = view.pending_ddl(lease.pending_ddl.oid()).and_then(|of| of.transfer.as_ref());
+                    return Ok(TransferLease { number: begun.ok_or_else(lost)?.number, ..lease });
                 }
                 Err(refusal) => {
                     lease.end().await;
@@ -59,28 +61,28 @@ impl Runner {
                     }
                 }
             }
-            let is_busy = |of: &Transfer| of.kind.writes() || of.kind == TransferKind::Restore;
-            while self.cluster.catalog.current().workspaces().flat_map(|of| &of.transfer).any(is_busy) {
+            let is_busy = |of: &BackupTransfer| of.kind.writes() || of.kind == TransferKind::Restore;
+            while self.cluster.catalog.current().pending_ddls().flat_map(|of| &of.transfer).any(is_busy) {
                 tokio::time::sleep(TURN_PAUSE).await;
             }
         }
     }
 }
 
-impl Lease {
+impl TransferLease {
     /// Returns when this node's view shows the step.
-    pub async fn step(&self, step: TransferStep) -> Result<Reply, Refusal> {
-        self.propose(WorkspaceStep::Transfer(step)).await
+    pub async fn step(&self, step: TransferStep) -> Result<CommandReply, Refusal> {
+        self.propose(PendingDdlStep::Transfer(step)).await
     }
 
     /// Gives a table of the pending DDL other columns.
     pub async fn store_columns(&self, table: &Table, columns: Vec<Column>) -> Result<(), Refusal> {
         let schema = TableSchema { version: table.schema.version, columns };
-        self.propose(WorkspaceStep::Claim(Claim { table: table.id, schema })).await.map(drop)
+        self.propose(PendingDdlStep::Fence(TableFence { table: table.id, schema })).await.map(drop)
     }
 
-    async fn propose(&self, step: WorkspaceStep) -> Result<Reply, Refusal> {
-        let command = Command::Workspace { oid: self.workspace.oid(), step };
+    async fn propose(&self, step: PendingDdlStep) -> Result<CommandReply, Refusal> {
+        let command = MetaCommand::PendingDdl { oid: self.pending_ddl.oid(), step };
         match self.cluster.meta.propose(command, deadline()).await {
             Ok((reply, version)) => self.cluster.catalog.wait_for(version, deadline()).await.map(|_| reply),
             Err(Refusal::Aborted(_)) => Err(lost()),
@@ -94,7 +96,7 @@ impl Lease {
     }
 
     pub async fn end(self) {
-        self.workspace.close().await;
+        self.pending_ddl.close().await;
     }
 }
 

@@ -41,11 +41,11 @@ mod standby;
 mod verify;
 
 pub use archive::restorable_head;
-pub use choose::{Listed, Point};
-pub use load::{Restored, RewindProgress};
+pub use choose::{AvailableBackups, RecoveryTarget};
+pub use load::{RestoreOutcome, RewindProgress};
 pub use restore::ClusterRestore;
 pub use restore_database::DatabaseRestore;
-pub use restore_table::{Relation, TableRestore};
-pub use runner::{ArchivePeriod, Runner, tell_time};
-pub use take::{BackupOptions, Taken};
+pub use restore_table::{RestoreTableName, TableRestore};
+pub use runner::{ArchivePeriod, BackupRunner, format_time};
+pub use take::{BackupOptions, BackupOutcome};
 pub use verify::{ArchiveReport, verify_archive};

@@ -7,31 +7,31 @@ use async_trait::async_trait;
 use futures::future::BoxFuture;
 use meridian_cluster::data::is_dead;
 use meridian_cluster::{CatalogView, Cluster};
-use meridian_proto::catalog::{CatalogObject, Cell, Chunk, Table};
-use meridian_proto::command::Reply;
-use meridian_proto::continuous::{Continuous, Progress};
+use meridian_proto::catalog::{CatalogObject, Chunk, ChunkCell, Table};
+use meridian_proto::command::CommandReply;
+use meridian_proto::continuous::{ContinuousView, RefreshState};
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::sqlstate::{DATA_CORRUPTED, DISK_FULL, READ_ONLY_SQL_TRANSACTION};
-use meridian_proto::time_mark::TimeMark;
-use meridian_proto::transfer::{Floors, Resumption, TransferKind, TransferStep};
+use meridian_proto::time_index::TimeIndexEntry;
+use meridian_proto::transfer::{CounterFloors, ResumeKey, TransferKind, TransferStep};
 use meridian_proto::wire::ChunkImage;
 use meridian_proto::{ChunkId, ColumnId, Refusal, TableId, TimeUs, Ts, WIRE_VERSION, wire};
-use meridian_store::{Url, objects_of};
+use meridian_store::{UrlSetting, objects_of};
 use tracing::{info, warn};
 
-use crate::choose::Source;
-use crate::damage::Flaws;
-use crate::lease::Lease;
+use crate::choose::RestoreSource;
+use crate::damage::DamagedChunks;
+use crate::lease::TransferLease;
 use crate::roll_forward::RollForward;
-use crate::runner::{Runner, with_hint};
-use crate::spread::{Request, Spread, Work};
+use crate::runner::{BackupRunner, with_hint};
+use crate::spread::{ChunkDispatcher, ChunkWork, ChunkWorkRequest};
 
 /// Chunks that one entry of the catalog creates.
 const ENTRY_CHUNKS_MAX: usize = 4096;
 const SKIP_HINT: &str = "skip_damaged => true, or --skip-damaged, restores all other chunks.";
 
 #[derive(Clone, Debug)]
-pub struct Restored {
+pub struct RestoreOutcome {
     /// Name of the backup.
     pub backup: String,
     /// Number of archived steps after it.
@@ -47,13 +47,14 @@ pub struct Restored {
 }
 
 /// Fits an aggregate's refresh state to rows that were loaded up to an earlier timestamp. Only the planner reads them.
-pub type RewindProgress = for<'a> fn(&'a Cluster, &'a Continuous, Ts) -> BoxFuture<'a, Result<Progress, Refusal>>;
+pub type RewindProgress =
+    for<'a> fn(&'a Cluster, &'a ContinuousView, Ts) -> BoxFuture<'a, Result<RefreshState, Refusal>>;
 
 /// The objects that a restore creates.
-pub(crate) struct Plan {
+pub(crate) struct RestorePlan {
     pub kind: TransferKind,
-    pub mark: TimeMark,
-    pub floors: Floors,
+    pub time_entry: TimeIndexEntry,
+    pub floors: CounterFloors,
     /// The new tables, by their ids in the backup.
     pub tables: BTreeMap<TableId, Table>,
     pub objects: Vec<CatalogObject>,
@@ -61,28 +62,28 @@ pub(crate) struct Plan {
     /// `None` if the refresh state of all aggregates fits the time index entry.
     pub rewind: Option<RewindProgress>,
     /// `None` if no later restore may continue this one.
-    pub resumption: Option<Resumption>,
+    pub resumption: Option<ResumeKey>,
     pub skips_damaged: bool,
 }
 
 /// A chunk as the backup has it.
 type StoredChunk<'a> = (&'a Chunk, &'a ChunkImage);
 
-struct Loads<'a> {
-    source: &'a Source,
+struct ChunkLoads<'a> {
+    source: &'a RestoreSource,
     snapshot: Ts,
     /// By the ids of the new chunks.
     chunks: BTreeMap<ChunkId, StoredChunk<'a>>,
     skips_damaged: bool,
-    flaws: Flaws<'a>,
+    flaws: DamagedChunks<'a>,
 }
 
-impl Runner {
-    pub(crate) async fn load(&self, mut source: Source, plan: Plan) -> Result<Restored, Refusal> {
+impl BackupRunner {
+    pub(crate) async fn load(&self, mut source: RestoreSource, plan: RestorePlan) -> Result<RestoreOutcome, Refusal> {
         if self.cluster.catalog.current().is_standby() {
             return Err(Refusal::catalog(READ_ONLY_SQL_TRANSACTION, "cannot restore during recovery"));
         }
-        source.read_images().await?;
+        source.read_chunk_backups().await?;
         let source = &source;
         let (name, version) = (source.backup.name(), self.cluster.catalog.current().cluster_version());
         if !source.steps.is_empty() {
@@ -94,7 +95,7 @@ impl Runner {
         if source.backup.descriptor.contents.as_ref().is_some_and(|contents| contents.key_id != 0) {
             version.require(ClusterVersion::SECOND, "an encrypted backup")?;
         }
-        let floors = Floors { timestamp: plan.mark.snapshot, ..plan.floors };
+        let floors = CounterFloors { timestamp: plan.time_entry.snapshot, ..plan.floors };
         let resumption = plan.resumption.clone().filter(|_| self.resumes());
         let is_resumable = resumption.is_some();
         let lease = self.lease(plan.kind, source.backup.number(), &name, floors, resumption).await?;
@@ -111,7 +112,12 @@ impl Runner {
         restored.inspect(|done| info!(task = "restore", backup = name, tables = done.tables, "restored a backup"))
     }
 
-    async fn load_under(&self, lease: &Lease, source: &Source, mut plan: Plan) -> Result<Restored, Refusal> {
+    async fn load_under(
+        &self,
+        lease: &TransferLease,
+        source: &RestoreSource,
+        mut plan: RestorePlan,
+    ) -> Result<RestoreOutcome, Refusal> {
         let chunks: Vec<_> = source.chunks().filter(|(chunk, _)| plan.tables.contains_key(&chunk.table)).collect();
         let flaws = source.listed_flaws(&chunks).await?;
         if let Some((chunk, flaw)) = flaws.values().next().filter(|_| !plan.skips_damaged) {
@@ -125,8 +131,8 @@ impl Runner {
         lease.step(TransferStep::AddTables(tables)).await?;
         self.take_over_chunks(lease, &mut plan).await?;
         let chunks = add_chunks(lease, &plan, &chunks).await?;
-        let snapshot = plan.mark.snapshot.min(source.backup.cut().snapshot);
-        let mut loads = Loads { source, snapshot, chunks, skips_damaged: plan.skips_damaged, flaws };
+        let snapshot = plan.time_entry.snapshot.min(source.backup.cut().snapshot);
+        let mut loads = ChunkLoads { source, snapshot, chunks, skips_damaged: plan.skips_damaged, flaws };
         let bytes = loads.run(&self.cluster, lease).await?;
         if !steps.is_empty() {
             lease.step(TransferStep::EndResumption).await?;
@@ -139,10 +145,10 @@ impl Runner {
         let tables = plan.tables.len();
         plan.objects.extend(plan.tables.into_values().map(CatalogObject::Table));
         lease.step(TransferStep::Publish(plan.objects)).await?;
-        Ok(Restored {
+        Ok(RestoreOutcome {
             backup: source.backup.name(),
             steps: source.steps.len(),
-            as_of: plan.mark.time,
+            as_of: plan.time_entry.time,
             tables,
             bytes,
             notices: plan.notices,
@@ -151,7 +157,7 @@ impl Runner {
     }
 
     /// Keeps the chunks of an interrupted restore, except those on dead nodes.
-    async fn take_over_chunks(&self, lease: &Lease, plan: &mut Plan) -> Result<(), Refusal> {
+    async fn take_over_chunks(&self, lease: &TransferLease, plan: &mut RestorePlan) -> Result<(), Refusal> {
         let view = self.cluster.catalog.current();
         let chunks: Vec<_> = plan.tables.values().flat_map(|table| view.chunks_of(table.id)).collect();
         plan.notices.extend((!chunks.is_empty()).then(|| "an interrupted restore was resumed".to_owned()));
@@ -159,19 +165,19 @@ impl Runner {
         drop_chunks(lease, &lost).await
     }
 
-    async fn rewind_aggregates(&self, plan: &mut Plan) -> Result<(), Refusal> {
+    async fn rewind_aggregates(&self, plan: &mut RestorePlan) -> Result<(), Refusal> {
         let Some(rewind) = plan.rewind else { return Ok(()) };
         for object in &mut plan.objects {
             if let CatalogObject::Object(object) = object
                 && let Some(aggregate) = object.continuous_mut()
             {
-                aggregate.progress = rewind(&self.cluster, aggregate, plan.mark.snapshot).await?;
+                aggregate.refresh_state = rewind(&self.cluster, aggregate, plan.time_entry.snapshot).await?;
             }
         }
         Ok(())
     }
 
-    fn fit_tables(&self, plan: &mut Plan, chunks: &[(&Chunk, &ChunkImage)]) {
+    fn fit_tables(&self, plan: &mut RestorePlan, chunks: &[(&Chunk, &ChunkImage)]) {
         // A file may have a column that was added after the cut. Its id must not be given to another column.
         for (chunk, image) in chunks {
             let last = ColumnId(u16::try_from(image.last_column).unwrap_or(u16::MAX));
@@ -194,15 +200,16 @@ impl Runner {
     }
 }
 
-impl Plan {
+impl RestorePlan {
     /// Has the next refresh compute the skipped chunks of aggregates again. Returns a warning for each skipped chunk.
-    fn leave_out(&mut self, source: &Source, flaws: &Flaws<'_>) -> Vec<String> {
+    fn leave_out(&mut self, source: &RestoreSource, flaws: &DamagedChunks<'_>) -> Vec<String> {
         for object in &mut self.objects {
             if let CatalogObject::Object(object) = object
                 && let Some(aggregate) = object.continuous_mut()
             {
                 let own = flaws.values().filter(|(chunk, _)| self.tables[&chunk.table].id == aggregate.materialization);
-                aggregate.progress.stale = aggregate.progress.stale.with(own.map(|(chunk, _)| chunk.range)).bounded();
+                aggregate.refresh_state.stale =
+                    aggregate.refresh_state.stale.with(own.map(|(chunk, _)| chunk.range)).bounded();
             }
         }
         flaws.values().map(|(chunk, flaw)| format!("{} are missing: {flaw}", source.describe(chunk))).collect()
@@ -211,15 +218,15 @@ impl Plan {
 
 /// Creates a chunk for each one of the backup, unless an interrupted restore has done so.
 async fn add_chunks<'a>(
-    lease: &Lease,
-    plan: &Plan,
+    lease: &TransferLease,
+    plan: &RestorePlan,
     chunks: &[StoredChunk<'a>],
 ) -> Result<BTreeMap<ChunkId, StoredChunk<'a>>, Refusal> {
     let mut by_new_id = BTreeMap::new();
     for chunks in chunks.chunks(ENTRY_CHUNKS_MAX) {
-        let cell = |of: &Chunk| Cell { table: plan.tables[&of.table].id, slot: of.slot, start: of.range.start };
+        let cell = |of: &Chunk| ChunkCell { table: plan.tables[&of.table].id, slot: of.slot, start: of.range.start };
         let cells = chunks.iter().map(|(chunk, _)| (cell(chunk), chunk.created)).collect();
-        let Reply::Chunks(added) = lease.step(TransferStep::AddChunks(cells)).await? else {
+        let CommandReply::Chunks(added) = lease.step(TransferStep::AddChunks(cells)).await? else {
             return Err(Refusal::Protocol("the catalog gave no chunks".to_owned()));
         };
         by_new_id.extend(added.into_iter().zip(chunks.iter().copied()));
@@ -227,18 +234,18 @@ async fn add_chunks<'a>(
     Ok(by_new_id)
 }
 
-async fn drop_chunks(lease: &Lease, chunks: &[ChunkId]) -> Result<(), Refusal> {
+async fn drop_chunks(lease: &TransferLease, chunks: &[ChunkId]) -> Result<(), Refusal> {
     for chunks in chunks.chunks(ENTRY_CHUNKS_MAX) {
         lease.step(TransferStep::DropChunks(chunks.to_vec())).await?;
     }
     Ok(())
 }
 
-impl Loads<'_> {
+impl ChunkLoads<'_> {
     /// Fills the sound chunks and drops the others. Returns the size of the former.
-    async fn run(&mut self, cluster: &Cluster, lease: &Lease) -> Result<u64, Refusal> {
+    async fn run(&mut self, cluster: &Cluster, lease: &TransferLease) -> Result<u64, Refusal> {
         let due = self.sound().map(|(id, _)| id).collect();
-        let spread = Spread::of_loads(cluster, lease, due, self.sound_bytes());
+        let spread = ChunkDispatcher::of_loads(cluster, lease, due, self.sound_bytes());
         spread.run(self).await.map_err(|refusal| match refusal {
             Refusal::Statement { sqlstate, message } if sqlstate == DATA_CORRUPTED && !self.skips_damaged => {
                 with_hint(DATA_CORRUPTED, message, SKIP_HINT.to_owned())
@@ -269,14 +276,14 @@ impl Loads<'_> {
 }
 
 #[async_trait]
-impl Work for Loads<'_> {
-    fn request(&self, view: &CatalogView, chunks: &[Arc<Chunk>]) -> Request {
+impl ChunkWork for ChunkLoads<'_> {
+    fn request(&self, view: &CatalogView, chunks: &[Arc<Chunk>]) -> ChunkWorkRequest {
         let image = |chunk: &Chunk| self.chunks.get(&chunk.id).map(|(_, image)| (*image).clone());
         let chunks = chunks.iter().map(|of| wire::ChunkToLoad { chunk: of.id.0, epoch: of.epoch.0, image: image(of) });
-        Request::Load(wire::LoadRequest {
+        ChunkWorkRequest::Load(wire::LoadRequest {
             wire_version: WIRE_VERSION,
             catalog_version: view.version().0,
-            is_at_restore_url: self.source.url == Url::Restore,
+            is_at_restore_url: self.source.url == UrlSetting::Restore,
             cluster_id: self.source.backup.cluster.to_string(),
             snapshot: self.snapshot.0,
             chunks: chunks.collect(),

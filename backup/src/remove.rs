@@ -6,17 +6,17 @@ use meridian_cluster::CatalogView;
 use meridian_proto::Refusal;
 use meridian_proto::sqlstate::{OBJECT_IN_USE, UNDEFINED_OBJECT};
 use meridian_proto::transfer::TransferKind;
-use meridian_store::{Backup, Retention};
+use meridian_store::{Backup, BackupRetention};
 use tracing::info;
 
 use crate::archive::{first_number, head_of};
-use crate::runner::{Runner, deadline, now, with_hint};
+use crate::runner::{BackupRunner, deadline, now, with_hint};
 use crate::writer::StoreWriter;
 
 /// Age that a backup must have before the steps up to it are deleted. A standby looks for them twice a second.
 const STANDBY_GRACE: Duration = Duration::from_secs(3);
 
-impl Runner {
+impl BackupRunner {
     /// Drops a backup of this cluster, also a damaged one. Returns a warning if its space could not be freed yet.
     pub async fn drop_backup(&self, name: &str) -> Result<Option<String>, Refusal> {
         let mut writer = self.store_writer(TransferKind::Removal, name).await?;
@@ -57,7 +57,7 @@ impl StoreWriter<'_> {
 
     /// Drops the expired backups before `newest`. Those of released timelines are judged apart, so that none of them
     /// takes the place of an own daily backup.
-    pub(crate) async fn expire(&self, retention: Retention, newest: &Backup) -> Result<(), Refusal> {
+    pub(crate) async fn expire(&self, retention: BackupRetention, newest: &Backup) -> Result<(), Refusal> {
         let (foreign, own): (Vec<_>, Vec<_>) = self
             .listing
             .backups
@@ -123,7 +123,7 @@ fn age_of(backup: &Backup) -> Duration {
 }
 
 fn is_being_restored(view: &CatalogView, number: u64) -> bool {
-    let running = view.workspaces().filter(|workspace| !workspace.is_interrupted_restore());
+    let running = view.pending_ddls().filter(|pending_ddl| !pending_ddl.is_interrupted_restore());
     running.flat_map(|of| &of.transfer).any(|of| !of.kind.writes() && of.number == number)
 }
 

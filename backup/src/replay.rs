@@ -14,7 +14,7 @@ use meridian_proto::wire::{DeletedRows, StepDescriptor, StepRecord, StepRecords,
 use meridian_proto::{ChunkId, CommandId, Refusal, TableId};
 use meridian_store::ArchiveFiles;
 
-use crate::runner::{Runner, deadline};
+use crate::runner::{BackupRunner, deadline};
 
 /// Objects that are read and decompressed ahead of their writes, each with some 4 MiB in the store.
 const OBJECTS_AHEAD: usize = 2;
@@ -38,9 +38,9 @@ struct RecordDecoder {
 
 type DecodedRecord = (ReplayTarget, Option<DeletedRows>, RecordBatch);
 
-impl Runner {
+impl BackupRunner {
     /// Returns the transaction when all its write intents are durable.
-    pub(crate) async fn stage_step(
+    pub(crate) async fn write_step_intents(
         &self,
         files: &ArchiveFiles,
         step: &StepDescriptor,
@@ -63,7 +63,7 @@ impl Runner {
                     transaction.send_replayed((&target.table, target.chunk), tombstone, rows, stamp).await?;
                 }
             }
-            transaction.settle().await
+            transaction.wait_durable().await
         };
         match staged.await {
             Ok(()) => Ok(transaction),

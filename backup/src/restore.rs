@@ -4,37 +4,37 @@ use std::collections::BTreeMap;
 
 use meridian_proto::Refusal;
 use meridian_proto::archive::{ReplayPhase, STANDBY_POSITION, STANDBY_SOURCE, StandbyPosition, StandbySource};
-use meridian_proto::catalog::{CatalogObject, Setting, Table};
+use meridian_proto::catalog::{CatalogObject, ClusterSetting, Table};
 use meridian_proto::job::{Job, JobHistory};
-use meridian_proto::object::{Object, ObjectKind};
+use meridian_proto::object::{ObjectKind, SchemaObject};
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::role::{BOOTSTRAP, Role};
 use meridian_proto::sqlstate::{
     INSUFFICIENT_NUM_DATA_NODES, INVALID_PARAMETER_VALUE, OBJECT_NOT_IN_PREREQUISITE_STATE,
 };
-use meridian_proto::time_mark::TimeMark;
-use meridian_proto::transfer::{Floors, TransferKind};
-use meridian_store::Url;
+use meridian_proto::time_index::TimeIndexEntry;
+use meridian_proto::transfer::{CounterFloors, TransferKind};
+use meridian_store::UrlSetting;
 
-use crate::choose::{Point, Source};
-use crate::load::{Plan, Restored, RewindProgress};
-use crate::runner::{Runner, deadline, with_hint};
+use crate::choose::{RecoveryTarget, RestoreSource};
+use crate::load::{RestoreOutcome, RestorePlan, RewindProgress};
+use crate::runner::{BackupRunner, deadline, with_hint};
 
 #[derive(Clone, Debug)]
 pub struct ClusterRestore {
-    pub point: Point,
+    pub point: RecoveryTarget,
     /// Replicas of each hypertable's chunks; `None` for as many as they had.
-    pub copies: Option<u16>,
+    pub replicas: Option<u16>,
     /// Whether the cluster goes on following the archive.
     pub is_standby: bool,
     pub rewind: RewindProgress,
 }
 
-impl Runner {
-    pub async fn restore(&self, asked: &ClusterRestore) -> Result<Restored, Refusal> {
-        let ClusterRestore { ref point, copies, is_standby, rewind } = *asked;
+impl BackupRunner {
+    pub async fn restore(&self, asked: &ClusterRestore) -> Result<RestoreOutcome, Refusal> {
+        let ClusterRestore { ref point, replicas, is_standby, rewind } = *asked;
         let view = self.cluster.confirmed_view(deadline()).await?;
-        check_copies(copies, view.data_nodes().count())?;
+        check_replicas(replicas, view.data_nodes().count())?;
         if is_standby {
             view.cluster_version().require(ClusterVersion::SECOND, "a standby")?;
             if point.as_of.is_some() || point.skips_damaged {
@@ -42,28 +42,29 @@ impl Runner {
                 return Err(Refusal::catalog(INVALID_PARAMETER_VALUE, message));
             }
         }
-        let (source, mark) = self.cluster_source(point).await?;
+        let (source, time_entry) = self.cluster_source(point).await?;
         let floors = floors(source.catalog.iter());
-        let mut plan = Plan {
+        let mut plan = RestorePlan {
             kind: TransferKind::Restore,
-            mark,
+            time_entry,
             floors,
             tables: BTreeMap::new(),
             objects: vec![],
             notices: vec![],
-            rewind: (mark != source.cut).then_some(rewind),
-            resumption: Some(self.resumption(&source, mark, "cluster", 0).await?),
+            rewind: (time_entry != source.cut).then_some(rewind),
+            resumption: Some(self.resumption(&source, time_entry, "cluster", 0).await?),
             skips_damaged: point.skips_damaged,
         };
         let own = view.roles().find(|role| role.id == BOOTSTRAP).and_then(|role| role.verifier.clone());
         for object in source.catalog.iter().filter(|object| !matches!(object, CatalogObject::Chunk(_))).cloned() {
             match object {
                 CatalogObject::Table(table) => {
-                    let copies = copies.filter(|_| table.hypertable().is_some()).unwrap_or(table.replication_factor);
-                    plan.tables.insert(table.id, Table { replication_factor: copies, ..table });
+                    let replicas =
+                        replicas.filter(|_| table.hypertable().is_some()).unwrap_or(table.replication_factor);
+                    plan.tables.insert(table.id, Table { replication_factor: replicas, ..table });
                 }
                 CatalogObject::Object(object) => {
-                    plan.objects.push(CatalogObject::Object(source.object_at(mark, object)))
+                    plan.objects.push(CatalogObject::Object(source.object_at(time_entry, object)))
                 }
                 CatalogObject::Job(job) if is_standby => {
                     plan.objects.push(CatalogObject::Job(Job { history: JobHistory::default(), ..job }))
@@ -79,10 +80,10 @@ impl Runner {
         self.load(source, plan).await
     }
 
-    async fn cluster_source(&self, point: &Point) -> Result<(Source, TimeMark), Refusal> {
+    async fn cluster_source(&self, point: &RecoveryTarget) -> Result<(RestoreSource, TimeIndexEntry), Refusal> {
         let mut sources = self.sources(point, None).await?;
         while let Some(source) = sources.next().await? {
-            match source.mark(point.as_of, None) {
+            match source.time_entry(point.as_of, None) {
                 Ok(mark) => return Ok((source, mark)),
                 Err(refusal) => sources.pass_over(refusal)?,
             }
@@ -92,16 +93,17 @@ impl Runner {
 }
 
 /// The settings that make the restored cluster a standby.
-fn standby_settings(source: &Source) -> Result<[CatalogObject; 2], Refusal> {
+fn standby_settings(source: &RestoreSource) -> Result<[CatalogObject; 2], Refusal> {
     let Some(step) = source.steps.last().copied().or(source.backup.step()) else {
         let message = format!("backup \"{}\" has no archive that a standby could follow", source.backup.name());
         let hint = "Give the source's backup policy an archive_every.".to_owned();
         return Err(with_hint(OBJECT_NOT_IN_PREREQUISITE_STATE, message, hint));
     };
     let position = StandbyPosition { step, phase: ReplayPhase::Done };
-    let followed = StandbySource { cluster: source.backup.cluster, is_at_restore_url: source.url == Url::Restore };
+    let followed =
+        StandbySource { cluster: source.backup.cluster, is_at_restore_url: source.url == UrlSetting::Restore };
     let settings = [(STANDBY_POSITION, position.to_string()), (STANDBY_SOURCE, followed.to_string())];
-    Ok(settings.map(|(name, value)| CatalogObject::Setting(Setting { name: name.to_owned(), value })))
+    Ok(settings.map(|(name, value)| CatalogObject::Setting(ClusterSetting { name: name.to_owned(), value })))
 }
 
 /// Tells how to start the jobs that were scheduled. Others were paused on purpose, and must stay so.
@@ -117,7 +119,7 @@ fn paused_jobs(catalog: &[CatalogObject]) -> Option<String> {
     ))
 }
 
-fn check_copies(copies: Option<u16>, nodes: usize) -> Result<(), Refusal> {
+fn check_replicas(copies: Option<u16>, nodes: usize) -> Result<(), Refusal> {
     match copies.map_or(1, usize::from) {
         0 => Err(Refusal::catalog(INVALID_PARAMETER_VALUE, "invalid replication factor")),
         copies if copies > nodes => {
@@ -141,8 +143,8 @@ fn adapt(object: CatalogObject, verifier: Option<&String>) -> CatalogObject {
     }
 }
 
-pub(crate) fn floors<'a>(catalog: impl Iterator<Item = &'a CatalogObject>) -> Floors {
-    let mut floors = Floors::default();
+pub(crate) fn floors<'a>(catalog: impl Iterator<Item = &'a CatalogObject>) -> CounterFloors {
+    let mut floors = CounterFloors::default();
     for object in catalog {
         let oid = match object {
             CatalogObject::Table(table) => {
@@ -153,7 +155,7 @@ pub(crate) fn floors<'a>(catalog: impl Iterator<Item = &'a CatalogObject>) -> Fl
                 floors.job = floors.job.max(job.id.0);
                 0
             }
-            CatalogObject::Object(Object { oid, kind: ObjectKind::Domain(domain), .. }) => {
+            CatalogObject::Object(SchemaObject { oid, kind: ObjectKind::Domain(domain), .. }) => {
                 domain.checks.iter().map(|check| check.oid).fold(*oid, u32::max)
             }
             CatalogObject::Object(object) => object.oid,

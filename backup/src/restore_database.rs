@@ -4,20 +4,20 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_cluster::CatalogView;
-use meridian_proto::catalog::{CatalogObject, Setting, Table};
+use meridian_proto::catalog::{CatalogObject, ClusterSetting, Table};
 use meridian_proto::database::{Database, DatabaseSetting, bucket_setting};
 use meridian_proto::job::{Job, JobHistory};
-use meridian_proto::object::{Comment, Object};
+use meridian_proto::object::{ObjectComment, SchemaObject};
 use meridian_proto::release::ClusterVersion;
-use meridian_proto::renumbering::{Renumbering, oids_of};
-use meridian_proto::role::{Access, DefaultGrant, Grant, Role};
+use meridian_proto::renumbering::{OidMapping, oids_of};
+use meridian_proto::role::{DefaultGrant, Grant, ObjectAcl, Role};
 use meridian_proto::sqlstate::{DUPLICATE_DATABASE, INVALID_CATALOG_NAME, UNDEFINED_OBJECT};
-use meridian_proto::transfer::{Floors, TransferKind};
+use meridian_proto::transfer::{CounterFloors, TransferKind};
 use meridian_proto::{DatabaseId, Refusal, RoleId};
 
-use crate::choose::{Point, Source};
-use crate::load::{Plan, Restored, RewindProgress};
-use crate::runner::{Runner, deadline, with_hint};
+use crate::choose::{RecoveryTarget, RestoreSource};
+use crate::load::{RestoreOutcome, RestorePlan, RewindProgress};
+use crate::runner::{BackupRunner, deadline, with_hint};
 
 #[derive(Clone, Debug)]
 pub struct DatabaseRestore {
@@ -25,23 +25,23 @@ pub struct DatabaseRestore {
     pub name: String,
     pub new_name: String,
     /// With neither a backup nor a time, it is the newest state that has the database.
-    pub point: Point,
+    pub point: RecoveryTarget,
     pub rewind: RewindProgress,
 }
 
 /// A database of a backup on its way into a catalog.
-struct Adoption<'a> {
-    source: &'a Source,
+struct DatabaseRemap<'a> {
+    source: &'a RestoreSource,
     view: &'a CatalogView,
     old: DatabaseId,
     new: DatabaseId,
-    oids: Renumbering,
+    oids: OidMapping,
     /// The roles that this cluster lacks, each with whether it owns anything.
     missing_roles: RefCell<BTreeMap<RoleId, bool>>,
 }
 
-impl Runner {
-    pub async fn restore_database(&self, asked: &DatabaseRestore) -> Result<Restored, Refusal> {
+impl BackupRunner {
+    pub async fn restore_database(&self, asked: &DatabaseRestore) -> Result<RestoreOutcome, Refusal> {
         let (view, name) = (self.cluster.confirmed_view(deadline()).await?, &asked.name);
         view.cluster_version().require(ClusterVersion::SECOND, "restore_database")?;
         if view.database_by_name(&asked.new_name).is_ok() {
@@ -69,41 +69,47 @@ impl Runner {
         Err(with_hint(INVALID_CATALOG_NAME, message, hint))
     }
 
-    async fn plan_database(&self, source: &Source, old: &Database, asked: &DatabaseRestore) -> Result<Plan, Refusal> {
-        let mark = source.mark(asked.point.as_of, None)?;
+    async fn plan_database(
+        &self,
+        source: &RestoreSource,
+        old: &Database,
+        asked: &DatabaseRestore,
+    ) -> Result<RestorePlan, Refusal> {
+        let time_entry = source.time_entry(asked.point.as_of, None)?;
         let tables: Vec<Table> = source.tables().filter(|table| table.database == old.id).cloned().collect();
-        let objects: Vec<Object> = source.objects().filter(|object| object.database == old.id).cloned().collect();
+        let objects: Vec<SchemaObject> = source.objects().filter(|object| object.database == old.id).cloned().collect();
         let old_oids: BTreeSet<u32> = oids_of(&tables, &objects).collect();
         let resumption =
-            self.resumption(source, mark, &format!("database {}", old.id.0), old_oids.len() as u32 + 1).await?;
+            self.resumption(source, time_entry, &format!("database {}", old.id.0), old_oids.len() as u32 + 1).await?;
         let (new, view) = (DatabaseId(resumption.first_oid), self.cluster.catalog.current());
         let of_database = [(old.id.0, new.0), (old.id.public_schema(), new.public_schema())];
-        let oids = Renumbering(old_oids.into_iter().zip(new.0 + 1..).chain(of_database).collect());
-        let adoption = Adoption { source, view: &view, old: old.id, new, oids, missing_roles: RefCell::default() };
+        let oids = OidMapping(old_oids.into_iter().zip(new.0 + 1..).chain(of_database).collect());
+        let adoption = DatabaseRemap { source, view: &view, old: old.id, new, oids, missing_roles: RefCell::default() };
 
         // Hypertables keep their numbers, which only their own database looks up.
         let hypertable = tables.iter().filter_map(|table| Some(table.hypertable()?.id)).max().unwrap_or(0);
         let tables = tables.into_iter().map(|table| (table.id, adoption.table(table))).collect();
         let mut parts = vec![CatalogObject::Database(adoption.database(old, &asked.new_name))];
-        let objects = objects.into_iter().map(|object| Object { database: new, ..source.object_at(mark, object) });
+        let objects =
+            objects.into_iter().map(|object| SchemaObject { database: new, ..source.object_at(time_entry, object) });
         parts.extend(objects.map(|object| CatalogObject::Object(adoption.oids.object(object))));
         parts.extend(source.catalog.iter().filter_map(|object| adoption.attachment(object)));
         parts.extend(adoption.buckets());
-        Ok(Plan {
+        Ok(RestorePlan {
             kind: TransferKind::DatabaseRestore,
-            mark,
-            floors: Floors { hypertable, ..Floors::default() },
+            time_entry,
+            floors: CounterFloors { hypertable, ..CounterFloors::default() },
             tables,
             notices: adoption.check_roles()?.into_iter().chain(paused_jobs(&parts)).collect(),
             objects: parts,
-            rewind: (mark != source.cut).then_some(asked.rewind),
+            rewind: (time_entry != source.cut).then_some(asked.rewind),
             resumption: Some(resumption),
             skips_damaged: asked.point.skips_damaged,
         })
     }
 }
 
-impl Adoption<'_> {
+impl DatabaseRemap<'_> {
     fn database(&self, old: &Database, name: &str) -> Database {
         let adopt =
             |setting: &DatabaseSetting| Some(DatabaseSetting { role: self.role(setting.role)?, ..setting.clone() });
@@ -120,9 +126,9 @@ impl Adoption<'_> {
     fn attachment(&self, object: &CatalogObject) -> Option<CatalogObject> {
         Some(match object {
             CatalogObject::Comment(comment) => {
-                CatalogObject::Comment(Comment { object: *self.oids.0.get(&comment.object)?, ..comment.clone() })
+                CatalogObject::Comment(ObjectComment { object: *self.oids.0.get(&comment.object)?, ..comment.clone() })
             }
-            CatalogObject::Access(access) => CatalogObject::Access(Access {
+            CatalogObject::Access(access) => CatalogObject::Access(ObjectAcl {
                 object: *self.oids.0.get(&access.object)?,
                 owner: self.owner(access.owner)?,
                 grants: access.grants.iter().filter_map(|grant| self.grant(*grant)).collect(),
@@ -149,8 +155,11 @@ impl Adoption<'_> {
     fn buckets(&self) -> impl Iterator<Item = CatalogObject> {
         let names: BTreeMap<String, u32> = self.oids.0.iter().map(|(old, new)| (bucket_setting(*old), *new)).collect();
         self.source.catalog.iter().filter_map(move |object| {
-            let CatalogObject::Setting(Setting { name, value }) = object else { return None };
-            Some(CatalogObject::Setting(Setting { name: bucket_setting(*names.get(name)?), value: value.clone() }))
+            let CatalogObject::Setting(ClusterSetting { name, value }) = object else { return None };
+            Some(CatalogObject::Setting(ClusterSetting {
+                name: bucket_setting(*names.get(name)?),
+                value: value.clone(),
+            }))
         })
     }
 

@@ -4,28 +4,28 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use meridian_cluster::CatalogView;
-use meridian_proto::catalog::{CatalogObject, Setting, Table, TableKind};
+use meridian_proto::catalog::{CatalogObject, ClusterSetting, Table, TableKind};
 use meridian_proto::constraint::{ConstraintKind, GeneratedKind};
 use meridian_proto::database::{Database, bucket_setting};
-use meridian_proto::modifier::{ARRAY_OID_BIT, Modifier};
-use meridian_proto::object::{Comment, Object, ObjectKind};
-use meridian_proto::role::{Access, Grant};
+use meridian_proto::modifier::{ARRAY_OID_BIT, TypeModifier};
+use meridian_proto::object::{ObjectComment, ObjectKind, SchemaObject};
+use meridian_proto::role::{Grant, ObjectAcl};
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{DUPLICATE_TABLE, INVALID_SCHEMA_NAME, UNDEFINED_OBJECT, UNDEFINED_TABLE};
-use meridian_proto::time_mark::TimeMark;
-use meridian_proto::transfer::{Floors, TransferKind};
+use meridian_proto::time_index::TimeIndexEntry;
+use meridian_proto::transfer::{CounterFloors, TransferKind};
 use meridian_proto::{ClusterId, Refusal, RoleId, SqlType, TableId};
 
-use crate::choose::{Point, Source};
-use crate::load::{Plan, Restored};
-use crate::runner::{Runner, deadline, with_hint};
+use crate::choose::{RecoveryTarget, RestoreSource};
+use crate::load::{RestoreOutcome, RestorePlan};
+use crate::runner::{BackupRunner, deadline, with_hint};
 
 /// PostgreSQL's limit for names.
 const NAME_BYTES_MAX: usize = 63;
 
 /// A table's name as a user wrote it.
 #[derive(Clone, Debug)]
-pub struct Relation {
+pub struct RestoreTableName {
     pub schema: Option<String>,
     pub name: String,
 }
@@ -36,24 +36,24 @@ pub struct TableRestore {
     pub target: Arc<Database>,
     /// Name of the database that had the table, if that is another one.
     pub database: Option<String>,
-    pub table: Relation,
+    pub table: RestoreTableName,
     /// The schemas in which a table without a schema is looked for, in order.
     pub search_path: Vec<String>,
     /// Without a schema, the new name is in that of the table.
-    pub new_name: Option<Relation>,
+    pub new_name: Option<RestoreTableName>,
     /// With neither a backup nor a time, it is the newest state that has the table.
-    pub point: Point,
+    pub point: RecoveryTarget,
     /// The owner, if the table's own is gone.
     pub caller: RoleId,
     /// Makes a table's expressions name the second sequence of each pair instead of the first. It takes a parser.
-    pub redirect_sequences: fn(&mut Table, &[(&Object, Object)]),
+    pub redirect_sequences: fn(&mut Table, &[(&SchemaObject, SchemaObject)]),
     /// Makes a table's policies follow its new name, given the old one. It takes a parser too.
     pub rename_row: fn(&mut Table, &str) -> Result<(), Refusal>,
 }
 
 /// A table of a backup on its way into a catalog.
-struct Adoption<'a> {
-    source: &'a Source,
+struct TableRemap<'a> {
+    source: &'a RestoreSource,
     view: &'a CatalogView,
     old: &'a Table,
     table: Table,
@@ -63,8 +63,8 @@ struct Adoption<'a> {
     taken: BTreeSet<String>,
 }
 
-impl Runner {
-    pub async fn restore_table(&self, asked: &TableRestore) -> Result<Restored, Refusal> {
+impl BackupRunner {
+    pub async fn restore_table(&self, asked: &TableRestore) -> Result<RestoreOutcome, Refusal> {
         let own = self.cluster_id().await?;
         let (mut sources, name) = (self.sources(&asked.point, Some(own)).await?, &asked.table.name);
         while let Some(mut source) = sources.next().await? {
@@ -93,14 +93,14 @@ impl Runner {
 
     async fn plan_table(
         &self,
-        source: &Source,
+        source: &RestoreSource,
         old: &Table,
-        new: Relation,
+        new: RestoreTableName,
         asked: &TableRestore,
-    ) -> Result<Plan, Refusal> {
-        let mark = source.mark(asked.point.as_of, Some(old.id))?;
+    ) -> Result<RestorePlan, Refusal> {
+        let time_entry = source.time_entry(asked.point.as_of, Some(old.id))?;
         let view = self.cluster.confirmed_view(deadline()).await?.of_database(asked.target.id);
-        let mut adoption = Adoption::try_new(source, &view, old, new)?;
+        let mut adoption = TableRemap::try_new(source, &view, old, new)?;
         adoption.adopt_types()?;
         adoption.adopt_policies();
         (asked.rename_row)(&mut adoption.table, &old.name)?;
@@ -108,17 +108,17 @@ impl Runner {
         let old_oids: Vec<u32> = [old.id.0].into_iter().chain(adoption.table.part_oids()).chain(sequences).collect();
         let target = format!("table {} into {}", old.id, asked.target.id.0);
         let target = format!("{target} as {}.{}", quoted(&adoption.table.namespace), quoted(&adoption.table.name));
-        let resumption = self.resumption(source, mark, &target, old_oids.len() as u32).await?;
+        let resumption = self.resumption(source, time_entry, &target, old_oids.len() as u32).await?;
         adoption.renumber(old_oids.into_iter().zip(resumption.first_oid..).collect());
-        let sequences = adoption.adopt_sequences(mark);
+        let sequences = adoption.adopt_sequences(time_entry);
         (asked.redirect_sequences)(&mut adoption.table, &sequences);
         let mut objects: Vec<_> = sequences.into_iter().map(|(_, new)| CatalogObject::Object(new)).collect();
         objects.extend(source.catalog.iter().filter_map(|object| adoption.adopt_attachment(object, asked.caller)));
         let (notices, tables) = (adoption.notices(), [(old.id, adoption.table)].into());
-        Ok(Plan {
+        Ok(RestorePlan {
             kind: TransferKind::TableRestore,
-            mark,
-            floors: Floors::default(),
+            time_entry,
+            floors: CounterFloors::default(),
             tables,
             objects,
             notices,
@@ -131,7 +131,7 @@ impl Runner {
 
 /// Leaves only the tables and objects of the database that is meant. That is the target itself, under whichever name
 /// the backup has it, or else an earlier database with the target's name.
-fn narrow(source: &mut Source, asked: &TableRestore, own: ClusterId) {
+fn narrow(source: &mut RestoreSource, asked: &TableRestore, own: ClusterId) {
     let databases = source.databases();
     let itself = databases.get(&asked.target.id).filter(|_| asked.database.is_none() && source.backup.cluster == own);
     let name = asked.database.as_ref().unwrap_or(&asked.target.name);
@@ -144,7 +144,7 @@ fn narrow(source: &mut Source, asked: &TableRestore, own: ClusterId) {
 }
 
 /// The table of that name, or the one that stores the continuous aggregate of that name.
-fn find<'a>(source: &'a Source, asked: &TableRestore) -> Option<(&'a Table, Relation)> {
+fn find<'a>(source: &'a RestoreSource, asked: &TableRestore) -> Option<(&'a Table, RestoreTableName)> {
     let (schemas, name) =
         (asked.table.schema.as_ref().map_or(asked.search_path.as_slice(), std::slice::from_ref), &asked.table.name);
     schemas.iter().find_map(|schema| {
@@ -156,14 +156,20 @@ fn find<'a>(source: &'a Source, asked: &TableRestore) -> Option<(&'a Table, Rela
             (of.namespace == *schema && of.name == *name) || store.is_some_and(|store| store.materialization == of.id)
         };
         let new = asked.new_name.as_ref().unwrap_or(&asked.table);
-        let new = Relation { schema: new.schema.clone().or_else(|| Some(schema.clone())), name: new.name.clone() };
+        let new =
+            RestoreTableName { schema: new.schema.clone().or_else(|| Some(schema.clone())), name: new.name.clone() };
         Some((source.tables().find(is_it)?, new))
     })
 }
 
-impl<'a> Adoption<'a> {
+impl<'a> TableRemap<'a> {
     /// Rejects a name at once that the catalog would reject after the load.
-    fn try_new(source: &'a Source, view: &'a CatalogView, old: &'a Table, new: Relation) -> Result<Self, Refusal> {
+    fn try_new(
+        source: &'a RestoreSource,
+        view: &'a CatalogView,
+        old: &'a Table,
+        new: RestoreTableName,
+    ) -> Result<Self, Refusal> {
         let (namespace, name) = (new.schema.unwrap_or_default(), new.name);
         if namespace != "public" && !view.objects().any(|of| of.kind == ObjectKind::Schema && of.name == namespace) {
             let hint = "Create the schema, or give new_name with another one.".to_owned();
@@ -183,11 +189,11 @@ impl<'a> Adoption<'a> {
         Ok(Self { source, view, old, table, oids: BTreeMap::new(), taken })
     }
 
-    fn objects(&self) -> impl Iterator<Item = &'a Object> + use<'a> {
+    fn objects(&self) -> impl Iterator<Item = &'a SchemaObject> + use<'a> {
         self.source.objects()
     }
 
-    fn sequences(&self) -> impl Iterator<Item = &'a Object> + use<'a> {
+    fn sequences(&self) -> impl Iterator<Item = &'a SchemaObject> + use<'a> {
         let id = self.old.id;
         self.objects().filter(move |of| matches!(of.kind, ObjectKind::Sequence(_)) && of.owning_table() == Some(id))
     }
@@ -197,8 +203,8 @@ impl<'a> Adoption<'a> {
         let (stored, view): (Vec<_>, _) = (self.objects().collect(), self.view);
         for column in &mut self.table.schema.columns {
             let oids = match &mut column.modifier {
-                Some(Modifier::UserType(oid)) => vec![oid],
-                Some(Modifier::Domain { oid, type_oid, .. }) => [oid].into_iter().chain(type_oid).collect(),
+                Some(TypeModifier::UserType(oid)) => vec![oid],
+                Some(TypeModifier::Domain { oid, type_oid, .. }) => [oid].into_iter().chain(type_oid).collect(),
                 _ => continue,
             };
             for oid in oids {
@@ -249,12 +255,12 @@ impl<'a> Adoption<'a> {
     }
 
     /// The table's sequences in the backup, each with its copy.
-    fn adopt_sequences(&mut self, mark: TimeMark) -> Vec<(&'a Object, Object)> {
+    fn adopt_sequences(&mut self, mark: TimeIndexEntry) -> Vec<(&'a SchemaObject, SchemaObject)> {
         let mut adopted = Vec::new();
         for old in self.sequences() {
             let (namespace, name) = (self.table.namespace.clone(), self.free_name(&old.name));
             let mut object =
-                Object { oid: self.oids[&old.oid], namespace, name, ..self.source.object_at(mark, old.clone()) };
+                SchemaObject { oid: self.oids[&old.oid], namespace, name, ..self.source.object_at(mark, old.clone()) };
             object.database = self.table.database;
             if let ObjectKind::Sequence(sequence) = &mut object.kind
                 && let Some((table, _)) = &mut sequence.owner
@@ -270,18 +276,22 @@ impl<'a> Adoption<'a> {
     fn adopt_attachment(&self, object: &CatalogObject, caller: RoleId) -> Option<CatalogObject> {
         match object {
             CatalogObject::Setting(setting) if setting.name == bucket_setting(self.old.id.0) => {
-                Some(CatalogObject::Setting(Setting { name: bucket_setting(self.table.id.0), ..setting.clone() }))
+                Some(CatalogObject::Setting(ClusterSetting {
+                    name: bucket_setting(self.table.id.0),
+                    ..setting.clone()
+                }))
             }
-            CatalogObject::Comment(comment) => {
-                Some(CatalogObject::Comment(Comment { object: *self.oids.get(&comment.object)?, ..comment.clone() }))
-            }
+            CatalogObject::Comment(comment) => Some(CatalogObject::Comment(ObjectComment {
+                object: *self.oids.get(&comment.object)?,
+                ..comment.clone()
+            })),
             CatalogObject::Access(access) => {
                 let (object, owner) = (*self.oids.get(&access.object)?, self.role(access.owner).unwrap_or(caller));
                 let grantee =
                     |grant: &Grant| if grant.grantee == access.owner { Some(owner) } else { self.role(grant.grantee) };
                 let grants =
                     access.grants.iter().filter_map(|grant| Some(Grant { grantee: grantee(grant)?, ..*grant }));
-                Some(CatalogObject::Access(Access { object, owner, grants: grants.collect() }))
+                Some(CatalogObject::Access(ObjectAcl { object, owner, grants: grants.collect() }))
             }
             _ => None,
         }
@@ -314,7 +324,7 @@ impl<'a> Adoption<'a> {
         let aggregate = self.objects().find(|of| of.continuous().is_some_and(|of| of.materialization == self.old.id));
         let aggregate =
             aggregate.map(|of| format!("\"{name}\" is a hypertable with the stored rows of \"{}\"", of.name));
-        let was_view = self.objects().filter_map(Object::materialized).any(|view| view.table == self.old.id);
+        let was_view = self.objects().filter_map(SchemaObject::materialized).any(|view| view.table == self.old.id);
         let view = was_view.then(|| format!("\"{name}\" is a plain table with the rows of a materialized view"));
         [self.left_out(), needed, roles, aggregate, view].into_iter().flatten().collect()
     }
@@ -337,7 +347,7 @@ impl<'a> Adoption<'a> {
                 ConstraintKind::Foreign(_) => {}
             }
         }
-        let is_named = |object: &&Object| {
+        let is_named = |object: &&SchemaObject| {
             let name = match &object.kind {
                 ObjectKind::Routine(routine) => &routine.name,
                 ObjectKind::Sequence(_) if object.owning_table() != Some(self.old.id) => &object.name,
@@ -377,7 +387,7 @@ impl<'a> Adoption<'a> {
         }
         parts.extend(self.source.catalog.iter().filter_map(|object| match object {
             CatalogObject::Job(job) if job.table == id => Some(format!("job {} ({})", job.id, job.procedure)),
-            CatalogObject::Object(Object { kind: ObjectKind::Trigger(trigger), .. }) if trigger.table == id => {
+            CatalogObject::Object(SchemaObject { kind: ObjectKind::Trigger(trigger), .. }) if trigger.table == id => {
                 Some(format!("trigger \"{}\"", trigger.name))
             }
             CatalogObject::Object(view) if view.continuous().is_some_and(|aggregate| aggregate.source == id) => {
@@ -389,9 +399,9 @@ impl<'a> Adoption<'a> {
     }
 }
 
-fn namesake<'a>(view: &'a CatalogView, old: &Object) -> Option<&'a Object> {
+fn namesake<'a>(view: &'a CatalogView, old: &SchemaObject) -> Option<&'a SchemaObject> {
     let is_it =
-        |now: &&Object| now.namespace == old.namespace && now.name == old.name && now.kind != ObjectKind::Schema;
+        |now: &&SchemaObject| now.namespace == old.namespace && now.name == old.name && now.kind != ObjectKind::Schema;
     view.objects().map(AsRef::as_ref).find(is_it)
 }
 
@@ -403,7 +413,7 @@ fn mentions(text: &str, name: &str) -> bool {
 }
 
 /// Whether a type of this cluster takes all values of one among the `stored` objects of a backup.
-fn holds_values_of(now: &Object, old: &Object, view: &CatalogView, stored: &[&Object]) -> bool {
+fn holds_values_of(now: &SchemaObject, old: &SchemaObject, view: &CatalogView, stored: &[&SchemaObject]) -> bool {
     let is_alike = |(now, old): (&Column, &Column)| {
         let used_now = view.objects().find(|of| Some(of.oid) == now.user_type());
         // Fields are stored by position, so another name there would get the value of another field.
@@ -428,7 +438,7 @@ fn holds_values_of(now: &Object, old: &Object, view: &CatalogView, stored: &[&Ob
 }
 
 /// The definitions of a type of the backup and of the types that it uses, those first.
-fn definitions_of(object: &Object, stored: &[&Object]) -> Vec<String> {
+fn definitions_of(object: &SchemaObject, stored: &[&SchemaObject]) -> Vec<String> {
     let used = |column: &Column| stored.iter().find(|used| Some(used.oid) == column.user_type());
     let type_of = |column: &Column| match used(column) {
         Some(used) if column.domain_oid().is_none() && matches!(column.sql_type, SqlType::Array(_)) => {
@@ -461,7 +471,7 @@ fn definitions_of(object: &Object, stored: &[&Object]) -> Vec<String> {
     all.filter(|text| seen.insert(text.clone())).collect()
 }
 
-fn path_of(object: &Object) -> String {
+fn path_of(object: &SchemaObject) -> String {
     format!("{}.{}", quoted(&object.namespace), quoted(&object.name))
 }
 

@@ -7,31 +7,31 @@ use std::time::Duration;
 use meridian_cluster::CatalogView;
 use meridian_proto::Refusal;
 use meridian_proto::catalog::CatalogObject;
-use meridian_proto::command::{Command, Reply};
+use meridian_proto::command::{CommandReply, MetaCommand};
+use meridian_proto::pending_ddl::{PendingDdlStep, pending_ddl_of};
 use meridian_proto::release::ClusterVersion;
-use meridian_proto::time_mark::TimeMark;
-use meridian_proto::transfer::{Resumption, TransferStep};
-use meridian_proto::workspace::{WorkspaceStep, workspace_of};
+use meridian_proto::time_index::TimeIndexEntry;
+use meridian_proto::transfer::{ResumeKey, TransferStep};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use crate::choose::Source;
-use crate::runner::{Runner, deadline};
+use crate::choose::RestoreSource;
+use crate::runner::{BackupRunner, deadline};
 
 /// Longest wait for an equal restore to end. That of a canceled statement ends in the background.
 const ENDING_WAIT: Duration = Duration::from_secs(5);
 /// Pause between two looks for expired restores.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-impl Runner {
+impl BackupRunner {
     /// Identifies a restore into `target`, and gives it `oid_count` OIDs: those of its interrupted run, or new ones.
     pub(crate) async fn resumption(
         &self,
-        source: &Source,
-        mark: TimeMark,
+        source: &RestoreSource,
+        mark: TimeIndexEntry,
         target: &str,
         oid_count: u32,
-    ) -> Result<Resumption, Refusal> {
+    ) -> Result<ResumeKey, Refusal> {
         let (backup, finished) = (&source.backup, source.backup.descriptor.finished);
         let (cluster, number, state) = (backup.cluster, backup.number(), loaded_state(source, mark));
         let key = format!("{cluster} {number} {finished} {state} {oid_count} {target}");
@@ -43,10 +43,10 @@ impl Runner {
             return Ok(interrupted);
         }
         if oid_count == 0 {
-            return Ok(Resumption { key, first_oid: 0 });
+            return Ok(ResumeKey { key, first_oid: 0 });
         }
-        match self.cluster.meta.propose(Command::AllocateOids { count: oid_count }, deadline()).await? {
-            (Reply::Oid(first_oid), _) => Ok(Resumption { key, first_oid }),
+        match self.cluster.meta.propose(MetaCommand::AllocateOids { count: oid_count }, deadline()).await? {
+            (CommandReply::Oid(first_oid), _) => Ok(ResumeKey { key, first_oid }),
             _ => Err(Refusal::Protocol("the catalog gave no OIDs".to_owned())),
         }
     }
@@ -58,11 +58,11 @@ impl Runner {
 
     /// Frees the chunks of all interrupted restores, and returns how many restores there were.
     pub async fn discard_interrupted_restores(&self) -> Result<usize, Refusal> {
-        let workspaces = interrupted(&*self.cluster.confirmed_view(deadline()).await?);
-        for workspace in &workspaces {
-            self.discard(*workspace).await?;
+        let pending_ddls = interrupted(&*self.cluster.confirmed_view(deadline()).await?);
+        for pending_ddl in &pending_ddls {
+            self.discard(*pending_ddl).await?;
         }
-        Ok(workspaces.len())
+        Ok(pending_ddls.len())
     }
 
     /// Discards each interrupted restore that this node has seen for `restore.resume_within`, or that blocks a drain.
@@ -71,14 +71,14 @@ impl Runner {
         loop {
             tokio::time::sleep(LOOK_EVERY).await;
             let view = self.cluster.catalog.current();
-            let workspaces = interrupted(&view);
-            seen.retain(|workspace, _| workspaces.contains(workspace));
-            for workspace in workspaces {
-                let age = seen.entry(workspace).or_insert_with(Instant::now).elapsed();
-                if age >= self.locations.resume_within || blocks_drain(&view, workspace) {
-                    match self.discard(workspace).await {
-                        Ok(()) => info!(workspace, "discarded an interrupted restore"),
-                        Err(error) => warn!(workspace, %error, "could not discard an interrupted restore yet"),
+            let pending_ddls = interrupted(&view);
+            seen.retain(|pending_ddl, _| pending_ddls.contains(pending_ddl));
+            for pending_ddl in pending_ddls {
+                let age = seen.entry(pending_ddl).or_insert_with(Instant::now).elapsed();
+                if age >= self.locations.resume_within || blocks_drain(&view, pending_ddl) {
+                    match self.discard(pending_ddl).await {
+                        Ok(()) => info!(pending_ddl, "discarded an interrupted restore"),
+                        Err(error) => warn!(pending_ddl, %error, "could not discard an interrupted restore yet"),
                     }
                 }
             }
@@ -86,7 +86,7 @@ impl Runner {
     }
 
     async fn discard(&self, oid: u32) -> Result<(), Refusal> {
-        let command = Command::Workspace { oid, step: WorkspaceStep::Transfer(TransferStep::Discard) };
+        let command = MetaCommand::PendingDdl { oid, step: PendingDdlStep::Transfer(TransferStep::Discard) };
         match self.cluster.meta.propose(command, deadline()).await {
             // The restore was resumed or discarded meanwhile.
             Ok(_) | Err(Refusal::Aborted(_)) => Ok(()),
@@ -97,7 +97,7 @@ impl Runner {
 
 /// Tells apart the states that a restore loads before it replays steps. A later step with the same tables and chunks
 /// needs the same ones, so a restore of a running cluster resumes too.
-fn loaded_state(source: &Source, mark: TimeMark) -> String {
+fn loaded_state(source: &RestoreSource, mark: TimeIndexEntry) -> String {
     if source.steps.is_empty() {
         return mark.snapshot.to_string();
     }
@@ -112,19 +112,22 @@ fn loaded_state(source: &Source, mark: TimeMark) -> String {
     format!("steps-{:x}", hasher.finish())
 }
 
-fn find(view: &CatalogView, key: &str, is_interrupted: bool) -> Option<Resumption> {
-    let workspaces = view.workspaces().filter(|workspace| workspace.is_interrupted_restore() == is_interrupted);
-    let mut resumptions = workspaces.filter_map(|workspace| workspace.transfer.as_ref()?.resumption.as_ref());
+fn find(view: &CatalogView, key: &str, is_interrupted: bool) -> Option<ResumeKey> {
+    let pending_ddls = view.pending_ddls().filter(|pending_ddl| pending_ddl.is_interrupted_restore() == is_interrupted);
+    let mut resumptions = pending_ddls.filter_map(|pending_ddl| pending_ddl.transfer.as_ref()?.resumption.as_ref());
     resumptions.find(|resumption| resumption.key == key).cloned()
 }
 
 fn interrupted(view: &CatalogView) -> Vec<u32> {
-    view.workspaces().filter(|workspace| workspace.is_interrupted_restore()).map(|workspace| workspace.oid).collect()
+    view.pending_ddls()
+        .filter(|pending_ddl| pending_ddl.is_interrupted_restore())
+        .map(|pending_ddl| pending_ddl.oid)
+        .collect()
 }
 
 /// The chunks of a restore do not move (R37).
-fn blocks_drain(view: &CatalogView, workspace: u32) -> bool {
-    let draining = view.data_nodes().filter(|node| node.standing.is_draining);
+fn blocks_drain(view: &CatalogView, pending_ddl: u32) -> bool {
+    let draining = view.data_nodes().filter(|node| node.flags.is_draining);
     let mut tables = draining.flat_map(|node| view.chunks_on(node.id)).filter_map(|chunk| view.table(chunk.table));
-    tables.any(|table| workspace_of(&table.namespace) == Some(workspace))
+    tables.any(|table| pending_ddl_of(&table.namespace) == Some(pending_ddl))
 }

@@ -17,10 +17,10 @@ use meridian_store::ArchiveFiles;
 use tracing::debug;
 
 use crate::archive::may_pass;
-use crate::choose::Source;
-use crate::lease::{Lease, lost};
+use crate::choose::RestoreSource;
+use crate::lease::{TransferLease, lost};
 use crate::replay::{ReplayTarget, ReplayTargets, chunks_of, schemas_of};
-use crate::runner::Runner;
+use crate::runner::BackupRunner;
 use crate::sources::in_chain;
 
 const DESCRIPTORS_AT_ONCE: usize = 16;
@@ -47,7 +47,7 @@ struct ColumnHistory {
 
 impl RollForward {
     /// Reads all descriptors, so that a damaged one is found before any chunk is loaded.
-    pub async fn read(source: &Source, tables: &BTreeMap<TableId, Table>) -> Result<Self, Refusal> {
+    pub async fn read(source: &RestoreSource, tables: &BTreeMap<TableId, Table>) -> Result<Self, Refusal> {
         let files = source.store.archive(source.backup.cluster);
         let reads: Vec<_> = source.steps.iter().map(|name| files.descriptor(name).boxed()).collect();
         let mut descriptors = stream::iter(reads).buffered(DESCRIPTORS_AT_ONCE);
@@ -85,8 +85,8 @@ impl RollForward {
     /// `chunks` has the table and the new id of each of the source's chunks that is restored.
     pub async fn run(
         &self,
-        runner: &Runner,
-        lease: &Lease,
+        runner: &BackupRunner,
+        lease: &TransferLease,
         tables: &BTreeMap<TableId, Table>,
         chunks: &HashMap<u64, (TableId, ChunkId)>,
     ) -> Result<(), Refusal> {
@@ -114,10 +114,15 @@ impl RollForward {
         Ok(())
     }
 
-    async fn replay(&self, runner: &Runner, step: &StepDescriptor, targets: ReplayTargets) -> Result<(), Refusal> {
+    async fn replay(
+        &self,
+        runner: &BackupRunner,
+        step: &StepDescriptor,
+        targets: ReplayTargets,
+    ) -> Result<(), Refusal> {
         let mut attempts = 1;
         loop {
-            match runner.stage_step(&self.files, step, targets.clone()).await {
+            match runner.write_step_intents(&self.files, step, targets.clone()).await {
                 Err(Refusal::Memory(_)) if attempts < ATTEMPTS_WITHOUT_MEMORY_MAX => {}
                 Err(error) if may_pass(&error) && attempts < ATTEMPTS_MAX => debug!(%error, "a step is replayed again"),
                 staged => return staged?.commit_everywhere().await,
@@ -150,8 +155,8 @@ impl ColumnHistory {
 
 /// Returns the table with these columns.
 async fn store_columns(
-    runner: &Runner,
-    lease: &Lease,
+    runner: &BackupRunner,
+    lease: &TransferLease,
     id: TableId,
     columns: Vec<Column>,
 ) -> Result<Arc<Table>, Refusal> {

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use meridian_cluster::{CatalogView, Cluster, Transactions};
+use meridian_cluster::{CatalogView, Cluster, TransactionClient};
 use meridian_proto::catalog::{NodeRole, NodeState};
-use meridian_proto::command::Command;
+use meridian_proto::command::MetaCommand;
 use meridian_proto::job::Job;
 use meridian_proto::timeline::CatalogTimeline;
 use meridian_proto::{CatalogVersion, ClusterId, NodeId, Refusal, TimeUs};
-use meridian_store::Locations;
+use meridian_store::StoreLocations;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -20,11 +20,11 @@ const META_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Cheap to clone.
 #[derive(Clone)]
-pub struct Runner {
+pub struct BackupRunner {
     pub cluster: Cluster,
-    pub transactions: Transactions,
+    pub transactions: TransactionClient,
     pub node: NodeId,
-    pub locations: Locations,
+    pub locations: StoreLocations,
     pub(crate) archive_period: ArchivePeriod,
     /// The last step that this node has written. The lock orders the node's own writers of steps.
     pub(crate) last_step: Arc<Mutex<Option<ArchivedStep>>>,
@@ -33,13 +33,13 @@ pub struct Runner {
 /// Reads the time between two steps from the backup policy; `None` without an archive. It takes a parser of intervals.
 pub type ArchivePeriod = fn(&Job) -> Option<Duration>;
 
-impl Runner {
+impl BackupRunner {
     #[must_use]
     pub fn new(
         cluster: Cluster,
-        transactions: Transactions,
+        transactions: TransactionClient,
         node: NodeId,
-        locations: Locations,
+        locations: StoreLocations,
         archive_period: ArchivePeriod,
     ) -> Self {
         Self { cluster, transactions, node, locations, archive_period, last_step: Arc::default() }
@@ -52,8 +52,8 @@ impl Runner {
     }
 
     /// Applies commands as one, and returns a view that shows them.
-    pub(crate) async fn change_catalog(&self, commands: Vec<Command>) -> Result<Arc<CatalogView>, Refusal> {
-        let (_, version) = self.cluster.meta.propose(Command::Batch(commands), deadline()).await?;
+    pub(crate) async fn change_catalog(&self, commands: Vec<MetaCommand>) -> Result<Arc<CatalogView>, Refusal> {
+        let (_, version) = self.cluster.meta.propose(MetaCommand::Batch(commands), deadline()).await?;
         self.cluster.catalog.wait_for(version, deadline()).await
     }
 
@@ -77,7 +77,7 @@ pub(crate) fn now() -> TimeUs {
 
 /// A time as users can type it again.
 #[must_use]
-pub fn tell_time(time: TimeUs) -> String {
+pub fn format_time(time: TimeUs) -> String {
     let known = chrono::DateTime::from_timestamp_micros(time.0);
     known.map_or_else(|| "that time".to_owned(), |time| time.format("%Y-%m-%d %H:%M:%S%.6f+00").to_string())
 }
@@ -86,15 +86,15 @@ pub(crate) fn with_hint(sqlstate: &str, message: String, hint: String) -> Refusa
     Refusal::Catalog { sqlstate: sqlstate.to_owned(), message, hint: Some(hint) }
 }
 
-pub(crate) fn set(name: &str, value: impl ToString) -> Command {
-    Command::SetSetting { name: name.to_owned(), value: Some(value.to_string()) }
+pub(crate) fn set(name: &str, value: impl ToString) -> MetaCommand {
+    MetaCommand::SetSetting { name: name.to_owned(), value: Some(value.to_string()) }
 }
 
-pub(crate) fn unset(name: &str) -> Command {
-    Command::SetSetting { name: name.to_owned(), value: None }
+pub(crate) fn unset(name: &str) -> MetaCommand {
+    MetaCommand::SetSetting { name: name.to_owned(), value: None }
 }
 
 /// Fails its batch if the setting is no longer as in the view.
-pub(crate) fn if_same(view: &CatalogView, name: &str) -> Command {
-    Command::ExpectSetting { name: name.to_owned(), value: view.setting(name).map(str::to_owned) }
+pub(crate) fn if_same(view: &CatalogView, name: &str) -> MetaCommand {
+    MetaCommand::ExpectSetting { name: name.to_owned(), value: view.setting(name).map(str::to_owned) }
 }

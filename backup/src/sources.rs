@@ -10,8 +10,8 @@ use meridian_proto::{ClusterId, Refusal, TimeUs};
 
 use crate::archive::head_of;
 use crate::chains::{StepChain, StepTree, broken_chain};
-use crate::choose::{Listed, Point, Source};
-use crate::runner::{Runner, deadline, tell_time};
+use crate::choose::{AvailableBackups, RecoveryTarget, RestoreSource};
+use crate::runner::{BackupRunner, deadline, format_time};
 use crate::step::ArchivedStep;
 
 /// Longest time without a step of which a restore does not warn. An idle cluster writes one a minute.
@@ -20,9 +20,9 @@ const GAP_US_MAX: i64 = 120_000_000;
 /// Without a time, the newest state comes first, and the last step before each DROP takes its place among the backups.
 /// With a time, the backup after it comes first, since only that is exact.
 pub(crate) struct RestoreSources<'a> {
-    runner: &'a Runner,
-    point: &'a Point,
-    pub listed: Listed,
+    runner: &'a BackupRunner,
+    point: &'a RecoveryTarget,
+    pub listed: AvailableBackups,
     backups: VecDeque<usize>,
     /// `None` without an archive.
     tree: Option<StepTree>,
@@ -31,11 +31,11 @@ pub(crate) struct RestoreSources<'a> {
     last_step: Option<ArchivedStep>,
 }
 
-impl Runner {
+impl BackupRunner {
     /// `own` is preferred over other clusters. There is at least one source.
     pub(crate) async fn sources<'a>(
         &'a self,
-        point: &'a Point,
+        point: &'a RecoveryTarget,
         own: Option<ClusterId>,
     ) -> Result<RestoreSources<'a>, Refusal> {
         let (listed, backups) = self.candidates(point, own).await?;
@@ -54,7 +54,7 @@ impl Runner {
         Ok(RestoreSources { runner: self, point, listed, backups: backups.into(), tree, chain, last_step: None })
     }
 
-    async fn step_tree(&self, listed: &Listed, own: Option<ClusterId>) -> Result<Option<StepTree>, Refusal> {
+    async fn step_tree(&self, listed: &AvailableBackups, own: Option<ClusterId>) -> Result<Option<StepTree>, Refusal> {
         let Some((url, newest)) = listed.backups.iter().rfind(|(_, backup)| backup.step().is_some()) else {
             return Ok(None);
         };
@@ -71,7 +71,7 @@ impl Runner {
 }
 
 impl RestoreSources<'_> {
-    pub async fn next(&mut self) -> Result<Option<Source>, Refusal> {
+    pub async fn next(&mut self) -> Result<Option<RestoreSource>, Refusal> {
         let backup_time = self.backups.front().map(|position| self.listed.backups[*position].1.cut().time);
         let is_first = |chain: &mut Result<StepChain, Refusal>| match (backup_time, chain) {
             (None, _) => true,
@@ -83,9 +83,9 @@ impl RestoreSources<'_> {
             let source = self.open_chain(chain?).await?;
             let asked = self.point.as_of.filter(|asked| asked.0 - source.cut.time.0 > GAP_US_MAX);
             let gap_warning = asked.map(|asked| {
-                format!("the archive has no step between {} and {}", tell_time(source.cut.time), tell_time(asked))
+                format!("the archive has no step between {} and {}", format_time(source.cut.time), format_time(asked))
             });
-            return Ok(Some(Source { gap_warning, ..source }));
+            return Ok(Some(RestoreSource { gap_warning, ..source }));
         }
         let Some(position) = self.backups.pop_front() else { return Ok(None) };
         let source = self.runner.open_source(&self.listed, position).await?;
@@ -107,8 +107,8 @@ impl RestoreSources<'_> {
         if refusal.sqlstate() == SNAPSHOT_TOO_OLD && self.chain.is_some() { Ok(()) } else { Err(refusal) }
     }
 
-    /// The source lacks its chunk backups until [`Source::read_images`].
-    async fn open_chain(&mut self, StepChain { backup: position, steps }: StepChain) -> Result<Source, Refusal> {
+    /// The source lacks its chunk backups until [`RestoreSource::read_chunk_backups`].
+    async fn open_chain(&mut self, StepChain { backup: position, steps }: StepChain) -> Result<RestoreSource, Refusal> {
         let Some(name) = steps.last().copied() else { return self.runner.open_source(&self.listed, position).await };
         let (url, backup) = self.listed.backups[position].clone();
         let store = self.runner.locations.open(url).await?;
@@ -124,7 +124,18 @@ impl RestoreSources<'_> {
         let (catalog, cut) = (step.catalog.objects().cloned().collect(), step.cut());
         self.last_step = Some(step);
         let contents = BackupContents::default();
-        Ok(Source { url, store, backup, earlier: None, fork_notice, catalog, contents, steps, cut, gap_warning: None })
+        Ok(RestoreSource {
+            url,
+            store,
+            backup,
+            earlier: None,
+            fork_notice,
+            catalog,
+            contents,
+            steps,
+            cut,
+            gap_warning: None,
+        })
     }
 
     /// `removal` is 0 if no name was lost within the chain. Names may also have gone between two chains.
@@ -137,9 +148,9 @@ impl RestoreSources<'_> {
     }
 }
 
-impl Source {
+impl RestoreSource {
     /// Gives the chunks at the last step their chunk backups. A chunk that is newer than the backup gets an empty one.
-    pub async fn read_images(&mut self) -> Result<(), Refusal> {
+    pub async fn read_chunk_backups(&mut self) -> Result<(), Refusal> {
         if self.steps.is_empty() {
             return Ok(());
         }
@@ -163,6 +174,6 @@ pub(crate) fn in_chain(refusal: Refusal, last_good: TimeUs) -> Refusal {
     }
 }
 
-fn end_of(chain: &StepChain, listed: &Listed) -> TimeUs {
+fn end_of(chain: &StepChain, listed: &AvailableBackups) -> TimeUs {
     chain.steps.last().map_or(listed.backups[chain.backup].1.cut().time, |last| last.time)
 }

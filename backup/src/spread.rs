@@ -18,7 +18,7 @@ use meridian_proto::wire::images_client::ImagesClient;
 use meridian_proto::{ChunkId, NodeId, Refusal, wire};
 use tokio::time::{Instant, MissedTickBehavior};
 
-use crate::lease::Lease;
+use crate::lease::TransferLease;
 
 /// Chunks in one request: with ten segments each, 10,000 earlier chunk backups are 8 MB.
 const REQUEST_CHUNKS_MAX: usize = 10_000;
@@ -31,15 +31,15 @@ const FIRST_REPORT: Duration = Duration::from_millis(150);
 /// Longest time for which a backup keeps dropped chunks, whose space an operator may be waiting for.
 const KEEP_DROPPED_MAX: Duration = Duration::from_secs(600);
 
-pub(crate) enum Request {
+pub(crate) enum ChunkWorkRequest {
     Capture(wire::CaptureRequest),
     Load(wire::LoadRequest),
 }
 
 /// The work on a set of chunks.
 #[async_trait]
-pub(crate) trait Work: Send {
-    fn request(&self, view: &CatalogView, chunks: &[Arc<Chunk>]) -> Request;
+pub(crate) trait ChunkWork: Send {
+    fn request(&self, view: &CatalogView, chunks: &[Arc<Chunk>]) -> ChunkWorkRequest;
 
     fn note_image(&mut self, image: wire::ChunkImage);
 
@@ -59,9 +59,9 @@ pub(crate) trait Work: Send {
     }
 }
 
-pub(crate) struct Spread<'a> {
+pub(crate) struct ChunkDispatcher<'a> {
     cluster: &'a Cluster,
-    lease: &'a Lease,
+    lease: &'a TransferLease,
     left: BTreeSet<ChunkId>,
     progress: TransferProgress,
     reported: TransferProgress,
@@ -79,12 +79,12 @@ pub(crate) struct Spread<'a> {
     store_failure: Option<(Instant, usize)>,
 }
 
-impl<'a> Spread<'a> {
-    pub fn of_captures(cluster: &'a Cluster, lease: &'a Lease, chunks: BTreeSet<ChunkId>) -> Self {
+impl<'a> ChunkDispatcher<'a> {
+    pub fn of_captures(cluster: &'a Cluster, lease: &'a TransferLease, chunks: BTreeSet<ChunkId>) -> Self {
         Self { keeps_until: Some(Instant::now() + KEEP_DROPPED_MAX), ..Self::of_loads(cluster, lease, chunks, 0) }
     }
 
-    pub fn of_loads(cluster: &'a Cluster, lease: &'a Lease, left: BTreeSet<ChunkId>, bytes: u64) -> Self {
+    pub fn of_loads(cluster: &'a Cluster, lease: &'a TransferLease, left: BTreeSet<ChunkId>, bytes: u64) -> Self {
         let progress = TransferProgress { chunks: left.len() as u64, bytes, ..TransferProgress::default() };
         let reported = TransferProgress::default();
         Self {
@@ -104,7 +104,7 @@ impl<'a> Spread<'a> {
 
     /// # Errors
     /// `Conflict` if a chunk has changed in a way that needs a new cut. The other chunks are finished first.
-    pub async fn run(mut self, work: &mut impl Work) -> Result<(), Refusal> {
+    pub async fn run(mut self, work: &mut impl ChunkWork) -> Result<(), Refusal> {
         let mut failing_since = None;
         while !self.left.is_empty() {
             let before = self.left.len();
@@ -122,7 +122,7 @@ impl<'a> Spread<'a> {
         self.outdated.map_or(Ok(()), Err)
     }
 
-    async fn round(&mut self, work: &mut impl Work) -> Result<(), Refusal> {
+    async fn round(&mut self, work: &mut impl ChunkWork) -> Result<(), Refusal> {
         let view = self.cluster.catalog.current();
         let mut calls = Vec::new();
         for (node, chunks) in self.by_primary(&view) {
@@ -162,7 +162,12 @@ impl<'a> Spread<'a> {
         nodes
     }
 
-    async fn note(&mut self, node: NodeId, report: wire::ImageReport, work: &mut impl Work) -> Result<(), Refusal> {
+    async fn note(
+        &mut self,
+        node: NodeId,
+        report: wire::ImageReport,
+        work: &mut impl ChunkWork,
+    ) -> Result<(), Refusal> {
         let chunk = ChunkId(report.chunk);
         match report.news.ok_or_else(|| Refusal::Protocol("a data node sent an empty progress report".to_owned()))? {
             News::BytesDue(bytes) => self.progress.bytes += bytes,
@@ -248,14 +253,18 @@ fn at_rows(mut refusal: Refusal, rows: Option<String>) -> Refusal {
 }
 
 /// The reports of one node. They end with an error when the node fails, since a hung one closes no connection.
-fn call(cluster: &Cluster, node: NodeId, request: Request) -> BoxStream<'static, Result<wire::ImageReport, Refusal>> {
+fn call(
+    cluster: &Cluster,
+    node: NodeId,
+    request: ChunkWorkRequest,
+) -> BoxStream<'static, Result<wire::ImageReport, Refusal>> {
     let (channel, mut views) =
         (cluster.address_of(node).map(|of| cluster.channels.node_channel(node, &of)), cluster.catalog.subscribe());
     let reports = stream::once(async move {
         let mut client = ImagesClient::new(channel?).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let answer = match request {
-            Request::Capture(request) => client.capture(request).await,
-            Request::Load(request) => client.load(request).await,
+            ChunkWorkRequest::Capture(request) => client.capture(request).await,
+            ChunkWorkRequest::Load(request) => client.load(request).await,
         };
         Ok::<_, Refusal>(
             answer.map_err(Refusal::from_status)?.into_inner().map(|report| report.map_err(Refusal::from_status)),

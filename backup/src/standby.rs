@@ -9,14 +9,14 @@ use meridian_proto::archive::{
     ReplayPhase, STANDBY_END, STANDBY_ERROR, STANDBY_PAUSE, STANDBY_POSITION, STANDBY_PROMOTION, STANDBY_SOURCE,
     StandbyPosition, StandbySource, StepName,
 };
-use meridian_proto::command::Command;
+use meridian_proto::command::MetaCommand;
 use meridian_proto::sqlstate::{DATA_CORRUPTED, OBJECT_NOT_IN_PREREQUISITE_STATE, UNDEFINED_FILE};
-use meridian_store::{ArchiveFiles, Url};
+use meridian_store::{ArchiveFiles, UrlSetting};
 use tokio::time::{Instant, timeout};
 use tracing::{debug, info, warn};
 
 use crate::archive::may_pass;
-use crate::runner::{Runner, deadline, if_same, set, tell_time, unset};
+use crate::runner::{BackupRunner, deadline, format_time, if_same, set, unset};
 use crate::standby_step::StandbyStep;
 use crate::step::ArchivedStep;
 
@@ -27,8 +27,8 @@ const GAP_CHECK_PAUSE: Duration = Duration::from_secs(5);
 /// Time for which a store must fail before a promotion gives up on it. Each request has had its own repetitions.
 const STORE_PATIENCE: Duration = Duration::from_secs(10);
 
-struct Follower<'a> {
-    runner: &'a Runner,
+struct ArchiveFollower<'a> {
+    runner: &'a BackupRunner,
     files: Option<ArchiveFiles>,
     /// The step of the position, or the one before it.
     last_read: Option<ArchivedStep>,
@@ -37,10 +37,10 @@ struct Follower<'a> {
     failing_since: Option<Instant>,
 }
 
-impl Runner {
+impl BackupRunner {
     pub async fn follow_for_ever(&self) {
         let mut views = self.cluster.catalog.subscribe();
-        let mut follower = Follower {
+        let mut follower = ArchiveFollower {
             runner: self,
             files: None,
             last_read: None,
@@ -78,19 +78,19 @@ impl Runner {
         view.ok_or_else(|| Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, "recovery is not in progress"))
     }
 
-    async fn change_standby(&self, view: &CatalogView, command: Command) -> Result<(), Refusal> {
+    async fn change_standby(&self, view: &CatalogView, command: MetaCommand) -> Result<(), Refusal> {
         self.change_catalog(vec![if_same(view, STANDBY_SOURCE), command]).await.map(drop)
     }
 }
 
-impl Follower<'_> {
+impl ArchiveFollower<'_> {
     /// Returns whether anything was done.
     async fn advance(&mut self) -> Result<bool, Refusal> {
         let view = self.runner.cluster.confirmed_view(deadline()).await?;
         let Some(position) = view.setting(STANDBY_POSITION).and_then(StandbyPosition::parse) else { return Ok(true) };
         // R18: all participants must have logged the last step's commit before the next one drops a column.
-        if let Some(workspace) = view.workspaces().find(|workspace| workspace.stages.is_some()) {
-            return self.runner.transactions.end_workspace(workspace.oid).await.map(|()| true);
+        if let Some(pending_ddl) = view.pending_ddls().find(|pending_ddl| pending_ddl.intents.is_some()) {
+            return self.runner.transactions.end_pending_ddl(pending_ddl.oid).await.map(|()| true);
         }
         let (is_between_steps, is_promoting) =
             (position.phase == ReplayPhase::Done, view.setting(STANDBY_PROMOTION).is_some());
@@ -147,8 +147,11 @@ impl Follower<'_> {
         }
         let source = view.setting(STANDBY_SOURCE).and_then(StandbySource::parse);
         let source = source.ok_or_else(|| Refusal::Protocol("the standby has no source".to_owned()))?;
-        let store =
-            self.runner.locations.open(if source.is_at_restore_url { Url::Restore } else { Url::Backup }).await?;
+        let store = self
+            .runner
+            .locations
+            .open(if source.is_at_restore_url { UrlSetting::Restore } else { UrlSetting::Backup })
+            .await?;
         Ok(self.files.insert(store.archive(source.cluster)).clone())
     }
 
@@ -196,7 +199,7 @@ impl Follower<'_> {
             (known, error) if known == error.as_deref() => return Ok(()),
             _ => {}
         }
-        self.runner.change_standby(view, Command::SetSetting { name: STANDBY_ERROR.to_owned(), value: error }).await
+        self.runner.change_standby(view, MetaCommand::SetSetting { name: STANDBY_ERROR.to_owned(), value: error }).await
     }
 
     /// The error stays, since it tells why the replay has ended early.
@@ -204,14 +207,14 @@ impl Follower<'_> {
         let mut commands = vec![if_same(view, STANDBY_POSITION), set(STANDBY_END, last.time.0)];
         commands.extend([STANDBY_POSITION, STANDBY_SOURCE, STANDBY_PAUSE, STANDBY_PROMOTION].map(unset));
         self.runner.change_catalog(commands).await?;
-        info!(as_of = tell_time(last.time), "promoted the standby");
+        info!(as_of = format_time(last.time), "promoted the standby");
         (self.files, self.last_read) = (None, None);
         Ok(())
     }
 }
 
 fn describe(error: &Refusal, position: StandbyPosition) -> String {
-    let time = tell_time(position.step.time);
+    let time = format_time(position.step.time);
     if position.phase == ReplayPhase::Rows {
         format!("{error}; the standby has the tables of {time}, but not the rows that were changed in that last step")
     } else if is_damage(error) {

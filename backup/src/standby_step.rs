@@ -5,20 +5,20 @@ use std::sync::Arc;
 
 use meridian_cluster::CatalogView;
 use meridian_proto::archive::{ReplayPhase, STANDBY_POSITION, StandbyPosition};
-use meridian_proto::catalog::{CatalogObject, CatalogObjectKey, Cell, Chunk, Table};
-use meridian_proto::command::Command;
+use meridian_proto::catalog::{CatalogObject, CatalogObjectKey, Chunk, ChunkCell, Table};
+use meridian_proto::command::MetaCommand;
 use meridian_proto::role::BOOTSTRAP;
-use meridian_proto::transfer::{CatalogReplay, Floors};
+use meridian_proto::transfer::{CatalogReplay, CounterFloors};
 use meridian_proto::{ChunkId, Refusal};
-use meridian_store::{ArchiveFiles, Depth};
+use meridian_store::{ArchiveFiles, VerifyDepth};
 
 use crate::replay::{ReplayTarget, ReplayTargets, chunks_of};
 use crate::restore::floors;
-use crate::runner::{Runner, if_same, set};
+use crate::runner::{BackupRunner, if_same, set};
 use crate::step::{ArchivedStep, CatalogChanges};
 
 pub(crate) struct StandbyStep<'a> {
-    pub runner: &'a Runner,
+    pub runner: &'a BackupRunner,
     pub files: &'a ArchiveFiles,
     pub step: &'a ArchivedStep,
     /// The view with the position that is to be left.
@@ -31,7 +31,7 @@ impl StandbyStep<'_> {
         let CatalogChanges { mut changed, removed } = self.step.catalog.changes_since(&earlier.catalog);
         changed.iter_mut().for_each(|object| self.keep_password(object, earlier));
         // Rows commit above the source's cut, so each refresh of an aggregate finds them as the source's would.
-        let floors = Floors { timestamp: self.step.cut().snapshot, ..floors(changed.iter()) };
+        let floors = CounterFloors { timestamp: self.step.cut().snapshot, ..floors(changed.iter()) };
         let removed: Vec<_> = removed.into_iter().filter_map(|key| self.own_key(key, earlier)).collect();
         if self.step.descriptor.objects.is_empty() {
             return self.advance(CatalogReplay { floors, removed, changed }, ReplayPhase::Done).await;
@@ -41,13 +41,13 @@ impl StandbyStep<'_> {
         if has_ddl {
             // Statements would wait for ever behind a damaged object.
             for object in self.step.descriptor.objects.iter().filter_map(|object| object.object.as_ref()) {
-                self.files.check(object, Depth::Full).await?;
+                self.files.check(object, VerifyDepth::Full).await?;
             }
             changed.iter_mut().for_each(|object| self.allow_nulls(object));
             return self.advance(CatalogReplay { floors, removed, changed }, ReplayPhase::Rows).await;
         }
         let chunks = changed.extract_if(.., |object| matches!(object, CatalogObject::Chunk(_))).collect();
-        let allocation = Command::Replay(CatalogReplay { floors, removed: Vec::new(), changed: chunks });
+        let allocation = MetaCommand::Replay(CatalogReplay { floors, removed: Vec::new(), changed: chunks });
         let allocated = self.runner.change_catalog(vec![if_same(&self.view, STANDBY_POSITION), allocation]).await?;
         if allocated.setting(STANDBY_POSITION) != self.view.setting(STANDBY_POSITION) {
             return Ok(());
@@ -71,14 +71,14 @@ impl StandbyStep<'_> {
     }
 
     async fn commit_rows(&self, replay: CatalogReplay, phase: ReplayPhase) -> Result<(), Refusal> {
-        let transaction = self.runner.stage_step(self.files, &self.step.descriptor, self.targets()?).await?;
-        let workspace = self.runner.transactions.open_workspace(self.runner.node).await?;
-        transaction.commit_with(workspace, self.commands(replay, phase)).await
+        let transaction = self.runner.write_step_intents(self.files, &self.step.descriptor, self.targets()?).await?;
+        let pending_ddl = self.runner.transactions.open_pending_ddl(self.runner.node).await?;
+        transaction.commit_with(pending_ddl, self.commands(replay, phase)).await
     }
 
-    fn commands(&self, replay: CatalogReplay, phase: ReplayPhase) -> Vec<Command> {
+    fn commands(&self, replay: CatalogReplay, phase: ReplayPhase) -> Vec<MetaCommand> {
         let position = StandbyPosition { step: self.step.name, phase };
-        vec![if_same(&self.view, STANDBY_POSITION), Command::Replay(replay), set(STANDBY_POSITION, position)]
+        vec![if_same(&self.view, STANDBY_POSITION), MetaCommand::Replay(replay), set(STANDBY_POSITION, position)]
     }
 
     fn targets(&self) -> Result<ReplayTargets, Refusal> {
@@ -97,7 +97,7 @@ impl StandbyStep<'_> {
     }
 
     fn own_chunk(&self, chunk: &Chunk) -> Option<&Arc<Chunk>> {
-        self.view.chunk_at(Cell { table: chunk.table, slot: chunk.slot, start: chunk.range.start })
+        self.view.chunk_at(ChunkCell { table: chunk.table, slot: chunk.slot, start: chunk.range.start })
     }
 
     /// The standby's superuser may have a password of its own. Only a new one of the source replaces it.

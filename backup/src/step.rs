@@ -9,7 +9,7 @@ use meridian_proto::archive::StepName;
 use meridian_proto::catalog::{CatalogObject, CatalogObjectKey, Chunk, Table};
 use meridian_proto::job::JobHistory;
 use meridian_proto::role::Role;
-use meridian_proto::time_mark::TimeMark;
+use meridian_proto::time_index::TimeIndexEntry;
 use meridian_proto::wire::{CatalogCheckpoint, StepDescriptor};
 use meridian_proto::{ChunkId, Epoch, NodeId, Refusal, RoleId};
 use meridian_store::ArchiveFiles;
@@ -64,7 +64,7 @@ impl ArchivedStep {
         Ok(Self { name, descriptor, catalog: Arc::new(catalog), checkpoint })
     }
 
-    pub fn cut(&self) -> TimeMark {
+    pub fn cut(&self) -> TimeIndexEntry {
         self.descriptor.cut.unwrap_or_default().into()
     }
 }
@@ -176,7 +176,7 @@ pub(crate) fn unplaced(chunk: &Chunk) -> Chunk {
         epoch: Epoch(0),
         primary: NodeId(0),
         in_sync: Vec::new(),
-        followers: Vec::new(),
+        lagging: Vec::new(),
         suspects: Vec::new(),
         wanted: Vec::new(),
         operation: None,

@@ -13,16 +13,16 @@ use meridian_proto::sqlstate::{DUPLICATE_OBJECT, INVALID_PARAMETER_VALUE, IO_ERR
 use meridian_proto::transfer::{LAST_BACKUP, TransferKind, TransferStep};
 use meridian_proto::wire::{BackupDescriptor, ChunkImage};
 use meridian_proto::{ChunkId, Refusal, Ts, WIRE_VERSION, wire};
-use meridian_store::{Backup, Retention, objects_of};
+use meridian_store::{Backup, BackupRetention, objects_of};
 use prost::Message;
 use tracing::{info, warn};
 
 use crate::archive::StepReason;
 use crate::checkpoint::UPLOAD_RATIO;
-use crate::cut::Cut;
+use crate::cut::BackupCut;
 use crate::remove::uncollected;
-use crate::runner::{Runner, now, with_hint};
-use crate::spread::{Request, Spread, Work};
+use crate::runner::{BackupRunner, now, with_hint};
+use crate::spread::{ChunkDispatcher, ChunkWork, ChunkWorkRequest};
 use crate::writer::StoreWriter;
 
 /// Cuts after which a backup gives up. Only DDL and purges during a round overtake a cut.
@@ -30,7 +30,7 @@ const CUTS_MAX: usize = 20;
 /// Longest delay of a failed backup's error for its last checkpoint.
 const LAST_CHECKPOINT_WAIT: Duration = Duration::from_secs(5);
 /// Age up to which the time index is repeated: `data.history`'s default. That is 6,000 entries or 130 KB when busy.
-const REPEATED_MARKS_US: i64 = 600_000_000;
+const REPEATED_TIME_INDEX_US: i64 = 600_000_000;
 /// PostgreSQL's limit for the name of a restore point.
 const NAME_BYTES_MAX: usize = 63;
 
@@ -40,30 +40,30 @@ pub struct BackupOptions {
     /// Whether the backup shares no object with earlier ones.
     pub is_full: bool,
     /// The rule by which earlier backups are dropped afterwards.
-    pub retention: Option<Retention>,
+    pub retention: Option<BackupRetention>,
 }
 
 #[derive(Clone, Debug)]
-pub struct Taken {
+pub struct BackupOutcome {
     pub backup: Backup,
     /// Flaws of the store, of earlier backups, and of the cleaning up.
     pub warnings: Vec<String>,
 }
 
 /// A backup while it is taken.
-struct Taking<'a> {
+struct RunningBackup<'a> {
     writer: StoreWriter<'a>,
     /// The newest backup of each chunk, at first those of the backup before.
-    images: BTreeMap<ChunkId, ChunkImage>,
+    chunk_backups: BTreeMap<ChunkId, ChunkImage>,
     /// The archived step that ends at the latest cut.
     step: Option<StepName>,
     warnings: Vec<String>,
 }
 
-struct Captures<'a> {
-    cut: &'a Cut,
+struct ChunkCaptures<'a> {
+    cut: &'a BackupCut,
     writer: &'a StoreWriter<'a>,
-    images: &'a mut BTreeMap<ChunkId, ChunkImage>,
+    chunk_backups: &'a mut BTreeMap<ChunkId, ChunkImage>,
     is_full: bool,
     /// Bytes of the chunks that were uploaded since the last checkpoint.
     unsaved_bytes: u64,
@@ -71,21 +71,22 @@ struct Captures<'a> {
     checkpoint_bytes: u64,
 }
 
-impl Runner {
+impl BackupRunner {
     /// Waits for a backup that is running, and then takes one.
-    pub async fn backup(&self, options: &BackupOptions) -> Result<Taken, Refusal> {
+    pub async fn backup(&self, options: &BackupOptions) -> Result<BackupOutcome, Refusal> {
         options.name.as_deref().map(check_name).transpose()?;
         let writer = self.store_writer(TransferKind::Backup, options.name.as_deref().unwrap_or_default()).await?;
-        let mut taking = Taking { warnings: writer.warnings(), writer, images: BTreeMap::new(), step: None };
+        let mut taking =
+            RunningBackup { warnings: writer.warnings(), writer, chunk_backups: BTreeMap::new(), step: None };
         let taken = taking.run(options).await;
         taking.writer.lease.end().await;
         // No client reads the warnings of the policy's backups.
         taking.warnings.iter().for_each(|warning| warn!("{warning}"));
-        taken.map(|backup| Taken { backup, warnings: taking.warnings })
+        taken.map(|backup| BackupOutcome { backup, warnings: taking.warnings })
     }
 }
 
-impl Taking<'_> {
+impl RunningBackup<'_> {
     async fn run(&mut self, options: &BackupOptions) -> Result<Backup, Refusal> {
         let mut earlier = self.writer.listing.backups.clone();
         if let Some(name) = options.name.as_ref().filter(|name| earlier.iter().any(|backup| backup.is_called(name))) {
@@ -100,7 +101,7 @@ impl Taking<'_> {
             info!(chunks = resumed.len(), "the backup resumes an interrupted one");
             self.share(resumed).await?;
         }
-        let cut = self.capture(marks_from(&earlier), options.is_full).await?;
+        let cut = self.capture(time_index_start(&earlier), options.is_full).await?;
         let mut backup = self.describe(&cut, options.name.clone().unwrap_or_default()).await?;
         backup.descriptor.timeline = Some((&self.writer.confirm().await?).into());
         self.publish(&backup).await?;
@@ -136,25 +137,25 @@ impl Taking<'_> {
     /// Returns the flaw of a chunk backup that cannot be shared.
     async fn share(&mut self, mut images: Vec<ChunkImage>) -> Result<Option<String>, Refusal> {
         let flaw = self.writer.keep_shareable(&mut images).await?;
-        self.images.extend(images.into_iter().map(|image| (ChunkId(image.chunk), image)));
+        self.chunk_backups.extend(images.into_iter().map(|image| (ChunkId(image.chunk), image)));
         Ok(flaw)
     }
 
-    async fn capture(&mut self, marks_from: Ts, is_full: bool) -> Result<Cut, Refusal> {
+    async fn capture(&mut self, marks_from: Ts, is_full: bool) -> Result<BackupCut, Refusal> {
         let mut cuts = 0;
         loop {
             self.writer.lease.step(TransferStep::KeepDropped(true)).await?;
             let cut = self.cut(marks_from).await?;
-            let spread = Spread::of_captures(
+            let spread = ChunkDispatcher::of_captures(
                 &self.writer.runner.cluster,
                 &self.writer.lease,
                 cut.chunks().map(|of| of.id).collect(),
             );
             cuts += 1;
-            let mut captures = Captures {
+            let mut captures = ChunkCaptures {
                 cut: &cut,
                 writer: &self.writer,
-                images: &mut self.images,
+                chunk_backups: &mut self.chunk_backups,
                 is_full,
                 unsaved_bytes: 0,
                 checkpoint_bytes: 0,
@@ -172,7 +173,7 @@ impl Taking<'_> {
     }
 
     /// With an archive, the cut ends a step, from which a restore goes on (R54).
-    async fn cut(&mut self, marks_from: Ts) -> Result<Cut, Refusal> {
+    async fn cut(&mut self, marks_from: Ts) -> Result<BackupCut, Refusal> {
         let (runner, view) = (self.writer.runner, self.writer.runner.cluster.catalog.current());
         self.step = None;
         if !runner.has_archive(&view) {
@@ -185,10 +186,10 @@ impl Taking<'_> {
     }
 
     /// Writes the contents, and checks that the store shows every object that they name.
-    async fn describe(&mut self, cut: &Cut, name: String) -> Result<Backup, Refusal> {
+    async fn describe(&mut self, cut: &BackupCut, name: String) -> Result<Backup, Refusal> {
         let number = self.writer.lease.number;
         let lacks = |chunk: &Chunk| Refusal::Protocol(format!("chunk {} has no chunk backup", chunk.id));
-        let images = cut.chunks().map(|chunk| self.images.remove(&chunk.id).ok_or_else(|| lacks(chunk)));
+        let images = cut.chunks().map(|chunk| self.chunk_backups.remove(&chunk.id).ok_or_else(|| lacks(chunk)));
         let contents = cut.contents(images.collect::<Result<_, _>>()?)?;
         let stored = self.writer.store.write(self.writer.cluster, number, contents.encode_to_vec().into()).await?;
         self.writer.store.read(self.writer.cluster, &stored).await?;
@@ -202,7 +203,7 @@ impl Taking<'_> {
         let descriptor = BackupDescriptor {
             number,
             name,
-            cut: Some(cut.mark.into()),
+            cut: Some(cut.time_entry.into()),
             finished: now().0,
             chunks: contents.images.len() as u64,
             bytes: objects().map(|object| object.bytes).sum(),
@@ -231,7 +232,7 @@ impl Taking<'_> {
         published
     }
 
-    async fn clean_up(&mut self, retention: Option<Retention>, taken: &Backup) -> Result<(), Refusal> {
+    async fn clean_up(&mut self, retention: Option<BackupRetention>, taken: &Backup) -> Result<(), Refusal> {
         if let Some(retention) = retention {
             self.writer.expire(retention, taken).await?;
         }
@@ -240,11 +241,11 @@ impl Taking<'_> {
     }
 }
 
-impl Captures<'_> {
+impl ChunkCaptures<'_> {
     /// Writes a checkpoint if more than so many bytes would otherwise be lost.
     async fn save(&mut self, unsaved_bytes_max: u64) -> Result<(), Refusal> {
         if self.unsaved_bytes > unsaved_bytes_max {
-            let images = self.images.values().cloned().collect();
+            let images = self.chunk_backups.values().cloned().collect();
             self.checkpoint_bytes = self.writer.write_checkpoint(images, self.is_full).await?;
             self.unsaved_bytes = 0;
         }
@@ -253,8 +254,8 @@ impl Captures<'_> {
 }
 
 #[async_trait]
-impl Work for Captures<'_> {
-    fn request(&self, view: &CatalogView, chunks: &[Arc<Chunk>]) -> Request {
+impl ChunkWork for ChunkCaptures<'_> {
+    fn request(&self, view: &CatalogView, chunks: &[Arc<Chunk>]) -> ChunkWorkRequest {
         let tables: HashSet<_> = chunks.iter().map(|chunk| chunk.table).collect();
         let columns = tables.into_iter().filter_map(|table| self.cut.view.table(table)).map(|table| {
             let ids = table.schema.columns.iter().map(|column| column.id.0.into()).collect();
@@ -264,13 +265,13 @@ impl Work for Captures<'_> {
             chunk: chunk.id.0,
             epoch: chunk.epoch.0,
             table: chunk.table.0,
-            earlier: self.images.get(&chunk.id).cloned(),
+            earlier: self.chunk_backups.get(&chunk.id).cloned(),
         });
-        Request::Capture(wire::CaptureRequest {
+        ChunkWorkRequest::Capture(wire::CaptureRequest {
             wire_version: WIRE_VERSION,
             catalog_version: view.version().0,
             number: self.writer.lease.number,
-            snapshot: self.cut.mark.snapshot.0,
+            snapshot: self.cut.time_entry.snapshot.0,
             chunks: chunks.collect(),
             columns: columns.collect(),
             key_id: self.writer.store.key_id(),
@@ -280,7 +281,7 @@ impl Work for Captures<'_> {
     fn note_image(&mut self, image: ChunkImage) {
         let uploaded = objects_of(&image).filter(|object| object.number == self.writer.lease.number);
         self.unsaved_bytes += uploaded.map(|object| object.bytes).sum::<u64>();
-        self.images.insert(ChunkId(image.chunk), image);
+        self.chunk_backups.insert(ChunkId(image.chunk), image);
     }
 
     fn describe(&self, chunk: ChunkId) -> Option<String> {
@@ -301,8 +302,8 @@ impl Work for Captures<'_> {
 
 /// The timestamp from which on a backup keeps time index entries. Those of recent backups are repeated, so that
 /// dropping one of them leaves no hole between the others.
-fn marks_from(earlier: &[Backup]) -> Ts {
-    let old = earlier.iter().map(Backup::cut).rfind(|cut| cut.time.0 < now().0 - REPEATED_MARKS_US);
+fn time_index_start(earlier: &[Backup]) -> Ts {
+    let old = earlier.iter().map(Backup::cut).rfind(|cut| cut.time.0 < now().0 - REPEATED_TIME_INDEX_US);
     old.map_or(Ts(0), |cut| cut.snapshot)
 }
 

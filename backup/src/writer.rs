@@ -3,17 +3,17 @@
 
 use std::time::Duration;
 
-use meridian_proto::command::Command;
+use meridian_proto::command::MetaCommand;
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::sqlstate::IO_ERROR;
 use meridian_proto::timeline::CatalogTimeline;
-use meridian_proto::transfer::{Floors, LAST_BACKUP, TransferKind};
+use meridian_proto::transfer::{CounterFloors, LAST_BACKUP, TransferKind};
 use meridian_proto::{ClusterId, Refusal};
-use meridian_store::{BackupOwnership, Listing, NumberClaim, Store, Url};
+use meridian_store::{BackupListing, BackupOwnership, BlobStore, NumberClaim, UrlSetting};
 use tracing::{debug, warn};
 
-use crate::lease::Lease;
-use crate::runner::{Runner, deadline, with_hint};
+use crate::lease::TransferLease;
+use crate::runner::{BackupRunner, deadline, with_hint};
 
 /// The setting with the number of the last complete backup and the URL of its store.
 const LAST_STORE: &str = "backup.store";
@@ -23,17 +23,17 @@ const CLAIMS_MAX: u64 = 16;
 const ANNOUNCE_AGAIN: Duration = Duration::from_secs(10);
 
 pub(crate) struct StoreWriter<'a> {
-    pub runner: &'a Runner,
-    pub store: Store,
+    pub runner: &'a BackupRunner,
+    pub store: BlobStore,
     pub cluster: ClusterId,
-    pub lease: Lease,
+    pub lease: TransferLease,
     pub ownership: BackupOwnership,
     /// The backups of all timelines, as they were after the claim.
-    pub listing: Listing,
+    pub listing: BackupListing,
     claim: NumberClaim,
 }
 
-impl Runner {
+impl BackupRunner {
     /// Waits for the turn to write. The caller ends the writer's lease.
     pub(crate) async fn store_writer(&self, kind: TransferKind, name: &str) -> Result<StoreWriter<'_>, Refusal> {
         let (store, cluster) = self.open_mounted().await?;
@@ -44,10 +44,10 @@ impl Runner {
         for attempt in 0..CLAIMS_MAX {
             let claimed = store.claims(cluster).await?.last().map_or(0, |claim| claim.number);
             let last = store.last_number(cluster).await?.max(claimed);
-            let lease = self.lease(kind, last + skipped, name, Floors::default(), None).await?;
+            let lease = self.lease(kind, last + skipped, name, CounterFloors::default(), None).await?;
             let timeline = self.cluster.catalog.current().timeline();
             let claim = NumberClaim { number: lease.number, origin: timeline.tip() };
-            let (store, ownership, listing) = (store.clone(), BackupOwnership::default(), Listing::default());
+            let (store, ownership, listing) = (store.clone(), BackupOwnership::default(), BackupListing::default());
             let mut writer = StoreWriter { runner: self, store, cluster, lease, ownership, listing, claim };
             let is_claimed = writer.try_claim(&timeline).await;
             if matches!(is_claimed, Ok(true)) {
@@ -56,7 +56,7 @@ impl Runner {
             writer.lease.end().await;
             is_claimed?;
             // Two timelines in step would collide again, but the nonces of their segments differ.
-            skipped = (claim.origin.era.0 >> attempt) & 1;
+            skipped = (claim.origin.segment.0 >> attempt) & 1;
         }
         Err(Refusal::Unavailable(format!("another timeline of this cluster keeps writing to {}", store.url())))
     }
@@ -85,8 +85,8 @@ impl Runner {
     }
 
     /// Rejects a directory that has held the cluster's backups and is empty now, as the mount point of a share is.
-    pub(crate) async fn open_mounted(&self) -> Result<(Store, ClusterId), Refusal> {
-        let (store, cluster) = (self.locations.open(Url::Backup).await?, self.cluster_id().await?);
+    pub(crate) async fn open_mounted(&self) -> Result<(BlobStore, ClusterId), Refusal> {
+        let (store, cluster) = (self.locations.open(UrlSetting::Backup).await?, self.cluster_id().await?);
         let has_backups = self.cluster.confirmed_view(deadline()).await?.setting(LAST_BACKUP).is_some();
         let is_same_store = self.last_store().is_none_or(|(_, url)| url == store.url());
         if has_backups
@@ -143,7 +143,7 @@ impl StoreWriter<'_> {
     /// Remembers where the backup has gone. Without the note a later backup only takes the store for the former one.
     pub async fn note_store(&self) {
         let value = Some(format!("{} {}", self.lease.number, self.store.url()));
-        let command = Command::SetSetting { name: LAST_STORE.to_owned(), value };
+        let command = MetaCommand::SetSetting { name: LAST_STORE.to_owned(), value };
         if let Err(error) = self.runner.cluster.meta.propose(command, deadline()).await {
             warn!(%error, "could not record the store of the last backup");
         }

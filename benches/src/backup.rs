@@ -15,10 +15,10 @@ use tokio::time::{sleep, sleep_until};
 use tokio_postgres::Client;
 
 use crate::compress;
-use crate::error::Error;
+use crate::error::BenchError;
 use crate::ingest::{self, CREATE_HYPERTABLE};
-use crate::process::{self, Node};
-use crate::report::{Figure, percentile};
+use crate::process::{self, BenchNode};
+use crate::report::{BenchFigure, percentile};
 use crate::tsbs::STEP_SECONDS;
 
 pub(crate) const CREATE_TABLE: &str =
@@ -35,10 +35,10 @@ const FLUSH_AFTER: Duration = Duration::from_secs(3);
 /// Time between two single INSERTs. They are due by the clock, so that a stall counts for all that it delays.
 const INSERT_PAUSE: Duration = Duration::from_millis(25);
 
-pub struct Backups {
+pub struct BackupBench {
     pub binary: Option<PathBuf>,
     /// The directory in which the nodes, the store and its copy get a temporary one.
-    pub folder: PathBuf,
+    pub directory: PathBuf,
     pub rows: u64,
     /// Whether the rows are compressed before the first backup.
     pub compress: bool,
@@ -53,18 +53,18 @@ struct Cost {
     peak_bytes: f64,
 }
 
-pub async fn run(backups: &Backups) -> Result<Vec<Figure>, Error> {
+pub async fn run(backups: &BackupBench) -> Result<Vec<BenchFigure>, BenchError> {
     let (binary, rows) = (backups.binary.clone().map_or_else(process::sibling, Ok)?, backups.rows);
-    let folder = tempfile::tempdir_in(backups.folder.canonicalize()?)?;
-    let store = folder.path().join("store");
+    let directory = tempfile::tempdir_in(backups.directory.canonicalize()?)?;
+    let store = directory.path().join("store");
     std::fs::create_dir(&store)?;
     let start = async |name: &str, key: &str| {
         // Rows that wait in memory are in no file that `cp` could copy.
         let settings =
             [format!("{key}=file://{}", store.display()), format!("data.flush_after={}s", FLUSH_AFTER.as_secs())];
-        let node = Node::start(&binary, &folder.path().join(name), &settings)?;
+        let node = BenchNode::start(&binary, &directory.path().join(name), &settings)?;
         node.wait_for_sql().await?;
-        Ok::<_, Error>(node)
+        Ok::<_, BenchError>(node)
     };
     fill(start("source", "backup.url").await?, backups).await?;
 
@@ -85,7 +85,7 @@ pub async fn run(backups: &Backups) -> Result<Vec<Figure>, Error> {
         restored.push(measure(&target, &store, "CALL restore_cluster(backup => 'first')").await?);
         check_count(&ingest::connect(&target.url()).await?, rows).await?;
         drop(target);
-        std::fs::remove_dir_all(folder.path().join("target"))?;
+        std::fs::remove_dir_all(directory.path().join("target"))?;
     }
     let (backup, restore) = (median(taken), median(restored));
 
@@ -95,32 +95,32 @@ pub async fn run(backups: &Backups) -> Result<Vec<Figure>, Error> {
     let second_bytes = bytes_sent(&client, "second").await?;
 
     let mut figures = vec![
-        Figure::new("rows", rows as f64, "rows"),
-        Figure::new("first backup", first_bytes / 1e6, "MB"),
-        Figure::new("cp and sync, rate", first_bytes / copy_seconds / 1e6, "MB/s"),
+        BenchFigure::new("rows", rows as f64, "rows"),
+        BenchFigure::new("first backup", first_bytes / 1e6, "MB"),
+        BenchFigure::new("cp and sync, rate", first_bytes / copy_seconds / 1e6, "MB/s"),
     ];
     for (name, cost) in [("backup", backup), ("restore", restore)] {
         figures.extend([
-            Figure::new(format!("{name}, rate"), first_bytes / cost.seconds / 1e6, "MB/s"),
-            Figure::new(format!("{name} / cp"), copy_seconds / cost.seconds, "x"),
-            Figure::new(format!("{name}, memory before"), cost.resident_before_bytes / 1e6, "MB"),
-            Figure::new(format!("{name}, peak memory"), cost.peak_bytes / 1e6, "MB"),
+            BenchFigure::new(format!("{name}, rate"), first_bytes / cost.seconds / 1e6, "MB/s"),
+            BenchFigure::new(format!("{name} / cp"), copy_seconds / cost.seconds, "x"),
+            BenchFigure::new(format!("{name}, memory before"), cost.resident_before_bytes / 1e6, "MB"),
+            BenchFigure::new(format!("{name}, peak memory"), cost.peak_bytes / 1e6, "MB"),
         ]);
     }
-    figures.push(Figure::new("after 1 % new rows, time", second.seconds, "s"));
-    figures.push(Figure::new("after 1 % new rows, sent / first", second_bytes / first_bytes * 100.0, "%"));
+    figures.push(BenchFigure::new("after 1 % new rows, time", second.seconds, "s"));
+    figures.push(BenchFigure::new("after 1 % new rows, sent / first", second_bytes / first_bytes * 100.0, "%"));
     figures.extend(latencies(&source.url(), all_rows, backups.phase).await?);
     Ok(figures)
 }
 
 /// Loads the rows, and ends the node when it has nothing left to do.
-async fn fill(node: Node, backups: &Backups) -> Result<(), Error> {
+async fn fill(node: BenchNode, backups: &BackupBench) -> Result<(), BenchError> {
     let client = ingest::connect(&node.url()).await?;
     client.batch_execute(CREATE_TABLE).await?;
     client.batch_execute(CREATE_HYPERTABLE).await?;
     let share = |number: u64| backups.rows * number / CONNECTIONS;
     let loads = (0..CONNECTIONS).map(|number| tokio::spawn(load(node.url(), share(number)..share(number + 1))));
-    try_join_all(loads).await?.into_iter().collect::<Result<(), Error>>()?;
+    try_join_all(loads).await?.into_iter().collect::<Result<(), BenchError>>()?;
     if backups.compress {
         compress::run(&client).await?;
     }
@@ -129,11 +129,11 @@ async fn fill(node: Node, backups: &Backups) -> Result<(), Error> {
     node.wait_until_idle().await
 }
 
-pub(crate) async fn load(url: String, rows: Range<u64>) -> Result<(), Error> {
+pub(crate) async fn load(url: String, rows: Range<u64>) -> Result<(), BenchError> {
     let (client, mut random) = (ingest::connect(&url).await?, ChaCha8Rng::seed_from_u64(rows.start));
-    for rows in pieces(rows, COPY_ROWS) {
+    for rows in split_range(rows, COPY_ROWS) {
         let header = Bytes::from_static(b"PGCOPY\n\xff\r\n\0\0\0\0\0\0\0\0\0");
-        let messages = pieces(rows, MESSAGE_ROWS).map(|rows| binary_rows(rows, &mut random));
+        let messages = split_range(rows, MESSAGE_ROWS).map(|rows| binary_rows(rows, &mut random));
         let trailer = Bytes::from_static(&[0xff; 2]);
         ingest::copy(&client, "binary", [header].into_iter().chain(messages).chain([trailer])).await?;
     }
@@ -141,7 +141,7 @@ pub(crate) async fn load(url: String, rows: Range<u64>) -> Result<(), Error> {
 }
 
 /// Runs a statement on an idle node, with nothing else waiting to be written to the disk.
-async fn measure(node: &Node, disk: &Path, statement: &str) -> Result<Cost, Error> {
+async fn measure(node: &BenchNode, disk: &Path, statement: &str) -> Result<Cost, BenchError> {
     let client = ingest::connect(&node.url()).await?;
     node.wait_until_idle().await?;
     sync(disk)?;
@@ -157,7 +157,7 @@ fn median(mut costs: Vec<Cost>) -> Cost {
     Cost { peak_bytes, ..costs.swap_remove(costs.len() / 2) }
 }
 
-fn copy_seconds(store: &Path) -> Result<f64, Error> {
+fn copy_seconds(store: &Path) -> Result<f64, BenchError> {
     let (copy, mut times) = (store.with_file_name("copy"), Vec::new());
     for _ in 0..RUNS {
         sync(store)?;
@@ -172,7 +172,7 @@ fn copy_seconds(store: &Path) -> Result<f64, Error> {
 }
 
 /// Single INSERTs, first alone and then during full backups, which are repeated until the phase is over.
-async fn latencies(url: &str, first_row: u64, phase: Duration) -> Result<Vec<Figure>, Error> {
+async fn latencies(url: &str, first_row: u64, phase: Duration) -> Result<Vec<BenchFigure>, BenchError> {
     let (writer, operator, end) = (ingest::connect(url).await?, ingest::connect(url).await?, OnceLock::new());
     // These rows create the chunks that the measured ones need.
     load(url.to_owned(), first_row..first_row + HOSTS).await?;
@@ -201,10 +201,10 @@ async fn latencies(url: &str, first_row: u64, phase: Duration) -> Result<Vec<Fig
     }
     let mut figures = Vec::new();
     for (name, times) in [("quiet", &quiet), ("during a backup", &busy)] {
-        let figure = |(rank, share)| Figure::new(format!("insert {rank}, {name}"), percentile(times, share), "ms");
+        let figure = |(rank, share)| BenchFigure::new(format!("insert {rank}, {name}"), percentile(times, share), "ms");
         figures.extend([("p50", 0.5), ("p99", 0.99)].map(figure));
     }
-    figures.push(Figure::new(
+    figures.push(BenchFigure::new(
         "insert p99, during a backup / quiet",
         percentile(&busy, 0.99) / percentile(&quiet, 0.99),
         "x",
@@ -213,7 +213,11 @@ async fn latencies(url: &str, first_row: u64, phase: Duration) -> Result<Vec<Fig
 }
 
 /// Returns when each INSERT was due, and the milliseconds from then until its answer.
-async fn insert_until(client: &Client, first_row: u64, end: &OnceLock<Instant>) -> Result<Vec<(Instant, f64)>, Error> {
+async fn insert_until(
+    client: &Client,
+    first_row: u64,
+    end: &OnceLock<Instant>,
+) -> Result<Vec<(Instant, f64)>, BenchError> {
     let insert = client.prepare("INSERT INTO cpu VALUES ($1, $2, 0.5, 0.5)").await?;
     let year_2000 = std::time::UNIX_EPOCH + Duration::from_secs(946_684_800);
     let (mut inserts, mut due, mut row) = (Vec::new(), Instant::now(), first_row);
@@ -229,12 +233,12 @@ async fn insert_until(client: &Client, first_row: u64, end: &OnceLock<Instant>) 
     Ok(inserts)
 }
 
-async fn bytes_sent(client: &Client, backup: &str) -> Result<f64, Error> {
+async fn bytes_sent(client: &Client, backup: &str) -> Result<f64, BenchError> {
     let query = format!("SELECT bytes_sent::float8 FROM meridian_information.backups WHERE name = '{backup}'");
     Ok(client.query_one(&query, &[]).await?.try_get(0)?)
 }
 
-pub(crate) async fn check_count(client: &Client, rows: u64) -> Result<(), Error> {
+pub(crate) async fn check_count(client: &Client, rows: u64) -> Result<(), BenchError> {
     let count: i64 = client.query_one("SELECT count(*) FROM cpu", &[]).await?.try_get(0)?;
     if count == rows as i64 { Ok(()) } else { Err(format!("sent {rows} rows, the table has {count}").into()) }
 }
@@ -261,16 +265,16 @@ fn host(row: u64) -> i32 {
     (row % HOSTS) as i32
 }
 
-fn pieces(rows: Range<u64>, length: u64) -> impl Iterator<Item = Range<u64>> {
+fn split_range(rows: Range<u64>, length: u64) -> impl Iterator<Item = Range<u64>> {
     let end = rows.end;
     rows.step_by(length as usize).map(move |start| start..end.min(start + length))
 }
 
 /// Waits until everything is written to the file system of a path.
-fn sync(path: &Path) -> Result<(), Error> {
+fn sync(path: &Path) -> Result<(), BenchError> {
     execute(Command::new("sync").arg("--file-system").arg(path))
 }
 
-fn execute(command: &mut Command) -> Result<(), Error> {
+fn execute(command: &mut Command) -> Result<(), BenchError> {
     if command.status()?.success() { Ok(()) } else { Err(format!("{command:?} failed").into()) }
 }

@@ -3,38 +3,40 @@
 use std::time::Instant;
 
 use meridian_cluster::CatalogView;
-use meridian_meta::catalog::plan::Heard;
-use meridian_meta::catalog::{Catalog, Outcome};
-use meridian_meta::log::{CatalogImage, ImageFile};
-use meridian_proto::catalog::{CatalogDelta, Cell, NodeRole};
-use meridian_proto::command::{Command, CreateHypertable, CreateTable, JoinNode, Reply};
+use meridian_meta::catalog::plan::HeartbeatFacts;
+use meridian_meta::catalog::{Catalog, CommandOutcome};
+use meridian_meta::log::{RaftSnapshot, SnapshotFile};
+use meridian_proto::catalog::{CatalogDelta, ChunkCell, NodeRole};
+use meridian_proto::command::{CommandReply, CreateHypertable, CreateTable, JoinNode, MetaCommand};
 use meridian_proto::placement::{NodeChange, PlacementCommand};
 use meridian_proto::release::Release;
 use meridian_proto::replicas::LogEnd;
 use meridian_proto::schema::Column;
-use meridian_proto::start::Start;
+use meridian_proto::start::ProcessStart;
 use meridian_proto::{ChunkId, ColumnId, Epoch, Incarnation, NodeId, Slot, SqlType, TableId, TimeUs};
 
-use crate::error::Error;
-use crate::report::Figure;
+use crate::error::BenchError;
+use crate::report::BenchFigure;
 
 const SLOTS: u32 = 4096;
 
-pub fn run(nodes: u64, chunks: u32) -> Result<Vec<Figure>, Error> {
+pub fn run(nodes: u64, chunks: u32) -> Result<Vec<BenchFigure>, BenchError> {
     let mut catalog = cluster(nodes)?;
     let mut times = Times::default();
     let table = times.of("create a hypertable with two replicas", || create_hypertable(&mut catalog))?;
-    let cells = (0..chunks).map(|n| Cell { table, slot: Slot(n % SLOTS), start: TimeUs((n / SLOTS).into()) }).collect();
-    apply(&mut catalog, Command::AllocateChunks { cells, takes_turns: true, at: None })?;
+    let cells =
+        (0..chunks).map(|n| ChunkCell { table, slot: Slot(n % SLOTS), start: TimeUs((n / SLOTS).into()) }).collect();
+    apply(&mut catalog, MetaCommand::AllocateChunks { cells, takes_turns: true, at: None })?;
     catalog.take_changed();
     let mut view = CatalogView::default().apply(&catalog.whole())?;
-    times.of("plan with nothing to do", || catalog.plan(&Heard::default(), true));
+    times.of("plan with nothing to do", || catalog.plan(&HeartbeatFacts::default(), true));
 
     let node = NodeId(nodes / 2);
-    let lose = Command::Placement(PlacementCommand::LoseNodes { nodes: vec![node], doubtful: vec![] });
-    for (name, command) in
-        [("one changed chunk", Command::ReopenChunk { chunk: ChunkId(1), epoch: Epoch(1) }), ("a node's loss", lose)]
-    {
+    let lose = MetaCommand::Placement(PlacementCommand::LoseNodes { nodes: vec![node], doubtful: vec![] });
+    for (name, command) in [
+        ("one changed chunk", MetaCommand::ReopenChunk { chunk: ChunkId(1), epoch: Epoch(1) }),
+        ("a node's loss", lose),
+    ] {
         // A plan or a Raft snapshot may hold a clone meanwhile, which makes changes slower.
         let before = catalog.clone();
         times.of(&format!("{name}, catalog"), || apply(&mut catalog, command))?;
@@ -42,47 +44,47 @@ pub fn run(nodes: u64, chunks: u32) -> Result<Vec<Figure>, Error> {
         let delta = CatalogDelta { from: before.version(), to: catalog.version(), changed, removed: vec![] };
         view = times.of(&format!("{name}, view"), || view.apply(&delta))?;
     }
-    apply(&mut catalog, Command::Placement(PlacementCommand::AlterNode { node, change: NodeChange::Lost(true) }))?;
-    let health = times.of("plan of the repair", || catalog.plan(&Heard::default(), true)).health;
-    let folder = tempfile::tempdir()?;
-    let (file, image) = (ImageFile::new(folder.path()), CatalogImage { catalog, ..CatalogImage::default() });
+    apply(&mut catalog, MetaCommand::Placement(PlacementCommand::AlterNode { node, change: NodeChange::Lost(true) }))?;
+    let health = times.of("plan of the repair", || catalog.plan(&HeartbeatFacts::default(), true)).health;
+    let directory = tempfile::tempdir()?;
+    let (file, image) = (SnapshotFile::new(directory.path()), RaftSnapshot { catalog, ..RaftSnapshot::default() });
     times.of("save a Raft snapshot", || file.save(&image))?;
     times.of("read a Raft snapshot", || file.read())?;
     times.0.extend([
-        Figure::new("image", file.path().metadata()?.len() as f64 / 1e6, "MB"),
-        Figure::new("longest piece", image.pieces().map(|piece| piece.len()).max().unwrap_or(0) as f64 / 1e3, "kB"),
-        Figure::new("lost a replica", health.under_replicated as f64, "chunks"),
-        Figure::new("without a primary after the entry", health.unavailable as f64, "chunks"),
+        BenchFigure::new("image", file.path().metadata()?.len() as f64 / 1e6, "MB"),
+        BenchFigure::new("longest piece", image.parts().map(|piece| piece.len()).max().unwrap_or(0) as f64 / 1e3, "kB"),
+        BenchFigure::new("lost a replica", health.under_replicated as f64, "chunks"),
+        BenchFigure::new("without a primary after the entry", health.unavailable as f64, "chunks"),
     ]);
     Ok(times.0)
 }
 
 #[derive(Default)]
-struct Times(Vec<Figure>);
+struct Times(Vec<BenchFigure>);
 
 impl Times {
     fn of<T>(&mut self, name: &str, work: impl FnOnce() -> T) -> T {
         let started = Instant::now();
         let result = work();
-        self.0.push(Figure::new(name, started.elapsed().as_secs_f64() * 1e3, "ms"));
+        self.0.push(BenchFigure::new(name, started.elapsed().as_secs_f64() * 1e3, "ms"));
         result
     }
 }
 
-fn apply(catalog: &mut Catalog, command: Command) -> Outcome {
+fn apply(catalog: &mut Catalog, command: MetaCommand) -> CommandOutcome {
     catalog.apply(catalog.version().0 + 1, command)
 }
 
-fn cluster(nodes: u64) -> Result<Catalog, Error> {
+fn cluster(nodes: u64) -> Result<Catalog, BenchError> {
     let mut catalog = Catalog::default();
     for node in 1..=nodes {
         let (name, address) = (format!("dn{node}"), format!("dn{node}:5435"));
         let join = JoinNode { role: NodeRole::Data, name, address: address.clone(), sql_address: None, shards: 1 };
-        apply(&mut catalog, Command::JoinNode(join))?;
-        let start = Start::unmarked(NodeId(node), Incarnation(1));
+        apply(&mut catalog, MetaCommand::JoinNode(join))?;
+        let start = ProcessStart::without_nonce(NodeId(node), Incarnation(1));
         apply(
             &mut catalog,
-            Command::StartNode {
+            MetaCommand::StartNode {
                 start,
                 address,
                 sql_address: None,
@@ -95,7 +97,7 @@ fn cluster(nodes: u64) -> Result<Catalog, Error> {
     Ok(catalog)
 }
 
-fn create_hypertable(catalog: &mut Catalog) -> Result<TableId, Error> {
+fn create_hypertable(catalog: &mut Catalog) -> Result<TableId, BenchError> {
     let column = |name: &str| Column {
         id: ColumnId(0),
         name: name.into(),
@@ -108,7 +110,7 @@ fn create_hypertable(catalog: &mut Catalog) -> Result<TableId, Error> {
     let columns = vec![column("time"), column("host")];
     apply(
         catalog,
-        Command::CreateTable(CreateTable {
+        MetaCommand::CreateTable(CreateTable {
             namespace: "public".into(),
             name: "cpu".into(),
             columns,
@@ -127,8 +129,8 @@ fn create_hypertable(catalog: &mut Catalog) -> Result<TableId, Error> {
         sealed: vec![],
         indexes: vec![],
     };
-    match apply(catalog, Command::CreateHypertable(create))? {
-        Reply::Hypertable { table, .. } => Ok(table),
+    match apply(catalog, MetaCommand::CreateHypertable(create))? {
+        CommandReply::Hypertable { table, .. } => Ok(table),
         reply => Err(format!("no hypertable: {reply:?}").into()),
     }
 }

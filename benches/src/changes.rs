@@ -7,10 +7,10 @@ use std::time::Instant;
 use bytes::Bytes;
 use tokio_postgres::Client;
 
-use crate::error::Error;
-use crate::ingest::{self, Ingest, Method};
-use crate::report::{Figure, percentile};
-use crate::tsbs::{Generator, Workload};
+use crate::error::BenchError;
+use crate::ingest::{self, IngestBench, IngestMethod};
+use crate::report::{BenchFigure, percentile};
+use crate::tsbs::{TsbsGenerator, TsbsWorkload};
 use crate::{compress, drivers};
 
 const SINGLE_ROWS: usize = 500;
@@ -18,12 +18,12 @@ const SINGLE_ROWS: usize = 500;
 const MESSAGE_ROWS: usize = 400;
 
 /// Loads the workload anew and measures. `pids` are the server's processes, if they run on this machine.
-pub async fn run(url: &str, workload: Workload, pids: &[u32]) -> Result<Vec<Figure>, Error> {
+pub async fn run(url: &str, workload: TsbsWorkload, pids: &[u32]) -> Result<Vec<BenchFigure>, BenchError> {
     let client = ingest::connect(url).await?;
-    let load = Ingest {
+    let load = IngestBench {
         url: url.to_owned(),
         workload,
-        method: Method::Copy,
+        method: IngestMethod::Copy,
         connections: 1,
         batch_rows: 0,
         plain: false,
@@ -31,15 +31,15 @@ pub async fn run(url: &str, workload: Workload, pids: &[u32]) -> Result<Vec<Figu
     };
     ingest::prepare(&client, &load).await?;
     // The rows are generated while they are sent, so that any number fits.
-    let mut generator = Generator::new(workload);
+    let mut generator = TsbsGenerator::new(workload);
     let next = || {
         let mut csv = String::new();
         (generator.csv(MESSAGE_ROWS, &mut csv) > 0).then(|| Bytes::from(csv))
     };
     ingest::copy(&client, "csv", std::iter::from_fn(next)).await?;
-    let mut figures = vec![Figure::new("rows of one COPY", workload.rows() as f64, "rows")];
+    let mut figures = vec![BenchFigure::new("rows of one COPY", workload.rows() as f64, "rows")];
     for pid in pids {
-        figures.push(Figure::new(format!("peak memory of process {pid}"), peak_bytes(*pid)? / 1e6, "MB"));
+        figures.push(BenchFigure::new(format!("peak memory of process {pid}"), peak_bytes(*pid)? / 1e6, "MB"));
     }
     compress::run(&client).await?;
     figures.extend(delete(&client).await?);
@@ -48,29 +48,29 @@ pub async fn run(url: &str, workload: Workload, pids: &[u32]) -> Result<Vec<Figu
 }
 
 /// Deletes about 1 % of the rows, which lie in all series and at all times.
-async fn delete(client: &Client) -> Result<[Figure; 3], Error> {
+async fn delete(client: &Client) -> Result<[BenchFigure; 3], BenchError> {
     let started = Instant::now();
     let rows = client.execute("DELETE FROM cpu WHERE usage_user >= 50 AND usage_user < 51", &[]).await?;
     let deleted = started.elapsed();
     client.simple_query("SELECT count(*) FROM cpu").await?;
     Ok([
-        Figure::new("deleted", rows as f64, "rows"),
-        Figure::new("DELETE", deleted.as_secs_f64(), "s"),
-        Figure::new("first count after it", (started.elapsed() - deleted).as_secs_f64(), "s"),
+        BenchFigure::new("deleted", rows as f64, "rows"),
+        BenchFigure::new("DELETE", deleted.as_secs_f64(), "s"),
+        BenchFigure::new("first count after it", (started.elapsed() - deleted).as_secs_f64(), "s"),
     ])
 }
 
 /// INSERTs that commit by themselves, beside appends to a file in the temporary directory.
-fn single_rows(url: &str, workload: Workload) -> Result<[Figure; 2], Error> {
-    let mut generator = Generator::from_step(Workload { steps: u64::MAX, ..workload }, workload.steps);
+fn single_rows(url: &str, workload: TsbsWorkload) -> Result<[BenchFigure; 2], BenchError> {
+    let mut generator = TsbsGenerator::from_step(TsbsWorkload { steps: u64::MAX, ..workload }, workload.steps);
     let rows = drivers::executions(&mut generator, SINGLE_ROWS, 1);
     let (mut reader, mut file) = (drivers::prepared(url)?, tempfile::tempfile()?);
     let insert = median_ms(&rows, |row| reader.exchange(row))?;
     let sync = median_ms(&rows, |row| Ok(file.write_all(row).and_then(|()| file.sync_data())?))?;
-    Ok([Figure::new("single-row INSERT p50", insert, "ms"), Figure::new("fdatasync p50", sync, "ms")])
+    Ok([BenchFigure::new("single-row INSERT p50", insert, "ms"), BenchFigure::new("fdatasync p50", sync, "ms")])
 }
 
-fn median_ms(rows: &[Bytes], mut write: impl FnMut(&[u8]) -> Result<(), Error>) -> Result<f64, Error> {
+fn median_ms(rows: &[Bytes], mut write: impl FnMut(&[u8]) -> Result<(), BenchError>) -> Result<f64, BenchError> {
     let mut times = Vec::new();
     for row in rows {
         let started = Instant::now();
@@ -81,7 +81,7 @@ fn median_ms(rows: &[Bytes], mut write: impl FnMut(&[u8]) -> Result<(), Error>) 
     Ok(percentile(&times, 0.5))
 }
 
-fn peak_bytes(pid: u32) -> Result<f64, Error> {
+fn peak_bytes(pid: u32) -> Result<f64, BenchError> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
     let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.split_whitespace().next());
     Ok(kib.ok_or("the process has no memory")?.parse::<f64>()? * 1024.0)

@@ -4,14 +4,14 @@ use std::time::Instant;
 
 use tokio_postgres::Client;
 
-use crate::error::Error;
-use crate::report::Figure;
+use crate::error::BenchError;
+use crate::report::BenchFigure;
 
 const SETTINGS: &str = "ALTER TABLE cpu SET (timescaledb.compress, timescaledb.compress_segmentby = 'hostname', \
      timescaledb.compress_orderby = 'time')";
 
 /// Compresses every chunk. Measures the time, and the size of the table afterwards.
-pub async fn run(client: &Client) -> Result<Vec<Figure>, Error> {
+pub async fn run(client: &Client) -> Result<Vec<BenchFigure>, BenchError> {
     let rows: i64 = client.query_one("SELECT count(*) FROM cpu", &[]).await?.get(0);
     client.batch_execute(SETTINGS).await?;
     let started = Instant::now();
@@ -23,8 +23,8 @@ pub async fn run(client: &Client) -> Result<Vec<Figure>, Error> {
     let sizes = "SELECT sum(after_compression_total_bytes)::bigint FROM chunk_compression_stats('cpu')";
     let bytes: i64 = client.query_one(sizes, &[]).await?.get(0);
     Ok(vec![
-        Figure::new("compress time", seconds, "s"),
-        Figure::new("compress rate", rows as f64 / seconds, "rows/s"),
-        Figure::new("compressed", bytes as f64 / rows as f64, "bytes/row"),
+        BenchFigure::new("compress time", seconds, "s"),
+        BenchFigure::new("compress rate", rows as f64 / seconds, "rows/s"),
+        BenchFigure::new("compressed", bytes as f64 / rows as f64, "bytes/row"),
     ])
 }

@@ -4,12 +4,12 @@
 use std::hash::{DefaultHasher, Hasher};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Digest {
+pub struct ResultDigest {
     pub rows: u64,
     sum: u64,
 }
 
-impl Digest {
+impl ResultDigest {
     pub fn add(&mut self, row: &[u8]) {
         // The hasher's keys are fixed, so the result is the same in every process.
         let mut hasher = DefaultHasher::new();
@@ -33,7 +33,7 @@ impl Digest {
     }
 }
 
-impl<R: AsRef<[u8]>> FromIterator<R> for Digest {
+impl<R: AsRef<[u8]>> FromIterator<R> for ResultDigest {
     fn from_iter<I: IntoIterator<Item = R>>(rows: I) -> Self {
         let mut digest = Self::default();
         rows.into_iter().for_each(|row| digest.add(row.as_ref()));
@@ -47,7 +47,7 @@ mod tests {
 
     #[test]
     fn digest_depends_on_rows_not_order() {
-        let digest = |rows: &[&str]| rows.iter().collect::<Digest>();
+        let digest = |rows: &[&str]| rows.iter().collect::<ResultDigest>();
         assert_eq!(digest(&["a", "b"]), digest(&["b", "a"]));
         for other in [&["a", "c"][..], &["a"], &["a", "b", "b"]] {
             assert!(digest(other).check(digest(&["a", "b"]), "rows").is_err(), "{other:?}");

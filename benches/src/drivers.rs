@@ -5,9 +5,9 @@ use std::time::Instant;
 use bytes::{BufMut, Bytes, BytesMut};
 use postgres_protocol::message::frontend;
 
-use crate::error::Error;
-use crate::reader::Reader;
-use crate::tsbs::{Generator, METRICS, START_SECONDS, STEP_SECONDS, TAGS};
+use crate::error::BenchError;
+use crate::reader::DiscardingClient;
+use crate::tsbs::{METRICS, START_SECONDS, STEP_SECONDS, TAGS, TsbsGenerator};
 
 const COLUMNS: usize = 1 + TAGS.len() + METRICS.len();
 const STATEMENT: &str = "row";
@@ -17,7 +17,7 @@ pub const PIPELINE_ROWS: usize = 1000;
 const EPOCH_SECONDS: u64 = 946_684_800;
 
 /// The messages for `rows` executions of the prepared INSERT, with a Sync after every `per_sync` of them.
-pub fn executions(generator: &mut Generator, rows: usize, per_sync: usize) -> Vec<Bytes> {
+pub fn executions(generator: &mut TsbsGenerator, rows: usize, per_sync: usize) -> Vec<Bytes> {
     let rows = binary_rows(generator, rows);
     let exchange = |rows: &[Vec<u8>]| {
         let mut messages = BytesMut::new();
@@ -36,7 +36,7 @@ pub fn executions(generator: &mut Generator, rows: usize, per_sync: usize) -> Ve
 }
 
 /// The data of one binary COPY.
-pub fn binary_copy(generator: &mut Generator, rows: usize) -> Vec<Bytes> {
+pub fn binary_copy(generator: &mut TsbsGenerator, rows: usize) -> Vec<Bytes> {
     let rows = binary_rows(generator, rows).concat();
     if rows.is_empty() {
         return Vec::new();
@@ -45,7 +45,7 @@ pub fn binary_copy(generator: &mut Generator, rows: usize) -> Vec<Bytes> {
 }
 
 /// Sends transactions of [`executions`]. Returns the latency of each in milliseconds.
-pub fn send_executions(url: &str, transactions: &[Vec<Bytes>]) -> Result<Vec<f64>, Error> {
+pub fn send_executions(url: &str, transactions: &[Vec<Bytes>]) -> Result<Vec<f64>, BenchError> {
     let mut reader = prepared(url)?;
     let send = |exchanges: &Vec<Bytes>| {
         let started = Instant::now();
@@ -58,18 +58,18 @@ pub fn send_executions(url: &str, transactions: &[Vec<Bytes>]) -> Result<Vec<f64
 }
 
 /// A connection that has prepared the INSERT.
-pub fn prepared(url: &str) -> Result<Reader, Error> {
+pub fn prepared(url: &str) -> Result<DiscardingClient, BenchError> {
     let places: Vec<String> = (1..=COLUMNS).map(|number| format!("${number}")).collect();
     let mut messages = BytesMut::new();
     frontend::parse(STATEMENT, &format!("INSERT INTO cpu VALUES ({})", places.join(", ")), [], &mut messages)?;
     frontend::sync(&mut messages);
-    let mut reader = Reader::connect(url)?;
+    let mut reader = DiscardingClient::connect(url)?;
     reader.exchange(&messages)?;
     Ok(reader)
 }
 
 /// Rows in the form that Bind and binary COPY share: the number of values, then each with its length.
-fn binary_rows(generator: &mut Generator, rows: usize) -> Vec<Vec<u8>> {
+fn binary_rows(generator: &mut TsbsGenerator, rows: usize) -> Vec<Vec<u8>> {
     let next = || {
         let time_us = (START_SECONDS - EPOCH_SECONDS + generator.step() * STEP_SECONDS) * 1_000_000;
         let mut csv = String::new();

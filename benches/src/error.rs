@@ -1,4 +1,4 @@
 //! The error type of all measurements.
 
 /// Any failure ends the measurement.
-pub type Error = Box<dyn std::error::Error + Send + Sync>;
+pub type BenchError = Box<dyn std::error::Error + Send + Sync>;

@@ -6,15 +6,15 @@ use std::time::Instant;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
-use crate::error::Error;
+use crate::error::BenchError;
 use crate::ingest::connect;
-use crate::report::Figure;
+use crate::report::BenchFigure;
 
 /// Runs of a statement, of which the fastest counts.
 const RUNS: usize = 3;
 
 /// Measures each statement at each size, and compares it with the size before.
-pub async fn run(url: &str, sizes: &[usize]) -> Result<Vec<Figure>, Error> {
+pub async fn run(url: &str, sizes: &[usize]) -> Result<Vec<BenchFigure>, BenchError> {
     let client = connect(url).await?;
     let mut statements = include_str!("growth.sql").lines().filter_map(|line| line.split_once(": "));
     client.batch_execute(statements.next().map_or("", |(_, setup)| setup)).await?;
@@ -23,12 +23,12 @@ pub async fn run(url: &str, sizes: &[usize]) -> Result<Vec<Figure>, Error> {
         let mut before = None;
         for &size in sizes {
             let Some(time_ms) = fastest_ms(&client, &grown(template, size)).await? else {
-                figures.push(Figure::new(format!("{name}, rejected at"), size as f64, "parts"));
+                figures.push(BenchFigure::new(format!("{name}, rejected at"), size as f64, "parts"));
                 break;
             };
-            figures.push(Figure::new(format!("{name}, {size}"), time_ms, "ms"));
+            figures.push(BenchFigure::new(format!("{name}, {size}"), time_ms, "ms"));
             if let Some((smaller, smaller_ms)) = before.replace((size, time_ms)) {
-                figures.push(Figure::new(format!("{name}, {size} / {smaller}"), time_ms / smaller_ms, "times"));
+                figures.push(BenchFigure::new(format!("{name}, {size} / {smaller}"), time_ms / smaller_ms, "times"));
             }
         }
     }
@@ -36,7 +36,7 @@ pub async fn run(url: &str, sizes: &[usize]) -> Result<Vec<Figure>, Error> {
 }
 
 /// `None` if the statement is rejected as too complex.
-async fn fastest_ms(client: &Client, sql: &str) -> Result<Option<f64>, Error> {
+async fn fastest_ms(client: &Client, sql: &str) -> Result<Option<f64>, BenchError> {
     let mut fastest_ms = f64::INFINITY;
     for _ in 0..RUNS {
         let started = Instant::now();

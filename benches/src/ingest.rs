@@ -9,16 +9,16 @@ use futures::future::try_join_all;
 use tokio_postgres::{Client, NoTls};
 
 use crate::drivers;
-use crate::error::Error;
-use crate::report::Figure;
-use crate::tsbs::{Generator, METRICS, Workload};
+use crate::error::BenchError;
+use crate::report::BenchFigure;
+use crate::tsbs::{METRICS, TsbsGenerator, TsbsWorkload};
 
 pub const CREATE_HYPERTABLE: &str = "SELECT create_hypertable('cpu', 'time', 'hostname', 16)";
 /// Size of a COPY message.
 const COPY_MESSAGE_BYTES: usize = 64 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Method {
+pub enum IngestMethod {
     /// COPY of CSV.
     Copy,
     /// INSERT with many rows of VALUES.
@@ -31,7 +31,7 @@ pub enum Method {
     Telegraf,
 }
 
-impl Method {
+impl IngestMethod {
     /// The rows that clients usually put in one batch; 0 for all.
     #[must_use]
     pub fn batch_rows(self) -> usize {
@@ -44,10 +44,10 @@ impl Method {
 }
 
 #[derive(Clone, Debug)]
-pub struct Ingest {
+pub struct IngestBench {
     pub url: String,
-    pub workload: Workload,
-    pub method: Method,
+    pub workload: TsbsWorkload,
+    pub method: IngestMethod,
     pub connections: usize,
     /// Rows in one transaction. For COPY, 0 means all rows of a connection.
     pub batch_rows: usize,
@@ -61,7 +61,7 @@ pub struct Ingest {
 type Script = Vec<Vec<Bytes>>;
 
 /// Creates the table anew, loads it, and checks the number of rows.
-pub async fn run(ingest: &Ingest) -> Result<Vec<Figure>, Error> {
+pub async fn run(ingest: &IngestBench) -> Result<Vec<BenchFigure>, BenchError> {
     let client = connect(&ingest.url).await?;
     prepare(&client, ingest).await?;
     let scripts = scripts(ingest);
@@ -83,21 +83,21 @@ pub async fn run(ingest: &Ingest) -> Result<Vec<Figure>, Error> {
     Ok(figures(rows, sent_bytes, seconds, latencies))
 }
 
-fn figures(rows: u64, sent_bytes: usize, seconds: f64, mut latencies: Vec<f64>) -> Vec<Figure> {
+fn figures(rows: u64, sent_bytes: usize, seconds: f64, mut latencies: Vec<f64>) -> Vec<BenchFigure> {
     latencies.sort_by(f64::total_cmp);
     vec![
-        Figure::new("rows", rows as f64, "rows"),
-        Figure::new("time", seconds, "s"),
-        Figure::new("rate", rows as f64 / seconds, "rows/s"),
-        Figure::new("metrics", (rows * METRICS.len() as u64) as f64 / seconds, "metrics/s"),
-        Figure::new("sent", sent_bytes as f64 / seconds / 1e6, "MB/s"),
-        Figure::new("statement p50", crate::report::percentile(&latencies, 0.5), "ms"),
-        Figure::new("statement p99", crate::report::percentile(&latencies, 0.99), "ms"),
+        BenchFigure::new("rows", rows as f64, "rows"),
+        BenchFigure::new("time", seconds, "s"),
+        BenchFigure::new("rate", rows as f64 / seconds, "rows/s"),
+        BenchFigure::new("metrics", (rows * METRICS.len() as u64) as f64 / seconds, "metrics/s"),
+        BenchFigure::new("sent", sent_bytes as f64 / seconds / 1e6, "MB/s"),
+        BenchFigure::new("statement p50", crate::report::percentile(&latencies, 0.5), "ms"),
+        BenchFigure::new("statement p99", crate::report::percentile(&latencies, 0.99), "ms"),
     ]
 }
 
 /// Connects, and runs the connection in the background.
-pub async fn connect(url: &str) -> Result<Client, Error> {
+pub async fn connect(url: &str) -> Result<Client, BenchError> {
     let (client, connection) = tokio_postgres::connect(url, NoTls).await?;
     tokio::spawn(async move {
         if let Err(error) = connection.await {
@@ -108,7 +108,7 @@ pub async fn connect(url: &str) -> Result<Client, Error> {
 }
 
 /// Creates the table anew.
-pub async fn prepare(client: &Client, ingest: &Ingest) -> Result<(), Error> {
+pub async fn prepare(client: &Client, ingest: &IngestBench) -> Result<(), BenchError> {
     client.batch_execute("DROP TABLE IF EXISTS cpu").await?;
     client.batch_execute(&ingest.workload.create_table()).await?;
     if ingest.key {
@@ -121,18 +121,18 @@ pub async fn prepare(client: &Client, ingest: &Ingest) -> Result<(), Error> {
 }
 
 /// The statements of each connection. They are distributed in turn.
-fn scripts(ingest: &Ingest) -> Vec<Script> {
-    let mut generator = Generator::new(ingest.workload);
+fn scripts(ingest: &IngestBench) -> Vec<Script> {
+    let mut generator = TsbsGenerator::new(ingest.workload);
     let mut scripts: Vec<Script> = vec![Vec::new(); ingest.connections];
     let whole = ingest.workload.rows().div_ceil(ingest.connections as u64) as usize;
     let batch_rows = if ingest.batch_rows == 0 { whole } else { ingest.batch_rows };
     for turn in 0.. {
         let statement = match ingest.method {
-            Method::Copy => copy_messages(&mut generator, batch_rows),
-            Method::Insert => insert_message(&mut generator, batch_rows),
-            Method::Prepared => drivers::executions(&mut generator, batch_rows, 1),
-            Method::Pipeline => drivers::executions(&mut generator, batch_rows, drivers::PIPELINE_ROWS),
-            Method::Telegraf => drivers::binary_copy(&mut generator, batch_rows),
+            IngestMethod::Copy => copy_messages(&mut generator, batch_rows),
+            IngestMethod::Insert => insert_message(&mut generator, batch_rows),
+            IngestMethod::Prepared => drivers::executions(&mut generator, batch_rows, 1),
+            IngestMethod::Pipeline => drivers::executions(&mut generator, batch_rows, drivers::PIPELINE_ROWS),
+            IngestMethod::Telegraf => drivers::binary_copy(&mut generator, batch_rows),
         };
         if statement.is_empty() {
             return scripts;
@@ -142,7 +142,7 @@ fn scripts(ingest: &Ingest) -> Vec<Script> {
     scripts
 }
 
-fn copy_messages(generator: &mut Generator, rows: usize) -> Vec<Bytes> {
+fn copy_messages(generator: &mut TsbsGenerator, rows: usize) -> Vec<Bytes> {
     let mut messages = Vec::new();
     let mut left = rows;
     while left > 0 {
@@ -161,14 +161,14 @@ fn copy_messages(generator: &mut Generator, rows: usize) -> Vec<Bytes> {
     messages
 }
 
-fn insert_message(generator: &mut Generator, rows: usize) -> Vec<Bytes> {
+fn insert_message(generator: &mut TsbsGenerator, rows: usize) -> Vec<Bytes> {
     let mut sql = String::from("INSERT INTO cpu VALUES ");
     if generator.values(rows, &mut sql) == 0 { Vec::new() } else { vec![Bytes::from(sql)] }
 }
 
 /// Sends the statements. Returns the latency of each in milliseconds.
-async fn send(client: Client, script: Script, ingest: &Ingest) -> Result<Vec<f64>, Error> {
-    if matches!(ingest.method, Method::Prepared | Method::Pipeline) {
+async fn send(client: Client, script: Script, ingest: &IngestBench) -> Result<Vec<f64>, BenchError> {
+    if matches!(ingest.method, IngestMethod::Prepared | IngestMethod::Pipeline) {
         let url = ingest.url.clone();
         return tokio::task::spawn_blocking(move || drivers::send_executions(&url, &script)).await?;
     }
@@ -176,8 +176,8 @@ async fn send(client: Client, script: Script, ingest: &Ingest) -> Result<Vec<f64
     for statement in script {
         let started = Instant::now();
         match ingest.method {
-            Method::Copy => copy(&client, "csv", statement).await?,
-            Method::Telegraf => {
+            IngestMethod::Copy => copy(&client, "csv", statement).await?,
+            IngestMethod::Telegraf => {
                 client.batch_execute("BEGIN").await?;
                 copy(&client, "binary", statement).await?;
                 client.batch_execute("COMMIT").await?;
@@ -190,7 +190,7 @@ async fn send(client: Client, script: Script, ingest: &Ingest) -> Result<Vec<f64
 }
 
 /// Sends the messages as one COPY.
-pub async fn copy(client: &Client, format: &str, messages: impl IntoIterator<Item = Bytes>) -> Result<(), Error> {
+pub async fn copy(client: &Client, format: &str, messages: impl IntoIterator<Item = Bytes>) -> Result<(), BenchError> {
     let sink = client.copy_in(&format!("COPY cpu FROM STDIN WITH (FORMAT {format})")).await?;
     futures::pin_mut!(sink);
     for message in messages {

@@ -5,9 +5,9 @@ use std::time::Instant;
 
 use tokio_postgres::Client;
 
-use crate::error::Error;
+use crate::error::BenchError;
 use crate::ingest;
-use crate::report::{Figure, percentile};
+use crate::report::{BenchFigure, percentile};
 
 /// The small table has this part of the large one's rows.
 const SMALL_PART: u32 = 100;
@@ -28,21 +28,21 @@ const STATEMENTS: [(&str, &str); 5] = [
 ];
 
 /// Median times of each statement in both tables, and their ratios.
-pub async fn look_ups(url: &str, rows: u32) -> Result<Vec<Figure>, Error> {
+pub async fn look_ups(url: &str, rows: u32) -> Result<Vec<BenchFigure>, BenchError> {
     let client = ingest::connect(url).await?;
     let small_rows = (rows / SMALL_PART).max(1);
     let (small, large) = (medians_ms(&client, small_rows).await?, medians_ms(&client, rows.max(1)).await?);
     let of_statement = |((name, _), (small, large)): (&(&str, &str), (f64, f64))| {
         [
-            Figure::new(format!("{name} among {small_rows} rows p50"), small, "ms"),
-            Figure::new(format!("{name} among {rows} rows p50"), large, "ms"),
-            Figure::new(format!("{name}, large over small"), large / small, "times"),
+            BenchFigure::new(format!("{name} among {small_rows} rows p50"), small, "ms"),
+            BenchFigure::new(format!("{name} among {rows} rows p50"), large, "ms"),
+            BenchFigure::new(format!("{name}, large over small"), large / small, "times"),
         ]
     };
     Ok(STATEMENTS.iter().zip(small.into_iter().zip(large)).flat_map(of_statement).collect())
 }
 
-async fn medians_ms(client: &Client, rows: u32) -> Result<Vec<f64>, Error> {
+async fn medians_ms(client: &Client, rows: u32) -> Result<Vec<f64>, BenchError> {
     client.batch_execute("DROP TABLE IF EXISTS bench_keys").await?;
     client.batch_execute("CREATE TABLE bench_keys (id text PRIMARY KEY, n bigint)").await?;
     let fill = format!("INSERT INTO bench_keys SELECT md5(g::text), g FROM generate_series(1, {rows}) g");
@@ -72,29 +72,29 @@ async fn medians_ms(client: &Client, rows: u32) -> Result<Vec<f64>, Error> {
 }
 
 /// Rates of `pgbench -S` and of its built-in script, also as shares of a peer's. pgbench must be on the path.
-pub fn pgbench_beside(url: &str, peer: Option<&str>, scale: u32, seconds: u32) -> Result<Vec<Figure>, Error> {
+pub fn pgbench_beside(url: &str, peer: Option<&str>, scale: u32, seconds: u32) -> Result<Vec<BenchFigure>, BenchError> {
     let own = pgbench(url, scale, seconds)?;
     let Some(peer) = peer else { return Ok(own) };
-    let compared = |(own, peer): (Figure, Figure)| {
-        let share = Figure::new(format!("{}, of the peer's rate", own.name), own.value / peer.value, "times");
-        [own, Figure { name: format!("{} of the peer", peer.name), ..peer }, share]
+    let compared = |(own, peer): (BenchFigure, BenchFigure)| {
+        let share = BenchFigure::new(format!("{}, of the peer's rate", own.name), own.value / peer.value, "times");
+        [own, BenchFigure { name: format!("{} of the peer", peer.name), ..peer }, share]
     };
     Ok(own.into_iter().zip(pgbench(peer, scale, seconds)?).flat_map(compared).collect())
 }
 
-fn pgbench(url: &str, scale: u32, seconds: u32) -> Result<Vec<Figure>, Error> {
+fn pgbench(url: &str, scale: u32, seconds: u32) -> Result<Vec<BenchFigure>, BenchError> {
     run_pgbench(url, &["--initialize", "--quiet", "--scale", &scale.to_string()])?;
     let rate = |script: &str| {
         let printed =
             run_pgbench(url, &["-n", "-b", script, "-c", CLIENTS, "-j", CLIENTS, "-T", &seconds.to_string()])?;
         let rate = printed.lines().find_map(|line| line.strip_prefix("tps = ")?.split(' ').next()?.parse().ok());
-        Ok(Figure::new(format!("pgbench {script}"), rate.ok_or("pgbench printed no rate")?, "transactions/s"))
+        Ok(BenchFigure::new(format!("pgbench {script}"), rate.ok_or("pgbench printed no rate")?, "transactions/s"))
     };
     let figures = ["select-only", "tpcb-like"].into_iter().map(rate).collect();
     run_pgbench(url, &["--initialize", "--init-steps", "d"]).and(figures)
 }
 
-fn run_pgbench(url: &str, arguments: &[&str]) -> Result<String, Error> {
+fn run_pgbench(url: &str, arguments: &[&str]) -> Result<String, BenchError> {
     let output = Command::new("pgbench").args(arguments).arg(url).output();
     let output = output.map_err(|error| format!("could not run pgbench: {error}"))?;
     if !output.status.success() {

@@ -5,20 +5,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use meridian_cluster::{CatalogView, CatalogWatch, Channels, MetaClient};
-use meridian_proto::catalog::{Cell, NodeRole};
-use meridian_proto::command::{Command, JoinNode, Reply};
+use meridian_cluster::{CatalogView, CatalogWatch, ChannelPool, MetaClient};
+use meridian_proto::catalog::{ChunkCell, NodeRole};
+use meridian_proto::command::{CommandReply, JoinNode, MetaCommand};
 use meridian_proto::release::Release;
 use meridian_proto::replicas::LogEnd;
-use meridian_proto::start::Start;
+use meridian_proto::start::ProcessStart;
 use meridian_proto::{Incarnation, NodeId, Slot, TableId, TimeUs};
 use tokio::time::Instant;
 use tokio_postgres::Client;
 
-use crate::error::Error;
+use crate::error::BenchError;
 use crate::ingest::connect;
-use crate::process::{Node, sibling};
-use crate::report::{Figure, percentile};
+use crate::process::{BenchNode, sibling};
+use crate::report::{BenchFigure, percentile};
 
 const HOUR_US: i64 = 3_600_000_000;
 const PATIENCE: Duration = Duration::from_secs(600);
@@ -44,9 +44,9 @@ struct Lab {
     names: String,
 }
 
-pub async fn run(cluster: &LargeCluster) -> Result<Vec<Figure>, Error> {
-    let (binary, folder) = (cluster.binary.clone().map_or_else(sibling, Ok)?, tempfile::tempdir()?);
-    let node = Node::start(&binary, folder.path(), &["cluster.dead_after=1h".to_owned()])?;
+pub async fn run(cluster: &LargeCluster) -> Result<Vec<BenchFigure>, BenchError> {
+    let (binary, directory) = (cluster.binary.clone().map_or_else(sibling, Ok)?, tempfile::tempdir()?);
+    let node = BenchNode::start(&binary, directory.path(), &["cluster.dead_after=1h".to_owned()])?;
     node.wait_for_sql().await?;
     let lab = Lab::join(&node, cluster).await?;
     lab.create("small", Some(PLANNED_SLOTS), cluster.chunks / 1000).await?;
@@ -57,22 +57,22 @@ pub async fn run(cluster: &LargeCluster) -> Result<Vec<Figure>, Error> {
     let (allocation, growth) = (started.elapsed(), node.reset_peak()? as f64 - memory as f64);
     let [one_series, all_series] = lab.plan_ms([("wide", "AND host = 7"), ("wide", "")]).await?;
     let mut figures = vec![
-        Figure::new("planning an hour, few chunks", small, "ms"),
-        Figure::new("planning an hour, a hundred times as many", large, "ms"),
-        Figure::new("planning, many chunks / few", large / small, ""),
-        Figure::new("slots of the wide table", slots.into(), "slots"),
-        Figure::new("allocating its chunks", allocation.as_secs_f64(), "s"),
-        Figure::new("memory of the node for a chunk", growth / f64::from(cluster.chunks), "bytes"),
-        Figure::new("planning an hour of one series", one_series, "ms"),
-        Figure::new("planning an hour of all series", all_series, "ms"),
+        BenchFigure::new("planning an hour, few chunks", small, "ms"),
+        BenchFigure::new("planning an hour, a hundred times as many", large, "ms"),
+        BenchFigure::new("planning, many chunks / few", large / small, ""),
+        BenchFigure::new("slots of the wide table", slots.into(), "slots"),
+        BenchFigure::new("allocating its chunks", allocation.as_secs_f64(), "s"),
+        BenchFigure::new("memory of the node for a chunk", growth / f64::from(cluster.chunks), "bytes"),
+        BenchFigure::new("planning an hour of one series", one_series, "ms"),
+        BenchFigure::new("planning an hour of all series", all_series, "ms"),
     ];
     figures.extend(balance(&lab.catalog.current(), wide, cluster));
     Ok(figures)
 }
 
 impl Lab {
-    async fn join(node: &Node, cluster: &LargeCluster) -> Result<Self, Error> {
-        let meta = MetaClient::new(Channels::new(), vec![node.cluster_address.clone()]);
+    async fn join(node: &BenchNode, cluster: &LargeCluster) -> Result<Self, BenchError> {
+        let meta = MetaClient::new(ChannelPool::new(), vec![node.cluster_address.clone()]);
         let names: Vec<String> = (1..=cluster.nodes).map(|number| format!("sim{number}")).collect();
         for (number, name) in names.iter().enumerate() {
             // Nothing is read or written, so nobody calls this address of the loopback.
@@ -84,12 +84,12 @@ impl Lab {
                 sql_address: None,
                 shards,
             };
-            let (Reply::Node(id), _) = meta.propose(Command::JoinNode(join), deadline()).await? else {
+            let (CommandReply::Node(id), _) = meta.propose(MetaCommand::JoinNode(join), deadline()).await? else {
                 return Err("a node got no id".into());
             };
-            let start = Start::unmarked(id, Incarnation(1));
+            let start = ProcessStart::without_nonce(id, Incarnation(1));
             meta.propose(
-                Command::StartNode {
+                MetaCommand::StartNode {
                     start,
                     address,
                     sql_address: None,
@@ -108,7 +108,7 @@ impl Lab {
     }
 
     /// A table with hourly chunks from 1970 on. Returns it with its number of slots.
-    async fn create(&self, name: &str, slots: Option<u32>, chunks: u32) -> Result<(TableId, u32), Error> {
+    async fn create(&self, name: &str, slots: Option<u32>, chunks: u32) -> Result<(TableId, u32), BenchError> {
         let (slots, names) = (slots.map_or_else(|| "NULL".to_owned(), |slots| slots.to_string()), &self.names);
         self.client
             .batch_execute(&format!("CREATE TABLE {name} (time timestamptz NOT NULL, host int, v float8)"))
@@ -123,17 +123,17 @@ impl Lab {
         let view = self.catalog.wait_for(self.meta.timestamp(deadline()).await?.1, deadline()).await?;
         let table = view.table_by_name("public", name).ok_or("the table is not there")?;
         let (table, slots) = (table.id, table.space_cells().iter().product::<u32>());
-        let cell = |n: u32| Cell { table, slot: Slot(n % slots), start: TimeUs(i64::from(n / slots) * HOUR_US) };
-        let cells: Vec<Cell> = (0..chunks.next_multiple_of(slots)).map(cell).collect();
+        let cell = |n: u32| ChunkCell { table, slot: Slot(n % slots), start: TimeUs(i64::from(n / slots) * HOUR_US) };
+        let cells: Vec<ChunkCell> = (0..chunks.next_multiple_of(slots)).map(cell).collect();
         for cells in cells.chunks(CELLS_AT_ONCE) {
-            let command = Command::AllocateChunks { cells: cells.to_vec(), takes_turns: true, at: Some(TimeUs(0)) };
+            let command = MetaCommand::AllocateChunks { cells: cells.to_vec(), takes_turns: true, at: Some(TimeUs(0)) };
             self.catalog.wait_for(self.meta.propose(command, deadline()).await?.1, deadline()).await?;
         }
         Ok((table, slots))
     }
 
     /// The median time of an EXPLAIN of the first hour, for each table and condition. They take turns.
-    async fn plan_ms(&self, scans: [(&str, &str); 2]) -> Result<[f64; 2], Error> {
+    async fn plan_ms(&self, scans: [(&str, &str); 2]) -> Result<[f64; 2], BenchError> {
         let hour = "time >= '1970-01-01 00:00' AND time < '1970-01-01 01:00'";
         let mut times = [Vec::new(), Vec::new()];
         for _ in 0..PLANS {
@@ -151,7 +151,7 @@ impl Lab {
     }
 }
 
-fn balance(view: &CatalogView, table: TableId, cluster: &LargeCluster) -> [Figure; 2] {
+fn balance(view: &CatalogView, table: TableId, cluster: &LargeCluster) -> [BenchFigure; 2] {
     let (mut by_shard, mut partners) = (BTreeMap::<_, u32>::new(), BTreeMap::<NodeId, BTreeSet<NodeId>>::new());
     for chunk in view.chunks_of(table) {
         for node in chunk.nodes() {
@@ -161,12 +161,12 @@ fn balance(view: &CatalogView, table: TableId, cluster: &LargeCluster) -> [Figur
     }
     let mean = f64::from(by_shard.values().sum::<u32>()) / f64::from(cluster.nodes * u32::from(cluster.shards));
     [
-        Figure::new(
+        BenchFigure::new(
             "chunks of the fullest shard / mean",
             f64::from(by_shard.into_values().max().unwrap_or(0)) / mean,
             "",
         ),
-        Figure::new(
+        BenchFigure::new(
             "fewest sources of a node's repair",
             partners.values().map(BTreeSet::len).min().unwrap_or(0) as f64,
             "nodes",

@@ -6,16 +6,16 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use benches::archive::{self, ArchiveBench};
-use benches::backup::{self, Backups};
+use benches::backup::{self, BackupBench};
 #[cfg(feature = "engine")]
 use benches::engine;
-use benches::error::Error;
-use benches::ingest::{Ingest, Method};
-use benches::mixed::Mixed;
-use benches::repair::{self, Repair};
-use benches::scale::{self, Scale};
-use benches::tier::{self, Tiering};
-use benches::tsbs::{Generator, Workload};
+use benches::error::BenchError;
+use benches::ingest::{IngestBench, IngestMethod};
+use benches::mixed::MixedBench;
+use benches::repair::{self, RepairBench};
+use benches::scale::{self, ScaleBench};
+use benches::tier::{self, TierBench};
+use benches::tsbs::{TsbsGenerator, TsbsWorkload};
 use benches::{
     changes, compress, growth, hypertables, ingest, keys, mixed, planning, points, process, queries, report, sdk,
 };
@@ -39,7 +39,7 @@ enum Command {
         #[command(flatten)]
         shape: Shape,
         #[arg(long, value_enum, default_value = "copy")]
-        method: Method,
+        method: IngestMethod,
         #[arg(long, default_value_t = 1)]
         connections: usize,
         /// Rows of one transaction; 0: what is usual for the method, for COPY all.
@@ -398,15 +398,15 @@ struct Shape {
 }
 
 impl Shape {
-    fn workload(&self) -> Workload {
+    fn workload(&self) -> TsbsWorkload {
         let steps = self.hours * 3600 / benches::tsbs::STEP_SECONDS;
-        Workload { hosts: self.hosts, steps, decimals: self.decimals, seed: self.seed }
+        TsbsWorkload { hosts: self.hosts, steps, decimals: self.decimals, seed: self.seed }
     }
 }
 
 fn main() -> ExitCode {
     let command = Cli::parse().command;
-    match runtime_for(&command).map_err(Error::from).and_then(|runtime| runtime.block_on(run(command))) {
+    match runtime_for(&command).map_err(BenchError::from).and_then(|runtime| runtime.block_on(run(command))) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("bench: {}", with_causes(error.as_ref()));
@@ -431,13 +431,13 @@ fn runtime_for(command: &Command) -> std::io::Result<Runtime> {
     builder.enable_all().build()
 }
 
-async fn run(command: Command) -> Result<(), Error> {
+async fn run(command: Command) -> Result<(), BenchError> {
     match command {
         Command::Ingest { server, shape, method, connections, batch_rows, plain, key } => {
             let batch_rows = if batch_rows == 0 { method.batch_rows() } else { batch_rows };
             let workload = shape.workload();
             let connections = connections.max(1);
-            let ingest = Ingest { url: server.url, workload, method, connections, batch_rows, plain, key };
+            let ingest = IngestBench { url: server.url, workload, method, connections, batch_rows, plain, key };
             report::print(&ingest::run(&ingest).await?, server.json);
         }
         Command::Queries { server, shape, runs, only } => {
@@ -461,7 +461,7 @@ async fn run(command: Command) -> Result<(), Error> {
         Command::Mixed { server, shape, rate, batch_rows, connections, scanners, seconds, compress } => {
             let (workload, phase) = (shape.workload(), Duration::from_secs(seconds.max(1)));
             let (url, rate) = (server.url, rate.max(1));
-            let mixed = Mixed { url, workload, rate, batch_rows, connections, scanners, phase, compress };
+            let mixed = MixedBench { url, workload, rate, batch_rows, connections, scanners, phase, compress };
             report::print(&mixed::run(&mixed).await?, server.json);
         }
         Command::Growth { server, sizes } => report::print(&growth::run(&server.url, &sizes).await?, server.json),
@@ -498,17 +498,17 @@ async fn run(command: Command) -> Result<(), Error> {
         }
         Command::Backup { disk, binary, rows, compress, seconds } => {
             let phase = Duration::from_secs(seconds.max(1));
-            let backups = Backups { binary, folder: disk.folder, rows, compress, phase };
+            let backups = BackupBench { binary, directory: disk.folder, rows, compress, phase };
             report::print(&backup::run(&backups).await?, disk.json);
         }
         Command::Archive { disk, binary, rows, chunks, period_ms } => {
             let bench =
-                ArchiveBench { binary, folder: disk.folder, rows, chunks, period: Duration::from_millis(period_ms) };
+                ArchiveBench { binary, directory: disk.folder, rows, chunks, period: Duration::from_millis(period_ms) };
             report::print(&archive::run(&bench).await?, disk.json);
         }
         Command::Scale { program: Program { binary, json }, rows, inserts, slots, tables } => {
             report::print(
-                &scale::run(&Scale {
+                &scale::run(&ScaleBench {
                     binary,
                     rows: rows.max(1),
                     inserts: inserts.max(1),
@@ -525,11 +525,11 @@ async fn run(command: Command) -> Result<(), Error> {
             report::print(&benches::large_cluster::run(&cluster).await?, json);
         }
         Command::Repair { program: Program { binary, json }, nodes, slots } => {
-            report::print(&repair::run(&Repair { binary, nodes, slots }).await?, json);
+            report::print(&repair::run(&RepairBench { binary, nodes, slots }).await?, json);
         }
         Command::Tier { program: Program { binary, json }, rows, s3, bucket, latency_ms, link_rate } => {
             let (latency, link_rate) = (Duration::from_millis(latency_ms), f64::from(link_rate.max(1)) * 1e6);
-            let tiering = Tiering { binary, rows, s3: s3.map(|server| (server, bucket)), latency, link_rate };
+            let tiering = TierBench { binary, rows, s3: s3.map(|server| (server, bucket)), latency, link_rate };
             report::print(&tier::run(&tiering).await?, json);
         }
         Command::Sql { shape, runs } => println!("{}", queries::sql(shape.workload(), runs.max(1))),
@@ -546,8 +546,8 @@ async fn run(command: Command) -> Result<(), Error> {
     Ok(())
 }
 
-fn generate(workload: Workload) -> Result<(), Error> {
-    let mut generator = Generator::new(workload);
+fn generate(workload: TsbsWorkload) -> Result<(), BenchError> {
+    let mut generator = TsbsGenerator::new(workload);
     let mut out = std::io::stdout().lock();
     let mut csv = String::new();
     while generator.csv(1000, &mut csv) > 0 {

@@ -12,20 +12,20 @@ use futures::future::try_join_all;
 use tokio::sync::mpsc;
 use tokio_postgres::{Client, SimpleQueryMessage};
 
-use crate::error::Error;
-use crate::ingest::{Ingest, Method, connect};
-use crate::report::{Figure, percentile};
-use crate::tsbs::{Generator, METRICS, Workload, time_text};
+use crate::error::BenchError;
+use crate::ingest::{IngestBench, IngestMethod, connect};
+use crate::report::{BenchFigure, percentile};
+use crate::tsbs::{METRICS, TsbsGenerator, TsbsWorkload, time_text};
 use crate::{compress, ingest};
 
 /// Decimals of the metrics. The scan sums products of whole numbers, which are exact in any order.
 const DECIMALS: u8 = 0;
 
 #[derive(Clone, Debug)]
-pub struct Mixed {
+pub struct MixedBench {
     pub url: String,
     /// The rows that are loaded before the measurement.
-    pub workload: Workload,
+    pub workload: TsbsWorkload,
     /// INSERTs per second over all connections.
     pub rate: u32,
     pub batch_rows: usize,
@@ -47,18 +47,18 @@ struct Phase {
 }
 
 /// A statement and the time at which it is due.
-struct Due {
+struct ScheduledInsert {
     at: Instant,
     sql: String,
 }
 
 /// Loads the table, runs the three phases, and checks that no row is missing.
-pub async fn run(mixed: &Mixed) -> Result<Vec<Figure>, Error> {
-    let workload = Workload { decimals: DECIMALS, ..mixed.workload };
-    let load = Ingest {
+pub async fn run(mixed: &MixedBench) -> Result<Vec<BenchFigure>, BenchError> {
+    let workload = TsbsWorkload { decimals: DECIMALS, ..mixed.workload };
+    let load = IngestBench {
         url: mixed.url.clone(),
         workload,
-        method: Method::Copy,
+        method: IngestMethod::Copy,
         connections: 1,
         batch_rows: 0,
         plain: false,
@@ -75,7 +75,7 @@ pub async fn run(mixed: &Mixed) -> Result<Vec<Figure>, Error> {
     let alone = scan.rate_alone(&control, mixed.phase).await?;
 
     let before = writers.phase(statements.take(mixed), mixed.rate).await?;
-    let scanning = Scanning::start(&mixed.url, &scan, mixed.scanners).await?;
+    let scanning = BackgroundScans::start(&mixed.url, &scan, mixed.scanners).await?;
     let beside = writers.phase(statements.take(mixed), mixed.rate).await?;
     let scanned = scanning.stop().await?;
     let after = writers.phase(statements.take(mixed), mixed.rate).await?;
@@ -88,40 +88,44 @@ pub async fn run(mixed: &Mixed) -> Result<Vec<Figure>, Error> {
     Ok(figures(workload, [before, beside, after], alone, scanned))
 }
 
-fn figures(workload: Workload, [before, beside, after]: [Phase; 3], alone: f64, scanned: f64) -> Vec<Figure> {
+fn figures(workload: TsbsWorkload, [before, beside, after]: [Phase; 3], alone: f64, scanned: f64) -> Vec<BenchFigure> {
     let rows = workload.rows() as f64;
     let mut figures = Vec::new();
     for (name, phase) in [("alone", &before), ("beside scans", &beside), ("alone again", &after)] {
         for (share, label) in [(0.5, "p50"), (0.99, "p99"), (1.0, "max")] {
-            figures.push(Figure::new(format!("insert {label}, {name}"), percentile(&phase.latencies, share), "ms"));
+            figures.push(BenchFigure::new(
+                format!("insert {label}, {name}"),
+                percentile(&phase.latencies, share),
+                "ms",
+            ));
         }
-        figures.push(Figure::new(format!("client late p99, {name}"), percentile(&phase.delays, 0.99), "ms"));
+        figures.push(BenchFigure::new(format!("client late p99, {name}"), percentile(&phase.delays, 0.99), "ms"));
     }
     let mut quiet = [before.latencies, after.latencies].concat();
     quiet.sort_by(f64::total_cmp);
     let ratio = percentile(&beside.latencies, 0.99) / percentile(&quiet, 0.99);
-    figures.push(Figure::new("insert p99, beside scans / alone", ratio, "times"));
-    figures.push(Figure::new("scan rate, alone", rows * alone, "rows/s"));
-    figures.push(Figure::new("scan rate, beside inserts", rows * scanned, "rows/s"));
+    figures.push(BenchFigure::new("insert p99, beside scans / alone", ratio, "times"));
+    figures.push(BenchFigure::new("scan rate, alone", rows * alone, "rows/s"));
+    figures.push(BenchFigure::new("scan rate, beside inserts", rows * scanned, "rows/s"));
     figures
 }
 
 /// Generates INSERTs of rows that follow the loaded ones.
 struct Statements {
-    generator: Generator,
+    generator: TsbsGenerator,
     rows_taken: u64,
 }
 
 impl Statements {
-    fn new(mixed: &Mixed, workload: Workload) -> Self {
+    fn new(mixed: &MixedBench, workload: TsbsWorkload) -> Self {
         let rows = 3 * u64::from(mixed.rate) * mixed.phase.as_secs().max(1) * mixed.batch_rows as u64;
         let steps = rows.div_ceil(u64::from(workload.hosts));
-        let all = Workload { steps: workload.steps + steps, ..workload };
-        Self { generator: Generator::from_step(all, workload.steps), rows_taken: 0 }
+        let all = TsbsWorkload { steps: workload.steps + steps, ..workload };
+        Self { generator: TsbsGenerator::from_step(all, workload.steps), rows_taken: 0 }
     }
 
     /// The statements of one phase.
-    fn take(&mut self, mixed: &Mixed) -> Vec<String> {
+    fn take(&mut self, mixed: &MixedBench) -> Vec<String> {
         let count = u64::from(mixed.rate) * mixed.phase.as_secs().max(1);
         let statement = |_| {
             let mut sql = String::from("INSERT INTO cpu VALUES ");
@@ -136,7 +140,7 @@ impl Statements {
 struct Writers(Vec<Arc<Client>>);
 
 impl Writers {
-    async fn connect(mixed: &Mixed) -> Result<Self, Error> {
+    async fn connect(mixed: &MixedBench) -> Result<Self, BenchError> {
         let mut clients = Vec::new();
         for _ in 0..mixed.connections.max(1) {
             clients.push(Arc::new(connect(&mixed.url).await?));
@@ -145,7 +149,7 @@ impl Writers {
     }
 
     /// Sends each statement when it is due. The connections take turns.
-    async fn phase(&self, statements: Vec<String>, rate: u32) -> Result<Phase, Error> {
+    async fn phase(&self, statements: Vec<String>, rate: u32) -> Result<Phase, BenchError> {
         let (senders, receivers): (Vec<_>, Vec<_>) = self.0.iter().map(|_| mpsc::unbounded_channel()).unzip();
         let pace = std::thread::spawn(move || hand_out(statements, rate, &senders));
         let sending = self.0.iter().zip(receivers).map(|(client, dues)| tokio::spawn(send(Arc::clone(client), dues)));
@@ -165,20 +169,20 @@ impl Writers {
 
 /// Hands out each statement when it is due. This needs its own thread, since the timers of a runtime have a resolution
 /// of only a millisecond.
-fn hand_out(statements: Vec<String>, rate: u32, senders: &[mpsc::UnboundedSender<Due>]) {
+fn hand_out(statements: Vec<String>, rate: u32, senders: &[mpsc::UnboundedSender<ScheduledInsert>]) {
     let start = Instant::now() + Duration::from_millis(50);
     for (number, sql) in statements.into_iter().enumerate() {
         let at = start + Duration::from_secs(1) * number as u32 / rate;
         std::thread::sleep(at.saturating_duration_since(Instant::now()));
         // Sending fails if the connection has failed, which it reports itself.
-        let _ = senders[number % senders.len()].send(Due { at, sql });
+        let _ = senders[number % senders.len()].send(ScheduledInsert { at, sql });
     }
 }
 
-async fn send(client: Arc<Client>, mut dues: mpsc::UnboundedReceiver<Due>) -> Result<Phase, Error> {
+async fn send(client: Arc<Client>, mut dues: mpsc::UnboundedReceiver<ScheduledInsert>) -> Result<Phase, BenchError> {
     let mut phase = Phase { latencies: Vec::new(), delays: Vec::new() };
     let mut free_since = Instant::now();
-    while let Some(Due { at, sql }) = dues.recv().await {
+    while let Some(ScheduledInsert { at, sql }) = dues.recv().await {
         phase.delays.push(milliseconds(at.max(free_since).elapsed()));
         client.batch_execute(&sql).await?;
         phase.latencies.push(milliseconds(at.elapsed()));
@@ -199,7 +203,7 @@ struct Scan {
 }
 
 impl Scan {
-    async fn prepare(client: &Client, workload: Workload) -> Result<Self, Error> {
+    async fn prepare(client: &Client, workload: TsbsWorkload) -> Result<Self, BenchError> {
         let products: Vec<_> = METRICS.chunks(2).map(|pair| format!("sum({} * {})", pair[0], pair[1])).collect();
         let end = time_text(workload.steps);
         let sql = format!("SELECT count(*), {} FROM cpu WHERE time < '{end}'", products.join(", "));
@@ -212,7 +216,7 @@ impl Scan {
     }
 
     /// Scans per second without any other load.
-    async fn rate_alone(&self, client: &Client, time: Duration) -> Result<f64, Error> {
+    async fn rate_alone(&self, client: &Client, time: Duration) -> Result<f64, BenchError> {
         let (start, mut scans) = (Instant::now(), 0);
         while scans == 0 || start.elapsed() < time / 2 {
             self.check(client).await?;
@@ -221,14 +225,14 @@ impl Scan {
         Ok(f64::from(scans) / start.elapsed().as_secs_f64())
     }
 
-    async fn check(&self, client: &Client) -> Result<(), Error> {
+    async fn check(&self, client: &Client) -> Result<(), BenchError> {
         let found = answer(client, &self.sql).await?;
         if found == self.answer { Ok(()) } else { Err(format!("a scan gave {found} after {}", self.answer).into()) }
     }
 }
 
 /// The only row of an answer, as text.
-async fn answer(client: &Client, sql: &str) -> Result<String, Error> {
+async fn answer(client: &Client, sql: &str) -> Result<String, BenchError> {
     let messages = client.simple_query(sql).await?;
     let row = messages.iter().find_map(|message| match message {
         SimpleQueryMessage::Row(row) => Some(row),
@@ -240,14 +244,14 @@ async fn answer(client: &Client, sql: &str) -> Result<String, Error> {
 }
 
 /// Continuous scans, until they are stopped.
-struct Scanning {
+struct BackgroundScans {
     start: Instant,
     stop: Arc<AtomicBool>,
-    tasks: Vec<tokio::task::JoinHandle<Result<u64, Error>>>,
+    tasks: Vec<tokio::task::JoinHandle<Result<u64, BenchError>>>,
 }
 
-impl Scanning {
-    async fn start(url: &str, scan: &Scan, scanners: usize) -> Result<Self, Error> {
+impl BackgroundScans {
+    async fn start(url: &str, scan: &Scan, scanners: usize) -> Result<Self, BenchError> {
         let stop = Arc::new(AtomicBool::new(false));
         let mut tasks = Vec::new();
         for _ in 0..scanners.max(1) {
@@ -265,7 +269,7 @@ impl Scanning {
     }
 
     /// Stops the scans. Returns the scans per second over all connections.
-    async fn stop(self) -> Result<f64, Error> {
+    async fn stop(self) -> Result<f64, BenchError> {
         self.stop.store(true, Ordering::Relaxed);
         let mut scans = 0;
         for task in self.tasks {

@@ -11,11 +11,11 @@ use rand_chacha::ChaCha8Rng;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Row, SimpleQueryMessage, Statement};
 
-use crate::digest::Digest;
-use crate::error::Error;
+use crate::digest::ResultDigest;
+use crate::error::BenchError;
 use crate::ingest::connect;
-use crate::report::{Figure, percentile};
-use crate::tsbs::{START_SECONDS, STEP_SECONDS, Workload, time_text};
+use crate::report::{BenchFigure, percentile};
+use crate::tsbs::{START_SECONDS, STEP_SECONDS, TsbsWorkload, time_text};
 
 const STEPS_PER_HOUR: u64 = 3600 / STEP_SECONDS;
 /// Statements before the clock starts. They warm up caches and the allocator.
@@ -52,7 +52,7 @@ fn select(host: &str, start: &str, end: &str) -> String {
 
 /// The way in which a statement is sent.
 #[derive(Clone, Copy)]
-enum Sending {
+enum SendMode {
     /// A text with new literals, as from psql and most dashboards.
     Simple,
     /// The same text every time.
@@ -65,35 +65,35 @@ enum Sending {
     Explain,
 }
 
-const SENDINGS: [(Sending, &str); 5] = [
-    (Sending::Simple, "simple, other literals"),
-    (Sending::Repeated, "simple, same literals"),
-    (Sending::Unprepared, "extended, unprepared"),
-    (Sending::Prepared, "extended, prepared"),
-    (Sending::Explain, "explain"),
+const SENDINGS: [(SendMode, &str); 5] = [
+    (SendMode::Simple, "simple, other literals"),
+    (SendMode::Repeated, "simple, same literals"),
+    (SendMode::Unprepared, "extended, unprepared"),
+    (SendMode::Prepared, "extended, prepared"),
+    (SendMode::Explain, "explain"),
 ];
 
 /// Measures the medians of `runs` statements each, on the table that `ingest` has loaded with the same hosts, hours and
 /// seed.
-pub async fn run(url: &str, workload: Workload, runs: usize) -> Result<Vec<Figure>, Error> {
+pub async fn run(url: &str, workload: TsbsWorkload, runs: usize) -> Result<Vec<BenchFigure>, BenchError> {
     let client = connect(url).await?;
     let prepared = client.prepare_typed(&select("$1", "$2", "$3"), &PARAMETERS).await?;
-    let asking = Asking { client, prepared };
+    let asking = PlanningClient { client, prepared };
     asking.compare(workload).await?;
     let floor = asking.floor(runs).await?;
-    let mut figures = vec![Figure::new("constant, whole", floor, "us")];
+    let mut figures = vec![BenchFigure::new("constant, whole", floor, "us")];
     for (sending, name) in SENDINGS {
         let empty = asking.median(sending, &literals(workload, EMPTY_STEPS, runs)).await?;
         let whole = asking.median(sending, &literals(workload, 0, runs)).await?;
-        figures.push(Figure::new(format!("{name}, planning"), empty - floor, "us"));
-        figures.push(Figure::new(format!("{name}, execution"), whole - empty, "us"));
-        figures.push(Figure::new(format!("{name}, whole"), whole, "us"));
+        figures.push(BenchFigure::new(format!("{name}, planning"), empty - floor, "us"));
+        figures.push(BenchFigure::new(format!("{name}, execution"), whole - empty, "us"));
+        figures.push(BenchFigure::new(format!("{name}, whole"), whole, "us"));
     }
     Ok(figures)
 }
 
 /// Random hosts and hours. The hours begin at the step `from` or later.
-fn literals(workload: Workload, from: u64, runs: usize) -> Vec<Literals> {
+fn literals(workload: TsbsWorkload, from: u64, runs: usize) -> Vec<Literals> {
     let mut random = ChaCha8Rng::seed_from_u64(workload.seed ^ 0x706c_616e);
     let last = workload.steps.saturating_sub(STEPS_PER_HOUR);
     let one = |_| Literals {
@@ -103,14 +103,14 @@ fn literals(workload: Workload, from: u64, runs: usize) -> Vec<Literals> {
     (0..runs + WARM_UP).map(one).collect()
 }
 
-struct Asking {
+struct PlanningClient {
     client: Client,
     prepared: Statement,
 }
 
-impl Asking {
+impl PlanningClient {
     /// Median microseconds of a statement that reads nothing.
-    async fn floor(&self, runs: usize) -> Result<f64, Error> {
+    async fn floor(&self, runs: usize) -> Result<f64, BenchError> {
         let mut samples = Vec::with_capacity(runs);
         for turn in 0..runs + WARM_UP {
             let started = Instant::now();
@@ -122,10 +122,10 @@ impl Asking {
         Ok(median(samples))
     }
 
-    async fn median(&self, sending: Sending, all: &[Literals]) -> Result<f64, Error> {
+    async fn median(&self, sending: SendMode, all: &[Literals]) -> Result<f64, BenchError> {
         let mut samples = Vec::with_capacity(all.len());
         for (turn, literals) in all.iter().enumerate() {
-            let literals = if matches!(sending, Sending::Repeated) { &all[0] } else { literals };
+            let literals = if matches!(sending, SendMode::Repeated) { &all[0] } else { literals };
             let taken = self.ask(sending, literals).await?;
             if turn >= WARM_UP {
                 samples.push(taken);
@@ -135,36 +135,36 @@ impl Asking {
     }
 
     /// Microseconds of one statement.
-    async fn ask(&self, sending: Sending, literals: &Literals) -> Result<f64, Error> {
+    async fn ask(&self, sending: SendMode, literals: &Literals) -> Result<f64, BenchError> {
         let sql = match sending {
-            Sending::Simple | Sending::Repeated => literals.select(),
-            Sending::Explain => format!("EXPLAIN {}", literals.select()),
-            Sending::Unprepared => select("$1", "$2", "$3"),
-            Sending::Prepared => String::new(),
+            SendMode::Simple | SendMode::Repeated => literals.select(),
+            SendMode::Explain => format!("EXPLAIN {}", literals.select()),
+            SendMode::Unprepared => select("$1", "$2", "$3"),
+            SendMode::Prepared => String::new(),
         };
         let started = Instant::now();
         match sending {
-            Sending::Simple | Sending::Repeated | Sending::Explain => drop(self.client.simple_query(&sql).await?),
-            Sending::Unprepared => drop(self.unprepared(&sql, literals).await?),
-            Sending::Prepared => drop(self.prepared(literals).await?),
+            SendMode::Simple | SendMode::Repeated | SendMode::Explain => drop(self.client.simple_query(&sql).await?),
+            SendMode::Unprepared => drop(self.unprepared(&sql, literals).await?),
+            SendMode::Prepared => drop(self.prepared(literals).await?),
         }
         Ok(microseconds(started))
     }
 
-    async fn unprepared(&self, sql: &str, literals: &Literals) -> Result<Vec<Row>, Error> {
+    async fn unprepared(&self, sql: &str, literals: &Literals) -> Result<Vec<Row>, BenchError> {
         let [start, end] = literals.times();
         let values: [&(dyn ToSql + Sync); 3] = [&literals.host, &start, &end];
         let typed: Vec<_> = values.into_iter().zip(PARAMETERS).collect();
         Ok(self.client.query_typed(sql, &typed).await?)
     }
 
-    async fn prepared(&self, literals: &Literals) -> Result<Vec<Row>, Error> {
+    async fn prepared(&self, literals: &Literals) -> Result<Vec<Row>, BenchError> {
         let [start, end] = literals.times();
         Ok(self.client.query(&self.prepared, &[&literals.host, &start, &end]).await?)
     }
 
     /// Checks that all ways of sending give the same rows, and that hours with data return any.
-    async fn compare(&self, workload: Workload) -> Result<(), Error> {
+    async fn compare(&self, workload: TsbsWorkload) -> Result<(), BenchError> {
         for literals in literals(workload, 0, 0) {
             let simple = simple_digest(&self.client.simple_query(&literals.select()).await?)?;
             let minutes = workload.steps.min(STEPS_PER_HOUR) / (60 / STEP_SECONDS);
@@ -177,12 +177,12 @@ impl Asking {
         }
         let [nothing, ..] = &literals(workload, EMPTY_STEPS, 0)[..] else { return Ok(()) };
         let empty = simple_digest(&self.client.simple_query(&nothing.select()).await?)?;
-        Ok(empty.check(Digest::default(), "hours without rows")?)
+        Ok(empty.check(ResultDigest::default(), "hours without rows")?)
     }
 }
 
-fn simple_digest(messages: &[SimpleQueryMessage]) -> Result<Digest, Error> {
-    let mut digest = Digest::default();
+fn simple_digest(messages: &[SimpleQueryMessage]) -> Result<ResultDigest, BenchError> {
+    let mut digest = ResultDigest::default();
     for message in messages {
         if let SimpleQueryMessage::Row(row) = message {
             let value: f64 = row.get("max_usage_user").unwrap_or_default().parse()?;
@@ -192,7 +192,7 @@ fn simple_digest(messages: &[SimpleQueryMessage]) -> Result<Digest, Error> {
     Ok(digest)
 }
 
-fn rows_digest(rows: &[Row]) -> Digest {
+fn rows_digest(rows: &[Row]) -> ResultDigest {
     rows.iter().map(|row| row.get::<_, f64>("max_usage_user").to_bits().to_le_bytes()).collect()
 }
 

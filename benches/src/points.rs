@@ -8,12 +8,12 @@ use meridian_client::Client;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-use crate::error::Error;
-use crate::report::{Figure, percentile};
-use crate::tsbs::{HostRows, METRICS, TAGS, Workload};
+use crate::error::BenchError;
+use crate::report::{BenchFigure, percentile};
+use crate::tsbs::{HostRows, METRICS, TAGS, TsbsWorkload};
 
 /// Lets ingest create the table `cpu` anew. Every batch is repeated at once, and again after all were written.
-pub async fn run(url: &str, workload: Workload, batch_rows: usize) -> Result<Vec<Figure>, Error> {
+pub async fn run(url: &str, workload: TsbsWorkload, batch_rows: usize) -> Result<Vec<BenchFigure>, BenchError> {
     let client = Client::connect(url).await?;
     client.execute("DROP TABLE IF EXISTS cpu", &[]).await?;
     let address = url.strip_prefix("http://").ok_or("the URL must begin with http://")?;
@@ -37,17 +37,17 @@ pub async fn run(url: &str, workload: Workload, batch_rows: usize) -> Result<Vec
         percentile(&latencies, 0.5)
     });
     Ok(vec![
-        Figure::new("rows", rows as f64, "rows"),
-        Figure::new("rate of new points", rate, "rows/s"),
-        Figure::new("new batch p50", new, "ms"),
-        Figure::new("known batch p50", known, "ms"),
-        Figure::new("known batch, sent later, p50", old, "ms"),
-        Figure::new("known over new", known.max(old) / new, "x"),
+        BenchFigure::new("rows", rows as f64, "rows"),
+        BenchFigure::new("rate of new points", rate, "rows/s"),
+        BenchFigure::new("new batch p50", new, "ms"),
+        BenchFigure::new("known batch p50", known, "ms"),
+        BenchFigure::new("known batch, sent later, p50", old, "ms"),
+        BenchFigure::new("known over new", known.max(old) / new, "x"),
     ])
 }
 
 /// The lines by time, and at each time by host.
-fn lines(workload: Workload) -> Vec<String> {
+fn lines(workload: TsbsWorkload) -> Vec<String> {
     let hosts: Vec<_> = (0..workload.hosts).map(|number| HostRows::new(workload, number)).collect();
     let line = |host: &HostRows, step: usize| {
         let mut line = String::from("cpu");
@@ -65,7 +65,7 @@ fn request(address: &str, body: &str) -> String {
 }
 
 /// Returns the milliseconds until the answer, which must be 204 and so has no body.
-async fn send(connection: &mut BufReader<TcpStream>, request: &str) -> Result<f64, Error> {
+async fn send(connection: &mut BufReader<TcpStream>, request: &str) -> Result<f64, BenchError> {
     let (started, mut head) = (Instant::now(), String::new());
     connection.write_all(request.as_bytes()).await?;
     while connection.read_line(&mut head).await? > "\r\n".len() {}

@@ -7,44 +7,44 @@ use std::time::{Duration, Instant};
 
 use tokio_postgres::NoTls;
 
-use crate::error::Error;
-use crate::report::Figure;
+use crate::error::BenchError;
+use crate::report::BenchFigure;
 
 const ANY_PORT: &str = "127.0.0.1:0";
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time after a start until the node counts as idle.
-const SETTLE: Duration = Duration::from_secs(3);
+const IDLE_AFTER: Duration = Duration::from_secs(3);
 /// A node has no work left when it takes less than this share of a core for this long.
 const IDLE_SHARE: f64 = 0.1;
 const IDLE_SPAN: Duration = Duration::from_secs(1);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Starts a node in a new directory, and measures it for `idle`.
-pub async fn run(binary: Option<PathBuf>, idle: Duration) -> Result<Vec<Figure>, Error> {
+pub async fn run(binary: Option<PathBuf>, idle: Duration) -> Result<Vec<BenchFigure>, BenchError> {
     let binary = binary.map_or_else(sibling, Ok)?;
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     let first = Instant::now();
-    let node = Node::start(&binary, folder.path(), &[])?;
+    let node = BenchNode::start(&binary, directory.path(), &[])?;
     node.wait_for_sql().await?;
     let first_start = first.elapsed();
-    tokio::time::sleep(SETTLE).await;
+    tokio::time::sleep(IDLE_AFTER).await;
     let (cpu_before, since) = (cpu_seconds(node.child.id())?, Instant::now());
     tokio::time::sleep(idle).await;
     let cpu = (cpu_seconds(node.child.id())? - cpu_before) / since.elapsed().as_secs_f64();
     let memory = memory_bytes(node.child.id(), "VmRSS:")?;
     drop(node);
     let second = Instant::now();
-    let node = Node::start(&binary, folder.path(), &[])?;
+    let node = BenchNode::start(&binary, directory.path(), &[])?;
     node.wait_for_sql().await?;
     Ok(vec![
-        Figure::new("first start until SQL answers", first_start.as_secs_f64(), "s"),
-        Figure::new("second start until SQL answers", second.elapsed().as_secs_f64(), "s"),
-        Figure::new("idle CPU", cpu * 100.0, "% of a core"),
-        Figure::new("idle resident memory", memory as f64 / 1e6, "MB"),
+        BenchFigure::new("first start until SQL answers", first_start.as_secs_f64(), "s"),
+        BenchFigure::new("second start until SQL answers", second.elapsed().as_secs_f64(), "s"),
+        BenchFigure::new("idle CPU", cpu * 100.0, "% of a core"),
+        BenchFigure::new("idle resident memory", memory as f64 / 1e6, "MB"),
     ])
 }
 
-pub(crate) struct Node {
+pub(crate) struct BenchNode {
     child: Child,
     sql: String,
     pub cluster_address: String,
@@ -54,18 +54,18 @@ pub(crate) struct Node {
 
 /// A node with its own directory, for smoke tests of the other measurements.
 pub struct TestNode {
-    node: Node,
-    _folder: tempfile::TempDir,
+    node: BenchNode,
+    _directory: tempfile::TempDir,
 }
 
 impl TestNode {
     /// Starts the binary in the caller's directory. Returns when it answers SQL.
-    pub fn start() -> Result<Self, Error> {
-        let folder = tempfile::tempdir()?;
-        let node = Node::start(&sibling()?, folder.path(), &[])?;
+    pub fn start() -> Result<Self, BenchError> {
+        let directory = tempfile::tempdir()?;
+        let node = BenchNode::start(&sibling()?, directory.path(), &[])?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         runtime.block_on(node.wait_for_sql())?;
-        Ok(Self { node, _folder: folder })
+        Ok(Self { node, _directory: directory })
     }
 
     #[must_use]
@@ -79,24 +79,24 @@ impl TestNode {
     }
 }
 
-impl Node {
+impl BenchNode {
     /// `keys` are configuration keys, as KEY=VALUE.
-    pub fn start(binary: &Path, folder: &Path, keys: &[String]) -> Result<Self, Error> {
+    pub fn start(binary: &Path, directory: &Path, keys: &[String]) -> Result<Self, BenchError> {
         let sets = keys.iter().map(|pair| format!("--set={pair}"));
-        Self::spawn(binary, &folder.join("node"), sets.chain([format!("--sql-listen={ANY_PORT}")]))
+        Self::spawn(binary, &directory.join("node"), sets.chain([format!("--sql-listen={ANY_PORT}")]))
     }
 
     /// A data node with one shard, in the cluster of `first`.
-    pub fn join(binary: &Path, folder: &Path, name: &str, first: &Self) -> Result<Self, Error> {
+    pub fn join(binary: &Path, directory: &Path, name: &str, first: &Self) -> Result<Self, BenchError> {
         let flags = ["--role=data", "--shards=1", "--name", name, "--join", &first.cluster_address];
-        Self::spawn(binary, &folder.join(name), flags.map(str::to_owned))
+        Self::spawn(binary, &directory.join(name), flags.map(str::to_owned))
     }
 
-    fn spawn(binary: &Path, folder: &Path, flags: impl IntoIterator<Item = String>) -> Result<Self, Error> {
+    fn spawn(binary: &Path, directory: &Path, flags: impl IntoIterator<Item = String>) -> Result<Self, BenchError> {
         let mut child = Command::new(binary)
             .args(["start", "--json", "--cluster-listen", ANY_PORT, "--admin-listen", ANY_PORT])
             .arg("--data-dir")
-            .arg(folder)
+            .arg(directory)
             .args(flags)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
@@ -115,12 +115,12 @@ impl Node {
         format!("postgresql://meridian@{}/meridian", self.sql)
     }
 
-    pub fn cpu_seconds(&self) -> Result<f64, Error> {
+    pub fn cpu_seconds(&self) -> Result<f64, BenchError> {
         cpu_seconds(self.child.id())
     }
 
     /// Waits until flushes and compactions have ended.
-    pub async fn wait_until_idle(&self) -> Result<(), Error> {
+    pub async fn wait_until_idle(&self) -> Result<(), BenchError> {
         let deadline = Instant::now() + IDLE_TIMEOUT;
         while Instant::now() < deadline {
             let before = cpu_seconds(self.child.id())?;
@@ -133,16 +133,16 @@ impl Node {
     }
 
     /// Sets the peak of the resident memory to the present bytes, and returns them (proc(5), `clear_refs`).
-    pub fn reset_peak(&self) -> Result<u64, Error> {
+    pub fn reset_peak(&self) -> Result<u64, BenchError> {
         std::fs::write(format!("/proc/{}/clear_refs", self.child.id()), "5")?;
         self.peak_bytes()
     }
 
-    pub fn peak_bytes(&self) -> Result<u64, Error> {
+    pub fn peak_bytes(&self) -> Result<u64, BenchError> {
         memory_bytes(self.child.id(), "VmHWM:")
     }
 
-    pub async fn wait_for_sql(&self) -> Result<(), Error> {
+    pub async fn wait_for_sql(&self) -> Result<(), BenchError> {
         let url = self.url();
         let deadline = Instant::now() + START_TIMEOUT;
         loop {
@@ -162,7 +162,7 @@ impl Node {
     }
 }
 
-impl Drop for Node {
+impl Drop for BenchNode {
     fn drop(&mut self) {
         // An error means that the process has already ended.
         let _ = self.child.kill();
@@ -171,14 +171,14 @@ impl Drop for Node {
 }
 
 /// The binary beside this one.
-pub(crate) fn sibling() -> Result<PathBuf, Error> {
+pub(crate) fn sibling() -> Result<PathBuf, BenchError> {
     let own = std::env::current_exe()?;
-    let found = own.ancestors().skip(1).take(2).map(|folder| folder.join("meridian")).find(|path| path.exists());
+    let found = own.ancestors().skip(1).take(2).map(|directory| directory.join("meridian")).find(|path| path.exists());
     found.ok_or_else(|| "no meridian binary beside this one; name it with --binary".into())
 }
 
 /// User and system time of a process (proc(5), `/proc/pid/stat`, fields 14 and 15), in seconds.
-fn cpu_seconds(pid: u32) -> Result<f64, Error> {
+fn cpu_seconds(pid: u32) -> Result<f64, BenchError> {
     // Linux reports these in ticks of 1/100 s on every architecture that we run on (USER_HZ).
     const TICKS_PER_SECOND: f64 = 100.0;
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
@@ -188,7 +188,7 @@ fn cpu_seconds(pid: u32) -> Result<f64, Error> {
 }
 
 /// A field of `/proc/pid/status`.
-fn memory_bytes(pid: u32, field: &str) -> Result<u64, Error> {
+fn memory_bytes(pid: u32, field: &str) -> Result<u64, BenchError> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
     let line = status.lines().find(|line| line.starts_with(field)).ok_or("the process has no memory")?;
     let kib: u64 = line.split_whitespace().nth(1).ok_or("an empty field of memory")?.parse()?;

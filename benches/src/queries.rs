@@ -4,47 +4,47 @@
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use crate::error::Error;
-use crate::reader::Reader;
-use crate::report::{Figure, percentile};
-use crate::tsbs::{METRICS, STEP_SECONDS, Workload, time_text};
+use crate::error::BenchError;
+use crate::reader::DiscardingClient;
+use crate::report::{BenchFigure, percentile};
+use crate::tsbs::{METRICS, STEP_SECONDS, TsbsWorkload, time_text};
 
 const STEPS_PER_HOUR: u64 = 3600 / STEP_SECONDS;
 
 /// A query of the set: its name in TSBS, and the function that generates instances of it.
-pub struct Query {
+pub struct TsbsQuery {
     pub name: &'static str,
-    make: fn(&mut Maker) -> String,
+    make: fn(&mut TsbsQueryGenerator) -> String,
 }
 
 /// The query set, in the order of TSBS.
-pub const QUERIES: [Query; 15] = [
-    Query { name: "single-groupby-1-1-1", make: |m| m.single_groupby(1, 1, 1) },
-    Query { name: "single-groupby-1-1-12", make: |m| m.single_groupby(1, 1, 12) },
-    Query { name: "single-groupby-1-8-1", make: |m| m.single_groupby(1, 8, 1) },
-    Query { name: "single-groupby-5-1-1", make: |m| m.single_groupby(5, 1, 1) },
-    Query { name: "single-groupby-5-1-12", make: |m| m.single_groupby(5, 1, 12) },
-    Query { name: "single-groupby-5-8-1", make: |m| m.single_groupby(5, 8, 1) },
-    Query { name: "cpu-max-all-1", make: |m| m.max_all(1) },
-    Query { name: "cpu-max-all-8", make: |m| m.max_all(8) },
-    Query { name: "double-groupby-1", make: |m| m.double_groupby(1) },
-    Query { name: "double-groupby-5", make: |m| m.double_groupby(5) },
-    Query { name: "double-groupby-all", make: |m| m.double_groupby(10) },
-    Query { name: "high-cpu-1", make: |m| m.high_cpu(true) },
-    Query { name: "high-cpu-all", make: |m| m.high_cpu(false) },
-    Query { name: "lastpoint", make: |_| Maker::lastpoint() },
-    Query { name: "groupby-orderby-limit", make: |m| m.groupby_orderby_limit() },
+pub const QUERIES: [TsbsQuery; 15] = [
+    TsbsQuery { name: "single-groupby-1-1-1", make: |m| m.single_groupby(1, 1, 1) },
+    TsbsQuery { name: "single-groupby-1-1-12", make: |m| m.single_groupby(1, 1, 12) },
+    TsbsQuery { name: "single-groupby-1-8-1", make: |m| m.single_groupby(1, 8, 1) },
+    TsbsQuery { name: "single-groupby-5-1-1", make: |m| m.single_groupby(5, 1, 1) },
+    TsbsQuery { name: "single-groupby-5-1-12", make: |m| m.single_groupby(5, 1, 12) },
+    TsbsQuery { name: "single-groupby-5-8-1", make: |m| m.single_groupby(5, 8, 1) },
+    TsbsQuery { name: "cpu-max-all-1", make: |m| m.max_all(1) },
+    TsbsQuery { name: "cpu-max-all-8", make: |m| m.max_all(8) },
+    TsbsQuery { name: "double-groupby-1", make: |m| m.double_groupby(1) },
+    TsbsQuery { name: "double-groupby-5", make: |m| m.double_groupby(5) },
+    TsbsQuery { name: "double-groupby-all", make: |m| m.double_groupby(10) },
+    TsbsQuery { name: "high-cpu-1", make: |m| m.high_cpu(true) },
+    TsbsQuery { name: "high-cpu-all", make: |m| m.high_cpu(false) },
+    TsbsQuery { name: "lastpoint", make: |_| TsbsQueryGenerator::lastpoint() },
+    TsbsQuery { name: "groupby-orderby-limit", make: |m| m.groupby_orderby_limit() },
 ];
 
 /// Generates queries with random hosts and time windows. The same seed gives the same queries.
-pub struct Maker {
-    workload: Workload,
+pub struct TsbsQueryGenerator {
+    workload: TsbsWorkload,
     random: ChaCha8Rng,
 }
 
-impl Maker {
+impl TsbsQueryGenerator {
     #[must_use]
-    pub fn new(workload: Workload) -> Self {
+    pub fn new(workload: TsbsWorkload) -> Self {
         Self { workload, random: ChaCha8Rng::seed_from_u64(workload.seed ^ 0x7573_6273) }
     }
 
@@ -116,11 +116,11 @@ fn aggregates(function: &str, metrics: usize) -> String {
 
 /// Runs each query `runs` times, after one warm-up run. Returns the median and p95 in milliseconds, and the rows of the
 /// last run.
-pub fn run(url: &str, workload: Workload, runs: usize, only: Option<&str>) -> Result<Vec<Figure>, Error> {
-    let mut reader = Reader::connect(url)?;
+pub fn run(url: &str, workload: TsbsWorkload, runs: usize, only: Option<&str>) -> Result<Vec<BenchFigure>, BenchError> {
+    let mut reader = DiscardingClient::connect(url)?;
     let mut figures = Vec::new();
     for query in QUERIES.iter().filter(|query| only.is_none_or(|name| query.name == name)) {
-        let mut maker = Maker::new(workload);
+        let mut maker = TsbsQueryGenerator::new(workload);
         reader.query(&(query.make)(&mut maker))?;
         let mut samples = Vec::with_capacity(runs);
         let mut rows = 0;
@@ -130,18 +130,18 @@ pub fn run(url: &str, workload: Workload, runs: usize, only: Option<&str>) -> Re
             rows = count;
         }
         samples.sort_by(f64::total_cmp);
-        figures.push(Figure::new(format!("{} p50", query.name), percentile(&samples, 0.5), "ms"));
-        figures.push(Figure::new(format!("{} p95", query.name), percentile(&samples, 0.95), "ms"));
-        figures.push(Figure::new(format!("{} rows", query.name), rows as f64, "rows"));
+        figures.push(BenchFigure::new(format!("{} p50", query.name), percentile(&samples, 0.5), "ms"));
+        figures.push(BenchFigure::new(format!("{} p95", query.name), percentile(&samples, 0.95), "ms"));
+        figures.push(BenchFigure::new(format!("{} rows", query.name), rows as f64, "rows"));
     }
     Ok(figures)
 }
 
 /// The query set as a JSON array of `{name, queries}`, with `runs` instances of each query.
 #[must_use]
-pub fn sql(workload: Workload, runs: usize) -> serde_json::Value {
-    let set = |query: &Query| {
-        let mut maker = Maker::new(workload);
+pub fn sql(workload: TsbsWorkload, runs: usize) -> serde_json::Value {
+    let set = |query: &TsbsQuery| {
+        let mut maker = TsbsQueryGenerator::new(workload);
         let queries: Vec<_> = (0..runs).map(|_| (query.make)(&mut maker)).collect();
         serde_json::json!({ "name": query.name, "queries": queries })
     };
@@ -149,8 +149,8 @@ pub fn sql(workload: Workload, runs: usize) -> serde_json::Value {
 }
 
 /// Milliseconds of each statement, on one connection.
-pub fn times(url: &str, statements: &[String]) -> Result<Vec<f64>, Error> {
-    let mut reader = Reader::connect(url)?;
+pub fn times(url: &str, statements: &[String]) -> Result<Vec<f64>, BenchError> {
+    let mut reader = DiscardingClient::connect(url)?;
     let mut times = Vec::with_capacity(statements.len());
     for statement in statements {
         times.push(reader.query(statement)?.0.as_secs_f64() * 1e3);
@@ -164,12 +164,12 @@ mod tests {
 
     #[test]
     fn every_query_is_made_within_the_data() {
-        let workload = Workload { hosts: 4, steps: 400, decimals: 0, seed: 1 };
+        let workload = TsbsWorkload { hosts: 4, steps: 400, decimals: 0, seed: 1 };
         for query in &QUERIES {
-            let mut maker = Maker::new(workload);
+            let mut maker = TsbsQueryGenerator::new(workload);
             let sql = (query.make)(&mut maker);
             assert!(sql.starts_with("SELECT ") && sql.contains("FROM cpu"), "{sql}");
-            assert_eq!(sql, (query.make)(&mut Maker::new(workload)), "same seed, same query");
+            assert_eq!(sql, (query.make)(&mut TsbsQueryGenerator::new(workload)), "same seed, same query");
         }
     }
 }

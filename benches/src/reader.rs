@@ -12,14 +12,14 @@ use postgres_protocol::message::frontend;
 use tokio_postgres::Config;
 use tokio_postgres::config::Host;
 
-use crate::error::Error;
+use crate::error::BenchError;
 
 /// Length of a message's head: its kind and its length.
 const HEAD_BYTES: usize = 5;
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// A connection, one statement at a time.
-pub struct Reader {
+pub struct DiscardingClient {
     stream: TcpStream,
     buffer: Vec<u8>,
     /// Start of the buffered bytes that were not read yet; `end` is their end.
@@ -33,8 +33,8 @@ struct Message {
     body: Vec<u8>,
 }
 
-impl Reader {
-    pub fn connect(url: &str) -> Result<Self, Error> {
+impl DiscardingClient {
+    pub fn connect(url: &str) -> Result<Self, BenchError> {
         let config: Config = url.parse()?;
         let host = match config.get_hosts().first() {
             Some(Host::Tcp(host)) => host.as_str(),
@@ -56,7 +56,7 @@ impl Reader {
     }
 
     /// Answers the server's authentication requests until it accepts.
-    fn authenticate(&mut self, user: &[u8], password: &[u8]) -> Result<(), Error> {
+    fn authenticate(&mut self, user: &[u8], password: &[u8]) -> Result<(), BenchError> {
         let mut scram = ScramSha256::new(password, ChannelBinding::unsupported());
         loop {
             let Message { kind, body } = self.next()?;
@@ -85,7 +85,7 @@ impl Reader {
     }
 
     /// Runs a statement. Returns the time from sending it to the end of the answer, and the number of rows.
-    pub fn query(&mut self, sql: &str) -> Result<(Duration, usize), Error> {
+    pub fn query(&mut self, sql: &str) -> Result<(Duration, usize), BenchError> {
         let mut message = BytesMut::new();
         frontend::query(sql, &mut message)?;
         let started = Instant::now();
@@ -95,13 +95,13 @@ impl Reader {
     }
 
     /// Sends messages that end with a Sync, and reads their answers.
-    pub fn exchange(&mut self, messages: &[u8]) -> Result<(), Error> {
+    pub fn exchange(&mut self, messages: &[u8]) -> Result<(), BenchError> {
         self.stream.write_all(messages)?;
         self.until_ready().map(drop)
     }
 
     /// Reads until the server is ready for the next statement. Returns the number of rows.
-    fn until_ready(&mut self) -> Result<usize, Error> {
+    fn until_ready(&mut self) -> Result<usize, BenchError> {
         let (mut rows, mut failure) = (0, None);
         loop {
             let message = self.next()?;
@@ -114,7 +114,7 @@ impl Reader {
         }
     }
 
-    fn next(&mut self) -> Result<Message, Error> {
+    fn next(&mut self) -> Result<Message, BenchError> {
         while self.end - self.start < HEAD_BYTES {
             self.fill()?;
         }
@@ -137,7 +137,7 @@ impl Reader {
         }
     }
 
-    fn fill(&mut self) -> Result<(), Error> {
+    fn fill(&mut self) -> Result<(), BenchError> {
         self.buffer.copy_within(self.start..self.end, 0);
         (self.start, self.end) = (0, self.end - self.start);
         match self.stream.read(&mut self.buffer[self.end..])? {

@@ -4,13 +4,13 @@ use serde::Serialize;
 
 /// A measured value with its name and unit.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Figure {
+pub struct BenchFigure {
     pub name: String,
     pub value: f64,
     pub unit: &'static str,
 }
 
-impl Figure {
+impl BenchFigure {
     #[must_use]
     pub fn new(name: impl Into<String>, value: f64, unit: &'static str) -> Self {
         Self { name: name.into(), value, unit }
@@ -18,7 +18,7 @@ impl Figure {
 }
 
 /// Prints the values, one per line or as a JSON array.
-pub fn print(figures: &[Figure], json: bool) {
+pub fn print(figures: &[BenchFigure], json: bool) {
     if json {
         let text = serde_json::to_string(figures).expect("figures are plain values");
         println!("{text}");

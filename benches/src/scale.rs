@@ -5,15 +5,15 @@ use std::time::Instant;
 
 use tokio_postgres::Client;
 
-use crate::error::Error;
+use crate::error::BenchError;
 use crate::ingest::connect;
-use crate::process::{Node, sibling};
-use crate::report::{Figure, percentile};
+use crate::process::{BenchNode, sibling};
+use crate::report::{BenchFigure, percentile};
 
 const FEW_SLOTS: u32 = 16;
 const STARTS: usize = 3;
 
-pub struct Scale {
+pub struct ScaleBench {
     pub binary: Option<PathBuf>,
     /// Rows of one INSERT, each of another series.
     pub rows: u32,
@@ -23,7 +23,7 @@ pub struct Scale {
     pub tables: u32,
 }
 
-pub async fn run(scale: &Scale) -> Result<Vec<Figure>, Error> {
+pub async fn run(scale: &ScaleBench) -> Result<Vec<BenchFigure>, BenchError> {
     let binary = scale.binary.clone().map_or_else(sibling, Ok)?;
     let (few, many) = (insert_ms(&binary, scale, FEW_SLOTS).await?, insert_ms(&binary, scale, scale.slots).await?);
     let one_table = [
@@ -36,26 +36,26 @@ pub async fn run(scale: &Scale) -> Result<Vec<Figure>, Error> {
     let chunks = start_ms(&binary, one_table.into(), "SELECT v FROM m WHERE time = 1").await?;
     let tables = start_ms(&binary, many_tables.collect(), "SELECT v FROM m0").await?;
     Ok(vec![
-        Figure::new("processor time of an INSERT, few slots", few, "ms"),
-        Figure::new("processor time of an INSERT, many slots", many, "ms"),
-        Figure::new("INSERT, many slots / few", many / few, ""),
-        Figure::new("start with chunks", chunks, "ms"),
-        Figure::new("start with tables", tables, "ms"),
-        Figure::new("start, tables / chunks", tables / chunks, ""),
+        BenchFigure::new("processor time of an INSERT, few slots", few, "ms"),
+        BenchFigure::new("processor time of an INSERT, many slots", many, "ms"),
+        BenchFigure::new("INSERT, many slots / few", many / few, ""),
+        BenchFigure::new("start with chunks", chunks, "ms"),
+        BenchFigure::new("start with tables", tables, "ms"),
+        BenchFigure::new("start, tables / chunks", tables / chunks, ""),
     ])
 }
 
-async fn started(binary: &Path, folder: &Path) -> Result<(Node, Client), Error> {
-    let node = Node::start(binary, folder, &[])?;
+async fn started(binary: &Path, directory: &Path) -> Result<(BenchNode, Client), BenchError> {
+    let node = BenchNode::start(binary, directory, &[])?;
     node.wait_for_sql().await?;
     let client = connect(&node.url()).await?;
     Ok((node, client))
 }
 
 /// Processor time of the whole node for one INSERT into chunks that exist, with its commit in all of them.
-async fn insert_ms(binary: &Path, scale: &Scale, slots: u32) -> Result<f64, Error> {
-    let folder = tempfile::tempdir()?;
-    let (node, client) = started(binary, folder.path()).await?;
+async fn insert_ms(binary: &Path, scale: &ScaleBench, slots: u32) -> Result<f64, BenchError> {
+    let directory = tempfile::tempdir()?;
+    let (node, client) = started(binary, directory.path()).await?;
     client.batch_execute("CREATE TABLE m (time bigint NOT NULL, host int, v float8)").await?;
     client
         .batch_execute(&format!(
@@ -77,9 +77,9 @@ async fn insert_ms(binary: &Path, scale: &Scale, slots: u32) -> Result<f64, Erro
 }
 
 /// The median time from a start until a query has read a chunk.
-async fn start_ms(binary: &Path, statements: Vec<String>, query: &str) -> Result<f64, Error> {
-    let folder = tempfile::tempdir()?;
-    let (node, client) = started(binary, folder.path()).await?;
+async fn start_ms(binary: &Path, statements: Vec<String>, query: &str) -> Result<f64, BenchError> {
+    let directory = tempfile::tempdir()?;
+    let (node, client) = started(binary, directory.path()).await?;
     for statement in statements {
         client.batch_execute(&statement).await?;
     }
@@ -88,7 +88,7 @@ async fn start_ms(binary: &Path, statements: Vec<String>, query: &str) -> Result
     let mut times = Vec::new();
     for _ in 0..STARTS {
         let begun = Instant::now();
-        let (node, client) = started(binary, folder.path()).await?;
+        let (node, client) = started(binary, directory.path()).await?;
         client.query_one(query, &[]).await?;
         times.push(begun.elapsed().as_secs_f64() * 1e3);
         drop((client, node));

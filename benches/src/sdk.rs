@@ -6,10 +6,10 @@ use futures::TryStreamExt;
 use meridian_client::arrow::array::{RecordBatch, make_builder};
 use meridian_client::{Client, Row, WriterOptions, v1};
 
-use crate::error::Error;
+use crate::error::BenchError;
 use crate::ingest::CREATE_HYPERTABLE;
-use crate::report::{Figure, percentile};
-use crate::tsbs::{HostRows, METRICS, Workload};
+use crate::report::{BenchFigure, percentile};
+use crate::tsbs::{HostRows, METRICS, TsbsWorkload};
 
 #[derive(Row)]
 struct Cpu<'a> {
@@ -39,10 +39,10 @@ struct Cpu<'a> {
 /// Creates the table anew and loads it, by batches that were built before or by typed rows.
 pub async fn write(
     url: &str,
-    workload: Workload,
+    workload: TsbsWorkload,
     options: WriterOptions,
     is_typed: bool,
-) -> Result<Vec<Figure>, Error> {
+) -> Result<Vec<BenchFigure>, BenchError> {
     let client = Client::connect(url).await?;
     for statement in ["DROP TABLE IF EXISTS cpu", &workload.create_table(), CREATE_HYPERTABLE] {
         client.execute(statement, &[]).await?;
@@ -68,14 +68,14 @@ pub async fn write(
         return Err(format!("the table does not have the {} rows that were sent", workload.rows()).into());
     }
     Ok(vec![
-        Figure::new("rows", written as f64, "rows"),
-        Figure::new("rate", rate, "rows/s"),
-        Figure::new("metrics", rate * METRICS.len() as f64, "metrics/s"),
+        BenchFigure::new("rows", written as f64, "rows"),
+        BenchFigure::new("rate", rate, "rows/s"),
+        BenchFigure::new("metrics", rate * METRICS.len() as f64, "metrics/s"),
     ])
 }
 
 /// Reads these columns of all rows, beside the same scan under EXPLAIN ANALYZE, which discards its rows.
-pub async fn read(url: &str, columns: &str, runs: usize) -> Result<Vec<Figure>, Error> {
+pub async fn read(url: &str, columns: &str, runs: usize) -> Result<Vec<BenchFigure>, BenchError> {
     let client = Client::connect(url).await?;
     let query = format!("SELECT {columns} FROM cpu");
     let (mut scans, mut reads, mut rows, mut bytes) = (Vec::new(), Vec::new(), 0, 0);
@@ -94,15 +94,15 @@ pub async fn read(url: &str, columns: &str, runs: usize) -> Result<Vec<Figure>, 
         percentile(&seconds, 0.5)
     });
     Ok(vec![
-        Figure::new("rows", rows as f64, "rows"),
-        Figure::new("scan", rows as f64 / scan, "rows/s"),
-        Figure::new("read", rows as f64 / read, "rows/s"),
-        Figure::new("received", bytes as f64 / read / 1e6, "MB/s"),
-        Figure::new("read / scan", scan / read, "x"),
+        BenchFigure::new("rows", rows as f64, "rows"),
+        BenchFigure::new("scan", rows as f64 / scan, "rows/s"),
+        BenchFigure::new("read", rows as f64 / read, "rows/s"),
+        BenchFigure::new("received", bytes as f64 / read / 1e6, "MB/s"),
+        BenchFigure::new("read / scan", scan / read, "x"),
     ])
 }
 
-fn batch<'a>(rows: impl Iterator<Item = Cpu<'a>>) -> Result<RecordBatch, Error> {
+fn batch<'a>(rows: impl Iterator<Item = Cpu<'a>>) -> Result<RecordBatch, BenchError> {
     let mut columns: Vec<_> = Cpu::schema().fields().iter().map(|field| make_builder(field.data_type(), 0)).collect();
     for row in rows {
         row.append(&mut columns);

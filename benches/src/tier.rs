@@ -10,10 +10,10 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_postgres::Client;
 
-use crate::error::Error;
+use crate::error::BenchError;
 use crate::ingest::connect;
-use crate::process::{Node, sibling};
-use crate::report::{Figure, percentile};
+use crate::process::{BenchNode, sibling};
+use crate::report::{BenchFigure, percentile};
 
 const RUNS: usize = 11;
 const CHUNKS: u64 = 8;
@@ -23,7 +23,7 @@ const BURST: Duration = Duration::from_millis(5);
 const QUERIES: [(&str, &str); 2] =
     [("all rows", "SELECT max(a * b) FROM {}"), ("one series", "SELECT max(a * b) FROM {} WHERE host = 7")];
 
-pub struct Tiering {
+pub struct TierBench {
     pub binary: Option<PathBuf>,
     pub rows: u64,
     /// `host:port` of an S3 server without TLS, and a bucket on it. Without one the tier is a directory.
@@ -41,10 +41,10 @@ struct Link {
     free_at: Mutex<Instant>,
 }
 
-pub async fn run(tiering: &Tiering) -> Result<Vec<Figure>, Error> {
-    let (binary, folder) = (tiering.binary.clone().map_or_else(sibling, Ok)?, tempfile::tempdir()?);
+pub async fn run(tiering: &TierBench) -> Result<Vec<BenchFigure>, BenchError> {
+    let (binary, directory) = (tiering.binary.clone().map_or_else(sibling, Ok)?, tempfile::tempdir()?);
     let keys = match &tiering.s3 {
-        None => vec![format!("tier.url=file://{}", folder.path().display())],
+        None => vec![format!("tier.url=file://{}", directory.path().display())],
         Some((server, bucket)) => {
             let listener = TcpListener::bind("127.0.0.1:0").await?;
             let keys =
@@ -55,9 +55,9 @@ pub async fn run(tiering: &Tiering) -> Result<Vec<Figure>, Error> {
         }
     };
     let start = async || {
-        let node = Node::start(&binary, folder.path(), &keys)?;
+        let node = BenchNode::start(&binary, directory.path(), &keys)?;
         node.wait_for_sql().await?;
-        Ok::<_, Error>((connect(&node.url()).await?, node))
+        Ok::<_, BenchError>((connect(&node.url()).await?, node))
     };
     let (client, node) = start().await?;
     load(&client, tiering.rows).await?;
@@ -66,9 +66,12 @@ pub async fn run(tiering: &Tiering) -> Result<Vec<Figure>, Error> {
     // A start empties the cache.
     let (client, _node) = start().await?;
     let cold_rate = bytes / seconds(&client, QUERIES[0].1, "tiered").await?;
-    let mut figures =
-        vec![Figure::new("in the tier", bytes / 1e6, "MB"), Figure::new("cold scan", cold_rate / 1e6, "MB/s")];
-    figures.extend(tiering.s3.as_ref().map(|_| Figure::new("cold scan / link", cold_rate / tiering.link_rate, "")));
+    let mut figures = vec![
+        BenchFigure::new("in the tier", bytes / 1e6, "MB"),
+        BenchFigure::new("cold scan", cold_rate / 1e6, "MB/s"),
+    ];
+    figures
+        .extend(tiering.s3.as_ref().map(|_| BenchFigure::new("cold scan / link", cold_rate / tiering.link_rate, "")));
     for (name, query) in QUERIES {
         let (mut local, mut tiered) = (Vec::new(), Vec::new());
         for _ in 0..RUNS {
@@ -79,14 +82,14 @@ pub async fn run(tiering: &Tiering) -> Result<Vec<Figure>, Error> {
             times.sort_by(f64::total_cmp);
             percentile(&times, 0.5)
         });
-        figures.push(Figure::new(format!("{name}, local"), local * 1e3, "ms"));
-        figures.push(Figure::new(format!("{name}, warm / local"), tiered / local, ""));
+        figures.push(BenchFigure::new(format!("{name}, local"), local * 1e3, "ms"));
+        figures.push(BenchFigure::new(format!("{name}, warm / local"), tiered / local, ""));
     }
     Ok(figures)
 }
 
 /// Two tables with equal sizes. Their values are random, so that a scan reads 14 bytes a row.
-async fn load(client: &Client, rows: u64) -> Result<(), Error> {
+async fn load(client: &Client, rows: u64) -> Result<(), BenchError> {
     let interval = rows.div_ceil(HOSTS * CHUNKS / 2);
     for (table, function) in [("local", "compress_chunk"), ("tiered", "tier_chunk")] {
         for statement in [
@@ -104,7 +107,7 @@ async fn load(client: &Client, rows: u64) -> Result<(), Error> {
     Ok(())
 }
 
-async fn seconds(client: &Client, query: &str, table: &str) -> Result<f64, Error> {
+async fn seconds(client: &Client, query: &str, table: &str) -> Result<f64, BenchError> {
     let started = Instant::now();
     client.simple_query(&query.replace("{}", table)).await?;
     Ok(started.elapsed().as_secs_f64())

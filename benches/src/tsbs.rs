@@ -38,7 +38,7 @@ pub const TAGS: [&str; 10] = [
 
 /// The size and the seed of the generated data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Workload {
+pub struct TsbsWorkload {
     pub hosts: u32,
     pub steps: u64,
     /// Decimals of the metrics: 0 (TSBS) or 2.
@@ -46,7 +46,7 @@ pub struct Workload {
     pub seed: u64,
 }
 
-impl Workload {
+impl TsbsWorkload {
     #[must_use]
     pub fn rows(&self) -> u64 {
         u64::from(self.hosts) * self.steps
@@ -71,9 +71,9 @@ pub struct HostRows {
 }
 
 impl HostRows {
-    /// The rows that [`Generator`] returns for the host with this number.
+    /// The rows that [`TsbsGenerator`] returns for the host with this number.
     #[must_use]
-    pub fn new(workload: Workload, number: u32) -> Self {
+    pub fn new(workload: TsbsWorkload, number: u32) -> Self {
         let mut host = Host::new(number, workload.seed);
         let steps = workload.steps;
         let times = (0..steps).map(|step| ((START_SECONDS + step * STEP_SECONDS) * 1_000_000) as i64).collect();
@@ -95,22 +95,22 @@ struct Host {
 }
 
 /// Generates rows by time, and at each time by host, in the order of TSBS.
-pub struct Generator {
-    workload: Workload,
+pub struct TsbsGenerator {
+    workload: TsbsWorkload,
     hosts: Vec<Host>,
     step: u64,
     host: usize,
 }
 
-impl Generator {
+impl TsbsGenerator {
     #[must_use]
-    pub fn new(workload: Workload) -> Self {
+    pub fn new(workload: TsbsWorkload) -> Self {
         Self::from_step(workload, 0)
     }
 
     /// Begins at a later step. The hosts are in their initial state.
     #[must_use]
-    pub fn from_step(workload: Workload, step: u64) -> Self {
+    pub fn from_step(workload: TsbsWorkload, step: u64) -> Self {
         let hosts = (0..workload.hosts).map(|number| Host::new(number, workload.seed)).collect();
         Self { workload, hosts, step, host: 0 }
     }
@@ -232,40 +232,40 @@ pub fn time_text(step: u64) -> String {
 /// Year, month and day of a day since 1970 (H. Hinnant, "chrono-Compatible Low-Level Date Algorithms").
 fn civil(days: i64) -> (i64, i64, i64) {
     let shifted = days + 719_468;
-    let era = shifted.div_euclid(146_097);
+    let timeline_segment = shifted.div_euclid(146_097);
     let day_of_era = shifted.rem_euclid(146_097);
     let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
     let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
     let month_index = (5 * day_of_year + 2) / 153;
     let day = day_of_year - (153 * month_index + 2) / 5 + 1;
     let month = if month_index < 10 { month_index + 3 } else { month_index - 9 };
-    (year_of_era + era * 400 + i64::from(month <= 2), month, day)
+    (year_of_era + timeline_segment * 400 + i64::from(month <= 2), month, day)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const SMALL: Workload = Workload { hosts: 3, steps: 4, decimals: 0, seed: 1 };
+    const SMALL: TsbsWorkload = TsbsWorkload { hosts: 3, steps: 4, decimals: 0, seed: 1 };
 
     #[test]
     fn rows_depend_on_seed_not_batch_size() {
         let mut whole = String::new();
-        assert_eq!(Generator::new(SMALL).csv(100, &mut whole), 12);
-        let mut generator = Generator::new(SMALL);
+        assert_eq!(TsbsGenerator::new(SMALL).csv(100, &mut whole), 12);
+        let mut generator = TsbsGenerator::new(SMALL);
         let mut parts = String::new();
         while generator.csv(5, &mut parts) > 0 {}
         assert_eq!(whole, parts);
-        let other = Workload { seed: 2, ..SMALL };
+        let other = TsbsWorkload { seed: 2, ..SMALL };
         let mut rows = String::new();
-        Generator::new(other).csv(100, &mut rows);
+        TsbsGenerator::new(other).csv(100, &mut rows);
         assert_ne!(whole, rows);
     }
 
     #[test]
     fn rows_have_a_time_ten_tags_and_ten_metrics() {
         let mut csv = String::new();
-        Generator::new(SMALL).csv(100, &mut csv);
+        TsbsGenerator::new(SMALL).csv(100, &mut csv);
         for (number, line) in csv.lines().enumerate() {
             let fields: Vec<_> = line.split(',').collect();
             assert_eq!(fields.len(), 21);
@@ -278,9 +278,9 @@ mod tests {
     #[test]
     fn the_rows_of_a_host_are_those_of_the_generator() {
         for decimals in [0, 2] {
-            let workload = Workload { decimals, steps: 200, ..SMALL };
+            let workload = TsbsWorkload { decimals, steps: 200, ..SMALL };
             let mut csv = String::new();
-            Generator::new(workload).csv(1000, &mut csv);
+            TsbsGenerator::new(workload).csv(1000, &mut csv);
             let host = HostRows::new(workload, 1);
             for (step, line) in csv.lines().skip(1).step_by(3).enumerate() {
                 let fields: Vec<_> = line.split(',').collect();

@@ -113,14 +113,14 @@ fn of_library(line: &str) -> Option<Failure> {
         return Some(overflow(line));
     }
     // The call does not match any of the types that DataFusion's function accepts.
-    if CALLS_REFUSED.iter().any(|words| line.contains(words)) {
+    if WRONG_TYPE_MESSAGES.iter().any(|words| line.contains(words)) {
         return Some(failure(UNDEFINED_FUNCTION, line));
     }
-    ARGUMENTS_REFUSED.iter().any(|words| line.contains(words)).then(|| failure(INVALID_PARAMETER_VALUE, line))
+    INVALID_VALUE_MESSAGES.iter().any(|words| line.contains(words)).then(|| failure(INVALID_PARAMETER_VALUE, line))
 }
 
 /// Parts of DataFusion's errors about arguments of a wrong type.
-const CALLS_REFUSED: [&str; 6] = [
+const WRONG_TYPE_MESSAGES: [&str; 6] = [
     "does not support type",
     "expects list",
     "expects array",
@@ -129,7 +129,7 @@ const CALLS_REFUSED: [&str; 6] = [
     "Unsupported data type",
 ];
 /// Parts of DataFusion's errors about arguments with an invalid value.
-const ARGUMENTS_REFUSED: [&str; 7] = [
+const INVALID_VALUE_MESSAGES: [&str; 7] = [
     " requires ",
     " must be ",
     " must not ",
@@ -171,7 +171,7 @@ pub fn of_pattern(message: &str) -> Option<Failure> {
 }
 
 /// An error of the `regex` crate with PostgreSQL's message.
-pub(crate) fn pattern_refusal(error: &regex::Error) -> DataFusionError {
+pub(crate) fn pattern_error(error: &regex::Error) -> DataFusionError {
     let text = error.to_string();
     let failure = of_pattern(&text).unwrap_or_else(|| failure(INVALID_REGULAR_EXPRESSION, text));
     refusal(failure.sqlstate, failure.message)

@@ -13,14 +13,14 @@ use datafusion::logical_expr::{
 };
 use meridian_types::SqlType;
 
-use crate::distinct_texts::by_distinct_texts;
+use crate::distinct_strings::by_distinct_strings;
 use crate::failures::no_such_function;
 use crate::properties::Properties;
 use crate::string_budget::{check_spread, column_of};
 
 /// A type of arguments or results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Kind {
+pub enum FormType {
     Text,
     Bool,
     SmallInt,
@@ -71,23 +71,27 @@ pub enum Kind {
     Any,
 }
 
-pub struct Form {
-    pub takes: &'static [Kind],
+pub struct FunctionForm {
+    pub takes: &'static [FormType],
     /// Whether the last argument may be repeated.
     pub repeats: bool,
-    pub gives: Kind,
+    pub gives: FormType,
     /// Whether the implementation fails on no value.
     pub is_total: bool,
     /// The implementation. It gets columns of equal length and returns one of the same length.
     pub run: fn(&[ArrayRef]) -> Result<ArrayRef>,
 }
 
-impl Form {
-    pub const fn new(takes: &'static [Kind], gives: Kind, run: fn(&[ArrayRef]) -> Result<ArrayRef>) -> Self {
+impl FunctionForm {
+    pub const fn new(takes: &'static [FormType], gives: FormType, run: fn(&[ArrayRef]) -> Result<ArrayRef>) -> Self {
         Self { takes, repeats: false, gives, is_total: false, run }
     }
 
-    pub const fn repeated(takes: &'static [Kind], gives: Kind, run: fn(&[ArrayRef]) -> Result<ArrayRef>) -> Self {
+    pub const fn repeated(
+        takes: &'static [FormType],
+        gives: FormType,
+        run: fn(&[ArrayRef]) -> Result<ArrayRef>,
+    ) -> Self {
         Self { takes, repeats: true, gives, is_total: false, run }
     }
 
@@ -107,7 +111,7 @@ impl Form {
     }
 }
 
-impl Kind {
+impl FormType {
     /// The Arrow type; `None` for kinds that cover several types.
     pub fn arrow(self) -> Option<DataType> {
         Some(match self {
@@ -130,10 +134,10 @@ impl Kind {
             Self::Uuid => SqlType::Uuid.arrow(),
             Self::BigInts => DataType::new_list(DataType::Int64, true),
             Self::Intervals => DataType::new_list(Self::Interval.arrow()?, true),
-            Self::Texts => texts(),
+            Self::Texts => text_array_type(),
             Self::Doubles => DataType::new_list(DataType::Float64, true),
             Self::Timestamptzs => DataType::new_list(Self::Timestamptz.arrow()?, true),
-            Self::Matches => DataType::List(Arc::new(Field::new("item", texts(), true))),
+            Self::Matches => DataType::List(Arc::new(Field::new("item", text_array_type(), true))),
             Self::Jsonb | Self::Jsonbs => return self.sql_type().map(|sql_type| sql_type.arrow()),
             Self::Numeric | Self::Exact | Self::Fractional | Self::Array | Self::Any => return None,
         })
@@ -155,7 +159,7 @@ impl Kind {
                 // PostgreSQL converts a literal without a type to a double here.
                 Self::Fractional => return None,
                 Self::Numeric | Self::Exact => Decimal128(20, 0),
-                Self::Array => texts(),
+                Self::Array => text_array_type(),
                 kind => kind.arrow().unwrap_or(Utf8),
             });
         }
@@ -213,42 +217,42 @@ impl Kind {
     }
 }
 
-fn texts() -> DataType {
+fn text_array_type() -> DataType {
     DataType::List(Arc::new(Field::new("item", DataType::Utf8, true)))
 }
 
 /// A function that is defined by its forms.
 #[derive(Debug)]
-pub(crate) struct Function {
+pub(crate) struct OverloadedFunction {
     name: &'static str,
-    forms: &'static [Form],
+    forms: &'static [FunctionForm],
     signature: Signature,
 }
 
-impl std::fmt::Debug for Form {
+impl std::fmt::Debug for FunctionForm {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{:?} -> {:?}", self.takes, self.gives)
     }
 }
 
 // Function names are unique.
-impl PartialEq for Function {
+impl PartialEq for OverloadedFunction {
     fn eq(&self, other: &Self) -> bool {
         self.name == other.name
     }
 }
 
-impl Eq for Function {}
+impl Eq for OverloadedFunction {}
 
-impl Hash for Function {
+impl Hash for OverloadedFunction {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.name.hash(state);
     }
 }
 
 /// Creates functions from a table of names and forms.
-pub fn functions(table: &[(&'static str, &'static [Form])]) -> Vec<Arc<ScalarUDF>> {
-    let function = |(name, forms): &(&'static str, &'static [Form])| {
+pub fn functions(table: &[(&'static str, &'static [FunctionForm])]) -> Vec<Arc<ScalarUDF>> {
+    let function = |(name, forms): &(&'static str, &'static [FunctionForm])| {
         let signature = match forms.first().map(|form| form.takes) {
             // For a call without arguments, DataFusion does not ask the function for coercions, so the signature must
             // allow it.
@@ -257,26 +261,26 @@ pub fn functions(table: &[(&'static str, &'static [Form])]) -> Vec<Arc<ScalarUDF
             }
             _ => Signature::user_defined(Volatility::Immutable),
         };
-        Arc::new(ScalarUDF::from(Function { name, forms, signature }))
+        Arc::new(ScalarUDF::from(OverloadedFunction { name, forms, signature }))
     };
     table.iter().map(function).collect()
 }
 
-impl Function {
-    fn form(&self, types: &[DataType]) -> Option<(&Form, Vec<DataType>)> {
+impl OverloadedFunction {
+    fn form(&self, types: &[DataType]) -> Option<(&FunctionForm, Vec<DataType>)> {
         [false, true].into_iter().find_map(|is_lenient| {
             self.forms.iter().find_map(|form| form.fit(types, is_lenient).map(|types| (form, types)))
         })
     }
 }
 
-impl Properties for Function {
+impl Properties for OverloadedFunction {
     fn is_total(&self) -> bool {
         self.forms.iter().all(|form| form.is_total)
     }
 }
 
-impl ScalarUDFImpl for Function {
+impl ScalarUDFImpl for OverloadedFunction {
     fn name(&self) -> &str {
         self.name
     }
@@ -314,7 +318,7 @@ impl ScalarUDFImpl for Function {
         let rows = if whole { 1 } else { args.number_rows };
         let types: Vec<_> = args.args.iter().map(ColumnarValue::data_type).collect();
         let Some((form, _)) = self.form(&types) else { return internal_err!("{} of {types:?}", self.name) };
-        let result = match by_distinct_texts(&args.args, form.run)? {
+        let result = match by_distinct_strings(&args.args, form.run)? {
             Some(result) => result,
             None => (form.run)(&args.args.iter().map(|arg| column_of(arg, rows)).collect::<Result<Vec<_>>>()?)?,
         };
@@ -333,7 +337,7 @@ pub fn is_text(data_type: &DataType) -> bool {
 }
 
 /// The strings of a column.
-pub fn texts_of(column: &ArrayRef) -> &StringArray {
+pub fn strings_of(column: &ArrayRef) -> &StringArray {
     column.as_string::<i32>()
 }
 
@@ -352,18 +356,19 @@ mod tests {
 
     #[test]
     fn the_first_form_that_fits_is_taken() {
-        static FORMS: &[Form] = &[
-            Form::new(&[Kind::Timestamptz, Kind::Text], Kind::Text, nothing),
-            Form::new(&[Kind::Integer, Kind::Text], Kind::Integer, nothing),
-            Form::new(&[Kind::BigInt, Kind::Text], Kind::BigInt, nothing),
-            Form::repeated(&[Kind::Text, Kind::Any], Kind::Text, nothing),
+        static FORMS: &[FunctionForm] = &[
+            FunctionForm::new(&[FormType::Timestamptz, FormType::Text], FormType::Text, nothing),
+            FunctionForm::new(&[FormType::Integer, FormType::Text], FormType::Integer, nothing),
+            FunctionForm::new(&[FormType::BigInt, FormType::Text], FormType::BigInt, nothing),
+            FunctionForm::repeated(&[FormType::Text, FormType::Any], FormType::Text, nothing),
         ];
-        let function = Function { name: "f", forms: FORMS, signature: Signature::user_defined(Volatility::Immutable) };
+        let function =
+            OverloadedFunction { name: "f", forms: FORMS, signature: Signature::user_defined(Volatility::Immutable) };
         let gives = |types: &[DataType]| function.form(types).map(|(form, types)| (form.gives, types.len()));
-        assert_eq!(gives(&[DataType::Int16, DataType::Utf8]), Some((Kind::Integer, 2)));
-        assert_eq!(gives(&[DataType::Int64, DataType::Utf8]), Some((Kind::BigInt, 2)));
-        assert_eq!(gives(&[DataType::Utf8, DataType::Boolean, DataType::Utf8]), Some((Kind::Text, 3)));
-        assert_eq!(gives(&[DataType::Utf8, DataType::Boolean]), Some((Kind::Text, 2)));
+        assert_eq!(gives(&[DataType::Int16, DataType::Utf8]), Some((FormType::Integer, 2)));
+        assert_eq!(gives(&[DataType::Int64, DataType::Utf8]), Some((FormType::BigInt, 2)));
+        assert_eq!(gives(&[DataType::Utf8, DataType::Boolean, DataType::Utf8]), Some((FormType::Text, 3)));
+        assert_eq!(gives(&[DataType::Utf8, DataType::Boolean]), Some((FormType::Text, 2)));
         assert_eq!(gives(&[DataType::Utf8]), None);
         assert_eq!(gives(&[DataType::Boolean, DataType::Utf8]), None);
         assert!(function.coerce_types(&[DataType::Boolean]).is_err());

@@ -6,7 +6,7 @@
 pub mod failures;
 pub mod string_budget;
 pub mod properties;
-mod distinct_texts;
+mod distinct_strings;
 pub mod form;
 
 pub mod number;
@@ -44,14 +44,14 @@ pub fn is_total(function: &ScalarUDF) -> bool {
         "strpos",
         "upper",
     ];
-    stated_by::<form::Function>(function)
+    stated_by::<form::OverloadedFunction>(function)
         .or_else(|| stated_by::<array::array_parts::PartFunction>(function))
         .or_else(|| stated_by::<array::arrays::ArrayFunction>(function))
         .or_else(|| stated_by::<text::texts::TextFunction>(function))
         .or_else(|| stated_by::<time::times::TimeFunction>(function))
-        .or_else(|| stated_by::<time::make::Make>(function))
+        .or_else(|| stated_by::<time::make::MakeFunction>(function))
         .or_else(|| stated_by::<text::bytes::ByteFunction>(function))
-        .or_else(|| stated_by::<number::arithmetic::Arithmetic>(function))
+        .or_else(|| stated_by::<number::arithmetic::CheckedArithmetic>(function))
         .or_else(|| stated_by::<number::decimals::DecimalArithmetic>(function))
         .map_or_else(|| OF_DATAFUSION.contains(&function.name()), Properties::is_total)
 }

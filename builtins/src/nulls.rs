@@ -6,11 +6,13 @@ use arrow::array::{Array, ArrayRef, Int32Array};
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
 
-use crate::form::{Form, Kind, functions as of_forms};
+use crate::form::{FormType, FunctionForm, functions as of_forms};
 
 pub fn functions() -> Vec<Arc<ScalarUDF>> {
-    static NULLS: &[Form] = &[Form::repeated(&[Kind::Any], Kind::Integer, |columns| count(columns, false))];
-    static VALUES: &[Form] = &[Form::repeated(&[Kind::Any], Kind::Integer, |columns| count(columns, true))];
+    static NULLS: &[FunctionForm] =
+        &[FunctionForm::repeated(&[FormType::Any], FormType::Integer, |columns| count(columns, false))];
+    static VALUES: &[FunctionForm] =
+        &[FunctionForm::repeated(&[FormType::Any], FormType::Integer, |columns| count(columns, true))];
     of_forms(&[("num_nulls", NULLS), ("num_nonnulls", VALUES)])
 }
 

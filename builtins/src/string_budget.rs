@@ -57,9 +57,9 @@ fn exhausted(most: usize) -> DataFusionError {
 
 /// A part of the budget, returned when it is dropped.
 #[derive(Debug, Default)]
-struct Share(usize);
+struct BudgetReservation(usize);
 
-impl Share {
+impl BudgetReservation {
     fn grow(&mut self, bytes: usize) -> Result<()> {
         let most = BYTES_MAX.load(Ordering::Relaxed);
         let add = |live: usize| live.checked_add(bytes).filter(|live| *live <= most);
@@ -73,7 +73,7 @@ impl Share {
     }
 }
 
-impl Drop for Share {
+impl Drop for BudgetReservation {
     fn drop(&mut self) {
         LIVE_BYTES.fetch_sub(self.0, Ordering::Relaxed);
     }
@@ -81,18 +81,18 @@ impl Drop for Share {
 
 /// Builds an array of strings, value by value.
 #[derive(Debug)]
-pub(crate) struct Texts {
+pub(crate) struct BudgetedStringBuilder {
     bytes: Vec<u8>,
     offsets: Vec<i32>,
     nulls: NullBufferBuilder,
-    share: Share,
+    share: BudgetReservation,
 }
 
-impl Texts {
+impl BudgetedStringBuilder {
     pub(crate) fn with_rows(rows: usize) -> Self {
         let mut offsets = Vec::with_capacity(rows + 1);
         offsets.push(0);
-        Self { bytes: Vec::new(), offsets, nulls: NullBufferBuilder::new(rows), share: Share::default() }
+        Self { bytes: Vec::new(), offsets, nulls: NullBufferBuilder::new(rows), share: BudgetReservation::default() }
     }
 
     /// Reserves `bytes` further bytes for the current value. Must be called before they are built.
@@ -142,18 +142,18 @@ impl Texts {
 
     pub(crate) fn finish(mut self) -> Result<ArrayRef> {
         let offsets = OffsetBuffer::new(ScalarBuffer::from(self.offsets));
-        let values = Buffer::from(Bytes::from_owner(Owner { bytes: self.bytes, _share: self.share }));
+        let values = Buffer::from(Bytes::from_owner(BudgetedBytes { bytes: self.bytes, _share: self.share }));
         Ok(Arc::new(StringArray::try_new(offsets, values, self.nulls.finish())?))
     }
 }
 
 /// The bytes of a finished array. Their share of the budget is returned together with them.
-struct Owner {
+struct BudgetedBytes {
     bytes: Vec<u8>,
-    _share: Share,
+    _share: BudgetReservation,
 }
 
-impl AsRef<[u8]> for Owner {
+impl AsRef<[u8]> for BudgetedBytes {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn strings_are_built_value_by_value() {
-        let mut texts = Texts::with_rows(3);
+        let mut texts = BudgetedStringBuilder::with_rows(3);
         texts.push("a").unwrap();
         texts.push("b").unwrap();
         texts.end_value();
@@ -180,7 +180,7 @@ mod tests {
 
     #[test]
     fn oversized_strings_are_rejected_before_allocation() {
-        let mut texts = Texts::with_rows(1);
+        let mut texts = BudgetedStringBuilder::with_rows(1);
         assert!(matches!(texts.reserve(2 << 30), Err(DataFusionError::External(_))));
         assert!(matches!(texts.reserve(900 << 20), Err(DataFusionError::ResourcesExhausted(_))));
         texts.push("still works").unwrap();

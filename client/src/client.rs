@@ -7,7 +7,7 @@ use arrow::datatypes::SchemaRef;
 use bytes::Bytes;
 use meridian_proto::sqlstate::SQLCLIENT_UNABLE_TO_ESTABLISH_SQLCONNECTION;
 
-use crate::endpoints::{Endpoints, Retry, Stub};
+use crate::endpoints::{DatabaseStub, EndpointPool, RetryCondition};
 use crate::error::{Error, Result};
 use crate::options::{Options, WriterOptions};
 use crate::row::Parameter;
@@ -20,7 +20,7 @@ use crate::writer::Writer;
 /// Each call is one transaction. A statement is retried only if it surely changed nothing.
 #[derive(Clone, Debug)]
 pub struct Client {
-    endpoints: Endpoints,
+    endpoints: EndpointPool,
 }
 
 /// An analysed statement. It holds nothing on the server, so it stays valid at every access node.
@@ -38,7 +38,7 @@ impl Client {
     /// # Errors
     /// 08001 if no node answers its first attempt; 28P01 for a wrong password.
     pub async fn connect(options: impl Into<Options>) -> Result<Self> {
-        let client = Self { endpoints: Endpoints::try_new(&options.into())? };
+        let client = Self { endpoints: EndpointPool::try_new(&options.into())? };
         let mut probe = client.clone();
         probe.endpoints.retry_for = Duration::ZERO;
         match probe.prepare("").await {
@@ -70,9 +70,9 @@ impl Client {
 
     /// Checks one statement, and finds the types of its parameters and columns.
     pub async fn prepare(&self, sql: &str) -> Result<Statement> {
-        let attempt = |mut stub: Stub, request| async move { Ok(stub.describe(request).await?.into_inner()) };
+        let attempt = |mut stub: DatabaseStub, request| async move { Ok(stub.describe(request).await?.into_inner()) };
         let described =
-            self.endpoints.call(Retry::Idempotent, DescribeRequest { sql: sql.to_owned() }, attempt).await?;
+            self.endpoints.call(RetryCondition::Idempotent, DescribeRequest { sql: sql.to_owned() }, attempt).await?;
         Ok(Statement {
             client: self.clone(),
             sql: sql.to_owned(),
@@ -106,10 +106,11 @@ impl Client {
 
     async fn start(&self, sql: &str, parameters: Bytes) -> Result<Rows> {
         let expiry = self.endpoints.expiry();
-        let attempt =
-            |mut stub: Stub, request| async move { Rows::open(stub.query(request).await?.into_inner(), expiry).await };
+        let attempt = |mut stub: DatabaseStub, request| async move {
+            Rows::open(stub.query(request).await?.into_inner(), expiry).await
+        };
         let request = QueryRequest { sql: sql.to_owned(), parameters, accepts_runs: true };
-        self.endpoints.call(Retry::NotApplied, request, attempt).await
+        self.endpoints.call(RetryCondition::NotApplied, request, attempt).await
     }
 }
 

@@ -33,11 +33,11 @@ const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 /// Largest frame. With HTTP/2's default of 16 KiB a batch takes hundreds of system calls.
 const FRAME_BYTES: u32 = 1 << 20;
 
-pub(crate) type Stub = DatabaseClient<Channel>;
+pub(crate) type DatabaseStub = DatabaseClient<Channel>;
 
 #[derive(Clone, Debug)]
-pub(crate) struct Endpoints {
-    stubs: Arc<[Stub]>,
+pub(crate) struct EndpointPool {
+    stubs: Arc<[DatabaseStub]>,
     current: Arc<AtomicUsize>,
     authorization: AsciiMetadataValue,
     database: Option<BinaryMetadataValue>,
@@ -47,14 +47,14 @@ pub(crate) struct Endpoints {
 
 /// Which failures of a call are retried.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Retry {
+pub(crate) enum RetryCondition {
     /// Only failures that surely changed nothing.
     NotApplied,
     /// Also unknown outcomes, a lack of memory and a terminated session, since a repetition does no harm.
     Idempotent,
 }
 
-impl Endpoints {
+impl EndpointPool {
     pub fn try_new(options: &Options) -> Result<Self> {
         let stubs = options.urls.split(',').map(|url| stub(url.trim(), options)).collect::<Result<_>>()?;
         let basic = format!("Basic {}", STANDARD.encode(format!("{}:{}", options.user, options.password)));
@@ -71,12 +71,17 @@ impl Endpoints {
     }
 
     pub async fn ingest(&self, request: IngestRequest) -> Result<IngestResponse> {
-        let attempt = |mut stub: Stub, request| async move { Ok(stub.ingest(request).await?) };
-        self.call(Retry::Idempotent, request, attempt).await.map(Response::into_inner)
+        let attempt = |mut stub: DatabaseStub, request| async move { Ok(stub.ingest(request).await?) };
+        self.call(RetryCondition::Idempotent, request, attempt).await.map(Response::into_inner)
     }
 
     /// Sends a message until an attempt succeeds, fails for good, or the time is over.
-    pub async fn call<M, T, F>(&self, retry: Retry, message: M, attempt: impl Fn(Stub, Request<M>) -> F) -> Result<T>
+    pub async fn call<M, T, F>(
+        &self,
+        retry: RetryCondition,
+        message: M,
+        attempt: impl Fn(DatabaseStub, Request<M>) -> F,
+    ) -> Result<T>
     where
         M: prost::Message + Clone,
         F: Future<Output = Result<T>>,
@@ -117,7 +122,7 @@ impl Endpoints {
     }
 }
 
-impl Retry {
+impl RetryCondition {
     fn allows(self, error: &Error) -> bool {
         error.is_transient()
             || (self == Self::Idempotent
@@ -136,7 +141,7 @@ struct Backoff {
 }
 
 impl Backoff {
-    fn new(endpoints: &Endpoints) -> Self {
+    fn new(endpoints: &EndpointPool) -> Self {
         let end = Instant::now() + endpoints.retry_for;
         Self { untried: endpoints.stubs.len() - 1, pause: PAUSE_MIN, end, started: SystemTime::now() }
     }
@@ -174,7 +179,7 @@ fn check_size(bytes: usize) -> Result<()> {
     Ok(())
 }
 
-fn stub(url: &str, options: &Options) -> Result<Stub> {
+fn stub(url: &str, options: &Options) -> Result<DatabaseStub> {
     if url.contains('@') {
         return Err(Error::new(
             INVALID_PARAMETER_VALUE,

@@ -13,8 +13,8 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 use tracing::warn;
 
-use self::queue::{Batch, Queue};
-use crate::endpoints::Endpoints;
+use self::queue::{BatchQueue, QueuedBatch};
+use crate::endpoints::EndpointPool;
 use crate::error::{Error, Result};
 use crate::options::WriterOptions;
 use crate::row::Row;
@@ -48,14 +48,14 @@ pub struct Rejected {
 }
 
 struct Shared {
-    endpoints: Endpoints,
+    endpoints: EndpointPool,
     table: String,
     state: Mutex<State>,
     changed: Notify,
 }
 
 struct State {
-    queue: Queue,
+    queue: BatchQueue,
     in_flight: usize,
     report: Report,
     failure: Option<Error>,
@@ -63,8 +63,8 @@ struct State {
 }
 
 impl Writer {
-    pub(crate) fn start(endpoints: Endpoints, table: &str, options: WriterOptions) -> Self {
-        let queue = Queue::new(options);
+    pub(crate) fn start(endpoints: EndpointPool, table: &str, options: WriterOptions) -> Self {
+        let queue = BatchQueue::new(options);
         let state =
             Mutex::new(State { queue, in_flight: 0, report: Report::default(), failure: None, is_closed: false });
         let shared = Arc::new(Shared { endpoints, table: table.to_owned(), state, changed: Notify::new() });
@@ -159,7 +159,7 @@ impl Shared {
         }
     }
 
-    async fn push_in_turn<T>(&self, push: impl FnOnce(&mut Queue) -> T) -> Result<()> {
+    async fn push_in_turn<T>(&self, push: impl FnOnce(&mut BatchQueue) -> T) -> Result<()> {
         let is_turn = |state: &State| state.queue.has_room() || state.failure.is_some();
         self.when(is_turn, |state| state.check().map(|()| push(&mut state.queue))).await?;
         self.changed.notify_waiters();
@@ -177,7 +177,7 @@ impl Shared {
     }
 
     /// Waits for a batch to send; `None` at the writer's end.
-    async fn next_batch(&self) -> Option<Batch> {
+    async fn next_batch(&self) -> Option<QueuedBatch> {
         loop {
             let changed = self.changed.notified();
             let due = {
@@ -199,7 +199,7 @@ impl Shared {
         }
     }
 
-    async fn send(&self, batch: &Batch, id: BatchId) -> Result<IngestResponse> {
+    async fn send(&self, batch: &QueuedBatch, id: BatchId) -> Result<IngestResponse> {
         let parts = batch.parts.iter().map(compact).collect::<Result<Vec<_>>>()?;
         let rows = encode_batch(&concat_batches(parts[0].schema_ref(), &parts)?)?;
         self.endpoints
@@ -229,7 +229,7 @@ impl State {
         self.failure.clone().map_or(Ok(()), Err)
     }
 
-    fn finish(&mut self, batch: Batch, sent: Result<IngestResponse>) {
+    fn finish(&mut self, batch: QueuedBatch, sent: Result<IngestResponse>) {
         self.in_flight -= 1;
         match sent {
             Ok(response) => {

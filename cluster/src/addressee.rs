@@ -32,11 +32,11 @@ pub struct OwnNodes {
 #[derive(Clone)]
 pub struct NodeChannel {
     channel: Channel,
-    addressee: Arc<Addressee>,
+    addressee: Arc<ExpectedNode>,
 }
 
 /// The node that is expected at an address.
-pub(super) struct Addressee {
+pub(super) struct ExpectedNode {
     node: NodeId,
     address: String,
     header: HeaderValue,
@@ -71,7 +71,7 @@ impl OwnNodes {
     }
 }
 
-impl Addressee {
+impl ExpectedNode {
     pub(super) fn new(node: NodeId, address: &str, caller: Arc<OwnNodes>) -> Self {
         Self {
             node,
@@ -98,7 +98,7 @@ impl Addressee {
 }
 
 impl NodeChannel {
-    pub(super) fn new(channel: Channel, addressee: Arc<Addressee>) -> Self {
+    pub(super) fn new(channel: Channel, addressee: Arc<ExpectedNode>) -> Self {
         Self { channel, addressee }
     }
 }

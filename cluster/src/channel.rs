@@ -19,8 +19,8 @@ use tokio_stream::Stream;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
 
-use super::addressee::{Addressee, NodeChannel, OwnNodes};
-use super::credentials::Credentials;
+use super::addressee::{ExpectedNode, NodeChannel, OwnNodes};
+use super::credentials::TlsCredentials;
 use super::local::{LocalDataNode, LocalMember, WeakDataNode, WeakMember};
 
 /// Longest message between nodes: a write batch with its header.
@@ -51,17 +51,17 @@ const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
 /// A pool of channels, shared by all clones. Channels connect when first used and reconnect by themselves.
 #[derive(Clone)]
-pub struct Channels {
+pub struct ChannelPool {
     pool: Arc<Mutex<Pool>>,
     wide_windows: Arc<Semaphore>,
     own_nodes: Arc<OwnNodes>,
     /// `None`: connections are not encrypted.
-    credentials: Option<Arc<Credentials>>,
+    credentials: Option<Arc<TlsCredentials>>,
 }
 
 /// The kind of traffic on a connection. Each kind has its own connection to an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Traffic {
+pub enum TrafficClass {
     Calls,
     Replication,
     Copies,
@@ -78,7 +78,7 @@ pub struct ScanChannel {
 #[derive(Default)]
 struct Pool {
     by_address: HashMap<String, Connection>,
-    by_node: HashMap<(NodeId, String, Traffic), (Connection, Arc<Addressee>)>,
+    by_node: HashMap<(NodeId, String, TrafficClass), (Connection, Arc<ExpectedNode>)>,
     local: HashMap<String, mpsc::Sender<DuplexStream>>,
     data_nodes: HashMap<String, WeakDataNode>,
     members: HashMap<String, WeakMember>,
@@ -89,7 +89,7 @@ struct Connection {
     opened_at: Instant,
 }
 
-impl Default for Channels {
+impl Default for ChannelPool {
     fn default() -> Self {
         Self {
             pool: Arc::default(),
@@ -100,7 +100,7 @@ impl Default for Channels {
     }
 }
 
-impl Channels {
+impl ChannelPool {
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -108,12 +108,12 @@ impl Channels {
 
     /// Channels that use mutual TLS to other processes if there are credentials.
     #[must_use]
-    pub fn with_credentials(credentials: Option<Arc<Credentials>>) -> Self {
+    pub fn with_credentials(credentials: Option<Arc<TlsCredentials>>) -> Self {
         Self { credentials, ..Self::default() }
     }
 
     #[must_use]
-    pub fn credentials(&self) -> Option<Arc<Credentials>> {
+    pub fn credentials(&self) -> Option<Arc<TlsCredentials>> {
         self.credentials.clone()
     }
 
@@ -129,7 +129,7 @@ impl Channels {
     #[must_use]
     pub fn channel(&self, address: &str) -> Channel {
         let Pool { by_address, local, .. } = &mut *self.pool();
-        let dial = || self.dial(local.get(address), address, Traffic::Calls);
+        let dial = || self.dial(local.get(address), address, TrafficClass::Calls);
         by_address.entry(address.to_owned()).or_insert_with(dial).channel.clone()
     }
 
@@ -144,32 +144,32 @@ impl Channels {
     /// The channel for calls to one node, which should be at `address`.
     #[must_use]
     pub fn node_channel(&self, node: NodeId, address: &str) -> NodeChannel {
-        self.open(node, address, Traffic::Calls)
+        self.open(node, address, TrafficClass::Calls)
     }
 
     /// The channel for a scan at a node, with a wide window if one is free.
     #[must_use]
     pub fn scan_channel(&self, node: NodeId, address: &str) -> ScanChannel {
         let window = Arc::clone(&self.wide_windows).try_acquire_owned().ok();
-        let traffic = if window.is_some() { Traffic::WideScans } else { Traffic::NarrowScans };
+        let traffic = if window.is_some() { TrafficClass::WideScans } else { TrafficClass::NarrowScans };
         ScanChannel { channel: self.open(node, address, traffic), window }
     }
 
     /// The channel for one kind of traffic to a node. A connection that has led to another node is replaced (R52).
     #[must_use]
-    pub fn open(&self, node: NodeId, address: &str, traffic: Traffic) -> NodeChannel {
+    pub fn open(&self, node: NodeId, address: &str, traffic: TrafficClass) -> NodeChannel {
         let Pool { by_node, local, .. } = &mut *self.pool();
         let dial = || self.dial(local.get(address), address, traffic);
         let (connection, addressee) = by_node
             .entry((node, address.to_owned(), traffic))
-            .or_insert_with(|| (dial(), Arc::new(Addressee::new(node, address, Arc::clone(&self.own_nodes)))));
+            .or_insert_with(|| (dial(), Arc::new(ExpectedNode::new(node, address, Arc::clone(&self.own_nodes)))));
         if addressee.is_misdirected() && connection.may_be_replaced() {
             *connection = dial();
         }
         NodeChannel::new(connection.channel.clone(), Arc::clone(addressee))
     }
 
-    fn dial(&self, local: Option<&mpsc::Sender<DuplexStream>>, address: &str, traffic: Traffic) -> Connection {
+    fn dial(&self, local: Option<&mpsc::Sender<DuplexStream>>, address: &str, traffic: TrafficClass) -> Connection {
         let channel = match local {
             Some(accept) => connect_local(accept.clone(), traffic),
             None => connect(address, traffic, self.credentials()),
@@ -221,7 +221,7 @@ impl Connection {
     }
 }
 
-impl Traffic {
+impl TrafficClass {
     fn window_bytes(self) -> u32 {
         match self {
             Self::Calls | Self::Replication | Self::Copies => STREAM_WINDOW_BYTES,
@@ -231,7 +231,7 @@ impl Traffic {
     }
 }
 
-fn endpoint(uri: Uri, traffic: Traffic) -> Endpoint {
+fn endpoint(uri: Uri, traffic: TrafficClass) -> Endpoint {
     Endpoint::from(uri)
         .connect_timeout(CONNECT_TIMEOUT)
         .tcp_nodelay(true)
@@ -246,7 +246,7 @@ fn endpoint(uri: Uri, traffic: Traffic) -> Endpoint {
         .keep_alive_while_idle(true)
 }
 
-fn connect(address: &str, traffic: Traffic, credentials: Option<Arc<Credentials>>) -> Channel {
+fn connect(address: &str, traffic: TrafficClass, credentials: Option<Arc<TlsCredentials>>) -> Channel {
     let uri = format!("http://{address}").parse().unwrap_or_else(|_| Uri::from_static("http://invalid.invalid:1"));
     let Some(credentials) = credentials else { return endpoint(uri, traffic).connect_lazy() };
     let address = address.to_owned();
@@ -256,7 +256,7 @@ fn connect(address: &str, traffic: Traffic, credentials: Option<Arc<Credentials>
     }))
 }
 
-fn connect_local(accept: mpsc::Sender<DuplexStream>, traffic: Traffic) -> Channel {
+fn connect_local(accept: mpsc::Sender<DuplexStream>, traffic: TrafficClass) -> Channel {
     let connector = service_fn(move |_: Uri| {
         let accept = accept.clone();
         async move {
@@ -286,7 +286,7 @@ mod tests {
 
     #[tokio::test]
     async fn excess_scans_get_narrow_windows() {
-        let channels = Channels::new();
+        let channels = ChannelPool::new();
         let mut scans: Vec<_> =
             (0..WIDE_WINDOWS_MAX + 10).map(|_| channels.scan_channel(NodeId(1), "127.0.0.1:1")).collect();
         assert_eq!(scans.iter().filter(|scan| scan.window.is_some()).count(), WIDE_WINDOWS_MAX);

@@ -5,14 +5,14 @@ use std::collections::HashSet;
 
 use arrow::array::RecordBatch;
 use arrow::compute::{max, min};
-use meridian_proto::catalog::{Cell, Table};
+use meridian_proto::catalog::{ChunkCell, Table};
 use meridian_proto::row_hash::numbers_of_times;
 use meridian_proto::rows::batch_bytes;
 use meridian_proto::sqlstate::PROGRAM_LIMIT_EXCEEDED;
 use meridian_proto::time::{US_PER_DAY, US_PER_SECOND};
 use meridian_proto::{Refusal, SqlType, TimeUs};
 
-use super::split::Parts;
+use super::split::RowsByCell;
 use super::view::CatalogView;
 
 /// Intervals in which a transaction creates chunks: 54 years of days, or two years of hours.
@@ -33,7 +33,7 @@ const BUFFER_BYTES_MAX: usize = 16 << 20;
 /// The cells of one table for which chunks are created.
 #[derive(Default)]
 pub(super) struct NewCells {
-    cells: HashSet<Cell>,
+    cells: HashSet<ChunkCell>,
     starts: HashSet<TimeUs>,
     /// Rows that were written to the table since its first new chunk.
     pub row_count: usize,
@@ -52,7 +52,7 @@ pub struct SparseRowBuffer {
 
 impl NewCells {
     /// Adds all of the distinct cells, or fails with 54000 and adds none.
-    pub fn admit(&mut self, table: &Table, view: &CatalogView, cells: &[Cell]) -> Result<(), Refusal> {
+    pub fn admit(&mut self, table: &Table, view: &CatalogView, cells: &[ChunkCell]) -> Result<(), Refusal> {
         let starts: HashSet<_> =
             cells.iter().map(|cell| cell.start).filter(|start| !self.starts.contains(start)).collect();
         let chunk_count = self.cells.len() + cells.iter().filter(|cell| !self.cells.contains(cell)).count();
@@ -67,7 +67,7 @@ impl NewCells {
         Ok(())
     }
 
-    pub fn cells(&self) -> impl Iterator<Item = Cell> {
+    pub fn cells(&self) -> impl Iterator<Item = ChunkCell> {
         self.cells.iter().copied()
     }
 
@@ -90,7 +90,7 @@ impl SparseRowBuffer {
         if self.batches.is_empty() && !is_sparse(table, view, &batch) {
             return Ok(vec![batch]);
         }
-        self.needed.admit(table, view, &Parts::try_new(table, &batch)?.missing_cells(table, view))?;
+        self.needed.admit(table, view, &RowsByCell::try_new(table, &batch)?.missing_cells(table, view))?;
         self.bytes += batch_bytes(&batch);
         self.batches.push(batch);
         Ok(if self.bytes < BUFFER_BYTES_MAX { Vec::new() } else { self.take() })
@@ -107,7 +107,7 @@ fn is_sparse(table: &Table, view: &CatalogView, batch: &RecordBatch) -> bool {
     let intervals_min = if is_subsecond(table) { 1 } else { SPARSE_INTERVALS_MIN };
     batch.num_rows() > 1
         && spanned_intervals(table, batch).is_some_and(|count| count >= intervals_min)
-        && Parts::try_new(table, &batch.slice(batch.num_rows() - 1, 1))
+        && RowsByCell::try_new(table, &batch.slice(batch.num_rows() - 1, 1))
             .is_ok_and(|last| !last.missing_cells(table, view).is_empty())
 }
 

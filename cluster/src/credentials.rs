@@ -15,9 +15,9 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 use tracing::warn;
 
-use super::reloaded::Reloaded;
-use super::subject::{Holder, Subject};
-use super::watched::{Verifier, Watch, Watched};
+use super::reloaded::ReloadableValue;
+use super::subject::{CertificateSubject, SubjectKind};
+use super::watched::{PeerVerifier, RevocableStream, RevocationWatch};
 
 /// The PEM files of one subject.
 #[derive(Clone, Debug)]
@@ -29,41 +29,41 @@ pub struct CertificateFiles {
 
 impl CertificateFiles {
     #[must_use]
-    pub fn of_node(folder: &Path) -> Self {
-        Self::named(folder, "node")
+    pub fn of_node(directory: &Path) -> Self {
+        Self::named(directory, "node")
     }
 
     #[must_use]
-    pub fn of_client(folder: &Path) -> Self {
-        Self::named(folder, "client")
+    pub fn of_client(directory: &Path) -> Self {
+        Self::named(directory, "client")
     }
 
     #[must_use]
-    pub fn of_authority(folder: &Path) -> Self {
-        Self::named(folder, "ca")
+    pub fn of_authority(directory: &Path) -> Self {
+        Self::named(directory, "ca")
     }
 
-    fn named(folder: &Path, name: &str) -> Self {
-        let file = |extension| folder.join(name).with_extension(extension);
-        Self { authority: folder.join("ca.crt"), certificate: file("crt"), key: file("key") }
+    fn named(directory: &Path, name: &str) -> Self {
+        let file = |extension| directory.join(name).with_extension(extension);
+        Self { authority: directory.join("ca.crt"), certificate: file("crt"), key: file("key") }
     }
 }
 
 #[derive(Debug)]
-pub struct Credentials {
-    loaded: Arc<Reloaded<Loaded>>,
+pub struct TlsCredentials {
+    loaded: Arc<ReloadableValue<TlsContext>>,
     /// The last failure of an outgoing handshake. Channels retry many times a second, so only changes are logged.
     failure: Mutex<Option<String>>,
 }
 
-struct Loaded {
-    subject: Subject,
-    verifier: Verifier,
+struct TlsContext {
+    subject: CertificateSubject,
+    verifier: PeerVerifier,
     connector: TlsConnector,
     acceptor: TlsAcceptor,
 }
 
-impl Credentials {
+impl TlsCredentials {
     /// # Errors
     /// A file cannot be used, or the certificate has expired or is of another authority.
     pub fn open(files: CertificateFiles) -> Result<Self, String> {
@@ -73,11 +73,11 @@ impl Credentials {
             files.key.clone(),
             revocations_of(&files.authority),
         ];
-        Ok(Self { loaded: Arc::new(Reloaded::open(watched, move || load(&files))?), failure: Mutex::default() })
+        Ok(Self { loaded: Arc::new(ReloadableValue::open(watched, move || load(&files))?), failure: Mutex::default() })
     }
 
     #[must_use]
-    pub fn subject(&self) -> Subject {
+    pub fn subject(&self) -> CertificateSubject {
         self.loaded.current().subject.clone()
     }
 
@@ -88,7 +88,7 @@ impl Credentials {
     }
 
     /// Connects to `host:port`, which must show the certificate of a node of this cluster for that host.
-    pub async fn connect(&self, address: &str) -> io::Result<Watched<client::TlsStream<TcpStream>>> {
+    pub async fn connect(&self, address: &str) -> io::Result<RevocableStream<client::TlsStream<TcpStream>>> {
         let socket = TcpStream::connect(address).await?;
         socket.set_nodelay(true)?;
         self.shake_hands(address, socket).await.inspect_err(|error| {
@@ -100,13 +100,17 @@ impl Credentials {
         })
     }
 
-    async fn shake_hands(&self, address: &str, socket: TcpStream) -> io::Result<Watched<client::TlsStream<TcpStream>>> {
+    async fn shake_hands(
+        &self,
+        address: &str,
+        socket: TcpStream,
+    ) -> io::Result<RevocableStream<client::TlsStream<TcpStream>>> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
         let host = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         let loaded = self.loaded.current();
         let stream = loaded.connector.connect(host, socket).await?;
         let (peer, cluster) = (peer_of(stream.get_ref().1)?, &loaded.subject.cluster);
-        if peer.cluster != *cluster || peer.holder == Holder::Client {
+        if peer.cluster != *cluster || peer.kind == SubjectKind::Client {
             return Err(io::Error::other(format!("{peer} is no node of cluster \"{cluster}\"")));
         }
         // A node's certificate is also that of a client, so one verifier serves both directions.
@@ -114,27 +118,33 @@ impl Credentials {
     }
 
     /// Performs the server's handshake, and returns the caller with the connection.
-    pub async fn accept(&self, socket: TcpStream) -> io::Result<(Watched<server::TlsStream<TcpStream>>, Subject)> {
+    pub async fn accept(
+        &self,
+        socket: TcpStream,
+    ) -> io::Result<(RevocableStream<server::TlsStream<TcpStream>>, CertificateSubject)> {
         let stream = self.loaded.current().acceptor.accept(socket).await?;
         let caller = peer_of(stream.get_ref().1)?;
         Ok((self.watch(stream.get_ref().1).over(stream)?, caller))
     }
 
-    fn watch(&self, connection: &CommonState) -> Watch {
+    fn watch(&self, connection: &CommonState) -> RevocationWatch {
         let loaded = Arc::clone(&self.loaded);
-        Watch::new(connection, move || Arc::clone(&loaded.current().verifier))
+        RevocationWatch::new(connection, move || Arc::clone(&loaded.current().verifier))
     }
 }
 
 /// The subject of the verified certificate of a connection's other end.
-pub fn peer_of(connection: &CommonState) -> io::Result<Subject> {
+pub fn peer_of(connection: &CommonState) -> io::Result<CertificateSubject> {
     let certificate = connection.peer_certificates().and_then(<[_]>::first);
-    certificate.and_then(|first| Subject::of(first)).ok_or_else(|| io::Error::other("no certificate names the peer"))
+    certificate
+        .and_then(|first| CertificateSubject::of(first))
+        .ok_or_else(|| io::Error::other("no certificate names the peer"))
 }
 
-fn load(files: &CertificateFiles) -> Result<Loaded, String> {
+fn load(files: &CertificateFiles) -> Result<TlsContext, String> {
     let (roots, chain, key) = (read_roots(&files.authority)?, read_chain(&files.certificate)?, read_key(&files.key)?);
-    let subject = Subject::of(&chain[0]).ok_or_else(|| unusable(&files.certificate, "it has no common name"))?;
+    let subject =
+        CertificateSubject::of(&chain[0]).ok_or_else(|| unusable(&files.certificate, "it has no common name"))?;
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = read_authority(&files.authority)?.build().map_err(|error| unusable(&files.authority, error))?;
     // Other nodes would reject the certificate too, but the reason would only be in their logs.
@@ -153,7 +163,7 @@ fn load(files: &CertificateFiles) -> Result<Loaded, String> {
         .map_err(|error| unusable(&files.key, error))?;
     // A resumed session would outlive the certificates that began it.
     client.resumption = rustls::client::Resumption::disabled();
-    Ok(Loaded { subject, verifier, connector: Arc::new(client).into(), acceptor: Arc::new(server).into() })
+    Ok(TlsContext { subject, verifier, connector: Arc::new(client).into(), acceptor: Arc::new(server).into() })
 }
 
 /// Reads the certificates of a PEM file, of which there is at least one.

@@ -375,7 +375,7 @@ impl Cluster {
         match answered {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(self.error_of(node, status)),
-            Err(_) => Err(SendError { refusal: self.late(node), sent: true }),
+            Err(_) => Err(SendError { refusal: self.timeout_error(node), sent: true }),
         }
     }
 
@@ -388,12 +388,12 @@ impl Cluster {
     ) -> Result<T, SendError> {
         match tokio::time::timeout_at(deadline, call).await {
             Ok(answered) => answered.map_err(SendError::unsent),
-            Err(_) => Err(SendError { refusal: self.late(node), sent: true }),
+            Err(_) => Err(SendError { refusal: self.timeout_error(node), sent: true }),
         }
     }
 
-    fn late(&self, node: NodeId) -> Refusal {
-        Refusal::Unavailable(format!("{} gave no answer in time", self.tell(node)))
+    fn timeout_error(&self, node: NodeId) -> Refusal {
+        Refusal::Unavailable(format!("{} gave no answer in time", self.describe_node(node)))
     }
 
     /// Awaits a call of a read.
@@ -415,7 +415,9 @@ impl Cluster {
                 Ok(true) if has_died => {}
                 // The catalog watch has ended, so no further node will be reported as dead.
                 Ok(_) => return std::future::pending().await,
-                Err(_) => return Refusal::NodeDown(format!("{} is down: it does not answer", self.tell(node))),
+                Err(_) => {
+                    return Refusal::NodeDown(format!("{} is down: it does not answer", self.describe_node(node)));
+                }
             }
         }
     }
@@ -426,17 +428,17 @@ impl Cluster {
         let error = SendError::of_status(status);
         let refusal = match error.refusal {
             Refusal::Unavailable(reason) if !answered && is_dead(&self.catalog.current(), node) => {
-                Refusal::NodeDown(format!("{} is down: {reason}", self.tell(node)))
+                Refusal::NodeDown(format!("{} is down: {reason}", self.describe_node(node)))
             }
             Refusal::Unavailable(reason) if !answered => {
-                Refusal::Unavailable(format!("{} cannot be reached: {reason}", self.tell(node)))
+                Refusal::Unavailable(format!("{} cannot be reached: {reason}", self.describe_node(node)))
             }
             refusal => refusal,
         };
         SendError { refusal, ..error }
     }
 
-    pub(super) fn tell(&self, node: NodeId) -> String {
+    pub(super) fn describe_node(&self, node: NodeId) -> String {
         match self.catalog.current().node(node) {
             Some(known) => format!("data node {} at {}", known.name, known.address),
             None => format!("data node {node}"),

@@ -23,7 +23,7 @@ impl Cluster {
             answer = call => answer,
             // A node that hangs or is cut off closes no connection.
             true = replaced => {
-                Err(SendError { refusal: Refusal::Unavailable(format!("{} is down", self.tell(node))), sent: true })
+                Err(SendError { refusal: Refusal::Unavailable(format!("{} is down", self.describe_node(node))), sent: true })
             }
         };
         answer.map_err(|error| match error.refusal {

@@ -17,7 +17,7 @@ pub mod coordinator;
 pub mod view;
 pub mod data;
 pub mod failover;
-mod late;
+mod buffered_changes;
 pub mod meta;
 mod open;
 pub mod scan;
@@ -25,8 +25,8 @@ pub mod seal;
 pub mod split;
 pub mod chunk_limit;
 pub mod transaction;
-pub mod twins;
-pub mod upkeep;
+pub mod duplicates;
+pub mod maintenance;
 pub mod watch;
 
 use std::sync::Arc;
@@ -35,42 +35,42 @@ use meridian_proto::{DatabaseId, Refusal};
 use tokio::time::Instant;
 
 pub use addressee::NodeChannel;
-pub use channel::{Channels, LocalListener};
+pub use channel::{ChannelPool, LocalListener};
 pub use data::SendError;
-pub use local::{Fragment, LocalDataNode, LocalMember, PlanObject, ScanPart, ScanParts};
+pub use local::{LocalDataNode, LocalMember, PlanObject, ScanPart, ScanParts, SendableFragment};
+pub use maintenance::{ChunkSizes, MaintenanceKind, MaintenanceOutcome};
 pub use meta::MetaClient;
 pub use scan::ScanStream;
-pub use seal::Sealed;
+pub use seal::SealOutcome;
 pub use transaction::{
-    CommitError, Lock, LockWait, OwnWorkspace, SingleChange, Transaction, Transactions, rows_to_lock,
+    ChunkLockSet, CommitError, LockWait, PendingDdlGuard, SingleChange, Transaction, TransactionClient, rows_to_lock,
 };
-pub use upkeep::{ChunkSizes, Maintained, Maintenance};
 pub use view::{CatalogView, sequence_reached};
 pub use watch::CatalogWatch;
 
 /// The cluster as one node sees it: channels to every node, the meta group, and the newest catalog view.
 #[derive(Clone)]
 pub struct Cluster {
-    pub channels: Channels,
+    pub channels: ChannelPool,
     pub meta: MetaClient,
     pub catalog: CatalogWatch,
-    late: Arc<late::LatePieces>,
+    buffered_changes: Arc<buffered_changes::BufferedChanges>,
 }
 
 impl Cluster {
     /// Starts to follow the catalog through the access nodes at `addresses`. Must be called within a tokio runtime.
     #[must_use]
-    pub fn start(channels: Channels, addresses: Vec<String>) -> Self {
+    pub fn start(channels: ChannelPool, addresses: Vec<String>) -> Self {
         let meta = MetaClient::new(channels.clone(), addresses);
         let catalog = CatalogWatch::start(meta.clone());
-        Self { channels, meta, catalog, late: Arc::default() }
+        Self { channels, meta, catalog, buffered_changes: Arc::default() }
     }
 
     /// The cluster as the sessions of one database see and change it.
     #[must_use]
     pub fn of_database(&self, id: DatabaseId) -> Self {
         let (meta, catalog) = (self.meta.of_database(id), self.catalog.of_database(id));
-        Self { channels: self.channels.clone(), meta, catalog, late: Arc::clone(&self.late) }
+        Self { channels: self.channels.clone(), meta, catalog, buffered_changes: Arc::clone(&self.buffered_changes) }
     }
 
     /// A view with every change that was acknowledged before this call.

@@ -36,7 +36,7 @@ pub trait LocalDataNode: Send + Sync {
 pub type PlanObject = Arc<dyn Any + Send + Sync>;
 
 /// A fragment, in the forms in which it can be sent.
-pub trait Fragment: Send + Sync {
+pub trait SendableFragment: Send + Sync {
     /// The form for a data node in this process; `None` for a plan that cannot be shared between executions.
     fn object(&self) -> Option<PlanObject>;
 

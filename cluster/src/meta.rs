@@ -8,10 +8,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use meridian_proto::command::{Command, Reply};
+use meridian_proto::command::{CommandReply, MetaCommand};
 use meridian_proto::placement::PlacementCommand;
-use meridian_proto::replicas::Proposal;
-use meridian_proto::time_mark::{NoMark, TimeMark};
+use meridian_proto::replicas::InSyncProposal;
+use meridian_proto::time_index::{TimeIndexEntry, TimeIndexGap};
 use meridian_proto::wire::meta_client::MetaClient as WireClient;
 use meridian_proto::wire::past_request::Question;
 use meridian_proto::{CatalogVersion, ChunkId, DatabaseId, NodeId, Refusal, TimeUs, Ts, wire};
@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-use super::channel::{CATALOG_BYTES_MAX, Channels, MESSAGE_BYTES_MAX};
+use super::channel::{CATALOG_BYTES_MAX, ChannelPool, MESSAGE_BYTES_MAX};
 use super::data::SendError;
 
 /// Longest wait for one member's answer before the next is asked.
@@ -41,7 +41,7 @@ pub struct MetaClient {
 }
 
 struct Inner {
-    channels: Channels,
+    channels: ChannelPool,
     members: Mutex<Members>,
     /// Address of the member whose catalog is followed, until another one answers as the leader.
     confirmed: watch::Sender<String>,
@@ -73,7 +73,7 @@ enum Answer<T> {
 impl MetaClient {
     /// `addresses`: node-to-node addresses of some access nodes.
     #[must_use]
-    pub fn new(channels: Channels, addresses: Vec<String>) -> Self {
+    pub fn new(channels: ChannelPool, addresses: Vec<String>) -> Self {
         // The group recognizes a repeated proposal by (producer, sequence). A producer number stands for one client
         // from its start to its end.
         let nanos = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |age| age.as_nanos() as u64);
@@ -128,9 +128,9 @@ impl MetaClient {
     /// else `OutcomeUnknown` (R25).
     pub fn propose(
         &self,
-        command: Command,
+        command: MetaCommand,
         deadline: Instant,
-    ) -> BoxFuture<'_, Result<(Reply, CatalogVersion), Refusal>> {
+    ) -> BoxFuture<'_, Result<(CommandReply, CatalogVersion), Refusal>> {
         Box::pin(async move {
             let (producer, sequence) = self.next_proposal();
             let request = wire::ProposeRequest {
@@ -161,7 +161,7 @@ impl MetaClient {
                 })?;
             match outcome {
                 Some(wire::propose_response::Outcome::Reply(reply)) => {
-                    let reply = Reply::try_from(reply).map_err(|error| Refusal::Protocol(error.to_string()))?;
+                    let reply = CommandReply::try_from(reply).map_err(|error| Refusal::Protocol(error.to_string()))?;
                     Ok((reply, CatalogVersion(version)))
                 }
                 Some(wire::propose_response::Outcome::Refusal(refusal)) => {
@@ -174,27 +174,27 @@ impl MetaClient {
 
     /// Proposes a change of placement, and returns the catalog version that shows its outcome.
     pub async fn place(&self, command: PlacementCommand, deadline: Instant) -> Result<CatalogVersion, Refusal> {
-        Ok(self.propose(Command::Placement(command), deadline).await?.1)
+        Ok(self.propose(MetaCommand::Placement(command), deadline).await?.1)
     }
 
     /// Asks for other in-sync sets of chunks that `node` leads (R7).
     pub async fn propose_replicas(
         &self,
         node: NodeId,
-        proposals: Vec<(ChunkId, Proposal)>,
+        proposals: Vec<(ChunkId, InSyncProposal)>,
         deadline: Instant,
     ) -> Result<CatalogVersion, Refusal> {
         self.place(PlacementCommand::Propose { node, proposals }, deadline).await
     }
 
     /// Takes a damaged replica out of the in-sync set, so that it is copied again.
-    pub async fn discard_copy(
+    pub async fn discard_replica(
         &self,
         chunk: ChunkId,
         node: NodeId,
         deadline: Instant,
     ) -> Result<CatalogVersion, Refusal> {
-        self.place(PlacementCommand::DiscardCopy { chunk, node }, deadline).await
+        self.place(PlacementCommand::DiscardReplica { chunk, node }, deadline).await
     }
 
     /// A timestamp with the catalog version that a statement at it needs (R1).
@@ -269,11 +269,15 @@ impl MetaClient {
     }
 
     /// The time index entry of the state at `time` (R33).
-    pub fn mark_at(&self, time: TimeUs, deadline: Instant) -> BoxFuture<'_, Result<Result<TimeMark, NoMark>, Refusal>> {
+    pub fn time_entry_at(
+        &self,
+        time: TimeUs,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<Result<TimeIndexEntry, TimeIndexGap>, Refusal>> {
         Box::pin(async move {
             let wire::PastResponse { mark, earlier, later, .. } =
                 self.ask_past(Question::Time(time.0), deadline).await?;
-            Ok(mark.map(Into::into).ok_or(NoMark { earlier: earlier.map(TimeUs), later: later.map(TimeUs) }))
+            Ok(mark.map(Into::into).ok_or(TimeIndexGap { earlier: earlier.map(TimeUs), later: later.map(TimeUs) }))
         })
     }
 

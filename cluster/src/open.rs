@@ -27,14 +27,14 @@ struct Inner {
 struct Entry {
     since: Instant,
     /// The commit record's chunk, until it has decided.
-    holder: Option<ChunkId>,
+    record_chunk: Option<ChunkId>,
     /// Chunks in which the transaction holds locks.
     locks: BTreeSet<ChunkId>,
 }
 
 /// Every sequence below `low_water` is resolved, except those in `open`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Marks {
+pub struct OpenSequences {
     pub low_water: u64,
     pub open: Vec<u64>,
 }
@@ -51,26 +51,26 @@ impl OpenTransactions {
         let mut inner = self.lock();
         let sequence = inner.next;
         inner.next += 1;
-        inner.by_sequence.insert(sequence, Entry { since: now, holder: None, locks: BTreeSet::new() });
+        inner.by_sequence.insert(sequence, Entry { since: now, record_chunk: None, locks: BTreeSet::new() });
         sequence
     }
 
-    pub fn marks(&self, now: Instant) -> Marks {
+    pub fn open_sequences(&self, now: Instant) -> OpenSequences {
         let inner = self.lock();
         let mut open = Vec::new();
         for (sequence, entry) in &inner.by_sequence {
             if open.len() == NAMED_MAX || now - entry.since < NAMED_AFTER {
-                return Marks { low_water: *sequence, open };
+                return OpenSequences { low_water: *sequence, open };
             }
             open.push(*sequence);
         }
-        Marks { low_water: inner.next, open }
+        OpenSequences { low_water: inner.next, open }
     }
 
     /// Notes that the transaction has a write intent, and which chunk gets its commit record.
-    pub fn note_holder(&self, sequence: u64, holder: ChunkId) {
+    pub fn note_record_chunk(&self, sequence: u64, record_chunk: ChunkId) {
         if let Some(entry) = self.lock().by_sequence.get_mut(&sequence) {
-            entry.holder = Some(holder);
+            entry.record_chunk = Some(record_chunk);
         }
     }
 
@@ -82,15 +82,15 @@ impl OpenTransactions {
     }
 
     /// Stops the renewals: the commit record's chunk has decided, or will decide without the gateway.
-    pub fn forget_holder(&self, sequence: u64) {
+    pub fn forget_record_chunk(&self, sequence: u64) {
         if let Some(entry) = self.lock().by_sequence.get_mut(&sequence) {
-            entry.holder = None;
+            entry.record_chunk = None;
             entry.locks.clear();
         }
     }
 
     /// Notes that every participant has logged the outcome.
-    pub fn settle(&self, sequence: u64) {
+    pub fn note_resolved(&self, sequence: u64) {
         self.lock().by_sequence.remove(&sequence);
     }
 
@@ -99,7 +99,7 @@ impl OpenTransactions {
         let inner = self.lock();
         let mut found = Vec::new();
         for (sequence, entry) in &inner.by_sequence {
-            let chunks: BTreeSet<ChunkId> = entry.holder.iter().chain(&entry.locks).copied().collect();
+            let chunks: BTreeSet<ChunkId> = entry.record_chunk.iter().chain(&entry.locks).copied().collect();
             found.extend(chunks.into_iter().map(|chunk| (*sequence, chunk)));
         }
         found
@@ -119,22 +119,26 @@ mod tests {
         let (open, now) = (OpenTransactions::default(), Instant::now());
         let idle = open.begin(now);
         let done = open.begin(now);
-        open.settle(done);
-        assert_eq!(open.marks(now), Marks { low_water: idle, open: vec![] }, "a short one is waited for");
+        open.note_resolved(done);
+        assert_eq!(
+            open.open_sequences(now),
+            OpenSequences { low_water: idle, open: vec![] },
+            "a short one is waited for"
+        );
         let later = now + NAMED_AFTER;
         let fresh = open.begin(later);
-        assert_eq!(open.marks(later), Marks { low_water: fresh, open: vec![idle] });
-        open.settle(fresh);
-        assert_eq!(open.marks(later), Marks { low_water: fresh + 1, open: vec![idle] });
-        open.settle(idle);
-        assert_eq!(open.marks(later), Marks { low_water: fresh + 1, open: vec![] });
+        assert_eq!(open.open_sequences(later), OpenSequences { low_water: fresh, open: vec![idle] });
+        open.note_resolved(fresh);
+        assert_eq!(open.open_sequences(later), OpenSequences { low_water: fresh + 1, open: vec![idle] });
+        open.note_resolved(idle);
+        assert_eq!(open.open_sequences(later), OpenSequences { low_water: fresh + 1, open: vec![] });
     }
 
     #[test]
     fn no_more_transactions_are_named_than_fit() {
         let (open, now) = (OpenTransactions::default(), Instant::now());
         (0..NAMED_MAX + 2).for_each(|_| assert!(open.begin(now) > 0));
-        let marks = open.marks(now + NAMED_AFTER);
+        let marks = open.open_sequences(now + NAMED_AFTER);
         assert_eq!((marks.low_water, marks.open.len()), (NAMED_MAX as u64 + 1, NAMED_MAX));
     }
 
@@ -142,9 +146,9 @@ mod tests {
     fn only_undecided_transactions_are_renewed() {
         let (open, now) = (OpenTransactions::default(), Instant::now());
         let (first, second) = (open.begin(now), open.begin(now));
-        open.note_holder(first, ChunkId(7));
-        open.note_holder(second, ChunkId(8));
-        open.forget_holder(second);
+        open.note_record_chunk(first, ChunkId(7));
+        open.note_record_chunk(second, ChunkId(8));
+        open.forget_record_chunk(second);
         assert_eq!(open.undecided(), [(first, ChunkId(7))]);
     }
 }

@@ -8,17 +8,17 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tracing::{info, warn};
 
 /// Inode, size and change time of a file. Unlike the modification time, the change time also follows `chmod`.
-type Stamp = Option<(u64, u64, i64, i64)>;
+type FileStamp = Option<(u64, u64, i64, i64)>;
 type Reader<T> = Box<dyn Fn(&mut WatchedFiles) -> Result<T, String> + Send + Sync>;
 
-pub struct Reloaded<T> {
+pub struct ReloadableValue<T> {
     read: Reader<T>,
     loaded: Mutex<(WatchedFiles, Arc<T>)>,
 }
 
 /// The files whose change makes a value be read again.
 #[derive(Default)]
-pub struct WatchedFiles(Vec<(PathBuf, Stamp)>);
+pub struct WatchedFiles(Vec<(PathBuf, FileStamp)>);
 
 impl WatchedFiles {
     /// Must be called before the file is read, or a change in between would be missed.
@@ -31,7 +31,7 @@ impl WatchedFiles {
     }
 }
 
-impl<T> Reloaded<T> {
+impl<T> ReloadableValue<T> {
     /// # Errors
     /// The error of the first `read`.
     pub fn open(
@@ -76,12 +76,12 @@ impl fmt::Debug for WatchedFiles {
     }
 }
 
-impl<T> fmt::Debug for Reloaded<T> {
+impl<T> fmt::Debug for ReloadableValue<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Reloaded").finish_non_exhaustive()
     }
 }
 
-fn stamp(file: &Path) -> Stamp {
+fn stamp(file: &Path) -> FileStamp {
     file.metadata().ok().map(|file| (file.ino(), file.size(), file.ctime(), file.ctime_nsec()))
 }

@@ -8,7 +8,7 @@ use meridian_proto::{NodeId, Refusal, wire};
 
 use super::Cluster;
 use super::data::WireRows;
-use super::local::{Fragment, ScanPart, ScanParts};
+use super::local::{ScanPart, ScanParts, SendableFragment};
 
 /// The incoming rows of a fragment. Dropping the stream ends the fragment at its node.
 pub struct ScanStream {
@@ -30,10 +30,10 @@ impl Cluster {
         &self,
         node: NodeId,
         request: wire::ScanRequest,
-        fragment: &dyn Fragment,
+        fragment: &dyn SendableFragment,
         schema: &SchemaRef,
     ) -> Result<ScanStream, Refusal> {
-        if let Some(row) = self.late.before_scan(&request, fragment).await? {
+        if let Some(row) = self.buffered_changes.before_scan(&request, fragment).await? {
             let source = Source::Local(Box::pin(stream::iter([Ok(ScanPart::Rows(row))])));
             return Ok(ScanStream { cluster: self.clone(), node, schema: SchemaRef::clone(schema), source, bytes: 0 });
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use meridian_proto::catalog::Chunk;
-use meridian_proto::command::Command;
+use meridian_proto::command::MetaCommand;
 use meridian_proto::wire::SealState;
 use meridian_proto::{CatalogVersion, ChunkId, Epoch, Refusal, TableId};
 use tokio::time::Instant;
@@ -28,7 +28,7 @@ const DROP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The result of sealing a table.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Sealed {
+pub enum SealOutcome {
     /// All chunks are empty and sealed in these epochs.
     Empty(Vec<(ChunkId, Epoch)>),
     /// Some chunk has rows.
@@ -47,7 +47,7 @@ impl Cluster {
         table: TableId,
         version: CatalogVersion,
         deadline: Instant,
-    ) -> Result<Sealed, Refusal> {
+    ) -> Result<SealOutcome, Refusal> {
         let view = self.catalog.wait_for(version, deadline).await?;
         let chunks: Vec<Arc<Chunk>> = view.chunks_of(table).cloned().collect();
         let mut sealed = Vec::with_capacity(chunks.len());
@@ -58,7 +58,7 @@ impl Cluster {
                 Ok((state, _)) => {
                     self.reopen(sealed);
                     let has_rows = state == SealState::Rows;
-                    return Ok(if has_rows { Sealed::Rows } else { Sealed::Undecided });
+                    return Ok(if has_rows { SealOutcome::Rows } else { SealOutcome::Undecided });
                 }
                 Err(refusal) => {
                     self.reopen(sealed);
@@ -66,7 +66,7 @@ impl Cluster {
                 }
             }
         }
-        Ok(Sealed::Empty(sealed))
+        Ok(SealOutcome::Empty(sealed))
     }
 
     /// Drops the empty ones among the chunks. Other transactions may have written to some of them.
@@ -97,7 +97,7 @@ impl Cluster {
         if sealed.is_empty() {
             tokio::time::sleep(RETRY_PAUSE).await;
         } else {
-            self.meta.propose(Command::DropSealedChunks(sealed), deadline).await?;
+            self.meta.propose(MetaCommand::DropSealedChunks(sealed), deadline).await?;
         }
         let view = self.confirmed_view(deadline).await?;
         pending.retain(|chunk| view.chunk(*chunk).is_some());
@@ -136,8 +136,8 @@ impl Cluster {
         }
         let meta = self.meta.clone();
         tokio::spawn(async move {
-            let reopen = |(chunk, epoch)| Command::ReopenChunk { chunk, epoch };
-            let command = Command::Batch(sealed.into_iter().map(reopen).collect());
+            let reopen = |(chunk, epoch)| MetaCommand::ReopenChunk { chunk, epoch };
+            let command = MetaCommand::Batch(sealed.into_iter().map(reopen).collect());
             if let Err(error) = meta.propose(command, Instant::now() + REOPEN_TIMEOUT).await {
                 warn!(%error, "could not unseal chunks; their data nodes will retry");
             }

@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use arrow::array::{Array, AsArray, RecordBatch, UInt32Array};
 use arrow::compute::take_record_batch;
 use arrow::datatypes::{DataType, Date32Type, Int16Type, Int32Type, Int64Type, TimeUnit, TimestampMicrosecondType};
-use meridian_proto::catalog::{Cell, SpaceDimension, Table};
-use meridian_proto::key_hash::Prehashed;
+use meridian_proto::catalog::{ChunkCell, SpaceDimension, Table};
+use meridian_proto::key_hash::PrehashedState;
 use meridian_proto::slot::{hash_array, slot_of};
 use meridian_proto::sqlstate::NOT_NULL_VIOLATION;
 use meridian_proto::time::US_PER_DAY;
@@ -21,7 +21,7 @@ const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
 /// Rows of one cell, in their order within the batch.
 #[derive(Debug)]
 pub struct CellRows {
-    pub cell: Cell,
+    pub cell: ChunkCell,
     pub rows: RecordBatch,
 }
 
@@ -30,12 +30,12 @@ pub struct CellRows {
 /// # Errors
 /// 23502 for a NULL time; 22023 for a uuid without one; `Protocol` when the batch is not of the table's schema.
 pub fn split(table: &Table, batch: &RecordBatch) -> Result<Vec<CellRows>, Refusal> {
-    Parts::try_new(table, batch)?.take(table, batch)
+    RowsByCell::try_new(table, batch)?.take(table, batch)
 }
 
 /// Row numbers by cell. Rows mostly come in time order, so the interval of the last row is tried first.
 #[derive(Default)]
-pub(super) struct Parts {
+pub(super) struct RowsByCell {
     cells: Vec<(Slot, TimeRange, Vec<u32>)>,
     intervals: Vec<Interval>,
     by_start: HashMap<TimeUs, usize>,
@@ -46,11 +46,11 @@ pub(super) struct Parts {
 struct Interval {
     range: TimeRange,
     space_cells: Vec<u32>,
-    /// Positions in [`Parts::cells`], by the slot's product with [`SPREAD`].
-    by_slot: HashMap<u64, usize, Prehashed>,
+    /// Positions in [`RowsByCell::cells`], by the slot's product with [`SPREAD`].
+    by_slot: HashMap<u64, usize, PrehashedState>,
 }
 
-impl Parts {
+impl RowsByCell {
     pub(super) fn try_new(table: &Table, batch: &RecordBatch) -> Result<Self, Refusal> {
         let Some(hypertable) = table.hypertable() else {
             return Ok(Self { cells: vec![(Slot(0), TimeRange::ALL, Vec::new())], ..Self::default() });
@@ -66,12 +66,12 @@ impl Parts {
     }
 
     /// The cells that have no chunk yet.
-    pub(super) fn missing_cells(&self, table: &Table, view: &CatalogView) -> Vec<Cell> {
+    pub(super) fn missing_cells(&self, table: &Table, view: &CatalogView) -> Vec<ChunkCell> {
         self.cells(table).filter(|cell| view.chunk_at(*cell).is_none()).collect()
     }
 
-    pub(super) fn cells(&self, table: &Table) -> impl Iterator<Item = Cell> {
-        self.cells.iter().map(|(slot, range, _)| Cell { table: table.id, slot: *slot, start: range.start })
+    pub(super) fn cells(&self, table: &Table) -> impl Iterator<Item = ChunkCell> {
+        self.cells.iter().map(|(slot, range, _)| ChunkCell { table: table.id, slot: *slot, start: range.start })
     }
 
     fn add(&mut self, row: u32, hashes: impl Iterator<Item = u64>, time: TimeUs, table: &Table) {
@@ -98,7 +98,7 @@ impl Parts {
     pub(super) fn take(self, table: &Table, batch: &RecordBatch) -> Result<Vec<CellRows>, Refusal> {
         let whole = self.cells.len() == 1;
         let part = |(slot, range, rows): (Slot, TimeRange, Vec<u32>)| {
-            let cell = Cell { table: table.id, slot, start: range.start };
+            let cell = ChunkCell { table: table.id, slot, start: range.start };
             let rows = if whole { Ok(batch.clone()) } else { take_record_batch(batch, &UInt32Array::from(rows)) };
             rows.map(|rows| CellRows { cell, rows }).map_err(|error| Refusal::Protocol(error.to_string()))
         };

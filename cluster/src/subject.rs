@@ -8,7 +8,7 @@ use std::fmt;
 
 use meridian_proto::Refusal;
 use meridian_proto::catalog::NodeRole;
-use meridian_proto::command::Command;
+use meridian_proto::command::MetaCommand;
 use meridian_proto::placement::{NodeChange, PlacementCommand};
 use meridian_proto::role::BOOTSTRAP_NAME;
 use meridian_proto::sqlstate::INSUFFICIENT_PRIVILEGE;
@@ -17,14 +17,14 @@ use x509_certificate::X509Certificate;
 use x509_certificate::rfc3280::AttributeTypeAndValue;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Subject {
+pub struct CertificateSubject {
     pub cluster: String,
-    pub holder: Holder,
+    pub kind: SubjectKind,
     pub name: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Holder {
+pub enum SubjectKind {
     /// A process that is an access node and a data node.
     All,
     Access,
@@ -32,7 +32,7 @@ pub enum Holder {
     Client,
 }
 
-impl Holder {
+impl SubjectKind {
     /// The organizational unit in the certificate.
     #[must_use]
     pub fn unit(self) -> &'static str {
@@ -56,7 +56,7 @@ impl Holder {
     }
 }
 
-impl Subject {
+impl CertificateSubject {
     /// Reads a certificate in DER without verifying it. `None` if it is malformed or has no common name.
     #[must_use]
     pub fn of(certificate: &[u8]) -> Option<Self> {
@@ -65,20 +65,22 @@ impl Subject {
         let text = |part: Option<&AttributeTypeAndValue>| part.and_then(|part| part.to_string().ok());
         let cluster = text(subject.iter_organization().next()).unwrap_or_default();
         let unit = text(subject.iter_organizational_unit().next()).unwrap_or_default();
-        Some(Self { cluster, holder: Holder::of_unit(&unit), name: certificate.subject_common_name()? })
+        Some(Self { cluster, kind: SubjectKind::of_unit(&unit), name: certificate.subject_common_name()? })
     }
 
     /// Checks a call of the gRPC `path` on a node of `cluster`.
     pub fn check_call(&self, cluster: &str, path: &str) -> Result<(), Refusal> {
         self.check(self.cluster == cluster, format_args!("call a node of cluster \"{cluster}\""))?;
         let call = path.trim_start_matches("/meridian.v1.");
-        let is_allowed = match (self.holder, call.split_once('/')) {
-            (holder, Some(("Replication", _))) => holder.may_be(NodeRole::Data),
-            (Holder::All | Holder::Access, _)
-            | (Holder::Data, Some(("DataNode", _) | ("Meta", "Lineage" | "Past")))
-            | (Holder::Data, Some(("Meta", "Join" | "Report" | "Watch" | "Timestamp" | "Status" | "Propose"))) => true,
-            (Holder::Client, Some(("Meta", "Status" | "Lineage" | "InitCluster" | "Leave" | "Propose")))
-            | (Holder::Client, Some(("Recovery" | "Founder", _) | ("Usage", "ReadUsage"))) => {
+        let is_allowed = match (self.kind, call.split_once('/')) {
+            (record_chunk, Some(("Replication", _))) => record_chunk.may_be(NodeRole::Data),
+            (SubjectKind::All | SubjectKind::Access, _)
+            | (SubjectKind::Data, Some(("DataNode", _) | ("Meta", "Lineage" | "Past")))
+            | (SubjectKind::Data, Some(("Meta", "Join" | "Report" | "Watch" | "Timestamp" | "Status" | "Propose"))) => {
+                true
+            }
+            (SubjectKind::Client, Some(("Meta", "Status" | "Lineage" | "InitCluster" | "Leave" | "Propose")))
+            | (SubjectKind::Client, Some(("Recovery" | "Founder", _) | ("Usage", "ReadUsage"))) => {
                 self.name == BOOTSTRAP_NAME
             }
             _ => false,
@@ -88,37 +90,39 @@ impl Subject {
 
     /// Checks that the subject joins or starts a node of its own role.
     pub fn check_role(&self, role: NodeRole) -> Result<(), Refusal> {
-        self.check(self.holder.may_be(role), format_args!("act as a node of another role"))
+        self.check(self.kind.may_be(role), format_args!("act as a node of another role"))
     }
 
     /// Checks a proposal. A data node looks after its chunks, but never changes roles, privileges or users' tables.
-    pub fn check_proposal(&self, command: &Command) -> Result<(), Refusal> {
-        if self.holder == Holder::Client {
+    pub fn check_proposal(&self, command: &MetaCommand) -> Result<(), Refusal> {
+        if self.kind == SubjectKind::Client {
             use PlacementCommand::{AlterNode, PauseBalancing};
             let is_allowed = matches!(
                 command,
-                Command::Placement(AlterNode { change: NodeChange::Draining(_), .. } | PauseBalancing(_))
-                    | Command::RaiseVersion(_)
+                MetaCommand::Placement(AlterNode { change: NodeChange::Draining(_), .. } | PauseBalancing(_))
+                    | MetaCommand::RaiseVersion(_)
             );
             return self.check(is_allowed, format_args!("make this change of the catalog"));
         }
         let is_maintenance = match command {
-            Command::StartNode { .. }
-            | Command::Placement(
-                PlacementCommand::Propose { .. } | PlacementCommand::DiscardCopy { .. } | PlacementCommand::HandOver(_),
+            MetaCommand::StartNode { .. }
+            | MetaCommand::Placement(
+                PlacementCommand::Propose { .. }
+                | PlacementCommand::DiscardReplica { .. }
+                | PlacementCommand::HandOver(_),
             )
-            | Command::ReopenChunk { .. }
-            | Command::ForgetChunks { .. }
-            | Command::ChooseSeries { .. }
-            | Command::AllocateChunks { .. }
-            | Command::AllocateProducer => true,
-            Command::SetSetting { name, .. } => name == TIER_ANNOUNCEMENT,
+            | MetaCommand::ReopenChunk { .. }
+            | MetaCommand::ForgetChunks { .. }
+            | MetaCommand::ChooseSeries { .. }
+            | MetaCommand::AllocateChunks { .. }
+            | MetaCommand::AllocateProducer => true,
+            MetaCommand::SetSetting { name, .. } => name == TIER_ANNOUNCEMENT,
             // Rows of a transaction with a lost outcome are set aside in such a table.
-            Command::CreateTable(create) => create.name.starts_with("undecided_"),
+            MetaCommand::CreateTable(create) => create.name.starts_with("undecided_"),
             _ => false,
         };
         self.check(
-            is_maintenance || self.holder.may_be(NodeRole::Access),
+            is_maintenance || self.kind.may_be(NodeRole::Access),
             format_args!("make this change of the catalog"),
         )
     }
@@ -132,13 +136,13 @@ impl Subject {
     }
 }
 
-impl fmt::Display for Subject {
+impl fmt::Display for CertificateSubject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let kind = match self.holder {
-            Holder::All => "node",
-            Holder::Access => "access node",
-            Holder::Data => "data node",
-            Holder::Client => "client",
+        let kind = match self.kind {
+            SubjectKind::All => "node",
+            SubjectKind::Access => "access node",
+            SubjectKind::Data => "data node",
+            SubjectKind::Client => "client",
         };
         write!(f, "{kind} \"{}\" of cluster \"{}\"", self.name, self.cluster)
     }

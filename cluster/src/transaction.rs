@@ -15,9 +15,9 @@ mod ending;
 mod floor;
 mod in_sync_min;
 mod single;
-mod turns;
+mod lock_queue;
 mod replay;
-mod workspace;
+mod pending_ddl;
 
 mod commit;
 mod group_commit;
@@ -28,7 +28,7 @@ use std::time::Duration;
 
 use arrow::array::RecordBatch;
 use futures::future::join_all;
-pub use locks::{Lock, LockWait, rows_to_lock};
+pub use locks::{ChunkLockSet, LockWait, rows_to_lock};
 use meridian_proto::catalog::{Chunk, Table};
 use meridian_proto::rows::encode_rows;
 use meridian_proto::sqlstate::READ_ONLY_SQL_TRANSACTION;
@@ -36,21 +36,21 @@ use meridian_proto::{
     CatalogVersion, ChunkId, CommandId, DatabaseId, NodeId, ProducerId, Refusal, SchemaVersion, Sequence, TableId,
     TransactionId, Ts, WIRE_VERSION, wire,
 };
+pub use pending_ddl::PendingDdlGuard;
 pub use single::SingleChange;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::debug;
-pub use workspace::OwnWorkspace;
 
 use self::ending::{abort_all, resolve_all};
 use super::chunk_limit::NewCells;
-use super::coordinator::{Coordinator, Decide, Piece};
+use super::coordinator::{BatchHeader, CommitCoordinator, DecisionRequest};
 use super::data::SendError;
 use super::open::OpenTransactions;
-use super::split::Parts;
+use super::split::RowsByCell;
 use super::view::CatalogView;
-use super::{Cluster, late};
+use super::{Cluster, buffered_changes};
 
 /// Longest time for which a write batch or a commit is retried before the client gets an error.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -67,14 +67,14 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_millis(500);
 const IN_FLIGHT_KIB: usize = 32 << 10;
 /// Limit for a transaction's write batches in flight. A statement with one batch for each of thousands of chunks would
 /// fill the queues of their shards.
-const PIECES_MAX: usize = 128;
+const BATCHES_MAX: usize = 128;
 
 /// The result of a write batch: its chunk, and the chunk's `max_read` or the rejection.
-type Staged = (ChunkId, Result<Ts, Refusal>);
+type IntentResult = (ChunkId, Result<Ts, Refusal>);
 
 /// The transactions of one gateway. Cheap to clone.
 #[derive(Clone)]
-pub struct Transactions {
+pub struct TransactionClient {
     inner: Arc<Inner>,
     /// The database of snapshots and pending DDL; `None` for the whole cluster.
     scope: Option<DatabaseId>,
@@ -84,7 +84,7 @@ struct Inner {
     cluster: Cluster,
     producer: ProducerId,
     open: OpenTransactions,
-    turns: turns::KeptTurns,
+    queue_places: lock_queue::LockQueuePlaces,
     groups: group_commit::CommitGroups,
 }
 
@@ -120,11 +120,11 @@ pub struct StatementStamp {
 pub struct Transaction {
     inner: Arc<Inner>,
     id: TransactionId,
-    core: Coordinator,
-    pieces: JoinSet<Vec<Staged>>,
+    core: CommitCoordinator,
+    batches: JoinSet<Vec<IntentResult>>,
     in_flight: Arc<Semaphore>,
     /// Whether a write batch was sent after its statement was answered.
-    has_late: bool,
+    has_buffered: bool,
     /// The last write batches, which the commit sends.
     unsent: Vec<bundles::EncodedWrite>,
     /// The row that the last read has locked, and the snapshot since which that row is unchanged.
@@ -134,10 +134,10 @@ pub struct Transaction {
     /// The first rejection of a write batch. After it the transaction can only be aborted.
     failed: Option<Refusal>,
     /// The commit record's chunk, which gets renewals until it has decided.
-    holder: Option<ChunkId>,
+    record_chunk: Option<ChunkId>,
     /// The newest command that has sent a write intent.
     last_command: Option<CommandId>,
-    held: locks::Held,
+    held: locks::AcquiredLocks,
     /// The cells for which the transaction has created chunks.
     new_cells: BTreeMap<TableId, NewCells>,
     /// Whether a request for the commit may have reached the commit record's chunk.
@@ -147,7 +147,7 @@ pub struct Transaction {
     ended: bool,
 }
 
-impl Transactions {
+impl TransactionClient {
     /// `producer` must be new, from `Command::AllocateProducer`: each start of a gateway needs its own.
     #[must_use]
     pub fn new(cluster: Cluster, producer: ProducerId) -> Self {
@@ -155,7 +155,7 @@ impl Transactions {
             cluster,
             producer,
             open: OpenTransactions::default(),
-            turns: turns::KeptTurns::default(),
+            queue_places: lock_queue::LockQueuePlaces::default(),
             groups: group_commit::CommitGroups::default(),
         });
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
@@ -184,16 +184,16 @@ impl Transactions {
         Transaction {
             inner: Arc::clone(&self.inner),
             id: TransactionId { producer: self.inner.producer, sequence: Sequence(sequence) },
-            core: Coordinator::default(),
-            pieces: JoinSet::new(),
+            core: CommitCoordinator::default(),
+            batches: JoinSet::new(),
             in_flight: Arc::new(Semaphore::new(IN_FLIGHT_KIB)),
-            has_late: false,
+            has_buffered: false,
             unsent: Vec::new(),
             locked_by_read: None,
             commit_slot: None,
             failed: None,
-            holder: None,
-            held: locks::Held::default(),
+            record_chunk: None,
+            held: locks::AcquiredLocks::default(),
             new_cells: BTreeMap::new(),
             last_command: None,
             may_be_committed: false,
@@ -213,8 +213,8 @@ async fn renew(inner: Weak<Inner>) {
         inner.groups.forget_idle();
         let view = inner.cluster.catalog.current();
         let mut by_node: BTreeMap<NodeId, Vec<wire::Transaction>> = BTreeMap::new();
-        for (sequence, holder) in inner.open.undecided() {
-            if let Ok(route) = route(&view, holder) {
+        for (sequence, record_chunk) in inner.open.undecided() {
+            if let Ok(route) = route(&view, record_chunk) {
                 let transaction = wire::Transaction { producer: inner.producer.0, sequence };
                 by_node.entry(route.node).or_default().push(transaction);
             }
@@ -231,13 +231,13 @@ async fn renew(inner: Weak<Inner>) {
 }
 
 impl Inner {
-    fn settle(&self, id: TransactionId) {
-        self.open.settle(id.sequence.0);
+    fn note_resolved(&self, id: TransactionId) {
+        self.open.note_resolved(id.sequence.0);
     }
 
     /// Ends a transaction that has no write intents.
-    fn close(self: &Arc<Self>, id: TransactionId, held: locks::Held) {
-        self.settle(id);
+    fn close(self: &Arc<Self>, id: TransactionId, held: locks::AcquiredLocks) {
+        self.note_resolved(id);
         locks::unlock(self, id, Some(held));
     }
 }
@@ -264,7 +264,7 @@ impl Transaction {
         stamp: StatementStamp,
     ) -> Result<u64, Refusal> {
         let rows = self.send(table, batch, stamp).await?;
-        self.settle().await?;
+        self.wait_durable().await?;
         Ok(rows)
     }
 
@@ -282,7 +282,7 @@ impl Transaction {
             self.core.note_snapshot(stamp.snapshot);
             self.new_cells.entry(table.id).and_modify(|cells| cells.row_count += batch.num_rows());
             let parts = self.locate(table, &batch, stamp.version).await?;
-            self.start_pieces(change::ChunkWrite::inserts(parts), table.schema.version, stamp).await?;
+            self.start_batches(change::ChunkWrite::inserts(parts), table.schema.version, stamp).await?;
             self.collect_finished()?;
         }
         Ok(rows)
@@ -299,7 +299,7 @@ impl Transaction {
         if batch.num_rows() == 0 {
             return Ok(0);
         }
-        let parts = Parts::try_new(table, &batch)?;
+        let parts = RowsByCell::try_new(table, &batch)?;
         let grouped = self.commit_in_group(table, &batch, &parts, stamp).await;
         match grouped.inspect_err(|refusal| self.failed = Some(refusal.clone()))? {
             Some(commit) => self.core.committed_at_once(commit),
@@ -309,50 +309,56 @@ impl Transaction {
     }
 
     /// Waits until everything sent is durable.
-    pub async fn settle(&mut self) -> Result<(), Refusal> {
-        self.join_pieces().await;
+    pub async fn wait_durable(&mut self) -> Result<(), Refusal> {
+        self.join_batches().await;
         self.check_failed()
     }
 
-    async fn join_pieces(&mut self) {
+    async fn join_batches(&mut self) {
         if !self.unsent.is_empty() {
             let unsent = std::mem::take(&mut self.unsent);
             self.start_encoded(unsent);
         }
-        if self.has_late {
-            self.inner.cluster.late.hurry(self.id);
+        if self.has_buffered {
+            self.inner.cluster.buffered_changes.hurry(self.id);
         }
-        while let Some(joined) = self.pieces.join_next().await {
+        while let Some(joined) = self.batches.join_next().await {
             self.note(joined);
         }
     }
 
     /// Aborts, and waits for the commit record's chunk while its node is up. The rest is done in the background.
     pub async fn abort(mut self) {
-        self.pieces.abort_all();
-        while self.pieces.join_next().await.is_some() {}
+        self.batches.abort_all();
+        while self.batches.join_next().await.is_some() {}
         self.ended = true;
         let Some(decide) = self.core.abort() else { return self.finish().await };
         let held = std::mem::take(&mut self.held);
-        let told = self.inner.decide(self.id, &decide, false, Patience::statement()).await;
+        let told = self.inner.decide(self.id, &decide, false, RetryBudget::statement()).await;
         let (inner, id) = (Arc::clone(&self.inner), self.id);
         match told {
             Ok(outcome) => {
-                inner.open.forget_holder(id.sequence.0);
-                self.hand_on(decide, outcome, held).await;
+                inner.open.forget_record_chunk(id.sequence.0);
+                self.resolve_in_background(decide, outcome, held).await;
             }
             Err(_) => drop(tokio::spawn(abort_all(inner, id, decide, held, self.may_be_committed))),
         }
     }
 
     /// Resolves the intents in the background. If only the commit record's chunk has rows, the locks are released now.
-    async fn hand_on(&self, decide: Decide, commit: Ts, held: locks::Held) {
-        if decide.participants == [decide.holder] {
-            self.inner.settle(self.id);
+    async fn resolve_in_background(&self, decide: DecisionRequest, commit: Ts, held: locks::AcquiredLocks) {
+        if decide.participants == [decide.record_chunk] {
+            self.inner.note_resolved(self.id);
             return locks::unlock_now(&self.inner, self.id, held).await;
         }
-        if decide.participants.iter().all(|chunk| *chunk == decide.holder || held.traced.contains(chunk)) {
-            tokio::spawn(resolve_all(Arc::clone(&self.inner), self.id, decide, commit, locks::Held::default()));
+        if decide.participants.iter().all(|chunk| *chunk == decide.record_chunk || held.traced.contains(chunk)) {
+            tokio::spawn(resolve_all(
+                Arc::clone(&self.inner),
+                self.id,
+                decide,
+                commit,
+                locks::AcquiredLocks::default(),
+            ));
             return locks::unlock_now(&self.inner, self.id, held).await;
         }
         tokio::spawn(resolve_all(Arc::clone(&self.inner), self.id, decide, commit, held));
@@ -361,7 +367,7 @@ impl Transaction {
     /// Ends a transaction without write intents. The client's next statement finds the locks released.
     async fn finish(&mut self) {
         self.ended = true;
-        self.inner.settle(self.id);
+        self.inner.note_resolved(self.id);
         locks::unlock_now(&self.inner, self.id, std::mem::take(&mut self.held)).await;
     }
 
@@ -372,38 +378,38 @@ impl Transaction {
         self.failed.clone().map_or(Ok(()), Err)
     }
 
-    fn note_piece(&mut self, piece: Piece, stamp: StatementStamp) {
+    fn note_batch(&mut self, piece: BatchHeader, stamp: StatementStamp) {
         self.last_command = self.last_command.max(Some(stamp.command));
-        if let Some(holder) = piece.holder.filter(|holder| self.holder != Some(*holder)) {
-            self.holder = Some(holder);
-            self.inner.open.note_holder(self.id.sequence.0, holder);
+        if let Some(record_chunk) = piece.record_chunk.filter(|record_chunk| self.record_chunk != Some(*record_chunk)) {
+            self.record_chunk = Some(record_chunk);
+            self.inner.open.note_record_chunk(self.id.sequence.0, record_chunk);
         }
     }
 
     async fn room_for(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Refusal> {
-        let kib = (bytes >> 10).clamp(IN_FLIGHT_KIB / PIECES_MAX, IN_FLIGHT_KIB);
+        let kib = (bytes >> 10).clamp(IN_FLIGHT_KIB / BATCHES_MAX, IN_FLIGHT_KIB);
         let permit = Arc::clone(&self.in_flight).acquire_many_owned(kib as u32).await;
         permit.map_err(|_| Refusal::Unavailable("the transaction is over".to_owned()))
     }
 
     fn collect_finished(&mut self) -> Result<(), Refusal> {
-        while let Some(joined) = self.pieces.try_join_next() {
+        while let Some(joined) = self.batches.try_join_next() {
             self.note(joined);
         }
         self.check_failed()
     }
 
-    fn note(&mut self, joined: Result<Vec<Staged>, tokio::task::JoinError>) {
+    fn note(&mut self, joined: Result<Vec<IntentResult>, tokio::task::JoinError>) {
         let ends = joined.unwrap_or_else(|error| {
             self.failed.get_or_insert(Refusal::Unavailable(error.to_string()));
             Vec::new()
         });
         for (chunk, end) in ends {
             match end {
-                Ok(max_read) => self.core.staged(max_read),
+                Ok(max_read) => self.core.note_acknowledged(max_read),
                 Err(refusal) => {
                     if is_surely_not_there(&refusal) {
-                        self.core.refused(chunk);
+                        self.core.note_rejected(chunk);
                     }
                     self.failed.get_or_insert(refusal);
                 }
@@ -414,7 +420,7 @@ impl Transaction {
     /// Fails if the commit record's chunk has aborted the transaction (R13). A missing answer proves nothing.
     pub async fn check_not_aborted(&self) -> Result<(), Refusal> {
         let view = self.inner.cluster.catalog.current();
-        let Some(Ok(to)) = self.holder.map(|holder| route(&view, holder)) else { return Ok(()) };
+        let Some(Ok(to)) = self.record_chunk.map(|record_chunk| route(&view, record_chunk)) else { return Ok(()) };
         let request = wire::OutcomeRequest {
             wire_version: WIRE_VERSION,
             catalog_version: to.version.0,
@@ -436,16 +442,16 @@ impl Transaction {
     /// After an error the transaction can only be aborted.
     pub async fn undo(&mut self, from: CommandId) -> Result<(), Refusal> {
         // A statement that is repeated before it has written leaves the earlier changes in the buffer.
-        if self.has_late
+        if self.has_buffered
             && self.failed.is_none()
             && self.last_command < Some(from)
-            && !self.inner.cluster.late.has_lost(self.id)
+            && !self.inner.cluster.buffered_changes.has_lost(self.id)
         {
             return Ok(());
         }
-        self.join_pieces().await;
-        if self.has_late && self.inner.cluster.late.has_lost(self.id) {
-            return Err(self.failed.insert(late::lost()).clone());
+        self.join_batches().await;
+        if self.has_buffered && self.inner.cluster.buffered_changes.has_lost(self.id) {
+            return Err(self.failed.insert(buffered_changes::lost()).clone());
         }
         if !self.core.is_known() || matches!(self.failed, Some(Refusal::Aborted(_))) {
             return Err(self.failed.clone().unwrap_or_else(|| Refusal::Aborted("an intent may be lost".to_owned())));
@@ -455,7 +461,7 @@ impl Transaction {
             return Ok(());
         }
         let undone =
-            self.core.participants().map(|chunk| self.inner.undo(self.id, chunk, from, self.core.pieces_of(chunk)));
+            self.core.participants().map(|chunk| self.inner.undo(self.id, chunk, from, self.core.batches_of(chunk)));
         let undone = join_all(undone).await.into_iter().find_map(Result::err);
         self.failed = undone.map(|error| error.refusal);
         self.check_failed()
@@ -465,8 +471,8 @@ impl Transaction {
 impl Drop for Transaction {
     fn drop(&mut self) {
         self.drop_excess_chunks();
-        if self.has_late {
-            self.inner.cluster.late.forget(self.id);
+        if self.has_buffered {
+            self.inner.cluster.buffered_changes.forget(self.id);
         }
         if self.ended {
             return;
@@ -484,10 +490,10 @@ impl Drop for Transaction {
 }
 
 impl Inner {
-    fn piece_request(
+    fn batch_request(
         &self,
         id: TransactionId,
-        piece: Piece,
+        piece: BatchHeader,
         rows: &RecordBatch,
         schema_version: SchemaVersion,
         stamp: StatementStamp,
@@ -501,15 +507,15 @@ impl Inner {
     fn request_without_rows(
         &self,
         id: TransactionId,
-        piece: Piece,
+        piece: BatchHeader,
         schema_version: SchemaVersion,
         stamp: StatementStamp,
     ) -> wire::WriteRequest {
-        let mode = match piece.holder {
+        let mode = match piece.record_chunk {
             None => wire::write_request::Mode::OnePhase(wire::OnePhase::default()),
-            Some(holder) => wire::write_request::Mode::Stage(wire::Stage { holder: holder.0 }),
+            Some(record_chunk) => wire::write_request::Mode::Stage(wire::Stage { holder: record_chunk.0 }),
         };
-        let marks = self.open.marks(Instant::now());
+        let marks = self.open.open_sequences(Instant::now());
         wire::WriteRequest {
             wire_version: WIRE_VERSION,
             catalog_version: stamp.version.0,
@@ -527,14 +533,18 @@ impl Inner {
     }
 
     /// Sends a write batch until it is applied. All attempts carry the same identity, so it is applied once (R10).
-    async fn send_piece(&self, piece: Piece, request: wire::WriteRequest) -> Result<wire::WriteResponse, Refusal> {
-        self.send_piece_with(Patience::statement(), piece, request).await
+    async fn send_batch(
+        &self,
+        piece: BatchHeader,
+        request: wire::WriteRequest,
+    ) -> Result<wire::WriteResponse, Refusal> {
+        self.send_batch_with(RetryBudget::statement(), piece, request).await
     }
 
-    async fn send_piece_with(
+    async fn send_batch_with(
         &self,
-        patience: Patience,
-        piece: Piece,
+        patience: RetryBudget,
+        piece: BatchHeader,
         request: wire::WriteRequest,
     ) -> Result<wire::WriteResponse, Refusal> {
         let attempt = |route: Route, deadline| {
@@ -543,8 +553,8 @@ impl Inner {
             request.catalog_version = request.catalog_version.max(route.version.0);
             async move { self.cluster.write(route.node, request, deadline).await }
         };
-        let result = self.until(piece.chunk, patience, attempt).await;
-        result.map_err(|error| match piece.holder {
+        let result = self.retry_at_primary(piece.chunk, patience, attempt).await;
+        result.map_err(|error| match piece.record_chunk {
             // R25: a one-phase commit may have been applied.
             None if error.sent => Refusal::OutcomeUnknown(error.refusal.to_string()),
             // A write intent without a decision is never applied.
@@ -556,15 +566,15 @@ impl Inner {
     async fn decide(
         &self,
         id: TransactionId,
-        decide: &Decide,
+        decide: &DecisionRequest,
         commit: bool,
-        patience: Patience,
+        patience: RetryBudget,
     ) -> Result<Ts, CommitError> {
         let attempt = |route: Route, deadline| {
             let request = decide_request(id, route, decide, commit);
             async move { self.cluster.decide(route.node, request, deadline).await }
         };
-        let result = self.until(decide.holder, patience, attempt).await;
+        let result = self.retry_at_primary(decide.record_chunk, patience, attempt).await;
         match result {
             Ok(response) => Ok(Ts(response.commit)),
             Err(error) if error.sent => Err(CommitError::Unknown(error.refusal)),
@@ -577,7 +587,7 @@ impl Inner {
             let request = resolve_request(id, route, commit);
             async move { self.cluster.resolve(route.node, request, deadline).await }
         };
-        self.until(chunk, Patience::background(), attempt).await.map(|_| ())
+        self.retry_at_primary(chunk, RetryBudget::background(), attempt).await.map(|_| ())
     }
 
     async fn undo(&self, id: TransactionId, chunk: ChunkId, from: CommandId, pieces: u32) -> Result<(), SendError> {
@@ -592,12 +602,17 @@ impl Inner {
             };
             async move { self.cluster.undo(route.node, request, deadline).await }
         };
-        self.until(chunk, Patience::statement(), attempt).await.map(|_| ())
+        self.retry_at_primary(chunk, RetryBudget::statement(), attempt).await.map(|_| ())
     }
 
     /// Repeats a call to a chunk's primary while it is rejected because of an old route, or its answer is lost. Each
     /// attempt uses the newest route. `sent` of the error tells whether any attempt may have been applied.
-    async fn until<T, F, Fut>(&self, chunk: ChunkId, patience: Patience, attempt: F) -> Result<T, SendError>
+    async fn retry_at_primary<T, F, Fut>(
+        &self,
+        chunk: ChunkId,
+        patience: RetryBudget,
+        attempt: F,
+    ) -> Result<T, SendError>
     where
         F: Fn(Route, Instant) -> Fut,
         Fut: Future<Output = Result<T, SendError>>,
@@ -641,13 +656,13 @@ impl Inner {
 
 /// How long a call is repeated.
 #[derive(Clone, Copy)]
-struct Patience {
+struct RetryBudget {
     deadline: Instant,
     /// Whether the call is also repeated while the node is down.
     outlasts_nodes: bool,
 }
 
-impl Patience {
+impl RetryBudget {
     /// For a call that a client waits for.
     fn statement() -> Self {
         Self { deadline: Instant::now() + WRITE_TIMEOUT, outlasts_nodes: false }
@@ -702,7 +717,7 @@ fn is_surely_not_there(refusal: &Refusal) -> bool {
     )
 }
 
-fn decide_request(id: TransactionId, route: Route, decide: &Decide, commit: bool) -> wire::DecideRequest {
+fn decide_request(id: TransactionId, route: Route, decide: &DecisionRequest, commit: bool) -> wire::DecideRequest {
     wire::DecideRequest {
         wire_version: WIRE_VERSION,
         catalog_version: route.version.0,
@@ -711,7 +726,7 @@ fn decide_request(id: TransactionId, route: Route, decide: &Decide, commit: bool
         commit,
         max_read: decide.floor.0,
         participants: decide.participants.iter().map(|chunk| chunk.0).collect(),
-        pieces: decide.pieces,
+        pieces: decide.batches,
     }
 }
 

@@ -12,20 +12,20 @@ use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
 use meridian_proto::archive::{ReplayPhase, STANDBY_POSITION, StandbyPosition};
 use meridian_proto::catalog::{
-    CatalogDelta, CatalogObject, CatalogObjectKey, Cell, Chunk, ChunkState, Node, NodeRole, NodeState, PlacementGroup,
-    Setting, Table,
+    CatalogDelta, CatalogObject, CatalogObjectKey, Chunk, ChunkCell, ChunkState, ClusterSetting, Node, NodeRole,
+    NodeState, PlacementGroup, Table,
 };
 use meridian_proto::database::{Database, Databases, no_database, stored_or_initial};
 use meridian_proto::job::Job;
-use meridian_proto::object::{Comment, Object};
+use meridian_proto::object::{ObjectComment, SchemaObject};
+use meridian_proto::pending_ddl::PendingDdlEntry;
 use meridian_proto::release::{CLUSTER_VERSION, ClusterVersion};
-use meridian_proto::role::{Access, BOOTSTRAP, PUBLIC_SCHEMA_OID, Role};
+use meridian_proto::role::{BOOTSTRAP, ObjectAcl, PUBLIC_SCHEMA_OID, Role};
 use meridian_proto::slot::shard_of;
 use meridian_proto::timeline::CatalogTimeline;
-use meridian_proto::workspace::Workspace;
 use meridian_proto::{
     CatalogVersion, ChunkId, ColumnId, DatabaseId, GroupId, JobId, NodeId, Refusal, RoleId, ShardId, Slot, StartMark,
-    TableId, TimeUs, era,
+    TableId, TimeUs, timeline_segment,
 };
 
 #[derive(Clone, Debug, Default)]
@@ -33,36 +33,36 @@ pub struct CatalogView {
     version: CatalogVersion,
     /// `None` for the whole cluster.
     scope: Option<DatabaseId>,
-    narrowed: Narrowed,
+    narrowed: DatabaseViews,
     databases: Arc<Databases>,
     tables: Arc<BTreeMap<TableId, Arc<Table>>>,
     names: Arc<HashMap<(DatabaseId, String, String), TableId>>,
     groups: Arc<BTreeMap<GroupId, Arc<PlacementGroup>>>,
     /// By table, slot and start, so that a table's chunks are one range. A change of these persistent maps copies
     /// one path of their trees.
-    chunks: OrdMap<Cell, Arc<Chunk>>,
+    chunks: OrdMap<ChunkCell, Arc<Chunk>>,
     chunks_by_id: OrdMap<ChunkId, Arc<Chunk>>,
     chunk_counts: OrdMap<TableId, usize>,
-    copies: OrdSet<(NodeId, ChunkId)>,
+    replicas: OrdSet<(NodeId, ChunkId)>,
     /// Dropped chunks. They are asked only for their decisions (R14).
     dropping: OrdMap<ChunkId, Arc<Chunk>>,
     nodes: Arc<BTreeMap<NodeId, Arc<Node>>>,
     settings: Arc<BTreeMap<String, String>>,
     /// Sequences, views and schemas, by oid.
-    objects: Arc<BTreeMap<u32, Arc<Object>>>,
+    objects: Arc<BTreeMap<u32, Arc<SchemaObject>>>,
     roles: Arc<BTreeMap<RoleId, Arc<Role>>>,
     /// Owners and grants by the object's oid; absent while they are the initial ones.
-    access: Arc<BTreeMap<u32, Arc<Access>>>,
+    access: Arc<BTreeMap<u32, Arc<ObjectAcl>>>,
     jobs: Arc<BTreeMap<JobId, Arc<Job>>>,
-    workspaces: Arc<BTreeMap<u32, Arc<Workspace>>>,
-    comments: Arc<BTreeMap<(u32, ColumnId), Arc<Comment>>>,
+    pending_ddls: Arc<BTreeMap<u32, Arc<PendingDdlEntry>>>,
+    comments: Arc<BTreeMap<(u32, ColumnId), Arc<ObjectComment>>>,
 }
 
 /// The views of single databases that were made of a view. A clone has none, since it is about to be changed.
 #[derive(Debug, Default)]
-struct Narrowed(Mutex<BTreeMap<DatabaseId, Arc<CatalogView>>>);
+struct DatabaseViews(Mutex<BTreeMap<DatabaseId, Arc<CatalogView>>>);
 
-impl Clone for Narrowed {
+impl Clone for DatabaseViews {
     fn clone(&self) -> Self {
         Self::default()
     }
@@ -157,7 +157,7 @@ impl CatalogView {
 
     /// The chunks of which a node has a replica, by id.
     pub fn chunks_on(&self, node: NodeId) -> impl Iterator<Item = &Arc<Chunk>> {
-        self.copies.range((node, ChunkId(0))..=(node, ChunkId(u64::MAX))).filter_map(|(_, id)| self.chunk(*id))
+        self.replicas.range((node, ChunkId(0))..=(node, ChunkId(u64::MAX))).filter_map(|(_, id)| self.chunk(*id))
     }
 
     /// A dropped chunk, until all participants know its decisions.
@@ -172,13 +172,13 @@ impl CatalogView {
     }
 
     #[must_use]
-    pub fn chunk_at(&self, cell: Cell) -> Option<&Arc<Chunk>> {
+    pub fn chunk_at(&self, cell: ChunkCell) -> Option<&Arc<Chunk>> {
         self.chunks.get(&cell).filter(|_| self.shows_table(cell.table))
     }
 
     /// A table's chunks by slot and start.
     pub fn chunks_of(&self, table: TableId) -> impl Iterator<Item = &Arc<Chunk>> {
-        let first = Cell { table, slot: 0.into(), start: TimeUs::NEG_INFINITY };
+        let first = ChunkCell { table, slot: 0.into(), start: TimeUs::NEG_INFINITY };
         let is_shown = self.shows_table(table);
         self.chunks.range(first..).take_while(move |(cell, _)| is_shown && cell.table == table).map(|(_, chunk)| chunk)
     }
@@ -191,7 +191,7 @@ impl CatalogView {
         starts: RangeInclusive<TimeUs>,
     ) -> impl Iterator<Item = &Arc<Chunk>> {
         let is_shown = self.shows_table(table) && !starts.is_empty();
-        let cells = Cell { table, slot, start: *starts.start() }..=Cell { table, slot, start: *starts.end() };
+        let cells = ChunkCell { table, slot, start: *starts.start() }..=ChunkCell { table, slot, start: *starts.end() };
         is_shown.then(|| self.chunks.range(cells)).into_iter().flatten().map(|(_, chunk)| chunk)
     }
 
@@ -260,17 +260,17 @@ impl CatalogView {
 
     /// The timeline segment that a version of this view's history lies in.
     #[must_use]
-    pub fn era_at(&self, version: CatalogVersion) -> StartMark {
-        era::at(&self.settings, version)
+    pub fn timeline_segment_at(&self, version: CatalogVersion) -> StartMark {
+        timeline_segment::at(&self.settings, version)
     }
 
     #[must_use]
     pub fn timeline(&self) -> CatalogTimeline {
-        era::timeline(&self.settings, self.version)
+        timeline_segment::timeline(&self.settings, self.version)
     }
 
     /// All objects, by oid.
-    pub fn objects(&self) -> impl Iterator<Item = &Arc<Object>> {
+    pub fn objects(&self) -> impl Iterator<Item = &Arc<SchemaObject>> {
         self.objects.values().filter(|object| self.shows(object.database))
     }
 
@@ -287,9 +287,9 @@ impl CatalogView {
 
     /// Owner and grants of an object.
     #[must_use]
-    pub fn access(&self, object: u32) -> Arc<Access> {
+    pub fn access(&self, object: u32) -> Arc<ObjectAcl> {
         let object = self.current_database().key_of(object);
-        self.access.get(&object).cloned().unwrap_or_else(|| Arc::new(Access::initial(object)))
+        self.access.get(&object).cloned().unwrap_or_else(|| Arc::new(ObjectAcl::initial(object)))
     }
 
     /// All jobs, by id.
@@ -323,26 +323,26 @@ impl CatalogView {
         self.comments.values().filter_map(move |of| Some(((known_as(of.object)?, of.column), of.text.as_str())))
     }
 
-    pub fn workspaces(&self) -> impl Iterator<Item = &Arc<Workspace>> {
-        self.workspaces.values()
+    pub fn pending_ddls(&self) -> impl Iterator<Item = &Arc<PendingDdlEntry>> {
+        self.pending_ddls.values()
     }
 
     #[must_use]
-    pub fn workspace(&self, oid: u32) -> Option<&Arc<Workspace>> {
-        self.workspaces.get(&oid)
+    pub fn pending_ddl(&self, oid: u32) -> Option<&Arc<PendingDdlEntry>> {
+        self.pending_ddls.get(&oid)
     }
 
     /// The pending DDL that has fenced a table.
     #[must_use]
-    pub fn claimant(&self, table: TableId) -> Option<&Arc<Workspace>> {
-        self.workspaces().find(|workspace| workspace.claim(table).is_some())
+    pub fn fence_owner(&self, table: TableId) -> Option<&Arc<PendingDdlEntry>> {
+        self.pending_ddls().find(|pending_ddl| pending_ddl.fence(table).is_some())
     }
 
     /// A table with the columns that data nodes store: those of its fence, if it has one.
     #[must_use]
     pub fn stored_table(&self, id: TableId) -> Option<Arc<Table>> {
         let table = self.table(id)?;
-        Some(match self.workspaces().find_map(|workspace| workspace.claim(id)) {
+        Some(match self.pending_ddls().find_map(|pending_ddl| pending_ddl.fence(id)) {
             Some(claim) => Arc::new(Table { schema: claim.schema.clone(), ..Table::clone(table) }),
             None => Arc::clone(table),
         })
@@ -363,7 +363,7 @@ impl CatalogView {
             && Arc::ptr_eq(&self.objects, &other.objects)
             && Arc::ptr_eq(&self.roles, &other.roles)
             && Arc::ptr_eq(&self.access, &other.access)
-            && Arc::ptr_eq(&self.workspaces, &other.workspaces)
+            && Arc::ptr_eq(&self.pending_ddls, &other.pending_ddls)
     }
 
     /// The primary of a chunk and the shard on which the chunk lies there.
@@ -378,7 +378,7 @@ impl CatalogView {
         let shards = self.node(node)?.shards;
         let group = self.table(chunk.table)?.group_at(chunk.range.start);
         let origin = self.group(group).map_or(group, |group| group.origin);
-        (shards > 0).then(|| shard_of(origin, chunk.slot, chunk.shard_turn, shards))
+        (shards > 0).then(|| shard_of(origin, chunk.slot, chunk.shard_offset, shards))
     }
 
     /// The view after a change.
@@ -416,7 +416,7 @@ impl CatalogView {
             chunks: _,
             chunks_by_id,
             chunk_counts: _,
-            copies: _,
+            replicas: _,
             dropping,
             nodes,
             settings,
@@ -424,7 +424,7 @@ impl CatalogView {
             roles,
             access,
             jobs,
-            workspaces,
+            pending_ddls,
             comments,
         } = self;
         let mut delta = CatalogDelta { from: older.version, to: *version, changed: Vec::new(), removed: Vec::new() };
@@ -432,17 +432,18 @@ impl CatalogView {
         compare(to, &older.tables, tables, |id| Key::Table(*id), |_, of| Is::Table(Table::clone(of)));
         compare(to, &older.groups, groups, |id| Key::Group(*id), |_, of| Is::Group(PlacementGroup::clone(of)));
         compare(to, &older.nodes, nodes, |id| Key::Node(*id), |_, of| Is::Node(Node::clone(of)));
-        compare(to, &older.objects, objects, |oid| Key::Object(*oid), |_, of| Is::Object(Object::clone(of)));
+        compare(to, &older.objects, objects, |oid| Key::Object(*oid), |_, of| Is::Object(SchemaObject::clone(of)));
         compare(to, &older.roles, roles, |id| Key::Role(*id), |_, of| Is::Role(Role::clone(of)));
-        compare(to, &older.access, access, |oid| Key::Access(*oid), |_, of| Is::Access(Access::clone(of)));
+        compare(to, &older.access, access, |oid| Key::Access(*oid), |_, of| Is::Access(ObjectAcl::clone(of)));
         compare(to, &older.jobs, jobs, |id| Key::Job(*id), |_, of| Is::Job(Job::clone(of)));
         let database = |_: &DatabaseId, of: &Arc<Database>| Is::Database(Database::clone(of));
         compare(to, &older.databases, databases, |id| Key::Database(*id), database);
-        let setting = |name: &String, value: &String| Is::Setting(Setting { name: name.clone(), value: value.clone() });
+        let setting =
+            |name: &String, value: &String| Is::Setting(ClusterSetting { name: name.clone(), value: value.clone() });
         compare(to, &older.settings, settings, |name| Key::Setting(name.clone()), setting);
-        let workspace = |_: &u32, of: &Arc<Workspace>| Is::Workspace(Workspace::clone(of));
-        compare(to, &older.workspaces, workspaces, |oid| Key::Workspace(*oid), workspace);
-        let comment = |_: &(u32, ColumnId), of: &Arc<Comment>| Is::Comment(Comment::clone(of));
+        let pending_ddl = |_: &u32, of: &Arc<PendingDdlEntry>| Is::PendingDdl(PendingDdlEntry::clone(of));
+        compare(to, &older.pending_ddls, pending_ddls, |oid| Key::PendingDdl(*oid), pending_ddl);
+        let comment = |_: &(u32, ColumnId), of: &Arc<ObjectComment>| Is::Comment(ObjectComment::clone(of));
         compare(to, &older.comments, comments, |(oid, column)| Key::Comment(*oid, *column), comment);
         // A chunk that begins to drop is both removed and changed. `apply` removes first.
         for difference in older.chunks_by_id.diff(chunks_by_id).chain(older.dropping.diff(dropping)) {
@@ -482,7 +483,7 @@ impl CatalogView {
                     self.chunks.remove(&cell_of(&chunk));
                     self.count_chunk(chunk.table, -1);
                     for node in chunk.nodes() {
-                        self.copies.remove(&(node, *id));
+                        self.replicas.remove(&(node, *id));
                     }
                 }
                 self.dropping.remove(id);
@@ -502,8 +503,8 @@ impl CatalogView {
             CatalogObjectKey::Access(object) => {
                 Arc::make_mut(&mut self.access).remove(object);
             }
-            CatalogObjectKey::Workspace(oid) => {
-                Arc::make_mut(&mut self.workspaces).remove(oid);
+            CatalogObjectKey::PendingDdl(oid) => {
+                Arc::make_mut(&mut self.pending_ddls).remove(oid);
             }
             CatalogObjectKey::Comment(object, column) => {
                 Arc::make_mut(&mut self.comments).remove(&(*object, *column));
@@ -532,7 +533,7 @@ impl CatalogView {
             }
             CatalogObject::Chunk(chunk) => {
                 let shared = Arc::new(chunk.clone());
-                self.copies.extend(chunk.nodes().map(|node| (node, chunk.id)));
+                self.replicas.extend(chunk.nodes().map(|node| (node, chunk.id)));
                 self.chunks_by_id.insert(chunk.id, Arc::clone(&shared));
                 self.chunks.insert(cell_of(chunk), shared);
                 self.count_chunk(chunk.table, 1);
@@ -552,8 +553,8 @@ impl CatalogView {
             CatalogObject::Access(access) => {
                 Arc::make_mut(&mut self.access).insert(access.object, Arc::new(access.clone()));
             }
-            CatalogObject::Workspace(workspace) => {
-                Arc::make_mut(&mut self.workspaces).insert(workspace.oid, Arc::new(workspace.clone()));
+            CatalogObject::PendingDdl(pending_ddl) => {
+                Arc::make_mut(&mut self.pending_ddls).insert(pending_ddl.oid, Arc::new(pending_ddl.clone()));
             }
             CatalogObject::Comment(comment) => {
                 Arc::make_mut(&mut self.comments).insert((comment.object, comment.column), Arc::new(comment.clone()));
@@ -584,8 +585,8 @@ fn compare<K: Ord, V: Eq>(
     delta.changed.extend(changed.map(|(id, value)| object(id, value)));
 }
 
-fn cell_of(chunk: &Chunk) -> Cell {
-    Cell { table: chunk.table, slot: chunk.slot, start: chunk.range.start }
+fn cell_of(chunk: &Chunk) -> ChunkCell {
+    ChunkCell { table: chunk.table, slot: chunk.slot, start: chunk.range.start }
 }
 
 /// The setting with the furthest position that a sequence had before it was set back. A text that is no number stands
@@ -612,12 +613,12 @@ mod tests {
             epoch: Epoch(1),
             primary: NodeId(2),
             in_sync: vec![NodeId(2)],
-            followers: vec![],
+            lagging: vec![],
             suspects: vec![],
             wanted: vec![NodeId(2)],
             operation: None,
             state: ChunkState::Active,
-            shard_turn: 0,
+            shard_offset: 0,
         })
     }
 
@@ -657,7 +658,7 @@ mod tests {
             let id = step * 977 % 2999 + 1;
             let CatalogObject::Chunk(old) = made(id) else { unreachable!() };
             let state = if step % 2 == 0 { ChunkState::Dropping } else { ChunkState::Active };
-            let setting = CatalogObject::Setting(Setting { name: step.to_string(), value: String::new() });
+            let setting = CatalogObject::Setting(ClusterSetting { name: step.to_string(), value: String::new() });
             let changed =
                 vec![made(3000 + step), CatalogObject::Chunk(Chunk { epoch: Epoch(2), state, ..old }), setting];
             let removed =
@@ -674,7 +675,7 @@ mod tests {
 
     #[test]
     fn a_gap_is_rejected_and_a_whole_catalog_is_not() {
-        let setting = CatalogObject::Setting(Setting { name: "a".to_owned(), value: "1".to_owned() });
+        let setting = CatalogObject::Setting(ClusterSetting { name: "a".to_owned(), value: "1".to_owned() });
         let view = CatalogView::default().apply(&delta(0, 5, vec![setting], vec![])).unwrap();
         assert!(view.apply(&delta(4, 6, vec![], vec![])).is_err());
         let whole = view.apply(&delta(0, 9, vec![], vec![])).unwrap();

@@ -97,7 +97,7 @@ async fn follow(meta: MetaClient, sender: watch::Sender<Arc<CatalogView>>) {
 async fn follow_member(meta: &MetaClient, address: &str, sender: &watch::Sender<Arc<CatalogView>>) {
     let request = {
         let view = sender.borrow();
-        wire::WatchRequest { after: view.version().0, era: view.era_at(view.version()).0 }
+        wire::WatchRequest { after: view.version().0, era: view.timeline_segment_at(view.version()).0 }
     };
     let mut stream = match meta.client(address).watch(request).await {
         Ok(response) => response.into_inner(),

@@ -15,23 +15,23 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 /// Longest time for which a busy connection misses a revocation. Each look at the files takes a few system calls.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-pub type Verifier = Arc<dyn ClientCertVerifier>;
+pub type PeerVerifier = Arc<dyn ClientCertVerifier>;
 
-pub struct Watched<S> {
+pub struct RevocableStream<S> {
     stream: S,
-    watch: Watch,
+    watch: RevocationWatch,
 }
 
 /// The certificates of a peer, and the source of the current verifier.
-pub struct Watch {
+pub struct RevocationWatch {
     chain: Vec<CertificateDer<'static>>,
-    current: Box<dyn Fn() -> Verifier + Send + Sync>,
+    current: Box<dyn Fn() -> PeerVerifier + Send + Sync>,
     /// The verifier that last accepted the peer, and when it was last seen to be current.
-    accepted: Option<(Verifier, Instant)>,
+    accepted: Option<(PeerVerifier, Instant)>,
 }
 
-impl Watch {
-    pub fn new(connection: &CommonState, current: impl Fn() -> Verifier + Send + Sync + 'static) -> Self {
+impl RevocationWatch {
+    pub fn new(connection: &CommonState, current: impl Fn() -> PeerVerifier + Send + Sync + 'static) -> Self {
         Self {
             chain: connection.peer_certificates().unwrap_or_default().to_vec(),
             current: Box::new(current),
@@ -41,9 +41,9 @@ impl Watch {
 
     /// # Errors
     /// The certificate is revoked already.
-    pub fn over<S>(mut self, stream: S) -> io::Result<Watched<S>> {
+    pub fn over<S>(mut self, stream: S) -> io::Result<RevocableStream<S>> {
         self.check()?;
-        Ok(Watched { stream, watch: self })
+        Ok(RevocableStream { stream, watch: self })
     }
 
     fn check(&mut self) -> io::Result<()> {
@@ -60,14 +60,14 @@ impl Watch {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Watched<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for RevocableStream<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         self.watch.check()?;
         Pin::new(&mut self.stream).poll_read(cx, bytes)
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Watched<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for RevocableStream<S> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
     }

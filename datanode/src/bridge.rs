@@ -20,7 +20,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, LocalBoxFuture};
 use meridian_engine::pace;
 use meridian_engine::pace::event_loop::{EventLoop, LoopChoice};
-use meridian_engine::pace::executor::{Queue, QueueLatency};
+use meridian_engine::pace::executor::{QueueLatency, TaskQueue};
 use meridian_proto::sqlstate::INTERNAL_ERROR;
 use meridian_proto::{Refusal, ShardId};
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
@@ -67,7 +67,7 @@ impl ShardThread {
 
 /// The task queue of a shard in which a request runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lane {
+pub enum ShardLane {
     /// Short requests, and requests that wait for the WAL.
     Write,
     /// Long requests, which yield to the others after each batch.
@@ -88,12 +88,12 @@ type Request<S, T> = Box<dyn FnOnce(S) -> LocalBoxFuture<'static, Result<T, Refu
 struct Admission {
     until_start: Option<OwnedSemaphorePermit>,
     until_end: Option<OwnedSemaphorePermit>,
-    place: Option<Place>,
+    place: Option<ScanSlot>,
 }
 
 enum Message<S> {
     Run {
-        lane: Lane,
+        lane: ShardLane,
         job: Job<S>,
     },
     /// Ends the loop. Requests that were sent before have been started.
@@ -122,7 +122,7 @@ impl<S> Clone for ShardHandle<S> {
 }
 
 /// A scan's place among the [`SCANS_MAX`] that a shard runs at a time.
-pub struct Place {
+pub struct ScanSlot {
     shard: ShardId,
     scans: Arc<Semaphore>,
     tiered_scans: Arc<Semaphore>,
@@ -130,7 +130,7 @@ pub struct Place {
     _open: OwnedSemaphorePermit,
 }
 
-impl Place {
+impl ScanSlot {
     /// Gives up the place, so that another scan can run. Call it before waiting for the client that reads the results.
     pub fn leave(&mut self) {
         self.held = None;
@@ -154,13 +154,13 @@ impl Place {
 }
 
 /// The pending answer of a request.
-pub struct Answer<T> {
+pub struct ShardReply<T> {
     receiver: oneshot::Receiver<Result<T, Refusal>>,
-    lane: Lane,
+    lane: ShardLane,
     shard: ShardId,
 }
 
-impl<T> Future for Answer<T> {
+impl<T> Future for ShardReply<T> {
     type Output = Result<T, Refusal>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
@@ -233,7 +233,7 @@ impl<S: Clone + 'static> ShardHandle<S> {
     }
 
     /// Sends a request and waits for its answer. The request continues if the caller stops waiting.
-    pub fn call<T, F, Fut>(&self, lane: Lane, request: F) -> BoxFuture<'_, Result<T, Refusal>>
+    pub fn call<T, F, Fut>(&self, lane: ShardLane, request: F) -> BoxFuture<'_, Result<T, Refusal>>
     where
         T: Send + 'static,
         F: FnOnce(S) -> Fut + Send + 'static,
@@ -247,7 +247,7 @@ impl<S: Clone + 'static> ShardHandle<S> {
     /// # Errors
     /// `Overloaded` when there is no room for [`ROOM_WAIT`], `Unavailable` when the shard has stopped. In both cases
     /// the request was not applied.
-    pub async fn submit<T, F, Fut>(&self, lane: Lane, request: F) -> Result<Answer<T>, Refusal>
+    pub async fn submit<T, F, Fut>(&self, lane: ShardLane, request: F) -> Result<ShardReply<T>, Refusal>
     where
         T: Send + 'static,
         F: FnOnce(S) -> Fut + Send + 'static,
@@ -259,53 +259,60 @@ impl<S: Clone + 'static> ShardHandle<S> {
 
     /// Sends a scan once it has a place. The scan may give up its place while its results wait to be read. There is no
     /// timeout for the place: a caller that gives up drops the future.
-    pub async fn submit_scan<T, F, Fut>(&self, scan: F) -> Result<Answer<T>, Refusal>
+    pub async fn submit_scan<T, F, Fut>(&self, scan: F) -> Result<ShardReply<T>, Refusal>
     where
         T: Send + 'static,
-        F: FnOnce(S, Place) -> Fut + Send + 'static,
+        F: FnOnce(S, ScanSlot) -> Fut + Send + 'static,
         Fut: Future<Output = Result<T, Refusal>> + 'static,
     {
         let place = self.take_place().await?;
-        self.start(Lane::Scan, Admission::default(), Box::new(|owned| Box::pin(scan(owned, place))))
+        self.start(ShardLane::Scan, Admission::default(), Box::new(|owned| Box::pin(scan(owned, place))))
     }
 
-    fn call_boxed<T: Send + 'static>(&self, lane: Lane, request: Request<S, T>) -> BoxFuture<'_, Result<T, Refusal>> {
+    fn call_boxed<T: Send + 'static>(
+        &self,
+        lane: ShardLane,
+        request: Request<S, T>,
+    ) -> BoxFuture<'_, Result<T, Refusal>> {
         Box::pin(async move {
             let admission = self.admit(lane).await?;
             self.start(lane, admission, request)?.await
         })
     }
 
-    async fn admit(&self, lane: Lane) -> Result<Admission, Refusal> {
+    async fn admit(&self, lane: ShardLane) -> Result<Admission, Refusal> {
         let mut admission = Admission::default();
         match lane {
-            Lane::Scan => admission.place = Some(self.take_place().await?),
-            Lane::Write => admission.until_end = Some(self.room(&self.0.writes).await?),
-            Lane::Replication => admission.until_start = Arc::clone(&self.0.replication).acquire_owned().await.ok(),
-            Lane::Control => {}
+            ShardLane::Scan => admission.place = Some(self.take_place().await?),
+            ShardLane::Write => admission.until_end = Some(self.room(&self.0.writes).await?),
+            ShardLane::Replication => {
+                admission.until_start = Arc::clone(&self.0.replication).acquire_owned().await.ok()
+            }
+            ShardLane::Control => {}
         }
         Ok(admission)
     }
 
-    async fn take_place(&self) -> Result<Place, Refusal> {
+    async fn take_place(&self) -> Result<ScanSlot, Refusal> {
         let open = self.room(&self.0.scans_open).await?;
         let (scans, tiered_scans) = (Arc::clone(&self.0.scans), Arc::clone(&self.0.tiered_scans));
-        let mut place = Place { shard: self.0.shard, scans, tiered_scans, held: None, _open: open };
+        let mut place = ScanSlot { shard: self.0.shard, scans, tiered_scans, held: None, _open: open };
         place.enter().await?;
         Ok(place)
     }
 
     fn start<T: Send + 'static>(
         &self,
-        lane: Lane,
+        lane: ShardLane,
         admission: Admission,
         request: Request<S, T>,
-    ) -> Result<Answer<T>, Refusal> {
+    ) -> Result<ShardReply<T>, Refusal> {
         let shard = self.0.shard;
         let (sender, receiver) = oneshot::channel();
         let job: Job<S> = Box::new(move |owned| {
             Box::pin(async move {
-                let _awaited = matches!(lane, Lane::Write | Lane::Replication).then(pace::Awaited::begin);
+                let _awaited =
+                    matches!(lane, ShardLane::Write | ShardLane::Replication).then(pace::AwaitedWrite::begin);
                 drop(admission.until_start);
                 let outcome = AssertUnwindSafe(async move { request(owned).await }).catch_unwind().await;
                 drop((admission.until_end, admission.place));
@@ -315,7 +322,7 @@ impl<S: Clone + 'static> ShardHandle<S> {
             })
         });
         self.send(Message::Run { lane, job })?;
-        Ok(Answer { receiver, lane, shard })
+        Ok(ShardReply { receiver, lane, shard })
     }
 
     async fn room(&self, room: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Refusal> {
@@ -362,7 +369,7 @@ impl<S: Clone + 'static> ShardHandle<S> {
             info!(%shard, "stopping shard with requests still running");
             self.close_rooms();
         }
-        let closed = self.call(Lane::Control, |owned| async {
+        let closed = self.call(ShardLane::Control, |owned| async {
             close(owned).await;
             Ok(())
         });
@@ -411,8 +418,8 @@ fn run_event_loop<S, R, O, Fut>(
     let open = || async { open().await.map(|(owned, report)| (owned, (report, fallback_reason))) };
     event_loop.run(async move {
         let queues = Queues {
-            write: Queue::new("write", LANE_SHARES, QueueLatency::Urgent),
-            scan: Queue::new("scan", LANE_SHARES, QueueLatency::Relaxed),
+            write: TaskQueue::new("write", LANE_SHARES, QueueLatency::Urgent),
+            scan: TaskQueue::new("scan", LANE_SHARES, QueueLatency::Relaxed),
         };
         queues.write.spawn(live(open, messages, opened, queues)).await;
     });
@@ -420,8 +427,8 @@ fn run_event_loop<S, R, O, Fut>(
 
 #[derive(Clone, Copy)]
 struct Queues {
-    write: Queue,
-    scan: Queue,
+    write: TaskQueue,
+    scan: TaskQueue,
 }
 
 async fn live<S, R, O, Fut>(
@@ -451,8 +458,8 @@ async fn live<S, R, O, Fut>(
         // A look-up or key search would otherwise pause for the slice of whoever worked before the shard was idle.
         pace::begin();
         let queue = match lane {
-            Lane::Write | Lane::Replication | Lane::Control => queues.write,
-            Lane::Scan => queues.scan,
+            ShardLane::Write | ShardLane::Replication | ShardLane::Control => queues.write,
+            ShardLane::Scan => queues.scan,
         };
         queue.spawn(job(owned.clone())).detach();
     }
@@ -495,17 +502,19 @@ fn stopping(shard: ShardId) -> Refusal {
     Refusal::Unavailable(format!("shard {shard} is stopping"))
 }
 
-fn panicked(shard: ShardId, lane: Lane, panic: &(dyn Any + Send)) -> Refusal {
+fn panicked(shard: ShardId, lane: ShardLane, panic: &(dyn Any + Send)) -> Refusal {
     let reason = panic_message(panic);
     error!(%shard, ?lane, reason, "request panicked");
     lost(lane, format!("shard {shard} failed: {reason}"))
 }
 
 /// The rejection for a request that may or may not have run.
-fn lost(lane: Lane, reason: String) -> Refusal {
+fn lost(lane: ShardLane, reason: String) -> Refusal {
     match lane {
-        Lane::Write | Lane::Replication => Refusal::OutcomeUnknown(reason),
-        Lane::Scan | Lane::Control => Refusal::Statement { sqlstate: INTERNAL_ERROR.to_owned(), message: reason },
+        ShardLane::Write | ShardLane::Replication => Refusal::OutcomeUnknown(reason),
+        ShardLane::Scan | ShardLane::Control => {
+            Refusal::Statement { sqlstate: INTERNAL_ERROR.to_owned(), message: reason }
+        }
     }
 }
 
@@ -539,22 +548,22 @@ mod tests {
                     count.set(count.get() + 1);
                     Ok(())
                 };
-                handle.call(Lane::Write, count).await.unwrap();
+                handle.call(ShardLane::Write, count).await.unwrap();
             })
         });
         for call in calls.collect::<Vec<_>>() {
             call.await.unwrap();
         }
-        assert_eq!(handle.call(Lane::Scan, |count| async move { Ok(count.get()) }).await, Ok(500));
+        assert_eq!(handle.call(ShardLane::Scan, |count| async move { Ok(count.get()) }).await, Ok(500));
         stop(&handle).await;
-        let refused = handle.call(Lane::Write, |_| async { Ok(()) }).await;
+        let refused = handle.call(ShardLane::Write, |_| async { Ok(()) }).await;
         assert!(matches!(refused, Err(Refusal::Unavailable(_))), "{refused:?}");
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_short_request_on_an_idle_shard_does_not_pause() {
         let handle = counter().await;
-        for lane in [Lane::Scan, Lane::Write] {
+        for lane in [ShardLane::Scan, ShardLane::Write] {
             let mut went_through = false;
             // The kernel may take the core away for a whole slice, but not every time.
             for _ in 0..50 {
@@ -570,13 +579,13 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_panic_is_contained_and_answered() {
         let handle = counter().await;
-        let scan = handle.call(Lane::Scan, |_| async { if true { panic!("planted") } else { Ok(()) } }).await;
+        let scan = handle.call(ShardLane::Scan, |_| async { if true { panic!("planted") } else { Ok(()) } }).await;
         let Err(Refusal::Statement { sqlstate, message }) = scan else { panic!("{scan:?}") };
         assert_eq!(sqlstate, "XX000");
         assert!(message.contains("planted"), "{message}");
-        let write = handle.call(Lane::Write, |_| async { if true { panic!("planted") } else { Ok(()) } }).await;
+        let write = handle.call(ShardLane::Write, |_| async { if true { panic!("planted") } else { Ok(()) } }).await;
         assert!(matches!(write, Err(Refusal::OutcomeUnknown(_))), "{write:?}");
-        assert_eq!(handle.call(Lane::Write, |count| async move { Ok(count.get()) }).await, Ok(0));
+        assert_eq!(handle.call(ShardLane::Write, |count| async move { Ok(count.get()) }).await, Ok(0));
         stop(&handle).await;
     }
 
@@ -584,7 +593,7 @@ mod tests {
     async fn a_busy_scan_does_not_delay_a_write() {
         let handle = counter().await;
         let scan = handle
-            .submit(Lane::Scan, |count: Rc<Cell<u64>>| async move {
+            .submit(ShardLane::Scan, |count: Rc<Cell<u64>>| async move {
                 while count.get() == 0 {
                     std::hint::black_box((0..10_000u64).sum::<u64>());
                     pace::breathe().await;
@@ -597,7 +606,7 @@ mod tests {
             count.set(1);
             Ok(())
         };
-        tokio::time::timeout(Duration::from_secs(90), handle.call(Lane::Write, write)).await.unwrap().unwrap();
+        tokio::time::timeout(Duration::from_secs(90), handle.call(ShardLane::Write, write)).await.unwrap().unwrap();
         scan.await.unwrap();
         stop(&handle).await;
     }
@@ -608,22 +617,22 @@ mod tests {
         let (release, released) = flume::bounded::<()>(0);
         let mut waiting = Vec::new();
         for _ in 0..MAILBOX_MESSAGES_MAX {
-            waiting.push(handle.submit(Lane::Write, wait_for(&released)).await.unwrap());
+            waiting.push(handle.submit(ShardLane::Write, wait_for(&released)).await.unwrap());
         }
-        let refused = handle.call(Lane::Write, |_| async { Ok(()) }).await;
+        let refused = handle.call(ShardLane::Write, |_| async { Ok(()) }).await;
         assert!(matches!(refused, Err(Refusal::Overloaded(_))), "{refused:?}");
         drop(release);
         for answer in waiting {
             answer.await.unwrap();
         }
-        assert_eq!(handle.call(Lane::Write, |_| async { Ok(()) }).await, Ok(()));
+        assert_eq!(handle.call(ShardLane::Write, |_| async { Ok(()) }).await, Ok(()));
         stop(&handle).await;
     }
 
-    type Waiting = LocalBoxFuture<'static, Result<(), Refusal>>;
+    type BlockedRequest = LocalBoxFuture<'static, Result<(), Refusal>>;
 
     /// A request that ends when the sender is dropped.
-    fn wait_for<S>(released: &flume::Receiver<()>) -> impl FnOnce(S) -> Waiting + use<S> {
+    fn wait_for<S>(released: &flume::Receiver<()>) -> impl FnOnce(S) -> BlockedRequest + use<S> {
         let released = released.clone();
         move |_| {
             Box::pin(async move {
@@ -639,9 +648,9 @@ mod tests {
         let (release, released) = flume::bounded::<()>(0);
         let mut running = Vec::new();
         for _ in 0..SCANS_MAX {
-            running.push(handle.submit(Lane::Scan, wait_for(&released)).await.unwrap());
+            running.push(handle.submit(ShardLane::Scan, wait_for(&released)).await.unwrap());
         }
-        let late = handle.call(Lane::Scan, |_| async { Ok(()) });
+        let late = handle.call(ShardLane::Scan, |_| async { Ok(()) });
         tokio::pin!(late);
         assert!(tokio::time::timeout(ROOM_WAIT + Duration::from_secs(1), &mut late).await.is_err());
         drop(release);
@@ -656,7 +665,7 @@ mod tests {
         let mut unread = Vec::new();
         for _ in 0..3 * SCANS_MAX {
             let wait = wait_for(&released);
-            let scan = |count: Rc<Cell<u64>>, mut place: Place| async move {
+            let scan = |count: Rc<Cell<u64>>, mut place: ScanSlot| async move {
                 place.leave();
                 wait(()).await?;
                 place.enter().await?;
@@ -665,12 +674,15 @@ mod tests {
             };
             unread.push(handle.submit_scan(scan).await.unwrap());
         }
-        assert_eq!(handle.call(Lane::Scan, |count| async move { Ok(count.get()) }).await, Ok(0));
+        assert_eq!(handle.call(ShardLane::Scan, |count| async move { Ok(count.get()) }).await, Ok(0));
         drop(release);
         for answer in unread {
             answer.await.unwrap();
         }
-        assert_eq!(handle.call(Lane::Scan, |count| async move { Ok(count.get()) }).await, Ok(3 * SCANS_MAX as u64));
+        assert_eq!(
+            handle.call(ShardLane::Scan, |count| async move { Ok(count.get()) }).await,
+            Ok(3 * SCANS_MAX as u64)
+        );
         stop(&handle).await;
     }
 

@@ -11,9 +11,9 @@ use arrow::compute::{concat_batches, filter_record_batch};
 use datafusion::execution::memory_pool::MemoryReservation;
 use futures::future::join_all;
 use futures::stream;
+use meridian_cluster::duplicates::DuplicateRows;
 use meridian_cluster::scan::with_schema;
 use meridian_cluster::split::{CellRows, split};
-use meridian_cluster::twins::Twins;
 use meridian_cluster::{CatalogView, ScanPart, ScanParts};
 use meridian_engine::DeletedRows;
 use meridian_proto::catalog::Table;
@@ -26,31 +26,31 @@ use tokio::sync::oneshot;
 use tracing::debug;
 
 use crate::pending_rows::{PendingKey, PendingRows};
-use crate::reads::Results;
+use crate::reads::ScanResults;
 use crate::request::ScanCall;
-use crate::service::Inner;
+use crate::service::DataServiceState;
 use crate::statement_error::refusal_of;
 
 /// Size of the found rows at which a round ends. Twice as much stays well below the 64 MiB of a write.
 const ROUND_BYTES: usize = 8 << 20;
 /// Memory of a deleted row: its hash, its lock, and the lock of a key.
-const GONE_BYTES: usize = 32;
+const DELETED_ROW_BYTES: usize = 32;
 
 /// A running change. Dropping it ends the scan and discards the rows that are not written.
 struct Change {
-    service: Arc<Inner>,
+    service: Arc<DataServiceState>,
     call: ScanCall,
     layout: wire::RowChange,
     transaction: TransactionId,
     table: Arc<Table>,
     view: Arc<CatalogView>,
-    results: Results,
+    results: ScanResults,
     phase: Phase,
     /// Rows of the scan that are not collected yet, each with the memory that they will take.
     slices: VecDeque<(RecordBatch, usize)>,
     round: Round,
     offered: Vec<(PendingKey, oneshot::Receiver<()>)>,
-    twins: Twins,
+    twins: DuplicateRows,
     memory: MemoryReservation,
 }
 
@@ -64,21 +64,21 @@ enum Phase {
 
 #[derive(Default)]
 struct Round {
-    chunks: BTreeMap<ChunkId, Found>,
+    chunks: BTreeMap<ChunkId, CollectedRows>,
     row_count: u64,
     bytes: usize,
 }
 
 /// Rows that are collected to become [`PendingRows`].
 #[derive(Default)]
-struct Found {
+struct CollectedRows {
     hashes: Vec<u128>,
     cover: TimeCover,
     keys: Vec<u64>,
-    come: Vec<RecordBatch>,
+    inserted: Vec<RecordBatch>,
 }
 
-impl Inner {
+impl DataServiceState {
     pub(crate) async fn change(
         self: &Arc<Self>,
         call: ScanCall,
@@ -99,7 +99,7 @@ impl Inner {
             slices: VecDeque::new(),
             round: Round::default(),
             offered: Vec::new(),
-            twins: Twins::default(),
+            twins: DuplicateRows::default(),
             memory: self.pending.reservation(),
         });
         Ok(Box::pin(stream::try_unfold(change, |mut change| async move {
@@ -149,7 +149,8 @@ impl Change {
     async fn read(&mut self) -> Result<Option<ScanPart>, Refusal> {
         match self.results.next().await? {
             Some(ScanPart::Rows(rows)) if self.phase == Phase::Picking => {
-                let bytes = batch_bytes(&project(&rows, &self.layout.new_columns)?) + rows.num_rows() * GONE_BYTES;
+                let bytes =
+                    batch_bytes(&project(&rows, &self.layout.new_columns)?) + rows.num_rows() * DELETED_ROW_BYTES;
                 self.queue(&rows, bytes);
             }
             Some(ScanPart::Rows(rows)) => {
@@ -184,7 +185,7 @@ impl Change {
         self.memory.try_resize(self.round.bytes + self.twins.memory_bytes()).map_err(|error| refusal_of(&error))?;
         if self.phase == Phase::Sparing {
             for (chunk, rows) in self.by_chunk(rows)? {
-                self.round.chunks.entry(chunk).or_default().come.push(rows);
+                self.round.chunks.entry(chunk).or_default().inserted.push(rows);
             }
             return Ok(None);
         }
@@ -246,7 +247,7 @@ impl Drop for Change {
     }
 }
 
-impl Found {
+impl CollectedRows {
     fn add(
         &mut self,
         table: &Table,
@@ -260,7 +261,7 @@ impl Found {
             self.cover.extend(TimeCover::of(&times).ranges());
         }
         if !layout.new_columns.is_empty() {
-            self.come.push(project(rows, &layout.new_columns)?);
+            self.inserted.push(project(rows, &layout.new_columns)?);
         }
         layout.keys.iter().try_for_each(|key| self.add_key(table, key, rows))
     }
@@ -281,16 +282,20 @@ impl Found {
     }
 
     fn finish(self, table: &Table, snapshot: Ts) -> Result<PendingRows, Refusal> {
-        let Self { mut hashes, cover, keys, come } = self;
+        let Self { mut hashes, cover, keys, inserted } = self;
         let time = cover.hull();
         hashes.sort_unstable();
         hashes.dedup();
         let locks = hashes.iter().map(|hash| *hash as u64).chain(keys).collect();
-        let gone =
+        let deleted =
             (!hashes.is_empty()).then(|| (Arc::new(DeletedRows { time, cover, hashes: Some(hashes) }), snapshot));
         let schema = table.schema.arrow();
-        let come = come.iter().map(|rows| with_schema(rows, &schema)).collect::<Result<Vec<_>, _>>()?;
-        Ok(PendingRows { gone, come: encode_rows(&concat_batches(&schema, &come).map_err(malformed)?)?, locks })
+        let inserted = inserted.iter().map(|rows| with_schema(rows, &schema)).collect::<Result<Vec<_>, _>>()?;
+        Ok(PendingRows {
+            deleted,
+            inserted: encode_rows(&concat_batches(&schema, &inserted).map_err(malformed)?)?,
+            locks,
+        })
     }
 }
 

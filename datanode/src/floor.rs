@@ -3,7 +3,7 @@
 use std::pin::pin;
 
 use futures::FutureExt;
-use meridian_engine::{Question, Shard, Write};
+use meridian_engine::{OutcomeQuery, ReplicaWrite, Shard};
 use meridian_proto::{Refusal, Ts};
 
 use crate::replica_roles::ReplicaRoles;
@@ -24,11 +24,11 @@ pub async fn after_wait(
 
 /// Has the chunk promise that the write commits above `floor` (R12). The write's snapshot cannot carry the floor, since
 /// it says which rows a tombstone has seen.
-pub async fn raise(shard: &Shard, write: &Write, floor: Option<Ts>) -> Result<(), Refusal> {
+pub async fn raise(shard: &Shard, write: &ReplicaWrite, floor: Option<Ts>) -> Result<(), Refusal> {
     let Some(snapshot) = floor else { return Ok(()) };
     if !shard.has_write(write)? {
-        let Write { chunk, epoch, transaction, .. } = *write;
-        shard.outcome(Question { chunk, epoch, transaction, snapshot }).await?;
+        let ReplicaWrite { chunk, epoch, transaction, .. } = *write;
+        shard.outcome(OutcomeQuery { chunk, epoch, transaction, snapshot }).await?;
     }
     Ok(())
 }

@@ -10,34 +10,34 @@ use crate::request::ChunkRef;
 
 /// The gates of all chunks on this node.
 #[derive(Default)]
-pub struct Gates(Mutex<HashMap<ChunkId, Arc<RwLock<Gate>>>>);
+pub struct WriteGates(Mutex<HashMap<ChunkId, Arc<RwLock<WriteGate>>>>);
 
 /// The gate of a chunk. It can be closed in one epoch only.
 #[derive(Debug, Default)]
-pub struct Gate {
+pub struct WriteGate {
     pub epoch: Epoch,
     /// Number of running checks for rows. The gate is closed while there are any.
-    looking: u32,
+    running_checks: u32,
     /// Whether a caller was told that the chunk is sealed. It then stays sealed in this epoch.
     is_sealed: bool,
 }
 
 /// A writer's pass through the gate, held until its rows are durable or rejected.
-pub type Pass = OwnedRwLockReadGuard<Gate>;
+pub type GatePass = OwnedRwLockReadGuard<WriteGate>;
 
-impl Gate {
+impl WriteGate {
     fn is_closed_in(&self, epoch: Epoch) -> bool {
-        self.epoch == epoch && (self.is_sealed || self.looking > 0)
+        self.epoch == epoch && (self.is_sealed || self.running_checks > 0)
     }
 
     /// Closes the gate for a check in this epoch. Returns false for an old epoch: closing the gate for it would lose a
     /// seal of the current one.
     pub fn close(&mut self, epoch: Epoch) -> bool {
         if self.epoch < epoch {
-            *self = Self { epoch, looking: 0, is_sealed: false };
+            *self = Self { epoch, running_checks: 0, is_sealed: false };
         }
         let is_present = self.epoch == epoch;
-        self.looking += u32::from(is_present);
+        self.running_checks += u32::from(is_present);
         is_present
     }
 
@@ -45,15 +45,15 @@ impl Gate {
     pub fn leave(&mut self, epoch: Epoch, seals: bool) {
         // A gate of a newer epoch has its own checks.
         if self.epoch == epoch {
-            self.looking -= 1;
+            self.running_checks -= 1;
             self.is_sealed |= seals;
         }
     }
 }
 
-impl Gates {
+impl WriteGates {
     /// Lets a writer in, unless the gate is closed in the writer's epoch.
-    pub async fn enter(&self, chunk: ChunkRef) -> Result<Pass, Refusal> {
+    pub async fn enter(&self, chunk: ChunkRef) -> Result<GatePass, Refusal> {
         let pass = self.gate(chunk.chunk).read_owned().await;
         if pass.is_closed_in(chunk.epoch) {
             // Either the chunk is removed or its epoch is raised. In both cases the writer must look up its route
@@ -68,11 +68,11 @@ impl Gates {
         self.gates().remove(&chunk);
     }
 
-    pub fn gate(&self, chunk: ChunkId) -> Arc<RwLock<Gate>> {
+    pub fn gate(&self, chunk: ChunkId) -> Arc<RwLock<WriteGate>> {
         Arc::clone(self.gates().entry(chunk).or_default())
     }
 
-    fn gates(&self) -> std::sync::MutexGuard<'_, HashMap<ChunkId, Arc<RwLock<Gate>>>> {
+    fn gates(&self) -> std::sync::MutexGuard<'_, HashMap<ChunkId, Arc<RwLock<WriteGate>>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -87,7 +87,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_seal_blocks_writers_only_in_its_epoch() {
-        let gates = Gates::default();
+        let gates = WriteGates::default();
         let gate = gates.gate(ChunkId(7));
         assert!(gates.enter(at(3)).await.is_ok());
         gate.write().await.close(Epoch(3));
@@ -102,7 +102,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_gate_reopens_after_the_last_check() {
-        let gates = Gates::default();
+        let gates = WriteGates::default();
         let gate = gates.gate(ChunkId(7));
         gate.write().await.close(Epoch(3));
         gate.write().await.close(Epoch(3));
@@ -121,7 +121,7 @@ mod tests {
 
     #[tokio::test]
     async fn closing_a_gate_waits_for_running_writers() {
-        let gates = Gates::default();
+        let gates = WriteGates::default();
         let pass = gates.enter(at(3)).await.unwrap();
         let gate = gates.gate(ChunkId(7));
         let closing = tokio::spawn(async move { gate.write().await.close(Epoch(3)) });

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::TryStreamExt;
 use futures::stream::{self, Stream};
 use meridian_cluster::{LocalDataNode, PlanObject, ScanPart, ScanParts};
-use meridian_engine::Answer as Outcome;
+use meridian_engine::TransactionOutcome as Outcome;
 use meridian_proto::rows::encode_rows;
 use meridian_proto::wire::data_node_server::DataNode as DataNodeService;
 use meridian_proto::{Refusal, wire};
@@ -20,7 +20,7 @@ use crate::request::{
     ChunkSizesCall, DecideCall, LockCall, MaintainCall, OutcomeCall, ResolveCall, ScanCall, SealCall, UndoCall,
     WriteCall, check_wire_version, transaction,
 };
-use crate::service::{Service, outcome_of_decision};
+use crate::service::{DataService, outcome_of_decision};
 
 /// Longest message with result rows; a longer batch is split.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
@@ -28,7 +28,7 @@ const RESPONSE_BYTES_MAX: usize = 16 << 20;
 type ScanResponses = Pin<Box<dyn Stream<Item = Result<wire::ScanResponse, Status>> + Send>>;
 
 #[tonic::async_trait]
-impl DataNodeService for Service {
+impl DataNodeService for DataService {
     async fn write(&self, request: Request<wire::WriteRequest>) -> Result<Response<wire::WriteResponse>, Status> {
         let call = WriteCall::try_from(request.into_inner())?;
         Ok(Response::new(self.0.write(call).await?))
@@ -163,7 +163,7 @@ impl DataNodeService for Service {
 }
 
 #[tonic::async_trait]
-impl LocalDataNode for Service {
+impl LocalDataNode for DataService {
     async fn decide(&self, request: wire::DecideRequest) -> Result<wire::DecideResponse, Refusal> {
         self.0.decide(DecideCall::try_from(request)?).await
     }
@@ -207,7 +207,7 @@ impl LocalDataNode for Service {
     }
 }
 
-impl Service {
+impl DataService {
     async fn scan_parts(&self, mut call: ScanCall) -> Result<ScanParts, Refusal> {
         if let Some(change) = call.change.take() {
             return Box::pin(self.0.change(call, change)).await;

@@ -8,14 +8,14 @@ use std::time::Duration;
 use futures::future::join_all;
 use meridian_cluster::Cluster;
 use meridian_proto::catalog::{Chunk, NodeState};
-use meridian_proto::placement::{HandOver, Occasion, PlacementCommand};
+use meridian_proto::placement::{HandOver, HandoverReason, PlacementCommand};
 use meridian_proto::{ChunkId, Incarnation, NodeId, Refusal, wire};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info};
 
 use crate::replica_roles::ReplicaRoles;
-use crate::replication::Replication;
+use crate::replication::NodeReplication;
 
 /// Longest wait for one entry of the catalog. Without a leader the node stops as if it had failed.
 const STEP_WAIT: Duration = Duration::from_secs(1);
@@ -33,35 +33,35 @@ const LOOK_PAUSE: Duration = Duration::from_millis(2);
 /// Most chunks of a round. Their new primaries are promoted at the same time, and writes wait for that.
 const CHUNKS_MAX: usize = 1024;
 
-pub struct Handover {
+pub struct PrimaryHandover {
     pub node: NodeId,
     pub incarnation: Incarnation,
     pub cluster: Cluster,
     pub roles: Arc<ReplicaRoles>,
-    pub replication: Arc<Replication>,
+    pub replication: Arc<NodeReplication>,
     /// Locked during a round.
     pub round: Mutex<()>,
 }
 
 /// The rounds for one set of chunks.
 struct Rounds {
-    occasion: Occasion,
+    occasion: HandoverReason,
     began: Instant,
     /// Time for which the next round turns new transactions away.
     closed: Duration,
 }
 
 impl Rounds {
-    fn new(occasion: Occasion) -> Self {
+    fn new(occasion: HandoverReason) -> Self {
         Self { occasion, began: Instant::now(), closed: CLOSED_MIN }
     }
 }
 
-impl Handover {
+impl PrimaryHandover {
     /// Makes one round for each order of the leader, which repeats an order until its chunks have gone.
     pub async fn follow_orders(self: Arc<Self>, mut orders: mpsc::Receiver<wire::GiveBack>) {
         while let Some(mut order) = orders.recv().await {
-            let mut rounds = Rounds::new(Occasion::Balance);
+            let mut rounds = Rounds::new(HandoverReason::Balance);
             loop {
                 let chunks: Vec<ChunkId> = order.chunks.into_iter().take(CHUNKS_MAX).map(ChunkId).collect();
                 let peers = self.answering(order.nodes.into_iter().map(NodeId)).await;
@@ -80,7 +80,7 @@ impl Handover {
         if !self.cluster.catalog.current().data_nodes().any(|other| self.is_staying(other.id)) {
             return Ok(false);
         }
-        self.propose(Occasion::Stopping, Vec::new(), Vec::new()).await.map(|()| true)
+        self.propose(HandoverReason::Stopping, Vec::new(), Vec::new()).await.map(|()| true)
     }
 
     /// Prepares a stop. Waits until `deadline` for transactions, for scans, and for replicas that are catching up.
@@ -88,7 +88,7 @@ impl Handover {
         if !self.begin_stop().await? {
             return Ok(());
         }
-        let (mut rounds, mut handed_count) = (Rounds::new(Occasion::Stopping), 0);
+        let (mut rounds, mut handed_count) = (Rounds::new(HandoverReason::Stopping), 0);
         while Instant::now() < deadline {
             sleep(ROUND_PAUSE).await;
             let (peers, view) = (self.find_peers().await, self.cluster.catalog.current());
@@ -107,7 +107,7 @@ impl Handover {
             sleep(LOOK_PAUSE).await;
         }
         self.replication.stop_following();
-        self.propose(Occasion::Stopped, Vec::new(), self.find_peers().await).await?;
+        self.propose(HandoverReason::Stopped, Vec::new(), self.find_peers().await).await?;
         let left = self.cluster.catalog.current().chunks_on(self.node).filter(|of| of.primary == self.node).count();
         info!(chunks = handed_count, left, "handed over");
         Ok(())
@@ -153,11 +153,11 @@ impl Handover {
 
     fn is_staying(&self, id: NodeId) -> bool {
         let view = self.cluster.catalog.current();
-        id != self.node && view.node(id).is_some_and(|node| node.state == NodeState::Live && !node.standing.is_stopping)
+        id != self.node && view.node(id).is_some_and(|node| node.state == NodeState::Live && !node.flags.is_stopping)
     }
 
     /// Returns when this node's view shows the step.
-    async fn propose(&self, occasion: Occasion, chunks: Vec<ChunkId>, peers: Vec<NodeId>) -> Result<(), Refusal> {
+    async fn propose(&self, occasion: HandoverReason, chunks: Vec<ChunkId>, peers: Vec<NodeId>) -> Result<(), Refusal> {
         let step = HandOver { node: self.node, incarnation: self.incarnation, peers, chunks, occasion };
         let deadline = Instant::now() + STEP_WAIT;
         let version = self.cluster.meta.place(PlacementCommand::HandOver(step), deadline).await?;

@@ -25,7 +25,7 @@ pub(crate) const REMEDY: &str = "; if other nodes have its rows or they are not 
 
 /// The contents of the identity file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Identity {
+pub struct DataNodeIdentity {
     pub cluster: ClusterId,
     pub node: NodeId,
     /// Incarnation of the process that uses the directory now.
@@ -61,13 +61,13 @@ pub enum IdentityError {
 
 /// A data directory that is locked by this process until it is dropped.
 #[derive(Debug)]
-pub struct Folder {
+pub struct DataDirectory {
     path: PathBuf,
     // The operating system releases the lock when the process ends, even after a crash.
     _lock: File,
 }
 
-impl Folder {
+impl DataDirectory {
     /// Creates the directory if it is missing, and locks it.
     pub fn lock(path: &Path) -> Result<Self, IdentityError> {
         fs::create_dir_all(path).map_err(io_error("create", path))?;
@@ -87,12 +87,12 @@ impl Folder {
     }
 
     /// Reads the identity; `None` for a new directory.
-    pub fn read(&self) -> Result<Option<Identity>, IdentityError> {
+    pub fn read(&self) -> Result<Option<DataNodeIdentity>, IdentityError> {
         read(&self.path)
     }
 
     /// Like [`Self::read`], but rejects a directory of another cluster or node.
-    pub fn check(&self, cluster: ClusterId, node: NodeId) -> Result<Option<Identity>, IdentityError> {
+    pub fn check(&self, cluster: ClusterId, node: NodeId) -> Result<Option<DataNodeIdentity>, IdentityError> {
         let Some(found) = self.read()? else { return Ok(None) };
         let path = || self.path.clone();
         if found.cluster != cluster {
@@ -122,53 +122,53 @@ impl Folder {
     /// durably (R3).
     ///
     /// `shards` is used for a new directory only.
-    pub fn begin(&self, cluster: ClusterId, node: NodeId, shards: u16) -> Result<Identity, IdentityError> {
-        let new = Identity { cluster, node, incarnation: Incarnation(0), shards };
+    pub fn begin(&self, cluster: ClusterId, node: NodeId, shards: u16) -> Result<DataNodeIdentity, IdentityError> {
+        let new = DataNodeIdentity { cluster, node, incarnation: Incarnation(0), shards };
         let found = self.check(cluster, node)?.unwrap_or(new);
-        let next = Identity { incarnation: Incarnation(found.incarnation.0 + 1), ..found };
+        let next = DataNodeIdentity { incarnation: Incarnation(found.incarnation.0 + 1), ..found };
         replace(&self.path, IDENTITY_FILE, &encode(&next))?;
         Ok(next)
     }
 }
 
 /// Replaces a file of the directory as a whole, and returns once that is durable.
-pub(crate) fn replace(folder: &Path, name: &str, bytes: &[u8]) -> Result<(), IdentityError> {
-    let (new, path) = (folder.join(format!("{name}.new")), folder.join(name));
+pub(crate) fn replace(directory: &Path, name: &str, bytes: &[u8]) -> Result<(), IdentityError> {
+    let (new, path) = (directory.join(format!("{name}.new")), directory.join(name));
     let mut file = File::create(&new).map_err(io_error("create", &new))?;
     file.write_all(bytes).and_then(|()| file.sync_all()).map_err(io_error("write", &new))?;
     fs::rename(&new, &path).map_err(io_error("replace", &path))?;
     // Without this sync a power cut could bring the previous incarnation back, and two processes would use the same
     // number.
-    File::open(folder).and_then(|folder| folder.sync_all()).map_err(io_error("sync", folder))
+    File::open(directory).and_then(|directory| directory.sync_all()).map_err(io_error("sync", directory))
 }
 
 /// Reads the identity of a directory; `None` if the directory is new or missing. Changes nothing.
-pub fn read(folder: &Path) -> Result<Option<Identity>, IdentityError> {
-    let path = folder.join(IDENTITY_FILE);
+pub fn read(directory: &Path) -> Result<Option<DataNodeIdentity>, IdentityError> {
+    let path = directory.join(IDENTITY_FILE);
     match fs::read(&path) {
-        Ok(bytes) => decode(&path, folder, &bytes).map(Some),
-        Err(error) if error.kind() == ErrorKind::NotFound => check_empty(folder).map(|()| None),
+        Ok(bytes) => decode(&path, directory, &bytes).map(Some),
+        Err(error) if error.kind() == ErrorKind::NotFound => check_empty(directory).map(|()| None),
         Err(error) => Err(io_error("read", &path)(error)),
     }
 }
 
 /// Rejects a directory that has files of ours but no identity. Its identity file was lost.
-fn check_empty(folder: &Path) -> Result<(), IdentityError> {
-    let entries = match fs::read_dir(folder) {
+fn check_empty(directory: &Path) -> Result<(), IdentityError> {
+    let entries = match fs::read_dir(directory) {
         Ok(entries) => entries,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(io_error("read", folder)(error)),
+        Err(error) => return Err(io_error("read", directory)(error)),
     };
     for entry in entries {
-        let name = entry.map_err(io_error("read", folder))?.file_name();
+        let name = entry.map_err(io_error("read", directory))?.file_name();
         if name != LOCK_FILE && name != IDENTITY_FILE_NEW && name != "lost+found" {
-            return Err(IdentityError::Missing(folder.to_owned()));
+            return Err(IdentityError::Missing(directory.to_owned()));
         }
     }
     Ok(())
 }
 
-fn encode(identity: &Identity) -> Vec<u8> {
+fn encode(identity: &DataNodeIdentity) -> Vec<u8> {
     let mut payload = Vec::with_capacity(PAYLOAD_BYTES);
     payload.extend_from_slice(&FORMAT_VERSION.to_le_bytes());
     payload.extend_from_slice(&identity.cluster.0.to_le_bytes());
@@ -180,7 +180,7 @@ fn encode(identity: &Identity) -> Vec<u8> {
     bytes
 }
 
-fn decode(path: &Path, folder: &Path, bytes: &[u8]) -> Result<Identity, IdentityError> {
+fn decode(path: &Path, directory: &Path, bytes: &[u8]) -> Result<DataNodeIdentity, IdentityError> {
     let damaged = |reason: String| IdentityError::Damaged { path: path.to_owned(), reason };
     let record = frame::decode(bytes).map_err(|error: FrameError| damaged(error.to_string()))?;
     if record.kind != RECORD_TYPE {
@@ -192,13 +192,13 @@ fn decode(path: &Path, folder: &Path, bytes: &[u8]) -> Result<Identity, Identity
     // The version comes first: a newer release may have another layout after it.
     let version = u32::from_le_bytes(*version);
     if version > FORMAT_VERSION {
-        return Err(IdentityError::NewerFormat { path: folder.to_owned(), found: version });
+        return Err(IdentityError::NewerFormat { path: directory.to_owned(), found: version });
     }
     let Ok(rest) = <[u8; PAYLOAD_BYTES - 4]>::try_from(rest) else {
         return Err(damaged(format!("{} bytes of payload", record.payload.len())));
     };
     let word = |at: usize| u64::from_le_bytes(std::array::from_fn(|index| rest[at + index]));
-    let identity = Identity {
+    let identity = DataNodeIdentity {
         cluster: ClusterId(u128::from(word(8)) << 64 | u128::from(word(0))),
         node: NodeId(word(16)),
         incarnation: Incarnation(word(24)),
@@ -227,26 +227,26 @@ mod tests {
 
     #[test]
     fn each_start_counts_a_new_incarnation_and_keeps_the_shards() {
-        let folder = tempfile::tempdir().unwrap();
-        let first = Folder::lock(folder.path()).unwrap().begin(CLUSTER, NODE, 4).unwrap();
-        assert_eq!(first, Identity { cluster: CLUSTER, node: NODE, incarnation: Incarnation(1), shards: 4 });
-        let second = Folder::lock(folder.path()).unwrap().begin(CLUSTER, NODE, 2).unwrap();
-        assert_eq!(second, Identity { incarnation: Incarnation(2), ..first });
+        let directory = tempfile::tempdir().unwrap();
+        let first = DataDirectory::lock(directory.path()).unwrap().begin(CLUSTER, NODE, 4).unwrap();
+        assert_eq!(first, DataNodeIdentity { cluster: CLUSTER, node: NODE, incarnation: Incarnation(1), shards: 4 });
+        let second = DataDirectory::lock(directory.path()).unwrap().begin(CLUSTER, NODE, 2).unwrap();
+        assert_eq!(second, DataNodeIdentity { incarnation: Incarnation(2), ..first });
     }
 
     #[test]
     fn a_data_directory_is_locked_by_one_process() {
-        let folder = tempfile::tempdir().unwrap();
-        let held = Folder::lock(folder.path()).unwrap();
-        assert!(matches!(Folder::lock(folder.path()), Err(IdentityError::InUse(_))));
+        let directory = tempfile::tempdir().unwrap();
+        let held = DataDirectory::lock(directory.path()).unwrap();
+        assert!(matches!(DataDirectory::lock(directory.path()), Err(IdentityError::InUse(_))));
         drop(held);
-        assert!(Folder::lock(folder.path()).is_ok());
+        assert!(DataDirectory::lock(directory.path()).is_ok());
     }
 
     #[test]
     fn a_foreign_data_directory_is_rejected() {
-        let folder = tempfile::tempdir().unwrap();
-        let held = Folder::lock(folder.path()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let held = DataDirectory::lock(directory.path()).unwrap();
         held.begin(CLUSTER, NODE, 4).unwrap();
         let refusal = held.begin(ClusterId(1), NODE, 4).unwrap_err().to_string();
         assert!(refusal.contains("belongs to cluster 0123456789abcdef0011223344556677"), "{refusal}");
@@ -258,21 +258,21 @@ mod tests {
 
     #[test]
     fn a_newer_format_is_refused_by_name() {
-        let folder = tempfile::tempdir().unwrap();
-        let held = Folder::lock(folder.path()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let held = DataDirectory::lock(directory.path()).unwrap();
         let mut bytes = Vec::new();
         frame::encode(RECORD_TYPE, &[9, 0, 0, 0, 1, 2, 3], &mut bytes);
-        fs::write(folder.path().join(IDENTITY_FILE), bytes).unwrap();
+        fs::write(directory.path().join(IDENTITY_FILE), bytes).unwrap();
         let refusal = held.read().unwrap_err().to_string();
         assert!(refusal.ends_with("has format version 9; this release reads versions up to 1"), "{refusal}");
     }
 
     #[test]
     fn every_flipped_bit_is_damage() {
-        let folder = tempfile::tempdir().unwrap();
-        let held = Folder::lock(folder.path()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let held = DataDirectory::lock(directory.path()).unwrap();
         held.begin(CLUSTER, NODE, 4).unwrap();
-        let path = folder.path().join(IDENTITY_FILE);
+        let path = directory.path().join(IDENTITY_FILE);
         let bytes = fs::read(&path).unwrap();
         for bit in 0..bytes.len() * 8 {
             let mut damaged = bytes.clone();
@@ -286,11 +286,11 @@ mod tests {
 
     #[test]
     fn a_lost_identity_differs_from_a_new_directory() {
-        let folder = tempfile::tempdir().unwrap();
-        let held = Folder::lock(folder.path()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let held = DataDirectory::lock(directory.path()).unwrap();
         assert_eq!(held.read().unwrap(), None);
-        assert_eq!(read(&folder.path().join("not there")).unwrap(), None);
-        fs::create_dir(folder.path().join("shard-0")).unwrap();
+        assert_eq!(read(&directory.path().join("not there")).unwrap(), None);
+        fs::create_dir(directory.path().join("shard-0")).unwrap();
         assert!(matches!(held.read(), Err(IdentityError::Missing(_))));
     }
 }

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meridian_cluster::{CatalogView, CatalogWatch};
-use meridian_engine::{Indexes, SeriesColumns, Shard};
+use meridian_engine::{IndexedColumns, SeriesColumns, Shard};
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ConstraintKind};
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::{SqlType, TableId};
 
-use crate::bridge::{Lane, ShardHandle};
+use crate::bridge::{ShardHandle, ShardLane};
 
 /// Passes changes of indexes on, for as long as the node runs.
 pub async fn follow(catalog: &CatalogWatch, shards: &[ShardHandle<Shard>]) {
@@ -25,7 +25,7 @@ pub async fn follow(catalog: &CatalogWatch, shards: &[ShardHandle<Shard>]) {
                 Ok(())
             };
             // The call fails only for a shard that has stopped.
-            let _ = shard.call(Lane::Control, set).await;
+            let _ = shard.call(ShardLane::Control, set).await;
         }
         older = view;
         if views.changed().await.is_err() {
@@ -35,7 +35,7 @@ pub async fn follow(catalog: &CatalogWatch, shards: &[ShardHandle<Shard>]) {
 }
 
 /// The tables whose indexes differ between two views. A dropped table has none.
-fn changes(view: &CatalogView, older: &CatalogView) -> BTreeMap<TableId, Indexes> {
+fn changes(view: &CatalogView, older: &CatalogView) -> BTreeMap<TableId, IndexedColumns> {
     if view.has_definitions_of(older) {
         return BTreeMap::new();
     }
@@ -51,13 +51,13 @@ fn changes(view: &CatalogView, older: &CatalogView) -> BTreeMap<TableId, Indexes
     view.tables().chain(dropped).filter_map(|table| change(table.id)).collect()
 }
 
-fn indexes_of(table: &Table) -> Indexes {
+fn indexes_of(table: &Table) -> IndexedColumns {
     let is_looked_up = |constraint: &&Constraint| !matches!(constraint.kind, ConstraintKind::Check(_));
     let mut columns: Vec<_> = table.constraints.iter().filter(is_looked_up).flat_map(|of| of.columns.clone()).collect();
     columns.sort_unstable();
     columns.dedup();
     let key = table.primary_key().filter(|_| table.hypertable().is_none());
-    Indexes { key: key.map(|key| key.columns.clone()).unwrap_or_default(), columns, series: series_of(table) }
+    IndexedColumns { key: key.map(|key| key.columns.clone()).unwrap_or_default(), columns, series: series_of(table) }
 }
 
 fn series_of(table: &Table) -> Option<SeriesColumns> {

@@ -4,14 +4,14 @@ use futures::{StreamExt, TryStreamExt, stream};
 use meridian_engine::Shard;
 use meridian_proto::{CatalogVersion, ChunkId, Epoch, Refusal, Ts, wire};
 
-use crate::bridge::Lane;
+use crate::bridge::ShardLane;
 use crate::request::{ChunkRef, check_wire_version};
-use crate::service::Inner;
+use crate::service::DataServiceState;
 
 /// Chunks that are asked concurrently. Each may wait for a group commit, and takes a place in its shard's mailbox.
 const AT_ONCE: usize = 32;
 
-impl Inner {
+impl DataServiceState {
     pub(crate) async fn invalidations(
         &self,
         request: wire::InvalidationsRequest,
@@ -43,7 +43,7 @@ impl Inner {
             shard.begin_read(chunk, epoch, snapshot).await?;
             shard.invalidations(chunk, epoch, since)
         };
-        let times = self.local_chunk(version, reference).await?.shard.call(Lane::Write, read).await?;
+        let times = self.local_chunk(version, reference).await?.shard.call(ShardLane::Write, read).await?;
         Ok(times.into_iter().map(|(min, max)| wire::ChangedTimes { chunk: chunk.0, min, max }).collect())
     }
 }

@@ -7,17 +7,17 @@ use std::time::Duration;
 use arrow::array::ArrayRef;
 use arrow::compute::filter;
 use meridian_engine::keys::distinct_locks;
-use meridian_engine::visibility::View;
-use meridian_engine::{KeySearch, Shard, Write, WriteMode};
+use meridian_engine::visibility::ReaderView;
+use meridian_engine::{KeySearch, ReplicaWrite, Shard, WriteMode};
 use meridian_proto::catalog::Table;
 use meridian_proto::key_hash::key_hashes;
 use meridian_proto::rows::decode_rows;
 use meridian_proto::schema::Column;
 use meridian_proto::{ChunkId, Refusal, ShardId, TransactionId, wire};
 
-use crate::locks::{Locks, Releasing, Wanted};
+use crate::locks::{NodeLocks, ReleaseGuard, RequestedLocks};
 use crate::replica_roles::LocalChunk;
-use crate::usage::Usage;
+use crate::usage::UsageCounters;
 
 /// Longest search within a write. A write that outlasts its gateway's deadline would have an unknown outcome.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(2);
@@ -26,33 +26,38 @@ pub(crate) struct KeyCheck {
     keys: Vec<wire::LockedKey>,
     table: Arc<Table>,
     shard: ShardId,
-    locks: Arc<Locks>,
-    usage: Arc<Usage>,
+    locks: Arc<NodeLocks>,
+    usage: Arc<UsageCounters>,
 }
 
 /// The locks that a write has taken for its keys.
 pub(crate) enum KeyLocks {
     None,
     Taken {
-        locks: Arc<Locks>,
+        locks: Arc<NodeLocks>,
         /// Ends the locks of a write in one phase. The gateway releases those of a write intent.
-        _releasing: Option<Releasing>,
+        _releasing: Option<ReleaseGuard>,
     },
 }
 
 impl KeyCheck {
-    pub fn new(keys: Vec<wire::LockedKey>, local: &LocalChunk, locks: &Arc<Locks>, usage: &Arc<Usage>) -> Self {
+    pub fn new(
+        keys: Vec<wire::LockedKey>,
+        local: &LocalChunk,
+        locks: &Arc<NodeLocks>,
+        usage: &Arc<UsageCounters>,
+    ) -> Self {
         let (table, shard) = (Arc::clone(&local.table), local.shard.shard());
         Self { keys, table, shard, locks: Arc::clone(locks), usage: Arc::clone(usage) }
     }
 
     /// Runs on the shard, right before the append. The result must live until the write is acknowledged.
-    pub async fn run(&self, shard: &Shard, write: &Write) -> Result<KeyLocks, Refusal> {
+    pub async fn run(&self, shard: &Shard, write: &ReplicaWrite) -> Result<KeyLocks, Refusal> {
         // R10: a repeated write would find its own rows.
         if self.keys.is_empty() || shard.has_write(write)? {
             return Ok(KeyLocks::None);
         }
-        let Write { chunk, transaction, .. } = *write;
+        let ReplicaWrite { chunk, transaction, .. } = *write;
         let (wanted, searches) = self.prepare(shard, write)?;
         if !self.locks.try_acquire(chunk, transaction, &wanted, None) {
             return Err(not_free());
@@ -60,20 +65,21 @@ impl KeyCheck {
         if wanted.exclusive.is_empty() {
             return Ok(KeyLocks::None);
         }
-        let _releasing = (write.mode == WriteMode::OnePhase).then(|| Releasing(Arc::clone(&self.locks), transaction));
+        let _releasing =
+            (write.mode == WriteMode::OnePhase).then(|| ReleaseGuard(Arc::clone(&self.locks), transaction));
         let held = KeyLocks::Taken { locks: Arc::clone(&self.locks), _releasing };
         // The original of a repeated write may have been appended during the search.
         let is_free = self.are_free(shard, &searches).await && self.locks.holds(chunk, transaction);
         if is_free || shard.has_write(write)? { Ok(held) } else { Err(not_free()) }
     }
 
-    fn prepare(&self, shard: &Shard, write: &Write) -> Result<(Wanted, Vec<KeySearch>), Refusal> {
+    fn prepare(&self, shard: &Shard, write: &ReplicaWrite) -> Result<(RequestedLocks, Vec<KeySearch>), Refusal> {
         let (asked, current) = (write.schema_version, self.table.schema.version);
         if asked != current {
             return Err(Refusal::SchemaVersion { asked, current });
         }
         let rows = decode_rows(&write.rows, &shard.arrow_schema(write.chunk, asked)?)?;
-        let (mut wanted, mut searches) = (Wanted::default(), Vec::new());
+        let (mut wanted, mut searches) = (RequestedLocks::default(), Vec::new());
         for key in &self.keys {
             let (positions, columns) = key_columns(&self.table, &key.columns)?;
             let mut values: Vec<ArrayRef> = positions.iter().map(|at| Arc::clone(rows.column(*at))).collect();
@@ -94,7 +100,7 @@ impl KeyCheck {
                 epoch: write.epoch,
                 schema_version: asked,
                 // R4: the commit lies above this snapshot, but maybe not above a later deletion of the key.
-                view: View { snapshot: write.snapshot, ..View::default() },
+                view: ReaderView { snapshot: write.snapshot, ..ReaderView::default() },
                 is_fenced: false,
                 positions,
                 values,

@@ -6,24 +6,24 @@ use std::time::Duration;
 use arrow::compute::concat_batches;
 use bytes::Bytes;
 use futures::future::try_join_all;
-use meridian_engine::visibility::View;
-use meridian_engine::{Answer, KeyMatches, KeySearch, Shard};
+use meridian_engine::visibility::ReaderView;
+use meridian_engine::{KeyMatches, KeySearch, Shard, TransactionOutcome};
 use meridian_proto::rows::{decode_rows, encode_rows};
 use meridian_proto::schema::nullable_schema;
 use meridian_proto::{CommandId, Refusal, SchemaVersion, TransactionId, Ts, wire};
 
-use crate::bridge::Lane;
+use crate::bridge::ShardLane;
 use crate::key_checks::{key_columns, malformed};
 use crate::replica_roles::LocalChunk;
 use crate::request::ChunkRef;
-use crate::service::{Heard, Inner};
+use crate::service::{DataServiceState, RecordChunkAnswer};
 
 /// Size of the rows in one answer: less than half of the longest message.
 pub(crate) const FOUND_BYTES_MAX: usize = 32 << 20;
 /// Longest search, within the gateway's deadline of 15 seconds. The gateway then asks for fewer keys.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(10);
 
-impl Inner {
+impl DataServiceState {
     pub(crate) async fn search_keys(
         &self,
         local: &LocalChunk,
@@ -41,7 +41,7 @@ impl Inner {
             return Ok(wire::KeyMatches { is_conclusive: true, rows: vec![Bytes::new(); search.keys.len()] });
         }
         let own = Some((transaction, CommandId(search.command)));
-        let view = View { snapshot: Ts(search.snapshot.unwrap_or(u64::MAX)), own, ..View::default() };
+        let view = ReaderView { snapshot: Ts(search.snapshot.unwrap_or(u64::MAX)), own, ..ReaderView::default() };
         let each = search
             .keys
             .iter()
@@ -63,12 +63,12 @@ impl Inner {
         local: &LocalChunk,
         search: &wire::KeySearch,
         keys: &wire::SoughtKeys,
-        view: &View,
+        view: &ReaderView,
         bytes_max: usize,
     ) -> Result<Option<Bytes>, Refusal> {
         let (positions, columns) = key_columns(&local.table, &keys.columns)?;
         let values = decode_rows(&keys.values, &nullable_schema(columns))?;
-        let search_in = |view: View| KeySearch {
+        let search_in = |view: ReaderView| KeySearch {
             chunk: local.chunk.id,
             epoch: local.chunk.epoch,
             schema_version: local.table.schema.version,
@@ -102,25 +102,29 @@ impl Inner {
             }
             shard.find_keys(&search).await
         };
-        let matches = local.shard.call(Lane::Write, find).await?;
+        let matches = local.shard.call(ShardLane::Write, find).await?;
         self.usage.note_key_search(local.shard.shard(), &local.table, matches.rows_scanned);
         Ok(matches)
     }
 
     /// The view with the commits of the chunk's foreign write intents (R12).
-    async fn with_outcomes(&self, local: &LocalChunk, view: &View) -> Result<View, Refusal> {
+    async fn with_outcomes(&self, local: &LocalChunk, view: &ReaderView) -> Result<ReaderView, Refusal> {
         let (chunk, snapshot) = (reference(local), view.snapshot);
         let list = move |shard: Shard| async move { shard.begin_read(chunk.chunk, chunk.epoch, snapshot).await };
-        let mut intents = local.shard.call(Lane::Write, list).await?;
+        let mut intents = local.shard.call(ShardLane::Write, list).await?;
         intents.retain(|(transaction, _)| view.own.is_none_or(|(own, _)| own != *transaction));
-        let commits = intents.into_iter().map(|(transaction, holder)| async move {
-            match self.ask_about_stage(&local.shard, &[chunk], (transaction, holder), snapshot).await? {
-                Heard::Outcome(Answer::Committed { commit, .. }) => Ok(Some((transaction, commit))),
-                Heard::Outcome(_) => Ok(None),
-                Heard::HolderGone => self.presume_aborted(&local.shard, chunk, transaction).await.map(|_| None),
+        let commits = intents.into_iter().map(|(transaction, record_chunk)| async move {
+            match self.ask_about_intent(&local.shard, &[chunk], (transaction, record_chunk), snapshot).await? {
+                RecordChunkAnswer::Outcome(TransactionOutcome::Committed { commit, .. }) => {
+                    Ok(Some((transaction, commit)))
+                }
+                RecordChunkAnswer::Outcome(_) => Ok(None),
+                RecordChunkAnswer::ChunkDropped => {
+                    self.presume_aborted(&local.shard, chunk, transaction).await.map(|_| None)
+                }
             }
         });
-        Ok(View { resolved: try_join_all(commits).await?.into_iter().flatten().collect(), ..view.clone() })
+        Ok(ReaderView { resolved: try_join_all(commits).await?.into_iter().flatten().collect(), ..view.clone() })
     }
 }
 

@@ -5,9 +5,9 @@
 //! request was made. It promotes a replica on the chunk's first use (`replica_roles`), and passes the work to the
 //! chunk's shard. Reads run a fragment there (`scan`); maintenance rewrites whole chunks (`maintenance`). A chunk is
 //! sealed before the catalog removes it (`seal`). A dropped chunk reports its commit records before its files are
-//! deleted (`retire`). Transactions that gateways leave open are ended (`renewals`, `settle`); until then they may hold
-//! `locks`. `orders` sends heartbeats to meta's leader and deletes chunks that the catalog no longer lists. An UPDATE
-//! or DELETE is a scan whose rows stay here (`changes`), as `pending_rows` that the gateway locks and writes.
+//! deleted (`retire`). Transactions that gateways leave open are ended (`renewals`, `intent_resolver`); until then they
+//! may hold `locks`. `orders` sends heartbeats to meta's leader and deletes chunks that the catalog no longer lists. An
+//! UPDATE or DELETE is a scan whose rows stay here (`changes`), as `pending_rows` that the gateway locks and writes.
 //! `replication` connects the replicas of a chunk on different nodes. The `watchdog` notices a hung shard or disk.
 //! Shards read old chunks from the `tier`; `tiering` moves them there, and deletes the objects that nobody needs.
 //! Before an orderly stop, the `handover` gives the chunks to their in-sync replicas. Shards learn of the tables' keys
@@ -21,7 +21,7 @@
 pub mod bridge;
 mod watchdog;
 mod locks;
-mod turns;
+mod lock_queue;
 mod request;
 mod gates;
 mod readers;
@@ -64,14 +64,14 @@ mod resolves;
 mod invalidations;
 mod tiering;
 
-mod images;
+mod chunk_backups;
 mod grpc;
 mod retire;
 mod orders;
 mod handover;
 mod node;
 mod set_aside;
-mod settle;
+mod intent_resolver;
 
 pub use meridian_engine::pace::event_loop::LoopChoice;
 pub use meridian_engine::pace::probe::probe_io_uring;

@@ -11,16 +11,16 @@ use std::time::Duration;
 
 use meridian_cluster::{CatalogView, CatalogWatch, Cluster};
 use meridian_engine::Shard;
-use meridian_proto::era::OlderCatalog;
+use meridian_proto::timeline_segment::OlderCatalog;
 use meridian_proto::{CatalogVersion, ChunkId, ClusterId, Epoch, NodeId, Refusal, StartMark, TableId, wire};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tracing::{debug, error, warn};
 
-use crate::bridge::{Lane, ShardHandle};
+use crate::bridge::{ShardHandle, ShardLane};
 use crate::identity::IdentityError;
-use crate::seen::{Seen, SeenFile};
+use crate::seen::{SeenCatalog, SeenFile};
 use crate::stored_view::ViewFile;
 
 /// Longest wait for one answer of the meta group. It is longer than an election.
@@ -32,18 +32,23 @@ const ASK_PAUSE: Duration = Duration::from_millis(100);
 const STORE_AGAIN: Duration = Duration::from_secs(5);
 
 /// The reason why a node cannot go on, once there is one.
-pub type Failures = Arc<watch::Sender<Option<String>>>;
+pub type FailureSender = Arc<watch::Sender<Option<String>>>;
 
 /// The views that the node may act on. The task behind them ends when this is dropped.
-pub struct Lineage {
+pub struct CatalogLineage {
     pub catalog: CatalogWatch,
     task: JoinHandle<()>,
 }
 
-impl Lineage {
+impl CatalogLineage {
     /// Follows `source` from the catalog `seen`, which is the one in the directory.
-    pub fn start(source: &CatalogWatch, folder: &Path, seen: Seen, failures: Failures) -> Result<Self, IdentityError> {
-        let (files, source) = ((SeenFile::open(folder)?, ViewFile::new(folder)), source.subscribe());
+    pub fn start(
+        source: &CatalogWatch,
+        directory: &Path,
+        seen: SeenCatalog,
+        failures: FailureSender,
+    ) -> Result<Self, IdentityError> {
+        let (files, source) = ((SeenFile::open(directory)?, ViewFile::new(directory)), source.subscribe());
         let (accepted, views) = watch::channel(Arc::default());
         let task = tokio::spawn(async move {
             let reason = relay(source, &accepted, files, seen).await;
@@ -55,7 +60,7 @@ impl Lineage {
     }
 }
 
-impl Drop for Lineage {
+impl Drop for CatalogLineage {
     fn drop(&mut self) {
         self.task.abort();
     }
@@ -66,7 +71,7 @@ async fn relay(
     mut source: watch::Receiver<Arc<CatalogView>>,
     accepted: &watch::Sender<Arc<CatalogView>>,
     (mut file, mut stored): (SeenFile, ViewFile),
-    mut seen: Seen,
+    mut seen: SeenCatalog,
 ) -> String {
     source.mark_changed();
     // The time of the next attempt, while the stored view lags behind.
@@ -81,7 +86,7 @@ async fn relay(
         if view.version() < seen.version {
             continue;
         }
-        if let Err(older) = check(seen, view.version(), view.era_at(seen.version)) {
+        if let Err(older) = check(seen, view.version(), view.timeline_segment_at(seen.version)) {
             return older.to_string();
         }
         seen = seen_in(&view);
@@ -114,29 +119,30 @@ async fn relay(
     "the catalog is no longer followed".to_owned()
 }
 
-fn seen_in(view: &CatalogView) -> Seen {
-    Seen { version: view.version(), era: view.era_at(view.version()) }
+fn seen_in(view: &CatalogView) -> SeenCatalog {
+    SeenCatalog { version: view.version(), timeline: view.timeline_segment_at(view.version()) }
 }
 
-/// Checks that a catalog of `version` continues `seen`. `era` is that catalog's timeline at the version of `seen`.
-fn check(seen: Seen, version: CatalogVersion, era: StartMark) -> Result<(), OlderCatalog> {
+/// Checks that a catalog of `version` continues `seen`. `timeline_segment` is that catalog's timeline at the version of
+/// `seen`.
+fn check(seen: SeenCatalog, version: CatalogVersion, timeline_segment: StartMark) -> Result<(), OlderCatalog> {
     let own = seen.version;
     if version < own {
         return Err(OlderCatalog(format!("it has version {version}, the node has seen version {own}")));
     }
-    if era != seen.era {
+    if timeline_segment != seen.timeline {
         return Err(OlderCatalog(format!("it has reached version {own} by other changes than the node has seen")));
     }
     Ok(())
 }
 
-fn check_answer(seen: Seen, answer: &wire::LineageResponse) -> Result<(), OlderCatalog> {
+fn check_answer(seen: SeenCatalog, answer: &wire::LineageResponse) -> Result<(), OlderCatalog> {
     check(seen, CatalogVersion(answer.version), StartMark(answer.era))
 }
 
 /// Checks the leader's catalog at the start of a node, before its directory is changed. Waits for a leader without a
 /// limit, and returns the highest id that a chunk has had.
-pub async fn check_leader(cluster: &Cluster, seen: Seen) -> Result<ChunkId, OlderCatalog> {
+pub async fn check_leader(cluster: &Cluster, seen: SeenCatalog) -> Result<ChunkId, OlderCatalog> {
     loop {
         match cluster.meta.lineage(seen.version, Instant::now() + ASK_WAIT).await {
             Ok(answer) => return check_answer(seen, &answer).map(|()| ChunkId(answer.last_chunk)),
@@ -178,7 +184,7 @@ pub async fn check_member_later(cluster: &Cluster, id: ClusterId, address: &str)
 
 /// A chunk as a shard has it.
 #[derive(Clone, Copy)]
-struct Stored {
+struct StoredReplica {
     chunk: ChunkId,
     table: TableId,
     epoch: Epoch,
@@ -202,16 +208,21 @@ pub async fn check_chunks(
     evidence.map_or(Ok(()), |evidence| Err(OlderCatalog(evidence)))
 }
 
-async fn stored_on(shard: &ShardHandle<Shard>) -> Result<Vec<Stored>, Refusal> {
+async fn stored_on(shard: &ShardHandle<Shard>) -> Result<Vec<StoredReplica>, Refusal> {
     let list = |shard: Shard| async move {
-        let stored = |chunk| Some(Stored { chunk, table: shard.table_of(chunk)?, epoch: shard.log_end(chunk)?.0 });
+        let stored =
+            |chunk| Some(StoredReplica { chunk, table: shard.table_of(chunk)?, epoch: shard.log_end(chunk)?.0 });
         Ok(shard.chunks().into_iter().filter_map(stored).collect())
     };
-    shard.call(Lane::Control, list).await
+    shard.call(ShardLane::Control, list).await
 }
 
 /// Why a chunk cannot stem from the timeline of `view`, if it cannot.
-fn evidence_in(Stored { chunk, table, epoch }: Stored, view: &CatalogView, last_chunk: ChunkId) -> Option<String> {
+fn evidence_in(
+    StoredReplica { chunk, table, epoch }: StoredReplica,
+    view: &CatalogView,
+    last_chunk: ChunkId,
+) -> Option<String> {
     if chunk > last_chunk {
         return Some(format!("it has never had chunk {chunk}, which the node holds"));
     }
@@ -225,38 +236,44 @@ fn evidence_in(Stored { chunk, table, epoch }: Stored, view: &CatalogView, last_
 #[cfg(test)]
 mod tests {
     use meridian_proto::catalog::{CatalogDelta, CatalogObject};
-    use meridian_proto::era;
+    use meridian_proto::timeline_segment;
 
     use super::*;
     use crate::seen;
 
     /// A view of `version` with timelines of (first version, nonce).
     fn view(version: u64, eras: &[(u64, u64)]) -> Arc<CatalogView> {
-        let era =
-            |(first, mark): &(u64, u64)| CatalogObject::Setting(era::setting(CatalogVersion(*first), StartMark(*mark)));
-        let (from, to, changed) = (CatalogVersion(0), CatalogVersion(version), eras.iter().map(era).collect());
+        let timeline_segment = |(first, mark): &(u64, u64)| {
+            CatalogObject::Setting(timeline_segment::setting(CatalogVersion(*first), StartMark(*mark)))
+        };
+        let (from, to, changed) =
+            (CatalogVersion(0), CatalogVersion(version), eras.iter().map(timeline_segment).collect());
         Arc::new(CatalogView::default().apply(&CatalogDelta { from, to, changed, removed: Vec::new() }).unwrap())
     }
 
     #[tokio::test]
     async fn views_are_stored_first_and_stay_on_one_timeline() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let (source, views) = watch::channel(view(3, &[(1, 7)]));
         let (failures, mut failed) = watch::channel(None);
-        let seen = Seen { version: CatalogVersion(5), era: StartMark(8) };
-        let lineage = Lineage::start(&CatalogWatch::relayed(views), folder.path(), seen, Arc::new(failures)).unwrap();
+        let seen = SeenCatalog { version: CatalogVersion(5), timeline: StartMark(8) };
+        let lineage =
+            CatalogLineage::start(&CatalogWatch::relayed(views), directory.path(), seen, Arc::new(failures)).unwrap();
         let soon = |wait| Instant::now() + wait;
         assert!(lineage.catalog.wait_for(CatalogVersion(1), soon(ASK_PAUSE)).await.is_err());
 
         source.send_replace(view(9, &[(1, 7), (4, 8), (6, 9)]));
         lineage.catalog.wait_for(CatalogVersion(9), soon(ASK_WAIT * 6)).await.unwrap();
-        assert_eq!(seen::read(folder.path()).unwrap(), Seen { version: CatalogVersion(9), era: StartMark(9) });
+        assert_eq!(
+            seen::read(directory.path()).unwrap(),
+            SeenCatalog { version: CatalogVersion(9), timeline: StartMark(9) }
+        );
         assert_eq!(*failed.borrow(), None);
 
         source.send_replace(view(20, &[(1, 7), (4, 8), (6, 9), (9, 10)]));
         let reason = failed.wait_for(Option::is_some).await.unwrap().clone().unwrap();
         assert!(reason.contains("it has reached version 9 by other changes"), "{reason}");
         assert_eq!(lineage.catalog.current().version(), CatalogVersion(9));
-        assert_eq!(seen::read(folder.path()).unwrap().version, CatalogVersion(9));
+        assert_eq!(seen::read(directory.path()).unwrap().version, CatalogVersion(9));
     }
 }

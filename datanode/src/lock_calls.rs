@@ -5,25 +5,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use meridian_engine::{Shard, Write};
+use meridian_engine::{ReplicaWrite, Shard};
 use meridian_proto::{Refusal, TransactionId, wire};
 use tokio::time::Instant;
 
-use crate::bridge::Lane;
+use crate::bridge::ShardLane;
 use crate::key_searches::FOUND_BYTES_MAX;
-use crate::locks::{Locked, Releasing, Wanted, lost_locks};
+use crate::lock_queue::LockQueueEntry;
+use crate::locks::{LockAttempt, ReleaseGuard, RequestedLocks, lost_locks};
 use crate::replica_roles::LocalChunk;
 use crate::request::{ChunkRef, LockCall};
-use crate::service::Inner;
-use crate::turns::Turn;
+use crate::service::DataServiceState;
 
 /// Interval at which a lock on a whole chunk looks whether its write intents are decided.
-const STAGES_PAUSE: Duration = Duration::from_millis(5);
+const INTENTS_PAUSE: Duration = Duration::from_millis(5);
 
 /// Longest wait for locked rows by a write that is a whole transaction.
 const ROWS_WAIT: Duration = Duration::from_secs(10);
 
-impl Inner {
+impl DataServiceState {
     pub(crate) async fn lock(&self, call: LockCall) -> Result<wire::LockResponse, Refusal> {
         self.lock_and_search(call, FOUND_BYTES_MAX).await
     }
@@ -41,13 +41,13 @@ impl Inner {
         let (transaction, search) = (call.transaction, call.search.take());
         if let Some(round) = call.round.filter(|_| call.revokes) {
             self.locks.revoke(call.chunk.chunk, transaction, round);
-            self.turns.give_up(call.turn);
+            self.lock_queue.give_up(call.queue_entry);
             return Ok(wire::LockResponse::default());
         }
         let local = self.local_chunk(call.version, call.chunk).await?;
         let mut response = match &search {
             Some(search) if search.is_snapshot_read => wire::LockResponse { is_locked: true, ..Default::default() },
-            _ => self.lock_keeping_turn(&local, call).await?,
+            _ => self.lock_keeping_priority(&local, call).await?,
         };
         if let Some(search) = search.filter(|_| response.is_locked) {
             response.found = Some(Box::pin(self.search_keys(&local, transaction, &search, bytes_max)).await?);
@@ -55,17 +55,17 @@ impl Inner {
         Ok(response)
     }
 
-    async fn lock_keeping_turn(&self, local: &LocalChunk, call: LockCall) -> Result<wire::LockResponse, Refusal> {
-        let turn = call.turn;
-        let answer = self.lock_in_turn(local, call).await;
+    async fn lock_keeping_priority(&self, local: &LocalChunk, call: LockCall) -> Result<wire::LockResponse, Refusal> {
+        let turn = call.queue_entry;
+        let answer = self.lock_in_queue_order(local, call).await;
         match answer {
-            Err(Refusal::Conflict(_)) => self.turns.keep(turn),
-            _ => self.turns.give_up(turn),
+            Err(Refusal::Conflict(_)) => self.lock_queue.keep(turn),
+            _ => self.lock_queue.give_up(turn),
         }
         answer
     }
 
-    async fn lock_in_turn(&self, local: &LocalChunk, mut call: LockCall) -> Result<wire::LockResponse, Refusal> {
+    async fn lock_in_queue_order(&self, local: &LocalChunk, mut call: LockCall) -> Result<wire::LockResponse, Refusal> {
         let (chunk, transaction) = (call.chunk, call.transaction);
         if let Some(id) = call.portion {
             (call.wanted, call.rows) = self.pending.locks((transaction, chunk.chunk, id))?;
@@ -73,11 +73,11 @@ impl Inner {
         let deadline = Instant::now() + call.wait;
         // The write intents are awaited first: their transactions may need further locks to finish.
         let mut locked =
-            if call.wanted.all { self.wait_for_stages(local, transaction, deadline).await? } else { Locked::Yes };
-        if locked == Locked::Yes {
+            if call.wanted.all { self.wait_for_intents(local, transaction, deadline).await? } else { LockAttempt::Yes };
+        if locked == LockAttempt::Yes {
             locked = self.acquire(local, &call, deadline).await?;
         }
-        if let Locked::Busy(holders) = locked {
+        if let LockAttempt::Busy(holders) = locked {
             let holders = holders.into_iter().map(Into::into).collect();
             return Ok(wire::LockResponse { is_locked: false, holders, ..Default::default() });
         }
@@ -91,30 +91,32 @@ impl Inner {
         Ok(wire::LockResponse { is_locked: true, time_max, ..Default::default() })
     }
 
-    async fn acquire(&self, local: &LocalChunk, call: &LockCall, deadline: Instant) -> Result<Locked, Refusal> {
-        let LockCall { chunk: ChunkRef { chunk, .. }, transaction, ref wanted, has_locks, turn, .. } = *call;
+    async fn acquire(&self, local: &LocalChunk, call: &LockCall, deadline: Instant) -> Result<LockAttempt, Refusal> {
+        let LockCall { chunk: ChunkRef { chunk, .. }, transaction, ref wanted, has_locks, queue_entry, .. } = *call;
         if call.round.is_some() {
-            let is_free =
-                || !self.turns.is_preceded(turn) && self.locks.try_acquire(chunk, transaction, wanted, call.round);
+            let is_free = || {
+                !self.lock_queue.is_preceded(queue_entry)
+                    && self.locks.try_acquire(chunk, transaction, wanted, call.round)
+            };
             if has_locks && !self.locks.holds(chunk, transaction) {
                 return Err(lost_locks());
             }
-            return Ok(if is_free() { Locked::Yes } else { Locked::Busy(Vec::new()) });
+            return Ok(if is_free() { LockAttempt::Yes } else { LockAttempt::Busy(Vec::new()) });
         }
-        if turn.ticket == 0 {
+        if queue_entry.priority == 0 {
             return self.locks.acquire(chunk, transaction, wanted, has_locks, deadline).await;
         }
         loop {
-            self.turns.wait_for(turn, deadline).await;
+            self.lock_queue.wait_for(queue_entry, deadline).await;
             let locked = self.locks.acquire(chunk, transaction, wanted, has_locks, Instant::now()).await?;
-            if locked == Locked::Yes || Instant::now() >= deadline {
+            if locked == LockAttempt::Yes || Instant::now() >= deadline {
                 return Ok(locked);
             }
-            self.turns.give_up(turn);
-            if let busy @ Locked::Busy(_) = self.locks.wait_free(chunk, transaction, wanted, deadline).await {
+            self.lock_queue.give_up(queue_entry);
+            if let busy @ LockAttempt::Busy(_) = self.locks.wait_free(chunk, transaction, wanted, deadline).await {
                 return Ok(busy);
             }
-            self.turns.keep(turn);
+            self.lock_queue.keep(queue_entry);
             // A lock on a version that is gone would only keep the other writers from learning that.
             check_unchanged(local, call).await?;
         }
@@ -123,56 +125,58 @@ impl Inner {
     /// Takes the locks of a write that is a whole transaction, if they are free and it is first in the lock queue.
     pub(crate) async fn lock_for(
         &self,
-        write: &Write,
-        wanted: &Wanted,
-        turn: Turn,
-    ) -> Result<Option<Releasing>, Refusal> {
-        if self.turns.is_preceded(turn) {
+        write: &ReplicaWrite,
+        wanted: &RequestedLocks,
+        turn: LockQueueEntry,
+    ) -> Result<Option<ReleaseGuard>, Refusal> {
+        if self.lock_queue.is_preceded(turn) {
             return Ok(None);
         }
         let locked = self.locks.acquire(write.chunk, write.transaction, wanted, false, Instant::now()).await?;
-        Ok((locked == Locked::Yes).then(|| {
-            self.turns.give_up(turn);
-            Releasing(Arc::clone(&self.locks), write.transaction)
+        Ok((locked == LockAttempt::Yes).then(|| {
+            self.lock_queue.give_up(turn);
+            ReleaseGuard(Arc::clone(&self.locks), write.transaction)
         }))
     }
 
     /// Waits for the other transactions that have a write intent in the chunk now. Inserts into a table without keys
     /// hold no locks, but a schema change must see their rows (R17).
-    async fn wait_for_stages(
+    async fn wait_for_intents(
         &self,
         local: &LocalChunk,
         own: TransactionId,
         deadline: Instant,
-    ) -> Result<Locked, Refusal> {
+    ) -> Result<LockAttempt, Refusal> {
         let staged = || async {
-            let stages = local.shard.call(Lane::Write, |shard: Shard| async move { Ok(shard.open_stages()) }).await?;
-            let others = stages.into_iter().filter(|stage| stage.chunk == local.chunk.id && stage.transaction != own);
-            Ok::<Vec<_>, Refusal>(others.map(|stage| stage.transaction).collect())
+            let intents =
+                local.shard.call(ShardLane::Write, |shard: Shard| async move { Ok(shard.open_intents()) }).await?;
+            let others =
+                intents.into_iter().filter(|intent| intent.chunk == local.chunk.id && intent.transaction != own);
+            Ok::<Vec<_>, Refusal>(others.map(|intent| intent.transaction).collect())
         };
         let mut awaited = staged().await?;
         while !awaited.is_empty() {
             if Instant::now() >= deadline {
-                return Ok(Locked::Busy(awaited));
+                return Ok(LockAttempt::Busy(awaited));
             }
             let _waiting = self.locks.note_wait(own, awaited.clone());
-            tokio::time::sleep(STAGES_PAUSE).await;
+            tokio::time::sleep(INTENTS_PAUSE).await;
             let left = staged().await?;
             awaited.retain(|transaction| left.contains(transaction));
         }
-        Ok(Locked::Yes)
+        Ok(LockAttempt::Yes)
     }
 
     /// Waits for other transactions' locks on the rows that a write deletes. Only a write that is a whole transaction
     /// needs this: any other has locked its rows before.
-    pub(crate) async fn wait_for_rows(&self, write: &Write) -> Result<(), Refusal> {
+    pub(crate) async fn wait_for_rows(&self, write: &ReplicaWrite) -> Result<(), Refusal> {
         let Some(deleted) = &write.deleted else { return Ok(()) };
         let exclusive = deleted.hashes.iter().flatten().map(|hash| *hash as u64).collect();
-        let wanted = Wanted { exclusive, shared: Vec::new(), all: deleted.hashes.is_none() };
+        let wanted = RequestedLocks { exclusive, shared: Vec::new(), all: deleted.hashes.is_none() };
         let deadline = Instant::now() + ROWS_WAIT;
         match self.locks.wait_free(write.chunk, write.transaction, &wanted, deadline).await {
-            Locked::Yes => Ok(()),
-            Locked::Busy(_) => Err(Refusal::Conflict("rows are locked by another transaction".to_owned())),
+            LockAttempt::Yes => Ok(()),
+            LockAttempt::Busy(_) => Err(Refusal::Conflict("rows are locked by another transaction".to_owned())),
         }
     }
 
@@ -200,10 +204,10 @@ async fn check_unchanged(local: &LocalChunk, call: &LockCall) -> Result<(), Refu
     let Some((rows, snapshot)) = call.rows.clone() else { return Ok(()) };
     let (ChunkRef { chunk, epoch }, transaction) = (call.chunk, call.transaction);
     let check = move |shard: Shard| async move { shard.check_unchanged(chunk, epoch, transaction, snapshot, &rows) };
-    local.shard.call(Lane::Write, check).await
+    local.shard.call(ShardLane::Write, check).await
 }
 
 /// A time that no row of the chunk exceeds. Gateways ask for it while some node has release 0.2.0.
 async fn time_max(local: &LocalChunk, ChunkRef { chunk, epoch }: ChunkRef) -> Result<i64, Refusal> {
-    local.shard.call(Lane::Write, move |shard: Shard| async move { shard.time_max(chunk, epoch) }).await
+    local.shard.call(ShardLane::Write, move |shard: Shard| async move { shard.time_max(chunk, epoch) }).await
 }

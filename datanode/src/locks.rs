@@ -5,13 +5,13 @@ use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use meridian_engine::locks::LockTable;
-pub use meridian_engine::locks::Wanted;
+pub use meridian_engine::locks::RequestedLocks;
 use meridian_proto::{ChunkId, Epoch, Refusal, TransactionId};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 #[derive(Default)]
-pub struct Locks {
+pub struct NodeLocks {
     table: Mutex<LockTable>,
     /// Chunks that this node has led without a break since their locks were last dropped.
     led: Mutex<HashSet<ChunkId>>,
@@ -20,21 +20,21 @@ pub struct Locks {
     /// Only a chunk's shard adds an entry.
     time_ceilings: Mutex<HashMap<ChunkId, (Epoch, i64)>>,
     /// Locked after `table`.
-    closed: Mutex<HashMap<ChunkId, Closed>>,
+    closed: Mutex<HashMap<ChunkId, LockClosure>>,
 }
 
 /// The transactions that get no locks in a chunk, while the chunk is handed over (R42).
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Closed {
+enum LockClosure {
     /// Transactions without a lock on this node. The others may need further locks to end.
     ToNewcomers,
     ToAll,
 }
 
 /// Releases all locks of a transaction when dropped.
-pub struct Releasing(pub Arc<Locks>, pub TransactionId);
+pub struct ReleaseGuard(pub Arc<NodeLocks>, pub TransactionId);
 
-impl Drop for Releasing {
+impl Drop for ReleaseGuard {
     fn drop(&mut self) {
         self.0.release(self.1);
     }
@@ -42,33 +42,33 @@ impl Drop for Releasing {
 
 /// The result of an attempt to lock. `Busy` lists the transactions that hold conflicting locks.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Locked {
+pub enum LockAttempt {
     Yes,
     Busy(Vec<TransactionId>),
 }
 
 /// Removes a waiting transaction's entry when dropped, even if the wait is canceled.
-pub struct Waiting<'a> {
-    locks: &'a Locks,
+pub struct LockWaitGuard<'a> {
+    locks: &'a NodeLocks,
     transaction: TransactionId,
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for LockWaitGuard<'_> {
     fn drop(&mut self) {
         self.locks.lock().end_wait(self.transaction);
     }
 }
 
-impl Locks {
+impl NodeLocks {
     /// Locks all that is wanted, or nothing. Waits until `deadline` for conflicting locks.
     pub async fn acquire(
         &self,
         chunk: ChunkId,
         transaction: TransactionId,
-        wanted: &Wanted,
+        wanted: &RequestedLocks,
         has_locks: bool,
         deadline: Instant,
-    ) -> Result<Locked, Refusal> {
+    ) -> Result<LockAttempt, Refusal> {
         if has_locks && !self.holds(chunk, transaction) {
             return Err(lost_locks());
         }
@@ -77,12 +77,19 @@ impl Locks {
             is_closed = self.is_closed(table, chunk, transaction);
             if is_closed { Ok(()) } else { table.acquire(chunk, transaction, wanted, Instant::now().into_std()) }
         };
-        let locked = self.wait_until(transaction, deadline, take).await.map_or_else(Locked::Busy, |()| Locked::Yes);
+        let locked =
+            self.wait_until(transaction, deadline, take).await.map_or_else(LockAttempt::Busy, |()| LockAttempt::Yes);
         if is_closed { Err(Refusal::Unavailable(format!("chunk {chunk} is being handed over"))) } else { Ok(locked) }
     }
 
     /// Locks all that is wanted if it is free now. The new locks of a `round` can be revoked.
-    pub fn try_acquire(&self, chunk: ChunkId, transaction: TransactionId, wanted: &Wanted, round: Option<u64>) -> bool {
+    pub fn try_acquire(
+        &self,
+        chunk: ChunkId,
+        transaction: TransactionId,
+        wanted: &RequestedLocks,
+        round: Option<u64>,
+    ) -> bool {
         let mut table = self.lock();
         !self.is_closed(&table, chunk, transaction)
             && table.acquire_in_round(chunk, transaction, wanted, round, std::time::Instant::now()).is_ok()
@@ -94,28 +101,28 @@ impl Locks {
     }
 
     fn is_closed(&self, table: &LockTable, chunk: ChunkId, transaction: TransactionId) -> bool {
-        self.closed().get(&chunk).is_some_and(|to| *to == Closed::ToAll || !table.knows(transaction))
+        self.closed().get(&chunk).is_some_and(|to| *to == LockClosure::ToAll || !table.knows(transaction))
     }
 
     /// Turns new transactions away from these chunks, and from no others. Their gateways try again.
     pub fn close_to_newcomers(&self, chunks: &[ChunkId]) {
-        *self.closed() = chunks.iter().map(|chunk| (*chunk, Closed::ToNewcomers)).collect();
+        *self.closed() = chunks.iter().map(|chunk| (*chunk, LockClosure::ToNewcomers)).collect();
     }
 
     /// Turns all transactions away from the closed chunks that have no locks. Returns the chunks that are closed so.
     pub fn close_unlocked(&self) -> Vec<ChunkId> {
         let (table, mut closed) = (self.lock(), self.closed());
         let unlocked: Vec<ChunkId> = closed.keys().copied().filter(|chunk| !table.is_locked(*chunk)).collect();
-        closed.extend(unlocked.iter().map(|chunk| (*chunk, Closed::ToAll)));
+        closed.extend(unlocked.iter().map(|chunk| (*chunk, LockClosure::ToAll)));
         unlocked
     }
 
     /// Opens the chunks that still have locks to newcomers again.
     pub fn reopen_locked(&self) {
-        self.closed().retain(|_, to| *to == Closed::ToAll);
+        self.closed().retain(|_, to| *to == LockClosure::ToAll);
     }
 
-    fn closed(&self) -> MutexGuard<'_, HashMap<ChunkId, Closed>> {
+    fn closed(&self) -> MutexGuard<'_, HashMap<ChunkId, LockClosure>> {
         self.closed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -124,11 +131,11 @@ impl Locks {
         &self,
         chunk: ChunkId,
         transaction: TransactionId,
-        wanted: &Wanted,
+        wanted: &RequestedLocks,
         deadline: Instant,
-    ) -> Locked {
+    ) -> LockAttempt {
         let look = |table: &mut LockTable| table.check(chunk, transaction, wanted);
-        self.wait_until(transaction, deadline, look).await.map_or_else(Locked::Busy, |()| Locked::Yes)
+        self.wait_until(transaction, deadline, look).await.map_or_else(LockAttempt::Busy, |()| LockAttempt::Yes)
     }
 
     async fn wait_until(
@@ -149,16 +156,16 @@ impl Locks {
                 return Err(holders);
             }
             self.lock().note_wait(transaction, holders);
-            waiting.get_or_insert_with(|| Waiting { locks: self, transaction });
+            waiting.get_or_insert_with(|| LockWaitGuard { locks: self, transaction });
             // Either locks were released or the deadline has passed. Both are a reason to try again.
             let _ = tokio::time::timeout_at(deadline, released).await;
         }
     }
 
     /// Shows the search for deadlocks a wait for something else than a lock, until the result is dropped.
-    pub fn note_wait(&self, transaction: TransactionId, others: Vec<TransactionId>) -> Waiting<'_> {
+    pub fn note_wait(&self, transaction: TransactionId, others: Vec<TransactionId>) -> LockWaitGuard<'_> {
         self.lock().note_wait(transaction, others);
-        Waiting { locks: self, transaction }
+        LockWaitGuard { locks: self, transaction }
     }
 
     pub fn release(&self, transaction: TransactionId) {
@@ -177,11 +184,11 @@ impl Locks {
     }
 
     /// Notes that this node leads the chunk. If another one did before, each write intent locks the whole chunk.
-    pub fn lead(&self, chunk: ChunkId, stages: Vec<TransactionId>) {
+    pub fn lead(&self, chunk: ChunkId, intents: Vec<TransactionId>) {
         if self.led.lock().unwrap_or_else(PoisonError::into_inner).insert(chunk) {
             let mut table = self.lock();
             table.forget_chunk(chunk);
-            table.presume(stages.into_iter().map(|transaction| (chunk, transaction)).collect());
+            table.presume(intents.into_iter().map(|transaction| (chunk, transaction)).collect());
         }
     }
 
@@ -216,7 +223,7 @@ impl Locks {
     }
 
     /// Releases the presumed lock of a write intent that is decided.
-    pub fn end_stage(&self, chunk: ChunkId, transaction: TransactionId) {
+    pub fn end_intent(&self, chunk: ChunkId, transaction: TransactionId) {
         if self.lock().release_presumed(chunk, transaction) {
             self.released.notify_waiters();
         }

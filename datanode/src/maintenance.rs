@@ -1,6 +1,6 @@
 //! Maintenance of whole chunks on their shard: compress, decompress, sizes.
 
-use meridian_cluster::{Maintained, Maintenance};
+use meridian_cluster::{MaintenanceKind, MaintenanceOutcome};
 use meridian_engine::{CompressOutcome, CompressionOrder, DecompressOutcome, OrderBy, Shard};
 use meridian_proto::catalog::{Hypertable, Table};
 use meridian_proto::sqlstate::FEATURE_NOT_SUPPORTED;
@@ -9,20 +9,20 @@ use meridian_proto::{ChunkId, ColumnId, Refusal, Ts, wire};
 use crate::request::ChunkRef;
 
 /// A rewrite of a chunk that the table's settings allow.
-pub struct Rewrite {
-    maintenance: Maintenance,
+pub struct ChunkRewrite {
+    maintenance: MaintenanceKind,
     chunk: ChunkRef,
     /// Sort order for compressed rows; `None` when compression is not enabled.
     order: Option<CompressionOrder>,
 }
 
-impl Rewrite {
+impl ChunkRewrite {
     /// # Errors
     /// 0A000 when compression is not enabled.
-    pub fn try_new(maintenance: Maintenance, chunk: ChunkRef, table: &Table) -> Result<Self, Refusal> {
+    pub fn try_new(maintenance: MaintenanceKind, chunk: ChunkRef, table: &Table) -> Result<Self, Refusal> {
         let order = table.hypertable().and_then(|hypertable| order_of(table, hypertable));
         // A compressed chunk can be decompressed even if compression was disabled since.
-        if order.is_none() && maintenance != Maintenance::Decompress {
+        if order.is_none() && maintenance != MaintenanceKind::Decompress {
             return Err(Refusal::catalog(
                 FEATURE_NOT_SUPPORTED,
                 format!("compression not enabled on \"{}\"", table.name),
@@ -33,27 +33,27 @@ impl Rewrite {
 
     /// Runs the rewrite on the shard. Returns when the manifest lists the new segments. A compression merges the commit
     /// timestamps up to `floor` (R38).
-    pub async fn run(self, shard: Shard, floor: Ts) -> Result<Maintained, Refusal> {
+    pub async fn run(self, shard: Shard, floor: Ts) -> Result<MaintenanceOutcome, Refusal> {
         let ChunkRef { chunk, epoch } = self.chunk;
         let before = shard.chunk_sizes(chunk);
         let was_compressed = before.as_ref().is_some_and(|sizes| sizes.is_compressed);
         let has_new_rows = before.as_ref().is_some_and(|sizes| sizes.has_uncompressed_rows);
         let is_due = match self.maintenance {
-            Maintenance::Compress => !was_compressed,
-            Maintenance::Recompress => was_compressed && has_new_rows,
-            Maintenance::Decompress | Maintenance::Tier => false,
+            MaintenanceKind::Compress => !was_compressed,
+            MaintenanceKind::Recompress => was_compressed && has_new_rows,
+            MaintenanceKind::Decompress | MaintenanceKind::Tier => false,
         };
         let changed = match (self.maintenance, self.order) {
             (_, Some(order)) if is_due => {
                 shard.raise_floor(chunk, epoch, floor).await?;
                 shard.compress(chunk, epoch, order).await? != CompressOutcome::AlreadyCompressed
             }
-            (Maintenance::Decompress, _) if was_compressed => {
+            (MaintenanceKind::Decompress, _) if was_compressed => {
                 shard.decompress(chunk, epoch).await? == DecompressOutcome::Decompressed
             }
             _ => false,
         };
-        Ok(Maintained { changed, was_compressed })
+        Ok(MaintenanceOutcome { changed, was_compressed })
     }
 }
 
@@ -177,8 +177,8 @@ mod tests {
     #[test]
     fn only_a_table_with_compression_enabled_is_compressed() {
         let chunk = ChunkRef { chunk: ChunkId(1), epoch: Epoch(1) };
-        let refusal = Rewrite::try_new(Maintenance::Compress, chunk, &table(None)).err().unwrap();
+        let refusal = ChunkRewrite::try_new(MaintenanceKind::Compress, chunk, &table(None)).err().unwrap();
         assert_eq!(refusal.to_string(), "compression not enabled on \"cpu\"");
-        assert!(Rewrite::try_new(Maintenance::Decompress, chunk, &table(None)).is_ok());
+        assert!(ChunkRewrite::try_new(MaintenanceKind::Decompress, chunk, &table(None)).is_ok());
     }
 }

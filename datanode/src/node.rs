@@ -12,36 +12,36 @@ use meridian_cluster::channel::MESSAGE_BYTES_MAX;
 use meridian_cluster::local::WeakDataNode;
 use meridian_cluster::{Cluster, LocalDataNode};
 use meridian_engine::pace::event_loop::LoopChoice;
-use meridian_engine::{EngineError, Objects, Shard, ShardOptions};
-use meridian_proto::command::Command;
-use meridian_proto::era::OlderCatalog;
+use meridian_engine::{EngineError, Shard, ShardOptions, TierBackend};
+use meridian_proto::command::MetaCommand;
 use meridian_proto::release::Release;
 use meridian_proto::replicas::LogEnd;
-use meridian_proto::start::Start;
+use meridian_proto::start::ProcessStart;
+use meridian_proto::timeline_segment::OlderCatalog;
 use meridian_proto::wire::archive_server::ArchiveServer;
 use meridian_proto::wire::data_node_server::DataNodeServer;
 use meridian_proto::wire::images_server::ImagesServer;
 use meridian_proto::wire::replication_server::ReplicationServer;
 use meridian_proto::{CatalogVersion, ClusterId, Incarnation, NodeId, Refusal, ShardId, wire};
-use meridian_store::Locations;
+use meridian_store::StoreLocations;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
-use crate::bridge::{Lane, ShardHandle, ShardThread, core_count, end_process, start_shard};
-use crate::handover::Handover;
-use crate::identity::{Folder, Identity, IdentityError, REMEDY};
-use crate::images::ImagesService;
-use crate::lineage::{Failures, Lineage, check_chunks, check_leader};
-use crate::orders::{Reporter, Sweeper};
+use crate::bridge::{ShardHandle, ShardLane, ShardThread, core_count, end_process, start_shard};
+use crate::chunk_backups::ChunkBackupService;
+use crate::handover::PrimaryHandover;
+use crate::identity::{DataDirectory, DataNodeIdentity, IdentityError, REMEDY};
+use crate::lineage::{CatalogLineage, FailureSender, check_chunks, check_leader};
+use crate::orders::{HeartbeatLoop, ReplicaSweeper};
 use crate::replica_roles::ReplicaRoles;
-use crate::replication::{Replication, ReplicationOptions, ReplicationService};
+use crate::replication::{NodeReplication, ReplicationOptions, ReplicationService};
 use crate::scan::shard_runtime;
-use crate::seen::{self, Seen};
-use crate::service::Service;
-use crate::tier::{Tier, TierOptions};
+use crate::seen::{self, SeenCatalog};
+use crate::service::DataService;
+use crate::tier::{CachedTier, TierOptions};
 use crate::watchdog::Watchdog;
 
 /// Timeout for one attempt to announce the new incarnation to meta. Attempts are repeated until one succeeds.
@@ -79,7 +79,7 @@ pub struct DataNodeOptions {
     /// Age from which compression merges commit timestamps, if the history is shorter (R38).
     pub commit_history: Duration,
     /// Memory for a shard's tombstones until their purge; `None` for the engine's default.
-    pub deletion_bytes_max: Option<usize>,
+    pub tombstone_bytes_max: Option<usize>,
     /// Age at which rows are flushed; `None` for the engine's default.
     pub flush_age: Option<Duration>,
     /// Size of a log file; `None` for the engine's default.
@@ -114,29 +114,29 @@ pub enum DataNodeError {
     Lineage(String),
     /// The catalog rejects this start of the node.
     #[error("the catalog rejected the start of node {node}: {refusal}")]
-    Refused { node: NodeId, refusal: Refusal },
+    Rejected { node: NodeId, refusal: Refusal },
 }
 
 /// A running data node.
 pub struct DataNode {
-    identity: Identity,
+    identity: DataNodeIdentity,
     directory: PathBuf,
-    service: Service,
+    service: DataService,
     /// The service for callers in this process. They have weak references to it.
     local: Arc<dyn LocalDataNode>,
     shards: Vec<ShardHandle<Shard>>,
     tasks: Vec<JoinHandle<()>>,
-    replication: Arc<Replication>,
+    replication: Arc<NodeReplication>,
     watchdog: Arc<Watchdog>,
-    handover: Arc<Handover>,
+    handover: Arc<PrimaryHandover>,
     /// The task on which running writes depend. It ends after the shards.
     replicating: JoinHandle<()>,
     /// The reason why the node cannot go on, once there is one.
     failed: watch::Receiver<Option<String>>,
     // Running requests need views until the shards have closed.
-    _lineage: Lineage,
+    _lineage: CatalogLineage,
     // Keeps the directory locked as long as the node lives.
-    folder: Folder,
+    data_directory: DataDirectory,
 }
 
 impl DataNode {
@@ -147,17 +147,17 @@ impl DataNode {
     }
 
     async fn open(mut options: DataNodeOptions) -> Result<Self, DataNodeError> {
-        let folder = Folder::lock(&options.directory)?;
-        let seen = seen::read(folder.path())?;
-        let tier = options.tier.clone().map(|tier| Tier::new(tier, options.cluster_id, &options.directory));
-        let (identity, (shards, log_end)) = begin(&folder, seen, &options, tier.as_ref()).await?;
+        let directory = DataDirectory::lock(&options.directory)?;
+        let seen = seen::read(directory.path())?;
+        let tier = options.tier.clone().map(|tier| CachedTier::new(tier, options.cluster_id, &options.directory));
+        let (identity, (shards, log_end)) = begin(&directory, seen, &options, tier.as_ref()).await?;
         if let Some(tier) = &tier {
             tier.clear_cache().await;
         }
         if options.shards != 0 && options.shards != identity.shards {
             warn!(wanted = options.shards, kept = identity.shards, "the data directory keeps its number of shards");
         }
-        let failures = Failures::default();
+        let failures = FailureSender::default();
         let (lineage, version) = match enter(&mut options, &identity, log_end, seen, &failures).await {
             Ok(entered) => entered,
             Err(error) => {
@@ -165,23 +165,23 @@ impl DataNode {
                 return Err(error);
             }
         };
-        let node = Self::assemble(options, identity, shards, folder, lineage, failures, tier)?;
+        let node = Self::assemble(options, identity, shards, directory, lineage, failures, tier)?;
         debug!(node = %identity.node, incarnation = %identity.incarnation, shards = identity.shards, %version, "data node is serving");
         Ok(node)
     }
 
     fn assemble(
         options: DataNodeOptions,
-        identity: Identity,
+        identity: DataNodeIdentity,
         shards: Vec<ShardHandle<Shard>>,
-        folder: Folder,
-        lineage: Lineage,
-        failures: Failures,
-        tier: Option<Tier>,
+        data_directory: DataDirectory,
+        lineage: CatalogLineage,
+        failures: FailureSender,
+        tier: Option<CachedTier>,
     ) -> Result<Self, DataNodeError> {
         let history = shard_options(&options, ShardId(0)).history;
         let DataNodeOptions { cluster, cluster_id, scan_bytes_max, directory, heartbeat, .. } = options;
-        let Identity { node, incarnation, .. } = identity;
+        let DataNodeIdentity { node, incarnation, .. } = identity;
         let roles = Arc::new(ReplicaRoles::new(node, cluster.clone(), shards.clone()));
         let runtimes = shards.iter().map(|_| shard_runtime(scan_bytes_max)).collect::<Result<_, _>>();
         let runtimes = runtimes.map_err(|error| DataNodeError::Shard(error.to_string()))?;
@@ -189,7 +189,7 @@ impl DataNode {
         if let Some(tier) = &tier {
             tier.attach(cluster.clone());
         }
-        let replication = Replication::new(
+        let replication = NodeReplication::new(
             &identity,
             tier.clone(),
             cluster.clone(),
@@ -200,7 +200,7 @@ impl DataNode {
         );
         let healer = Arc::clone(&replication.healer);
         let commit_history = options.commit_history.max(history);
-        let service = Service::new(
+        let service = DataService::new(
             &identity,
             cluster.clone(),
             Arc::clone(&roles),
@@ -209,7 +209,7 @@ impl DataNode {
             tier.clone(),
             commit_history,
         );
-        let handover = Arc::new(Handover {
+        let handover = Arc::new(PrimaryHandover {
             node,
             incarnation,
             cluster: cluster.clone(),
@@ -220,7 +220,7 @@ impl DataNode {
         let (give_back, orders) = mpsc::channel(1);
         let sweep = Arc::new(Notify::new());
         let report_sweep = Arc::clone(&sweep);
-        let reporter = Reporter {
+        let reporter = HeartbeatLoop {
             node,
             incarnation,
             cluster_id,
@@ -246,8 +246,8 @@ impl DataNode {
             keep(&failures, "repairs", Arc::clone(&replication).repair()),
             keep(&failures, "heartbeats", reporter.run()),
             keep(&failures, "handovers", Arc::clone(&handover).follow_orders(orders)),
-            keep(&failures, "intent resolution", service.clone().settle_for_ever()),
-            keep(&failures, "removal of chunks", Sweeper { node, cluster: cluster.clone(), roles, sweep }.run()),
+            keep(&failures, "intent resolution", service.clone().resolve_for_ever()),
+            keep(&failures, "removal of chunks", ReplicaSweeper { node, cluster: cluster.clone(), roles, sweep }.run()),
             tokio::spawn(watch_catalog(cluster, node, incarnation, failures)),
         ];
         tasks.extend(tending);
@@ -265,7 +265,7 @@ impl DataNode {
             replicating,
             failed,
             _lineage: lineage,
-            folder,
+            data_directory,
         })
     }
 
@@ -284,7 +284,7 @@ impl DataNode {
 
     /// The tonic service, for the server of this process.
     #[must_use]
-    pub fn service(&self) -> DataNodeServer<Service> {
+    pub fn service(&self) -> DataNodeServer<DataService> {
         DataNodeServer::new(self.service.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX)
@@ -298,15 +298,15 @@ impl DataNode {
 
     /// The tonic service for the continuous archive.
     #[must_use]
-    pub fn archive_service(&self, locations: Locations) -> ArchiveServer<ImagesService> {
-        ArchiveServer::new(ImagesService::new(&self.service, locations, self.directory.clone()))
+    pub fn archive_service(&self, locations: StoreLocations) -> ArchiveServer<ChunkBackupService> {
+        ArchiveServer::new(ChunkBackupService::new(&self.service, locations, self.directory.clone()))
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
     /// The tonic service for backups and restores.
     #[must_use]
-    pub fn images_service(&self, locations: Locations) -> ImagesServer<ImagesService> {
-        ImagesServer::new(ImagesService::new(&self.service, locations, self.directory.clone()))
+    pub fn chunk_backup_service(&self, locations: StoreLocations) -> ImagesServer<ChunkBackupService> {
+        ImagesServer::new(ChunkBackupService::new(&self.service, locations, self.directory.clone()))
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
@@ -371,12 +371,16 @@ impl DataNode {
         stop_shards(&self.shards).await;
         self.replicating.abort();
         self.replication.stop();
-        info!(node = %self.identity.node, folder = %self.folder.path().display(), "stopped");
+        info!(node = %self.identity.node, directory = %self.data_directory.path().display(), "stopped");
     }
 }
 
 /// Runs a task that must last as long as the node. Its end is a failure of the node.
-fn keep(failures: &Failures, name: &'static str, part: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+fn keep(
+    failures: &FailureSender,
+    name: &'static str,
+    part: impl Future<Output = ()> + Send + 'static,
+) -> JoinHandle<()> {
     let failures = Arc::clone(failures);
     tokio::spawn(async move {
         let ended = AssertUnwindSafe(part).catch_unwind().await;
@@ -387,7 +391,7 @@ fn keep(failures: &Failures, name: &'static str, part: impl Future<Output = ()> 
 
 /// Reports a failure when the catalog no longer lists this process as the node. Such a process could serve nothing and
 /// would only keep its directory locked.
-async fn watch_catalog(cluster: Cluster, node: NodeId, incarnation: Incarnation, failures: Failures) {
+async fn watch_catalog(cluster: Cluster, node: NodeId, incarnation: Incarnation, failures: FailureSender) {
     let mut views = cluster.catalog.subscribe();
     loop {
         let known = views.borrow_and_update().node(node).map(|known| known.incarnation);
@@ -414,33 +418,33 @@ fn wanted_shards(shards: u16) -> u16 {
 }
 
 /// The running shards, and the worst end that one of their logs had.
-type Started = (Vec<ShardHandle<Shard>>, LogEnd);
+type StartedShards = (Vec<ShardHandle<Shard>>, LogEnd);
 
 /// Opens the shards and counts the start. A new directory gets its identity first, since files without one would belong
 /// to no node. A directory in use is counted last, so that a start that fails on its files leaves it unchanged.
 async fn begin(
-    folder: &Folder,
-    seen: Seen,
+    directory: &DataDirectory,
+    seen: SeenCatalog,
     options: &DataNodeOptions,
-    tier: Option<&Tier>,
-) -> Result<(Identity, Started), DataNodeError> {
+    tier: Option<&CachedTier>,
+) -> Result<(DataNodeIdentity, StartedShards), DataNodeError> {
     let wanted = wanted_shards(options.shards);
-    let Some(known) = folder.check(options.cluster_id, options.node)? else {
-        let identity = folder.begin(options.cluster_id, options.node, wanted)?;
+    let Some(known) = directory.check(options.cluster_id, options.node)? else {
+        let identity = directory.begin(options.cluster_id, options.node, wanted)?;
         return Ok((identity, start_shards(options, tier, identity.shards).await?));
     };
     let last_chunk = check_leader(&options.cluster, seen).await?;
-    if let Err(lost) = folder.check_logs(known.shards)
+    if let Err(lost) = directory.check_logs(known.shards)
         && has_chunks(options).await
     {
         return Err(lost.into());
     }
     let (shards, log_end) = start_shards(options, tier, known.shards).await?;
     let counted = async {
-        if seen == Seen::default() {
+        if seen == SeenCatalog::default() {
             check_chunks(&options.cluster, &shards, last_chunk).await?;
         }
-        Ok::<_, DataNodeError>(folder.begin(options.cluster_id, options.node, wanted)?)
+        Ok::<_, DataNodeError>(directory.begin(options.cluster_id, options.node, wanted)?)
     };
     match counted.await {
         Ok(identity) => Ok((identity, (shards, log_end))),
@@ -454,12 +458,12 @@ async fn begin(
 /// Limits the node to the views of its own timeline (R15), and announces it.
 async fn enter(
     options: &mut DataNodeOptions,
-    identity: &Identity,
+    identity: &DataNodeIdentity,
     log_end: LogEnd,
-    seen: Seen,
-    failures: &Failures,
-) -> Result<(Lineage, CatalogVersion), DataNodeError> {
-    let lineage = Lineage::start(&options.cluster.catalog, &options.directory, seen, Arc::clone(failures))?;
+    seen: SeenCatalog,
+    failures: &FailureSender,
+) -> Result<(CatalogLineage, CatalogVersion), DataNodeError> {
+    let lineage = CatalogLineage::start(&options.cluster.catalog, &options.directory, seen, Arc::clone(failures))?;
     options.cluster.catalog = lineage.catalog.clone();
     let mut failed = failures.subscribe();
     let failure = async { failed.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone()) };
@@ -489,10 +493,14 @@ fn open_failure(error: EngineError) -> String {
     format!("{error}{remedy}")
 }
 
-async fn start_shards(options: &DataNodeOptions, tier: Option<&Tier>, count: u16) -> Result<Started, DataNodeError> {
+async fn start_shards(
+    options: &DataNodeOptions,
+    tier: Option<&CachedTier>,
+    count: u16,
+) -> Result<StartedShards, DataNodeError> {
     let open_files_max = segments_open_max(raise_open_files(), count);
     let started = (0..count).map(|shard| {
-        let objects = tier.map(|tier| Arc::new(tier.clone()) as Arc<dyn Objects>);
+        let objects = tier.map(|tier| Arc::new(tier.clone()) as Arc<dyn TierBackend>);
         let shard_options = ShardOptions { open_files_max, objects, ..shard_options(options, ShardId(shard)) };
         let directory = Some(shard_options.directory.clone());
         let thread =
@@ -531,7 +539,7 @@ fn log_event_loop(choice: LoopChoice, shards: &[ShardHandle<Shard>]) {
 /// Ends the process when a shard's log can no longer be trusted, as after a failed sync. A sync is never retried.
 async fn end_with(handle: &ShardHandle<Shard>) -> Result<(), DataNodeError> {
     let shard = handle.shard();
-    let watched = handle.submit(Lane::Control, move |owned: Shard| async move {
+    let watched = handle.submit(ShardLane::Control, move |owned: Shard| async move {
         let error = owned.failed().await;
         end_process(&format!("shard {shard} failed: {error}"));
         #[expect(unreachable_code, reason = "gives the request its type")]
@@ -544,7 +552,7 @@ fn shard_options(options: &DataNodeOptions, shard: ShardId) -> ShardOptions {
     let directory = options.directory.join(format!("shard-{shard}"));
     let mut shard_options = ShardOptions::new(shard, directory, options.cluster_id, options.node);
     shard_options.history = options.history.unwrap_or(shard_options.history);
-    shard_options.deletion_bytes_max = options.deletion_bytes_max.unwrap_or(shard_options.deletion_bytes_max);
+    shard_options.tombstone_bytes_max = options.tombstone_bytes_max.unwrap_or(shard_options.tombstone_bytes_max);
     shard_options.flush_age = options.flush_age.unwrap_or(shard_options.flush_age);
     if let Some(bytes) = options.memtable_bytes_max {
         shard_options.memtable_bytes_max = bytes;
@@ -581,11 +589,11 @@ fn segments_open_max(files: u64, shards: u16) -> usize {
 /// Repeats this without a limit: without meta the node could serve nothing.
 async fn announce(
     options: &DataNodeOptions,
-    identity: &Identity,
+    identity: &DataNodeIdentity,
     log_end: LogEnd,
 ) -> Result<CatalogVersion, DataNodeError> {
-    let command = Command::StartNode {
-        start: Start::unmarked(identity.node, identity.incarnation),
+    let command = MetaCommand::StartNode {
+        start: ProcessStart::without_nonce(identity.node, identity.incarnation),
         address: options.address.clone(),
         sql_address: None,
         shards: identity.shards,
@@ -614,7 +622,7 @@ async fn announce(
             Err(Refusal::Unavailable(reason) | Refusal::OutcomeUnknown(reason)) => {
                 warn!(reason, "the meta group does not answer yet");
             }
-            Err(refusal) => return Err(DataNodeError::Refused { node: identity.node, refusal }),
+            Err(refusal) => return Err(DataNodeError::Rejected { node: identity.node, refusal }),
         }
     }
 }

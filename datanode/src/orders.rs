@@ -12,8 +12,8 @@ use meridian_cluster::data::is_dead;
 use meridian_cluster::{CatalogView, Cluster};
 use meridian_engine::Shard;
 use meridian_proto::catalog::{ChunkState, NodeRole};
-use meridian_proto::era::OlderCatalog;
 use meridian_proto::series::UNKEYED_CHUNK_ROWS_MAX;
+use meridian_proto::timeline_segment::OlderCatalog;
 use meridian_proto::{ChunkId, ClusterId, Epoch, Incarnation, NodeId, Refusal, StartMark, wire};
 
 use tokio::sync::{Notify, mpsc, watch};
@@ -22,12 +22,12 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use tracing::{debug, info, warn};
 
-use crate::bridge::{Lane, ShardHandle};
+use crate::bridge::{ShardHandle, ShardLane};
 use crate::disk_figures::{DiskFigures, disk_figures};
-use crate::lineage::{Failures, check_member, check_member_later};
+use crate::lineage::{FailureSender, check_member, check_member_later};
 use crate::readers::EarlierReaders;
 use crate::replica_roles::ReplicaRoles;
-use crate::replication::Replication;
+use crate::replication::NodeReplication;
 use crate::retire::retire_dropped;
 use crate::watchdog::Watchdog;
 
@@ -46,10 +46,10 @@ const SWEEP_PAUSE: Duration = Duration::from_secs(5);
 const READERS_WAIT: Duration = Duration::from_secs(600);
 const CONFIRM_WAIT: Duration = Duration::from_secs(10);
 /// Heartbeats queued for sending. A newer heartbeat replaces a queue of old ones.
-const REPORTS_MAX: usize = 2;
+const HEARTBEATS_MAX: usize = 2;
 
 /// Sends heartbeats to the leader of the meta group for as long as the node runs.
-pub struct Reporter {
+pub struct HeartbeatLoop {
     pub node: NodeId,
     pub incarnation: Incarnation,
     pub cluster_id: ClusterId,
@@ -61,23 +61,23 @@ pub struct Reporter {
     pub sweep: Arc<Notify>,
     pub give_back: mpsc::Sender<wire::GiveBack>,
     pub roles: Arc<ReplicaRoles>,
-    pub replication: Arc<Replication>,
+    pub replication: Arc<NodeReplication>,
     pub watchdog: Arc<Watchdog>,
-    pub observed: watch::Sender<Observed>,
-    pub failures: Failures,
+    pub observed: watch::Sender<ShardObservations>,
+    pub failures: FailureSender,
 }
 
 /// The part of a heartbeat that comes from the shards. It is gathered apart, so that a busy shard delays none.
 #[derive(Clone, Default)]
-pub struct Observed {
+pub struct ShardObservations {
     is_full: bool,
     log_ends: Vec<wire::ReportedLogEnd>,
     large_chunks: Vec<u64>,
 }
 
-impl Reporter {
+impl HeartbeatLoop {
     pub async fn run(self) {
-        futures::future::join(self.report_unless_hung(), self.observe_for_ever()).await;
+        futures::future::join(self.send_unless_hung(), self.observe_for_ever()).await;
     }
 
     async fn observe_for_ever(&self) {
@@ -89,7 +89,7 @@ impl Reporter {
         }
     }
 
-    async fn observe(&self) -> Result<Observed, Refusal> {
+    async fn observe(&self) -> Result<ShardObservations, Refusal> {
         let (mut is_full, mut log_ends) = (false, self.suspected_logs());
         for shard in self.roles.shards() {
             let look = move |shard: Shard| async move {
@@ -100,9 +100,9 @@ impl Reporter {
                 }
                 Ok((is_full || shard.is_read_only(), log_ends))
             };
-            (is_full, log_ends) = shard.call(Lane::Control, look).await?;
+            (is_full, log_ends) = shard.call(ShardLane::Control, look).await?;
         }
-        Ok(Observed { is_full, log_ends, large_chunks: self.large_chunks().await? })
+        Ok(ShardObservations { is_full, log_ends, large_chunks: self.large_chunks().await? })
     }
 
     /// The chunks whose tables should get a space key. A table's two newest chunks show its present rate.
@@ -122,7 +122,7 @@ impl Reporter {
                     .retain(|chunk| shard.chunk_sizes(*chunk).is_some_and(|sizes| sizes.rows > UNKEYED_CHUNK_ROWS_MAX));
                 Ok(chunks)
             };
-            large.extend(shard.call(Lane::Control, look).await?);
+            large.extend(shard.call(ShardLane::Control, look).await?);
         }
         Ok(large.into_iter().map(|chunk| chunk.0).collect())
     }
@@ -139,10 +139,10 @@ impl Reporter {
     }
 
     /// A node that hangs falls silent, so that it counts as dead and other replicas take over.
-    async fn report_unless_hung(&self) {
+    async fn send_unless_hung(&self) {
         loop {
             tokio::select! {
-                () = self.report_for_ever() => {}
+                () = self.send_for_ever() => {}
                 () = self.until_silence_helps(true) => {}
             }
             warn!("no heartbeats are sent, so that other data nodes take over");
@@ -156,10 +156,10 @@ impl Reporter {
         }
     }
 
-    async fn report_for_ever(&self) {
+    async fn send_for_ever(&self) {
         loop {
             if let Some(address) = self.cluster.meta.pick_member() {
-                if let Err(status) = self.report_to(&address).await {
+                if let Err(status) = self.send_to(&address).await {
                     debug!(address, error = %status.message(), "meta member did not accept heartbeats");
                 }
                 self.cluster.meta.forget_leader(&address);
@@ -169,9 +169,9 @@ impl Reporter {
     }
 
     /// Sends heartbeats to one member until it stops answering.
-    async fn report_to(&self, address: &str) -> Result<(), Status> {
+    async fn send_to(&self, address: &str) -> Result<(), Status> {
         // Each heartbeat waits for the member's previous answer. A node that receives nothing must count as dead.
-        let (sender, receiver) = mpsc::channel(REPORTS_MAX);
+        let (sender, receiver) = mpsc::channel(HEARTBEATS_MAX);
         let mut client = self.cluster.meta.client(address);
         let call = client.report(ReceiverStream::new(receiver));
         let silence_max = SILENCE_MIN.max(self.heartbeat * SILENCE_HEARTBEATS);
@@ -183,7 +183,7 @@ impl Reporter {
         // R15: a heartbeat tells a starting gateway that the node accepts its catalog. A leader that is slow to answer
         // gets heartbeats meanwhile, since it would count the node as dead.
         let checked = tokio::time::timeout(self.heartbeat, check_member(&self.cluster, self.cluster_id, address)).await;
-        let mut is_checked = checked.unwrap_or(Ok(false)).map_err(|older| self.refuse(&older))?;
+        let mut is_checked = checked.unwrap_or(Ok(false)).map_err(|older| self.fail_node(&older))?;
         let mut checking = pin!(check_member_later(&self.cluster, self.cluster_id, address));
         let mut heartbeat = tokio::time::interval(self.heartbeat);
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -195,7 +195,7 @@ impl Reporter {
                 () = self.cluster.meta.find_successor(address), if is_overdue => return Ok(()),
                 checked = &mut checking, if !is_checked => {
                     is_checked = true;
-                    checked.map_err(|older| self.refuse(&older))?;
+                    checked.map_err(|older| self.fail_node(&older))?;
                 }
                 order = orders.message() => match order? {
                     Some(order) => {
@@ -210,7 +210,7 @@ impl Reporter {
                     }
                     if std::mem::take(&mut is_answered) {
                         // If the queue is full, the heartbeat in it will do.
-                        let _ = sender.try_send(self.report());
+                        let _ = sender.try_send(self.next_heartbeat());
                     }
                 }
             }
@@ -218,7 +218,7 @@ impl Reporter {
     }
 
     /// Ends the node.
-    fn refuse(&self, older: &OlderCatalog) -> Status {
+    fn fail_node(&self, older: &OlderCatalog) -> Status {
         self.failures.send_replace(Some(older.to_string()));
         Status::failed_precondition(older.to_string())
     }
@@ -236,7 +236,7 @@ impl Reporter {
         }
     }
 
-    fn report(&self) -> wire::NodeReport {
+    fn next_heartbeat(&self) -> wire::NodeReport {
         let disk = disk_figures(&self.directory).unwrap_or_else(|error| {
             warn!(%error, "could not read disk usage");
             DiskFigures::default()
@@ -245,7 +245,7 @@ impl Reporter {
         let access_nodes = view.nodes().filter(|node| node.role == NodeRole::Access);
         let access_nodes =
             access_nodes.map(|node| wire::AccessStart { node: node.id.0, incarnation: node.incarnation.0 }).collect();
-        let Observed { is_full, log_ends, large_chunks } = self.observed.borrow().clone();
+        let ShardObservations { is_full, log_ends, large_chunks } = self.observed.borrow().clone();
         wire::NodeReport {
             node: self.node.0,
             incarnation: self.incarnation.0,
@@ -260,7 +260,7 @@ impl Reporter {
             damaged: self.replication.damage(),
             large_chunks,
             is_full,
-            time_zone_rules: meridian_proto::zone::Database::get().version.clone(),
+            time_zone_rules: meridian_proto::zone::ZoneDatabase::get().version.clone(),
         }
     }
 }
@@ -276,7 +276,7 @@ fn is_replaceable(view: &CatalogView, node: NodeId) -> bool {
 }
 
 /// Deletes replicas that the catalog no longer lists.
-pub struct Sweeper {
+pub struct ReplicaSweeper {
     pub node: NodeId,
     pub cluster: Cluster,
     pub roles: Arc<ReplicaRoles>,
@@ -284,13 +284,13 @@ pub struct Sweeper {
 }
 
 /// Replicas that have moved away, each with the time at which this was seen and the scans that ran then.
-type Moved = HashMap<ChunkId, (Instant, EarlierReaders)>;
+type MovedReplicas = HashMap<ChunkId, (Instant, EarlierReaders)>;
 
-impl Sweeper {
+impl ReplicaSweeper {
     /// Sweeps at the start and after each change of the catalog, for as long as the node runs.
     pub async fn run(self) {
         let mut views = self.cluster.catalog.subscribe();
-        let mut moved = Moved::new();
+        let mut moved = MovedReplicas::new();
         loop {
             let is_rest = self.sweep_once(&mut moved).await.unwrap_or_else(|error| {
                 warn!(%error, "could not remove obsolete replicas; will retry");
@@ -308,13 +308,13 @@ impl Sweeper {
     }
 
     /// One sweep. Returns true when some work is left and must be retried.
-    async fn sweep_once(&self, moved: &mut Moved) -> Result<bool, Refusal> {
+    async fn sweep_once(&self, moved: &mut MovedReplicas) -> Result<bool, Refusal> {
         let view = self.cluster.catalog.current();
         let mut is_rest = retire_dropped(self.node, &self.cluster, &self.roles, &view).await?;
         let view = self.cluster.catalog.current();
         let mut gone = Vec::new();
         for shard in self.roles.shards() {
-            let chunks = shard.call(Lane::Control, |shard: Shard| async move { Ok(shard.chunks()) }).await?;
+            let chunks = shard.call(ShardLane::Control, |shard: Shard| async move { Ok(shard.chunks()) }).await?;
             gone.extend(chunks.into_iter().filter(|chunk| !self.is_listed(&view, *chunk)).map(|chunk| (shard, chunk)));
         }
         moved.retain(|chunk, _| view.chunk(*chunk).is_some_and(|known| !known.lists(self.node)));
@@ -348,7 +348,7 @@ impl Sweeper {
         known.is_some_and(|chunk| chunk.lists(self.node))
     }
 
-    fn may_be_read(&self, moved: &mut Moved, chunk: ChunkId) -> bool {
+    fn may_be_read(&self, moved: &mut MovedReplicas, chunk: ChunkId) -> bool {
         let (since, readers) = moved.entry(chunk).or_insert_with(|| (Instant::now(), self.roles.readers.so_far()));
         !readers.have_ended() && since.elapsed() < READERS_WAIT
     }
@@ -362,7 +362,7 @@ impl Sweeper {
             }
             shard.remove_chunk(chunk).await.map(|()| true)
         };
-        if shard.call(Lane::Write, remove).await? {
+        if shard.call(ShardLane::Write, remove).await? {
             self.roles.forget(chunk);
             info!(task = "chunk removal", %chunk, "removed a chunk that is not in the catalog");
         }

@@ -8,11 +8,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use datafusion::execution::memory_pool::{GreedyMemoryPool, MemoryConsumer, MemoryPool, MemoryReservation};
-use meridian_engine::Write;
+use meridian_engine::ReplicaWrite;
 use meridian_proto::{ChunkId, Incarnation, Refusal, TransactionId};
 use tokio::sync::oneshot;
 
-use crate::locks::Wanted;
+use crate::locks::RequestedLocks;
 use crate::request::SeenRows;
 
 /// Memory of running changes for each shard. It suffices for full rounds of some thirty statements.
@@ -22,9 +22,9 @@ pub type PendingKey = (TransactionId, ChunkId, u64);
 
 pub struct PendingRows {
     /// The rows to delete; `None` if rows are only added.
-    pub gone: Option<SeenRows>,
+    pub deleted: Option<SeenRows>,
     /// The new rows, encoded.
-    pub come: Bytes,
+    pub inserted: Bytes,
     /// Hashes of the deleted rows and of their keys.
     pub locks: Vec<u64>,
 }
@@ -63,17 +63,17 @@ impl PendingRowsStore {
     }
 
     /// The locks of pending rows, and the rows that must be unchanged. If they are lost, their statement runs again.
-    pub fn locks(&self, key: PendingKey) -> Result<(Wanted, Option<SeenRows>), Refusal> {
+    pub fn locks(&self, key: PendingKey) -> Result<(RequestedLocks, Option<SeenRows>), Refusal> {
         let lost = || Refusal::Conflict(format!("the primary of chunk {} has lost the rows to change", key.1));
         let pending = self.get(key).ok_or_else(lost)?;
-        Ok((Wanted { exclusive: pending.locks.clone(), ..Wanted::default() }, pending.gone.clone()))
+        Ok((RequestedLocks { exclusive: pending.locks.clone(), ..RequestedLocks::default() }, pending.deleted.clone()))
     }
 
     /// Gives a write its pending rows. Returns false if they are lost, or written already.
-    pub fn fill(&self, key: PendingKey, write: &mut Write) -> bool {
+    pub fn fill(&self, key: PendingKey, write: &mut ReplicaWrite) -> bool {
         let Some(pending) = self.get(key) else { return false };
-        write.rows = pending.come.clone();
-        write.deleted = pending.gone.as_ref().map(|(rows, _)| Arc::clone(rows));
+        write.rows = pending.inserted.clone();
+        write.deleted = pending.deleted.as_ref().map(|(rows, _)| Arc::clone(rows));
         true
     }
 

@@ -9,11 +9,11 @@ use meridian_engine::Shard;
 use meridian_proto::catalog::Table;
 use meridian_proto::{TransactionId, Ts};
 
-use crate::locks::{Locks, Wanted};
+use crate::locks::{NodeLocks, RequestedLocks};
 use crate::request::{ChunkRef, deleted_rows};
 
 pub struct ReadLock {
-    pub locks: Arc<Locks>,
+    pub locks: Arc<NodeLocks>,
     pub table: Arc<Table>,
     pub chunk: ChunkRef,
     pub transaction: TransactionId,
@@ -33,7 +33,7 @@ impl ReadLock {
         let lock = rows_to_lock(&self.table, row).ok()?;
         let (hash, unchanged) = (*lock.exclusive.first()?, deleted_rows(lock.unchanged?).ok()?);
         shard.check_unchanged(chunk, epoch, transaction, snapshot, &unchanged).ok()?;
-        let wanted = Wanted { exclusive: lock.exclusive, ..Wanted::default() };
+        let wanted = RequestedLocks { exclusive: lock.exclusive, ..RequestedLocks::default() };
         self.locks.try_acquire(chunk, transaction, &wanted, None).then_some(hash)
     }
 }

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 /// Scans are counted in generations, so that a scan costs one reference and no entry.
 #[derive(Default)]
-pub struct Readers(Mutex<Generations>);
+pub struct ScanTracker(Mutex<Generations>);
 
 #[derive(Default)]
 struct Generations {
@@ -13,13 +13,13 @@ struct Generations {
 }
 
 /// Held by a scan while it runs.
-pub type Reading = Arc<()>;
+pub type ScanGuard = Arc<()>;
 
 /// The scans that ran at one moment.
 pub struct EarlierReaders(Vec<Weak<()>>);
 
-impl Readers {
-    pub fn enter(&self) -> Reading {
+impl ScanTracker {
+    pub fn enter(&self) -> ScanGuard {
         Arc::clone(&self.0.lock().unwrap_or_else(PoisonError::into_inner).current)
     }
 

@@ -10,28 +10,28 @@ use datafusion::physical_plan::ExecutionPlan;
 use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_cluster::ScanPart;
-use meridian_engine::{Answer as Outcome, Resolve, ScanStatistics, Shard};
-use meridian_fragment::{Account, Measured, is_one_step, leaves_of, measured, timed};
+use meridian_engine::{ResolveIntent, ScanStatistics, Shard, TransactionOutcome as Outcome};
+use meridian_fragment::{MemoryAccount, OperatorTiming, is_one_step, leaves_of, measured, timed};
 use meridian_proto::catalog::Table;
 use meridian_proto::{Refusal, Slot, TableId, TransactionId, Ts, wire};
 use tokio::time::Instant;
 use tracing::debug;
 
-use crate::bridge::{Answer, Lane, Place, ShardHandle};
+use crate::bridge::{ScanSlot, ShardHandle, ShardLane, ShardReply};
 use crate::endable::endable;
 use crate::read_locks::ReadLock;
-use crate::readers::Reading;
+use crate::readers::ScanGuard;
 use crate::replica_roles::LocalChunk;
 use crate::request::{ChunkRef, ScanCall};
-use crate::scan::{ChunkRead, RESULT_BATCHES_MAX, Ran, ScanWork, Undecided, begin_and_run, run_scan};
-use crate::service::{Heard, Inner};
+use crate::scan::{ChunkRead, RESULT_BATCHES_MAX, ScanAttempt, ScanWork, UndecidedIntents, begin_and_run, run_scan};
+use crate::service::{DataServiceState, RecordChunkAnswer};
 use crate::statement_error::refusal_of;
 
 /// Questions for outcomes that one read has in flight.
 const OUTCOMES_MAX: usize = 16;
 
-impl Inner {
-    pub(crate) async fn scan(self: &Arc<Self>, mut call: ScanCall) -> Result<Results, Refusal> {
+impl DataServiceState {
+    pub(crate) async fn scan(self: &Arc<Self>, mut call: ScanCall) -> Result<ScanResults, Refusal> {
         if call.is_measured {
             call.plan = timed(&call.plan, &is_one_step).map_err(|error| refusal_of(&error))?;
         }
@@ -43,12 +43,23 @@ impl Inner {
         let (sender, batches) = flume::bounded(RESULT_BATCHES_MAX);
         let cells: Arc<[_]> = locals.iter().map(|local| (local.table.id, local.chunk.slot)).collect();
         let (work, chunks) = (self.work(&call, Vec::new(), &cells, &locals[0].table), call.chunks.clone());
-        let statement = Account::current();
+        let statement = MemoryAccount::current();
         let run =
-            move |shard: Shard, place: Place| endable(statement, begin_and_run(shard, place, work, chunks, sender));
+            move |shard: Shard, place: ScanSlot| endable(statement, begin_and_run(shard, place, work, chunks, sender));
         let answer = Some(shard.submit_scan(run).await?);
         let (service, table) = (Arc::clone(self), Arc::clone(&locals[0].table));
-        Ok(Results { service, table, shard, call, cells, batches, answer, rest: VecDeque::new(), started, _reading })
+        Ok(ScanResults {
+            service,
+            table,
+            shard,
+            call,
+            cells,
+            batches,
+            answer,
+            rest: VecDeque::new(),
+            started,
+            _reading,
+        })
     }
 
     fn work(
@@ -58,7 +69,10 @@ impl Inner {
         cells: &Arc<[(TableId, Slot)]>,
         table: &Arc<Table>,
     ) -> ScanWork {
-        let lock = call.lock.as_ref().filter(|lock| call.chunks == [lock.chunk] && !self.turns.is_preceded(lock.turn));
+        let lock = call
+            .lock
+            .as_ref()
+            .filter(|lock| call.chunks == [lock.chunk] && !self.lock_queue.is_preceded(lock.queue_entry));
         let lock = lock.map(|lock| ReadLock {
             locks: Arc::clone(&self.locks),
             table: Arc::clone(table),
@@ -94,38 +108,39 @@ impl Inner {
     async fn learn_outcomes(
         self: &Arc<Self>,
         shard: &ShardHandle<Shard>,
-        begun: Vec<Undecided>,
+        begun: Vec<UndecidedIntents>,
         call: &ScanCall,
     ) -> Result<Vec<ChunkRead>, Refusal> {
         let own = call.own.map(|(transaction, _)| transaction);
-        let mut questions: Vec<_> = begun.iter().flat_map(|chunk| chunk.stages.iter().copied()).collect();
+        let mut questions: Vec<_> = begun.iter().flat_map(|chunk| chunk.intents.iter().copied()).collect();
         questions.retain(|(transaction, _)| Some(*transaction) != own);
         questions.sort_unstable();
         questions.dedup();
-        let answers: HashMap<TransactionId, Heard> = stream::iter(questions)
-            .map(|(transaction, holder)| async move {
-                let heard = self.ask_about_stage(shard, &call.chunks, (transaction, holder), call.snapshot).await?;
+        let answers: HashMap<TransactionId, RecordChunkAnswer> = stream::iter(questions)
+            .map(|(transaction, record_chunk)| async move {
+                let heard =
+                    self.ask_about_intent(shard, &call.chunks, (transaction, record_chunk), call.snapshot).await?;
                 Ok::<_, Refusal>((transaction, heard))
             })
             .buffer_unordered(OUTCOMES_MAX)
             .try_collect()
             .await?;
         let (mut chunks, mut has_orphans) = (Vec::with_capacity(begun.len()), false);
-        for Undecided { chunk, stages, mut resolved } in begun {
-            for (transaction, _) in stages {
+        for UndecidedIntents { chunk, intents, mut resolved } in begun {
+            for (transaction, _) in intents {
                 match answers.get(&transaction) {
-                    Some(Heard::Outcome(Outcome::Committed { commit, .. })) => {
+                    Some(RecordChunkAnswer::Outcome(Outcome::Committed { commit, .. })) => {
                         resolved.push((transaction, *commit));
                         tell_chunk(shard, chunk, transaction, Some(*commit));
                     }
-                    Some(Heard::Outcome(Outcome::Aborted)) => tell_chunk(shard, chunk, transaction, None),
-                    Some(Heard::HolderGone) => {
+                    Some(RecordChunkAnswer::Outcome(Outcome::Aborted)) => tell_chunk(shard, chunk, transaction, None),
+                    Some(RecordChunkAnswer::ChunkDropped) => {
                         self.presume_aborted(shard, chunk, transaction).await?;
                         has_orphans = true;
                     }
                     // Undecided, or unknown to the commit record's chunk. The question has raised that chunk's
                     // `max_read` to the snapshot, so a later commit lies above it and is invisible to this read.
-                    Some(Heard::Outcome(Outcome::Undecided | Outcome::Unknown)) | None => {}
+                    Some(RecordChunkAnswer::Outcome(Outcome::Undecided | Outcome::Unknown)) | None => {}
                 }
             }
             chunks.push(ChunkRead { chunk: chunk.chunk, epoch: chunk.epoch, resolved });
@@ -136,28 +151,28 @@ impl Inner {
             let wait = move |shard: Shard| async move {
                 try_join_all(listed.iter().map(|read| shard.begin_read(read.chunk, read.epoch, snapshot))).await
             };
-            shard.call(Lane::Write, wait).await?;
+            shard.call(ShardLane::Write, wait).await?;
         }
         Ok(chunks)
     }
 }
 
 /// The results of a scan, as its receiver takes them. Dropping them ends the scan.
-pub(crate) struct Results {
-    service: Arc<Inner>,
+pub(crate) struct ScanResults {
+    service: Arc<DataServiceState>,
     pub table: Arc<Table>,
     shard: ShardHandle<Shard>,
     call: ScanCall,
     cells: Arc<[(TableId, Slot)]>,
     batches: flume::Receiver<RecordBatch>,
-    answer: Option<Answer<Ran>>,
+    answer: Option<ShardReply<ScanAttempt>>,
     /// Batches that remain after the shard has finished.
     rest: VecDeque<RecordBatch>,
     started: Instant,
-    _reading: Reading,
+    _reading: ScanGuard,
 }
 
-impl Results {
+impl ScanResults {
     pub(crate) async fn next(&mut self) -> Result<Option<ScanPart>, Refusal> {
         loop {
             if let Some(batch) = self.rest.pop_front() {
@@ -178,30 +193,30 @@ impl Results {
             }
             let ran = ran.inspect_err(|error| debug!(query = self.call.query, %error, "scan failed"))?;
             match ran {
-                Ran::Done(finished) => {
+                ScanAttempt::Done(finished) => {
                     let elapsed_us = micros(self.started.elapsed());
                     self.service.usage.note_scan(self.call.shard, &self.table, finished.statistics.rows_scanned);
                     // Rows in the channel come before those that were kept back.
                     self.rest = self.batches.drain().chain(finished.rest).collect();
                     let operators = if self.call.is_measured { operators_of(&self.call.plan) } else { Vec::new() };
                     if let (Some(lock), Some(_)) = (&self.call.lock, finished.locked_row) {
-                        self.service.turns.give_up(lock.turn);
+                        self.service.lock_queue.give_up(lock.queue_entry);
                     }
                     let statistics = wire_statistics(&finished.statistics, elapsed_us, operators, finished.locked_row);
                     return Ok(Some(ScanPart::Statistics(statistics)));
                 }
-                Ran::Undecided(begun) => self.run_settled(begun).await?,
+                ScanAttempt::Undecided(begun) => self.run_resolved(begun).await?,
             }
         }
     }
 
     /// Runs the scan after the outcomes of its foreign write intents were learned.
-    async fn run_settled(&mut self, begun: Vec<Undecided>) -> Result<(), Refusal> {
+    async fn run_resolved(&mut self, begun: Vec<UndecidedIntents>) -> Result<(), Refusal> {
         let chunks = self.service.learn_outcomes(&self.shard, begun, &self.call).await?;
         let work = self.service.work(&self.call, chunks, &self.cells, &self.table);
         let (sender, batches) = flume::bounded(RESULT_BATCHES_MAX);
-        let statement = Account::current();
-        let run = move |shard: Shard, place: Place| endable(statement, run_scan(shard, place, work, sender));
+        let statement = MemoryAccount::current();
+        let run = move |shard: Shard, place: ScanSlot| endable(statement, run_scan(shard, place, work, sender));
         self.answer = Some(self.shard.submit_scan(run).await?);
         self.batches = batches;
         Ok(())
@@ -235,9 +250,9 @@ fn check_table(local: &LocalChunk, call: &ScanCall) -> Result<(), Refusal> {
 fn tell_chunk(shard: &ShardHandle<Shard>, chunk: ChunkRef, transaction: TransactionId, commit: Option<Ts>) {
     let shard = shard.clone();
     tokio::spawn(async move {
-        let resolve = Resolve { chunk: chunk.chunk, epoch: chunk.epoch, transaction, commit };
+        let resolve = ResolveIntent { chunk: chunk.chunk, epoch: chunk.epoch, transaction, commit };
         let append = move |shard: Shard| async move { shard.start_resolve(resolve, commit.is_some()).map(drop) };
-        if let Err(error) = shard.call(Lane::Write, append).await {
+        if let Err(error) = shard.call(ShardLane::Write, append).await {
             debug!(%transaction, chunk = %chunk.chunk, %error, "could not resolve write intent");
         }
     });
@@ -245,7 +260,7 @@ fn tell_chunk(shard: &ShardHandle<Shard>, chunk: ChunkRef, transaction: Transact
 
 /// The measurements of a plan's operators, each before its inputs.
 fn operators_of(plan: &Arc<dyn ExecutionPlan>) -> Vec<wire::OperatorStatistics> {
-    let Measured { loops, rows, first, total } = measured(plan).unwrap_or_default();
+    let OperatorTiming { loops, rows, first, total } = measured(plan).unwrap_or_default();
     let own = wire::OperatorStatistics { runs: loops, rows, first_us: micros(first), total_us: micros(total) };
     std::iter::once(own).chain(plan.children().into_iter().flat_map(operators_of)).collect()
 }

@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 use tracing::warn;
 
-use crate::identity::{self, Identity, IdentityError, io_error, replace};
+use crate::identity::{self, DataNodeIdentity, IdentityError, io_error, replace};
 use crate::{seen, stored_view};
 
 const FENCE_FILE: &str = "fence";
@@ -31,14 +31,14 @@ const RECORD_TYPE: u8 = 4;
 /// Free space that a change of the fence requires. With less than half of it, the process would not start again.
 const SPACE_BYTES_MIN: u64 = 8 << 20;
 
-type Answered<T> = Result<Response<T>, Status>;
+type RecoveryReply<T> = Result<Response<T>, Status>;
 
 /// The service of one process. Cheap to clone.
 #[derive(Clone)]
 pub struct RecoveryService(Arc<Inner>);
 
 struct Inner {
-    folder: PathBuf,
+    directory: PathBuf,
     has_access_role: bool,
     /// The fence behind which this process has started.
     at_start: wire::FenceState,
@@ -52,19 +52,19 @@ impl RecoveryService {
     /// Reads the fence of a data directory, which may be missing. At the first start behind a new fence, `leave_group`
     /// is called with its generation. It is called again after a crash.
     pub fn open(
-        folder: &Path,
+        directory: &Path,
         has_access_role: bool,
         leave_group: impl FnOnce(u64) -> Result<(), String>,
     ) -> Result<Self, String> {
-        let mut fence = read_fence(folder).map_err(|error| error.to_string())?;
+        let mut fence = read_fence(directory).map_err(|error| error.to_string())?;
         if fence.is_waiting() && !fence.is_stopped {
             leave_group(fence.generation.unwrap_or_default().number)?;
             fence.is_stopped = true;
-            write_fence(folder, &fence).map_err(|error| error.to_string())?;
+            write_fence(directory, &fence).map_err(|error| error.to_string())?;
         }
         let (at_start, fence) = (fence.clone(), watch::Sender::new(fence));
         Ok(Self(Arc::new(Inner {
-            folder: folder.to_owned(),
+            directory: directory.to_owned(),
             has_access_role,
             at_start,
             fence,
@@ -91,7 +91,7 @@ impl RecoveryService {
 
     /// The view in the directory; the empty one if there is none.
     pub async fn stored_view(&self) -> Result<CatalogView, Refusal> {
-        self.on_files(|inner| stored_view::read(&inner.folder).map_err(refused)).await
+        self.on_files(|inner| stored_view::read(&inner.directory).map_err(to_rejection)).await
     }
 
     async fn on_files<T: Send + 'static>(
@@ -106,48 +106,50 @@ impl RecoveryService {
 
 #[tonic::async_trait]
 impl Recovery for RecoveryService {
-    async fn survey(&self, _: Request<wire::SurveyRequest>) -> Answered<wire::SurveyResponse> {
+    async fn survey(&self, _: Request<wire::SurveyRequest>) -> RecoveryReply<wire::SurveyResponse> {
         Ok(Response::new(self.on_files(Inner::survey).await?))
     }
 
-    async fn read_view(&self, _: Request<wire::ReadViewRequest>) -> Answered<wire::CatalogDelta> {
+    async fn read_view(&self, _: Request<wire::ReadViewRequest>) -> RecoveryReply<wire::CatalogDelta> {
         Ok(Response::new(self.stored_view().await?.delta_since(&CatalogView::default()).into()))
     }
 
-    async fn fence(&self, request: Request<wire::FenceRequest>) -> Answered<wire::Done> {
+    async fn fence(&self, request: Request<wire::FenceRequest>) -> RecoveryReply<wire::Done> {
         let request = request.into_inner();
         self.on_files(move |inner| inner.change(|fence| fenced(fence, &inner.identity()?, request))).await?;
         Ok(Response::new(wire::Done {}))
     }
 
-    async fn direct(&self, request: Request<wire::DirectRequest>) -> Answered<wire::Done> {
+    async fn direct(&self, request: Request<wire::DirectRequest>) -> RecoveryReply<wire::Done> {
         let group = request.into_inner().group.unwrap_or_default();
         self.on_files(move |inner| inner.change(|fence| directed(fence, group))).await?;
         Ok(Response::new(wire::Done {}))
     }
 
-    async fn read_fence(&self, _: Request<wire::ReadFenceRequest>) -> Answered<wire::FenceState> {
+    async fn read_fence(&self, _: Request<wire::ReadFenceRequest>) -> RecoveryReply<wire::FenceState> {
         Ok(Response::new(self.0.fence.borrow().clone()))
     }
 }
 
 impl Inner {
-    fn identity(&self) -> Result<Identity, Refusal> {
-        identity::read(&self.folder).map_err(refused)?.ok_or_else(|| refused("its data directory is empty"))
+    fn identity(&self) -> Result<DataNodeIdentity, Refusal> {
+        identity::read(&self.directory)
+            .map_err(to_rejection)?
+            .ok_or_else(|| to_rejection("its data directory is empty"))
     }
 
     fn survey(&self) -> Result<wire::SurveyResponse, Refusal> {
         // The files are read against the order of their writes. A running node's view is then never behind `seen`.
         let (fence, identity) = (self.fence.borrow().clone(), self.identity()?);
-        let seen = seen::read(&self.folder).map_err(refused)?;
+        let seen = seen::read(&self.directory).map_err(to_rejection)?;
         Ok(wire::SurveyResponse {
             cluster_id: identity.cluster.to_string(),
             node: identity.node.0,
             incarnation: identity.incarnation.0,
             seen_version: seen.version.0,
-            seen_era: seen.era.0,
-            seen_at: seen::written_at(&self.folder).unwrap_or(0),
-            view_version: stored_view::read(&self.folder).map_err(refused)?.version().0,
+            seen_era: seen.timeline.0,
+            seen_at: seen::written_at(&self.directory).unwrap_or(0),
+            view_version: stored_view::read(&self.directory).map_err(to_rejection)?.version().0,
             fence: Some(fence),
             has_access_role: self.has_access_role,
         })
@@ -158,11 +160,11 @@ impl Inner {
         let before = self.fence.borrow().clone();
         let next = next(before.clone())?;
         if next != before {
-            let disk = nix::sys::statvfs::statvfs(&self.folder).ok().filter(|disk| disk.blocks() > 0);
+            let disk = nix::sys::statvfs::statvfs(&self.directory).ok().filter(|disk| disk.blocks() > 0);
             if disk.is_some_and(|disk| disk.blocks_available().saturating_mul(disk.fragment_size()) < SPACE_BYTES_MIN) {
-                return Err(refused("the disk is full; free some space, and repeat the command"));
+                return Err(to_rejection("the disk is full; free some space, and repeat the command"));
             }
-            write_fence(&self.folder, &next).map_err(refused)?;
+            write_fence(&self.directory, &next).map_err(to_rejection)?;
             warn!(fence = ?next, "a recovery of the meta group has changed this node's fence");
             self.fence.send_replace(next);
         }
@@ -171,10 +173,14 @@ impl Inner {
 }
 
 /// The fence after a request to leave the group. Of two attempts with one number, a node follows only the first.
-fn fenced(fence: wire::FenceState, own: &Identity, request: wire::FenceRequest) -> Result<wire::FenceState, Refusal> {
+fn fenced(
+    fence: wire::FenceState,
+    own: &DataNodeIdentity,
+    request: wire::FenceRequest,
+) -> Result<wire::FenceState, Refusal> {
     let wire::FenceRequest { cluster_id, node, generation } = request;
     if cluster_id != own.cluster.to_string() || node != own.node.0 {
-        return Err(refused(format!("it is node {} of cluster {}", own.node, own.cluster)));
+        return Err(to_rejection(format!("it is node {} of cluster {}", own.node, own.cluster)));
     }
     match (generation.unwrap_or_default(), fence.generation.unwrap_or_default()) {
         (asked, known) if asked == known => Ok(fence),
@@ -192,15 +198,15 @@ fn directed(fence: wire::FenceState, group: wire::RecoveredGroup) -> Result<wire
 }
 
 fn other_recovery(fence: &wire::FenceState) -> Refusal {
-    refused(format!("it takes part in another recovery, number {}", fence.generation.unwrap_or_default().number))
+    to_rejection(format!("it takes part in another recovery, number {}", fence.generation.unwrap_or_default().number))
 }
 
-fn refused(reason: impl ToString) -> Refusal {
+fn to_rejection(reason: impl ToString) -> Refusal {
     Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, reason.to_string())
 }
 
-fn read_fence(folder: &Path) -> Result<wire::FenceState, IdentityError> {
-    let path = folder.join(FENCE_FILE);
+fn read_fence(directory: &Path) -> Result<wire::FenceState, IdentityError> {
+    let path = directory.join(FENCE_FILE);
     let bytes = match std::fs::read(&path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(wire::FenceState::default()),
         read => read.map_err(io_error("read", &path))?,
@@ -213,10 +219,10 @@ fn read_fence(folder: &Path) -> Result<wire::FenceState, IdentityError> {
     wire::FenceState::decode(record.payload).map_err(|error| damaged(error.to_string()))
 }
 
-fn write_fence(folder: &Path, fence: &wire::FenceState) -> Result<(), IdentityError> {
+fn write_fence(directory: &Path, fence: &wire::FenceState) -> Result<(), IdentityError> {
     let mut bytes = Vec::new();
     frame::encode(RECORD_TYPE, &fence.encode_to_vec(), &mut bytes);
-    replace(folder, FENCE_FILE, &bytes)
+    replace(directory, FENCE_FILE, &bytes)
 }
 
 #[cfg(test)]
@@ -227,7 +233,7 @@ mod tests {
 
     #[test]
     fn a_node_follows_one_attempt_of_each_number_and_never_an_earlier_one() {
-        let own = Identity { cluster: ClusterId(5), node: NodeId(2), incarnation: Incarnation(1), shards: 1 };
+        let own = DataNodeIdentity { cluster: ClusterId(5), node: NodeId(2), incarnation: Incarnation(1), shards: 1 };
         let attempt = |number, mark| Some(wire::Generation { number, mark });
         let fence = |of: &wire::FenceState, node, generation| {
             fenced(of.clone(), &own, wire::FenceRequest { cluster_id: own.cluster.to_string(), node, generation })

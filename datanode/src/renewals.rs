@@ -12,28 +12,28 @@ use tokio::time::Instant;
 pub const SILENCE_MAX: Duration = Duration::from_secs(6);
 
 #[derive(Default)]
-pub struct Renewals(Mutex<Inner>);
+pub struct RenewalTracker(Mutex<Inner>);
 
 #[derive(Default)]
 struct Inner {
-    heard: HashMap<TransactionId, Instant>,
+    renewed_at: HashMap<TransactionId, Instant>,
     /// Time of the first question for each transaction that its commit record's chunk does not know.
     unknown: HashMap<(ChunkId, TransactionId), Instant>,
 }
 
-impl Renewals {
+impl RenewalTracker {
     pub fn renew(&self, transaction: TransactionId, now: Instant) {
-        self.lock().heard.insert(transaction, now);
+        self.lock().renewed_at.insert(transaction, now);
     }
 
     /// Notes that a commit record's chunk was asked for a transaction that it does not know.
-    pub fn note_unknown(&self, holder: ChunkId, transaction: TransactionId, now: Instant) {
-        self.lock().unknown.entry((holder, transaction)).or_insert(now);
+    pub fn note_unknown(&self, record_chunk: ChunkId, transaction: TransactionId, now: Instant) {
+        self.lock().unknown.entry((record_chunk, transaction)).or_insert(now);
     }
 
     /// Whether the transaction's gateway has been silent for too long. `since`: when the transaction was first seen.
     pub fn is_silent(&self, transaction: TransactionId, since: Instant, now: Instant) -> bool {
-        let heard = self.lock().heard.get(&transaction).copied();
+        let heard = self.lock().renewed_at.get(&transaction).copied();
         now - heard.map_or(since, |heard| heard.max(since)) >= SILENCE_MAX
     }
 
@@ -41,13 +41,13 @@ impl Renewals {
     /// dropped, too.
     pub fn take_unknown(&self, now: Instant) -> Vec<(ChunkId, TransactionId)> {
         let mut inner = self.lock();
-        inner.heard.retain(|_, heard| now - *heard < SILENCE_MAX);
-        let Inner { heard, unknown } = &mut *inner;
+        inner.renewed_at.retain(|_, renewed_at| now - *renewed_at < SILENCE_MAX);
+        let Inner { renewed_at, unknown } = &mut *inner;
         let mut silent = Vec::new();
-        unknown.retain(|(holder, transaction), since| {
-            let is_waiting = now - *since < SILENCE_MAX || heard.contains_key(transaction);
+        unknown.retain(|(record_chunk, transaction), since| {
+            let is_waiting = now - *since < SILENCE_MAX || renewed_at.contains_key(transaction);
             if !is_waiting {
-                silent.push((*holder, *transaction));
+                silent.push((*record_chunk, *transaction));
             }
             is_waiting
         });
@@ -67,7 +67,7 @@ mod tests {
 
     #[test]
     fn transactions_expire_only_after_the_full_timeout() {
-        let (renewals, start) = (Renewals::default(), Instant::now());
+        let (renewals, start) = (RenewalTracker::default(), Instant::now());
         let id = |sequence| TransactionId { producer: ProducerId(1), sequence: Sequence(sequence) };
         assert!(!renewals.is_silent(id(1), start, start));
         assert!(renewals.is_silent(id(1), start, start + SILENCE_MAX));

@@ -4,11 +4,11 @@
 use meridian_cluster::CatalogView;
 use meridian_engine::Shard;
 use meridian_proto::catalog::Table;
-use meridian_proto::workspace::workspace_of;
+use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::{ChunkId, NodeId};
 use tracing::debug;
 
-use crate::bridge::Lane;
+use crate::bridge::ShardLane;
 use crate::replica_roles::LocalChunk;
 
 /// Purges all chunks on the shard of `full` that take replayed steps, if `full` is one of them.
@@ -28,12 +28,12 @@ pub(crate) async fn purge_replayed(view: &CatalogView, node: NodeId, full: &Loca
         }
         Ok(())
     };
-    if let Err(error) = full.shard.call(Lane::Scan, purge).await {
+    if let Err(error) = full.shard.call(ShardLane::Scan, purge).await {
         debug!(%error, "replayed tombstones were not purged");
     }
 }
 
 fn takes_steps(view: &CatalogView, table: &Table) -> bool {
-    let workspace = workspace_of(&table.namespace).and_then(|oid| view.workspace(oid));
-    view.is_standby() || workspace.is_some_and(|workspace| workspace.transfer.is_some())
+    let pending_ddl = pending_ddl_of(&table.namespace).and_then(|oid| view.pending_ddl(oid));
+    view.is_standby() || pending_ddl.is_some_and(|pending_ddl| pending_ddl.transfer.is_some())
 }

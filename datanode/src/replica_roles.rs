@@ -18,10 +18,10 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tracing::debug;
 
-use crate::bridge::{Lane, ShardHandle};
-use crate::gates::Gates;
-use crate::locks::Locks;
-use crate::readers::Readers;
+use crate::bridge::{ShardHandle, ShardLane};
+use crate::gates::WriteGates;
+use crate::locks::NodeLocks;
+use crate::readers::ScanTracker;
 use crate::request::ChunkRef;
 use crate::write_clock::WriteClock;
 
@@ -50,23 +50,23 @@ pub struct ReplicaRoles {
     cluster: Cluster,
     oracle: Arc<Oracle>,
     shards: Vec<ShardHandle<Shard>>,
-    openings: Mutex<HashMap<ChunkId, Opening>>,
+    openings: Mutex<HashMap<ChunkId, OpenAttempt>>,
     /// The gates that writers of a chunk must pass.
-    pub gates: Arc<Gates>,
-    pub locks: Arc<Locks>,
-    pub readers: Readers,
+    pub gates: Arc<WriteGates>,
+    pub locks: Arc<NodeLocks>,
+    pub readers: ScanTracker,
     pub writes: WriteClock,
-    due: Arc<Due>,
+    due: Arc<ReopenQueue>,
 }
 
 /// Chunks that must be opened although the catalog has not changed them.
 #[derive(Default)]
-struct Due {
+struct ReopenQueue {
     chunks: Mutex<BTreeSet<ChunkId>>,
     noted: Notify,
 }
 
-impl Due {
+impl ReopenQueue {
     fn note(&self, chunk: ChunkId) {
         self.chunks.lock().unwrap_or_else(PoisonError::into_inner).insert(chunk);
         self.noted.notify_one();
@@ -92,15 +92,15 @@ impl Oracle {
 }
 
 /// An attempt to open a chunk, shared by all requests that wait for it.
-struct Opening {
+struct OpenAttempt {
     epoch: Epoch,
     /// The schema that a primary logs. Other replicas and dropped chunks have theirs from the log.
     schema: Option<SchemaVersion>,
-    outcome: Opened,
+    outcome: OpenOutcome,
 }
 
 /// The outcome of an opening, which runs whether or not this is awaited.
-pub type Opened = Shared<BoxFuture<'static, Result<(), Refusal>>>;
+pub type OpenOutcome = Shared<BoxFuture<'static, Result<(), Refusal>>>;
 
 impl ReplicaRoles {
     #[must_use]
@@ -114,7 +114,7 @@ impl ReplicaRoles {
             openings: Mutex::default(),
             gates: Arc::default(),
             locks: Arc::default(),
-            readers: Readers::default(),
+            readers: ScanTracker::default(),
             writes: WriteClock::start(),
             due: Arc::default(),
         }
@@ -202,7 +202,7 @@ impl ReplicaRoles {
     }
 
     /// Opens the chunk, unless this process already has in this epoch and with this schema.
-    pub fn take(&self, local: &LocalChunk) -> Opened {
+    pub fn take(&self, local: &LocalChunk) -> OpenOutcome {
         let leads = self.leads(&local.chunk);
         self.opening(&local.chunk, leads.then_some(local.table.schema.version), || {
             let oracle = leads.then(|| Arc::clone(&self.oracle));
@@ -211,7 +211,7 @@ impl ReplicaRoles {
     }
 
     /// Gives this node's replica the role that the view has for it.
-    pub fn follow(&self, view: &CatalogView, chunk: &Arc<Chunk>) -> Opened {
+    pub fn follow(&self, view: &CatalogView, chunk: &Arc<Chunk>) -> OpenOutcome {
         match self.place(view, chunk).filter(|_| chunk.state == ChunkState::Active) {
             Some(local) => self.take(&local),
             None => self.opening(chunk, None, || open_dropped(self.shards.clone(), Arc::clone(chunk)).boxed()),
@@ -229,7 +229,7 @@ impl ReplicaRoles {
     pub async fn follow_catalog(self: Arc<Self>) {
         for shard in &self.shards {
             let pending =
-                shard.call(Lane::Control, |shard: Shard| async move { Ok(shard.chunks_with_pending()) }).await;
+                shard.call(ShardLane::Control, |shard: Shard| async move { Ok(shard.chunks_with_pending()) }).await;
             pending.into_iter().flatten().for_each(|chunk| self.due.note(chunk));
         }
         let (mut views, mut older) = (self.cluster.catalog.subscribe(), Arc::<CatalogView>::default());
@@ -271,7 +271,7 @@ impl ReplicaRoles {
         chunk: &Chunk,
         schema: Option<SchemaVersion>,
         open: impl FnOnce() -> BoxFuture<'static, Result<(), Refusal>>,
-    ) -> Opened {
+    ) -> OpenOutcome {
         let (id, epoch) = (chunk.id, chunk.epoch);
         let mut openings = self.openings();
         if let Some(known) = openings.get(&id)
@@ -281,7 +281,7 @@ impl ReplicaRoles {
             return known.outcome.clone();
         }
         let (outcome, due) = (open().shared(), Arc::clone(&self.due));
-        openings.insert(id, Opening { epoch, schema, outcome: outcome.clone() });
+        openings.insert(id, OpenAttempt { epoch, schema, outcome: outcome.clone() });
         // The attempt is a task of its own: canceling the request that began it must not stop it.
         tokio::spawn(outcome.clone().map(move |opened| {
             debug!(chunk = %id, %epoch, leads = schema.is_some(), ?opened, "opened replica");
@@ -292,7 +292,7 @@ impl ReplicaRoles {
         outcome
     }
 
-    fn openings(&self) -> MutexGuard<'_, HashMap<ChunkId, Opening>> {
+    fn openings(&self) -> MutexGuard<'_, HashMap<ChunkId, OpenAttempt>> {
         self.openings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -315,7 +315,7 @@ async fn open(
     node: NodeId,
     catalog: CatalogWatch,
     oracle: Option<Arc<Oracle>>,
-    locks: Arc<Locks>,
+    locks: Arc<NodeLocks>,
     local: LocalChunk,
 ) -> Result<(), Refusal> {
     // R3: the timestamp is asked for only after the epoch is known. Any read at a lower timestamp went through the
@@ -339,14 +339,14 @@ async fn open(
         // The catalog allocates a chunk without its nodes, so the first opening may come in any epoch.
         let opened = shard.create_chunk(spec).await;
         match shard.role(id) {
-            Some(role) if role.leads() && opened.is_ok() => locks.lead(id, shard.stages_of(id)),
+            Some(role) if role.leads() && opened.is_ok() => locks.lead(id, shard.intents_of(id)),
             Some(role) if role.leads() => {}
             _ => locks.resign(id),
         }
         opened
     };
     // R25: the request that waits for the opening has sent nothing to the log yet.
-    local.shard.call(Lane::Replication, open).await.map_err(Refusal::not_applied)
+    local.shard.call(ShardLane::Replication, open).await.map_err(Refusal::not_applied)
 }
 
 /// Opens a dropped chunk on whichever shard has it. Without its table the catalog cannot name that shard.
@@ -354,7 +354,7 @@ async fn open_dropped(shards: Vec<ShardHandle<Shard>>, chunk: Arc<Chunk>) -> Res
     for shard in shards {
         let (id, replicas) = (chunk.id, chunk.replicas());
         shard
-            .call(Lane::Replication, move |shard: Shard| async move { shard.open_dropped(id, replicas).await })
+            .call(ShardLane::Replication, move |shard: Shard| async move { shard.open_dropped(id, replicas).await })
             .await?;
     }
     Ok(())

@@ -32,25 +32,25 @@ use futures::future::{OptionFuture, join, join4};
 use meridian_cluster::Cluster;
 use meridian_cluster::channel::MESSAGE_BYTES_MAX;
 use meridian_engine::Shard;
-use meridian_engine::replica::{Message, Outgoing, Role};
+use meridian_engine::replica::{OutboxEntry, PeerMessage, ReplicaRole};
 use meridian_proto::wire::replication_server::ReplicationServer;
 use meridian_proto::{ChunkId, Refusal, wire};
 
-use self::copies::Copies;
-use self::links::Links;
-use self::peers::{Peers, Phase};
-use self::proposals::Proposals;
+use self::copies::CopyScheduler;
+use self::links::PeerLinks;
+use self::peers::{ReplicationPeers, ShutdownPhase};
+use self::proposals::InSyncProposals;
 use self::tier_scrub::TierScrub;
-use crate::bridge::Lane;
+use crate::bridge::ShardLane;
 use crate::disk_figures::disk_figures;
-use crate::identity::Identity;
+use crate::identity::DataNodeIdentity;
 use crate::indexes;
 use crate::replica_roles::ReplicaRoles;
 use crate::series_proposals::propose_for_ever;
-use crate::tier::Tier;
+use crate::tier::CachedTier;
 use crate::watchdog::Watchdog;
 
-pub use self::healing::Healer;
+pub use self::healing::ReplicaHealer;
 pub use self::service::ReplicationService;
 
 /// Limits of the work in the background.
@@ -65,24 +65,24 @@ pub struct ReplicationOptions {
     pub scrub_pause: Duration,
 }
 
-pub struct Replication {
+pub struct NodeReplication {
     options: ReplicationOptions,
     directory: PathBuf,
-    peers: Arc<Peers>,
-    tier: Option<Tier>,
+    peers: Arc<ReplicationPeers>,
+    tier: Option<CachedTier>,
     tier_scrub: Option<TierScrub>,
-    links: Links,
-    proposals: Proposals,
-    copies: Arc<Copies>,
-    pub healer: Arc<Healer>,
+    links: PeerLinks,
+    proposals: InSyncProposals,
+    copies: Arc<CopyScheduler>,
+    pub healer: Arc<ReplicaHealer>,
     /// Whether the node is about to stop, and no longer answers as a lagging replica.
     is_leaving: AtomicBool,
 }
 
-impl Replication {
+impl NodeReplication {
     pub fn new(
-        identity: &Identity,
-        tier: Option<Tier>,
+        identity: &DataNodeIdentity,
+        tier: Option<CachedTier>,
         cluster: Cluster,
         roles: Arc<ReplicaRoles>,
         watchdog: Arc<Watchdog>,
@@ -91,12 +91,12 @@ impl Replication {
     ) -> Arc<Self> {
         let copy_rate =
             options.copy_rate.unwrap_or_else(|| rates::copy_rate(disk_figures(&directory).unwrap_or_default()));
-        let peers = Arc::new(Peers::new(identity.node, identity.cluster, cluster, roles));
-        let healer = Arc::new(Healer::new(Arc::clone(&peers)));
-        let copies = Arc::new(Copies::new(Arc::clone(&peers), Arc::clone(&healer), copy_rate));
+        let peers = Arc::new(ReplicationPeers::new(identity.node, identity.cluster, cluster, roles));
+        let healer = Arc::new(ReplicaHealer::new(Arc::clone(&peers)));
+        let copies = Arc::new(CopyScheduler::new(Arc::clone(&peers), Arc::clone(&healer), copy_rate));
         let tier_scrub = tier.clone().map(|tier| TierScrub::new(Arc::clone(&peers), tier));
-        let links = Links::new(Arc::clone(&peers));
-        let (proposals, is_leaving) = (Proposals::new(watchdog), AtomicBool::new(false));
+        let links = PeerLinks::new(Arc::clone(&peers));
+        let (proposals, is_leaving) = (InSyncProposals::new(watchdog), AtomicBool::new(false));
         Arc::new(Self { options, directory, peers, tier, tier_scrub, links, proposals, copies, healer, is_leaving })
     }
 
@@ -110,11 +110,11 @@ impl Replication {
         let mut shards = Vec::new();
         for shard in self.peers.roles.shards() {
             let replication = Arc::clone(&self);
-            shards.push(Box::pin(shard.call(Lane::Control, move |shard: Shard| replication.serve_shard(shard))));
+            shards.push(Box::pin(shard.call(ShardLane::Control, move |shard: Shard| replication.serve_shard(shard))));
         }
         tokio::select! {
             // The shards stop one by one, and the others still need new epochs.
-            Some(_) = self.peers.until(Phase::Draining, futures::future::select_all(shards)) => {}
+            Some(_) = self.peers.until(ShutdownPhase::Draining, futures::future::select_all(shards)) => {}
             () = self.proposals.send_for_ever(&self.peers) => {}
             () = Arc::clone(&self.peers.roles).follow_catalog() => {}
             () = indexes::follow(&self.peers.cluster.catalog, self.peers.roles.shards()) => {}
@@ -154,18 +154,18 @@ impl Replication {
 
     /// A lagging replica that cannot read its chunk's objects reports no progress, and so joins no in-sync set (R39).
     fn lacks_tier(&self, shard: &Shard, chunk: ChunkId) -> bool {
-        !self.tier.as_ref().is_some_and(Tier::is_mounted)
-            && shard.role(chunk) == Some(Role::Follower)
+        !self.tier.as_ref().is_some_and(CachedTier::is_mounted)
+            && shard.role(chunk) == Some(ReplicaRole::Lagging)
             && shard.names_objects(chunk)
     }
 
     /// Ends the long work that other nodes have asked for. Running writes are still replicated.
     pub fn drain(&self) {
-        self.peers.enter(Phase::Draining);
+        self.peers.enter(ShutdownPhase::Draining);
     }
 
     pub fn stop(&self) {
-        self.peers.enter(Phase::Stopped);
+        self.peers.enter(ShutdownPhase::Stopped);
     }
 
     /// Gives ticks, and empties the outbox. Runs on the shard.
@@ -178,12 +178,13 @@ impl Replication {
         loop {
             for (chunk, outgoing) in shard.outgoing().await {
                 match outgoing {
-                    Outgoing::Message { .. } if self.has_left(chunk) => {}
-                    Outgoing::Message { message: Message::Progress(_), .. } if self.lacks_tier(shard, chunk) => {}
-                    Outgoing::Message { to, message } => self.links.send(to, chunk, message),
-                    Outgoing::Proposal(proposal) => self.proposals.note(chunk, proposal),
-                    Outgoing::Copy { to, epoch } => self.copies.note(chunk, to, epoch),
-                    Outgoing::Outdated => {
+                    OutboxEntry::Message { .. } if self.has_left(chunk) => {}
+                    OutboxEntry::Message { message: PeerMessage::Progress(_), .. } if self.lacks_tier(shard, chunk) => {
+                    }
+                    OutboxEntry::Message { to, message } => self.links.send(to, chunk, message),
+                    OutboxEntry::Proposal(proposal) => self.proposals.note(chunk, proposal),
+                    OutboxEntry::Copy { to, epoch } => self.copies.note(chunk, to, epoch),
+                    OutboxEntry::Outdated => {
                         shard.condemn(chunk);
                         self.healer.note_outdated(chunk);
                     }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use datafusion::physical_plan::ExecutionPlan;
-use meridian_cluster::{Maintenance, PlanObject};
-use meridian_engine::{Decide, DeletedRows, Settled, Write, WriteMode};
+use meridian_cluster::{MaintenanceKind, PlanObject};
+use meridian_engine::{DecideTransaction, DeletedRows, ReplicaWrite, ResolvedSequences, WriteMode};
 use meridian_fragment::{BARE_VERSION, SharedFragment, decode, decode_bare, fragment_version, leaf_of, leaves_of};
 use meridian_proto::convert::ConvertError;
 use meridian_proto::{
@@ -13,8 +13,8 @@ use meridian_proto::{
     WIRE_VERSION, wire,
 };
 
-use crate::locks::Wanted;
-use crate::turns::Turn;
+use crate::lock_queue::LockQueueEntry;
+use crate::locks::RequestedLocks;
 
 /// A chunk with its epoch, as the sender knows them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,7 +25,7 @@ pub struct ChunkRef {
 
 pub struct WriteCall {
     pub version: CatalogVersion,
-    pub write: Write,
+    pub write: ReplicaWrite,
     /// The timestamp above which a write in one phase commits; `None` for a write intent.
     pub floor: Option<Ts>,
     /// Whether the write relies on locks in its chunk.
@@ -33,7 +33,7 @@ pub struct WriteCall {
     /// The portion that has the rows.
     pub portion: Option<u64>,
     /// Locks that a write in one phase takes for itself.
-    pub lock: Option<(Wanted, Turn)>,
+    pub lock: Option<(RequestedLocks, LockQueueEntry)>,
     /// Columns in which each deleted row equals an added one.
     pub kept_columns: Vec<u32>,
     /// Keys that the shard locks and checks before it appends the rows.
@@ -44,7 +44,7 @@ pub struct LockCall {
     pub version: CatalogVersion,
     pub chunk: ChunkRef,
     pub transaction: TransactionId,
-    pub wanted: Wanted,
+    pub wanted: RequestedLocks,
     pub has_locks: bool,
     pub wait: Duration,
     /// Rows that must be unchanged since this snapshot.
@@ -52,7 +52,7 @@ pub struct LockCall {
     /// The portion that has the locks and the rows.
     pub portion: Option<u64>,
     pub wants_time_max: bool,
-    pub turn: Turn,
+    pub queue_entry: LockQueueEntry,
     pub search: Option<wire::KeySearch>,
     /// The parallel round that the request belongs to, or that it revokes.
     pub round: Option<u64>,
@@ -64,17 +64,17 @@ pub struct UndoCall {
     pub chunk: ChunkRef,
     pub transaction: TransactionId,
     pub from: CommandId,
-    pub pieces: u32,
+    pub batch_count: u32,
 }
 
 pub struct DecideCall {
     pub version: CatalogVersion,
-    pub holder: ChunkRef,
+    pub record_chunk: ChunkRef,
     pub transaction: TransactionId,
     pub commit: bool,
     pub max_read: Ts,
     pub participants: Vec<ChunkId>,
-    pub pieces: u32,
+    pub batch_count: u32,
 }
 
 pub struct ResolveCall {
@@ -86,7 +86,7 @@ pub struct ResolveCall {
 
 pub struct OutcomeCall {
     pub version: CatalogVersion,
-    pub holder: ChunkRef,
+    pub record_chunk: ChunkRef,
     pub transaction: TransactionId,
     pub snapshot: Ts,
 }
@@ -99,7 +99,7 @@ pub struct SealCall {
 pub struct MaintainCall {
     pub version: CatalogVersion,
     pub chunk: ChunkRef,
-    pub maintenance: Maintenance,
+    pub maintenance: MaintenanceKind,
 }
 
 pub struct ChunkSizesCall {
@@ -133,15 +133,18 @@ impl TryFrom<wire::WriteRequest> for WriteCall {
         check_wire_version(wire.wire_version)?;
         let (mode, floor) = match required(wire.mode, "a write without mode")? {
             wire::write_request::Mode::OnePhase(at_once) => (WriteMode::OnePhase, Some(Ts(at_once.floor))),
-            wire::write_request::Mode::Stage(stage) => (WriteMode::Stage { holder: ChunkId(stage.holder) }, None),
+            wire::write_request::Mode::Stage(intent) => (WriteMode::Intent { holder: ChunkId(intent.holder) }, None),
         };
         let ChunkRef { chunk, epoch } = chunk_ref(wire.chunk)?;
-        let write = Write {
+        let write = ReplicaWrite {
             chunk,
             epoch,
             transaction: transaction(wire.transaction)?,
-            settled: Settled { below: Sequence(wire.low_water), open: wire.open.into_iter().map(Sequence).collect() },
-            piece: wire.piece,
+            resolved: ResolvedSequences {
+                below: Sequence(wire.low_water),
+                open: wire.open.into_iter().map(Sequence).collect(),
+            },
+            batch_number: wire.piece,
             command: CommandId(wire.command),
             snapshot: Ts(wire.snapshot),
             schema_version: SchemaVersion(wire.schema_version),
@@ -169,14 +172,14 @@ impl TryFrom<wire::LockRequest> for LockCall {
         check_wire_version(wire.wire_version)?;
         let snapshot = Ts(wire.snapshot);
         let chunk = chunk_ref(wire.chunk)?;
-        let (wanted, turn) = locks_of(&wire, chunk.chunk)?;
+        let (wanted, queue_entry) = locks_of(&wire, chunk.chunk)?;
         let rows = wire.rows.map(|rows| deleted_rows(rows).map(|rows| (rows, snapshot))).transpose()?;
         Ok(Self {
             version: CatalogVersion(wire.catalog_version),
             chunk,
             transaction: transaction(wire.transaction)?,
             wanted,
-            turn,
+            queue_entry,
             has_locks: wire.has_locks,
             wait: Duration::from_millis(wire.wait_ms.into()),
             rows,
@@ -189,9 +192,9 @@ impl TryFrom<wire::LockRequest> for LockCall {
     }
 }
 
-fn locks_of(wire: &wire::LockRequest, chunk: ChunkId) -> Result<(Wanted, Turn), Refusal> {
-    let wanted = Wanted { exclusive: hashes(&wire.exclusive)?, shared: hashes(&wire.shared)?, all: wire.all };
-    Ok((wanted, Turn { chunk, row_key: wire.row_key, ticket: wire.ticket }))
+fn locks_of(wire: &wire::LockRequest, chunk: ChunkId) -> Result<(RequestedLocks, LockQueueEntry), Refusal> {
+    let wanted = RequestedLocks { exclusive: hashes(&wire.exclusive)?, shared: hashes(&wire.shared)?, all: wire.all };
+    Ok((wanted, LockQueueEntry { chunk, row_key: wire.row_key, priority: wire.ticket }))
 }
 
 impl TryFrom<wire::UndoRequest> for UndoCall {
@@ -204,7 +207,7 @@ impl TryFrom<wire::UndoRequest> for UndoCall {
             chunk: chunk_ref(wire.chunk)?,
             transaction: transaction(wire.transaction)?,
             from: CommandId(wire.from),
-            pieces: wire.pieces,
+            batch_count: wire.pieces,
         })
     }
 }
@@ -216,22 +219,28 @@ impl TryFrom<wire::DecideRequest> for DecideCall {
         check_wire_version(wire.wire_version)?;
         Ok(Self {
             version: CatalogVersion(wire.catalog_version),
-            holder: chunk_ref(wire.holder)?,
+            record_chunk: chunk_ref(wire.holder)?,
             transaction: transaction(wire.transaction)?,
             commit: wire.commit,
             max_read: Ts(wire.max_read),
             participants: wire.participants.into_iter().map(ChunkId).collect(),
-            pieces: wire.pieces,
+            batch_count: wire.pieces,
         })
     }
 }
 
-impl From<DecideCall> for Decide {
+impl From<DecideCall> for DecideTransaction {
     fn from(call: DecideCall) -> Self {
         let DecideCall {
-            holder: ChunkRef { chunk, epoch }, transaction, commit, max_read, participants, pieces, ..
+            record_chunk: ChunkRef { chunk, epoch },
+            transaction,
+            commit,
+            max_read,
+            participants,
+            batch_count,
+            ..
         } = call;
-        Self { chunk, epoch, transaction, commit, max_read, participants, pieces }
+        Self { chunk, epoch, transaction, commit, max_read, participants, batch_count }
     }
 }
 
@@ -256,7 +265,7 @@ impl TryFrom<wire::OutcomeRequest> for OutcomeCall {
         check_wire_version(wire.wire_version)?;
         Ok(Self {
             version: CatalogVersion(wire.catalog_version),
-            holder: chunk_ref(wire.holder)?,
+            record_chunk: chunk_ref(wire.holder)?,
             transaction: transaction(wire.transaction)?,
             snapshot: Ts(wire.snapshot),
         })
@@ -278,10 +287,10 @@ impl TryFrom<wire::MaintainRequest> for MaintainCall {
     fn try_from(wire: wire::MaintainRequest) -> Result<Self, Refusal> {
         check_wire_version(wire.wire_version)?;
         let maintenance = match wire.action() {
-            wire::MaintainAction::Compress => Maintenance::Compress,
-            wire::MaintainAction::Recompress => Maintenance::Recompress,
-            wire::MaintainAction::Decompress => Maintenance::Decompress,
-            wire::MaintainAction::Tier => Maintenance::Tier,
+            wire::MaintainAction::Compress => MaintenanceKind::Compress,
+            wire::MaintainAction::Recompress => MaintenanceKind::Recompress,
+            wire::MaintainAction::Decompress => MaintenanceKind::Decompress,
+            wire::MaintainAction::Tier => MaintenanceKind::Tier,
             wire::MaintainAction::Unspecified => return protocol(format!("maintenance {}", wire.action)),
         };
         Ok(Self { version: CatalogVersion(wire.catalog_version), chunk: chunk_ref(wire.chunk)?, maintenance })

@@ -3,18 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
-use meridian_engine::{Resolve, Shard};
+use meridian_engine::{ResolveIntent, Shard};
 use meridian_proto::{Refusal, ShardId, wire};
 
-use crate::bridge::Lane;
+use crate::bridge::ShardLane;
 use crate::request::{ChunkRef, ResolveCall};
-use crate::service::Inner;
+use crate::service::DataServiceState;
 
-impl Inner {
+impl DataServiceState {
     pub(crate) async fn resolve_many(&self, request: wire::ResolveManyRequest) -> wire::ResolveManyResponse {
         let wire::ResolveManyRequest { resolves, is_deferred } = request;
         let mut refused: BTreeSet<u32> = (0..).take(resolves.len()).collect();
-        let mut by_shard: BTreeMap<ShardId, Vec<(u32, Resolve)>> = BTreeMap::new();
+        let mut by_shard: BTreeMap<ShardId, Vec<(u32, ResolveIntent)>> = BTreeMap::new();
         let admitted = join_all(resolves.into_iter().map(|resolve| self.admit_resolve(resolve))).await;
         for (position, admitted) in (0..).zip(admitted) {
             if let Ok((shard, resolve)) = admitted {
@@ -22,7 +22,7 @@ impl Inner {
             }
         }
         let jobs = by_shard.into_iter().map(|(shard, resolves)| {
-            self.roles.shards()[usize::from(shard.0)].call(Lane::Write, move |shard: Shard| async move {
+            self.roles.shards()[usize::from(shard.0)].call(ShardLane::Write, move |shard: Shard| async move {
                 let start =
                     |(position, resolve)| Some((position, resolve, shard.start_resolve(resolve, is_deferred).ok()?));
                 Ok(resolves.into_iter().filter_map(start).collect::<Vec<_>>())
@@ -37,17 +37,17 @@ impl Inner {
         // The last record of a shard is acknowledged last, so this order wakes the task once for each shard.
         for (position, resolve, logged) in appended.into_iter().rev() {
             if logged.await.is_ok() {
-                self.locks.end_stage(resolve.chunk, resolve.transaction);
+                self.locks.end_intent(resolve.chunk, resolve.transaction);
                 refused.remove(&position);
             }
         }
         wire::ResolveManyResponse { refused: refused.into_iter().collect() }
     }
 
-    async fn admit_resolve(&self, request: wire::ResolveRequest) -> Result<(ShardId, Resolve), Refusal> {
+    async fn admit_resolve(&self, request: wire::ResolveRequest) -> Result<(ShardId, ResolveIntent), Refusal> {
         let ResolveCall { version, chunk: reference @ ChunkRef { chunk, epoch }, transaction, commit } =
             request.try_into()?;
         let local = self.local_chunk(version, reference).await?;
-        Ok((local.shard.shard(), Resolve { chunk, epoch, transaction, commit }))
+        Ok((local.shard.shard(), ResolveIntent { chunk, epoch, transaction, commit }))
     }
 }

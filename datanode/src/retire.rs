@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use meridian_cluster::{CatalogView, Cluster, SendError};
-use meridian_engine::{Shard, Verdict};
-use meridian_proto::command::Command;
+use meridian_engine::{CommitRecord, Shard};
+use meridian_proto::command::MetaCommand;
 use meridian_proto::{ChunkId, NodeId, Refusal, WIRE_VERSION, wire};
 use tokio::time::Instant;
 use tracing::debug;
 
-use crate::bridge::Lane;
+use crate::bridge::ShardLane;
 use crate::replica_roles::ReplicaRoles;
 
 /// Longest wait for a participant or for the catalog. The next sweep repeats what failed.
@@ -40,7 +40,7 @@ pub async fn retire_dropped(
         retired.buffer_unordered(AT_ONCE).filter_map(|chunk| async move { chunk }).collect().await;
     let is_rest = chunks.len() < count;
     if !chunks.is_empty() {
-        cluster.meta.propose(Command::ForgetChunks { chunks }, Instant::now() + TELL_WAIT).await?;
+        cluster.meta.propose(MetaCommand::ForgetChunks { chunks }, Instant::now() + TELL_WAIT).await?;
     }
     Ok(is_rest)
 }
@@ -49,7 +49,7 @@ async fn retire(cluster: &Cluster, roles: &ReplicaRoles, chunk: ChunkId) -> Resu
     roles.take_dropped(chunk).await?;
     for shard in roles.shards() {
         let retire = move |shard: Shard| async move { shard.retire_chunk(chunk).await };
-        let Some(verdicts) = shard.call(Lane::Write, retire).await? else { continue };
+        let Some(verdicts) = shard.call(ShardLane::Write, retire).await? else { continue };
         for verdict in verdicts {
             tell(cluster, &verdict).await?;
         }
@@ -59,7 +59,7 @@ async fn retire(cluster: &Cluster, roles: &ReplicaRoles, chunk: ChunkId) -> Resu
     Ok(())
 }
 
-async fn tell(cluster: &Cluster, verdict: &Verdict) -> Result<(), Refusal> {
+async fn tell(cluster: &Cluster, verdict: &CommitRecord) -> Result<(), Refusal> {
     for participant in &verdict.participants {
         let view = cluster.catalog.current();
         // A participant that was dropped needs no outcome.

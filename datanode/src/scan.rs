@@ -29,18 +29,18 @@ use meridian_engine::pace::breathe;
 use meridian_engine::scan::BATCH_ROWS_MAX;
 use meridian_engine::shard::PointFilter;
 use meridian_engine::{
-    Answered, BucketSearch, Fact, Facts, GroupMemory, Scan, ScanMemory, ScanStatistics, ScanStream, SeriesPredicate,
-    SeriesSearch, Shard, SortColumn, SortedScan, Value, Want,
+    BucketSearch, FactAnswer, FactAnswers, GroupMemory, ReadStrategy, ScanMemory, ScanSpec, ScanStatistics, ScanStream,
+    SeriesPredicate, SeriesSearch, Shard, SortColumn, SortedScan, SummaryAggregate, ZoneValue,
 };
-use meridian_fragment::survey::SurveyExec;
+use meridian_fragment::statistics::StatisticsExec;
 use meridian_fragment::{
-    Bound, BucketStates, ChunkScanExec, ChunkSource, KeyPredicate, OperatorPool, PIECE_BYTES, RowVector, TopRows,
+    BucketStates, ChunkScanExec, ChunkSource, KeyPredicate, OperatorPool, RowVector, SLICE_BYTES, ScanBound, TopRows,
     VectorStream, any_of, decode_vectors, key_predicate, paced, row_predicates, split_long_rows, task_context,
     top_rows,
 };
 use meridian_proto::{ChunkId, CommandId, Epoch, Refusal, Slot, TableId, TransactionId, Ts, numeric};
 
-use crate::bridge::Place;
+use crate::bridge::ScanSlot;
 use crate::read_locks::ReadLock;
 use crate::request::ChunkRef;
 use crate::scan_threads::{BusyCore, ROWS_PER_THREAD, ScanThreads};
@@ -56,7 +56,7 @@ pub const RESULT_BATCHES_MAX: usize = 4;
 const TOP_BATCH_ROWS: usize = 1024;
 /// Memory that a partial aggregate gets in any case. It suffices for some pieces before the aggregate must emit its
 /// groups early.
-const OPERATOR_BYTES_MIN: usize = 4 * PIECE_BYTES;
+const OPERATOR_BYTES_MIN: usize = 4 * SLICE_BYTES;
 /// Tiered chunks whose ends are fetched while an earlier one is read. A small chunk is two requests and little work.
 const CHUNKS_AHEAD: usize = 8;
 /// The error for a scan that is ended because its client does not read.
@@ -85,9 +85,9 @@ pub struct ChunkRead {
 }
 
 /// Stages of other transactions in a chunk, whose outcome a reader must ask for: transaction and holder.
-pub struct Undecided {
+pub struct UndecidedIntents {
     pub chunk: ChunkRef,
-    pub stages: Vec<(TransactionId, ChunkId)>,
+    pub intents: Vec<(TransactionId, ChunkId)>,
     /// Commits that the chunk knows although it has not applied them yet.
     pub resolved: Vec<(TransactionId, Ts)>,
 }
@@ -103,7 +103,7 @@ pub fn shard_runtime(memory_bytes_max: usize) -> Result<Arc<RuntimeEnv>, Refusal
 }
 
 /// Begins a read of all chunks at the snapshot. Runs on the shard.
-async fn begin_reads(shard: &Shard, chunks: Vec<ChunkRef>, work: &ScanWork) -> Result<Vec<Undecided>, Refusal> {
+async fn begin_reads(shard: &Shard, chunks: Vec<ChunkRef>, work: &ScanWork) -> Result<Vec<UndecidedIntents>, Refusal> {
     let leaf = work.plan.downcast_ref::<ChunkScanExec>();
     let filter = &leaf
         .and_then(|leaf| Some(PointFilter { schema_version: leaf.schema_version(), values: leaf.point_values()? }));
@@ -111,13 +111,13 @@ async fn begin_reads(shard: &Shard, chunks: Vec<ChunkRef>, work: &ScanWork) -> R
     // records, for all chunks together, since one group commit writes them.
     let begun = chunks.into_iter().map(|chunk| async move {
         let intents = shard.begin_scan(chunk.chunk, chunk.epoch, work.snapshot, filter.as_ref()).await?;
-        Ok(Undecided { chunk, stages: intents.in_doubt, resolved: intents.committed })
+        Ok(UndecidedIntents { chunk, intents: intents.in_doubt, resolved: intents.committed })
     });
     try_join_all(begun).await
 }
 
 /// The result of a completed scan.
-pub struct Finished {
+pub struct FinishedScan {
     pub statistics: ScanStatistics,
     /// The last rows, which were not sent through the channel.
     pub rest: Vec<RecordBatch>,
@@ -128,28 +128,31 @@ pub struct Finished {
 }
 
 /// The outcome of a visit to the shard.
-pub enum Ran {
-    Done(Finished),
+pub enum ScanAttempt {
+    Done(FinishedScan),
     /// Nothing was read: the reader must first ask for the outcomes of these stages.
-    Undecided(Vec<Undecided>),
+    Undecided(Vec<UndecidedIntents>),
 }
 
 /// Begins a read of all chunks and, if no outcome must be asked for, runs the scan to its end. This saves a second
 /// visit to the shard. Runs on the shard.
 pub async fn begin_and_run(
     shard: Shard,
-    place: Place,
+    place: ScanSlot,
     work: ScanWork,
     chunks: Vec<ChunkRef>,
     results: flume::Sender<RecordBatch>,
-) -> Result<Ran, Refusal> {
+) -> Result<ScanAttempt, Refusal> {
     let begun = begin_reads(&shard, chunks, &work).await?;
     let own = work.own.map(|(transaction, _)| transaction);
-    if begun.iter().flat_map(|chunk| &chunk.stages).any(|(transaction, _)| Some(*transaction) != own) {
-        return Ok(Ran::Undecided(begun));
+    if begun.iter().flat_map(|chunk| &chunk.intents).any(|(transaction, _)| Some(*transaction) != own) {
+        return Ok(ScanAttempt::Undecided(begun));
     }
-    let read =
-        |begun: Undecided| ChunkRead { chunk: begun.chunk.chunk, epoch: begun.chunk.epoch, resolved: begun.resolved };
+    let read = |begun: UndecidedIntents| ChunkRead {
+        chunk: begun.chunk.chunk,
+        epoch: begun.chunk.epoch,
+        resolved: begun.resolved,
+    };
     let work = ScanWork { chunks: begun.into_iter().map(read).collect(), ..work };
     run_scan(shard, place, work, results).await
 }
@@ -160,10 +163,10 @@ pub async fn begin_and_run(
 /// `Canceled` when the receiver is gone; `Memory` when too many results wait for clients that do not read.
 pub async fn run_scan(
     shard: Shard,
-    mut place: Place,
+    mut place: ScanSlot,
     work: ScanWork,
     results: flume::Sender<RecordBatch>,
-) -> Result<Ran, Refusal> {
+) -> Result<ScanAttempt, Refusal> {
     if work.chunks.iter().any(|chunk| shard.is_tiered(chunk.chunk)) {
         place.move_to_tier().await?;
     }
@@ -193,7 +196,7 @@ pub async fn run_scan(
     // Registered as able to spill, although it only sends: a client that stops reading must not use up the memory that
     // is guaranteed to other operators.
     let sent_memory = MemoryConsumer::new("results").with_can_spill(true).register(&work.runtime.memory_pool);
-    let outlet = Outlet { place, core, memory, results: &results };
+    let outlet = ResultOutlet { place, core, memory, results: &results };
     let sending = pin!(send_results(stream, outlet, sent_memory));
     // The plan may end before its leaf, as with LIMIT. The remaining rows are not read.
     let (rows_returned, rest) = match select(sending, reading).await {
@@ -205,7 +208,7 @@ pub async fn run_scan(
     let statistics = ScanStatistics { rows_returned, ..*statistics.borrow() };
     let lock = work.lock.as_ref().filter(|_| rows_returned == 1 && !results.is_disconnected());
     let locked_row = lock.and_then(|lock| lock.try_acquire(&shard, rest.first()?, work.snapshot));
-    Ok(Ran::Done(Finished { statistics, rest, locked_row, _results: results.clone() }))
+    Ok(ScanAttempt::Done(FinishedScan { statistics, rest, locked_row, _results: results.clone() }))
 }
 
 fn start_plan(
@@ -228,7 +231,7 @@ fn start_plan(
 /// its groups as slices of one batch. Their memory is counted in `memory` until they are sent.
 async fn send_results(
     mut stream: SendableRecordBatchStream,
-    mut outlet: Outlet<'_>,
+    mut outlet: ResultOutlet<'_>,
     memory: MemoryReservation,
 ) -> Result<(u64, Vec<RecordBatch>), Refusal> {
     let (mut rows, mut kept) = (0, Vec::new());
@@ -259,14 +262,14 @@ async fn send_results(
 }
 
 /// The way by which results leave the shard.
-struct Outlet<'a> {
-    place: Place,
+struct ResultOutlet<'a> {
+    place: ScanSlot,
     core: Option<BusyCore>,
     memory: Rc<ScanMemory>,
     results: &'a flume::Sender<RecordBatch>,
 }
 
-impl Outlet<'_> {
+impl ResultOutlet<'_> {
     async fn send(&mut self, batch: RecordBatch) -> Result<(), Refusal> {
         match self.results.try_send(batch) {
             Ok(()) => Ok(()),
@@ -293,11 +296,11 @@ impl Outlet<'_> {
 /// task reads the rows.
 struct ChunkRows {
     requests: flume::Sender<Request>,
-    part: Arc<Part>,
+    part: Arc<FragmentPart>,
 }
 
 /// A fragment, or a part of one, in one of its executions.
-struct Part {
+struct FragmentPart {
     plan: Arc<dyn ExecutionPlan>,
     /// The slots to read, sorted.
     slots: Vec<Slot>,
@@ -307,18 +310,18 @@ struct Part {
 }
 
 enum Request {
-    Rows(Open),
+    Rows(RowsRequest),
     /// An operator waits for the shard's other tasks. It gets no answer if nobody wants its results.
     Pause(flume::Sender<()>),
 }
 
 /// A leaf's request for rows.
-struct Open {
+struct RowsRequest {
     table: TableId,
-    part: Arc<Part>,
+    part: Arc<FragmentPart>,
     projection: Vec<usize>,
-    bounds: Vec<Bound>,
-    want: meridian_fragment::Want,
+    bounds: Vec<ScanBound>,
+    want: meridian_fragment::ScanStrategy,
     table_schema: SchemaRef,
     schema: SchemaRef,
     takes_encoded: bool,
@@ -327,13 +330,13 @@ struct Open {
 
 impl ChunkRows {
     fn new(requests: flume::Sender<Request>, plan: &Arc<dyn ExecutionPlan>, slots: Vec<Slot>) -> Self {
-        let part = Part { plan: Arc::clone(plan), slots, facts: Mutex::default(), groups: Mutex::default() };
+        let part = FragmentPart { plan: Arc::clone(plan), slots, facts: Mutex::default(), groups: Mutex::default() };
         Self { requests, part: Arc::new(part) }
     }
 
     fn request_rows(&self, leaf: &ChunkScanExec, takes_encoded: bool) -> DataFusionResult<VectorStream> {
         let (rows, receiver) = flume::bounded(LEAF_BATCHES_MAX);
-        let open = Open {
+        let open = RowsRequest {
             table: leaf.table(),
             part: Arc::clone(&self.part),
             projection: leaf.projection().to_vec(),
@@ -399,7 +402,7 @@ struct LeafReader<'a> {
 }
 
 /// The plan wants no more rows.
-struct Enough;
+struct ConsumerClosed;
 
 impl LeafReader<'_> {
     async fn answer(&self, request: Request) {
@@ -415,18 +418,19 @@ impl LeafReader<'_> {
         }
     }
 
-    async fn serve(&self, open: Open) {
+    async fn serve(&self, open: RowsRequest) {
         let bounds: Vec<_> = open.bounds.iter().filter_map(engine_bound).collect();
         let any_of: Vec<_> = any_of(&open.part.plan).iter().filter_map(|bounds| engine_bounds(bounds)).collect();
-        if let meridian_fragment::Want::Sorted(order) = &open.want {
+        if let meridian_fragment::ScanStrategy::Sorted(order) = &open.want {
             return self.serve_sorted(order, bounds, any_of, &open).await;
         }
         // If a bound cannot be expressed for the engine, the predicate is incomplete there. The other ways of reading
         // need all of it, so plain rows are read.
-        let want = if bounds.len() == open.bounds.len() { self.engine_want(&open) } else { Want::default() };
-        let mut facts = if let Want::Facts(facts) = &want { Some(Facts::new(facts.clone())) } else { None };
+        let want = if bounds.len() == open.bounds.len() { self.engine_want(&open) } else { ReadStrategy::default() };
+        let mut facts =
+            if let ReadStrategy::Facts(facts) = &want { Some(FactAnswers::new(facts.clone())) } else { None };
         let (top, mut threads) = (top_rows(&open.part.plan), self.threads.take());
-        let step = open.part.plan.downcast_ref::<SurveyExec>().map_or(1, |survey| survey.steps().row_groups);
+        let step = open.part.plan.downcast_ref::<StatisticsExec>().map_or(1, |survey| survey.steps().row_groups);
         let chunks = self.chunks_for(&open, &want, top.as_ref());
         for (at, chunk) in chunks.iter().copied().enumerate() {
             // A top-N mostly ends within its first chunks.
@@ -454,7 +458,7 @@ impl LeafReader<'_> {
             match (read, &mut facts) {
                 (Ok(Some(of_chunk)), Some(facts)) => facts.add_all(of_chunk),
                 (Ok(_), _) => {}
-                (Err(Enough), _) => return,
+                (Err(ConsumerClosed), _) => return,
             }
         }
         while let Some(rows) = threads.as_ref().and_then(ScanThreads::take_back) {
@@ -463,14 +467,14 @@ impl LeafReader<'_> {
             }
         }
         // The plan takes the groups when the rows end, so they must be there before.
-        if let Want::Buckets(search) = &want
+        if let ReadStrategy::Buckets(search) = &want
             && let Err(error) = self.hand_over_groups(search, &open)
         {
             // Sending fails only if the plan wants no more rows.
             drop(open.rows.send_async(Err(error)).await);
             return;
         }
-        let answered = facts.filter(|facts| facts.pieces() > 0).map(|facts| answers(&facts, &open));
+        let answered = facts.filter(|facts| facts.row_sets() > 0).map(|facts| answers(&facts, &open));
         match answered.transpose() {
             Ok(answers) => *open.part.facts.lock().unwrap_or_else(PoisonError::into_inner) = answers,
             // Sending fails only if the plan wants no more rows.
@@ -481,11 +485,11 @@ impl LeafReader<'_> {
     fn scan_of(
         &self,
         chunk: &ChunkRead,
-        bounds: &[meridian_engine::Bound],
-        any_of: &[Vec<meridian_engine::Bound>],
-        open: &Open,
-    ) -> Scan {
-        Scan {
+        bounds: &[meridian_engine::ValueBound],
+        any_of: &[Vec<meridian_engine::ValueBound>],
+        open: &RowsRequest,
+    ) -> ScanSpec {
+        ScanSpec {
             chunk: chunk.chunk,
             epoch: chunk.epoch,
             snapshot: self.work.snapshot,
@@ -502,9 +506,9 @@ impl LeafReader<'_> {
     async fn serve_sorted(
         &self,
         order: &[SortColumn],
-        bounds: Vec<meridian_engine::Bound>,
-        any_of: Vec<Vec<meridian_engine::Bound>>,
-        open: &Open,
+        bounds: Vec<meridian_engine::ValueBound>,
+        any_of: Vec<Vec<meridian_engine::ValueBound>>,
+        open: &RowsRequest,
     ) {
         let scan_of = |chunk| self.scan_of(chunk, &bounds, &any_of, open);
         let scans: Vec<_> = self.chunks_of(open).into_iter().map(scan_of).collect();
@@ -527,7 +531,7 @@ impl LeafReader<'_> {
             }
             breathe().await;
             // Lets the plan run: these rows may be all that it wants.
-            give_turn().await;
+            yield_once().await;
         }
         self.count(&mut counted, stream.statistics());
     }
@@ -539,7 +543,7 @@ impl LeafReader<'_> {
     }
 
     /// The chunks of a leaf's table in the slots of its part.
-    fn chunks_of(&self, open: &Open) -> Vec<&ChunkRead> {
+    fn chunks_of(&self, open: &RowsRequest) -> Vec<&ChunkRead> {
         let is_read =
             |(table, slot): &(TableId, Slot)| *table == open.table && open.part.slots.binary_search(slot).is_ok();
         let chunks = self.work.chunks.iter().zip(self.work.cells.iter());
@@ -548,13 +552,13 @@ impl LeafReader<'_> {
 
     /// The chunks in the best order for reading. Searches for the last points or rows begin with the newest chunk.
     /// Chunk ids grow with time, except for rows that came late.
-    fn chunks_for(&self, open: &Open, want: &Want, top: Option<&TopRows>) -> Vec<&ChunkRead> {
+    fn chunks_for(&self, open: &RowsRequest, want: &ReadStrategy, top: Option<&TopRows>) -> Vec<&ChunkRead> {
         let mut chunks = self.chunks_of(open);
         let newest_first = match want {
-            Want::Series(search) => search.series.ends.last,
-            Want::Buckets(search) => search.buckets.top.is_some_and(|top| top.newest),
-            Want::Rows(_) => top.is_some_and(|top| top.is_descending),
-            Want::Facts(_) => false,
+            ReadStrategy::Series(search) => search.series.ends.last,
+            ReadStrategy::Buckets(search) => search.buckets.top.is_some_and(|top| top.newest),
+            ReadStrategy::Rows(_) => top.is_some_and(|top| top.is_descending),
+            ReadStrategy::Facts(_) => false,
         };
         if newest_first {
             chunks.sort_unstable_by_key(|chunk| Reverse(chunk.chunk));
@@ -567,8 +571,8 @@ impl LeafReader<'_> {
         mut stream: ScanStream,
         top: Option<&TopRows>,
         mut threads: Option<&mut ScanThreads>,
-        open: &Open,
-    ) -> Result<Option<Facts>, Enough> {
+        open: &RowsRequest,
+    ) -> Result<Option<FactAnswers>, ConsumerClosed> {
         if let Some(top) = top {
             stream = stream.for_top(top.column, top.is_descending);
         }
@@ -595,19 +599,23 @@ impl LeafReader<'_> {
         Ok(stream.take_facts())
     }
 
-    fn engine_want(&self, open: &Open) -> Want {
+    fn engine_want(&self, open: &RowsRequest) -> ReadStrategy {
         let predicates = || row_predicates(&open.part.plan).into_iter().map(series_predicate).collect();
         match &open.want {
-            meridian_fragment::Want::Rows | meridian_fragment::Want::Sorted(_) => Want::Rows(Rc::new(predicates())),
-            meridian_fragment::Want::Series(series) => Want::Series(SeriesSearch::new(series.clone(), predicates())),
-            meridian_fragment::Want::Facts(facts) => Want::Facts(facts.clone()),
+            meridian_fragment::ScanStrategy::Rows | meridian_fragment::ScanStrategy::Sorted(_) => {
+                ReadStrategy::Rows(Rc::new(predicates()))
+            }
+            meridian_fragment::ScanStrategy::Series(series) => {
+                ReadStrategy::Series(SeriesSearch::new(series.clone(), predicates()))
+            }
+            meridian_fragment::ScanStrategy::Facts(facts) => ReadStrategy::Facts(facts.clone()),
             // Groups can be built only if the whole predicate is known here. Otherwise plain rows are read.
-            meridian_fragment::Want::Buckets(buckets) => match key_predicate(&open.part.plan) {
+            meridian_fragment::ScanStrategy::Buckets(buckets) => match key_predicate(&open.part.plan) {
                 Some(predicate) => {
                     let predicate = predicate.map(series_predicate);
-                    Want::Buckets(BucketSearch::new(buckets.clone(), predicate, self.group_memory()))
+                    ReadStrategy::Buckets(BucketSearch::new(buckets.clone(), predicate, self.group_memory()))
                 }
-                None => Want::default(),
+                None => ReadStrategy::default(),
             },
         }
     }
@@ -620,7 +628,7 @@ impl LeafReader<'_> {
     }
 
     /// Stores the groups where the plan takes them.
-    fn hand_over_groups(&self, search: &BucketSearch, open: &Open) -> DataFusionResult<()> {
+    fn hand_over_groups(&self, search: &BucketSearch, open: &RowsRequest) -> DataFusionResult<()> {
         let types: Vec<_> = open.table_schema.fields().iter().map(|field| field.data_type().clone()).collect();
         let states =
             search.take_states(&types).map_err(|error| DataFusionError::External(Box::new(Refusal::from(error))))?;
@@ -633,20 +641,20 @@ impl LeafReader<'_> {
         Ok(())
     }
 
-    async fn hand_over_encoded(&self, open: &Open, rows: EncodedRows) -> Result<(), Enough> {
+    async fn hand_over_encoded(&self, open: &RowsRequest, rows: EncodedRows) -> Result<(), ConsumerClosed> {
         for vector in vectors_of(rows) {
             if self.results.is_disconnected() || open.rows.send_async(Ok(vector)).await.is_err() {
-                return Err(Enough);
+                return Err(ConsumerClosed);
             }
             breathe().await;
         }
         Ok(())
     }
 
-    async fn hand_over(&self, open: &Open, batch: Result<RecordBatch, Refusal>) -> Result<(), Enough> {
+    async fn hand_over(&self, open: &RowsRequest, batch: Result<RecordBatch, Refusal>) -> Result<(), ConsumerClosed> {
         // A plan whose filter rejects all rows sends nothing, so it would not notice that its receiver is gone.
         if self.results.is_disconnected() {
-            return Err(Enough);
+            return Err(ConsumerClosed);
         }
         if batch.as_ref().is_ok_and(|batch| batch.num_rows() == 0) {
             return Ok(());
@@ -665,19 +673,19 @@ impl LeafReader<'_> {
             Ok(batch) => batch,
             Err(error) => {
                 let _ = open.rows.send_async(Err(error)).await;
-                return Err(Enough);
+                return Err(ConsumerClosed);
             }
         };
         for piece in split_long_rows(batch) {
-            open.rows.send_async(piece.map(RowVector::Decoded)).await.map_err(|_| Enough)?;
+            open.rows.send_async(piece.map(RowVector::Decoded)).await.map_err(|_| ConsumerClosed)?;
         }
         Ok(())
     }
 }
 
-async fn cutoff_of(top: &TopRows) -> Option<meridian_engine::Bound> {
+async fn cutoff_of(top: &TopRows) -> Option<meridian_engine::ValueBound> {
     // The plan first processes the rows that it got. Then it knows a tighter bound.
-    give_turn().await;
+    yield_once().await;
     engine_bound(&top.bound()?)
 }
 
@@ -693,7 +701,7 @@ fn row_bytes(batch: &RecordBatch) -> usize {
 }
 
 /// Yields once, so that the plan in the other half of the task can process the batch that it got.
-async fn give_turn() {
+async fn yield_once() {
     let mut was_given = false;
     poll_fn(|context| {
         if was_given {
@@ -733,80 +741,88 @@ fn series_predicate(predicate: KeyPredicate) -> SeriesPredicate {
 }
 
 /// The answers as values of the plan, in the order of the leaf's facts.
-fn answers(facts: &Facts, open: &Open) -> DataFusionResult<Vec<ScalarValue>> {
-    let meridian_fragment::Want::Facts(wanted) = &open.want else { return Ok(Vec::new()) };
-    let answer = |(fact, answered): (&Fact, &Answered)| match (fact.column(), answered) {
-        (_, Answered::Count(count)) => Ok(ScalarValue::Int64(Some(i64::try_from(*count).unwrap_or(i64::MAX)))),
-        (Some(column), Answered::Value(value)) => {
+fn answers(facts: &FactAnswers, open: &RowsRequest) -> DataFusionResult<Vec<ScalarValue>> {
+    let meridian_fragment::ScanStrategy::Facts(wanted) = &open.want else { return Ok(Vec::new()) };
+    let answer = |(fact, answered): (&SummaryAggregate, &FactAnswer)| match (fact.column(), answered) {
+        (_, FactAnswer::Count(count)) => Ok(ScalarValue::Int64(Some(i64::try_from(*count).unwrap_or(i64::MAX)))),
+        (Some(column), FactAnswer::Value(value)) => {
             plan_value(value.as_ref(), open.table_schema.field(column).data_type())
         }
-        (None, Answered::Value(_)) => Err(DataFusionError::Internal("a value for a count of rows".to_owned())),
+        (None, FactAnswer::Value(_)) => Err(DataFusionError::Internal("a value for a count of rows".to_owned())),
     };
     wanted.iter().zip(facts.answers()).map(answer).collect()
 }
 
 /// The reverse of [`engine_value`].
-fn plan_value(value: Option<&Value>, data_type: &DataType) -> DataFusionResult<ScalarValue> {
+fn plan_value(value: Option<&ZoneValue>, data_type: &DataType) -> DataFusionResult<ScalarValue> {
     let Some(value) = value else { return ScalarValue::try_from(data_type) };
     let other = || DataFusionError::Internal(format!("{value:?} as {data_type}"));
     Ok(match (value, data_type) {
-        (Value::Int(value), DataType::Int16) => ScalarValue::Int16(Some(i16::try_from(*value).map_err(|_| other())?)),
-        (Value::Int(value), DataType::Int32) => ScalarValue::Int32(Some(i32::try_from(*value).map_err(|_| other())?)),
-        (Value::Int(value), DataType::Date32) => ScalarValue::Date32(Some(i32::try_from(*value).map_err(|_| other())?)),
-        (Value::Int(value), DataType::Int64) => ScalarValue::Int64(Some(*value)),
-        (Value::Int(value), DataType::Time64(_)) => ScalarValue::Time64Microsecond(Some(*value)),
-        (Value::Int(value), DataType::Timestamp(_, zone)) => {
+        (ZoneValue::Int(value), DataType::Int16) => {
+            ScalarValue::Int16(Some(i16::try_from(*value).map_err(|_| other())?))
+        }
+        (ZoneValue::Int(value), DataType::Int32) => {
+            ScalarValue::Int32(Some(i32::try_from(*value).map_err(|_| other())?))
+        }
+        (ZoneValue::Int(value), DataType::Date32) => {
+            ScalarValue::Date32(Some(i32::try_from(*value).map_err(|_| other())?))
+        }
+        (ZoneValue::Int(value), DataType::Int64) => ScalarValue::Int64(Some(*value)),
+        (ZoneValue::Int(value), DataType::Time64(_)) => ScalarValue::Time64Microsecond(Some(*value)),
+        (ZoneValue::Int(value), DataType::Timestamp(_, zone)) => {
             ScalarValue::TimestampMicrosecond(Some(*value), zone.clone())
         }
-        (Value::Float(value), DataType::Float32) => ScalarValue::Float32(Some(*value as f32)),
-        (Value::Float(value), DataType::Float64) => ScalarValue::Float64(Some(*value)),
-        (Value::Decimal(value), DataType::Decimal128(precision, scale)) => {
+        (ZoneValue::Float(value), DataType::Float32) => ScalarValue::Float32(Some(*value as f32)),
+        (ZoneValue::Float(value), DataType::Float64) => ScalarValue::Float64(Some(*value)),
+        (ZoneValue::Decimal(value), DataType::Decimal128(precision, scale)) => {
             ScalarValue::Decimal128(Some(*value), *precision, *scale)
         }
-        (Value::Bytes(value), DataType::Utf8) => {
+        (ZoneValue::Bytes(value), DataType::Utf8) => {
             ScalarValue::Utf8(Some(String::from_utf8(value.clone()).map_err(|_| other())?))
         }
-        (Value::Bytes(value), DataType::LargeBinary) => ScalarValue::LargeBinary(Some(value.clone())),
+        (ZoneValue::Bytes(value), DataType::LargeBinary) => ScalarValue::LargeBinary(Some(value.clone())),
         _ => return Err(other()),
     })
 }
 
 /// A bound in the form of zone maps. `None` for types without zone maps, which exclude nothing.
-fn engine_bound(bound: &Bound) -> Option<meridian_engine::Bound> {
+fn engine_bound(bound: &ScanBound) -> Option<meridian_engine::ValueBound> {
     let min = bound.min.as_ref().map(engine_value);
     let max = bound.max.as_ref().map(engine_max);
     // If one end cannot be expressed, the other still counts.
     let (min, max) = (min.flatten(), max.flatten());
-    (min.is_some() || max.is_some()).then_some(meridian_engine::Bound { column: bound.column, min, max })
+    (min.is_some() || max.is_some()).then_some(meridian_engine::ValueBound { column: bound.column, min, max })
 }
 
 /// All bounds in the form of zone maps; `None` if any of them has no such form.
-fn engine_bounds(bounds: &[Bound]) -> Option<Vec<meridian_engine::Bound>> {
+fn engine_bounds(bounds: &[ScanBound]) -> Option<Vec<meridian_engine::ValueBound>> {
     bounds.iter().map(engine_bound).collect()
 }
 
 /// The upper end of a bound. That of a numeric includes its spellings with more zeros, which follow its key.
-fn engine_max(value: &ScalarValue) -> Option<Value> {
+fn engine_max(value: &ScalarValue) -> Option<ZoneValue> {
     match value {
-        ScalarValue::LargeBinary(Some(value)) => Some(Value::Bytes([numeric::key(value), &[u8::MAX; 3]].concat())),
+        ScalarValue::LargeBinary(Some(value)) => Some(ZoneValue::Bytes([numeric::key(value), &[u8::MAX; 3]].concat())),
         other => engine_value(other),
     }
 }
 
-fn engine_value(value: &ScalarValue) -> Option<Value> {
+fn engine_value(value: &ScalarValue) -> Option<ZoneValue> {
     Some(match value {
-        ScalarValue::Boolean(Some(value)) => Value::Int(i64::from(*value)),
-        ScalarValue::Int16(Some(value)) => Value::Int(i64::from(*value)),
-        ScalarValue::Int32(Some(value)) | ScalarValue::Date32(Some(value)) => Value::Int(i64::from(*value)),
+        ScalarValue::Boolean(Some(value)) => ZoneValue::Int(i64::from(*value)),
+        ScalarValue::Int16(Some(value)) => ZoneValue::Int(i64::from(*value)),
+        ScalarValue::Int32(Some(value)) | ScalarValue::Date32(Some(value)) => ZoneValue::Int(i64::from(*value)),
         ScalarValue::Int64(Some(value))
         | ScalarValue::Time64Microsecond(Some(value))
-        | ScalarValue::TimestampMicrosecond(Some(value), _) => Value::Int(*value),
-        ScalarValue::Float32(Some(value)) => Value::Float(f64::from(*value)),
-        ScalarValue::Float64(Some(value)) => Value::Float(*value),
-        ScalarValue::Utf8(Some(value)) => Value::Bytes(value.clone().into_bytes()),
-        ScalarValue::Binary(Some(value)) | ScalarValue::FixedSizeBinary(_, Some(value)) => Value::Bytes(value.clone()),
-        ScalarValue::LargeBinary(Some(value)) => Value::Bytes(numeric::key(value).to_vec()),
-        ScalarValue::Decimal128(Some(value), _, _) => Value::Decimal(*value),
+        | ScalarValue::TimestampMicrosecond(Some(value), _) => ZoneValue::Int(*value),
+        ScalarValue::Float32(Some(value)) => ZoneValue::Float(f64::from(*value)),
+        ScalarValue::Float64(Some(value)) => ZoneValue::Float(*value),
+        ScalarValue::Utf8(Some(value)) => ZoneValue::Bytes(value.clone().into_bytes()),
+        ScalarValue::Binary(Some(value)) | ScalarValue::FixedSizeBinary(_, Some(value)) => {
+            ZoneValue::Bytes(value.clone())
+        }
+        ScalarValue::LargeBinary(Some(value)) => ZoneValue::Bytes(numeric::key(value).to_vec()),
+        ScalarValue::Decimal128(Some(value), _, _) => ZoneValue::Decimal(*value),
         _ => return None,
     })
 }

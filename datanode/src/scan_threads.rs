@@ -16,10 +16,10 @@ use futures::{StreamExt, stream};
 use meridian_engine::ScanStream;
 use meridian_engine::leaf::EncodedRows;
 use meridian_engine::scan::BATCH_ROWS_MAX;
-use meridian_engine::shard::Permit;
+use meridian_engine::shard::ScanPermit;
 use meridian_fragment::{
-    Account, ChunkScanExec, ChunkSource, VectorStream, charged, decode_vectors, execute, over_threads, task_context,
-    thread_part,
+    ChunkScanExec, ChunkSource, MemoryAccount, VectorStream, charged, decode_vectors, execute, over_threads,
+    task_context, thread_part,
 };
 use tracing::debug;
 
@@ -46,7 +46,7 @@ pub(crate) struct ScanThreads {
     thread: ScanThread,
     queue: flume::Sender<EncodedRows>,
     /// The memory of each running thread.
-    permits: Vec<Permit>,
+    permits: Vec<ScanPermit>,
     /// Rows that were offered so far, weighted by their size.
     offered: u64,
 }
@@ -105,8 +105,8 @@ impl ScanThreads {
         self.thread.row_groups.try_recv().ok()
     }
 
-    fn start_thread(&mut self, permit: Permit) {
-        let (thread, account, core) = (self.thread.clone(), Account::current(), BusyCore::take());
+    fn start_thread(&mut self, permit: ScanPermit) {
+        let (thread, account, core) = (self.thread.clone(), MemoryAccount::current(), BusyCore::take());
         let builder = std::thread::Builder::new().name("scan-thread".to_owned()).stack_size(STACK_BYTES);
         match builder.spawn(move || charged(account.as_ref(), || thread.run(core))) {
             Ok(_) => self.permits.push(permit),

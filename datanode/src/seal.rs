@@ -10,15 +10,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_cluster::Cluster;
-use meridian_engine::{Scan, Shard};
-use meridian_proto::command::Command;
+use meridian_engine::{ScanSpec, Shard};
+use meridian_proto::command::MetaCommand;
 use meridian_proto::wire::SealState;
 use meridian_proto::{Refusal, Ts};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use crate::bridge::Lane;
-use crate::gates::Gates;
+use crate::bridge::ShardLane;
+use crate::gates::WriteGates;
 use crate::replica_roles::LocalChunk;
 use crate::request::ChunkRef;
 
@@ -31,7 +31,7 @@ const CHANGE_WAIT: Duration = Duration::from_secs(10);
 const REOPEN_WAIT: Duration = Duration::from_secs(5);
 
 /// Seals the chunk in its epoch if it is empty. This future must run to its end, even if the caller is gone.
-pub async fn seal(gates: Arc<Gates>, cluster: Cluster, local: LocalChunk) -> Result<SealState, Refusal> {
+pub async fn seal(gates: Arc<WriteGates>, cluster: Cluster, local: LocalChunk) -> Result<SealState, Refusal> {
     let chunk = ChunkRef { chunk: local.chunk.id, epoch: local.chunk.epoch };
     let gate = gates.gate(chunk.chunk);
     let closed = {
@@ -54,8 +54,8 @@ pub async fn seal(gates: Arc<Gates>, cluster: Cluster, local: LocalChunk) -> Res
 async fn look_until_decided(cluster: &Cluster, local: &LocalChunk, chunk: ChunkRef) -> Result<SealState, Refusal> {
     let deadline = Instant::now() + UNDECIDED_WAIT;
     // A commit passes no gate, so intents must end before the timestamp. One could commit above it otherwise.
-    let has_stages = move |shard: Shard| async move { Ok(!shard.stages_of(chunk.chunk).is_empty()) };
-    while local.shard.call(Lane::Write, has_stages).await? {
+    let has_stages = move |shard: Shard| async move { Ok(!shard.intents_of(chunk.chunk).is_empty()) };
+    while local.shard.call(ShardLane::Write, has_stages).await? {
         if Instant::now() + LOOK_PAUSE >= deadline {
             return Ok(SealState::Undecided);
         }
@@ -63,7 +63,7 @@ async fn look_until_decided(cluster: &Cluster, local: &LocalChunk, chunk: ChunkR
     }
     // The timestamp is asked for while no writer is inside, so every commit lies at or below it (R4).
     let (snapshot, _) = cluster.meta.timestamp(deadline + UNDECIDED_WAIT).await?;
-    let is_filled = local.shard.call(Lane::Write, move |shard: Shard| has_rows(shard, chunk, snapshot)).await?;
+    let is_filled = local.shard.call(ShardLane::Write, move |shard: Shard| has_rows(shard, chunk, snapshot)).await?;
     Ok(if is_filled { SealState::Rows } else { SealState::Sealed })
 }
 
@@ -71,7 +71,7 @@ async fn look_until_decided(cluster: &Cluster, local: &LocalChunk, chunk: ChunkR
 async fn has_rows(shard: Shard, chunk: ChunkRef, snapshot: Ts) -> Result<bool, Refusal> {
     let ChunkRef { chunk, epoch } = chunk;
     shard.begin_read(chunk, epoch, snapshot).await?;
-    let scan = Scan {
+    let scan = ScanSpec {
         chunk,
         epoch,
         snapshot,
@@ -100,7 +100,7 @@ async fn end_seal(cluster: Cluster, chunk: ChunkRef) {
         if cluster.catalog.current().chunk(chunk).is_none_or(|known| known.epoch != epoch) {
             return;
         }
-        let command = Command::ReopenChunk { chunk, epoch };
+        let command = MetaCommand::ReopenChunk { chunk, epoch };
         if let Err(error) = cluster.meta.propose(command, Instant::now() + REOPEN_WAIT).await {
             warn!(%chunk, %error, "the chunk is still sealed");
         }

@@ -8,7 +8,7 @@ use meridian_cluster::Cluster;
 use meridian_engine::Shard;
 use meridian_engine::series_choice::{SeriesCandidate, is_series_type};
 use meridian_proto::catalog::Table;
-use meridian_proto::command::Command;
+use meridian_proto::command::MetaCommand;
 use meridian_proto::constraint::{Constraint, ConstraintKind};
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::series::SeriesReason;
@@ -16,7 +16,7 @@ use meridian_proto::{ChunkId, ColumnId, Refusal, TableId};
 use tokio::time::Instant;
 use tracing::{debug, info};
 
-use crate::bridge::{Lane, ShardHandle};
+use crate::bridge::{ShardHandle, ShardLane};
 use crate::replica_roles::ReplicaRoles;
 use crate::request::ChunkRef;
 
@@ -29,7 +29,7 @@ const TICK: Duration = Duration::from_millis(500);
 const IDLE_TICKS: u32 = 10;
 const PROPOSE_WAIT: Duration = Duration::from_secs(5);
 
-type Undecided = BTreeMap<TableId, (Arc<Table>, Attempts)>;
+type UndecidedTables = BTreeMap<TableId, (Arc<Table>, Attempts)>;
 
 /// Rows of a table's largest chunk.
 #[derive(Default)]
@@ -48,7 +48,7 @@ impl Attempts {
 }
 
 pub async fn propose_for_ever(cluster: &Cluster, roles: &ReplicaRoles) {
-    let mut undecided = Undecided::new();
+    let mut undecided = UndecidedTables::new();
     for tick in (0..IDLE_TICKS).cycle() {
         tokio::time::sleep(TICK).await;
         let view = cluster.catalog.current();
@@ -72,14 +72,19 @@ fn is_undecided(table: &Table) -> bool {
     table.hypertable().is_some_and(|hypertable| hypertable.series.is_none() && hypertable.space.is_empty())
 }
 
-async fn attempt_on(cluster: &Cluster, roles: &ReplicaRoles, shard: &ShardHandle<Shard>, undecided: &mut Undecided) {
+async fn attempt_on(
+    cluster: &Cluster,
+    roles: &ReplicaRoles,
+    shard: &ShardHandle<Shard>,
+    undecided: &mut UndecidedTables,
+) {
     let tables: Vec<TableId> = undecided.keys().copied().collect();
     if tables.is_empty() {
         return;
     }
     let list =
         move |shard: Shard| async move { Ok(shard.largest_chunks(|table| tables.binary_search(&table).is_ok())) };
-    for (id, (rows, chunk)) in shard.call(Lane::Control, list).await.unwrap_or_default() {
+    for (id, (rows, chunk)) in shard.call(ShardLane::Control, list).await.unwrap_or_default() {
         let Some((table, attempts)) = undecided.get_mut(&id) else { continue };
         if attempts.is_due(rows) {
             let failure = attempt(cluster, roles, table, chunk)
@@ -103,10 +108,10 @@ async fn attempt(cluster: &Cluster, roles: &ReplicaRoles, table: &Table, chunk: 
     let shard = roles.local_chunk(&view, ChunkRef { chunk, epoch }).await?.shard;
     let (schema_version, declared) = (table.schema.version, declared_candidates(table));
     let choose = move |shard: Shard| async move { shard.choose_series(chunk, schema_version, declared).await };
-    let Some(chosen) = shard.call(Lane::Scan, choose).await? else { return Ok(()) };
+    let Some(chosen) = shard.call(ShardLane::Scan, choose).await? else { return Ok(()) };
     let (columns, names): (Vec<_>, Vec<_>) =
         chosen.columns.iter().map(|at| &table.schema.columns[*at]).map(|column| (column.id, &column.name)).unzip();
-    let command = Command::ChooseSeries { table: table.id, schema_version, columns, reason: chosen.reason };
+    let command = MetaCommand::ChooseSeries { table: table.id, schema_version, columns, reason: chosen.reason };
     cluster.meta.of_database(table.database).propose(command, Instant::now() + PROPOSE_WAIT).await?;
     info!(table = table.name, columns = ?names, reason = chosen.reason.name(), "proposed series columns");
     Ok(())

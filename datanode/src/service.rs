@@ -8,11 +8,14 @@ use std::time::Duration;
 
 use datafusion::execution::runtime_env::RuntimeEnv;
 use futures::future::{join_all, try_join_all};
-use meridian_cluster::{CatalogView, Cluster, Maintenance};
-use meridian_engine::{Answer as Outcome, Decide, Decision, Question, Resolve, Shard, ShardStatus, Undo};
+use meridian_cluster::{CatalogView, Cluster, MaintenanceKind};
+use meridian_engine::{
+    CommitDecision, DecideTransaction, OutcomeQuery, ResolveIntent, Shard, ShardStatus, TransactionOutcome as Outcome,
+    UndoCommands,
+};
 use meridian_proto::ClusterId;
 use meridian_proto::catalog::ChunkState;
-use meridian_proto::time_mark::NoMark;
+use meridian_proto::time_index::TimeIndexGap;
 use meridian_proto::{
     CatalogVersion, ChunkId, Incarnation, NodeId, Refusal, ShardId, TimeUs, TransactionId, Ts, WIRE_VERSION, wire,
 };
@@ -20,21 +23,21 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 use tracing::debug;
 
-use crate::bridge::{Lane, ShardHandle};
-use crate::identity::Identity;
-use crate::locks::Locks;
-use crate::maintenance::{Rewrite, sizes_on};
+use crate::bridge::{ShardHandle, ShardLane};
+use crate::identity::DataNodeIdentity;
+use crate::lock_queue::LockQueue;
+use crate::locks::NodeLocks;
+use crate::maintenance::{ChunkRewrite, sizes_on};
 use crate::pending_rows::PendingRowsStore;
-use crate::renewals::Renewals;
+use crate::renewals::RenewalTracker;
 use crate::replica_roles::{LocalChunk, ReplicaRoles};
-use crate::replication::Healer;
+use crate::replication::ReplicaHealer;
 use crate::request::{
     ChunkRef, ChunkSizesCall, DecideCall, MaintainCall, OutcomeCall, ResolveCall, SealCall, UndoCall,
 };
 use crate::seal::seal;
-use crate::tier::Tier;
-use crate::turns::Turns;
-use crate::usage::Usage;
+use crate::tier::CachedTier;
+use crate::usage::UsageCounters;
 
 /// Bytes of rows that are queued for or being written to one shard's WAL. This is four of the longest messages.
 const WRITE_BYTES_MAX: usize = 256 << 20;
@@ -49,9 +52,9 @@ const STATUS_WAIT: Duration = Duration::from_secs(2);
 
 /// The service, shared by all connections.
 #[derive(Clone)]
-pub struct Service(pub(crate) Arc<Inner>);
+pub struct DataService(pub(crate) Arc<DataServiceState>);
 
-pub(crate) struct Inner {
+pub(crate) struct DataServiceState {
     pub(crate) node: NodeId,
     pub(crate) cluster_id: ClusterId,
     incarnation: Incarnation,
@@ -66,39 +69,39 @@ pub(crate) struct Inner {
     rewrites: Vec<Semaphore>,
     /// The same for rounds, which may wait for the store.
     pub(crate) rounds: Vec<Semaphore>,
-    pub(crate) tier: Option<Tier>,
+    pub(crate) tier: Option<CachedTier>,
     /// Age from which commit timestamps are merged.
     commit_history: Duration,
     draining: AtomicBool,
     /// Renewals by gateways, and transactions that their commit record's chunk does not know.
-    pub(crate) renewals: Renewals,
-    pub(crate) locks: Arc<Locks>,
-    pub(crate) turns: Turns,
+    pub(crate) renewals: RenewalTracker,
+    pub(crate) locks: Arc<NodeLocks>,
+    pub(crate) lock_queue: LockQueue,
     pub(crate) pending: PendingRowsStore,
-    pub(crate) healer: Arc<Healer>,
-    pub(crate) usage: Arc<Usage>,
+    pub(crate) healer: Arc<ReplicaHealer>,
+    pub(crate) usage: Arc<UsageCounters>,
 }
 
-impl Service {
+impl DataService {
     #[must_use]
     pub fn new(
-        identity: &Identity,
+        identity: &DataNodeIdentity,
         cluster: Cluster,
         roles: Arc<ReplicaRoles>,
-        healer: Arc<Healer>,
+        healer: Arc<ReplicaHealer>,
         runtimes: Vec<Arc<RuntimeEnv>>,
-        tier: Option<Tier>,
+        tier: Option<CachedTier>,
         commit_history: Duration,
     ) -> Self {
-        let Identity { cluster: cluster_id, node, incarnation, .. } = *identity;
+        let DataNodeIdentity { cluster: cluster_id, node, incarnation, .. } = *identity;
         let room = || Semaphore::new(WRITE_BYTES_MAX / WRITE_BYTES_UNIT);
         let write_bytes = roles.shards().iter().map(|_| room()).collect();
         let [rewrites, rounds] = [(); 2].map(|()| roles.shards().iter().map(|_| Semaphore::new(1)).collect());
         let draining = AtomicBool::new(false);
-        let (renewals, locks) = (Renewals::default(), Arc::clone(&roles.locks));
+        let (renewals, locks) = (RenewalTracker::default(), Arc::clone(&roles.locks));
         let pending = PendingRowsStore::new(incarnation, roles.shards().len());
-        let usage = Arc::new(Usage::new(cluster.catalog.clone(), roles.shards().len()));
-        Self(Arc::new(Inner {
+        let usage = Arc::new(UsageCounters::new(cluster.catalog.clone(), roles.shards().len()));
+        Self(Arc::new(DataServiceState {
             node,
             cluster_id,
             incarnation,
@@ -113,7 +116,7 @@ impl Service {
             draining,
             renewals,
             locks,
-            turns: Turns::default(),
+            lock_queue: LockQueue::default(),
             pending,
             healer,
             usage,
@@ -134,37 +137,39 @@ impl Service {
     }
 }
 
-impl Inner {
+impl DataServiceState {
     pub(crate) async fn decide(&self, call: DecideCall) -> Result<wire::DecideResponse, Refusal> {
-        let local = match self.local_chunk(call.version, call.holder).await {
+        let local = match self.local_chunk(call.version, call.record_chunk).await {
             Err(Refusal::Dropping(chunk)) => {
                 return Ok(wire::DecideResponse { commit: commit_of(self.abandon(chunk, call.transaction).await?) });
             }
             local => local?,
         };
         self.roles.check_snapshot(call.max_read).await?;
-        let (holder, transaction, decide) = (call.holder.chunk, call.transaction, Decide::from(call));
+        let (record_chunk, transaction, decide) =
+            (call.record_chunk.chunk, call.transaction, DecideTransaction::from(call));
         let started = Instant::now();
-        let decision = local.shard.call(Lane::Write, |shard: Shard| async move { shard.decide(decide).await }).await?;
-        if matches!(decision, Decision::Committed(_)) {
+        let decision =
+            local.shard.call(ShardLane::Write, |shard: Shard| async move { shard.decide(decide).await }).await?;
+        if matches!(decision, CommitDecision::Committed(_)) {
             self.usage.note_commit(local.shard.shard(), started.elapsed());
         }
-        self.locks.end_stage(holder, transaction);
+        self.locks.end_intent(record_chunk, transaction);
         Ok(wire::DecideResponse { commit: commit_of(decision) })
     }
 
     pub(crate) async fn resolve(&self, call: ResolveCall) -> Result<(), Refusal> {
         let local = self.local_chunk(call.version, call.chunk).await?;
         resolve_at(&local.shard, call.chunk, call.transaction, call.commit).await?;
-        self.locks.end_stage(call.chunk.chunk, call.transaction);
+        self.locks.end_intent(call.chunk.chunk, call.transaction);
         Ok(())
     }
 
     pub(crate) async fn undo(&self, call: UndoCall) -> Result<(), Refusal> {
         let local = self.local_chunk(call.version, call.chunk).await?;
-        let UndoCall { chunk: ChunkRef { chunk, epoch }, transaction, from, pieces, .. } = call;
-        let undo = Undo { chunk, epoch, transaction, from, pieces };
-        local.shard.call(Lane::Write, move |shard: Shard| async move { shard.undo(undo).await }).await
+        let UndoCall { chunk: ChunkRef { chunk, epoch }, transaction, from, batch_count, .. } = call;
+        let undo = UndoCommands { chunk, epoch, transaction, from, batch_count };
+        local.shard.call(ShardLane::Write, move |shard: Shard| async move { shard.undo(undo).await }).await
     }
 
     pub(crate) async fn seal(&self, call: SealCall) -> Result<wire::SealResponse, Refusal> {
@@ -175,23 +180,25 @@ impl Inner {
     }
 
     pub(crate) async fn outcome(&self, call: OutcomeCall) -> Result<Outcome, Refusal> {
-        let local = match self.local_chunk(call.version, call.holder).await {
+        let local = match self.local_chunk(call.version, call.record_chunk).await {
             Err(Refusal::Dropping(chunk)) => {
                 return Ok(outcome_of_decision(self.abandon(chunk, call.transaction).await?));
             }
             local => local?,
         };
         self.roles.check_snapshot(call.snapshot).await?;
-        let question = Question {
-            chunk: call.holder.chunk,
-            epoch: call.holder.epoch,
+        let question = OutcomeQuery {
+            chunk: call.record_chunk.chunk,
+            epoch: call.record_chunk.epoch,
             transaction: call.transaction,
             snapshot: call.snapshot,
         };
-        let outcome =
-            local.shard.call(Lane::Write, move |shard: Shard| async move { shard.outcome(question).await }).await?;
+        let outcome = local
+            .shard
+            .call(ShardLane::Write, move |shard: Shard| async move { shard.outcome(question).await })
+            .await?;
         if outcome == Outcome::Unknown {
-            self.renewals.note_unknown(call.holder.chunk, call.transaction, Instant::now());
+            self.renewals.note_unknown(call.record_chunk.chunk, call.transaction, Instant::now());
         }
         Ok(outcome)
     }
@@ -199,15 +206,15 @@ impl Inner {
     /// Rewrites a chunk, in the lane for long requests.
     pub(crate) async fn maintain(&self, call: MaintainCall) -> Result<wire::MaintainResponse, Refusal> {
         let local = self.local_chunk(call.version, call.chunk).await?;
-        let maintained = if call.maintenance == Maintenance::Tier {
+        let maintained = if call.maintenance == MaintenanceKind::Tier {
             self.tier_chunk(&local).await?
         } else {
-            let rewrite = Rewrite::try_new(call.maintenance, call.chunk, &local.table)?;
+            let rewrite = ChunkRewrite::try_new(call.maintenance, call.chunk, &local.table)?;
             let turn = self.rewrites[usize::from(local.shard.shard().0)].acquire().await;
             let _turn = turn.map_err(|_| Refusal::Unavailable(format!("node {} is stopping", self.node)))?;
             self.admit()?;
             let floor = self.commit_floor().await;
-            local.shard.call(Lane::Scan, move |shard: Shard| rewrite.run(shard, floor)).await?
+            local.shard.call(ShardLane::Scan, move |shard: Shard| rewrite.run(shard, floor)).await?
         };
         Ok(wire::MaintainResponse { changed: maintained.changed, was_compressed: maintained.was_compressed })
     }
@@ -215,10 +222,10 @@ impl Inner {
     /// A snapshot that is at least as old as the history of commits; 0 if the meta group tells none (R38).
     pub(crate) async fn commit_floor(&self) -> Ts {
         let since_epoch = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(self.commit_history);
-        let mark_at = |time| self.cluster.meta.mark_at(time, Instant::now() + STATUS_WAIT);
+        let mark_at = |time| self.cluster.meta.time_entry_at(time, Instant::now() + STATUS_WAIT);
         let mark = match mark_at(TimeUs(since_epoch.as_micros() as i64)).await {
             // The time lies in a gap between two leaders.
-            Ok(Err(NoMark { earlier: Some(earlier), .. })) => mark_at(earlier).await,
+            Ok(Err(TimeIndexGap { earlier: Some(earlier), .. })) => mark_at(earlier).await,
             mark => mark,
         };
         mark.ok().and_then(Result::ok).map_or(Ts(0), |mark| mark.snapshot)
@@ -238,7 +245,7 @@ impl Inner {
             by_shard.entry(shard).or_insert_with(|| (local.shard, Vec::new())).1.push(local.chunk.id);
         }
         let asked = by_shard.into_values().map(|(shard, chunks)| async move {
-            shard.call(Lane::Write, move |shard: Shard| async move { Ok(sizes_on(&shard, &chunks)) }).await
+            shard.call(ShardLane::Write, move |shard: Shard| async move { Ok(sizes_on(&shard, &chunks)) }).await
         });
         let mut found: HashMap<ChunkId, wire::ChunkSizes> = try_join_all(asked).await?.into_iter().flatten().collect();
         let in_order = call.chunks.iter().filter_map(|chunk| found.remove(&chunk.chunk));
@@ -268,71 +275,75 @@ impl Inner {
     }
 
     /// Asks the commit record's chunk for an outcome, each time by the newest route, until it answers.
-    pub(crate) async fn ask_holder(
+    pub(crate) async fn ask_record_chunk(
         &self,
         transaction: TransactionId,
-        holder: ChunkId,
+        record_chunk: ChunkId,
         snapshot: Ts,
-    ) -> Result<Heard, Refusal> {
+    ) -> Result<RecordChunkAnswer, Refusal> {
         let deadline = Instant::now() + OUTCOME_WAIT;
         loop {
             let view = self.cluster.catalog.current();
-            let refusal = match self.ask_holder_once(&view, transaction, holder, snapshot, deadline).await {
+            let refusal = match self.ask_record_chunk_once(&view, transaction, record_chunk, snapshot, deadline).await {
                 Ok(heard) => return Ok(heard),
                 Err(refusal) => refusal,
             };
             if !refusal.is_routing() || Instant::now() + OUTCOME_PAUSE >= deadline {
                 return Err(refusal);
             }
-            debug!(%transaction, %holder, error = %refusal, "asking the commit record's chunk again");
+            debug!(%transaction, %record_chunk, error = %refusal, "asking the commit record's chunk again");
             // A newer view or the end of the pause: either is a reason to ask again.
             let next = CatalogVersion(view.version().0 + 1);
             let _ = self.cluster.catalog.wait_for(next, Instant::now() + OUTCOME_PAUSE).await;
         }
     }
 
-    async fn ask_holder_once(
+    async fn ask_record_chunk_once(
         &self,
         view: &CatalogView,
         transaction: TransactionId,
-        holder: ChunkId,
+        record_chunk: ChunkId,
         snapshot: Ts,
         deadline: Instant,
-    ) -> Result<Heard, Refusal> {
-        let Some(chunk) = view.chunk(holder).or_else(|| view.dropping(holder)) else {
+    ) -> Result<RecordChunkAnswer, Refusal> {
+        let Some(chunk) = view.chunk(record_chunk).or_else(|| view.dropping(record_chunk)) else {
             // Our view may be older than the commit record's chunk. Only a confirmed view that lacks the chunk proves
             // that it was dropped.
             let (_, version) = self.cluster.meta.timestamp(deadline).await?;
             let view = self.cluster.catalog.wait_for(version, deadline).await?;
-            let is_known = view.chunk(holder).is_some() || view.dropping(holder).is_some();
-            return if is_known { Err(Refusal::Unavailable("a newer view".to_owned())) } else { Ok(Heard::HolderGone) };
+            let is_known = view.chunk(record_chunk).is_some() || view.dropping(record_chunk).is_some();
+            return if is_known {
+                Err(Refusal::Unavailable("a newer view".to_owned()))
+            } else {
+                Ok(RecordChunkAnswer::ChunkDropped)
+            };
         };
         // A chunk that an older release dropped has lost its files, and takes every transaction for aborted.
         let heard = |outcome| match outcome {
-            Outcome::Aborted if chunk.state == ChunkState::Dropping => Heard::HolderGone,
-            outcome => Heard::Outcome(outcome),
+            Outcome::Aborted if chunk.state == ChunkState::Dropping => RecordChunkAnswer::ChunkDropped,
+            outcome => RecordChunkAnswer::Outcome(outcome),
         };
-        let reference = ChunkRef { chunk: holder, epoch: chunk.epoch };
+        let reference = ChunkRef { chunk: record_chunk, epoch: chunk.epoch };
         if chunk.primary == self.node {
             let version = view.version();
-            let call = OutcomeCall { version, holder: reference, transaction, snapshot };
+            let call = OutcomeCall { version, record_chunk: reference, transaction, snapshot };
             return self.outcome(call).await.map(heard);
         }
         let request = wire::OutcomeRequest {
             wire_version: WIRE_VERSION,
             catalog_version: view.version().0,
-            holder: Some(wire::ChunkRef { chunk: holder.0, epoch: chunk.epoch.0 }),
+            holder: Some(wire::ChunkRef { chunk: record_chunk.0, epoch: chunk.epoch.0 }),
             transaction: Some(transaction.into()),
             snapshot: snapshot.0,
         };
         let response = self.cluster.outcome(chunk.primary, request, deadline);
-        let response = self.cluster.at_primary(chunk.primary, holder, response).await;
+        let response = self.cluster.at_primary(chunk.primary, record_chunk, response).await;
         outcome_of(response.map_err(|error| error.refusal)?).map(heard)
     }
 
     async fn shard_statuses(&self) -> Vec<ShardStatus> {
         let asked = self.roles.shards().iter().map(|handle| async move {
-            let status = handle.call(Lane::Control, |shard: Shard| async move { Ok(shard.status()) });
+            let status = handle.call(ShardLane::Control, |shard: Shard| async move { Ok(shard.status()) });
             tokio::time::timeout(STATUS_WAIT, status).await.ok()?.ok()
         });
         // A shard that is stopping or does not answer is left out.
@@ -352,11 +363,11 @@ impl Inner {
 
 /// The answer of a commit record's chunk to the question for an outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Heard {
+pub(crate) enum RecordChunkAnswer {
     Outcome(Outcome),
     /// The chunk was dropped, and knows of no commit. It has told all participants their outcomes, or never will commit
     /// (R14).
-    HolderGone,
+    ChunkDropped,
 }
 
 pub(crate) async fn resolve_at(
@@ -365,21 +376,21 @@ pub(crate) async fn resolve_at(
     transaction: TransactionId,
     commit: Option<Ts>,
 ) -> Result<(), Refusal> {
-    let resolve = Resolve { chunk: chunk.chunk, epoch: chunk.epoch, transaction, commit };
-    shard.call(Lane::Write, move |shard: Shard| async move { shard.resolve(resolve).await }).await
+    let resolve = ResolveIntent { chunk: chunk.chunk, epoch: chunk.epoch, transaction, commit };
+    shard.call(ShardLane::Write, move |shard: Shard| async move { shard.resolve(resolve).await }).await
 }
 
-pub(crate) fn commit_of(decision: Decision) -> u64 {
+pub(crate) fn commit_of(decision: CommitDecision) -> u64 {
     match decision {
-        Decision::Committed(commit) => commit.0,
-        Decision::Aborted => 0,
+        CommitDecision::Committed(commit) => commit.0,
+        CommitDecision::Aborted => 0,
     }
 }
 
-pub(crate) fn outcome_of_decision(decision: Decision) -> Outcome {
+pub(crate) fn outcome_of_decision(decision: CommitDecision) -> Outcome {
     match decision {
-        Decision::Committed(commit) => Outcome::Committed { commit, row_count: 0 },
-        Decision::Aborted => Outcome::Aborted,
+        CommitDecision::Committed(commit) => Outcome::Committed { commit, row_count: 0 },
+        CommitDecision::Aborted => Outcome::Aborted,
     }
 }
 

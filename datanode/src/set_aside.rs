@@ -5,21 +5,21 @@ use std::time::Duration;
 
 use arrow::array::RecordBatch;
 use meridian_cluster::transaction::StatementStamp;
-use meridian_cluster::{CommitError, Transactions};
+use meridian_cluster::{CommitError, TransactionClient};
 use meridian_engine::Shard;
 use meridian_proto::catalog::Table;
-use meridian_proto::command::{Command, CreateTable, Reply};
+use meridian_proto::command::{CommandReply, CreateTable, MetaCommand};
 use meridian_proto::schema::Column;
 use meridian_proto::{ChunkId, CommandId, Refusal, TransactionId};
 use tokio::time::Instant;
 use tracing::warn;
 
-use crate::bridge::Lane;
-use crate::service::Inner;
+use crate::bridge::ShardLane;
+use crate::service::DataServiceState;
 
 const STEP_WAIT: Duration = Duration::from_secs(10);
 
-impl Inner {
+impl DataServiceState {
     /// Copies the rows into the table `undecided_<name>`, then removes them from the chunk. After a crash in between,
     /// the next start copies them again.
     pub(crate) async fn set_aside(&self, chunk: ChunkId, transaction: TransactionId) -> Result<(), Refusal> {
@@ -28,8 +28,8 @@ impl Inner {
         let table = view.table(known.table).ok_or(Refusal::Dropping(chunk))?;
         let shard = view.shard_on(known, self.node).ok_or(Refusal::Dropping(chunk))?;
         let shard = &self.roles.shards()[usize::from(shard.0)];
-        let read = move |shard: Shard| async move { shard.staged_rows(chunk, transaction).await };
-        let batches = shard.call(Lane::Scan, read).await?;
+        let read = move |shard: Shard| async move { shard.intent_rows(chunk, transaction).await };
+        let batches = shard.call(ShardLane::Scan, read).await?;
         let rows: usize = batches.iter().map(RecordBatch::num_rows).sum();
         let name = format!("undecided_{}", table.name);
         if rows > 0 {
@@ -37,7 +37,7 @@ impl Inner {
         }
         let (from, into) = (&table.name, &name);
         warn!(%transaction, from, into, rows, "set aside the rows of a transaction whose outcome is lost");
-        self.resolve_stage(chunk, transaction, None).await
+        self.resolve_intent(chunk, transaction, None).await
     }
 
     async fn copy_into(&self, name: &str, like: &Table, batches: Vec<RecordBatch>) -> Result<(), Refusal> {
@@ -50,16 +50,18 @@ impl Inner {
             if_not_exists: true,
             ..Default::default()
         };
-        let (_, version) = self.cluster.meta.propose(Command::CreateTable(create), deadline).await?;
+        let (_, version) = self.cluster.meta.propose(MetaCommand::CreateTable(create), deadline).await?;
         let view = self.cluster.catalog.wait_for(version, deadline).await?;
         let table = view.table_by_name(&like.namespace, name);
         let table = table.ok_or_else(|| Refusal::Conflict(format!("table {name} was dropped")))?;
-        let Reply::Producer(producer) = self.cluster.meta.propose(Command::AllocateProducer, deadline).await?.0 else {
+        let CommandReply::Producer(producer) =
+            self.cluster.meta.propose(MetaCommand::AllocateProducer, deadline).await?.0
+        else {
             return Err(Refusal::Protocol("no producer number".to_owned()));
         };
         let (snapshot, version) = self.cluster.meta.timestamp(deadline).await?;
         let stamp = StatementStamp { snapshot, version, command: CommandId(0) };
-        let mut copy = Transactions::new(self.cluster.clone(), producer).begin();
+        let mut copy = TransactionClient::new(self.cluster.clone(), producer).begin();
         for batch in batches {
             let columns = batch.columns().to_vec();
             let batch = RecordBatch::try_new(table.schema.arrow(), columns);

@@ -31,12 +31,12 @@ const RECORD_BYTES: usize = 1 << 20;
 const ROOM_BYTES_MIN: usize = 256 << 10;
 
 pub struct ViewFile {
-    folder: PathBuf,
+    directory: PathBuf,
     /// `None` before the first view of this process, and after a failure.
-    open: Option<Open>,
+    open: Option<OpenViewFile>,
 }
 
-struct Open {
+struct OpenViewFile {
     file: File,
     /// The view that the file's records add up to.
     view: Arc<CatalogView>,
@@ -45,8 +45,8 @@ struct Open {
 }
 
 impl ViewFile {
-    pub fn new(folder: &Path) -> Self {
-        Self { folder: folder.to_owned(), open: None }
+    pub fn new(directory: &Path) -> Self {
+        Self { directory: directory.to_owned(), open: None }
     }
 
     /// Returns once the view is durable. After a failure the file has an earlier view, and the next call replaces it.
@@ -57,8 +57,8 @@ impl ViewFile {
             if used_bytes <= open.size_bytes {
                 let written = open.file.write_all_at(&change, open.used_bytes as u64);
                 let synced = written.and_then(|()| open.file.sync_data());
-                synced.map_err(io_error("write", &self.folder.join(VIEW_FILE)))?;
-                self.open = Some(Open { view, used_bytes, ..open });
+                synced.map_err(io_error("write", &self.directory.join(VIEW_FILE)))?;
+                self.open = Some(OpenViewFile { view, used_bytes, ..open });
                 return Ok(());
             }
         }
@@ -66,23 +66,23 @@ impl ViewFile {
         Ok(())
     }
 
-    fn rewrite(&self, view: Arc<CatalogView>) -> Result<Open, IdentityError> {
+    fn rewrite(&self, view: Arc<CatalogView>) -> Result<OpenViewFile, IdentityError> {
         let mut bytes = encode(view.delta_since(&CatalogView::default()));
         let used_bytes = bytes.len();
         bytes.resize(used_bytes + used_bytes.max(ROOM_BYTES_MIN), 0);
-        replace(&self.folder, VIEW_FILE, &bytes).inspect_err(|_| {
+        replace(&self.directory, VIEW_FILE, &bytes).inspect_err(|_| {
             // The unfinished file would keep the last space from rows. If it stays, the next attempt overwrites it.
-            let _ = fs::remove_file(self.folder.join(format!("{VIEW_FILE}.new")));
+            let _ = fs::remove_file(self.directory.join(format!("{VIEW_FILE}.new")));
         })?;
-        let path = self.folder.join(VIEW_FILE);
+        let path = self.directory.join(VIEW_FILE);
         let file = File::options().write(true).open(&path).map_err(io_error("open", &path))?;
-        Ok(Open { file, view, used_bytes, size_bytes: bytes.len() })
+        Ok(OpenViewFile { file, view, used_bytes, size_bytes: bytes.len() })
     }
 }
 
 /// The view up to the first record that is not whole; the empty view without a file.
-pub fn read(folder: &Path) -> Result<CatalogView, IdentityError> {
-    let path = folder.join(VIEW_FILE);
+pub fn read(directory: &Path) -> Result<CatalogView, IdentityError> {
+    let path = directory.join(VIEW_FILE);
     let bytes = match fs::read(&path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
         read => read.map_err(io_error("read", &path))?,
@@ -131,14 +131,14 @@ fn take_delta(rest: &mut &[u8]) -> Option<CatalogDelta> {
 #[cfg(test)]
 mod tests {
     use meridian_proto::CatalogVersion;
-    use meridian_proto::catalog::{CatalogObject, Setting};
+    use meridian_proto::catalog::{CatalogObject, ClusterSetting};
 
     use super::*;
 
     /// The next view, with these settings.
     fn with(view: &CatalogView, names: &[&str], value: &str) -> Arc<CatalogView> {
         let setting =
-            |name: &&str| CatalogObject::Setting(Setting { name: (*name).to_owned(), value: value.to_owned() });
+            |name: &&str| CatalogObject::Setting(ClusterSetting { name: (*name).to_owned(), value: value.to_owned() });
         let (from, changed) = (view.version(), names.iter().map(setting).collect());
         let delta = CatalogDelta { from, to: CatalogVersion(from.0 + 1), changed, removed: Vec::new() };
         Arc::new(view.apply(&delta).unwrap())
@@ -150,45 +150,45 @@ mod tests {
 
     #[test]
     fn the_file_follows_every_view_and_does_not_grow() {
-        let folder = tempfile::tempdir().unwrap();
-        let (mut file, mut view) = (ViewFile::new(folder.path()), Arc::default());
+        let directory = tempfile::tempdir().unwrap();
+        let (mut file, mut view) = (ViewFile::new(directory.path()), Arc::default());
         for number in 0..30 {
             view = with(&view, &["a"], &format!("{number:02}").repeat(20_000));
             file.save(Arc::clone(&view)).unwrap();
-            assert!(whole(&read(folder.path()).unwrap()) == whole(&view), "view {number}");
-            assert!(fs::metadata(folder.path().join(VIEW_FILE)).unwrap().len() < 300 << 10);
+            assert!(whole(&read(directory.path()).unwrap()) == whole(&view), "view {number}");
+            assert!(fs::metadata(directory.path().join(VIEW_FILE)).unwrap().len() < 300 << 10);
         }
     }
 
     #[test]
     fn a_small_change_of_a_large_catalog_writes_little() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut file = ViewFile::new(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let mut file = ViewFile::new(directory.path());
         let large = with(&CatalogView::default(), &["a", "b", "c"], &"x".repeat(RECORD_BYTES));
         file.save(Arc::clone(&large)).unwrap();
         let (before, next) = (file.open.as_ref().unwrap().used_bytes, with(&large, &["d"], "1"));
         file.save(Arc::clone(&next)).unwrap();
         assert!(file.open.unwrap().used_bytes - before < 64);
-        assert!(whole(&read(folder.path()).unwrap()) == whole(&next));
+        assert!(whole(&read(directory.path()).unwrap()) == whole(&next));
     }
 
     #[test]
     fn a_torn_or_damaged_file_gives_an_earlier_view() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let mut views = vec![Arc::<CatalogView>::default()];
-        let mut file = ViewFile::new(folder.path());
+        let mut file = ViewFile::new(directory.path());
         for name in ["a", "b", "c"] {
             views.push(with(&views[views.len() - 1], &[name], "1"));
             file.save(Arc::clone(&views[views.len() - 1])).unwrap();
         }
-        let path = folder.path().join(VIEW_FILE);
+        let path = directory.path().join(VIEW_FILE);
         let good = fs::read(&path).unwrap()[..file.open.unwrap().used_bytes].to_vec();
         for at in 0..good.len() {
             let mut flipped = good.clone();
             flipped[at] ^= 1;
             for bytes in [&good[..at], &flipped] {
                 fs::write(&path, bytes).unwrap();
-                let found = whole(&read(folder.path()).unwrap());
+                let found = whole(&read(directory.path()).unwrap());
                 assert!(views[..3].iter().any(|view| whole(view) == found), "byte {at}");
             }
         }
@@ -196,8 +196,8 @@ mod tests {
 
     #[test]
     fn a_failed_save_is_made_up_for_by_the_next() {
-        let folder = tempfile::tempdir().unwrap();
-        let missing = folder.path().join("missing");
+        let directory = tempfile::tempdir().unwrap();
+        let missing = directory.path().join("missing");
         let (mut file, first) = (ViewFile::new(&missing), with(&CatalogView::default(), &["a"], "1"));
         assert!(file.save(Arc::clone(&first)).is_err());
         fs::create_dir(&missing).unwrap();

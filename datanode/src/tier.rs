@@ -16,21 +16,21 @@ use futures::future::{LocalBoxFuture, join};
 use futures::stream::LocalBoxStream;
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream};
 use meridian_cluster::Cluster;
-use meridian_engine::{Object, Objects};
-use meridian_proto::command::Command;
+use meridian_engine::{TierBackend, TieredSegment};
+use meridian_proto::command::MetaCommand;
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::sqlstate::{CANNOT_CONNECT_NOW, INSUFFICIENT_PRIVILEGE, IO_ERROR, UNDEFINED_FILE};
 use meridian_proto::timeline::{CatalogTimeline, StoreTimelines, TIER_ANNOUNCEMENT, TimelinePoint};
 use meridian_proto::{ChunkId, ClusterId, NodeId, Refusal, WIRE_VERSION, wire};
-use meridian_store::{Location, Store, TierObject};
+use meridian_store::{BlobStore, StoreLocation, TierObject};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::OnceCell;
 use tokio::task::JoinError;
 
-use self::cache::{BLOCK_BYTES, Block, BlockCache, Fetch};
+use self::cache::{BLOCK_BYTES, BlockCache, BlockFetch, BlockSource};
 use crate::disk_figures::disk_figures;
 
-const CACHE_FOLDER: &str = "tier-cache";
+const CACHE_DIRECTORY: &str = "tier-cache";
 /// An empty file: the node has seen its cluster's tier in a directory.
 const SEEN_FILE: &str = "tier-seen";
 /// Part of the disk that the cache takes by default.
@@ -53,7 +53,7 @@ static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
 
 #[derive(Clone, Debug)]
 pub struct TierOptions {
-    pub location: Location,
+    pub location: StoreLocation,
     /// Size of the cache; `None`: a part of the disk.
     pub cache_bytes_max: Option<u64>,
     /// Least time for which an object stays after the last replica has stopped naming it.
@@ -64,35 +64,35 @@ pub struct TierOptions {
 
 /// Cheap to clone.
 #[derive(Clone)]
-pub struct Tier(Arc<Shared>);
+pub struct CachedTier(Arc<TierState>);
 
 /// The tier without its cache, which would hide damage from the scrub and lose the blocks of queries to it.
 #[derive(Debug)]
-struct Uncached(Tier);
+struct UncachedTier(CachedTier);
 
-struct Shared {
+struct TierState {
     cluster: ClusterId,
     options: TierOptions,
-    store: OnceCell<Store>,
+    store: OnceCell<BlobStore>,
     cache: BlockCache,
     seen: PathBuf,
     /// The way to the catalog and its runtime, from the moment at which the node has joined its cluster.
     attached: OnceLock<(Cluster, Handle)>,
-    /// The outcome of the last [`Tier::check_mounted`].
+    /// The outcome of the last [`CachedTier::check_mounted`].
     is_mounted: AtomicBool,
     /// The last failure that was not one object's, and its time.
     outage: Mutex<Option<(Instant, Refusal)>>,
     /// The objects in which a read has met damage.
-    suspects: Mutex<Vec<Object>>,
+    suspects: Mutex<Vec<TieredSegment>>,
 }
 
-impl Tier {
+impl CachedTier {
     /// Touches neither the store nor the directory: a node must start while its store is down.
     pub fn new(options: TierOptions, cluster: ClusterId, directory: &Path) -> Self {
         let by_disk = || disk_figures(directory).unwrap_or_default().bytes() / CACHE_PART;
-        let cache = BlockCache::new(directory.join(CACHE_FOLDER), options.cache_bytes_max.unwrap_or_else(by_disk));
+        let cache = BlockCache::new(directory.join(CACHE_DIRECTORY), options.cache_bytes_max.unwrap_or_else(by_disk));
         let seen = directory.join(SEEN_FILE);
-        Self(Arc::new(Shared {
+        Self(Arc::new(TierState {
             cluster,
             options,
             store: OnceCell::new(),
@@ -122,11 +122,11 @@ impl Tier {
         self.0.options.scrub_rate
     }
 
-    pub fn uncached(&self) -> Arc<dyn Objects> {
-        Arc::new(Uncached(self.clone()))
+    pub fn uncached(&self) -> Arc<dyn TierBackend> {
+        Arc::new(UncachedTier(self.clone()))
     }
 
-    pub fn take_suspects(&self) -> Vec<Object> {
+    pub fn take_suspects(&self) -> Vec<TieredSegment> {
         std::mem::take(&mut *self.0.suspects.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -168,7 +168,7 @@ impl Tier {
     }
 
     /// Checks that the store has the object.
-    pub async fn find(&self, object: Object) -> Result<(), Refusal> {
+    pub async fn find(&self, object: TieredSegment) -> Result<(), Refusal> {
         let name = self.name_of(object);
         self.run(move |store| async move { store.check_tiered(name, object.bytes).await }).await
     }
@@ -177,24 +177,24 @@ impl Tier {
     pub fn run<T, W, F>(&self, work: W) -> impl Future<Output = Result<T, Refusal>> + use<T, W, F>
     where
         T: Send + 'static,
-        W: FnOnce(Store) -> F + Send + 'static,
+        W: FnOnce(BlobStore) -> F + Send + 'static,
         F: Future<Output = Result<T, Refusal>> + Send,
     {
         let shared = Arc::clone(&self.0);
         RUNTIME.spawn(async move { shared.with_store(work).await }).map(|ended| ended.map_err(lost)?)
     }
 
-    fn name_of(&self, Object { chunk, segment, .. }: Object) -> TierObject {
+    fn name_of(&self, TieredSegment { chunk, segment, .. }: TieredSegment) -> TierObject {
         TierObject { cluster: self.0.cluster, chunk, segment }
     }
 
-    fn request(&self, object: Object, number: u64) -> impl Future<Output = Result<Bytes, Refusal>> + use<> {
+    fn request(&self, object: TieredSegment, number: u64) -> impl Future<Output = Result<Bytes, Refusal>> + use<> {
         let (name, range) = (self.name_of(object), number * BLOCK_BYTES..object.bytes.min((number + 1) * BLOCK_BYTES));
         self.run(move |store| async move { store.read_tiered(name, object.bytes, range).await })
     }
 
     /// Starts a request whose block is cached, whether or not anybody waits for it.
-    fn fetch(&self, object: Object, number: u64) -> Fetch {
+    fn fetch(&self, object: TieredSegment, number: u64) -> BlockFetch {
         let (shared, request) = (Arc::clone(&self.0), self.request(object, number));
         let fetched = RUNTIME.spawn(async move {
             let block = request.await;
@@ -210,15 +210,15 @@ impl Tier {
     /// A range within one block.
     async fn read_block(
         &self,
-        object: Object,
+        object: TieredSegment,
         number: u64,
-        block: Block,
+        block: BlockSource,
         range: Range<u64>,
     ) -> Result<Vec<u8>, Refusal> {
         let (start, length) = (range.start % BLOCK_BYTES, (range.end - range.start) as usize);
         let whole = match block {
-            Block::Requested(fetch) => fetch.await?,
-            Block::Stored(file) => {
+            BlockSource::Requested(fetch) => fetch.await?,
+            BlockSource::Stored(file) => {
                 let shared = Arc::clone(&self.0);
                 match RUNTIME.spawn_blocking(move || shared.cache.read(file, start, length)).await.map_err(lost)? {
                     Some(bytes) => return Ok(bytes),
@@ -230,14 +230,14 @@ impl Tier {
     }
 }
 
-impl Objects for Tier {
+impl TierBackend for CachedTier {
     fn random(&self) -> u64 {
         RandomState::new().hash_one(SystemTime::now())
     }
 
     fn write<'a>(
         &'a self,
-        object: Object,
+        object: TieredSegment,
         mut parts: LocalBoxStream<'a, Result<Bytes, Refusal>>,
     ) -> LocalBoxFuture<'a, Result<(), Refusal>> {
         let name = self.name_of(object);
@@ -265,13 +265,13 @@ impl Objects for Tier {
         join(send, upload).map(|(sent, uploaded)| sent.and(uploaded)).boxed_local()
     }
 
-    fn checksum(&self, object: Object) -> LocalBoxFuture<'_, Result<u32, Refusal>> {
+    fn checksum(&self, object: TieredSegment) -> LocalBoxFuture<'_, Result<u32, Refusal>> {
         let blocks = stream::iter(0..block_count(object)).map(move |number| self.request(object, number));
         let add = |checksum, block: Bytes| std::future::ready(Ok(crc32c::crc32c_append(checksum, &block)));
         blocks.buffered(READ_BACK_BLOCKS).try_fold(0, add).boxed_local()
     }
 
-    fn read(&self, object: Object, range: Range<u64>) -> LocalBoxFuture<'_, Result<Vec<u8>, Refusal>> {
+    fn read(&self, object: TieredSegment, range: Range<u64>) -> LocalBoxFuture<'_, Result<Vec<u8>, Refusal>> {
         let read = async move {
             let numbers = range.start / BLOCK_BYTES..range.end.div_ceil(BLOCK_BYTES);
             let find = |number| (number, self.0.cache.find(object, number, |number| self.fetch(object, number)));
@@ -286,12 +286,12 @@ impl Objects for Tier {
         read.boxed_local()
     }
 
-    fn prefetch(&self, object: Object) {
+    fn prefetch(&self, object: TieredSegment) {
         let ends = [0, block_count(object).saturating_sub(1)];
         self.0.cache.prefetch(object, ends.into_iter(), |number| self.fetch(object, number));
     }
 
-    fn forget(&self, object: Object) {
+    fn forget(&self, object: TieredSegment) {
         let mut suspects = self.0.suspects.lock().unwrap_or_else(PoisonError::into_inner);
         if suspects.len() < SUSPECTS_MAX && !suspects.contains(&object) {
             suspects.push(object);
@@ -301,24 +301,24 @@ impl Objects for Tier {
     }
 }
 
-impl Objects for Uncached {
+impl TierBackend for UncachedTier {
     fn random(&self) -> u64 {
         self.0.random()
     }
 
     fn write<'a>(
         &'a self,
-        object: Object,
+        object: TieredSegment,
         parts: LocalBoxStream<'a, Result<Bytes, Refusal>>,
     ) -> LocalBoxFuture<'a, Result<(), Refusal>> {
         self.0.write(object, parts)
     }
 
-    fn checksum(&self, object: Object) -> LocalBoxFuture<'_, Result<u32, Refusal>> {
+    fn checksum(&self, object: TieredSegment) -> LocalBoxFuture<'_, Result<u32, Refusal>> {
         self.0.checksum(object)
     }
 
-    fn read(&self, object: Object, range: Range<u64>) -> LocalBoxFuture<'_, Result<Vec<u8>, Refusal>> {
+    fn read(&self, object: TieredSegment, range: Range<u64>) -> LocalBoxFuture<'_, Result<Vec<u8>, Refusal>> {
         let (name, end) = (self.0.name_of(object), range.end);
         let read = move |start: u64| {
             let block = start..end.min(start + BLOCK_BYTES);
@@ -327,13 +327,13 @@ impl Objects for Uncached {
         stream::iter(range.step_by(BLOCK_BYTES as usize)).then(read).try_concat().boxed_local()
     }
 
-    fn prefetch(&self, _: Object) {}
+    fn prefetch(&self, _: TieredSegment) {}
 
-    fn forget(&self, _: Object) {}
+    fn forget(&self, _: TieredSegment) {}
 }
 
-impl Shared {
-    async fn with_store<T, F>(&self, work: impl FnOnce(Store) -> F) -> Result<T, Refusal>
+impl TierState {
+    async fn with_store<T, F>(&self, work: impl FnOnce(BlobStore) -> F) -> Result<T, Refusal>
     where
         F: Future<Output = Result<T, Refusal>>,
     {
@@ -361,14 +361,19 @@ impl Shared {
     }
 }
 
-impl fmt::Debug for Tier {
+impl fmt::Debug for CachedTier {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.options.fmt(out)
     }
 }
 
 /// Refuses unless a data node finds these objects of a chunk in its tier.
-pub async fn find_on(cluster: &Cluster, node: NodeId, chunk: ChunkId, objects: &[Object]) -> Result<(), Refusal> {
+pub async fn find_on(
+    cluster: &Cluster,
+    node: NodeId,
+    chunk: ChunkId,
+    objects: &[TieredSegment],
+) -> Result<(), Refusal> {
     let objects = objects.iter().map(|object| (object.segment.0, object.bytes)).collect();
     let request = wire::FindObjectsRequest { wire_version: WIRE_VERSION, chunk: chunk.0, objects };
     cluster.find_objects(node, request, tokio::time::Instant::now() + FIND_WAIT).await.map_err(|error| error.refusal)
@@ -377,7 +382,7 @@ pub async fn find_on(cluster: &Cluster, node: NodeId, chunk: ChunkId, objects: &
 /// Changes the catalog. Rounds alone do not, so a snapshot of a running cluster would still have the newest point.
 async fn advance_timeline(cluster: Cluster, random: u64) -> Result<CatalogTimeline, Refusal> {
     let deadline = tokio::time::Instant::now() + META_WAIT;
-    let command = Command::SetSetting { name: TIER_ANNOUNCEMENT.to_owned(), value: Some(random.to_string()) };
+    let command = MetaCommand::SetSetting { name: TIER_ANNOUNCEMENT.to_owned(), value: Some(random.to_string()) };
     let is_upgrading = cluster.catalog.current().cluster_version() < ClusterVersion::SECOND;
     let view = match cluster.meta.propose(command, deadline).await {
         // A leader of 0.2.0 takes no setting from the certificate of a data node.
@@ -394,7 +399,7 @@ fn unavailable(reason: &dyn fmt::Display) -> Refusal {
     Refusal::Statement { sqlstate: CANNOT_CONNECT_NOW.to_owned(), message }
 }
 
-fn block_count(object: Object) -> u64 {
+fn block_count(object: TieredSegment) -> u64 {
     object.bytes.div_ceil(BLOCK_BYTES)
 }
 

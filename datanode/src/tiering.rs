@@ -8,8 +8,8 @@ use std::time::Duration;
 use futures::future::{join3, try_join_all};
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_cluster::data::is_dead;
-use meridian_cluster::{CatalogView, Cluster, Maintained};
-use meridian_engine::{Object, Shard, TierOutcome};
+use meridian_cluster::{CatalogView, Cluster, MaintenanceOutcome};
+use meridian_engine::{Shard, TierOutcome, TieredSegment};
 use meridian_proto::catalog::Chunk;
 use meridian_proto::sqlstate::{DATA_CORRUPTED, OBJECT_NOT_IN_PREREQUISITE_STATE};
 use meridian_proto::{ChunkId, NodeId, Refusal, SegmentId, wire};
@@ -18,12 +18,12 @@ use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
-use crate::bridge::Lane;
+use crate::bridge::ShardLane;
 use crate::maintenance::order_of;
 use crate::replica_roles::LocalChunk;
 use crate::request::check_wire_version;
-use crate::service::{Inner, Service};
-use crate::tier::{META_WAIT, Tier, find_on};
+use crate::service::{DataService, DataServiceState};
+use crate::tier::{CachedTier, META_WAIT, find_on};
 
 /// Longest pause after a failed announcement. A node rejoins its tiered chunks this soon after its share is mounted.
 const ANNOUNCE_AGAIN: Duration = Duration::from_secs(5);
@@ -34,17 +34,17 @@ const DELETIONS_AT_ONCE: usize = 16;
 /// Least age of a half-written file that is deleted. A running upload writes a part much more often.
 const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
 
-impl Service {
+impl DataService {
     /// Announces the timeline, purges and collects for as long as the node runs.
-    pub(crate) async fn tend_tier(self, tier: Tier, history: Duration) {
+    pub(crate) async fn tend_tier(self, tier: CachedTier, history: Duration) {
         let pause = (history / 2).clamp(PURGE_PAUSE.0, PURGE_PAUSE.1);
         join3(self.0.announce_for_ever(&tier), self.0.purge_for_ever(pause), self.0.collect_for_ever(&tier)).await;
     }
 }
 
-impl Inner {
+impl DataServiceState {
     /// Runs a round. A shard runs one at a time, since its new objects lie on the disk until it ends.
-    pub(crate) async fn tier_chunk(&self, local: &LocalChunk) -> Result<Maintained, Refusal> {
+    pub(crate) async fn tier_chunk(&self, local: &LocalChunk) -> Result<MaintenanceOutcome, Refusal> {
         let turn = self.rounds[usize::from(local.shard.shard().0)].acquire().await;
         let _turn = turn.map_err(|_| Refusal::Unavailable(format!("node {} is stopping", self.node)))?;
         self.admit()?;
@@ -61,9 +61,9 @@ impl Inner {
                 shard.raise_floor(id, epoch, floor).await?;
             }
             let changed = shard.tier(id, epoch, order, confirm).await? != TierOutcome::Unchanged;
-            Ok(Maintained { changed, was_compressed: was_tiered })
+            Ok(MaintenanceOutcome { changed, was_compressed: was_tiered })
         };
-        let maintained = local.shard.call(Lane::Scan, round).await?;
+        let maintained = local.shard.call(ShardLane::Scan, round).await?;
         // A copy that was made during the round has the objects' origins and not the record that names them.
         if let Some(tier) = self.tier.as_ref().filter(|_| maintained.changed)
             && let Err(error) = tier.announce().await
@@ -82,7 +82,8 @@ impl Inner {
             hint: Some("Set tier.url on every data node to the same shared directory or S3 prefix.".to_owned()),
         };
         let tier = self.tier.as_ref().ok_or_else(|| misconfigured("has no tier.url"))?;
-        let object = |(segment, bytes)| Object { chunk: ChunkId(request.chunk), segment: SegmentId(segment), bytes };
+        let object =
+            |(segment, bytes)| TieredSegment { chunk: ChunkId(request.chunk), segment: SegmentId(segment), bytes };
         match try_join_all(request.objects.into_iter().map(|named| tier.find(object(named)))).await {
             Err(refusal) if refusal.sqlstate() == DATA_CORRUPTED => {
                 Err(misconfigured(&format!("does not see what another node has written to the tier: {refusal}")))
@@ -99,7 +100,8 @@ impl Inner {
         loop {
             tokio::time::sleep(pause).await;
             for shard in self.roles.shards() {
-                let due = shard.call(Lane::Control, |shard: Shard| async move { Ok(shard.chunks_awaiting_round()) });
+                let due =
+                    shard.call(ShardLane::Control, |shard: Shard| async move { Ok(shard.chunks_awaiting_round()) });
                 for chunk in due.await.unwrap_or_default() {
                     let Ok(local) = self.led(&self.cluster.catalog.current(), chunk).await else { continue };
                     match self.tier_chunk(&local).await {
@@ -120,7 +122,7 @@ impl Inner {
     }
 
     /// A copy's collector waits for the grace, and so hears of a running cluster before it deletes anything.
-    async fn announce_for_ever(&self, tier: &Tier) {
+    async fn announce_for_ever(&self, tier: &CachedTier) {
         let (period, mut has_failed) = (tier.grace() / 2, false);
         loop {
             let announced = self.announce(tier).await;
@@ -139,7 +141,7 @@ impl Inner {
         }
     }
 
-    async fn announce(&self, tier: &Tier) -> Result<(), Refusal> {
+    async fn announce(&self, tier: &CachedTier) -> Result<(), Refusal> {
         tier.announce().await?;
         if tier.timelines().await?.is_forked() {
             let cluster = self.cluster_id;
@@ -150,7 +152,7 @@ impl Inner {
     }
 
     /// Garbage waits for one pause, so that scans on former primaries can end and other timelines can show up.
-    async fn collect_for_ever(&self, tier: &Tier) {
+    async fn collect_for_ever(&self, tier: &CachedTier) {
         loop {
             let garbage = self.find_garbage(tier).await.unwrap_or_else(|error| {
                 warn!(%error, "could not search the tier for garbage");
@@ -182,7 +184,7 @@ impl Inner {
     }
 
     /// R40: the listing comes before the view. A primary that this view confirms knows the fate of all listed objects.
-    async fn find_garbage(&self, tier: &Tier) -> Result<Vec<ListedObject>, Refusal> {
+    async fn find_garbage(&self, tier: &CachedTier) -> Result<Vec<ListedObject>, Refusal> {
         tier.check_mounted().await?;
         let (cluster, mut by_chunk) = (self.cluster_id, BTreeMap::<ChunkId, Vec<ListedObject>>::new());
         for listed in tier.run(move |store| async move { store.list_tiered(cluster).await }).await? {
@@ -204,12 +206,12 @@ impl Inner {
                     garbage.extend(objects);
                 }
                 // A replica that is behind may still name older objects.
-                Some(chunk) if chunk.is_settled() && chunk.followers.is_empty() => {
+                Some(chunk) if chunk.is_placed() && chunk.lagging.is_empty() => {
                     let Ok(local) = self.led(&view, id).await else { continue };
                     let epoch = chunk.epoch;
                     let needed = local
                         .shard
-                        .call(Lane::Write, move |shard: Shard| async move { shard.needed_objects(id, epoch) });
+                        .call(ShardLane::Write, move |shard: Shard| async move { shard.needed_objects(id, epoch) });
                     let Ok(needed) = needed.await else { continue };
                     garbage.extend(objects.into_iter().filter(|listed| !needed.contains(&listed.object.segment)));
                 }
@@ -221,7 +223,7 @@ impl Inner {
 }
 
 /// The garbage of this timeline that no other timeline can name (R44).
-async fn keep_exclusive(tier: &Tier, mut garbage: Vec<ListedObject>) -> Result<Vec<ListedObject>, Refusal> {
+async fn keep_exclusive(tier: &CachedTier, mut garbage: Vec<ListedObject>) -> Result<Vec<ListedObject>, Refusal> {
     if !garbage.is_empty() {
         let timelines = tier.timelines().await?;
         garbage.retain(|listed| timelines.is_exclusive(listed.origin));
@@ -231,7 +233,7 @@ async fn keep_exclusive(tier: &Tier, mut garbage: Vec<ListedObject>) -> Result<V
 
 /// Refuses unless the other replicas find the objects. A directory that only this node has would hold the only copy. A
 /// chunk without other replicas asks any live node, since it may be moved there.
-async fn confirm(cluster: Cluster, chunk: Arc<Chunk>, objects: Vec<Object>) -> Result<(), Refusal> {
+async fn confirm(cluster: Cluster, chunk: Arc<Chunk>, objects: Vec<TieredSegment>) -> Result<(), Refusal> {
     let ask = |node| find_on(&cluster, node, chunk.id, &objects);
     let others = chunk.in_sync.iter().copied().filter(|node| *node != chunk.primary);
     if !try_join_all(others.map(ask)).await?.is_empty() {

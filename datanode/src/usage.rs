@@ -6,14 +6,14 @@ use std::time::Duration;
 use meridian_cluster::CatalogWatch;
 use meridian_engine::ShardStatus;
 use meridian_proto::catalog::Table;
-use meridian_proto::durations::Durations;
+use meridian_proto::durations::DurationHistogram;
 use meridian_proto::usage::TableCounts;
 use meridian_proto::{ShardId, wire};
 
 /// Fewest tables of a shard at which the dropped ones are searched.
 const FOLD_AT_MIN: usize = 64;
 
-pub(crate) struct Usage {
+pub(crate) struct UsageCounters {
     catalog: CatalogWatch,
     /// A lock for each shard, so that requests to different shards never meet.
     shards: Vec<Mutex<Counts>>,
@@ -24,10 +24,10 @@ struct Counts {
     tables: TableCounts,
     /// Number of tables after the last search for dropped ones.
     folded_count: usize,
-    commits: Durations,
+    commits: DurationHistogram,
 }
 
-impl Usage {
+impl UsageCounters {
     pub(crate) fn new(catalog: CatalogWatch, shard_count: usize) -> Self {
         Self { catalog, shards: (0..shard_count).map(|_| Mutex::default()).collect() }
     }
@@ -55,13 +55,13 @@ impl Usage {
     }
 
     pub(crate) fn read<'a>(&self, statuses: impl Iterator<Item = &'a ShardStatus>) -> wire::DataUsage {
-        let (mut tables, mut commits) = (TableCounts::default(), Durations::default());
+        let (mut tables, mut commits) = (TableCounts::default(), DurationHistogram::default());
         for shard in &self.shards {
             let counts = shard.lock().unwrap_or_else(PoisonError::into_inner);
             counts.tables.all().for_each(|table| tables.add(table));
             commits.add(&counts.commits);
         }
-        let (mut syncs, mut lag_records) = (Durations::default(), 0);
+        let (mut syncs, mut lag_records) = (DurationHistogram::default(), 0);
         for status in statuses {
             syncs.add(&status.syncs);
             lag_records = status.lag_records.max(lag_records);

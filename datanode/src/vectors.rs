@@ -8,14 +8,14 @@ use arrow::buffer::BooleanBuffer;
 use datafusion::common::{DataFusionError, Result};
 use meridian_engine::leaf::EncodedRows;
 use meridian_engine::scan::paced_batch_rows;
-use meridian_fragment::{EncodedColumns, PIECE_BYTES, RowVector};
+use meridian_fragment::{EncodedColumns, RowVector, SLICE_BYTES};
 use meridian_proto::Refusal;
 
 struct EncodedRowGroup(EncodedRows);
 
 /// Vectors get shorter for long strings, and while a write waits for this thread.
 pub(crate) fn vectors_of(rows: EncodedRows) -> impl Iterator<Item = RowVector> {
-    let (count, rows_max) = (rows.row_count(), (PIECE_BYTES / rows.string_bytes().max(1)).max(1));
+    let (count, rows_max) = (rows.row_count(), (SLICE_BYTES / rows.string_bytes().max(1)).max(1));
     let (source, mut start): (Arc<dyn EncodedColumns>, _) = (Arc::new(EncodedRowGroup(rows)), 0);
     std::iter::from_fn(move || {
         let rows = start..count.min(start + rows_max.min(paced_batch_rows()));

@@ -18,7 +18,7 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, error, info};
 
-use crate::bridge::{Lane, ShardHandle};
+use crate::bridge::{ShardHandle, ShardLane};
 
 /// Pause between two questions to a part.
 const ASK_EVERY: Duration = Duration::from_secs(1);
@@ -34,7 +34,7 @@ pub struct Watchdog<S = Shard> {
     probe: Arc<Mutex<Option<File>>>,
     hung_after: Duration,
     /// The parts that have not answered for `hung_after`.
-    silent: watch::Sender<BTreeMap<Part, Silence>>,
+    silent: watch::Sender<BTreeMap<WatchedPart, Silence>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +45,7 @@ enum Silence {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Part {
+enum WatchedPart {
     Disk,
     Shard(ShardId),
 }
@@ -59,7 +59,7 @@ impl<S: Clone + 'static> Watchdog<S> {
     pub async fn run(self: Arc<Self>, asks_disk: impl Fn() -> bool) {
         let watch = async |part| loop {
             sleep(ASK_EVERY).await;
-            if part != Part::Disk || asks_disk() {
+            if part != WatchedPart::Disk || asks_disk() {
                 self.await_answer(part).await;
             }
         };
@@ -68,7 +68,7 @@ impl<S: Clone + 'static> Watchdog<S> {
 
     /// Names the parts that do not answer, if any.
     pub fn trouble(&self) -> Option<String> {
-        let silent: Vec<String> = self.silent.borrow().keys().map(Part::to_string).collect();
+        let silent: Vec<String> = self.silent.borrow().keys().map(WatchedPart::to_string).collect();
         let verb = if silent.len() == 1 { "does" } else { "do" };
         (!silent.is_empty()).then(|| format!("{} {verb} not answer", silent.join(", ")))
     }
@@ -89,11 +89,11 @@ impl<S: Clone + 'static> Watchdog<S> {
         join_all(self.parts().map(&ask)).await.into_iter().collect()
     }
 
-    fn parts(&self) -> impl Iterator<Item = Part> {
-        self.shards.iter().map(|shard| Part::Shard(shard.shard())).chain([Part::Disk])
+    fn parts(&self) -> impl Iterator<Item = WatchedPart> {
+        self.shards.iter().map(|shard| WatchedPart::Shard(shard.shard())).chain([WatchedPart::Disk])
     }
 
-    async fn await_answer(&self, part: Part) {
+    async fn await_answer(&self, part: WatchedPart) {
         let (asked, mut answer) = (Instant::now(), pin!(self.ask(part)));
         let (mut work, mut worked_at, mut told_at) = (self.work_of(part), asked, asked);
         while timeout(LOOK_EVERY, &mut answer).await.is_err() {
@@ -116,25 +116,25 @@ impl<S: Clone + 'static> Watchdog<S> {
         }
     }
 
-    fn work_of(&self, part: Part) -> Option<Duration> {
+    fn work_of(&self, part: WatchedPart) -> Option<Duration> {
         match part {
-            Part::Disk => None,
-            Part::Shard(id) => self.shards[usize::from(id.0)].processor_time(),
+            WatchedPart::Disk => None,
+            WatchedPart::Shard(id) => self.shards[usize::from(id.0)].processor_time(),
         }
     }
 
     /// An error counts as an answer: a full disk and a stopped shard do not hang.
-    async fn ask(&self, part: Part) {
+    async fn ask(&self, part: WatchedPart) {
         match part {
-            Part::Disk => {
+            WatchedPart::Disk => {
                 let (mut probe, directory) = (Arc::clone(&self.probe).lock_owned().await, self.directory.clone());
                 if let Ok(Err(error)) = tokio::task::spawn_blocking(move || sync_block(&mut probe, &directory)).await {
                     debug!(%error, "the watchdog's test write failed");
                 }
             }
-            Part::Shard(id) => {
+            WatchedPart::Shard(id) => {
                 let shard = &self.shards[usize::from(id.0)];
-                while let Err(Refusal::Overloaded(_)) = shard.call(Lane::Control, |_| async { Ok(()) }).await {
+                while let Err(Refusal::Overloaded(_)) = shard.call(ShardLane::Control, |_| async { Ok(()) }).await {
                     sleep(FULL_INBOX_PAUSE).await;
                 }
             }
@@ -142,7 +142,7 @@ impl<S: Clone + 'static> Watchdog<S> {
     }
 }
 
-impl fmt::Display for Part {
+impl fmt::Display for WatchedPart {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Disk => f.write_str("the disk"),
@@ -170,16 +170,16 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_shard_hangs_until_it_answers_and_fails_the_check_from_the_start() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let shard = start_shard(ShardThread::for_test(), || async { Ok(((), ())) }).await.unwrap().0;
-        let watchdog = |hung_after| Arc::new(Watchdog::new(vec![shard.clone()], folder.path().into(), hung_after));
+        let watchdog = |hung_after| Arc::new(Watchdog::new(vec![shard.clone()], directory.path().into(), hung_after));
         let patient = watchdog(PATIENCE);
         assert_eq!(patient.check().await, Ok(()));
-        assert_eq!(folder.path().read_dir().unwrap().count(), 0, "the probe has no name");
+        assert_eq!(directory.path().read_dir().unwrap().count(), 0, "the probe has no name");
 
         let (release, released) = flume::bounded::<()>(0);
         // Blocks the whole thread, as a stuck system call would.
-        let stuck = shard.submit(Lane::Control, |()| async move { Ok(released.recv()) }).await.unwrap();
+        let stuck = shard.submit(ShardLane::Control, |()| async move { Ok(released.recv()) }).await.unwrap();
         let watchdog = watchdog(Duration::from_millis(100));
         assert_eq!(watchdog.trouble(), None);
         assert_eq!(watchdog.check().await, Err(Refusal::Unavailable("shard 0 does not answer".to_owned())));
@@ -206,10 +206,10 @@ mod tests {
             }
             Ok(())
         };
-        let busy = shard.submit(Lane::Control, compute).await.unwrap();
+        let busy = shard.submit(ShardLane::Control, compute).await.unwrap();
         let (mut silent, running) = (watchdog.silent.subscribe(), tokio::spawn(Arc::clone(&watchdog).run(|| false)));
         timeout(PATIENCE, silent.changed()).await.unwrap().unwrap();
-        assert_eq!(*silent.borrow(), BTreeMap::from([(Part::Shard(ShardId(0)), Silence::Busy)]));
+        assert_eq!(*silent.borrow(), BTreeMap::from([(WatchedPart::Shard(ShardId(0)), Silence::Busy)]));
         drop((release, busy));
         running.abort();
         shard.stop(PATIENCE, |()| async {}).await;

@@ -6,22 +6,24 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::{join, join_all};
-use meridian_engine::{AppendedWrite, Decide, Decision, LocalDisk, Shard, Write, WriteMode, Written};
+use meridian_engine::{
+    AppendedWrite, CommitDecision, DecideTransaction, LocalDisk, ReplicaWrite, Shard, WriteAck, WriteMode,
+};
 use meridian_proto::{ChunkId, Refusal, ShardId, TransactionId, Ts, wire};
 use tokio::sync::SemaphorePermit;
 use tokio::task::coop::unconstrained;
 use tokio::time::Instant;
 
-use crate::bridge::Lane;
+use crate::bridge::ShardLane;
 use crate::floor;
-use crate::gates::Pass;
+use crate::gates::GatePass;
 use crate::key_checks::{KeyCheck, KeyLocks};
-use crate::locks::{Locks, Releasing, lost_locks};
+use crate::locks::{NodeLocks, ReleaseGuard, lost_locks};
 use crate::pending_rows::PendingKey;
 use crate::replay_purges::purge_replayed;
 use crate::replica_roles::LocalChunk;
 use crate::request::{ChunkRef, DecideCall, WriteCall};
-use crate::service::{Inner, commit_of};
+use crate::service::{DataServiceState, commit_of};
 
 /// The part of an admitted write that stays with its caller.
 struct Admission<'a> {
@@ -32,39 +34,39 @@ struct Admission<'a> {
 
 /// The part of an admitted write that moves to its shard.
 struct ShardWrite {
-    write: Write,
+    write: ReplicaWrite,
     floor: Option<Ts>,
     kept_columns: Vec<u32>,
     check: KeyCheck,
-    locks: Arc<Locks>,
+    locks: Arc<NodeLocks>,
     relies_on_locks: bool,
     /// Whether its locks or its rows were gone at its arrival, so that only a duplicate succeeds.
     is_orphan: bool,
     /// Whether the commits that its tombstones have seen were logged for it (R19).
     has_outcomes: bool,
     /// R17: the pass is returned only when the rows are durable, even if the caller is gone.
-    _held: (Pass, Option<Releasing>),
+    _held: (GatePass, Option<ReleaseGuard>),
 }
 
 enum Attempt {
-    Written(Written),
+    Written(WriteAck),
     /// Nothing was appended, since commit records must be looked up first.
     LacksOutcomes(Box<ShardWrite>),
 }
 
-struct Appended {
+struct LoggedWrite {
     record: AppendedWrite<LocalDisk>,
     key_locks: KeyLocks,
     had_locks: bool,
 }
 
 /// The result of each write of a job, and that of its commit record if one was appended.
-type JobAnswer<T> = (Vec<Result<T, Refusal>>, Option<Result<Decision, Refusal>>);
+type JobAnswer<T> = (Vec<Result<T, Refusal>>, Option<Result<CommitDecision, Refusal>>);
 
-impl Inner {
+impl DataServiceState {
     pub(crate) async fn write(&self, call: WriteCall) -> Result<wire::WriteResponse, Refusal> {
         let (admission, write) = self.admit_write(call).await?;
-        let Written { commit, max_read, row_count } = self.write_alone(admission, write).await?;
+        let WriteAck { commit, max_read, row_count } = self.write_alone(admission, write).await?;
         Ok(wire::WriteResponse { commit: commit.unwrap_or_default().0, max_read: max_read.0, row_count })
     }
 
@@ -112,9 +114,9 @@ impl Inner {
     }
 
     /// The request with its commit record's shard. A rejected one is left to its own call, which reports the reason.
-    async fn admit_decision(&self, request: Option<wire::DecideRequest>) -> Option<(ShardId, Decide)> {
+    async fn admit_decision(&self, request: Option<wire::DecideRequest>) -> Option<(ShardId, DecideTransaction)> {
         let call = DecideCall::try_from(request?).ok()?;
-        let local = self.local_chunk(call.version, call.holder).await.ok()?;
+        let local = self.local_chunk(call.version, call.record_chunk).await.ok()?;
         self.roles.check_snapshot(call.max_read).await.ok()?;
         Some((local.shard.shard(), call.into()))
     }
@@ -158,7 +160,7 @@ impl Inner {
         Ok((Admission { local, portion, _room }, write))
     }
 
-    async fn write_alone(&self, admission: Admission<'_>, write: ShardWrite) -> Result<Written, Refusal> {
+    async fn write_alone(&self, admission: Admission<'_>, write: ShardWrite) -> Result<WriteAck, Refusal> {
         let started = Instant::now();
         let attempt = attempt_alone(&admission.local, write).await;
         self.finish_write(admission, attempt, started).await
@@ -168,22 +170,22 @@ impl Inner {
     async fn write_together(
         &self,
         writes: Vec<(Admission<'_>, ShardWrite)>,
-        decide: Option<Decide>,
-    ) -> JobAnswer<Written> {
+        decide: Option<DecideTransaction>,
+    ) -> JobAnswer<WriteAck> {
         let (admissions, writes): (Vec<_>, Vec<_>) = writes.into_iter().unzip();
         let (shard, started) = (&admissions[0].local.shard, Instant::now());
         let deciding: Option<(ChunkId, TransactionId)> =
             decide.as_ref().map(|decide| (decide.chunk, decide.transaction));
-        let (attempts, decision) = match shard.call(Lane::Write, |shard| run_job(shard, writes, decide)).await {
+        let (attempts, decision) = match shard.call(ShardLane::Write, |shard| run_job(shard, writes, decide)).await {
             Ok(answer) => answer,
             Err(refusal) => return (vec![Err(refusal.clone()); admissions.len()], deciding.map(|_| Err(refusal))),
         };
-        if let (Some(Ok(decision)), Some((holder, transaction))) = (&decision, deciding) {
-            if *decision != Decision::Aborted {
+        if let (Some(Ok(decision)), Some((record_chunk, transaction))) = (&decision, deciding) {
+            if *decision != CommitDecision::Aborted {
                 self.usage.note_commit(shard.shard(), started.elapsed());
             }
-            let ended = admissions.iter().map(|admission| admission.local.chunk.id).chain([holder]);
-            ended.for_each(|chunk| self.locks.end_stage(chunk, transaction));
+            let ended = admissions.iter().map(|admission| admission.local.chunk.id).chain([record_chunk]);
+            ended.for_each(|chunk| self.locks.end_intent(chunk, transaction));
         }
         let mut finished = Vec::with_capacity(attempts.len());
         for (admission, attempt) in admissions.into_iter().zip(attempts) {
@@ -197,7 +199,7 @@ impl Inner {
         admission: Admission<'_>,
         mut attempt: Result<Attempt, Refusal>,
         started: Instant,
-    ) -> Result<Written, Refusal> {
+    ) -> Result<WriteAck, Refusal> {
         let local = &admission.local;
         let written = loop {
             if matches!(attempt, Err(Refusal::Memory(_))) {
@@ -227,11 +229,15 @@ async fn attempt_alone(local: &LocalChunk, write: ShardWrite) -> Result<Attempt,
         let appended = write.append(&shard, key_locks);
         write.finish(appended).await
     };
-    local.shard.call(Lane::Write, attempt).await
+    local.shard.call(ShardLane::Write, attempt).await
 }
 
 /// Runs on the shard.
-async fn run_job(shard: Shard, writes: Vec<ShardWrite>, decide: Option<Decide>) -> Result<JobAnswer<Attempt>, Refusal> {
+async fn run_job(
+    shard: Shard,
+    writes: Vec<ShardWrite>,
+    decide: Option<DecideTransaction>,
+) -> Result<JobAnswer<Attempt>, Refusal> {
     let prepared = join_all(writes.iter().map(|write| write.prepare(&shard))).await;
     // R47: nothing yields from the first append to the commit record, so the disk cannot refuse a record in between.
     let appended: Vec<_> =
@@ -254,7 +260,7 @@ impl ShardWrite {
     }
 
     /// `None`: the chunk lacks outcomes.
-    fn append(&self, shard: &Shard, key_locks: KeyLocks) -> Result<Option<Appended>, Refusal> {
+    fn append(&self, shard: &Shard, key_locks: KeyLocks) -> Result<Option<LoggedWrite>, Refusal> {
         // R46: before the locks are checked. Their next holder then searches on the shard, behind this append.
         self.locks.forget_time_ceiling(self.write.chunk);
         let had_locks = !self.is_orphan && self.holds_locks(&key_locks);
@@ -265,11 +271,11 @@ impl ShardWrite {
         if had_locks && !self.has_outcomes && shard.lacks_outcomes_for(&self.write) {
             return Ok(None);
         }
-        Ok(Some(Appended { record: shard.append_now(&self.write, &self.kept_columns)?, key_locks, had_locks }))
+        Ok(Some(LoggedWrite { record: shard.append_now(&self.write, &self.kept_columns)?, key_locks, had_locks }))
     }
 
-    async fn finish(self, appended: Result<Option<Appended>, Refusal>) -> Result<Attempt, Refusal> {
-        let Some(Appended { record, key_locks, had_locks }) = appended? else {
+    async fn finish(self, appended: Result<Option<LoggedWrite>, Refusal>) -> Result<Attempt, Refusal> {
+        let Some(LoggedWrite { record, key_locks, had_locks }) = appended? else {
             return Ok(Attempt::LacksOutcomes(Box::new(self)));
         };
         let written = record.acknowledged().await?;
@@ -281,7 +287,7 @@ impl ShardWrite {
     }
 
     fn holds_locks(&self, key_locks: &KeyLocks) -> bool {
-        let Write { chunk, transaction, .. } = self.write;
+        let ReplicaWrite { chunk, transaction, .. } = self.write;
         key_locks.are_held(chunk, transaction) && (!self.relies_on_locks || self.locks.holds(chunk, transaction))
     }
 }

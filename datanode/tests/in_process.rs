@@ -15,13 +15,13 @@ use futures::TryStreamExt;
 use meridian_cluster::{PlanObject, ScanPart};
 use meridian_datanode::{DataNode, DataNodeError};
 use meridian_fragment::{SharedFragment, check_allowed};
-use meridian_proto::command::Command;
+use meridian_proto::command::MetaCommand;
 use meridian_proto::release::Release;
 use meridian_proto::replicas::LogEnd;
-use meridian_proto::start::Start;
+use meridian_proto::start::ProcessStart;
 use meridian_proto::wire::SealState;
 use meridian_proto::{Incarnation, NodeId, Refusal, Ts, WIRE_VERSION, wire};
-use support::{Lab, batch, rows_of, soon, transaction};
+use support::{DataNodeLab, batch, rows_of, soon, transaction};
 
 type Row = (i64, String, Option<i64>);
 
@@ -29,13 +29,13 @@ fn expected(range: std::ops::Range<i64>, host: &str) -> Vec<Row> {
     range.map(|minute| (minute, host.to_owned(), (minute % 5 != 0).then_some(minute))).collect()
 }
 
-fn stage(request: wire::WriteRequest, holder: u64) -> wire::WriteRequest {
-    wire::WriteRequest { mode: Some(wire::write_request::Mode::Stage(wire::Stage { holder })), ..request }
+fn write_intent(request: wire::WriteRequest, record_chunk: u64) -> wire::WriteRequest {
+    wire::WriteRequest { mode: Some(wire::write_request::Mode::Stage(wire::Stage { holder: record_chunk })), ..request }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rows_are_read_back_also_after_a_restart() {
-    let mut lab = Lab::start(2).await;
+    let mut lab = DataNodeLab::start(2).await;
     let table = lab.create_table("t").await;
     let chunk = lab.allocate(&table, 0).await;
     let request = lab.write_request(chunk.id, 1, &batch(&table, 0..1000, "a")).await;
@@ -60,7 +60,7 @@ async fn rows_are_read_back_also_after_a_restart() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn several_chunks_are_one_leaf_and_fragments_run_on_the_shard() {
-    let lab = Lab::start(1).await;
+    let lab = DataNodeLab::start(1).await;
     let table = lab.create_table("t").await;
     let first = lab.allocate(&table, 0).await;
     let second = lab.allocate(&table, 1).await;
@@ -94,7 +94,7 @@ async fn several_chunks_are_one_leaf_and_fragments_run_on_the_shard() {
 }
 
 /// The rows of a leaf of the table, for DataFusion to plan over.
-fn frame(lab: &Lab, table: &meridian_proto::catalog::Table) -> DataFrame {
+fn frame(lab: &DataNodeLab, table: &meridian_proto::catalog::Table) -> DataFrame {
     let context = SessionContext::new_with_config(SessionConfig::new().with_target_partitions(1));
     context.read_table(Arc::new(LeafTable(lab.leaf(table)))).unwrap()
 }
@@ -130,19 +130,19 @@ impl datafusion::catalog::TableProvider for LeafTable {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn intents_are_visible_after_their_commit_record() {
-    let lab = Lab::start(2).await;
+    let lab = DataNodeLab::start(2).await;
     let table = lab.create_table("t").await;
     // Two slots lie on two shards.
-    let holder = lab.allocate(&table, 0).await.id;
+    let record_chunk = lab.allocate(&table, 0).await.id;
     let other = lab.allocate(&table, 1).await.id;
     let mut max_read = 0;
-    for chunk in [holder, other] {
+    for chunk in [record_chunk, other] {
         let request = lab.write_request(chunk, 1, &batch(&table, 0..10, "a")).await;
-        let written = lab.write(stage(request, holder.0)).await.unwrap();
+        let written = lab.write(write_intent(request, record_chunk.0)).await.unwrap();
         assert_eq!(written.commit, 0);
         max_read = max_read.max(written.max_read);
     }
-    assert_eq!(lab.rows(&table, &[holder]).await, []);
+    assert_eq!(lab.rows(&table, &[record_chunk]).await, []);
     assert_eq!(lab.rows(&table, &[other]).await, []);
     let before = lab.snapshot().await;
     // R12: this read asks the commit record's chunk, whose max_read it raises.
@@ -151,18 +151,18 @@ async fn intents_are_visible_after_their_commit_record() {
     let decide = wire::DecideRequest {
         wire_version: WIRE_VERSION,
         catalog_version: lab.view().version().0,
-        holder: Some(lab.reference(holder)),
+        holder: Some(lab.reference(record_chunk)),
         transaction: Some(transaction(1).into()),
         commit: true,
         max_read,
-        participants: vec![holder.0, other.0],
+        participants: vec![record_chunk.0, other.0],
         pieces: 1,
     };
     let decided = lab.cluster.decide(lab.node, decide, soon()).await.unwrap();
     assert!(decided.commit > before.0, "{decided:?} is above {before}");
     // The participant was not told: its readers ask the commit record's chunk.
     assert_eq!(lab.rows(&table, &[other]).await, expected(0..10, "a"));
-    assert_eq!(lab.rows(&table, &[holder]).await, expected(0..10, "a"));
+    assert_eq!(lab.rows(&table, &[record_chunk]).await, expected(0..10, "a"));
     assert_eq!(lab.rows_at(&table, &[other], before).await, [], "an older snapshot still sees nothing");
     assert_eq!(lab.rows_at(&table, &[other], Ts(decided.commit)).await.len(), 10);
     lab.stop().await;
@@ -170,11 +170,11 @@ async fn intents_are_visible_after_their_commit_record() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn own_intents_are_visible_to_later_commands() {
-    let lab = Lab::start(1).await;
+    let lab = DataNodeLab::start(1).await;
     let table = lab.create_table("t").await;
     let chunk = lab.allocate(&table, 0).await.id;
     let request = lab.write_request(chunk, 1, &batch(&table, 0..10, "a")).await;
-    lab.write(stage(request, chunk.0)).await.unwrap();
+    lab.write(write_intent(request, chunk.0)).await.unwrap();
     let snapshot = lab.snapshot().await;
     for (command, count) in [(0, 0), (1, 10)] {
         let request = wire::ScanRequest {
@@ -190,7 +190,7 @@ async fn own_intents_are_visible_to_later_commands() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bad_requests_are_refused_by_name() {
-    let lab = Lab::start(2).await;
+    let lab = DataNodeLab::start(2).await;
     let table = lab.create_table("t").await;
     let chunk = lab.allocate(&table, 0).await.id;
     let good = lab.write_request(chunk, 1, &batch(&table, 0..10, "a")).await;
@@ -234,7 +234,7 @@ async fn bad_requests_are_refused_by_name() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_error_of_a_row_is_the_statements_error() {
-    let lab = Lab::start(1).await;
+    let lab = DataNodeLab::start(1).await;
     let table = lab.create_table("t").await;
     let chunk = lab.allocate(&table, 0).await.id;
     lab.write(lab.write_request(chunk, 1, &batch(&table, 0..10, "a")).await).await.unwrap();
@@ -252,7 +252,7 @@ async fn an_error_of_a_row_is_the_statements_error() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_in_the_same_process_is_called_without_messages_while_it_lives() {
-    let mut lab = Lab::start(1).await;
+    let mut lab = DataNodeLab::start(1).await;
     let table = lab.create_table("t").await;
     let chunk = lab.allocate(&table, 0).await.id;
     let (channels, address) = (lab.cluster.channels.clone(), lab.address());
@@ -299,7 +299,7 @@ async fn a_node_in_the_same_process_is_called_without_messages_while_it_lives() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dropped_scan_ends_on_the_shard() {
-    let lab = Lab::start(1).await;
+    let lab = DataNodeLab::start(1).await;
     let table = lab.create_table("t").await;
     let chunk = lab.allocate(&table, 0).await.id;
     for sequence in 1..=4 {
@@ -320,12 +320,12 @@ async fn a_dropped_scan_ends_on_the_shard() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn chunks_of_a_dropped_table_are_removed() {
-    let lab = Lab::start(1).await;
+    let lab = DataNodeLab::start(1).await;
     let table = lab.create_table("t").await;
     let chunk = lab.allocate(&table, 0).await.id;
     lab.write(lab.write_request(chunk, 1, &batch(&table, 0..10, "a")).await).await.unwrap();
     assert_eq!(lab.data_node().status().await.shards[0].chunks, 1);
-    let drop = Command::DropTable { namespace: "public".to_owned(), name: "t".to_owned(), if_exists: false };
+    let drop = MetaCommand::DropTable { namespace: "public".to_owned(), name: "t".to_owned(), if_exists: false };
     lab.propose(drop).await;
     let removed = async {
         while lab.data_node().status().await.shards[0].chunks > 0 {
@@ -338,7 +338,7 @@ async fn chunks_of_a_dropped_table_are_removed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn seals_block_writes_and_need_an_empty_chunk() {
-    let lab = Lab::start(1).await;
+    let lab = DataNodeLab::start(1).await;
     let table = lab.create_table("t").await;
     let id = lab.allocate(&table, 0).await.id;
     let seal = || async {
@@ -346,7 +346,7 @@ async fn seals_block_writes_and_need_an_empty_chunk() {
         lab.cluster.seal(&lab.cluster.catalog.current(), &chunk, soon()).await.unwrap()
     };
     // The row of an undecided transaction, then of an aborted one.
-    let staged = stage(lab.write_request(id, 1, &batch(&table, 0..1, "a")).await, id.0);
+    let staged = write_intent(lab.write_request(id, 1, &batch(&table, 0..1, "a")).await, id.0);
     lab.write(staged.clone()).await.unwrap();
     assert_eq!(seal().await, SealState::Undecided);
     let decide = wire::DecideRequest {
@@ -366,7 +366,7 @@ async fn seals_block_writes_and_need_an_empty_chunk() {
     let request = lab.write_request(id, 2, &batch(&table, 0..1, "a")).await;
     assert!(matches!(lab.write(request).await.unwrap_err(), Refusal::Unavailable(_)));
     assert_eq!(seal().await, SealState::Sealed, "twice is as good as once");
-    lab.propose(Command::ReopenChunk { chunk: id, epoch: before }).await;
+    lab.propose(MetaCommand::ReopenChunk { chunk: id, epoch: before }).await;
     let request = lab.write_request(id, 2, &batch(&table, 0..1, "a")).await;
     lab.write(request).await.unwrap();
     assert_eq!(seal().await, SealState::Rows);
@@ -378,10 +378,10 @@ async fn seals_block_writes_and_need_an_empty_chunk() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_was_started_elsewhere_or_removed_cannot_go_on() {
-    let mut lab = Lab::start(1).await;
+    let mut lab = DataNodeLab::start(1).await;
     let failed = lab.data_node().failed();
-    let start = Command::StartNode {
-        start: Start::unmarked(lab.node, Incarnation(9)),
+    let start = MetaCommand::StartNode {
+        start: ProcessStart::without_nonce(lab.node, Incarnation(9)),
         address: "127.0.0.1:9".to_owned(),
         sql_address: None,
         shards: 1,
@@ -393,9 +393,9 @@ async fn a_node_that_was_started_elsewhere_or_removed_cannot_go_on() {
     assert!(reason.contains("start 9") && reason.contains("this is start 1"), "{reason}");
     lab.stop_data_node().await;
 
-    let lab = Lab::start(1).await;
+    let lab = DataNodeLab::start(1).await;
     let failed = lab.data_node().failed();
-    lab.propose(Command::RemoveNode { node: lab.node }).await;
+    lab.propose(MetaCommand::RemoveNode { node: lab.node }).await;
     let reason = tokio::time::timeout(Duration::from_secs(20), failed).await.unwrap();
     assert!(reason.contains("was removed from the cluster"), "{reason}");
     lab.stop().await;
@@ -403,7 +403,7 @@ async fn a_node_that_was_started_elsewhere_or_removed_cannot_go_on() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_locked_or_foreign_directory_is_rejected() {
-    let mut lab = Lab::start(1).await;
+    let mut lab = DataNodeLab::start(1).await;
     let refused = DataNode::start(lab.options()).await.err().unwrap();
     assert!(refused.to_string().contains("in use by another process"), "{refused}");
     lab.stop_data_node().await;
@@ -417,12 +417,12 @@ async fn a_locked_or_foreign_directory_is_rejected() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn changes_that_are_repeated_at_a_new_primary_do_not_wait_for_each_other() {
-    let mut lab = Lab::start(1).await;
+    let mut lab = DataNodeLab::start(1).await;
     let table = lab.create_table("t").await;
     let id = lab.allocate(&table, 0).await.id;
     let mut changes = Vec::new();
     for sequence in [1_u8, 2] {
-        let mut change = stage(lab.write_request(id, sequence.into(), &batch(&table, 0..1, "a")).await, id.0);
+        let mut change = write_intent(lab.write_request(id, sequence.into(), &batch(&table, 0..1, "a")).await, id.0);
         change.deleted = Some(wire::DeletedRows { hashes: vec![sequence; 16], ..Default::default() });
         lab.write(change.clone()).await.unwrap();
         changes.push(wire::WriteRequest { has_locks: true, ..change });
@@ -440,7 +440,7 @@ async fn changes_that_are_repeated_at_a_new_primary_do_not_wait_for_each_other()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_that_loses_its_key_locks_before_its_append_is_refused() {
-    let lab = Lab::start(1).await;
+    let lab = DataNodeLab::start(1).await;
     let table = lab.create_table("t").await;
     let chunk = lab.allocate(&table, 0).await.id;
     let insert = async |sequence, minute| wire::WriteRequest {

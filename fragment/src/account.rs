@@ -30,11 +30,11 @@ thread_local! {
 }
 
 /// An allocator that keeps the accounts. In a process without it, all accounts stay empty.
-pub struct Accounting<A>(pub A);
+pub struct AccountingAllocator<A>(pub A);
 
 /// Clones share one balance.
 #[derive(Clone, Debug)]
-pub struct Account(Arc<Balance>);
+pub struct MemoryAccount(Arc<Balance>);
 
 #[derive(Debug)]
 struct Balance {
@@ -42,7 +42,7 @@ struct Balance {
     /// Memory of trees and plans in the making, which consist of small allocations.
     planning_bytes: AtomicUsize,
     /// The account that is charged as well.
-    parent: Option<Account>,
+    parent: Option<MemoryAccount>,
 }
 
 struct Charge {
@@ -53,7 +53,7 @@ struct Charge {
     balance: AtomicPtr<Balance>,
 }
 
-impl Account {
+impl MemoryAccount {
     #[must_use]
     pub fn new(parent: Option<Self>) -> Self {
         Self(Arc::new(Balance { bytes: AtomicUsize::new(0), planning_bytes: AtomicUsize::new(0), parent }))
@@ -96,20 +96,20 @@ impl Account {
 }
 
 /// Runs `work` under an account, or under none.
-pub fn charged<T>(account: Option<&Account>, work: impl FnOnce() -> T) -> T {
-    struct Restore(*const Balance);
-    impl Drop for Restore {
+pub fn charged<T>(account: Option<&MemoryAccount>, work: impl FnOnce() -> T) -> T {
+    struct BalanceGuard(*const Balance);
+    impl Drop for BalanceGuard {
         fn drop(&mut self) {
             CURRENT.set(self.0);
         }
     }
-    let _restore = Restore(CURRENT.replace(account.map_or(ptr::null(), |account| Arc::as_ptr(&account.0))));
+    let _restore = BalanceGuard(CURRENT.replace(account.map_or(ptr::null(), |account| Arc::as_ptr(&account.0))));
     work()
 }
 
 /// The same future, under the account that is current now. For the tasks that a statement spawns.
 pub fn inherit_account<F: Future>(work: F) -> impl Future<Output = F::Output> {
-    let account = Account::current();
+    let account = MemoryAccount::current();
     async move {
         let mut work = pin!(work);
         poll_fn(|context| charged(account.as_ref(), || work.as_mut().poll(context))).await
@@ -132,7 +132,7 @@ impl Charge {
     }
 
     fn begin(&self, address: usize, bytes: usize) {
-        let Some(account) = Account::current() else { return };
+        let Some(account) = MemoryAccount::current() else { return };
         if self.address.compare_exchange(0, address, Acquire, Relaxed).is_err() {
             return;
         }
@@ -148,7 +148,7 @@ impl Charge {
             return;
         }
         // SAFETY: `begin` has stored this reference before it handed out the allocation, which is freed only once.
-        let account = Account(unsafe { Arc::from_raw(self.balance.load(Relaxed)) });
+        let account = MemoryAccount(unsafe { Arc::from_raw(self.balance.load(Relaxed)) });
         let bytes = self.bytes.load(Relaxed);
         self.address.store(0, Release);
         for balance in account.with_parents() {
@@ -175,7 +175,7 @@ fn note_freed(start: *mut u8, bytes: usize) {
 }
 
 // SAFETY: every call is passed on unchanged. The notes take no lock, allocate nothing, and do not panic.
-unsafe impl<A: GlobalAlloc> GlobalAlloc for Accounting<A> {
+unsafe impl<A: GlobalAlloc> GlobalAlloc for AccountingAllocator<A> {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: the caller's promises hold for the inner allocator.
         let start = unsafe { self.0.alloc(layout) };
@@ -229,12 +229,12 @@ mod tests {
     use super::*;
 
     #[global_allocator]
-    static ALLOCATOR: Accounting<System> = Accounting(System);
+    static ALLOCATOR: AccountingAllocator<System> = AccountingAllocator(System);
 
     #[test]
     fn memory_is_charged_until_any_thread_frees_it() {
-        let statement = Account::new(None);
-        let operator = Account::new(Some(statement.clone()));
+        let statement = MemoryAccount::new(None);
+        let operator = MemoryAccount::new(Some(statement.clone()));
         let mut rows = charged(Some(&operator), || vec![0_u8; 100_000]);
         let _of_nobody = vec![0_u8; 100_000];
         assert_eq!((statement.bytes(), operator.bytes()), (100_000, 100_000));

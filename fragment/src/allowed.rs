@@ -25,7 +25,7 @@ use crate::leaf::ChunkScanExec;
 use crate::metadata::MetadataAggregateExec;
 use crate::portable_windows::is_portable_window;
 use crate::series_join::SeriesJoinExec;
-use crate::survey::SurveyExec;
+use crate::statistics::StatisticsExec;
 use crate::walk::TreeWalk;
 use crate::windows::is_window;
 
@@ -96,7 +96,7 @@ fn check_operator(node: &dyn ExecutionPlan) -> Result<()> {
                 || node.is::<FilterExec>()
                 || node.is::<BroadcastJoinExec>()
                 || node.is::<BroadcastHashJoinExec>()
-                || node.is::<SurveyExec>()
+                || node.is::<StatisticsExec>()
                 || node.is::<ProjectionExec>()
                 || node.is::<SortExec>()
                 || node.is::<LocalLimitExec>()

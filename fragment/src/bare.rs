@@ -16,9 +16,9 @@ use meridian_proto::rows::{decode_rows, encode_rows};
 use meridian_proto::{SchemaVersion, TableId};
 use prost::Message;
 
-use crate::bound::Bound;
+use crate::bound::ScanBound;
 use crate::leaf::ChunkScanExec;
-use crate::want::{SortColumn, Want};
+use crate::scan_strategy::{ScanStrategy, SortColumn};
 
 /// The fragment version of a bare scan.
 pub const BARE_VERSION: u32 = 0;
@@ -63,9 +63,9 @@ struct BareSort {
 pub fn encode_bare(plan: &Arc<dyn ExecutionPlan>) -> Result<Option<Vec<u8>>> {
     let Some(leaf) = plan.downcast_ref::<ChunkScanExec>() else { return Ok(None) };
     let order = match leaf.want() {
-        Want::Rows => &[],
-        Want::Sorted(order) => order.as_slice(),
-        Want::Series(_) | Want::Facts(_) | Want::Buckets(_) => return Ok(None),
+        ScanStrategy::Rows => &[],
+        ScanStrategy::Sorted(order) => order.as_slice(),
+        ScanStrategy::Series(_) | ScanStrategy::Facts(_) | ScanStrategy::Buckets(_) => return Ok(None),
     };
     let sort =
         |by: &SortColumn| BareSort { column: by.column as u64, descending: by.descending, nulls_first: by.nulls_first };
@@ -96,11 +96,15 @@ pub fn decode_bare(bytes: &[u8]) -> Result<Arc<dyn ExecutionPlan>> {
         descending: by.descending,
         nulls_first: by.nulls_first,
     };
-    let want = if scan.order.is_empty() { Want::Rows } else { Want::Sorted(scan.order.iter().map(sort).collect()) };
+    let want = if scan.order.is_empty() {
+        ScanStrategy::Rows
+    } else {
+        ScanStrategy::Sorted(scan.order.iter().map(sort).collect())
+    };
     Ok(Arc::new(leaf.with_want(want)?))
 }
 
-fn encode_bound(bound: &Bound, table: &Schema) -> Result<BareBound> {
+fn encode_bound(bound: &ScanBound, table: &Schema) -> Result<BareBound> {
     let data_type = table.field(bound.column).data_type();
     let end = |end: &Option<ScalarValue>| end.clone().map_or_else(|| ScalarValue::try_from(data_type), Ok);
     let ends = ScalarValue::iter_to_array([end(&bound.min)?, end(&bound.max)?])?;
@@ -108,7 +112,7 @@ fn encode_bound(bound: &Bound, table: &Schema) -> Result<BareBound> {
     Ok(BareBound { column: bound.column as u64, ends: ends.map_err(|error| plan_datafusion_err!("{error}"))? })
 }
 
-fn decode_bound(bound: &BareBound, table: &Schema) -> Result<Bound> {
+fn decode_bound(bound: &BareBound, table: &Schema) -> Result<ScanBound> {
     let column = position(bound.column);
     let Some(field) = table.fields().get(column) else { return plan_err!("a scan bounds the unknown column {column}") };
     let ends = decode_rows(&bound.ends, &schema_of_ends(field.data_type()));
@@ -117,7 +121,7 @@ fn decode_bound(bound: &BareBound, table: &Schema) -> Result<Bound> {
         return plan_err!("a bound has two ends");
     }
     let end = |row| ScalarValue::try_from_array(ends.column(0), row).map(|end| (!end.is_null()).then_some(end));
-    Ok(Bound { column, min: end(0)?, max: end(1)? })
+    Ok(ScanBound { column, min: end(0)?, max: end(1)? })
 }
 
 fn schema_of_ends(data_type: &DataType) -> SchemaRef {
@@ -137,12 +141,12 @@ mod tests {
     fn a_bare_scan_keeps_its_columns_bounds_and_order() {
         let fields = vec![Field::new("a", DataType::Int64, false), Field::new("b", DataType::Utf8, true)];
         let bounds = vec![
-            Bound { column: 0, min: None, max: Some(ScalarValue::from(7_i64)) },
-            Bound { column: 1, min: Some(ScalarValue::from("")), max: Some(ScalarValue::from("")) },
+            ScanBound { column: 0, min: None, max: Some(ScalarValue::from(7_i64)) },
+            ScanBound { column: 1, min: Some(ScalarValue::from("")), max: Some(ScalarValue::from("")) },
         ];
         let leaf = ChunkScanExec::try_new(TableId(9), SchemaVersion(2), Arc::new(Schema::new(fields)), vec![1], bounds);
         let order = vec![SortColumn { column: 1, descending: true, nulls_first: false }];
-        let plan: Arc<dyn ExecutionPlan> = Arc::new(leaf.unwrap().with_want(Want::Sorted(order)).unwrap());
+        let plan: Arc<dyn ExecutionPlan> = Arc::new(leaf.unwrap().with_want(ScanStrategy::Sorted(order)).unwrap());
         let bytes = encode_bare(&plan).unwrap().unwrap();
         assert_eq!(format!("{:?}", decode_bare(&bytes).unwrap()), format!("{plan:?}"));
         assert!(decode_bare(&bytes[..bytes.len() - 1]).is_err());

@@ -9,15 +9,15 @@ use datafusion::common::{Result, internal_err};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, ReplaceChildrenOptions};
 
-use crate::join::Plan;
+use crate::join::ExecPlanRef;
 
 #[derive(Debug)]
 pub struct BarrierExec {
-    input: Plan,
+    input: ExecPlanRef,
 }
 
 impl BarrierExec {
-    pub fn over(inputs: &[Plan]) -> Result<Plan> {
+    pub fn over(inputs: &[ExecPlanRef]) -> Result<ExecPlanRef> {
         let [input] = inputs else { return internal_err!("a barrier has one input") };
         Ok(Arc::new(Self { input: Arc::clone(input) }))
     }
@@ -40,7 +40,7 @@ impl ExecutionPlan for BarrierExec {
         self.input.properties()
     }
 
-    fn children(&self) -> Vec<&Plan> {
+    fn children(&self) -> Vec<&ExecPlanRef> {
         vec![&self.input]
     }
 
@@ -53,7 +53,11 @@ impl ExecutionPlan for BarrierExec {
         vec![false]
     }
 
-    fn replace_children(self: Arc<Self>, children: Vec<Plan>, _options: ReplaceChildrenOptions) -> Result<Plan> {
+    fn replace_children(
+        self: Arc<Self>,
+        children: Vec<ExecPlanRef>,
+        _options: ReplaceChildrenOptions,
+    ) -> Result<ExecPlanRef> {
         Self::over(&children)
     }
 

@@ -11,7 +11,7 @@ use datafusion::physical_expr::expressions::{BinaryExpr, Column, InListExpr, Lit
 use datafusion::physical_expr::{PhysicalExpr, ScalarFunctionExpr};
 use datafusion::scalar::ScalarValue;
 
-use crate::want::is_exact;
+use crate::scan_strategy::is_exact;
 
 /// Longest list of alternatives that row groups are checked against one by one. Of a longer list only the ends are
 /// used.
@@ -23,7 +23,7 @@ static NUMERIC_KEY: LazyLock<Arc<ScalarUDF>> =
 
 /// Both ends are inclusive. A row whose value of `column` lies outside, or is NULL, cannot satisfy the predicate.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Bound {
+pub struct ScanBound {
     /// Position in the table's schema.
     pub column: usize,
     /// Ends in the column's own type; `None` for an open end. A numeric stands for all its spellings.
@@ -31,7 +31,7 @@ pub struct Bound {
     pub max: Option<ScalarValue>,
 }
 
-impl Bound {
+impl ScanBound {
     /// The bound as SQL, for EXPLAIN.
     pub(crate) fn write(&self, name: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (&self.min, &self.max) {
@@ -59,10 +59,10 @@ fn step_in_short(end: &ScalarValue, step: i8) -> Option<ScalarValue> {
 /// Bounds that every row with a true `predicate` satisfies. `positions` maps the columns of the predicate's input to
 /// positions in the table's schema.
 #[must_use]
-pub fn bounds_of(predicate: &Arc<dyn PhysicalExpr>, positions: &[usize]) -> Vec<Bound> {
+pub fn bounds_of(predicate: &Arc<dyn PhysicalExpr>, positions: &[usize]) -> Vec<ScanBound> {
     let bounds = ranges(predicate).into_iter().filter_map(|(column, range)| {
         let column = *positions.get(column)?;
-        Some(Bound { column, min: range.min, max: range.max })
+        Some(ScanBound { column, min: range.min, max: range.max })
     });
     bounds.collect()
 }
@@ -82,7 +82,7 @@ pub fn numeric_key(column: Arc<dyn PhysicalExpr>) -> Arc<dyn PhysicalExpr> {
 
 /// For each column that `IN (...)` or `OR` restricts: a list of bounds, of which each matching row satisfies at least
 /// one. `positions` as in [`exact_bound_of`].
-pub(crate) fn any_of(predicate: &Arc<dyn PhysicalExpr>, positions: &[Option<usize>]) -> Vec<Vec<Bound>> {
+pub(crate) fn any_of(predicate: &Arc<dyn PhysicalExpr>, positions: &[Option<usize>]) -> Vec<Vec<ScanBound>> {
     let mut alternatives = Vec::new();
     if !alternatives_of(predicate, &mut alternatives) || alternatives.len() < 2 {
         return Vec::new();
@@ -91,7 +91,7 @@ pub(crate) fn any_of(predicate: &Arc<dyn PhysicalExpr>, positions: &[Option<usiz
         let position = positions.get(*column).copied().flatten()?;
         let bound = |ranges: &Ranges| {
             let range = ranges.get(column)?;
-            Some(Bound { column: position, min: range.min.clone(), max: range.max.clone() })
+            Some(ScanBound { column: position, min: range.min.clone(), max: range.max.clone() })
         };
         alternatives.iter().map(bound).collect::<Option<Vec<_>>>()
     };
@@ -117,18 +117,18 @@ fn alternatives_of(predicate: &Arc<dyn PhysicalExpr>, found: &mut Vec<Ranges>) -
 
 /// The intersection of `bounds` and `more`, with one entry per column.
 #[must_use]
-pub(crate) fn intersect(bounds: &[Bound], more: Vec<Bound>) -> Vec<Bound> {
+pub(crate) fn intersect(bounds: &[ScanBound], more: Vec<ScanBound>) -> Vec<ScanBound> {
     let mut all = Ranges::new();
     for bound in bounds.iter().cloned().chain(more) {
         let range = Range { min: bound.min, max: bound.max };
         narrow(&mut all, bound.column, range);
     }
-    all.into_iter().map(|(column, range)| Bound { column, min: range.min, max: range.max }).collect()
+    all.into_iter().map(|(column, range)| ScanBound { column, min: range.min, max: range.max }).collect()
 }
 
 /// The bound that is equivalent to `predicate`, if there is one: a row satisfies both or neither. `positions` as in
 /// [`bounds_of`], with `None` for computed columns.
-pub(crate) fn exact_bound_of(predicate: &Arc<dyn PhysicalExpr>, positions: &[Option<usize>]) -> Option<Bound> {
+pub(crate) fn exact_bound_of(predicate: &Arc<dyn PhysicalExpr>, positions: &[Option<usize>]) -> Option<ScanBound> {
     let (column, operator, value) = match predicate.downcast_ref::<BinaryExpr>() {
         Some(binary) => match (column_of(binary.left()), literal(binary.right())) {
             (Some(column), Some(value)) => (column, *binary.op(), value),
@@ -152,7 +152,7 @@ pub(crate) fn exact_bound_of(predicate: &Arc<dyn PhysicalExpr>, positions: &[Opt
         Operator::Lt => (None, Some(neighbour(&value, -1)?)),
         _ => return None,
     };
-    Some(Bound { column, min, max })
+    Some(ScanBound { column, min, max })
 }
 
 /// The next greater or smaller value, for types that have one. It turns exclusive ends into inclusive ones.
@@ -359,7 +359,7 @@ mod tests {
         let int = |value: Option<i64>| value.map(|value| ScalarValue::Int64(Some(value)));
         let expected: Vec<_> = expected
             .iter()
-            .map(|(column, min, max)| Bound { column: *column, min: int(*min), max: int(*max) })
+            .map(|(column, min, max)| ScanBound { column: *column, min: int(*min), max: int(*max) })
             .collect();
         // The predicate's column 0 is the table's column 3.
         assert_eq!(bounds_of(predicate, &[3, 4]), expected, "{predicate}");
@@ -384,7 +384,7 @@ mod tests {
                 Some(ScalarValue::Int64(value)) => *value,
                 _ => None,
             };
-            let bound = |bound: &Bound| (bound.column, end(&bound.min), end(&bound.max));
+            let bound = |bound: &ScanBound| (bound.column, end(&bound.min), end(&bound.max));
             any_of(predicate, &[Some(3), Some(7)]).iter().map(|list| list.iter().map(bound).collect()).collect()
         };
         let equals = |value: i64| compare("a", Operator::Eq, value);
@@ -408,7 +408,7 @@ mod tests {
         let ends = |operator, value: f64| {
             let bounds = bounds_of(&compare("b", operator, value), &[3, 7]);
             let [bound] = &bounds[..] else { panic!("{bounds:?}") };
-            let text = Written(bound).to_string();
+            let text = BoundDisplay(bound).to_string();
             let end = |end: &Option<ScalarValue>| match end {
                 Some(ScalarValue::Float64(Some(value))) => Some(value.to_bits()),
                 _ => None,
@@ -428,9 +428,9 @@ mod tests {
         assert_eq!(ends(Operator::Lt, f64::NAN).1, Some(f64::NAN.to_bits()));
     }
 
-    struct Written<'a>(&'a Bound);
+    struct BoundDisplay<'a>(&'a ScanBound);
 
-    impl fmt::Display for Written<'_> {
+    impl fmt::Display for BoundDisplay<'_> {
         fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
             self.0.write("b", f)
         }
@@ -465,7 +465,7 @@ mod tests {
     fn a_bound_is_exact_when_it_says_no_less_than_the_predicate() {
         let check = |predicate: &Arc<dyn PhysicalExpr>, expected: Option<(Option<i64>, Option<i64>)>| {
             let int = |value: Option<i64>| value.map(|value| ScalarValue::Int64(Some(value)));
-            let expected = expected.map(|(min, max)| Bound { column: 3, min: int(min), max: int(max) });
+            let expected = expected.map(|(min, max)| ScanBound { column: 3, min: int(min), max: int(max) });
             assert_eq!(exact_bound_of(predicate, &[Some(3), Some(4)]), expected, "{predicate}");
         };
         check(&compare("a", Operator::Gt, 5i64), Some((Some(6), None)));

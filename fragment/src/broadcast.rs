@@ -22,7 +22,7 @@ use datafusion::physical_plan::{
 };
 use futures::TryStreamExt;
 use meridian_proto::SqlType;
-use meridian_proto::key_hash::{Prehashed, key_hashes};
+use meridian_proto::key_hash::{PrehashedState, key_hashes};
 
 use crate::operator_methods;
 
@@ -30,7 +30,7 @@ use crate::operator_methods;
 #[derive(Debug)]
 pub struct BroadcastJoinExec {
     input: Arc<dyn ExecutionPlan>,
-    partners: Arc<Partners>,
+    partners: Arc<BuildRows>,
     properties: Arc<PlanProperties>,
 }
 
@@ -48,10 +48,10 @@ pub struct JoinCondition {
 }
 
 #[derive(Debug)]
-struct Partners {
+struct BuildRows {
     on: JoinCondition,
     rows: RecordBatch,
-    by_key: HashMap<u128, Vec<u32>, Prehashed>,
+    by_key: HashMap<u128, Vec<u32>, PrehashedState>,
     has_null_key: bool,
     schema: SchemaRef,
     filter_schema: SchemaRef,
@@ -72,7 +72,7 @@ impl BroadcastJoinExec {
             return plan_err!("the filter of a broadcast join reads its mark");
         }
         let hashes = on.hashes(&rows.columns()[..on.keys.len()], rows.num_rows())?;
-        let mut by_key: HashMap<u128, Vec<u32>, Prehashed> = HashMap::default();
+        let mut by_key: HashMap<u128, Vec<u32>, PrehashedState> = HashMap::default();
         for (row, hash) in (0..).zip(&hashes).filter_map(|(row, hash)| Some((row, (*hash)?))) {
             by_key.entry(hash).or_default().push(row);
         }
@@ -85,7 +85,7 @@ impl BroadcastJoinExec {
         let (filter_schema, has_null_key) = (Arc::new(schema.project(&on.filter_columns)?), hashes.contains(&None));
         Ok(Self {
             input,
-            partners: Arc::new(Partners { on, rows, by_key, has_null_key, schema, filter_schema }),
+            partners: Arc::new(BuildRows { on, rows, by_key, has_null_key, schema, filter_schema }),
             properties,
         })
     }
@@ -179,7 +179,7 @@ impl JoinCondition {
     }
 }
 
-impl Partners {
+impl BuildRows {
     async fn join(self: Arc<Self>, batch: RecordBatch) -> Result<RecordBatch> {
         let count = batch.num_rows();
         let keys: Vec<_> =

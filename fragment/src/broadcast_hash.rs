@@ -14,7 +14,7 @@ use datafusion::physical_plan::execution_plan::SchedulingType;
 use datafusion::physical_plan::joins::PartitionMode;
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, ReplaceChildrenOptions};
 
-use crate::join::{Expression, Join, Plan};
+use crate::join::{ExecPlanRef, InMemoryJoin, JoinExprRef};
 use crate::leaf::PART_BATCH_ROWS;
 use crate::operator_methods;
 use crate::paced_exec::PacedExec;
@@ -25,25 +25,25 @@ const TESTED_PAIRS_MAX: usize = 512;
 
 #[derive(Debug)]
 pub struct BroadcastHashJoinExec {
-    side: Broadcast,
-    join: Join,
-    input: Plan,
+    side: BroadcastInput,
+    join: InMemoryJoin,
+    input: ExecPlanRef,
     properties: Arc<PlanProperties>,
 }
 
 /// The left input of the join.
 #[derive(Clone, Debug)]
-pub struct Broadcast {
+pub struct BroadcastInput {
     pub rows: RecordBatch,
     /// Most output rows, or tries of the filter, for one right row.
     pub partners_max: usize,
     /// The plan that computed the rows. Known at the gateway only.
-    pub plan: Option<Plan>,
+    pub plan: Option<ExecPlanRef>,
 }
 
 impl BroadcastHashJoinExec {
     /// Refuses a join that must see all right rows before it knows its result.
-    pub fn try_new(side: Broadcast, join: Join, input: Plan) -> Result<Self> {
+    pub fn try_new(side: BroadcastInput, join: InMemoryJoin, input: ExecPlanRef) -> Result<Self> {
         if !join.follows_right() {
             return plan_err!("a {} join cannot be broadcast", join.kind);
         }
@@ -54,17 +54,17 @@ impl BroadcastHashJoinExec {
     }
 
     #[must_use]
-    pub fn side(&self) -> &Broadcast {
+    pub fn side(&self) -> &BroadcastInput {
         &self.side
     }
 
     #[must_use]
-    pub fn join(&self) -> &Join {
+    pub fn join(&self) -> &InMemoryJoin {
         &self.join
     }
 
     #[must_use]
-    pub fn input(&self) -> &Plan {
+    pub fn input(&self) -> &ExecPlanRef {
         &self.input
     }
 }
@@ -86,13 +86,13 @@ impl ExecutionPlan for BroadcastHashJoinExec {
         &self.properties
     }
 
-    fn children(&self) -> Vec<&Plan> {
+    fn children(&self) -> Vec<&ExecPlanRef> {
         vec![&self.input]
     }
 
     fn apply_expressions(
         &self,
-        visit: &mut dyn FnMut(&Expression) -> Result<TreeNodeRecursion>,
+        visit: &mut dyn FnMut(&JoinExprRef) -> Result<TreeNodeRecursion>,
     ) -> Result<TreeNodeRecursion> {
         for expr in self.join.expressions() {
             if visit(expr)? == TreeNodeRecursion::Stop {
@@ -102,7 +102,11 @@ impl ExecutionPlan for BroadcastHashJoinExec {
         Ok(TreeNodeRecursion::Continue)
     }
 
-    fn replace_children(self: Arc<Self>, children: Vec<Plan>, _options: ReplaceChildrenOptions) -> Result<Plan> {
+    fn replace_children(
+        self: Arc<Self>,
+        children: Vec<ExecPlanRef>,
+        _options: ReplaceChildrenOptions,
+    ) -> Result<ExecPlanRef> {
         let [input] = children.as_slice() else { return internal_err!("a broadcast join has one input") };
         Ok(Arc::new(Self::try_new(self.side.clone(), self.join.clone(), Arc::clone(input))?))
     }
@@ -113,7 +117,7 @@ impl ExecutionPlan for BroadcastHashJoinExec {
         // The join tries all pairs of a batch at once, and the shard has writes to serve and cancels to notice.
         let pairs_max = if self.join.filter.is_some() { TESTED_PAIRS_MAX } else { PART_BATCH_ROWS };
         let input = match self.side.partners_max {
-            0 | 1 => Arc::new(PipelineExec { plan: Arc::clone(&self.input), cutoff: None }) as Plan,
+            0 | 1 => Arc::new(PipelineExec { plan: Arc::clone(&self.input), cutoff: None }) as ExecPlanRef,
             partners => Arc::new(PacedExec(Arc::clone(&self.input), pairs_max.div_ceil(partners))),
         };
         self.join.over(left, input, PartitionMode::CollectLeft)?.execute(partition, context)

@@ -23,16 +23,16 @@ use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, Pla
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_proto::labels::LabelMatcher;
 
-use crate::bound::{self, Bound, exact_bound_of};
+use crate::bound::{self, ScanBound, exact_bound_of};
 use crate::label_matchers::label_matchers;
 use crate::leaf::{ChunkSource, leaf_of, source_of};
 use crate::metadata::properties_over;
 use crate::operator_methods;
 use crate::pipeline::execute_input;
+use crate::scan_strategy::{BucketLimit, BucketMeasure, BucketQuery, ScanStrategy, TimeGrid};
 use crate::states::state_column;
-use crate::trace::{Derived, Predicate, Trace, columns_of, derived, trace, with_leaf};
+use crate::trace::{DerivedColumn, ScanTrace, TracedPredicate, columns_of, derived, trace, with_leaf};
 use crate::walk::TreeWalk;
-use crate::want::{Buckets, Grid, Measure, Top, Want};
 
 /// One column of the partial aggregate's output.
 #[derive(Clone, Debug)]
@@ -79,12 +79,12 @@ impl KeyPredicate {
 }
 
 /// The groups and measures that an aggregate needs from its leaf.
-struct Question<'a> {
-    buckets: Buckets,
+struct BucketRequest<'a> {
+    buckets: BucketQuery,
     columns: Vec<StateColumn>,
-    bounds: Vec<Bound>,
+    bounds: Vec<ScanBound>,
     /// Predicates that cannot be expressed as bounds.
-    others: Vec<Predicate<'a>>,
+    others: Vec<TracedPredicate<'a>>,
 }
 
 /// The aggregate over a leaf that aggregates by itself, if its groups consist of series and buckets of time.
@@ -102,12 +102,12 @@ pub(crate) fn over_buckets(
     if !question.buckets.key.iter().copied().chain(read).chain(bounded).all(is_series) {
         return Ok(None);
     }
-    let leaf = trace.leaf.with_bounds(question.bounds)?.with_want(Want::Buckets(question.buckets))?;
+    let leaf = trace.leaf.with_bounds(question.bounds)?.with_want(ScanStrategy::Buckets(question.buckets))?;
     Ok(Some(Arc::new(BucketAggregateExec::try_new(with_leaf(partial, leaf)?)?)))
 }
 
 /// Translates an aggregate. `time`: the column whose buckets are accepted; with `None`, the first one that is found.
-fn question_of<'a>(node: &AggregateExec, trace: &Trace<'a>, time: Option<usize>) -> Option<Question<'a>> {
+fn question_of<'a>(node: &AggregateExec, trace: &ScanTrace<'a>, time: Option<usize>) -> Option<BucketRequest<'a>> {
     let group = node.group_expr();
     let is_plain = *node.mode() == AggregateMode::Partial
         && !group.has_grouping_set()
@@ -115,8 +115,8 @@ fn question_of<'a>(node: &AggregateExec, trace: &Trace<'a>, time: Option<usize>)
     if !is_plain {
         return None;
     }
-    let mut question = Question {
-        buckets: Buckets {
+    let mut question = BucketRequest {
+        buckets: BucketQuery {
             key: Vec::new(),
             time: time.unwrap_or(usize::MAX),
             grid: None,
@@ -152,9 +152,9 @@ fn question_of<'a>(node: &AggregateExec, trace: &Trace<'a>, time: Option<usize>)
     Some(question)
 }
 
-impl Question<'_> {
-    fn add_group(&mut self, group: Derived, bounds: &[Bound]) -> Option<()> {
-        let Derived { column, expr, steps, has_only_steps } = group;
+impl BucketRequest<'_> {
+    fn add_group(&mut self, group: DerivedColumn, bounds: &[ScanBound]) -> Option<()> {
+        let DerivedColumn { column, expr, steps, has_only_steps } = group;
         if expr.is::<Column>() {
             let known = self.buckets.key.iter().position(|known| *known == column);
             self.columns.push(StateColumn::Key(known.unwrap_or(self.buckets.key.len())));
@@ -164,7 +164,7 @@ impl Question<'_> {
         let earliest = bounds.iter().find(|bound| bound.column == column).and_then(|bound| bound.min.as_ref());
         let steps = steps?;
         let grain = steps.grain(earliest)?;
-        let grid = Grid { width: grain.width, origin: grain.origin };
+        let grid = TimeGrid { width: grain.width, origin: grain.origin };
         let is_time = self.buckets.time == usize::MAX || self.buckets.time == column;
         if !is_time || self.buckets.grid.is_some_and(|known| known != grid) {
             return None;
@@ -177,7 +177,7 @@ impl Question<'_> {
         Some(())
     }
 
-    fn add_function(&mut self, function: &AggregateFunctionExpr, trace: &Trace<'_>) -> Option<()> {
+    fn add_function(&mut self, function: &AggregateFunctionExpr, trace: &ScanTrace<'_>) -> Option<()> {
         let is_average = function.fun().name() == "avg";
         for measure in measures_of(function, trace, &mut self.buckets.time)? {
             let known = self.buckets.measures.iter().position(|known| *known == measure);
@@ -185,7 +185,7 @@ impl Question<'_> {
             if known.is_none() {
                 self.buckets.measures.push(measure);
             }
-            let is_count = is_average && matches!(measure, Measure::Count(_));
+            let is_count = is_average && matches!(measure, BucketMeasure::Count(_));
             self.columns.push(if is_count { StateColumn::AverageCount(at) } else { StateColumn::Measure(at) });
         }
         Some(())
@@ -193,7 +193,11 @@ impl Question<'_> {
 }
 
 /// The measures that make up the state of an aggregate function.
-fn measures_of(function: &AggregateFunctionExpr, trace: &Trace<'_>, time: &mut usize) -> Option<Vec<Measure>> {
+fn measures_of(
+    function: &AggregateFunctionExpr,
+    trace: &ScanTrace<'_>,
+    time: &mut usize,
+) -> Option<Vec<BucketMeasure>> {
     if function.is_distinct() || function.ignore_nulls() || !function.order_bys().is_empty() {
         return None;
     }
@@ -211,13 +215,13 @@ fn measures_of(function: &AggregateFunctionExpr, trace: &Trace<'_>, time: &mut u
     };
     let measures = match (function.fun().name(), arguments.as_slice()) {
         ("count", [of]) if of.downcast_ref::<Literal>().is_some_and(|literal| !literal.value().is_null()) => {
-            vec![Measure::Rows]
+            vec![BucketMeasure::Rows]
         }
-        ("count", [of]) => vec![Measure::Count(source(of)?)],
-        ("sum", [of]) => vec![Measure::Sum(summed(of)?)],
-        ("avg", [of]) => vec![Measure::Count(summed(of)?), Measure::Sum(summed(of)?)],
-        ("min", [of]) if is_number(type_of(source(of)?)) => vec![Measure::Min(source(of)?)],
-        ("max", [of]) if is_number(type_of(source(of)?)) => vec![Measure::Max(source(of)?)],
+        ("count", [of]) => vec![BucketMeasure::Count(source(of)?)],
+        ("sum", [of]) => vec![BucketMeasure::Sum(summed(of)?)],
+        ("avg", [of]) => vec![BucketMeasure::Count(summed(of)?), BucketMeasure::Sum(summed(of)?)],
+        ("min", [of]) if is_number(type_of(source(of)?)) => vec![BucketMeasure::Min(source(of)?)],
+        ("max", [of]) if is_number(type_of(source(of)?)) => vec![BucketMeasure::Max(source(of)?)],
         (name @ ("first" | "last"), [of, at]) if is_number(type_of(source(of)?)) => {
             let at = source(at)?;
             if *time != usize::MAX && *time != at {
@@ -226,9 +230,9 @@ fn measures_of(function: &AggregateFunctionExpr, trace: &Trace<'_>, time: &mut u
             *time = at;
             let of = source(of)?;
             if name == "first" {
-                vec![Measure::First(of), Measure::FirstTime]
+                vec![BucketMeasure::First(of), BucketMeasure::FirstTime]
             } else {
-                vec![Measure::Last(of), Measure::LastTime]
+                vec![BucketMeasure::Last(of), BucketMeasure::LastTime]
             }
         }
         _ => return None,
@@ -286,13 +290,13 @@ impl BucketAggregateExec {
             return plan_err!("buckets are aggregated, not {}", input.name());
         };
         let wanted = trace(node.input()).and_then(|trace| match trace.leaf.want() {
-            Want::Buckets(buckets) => question_of(node, &trace, Some(buckets.time)).zip(Some(buckets.clone())),
+            ScanStrategy::Buckets(buckets) => question_of(node, &trace, Some(buckets.time)).zip(Some(buckets.clone())),
             _ => None,
         });
         let Some((question, buckets)) = wanted else {
             return plan_err!("an aggregate of buckets over a leaf that wants none");
         };
-        let is_asked = question.buckets == Buckets { top: None, ..buckets };
+        let is_asked = question.buckets == BucketQuery { top: None, ..buckets };
         if !is_asked || question.columns.len() != input.schema().fields().len() {
             return plan_err!("a leaf wants other buckets than the aggregate above it");
         }
@@ -308,10 +312,10 @@ impl BucketAggregateExec {
     }
 
     /// The same aggregate, for only those groups that lie at one end of time.
-    pub fn with_top(&self, top: Top) -> Result<Self> {
+    pub fn with_top(&self, top: BucketLimit) -> Result<Self> {
         let Some(leaf) = leaf_of(&self.input) else { return internal_err!("buckets without a leaf") };
-        let Want::Buckets(buckets) = leaf.want() else { return internal_err!("a leaf that wants no buckets") };
-        let leaf = leaf.with_want(Want::Buckets(Buckets { top: Some(top), ..buckets.clone() }))?;
+        let ScanStrategy::Buckets(buckets) = leaf.want() else { return internal_err!("a leaf that wants no buckets") };
+        let leaf = leaf.with_want(ScanStrategy::Buckets(BucketQuery { top: Some(top), ..buckets.clone() }))?;
         Self::try_new(with_leaf(&self.input, leaf)?)
     }
 }
@@ -330,7 +334,7 @@ pub fn key_predicate(fragment: &Arc<dyn ExecutionPlan>) -> Option<Option<KeyPred
         let [child] = node.children()[..] else { return None };
         node = child;
     };
-    let Want::Buckets(buckets) = trace.leaf.want() else { return None };
+    let ScanStrategy::Buckets(buckets) = trace.leaf.want() else { return None };
     let question = question_of(aggregate, &trace, Some(buckets.time))?;
     // The leaf must have exactly the bounds of the predicate. Otherwise the leaf may not rely on its bounds alone.
     let known = trace.leaf.with_bounds(question.bounds).ok()?;
@@ -348,7 +352,7 @@ pub fn key_predicate(fragment: &Arc<dyn ExecutionPlan>) -> Option<Option<KeyPred
 #[must_use]
 pub fn row_predicates(fragment: &Arc<dyn ExecutionPlan>) -> Vec<KeyPredicate> {
     let Some(trace) = trace_of_rows(fragment) else { return Vec::new() };
-    let is_open = |(predicate, sources): &&Predicate<'_>| {
+    let is_open = |(predicate, sources): &&TracedPredicate<'_>| {
         let reads = columns_of(predicate, sources).is_some_and(|columns| !columns.is_empty());
         reads && exact_bound_of(predicate, sources).is_none()
     };
@@ -358,13 +362,13 @@ pub fn row_predicates(fragment: &Arc<dyn ExecutionPlan>) -> Vec<KeyPredicate> {
 
 /// Lists of bounds. A selected row satisfies at least one bound of each list.
 #[must_use]
-pub fn any_of(fragment: &Arc<dyn ExecutionPlan>) -> Vec<Vec<Bound>> {
+pub fn any_of(fragment: &Arc<dyn ExecutionPlan>) -> Vec<Vec<ScanBound>> {
     let Some(trace) = trace_of_rows(fragment) else { return Vec::new() };
     trace.predicates.iter().flat_map(|(predicate, sources)| bound::any_of(predicate, sources)).collect()
 }
 
 /// The trace of the topmost operator that has one: from there down to the leaf, rows are only selected.
-fn trace_of_rows(fragment: &Arc<dyn ExecutionPlan>) -> Option<Trace<'_>> {
+fn trace_of_rows(fragment: &Arc<dyn ExecutionPlan>) -> Option<ScanTrace<'_>> {
     let mut node = fragment;
     loop {
         if let Some(trace) = trace(node) {
@@ -376,7 +380,7 @@ fn trace_of_rows(fragment: &Arc<dyn ExecutionPlan>) -> Option<Trace<'_>> {
 }
 
 /// The conjunction of the predicates, over only the columns that it reads.
-fn predicate_on_columns(predicates: &[Predicate<'_>], table: &SchemaRef) -> Option<KeyPredicate> {
+fn predicate_on_columns(predicates: &[TracedPredicate<'_>], table: &SchemaRef) -> Option<KeyPredicate> {
     let mut columns: Vec<usize> = Vec::new();
     let mut moved = Vec::with_capacity(predicates.len());
     for (predicate, sources) in predicates {

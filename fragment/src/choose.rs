@@ -14,14 +14,14 @@ use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
 use meridian_proto::SqlType;
 
-use crate::bound::{Bound, exact_bound_of};
+use crate::bound::{ScanBound, exact_bound_of};
 use crate::buckets::over_buckets;
 use crate::first_rows::FirstRowsExec;
 use crate::metadata::{MetadataAggregateExec, fact_of};
+use crate::scan_strategy::{ScanStrategy, SeriesEndsQuery, SeriesOrder, WantedEnds};
 use crate::sorted::over_sorted;
-use crate::trace::{Trace, columns_of, source_of, trace, with_leaf};
+use crate::trace::{ScanTrace, columns_of, source_of, trace, with_leaf};
 use crate::walk::TreeWalk;
-use crate::want::{Ends, Series, SeriesOrder, Want};
 
 /// The operator over a better leaf, if there is one. `plan` is the top of a fragment.
 pub fn choose_leaf(plan: &Arc<dyn ExecutionPlan>, order: &SeriesOrder) -> Result<Option<Arc<dyn ExecutionPlan>>> {
@@ -42,7 +42,7 @@ pub fn choose_leaf(plan: &Arc<dyn ExecutionPlan>, order: &SeriesOrder) -> Result
         && group.is_empty()
         && let Some((facts, bounds)) = facts_of(node, &trace)
     {
-        let leaf = trace.leaf.with_bounds(bounds)?.with_want(Want::Facts(facts))?;
+        let leaf = trace.leaf.with_bounds(bounds)?.with_want(ScanStrategy::Facts(facts))?;
         let partial = with_leaf(plan, leaf)?;
         return Ok(Some(Arc::new(MetadataAggregateExec::try_new(partial)?)));
     }
@@ -60,21 +60,24 @@ pub fn choose_leaf(plan: &Arc<dyn ExecutionPlan>, order: &SeriesOrder) -> Result
 }
 
 /// The trace to a leaf for which no special way of reading was chosen yet.
-fn trace_of_rows(input: &Arc<dyn ExecutionPlan>) -> Option<Trace<'_>> {
-    trace(input).filter(|trace| *trace.leaf.want() == Want::Rows)
+fn trace_of_rows(input: &Arc<dyn ExecutionPlan>) -> Option<ScanTrace<'_>> {
+    trace(input).filter(|trace| *trace.leaf.want() == ScanStrategy::Rows)
 }
 
 fn over_series(
     plan: &Arc<dyn ExecutionPlan>,
-    trace: &Trace<'_>,
-    (series, bounds): (Series, Vec<Bound>),
+    trace: &ScanTrace<'_>,
+    (series, bounds): (SeriesEndsQuery, Vec<ScanBound>),
 ) -> Result<Arc<dyn ExecutionPlan>> {
-    let leaf = trace.leaf.with_bounds(bounds)?.with_want(Want::Series(series))?;
+    let leaf = trace.leaf.with_bounds(bounds)?.with_want(ScanStrategy::Series(series))?;
     with_leaf(plan, leaf)
 }
 
 /// The facts that all aggregates need, and the predicate as bounds.
-fn facts_of(node: &AggregateExec, trace: &Trace<'_>) -> Option<(Vec<crate::want::Fact>, Vec<Bound>)> {
+fn facts_of(
+    node: &AggregateExec,
+    trace: &ScanTrace<'_>,
+) -> Option<(Vec<crate::scan_strategy::SummaryAggregate>, Vec<ScanBound>)> {
     let exact = |(predicate, columns): &(&Arc<dyn PhysicalExpr>, Vec<Option<usize>>)| {
         exact_bound_of(predicate, columns).filter(|bound| trace.leaf.fits(bound))
     };
@@ -86,14 +89,18 @@ fn facts_of(node: &AggregateExec, trace: &Trace<'_>) -> Option<(Vec<crate::want:
 
 /// The row of each series that a function needs, in addition to the key.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Needs {
+enum NeededRow {
     AnyRow,
     First,
     Last,
 }
 
 /// The rows that determine the groups, if groups consist of whole series.
-fn series_of(node: &AggregateExec, trace: &Trace<'_>, order: &SeriesOrder) -> Option<(Series, Vec<Bound>)> {
+fn series_of(
+    node: &AggregateExec,
+    trace: &ScanTrace<'_>,
+    order: &SeriesOrder,
+) -> Option<(SeriesEndsQuery, Vec<ScanBound>)> {
     let time = time_of(trace, order)?;
     let keys: Vec<_> = node.group_expr().expr().iter().map(|(expr, _)| expr).collect();
     let group = group_of(keys, trace)?;
@@ -103,37 +110,44 @@ fn series_of(node: &AggregateExec, trace: &Trace<'_>, order: &SeriesOrder) -> Op
 }
 
 /// The same for first rows.
-fn series_of_first_rows(node: &FirstRowsExec, trace: &Trace<'_>, order: &SeriesOrder) -> Option<(Series, Vec<Bound>)> {
+fn series_of_first_rows(
+    node: &FirstRowsExec,
+    trace: &ScanTrace<'_>,
+    order: &SeriesOrder,
+) -> Option<(SeriesEndsQuery, Vec<ScanBound>)> {
     let time = time_of(trace, order)?;
     let group = group_of(node.keys(), trace)?;
     let needs = needs_of_first(node.order(), false, trace, &group, time)?;
     series_for(group, vec![(needs, Vec::new())], trace, order, time)
 }
 
-fn time_of(trace: &Trace<'_>, order: &SeriesOrder) -> Option<usize> {
+fn time_of(trace: &ScanTrace<'_>, order: &SeriesOrder) -> Option<usize> {
     order.time.filter(|time| !trace.leaf.table_schema().field(*time).is_nullable())
 }
 
 /// The table's columns that determine the group of a row.
-fn group_of<'a>(keys: impl IntoIterator<Item = &'a Arc<dyn PhysicalExpr>>, trace: &Trace<'_>) -> Option<Vec<usize>> {
+fn group_of<'a>(
+    keys: impl IntoIterator<Item = &'a Arc<dyn PhysicalExpr>>,
+    trace: &ScanTrace<'_>,
+) -> Option<Vec<usize>> {
     let columns: Vec<_> = keys.into_iter().map(|expr| columns_of(expr, &trace.columns)).collect::<Option<_>>()?;
     Some(columns.concat())
 }
 
 fn series_for(
     group: Vec<usize>,
-    needs: Vec<(Needs, Vec<usize>)>,
-    trace: &Trace<'_>,
+    needs: Vec<(NeededRow, Vec<usize>)>,
+    trace: &ScanTrace<'_>,
     order: &SeriesOrder,
     time: usize,
-) -> Option<(Series, Vec<Bound>)> {
+) -> Option<(SeriesEndsQuery, Vec<ScanBound>)> {
     let mut key = group;
     let (mut first, mut last) = (false, false);
     for needed in needs {
         match needed {
-            (Needs::First, _) => first = true,
-            (Needs::Last, _) => last = true,
-            (Needs::AnyRow, columns) => key.extend(columns),
+            (NeededRow::First, _) => first = true,
+            (NeededRow::Last, _) => last = true,
+            (NeededRow::AnyRow, columns) => key.extend(columns),
         }
     }
     let mut bounds = Vec::new();
@@ -149,16 +163,16 @@ fn series_for(
     let is_sorted = key.iter().all(|column| order.segment_by.contains(column));
     // Without a key there are no series to skip to. Then only a first or last row is worth a search.
     let is_worth_it = !key.is_empty() || first || last;
-    (is_sorted && is_worth_it).then_some((Series { key, time, ends: Ends { first, last } }, bounds))
+    (is_sorted && is_worth_it).then_some((SeriesEndsQuery { key, time, ends: WantedEnds { first, last } }, bounds))
 }
 
-/// The row that a function needs. For [`Needs::AnyRow`], also the columns that must be constant within a series.
+/// The row that a function needs. For [`NeededRow::AnyRow`], also the columns that must be constant within a series.
 fn needs_of(
     function: &AggregateFunctionExpr,
-    trace: &Trace<'_>,
+    trace: &ScanTrace<'_>,
     group: &[usize],
     time: usize,
-) -> Option<(Needs, Vec<usize>)> {
+) -> Option<(NeededRow, Vec<usize>)> {
     if function.is_distinct() || function.ignore_nulls() {
         return None;
     }
@@ -170,11 +184,11 @@ fn needs_of(
     let source = |expr: &Arc<dyn PhysicalExpr>| source_of(expr, &trace.columns);
     let ordered = !function.order_bys().is_empty();
     match (function.fun().name(), arguments.as_slice()) {
-        ("first", [_, at]) if !ordered && source(at) == Some(time) => Some((Needs::First, vec![])),
-        ("last", [_, at]) if !ordered && source(at) == Some(time) => Some((Needs::Last, vec![])),
-        ("min", [of]) if source(of) == Some(time) => Some((Needs::First, vec![])),
-        ("max", [of]) if source(of) == Some(time) => Some((Needs::Last, vec![])),
-        ("min" | "max", [of]) => Some((Needs::AnyRow, columns_of(of, &trace.columns)?)),
+        ("first", [_, at]) if !ordered && source(at) == Some(time) => Some((NeededRow::First, vec![])),
+        ("last", [_, at]) if !ordered && source(at) == Some(time) => Some((NeededRow::Last, vec![])),
+        ("min", [of]) if source(of) == Some(time) => Some((NeededRow::First, vec![])),
+        ("max", [of]) if source(of) == Some(time) => Some((NeededRow::Last, vec![])),
+        ("min" | "max", [of]) => Some((NeededRow::AnyRow, columns_of(of, &trace.columns)?)),
         (name @ ("first_value" | "last_value"), [_]) => {
             let needs = needs_of_first(function.order_bys(), name == "last_value", trace, group, time)?;
             Some((needs, vec![]))
@@ -187,17 +201,17 @@ fn needs_of(
 fn needs_of_first(
     order: &[PhysicalSortExpr],
     is_last: bool,
-    trace: &Trace<'_>,
+    trace: &ScanTrace<'_>,
     group: &[usize],
     time: usize,
-) -> Option<Needs> {
+) -> Option<NeededRow> {
     let source = |sort: &PhysicalSortExpr| source_of(&sort.expr, &trace.columns);
     // Columns of the group have one value within it, so they do not affect the order.
     let mut deciding = order.iter().filter(|sort| source(sort).is_none_or(|column| !group.contains(&column)));
-    let Some(sort) = deciding.next() else { return Some(Needs::AnyRow) };
+    let Some(sort) = deciding.next() else { return Some(NeededRow::AnyRow) };
     if source(sort) != Some(time) {
         return None;
     }
     // All rows with the series' first or last time are read. So further sort columns can still decide among them.
-    Some(if sort.options.descending == is_last { Needs::First } else { Needs::Last })
+    Some(if sort.options.descending == is_last { NeededRow::First } else { NeededRow::Last })
 }

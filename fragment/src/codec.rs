@@ -33,7 +33,7 @@ use meridian_proto::{SchemaVersion, TableId};
 use prost::Message;
 
 use crate::allowed::check_allowed;
-use crate::bound::Bound;
+use crate::bound::ScanBound;
 use crate::broadcast::BroadcastJoinExec;
 use crate::broadcast_hash::BroadcastHashJoinExec;
 use crate::buckets::BucketAggregateExec;
@@ -41,13 +41,16 @@ use crate::each_slot::EachSlotExec;
 use crate::first_rows::{FirstRowsExec, FirstRowsMode, KeySort};
 use crate::functions;
 use crate::gap_fill::GapFillExec;
-use crate::gap_fill::message::Gaps;
+use crate::gap_fill::message::GapFillMessage;
 use crate::leaf::ChunkScanExec;
 use crate::metadata::MetadataAggregateExec;
+use crate::scan_strategy::{
+    BucketLimit, BucketMeasure, BucketQuery, ScanStrategy, SeriesEndsQuery, SortColumn, SummaryAggregate, TimeGrid,
+    WantedEnds,
+};
 use crate::schemas::{decode_schema, encode_schema};
 use crate::series_join::SeriesJoinExec;
-use crate::survey::{Steps, SurveyExec};
-use crate::want::{Buckets, Ends, Fact, Grid, Measure, Series, SortColumn, Top, Want};
+use crate::statistics::{SampleSteps, StatisticsExec};
 
 /// Length up to which a plan cannot be nested deeper than a decoder follows. That is 100 levels, and each has at least
 /// two length-prefixed messages of 2 bytes, a column and an operator's name.
@@ -264,19 +267,19 @@ impl TryFrom<&ChunkScanExec> for Leaf {
             projection: leaf.projection().iter().map(|column| narrow(*column)).collect::<Result<_>>()?,
             bounds: bounds.collect::<Result<_>>()?,
             series: match leaf.want() {
-                Want::Series(series) => Some(LeafSeries::try_from(series)?),
+                ScanStrategy::Series(series) => Some(LeafSeries::try_from(series)?),
                 _ => None,
             },
             facts: match leaf.want() {
-                Want::Facts(facts) => facts.iter().map(LeafFact::try_from).collect::<Result<_>>()?,
+                ScanStrategy::Facts(facts) => facts.iter().map(LeafFact::try_from).collect::<Result<_>>()?,
                 _ => Vec::new(),
             },
             buckets: match leaf.want() {
-                Want::Buckets(buckets) => Some(LeafBuckets::try_from(buckets)?),
+                ScanStrategy::Buckets(buckets) => Some(LeafBuckets::try_from(buckets)?),
                 _ => None,
             },
             order: match leaf.want() {
-                Want::Sorted(order) => order.iter().map(LeafSort::try_from).collect::<Result<_>>()?,
+                ScanStrategy::Sorted(order) => order.iter().map(LeafSort::try_from).collect::<Result<_>>()?,
                 _ => Vec::new(),
             },
         })
@@ -298,30 +301,30 @@ impl From<LeafSort> for SortColumn {
     }
 }
 
-impl TryFrom<&Series> for LeafSeries {
+impl TryFrom<&SeriesEndsQuery> for LeafSeries {
     type Error = DataFusionError;
 
-    fn try_from(series: &Series) -> Result<Self> {
+    fn try_from(series: &SeriesEndsQuery) -> Result<Self> {
         let key = series.key.iter().map(|column| narrow(*column)).collect::<Result<_>>()?;
         Ok(Self { key, time: narrow(series.time)?, first: series.ends.first, last: series.ends.last })
     }
 }
 
-impl TryFrom<&Fact> for LeafFact {
+impl TryFrom<&SummaryAggregate> for LeafFact {
     type Error = DataFusionError;
 
-    fn try_from(fact: &Fact) -> Result<Self> {
+    fn try_from(fact: &SummaryAggregate) -> Result<Self> {
         let kind = match fact {
-            Fact::Rows => 1,
-            Fact::Count(_) => 2,
-            Fact::Min(_) => 3,
-            Fact::Max(_) => 4,
+            SummaryAggregate::Rows => 1,
+            SummaryAggregate::Count(_) => 2,
+            SummaryAggregate::Min(_) => 3,
+            SummaryAggregate::Max(_) => 4,
         };
         Ok(Self { kind, column: narrow(fact.column().unwrap_or(0))? })
     }
 }
 
-impl TryFrom<LeafFact> for Fact {
+impl TryFrom<LeafFact> for SummaryAggregate {
     type Error = DataFusionError;
 
     fn try_from(fact: LeafFact) -> Result<Self> {
@@ -336,10 +339,10 @@ impl TryFrom<LeafFact> for Fact {
     }
 }
 
-impl TryFrom<&Buckets> for LeafBuckets {
+impl TryFrom<&BucketQuery> for LeafBuckets {
     type Error = DataFusionError;
 
-    fn try_from(buckets: &Buckets) -> Result<Self> {
+    fn try_from(buckets: &BucketQuery) -> Result<Self> {
         Ok(Self {
             key: buckets.key.iter().map(|column| narrow(*column)).collect::<Result<_>>()?,
             time: narrow(buckets.time)?,
@@ -352,7 +355,7 @@ impl TryFrom<&Buckets> for LeafBuckets {
     }
 }
 
-impl TryFrom<&LeafBuckets> for Buckets {
+impl TryFrom<&LeafBuckets> for BucketQuery {
     type Error = DataFusionError;
 
     fn try_from(buckets: &LeafBuckets) -> Result<Self> {
@@ -360,33 +363,37 @@ impl TryFrom<&LeafBuckets> for Buckets {
         Ok(Self {
             key: buckets.key.iter().map(|column| *column as usize).collect(),
             time: buckets.time as usize,
-            grid: (buckets.width != 0).then_some(Grid { width: buckets.width, origin: buckets.origin }),
-            measures: buckets.measures.iter().map(|measure| Measure::try_from(*measure)).collect::<Result<_>>()?,
-            top: (top > 0).then_some(Top { count: top, newest: buckets.newest }),
+            grid: (buckets.width != 0).then_some(TimeGrid { width: buckets.width, origin: buckets.origin }),
+            measures: buckets
+                .measures
+                .iter()
+                .map(|measure| BucketMeasure::try_from(*measure))
+                .collect::<Result<_>>()?,
+            top: (top > 0).then_some(BucketLimit { count: top, newest: buckets.newest }),
         })
     }
 }
 
-impl TryFrom<&Measure> for LeafFact {
+impl TryFrom<&BucketMeasure> for LeafFact {
     type Error = DataFusionError;
 
-    fn try_from(measure: &Measure) -> Result<Self> {
+    fn try_from(measure: &BucketMeasure) -> Result<Self> {
         let kind = match measure {
-            Measure::Rows => 1,
-            Measure::Count(_) => 2,
-            Measure::Min(_) => 3,
-            Measure::Max(_) => 4,
-            Measure::Sum(_) => 5,
-            Measure::First(_) => 6,
-            Measure::FirstTime => 7,
-            Measure::Last(_) => 8,
-            Measure::LastTime => 9,
+            BucketMeasure::Rows => 1,
+            BucketMeasure::Count(_) => 2,
+            BucketMeasure::Min(_) => 3,
+            BucketMeasure::Max(_) => 4,
+            BucketMeasure::Sum(_) => 5,
+            BucketMeasure::First(_) => 6,
+            BucketMeasure::FirstTime => 7,
+            BucketMeasure::Last(_) => 8,
+            BucketMeasure::LastTime => 9,
         };
         Ok(Self { kind, column: narrow(measure.column().unwrap_or(0))? })
     }
 }
 
-impl TryFrom<LeafFact> for Measure {
+impl TryFrom<LeafFact> for BucketMeasure {
     type Error = DataFusionError;
 
     fn try_from(measure: LeafFact) -> Result<Self> {
@@ -407,18 +414,18 @@ impl TryFrom<LeafFact> for Measure {
 }
 
 impl Leaf {
-    fn want(&self) -> Result<Want> {
+    fn want(&self) -> Result<ScanStrategy> {
         match (&self.series, self.facts.as_slice(), &self.buckets, self.order.as_slice()) {
-            (None, [], None, []) => Ok(Want::Rows),
-            (None, [], None, order) => Ok(Want::Sorted(order.iter().copied().map(SortColumn::from).collect())),
-            (None, [], Some(buckets), []) => Ok(Want::Buckets(Buckets::try_from(buckets)?)),
-            (None, facts, None, []) => {
-                Ok(Want::Facts(facts.iter().map(|fact| Fact::try_from(*fact)).collect::<Result<_>>()?))
-            }
-            (Some(series), [], None, []) => Ok(Want::Series(Series {
+            (None, [], None, []) => Ok(ScanStrategy::Rows),
+            (None, [], None, order) => Ok(ScanStrategy::Sorted(order.iter().copied().map(SortColumn::from).collect())),
+            (None, [], Some(buckets), []) => Ok(ScanStrategy::Buckets(BucketQuery::try_from(buckets)?)),
+            (None, facts, None, []) => Ok(ScanStrategy::Facts(
+                facts.iter().map(|fact| SummaryAggregate::try_from(*fact)).collect::<Result<_>>()?,
+            )),
+            (Some(series), [], None, []) => Ok(ScanStrategy::Series(SeriesEndsQuery {
                 key: series.key.iter().map(|column| *column as usize).collect(),
                 time: series.time as usize,
-                ends: Ends { first: series.first, last: series.last },
+                ends: WantedEnds { first: series.first, last: series.last },
             })),
             _ => plan_err!("a leaf wants two things at the same time"),
         }
@@ -433,10 +440,9 @@ impl TryFrom<Leaf> for ChunkScanExec {
             return plan_err!("a chunk scan without a schema");
         }
         let value = |end: &Option<protobuf::ScalarValue>| end.as_ref().map(ScalarValue::try_from).transpose();
-        let bounds = leaf
-            .bounds
-            .iter()
-            .map(|bound| Ok(Bound { column: bound.column as usize, min: value(&bound.min)?, max: value(&bound.max)? }));
+        let bounds = leaf.bounds.iter().map(|bound| {
+            Ok(ScanBound { column: bound.column as usize, min: value(&bound.min)?, max: value(&bound.max)? })
+        });
         let want = leaf.want()?;
         let scan = ChunkScanExec::try_new(
             TableId(leaf.table),
@@ -500,7 +506,7 @@ impl From<FirstSort> for KeySort {
 
 const FIRST: u8 = b'f';
 const GAPS: u8 = b'g';
-const SURVEY: u8 = b'v';
+const STATISTICS: u8 = b'v';
 
 impl First {
     fn encode_node(
@@ -594,11 +600,12 @@ impl PhysicalExtensionCodec for Codec {
             Some((&hash_join::KIND, bytes)) => {
                 Arc::new(hash_join::decode(bytes, input, &PhysicalPlanDecodeContext::new(context, self), converter)?)
             }
-            Some((&SURVEY, bytes)) => {
-                Arc::new(SurveyExec::new(Arc::clone(input), Steps::decode(bytes).map_err(|error| unreadable(&error))?))
-            }
+            Some((&STATISTICS, bytes)) => Arc::new(StatisticsExec::new(
+                Arc::clone(input),
+                SampleSteps::decode(bytes).map_err(|error| unreadable(&error))?,
+            )),
             Some((&GAPS, bytes)) => {
-                Arc::new(Gaps::decode(bytes).map_err(|error| unreadable(&error))?.over(Arc::clone(input))?)
+                Arc::new(GapFillMessage::decode(bytes).map_err(|error| unreadable(&error))?.over(Arc::clone(input))?)
             }
             _ if bytes == EACH_SLOT => Arc::new(EachSlotExec::new(Arc::clone(input))),
             _ if bytes == BUCKETS => Arc::new(BucketAggregateExec::try_new(Arc::clone(input))?),
@@ -628,7 +635,7 @@ impl PhysicalExtensionCodec for Codec {
         }
         if let Some(gaps) = node.downcast_ref::<GapFillExec>() {
             bytes.push(GAPS);
-            bytes.extend(Gaps::of(gaps)?.encode_to_vec());
+            bytes.extend(GapFillMessage::of(gaps)?.encode_to_vec());
             return Ok(());
         }
         if let Some(first) = node.downcast_ref::<FirstRowsExec>() {
@@ -637,8 +644,8 @@ impl PhysicalExtensionCodec for Codec {
         if let Some(node) = node.downcast_ref::<BroadcastHashJoinExec>() {
             return hash_join::encode(node, bytes, self, converter);
         }
-        if let Some(survey) = node.downcast_ref::<SurveyExec>() {
-            bytes.push(SURVEY);
+        if let Some(survey) = node.downcast_ref::<StatisticsExec>() {
+            bytes.push(STATISTICS);
             bytes.extend(survey.steps().encode_to_vec());
             return Ok(());
         }

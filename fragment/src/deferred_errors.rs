@@ -24,7 +24,7 @@ use futures::{StreamExt, TryStreamExt, future, stream};
 use meridian_hyperfunctions::failures::failure_of;
 
 use crate::functions::is_known_scalar;
-use crate::join::{Expression, Join, Plan};
+use crate::join::{ExecPlanRef, InMemoryJoin, JoinExprRef};
 use crate::operator_methods;
 use crate::timed::in_place_of;
 use crate::walk::TreeWalk;
@@ -53,7 +53,7 @@ pub struct ErrorDeferral {
     /// Whether the values of a row have caused an error.
     pub is_row_error: fn(&DataFusionError) -> bool,
     /// The fragment that a leaf runs on shards.
-    pub fragment_of: fn(&Plan) -> Option<&Plan>,
+    pub fragment_of: fn(&ExecPlanRef) -> Option<&ExecPlanRef>,
 }
 
 /// The first error below a limit.
@@ -63,7 +63,7 @@ struct PendingError(Arc<Mutex<Option<DataFusionError>>>);
 /// Takes the place of an operator, under its name and its type.
 #[derive(Clone, Debug)]
 struct DeferringExec {
-    operator: Plan,
+    operator: ExecPlanRef,
     rule: ErrorDeferral,
     /// The error of the inputs, if the operator has a limit.
     own: Option<PendingError>,
@@ -78,11 +78,11 @@ impl ErrorDeferral {
     };
 
     /// The plan for one run. No rule may change it afterwards.
-    pub fn apply_to(self, plan: &Plan) -> Result<Plan> {
+    pub fn apply_to(self, plan: &ExecPlanRef) -> Result<ExecPlanRef> {
         self.below(plan, None)
     }
 
-    fn below(self, plan: &Plan, outer: Option<&PendingError>) -> Result<Plan> {
+    fn below(self, plan: &ExecPlanRef, outer: Option<&PendingError>) -> Result<ExecPlanRef> {
         if (plan.as_ref() as &dyn Any).is::<DeferringExec>() {
             return Ok(Arc::clone(plan));
         }
@@ -90,7 +90,7 @@ impl ErrorDeferral {
         let is_limit = streams && plan.fetch().is_some() && plan.properties().partitioning.partition_count() == 1;
         let own = is_limit.then(PendingError::default);
         let pending = own.as_ref().or(outer);
-        let is_probed = |at: usize| at == 1 && Join::of(plan).is_some_and(|join| join.follows_right());
+        let is_probed = |at: usize| at == 1 && InMemoryJoin::of(plan).is_some_and(|join| join.follows_right());
         let (mut inputs, mut has_changed) = (Vec::new(), false);
         for (at, input) in plan.children().into_iter().enumerate() {
             inputs.push(self.below(input, pending.filter(|_| streams || is_probed(at)))?);
@@ -107,12 +107,12 @@ impl ErrorDeferral {
         Ok(if may_fail(plan) { in_place_of(plan, deferring) } else { deferring })
     }
 
-    fn may_fail_on_shards(self, plan: &Plan) -> Result<bool> {
+    fn may_fail_on_shards(self, plan: &ExecPlanRef) -> Result<bool> {
         (self.fragment_of)(plan).map_or(Ok(false), |fragment| fragment.exists(|node| Ok(may_fail(node))))
     }
 
     /// The results for a batch up to its first failing row, which a binary search finds, and then that row's error.
-    fn up_to_failure(self, operator: &Plan, mut batch: RecordBatch) -> Vec<Result<RecordBatch>> {
+    fn up_to_failure(self, operator: &ExecPlanRef, mut batch: RecordBatch) -> Vec<Result<RecordBatch>> {
         let mut error = match evaluate(operator, &batch) {
             Err(error) if (self.is_row_error)(&error) => error,
             whole => return vec![whole],
@@ -176,7 +176,7 @@ impl ExecutionPlan for DeferringExec {
         self.operator.properties()
     }
 
-    fn children(&self) -> Vec<&Plan> {
+    fn children(&self) -> Vec<&ExecPlanRef> {
         self.operator.children()
     }
 
@@ -184,7 +184,11 @@ impl ExecutionPlan for DeferringExec {
         self.operator.fetch()
     }
 
-    fn replace_children(self: Arc<Self>, children: Vec<Plan>, options: ReplaceChildrenOptions) -> Result<Plan> {
+    fn replace_children(
+        self: Arc<Self>,
+        children: Vec<ExecPlanRef>,
+        options: ReplaceChildrenOptions,
+    ) -> Result<ExecPlanRef> {
         let operator = Arc::clone(&self.operator).replace_children(children, options)?;
         Ok(Arc::new(Self { operator, ..Self::clone(&self) }))
     }
@@ -226,8 +230,8 @@ pub fn is_data_exception(sqlstate: &str) -> bool {
 }
 
 /// Whether a filter or a projection computes values, and may compute them twice.
-fn may_fail(operator: &Plan) -> bool {
-    let computes = |part: &Expression| {
+fn may_fail(operator: &ExecPlanRef) -> bool {
+    let computes = |part: &JoinExprRef| {
         let is_arithmetic =
             part.downcast_ref::<BinaryExpr>().is_some_and(|binary| binary.op().is_numerical_operators());
         Ok(is_arithmetic || part.is::<ScalarFunctionExpr>() || part.is::<CastExpr>() || part.is::<NegativeExpr>())
@@ -239,13 +243,13 @@ fn may_fail(operator: &Plan) -> bool {
 }
 
 /// The volatile functions that shards know, such as `random`, change no state that a query can see.
-fn has_effects(value: &Expression) -> bool {
+fn has_effects(value: &JoinExprRef) -> bool {
     let is_harmless =
-        |part: &Expression| part.downcast_ref::<ScalarFunctionExpr>().is_some_and(|call| is_known_scalar(call.fun()));
+        |part: &JoinExprRef| part.downcast_ref::<ScalarFunctionExpr>().is_some_and(|call| is_known_scalar(call.fun()));
     value.exists(|part| Ok(part.is_volatile_node() && !is_harmless(part))).unwrap_or(true)
 }
 
-fn evaluate(operator: &Plan, batch: &RecordBatch) -> Result<RecordBatch> {
+fn evaluate(operator: &ExecPlanRef, batch: &RecordBatch) -> Result<RecordBatch> {
     if let Some(filter) = operator.downcast_ref::<FilterExec>() {
         let rows = batch_filter(batch, filter.predicate())?;
         return Ok(if let Some(columns) = filter.projection().as_deref() { rows.project(columns)? } else { rows });

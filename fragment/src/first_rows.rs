@@ -24,7 +24,7 @@ use datafusion::physical_plan::{
 };
 use futures::{StreamExt, stream};
 
-use self::kept::{Kept, Leaving};
+use self::kept::{FirstRowsBuffer, FirstRowsOutput};
 use self::sorting::{firsts_by_sorting, nothing};
 use crate::operator_methods;
 use crate::pipeline::execute_input;
@@ -152,8 +152,8 @@ struct FirstRows {
     input: SendableRecordBatchStream,
     mode: FirstRowsMode,
     batch_rows: usize,
-    kept: Kept,
-    leaving: Leaving,
+    kept: FirstRowsBuffer,
+    leaving: FirstRowsOutput,
     /// Set when `kept` outgrew its memory: the same rows from a sort that can spill.
     sorted: Option<SendableRecordBatchStream>,
     sorted_by: Vec<PhysicalSortExpr>,
@@ -289,10 +289,15 @@ impl ExecutionPlan for FirstRowsExec {
 
     fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
         let rows = FirstRows {
-            kept: Kept::try_new(self.schema(), self.keys.clone(), self.order.clone(), self.sorted_by.clone())?,
+            kept: FirstRowsBuffer::try_new(
+                self.schema(),
+                self.keys.clone(),
+                self.order.clone(),
+                self.sorted_by.clone(),
+            )?,
             mode: self.mode,
             batch_rows: context.session_config().batch_size(),
-            leaving: Leaving::default(),
+            leaving: FirstRowsOutput::default(),
             sorted: None,
             sorted_by: self.key_sorts(),
             order: self.order.clone(),

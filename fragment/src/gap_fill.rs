@@ -8,5 +8,5 @@ mod filler;
 mod operator;
 pub(crate) mod message;
 
-pub use filling::{Bound, Filled, Filling, Lookup};
-pub use operator::{GapFillExec, Settings};
+pub use filling::{FillBound, FillLookup, FillMethod, GapFillSpec};
+pub use operator::{GapFillExec, GapFillSettings};

@@ -15,15 +15,15 @@ use datafusion::physical_plan::joins::{
 
 use crate::walk::TreeWalk;
 
-pub type Plan = Arc<dyn ExecutionPlan>;
-pub type Expression = Arc<dyn PhysicalExpr>;
+pub type ExecPlanRef = Arc<dyn ExecutionPlan>;
+pub type JoinExprRef = Arc<dyn PhysicalExpr>;
 
 /// Any of DataFusion's joins that hold their left input in memory.
 #[derive(Clone, Debug)]
-pub struct Join {
+pub struct InMemoryJoin {
     pub kind: JoinType,
     /// Pairs of a left and a right value that must be equal.
-    pub on: Vec<(Expression, Expression)>,
+    pub on: Vec<(JoinExprRef, JoinExprRef)>,
     pub filter: Option<JoinFilter>,
     pub projection: Option<Vec<usize>>,
     pub nulls_equal: bool,
@@ -31,7 +31,7 @@ pub struct Join {
     pub null_aware_keys: Option<usize>,
 }
 
-impl Join {
+impl InMemoryJoin {
     pub const CROSS: Self = Self {
         kind: JoinType::Inner,
         on: Vec::new(),
@@ -43,7 +43,7 @@ impl Join {
 
     /// The join that an operator computes. A limit of the operator is not part of it.
     #[must_use]
-    pub fn of(plan: &Plan) -> Option<Self> {
+    pub fn of(plan: &ExecPlanRef) -> Option<Self> {
         if let Some(join) = plan.downcast_ref::<NestedLoopJoinExec>() {
             let projection = join.projection().as_deref().map(<[usize]>::to_vec);
             return Some(Self { kind: *join.join_type(), filter: join.filter().cloned(), projection, ..Self::CROSS });
@@ -62,7 +62,7 @@ impl Join {
     }
 
     /// A hash join, or a nested loop if there are no keys.
-    pub fn over(&self, left: Plan, right: Plan, mode: PartitionMode) -> Result<Plan> {
+    pub fn over(&self, left: ExecPlanRef, right: ExecPlanRef, mode: PartitionMode) -> Result<ExecPlanRef> {
         if self.on.is_empty() {
             let join = NestedLoopJoinExecBuilder::new(left, right, self.kind).with_filter(self.filter.clone());
             return Ok(Arc::new(join.with_projection(self.projection.clone()).build()?));
@@ -108,19 +108,19 @@ impl Join {
     }
 
     /// The filter, with a value for each column that it reads.
-    pub fn filter_over(&self, value: impl Fn(&ColumnIndex) -> Expression) -> Result<Option<Expression>> {
+    pub fn filter_over(&self, value: impl Fn(&ColumnIndex) -> JoinExprRef) -> Result<Option<JoinExprRef>> {
         let Some(filter) = &self.filter else { return Ok(None) };
         substituted(filter.expression(), &|at| value(&filter.column_indices()[at])).map(Some)
     }
 
-    pub fn expressions(&self) -> impl Iterator<Item = &Expression> {
+    pub fn expressions(&self) -> impl Iterator<Item = &JoinExprRef> {
         self.on.iter().flat_map(|(left, right)| [left, right]).chain(self.filter.iter().map(JoinFilter::expression))
     }
 }
 
 /// A join's filter from a condition whose columns `source` finds in the inputs.
 pub fn join_filter(
-    condition: &Expression,
+    condition: &JoinExprRef,
     (left, right): (&Schema, &Schema),
     source: &dyn Fn(usize) -> ColumnIndex,
 ) -> Result<JoinFilter> {
@@ -135,8 +135,8 @@ pub fn join_filter(
 }
 
 /// The expression with another value in place of each column.
-pub fn substituted(expr: &Expression, value: &dyn Fn(usize) -> Expression) -> Result<Expression> {
-    let replace = |node: Expression| {
+pub fn substituted(expr: &JoinExprRef, value: &dyn Fn(usize) -> JoinExprRef) -> Result<JoinExprRef> {
+    let replace = |node: JoinExprRef| {
         Ok(position_of(&node).map_or_else(|| Transformed::no(Arc::clone(&node)), |at| Transformed::yes(value(at))))
     };
     Arc::clone(expr).transform_up(replace).data()
@@ -144,7 +144,7 @@ pub fn substituted(expr: &Expression, value: &dyn Fn(usize) -> Expression) -> Re
 
 /// The positions of the columns that an expression reads, in ascending order.
 #[must_use]
-pub fn columns_read(expr: &Expression) -> Vec<usize> {
+pub fn columns_read(expr: &JoinExprRef) -> Vec<usize> {
     let mut read: Vec<_> = datafusion::physical_expr::utils::collect_columns(expr).iter().map(Column::index).collect();
     read.sort_unstable();
     read.dedup();
@@ -152,17 +152,17 @@ pub fn columns_read(expr: &Expression) -> Vec<usize> {
 }
 
 #[must_use]
-pub fn column(schema: &Schema, position: usize) -> Expression {
+pub fn column(schema: &Schema, position: usize) -> JoinExprRef {
     Arc::new(Column::new(schema.field(position).name(), position))
 }
 
 /// The position of an expression that is a bare column.
 #[must_use]
-pub fn position_of(expr: &Expression) -> Option<usize> {
+pub fn position_of(expr: &JoinExprRef) -> Option<usize> {
     expr.downcast_ref::<Column>().map(Column::index)
 }
 
 #[must_use]
-pub fn is_volatile(expr: &Expression) -> bool {
+pub fn is_volatile(expr: &JoinExprRef) -> bool {
     expr.exists(|node| Ok(node.is_volatile_node())).unwrap_or(true)
 }

@@ -16,7 +16,7 @@ use meridian_proto::rows::{bits_of, map_values};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::bitmap_probe::probe_bitmap;
-use crate::join::{Expression, column};
+use crate::join::{JoinExprRef, column};
 
 /// Bits of a Bloom filter for each key. With three bits set in one word, about 1 % of other keys pass.
 const BITS_PER_KEY: usize = 16;
@@ -70,7 +70,7 @@ impl KeyFilter {
 
     /// The condition on a column of the keys' type.
     #[must_use]
-    pub fn condition(&self, schema: &Schema, position: usize) -> Expression {
+    pub fn condition(&self, schema: &Schema, position: usize) -> JoinExprRef {
         let arguments = vec![column(schema, position), lit(self.words.clone()), lit(ScalarValue::Int64(self.first))];
         let (name, result) = (MAY_BE_KEY.name(), Arc::new(Field::new(MAY_BE_KEY.name(), DataType::Boolean, true)));
         Arc::new(ScalarFunctionExpr::new(name, Arc::clone(&MAY_BE_KEY), arguments, result, Arc::default()))
@@ -78,7 +78,7 @@ impl KeyFilter {
 
     /// The key that an expression tests, if it is such a condition.
     #[must_use]
-    pub fn key_of(expr: &Expression) -> Option<&Expression> {
+    pub fn key_of(expr: &JoinExprRef) -> Option<&JoinExprRef> {
         expr.downcast_ref::<ScalarFunctionExpr>().filter(|call| call.fun() == MAY_BE_KEY.as_ref())?.args().first()
     }
 }

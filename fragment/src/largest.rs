@@ -4,23 +4,23 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::account::Account;
+use crate::account::MemoryAccount;
 
 static RUNNING: Mutex<BTreeMap<u64, Arc<Entry>>> = Mutex::new(BTreeMap::new());
 
 /// Work that [`end_largest`] may end, until this is dropped.
-pub struct Endable {
+pub struct EndableWork {
     number: u64,
     entry: Arc<Entry>,
 }
 
 struct Entry {
-    account: Account,
+    account: MemoryAccount,
     was_ended: AtomicBool,
     end: Box<dyn Fn() + Send + Sync>,
 }
 
-impl Endable {
+impl EndableWork {
     /// The message of the error 53200 for work that was ended.
     pub const REASON: &str = "out of memory: the node is at its limit, and has ended its largest statement";
 
@@ -28,14 +28,14 @@ impl Endable {
     pub fn new(end: impl Fn() + Send + Sync + 'static) -> Self {
         static NUMBERS: AtomicU64 = AtomicU64::new(0);
         let number = NUMBERS.fetch_add(1, Ordering::Relaxed);
-        let entry = Arc::new(Entry { account: Account::new(None), was_ended: false.into(), end: Box::new(end) });
+        let entry = Arc::new(Entry { account: MemoryAccount::new(None), was_ended: false.into(), end: Box::new(end) });
         running().insert(number, Arc::clone(&entry));
         Self { number, entry }
     }
 
     /// The account by which the size of the work is judged.
     #[must_use]
-    pub fn account(&self) -> &Account {
+    pub fn account(&self) -> &MemoryAccount {
         &self.entry.account
     }
 
@@ -45,14 +45,14 @@ impl Endable {
     }
 }
 
-impl Drop for Endable {
+impl Drop for EndableWork {
     fn drop(&mut self) {
         running().remove(&self.number);
     }
 }
 
 /// Ends the largest work that was not ended yet, if it holds at least `bytes_min`. Returns its account.
-pub fn end_largest(bytes_min: usize) -> Option<Account> {
+pub fn end_largest(bytes_min: usize) -> Option<MemoryAccount> {
     let may_end = |entry: &&Arc<Entry>| !entry.was_ended.load(Ordering::Acquire) && entry.account.bytes() >= bytes_min;
     let largest = running().values().filter(may_end).max_by_key(|entry| entry.account.bytes()).cloned()?;
     largest.was_ended.store(true, Ordering::Release);
@@ -71,12 +71,12 @@ mod tests {
     #[test]
     fn work_is_ended_from_the_largest_down_and_small_work_never() {
         let work = [50, 300, 200].map(|bytes| {
-            let endable = Endable::new(|| {});
+            let endable = EndableWork::new(|| {});
             endable.account().set_planning_bytes(bytes);
             endable
         });
         let ended: Vec<_> = std::iter::from_fn(|| end_largest(100)).map(|account| account.bytes()).collect();
         assert_eq!(ended, [300, 200]);
-        assert_eq!(work.each_ref().map(Endable::was_ended), [false, true, true]);
+        assert_eq!(work.each_ref().map(EndableWork::was_ended), [false, true, true]);
     }
 }

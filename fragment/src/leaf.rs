@@ -29,10 +29,10 @@ use futures::TryStreamExt;
 use futures::future::BoxFuture;
 use meridian_proto::{SchemaVersion, TableId};
 
-use crate::bound::{Bound, bounds_of, intersect};
+use crate::bound::{ScanBound, bounds_of, intersect};
 use crate::operator_methods;
+use crate::scan_strategy::{ScanStrategy, SeriesEndsQuery, SortColumn, WantedEnds};
 use crate::vector::{RowVector, VectorStream};
-use crate::want::{Ends, Series, SortColumn, Want};
 
 /// Reads chunks of one table. This is only a description: the rows come from the [`ChunkSource`] in the
 /// [`TaskContext`].
@@ -42,8 +42,8 @@ pub struct ChunkScanExec {
     schema_version: SchemaVersion,
     table_schema: SchemaRef,
     projection: Vec<usize>,
-    bounds: Vec<Bound>,
-    want: Want,
+    bounds: Vec<ScanBound>,
+    want: ScanStrategy,
     properties: Arc<PlanProperties>,
 }
 
@@ -83,7 +83,7 @@ pub trait ChunkSource: Send + Sync {
 
     /// Lets other tasks run. Fails if nobody wants the results any more.
     fn pause(&self) -> BoxFuture<'static, Result<()>> {
-        give_turn()
+        yield_once()
     }
 }
 
@@ -130,10 +130,10 @@ pub(crate) fn context_of_part(
 
 /// A pause of an operator that may compute for long without reading; see [`ChunkSource::pause`].
 pub(crate) fn pause(context: &TaskContext) -> BoxFuture<'static, Result<()>> {
-    context.session_config().get_extension::<Source>().map_or_else(give_turn, |source| source.0.pause())
+    context.session_config().get_extension::<Source>().map_or_else(yield_once, |source| source.0.pause())
 }
 
-fn give_turn() -> BoxFuture<'static, Result<()>> {
+fn yield_once() -> BoxFuture<'static, Result<()>> {
     let mut was_given = false;
     Box::pin(poll_fn(move |task| {
         if std::mem::replace(&mut was_given, true) {
@@ -205,7 +205,7 @@ impl ChunkScanExec {
         schema_version: SchemaVersion,
         table_schema: SchemaRef,
         projection: Vec<usize>,
-        bounds: Vec<Bound>,
+        bounds: Vec<ScanBound>,
     ) -> Result<Self> {
         validate_bounds(&table_schema, &bounds)?;
         if let Some(column) = projection.iter().find(|column| **column >= table_schema.fields().len()) {
@@ -222,7 +222,7 @@ impl ChunkScanExec {
         // operator that needs tokio.
         .with_scheduling_type(SchedulingType::Cooperative);
         let properties = Arc::new(properties);
-        Ok(Self { table, schema_version, table_schema, projection, bounds, want: Want::Rows, properties })
+        Ok(Self { table, schema_version, table_schema, projection, bounds, want: ScanStrategy::Rows, properties })
     }
 
     #[must_use]
@@ -247,12 +247,12 @@ impl ChunkScanExec {
     }
 
     #[must_use]
-    pub fn bounds(&self) -> &[Bound] {
+    pub fn bounds(&self) -> &[ScanBound] {
         &self.bounds
     }
 
     #[must_use]
-    pub fn want(&self) -> &Want {
+    pub fn want(&self) -> &ScanStrategy {
         &self.want
     }
 
@@ -270,8 +270,9 @@ impl ChunkScanExec {
     /// The points that [`Self::rows_at_points`] tests; `None` unless the leaf has some, and wants plain rows.
     #[must_use]
     pub fn point_values(&self) -> Option<Vec<(usize, arrow::array::Scalar<ArrayRef>)>> {
-        let tested =
-            self.points().filter(|(column, _)| matches!(self.want, Want::Rows) && self.projection.contains(column));
+        let tested = self
+            .points()
+            .filter(|(column, _)| matches!(self.want, ScanStrategy::Rows) && self.projection.contains(column));
         let values: Vec<_> = tested.filter_map(|(column, value)| Some((column, value.to_scalar().ok()?))).collect();
         (!values.is_empty()).then_some(values)
     }
@@ -287,10 +288,10 @@ impl ChunkScanExec {
     }
 
     /// The same leaf, restricted to the rows that its plan needs.
-    pub fn with_want(&self, want: Want) -> Result<Self> {
+    pub fn with_want(&self, want: ScanStrategy) -> Result<Self> {
         want.validate(&self.table_schema)?;
         let properties = match &want {
-            Want::Sorted(order) => Arc::new(self.sorted_properties(order)?),
+            ScanStrategy::Sorted(order) => Arc::new(self.sorted_properties(order)?),
             _ => Arc::clone(&self.properties),
         };
         Ok(Self { want, properties, ..self.bounded(Vec::new()) })
@@ -319,12 +320,12 @@ impl ChunkScanExec {
     }
 
     /// The same leaf with further bounds.
-    pub fn with_bounds(&self, bounds: Vec<Bound>) -> Result<Self> {
+    pub fn with_bounds(&self, bounds: Vec<ScanBound>) -> Result<Self> {
         validate_bounds(&self.table_schema, &bounds)?;
         Ok(self.bounded(bounds))
     }
 
-    fn bounded(&self, bounds: Vec<Bound>) -> Self {
+    fn bounded(&self, bounds: Vec<ScanBound>) -> Self {
         Self {
             table: self.table,
             schema_version: self.schema_version,
@@ -348,12 +349,12 @@ impl ChunkScanExec {
         order.iter().map(by).collect::<Vec<_>>().join(", ")
     }
 
-    pub(crate) fn fits(&self, bound: &Bound) -> bool {
+    pub(crate) fn fits(&self, bound: &ScanBound) -> bool {
         validate_bounds(&self.table_schema, std::slice::from_ref(bound)).is_ok()
     }
 }
 
-fn validate_bounds(table_schema: &SchemaRef, bounds: &[Bound]) -> Result<()> {
+fn validate_bounds(table_schema: &SchemaRef, bounds: &[ScanBound]) -> Result<()> {
     for bound in bounds {
         let Some(field) = table_schema.fields().get(bound.column) else {
             return plan_err!("a chunk scan bounds column {}, which the table does not have", bound.column);
@@ -376,12 +377,12 @@ impl DisplayAs for ChunkScanExec {
         write!(f, "table={}{separator}columns=[", self.table)?;
         self.write_names(&self.projection, f)?;
         write!(f, "]")?;
-        if let Want::Series(series) = &self.want {
+        if let ScanStrategy::Series(series) = &self.want {
             write!(f, "{separator}key=[")?;
             self.write_names(&series.key, f)?;
             write!(f, "]")?;
         }
-        if let Want::Sorted(order) = &self.want {
+        if let ScanStrategy::Sorted(order) = &self.want {
             write!(f, "{separator}order=[{}]", self.order_text(order))?;
         }
         if self.bounds.is_empty() {
@@ -401,13 +402,19 @@ impl ExecutionPlan for ChunkScanExec {
 
     fn name(&self) -> &'static str {
         match &self.want {
-            Want::Rows | Want::Facts(_) => "ChunkScan",
-            Want::Sorted(_) => "MergeScan",
-            Want::Buckets(_) => "BucketScan",
-            Want::Series(Series { ends: Ends { first: false, last: false }, .. }) => "SkipScan",
-            Want::Series(Series { ends: Ends { first: false, last: true }, .. }) => "LastPointScan",
-            Want::Series(Series { ends: Ends { first: true, last: false }, .. }) => "FirstPointScan",
-            Want::Series(Series { ends: Ends { first: true, last: true }, .. }) => "SeriesEndsScan",
+            ScanStrategy::Rows | ScanStrategy::Facts(_) => "ChunkScan",
+            ScanStrategy::Sorted(_) => "MergeScan",
+            ScanStrategy::Buckets(_) => "BucketScan",
+            ScanStrategy::Series(SeriesEndsQuery { ends: WantedEnds { first: false, last: false }, .. }) => "SkipScan",
+            ScanStrategy::Series(SeriesEndsQuery { ends: WantedEnds { first: false, last: true }, .. }) => {
+                "LastPointScan"
+            }
+            ScanStrategy::Series(SeriesEndsQuery { ends: WantedEnds { first: true, last: false }, .. }) => {
+                "FirstPointScan"
+            }
+            ScanStrategy::Series(SeriesEndsQuery { ends: WantedEnds { first: true, last: true }, .. }) => {
+                "SeriesEndsScan"
+            }
         }
     }
 

@@ -12,7 +12,7 @@
 mod walk;
 mod operator;
 mod timed;
-mod want;
+mod scan_strategy;
 mod bound;
 mod vector;
 mod leaf;
@@ -33,7 +33,7 @@ mod broadcast;
 mod barrier;
 mod bitmap_probe;
 mod key_filter;
-pub mod survey;
+pub mod statistics;
 pub mod gap_fill;
 mod functions;
 mod account;
@@ -58,13 +58,13 @@ mod top_rows;
 
 use meridian_proto::release::{ClusterVersion, Release};
 
-pub use account::{Account, Accounting, charged, inherit_account, thread_bytes};
+pub use account::{AccountingAllocator, MemoryAccount, charged, inherit_account, thread_bytes};
 pub use allowed::{check_allowed, is_pushable};
 pub use bare::{BARE_VERSION, decode_bare, encode_bare};
 pub use barrier::BarrierExec;
-pub use bound::{ALTERNATIVES_MAX, Bound, bounds_of, neighbour, numeric_key};
+pub use bound::{ALTERNATIVES_MAX, ScanBound, bounds_of, neighbour, numeric_key};
 pub use broadcast::{BroadcastJoinExec, JoinCondition};
-pub use broadcast_hash::{Broadcast, BroadcastHashJoinExec};
+pub use broadcast_hash::{BroadcastHashJoinExec, BroadcastInput};
 pub use buckets::{BucketAggregateExec, KeyPredicate, any_of, key_predicate, row_predicates};
 pub use choose::choose_leaf;
 pub use codec::{decode, encode};
@@ -74,24 +74,27 @@ pub use first_rows::{FirstRowsExec, FirstRowsMode, KeySort};
 pub use fit_numeric::FIT_NUMERIC;
 pub use functions::{is_known_aggregate, is_known_scalar};
 pub use key_filter::KeyFilter;
-pub use largest::{Endable, end_largest};
+pub use largest::{EndableWork, end_largest};
 pub use leaf::{BucketStates, ChunkScanExec, ChunkSource, leaf_of, leaves_of, task_context};
 pub use memory_pool::OperatorPool;
 pub use metadata::MetadataAggregateExec;
 pub use once::plan_of;
 pub use paced::{finishes_slots, is_one_step, paced};
 pub use pipeline::{ArrayMerge, aggregate_batches, can_aggregate_batches, execute, merge_in_array};
-pub use series_join::{Edge, Narrow, Partners, SeriesCondition, SeriesJoinExec};
+pub use scan_strategy::{
+    BucketLimit, BucketMeasure, BucketQuery, ScanStrategy, SeriesEndsQuery, SeriesOrder, SortColumn, SummaryAggregate,
+    TimeGrid,
+};
+pub use series_join::{NarrowFn, PartnerChoice, SeriesCondition, SeriesJoinExec, TimeEdge};
 pub use series_join::{is_series_key, is_series_time, with_condition};
 pub use shared::SharedFragment;
 pub use sorted::{sorted_groups, sorted_rows};
 pub use states_first::states_first;
 pub use thread_split::{over_threads, thread_part};
-pub use timed::{Measured, measured, timed};
+pub use timed::{OperatorTiming, measured, timed};
 pub use top_rows::{TopRows, top_rows};
-pub use vector::{EncodedColumns, PIECE_BYTES, RowVector, VectorStream, decode_vectors, split_long_rows};
+pub use vector::{EncodedColumns, RowVector, SLICE_BYTES, VectorStream, decode_vectors, split_long_rows};
 pub use walk::{PlanWalk, TreeWalk};
-pub use want::{Buckets, Fact, Grid, Measure, Series, SeriesOrder, SortColumn, Top, Want};
 pub use windows::{counted, is_window};
 
 /// Version of the plan language. The bytes of a plan fit one major version of DataFusion only, so this number changes

@@ -34,12 +34,12 @@ const OTHERS_PART: usize = 4;
 pub struct OperatorPool {
     bytes_max: usize,
     share_min: usize,
-    held: Mutex<Held>,
+    held: Mutex<PoolUsage>,
 }
 
 /// Bytes in use, as counted by [`counted`].
 #[derive(Debug, Default)]
-struct Held {
+struct PoolUsage {
     spillers: usize,
     by_spillers: usize,
     by_merges: usize,
@@ -52,12 +52,12 @@ impl OperatorPool {
         Self { bytes_max, share_min, held: Mutex::default() }
     }
 
-    fn held(&self) -> MutexGuard<'_, Held> {
+    fn held(&self) -> MutexGuard<'_, PoolUsage> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Held {
+impl PoolUsage {
     fn of(&mut self, consumer: &MemoryConsumer) -> &mut usize {
         if consumer.can_spill() {
             &mut self.by_spillers

@@ -22,7 +22,7 @@ use futures::{StreamExt, future, stream};
 use crate::leaf::{ChunkSource, leaf_of, source_of};
 use crate::operator_methods;
 use crate::pipeline::execute_input;
-use crate::want::{Fact, Want, is_exact};
+use crate::scan_strategy::{ScanStrategy, SummaryAggregate, is_exact};
 
 #[derive(Debug)]
 pub struct MetadataAggregateExec {
@@ -42,10 +42,10 @@ impl MetadataAggregateExec {
         let Some(aggregate) = input.downcast_ref::<AggregateExec>().filter(is_partial) else {
             return plan_err!("metadata answers a partial aggregate without groups, not {}", input.name());
         };
-        let Some(Want::Facts(facts)) = leaf_of(&input).map(|leaf| leaf.want()) else {
+        let Some(ScanStrategy::Facts(facts)) = leaf_of(&input).map(|leaf| leaf.want()) else {
             return plan_err!("metadata answers over a leaf that wants facts");
         };
-        let fit = |(function, fact): (&Arc<AggregateFunctionExpr>, &Fact)| is_kind(function, *fact);
+        let fit = |(function, fact): (&Arc<AggregateFunctionExpr>, &SummaryAggregate)| is_kind(function, *fact);
         let aggregates = aggregate.aggr_expr();
         let columns = input.schema().fields().len();
         if aggregates.len() != facts.len() || columns != facts.len() || !aggregates.iter().zip(facts).all(fit) {
@@ -74,24 +74,24 @@ fn over(mut children: Vec<Arc<dyn ExecutionPlan>>) -> Result<Arc<dyn ExecutionPl
     }
 }
 
-fn is_kind(function: &AggregateFunctionExpr, fact: Fact) -> bool {
+fn is_kind(function: &AggregateFunctionExpr, fact: SummaryAggregate) -> bool {
     let name = match fact {
-        Fact::Rows | Fact::Count(_) => "count",
-        Fact::Min(_) => "min",
-        Fact::Max(_) => "max",
+        SummaryAggregate::Rows | SummaryAggregate::Count(_) => "count",
+        SummaryAggregate::Min(_) => "min",
+        SummaryAggregate::Max(_) => "max",
     };
     function.fun().name() == name
 }
 
 /// The fact that an aggregate needs. `columns`: positions in the table's schema of the columns of its input.
-pub(crate) fn fact_of(function: &AggregateFunctionExpr, columns: &[Option<usize>]) -> Option<Fact> {
+pub(crate) fn fact_of(function: &AggregateFunctionExpr, columns: &[Option<usize>]) -> Option<SummaryAggregate> {
     if function.is_distinct() || !function.order_bys().is_empty() {
         return None;
     }
     let arguments = function.expressions();
     let [argument] = arguments.as_slice() else { return None };
     if function.fun().name() == "count" && argument.downcast_ref::<Literal>().is_some_and(|l| !l.value().is_null()) {
-        return Some(Fact::Rows);
+        return Some(SummaryAggregate::Rows);
     }
     let column = *columns.get(argument.downcast_ref::<Column>()?.index())?.as_ref()?;
     let field = function.field();
@@ -99,9 +99,9 @@ pub(crate) fn fact_of(function: &AggregateFunctionExpr, columns: &[Option<usize>
     let is_numeric = matches!(data_type, DataType::Decimal128(..) | DataType::LargeBinary);
     let has_order = is_exact(data_type) || data_type.is_floating() || is_numeric;
     match function.fun().name() {
-        "count" => Some(Fact::Count(column)),
-        "min" if has_order => Some(Fact::Min(column)),
-        "max" if has_order => Some(Fact::Max(column)),
+        "count" => Some(SummaryAggregate::Count(column)),
+        "min" if has_order => Some(SummaryAggregate::Min(column)),
+        "max" if has_order => Some(SummaryAggregate::Max(column)),
         _ => None,
     }
 }

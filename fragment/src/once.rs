@@ -13,22 +13,22 @@ use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 /// A plan that can be executed once.
 pub fn plan_of(rows: SendableRecordBatchStream) -> Result<Arc<dyn ExecutionPlan>> {
     let schema = rows.schema();
-    let rows = Arc::new(Once { schema: Arc::clone(&schema), rows: Mutex::new(Some(rows)) });
+    let rows = Arc::new(OnceSource { schema: Arc::clone(&schema), rows: Mutex::new(Some(rows)) });
     Ok(Arc::new(StreamingTableExec::try_new(schema, vec![rows], None, [], false, None)?))
 }
 
-struct Once {
+struct OnceSource {
     schema: SchemaRef,
     rows: Mutex<Option<SendableRecordBatchStream>>,
 }
 
-impl fmt::Debug for Once {
+impl fmt::Debug for OnceSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Once")
     }
 }
 
-impl PartitionStream for Once {
+impl PartitionStream for OnceSource {
     fn schema(&self) -> &SchemaRef {
         &self.schema
     }

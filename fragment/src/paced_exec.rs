@@ -12,7 +12,7 @@ use futures::TryStreamExt;
 use crate::leaf::pause;
 use crate::operator_methods;
 use crate::pipeline::execute_input;
-use crate::windows::pieces;
+use crate::windows::split_batch;
 
 type Plan = Arc<dyn ExecutionPlan>;
 
@@ -49,7 +49,7 @@ impl ExecutionPlan for PacedExec {
     fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
         let rows = execute_input(&self.0, partition, Arc::clone(&context))?;
         let piece_rows = self.1;
-        let rows = rows.map_ok(move |batch| pieces(batch, piece_rows)).try_flatten().and_then(move |batch| {
+        let rows = rows.map_ok(move |batch| split_batch(batch, piece_rows)).try_flatten().and_then(move |batch| {
             let paused = pause(&context);
             async move { paused.await.map(|()| batch) }
         });

@@ -37,11 +37,11 @@ use meridian_proto::rows::batch_bytes;
 use self::aggregate::VectorAggregate;
 use self::frame::VectorFrame;
 use self::step::{PipelineStep, fusable};
-use crate::join::{Expression, Plan, is_volatile};
+use crate::join::{ExecPlanRef, JoinExprRef, is_volatile};
 use crate::leaf::{ChunkScanExec, is_on_data_node, source_of};
 use crate::once::plan_of;
 use crate::operator_methods;
-use crate::vector::{PIECE_BYTES, RowVector, split_long_rows};
+use crate::vector::{RowVector, SLICE_BYTES, split_long_rows};
 
 /// Rows that a pipeline with a filter collects for a batch. A short batch costs its reader as much as a long one.
 const COLLECTED_ROWS_MIN: usize = 512;
@@ -52,9 +52,9 @@ type FrameStream = BoxStream<'static, Result<VectorFrame>>;
 /// The input of one of DataFusion's operators, which runs in pipelines.
 #[derive(Debug)]
 pub(crate) struct PipelineExec {
-    pub plan: Plan,
+    pub plan: ExecPlanRef,
     /// The condition of a top-N directly above.
-    pub cutoff: Option<Expression>,
+    pub cutoff: Option<JoinExprRef>,
 }
 
 /// The result of [`merge_in_array`].
@@ -65,13 +65,13 @@ pub enum ArrayMerge {
 }
 
 /// Executes a fragment, or a part of one, on a data node.
-pub fn execute(plan: &Plan, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
+pub fn execute(plan: &ExecPlanRef, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
     execute_below(plan, None, context)
 }
 
 /// Executes the input of an operator that may also run on an access node, where aggregates must be able to spill.
 pub(crate) fn execute_input(
-    input: &Plan,
+    input: &ExecPlanRef,
     partition: usize,
     context: Arc<TaskContext>,
 ) -> Result<SendableRecordBatchStream> {
@@ -79,8 +79,8 @@ pub(crate) fn execute_input(
 }
 
 fn execute_below(
-    plan: &Plan,
-    cutoff: Option<Expression>,
+    plan: &ExecPlanRef,
+    cutoff: Option<JoinExprRef>,
     context: Arc<TaskContext>,
 ) -> Result<SendableRecordBatchStream> {
     let is_below_top = cutoff.is_some();
@@ -95,7 +95,7 @@ fn execute_below(
 }
 
 /// Executes an operator that is no step of a pipeline. Our own operators form the pipelines below them.
-fn execute_operator(plan: &Plan, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
+fn execute_operator(plan: &ExecPlanRef, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
     let (aggregate, sort) = (fusable::<AggregateExec>(plan), fusable::<SortExec>(plan));
     let is_limit = fusable::<LocalLimitExec>(plan).is_some() || fusable::<GlobalLimitExec>(plan).is_some();
     if let Some(node) = aggregate.filter(|node| VectorAggregate::supports(node)) {
@@ -113,7 +113,7 @@ fn execute_operator(plan: &Plan, context: Arc<TaskContext>) -> Result<SendableRe
 /// A partial aggregate that gains nothing, or finds no memory, leaves the remaining rows to DataFusion's operator. That
 /// emits its groups early, or passes rows on as states.
 fn execute_aggregate(
-    plan: Plan,
+    plan: ExecPlanRef,
     node: &AggregateExec,
     mut input: FrameStream,
     context: Arc<TaskContext>,
@@ -140,7 +140,7 @@ fn execute_aggregate(
 
 /// Whether [`aggregate_batches`] can stand in for an aggregate on an access node.
 #[must_use]
-pub fn can_aggregate_batches(plan: &Plan) -> bool {
+pub fn can_aggregate_batches(plan: &ExecPlanRef) -> bool {
     fusable::<AggregateExec>(plan).is_some_and(|node| {
         let arguments = node.aggr_expr().iter().flat_map(|function| function.expressions());
         let mut values =
@@ -154,7 +154,7 @@ pub fn can_aggregate_batches(plan: &Plan) -> bool {
 
 /// The first step of an aggregate, over one partition of its input.
 pub fn aggregate_batches(
-    plan: &Plan,
+    plan: &ExecPlanRef,
     rows: SendableRecordBatchStream,
     context: Arc<TaskContext>,
 ) -> Result<SendableRecordBatchStream> {
@@ -194,14 +194,14 @@ pub async fn merge_in_array(
 }
 
 /// Returns the operator below the steps.
-fn add_steps<'a>(mut plan: &'a Plan, steps: &mut Vec<PipelineStep>) -> Result<&'a Plan> {
+fn add_steps<'a>(mut plan: &'a ExecPlanRef, steps: &mut Vec<PipelineStep>) -> Result<&'a ExecPlanRef> {
     while PipelineStep::add_reversed(plan, steps)? {
         plan = plan.children()[0];
     }
     Ok(plan)
 }
 
-fn frames(source: &Plan, mut steps: Vec<PipelineStep>, context: Arc<TaskContext>) -> Result<FrameStream> {
+fn frames(source: &ExecPlanRef, mut steps: Vec<PipelineStep>, context: Arc<TaskContext>) -> Result<FrameStream> {
     let vectors = match fusable::<ChunkScanExec>(source) {
         Some(leaf) => source_of(&context)?.open_vectors(leaf)?,
         None => execute_operator(source, context)?.map_ok(RowVector::Decoded).boxed(),
@@ -224,7 +224,7 @@ fn batches(frames: FrameStream, schema: SchemaRef, rows_min: usize) -> SendableR
     let collected = stream::try_unfold((frames.fuse(), 1), move |(mut frames, wanted)| async move {
         let (mut parts, mut rows, mut bytes) = (Vec::new(), 0, 0);
         while rows < wanted
-            && bytes < PIECE_BYTES
+            && bytes < SLICE_BYTES
             && let Some(frame) = frames.try_next().await?
         {
             let part = frame.into_batch()?;
@@ -248,7 +248,7 @@ fn slices(
     }))
 }
 
-fn over(operator: &Plan, input: Plan) -> Result<Plan> {
+fn over(operator: &ExecPlanRef, input: ExecPlanRef) -> Result<ExecPlanRef> {
     Arc::clone(operator).replace_children(vec![input], ReplaceChildrenOptions::new(ChildrenPropertiesMode::Keep))
 }
 

@@ -17,7 +17,7 @@ const SCHEMAS_MAX: usize = 64;
 const SCHEMA_BYTES_MAX: usize = 64 << 10;
 
 /// The cached schemas, the oldest first.
-static KEPT: Mutex<VecDeque<(Bytes, SchemaRef)>> = Mutex::new(VecDeque::new());
+static SCHEMA_CACHE: Mutex<VecDeque<(Bytes, SchemaRef)>> = Mutex::new(VecDeque::new());
 
 pub(crate) fn encode_schema(schema: &SchemaRef) -> Result<Bytes> {
     let is_same = |known: &SchemaRef| Arc::ptr_eq(known, schema);
@@ -42,7 +42,7 @@ pub(crate) fn decode_schema(bytes: &Bytes) -> Result<SchemaRef> {
 }
 
 fn find(is_wanted: impl Fn(&(Bytes, SchemaRef)) -> bool) -> Option<(Bytes, SchemaRef)> {
-    let kept = KEPT.lock().unwrap_or_else(PoisonError::into_inner);
+    let kept = SCHEMA_CACHE.lock().unwrap_or_else(PoisonError::into_inner);
     kept.iter().rev().find(|entry| is_wanted(entry)).cloned()
 }
 
@@ -50,7 +50,7 @@ fn keep(bytes: &Bytes, schema: &SchemaRef) {
     if bytes.len() > SCHEMA_BYTES_MAX {
         return;
     }
-    let mut kept = KEPT.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut kept = SCHEMA_CACHE.lock().unwrap_or_else(PoisonError::into_inner);
     if kept.len() >= SCHEMAS_MAX {
         kept.pop_front();
     }
@@ -91,7 +91,7 @@ mod tests {
         }
         let long = schema(&"x".repeat(SCHEMA_BYTES_MAX), true);
         assert_eq!(decode_schema(&encode_schema(&long).unwrap()).unwrap(), long);
-        let kept = KEPT.lock().unwrap();
+        let kept = SCHEMA_CACHE.lock().unwrap();
         assert!(kept.len() <= SCHEMAS_MAX);
         assert!(kept.iter().all(|(bytes, _)| bytes.len() <= SCHEMA_BYTES_MAX));
     }

@@ -26,9 +26,9 @@ use datafusion::physical_plan::{
 };
 use futures::TryStreamExt;
 
-pub use self::condition::{Edge, Partners, SeriesCondition, is_series_key, is_series_time};
-pub use self::narrow::{Narrow, with_condition};
-use self::stream::Joining;
+pub use self::condition::{PartnerChoice, SeriesCondition, TimeEdge, is_series_key, is_series_time};
+pub use self::narrow::{NarrowFn, with_condition};
+use self::stream::SeriesJoinStream;
 use crate::operator_methods;
 
 type Plan = Arc<dyn ExecutionPlan>;
@@ -38,7 +38,7 @@ pub struct SeriesJoinExec {
     outer: Plan,
     inner: Plan,
     on: Arc<SeriesCondition>,
-    narrow: Option<Narrow>,
+    narrow: Option<NarrowFn>,
     properties: Arc<PlanProperties>,
     metrics: ExecutionPlanMetricsSet,
 }
@@ -64,7 +64,7 @@ impl SeriesJoinExec {
 
     /// The same join at the gateway, where `narrow` gives the inner scan the keys and times of the outer rows.
     #[must_use]
-    pub fn narrowing_by(self, narrow: Narrow) -> Self {
+    pub fn narrowing_by(self, narrow: NarrowFn) -> Self {
         Self { narrow: Some(narrow), ..self }
     }
 
@@ -112,7 +112,7 @@ impl ExecutionPlan for SeriesJoinExec {
     operator_methods!(rebuilt);
 
     fn name(&self) -> &'static str {
-        if self.on.partners == Partners::All { "SeriesJoin" } else { "AsOfJoin" }
+        if self.on.partners == PartnerChoice::All { "SeriesJoin" } else { "AsOfJoin" }
     }
 
     fn properties(&self) -> &Arc<PlanProperties> {
@@ -153,8 +153,9 @@ impl ExecutionPlan for SeriesJoinExec {
             return internal_err!("a join of series has one partition, not {partition}");
         }
         let sides = (&self.outer, &self.inner);
-        let joining = Joining::try_new(sides, Arc::clone(&self.on), self.narrow, self.schema(), context)?;
-        let next = |mut joining: Joining| async move { Ok(joining.next().await?.map(|batch| (batch, joining))) };
+        let joining = SeriesJoinStream::try_new(sides, Arc::clone(&self.on), self.narrow, self.schema(), context)?;
+        let next =
+            |mut joining: SeriesJoinStream| async move { Ok(joining.next().await?.map(|batch| (batch, joining))) };
         let metrics = BaselineMetrics::new(&self.metrics, partition);
         let rows = futures::stream::try_unfold(joining, next);
         let rows = rows.inspect_ok(move |batch| metrics.record_output(batch.num_rows()));

@@ -11,8 +11,8 @@ use datafusion::physical_plan::aggregates::AggregateExec;
 use meridian_proto::SqlType;
 
 use crate::bound::exact_bound_of;
-use crate::trace::{Trace, source_of, trace, with_sorted_leaf};
-use crate::want::{SeriesOrder, SortColumn, Want, is_exact};
+use crate::scan_strategy::{ScanStrategy, SeriesOrder, SortColumn, is_exact};
+use crate::trace::{ScanTrace, source_of, trace, with_sorted_leaf};
 
 /// Nulls last, as SQL sorts by default. An ORDER BY above then needs no further sort.
 const ASCENDING: arrow::compute::SortOptions = arrow::compute::SortOptions { descending: false, nulls_first: false };
@@ -23,9 +23,9 @@ pub fn sorted_rows(
     sorts: &[PhysicalSortExpr],
     order: &SeriesOrder,
 ) -> Result<Option<Arc<dyn ExecutionPlan>>> {
-    let Some(trace) = trace(plan).filter(|trace| *trace.leaf.want() == Want::Rows) else { return Ok(None) };
+    let Some(trace) = trace(plan).filter(|trace| *trace.leaf.want() == ScanStrategy::Rows) else { return Ok(None) };
     let Some(columns) = leaf_order(&trace, sorts, order) else { return Ok(None) };
-    let leaf = trace.leaf.with_want(Want::Sorted(columns))?;
+    let leaf = trace.leaf.with_want(ScanStrategy::Sorted(columns))?;
     with_sorted_leaf(plan, leaf).map(Some)
 }
 
@@ -69,7 +69,7 @@ pub fn sorted_groups(node: &AggregateExec, order: &SeriesOrder) -> Result<Option
 }
 
 /// The columns by which the leaf must sort. Columns with a single value are left out.
-fn leaf_order(trace: &Trace<'_>, sorts: &[PhysicalSortExpr], order: &SeriesOrder) -> Option<Vec<SortColumn>> {
+fn leaf_order(trace: &ScanTrace<'_>, sorts: &[PhysicalSortExpr], order: &SeriesOrder) -> Option<Vec<SortColumn>> {
     let pinned = pinned(trace);
     let mut columns: Vec<SortColumn> = Vec::new();
     let mut is_by_time = false;
@@ -97,14 +97,14 @@ fn leaf_order(trace: &Trace<'_>, sorts: &[PhysicalSortExpr], order: &SeriesOrder
 }
 
 /// Columns for which a predicate leaves a single value.
-fn pinned(trace: &Trace<'_>) -> Vec<usize> {
+fn pinned(trace: &ScanTrace<'_>) -> Vec<usize> {
     let bounds = trace.predicates.iter().filter_map(|(predicate, columns)| exact_bound_of(predicate, columns));
     bounds.filter(|bound| bound.min.is_some() && bound.min == bound.max).map(|bound| bound.column).collect()
 }
 
 /// Whether segments and SQL order the column's values in the same way. They differ for floats (zeros, NaN), numerics
 /// and padded texts.
-fn is_sorted_as_sql(trace: &Trace<'_>, column: usize) -> bool {
+fn is_sorted_as_sql(trace: &ScanTrace<'_>, column: usize) -> bool {
     let field = trace.leaf.table_schema().field(column);
     is_exact(field.data_type()) && !matches!(SqlType::of_field(field), None | Some(SqlType::Char(_)))
 }

@@ -17,32 +17,34 @@ use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties};
 use crate::broadcast_hash::BroadcastHashJoinExec;
 use crate::buckets::BucketAggregateExec;
 use crate::choose::choose_leaf;
-use crate::join::{Expression, Join, Plan, column, columns_read, is_volatile, join_filter, position_of, substituted};
-use crate::want::SeriesOrder;
+use crate::join::{
+    ExecPlanRef, InMemoryJoin, JoinExprRef, column, columns_read, is_volatile, join_filter, position_of, substituted,
+};
+use crate::scan_strategy::SeriesOrder;
 
 /// The operators from the lowest join upwards. Their expressions read *numbered* columns: first those of `base`, then
 /// those that each join adds.
 struct Chain<'a> {
-    base: &'a Plan,
+    base: &'a ExecPlanRef,
     steps: Vec<Step<'a>>,
-    outputs: Vec<Expression>,
+    outputs: Vec<JoinExprRef>,
     /// Number of numbered columns.
     width: usize,
 }
 
 enum Step<'a> {
-    Filter(Expression),
+    Filter(JoinExprRef),
     /// `first`: the number of the side's first column. The mark follows its last.
     Join {
         node: &'a BroadcastHashJoinExec,
         first: usize,
-        keys: Vec<Expression>,
-        filter: Option<Expression>,
+        keys: Vec<JoinExprRef>,
+        filter: Option<JoinExprRef>,
     },
 }
 
 /// A fragment that returns the same states as `partial`, the top of a fragment; `None` if the leaf cannot aggregate.
-pub fn states_first(partial: &Plan, order: &SeriesOrder) -> Result<Option<Plan>> {
+pub fn states_first(partial: &ExecPlanRef, order: &SeriesOrder) -> Result<Option<ExecPlanRef>> {
     let Some(aggregate) = partial.downcast_ref::<AggregateExec>().filter(|of| is_plain(of)) else { return Ok(None) };
     let Some(chain) = Chain::of(aggregate.input())? else { return Ok(None) };
     let Some(functions) = chain.functions(aggregate)? else { return Ok(None) };
@@ -52,21 +54,22 @@ pub fn states_first(partial: &Plan, order: &SeriesOrder) -> Result<Option<Plan>>
         return Ok(None);
     }
     let keys = chain.keys(&groups, order);
-    let name = |key: &Expression| key.downcast_ref::<Column>().map_or("bucket", Column::name).to_owned();
+    let name = |key: &JoinExprRef| key.downcast_ref::<Column>().map_or("bucket", Column::name).to_owned();
     let named = keys.iter().map(|key| (Arc::clone(key), name(key)));
     let first = aggregated(AggregateMode::Partial, named.collect(), &functions, chain.base, chain.base.schema())?;
     let Some(states) = choose_leaf(&first, order)?.filter(|of| of.is::<BucketAggregateExec>()) else { return Ok(None) };
 
     let state_count = states.schema().fields().len() - keys.len();
     let state = |at| numbered(chain.width + at);
-    let mut joined = Joined { plan: states, columns: keys.into_iter().chain((0..state_count).map(state)).collect() };
+    let mut joined =
+        JoinedStates { plan: states, columns: keys.into_iter().chain((0..state_count).map(state)).collect() };
     for step in &chain.steps {
         joined = joined.then(step)?;
     }
     let values = groups.into_iter().chain((0..state_count).map(state)).map(|value| joined.local(&value));
     let names: Vec<_> = partial.schema().fields().iter().map(|field| field.name().clone()).collect();
     let values = values.collect::<Result<Vec<_>>>()?.into_iter().zip(names.iter().cloned());
-    let input: Plan = Arc::new(ProjectionExec::try_new(values, joined.plan)?);
+    let input: ExecPlanRef = Arc::new(ProjectionExec::try_new(values, joined.plan)?);
     let groups = (0..names.len() - state_count).map(|at| (column(&input.schema(), at), names[at].clone())).collect();
     aggregated(AggregateMode::PartialReduce, groups, &functions, &input, chain.base.schema()).map(Some)
 }
@@ -82,22 +85,22 @@ fn is_plain(aggregate: &AggregateExec) -> bool {
 
 fn aggregated(
     mode: AggregateMode,
-    groups: Vec<(Expression, String)>,
+    groups: Vec<(JoinExprRef, String)>,
     functions: &[Arc<AggregateFunctionExpr>],
-    input: &Plan,
+    input: &ExecPlanRef,
     rows: SchemaRef,
-) -> Result<Plan> {
+) -> Result<ExecPlanRef> {
     let (groups, filters) = (PhysicalGroupBy::new_single(groups), vec![None; functions.len()]);
     Ok(Arc::new(AggregateExec::try_new(mode, groups, functions.to_vec(), filters, Arc::clone(input), rows)?))
 }
 
-fn numbered(number: usize) -> Expression {
+fn numbered(number: usize) -> JoinExprRef {
     Arc::new(Column::new("", number))
 }
 
 impl<'a> Chain<'a> {
     /// `None` unless the plan has only filters, projections and joins down to its lowest join.
-    fn of(plan: &'a Plan) -> Result<Option<Self>> {
+    fn of(plan: &'a ExecPlanRef) -> Result<Option<Self>> {
         let [input] = plan.children()[..] else { return Ok(None) };
         let below = Self::of(input)?;
         if let Some(node) = plan.downcast_ref::<BroadcastHashJoinExec>() {
@@ -133,11 +136,11 @@ impl<'a> Chain<'a> {
         Ok(self)
     }
 
-    fn numbered(&self, expr: &Expression) -> Result<Expression> {
+    fn numbered(&self, expr: &JoinExprRef) -> Result<JoinExprRef> {
         substituted(expr, &|at| Arc::clone(&self.outputs[at]))
     }
 
-    fn is_of_base(&self, expr: &Expression) -> bool {
+    fn is_of_base(&self, expr: &JoinExprRef) -> bool {
         columns_read(expr).iter().all(|at| *at < self.base.schema().fields().len())
     }
 
@@ -155,7 +158,7 @@ impl<'a> Chain<'a> {
         Ok(Some(functions))
     }
 
-    fn conditions(&self) -> impl Iterator<Item = &Expression> {
+    fn conditions(&self) -> impl Iterator<Item = &JoinExprRef> {
         self.steps.iter().flat_map(|step| match step {
             Step::Filter(condition) => std::slice::from_ref(condition).iter().chain(&None),
             Step::Join { keys, filter, .. } => keys.iter().chain(filter),
@@ -164,14 +167,14 @@ impl<'a> Chain<'a> {
 
     /// The values of `base` that the steps and the groups depend on. A group of the time stays whole, since it may be
     /// a bucket.
-    fn keys(&self, groups: &[Expression], order: &SeriesOrder) -> Vec<Expression> {
+    fn keys(&self, groups: &[JoinExprRef], order: &SeriesOrder) -> Vec<JoinExprRef> {
         let (schema, sources) = (self.base.schema(), crate::trace::trace(self.base).map(|trace| trace.columns));
         let is_series =
             |at: &usize| sources.as_ref().and_then(|of| of[*at]).is_some_and(|of| order.segment_by.contains(&of));
-        let is_whole = |group: &&Expression| self.is_of_base(group) && !columns_read(group).iter().all(is_series);
+        let is_whole = |group: &&JoinExprRef| self.is_of_base(group) && !columns_read(group).iter().all(is_series);
         let (whole, others): (Vec<_>, Vec<_>) = groups.iter().partition(is_whole);
         let read = self.conditions().chain(others).flat_map(columns_read).filter(|at| *at < schema.fields().len());
-        let mut keys: Vec<Expression> = Vec::new();
+        let mut keys: Vec<JoinExprRef> = Vec::new();
         for key in read.map(|at| column(&schema, at)).chain(whole.into_iter().cloned()) {
             if !keys.contains(&key) {
                 keys.push(key);
@@ -182,18 +185,18 @@ impl<'a> Chain<'a> {
 }
 
 /// The states after some steps.
-struct Joined {
-    plan: Plan,
+struct JoinedStates {
+    plan: ExecPlanRef,
     /// The value of each column, over numbered columns.
-    columns: Vec<Expression>,
+    columns: Vec<JoinExprRef>,
 }
 
-impl Joined {
+impl JoinedStates {
     fn place(&self, number: usize) -> usize {
         self.columns.iter().take_while(|of| position_of(of) != Some(number)).count()
     }
 
-    fn local(&self, expr: &Expression) -> Result<Expression> {
+    fn local(&self, expr: &JoinExprRef) -> Result<JoinExprRef> {
         let schema = self.plan.schema();
         match self.columns.iter().position(|of| of == expr) {
             Some(at) => Ok(column(&schema, at)),
@@ -214,8 +217,8 @@ impl Joined {
             Some(index) => ColumnIndex { index, side: JoinSide::Left },
             None => ColumnIndex { index: self.place(number), side: JoinSide::Right },
         };
-        let pair = |((left, _), key): (&(Expression, Expression), _)| Ok((Arc::clone(left), self.local(key)?));
-        let join = Join {
+        let pair = |((left, _), key): (&(JoinExprRef, JoinExprRef), _)| Ok((Arc::clone(left), self.local(key)?));
+        let join = InMemoryJoin {
             on: node.join().on.iter().zip(keys).map(pair).collect::<Result<_>>()?,
             filter: filter.as_ref().map(|filter| join_filter(filter, (&side, &input), &source)).transpose()?,
             projection: None,

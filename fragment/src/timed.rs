@@ -23,7 +23,7 @@ type Plan = Arc<dyn ExecutionPlan>;
 
 /// Measurements of an operator, summed over its runs.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Measured {
+pub struct OperatorTiming {
     pub loops: u64,
     pub rows: u64,
     /// The time until the first row.
@@ -31,7 +31,7 @@ pub struct Measured {
     pub total: Duration,
 }
 
-impl Measured {
+impl OperatorTiming {
     /// The rows of partitions that work at once, with the first of their first rows and the time of the slowest.
     pub fn together(partitions: impl Iterator<Item = Self> + Clone) -> Self {
         let total = partitions.clone().map(|partition| partition.total).max().unwrap_or_default();
@@ -50,13 +50,13 @@ pub fn timed(plan: &Plan, is_whole: &impl Fn(&Plan) -> bool) -> Result<Plan> {
         Arc::clone(plan).replace_children(children, ReplaceChildrenOptions::new(ChildrenPropertiesMode::Keep))?
     };
     let count = operator.properties().output_partitioning().partition_count();
-    Ok(Arc::new(TimedExec { operator, partitions: Arc::new(Mutex::new(vec![Measured::default(); count])) }))
+    Ok(Arc::new(TimedExec { operator, partitions: Arc::new(Mutex::new(vec![OperatorTiming::default(); count])) }))
 }
 
 /// The measurements of an operator of a plan from [`timed`].
-pub fn measured(plan: &Plan) -> Option<Measured> {
+pub fn measured(plan: &Plan) -> Option<OperatorTiming> {
     let partitions = as_timed(plan)?.partitions.lock().unwrap_or_else(PoisonError::into_inner);
-    Some(Measured::together(partitions.iter().copied()))
+    Some(OperatorTiming::together(partitions.iter().copied()))
 }
 
 /// `operator`, whose measurements count for `replaced`.
@@ -76,7 +76,7 @@ fn as_timed(plan: &Plan) -> Option<&TimedExec> {
 struct TimedExec {
     operator: Plan,
     /// The measurements, shared with the copies that a recursive query makes for each of its steps.
-    partitions: Arc<Mutex<Vec<Measured>>>,
+    partitions: Arc<Mutex<Vec<OperatorTiming>>>,
 }
 
 impl TimedExec {

@@ -9,7 +9,7 @@ use datafusion::physical_expr::expressions::{BinaryExpr, Column, DynamicFilterPh
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::sorts::sort::SortExec;
 
-use crate::bound::{Bound, bounds_of};
+use crate::bound::{ScanBound, bounds_of};
 use crate::trace::{source_of, trace};
 
 /// The first column of a sort with a limit. It is never NULL.
@@ -49,7 +49,7 @@ pub fn top_rows(fragment: &Arc<dyn ExecutionPlan>) -> Option<TopRows> {
 impl TopRows {
     /// The bound that further rows must satisfy to be among the first ones, given the rows so far.
     #[must_use]
-    pub fn bound(&self) -> Option<Bound> {
+    pub fn bound(&self) -> Option<ScanBound> {
         let current = self.filter.downcast_ref::<DynamicFilterPhysicalExpr>()?.current().ok()?;
         let mut positions = vec![usize::MAX; self.place];
         positions.push(self.column);

@@ -19,21 +19,21 @@ use crate::walk::TreeWalk;
 
 /// The path from an operator down to the leaf. Its operators only select rows by predicates, and neither create nor
 /// drop others.
-pub(crate) struct Trace<'a> {
+pub(crate) struct ScanTrace<'a> {
     pub leaf: &'a ChunkScanExec,
     /// The table's column behind each output column; `None` for a computed one.
     pub columns: Vec<Option<usize>>,
-    pub predicates: Vec<Predicate<'a>>,
+    pub predicates: Vec<TracedPredicate<'a>>,
 }
 
 /// A predicate, with the table's column behind each column of its input.
-pub(crate) type Predicate<'a> = (&'a Arc<dyn PhysicalExpr>, Vec<Option<usize>>);
+pub(crate) type TracedPredicate<'a> = (&'a Arc<dyn PhysicalExpr>, Vec<Option<usize>>);
 
 /// Traces an operator; `None` if the path contains any other kind of operator.
-pub(crate) fn trace(node: &Arc<dyn ExecutionPlan>) -> Option<Trace<'_>> {
+pub(crate) fn trace(node: &Arc<dyn ExecutionPlan>) -> Option<ScanTrace<'_>> {
     if let Some(leaf) = node.downcast_ref::<ChunkScanExec>() {
         let columns = leaf.projection().iter().copied().map(Some).collect();
-        return Some(Trace { leaf, columns, predicates: Vec::new() });
+        return Some(ScanTrace { leaf, columns, predicates: Vec::new() });
     }
     if let Some(filter) = node.downcast_ref::<FilterExec>() {
         let mut trace = trace(filter.input())?;
@@ -66,7 +66,7 @@ pub(crate) fn columns_of(expr: &Arc<dyn PhysicalExpr>, columns: &[Option<usize>]
 }
 
 /// An expression that mentions one column of the table, once.
-pub(crate) struct Derived {
+pub(crate) struct DerivedColumn {
     pub column: usize,
     /// The expression over a batch that has only that column.
     pub expr: Arc<dyn PhysicalExpr>,
@@ -77,7 +77,7 @@ pub(crate) struct Derived {
 }
 
 /// Follows an expression over the rows of `input` down to the leaf.
-pub(crate) fn derived(expr: &Arc<dyn PhysicalExpr>, input: &Arc<dyn ExecutionPlan>) -> Option<Derived> {
+pub(crate) fn derived(expr: &Arc<dyn PhysicalExpr>, input: &Arc<dyn ExecutionPlan>) -> Option<DerivedColumn> {
     if let Some(column) = expr.downcast_ref::<Column>() {
         return derived_column(column.index(), input);
     }
@@ -92,15 +92,15 @@ pub(crate) fn derived(expr: &Arc<dyn PhysicalExpr>, input: &Arc<dyn ExecutionPla
     let longer = call.zip(inner.steps.as_ref()).and_then(|(call, steps)| steps.then(call.fun(), &constants));
     children[at] = inner.expr;
     let expr = Arc::clone(expr).with_new_children(children).ok()?;
-    Some(Derived { column: inner.column, expr, has_only_steps: longer.is_some(), steps: longer.or(inner.steps) })
+    Some(DerivedColumn { column: inner.column, expr, has_only_steps: longer.is_some(), steps: longer.or(inner.steps) })
 }
 
-fn derived_column(index: usize, input: &Arc<dyn ExecutionPlan>) -> Option<Derived> {
+fn derived_column(index: usize, input: &Arc<dyn ExecutionPlan>) -> Option<DerivedColumn> {
     if let Some(leaf) = input.downcast_ref::<ChunkScanExec>() {
         let column = *leaf.projection().get(index)?;
         let field = leaf.table_schema().field(column);
         let (expr, steps) = (Arc::new(Column::new(field.name(), 0)), TimeSteps::of(field.data_type()));
-        return Some(Derived { column, expr, steps, has_only_steps: true });
+        return Some(DerivedColumn { column, expr, steps, has_only_steps: true });
     }
     if let Some(projection) = input.downcast_ref::<ProjectionExec>() {
         return derived(&projection.expr().get(index)?.expr, projection.input());

@@ -16,7 +16,7 @@ use futures::TryStreamExt;
 use futures::stream::{self, BoxStream};
 
 /// Approximate size of the strings and bytes in one batch between a leaf and the plan above it.
-pub const PIECE_BYTES: usize = 512 << 10;
+pub const SLICE_BYTES: usize = 512 << 10;
 
 pub type VectorStream = BoxStream<'static, Result<RowVector>>;
 
@@ -78,9 +78,9 @@ pub(crate) fn batch_of(schema: &SchemaRef, columns: Vec<ArrayRef>, rows: usize) 
     Ok(RecordBatch::try_new_with_options(Arc::clone(schema), columns, &options)?)
 }
 
-/// The batch in pieces of about [`PIECE_BYTES`]. They are copies: an operator counts the whole buffer of a slice.
+/// The batch in pieces of about [`SLICE_BYTES`]. They are copies: an operator counts the whole buffer of a slice.
 pub fn split_long_rows(batch: RecordBatch) -> impl Iterator<Item = Result<RecordBatch>> {
-    let (rows, piece_rows) = (batch.num_rows(), piece_rows(&batch));
+    let (rows, piece_rows) = (batch.num_rows(), rows_per_slice(&batch));
     (0..rows).step_by(piece_rows).map(move |first| {
         if piece_rows >= rows {
             return Ok(batch.clone());
@@ -90,7 +90,7 @@ pub fn split_long_rows(batch: RecordBatch) -> impl Iterator<Item = Result<Record
     })
 }
 
-fn piece_rows(batch: &RecordBatch) -> usize {
+fn rows_per_slice(batch: &RecordBatch) -> usize {
     let bytes = |column: &ArrayRef| match column.data_type() {
         DataType::Utf8 => span(column.as_string::<i32>().value_offsets()),
         DataType::Binary => span(column.as_binary::<i32>().value_offsets()),
@@ -98,7 +98,7 @@ fn piece_rows(batch: &RecordBatch) -> usize {
     };
     let rows = batch.num_rows().max(1);
     let bytes: usize = batch.columns().iter().map(bytes).sum();
-    if bytes <= PIECE_BYTES { rows } else { (rows * PIECE_BYTES / bytes).max(1) }
+    if bytes <= SLICE_BYTES { rows } else { (rows * SLICE_BYTES / bytes).max(1) }
 }
 
 fn span(offsets: &[i32]) -> usize {
@@ -118,10 +118,10 @@ mod tests {
             let numbers: ArrayRef = Arc::new(Int64Array::from_iter_values(0..8));
             RecordBatch::try_from_iter([("t", texts), ("n", numbers)]).unwrap()
         };
-        assert_eq!(piece_rows(&batch("short")), 8);
-        assert_eq!(piece_rows(&batch(&"x".repeat(PIECE_BYTES / 2))), 2);
-        assert_eq!(piece_rows(&batch(&"x".repeat(PIECE_BYTES * 2))), 1);
+        assert_eq!(rows_per_slice(&batch("short")), 8);
+        assert_eq!(rows_per_slice(&batch(&"x".repeat(SLICE_BYTES / 2))), 2);
+        assert_eq!(rows_per_slice(&batch(&"x".repeat(SLICE_BYTES * 2))), 1);
         // For a slice, only its own bytes count.
-        assert_eq!(piece_rows(&batch(&"x".repeat(PIECE_BYTES / 2)).slice(3, 2)), 2);
+        assert_eq!(rows_per_slice(&batch(&"x".repeat(SLICE_BYTES / 2)).slice(3, 2)), 2);
     }
 }

@@ -30,7 +30,7 @@ use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt, TryStreamExt};
 use meridian_proto::rows::batch_bytes;
 
-use crate::account::{Account, charged};
+use crate::account::{MemoryAccount, charged};
 use crate::operator_methods;
 
 /// Memory that a window holds without a reservation, so that small partitions pass beside a sort that fills the pool.
@@ -50,31 +50,31 @@ pub fn is_window(operator: &dyn ExecutionPlan) -> bool {
 /// The same operator, with its memory counted if it is a window.
 #[must_use]
 pub fn counted(operator: Arc<dyn ExecutionPlan>) -> Arc<dyn ExecutionPlan> {
-    if is_window(operator.as_ref()) { CountedExec::of(operator, Part::Window) } else { operator }
+    if is_window(operator.as_ref()) { CountedExec::of(operator, CountedPart::Window) } else { operator }
 }
 
 /// [`counted`] for an operator of a fragment, whose input is sorted by the partitions.
 pub(crate) fn by_series(operator: Arc<dyn ExecutionPlan>) -> Arc<dyn ExecutionPlan> {
-    if is_window(operator.as_ref()) { CountedExec::of(operator, Part::Series) } else { operator }
+    if is_window(operator.as_ref()) { CountedExec::of(operator, CountedPart::Series) } else { operator }
 }
 
 /// Takes the place of an operator, under its name and its type.
 #[derive(Debug)]
 struct CountedExec {
     operator: Arc<dyn ExecutionPlan>,
-    part: Part,
+    part: CountedPart,
     metrics: ExecutionPlanMetricsSet,
 }
 
 #[derive(Clone, Debug)]
-enum Part {
+enum CountedPart {
     Window,
     /// A window of a fragment.
     Series,
     /// The input of a window, of which the first partitions were taken already.
     Rest(Arc<Rest>),
     /// The input of a window with a moving frame, which works under the statement's account, and its longest batch.
-    Input(Option<Account>, usize),
+    Input(Option<MemoryAccount>, usize),
 }
 
 struct Rest(Mutex<Option<BoxStream<'static, Result<RecordBatch>>>>);
@@ -86,22 +86,22 @@ impl fmt::Debug for Rest {
 }
 
 impl CountedExec {
-    fn of(operator: Arc<dyn ExecutionPlan>, part: Part) -> Arc<dyn ExecutionPlan> {
+    fn of(operator: Arc<dyn ExecutionPlan>, part: CountedPart) -> Arc<dyn ExecutionPlan> {
         Arc::new(Self { operator, part, metrics: ExecutionPlanMetricsSet::new() })
     }
 
     fn rows(&self, partition: usize, context: Arc<TaskContext>) -> Result<BoxStream<'static, Result<RecordBatch>>> {
-        if let Part::Input(statement, rows_max) = self.part.clone() {
+        if let CountedPart::Input(statement, rows_max) = self.part.clone() {
             let mut rows = self.operator.execute(partition, context)?;
             let rows = stream::poll_fn(move |task| charged(statement.as_ref(), || rows.poll_next_unpin(task)));
-            return Ok(rows.map_ok(move |batch| pieces(batch, rows_max)).try_flatten().boxed());
+            return Ok(rows.map_ok(move |batch| split_batch(batch, rows_max)).try_flatten().boxed());
         }
-        if let Part::Rest(rest) = &self.part {
+        if let CountedPart::Rest(rest) = &self.part {
             let rows = rest.0.lock().unwrap_or_else(PoisonError::into_inner).take();
             return rows.ok_or_else(|| internal_datafusion_err!("the rest of a window was executed twice"));
         }
         let memory = MemoryConsumer::new("window").register(context.memory_pool());
-        let is_of_series = matches!(self.part, Part::Series);
+        let is_of_series = matches!(self.part, CountedPart::Series);
         let bounded = self.operator.downcast_ref::<BoundedWindowAggExec>();
         if let Some(window) = bounded.filter(|window| is_of_series && window.window_expr().iter().all(has_no_frame)) {
             let input = window.input().execute(partition, Arc::clone(&context))?;
@@ -119,7 +119,7 @@ impl CountedExec {
             (false, true) => FRAME_ROWS,
             (false, false) => usize::MAX,
         };
-        let input = |input| Self::of(Arc::clone(input), Part::Input(Account::current(), rows_max));
+        let input = |input| Self::of(Arc::clone(input), CountedPart::Input(MemoryAccount::current(), rows_max));
         let inputs = self.operator.children().into_iter().map(input).collect();
         let window = Arc::clone(&self.operator)
             .replace_children(inputs, ReplaceChildrenOptions::new(ChildrenPropertiesMode::Keep))?;
@@ -131,7 +131,7 @@ fn moving_frames(
     mut rows: SendableRecordBatchStream,
     memory: MemoryReservation,
 ) -> BoxStream<'static, Result<RecordBatch>> {
-    let account = Account::new(Account::current());
+    let account = MemoryAccount::new(MemoryAccount::current());
     let next = move |task: &mut std::task::Context<'_>| {
         let polled = charged(Some(&account), || rows.poll_next_unpin(task));
         if let Poll::Ready(Some(Ok(batch))) = &polled {
@@ -144,7 +144,7 @@ fn moving_frames(
 }
 
 /// Stops charging a column of results to the window. The operator that keeps the column counts it.
-fn hand_up(account: &Account, column: &ArrayData) {
+fn hand_up(account: &MemoryAccount, column: &ArrayData) {
     let nulls = column.nulls().map(|nulls| nulls.buffer());
     column.buffers().iter().chain(nulls).for_each(|buffer| account.hand_up(buffer));
     column.child_data().iter().for_each(|child| hand_up(account, child));
@@ -180,7 +180,7 @@ fn has_no_frame(function: &Arc<dyn WindowExpr>) -> bool {
 }
 
 /// Cuts a batch into pieces of at most `rows_max` rows.
-pub(crate) fn pieces(batch: RecordBatch, rows_max: usize) -> impl Stream<Item = Result<RecordBatch>> {
+pub(crate) fn split_batch(batch: RecordBatch, rows_max: usize) -> impl Stream<Item = Result<RecordBatch>> {
     let count = batch.num_rows();
     stream::iter((0..count).step_by(rows_max).map(move |start| Ok(batch.slice(start, rows_max.min(count - start)))))
 }
@@ -236,8 +236,8 @@ impl Partitions {
     ) -> Result<BoxStream<'static, Result<RecordBatch>>> {
         let later = std::mem::replace(&mut self.input, stream::empty().boxed());
         let rest = stream::iter(std::mem::take(&mut self.open)).map(Ok).chain(later);
-        let rest = rest.map_ok(|batch| pieces(batch, FRAME_ROWS)).try_flatten().boxed();
-        let rest = Part::Rest(Arc::new(Rest(Mutex::new(Some(rest)))));
+        let rest = rest.map_ok(|batch| split_batch(batch, FRAME_ROWS)).try_flatten().boxed();
+        let rest = CountedPart::Rest(Arc::new(Rest(Mutex::new(Some(rest)))));
         let inputs = window.children().into_iter().map(|input| CountedExec::of(Arc::clone(input), rest.clone()));
         let inputs = inputs.collect();
         let window = window.replace_children(inputs, ReplaceChildrenOptions::new(ChildrenPropertiesMode::Keep))?;

@@ -18,8 +18,8 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{ExecutionPlan, collect, displayable};
 use futures::executor::block_on;
 use meridian_fragment::{
-    ChunkScanExec, ChunkSource, FirstRowsExec, FirstRowsMode, KeySort, SeriesOrder, Want, choose_leaf, decode, encode,
-    is_pushable, leaf_of, task_context,
+    ChunkScanExec, ChunkSource, FirstRowsExec, FirstRowsMode, KeySort, ScanStrategy, SeriesOrder, choose_leaf, decode,
+    encode, is_pushable, leaf_of, task_context,
 };
 use meridian_proto::{SchemaVersion, SqlType, TableId};
 
@@ -319,7 +319,7 @@ fn the_leaf_is_that_of_the_rows_that_come_first() {
     let order = SeriesOrder { segment_by: vec![0], flushed_by: vec![0], time: Some(3) };
     let chosen = |keys: &[&str], sorts: &[PhysicalSortExpr]| {
         let plan = choose_leaf(&first_rows(Whole, keys, sorts), &order).unwrap()?;
-        let Want::Series(series) = leaf_of(&plan).unwrap().want() else { panic!("{plan:?}") };
+        let ScanStrategy::Series(series) = leaf_of(&plan).unwrap().want() else { panic!("{plan:?}") };
         assert_eq!(leaf_of(&decode(&encode(&plan).unwrap()).unwrap()).unwrap().want(), leaf_of(&plan).unwrap().want());
         Some((series.ends.first, series.ends.last))
     };

@@ -26,8 +26,8 @@ use datafusion::prelude::{DataFrame, SessionConfig, SessionContext, col, lit, wh
 use datafusion::scalar::ScalarValue;
 use futures::executor::block_on;
 use meridian_fragment::{
-    BucketStates, ChunkScanExec, ChunkSource, Fact, Measure, SeriesOrder, Want, check_allowed, choose_leaf, decode,
-    encode, is_pushable, key_predicate, leaf_of,
+    BucketMeasure, BucketStates, ChunkScanExec, ChunkSource, ScanStrategy, SeriesOrder, SummaryAggregate,
+    check_allowed, choose_leaf, decode, encode, is_pushable, key_predicate, leaf_of,
 };
 use meridian_proto::types::SQL_TYPE_KEY;
 use meridian_proto::{SchemaVersion, SqlType, TableId};
@@ -258,8 +258,9 @@ fn metadata_adds_to_what_is_read() {
     let query = table().aggregate(vec![], vec![count_rows(), agg("count", "v"), agg("min", "n"), agg("max", "n")]);
     let partial = partial_of(query);
     let chosen = choose_leaf(&partial, &SeriesOrder::default()).unwrap().unwrap();
-    let facts = vec![Fact::Rows, Fact::Count(2), Fact::Min(3), Fact::Max(3)];
-    assert_eq!(*leaf_of(&chosen).unwrap().want(), Want::Facts(facts));
+    let facts =
+        vec![SummaryAggregate::Rows, SummaryAggregate::Count(2), SummaryAggregate::Min(3), SummaryAggregate::Max(3)];
+    assert_eq!(*leaf_of(&chosen).unwrap().want(), ScanStrategy::Facts(facts));
     let decoded = decode(&encode(&chosen).unwrap()).unwrap();
     let context = meridian_fragment::task_context(Arc::new(Metadata), Arc::new(RuntimeEnv::default()), 8192);
     let states = block_on(collect(decoded, context)).unwrap();
@@ -299,11 +300,14 @@ fn groups_of_a_leaf_come_behind_those_that_are_read() {
         rows.aggregate(vec![bucket("1 hour"), col("host")], vec![count_rows(), agg("avg", "v"), agg("max", "v")]);
     let order = SeriesOrder { segment_by: vec![1], ..SERIES };
     let chosen = choose_leaf(&partial_of(query), &order).unwrap().unwrap();
-    let Want::Buckets(buckets) = leaf_of(&chosen).unwrap().want() else { panic!("{chosen:?}") };
+    let ScanStrategy::Buckets(buckets) = leaf_of(&chosen).unwrap().want() else { panic!("{chosen:?}") };
     assert_eq!((buckets.key.as_slice(), buckets.time), (&[1][..], 0));
     let hour = 3_600_000_000;
     assert_eq!(buckets.grid.map(|grid| (grid.width, grid.origin % hour)), Some((hour, 0)));
-    assert_eq!(buckets.measures, [Measure::Rows, Measure::Count(2), Measure::Sum(2), Measure::Max(2)]);
+    assert_eq!(
+        buckets.measures,
+        [BucketMeasure::Rows, BucketMeasure::Count(2), BucketMeasure::Sum(2), BucketMeasure::Max(2)]
+    );
 
     let decoded = decode(&encode(&chosen).unwrap()).unwrap();
     assert_eq!(leaf_of(&decoded).unwrap().want(), leaf_of(&chosen).unwrap().want());
@@ -326,7 +330,7 @@ fn groups_of_a_leaf_come_behind_those_that_are_read() {
 fn only_series_and_buckets_of_time_are_added_up_by_a_leaf() {
     let order = SeriesOrder { segment_by: vec![1], ..SERIES };
     let is_chosen = |query: Result<DataFrame>| match choose_leaf(&partial_of(query), &order).unwrap() {
-        Some(plan) => matches!(leaf_of(&plan).unwrap().want(), Want::Buckets(_)),
+        Some(plan) => matches!(leaf_of(&plan).unwrap().want(), ScanStrategy::Buckets(_)),
         None => false,
     };
     let average = || agg("avg", "v");
@@ -393,7 +397,10 @@ fn groups_of_series_are_held_one_at_a_time_where_all_rows_are_sorted_by_them() {
         by_host(table(), agg("stddev", "v")),
     ] {
         let chosen = choose_leaf(&partial_of(query), &order).unwrap();
-        assert!(chosen.iter().all(|plan| !matches!(leaf_of(plan).unwrap().want(), Want::Sorted(_))), "{chosen:?}");
+        assert!(
+            chosen.iter().all(|plan| !matches!(leaf_of(plan).unwrap().want(), ScanStrategy::Sorted(_))),
+            "{chosen:?}"
+        );
     }
     // Some segments are not sorted by hosts.
     let mixed = SeriesOrder { flushed_by: vec![], ..order };

@@ -5,7 +5,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use crate::Error;
-use crate::settings::{Nemesis, Settings, Workload};
+use crate::settings::{Nemesis, RunSettings, Workload};
 
 const FILE: &str = "history.json";
 pub const REGISTERS: i64 = 5;
@@ -14,15 +14,15 @@ pub const OPENING_BALANCE: i64 = 1000;
 
 #[derive(Serialize, Deserialize)]
 pub struct History {
-    pub settings: Settings,
+    pub settings: RunSettings,
     /// The start on the clock of the nodes' logs.
     pub start_unix_us: u64,
     /// In the order of their ends.
-    pub operations: Vec<Operation>,
+    pub operations: Vec<ClientOperation>,
     /// In the order of their calls.
     #[serde(default)]
-    pub backups: Vec<Backup>,
-    pub faults: Vec<Fault>,
+    pub backups: Vec<BackupOperation>,
+    pub faults: Vec<FaultRecord>,
     /// The time at which the clients were told to stop.
     pub end_us: u64,
     /// Broken promises that no operation shows: a crash, a cluster that does not recover.
@@ -30,13 +30,13 @@ pub struct History {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Operation {
+pub struct ClientOperation {
     /// The access node that was asked, from 0.
     pub gateway: usize,
     pub start_us: u64,
     pub end_us: u64,
-    pub call: Call,
-    pub outcome: Outcome,
+    pub call: ClientCall,
+    pub outcome: OperationOutcome,
     /// The backup from which this was read.
     #[serde(skip)]
     pub backup: Option<String>,
@@ -44,26 +44,26 @@ pub struct Operation {
 
 /// A call of `backup_cluster`. Here any error of the server counts as failed, and a call without an answer as unknown.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Backup {
+pub struct BackupOperation {
     pub name: String,
     pub gateway: usize,
     pub start_us: u64,
     pub end_us: u64,
-    pub outcome: Outcome,
+    pub outcome: OperationOutcome,
     /// `None` if the store did not list it after the run.
-    pub stored: Option<Stored>,
+    pub stored: Option<ListedBackup>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Stored {
+pub struct ListedBackup {
     pub number: u64,
     /// Reads of all restored rows, or why the backup could not be verified or restored.
-    pub reads: Result<Vec<(Call, Rows)>, String>,
+    pub reads: Result<Vec<(ClientCall, IntegerRows)>, String>,
 }
 
 /// A request. Ids and written values are positive, and unique within their workload.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum Call {
+pub enum ClientCall {
     /// Adds rows with the markers 1, 2, 4, ...
     Append {
         id: i64,
@@ -98,7 +98,7 @@ pub enum Call {
     },
     /// A transaction at REPEATABLE READ. Returns (key, elements...) for each of its reads.
     Transact {
-        steps: Vec<Step>,
+        steps: Vec<ListStep>,
         /// The time at which the first step was answered, by which the snapshot was taken.
         first_answer_us: Option<u64>,
         commit_sent_us: Option<u64>,
@@ -109,16 +109,16 @@ pub enum Call {
 
 /// A statement on the list with a key.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub enum Step {
+pub enum ListStep {
     Append { key: i64, element: i64 },
     Read { key: i64 },
 }
 
-pub type Rows = Vec<Vec<i64>>;
+pub type IntegerRows = Vec<Vec<i64>>;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum Outcome {
-    Acknowledged(Rows),
+pub enum OperationOutcome {
+    Acknowledged(IntegerRows),
     /// Surely not applied. The text begins with the SQLSTATE, if there is one.
     Failed(String),
     /// May be applied, also later.
@@ -126,7 +126,7 @@ pub enum Outcome {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Fault {
+pub struct FaultRecord {
     pub nemesis: Nemesis,
     pub victims: String,
     pub start_us: u64,
@@ -136,22 +136,22 @@ pub struct Fault {
 }
 
 impl History {
-    pub fn read(folder: &Path) -> Result<Self, Error> {
-        let path = folder.join(FILE);
+    pub fn read(directory: &Path) -> Result<Self, Error> {
+        let path = directory.join(FILE);
         let bytes = std::fs::read(&path).map_err(|error| format!("could not read {}: {error}", path.display()))?;
         Ok(serde_json::from_slice(&bytes).map_err(|error| format!("{} is no history: {error}", path.display()))?)
     }
 
-    pub fn write(&self, folder: &Path) -> Result<(), Error> {
-        Ok(std::fs::write(folder.join(FILE), serde_json::to_vec(self)?)?)
+    pub fn write(&self, directory: &Path) -> Result<(), Error> {
+        Ok(std::fs::write(directory.join(FILE), serde_json::to_vec(self)?)?)
     }
 }
 
-impl Operation {
+impl ClientOperation {
     /// The answer of an acknowledged operation.
-    pub fn rows(&self) -> Option<&Rows> {
+    pub fn rows(&self) -> Option<&IntegerRows> {
         match &self.outcome {
-            Outcome::Acknowledged(rows) => Some(rows),
+            OperationOutcome::Acknowledged(rows) => Some(rows),
             _ => None,
         }
     }
@@ -161,23 +161,23 @@ impl Operation {
     }
 
     pub fn has_failed(&self) -> bool {
-        matches!(self.outcome, Outcome::Failed(_))
+        matches!(self.outcome, OperationOutcome::Failed(_))
     }
 
     /// Whether this shows that a workload can write. An append of one row does not: it may have missed the fault.
     pub fn is_progress_of(&self, workload: Workload) -> bool {
-        let is_narrow = matches!(self.call, Call::Append { rows: 1, .. });
+        let is_narrow = matches!(self.call, ClientCall::Append { rows: 1, .. });
         self.call.workload() == workload && self.call.is_write() && !is_narrow && self.rows().is_some()
     }
 }
 
-impl Backup {
+impl BackupOperation {
     pub fn is_acknowledged(&self) -> bool {
-        matches!(self.outcome, Outcome::Acknowledged(_))
+        matches!(self.outcome, OperationOutcome::Acknowledged(_))
     }
 }
 
-impl Outcome {
+impl OperationOutcome {
     pub fn error(&self) -> Option<&str> {
         match self {
             Self::Acknowledged(_) => None,
@@ -186,7 +186,7 @@ impl Outcome {
     }
 }
 
-impl Call {
+impl ClientCall {
     pub fn workload(&self) -> Workload {
         match self {
             Self::Append { .. } | Self::ReadAppends { .. } => Workload::Append,
@@ -199,7 +199,7 @@ impl Call {
 
     pub fn is_write(&self) -> bool {
         match self {
-            Self::Transact { steps, .. } => steps.iter().any(|step| matches!(step, Step::Append { .. })),
+            Self::Transact { steps, .. } => steps.iter().any(|step| matches!(step, ListStep::Append { .. })),
             _ => matches!(self, Self::Append { .. } | Self::Write { .. } | Self::Transfer { .. } | Self::Move { .. }),
         }
     }

@@ -27,15 +27,15 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::settings::{Nemesis, Settings};
+use crate::settings::{Nemesis, RunSettings};
 use crate::{Error, describe};
-pub use bridge::Bridge;
-use clock::Clocks;
-pub use link::{Link, Slowness};
-use proxy::Proxies;
-pub use sql::Session;
-pub use system::Isolation;
-use system::{Child, Disk, StoppedThread, program};
+pub use bridge::NetworkBridge;
+use clock::FakeClocks;
+pub use link::{LinkCondition, SlowLinkSpec};
+use proxy::ProxyNetwork;
+pub use sql::LabSession;
+pub use system::PrivateNamespace;
+use system::{ChildGuard, StoppedThread, TmpfsDisk, program};
 
 pub const ACCESS_NODES: usize = 3;
 pub const SHARDS: usize = 2;
@@ -52,7 +52,7 @@ const POLL_PAUSE: Duration = Duration::from_millis(200);
 /// With this variable the binary acts as the next release.
 const NEXT_RELEASE_VARIABLE: &str = "TEST_MERIDIAN_NEXT_RELEASE";
 
-pub struct Lab {
+pub struct LabCluster {
     /// First, since a process cannot be waited for while one of its threads is held.
     stopped: Vec<StoppedThread>,
     /// Access nodes come first. A node's index never changes.
@@ -61,10 +61,10 @@ pub struct Lab {
     /// Sender and receiver of each link that is cut or slow.
     broken: Vec<(usize, usize)>,
     /// Set if nodes get clocks that can jump.
-    clocks: Option<Clocks>,
+    clocks: Option<FakeClocks>,
     /// Set if data nodes get disks that can be filled.
-    mounts: Option<Isolation>,
-    settings: Settings,
+    mounts: Option<PrivateNamespace>,
+    settings: RunSettings,
     /// Configuration keys for all nodes, as KEY=VALUE.
     keys: Vec<String>,
     /// The folder of the backups, if the run takes any.
@@ -73,17 +73,17 @@ pub struct Lab {
     has_tier: bool,
     /// Whether the cluster has the version of the next release.
     is_finalized: bool,
-    roster: Roster,
+    roster: NodeRoster,
     binary: PathBuf,
     logs: PathBuf,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 /// Every node that ever ran, by name. It can be read while a nemesis has the lab.
-pub type Roster = Rc<RefCell<BTreeMap<String, Traces>>>;
+pub type NodeRoster = Rc<RefCell<BTreeMap<String, NodeTraces>>>;
 
 /// Where a node can be observed.
-pub struct Traces {
+pub struct NodeTraces {
     /// `None` while the node is killed, and after its removal.
     pub process: Option<u32>,
     pub data_dir: PathBuf,
@@ -91,63 +91,67 @@ pub struct Traces {
 }
 
 /// An empty cluster of one node beside the lab's, which can restore the backups.
-pub struct Spare {
+pub struct SpareCluster {
     pub node: usize,
     pub gateway: SocketAddr,
 }
 
 enum Network {
-    Bridge(Bridge),
-    Proxies(Proxies),
+    Bridge(NetworkBridge),
+    Proxies(ProxyNetwork),
 }
 
 struct Node {
     name: String,
     /// The address at which other nodes reach this one.
     advertised: SocketAddr,
-    child: Option<Child>,
-    disk: Option<Disk>,
+    child: Option<ChildGuard>,
+    disk: Option<TmpfsDisk>,
     /// Whether the node is outside the cluster: drained and removed, or a spare.
     is_removed: bool,
     /// Whether the node runs the later of two releases. Without an earlier binary, the one under test acts as both.
     is_next: bool,
 }
 
-impl Lab {
+impl LabCluster {
     /// Starts the cluster and waits until every node is ready. The settings' keys win over the workload's.
     pub async fn start(
-        settings: &Settings,
+        settings: &RunSettings,
         workload_keys: Vec<String>,
-        isolation: Option<Isolation>,
-        bridge: Option<Bridge>,
+        isolation: Option<PrivateNamespace>,
+        bridge: Option<NetworkBridge>,
         binary: &Path,
         logs: &Path,
     ) -> Result<Self, Error> {
-        let folder = TempDir::with_prefix("meridian-jepsen-")?;
+        let directory = TempDir::with_prefix("meridian-jepsen-")?;
         // All nodes get the same keys, so the older of two releases must know them.
         let first = settings.upgrade_from.as_deref().unwrap_or(binary);
-        let store = create_store(settings, first, folder.path())?;
+        let store = create_store(settings, first, directory.path())?;
         let tier_keys = store.iter().filter(|_| settings.is_life()).map(|store| store_key("tier", store)).collect();
         let has_tier = !known_keys(first, tier_keys)?.is_empty();
         let mut lab = Self {
             stopped: Vec::new(),
             nodes: Vec::new(),
-            network: bridge.map_or_else(|| Network::Proxies(Proxies::default()), Network::Bridge),
+            network: bridge.map_or_else(|| Network::Proxies(ProxyNetwork::default()), Network::Bridge),
             broken: Vec::new(),
-            clocks: settings.nemeses.contains(&Nemesis::Clock).then(|| Clocks::new(folder.path())).transpose()?,
+            clocks: settings
+                .nemeses
+                .contains(&Nemesis::Clock)
+                .then(|| FakeClocks::new(directory.path()))
+                .transpose()?,
             mounts: isolation.filter(|_| settings.nemeses.contains(&Nemesis::FullDisk)),
             settings: settings.clone(),
             keys: [known_keys(first, workload_keys)?, settings.set.clone()].concat(),
             store,
             has_tier,
             is_finalized: false,
-            roster: Roster::default(),
+            roster: NodeRoster::default(),
             binary: binary.to_owned(),
             logs: logs.to_owned(),
-            folder,
+            directory,
         };
         let rules = format!("host all all {} trust\nhost all all 127.0.0.0/8 trust\n", bridge::SUBNET);
-        fs::write(lab.folder.path().join("rules"), rules)?;
+        fs::write(lab.directory.path().join("rules"), rules)?;
         lab.add_node().await?;
         lab.meridian(&format!("cluster init --timeout 60 --replication-factor {}", settings.copies)).await?;
         for _ in 1..ACCESS_NODES + usize::from(settings.data_nodes) {
@@ -174,7 +178,7 @@ impl Lab {
         self.nodes[..ACCESS_NODES].iter().map(|node| node.address(SQL_PORT)).collect()
     }
 
-    pub fn roster(&self) -> Roster {
+    pub fn roster(&self) -> NodeRoster {
         Rc::clone(&self.roster)
     }
 
@@ -202,16 +206,16 @@ impl Lab {
         let data_number = node.checked_sub(ACCESS_NODES);
         let name = data_number.map_or(format!("an{}", node + 1), |number| format!("dn{}", number + 1));
         let advertised = self.add_host().await?;
-        let folder = self.folder.path().join(&name);
-        fs::create_dir(&folder)?;
-        let disk = data_number.and(self.mounts).map(|isolation| Disk::mount(isolation, folder)).transpose()?;
+        let directory = self.directory.path().join(&name);
+        fs::create_dir(&directory)?;
+        let disk = data_number.and(self.mounts).map(|isolation| TmpfsDisk::mount(isolation, directory)).transpose()?;
         self.nodes.push(Node { name, advertised, child: None, disk, is_removed: false, is_next: self.is_finalized });
         self.spawn(node)?;
         Ok(node)
     }
 
     /// Starts a spare, and waits until it is ready.
-    pub async fn start_spare(&mut self) -> Result<Spare, Error> {
+    pub async fn start_spare(&mut self) -> Result<SpareCluster, Error> {
         let (node, advertised) = (self.nodes.len(), self.add_host().await?);
         self.nodes.push(Node {
             name: format!("spare{node}"),
@@ -223,7 +227,7 @@ impl Lab {
         });
         self.spawn(node)?;
         eventually("a spare node", async || self.nodes[node].check_ready().await).await?;
-        Ok(Spare { node, gateway: self.nodes[node].address(SQL_PORT) })
+        Ok(SpareCluster { node, gateway: self.nodes[node].address(SQL_PORT) })
     }
 
     /// Checks every byte of a backup, without the cluster.
@@ -302,13 +306,13 @@ impl Lab {
         self.clocks.as_ref().ok_or("the node has no clock of its own")?.set(node, offset_seconds)?;
         let Some(gateway) = self.gateways().get(node).copied() else { return Ok(()) };
         eventually("the clock to jump", async || {
-            clock::check_offset(&Session::open(gateway).await?, offset_seconds).await
+            clock::check_offset(&LabSession::open(gateway).await?, offset_seconds).await
         })
         .await
     }
 
     /// Cuts or slows all traffic from the senders to the receivers. Clients still reach every access node.
-    pub fn break_links(&mut self, senders: &[usize], receivers: &[usize], link: Link) -> Result<(), Error> {
+    pub fn break_links(&mut self, senders: &[usize], receivers: &[usize], link: LinkCondition) -> Result<(), Error> {
         for pair in senders.iter().flat_map(|sender| receivers.iter().map(|receiver| (*sender, *receiver))) {
             self.broken.push(pair);
             self.set_link(pair, link)?;
@@ -319,10 +323,10 @@ impl Lab {
     /// Ends every fault: mends all links and clocks, frees the disks, and resumes or restarts the processes.
     pub fn heal(&mut self) -> Result<(), Error> {
         self.stopped.clear();
-        std::mem::take(&mut self.broken).into_iter().try_for_each(|pair| self.set_link(pair, Link::Whole))?;
-        self.clocks.iter().try_for_each(Clocks::reset)?;
+        std::mem::take(&mut self.broken).into_iter().try_for_each(|pair| self.set_link(pair, LinkCondition::Whole))?;
+        self.clocks.iter().try_for_each(FakeClocks::reset)?;
         for node in self.members() {
-            self.nodes[node].disk.iter().try_for_each(Disk::free)?;
+            self.nodes[node].disk.iter().try_for_each(TmpfsDisk::free)?;
             match &mut self.nodes[node].child {
                 Some(child) => child.signal(Signal::SIGCONT),
                 None => self.spawn(node)?,
@@ -392,7 +396,7 @@ impl Lab {
             return Ok(());
         }
         let query = format!("SELECT * FROM meridian_information.placement WHERE live_copies < {copies}");
-        let lacking = Session::open(self.gateways()[0]).await?.texts(&query).await?;
+        let lacking = LabSession::open(self.gateways()[0]).await?.strings(&query).await?;
         let Some(first) = lacking.first() else { return Ok(()) };
         Err(format!("{} chunks lack copies, such as {}", lacking.len(), first.join(" ")).into())
     }
@@ -420,7 +424,7 @@ impl Lab {
             proxies.set_process_id(index, child.id());
         }
         self.clocks.iter_mut().for_each(|clocks| clocks.set_process_id(index, child.id()));
-        self.set_child(index, Some(Child(child)));
+        self.set_child(index, Some(ChildGuard(child)));
         Ok(())
     }
 
@@ -431,8 +435,8 @@ impl Lab {
     fn add_start_arguments(&self, command: &mut Command, index: usize, data_dir: &Path, cluster_port: u16) {
         let (node, role) = (&self.nodes[index], if index < ACCESS_NODES { "access" } else { "data" });
         command.args(["start", "--name", &node.name, "--data-dir"]).arg(data_dir);
-        for (door, port) in [("sql", SQL_PORT), ("cluster", cluster_port), ("admin", ADMIN_PORT)] {
-            command.arg(format!("--{door}-listen={}", node.address(port)));
+        for (front_end, port) in [("sql", SQL_PORT), ("cluster", cluster_port), ("admin", ADMIN_PORT)] {
+            command.arg(format!("--{front_end}-listen={}", node.address(port)));
         }
         command.arg(format!("--cluster-advertise={}", node.advertised));
         if !node.is_removed {
@@ -444,15 +448,15 @@ impl Lab {
         command.args(self.store().map(|store| format!("--set={}", store_key(purpose, store))));
         let tier = self.store().filter(|_| self.has_tier && !node.is_removed);
         command.args(tier.map(|store| format!("--set={}", store_key("tier", store))));
-        command.arg(format!("--set=sql.access_rules={}", self.folder.path().join("rules").display()));
+        command.arg(format!("--set=sql.access_rules={}", self.directory.path().join("rules").display()));
         command.envs((node.is_next && self.settings.upgrade_from.is_none()).then_some((NEXT_RELEASE_VARIABLE, "1")));
         command.arg(format!("--shards={SHARDS}"));
         command.args(NODE_FLAGS.split(' ')).args(self.keys.iter().map(|pair| format!("--set={pair}")));
     }
 
-    fn set_child(&mut self, node: usize, child: Option<Child>) {
+    fn set_child(&mut self, node: usize, child: Option<ChildGuard>) {
         let process = child.as_ref().map(|child| child.0.id());
-        let traces = Traces { process, data_dir: self.data_dir(node), log: self.log_path(node) };
+        let traces = NodeTraces { process, data_dir: self.data_dir(node), log: self.log_path(node) };
         self.roster.borrow_mut().insert(self.name(node).to_owned(), traces);
         self.nodes[node].child = child;
     }
@@ -463,7 +467,7 @@ impl Lab {
         }
     }
 
-    fn set_link(&mut self, (sender, receiver): (usize, usize), link: Link) -> Result<(), Error> {
+    fn set_link(&mut self, (sender, receiver): (usize, usize), link: LinkCondition) -> Result<(), Error> {
         match &mut self.network {
             Network::Bridge(bridge) => bridge.set_link(sender, receiver, link)?,
             Network::Proxies(proxies) => proxies.set_link(sender, receiver, link),
@@ -477,7 +481,7 @@ impl Lab {
     }
 
     fn data_dir(&self, node: usize) -> PathBuf {
-        self.folder.path().join(self.name(node)).join("data")
+        self.directory.path().join(self.name(node)).join("data")
     }
 
     fn log_path(&self, node: usize) -> PathBuf {
@@ -502,11 +506,11 @@ impl Node {
 }
 
 /// A life on a release without backups runs without them.
-fn create_store(settings: &Settings, binary: &Path, folder: &Path) -> Result<Option<PathBuf>, Error> {
+fn create_store(settings: &RunSettings, binary: &Path, directory: &Path) -> Result<Option<PathBuf>, Error> {
     if !settings.backups && !settings.is_life() {
         return Ok(None);
     }
-    let store = folder.join("store");
+    let store = directory.join("store");
     fs::create_dir(&store)?;
     let store = store.canonicalize()?;
     match known_keys(binary, vec![store_key("backup", &store)])?.is_empty() {

@@ -34,39 +34,39 @@ use rand_chacha::ChaCha8Rng;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::Error;
-use crate::lab::{Lab, PATIENCE, Roster, Session, eventually};
-use crate::settings::Settings;
-use application::{Application, Connection, TENANTS};
+use crate::lab::{LabCluster, LabSession, NodeRoster, PATIENCE, eventually};
+use crate::settings::RunSettings;
+use application::{FailoverConnection, LifeApplication, TENANTS};
 use clients::set_available;
 pub use growth::RESOURCES;
-use growth::Sample;
-pub use model::Anomaly;
+use growth::ResourceSample;
+pub use model::LifeAnomaly;
 pub use schema::periods;
-pub use summary::Summary;
-use tasks::Tasks;
+pub use summary::LifeSummary;
+use tasks::TaskCounter;
 
 const READERS: usize = 2;
 /// Samples of each node in a run of the planned length, at most one a second.
 const SAMPLES: f64 = 600.0;
-const LOOK_PAUSE: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-pub struct Life {
-    application: Application,
-    tasks: RefCell<Tasks>,
-    roster: Roster,
+pub struct LifeWorkload {
+    application: LifeApplication,
+    tasks: RefCell<TaskCounter>,
+    roster: NodeRoster,
     /// The folder of the backups. An older release has none.
     store: Option<PathBuf>,
     /// The gateway of a cluster that follows the archive.
     standby: Option<SocketAddr>,
     /// Data nodes that hand their chunks over in turn. Under faults, primaries change without that.
     handing_over: Vec<String>,
-    settings: Settings,
+    settings: RunSettings,
 }
 
-impl Life {
+impl LifeWorkload {
     /// Creates the tables and policies.
-    pub async fn create(settings: &Settings, lab: &Lab, standby: Option<SocketAddr>) -> Result<Self, Error> {
-        let session = Session::open(lab.gateways()[0]).await?;
+    pub async fn create(settings: &RunSettings, lab: &LabCluster, standby: Option<SocketAddr>) -> Result<Self, Error> {
+        let session = LabSession::open(lab.gateways()[0]).await?;
         for statement in schema::tables(TENANTS, settings.copies) {
             timeout(PATIENCE, calls::query(&session, &statement)).await??;
         }
@@ -80,7 +80,7 @@ impl Life {
         }
         let is_calm = settings.nemeses.is_empty() && settings.upgrade_from.is_none();
         let hands_over = is_calm && settings.copies > 1 && settings.data_nodes > settings.copies;
-        let (application, mut tasks) = (Application::new(lab.gateways()), Tasks::new(policies));
+        let (application, mut tasks) = (LifeApplication::new(lab.gateways()), TaskCounter::new(policies));
         if lab.store().is_some() {
             tasks.require_newer();
             application.summary.borrow_mut().backups_expired = Some(0);
@@ -139,9 +139,9 @@ impl Life {
 
     /// Returns at the first wrong row. Its model is wrong from then on, so a longer run would only hide the cause.
     pub async fn wait_for_wrong_row(&self) {
-        let of_rows = [Anomaly::Lost, Anomaly::Doubled, Anomaly::Changed, Anomaly::Ghost];
+        let of_rows = [LifeAnomaly::Lost, LifeAnomaly::Doubled, LifeAnomaly::Changed, LifeAnomaly::Ghost];
         while of_rows.iter().all(|anomaly| self.application.summary.borrow().count(*anomaly) == 0) {
-            sleep(LOOK_PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -161,18 +161,18 @@ impl Life {
             if self.application.summary.borrow().omissions().is_empty() {
                 break;
             }
-            sleep(LOOK_PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
     /// Checks everything on each copy, once the last deletions are purged. The clients have stopped.
-    pub async fn check_copies(&self, lab: &mut Lab) -> Result<(), Error> {
-        let (application, connection) = (&self.application, &mut Connection::new(0));
+    pub async fn check_replicas(&self, lab: &mut LabCluster) -> Result<(), Error> {
+        let (application, connection) = (&self.application, &mut FailoverConnection::new(0));
         let purged = Instant::now() + 2 * schema::HISTORY + Duration::from_secs(1);
         lab.wait_whole().await?;
         let resolutions = application.tenants.iter().enumerate().map(|(number, tenant)| {
-            let mut connection = Connection::new(number);
+            let mut connection = FailoverConnection::new(number);
             eventually("an outcome", async move || Ok(application.resolve(&mut connection, tenant).await?))
         });
         join_all(resolutions).await.into_iter().collect::<Result<(), Error>>()?;
@@ -180,22 +180,28 @@ impl Life {
         tokio::time::sleep_until(purged).await;
         let nodes = data_nodes(lab);
         for node in &nodes {
-            let check = async || self.check_copies_on(connection, node, &nodes).await;
+            let check = async || self.check_replicas_on(connection, node, &nodes).await;
             let copies = eventually(&format!("the copies on {node}"), check).await?;
             application.summary.borrow_mut().copies_read += copies;
         }
         Ok(())
     }
 
-    pub fn finish(&self) -> Result<Summary, Error> {
+    pub fn finish(&self) -> Result<LifeSummary, Error> {
         self.count_tasks()?;
         let has_damage = self.tasks.borrow().damaged > 0;
-        self.application.report(has_damage.then(|| (Anomaly::UnexpectedError, "the scrub found damage".to_owned())));
+        self.application
+            .report(has_damage.then(|| (LifeAnomaly::UnexpectedError, "the scrub found damage".to_owned())));
         Ok(self.application.summary.take())
     }
 
     /// Only primaries answer reads, so the node is made the primary of all its chunks. Returns their number.
-    async fn check_copies_on(&self, connection: &mut Connection, node: &str, nodes: &[String]) -> Result<u64, Error> {
+    async fn check_replicas_on(
+        &self,
+        connection: &mut FailoverConnection,
+        node: &str,
+        nodes: &[String],
+    ) -> Result<u64, Error> {
         let application = &self.application;
         application.execute(connection, "handover", &set_available(node, true)).await?;
         for other in nodes.iter().filter(|other| *other != node) {
@@ -214,7 +220,7 @@ impl Life {
     /// The number of a node's copies. Fails unless it leads all of them.
     async fn count_led(&self, node: &str) -> Result<u64, Error> {
         let query = format!("SELECT primary_node FROM meridian_information.placement WHERE '{node}' = ANY (in_sync)");
-        let primaries = Session::open(self.application.gateways[0]).await?.texts(&query).await?.concat();
+        let primaries = LabSession::open(self.application.gateways[0]).await?.strings(&query).await?.concat();
         match primaries.iter().find(|primary| *primary != node) {
             Some(other) => Err(format!("{other} leads one of them").into()),
             None => Ok(primaries.len() as u64),
@@ -226,15 +232,15 @@ impl Life {
         while !application.is_stopped.get() {
             let now = application.seconds();
             for (name, node) in self.roster.borrow().iter() {
-                let sample = node.process.and_then(|process| Sample::take(now, process, &node.data_dir));
+                let sample = node.process.and_then(|process| ResourceSample::take(now, process, &node.data_dir));
                 application.summary.borrow_mut().samples.entry(name.clone()).or_default().extend(sample);
             }
             if let Some(store) = &self.store {
-                let sample = Sample::of_folder(now, store);
+                let sample = ResourceSample::of_directory(now, store);
                 application.summary.borrow_mut().samples.entry("the store".to_owned()).or_default().push(sample);
             }
             while application.seconds() < now + pause_seconds && !application.is_stopped.get() {
-                sleep(LOOK_PAUSE).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
     }
@@ -247,6 +253,6 @@ impl Life {
     }
 }
 
-fn data_nodes(lab: &Lab) -> Vec<String> {
+fn data_nodes(lab: &LabCluster) -> Vec<String> {
     lab.data_nodes().into_iter().map(|node| lab.name(node).to_owned()).collect()
 }

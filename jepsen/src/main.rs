@@ -24,10 +24,10 @@ use std::process::ExitCode;
 use clap::{Args, Parser};
 
 use history::History;
-use lab::Isolation;
-use life::Summary;
-use report::Report;
-use settings::{Nemesis, Settings};
+use lab::PrivateNamespace;
+use life::LifeSummary;
+use report::RunReport;
+use settings::{Nemesis, RunSettings};
 
 /// A failure of the lab or the cluster that ends a run.
 type Error = Box<dyn std::error::Error + Send + Sync>;
@@ -53,7 +53,7 @@ enum Command {
 #[derive(Args)]
 struct RunArgs {
     #[command(flatten)]
-    settings: Settings,
+    settings: RunSettings,
     /// Run `life` without any nemesis
     #[arg(long, conflicts_with = "nemeses")]
     no_faults: bool,
@@ -67,9 +67,9 @@ struct RunArgs {
 
 fn main() -> ExitCode {
     let is_valid = match Command::parse() {
-        Command::Run(args) => args.run(args.settings(), Isolation::enter()).map(|report| report.is_valid()),
+        Command::Run(args) => args.run(args.settings(), PrivateNamespace::enter()).map(|report| report.is_valid()),
         Command::Table(args) => table(&args),
-        Command::Check { folder } => check(&folder),
+        Command::Check { folder: directory } => check(&directory),
     };
     match is_valid {
         Ok(is_valid) => ExitCode::from(u8::from(!is_valid)),
@@ -81,52 +81,52 @@ fn main() -> ExitCode {
 }
 
 fn table(args: &RunArgs) -> Result<bool, Error> {
-    let (isolation, all) = (Isolation::enter(), args.settings().nemeses);
-    let alone = args.settings().striking().into_iter().map(|nemesis| vec![nemesis]);
+    let (isolation, all) = (PrivateNamespace::enter(), args.settings().nemeses);
+    let alone = args.settings().active_nemeses().into_iter().map(|nemesis| vec![nemesis]);
     let runs: Vec<Vec<Nemesis>> =
-        alone.chain((all.len() != 1 || args.settings().striking().is_empty()).then(|| all.clone())).collect();
+        alone.chain((all.len() != 1 || args.settings().active_nemeses().is_empty()).then(|| all.clone())).collect();
     let mut reports = Vec::new();
     for nemeses in runs {
-        reports.push(args.run(Settings { nemeses, ..args.settings.clone() }, isolation)?);
+        reports.push(args.run(RunSettings { nemeses, ..args.settings.clone() }, isolation)?);
         std::fs::write(args.out.join("table.md"), report::table(&reports))?;
     }
     print!("{}", report::table(&reports));
-    Ok(reports.iter().all(Report::is_valid))
+    Ok(reports.iter().all(RunReport::is_valid))
 }
 
-fn check(folder: &Path) -> Result<bool, Error> {
-    let history = History::read(folder)?;
-    let life = history.settings.is_life().then(|| Summary::read(folder)).transpose()?;
-    let report = Report::new(history, life);
+fn check(directory: &Path) -> Result<bool, Error> {
+    let history = History::read(directory)?;
+    let life = history.settings.is_life().then(|| LifeSummary::read(directory)).transpose()?;
+    let report = RunReport::new(history, life);
     print!("{report}");
     Ok(report.is_valid())
 }
 
 impl RunArgs {
-    fn settings(&self) -> Settings {
+    fn settings(&self) -> RunSettings {
         let nemeses = if self.no_faults { Vec::new() } else { self.settings.nemeses.clone() };
-        Settings { nemeses, ..self.settings.clone() }
+        RunSettings { nemeses, ..self.settings.clone() }
     }
 
-    fn run(&self, settings: Settings, isolation: Option<Isolation>) -> Result<Report, Error> {
+    fn run(&self, settings: RunSettings, isolation: Option<PrivateNamespace>) -> Result<RunReport, Error> {
         let binary = self.binary.clone().unwrap_or(std::env::current_exe()?.with_file_name("meridian"));
         if !binary.is_file() {
             return Err(format!("{} is missing; run `cargo build --release` or use --binary", binary.display()).into());
         }
         let seconds = std::time::UNIX_EPOCH.elapsed()?.as_secs();
-        let folder = self.out.join(format!("{seconds}-{}", settings::names(&settings.nemeses)));
-        let (history, life) = run::run(settings, isolation, &binary.canonicalize()?, &folder)?;
-        history.write(&folder)?;
+        let directory = self.out.join(format!("{seconds}-{}", settings::names(&settings.nemeses)));
+        let (history, life) = run::run(settings, isolation, &binary.canonicalize()?, &directory)?;
+        history.write(&directory)?;
         let mut figure = "";
         if let Some(life) = &life {
-            life.write(&folder)?;
+            life.write(&directory)?;
         } else {
-            std::fs::write(folder.join("latency.svg"), plot::latencies(&history))?;
+            std::fs::write(directory.join("latency.svg"), plot::latencies(&history))?;
             figure = "\n![Latencies and faults](latency.svg)\n";
         }
-        let report = Report::new(history, life);
-        std::fs::write(folder.join("report.md"), format!("{report}{figure}"))?;
-        println!("\n{report}\nReport, history and logs: {}\n", folder.display());
+        let report = RunReport::new(history, life);
+        std::fs::write(directory.join("report.md"), format!("{report}{figure}"))?;
+        println!("\n{report}\nReport, history and logs: {}\n", directory.display());
         Ok(report)
     }
 }

@@ -10,10 +10,10 @@ use rand_chacha::ChaCha8Rng;
 use tempfile::TempDir;
 use tokio::time::sleep;
 
-use crate::history::{Fault, seconds};
-use crate::lab::{ACCESS_NODES, Lab, Link, SHARDS, Slowness, eventually};
-use crate::settings::{Nemesis, Settings, names};
-use crate::workload::Clients;
+use crate::history::{FaultRecord, seconds};
+use crate::lab::{ACCESS_NODES, LabCluster, LinkCondition, SHARDS, SlowLinkSpec, eventually};
+use crate::settings::{Nemesis, RunSettings, names};
+use crate::workload::WorkloadClients;
 use crate::{Error, describe};
 
 /// A node counts as dead after two seconds. Brief faults end before or during the failover, long ones after it.
@@ -35,10 +35,15 @@ const JITTER_MS: Range<u64> = 0..200;
 const BYTES_PER_SECOND: Range<u32> = 50_000..500_000;
 
 /// Runs rounds in which each nemesis has one turn. The first round is always completed.
-pub async fn run(settings: &Settings, lab: &mut Lab, clients: &Clients, faults: &mut Vec<Fault>) -> Result<(), Error> {
+pub async fn run(
+    settings: &RunSettings,
+    lab: &mut LabCluster,
+    clients: &WorkloadClients,
+    faults: &mut Vec<FaultRecord>,
+) -> Result<(), Error> {
     let random = ChaCha8Rng::seed_from_u64(settings.seed);
-    let mut striker = Striker { lab, clients, random, has_backups: settings.copies > 1, is_first_round: true };
-    let mut nemeses = settings.striking();
+    let mut striker = FaultInjector { lab, clients, random, has_backups: settings.copies > 1, is_first_round: true };
+    let mut nemeses = settings.active_nemeses();
     clients.wait_for_writes(0).await?;
     loop {
         nemeses.shuffle(&mut striker.random);
@@ -53,16 +58,16 @@ pub async fn run(settings: &Settings, lab: &mut Lab, clients: &Clients, faults: 
     }
 }
 
-struct Striker<'a> {
-    lab: &'a mut Lab,
-    clients: &'a Clients,
+struct FaultInjector<'a> {
+    lab: &'a mut LabCluster,
+    clients: &'a WorkloadClients,
     random: ChaCha8Rng,
     has_backups: bool,
     is_first_round: bool,
 }
 
-impl Striker<'_> {
-    async fn turn(&mut self, nemesis: Nemesis, faults: &mut Vec<Fault>) -> Result<(), Error> {
+impl FaultInjector<'_> {
+    async fn turn(&mut self, nemesis: Nemesis, faults: &mut Vec<FaultRecord>) -> Result<(), Error> {
         let nodes = self.pick_victims(nemesis).await?;
         let victims = nodes.iter().map(|node| self.lab.name(*node)).collect::<Vec<_>>().join(" ");
         let (start_us, title) = (self.clients.now_us(), format!("{} {victims}", names(&[nemesis])));
@@ -71,7 +76,7 @@ impl Striker<'_> {
         self.lab.heal()?;
         let healed_us = self.clients.now_us();
         let recovered = self.lab.wait_whole().await;
-        faults.push(Fault { nemesis, victims, start_us, healed_us, recovered_us: self.clients.now_us() });
+        faults.push(FaultRecord { nemesis, victims, start_us, healed_us, recovered_us: self.clients.now_us() });
         struck.map_err(|error| format!("during {title}: {}", describe(&error)))?;
         let after = |error: Error| Error::from(format!("after {title}: {}", describe(&error)));
         recovered.map_err(after)?;
@@ -118,9 +123,9 @@ impl Striker<'_> {
             Nemesis::Kill | Nemesis::KillLeader => self.lab.kill(victims),
             Nemesis::Pause => self.lab.pause(victims),
             Nemesis::Hang => self.lab.hang(victims[0], self.random.random_range(0..SHARDS))?,
-            Nemesis::Partition | Nemesis::Peers => self.separate(victims, &others, Link::Cut)?,
-            Nemesis::OneWay if self.random.random() => self.lab.break_links(victims, &others, Link::Cut)?,
-            Nemesis::OneWay => self.lab.break_links(&others, victims, Link::Cut)?,
+            Nemesis::Partition | Nemesis::Peers => self.separate(victims, &others, LinkCondition::Cut)?,
+            Nemesis::OneWay if self.random.random() => self.lab.break_links(victims, &others, LinkCondition::Cut)?,
+            Nemesis::OneWay => self.lab.break_links(&others, victims, LinkCondition::Cut)?,
             Nemesis::SlowLink => self.slow_down(victims, &others)?,
             Nemesis::Clock => self.jump(victims).await?,
             Nemesis::Wipe => {
@@ -161,7 +166,7 @@ impl Striker<'_> {
 
     async fn flap(&mut self, victims: &[usize], others: &[usize]) -> Result<(), Error> {
         for _ in 0..FLAPS {
-            self.separate(victims, others, Link::Cut)?;
+            self.separate(victims, others, LinkCondition::Cut)?;
             self.wait(BRIEF_MS).await;
             self.lab.heal()?;
             self.wait(CALM_MS).await;
@@ -250,10 +255,10 @@ impl Striker<'_> {
         let bytes_per_second = self.random.random_range(BYTES_PER_SECOND);
         let figures = format!("by {delay:?} and up to {jitter:?} more, to {bytes_per_second} bytes a second");
         println!("{:6.1} s    {figures}", seconds(self.clients.now_us()));
-        self.separate(victims, others, Link::Slow(Slowness { delay, jitter, bytes_per_second }))
+        self.separate(victims, others, LinkCondition::Slow(SlowLinkSpec { delay, jitter, bytes_per_second }))
     }
 
-    fn separate(&mut self, some: &[usize], others: &[usize], link: Link) -> Result<(), Error> {
+    fn separate(&mut self, some: &[usize], others: &[usize], link: LinkCondition) -> Result<(), Error> {
         self.lab.break_links(some, others, link)?;
         self.lab.break_links(others, some, link)
     }

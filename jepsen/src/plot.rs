@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::history::{Fault, History, Operation, Outcome, seconds};
+use crate::history::{ClientOperation, FaultRecord, History, OperationOutcome, seconds};
 use crate::settings::names;
 
 /// The borders of the plotted area, in pixels.
@@ -38,7 +38,7 @@ pub fn latencies(history: &History) -> String {
     format!("<svg {attributes} viewBox=\"0 0 {} {}\">\n{}\n</svg>\n", RIGHT + 20, BOTTOM + 30, parts.join("\n"))
 }
 
-fn band(fault: &Fault, end_us: u64) -> String {
+fn band(fault: &FaultRecord, end_us: u64) -> String {
     let (start, height) = (x(fault.start_us, end_us), BOTTOM - TOP);
     let area = |until_us| {
         let width = x(until_us, end_us) - start;
@@ -64,12 +64,12 @@ fn axes(end_us: u64) -> Vec<String> {
     parts
 }
 
-fn series(operation: &Operation) -> &'static str {
+fn series(operation: &ClientOperation) -> &'static str {
     match operation.outcome {
-        Outcome::Acknowledged(_) if operation.call.is_write() => "write",
-        Outcome::Acknowledged(_) => "read",
-        Outcome::Failed(_) => "failed",
-        Outcome::Unknown(_) => "unknown",
+        OperationOutcome::Acknowledged(_) if operation.call.is_write() => "write",
+        OperationOutcome::Acknowledged(_) => "read",
+        OperationOutcome::Failed(_) => "failed",
+        OperationOutcome::Unknown(_) => "unknown",
     }
 }
 

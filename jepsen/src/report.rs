@@ -4,22 +4,22 @@ use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 use std::ops::RangeInclusive;
 
-use crate::checker::{Anomaly, Violations, check_with_backups};
-use crate::history::{Backup, History, Operation, Outcome, seconds};
-use crate::life::{self, RESOURCES, Summary};
+use crate::checker::{HistoryAnomaly, HistoryViolations, check_with_backups};
+use crate::history::{BackupOperation, ClientOperation, History, OperationOutcome, seconds};
+use crate::life::{self, LifeSummary, RESOURCES};
 use crate::settings::{Workload, names};
 
 /// Most violations that a report lists. One lost chunk causes thousands.
 const VIOLATIONS_SHOWN: usize = 20;
 
-pub struct Report {
+pub struct RunReport {
     history: History,
-    violations: Violations,
-    life: Option<Summary>,
+    violations: HistoryViolations,
+    life: Option<LifeSummary>,
 }
 
-impl Report {
-    pub fn new(history: History, life: Option<Summary>) -> Self {
+impl RunReport {
+    pub fn new(history: History, life: Option<LifeSummary>) -> Self {
         Self { violations: check_with_backups(&history.operations, &history.backups), history, life }
     }
 
@@ -32,7 +32,7 @@ impl Report {
     fn verdict(&self) -> &'static str {
         let History { settings, operations, backups, faults, .. } = &self.history;
         let has_written = |workload: &Workload| operations.iter().any(|write| write.is_progress_of(*workload));
-        let lacks_backups = settings.backups && !backups.iter().any(Backup::is_acknowledged);
+        let lacks_backups = settings.backups && !backups.iter().any(BackupOperation::is_acknowledged);
         let is_void = match &self.life {
             Some(life) => !life.omissions().is_empty(),
             None => faults.is_empty() || lacks_backups || !settings.workloads.iter().all(has_written),
@@ -48,19 +48,19 @@ impl Report {
 
     /// The findings that make the run invalid.
     fn found(&self) -> Vec<String> {
-        let of_life = self.life.iter().flat_map(Summary::violations);
+        let of_life = self.life.iter().flat_map(LifeSummary::violations);
         self.history.incidents.iter().cloned().chain(self.violations.lines()).chain(of_life).collect()
     }
 
     fn lost_and_doubled(&self) -> [usize; 2] {
         match &self.life {
-            Some(life) => [life::Anomaly::Lost, life::Anomaly::Doubled].map(|anomaly| life.count(anomaly)),
-            None => [Anomaly::Lost, Anomaly::Doubled].map(|anomaly| self.violations.count(anomaly)),
+            Some(life) => [life::LifeAnomaly::Lost, life::LifeAnomaly::Doubled].map(|anomaly| life.count(anomaly)),
+            None => [HistoryAnomaly::Lost, HistoryAnomaly::Doubled].map(|anomaly| self.violations.count(anomaly)),
         }
     }
 
     /// The numbers of acknowledged, failed and unknown operations, as cells.
-    fn counts(&self, is_counted: impl Fn(&Operation) -> bool) -> String {
+    fn counts(&self, is_counted: impl Fn(&ClientOperation) -> bool) -> String {
         counts(self.history.operations.iter().filter(|one| is_counted(one)).map(|one| &one.outcome))
     }
 
@@ -144,11 +144,11 @@ impl Report {
     }
 }
 
-impl Display for Report {
+impl Display for RunReport {
     fn fmt(&self, f: &mut Formatter) -> fmt::Result {
         let [lost, doubled] = self.lost_and_doubled();
         writeln!(f, "# Verdict: {}\n\n`{}`\n", self.verdict(), self.history.settings.command())?;
-        let counts = match self.life.as_ref().map(|life| life.count(life::Anomaly::Changed)) {
+        let counts = match self.life.as_ref().map(|life| life.count(life::LifeAnomaly::Changed)) {
             Some(changed) => format!("{lost} rows lost, {doubled} doubled, {changed} changed"),
             None => format!("{lost} writes lost, {doubled} doubled"),
         };
@@ -163,13 +163,13 @@ impl Display for Report {
 }
 
 /// One row for each run. The runs have the same workloads.
-pub fn table(reports: &[Report]) -> String {
-    let gaps = reports.first().map(Report::gap_columns).unwrap_or_default();
+pub fn table(reports: &[RunReport]) -> String {
+    let gaps = reports.first().map(RunReport::gap_columns).unwrap_or_default();
     let columns = format!("nemesis | verdict | faults | acknowledged | failed | unknown | lost | doubled | {gaps}");
-    format!("{}\n{}", header(&columns), reports.iter().map(Report::table_row).collect::<String>())
+    format!("{}\n{}", header(&columns), reports.iter().map(RunReport::table_row).collect::<String>())
 }
 
-fn write_life(life: &Summary, f: &mut Formatter) -> fmt::Result {
+fn write_life(life: &LifeSummary, f: &mut Formatter) -> fmt::Result {
     let omissions = life.omissions();
     if !omissions.is_empty() {
         writeln!(f, "\nNever ran: {}.", omissions.join(", "))?;
@@ -186,13 +186,13 @@ fn write_life(life: &Summary, f: &mut Formatter) -> fmt::Result {
     life.usage().try_for_each(|(node, cells)| writeln!(f, "| {node} | {} |", cells.join(" | ")))
 }
 
-fn counts<'a>(outcomes: impl Iterator<Item = &'a Outcome>) -> String {
+fn counts<'a>(outcomes: impl Iterator<Item = &'a OperationOutcome>) -> String {
     let (mut acknowledged, mut failed, mut unknown) = (0, 0, 0);
     for outcome in outcomes {
         match outcome {
-            Outcome::Acknowledged(_) => acknowledged += 1,
-            Outcome::Failed(_) => failed += 1,
-            Outcome::Unknown(_) => unknown += 1,
+            OperationOutcome::Acknowledged(_) => acknowledged += 1,
+            OperationOutcome::Failed(_) => failed += 1,
+            OperationOutcome::Unknown(_) => unknown += 1,
         }
     }
     format!("{acknowledged} | {failed} | {unknown}")
@@ -214,12 +214,12 @@ mod tests {
             "workloads": ["Life"], "nemeses": [], "minutes": 1, "seed": 1, "rate": 1, "copies": 2, "proxy": false, "set": []
         });
         let history = json!({"settings": settings, "start_unix_us": 0, "operations": [], "faults": [], "end_us": 1, "incidents": []});
-        let mut life = json!(Summary::default());
+        let mut life = json!(LifeSummary::default());
         for kind in ["transaction", "check of rows", "check of aggregates", "ALTER TABLE"] {
             life["calls"][kind] = json!([1, 0, 0]);
         }
         life[field] = value;
-        Report::new(serde_json::from_value(history).unwrap(), serde_json::from_value(life).unwrap()).to_string()
+        RunReport::new(serde_json::from_value(history).unwrap(), serde_json::from_value(life).unwrap()).to_string()
     }
 
     #[test]

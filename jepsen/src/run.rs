@@ -6,26 +6,33 @@ use std::rc::Rc;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::history::History;
-use crate::lab::{Bridge, Isolation, Lab};
-use crate::life::{self, Life, Summary};
-use crate::settings::{Nemesis, Settings};
-use crate::workload::Clients;
+use crate::lab::{LabCluster, NetworkBridge, PrivateNamespace};
+use crate::life::{self, LifeSummary, LifeWorkload};
+use crate::settings::{Nemesis, RunSettings};
+use crate::workload::WorkloadClients;
 use crate::{Error, describe, nemesis, upgrade};
 
 /// A life has a summary, and no operations in its history.
-type Record = (History, Option<Summary>);
+type Record = (History, Option<LifeSummary>);
 
-pub fn run(mut settings: Settings, isolation: Option<Isolation>, binary: &Path, logs: &Path) -> Result<Record, Error> {
+pub fn run(
+    mut settings: RunSettings,
+    isolation: Option<PrivateNamespace>,
+    binary: &Path,
+    logs: &Path,
+) -> Result<Record, Error> {
     if settings.is_life() && settings.workloads.len() > 1 {
         return Err("life changes the nodes' periods, so it runs without other workloads".into());
     }
     if settings.nemeses.is_empty() && !settings.is_life() {
         return Err("only --workload life proves something without faults".into());
     }
-    if settings.striking().is_empty() && !settings.is_life() {
+    if settings.active_nemeses().is_empty() && !settings.is_life() {
         return Err("old-copy and clone need --workload life".into());
     }
-    if settings.striking().into_iter().any(Nemesis::runs_copy) && !isolation.is_some_and(Bridge::is_available) {
+    if settings.active_nemeses().into_iter().any(Nemesis::runs_copy)
+        && !isolation.is_some_and(NetworkBridge::is_available)
+    {
         return Err("old-copy and clone need network namespaces; choose others with --nemesis".into());
     }
     if let Some(earlier) = &settings.upgrade_from {
@@ -41,8 +48,8 @@ pub fn run(mut settings: Settings, isolation: Option<Isolation>, binary: &Path, 
     if isolation.is_none() && settings.nemeses.contains(&Nemesis::FullDisk) {
         return Err("full-disk needs root or user namespaces; choose others with --nemesis".into());
     }
-    let bridged = isolation.filter(|isolation| !settings.proxy && Bridge::is_available(*isolation));
-    let bridge = bridged.map(Bridge::create).transpose()?;
+    let bridged = isolation.filter(|isolation| !settings.proxy && NetworkBridge::is_available(*isolation));
+    let bridge = bridged.map(NetworkBridge::create).transpose()?;
     settings.proxy = bridge.is_none();
     std::fs::create_dir_all(logs).map_err(|error| format!("could not create {}: {error}", logs.display()))?;
     println!("{}", settings.command());
@@ -51,7 +58,7 @@ pub fn run(mut settings: Settings, isolation: Option<Isolation>, binary: &Path, 
         let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
         let recorded = async {
             let keys = if settings.is_life() { life::periods() } else { Vec::new() };
-            let lab = Lab::start(&settings, keys, isolation, bridge, binary, logs).await;
+            let lab = LabCluster::start(&settings, keys, isolation, bridge, binary, logs).await;
             let lab = lab.map_err(|error| format!("{error}; logs are in {}", logs.display()))?;
             if settings.is_life() { record_life(&settings, lab).await } else { record(&settings, lab).await }
         };
@@ -63,8 +70,8 @@ pub fn run(mut settings: Settings, isolation: Option<Isolation>, binary: &Path, 
     })
 }
 
-async fn record(settings: &Settings, mut lab: Lab) -> Result<Record, Error> {
-    let clients = Clients::create(settings, lab.gateways()).await?;
+async fn record(settings: &RunSettings, mut lab: LabCluster) -> Result<Record, Error> {
+    let clients = WorkloadClients::create(settings, lab.gateways()).await?;
     let start_unix_us = std::time::UNIX_EPOCH.elapsed()?.as_micros() as u64;
     let mut faults = Vec::new();
     let strike = async {
@@ -81,10 +88,10 @@ async fn record(settings: &Settings, mut lab: Lab) -> Result<Record, Error> {
     Ok((History { settings: settings.clone(), start_unix_us, operations, backups, faults, end_us, incidents }, None))
 }
 
-async fn record_life(settings: &Settings, mut lab: Lab) -> Result<Record, Error> {
+async fn record_life(settings: &RunSettings, mut lab: LabCluster) -> Result<Record, Error> {
     let standby = if settings.standby { Some(lab.start_spare().await?.gateway) } else { None };
-    let life = Rc::new(Life::create(settings, &lab, standby).await?);
-    let mut clients = Clients::create(settings, lab.gateways()).await?;
+    let life = Rc::new(LifeWorkload::create(settings, &lab, standby).await?);
+    let mut clients = WorkloadClients::create(settings, lab.gateways()).await?;
     clients.life = Some(Rc::clone(&life));
     let start_unix_us = std::time::UNIX_EPOCH.elapsed()?.as_micros() as u64;
     let (mut faults, mut stalls) = (Vec::new(), Vec::new());
@@ -106,7 +113,7 @@ async fn record_life(settings: &Settings, mut lab: Lab) -> Result<Record, Error>
         (struck, lab.heal(), clients.now_us())
     };
     let ((struck, healed, end_us), ()) = tokio::join!(strike, life.run());
-    let results = [struck, healed, life.check_copies(&mut lab).await];
+    let results = [struck, healed, life.check_replicas(&mut lab).await];
     let errors = results.iter().filter_map(|result| result.as_ref().err()).map(describe);
     let incidents = errors.chain(lab.panics()).chain(stalls).collect();
     let (operations, backups) = Default::default();

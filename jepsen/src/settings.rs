@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 const DATA_NODES: u8 = 5;
 
 #[derive(Clone, Debug, Args, Serialize, Deserialize)]
-pub struct Settings {
+pub struct RunSettings {
     /// Workloads that run side by side, separated by commas; `life` runs alone
     #[arg(long = "workload", value_enum, value_delimiter = ',', default_values_t = Workload::side_by_side())]
     pub workloads: Vec<Workload>,
@@ -120,13 +120,13 @@ impl Workload {
     }
 }
 
-impl Settings {
+impl RunSettings {
     pub fn is_life(&self) -> bool {
         self.workloads.contains(&Workload::Life)
     }
 
     /// The nemeses that run. A cluster's copy can do harm only through the two stores, and only `life` has both.
-    pub fn striking(&self) -> Vec<Nemesis> {
+    pub fn active_nemeses(&self) -> Vec<Nemesis> {
         let strikes = |nemesis: &Nemesis| match nemesis {
             // A standby rightly stops at a second timeline, and when a clock lets its next step expire.
             Nemesis::Clock => !self.standby,

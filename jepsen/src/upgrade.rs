@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use crate::history::{Fault, seconds};
-use crate::lab::{Lab, Session};
-use crate::settings::{Nemesis, Settings};
-use crate::workload::Clients;
+use crate::history::{FaultRecord, seconds};
+use crate::lab::{LabCluster, LabSession};
+use crate::settings::{Nemesis, RunSettings};
+use crate::workload::WorkloadClients;
 use crate::{Error, describe};
 
 /// Whether each pass over the nodes installs the new release.
@@ -21,18 +21,18 @@ const PROBE_INSERT: &str = "INSERT INTO probe SELECT 0, key FROM generate_series
 
 /// Upgrades the cluster, and adds a line to `stalls` whenever writes have waited too long.
 pub async fn run(
-    settings: &Settings,
-    lab: &mut Lab,
-    clients: &Clients,
-    faults: &mut Vec<Fault>,
+    settings: &RunSettings,
+    lab: &mut LabCluster,
+    clients: &WorkloadClients,
+    faults: &mut Vec<FaultRecord>,
     stalls: &mut Vec<String>,
 ) -> Result<(), Error> {
     let gateways = lab.gateways();
-    let session = Session::open(gateways[0]).await?;
-    session.texts("CREATE TABLE probe (time int NOT NULL, key int)").await?;
+    let session = LabSession::open(gateways[0]).await?;
+    session.strings("CREATE TABLE probe (time int NOT NULL, key int)").await?;
     let options = format!("chunk_time_interval => 1, replication_factor => {}", settings.copies);
-    session.texts(&format!("SELECT create_hypertable('probe', 'time', 'key', 6, {options})")).await?;
-    session.texts(PROBE_INSERT).await?;
+    session.strings(&format!("SELECT create_hypertable('probe', 'time', 'key', 6, {options})")).await?;
+    session.strings(PROBE_INSERT).await?;
     tokio::select! {
         upgraded = restart_all(settings, lab, clients, faults) => upgraded,
         () = probe(&gateways, clients, stalls) => Ok(()),
@@ -40,12 +40,12 @@ pub async fn run(
 }
 
 /// Writes to all data nodes, again and again. The workload's own writes also wait for its DDL and its locks.
-async fn probe(gateways: &[SocketAddr], clients: &Clients, stalls: &mut Vec<String>) {
+async fn probe(gateways: &[SocketAddr], clients: &WorkloadClients, stalls: &mut Vec<String>) {
     let mut last_us = clients.now_us();
     for gateway in gateways.iter().cycle() {
-        let session = Session::open(*gateway).await.ok();
+        let session = LabSession::open(*gateway).await.ok();
         while let Some(session) = &session
-            && session.texts(PROBE_INSERT).await.is_ok()
+            && session.strings(PROBE_INSERT).await.is_ok()
         {
             let (before_us, now_us) = (last_us, clients.now_us());
             if now_us - before_us > STALL_MAX_US {
@@ -60,10 +60,10 @@ async fn probe(gateways: &[SocketAddr], clients: &Clients, stalls: &mut Vec<Stri
 
 /// Each mix of releases runs for an equal share of the planned time, so that the background tasks meet it.
 async fn restart_all(
-    settings: &Settings,
-    lab: &mut Lab,
-    clients: &Clients,
-    faults: &mut Vec<Fault>,
+    settings: &RunSettings,
+    lab: &mut LabCluster,
+    clients: &WorkloadClients,
+    faults: &mut Vec<FaultRecord>,
 ) -> Result<(), Error> {
     let mut nodes = lab.members();
     // One share each goes to the earlier release alone, and to the finalized cluster.
@@ -86,15 +86,15 @@ async fn restart_all(
 /// Records a change of the cluster as a fault, and waits for the next write.
 async fn step(
     victims: String,
-    clients: &Clients,
-    faults: &mut Vec<Fault>,
+    clients: &WorkloadClients,
+    faults: &mut Vec<FaultRecord>,
     change: impl Future<Output = Result<(), Error>>,
 ) -> Result<(), Error> {
     let start_us = clients.now_us();
     println!("{:6.1} s  upgrade {victims}", seconds(start_us));
     let changed = change.await.map_err(|error| format!("during upgrade {victims}: {}", describe(&error)));
     let healed_us = clients.now_us();
-    faults.push(Fault { nemesis: Nemesis::Upgrade, victims, start_us, healed_us, recovered_us: healed_us });
+    faults.push(FaultRecord { nemesis: Nemesis::Upgrade, victims, start_us, healed_us, recovered_us: healed_us });
     changed?;
     clients.wait_for_writes(healed_us).await
 }

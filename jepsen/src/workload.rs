@@ -17,11 +17,11 @@ use rand_chacha::ChaCha8Rng;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::Error;
-use crate::history::{ACCOUNTS, Backup, Call, Operation, Outcome, REGISTERS};
-use crate::lab::{Session, eventually};
-use crate::life::Life;
-use crate::settings::{Settings, Workload};
-use statements::Attempt;
+use crate::history::{ACCOUNTS, BackupOperation, ClientCall, ClientOperation, OperationOutcome, REGISTERS};
+use crate::lab::{LabSession, eventually};
+use crate::life::LifeWorkload;
+use crate::settings::{RunSettings, Workload};
+use statements::CallAttempt;
 
 /// Clients of each workload, spread over the access nodes.
 const WRITERS: usize = 6;
@@ -43,26 +43,26 @@ const MOVES: &str = "
     FROM timescaledb_experimental.chunk_replication_status WHERE hypertable_name = 'appends'
     ORDER BY length(chunk_name) DESC, chunk_name DESC LIMIT 8";
 
-pub struct Clients {
+pub struct WorkloadClients {
     /// A life has clients of its own. Its writes count here as those of any workload.
-    pub life: Option<Rc<Life>>,
-    settings: Settings,
+    pub life: Option<Rc<LifeWorkload>>,
+    settings: RunSettings,
     gateways: Vec<SocketAddr>,
     started: Instant,
-    operations: RefCell<Vec<Operation>>,
-    backups: RefCell<Vec<Backup>>,
+    operations: RefCell<Vec<ClientOperation>>,
+    backups: RefCell<Vec<BackupOperation>>,
     /// The last id of each workload.
     ids: RefCell<BTreeMap<usize, i64>>,
     is_stopped: Cell<bool>,
 }
 
-impl Clients {
+impl WorkloadClients {
     /// Creates the tables and starts the run's clock.
-    pub async fn create(settings: &Settings, gateways: Vec<SocketAddr>) -> Result<Self, Error> {
-        let session = Session::open(gateways[0]).await?;
+    pub async fn create(settings: &RunSettings, gateways: Vec<SocketAddr>) -> Result<Self, Error> {
+        let session = LabSession::open(gateways[0]).await?;
         for workload in settings.writing() {
             for statement in statements::setup(workload, settings.copies) {
-                timeout(CALL_TIMEOUT, session.texts(&statement)).await??;
+                timeout(CALL_TIMEOUT, session.strings(&statement)).await??;
             }
         }
         let (operations, backups, ids, is_stopped) = Default::default();
@@ -123,21 +123,21 @@ impl Clients {
     pub async fn read_all(&self) -> Result<(), Error> {
         for call in self.whole_reads() {
             for (gateway, address) in self.gateways.iter().enumerate() {
-                let read = async || Ok(self.perform(&Session::open(*address).await?, gateway, call.clone()).await?);
+                let read = async || Ok(self.perform(&LabSession::open(*address).await?, gateway, call.clone()).await?);
                 eventually("the last reads", read).await?;
             }
         }
         Ok(())
     }
 
-    pub fn finish(self) -> (Vec<Operation>, Vec<Backup>) {
+    pub fn finish(self) -> (Vec<ClientOperation>, Vec<BackupOperation>) {
         (self.operations.into_inner(), self.backups.into_inner())
     }
 
     /// The calls that together read all rows.
-    fn whole_reads(&self) -> impl Iterator<Item = Call> {
-        let registers = (0..REGISTERS).map(|key| Call::Read { key });
-        let calls = registers.chain([Call::ReadAppends { from: 0 }, Call::Audit, Call::ReadLists]);
+    fn whole_reads(&self) -> impl Iterator<Item = ClientCall> {
+        let registers = (0..REGISTERS).map(|key| ClientCall::Read { key });
+        let calls = registers.chain([ClientCall::ReadAppends { from: 0 }, ClientCall::Audit, ClientCall::ReadLists]);
         calls.filter(|call| self.settings.writing().contains(&call.workload()))
     }
 
@@ -149,11 +149,11 @@ impl Clients {
             Workload::Moves => MOVE_PAUSE,
             _ => Duration::from_secs(WRITERS as u64) / self.settings.rate,
         };
-        let mut session: Option<Session> = None;
+        let mut session: Option<LabSession> = None;
         while !self.is_stopped.get() {
             let Some(open) = session.as_ref().filter(|open| !open.client.is_closed()) else {
                 sleep(RECONNECT_PAUSE).await;
-                session = Session::open(self.gateways[gateway]).await.ok();
+                session = LabSession::open(self.gateways[gateway]).await.ok();
                 continue;
             };
             let next = Instant::now() + pause.mul_f64(random.random_range(0.0..2.0));
@@ -166,23 +166,29 @@ impl Clients {
         }
     }
 
-    async fn pick(&self, workload: Workload, writes: bool, session: &Session, random: &mut ChaCha8Rng) -> Option<Call> {
+    async fn pick(
+        &self,
+        workload: Workload,
+        writes: bool,
+        session: &LabSession,
+        random: &mut ChaCha8Rng,
+    ) -> Option<ClientCall> {
         let id = self.take_id(workload, writes);
         Some(match workload {
             Workload::Append if writes => {
-                Call::Append { id, rows: if random.random_bool(0.25) { 1 } else { APPEND_ROWS } }
+                ClientCall::Append { id, rows: if random.random_bool(0.25) { 1 } else { APPEND_ROWS } }
             }
-            Workload::Append if random.random_bool(FULL_READS) => Call::ReadAppends { from: 0 },
-            Workload::Append => Call::ReadAppends { from: (id - RECENT_APPENDS).max(0) },
-            Workload::Register if writes => Call::Write { key: random.random_range(0..REGISTERS), value: id },
-            Workload::Register => Call::Read { key: random.random_range(0..REGISTERS) },
+            Workload::Append if random.random_bool(FULL_READS) => ClientCall::ReadAppends { from: 0 },
+            Workload::Append => ClientCall::ReadAppends { from: (id - RECENT_APPENDS).max(0) },
+            Workload::Register if writes => ClientCall::Write { key: random.random_range(0..REGISTERS), value: id },
+            Workload::Register => ClientCall::Read { key: random.random_range(0..REGISTERS) },
             Workload::Bank if writes => {
                 let from = random.random_range(0..ACCOUNTS);
                 let to = (from + random.random_range(1..ACCOUNTS)) % ACCOUNTS;
-                Call::Transfer { id, from, to, amount: random.random_range(1..100) }
+                ClientCall::Transfer { id, from, to, amount: random.random_range(1..100) }
             }
-            Workload::Bank if random.random_bool(FULL_READS) => Call::Audit,
-            Workload::Bank => Call::ReadBalances,
+            Workload::Bank if random.random_bool(FULL_READS) => ClientCall::Audit,
+            Workload::Bank => ClientCall::ReadBalances,
             Workload::Life => return None,
             Workload::Moves => pick_move(session, random).await?,
             Workload::Lists => lists::pick(id, writes, random),
@@ -198,8 +204,8 @@ impl Clients {
     }
 
     /// Makes a call and records it.
-    async fn perform(&self, session: &Session, gateway: usize, mut call: Call) -> Result<(), String> {
-        let mut attempt = Attempt { client: &session.client, first_answer: None, commit_sent: None };
+    async fn perform(&self, session: &LabSession, gateway: usize, mut call: ClientCall) -> Result<(), String> {
+        let mut attempt = CallAttempt { client: &session.client, first_answer: None, commit_sent: None };
         let start_us = self.now_us();
         let result = match timeout(CALL_TIMEOUT, attempt.run(&call)).await {
             Ok(result) => result.map_err(|error| error_text(&error)),
@@ -207,25 +213,27 @@ impl Clients {
         };
         let error = result.as_ref().err().cloned();
         let outcome = match result {
-            Ok(rows) => Outcome::Acknowledged(rows),
-            Err(error) if attempt.commit_sent.is_some() && !is_surely_not_applied(&error) => Outcome::Unknown(error),
-            Err(error) => Outcome::Failed(error),
+            Ok(rows) => OperationOutcome::Acknowledged(rows),
+            Err(error) if attempt.commit_sent.is_some() && !is_surely_not_applied(&error) => {
+                OperationOutcome::Unknown(error)
+            }
+            Err(error) => OperationOutcome::Failed(error),
         };
-        if let Call::Transact { first_answer_us, commit_sent_us, .. } = &mut call {
+        if let ClientCall::Transact { first_answer_us, commit_sent_us, .. } = &mut call {
             let time_us = |at: Instant| (at - self.started).as_micros() as u64;
             (*first_answer_us, *commit_sent_us) = (attempt.first_answer.map(time_us), attempt.commit_sent.map(time_us));
         }
-        let operation = Operation { gateway, start_us, end_us: self.now_us(), call, outcome, backup: None };
+        let operation = ClientOperation { gateway, start_us, end_us: self.now_us(), call, outcome, backup: None };
         self.operations.borrow_mut().push(operation);
         error.map_or(Ok(()), Err)
     }
 }
 
-async fn pick_move(session: &Session, random: &mut ChaCha8Rng) -> Option<Call> {
-    let chunks = timeout(CALL_TIMEOUT, session.texts(MOVES)).await.ok()?.ok()?;
+async fn pick_move(session: &LabSession, random: &mut ChaCha8Rng) -> Option<ClientCall> {
+    let chunks = timeout(CALL_TIMEOUT, session.strings(MOVES)).await.ok()?.ok()?;
     let row = chunks.choose(random)?;
     let mut one_of = |nodes: &str| Some((*nodes.split_whitespace().collect::<Vec<_>>().choose(random)?).to_owned());
-    Some(Call::Move { chunk: row[0].clone(), source: one_of(&row[1])?, target: one_of(&row[2])? })
+    Some(ClientCall::Move { chunk: row[0].clone(), source: one_of(&row[1])?, target: one_of(&row[2])? })
 }
 
 fn error_text(error: &tokio_postgres::Error) -> String {

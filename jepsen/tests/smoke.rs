@@ -7,11 +7,11 @@ use serde_json::Value;
 
 /// Runs `jepsen` in a directory, and returns what it printed.
 #[track_caller]
-fn jepsen(folder: &Path, words: &str, code: i32) -> String {
+fn jepsen(directory: &Path, words: &str, code: i32) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_jepsen"));
-    let output = command.args(words.split(' ')).current_dir(folder).env("TMPDIR", folder).output().unwrap();
+    let output = command.args(words.split(' ')).current_dir(directory).env("TMPDIR", directory).output().unwrap();
     let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-    assert_eq!(output.status.code(), Some(code), "in {}:\n{said}", folder.display());
+    assert_eq!(output.status.code(), Some(code), "in {}:\n{said}", directory.display());
     said
 }
 
@@ -19,23 +19,23 @@ fn jepsen(folder: &Path, words: &str, code: i32) -> String {
 fn run(name: &str, flags: &str) -> PathBuf {
     let out = tempfile::TempDir::with_prefix_in(name, env!("CARGO_TARGET_TMPDIR")).unwrap().keep();
     println!("{}", jepsen(&out, &format!("run --out . --minutes 0 {flags}"), 0));
-    let mut folders: Vec<_> = out.read_dir().unwrap().map(|entry| entry.unwrap().path()).collect();
-    assert_eq!(folders.len(), 1, "data is left behind: {folders:?}");
-    folders.remove(0)
+    let mut directories: Vec<_> = out.read_dir().unwrap().map(|entry| entry.unwrap().path()).collect();
+    assert_eq!(directories.len(), 1, "data is left behind: {directories:?}");
+    directories.remove(0)
 }
 
-fn read(folder: &Path, name: &str) -> String {
-    std::fs::read_to_string(folder.join(name)).unwrap()
+fn read(directory: &Path, name: &str) -> String {
+    std::fs::read_to_string(directory.join(name)).unwrap()
 }
 
 #[test]
 #[ignore = "second suite: a long fault run"]
 fn every_workload_keeps_its_promises_under_every_nemesis() {
-    let folder = run("smoke", "--rate 4 --seed 1");
-    assert!(read(&folder, "report.md").contains("0 writes lost, 0 doubled, 0 violations"));
-    assert!(read(&folder, "latency.svg").contains(">wipe dn"));
+    let directory = run("smoke", "--rate 4 --seed 1");
+    assert!(read(&directory, "report.md").contains("0 writes lost, 0 doubled, 0 violations"));
+    assert!(read(&directory, "latency.svg").contains(">wipe dn"));
 
-    let mut history: Value = serde_json::from_str(&read(&folder, "history.json")).unwrap();
+    let mut history: Value = serde_json::from_str(&read(&directory, "history.json")).unwrap();
     check_slow_link(&history);
 
     // The same history is invalid once the last read of each workload has lost a write.
@@ -45,12 +45,12 @@ fn every_workload_keeps_its_promises_under_every_nemesis() {
         let last = operations.rfind(|operation| operation["call"].to_string().starts_with(call)).unwrap();
         last["outcome"]["Acknowledged"].as_array_mut().unwrap().pop();
     }
-    std::fs::write(folder.join("history.json"), history.to_string()).unwrap();
-    let report = jepsen(&folder, "check .", 1);
+    std::fs::write(directory.join("history.json"), history.to_string()).unwrap();
+    let report = jepsen(&directory, "check .", 1);
     for words in ["INVALID", "4 writes lost", "Lost: append", "Lost: register", "Lost: element"] {
         assert!(report.contains(words), "`{words}` is missing in:\n{report}");
     }
-    std::fs::remove_dir_all(folder.parent().unwrap()).unwrap();
+    std::fs::remove_dir_all(directory.parent().unwrap()).unwrap();
 }
 
 /// Each statement at a slowed access node needs a timestamp, and so a round trip of at least 100 ms.
@@ -83,32 +83,32 @@ fn lose_element(operations: &mut [Value]) {
 #[test]
 #[ignore = "second suite: a long fault run"]
 fn proxies_cut_links_without_namespaces() {
-    let folder = run("proxy", "--proxy --workload append --nemesis partition --rate 10 --seed 2");
-    let logs = ["an1.log", "an2.log", "an3.log"].map(|name| read(&folder, name)).concat();
+    let directory = run("proxy", "--proxy --workload append --nemesis partition --rate 10 --seed 2");
+    let logs = ["an1.log", "an2.log", "an3.log"].map(|name| read(&directory, name)).concat();
     assert!(logs.contains("state=\"dead\""), "nobody noticed the partition:\n{logs}");
-    std::fs::remove_dir_all(folder.parent().unwrap()).unwrap();
+    std::fs::remove_dir_all(directory.parent().unwrap()).unwrap();
 }
 
 #[test]
 #[ignore = "second suite: a long fault run"]
 fn backups_beside_a_kill_are_snapshots_of_their_time() {
-    let folder = run("backups", "--backups --workload append,bank --nemesis kill --data-nodes 3 --rate 10 --seed 3");
-    let mut history: Value = serde_json::from_str(&read(&folder, "history.json")).unwrap();
+    let directory = run("backups", "--backups --workload append,bank --nemesis kill --data-nodes 3 --rate 10 --seed 3");
+    let mut history: Value = serde_json::from_str(&read(&directory, "history.json")).unwrap();
     let backups = history["backups"].as_array_mut().unwrap();
     let newest = backups.iter_mut().rfind(|backup| backup["stored"].is_object()).unwrap();
 
     // The same history is invalid once a backup has lost its appends.
     let expected = format!("in backup {}", newest["name"].as_str().unwrap());
     newest["stored"]["reads"]["Ok"][0][1].as_array_mut().unwrap().clear();
-    std::fs::write(folder.join("history.json"), history.to_string()).unwrap();
-    let report = jepsen(&folder, "check .", 1);
+    std::fs::write(directory.join("history.json"), history.to_string()).unwrap();
+    let report = jepsen(&directory, "check .", 1);
     assert!(report.contains("Lost: append") && report.contains(&expected), "{report}");
-    std::fs::remove_dir_all(folder.parent().unwrap()).unwrap();
+    std::fs::remove_dir_all(directory.parent().unwrap()).unwrap();
 }
 
 #[test]
 fn impossible_runs_are_rejected() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     for (words, expected) in [
         ("run --nemesis flood", "invalid value 'flood'"),
         ("run --minutes NaN", "from 0 to 1440"),
@@ -118,7 +118,7 @@ fn impossible_runs_are_rejected() {
         ("run --binary nowhere", "nowhere is missing"),
         ("check .", "could not read ./history.json"),
     ] {
-        let said = jepsen(folder.path(), words, 2);
+        let said = jepsen(directory.path(), words, 2);
         assert!(said.contains(expected), "{words}: {said}");
     }
 }

@@ -1,8 +1,8 @@
 //! Entry points for fuzzing (`fuzz/`) and for the replay of its corpus. They read arbitrary bytes as the data that
 //! members store and send. The only possible results are values, rejections and errors.
 
-use crate::catalog::{Catalog, Proposal};
-use crate::log::{CatalogImage, ImageDecoder, decode_entry, encode_entry};
+use crate::catalog::{Catalog, CommandProposal};
+use crate::log::{RaftSnapshot, SnapshotDecoder, decode_entry, encode_entry};
 
 /// Byte 0 selects how the rest is read: as a log entry, as a Raft snapshot, as a catalog in a snapshot, or as
 /// proposals. Each proposal follows its length (2 bytes, little endian), and all are applied in order.
@@ -15,11 +15,11 @@ pub fn meta_arbitrary(bytes: &[u8]) {
             }
         }
         1 => {
-            let mut decoder = ImageDecoder::default();
-            if let Ok(Some(image)) = CatalogImage::decode_v1(rest).map(Some).or_else(|_| decoder.add(rest)) {
-                let again = image.pieces().try_fold(None, |_, piece| decoder.add(&piece));
+            let mut decoder = SnapshotDecoder::default();
+            if let Ok(Some(image)) = RaftSnapshot::decode_v1(rest).map(Some).or_else(|_| decoder.add(rest)) {
+                let again = image.parts().try_fold(None, |_, piece| decoder.add(&piece));
                 let again = again.ok().flatten().expect("what was written is read");
-                assert!(again.pieces().eq(image.pieces()), "a Raft snapshot is read as it was written");
+                assert!(again.parts().eq(image.parts()), "a Raft snapshot is read as it was written");
             }
         }
         2 => {
@@ -43,7 +43,7 @@ fn apply(bytes: &[u8]) {
         let (proposal, rest) = rest.split_at(usize::from(u16::from_le_bytes(*length)).min(rest.len()));
         left = rest;
         index += 1;
-        if let Some(proposal) = Proposal::decode(proposal) {
+        if let Some(proposal) = CommandProposal::decode(proposal) {
             let _ = catalog.apply_proposal(index, proposal);
         }
     }

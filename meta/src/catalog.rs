@@ -13,13 +13,13 @@ mod constraints;
 mod continuous;
 mod databases;
 mod dimensions;
-mod eras;
+mod timeline;
 mod handovers;
 mod history;
 mod proposals;
 mod compatible_changes;
-mod time_marks;
-pub mod image;
+mod time_index;
+pub mod snapshot;
 mod in_sync_min;
 mod jobs;
 mod moves;
@@ -42,40 +42,40 @@ mod restores;
 mod transfers;
 mod upgrades;
 mod validate;
-mod workspaces;
+mod pending_ddl;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub use history::History;
+pub use history::CatalogHistory;
 use imbl::{OrdMap, OrdSet};
 use meridian_proto::catalog::{
-    CatalogDelta, CatalogObject, CatalogObjectKey, Cell, Chunk, ChunkState, Node, NodeRole, PlacementGroup, Setting,
-    Table,
+    CatalogDelta, CatalogObject, CatalogObjectKey, Chunk, ChunkCell, ChunkState, ClusterSetting, Node, NodeRole,
+    PlacementGroup, Table,
 };
-use meridian_proto::command::{Command, Reply};
+use meridian_proto::command::{CommandReply, MetaCommand};
 use meridian_proto::database::{Database, Databases};
 use meridian_proto::job::{FIRST_JOB, Job};
-use meridian_proto::object::{Comment, Object};
+use meridian_proto::object::{ObjectComment, SchemaObject};
+use meridian_proto::pending_ddl::PendingDdlEntry;
 use meridian_proto::placement::PlacementCommand;
-use meridian_proto::role::{Access, Role};
+use meridian_proto::role::{ObjectAcl, Role};
 use meridian_proto::sqlstate::PROGRAM_LIMIT_EXCEEDED;
-use meridian_proto::workspace::Workspace;
 use meridian_proto::{
     CatalogVersion, ChunkId, ColumnId, DatabaseId, GroupId, JobId, NodeId, Refusal, RoleId, StartMark, TableId, Ts,
 };
-pub(crate) use proposals::LeaderMark;
-use proposals::Proposals;
-pub use proposals::{Answer, Proposal};
-use time_marks::Alterations;
-pub(crate) use time_marks::TimeMarks;
+pub(crate) use proposals::LeaderNonce;
+use proposals::ProposalCache;
+pub use proposals::{CommandProposal, ProposalResult};
+use time_index::AlterationVersions;
+pub(crate) use time_index::TimeIndex;
 
 /// Largest catalog that debug builds validate after every command.
 const VALIDATED_CHUNKS_MAX: usize = 10_000;
 const VALIDATED_TABLES_MAX: usize = 200;
 
 /// The result of a command.
-pub type Outcome = Result<Reply, Refusal>;
+pub type CommandOutcome = Result<CommandReply, Refusal>;
 
 /// The catalog's state. Clones share its objects, and the maps that grow with its tables and chunks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -91,29 +91,29 @@ pub struct Catalog {
     names: OrdMap<(DatabaseId, String, String), TableId>,
     groups: OrdMap<GroupId, Arc<PlacementGroup>>,
     chunks: OrdMap<ChunkId, Arc<Chunk>>,
-    cells: OrdMap<Cell, ChunkId>,
+    cells: OrdMap<ChunkCell, ChunkId>,
     /// Dropped chunks. Other nodes may still ask for their decisions (R14).
     dropping: OrdMap<ChunkId, Arc<Chunk>>,
     /// The replicas of all chunks, dropped ones included, by node.
-    copies: OrdSet<(NodeId, ChunkId)>,
+    replicas: OrdSet<(NodeId, ChunkId)>,
     nodes: BTreeMap<NodeId, Arc<Node>>,
     /// Nonce of each node's last start, if the start had one.
-    marks: BTreeMap<NodeId, StartMark>,
+    start_nonces: BTreeMap<NodeId, StartMark>,
     settings: BTreeMap<String, String>,
     /// Sequences, views and schemas, by oid.
-    objects: OrdMap<u32, Arc<Object>>,
+    objects: OrdMap<u32, Arc<SchemaObject>>,
     /// Without the bootstrap role as long as nobody has changed it, and without PostgreSQL's predefined ones.
     roles: BTreeMap<RoleId, Arc<Role>>,
     /// Owners and grants by the object's oid; absent while they are the initial ones.
-    access: OrdMap<u32, Arc<Access>>,
+    access: OrdMap<u32, Arc<ObjectAcl>>,
     jobs: OrdMap<JobId, Arc<Job>>,
-    workspaces: BTreeMap<u32, Arc<Workspace>>,
-    comments: BTreeMap<(u32, ColumnId), Arc<Comment>>,
+    pending_ddls: BTreeMap<u32, Arc<PendingDdlEntry>>,
+    comments: BTreeMap<(u32, ColumnId), Arc<ObjectComment>>,
     /// Upper end of the timestamps that may have been given out.
     oracle_upto: Ts,
-    time_marks: TimeMarks,
-    alterations: Alterations,
-    proposals: Proposals,
+    time_index: TimeIndex,
+    alterations: AlterationVersions,
+    proposals: ProposalCache,
     /// Keys of objects that were created, changed or removed since the last [`Catalog::take_changed`].
     changed: BTreeSet<CatalogObjectKey>,
 }
@@ -149,7 +149,7 @@ impl Catalog {
     ///
     /// # Panics
     /// When `index` is not above the last change: entries are applied in order, each once.
-    pub fn apply(&mut self, index: u64, command: Command) -> Outcome {
+    pub fn apply(&mut self, index: u64, command: MetaCommand) -> CommandOutcome {
         let version = CatalogVersion(index);
         assert!(version > self.version, "entry {index} is applied after version {}", self.version);
         self.cluster_version().require(command.version(), "this change of the catalog")?;
@@ -157,9 +157,9 @@ impl Catalog {
         let (definitions, lacked_rows) = (self.definitions(), self.lacks_replayed_rows());
         let outcome = match command {
             // Time index entries cannot conflict with pending DDL.
-            command @ Command::NoteMarks { .. } => self.apply_one(version, command),
-            command if self.concerns_workspaces(&command) => self.apply_guarded(version, command),
-            Command::Batch(commands) => self.apply_batch(version, commands),
+            command @ MetaCommand::AppendTimeIndex { .. } => self.apply_one(version, command),
+            command if self.concerns_pending_ddl(&command) => self.apply_guarded(version, command),
+            MetaCommand::Batch(commands) => self.apply_batch(version, commands),
             command => self.apply_one(version, command),
         };
         self.drop_stray_comments();
@@ -182,22 +182,23 @@ impl Catalog {
     }
 
     /// Applies all commands of a batch or none (promise 4).
-    fn apply_batch(&mut self, version: CatalogVersion, commands: Vec<Command>) -> Outcome {
+    fn apply_batch(&mut self, version: CatalogVersion, commands: Vec<MetaCommand>) -> CommandOutcome {
         let before = self.clone();
-        let dropped = |command: &Command| if let Command::DropObject { oid } = command { Some(*oid) } else { None };
+        let dropped =
+            |command: &MetaCommand| if let MetaCommand::DropObject { oid } = command { Some(*oid) } else { None };
         let (mut created, dropped) = (Vec::new(), commands.iter().filter_map(dropped).collect::<Vec<_>>());
-        let apply = |mut command: Command| {
-            if let Command::CreateObject { object, .. } = &mut command {
+        let apply = |mut command: MetaCommand| {
+            if let MetaCommand::CreateObject { object, .. } = &mut command {
                 objects::name_created_owner(object, &created);
             }
-            if let Command::AlterTable { table, from } = &mut command
+            if let MetaCommand::AlterTable { table, from } = &mut command
                 && let Some(now) = self.tables.get(&table.id)
                 && (from.0 == 0 || before.tables.get(&table.id).is_some_and(|was| was.schema.version == *from))
             {
                 *from = now.schema.version;
             }
             let name = match &command {
-                Command::CreateTable(create) => Some((create.namespace.clone(), create.name.clone())),
+                MetaCommand::CreateTable(create) => Some((create.namespace.clone(), create.name.clone())),
                 _ => None,
             };
             let reply = self.apply_one(version, command)?;
@@ -208,7 +209,7 @@ impl Catalog {
         match replies.and_then(|replies| self.check_changed_keys().map(|()| replies)) {
             Ok(replies) => {
                 dropped.into_iter().for_each(|oid| self.pass_on_reached(&before, oid));
-                Ok(Reply::Batch(replies))
+                Ok(CommandReply::Batch(replies))
             }
             Err(refusal) => {
                 *self = before;
@@ -217,89 +218,89 @@ impl Catalog {
         }
     }
 
-    fn apply_one(&mut self, version: CatalogVersion, command: Command) -> Outcome {
+    fn apply_one(&mut self, version: CatalogVersion, command: MetaCommand) -> CommandOutcome {
         self.check_standby_takes(&command)?;
         match command {
-            Command::CreateTable(create) => self.create_table(version, create),
-            Command::DropTable { namespace, name, if_exists } => self.drop_table(&namespace, &name, if_exists),
-            Command::AlterTable { table, from } => self.alter_table(*table, from),
-            Command::CreateHypertable(create) => self.create_hypertable(create),
-            Command::SetCompression(set) => self.set_compression(&set),
-            Command::ChooseSeries { table, schema_version, columns, reason } => {
+            MetaCommand::CreateTable(create) => self.create_table(version, create),
+            MetaCommand::DropTable { namespace, name, if_exists } => self.drop_table(&namespace, &name, if_exists),
+            MetaCommand::AlterTable { table, from } => self.alter_table(*table, from),
+            MetaCommand::CreateHypertable(create) => self.create_hypertable(create),
+            MetaCommand::SetCompression(set) => self.set_compression(&set),
+            MetaCommand::ChooseSeries { table, schema_version, columns, reason } => {
                 self.choose_series(table, schema_version, columns, reason)
             }
-            Command::ChangeDimensions(change) => self.change_dimensions(change),
-            Command::AllocateChunks { cells, takes_turns, at } => self.allocate_chunks(&cells, takes_turns, at),
-            Command::JoinNode(join) => self.join_node(join),
-            Command::StartNode { start, address, sql_address, shards, log_end, release } => {
-                self.start_node(&start, nodes::Announcement { address, sql_address, shards, log_end, release })
+            MetaCommand::ChangeDimensions(change) => self.change_dimensions(change),
+            MetaCommand::AllocateChunks { cells, takes_turns, at } => self.allocate_chunks(&cells, takes_turns, at),
+            MetaCommand::JoinNode(join) => self.join_node(join),
+            MetaCommand::StartNode { start, address, sql_address, shards, log_end, release } => {
+                self.start_node(&start, nodes::StartAnnouncement { address, sql_address, shards, log_end, release })
             }
-            Command::RaiseVersion(version) => self.raise_version(version),
-            Command::ExpectSetting { name, value } => self.expect_setting(&name, value.as_deref()),
-            Command::Replay(replay) => self.replay(version, replay),
-            Command::Rehearsal => Ok(Reply::Done),
-            Command::Placement(command) => self.apply_placement(command),
-            Command::SetNodeState { node, state } => self.set_node_state(node, state),
-            Command::RemoveNode { node } => self.remove_node(node),
-            Command::SetSetting { name, value } => self.set_setting(name, value),
-            Command::ReopenChunk { chunk, epoch } => self.reopen_chunk(chunk, epoch),
-            Command::DropChunks { table, chunks } => self.drop_chunks(table, &chunks),
-            Command::DropSealedChunks(sealed) => self.drop_sealed_chunks(&sealed),
-            Command::ForgetChunks { chunks } => self.forget_chunks(&chunks),
-            Command::CreateObject { object, replaces, if_not_exists } => {
+            MetaCommand::RaiseVersion(version) => self.raise_version(version),
+            MetaCommand::ExpectSetting { name, value } => self.expect_setting(&name, value.as_deref()),
+            MetaCommand::Replay(replay) => self.replay(version, replay),
+            MetaCommand::Rehearsal => Ok(CommandReply::Done),
+            MetaCommand::Placement(command) => self.apply_placement(command),
+            MetaCommand::SetNodeState { node, state } => self.set_node_state(node, state),
+            MetaCommand::RemoveNode { node } => self.remove_node(node),
+            MetaCommand::SetSetting { name, value } => self.set_setting(name, value),
+            MetaCommand::ReopenChunk { chunk, epoch } => self.reopen_chunk(chunk, epoch),
+            MetaCommand::DropChunks { table, chunks } => self.drop_chunks(table, &chunks),
+            MetaCommand::DropSealedChunks(sealed) => self.drop_sealed_chunks(&sealed),
+            MetaCommand::ForgetChunks { chunks } => self.forget_chunks(&chunks),
+            MetaCommand::CreateObject { object, replaces, if_not_exists } => {
                 self.create_object(object, replaces, if_not_exists)
             }
-            Command::AlterObject(object) => self.alter_object(object),
-            Command::SetProgress { view, progress, read_chunks } => self.set_progress(view, progress, &read_chunks),
-            Command::DropObject { oid } => self.drop_object(oid),
-            Command::AdvanceSequence { oid, count } => self.advance_sequence(oid, count),
-            Command::CreateRole(role) => self.create_role(*role),
-            Command::AlterRole(role) => self.alter_role(*role),
-            Command::DropRole { role } => self.drop_role(role),
-            Command::ChangeAccess { object, change } => self.change_access(&object, change),
-            Command::AllocateProducer => {
+            MetaCommand::AlterObject(object) => self.alter_object(object),
+            MetaCommand::SetProgress { view, progress, read_chunks } => self.set_progress(view, progress, &read_chunks),
+            MetaCommand::DropObject { oid } => self.drop_object(oid),
+            MetaCommand::AdvanceSequence { oid, count } => self.advance_sequence(oid, count),
+            MetaCommand::CreateRole(role) => self.create_role(*role),
+            MetaCommand::AlterRole(role) => self.alter_role(*role),
+            MetaCommand::DropRole { role } => self.drop_role(role),
+            MetaCommand::ChangeAccess { object, change } => self.change_access(&object, change),
+            MetaCommand::AllocateProducer => {
                 self.counters.producer += 1;
-                Ok(Reply::Producer(self.counters.producer.into()))
+                Ok(CommandReply::Producer(self.counters.producer.into()))
             }
-            Command::ExtendOracle { upto } => self.extend_oracle(upto),
-            Command::NoteMarks { marks, follows_gap } => self.note_marks(&marks, follows_gap),
-            Command::AllocateJob => self.allocate_job(),
-            Command::CreateJob(job) => self.create_job(*job),
-            Command::AlterJob(alter) => self.alter_job(*alter),
-            Command::DropJob { id } => self.drop_job(id),
-            Command::StartJob { id, run, node, at } => self.start_job(id, run, node, at),
-            Command::FinishJob { id, run, at, next_start, failure } => {
+            MetaCommand::ExtendOracle { upto } => self.extend_oracle(upto),
+            MetaCommand::AppendTimeIndex { marks, follows_gap } => self.append_time_entries(&marks, follows_gap),
+            MetaCommand::AllocateJob => self.allocate_job(),
+            MetaCommand::CreateJob(job) => self.create_job(*job),
+            MetaCommand::AlterJob(alter) => self.alter_job(*alter),
+            MetaCommand::DropJob { id } => self.drop_job(id),
+            MetaCommand::StartJob { id, run, node, at } => self.start_job(id, run, node, at),
+            MetaCommand::FinishJob { id, run, at, next_start, failure } => {
                 self.finish_job(id, run, at, next_start, failure)
             }
-            Command::OpenWorkspace { node } => self.open_workspace(node),
-            Command::AllocateOids { count } => self.allocate_oids(count),
-            Command::SetComment(comment) => {
-                self.put_comment(Comment { object: self.scope.key_of(comment.object), ..comment });
-                Ok(Reply::Done)
+            MetaCommand::OpenPendingDdl { node } => self.open_pending_ddl(node),
+            MetaCommand::AllocateOids { count } => self.allocate_oids(count),
+            MetaCommand::SetComment(comment) => {
+                self.put_comment(ObjectComment { object: self.scope.key_of(comment.object), ..comment });
+                Ok(CommandReply::Done)
             }
-            Command::CreateDatabase { database, owner, template } => {
+            MetaCommand::CreateDatabase { database, owner, template } => {
                 self.create_database(version, *database, owner, template)
             }
-            Command::AlterDatabase(database) => self.alter_database(*database),
-            Command::DropDatabase(id) => self.drop_database(id),
-            Command::ChangeDatabase(change) => self.change_database(&change),
-            Command::FinishSchemaRename(rename) => self.finish_schema_rename(&rename),
-            Command::Workspace { .. } | Command::Batch(_) => {
+            MetaCommand::AlterDatabase(database) => self.alter_database(*database),
+            MetaCommand::DropDatabase(id) => self.drop_database(id),
+            MetaCommand::ChangeDatabase(change) => self.change_database(&change),
+            MetaCommand::FinishSchemaRename(rename) => self.finish_schema_rename(&rename),
+            MetaCommand::PendingDdl { .. } | MetaCommand::Batch(_) => {
                 Err(Refusal::Protocol("a batch within a batch".to_owned()))
             }
         }
     }
 
-    fn apply_placement(&mut self, command: PlacementCommand) -> Outcome {
+    fn apply_placement(&mut self, command: PlacementCommand) -> CommandOutcome {
         match command {
             PlacementCommand::Propose { node, proposals } => self.grant_proposals(node, &proposals),
-            PlacementCommand::DiscardCopy { chunk, node } => self.discard_copy(chunk, node)?,
+            PlacementCommand::DiscardReplica { chunk, node } => self.discard_replica(chunk, node)?,
             PlacementCommand::LoseNodes { nodes, doubtful } => self.lose_nodes(&nodes, &doubtful),
             PlacementCommand::HandOver(asked) => self.hand_over(&asked),
             PlacementCommand::Steer(steps) => steps.into_iter().for_each(|step| self.steer(step)),
             PlacementCommand::PlaceSlots { group, slots } => self.place_slots(group, slots),
             PlacementCommand::AlterNode { node, change } => self.alter_node(node, change)?,
-            PlacementCommand::ReplaceNode { node } => return self.replace_node(node).map(Reply::Node),
+            PlacementCommand::ReplaceNode { node } => return self.replace_node(node).map(CommandReply::Node),
             PlacementCommand::DeleteNode { node, force } => self.delete_node(node, force)?,
             PlacementCommand::AlterTables { tables, change, force } => self.alter_placement(&tables, change, force)?,
             PlacementCommand::MoveChunk(asked) => self.move_chunk(asked)?,
@@ -308,15 +309,15 @@ impl Catalog {
                 return self.set_setting(plan::BALANCING.to_owned(), is_paused.then(|| "paused".to_owned()));
             }
         }
-        Ok(Reply::Done)
+        Ok(CommandReply::Done)
     }
 
-    fn extend_oracle(&mut self, upto: Ts) -> Outcome {
+    fn extend_oracle(&mut self, upto: Ts) -> CommandOutcome {
         if upto <= self.oracle_upto {
             return Err(Refusal::Protocol(format!("timestamps up to {} are given out already", self.oracle_upto)));
         }
         self.oracle_upto = upto;
-        Ok(Reply::Done)
+        Ok(CommandReply::Done)
     }
 
     #[must_use]
@@ -361,7 +362,7 @@ impl Catalog {
 
     /// The chunks of which a node has a replica, dropped ones included.
     pub fn chunks_on(&self, node: NodeId) -> impl Iterator<Item = &Arc<Chunk>> {
-        self.copies.range((node, ChunkId(0))..=(node, ChunkId(u64::MAX))).filter_map(|(_, id)| self.any_chunk(*id))
+        self.replicas.range((node, ChunkId(0))..=(node, ChunkId(u64::MAX))).filter_map(|(_, id)| self.any_chunk(*id))
     }
 
     /// An active or a dropped chunk.
@@ -388,14 +389,16 @@ impl Catalog {
             CatalogObjectKey::Chunk(id) => CatalogObject::Chunk(Chunk::clone(self.any_chunk(*id)?)),
             CatalogObjectKey::Node(id) => CatalogObject::Node(Node::clone(self.nodes.get(id)?)),
             CatalogObjectKey::Setting(name) => {
-                CatalogObject::Setting(Setting { name: name.clone(), value: self.settings.get(name)?.clone() })
+                CatalogObject::Setting(ClusterSetting { name: name.clone(), value: self.settings.get(name)?.clone() })
             }
-            CatalogObjectKey::Object(oid) => CatalogObject::Object(Object::clone(self.objects.get(oid)?)),
+            CatalogObjectKey::Object(oid) => CatalogObject::Object(SchemaObject::clone(self.objects.get(oid)?)),
             CatalogObjectKey::Role(id) => CatalogObject::Role(Role::clone(self.roles.get(id)?)),
-            CatalogObjectKey::Access(object) => CatalogObject::Access(Access::clone(self.access.get(object)?)),
-            CatalogObjectKey::Workspace(oid) => CatalogObject::Workspace(Workspace::clone(self.workspaces.get(oid)?)),
+            CatalogObjectKey::Access(object) => CatalogObject::Access(ObjectAcl::clone(self.access.get(object)?)),
+            CatalogObjectKey::PendingDdl(oid) => {
+                CatalogObject::PendingDdl(PendingDdlEntry::clone(self.pending_ddls.get(oid)?))
+            }
             CatalogObjectKey::Comment(object, column) => {
-                CatalogObject::Comment(Comment::clone(self.comments.get(&(*object, *column))?))
+                CatalogObject::Comment(ObjectComment::clone(self.comments.get(&(*object, *column))?))
             }
             CatalogObjectKey::Job(id) => CatalogObject::Job(Job::clone(self.jobs.get(id)?)),
             CatalogObjectKey::Database(id) => CatalogObject::Database(Database::clone(self.databases.get(id)?)),
@@ -426,15 +429,18 @@ impl Catalog {
                     .chain(self.dropping.values())
                     .map(|chunk| CatalogObject::Chunk(Chunk::clone(chunk))),
             )
-            .chain(
-                settings
-                    .map(|(name, value)| CatalogObject::Setting(Setting { name: name.clone(), value: value.clone() })),
-            )
-            .chain(self.objects.values().map(|object| CatalogObject::Object(Object::clone(object))))
+            .chain(settings.map(|(name, value)| {
+                CatalogObject::Setting(ClusterSetting { name: name.clone(), value: value.clone() })
+            }))
+            .chain(self.objects.values().map(|object| CatalogObject::Object(SchemaObject::clone(object))))
             .chain(self.roles.values().map(|role| CatalogObject::Role(Role::clone(role))))
-            .chain(self.access.values().map(|access| CatalogObject::Access(Access::clone(access))))
-            .chain(self.workspaces.values().map(|workspace| CatalogObject::Workspace(Workspace::clone(workspace))))
-            .chain(self.comments.values().map(|comment| CatalogObject::Comment(Comment::clone(comment))))
+            .chain(self.access.values().map(|access| CatalogObject::Access(ObjectAcl::clone(access))))
+            .chain(
+                self.pending_ddls
+                    .values()
+                    .map(|pending_ddl| CatalogObject::PendingDdl(PendingDdlEntry::clone(pending_ddl))),
+            )
+            .chain(self.comments.values().map(|comment| CatalogObject::Comment(ObjectComment::clone(comment))))
             .chain(self.jobs.values().map(|job| CatalogObject::Job(Job::clone(job))))
     }
 
@@ -443,11 +449,11 @@ impl Catalog {
         std::mem::take(&mut self.changed).into_iter().collect()
     }
 
-    fn allocate_oids(&mut self, count: u32) -> Outcome {
+    fn allocate_oids(&mut self, count: u32) -> CommandOutcome {
         let first = self.counters.oid + 1;
         let last = self.counters.oid.checked_add(count).filter(|last| *last < u32::MAX / 2);
         self.counters.oid = last.ok_or_else(|| Refusal::catalog(PROGRAM_LIMIT_EXCEEDED, "there are no OIDs left"))?;
-        Ok(Reply::Oid(first))
+        Ok(CommandReply::Oid(first))
     }
 
     fn next_oid(&mut self) -> u32 {
@@ -478,10 +484,10 @@ impl Catalog {
             self.cells.insert(chunk_cell(&chunk), id);
         }
         for node in before.iter().flat_map(|before| before.nodes()).filter(|node| !chunk.lists(*node)) {
-            self.copies.remove(&(node, id));
+            self.replicas.remove(&(node, id));
         }
         for node in chunk.nodes().filter(|node| before.as_ref().is_none_or(|before| !before.lists(*node))) {
-            self.copies.insert((node, id));
+            self.replicas.insert((node, id));
         }
     }
 
@@ -495,6 +501,6 @@ fn name_of(table: &Table) -> (DatabaseId, String, String) {
     (table.database, table.namespace.clone(), table.name.clone())
 }
 
-fn chunk_cell(chunk: &Chunk) -> Cell {
-    Cell { table: chunk.table, slot: chunk.slot, start: chunk.range.start }
+fn chunk_cell(chunk: &Chunk) -> ChunkCell {
+    ChunkCell { table: chunk.table, slot: chunk.slot, start: chunk.range.start }
 }

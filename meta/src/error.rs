@@ -29,7 +29,7 @@ pub enum MetaError {
     Identity(String),
     /// The cluster rejects this node.
     #[error("the cluster rejected this node: {0}")]
-    Refused(Refusal),
+    Rejected(Refusal),
     /// The node was removed from the cluster, or another process has replaced this one.
     #[error("{0}")]
     Expelled(String),

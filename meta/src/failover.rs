@@ -4,19 +4,19 @@
 use std::collections::BTreeMap;
 
 pub use meridian_proto::replicas::LogEnd;
-use meridian_proto::replicas::{LogPosition, Proposal, ReplicaSet};
+use meridian_proto::replicas::{InSyncProposal, LogPosition, ReplicaSet};
 use meridian_proto::{Epoch, NodeId, Ts};
 
 /// A data node's knowledge, as it reports it to a restored meta group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Greatest {
+pub struct HighWaterMarks {
     pub timestamp: Ts,
     pub epoch: Epoch,
 }
 
 /// Grants a primary's proposal, by compare-and-set on the epoch (R7).
 #[must_use]
-pub fn grant(set: &ReplicaSet, from: NodeId, proposal: &Proposal) -> Option<ReplicaSet> {
+pub fn grant(set: &ReplicaSet, from: NodeId, proposal: &InSyncProposal) -> Option<ReplicaSet> {
     let is_valid = proposal.in_sync.contains(&from) && proposal.in_sync.iter().all(|node| set.lists(*node));
     if proposal.epoch != set.epoch || !set.is_led_by(from) || !is_valid {
         return None;
@@ -71,7 +71,7 @@ pub fn shrink(set: &ReplicaSet, is_dead: impl Fn(NodeId) -> bool) -> Option<Repl
     if in_sync == set.in_sync {
         return None;
     }
-    grant(set, set.primary, &Proposal { epoch: set.epoch, in_sync, is_aligned: false })
+    grant(set, set.primary, &InSyncProposal { epoch: set.epoch, in_sync, is_aligned: false })
 }
 
 /// Begins a move or a repair. New replicas start as lagging; the primary proposes all further steps.
@@ -80,8 +80,8 @@ pub fn intend(set: &ReplicaSet, wanted: Vec<NodeId>) -> Option<ReplicaSet> {
     if wanted == set.wanted || wanted.len() < set.in_sync_min {
         return None;
     }
-    let followers = set.followers.iter().copied().filter(|node| !set.wanted.contains(node)).collect();
-    Some(with_in_sync(&ReplicaSet { wanted, followers, ..set.clone() }, set.in_sync.clone()))
+    let lagging = set.lagging.iter().copied().filter(|node| !set.wanted.contains(node)).collect();
+    Some(with_in_sync(&ReplicaSet { wanted, lagging, ..set.clone() }, set.in_sync.clone()))
 }
 
 /// The timestamp and epoch above which a restored meta group starts (R29). `None` until a majority of the data nodes
@@ -90,22 +90,22 @@ pub fn intend(set: &ReplicaSet, wanted: Vec<NodeId>) -> Option<ReplicaSet> {
 pub fn restored_floor<'a>(
     mut sets: impl Iterator<Item = &'a ReplicaSet>,
     node_count: usize,
-    reports: &BTreeMap<NodeId, Greatest>,
-) -> Option<Greatest> {
+    reports: &BTreeMap<NodeId, HighWaterMarks>,
+) -> Option<HighWaterMarks> {
     let is_covered = sets.all(|set| set.in_sync.iter().any(|node| reports.contains_key(node)));
     let timestamp = reports.values().map(|report| report.timestamp).max()?;
     let epoch = reports.values().map(|report| report.epoch).max()?;
-    (is_covered && reports.len() > node_count / 2).then_some(Greatest { timestamp, epoch })
+    (is_covered && reports.len() > node_count / 2).then_some(HighWaterMarks { timestamp, epoch })
 }
 
 /// The next epoch with this in-sync set. A wanted replica outside of the set follows the log until it can join.
 fn with_in_sync(set: &ReplicaSet, in_sync: Vec<NodeId>) -> ReplicaSet {
-    let others = set.followers.iter().chain(&set.wanted).copied();
-    let mut followers: Vec<NodeId> = others.filter(|node| !in_sync.contains(node)).collect();
-    followers.sort_unstable();
-    followers.dedup();
+    let others = set.lagging.iter().chain(&set.wanted).copied();
+    let mut lagging: Vec<NodeId> = others.filter(|node| !in_sync.contains(node)).collect();
+    lagging.sort_unstable();
+    lagging.dedup();
     let suspects = set.suspects.iter().copied().filter(|node| in_sync.contains(node)).collect();
-    ReplicaSet { epoch: set.epoch.next(), in_sync, followers, suspects, ..set.clone() }
+    ReplicaSet { epoch: set.epoch.next(), in_sync, lagging, suspects, ..set.clone() }
 }
 
 #[cfg(test)]
@@ -129,10 +129,10 @@ mod tests {
 
     #[test]
     fn only_the_primary_of_the_current_epoch_changes_the_set() {
-        let shrink = |to| Proposal { epoch: Epoch(1), in_sync: vec![to], is_aligned: false };
+        let shrink = |to| InSyncProposal { epoch: Epoch(1), in_sync: vec![to], is_aligned: false };
         assert_eq!(grant(&pair(), B, &shrink(B)), None);
         let next = grant(&pair(), P, &shrink(P)).unwrap();
-        assert_eq!((next.epoch, &next.followers), (Epoch(2), &vec![B]));
+        assert_eq!((next.epoch, &next.lagging), (Epoch(2), &vec![B]));
         assert_eq!(grant(&next, P, &shrink(P)), None);
     }
 

@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use meridian_proto::start::{PastStart, Start};
+use meridian_proto::start::{PastStart, ProcessStart};
 use meridian_proto::{ClusterId, Incarnation, NodeId, StartMark, wire};
 use prost::Message;
 
@@ -18,7 +18,7 @@ const FORMAT_VERSION: u32 = 1;
 const STARTS_MAX: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Identity {
+pub struct MemberIdentity {
     pub cluster: ClusterId,
     pub node: NodeId,
     /// Number of the node's starts so far, including the current one.
@@ -27,19 +27,19 @@ pub struct Identity {
     /// the current one.
     pub starts: Vec<PastStart>,
     /// How much of the member's log must exist in the directory.
-    pub stage: Stage,
+    pub stage: JoinStage,
 }
 
 /// Progress of a new member. A directory with less than its stage requires has lost its log, and perhaps a vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stage {
+pub enum JoinStage {
     /// The member is creating the cluster. It starts the group alone, and writes the default number of replicas of each
     /// chunk into the catalog.
     Founding { replication_factor: u16 },
     /// The cluster has accepted the node, but the leader may not have sent any entries yet.
     Joining,
     /// The directory has a log.
-    Settled,
+    Joined,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -77,15 +77,15 @@ pub struct IdentityFile {
 
 impl IdentityFile {
     #[must_use]
-    pub fn new(folder: &Path) -> Self {
-        Self { path: folder.join("identity") }
+    pub fn new(directory: &Path) -> Self {
+        Self { path: directory.join("identity") }
     }
 
     /// Reads the identity; `None` for a directory that does not belong to any node yet.
     ///
     /// # Errors
     /// When the file is damaged or of a newer format.
-    pub fn read(&self) -> Result<Option<Identity>, MetaError> {
+    pub fn read(&self) -> Result<Option<MemberIdentity>, MetaError> {
         let Some((kind, payload)) = read_whole(&self.path)? else { return Ok(None) };
         let damaged =
             || LogError::Damaged { path: self.path.clone(), position: 0, what: "it is no identity".to_owned() };
@@ -98,16 +98,16 @@ impl IdentityFile {
         let stage = match message.stage() {
             StageNumber::Founding => {
                 let factor = u16::try_from(message.replication_factor).map_err(|_| damaged())?;
-                Stage::Founding { replication_factor: factor.max(1) }
+                JoinStage::Founding { replication_factor: factor.max(1) }
             }
-            StageNumber::Joining => Stage::Joining,
-            StageNumber::Settled => Stage::Settled,
+            StageNumber::Joining => JoinStage::Joining,
+            StageNumber::Settled => JoinStage::Joined,
             StageNumber::Unspecified => return Err(damaged().into()),
         };
         if kind != IDENTITY_KIND || message.node == 0 {
             return Err(damaged().into());
         }
-        Ok(Some(Identity {
+        Ok(Some(MemberIdentity {
             cluster,
             node: NodeId(message.node),
             incarnation: Incarnation(message.incarnation),
@@ -117,11 +117,11 @@ impl IdentityFile {
     }
 
     /// Writes the identity. Returns once it is durable.
-    pub fn save(&self, identity: &Identity) -> Result<(), MetaError> {
+    pub fn save(&self, identity: &MemberIdentity) -> Result<(), MetaError> {
         let (stage, replication_factor) = match identity.stage {
-            Stage::Founding { replication_factor } => (StageNumber::Founding, replication_factor),
-            Stage::Joining => (StageNumber::Joining, 0),
-            Stage::Settled => (StageNumber::Settled, 0),
+            JoinStage::Founding { replication_factor } => (StageNumber::Founding, replication_factor),
+            JoinStage::Joining => (StageNumber::Joining, 0),
+            JoinStage::Joined => (StageNumber::Settled, 0),
         };
         let message = IdentityMessage {
             version: FORMAT_VERSION,
@@ -136,39 +136,39 @@ impl IdentityFile {
     }
 
     /// Counts a start of the node durably, before the process sends anything in the node's name (R3).
-    pub fn count_start(&self, identity: &mut Identity, mark: StartMark) -> Result<(), MetaError> {
+    pub fn count_start(&self, identity: &mut MemberIdentity, mark: StartMark) -> Result<(), MetaError> {
         identity.count_start(mark);
         self.save(identity)
     }
 }
 
-impl Identity {
+impl MemberIdentity {
     /// The identity of a directory before its first start.
     #[must_use]
-    pub fn new(cluster: ClusterId, node: NodeId, stage: Stage) -> Self {
+    pub fn new(cluster: ClusterId, node: NodeId, stage: JoinStage) -> Self {
         Self { cluster, node, incarnation: Incarnation(0), starts: Vec::new(), stage }
     }
 
     /// The current start, as other nodes are told of it.
     #[must_use]
-    pub fn start(&self) -> Start {
+    pub fn start(&self) -> ProcessStart {
         let mut before = self.starts.clone();
         let present = before.pop_if(|last| last.incarnation == self.incarnation);
-        let mark = present.map_or(StartMark::NONE, |present| present.mark);
-        Start { node: self.node, incarnation: self.incarnation, mark, before }
+        let nonce = present.map_or(StartMark::NONE, |present| present.nonce);
+        ProcessStart { node: self.node, incarnation: self.incarnation, nonce, before }
     }
 
     /// The next start, if it gets this nonce.
     #[must_use]
-    pub fn next_start(&self, mark: StartMark) -> Start {
+    pub fn next_start(&self, mark: StartMark) -> ProcessStart {
         let mut next = self.clone();
         next.count_start(mark);
         next.start()
     }
 
-    fn count_start(&mut self, mark: StartMark) {
+    fn count_start(&mut self, nonce: StartMark) {
         self.incarnation = Incarnation(self.incarnation.0 + 1);
-        self.starts.push(PastStart { incarnation: self.incarnation, mark });
+        self.starts.push(PastStart { incarnation: self.incarnation, nonce });
         if self.starts.len() > STARTS_MAX {
             self.starts.remove(1);
         }
@@ -185,7 +185,7 @@ impl Identity {
 ///
 /// # Errors
 /// When the machine's source of random numbers cannot be read.
-pub fn random_mark() -> Result<StartMark, MetaError> {
+pub fn random_nonce() -> Result<StartMark, MetaError> {
     let mark = u64::from_le_bytes(random_bytes()?);
     Ok(StartMark(mark.max(1)))
 }
@@ -204,11 +204,11 @@ mod tests {
 
     #[test]
     fn an_identity_is_read_back_and_counts_starts() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = IdentityFile::new(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let file = IdentityFile::new(directory.path());
         assert_eq!(file.read().unwrap(), None);
-        let stage = Stage::Founding { replication_factor: 2 };
-        let mut identity = Identity::new(ClusterId(77), NodeId(3), stage);
+        let stage = JoinStage::Founding { replication_factor: 2 };
+        let mut identity = MemberIdentity::new(ClusterId(77), NodeId(3), stage);
         file.save(&identity).unwrap();
         file.count_start(&mut identity, StartMark(5)).unwrap();
         assert_eq!(identity.incarnation, Incarnation(1));
@@ -217,14 +217,14 @@ mod tests {
 
     #[test]
     fn starts_are_remembered_until_the_cluster_has_heard_of_one() {
-        let mut identity = Identity::new(ClusterId(77), NodeId(3), Stage::Settled);
-        let past = |incarnation, mark| PastStart { incarnation: Incarnation(incarnation), mark: StartMark(mark) };
+        let mut identity = MemberIdentity::new(ClusterId(77), NodeId(3), JoinStage::Joined);
+        let past = |incarnation, mark| PastStart { incarnation: Incarnation(incarnation), nonce: StartMark(mark) };
         identity.count_start(StartMark(10));
         identity.note_heard();
         identity.count_start(StartMark(20));
         identity.count_start(StartMark(30));
         let start = identity.start();
-        assert_eq!((start.incarnation.0, start.mark.0), (3, 30));
+        assert_eq!((start.incarnation.0, start.nonce.0), (3, 30));
         assert_eq!(start.before, [past(1, 10), past(2, 20)]);
         assert_eq!(identity.next_start(StartMark(40)).before.last(), Some(&past(3, 30)));
         for mark in 0..1000 {
@@ -237,10 +237,10 @@ mod tests {
 
     #[test]
     fn a_newer_format_is_rejected_with_its_version() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let message = IdentityMessage { version: 9, cluster: ClusterId(1).to_string(), node: 1, ..Default::default() };
-        write_whole(&folder.path().join("identity"), IDENTITY_KIND, &message.encode_to_vec()).unwrap();
-        let error = IdentityFile::new(folder.path()).read().unwrap_err().to_string();
+        write_whole(&directory.path().join("identity"), IDENTITY_KIND, &message.encode_to_vec()).unwrap();
+        let error = IdentityFile::new(directory.path()).read().unwrap_err().to_string();
         assert!(error.contains("format version 9"), "{error}");
     }
 }

@@ -12,14 +12,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use meridian_proto::catalog::{Node, NodeRole, NodeState};
-use meridian_proto::command::Command;
+use meridian_proto::command::MetaCommand;
 use meridian_proto::placement::PlacementCommand;
 use meridian_proto::{CatalogVersion, Incarnation, NodeId, wire};
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{info, warn};
 
-use crate::catalog::Proposal;
-use crate::raft::{Failure, Group, Leadership, Membership};
+use crate::catalog::CommandProposal;
+use crate::raft::{Leadership, RaftFailure, RaftGroup, RaftMembership};
 
 /// Default pause between a node's heartbeats to the leader.
 pub const HEARTBEAT: Duration = Duration::from_millis(500);
@@ -57,7 +57,7 @@ impl Heartbeat {
 
 /// The last heartbeats of all nodes, as reported to this leader.
 #[derive(Debug, Default)]
-pub struct Observed {
+pub struct ObservedNodes {
     heartbeats: Mutex<BTreeMap<NodeId, Heartbeat>>,
     reports: Mutex<BTreeMap<NodeId, wire::NodeReport>>,
     /// When each data node last answered a call to its address.
@@ -68,7 +68,7 @@ pub struct Observed {
     orders: Mutex<BTreeMap<NodeId, wire::GiveBack>>,
 }
 
-impl Observed {
+impl ObservedNodes {
     pub fn note(&self, node: NodeId, heartbeat: Heartbeat) {
         self.heartbeats().insert(node, heartbeat);
     }
@@ -129,7 +129,7 @@ impl Observed {
 
 /// Nodes whose state changes between live and dead, judged by their heartbeats. A process that has just become known
 /// gets the full time.
-fn judge(
+fn liveness_changes(
     now: Instant,
     dead_after: Duration,
     nodes: &[Node],
@@ -154,7 +154,7 @@ fn judge(
         match node.state {
             NodeState::Live if is_silent => changes.push((node.id, NodeState::Dead)),
             // The last heartbeats of a stopped process are recent, but only a new start brings the node back.
-            NodeState::Dead if node.standing.is_stopping => {}
+            NodeState::Dead if node.flags.is_stopping => {}
             NodeState::Dead if !is_silent && heartbeat.was_heard && heartbeat.incarnation == node.incarnation => {
                 changes.push((node.id, NodeState::Live));
             }
@@ -166,7 +166,7 @@ fn judge(
 
 /// One step that brings the membership of the group closer to the access nodes in the catalog.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Step {
+enum MembershipStep {
     AddLearner(NodeId, String),
     SetVoters(BTreeSet<u64>),
     RemoveLearner(NodeId),
@@ -174,7 +174,12 @@ enum Step {
     RemoveNode(NodeId),
 }
 
-fn next_step(access: &[Node], membership: &Membership, last_index: u64, voters_max: usize) -> Option<Step> {
+fn next_step(
+    access: &[Node],
+    membership: &RaftMembership,
+    last_index: u64,
+    voters_max: usize,
+) -> Option<MembershipStep> {
     let stays = |id: u64| access.iter().any(|node| node.id.0 == id && node.state != NodeState::Draining);
     let is_caught_up =
         |id: &u64| membership.matched.get(id).is_some_and(|matched| matched + CAUGHT_UP_ENTRIES >= last_index);
@@ -189,42 +194,42 @@ fn next_step(access: &[Node], membership: &Membership, last_index: u64, voters_m
     }
     // A change that an earlier leader left half done is completed by requesting it again.
     if !voters.is_empty() && (voters != membership.voters || membership.is_changing) {
-        return Some(Step::SetVoters(voters));
+        return Some(MembershipStep::SetVoters(voters));
     }
     if let Some(id) = membership.learners.iter().find(|id| !stays(**id)) {
-        return Some(Step::RemoveLearner(NodeId(*id)));
+        return Some(MembershipStep::RemoveLearner(NodeId(*id)));
     }
     let is_member = |id: NodeId| membership.voters.contains(&id.0) || membership.learners.contains(&id.0);
     let outside = access.iter().find(|node| !is_member(node.id))?;
     Some(match outside.state {
-        NodeState::Draining => Step::RemoveNode(outside.id),
-        NodeState::Live | NodeState::Dead => Step::AddLearner(outside.id, outside.address.clone()),
+        NodeState::Draining => MembershipStep::RemoveNode(outside.id),
+        NodeState::Live | NodeState::Dead => MembershipStep::AddLearner(outside.id, outside.address.clone()),
     })
 }
 
 /// A step towards voters in different zones, for a group that has no other step to take.
 fn spreading_step(
-    group: &Group,
-    observed: &Observed,
+    group: &RaftGroup,
+    observed: &ObservedNodes,
     access: &[Node],
     voters_max: usize,
     dead_after: Duration,
-) -> Option<Step> {
+) -> Option<MembershipStep> {
     let (membership, last_index) = (group.membership(), group.last_index());
     let is_healthy = |node: &&Node| {
         let is_heard = observed.heartbeat(node.id).is_some_and(|heartbeat| heartbeat.at.elapsed() <= dead_after / 2);
         let is_caught_up =
             membership.matched.get(&node.id.0).is_some_and(|matched| matched + CAUGHT_UP_ENTRIES >= last_index);
-        node.state == NodeState::Live && !node.standing.is_stopping && is_heard && is_caught_up
+        node.state == NodeState::Live && !node.flags.is_stopping && is_heard && is_caught_up
     };
     let healthy = access.iter().filter(is_healthy).map(|node| node.id.0).collect();
-    zones::pick_voters(access, &membership.voters, &healthy, group.node().0, voters_max).map(Step::SetVoters)
+    zones::pick_voters(access, &membership.voters, &healthy, group.node().0, voters_max).map(MembershipStep::SetVoters)
 }
 
 /// Runs as long as the member does. It acts only while the member leads.
 pub async fn run(
-    group: Group,
-    observed: Arc<Observed>,
+    group: RaftGroup,
+    observed: Arc<ObservedNodes>,
     voters_max: usize,
     dead_after: Duration,
     repair_after: Duration,
@@ -235,13 +240,13 @@ pub async fn run(
     tokio::join!(
         holding,
         jobs::run(&group, &observed, dead_after),
-        tend(&group, &observed, voters_max, dead_after),
+        reconcile_nodes(&group, &observed, voters_max, dead_after),
         steering::run(&group, &observed, repair_after)
     );
 }
 
 /// Judges nodes, and brings the membership of the group closer to the access nodes in the catalog.
-async fn tend(group: &Group, observed: &Observed, voters_max: usize, dead_after: Duration) {
+async fn reconcile_nodes(group: &RaftGroup, observed: &ObservedNodes, voters_max: usize, dead_after: Duration) {
     let mut ticks = tokio::time::interval(TICK.min(dead_after / 4));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut leadership: Option<Leadership> = None;
@@ -250,7 +255,7 @@ async fn tend(group: &Group, observed: &Observed, voters_max: usize, dead_after:
         ticks.tick().await;
         let pause = std::mem::replace(&mut ticked_at, Instant::now()).elapsed();
         // A leader that was absent or stood still has missed heartbeats. The silence of nodes then says nothing.
-        let is_absent = group.is_resting() || !group.is_undoubted_leader();
+        let is_absent = group.is_paused() || !group.is_undoubted_leader();
         if is_absent || pause > dead_after * 3 / 4 {
             listening_since = Instant::now();
         }
@@ -263,7 +268,7 @@ async fn tend(group: &Group, observed: &Observed, voters_max: usize, dead_after:
             continue;
         }
         let nodes: Vec<Node> = group.read(|state| state.catalog.nodes().map(|node| Node::clone(node)).collect());
-        let mut changes = judge(Instant::now(), dead_after, &nodes, &mut observed.heartbeats());
+        let mut changes = liveness_changes(Instant::now(), dead_after, &nodes, &mut observed.heartbeats());
         changes.retain(|(_, state)| *state != NodeState::Dead || listening_since.elapsed() > dead_after);
         let is_late =
             |id: &NodeId| observed.heartbeat(*id).is_none_or(|heartbeat| heartbeat.at.elapsed() > dead_after / 2);
@@ -278,22 +283,22 @@ async fn tend(group: &Group, observed: &Observed, voters_max: usize, dead_after:
 }
 
 /// Records the judged states. All nodes that died make one entry, which also fails over their chunks.
-async fn record(group: &Group, changes: Vec<(NodeId, NodeState)>, doubtful: Vec<NodeId>) {
+async fn record(group: &RaftGroup, changes: Vec<(NodeId, NodeState)>, doubtful: Vec<NodeId>) {
     let mut nodes = Vec::new();
     for (node, state) in changes {
         info!(%node, state = state.name(), "node liveness changed");
         match state {
             NodeState::Dead => nodes.push(node),
-            _ => attempt(group, Command::SetNodeState { node, state }).await,
+            _ => attempt(group, MetaCommand::SetNodeState { node, state }).await,
         }
     }
     if !nodes.is_empty() {
-        attempt(group, Command::Placement(PlacementCommand::LoseNodes { nodes, doubtful })).await;
+        attempt(group, MetaCommand::Placement(PlacementCommand::LoseNodes { nodes, doubtful })).await;
     }
 }
 
 /// Whether this leader's disk is full while another voter has space and nearly all entries.
-fn is_unfit(group: &Group, observed: &Observed, dead_after: Duration) -> bool {
+fn is_unfit(group: &RaftGroup, observed: &ObservedNodes, dead_after: Duration) -> bool {
     if group.leadership().is_none() || !group.is_short_of_space() {
         return false;
     }
@@ -308,35 +313,35 @@ fn is_unfit(group: &Group, observed: &Observed, dead_after: Duration) -> bool {
 }
 
 /// Voters other than `own` that lack at most [`CAUGHT_UP_ENTRIES`] entries.
-fn others_caught_up(membership: &Membership, own: NodeId, last_index: u64) -> impl Iterator<Item = NodeId> {
+fn others_caught_up(membership: &RaftMembership, own: NodeId, last_index: u64) -> impl Iterator<Item = NodeId> {
     let others = membership.voters.iter().filter(move |id| **id != own.0);
     let is_caught_up =
         move |id: &&u64| membership.matched.get(id).is_some_and(|matched| matched + CAUGHT_UP_ENTRIES >= last_index);
     others.filter(is_caught_up).map(|id| NodeId(*id))
 }
 
-async fn take(group: &Group, step: Step) {
+async fn take(group: &RaftGroup, step: MembershipStep) {
     info!(?step, "changing the membership of the meta group");
     let taken = async {
         match &step {
-            Step::AddLearner(node, address) => group.add_learner(*node, address).await,
-            Step::SetVoters(voters) => group.set_voters(voters.clone()).await,
-            Step::RemoveLearner(node) => group.remove_learner(*node).await,
-            Step::RemoveNode(node) => {
-                attempt(group, Command::RemoveNode { node: *node }).await;
+            MembershipStep::AddLearner(node, address) => group.add_learner(*node, address).await,
+            MembershipStep::SetVoters(voters) => group.set_voters(voters.clone()).await,
+            MembershipStep::RemoveLearner(node) => group.remove_learner(*node).await,
+            MembershipStep::RemoveNode(node) => {
+                attempt(group, MetaCommand::RemoveNode { node: *node }).await;
                 Ok(())
             }
         }
     };
-    let late = Failure::Unavailable("no quorum in time".to_owned());
+    let late = RaftFailure::Unavailable("no quorum in time".to_owned());
     if let Err(failure) = tokio::time::timeout(STEP_TIMEOUT, taken).await.unwrap_or(Err(late)) {
         // The next tick tries again, from the membership at that time.
         warn!(?step, ?failure, "could not change the membership of the meta group");
     }
 }
 
-async fn attempt(group: &Group, command: Command) {
-    let proposal = Proposal::once(command);
+async fn attempt(group: &RaftGroup, command: MetaCommand) {
+    let proposal = CommandProposal::once(command);
     match tokio::time::timeout(STEP_TIMEOUT, group.propose(&proposal)).await {
         Ok(Ok((answer, _))) => {
             if let Err(refusal) = answer.outcome {
@@ -362,13 +367,13 @@ mod tests {
             incarnation: Incarnation(1),
             shards: 0,
             state,
-            standing: Default::default(),
+            flags: Default::default(),
             release: Default::default(),
         }
     }
 
-    fn members(voters: &[u64], learners: &[u64], matched: u64) -> Membership {
-        Membership {
+    fn members(voters: &[u64], learners: &[u64], matched: u64) -> RaftMembership {
+        RaftMembership {
             voters: voters.iter().copied().collect(),
             learners: learners.iter().copied().collect(),
             matched: voters.iter().chain(learners).map(|id| (*id, matched)).collect(),
@@ -383,10 +388,10 @@ mod tests {
     #[test]
     fn a_new_access_node_learns_first_and_votes_when_it_has_caught_up() {
         let access = live(&[1, 2]);
-        let step = |membership: &Membership| next_step(&access, membership, 500, 3);
-        assert_eq!(step(&members(&[1], &[], 500)), Some(Step::AddLearner(NodeId(2), "a:2".into())));
+        let step = |membership: &RaftMembership| next_step(&access, membership, 500, 3);
+        assert_eq!(step(&members(&[1], &[], 500)), Some(MembershipStep::AddLearner(NodeId(2), "a:2".into())));
         assert_eq!(step(&members(&[1], &[2], 100)), None);
-        assert_eq!(step(&members(&[1], &[2], 490)), Some(Step::SetVoters([1, 2].into())));
+        assert_eq!(step(&members(&[1], &[2], 490)), Some(MembershipStep::SetVoters([1, 2].into())));
         assert_eq!(step(&members(&[1, 2], &[], 500)), None);
     }
 
@@ -396,16 +401,16 @@ mod tests {
         let membership = members(&[1, 2, 3], &[4], 10);
         assert_eq!(next_step(&access, &membership, 10, 3), None);
         access[1].state = NodeState::Draining;
-        assert_eq!(next_step(&access, &membership, 10, 3), Some(Step::SetVoters([1, 3, 4].into())));
+        assert_eq!(next_step(&access, &membership, 10, 3), Some(MembershipStep::SetVoters([1, 3, 4].into())));
     }
 
     #[test]
     fn a_leaving_node_is_demoted_then_removed() {
         let access = [node(1, NodeState::Live), node(2, NodeState::Draining)];
-        let step = |membership: &Membership| next_step(&access, membership, 10, 3);
-        assert_eq!(step(&members(&[1, 2], &[], 10)), Some(Step::SetVoters([1].into())));
-        assert_eq!(step(&members(&[1], &[2], 10)), Some(Step::RemoveLearner(NodeId(2))));
-        assert_eq!(step(&members(&[1], &[], 10)), Some(Step::RemoveNode(NodeId(2))));
+        let step = |membership: &RaftMembership| next_step(&access, membership, 10, 3);
+        assert_eq!(step(&members(&[1, 2], &[], 10)), Some(MembershipStep::SetVoters([1].into())));
+        assert_eq!(step(&members(&[1], &[2], 10)), Some(MembershipStep::RemoveLearner(NodeId(2))));
+        assert_eq!(step(&members(&[1], &[], 10)), Some(MembershipStep::RemoveNode(NodeId(2))));
     }
 
     #[test]
@@ -413,13 +418,13 @@ mod tests {
         let access = [node(1, NodeState::Draining), node(2, NodeState::Live)];
         let step = |matched| next_step(&access, &members(&[1], &[2], matched), 500, 3);
         assert_eq!(step(10), None);
-        assert_eq!(step(500), Some(Step::SetVoters([2].into())));
+        assert_eq!(step(500), Some(MembershipStep::SetVoters([2].into())));
     }
 
     #[test]
     fn a_vote_moves_to_an_empty_zone_in_two_steps_and_only_among_healthy_members() {
         let mut access = live(&[1, 2, 3, 4, 5]);
-        access.iter_mut().zip(["a", "a", "b", "b", "c"]).for_each(|(node, zone)| node.standing.zone = zone.into());
+        access.iter_mut().zip(["a", "a", "b", "b", "c"]).for_each(|(node, zone)| node.flags.zone = zone.into());
         let pick = |voters: &[u64], healthy: &[u64]| {
             let [voters, healthy] = [voters, healthy].map(|ids| ids.iter().copied().collect::<BTreeSet<_>>());
             zones::pick_voters(&access, &voters, &healthy, 2, 3)
@@ -431,14 +436,14 @@ mod tests {
         assert_eq!(pick(&[1, 2, 3], &[1, 2, 4, 5]), None);
         assert_eq!(
             next_step(&access, &members(&[1, 3], &[2, 4, 5], 10), 10, 3),
-            Some(Step::SetVoters([1, 3, 5].into()))
+            Some(MembershipStep::SetVoters([1, 3, 5].into()))
         );
     }
 
     #[test]
     fn a_half_done_change_is_finished() {
-        let membership = Membership { is_changing: true, ..members(&[1, 2], &[], 10) };
-        assert_eq!(next_step(&live(&[1, 2]), &membership, 10, 3), Some(Step::SetVoters([1, 2].into())));
+        let membership = RaftMembership { is_changing: true, ..members(&[1, 2], &[], 10) };
+        assert_eq!(next_step(&live(&[1, 2]), &membership, 10, 3), Some(MembershipStep::SetVoters([1, 2].into())));
     }
 
     #[test]
@@ -446,7 +451,8 @@ mod tests {
         let start = Instant::now();
         let mut heartbeats = BTreeMap::new();
         let mut nodes = live(&[5]);
-        let judge = |now, nodes: &[Node], heartbeats: &mut BTreeMap<_, _>| judge(now, DEAD_AFTER, nodes, heartbeats);
+        let judge =
+            |now, nodes: &[Node], heartbeats: &mut BTreeMap<_, _>| liveness_changes(now, DEAD_AFTER, nodes, heartbeats);
         assert_eq!(judge(start, &nodes, &mut heartbeats), []);
         assert_eq!(judge(start + DEAD_AFTER, &nodes, &mut heartbeats), []);
         let late = start + DEAD_AFTER + TICK;
@@ -466,10 +472,13 @@ mod tests {
         let start = Instant::now();
         for dead_after in [Duration::from_millis(200), Duration::from_secs(60)] {
             let mut heartbeats = BTreeMap::new();
-            assert_eq!(judge(start, dead_after, &live(&[5]), &mut heartbeats), []);
-            assert_eq!(judge(start + dead_after, dead_after, &live(&[5]), &mut heartbeats), []);
+            assert_eq!(liveness_changes(start, dead_after, &live(&[5]), &mut heartbeats), []);
+            assert_eq!(liveness_changes(start + dead_after, dead_after, &live(&[5]), &mut heartbeats), []);
             let late = start + dead_after + Duration::from_millis(1);
-            assert_eq!(judge(late, dead_after, &live(&[5]), &mut heartbeats), [(NodeId(5), NodeState::Dead)]);
+            assert_eq!(
+                liveness_changes(late, dead_after, &live(&[5]), &mut heartbeats),
+                [(NodeId(5), NodeState::Dead)]
+            );
         }
     }
 
@@ -486,6 +495,6 @@ mod tests {
     #[test]
     fn a_node_that_never_started_is_not_judged() {
         let never = Node { incarnation: Incarnation(0), ..node(5, NodeState::Dead) };
-        assert_eq!(judge(Instant::now(), DEAD_AFTER, &[never], &mut BTreeMap::new()), []);
+        assert_eq!(liveness_changes(Instant::now(), DEAD_AFTER, &[never], &mut BTreeMap::new()), []);
     }
 }

@@ -29,5 +29,5 @@ pub mod member;
 pub mod arbitrary;
 
 pub use error::MetaError;
-pub use member::{Bootstrap, Member, MemberOptions};
-pub use raft::Intervals;
+pub use member::{BootstrapMode, MemberOptions, MetaMember};
+pub use raft::RaftIntervals;

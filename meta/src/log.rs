@@ -11,9 +11,9 @@
 
 mod encoding;
 mod files;
-mod image;
-mod image_file;
-mod images;
+mod snapshot;
+mod snapshot_file;
+mod snapshot_store;
 mod purge;
 mod reserve;
 mod segment;
@@ -27,13 +27,13 @@ use std::path::{Path, PathBuf};
 
 pub use encoding::{COMMAND_BYTES_MAX, decode_entry, encode_entry};
 pub use files::{read_whole, write_whole};
-pub use image::{CatalogImage, ImageDecoder};
-pub use image_file::ImageFile;
-pub use images::Images;
 pub use segment::LogFiles;
+pub use snapshot::{RaftSnapshot, SnapshotDecoder};
+pub use snapshot_file::SnapshotFile;
+pub use snapshot_store::SnapshotStore;
 pub use space::DiskSpace;
 pub use vote::VoteFile;
-pub use writer::{LogStore, Opened};
+pub use writer::{LogStore, OpenedLog};
 
 /// Position of an entry in the log, with the term and the leader that proposed it. Ordered as Raft compares logs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,29 +47,29 @@ pub struct EntryId {
 /// Members of the group, as set by an entry: one set of voters, or two during a change, and the addresses of all
 /// members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Members {
+pub struct MemberConfig {
     pub voters: Vec<BTreeSet<u64>>,
     pub addresses: BTreeMap<u64, String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Payload {
+pub enum RaftPayload {
     /// The entry with which a new leader begins its term.
     Blank,
     /// An encoded proposal.
     Command(Vec<u8>),
-    Members(Members),
+    Members(MemberConfig),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Entry {
+pub struct MetaLogEntry {
     pub id: EntryId,
-    pub payload: Payload,
+    pub payload: RaftPayload,
 }
 
 /// A vote: a promise not to follow a leader of an earlier term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Vote {
+pub struct StoredVote {
     pub term: u64,
     pub node: u64,
     /// Whether a quorum has made the node leader.

@@ -13,9 +13,9 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use meridian_cluster::channel::CATALOG_BYTES_MAX;
-use meridian_cluster::{Channels, LocalMember, MetaClient};
+use meridian_cluster::{ChannelPool, LocalMember, MetaClient};
 use meridian_proto::catalog::NodeState;
-use meridian_proto::placement::{HandOver, Occasion, PlacementCommand};
+use meridian_proto::placement::{HandOver, HandoverReason, PlacementCommand};
 use meridian_proto::wire::founder_server::FounderServer;
 use meridian_proto::wire::meta_server::MetaServer;
 use meridian_proto::{ClusterId, NodeId, wire};
@@ -25,19 +25,19 @@ use tokio::time::Instant;
 use tonic::Request;
 
 use self::recovered::{FoundRequest, FounderService};
-use self::replaced::Witnesses;
+use self::replaced::RecoveryWitnesses;
 use crate::error::MetaError;
-use crate::identity::{Identity, IdentityFile, Stage, random_mark};
+use crate::identity::{IdentityFile, JoinStage, MemberIdentity, random_nonce};
 use crate::leader::{DEAD_AFTER, HEARTBEAT, REPAIR_AFTER};
-use crate::log::{LogStore, Opened};
-use crate::oracle::Timestamps;
-use crate::raft::{Group, GroupOptions, Intervals};
-use crate::service::{InitRequest, MetaService, Phase, Running};
+use crate::log::{LogStore, OpenedLog};
+use crate::oracle::TimestampOracle;
+use crate::raft::{GroupOptions, RaftGroup, RaftIntervals};
+use crate::service::{InitRequest, MemberPhase, MetaService, RunningMember};
 
 /// Default number of voters in the group. Further access nodes are learners.
 pub const VOTERS_MAX: usize = 3;
 /// Number of entries after which a new Raft snapshot is made.
-pub const IMAGE_EVERY_ENTRIES: u64 = 10_000;
+pub const SNAPSHOT_EVERY_ENTRIES: u64 = 10_000;
 /// Longest wait for the lock of a directory whose last process is just ending.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest wait for the catalog to note a stop. Without a quorum the node counts as dead a little later.
@@ -45,7 +45,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How an empty directory becomes a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Bootstrap {
+pub enum BootstrapMode {
     /// Waits for `cluster init`, or for a peer's cluster to accept it.
     Wait,
     /// Creates its own cluster at once.
@@ -64,9 +64,9 @@ pub struct MemberOptions {
     pub name: String,
     /// Addresses of access nodes. The node's own may be among them.
     pub peers: Vec<String>,
-    pub bootstrap: Bootstrap,
-    pub channels: Channels,
-    pub intervals: Intervals,
+    pub bootstrap: BootstrapMode,
+    pub channels: ChannelPool,
+    pub intervals: RaftIntervals,
     pub voters_max: usize,
     /// Pause between this node's heartbeats.
     pub heartbeat: Duration,
@@ -74,33 +74,33 @@ pub struct MemberOptions {
     pub dead_after: Duration,
     /// Time for which a dead data node keeps its replicas before they are repaired on other nodes.
     pub repair_after: Duration,
-    pub image_every_entries: u64,
+    pub snapshot_every_entries: u64,
 }
 
 impl MemberOptions {
     /// Options for a member that waits for its cluster, with default intervals.
     #[must_use]
-    pub fn new(directory: impl Into<PathBuf>, address: impl Into<String>, channels: Channels) -> Self {
+    pub fn new(directory: impl Into<PathBuf>, address: impl Into<String>, channels: ChannelPool) -> Self {
         Self {
             directory: directory.into(),
             address: address.into(),
             sql_address: None,
             name: String::new(),
             peers: Vec::new(),
-            bootstrap: Bootstrap::Wait,
+            bootstrap: BootstrapMode::Wait,
             channels,
-            intervals: Intervals::default(),
+            intervals: RaftIntervals::default(),
             voters_max: VOTERS_MAX,
             heartbeat: HEARTBEAT,
             dead_after: DEAD_AFTER,
             repair_after: REPAIR_AFTER,
-            image_every_entries: IMAGE_EVERY_ENTRIES,
+            snapshot_every_entries: SNAPSHOT_EVERY_ENTRIES,
         }
     }
 }
 
-/// A started member. Dropping it leaves it running; [`Member::shutdown`] stops it.
-pub struct Member {
+/// A started member. Dropping it leaves it running; [`MetaMember::shutdown`] stops it.
+pub struct MetaMember {
     shared: Arc<Shared>,
     service: MetaService,
     founder: FounderService,
@@ -112,19 +112,19 @@ pub struct Member {
 /// State that the member's tasks share.
 struct Shared {
     options: MemberOptions,
-    folder: PathBuf,
+    directory: PathBuf,
     identity_file: IdentityFile,
     /// Some data nodes that the directory knew at the start.
-    witnesses: Witnesses,
-    phase: watch::Sender<Phase>,
+    witnesses: RecoveryWitnesses,
+    phase: watch::Sender<MemberPhase>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
     /// The Raft group, present once it is started. Shutdown must stop it in every phase.
-    group: Mutex<Option<Group>>,
+    group: Mutex<Option<RaftGroup>>,
     /// Keeps the directory locked as long as the process uses it.
     _lock: File,
 }
 
-impl Member {
+impl MetaMember {
     /// Opens the directory. Starts as the member to which the directory belongs, or waits to become one.
     ///
     /// # Errors
@@ -135,27 +135,28 @@ impl Member {
     }
 
     async fn open(options: MemberOptions) -> Result<Self, MetaError> {
-        let folder = options.directory.join("meta");
-        std::fs::create_dir_all(&folder).map_err(|source| io_error("create", &folder, source))?;
-        let lock = lock(&folder).await?;
-        let identity_file = IdentityFile::new(&folder);
+        let directory = options.directory.join("meta");
+        std::fs::create_dir_all(&directory).map_err(|source| io_error("create", &directory, source))?;
+        let lock = lock(&directory).await?;
+        let identity_file = IdentityFile::new(&directory);
         let identity = identity_file.read()?;
-        recovered::clear_unfinished(&folder, identity.is_some())?;
+        recovered::clear_unfinished(&directory, identity.is_some())?;
         // The peers are asked before anything is written: a directory of another cluster or node must stay unchanged.
         if let Some(identity) = &identity {
             returning::ask_peers(identity, &options).await?;
         }
-        let opened = LogStore::open(&folder)?;
-        check_whole(&folder, identity.as_ref(), &opened)?;
+        let opened = LogStore::open(&directory)?;
+        check_whole(&directory, identity.as_ref(), &opened)?;
         let witnesses = match &identity {
             Some(identity) => returning::ask_known(identity, &options, &opened).await?,
-            None => Witnesses::default(),
+            None => RecoveryWitnesses::default(),
         };
 
-        let (phase, phase_receiver) = watch::channel(Phase::Waiting);
+        let (phase, phase_receiver) = watch::channel(MemberPhase::Waiting);
         let (init, init_requests) = mpsc::channel(1);
         let (tasks, group) = (Mutex::default(), Mutex::default());
-        let shared = Arc::new(Shared { options, folder, identity_file, witnesses, phase, tasks, group, _lock: lock });
+        let shared =
+            Arc::new(Shared { options, directory, identity_file, witnesses, phase, tasks, group, _lock: lock });
         let running = match identity {
             Some(identity) => Some(shared.begin(identity, opened).await?),
             None => {
@@ -193,14 +194,14 @@ impl Member {
     pub async fn ready(&self) -> Result<(ClusterId, NodeId), MetaError> {
         let mut phase = self.shared.phase.subscribe();
         let settled = phase.wait_for(|phase| match phase {
-            Phase::Waiting => false,
-            Phase::Running(running) => running.is_announced,
-            Phase::Failed(_) => true,
+            MemberPhase::Waiting => false,
+            MemberPhase::Running(running) => running.is_announced,
+            MemberPhase::Failed(_) => true,
         });
         match settled.await.as_deref() {
-            Ok(Phase::Running(running)) => Ok((running.group.cluster(), running.group.node())),
-            Ok(Phase::Failed(reason)) => Err(MetaError::Failed(reason.clone())),
-            Ok(Phase::Waiting) | Err(_) => Err(MetaError::Stopped("it was shut down".to_owned())),
+            Ok(MemberPhase::Running(running)) => Ok((running.group.cluster(), running.group.node())),
+            Ok(MemberPhase::Failed(reason)) => Err(MetaError::Failed(reason.clone())),
+            Ok(MemberPhase::Waiting) | Err(_) => Err(MetaError::Stopped("it was shut down".to_owned())),
         }
     }
 
@@ -208,8 +209,8 @@ impl Member {
     /// ends.
     pub async fn failed(&self) -> MetaError {
         let mut phase = self.shared.phase.subscribe();
-        match phase.wait_for(|phase| matches!(phase, Phase::Failed(_))).await.as_deref() {
-            Ok(Phase::Failed(reason)) => MetaError::Failed(reason.clone()),
+        match phase.wait_for(|phase| matches!(phase, MemberPhase::Failed(_))).await.as_deref() {
+            Ok(MemberPhase::Failed(reason)) => MetaError::Failed(reason.clone()),
             _ => MetaError::Stopped("it was shut down".to_owned()),
         }
     }
@@ -218,7 +219,7 @@ impl Member {
     #[must_use]
     pub fn is_short_of_space(&self) -> bool {
         let group = self.shared.group.lock().unwrap_or_else(PoisonError::into_inner);
-        group.as_ref().is_some_and(Group::is_short_of_space)
+        group.as_ref().is_some_and(RaftGroup::is_short_of_space)
     }
 
     /// The answer to `Meta.Status`.
@@ -237,13 +238,13 @@ impl Member {
 
     /// Begins an orderly stop (R42). The node gets no more jobs, and no longer counts as a spare voter.
     pub async fn begin_stop(&self) {
-        self.propose_stop(Occasion::Stopping).await;
+        self.propose_stop(HandoverReason::Stopping).await;
     }
 
     /// Ends an orderly stop, after the last session: no node waits for this one any more, and another voter leads.
     pub async fn hand_over(&self) {
         // The entry comes first: of members that stop together, a later one must not invite an earlier one.
-        let Some(group) = self.propose_stop(Occasion::Stopped).await else { return };
+        let Some(group) = self.propose_stop(HandoverReason::Stopped).await else { return };
         let peers: Vec<NodeId> = group.read(|state| {
             let live = state.catalog.access_nodes().filter(|node| node.state == NodeState::Live);
             live.map(|node| node.id).filter(|node| *node != group.node()).collect()
@@ -252,7 +253,7 @@ impl Member {
     }
 
     /// Returns the group if its catalog has the entry.
-    async fn propose_stop(&self, occasion: Occasion) -> Option<Group> {
+    async fn propose_stop(&self, occasion: HandoverReason) -> Option<RaftGroup> {
         let group = self.shared.group.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
         let addresses = group.read(|state| state.catalog.access_nodes().map(|node| node.address.clone()).collect());
         let meta = MetaClient::new(self.shared.options.channels.clone(), addresses);
@@ -279,7 +280,7 @@ impl Member {
             // The task was aborted, so this is always an error.
             let _ = task.await;
         }
-        self.shared.phase.send_replace(Phase::Failed("it was shut down".to_owned()));
+        self.shared.phase.send_replace(MemberPhase::Failed("it was shut down".to_owned()));
     }
 }
 
@@ -287,7 +288,7 @@ impl Shared {
     /// Runs the member after its start.
     async fn live(
         self: Arc<Self>,
-        running: Option<(Identity, Group)>,
+        running: Option<(MemberIdentity, RaftGroup)>,
         mut init: mpsc::Receiver<InitRequest>,
         mut found: mpsc::Receiver<FoundRequest>,
     ) {
@@ -299,26 +300,26 @@ impl Shared {
             },
         };
         drop(found);
-        let (timestamps, oracle) = Timestamps::start(group.clone());
+        let (timestamps, oracle) = TimestampOracle::start(group.clone());
         let observed = Arc::default();
         let channels = self.options.channels.clone();
-        let running = Running { group: group.clone(), timestamps, observed, channels, is_announced: false };
-        self.phase.send_replace(Phase::Running(running.clone()));
+        let running = RunningMember { group: group.clone(), timestamps, observed, channels, is_announced: false };
+        self.phase.send_replace(MemberPhase::Running(running.clone()));
         self.keep(oracle);
         self.start_tasks(&running, &identity);
         let settled = tokio::select! {
-            settled = self.settle(&group, identity) => settled,
+            settled = self.finish_join(&group, identity) => settled,
             error = group.failed() => Err(error),
         };
         if let Err(error) = settled {
             return self.fail(&error);
         }
-        self.phase.send_replace(Phase::Running(Running { is_announced: true, ..running }));
+        self.phase.send_replace(MemberPhase::Running(RunningMember { is_announced: true, ..running }));
         loop {
             tokio::select! {
                 error = group.failed() => return self.fail(&error),
                 request = init.recv() => match request {
-                    Some(request) => found::refuse_second_init(request, &group),
+                    Some(request) => found::reject_second_init(request, &group),
                     None => std::future::pending().await,
                 },
             }
@@ -326,20 +327,24 @@ impl Shared {
     }
 
     /// Starts the member of the group on its files.
-    async fn begin(&self, mut identity: Identity, opened: Opened) -> Result<(Identity, Group), MetaError> {
+    async fn begin(
+        &self,
+        mut identity: MemberIdentity,
+        opened: OpenedLog,
+    ) -> Result<(MemberIdentity, RaftGroup), MetaError> {
         // R3: the start is counted on disk before the process sends anything in the node's name.
-        self.identity_file.count_start(&mut identity, random_mark()?)?;
+        self.identity_file.count_start(&mut identity, random_nonce()?)?;
         let options = GroupOptions {
             cluster: identity.cluster,
             start: identity.start(),
             address: self.options.address.clone(),
             channels: self.options.channels.clone(),
             intervals: self.options.intervals,
-            image_every_entries: self.options.image_every_entries,
+            snapshot_every_entries: self.options.snapshot_every_entries,
         };
-        let group = Group::start(options, opened).await?;
+        let group = RaftGroup::start(options, opened).await?;
         *self.group.lock().unwrap_or_else(PoisonError::into_inner) = Some(group.clone());
-        if matches!(identity.stage, Stage::Founding { .. }) {
+        if matches!(identity.stage, JoinStage::Founding { .. }) {
             group.initialize(&self.options.address).await?;
         }
         group.elect_if_alone().await;
@@ -347,11 +352,11 @@ impl Shared {
     }
 
     /// Announces the start and waits for the log. From then on the directory must have a log.
-    async fn settle(&self, group: &Group, mut identity: Identity) -> Result<(), MetaError> {
+    async fn finish_join(&self, group: &RaftGroup, mut identity: MemberIdentity) -> Result<(), MetaError> {
         self.announce(group, &identity).await?;
         // The leader sends the log to a new member, which cannot answer anything before.
         group.wait_applied(1).await.map_err(|_| MetaError::Stopped("it was shut down".to_owned()))?;
-        let was_settled = std::mem::replace(&mut identity.stage, Stage::Settled) == Stage::Settled;
+        let was_settled = std::mem::replace(&mut identity.stage, JoinStage::Joined) == JoinStage::Joined;
         identity.note_heard();
         match self.identity_file.save(&identity) {
             // If this write fails, the directory only keeps more starts than it needs.
@@ -365,7 +370,7 @@ impl Shared {
 
     fn fail(&self, error: &MetaError) {
         tracing::error!(%error, "this access node cannot continue");
-        self.phase.send_replace(Phase::Failed(error.to_string()));
+        self.phase.send_replace(MemberPhase::Failed(error.to_string()));
     }
 
     fn keep(&self, task: JoinHandle<()>) {
@@ -378,8 +383,8 @@ fn io_error(what: &'static str, path: &Path, source: std::io::Error) -> MetaErro
 }
 
 /// Locks the directory. Waits a moment for a previous process that is just ending.
-async fn lock(folder: &Path) -> Result<File, MetaError> {
-    let path = folder.join("lock");
+async fn lock(directory: &Path) -> Result<File, MetaError> {
+    let path = directory.join("lock");
     let file = File::create(&path).map_err(|source| io_error("create", &path, source))?;
     let deadline = Instant::now() + LOCK_TIMEOUT;
     loop {
@@ -387,7 +392,7 @@ async fn lock(folder: &Path) -> Result<File, MetaError> {
             Ok(()) => return Ok(file),
             Err(std::fs::TryLockError::Error(source)) => return Err(io_error("lock", &path, source)),
             Err(std::fs::TryLockError::WouldBlock) if Instant::now() > deadline => {
-                return Err(MetaError::InUse(folder.to_owned()));
+                return Err(MetaError::InUse(directory.to_owned()));
             }
             Err(std::fs::TryLockError::WouldBlock) => tokio::time::sleep(Duration::from_millis(20)).await,
         }
@@ -395,16 +400,16 @@ async fn lock(folder: &Path) -> Result<File, MetaError> {
 }
 
 /// Checks that files that belong together are all present, or none of them.
-fn check_whole(folder: &Path, identity: Option<&Identity>, opened: &Opened) -> Result<(), MetaError> {
+fn check_whole(directory: &Path, identity: Option<&MemberIdentity>, opened: &OpenedLog) -> Result<(), MetaError> {
     let has_vote = opened.store.vote().is_some();
     let lost = match identity {
         // The log belongs to a node whose identity was lost. Another node must not take it over.
-        None => (has_vote || opened.images.saved().is_some()).then_some("identity"),
+        None => (has_vote || opened.snapshots.saved().is_some()).then_some("identity"),
         // A voter that has lost its vote could vote twice in a term.
-        Some(identity) => (identity.stage == Stage::Settled && !has_vote).then_some("vote"),
+        Some(identity) => (identity.stage == JoinStage::Joined && !has_vote).then_some("vote"),
     };
     match lost {
-        Some(name) => Err(MetaError::Lost { name, folder: folder.to_owned() }),
+        Some(name) => Err(MetaError::Lost { name, folder: directory.to_owned() }),
         None => Ok(()),
     }
 }

@@ -1,26 +1,26 @@
-//! The timestamp oracle. [`Oracle`] decides, [`Timestamps`] runs it on the leader.
+//! The timestamp oracle. [`OracleCore`] decides, [`TimestampOracle`] runs it on the leader.
 //!
 //! R1 in steps. A window of timestamps is an entry of the log, so no two leaders ever have the same one. The leader
 //! first takes a timestamp from its window. Then it reads the commit index, and a quorum confirms its leadership *for
 //! the term that owns the window*. It waits until that index is applied, and answers with the timestamp and the catalog
-//! version. Each round also makes a time index entry ([`marks`]).
+//! version. Each round also makes a time index entry ([`time_index`]).
 
-pub(crate) mod marks;
+pub(crate) mod time_index;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use meridian_proto::command::Command;
-use meridian_proto::time_mark::TimeMark;
+use meridian_proto::command::MetaCommand;
+use meridian_proto::time_index::TimeIndexEntry;
 use meridian_proto::{CatalogVersion, Ts};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tracing::{debug, warn};
 
-use self::marks::Unlogged;
-use crate::catalog::Proposal;
-use crate::raft::{Failure, Group, Leadership};
+use self::time_index::TimeIndexBuffer;
+use crate::catalog::CommandProposal;
+use crate::raft::{Leadership, RaftFailure, RaftGroup};
 
 /// Timestamps in one window. At a million statements a second this is one entry per second.
 pub const WINDOW: u64 = 1_000_000;
@@ -33,7 +33,7 @@ const EXTEND_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Decides which timestamps may be given out. Pure.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Oracle {
+pub struct OracleCore {
     window: Option<Window>,
 }
 
@@ -45,7 +45,7 @@ struct Window {
     upto: u64,
 }
 
-impl Oracle {
+impl OracleCore {
     /// Adds a window that an applied entry of `leadership` reserved: the timestamps after `before`, up to `upto`.
     pub fn extend(&mut self, leadership: Leadership, before: Ts, upto: Ts) {
         assert!(before < upto, "a window has timestamps");
@@ -83,36 +83,36 @@ impl Oracle {
 
 /// A timestamp with the catalog version that a statement at it needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stamp {
+pub struct IssuedTimestamp {
     pub timestamp: Ts,
     pub version: CatalogVersion,
 }
 
-type Waiter = oneshot::Sender<Result<Stamp, Failure>>;
+type Waiter = oneshot::Sender<Result<IssuedTimestamp, RaftFailure>>;
 
 /// The oracle of this member. It answers only while the member leads.
 #[derive(Clone)]
-pub struct Timestamps {
+pub struct TimestampOracle {
     waiting: mpsc::Sender<Waiter>,
-    unlogged: Arc<Mutex<Unlogged>>,
+    unlogged: Arc<Mutex<TimeIndexBuffer>>,
     /// Notified of each new time index entry.
-    marked: Arc<Notify>,
-    oracle: Arc<Mutex<Oracle>>,
+    entry_added: Arc<Notify>,
+    oracle: Arc<Mutex<OracleCore>>,
     /// Locked during a round, so that time index entries arrive in the order of their timestamps.
     round: Arc<tokio::sync::Mutex<()>>,
 }
 
-impl Timestamps {
+impl TimestampOracle {
     /// Starts the task that serves the calls and logs their time index entries. It runs until it is aborted.
     #[must_use]
-    pub fn start(group: Group) -> (Self, JoinHandle<()>) {
+    pub fn start(group: RaftGroup) -> (Self, JoinHandle<()>) {
         let (sender, receiver) = mpsc::channel(WAITING_MAX);
-        let (unlogged, marked, oracle, round) = Default::default();
-        let timestamps = Self { waiting: sender, unlogged, marked, oracle, round };
+        let (unlogged, entry_added, oracle, round) = Default::default();
+        let timestamps = Self { waiting: sender, unlogged, entry_added, oracle, round };
         let own = timestamps.clone();
         let runner = Runner { group: group.clone(), extending: Arc::default(), own: own.clone() };
         let task = async move {
-            tokio::join!(runner.run(receiver), own.mark_changes(&group), own.log_marks(&group));
+            tokio::join!(runner.run(receiver), own.index_changes(&group), own.log_time_entries(&group));
         };
         (timestamps, tokio::spawn(task))
     }
@@ -121,16 +121,16 @@ impl Timestamps {
     ///
     /// # Errors
     /// When this member does not lead, or no quorum confirms it.
-    pub async fn next(&self) -> Result<Stamp, Failure> {
+    pub async fn next(&self) -> Result<IssuedTimestamp, RaftFailure> {
         let (sender, receiver) = oneshot::channel();
-        let overloaded = |_| Failure::Unavailable("too many statements wait for a timestamp".to_owned());
+        let overloaded = |_| RaftFailure::Unavailable("too many statements wait for a timestamp".to_owned());
         self.waiting.try_send(sender).map_err(overloaded)?;
-        receiver.await.unwrap_or_else(|_| Err(Failure::Unavailable("the meta group stops".to_owned())))
+        receiver.await.unwrap_or_else(|_| Err(RaftFailure::Unavailable("the meta group stops".to_owned())))
     }
 
     /// Like [`Self::next`], in the caller's task. `None` unless this member is the whole group and need not wait.
     #[must_use]
-    pub fn next_at_once(&self, group: &Group) -> Option<Stamp> {
+    pub fn next_at_once(&self, group: &RaftGroup) -> Option<IssuedTimestamp> {
         let _round = self.round.try_lock().ok()?;
         let (leadership, floor) = (group.sole_leadership()?, group.read(|state| state.catalog.oracle_floor()));
         let timestamp = {
@@ -143,21 +143,21 @@ impl Timestamps {
     }
 
     /// Notes the time index entry of a confirmed round, whose `count` callers get the timestamps from `timestamp` on.
-    fn finish_round(&self, group: &Group, leadership: Leadership, timestamp: Ts, count: u64) -> Stamp {
+    fn finish_round(&self, group: &RaftGroup, leadership: Leadership, timestamp: Ts, count: u64) -> IssuedTimestamp {
         let version = group.read(|state| state.catalog.version());
-        let mark = TimeMark { time: marks::now(), snapshot: Ts(timestamp.0 + count), version };
+        let mark = TimeIndexEntry { time: time_index::now(), snapshot: Ts(timestamp.0 + count), version };
         self.unlogged.lock().unwrap_or_else(PoisonError::into_inner).push(leadership, mark);
-        self.marked.notify_one();
-        Stamp { timestamp, version }
+        self.entry_added.notify_one();
+        IssuedTimestamp { timestamp, version }
     }
 }
 
 #[derive(Clone)]
 struct Runner {
-    group: Group,
+    group: RaftGroup,
     /// Whether an entry that reserves the next window is in flight.
     extending: Arc<AtomicBool>,
-    own: Timestamps,
+    own: TimestampOracle,
 }
 
 impl Runner {
@@ -172,7 +172,7 @@ impl Runner {
                     }
                     self.serve(&mut batch).await;
                 }
-                () = self.group.reign_changed(known) => {
+                () = self.group.leadership_changed(known) => {
                     known = self.group.leadership();
                     // A new leader reserves its window before the first statement asks.
                     known.into_iter().for_each(|leadership| self.extend_ahead(leadership));
@@ -188,17 +188,18 @@ impl Runner {
             self.round(batch.len() as u64).await
         };
         for (offset, waiter) in (0..).zip(batch.drain(..)) {
-            let stamp = round.clone().map(|first| Stamp { timestamp: Ts(first.timestamp.0 + offset), ..first });
+            let stamp =
+                round.clone().map(|first| IssuedTimestamp { timestamp: Ts(first.timestamp.0 + offset), ..first });
             // Sending fails if the caller no longer waits.
             let _ = waiter.send(stamp);
         }
     }
 
-    async fn round(&self, count: u64) -> Result<Stamp, Failure> {
-        let mut failure = Failure::Unavailable("the leader has changed".to_owned());
+    async fn round(&self, count: u64) -> Result<IssuedTimestamp, RaftFailure> {
+        let mut failure = RaftFailure::Unavailable("the leader has changed".to_owned());
         for _ in 0..ATTEMPTS {
             let Some(leadership) = self.group.leadership() else {
-                return Err(Failure::NotLeader(self.group.leader_address()));
+                return Err(RaftFailure::NotLeader(self.group.leader_address()));
             };
             // R1: first the timestamp, then the commit index and the confirmation. R33: one more goes to the time
             // index. No commit of a later round is at or below it.
@@ -211,14 +212,14 @@ impl Runner {
                 // This member lost its leadership and won it again in between. The timestamp is from the window of the
                 // old term.
                 Ok(confirmed) => debug!(?leadership, now = ?confirmed.leadership, "another leadership was confirmed"),
-                Err(Failure::Unavailable(reason)) => failure = Failure::Unavailable(reason),
+                Err(RaftFailure::Unavailable(reason)) => failure = RaftFailure::Unavailable(reason),
                 Err(failure) => return Err(failure),
             }
         }
         Err(failure)
     }
 
-    async fn allocate(&self, leadership: Leadership, count: u64) -> Result<Ts, Failure> {
+    async fn allocate(&self, leadership: Leadership, count: u64) -> Result<Ts, RaftFailure> {
         loop {
             let floor = self.group.read(|state| state.catalog.oracle_floor());
             let (first, wants_more) = {
@@ -234,7 +235,7 @@ impl Runner {
                     return Ok(first);
                 }
                 None if self.group.leadership() == Some(leadership) => self.extend().await?,
-                None => return Err(Failure::NotLeader(self.group.leader_address())),
+                None => return Err(RaftFailure::NotLeader(self.group.leader_address())),
             }
         }
     }
@@ -253,11 +254,11 @@ impl Runner {
         });
     }
 
-    async fn extend(&self) -> Result<(), Failure> {
+    async fn extend(&self) -> Result<(), RaftFailure> {
         let upto = Ts(self.group.read(|state| state.catalog.oracle_upto()).0 + WINDOW);
-        let proposal = Proposal::once(Command::ExtendOracle { upto });
+        let proposal = CommandProposal::once(MetaCommand::ExtendOracle { upto });
         let proposed = tokio::time::timeout(EXTEND_TIMEOUT, self.group.propose(&proposal)).await;
-        let late = |_| Failure::Unavailable("no quorum takes the next window of timestamps".to_owned());
+        let late = |_| RaftFailure::Unavailable("no quorum takes the next window of timestamps".to_owned());
         let (answer, leadership) = proposed.map_err(late)??;
         // The command was rejected because another window was applied in the meantime. The caller tries again.
         if answer.outcome.is_ok() {
@@ -285,7 +286,7 @@ mod tests {
 
     #[test]
     fn timestamps_go_up_within_the_window_and_end_with_it() {
-        let mut oracle = Oracle::default();
+        let mut oracle = OracleCore::default();
         assert_eq!(oracle.allocate(leadership(1, 1), 1), None);
         oracle.extend(leadership(1, 1), Ts(0), Ts(3));
         assert_eq!(oracle.allocate(leadership(1, 1), 2), Some(Ts(1)));
@@ -297,7 +298,7 @@ mod tests {
 
     #[test]
     fn a_window_serves_only_its_own_term() {
-        let mut oracle = Oracle::default();
+        let mut oracle = OracleCore::default();
         oracle.extend(leadership(1, 1), Ts(0), Ts(10));
         assert_eq!(oracle.allocate(leadership(3, 1), 1), None);
         oracle.extend(leadership(3, 1), Ts(20), Ts(30));
@@ -309,7 +310,7 @@ mod tests {
 
     #[test]
     fn the_next_window_is_reserved_at_half() {
-        let mut oracle = Oracle::default();
+        let mut oracle = OracleCore::default();
         assert!(oracle.wants_more(leadership(1, 1)));
         oracle.extend(leadership(1, 1), Ts(0), Ts(WINDOW));
         assert!(!oracle.wants_more(leadership(1, 1)));
@@ -322,7 +323,7 @@ mod tests {
     fn no_timestamp_is_given_twice_or_goes_back_under_any_seed() {
         for seed in 0..300 {
             let mut random = ChaCha8Rng::seed_from_u64(seed);
-            let mut oracles = vec![Oracle::default(); 3];
+            let mut oracles = vec![OracleCore::default(); 3];
             let (mut upto, mut last, mut now) = (0, 0, leadership(1, 0));
             for _ in 0..200 {
                 let leader = now.leader.0 as usize;

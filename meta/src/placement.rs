@@ -10,22 +10,22 @@
 
 pub mod by_node;
 mod draft;
-mod copies;
+mod replicas;
 mod partners;
 mod primaries;
 #[cfg(test)]
 mod tests;
 
-use copies::Movable;
-use draft::Draft;
+use draft::PlacementDraft;
 use meridian_proto::NodeId;
+use replicas::MovableReplicas;
 
 /// Nodes of each slot, primary first.
 pub type Placement = Vec<Vec<NodeId>>;
 
 /// A node that can take slots.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Candidate {
+pub struct CandidateNode {
     pub node: NodeId,
     /// Number of the node's shards. Slots that are equal modulo this number lie on one shard of the node.
     pub weight: u32,
@@ -40,25 +40,28 @@ pub struct Candidate {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Problem {
-    pub candidates: Vec<Candidate>,
+pub struct PlacementProblem {
+    pub candidates: Vec<CandidateNode>,
     pub slot_count: usize,
     /// Wanted nodes per slot. With fewer candidates, every slot is on all of them.
-    pub copies: usize,
+    pub replicas: usize,
     /// Whether slots may move for an even spread.
     pub may_move: bool,
 }
 
 /// Places every slot. Missing replicas go to the emptiest shards. Existing ones move only if the problem allows it.
 #[must_use]
-pub fn place(problem: &Problem, previous: &Placement) -> Placement {
-    let mut draft = Draft::new(problem, previous);
+pub fn place(problem: &PlacementProblem, previous: &Placement) -> Placement {
+    let mut draft = PlacementDraft::new(problem, previous);
     draft.fill();
-    while draft.level_copies(Movable::New) || (problem.may_move && improve(&mut draft)) {}
+    while draft.level_replicas(MovableReplicas::New) || (problem.may_move && improve(&mut draft)) {}
     draft.into_placement()
 }
 
 /// Works on the first aim that can gain, and returns whether there was one.
-fn improve(draft: &mut Draft) -> bool {
-    draft.spread_over_zones() || draft.level_copies(Movable::All) || draft.mix_partners() || draft.level_primaries()
+fn improve(draft: &mut PlacementDraft) -> bool {
+    draft.spread_over_zones()
+        || draft.level_replicas(MovableReplicas::All)
+        || draft.mix_partners()
+        || draft.level_primaries()
 }

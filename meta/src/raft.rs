@@ -1,4 +1,4 @@
-//! The group: agreement on entries by openraft. Only this module knows openraft; all others use a [`Group`].
+//! The group: agreement on entries by openraft. Only this module knows openraft; all others use a [`RaftGroup`].
 
 mod addresses;
 mod storage;
@@ -16,14 +16,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use addresses::AddressBook;
-use machine::{Machine, Published};
-pub use machine::{Progress, State};
-use meridian_cluster::Channels;
+pub use machine::{AppliedPosition, AppliedState};
+use machine::{CatalogStateMachine, PublishedState};
+use meridian_cluster::ChannelPool;
 use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
-use meridian_proto::start::Start;
+use meridian_proto::start::ProcessStart;
 use meridian_proto::{ClusterId, NodeId, Refusal, WIRE_VERSION, wire};
-use messages::{ArrivingImage, EnvelopeMessage};
-use network::{Expelled, Network};
+use messages::{EnvelopeMessage, IncomingSnapshot};
+use network::{ExpulsionSignal, RaftTransport};
 use openraft::error::{CheckIsLeaderError, ClientWriteError, RaftError};
 use openraft::{BasicNode, ChangeMembers, Config, Raft, ServerState, SnapshotPolicy};
 use prost::Message;
@@ -31,31 +31,31 @@ use storage::RaftStorage;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::catalog::{Answer, LeaderMark, Proposal};
+use crate::catalog::{CommandProposal, LeaderNonce, ProposalResult};
 use crate::error::MetaError;
-use crate::log::{CatalogImage, EntryId, LogStore, Opened, Vote};
+use crate::log::{EntryId, LogStore, OpenedLog, RaftSnapshot, StoredVote};
 
 openraft::declare_raft_types!(
     /// Our types, as openraft needs them.
     pub(crate) TypeConfig:
         D = CommandBytes,
-        R = Applied,
+        R = ApplyResult,
         NodeId = u64,
         Node = BasicNode,
         Entry = openraft::Entry<TypeConfig>,
-        SnapshotData = Arc<CatalogImage>,
+        SnapshotData = Arc<RaftSnapshot>,
 );
 
-/// A proposal in its form in the log: an encoded `ProposeRequest`, then a [`LeaderMark`].
+/// A proposal in its form in the log: an encoded `ProposeRequest`, then a [`LeaderNonce`].
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) struct CommandBytes(Vec<u8>);
 
 /// The result of an entry. It is never serialised, since it goes from the state machine to the proposer within one
 /// process.
 #[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
-pub(crate) struct Applied {
+pub(crate) struct ApplyResult {
     #[serde(skip)]
-    answer: Option<Answer>,
+    answer: Option<ProposalResult>,
 }
 
 /// Entries sent to a member in one message.
@@ -71,13 +71,13 @@ const FIRST_METRICS: Duration = Duration::from_millis(300);
 /// How quickly the loss of a leader is noticed. A follower starts an election after a silence of `election_max` (the
 /// leader's lease) plus a random time between `election_min` and `election_max`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Intervals {
+pub struct RaftIntervals {
     pub heartbeat: Duration,
     pub election_min: Duration,
     pub election_max: Duration,
 }
 
-impl Default for Intervals {
+impl Default for RaftIntervals {
     /// A silence of 1.1 to 1.4 s, noticed within a tick of 0.4 s: a new leader within 2 s.
     fn default() -> Self {
         Self {
@@ -90,13 +90,13 @@ impl Default for Intervals {
 
 pub struct GroupOptions {
     pub cluster: ClusterId,
-    pub start: Start,
+    pub start: ProcessStart,
     /// Address at which others reach this member.
     pub address: String,
-    pub channels: Channels,
-    pub intervals: Intervals,
+    pub channels: ChannelPool,
+    pub intervals: RaftIntervals,
     /// Entries after which a new Raft snapshot is made and the log before it is purged.
-    pub image_every_entries: u64,
+    pub snapshot_every_entries: u64,
 }
 
 /// One term of leadership: a term with the member that a quorum made its leader. Later terms are greater.
@@ -108,7 +108,7 @@ pub struct Leadership {
 
 /// Why a call to the group has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Failure {
+pub enum RaftFailure {
     /// This member does not lead, so nothing was proposed. Holds the leader's address, or an empty string if it is
     /// unknown.
     NotLeader(String),
@@ -118,14 +118,14 @@ pub enum Failure {
 
 /// The term of leadership that a quorum confirmed, and the entry that a linearizable read must wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Confirmed {
+pub struct ReadIndex {
     pub leadership: Leadership,
     pub index: u64,
 }
 
 /// The current members of the group.
 #[derive(Clone, Debug, Default)]
-pub struct Membership {
+pub struct RaftMembership {
     pub voters: BTreeSet<u64>,
     pub learners: BTreeSet<u64>,
     /// Index of the last entry that each member is known to have. Known to the leader only.
@@ -136,44 +136,44 @@ pub struct Membership {
 
 /// This node's member of the group. Cheap to clone; all clones share it.
 #[derive(Clone)]
-pub struct Group(Arc<Inner>);
+pub struct RaftGroup(Arc<Inner>);
 
 struct Inner {
     raft: Raft<TypeConfig>,
     store: LogStore,
-    arriving: ArrivingImage,
-    published: Arc<Published>,
+    arriving: IncomingSnapshot,
+    published: Arc<PublishedState>,
     book: AddressBook,
     cluster: ClusterId,
-    start: Start,
+    start: ProcessStart,
     address: String,
-    expelled: Expelled,
-    intervals: Intervals,
+    expelled: ExpulsionSignal,
+    intervals: RaftIntervals,
     /// When this member last heard a leader.
     heard_leader: Mutex<Option<Instant>>,
     /// Whether this member leads but pauses, so that another one is elected.
-    is_resting: Arc<AtomicBool>,
+    is_paused: Arc<AtomicBool>,
     /// Whether this member believes that it leads, while another one may have been elected.
     is_doubted: AtomicBool,
     /// Whether this leader is about to stop, and accepts no more commands.
     is_handing_over: AtomicBool,
-    network: Network,
+    network: RaftTransport,
     /// The term in which this member leads, and when that was first noticed.
-    in_office: Mutex<Option<(Leadership, Instant)>>,
+    leading_since: Mutex<Option<(Leadership, Instant)>>,
 }
 
-impl Group {
+impl RaftGroup {
     /// Starts this member on the contents of its directory.
-    pub async fn start(options: GroupOptions, opened: Opened) -> Result<Self, MetaError> {
+    pub async fn start(options: GroupOptions, opened: OpenedLog) -> Result<Self, MetaError> {
         let config = Arc::new(config(&options)?);
         let book = AddressBook::default();
-        let machine = Machine::new(opened.images, book.clone());
+        let machine = CatalogStateMachine::new(opened.snapshots, book.clone());
         let published = machine.published();
-        let expelled = Expelled::default();
+        let expelled = ExpulsionSignal::default();
         let node = options.start.node;
         options.channels.own_nodes().add(options.cluster, node);
-        let is_resting = Arc::<AtomicBool>::default();
-        let network = Network {
+        let is_paused = Arc::<AtomicBool>::default();
+        let network = RaftTransport {
             cluster: options.cluster,
             channels: options.channels,
             book: book.clone(),
@@ -181,7 +181,7 @@ impl Group {
             address: options.address.clone(),
             published: Arc::clone(&published),
             expelled: expelled.clone(),
-            is_resting: Arc::clone(&is_resting),
+            is_paused: Arc::clone(&is_paused),
             invited_term: Arc::default(),
             unreachable: Arc::default(),
         };
@@ -192,7 +192,7 @@ impl Group {
         Ok(Self(Arc::new(Inner {
             raft,
             store: opened.store,
-            arriving: ArrivingImage::default(),
+            arriving: IncomingSnapshot::default(),
             published,
             book,
             cluster: options.cluster,
@@ -201,11 +201,11 @@ impl Group {
             expelled,
             intervals: options.intervals,
             heard_leader: Mutex::new(None),
-            is_resting,
+            is_paused,
             is_doubted: AtomicBool::new(false),
             is_handing_over: AtomicBool::new(false),
             network,
-            in_office: Mutex::new(None),
+            leading_since: Mutex::new(None),
         })))
     }
 
@@ -241,7 +241,7 @@ impl Group {
 
     /// The start of this process.
     #[must_use]
-    pub fn own_start(&self) -> &Start {
+    pub fn own_start(&self) -> &ProcessStart {
         &self.0.start
     }
 
@@ -257,25 +257,25 @@ impl Group {
     }
 
     #[must_use]
-    pub fn intervals(&self) -> Intervals {
+    pub fn intervals(&self) -> RaftIntervals {
         self.0.intervals
     }
 
     /// Reads this member's state, which may lag behind the leader's.
-    pub fn read<T>(&self, read: impl FnOnce(&State) -> T) -> T {
+    pub fn read<T>(&self, read: impl FnOnce(&AppliedState) -> T) -> T {
         self.0.published.read(read)
     }
 
     /// The position of the last applied entry, followed as it changes.
     #[must_use]
-    pub fn progress(&self) -> watch::Receiver<Progress> {
+    pub fn progress(&self) -> watch::Receiver<AppliedPosition> {
         self.0.published.subscribe()
     }
 
     /// Proposes an entry and waits until it is applied here. Also returns the term of leadership in which it was
     /// proposed.
-    pub async fn propose(&self, proposal: &Proposal) -> Result<(Answer, Leadership), Failure> {
-        if self.leadership().is_none() || self.is_resting() || self.0.is_handing_over.load(Ordering::Acquire) {
+    pub async fn propose(&self, proposal: &CommandProposal) -> Result<(ProposalResult, Leadership), RaftFailure> {
+        if self.leadership().is_none() || self.is_paused() || self.0.is_handing_over.load(Ordering::Acquire) {
             return Err(self.not_leader());
         }
         let request = wire::ProposeRequest {
@@ -285,58 +285,58 @@ impl Group {
             database: proposal.database.wire(),
         };
         let mut bytes = request.encode_to_vec();
-        bytes.extend(LeaderMark { mark: self.0.start.mark.0 }.encode_to_vec());
+        bytes.extend(LeaderNonce { mark: self.0.start.nonce.0 }.encode_to_vec());
         match self.0.raft.client_write(CommandBytes(bytes)).await {
             Ok(response) => {
-                let leadership = reign_of(&response.log_id);
+                let leadership = leadership_of(&response.log_id);
                 let answer = response.data.answer.map(|answer| (answer, leadership));
-                answer.ok_or_else(|| Failure::Unavailable("an entry without answer".to_owned()))
+                answer.ok_or_else(|| RaftFailure::Unavailable("an entry without answer".to_owned()))
             }
             // This also covers an entry that the next leader's log has overwritten here. Another member may still have
             // it, and bring it back as a later leader.
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => {
-                Err(Failure::Unavailable("the leader lost its leadership".to_owned()))
+                Err(RaftFailure::Unavailable("the leader lost its leadership".to_owned()))
             }
-            Err(error) => Err(Failure::Unavailable(error.to_string())),
+            Err(error) => Err(RaftFailure::Unavailable(error.to_string())),
         }
     }
 
     /// Lets a quorum confirm that this member leads now.
-    pub async fn confirm(&self) -> Result<Confirmed, Failure> {
+    pub async fn confirm(&self) -> Result<ReadIndex, RaftFailure> {
         // A question to the other members would keep them from electing another leader.
-        if self.is_resting() {
+        if self.is_paused() {
             return Err(self.not_leader());
         }
         match self.0.raft.get_read_log_id().await {
             // A leader reads at least at its own first entry, so this entry's term is its own.
-            Ok((Some(read), _)) => Ok(Confirmed { leadership: reign_of(&read), index: read.index }),
-            Ok((None, _)) => Err(Failure::Unavailable("the leader has just been elected".to_owned())),
+            Ok((Some(read), _)) => Ok(ReadIndex { leadership: leadership_of(&read), index: read.index }),
+            Ok((None, _)) => Err(RaftFailure::Unavailable("the leader has just been elected".to_owned())),
             Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(_))) => Err(self.not_leader()),
-            Err(error) => Err(Failure::Unavailable(error.to_string())),
+            Err(error) => Err(RaftFailure::Unavailable(error.to_string())),
         }
     }
 
     /// Waits until the entry at `index` is applied here.
-    pub async fn wait_applied(&self, index: u64) -> Result<(), Failure> {
+    pub async fn wait_applied(&self, index: u64) -> Result<(), RaftFailure> {
         let mut progress = self.progress();
         let applied = progress.wait_for(|progress| progress.applied >= index).await;
-        applied.map(|_| ()).map_err(|_| Failure::Unavailable("the meta group stops".to_owned()))
+        applied.map(|_| ()).map_err(|_| RaftFailure::Unavailable("the meta group stops".to_owned()))
     }
 
-    fn not_leader(&self) -> Failure {
-        Failure::NotLeader(if self.is_resting() { String::new() } else { self.leader_address() })
+    fn not_leader(&self) -> RaftFailure {
+        RaftFailure::NotLeader(if self.is_paused() { String::new() } else { self.leader_address() })
     }
 
     /// Whether this leader pauses, so that another member is elected.
     #[must_use]
-    pub fn is_resting(&self) -> bool {
-        self.0.is_resting.load(Ordering::Acquire)
+    pub fn is_paused(&self) -> bool {
+        self.0.is_paused.load(Ordering::Acquire)
     }
 
     /// Lets a leader pause or resume. A paused leader sends nothing to the others, and answers nothing that needs them.
     /// So they elect another leader.
-    pub fn set_resting(&self, is_resting: bool) {
-        self.0.is_resting.store(is_resting, Ordering::Release);
+    pub fn set_paused(&self, is_resting: bool) {
+        self.0.is_paused.store(is_resting, Ordering::Release);
         // The network would not send heartbeats anyway, so Raft need not create them.
         self.0.raft.runtime_config().heartbeat(!is_resting);
     }
@@ -378,11 +378,11 @@ impl Group {
                 && metrics.membership_config.membership().nodes().count() == 1
                 && metrics.last_applied.map(|applied| applied.index) == metrics.last_log_index
         };
-        self.leadership().filter(|_| is_sole && !self.is_resting())
+        self.leadership().filter(|_| is_sole && !self.is_paused())
     }
 
     /// Waits until this member's own leadership differs from `known`.
-    pub async fn reign_changed(&self, known: Option<Leadership>) {
+    pub async fn leadership_changed(&self, known: Option<Leadership>) {
         let mut metrics = self.0.raft.metrics();
         while self.leadership() == known {
             if metrics.changed().await.is_err() {
@@ -445,11 +445,11 @@ impl Group {
     }
 
     #[must_use]
-    pub fn membership(&self) -> Membership {
+    pub fn membership(&self) -> RaftMembership {
         let metrics = self.0.raft.metrics().borrow().clone();
         let membership = metrics.membership_config.membership();
         let matched = metrics.replication.unwrap_or_default();
-        Membership {
+        RaftMembership {
             voters: membership.voter_ids().collect(),
             learners: membership.learner_ids().collect(),
             matched: matched.into_iter().map(|(node, last)| (node, last.map_or(0, |last| last.index))).collect(),
@@ -464,22 +464,22 @@ impl Group {
     }
 
     /// Adds a member that receives the log but does not vote.
-    pub async fn add_learner(&self, node: NodeId, address: &str) -> Result<(), Failure> {
+    pub async fn add_learner(&self, node: NodeId, address: &str) -> Result<(), RaftFailure> {
         let added = self.0.raft.add_learner(node.0, BasicNode::new(address), false).await;
-        added.map(|_| ()).map_err(|error| Failure::Unavailable(error.to_string()))
+        added.map(|_| ()).map_err(|error| RaftFailure::Unavailable(error.to_string()))
     }
 
     /// Makes exactly these members voters. A former voter stays as a learner.
-    pub async fn set_voters(&self, voters: BTreeSet<u64>) -> Result<(), Failure> {
+    pub async fn set_voters(&self, voters: BTreeSet<u64>) -> Result<(), RaftFailure> {
         let changed = self.0.raft.change_membership(ChangeMembers::ReplaceAllVoters(voters), true).await;
-        changed.map(|_| ()).map_err(|error| Failure::Unavailable(error.to_string()))
+        changed.map(|_| ()).map_err(|error| RaftFailure::Unavailable(error.to_string()))
     }
 
     /// Removes a learner from the group.
-    pub async fn remove_learner(&self, node: NodeId) -> Result<(), Failure> {
+    pub async fn remove_learner(&self, node: NodeId) -> Result<(), RaftFailure> {
         let nodes = BTreeSet::from([node.0]);
         let removed = self.0.raft.change_membership(ChangeMembers::RemoveNodes(nodes), true).await;
-        removed.map(|_| ()).map_err(|error| Failure::Unavailable(error.to_string()))
+        removed.map(|_| ()).map_err(|error| RaftFailure::Unavailable(error.to_string()))
     }
 
     /// Time since a quorum last answered this leader, at most as long as it has led. `None` when it leads no other
@@ -494,7 +494,7 @@ impl Group {
     }
 
     fn led_for(&self) -> Option<Duration> {
-        let mut in_office = self.0.in_office.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut in_office = self.0.leading_since.lock().unwrap_or_else(PoisonError::into_inner);
         let leadership = self.leadership();
         if in_office.map(|(known, _)| known) != leadership {
             *in_office = leadership.map(|leadership| (leadership, Instant::now()));
@@ -537,7 +537,7 @@ impl Group {
     /// Checks the starts of sender and target. Two processes may claim to be the same member; the wrong one may neither
     /// vote nor get votes (R3).
     fn judge(&self, envelope: &EnvelopeMessage) -> Result<(), Refusal> {
-        let start = envelope.start.clone().map(Start::from);
+        let start = envelope.start.clone().map(ProcessStart::from);
         if let Some(objection) = start.and_then(|start| self.objection(&start)) {
             return Err(Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, objection));
         }
@@ -552,7 +552,7 @@ impl Group {
 
     /// Why the process of this start must not act, as far as this member knows.
     #[must_use]
-    pub fn objection(&self, start: &Start) -> Option<String> {
+    pub fn objection(&self, start: &ProcessStart) -> Option<String> {
         self.read(|state| state.catalog.objection(start))
     }
 
@@ -637,9 +637,9 @@ fn config(options: &GroupOptions) -> Result<Config, MetaError> {
         election_timeout_max: millis(options.intervals.election_max),
         install_snapshot_timeout: millis(SNAPSHOT_TIMEOUT),
         max_payload_entries: ENTRIES_PER_MESSAGE,
-        replication_lag_threshold: options.image_every_entries * 2,
-        snapshot_policy: SnapshotPolicy::LogsSinceLast(options.image_every_entries),
-        max_in_snapshot_log_to_keep: ENTRIES_KEPT.min(options.image_every_entries),
+        replication_lag_threshold: options.snapshot_every_entries * 2,
+        snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_every_entries),
+        max_in_snapshot_log_to_keep: ENTRIES_KEPT.min(options.snapshot_every_entries),
         ..Config::default()
     };
     config.validate().map_err(|error| MetaError::Stopped(error.to_string()))
@@ -651,14 +651,14 @@ fn config(options: &GroupOptions) -> Result<Config, MetaError> {
 async fn resign(store: &LogStore, node: NodeId) -> Result<(), MetaError> {
     match store.vote() {
         Some(vote) if vote.committed && vote.node == node.0 => {
-            let resigned = store.save_vote(Vote { committed: false, ..vote }).await;
+            let resigned = store.save_vote(StoredVote { committed: false, ..vote }).await;
             resigned.map_err(|error| MetaError::Stopped(error.to_string()))
         }
         _ => Ok(()),
     }
 }
 
-fn reign_of(id: &openraft::LogId<u64>) -> Leadership {
+fn leadership_of(id: &openraft::LogId<u64>) -> Leadership {
     Leadership { term: id.leader_id.term, leader: NodeId(id.leader_id.node_id) }
 }
 

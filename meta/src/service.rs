@@ -13,18 +13,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use meridian_cluster::subject::Subject;
-use meridian_cluster::{Channels, LocalMember};
+use meridian_cluster::subject::CertificateSubject;
+use meridian_cluster::{ChannelPool, LocalMember};
 use meridian_proto::catalog::{Node, NodeRole, NodeState};
-use meridian_proto::command::{Command, JoinNode, Reply};
-use meridian_proto::era::OlderCatalog;
+use meridian_proto::command::{CommandReply, JoinNode, MetaCommand};
+use meridian_proto::pending_ddl::PendingDdlStep;
 use meridian_proto::placement::PlacementCommand;
 use meridian_proto::release::Release;
 use meridian_proto::sqlstate::{OBJECT_NOT_IN_PREREQUISITE_STATE, UNDEFINED_OBJECT};
-use meridian_proto::start::{HeardStart, Start};
+use meridian_proto::start::{KnownStart, ProcessStart};
+use meridian_proto::timeline_segment::OlderCatalog;
 use meridian_proto::wire::meta_server::Meta;
 use meridian_proto::wire::past_request::Question;
-use meridian_proto::workspace::WorkspaceStep;
 use meridian_proto::{
     CatalogVersion, ClusterId, DatabaseId, Incarnation, NodeId, ProducerId, Refusal, Sequence, StartMark, TimeUs, Ts,
     WIRE_VERSION, wire,
@@ -36,11 +36,11 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt};
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::catalog::Proposal;
-use crate::leader::{Heartbeat, Observed};
+use crate::catalog::CommandProposal;
+use crate::leader::{Heartbeat, ObservedNodes};
 use crate::log::COMMAND_BYTES_MAX;
-use crate::oracle::Timestamps;
-use crate::raft::{Failure, Group};
+use crate::oracle::TimestampOracle;
+use crate::raft::{RaftFailure, RaftGroup};
 
 /// Longest wait for a quorum to accept a proposal. The proposer then repeats it under the same identity.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -54,21 +54,21 @@ const ORDERS_WAITING_MAX: usize = 4;
 
 /// The phase of this member's life.
 #[derive(Clone)]
-pub enum Phase {
+pub enum MemberPhase {
     /// Waits for `cluster init`, or for a cluster to accept the member.
     Waiting,
-    Running(Running),
+    Running(RunningMember),
     /// The member cannot continue, for this reason.
     Failed(String),
 }
 
 /// A member of an initialised cluster.
 #[derive(Clone)]
-pub struct Running {
-    pub group: Group,
-    pub timestamps: Timestamps,
-    pub observed: Arc<Observed>,
-    pub channels: Channels,
+pub struct RunningMember {
+    pub group: RaftGroup,
+    pub timestamps: TimestampOracle,
+    pub observed: Arc<ObservedNodes>,
+    pub channels: ChannelPool,
     /// Whether the cluster knows of this start of the process.
     pub is_announced: bool,
 }
@@ -82,23 +82,23 @@ pub struct InitRequest {
 /// The service of one member. Cheap to clone.
 #[derive(Clone)]
 pub struct MetaService {
-    pub phase: watch::Receiver<Phase>,
+    pub phase: watch::Receiver<MemberPhase>,
     pub init: mpsc::Sender<InitRequest>,
 }
 
-type Answered<T> = Result<Response<T>, Status>;
+type HandlerResult<T> = Result<Response<T>, Status>;
 type Orders = mpsc::Sender<Result<wire::NodeOrder, Status>>;
 type BoxedStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 impl MetaService {
-    fn running(&self) -> Option<Running> {
+    fn running(&self) -> Option<RunningMember> {
         match &*self.phase.borrow() {
-            Phase::Running(running) => Some(running.clone()),
-            Phase::Waiting | Phase::Failed(_) => None,
+            MemberPhase::Running(running) => Some(running.clone()),
+            MemberPhase::Waiting | MemberPhase::Failed(_) => None,
         }
     }
 
-    fn expect_running(&self) -> Result<Running, Refusal> {
+    fn expect_running(&self) -> Result<RunningMember, Refusal> {
         self.running().ok_or_else(|| Refusal::Unavailable("this access node is not in a cluster yet".to_owned()))
     }
 }
@@ -111,7 +111,7 @@ impl LocalMember for MetaService {
     }
 
     fn timestamp_at_once(&self) -> Option<(Ts, CatalogVersion)> {
-        let Phase::Running(running) = &*self.phase.borrow() else { return None };
+        let MemberPhase::Running(running) = &*self.phase.borrow() else { return None };
         running.timestamps.next_at_once(&running.group).map(|stamp| (stamp.timestamp, stamp.version))
     }
 }
@@ -121,12 +121,12 @@ impl Meta for MetaService {
     type WatchStream = BoxedStream<wire::CatalogDelta>;
     type ReportStream = BoxedStream<wire::NodeOrder>;
 
-    async fn raft(&self, request: Request<wire::RaftRequest>) -> Answered<wire::RaftResponse> {
+    async fn raft(&self, request: Request<wire::RaftRequest>) -> HandlerResult<wire::RaftResponse> {
         let running = self.expect_running()?;
         Ok(Response::new(running.group.handle(request.into_inner()).await?))
     }
 
-    async fn propose(&self, request: Request<wire::ProposeRequest>) -> Answered<wire::ProposeResponse> {
+    async fn propose(&self, request: Request<wire::ProposeRequest>) -> HandlerResult<wire::ProposeResponse> {
         let Some(running) = self.running() else { return Ok(Response::new(propose_elsewhere(String::new()))) };
         let caller = caller_of(&request);
         let proposal = decode_proposal(request.into_inner())?;
@@ -136,7 +136,7 @@ impl Meta for MetaService {
         Ok(Response::new(running.propose(&proposal).await?))
     }
 
-    async fn timestamp(&self, _: Request<wire::TimestampRequest>) -> Answered<wire::TimestampResponse> {
+    async fn timestamp(&self, _: Request<wire::TimestampRequest>) -> HandlerResult<wire::TimestampResponse> {
         let elsewhere = |leader| wire::TimestampResponse {
             not_leader: Some(wire::NotLeader { leader }),
             ..wire::TimestampResponse::default()
@@ -148,45 +148,49 @@ impl Meta for MetaService {
                 version: stamp.version.0,
                 not_leader: None,
             })),
-            Err(Failure::NotLeader(leader)) => Ok(Response::new(elsewhere(leader))),
-            Err(Failure::Unavailable(reason)) => Err(Refusal::Unavailable(reason).into()),
+            Err(RaftFailure::NotLeader(leader)) => Ok(Response::new(elsewhere(leader))),
+            Err(RaftFailure::Unavailable(reason)) => Err(Refusal::Unavailable(reason).into()),
         }
     }
 
-    async fn past(&self, request: Request<wire::PastRequest>) -> Answered<wire::PastResponse> {
+    async fn past(&self, request: Request<wire::PastRequest>) -> HandlerResult<wire::PastResponse> {
         let question = request.into_inner().question.ok_or_else(|| Refusal::Protocol("no question".to_owned()))?;
         Ok(Response::new(self.expect_running()?.past(question).await?))
     }
 
-    async fn watch(&self, request: Request<wire::WatchRequest>) -> Answered<Self::WatchStream> {
+    async fn watch(&self, request: Request<wire::WatchRequest>) -> HandlerResult<Self::WatchStream> {
         let running = self.expect_running()?;
-        let wire::WatchRequest { after, era } = request.into_inner();
-        let stream = watch_stream::start(running.group, self.phase.clone(), CatalogVersion(after), StartMark(era));
+        let wire::WatchRequest { after, era: timeline_segment } = request.into_inner();
+        let stream =
+            watch_stream::start(running.group, self.phase.clone(), CatalogVersion(after), StartMark(timeline_segment));
         Ok(Response::new(Box::pin(stream)))
     }
 
-    async fn lineage(&self, request: Request<wire::LineageRequest>) -> Answered<wire::LineageResponse> {
+    async fn lineage(&self, request: Request<wire::LineageRequest>) -> HandlerResult<wire::LineageResponse> {
         Ok(Response::new(self.expect_running()?.lineage(CatalogVersion(request.into_inner().version)).await?))
     }
 
-    async fn cut(&self, request: Request<wire::CutRequest>) -> Answered<wire::CutResponse> {
+    async fn cut(&self, request: Request<wire::CutRequest>) -> HandlerResult<wire::CutResponse> {
         let running = self.expect_running()?;
         let not_leader = running.catch_up().await?.map(|leader| wire::NotLeader { leader });
         let facts = not_leader.is_none().then(|| {
-            let marks = running.timestamps.all_marks(&running.group);
+            let marks = running.timestamps.time_index(&running.group);
             cut::facts(&running.group.read(|state| state.catalog.clone()), &marks, Ts(request.into_inner().marks_from))
         });
         Ok(Response::new(wire::CutResponse { facts, not_leader }))
     }
 
-    async fn report(&self, request: Request<Streaming<wire::NodeReport>>) -> Answered<Self::ReportStream> {
+    async fn report(&self, request: Request<Streaming<wire::NodeReport>>) -> HandlerResult<Self::ReportStream> {
         let running = self.expect_running()?;
         let (sender, receiver) = mpsc::channel(ORDERS_WAITING_MAX);
-        tokio::spawn(running.follow_reports(request.into_inner(), sender));
+        tokio::spawn(running.follow_heartbeats(request.into_inner(), sender));
         Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
     }
 
-    async fn init_cluster(&self, request: Request<wire::InitClusterRequest>) -> Answered<wire::InitClusterResponse> {
+    async fn init_cluster(
+        &self,
+        request: Request<wire::InitClusterRequest>,
+    ) -> HandlerResult<wire::InitClusterResponse> {
         let (answer, answered) = oneshot::channel();
         let request = InitRequest { replication_factor: request.into_inner().replication_factor, answer };
         let stopping = || Refusal::Unavailable("this access node stops".to_owned());
@@ -195,7 +199,7 @@ impl Meta for MetaService {
         Ok(Response::new(wire::InitClusterResponse { cluster_id: cluster.to_string(), node: node.0 }))
     }
 
-    async fn join(&self, request: Request<wire::JoinRequest>) -> Answered<wire::JoinResponse> {
+    async fn join(&self, request: Request<wire::JoinRequest>) -> HandlerResult<wire::JoinResponse> {
         if let (Some(caller), Some(node)) = (caller_of(&request), &request.get_ref().node) {
             caller.check_role(JoinNode::try_from(node.clone()).map_err(Refusal::from)?.role)?;
         }
@@ -210,13 +214,13 @@ impl Meta for MetaService {
         Ok(Response::new(running.join(request).await?))
     }
 
-    async fn leave(&self, request: Request<wire::LeaveRequest>) -> Answered<wire::LeaveResponse> {
+    async fn leave(&self, request: Request<wire::LeaveRequest>) -> HandlerResult<wire::LeaveResponse> {
         let running = self.expect_running()?;
         let not_leader = running.leave(NodeId(request.into_inner().node)).await?;
         Ok(Response::new(wire::LeaveResponse { not_leader: not_leader.map(|leader| wire::NotLeader { leader }) }))
     }
 
-    async fn status(&self, request: Request<wire::StatusRequest>) -> Answered<wire::StatusResponse> {
+    async fn status(&self, request: Request<wire::StatusRequest>) -> HandlerResult<wire::StatusResponse> {
         let status = match self.running() {
             Some(running) if request.get_ref().with_placement => {
                 let placement = running.placement_status().await;
@@ -230,7 +234,7 @@ impl Meta for MetaService {
 }
 
 /// The subject of the caller's certificate; `None` within the process, and in a cluster without certificates.
-fn caller_of<T>(request: &Request<T>) -> Option<Arc<Subject>> {
+fn caller_of<T>(request: &Request<T>) -> Option<Arc<CertificateSubject>> {
     request.extensions().get().cloned()
 }
 
@@ -239,24 +243,29 @@ fn propose_elsewhere(leader: String) -> wire::ProposeResponse {
     wire::ProposeResponse { outcome: Some(outcome), version: 0 }
 }
 
-fn decode_proposal(request: wire::ProposeRequest) -> Result<Proposal, Refusal> {
+fn decode_proposal(request: wire::ProposeRequest) -> Result<CommandProposal, Refusal> {
     if request.encoded_len() > COMMAND_BYTES_MAX {
         return Err(Refusal::Protocol(format!("a command of {} bytes is too long", request.encoded_len())));
     }
     let command = request.command.ok_or_else(|| Refusal::Protocol("a proposal without command".to_owned()))?;
-    let command = Command::try_from(command)?;
-    if matches!(command, Command::ExtendOracle { .. }) {
+    let command = MetaCommand::try_from(command)?;
+    if matches!(command, MetaCommand::ExtendOracle { .. }) {
         return Err(Refusal::Protocol("only the leader extends the oracle".to_owned()));
     }
-    if matches!(command, Command::NoteMarks { .. }) {
+    if matches!(command, MetaCommand::AppendTimeIndex { .. }) {
         return Err(Refusal::Protocol("only the leader logs time index entries".to_owned()));
     }
     let database = DatabaseId::of_wire(request.database);
-    Ok(Proposal { producer: ProducerId(request.producer), sequence: Sequence(request.sequence), database, command })
+    Ok(CommandProposal {
+        producer: ProducerId(request.producer),
+        sequence: Sequence(request.sequence),
+        database,
+        command,
+    })
 }
 
-impl Running {
-    async fn propose(&self, proposal: &Proposal) -> Result<wire::ProposeResponse, Refusal> {
+impl RunningMember {
+    async fn propose(&self, proposal: &CommandProposal) -> Result<wire::ProposeResponse, Refusal> {
         use wire::propose_response::Outcome;
         self.check_space(&proposal.command)?;
         // R43: a member of the release before would stop at this entry, even if the catalog rejected it.
@@ -268,8 +277,8 @@ impl Running {
             version.require(proposal.command.version(), "this change of the catalog")?;
         }
         match proposal.command {
-            Command::AllocateChunks { .. } => self.wait_for_data_node().await,
-            Command::Placement(PlacementCommand::Propose { node, .. }) => self.check_reach(node).await?,
+            MetaCommand::AllocateChunks { .. } => self.wait_for_data_node().await,
+            MetaCommand::Placement(PlacementCommand::Propose { node, .. }) => self.check_reach(node).await?,
             _ => {}
         }
         let proposed = tokio::time::timeout(PROPOSE_TIMEOUT, self.group.propose(proposal)).await;
@@ -281,18 +290,18 @@ impl Running {
                 };
                 Ok(wire::ProposeResponse { outcome: Some(outcome), version: answer.version.0 })
             }
-            Ok(Err(Failure::NotLeader(leader))) => Ok(propose_elsewhere(leader)),
+            Ok(Err(RaftFailure::NotLeader(leader))) => Ok(propose_elsewhere(leader)),
             // R25: the log may have the proposal. The proposer repeats it under the same identity.
-            Ok(Err(Failure::Unavailable(reason))) => Err(Refusal::OutcomeUnknown(reason)),
+            Ok(Err(RaftFailure::Unavailable(reason))) => Err(Refusal::OutcomeUnknown(reason)),
             Err(_) => Err(Refusal::OutcomeUnknown("no quorum took the proposal in time".to_owned())),
         }
     }
 
-    fn check_proposer(&self, caller: &Subject, command: &Command) -> Result<(), Refusal> {
+    fn check_proposer(&self, caller: &CertificateSubject, command: &MetaCommand) -> Result<(), Refusal> {
         // A start sets the node's address, so a data node could otherwise take the place of an access node.
         let subject = match command {
-            Command::StartNode { start, .. } => Some(start.node),
-            Command::Placement(PlacementCommand::HandOver(asked)) => Some(asked.node),
+            MetaCommand::StartNode { start, .. } => Some(start.node),
+            MetaCommand::Placement(PlacementCommand::HandOver(asked)) => Some(asked.node),
             _ => None,
         };
         if subject.is_some_and(|id| self.group.read(|state| state.catalog.access_nodes().any(|node| node.id == id))) {
@@ -304,9 +313,8 @@ impl Running {
     /// Waits for a live data node. Right after a start the data nodes are in the catalog, but have not sent heartbeats
     /// yet.
     async fn wait_for_data_node(&self) {
-        let lives = |node: &Arc<Node>| {
-            node.role == NodeRole::Data && node.state == NodeState::Live && !node.standing.is_stopping
-        };
+        let lives =
+            |node: &Arc<Node>| node.role == NodeRole::Data && node.state == NodeState::Live && !node.flags.is_stopping;
         let mut progress = self.group.progress();
         let one_lives = progress.wait_for(|_| {
             self.group.leadership().is_none() || self.group.read(|state| state.catalog.nodes().any(lives))
@@ -317,7 +325,7 @@ impl Running {
 
     /// Checks the disk before a command is proposed. A full disk accepts only commands that keep the cluster running or
     /// free space.
-    fn check_space(&self, command: &Command) -> Result<(), Refusal> {
+    fn check_space(&self, command: &MetaCommand) -> Result<(), Refusal> {
         if !takes_space(command) || self.group.leadership().is_none() {
             return Ok(());
         }
@@ -331,13 +339,13 @@ impl Running {
     }
 
     /// Proposes a command of this service. If another member leads, returns its address.
-    async fn command(&self, command: Command) -> Result<Result<Reply, String>, Refusal> {
+    async fn command(&self, command: MetaCommand) -> Result<Result<CommandReply, String>, Refusal> {
         self.check_space(&command)?;
-        let proposal = Proposal::once(command);
+        let proposal = CommandProposal::once(command);
         match tokio::time::timeout(PROPOSE_TIMEOUT, self.group.propose(&proposal)).await {
             Ok(Ok((answer, _))) => answer.outcome.map(Ok),
-            Ok(Err(Failure::NotLeader(leader))) => Ok(Err(leader)),
-            Ok(Err(Failure::Unavailable(reason))) => Err(Refusal::Unavailable(reason)),
+            Ok(Err(RaftFailure::NotLeader(leader))) => Ok(Err(leader)),
+            Ok(Err(RaftFailure::Unavailable(reason))) => Err(Refusal::Unavailable(reason)),
             Err(_) => Err(Refusal::Unavailable("no quorum took the proposal in time".to_owned())),
         }
     }
@@ -365,7 +373,7 @@ impl Running {
         let join = JoinNode::try_from(join)?;
         let node = if request.node_id == 0 {
             match self.admit(join).await? {
-                Ok(Reply::Node(node)) => node,
+                Ok(CommandReply::Node(node)) => node,
                 Ok(reply) => return Err(Refusal::Protocol(format!("unexpected reply to a join: {reply:?}"))),
                 Err(leader) => return Ok(elsewhere(leader)),
             }
@@ -389,8 +397,8 @@ impl Running {
         };
         match tokio::time::timeout(PROPOSE_TIMEOUT, confirmed).await {
             Ok(Ok(())) => Ok(None),
-            Ok(Err(Failure::NotLeader(leader))) => Ok(Some(leader)),
-            Ok(Err(Failure::Unavailable(reason))) => Err(Refusal::Unavailable(reason)),
+            Ok(Err(RaftFailure::NotLeader(leader))) => Ok(Some(leader)),
+            Ok(Err(RaftFailure::Unavailable(reason))) => Err(Refusal::Unavailable(reason)),
             Err(_) => Err(Refusal::Unavailable("no quorum confirmed the leader in time".to_owned())),
         }
     }
@@ -404,14 +412,14 @@ impl Running {
                 response.unaltered = self.group.read(|state| state.catalog.unaltered_since(CatalogVersion(version)));
                 None
             }
-            (None, Question::Time(time)) => match self.timestamps.mark_at(&self.group, TimeUs(time)).await {
+            (None, Question::Time(time)) => match self.timestamps.time_entry_at(&self.group, TimeUs(time)).await {
                 Ok(Ok(mark)) => return Ok(wire::PastResponse { mark: Some(mark.into()), ..response }),
                 Ok(Err(none)) => {
                     (response.earlier, response.later) = (none.earlier.map(|at| at.0), none.later.map(|at| at.0));
                     None
                 }
-                Err(Failure::NotLeader(leader)) => Some(leader),
-                Err(Failure::Unavailable(reason)) => return Err(Refusal::Unavailable(reason)),
+                Err(RaftFailure::NotLeader(leader)) => Some(leader),
+                Err(RaftFailure::Unavailable(reason)) => return Err(Refusal::Unavailable(reason)),
             },
         };
         Ok(wire::PastResponse { not_leader: elsewhere.map(|leader| wire::NotLeader { leader }), ..response })
@@ -424,7 +432,7 @@ impl Running {
         Ok(self.group.read(|state| wire::LineageResponse {
             cluster_id: self.group.cluster().to_string(),
             version: state.catalog.version().0,
-            era: state.catalog.era_at(asked).0,
+            era: state.catalog.timeline_segment_at(asked).0,
             last_chunk: state.catalog.last_chunk().0,
             node: start.node.0,
             incarnation: start.incarnation.0,
@@ -468,14 +476,14 @@ impl Running {
             // The node was removed by an earlier attempt of the same call.
             None if was_known => return Ok(None),
             None => return Err(Refusal::catalog(UNDEFINED_OBJECT, format!("node {node} does not exist"))),
-            Some(NodeRole::Data) => Command::RemoveNode { node },
+            Some(NodeRole::Data) => MetaCommand::RemoveNode { node },
             Some(NodeRole::Access) if access_count == 1 => {
                 return Err(Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, "the last access node cannot leave"));
             }
-            Some(NodeRole::Access) => Command::SetNodeState { node, state: NodeState::Draining },
+            Some(NodeRole::Access) => MetaCommand::SetNodeState { node, state: NodeState::Draining },
         };
         match self.command(command).await {
-            Ok(Ok(_)) => self.wait_gone(node).await,
+            Ok(Ok(_)) => self.wait_removed(node).await,
             Ok(Err(leader)) => Ok(Some(leader)),
             // The removal that an earlier attempt began was committed just before this command.
             Err(_) if self.group.read(|state| state.catalog.node(node).is_none()) => Ok(None),
@@ -484,7 +492,7 @@ impl Running {
     }
 
     /// Waits until the leader's background task has removed the node from the group and from the catalog.
-    async fn wait_gone(&self, node: NodeId) -> Result<Option<String>, Refusal> {
+    async fn wait_removed(&self, node: NodeId) -> Result<Option<String>, Refusal> {
         let mut progress = self.group.progress();
         let leadership = self.group.leadership();
         let gone = async {
@@ -492,7 +500,7 @@ impl Running {
                 tokio::select! {
                     changed = progress.changed() => if changed.is_err() { break },
                     // The node to be removed was the leader itself.
-                    () = self.group.reign_changed(leadership) => return Some(self.group.leader_address()),
+                    () = self.group.leadership_changed(leadership) => return Some(self.group.leader_address()),
                 }
             }
             None
@@ -501,19 +509,19 @@ impl Running {
         tokio::time::timeout(LEAVE_TIMEOUT, gone).await.map_err(late)
     }
 
-    async fn follow_reports(self, mut reports: Streaming<wire::NodeReport>, orders: Orders) {
+    async fn follow_heartbeats(self, mut reports: Streaming<wire::NodeReport>, orders: Orders) {
         let Some(Ok(first)) = reports.next().await else { return };
         let (node, incarnation, is_reached) =
             (NodeId(first.node), Incarnation(first.incarnation), AtomicBool::new(true));
         tokio::select! {
             biased;
-            () = self.answer_reports(tokio_stream::once(Ok(first)).chain(reports), orders, &is_reached) => {}
+            () = self.answer_heartbeats(tokio_stream::once(Ok(first)).chain(reports), orders, &is_reached) => {}
             () = self.watch_reach(node, incarnation, &is_reached) => {}
         }
     }
 
     /// Receives a node's heartbeats and answers each of them, while this member leads.
-    async fn answer_reports(
+    async fn answer_heartbeats(
         &self,
         mut reports: impl Stream<Item = Result<wire::NodeReport, Status>> + Unpin,
         orders: Orders,
@@ -558,15 +566,15 @@ impl Running {
             // The heartbeat is no reason to object to the node: its leader's address now belongs to another cluster.
             return Err(Refusal::Protocol("the heartbeat is from another cluster".to_owned()));
         }
-        let start = Start {
-            mark: StartMark(report.mark),
-            ..Start::unmarked(NodeId(report.node), Incarnation(report.incarnation))
+        let start = ProcessStart {
+            nonce: StartMark(report.mark),
+            ..ProcessStart::without_nonce(NodeId(report.node), Incarnation(report.incarnation))
         };
         if let Some(objection) = self.group.objection(&start) {
             return Err(Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, objection));
         }
         let own = report.access_nodes.iter().find(|known| known.node == self.group.node().0);
-        let heard = own.map(|own| HeardStart { incarnation: Incarnation(own.incarnation), mark: StartMark::NONE });
+        let heard = own.map(|own| KnownStart { incarnation: Incarnation(own.incarnation), nonce: StartMark::NONE });
         if let Some(objection) = heard.and_then(|heard| heard.objection(self.group.own_start())) {
             self.group.expel(objection);
             return Err(Refusal::Unavailable("another process has taken this member's place".to_owned()));
@@ -577,7 +585,7 @@ impl Running {
     /// The objection to the start that an access node reports for itself, if there is one.
     fn object_to(&self, request: wire::StatusRequest) -> Option<String> {
         let (cluster_id, stage) = (request.cluster_id.clone(), request.stage());
-        let start = Start::from(request.start?);
+        let start = ProcessStart::from(request.start?);
         if cluster_id != self.group.cluster().to_string() {
             return None;
         }
@@ -586,16 +594,16 @@ impl Running {
 
     /// Decides between two processes that run as the same node. The one in the later stage continues and the other
     /// ends.
-    fn meet(&self, other: &Start, stage: wire::StartStage) -> Option<String> {
+    fn meet(&self, other: &ProcessStart, stage: wire::StartStage) -> Option<String> {
         let own = self.group.own_start();
-        if other.node != own.node || other.mark == own.mark {
+        if other.node != own.node || other.nonce == own.nonce {
             return None;
         }
         let own_stage = if self.is_announced { wire::StartStage::Announced } else { wire::StartStage::Running };
-        let tell = |start: &Start, at: &str| {
+        let tell = |start: &ProcessStart, at: &str| {
             format!("node {} runs as start {} on another copy of this directory{at}", start.node, start.incarnation)
         };
-        if (stage, other.incarnation, other.mark) > (own_stage, own.incarnation, own.mark) {
+        if (stage, other.incarnation, other.nonce) > (own_stage, own.incarnation, own.nonce) {
             self.group.expel(tell(other, ""));
             return None;
         }
@@ -624,9 +632,9 @@ impl Running {
             nodes: self.node_status(),
             state: if self.is_announced { "member" } else { "joining" }.to_owned(),
             objection: self.object_to(request).unwrap_or_default(),
-            mark: self.group.own_start().mark.0,
+            mark: self.group.own_start().nonce.0,
             placement: None,
-            has_quorum: self.group.is_undoubted_leader() && !self.group.is_resting(),
+            has_quorum: self.group.is_undoubted_leader() && !self.group.is_paused(),
             cluster_version: self.group.read(|state| state.catalog.cluster_version()).0,
         }
     }
@@ -641,7 +649,7 @@ impl Running {
                     heartbeat_age_ms: heartbeat.map(|heartbeat| heartbeat.at.elapsed().as_millis() as u64),
                     disk_free_bytes: heartbeat.map_or(0, |heartbeat| heartbeat.disk_free_bytes),
                     disk_used_bytes: heartbeat.map_or(0, |heartbeat| heartbeat.disk_used_bytes),
-                    chunks: catalog.copy_count(node) as u64,
+                    chunks: catalog.replica_count(node) as u64,
                     is_unreached: node.role == NodeRole::Data && !self.observed.is_reached(node.id, node.incarnation),
                 }
             };
@@ -651,60 +659,60 @@ impl Running {
 }
 
 /// Whether a command creates something new and so needs space.
-fn takes_space(command: &Command) -> bool {
+fn takes_space(command: &MetaCommand) -> bool {
     match command {
-        Command::CreateTable(_)
-        | Command::AlterTable { .. }
-        | Command::CreateHypertable(_)
-        | Command::SetCompression(_)
-        | Command::ChooseSeries { .. }
-        | Command::ChangeDimensions(_)
-        | Command::AllocateChunks { .. }
-        | Command::SetProgress { .. }
-        | Command::JoinNode(_)
-        | Command::CreateObject { .. }
-        | Command::AlterObject(_)
-        | Command::AdvanceSequence { .. }
-        | Command::CreateDatabase { .. }
-        | Command::AlterDatabase(_)
-        | Command::CreateRole(_)
-        | Command::AlterRole(_)
-        | Command::ChangeAccess { .. }
-        | Command::CreateJob(_)
-        | Command::AlterJob(_)
-        | Command::AllocateOids { .. }
-        | Command::SetComment(_)
-        | Command::Replay(_)
-        | Command::NoteMarks { .. }
-        | Command::SetSetting { .. } => true,
-        Command::Batch(commands) | Command::Workspace { step: WorkspaceStep::Prepare { commands, .. }, .. } => {
+        MetaCommand::CreateTable(_)
+        | MetaCommand::AlterTable { .. }
+        | MetaCommand::CreateHypertable(_)
+        | MetaCommand::SetCompression(_)
+        | MetaCommand::ChooseSeries { .. }
+        | MetaCommand::ChangeDimensions(_)
+        | MetaCommand::AllocateChunks { .. }
+        | MetaCommand::SetProgress { .. }
+        | MetaCommand::JoinNode(_)
+        | MetaCommand::CreateObject { .. }
+        | MetaCommand::AlterObject(_)
+        | MetaCommand::AdvanceSequence { .. }
+        | MetaCommand::CreateDatabase { .. }
+        | MetaCommand::AlterDatabase(_)
+        | MetaCommand::CreateRole(_)
+        | MetaCommand::AlterRole(_)
+        | MetaCommand::ChangeAccess { .. }
+        | MetaCommand::CreateJob(_)
+        | MetaCommand::AlterJob(_)
+        | MetaCommand::AllocateOids { .. }
+        | MetaCommand::SetComment(_)
+        | MetaCommand::Replay(_)
+        | MetaCommand::AppendTimeIndex { .. }
+        | MetaCommand::SetSetting { .. } => true,
+        MetaCommand::Batch(commands) | MetaCommand::PendingDdl { step: PendingDdlStep::Prepare { commands, .. }, .. } => {
             commands.iter().any(takes_space)
         }
-        Command::Workspace { step, .. } => matches!(step, WorkspaceStep::Claim(_)),
+        MetaCommand::PendingDdl { step, .. } => matches!(step, PendingDdlStep::Fence(_)),
         // DROP TABLE locks its table through pending DDL.
-        Command::OpenWorkspace { .. } => false,
-        Command::DropDatabase(_) | Command::ChangeDatabase(_) | Command::FinishSchemaRename(_)
-        | Command::DropTable { .. }
-        | Command::StartNode { .. }
-        | Command::SetNodeState { .. }
-        | Command::Placement(_)
-        | Command::RemoveNode { .. }
-        | Command::ReopenChunk { .. }
-        | Command::DropObject { .. }
-        | Command::DropRole { .. }
-        | Command::DropChunks { .. }
-        | Command::DropSealedChunks(_)
-        | Command::ForgetChunks { .. }
+        MetaCommand::OpenPendingDdl { .. } => false,
+        MetaCommand::DropDatabase(_) | MetaCommand::ChangeDatabase(_) | MetaCommand::FinishSchemaRename(_)
+        | MetaCommand::DropTable { .. }
+        | MetaCommand::StartNode { .. }
+        | MetaCommand::SetNodeState { .. }
+        | MetaCommand::Placement(_)
+        | MetaCommand::RemoveNode { .. }
+        | MetaCommand::ReopenChunk { .. }
+        | MetaCommand::DropObject { .. }
+        | MetaCommand::DropRole { .. }
+        | MetaCommand::DropChunks { .. }
+        | MetaCommand::DropSealedChunks(_)
+        | MetaCommand::ForgetChunks { .. }
         // Jobs go on when a disk is full, since retention frees space.
-        | Command::AllocateJob
-        | Command::DropJob { .. }
-        | Command::StartJob { .. }
-        | Command::FinishJob { .. }
-        | Command::AllocateProducer
-        | Command::RaiseVersion(_)
-        | Command::Rehearsal
-        | Command::ExpectSetting { .. }
-        | Command::ExtendOracle { .. } => false,
+        | MetaCommand::AllocateJob
+        | MetaCommand::DropJob { .. }
+        | MetaCommand::StartJob { .. }
+        | MetaCommand::FinishJob { .. }
+        | MetaCommand::AllocateProducer
+        | MetaCommand::RaiseVersion(_)
+        | MetaCommand::Rehearsal
+        | MetaCommand::ExpectSetting { .. }
+        | MetaCommand::ExtendOracle { .. } => false,
     }
 }
 

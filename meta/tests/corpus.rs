@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use meridian_meta::arbitrary::meta_arbitrary;
-use meridian_meta::catalog::{Catalog, Proposal};
-use meridian_meta::log::{CatalogImage, Entry, EntryId, Members, Payload, encode_entry};
-use meridian_proto::catalog::{Cell, NodeRole};
-use meridian_proto::command::{Command, CreateHypertable, CreateTable, JoinNode, SetCompression};
+use meridian_meta::catalog::{Catalog, CommandProposal};
+use meridian_meta::log::{EntryId, MemberConfig, MetaLogEntry, RaftPayload, RaftSnapshot, encode_entry};
+use meridian_proto::catalog::{ChunkCell, NodeRole};
+use meridian_proto::command::{CreateHypertable, CreateTable, JoinNode, MetaCommand, SetCompression};
 use meridian_proto::compression::CompressionChange;
 use meridian_proto::release::Release;
 use meridian_proto::replicas::LogEnd;
 use meridian_proto::schema::Column;
-use meridian_proto::start::Start;
+use meridian_proto::start::ProcessStart;
 use meridian_proto::{ColumnId, Incarnation, NodeId, Slot, SqlType, TableId, TimeUs, wire};
 use prost::Message;
 use rand::{Rng, SeedableRng};
@@ -32,34 +32,34 @@ fn column(name: &str, sql_type: SqlType) -> Column {
 }
 
 /// A cluster of one data node with a compressed hypertable and a chunk.
-fn commands() -> Vec<Command> {
+fn commands() -> Vec<MetaCommand> {
     let (namespace, table, address) = ("public".to_owned(), "cpu".to_owned(), "d:1".to_owned());
     let columns = vec![column("time", SqlType::Timestamptz), column("host", SqlType::Text)];
     let change = CompressionChange { segment_by: Some(vec!["host".to_owned()]), order_by: None };
     vec![
-        Command::JoinNode(JoinNode {
+        MetaCommand::JoinNode(JoinNode {
             role: NodeRole::Data,
             name: String::new(),
             address: address.clone(),
             sql_address: None,
             shards: 2,
         }),
-        Command::StartNode {
-            start: Start::unmarked(NodeId(1), Incarnation(1)),
+        MetaCommand::StartNode {
+            start: ProcessStart::without_nonce(NodeId(1), Incarnation(1)),
             address,
             sql_address: None,
             shards: 2,
             release: Release::own().clone(),
             log_end: LogEnd::Whole,
         },
-        Command::CreateTable(CreateTable {
+        MetaCommand::CreateTable(CreateTable {
             namespace: namespace.clone(),
             name: table.clone(),
             columns,
             if_not_exists: false,
             ..Default::default()
         }),
-        Command::CreateHypertable(CreateHypertable {
+        MetaCommand::CreateHypertable(CreateHypertable {
             namespace: namespace.clone(),
             table: table.clone(),
             time_column: "time".to_owned(),
@@ -71,12 +71,12 @@ fn commands() -> Vec<Command> {
             sealed: Vec::new(),
             indexes: Vec::new(),
         }),
-        Command::AllocateChunks {
-            cells: vec![Cell { table: TableId(16_384), slot: Slot(1), start: TimeUs(0) }],
+        MetaCommand::AllocateChunks {
+            cells: vec![ChunkCell { table: TableId(16_384), slot: Slot(1), start: TimeUs(0) }],
             takes_turns: true,
             at: None,
         },
-        Command::SetCompression(SetCompression { namespace, table, change: Some(change), is_by_time_alone: false }),
+        MetaCommand::SetCompression(SetCompression { namespace, table, change: Some(change), is_by_time_alone: false }),
     ]
 }
 
@@ -87,17 +87,19 @@ fn seeds() -> Vec<(String, Vec<u8>)> {
         let bytes = request.encode_to_vec();
         all.extend_from_slice(&(bytes.len() as u16).to_le_bytes());
         all.extend_from_slice(&bytes);
-        let proposal = Proposal::decode(&bytes).expect("a proposal is read as it was written");
+        let proposal = CommandProposal::decode(&bytes).expect("a proposal is read as it was written");
         let answer = catalog.apply_proposal(index, proposal);
         assert!(answer.outcome.is_ok(), "proposal {index}: {:?}", answer.outcome);
-        let entry = Entry { id: EntryId { term: 1, node: 1, index }, payload: Payload::Command(bytes) };
+        let entry = MetaLogEntry { id: EntryId { term: 1, node: 1, index }, payload: RaftPayload::Command(bytes) };
         seeds.push((format!("entry-{index}"), [vec![0], encode_entry(&entry)].concat()));
     }
-    let members = Members { voters: vec![BTreeSet::from([1, 2])], addresses: BTreeMap::from([(1, "a:1".to_owned())]) };
-    let entry = Entry { id: EntryId { term: 1, node: 1, index: 9 }, payload: Payload::Members(members.clone()) };
+    let members =
+        MemberConfig { voters: vec![BTreeSet::from([1, 2])], addresses: BTreeMap::from([(1, "a:1".to_owned())]) };
+    let entry =
+        MetaLogEntry { id: EntryId { term: 1, node: 1, index: 9 }, payload: RaftPayload::Members(members.clone()) };
     seeds.push(("entry-members".to_owned(), [vec![0], encode_entry(&entry)].concat()));
-    let image = CatalogImage { last: Some(entry.id), members_set_by: None, members, catalog: catalog.clone() };
-    seeds.push(("image-piece".to_owned(), [vec![1], image.pieces().next().unwrap()].concat()));
+    let image = RaftSnapshot { last: Some(entry.id), members_set_by: None, members, catalog: catalog.clone() };
+    seeds.push(("image-piece".to_owned(), [vec![1], image.parts().next().unwrap()].concat()));
     seeds.push(("catalog".to_owned(), [vec![2], catalog.encode()].concat()));
     seeds.push(("proposals".to_owned(), all));
     seeds

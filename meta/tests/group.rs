@@ -7,14 +7,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use meridian_cluster::{CatalogView, CatalogWatch, Channels, MetaClient};
-use meridian_meta::{Bootstrap, Member, MemberOptions, MetaError};
+use meridian_cluster::{CatalogView, CatalogWatch, ChannelPool, MetaClient};
+use meridian_meta::{BootstrapMode, MemberOptions, MetaError, MetaMember};
 use meridian_proto::catalog::{NodeRole, NodeState};
-use meridian_proto::command::{Command, CreateTable, JoinNode, Reply};
+use meridian_proto::command::{CommandReply, CreateTable, JoinNode, MetaCommand};
 use meridian_proto::release::Release;
 use meridian_proto::replicas::LogEnd;
 use meridian_proto::schema::Column;
-use meridian_proto::start::Start;
+use meridian_proto::start::ProcessStart;
 use meridian_proto::{CatalogVersion, ColumnId, Incarnation, NodeId, Refusal, SqlType, Ts, WIRE_VERSION, wire};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
@@ -32,16 +32,16 @@ fn deadline() -> Instant {
 
 /// An access node with its own directory and port. It may be running or not.
 struct AccessNode {
-    folder: TempDir,
+    directory: TempDir,
     address: String,
     peers: Vec<String>,
-    bootstrap: Bootstrap,
-    image_every_entries: u64,
-    started: Option<Started>,
+    bootstrap: BootstrapMode,
+    snapshot_every_entries: u64,
+    started: Option<StartedMember>,
 }
 
-struct Started {
-    member: Member,
+struct StartedMember {
+    member: MetaMember,
     stop: oneshot::Sender<()>,
     server: JoinHandle<()>,
 }
@@ -54,13 +54,13 @@ async fn free_address() -> String {
 }
 
 impl AccessNode {
-    async fn new(bootstrap: Bootstrap) -> Self {
+    async fn new(bootstrap: BootstrapMode) -> Self {
         Self {
-            folder: tempfile::tempdir().unwrap(),
+            directory: tempfile::tempdir().unwrap(),
             address: free_address().await,
             peers: Vec::new(),
             bootstrap,
-            image_every_entries: 10_000,
+            snapshot_every_entries: 10_000,
             started: None,
         }
     }
@@ -69,13 +69,13 @@ impl AccessNode {
         MemberOptions {
             peers: self.peers.clone(),
             bootstrap: self.bootstrap,
-            image_every_entries: self.image_every_entries,
-            ..MemberOptions::new(self.folder.path(), self.address.as_str(), Channels::new())
+            snapshot_every_entries: self.snapshot_every_entries,
+            ..MemberOptions::new(self.directory.path(), self.address.as_str(), ChannelPool::new())
         }
     }
 
     async fn start(&mut self) {
-        let member = Member::start(self.options()).await.unwrap();
+        let member = MetaMember::start(self.options()).await.unwrap();
         let listener = TcpListener::bind(&self.address).await.unwrap();
         let (stop, stopped) = oneshot::channel();
         let service = member.service();
@@ -84,11 +84,11 @@ impl AccessNode {
             let stopped = async { drop(stopped.await) };
             server.serve_with_incoming_shutdown(TcpListenerStream::new(listener), stopped).await.unwrap();
         });
-        self.started = Some(Started { member, stop, server });
+        self.started = Some(StartedMember { member, stop, server });
     }
 
     async fn stop(&mut self) {
-        let Started { member, stop, server } = self.started.take().unwrap();
+        let StartedMember { member, stop, server } = self.started.take().unwrap();
         member.shutdown().await;
         drop(stop);
         // Connections of other nodes may stay open, but their requests no longer reach a member.
@@ -98,7 +98,7 @@ impl AccessNode {
         }
     }
 
-    fn member(&self) -> &Member {
+    fn member(&self) -> &MetaMember {
         &self.started.as_ref().unwrap().member
     }
 
@@ -135,7 +135,7 @@ impl Lab {
     async fn new(count: usize) -> Self {
         let mut nodes = Vec::new();
         for _ in 0..count {
-            nodes.push(AccessNode::new(Bootstrap::Wait).await);
+            nodes.push(AccessNode::new(BootstrapMode::Wait).await);
         }
         let mut lab = Self { nodes };
         lab.introduce();
@@ -163,11 +163,11 @@ impl Lab {
     }
 
     fn raw(&self, node: usize) -> wire::meta_client::MetaClient<tonic::transport::Channel> {
-        wire::meta_client::MetaClient::new(Channels::new().channel(&self.nodes[node].address))
+        wire::meta_client::MetaClient::new(ChannelPool::new().channel(&self.nodes[node].address))
     }
 
     fn client(&self) -> MetaClient {
-        MetaClient::new(Channels::new(), self.addresses())
+        MetaClient::new(ChannelPool::new(), self.addresses())
     }
 
     async fn leader(&self) -> Option<usize> {
@@ -219,7 +219,7 @@ impl Lab {
     }
 }
 
-fn create_table(name: &str) -> Command {
+fn create_table(name: &str) -> MetaCommand {
     let column = Column {
         id: ColumnId(0),
         name: "time".into(),
@@ -229,7 +229,7 @@ fn create_table(name: &str) -> Command {
         modifier: None,
         missing: None,
     };
-    Command::CreateTable(CreateTable {
+    MetaCommand::CreateTable(CreateTable {
         namespace: "public".into(),
         name: name.into(),
         columns: vec![column],
@@ -244,7 +244,7 @@ fn has_table(view: &wire::CatalogDelta, name: &str) -> bool {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_member_alone_serves_at_once_and_again_after_a_restart() {
-    let mut node = AccessNode::new(Bootstrap::Init { replication_factor: 1 }).await;
+    let mut node = AccessNode::new(BootstrapMode::Init { replication_factor: 1 }).await;
     let begun = Instant::now();
     node.start().await;
     assert_eq!(node.ready().await, NodeId(1));
@@ -252,7 +252,7 @@ async fn one_member_alone_serves_at_once_and_again_after_a_restart() {
     let mut lab = Lab { nodes: vec![node] };
     let client = lab.client();
     let (reply, version) = client.propose(create_table("cpu"), deadline()).await.unwrap();
-    assert!(matches!(reply, Reply::Table { .. }));
+    assert!(matches!(reply, CommandReply::Table { .. }));
     let (first, seen) = client.timestamp(deadline()).await.unwrap();
     assert_eq!(seen, version);
     let refused = client.propose(create_table("cpu"), deadline()).await.unwrap_err();
@@ -281,7 +281,7 @@ async fn one_member_alone_serves_at_once_and_again_after_a_restart() {
 async fn three_members_agree_whoever_is_asked() {
     let lab = Lab::new(3).await;
     for (number, address) in lab.addresses().into_iter().enumerate() {
-        let client = MetaClient::new(Channels::new(), vec![address]);
+        let client = MetaClient::new(ChannelPool::new(), vec![address]);
         client.propose(create_table(&format!("t{number}")), deadline()).await.unwrap();
     }
     lab.wait_equal().await;
@@ -425,7 +425,7 @@ async fn a_restart_of_all_members_keeps_everything_even_at_other_addresses() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_fourth_member_learns_and_votes_when_a_voter_has_left() {
     let mut lab = Lab::new(3).await;
-    let mut fourth = AccessNode::new(Bootstrap::Wait).await;
+    let mut fourth = AccessNode::new(BootstrapMode::Wait).await;
     fourth.peers = lab.addresses();
     fourth.start().await;
     assert_eq!(fourth.ready().await, NodeId(4));
@@ -457,28 +457,28 @@ async fn a_fourth_member_learns_and_votes_when_a_voter_has_left() {
     assert_eq!(client.leave(99, deadline()).await.unwrap_err().sqlstate(), "42704");
 
     // A removed node cannot start again.
-    let error = Member::start(lab.nodes[leader].options()).await.err().expect("a removed node");
+    let error = MetaMember::start(lab.nodes[leader].options()).await.err().expect("a removed node");
     assert!(error.to_string().contains("was removed from the cluster"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_member_gets_a_snapshot_after_a_purge() {
-    let mut node = AccessNode::new(Bootstrap::Init { replication_factor: 1 }).await;
-    node.image_every_entries = 20;
+    let mut node = AccessNode::new(BootstrapMode::Init { replication_factor: 1 }).await;
+    node.snapshot_every_entries = 20;
     node.start().await;
     node.ready().await;
     let mut lab = Lab { nodes: vec![node] };
     let client = lab.client();
     // The snapshot takes several parts.
-    let long = Command::SetSetting { name: "long".into(), value: Some("x".repeat(1 << 20)) };
+    let long = MetaCommand::SetSetting { name: "long".into(), value: Some("x".repeat(1 << 20)) };
     client.propose(long, deadline()).await.unwrap();
     for number in 0..100 {
         client.propose(create_table(&format!("t{number}")), deadline()).await.unwrap();
     }
-    let image = lab.nodes[0].folder.path().join("meta/image");
+    let image = lab.nodes[0].directory.path().join("meta/image");
     until("an image", || async { image.exists() }).await;
 
-    let mut second = AccessNode::new(Bootstrap::Wait).await;
+    let mut second = AccessNode::new(BootstrapMode::Wait).await;
     second.peers = lab.addresses();
     second.start().await;
     second.ready().await;
@@ -524,7 +524,7 @@ async fn followers_of_the_catalog_see_every_change_through_a_leader_change() {
     assert!(see(version).await.table_by_name("public", "a").is_some());
     let leader = lab.wait_leader().await;
     lab.nodes[leader].stop().await;
-    let drop = Command::DropTable { namespace: "public".into(), name: "a".into(), if_exists: false };
+    let drop = MetaCommand::DropTable { namespace: "public".into(), name: "a".into(), if_exists: false };
     client.propose(drop, deadline()).await.unwrap();
     let (_, version) = client.propose(create_table("b"), deadline()).await.unwrap();
     let view = see(version).await;
@@ -533,7 +533,7 @@ async fn followers_of_the_catalog_see_every_change_through_a_leader_change() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_silent_data_node_is_dead_and_alive_again_with_its_heartbeats() {
-    let mut node = AccessNode::new(Bootstrap::Init { replication_factor: 1 }).await;
+    let mut node = AccessNode::new(BootstrapMode::Init { replication_factor: 1 }).await;
     node.start().await;
     node.ready().await;
     let lab = Lab { nodes: vec![node] };
@@ -555,8 +555,8 @@ async fn a_silent_data_node_is_dead_and_alive_again_with_its_heartbeats() {
         incarnation: 0,
     };
     let id = NodeId(client.join(request.clone(), deadline()).await.unwrap().node);
-    let start = Command::StartNode {
-        start: Start::unmarked(id, Incarnation(1)),
+    let start = MetaCommand::StartNode {
+        start: ProcessStart::without_nonce(id, Incarnation(1)),
         address: "127.0.0.1:1".into(),
         sql_address: None,
         shards: 2,
@@ -617,14 +617,14 @@ async fn a_silent_data_node_is_dead_and_alive_again_with_its_heartbeats() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bad_requests_are_rejected_and_others_unaffected() {
-    let mut node = AccessNode::new(Bootstrap::Init { replication_factor: 1 }).await;
+    let mut node = AccessNode::new(BootstrapMode::Init { replication_factor: 1 }).await;
     node.start().await;
     node.ready().await;
     let lab = Lab { nodes: vec![node] };
     let mut raw = lab.raw(0);
     let sqlstate = |status: tonic::Status| Refusal::from_status(status).sqlstate().to_owned();
     assert_eq!(sqlstate(raw.propose(wire::ProposeRequest::default()).await.unwrap_err()), "08P01");
-    let extend = wire::Command::from(Command::ExtendOracle { upto: Ts(u64::MAX) });
+    let extend = wire::Command::from(MetaCommand::ExtendOracle { upto: Ts(u64::MAX) });
     let request = wire::ProposeRequest { command: Some(extend), producer: 0, sequence: 0, database: 0 };
     assert_eq!(sqlstate(raw.propose(request).await.unwrap_err()), "08P01");
     let cluster_id = lab.nodes[0].status().await.cluster_id;
@@ -643,7 +643,7 @@ async fn bad_requests_are_rejected_and_others_unaffected() {
 
 /// The directory of a stopped member that was the only one in its cluster.
 async fn stopped_member() -> AccessNode {
-    let mut node = AccessNode::new(Bootstrap::Init { replication_factor: 1 }).await;
+    let mut node = AccessNode::new(BootstrapMode::Init { replication_factor: 1 }).await;
     node.start().await;
     node.ready().await;
     node.stop().await;
@@ -660,10 +660,10 @@ fn flip(path: &Path, position: usize) {
 async fn a_damaged_directory_is_reported_and_left_unchanged() {
     for (file, position) in [("vote", 20), ("identity", 20), ("log/00000000000000000000.log", 60)] {
         let node = stopped_member().await;
-        let path = node.folder.path().join("meta").join(file);
+        let path = node.directory.path().join("meta").join(file);
         flip(&path, position);
         let damaged = std::fs::read(&path).unwrap();
-        let error = Member::start(node.options()).await.err().unwrap().to_string();
+        let error = MetaMember::start(node.options()).await.err().unwrap().to_string();
         let named = path.to_str().unwrap();
         assert!(error.contains(named) && error.contains("damaged at byte"), "{file}: {error}");
         assert_eq!(std::fs::read(&path).unwrap(), damaged);
@@ -673,7 +673,7 @@ async fn a_damaged_directory_is_reported_and_left_unchanged() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_torn_end_of_the_log_is_cut_and_the_member_goes_on() {
     let mut node = stopped_member().await;
-    let path = node.folder.path().join("meta/log/00000000000000000000.log");
+    let path = node.directory.path().join("meta/log/00000000000000000000.log");
     let mut bytes = std::fs::read(&path).unwrap();
     let torn = bytes[bytes.len() - 30..].to_vec();
     let mut record = Vec::new();
@@ -688,33 +688,33 @@ async fn a_torn_end_of_the_log_is_cut_and_the_member_goes_on() {
 async fn a_directory_that_lost_a_file_is_rejected() {
     for file in ["vote", "identity"] {
         let node = stopped_member().await;
-        std::fs::remove_file(node.folder.path().join("meta").join(file)).unwrap();
-        let error = Member::start(node.options()).await.err().unwrap().to_string();
+        std::fs::remove_file(node.directory.path().join("meta").join(file)).unwrap();
+        let error = MetaMember::start(node.options()).await.err().unwrap().to_string();
         assert!(error.contains(file), "{file}: {error}");
     }
     // Even without any log files, the identity shows that there was a log.
     let node = stopped_member().await;
-    std::fs::remove_file(node.folder.path().join("meta/vote")).unwrap();
-    std::fs::remove_dir_all(node.folder.path().join("meta/log")).unwrap();
-    assert!(matches!(Member::start(node.options()).await.err(), Some(MetaError::Lost { name: "vote", .. })));
+    std::fs::remove_file(node.directory.path().join("meta/vote")).unwrap();
+    std::fs::remove_dir_all(node.directory.path().join("meta/log")).unwrap();
+    assert!(matches!(MetaMember::start(node.options()).await.err(), Some(MetaError::Lost { name: "vote", .. })));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locked_and_foreign_directories_are_rejected() {
-    let mut node = AccessNode::new(Bootstrap::Init { replication_factor: 1 }).await;
+    let mut node = AccessNode::new(BootstrapMode::Init { replication_factor: 1 }).await;
     node.start().await;
     node.ready().await;
-    assert!(matches!(Member::start(node.options()).await.err(), Some(MetaError::InUse(_))));
+    assert!(matches!(MetaMember::start(node.options()).await.err(), Some(MetaError::InUse(_))));
 
     // There are two clusters, and a node of the second one has a peer in the first.
     let mut lab = Lab::new(2).await;
     lab.stop_all().await;
     let stray = &mut lab.nodes[1];
     stray.peers = vec![node.address.clone()];
-    let identity = std::fs::read(stray.folder.path().join("meta/identity")).unwrap();
-    let error = Member::start(stray.options()).await.err().expect("another cluster's folder");
+    let identity = std::fs::read(stray.directory.path().join("meta/identity")).unwrap();
+    let error = MetaMember::start(stray.options()).await.err().expect("another cluster's folder");
     assert!(error.to_string().contains("of cluster"), "{error}");
-    assert_eq!(std::fs::read(stray.folder.path().join("meta/identity")).unwrap(), identity, "no start is counted");
+    assert_eq!(std::fs::read(stray.directory.path().join("meta/identity")).unwrap(), identity, "no start is counted");
 
     // If the peer starts later than the node, the node finds it while it is running.
     node.stop().await;
@@ -726,7 +726,7 @@ async fn locked_and_foreign_directories_are_rejected() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_begins_with_its_replication_factor() {
-    let mut node = AccessNode::new(Bootstrap::Wait).await;
+    let mut node = AccessNode::new(BootstrapMode::Wait).await;
     node.start().await;
     assert_eq!(node.status().await.state, "waiting");
     let mut lab = Lab { nodes: vec![node] };
@@ -749,7 +749,7 @@ async fn a_cluster_begins_with_its_replication_factor() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_joins_during_creation_does_not_get_the_founders_id() {
     for _ in 0..5 {
-        let mut founder = AccessNode::new(Bootstrap::Init { replication_factor: 1 }).await;
+        let mut founder = AccessNode::new(BootstrapMode::Init { replication_factor: 1 }).await;
         founder.start().await;
         let lab = Lab { nodes: vec![founder] };
         let address = free_address().await;

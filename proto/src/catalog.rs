@@ -7,17 +7,17 @@ use crate::ids::{
     CatalogVersion, ChunkId, ColumnId, DatabaseId, Epoch, GroupId, JobId, NodeId, ProducerId, RoleId, Slot, TableId,
 };
 use crate::job::Job;
-pub use crate::node::{Node, NodeRole, NodeState, Standing};
-use crate::object::{Comment, Object};
+pub use crate::node::{Node, NodeRole, NodeState, PlacementFlags};
+use crate::object::{ObjectComment, SchemaObject};
+use crate::pending_ddl::PendingDdlEntry;
 use crate::refusal::Refusal;
 use crate::replicas::ReplicaSet;
-use crate::role::{Access, Role};
+use crate::role::{ObjectAcl, Role};
 use crate::row_security::RowSecurity;
 use crate::schema::TableSchema;
 use crate::series::{SeriesLayout, SeriesReason};
 use crate::sqlstate::{BAD_HYPERTABLE_INDEX_DEFINITION, INVALID_PARAMETER_VALUE};
 use crate::time::{TimeRange, TimeUs};
-use crate::workspace::Workspace;
 
 /// The setting with the number of replicas of a new hypertable's chunks.
 pub const REPLICATION_FACTOR_DEFAULT: &str = "timescaledb.hypertable_replication_factor_default";
@@ -114,11 +114,11 @@ pub struct SpaceDimension {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Dimension {
     pub column: ColumnId,
-    pub division: Division,
+    pub division: DimensionDivision,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Division {
+pub enum DimensionDivision {
     /// Number of hash partitions.
     Partitions(u32),
     /// Width of a range, in [`TimeUs`] units of the column.
@@ -174,7 +174,7 @@ pub struct Chunk {
     pub primary: NodeId,
     /// Replicas in sync, including the primary.
     pub in_sync: Vec<NodeId>,
-    pub followers: Vec<NodeId>,
+    pub lagging: Vec<NodeId>,
     /// In-sync replicas that may lack the end of their log (R27).
     pub suspects: Vec<NodeId>,
     /// The in-sync set that placement intends, the preferred primary first.
@@ -183,7 +183,7 @@ pub struct Chunk {
     pub operation: Option<String>,
     pub state: ChunkState,
     /// Number of shards by which the chunk's shard on each node lies after the shard of its slot.
-    pub shard_turn: u32,
+    pub shard_offset: u32,
 }
 
 impl Chunk {
@@ -194,7 +194,7 @@ impl Chunk {
             epoch: self.epoch,
             primary: self.primary,
             in_sync: self.in_sync.clone(),
-            followers: self.followers.clone(),
+            lagging: self.lagging.clone(),
             suspects: self.suspects.clone(),
             wanted: self.wanted.clone(),
             in_sync_min: 1,
@@ -203,7 +203,7 @@ impl Chunk {
 
     /// Nodes with a replica, in sync or not.
     pub fn nodes(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.in_sync.iter().chain(&self.followers).copied()
+        self.in_sync.iter().chain(&self.lagging).copied()
     }
 
     #[must_use]
@@ -214,12 +214,12 @@ impl Chunk {
     /// Whether the primary has other replicas, in sync or lagging.
     #[must_use]
     pub fn is_replicated(&self) -> bool {
-        self.in_sync.len() + self.followers.len() > 1
+        self.in_sync.len() + self.lagging.len() > 1
     }
 
     /// Whether exactly the wanted nodes are in sync.
     #[must_use]
-    pub fn is_settled(&self) -> bool {
+    pub fn is_placed(&self) -> bool {
         self.wanted.len() == self.in_sync.len() && self.wanted.iter().all(|node| self.in_sync.contains(node))
     }
 }
@@ -233,7 +233,7 @@ pub enum ChunkState {
 
 /// A cluster-wide setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Setting {
+pub struct ClusterSetting {
     pub name: String,
     pub value: String,
 }
@@ -245,13 +245,13 @@ pub enum CatalogObject {
     Group(PlacementGroup),
     Chunk(Chunk),
     Node(Node),
-    Setting(Setting),
-    Object(Object),
+    Setting(ClusterSetting),
+    Object(SchemaObject),
     Role(Role),
-    Access(Access),
+    Access(ObjectAcl),
     Job(Job),
-    Workspace(Workspace),
-    Comment(Comment),
+    PendingDdl(PendingDdlEntry),
+    Comment(ObjectComment),
     Database(Database),
 }
 
@@ -269,7 +269,7 @@ pub enum CatalogObjectKey {
     /// By the oid of the object.
     Access(u32),
     Job(JobId),
-    Workspace(u32),
+    PendingDdl(u32),
     Comment(u32, ColumnId),
     Database(DatabaseId),
 }
@@ -286,7 +286,7 @@ impl CatalogObject {
             Self::Object(object) => CatalogObjectKey::Object(object.oid),
             Self::Role(role) => CatalogObjectKey::Role(role.id),
             Self::Access(access) => CatalogObjectKey::Access(access.object),
-            Self::Workspace(workspace) => CatalogObjectKey::Workspace(workspace.oid),
+            Self::PendingDdl(pending_ddl) => CatalogObjectKey::PendingDdl(pending_ddl.oid),
             Self::Comment(comment) => CatalogObjectKey::Comment(comment.object, comment.column),
             Self::Job(job) => CatalogObjectKey::Job(job.id),
             Self::Database(database) => CatalogObjectKey::Database(database.id),
@@ -305,7 +305,7 @@ pub struct CatalogDelta {
 
 /// A cell of a table. A writer needs a chunk for each cell of its rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Cell {
+pub struct ChunkCell {
     pub table: TableId,
     pub slot: Slot,
     /// Start of the chunk interval; [`TimeUs::NEG_INFINITY`] for a plain table.
@@ -462,7 +462,8 @@ impl Hypertable {
     #[must_use]
     pub fn further_dimensions(&self) -> Vec<Dimension> {
         let undeclared = self.space.iter().filter(|space| self.declared.iter().all(|of| of.column != space.column));
-        let undeclared = undeclared.map(|of| Dimension { column: of.column, division: Division::Partitions(of.cells) });
+        let undeclared =
+            undeclared.map(|of| Dimension { column: of.column, division: DimensionDivision::Partitions(of.cells) });
         self.declared.iter().copied().chain(undeclared).collect()
     }
 
@@ -505,7 +506,7 @@ pub fn number_in_batch(table: TableId) -> Option<usize> {
 
 /// The identity that a gateway gets from the catalog when it starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Producer {
+pub struct GatewayProducer {
     pub id: ProducerId,
 }
 

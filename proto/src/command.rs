@@ -1,32 +1,32 @@
-//! Commands to the catalog, the content of Raft entries. Meta answers each with a [`Reply`] or a rejection.
+//! Commands to the catalog, the content of Raft entries. Meta answers each with a [`CommandReply`] or a rejection.
 
-use crate::catalog::{CatalogObject, Cell, Dimension, NodeRole, NodeState, Table};
+use crate::catalog::{CatalogObject, ChunkCell, Dimension, NodeRole, NodeState, Table};
 use crate::compression::CompressionChange;
 use crate::constraint::{Constraint, Generated};
-use crate::continuous::Progress;
+use crate::continuous::RefreshState;
 use crate::database::{Database, DatabaseChange, SchemaRename};
 use crate::ids::{
     ChunkId, ColumnId, DatabaseId, Epoch, GroupId, JobId, NodeId, ProducerId, RoleId, SchemaVersion, TableId, Ts,
 };
-use crate::job::{Action, Job, Schedule};
-use crate::object::{Comment, Object, ObjectKind, SequenceRange};
-use crate::packed::Packed;
+use crate::job::{Job, JobSchedule, UserAction};
+use crate::object::{ObjectComment, ObjectKind, SchemaObject, SequenceRange};
+use crate::packed::PackedType;
+use crate::pending_ddl::PendingDdlStep;
 use crate::placement::PlacementCommand;
 use crate::release::{ClusterVersion, Release};
 use crate::replicas::LogEnd;
 use crate::role::{AccessChange, ObjectName, READ_SERVER_FILES, Role, WRITE_SERVER_FILES};
 use crate::schema::Column;
 use crate::series::SeriesReason;
-use crate::start::Start;
+use crate::start::ProcessStart;
 use crate::time::TimeUs;
-use crate::time_mark::TimeMark;
+use crate::time_index::TimeIndexEntry;
 use crate::transfer::{CatalogReplay, TransferStep};
 use crate::types::SqlType;
-use crate::workspace::WorkspaceStep;
 
 /// A change of the catalog. Applying it is synchronous and total. A rejected command is an ordinary answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Command {
+pub enum MetaCommand {
     CreateTable(CreateTable),
     DropTable {
         namespace: String,
@@ -52,7 +52,7 @@ pub enum Command {
     },
     /// Creates chunks for cells. Idempotent: a cell keeps the chunk that it has.
     AllocateChunks {
-        cells: Vec<Cell>,
+        cells: Vec<ChunkCell>,
         /// Whether chunks of tables without a space key rotate over the shards of their node.
         takes_turns: bool,
         /// Time of creation, by the clock of the proposer.
@@ -62,7 +62,7 @@ pub enum Command {
     JoinNode(JoinNode),
     /// Announces a new process of a node (R3). Raises the epoch of every chunk on the node, in the same entry.
     StartNode {
-        start: Start,
+        start: ProcessStart,
         address: String,
         sql_address: Option<String>,
         shards: u16,
@@ -111,26 +111,26 @@ pub enum Command {
         upto: Ts,
     },
     /// Appends the leader's time index entries (R33). This does not change the catalog's version. Idempotent.
-    NoteMarks {
-        marks: Vec<TimeMark>,
+    AppendTimeIndex {
+        marks: Vec<TimeIndexEntry>,
         /// Whether entries before the first one may have been lost.
         follows_gap: bool,
     },
     CreateObject {
-        object: Object,
+        object: SchemaObject,
         /// CREATE OR REPLACE: replaces a view of the same name.
         replaces: bool,
         if_not_exists: bool,
     },
     /// Replaces an object's definition.
-    AlterObject(Object),
+    AlterObject(SchemaObject),
     DropObject {
         oid: u32,
     },
     /// Replaces the refresh state of a continuous aggregate by its next revision.
     SetProgress {
         view: u32,
-        progress: Progress,
+        progress: RefreshState,
         /// The source's chunks at the refresh, if the aggregate was not in the catalog then.
         read_chunks: Vec<ChunkId>,
     },
@@ -175,19 +175,19 @@ pub enum Command {
         failure: Option<JobFailure>,
     },
     /// Opens pending DDL for a transaction or session of an access node, and returns its OID.
-    OpenWorkspace {
+    OpenPendingDdl {
         node: NodeId,
     },
-    Workspace {
+    PendingDdl {
         oid: u32,
-        step: WorkspaceStep,
+        step: PendingDdlStep,
     },
     /// Gives out consecutive OIDs for objects of an open transaction, and answers the first.
     AllocateOids {
         count: u32,
     },
     /// Replaces a comment. An empty text removes it.
-    SetComment(Comment),
+    SetComment(ObjectComment),
     /// Creates a database with the definitions of a template, and answers its OID. The tables have no rows yet.
     CreateDatabase {
         database: Box<Database>,
@@ -206,10 +206,10 @@ pub enum Command {
     /// Stands for a command of the next cluster version, in tests that mix two releases. It changes nothing.
     Rehearsal,
     /// DDL of one transaction: all or none, one catalog version (promise 4).
-    Batch(Vec<Command>),
+    Batch(Vec<MetaCommand>),
 }
 
-impl Command {
+impl MetaCommand {
     /// The first cluster version that has this command, with the fields that it uses (R43).
     #[must_use]
     pub fn version(&self) -> ClusterVersion {
@@ -223,23 +223,23 @@ impl Command {
             _ if self.names_file_role() => ClusterVersion::SECOND,
             Self::Rehearsal => ClusterVersion::NEXT,
             Self::AlterTable { table, .. } if table.in_sync_min > 1 => ClusterVersion::SECOND,
-            Self::Workspace { step: WorkspaceStep::Transfer(TransferStep::AddTables(tables)), .. }
+            Self::PendingDdl { step: PendingDdlStep::Transfer(TransferStep::AddTables(tables)), .. }
                 if tables.iter().any(|table| table.in_sync_min > 1) =>
             {
                 ClusterVersion::SECOND
             }
-            Self::Batch(commands) | Self::Workspace { step: WorkspaceStep::Prepare { commands, .. }, .. } => {
+            Self::Batch(commands) | Self::PendingDdl { step: PendingDdlStep::Prepare { commands, .. }, .. } => {
                 commands.iter().map(Self::version).max().unwrap_or_default()
             }
             Self::CreateObject { object, .. } | Self::AlterObject(object) if object.view_options().is_some() => {
                 ClusterVersion::SECOND
             }
-            Self::Workspace { step: WorkspaceStep::Transfer(TransferStep::Publish(restored)), .. }
+            Self::PendingDdl { step: PendingDdlStep::Transfer(TransferStep::Publish(restored)), .. }
                 if restored.iter().any(has_view_options) =>
             {
                 ClusterVersion::SECOND
             }
-            Self::Workspace { step: WorkspaceStep::Transfer(step), .. } if step.extends_restores() => {
+            Self::PendingDdl { step: PendingDdlStep::Transfer(step), .. } if step.extends_restores() => {
                 ClusterVersion::SECOND
             }
             _ if self.has_missing_values() || self.has_row_security() => ClusterVersion::SECOND,
@@ -256,8 +256,8 @@ impl Command {
                 ObjectKind::View(view) => return view.types.iter().collect(),
                 _ => vec![object.parts()],
             },
-            Self::Workspace { step: WorkspaceStep::Claim(claim), .. } => vec![&claim.schema.columns],
-            Self::Workspace { step: WorkspaceStep::Transfer(TransferStep::AddTables(tables)), .. } => {
+            Self::PendingDdl { step: PendingDdlStep::Fence(claim), .. } => vec![&claim.schema.columns],
+            Self::PendingDdl { step: PendingDdlStep::Transfer(TransferStep::AddTables(tables)), .. } => {
                 tables.iter().map(|table| table.schema.columns.as_slice()).collect()
             }
             _ => Vec::new(),
@@ -281,10 +281,10 @@ impl Command {
         match self {
             Self::AlterTable { table, .. } => table.row_security.is_used(),
             Self::CreateRole(role) | Self::AlterRole(role) => role.bypasses_row_security,
-            Self::Workspace { step: WorkspaceStep::Transfer(TransferStep::AddTables(tables)), .. } => {
+            Self::PendingDdl { step: PendingDdlStep::Transfer(TransferStep::AddTables(tables)), .. } => {
                 tables.iter().any(|table| table.row_security.is_used())
             }
-            Self::Workspace { step: WorkspaceStep::Transfer(TransferStep::Publish(restored)), .. } => {
+            Self::PendingDdl { step: PendingDdlStep::Transfer(TransferStep::Publish(restored)), .. } => {
                 restored.iter().any(|object| matches!(object, CatalogObject::Role(role) if role.bypasses_row_security))
             }
             _ => false,
@@ -295,8 +295,8 @@ impl Command {
         let any = |columns: &[Column]| columns.iter().any(|column| column.missing.is_some());
         match self {
             Self::AlterTable { table, .. } => any(&table.schema.columns),
-            Self::Workspace { step: WorkspaceStep::Claim(claim), .. } => any(&claim.schema.columns),
-            Self::Workspace { step: WorkspaceStep::Transfer(TransferStep::AddTables(tables)), .. } => {
+            Self::PendingDdl { step: PendingDdlStep::Fence(claim), .. } => any(&claim.schema.columns),
+            Self::PendingDdl { step: PendingDdlStep::Transfer(TransferStep::AddTables(tables)), .. } => {
                 tables.iter().any(|table| any(&table.schema.columns))
             }
             _ => false,
@@ -307,7 +307,7 @@ impl Command {
 /// The first cluster version whose catalog can hold the type (R43).
 fn type_version(sql_type: &SqlType) -> ClusterVersion {
     match sql_type.innermost() {
-        SqlType::Packed(packed) if *packed as usize > Packed::DateRange as usize => ClusterVersion::SECOND,
+        SqlType::Packed(packed) if *packed as usize > PackedType::DateRange as usize => ClusterVersion::SECOND,
         _ => ClusterVersion::NONE,
     }
 }
@@ -388,11 +388,11 @@ pub enum DimensionChange {
 pub struct AlterJob {
     pub id: JobId,
     pub config: String,
-    pub schedule: Schedule,
+    pub schedule: JobSchedule,
     pub is_scheduled: bool,
     /// Time of the next run; `None` to keep it.
     pub next_start: Option<TimeUs>,
-    pub action: Option<Action>,
+    pub action: Option<UserAction>,
     /// `None` to keep the name.
     pub name: Option<String>,
 }
@@ -415,7 +415,7 @@ pub struct JoinNode {
 
 /// The result of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reply {
+pub enum CommandReply {
     /// Done; there is nothing to return.
     Done,
     /// Nothing was done because of IF [NOT] EXISTS. Holds the text for a NOTICE.
@@ -435,5 +435,5 @@ pub enum Reply {
     Sequence(SequenceRange),
     Job(JobId),
     Oid(u32),
-    Batch(Vec<Reply>),
+    Batch(Vec<CommandReply>),
 }

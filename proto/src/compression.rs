@@ -76,13 +76,13 @@ impl Compression {
         let order_by = order_by(change.order_by.as_deref().unwrap_or_default(), schema, time, &segment_by)?;
         let after = Self { segment_by, order_by };
         if let Some(before) = before {
-            before.check_said(change, &after)?;
+            before.check_respecified(change, &after)?;
         }
         Ok(after)
     }
 
     /// Rejects a change that leaves out a list that was set before. Leaving it out could mean "unchanged" or "empty".
-    fn check_said(&self, change: &CompressionChange, after: &Self) -> Result<(), CompressionError> {
+    fn check_respecified(&self, change: &CompressionChange, after: &Self) -> Result<(), CompressionError> {
         let unsaid = |message: &str, detail| CompressionError {
             sqlstate: FEATURE_NOT_SUPPORTED,
             message: message.to_owned(),
@@ -115,7 +115,7 @@ fn segment_by(names: &[String], schema: &TableSchema) -> Result<Vec<ColumnId>, C
         let column = column(name, schema, "The timescaledb.compress_segmentby option must reference a valid column.")?;
         if columns.contains(&column) {
             let hint = "The timescaledb.compress_segmentby option must reference distinct column.";
-            return Err(refused(format!("duplicate column name \"{name}\""), hint));
+            return Err(rejection(format!("duplicate column name \"{name}\""), hint));
         }
         columns.push(column);
     }
@@ -133,7 +133,7 @@ fn order_by(
         let column = column(name, schema, "The timescaledb.compress_orderby option must reference a valid column.")?;
         if order.iter().any(|by| by.column == column) {
             let hint = "The timescaledb.compress_orderby option must reference distinct column.";
-            return Err(refused(format!("duplicate column name \"{name}\""), hint));
+            return Err(rejection(format!("duplicate column name \"{name}\""), hint));
         }
         order.push(OrderBy { column, descending: *descending, nulls_first: *nulls_first });
     }
@@ -146,7 +146,7 @@ fn order_by(
             let name = schema.column(by.column).map_or("", |column| &column.name);
             let hint = "Use separate columns for the timescaledb.compress_orderby and timescaledb.compress_segmentby \
                         options.";
-            Err(refused(format!("cannot use column \"{name}\" for both ordering and segmenting"), hint))
+            Err(rejection(format!("cannot use column \"{name}\" for both ordering and segmenting"), hint))
         }
         None => Ok(order),
     }
@@ -154,10 +154,10 @@ fn order_by(
 
 fn column(name: &str, schema: &TableSchema, hint: &'static str) -> Result<ColumnId, CompressionError> {
     let found = schema.columns.iter().find(|column| column.name == name);
-    found.map(|column| column.id).ok_or_else(|| refused(format!("column \"{name}\" does not exist"), hint))
+    found.map(|column| column.id).ok_or_else(|| rejection(format!("column \"{name}\" does not exist"), hint))
 }
 
-fn refused(message: String, hint: &'static str) -> CompressionError {
+fn rejection(message: String, hint: &'static str) -> CompressionError {
     CompressionError { sqlstate: SYNTAX_ERROR, message, detail: None, hint: Some(hint) }
 }
 

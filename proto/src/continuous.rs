@@ -12,20 +12,20 @@ pub const INTERNAL: &str = "_timescaledb_internal";
 const STALE_RANGES_MAX: usize = 256;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Continuous {
+pub struct ContinuousView {
     /// Hypertable with the aggregated rows. Its time column holds the buckets.
     pub materialization: TableId,
     /// Hypertable that is aggregated, or the materialization of the aggregate below.
     pub source: TableId,
-    pub bucketing: Bucketing,
+    pub bucketing: BucketSpec,
     /// Whether queries compute the buckets from the watermark on from the source.
     pub is_real_time: bool,
-    pub progress: Progress,
+    pub refresh_state: RefreshState,
 }
 
 /// The constant arguments of an aggregate's `time_bucket`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Bucketing {
+pub struct BucketSpec {
     /// Width in months, or in [`TimeUs`] units.
     pub width: i64,
     pub is_monthly: bool,
@@ -37,7 +37,7 @@ pub struct Bucketing {
 
 /// Every bucket that `stale` does not touch is stored as the source was at `snapshot`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Progress {
+pub struct RefreshState {
     /// Number of changes so far. A refresh commits only on top of the revision that it has read.
     pub revision: u64,
     pub snapshot: Ts,
@@ -50,7 +50,7 @@ pub struct Progress {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TimeSet(Vec<TimeRange>);
 
-impl Default for Progress {
+impl Default for RefreshState {
     fn default() -> Self {
         Self { revision: 0, snapshot: Ts(0), watermark: TimeUs::NEG_INFINITY, stale: TimeSet(vec![TimeRange::ALL]) }
     }

@@ -16,7 +16,7 @@ mod placement;
 mod refusal;
 mod series;
 mod transfer;
-mod workspace;
+mod pending_ddl;
 
 use std::str::FromStr;
 

@@ -11,12 +11,12 @@ pub const BOUNDS_US: [u64; 18] = [
 ];
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Durations {
+pub struct DurationHistogram {
     pub counts: [u64; BOUNDS_US.len() + 1],
     pub sum_us: u64,
 }
 
-impl Durations {
+impl DurationHistogram {
     /// Notes `count` events that took `total` together.
     pub fn note(&mut self, total: Duration, count: u64) {
         let total_us = u64::try_from(total.as_micros()).unwrap_or(u64::MAX);
@@ -57,13 +57,13 @@ impl Durations {
     }
 }
 
-impl From<Durations> for wire::Durations {
-    fn from(durations: Durations) -> Self {
+impl From<DurationHistogram> for wire::Durations {
+    fn from(durations: DurationHistogram) -> Self {
         Self { counts: durations.counts.to_vec(), sum_us: durations.sum_us }
     }
 }
 
-impl From<Option<&wire::Durations>> for Durations {
+impl From<Option<&wire::Durations>> for DurationHistogram {
     fn from(sent: Option<&wire::Durations>) -> Self {
         let read =
             |sent: &wire::Durations| Some(Self { counts: sent.counts[..].try_into().ok()?, sum_us: sent.sum_us });
@@ -77,12 +77,12 @@ mod tests {
 
     #[test]
     fn quantiles_lie_within_their_buckets() {
-        let mut durations = Durations::default();
+        let mut durations = DurationHistogram::default();
         assert_eq!(durations.quantile_us(0.5), None);
         durations.note(Duration::from_millis(8), 8);
         durations.note(Duration::from_secs(200), 2);
         assert_eq!(durations.quantile_us(0.4), Some(750.0));
         assert_eq!(durations.quantile_us(0.99), Some(60e6));
-        assert_eq!(Durations::from(Some(&wire::Durations::from(durations))), durations);
+        assert_eq!(DurationHistogram::from(Some(&wire::Durations::from(durations))), durations);
     }
 }

@@ -28,12 +28,12 @@ pub enum FrameError {
 
 /// A record within a buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Frame<'a> {
+pub struct RecordFrame<'a> {
     pub kind: u8,
     pub payload: &'a [u8],
 }
 
-impl Frame<'_> {
+impl RecordFrame<'_> {
     /// Bytes that the record takes, header included.
     #[must_use]
     pub fn frame_bytes(&self) -> usize {
@@ -86,7 +86,7 @@ pub fn decode_header(bytes: &[u8]) -> Result<(u8, usize), FrameError> {
 }
 
 /// The record at the start of `bytes`.
-pub fn decode(bytes: &[u8]) -> Result<Frame<'_>, FrameError> {
+pub fn decode(bytes: &[u8]) -> Result<RecordFrame<'_>, FrameError> {
     let (kind, length) = decode_header(bytes)?;
     let need = FRAME_HEADER_BYTES + length;
     let Some(payload) = bytes.get(FRAME_HEADER_BYTES..need) else {
@@ -96,7 +96,7 @@ pub fn decode(bytes: &[u8]) -> Result<Frame<'_>, FrameError> {
     if crc32c::crc32c(payload) != checksum {
         return Err(FrameError::Payload);
     }
-    Ok(Frame { kind, payload })
+    Ok(RecordFrame { kind, payload })
 }
 
 #[cfg(test)]

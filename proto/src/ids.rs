@@ -116,7 +116,7 @@ impl StartMark {
     pub const NONE: Self = Self(0);
 
     #[must_use]
-    pub fn is_said(self) -> bool {
+    pub fn is_set(self) -> bool {
         self != Self::NONE
     }
 }

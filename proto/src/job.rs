@@ -22,12 +22,12 @@ pub struct Job {
     pub table: TableId,
     /// Arguments of the procedure, as the text of a JSON object.
     pub config: String,
-    pub schedule: Schedule,
+    pub schedule: JobSchedule,
     /// Whether the cluster runs the job by itself.
     pub is_scheduled: bool,
     pub history: JobHistory,
     /// `None` for a policy.
-    pub action: Option<Action>,
+    pub action: Option<UserAction>,
     /// The name that its owner has given it.
     pub name: Option<String>,
     /// Whether the policy was added beside others of its kind on the same table.
@@ -36,14 +36,14 @@ pub struct Job {
 
 /// The rest of a job that calls a user's routine. Such a job has table 0, and an empty configuration for NULL.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Action {
+pub struct UserAction {
     pub owner: RoleId,
     /// Name of the routine that checks each new configuration.
     pub check: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Schedule {
+pub struct JobSchedule {
     pub interval: IntervalMonthDayNano,
     /// Start of the first run.
     pub initial_start: Option<TimeUs>,
@@ -64,7 +64,7 @@ pub struct JobHistory {
     /// `None` while the job runs.
     pub next_start: Option<TimeUs>,
     /// Holder of the current run.
-    pub lease: Option<Lease>,
+    pub lease: Option<JobLease>,
     pub last_start: Option<TimeUs>,
     pub last_finish: Option<TimeUs>,
     pub last_success: Option<TimeUs>,
@@ -80,7 +80,7 @@ pub struct JobHistory {
 
 /// The process that runs a job. The lease ends with the process, since only one that lives can finish the run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Lease {
+pub struct JobLease {
     pub node: NodeId,
     pub incarnation: Incarnation,
 }
@@ -114,7 +114,7 @@ impl Job {
     }
 }
 
-impl Lease {
+impl JobLease {
     /// Whether the process still lives. `holder` is the catalog's entry of the lease's node.
     #[must_use]
     pub fn holds(&self, holder: Option<&Node>) -> bool {

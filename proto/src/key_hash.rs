@@ -14,19 +14,19 @@ use arrow::error::ArrowError;
 use arrow::row::{RowConverter, SortField};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-use crate::nan::OneNan;
+use crate::nan::CanonicalNan;
 use crate::numeric;
-use crate::packed::{Packed, range};
+use crate::packed::{PackedType, range};
 use crate::time::US_PER_DAY;
 use crate::types::SqlType;
 
 /// The hasher for sets and maps of hashes, which need not be hashed again.
-pub type Prehashed = BuildHasherDefault<LowBits>;
+pub type PrehashedState = BuildHasherDefault<LowBitsHasher>;
 
 #[derive(Default)]
-pub struct LowBits(u64);
+pub struct LowBitsHasher(u64);
 
-impl Hasher for LowBits {
+impl Hasher for LowBitsHasher {
     #[inline]
     fn finish(&self) -> u64 {
         self.0
@@ -89,7 +89,7 @@ pub fn canonical(values: &ArrayRef, sql_type: &SqlType) -> ArrayRef {
             };
             Arc::new(values.as_primitive::<IntervalMonthDayNanoType>().unary::<_, Decimal128Type>(length_us))
         }
-        (DataType::Binary, SqlType::Packed(Packed::NumRange | Packed::NumMultirange)) => {
+        (DataType::Binary, SqlType::Packed(PackedType::NumRange | PackedType::NumMultirange)) => {
             Arc::new(values.as_binary::<i32>().iter().map(|value| value.map(range::key)).collect::<BinaryArray>())
         }
         (DataType::LargeBinary, _) => {
@@ -155,7 +155,7 @@ pub fn has_one_spelling(sql_type: &SqlType) -> bool {
         | Json
         | Jsonb
         | Numeric(None)
-        | SqlType::Packed(Packed::NumRange | Packed::NumMultirange) => false,
+        | SqlType::Packed(PackedType::NumRange | PackedType::NumMultirange) => false,
         SqlType::Array(element) => has_one_spelling(element),
         SqlType::Record(record) => record.fields.iter().all(|field| has_one_spelling(&field.sql_type)),
         _ => true,

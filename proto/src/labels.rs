@@ -3,7 +3,7 @@
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Label<'a> {
+pub struct JsonLabel<'a> {
     pub name: &'a str,
     /// The value as text, without quotes.
     pub value: &'a str,
@@ -25,7 +25,7 @@ pub fn label_hash(name: &str, value: &str) -> u32 {
 
 /// The labels of a jsonb in its stored form; `None` unless it is an object without nesting and escapes.
 #[must_use]
-pub fn labels_of(document: &str) -> Option<Vec<Label<'_>>> {
+pub fn labels_of(document: &str) -> Option<Vec<JsonLabel<'_>>> {
     let mut rest = document.strip_prefix('{')?.strip_suffix('}').filter(|members| !members.contains('\\'))?;
     let mut labels = Vec::new();
     while !rest.is_empty() {
@@ -35,7 +35,7 @@ pub fn labels_of(document: &str) -> Option<Vec<Label<'_>>> {
             Some(string) => string.split_once('"')?,
             None => start.split_at(start.find(',').unwrap_or(start.len())),
         };
-        labels.push(Label { name, value, is_string: start.starts_with('"') });
+        labels.push(JsonLabel { name, value, is_string: start.starts_with('"') });
         rest = if after.is_empty() { after } else { after.strip_prefix(", ")? };
     }
     Some(labels)

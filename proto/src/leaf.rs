@@ -5,44 +5,44 @@ use arrow::compute::SortOptions;
 /// A search for the rows at the ends of series. The answer contains the least and the greatest time of each key, with
 /// all rows that have it. More rows may be returned, and rows of one key may come from several places.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Series {
+pub struct SeriesEndsQuery {
     /// Columns that identify a series, by positions in the table's schema. Segments that are not sorted by them are
     /// read whole.
     pub key: Vec<usize>,
     /// Position of the time column.
     pub time: usize,
-    pub ends: Ends,
+    pub ends: WantedEnds,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Ends {
+pub struct WantedEnds {
     pub first: bool,
     pub last: bool,
 }
 
-impl Ends {
+impl WantedEnds {
     /// Any row of each series.
     pub const ANY: Self = Self { first: false, last: false };
 }
 
 /// An aggregation. A group has one key and one bucket of time.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Buckets {
+pub struct BucketQuery {
     /// Grouping columns, by positions in the table's schema. A segment that is not sorted by all of them is read row by
     /// row.
     pub key: Vec<usize>,
     /// Position of the time column.
     pub time: usize,
     /// `None`: all time is one bucket.
-    pub grid: Option<Grid>,
-    pub measures: Vec<Measure>,
+    pub grid: Option<TimeGrid>,
+    pub measures: Vec<BucketMeasure>,
     /// Limit to the groups at one end of time.
-    pub top: Option<Top>,
+    pub top: Option<BucketLimit>,
 }
 
 /// Buckets of equal width, in the time column's unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Grid {
+pub struct TimeGrid {
     pub width: i64,
     pub origin: i64,
 }
@@ -50,7 +50,7 @@ pub struct Grid {
 /// A value to compute for each group. Columns are positions in the table's schema and have numbers or times; only
 /// `Count` takes any type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Measure {
+pub enum BucketMeasure {
     Rows,
     /// Rows that are not NULL in the column.
     Count(usize),
@@ -67,7 +67,7 @@ pub enum Measure {
 
 /// The `count` newest buckets, or the oldest ones, with all of their groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Top {
+pub struct BucketLimit {
     pub count: usize,
     pub newest: bool,
 }
@@ -82,7 +82,7 @@ pub struct SortColumn {
 
 /// An aggregate over all rows of a table that lie within a scan's bounds. Columns by position in the table's schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fact {
+pub enum SummaryAggregate {
     Rows,
     /// Rows that are not NULL in the column.
     Count(usize),
@@ -90,7 +90,7 @@ pub enum Fact {
     Max(usize),
 }
 
-impl Measure {
+impl BucketMeasure {
     #[must_use]
     pub fn column(self) -> Option<usize> {
         match self {
@@ -101,7 +101,7 @@ impl Measure {
     }
 }
 
-impl Top {
+impl BucketLimit {
     /// Whether the group that begins at `start` is wanted, if `cut` is the last wanted bucket.
     #[must_use]
     pub fn holds(self, cut: i64, start: i64) -> bool {
@@ -109,7 +109,7 @@ impl Top {
     }
 }
 
-impl Fact {
+impl SummaryAggregate {
     #[must_use]
     pub fn column(self) -> Option<usize> {
         match self {

@@ -5,10 +5,11 @@
 //! and `command` changes these. `start` distinguishes the processes of a node. `slot` places rows, `row_hash`
 //! identifies rows, and `key_hash` identifies their keys. `rows` and `frame` are formats for sending and storing bytes.
 //! `refusal` is a node's negative answer. `convert` translates to and from `wire`. `leaf` has the requests of scan
-//! strategies to shards. `era` distinguishes the timelines of a catalog. `durations` and `usage` add up what nodes
-//! count, and `safety` tells whether a node may be lost. `release` has the cluster version. `uuidv7` reads the times of
-//! uuids. `timeline` tells a cluster from the copies of its directories. `missing` has the value of an added column in
-//! older rows. `time_cover` sums up the times of changed rows. `series` has the columns by which segments are sorted.
+//! strategies to shards. `timeline_segment` distinguishes the timelines of a catalog. `durations` and `usage` add up
+//! what nodes count, and `safety` tells whether a node may be lost. `release` has the cluster version. `uuidv7` reads
+//! the times of uuids. `timeline` tells a cluster from the copies of its directories. `missing` has the value of an
+//! added column in older rows. `time_cover` sums up the times of changed rows. `series` has the columns by which
+//! segments are sorted.
 
 pub mod ids;
 pub mod time_cover;
@@ -30,18 +31,18 @@ pub mod row_security;
 pub mod database;
 pub mod start;
 pub mod table_lock;
-pub mod time_mark;
+pub mod time_index;
 mod node;
 pub mod job;
 pub mod catalog;
 pub mod renumbering;
 pub mod transfer;
 pub mod command;
-pub mod workspace;
+pub mod pending_ddl;
 pub mod convert;
 pub mod timeline;
 pub mod archive;
-pub mod era;
+pub mod timeline_segment;
 pub mod frame;
 pub mod key_hash;
 pub mod leaf;

@@ -33,14 +33,14 @@ pub struct Node {
     /// Shards of a data node, 0 for an access node.
     pub shards: u16,
     pub state: NodeState,
-    pub standing: Standing,
+    pub flags: PlacementFlags,
     /// The binary of the last start.
     pub release: Release,
 }
 
 /// The properties of a data node that guide placement, apart from whether it is alive.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Standing {
+pub struct PlacementFlags {
     /// Label of the nodes that may fail together; empty if there is none.
     pub zone: String,
     /// Its replicas are moved to other nodes.
@@ -63,10 +63,10 @@ impl Node {
             NodeState::Dead if self.incarnation == Incarnation(0) => "joining",
             NodeState::Dead => "down",
             NodeState::Draining => "draining",
-            NodeState::Live if self.standing.is_stopping => "stopping",
-            NodeState::Live if self.standing.is_draining => "draining",
-            NodeState::Live if self.standing.is_full => "read-only",
-            NodeState::Live if self.standing.is_unavailable => "unavailable",
+            NodeState::Live if self.flags.is_stopping => "stopping",
+            NodeState::Live if self.flags.is_draining => "draining",
+            NodeState::Live if self.flags.is_full => "read-only",
+            NodeState::Live if self.flags.is_unavailable => "unavailable",
             NodeState::Live => "active",
         }
     }

@@ -2,7 +2,7 @@
 //! schemas and comments.
 
 use crate::constraint::Constraint;
-use crate::continuous::Continuous;
+use crate::continuous::ContinuousView;
 use crate::ids::{ColumnId, DatabaseId, TableId};
 use crate::schema::Column;
 use crate::types::SqlType;
@@ -11,7 +11,7 @@ use crate::types::SqlType;
 pub const NEXT_UNCHANGED: i64 = i64::MIN;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Object {
+pub struct SchemaObject {
     /// OID, assigned by the catalog.
     pub oid: u32,
     /// Assigned by the catalog: that of the command which creates the object.
@@ -86,8 +86,8 @@ pub enum TriggerEvent {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Comment {
-    /// OID of a table, a constraint or an [`Object`].
+pub struct ObjectComment {
+    /// OID of a table, a constraint or an [`SchemaObject`].
     pub object: u32,
     /// Column of the object; 0 for the object itself.
     pub column: ColumnId,
@@ -116,8 +116,8 @@ pub struct View {
     /// Their types, in the same order.
     pub types: Vec<SqlType>,
     /// Storage of a continuous aggregate; `None` for a plain view.
-    pub continuous: Option<Box<Continuous>>,
-    pub materialized: Option<Materialized>,
+    pub continuous: Option<Box<ContinuousView>>,
+    pub materialized: Option<MaterializedStorage>,
     pub options: ViewOptions,
 }
 
@@ -134,12 +134,12 @@ pub struct ViewOptions {
 
 /// Marks a view as the query of a materialized view. Clients see only the table with the rows, which owns the view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Materialized {
+pub struct MaterializedStorage {
     pub table: TableId,
     pub is_populated: bool,
 }
 
-impl Materialized {
+impl MaterializedStorage {
     #[must_use]
     pub fn object_name(&self) -> String {
         format!("query of table {}", self.table)
@@ -154,7 +154,7 @@ pub struct SequenceRange {
     pub increment: i64,
 }
 
-impl Object {
+impl SchemaObject {
     /// An object before the catalog has given it its OID and its database.
     #[must_use]
     pub fn new(namespace: String, name: String, kind: ObjectKind) -> Self {
@@ -171,7 +171,7 @@ impl Object {
     }
 
     #[must_use]
-    pub fn materialized(&self) -> Option<Materialized> {
+    pub fn materialized(&self) -> Option<MaterializedStorage> {
         if let ObjectKind::View(view) = &self.kind { view.materialized } else { None }
     }
 
@@ -244,13 +244,13 @@ impl Default for Sequence {
     }
 }
 
-impl Object {
+impl SchemaObject {
     #[must_use]
-    pub fn continuous(&self) -> Option<&Continuous> {
+    pub fn continuous(&self) -> Option<&ContinuousView> {
         if let ObjectKind::View(view) = &self.kind { view.continuous.as_deref() } else { None }
     }
 
-    pub fn continuous_mut(&mut self) -> Option<&mut Continuous> {
+    pub fn continuous_mut(&mut self) -> Option<&mut ContinuousView> {
         if let ObjectKind::View(view) = &mut self.kind { view.continuous.as_deref_mut() } else { None }
     }
 }

@@ -1,7 +1,7 @@
 //! Commands that change where the replicas of chunks lie.
 
 use crate::ids::{ChunkId, Epoch, GroupId, Incarnation, NodeId, TableId};
-use crate::replicas::Proposal;
+use crate::replicas::InSyncProposal;
 use crate::wire;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -9,10 +9,10 @@ pub enum PlacementCommand {
     /// A primary's requests for other in-sync sets (R7). Stale ones are skipped.
     Propose {
         node: NodeId,
-        proposals: Vec<(ChunkId, Proposal)>,
+        proposals: Vec<(ChunkId, InSyncProposal)>,
     },
     /// Marks a damaged replica as lagging. Rejected unless a sound replica remains.
-    DiscardCopy {
+    DiscardReplica {
         chunk: ChunkId,
         node: NodeId,
     },
@@ -65,11 +65,11 @@ pub struct HandOver {
     /// Data nodes that have just answered a call. No other node takes over, since it may have died unnoticed.
     pub peers: Vec<NodeId>,
     pub chunks: Vec<ChunkId>,
-    pub occasion: Occasion,
+    pub occasion: HandoverReason,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Occasion {
+pub enum HandoverReason {
     /// The leader has asked for it, and the node stays.
     Balance,
     /// The node is marked as stopping.
@@ -87,7 +87,7 @@ pub struct ChunkStep {
     pub wanted: Vec<NodeId>,
 }
 
-/// A change of a data node's address or [`Standing`](crate::catalog::Standing).
+/// A change of a data node's address or [`PlacementFlags`](crate::catalog::Standing).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NodeChange {
     Address(String),

@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use crate::catalog::Table;
 use crate::constraint::{Constraint, ConstraintKind};
 use crate::ids::TableId;
-use crate::modifier::{ARRAY_OID_BIT, Modifier};
-use crate::object::{Object, ObjectKind};
+use crate::modifier::{ARRAY_OID_BIT, TypeModifier};
+use crate::object::{ObjectKind, SchemaObject};
 use crate::schema::Column;
 
 /// The OIDs of the copies, by those of the originals.
-pub struct Renumbering(pub BTreeMap<u32, u32>);
+pub struct OidMapping(pub BTreeMap<u32, u32>);
 
 /// The OIDs of these definitions and of their parts.
-pub fn oids_of<'a>(tables: &'a [Table], objects: &'a [Object]) -> impl Iterator<Item = u32> + 'a {
+pub fn oids_of<'a>(tables: &'a [Table], objects: &'a [SchemaObject]) -> impl Iterator<Item = u32> + 'a {
     let checks = objects.iter().flat_map(|object| match &object.kind {
         ObjectKind::Domain(domain) => domain.checks.as_slice(),
         _ => &[],
@@ -22,7 +22,7 @@ pub fn oids_of<'a>(tables: &'a [Table], objects: &'a [Object]) -> impl Iterator<
     tables.iter().map(|table| table.id.0).chain(objects.iter().map(|object| object.oid)).chain(constraints)
 }
 
-impl Renumbering {
+impl OidMapping {
     #[must_use]
     pub fn of(&self, oid: u32) -> u32 {
         self.0.get(&(oid & !ARRAY_OID_BIT)).map_or(oid, |new| new | (oid & ARRAY_OID_BIT))
@@ -43,7 +43,7 @@ impl Renumbering {
     }
 
     #[must_use]
-    pub fn object(&self, mut object: Object) -> Object {
+    pub fn object(&self, mut object: SchemaObject) -> SchemaObject {
         object.oid = self.of(object.oid);
         match &mut object.kind {
             ObjectKind::Sequence(sequence) => sequence.owner.iter_mut().for_each(|of| of.0 = self.of_table(of.0)),
@@ -73,8 +73,8 @@ impl Renumbering {
 
     fn column(&self, column: &mut Column) {
         match &mut column.modifier {
-            Some(Modifier::UserType(oid)) => *oid = self.of(*oid),
-            Some(Modifier::Domain { oid, type_oid, .. }) => {
+            Some(TypeModifier::UserType(oid)) => *oid = self.of(*oid),
+            Some(TypeModifier::Domain { oid, type_oid, .. }) => {
                 (*oid, *type_oid) = (self.of(*oid), type_oid.map(|oid| self.of(oid)));
             }
             _ => {}

@@ -10,7 +10,7 @@ pub struct ReplicaSet {
     /// Replicas that must hold a record before it is acknowledged, the primary included.
     pub in_sync: Vec<NodeId>,
     /// Replicas that get the log and are not waited for.
-    pub followers: Vec<NodeId>,
+    pub lagging: Vec<NodeId>,
     /// In-sync replicas that restarted with an unreadable end of their log, and were not aligned since (R27).
     pub suspects: Vec<NodeId>,
     /// The in-sync set that placement intends.
@@ -21,7 +21,7 @@ pub struct ReplicaSet {
 
 /// A primary's request for the next epoch (R7). The meta group grants it only while `epoch` is the current one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Proposal {
+pub struct InSyncProposal {
     pub epoch: Epoch,
     pub in_sync: Vec<NodeId>,
     /// Whether all proposed replicas are aligned with the primary, so that none is a suspect any more.
@@ -54,7 +54,7 @@ impl ReplicaSet {
 
     /// The replicas other than the primary, in sync or lagging.
     pub fn peers(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.in_sync.iter().chain(&self.followers).copied().filter(|node| *node != self.primary)
+        self.in_sync.iter().chain(&self.lagging).copied().filter(|node| *node != self.primary)
     }
 
     /// Whether the primary is the only replica.
@@ -65,7 +65,7 @@ impl ReplicaSet {
 
     #[must_use]
     pub fn lists(&self, node: NodeId) -> bool {
-        self.in_sync.contains(&node) || self.followers.contains(&node)
+        self.in_sync.contains(&node) || self.lagging.contains(&node)
     }
 
     /// Whether the node may be promoted in this epoch. A suspect may lack acknowledged records (R27).

@@ -54,7 +54,7 @@ pub struct Role {
     pub verifier: Option<String>,
     /// End of the password's validity.
     pub valid_until: Option<TimeUs>,
-    pub member_of: Vec<Membership>,
+    pub member_of: Vec<RoleMembership>,
     /// Parameters that the role's sessions begin with.
     pub settings: Vec<(String, String)>,
     /// Grants on objects that the role will create.
@@ -62,7 +62,7 @@ pub struct Role {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Membership {
+pub struct RoleMembership {
     pub role: RoleId,
     /// Whether the member may make others members.
     pub is_admin: bool,
@@ -92,7 +92,7 @@ pub enum ObjectClass {
 /// Owner and grants of one object. An object without an entry has the bootstrap role as its owner and the grants of its
 /// class.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Access {
+pub struct ObjectAcl {
     /// OID of the relation, schema or database.
     pub object: u32,
     pub owner: RoleId,
@@ -259,7 +259,7 @@ impl DatabaseId {
     }
 }
 
-impl Access {
+impl ObjectAcl {
     /// Owner and grants of a new database.
     #[must_use]
     pub fn of_database(database: DatabaseId, owner: RoleId) -> Self {
@@ -319,7 +319,7 @@ mod tests {
 
     #[test]
     fn grants_add_up_and_are_taken_back() {
-        let mut access = Access::initial(20_000);
+        let mut access = ObjectAcl::initial(20_000);
         access.change(AccessChange::Grant(grant(7, Privileges::SELECT)));
         access.change(AccessChange::Grant(grant(7, Privileges::INSERT)));
         assert_eq!(access.grants, [grant(7, Privileges::SELECT.with(Privileges::INSERT))]);
@@ -332,7 +332,7 @@ mod tests {
 
     #[test]
     fn grant_option_is_revoked_alone_or_with_the_privilege() {
-        let mut access = Access::initial(20_000);
+        let mut access = ObjectAcl::initial(20_000);
         let all = Grant { grantable: Privileges::SELECT, ..grant(7, Privileges::SELECT) };
         access.change(AccessChange::Grant(all));
         assert_eq!(access.grants[0].privileges.letters(access.grants[0].grantable), "r*");

@@ -19,10 +19,10 @@ const NULL_ELEMENT: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c834;
 /// The type cannot be hashed. No column has it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("rows with values of type {0} have no hash")]
-pub struct NoHash(DataType);
+pub struct UnhashableType(DataType);
 
 /// The hash of each row. `columns` are all columns of the table, and `arrays` begin with their values.
-pub fn row_hashes(columns: &[Column], arrays: &[ArrayRef], rows: usize) -> Result<Vec<u128>, NoHash> {
+pub fn row_hashes(columns: &[Column], arrays: &[ArrayRef], rows: usize) -> Result<Vec<u128>, UnhashableType> {
     let mut start = 0_u128;
     for Column { id, missing, .. } in columns {
         if let Some(missing) = missing {
@@ -43,14 +43,14 @@ pub fn row_hashes(columns: &[Column], arrays: &[ArrayRef], rows: usize) -> Resul
 }
 
 /// The hash of each value. That of a NULL means nothing.
-pub fn value_hashes(values: &ArrayRef, seed: u64) -> Result<Vec<u128>, NoHash> {
+pub fn value_hashes(values: &ArrayRef, seed: u64) -> Result<Vec<u128>, UnhashableType> {
     let mut hashes = vec![0; values.len()];
     each_value(values, seed, &mut |row, hash| hashes[row] = hash)?;
     Ok(hashes)
 }
 
 /// Calls `add` with the hash of each value. Slots of NULLs are included; the caller skips them.
-fn each_value(array: &ArrayRef, seed: u64, add: &mut dyn FnMut(usize, u128)) -> Result<(), NoHash> {
+fn each_value(array: &ArrayRef, seed: u64, add: &mut dyn FnMut(usize, u128)) -> Result<(), UnhashableType> {
     let hash = |bytes: &[u8]| xxh3_128_with_seed(bytes, seed);
     match array.data_type() {
         DataType::Boolean => {
@@ -83,7 +83,7 @@ fn each_value(array: &ArrayRef, seed: u64, add: &mut dyn FnMut(usize, u128)) -> 
             }
         }
         fixed => {
-            let width = fixed.primitive_width().ok_or_else(|| NoHash(fixed.clone()))?;
+            let width = fixed.primitive_width().ok_or_else(|| UnhashableType(fixed.clone()))?;
             let data = array.to_data();
             let bytes = &data.buffers()[0].as_slice()[data.offset() * width..];
             bytes.chunks_exact(width).take(array.len()).enumerate().for_each(|(row, value)| add(row, hash(value)));
@@ -92,7 +92,7 @@ fn each_value(array: &ArrayRef, seed: u64, add: &mut dyn FnMut(usize, u128)) -> 
     Ok(())
 }
 
-fn element_hashes(elements: &ArrayRef) -> Result<Vec<u128>, NoHash> {
+fn element_hashes(elements: &ArrayRef) -> Result<Vec<u128>, UnhashableType> {
     let mut hashes = vec![NULL_ELEMENT; elements.len()];
     let nulls = elements.logical_nulls();
     each_value(&make_array(elements.to_data()), 0, &mut |row, hash| {

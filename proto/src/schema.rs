@@ -8,7 +8,7 @@ use arrow::error::ArrowError;
 
 use crate::ids::{ColumnId, SchemaVersion};
 use crate::missing::MissingValue;
-use crate::modifier::{ARRAY_OID_BIT, Modifier};
+use crate::modifier::{ARRAY_OID_BIT, TypeModifier};
 use crate::types::SqlType;
 
 /// Start of the name of a column that an open transaction has dropped. Data nodes store the column until the commit.
@@ -22,7 +22,7 @@ pub struct Column {
     pub not_null: bool,
     /// SQL text of the DEFAULT expression. The gateway evaluates it for each row without a value for the column.
     pub default: Option<String>,
-    pub modifier: Option<Modifier>,
+    pub modifier: Option<TypeModifier>,
     /// The value in rows that were stored before the column was added; `None` for NULL.
     pub missing: Option<MissingValue>,
 }
@@ -48,7 +48,7 @@ impl Column {
 
     /// The modifier of the column's type, or of the base type of its domain.
     #[must_use]
-    pub fn base_modifier(&self) -> Option<Modifier> {
+    pub fn base_modifier(&self) -> Option<TypeModifier> {
         self.modifier?.base(&self.sql_type)
     }
 

@@ -13,10 +13,10 @@ use crate::ids::{Incarnation, NodeId, StartMark};
 
 /// A start of a node's process, as recorded in its directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Start {
+pub struct ProcessStart {
     pub node: NodeId,
     pub incarnation: Incarnation,
-    pub mark: StartMark,
+    pub nonce: StartMark,
     /// Earlier starts of the same directory, in order. The first is the last one that the cluster is known to have
     /// heard of.
     pub before: Vec<PastStart>,
@@ -26,36 +26,36 @@ pub struct Start {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PastStart {
     pub incarnation: Incarnation,
-    pub mark: StartMark,
+    pub nonce: StartMark,
 }
 
 /// The last start of a node that a catalog knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HeardStart {
+pub struct KnownStart {
     pub incarnation: Incarnation,
-    pub mark: StartMark,
+    pub nonce: StartMark,
 }
 
-impl Start {
+impl ProcessStart {
     /// A start without a nonce.
     #[must_use]
-    pub fn unmarked(node: NodeId, incarnation: Incarnation) -> Self {
-        Self { node, incarnation, mark: StartMark::NONE, before: Vec::new() }
+    pub fn without_nonce(node: NodeId, incarnation: Incarnation) -> Self {
+        Self { node, incarnation, nonce: StartMark::NONE, before: Vec::new() }
     }
 
-    fn mark_of(&self, incarnation: Incarnation) -> Option<StartMark> {
+    fn nonce_of(&self, incarnation: Incarnation) -> Option<StartMark> {
         if incarnation == self.incarnation {
-            return Some(self.mark);
+            return Some(self.nonce);
         }
-        self.before.iter().find(|past| past.incarnation == incarnation).map(|past| past.mark)
+        self.before.iter().find(|past| past.incarnation == incarnation).map(|past| past.nonce)
     }
 }
 
-impl HeardStart {
+impl KnownStart {
     /// Why the process of `start` must not act, given that `self` is the last known start of its node.
     #[must_use]
-    pub fn objection(&self, start: &Start) -> Option<String> {
-        let Start { node, incarnation, .. } = start;
+    pub fn objection(&self, start: &ProcessStart) -> Option<String> {
+        let ProcessStart { node, incarnation, .. } = start;
         if incarnation.cmp(&self.incarnation) == Ordering::Less {
             return Some(format!(
                 "node {node} was started elsewhere, for start {}; this is start {incarnation}",
@@ -64,8 +64,8 @@ impl HeardStart {
         }
         // If the directory no longer remembers this start, the cluster has heard of a later one, and this catalog is
         // behind. Then there is no objection.
-        let own = start.mark_of(self.incarnation)?;
-        let is_other = own.is_said() && self.mark.is_said() && own != self.mark;
+        let own = start.nonce_of(self.incarnation)?;
+        let is_other = own.is_set() && self.nonce.is_set() && own != self.nonce;
         is_other.then(|| {
             format!("start {} of node {node} was another process: this data directory is a copy", self.incarnation)
         })
@@ -76,21 +76,21 @@ impl HeardStart {
 mod tests {
     use super::*;
 
-    fn start(incarnation: u64, mark: u64, before: &[(u64, u64)]) -> Start {
+    fn start(incarnation: u64, mark: u64, before: &[(u64, u64)]) -> ProcessStart {
         let past = |(incarnation, mark): &(u64, u64)| PastStart {
             incarnation: Incarnation(*incarnation),
-            mark: StartMark(*mark),
+            nonce: StartMark(*mark),
         };
-        Start {
+        ProcessStart {
             node: NodeId(2),
             incarnation: Incarnation(incarnation),
-            mark: StartMark(mark),
+            nonce: StartMark(mark),
             before: before.iter().map(past).collect(),
         }
     }
 
-    fn check(heard: (u64, u64), start: &Start, expected: &str) {
-        let heard = HeardStart { incarnation: Incarnation(heard.0), mark: StartMark(heard.1) };
+    fn check(heard: (u64, u64), start: &ProcessStart, expected: &str) {
+        let heard = KnownStart { incarnation: Incarnation(heard.0), nonce: StartMark(heard.1) };
         assert_eq!(heard.objection(start).unwrap_or_default(), expected, "{heard:?} {start:?}");
     }
 
@@ -121,10 +121,10 @@ mod tests {
     #[test]
     fn starts_without_nonces_differ_by_incarnation() {
         check((5, 0), &start(5, 50, &[]), "");
-        check((5, 50), &Start::unmarked(NodeId(2), Incarnation(5)), "");
+        check((5, 50), &ProcessStart::without_nonce(NodeId(2), Incarnation(5)), "");
         check(
             (6, 0),
-            &Start::unmarked(NodeId(2), Incarnation(5)),
+            &ProcessStart::without_nonce(NodeId(2), Incarnation(5)),
             "node 2 was started elsewhere, for start 6; this is start 5",
         );
     }

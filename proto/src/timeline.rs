@@ -17,7 +17,7 @@ pub const TIER_ANNOUNCEMENT: &str = "tier.announcement";
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TimelinePoint {
     pub version: CatalogVersion,
-    pub era: StartMark,
+    pub segment: StartMark,
 }
 
 /// The states through which a catalog has gone.
@@ -25,7 +25,7 @@ pub struct TimelinePoint {
 pub struct CatalogTimeline {
     pub version: CatalogVersion,
     /// The first point of each timeline segment, in order.
-    pub eras: Vec<TimelinePoint>,
+    pub segments: Vec<TimelinePoint>,
 }
 
 /// The timelines that use a store, as one of them sees them.
@@ -39,9 +39,10 @@ impl TimelinePoint {
     /// Reads the text that `Display` writes.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
-        let (version, era) = text.split_once('-')?;
-        let (version, era) = (version.parse().ok()?, u64::from_str_radix(era, 16).ok()?);
-        Some(Self { version: CatalogVersion(version), era: StartMark(era) }).filter(|point| point.to_string() == text)
+        let (version, timeline_segment) = text.split_once('-')?;
+        let (version, timeline_segment) = (version.parse().ok()?, u64::from_str_radix(timeline_segment, 16).ok()?);
+        Some(Self { version: CatalogVersion(version), segment: StartMark(timeline_segment) })
+            .filter(|point| point.to_string() == text)
     }
 }
 
@@ -53,8 +54,8 @@ impl CatalogTimeline {
 
     #[must_use]
     pub fn point_at(&self, version: CatalogVersion) -> TimelinePoint {
-        let begun = &self.eras[..self.eras.partition_point(|first| first.version <= version)];
-        TimelinePoint { version, era: begun.last().map_or(StartMark::NONE, |first| first.era) }
+        let begun = &self.segments[..self.segments.partition_point(|first| first.version <= version)];
+        TimelinePoint { version, segment: begun.last().map_or(StartMark::NONE, |first| first.segment) }
     }
 
     #[must_use]
@@ -67,7 +68,7 @@ impl CatalogTimeline {
     pub fn foreign_tips(&self, announced: impl IntoIterator<Item = TimelinePoint>) -> Vec<TimelinePoint> {
         let mut tips = BTreeMap::new();
         for point in announced.into_iter().filter(|point| !self.contains(*point)) {
-            let tip = tips.entry(point.era).or_insert(point);
+            let tip = tips.entry(point.segment).or_insert(point);
             *tip = point.max(*tip);
         }
         tips.into_values().collect()
@@ -95,13 +96,14 @@ impl StoreTimelines {
 
 impl fmt::Display for TimelinePoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{:016x}", self.version, self.era.0)
+        write!(f, "{}-{:016x}", self.version, self.segment.0)
     }
 }
 
 impl From<&CatalogTimeline> for wire::CatalogTimeline {
     fn from(timeline: &CatalogTimeline) -> Self {
-        let eras = timeline.eras.iter().map(|first| wire::EraStart { version: first.version.0, mark: first.era.0 });
+        let eras =
+            timeline.segments.iter().map(|first| wire::EraStart { version: first.version.0, mark: first.segment.0 });
         Self { version: timeline.version.0, eras: eras.collect() }
     }
 }
@@ -110,8 +112,8 @@ impl From<&wire::CatalogTimeline> for CatalogTimeline {
     fn from(timeline: &wire::CatalogTimeline) -> Self {
         let point = |first: &wire::EraStart| TimelinePoint {
             version: CatalogVersion(first.version),
-            era: StartMark(first.mark),
+            segment: StartMark(first.mark),
         };
-        Self { version: CatalogVersion(timeline.version), eras: timeline.eras.iter().map(point).collect() }
+        Self { version: CatalogVersion(timeline.version), segments: timeline.eras.iter().map(point).collect() }
     }
 }

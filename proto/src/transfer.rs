@@ -1,7 +1,7 @@
 //! Running backups and restores (R34). Each belongs to a pending DDL entry, so it ends with its access node's process.
 //! Only the entry of an interrupted restore stays, for the restore that resumes it (R51).
 
-use crate::catalog::{CatalogObject, CatalogObjectKey, Cell, Table};
+use crate::catalog::{CatalogObject, CatalogObjectKey, ChunkCell, Table};
 use crate::ids::{ChunkId, Ts};
 use crate::time::TimeUs;
 
@@ -11,7 +11,7 @@ pub const LAST_BACKUP: &str = "backup.last";
 pub const LAST_RESTORE: &str = "restore.last";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Transfer {
+pub struct BackupTransfer {
     pub kind: TransferKind,
     /// Number of the backup that is written or read.
     pub number: u64,
@@ -22,12 +22,12 @@ pub struct Transfer {
     /// While this is set, the catalog forgets no dropped chunks but these, which no capture needs.
     pub forgettable: Option<Vec<ChunkId>>,
     /// `None` for a transfer that leaves nothing behind when it is interrupted.
-    pub resumption: Option<Resumption>,
+    pub resumption: Option<ResumeKey>,
 }
 
 /// A restore takes over the tables of an interrupted one with an equal value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Resumption {
+pub struct ResumeKey {
     /// The backup, the timestamp and the target.
     pub key: String,
     /// The first of the OIDs that the restore has allocated; 0 if its objects keep theirs.
@@ -57,7 +57,7 @@ pub struct TransferProgress {
 
 /// The greatest ids and timestamp in a backup. A cluster that restores it gives out only greater ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Floors {
+pub struct CounterFloors {
     pub timestamp: Ts,
     pub oid: u32,
     pub hypertable: u32,
@@ -67,7 +67,7 @@ pub struct Floors {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TransferStep {
     /// A transfer that writes to the store gets a new number, above the one that it names.
-    Begin(Transfer, Floors),
+    Begin(BackupTransfer, CounterFloors),
     /// Also proves that the pending DDL is still there.
     Report(TransferProgress),
     /// Keeps the chunks that are dropped from now on, or releases them.
@@ -77,7 +77,7 @@ pub enum TransferStep {
     /// Creates the tables in the pending DDL's private schema, without their constraints.
     AddTables(Vec<Table>),
     /// Creates chunks with one replica each, and answers their ids. Each cell comes with its time of creation.
-    AddChunks(Vec<(Cell, Option<TimeUs>)>),
+    AddChunks(Vec<(ChunkCell, Option<TimeUs>)>),
     /// Gives the tables their names and constraints, and creates the other objects.
     Publish(Vec<CatalogObject>),
     /// Drops chunks of the pending DDL's tables.
@@ -102,7 +102,7 @@ impl TransferStep {
 /// The changes of its source's catalog that a standby applies (R56).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CatalogReplay {
-    pub floors: Floors,
+    pub floors: CounterFloors,
     /// Keys of the objects that go first. Chunks have the standby's ids.
     pub removed: Vec<CatalogObjectKey>,
     /// New and changed objects. A chunk stands for its cell, which gets a chunk unless it has one.

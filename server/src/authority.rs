@@ -13,13 +13,13 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use meridian_cluster::credentials::{CertificateFiles, read_chain, read_key, revocations_of, unusable};
-use meridian_cluster::subject::{Holder, Subject};
+use meridian_cluster::subject::{CertificateSubject, SubjectKind};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName, DnType,
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SerialNumber,
 };
 
-use crate::failure::Failure;
+use crate::failure::CommandFailure;
 
 /// File in an access node's directory with the SCRAM verifier of the superuser's first password.
 pub const VERIFIER_FILE: &str = "superuser.verifier";
@@ -32,8 +32,8 @@ const AUTHORITY_DAYS: u32 = 7305;
 const CLOCK_SKEW: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(86_400);
 
-pub struct Authority {
-    folder: PathBuf,
+pub struct CertificateAuthority {
+    directory: PathBuf,
     cluster: String,
     /// Text of `ca.crt`.
     certificate: String,
@@ -43,66 +43,77 @@ pub struct Authority {
 }
 
 /// A line of [`ISSUED_FILE`].
-struct Issued {
+struct IssuedCertificate {
     serial: u64,
     /// Time of the revocation in seconds since 1970; 0 for a valid certificate.
     revoked_s: u64,
     name: String,
 }
 
-impl Authority {
+impl CertificateAuthority {
     /// Creates an authority. An existing one is never replaced, since all its certificates would become useless.
-    pub fn create(folder: &Path, cluster: &str) -> Result<Self, Failure> {
-        let files = CertificateFiles::of_authority(folder);
+    pub fn create(directory: &Path, cluster: &str) -> Result<Self, CommandFailure> {
+        let files = CertificateFiles::of_authority(directory);
         if files.key.exists() || files.certificate.exists() {
-            let folder = folder.display();
-            return Err(Failure::failed(format!("{folder} has an authority already; `create-node` adds a node to it")));
+            let directory = directory.display();
+            return Err(CommandFailure::failed(format!(
+                "{directory} has an authority already; `create-node` adds a node to it"
+            )));
         }
-        let key = KeyPair::generate().map_err(Failure::failed)?;
-        let certificate = authority_parameters(cluster)?.self_signed(&key).map_err(Failure::failed)?;
+        let key = KeyPair::generate().map_err(CommandFailure::failed)?;
+        let certificate = authority_parameters(cluster)?.self_signed(&key).map_err(CommandFailure::failed)?;
         write_private(&files.key, &key.serialize_pem())?;
         write_private(&files.certificate, &certificate.pem())?;
-        write_private(&folder.join(ISSUED_FILE), "")?;
-        Self::open(folder)
+        write_private(&directory.join(ISSUED_FILE), "")?;
+        Self::open(directory)
     }
 
-    pub fn open(folder: &Path) -> Result<Self, Failure> {
-        let CertificateFiles { certificate: path, key, .. } = CertificateFiles::of_authority(folder);
-        let chain = read_chain(&path).map_err(|error| Failure::failed(format!("{error}; `create-ca` creates it")))?;
-        let subject = Subject::of(&chain[0]).filter(|subject| subject.name == AUTHORITY_NAME);
-        let cluster = subject.ok_or_else(|| Failure::failed(unusable(&path, "it is not from `create-ca`")))?.cluster;
+    pub fn open(directory: &Path) -> Result<Self, CommandFailure> {
+        let CertificateFiles { certificate: path, key, .. } = CertificateFiles::of_authority(directory);
+        let chain =
+            read_chain(&path).map_err(|error| CommandFailure::failed(format!("{error}; `create-ca` creates it")))?;
+        let subject = CertificateSubject::of(&chain[0]).filter(|subject| subject.name == AUTHORITY_NAME);
+        let cluster =
+            subject.ok_or_else(|| CommandFailure::failed(unusable(&path, "it is not from `create-ca`")))?.cluster;
         let pair = read_key(&key).and_then(|der| KeyPair::try_from(&der).map_err(|error| unusable(&key, error)));
-        let issuer = Issuer::new(authority_parameters(&cluster)?, pair.map_err(Failure::failed)?);
-        let certificate = std::fs::read_to_string(&path).map_err(|error| Failure::path("read", &path, &error))?;
+        let issuer = Issuer::new(authority_parameters(&cluster)?, pair.map_err(CommandFailure::failed)?);
+        let certificate =
+            std::fs::read_to_string(&path).map_err(|error| CommandFailure::path("read", &path, &error))?;
         let locked = File::open(&key).and_then(|file| file.lock().map(|()| file));
-        let _lock = locked.map_err(|error| Failure::path("lock", &key, &error))?;
-        Ok(Self { folder: folder.to_owned(), cluster, certificate, issuer, _lock })
+        let _lock = locked.map_err(|error| CommandFailure::path("lock", &key, &error))?;
+        Ok(Self { directory: directory.to_owned(), cluster, certificate, issuer, _lock })
     }
 
     /// Creates or renews a subject's certificate, and returns the subject's directory.
-    pub fn issue(&self, holder: Holder, name: &str, hosts: &[String], days: u32) -> Result<PathBuf, Failure> {
-        let folder = self.folder.join(name);
-        let (node, client) = (CertificateFiles::of_node(&folder), CertificateFiles::of_client(&folder));
-        let (files, other) = if holder == Holder::Client { (client, node) } else { (node, client) };
+    pub fn issue(
+        &self,
+        holder: SubjectKind,
+        name: &str,
+        hosts: &[String],
+        days: u32,
+    ) -> Result<PathBuf, CommandFailure> {
+        let directory = self.directory.join(name);
+        let (node, client) = (CertificateFiles::of_node(&directory), CertificateFiles::of_client(&directory));
+        let (files, other) = if holder == SubjectKind::Client { (client, node) } else { (node, client) };
         if other.key.exists() {
-            return Err(Failure::failed(format!("a node and a client cannot share {}", folder.display())));
+            return Err(CommandFailure::failed(format!("a node and a client cannot share {}", directory.display())));
         }
         let mut wanted = parameters(&self.cluster, holder.unit(), name, hosts, days)?;
         wanted.is_ca = IsCa::ExplicitNoCa;
         wanted.use_authority_key_identifier_extension = true;
         wanted.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         wanted.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        if holder != Holder::Client {
+        if holder != SubjectKind::Client {
             wanted.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
-        let key = KeyPair::generate().map_err(Failure::failed)?;
+        let key = KeyPair::generate().map_err(CommandFailure::failed)?;
         let mut issued = self.issued()?;
         // Serials follow the clock, so that a directory restored from a backup repeats none.
         let now_us = u64::try_from(since_1970().as_micros()).unwrap_or_default();
         let serial = issued.iter().map(|known| known.serial.saturating_add(1)).fold(now_us, u64::max);
         wanted.serial_number = Some(SerialNumber::from(serial));
-        let certificate = wanted.signed_by(&key, &self.issuer).map_err(Failure::failed)?;
-        issued.push(Issued { serial, revoked_s: 0, name: name.to_owned() });
+        let certificate = wanted.signed_by(&key, &self.issuer).map_err(CommandFailure::failed)?;
+        issued.push(IssuedCertificate { serial, revoked_s: 0, name: name.to_owned() });
         self.record(&issued)?;
         if issued.iter().any(|known| known.revoked_s > 0) {
             write_private(&revocations_of(&files.authority), &self.revocation_list(&issued)?)?;
@@ -110,31 +121,34 @@ impl Authority {
         write_private(&files.authority, &self.certificate)?;
         write_private(&files.key, &key.serialize_pem())?;
         write_private(&files.certificate, &certificate.pem())?;
-        Ok(folder)
+        Ok(directory)
     }
 
     /// Revokes all certificates that a subject has had so far. Returns the path of the new list.
-    pub fn revoke(&self, name: &str) -> Result<PathBuf, Failure> {
+    pub fn revoke(&self, name: &str) -> Result<PathBuf, CommandFailure> {
         let mut issued = self.issued()?;
         if issued.iter().all(|known| known.name != name) {
-            return Err(Failure::failed(format!("{} has issued no certificate to {name}", self.folder.display())));
+            return Err(CommandFailure::failed(format!(
+                "{} has issued no certificate to {name}",
+                self.directory.display()
+            )));
         }
         for known in issued.iter_mut().filter(|known| known.name == name && known.revoked_s == 0) {
             known.revoked_s = since_1970().as_secs();
         }
         self.record(&issued)?;
         let list = self.revocation_list(&issued)?;
-        let path_in = |folder: &Path| revocations_of(&CertificateFiles::of_authority(folder).authority);
-        let holders = issued.iter().filter(|known| known.revoked_s == 0).map(|known| self.folder.join(&known.name));
-        for folder in holders.chain([self.folder.clone()]).filter(|folder| folder.exists()) {
-            write_private(&path_in(&folder), &list)?;
+        let path_in = |directory: &Path| revocations_of(&CertificateFiles::of_authority(directory).authority);
+        let holders = issued.iter().filter(|known| known.revoked_s == 0).map(|known| self.directory.join(&known.name));
+        for directory in holders.chain([self.directory.clone()]).filter(|directory| directory.exists()) {
+            write_private(&path_in(&directory), &list)?;
         }
-        Ok(path_in(&self.folder))
+        Ok(path_in(&self.directory))
     }
 
-    fn revocation_list(&self, issued: &[Issued]) -> Result<String, Failure> {
+    fn revocation_list(&self, issued: &[IssuedCertificate]) -> Result<String, CommandFailure> {
         let epoch = rcgen::date_time_ymd(1970, 1, 1);
-        let entry = |known: &Issued| RevokedCertParams {
+        let entry = |known: &IssuedCertificate| RevokedCertParams {
             serial_number: SerialNumber::from(known.serial),
             revocation_time: epoch + Duration::from_secs(known.revoked_s),
             reason_code: None,
@@ -149,30 +163,30 @@ impl Authority {
             revoked_certs,
             key_identifier_method: KeyIdMethod::Sha256,
         };
-        list.signed_by(&self.issuer).and_then(|list| list.pem()).map_err(Failure::failed)
+        list.signed_by(&self.issuer).and_then(|list| list.pem()).map_err(CommandFailure::failed)
     }
 
-    fn issued(&self) -> Result<Vec<Issued>, Failure> {
-        let path = self.folder.join(ISSUED_FILE);
-        let text = std::fs::read_to_string(&path).map_err(|error| Failure::path("read", &path, &error))?;
+    fn issued(&self) -> Result<Vec<IssuedCertificate>, CommandFailure> {
+        let path = self.directory.join(ISSUED_FILE);
+        let text = std::fs::read_to_string(&path).map_err(|error| CommandFailure::path("read", &path, &error))?;
         let parse = |line: &str| {
             let mut words = line.splitn(3, ' ');
             let (serial, revoked_s) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
-            Some(Issued { serial, revoked_s, name: words.next()?.to_owned() })
+            Some(IssuedCertificate { serial, revoked_s, name: words.next()?.to_owned() })
         };
         text.lines()
             .map(parse)
             .collect::<Option<_>>()
-            .ok_or_else(|| Failure::failed(unusable(&path, "a line is damaged")))
+            .ok_or_else(|| CommandFailure::failed(unusable(&path, "a line is damaged")))
     }
 
-    fn record(&self, issued: &[Issued]) -> Result<(), Failure> {
+    fn record(&self, issued: &[IssuedCertificate]) -> Result<(), CommandFailure> {
         let lines: Vec<_> = issued.iter().map(|of| format!("{} {} {}\n", of.serial, of.revoked_s, of.name)).collect();
-        write_private(&self.folder.join(ISSUED_FILE), &lines.concat())
+        write_private(&self.directory.join(ISSUED_FILE), &lines.concat())
     }
 }
 
-fn authority_parameters(cluster: &str) -> Result<CertificateParams, Failure> {
+fn authority_parameters(cluster: &str) -> Result<CertificateParams, CommandFailure> {
     let mut wanted = parameters(cluster, "authority", AUTHORITY_NAME, &[], AUTHORITY_DAYS)?;
     wanted.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     wanted.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -185,8 +199,8 @@ fn parameters(
     name: &str,
     hosts: &[String],
     days: u32,
-) -> Result<CertificateParams, Failure> {
-    let mut wanted = CertificateParams::new(hosts).map_err(Failure::usage)?;
+) -> Result<CertificateParams, CommandFailure> {
+    let mut wanted = CertificateParams::new(hosts).map_err(CommandFailure::usage)?;
     wanted.distinguished_name = DistinguishedName::new();
     wanted.distinguished_name.push(DnType::OrganizationName, cluster);
     wanted.distinguished_name.push(DnType::OrganizationalUnitName, unit);
@@ -202,15 +216,15 @@ fn since_1970() -> Duration {
 }
 
 /// Replaces a file as a whole, so that a running node never reads a part of it. Only the owner may read it.
-pub fn write_private(path: &Path, text: &str) -> Result<(), Failure> {
-    let folder = path.parent().unwrap_or(path);
+pub fn write_private(path: &Path, text: &str) -> Result<(), CommandFailure> {
+    let directory = path.parent().unwrap_or(path);
     let write = || -> std::io::Result<()> {
-        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-        let mut file = tempfile::NamedTempFile::new_in(folder)?;
+        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+        let mut file = tempfile::NamedTempFile::new_in(directory)?;
         file.write_all(text.as_bytes())?;
         file.as_file().sync_all()?;
         file.persist(path)?;
         Ok(())
     };
-    write().map_err(|error| Failure::path("write", path, &error))
+    write().map_err(|error| CommandFailure::path("write", path, &error))
 }

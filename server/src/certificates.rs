@@ -9,7 +9,7 @@ use meridian_cluster::credentials::{read_chain, unusable};
 use x509_certificate::X509Certificate;
 use x509_certificate::rfc5280::Version;
 
-use crate::failure::Failure;
+use crate::failure::CommandFailure;
 
 const DAY: Duration = Duration::from_secs(86_400);
 /// Days before a certificate's expiry from which the log warns.
@@ -17,9 +17,9 @@ const WARNING_DAYS: i64 = 30;
 
 /// The files, each with its purpose.
 #[derive(Clone, Debug, Default)]
-pub struct Certificates(pub Vec<(&'static str, PathBuf)>);
+pub struct NodeCertificates(pub Vec<(&'static str, PathBuf)>);
 
-impl Certificates {
+impl NodeCertificates {
     /// The expiry of each file's first certificate. A file that cannot be read is left out.
     pub fn ends_us(&self) -> HashMap<String, i64> {
         self.read()
@@ -41,20 +41,23 @@ impl Certificates {
     }
 
     /// The failure of a start at which a certificate was rejected for this `reason`.
-    pub fn failure(&self, reason: String) -> Failure {
+    pub fn failure(&self, reason: String) -> CommandFailure {
         for (purpose, path, certificate) in self.read() {
             let (start, is_authority) = (certificate.validity_not_before(), purpose.ends_with("authority"));
             // A wrong clock at boot is cured by a later start, so this must not count as a wrong configuration.
             if start.timestamp_micros() > now_us() {
-                return Failure::failed(unusable(path, format!("it is not valid before {start}; is the clock right?")));
+                return CommandFailure::failed(unusable(
+                    path,
+                    format!("it is not valid before {start}; is the clock right?"),
+                ));
             }
             if !is_authority && certificate.tbs_certificate().version != Some(Version::V3) {
                 let advice = "it is older than version 3 of X.509; sign it again with an extension, such as a \
                               subjectAltName in `openssl x509 -req -extfile`";
-                return Failure::usage(unusable(path, advice));
+                return CommandFailure::usage(unusable(path, advice));
             }
         }
-        Failure::usage(reason)
+        CommandFailure::usage(reason)
     }
 
     fn read(&self) -> impl Iterator<Item = (&'static str, &Path, X509Certificate)> {

@@ -12,12 +12,12 @@ pub const EXIT_USAGE: u8 = 2;
 
 /// A line for the operator and an exit code for scripts.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Failure {
+pub struct CommandFailure {
     code: u8,
     line: String,
 }
 
-impl Failure {
+impl CommandFailure {
     /// A failure outside of this process: a disk, a port, another node.
     pub fn failed(line: impl fmt::Display) -> Self {
         Self { code: EXIT_FAILURE, line: one_line(&line.to_string()) }
@@ -51,7 +51,7 @@ impl Failure {
     }
 }
 
-impl fmt::Display for Failure {
+impl fmt::Display for CommandFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.line)
     }
@@ -68,14 +68,14 @@ mod tests {
 
     #[test]
     fn a_failure_is_one_line() {
-        assert_eq!(Failure::failed("a\n  b\n").to_string(), "a b");
+        assert_eq!(CommandFailure::failed("a\n  b\n").to_string(), "a b");
     }
 
     #[test]
     fn full_disk_has_its_own_message() {
         let error = std::io::Error::from(std::io::ErrorKind::StorageFull);
         assert_eq!(
-            Failure::path("write to", Path::new("/data"), &error).to_string(),
+            CommandFailure::path("write to", Path::new("/data"), &error).to_string(),
             "could not write to /data: the disk is full; free some space and start again"
         );
     }

@@ -19,14 +19,14 @@ mod cli;
 
 use std::process::ExitCode;
 
-use meridian_planner::Accounting;
+use meridian_planner::AccountingAllocator;
 use tikv_jemallocator::Jemalloc;
 
 /// Batches of all sizes are allocated on the shards' threads and freed on those that serve clients. jemalloc returns
 /// freed memory to the system. A node at its limits thus keeps its size. With mimalloc it grew to twice that size
 /// within two minutes.
 #[global_allocator]
-static ALLOCATOR: Accounting<Jemalloc> = Accounting(Jemalloc);
+static ALLOCATOR: AccountingAllocator<Jemalloc> = AccountingAllocator(Jemalloc);
 
 /// Options of the allocator. They are part of the program, so every way to build it has them. Pages go back to the
 /// system after a second: with the default of ten, a node looked twice its size after a large statement.

@@ -5,22 +5,23 @@ use futures::future::OptionFuture;
 use nix::sys::signal::{SIGHUP, SigHandler};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::failure::Failure;
+use crate::failure::CommandFailure;
 
 /// Exit code of a process that was ended by a second signal.
 const EXIT_AT_ONCE: i32 = 130;
 
 /// Receives the signals. Once it exists, they no longer end the process by themselves.
-pub struct Stop {
+pub struct StopSignals {
     interrupt: Signal,
     terminate: Signal,
     hangup: Option<Signal>,
 }
 
-impl Stop {
-    pub fn listen() -> Result<Self, Failure> {
-        let listen =
-            |kind| signal(kind).map_err(|error| Failure::failed(format!("could not listen for signals: {error}")));
+impl StopSignals {
+    pub fn listen() -> Result<Self, CommandFailure> {
+        let listen = |kind| {
+            signal(kind).map_err(|error| CommandFailure::failed(format!("could not listen for signals: {error}")))
+        };
         Ok(Self {
             interrupt: listen(SignalKind::interrupt())?,
             terminate: listen(SignalKind::terminate())?,

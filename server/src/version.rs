@@ -13,7 +13,7 @@ pub const BUILD_NOTICE: Option<&str> = if cfg!(debug_assertions) {
 };
 
 #[derive(Debug)]
-pub struct Version {
+pub struct BinaryVersion {
     /// Version of the package.
     pub number: &'static str,
     /// Version of the messages between nodes.
@@ -24,7 +24,7 @@ pub struct Version {
     pub postgres: &'static str,
 }
 
-impl Version {
+impl BinaryVersion {
     pub fn current() -> Self {
         let Release { number, version } = Release::own();
         Self { number, cluster: version.0, wire: meridian_proto::WIRE_VERSION, postgres: "15" }
@@ -35,7 +35,7 @@ impl Version {
     }
 }
 
-impl fmt::Display for Version {
+impl fmt::Display for BinaryVersion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "meridian {} (node protocol {}, speaks PostgreSQL {})", self.number, self.wire, self.postgres)
     }

@@ -188,7 +188,7 @@ const CIRCLES: &[(&str, &[&str])] = &[
     // Recursive types: DO is a `Statement` with a `Program`, which holds statements. Parsers define its other parts.
     ("planner/syntax/src", &["routines", "statement", "statements"]),
     // Recursive types: a `Workspace` is a `CatalogObject` that holds commands, and a `Command` can hold such objects.
-    ("proto/src", &["catalog", "command", "workspace"]),
+    ("proto/src", &["catalog", "command", "pending_ddl"]),
 ];
 
 const LINES_MAX: usize = 1000;

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use futures::{StreamExt, stream};
 use meridian_proto::archive::StepName;
 use meridian_proto::sqlstate::{DATA_CORRUPTED, UNDEFINED_FILE};
-use meridian_proto::time_mark::TimeMark;
+use meridian_proto::time_index::TimeIndexEntry;
 use meridian_proto::timeline::CatalogTimeline;
 use meridian_proto::wire::{BackupContents, BackupDescriptor, BackupRoll, ChunkImage, IndexedBackup, StoredObject};
 use meridian_proto::{ClusterId, Refusal};
@@ -19,7 +19,7 @@ use prost::Message;
 
 use crate::frame::{FIRST_FORMAT_VERSION, VIEW_OPTIONS_FORMAT_VERSION};
 use crate::objects::path_of;
-use crate::store::Store;
+use crate::store::BlobStore;
 
 /// Descriptors that are read at a time.
 const READS_MAX: usize = 16;
@@ -36,7 +36,7 @@ pub struct Backup {
 
 /// The backups of one cluster.
 #[derive(Debug, Default)]
-pub struct Listing {
+pub struct BackupListing {
     /// Whole backups, oldest first.
     pub backups: Vec<Backup>,
     /// Numbers of the descriptors that could not be read, each with the reason.
@@ -99,12 +99,12 @@ impl Backup {
 
     /// The snapshot that the backup holds.
     #[must_use]
-    pub fn cut(&self) -> TimeMark {
+    pub fn cut(&self) -> TimeIndexEntry {
         self.descriptor.cut.unwrap_or_default().into()
     }
 }
 
-impl Listing {
+impl BackupListing {
     #[must_use]
     pub fn last_number(&self) -> u64 {
         let unreadable = self.unreadable.iter().map(|(number, _)| *number);
@@ -112,11 +112,11 @@ impl Listing {
     }
 }
 
-impl Store {
+impl BlobStore {
     /// The clusters that have written here.
     pub async fn clusters(&self) -> Result<Vec<ClusterId>, Refusal> {
         let listed = self.request("list", &Path::default(), self.objects.list_with_delimiter(None)).await?;
-        Ok(listed.common_prefixes.iter().filter_map(|folder| folder.filename()?.parse().ok()).collect())
+        Ok(listed.common_prefixes.iter().filter_map(|directory| directory.filename()?.parse().ok()).collect())
     }
 
     /// The directory of the cluster's descriptors, if the store is a directory without it.
@@ -124,7 +124,7 @@ impl Store {
         self.missing_directory(&Path::from(format!("{cluster}/{DESCRIPTORS}"))).await
     }
 
-    pub async fn backups(&self, cluster: ClusterId) -> Result<Listing, Refusal> {
+    pub async fn backups(&self, cluster: ClusterId) -> Result<BackupListing, Refusal> {
         self.backups_below(cluster, 0, &BTreeMap::new()).await
     }
 
@@ -134,7 +134,7 @@ impl Store {
         cluster: ClusterId,
         number: u64,
         indexed: &BTreeMap<u64, IndexedBackup>,
-    ) -> Result<Listing, Refusal> {
+    ) -> Result<BackupListing, Refusal> {
         // The roll is read last, so that it covers every descriptor whose objects were deleted before the listing.
         let file_versions = self.file_versions(cluster, DESCRIPTORS).await?;
         let mut numbers: BTreeSet<u64> = file_versions.keys().copied().collect();
@@ -154,7 +154,7 @@ impl Store {
             }
         });
         let reads: Vec<_> = stream::iter(reads).buffered(READS_MAX).collect().await;
-        let mut listing = Listing { late, rolls, file_versions, ..Listing::default() };
+        let mut listing = BackupListing { late, rolls, file_versions, ..BackupListing::default() };
         for (number, read) in reads {
             match read {
                 Ok(descriptor) => listing.backups.push(Backup { cluster, descriptor }),
@@ -258,8 +258,8 @@ pub fn objects_of(image: &ChunkImage) -> impl Iterator<Item = &StoredObject> {
     image.manifest.iter().chain(image.segments.iter().filter_map(|segment| segment.object.as_ref()))
 }
 
-pub(crate) fn path_in(cluster: ClusterId, folder: &str, number: u64) -> Path {
-    Path::from(format!("{cluster}/{folder}/{number}"))
+pub(crate) fn path_in(cluster: ClusterId, directory: &str, number: u64) -> Path {
+    Path::from(format!("{cluster}/{directory}/{number}"))
 }
 
 /// Changes whenever the file is written.

@@ -5,7 +5,7 @@ use meridian_proto::timeline::{StoreTimelines, TimelinePoint};
 use meridian_proto::{ClusterId, Refusal};
 use object_store::path::Path;
 
-use crate::store::Store;
+use crate::store::BlobStore;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NumberClaim {
@@ -33,7 +33,7 @@ impl BackupOwnership {
     }
 }
 
-impl Store {
+impl BlobStore {
     pub async fn write_claim(&self, cluster: ClusterId, claim: NumberClaim) -> Result<(), Refusal> {
         self.write_empty(&claim.path(cluster)).await
     }

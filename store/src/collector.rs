@@ -10,16 +10,16 @@ use meridian_proto::wire::BackupRoll;
 use meridian_proto::{ClusterId, Refusal, TimeUs};
 use object_store::path::Path;
 
-use crate::backups::{Backup, Listing};
+use crate::backups::{Backup, BackupListing};
 use crate::claims::{BackupOwnership, NumberClaim};
-use crate::index::Index;
+use crate::index::CollectorIndex;
 use crate::inventory::PAGE_OBJECTS;
 use crate::objects::objects_path;
-use crate::store::{Store, failure};
+use crate::store::{BlobStore, failure};
 
 /// How long backups without a name are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Retention {
+pub struct BackupRetention {
     pub keep_all: Duration,
     /// Age up to which the last backup of each day in UTC stays.
     pub keep_daily: Duration,
@@ -27,7 +27,7 @@ pub struct Retention {
 
 /// Objects that no backup names, and that no later one can name.
 #[derive(Debug)]
-pub struct Garbage {
+pub struct GarbageObjects {
     cluster: ClusterId,
     upto: u64,
     paths: Vec<Path>,
@@ -38,7 +38,7 @@ pub struct Garbage {
     pub bytes: u64,
 }
 
-impl Retention {
+impl BackupRetention {
     /// The expired ones among backups in order. The newest one and named ones never expire.
     pub fn expired(self, backups: &[Backup], now: TimeUs) -> impl Iterator<Item = &Backup> {
         let day = |backup: &Backup| backup.cut().time.0.div_euclid(US_PER_DAY);
@@ -51,7 +51,7 @@ impl Retention {
     }
 }
 
-impl Store {
+impl BlobStore {
     /// Finds the garbage among the objects with numbers up to `upto`, and writes the roll of that number. The backup
     /// `needed` must be among those found. Any failed read ends the search.
     pub async fn find_garbage(
@@ -60,7 +60,7 @@ impl Store {
         upto: u64,
         needed: Option<u64>,
         ownership: &BackupOwnership,
-    ) -> Result<Garbage, Refusal> {
+    ) -> Result<GarbageObjects, Refusal> {
         let is_collected = |number: u64| number <= upto && ownership.is_exclusive(number);
         let mut index = self.read_index(cluster).await?;
         let mut sizes = self.candidates(cluster, &mut index, needed).await?;
@@ -86,7 +86,7 @@ impl Store {
         let _ = self.write_index(cluster, upto, index, is_collected).await;
         let is_spent =
             |claim: &NumberClaim| claim.number < upto && is_collected(claim.number) && !in_use.contains(&claim.number);
-        Ok(Garbage {
+        Ok(GarbageObjects {
             cluster,
             upto,
             bytes: sizes.values().sum(),
@@ -102,11 +102,13 @@ impl Store {
     async fn candidates(
         &self,
         cluster: ClusterId,
-        index: &mut Index,
+        index: &mut CollectorIndex,
         taken: Option<u64>,
     ) -> Result<HashMap<Path, u64>, Refusal> {
         let is_next = index.backups.keys().next_back().is_some_and(|last| taken == Some(last + 1));
-        if is_next && self.folder.is_none() && index.unlisted_collections < (index.objects.len() / PAGE_OBJECTS) as u64
+        if is_next
+            && self.directory.is_none()
+            && index.unlisted_collections < (index.objects.len() / PAGE_OBJECTS) as u64
         {
             index.unlisted_collections += 1;
             return Ok(index.objects.iter().map(|(path, object)| (path.clone(), object.stored_bytes)).collect());
@@ -116,18 +118,18 @@ impl Store {
     }
 
     /// The caller has made sure, after the search, that no backup above the garbage's numbers had begun.
-    pub async fn delete_garbage(&self, garbage: Garbage) -> Result<(), Refusal> {
+    pub async fn delete_garbage(&self, garbage: GarbageObjects) -> Result<(), Refusal> {
         for number in garbage.late {
             self.withdraw(garbage.cluster, number).await?;
         }
-        let folder = objects_path(garbage.cluster);
+        let directory = objects_path(garbage.cluster);
         let mut deleted = self.objects.delete_stream(stream::iter(garbage.paths).map(Ok).boxed());
-        while self.request("delete in", &folder, deleted.try_next()).await?.is_some() {}
+        while self.request("delete in", &directory, deleted.try_next()).await?.is_some() {}
         for claim in garbage.claims {
             self.delete_claim(garbage.cluster, claim).await?;
         }
-        if let Some(root) = &self.folder {
-            let objects = root.join(folder.as_ref());
+        if let Some(root) = &self.directory {
+            let objects = root.join(directory.as_ref());
             let swept = tokio::task::spawn_blocking(move || sweep(&objects, garbage.upto, &garbage.ownership));
             // The next collector tries again.
             let _ = tokio::time::timeout(self.timeout, swept).await;
@@ -137,7 +139,7 @@ impl Store {
 }
 
 /// The backups that were found, and those that other timelines may still be taking.
-fn roll_of(listing: &Listing, ownership: &BackupOwnership) -> BackupRoll {
+fn roll_of(listing: &BackupListing, ownership: &BackupOwnership) -> BackupRoll {
     let claimed = ownership.claims.iter().filter(|claim| !ownership.timelines.is_exclusive(Some(claim.origin)));
     let running = claimed.map(|claim| claim.number).filter(|number| !listing.late.contains(number));
     let numbers: BTreeSet<u64> = listing.backups.iter().map(Backup::number).chain(running).collect();
@@ -150,22 +152,22 @@ fn number_of(object: &Path) -> Option<u64> {
 
 /// Removes empty directories, and the half-written files of killed nodes, which no listing shows.
 fn sweep(objects: &std::path::Path, upto: u64, ownership: &BackupOwnership) -> std::io::Result<()> {
-    for folder in std::fs::read_dir(objects)? {
-        let folder = folder?;
-        if folder
+    for directory in std::fs::read_dir(objects)? {
+        let directory = directory?;
+        if directory
             .file_name()
             .to_string_lossy()
             .parse()
             .is_ok_and(|number: u64| number <= upto && ownership.is_exclusive(number))
         {
-            for file in std::fs::read_dir(folder.path())? {
+            for file in std::fs::read_dir(directory.path())? {
                 let file = file?;
                 if file.file_name().to_string_lossy().contains('#') {
                     std::fs::remove_file(file.path())?;
                 }
             }
             // The call fails unless the directory is empty.
-            let _ = std::fs::remove_dir(folder.path());
+            let _ = std::fs::remove_dir(directory.path());
         }
     }
     Ok(())

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The purpose of a store, which is also its section of the configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Purpose {
+pub enum StorePurpose {
     Backup,
     Restore,
     Tier,
@@ -22,7 +22,7 @@ pub enum RequestEvent {
 
 static COUNTS: [[AtomicU64; 3]; 4] = [const { [const { AtomicU64::new(0) }; 3] }; 4];
 
-impl Purpose {
+impl StorePurpose {
     pub const ALL: [Self; 4] = [Self::Backup, Self::Restore, Self::Tier, Self::Files];
 
     #[must_use]

@@ -23,7 +23,7 @@ const RENEW_BEFORE: TimeDelta = TimeDelta::minutes(5);
 type Reason = Box<dyn Error + Send + Sync>;
 
 #[derive(Clone)]
-pub enum Credentials {
+pub enum S3Credentials {
     Keys {
         id: String,
         secret: String,
@@ -58,7 +58,7 @@ struct ContainerProvider {
     cached: Mutex<Option<(Arc<AwsCredential>, DateTime<Utc>)>>,
 }
 
-impl Credentials {
+impl S3Credentials {
     /// Reads the variables that EKS gives to a pod whose service account has a role.
     pub fn web_identity(variable: impl Fn(&str) -> Option<String>) -> Result<Self, String> {
         let needed = |name: &str| variable(name).ok_or_else(|| format!("needs the environment variable {name}"));
@@ -162,7 +162,7 @@ impl ContainerProvider {
     }
 }
 
-impl fmt::Debug for Credentials {
+impl fmt::Debug for S3Credentials {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(match self {
             Self::Keys { .. } => "Keys",

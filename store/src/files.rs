@@ -8,28 +8,28 @@ use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, INVALID_NAME, SERIALIZATI
 use object_store::path::Path;
 use object_store::{GetOptions, MultipartUpload, ObjectMeta, ObjectStoreExt};
 
-use crate::location::Locations;
-use crate::store::{Store, failure};
+use crate::location::StoreLocations;
+use crate::store::{BlobStore, failure};
 
 /// Size of one read and of one part of an upload. S3 takes 10,000 parts, so a file has at most 78 GiB there.
 const PART_BYTES: usize = 8 << 20;
 
 /// One version of a file.
 pub struct FileReader {
-    store: Store,
+    store: BlobStore,
     object: ObjectMeta,
     offset: u64,
 }
 
 /// A file that appears only when it is finished.
 pub struct FileWriter {
-    store: Store,
+    store: BlobStore,
     path: Path,
     buffer: BytesMut,
     upload: Option<Box<dyn MultipartUpload>>,
 }
 
-impl Locations {
+impl StoreLocations {
     /// The files that match a URL, in the order of their names. A `*` stands for any text within one part of the path.
     pub async fn read_files(&self, url: &str) -> Result<Vec<FileReader>, Refusal> {
         let (store, pattern) = self.open_prefix(url).await?;
@@ -57,7 +57,7 @@ impl Locations {
         Ok(FileWriter { store, path, buffer: BytesMut::new(), upload: None })
     }
 
-    async fn open_prefix(&self, url: &str) -> Result<(Store, Path), Refusal> {
+    async fn open_prefix(&self, url: &str) -> Result<(BlobStore, Path), Refusal> {
         let found =
             self.files.iter().find_map(|prefix| Some((prefix, url.strip_prefix(prefix.url())?.strip_prefix('/')?)));
         let (prefix, rest) = found.ok_or_else(outside)?;
@@ -68,9 +68,9 @@ impl Locations {
     }
 }
 
-impl Store {
+impl BlobStore {
     async fn check_within(&self, path: &Path) -> Result<(), Refusal> {
-        let Some(root) = self.folder.clone() else { return Ok(()) };
+        let Some(root) = self.directory.clone() else { return Ok(()) };
         let file = root.join(path.as_ref());
         let check = tokio::task::spawn_blocking(move || resolve_links(&file).starts_with(resolve_links(&root)));
         self.request("open", path, async { Ok(check.await?) }).await?.then_some(()).ok_or_else(outside)

@@ -9,7 +9,7 @@ use prost::Message;
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 
 use crate::objects::{NAME_BYTES, random_name};
-use crate::store::{Store, failure};
+use crate::store::{BlobStore, failure};
 
 /// The newest format. A file has the oldest one with which no release would restore its backup wrongly.
 pub const BACKUP_FORMAT_VERSION: u32 = ENCRYPTED_FORMAT_VERSION;
@@ -18,7 +18,7 @@ pub(crate) const VIEW_OPTIONS_FORMAT_VERSION: u32 = 2;
 const ENCRYPTED_FORMAT_VERSION: u32 = 3;
 const MAGIC: &[u8; 8] = b"MRDNBKUP";
 
-impl Store {
+impl BlobStore {
     pub(crate) async fn write_framed(&self, path: &Path, message: &impl Message) -> Result<(), Refusal> {
         self.write_versioned(path, FIRST_FORMAT_VERSION, message).await
     }

@@ -8,14 +8,14 @@ use meridian_proto::wire::{BackupIndex, IndexedBackup, IndexedObject, StoredObje
 use meridian_proto::{ClusterId, Refusal};
 use object_store::path::Path;
 
-use crate::backups::{Backup, Listing, objects_of, path_in};
+use crate::backups::{Backup, BackupListing, objects_of, path_in};
 use crate::objects::{path_of, stored_bytes};
-use crate::store::Store;
+use crate::store::BlobStore;
 
 const INDEXES: &str = "indexes";
 
 #[derive(Default)]
-pub(crate) struct Index {
+pub(crate) struct CollectorIndex {
     pub backups: BTreeMap<u64, IndexedBackup>,
     pub objects: BTreeMap<Path, IndexedObject>,
     /// Collections since the last one that listed all objects.
@@ -24,15 +24,15 @@ pub(crate) struct Index {
     files: BTreeSet<u64>,
 }
 
-impl Store {
+impl BlobStore {
     /// Like [`Self::backups`], but reads only the descriptors that are new or changed since the last collection.
-    pub async fn indexed_backups(&self, cluster: ClusterId) -> Result<Listing, Refusal> {
+    pub async fn indexed_backups(&self, cluster: ClusterId) -> Result<BackupListing, Refusal> {
         self.backups_below(cluster, 0, &self.read_index(cluster).await?.backups).await
     }
 
-    pub(crate) async fn read_index(&self, cluster: ClusterId) -> Result<Index, Refusal> {
+    pub(crate) async fn read_index(&self, cluster: ClusterId) -> Result<CollectorIndex, Refusal> {
         let files = self.numbers_in(cluster, INDEXES).await?;
-        let Some(newest) = files.last() else { return Ok(Index::default()) };
+        let Some(newest) = files.last() else { return Ok(CollectorIndex::default()) };
         let stored: BackupIndex = self.read_framed(&path_in(cluster, INDEXES, *newest)).await.unwrap_or_default();
         let backups =
             stored.backups.into_iter().filter_map(|backup| Some((backup.descriptor.as_ref()?.number, backup)));
@@ -41,15 +41,15 @@ impl Store {
             (path_of(cluster, &named), object)
         });
         let unlisted_collections = stored.unlisted_collections;
-        Ok(Index { backups: backups.collect(), objects: objects.collect(), unlisted_collections, files })
+        Ok(CollectorIndex { backups: backups.collect(), objects: objects.collect(), unlisted_collections, files })
     }
 
     /// Makes the index cover exactly `backups`, which are in order and from `listing`.
     pub(crate) async fn update_index(
         &self,
-        index: &mut Index,
+        index: &mut CollectorIndex,
         backups: &[&Backup],
-        listing: &Listing,
+        listing: &BackupListing,
     ) -> Result<(), Refusal> {
         let known_count = backups.iter().take_while(|backup| index.has(backup)).count();
         // Runs only grow at their ends, so a backup below an indexed one starts the index anew.
@@ -76,10 +76,10 @@ impl Store {
         &self,
         cluster: ClusterId,
         number: u64,
-        index: Index,
+        index: CollectorIndex,
         is_own: impl Fn(u64) -> bool,
     ) -> Result<(), Refusal> {
-        let Index { backups, objects, unlisted_collections, files } = index;
+        let CollectorIndex { backups, objects, unlisted_collections, files } = index;
         let (backups, objects) = (backups.into_values().collect(), objects.into_values().collect());
         let stored = BackupIndex { backups, objects, unlisted_collections };
         if !stored.backups.is_empty() {
@@ -94,7 +94,7 @@ impl Store {
     }
 }
 
-impl Index {
+impl CollectorIndex {
     fn has(&self, backup: &Backup) -> bool {
         self.backups.get(&backup.number()).is_some_and(|known| known.descriptor.as_ref() == Some(&backup.descriptor))
     }

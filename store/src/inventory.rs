@@ -8,21 +8,25 @@ use meridian_proto::{ClusterId, Refusal};
 use object_store::path::Path;
 
 use crate::objects::{objects_path, path_of, stored_bytes};
-use crate::store::Store;
+use crate::store::BlobStore;
 
 /// Objects that S3 lists in one request.
 pub(crate) const PAGE_OBJECTS: usize = 1000;
 
 /// The sizes of the objects that a store has.
-pub struct Inventory {
+pub struct ObjectInventory {
     cluster: ClusterId,
     pub(crate) sizes: HashMap<Path, u64>,
 }
 
-impl Store {
+impl BlobStore {
     /// An inventory that is right about `objects`. It skips the pages that hold only objects of other backups.
-    pub async fn inventory_of(&self, cluster: ClusterId, objects: &[&StoredObject]) -> Result<Inventory, Refusal> {
-        if self.folder.is_some() {
+    pub async fn inventory_of(
+        &self,
+        cluster: ClusterId,
+        objects: &[&StoredObject],
+    ) -> Result<ObjectInventory, Refusal> {
+        if self.directory.is_some() {
             return self.inventory(cluster).await;
         }
         let mut wanted: BTreeSet<Path> = objects.iter().map(|object| path_of(cluster, object)).collect();
@@ -38,17 +42,17 @@ impl Store {
                 return self.inventory(cluster).await;
             }
         }
-        Ok(Inventory { cluster, sizes })
+        Ok(ObjectInventory { cluster, sizes })
     }
 
-    pub async fn inventory(&self, cluster: ClusterId) -> Result<Inventory, Refusal> {
+    pub async fn inventory(&self, cluster: ClusterId) -> Result<ObjectInventory, Refusal> {
         let mut sizes = HashMap::new();
         self.list(&objects_path(cluster), |object| sizes.extend([(object.location, object.size)])).await?;
-        Ok(Inventory { cluster, sizes })
+        Ok(ObjectInventory { cluster, sizes })
     }
 }
 
-impl Inventory {
+impl ObjectInventory {
     #[must_use]
     pub fn has(&self, object: &StoredObject) -> bool {
         self.sizes.get(&path_of(self.cluster, object)) == Some(&stored_bytes(object))

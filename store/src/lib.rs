@@ -32,18 +32,18 @@ mod tier;
 #[cfg(test)]
 mod tests;
 
-pub use backups::{Backup, Listing, objects_of};
+pub use backups::{Backup, BackupListing, objects_of};
 pub use claims::{BackupOwnership, NumberClaim};
-pub use collector::{Garbage, Retention};
-pub use counters::{Purpose, RequestEvent};
-pub use credentials::Credentials;
+pub use collector::{BackupRetention, GarbageObjects};
+pub use counters::{RequestEvent, StorePurpose};
+pub use credentials::S3Credentials;
 pub use encryption::KeyRing;
 pub use files::{FileReader, FileWriter, resolve_links};
 pub use frame::BACKUP_FORMAT_VERSION;
-pub use inventory::Inventory;
-pub use location::{Location, Locations, S3Options, Url};
-pub use objects::{Download, Upload, stored_bytes};
+pub use inventory::ObjectInventory;
+pub use location::{S3Options, StoreLocation, StoreLocations, UrlSetting};
+pub use objects::{ObjectDownload, ObjectUpload, stored_bytes};
 pub use steps::{ARCHIVE_FORMAT_VERSION, ArchiveFiles, step_nonce};
-pub use store::Store;
+pub use store::BlobStore;
 pub use tier::{ListedObject, TierObject};
-pub use verify::Depth;
+pub use verify::VerifyDepth;

@@ -13,37 +13,37 @@ use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{ClientOptions, RetryConfig};
 
-use crate::counters::{Purpose, RequestEvent};
-use crate::credentials::{Credentials, is_endpoint};
+use crate::counters::{RequestEvent, StorePurpose};
+use crate::credentials::{S3Credentials, is_endpoint};
 use crate::encryption::KeyRing;
 use crate::retry::RetryingConnector;
-use crate::store::{Store, explain, failure};
+use crate::store::{BlobStore, explain, failure};
 
 /// The stores that a node knows.
 #[derive(Clone, Debug, Default)]
-pub struct Locations {
-    pub backup: Option<Location>,
-    pub restore: Option<Location>,
+pub struct StoreLocations {
+    pub backup: Option<StoreLocation>,
+    pub restore: Option<StoreLocation>,
     /// The prefixes of the URLs that COPY may name.
-    pub files: Vec<Location>,
+    pub files: Vec<StoreLocation>,
     /// Time for which an interrupted restore keeps its chunks; zero: not at all.
     pub resume_within: Duration,
 }
 
 /// One of the two keys that name a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Url {
+pub enum UrlSetting {
     Backup,
     Restore,
 }
 
 #[derive(Clone)]
-pub struct Location {
+pub struct StoreLocation {
     url: String,
     backend: Backend,
     /// Longest wait for one request with all its repetitions. A request carries at most 8 MiB.
     timeout: Duration,
-    purpose: Purpose,
+    purpose: StorePurpose,
     keys: KeyRing,
     /// The client of S3 once it is built. It keeps connections and temporary credentials.
     client: Arc<OnceLock<AmazonS3>>,
@@ -51,7 +51,7 @@ pub struct Location {
 
 #[derive(Clone, Debug)]
 enum Backend {
-    Folder(PathBuf),
+    Directory(PathBuf),
     S3 { bucket: String, prefix: Path, options: Box<S3Options> },
 }
 
@@ -60,18 +60,18 @@ pub struct S3Options {
     /// Address of a server other than Amazon's, with `http://` or `https://`.
     pub endpoint: Option<String>,
     pub region: Option<String>,
-    pub credentials: Option<Credentials>,
+    pub credentials: Option<S3Credentials>,
     /// Whether each upload carries a SHA-256, which Object Lock demands.
     pub sends_checksums: bool,
     /// Whether the server lacks DeleteObjects.
     pub deletes_singly: bool,
 }
 
-impl Locations {
-    pub async fn open(&self, url: Url) -> Result<Store, Refusal> {
+impl StoreLocations {
+    pub async fn open(&self, url: UrlSetting) -> Result<BlobStore, Refusal> {
         let (location, key) = match url {
-            Url::Backup => (&self.backup, "backup.url"),
-            Url::Restore => (&self.restore, "restore.url"),
+            UrlSetting::Backup => (&self.backup, "backup.url"),
+            UrlSetting::Restore => (&self.restore, "restore.url"),
         };
         let missing = || Refusal::Catalog {
             sqlstate: OBJECT_NOT_IN_PREREQUISITE_STATE.to_owned(),
@@ -83,20 +83,22 @@ impl Locations {
 
     /// The stores in which to look for backups. Without any it is the one whose absence should be reported.
     #[must_use]
-    pub fn readable(&self) -> Vec<Url> {
+    pub fn readable(&self) -> Vec<UrlSetting> {
         match (&self.backup, &self.restore) {
-            (Some(backup), Some(restore)) if backup.address() != restore.address() => vec![Url::Backup, Url::Restore],
-            (None, Some(_)) => vec![Url::Restore],
-            _ => vec![Url::Backup],
+            (Some(backup), Some(restore)) if backup.address() != restore.address() => {
+                vec![UrlSetting::Backup, UrlSetting::Restore]
+            }
+            (None, Some(_)) => vec![UrlSetting::Restore],
+            _ => vec![UrlSetting::Backup],
         }
     }
 }
 
-impl Location {
+impl StoreLocation {
     /// Reads `file:///directory` or `s3://bucket/prefix`. An error does not repeat the URL, which may hold a password.
     pub fn parse(url: &str, options: &S3Options, timeout: Duration) -> Result<Self, String> {
         let backend = match url.split_once("://") {
-            Some(("file", folder)) if folder.starts_with('/') => Backend::Folder(folder.into()),
+            Some(("file", directory)) if directory.starts_with('/') => Backend::Directory(directory.into()),
             Some(("s3", rest)) => Backend::of_s3(rest, options)?,
             _ => return Err("expected file:///an/absolute/directory or s3://bucket/prefix".to_owned()),
         };
@@ -104,7 +106,7 @@ impl Location {
             url: url.trim_end_matches('/').to_owned(),
             backend,
             timeout,
-            purpose: Purpose::Backup,
+            purpose: StorePurpose::Backup,
             keys: KeyRing::default(),
             client: Arc::default(),
         })
@@ -112,16 +114,16 @@ impl Location {
 
     /// Counts the store's requests under `purpose`, and encrypts its files if there are `keys`.
     #[must_use]
-    pub fn used_for(self, purpose: Purpose, keys: KeyRing) -> Self {
+    pub fn used_for(self, purpose: StorePurpose, keys: KeyRing) -> Self {
         Self { purpose, keys, ..self }
     }
 
     /// A directory must exist. If it were created, backups for an unmounted share would stay on the node's disk.
-    pub async fn open(&self) -> Result<Store, Refusal> {
+    pub async fn open(&self) -> Result<BlobStore, Refusal> {
         let location = self.clone();
         let opening = tokio::task::spawn_blocking(move || location.connect());
         let reason = match tokio::time::timeout(self.timeout, opening).await {
-            Ok(Ok(Ok(store))) => return Ok(Store { purpose: self.purpose, keys: self.keys.clone(), ..store }),
+            Ok(Ok(Ok(store))) => return Ok(BlobStore { purpose: self.purpose, keys: self.keys.clone(), ..store }),
             Ok(Ok(Err(reason))) => reason,
             Ok(Err(error)) => error.to_string(),
             Err(_) => "it does not answer".to_owned(),
@@ -130,19 +132,19 @@ impl Location {
         Err(failure(IO_ERROR, format!("could not open {}: {reason}", self.url)))
     }
 
-    fn connect(&self) -> Result<Store, String> {
+    fn connect(&self) -> Result<BlobStore, String> {
         match &self.backend {
-            Backend::Folder(folder) if !folder.is_dir() => Err("there is no such directory".to_owned()),
-            Backend::Folder(folder) => {
-                let files = LocalFileSystem::new_with_prefix(folder).map_err(|error| error.to_string())?;
-                let store = Store::on(Arc::new(files.with_fsync(true)), &self.url, self.timeout);
-                Ok(Store { folder: Some(folder.clone()), ..store })
+            Backend::Directory(directory) if !directory.is_dir() => Err("there is no such directory".to_owned()),
+            Backend::Directory(directory) => {
+                let files = LocalFileSystem::new_with_prefix(directory).map_err(|error| error.to_string())?;
+                let store = BlobStore::on(Arc::new(files.with_fsync(true)), &self.url, self.timeout);
+                Ok(BlobStore { directory: Some(directory.clone()), ..store })
             }
             Backend::S3 { bucket, prefix, options } => self.connect_to_s3(bucket, prefix, options),
         }
     }
 
-    fn connect_to_s3(&self, bucket: &str, prefix: &Path, options: &S3Options) -> Result<Store, String> {
+    fn connect_to_s3(&self, bucket: &str, prefix: &Path, options: &S3Options) -> Result<BlobStore, String> {
         // Without credentials the client would ask the metadata service by itself.
         let credentials = options.credentials.as_ref().ok_or("there are no credentials")?;
         let client = match self.client.get() {
@@ -153,14 +155,17 @@ impl Location {
             }
         };
         let objects = PrefixStore::new(client.clone(), prefix.clone());
-        Ok(Store { secrets: credentials.secrets().into(), ..Store::on(Arc::new(objects), &self.url, self.timeout) })
+        Ok(BlobStore {
+            secrets: credentials.secrets().into(),
+            ..BlobStore::on(Arc::new(objects), &self.url, self.timeout)
+        })
     }
 
-    fn build_client(&self, bucket: &str, options: &S3Options, credentials: &Credentials) -> Result<AmazonS3, String> {
+    fn build_client(&self, bucket: &str, options: &S3Options, credentials: &S3Credentials) -> Result<AmazonS3, String> {
         // The call fails if the process has a provider already.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let is_plain = options.endpoint.as_ref().is_some_and(|endpoint| endpoint.starts_with("http://"));
-        let needs_tls = !is_plain || matches!(credentials, Credentials::WebIdentity { .. });
+        let needs_tls = !is_plain || matches!(credentials, S3Credentials::WebIdentity { .. });
         let client = ClientOptions::new().with_allow_http(is_plain).with_no_system_certificates(!needs_tls);
         let connector = RetryingConnector { purpose: self.purpose, timeout: self.timeout };
         let mut s3 = AmazonS3Builder::new()
@@ -188,7 +193,7 @@ impl Location {
     /// Buckets on two servers may have the same name.
     fn address(&self) -> (&str, Option<&str>) {
         match &self.backend {
-            Backend::Folder(_) => (&self.url, None),
+            Backend::Directory(_) => (&self.url, None),
             Backend::S3 { options, .. } => (&self.url, options.endpoint.as_deref()),
         }
     }
@@ -215,7 +220,7 @@ impl Backend {
     }
 }
 
-impl fmt::Debug for Location {
+impl fmt::Debug for StoreLocation {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.debug_struct("Location").field("backend", &self.backend).field("keys", &self.keys).finish_non_exhaustive()
     }

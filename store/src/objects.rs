@@ -15,7 +15,7 @@ use ring::digest::{Context, SHA256};
 use ring::rand::{SecureRandom, SystemRandom};
 
 use crate::encryption::{blocks_around, encrypted_bytes};
-use crate::store::{Store, failure};
+use crate::store::{BlobStore, failure};
 
 /// Bytes of one request. S3 takes 10,000 parts of at least 5 MiB, which makes 80 GiB an object.
 const PART_BYTES: usize = 8 << 20;
@@ -24,9 +24,9 @@ const PART_BYTES: usize = 8 << 20;
 const FILE_PART_BYTES: usize = 1 << 20;
 pub(crate) const NAME_BYTES: usize = 16;
 
-/// An object that is being written. It does not exist before [`Upload::finish`].
-pub struct Upload {
-    store: Store,
+/// An object that is being written. It does not exist before [`ObjectUpload::finish`].
+pub struct ObjectUpload {
+    store: BlobStore,
     path: Path,
     object: StoredObject,
     /// `None` if the writer has a checksum of its own.
@@ -37,25 +37,25 @@ pub struct Upload {
 }
 
 /// An object that is being read. Its last part comes only if all bytes were right.
-pub struct Download {
-    store: Store,
+pub struct ObjectDownload {
+    store: BlobStore,
     path: Path,
     object: StoredObject,
     digest: Context,
     position: u64,
 }
 
-impl Store {
+impl BlobStore {
     /// Begins an object of the backup with this number.
-    pub fn upload(&self, cluster: ClusterId, number: u64) -> Result<Upload, Refusal> {
+    pub fn upload(&self, cluster: ClusterId, number: u64) -> Result<ObjectUpload, Refusal> {
         let object = StoredObject { number, name: random_name()?, ..StoredObject::default() };
         Ok(self.upload_to(path_of(cluster, &object), object))
     }
 
-    pub(crate) fn upload_to(&self, path: Path, object: StoredObject) -> Upload {
+    pub(crate) fn upload_to(&self, path: Path, object: StoredObject) -> ObjectUpload {
         let (store, digest) = (self.clone(), Some(Context::new(&SHA256)));
         let object = StoredObject { key_id: self.key_id(), ..object };
-        Upload { store, path, object, digest, waiting: Vec::new(), waiting_bytes: 0, parts: None }
+        ObjectUpload { store, path, object, digest, waiting: Vec::new(), waiting_bytes: 0, parts: None }
     }
 
     pub async fn write(&self, cluster: ClusterId, number: u64, bytes: Bytes) -> Result<StoredObject, Refusal> {
@@ -65,12 +65,12 @@ impl Store {
     }
 
     #[must_use]
-    pub fn download(&self, cluster: ClusterId, object: &StoredObject) -> Download {
+    pub fn download(&self, cluster: ClusterId, object: &StoredObject) -> ObjectDownload {
         self.download_from(path_of(cluster, object), object)
     }
 
-    pub(crate) fn download_from(&self, path: Path, object: &StoredObject) -> Download {
-        Download { store: self.clone(), path, object: object.clone(), digest: Context::new(&SHA256), position: 0 }
+    pub(crate) fn download_from(&self, path: Path, object: &StoredObject) -> ObjectDownload {
+        ObjectDownload { store: self.clone(), path, object: object.clone(), digest: Context::new(&SHA256), position: 0 }
     }
 
     pub async fn read(&self, cluster: ClusterId, object: &StoredObject) -> Result<Vec<u8>, Refusal> {
@@ -82,7 +82,7 @@ impl Store {
     }
 }
 
-impl Upload {
+impl ObjectUpload {
     pub(crate) fn without_digest(mut self) -> Self {
         self.digest = None;
         self
@@ -134,7 +134,7 @@ impl Upload {
         let (Some(parts), store, path) = (&mut self.parts, &self.store, &self.path) else { return Ok(()) };
         match store.request("write", path, parts.complete()).await {
             // S3 no longer knows an upload that an earlier attempt has completed.
-            Err(refusal) if refusal.sqlstate() == UNDEFINED_FILE && store.folder.is_none() => {
+            Err(refusal) if refusal.sqlstate() == UNDEFINED_FILE && store.directory.is_none() => {
                 let found = store.request("write", path, store.objects.head(path)).await?;
                 if found.size == stored_bytes(&self.object) { Ok(()) } else { Err(refusal) }
             }
@@ -159,7 +159,7 @@ impl Upload {
     }
 }
 
-impl Drop for Upload {
+impl Drop for ObjectUpload {
     /// S3 keeps the parts of an unfinished object, and no listing shows them.
     fn drop(&mut self) {
         if let (Some(mut parts), Ok(runtime)) = (self.parts.take(), tokio::runtime::Handle::try_current()) {
@@ -168,9 +168,9 @@ impl Drop for Upload {
     }
 }
 
-impl Download {
+impl ObjectDownload {
     pub async fn next(&mut self) -> Result<Option<Bytes>, Refusal> {
-        let part_bytes = if self.store.folder.is_some() { FILE_PART_BYTES } else { PART_BYTES };
+        let part_bytes = if self.store.directory.is_some() { FILE_PART_BYTES } else { PART_BYTES };
         let end = self.object.bytes.min(self.position + part_bytes as u64);
         if self.position == end {
             return Ok(None);

@@ -17,7 +17,7 @@ use object_store::client::{
 use reqwest::{Method, StatusCode};
 use tokio::time::{Instant, sleep_until};
 
-use crate::counters::{Purpose, RequestEvent};
+use crate::counters::{RequestEvent, StorePurpose};
 
 /// The pause after a first failure. It doubles with each further one.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -32,7 +32,7 @@ const TRANSIENT_CODES: [&str; 3] = ["InternalError", "SlowDown", "RequestTimeout
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RetryingConnector {
-    pub purpose: Purpose,
+    pub purpose: StorePurpose,
     pub timeout: Duration,
 }
 

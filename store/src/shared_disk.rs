@@ -22,24 +22,24 @@ const RESTS: u32 = 3;
 const REST_MAX: Duration = Duration::from_millis(50);
 
 /// Tells whether the node is committing rows.
-pub type IsBusy = Arc<dyn Fn() -> bool + Send + Sync>;
+pub type BusyProbe = Arc<dyn Fn() -> bool + Send + Sync>;
 
 pub(crate) struct SharedDisk {
     root: PathBuf,
-    is_busy: IsBusy,
+    is_busy: BusyProbe,
     /// The lock that lets one upload write at a time beside commits.
     turn: Mutex<()>,
     /// The directories whose own entries are synced.
-    folders: Mutex<HashSet<PathBuf>>,
+    directories: Mutex<HashSet<PathBuf>>,
 }
 
 /// An object under a name with `#`, which no listing shows and the collector sweeps.
 pub(crate) struct StagedFile {
-    file: Arc<Staged>,
+    file: Arc<StagedFileState>,
     bytes: u64,
 }
 
-struct Staged {
+struct StagedFileState {
     disk: Arc<SharedDisk>,
     file: File,
     path: PathBuf,
@@ -48,17 +48,22 @@ struct Staged {
 
 impl SharedDisk {
     /// `None` if the two directories lie on different devices.
-    pub(crate) fn of(root: &Path, own: &Path, is_busy: IsBusy) -> Option<Self> {
+    pub(crate) fn of(root: &Path, own: &Path, is_busy: BusyProbe) -> Option<Self> {
         let is_shared = root.metadata().ok()?.dev() == own.metadata().ok()?.dev();
-        is_shared.then(|| Self { root: root.to_owned(), is_busy, turn: Mutex::default(), folders: Mutex::default() })
+        is_shared.then(|| Self {
+            root: root.to_owned(),
+            is_busy,
+            turn: Mutex::default(),
+            directories: Mutex::default(),
+        })
     }
 
     pub(crate) async fn create(self: Arc<Self>, name: String) -> object_store::Result<StagedFile> {
         blocking(move || {
             let (target, path) = (self.root.join(&name), self.root.join(format!("{name}#1")));
-            self.create_folder(target.parent().unwrap_or(&self.root))?;
+            self.create_directory(target.parent().unwrap_or(&self.root))?;
             let file = File::create_new(&path)?;
-            Ok(StagedFile { file: Arc::new(Staged { disk: self, file, path, target }), bytes: 0 })
+            Ok(StagedFile { file: Arc::new(StagedFileState { disk: self, file, path, target }), bytes: 0 })
         })
         .await
     }
@@ -74,19 +79,19 @@ impl SharedDisk {
         Ok(done)
     }
 
-    fn create_folder(&self, folder: &Path) -> io::Result<()> {
-        let mut known = self.folders.lock().unwrap_or_else(PoisonError::into_inner);
-        if !known.contains(folder) {
-            std::fs::create_dir_all(folder)?;
-            let mut above = folder.ancestors().skip(1).take_while(|above| above.starts_with(&self.root));
+    fn create_directory(&self, directory: &Path) -> io::Result<()> {
+        let mut known = self.directories.lock().unwrap_or_else(PoisonError::into_inner);
+        if !known.contains(directory) {
+            std::fs::create_dir_all(directory)?;
+            let mut above = directory.ancestors().skip(1).take_while(|above| above.starts_with(&self.root));
             above.try_for_each(|above| File::open(above)?.sync_all())?;
-            known.insert(folder.to_owned());
+            known.insert(directory.to_owned());
         }
         Ok(())
     }
 }
 
-impl Staged {
+impl StagedFileState {
     fn write(&self, mut position: u64, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             let written = self.disk.paced(|is_busy| {

@@ -15,8 +15,8 @@ use object_store::path::Path;
 use prost::Message;
 
 use crate::objects::{compute, random_name, stored_bytes};
-use crate::store::{Store, failure};
-use crate::verify::Depth;
+use crate::store::{BlobStore, failure};
+use crate::verify::VerifyDepth;
 
 pub const ARCHIVE_FORMAT_VERSION: u32 = 1;
 /// Numbers that share a directory. A standby lists one directory every second.
@@ -28,11 +28,11 @@ const CONTENTS: &str = "archive";
 /// The archive of one cluster in a store. Cheap to clone.
 #[derive(Clone)]
 pub struct ArchiveFiles {
-    store: Store,
+    store: BlobStore,
     cluster: ClusterId,
 }
 
-impl Store {
+impl BlobStore {
     #[must_use]
     pub fn archive(&self, cluster: ClusterId) -> ArchiveFiles {
         ArchiveFiles { store: self.clone(), cluster }
@@ -72,8 +72,8 @@ impl ArchiveFiles {
         compute(check).await?.ok_or_else(|| self.store.damage(&path, "its checksum is wrong"))
     }
 
-    pub async fn check(&self, object: &StoredObject, depth: Depth) -> Result<(), Refusal> {
-        if depth == Depth::Full {
+    pub async fn check(&self, object: &StoredObject, depth: VerifyDepth) -> Result<(), Refusal> {
+        if depth == VerifyDepth::Full {
             return self.checked_bytes(object).await.map(drop);
         }
         let path = self.object_path(object);
@@ -85,7 +85,7 @@ impl ArchiveFiles {
 
     /// Checks that this node sees the objects that others have written.
     pub async fn check_written(&self, objects: Vec<&StoredObject>) -> Result<(), Refusal> {
-        let checks: Vec<_> = objects.into_iter().map(|object| self.check(object, Depth::Listing)).collect();
+        let checks: Vec<_> = objects.into_iter().map(|object| self.check(object, VerifyDepth::Listing)).collect();
         stream::iter(checks).buffer_unordered(CHECKS_AT_ONCE).try_collect().await
     }
 
@@ -161,7 +161,7 @@ impl ArchiveFiles {
 
     /// A directory outlasts its files, and may hold the half-written ones of killed nodes, which no listing shows.
     async fn remove_directory(&self, path: &Path) {
-        if let Some(directory) = self.store.folder.as_ref().map(|root| root.join(path.as_ref())) {
+        if let Some(directory) = self.store.directory.as_ref().map(|root| root.join(path.as_ref())) {
             let removed = tokio::task::spawn_blocking(move || std::fs::remove_dir_all(directory));
             // The next expiry tries again.
             let _ = tokio::time::timeout(self.store.timeout, removed).await;

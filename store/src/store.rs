@@ -11,45 +11,45 @@ use meridian_proto::sqlstate::{DATA_CORRUPTED, DISK_FULL, IO_ERROR, OBJECT_NOT_I
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload};
 
-use crate::counters::{Purpose, RequestEvent};
+use crate::counters::{RequestEvent, StorePurpose};
 use crate::encryption::{FileKey, KeyRing};
-use crate::shared_disk::{IsBusy, SharedDisk};
+use crate::shared_disk::{BusyProbe, SharedDisk};
 
 /// Cheap to clone.
 #[derive(Clone)]
-pub struct Store {
+pub struct BlobStore {
     pub(crate) objects: Arc<dyn ObjectStore>,
     pub(crate) url: Arc<str>,
     /// The root, if the store is a directory.
-    pub(crate) folder: Option<PathBuf>,
+    pub(crate) directory: Option<PathBuf>,
     /// The directory's disk, if the node's log lies on it too.
     pub(crate) shared_disk: Option<Arc<SharedDisk>>,
     /// Strings that no message may contain. S3 repeats the key's id in some of its errors.
     pub(crate) secrets: Arc<[String]>,
     pub(crate) timeout: Duration,
-    pub(crate) purpose: Purpose,
+    pub(crate) purpose: StorePurpose,
     pub(crate) keys: KeyRing,
 }
 
-impl Store {
+impl BlobStore {
     /// A store on any backend, such as a faulty one of a test.
     #[must_use]
     pub fn on(objects: Arc<dyn ObjectStore>, url: &str, timeout: Duration) -> Self {
         Self {
             objects,
             url: url.into(),
-            folder: None,
+            directory: None,
             shared_disk: None,
             secrets: Arc::default(),
             timeout,
-            purpose: Purpose::Backup,
+            purpose: StorePurpose::Backup,
             keys: KeyRing::default(),
         }
     }
 
     /// Makes uploads give way to commits, if the store is a directory on the same disk as `own`.
-    pub async fn beside(self, own: PathBuf, is_busy: IsBusy) -> Self {
-        let Some(root) = self.folder.clone() else { return self };
+    pub async fn beside(self, own: PathBuf, is_busy: BusyProbe) -> Self {
+        let Some(root) = self.directory.clone() else { return self };
         let found = tokio::task::spawn_blocking(move || SharedDisk::of(&root, &own, is_busy));
         // A directory that hangs gives its error at the first request.
         let found = tokio::time::timeout(self.timeout, found).await;
@@ -120,7 +120,7 @@ impl Store {
 
     /// The directory of a path, if the store is a directory that lacks it, as when a share is not mounted.
     pub(crate) async fn missing_directory(&self, path: &Path) -> Option<PathBuf> {
-        let directory = self.folder.as_ref()?.join(path.as_ref());
+        let directory = self.directory.as_ref()?.join(path.as_ref());
         let asked = directory.clone();
         let found = tokio::time::timeout(self.timeout, tokio::task::spawn_blocking(move || asked.is_dir())).await;
         (!matches!(found, Ok(Ok(true)))).then_some(directory)

@@ -16,8 +16,8 @@ use object_store::ObjectStoreExt;
 use object_store::path::Path;
 
 use crate::counters::RequestEvent;
-use crate::objects::Upload;
-use crate::store::{Store, failure};
+use crate::objects::ObjectUpload;
+use crate::store::{BlobStore, failure};
 
 /// Time within which a failed read shows that the store answers. The object may then be shorter than the range.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(1);
@@ -37,8 +37,8 @@ pub struct ListedObject {
     pub origin: Option<TimelinePoint>,
 }
 
-impl Store {
-    pub async fn upload_tiered(&self, object: TierObject, origin: TimelinePoint) -> Result<Upload, Refusal> {
+impl BlobStore {
+    pub async fn upload_tiered(&self, object: TierObject, origin: TimelinePoint) -> Result<ObjectUpload, Refusal> {
         self.write_empty(&object.origin_path(origin)).await?;
         Ok(self.upload_to(object.path(), StoredObject::default()))
     }
@@ -65,7 +65,7 @@ impl Store {
             Ok(found) => Err(self.damage(&path, &format!("it has {} bytes, not {bytes}", found.size))),
             Err(refusal) if refusal.sqlstate() != UNDEFINED_FILE => Err(refusal),
             Err(_) if self.missing_directory(&root(object.cluster)).await.is_some() => {
-                Err(self.no_folder(object.cluster))
+                Err(self.no_directory(object.cluster))
             }
             Err(_) => Err(failure(DATA_CORRUPTED, format!("{}/{path} is missing", self.url))),
         }
@@ -92,35 +92,37 @@ impl Store {
 
     /// Removes the half-written files of killed nodes and the empty directories, if they are older than `age`.
     pub async fn sweep_tiered(&self, cluster: ClusterId, age: Duration) {
-        let Some(folder) = self.folder.as_ref().map(|folder| folder.join(root(cluster).as_ref())) else { return };
+        let Some(directory) = self.directory.as_ref().map(|directory| directory.join(root(cluster).as_ref())) else {
+            return;
+        };
         // The next collector tries again.
-        let _ = tokio::time::timeout(self.timeout, tokio::task::spawn_blocking(move || sweep(&folder, age))).await;
+        let _ = tokio::time::timeout(self.timeout, tokio::task::spawn_blocking(move || sweep(&directory, age))).await;
     }
 
     /// Makes sure that a directory has the cluster's tier. A write into the mount point of a missing share would hide
     /// the only copy of its rows. So the tier is created only if it `is_new` to the catalog, and the node lacks the
     /// file `seen`.
     pub async fn check_mounted(&self, cluster: ClusterId, seen: PathBuf, is_new: bool) -> Result<(), Refusal> {
-        let Some(folder) = self.folder.as_ref().map(|folder| folder.join(root(cluster).as_ref())) else {
+        let Some(directory) = self.directory.as_ref().map(|directory| directory.join(root(cluster).as_ref())) else {
             return Ok(());
         };
         let check = move || {
-            if (is_new || folder.is_dir()) && !seen.try_exists()? {
-                std::fs::create_dir_all(&folder)?;
-                folder.ancestors().take(3).try_for_each(|folder| File::open(folder)?.sync_all())?;
+            if (is_new || directory.is_dir()) && !seen.try_exists()? {
+                std::fs::create_dir_all(&directory)?;
+                directory.ancestors().take(3).try_for_each(|directory| File::open(directory)?.sync_all())?;
                 File::create(&seen)?;
                 seen.ancestors().take(2).try_for_each(|path| File::open(path)?.sync_all())?;
             }
-            Ok::<_, std::io::Error>(folder.is_dir())
+            Ok::<_, std::io::Error>(directory.is_dir())
         };
         match tokio::time::timeout(self.timeout, tokio::task::spawn_blocking(check)).await {
             Ok(Ok(Ok(true))) => Ok(()),
             Ok(Ok(Err(error))) => Err(failure(IO_ERROR, format!("{}: {error}", self.url))),
-            _ => Err(self.no_folder(cluster)),
+            _ => Err(self.no_directory(cluster)),
         }
     }
 
-    fn no_folder(&self, cluster: ClusterId) -> Refusal {
+    fn no_directory(&self, cluster: ClusterId) -> Refusal {
         self.purpose.note(RequestEvent::Failure);
         failure(IO_ERROR, format!("{} has no directory {}", self.url, root(cluster)))
     }
@@ -159,14 +161,14 @@ fn sweep(root: &std::path::Path, age: Duration) -> std::io::Result<()> {
     let is_old = |entry: &std::fs::DirEntry| {
         entry.metadata().and_then(|of| of.modified()).is_ok_and(|time| time.elapsed().is_ok_and(|since| since > age))
     };
-    for folder in std::fs::read_dir(root)?.flatten().filter(is_old) {
-        for file in std::fs::read_dir(folder.path()).into_iter().flatten().flatten() {
+    for directory in std::fs::read_dir(root)?.flatten().filter(is_old) {
+        for file in std::fs::read_dir(directory.path()).into_iter().flatten().flatten() {
             if file.file_name().to_string_lossy().contains('#') && is_old(&file) {
                 std::fs::remove_file(file.path())?;
             }
         }
         // The call fails unless the directory is empty.
-        let _ = std::fs::remove_dir(folder.path());
+        let _ = std::fs::remove_dir(directory.path());
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ use meridian_proto::timeline::{CatalogTimeline, StoreTimelines, TimelinePoint};
 use meridian_proto::{ClusterId, Refusal, wire};
 use object_store::path::Path;
 
-use crate::store::Store;
+use crate::store::BlobStore;
 
 /// Seconds for which an announcement outlives its successor. A listing is not atomic, and must not miss both.
 const OVERLAP_SECONDS: i64 = 30;
@@ -17,7 +17,7 @@ struct Announcement {
     written: i64,
 }
 
-impl Store {
+impl BlobStore {
     /// Tells the cluster's copies that this timeline needs its objects.
     pub async fn announce(&self, cluster: ClusterId, timeline: &CatalogTimeline) -> Result<(), Refusal> {
         self.write_unencrypted(&path_of(cluster, timeline.tip()), &wire::CatalogTimeline::from(timeline)).await
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     fn check(written: &[i64], expected: &[u64]) {
-        let point = |version: u64| TimelinePoint { version: version.into(), era: 7.into() };
+        let point = |version: u64| TimelinePoint { version: version.into(), segment: 7.into() };
         let own =
             (1..).zip(written).map(|(version, written)| Announcement { point: point(version), written: *written });
         assert_eq!(outdated(&own.collect::<Vec<_>>()), expected.iter().copied().map(point).collect::<Vec<_>>());

@@ -8,20 +8,20 @@ use object_store::ObjectStoreExt;
 
 use crate::backups::{Backup, objects_of};
 use crate::objects::path_of;
-use crate::store::Store;
+use crate::store::BlobStore;
 
 /// Objects that are read at a time, each with a part of 8 MiB in memory.
 const READS_MAX: usize = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Depth {
+pub enum VerifyDepth {
     /// Names and sizes.
     Listing,
     /// Every byte.
     Full,
 }
 
-impl Store {
+impl BlobStore {
     /// Returns a sentence for each object that is missing or damaged. `advance` is told the sizes of checked objects.
     ///
     /// # Errors
@@ -29,13 +29,13 @@ impl Store {
     pub async fn verify(
         &self,
         backup: &Backup,
-        depth: Depth,
+        depth: VerifyDepth,
         advance: &(dyn Fn(u64) + Sync),
     ) -> Result<Vec<String>, Refusal> {
         let (contents, inventory) = (self.contents(backup).await?, &self.inventory(backup.cluster).await?);
         let checks = contents.images.iter().flat_map(objects_of).map(|object| async move {
             let flaw = match inventory.flaw(object) {
-                None if depth == Depth::Full => self.damage_of(backup, object).await?,
+                None if depth == VerifyDepth::Full => self.damage_of(backup, object).await?,
                 flaw => flaw,
             };
             advance(object.bytes);
@@ -56,7 +56,7 @@ impl Store {
     /// Whether an object that could not be read will stay so. S3's other failures, such as throttling, pass.
     pub async fn is_unreadable_for_good(&self, cluster: ClusterId, object: &StoredObject) -> bool {
         let path = path_of(cluster, object);
-        self.folder.is_some()
+        self.directory.is_some()
             || matches!(
                 tokio::time::timeout(self.timeout, self.objects.get_range(&path, 0..1)).await,
                 Ok(Err(object_store::Error::PermissionDenied { .. }))

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 
 use arrow::datatypes::{Field, IntervalMonthDayNano};
 
-use crate::packed::Packed;
+use crate::packed::PackedType;
 use crate::time::POSTGRES_EPOCH_US;
 pub use crate::types::ARRAY_OID_BIT;
 use crate::types::{NUMERIC_DIGITS_MAX, SQL_TYPE_KEY, SqlType};
@@ -35,7 +35,7 @@ const HEADER: i32 = 4;
 
 /// The values that a column takes, among those of the type in which they are held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Modifier {
+pub enum TypeModifier {
     /// Digits of the second's fraction: `timestamp(p)`, `time(p)`.
     Digits(u8),
     /// Labels of an enum type, or strings of a composite type. The OID is that of the column's type, so for arrays it
@@ -56,14 +56,14 @@ pub enum Modifier {
         type_oid: Option<u32>,
     },
     Interval {
-        fields: Option<Fields>,
+        fields: Option<IntervalFieldSet>,
         digits: Option<u8>,
     },
 }
 
 /// Fields of an interval, from the largest to the smallest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Fields {
+pub enum IntervalFieldSet {
     Year,
     Month,
     Day,
@@ -79,13 +79,13 @@ pub enum Fields {
     MinuteToSecond,
 }
 
-use Fields::{
+use IntervalFieldSet::{
     Day, DayToHour, DayToMinute, DayToSecond, Hour, HourToMinute, HourToSecond, Minute, MinuteToSecond, Month, Second,
     Year, YearToMonth,
 };
 
 /// Name and PostgreSQL's bits of each set of fields.
-const FIELDS: [(Fields, &str, i32); 13] = [
+const FIELDS: [(IntervalFieldSet, &str, i32); 13] = [
     (Year, "year", 1 << 2),
     (Month, "month", 1 << 1),
     (Day, "day", 1 << 3),
@@ -101,7 +101,7 @@ const FIELDS: [(Fields, &str, i32); 13] = [
     (MinuteToSecond, "minute to second", 1 << 11 | 1 << 12),
 ];
 
-impl Fields {
+impl IntervalFieldSet {
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         FIELDS.iter().find(|(_, known, _)| name.eq_ignore_ascii_case(known)).map(|(fields, ..)| *fields)
@@ -145,7 +145,7 @@ impl Fields {
     }
 }
 
-impl Modifier {
+impl TypeModifier {
     /// The modifier of a column whose type is a domain.
     #[must_use]
     pub fn of_domain(oid: u32, base: Option<Self>) -> Self {
@@ -201,7 +201,7 @@ impl Modifier {
             SqlType::Array(element) if element.stored() == SqlType::Text => Self::of_typmod(&SqlType::Text, typmod),
             SqlType::Record(_) => Self::of_typmod(&SqlType::Text, typmod),
             SqlType::Text if typmod == NAME_OID => Some(Self::Name),
-            SqlType::Timestamp | SqlType::Timestamptz | SqlType::Time | SqlType::Packed(Packed::Timetz) => {
+            SqlType::Timestamp | SqlType::Timestamptz | SqlType::Time | SqlType::Packed(PackedType::Timetz) => {
                 digits(typmod).map(Self::Digits)
             }
             SqlType::Text => u32::try_from(typmod).ok().filter(|oid| *oid >= crate::FIRST_OID).map(Self::UserType),
@@ -348,51 +348,51 @@ fn round(us: i64, digits: u8) -> Option<i64> {
 mod tests {
     use super::*;
 
-    fn interval(fields: Option<Fields>, digits: Option<u8>) -> Modifier {
-        Modifier::Interval { fields, digits }
+    fn interval(fields: Option<IntervalFieldSet>, digits: Option<u8>) -> TypeModifier {
+        TypeModifier::Interval { fields, digits }
     }
 
     #[test]
     fn modifiers_are_postgresqls_numbers() {
-        let check = |sql_type: &SqlType, modifier: Modifier, typmod: i32, name: &str| {
+        let check = |sql_type: &SqlType, modifier: TypeModifier, typmod: i32, name: &str| {
             assert_eq!((modifier.typmod(), modifier.type_name(sql_type).as_str()), (typmod, name));
-            assert_eq!(Modifier::of_typmod(sql_type, typmod), Some(modifier));
-            assert_eq!(Modifier::of_field(&modifier.mark(sql_type.field("c", true))), Some(modifier));
+            assert_eq!(TypeModifier::of_typmod(sql_type, typmod), Some(modifier));
+            assert_eq!(TypeModifier::of_field(&modifier.mark(sql_type.field("c", true))), Some(modifier));
         };
-        check(&SqlType::Timestamp, Modifier::Digits(3), 3, "timestamp(3) without time zone");
-        check(&SqlType::Timestamptz, Modifier::Digits(6), 6, "timestamp(6) with time zone");
-        check(&SqlType::Time, Modifier::Digits(0), 0, "time(0) without time zone");
+        check(&SqlType::Timestamp, TypeModifier::Digits(3), 3, "timestamp(3) without time zone");
+        check(&SqlType::Timestamptz, TypeModifier::Digits(6), 6, "timestamp(6) with time zone");
+        check(&SqlType::Time, TypeModifier::Digits(0), 0, "time(0) without time zone");
         check(&SqlType::Interval, interval(None, Some(3)), 2_147_418_115, "interval(3)");
         check(&SqlType::Interval, interval(Some(YearToMonth), None), 458_751, "interval year to month");
         check(&SqlType::Interval, interval(Some(DayToSecond), Some(2)), 470_286_338, "interval day to second(2)");
-        check(&SqlType::Numeric(None), Modifier::Numeric { precision: 50, scale: 2 }, 3_276_806, "numeric(50,2)");
-        check(&SqlType::Numeric(None), Modifier::Numeric { precision: 2, scale: -3 }, 133_121, "numeric(2,-3)");
+        check(&SqlType::Numeric(None), TypeModifier::Numeric { precision: 50, scale: 2 }, 3_276_806, "numeric(50,2)");
+        check(&SqlType::Numeric(None), TypeModifier::Numeric { precision: 2, scale: -3 }, 133_121, "numeric(2,-3)");
         for (fields, name, _) in FIELDS {
-            assert_eq!((Fields::parse(name), fields.entry().0), (Some(fields), fields), "{name}");
+            assert_eq!((IntervalFieldSet::parse(name), fields.entry().0), (Some(fields), fields), "{name}");
         }
-        assert_eq!(Modifier::of_typmod(&SqlType::Timestamp, 7), None);
-        assert_eq!(Modifier::of_typmod(&SqlType::Text, 3), None);
+        assert_eq!(TypeModifier::of_typmod(&SqlType::Timestamp, 7), None);
+        assert_eq!(TypeModifier::of_typmod(&SqlType::Text, 3), None);
     }
 
     #[test]
     fn times_are_rounded_away_from_the_year_2000() {
         let check = |digits, us: i64, expected: i64| {
-            let rounded = Modifier::Digits(digits).round_timestamp(us + POSTGRES_EPOCH_US);
+            let rounded = TypeModifier::Digits(digits).round_timestamp(us + POSTGRES_EPOCH_US);
             assert_eq!(rounded, Some(expected + POSTGRES_EPOCH_US), "{us} to {digits} digits");
         };
         check(3, 1_234_500, 1_235_000);
         check(3, 1_234_499, 1_234_000);
         check(0, -500_000, -1_000_000);
         check(6, 123_457, 123_457);
-        assert_eq!(Modifier::Digits(0).round_timestamp(i64::MAX), Some(i64::MAX));
-        assert_eq!(Modifier::Digits(1).round_time(86_399_960_000), Some(86_400_000_000));
+        assert_eq!(TypeModifier::Digits(0).round_timestamp(i64::MAX), Some(i64::MAX));
+        assert_eq!(TypeModifier::Digits(1).round_time(86_399_960_000), Some(86_400_000_000));
     }
 
     #[test]
     fn intervals_are_truncated_to_their_fields() {
         let ns = |hours: i64, minutes: i64, us: i64| ((hours * 60 + minutes) * 60_000_000 + us) * 1000;
         let whole = IntervalMonthDayNano::new(14, 3, ns(4, 5, 6_789_123));
-        let check = |modifier: Modifier, months, days, nanoseconds| {
+        let check = |modifier: TypeModifier, months, days, nanoseconds| {
             let expected = IntervalMonthDayNano::new(months, days, nanoseconds);
             assert_eq!(modifier.round_interval(whole), Some(expected), "{modifier:?}");
         };

@@ -7,24 +7,24 @@ use std::sync::Arc;
 use arrow::array::{Array, ArrayRef, AsArray, ListArray};
 use arrow::datatypes::{ArrowPrimitiveType, DataType, Float32Type, Float64Type};
 
-pub trait OneNan: Sized {
+pub trait CanonicalNan: Sized {
     #[must_use]
     fn with_one_nan(self) -> Self;
 }
 
-impl OneNan for f64 {
+impl CanonicalNan for f64 {
     fn with_one_nan(self) -> Self {
         if self.is_nan() { Self::NAN } else { self }
     }
 }
 
-impl OneNan for f32 {
+impl CanonicalNan for f32 {
     fn with_one_nan(self) -> Self {
         if self.is_nan() { Self::NAN } else { self }
     }
 }
 
-impl OneNan for ArrayRef {
+impl CanonicalNan for ArrayRef {
     fn with_one_nan(self) -> Self {
         changed(&self).unwrap_or(self)
     }
@@ -44,14 +44,14 @@ fn changed(values: &ArrayRef) -> Option<ArrayRef> {
     }
 }
 
-fn changed_floats<T: ArrowPrimitiveType<Native: OneNan>>(
+fn changed_floats<T: ArrowPrimitiveType<Native: CanonicalNan>>(
     values: &ArrayRef,
     is_nan: impl Fn(T::Native) -> bool,
 ) -> Option<ArrayRef> {
     let floats = values.as_primitive::<T>();
     // Without an early exit the search is vectorised.
     let has_nan = floats.values().iter().fold(false, |found, value| found | is_nan(*value));
-    has_nan.then(|| Arc::new(floats.unary::<_, T>(OneNan::with_one_nan)) as ArrayRef)
+    has_nan.then(|| Arc::new(floats.unary::<_, T>(CanonicalNan::with_one_nan)) as ArrayRef)
 }
 
 #[cfg(test)]

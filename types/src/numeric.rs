@@ -18,9 +18,9 @@ mod arithmetic;
 mod bytes;
 mod natural;
 
-pub use arithmetic::{Fault, ceiling, floor, round, truncate};
+pub use arithmetic::{NumericError, ceiling, floor, round, truncate};
 pub use bytes::{decode, decode_small, encode, encode_digits, encode_small, key, split_key, write_text};
-pub use natural::Natural;
+pub use natural::BigNatural;
 
 /// Most digits behind the point that are kept and shown.
 pub const SCALE_MAX: u32 = 16_383;
@@ -41,13 +41,13 @@ pub enum Numeric {
 pub struct Decimal {
     /// Always false for zero.
     pub is_negative: bool,
-    pub digits: Natural,
+    pub digits: BigNatural,
     pub scale: u32,
 }
 
 impl Decimal {
     #[must_use]
-    pub fn new(is_negative: bool, digits: Natural, scale: u32) -> Self {
+    pub fn new(is_negative: bool, digits: BigNatural, scale: u32) -> Self {
         Self { is_negative: is_negative && !digits.is_zero(), digits, scale }
     }
 
@@ -63,7 +63,7 @@ impl Numeric {
     /// Converts a decimal of 128 bits. A negative scale means a whole number with zeros at its end.
     #[must_use]
     pub fn of_decimal(value: i128, scale: i8) -> Self {
-        let digits = Natural::from(value.unsigned_abs());
+        let digits = BigNatural::from(value.unsigned_abs());
         let (digits, scale) = match u32::try_from(scale) {
             Ok(scale) => (digits, scale),
             Err(_) => (digits.times_power(scale.unsigned_abs().into()), 0),

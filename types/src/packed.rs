@@ -11,7 +11,7 @@ pub mod multirange;
 pub mod zoned_time;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Packed {
+pub enum PackedType {
     Inet,
     Cidr,
     Timetz,
@@ -30,25 +30,25 @@ pub enum Packed {
 }
 
 /// Each type with the name that `format_type` returns, its OID, and the OID of its arrays.
-const ENTRIES: [(Packed, &str, u32, u32); 15] = [
-    (Packed::Inet, "inet", 869, 1041),
-    (Packed::Cidr, "cidr", 650, 651),
-    (Packed::Timetz, "time with time zone", 1266, 1270),
-    (Packed::Int4Range, "int4range", 3904, 3905),
-    (Packed::Int8Range, "int8range", 3926, 3927),
-    (Packed::NumRange, "numrange", 3906, 3907),
-    (Packed::TsRange, "tsrange", 3908, 3909),
-    (Packed::TstzRange, "tstzrange", 3910, 3911),
-    (Packed::DateRange, "daterange", 3912, 3913),
-    (Packed::Int4Multirange, "int4multirange", 4451, 6150),
-    (Packed::Int8Multirange, "int8multirange", 4536, 6157),
-    (Packed::NumMultirange, "nummultirange", 4532, 6151),
-    (Packed::TsMultirange, "tsmultirange", 4533, 6152),
-    (Packed::TstzMultirange, "tstzmultirange", 4534, 6153),
-    (Packed::DateMultirange, "datemultirange", 4535, 6155),
+const ENTRIES: [(PackedType, &str, u32, u32); 15] = [
+    (PackedType::Inet, "inet", 869, 1041),
+    (PackedType::Cidr, "cidr", 650, 651),
+    (PackedType::Timetz, "time with time zone", 1266, 1270),
+    (PackedType::Int4Range, "int4range", 3904, 3905),
+    (PackedType::Int8Range, "int8range", 3926, 3927),
+    (PackedType::NumRange, "numrange", 3906, 3907),
+    (PackedType::TsRange, "tsrange", 3908, 3909),
+    (PackedType::TstzRange, "tstzrange", 3910, 3911),
+    (PackedType::DateRange, "daterange", 3912, 3913),
+    (PackedType::Int4Multirange, "int4multirange", 4451, 6150),
+    (PackedType::Int8Multirange, "int8multirange", 4536, 6157),
+    (PackedType::NumMultirange, "nummultirange", 4532, 6151),
+    (PackedType::TsMultirange, "tsmultirange", 4533, 6152),
+    (PackedType::TstzMultirange, "tstzmultirange", 4534, 6153),
+    (PackedType::DateMultirange, "datemultirange", 4535, 6155),
 ];
 
-impl Packed {
+impl PackedType {
     pub fn all() -> impl Iterator<Item = Self> {
         ENTRIES.iter().map(|(packed, ..)| *packed)
     }
@@ -99,31 +99,31 @@ fn of_sorted_bytes(bytes: [u8; 8]) -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use super::network::Network;
-    use super::range::{Point, Range};
+    use super::network::NetworkAddress;
+    use super::range::{RangePoint, RangeValue};
     use super::zoned_time::ZonedTime;
     use super::*;
 
     #[test]
     fn each_type_has_its_own_entry() {
-        for packed in Packed::all() {
-            assert_eq!(Packed::parse(packed.name()), Some(packed));
+        for packed in PackedType::all() {
+            assert_eq!(PackedType::parse(packed.name()), Some(packed));
         }
     }
 
     #[test]
     fn the_stored_bytes_never_change() {
-        let network = Network { is_v6: false, address: 0x0a01_0203, bits: 8 };
+        let network = NetworkAddress { is_v6: false, address: 0x0a01_0203, bits: 8 };
         assert_eq!(network.encode(), [4, 10, 0, 0, 0, 8, 10, 1, 2, 3]);
-        assert_eq!(Network::decode(&network.encode()), Some(network));
+        assert_eq!(NetworkAddress::decode(&network.encode()), Some(network));
 
         let time = ZonedTime { local_us: 1_000_002, east_s: 1 };
         assert_eq!(time.encode(), [128, 0, 0, 0, 0, 0, 0, 2, 127, 255, 255, 255]);
         assert_eq!(ZonedTime::decode(&time.encode()), Some(time));
 
-        let range = Range::try_new((Some(Point::Whole(5)), true), (None, false), None).unwrap();
+        let range = RangeValue::try_new((Some(RangePoint::Whole(5)), true), (None, false), None).unwrap();
         assert_eq!(range.encode(), [1, 128, 0, 0, 0, 0, 0, 0, 5, 1, 3]);
-        assert_eq!(Range::decode(&range.encode()), Some(range.clone()));
+        assert_eq!(RangeValue::decode(&range.encode()), Some(range.clone()));
 
         let ranges = multirange::Multirange::from_iter([range]);
         assert_eq!(ranges.encode(), [4, 1, 128, 0, 0, 0, 0, 0, 0, 5, 1, 3]);

@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field, IntervalUnit, TimeUnit};
 
-use crate::packed::Packed;
+use crate::packed::PackedType;
 
 /// A column's SQL type.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -52,7 +52,7 @@ pub enum SqlType {
     Bytea,
     Jsonb,
     Json,
-    Packed(Packed),
+    Packed(PackedType),
     Array(Box<SqlType>),
     /// A composite type, which only gateways know. Columns of the catalog have [`Self::stored`] in its place.
     Record(Arc<RecordType>),
@@ -281,7 +281,7 @@ impl SqlType {
             Self::Int2 => 2,
             Self::Int4 | Self::Float4 | Self::Date => 4,
             Self::Int8 | Self::Float8 | Self::Timestamp | Self::Timestamptz | Self::Time => 8,
-            Self::Packed(Packed::Timetz) => 12,
+            Self::Packed(PackedType::Timetz) => 12,
             Self::Interval | Self::Uuid => 16,
             _ => -1,
         }
@@ -325,7 +325,7 @@ impl SqlType {
             ("bytea", None) => Self::Bytea,
             ("jsonb", None) => Self::Jsonb,
             ("json", None) => Self::Json,
-            (name, None) => Self::Packed(Packed::parse(name)?),
+            (name, None) => Self::Packed(PackedType::parse(name)?),
             _ => return None,
         })
     }
@@ -372,12 +372,12 @@ impl SqlType {
     #[must_use]
     pub fn subtype(&self) -> Option<Self> {
         match self {
-            Self::Packed(Packed::Int4Range) => Some(Self::Int4),
-            Self::Packed(Packed::Int8Range) => Some(Self::Int8),
-            Self::Packed(Packed::NumRange) => Some(Self::Numeric(None)),
-            Self::Packed(Packed::TsRange) => Some(Self::Timestamp),
-            Self::Packed(Packed::TstzRange) => Some(Self::Timestamptz),
-            Self::Packed(Packed::DateRange) => Some(Self::Date),
+            Self::Packed(PackedType::Int4Range) => Some(Self::Int4),
+            Self::Packed(PackedType::Int8Range) => Some(Self::Int8),
+            Self::Packed(PackedType::NumRange) => Some(Self::Numeric(None)),
+            Self::Packed(PackedType::TsRange) => Some(Self::Timestamp),
+            Self::Packed(PackedType::TstzRange) => Some(Self::Timestamptz),
+            Self::Packed(PackedType::DateRange) => Some(Self::Date),
             _ => None,
         }
     }
@@ -447,8 +447,8 @@ mod tests {
             SqlType::Array(Box::new(SqlType::Int4)),
             SqlType::Uuid,
             SqlType::Json,
-            SqlType::Packed(Packed::Timetz),
-            SqlType::Array(Box::new(SqlType::Packed(Packed::Inet))),
+            SqlType::Packed(PackedType::Timetz),
+            SqlType::Array(Box::new(SqlType::Packed(PackedType::Inet))),
         ] {
             assert_eq!(SqlType::parse(&sql_type.to_string()), Some(sql_type.clone()));
             assert_eq!(SqlType::of_field(&sql_type.field("c", true)), Some(sql_type));

@@ -1,12 +1,12 @@
 //! Time zones: PostgreSQL's names for them, and conversions between UTC and local time. Every node computes local times
-//! here, by the rules of [`Database`]. Arrow and DataFusion only ever see UTC, since they have rules of their own.
+//! here, by the rules of [`ZoneDatabase`]. Arrow and DataFusion only ever see UTC, since they have rules of their own.
 
 mod database;
 mod posix_rules;
 
 use jiff::Timestamp;
 
-pub use database::{Database, Named};
+pub use database::{NamedZone, ZoneDatabase};
 
 const US_PER_SECOND: i64 = 1_000_000;
 const SECONDS_PER_DAY: i64 = 86_400;
@@ -15,8 +15,8 @@ const OFFSET_HOURS_MAX: i32 = 24 * 7 - 1;
 
 /// The rules of a zone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Zone {
-    Named(&'static Named),
+pub enum ZoneRules {
+    Named(&'static NamedZone),
     /// Seconds east of UTC.
     Fixed(i32),
 }
@@ -24,11 +24,11 @@ pub enum Zone {
 /// A zone with the name under which `SET TIME ZONE` shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TimeZone {
-    rules: Zone,
+    rules: ZoneRules,
     name: String,
 }
 
-impl Zone {
+impl ZoneRules {
     pub const UTC: Self = Self::Fixed(0);
 
     /// Parses a zone as in AT TIME ZONE: a name in any case, or a POSIX offset. Those count **west** of Greenwich, so
@@ -103,13 +103,13 @@ impl Zone {
 impl TimeZone {
     #[must_use]
     pub fn utc() -> Self {
-        Self { rules: Zone::UTC, name: "UTC".to_owned() }
+        Self { rules: ZoneRules::UTC, name: "UTC".to_owned() }
     }
 
     /// A zone with a fixed offset of `east_s` seconds east of UTC, and PostgreSQL's name for it: `<+02>-02`.
     #[must_use]
     pub fn fixed(east_s: i32) -> Self {
-        Self { rules: Zone::Fixed(east_s), name: format!("<{}>{}", offset_text(east_s), offset_text(-east_s)) }
+        Self { rules: ZoneRules::Fixed(east_s), name: format!("<{}>{}", offset_text(east_s), offset_text(-east_s)) }
     }
 
     /// Parses a value of `SET TIME ZONE`. This is a name of the tz database in any case (`Europe/Berlin`), hours east
@@ -142,7 +142,7 @@ impl TimeZone {
 
     #[must_use]
     #[inline]
-    pub fn rules(&self) -> Zone {
+    pub fn rules(&self) -> ZoneRules {
         self.rules
     }
 
@@ -151,15 +151,15 @@ impl TimeZone {
     #[inline]
     pub fn fixed_offset_s(&self) -> Option<i32> {
         match self.rules {
-            Zone::Fixed(east_s) => Some(east_s),
-            Zone::Named(_) => None,
+            ZoneRules::Fixed(east_s) => Some(east_s),
+            ZoneRules::Named(_) => None,
         }
     }
 
     /// The abbreviation after a time in styles other than ISO: `CET`, or the `+02` of `<+02>-02`.
     #[must_use]
     pub fn abbreviation_at(&self, utc_s: i64) -> String {
-        let Zone::Fixed(_) = self.rules else { return self.rules.abbreviation_at(utc_s) };
+        let ZoneRules::Fixed(_) = self.rules else { return self.rules.abbreviation_at(utc_s) };
         let name = self.name.strip_prefix("Etc/").unwrap_or(&self.name);
         match name.strip_prefix('<').and_then(|quoted| quoted.split_once('>')) {
             Some((letters, _)) => letters.to_owned(),
@@ -175,13 +175,13 @@ impl TimeZone {
         offsets.iter().all(|offset| *offset == offsets[0]).then_some(offsets[0])
     }
 
-    /// As [`Zone::to_local`], but a time that is out of range becomes infinite.
+    /// As [`ZoneRules::to_local`], but a time that is out of range becomes infinite.
     #[must_use]
     pub fn to_local_us(&self, utc_us: i64) -> i64 {
         self.rules.to_local(utc_us).unwrap_or(if utc_us < 0 { i64::MIN } else { i64::MAX })
     }
 
-    /// As [`Zone::to_utc`], but a time that is out of range becomes infinite.
+    /// As [`ZoneRules::to_utc`], but a time that is out of range becomes infinite.
     #[must_use]
     pub fn to_utc_us(&self, local_us: i64) -> i64 {
         self.rules.to_utc(local_us).unwrap_or(if local_us < 0 { i64::MIN } else { i64::MAX })
@@ -189,16 +189,16 @@ impl TimeZone {
 }
 
 /// A zone of the database, with its own spelling of the name.
-fn named(text: &str) -> Option<(&'static str, Zone)> {
+fn named(text: &str) -> Option<(&'static str, ZoneRules)> {
     match ["UTC", "Etc/UTC"].into_iter().find(|name| name.eq_ignore_ascii_case(text)) {
-        Some(name) => Some((name, Zone::UTC)),
-        None => Database::get().find(text).map(|named| (named.name.as_str(), Zone::Named(named))),
+        Some(name) => Some((name, ZoneRules::UTC)),
+        None => ZoneDatabase::get().find(text).map(|named| (named.name.as_str(), ZoneRules::Named(named))),
     }
 }
 
-fn posix(text: &str) -> Option<Zone> {
+fn posix(text: &str) -> Option<ZoneRules> {
     if text.contains(',') {
-        return posix_rules::find(text).map(Zone::Named);
+        return posix_rules::find(text).map(ZoneRules::Named);
     }
     let rest = if let Some(quoted) = text.strip_prefix('<') {
         quoted.split_once('>')?.1
@@ -210,7 +210,7 @@ fn posix(text: &str) -> Option<Zone> {
         b'+' => (-1, &rest[1..]),
         _ => (-1, rest),
     };
-    Some(Zone::Fixed(sign * clock_seconds(digits)?))
+    Some(ZoneRules::Fixed(sign * clock_seconds(digits)?))
 }
 
 /// Seconds in `h[h][:mm[:ss]]`.
@@ -313,11 +313,11 @@ mod tests {
 
     #[test]
     fn zones_of_functions_are_names_or_offsets() {
-        assert!(Zone::parse("utc").is_some_and(Zone::is_utc));
-        assert_eq!(Zone::parse("-05:30"), Some(Zone::Fixed(19_800)));
-        assert_eq!(Zone::parse("UTC+8"), Some(Zone::Fixed(-28_800)));
+        assert!(ZoneRules::parse("utc").is_some_and(ZoneRules::is_utc));
+        assert_eq!(ZoneRules::parse("-05:30"), Some(ZoneRules::Fixed(19_800)));
+        assert_eq!(ZoneRules::parse("UTC+8"), Some(ZoneRules::Fixed(-28_800)));
         for text in ["Mars/Olympus", "+999", "12", "localtime", "../zoneinfo/UTC", "tzdata.zi", "right/UTC"] {
-            assert_eq!(Zone::parse(text), None, "{text}");
+            assert_eq!(ZoneRules::parse(text), None, "{text}");
         }
     }
 }

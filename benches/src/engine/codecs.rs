@@ -11,10 +11,10 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, AsArray, Float64Array, Int64Array, RecordBatch, StringArray};
 use arrow::datatypes::{Float64Type, Int64Type};
 use futures::executor::block_on;
-use meridian_engine::segment::encoding::huffman::Codes;
-use meridian_engine::segment::encoding::selection::Selection;
+use meridian_engine::segment::encoding::huffman::RecentCodes;
+use meridian_engine::segment::encoding::selection::PageSelection;
 use meridian_engine::segment::encoding::{
-    Coders, Input, binned, bytes, decimal, dictionary, integers, packed, plain, runs, split,
+    DecodeInput, EncoderState, binned, bytes, decimal, dictionary, integers, packed, plain, runs, split,
 };
 use meridian_engine::segment::{
     ROW_GROUP_ROWS_MAX, SegmentExpectation, SegmentLimits, SegmentReader, SegmentRows, SegmentSpec, write,
@@ -25,12 +25,12 @@ use meridian_proto::{ChunkId, ClusterId, ColumnId, SchemaVersion, SegmentId, Sql
 #[cfg(feature = "pco")]
 use pco::ChunkConfig;
 
-use super::data::{Texts, Values, columns};
+use super::data::{SampleStrings, SampleValues, columns};
 use super::gorilla;
 use super::memory::best_of;
-use crate::error::Error;
-use crate::report::Figure;
-use crate::tsbs::Workload;
+use crate::error::BenchError;
+use crate::report::BenchFigure;
+use crate::tsbs::TsbsWorkload;
 
 const DIRECTORY: &str = "/chunk";
 /// Commit timestamp of all rows, as in a chunk that one statement has loaded.
@@ -43,24 +43,28 @@ const PCO_LEVEL: usize = 8;
 struct Codec {
     name: &'static str,
     /// Encodes the values; `None` if the codec does not support them.
-    encode: fn(&Values, &mut Coders) -> Option<Vec<u8>>,
+    encode: fn(&SampleValues, &mut EncoderState) -> Option<Vec<u8>>,
     /// Decodes the given number of rows.
-    decode: fn(&[u8], usize) -> Values,
+    decode: fn(&[u8], usize) -> SampleValues,
 }
 
 const INTEGER_CODECS: [Codec; 7] = [
     Codec {
         name: "packed",
         encode: |values, _| encoded(integers_of(values), |v, out| packed::encode(v, &packed::estimate(v), out)),
-        decode: |bytes, rows| Values::Integers(whole(rows, |all| packed::decode(&mut Input::new(bytes), all, |v| v))),
+        decode: |bytes, rows| {
+            SampleValues::Integers(whole(rows, |all| packed::decode(&mut DecodeInput::new(bytes), all, |v| v)))
+        },
     },
     Codec {
         name: "binned",
         encode: |values, _| {
             let plan = binned::estimate(integers_of(values))?;
-            encoded(integers_of(values), |v, out| binned::encode(v, &plan, &mut Codes::default(), out))
+            encoded(integers_of(values), |v, out| binned::encode(v, &plan, &mut RecentCodes::default(), out))
         },
-        decode: |bytes, rows| Values::Integers(whole(rows, |all| binned::decode(&mut Input::new(bytes), all, |v| v))),
+        decode: |bytes, rows| {
+            SampleValues::Integers(whole(rows, |all| binned::decode(&mut DecodeInput::new(bytes), all, |v| v)))
+        },
     },
     Codec {
         name: "runs",
@@ -68,31 +72,35 @@ const INTEGER_CODECS: [Codec; 7] = [
             let plan = runs::estimate(integers_of(values))?;
             encoded(integers_of(values), |_, out| runs::encode(&plan, out))
         },
-        decode: |bytes, rows| Values::Integers(whole(rows, |all| runs::decode(&mut Input::new(bytes), all, |v| v))),
+        decode: |bytes, rows| {
+            SampleValues::Integers(whole(rows, |all| runs::decode(&mut DecodeInput::new(bytes), all, |v| v)))
+        },
     },
     Codec {
         name: "plain",
         encode: |values, _| encoded(integers_of(values), plain::encode),
-        decode: |bytes, rows| Values::Integers(whole(rows, |all| plain::decode(&mut Input::new(bytes), all))),
+        decode: |bytes, rows| {
+            SampleValues::Integers(whole(rows, |all| plain::decode(&mut DecodeInput::new(bytes), all)))
+        },
     },
     Codec {
         name: "plain + zstd-1",
         encode: |values, _| zstd_of(&encoded(integers_of(values), plain::encode)?, 1),
         decode: |bytes, rows| {
-            Values::Integers(whole(rows, |all| plain::decode(&mut Input::new(&unzstd(bytes, rows)), all)))
+            SampleValues::Integers(whole(rows, |all| plain::decode(&mut DecodeInput::new(&unzstd(bytes, rows)), all)))
         },
     },
     Codec {
         name: "plain + zstd-3",
         encode: |values, _| zstd_of(&encoded(integers_of(values), plain::encode)?, 3),
         decode: |bytes, rows| {
-            Values::Integers(whole(rows, |all| plain::decode(&mut Input::new(&unzstd(bytes, rows)), all)))
+            SampleValues::Integers(whole(rows, |all| plain::decode(&mut DecodeInput::new(&unzstd(bytes, rows)), all)))
         },
     },
     Codec {
         name: "Gorilla",
         encode: |values, _| Some(gorilla::encode_deltas(integers_of(values).iter().copied())),
-        decode: |bytes, rows| Values::Integers(gorilla::decode_deltas(bytes, rows)),
+        decode: |bytes, rows| SampleValues::Integers(gorilla::decode_deltas(bytes, rows)),
     },
 ];
 
@@ -102,54 +110,60 @@ const DOUBLE_CODECS: [Codec; 7] = [
         encode: |values, _| {
             let values = doubles_of(values);
             let plan = decimal::estimate(values)?;
-            encoded(values, |v, out| decimal::encode(v, &plan, &mut Codes::default(), out))
+            encoded(values, |v, out| decimal::encode(v, &plan, &mut RecentCodes::default(), out))
         },
-        decode: |bytes, rows| Values::Doubles(whole(rows, |all| decimal::decode(&mut Input::new(bytes), all))),
+        decode: |bytes, rows| {
+            SampleValues::Doubles(whole(rows, |all| decimal::decode(&mut DecodeInput::new(bytes), all)))
+        },
     },
     Codec {
         name: "split",
         encode: |values, _| {
             let values = doubles_of(values);
             let plan = split::estimate(values)?;
-            encoded(values, |v, out| split::encode(v, &plan, &mut Codes::default(), out))
+            encoded(values, |v, out| split::encode(v, &plan, &mut RecentCodes::default(), out))
         },
-        decode: |bytes, rows| Values::Doubles(whole(rows, |all| split::decode(&mut Input::new(bytes), all))),
+        decode: |bytes, rows| {
+            SampleValues::Doubles(whole(rows, |all| split::decode(&mut DecodeInput::new(bytes), all)))
+        },
     },
     Codec {
         name: "ordered",
         encode: |values, _| {
-            let ordered: Vec<i64> = doubles_of(values).iter().map(|v| decimal::Float::to_ordered(*v)).collect();
+            let ordered: Vec<i64> = doubles_of(values).iter().map(|v| decimal::ScalableFloat::to_ordered(*v)).collect();
             let plan = integers::estimate(&ordered);
-            encoded(&ordered, |v, out| integers::encode_nested(v, &plan, &mut Codes::default(), out))
+            encoded(&ordered, |v, out| integers::encode_nested(v, &plan, &mut RecentCodes::default(), out))
         },
         decode: |bytes, rows| {
-            let back = <f64 as decimal::Float>::of_ordered;
-            Values::Doubles(whole(rows, |all| integers::decode_nested(&mut Input::new(bytes), all, back)))
+            let back = <f64 as decimal::ScalableFloat>::of_ordered;
+            SampleValues::Doubles(whole(rows, |all| integers::decode_nested(&mut DecodeInput::new(bytes), all, back)))
         },
     },
     Codec {
         name: "plain",
         encode: |values, _| encoded(doubles_of(values), plain::encode),
-        decode: |bytes, rows| Values::Doubles(whole(rows, |all| plain::decode(&mut Input::new(bytes), all))),
+        decode: |bytes, rows| {
+            SampleValues::Doubles(whole(rows, |all| plain::decode(&mut DecodeInput::new(bytes), all)))
+        },
     },
     Codec {
         name: "plain + zstd-1",
         encode: |values, _| zstd_of(&encoded(doubles_of(values), plain::encode)?, 1),
         decode: |bytes, rows| {
-            Values::Doubles(whole(rows, |all| plain::decode(&mut Input::new(&unzstd(bytes, rows)), all)))
+            SampleValues::Doubles(whole(rows, |all| plain::decode(&mut DecodeInput::new(&unzstd(bytes, rows)), all)))
         },
     },
     Codec {
         name: "plain + zstd-3",
         encode: |values, _| zstd_of(&encoded(doubles_of(values), plain::encode)?, 3),
         decode: |bytes, rows| {
-            Values::Doubles(whole(rows, |all| plain::decode(&mut Input::new(&unzstd(bytes, rows)), all)))
+            SampleValues::Doubles(whole(rows, |all| plain::decode(&mut DecodeInput::new(&unzstd(bytes, rows)), all)))
         },
     },
     Codec {
         name: "Gorilla",
         encode: |values, _| Some(gorilla::encode_xor(doubles_of(values).iter().map(|value| value.to_bits()))),
-        decode: |bytes, rows| Values::Doubles(gorilla::decode_xor(bytes, rows, f64::from_bits)),
+        decode: |bytes, rows| SampleValues::Doubles(gorilla::decode_xor(bytes, rows, f64::from_bits)),
     },
 ];
 
@@ -157,26 +171,26 @@ const TEXT_CODECS: [Codec; 3] = [
     Codec {
         name: "terms",
         encode: |values, coders| {
-            let texts = texts_of(values);
+            let texts = strings_of(values);
             let plan = dictionary::estimate(texts.len(), |row| Some(texts.get(row)))?;
             encoded(texts, |_, out| dictionary::encode(&plan, coders, out))
         },
         decode: |bytes, rows| {
-            texts(whole(rows, |all| {
-                let codes = dictionary::decode_codes(&mut Input::new(bytes), all)?;
+            string_values(whole(rows, |all| {
+                let codes = dictionary::decode_codes(&mut DecodeInput::new(bytes), all)?;
                 dictionary::spell(codes, None)
             }))
         },
     },
     Codec {
         name: "bytes",
-        encode: |values, _| encode_bytes(texts_of(values)),
-        decode: |bytes, rows| texts(right(bytes::decode_all(&mut Input::new(bytes), rows))),
+        encode: |values, _| encode_bytes(strings_of(values)),
+        decode: |bytes, rows| string_values(right(bytes::decode_all(&mut DecodeInput::new(bytes), rows))),
     },
     Codec {
         name: "bytes + zstd-1",
         encode: |values, _| {
-            let whole = encode_bytes(texts_of(values))?;
+            let whole = encode_bytes(strings_of(values))?;
             let mut out = (whole.len() as u32).to_le_bytes().to_vec();
             out.extend(zstd_of(&whole, 1)?);
             Some(out)
@@ -184,7 +198,7 @@ const TEXT_CODECS: [Codec; 3] = [
         decode: |bytes, rows| {
             let (length, frame) = bytes.split_first_chunk::<4>().expect("as written above");
             let whole = zstd::bulk::decompress(frame, u32::from_le_bytes(*length) as usize).expect("as written above");
-            texts(right(bytes::decode_all(&mut Input::new(&whole), rows)))
+            string_values(right(bytes::decode_all(&mut DecodeInput::new(&whole), rows)))
         },
     },
 ];
@@ -193,26 +207,28 @@ const TEXT_CODECS: [Codec; 3] = [
 const PCO: Codec = Codec {
     name: "pco",
     encode: |values, _| match values {
-        Values::Integers(values) => pco::standalone::simple_compress(values, &pco_config()).ok(),
-        Values::Doubles(values) => pco::standalone::simple_compress(values, &pco_config()).ok(),
-        Values::Texts(_) => None,
+        SampleValues::Integers(values) => pco::standalone::simple_compress(values, &pco_config()).ok(),
+        SampleValues::Doubles(values) => pco::standalone::simple_compress(values, &pco_config()).ok(),
+        SampleValues::Texts(_) => None,
     },
     decode: |bytes, _| {
         // The first byte of a chunk says whether it has doubles or integers. Decoding it as the other type is an error.
-        let integers = pco::standalone::simple_decompress(bytes).map(Values::Integers);
-        integers.or_else(|_| pco::standalone::simple_decompress(bytes).map(Values::Doubles)).expect("pco reads its own")
+        let integers = pco::standalone::simple_decompress(bytes).map(SampleValues::Integers);
+        integers
+            .or_else(|_| pco::standalone::simple_decompress(bytes).map(SampleValues::Doubles))
+            .expect("pco reads its own")
     },
 };
 
 /// Measures every column with every codec. The fastest of `rounds` counts.
-pub fn run(workload: Workload, rounds: usize) -> Result<Vec<Figure>, Error> {
-    let mut figures = super::memory::Limits::measure().figures();
+pub fn run(workload: TsbsWorkload, rounds: usize) -> Result<Vec<BenchFigure>, BenchError> {
+    let mut figures = super::memory::MemoryBandwidth::measure().figures();
     let rounds = rounds.max(1);
     for (name, values) in columns(workload) {
         let codecs: &[Codec] = match values {
-            Values::Integers(_) => &INTEGER_CODECS,
-            Values::Doubles(_) => &DOUBLE_CODECS,
-            Values::Texts(_) => &TEXT_CODECS,
+            SampleValues::Integers(_) => &INTEGER_CODECS,
+            SampleValues::Doubles(_) => &DOUBLE_CODECS,
+            SampleValues::Strings(_) => &TEXT_CODECS,
         };
         let groups = row_groups(&values);
         #[cfg(feature = "pco")]
@@ -227,39 +243,39 @@ pub fn run(workload: Workload, rounds: usize) -> Result<Vec<Figure>, Error> {
     Ok(figures)
 }
 
-fn row_groups(values: &Values) -> Vec<Values> {
+fn row_groups(values: &SampleValues) -> Vec<SampleValues> {
     let starts = (0..values.len()).step_by(ROW_GROUP_ROWS_MAX);
     starts.map(|start| values.slice(start, (start + ROW_GROUP_ROWS_MAX).min(values.len()))).collect()
 }
 
-struct Measured {
+struct CodecMeasurement {
     bytes_a_value: f64,
     /// Gigabytes of values per second.
     encode: f64,
     decode: f64,
 }
 
-impl Measured {
-    fn new(groups: &[Values], bytes: usize, encode_seconds: f64, decode_seconds: f64) -> Self {
-        let rows: usize = groups.iter().map(Values::len).sum();
-        let raw: usize = groups.iter().map(Values::raw_bytes).sum();
+impl CodecMeasurement {
+    fn new(groups: &[SampleValues], bytes: usize, encode_seconds: f64, decode_seconds: f64) -> Self {
+        let rows: usize = groups.iter().map(SampleValues::len).sum();
+        let raw: usize = groups.iter().map(SampleValues::raw_bytes).sum();
         let rate = |seconds: f64| raw as f64 / seconds / 1e9;
         Self { bytes_a_value: bytes as f64 / rows as f64, encode: rate(encode_seconds), decode: rate(decode_seconds) }
     }
 
-    fn figures(&self, column: &str, codec: &str) -> [Figure; 3] {
+    fn figures(&self, column: &str, codec: &str) -> [BenchFigure; 3] {
         let name = |what| format!("{column}: {codec}, {what}");
         [
-            Figure::new(name("size"), self.bytes_a_value, "bytes/value"),
-            Figure::new(name("encode"), self.encode, "GB/s"),
-            Figure::new(name("decode"), self.decode, "GB/s"),
+            BenchFigure::new(name("size"), self.bytes_a_value, "bytes/value"),
+            BenchFigure::new(name("encode"), self.encode, "GB/s"),
+            BenchFigure::new(name("decode"), self.decode, "GB/s"),
         ]
     }
 }
 
 /// Measures a codec; `None` if it does not support all of the values.
-fn measure(codec: &Codec, groups: &[Values], rounds: usize) -> Result<Option<Measured>, Error> {
-    let mut coders = Coders::new()?;
+fn measure(codec: &Codec, groups: &[SampleValues], rounds: usize) -> Result<Option<CodecMeasurement>, BenchError> {
+    let mut coders = EncoderState::new()?;
     let encoded: Option<Vec<_>> = groups.iter().map(|group| (codec.encode)(group, &mut coders)).collect();
     let Some(encoded) = encoded else { return Ok(None) };
     for (group, bytes) in groups.iter().zip(&encoded) {
@@ -278,15 +294,15 @@ fn measure(codec: &Codec, groups: &[Values], rounds: usize) -> Result<Option<Mea
         }
     });
     let bytes = encoded.iter().map(Vec::len).sum();
-    Ok(Some(Measured::new(groups, bytes, encode_seconds, decode_seconds)))
+    Ok(Some(CodecMeasurement::new(groups, bytes, encode_seconds, decode_seconds)))
 }
 
 /// Measures a segment with only this column, on a disk in memory.
-fn page(groups: &[Values], rounds: usize) -> Result<Measured, Error> {
+fn page(groups: &[SampleValues], rounds: usize) -> Result<CodecMeasurement, BenchError> {
     let sql_type = match groups[0] {
-        Values::Integers(_) => SqlType::Int8,
-        Values::Doubles(_) => SqlType::Float8,
-        Values::Texts(_) => SqlType::Text,
+        SampleValues::Integers(_) => SqlType::Int8,
+        SampleValues::Doubles(_) => SqlType::Float8,
+        SampleValues::Strings(_) => SqlType::Text,
     };
     let column = Column {
         id: ColumnId(1),
@@ -333,22 +349,22 @@ fn page(groups: &[Values], rounds: usize) -> Result<Measured, Error> {
     }
     compare(groups, &back)?;
     let decode_seconds = best_of(rounds, || (0..back.len()).for_each(|group| drop(black_box(read(group)))));
-    Ok(Measured::new(groups, bytes, encode_seconds, decode_seconds))
+    Ok(CodecMeasurement::new(groups, bytes, encode_seconds, decode_seconds))
 }
 
 /// Compares the values. The row groups may be split differently.
-fn compare(groups: &[Values], back: &[ArrayRef]) -> Result<(), Error> {
+fn compare(groups: &[SampleValues], back: &[ArrayRef]) -> Result<(), BenchError> {
     let same = match &groups[0] {
-        Values::Integers(_) => {
+        SampleValues::Integers(_) => {
             let expected = groups.iter().flat_map(integers_of).copied();
             expected.eq(back.iter().flat_map(|array| array.as_primitive::<Int64Type>().values()).copied())
         }
-        Values::Doubles(_) => {
+        SampleValues::Doubles(_) => {
             let expected = groups.iter().flat_map(doubles_of).map(|v| v.to_bits());
             expected.eq(back.iter().flat_map(|array| array.as_primitive::<Float64Type>().values()).map(|v| v.to_bits()))
         }
-        Values::Texts(_) => {
-            let expected = groups.iter().flat_map(|group| texts_of(group).iter()).map(Some);
+        SampleValues::Strings(_) => {
+            let expected = groups.iter().flat_map(|group| strings_of(group).iter()).map(Some);
             expected.eq(back.iter().flat_map(|array| array.as_string::<i32>()))
         }
     };
@@ -357,39 +373,39 @@ fn compare(groups: &[Values], back: &[ArrayRef]) -> Result<(), Error> {
 
 async fn no_pause() {}
 
-fn array(values: &Values) -> ArrayRef {
+fn array(values: &SampleValues) -> ArrayRef {
     match values {
-        Values::Integers(values) => Arc::new(Int64Array::from(values.clone())),
-        Values::Doubles(values) => Arc::new(Float64Array::from(values.clone())),
-        Values::Texts(texts) => Arc::new(StringArray::from_iter_values(texts.iter())),
+        SampleValues::Integers(values) => Arc::new(Int64Array::from(values.clone())),
+        SampleValues::Doubles(values) => Arc::new(Float64Array::from(values.clone())),
+        SampleValues::Strings(texts) => Arc::new(StringArray::from_iter_values(texts.iter())),
     }
 }
 
-fn integers_of(values: &Values) -> &[i64] {
+fn integers_of(values: &SampleValues) -> &[i64] {
     match values {
-        Values::Integers(values) => values,
+        SampleValues::Integers(values) => values,
         _ => &[],
     }
 }
 
 /// # Panics
 /// When the values are not strings. Text codecs are only used for strings.
-fn texts_of(values: &Values) -> &Texts {
+fn strings_of(values: &SampleValues) -> &SampleStrings {
     match values {
-        Values::Texts(texts) => texts,
+        SampleValues::Strings(texts) => texts,
         _ => panic!("no texts"),
     }
 }
 
-fn doubles_of(values: &Values) -> &[f64] {
+fn doubles_of(values: &SampleValues) -> &[f64] {
     match values {
-        Values::Doubles(values) => values,
+        SampleValues::Doubles(values) => values,
         _ => &[],
     }
 }
 
-fn texts(decoded: bytes::Decoded) -> Values {
-    Values::Texts(Texts { offsets: decoded.offsets, bytes: decoded.bytes })
+fn string_values(decoded: bytes::DecodedBytes) -> SampleValues {
+    SampleValues::Strings(SampleStrings { offsets: decoded.offsets, bytes: decoded.bytes })
 }
 
 fn encoded<T: ?Sized>(values: &T, encode: impl FnOnce(&T, &mut Vec<u8>)) -> Option<Vec<u8>> {
@@ -398,23 +414,23 @@ fn encoded<T: ?Sized>(values: &T, encode: impl FnOnce(&T, &mut Vec<u8>)) -> Opti
     Some(out)
 }
 
-fn encode_bytes(texts: &Texts) -> Option<Vec<u8>> {
+fn encode_bytes(texts: &SampleStrings) -> Option<Vec<u8>> {
     let value = |row: usize| texts.get(row);
     encoded(texts, |_, out| bytes::encode(&bytes::estimate(texts.len(), value), value, out))
 }
 
 /// The result of decoding an encoder's own output, which must succeed.
-fn right<T>(decoded: Result<T, meridian_engine::segment::encoding::Flaw>) -> T {
+fn right<T>(decoded: Result<T, meridian_engine::segment::encoding::DecodeFailure>) -> T {
     decoded.expect("an encoder's own bytes")
 }
 
 /// Decodes all rows.
 fn whole<T>(
     rows: usize,
-    decode: impl FnOnce(&Selection<'_>) -> Result<T, meridian_engine::segment::encoding::Flaw>,
+    decode: impl FnOnce(&PageSelection<'_>) -> Result<T, meridian_engine::segment::encoding::DecodeFailure>,
 ) -> T {
     let all = Range { start: 0, end: rows };
-    right(decode(&Selection::new(rows, std::slice::from_ref(&all))))
+    right(decode(&PageSelection::new(rows, std::slice::from_ref(&all))))
 }
 
 fn zstd_of(bytes: &[u8], level: i32) -> Option<Vec<u8>> {

@@ -8,7 +8,7 @@ use meridian_proto::{ColumnId, SchemaVersion, SqlType};
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use crate::tsbs::{HostRows, METRICS, STEP_SECONDS, TAGS, Workload};
+use crate::tsbs::{HostRows, METRICS, STEP_SECONDS, TAGS, TsbsWorkload};
 
 /// Positions of columns in the schema.
 pub const TIME: usize = 0;
@@ -19,20 +19,20 @@ const JITTER_MS: i64 = 2000;
 
 /// The values of one column, in the order of the table's series.
 #[derive(Clone, Debug)]
-pub enum Values {
+pub enum SampleValues {
     Integers(Vec<i64>),
     Doubles(Vec<f64>),
-    Texts(Texts),
+    Strings(SampleStrings),
 }
 
 /// Strings in one buffer. Each one ends at the next offset.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Texts {
+pub struct SampleStrings {
     pub offsets: Vec<i32>,
     pub bytes: Vec<u8>,
 }
 
-impl Texts {
+impl SampleStrings {
     fn of<'a>(values: impl Iterator<Item = &'a str>) -> Self {
         let mut texts = Self { offsets: vec![0], bytes: Vec::new() };
         for value in values {
@@ -55,12 +55,12 @@ impl Texts {
     }
 }
 
-impl Values {
+impl SampleValues {
     pub fn len(&self) -> usize {
         match self {
             Self::Integers(values) => values.len(),
             Self::Doubles(values) => values.len(),
-            Self::Texts(texts) => texts.len(),
+            Self::Strings(texts) => texts.len(),
         }
     }
 
@@ -68,7 +68,7 @@ impl Values {
     pub fn raw_bytes(&self) -> usize {
         match self {
             Self::Integers(_) | Self::Doubles(_) => self.len() * 8,
-            Self::Texts(texts) => texts.bytes.len(),
+            Self::Strings(texts) => texts.bytes.len(),
         }
     }
 
@@ -76,7 +76,7 @@ impl Values {
         match self {
             Self::Integers(values) => Self::Integers(values[start..end].to_vec()),
             Self::Doubles(values) => Self::Doubles(values[start..end].to_vec()),
-            Self::Texts(texts) => Self::Texts(Texts::of(texts.iter().skip(start).take(end - start))),
+            Self::Strings(texts) => Self::Strings(SampleStrings::of(texts.iter().skip(start).take(end - start))),
         }
     }
 
@@ -85,36 +85,36 @@ impl Values {
         match (self, other) {
             (Self::Integers(a), Self::Integers(b)) => a == b,
             (Self::Doubles(a), Self::Doubles(b)) => a.iter().map(|v| v.to_bits()).eq(b.iter().map(|v| v.to_bits())),
-            (Self::Texts(a), Self::Texts(b)) => a == b,
+            (Self::Strings(a), Self::Strings(b)) => a == b,
             _ => false,
         }
     }
 }
 
 /// The columns on which codecs are measured, with their names.
-pub fn columns(workload: Workload) -> Vec<(&'static str, Values)> {
-    let whole = hosts(Workload { decimals: 0, ..workload });
-    let decimals = hosts(Workload { decimals: 2, ..workload });
+pub fn columns(workload: TsbsWorkload) -> Vec<(&'static str, SampleValues)> {
+    let whole = hosts(TsbsWorkload { decimals: 0, ..workload });
+    let decimals = hosts(TsbsWorkload { decimals: 2, ..workload });
     let mut random = ChaCha8Rng::seed_from_u64(workload.seed);
     let rows = workload.rows();
     let times = || whole.iter().flat_map(|host| host.times.iter().copied());
     let jittered = times().map(|time| time + random.random_range(-JITTER_MS..=JITTER_MS) * 1000).collect();
     let metric =
-        |hosts: &[HostRows]| Values::Doubles(hosts.iter().flat_map(|host| &host.metrics[0]).copied().collect());
+        |hosts: &[HostRows]| SampleValues::Doubles(hosts.iter().flat_map(|host| &host.metrics[0]).copied().collect());
     let tags = whole.iter().flat_map(|host| std::iter::repeat_n(host.tags[0].as_str(), host.times.len()));
     vec![
         ("metric, whole numbers", metric(&whole)),
         ("metric, two decimals", metric(&decimals)),
-        ("time, every 10 s", Values::Integers(times().collect())),
-        ("time, jittered", Values::Integers(jittered)),
-        ("counter", Values::Integers(counter(&mut random, workload))),
-        ("tag", Values::Texts(Texts::of(tags))),
-        ("random doubles", Values::Doubles((0..rows).map(|_| random.random::<f64>()).collect())),
+        ("time, every 10 s", SampleValues::Integers(times().collect())),
+        ("time, jittered", SampleValues::Integers(jittered)),
+        ("counter", SampleValues::Integers(counter(&mut random, workload))),
+        ("tag", SampleValues::Strings(SampleStrings::of(tags))),
+        ("random doubles", SampleValues::Doubles((0..rows).map(|_| random.random::<f64>()).collect())),
     ]
 }
 
 /// A counter of bytes sent over an interface: bursts with quiet periods in between.
-fn counter(random: &mut ChaCha8Rng, workload: Workload) -> Vec<i64> {
+fn counter(random: &mut ChaCha8Rng, workload: TsbsWorkload) -> Vec<i64> {
     let mut values = Vec::new();
     for _ in 0..workload.hosts {
         let mut value = random.random_range(0..1_000_000_000);
@@ -126,7 +126,7 @@ fn counter(random: &mut ChaCha8Rng, workload: Workload) -> Vec<i64> {
     values
 }
 
-fn hosts(workload: Workload) -> Vec<HostRows> {
+fn hosts(workload: TsbsWorkload) -> Vec<HostRows> {
     let mut hosts: Vec<_> = (0..workload.hosts).map(|number| HostRows::new(workload, number)).collect();
     hosts.sort_by(|a, b| a.tags[0].cmp(&b.tags[0]));
     hosts
@@ -151,7 +151,7 @@ pub fn schema() -> TableSchema {
 }
 
 /// Rows by time and host, as they arrive, in batches of about `batch_rows` rows.
-pub fn batches(workload: Workload, batch_rows: usize) -> impl Iterator<Item = RecordBatch> {
+pub fn batches(workload: TsbsWorkload, batch_rows: usize) -> impl Iterator<Item = RecordBatch> {
     let hosts: Vec<_> = (0..workload.hosts).map(|number| HostRows::new(workload, number)).collect();
     let steps = (batch_rows / hosts.len()).max(1);
     let schema = schema().arrow();

@@ -3,19 +3,19 @@
 use std::hint::black_box;
 use std::time::Instant;
 
-use crate::report::Figure;
+use crate::report::BenchFigure;
 
 /// Size of the buffer, far larger than any cache.
 const BYTES: usize = 256 << 20;
 const ROUNDS: usize = 5;
 
 /// Gigabytes per second. Each byte counts once.
-pub struct Limits {
+pub struct MemoryBandwidth {
     pub copy: f64,
     pub sum: f64,
 }
 
-impl Limits {
+impl MemoryBandwidth {
     #[must_use]
     pub fn measure() -> Self {
         let source: Vec<f64> = (0..BYTES / size_of::<f64>()).map(|value| value as f64).collect();
@@ -31,10 +31,10 @@ impl Limits {
     }
 
     #[must_use]
-    pub fn figures(&self) -> Vec<Figure> {
+    pub fn figures(&self) -> Vec<BenchFigure> {
         vec![
-            Figure::new("memory copy, one core", self.copy, "GB/s"),
-            Figure::new("memory sum, one core", self.sum, "GB/s"),
+            BenchFigure::new("memory copy, one core", self.copy, "GB/s"),
+            BenchFigure::new("memory sum, one core", self.sum, "GB/s"),
         ]
     }
 }

@@ -13,10 +13,10 @@ use std::future::Future;
 
 use meridian_engine::pace::event_loop::{EventLoop, LoopChoice};
 
-use crate::error::Error;
+use crate::error::BenchError;
 
 /// Runs a measurement on this thread, on the same kind of executor as a shard has.
-fn on_executor<T>(measure: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+fn on_executor<T>(measure: impl Future<Output = Result<T, BenchError>>) -> Result<T, BenchError> {
     let event_loop = EventLoop::create(LoopChoice::from_environment(), None, None)?;
     if let Some(reason) = event_loop.fallback_reason() {
         eprintln!("measuring on the portable event loop: {reason}");

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use futures::StreamExt;
 use meridian_engine::record::AddedRows;
 use meridian_engine::{
-    Bound, ChunkSpec, CompressOutcome, CompressionOrder, OrderBy, Scan, Settled, Shard, ShardOptions, SortKey, Value,
-    Write, WriteMode,
+    ChunkSpec, CompressOutcome, CompressionOrder, OrderBy, ReplicaWrite, ResolvedSequences, ScanSpec, Shard,
+    ShardOptions, SortKey, ValueBound, WriteMode, ZoneValue,
 };
 use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::rows::encode_rows;
@@ -23,11 +23,11 @@ use meridian_proto::{
 };
 
 use super::data::{HOSTNAME, TIME, USAGE_USER, batches, schema, time_of};
-use super::memory::Limits;
+use super::memory::MemoryBandwidth;
 use super::on_executor;
-use crate::error::Error;
-use crate::report::Figure;
-use crate::tsbs::{HostRows, Workload};
+use crate::error::BenchError;
+use crate::report::BenchFigure;
+use crate::tsbs::{HostRows, TsbsWorkload};
 
 /// Rows in one write, the same as a gateway sends at once.
 const WRITE_ROWS: usize = 8192;
@@ -51,7 +51,7 @@ pub struct TestChunk {
 }
 
 impl TestChunk {
-    pub async fn open(shard: &Shard) -> Result<Self, Error> {
+    pub async fn open(shard: &Shard) -> Result<Self, BenchError> {
         let chunk = Self { id: ChunkId(1), epoch: Epoch(1), schema: schema() };
         let column = |position: usize| ColumnId(position as u16 + 1);
         let sort = SortKey { segment_by: vec![column(HOSTNAME)], time: Some(column(TIME)) };
@@ -70,25 +70,28 @@ impl TestChunk {
 }
 
 /// A source of writes, each of which is a transaction of its own.
-pub struct Producer {
+pub struct BenchProducer {
     id: ProducerId,
     sequence: u64,
 }
 
-impl Producer {
+impl BenchProducer {
     #[must_use]
     pub fn new(number: u32) -> Self {
         Self { id: ProducerId(u64::from(number) + 1), sequence: 0 }
     }
 
-    pub fn next(&mut self, chunk: &TestChunk, rows: Bytes) -> Write {
+    pub fn next(&mut self, chunk: &TestChunk, rows: Bytes) -> ReplicaWrite {
         self.sequence += 1;
-        Write {
+        ReplicaWrite {
             chunk: chunk.id,
             epoch: chunk.epoch,
             transaction: TransactionId { producer: self.id, sequence: Sequence(self.sequence) },
-            settled: Settled { below: Sequence(self.sequence.saturating_sub(WRITES_AT_ONCE as u64)), open: Vec::new() },
-            piece: 0,
+            resolved: ResolvedSequences {
+                below: Sequence(self.sequence.saturating_sub(WRITES_AT_ONCE as u64)),
+                open: Vec::new(),
+            },
+            batch_number: 0,
             command: CommandId(0),
             snapshot: Ts(1),
             schema_version: SchemaVersion(1),
@@ -99,16 +102,20 @@ impl Producer {
     }
 }
 
-/// Writes the workload into a new directory in `folder`, and measures every step.
-pub fn run(folder: &Path, workload: Workload) -> Result<Vec<Figure>, Error> {
-    let folder = tempfile::tempdir_in(folder)?;
-    let limits = Limits::measure();
+/// Writes the workload into a new directory in `directory`, and measures every step.
+pub fn run(directory: &Path, workload: TsbsWorkload) -> Result<Vec<BenchFigure>, BenchError> {
+    let directory = tempfile::tempdir_in(directory)?;
+    let limits = MemoryBandwidth::measure();
     let mut figures = limits.figures();
-    figures.extend(on_executor(measure(&folder.path().join("shard"), workload, &limits))?);
+    figures.extend(on_executor(measure(&directory.path().join("shard"), workload, &limits))?);
     Ok(figures)
 }
 
-async fn measure(directory: &Path, workload: Workload, limits: &Limits) -> Result<Vec<Figure>, Error> {
+async fn measure(
+    directory: &Path,
+    workload: TsbsWorkload,
+    limits: &MemoryBandwidth,
+) -> Result<Vec<BenchFigure>, BenchError> {
     let options = ShardOptions {
         memtable_bytes_max: MEMORY_BYTES,
         wal_bytes_max: MEMORY_BYTES as u64,
@@ -121,17 +128,17 @@ async fn measure(directory: &Path, workload: Workload, limits: &Limits) -> Resul
     let mut figures = log_figures(workload)?;
 
     let (mut write_seconds, mut flush_seconds) = (0.0, 0.0);
-    for (producer, pieces) in (0..).zip(pieces(workload)?) {
-        write_seconds += write(&shard, &chunk, Producer::new(producer), pieces).await?;
+    for (producer, pieces) in (0..).zip(encoded_batches(workload)?) {
+        write_seconds += write(&shard, &chunk, BenchProducer::new(producer), pieces).await?;
         let started = Instant::now();
         shard.flush().await?;
         flush_seconds += started.elapsed().as_secs_f64();
     }
-    figures.push(Figure::new("write, durable", rows / write_seconds, "rows/s"));
-    figures.push(Figure::new("flush", rows / flush_seconds, "rows/s"));
+    figures.push(BenchFigure::new("write, durable", rows / write_seconds, "rows/s"));
+    figures.push(BenchFigure::new("flush", rows / flush_seconds, "rows/s"));
     shard.compact().await?;
     let bytes = shard.chunk_sizes(chunk.id).ok_or("no chunk")?.bytes;
-    figures.push(Figure::new("flushed", bytes as f64 / rows, "bytes/row"));
+    figures.push(BenchFigure::new("flushed", bytes as f64 / rows, "bytes/row"));
     figures.extend(scans(&shard, &chunk, workload, limits, "flushed").await?);
 
     let started = Instant::now();
@@ -140,22 +147,22 @@ async fn measure(directory: &Path, workload: Workload, limits: &Limits) -> Resul
     let CompressOutcome::Compressed { bytes_after, .. } = shard.compress(chunk.id, chunk.epoch, order).await? else {
         return Err("the chunk was compressed before".into());
     };
-    figures.push(Figure::new("compress", rows / started.elapsed().as_secs_f64(), "rows/s"));
-    figures.push(Figure::new("compressed", bytes_after as f64 / rows, "bytes/row"));
+    figures.push(BenchFigure::new("compress", rows / started.elapsed().as_secs_f64(), "rows/s"));
+    figures.push(BenchFigure::new("compressed", bytes_after as f64 / rows, "bytes/row"));
     figures.extend(scans(&shard, &chunk, workload, limits, "compressed").await?);
     shard.close().await;
     Ok(figures)
 }
 
 /// The encoded rows of the workload, in one part for each flush.
-fn pieces(workload: Workload) -> Result<Vec<Vec<Bytes>>, Error> {
+fn encoded_batches(workload: TsbsWorkload) -> Result<Vec<Vec<Bytes>>, BenchError> {
     let encoded: Vec<Bytes> =
         batches(workload, WRITE_ROWS).map(|batch| encode_rows(&batch)).collect::<Result<_, _>>()?;
     Ok(encoded.chunks(encoded.len().div_ceil(FLUSHES)).map(<[Bytes]>::to_vec).collect())
 }
 
 /// Size of the rows in log records, and the rate of their encoder.
-fn log_figures(workload: Workload) -> Result<Vec<Figure>, Error> {
+fn log_figures(workload: TsbsWorkload) -> Result<Vec<BenchFigure>, BenchError> {
     let (rows, mut bytes, mut seconds) = (workload.rows() as f64, 0, 0.0);
     for batch in batches(workload, WRITE_ROWS) {
         let (wire, started) = (encode_rows(&batch)?, Instant::now());
@@ -163,13 +170,18 @@ fn log_figures(workload: Workload) -> Result<Vec<Figure>, Error> {
         seconds += started.elapsed().as_secs_f64();
     }
     Ok(vec![
-        Figure::new("logged", bytes as f64 / rows, "bytes/row"),
-        Figure::new("encode for the log", rows / seconds, "rows/s"),
+        BenchFigure::new("logged", bytes as f64 / rows, "bytes/row"),
+        BenchFigure::new("encode for the log", rows / seconds, "rows/s"),
     ])
 }
 
 /// Writes all write batches. Returns the seconds until they are durable.
-async fn write(shard: &Shard, chunk: &TestChunk, mut producer: Producer, pieces: Vec<Bytes>) -> Result<f64, Error> {
+async fn write(
+    shard: &Shard,
+    chunk: &TestChunk,
+    mut producer: BenchProducer,
+    pieces: Vec<Bytes>,
+) -> Result<f64, BenchError> {
     let writes: Vec<_> = pieces.into_iter().map(|rows| producer.next(chunk, rows)).collect();
     let started = Instant::now();
     let mut written = futures::stream::iter(writes).map(|write| shard.write(write)).buffered(WRITES_AT_ONCE);
@@ -180,21 +192,21 @@ async fn write(shard: &Shard, chunk: &TestChunk, mut producer: Producer, pieces:
 }
 
 /// A scan to measure, with its expected result.
-struct Question {
+struct ScanCase {
     name: &'static str,
     columns: Vec<usize>,
-    bounds: Vec<Bound>,
-    expected: Found,
+    bounds: Vec<ValueBound>,
+    expected: RangeTotals,
 }
 
 /// The number of rows in the scan's time range, and the sum of `usage_user` over them.
 #[derive(Clone, Copy, Debug, Default)]
-struct Found {
+struct RangeTotals {
     rows: u64,
     sum: f64,
 }
 
-impl Found {
+impl RangeTotals {
     /// Whether two results agree. Sums may differ slightly, since doubles are added in another order.
     fn is_same(self, other: Self) -> bool {
         self.rows == other.rows && (self.sum - other.sum).abs() <= 1e-9 * other.sum.abs()
@@ -202,8 +214,8 @@ impl Found {
 }
 
 /// The result of one scan.
-struct Pass {
-    found: Found,
+struct ScanPass {
+    found: RangeTotals,
     /// Rows that the scan returned, including those outside its bounds.
     rows: u64,
     bytes: usize,
@@ -212,13 +224,13 @@ struct Pass {
 async fn scans(
     shard: &Shard,
     chunk: &TestChunk,
-    workload: Workload,
-    limits: &Limits,
+    workload: TsbsWorkload,
+    limits: &MemoryBandwidth,
     state: &str,
-) -> Result<Vec<Figure>, Error> {
+) -> Result<Vec<BenchFigure>, BenchError> {
     let mut figures = Vec::new();
     for question in questions(chunk, workload) {
-        let (mut seconds, mut pass) = (f64::MAX, Pass { found: Found::default(), rows: 0, bytes: 0 });
+        let (mut seconds, mut pass) = (f64::MAX, ScanPass { found: RangeTotals::default(), rows: 0, bytes: 0 });
         for _ in 0..SCAN_ROUNDS {
             let started = Instant::now();
             pass = scan(shard, chunk, &question).await?;
@@ -229,24 +241,28 @@ async fn scans(
         }
         let name = |what: &str| format!("scan {}, {state}: {what}", question.name);
         let rate = pass.bytes as f64 / seconds / 1e9;
-        figures.push(Figure::new(name("time"), seconds * 1e3, "ms"));
-        figures.push(Figure::new(name("rows"), pass.rows as f64 / seconds, "rows/s"));
-        figures.push(Figure::new(name("values"), rate, "GB/s"));
-        figures.push(Figure::new(name("of a memory copy"), rate / limits.copy, "times"));
+        figures.push(BenchFigure::new(name("time"), seconds * 1e3, "ms"));
+        figures.push(BenchFigure::new(name("rows"), pass.rows as f64 / seconds, "rows/s"));
+        figures.push(BenchFigure::new(name("values"), rate, "GB/s"));
+        figures.push(BenchFigure::new(name("of a memory copy"), rate / limits.copy, "times"));
     }
     Ok(figures)
 }
 
-fn questions(chunk: &TestChunk, workload: Workload) -> Vec<Question> {
+fn questions(chunk: &TestChunk, workload: TsbsWorkload) -> Vec<ScanCase> {
     let all = expected(workload, 0, workload.steps);
     // One twelfth of the time, in the middle: two hours of a day.
     let (start, end) = (workload.steps / 2, workload.steps / 2 + (workload.steps / 12).max(1));
-    let bound = Bound { column: TIME, min: Some(Value::Int(time_of(start))), max: Some(Value::Int(time_of(end) - 1)) };
+    let bound = ValueBound {
+        column: TIME,
+        min: Some(ZoneValue::Int(time_of(start))),
+        max: Some(ZoneValue::Int(time_of(end) - 1)),
+    };
     let every = (0..chunk.schema.columns.len()).collect();
     vec![
-        Question { name: "all columns", columns: every, bounds: Vec::new(), expected: all },
-        Question { name: "one column", columns: vec![TIME, USAGE_USER], bounds: Vec::new(), expected: all },
-        Question {
+        ScanCase { name: "all columns", columns: every, bounds: Vec::new(), expected: all },
+        ScanCase { name: "one column", columns: vec![TIME, USAGE_USER], bounds: Vec::new(), expected: all },
+        ScanCase {
             name: "a twelfth of the time",
             columns: vec![TIME, USAGE_USER],
             bounds: vec![bound],
@@ -255,16 +271,16 @@ fn questions(chunk: &TestChunk, workload: Workload) -> Vec<Question> {
     ]
 }
 
-fn expected(workload: Workload, start: u64, end: u64) -> Found {
+fn expected(workload: TsbsWorkload, start: u64, end: u64) -> RangeTotals {
     let hosts = (0..workload.hosts).map(|number| HostRows::new(workload, number));
     let sum = hosts.map(|host| host.metrics[0][start as usize..end as usize].iter().sum::<f64>()).sum();
-    Found { rows: (end - start) * u64::from(workload.hosts), sum }
+    RangeTotals { rows: (end - start) * u64::from(workload.hosts), sum }
 }
 
-async fn scan(shard: &Shard, chunk: &TestChunk, question: &Question) -> Result<Pass, Error> {
+async fn scan(shard: &Shard, chunk: &TestChunk, question: &ScanCase) -> Result<ScanPass, BenchError> {
     shard.begin_read(chunk.id, chunk.epoch, SNAPSHOT).await?;
     let (columns, bounds) = (question.columns.clone(), question.bounds.clone());
-    let mut stream = shard.scan(Scan {
+    let mut stream = shard.scan(ScanSpec {
         chunk: chunk.id,
         epoch: chunk.epoch,
         snapshot: SNAPSHOT,
@@ -275,15 +291,15 @@ async fn scan(shard: &Shard, chunk: &TestChunk, question: &Question) -> Result<P
         resolved: Vec::new(),
         batch_rows: BATCH_ROWS,
     })?;
-    let mut pass = Pass { found: Found::default(), rows: 0, bytes: 0 };
+    let mut pass = ScanPass { found: RangeTotals::default(), rows: 0, bytes: 0 };
     while let Some(batch) = stream.next().await {
         pass.take(&batch?, question);
     }
     Ok(pass)
 }
 
-impl Pass {
-    fn take(&mut self, batch: &RecordBatch, question: &Question) {
+impl ScanPass {
+    fn take(&mut self, batch: &RecordBatch, question: &ScanCase) {
         self.rows += batch.num_rows() as u64;
         let sizes = batch.columns().iter().map(|column| column.to_data().get_slice_memory_size().unwrap_or(0));
         self.bytes += sizes.sum::<usize>();
@@ -294,7 +310,7 @@ impl Pass {
                 self.found.rows += values.len() as u64;
                 self.found.sum += values.iter().sum::<f64>();
             }
-            Some(Bound { min: Some(Value::Int(min)), max: Some(Value::Int(max)), .. }) => {
+            Some(ValueBound { min: Some(ZoneValue::Int(min)), max: Some(ZoneValue::Int(max)), .. }) => {
                 let times = batch.column(0).as_primitive::<arrow::datatypes::TimestampMicrosecondType>().values();
                 let inside = times.iter().zip(values).filter(|(time, _)| (*min..=*max).contains(*time));
                 let (rows, sum) = inside.fold((0, 0.0), |(rows, sum), (_, value)| (rows + 1, sum + value));

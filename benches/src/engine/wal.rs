@@ -16,10 +16,10 @@ use meridian_proto::{ClusterId, NodeId, ShardId};
 
 use super::data::batches;
 use super::on_executor;
-use super::shard::{Producer, TestChunk};
-use crate::error::Error;
-use crate::report::{Figure, percentile};
-use crate::tsbs::Workload;
+use super::shard::{BenchProducer, TestChunk};
+use crate::error::BenchError;
+use crate::report::{BenchFigure, percentile};
+use crate::tsbs::TsbsWorkload;
 
 /// Numbers of concurrent writers.
 const WRITERS: [u32; 3] = [1, 8, 64];
@@ -29,12 +29,12 @@ const MEMORY_BYTES: usize = 4 << 30;
 const FILE_BYTES: usize = 64 << 20;
 
 /// Measures appends of `batch_rows` rows, for `time` with each number of writers, in a new directory in `folder`.
-pub fn run(folder: &Path, batch_rows: usize, time: Duration) -> Result<Vec<Figure>, Error> {
+pub fn run(folder: &Path, batch_rows: usize, time: Duration) -> Result<Vec<BenchFigure>, BenchError> {
     let folder = tempfile::tempdir_in(folder)?;
-    let workload = Workload { hosts: batch_rows.max(1) as u32, steps: 1, decimals: 2, seed: 1 };
+    let workload = TsbsWorkload { hosts: batch_rows.max(1) as u32, steps: 1, decimals: 2, seed: 1 };
     let batch = batches(workload, batch_rows).next().ok_or("no rows")?;
     let rows = encode_rows(&batch)?;
-    let mut figures = vec![Figure::new("append", rows.len() as f64, "bytes")];
+    let mut figures = vec![BenchFigure::new("append", rows.len() as f64, "bytes")];
     let before = sync_loop(folder.path(), rows.len(), time / 2)?;
     let mut measured = Vec::new();
     for writers in WRITERS {
@@ -64,17 +64,17 @@ impl Appends {
         Self { latencies, seconds: self.seconds + other.seconds }
     }
 
-    fn figures(&self, name: &str) -> [Figure; 3] {
+    fn figures(&self, name: &str) -> [BenchFigure; 3] {
         [
-            Figure::new(format!("{name}: appends"), self.latencies.len() as f64 / self.seconds, "1/s"),
-            Figure::new(format!("{name}: p50"), percentile(&self.latencies, 0.5), "us"),
-            Figure::new(format!("{name}: p99"), percentile(&self.latencies, 0.99), "us"),
+            BenchFigure::new(format!("{name}: appends"), self.latencies.len() as f64 / self.seconds, "1/s"),
+            BenchFigure::new(format!("{name}: p50"), percentile(&self.latencies, 0.5), "us"),
+            BenchFigure::new(format!("{name}: p99"), percentile(&self.latencies, 0.99), "us"),
         ]
     }
 }
 
 /// Measures the appends of concurrent writers. Each writer sends its next append when the last one is durable.
-async fn append(directory: &Path, rows: Bytes, writers: u32, time: Duration) -> Result<Appends, Error> {
+async fn append(directory: &Path, rows: Bytes, writers: u32, time: Duration) -> Result<Appends, BenchError> {
     let options = ShardOptions {
         memtable_bytes_max: MEMORY_BYTES,
         wal_bytes_max: MEMORY_BYTES as u64,
@@ -86,14 +86,14 @@ async fn append(directory: &Path, rows: Bytes, writers: u32, time: Duration) -> 
     let writing = (0..writers).map(|number| {
         let (shard, chunk, rows) = (shard.clone(), Rc::clone(&chunk), rows.clone());
         async move {
-            let mut producer = Producer::new(number);
+            let mut producer = BenchProducer::new(number);
             let mut latencies = Vec::new();
             while start.elapsed() < time {
                 let sent = Instant::now();
                 shard.write(producer.next(&chunk, rows.clone())).await?;
                 latencies.push(sent.elapsed().as_secs_f64() * 1e6);
             }
-            Ok::<_, Error>(latencies)
+            Ok::<_, BenchError>(latencies)
         }
     });
     let mut latencies = try_join_all(writing).await?.concat();
@@ -104,8 +104,8 @@ async fn append(directory: &Path, rows: Bytes, writers: u32, time: Duration) -> 
 }
 
 /// Measures synced writes of as many blocks as one append takes.
-fn sync_loop(folder: &Path, append_bytes: usize, time: Duration) -> Result<Appends, Error> {
-    let path = folder.join("plain");
+fn sync_loop(directory: &Path, append_bytes: usize, time: Duration) -> Result<Appends, BenchError> {
+    let path = directory.join("plain");
     let file = OpenOptions::new().write(true).create(true).truncate(true).custom_flags(libc::O_DIRECT).open(&path)?;
     let zeros = AlignedBuffer::zeroed(1 << 20);
     for position in (0..FILE_BYTES).step_by(zeros.len()) {

@@ -7,26 +7,26 @@ use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{Accumulator, EmitTo, GroupsAccumulator};
 use meridian_types::numeric::Numeric;
 
-use crate::number::numerics::{Numbers, collect, refused};
+use crate::number::numerics::{NumericColumn, collect, numeric_error};
 
 /// Averages from the states of DataFusion's aggregate: counts and sums.
 fn averages(state: &[ArrayRef]) -> Result<ArrayRef> {
     let [counts, sums] = state else { return internal_err!("an average of {} states", state.len()) };
-    let (counts, numbers) = (counts.as_primitive::<UInt64Type>(), Numbers::of(sums)?);
+    let (counts, numbers) = (counts.as_primitive::<UInt64Type>(), NumericColumn::of(sums)?);
     collect((0..sums.len()).map(|row| {
         let count = if counts.is_valid(row) { counts.value(row) } else { 0 };
         if count == 0 || sums.is_null(row) {
             return Ok(None);
         }
-        numbers.value(row)?.divided_by(&Numeric::of_integer(count.into())).map(Some).map_err(refused)
+        numbers.value(row)?.divided_by(&Numeric::of_integer(count.into())).map(Some).map_err(numeric_error)
     }))
 }
 
 /// The average of all rows.
 #[derive(Debug)]
-pub(crate) struct Divided(pub Box<dyn Accumulator>);
+pub(crate) struct AverageAccumulator(pub Box<dyn Accumulator>);
 
-impl Accumulator for Divided {
+impl Accumulator for AverageAccumulator {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
         self.0.update_batch(values)
     }
@@ -59,9 +59,9 @@ impl Accumulator for Divided {
 }
 
 /// Averages of groups.
-pub(crate) struct DividedGroups(pub Box<dyn GroupsAccumulator>);
+pub(crate) struct GroupedAverages(pub Box<dyn GroupsAccumulator>);
 
-impl GroupsAccumulator for DividedGroups {
+impl GroupsAccumulator for GroupedAverages {
     fn update_batch(
         &mut self,
         values: &[ArrayRef],
@@ -107,7 +107,7 @@ mod tests {
         let sums = Decimal128Array::from(vec![Some(80), Some(-80), Some(1000), None]).with_precision_and_scale(38, 1);
         let state: [ArrayRef; 2] = [Arc::new(UInt64Array::from(vec![3, 3, 8, 0])), Arc::new(sums.unwrap())];
         let averages = averages(&state).unwrap();
-        let numbers = Numbers::of(&averages).unwrap();
+        let numbers = NumericColumn::of(&averages).unwrap();
         let shown = [0, 1, 2].map(|row| numbers.value(row).unwrap().to_string());
         assert_eq!(shown, ["2.6666666666666667", "-2.6666666666666667", "12.5000000000000000"]);
         assert!(averages.is_null(3));

@@ -13,7 +13,7 @@ use datafusion::logical_expr::{
 };
 use meridian_types::numeric::Numeric;
 
-use crate::number::numerics::{Numbers, UNLIMITED, collect, refused};
+use crate::number::numerics::{NumericColumn, UNLIMITED, collect, numeric_error};
 
 /// Most digits of the values. The sum has 76, which leaves room for 10^16 rows.
 pub const SUMMED_DIGITS_MAX: u8 = 60;
@@ -121,11 +121,11 @@ impl Sums {
 
     fn results(&self, groups: &[(u64, i256)]) -> Result<ArrayRef> {
         let states = self.states(groups);
-        let sums = Numbers::of(&states[1])?;
+        let sums = NumericColumn::of(&states[1])?;
         collect(groups.iter().enumerate().map(|(row, (count, _))| match *count {
             0 => Ok(None),
             _ if !self.is_average => sums.value(row).map(Some),
-            count => sums.value(row)?.divided_by(&Numeric::of_integer(count.into())).map(Some).map_err(refused),
+            count => sums.value(row)?.divided_by(&Numeric::of_integer(count.into())).map(Some).map_err(numeric_error),
         }))
     }
 

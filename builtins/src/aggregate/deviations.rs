@@ -16,21 +16,21 @@ use datafusion::logical_expr::utils::{AggregateOrderSensitivity, format_state_na
 use datafusion::logical_expr::{
     Accumulator, AggregateUDF, AggregateUDFImpl, EmitTo, GroupsAccumulator, ReversedUDAF, Signature, Volatility,
 };
-use meridian_types::nan::OneNan;
+use meridian_types::nan::CanonicalNan;
 use meridian_types::sqlstate::NUMERIC_VALUE_OUT_OF_RANGE;
 
 use crate::failures::{no_such_function, refusal};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct Kind {
+struct DeviationKind {
     /// Whether the values are a sample. Then the divisor is one less than the count.
     is_sample: bool,
     /// Whether the result is the square root of the variance.
     is_deviation: bool,
 }
 
-impl Kind {
-    fn of(self, moments: Moments) -> Option<f64> {
+impl DeviationKind {
+    fn of(self, moments: VarianceMoments) -> Option<f64> {
         let divisor = moments.count - f64::from(u8::from(self.is_sample));
         let variance = (divisor > 0.0).then(|| moments.squares / divisor)?;
         Some(if self.is_deviation { variance.sqrt() } else { variance }.with_one_nan())
@@ -39,21 +39,21 @@ impl Kind {
 
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Deviation {
-    kind: Kind,
+    kind: DeviationKind,
     signature: Signature,
 }
 
 pub(crate) fn functions() -> Vec<Arc<AggregateUDF>> {
     let function = |(is_sample, is_deviation)| {
         let signature = Signature::user_defined(Volatility::Immutable);
-        Arc::new(AggregateUDF::from(Deviation { kind: Kind { is_sample, is_deviation }, signature }))
+        Arc::new(AggregateUDF::from(Deviation { kind: DeviationKind { is_sample, is_deviation }, signature }))
     };
     [(false, false), (true, false), (false, true), (true, true)].into_iter().map(function).collect()
 }
 
 /// The state of the calculation after some values.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
-pub struct Moments {
+pub struct VarianceMoments {
     #[prost(double, tag = "1")]
     pub count: f64,
     #[prost(double, tag = "2")]
@@ -63,7 +63,7 @@ pub struct Moments {
     pub squares: f64,
 }
 
-impl Moments {
+impl VarianceMoments {
     pub fn add(&mut self, value: f64) -> Result<()> {
         let before = *self;
         self.count += 1.0;
@@ -160,14 +160,14 @@ impl AggregateUDFImpl for Deviation {
 
     fn accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
         Ok(if args.is_distinct {
-            Box::new(Distinct { kind: self.kind, values: BTreeSet::new() })
+            Box::new(DistinctDeviation { kind: self.kind, values: BTreeSet::new() })
         } else {
-            Box::new(One { kind: self.kind, moments: Moments::default() })
+            Box::new(DeviationAccumulator { kind: self.kind, moments: VarianceMoments::default() })
         })
     }
 
     fn create_sliding_accumulator(&self, _args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
-        Ok(Box::new(Sliding { kind: self.kind, values: VecDeque::new() }))
+        Ok(Box::new(SlidingDeviation { kind: self.kind, values: VecDeque::new() }))
     }
 
     fn groups_accumulator_supported(&self, args: AccumulatorArgs) -> bool {
@@ -175,7 +175,7 @@ impl AggregateUDFImpl for Deviation {
     }
 
     fn create_groups_accumulator(&self, _args: AccumulatorArgs) -> Result<Box<dyn GroupsAccumulator>> {
-        Ok(Box::new(Groups { kind: self.kind, moments: Vec::new() }))
+        Ok(Box::new(GroupedDeviations { kind: self.kind, moments: Vec::new() }))
     }
 
     fn reverse_expr(&self) -> ReversedUDAF {
@@ -192,21 +192,21 @@ fn numbers(column: &ArrayRef) -> &Float64Array {
 }
 
 /// The moments of each row of a state.
-fn moments_of(states: &[ArrayRef]) -> Result<impl Iterator<Item = Moments> + '_> {
+fn moments_of(states: &[ArrayRef]) -> Result<impl Iterator<Item = VarianceMoments> + '_> {
     let [counts, sums, squares] = states else { return internal_err!("a deviation has three states") };
     let (counts, sums, squares) = (numbers(counts).values(), numbers(sums).values(), numbers(squares).values());
     let moments = counts.iter().zip(sums.iter()).zip(squares.iter());
-    Ok(moments.map(|((count, sum), squares)| Moments { count: *count, sum: *sum, squares: *squares }))
+    Ok(moments.map(|((count, sum), squares)| VarianceMoments { count: *count, sum: *sum, squares: *squares }))
 }
 
 /// The accumulator for all rows.
 #[derive(Debug)]
-struct One {
-    kind: Kind,
-    moments: Moments,
+struct DeviationAccumulator {
+    kind: DeviationKind,
+    moments: VarianceMoments,
 }
 
-impl Accumulator for One {
+impl Accumulator for DeviationAccumulator {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
         numbers(&values[0]).iter().flatten().try_for_each(|value| self.moments.add(value))
     }
@@ -216,7 +216,7 @@ impl Accumulator for One {
     }
 
     fn state(&mut self) -> Result<Vec<ScalarValue>> {
-        let Moments { count, sum, squares } = self.moments;
+        let VarianceMoments { count, sum, squares } = self.moments;
         Ok([count, sum, squares].map(|value| ScalarValue::Float64(Some(value))).into())
     }
 
@@ -232,12 +232,12 @@ impl Accumulator for One {
 /// The accumulator for the frame of a window. It recalculates the result for each frame, since rounding makes it
 /// impossible to remove a value exactly.
 #[derive(Debug)]
-struct Sliding {
-    kind: Kind,
+struct SlidingDeviation {
+    kind: DeviationKind,
     values: VecDeque<f64>,
 }
 
-impl Accumulator for Sliding {
+impl Accumulator for SlidingDeviation {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
         self.values.extend(numbers(&values[0]).iter().flatten());
         Ok(())
@@ -262,7 +262,7 @@ impl Accumulator for Sliding {
     }
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
-        let mut moments = Moments::default();
+        let mut moments = VarianceMoments::default();
         self.values.iter().try_for_each(|value| moments.add(*value))?;
         Ok(ScalarValue::Float64(self.kind.of(moments)))
     }
@@ -274,13 +274,13 @@ impl Accumulator for Sliding {
 
 /// The accumulator for distinct values. Its state is a list of them.
 #[derive(Debug)]
-struct Distinct {
-    kind: Kind,
+struct DistinctDeviation {
+    kind: DeviationKind,
     /// Bit patterns of the values.
     values: BTreeSet<u64>,
 }
 
-impl Accumulator for Distinct {
+impl Accumulator for DistinctDeviation {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
         self.values.extend(numbers(&values[0]).iter().flatten().map(f64::to_bits));
         Ok(())
@@ -297,7 +297,7 @@ impl Accumulator for Distinct {
     }
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
-        let mut moments = Moments::default();
+        let mut moments = VarianceMoments::default();
         self.values.iter().try_for_each(|bits| moments.add(f64::from_bits(*bits)))?;
         Ok(ScalarValue::Float64(self.kind.of(moments)))
     }
@@ -308,12 +308,12 @@ impl Accumulator for Distinct {
 }
 
 /// The accumulator for groups.
-struct Groups {
-    kind: Kind,
-    moments: Vec<Moments>,
+struct GroupedDeviations {
+    kind: DeviationKind,
+    moments: Vec<VarianceMoments>,
 }
 
-impl GroupsAccumulator for Groups {
+impl GroupsAccumulator for GroupedDeviations {
     fn update_batch(
         &mut self,
         values: &[ArrayRef],
@@ -321,7 +321,7 @@ impl GroupsAccumulator for Groups {
         filter: Option<&BooleanArray>,
         total_num_groups: usize,
     ) -> Result<()> {
-        self.moments.resize(total_num_groups, Moments::default());
+        self.moments.resize(total_num_groups, VarianceMoments::default());
         let is_wanted = |row: usize| filter.is_none_or(|filter| filter.is_valid(row) && filter.value(row));
         for (row, (value, group)) in numbers(&values[0]).iter().zip(group_indices).enumerate() {
             if let Some(value) = value.filter(|_| is_wanted(row)) {
@@ -332,7 +332,7 @@ impl GroupsAccumulator for Groups {
     }
 
     fn merge_batch(&mut self, states: &[ArrayRef], group_indices: &[usize], total_num_groups: usize) -> Result<()> {
-        self.moments.resize(total_num_groups, Moments::default());
+        self.moments.resize(total_num_groups, VarianceMoments::default());
         let mut rows = moments_of(states)?.zip(group_indices);
         rows.try_for_each(|(moments, group)| self.moments[*group].merge(moments))
     }
@@ -348,7 +348,7 @@ impl GroupsAccumulator for Groups {
 
     fn convert_to_state(&self, values: &[ArrayRef], filter: Option<&BooleanArray>) -> Result<Vec<ArrayRef>> {
         let one = |(row, value): (usize, Option<f64>)| {
-            let mut moments = Moments::default();
+            let mut moments = VarianceMoments::default();
             let is_wanted = filter.is_none_or(|filter| filter.is_valid(row) && filter.value(row));
             value.filter(|_| is_wanted).map_or(Ok(()), |value| moments.add(value)).map(|()| moments)
         };
@@ -357,13 +357,14 @@ impl GroupsAccumulator for Groups {
     }
 
     fn size(&self) -> usize {
-        self.moments.capacity() * size_of::<Moments>()
+        self.moments.capacity() * size_of::<VarianceMoments>()
     }
 }
 
-fn columns_of(moments: &[Moments]) -> Vec<ArrayRef> {
-    let column =
-        |part: fn(&Moments) -> f64| -> ArrayRef { Arc::new(Float64Array::from_iter_values(moments.iter().map(part))) };
+fn columns_of(moments: &[VarianceMoments]) -> Vec<ArrayRef> {
+    let column = |part: fn(&VarianceMoments) -> f64| -> ArrayRef {
+        Arc::new(Float64Array::from_iter_values(moments.iter().map(part)))
+    };
     vec![column(|moments| moments.count), column(|moments| moments.sum), column(|moments| moments.squares)]
 }
 
@@ -371,14 +372,14 @@ fn columns_of(moments: &[Moments]) -> Vec<ArrayRef> {
 mod tests {
     use super::*;
 
-    fn moments(values: &[f64]) -> Moments {
-        let mut moments = Moments::default();
+    fn moments(values: &[f64]) -> VarianceMoments {
+        let mut moments = VarianceMoments::default();
         values.iter().for_each(|value| moments.add(*value).unwrap());
         moments
     }
 
-    const POPULATION: Kind = Kind { is_sample: false, is_deviation: false };
-    const SAMPLE: Kind = Kind { is_sample: true, is_deviation: false };
+    const POPULATION: DeviationKind = DeviationKind { is_sample: false, is_deviation: false };
+    const SAMPLE: DeviationKind = DeviationKind { is_sample: true, is_deviation: false };
 
     #[test]
     fn small_variance_of_large_values_is_precise() {
@@ -397,7 +398,7 @@ mod tests {
             assert!(POPULATION.of(moments(&[1.0, value])).unwrap().is_nan());
         }
         assert_eq!((POPULATION.of(moments(&[5.0])), SAMPLE.of(moments(&[5.0]))), (Some(0.0), None));
-        assert_eq!(POPULATION.of(Moments::default()), None);
+        assert_eq!(POPULATION.of(VarianceMoments::default()), None);
         let mut large = moments(&[1e200]);
         assert!(large.add(-1e200).is_err());
     }

@@ -11,7 +11,7 @@ use datafusion::logical_expr::Accumulator;
 use meridian_types::numeric::{Numeric, encode, key};
 
 use crate::aggregate::numeric_sums::{NumericSum, scalar};
-use crate::number::numerics::{Numbers, UNLIMITED};
+use crate::number::numerics::{NumericColumn, UNLIMITED};
 
 /// The type of the state: a list of all distinct values.
 pub(crate) fn state_type() -> DataType {
@@ -32,7 +32,7 @@ impl DistinctSum {
     }
 
     fn add(&mut self, values: &ArrayRef) -> Result<()> {
-        let numbers = Numbers::of(values)?;
+        let numbers = NumericColumn::of(values)?;
         let mut bytes = Vec::new();
         for row in (0..values.len()).filter(|row| values.is_valid(*row)) {
             let value = numbers.value(row)?;

@@ -18,10 +18,10 @@ use meridian_types::SqlType;
 use super::interval_extremes::IntervalExtreme;
 
 #[derive(Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Max(min_max::Max);
+pub(crate) struct MaxAggregate(min_max::Max);
 
 #[derive(Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Min(min_max::Min);
+pub(crate) struct MinAggregate(min_max::Min);
 
 /// Compares floats as PostgreSQL does: all NaNs are equal, and greater than any number.
 fn compare<F: PartialOrd>(a: F, b: F) -> Ordering {
@@ -138,8 +138,8 @@ macro_rules! delegate {
     };
 }
 
-delegate!(Max, greatest_of_floats, Ordering::Greater);
-delegate!(Min, least_of_floats, Ordering::Less);
+delegate!(MaxAggregate, greatest_of_floats, Ordering::Greater);
+delegate!(MinAggregate, least_of_floats, Ordering::Less);
 
 #[cfg(test)]
 mod tests {

@@ -3,7 +3,7 @@
 use arrow::array::{ArrayRef, BooleanArray};
 use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::{Accumulator, EmitTo, GroupsAccumulator};
-use meridian_types::nan::OneNan;
+use meridian_types::nan::CanonicalNan;
 
 #[derive(Debug)]
 pub(crate) struct FloatSum(pub Box<dyn Accumulator>);
@@ -15,7 +15,7 @@ impl Accumulator for FloatSum {
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
         Ok(match self.0.evaluate()? {
-            ScalarValue::Float64(sum) => ScalarValue::Float64(sum.map(OneNan::with_one_nan)),
+            ScalarValue::Float64(sum) => ScalarValue::Float64(sum.map(CanonicalNan::with_one_nan)),
             other => other,
         })
     }
@@ -47,7 +47,7 @@ impl GroupsAccumulator for FloatSums {
     }
 
     fn evaluate(&mut self, emit_to: EmitTo) -> Result<ArrayRef> {
-        self.0.evaluate(emit_to).map(OneNan::with_one_nan)
+        self.0.evaluate(emit_to).map(CanonicalNan::with_one_nan)
     }
 
     fn state(&mut self, emit_to: EmitTo) -> Result<Vec<ArrayRef>> {

@@ -24,10 +24,10 @@ use datafusion::logical_expr::AggregateUDF;
 /// The aggregates without `WITHIN GROUP`. [`ordered_sets`] has the others.
 pub fn functions() -> Vec<Arc<AggregateUDF>> {
     let mut functions = vec![
-        Arc::new(AggregateUDF::from(extremes::Max::default())),
-        Arc::new(AggregateUDF::from(extremes::Min::default())),
-        Arc::new(AggregateUDF::from(sums::Sum::default())),
-        Arc::new(AggregateUDF::from(sums::Avg::default())),
+        Arc::new(AggregateUDF::from(extremes::MaxAggregate::default())),
+        Arc::new(AggregateUDF::from(extremes::MinAggregate::default())),
+        Arc::new(AggregateUDF::from(sums::SumAggregate::default())),
+        Arc::new(AggregateUDF::from(sums::AvgAggregate::default())),
         Arc::new(AggregateUDF::from(gathered::ArrayAgg::default())),
     ];
     functions.extend(decimal_sums::functions());

@@ -10,7 +10,7 @@ use arrow::datatypes::{DataType, FieldRef, Float64Type};
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::function::AccumulatorArgs;
 use datafusion::logical_expr::{Accumulator, AggregateUDF, AggregateUDFImpl, Signature};
-use meridian_types::nan::OneNan;
+use meridian_types::nan::CanonicalNan;
 
 /// Longest frame that is added up from its first row, which gives PostgreSQL's last digits.
 const SHORT_FRAME_ROWS: usize = 256;
@@ -86,13 +86,13 @@ impl Accumulator for MovingSum {
 /// The form of an aggregate for a frame whose start moves.
 #[must_use]
 pub fn over_moving_frame(function: &Arc<AggregateUDF>) -> Arc<AggregateUDF> {
-    Arc::new(AggregateUDF::from(Moving(Arc::clone(function))))
+    Arc::new(AggregateUDF::from(MovingAggregate(Arc::clone(function))))
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Moving(Arc<AggregateUDF>);
+struct MovingAggregate(Arc<AggregateUDF>);
 
-impl AggregateUDFImpl for Moving {
+impl AggregateUDFImpl for MovingAggregate {
     fn name(&self) -> &str {
         self.0.name()
     }
@@ -125,18 +125,18 @@ impl AggregateUDFImpl for Moving {
         let subtracts_floats = ["corr", "covar", "regr_"].iter().any(|start| self.name().starts_with(start));
         match self.0.create_sliding_accumulator(args.clone()) {
             Ok(own) if own.supports_retract_batch() && !subtracts_floats => Ok(own),
-            _ => Ok(Box::new(Recomputed::new(Arc::clone(&self.0), args))),
+            _ => Ok(Box::new(FrameAccumulator::new(Arc::clone(&self.0), args))),
         }
     }
 }
 
 /// Keeps the rows of the frame, and reaggregates them for each result.
-struct Recomputed {
+struct FrameAccumulator {
     fresh: Box<dyn Fn() -> Result<Box<dyn Accumulator>> + Send + Sync>,
     frame: Vec<ArrayRef>,
 }
 
-impl Recomputed {
+impl FrameAccumulator {
     fn new(function: Arc<AggregateUDF>, args: AccumulatorArgs) -> Self {
         let (schema, name) = (args.schema.clone(), args.name.to_owned());
         let (exprs, fields) = (args.exprs.to_vec(), args.expr_fields.to_vec());
@@ -158,13 +158,13 @@ impl Recomputed {
     }
 }
 
-impl std::fmt::Debug for Recomputed {
+impl std::fmt::Debug for FrameAccumulator {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Recomputed").field("frame", &self.frame).finish_non_exhaustive()
     }
 }
 
-impl Accumulator for Recomputed {
+impl Accumulator for FrameAccumulator {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
         if self.frame.is_empty() {
             self.frame = values.to_vec();

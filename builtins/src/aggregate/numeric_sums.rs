@@ -11,7 +11,7 @@ use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{Accumulator, EmitTo, GroupsAccumulator};
 use meridian_types::numeric::{Numeric, decode_small, encode, round};
 
-use crate::number::numerics::{Numbers, collect, refused};
+use crate::number::numerics::{NumericColumn, collect, numeric_error};
 
 /// The sum of all rows. NaN and infinities are only counted, so that they can be removed again from the frame of a
 /// window.
@@ -37,7 +37,7 @@ impl NumericSum {
             Numeric::NaN => self.nans += 1,
             Numeric::Infinity => self.infinities += 1,
             Numeric::NegInfinity => self.negative_infinities += 1,
-            Numeric::Finite(_) => self.finite = self.finite.plus(value).map_err(refused)?,
+            Numeric::Finite(_) => self.finite = self.finite.plus(value).map_err(numeric_error)?,
         }
         Ok(())
     }
@@ -47,7 +47,7 @@ impl NumericSum {
             Numeric::NaN => self.nans -= 1,
             Numeric::Infinity => self.infinities -= 1,
             Numeric::NegInfinity => self.negative_infinities -= 1,
-            Numeric::Finite(_) => self.finite = self.finite.minus(value).map_err(refused)?,
+            Numeric::Finite(_) => self.finite = self.finite.minus(value).map_err(numeric_error)?,
         }
         Ok(())
     }
@@ -69,11 +69,11 @@ impl NumericSum {
         if !self.is_average {
             return Ok(Some(self.sum()));
         }
-        self.sum().divided_by(&Numeric::of_integer(self.count.into())).map(Some).map_err(refused)
+        self.sum().divided_by(&Numeric::of_integer(self.count.into())).map(Some).map_err(numeric_error)
     }
 
     fn each(&mut self, values: &ArrayRef, change: fn(&mut Self, &Numeric) -> Result<()>) -> Result<()> {
-        let numbers = Numbers::of(values)?;
+        let numbers = NumericColumn::of(values)?;
         (0..values.len()).filter(|row| values.is_valid(*row)).try_for_each(|row| change(self, &numbers.value(row)?))
     }
 }
@@ -90,7 +90,7 @@ impl Accumulator for NumericSum {
     fn update_batch(&mut self, values: &[ArrayRef]) -> Result<()> {
         self.count += (values[0].len() - values[0].null_count()) as u64;
         let Some(strings) = values[0].as_binary_opt::<i64>() else { return self.each(&values[0], Self::add) };
-        let numbers = Numbers::Unlimited(strings);
+        let numbers = NumericColumn::Unlimited(strings);
         // Numbers of few digits are added up as integers, one sum for each scale.
         let mut sums = [None::<i128>; 24];
         for row in (0..strings.len()).filter(|row| strings.is_valid(*row)) {
@@ -146,7 +146,7 @@ impl SlidingSum {
     }
 
     fn each_scale(&mut self, values: &ArrayRef, change: fn(&mut BTreeMap<u32, u64>, u32)) -> Result<()> {
-        let numbers = Numbers::of(values)?;
+        let numbers = NumericColumn::of(values)?;
         for row in (0..values.len()).filter(|row| values.is_valid(*row)) {
             if let Numeric::Finite(value) = numbers.value(row)? {
                 change(&mut self.scales, value.scale);
@@ -178,7 +178,7 @@ impl Accumulator for SlidingSum {
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
         let scale = self.scales.last_key_value().map_or(0, |(scale, _)| *scale);
-        self.sum.finite = round(&self.sum.finite, scale.into()).map_err(refused)?;
+        self.sum.finite = round(&self.sum.finite, scale.into()).map_err(numeric_error)?;
         self.sum.evaluate()
     }
 
@@ -216,7 +216,7 @@ impl GroupsAccumulator for NumericSums {
         total_num_groups: usize,
     ) -> Result<()> {
         self.sums.resize(total_num_groups, self.none.clone());
-        let numbers = Numbers::of(&values[0])?;
+        let numbers = NumericColumn::of(&values[0])?;
         for (row, group) in group_indices.iter().enumerate() {
             if is_counted(&values[0], filter, row) {
                 let sum = &mut self.sums[*group];
@@ -230,7 +230,7 @@ impl GroupsAccumulator for NumericSums {
     fn merge_batch(&mut self, states: &[ArrayRef], group_indices: &[usize], total_num_groups: usize) -> Result<()> {
         self.sums.resize(total_num_groups, self.none.clone());
         let [counts, sums] = states else { return internal_err!("a sum of {} states", states.len()) };
-        let (counts, numbers) = (counts.as_primitive::<UInt64Type>(), Numbers::of(sums)?);
+        let (counts, numbers) = (counts.as_primitive::<UInt64Type>(), NumericColumn::of(sums)?);
         for (row, group) in group_indices.iter().enumerate().filter(|(row, _)| sums.is_valid(*row)) {
             let sum = &mut self.sums[*group];
             sum.count += counts.value(row);
@@ -306,7 +306,7 @@ mod tests {
         whole.merge_batch(&states, &[0, 1, 2], 3).unwrap();
         whole.merge_batch(&rows, &[0, 0, 1, 2], 3).unwrap();
         let averages = whole.evaluate(EmitTo::All).unwrap();
-        let numbers = Numbers::of(&averages).unwrap();
+        let numbers = NumericColumn::of(&averages).unwrap();
         let shown = [0, 1].map(|row| numbers.value(row).unwrap().to_string());
         assert_eq!((shown, averages.is_null(2)), (["2.0000000000000000".into(), "3.0000000000000000".into()], true));
     }

@@ -14,7 +14,7 @@ use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::utils::{AggregateOrderSensitivity, format_state_name};
 use datafusion::logical_expr::{Accumulator, AggregateUDF, AggregateUDFImpl, Signature, Volatility};
 use meridian_types::SqlType;
-use meridian_types::nan::OneNan;
+use meridian_types::nan::CanonicalNan;
 use meridian_types::sqlstate::{DATETIME_FIELD_OVERFLOW, NUMERIC_VALUE_OUT_OF_RANGE};
 
 use crate::failures::{no_such_function, refusal};
@@ -25,7 +25,7 @@ use crate::time::intervals::negate;
 use crate::time::times::{interval_keys, multiply_one};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Kind {
+enum OrderedSetKind {
     /// `percentile_cont`, which interpolates between two values.
     Continuous,
     Discrete,
@@ -34,7 +34,7 @@ enum Kind {
 
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct OrderedSet {
-    kind: Kind,
+    kind: OrderedSetKind,
     /// Whether the values are of jsonb, which Arrow holds as text.
     is_json: bool,
     signature: Signature,
@@ -45,15 +45,15 @@ pub fn functions() -> Vec<Arc<AggregateUDF>> {
         let signature = Signature::user_defined(Volatility::Immutable);
         Arc::new(AggregateUDF::from(OrderedSet { kind, is_json, signature }))
     };
-    let plain = [Kind::Continuous, Kind::Discrete, Kind::Mode].map(|kind| (kind, false));
-    plain.into_iter().chain([(Kind::Discrete, true), (Kind::Mode, true)]).map(function).collect()
+    let plain = [OrderedSetKind::Continuous, OrderedSetKind::Discrete, OrderedSetKind::Mode].map(|kind| (kind, false));
+    plain.into_iter().chain([(OrderedSetKind::Discrete, true), (OrderedSetKind::Mode, true)]).map(function).collect()
 }
 
 /// The type in which values are stored.
-fn value_type(kind: Kind, given: &DataType) -> Option<DataType> {
+fn value_type(kind: OrderedSetKind, given: &DataType) -> Option<DataType> {
     match given {
         DataType::Interval(_) => Some(DataType::Interval(IntervalUnit::MonthDayNano)),
-        given if kind != Kind::Continuous => Some(given.clone()),
+        given if kind != OrderedSetKind::Continuous => Some(given.clone()),
         given => (given.is_numeric() || given.is_null()).then_some(DataType::Float64),
     }
 }
@@ -61,11 +61,11 @@ fn value_type(kind: Kind, given: &DataType) -> Option<DataType> {
 impl AggregateUDFImpl for OrderedSet {
     fn name(&self) -> &str {
         match self.kind {
-            Kind::Continuous => "percentile_cont",
-            Kind::Discrete if self.is_json => "jsonb_percentile_disc",
-            Kind::Mode if self.is_json => "jsonb_mode",
-            Kind::Discrete => "percentile_disc",
-            Kind::Mode => "mode",
+            OrderedSetKind::Continuous => "percentile_cont",
+            OrderedSetKind::Discrete if self.is_json => "jsonb_percentile_disc",
+            OrderedSetKind::Mode if self.is_json => "jsonb_mode",
+            OrderedSetKind::Discrete => "percentile_disc",
+            OrderedSetKind::Mode => "mode",
         }
     }
 
@@ -80,13 +80,13 @@ impl AggregateUDFImpl for OrderedSet {
     fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
         let value = types.first().and_then(|value| value_type(self.kind, value));
         match (self.kind, value, types.get(1..)) {
-            (Kind::Mode, Some(value), Some([])) => return Ok(vec![value]),
-            (Kind::Continuous | Kind::Discrete, Some(value), Some([DataType::List(fractions)]))
+            (OrderedSetKind::Mode, Some(value), Some([])) => return Ok(vec![value]),
+            (OrderedSetKind::Continuous | OrderedSetKind::Discrete, Some(value), Some([DataType::List(fractions)]))
                 if fractions.data_type().is_numeric() =>
             {
                 return Ok(vec![value, DataType::new_list(DataType::Float64, true)]);
             }
-            (Kind::Continuous | Kind::Discrete, Some(value), Some([fraction]))
+            (OrderedSetKind::Continuous | OrderedSetKind::Discrete, Some(value), Some([fraction]))
                 if fraction.is_numeric() || fraction.is_null() =>
             {
                 return Ok(vec![value, DataType::Float64]);
@@ -137,7 +137,7 @@ impl AggregateUDFImpl for OrderedSet {
         let is_descending = args.order_bys.first().is_some_and(|order| order.options.descending);
         let value_type = value.data_type().clone();
         let Self { kind, is_json, .. } = *self;
-        Ok(Box::new(Gathered { kind, is_json, is_descending, value_type, values: Vec::new(), fraction }))
+        Ok(Box::new(OrderedSetAccumulator { kind, is_json, is_descending, value_type, values: Vec::new(), fraction }))
     }
 
     fn order_sensitivity(&self) -> AggregateOrderSensitivity {
@@ -154,8 +154,8 @@ impl AggregateUDFImpl for OrderedSet {
 const PART_BYTES_MIN: usize = 2 << 10;
 
 #[derive(Debug)]
-struct Gathered {
-    kind: Kind,
+struct OrderedSetAccumulator {
+    kind: OrderedSetKind,
     is_json: bool,
     is_descending: bool,
     value_type: DataType,
@@ -165,7 +165,7 @@ struct Gathered {
     fraction: Option<ScalarValue>,
 }
 
-impl Gathered {
+impl OrderedSetAccumulator {
     fn gather(&mut self, values: &ArrayRef) -> Result<()> {
         let values = filter(values, &is_not_null(values)?)?;
         if !values.is_empty() {
@@ -237,7 +237,7 @@ impl Gathered {
     }
 }
 
-impl Accumulator for Gathered {
+impl Accumulator for OrderedSetAccumulator {
     fn update_batch(&mut self, columns: &[ArrayRef]) -> Result<()> {
         let [values, fraction @ ..] = columns else { return internal_err!("an ordered set has values") };
         self.gather(values)?;
@@ -295,7 +295,7 @@ impl Accumulator for Gathered {
 }
 
 /// The values at the given quantiles.
-fn percentiles(kind: Kind, sorted: &ArrayRef, fractions: &[Option<f64>]) -> Result<ArrayRef> {
+fn percentiles(kind: OrderedSetKind, sorted: &ArrayRef, fractions: &[Option<f64>]) -> Result<ArrayRef> {
     for fraction in fractions.iter().flatten() {
         if !(0.0..=1.0).contains(fraction) {
             return Err(refusal(
@@ -304,7 +304,7 @@ fn percentiles(kind: Kind, sorted: &ArrayRef, fractions: &[Option<f64>]) -> Resu
             ));
         }
     }
-    if kind == Kind::Continuous {
+    if kind == OrderedSetKind::Continuous {
         return between(sorted, fractions);
     }
     let index = |fraction: &Option<f64>| {
@@ -343,10 +343,11 @@ fn between(sorted: &ArrayRef, fractions: &[Option<f64>]) -> Result<ArrayRef> {
 mod tests {
     use super::*;
 
-    fn gathered(kind: Kind, is_descending: bool, values: &[f64], fraction: Option<f64>) -> ScalarValue {
+    fn gathered(kind: OrderedSetKind, is_descending: bool, values: &[f64], fraction: Option<f64>) -> ScalarValue {
         let fraction = fraction.map(ScalarValue::from);
         let value_type = DataType::Float64;
-        let mut set = Gathered { kind, is_json: false, is_descending, value_type, values: Vec::new(), fraction };
+        let mut set =
+            OrderedSetAccumulator { kind, is_json: false, is_descending, value_type, values: Vec::new(), fraction };
         for value in values {
             set.update_batch(&[Arc::new(Float64Array::from(vec![Some(*value), None]))]).unwrap();
         }
@@ -360,26 +361,34 @@ mod tests {
             let found = gathered(kind, is_descending, &values, Some(fraction));
             assert_eq!(found, ScalarValue::from(expected), "{kind:?} {fraction}");
         };
-        check(Kind::Discrete, false, 0.5, 2.0);
-        check(Kind::Discrete, false, 0.0, 1.0);
-        check(Kind::Discrete, true, 0.25, 4.0);
-        check(Kind::Continuous, false, 0.5, 2.5);
-        check(Kind::Continuous, false, 1.0, 4.0);
-        assert!(gathered(Kind::Discrete, false, &[], Some(0.5)).is_null());
+        check(OrderedSetKind::Discrete, false, 0.5, 2.0);
+        check(OrderedSetKind::Discrete, false, 0.0, 1.0);
+        check(OrderedSetKind::Discrete, true, 0.25, 4.0);
+        check(OrderedSetKind::Continuous, false, 0.5, 2.5);
+        check(OrderedSetKind::Continuous, false, 1.0, 4.0);
+        assert!(gathered(OrderedSetKind::Discrete, false, &[], Some(0.5)).is_null());
     }
 
     #[test]
     fn the_mode_is_the_first_of_the_most_frequent() {
-        assert_eq!(gathered(Kind::Mode, false, &[3.0, 1.0, 2.0, 3.0, 2.0], None), ScalarValue::from(2.0));
-        assert_eq!(gathered(Kind::Mode, true, &[3.0, 1.0, 2.0, 3.0, 2.0], None), ScalarValue::from(3.0));
-        assert!(gathered(Kind::Mode, false, &[], None).is_null());
+        assert_eq!(gathered(OrderedSetKind::Mode, false, &[3.0, 1.0, 2.0, 3.0, 2.0], None), ScalarValue::from(2.0));
+        assert_eq!(gathered(OrderedSetKind::Mode, true, &[3.0, 1.0, 2.0, 3.0, 2.0], None), ScalarValue::from(3.0));
+        assert!(gathered(OrderedSetKind::Mode, false, &[], None).is_null());
     }
 
     #[test]
     fn a_group_holds_only_its_own_rows_of_a_batch() {
         let batch: ArrayRef = Arc::new(Float64Array::from_iter_values((0..8192).map(f64::from)));
-        let (kind, value_type, fraction) = (Kind::Continuous, DataType::Float64, Some(ScalarValue::from(0.5)));
-        let mut set = Gathered { kind, is_json: false, is_descending: false, value_type, values: Vec::new(), fraction };
+        let (kind, value_type, fraction) =
+            (OrderedSetKind::Continuous, DataType::Float64, Some(ScalarValue::from(0.5)));
+        let mut set = OrderedSetAccumulator {
+            kind,
+            is_json: false,
+            is_descending: false,
+            value_type,
+            values: Vec::new(),
+            fraction,
+        };
         (0..=1000).for_each(|row| set.update_batch(&[batch.slice(row, 1)]).unwrap());
         assert!(set.size() < 2 * 8 * 1000, "{}", set.size());
         assert_eq!(set.evaluate().unwrap(), ScalarValue::from(500.0));
@@ -390,8 +399,8 @@ mod tests {
         let set = |values: &[f64]| {
             let values: Vec<ArrayRef> = vec![Arc::new(Float64Array::from(values.to_vec()))];
             let fraction = Some(ScalarValue::Float64(None));
-            Gathered {
-                kind: Kind::Discrete,
+            OrderedSetAccumulator {
+                kind: OrderedSetKind::Discrete,
                 is_json: false,
                 is_descending: false,
                 value_type: DataType::Float64,

@@ -19,7 +19,7 @@ use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::utils::{AggregateOrderSensitivity, format_state_name};
 use datafusion::logical_expr::{Accumulator, AggregateUDFImpl, GroupsAccumulator, ReversedUDAF, Signature, Volatility};
 
-use crate::aggregate::averages::{Divided, DividedGroups};
+use crate::aggregate::averages::{AverageAccumulator, GroupedAverages};
 use crate::aggregate::distinct_sums::{DistinctSum, state_type};
 use crate::aggregate::float_sums::{FloatSum, FloatSums};
 use crate::aggregate::interval_sums::{IntervalSum, is_of_intervals};
@@ -33,12 +33,12 @@ const INTERVAL: DataType = DataType::Interval(IntervalUnit::MonthDayNano);
 
 /// DataFusion's `sum` with PostgreSQL's coercions.
 #[derive(Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Sum {
+pub(crate) struct SumAggregate {
     inner: sum::Sum,
     signature: Signature,
 }
 
-impl Default for Sum {
+impl Default for SumAggregate {
     fn default() -> Self {
         Self { inner: sum::Sum::new(), signature: Signature::user_defined(Volatility::Immutable) }
     }
@@ -46,12 +46,12 @@ impl Default for Sum {
 
 /// DataFusion's `avg` with PostgreSQL's coercions.
 #[derive(Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Avg {
+pub(crate) struct AvgAggregate {
     inner: average::Avg,
     signature: Signature,
 }
 
-impl Default for Avg {
+impl Default for AvgAggregate {
     fn default() -> Self {
         Self { inner: average::Avg::new(), signature: Signature::user_defined(Volatility::Immutable) }
     }
@@ -94,7 +94,7 @@ fn coerce_one(name: &str, types: &[DataType], coerce: fn(&DataType) -> Option<Da
 }
 
 /// How an aggregate is calculated.
-enum Way {
+enum SumStrategy {
     Intervals,
     /// Distinct values, stored as numerics without limits.
     Distinct,
@@ -110,7 +110,7 @@ enum Way {
     DataFusion,
 }
 
-impl Way {
+impl SumStrategy {
     fn of(result: &FieldRef, of: &[FieldRef], is_distinct: bool) -> Self {
         let is_unlimited = *result.data_type() == UNLIMITED;
         let Some(argument) = of.first().map(|field| field.data_type()) else { return Self::DataFusion };
@@ -167,48 +167,50 @@ macro_rules! delegate {
             }
 
             fn accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
-                Ok(match Way::of_args(&args) {
-                    Way::Intervals => IntervalSum::accumulator($is_average, args.is_distinct),
-                    Way::Distinct => Box::new(DistinctSum::new($is_average)),
-                    Way::Unlimited => Box::new(NumericSum::new($is_average)),
-                    Way::Wide { narrow, wide } => Box::new(WideSum::new(narrow, wide)),
-                    Way::Divided => Box::new(Divided(self.inner.accumulator(self.with_inner_type(args)?)?)),
-                    Way::DataFusion if args.return_type().is_floating() => {
+                Ok(match SumStrategy::of_args(&args) {
+                    SumStrategy::Intervals => IntervalSum::accumulator($is_average, args.is_distinct),
+                    SumStrategy::Distinct => Box::new(DistinctSum::new($is_average)),
+                    SumStrategy::Unlimited => Box::new(NumericSum::new($is_average)),
+                    SumStrategy::Wide { narrow, wide } => Box::new(WideSum::new(narrow, wide)),
+                    SumStrategy::Divided => {
+                        Box::new(AverageAccumulator(self.inner.accumulator(self.with_inner_type(args)?)?))
+                    }
+                    SumStrategy::DataFusion if args.return_type().is_floating() => {
                         Box::new(FloatSum(self.inner.accumulator(args)?))
                     }
-                    Way::DataFusion => self.inner.accumulator(args)?,
+                    SumStrategy::DataFusion => self.inner.accumulator(args)?,
                 })
             }
 
             fn state_fields(&self, args: StateFieldsArgs) -> Result<Vec<FieldRef>> {
                 let field =
                     |name: &str, data_type| Field::new(format_state_name(args.name, name), data_type, true).into();
-                Ok(match Way::of(&args.return_field, args.input_fields, args.is_distinct) {
-                    Way::Intervals => IntervalSum::state_fields(&args),
-                    Way::Distinct => vec![field($name, state_type())],
-                    Way::Unlimited => vec![field("count", DataType::UInt64), field($name, UNLIMITED)],
-                    Way::Wide { wide, .. } => vec![field($name, wide)],
-                    Way::Divided | Way::DataFusion => self.inner.state_fields(args)?,
+                Ok(match SumStrategy::of(&args.return_field, args.input_fields, args.is_distinct) {
+                    SumStrategy::Intervals => IntervalSum::state_fields(&args),
+                    SumStrategy::Distinct => vec![field($name, state_type())],
+                    SumStrategy::Unlimited => vec![field("count", DataType::UInt64), field($name, UNLIMITED)],
+                    SumStrategy::Wide { wide, .. } => vec![field($name, wide)],
+                    SumStrategy::Divided | SumStrategy::DataFusion => self.inner.state_fields(args)?,
                 })
             }
 
             fn groups_accumulator_supported(&self, args: AccumulatorArgs) -> bool {
-                match Way::of_args(&args) {
-                    Way::Intervals | Way::Distinct => false,
-                    Way::Unlimited | Way::Wide { .. } => true,
-                    Way::Divided => {
+                match SumStrategy::of_args(&args) {
+                    SumStrategy::Intervals | SumStrategy::Distinct => false,
+                    SumStrategy::Unlimited | SumStrategy::Wide { .. } => true,
+                    SumStrategy::Divided => {
                         self.with_inner_type(args).is_ok_and(|args| self.inner.groups_accumulator_supported(args))
                     }
-                    Way::DataFusion => self.inner.groups_accumulator_supported(args),
+                    SumStrategy::DataFusion => self.inner.groups_accumulator_supported(args),
                 }
             }
 
             fn create_groups_accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn GroupsAccumulator>> {
-                Ok(match Way::of_args(&args) {
-                    Way::Unlimited => Box::new(NumericSums::new($is_average)),
-                    Way::Wide { narrow, wide } => Box::new(WideSums::new(narrow, wide)),
-                    Way::Divided => {
-                        Box::new(DividedGroups(self.inner.create_groups_accumulator(self.with_inner_type(args)?)?))
+                Ok(match SumStrategy::of_args(&args) {
+                    SumStrategy::Unlimited => Box::new(NumericSums::new($is_average)),
+                    SumStrategy::Wide { narrow, wide } => Box::new(WideSums::new(narrow, wide)),
+                    SumStrategy::Divided => {
+                        Box::new(GroupedAverages(self.inner.create_groups_accumulator(self.with_inner_type(args)?)?))
                     }
                     _ if args.return_type().is_floating() => {
                         Box::new(FloatSums(self.inner.create_groups_accumulator(args)?))
@@ -218,15 +220,15 @@ macro_rules! delegate {
             }
 
             fn create_sliding_accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
-                Ok(match Way::of_args(&args) {
-                    Way::Unlimited => Box::new(SlidingSum::new($is_average)),
-                    Way::Divided => {
-                        Box::new(Divided(self.inner.create_sliding_accumulator(self.with_inner_type(args)?)?))
-                    }
-                    Way::DataFusion if args.return_type().is_floating() && !args.is_distinct => {
+                Ok(match SumStrategy::of_args(&args) {
+                    SumStrategy::Unlimited => Box::new(SlidingSum::new($is_average)),
+                    SumStrategy::Divided => Box::new(AverageAccumulator(
+                        self.inner.create_sliding_accumulator(self.with_inner_type(args)?)?,
+                    )),
+                    SumStrategy::DataFusion if args.return_type().is_floating() && !args.is_distinct => {
                         Box::new(MovingSum::new($is_average))
                     }
-                    Way::DataFusion => self.inner.create_sliding_accumulator(args)?,
+                    SumStrategy::DataFusion => self.inner.create_sliding_accumulator(args)?,
                     _ => self.accumulator(args)?,
                 })
             }
@@ -242,8 +244,8 @@ macro_rules! delegate {
     };
 }
 
-delegate!(Sum, "sum", coerce_sum, std::convert::identity, false);
-delegate!(Avg, "avg", coerce_avg, average_type, true);
+delegate!(SumAggregate, "sum", coerce_sum, std::convert::identity, false);
+delegate!(AvgAggregate, "avg", coerce_avg, average_type, true);
 
 #[cfg(test)]
 mod tests {
@@ -252,12 +254,12 @@ mod tests {
     #[test]
     fn sums_and_averages_of_integers_are_exact() {
         let sum = |argument: DataType| {
-            let types = Sum::default().coerce_types(&[argument]).unwrap();
-            Sum::default().return_type(&types).unwrap()
+            let types = SumAggregate::default().coerce_types(&[argument]).unwrap();
+            SumAggregate::default().return_type(&types).unwrap()
         };
         let avg = |argument: DataType| {
-            let types = Avg::default().coerce_types(&[argument]).unwrap();
-            Avg::default().return_type(&types).unwrap()
+            let types = AvgAggregate::default().coerce_types(&[argument]).unwrap();
+            AvgAggregate::default().return_type(&types).unwrap()
         };
         assert_eq!(sum(DataType::Int32), DataType::Int64);
         assert_eq!(sum(DataType::Int64), DataType::Int64, "of an int8 the planner makes a numeric before");
@@ -265,6 +267,6 @@ mod tests {
             assert_eq!(avg(argument), UNLIMITED);
         }
         assert_eq!(avg(DataType::Float32), DataType::Float64);
-        assert!(Sum::default().coerce_types(&[DataType::Utf8]).is_err());
+        assert!(SumAggregate::default().coerce_types(&[DataType::Utf8]).is_err());
     }
 }

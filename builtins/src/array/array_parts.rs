@@ -27,7 +27,7 @@ use crate::properties::Properties;
 use crate::string_budget::column_of;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Kind {
+enum ArrayOperation {
     /// `array_subscript(array, n)` is `array[n]`.
     Subscript,
     /// `array_range(array, from, to)` is `array[from:to]`.
@@ -47,7 +47,7 @@ enum Kind {
     Subscripts,
 }
 
-impl Kind {
+impl ArrayOperation {
     const ALL: [Self; 11] = [
         Self::Subscript,
         Self::Range,
@@ -65,7 +65,7 @@ impl Kind {
 
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) struct PartFunction {
-    kind: Kind,
+    kind: ArrayOperation,
     signature: Signature,
 }
 
@@ -74,7 +74,7 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
         let signature = Signature::user_defined(Volatility::Immutable);
         Arc::new(ScalarUDF::from(PartFunction { kind, signature }))
     };
-    Kind::ALL.into_iter().map(function).collect()
+    ArrayOperation::ALL.into_iter().map(function).collect()
 }
 
 fn list_of(element: DataType) -> DataType {
@@ -94,13 +94,13 @@ impl Properties for PartFunction {
     fn is_total(&self) -> bool {
         matches!(
             self.kind,
-            Kind::Contains
-                | Kind::Overlaps
-                | Kind::Positions
-                | Kind::Range
-                | Kind::Remove
-                | Kind::Replace
-                | Kind::Subscript
+            ArrayOperation::Contains
+                | ArrayOperation::Overlaps
+                | ArrayOperation::Positions
+                | ArrayOperation::Range
+                | ArrayOperation::Remove
+                | ArrayOperation::Replace
+                | ArrayOperation::Subscript
         )
     }
 }
@@ -108,17 +108,17 @@ impl Properties for PartFunction {
 impl ScalarUDFImpl for PartFunction {
     fn name(&self) -> &str {
         match self.kind {
-            Kind::Subscript => "array_subscript",
-            Kind::Range => "array_range",
-            Kind::Contains => "array_contains",
-            Kind::Overlaps => "array_overlaps",
-            Kind::Position => "array_position",
-            Kind::Positions => "array_positions",
-            Kind::Remove => "array_remove",
-            Kind::Replace => "array_replace",
-            Kind::Trim => "trim_array",
-            Kind::Places => "array_places",
-            Kind::Subscripts => "array_subscripts",
+            ArrayOperation::Subscript => "array_subscript",
+            ArrayOperation::Range => "array_range",
+            ArrayOperation::Contains => "array_contains",
+            ArrayOperation::Overlaps => "array_overlaps",
+            ArrayOperation::Position => "array_position",
+            ArrayOperation::Positions => "array_positions",
+            ArrayOperation::Remove => "array_remove",
+            ArrayOperation::Replace => "array_replace",
+            ArrayOperation::Trim => "trim_array",
+            ArrayOperation::Places => "array_places",
+            ArrayOperation::Subscripts => "array_subscripts",
         }
     }
 
@@ -135,11 +135,11 @@ impl ScalarUDFImpl for PartFunction {
 
     fn return_type(&self, types: &[DataType]) -> Result<DataType> {
         Ok(match (self.kind, types) {
-            (Kind::Subscript, [DataType::List(item), ..]) => item.data_type().clone(),
-            (Kind::Contains | Kind::Overlaps, _) => DataType::Boolean,
-            (Kind::Position, _) => DataType::Int32,
-            (Kind::Positions | Kind::Subscripts, _) => list_of(DataType::Int32),
-            (Kind::Places, _) => list_of(DataType::Int64),
+            (ArrayOperation::Subscript, [DataType::List(item), ..]) => item.data_type().clone(),
+            (ArrayOperation::Contains | ArrayOperation::Overlaps, _) => DataType::Boolean,
+            (ArrayOperation::Position, _) => DataType::Int32,
+            (ArrayOperation::Positions | ArrayOperation::Subscripts, _) => list_of(DataType::Int32),
+            (ArrayOperation::Places, _) => list_of(DataType::Int64),
             (_, [list, ..]) => list.clone(),
             _ => return internal_err!("{} has no input", self.name()),
         })
@@ -151,10 +151,10 @@ impl ScalarUDFImpl for PartFunction {
         let field = Field::new(self.name(), self.return_type(&types)?, true);
         let Some(array) = args.arg_fields.first() else { return Ok(Arc::new(field)) };
         Ok(Arc::new(match (self.kind, SqlType::of_field(array)) {
-            (Kind::Subscript, Some(SqlType::Array(element))) if element.arrow() == *field.data_type() => {
+            (ArrayOperation::Subscript, Some(SqlType::Array(element))) if element.arrow() == *field.data_type() => {
                 element.field(self.name(), true)
             }
-            (Kind::Range | Kind::Remove | Kind::Replace | Kind::Trim, _) => {
+            (ArrayOperation::Range | ArrayOperation::Remove | ArrayOperation::Replace | ArrayOperation::Trim, _) => {
                 field.with_metadata(array.metadata().clone())
             }
             _ => field,
@@ -174,13 +174,14 @@ impl ScalarUDFImpl for PartFunction {
 }
 
 /// Splits off the keys by which the first two arguments are compared. They are the last two, if there are any.
-fn without_keys<T>(kind: Kind, arguments: &[T]) -> (&[T], Option<&[T; 2]>) {
-    let own_max = if matches!(kind, Kind::Position | Kind::Range | Kind::Replace) { 3 } else { 2 };
+fn without_keys<T>(kind: ArrayOperation, arguments: &[T]) -> (&[T], Option<&[T; 2]>) {
+    let own_max =
+        if matches!(kind, ArrayOperation::Position | ArrayOperation::Range | ArrayOperation::Replace) { 3 } else { 2 };
     let split = arguments.split_last_chunk().filter(|_| arguments.len() > own_max);
     split.map_or((arguments, None), |(own, keys)| (own, Some(keys)))
 }
 
-fn coerce(kind: Kind, types: &[DataType]) -> Option<Vec<DataType>> {
+fn coerce(kind: ArrayOperation, types: &[DataType]) -> Option<Vec<DataType>> {
     if let (own, Some(keys)) = without_keys(kind, types) {
         return Some([coerce(kind, own)?, keys.to_vec()].concat());
     }
@@ -188,13 +189,15 @@ fn coerce(kind: Kind, types: &[DataType]) -> Option<Vec<DataType>> {
     let is_integer = |data_type: &DataType| data_type.is_integer() || data_type.is_null();
     let list = || types[0].clone();
     match (kind, &types[1..]) {
-        (Kind::Subscript, [place]) if is_integer(place) => Some(vec![list(), DataType::Int64]),
-        (Kind::Trim | Kind::Subscripts, [count]) if is_integer(count) => Some(vec![list(), DataType::Int64]),
-        (Kind::Places, []) => Some(vec![list()]),
-        (Kind::Range, [from, to]) if is_integer(from) && is_integer(to) => {
+        (ArrayOperation::Subscript, [place]) if is_integer(place) => Some(vec![list(), DataType::Int64]),
+        (ArrayOperation::Trim | ArrayOperation::Subscripts, [count]) if is_integer(count) => {
+            Some(vec![list(), DataType::Int64])
+        }
+        (ArrayOperation::Places, []) => Some(vec![list()]),
+        (ArrayOperation::Range, [from, to]) if is_integer(from) && is_integer(to) => {
             Some(vec![list(), DataType::Int64, DataType::Int64])
         }
-        (Kind::Contains | Kind::Overlaps, [other]) => {
+        (ArrayOperation::Contains | ArrayOperation::Overlaps, [other]) => {
             let element = match other {
                 DataType::List(other) => common_type(item.data_type(), other.data_type())?,
                 other if other.is_string() || other.is_null() => item.data_type().clone(),
@@ -202,13 +205,16 @@ fn coerce(kind: Kind, types: &[DataType]) -> Option<Vec<DataType>> {
             };
             Some(vec![list_of(element); 2])
         }
-        (Kind::Position | Kind::Positions | Kind::Remove | Kind::Replace, [value, rest @ ..]) => {
+        (
+            ArrayOperation::Position | ArrayOperation::Positions | ArrayOperation::Remove | ArrayOperation::Replace,
+            [value, rest @ ..],
+        ) => {
             let element = common_type(item.data_type(), value)?;
             let mut coerced = vec![list_of(element.clone()), element.clone()];
             match (kind, rest) {
-                (Kind::Position, [start]) if is_integer(start) => coerced.push(DataType::Int32),
-                (Kind::Replace, [_]) => coerced.push(element),
-                (Kind::Position | Kind::Positions | Kind::Remove, []) => {}
+                (ArrayOperation::Position, [start]) if is_integer(start) => coerced.push(DataType::Int32),
+                (ArrayOperation::Replace, [_]) => coerced.push(element),
+                (ArrayOperation::Position | ArrayOperation::Positions | ArrayOperation::Remove, []) => {}
                 _ => return None,
             }
             Some(coerced)
@@ -217,7 +223,7 @@ fn coerce(kind: Kind, types: &[DataType]) -> Option<Vec<DataType>> {
     }
 }
 
-fn run(kind: Kind, columns: &[ArrayRef]) -> Result<ArrayRef> {
+fn run(kind: ArrayOperation, columns: &[ArrayRef]) -> Result<ArrayRef> {
     let (columns, keys) = without_keys(kind, columns);
     let Some(lists) = columns.first().and_then(|column| column.as_list_opt::<i32>()) else {
         return internal_err!("an array was expected");
@@ -225,16 +231,20 @@ fn run(kind: Kind, columns: &[ArrayRef]) -> Result<ArrayRef> {
     let (searched, wanted) =
         keys.map_or((lists, &columns[columns.len().min(2) - 1]), |[all, one]| (all.as_list(), one));
     match (kind, &columns[1..]) {
-        (Kind::Subscript, [places]) => subscripts(lists, places),
-        (Kind::Range, [from, to]) => ranges(lists, from, to),
-        (Kind::Trim, [counts]) => trimmed(lists, counts),
-        (Kind::Places, []) => Ok(cast(&places(lists, None)?, &list_of(DataType::Int64))?),
-        (Kind::Subscripts, [dimensions]) => places(lists, Some(dimensions)),
-        (Kind::Contains | Kind::Overlaps, [_]) => compared(searched, wanted, kind == Kind::Contains),
-        (Kind::Position, [_, starts @ ..]) => positions_of_first(searched, wanted, starts.first()),
-        (Kind::Positions, [_]) => positions(searched, wanted),
-        (Kind::Remove, [_]) => removed(lists, &matcher(lists, searched, wanted)?),
-        (Kind::Replace, [_, replacements]) => replaced(lists, &matcher(lists, searched, wanted)?, replacements),
+        (ArrayOperation::Subscript, [places]) => subscripts(lists, places),
+        (ArrayOperation::Range, [from, to]) => ranges(lists, from, to),
+        (ArrayOperation::Trim, [counts]) => trimmed(lists, counts),
+        (ArrayOperation::Places, []) => Ok(cast(&places(lists, None)?, &list_of(DataType::Int64))?),
+        (ArrayOperation::Subscripts, [dimensions]) => places(lists, Some(dimensions)),
+        (ArrayOperation::Contains | ArrayOperation::Overlaps, [_]) => {
+            compared(searched, wanted, kind == ArrayOperation::Contains)
+        }
+        (ArrayOperation::Position, [_, starts @ ..]) => positions_of_first(searched, wanted, starts.first()),
+        (ArrayOperation::Positions, [_]) => positions(searched, wanted),
+        (ArrayOperation::Remove, [_]) => removed(lists, &matcher(lists, searched, wanted)?),
+        (ArrayOperation::Replace, [_, replacements]) => {
+            replaced(lists, &matcher(lists, searched, wanted)?, replacements)
+        }
         _ => internal_err!("{kind:?} of {} arguments", columns.len()),
     }
 }
@@ -432,30 +442,33 @@ mod tests {
     #[test]
     fn out_of_range_subscripts_select_nothing() {
         let at = |place: i64| {
-            let found = run(Kind::Subscript, &[lists(), longs(place)]).unwrap();
+            let found = run(ArrayOperation::Subscript, &[lists(), longs(place)]).unwrap();
             found.as_primitive::<Int32Type>().iter().next().flatten()
         };
         assert_eq!([at(1), at(4), at(5), at(0), at(-1), at(3)], [Some(1), Some(2), None, None, None, None]);
-        let range = |from, to| elements(&run(Kind::Range, &[lists(), longs(from), longs(to)]).unwrap());
+        let range = |from, to| elements(&run(ArrayOperation::Range, &[lists(), longs(from), longs(to)]).unwrap());
         assert_eq!((range(2, 3), range(-5, 1), range(-2, -1)), (vec![Some(2), None], vec![Some(1)], vec![]));
     }
 
     #[test]
     fn elements_are_found_removed_and_replaced() {
-        let first = run(Kind::Position, &[lists(), ints(Some(2))]).unwrap();
+        let first = run(ArrayOperation::Position, &[lists(), ints(Some(2))]).unwrap();
         assert_eq!(first.as_primitive::<Int32Type>().iter().collect::<Vec<_>>(), [Some(2), None, None]);
-        assert_eq!(elements(&run(Kind::Positions, &[lists(), ints(Some(2))]).unwrap()), [Some(2), Some(4)]);
-        assert_eq!(elements(&run(Kind::Remove, &[lists(), ints(None)]).unwrap()), [Some(1), Some(2), Some(2)]);
-        let replaced = run(Kind::Replace, &[lists(), ints(Some(2)), ints(Some(7))]).unwrap();
+        assert_eq!(elements(&run(ArrayOperation::Positions, &[lists(), ints(Some(2))]).unwrap()), [Some(2), Some(4)]);
+        assert_eq!(
+            elements(&run(ArrayOperation::Remove, &[lists(), ints(None)]).unwrap()),
+            [Some(1), Some(2), Some(2)]
+        );
+        let replaced = run(ArrayOperation::Replace, &[lists(), ints(Some(2)), ints(Some(7))]).unwrap();
         assert_eq!(elements(&replaced), [Some(1), Some(7), None, Some(7)]);
         assert!(replaced.is_null(1) && replaced.is_valid(2));
     }
 
     #[test]
     fn null_is_in_no_array() {
-        let whole = run(Kind::Contains, &[lists(), lists()]).unwrap();
+        let whole = run(ArrayOperation::Contains, &[lists(), lists()]).unwrap();
         assert_eq!(whole.as_boolean().iter().collect::<Vec<_>>(), [Some(false), None, Some(true)]);
-        let any = run(Kind::Overlaps, &[lists(), lists()]).unwrap();
+        let any = run(ArrayOperation::Overlaps, &[lists(), lists()]).unwrap();
         assert_eq!(any.as_boolean().iter().collect::<Vec<_>>(), [Some(true), None, Some(false)]);
     }
 }

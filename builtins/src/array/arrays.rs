@@ -9,12 +9,12 @@ use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
 
 use crate::failures::no_such_function;
-use crate::form::{Form, Kind as Type, functions as of_forms};
+use crate::form::{FormType as Type, FunctionForm, functions as of_forms};
 use crate::properties::Properties;
 use crate::string_budget::column_of;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Kind {
+enum ArrayProperty {
     Length,
     /// The same as the length, since arrays begin at 1.
     Upper,
@@ -24,7 +24,7 @@ enum Kind {
 
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) struct ArrayFunction {
-    kind: Kind,
+    kind: ArrayProperty,
     signature: Signature,
 }
 
@@ -35,10 +35,13 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
         let signature = Signature::user_defined(Volatility::Immutable);
         Arc::new(ScalarUDF::from(ArrayFunction { kind, signature }))
     };
-    static DIMENSIONS: &[Form] = &[Form::new(&[Type::Array], Type::Text, dimensions)];
+    static DIMENSIONS: &[FunctionForm] = &[FunctionForm::new(&[Type::Array], Type::Text, dimensions)];
     let mut functions: Vec<_> =
-        [Kind::Length, Kind::Upper, Kind::Lower, Kind::Cardinality].into_iter().map(function).collect();
-    static COUNT: &[Form] = &[Form::new(&[Type::Array], Type::Integer, dimension_counts).total()];
+        [ArrayProperty::Length, ArrayProperty::Upper, ArrayProperty::Lower, ArrayProperty::Cardinality]
+            .into_iter()
+            .map(function)
+            .collect();
+    static COUNT: &[FunctionForm] = &[FunctionForm::new(&[Type::Array], Type::Integer, dimension_counts).total()];
     functions.extend(of_forms(&[("array_dims", DIMENSIONS), ("array_ndims", COUNT)]));
     functions
 }
@@ -59,17 +62,17 @@ fn dimension_counts(columns: &[ArrayRef]) -> Result<ArrayRef> {
 
 impl Properties for ArrayFunction {
     fn is_total(&self) -> bool {
-        matches!(self.kind, Kind::Cardinality)
+        matches!(self.kind, ArrayProperty::Cardinality)
     }
 }
 
 impl ScalarUDFImpl for ArrayFunction {
     fn name(&self) -> &str {
         match self.kind {
-            Kind::Length => "array_length",
-            Kind::Upper => "array_upper",
-            Kind::Lower => "array_lower",
-            Kind::Cardinality => "cardinality",
+            ArrayProperty::Length => "array_length",
+            ArrayProperty::Upper => "array_upper",
+            ArrayProperty::Lower => "array_lower",
+            ArrayProperty::Cardinality => "cardinality",
         }
     }
 
@@ -79,10 +82,13 @@ impl ScalarUDFImpl for ArrayFunction {
 
     fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
         match (self.kind, types) {
-            (Kind::Length | Kind::Upper | Kind::Lower, [DataType::List(item), dimension]) if dimension.is_integer() => {
+            (
+                ArrayProperty::Length | ArrayProperty::Upper | ArrayProperty::Lower,
+                [DataType::List(item), dimension],
+            ) if dimension.is_integer() => {
                 return Ok(vec![DataType::List(Arc::clone(item)), DataType::Int64]);
             }
-            (Kind::Cardinality, [DataType::List(_)]) => return Ok(types.to_vec()),
+            (ArrayProperty::Cardinality, [DataType::List(_)]) => return Ok(types.to_vec()),
             _ => {}
         }
         Err(no_such_function(self.name(), types))
@@ -96,7 +102,7 @@ impl ScalarUDFImpl for ArrayFunction {
         let whole = args.args.iter().all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
         let rows = if whole { 1 } else { args.number_rows };
         let lengths = match (self.kind, args.args.as_slice()) {
-            (Kind::Cardinality, [array]) => {
+            (ArrayProperty::Cardinality, [array]) => {
                 let arrays = column_of(array, rows)?;
                 let count = |shape: Vec<i32>| shape.into_iter().reduce(i32::saturating_mul).unwrap_or(0);
                 shapes(&arrays).map(|shape| shape.map(count)).collect::<Int32Array>()
@@ -104,7 +110,7 @@ impl ScalarUDFImpl for ArrayFunction {
             (_, [array, dimension]) => {
                 let (arrays, dimensions) = (column_of(array, rows)?, dimension.to_array(rows)?);
                 let dimensions = dimensions.as_primitive::<Int64Type>().iter();
-                let is_lower = self.kind == Kind::Lower;
+                let is_lower = self.kind == ArrayProperty::Lower;
                 let length = |(shape, dimension): (Option<Vec<i32>>, Option<i64>)| {
                     let length = *shape?.get(usize::try_from(dimension?).ok()?.checked_sub(1)?)?;
                     Some(if is_lower { 1 } else { length })

@@ -21,15 +21,15 @@ pub fn is_bounded(name: &str) -> bool {
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     let all = all_default_nested_functions().into_iter().filter(|function| is_bounded(function.name()));
-    all.map(|inner| Arc::new(ScalarUDF::from(Bounded { inner }))).collect()
+    all.map(|inner| Arc::new(ScalarUDF::from(BoundedFunction { inner }))).collect()
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Bounded {
+struct BoundedFunction {
     inner: Arc<ScalarUDF>,
 }
 
-impl ScalarUDFImpl for Bounded {
+impl ScalarUDFImpl for BoundedFunction {
     fn name(&self) -> &str {
         self.inner.name()
     }

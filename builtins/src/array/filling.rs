@@ -21,7 +21,7 @@ use crate::string_budget::{check_bytes, column_of};
 const ELEMENTS_MAX: usize = 134_217_727;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Kind {
+enum ArrayFillKind {
     /// `array_fill(value, lengths, lower bounds)`
     Fill,
     /// `array_assign(array, value, subscript)`
@@ -31,28 +31,30 @@ enum Kind {
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Filling {
-    kind: Kind,
+struct ArrayFillFunction {
+    kind: ArrayFillKind,
     signature: Signature,
 }
 
 /// The index of a source of elements, and a position in it.
-type Pick = (usize, usize);
+type ElementRef = (usize, usize);
 const OLD: usize = 0;
 const NEW: usize = 1;
-const NULL: Pick = (2, 0);
+const NULL: ElementRef = (2, 0);
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
-    let function = |kind| Filling { kind, signature: Signature::variadic_any(Volatility::Immutable) };
-    [Kind::Fill, Kind::Element, Kind::Slice].map(|kind| Arc::new(ScalarUDF::from(function(kind)))).into()
+    let function = |kind| ArrayFillFunction { kind, signature: Signature::variadic_any(Volatility::Immutable) };
+    [ArrayFillKind::Fill, ArrayFillKind::Element, ArrayFillKind::Slice]
+        .map(|kind| Arc::new(ScalarUDF::from(function(kind))))
+        .into()
 }
 
-impl ScalarUDFImpl for Filling {
+impl ScalarUDFImpl for ArrayFillFunction {
     fn name(&self) -> &str {
         match self.kind {
-            Kind::Fill => "array_fill",
-            Kind::Element => "array_assign",
-            Kind::Slice => "array_assign_slice",
+            ArrayFillKind::Fill => "array_fill",
+            ArrayFillKind::Element => "array_assign",
+            ArrayFillKind::Slice => "array_assign_slice",
         }
     }
 
@@ -62,7 +64,7 @@ impl ScalarUDFImpl for Filling {
 
     fn return_type(&self, types: &[DataType]) -> Result<DataType> {
         let element = match (self.kind, &types[0]) {
-            (Kind::Element | Kind::Slice, DataType::List(item)) => item.data_type(),
+            (ArrayFillKind::Element | ArrayFillKind::Slice, DataType::List(item)) => item.data_type(),
             (_, value) => value,
         };
         Ok(DataType::new_list(element.clone(), true))
@@ -76,32 +78,33 @@ impl ScalarUDFImpl for Filling {
     }
 }
 
-impl Filling {
+impl ArrayFillFunction {
     fn arrays(&self, columns: &[ArrayRef]) -> Result<ArrayRef> {
         let elements = |at: usize| columns[at].as_list::<i32>().values();
         let (old, new) = match self.kind {
-            Kind::Fill => (&columns[0], &columns[0]),
-            Kind::Element => (elements(0), &columns[1]),
-            Kind::Slice => (elements(0), elements(1)),
+            ArrayFillKind::Fill => (&columns[0], &columns[0]),
+            ArrayFillKind::Element => (elements(0), &columns[1]),
+            ArrayFillKind::Slice => (elements(0), elements(1)),
         };
-        let repeated_bytes = if self.kind == Kind::Fill { new.to_data().get_slice_memory_size()? } else { 0 };
-        let mut picks = Picks { all: Vec::new(), bytes: size_of::<Pick>() + repeated_bytes / new.len().max(1) };
+        let repeated_bytes = if self.kind == ArrayFillKind::Fill { new.to_data().get_slice_memory_size()? } else { 0 };
+        let mut picks =
+            ElementRefs { all: Vec::new(), bytes: size_of::<ElementRef>() + repeated_bytes / new.len().max(1) };
         let (mut lengths, mut valid) = (Vec::new(), Vec::new());
         for row in 0..columns[0].len() {
             let start = picks.all.len();
             match self.kind {
-                Kind::Fill => picks.grow(start, length_of(&columns[1..], row)?, (NEW, row))?,
+                ArrayFillKind::Fill => picks.grow(start, length_of(&columns[1..], row)?, (NEW, row))?,
                 _ => self.assign(columns, row, &mut picks)?,
             }
             lengths.push(picks.all.len() - start);
-            valid.push(self.kind != Kind::Slice || columns[0].is_valid(row) || columns[1].is_valid(row));
+            valid.push(self.kind != ArrayFillKind::Slice || columns[0].is_valid(row) || columns[1].is_valid(row));
         }
         let values = interleave(&[old, new, &new_null_array(old.data_type(), 1)], &picks.all)?;
         let item = Arc::new(Field::new_list_field(old.data_type().clone(), true));
         Ok(Arc::new(ListArray::try_new(item, OffsetBuffer::from_lengths(lengths), values, Some(valid.into()))?))
     }
 
-    fn assign(&self, columns: &[ArrayRef], row: usize, picks: &mut Picks) -> Result<()> {
+    fn assign(&self, columns: &[ArrayRef], row: usize, picks: &mut ElementRefs) -> Result<()> {
         let (start, old) = (picks.all.len(), span_of(&columns[0], row));
         picks.all.extend(old.clone().map(|at| (OLD, at)));
         if columns[2..].iter().any(|bound| bound.is_null(row)) {
@@ -109,7 +112,7 @@ impl Filling {
         }
         let bound = |at: usize| i64::from(columns[at].as_primitive::<Int32Type>().value(row));
         let (first, last, new) = match self.kind {
-            Kind::Element => (bound(2), bound(2), row..row + 1),
+            ArrayFillKind::Element => (bound(2), bound(2), row..row + 1),
             _ if columns[1].is_null(row) => return Ok(()),
             _ if columns.len() > 3 => (bound(2), bound(3), span_of(&columns[1], row)),
             _ if old.is_empty() => return Err(wrong("array slice subscript must provide both boundaries")),
@@ -132,15 +135,15 @@ impl Filling {
 }
 
 /// The elements of all results.
-struct Picks {
-    all: Vec<Pick>,
+struct ElementRefs {
+    all: Vec<ElementRef>,
     /// The memory that one element takes.
     bytes: usize,
 }
 
-impl Picks {
+impl ElementRefs {
     /// Fills the array that begins at `start` up to a length.
-    fn grow(&mut self, start: usize, length: usize, with: Pick) -> Result<()> {
+    fn grow(&mut self, start: usize, length: usize, with: ElementRef) -> Result<()> {
         if length > ELEMENTS_MAX {
             let message = format!("array size exceeds the maximum allowed ({ELEMENTS_MAX})");
             return Err(refusal(PROGRAM_LIMIT_EXCEEDED, message));

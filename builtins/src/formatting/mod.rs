@@ -27,46 +27,46 @@ use meridian_types::sqlstate::INVALID_PARAMETER_VALUE;
 
 use self::number_template::NumberTemplate;
 use self::number_writing::write_numeric;
-use self::time_template::{Node, parse};
-use self::time_writing::Moment;
-use meridian_types::zone::Zone;
+use self::time_template::{TemplateNode, parse};
+use self::time_writing::BrokenDownTime;
+use meridian_types::zone::ZoneRules;
 
 use crate::failures::refusal;
-use crate::form::{Form, Kind, all_valid, functions as of_forms, texts_of};
-use crate::number::numerics::{Numbers, collect};
+use crate::form::{FormType, FunctionForm, all_valid, functions as of_forms, strings_of};
+use crate::number::numerics::{NumericColumn, collect};
 use crate::time::ages::of_seconds;
 
 pub fn functions() -> Vec<Arc<ScalarUDF>> {
-    use Kind::{Date, Double, Exact, Integer, Interval, Real, Text, Time, Timestamp, Timestamptz, Unlimited};
-    static TO_CHAR: &[Form] = &[
+    use FormType::{Date, Double, Exact, Integer, Interval, Real, Text, Time, Timestamp, Timestamptz, Unlimited};
+    static TO_CHAR: &[FunctionForm] = &[
         // The planner adds the session's time zone as the last argument.
-        Form::new(&[Timestamptz, Text], Text, timestamps_with_zone),
-        Form::new(&[Timestamptz, Text, Text], Text, timestamps_with_zone),
-        Form::new(&[Timestamp, Text], Text, timestamps),
-        Form::new(&[Interval, Text], Text, intervals),
-        Form::new(&[Time, Text], Text, times),
-        Form::new(&[Integer, Text], Text, integers),
-        Form::new(&[Exact, Text], Text, numerics),
-        Form::new(&[Real, Text], Text, reals),
-        Form::new(&[Double, Text], Text, doubles),
+        FunctionForm::new(&[Timestamptz, Text], Text, timestamps_with_zone),
+        FunctionForm::new(&[Timestamptz, Text, Text], Text, timestamps_with_zone),
+        FunctionForm::new(&[Timestamp, Text], Text, timestamps),
+        FunctionForm::new(&[Interval, Text], Text, intervals),
+        FunctionForm::new(&[Time, Text], Text, times),
+        FunctionForm::new(&[Integer, Text], Text, integers),
+        FunctionForm::new(&[Exact, Text], Text, numerics),
+        FunctionForm::new(&[Real, Text], Text, reals),
+        FunctionForm::new(&[Double, Text], Text, doubles),
     ];
-    static TO_TIMESTAMP: &[Form] = &[
-        Form::new(&[Double], Timestamptz, of_seconds),
-        Form::new(&[Text, Text], Timestamptz, to_timestamps),
-        Form::new(&[Text, Text, Text], Timestamptz, to_timestamps),
+    static TO_TIMESTAMP: &[FunctionForm] = &[
+        FunctionForm::new(&[Double], Timestamptz, of_seconds),
+        FunctionForm::new(&[Text, Text], Timestamptz, to_timestamps),
+        FunctionForm::new(&[Text, Text, Text], Timestamptz, to_timestamps),
     ];
-    static TO_DATE: &[Form] = &[Form::new(&[Text, Text], Date, to_dates)];
-    static TO_NUMBER: &[Form] = &[Form::new(&[Text, Text], Unlimited, to_numbers)];
+    static TO_DATE: &[FunctionForm] = &[FunctionForm::new(&[Text, Text], Date, to_dates)];
+    static TO_NUMBER: &[FunctionForm] = &[FunctionForm::new(&[Text, Text], Unlimited, to_numbers)];
     of_forms(&[("to_char", TO_CHAR), ("to_timestamp", TO_TIMESTAMP), ("to_date", TO_DATE), ("to_number", TO_NUMBER)])
 }
 
 /// Cache for the last parsed template, which is usually a constant.
-struct Parsed<T> {
+struct LastTemplate<T> {
     text: Option<String>,
     template: T,
 }
 
-impl<T: Default> Parsed<T> {
+impl<T: Default> LastTemplate<T> {
     fn new() -> Self {
         Self { text: None, template: T::default() }
     }
@@ -81,9 +81,9 @@ impl<T: Default> Parsed<T> {
 }
 
 /// Formats each row by its template. A row is NULL if `moment` returns `None` or the template is empty.
-fn written(columns: &[ArrayRef], moment: impl Fn(usize) -> Result<Option<Moment>>) -> Result<ArrayRef> {
-    let templates = texts_of(&columns[1]);
-    let mut parsed = Parsed::<Vec<Node>>::new();
+fn written(columns: &[ArrayRef], moment: impl Fn(usize) -> Result<Option<BrokenDownTime>>) -> Result<ArrayRef> {
+    let templates = strings_of(&columns[1]);
+    let mut parsed = LastTemplate::<Vec<TemplateNode>>::new();
     let one = |row: usize| -> Result<Option<String>> {
         if !all_valid(columns, row) || templates.value(row).is_empty() {
             return Ok(None);
@@ -96,18 +96,18 @@ fn written(columns: &[ArrayRef], moment: impl Fn(usize) -> Result<Option<Moment>
 
 fn timestamps(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let times = columns[0].as_primitive::<TimestampMicrosecondType>();
-    written(columns, |row| Ok(Moment::of_local(times.value(row), None)))
+    written(columns, |row| Ok(BrokenDownTime::of_local(times.value(row), None)))
 }
 
 fn timestamps_with_zone(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let times = columns[0].as_primitive::<TimestampMicrosecondType>();
-    written(columns, |row| Moment::in_zone(times.value(row), zone_of(columns, row)?))
+    written(columns, |row| BrokenDownTime::in_zone(times.value(row), zone_of(columns, row)?))
 }
 
 /// The zone in the third column; UTC if there is no such column.
-fn zone_of(columns: &[ArrayRef], row: usize) -> Result<Zone> {
-    let Some(zones) = columns.get(2).map(texts_of) else { return Ok(Zone::UTC) };
-    match Zone::parse(zones.value(row)) {
+fn zone_of(columns: &[ArrayRef], row: usize) -> Result<ZoneRules> {
+    let Some(zones) = columns.get(2).map(strings_of) else { return Ok(ZoneRules::UTC) };
+    match ZoneRules::parse(zones.value(row)) {
         Some(zone) => Ok(zone),
         None => Err(refusal(INVALID_PARAMETER_VALUE, format!("time zone \"{}\" not recognized", zones.value(row)))),
     }
@@ -115,19 +115,19 @@ fn zone_of(columns: &[ArrayRef], row: usize) -> Result<Zone> {
 
 fn intervals(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let intervals = columns[0].as_primitive::<IntervalMonthDayNanoType>();
-    written(columns, |row| Ok(Some(Moment::of_interval(intervals.value(row)))))
+    written(columns, |row| Ok(Some(BrokenDownTime::of_interval(intervals.value(row)))))
 }
 
 /// Formats times of day, which are treated as intervals.
 fn times(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let times = columns[0].as_primitive::<Time64MicrosecondType>();
-    written(columns, |row| Ok(Some(Moment::of_time(times.value(row)))))
+    written(columns, |row| Ok(Some(BrokenDownTime::of_time(times.value(row)))))
 }
 
 /// Formats each number by its template. An empty template gives an empty text.
 fn numbers(columns: &[ArrayRef], write: impl Fn(usize, &NumberTemplate) -> Result<String>) -> Result<ArrayRef> {
-    let templates = texts_of(&columns[1]);
-    let mut parsed = Parsed::<NumberTemplate>::new();
+    let templates = strings_of(&columns[1]);
+    let mut parsed = LastTemplate::<NumberTemplate>::new();
     let one = |row: usize| -> Result<Option<String>> {
         if !all_valid(columns, row) {
             return Ok(None);
@@ -147,7 +147,7 @@ fn integers(columns: &[ArrayRef]) -> Result<ArrayRef> {
 }
 
 fn numerics(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let values = Numbers::of(&columns[0])?;
+    let values = NumericColumn::of(&columns[0])?;
     numbers(columns, |row, template| write_numeric(&values.value(row)?, template))
 }
 
@@ -162,8 +162,8 @@ fn doubles(columns: &[ArrayRef]) -> Result<ArrayRef> {
 }
 
 fn to_timestamps(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let (texts, templates) = (texts_of(&columns[0]), texts_of(&columns[1]));
-    let mut parsed = Parsed::<Vec<Node>>::new();
+    let (texts, templates) = (strings_of(&columns[0]), strings_of(&columns[1]));
+    let mut parsed = LastTemplate::<Vec<TemplateNode>>::new();
     let one = |row: usize| -> Result<Option<i64>> {
         if !all_valid(columns, row) {
             return Ok(None);
@@ -176,8 +176,8 @@ fn to_timestamps(columns: &[ArrayRef]) -> Result<ArrayRef> {
 }
 
 fn to_dates(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let (texts, templates) = (texts_of(&columns[0]), texts_of(&columns[1]));
-    let mut parsed = Parsed::<Vec<Node>>::new();
+    let (texts, templates) = (strings_of(&columns[0]), strings_of(&columns[1]));
+    let mut parsed = LastTemplate::<Vec<TemplateNode>>::new();
     let one = |row: usize| -> Result<Option<i32>> {
         if !all_valid(columns, row) {
             return Ok(None);
@@ -189,8 +189,8 @@ fn to_dates(columns: &[ArrayRef]) -> Result<ArrayRef> {
 }
 
 fn to_numbers(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let (texts, templates) = (texts_of(&columns[0]), texts_of(&columns[1]));
-    let mut parsed = Parsed::<NumberTemplate>::new();
+    let (texts, templates) = (strings_of(&columns[0]), strings_of(&columns[1]));
+    let mut parsed = LastTemplate::<NumberTemplate>::new();
     collect((0..texts.len()).map(|row| -> Result<Option<Numeric>> {
         if !all_valid(columns, row) || templates.value(row).is_empty() {
             return Ok(None);

@@ -1,12 +1,12 @@
 //! `to_number`: the template says where a text may have digits, signs and other characters.
 
 use datafusion::common::Result;
-use meridian_types::numeric::{Decimal, Natural, Numeric};
+use meridian_types::numeric::{BigNatural, Decimal, Numeric};
 use meridian_types::sqlstate::{FEATURE_NOT_SUPPORTED, INVALID_TEXT_REPRESENTATION};
 
-use super::number_template::{NumberTemplate, Pattern};
+use super::number_template::{NumberPattern, NumberTemplate};
 use crate::failures::refusal;
-use crate::number::numerics::refused;
+use crate::number::numerics::numeric_error;
 
 /// Scale of the power of ten by which PostgreSQL multiplies for `V`.
 const POWER_SCALE: u32 = 16;
@@ -56,17 +56,19 @@ impl Reader<'_> {
         self.place += self.next().map_or(0, char::len_utf8);
     }
 
-    fn pattern(&mut self, pattern: Pattern) {
+    fn pattern(&mut self, pattern: NumberPattern) {
         match pattern {
-            Pattern::Digit | Pattern::Zero | Pattern::Point => self.digit(pattern),
-            Pattern::Comma | Pattern::Group if !self.template.is_unpadded && self.next() == Some(',') => self.step(),
-            Pattern::Minus => self.sign_or_other(&['-'], 1),
-            Pattern::Plus => self.sign_or_other(&['+'], 1),
-            Pattern::PlusOrMinus => self.sign_or_other(&['-', '+'], 1),
-            Pattern::Currency => self.sign_or_other(&[], 1),
-            Pattern::Ordinal(_) => self.sign_or_other(&[], 2),
-            Pattern::Text(_) => self.step(),
-            Pattern::Comma | Pattern::Group | Pattern::Roman(_) | Pattern::Silent => {}
+            NumberPattern::Digit | NumberPattern::Zero | NumberPattern::Point => self.digit(pattern),
+            NumberPattern::Comma | NumberPattern::Group if !self.template.is_unpadded && self.next() == Some(',') => {
+                self.step()
+            }
+            NumberPattern::Minus => self.sign_or_other(&['-'], 1),
+            NumberPattern::Plus => self.sign_or_other(&['+'], 1),
+            NumberPattern::PlusOrMinus => self.sign_or_other(&['-', '+'], 1),
+            NumberPattern::Currency => self.sign_or_other(&[], 1),
+            NumberPattern::Ordinal(_) => self.sign_or_other(&[], 2),
+            NumberPattern::Text(_) => self.step(),
+            NumberPattern::Comma | NumberPattern::Group | NumberPattern::Roman(_) | NumberPattern::Silent => {}
         }
     }
 
@@ -86,11 +88,11 @@ impl Reader<'_> {
     }
 
     /// Reads a digit or the point.
-    fn digit(&mut self, pattern: Pattern) {
+    fn digit(&mut self, pattern: NumberPattern) {
         if self.next() == Some(' ') {
             self.step();
         }
-        if self.sign.is_none() && self.digits.is_empty() && pattern != Pattern::Point {
+        if self.sign.is_none() && self.digits.is_empty() && pattern != NumberPattern::Point {
             self.sign_before();
         }
         let Some(next) = self.next() else { return };
@@ -154,14 +156,14 @@ impl Reader<'_> {
         }
         let digits: Vec<u8> = self.digits.bytes().map(|digit| digit - b'0').collect();
         let scale = self.point.map_or(0, |point| digits.len() - point) as u32;
-        let value = Numeric::Finite(Decimal::new(self.sign == Some('-'), Natural::of_digits(&digits), scale));
+        let value = Numeric::Finite(Decimal::new(self.sign == Some('-'), BigNatural::of_digits(&digits), scale));
         let shift = self.template.shift as u32;
         if shift == 0 {
             return Ok(value);
         }
         let scale = POWER_SCALE.max(shift);
-        let power = Numeric::Finite(Decimal::new(false, Natural::power_of_ten(scale - shift), scale));
-        value.times(&power).map_err(refused)
+        let power = Numeric::Finite(Decimal::new(false, BigNatural::power_of_ten(scale - shift), scale));
+        value.times(&power).map_err(numeric_error)
     }
 }
 

@@ -4,11 +4,11 @@
 use datafusion::common::{DataFusionError, Result};
 use meridian_types::sqlstate::SYNTAX_ERROR;
 
-use super::time_template::Letters;
+use super::time_template::LetterCase;
 use crate::failures::refusal;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Pattern {
+pub(super) enum NumberPattern {
     /// `9`
     Digit,
     /// `0`
@@ -24,8 +24,8 @@ pub(super) enum Pattern {
     Plus,
     /// `SG`
     PlusOrMinus,
-    Roman(Letters),
-    Ordinal(Letters),
+    Roman(LetterCase),
+    Ordinal(LetterCase),
     /// Patterns that affect the whole number: `B`, `C`, `EEEE`, `FM`, `PR`, `S`, `SP`, `V`.
     Silent,
     /// Any other character.
@@ -34,14 +34,14 @@ pub(super) enum Pattern {
 
 /// The side of the point on which `S` stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Anchor {
+pub(super) enum SignAnchor {
     Before,
     Behind,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct NumberTemplate {
-    pub patterns: Vec<Pattern>,
+    pub patterns: Vec<NumberPattern>,
     /// Digits before and after the point.
     pub before: usize,
     pub behind: usize,
@@ -54,7 +54,7 @@ pub(super) struct NumberTemplate {
     pub has_point: bool,
     pub is_unpadded: bool,
     /// The side on which `S` stands.
-    pub sign: Option<Anchor>,
+    pub sign: Option<SignAnchor>,
     /// Number of digits before an `S` that stands before the point.
     digits_before_sign: usize,
     pub has_minus: bool,
@@ -89,7 +89,7 @@ impl NumberTemplate {
             } else {
                 rest = rest.strip_prefix('\\').filter(|behind| behind.starts_with('"')).unwrap_or(rest);
                 let letter = if rest.starts_with('"') { '"' } else { letter };
-                template.patterns.push(Pattern::Text(letter));
+                template.patterns.push(NumberPattern::Text(letter));
                 rest = &rest[letter.len_utf8()..];
             }
         }
@@ -98,9 +98,9 @@ impl NumberTemplate {
 
     /// The side on which the sign of `S` is written. This is also after the number if no digit before the point follows
     /// `S`.
-    pub(super) fn anchor(&self) -> Option<Anchor> {
+    pub(super) fn anchor(&self) -> Option<SignAnchor> {
         match self.sign {
-            Some(Anchor::Before) if self.before + self.shift == self.digits_before_sign => Some(Anchor::Behind),
+            Some(SignAnchor::Before) if self.before + self.shift == self.digits_before_sign => Some(SignAnchor::Behind),
             sign => sign,
         }
     }
@@ -116,12 +116,12 @@ impl NumberTemplate {
             {
                 letter = escaped;
             }
-            self.patterns.push(Pattern::Text(letter));
+            self.patterns.push(NumberPattern::Text(letter));
         }
         letters.as_str()
     }
 
-    fn add(&mut self, word: &str, letters: Letters) -> Result<Pattern> {
+    fn add(&mut self, word: &str, letters: LetterCase) -> Result<NumberPattern> {
         if self.is_scientific && word != "EEEE" {
             return Err(wrong("\"EEEE\" must be the last pattern used"));
         }
@@ -135,32 +135,32 @@ impl NumberTemplate {
                     return Err(wrong("cannot use \"V\" and decimal point together"));
                 }
                 self.has_point = true;
-                Pattern::Point
+                NumberPattern::Point
             }
-            "," => Pattern::Comma,
-            "G" => Pattern::Group,
-            "L" => Pattern::Currency,
+            "," => NumberPattern::Comma,
+            "G" => NumberPattern::Group,
+            "L" => NumberPattern::Currency,
             "MI" | "PL" | "SG" => self.add_sign(word)?,
             "RN" => {
                 self.is_roman = true;
-                Pattern::Roman(letters)
+                NumberPattern::Roman(letters)
             }
-            "TH" => Pattern::Ordinal(letters),
+            "TH" => NumberPattern::Ordinal(letters),
             word => {
                 self.add_silent(word)?;
-                Pattern::Silent
+                NumberPattern::Silent
             }
         })
     }
 
-    fn add_digit(&mut self, is_zero: bool) -> Result<Pattern> {
+    fn add_digit(&mut self, is_zero: bool) -> Result<NumberPattern> {
         if self.has_brackets {
             let digit = if is_zero { 0 } else { 9 };
             return Err(wrong(&format!("\"{digit}\" must be ahead of \"PR\"")));
         }
         if self.has_shift && !is_zero {
             self.shift += 1;
-            return Ok(Pattern::Digit);
+            return Ok(NumberPattern::Digit);
         }
         if is_zero && !self.has_point {
             self.zeros_from.get_or_insert(self.before);
@@ -169,19 +169,19 @@ impl NumberTemplate {
         if is_zero {
             self.zeros_upto = self.before + self.behind;
         }
-        Ok(if is_zero { Pattern::Zero } else { Pattern::Digit })
+        Ok(if is_zero { NumberPattern::Zero } else { NumberPattern::Digit })
     }
 
-    fn add_sign(&mut self, word: &str) -> Result<Pattern> {
+    fn add_sign(&mut self, word: &str) -> Result<NumberPattern> {
         if self.sign.is_some() {
             return Err(wrong(&format!("cannot use \"S\" and \"{word}\" together")));
         }
         self.has_minus |= word != "PL";
         self.has_plus |= word != "MI";
         Ok(match word {
-            "MI" => Pattern::Minus,
-            "PL" => Pattern::Plus,
-            _ => Pattern::PlusOrMinus,
+            "MI" => NumberPattern::Minus,
+            "PL" => NumberPattern::Plus,
+            _ => NumberPattern::PlusOrMinus,
         })
     }
 
@@ -202,7 +202,7 @@ impl NumberTemplate {
                 if self.has_plus || self.has_minus || self.has_brackets {
                     return Err(wrong("cannot use \"S\" and \"PL\"/\"MI\"/\"SG\"/\"PR\" together"));
                 }
-                self.sign = Some(if self.has_point { Anchor::Behind } else { Anchor::Before });
+                self.sign = Some(if self.has_point { SignAnchor::Behind } else { SignAnchor::Before });
                 self.digits_before_sign = self.before;
             }
             "V" => {
@@ -238,12 +238,12 @@ impl NumberTemplate {
 }
 
 /// The keyword at the start of a text, written either in capital or in small letters.
-fn word_at(text: &str) -> Option<(&'static str, Letters)> {
-    let is_at = |word: &&&str, letters: Letters| match letters {
-        Letters::Lower => text.get(..word.len()).is_some_and(|found| found == word.to_ascii_lowercase()),
+fn word_at(text: &str) -> Option<(&'static str, LetterCase)> {
+    let is_at = |word: &&&str, letters: LetterCase| match letters {
+        LetterCase::Lower => text.get(..word.len()).is_some_and(|found| found == word.to_ascii_lowercase()),
         _ => text.starts_with(**word),
     };
-    [Letters::Upper, Letters::Lower]
+    [LetterCase::Upper, LetterCase::Lower]
         .into_iter()
         .find_map(|letters| WORDS.iter().find(|word| is_at(word, letters)).map(|word| (*word, letters)))
 }

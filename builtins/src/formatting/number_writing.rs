@@ -7,8 +7,8 @@ use datafusion::common::Result;
 use meridian_types::numeric::{self, Numeric};
 use meridian_types::sqlstate::{FEATURE_NOT_SUPPORTED, NUMERIC_VALUE_OUT_OF_RANGE};
 
-use super::number_template::{Anchor, NumberTemplate, Pattern};
-use super::time_template::Letters;
+use super::number_template::{NumberPattern, NumberTemplate, SignAnchor};
+use super::time_template::LetterCase;
 use super::time_writing::ordinal_ending;
 use crate::failures::refusal;
 
@@ -202,14 +202,19 @@ fn write_roman(number: i64, template: &NumberTemplate) -> String {
     let mut text = String::new();
     for pattern in &template.patterns {
         match pattern {
-            Pattern::Roman(letters) => {
-                let numeral = if *letters == Letters::Lower { numeral.to_ascii_lowercase() } else { numeral.clone() };
+            NumberPattern::Roman(letters) => {
+                let numeral =
+                    if *letters == LetterCase::Lower { numeral.to_ascii_lowercase() } else { numeral.clone() };
                 let width = if template.is_unpadded { 0 } else { ROMAN_WIDTH };
                 text.push_str(&format!("{numeral:>width$}"));
             }
-            Pattern::Text(letter) => text.push(*letter),
-            Pattern::Comma | Pattern::Group | Pattern::Minus | Pattern::Plus if !template.is_unpadded => text.push(' '),
-            Pattern::Currency => text.push(' '),
+            NumberPattern::Text(letter) => text.push(*letter),
+            NumberPattern::Comma | NumberPattern::Group | NumberPattern::Minus | NumberPattern::Plus
+                if !template.is_unpadded =>
+            {
+                text.push(' ')
+            }
+            NumberPattern::Currency => text.push(' '),
             _ => {}
         }
     }
@@ -287,26 +292,26 @@ impl<'a> Writer<'a> {
         }
     }
 
-    fn pattern(&mut self, pattern: Pattern) {
+    fn pattern(&mut self, pattern: NumberPattern) {
         let is_unpadded = self.template.is_unpadded;
         match pattern {
-            Pattern::Digit | Pattern::Zero | Pattern::Point => self.place(pattern),
-            Pattern::Comma | Pattern::Group if self.is_within => self.out.push(','),
-            Pattern::Comma | Pattern::Group if !is_unpadded => self.out.push(' '),
-            Pattern::Currency => self.out.push(' '),
-            Pattern::Minus if self.is_negative => self.out.push('-'),
-            Pattern::Plus if !self.is_negative => self.out.push('+'),
-            Pattern::Minus | Pattern::Plus if !is_unpadded => self.out.push(' '),
-            Pattern::PlusOrMinus => self.out.push(if self.is_negative { '-' } else { '+' }),
-            Pattern::Ordinal(letters) => {
+            NumberPattern::Digit | NumberPattern::Zero | NumberPattern::Point => self.place(pattern),
+            NumberPattern::Comma | NumberPattern::Group if self.is_within => self.out.push(','),
+            NumberPattern::Comma | NumberPattern::Group if !is_unpadded => self.out.push(' '),
+            NumberPattern::Currency => self.out.push(' '),
+            NumberPattern::Minus if self.is_negative => self.out.push('-'),
+            NumberPattern::Plus if !self.is_negative => self.out.push('+'),
+            NumberPattern::Minus | NumberPattern::Plus if !is_unpadded => self.out.push(' '),
+            NumberPattern::PlusOrMinus => self.out.push(if self.is_negative { '-' } else { '+' }),
+            NumberPattern::Ordinal(letters) => {
                 let has_ending = !self.is_negative && !self.template.has_point && self.digits.first() != Some(&b'#');
                 if has_ending {
                     let ending = ordinal_ending(std::str::from_utf8(self.digits).unwrap_or_default());
-                    let is_upper = letters == Letters::Upper;
+                    let is_upper = letters == LetterCase::Upper;
                     self.out.push_str(&if is_upper { ending.to_ascii_uppercase() } else { ending.to_owned() });
                 }
             }
-            Pattern::Text(letter) => self.out.push(letter),
+            NumberPattern::Text(letter) => self.out.push(letter),
             _ => {}
         }
     }
@@ -324,7 +329,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Writes a digit or the point.
-    fn place(&mut self, pattern: Pattern) {
+    fn place(&mut self, pattern: NumberPattern) {
         self.is_within = false;
         let begins_zeros = self.template.zeros_from == Some(self.passed);
         let begins = self.passed >= self.places.padding || begins_zeros;
@@ -345,8 +350,8 @@ impl<'a> Writer<'a> {
 
     fn sign_before(&mut self) {
         match self.template.anchor() {
-            Some(Anchor::Behind) => return,
-            Some(Anchor::Before) => self.out.push(if self.is_negative { '-' } else { '+' }),
+            Some(SignAnchor::Behind) => return,
+            Some(SignAnchor::Before) => self.out.push(if self.is_negative { '-' } else { '+' }),
             None if self.has_brackets => self.out.push(if self.is_negative { '<' } else { ' ' }),
             None if self.is_negative => self.out.push('-'),
             None if !self.template.is_unpadded => self.out.push(' '),
@@ -358,7 +363,7 @@ impl<'a> Writer<'a> {
     fn sign_behind(&mut self) {
         if self.is_signed && self.has_brackets {
             self.out.push(if self.is_negative { '>' } else { ' ' });
-        } else if self.template.anchor() == Some(Anchor::Behind) {
+        } else if self.template.anchor() == Some(SignAnchor::Behind) {
             self.out.push(if self.is_negative { '-' } else { '+' });
         }
     }
@@ -372,9 +377,9 @@ impl<'a> Writer<'a> {
         }
     }
 
-    fn digit(&mut self, pattern: Pattern) {
+    fn digit(&mut self, pattern: NumberPattern) {
         let digit = self.digits.get(self.next).copied();
-        let is_superfluous = self.last_kept.is_some_and(|last| self.next > last) && pattern != Pattern::Zero;
+        let is_superfluous = self.last_kept.is_some_and(|last| self.next > last) && pattern != NumberPattern::Zero;
         match digit {
             Some(b'.') if !self.ends_with_point() || self.template.is_unpadded => self.out.push('.'),
             Some(b'.') | None => {}

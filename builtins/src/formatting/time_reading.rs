@@ -6,9 +6,9 @@ use meridian_types::sqlstate::{
     DATETIME_FIELD_OVERFLOW, FEATURE_NOT_SUPPORTED, INVALID_DATETIME_FORMAT, INVALID_TIME_ZONE_DISPLACEMENT_VALUE,
 };
 use meridian_types::time::US_PER_DAY;
-use meridian_types::zone::Zone;
+use meridian_types::zone::ZoneRules;
 
-use super::time_template::{Field, Node, Part, is_blank, is_separator};
+use super::time_template::{TemplateField, TemplateNode, TemplatePart, is_blank, is_separator};
 use super::time_writing::{DAYS, JULIAN_EPOCH, MONTHS, ROMAN_MONTHS, SHORT_LETTERS, iso_week_start};
 use crate::failures::refusal;
 use crate::time::intervals::out_of_range;
@@ -59,36 +59,38 @@ enum Calendar {
     IsoWeeks,
 }
 
-fn calendar_of(part: Part) -> Option<Calendar> {
+fn calendar_of(part: TemplatePart) -> Option<Calendar> {
     match part {
-        Part::IsoYear(_) | Part::IsoWeek | Part::IsoDayOfWeek | Part::IsoDayOfYear => Some(Calendar::IsoWeeks),
-        Part::Day
-        | Part::DayOfWeek
-        | Part::DayOfYear
-        | Part::Month
-        | Part::MonthName
-        | Part::ShortMonthName
-        | Part::RomanMonth
-        | Part::Week
-        | Part::WeekOfMonth
-        | Part::Year(_)
-        | Part::YearWithComma => Some(Calendar::Gregorian),
+        TemplatePart::IsoYear(_) | TemplatePart::IsoWeek | TemplatePart::IsoDayOfWeek | TemplatePart::IsoDayOfYear => {
+            Some(Calendar::IsoWeeks)
+        }
+        TemplatePart::Day
+        | TemplatePart::DayOfWeek
+        | TemplatePart::DayOfYear
+        | TemplatePart::Month
+        | TemplatePart::MonthName
+        | TemplatePart::ShortMonthName
+        | TemplatePart::RomanMonth
+        | TemplatePart::Week
+        | TemplatePart::WeekOfMonth
+        | TemplatePart::Year(_)
+        | TemplatePart::YearWithComma => Some(Calendar::Gregorian),
         _ => None,
     }
 }
 
 /// A date and time in a zone's local time.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Moment {
+pub(super) struct ParsedDateTime {
     days: i64,
     us: i64,
     /// Seconds east of Greenwich, if the text has a time zone.
     offset_seconds: Option<i64>,
 }
 
-impl Moment {
+impl ParsedDateTime {
     /// The point in time. `zone` is used if the text has no time zone.
-    pub(super) fn timestamp(&self, zone: Zone) -> Result<i64> {
+    pub(super) fn timestamp(&self, zone: ZoneRules) -> Result<i64> {
         let local = self.days.checked_mul(US_PER_DAY).and_then(|midnight| midnight.checked_add(self.us));
         let utc = local.filter(|_| self.days >= *DAYS_RANGE.start()).and_then(|local| match self.offset_seconds {
             Some(seconds) => local.checked_sub(seconds * 1_000_000),
@@ -108,7 +110,7 @@ fn invalid(message: impl Into<String>) -> DataFusionError {
     refusal(INVALID_DATETIME_FORMAT, message)
 }
 
-pub(super) fn read(text: &str, template: &[Node]) -> Result<Moment> {
+pub(super) fn read(text: &str, template: &[TemplateNode]) -> Result<ParsedDateTime> {
     let mut reader = Reader { text, place: 0, skipped: 0, is_exact: false, parts: Parts::default() };
     reader.read(template)?;
     reader.parts.moment(text)
@@ -144,20 +146,20 @@ impl Reader<'_> {
         }
     }
 
-    fn read(&mut self, template: &[Node]) -> Result<()> {
+    fn read(&mut self, template: &[TemplateNode]) -> Result<()> {
         for (index, node) in template.iter().enumerate() {
             if self.rest().is_empty() {
                 break;
             }
-            let is_exact_mark = matches!(node, Node::Field(field) if field.part == Part::Exact);
-            if !self.is_exact && !is_exact_mark && (index == 0 || matches!(node, Node::Field(_))) {
+            let is_exact_mark = matches!(node, TemplateNode::Field(field) if field.part == TemplatePart::Exact);
+            if !self.is_exact && !is_exact_mark && (index == 0 || matches!(node, TemplateNode::Field(_))) {
                 self.skip_blanks();
             }
             match node {
-                Node::Separator(_) => self.separator(),
-                Node::Letter(_) => self.letter(),
-                Node::Field(_) if is_exact_mark => self.is_exact = true,
-                Node::Field(field) => {
+                TemplateNode::Separator(_) => self.separator(),
+                TemplateNode::Letter(_) => self.letter(),
+                TemplateNode::Field(_) if is_exact_mark => self.is_exact = true,
+                TemplateNode::Field(field) => {
                     let is_last_digit = ends_digits(field, template.get(index + 1));
                     self.field(field, is_last_digit)?;
                     if !self.is_exact {
@@ -191,32 +193,32 @@ impl Reader<'_> {
         }
     }
 
-    fn field(&mut self, field: &Field, is_last_digit: bool) -> Result<()> {
+    fn field(&mut self, field: &TemplateField, is_last_digit: bool) -> Result<()> {
         if let Some(calendar) = calendar_of(field.part)
             && *self.parts.calendar.get_or_insert(calendar) != calendar
         {
             return Err(invalid("invalid combination of date conventions"));
         }
         match field.part {
-            Part::HalfDay { has_points } => {
+            TemplatePart::HalfDay { has_points } => {
                 let names: &[&str] = if has_points { &["a.m.", "p.m."] } else { &["am", "pm"] };
                 let half = self.word(field, names, None)?;
                 set(&mut self.parts.half_day, half, field)?;
                 self.parts.has_half_days = true;
                 return Ok(());
             }
-            Part::Era { has_points } => {
+            TemplatePart::Era { has_points } => {
                 let names: &[&str] = if has_points { &["a.d.", "b.c."] } else { &["ad", "bc"] };
-                let era = self.word(field, names, None)?;
-                return set(&mut self.parts.era, era, field);
+                let timeline_segment = self.word(field, names, None)?;
+                return set(&mut self.parts.era, timeline_segment, field);
             }
-            Part::MonthName | Part::ShortMonthName => {
-                let letters = (field.part == Part::ShortMonthName).then_some(SHORT_LETTERS);
+            TemplatePart::MonthName | TemplatePart::ShortMonthName => {
+                let letters = (field.part == TemplatePart::ShortMonthName).then_some(SHORT_LETTERS);
                 let month = self.word(field, &MONTHS, letters)? + 1;
                 return set(&mut self.parts.month, month, field);
             }
-            Part::DayName | Part::ShortDayName => {
-                let letters = (field.part == Part::ShortDayName).then_some(SHORT_LETTERS);
+            TemplatePart::DayName | TemplatePart::ShortDayName => {
+                let letters = (field.part == TemplatePart::ShortDayName).then_some(SHORT_LETTERS);
                 let weekday = self.word(field, &DAYS, letters)?;
                 if self.parts.weekday != 0 && self.parts.weekday != weekday {
                     return Err(conflict(field));
@@ -224,18 +226,18 @@ impl Reader<'_> {
                 self.parts.weekday = weekday + 1;
                 return Ok(());
             }
-            Part::RomanMonth => {
+            TemplatePart::RomanMonth => {
                 // Searched from the end, so that XII is not read as X.
                 let names: Vec<&str> = ROMAN_MONTHS.iter().rev().copied().collect();
                 let month = 12 - self.word(field, &names, None)?;
                 return set(&mut self.parts.month, month, field);
             }
-            Part::ZoneName | Part::Offset => {
+            TemplatePart::ZoneName | TemplatePart::Offset => {
                 let message = format!("formatting field \"{}\" is only supported in to_char", field.keyword);
                 return Err(refusal(FEATURE_NOT_SUPPORTED, message));
             }
-            Part::ZoneHour => self.zone_sign(),
-            Part::YearWithComma => {
+            TemplatePart::ZoneHour => self.zone_sign(),
+            TemplatePart::YearWithComma => {
                 let year = self.year_with_comma()?;
                 set(&mut self.parts.year, year, field)?;
                 self.parts.year_digits = 4;
@@ -250,59 +252,59 @@ impl Reader<'_> {
     }
 
     /// Skips two characters for `TH`, whatever they are.
-    fn skip_ordinal(&mut self, field: &Field) {
+    fn skip_ordinal(&mut self, field: &TemplateField) {
         if field.ordinal.is_some() {
             self.step();
             self.step();
         }
     }
 
-    fn number(&mut self, field: &Field, is_last_digit: bool) -> Result<()> {
+    fn number(&mut self, field: &TemplateField, is_last_digit: bool) -> Result<()> {
         let digits = match field.part {
-            Part::Hour12 | Part::Hour24 | Part::ZoneHour | Part::ZoneMinute => 2,
-            Part::Fraction(digits) => usize::from(digits),
-            Part::Millisecond | Part::IsoDayOfYear => 3,
-            Part::Microsecond => 6,
-            Part::IsoDayOfWeek => 1,
+            TemplatePart::Hour12 | TemplatePart::Hour24 | TemplatePart::ZoneHour | TemplatePart::ZoneMinute => 2,
+            TemplatePart::Fraction(digits) => usize::from(digits),
+            TemplatePart::Millisecond | TemplatePart::IsoDayOfYear => 3,
+            TemplatePart::Microsecond => 6,
+            TemplatePart::IsoDayOfWeek => 1,
             _ => field.keyword.len(),
         };
         let (value, length) = self.integer(field, digits, is_last_digit)?;
         let parts = &mut self.parts;
         let place = match field.part {
-            Part::Hour12 => {
+            TemplatePart::Hour12 => {
                 parts.has_half_days = true;
                 &mut parts.hour
             }
-            Part::Hour24 => &mut parts.hour,
-            Part::Minute => &mut parts.minute,
-            Part::Second => &mut parts.second,
-            Part::SecondOfDay => &mut parts.second_of_day,
-            Part::Millisecond => {
+            TemplatePart::Hour24 => &mut parts.hour,
+            TemplatePart::Minute => &mut parts.minute,
+            TemplatePart::Second => &mut parts.second,
+            TemplatePart::SecondOfDay => &mut parts.second_of_day,
+            TemplatePart::Millisecond => {
                 set(&mut parts.millisecond, value, field)?;
                 parts.millisecond *= missing_power(3, length);
                 return Ok(());
             }
-            Part::Microsecond | Part::Fraction(_) => {
+            TemplatePart::Microsecond | TemplatePart::Fraction(_) => {
                 set(&mut parts.microsecond, value, field)?;
                 parts.microsecond *= missing_power(6, length);
-                if let Part::Fraction(digits) = field.part {
+                if let TemplatePart::Fraction(digits) = field.part {
                     parts.fraction_digits = Some(digits);
                 }
                 return Ok(());
             }
-            Part::Month => &mut parts.month,
-            Part::Day => &mut parts.day,
-            Part::DayOfYear | Part::IsoDayOfYear => &mut parts.day_of_year,
-            Part::DayOfWeek => &mut parts.weekday,
-            Part::IsoDayOfWeek => {
+            TemplatePart::Month => &mut parts.month,
+            TemplatePart::Day => &mut parts.day,
+            TemplatePart::DayOfYear | TemplatePart::IsoDayOfYear => &mut parts.day_of_year,
+            TemplatePart::DayOfWeek => &mut parts.weekday,
+            TemplatePart::IsoDayOfWeek => {
                 set(&mut parts.weekday, value, field)?;
                 parts.weekday = if value >= 7 { 1 } else { value + 1 };
                 return Ok(());
             }
-            Part::Week | Part::IsoWeek => &mut parts.week,
-            Part::WeekOfMonth => &mut parts.week_of_month,
-            Part::Century => &mut parts.century,
-            Part::Year(digits) | Part::IsoYear(digits) => {
+            TemplatePart::Week | TemplatePart::IsoWeek => &mut parts.week,
+            TemplatePart::WeekOfMonth => &mut parts.week_of_month,
+            TemplatePart::Century => &mut parts.century,
+            TemplatePart::Year(digits) | TemplatePart::IsoYear(digits) => {
                 set(&mut parts.year, value, field)?;
                 if digits < 4 && length < 4 {
                     parts.year = near_2020(parts.year);
@@ -310,9 +312,9 @@ impl Reader<'_> {
                 parts.year_digits = digits;
                 return Ok(());
             }
-            Part::Julian => &mut parts.julian,
-            Part::ZoneHour => &mut parts.zone_hour,
-            Part::ZoneMinute => {
+            TemplatePart::Julian => &mut parts.julian,
+            TemplatePart::ZoneHour => &mut parts.zone_hour,
+            TemplatePart::ZoneMinute => {
                 parts.zone_sign = if parts.zone_sign == 0 { 1 } else { parts.zone_sign };
                 &mut parts.zone_minute
             }
@@ -324,7 +326,7 @@ impl Reader<'_> {
 
     /// Reads a whole number, and returns it with the length of its text. It has `digits` characters, or any number of
     /// them if no digit can follow.
-    fn integer(&mut self, field: &Field, digits: usize, is_last_digit: bool) -> Result<(i64, usize)> {
+    fn integer(&mut self, field: &TemplateField, digits: usize, is_last_digit: bool) -> Result<(i64, usize)> {
         let start = self.place;
         let blanks = self.rest().len() - self.rest().trim_start_matches(is_blank).len();
         let rest = &self.rest()[blanks..];
@@ -347,7 +349,7 @@ impl Reader<'_> {
 
     /// Reads one of `names`, in any case, and returns its index. With `letters`, only that many letters of each name
     /// are compared.
-    fn word(&mut self, field: &Field, names: &[&str], letters: Option<usize>) -> Result<i64> {
+    fn word(&mut self, field: &TemplateField, names: &[&str], letters: Option<usize>) -> Result<i64> {
         let begins = |name: &&str| {
             let name = &name[..letters.unwrap_or(name.len())];
             let begun = self.rest().get(..name.len())?;
@@ -389,16 +391,16 @@ impl Reader<'_> {
 }
 
 /// Whether the next part of the template cannot begin with a digit.
-fn ends_digits(field: &Field, next: Option<&Node>) -> bool {
+fn ends_digits(field: &TemplateField, next: Option<&TemplateNode>) -> bool {
     match next {
         _ if field.ordinal.is_some() => true,
-        Some(Node::Field(next)) => !next.part.is_digits(),
-        Some(Node::Letter(letter)) => !letter.is_ascii_digit(),
-        Some(Node::Separator(_)) | None => true,
+        Some(TemplateNode::Field(next)) => !next.part.is_digits(),
+        Some(TemplateNode::Letter(letter)) => !letter.is_ascii_digit(),
+        Some(TemplateNode::Separator(_)) | None => true,
     }
 }
 
-fn set(place: &mut i64, value: i64, field: &Field) -> Result<()> {
+fn set(place: &mut i64, value: i64, field: &TemplateField) -> Result<()> {
     if *place != 0 && *place != value {
         return Err(conflict(field));
     }
@@ -406,7 +408,7 @@ fn set(place: &mut i64, value: i64, field: &Field) -> Result<()> {
     Ok(())
 }
 
-fn conflict(field: &Field) -> DataFusionError {
+fn conflict(field: &TemplateField) -> DataFusionError {
     invalid(format!("conflicting values for \"{}\" field in formatting string", field.keyword))
 }
 
@@ -442,7 +444,7 @@ fn near_2020(year: i64) -> i64 {
 }
 
 impl Parts {
-    fn moment(&self, text: &str) -> Result<Moment> {
+    fn moment(&self, text: &str) -> Result<ParsedDateTime> {
         let overflow = || refusal(DATETIME_FIELD_OVERFLOW, format!("date/time field value out of range: \"{text}\""));
         let us = self.time_us()?;
         let date = self.date()?;
@@ -462,7 +464,7 @@ impl Parts {
         let unit = missing_power(6, self.fraction_digits.map_or(6, usize::from));
         // Halves are rounded away from the start of 2000, where PostgreSQL's times have their zero.
         let half = if days < DAYS_TO_2000 { (unit - 1) / 2 } else { unit / 2 };
-        Ok(Moment { days, us: (us + half) / unit * unit, offset_seconds })
+        Ok(ParsedDateTime { days, us: (us + half) / unit * unit, offset_seconds })
     }
 
     /// The time of day; `None` if a part is out of range.
@@ -585,7 +587,7 @@ mod tests {
     use super::*;
 
     fn check(text: &str, template: &str, expected: &str) {
-        let us = read(text, &parse(template)).unwrap().timestamp(Zone::UTC).unwrap();
+        let us = read(text, &parse(template)).unwrap().timestamp(ZoneRules::UTC).unwrap();
         let shown = chrono::DateTime::from_timestamp_micros(us).unwrap().format("%Y-%m-%d %H:%M:%S%.f").to_string();
         assert_eq!(shown, expected, "{text} {template}");
     }
@@ -606,7 +608,7 @@ mod tests {
     #[test]
     fn mismatched_input_is_rejected() {
         let check = |text: &str, template: &str, expected: &str| {
-            let read = read(text, &parse(template)).and_then(|moment| moment.timestamp(Zone::UTC));
+            let read = read(text, &parse(template)).and_then(|moment| moment.timestamp(ZoneRules::UTC));
             let failure = crate::failures::failure_of(&read.unwrap_err()).unwrap();
             assert_eq!(format!("{} {}", failure.sqlstate, failure.message), expected, "{text} {template}");
         };

@@ -2,7 +2,7 @@
 
 /// The case in which a name is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Letters {
+pub(super) enum LetterCase {
     Upper,
     Lower,
     /// `Monday`
@@ -11,7 +11,7 @@ pub(super) enum Letters {
 
 /// A part of a time, as named by a keyword.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Part {
+pub(super) enum TemplatePart {
     /// AM or PM, with points or without.
     HalfDay {
         has_points: bool,
@@ -65,7 +65,7 @@ pub(super) enum Part {
     Year(u8),
 }
 
-impl Part {
+impl TemplatePart {
     /// Whether the text of this part consists of digits. A number before it must then not consume them.
     pub(super) fn is_digits(self) -> bool {
         !matches!(
@@ -87,9 +87,9 @@ impl Part {
 
 /// A keyword of a template.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Field {
-    pub part: Part,
-    pub letters: Letters,
+pub(super) struct TemplateField {
+    pub part: TemplatePart,
+    pub letters: LetterCase,
     /// The keyword as in the template, without modifiers.
     pub keyword: String,
     /// `FM`: no blanks or zeros for padding.
@@ -97,76 +97,76 @@ pub(super) struct Field {
     /// `TM`: names are not padded either.
     pub is_translated: bool,
     /// Set if `TH` or `th` follows.
-    pub ordinal: Option<Letters>,
+    pub ordinal: Option<LetterCase>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Node {
-    Field(Field),
+pub(super) enum TemplateNode {
+    Field(TemplateField),
     /// A blank or punctuation mark outside of quotes. When a text is parsed, it matches any other one, or nothing.
     Separator(char),
     Letter(char),
 }
 
 /// Keywords in capital letters. A keyword comes before its own prefixes.
-const KEYWORDS: &[(&str, Part)] = &[
-    ("A.D.", Part::Era { has_points: true }),
-    ("A.M.", Part::HalfDay { has_points: true }),
-    ("AD", Part::Era { has_points: false }),
-    ("AM", Part::HalfDay { has_points: false }),
-    ("B.C.", Part::Era { has_points: true }),
-    ("BC", Part::Era { has_points: false }),
-    ("CC", Part::Century),
-    ("DAY", Part::DayName),
-    ("DDD", Part::DayOfYear),
-    ("DD", Part::Day),
-    ("DY", Part::ShortDayName),
-    ("D", Part::DayOfWeek),
-    ("FF1", Part::Fraction(1)),
-    ("FF2", Part::Fraction(2)),
-    ("FF3", Part::Fraction(3)),
-    ("FF4", Part::Fraction(4)),
-    ("FF5", Part::Fraction(5)),
-    ("FF6", Part::Fraction(6)),
-    ("FX", Part::Exact),
-    ("HH24", Part::Hour24),
-    ("HH12", Part::Hour12),
-    ("HH", Part::Hour12),
-    ("IDDD", Part::IsoDayOfYear),
-    ("ID", Part::IsoDayOfWeek),
-    ("IW", Part::IsoWeek),
-    ("IYYY", Part::IsoYear(4)),
-    ("IYY", Part::IsoYear(3)),
-    ("IY", Part::IsoYear(2)),
-    ("I", Part::IsoYear(1)),
-    ("J", Part::Julian),
-    ("MI", Part::Minute),
-    ("MM", Part::Month),
-    ("MONTH", Part::MonthName),
-    ("MON", Part::ShortMonthName),
-    ("MS", Part::Millisecond),
-    ("OF", Part::Offset),
-    ("P.M.", Part::HalfDay { has_points: true }),
-    ("PM", Part::HalfDay { has_points: false }),
-    ("Q", Part::Quarter),
-    ("RM", Part::RomanMonth),
-    ("SSSSS", Part::SecondOfDay),
-    ("SSSS", Part::SecondOfDay),
-    ("SS", Part::Second),
-    ("TZH", Part::ZoneHour),
-    ("TZM", Part::ZoneMinute),
-    ("TZ", Part::ZoneName),
-    ("US", Part::Microsecond),
-    ("WW", Part::Week),
-    ("W", Part::WeekOfMonth),
-    ("Y,YYY", Part::YearWithComma),
-    ("YYYY", Part::Year(4)),
-    ("YYY", Part::Year(3)),
-    ("YY", Part::Year(2)),
-    ("Y", Part::Year(1)),
+const KEYWORDS: &[(&str, TemplatePart)] = &[
+    ("A.D.", TemplatePart::Era { has_points: true }),
+    ("A.M.", TemplatePart::HalfDay { has_points: true }),
+    ("AD", TemplatePart::Era { has_points: false }),
+    ("AM", TemplatePart::HalfDay { has_points: false }),
+    ("B.C.", TemplatePart::Era { has_points: true }),
+    ("BC", TemplatePart::Era { has_points: false }),
+    ("CC", TemplatePart::Century),
+    ("DAY", TemplatePart::DayName),
+    ("DDD", TemplatePart::DayOfYear),
+    ("DD", TemplatePart::Day),
+    ("DY", TemplatePart::ShortDayName),
+    ("D", TemplatePart::DayOfWeek),
+    ("FF1", TemplatePart::Fraction(1)),
+    ("FF2", TemplatePart::Fraction(2)),
+    ("FF3", TemplatePart::Fraction(3)),
+    ("FF4", TemplatePart::Fraction(4)),
+    ("FF5", TemplatePart::Fraction(5)),
+    ("FF6", TemplatePart::Fraction(6)),
+    ("FX", TemplatePart::Exact),
+    ("HH24", TemplatePart::Hour24),
+    ("HH12", TemplatePart::Hour12),
+    ("HH", TemplatePart::Hour12),
+    ("IDDD", TemplatePart::IsoDayOfYear),
+    ("ID", TemplatePart::IsoDayOfWeek),
+    ("IW", TemplatePart::IsoWeek),
+    ("IYYY", TemplatePart::IsoYear(4)),
+    ("IYY", TemplatePart::IsoYear(3)),
+    ("IY", TemplatePart::IsoYear(2)),
+    ("I", TemplatePart::IsoYear(1)),
+    ("J", TemplatePart::Julian),
+    ("MI", TemplatePart::Minute),
+    ("MM", TemplatePart::Month),
+    ("MONTH", TemplatePart::MonthName),
+    ("MON", TemplatePart::ShortMonthName),
+    ("MS", TemplatePart::Millisecond),
+    ("OF", TemplatePart::Offset),
+    ("P.M.", TemplatePart::HalfDay { has_points: true }),
+    ("PM", TemplatePart::HalfDay { has_points: false }),
+    ("Q", TemplatePart::Quarter),
+    ("RM", TemplatePart::RomanMonth),
+    ("SSSSS", TemplatePart::SecondOfDay),
+    ("SSSS", TemplatePart::SecondOfDay),
+    ("SS", TemplatePart::Second),
+    ("TZH", TemplatePart::ZoneHour),
+    ("TZM", TemplatePart::ZoneMinute),
+    ("TZ", TemplatePart::ZoneName),
+    ("US", TemplatePart::Microsecond),
+    ("WW", TemplatePart::Week),
+    ("W", TemplatePart::WeekOfMonth),
+    ("Y,YYY", TemplatePart::YearWithComma),
+    ("YYYY", TemplatePart::Year(4)),
+    ("YYY", TemplatePart::Year(3)),
+    ("YY", TemplatePart::Year(2)),
+    ("Y", TemplatePart::Year(1)),
 ];
 
-pub(super) fn parse(template: &str) -> Vec<Node> {
+pub(super) fn parse(template: &str) -> Vec<TemplateNode> {
     let mut nodes = Vec::new();
     let mut rest = template;
     while !rest.is_empty() {
@@ -174,7 +174,7 @@ pub(super) fn parse(template: &str) -> Vec<Node> {
         if let Some(mut field) = take_field(&mut rest) {
             field.is_unpadded = prefix.is_some_and(|prefix| prefix.eq_ignore_ascii_case("FM"));
             field.is_translated = prefix.is_some() && !field.is_unpadded;
-            nodes.push(Node::Field(field));
+            nodes.push(TemplateNode::Field(field));
         } else if let Some(quoted) = rest.strip_prefix('"') {
             rest = take_quoted(quoted, &mut nodes);
         } else {
@@ -182,7 +182,11 @@ pub(super) fn parse(template: &str) -> Vec<Node> {
             rest = rest.strip_prefix('\\').filter(|behind| behind.starts_with('"')).unwrap_or(rest);
             let Some(letter) = rest.chars().next() else { break };
             rest = &rest[letter.len_utf8()..];
-            nodes.push(if is_separator(letter) { Node::Separator(letter) } else { Node::Letter(letter) });
+            nodes.push(if is_separator(letter) {
+                TemplateNode::Separator(letter)
+            } else {
+                TemplateNode::Letter(letter)
+            });
         }
     }
     nodes
@@ -205,36 +209,46 @@ fn take_any<'a>(rest: &mut &'a str, words: &[&str]) -> Option<&'a str> {
     Some(found)
 }
 
-fn take_field(rest: &mut &str) -> Option<Field> {
+fn take_field(rest: &mut &str) -> Option<TemplateField> {
     let (part, keyword) = KEYWORDS.iter().find_map(|(keyword, part)| {
         let found = rest.get(..keyword.len()).filter(|found| found.eq_ignore_ascii_case(keyword))?;
         letters_of(found, *part).map(|letters| ((*part, letters), found))
     })?;
     *rest = &rest[keyword.len()..];
     let ordinal = match take_any(rest, &["TH", "th", "SP"]) {
-        Some("TH") => Some(Letters::Upper),
-        Some("th") => Some(Letters::Lower),
+        Some("TH") => Some(LetterCase::Upper),
+        Some("th") => Some(LetterCase::Lower),
         _ => None,
     };
     let (part, letters) = part;
-    Some(Field { part, letters, keyword: keyword.to_owned(), is_unpadded: false, is_translated: false, ordinal })
+    Some(TemplateField {
+        part,
+        letters,
+        keyword: keyword.to_owned(),
+        is_unpadded: false,
+        is_translated: false,
+        ordinal,
+    })
 }
 
 /// The case in which a keyword is written; `None` if that combination of letters is not allowed.
-fn letters_of(keyword: &str, part: Part) -> Option<Letters> {
-    let is_name = matches!(part, Part::DayName | Part::ShortDayName | Part::MonthName | Part::ShortMonthName);
+fn letters_of(keyword: &str, part: TemplatePart) -> Option<LetterCase> {
+    let is_name = matches!(
+        part,
+        TemplatePart::DayName | TemplatePart::ShortDayName | TemplatePart::MonthName | TemplatePart::ShortMonthName
+    );
     if !keyword.bytes().any(|byte| byte.is_ascii_lowercase()) {
-        return Some(Letters::Upper);
+        return Some(LetterCase::Upper);
     }
     if !keyword.bytes().any(|byte| byte.is_ascii_uppercase()) {
-        return Some(Letters::Lower);
+        return Some(LetterCase::Lower);
     }
     let is_capital = !keyword[1..].bytes().any(|byte| byte.is_ascii_uppercase());
-    (is_name && is_capital).then_some(Letters::Capital)
+    (is_name && is_capital).then_some(LetterCase::Capital)
 }
 
 /// Adds the text up to the closing quote, and returns the rest after it.
-fn take_quoted<'a>(quoted: &'a str, nodes: &mut Vec<Node>) -> &'a str {
+fn take_quoted<'a>(quoted: &'a str, nodes: &mut Vec<TemplateNode>) -> &'a str {
     let mut letters = quoted.chars();
     while let Some(mut letter) = letters.next() {
         if letter == '"' {
@@ -245,7 +259,7 @@ fn take_quoted<'a>(quoted: &'a str, nodes: &mut Vec<Node>) -> &'a str {
         {
             letter = escaped;
         }
-        nodes.push(Node::Letter(letter));
+        nodes.push(TemplateNode::Letter(letter));
     }
     letters.as_str()
 }
@@ -255,10 +269,10 @@ mod tests {
     use super::*;
 
     fn shown(template: &str) -> String {
-        let one = |node: &Node| match node {
-            Node::Field(field) => format!("<{}>", field.keyword),
-            Node::Separator(letter) => format!("[{letter}]"),
-            Node::Letter(letter) => letter.to_string(),
+        let one = |node: &TemplateNode| match node {
+            TemplateNode::Field(field) => format!("<{}>", field.keyword),
+            TemplateNode::Separator(letter) => format!("[{letter}]"),
+            TemplateNode::Letter(letter) => letter.to_string(),
         };
         parse(template).iter().map(one).collect()
     }

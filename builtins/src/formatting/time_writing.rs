@@ -5,9 +5,9 @@ use datafusion::common::Result;
 use meridian_types::calendar::{date_of, days_of, weekday};
 use meridian_types::sqlstate::INVALID_DATETIME_FORMAT;
 use meridian_types::time::US_PER_DAY;
-use meridian_types::zone::Zone;
+use meridian_types::zone::ZoneRules;
 
-use super::time_template::{Field, Letters, Node, Part};
+use super::time_template::{LetterCase, TemplateField, TemplateNode, TemplatePart};
 use crate::failures::refusal;
 use crate::time::intervals::out_of_range;
 
@@ -43,7 +43,7 @@ struct Offset {
 }
 
 /// A timestamp or an interval, split into parts.
-pub(super) struct Moment {
+pub(super) struct BrokenDownTime {
     /// Year, where 0 is 1 BC; for an interval, its number of years.
     year: i64,
     month: i64,
@@ -57,9 +57,9 @@ pub(super) struct Moment {
     offset: Option<Offset>,
 }
 
-impl Moment {
+impl BrokenDownTime {
     /// Splits a local time. `None` for an infinite time, which has no text.
-    pub(super) fn of_local(local_us: i64, zone: Option<(Zone, i64)>) -> Option<Self> {
+    pub(super) fn of_local(local_us: i64, zone: Option<(ZoneRules, i64)>) -> Option<Self> {
         if matches!(local_us, i64::MIN | i64::MAX) {
             return None;
         }
@@ -72,7 +72,7 @@ impl Moment {
         Some(Self { is_interval: false, ..date.with_time(local_us.rem_euclid(US_PER_DAY)) })
     }
 
-    pub(super) fn in_zone(utc_us: i64, zone: Zone) -> Result<Option<Self>> {
+    pub(super) fn in_zone(utc_us: i64, zone: ZoneRules) -> Result<Option<Self>> {
         Ok(Self::of_local(zone.to_local(utc_us).ok_or_else(out_of_range)?, Some((zone, utc_us))))
     }
 
@@ -93,18 +93,18 @@ impl Moment {
         Self { hour: seconds / 3600, minute: seconds / 60 % 60, second: seconds % 60, us: us % 1_000_000, ..self }
     }
 
-    pub(super) fn write(&self, template: &[Node]) -> Result<String> {
+    pub(super) fn write(&self, template: &[TemplateNode]) -> Result<String> {
         let mut text = String::new();
         for node in template {
             match node {
-                Node::Separator(letter) | Node::Letter(letter) => text.push(*letter),
-                Node::Field(field) => text.push_str(&self.field(field)?),
+                TemplateNode::Separator(letter) | TemplateNode::Letter(letter) => text.push(*letter),
+                TemplateNode::Field(field) => text.push_str(&self.field(field)?),
             }
         }
         Ok(text)
     }
 
-    fn field(&self, field: &Field) -> Result<String> {
+    fn field(&self, field: &TemplateField) -> Result<String> {
         if self.is_interval && is_of_dates(field.part) {
             return Err(refusal(INVALID_DATETIME_FORMAT, "invalid format specification for an interval value"));
         }
@@ -115,7 +115,7 @@ impl Moment {
     }
 
     /// Writes a part that is a word; `None` for a part that is a number.
-    fn name(&self, field: &Field) -> Option<String> {
+    fn name(&self, field: &TemplateField) -> Option<String> {
         let pointed = |letters: [&str; 2], has_points: bool| {
             let [first, second] = letters;
             if has_points { format!("{first}.{second}.") } else { format!("{first}{second}") }
@@ -126,35 +126,35 @@ impl Moment {
         };
         let month = || usize::try_from(self.month - 1).ok().and_then(|month| MONTHS.get(month)).copied();
         Some(match field.part {
-            Part::HalfDay { has_points } => {
+            TemplatePart::HalfDay { has_points } => {
                 let half = if self.hour % 24 >= 12 { "P" } else { "A" };
                 in_letters(&pointed([half, "M"], has_points), field.letters)
             }
-            Part::Era { has_points } => {
-                let era = if self.year <= 0 { ["B", "C"] } else { ["A", "D"] };
-                in_letters(&pointed(era, has_points), field.letters)
+            TemplatePart::Era { has_points } => {
+                let timeline_segment = if self.year <= 0 { ["B", "C"] } else { ["A", "D"] };
+                in_letters(&pointed(timeline_segment, has_points), field.letters)
             }
-            Part::MonthName => filled(month().unwrap_or_default(), NAME_WIDTH),
-            Part::ShortMonthName => {
+            TemplatePart::MonthName => filled(month().unwrap_or_default(), NAME_WIDTH),
+            TemplatePart::ShortMonthName => {
                 in_letters(month().unwrap_or_default().get(..SHORT_LETTERS).unwrap_or_default(), field.letters)
             }
-            Part::DayName => filled(DAYS[self.weekday()], NAME_WIDTH),
-            Part::ShortDayName => in_letters(&DAYS[self.weekday()][..SHORT_LETTERS], field.letters),
-            Part::RomanMonth => self.roman_month().map(|month| filled(month, ROMAN_WIDTH)).unwrap_or_default(),
-            Part::ZoneName => match &self.offset {
-                Some(offset) if field.letters == Letters::Lower => offset.name.to_ascii_lowercase(),
+            TemplatePart::DayName => filled(DAYS[self.weekday()], NAME_WIDTH),
+            TemplatePart::ShortDayName => in_letters(&DAYS[self.weekday()][..SHORT_LETTERS], field.letters),
+            TemplatePart::RomanMonth => self.roman_month().map(|month| filled(month, ROMAN_WIDTH)).unwrap_or_default(),
+            TemplatePart::ZoneName => match &self.offset {
+                Some(offset) if field.letters == LetterCase::Lower => offset.name.to_ascii_lowercase(),
                 Some(offset) => offset.name.clone(),
                 None => String::new(),
             },
-            Part::Offset => self.offset_text(field),
-            Part::ZoneHour => format!("{}{:02}", self.offset_sign(), self.offset_seconds().abs() / 3600),
-            Part::Exact => String::new(),
+            TemplatePart::Offset => self.offset_text(field),
+            TemplatePart::ZoneHour => format!("{}{:02}", self.offset_sign(), self.offset_seconds().abs() / 3600),
+            TemplatePart::Exact => String::new(),
             _ => return None,
         })
     }
 
     /// Writes a part that is a number; `None` for an interval without that part.
-    fn number(&self, field: &Field) -> Option<String> {
+    fn number(&self, field: &TemplateField) -> Option<String> {
         let padded = |value: i64, width: usize| match (field.is_unpadded, value < 0) {
             (true, _) => value.to_string(),
             (false, is_negative) => format!("{value:00$}", width + usize::from(is_negative)),
@@ -168,40 +168,40 @@ impl Moment {
             digits => placed(year % 10_i64.pow(digits.into()), usize::from(digits) + usize::from(year < 0)),
         };
         Some(match field.part {
-            Part::Hour12 => {
+            TemplatePart::Hour12 => {
                 let hour = if self.hour % 12 == 0 { 12 } else { self.hour % 12 };
                 placed(hour, if self.hour < 0 { 3 } else { 2 })
             }
-            Part::Hour24 => padded(self.hour, 2),
-            Part::Minute => padded(self.minute, 2),
-            Part::Second => padded(self.second, 2),
-            Part::Fraction(digits) => self.fraction(digits),
-            Part::Millisecond => self.fraction(3),
-            Part::Microsecond => self.fraction(6),
-            Part::SecondOfDay => (self.hour * 3600 + self.minute * 60 + self.second).to_string(),
-            Part::Month => padded(self.month, 2),
-            Part::DayOfYear => placed(self.day_of_year(), 3),
-            Part::IsoDayOfYear => placed(self.days() - self.iso_year_start().1 + 1, 3),
-            Part::Day => placed(self.day, 2),
-            Part::DayOfWeek => (self.weekday() + 1).to_string(),
-            Part::IsoDayOfWeek => (if self.weekday() == 0 { 7 } else { self.weekday() }).to_string(),
-            Part::Week => placed((self.day_of_year() - 1) / 7 + 1, 2),
-            Part::IsoWeek => placed((self.days() - self.iso_year_start().1) / 7 + 1, 2),
-            Part::WeekOfMonth => ((self.day - 1) / 7 + 1).to_string(),
-            Part::Quarter if self.month == 0 => return None,
-            Part::Quarter => ((self.month - 1) / 3 + 1).to_string(),
-            Part::Century => match self.century() {
+            TemplatePart::Hour24 => padded(self.hour, 2),
+            TemplatePart::Minute => padded(self.minute, 2),
+            TemplatePart::Second => padded(self.second, 2),
+            TemplatePart::Fraction(digits) => self.fraction(digits),
+            TemplatePart::Millisecond => self.fraction(3),
+            TemplatePart::Microsecond => self.fraction(6),
+            TemplatePart::SecondOfDay => (self.hour * 3600 + self.minute * 60 + self.second).to_string(),
+            TemplatePart::Month => padded(self.month, 2),
+            TemplatePart::DayOfYear => placed(self.day_of_year(), 3),
+            TemplatePart::IsoDayOfYear => placed(self.days() - self.iso_year_start().1 + 1, 3),
+            TemplatePart::Day => placed(self.day, 2),
+            TemplatePart::DayOfWeek => (self.weekday() + 1).to_string(),
+            TemplatePart::IsoDayOfWeek => (if self.weekday() == 0 { 7 } else { self.weekday() }).to_string(),
+            TemplatePart::Week => placed((self.day_of_year() - 1) / 7 + 1, 2),
+            TemplatePart::IsoWeek => placed((self.days() - self.iso_year_start().1) / 7 + 1, 2),
+            TemplatePart::WeekOfMonth => ((self.day - 1) / 7 + 1).to_string(),
+            TemplatePart::Quarter if self.month == 0 => return None,
+            TemplatePart::Quarter => ((self.month - 1) / 3 + 1).to_string(),
+            TemplatePart::Century => match self.century() {
                 century @ -99..=99 => padded(century, 2),
                 century => century.to_string(),
             },
-            Part::YearWithComma => {
+            TemplatePart::YearWithComma => {
                 let year = self.shown(self.year);
                 format!("{},{:03}", year / 1000, year % 1000)
             }
-            Part::Year(digits) => year_end(self.shown(self.year), digits),
-            Part::IsoYear(digits) => year_end(self.shown(self.iso_year_start().0), digits),
-            Part::Julian => (self.days() + JULIAN_EPOCH).to_string(),
-            Part::ZoneMinute => format!("{:02}", self.offset_seconds().abs() / 60 % 60),
+            TemplatePart::Year(digits) => year_end(self.shown(self.year), digits),
+            TemplatePart::IsoYear(digits) => year_end(self.shown(self.iso_year_start().0), digits),
+            TemplatePart::Julian => (self.days() + JULIAN_EPOCH).to_string(),
+            TemplatePart::ZoneMinute => format!("{:02}", self.offset_seconds().abs() / 60 % 60),
             _ => return None,
         })
     }
@@ -270,7 +270,7 @@ impl Moment {
         if self.offset_seconds() < 0 { '-' } else { '+' }
     }
 
-    fn offset_text(&self, field: &Field) -> String {
+    fn offset_text(&self, field: &TemplateField) -> String {
         let (hours, rest) = (self.offset_seconds().abs() / 3600, self.offset_seconds().abs() % 3600);
         let hours = if field.is_unpadded { hours.to_string() } else { format!("{hours:02}") };
         let minutes = if rest == 0 { String::new() } else { format!(":{:02}", rest / 60) };
@@ -285,28 +285,28 @@ pub(super) fn iso_week_start(year: i64, week: i64) -> i64 {
 }
 
 /// Whether dates have this part but intervals do not.
-fn is_of_dates(part: Part) -> bool {
+fn is_of_dates(part: TemplatePart) -> bool {
     matches!(
         part,
-        Part::ZoneName
-            | Part::ZoneHour
-            | Part::ZoneMinute
-            | Part::Offset
-            | Part::Era { .. }
-            | Part::MonthName
-            | Part::ShortMonthName
-            | Part::DayName
-            | Part::ShortDayName
-            | Part::DayOfWeek
-            | Part::IsoDayOfWeek
+        TemplatePart::ZoneName
+            | TemplatePart::ZoneHour
+            | TemplatePart::ZoneMinute
+            | TemplatePart::Offset
+            | TemplatePart::Era { .. }
+            | TemplatePart::MonthName
+            | TemplatePart::ShortMonthName
+            | TemplatePart::DayName
+            | TemplatePart::ShortDayName
+            | TemplatePart::DayOfWeek
+            | TemplatePart::IsoDayOfWeek
     )
 }
 
-fn in_letters(word: &str, letters: Letters) -> String {
+fn in_letters(word: &str, letters: LetterCase) -> String {
     match letters {
-        Letters::Upper => word.to_ascii_uppercase(),
-        Letters::Lower => word.to_ascii_lowercase(),
-        Letters::Capital => word.to_owned(),
+        LetterCase::Upper => word.to_ascii_uppercase(),
+        LetterCase::Lower => word.to_ascii_lowercase(),
+        LetterCase::Capital => word.to_owned(),
     }
 }
 
@@ -322,7 +322,7 @@ pub(super) fn ordinal_ending(number: &str) -> &'static str {
     }
 }
 
-fn with_ordinal(number: String, ordinal: Option<Letters>) -> String {
+fn with_ordinal(number: String, ordinal: Option<LetterCase>) -> String {
     match ordinal {
         Some(letters) => format!("{number}{}", in_letters(ordinal_ending(&number), letters)),
         None => number,
@@ -341,7 +341,7 @@ mod tests {
     #[test]
     fn timestamps_are_written_by_their_template() {
         let check = |time: &str, template: &str, expected: &str| {
-            let moment = Moment::of_local(us(time), None).unwrap();
+            let moment = BrokenDownTime::of_local(us(time), None).unwrap();
             assert_eq!(moment.write(&parse(template)).unwrap(), expected, "{time} {template}");
         };
         check("2024-02-29 13:05:09", "YYYY-MM-DD HH12:MI:SS pm", "2024-02-29 01:05:09 pm");
@@ -354,7 +354,7 @@ mod tests {
 
     #[test]
     fn intervals_have_no_weekdays() {
-        let moment = Moment::of_interval(IntervalMonthDayNano::new(14, -3, 90_061_000_000_000));
+        let moment = BrokenDownTime::of_interval(IntervalMonthDayNano::new(14, -3, 90_061_000_000_000));
         assert_eq!(moment.write(&parse("YYYY MM DD HH24:MI:SS")).unwrap(), "0001 02 -3 25:01:01");
         assert!(moment.write(&parse("Day")).is_err());
     }

@@ -9,19 +9,20 @@ use datafusion::logical_expr::ScalarUDF;
 use meridian_types::sqlstate::{INVALID_PARAMETER_VALUE, INVALID_TEXT_REPRESENTATION, NULL_VALUE_NOT_ALLOWED};
 
 use super::edit::element_place;
-use super::value::{Json, Quoted, find_key, parse};
+use super::value::{JsonTree, QuotedString, find_key, parse};
 use crate::failures::refusal;
-use crate::form::{Form, Kind, functions as of_forms, texts_of};
-use crate::string_budget::{Texts, check_bytes};
+use crate::form::{FormType, FunctionForm, functions as of_forms, strings_of};
+use crate::string_budget::{BudgetedStringBuilder, check_bytes};
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
-    static FORMS: &[Form] = &[Form::new(&[Kind::Jsonb, Kind::Texts, Kind::Jsonb], Kind::Jsonb, assigned)];
+    static FORMS: &[FunctionForm] =
+        &[FunctionForm::new(&[FormType::Jsonb, FormType::Texts, FormType::Jsonb], FormType::Jsonb, assigned)];
     of_forms(&[("jsonb_assign", FORMS)])
 }
 
 fn assigned(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let (wholes, paths, parts) = (texts_of(&columns[0]), columns[1].as_list::<i32>(), texts_of(&columns[2]));
-    let mut made = Texts::with_rows(wholes.len());
+    let (wholes, paths, parts) = (strings_of(&columns[0]), columns[1].as_list::<i32>(), strings_of(&columns[2]));
+    let mut made = BudgetedStringBuilder::with_rows(wholes.len());
     for ((whole, steps), part) in wholes.iter().zip(paths.iter()).zip(parts) {
         let Some((whole, steps)) = whole.zip(steps) else {
             made.push_null();
@@ -31,7 +32,8 @@ fn assigned(columns: &[ArrayRef]) -> Result<ArrayRef> {
             return Err(refusal(NULL_VALUE_NOT_ALLOWED, "jsonb subscript in assignment must not be null"));
         }
         let (mut whole, mut text) = (parse(whole)?, String::new());
-        *place_of(&mut whole, &texts_of(&steps).iter().flatten().collect::<Vec<_>>())? = parse(part.unwrap_or("null"))?;
+        *place_of(&mut whole, &strings_of(&steps).iter().flatten().collect::<Vec<_>>())? =
+            parse(part.unwrap_or("null"))?;
         whole.write(&mut text);
         made.push(&text)?;
         made.end_value();
@@ -39,19 +41,19 @@ fn assigned(columns: &[ArrayRef]) -> Result<ArrayRef> {
     made.finish()
 }
 
-fn place_of<'v, 'a>(mut value: &'v mut Json<'a>, steps: &[&str]) -> Result<&'v mut Json<'a>> {
+fn place_of<'v, 'a>(mut value: &'v mut JsonTree<'a>, steps: &[&str]) -> Result<&'v mut JsonTree<'a>> {
     let mut is_new = false;
     for (position, step) in (1..).zip(steps) {
         let index = step.trim().parse::<i32>();
         if is_new {
-            *value = if index.is_ok() { Json::Array(Vec::new()) } else { Json::Object(Vec::new()) };
+            *value = if index.is_ok() { JsonTree::Array(Vec::new()) } else { JsonTree::Object(Vec::new()) };
         }
         (value, is_new) = match (value, index) {
-            (Json::Object(members), _) => member(members, Quoted::new(step)),
-            (Json::Array(elements), Ok(index)) => {
+            (JsonTree::Object(members), _) => member(members, QuotedString::new(step)),
+            (JsonTree::Array(elements), Ok(index)) => {
                 element(elements, if is_new { index.max(0) } else { index }, position)?
             }
-            (Json::Array(_), Err(_)) => {
+            (JsonTree::Array(_), Err(_)) => {
                 let message = format!("path element at position {position} is not an integer: \"{step}\"");
                 return Err(refusal(INVALID_TEXT_REPRESENTATION, message));
             }
@@ -62,18 +64,25 @@ fn place_of<'v, 'a>(mut value: &'v mut Json<'a>, steps: &[&str]) -> Result<&'v m
 }
 
 /// The value of a key, and whether it is new.
-fn member<'v, 'a>(members: &'v mut Vec<(Quoted<'a>, Json<'a>)>, key: Quoted<'a>) -> (&'v mut Json<'a>, bool) {
-    let found = find_key(members, &key).inspect_err(|place| members.insert(*place, (key, Json::Null)));
+fn member<'v, 'a>(
+    members: &'v mut Vec<(QuotedString<'a>, JsonTree<'a>)>,
+    key: QuotedString<'a>,
+) -> (&'v mut JsonTree<'a>, bool) {
+    let found = find_key(members, &key).inspect_err(|place| members.insert(*place, (key, JsonTree::Null)));
     (&mut members[found.unwrap_or_else(|place| place)].1, found.is_err())
 }
 
-fn element<'v, 'a>(elements: &'v mut Vec<Json<'a>>, index: i32, position: usize) -> Result<(&'v mut Json<'a>, bool)> {
+fn element<'v, 'a>(
+    elements: &'v mut Vec<JsonTree<'a>>,
+    index: i32,
+    position: usize,
+) -> Result<(&'v mut JsonTree<'a>, bool)> {
     if let Some(place) = element_place(elements.len(), index.into()) {
         return Ok((&mut elements[place], false));
     }
     let message = || format!("path element at position {position} is out of range: {index}");
     let place = usize::try_from(index).map_err(|_| refusal(INVALID_PARAMETER_VALUE, message()))?;
-    check_bytes(place * size_of::<Json>(), 1)?;
-    elements.resize(place + 1, Json::Null);
+    check_bytes(place * size_of::<JsonTree>(), 1)?;
+    elements.resize(place + 1, JsonTree::Null);
     Ok((&mut elements[place], true))
 }

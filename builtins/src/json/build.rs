@@ -12,22 +12,24 @@ use meridian_types::sqlstate::{ARRAY_SUBSCRIPT_ERROR, INVALID_PARAMETER_VALUE, N
 
 use super::value::write_string;
 use crate::failures::refusal;
-use crate::form::{Form, Kind, functions as of_forms, texts_of};
-use crate::string_budget::Texts;
+use crate::form::{FormType, FunctionForm, functions as of_forms, strings_of};
+use crate::string_budget::BudgetedStringBuilder;
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
-    use Kind::{Any, Jsonb, Jsonbs, Texts};
-    static ARRAY: &[Form] = &[Form::new(&[], Jsonb, |_| constant("[]")), Form::repeated(&[Any], Jsonb, arrays)];
-    static OBJECT: &[Form] = &[Form::new(&[], Jsonb, |_| constant("{}")), Form::repeated(&[Any], Jsonb, objects)];
-    static OF_TEXTS: &[Form] =
-        &[Form::new(&[Texts], Jsonb, of_pairs), Form::new(&[Texts, Texts], Jsonb, of_keys_and_texts)];
-    static OF_LISTS: &[Form] = &[Form::new(&[Texts, Jsonbs], Jsonb, of_lists)];
+    use FormType::{Any, Jsonb, Jsonbs, Texts};
+    static ARRAY: &[FunctionForm] =
+        &[FunctionForm::new(&[], Jsonb, |_| constant("[]")), FunctionForm::repeated(&[Any], Jsonb, arrays)];
+    static OBJECT: &[FunctionForm] =
+        &[FunctionForm::new(&[], Jsonb, |_| constant("{}")), FunctionForm::repeated(&[Any], Jsonb, objects)];
+    static OF_STRINGS: &[FunctionForm] =
+        &[FunctionForm::new(&[Texts], Jsonb, of_pairs), FunctionForm::new(&[Texts, Texts], Jsonb, of_keys_and_strings)];
+    static OF_LISTS: &[FunctionForm] = &[FunctionForm::new(&[Texts, Jsonbs], Jsonb, of_lists)];
     // The planner replaces the call by its converted argument.
-    static VALUE: &[Form] = &[Form::new(&[Any], Jsonb, |columns| Ok(Arc::clone(&columns[0])))];
+    static VALUE: &[FunctionForm] = &[FunctionForm::new(&[Any], Jsonb, |columns| Ok(Arc::clone(&columns[0])))];
     of_forms(&[
         ("jsonb_build_array", ARRAY),
         ("jsonb_build_object", OBJECT),
-        ("jsonb_object", OF_TEXTS),
+        ("jsonb_object", OF_STRINGS),
         ("jsonb_object_of", OF_LISTS),
         ("to_jsonb", VALUE),
     ])
@@ -43,8 +45,8 @@ fn value_of(column: &StringArray, row: usize) -> &str {
 }
 
 fn arrays(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let values: Vec<_> = columns.iter().map(texts_of).collect();
-    let mut made = Texts::with_rows(columns[0].len());
+    let values: Vec<_> = columns.iter().map(strings_of).collect();
+    let mut made = BudgetedStringBuilder::with_rows(columns[0].len());
     for row in 0..columns[0].len() {
         made.push("[")?;
         for (place, column) in values.iter().enumerate() {
@@ -61,8 +63,8 @@ fn objects(columns: &[ArrayRef]) -> Result<ArrayRef> {
     if !columns.len().is_multiple_of(2) {
         return Err(refusal(INVALID_PARAMETER_VALUE, "argument list must have even number of elements"));
     }
-    let values: Vec<_> = columns.iter().map(texts_of).collect();
-    let mut made = Texts::with_rows(columns[0].len());
+    let values: Vec<_> = columns.iter().map(strings_of).collect();
+    let mut made = BudgetedStringBuilder::with_rows(columns[0].len());
     for row in 0..columns[0].len() {
         let mut object = Object::default();
         for (place, pair) in values.chunks_exact(2).enumerate() {
@@ -88,7 +90,7 @@ impl Object {
         self.0.insert((key.len(), key.to_owned()), value);
     }
 
-    fn write(&self, out: &mut Texts) -> Result<()> {
+    fn write(&self, out: &mut BudgetedStringBuilder) -> Result<()> {
         out.push("{")?;
         let mut quoted = String::new();
         for (place, ((_, key), value)) in self.0.iter().enumerate() {
@@ -121,7 +123,7 @@ fn of_pairs(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let lists = columns[0].as_list::<i32>();
     each_object(columns, |row, object| {
         let texts = lists.value(row);
-        let texts: Vec<_> = texts_of(&texts).iter().collect();
+        let texts: Vec<_> = strings_of(&texts).iter().collect();
         if !texts.len().is_multiple_of(2) {
             return Err(refusal(ARRAY_SUBSCRIPT_ERROR, "array must have even number of elements"));
         }
@@ -132,14 +134,14 @@ fn of_pairs(columns: &[ArrayRef]) -> Result<ArrayRef> {
     })
 }
 
-fn of_keys_and_texts(columns: &[ArrayRef]) -> Result<ArrayRef> {
+fn of_keys_and_strings(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let (keys, values) = (columns[0].as_list::<i32>(), columns[1].as_list::<i32>());
     each_object(columns, |row, object| {
         let (keys, values) = (keys.value(row), values.value(row));
         if keys.len() != values.len() {
             return Err(refusal(ARRAY_SUBSCRIPT_ERROR, "mismatched array dimensions"));
         }
-        for (key, value) in texts_of(&keys).iter().zip(texts_of(&values)) {
+        for (key, value) in strings_of(&keys).iter().zip(strings_of(&values)) {
             object.insert(key.ok_or_else(null_key)?, string_of(value));
         }
         Ok(())
@@ -151,7 +153,7 @@ fn of_lists(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let (keys, values) = (columns[0].as_list::<i32>(), columns[1].as_list::<i32>());
     each_object(columns, |row, object| {
         let (keys, values) = (keys.value(row), values.value(row));
-        for (key, value) in texts_of(&keys).iter().zip(texts_of(&values)) {
+        for (key, value) in strings_of(&keys).iter().zip(strings_of(&values)) {
             let key = key.ok_or_else(|| refusal(INVALID_PARAMETER_VALUE, "field name must not be null"))?;
             object.insert(key, value.unwrap_or("null").to_owned());
         }
@@ -160,7 +162,7 @@ fn of_lists(columns: &[ArrayRef]) -> Result<ArrayRef> {
 }
 
 fn each_object(columns: &[ArrayRef], fill: impl Fn(usize, &mut Object) -> Result<()>) -> Result<ArrayRef> {
-    let mut made = Texts::with_rows(columns[0].len());
+    let mut made = BudgetedStringBuilder::with_rows(columns[0].len());
     for row in 0..columns[0].len() {
         if columns.iter().any(|column| column.is_null(row)) {
             made.push_null();

@@ -7,15 +7,17 @@ use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
 
 use super::get::member;
-use super::value::{Json, Quoted, find_key, parse};
-use crate::form::{Form, Kind, all_valid, functions as of_forms, texts_of};
+use super::value::{JsonTree, QuotedString, find_key, parse};
+use crate::form::{FormType, FunctionForm, all_valid, functions as of_forms, strings_of};
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
-    use Kind::{Bool, Jsonb, Text, Texts};
-    static CONTAINS: &[Form] = &[Form::new(&[Jsonb, Jsonb], Bool, contain).total()];
-    static EXISTS: &[Form] = &[Form::new(&[Jsonb, Text], Bool, exist).total()];
-    static ANY: &[Form] = &[Form::new(&[Jsonb, Texts], Bool, |columns| exist_among(columns, false)).total()];
-    static ALL: &[Form] = &[Form::new(&[Jsonb, Texts], Bool, |columns| exist_among(columns, true)).total()];
+    use FormType::{Bool, Jsonb, Text, Texts};
+    static CONTAINS: &[FunctionForm] = &[FunctionForm::new(&[Jsonb, Jsonb], Bool, contain).total()];
+    static EXISTS: &[FunctionForm] = &[FunctionForm::new(&[Jsonb, Text], Bool, exist).total()];
+    static ANY: &[FunctionForm] =
+        &[FunctionForm::new(&[Jsonb, Texts], Bool, |columns| exist_among(columns, false)).total()];
+    static ALL: &[FunctionForm] =
+        &[FunctionForm::new(&[Jsonb, Texts], Bool, |columns| exist_among(columns, true)).total()];
     of_forms(&[
         ("jsonb_contains", CONTAINS),
         ("jsonb_exists", EXISTS),
@@ -25,19 +27,19 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
 }
 
 fn each(columns: &[ArrayRef], mut one: impl FnMut(&str, usize) -> Result<bool>) -> Result<ArrayRef> {
-    let texts = texts_of(&columns[0]);
+    let texts = strings_of(&columns[0]);
     let value = |row: usize| all_valid(columns, row).then(|| one(texts.value(row), row)).transpose();
     Ok(Arc::new((0..texts.len()).map(value).collect::<Result<BooleanArray>>()?))
 }
 
 fn contain(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let (parts, mut parsed) = (texts_of(&columns[1]), ("null", Json::Null));
+    let (parts, mut parsed) = (strings_of(&columns[1]), ("null", JsonTree::Null));
     each(columns, |whole, row| {
         if parsed.0 != parts.value(row) {
             parsed = (parts.value(row), parse(parts.value(row))?);
         }
         // Most documents fail at the first wanted member, and need no tree.
-        if let Json::Object(wanted) = &parsed.1
+        if let JsonTree::Object(wanted) = &parsed.1
             && let Some((key, wanted)) = wanted.first()
             && !member(whole, &key.text()).map(parse).transpose()?.is_some_and(|found| contains(&found, wanted))
         {
@@ -46,18 +48,18 @@ fn contain(columns: &[ArrayRef]) -> Result<ArrayRef> {
         Ok(match (&parse(whole)?, &parsed.1) {
             // At the top level, an array contains a single value like an array of just that value. This does not apply
             // to nested arrays.
-            (Json::Array(elements), part) if part.is_scalar() => elements.iter().any(|one| one.equals_scalar(part)),
+            (JsonTree::Array(elements), part) if part.is_scalar() => elements.iter().any(|one| one.equals_scalar(part)),
             (whole, part) => contains(whole, part),
         })
     })
 }
 
-fn contains(whole: &Json, part: &Json) -> bool {
+fn contains(whole: &JsonTree, part: &JsonTree) -> bool {
     match (whole, part) {
-        (Json::Array(elements), Json::Array(wanted)) => {
+        (JsonTree::Array(elements), JsonTree::Array(wanted)) => {
             wanted.iter().all(|wanted| elements.iter().any(|element| contains(element, wanted)))
         }
-        (Json::Object(members), Json::Object(wanted)) => wanted
+        (JsonTree::Object(members), JsonTree::Object(wanted)) => wanted
             .iter()
             .all(|(key, wanted)| find_key(members, key).is_ok_and(|place| contains(&members[place].1, wanted))),
         (whole, part) => whole.is_scalar() && whole.equals_scalar(part),
@@ -65,18 +67,18 @@ fn contains(whole: &Json, part: &Json) -> bool {
 }
 
 /// Whether a text is a key of an object, a string in an array, or the string itself.
-fn has(value: &Json, key: &str) -> bool {
-    let key = Quoted::new(key);
-    let is_it = |value: &Json| matches!(value, Json::String(text) if *text == key);
+fn has(value: &JsonTree, key: &str) -> bool {
+    let key = QuotedString::new(key);
+    let is_it = |value: &JsonTree| matches!(value, JsonTree::String(text) if *text == key);
     match value {
-        Json::Object(members) => find_key(members, &key).is_ok(),
-        Json::Array(elements) => elements.iter().any(is_it),
+        JsonTree::Object(members) => find_key(members, &key).is_ok(),
+        JsonTree::Array(elements) => elements.iter().any(is_it),
         value => is_it(value),
     }
 }
 
 fn exist(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let keys = texts_of(&columns[1]);
+    let keys = strings_of(&columns[1]);
     each(columns, |value, row| {
         let key = keys.value(row);
         Ok(if value.starts_with('{') { member(value, key).is_some() } else { has(&parse(value)?, key) })
@@ -87,7 +89,7 @@ fn exist_among(columns: &[ArrayRef], all: bool) -> Result<ArrayRef> {
     let lists = columns[1].as_list::<i32>();
     each(columns, |value, row| {
         let (value, keys) = (parse(value)?, lists.value(row));
-        let mut found = texts_of(&keys).iter().flatten().map(|key| has(&value, key));
+        let mut found = strings_of(&keys).iter().flatten().map(|key| has(&value, key));
         Ok(if all { found.all(|found| found) } else { found.any(|found| found) })
     })
 }

@@ -9,48 +9,48 @@ use datafusion::logical_expr::ScalarUDF;
 use meridian_types::sqlstate::INVALID_PARAMETER_VALUE;
 
 use super::edited;
-use super::value::{Json, Quoted, find_key, parse};
+use super::value::{JsonTree, QuotedString, find_key, parse};
 use crate::failures::refusal;
-use crate::form::{Form, Kind, functions as of_forms, texts_of};
+use crate::form::{FormType, FunctionForm, functions as of_forms, strings_of};
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
-    use Kind::{Integer, Jsonb, Text, Texts};
-    static CONCAT: &[Form] = &[Form::new(&[Jsonb, Jsonb], Jsonb, concatenated)];
-    static DELETE: &[Form] = &[
-        Form::new(&[Jsonb, Integer], Jsonb, without_element),
-        Form::new(&[Jsonb, Text], Jsonb, without_key),
-        Form::new(&[Jsonb, Texts], Jsonb, without_keys),
+    use FormType::{Integer, Jsonb, Text, Texts};
+    static CONCAT: &[FunctionForm] = &[FunctionForm::new(&[Jsonb, Jsonb], Jsonb, concatenated)];
+    static DELETE: &[FunctionForm] = &[
+        FunctionForm::new(&[Jsonb, Integer], Jsonb, without_element),
+        FunctionForm::new(&[Jsonb, Text], Jsonb, without_key),
+        FunctionForm::new(&[Jsonb, Texts], Jsonb, without_keys),
     ];
-    static STRIP: &[Form] =
-        &[Form::new(&[Jsonb], Jsonb, |columns| edited(columns, |value, _| Ok(Some(without_nulls(value)))))];
+    static STRIP: &[FunctionForm] =
+        &[FunctionForm::new(&[Jsonb], Jsonb, |columns| edited(columns, |value, _| Ok(Some(without_nulls(value)))))];
     of_forms(&[("jsonb_concat", CONCAT), ("jsonb_delete", DELETE), ("jsonb_strip_nulls", STRIP)])
 }
 
 fn concatenated(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let others = texts_of(&columns[1]);
+    let others = strings_of(&columns[1]);
     edited(columns, |left, row| Ok(Some(concat(left, parse(others.value(row))?))))
 }
 
 /// Merges two objects, where the right one's values win. Other values are concatenated as arrays.
-fn concat<'a>(left: Json<'a>, right: Json<'a>) -> Json<'a> {
+fn concat<'a>(left: JsonTree<'a>, right: JsonTree<'a>) -> JsonTree<'a> {
     match (left, right) {
-        (Json::Object(mut members), Json::Object(others)) => {
+        (JsonTree::Object(mut members), JsonTree::Object(others)) => {
             for (key, value) in others {
                 match find_key(&members, &key) {
                     Ok(place) => members[place].1 = value,
                     Err(place) => members.insert(place, (key, value)),
                 }
             }
-            Json::Object(members)
+            JsonTree::Object(members)
         }
         (left, right) => {
-            let elements = |value: Json<'a>| match value {
-                Json::Array(elements) => elements,
+            let elements = |value: JsonTree<'a>| match value {
+                JsonTree::Array(elements) => elements,
                 value => vec![value],
             };
             let mut all = elements(left);
             all.extend(elements(right));
-            Json::Array(all)
+            JsonTree::Array(all)
         }
     }
 }
@@ -62,13 +62,13 @@ fn from_scalar() -> DataFusionError {
 fn without_element(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let places = columns[1].as_primitive::<Int32Type>();
     edited(columns, |value, row| match value {
-        Json::Array(mut elements) => {
+        JsonTree::Array(mut elements) => {
             if let Some(place) = element_place(elements.len(), places.value(row).into()) {
                 elements.remove(place);
             }
-            Ok(Some(Json::Array(elements)))
+            Ok(Some(JsonTree::Array(elements)))
         }
-        Json::Object(_) => Err(refusal(INVALID_PARAMETER_VALUE, "cannot delete from object using integer index")),
+        JsonTree::Object(_) => Err(refusal(INVALID_PARAMETER_VALUE, "cannot delete from object using integer index")),
         _ => Err(from_scalar()),
     })
 }
@@ -80,41 +80,41 @@ pub(super) fn element_place(count: usize, index: i64) -> Option<usize> {
 }
 
 fn without_key(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let keys = texts_of(&columns[1]);
-    edited(columns, |value, row| without(value, &[Quoted::new(keys.value(row))]).map(Some))
+    let keys = strings_of(&columns[1]);
+    edited(columns, |value, row| without(value, &[QuotedString::new(keys.value(row))]).map(Some))
 }
 
 fn without_keys(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let lists = columns[1].as_list::<i32>();
     edited(columns, |value, row| {
-        let keys: Vec<_> = texts_of(&lists.value(row)).iter().flatten().map(Quoted::new).collect();
+        let keys: Vec<_> = strings_of(&lists.value(row)).iter().flatten().map(QuotedString::new).collect();
         without(value, &keys).map(Some)
     })
 }
 
 /// Removes the members with these keys, or the array elements that are equal to one of them.
-fn without<'a>(value: Json<'a>, keys: &[Quoted]) -> Result<Json<'a>> {
+fn without<'a>(value: JsonTree<'a>, keys: &[QuotedString]) -> Result<JsonTree<'a>> {
     match value {
-        Json::Object(mut members) => {
+        JsonTree::Object(mut members) => {
             members.retain(|(key, _)| !keys.contains(key));
-            Ok(Json::Object(members))
+            Ok(JsonTree::Object(members))
         }
-        Json::Array(mut elements) => {
-            elements.retain(|element| !matches!(element, Json::String(text) if keys.contains(text)));
-            Ok(Json::Array(elements))
+        JsonTree::Array(mut elements) => {
+            elements.retain(|element| !matches!(element, JsonTree::String(text) if keys.contains(text)));
+            Ok(JsonTree::Array(elements))
         }
         _ => Err(from_scalar()),
     }
 }
 
 /// Removes members whose value is null. Array elements are kept.
-fn without_nulls(value: Json) -> Json {
+fn without_nulls(value: JsonTree) -> JsonTree {
     match value {
-        Json::Object(members) => {
-            let kept = members.into_iter().filter(|(_, value)| *value != Json::Null);
-            Json::Object(kept.map(|(key, value)| (key, without_nulls(value))).collect())
+        JsonTree::Object(members) => {
+            let kept = members.into_iter().filter(|(_, value)| *value != JsonTree::Null);
+            JsonTree::Object(kept.map(|(key, value)| (key, without_nulls(value))).collect())
         }
-        Json::Array(elements) => Json::Array(elements.into_iter().map(without_nulls).collect()),
+        JsonTree::Array(elements) => JsonTree::Array(elements.into_iter().map(without_nulls).collect()),
         value => value,
     }
 }
@@ -123,7 +123,7 @@ fn without_nulls(value: Json) -> Json {
 mod tests {
     use super::*;
 
-    fn shown(value: &Json) -> String {
+    fn shown(value: &JsonTree) -> String {
         let mut text = String::new();
         value.write(&mut text);
         text
@@ -142,7 +142,7 @@ mod tests {
 
     #[test]
     fn members_and_strings_are_taken_out() {
-        let keys = ["a", "c"].map(Quoted::new);
+        let keys = ["a", "c"].map(QuotedString::new);
         assert_eq!(shown(&without(parse(r#"{"a": 1, "b": 2}"#).unwrap(), &keys).unwrap()), r#"{"b": 2}"#);
         assert_eq!(shown(&without(parse(r#"["a", 1, "c"]"#).unwrap(), &keys).unwrap()), "[1]");
         assert!(without(parse("1").unwrap(), &keys).is_err());

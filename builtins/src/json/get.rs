@@ -12,32 +12,36 @@ use datafusion::common::{DataFusionError, Result};
 use datafusion::logical_expr::ScalarUDF;
 use meridian_types::sqlstate::INVALID_PARAMETER_VALUE;
 
-use super::value::{Json, Quoted, parse, unquoted};
+use super::value::{JsonTree, QuotedString, parse, unquoted};
 use crate::failures::refusal;
-use crate::form::{Form, Kind, all_valid, functions as of_forms, texts_of};
+use crate::form::{FormType, FunctionForm, all_valid, functions as of_forms, strings_of};
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
-    use Kind::{BigInt, Integer, Jsonb, Jsonbs, Text, Texts};
-    static GET: &[Form] = &[
-        Form::new(&[Jsonb, Text], Jsonb, |columns| members_by_key(columns, as_is)).total(),
-        Form::new(&[Jsonb, BigInt], Jsonb, |columns| found(columns, as_is, by_index)).total(),
-        Form::new(&[Jsonb, Texts], Jsonb, |columns| found(columns, as_is, by_path)).total(),
+    use FormType::{BigInt, Integer, Jsonb, Jsonbs, Text, Texts};
+    static GET: &[FunctionForm] = &[
+        FunctionForm::new(&[Jsonb, Text], Jsonb, |columns| members_by_key(columns, as_is)).total(),
+        FunctionForm::new(&[Jsonb, BigInt], Jsonb, |columns| found(columns, as_is, by_index)).total(),
+        FunctionForm::new(&[Jsonb, Texts], Jsonb, |columns| found(columns, as_is, by_path)).total(),
     ];
-    static GET_TEXT: &[Form] = &[
-        Form::new(&[Jsonb, Text], Text, |columns| members_by_key(columns, text_of)).total(),
-        Form::new(&[Jsonb, BigInt], Text, |columns| found(columns, text_of, by_index)).total(),
-        Form::new(&[Jsonb, Texts], Text, |columns| found(columns, text_of, by_path)).total(),
+    static GET_TEXT: &[FunctionForm] = &[
+        FunctionForm::new(&[Jsonb, Text], Text, |columns| members_by_key(columns, text_of)).total(),
+        FunctionForm::new(&[Jsonb, BigInt], Text, |columns| found(columns, text_of, by_index)).total(),
+        FunctionForm::new(&[Jsonb, Texts], Text, |columns| found(columns, text_of, by_path)).total(),
     ];
-    static STEPS: &[Form] = &[Form::repeated(&[Jsonb, Text], Jsonb, |columns| found(columns, as_is, by_steps)).total()];
-    static STEPS_TEXT: &[Form] =
-        &[Form::repeated(&[Jsonb, Text], Text, |columns| found(columns, text_of, by_steps)).total()];
-    static TYPE: &[Form] = &[Form::new(&[Jsonb], Text, types).total()];
-    static LENGTH: &[Form] = &[Form::new(&[Jsonb], Integer, lengths)];
-    static ELEMENTS: &[Form] = &[Form::new(&[Jsonb], Jsonbs, |columns| lists(columns, as_is, elements))];
-    static ELEMENT_TEXTS: &[Form] = &[Form::new(&[Jsonb], Texts, |columns| lists(columns, text_of, elements))];
-    static KEYS: &[Form] = &[Form::new(&[Jsonb], Texts, |columns| lists(columns, text_of, keys))];
-    static VALUES: &[Form] = &[Form::new(&[Jsonb], Jsonbs, |columns| lists(columns, as_is, values))];
-    static VALUE_TEXTS: &[Form] = &[Form::new(&[Jsonb], Texts, |columns| lists(columns, text_of, values))];
+    static STEPS: &[FunctionForm] =
+        &[FunctionForm::repeated(&[Jsonb, Text], Jsonb, |columns| found(columns, as_is, by_steps)).total()];
+    static STEPS_TEXT: &[FunctionForm] =
+        &[FunctionForm::repeated(&[Jsonb, Text], Text, |columns| found(columns, text_of, by_steps)).total()];
+    static TYPE: &[FunctionForm] = &[FunctionForm::new(&[Jsonb], Text, types).total()];
+    static LENGTH: &[FunctionForm] = &[FunctionForm::new(&[Jsonb], Integer, lengths)];
+    static ELEMENTS: &[FunctionForm] =
+        &[FunctionForm::new(&[Jsonb], Jsonbs, |columns| lists(columns, as_is, elements))];
+    static ELEMENT_TEXTS: &[FunctionForm] =
+        &[FunctionForm::new(&[Jsonb], Texts, |columns| lists(columns, text_of, elements))];
+    static KEYS: &[FunctionForm] = &[FunctionForm::new(&[Jsonb], Texts, |columns| lists(columns, text_of, keys))];
+    static VALUES: &[FunctionForm] = &[FunctionForm::new(&[Jsonb], Jsonbs, |columns| lists(columns, as_is, values))];
+    static VALUE_TEXTS: &[FunctionForm] =
+        &[FunctionForm::new(&[Jsonb], Texts, |columns| lists(columns, text_of, values))];
     of_forms(&[
         ("json_get", GET),
         ("json_get_text", GET_TEXT),
@@ -54,7 +58,7 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
 }
 
 /// Formats a value that was found; `None` for NULL.
-type Show = fn(&str) -> Option<Cow<'_, str>>;
+type JsonbFormatter = fn(&str) -> Option<Cow<'_, str>>;
 
 fn as_is(value: &str) -> Option<Cow<'_, str>> {
     Some(value.into())
@@ -71,18 +75,18 @@ fn text_of(value: &str) -> Option<Cow<'_, str>> {
 
 fn found(
     columns: &[ArrayRef],
-    show: Show,
+    show: JsonbFormatter,
     find: for<'a> fn(&'a str, &[ArrayRef], usize) -> Option<&'a str>,
 ) -> Result<ArrayRef> {
-    let texts = texts_of(&columns[0]);
+    let texts = strings_of(&columns[0]);
     let one = |row: usize| {
         if all_valid(columns, row) { find(texts.value(row), &columns[1..], row).and_then(show) } else { None }
     };
     Ok(Arc::new((0..texts.len()).map(one).collect::<StringArray>()))
 }
 
-fn members_by_key(columns: &[ArrayRef], show: Show) -> Result<ArrayRef> {
-    let rows = texts_of(&columns[0]).iter().zip(texts_of(&columns[1]));
+fn members_by_key(columns: &[ArrayRef], show: JsonbFormatter) -> Result<ArrayRef> {
+    let rows = strings_of(&columns[0]).iter().zip(strings_of(&columns[1]));
     Ok(Arc::new(rows.map(|(text, key)| show(member(text?, key?)?)).collect::<StringArray>()))
 }
 
@@ -92,11 +96,11 @@ fn by_index<'a>(text: &'a str, places: &[ArrayRef], row: usize) -> Option<&'a st
 
 fn by_path<'a>(text: &'a str, places: &[ArrayRef], row: usize) -> Option<&'a str> {
     let steps = places[0].as_list::<i32>().value(row);
-    texts_of(&steps).iter().try_fold(text, |text, step| step_into(text, step?))
+    strings_of(&steps).iter().try_fold(text, |text, step| step_into(text, step?))
 }
 
 fn by_steps<'a>(text: &'a str, places: &[ArrayRef], row: usize) -> Option<&'a str> {
-    places.iter().try_fold(text, |text, step| step_into(text, texts_of(step).value(row)))
+    places.iter().try_fold(text, |text, step| step_into(text, strings_of(step).value(row)))
 }
 
 fn step_into<'a>(text: &'a str, step: &str) -> Option<&'a str> {
@@ -106,7 +110,7 @@ fn step_into<'a>(text: &'a str, step: &str) -> Option<&'a str> {
 /// The value of a key in an object.
 pub(super) fn member<'a>(text: &'a str, key: &str) -> Option<&'a str> {
     let is_plain = key.bytes().all(|byte| byte >= b' ' && byte != b'"' && byte != b'\\');
-    let quoted = (!is_plain).then(|| Quoted::new(key));
+    let quoted = (!is_plain).then(|| QuotedString::new(key));
     let key = quoted.as_ref().map_or(key, |quoted| &quoted.0[1..quoted.0.len() - 1]).as_bytes();
     let (bytes, mut start) = (text.as_bytes(), 1);
     while bytes.first() == Some(&b'{') && bytes.get(start) == Some(&b'"') {
@@ -143,12 +147,12 @@ fn element(text: &str, index: i64) -> Option<&str> {
         return matches!(index, 0 | -1).then_some(text);
     }
     let inside = text.strip_prefix('[')?.strip_suffix(']')?;
-    let index = if index < 0 { i64::try_from(pieces(inside).count()).ok()? + index } else { index };
-    pieces(inside).nth(usize::try_from(index).ok()?)
+    let index = if index < 0 { i64::try_from(split_top_level(inside).count()).ok()? + index } else { index };
+    split_top_level(inside).nth(usize::try_from(index).ok()?)
 }
 
 /// Splits at commas that are neither in a string nor in a nested value.
-pub(super) fn pieces(text: &str) -> impl Iterator<Item = &str> {
+pub(super) fn split_top_level(text: &str) -> impl Iterator<Item = &str> {
     let mut rest = Some(text).filter(|text| !text.is_empty());
     std::iter::from_fn(move || {
         let text = rest?;
@@ -219,7 +223,7 @@ fn types(columns: &[ArrayRef]) -> Result<ArrayRef> {
         Some(b'n') => "null",
         _ => "number",
     };
-    Ok(Arc::new(texts_of(&columns[0]).iter().map(|text| text.map(one)).collect::<StringArray>()))
+    Ok(Arc::new(strings_of(&columns[0]).iter().map(|text| text.map(one)).collect::<StringArray>()))
 }
 
 fn lengths(columns: &[ArrayRef]) -> Result<ArrayRef> {
@@ -227,23 +231,23 @@ fn lengths(columns: &[ArrayRef]) -> Result<ArrayRef> {
         let Some(text) = text else { return Ok(None) };
         match text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
             // A text has at most 2^30 bytes, so the count fits an i32.
-            Some(inside) => Ok(Some(pieces(inside).count() as i32)),
+            Some(inside) => Ok(Some(split_top_level(inside).count() as i32)),
             None if text.starts_with('{') => {
                 Err(refusal(INVALID_PARAMETER_VALUE, "cannot get array length of a non-array"))
             }
             None => Err(refusal(INVALID_PARAMETER_VALUE, "cannot get array length of a scalar")),
         }
     };
-    Ok(Arc::new(texts_of(&columns[0]).iter().map(one).collect::<Result<Int32Array>>()?))
+    Ok(Arc::new(strings_of(&columns[0]).iter().map(one).collect::<Result<Int32Array>>()?))
 }
 
 /// Calls its second argument with each part of a value.
 type EachPart = fn(&str, &mut dyn FnMut(&str)) -> Result<()>;
 
 /// An array with the parts of each value.
-fn lists(columns: &[ArrayRef], show: Show, parts: EachPart) -> Result<ArrayRef> {
+fn lists(columns: &[ArrayRef], show: JsonbFormatter, parts: EachPart) -> Result<ArrayRef> {
     let mut lists = ListBuilder::new(StringBuilder::new());
-    for text in texts_of(&columns[0]) {
+    for text in strings_of(&columns[0]) {
         if let Some(text) = text {
             parts(text, &mut |part| lists.values().append_option(show(part)))?;
         }
@@ -258,7 +262,7 @@ fn elements(text: &str, take: &mut dyn FnMut(&str)) -> Result<()> {
         let what = if text.starts_with('{') { "an object" } else { "a scalar" };
         return Err(refusal(INVALID_PARAMETER_VALUE, format!("cannot extract elements from {what}")));
     };
-    pieces(inside).for_each(take);
+    split_top_level(inside).for_each(take);
     Ok(())
 }
 
@@ -276,7 +280,7 @@ fn values(text: &str, take: &mut dyn FnMut(&str)) -> Result<()> {
 }
 
 fn members(text: &str, refused: impl Fn() -> DataFusionError, mut take: impl FnMut(&str, &str)) -> Result<()> {
-    let Json::Object(members) = parse(text)? else { return Err(refused()) };
+    let JsonTree::Object(members) = parse(text)? else { return Err(refused()) };
     let mut written = String::new();
     for (key, value) in members {
         written.clear();

@@ -27,10 +27,10 @@ use arrow::array::{Array, ArrayRef};
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
 
-use crate::form::{all_valid, texts_of};
-use crate::string_budget::Texts;
+use crate::form::{all_valid, strings_of};
+use crate::string_budget::BudgetedStringBuilder;
 
-use value::{Json, parse};
+use value::{JsonTree, parse};
 
 pub fn functions() -> Vec<Arc<ScalarUDF>> {
     [
@@ -49,9 +49,12 @@ pub fn functions() -> Vec<Arc<ScalarUDF>> {
 }
 
 /// Calls `one` with the jsonb of each row without NULL, and writes the result. `None` gives NULL.
-fn edited<'a>(columns: &'a [ArrayRef], one: impl Fn(Json<'a>, usize) -> Result<Option<Json<'a>>>) -> Result<ArrayRef> {
-    let texts = texts_of(&columns[0]);
-    let mut made = Texts::with_rows(texts.len());
+fn edited<'a>(
+    columns: &'a [ArrayRef],
+    one: impl Fn(JsonTree<'a>, usize) -> Result<Option<JsonTree<'a>>>,
+) -> Result<ArrayRef> {
+    let texts = strings_of(&columns[0]);
+    let mut made = BudgetedStringBuilder::with_rows(texts.len());
     let mut text = String::new();
     for row in 0..texts.len() {
         let value = if all_valid(columns, row) { one(parse(texts.value(row))?, row)? } else { None };

@@ -17,8 +17,8 @@ use arrow::array::{Array, ArrayRef, BinaryBuilder};
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
 
-use super::value::{Json, parse, trimmed};
-use crate::form::{Form, Kind, functions as of_forms, texts_of};
+use super::value::{JsonTree, parse, trimmed};
+use crate::form::{FormType, FunctionForm, functions as of_forms, strings_of};
 
 /// Signs of numbers.
 const NEGATIVE: u8 = 1;
@@ -26,12 +26,12 @@ const ZERO: u8 = 2;
 const POSITIVE: u8 = 3;
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
-    static ORDER: &[Form] = &[Form::new(&[Kind::Jsonb], Kind::Bytes, orders).total()];
+    static ORDER: &[FunctionForm] = &[FunctionForm::new(&[FormType::Jsonb], FormType::Bytes, orders).total()];
     of_forms(&[("jsonb_order", ORDER)])
 }
 
 pub(crate) fn orders(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let texts = texts_of(&columns[0]);
+    let texts = strings_of(&columns[0]);
     let mut keys = BinaryBuilder::with_capacity(texts.len(), texts.value_data().len());
     let mut key = Vec::new();
     for text in texts {
@@ -41,7 +41,7 @@ pub(crate) fn orders(columns: &[ArrayRef]) -> Result<ArrayRef> {
         };
         key.clear();
         match parse(text)? {
-            Json::Array(elements) if elements.is_empty() => key.push(0),
+            JsonTree::Array(elements) if elements.is_empty() => key.push(0),
             value => write_key(&value, &mut key),
         }
         keys.append_value(&key);
@@ -49,7 +49,7 @@ pub(crate) fn orders(columns: &[ArrayRef]) -> Result<ArrayRef> {
     Ok(Arc::new(keys.finish()))
 }
 
-fn write_key(value: &Json, key: &mut Vec<u8>) {
+fn write_key(value: &JsonTree, key: &mut Vec<u8>) {
     // A jsonb string cannot contain a zero byte.
     let write_text = |text: &str, key: &mut Vec<u8>| {
         key.extend_from_slice(text.as_bytes());
@@ -58,22 +58,22 @@ fn write_key(value: &Json, key: &mut Vec<u8>) {
     // A text has at most 2^30 bytes, so the count fits a u32.
     let write_count = |count: usize, key: &mut Vec<u8>| key.extend_from_slice(&(count as u32).to_be_bytes());
     match value {
-        Json::Null => key.push(1),
-        Json::String(text) => {
+        JsonTree::Null => key.push(1),
+        JsonTree::String(text) => {
             key.push(2);
             write_text(&text.text(), key);
         }
-        Json::Number(number) => {
+        JsonTree::Number(number) => {
             key.push(3);
             write_number(number, key);
         }
-        Json::Bool(value) => key.extend_from_slice(&[4, u8::from(*value)]),
-        Json::Array(elements) => {
+        JsonTree::Bool(value) => key.extend_from_slice(&[4, u8::from(*value)]),
+        JsonTree::Array(elements) => {
             key.push(5);
             write_count(elements.len(), key);
             elements.iter().for_each(|element| write_key(element, key));
         }
-        Json::Object(members) => {
+        JsonTree::Object(members) => {
             key.push(6);
             write_count(members.len(), key);
             for (name, value) in members {

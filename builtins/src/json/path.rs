@@ -9,18 +9,22 @@ use meridian_types::sqlstate::{INVALID_PARAMETER_VALUE, INVALID_TEXT_REPRESENTAT
 
 use super::edit::element_place;
 use super::edited;
-use super::value::{Json, Quoted, find_key, parse};
+use super::value::{JsonTree, QuotedString, find_key, parse};
 use crate::failures::refusal;
-use crate::form::{Form, Kind, functions as of_forms, texts_of};
+use crate::form::{FormType, FunctionForm, functions as of_forms, strings_of};
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
-    use Kind::{Bool, Jsonb, Text, Texts};
-    static SET_LAX: &[Form] = &[Form::new(&[Jsonb, Texts, Jsonb, Bool, Text], Jsonb, set_lax)];
-    static SET: &[Form] =
-        &[Form::new(&[Jsonb, Texts, Jsonb], Jsonb, set), Form::new(&[Jsonb, Texts, Jsonb, Bool], Jsonb, set)];
-    static INSERT: &[Form] =
-        &[Form::new(&[Jsonb, Texts, Jsonb], Jsonb, insert), Form::new(&[Jsonb, Texts, Jsonb, Bool], Jsonb, insert)];
-    static DELETE: &[Form] = &[Form::new(&[Jsonb, Texts], Jsonb, delete)];
+    use FormType::{Bool, Jsonb, Text, Texts};
+    static SET_LAX: &[FunctionForm] = &[FunctionForm::new(&[Jsonb, Texts, Jsonb, Bool, Text], Jsonb, set_lax)];
+    static SET: &[FunctionForm] = &[
+        FunctionForm::new(&[Jsonb, Texts, Jsonb], Jsonb, set),
+        FunctionForm::new(&[Jsonb, Texts, Jsonb, Bool], Jsonb, set),
+    ];
+    static INSERT: &[FunctionForm] = &[
+        FunctionForm::new(&[Jsonb, Texts, Jsonb], Jsonb, insert),
+        FunctionForm::new(&[Jsonb, Texts, Jsonb, Bool], Jsonb, insert),
+    ];
+    static DELETE: &[FunctionForm] = &[FunctionForm::new(&[Jsonb, Texts], Jsonb, delete)];
     of_forms(&[("jsonb_set", SET), ("jsonb_set_lax", SET_LAX), ("jsonb_insert", INSERT), ("jsonb_delete_path", DELETE)])
 }
 
@@ -29,17 +33,17 @@ enum Change<'a> {
     Delete,
     /// Replaces a value. `creates`: also adds it if there is none.
     Set {
-        new: Json<'a>,
+        new: JsonTree<'a>,
         creates: bool,
     },
     Insert {
-        new: Json<'a>,
+        new: JsonTree<'a>,
         is_behind: bool,
     },
 }
 
 fn set(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let values = texts_of(&columns[2]);
+    let values = strings_of(&columns[2]);
     let flags = columns.get(3).map(|flags| flags.as_boolean());
     changed(columns, |row| {
         Ok(Change::Set { new: parse(values.value(row))?, creates: flags.is_none_or(|flags| flags.value(row)) })
@@ -48,14 +52,14 @@ fn set(columns: &[ArrayRef]) -> Result<ArrayRef> {
 
 /// The last argument decides how a NULL new value is treated.
 fn set_lax(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let (values, flags, treatments) = (texts_of(&columns[2]), columns[3].as_boolean(), texts_of(&columns[4]));
+    let (values, flags, treatments) = (strings_of(&columns[2]), columns[3].as_boolean(), strings_of(&columns[4]));
     let strict = [0, 1, 3].map(|at| Arc::clone(&columns[at]));
     let paths = columns[1].as_list::<i32>();
     edited(&strict, |value, row| {
         let set = |new| Change::Set { new, creates: flags.value(row) };
         let change = match treatments.is_valid(row).then(|| treatments.value(row)) {
             Some(_) if values.is_valid(row) => set(parse(values.value(row))?),
-            Some("use_json_null") => set(Json::Null),
+            Some("use_json_null") => set(JsonTree::Null),
             Some("delete_key") => Change::Delete,
             Some("return_target") => return Ok(Some(value)),
             Some("raise_exception") => return Err(refusal(NULL_VALUE_NOT_ALLOWED, "JSON value must not be null")),
@@ -69,7 +73,7 @@ fn set_lax(columns: &[ArrayRef]) -> Result<ArrayRef> {
 }
 
 fn insert(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let values = texts_of(&columns[2]);
+    let values = strings_of(&columns[2]);
     let flags = columns.get(3).map(|flags| flags.as_boolean());
     changed(columns, |row| {
         Ok(Change::Insert { new: parse(values.value(row))?, is_behind: flags.is_some_and(|flags| flags.value(row)) })
@@ -85,19 +89,24 @@ fn changed<'a>(columns: &'a [ArrayRef], change: impl Fn(usize) -> Result<Change<
     edited(columns, |value, row| change_whole(value, &paths.value(row), change(row)?).map(Some))
 }
 
-fn change_whole<'a>(value: Json<'a>, steps: &ArrayRef, change: Change<'a>) -> Result<Json<'a>> {
+fn change_whole<'a>(value: JsonTree<'a>, steps: &ArrayRef, change: Change<'a>) -> Result<JsonTree<'a>> {
     let is_deletion = matches!(change, Change::Delete);
     if value.is_scalar() {
         let verb = if is_deletion { "delete" } else { "set" };
         return Err(refusal(INVALID_PARAMETER_VALUE, format!("cannot {verb} path in scalar")));
     }
-    let steps: Vec<Option<&str>> = texts_of(steps).iter().collect();
-    let has_nothing = is_deletion && matches!(&value, Json::Array(elements) if elements.is_empty());
+    let steps: Vec<Option<&str>> = strings_of(steps).iter().collect();
+    let has_nothing = is_deletion && matches!(&value, JsonTree::Array(elements) if elements.is_empty());
     if steps.is_empty() || has_nothing { Ok(value) } else { change_at(value, &steps, 1, change) }
 }
 
 /// Applies a change below `value`. `position`: number of the first step within the whole path, for errors.
-fn change_at<'a>(value: Json<'a>, steps: &[Option<&str>], position: usize, change: Change<'a>) -> Result<Json<'a>> {
+fn change_at<'a>(
+    value: JsonTree<'a>,
+    steps: &[Option<&str>],
+    position: usize,
+    change: Change<'a>,
+) -> Result<JsonTree<'a>> {
     if value.is_scalar() {
         return Ok(value);
     }
@@ -105,30 +114,32 @@ fn change_at<'a>(value: Json<'a>, steps: &[Option<&str>], position: usize, chang
         return Err(refusal(NULL_VALUE_NOT_ALLOWED, format!("path element at position {position} is null")));
     };
     match value {
-        Json::Object(members) => change_member(members, &Quoted::new(step), rest, position, change).map(Json::Object),
-        Json::Array(elements) => {
+        JsonTree::Object(members) => {
+            change_member(members, &QuotedString::new(step), rest, position, change).map(JsonTree::Object)
+        }
+        JsonTree::Array(elements) => {
             let Ok(index) = step.trim().parse::<i32>() else {
                 let message = format!("path element at position {position} is not an integer: \"{step}\"");
                 return Err(refusal(INVALID_TEXT_REPRESENTATION, message));
             };
-            change_element(elements, index, rest, position, change).map(Json::Array)
+            change_element(elements, index, rest, position, change).map(JsonTree::Array)
         }
         value => Ok(value),
     }
 }
 
-type Members<'a> = Vec<(Quoted<'a>, Json<'a>)>;
+type Members<'a> = Vec<(QuotedString<'a>, JsonTree<'a>)>;
 
 fn change_member<'a>(
     mut members: Members<'a>,
-    key: &Quoted,
+    key: &QuotedString,
     rest: &[Option<&str>],
     position: usize,
     change: Change<'a>,
 ) -> Result<Members<'a>> {
     match (find_key(&members, key), change) {
         (Ok(place), change) if !rest.is_empty() => {
-            let inner = std::mem::replace(&mut members[place].1, Json::Null);
+            let inner = std::mem::replace(&mut members[place].1, JsonTree::Null);
             members[place].1 = change_at(inner, rest, position + 1, change)?;
         }
         (Ok(place), Change::Delete) => {
@@ -137,7 +148,7 @@ fn change_member<'a>(
         (Ok(place), Change::Set { new, .. }) => members[place].1 = new,
         (Ok(_), Change::Insert { .. }) => return Err(refusal(INVALID_PARAMETER_VALUE, "cannot replace existing key")),
         (Err(place), Change::Set { new, creates: true } | Change::Insert { new, .. }) if rest.is_empty() => {
-            let key = Quoted(key.0.clone().into_owned().into());
+            let key = QuotedString(key.0.clone().into_owned().into());
             members.insert(place, (key, new));
         }
         (Err(_), _) => {}
@@ -146,15 +157,15 @@ fn change_member<'a>(
 }
 
 fn change_element<'a>(
-    mut elements: Vec<Json<'a>>,
+    mut elements: Vec<JsonTree<'a>>,
     index: i32,
     rest: &[Option<&str>],
     position: usize,
     change: Change<'a>,
-) -> Result<Vec<Json<'a>>> {
+) -> Result<Vec<JsonTree<'a>>> {
     match (element_place(elements.len(), index.into()), change) {
         (Some(place), change) if !rest.is_empty() => {
-            let inner = std::mem::replace(&mut elements[place], Json::Null);
+            let inner = std::mem::replace(&mut elements[place], JsonTree::Null);
             elements[place] = change_at(inner, rest, position + 1, change)?;
         }
         (Some(place), Change::Delete) => {
@@ -185,7 +196,7 @@ mod tests {
 
     #[test]
     fn values_are_set_where_their_path_leads() {
-        let set = |creates| Change::Set { new: Json::Number("9"), creates };
+        let set = |creates| Change::Set { new: JsonTree::Number("9"), creates };
         check(r#"{"a": [1, 2]}"#, &["a", "5"], set(true), r#"{"a": [1, 2, 9]}"#);
         check(r#"{"a": [1, 2]}"#, &["a", "-5"], set(true), r#"{"a": [9, 1, 2]}"#);
         check(r#"{"a": [1, 2]}"#, &["a", "-1"], set(false), r#"{"a": [1, 9]}"#);
@@ -197,7 +208,7 @@ mod tests {
 
     #[test]
     fn elements_are_inserted_on_either_side() {
-        let insert = |is_behind| Change::Insert { new: Json::Number("9"), is_behind };
+        let insert = |is_behind| Change::Insert { new: JsonTree::Number("9"), is_behind };
         check("[1, 2]", &["0"], insert(false), "[9, 1, 2]");
         check("[1, 2]", &["0"], insert(true), "[1, 9, 2]");
         check(r#"{"a": [1, {"b": 2}]}"#, &["a", "1", "b"], Change::Delete, r#"{"a": [1, {}]}"#);

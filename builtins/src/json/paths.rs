@@ -12,22 +12,22 @@ use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
 use meridian_types::sqlstate::INVALID_PARAMETER_VALUE;
 
-use self::evaluate::{Fault, SINGLETON_REQUIRED, evaluate};
-use self::item::Item;
-use self::parse::Path;
-use super::value::{Json, parse};
+use self::evaluate::{JsonPathError, SINGLETON_REQUIRED, evaluate};
+use self::item::JsonItem;
+use self::parse::ParsedJsonPath;
+use super::value::{JsonTree, parse};
 use crate::failures::refusal;
-use crate::form::{Form, Kind, all_valid, functions as of_forms, texts_of};
+use crate::form::{FormType, FunctionForm, all_valid, functions as of_forms, strings_of};
 use crate::string_budget::check_bytes;
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
-    use Kind::{Bool, Jsonb, Jsonbs, Text};
-    const TAKES: &[Kind] = &[Jsonb, Text, Jsonb, Bool];
-    static EXISTS: &[Form] = &[Form::new(TAKES, Bool, exist)];
-    static MATCH: &[Form] = &[Form::new(TAKES, Bool, matches)];
-    static ALL: &[Form] = &[Form::new(TAKES, Jsonbs, lists)];
-    static ARRAY: &[Form] = &[Form::new(TAKES, Jsonb, arrays)];
-    static FIRST: &[Form] = &[Form::new(TAKES, Jsonb, firsts)];
+    use FormType::{Bool, Jsonb, Jsonbs, Text};
+    const TAKES: &[FormType] = &[Jsonb, Text, Jsonb, Bool];
+    static EXISTS: &[FunctionForm] = &[FunctionForm::new(TAKES, Bool, exist)];
+    static MATCH: &[FunctionForm] = &[FunctionForm::new(TAKES, Bool, matches)];
+    static ALL: &[FunctionForm] = &[FunctionForm::new(TAKES, Jsonbs, lists)];
+    static ARRAY: &[FunctionForm] = &[FunctionForm::new(TAKES, Jsonb, arrays)];
+    static FIRST: &[FunctionForm] = &[FunctionForm::new(TAKES, Jsonb, firsts)];
     of_forms(&[
         ("jsonb_path_exists", EXISTS),
         ("jsonb_path_match", MATCH),
@@ -38,8 +38,8 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
 }
 
 /// The items that a path has found in one row.
-struct Found<'a> {
-    items: Vec<Item<'a>>,
+struct PathMatches<'a> {
+    items: Vec<JsonItem<'a>>,
     /// Whether a suppressed error has ended the search.
     has_failed: bool,
     is_silent: bool,
@@ -49,10 +49,10 @@ struct Found<'a> {
 fn each<T>(
     columns: &[ArrayRef],
     needs_one: bool,
-    mut result: impl FnMut(Found) -> Result<Option<T>>,
+    mut result: impl FnMut(PathMatches) -> Result<Option<T>>,
 ) -> Result<Vec<Option<T>>> {
-    let [values, paths, variables] = [0, 1, 2].map(|at| texts_of(&columns[at]));
-    let mut last: Option<(&str, Path)> = None;
+    let [values, paths, variables] = [0, 1, 2].map(|at| strings_of(&columns[at]));
+    let mut last: Option<(&str, ParsedJsonPath)> = None;
     let one = |row: usize| {
         if !all_valid(columns, row) {
             return Ok(None);
@@ -60,16 +60,16 @@ fn each<T>(
         let known = last.take().filter(|(text, _)| *text == paths.value(row));
         let path = known.map_or_else(|| parse::parse(paths.value(row)), |(_, path)| Ok(path))?;
         let path = &last.insert((paths.value(row), path)).1;
-        let (value, Json::Object(variables)) = (parse(values.value(row))?, parse(variables.value(row))?) else {
+        let (value, JsonTree::Object(variables)) = (parse(values.value(row))?, parse(variables.value(row))?) else {
             return Err(refusal(INVALID_PARAMETER_VALUE, "\"vars\" argument is not an object"));
         };
         let (mut items, is_silent) = (Vec::new(), columns[3].as_boolean().value(row));
         let has_failed = match evaluate(path, &value, &variables, needs_one, &mut items) {
-            Ok(()) | Err(Fault::Enough) => false,
-            Err(Fault::Data(_)) if is_silent => true,
-            Err(Fault::Data(error) | Fault::Other(error)) => return Err(error),
+            Ok(()) | Err(JsonPathError::Enough) => false,
+            Err(JsonPathError::Data(_)) if is_silent => true,
+            Err(JsonPathError::Data(error) | JsonPathError::Other(error)) => return Err(error),
         };
-        result(Found { items, has_failed, is_silent })
+        result(PathMatches { items, has_failed, is_silent })
     };
     (0..values.len()).map(one).collect()
 }
@@ -81,18 +81,18 @@ fn exist(columns: &[ArrayRef]) -> Result<ArrayRef> {
 
 fn matches(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let found = each(columns, false, |found| match found.items.as_slice() {
-        [Item::Bool(value)] => Ok(Some(*value)),
-        [Item::Null] => Ok(None),
+        [JsonItem::Bool(value)] => Ok(Some(*value)),
+        [JsonItem::Null] => Ok(None),
         _ if found.is_silent => Ok(None),
         _ => Err(refusal(SINGLETON_REQUIRED, "single boolean result is expected")),
     })?;
     Ok(Arc::new(BooleanArray::from(found)))
 }
 
-fn texts(columns: &[ArrayRef]) -> Result<Vec<Option<Vec<String>>>> {
+fn matched_strings(columns: &[ArrayRef]) -> Result<Vec<Option<Vec<String>>>> {
     let mut bytes = 0;
     each(columns, false, |found| {
-        let written = |item: &Item| {
+        let written = |item: &JsonItem| {
             let text = item.written();
             bytes += text.len();
             check_bytes(bytes, columns[0].len()).map(|()| text)
@@ -103,15 +103,15 @@ fn texts(columns: &[ArrayRef]) -> Result<Vec<Option<Vec<String>>>> {
 
 fn lists(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let mut lists = ListBuilder::new(StringBuilder::new());
-    lists.extend(texts(columns)?.into_iter().map(|texts| texts.map(|texts| texts.into_iter().map(Some))));
+    lists.extend(matched_strings(columns)?.into_iter().map(|texts| texts.map(|texts| texts.into_iter().map(Some))));
     Ok(Arc::new(lists.finish()))
 }
 
 fn arrays(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let array = |texts: Option<Vec<String>>| texts.map(|texts| format!("[{}]", texts.join(", ")));
-    Ok(Arc::new(texts(columns)?.into_iter().map(array).collect::<StringArray>()))
+    Ok(Arc::new(matched_strings(columns)?.into_iter().map(array).collect::<StringArray>()))
 }
 
 fn firsts(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    Ok(Arc::new(StringArray::from(each(columns, false, |found| Ok(found.items.first().map(Item::written)))?)))
+    Ok(Arc::new(StringArray::from(each(columns, false, |found| Ok(found.items.first().map(JsonItem::written)))?)))
 }

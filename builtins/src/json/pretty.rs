@@ -6,19 +6,19 @@ use arrow::array::{ArrayRef, StringArray};
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
 
-use super::value::{Json, parse};
-use crate::form::{Form, Kind, functions as of_forms, texts_of};
+use super::value::{JsonTree, parse};
+use crate::form::{FormType, FunctionForm, functions as of_forms, strings_of};
 
 const INDENT: &str = "    ";
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
-    static PRETTY: &[Form] = &[Form::new(&[Kind::Jsonb], Kind::Text, texts)];
+    static PRETTY: &[FunctionForm] = &[FunctionForm::new(&[FormType::Jsonb], FormType::Text, pretty_strings)];
     of_forms(&[("jsonb_pretty", PRETTY)])
 }
 
-fn texts(columns: &[ArrayRef]) -> Result<ArrayRef> {
+fn pretty_strings(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let one = |text: Option<&str>| text.map(pretty).transpose();
-    Ok(Arc::new(texts_of(&columns[0]).iter().map(one).collect::<Result<StringArray>>()?))
+    Ok(Arc::new(strings_of(&columns[0]).iter().map(one).collect::<Result<StringArray>>()?))
 }
 
 fn pretty(text: &str) -> Result<String> {
@@ -27,14 +27,14 @@ fn pretty(text: &str) -> Result<String> {
     Ok(out)
 }
 
-fn write(value: &Json, level: usize, out: &mut String) {
+fn write(value: &JsonTree, level: usize, out: &mut String) {
     let line = |level: usize, out: &mut String| {
         out.push('\n');
         out.push_str(&INDENT.repeat(level));
     };
-    let is_object = matches!(value, Json::Object(_));
+    let is_object = matches!(value, JsonTree::Object(_));
     match value {
-        Json::Array(elements) => {
+        JsonTree::Array(elements) => {
             out.push('[');
             for (place, element) in elements.iter().enumerate() {
                 out.push_str(if place > 0 { "," } else { "" });
@@ -42,7 +42,7 @@ fn write(value: &Json, level: usize, out: &mut String) {
                 write(element, level + 1, out);
             }
         }
-        Json::Object(members) => {
+        JsonTree::Object(members) => {
             out.push('{');
             for (place, (key, value)) in members.iter().enumerate() {
                 out.push_str(if place > 0 { "," } else { "" });

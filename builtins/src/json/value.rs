@@ -12,22 +12,22 @@ use crate::failures::refusal;
 const DEPTH_MAX: usize = 1000;
 
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Json<'a> {
+pub(crate) enum JsonTree<'a> {
     Null,
     Bool(bool),
     /// The digits of the number, without an exponent and without leading zeros.
     Number(&'a str),
-    String(Quoted<'a>),
-    Array(Vec<Json<'a>>),
-    /// The members in the order of [`Quoted::compare_keys`]. Keys are unique.
-    Object(Vec<(Quoted<'a>, Json<'a>)>),
+    String(QuotedString<'a>),
+    Array(Vec<JsonTree<'a>>),
+    /// The members in the order of [`QuotedString::compare_keys`]. Keys are unique.
+    Object(Vec<(QuotedString<'a>, JsonTree<'a>)>),
 }
 
 /// A string with its quotes and escapes. Equal strings have the same text.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Quoted<'a>(pub Cow<'a, str>);
+pub(crate) struct QuotedString<'a>(pub Cow<'a, str>);
 
-impl<'a> Quoted<'a> {
+impl<'a> QuotedString<'a> {
     pub(crate) fn new(text: &str) -> Self {
         let mut quoted = String::with_capacity(text.len() + 2);
         write_string(text, &mut quoted);
@@ -95,7 +95,7 @@ pub(crate) fn write_string(text: &str, out: &mut String) {
     out.push('"');
 }
 
-impl<'a> Json<'a> {
+impl<'a> JsonTree<'a> {
     pub(crate) fn is_scalar(&self) -> bool {
         !matches!(self, Self::Array(_) | Self::Object(_))
     }
@@ -137,7 +137,7 @@ impl<'a> Json<'a> {
 }
 
 /// The position of a key among an object's members, or the position where it would be inserted.
-pub(crate) fn find_key(members: &[(Quoted, Json)], key: &Quoted) -> std::result::Result<usize, usize> {
+pub(crate) fn find_key(members: &[(QuotedString, JsonTree)], key: &QuotedString) -> std::result::Result<usize, usize> {
     members.binary_search_by(|(known, _)| known.compare_keys(key))
 }
 
@@ -147,7 +147,7 @@ pub(crate) fn trimmed(number: &str) -> &str {
 }
 
 /// Parses a text in normal form.
-pub(crate) fn parse(text: &str) -> Result<Json<'_>> {
+pub(crate) fn parse(text: &str) -> Result<JsonTree<'_>> {
     let mut reader = Reader { rest: text };
     let value = reader.value(0)?;
     if reader.rest.is_empty() { Ok(value) } else { malformed() }
@@ -179,24 +179,26 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn value(&mut self, depth: usize) -> Result<Json<'a>> {
+    fn value(&mut self, depth: usize) -> Result<JsonTree<'a>> {
         if depth > DEPTH_MAX {
             return Err(refusal(STATEMENT_TOO_COMPLEX, "stack depth limit exceeded"));
         }
         Ok(match self.rest.as_bytes().first() {
             Some(b'{') => self.object(depth + 1)?,
             Some(b'[') => self.array(depth + 1)?,
-            Some(b'"') => Json::String(self.string()?),
+            Some(b'"') => JsonTree::String(self.string()?),
             Some(b'-' | b'0'..=b'9') => {
                 let end = self.rest.bytes().take_while(|byte| matches!(byte, b'-' | b'.' | b'0'..=b'9')).count();
-                Json::Number(self.take(end))
+                JsonTree::Number(self.take(end))
             }
             _ => self.word()?,
         })
     }
 
-    fn word(&mut self) -> Result<Json<'a>> {
-        for (word, value) in [("null", Json::Null), ("true", Json::Bool(true)), ("false", Json::Bool(false))] {
+    fn word(&mut self) -> Result<JsonTree<'a>> {
+        for (word, value) in
+            [("null", JsonTree::Null), ("true", JsonTree::Bool(true)), ("false", JsonTree::Bool(false))]
+        {
             if let Some(rest) = self.rest.strip_prefix(word) {
                 self.rest = rest;
                 return Ok(value);
@@ -205,20 +207,20 @@ impl<'a> Reader<'a> {
         malformed()
     }
 
-    fn string(&mut self) -> Result<Quoted<'a>> {
+    fn string(&mut self) -> Result<QuotedString<'a>> {
         let bytes = self.rest.as_bytes();
         let mut place = 1;
         while let Some(byte) = bytes.get(place) {
             match byte {
                 b'\\' => place += 2,
-                b'"' => return Ok(Quoted(Cow::Borrowed(self.take(place + 1)))),
+                b'"' => return Ok(QuotedString(Cow::Borrowed(self.take(place + 1)))),
                 _ => place += 1,
             }
         }
         malformed()
     }
 
-    fn array(&mut self, depth: usize) -> Result<Json<'a>> {
+    fn array(&mut self, depth: usize) -> Result<JsonTree<'a>> {
         self.take(1);
         let mut elements = Vec::new();
         while !self.rest.starts_with(']') {
@@ -228,10 +230,10 @@ impl<'a> Reader<'a> {
             }
         }
         self.take(1);
-        Ok(Json::Array(elements))
+        Ok(JsonTree::Array(elements))
     }
 
-    fn object(&mut self, depth: usize) -> Result<Json<'a>> {
+    fn object(&mut self, depth: usize) -> Result<JsonTree<'a>> {
         self.take(1);
         let mut members = Vec::new();
         while !self.rest.starts_with('}') {
@@ -248,7 +250,7 @@ impl<'a> Reader<'a> {
             }
         }
         self.take(1);
-        Ok(Json::Object(members))
+        Ok(JsonTree::Object(members))
     }
 }
 
@@ -278,15 +280,15 @@ mod tests {
     #[test]
     fn strings_have_one_spelling() {
         for text in ["", "a\"b\\c", "\u{1}\t\n", "é"] {
-            assert_eq!(Quoted::new(text).text(), text);
+            assert_eq!(QuotedString::new(text).text(), text);
         }
-        assert_eq!(Quoted::new("a\u{1f}").0, "\"a\\u001f\"");
+        assert_eq!(QuotedString::new("a\u{1f}").0, "\"a\\u001f\"");
     }
 
     #[test]
     fn numbers_are_equal_by_value() {
-        assert!(Json::Number("1.00").equals_scalar(&Json::Number("1")));
-        assert!(!Json::Number("10").equals_scalar(&Json::Number("1")));
-        assert!(Json::Number("0.0").equals_scalar(&Json::Number("0")));
+        assert!(JsonTree::Number("1.00").equals_scalar(&JsonTree::Number("1")));
+        assert!(!JsonTree::Number("10").equals_scalar(&JsonTree::Number("1")));
+        assert!(JsonTree::Number("0.0").equals_scalar(&JsonTree::Number("0")));
     }
 }

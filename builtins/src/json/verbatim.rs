@@ -13,37 +13,42 @@ use meridian_types::sqlstate::{
     UNTRANSLATABLE_CHARACTER,
 };
 
-use super::get::{pieces, string_end};
+use super::get::{split_top_level, string_end};
 use super::value::write_string;
 use crate::failures::refusal;
-use crate::form::{Form, Kind, all_valid, functions as of_forms, texts_of};
-use crate::string_budget::Texts;
+use crate::form::{FormType, FunctionForm, all_valid, functions as of_forms, strings_of};
+use crate::string_budget::BudgetedStringBuilder;
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
-    use Kind::{BigInt, Integer, Text, Texts};
+    use FormType::{BigInt, Integer, Text, Texts};
     macro_rules! getter {
         ($show:expr) => {
             &[
-                Form::new(&[Text, Text], Text, |columns| found(columns, $show, by_key)),
-                Form::new(&[Text, BigInt], Text, |columns| found(columns, $show, by_index)),
-                Form::new(&[Text, Texts], Text, |columns| found(columns, $show, by_path)),
+                FunctionForm::new(&[Text, Text], Text, |columns| found(columns, $show, by_key)),
+                FunctionForm::new(&[Text, BigInt], Text, |columns| found(columns, $show, by_index)),
+                FunctionForm::new(&[Text, Texts], Text, |columns| found(columns, $show, by_path)),
             ]
         };
     }
-    static GET: &[Form] = getter!(as_is);
-    static GET_TEXT: &[Form] = getter!(text_of);
-    static STEPS: &[Form] = &[Form::repeated(&[Text, Text], Text, |columns| found(columns, as_is, by_steps))];
-    static STEPS_TEXT: &[Form] = &[Form::repeated(&[Text, Text], Text, |columns| found(columns, text_of, by_steps))];
-    static LENGTH: &[Form] = &[Form::new(&[Text], Integer, lengths)];
-    static ELEMENTS: &[Form] = &[Form::new(&[Text], Texts, |columns| lists(columns, as_is, elements))];
-    static ELEMENT_TEXTS: &[Form] = &[Form::new(&[Text], Texts, |columns| lists(columns, text_of, elements))];
-    static KEYS: &[Form] = &[Form::new(&[Text], Texts, |columns| lists(columns, text_of, keys))];
-    static VALUES: &[Form] = &[Form::new(&[Text], Texts, |columns| lists(columns, as_is, values))];
-    static VALUE_TEXTS: &[Form] = &[Form::new(&[Text], Texts, |columns| lists(columns, text_of, values))];
-    static STRIP: &[Form] = &[Form::new(&[Text], Text, without_nulls)];
-    static ARRAY: &[Form] = &[Form::new(&[Texts, Text, Text], Text, arrays)];
-    static OBJECT: &[Form] = &[Form::new(&[Texts, Texts, Text, Text, Text], Text, objects)];
-    static OF_TEXTS: &[Form] = &[Form::new(&[Texts], Text, of_texts), Form::new(&[Texts, Texts], Text, of_texts)];
+    static GET: &[FunctionForm] = getter!(as_is);
+    static GET_TEXT: &[FunctionForm] = getter!(text_of);
+    static STEPS: &[FunctionForm] =
+        &[FunctionForm::repeated(&[Text, Text], Text, |columns| found(columns, as_is, by_steps))];
+    static STEPS_TEXT: &[FunctionForm] =
+        &[FunctionForm::repeated(&[Text, Text], Text, |columns| found(columns, text_of, by_steps))];
+    static LENGTH: &[FunctionForm] = &[FunctionForm::new(&[Text], Integer, lengths)];
+    static ELEMENTS: &[FunctionForm] = &[FunctionForm::new(&[Text], Texts, |columns| lists(columns, as_is, elements))];
+    static ELEMENT_TEXTS: &[FunctionForm] =
+        &[FunctionForm::new(&[Text], Texts, |columns| lists(columns, text_of, elements))];
+    static KEYS: &[FunctionForm] = &[FunctionForm::new(&[Text], Texts, |columns| lists(columns, text_of, keys))];
+    static VALUES: &[FunctionForm] = &[FunctionForm::new(&[Text], Texts, |columns| lists(columns, as_is, values))];
+    static VALUE_TEXTS: &[FunctionForm] =
+        &[FunctionForm::new(&[Text], Texts, |columns| lists(columns, text_of, values))];
+    static STRIP: &[FunctionForm] = &[FunctionForm::new(&[Text], Text, without_nulls)];
+    static ARRAY: &[FunctionForm] = &[FunctionForm::new(&[Texts, Text, Text], Text, arrays)];
+    static OBJECT: &[FunctionForm] = &[FunctionForm::new(&[Texts, Texts, Text, Text, Text], Text, objects)];
+    static OF_STRINGS: &[FunctionForm] =
+        &[FunctionForm::new(&[Texts], Text, of_strings), FunctionForm::new(&[Texts, Texts], Text, of_strings)];
     of_forms(&[
         ("verbatim_get", GET),
         ("verbatim_get_text", GET_TEXT),
@@ -58,14 +63,14 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
         ("json_strip_nulls", STRIP),
         ("verbatim_array", ARRAY),
         ("verbatim_object", OBJECT),
-        ("json_object", OF_TEXTS),
+        ("json_object", OF_STRINGS),
     ])
 }
 
 /// Formats a value that was found; `None` for NULL.
-type Show = fn(&str) -> Result<Option<Cow<'_, str>>>;
+type JsonFormatter = fn(&str) -> Result<Option<Cow<'_, str>>>;
 /// Finds a value in a text, by the further arguments of a row.
-type Find = for<'a> fn(&'a str, &[ArrayRef], usize) -> Result<Option<&'a str>>;
+type JsonLookup = for<'a> fn(&'a str, &[ArrayRef], usize) -> Result<Option<&'a str>>;
 
 fn as_is(value: &str) -> Result<Option<Cow<'_, str>>> {
     Ok(Some(value.into()))
@@ -107,7 +112,7 @@ fn unquoted(string: &str) -> Result<Cow<'_, str>> {
 /// The elements of an array or the members of an object; `None` for a value not starting with `open`.
 fn parts(text: &str, open: char) -> Option<impl Iterator<Item = &str>> {
     let inside = text.strip_prefix(open)?.strip_suffix([']', '}'])?;
-    Some(pieces(inside.trim_ascii()).map(str::trim_ascii))
+    Some(split_top_level(inside.trim_ascii()).map(str::trim_ascii))
 }
 
 /// The key of each member, with its quotes, and the value.
@@ -118,8 +123,8 @@ fn members(text: &str) -> Option<impl Iterator<Item = (&str, &str)>> {
     }))
 }
 
-fn found(columns: &[ArrayRef], show: Show, find: Find) -> Result<ArrayRef> {
-    let texts = texts_of(&columns[0]);
+fn found(columns: &[ArrayRef], show: JsonFormatter, find: JsonLookup) -> Result<ArrayRef> {
+    let texts = strings_of(&columns[0]);
     let one = |row: usize| {
         let value =
             if all_valid(columns, row) { find(texts.value(row).trim_ascii(), &columns[1..], row)? } else { None };
@@ -129,7 +134,7 @@ fn found(columns: &[ArrayRef], show: Show, find: Find) -> Result<ArrayRef> {
 }
 
 fn by_key<'a>(text: &'a str, places: &[ArrayRef], row: usize) -> Result<Option<&'a str>> {
-    member(text, texts_of(&places[0]).value(row))
+    member(text, strings_of(&places[0]).value(row))
 }
 
 fn by_index<'a>(text: &'a str, places: &[ArrayRef], row: usize) -> Result<Option<&'a str>> {
@@ -137,11 +142,11 @@ fn by_index<'a>(text: &'a str, places: &[ArrayRef], row: usize) -> Result<Option
 }
 
 fn by_path<'a>(text: &'a str, places: &[ArrayRef], row: usize) -> Result<Option<&'a str>> {
-    texts_of(&places[0].as_list::<i32>().value(row)).iter().try_fold(Some(text), step_into)
+    strings_of(&places[0].as_list::<i32>().value(row)).iter().try_fold(Some(text), step_into)
 }
 
 fn by_steps<'a>(text: &'a str, places: &[ArrayRef], row: usize) -> Result<Option<&'a str>> {
-    places.iter().map(|step| Some(texts_of(step).value(row))).try_fold(Some(text), step_into)
+    places.iter().map(|step| Some(strings_of(step).value(row))).try_fold(Some(text), step_into)
 }
 
 fn step_into<'a>(text: Option<&'a str>, step: Option<&str>) -> Result<Option<&'a str>> {
@@ -184,9 +189,9 @@ fn values(text: &str) -> Result<Vec<&str>> {
     Ok(all_members(text)?.map(|(_, value)| value).collect())
 }
 
-fn lists(columns: &[ArrayRef], show: Show, parts: fn(&str) -> Result<Vec<&str>>) -> Result<ArrayRef> {
+fn lists(columns: &[ArrayRef], show: JsonFormatter, parts: fn(&str) -> Result<Vec<&str>>) -> Result<ArrayRef> {
     let mut lists = ListBuilder::new(StringBuilder::new());
-    for text in texts_of(&columns[0]) {
+    for text in strings_of(&columns[0]) {
         for part in text.map(|text| parts(text.trim_ascii())).transpose()?.unwrap_or_default() {
             lists.values().append_option(show(part)?);
         }
@@ -202,13 +207,13 @@ fn lengths(columns: &[ArrayRef]) -> Result<ArrayRef> {
         // A text has at most 2^30 bytes, so the count fits an i32.
         parts(text, '[').map(|elements| elements.count() as i32).ok_or_else(refused)
     };
-    let lengths = texts_of(&columns[0]).iter().map(|text| text.map(str::trim_ascii).map(one).transpose());
+    let lengths = strings_of(&columns[0]).iter().map(|text| text.map(str::trim_ascii).map(one).transpose());
     Ok(Arc::new(lengths.collect::<Result<Int32Array>>()?))
 }
 
 /// An array with the text that `write` makes for each row without NULL.
-fn written(columns: &[ArrayRef], write: impl Fn(usize, &mut Texts) -> Result<()>) -> Result<ArrayRef> {
-    let mut made = Texts::with_rows(columns[0].len());
+fn written(columns: &[ArrayRef], write: impl Fn(usize, &mut BudgetedStringBuilder) -> Result<()>) -> Result<ArrayRef> {
+    let mut made = BudgetedStringBuilder::with_rows(columns[0].len());
     for row in 0..columns[0].len() {
         if all_valid(columns, row) {
             write(row, &mut made)?;
@@ -229,7 +234,7 @@ fn quoted(text: &str) -> String {
 /// Writes values without spaces, and without the members that are null. One pass serves for any depth.
 fn without_nulls(columns: &[ArrayRef]) -> Result<ArrayRef> {
     written(columns, |row, out| {
-        let (mut rest, mut made) = (texts_of(&columns[0]).value(row).trim_ascii(), String::new());
+        let (mut rest, mut made) = (strings_of(&columns[0]).value(row).trim_ascii(), String::new());
         while let Some(first) = rest.chars().next() {
             let length = if first == '"' { string_end(rest).unwrap_or(rest.len()) } else { first.len_utf8() };
             let (token, after) = rest.split_at(length);
@@ -249,9 +254,9 @@ fn without_nulls(columns: &[ArrayRef]) -> Result<ArrayRef> {
 /// `verbatim_array(elements, comma, line_break)`. No line break stands before a NULL.
 fn arrays(columns: &[ArrayRef]) -> Result<ArrayRef> {
     written(columns, |row, out| {
-        let [comma, line_break] = [1, 2].map(|at| texts_of(&columns[at]).value(row));
+        let [comma, line_break] = [1, 2].map(|at| strings_of(&columns[at]).value(row));
         out.push("[")?;
-        for (place, element) in texts_of(&columns[0].as_list::<i32>().value(row)).iter().enumerate() {
+        for (place, element) in strings_of(&columns[0].as_list::<i32>().value(row)).iter().enumerate() {
             let before = if place == 0 { ["", ""] } else { [comma, element.map_or("", |_| line_break)] };
             before.into_iter().chain([element.unwrap_or("null")]).try_for_each(|text| out.push(text))?;
         }
@@ -263,9 +268,9 @@ fn arrays(columns: &[ArrayRef]) -> Result<ArrayRef> {
 fn objects(columns: &[ArrayRef]) -> Result<ArrayRef> {
     written(columns, |row, out| {
         let [keys, values] = [0, 1].map(|at| columns[at].as_list::<i32>().value(row));
-        let [comma, colon, margin] = [2, 3, 4].map(|at| texts_of(&columns[at]).value(row));
+        let [comma, colon, margin] = [2, 3, 4].map(|at| strings_of(&columns[at]).value(row));
         out.push(&format!("{{{margin}"))?;
-        for (place, (key, value)) in texts_of(&keys).iter().zip(texts_of(&values)).enumerate() {
+        for (place, (key, value)) in strings_of(&keys).iter().zip(strings_of(&values)).enumerate() {
             let key = key.ok_or_else(|| refusal(INVALID_PARAMETER_VALUE, "field name must not be null"))?;
             let quote = if key.starts_with('"') { "" } else { "\"" };
             let texts = [if place == 0 { "" } else { comma }, quote, key, quote, colon, value.unwrap_or("null")];
@@ -276,13 +281,13 @@ fn objects(columns: &[ArrayRef]) -> Result<ArrayRef> {
 }
 
 /// `json_object`, of keys and values in turn, or of one array for each.
-fn of_texts(columns: &[ArrayRef]) -> Result<ArrayRef> {
+fn of_strings(columns: &[ArrayRef]) -> Result<ArrayRef> {
     written(columns, |row, out| {
         let lists: Vec<ArrayRef> = columns.iter().map(|column| column.as_list::<i32>().value(row)).collect();
         let texts: Vec<Option<&str>> = match lists.as_slice() {
-            [all] if all.len().is_multiple_of(2) => texts_of(all).iter().collect(),
+            [all] if all.len().is_multiple_of(2) => strings_of(all).iter().collect(),
             [keys, values] if keys.len() == values.len() => {
-                texts_of(keys).iter().zip(texts_of(values)).flat_map(<[_; 2]>::from).collect()
+                strings_of(keys).iter().zip(strings_of(values)).flat_map(<[_; 2]>::from).collect()
             }
             [_] => return Err(refusal(ARRAY_SUBSCRIPT_ERROR, "array must have even number of elements")),
             _ => return Err(refusal(ARRAY_SUBSCRIPT_ERROR, "mismatched array dimensions")),

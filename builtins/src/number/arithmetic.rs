@@ -9,7 +9,7 @@ use arrow::compute::kernels::numeric;
 use arrow::datatypes::{ArrowPrimitiveType, DataType, Decimal128Type, Float32Type, Float64Type};
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
-use meridian_types::nan::OneNan;
+use meridian_types::nan::CanonicalNan;
 use meridian_types::numeric::write_text;
 use meridian_types::sqlstate::{DIVISION_BY_ZERO, NUMERIC_VALUE_OUT_OF_RANGE};
 
@@ -80,7 +80,7 @@ impl Operation {
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Arithmetic {
+pub(crate) struct CheckedArithmetic {
     operation: Operation,
     signature: Signature,
 }
@@ -88,7 +88,7 @@ pub(crate) struct Arithmetic {
 static FUNCTIONS: LazyLock<Vec<Arc<ScalarUDF>>> = LazyLock::new(|| {
     let function = |operation| {
         let signature = Signature::user_defined(Volatility::Immutable);
-        Arc::new(ScalarUDF::from(Arithmetic { operation, signature }))
+        Arc::new(ScalarUDF::from(CheckedArithmetic { operation, signature }))
     };
     Operation::ALL.into_iter().map(function).collect()
 });
@@ -132,13 +132,13 @@ getters! {
     double_to_real = DoubleToReal;
 }
 
-impl Properties for Arithmetic {
+impl Properties for CheckedArithmetic {
     fn is_total(&self) -> bool {
         self.operation.takes_one() && self.operation != Operation::DoubleToReal
     }
 }
 
-impl ScalarUDFImpl for Arithmetic {
+impl ScalarUDFImpl for CheckedArithmetic {
     fn name(&self) -> &str {
         self.operation.name()
     }

@@ -175,7 +175,7 @@ fn compute(op: Operator, left: &ArrayRef, right: &ArrayRef, data_type: DataType)
     let ten = i256::from_i128(10);
     let of_left = ten.wrapping_pow(left_zeros);
     let of_right = ten.wrapping_pow(right_zeros).wrapping_mul(i256::from_i128(sign));
-    let (left, right) = (Wide::of(left), Wide::of(right));
+    let (left, right) = (WideColumn::of(left), WideColumn::of(right));
     let pairs = (0..left.len()).map(|row| (left.value(row), right.value(row)));
     let values = match op {
         Operator::Multiply => pairs.map(|(a, b)| product(a, b)).collect(),
@@ -197,12 +197,12 @@ fn column_of<T: ArrowPrimitiveType>(
 }
 
 /// A column of decimals of either width, read with 256 bits.
-enum Wide<'a> {
+enum WideColumn<'a> {
     Widened(&'a [i128]),
     Held(&'a [i256]),
 }
 
-impl<'a> Wide<'a> {
+impl<'a> WideColumn<'a> {
     fn of(column: &'a ArrayRef) -> Self {
         match column.as_primitive_opt::<Decimal256Type>() {
             Some(values) => Self::Held(values.values()),

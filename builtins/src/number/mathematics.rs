@@ -10,13 +10,13 @@ use arrow::datatypes::Float64Type;
 use arrow::error::ArrowError;
 use datafusion::common::{Result, internal_err};
 use datafusion::logical_expr::ScalarUDF;
-use meridian_types::nan::OneNan;
+use meridian_types::nan::CanonicalNan;
 use meridian_types::sqlstate::{
     DIVISION_BY_ZERO, INVALID_ARGUMENT_FOR_LOGARITHM, INVALID_ARGUMENT_FOR_POWER_FUNCTION, NUMERIC_VALUE_OUT_OF_RANGE,
 };
 
 use crate::failures::refusal;
-use crate::form::{Form, Kind, functions as of_forms};
+use crate::form::{FormType, FunctionForm, functions as of_forms};
 use crate::number::numerics;
 use crate::number::powers::{self, rows};
 
@@ -29,40 +29,41 @@ const UNDERFLOW: Fault = (NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: under
 const OUT_OF_RANGE: Fault = (NUMERIC_VALUE_OUT_OF_RANGE, "input is out of range");
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
-    use Kind::{Double, Exact, Fractional, Unlimited};
+    use FormType::{Double, Exact, Fractional, Unlimited};
     macro_rules! of_one {
         ($function:expr) => {{
-            static FORMS: &[Form] = &[Form::new(&[Double], Double, |columns| each(columns, $function))];
+            static FORMS: &[FunctionForm] = &[FunctionForm::new(&[Double], Double, |columns| each(columns, $function))];
             FORMS
         }};
         ($function:expr, $exact:expr) => {{
-            static FORMS: &[Form] = &[
-                Form::new(&[Fractional], Unlimited, |columns| rows(columns, $exact)),
-                Form::new(&[Double], Double, |columns| each(columns, $function)),
+            static FORMS: &[FunctionForm] = &[
+                FunctionForm::new(&[Fractional], Unlimited, |columns| rows(columns, $exact)),
+                FunctionForm::new(&[Double], Double, |columns| each(columns, $function)),
             ];
             FORMS
         }};
     }
     macro_rules! of_two {
         ($function:expr) => {{
-            static FORMS: &[Form] = &[Form::new(&[Double, Double], Double, |columns| pairs(columns, $function))];
+            static FORMS: &[FunctionForm] =
+                &[FunctionForm::new(&[Double, Double], Double, |columns| pairs(columns, $function))];
             FORMS
         }};
     }
-    static LOG: &[Form] = &[
-        Form::new(&[Fractional], Unlimited, |columns| rows(columns, powers::common_logarithm)),
-        Form::new(&[Exact, Exact], Unlimited, |columns| rows(columns, powers::logarithm)),
-        Form::new(&[Double], Double, |columns| each(columns, common_logarithm)),
-        Form::new(&[Double, Double], Double, |columns| pairs(columns, logarithm)),
+    static LOG: &[FunctionForm] = &[
+        FunctionForm::new(&[Fractional], Unlimited, |columns| rows(columns, powers::common_logarithm)),
+        FunctionForm::new(&[Exact, Exact], Unlimited, |columns| rows(columns, powers::logarithm)),
+        FunctionForm::new(&[Double], Double, |columns| each(columns, common_logarithm)),
+        FunctionForm::new(&[Double, Double], Double, |columns| pairs(columns, logarithm)),
     ];
-    static POWER: &[Form] = &[
-        Form::new(&[Fractional, Exact], Unlimited, |columns| rows(columns, powers::power)),
-        Form::new(&[Exact, Fractional], Unlimited, |columns| rows(columns, powers::power)),
-        Form::new(&[Double, Double], Double, |columns| pairs(columns, power)),
+    static POWER: &[FunctionForm] = &[
+        FunctionForm::new(&[Fractional, Exact], Unlimited, |columns| rows(columns, powers::power)),
+        FunctionForm::new(&[Exact, Fractional], Unlimited, |columns| rows(columns, powers::power)),
+        FunctionForm::new(&[Double, Double], Double, |columns| pairs(columns, power)),
     ];
-    static SQRT: &[Form] = &[
-        Form::new(&[Fractional], Unlimited, |columns| numerics::each(&columns[0], |value| value.square_root())),
-        Form::new(&[Double], Double, |columns| each(columns, square_root)),
+    static SQRT: &[FunctionForm] = &[
+        FunctionForm::new(&[Fractional], Unlimited, |columns| numerics::each(&columns[0], |value| value.square_root())),
+        FunctionForm::new(&[Double], Double, |columns| each(columns, square_root)),
     ];
     of_forms(&[
         ("sqrt", SQRT),

@@ -12,7 +12,7 @@ use meridian_types::numeric::{ceiling, floor};
 use meridian_types::sqlstate::{DIVISION_BY_ZERO, NUMERIC_VALUE_OUT_OF_RANGE};
 
 use crate::failures::refusal;
-use crate::form::{Form, Kind, functions as of_forms};
+use crate::form::{FormType, FunctionForm, functions as of_forms};
 use crate::number::numerics::{each, pairs as pairs_of_numerics};
 
 /// 33! is the largest factorial with at most 38 digits.
@@ -20,47 +20,47 @@ const FACTORIAL_MAX: i64 = 33;
 const WHOLE_DIGITS: u8 = 38;
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
-    use Kind::{BigInt, Double, Exact, Integer, Numeric, Unlimited, Whole};
-    static SIGN: &[Form] = &[
+    use FormType::{BigInt, Double, Exact, Integer, Numeric, Unlimited, Whole};
+    static SIGN: &[FunctionForm] = &[
         // An integer is converted to double precision here, as in PostgreSQL.
-        Form::new(&[BigInt], Double, |columns| signs_of(&columns[0])),
-        Form::new(&[Numeric], Whole, |columns| whole(&columns[0], |value, _| value.signum())),
-        Form::new(&[Unlimited], Unlimited, |columns| each(&columns[0], |value| Ok(value.signum()))),
-        Form::new(&[Double], Double, |columns| doubles(&columns[0], sign)),
+        FunctionForm::new(&[BigInt], Double, |columns| signs_of(&columns[0])),
+        FunctionForm::new(&[Numeric], Whole, |columns| whole(&columns[0], |value, _| value.signum())),
+        FunctionForm::new(&[Unlimited], Unlimited, |columns| each(&columns[0], |value| Ok(value.signum()))),
+        FunctionForm::new(&[Double], Double, |columns| doubles(&columns[0], sign)),
     ];
-    static CEIL: &[Form] = &[
-        Form::new(&[BigInt], Double, |columns| signs_or_values(&columns[0])),
-        Form::new(&[Numeric], Whole, |columns| whole(&columns[0], |value, unit| divided(value, unit, 1))),
-        Form::new(&[Unlimited], Unlimited, |columns| each(&columns[0], |value| ceiling(&value))),
-        Form::new(&[Double], Double, |columns| doubles(&columns[0], f64::ceil)),
+    static CEIL: &[FunctionForm] = &[
+        FunctionForm::new(&[BigInt], Double, |columns| signs_or_values(&columns[0])),
+        FunctionForm::new(&[Numeric], Whole, |columns| whole(&columns[0], |value, unit| divided(value, unit, 1))),
+        FunctionForm::new(&[Unlimited], Unlimited, |columns| each(&columns[0], |value| ceiling(&value))),
+        FunctionForm::new(&[Double], Double, |columns| doubles(&columns[0], f64::ceil)),
     ];
-    static FLOOR: &[Form] = &[
-        Form::new(&[BigInt], Double, |columns| signs_or_values(&columns[0])),
-        Form::new(&[Numeric], Whole, |columns| whole(&columns[0], |value, unit| divided(value, unit, -1))),
-        Form::new(&[Unlimited], Unlimited, |columns| each(&columns[0], |value| floor(&value))),
-        Form::new(&[Double], Double, |columns| doubles(&columns[0], f64::floor)),
+    static FLOOR: &[FunctionForm] = &[
+        FunctionForm::new(&[BigInt], Double, |columns| signs_or_values(&columns[0])),
+        FunctionForm::new(&[Numeric], Whole, |columns| whole(&columns[0], |value, unit| divided(value, unit, -1))),
+        FunctionForm::new(&[Unlimited], Unlimited, |columns| each(&columns[0], |value| floor(&value))),
+        FunctionForm::new(&[Double], Double, |columns| doubles(&columns[0], f64::floor)),
     ];
-    static DIV: &[Form] = &[
-        Form::new(&[Numeric, Numeric], Whole, quotients),
-        Form::new(&[Exact, Exact], Unlimited, |columns| pairs_of_numerics(columns, |a, b| a.whole_quotient(b))),
+    static DIV: &[FunctionForm] = &[
+        FunctionForm::new(&[Numeric, Numeric], Whole, quotients),
+        FunctionForm::new(&[Exact, Exact], Unlimited, |columns| pairs_of_numerics(columns, |a, b| a.whole_quotient(b))),
     ];
-    static GCD: &[Form] = &[
-        Form::new(&[Integer, Integer], Integer, |columns| pairs::<Int32Type>(columns, "integer", gcd)),
-        Form::new(&[BigInt, BigInt], BigInt, |columns| pairs::<Int64Type>(columns, "bigint", gcd)),
+    static GCD: &[FunctionForm] = &[
+        FunctionForm::new(&[Integer, Integer], Integer, |columns| pairs::<Int32Type>(columns, "integer", gcd)),
+        FunctionForm::new(&[BigInt, BigInt], BigInt, |columns| pairs::<Int64Type>(columns, "bigint", gcd)),
     ];
-    static LCM: &[Form] = &[
-        Form::new(&[Integer, Integer], Integer, |columns| pairs::<Int32Type>(columns, "integer", lcm)),
-        Form::new(&[BigInt, BigInt], BigInt, |columns| pairs::<Int64Type>(columns, "bigint", lcm)),
+    static LCM: &[FunctionForm] = &[
+        FunctionForm::new(&[Integer, Integer], Integer, |columns| pairs::<Int32Type>(columns, "integer", lcm)),
+        FunctionForm::new(&[BigInt, BigInt], BigInt, |columns| pairs::<Int64Type>(columns, "bigint", lcm)),
     ];
-    static FACTORIAL: &[Form] = &[Form::new(&[BigInt], Whole, factorials)];
-    static NOT: &[Form] = &[
-        Form::new(&[Kind::SmallInt], Kind::SmallInt, |columns| {
+    static FACTORIAL: &[FunctionForm] = &[FunctionForm::new(&[BigInt], Whole, factorials)];
+    static NOT: &[FunctionForm] = &[
+        FunctionForm::new(&[FormType::SmallInt], FormType::SmallInt, |columns| {
             Ok(Arc::new(columns[0].as_primitive::<Int16Type>().unary::<_, Int16Type>(|value| !value)))
         }),
-        Form::new(&[Integer], Integer, |columns| {
+        FunctionForm::new(&[Integer], Integer, |columns| {
             Ok(Arc::new(columns[0].as_primitive::<Int32Type>().unary::<_, Int32Type>(|value| !value)))
         }),
-        Form::new(&[BigInt], BigInt, |columns| {
+        FunctionForm::new(&[BigInt], BigInt, |columns| {
             Ok(Arc::new(columns[0].as_primitive::<Int64Type>().unary::<_, Int64Type>(|value| !value)))
         }),
     ];

@@ -7,33 +7,35 @@ use arrow::array::{Array, ArrayRef, AsArray, BinaryBuilder, LargeBinaryArray, La
 use arrow::datatypes::{DataType, Decimal128Type, Decimal256Type, Field, Int16Type, Int32Type, Int64Type};
 use datafusion::common::{DataFusionError, Result, ScalarValue, internal_err};
 use datafusion::logical_expr::ScalarUDF;
-use meridian_types::numeric::{Decimal, Fault, Natural, Numeric, decode, encode, encode_small, key};
+use meridian_types::numeric::{BigNatural, Decimal, Numeric, NumericError, decode, encode, encode_small, key};
 use meridian_types::sqlstate::{DIVISION_BY_ZERO, INVALID_ARGUMENT_FOR_POWER_FUNCTION, NUMERIC_VALUE_OUT_OF_RANGE};
 use meridian_types::types::{NUMERIC_DIGITS_MAX, NUMERIC_UNLIMITED, SqlType};
 
 use crate::failures::refusal;
-use crate::form::{Form, Kind, functions as of_forms};
+use crate::form::{FormType, FunctionForm, functions as of_forms};
 use crate::number::arithmetic::doubles;
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
-    use Kind::{Bytes, Exact, Unlimited};
+    use FormType::{Bytes, Exact, Unlimited};
     macro_rules! of_two {
         ($operation:expr) => {{
-            static FORMS: &[Form] = &[Form::new(&[Exact, Exact], Unlimited, |columns| pairs(columns, $operation))];
+            static FORMS: &[FunctionForm] =
+                &[FunctionForm::new(&[Exact, Exact], Unlimited, |columns| pairs(columns, $operation))];
             FORMS
         }};
     }
-    static ABSOLUTE: &[Form] =
-        &[Form::new(&[Exact], Unlimited, |columns| each(&columns[0], |value| Ok(absolute(value)))).total()];
-    static DOUBLE: &[Form] = &[
-        Form::new(&[Unlimited], Kind::Double, |columns| doubles(&columns[0])),
-        Form::new(&[Kind::Double], Kind::Double, |columns| Ok(Arc::clone(&columns[0]))),
+    static ABSOLUTE: &[FunctionForm] =
+        &[FunctionForm::new(&[Exact], Unlimited, |columns| each(&columns[0], |value| Ok(absolute(value)))).total()];
+    static DOUBLE: &[FunctionForm] = &[
+        FunctionForm::new(&[Unlimited], FormType::Double, |columns| doubles(&columns[0])),
+        FunctionForm::new(&[FormType::Double], FormType::Double, |columns| Ok(Arc::clone(&columns[0]))),
     ];
-    static KEY: &[Form] = &[Form::new(&[Exact], Bytes, |columns| keys(&columns[0])).total()];
-    static KEYS: &[Form] = &[Form::new(&[Kind::Array], Kind::Keys, |columns| keys_of_lists(&columns[0]))];
-    static NEGATE: &[Form] =
-        &[Form::new(&[Exact], Unlimited, |columns| each(&columns[0], |value| Ok(value.negated()))).total()];
-    static VALUE: &[Form] = &[Form::new(&[Exact], Unlimited, |columns| each(&columns[0], Ok)).total()];
+    static KEY: &[FunctionForm] = &[FunctionForm::new(&[Exact], Bytes, |columns| keys(&columns[0])).total()];
+    static KEYS: &[FunctionForm] =
+        &[FunctionForm::new(&[FormType::Array], FormType::Keys, |columns| keys_of_lists(&columns[0]))];
+    static NEGATE: &[FunctionForm] =
+        &[FunctionForm::new(&[Exact], Unlimited, |columns| each(&columns[0], |value| Ok(value.negated()))).total()];
+    static VALUE: &[FunctionForm] = &[FunctionForm::new(&[Exact], Unlimited, |columns| each(&columns[0], Ok)).total()];
     of_forms(&[
         ("double_of", DOUBLE),
         ("numeric_absolute", ABSOLUTE),
@@ -84,24 +86,24 @@ pub fn narrowed(value: &ScalarValue) -> Option<ScalarValue> {
     Some(ScalarValue::Decimal128(Some(digits), precision, scale))
 }
 
-pub(crate) fn refused(fault: Fault) -> DataFusionError {
+pub(crate) fn numeric_error(fault: NumericError) -> DataFusionError {
     let sqlstate = match fault {
-        Fault::DivisionByZero => DIVISION_BY_ZERO,
-        Fault::Overflow => NUMERIC_VALUE_OUT_OF_RANGE,
-        Fault::RootOfNegative => INVALID_ARGUMENT_FOR_POWER_FUNCTION,
+        NumericError::DivisionByZero => DIVISION_BY_ZERO,
+        NumericError::Overflow => NUMERIC_VALUE_OUT_OF_RANGE,
+        NumericError::RootOfNegative => INVALID_ARGUMENT_FOR_POWER_FUNCTION,
     };
     refusal(sqlstate, fault.to_string())
 }
 
 /// A column of exact numbers.
-pub(crate) enum Numbers<'a> {
+pub(crate) enum NumericColumn<'a> {
     Integers(ArrayRef),
     Decimals(&'a ArrayRef, i8),
     WideDecimals(&'a ArrayRef, i8),
     Unlimited(&'a LargeBinaryArray),
 }
 
-impl<'a> Numbers<'a> {
+impl<'a> NumericColumn<'a> {
     pub(crate) fn of(column: &'a ArrayRef) -> Result<Self> {
         Ok(match column.data_type() {
             DataType::Decimal128(_, scale) => Self::Decimals(column, *scale),
@@ -163,7 +165,7 @@ impl<'a> Numbers<'a> {
 fn of_text(digits: &str, scale: i8) -> Numeric {
     let (is_negative, digits) = digits.strip_prefix('-').map_or((false, digits), |digits| (true, digits));
     let digits: Vec<u8> = digits.bytes().map(|byte| byte.wrapping_sub(b'0')).collect();
-    Numeric::Finite(Decimal::new(is_negative, Natural::of_digits(&digits), u32::try_from(scale).unwrap_or(0)))
+    Numeric::Finite(Decimal::new(is_negative, BigNatural::of_digits(&digits), u32::try_from(scale).unwrap_or(0)))
 }
 
 /// Builds a column of numerics without limits from rows.
@@ -185,31 +187,31 @@ pub(crate) fn collect(rows: impl ExactSizeIterator<Item = Result<Option<Numeric>
 
 pub(crate) fn each(
     column: &ArrayRef,
-    function: impl Fn(Numeric) -> std::result::Result<Numeric, Fault>,
+    function: impl Fn(Numeric) -> std::result::Result<Numeric, NumericError>,
 ) -> Result<ArrayRef> {
-    let numbers = Numbers::of(column)?;
+    let numbers = NumericColumn::of(column)?;
     collect((0..column.len()).map(|row| {
         let value = column.is_valid(row).then(|| numbers.value(row)).transpose()?;
-        value.map(&function).transpose().map_err(refused)
+        value.map(&function).transpose().map_err(numeric_error)
     }))
 }
 
 pub(crate) fn pairs(
     columns: &[ArrayRef],
-    operation: fn(&Numeric, &Numeric) -> std::result::Result<Numeric, Fault>,
+    operation: fn(&Numeric, &Numeric) -> std::result::Result<Numeric, NumericError>,
 ) -> Result<ArrayRef> {
     let [left, right] = columns else { return internal_err!("an operator of two numerics") };
-    let (a, b) = (Numbers::of(left)?, Numbers::of(right)?);
+    let (a, b) = (NumericColumn::of(left)?, NumericColumn::of(right)?);
     collect((0..left.len()).map(|row| {
         if left.is_null(row) || right.is_null(row) {
             return Ok(None);
         }
-        operation(&a.value(row)?, &b.value(row)?).map(Some).map_err(refused)
+        operation(&a.value(row)?, &b.value(row)?).map(Some).map_err(numeric_error)
     }))
 }
 
 /// Euclid's algorithm. The result has the larger scale of the two numbers.
-fn common_divisor(left: &Numeric, right: &Numeric) -> std::result::Result<Numeric, Fault> {
+fn common_divisor(left: &Numeric, right: &Numeric) -> std::result::Result<Numeric, NumericError> {
     let (Numeric::Finite(one), Numeric::Finite(other)) = (left, right) else { return Ok(Numeric::NaN) };
     let (mut divisor, mut rest) = (left.clone(), right.clone());
     while rest.sign() != 0 {
@@ -218,7 +220,7 @@ fn common_divisor(left: &Numeric, right: &Numeric) -> std::result::Result<Numeri
     meridian_types::numeric::round(&absolute(divisor), one.scale.max(other.scale).into())
 }
 
-fn common_multiple(left: &Numeric, right: &Numeric) -> std::result::Result<Numeric, Fault> {
+fn common_multiple(left: &Numeric, right: &Numeric) -> std::result::Result<Numeric, NumericError> {
     let divisor = common_divisor(left, right)?;
     let Numeric::Finite(Decimal { scale, .. }) = divisor else { return Ok(divisor) };
     let multiple = if divisor.sign() == 0 { divisor } else { left.whole_quotient(&divisor)?.times(right)? };
@@ -235,13 +237,13 @@ fn absolute(value: Numeric) -> Numeric {
 
 /// The comparison keys of numbers, as bytes.
 pub(crate) fn keys(column: &ArrayRef) -> Result<ArrayRef> {
-    let numbers = Numbers::of(column)?;
+    let numbers = NumericColumn::of(column)?;
     let mut builder = BinaryBuilder::with_capacity(column.len(), column.len() * 8);
     let mut bytes = Vec::new();
     for row in 0..column.len() {
         match &numbers {
             _ if column.is_null(row) => builder.append_null(),
-            Numbers::Unlimited(values) => builder.append_value(key(values.value(row))),
+            NumericColumn::Unlimited(values) => builder.append_value(key(values.value(row))),
             numbers => {
                 bytes.clear();
                 if !numbers.small(row).is_some_and(|(digits, scale)| encode_small(digits, scale, &mut bytes)) {
@@ -268,7 +270,7 @@ mod tests {
     use super::*;
 
     fn shown(column: &ArrayRef) -> Vec<String> {
-        let numbers = Numbers::of(column).unwrap();
+        let numbers = NumericColumn::of(column).unwrap();
         let text = |row| if column.is_valid(row) { numbers.value(row).unwrap().to_string() } else { "NULL".to_owned() };
         (0..column.len()).map(text).collect()
     }

@@ -4,13 +4,13 @@ use std::f64::consts::{LN_10, LOG10_E};
 
 use arrow::array::ArrayRef;
 use datafusion::common::Result;
-use meridian_types::numeric::{Decimal, Fault, Natural, Numeric, WHOLE_DIGITS_MAX, round};
+use meridian_types::numeric::{BigNatural, Decimal, Numeric, NumericError, WHOLE_DIGITS_MAX, round};
 use meridian_types::sqlstate::{INVALID_ARGUMENT_FOR_LOGARITHM, INVALID_ARGUMENT_FOR_POWER_FUNCTION};
 
 use crate::failures::refusal;
 use crate::form::all_valid;
-use crate::number::approximations::{self, Approximation};
-use crate::number::numerics::{Numbers, collect, refused};
+use crate::number::approximations::{self, ApproximateDecimal};
+use crate::number::numerics::{NumericColumn, collect, numeric_error};
 
 /// Fewest significant digits of a result.
 const DIGITS_MIN: i64 = 16;
@@ -24,7 +24,7 @@ pub(crate) fn rows<const N: usize>(
     columns: &[ArrayRef],
     function: fn([&Numeric; N]) -> Result<Numeric>,
 ) -> Result<ArrayRef> {
-    let numbers = columns.iter().map(Numbers::of).collect::<Result<Vec<_>>>()?;
+    let numbers = columns.iter().map(NumericColumn::of).collect::<Result<Vec<_>>>()?;
     collect((0..columns[0].len()).map(|row| {
         if !all_valid(columns, row) {
             return Ok(None);
@@ -71,7 +71,7 @@ pub(crate) fn logarithm([base, value]: [&Numeric; 2]) -> Result<Numeric> {
     let places = scale + (weight.max(0) - base_weight.min(0)) as u32;
     let [dividend, divisor] = [value, base].map(|number| approximations::logarithm(number, places));
     if divisor.digits.is_zero() {
-        return Err(refused(Fault::DivisionByZero));
+        return Err(numeric_error(NumericError::DivisionByZero));
     }
     let digits = dividend.digits.times_power(scale).divided_to_nearest(&divisor.digits);
     finished(Decimal::new(dividend.is_negative != divisor.is_negative, digits, scale), scale)
@@ -89,13 +89,13 @@ pub(crate) fn power([base, exponent]: [&Numeric; 2]) -> Result<Numeric> {
     let whole = match exponent {
         Numeric::Finite(exponent) => whole_of(exponent),
         // An infinite exponent counts as even.
-        _ => Some(Natural::from(2)),
+        _ => Some(BigNatural::from(2)),
     };
     if base.sign() < 0 && whole.is_none() {
         let message = "a negative number raised to a non-integer power yields a complex result";
         return Err(refusal(INVALID_ARGUMENT_FOR_POWER_FUNCTION, message));
     }
-    let is_odd = whole.as_ref().is_some_and(|whole| !whole.divided_by(&Natural::from(2)).1.is_zero());
+    let is_odd = whole.as_ref().is_some_and(|whole| !whole.divided_by(&BigNatural::from(2)).1.is_zero());
     let is_negative = base.sign() < 0 && is_odd;
     let (Numeric::Finite(base), Numeric::Finite(exponent)) = (base, exponent) else {
         return Ok(infinite_power(base, exponent.sign(), is_negative));
@@ -125,17 +125,17 @@ fn infinite_power(base: &Numeric, exponent_sign: i8, is_negative: bool) -> Numer
 fn whole_power(base: &Decimal, exponent: i32, is_negative: bool) -> Result<Numeric> {
     let scale = result_scale(0, base.scale);
     if base.digits.is_zero() {
-        return finished(Decimal::new(false, Natural::from(u128::from(exponent == 0)), 0), scale);
+        return finished(Decimal::new(false, BigNatural::from(u128::from(exponent == 0)), 0), scale);
     }
     // The estimate decides the extremes, which would take billions of digits to calculate.
     let weight = f64::from(exponent) * magnitude(base);
     if weight > WHOLE_DIGITS_MAX as f64 + 1.0 {
-        return Err(refused(Fault::Overflow));
+        return Err(numeric_error(NumericError::Overflow));
     }
     if weight + 2.0 < -f64::from(scale) {
         return Ok(zero(scale));
     }
-    finished(Approximation::power(base, exponent, scale + weight as u32).rounded(is_negative, scale), scale)
+    finished(ApproximateDecimal::power(base, exponent, scale + weight as u32).rounded(is_negative, scale), scale)
 }
 
 fn real_power(base: &Decimal, exponent: &Decimal, is_negative: bool) -> Result<Numeric> {
@@ -146,7 +146,7 @@ fn real_power(base: &Decimal, exponent: &Decimal, is_negative: bool) -> Result<N
     };
     let estimate = estimated(&product((-logarithm_weight(base)).max(0) as u32));
     if estimate.abs() > EXPONENT_MAX {
-        return if estimate > 0.0 { Err(refused(Fault::Overflow)) } else { Ok(zero(SCALE_MAX)) };
+        return if estimate > 0.0 { Err(numeric_error(NumericError::Overflow)) } else { Ok(zero(SCALE_MAX)) };
     }
     let (weight, given) = (estimate * LOG10_E, base.scale.max(exponent.scale));
     // The exponent magnifies the error of the logarithm, unless that is exactly 0.
@@ -159,11 +159,11 @@ fn real_power(base: &Decimal, exponent: &Decimal, is_negative: bool) -> Result<N
 fn exponential_of(value: &Decimal, given: u32, is_negative: bool) -> Result<Numeric> {
     let estimate = estimated(value);
     if estimate.abs() >= EXPONENT_MAX {
-        return if estimate > 0.0 { Err(refused(Fault::Overflow)) } else { Ok(zero(SCALE_MAX)) };
+        return if estimate > 0.0 { Err(numeric_error(NumericError::Overflow)) } else { Ok(zero(SCALE_MAX)) };
     }
     let weight = estimate * LOG10_E;
     let scale = result_scale(weight as i64, given);
-    finished(Approximation::exponential(value, scale + weight as u32).rounded(is_negative, scale), scale)
+    finished(ApproximateDecimal::exponential(value, scale + weight as u32).rounded(is_negative, scale), scale)
 }
 
 fn check_logarithms(values: &[&Numeric]) -> Result<()> {
@@ -213,22 +213,22 @@ fn estimated(value: &Decimal) -> f64 {
 }
 
 /// The absolute value of a whole number; `None` for a number with a fraction.
-fn whole_of(value: &Decimal) -> Option<Natural> {
+fn whole_of(value: &Decimal) -> Option<BigNatural> {
     let (whole, fraction) = value.digits.divided_by(&unit_of(value));
     fraction.is_zero().then_some(whole)
 }
 
 /// The digits of 1 at the scale of a value.
-fn unit_of(value: &Decimal) -> Natural {
-    Natural::power_of_ten(value.scale)
+fn unit_of(value: &Decimal) -> BigNatural {
+    BigNatural::power_of_ten(value.scale)
 }
 
 fn zero(scale: u32) -> Numeric {
-    Numeric::Finite(Decimal::new(false, Natural::zero(), scale))
+    Numeric::Finite(Decimal::new(false, BigNatural::zero(), scale))
 }
 
 fn finished(value: Decimal, scale: u32) -> Result<Numeric> {
-    round(&Numeric::Finite(value), scale.into()).map_err(refused)
+    round(&Numeric::Finite(value), scale.into()).map_err(numeric_error)
 }
 
 #[cfg(test)]

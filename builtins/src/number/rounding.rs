@@ -14,7 +14,7 @@ use meridian_types::numeric;
 use meridian_types::sqlstate::NUMERIC_VALUE_OUT_OF_RANGE;
 
 use crate::failures::{no_such_function, refusal};
-use crate::number::numerics::{Numbers, UNLIMITED, collect, each, refused};
+use crate::number::numerics::{NumericColumn, UNLIMITED, collect, each, numeric_error};
 
 const DIGITS_MAX: i64 = 38;
 
@@ -114,12 +114,12 @@ impl Rounding {
     fn unlimited(&self, values: &ArrayRef, digits: Option<&ArrayRef>) -> Result<ArrayRef> {
         let round = if self.truncates { numeric::truncate } else { numeric::round };
         let Some(digits) = digits else { return each(values, |value| round(&value, 0)) };
-        let (numbers, digits) = (Numbers::of(values)?, digits.as_primitive::<Int64Type>());
+        let (numbers, digits) = (NumericColumn::of(values)?, digits.as_primitive::<Int64Type>());
         collect((0..values.len()).map(|row| {
             if values.is_null(row) || digits.is_null(row) {
                 return Ok(None);
             }
-            round(&numbers.value(row)?, digits.value(row)).map(Some).map_err(refused)
+            round(&numbers.value(row)?, digits.value(row)).map(Some).map_err(numeric_error)
         }))
     }
 

@@ -5,21 +5,24 @@ use std::sync::Arc;
 use arrow::array::{Array, ArrayRef, Int32Array};
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
-use meridian_types::numeric::{Decimal, Fault, Numeric, truncate};
+use meridian_types::numeric::{Decimal, Numeric, NumericError, truncate};
 
-use crate::form::{Form, Kind, functions as of_forms};
-use crate::number::numerics::{Numbers, each};
+use crate::form::{FormType, FunctionForm, functions as of_forms};
+use crate::number::numerics::{NumericColumn, each};
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
-    use Kind::{Exact, Integer, Unlimited};
-    static SCALE: &[Form] = &[Form::new(&[Exact], Integer, |columns| scales(&columns[0], |value| value.scale)).total()];
-    static LEAST: &[Form] = &[Form::new(&[Exact], Integer, |columns| scales(&columns[0], scale_min)).total()];
-    static TRIM: &[Form] = &[Form::new(&[Exact], Unlimited, |columns| each(&columns[0], trimmed)).total()];
+    use FormType::{Exact, Integer, Unlimited};
+    static SCALE: &[FunctionForm] =
+        &[FunctionForm::new(&[Exact], Integer, |columns| scales(&columns[0], |value| value.scale)).total()];
+    static LEAST: &[FunctionForm] =
+        &[FunctionForm::new(&[Exact], Integer, |columns| scales(&columns[0], scale_min)).total()];
+    static TRIM: &[FunctionForm] =
+        &[FunctionForm::new(&[Exact], Unlimited, |columns| each(&columns[0], trimmed)).total()];
     of_forms(&[("scale", SCALE), ("min_scale", LEAST), ("trim_scale", TRIM)])
 }
 
 fn scales(column: &ArrayRef, scale: fn(&Decimal) -> u32) -> Result<ArrayRef> {
-    let numbers = Numbers::of(column)?;
+    let numbers = NumericColumn::of(column)?;
     let one = |row| match column.is_valid(row).then(|| numbers.value(row)).transpose()? {
         Some(Numeric::Finite(value)) => Ok(Some(scale(&value) as i32)),
         _ => Ok(None),
@@ -32,7 +35,7 @@ fn scale_min(value: &Decimal) -> u32 {
     zeros.map_or(0, |zeros| value.scale.saturating_sub(zeros as u32))
 }
 
-fn trimmed(value: Numeric) -> std::result::Result<Numeric, Fault> {
+fn trimmed(value: Numeric) -> std::result::Result<Numeric, NumericError> {
     let Numeric::Finite(decimal) = &value else { return Ok(value) };
     truncate(&value, scale_min(decimal).into())
 }

@@ -10,8 +10,8 @@ use meridian_types::numeric::{Numeric, truncate};
 use meridian_types::sqlstate::{INVALID_PARAMETER_VALUE, NUMERIC_VALUE_OUT_OF_RANGE};
 
 use crate::failures::refusal;
-use crate::form::{Form, Kind, functions as of_forms, texts_of};
-use crate::number::numerics::{Numbers, refused};
+use crate::form::{FormType, FunctionForm, functions as of_forms, strings_of};
+use crate::number::numerics::{NumericColumn, numeric_error};
 
 /// The units of sizes. The first is 1, each further one is 1024 times the one before.
 const UNITS: [&str; 6] = ["bytes", "kB", "MB", "GB", "TB", "PB"];
@@ -19,11 +19,11 @@ const UNITS: [&str; 6] = ["bytes", "kB", "MB", "GB", "TB", "PB"];
 const COUNT_MAX: i128 = 10 * 1024;
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
-    static PRETTY: &[Form] = &[
-        Form::new(&[Kind::BigInt], Kind::Text, pretty_integers),
-        Form::new(&[Kind::Exact], Kind::Text, pretty_numerics),
+    static PRETTY: &[FunctionForm] = &[
+        FunctionForm::new(&[FormType::BigInt], FormType::Text, pretty_integers),
+        FunctionForm::new(&[FormType::Exact], FormType::Text, pretty_numerics),
     ];
-    static BYTES: &[Form] = &[Form::new(&[Kind::Text], Kind::BigInt, bytes)];
+    static BYTES: &[FunctionForm] = &[FunctionForm::new(&[FormType::Text], FormType::BigInt, bytes)];
     of_forms(&[("pg_size_pretty", PRETTY), ("pg_size_bytes", BYTES)])
 }
 
@@ -33,14 +33,14 @@ fn pretty_integers(columns: &[ArrayRef]) -> Result<ArrayRef> {
 }
 
 fn pretty_numerics(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let sizes = Numbers::of(&columns[0])?;
+    let sizes = NumericColumn::of(&columns[0])?;
     let one = |row: usize| -> Result<Option<String>> {
         if columns[0].is_null(row) {
             return Ok(None);
         }
         let size = sizes.value(row)?;
         // NaN and infinities exceed every unit, so they are shown in the last one.
-        let Numeric::Finite(whole) = truncate(&size, 0).map_err(refused)? else {
+        let Numeric::Finite(whole) = truncate(&size, 0).map_err(numeric_error)? else {
             return Ok(Some(format!("{size} PB")));
         };
         let Some(whole) = whole.to_i128() else {
@@ -68,7 +68,7 @@ fn pretty(size: i128) -> String {
 
 fn bytes(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let one = |text: Option<&str>| text.map(parse).transpose();
-    Ok(Arc::new(texts_of(&columns[0]).iter().map(one).collect::<Result<Int64Array>>()?))
+    Ok(Arc::new(strings_of(&columns[0]).iter().map(one).collect::<Result<Int64Array>>()?))
 }
 
 /// Parses a number, perhaps with an exponent, and a unit in any case.

@@ -7,10 +7,10 @@ use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::datatypes::Int64Type;
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
-use meridian_types::numeric::{Decimal, Fault, Numeric, round};
+use meridian_types::numeric::{Decimal, Numeric, NumericError, round};
 
-use crate::form::{Form, Kind, all_valid, functions as of_forms};
-use crate::number::numerics::{Numbers, collect, refused};
+use crate::form::{FormType, FunctionForm, all_valid, functions as of_forms};
+use crate::number::numerics::{NumericColumn, collect, numeric_error};
 
 struct Sums {
     count: i64,
@@ -19,17 +19,17 @@ struct Sums {
 }
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
-    use Kind::{BigInt, Bool, Exact, Unlimited};
-    static FORMS: &[Form] = &[
-        Form::new(&[BigInt, Exact, Exact, Bool, Bool], Unlimited, of_sums),
-        Form::new(&[Kind::Array, Bool, Bool], Unlimited, of_arrays),
+    use FormType::{BigInt, Bool, Exact, Unlimited};
+    static FORMS: &[FunctionForm] = &[
+        FunctionForm::new(&[BigInt, Exact, Exact, Bool, Bool], Unlimited, of_sums),
+        FunctionForm::new(&[FormType::Array, Bool, Bool], Unlimited, of_arrays),
     ];
     of_forms(&[("numeric_deviation", FORMS)])
 }
 
 fn of_sums(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let counts = columns[0].as_primitive::<Int64Type>();
-    let (values, squares) = (Numbers::of(&columns[1])?, Numbers::of(&columns[2])?);
+    let (values, squares) = (NumericColumn::of(&columns[1])?, NumericColumn::of(&columns[2])?);
     deviations(columns, |row| {
         Ok(Sums { count: counts.value(row), values: values.value(row)?, squares: squares.value(row)? })
     })
@@ -38,10 +38,10 @@ fn of_sums(columns: &[ArrayRef]) -> Result<ArrayRef> {
 fn of_arrays(columns: &[ArrayRef]) -> Result<ArrayRef> {
     deviations(columns, |row| {
         let elements = columns[0].as_list::<i32>().value(row);
-        let numbers = Numbers::of(&elements)?;
+        let numbers = NumericColumn::of(&elements)?;
         let mut sums = Sums { count: 0, values: Numeric::of_integer(0), squares: Numeric::of_integer(0) };
         for at in (0..elements.len()).filter(|at| elements.is_valid(*at)) {
-            sums.add(&numbers.value(at)?).map_err(refused)?;
+            sums.add(&numbers.value(at)?).map_err(numeric_error)?;
         }
         Ok(sums)
     })
@@ -53,19 +53,19 @@ fn deviations(columns: &[ArrayRef], sums: impl Fn(usize) -> Result<Sums>) -> Res
         if !all_valid(columns, row) {
             return Ok(None);
         }
-        sums(row)?.deviation(is_sample.value(row), is_root.value(row)).map_err(refused)
+        sums(row)?.deviation(is_sample.value(row), is_root.value(row)).map_err(numeric_error)
     }))
 }
 
 impl Sums {
-    fn add(&mut self, value: &Numeric) -> std::result::Result<(), Fault> {
+    fn add(&mut self, value: &Numeric) -> std::result::Result<(), NumericError> {
         self.count += 1;
         self.values = self.values.plus(value)?;
         self.squares = self.squares.plus(&value.times(value)?)?;
         Ok(())
     }
 
-    fn deviation(&self, is_sample: bool, is_root: bool) -> std::result::Result<Option<Numeric>, Fault> {
+    fn deviation(&self, is_sample: bool, is_root: bool) -> std::result::Result<Option<Numeric>, NumericError> {
         let (count, freedom) = (i128::from(self.count), i128::from(self.count) - i128::from(is_sample));
         if freedom <= 0 {
             return Ok(None);

@@ -14,14 +14,22 @@ use meridian_types::sqlstate::{
 };
 
 use crate::failures::refusal;
-use crate::form::{Form, Kind, all_valid, functions as of_forms};
-use crate::number::numerics::{Numbers, UNLIMITED, keys, refused};
+use crate::form::{FormType, FunctionForm, all_valid, functions as of_forms};
+use crate::number::numerics::{NumericColumn, UNLIMITED, keys, numeric_error};
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
-    static FORMS: &[Form] = &[
-        Form::new(&[Kind::Exact, Kind::Exact, Kind::Exact, Kind::Integer], Kind::Integer, numeric_buckets),
-        Form::new(&[Kind::Double, Kind::Double, Kind::Double, Kind::Integer], Kind::Integer, double_buckets),
-        Form::new(&[Kind::Any, Kind::Array], Kind::Integer, listed_buckets),
+    static FORMS: &[FunctionForm] = &[
+        FunctionForm::new(
+            &[FormType::Exact, FormType::Exact, FormType::Exact, FormType::Integer],
+            FormType::Integer,
+            numeric_buckets,
+        ),
+        FunctionForm::new(
+            &[FormType::Double, FormType::Double, FormType::Double, FormType::Integer],
+            FormType::Integer,
+            double_buckets,
+        ),
+        FunctionForm::new(&[FormType::Any, FormType::Array], FormType::Integer, listed_buckets),
     ];
     of_forms(&[("width_bucket", FORMS)])
 }
@@ -87,7 +95,8 @@ fn behind(count: i32) -> Result<i32> {
 
 fn numeric_buckets(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let counts = columns[3].as_primitive::<Int32Type>();
-    let (value, low, high) = (Numbers::of(&columns[0])?, Numbers::of(&columns[1])?, Numbers::of(&columns[2])?);
+    let (value, low, high) =
+        (NumericColumn::of(&columns[0])?, NumericColumn::of(&columns[1])?, NumericColumn::of(&columns[2])?);
     let one = |row: usize| -> Result<Option<i32>> {
         if !all_valid(columns, row) {
             return Ok(None);
@@ -108,8 +117,8 @@ fn numeric_bucket(value: &Numeric, low: &Numeric, high: &Numeric, count: i32) ->
     if !matches!((low, high), (Numeric::Finite(_), Numeric::Finite(_))) {
         return Err(refusal(INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION, "lower and upper bounds must be finite"));
     }
-    let width = high.minus(low).map_err(refused)?;
-    let distance = value.minus(low).map_err(refused)?;
+    let width = high.minus(low).map_err(numeric_error)?;
+    let distance = value.minus(low).map_err(numeric_error)?;
     let (width, distance) = match width.sign() {
         0 => return Err(refusal(INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION, "lower bound cannot equal upper bound")),
         1.. => (width, distance),
@@ -118,12 +127,12 @@ fn numeric_bucket(value: &Numeric, low: &Numeric, high: &Numeric, count: i32) ->
     if distance.sign() < 0 {
         return Ok(0);
     }
-    if distance.minus(&width).map_err(refused)?.sign() >= 0 {
+    if distance.minus(&width).map_err(numeric_error)?.sign() >= 0 {
         return behind(count);
     }
     let share = distance.times(&Numeric::of_integer(count.into())).and_then(|share| share.whole_quotient(&width));
     // The share is below the count, so the bucket fits.
-    let Numeric::Finite(bucket) = share.map_err(refused)? else { return behind(count) };
+    let Numeric::Finite(bucket) = share.map_err(numeric_error)? else { return behind(count) };
     let bucket = bucket.to_i128().and_then(|bucket| i32::try_from(bucket).ok());
     Ok(bucket.map_or(count, |bucket| bucket + 1))
 }

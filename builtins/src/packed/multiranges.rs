@@ -7,34 +7,41 @@ use arrow::array::{ArrayRef, AsArray, BinaryArray, BinaryBuilder, BooleanArray, 
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
 use meridian_types::packed::multirange::Multirange;
-use meridian_types::packed::range::{Bound, Range, Side};
+use meridian_types::packed::range::{BoundSide, RangeBound, RangeValue};
 
 use super::ranges::points;
 use super::{each, unpacked};
-use crate::form::Kind::{Any, Array, Bool, Byteas, Bytes};
-use crate::form::{Form, functions as of_forms};
+use crate::form::FormType::{Any, Array, Bool, Byteas, Bytes};
+use crate::form::{FunctionForm, functions as of_forms};
 
-static FUNCTIONS: &[(&str, &[Form])] = &[
-    ("multirange_of", &[Form::repeated(&[Bytes], Bytes, union).total()]),
-    ("multirange_intersect", &[Form::new(&[Bytes, Bytes], Bytes, |of| operation(of, intersection)).total()]),
-    ("multirange_minus", &[Form::new(&[Bytes, Bytes], Bytes, |of| operation(of, difference)).total()]),
+static FUNCTIONS: &[(&str, &[FunctionForm])] = &[
+    ("multirange_of", &[FunctionForm::repeated(&[Bytes], Bytes, union).total()]),
+    ("multirange_intersect", &[FunctionForm::new(&[Bytes, Bytes], Bytes, |of| operation(of, intersection)).total()]),
+    ("multirange_minus", &[FunctionForm::new(&[Bytes, Bytes], Bytes, |of| operation(of, difference)).total()]),
     (
         "multirange_contains",
-        &[Form::new(&[Bytes, Bytes], Bool, |of| is_empty(of, |a, b| difference(b, a), true)).total()],
+        &[FunctionForm::new(&[Bytes, Bytes], Bool, |of| is_empty(of, |a, b| difference(b, a), true)).total()],
     ),
-    ("multirange_overlaps", &[Form::new(&[Bytes, Bytes], Bool, |of| is_empty(of, intersection, false)).total()]),
-    ("multirange_has", &[Form::new(&[Bytes, Any], Bool, have).total()]),
-    ("multirange_hull", &[Form::new(&[Bytes], Bytes, hulls).total()]),
-    ("multirange_ranges", &[Form::new(&[Bytes], Byteas, ranges).total()]),
+    (
+        "multirange_overlaps",
+        &[FunctionForm::new(&[Bytes, Bytes], Bool, |of| is_empty(of, intersection, false)).total()],
+    ),
+    ("multirange_has", &[FunctionForm::new(&[Bytes, Any], Bool, have).total()]),
+    ("multirange_hull", &[FunctionForm::new(&[Bytes], Bytes, hulls).total()]),
+    ("multirange_ranges", &[FunctionForm::new(&[Bytes], Byteas, ranges).total()]),
     (
         "range_agg",
-        &[Form::new(&[Array], Bytes, |of| reduce(of, |all| Some(all.iter().flat_map(Multirange::ranges).collect())))
-            .total()],
+        &[FunctionForm::new(&[Array], Bytes, |of| {
+            reduce(of, |all| Some(all.iter().flat_map(Multirange::ranges).collect()))
+        })
+        .total()],
     ),
     (
         "range_intersect_agg",
-        &[Form::new(&[Array], Bytes, |of| reduce(of, |all| all.into_iter().reduce(|a, b| intersection(&a, &b))))
-            .total()],
+        &[FunctionForm::new(&[Array], Bytes, |of| {
+            reduce(of, |all| all.into_iter().reduce(|a, b| intersection(&a, &b)))
+        })
+        .total()],
     ),
 ];
 
@@ -69,7 +76,8 @@ fn is_empty(columns: &[ArrayRef], result: Operation, wanted: bool) -> Result<Arr
 fn have(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let points = points(&columns[1])?;
     each::<BooleanArray, _>(columns, |row| {
-        let (ranges, place) = (at(&columns[0], row)?, points[row].clone().map(|point| Bound::Finite(point, Side::At)));
+        let (ranges, place) =
+            (at(&columns[0], row)?, points[row].clone().map(|point| RangeBound::Finite(point, BoundSide::At)));
         Ok(place.map(|place| ranges.bounds().iter().any(|(lower, upper)| *lower <= place && place <= *upper)))
     })
 }
@@ -78,7 +86,7 @@ fn hulls(columns: &[ArrayRef]) -> Result<ArrayRef> {
     each::<BinaryArray, _>(columns, |row| {
         let all = at(&columns[0], row)?;
         let ends = all.bounds().first().zip(all.bounds().last());
-        Ok(Some(Range(ends.map(|(first, last)| (first.0.clone(), last.1.clone()))).encode()))
+        Ok(Some(RangeValue(ends.map(|(first, last)| (first.0.clone(), last.1.clone()))).encode()))
     })
 }
 
@@ -103,15 +111,15 @@ fn reduce(columns: &[ArrayRef], result: fn(Vec<Multirange>) -> Option<Multirange
 fn intersection(one: &Multirange, other: &Multirange) -> Multirange {
     let (mut left, mut right, mut common) = (one.bounds(), other.bounds(), Vec::new());
     while let ([a, after_a @ ..], [b, after_b @ ..]) = (left, right) {
-        common.push(Range::between((&b.0).max(&a.0).clone(), (&a.1).min(&b.1).clone()));
+        common.push(RangeValue::between((&b.0).max(&a.0).clone(), (&a.1).min(&b.1).clone()));
         if a.1 < b.1 { left = after_a } else { right = after_b }
     }
     common.into_iter().collect()
 }
 
 fn difference(one: &Multirange, cut: &Multirange) -> Multirange {
-    let starts = cut.bounds().iter().map(|(_, upper)| upper.touching(Side::Above));
-    let ends = cut.bounds().iter().map(|(lower, _)| lower.touching(Side::Below));
-    let gaps = [Some(Bound::Least)].into_iter().chain(starts).zip(ends.chain([Some(Bound::Greatest)]));
-    intersection(one, &gaps.filter_map(|(start, end)| Some(Range::between(start?, end?))).collect())
+    let starts = cut.bounds().iter().map(|(_, upper)| upper.touching(BoundSide::Above));
+    let ends = cut.bounds().iter().map(|(lower, _)| lower.touching(BoundSide::Below));
+    let gaps = [Some(RangeBound::Least)].into_iter().chain(starts).zip(ends.chain([Some(RangeBound::Greatest)]));
+    intersection(one, &gaps.filter_map(|(start, end)| Some(RangeValue::between(start?, end?))).collect())
 }

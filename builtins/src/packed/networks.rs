@@ -7,41 +7,41 @@ use arrow::datatypes::{Int32Type, Int64Type};
 use datafusion::common::Result;
 use datafusion::error::DataFusionError;
 use datafusion::logical_expr::ScalarUDF;
-use meridian_types::packed::network::Network;
+use meridian_types::packed::network::NetworkAddress;
 use meridian_types::sqlstate::{INVALID_PARAMETER_VALUE, NUMERIC_VALUE_OUT_OF_RANGE};
 
 use super::{each, unpacked};
 use crate::failures::refusal;
-use crate::form::Kind::{BigInt, Bool, Bytes, Integer, Text};
-use crate::form::{Form, functions as of_forms};
+use crate::form::FormType::{BigInt, Bool, Bytes, Integer, Text};
+use crate::form::{FunctionForm, functions as of_forms};
 
 macro_rules! of_one {
     ($gives:ident, $array:ty, $one:expr) => {
-        const { &[Form::new(&[Bytes], $gives, |columns| map::<$array, _>(columns, $one)).total()] }
+        const { &[FunctionForm::new(&[Bytes], $gives, |columns| map::<$array, _>(columns, $one)).total()] }
     };
 }
 
 macro_rules! of_two {
     ($gives:ident, $array:ty, $one:expr) => {
-        const { &[Form::new(&[Bytes, Bytes], $gives, |columns| pairs::<$array, _>(columns, $one))] }
+        const { &[FunctionForm::new(&[Bytes, Bytes], $gives, |columns| pairs::<$array, _>(columns, $one))] }
     };
 }
 
 macro_rules! test {
     ($holds:expr) => {
-        const { &[Form::new(&[Bytes, Bytes], Bool, |columns| tests(columns, $holds)).total()] }
+        const { &[FunctionForm::new(&[Bytes, Bytes], Bool, |columns| tests(columns, $holds)).total()] }
     };
 }
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
-    static MASKED: &[Form] = &[Form::new(&[Bytes, Integer], Bytes, with_mask)];
-    static ADD: &[Form] = &[Form::new(&[Bytes, BigInt], Bytes, |columns| moved(columns, 1))];
-    static SUBTRACT: &[Form] = &[
-        Form::new(&[Bytes, BigInt], Bytes, |columns| moved(columns, -1)),
-        Form::new(&[Bytes, Bytes], BigInt, |columns| pairs::<Int64Array, _>(columns, distance)),
+    static MASKED: &[FunctionForm] = &[FunctionForm::new(&[Bytes, Integer], Bytes, with_mask)];
+    static ADD: &[FunctionForm] = &[FunctionForm::new(&[Bytes, BigInt], Bytes, |columns| moved(columns, 1))];
+    static SUBTRACT: &[FunctionForm] = &[
+        FunctionForm::new(&[Bytes, BigInt], Bytes, |columns| moved(columns, -1)),
+        FunctionForm::new(&[Bytes, Bytes], BigInt, |columns| pairs::<Int64Array, _>(columns, distance)),
     ];
     of_forms(&[
-        ("inet_host", of_one!(Text, StringArray, Network::host)),
+        ("inet_host", of_one!(Text, StringArray, NetworkAddress::host)),
         ("inet_text", of_one!(Text, StringArray, |of| of.text(true))),
         ("inet_family", of_one!(Integer, Int32Array, |of| if of.is_v6 { 6 } else { 4 })),
         ("inet_masklen", of_one!(Integer, Int32Array, |of| i32::from(of.bits))),
@@ -55,7 +55,7 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
         ("inet_merge", of_two!(Bytes, BinaryArray, merged)),
         ("inet_same_family", test!(|a, b| a.is_v6 == b.is_v6)),
         ("inet_contains", test!(|a, b| a.covers(b) && a.bits < b.bits)),
-        ("inet_covers", test!(Network::covers)),
+        ("inet_covers", test!(NetworkAddress::covers)),
         ("inet_overlaps", test!(|a, b| a.covers(b) || b.covers(a))),
         ("inet_set_masklen", MASKED),
         ("inet_add", ADD),
@@ -63,50 +63,50 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     ])
 }
 
-fn network(column: &ArrayRef, row: usize) -> Result<Network> {
-    unpacked(column, row, Network::decode)
+fn network(column: &ArrayRef, row: usize) -> Result<NetworkAddress> {
+    unpacked(column, row, NetworkAddress::decode)
 }
 
-fn map<A, T>(columns: &[ArrayRef], one: fn(Network) -> T) -> Result<ArrayRef>
+fn map<A, T>(columns: &[ArrayRef], one: fn(NetworkAddress) -> T) -> Result<ArrayRef>
 where
     A: Array + FromIterator<Option<T>> + 'static,
 {
     each::<A, T>(columns, |row| network(&columns[0], row).map(one).map(Some))
 }
 
-fn pairs<A, T>(columns: &[ArrayRef], one: impl Fn(Network, Network) -> Result<T>) -> Result<ArrayRef>
+fn pairs<A, T>(columns: &[ArrayRef], one: impl Fn(NetworkAddress, NetworkAddress) -> Result<T>) -> Result<ArrayRef>
 where
     A: Array + FromIterator<Option<T>> + 'static,
 {
     each::<A, T>(columns, |row| one(network(&columns[0], row)?, network(&columns[1], row)?).map(Some))
 }
 
-fn tests(columns: &[ArrayRef], holds: fn(Network, Network) -> bool) -> Result<ArrayRef> {
+fn tests(columns: &[ArrayRef], holds: fn(NetworkAddress, NetworkAddress) -> bool) -> Result<ArrayRef> {
     pairs::<BooleanArray, _>(columns, |one, other| Ok(holds(one, other)))
 }
 
 /// The bytes of another address of the same family.
-fn at(family: Network, address: u128, bits: u8) -> Vec<u8> {
-    Network { address: address & family.all_ones(), bits, ..family }.encode()
+fn at(family: NetworkAddress, address: u128, bits: u8) -> Vec<u8> {
+    NetworkAddress { address: address & family.all_ones(), bits, ..family }.encode()
 }
 
-fn check_family(one: Network, other: Network, verb: &str) -> Result<()> {
+fn check_family(one: NetworkAddress, other: NetworkAddress, verb: &str) -> Result<()> {
     if one.is_v6 == other.is_v6 {
         return Ok(());
     }
     Err(refusal(INVALID_PARAMETER_VALUE, format!("cannot {verb} inet values of different sizes")))
 }
 
-fn combined(one: Network, other: Network, address: u128, verb: &str) -> Result<Vec<u8>> {
+fn combined(one: NetworkAddress, other: NetworkAddress, address: u128, verb: &str) -> Result<Vec<u8>> {
     check_family(one, other, verb).map(|()| at(one, address, one.bits.max(other.bits)))
 }
 
-fn merged(one: Network, other: Network) -> Result<Vec<u8>> {
+fn merged(one: NetworkAddress, other: NetworkAddress) -> Result<Vec<u8>> {
     if one.is_v6 != other.is_v6 {
         return Err(refusal(INVALID_PARAMETER_VALUE, "cannot merge addresses from different families"));
     }
     let common = (one.address ^ other.address).leading_zeros() as u8 - (128 - one.width());
-    Ok(Network { bits: common.min(one.bits).min(other.bits), ..one }.masked().encode())
+    Ok(NetworkAddress { bits: common.min(one.bits).min(other.bits), ..one }.masked().encode())
 }
 
 fn with_mask(columns: &[ArrayRef]) -> Result<ArrayRef> {
@@ -126,7 +126,7 @@ fn moved(columns: &[ArrayRef], sign: i128) -> Result<ArrayRef> {
     })
 }
 
-fn distance(one: Network, other: Network) -> Result<i64> {
+fn distance(one: NetworkAddress, other: NetworkAddress) -> Result<i64> {
     check_family(one, other, "subtract")?;
     i64::try_from(one.address.wrapping_sub(other.address).cast_signed()).map_err(|_| out_of_range())
 }

@@ -11,22 +11,24 @@ use meridian_types::packed::zoned_time::ZonedTime;
 use meridian_types::sqlstate::{DATETIME_FIELD_OVERFLOW, FEATURE_NOT_SUPPORTED, INVALID_PARAMETER_VALUE};
 use meridian_types::time::{US_PER_DAY, US_PER_SECOND};
 use meridian_types::types::UTC;
-use meridian_types::zone::Zone;
+use meridian_types::zone::ZoneRules;
 
 use super::{each, unpacked};
 use crate::failures::refusal;
-use crate::form::Kind::{Bytes, Date, Interval, Text, Time, Timestamptz, Unlimited};
-use crate::form::{Form, all_valid, functions as of_forms, texts_of};
+use crate::form::FormType::{Bytes, Date, Interval, Text, Time, Timestamptz, Unlimited};
+use crate::form::{FunctionForm, all_valid, functions as of_forms, strings_of};
 use crate::number::numerics;
-use crate::time::parts::Unit;
+use crate::time::parts::SqlTimeUnit;
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
-    static LOCAL: &[Form] = &[Form::new(&[Bytes], Time, local_times).total()];
-    static AT: &[Form] = &[Form::new(&[Timestamptz, Text], Bytes, of_points)];
-    static ZONE: &[Form] = &[Form::new(&[Interval, Bytes], Bytes, in_zone)];
-    static ADD: &[Form] =
-        &[Form::new(&[Bytes, Interval], Bytes, later), Form::new(&[Date, Bytes], Timestamptz, on_dates)];
-    static PART: &[Form] = &[Form::new(&[Text, Bytes], Unlimited, parts)];
+    static LOCAL: &[FunctionForm] = &[FunctionForm::new(&[Bytes], Time, local_times).total()];
+    static AT: &[FunctionForm] = &[FunctionForm::new(&[Timestamptz, Text], Bytes, of_points)];
+    static ZONE: &[FunctionForm] = &[FunctionForm::new(&[Interval, Bytes], Bytes, in_zone)];
+    static ADD: &[FunctionForm] = &[
+        FunctionForm::new(&[Bytes, Interval], Bytes, later),
+        FunctionForm::new(&[Date, Bytes], Timestamptz, on_dates),
+    ];
+    static PART: &[FunctionForm] = &[FunctionForm::new(&[Text, Bytes], Unlimited, parts)];
     of_forms(&[
         ("timetz_local", LOCAL),
         ("timetz_at", AT),
@@ -48,9 +50,9 @@ fn local_times(columns: &[ArrayRef]) -> Result<ArrayRef> {
 fn of_points(columns: &[ArrayRef]) -> Result<ArrayRef> {
     each::<BinaryArray, _>(columns, |row| {
         let (us, name) =
-            (columns[0].as_primitive::<TimestampMicrosecondType>().value(row), texts_of(&columns[1]).value(row));
+            (columns[0].as_primitive::<TimestampMicrosecondType>().value(row), strings_of(&columns[1]).value(row));
         let unknown = || refusal(INVALID_PARAMETER_VALUE, format!("time zone \"{name}\" not recognized"));
-        let zone = Zone::parse(name).ok_or_else(unknown)?;
+        let zone = ZoneRules::parse(name).ok_or_else(unknown)?;
         let at = || ZonedTime::of_utc(us, zone.offset_s_at(us.div_euclid(US_PER_SECOND))).encode();
         Ok((us != i64::MIN && us != i64::MAX).then(at))
     })
@@ -92,7 +94,7 @@ fn on_dates(columns: &[ArrayRef]) -> Result<ArrayRef> {
 }
 
 fn parts(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let one = |row: usize| part(&texts_of(&columns[0]).value(row).to_ascii_lowercase(), time(&columns[1], row)?);
+    let one = |row: usize| part(&strings_of(&columns[0]).value(row).to_ascii_lowercase(), time(&columns[1], row)?);
     numerics::collect((0..columns[0].len()).map(|row| all_valid(columns, row).then(|| one(row)).transpose()))
 }
 
@@ -100,16 +102,16 @@ fn part(unit: &str, time: ZonedTime) -> Result<Numeric> {
     const US_PER_MINUTE: i64 = 60 * US_PER_SECOND;
     let refused =
         |sqlstate, how| Err(refusal(sqlstate, format!("unit \"{unit}\" not {how} for type time with time zone")));
-    let (digits, scale) = match (unit, Unit::parse(unit)) {
+    let (digits, scale) = match (unit, SqlTimeUnit::parse(unit)) {
         ("timezone", _) => (time.east_s.into(), 0),
         ("timezone_hour" | "timezone_h", _) => ((time.east_s / 3600).into(), 0),
         ("timezone_minute" | "timezone_m", _) => ((time.east_s / 60 % 60).into(), 0),
-        (_, Some(Unit::Epoch)) => (time.utc_us(), 6),
-        (_, Some(Unit::Hour)) => (time.local_us / US_PER_MINUTE / 60, 0),
-        (_, Some(Unit::Minute)) => (time.local_us / US_PER_MINUTE % 60, 0),
-        (_, Some(Unit::Second)) => (time.local_us % US_PER_MINUTE, 6),
-        (_, Some(Unit::Millisecond)) => (time.local_us % US_PER_MINUTE, 3),
-        (_, Some(Unit::Microsecond)) => (time.local_us % US_PER_MINUTE, 0),
+        (_, Some(SqlTimeUnit::Epoch)) => (time.utc_us(), 6),
+        (_, Some(SqlTimeUnit::Hour)) => (time.local_us / US_PER_MINUTE / 60, 0),
+        (_, Some(SqlTimeUnit::Minute)) => (time.local_us / US_PER_MINUTE % 60, 0),
+        (_, Some(SqlTimeUnit::Second)) => (time.local_us % US_PER_MINUTE, 6),
+        (_, Some(SqlTimeUnit::Millisecond)) => (time.local_us % US_PER_MINUTE, 3),
+        (_, Some(SqlTimeUnit::Microsecond)) => (time.local_us % US_PER_MINUTE, 0),
         (_, Some(_)) => return refused(FEATURE_NOT_SUPPORTED, "supported"),
         (_, None) => return refused(INVALID_PARAMETER_VALUE, "recognized"),
     };

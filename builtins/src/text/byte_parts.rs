@@ -10,20 +10,21 @@ use datafusion::logical_expr::ScalarUDF;
 use meridian_types::sqlstate::{ARRAY_SUBSCRIPT_ERROR, CHARACTER_NOT_IN_REPERTOIRE, INVALID_PARAMETER_VALUE};
 
 use crate::failures::refusal;
-use crate::form::{Form, Kind, all_valid, functions as of_forms, texts_of};
+use crate::form::{FormType, FunctionForm, all_valid, functions as of_forms, strings_of};
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
-    use Kind::{BigInt, Bytes, Integer, Text};
-    static GET: &[Form] = &[Form::new(&[Bytes, Integer], Integer, get)];
-    static SET: &[Form] = &[Form::new(&[Bytes, Integer, Integer], Bytes, set)];
-    static COUNT: &[Form] = &[Form::new(&[Bytes], BigInt, count)];
-    static FROM: &[Form] = &[Form::new(&[Bytes, Text], Text, convert_from)];
-    static TO: &[Form] = &[Form::new(&[Text, Text], Bytes, convert_to)];
-    static GET_BIT: &[Form] = &[Form::new(&[Bytes, BigInt], Integer, get_bit)];
-    static SET_BIT: &[Form] = &[Form::new(&[Bytes, BigInt, Integer], Bytes, set_bit)];
-    static TRIM: &[Form] = &[Form::new(&[Bytes, Bytes, Kind::Bool, Kind::Bool], Bytes, trim).total()];
-    static SEND: &[Form] = &[Form::new(&[Kind::Any], Bytes, send)];
-    static POSITION: &[Form] = &[Form::new(&[Bytes, Bytes], Integer, position).total()];
+    use FormType::{BigInt, Bytes, Integer, Text};
+    static GET: &[FunctionForm] = &[FunctionForm::new(&[Bytes, Integer], Integer, get)];
+    static SET: &[FunctionForm] = &[FunctionForm::new(&[Bytes, Integer, Integer], Bytes, set)];
+    static COUNT: &[FunctionForm] = &[FunctionForm::new(&[Bytes], BigInt, count)];
+    static FROM: &[FunctionForm] = &[FunctionForm::new(&[Bytes, Text], Text, convert_from)];
+    static TO: &[FunctionForm] = &[FunctionForm::new(&[Text, Text], Bytes, convert_to)];
+    static GET_BIT: &[FunctionForm] = &[FunctionForm::new(&[Bytes, BigInt], Integer, get_bit)];
+    static SET_BIT: &[FunctionForm] = &[FunctionForm::new(&[Bytes, BigInt, Integer], Bytes, set_bit)];
+    static TRIM: &[FunctionForm] =
+        &[FunctionForm::new(&[Bytes, Bytes, FormType::Bool, FormType::Bool], Bytes, trim).total()];
+    static SEND: &[FunctionForm] = &[FunctionForm::new(&[FormType::Any], Bytes, send)];
+    static POSITION: &[FunctionForm] = &[FunctionForm::new(&[Bytes, Bytes], Integer, position).total()];
     of_forms(&[
         ("bytes_position", POSITION),
         ("get_bit", GET_BIT),
@@ -160,7 +161,7 @@ fn check_encoding(name: &str, which: &str) -> Result<()> {
 }
 
 fn convert_from(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let (values, names) = (columns[0].as_binary::<i32>(), texts_of(&columns[1]));
+    let (values, names) = (columns[0].as_binary::<i32>(), strings_of(&columns[1]));
     let one = |row: usize| -> Result<Option<&str>> {
         if !all_valid(columns, row) {
             return Ok(None);
@@ -176,7 +177,7 @@ fn convert_from(columns: &[ArrayRef]) -> Result<ArrayRef> {
 }
 
 fn convert_to(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let (texts, names) = (texts_of(&columns[0]), texts_of(&columns[1]));
+    let (texts, names) = (strings_of(&columns[0]), strings_of(&columns[1]));
     let one = |row: usize| -> Result<Option<&[u8]>> {
         if !all_valid(columns, row) {
             return Ok(None);

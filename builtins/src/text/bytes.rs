@@ -20,7 +20,7 @@ const HEX: &[u8; 16] = b"0123456789abcdef";
 const LINE: usize = 76;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Kind {
+enum ByteOperation {
     Encode,
     Decode,
     Length,
@@ -35,7 +35,7 @@ enum Encoding {
 
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) struct ByteFunction {
-    kind: Kind,
+    kind: ByteOperation,
     signature: Signature,
 }
 
@@ -46,7 +46,7 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
         let signature = Signature::user_defined(Volatility::Immutable);
         Arc::new(ScalarUDF::from(ByteFunction { kind, signature }))
     };
-    [Kind::Encode, Kind::Decode, Kind::Length].into_iter().map(function).collect()
+    [ByteOperation::Encode, ByteOperation::Decode, ByteOperation::Length].into_iter().map(function).collect()
 }
 
 fn is_text(data_type: &DataType) -> bool {
@@ -59,16 +59,16 @@ fn is_bytes(data_type: &DataType) -> bool {
 
 impl Properties for ByteFunction {
     fn is_total(&self) -> bool {
-        matches!(self.kind, Kind::Length)
+        matches!(self.kind, ByteOperation::Length)
     }
 }
 
 impl ScalarUDFImpl for ByteFunction {
     fn name(&self) -> &str {
         match self.kind {
-            Kind::Encode => "encode",
-            Kind::Decode => "decode",
-            Kind::Length => "octet_length",
+            ByteOperation::Encode => "encode",
+            ByteOperation::Decode => "decode",
+            ByteOperation::Length => "octet_length",
         }
     }
 
@@ -78,14 +78,14 @@ impl ScalarUDFImpl for ByteFunction {
 
     fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
         match (self.kind, types) {
-            (Kind::Encode, [bytes, encoding]) if (is_bytes(bytes) || bytes.is_null()) && is_text(encoding) => {
+            (ByteOperation::Encode, [bytes, encoding]) if (is_bytes(bytes) || bytes.is_null()) && is_text(encoding) => {
                 return Ok(vec![DataType::Binary, DataType::Utf8]);
             }
-            (Kind::Decode, [text, encoding]) if is_text(text) && is_text(encoding) => {
+            (ByteOperation::Decode, [text, encoding]) if is_text(text) && is_text(encoding) => {
                 return Ok(vec![DataType::Utf8, DataType::Utf8]);
             }
-            (Kind::Length, [text]) if is_text(text) => return Ok(vec![DataType::Utf8]),
-            (Kind::Length, [bytes]) if is_bytes(bytes) => return Ok(vec![DataType::Binary]),
+            (ByteOperation::Length, [text]) if is_text(text) => return Ok(vec![DataType::Utf8]),
+            (ByteOperation::Length, [bytes]) if is_bytes(bytes) => return Ok(vec![DataType::Binary]),
             _ => {}
         }
         Err(no_such_function(self.name(), types))
@@ -93,9 +93,9 @@ impl ScalarUDFImpl for ByteFunction {
 
     fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
         Ok(match self.kind {
-            Kind::Encode => DataType::Utf8,
-            Kind::Decode => DataType::Binary,
-            Kind::Length => DataType::Int32,
+            ByteOperation::Encode => DataType::Utf8,
+            ByteOperation::Decode => DataType::Binary,
+            ByteOperation::Length => DataType::Int32,
         })
     }
 
@@ -104,17 +104,17 @@ impl ScalarUDFImpl for ByteFunction {
         let rows = if whole { 1 } else { args.number_rows };
         let columns = args.args.iter().map(|arg| column_of(arg, rows)).collect::<Result<Vec<_>>>()?;
         let result: ArrayRef = match (self.kind, columns.as_slice()) {
-            (Kind::Encode, [values, encodings]) => {
+            (ByteOperation::Encode, [values, encodings]) => {
                 let rows = values.as_binary::<i32>().iter().zip(encodings.as_string::<i32>());
                 let rows = rows.map(|(bytes, name)| bytes.zip(name).map(|(b, name)| encode(b, name)).transpose());
                 Arc::new(rows.collect::<Result<StringArray>>()?)
             }
-            (Kind::Decode, [values, encodings]) => {
+            (ByteOperation::Decode, [values, encodings]) => {
                 let rows = values.as_string::<i32>().iter().zip(encodings.as_string::<i32>());
                 let rows = rows.map(|(text, name)| text.zip(name).map(|(text, name)| decode(text, name)).transpose());
                 Arc::new(rows.collect::<Result<BinaryArray>>()?)
             }
-            (Kind::Length, [values]) => match values.data_type() {
+            (ByteOperation::Length, [values]) => match values.data_type() {
                 DataType::Binary => lengths(values.as_binary::<i32>().iter().map(|value| value.map(<[u8]>::len))),
                 _ => lengths(values.as_string::<i32>().iter().map(|value| value.map(str::len))),
             },

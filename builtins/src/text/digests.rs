@@ -12,20 +12,23 @@ use ring::rand::{SecureRandom, SystemRandom};
 use sha2::{Digest, Sha224, Sha256, Sha384, Sha512};
 
 use crate::failures::refusal;
-use crate::form::Kind::{Bytes, Text, Timestamptz, Uuid};
-use crate::form::{self, Form, all_valid, texts_of};
+use crate::form::FormType::{Bytes, Text, Timestamptz, Uuid};
+use crate::form::{self, FunctionForm, all_valid, strings_of};
 
 /// pgcrypto's limit for one call of `gen_random_bytes`.
 const RANDOM_BYTES_MAX: usize = 1024;
 /// Steps of 100 ns from 1582-10-15, where the time of version 1 begins, to 1970.
 const TICKS_BEFORE_1970: i128 = 122_192_928_000_000_000;
 
-static FUNCTIONS: &[(&str, &[Form])] = &[
-    ("digest", &[Form::new(&[Bytes, Text], Bytes, digests), Form::new(&[Text, Text], Bytes, digests)]),
-    ("hmac", &[Form::new(&[Bytes, Bytes, Text], Bytes, hmacs), Form::new(&[Text, Text, Text], Bytes, hmacs)]),
-    ("uuid_generate_v3", &[Form::new(&[Uuid, Text], Uuid, |columns| named(columns, 3, hash::<Md5>)).total()]),
-    ("uuid_generate_v5", &[Form::new(&[Uuid, Text], Uuid, |columns| named(columns, 5, sha1)).total()]),
-    ("uuidv1_of", &[Form::new(&[Timestamptz, Uuid], Uuid, of_times).total()]),
+static FUNCTIONS: &[(&str, &[FunctionForm])] = &[
+    ("digest", &[FunctionForm::new(&[Bytes, Text], Bytes, digests), FunctionForm::new(&[Text, Text], Bytes, digests)]),
+    (
+        "hmac",
+        &[FunctionForm::new(&[Bytes, Bytes, Text], Bytes, hmacs), FunctionForm::new(&[Text, Text, Text], Bytes, hmacs)],
+    ),
+    ("uuid_generate_v3", &[FunctionForm::new(&[Uuid, Text], Uuid, |columns| named(columns, 3, hash::<Md5>)).total()]),
+    ("uuid_generate_v5", &[FunctionForm::new(&[Uuid, Text], Uuid, |columns| named(columns, 5, sha1)).total()]),
+    ("uuidv1_of", &[FunctionForm::new(&[Timestamptz, Uuid], Uuid, of_times).total()]),
 ];
 
 type Hasher = fn(&[u8]) -> Vec<u8>;
@@ -57,13 +60,13 @@ fn sha1(bytes: &[u8]) -> Vec<u8> {
 }
 
 fn digests(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    binaries(columns, |row| Ok(algorithm(texts_of(&columns[1]).value(row))?.0(bytes_at(&columns[0], row))))
+    binaries(columns, |row| Ok(algorithm(strings_of(&columns[1]).value(row))?.0(bytes_at(&columns[0], row))))
 }
 
 /// RFC 2104.
 fn hmacs(columns: &[ArrayRef]) -> Result<ArrayRef> {
     binaries(columns, |row| {
-        let ((hash, block_bytes), key) = (algorithm(texts_of(&columns[2]).value(row))?, bytes_at(&columns[1], row));
+        let ((hash, block_bytes), key) = (algorithm(strings_of(&columns[2]).value(row))?, bytes_at(&columns[1], row));
         let mut key = if key.len() > block_bytes { hash(key) } else { key.to_vec() };
         key.resize(block_bytes, 0);
         let keyed = |pad: u8, bytes: &[u8]| {
@@ -109,7 +112,7 @@ fn binaries(columns: &[ArrayRef], value: impl Fn(usize) -> Result<Vec<u8>>) -> R
 }
 
 fn bytes_at(column: &ArrayRef, row: usize) -> &[u8] {
-    column.as_binary_opt::<i32>().map_or_else(|| texts_of(column).value(row).as_bytes(), |bytes| bytes.value(row))
+    column.as_binary_opt::<i32>().map_or_else(|| strings_of(column).value(row).as_bytes(), |bytes| bytes.value(row))
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]

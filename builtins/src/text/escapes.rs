@@ -8,15 +8,15 @@ use datafusion::logical_expr::ScalarUDF;
 use meridian_types::sqlstate::{INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
 
 use crate::failures::refusal;
-use crate::form::{Form, Kind, functions as of_forms, texts_of};
+use crate::form::{FormType, FunctionForm, functions as of_forms, strings_of};
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
-    static FORMS: &[Form] = &[Form::new(&[Kind::Text], Kind::Text, texts)];
+    static FORMS: &[FunctionForm] = &[FunctionForm::new(&[FormType::Text], FormType::Text, unescape_strings)];
     of_forms(&[("unistr", FORMS)])
 }
 
-fn texts(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let texts = texts_of(&columns[0]).iter().map(|text| text.map(unescaped).transpose());
+fn unescape_strings(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let texts = strings_of(&columns[0]).iter().map(|text| text.map(unescaped).transpose());
     Ok(Arc::new(texts.collect::<Result<StringArray>>()?))
 }
 

@@ -7,14 +7,14 @@ use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
 use sha2::{Digest, Sha224, Sha256, Sha384, Sha512};
 
-use crate::form::{Form, Kind, functions as of_forms};
+use crate::form::{FormType, FunctionForm, functions as of_forms};
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
-    use Kind::Bytes;
-    static SHA224: &[Form] = &[Form::new(&[Bytes], Bytes, hashes::<Sha224>).total()];
-    static SHA256: &[Form] = &[Form::new(&[Bytes], Bytes, hashes::<Sha256>).total()];
-    static SHA384: &[Form] = &[Form::new(&[Bytes], Bytes, hashes::<Sha384>).total()];
-    static SHA512: &[Form] = &[Form::new(&[Bytes], Bytes, hashes::<Sha512>).total()];
+    use FormType::Bytes;
+    static SHA224: &[FunctionForm] = &[FunctionForm::new(&[Bytes], Bytes, hashes::<Sha224>).total()];
+    static SHA256: &[FunctionForm] = &[FunctionForm::new(&[Bytes], Bytes, hashes::<Sha256>).total()];
+    static SHA384: &[FunctionForm] = &[FunctionForm::new(&[Bytes], Bytes, hashes::<Sha384>).total()];
+    static SHA512: &[FunctionForm] = &[FunctionForm::new(&[Bytes], Bytes, hashes::<Sha512>).total()];
     of_forms(&[("sha224", SHA224), ("sha256", SHA256), ("sha384", SHA384), ("sha512", SHA512)])
 }
 

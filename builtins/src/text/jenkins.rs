@@ -8,7 +8,7 @@ use arrow::datatypes::Int64Type;
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
 
-use crate::form::{Form, Kind, functions as of_forms};
+use crate::form::{FormType, FunctionForm, functions as of_forms};
 
 /// Bytes that one round consumes: a word for each of the state's three.
 const BLOCK_BYTES: usize = 12;
@@ -19,9 +19,9 @@ const FINAL_ROTATIONS: [u32; 7] = [14, 11, 25, 16, 4, 14, 24];
 type State = [u32; 3];
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
-    use Kind::{BigInt, Integer, Text};
-    static SHORT: &[Form] = &[Form::new(&[Text], Integer, short_hashes).total()];
-    static SEEDED: &[Form] = &[Form::new(&[Text, BigInt], BigInt, seeded_hashes).total()];
+    use FormType::{BigInt, Integer, Text};
+    static SHORT: &[FunctionForm] = &[FunctionForm::new(&[Text], Integer, short_hashes).total()];
+    static SEEDED: &[FunctionForm] = &[FunctionForm::new(&[Text, BigInt], BigInt, seeded_hashes).total()];
     of_forms(&[("hashtext", SHORT), ("hashtextextended", SEEDED)])
 }
 

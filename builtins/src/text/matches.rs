@@ -9,35 +9,39 @@ use datafusion::logical_expr::ScalarUDF;
 use meridian_types::sqlstate::INVALID_PARAMETER_VALUE;
 
 use crate::failures::refusal;
-use crate::form::{Form, Kind, all_valid, functions as of_forms, texts_of};
-use crate::text::patterns::{Compiled, flags_of, integer, no_global, rows, start_of};
+use crate::form::{FormType, FunctionForm, all_valid, functions as of_forms, strings_of};
+use crate::text::patterns::{PatternCache, flags_of, integer, no_global, rows, start_of};
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
-    use Kind::{Integer, Matches, Text, Texts};
-    static MATCH: &[Form] =
-        &[Form::new(&[Text, Text], Texts, first_matches), Form::new(&[Text, Text, Text], Texts, first_matches)];
-    static MATCHES: &[Form] =
-        &[Form::new(&[Text, Text], Matches, all_matches), Form::new(&[Text, Text, Text], Matches, all_matches)];
-    static COUNT: &[Form] = &[
-        Form::new(&[Text, Text], Integer, counts),
-        Form::new(&[Text, Text, Integer], Integer, counts),
-        Form::new(&[Text, Text, Integer, Text], Integer, counts),
+    use FormType::{Integer, Matches, Text, Texts};
+    static MATCH: &[FunctionForm] = &[
+        FunctionForm::new(&[Text, Text], Texts, first_matches),
+        FunctionForm::new(&[Text, Text, Text], Texts, first_matches),
     ];
-    static PART: &[Form] = &[
-        Form::new(&[Text, Text], Text, parts),
-        Form::new(&[Text, Text, Integer], Text, parts),
-        Form::new(&[Text, Text, Integer, Integer], Text, parts),
-        Form::new(&[Text, Text, Integer, Integer, Text], Text, parts),
-        Form::new(&[Text, Text, Integer, Integer, Text, Integer], Text, parts),
+    static MATCHES: &[FunctionForm] = &[
+        FunctionForm::new(&[Text, Text], Matches, all_matches),
+        FunctionForm::new(&[Text, Text, Text], Matches, all_matches),
     ];
-    static FROM: &[Form] = &[Form::new(&[Text, Text], Text, substrings)];
-    static PLACE: &[Form] = &[
-        Form::new(&[Text, Text], Integer, places),
-        Form::new(&[Text, Text, Integer], Integer, places),
-        Form::new(&[Text, Text, Integer, Integer], Integer, places),
-        Form::new(&[Text, Text, Integer, Integer, Integer], Integer, places),
-        Form::new(&[Text, Text, Integer, Integer, Integer, Text], Integer, places),
-        Form::new(&[Text, Text, Integer, Integer, Integer, Text, Integer], Integer, places),
+    static COUNT: &[FunctionForm] = &[
+        FunctionForm::new(&[Text, Text], Integer, counts),
+        FunctionForm::new(&[Text, Text, Integer], Integer, counts),
+        FunctionForm::new(&[Text, Text, Integer, Text], Integer, counts),
+    ];
+    static PART: &[FunctionForm] = &[
+        FunctionForm::new(&[Text, Text], Text, parts),
+        FunctionForm::new(&[Text, Text, Integer], Text, parts),
+        FunctionForm::new(&[Text, Text, Integer, Integer], Text, parts),
+        FunctionForm::new(&[Text, Text, Integer, Integer, Text], Text, parts),
+        FunctionForm::new(&[Text, Text, Integer, Integer, Text, Integer], Text, parts),
+    ];
+    static FROM: &[FunctionForm] = &[FunctionForm::new(&[Text, Text], Text, substrings)];
+    static PLACE: &[FunctionForm] = &[
+        FunctionForm::new(&[Text, Text], Integer, places),
+        FunctionForm::new(&[Text, Text, Integer], Integer, places),
+        FunctionForm::new(&[Text, Text, Integer, Integer], Integer, places),
+        FunctionForm::new(&[Text, Text, Integer, Integer, Integer], Integer, places),
+        FunctionForm::new(&[Text, Text, Integer, Integer, Integer, Text], Integer, places),
+        FunctionForm::new(&[Text, Text, Integer, Integer, Integer, Text, Integer], Integer, places),
     ];
     of_forms(&[
         ("regexp_match", MATCH),
@@ -50,8 +54,8 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
 }
 
 fn first_matches(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let (texts, patterns) = (texts_of(&columns[0]), texts_of(&columns[1]));
-    let mut compiled = Compiled::default();
+    let (texts, patterns) = (strings_of(&columns[0]), strings_of(&columns[1]));
+    let mut compiled = PatternCache::default();
     let mut arrays = ListBuilder::new(StringBuilder::new());
     for row in 0..texts.len() {
         if !all_valid(columns, row) {
@@ -74,8 +78,8 @@ fn first_matches(columns: &[ArrayRef]) -> Result<ArrayRef> {
 /// The result of `regexp_matches` before it is turned into rows: the groups of the first match, or of every match with
 /// the flag `g`.
 fn all_matches(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let (texts, patterns) = (texts_of(&columns[0]), texts_of(&columns[1]));
-    let mut compiled = Compiled::default();
+    let (texts, patterns) = (strings_of(&columns[0]), strings_of(&columns[1]));
+    let mut compiled = PatternCache::default();
     let mut rows = ListBuilder::new(ListBuilder::new(StringBuilder::new()));
     for row in 0..texts.len() {
         let is_valid = all_valid(columns, row);
@@ -93,8 +97,8 @@ fn all_matches(columns: &[ArrayRef]) -> Result<ArrayRef> {
 }
 
 fn counts(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let (texts, patterns) = (texts_of(&columns[0]), texts_of(&columns[1]));
-    let mut compiled = Compiled::default();
+    let (texts, patterns) = (strings_of(&columns[0]), strings_of(&columns[1]));
+    let mut compiled = PatternCache::default();
     let found = rows(columns, |row| {
         let pattern = compiled.get(patterns.value(row), flags_of(columns, 3, row))?;
         no_global(pattern, "regexp_count")?;
@@ -105,8 +109,8 @@ fn counts(columns: &[ArrayRef]) -> Result<ArrayRef> {
 }
 
 fn parts(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let (texts, patterns) = (texts_of(&columns[0]), texts_of(&columns[1]));
-    let mut compiled = Compiled::default();
+    let (texts, patterns) = (strings_of(&columns[0]), strings_of(&columns[1]));
+    let mut compiled = PatternCache::default();
     let found = rows(columns, |row| {
         let pattern = compiled.get(patterns.value(row), flags_of(columns, 4, row))?;
         no_global(pattern, "regexp_substr")?;
@@ -126,8 +130,8 @@ fn parts(columns: &[ArrayRef]) -> Result<ArrayRef> {
 
 /// The position of a match, or the position after it, counted in characters. 0 if there is none.
 fn places(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let (texts, patterns) = (texts_of(&columns[0]), texts_of(&columns[1]));
-    let mut compiled = Compiled::default();
+    let (texts, patterns) = (strings_of(&columns[0]), strings_of(&columns[1]));
+    let mut compiled = PatternCache::default();
     let found = rows(columns, |row| {
         let pattern = compiled.get(patterns.value(row), flags_of(columns, 5, row))?;
         no_global(pattern, "regexp_instr")?;
@@ -159,8 +163,8 @@ fn places(columns: &[ArrayRef]) -> Result<ArrayRef> {
 
 /// SUBSTRING(text FROM pattern): the text of the first group, or the whole match if the pattern has no groups.
 fn substrings(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let (texts, patterns) = (texts_of(&columns[0]), texts_of(&columns[1]));
-    let mut compiled = Compiled::default();
+    let (texts, patterns) = (strings_of(&columns[0]), strings_of(&columns[1]));
+    let mut compiled = PatternCache::default();
     let found = rows(columns, |row| {
         let captures = compiled.get(patterns.value(row), "")?.regex.nth(texts.value(row), 0, 0)?;
         Ok(captures.and_then(|captures| captures.groups().next().flatten().map(str::to_owned)))

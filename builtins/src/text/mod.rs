@@ -8,7 +8,7 @@ mod digests;
 mod escapes;
 mod hashes;
 mod jenkins;
-pub mod expressions;
+pub mod regexp;
 pub(crate) mod patterns;
 pub(crate) mod matches;
 pub mod quoting;

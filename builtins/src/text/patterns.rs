@@ -11,38 +11,40 @@ use datafusion::logical_expr::ScalarUDF;
 use meridian_types::sqlstate::{INVALID_PARAMETER_VALUE, INVALID_REGULAR_EXPRESSION};
 
 use crate::failures::refusal;
-use crate::form::{Form, Kind, all_valid, functions as of_forms, texts_of};
-use crate::string_budget::Texts;
-use crate::text::expressions::{Captures, Options, Regex};
+use crate::form::{FormType, FunctionForm, all_valid, functions as of_forms, strings_of};
+use crate::string_budget::BudgetedStringBuilder;
+use crate::text::regexp::{PgRegex, RegexCaptures, RegexOptions};
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
-    use Kind::{Bool, Integer, Text, Texts};
-    static LIKE: &[Form] = &[Form::new(&[Text, Text], Bool, likes), Form::new(&[Text, Text, Text], Bool, likes)];
-    static REPLACE: &[Form] = &[
-        Form::new(&[Text, Text, Text], Text, replaced),
-        Form::new(&[Text, Text, Text, Text], Text, replaced),
-        Form::new(&[Text, Text, Text, Integer], Text, replaced_nth),
-        Form::new(&[Text, Text, Text, Integer, Integer], Text, replaced_nth),
-        Form::new(&[Text, Text, Text, Integer, Integer, Text], Text, replaced_nth),
+    use FormType::{Bool, Integer, Text, Texts};
+    static LIKE: &[FunctionForm] =
+        &[FunctionForm::new(&[Text, Text], Bool, likes), FunctionForm::new(&[Text, Text, Text], Bool, likes)];
+    static REPLACE: &[FunctionForm] = &[
+        FunctionForm::new(&[Text, Text, Text], Text, replaced),
+        FunctionForm::new(&[Text, Text, Text, Text], Text, replaced),
+        FunctionForm::new(&[Text, Text, Text, Integer], Text, replaced_nth),
+        FunctionForm::new(&[Text, Text, Text, Integer, Integer], Text, replaced_nth),
+        FunctionForm::new(&[Text, Text, Text, Integer, Integer, Text], Text, replaced_nth),
     ];
-    static SPLIT: &[Form] = &[Form::new(&[Text, Text], Texts, splits), Form::new(&[Text, Text, Text], Texts, splits)];
+    static SPLIT: &[FunctionForm] =
+        &[FunctionForm::new(&[Text, Text], Texts, splits), FunctionForm::new(&[Text, Text, Text], Texts, splits)];
     of_forms(&[("regexp_like", LIKE), ("regexp_replace", REPLACE), ("regexp_split_to_array", SPLIT)])
 }
 
 /// Cache for the last compiled pattern, with its text and flags. A copy of a pattern would lose its lazy automaton.
 #[derive(Default)]
-pub(crate) struct Compiled(Option<(String, String, Rc<Pattern>)>);
+pub(crate) struct PatternCache(Option<(String, String, Rc<CompiledPattern>)>);
 
-pub(crate) struct Pattern {
-    pub regex: Regex,
+pub(crate) struct CompiledPattern {
+    pub regex: PgRegex,
     /// Flag `g`: all matches, not only the first.
     pub is_global: bool,
 }
 
-impl Compiled {
+impl PatternCache {
     /// Returns the compiled pattern. Patterns are usually constants, so one that is the same as in the previous row is
     /// not compiled again.
-    pub(crate) fn get(&mut self, pattern: &str, flags: &str) -> Result<&Rc<Pattern>> {
+    pub(crate) fn get(&mut self, pattern: &str, flags: &str) -> Result<&Rc<CompiledPattern>> {
         let is_same = self.0.as_ref().is_some_and(|(text, known, _)| text == pattern && known == flags);
         if !is_same {
             self.0 = Some((pattern.to_owned(), flags.to_owned(), Rc::new(compile(pattern, flags)?)));
@@ -54,20 +56,20 @@ impl Compiled {
     }
 }
 
-fn compile(pattern: &str, flags: &str) -> Result<Pattern> {
-    let mut options = Options::default();
+fn compile(pattern: &str, flags: &str) -> Result<CompiledPattern> {
+    let mut options = RegexOptions::default();
     if let Some(other) = flags.chars().find(|flag| *flag != 'g' && !options.set(*flag)) {
         return Err(refusal(INVALID_PARAMETER_VALUE, format!("invalid regular expression option: \"{other}\"")));
     }
-    Ok(Pattern { regex: Regex::try_new(pattern, options)?, is_global: flags.contains('g') })
+    Ok(CompiledPattern { regex: PgRegex::try_new(pattern, options)?, is_global: flags.contains('g') })
 }
 
 /// The flags of a row; empty if the call has none.
 pub(crate) fn flags_of(columns: &[ArrayRef], column: usize, row: usize) -> &str {
-    columns.get(column).map_or("", |flags| texts_of(flags).value(row))
+    columns.get(column).map_or("", |flags| strings_of(flags).value(row))
 }
 
-pub(crate) fn no_global(pattern: &Pattern, function: &str) -> Result<()> {
+pub(crate) fn no_global(pattern: &CompiledPattern, function: &str) -> Result<()> {
     if !pattern.is_global {
         return Ok(());
     }
@@ -80,8 +82,8 @@ pub(crate) fn rows<T>(columns: &[ArrayRef], mut one: impl FnMut(usize) -> Result
 }
 
 fn likes(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let (texts, patterns) = (texts_of(&columns[0]), texts_of(&columns[1]));
-    let mut compiled = Compiled::default();
+    let (texts, patterns) = (strings_of(&columns[0]), strings_of(&columns[1]));
+    let mut compiled = PatternCache::default();
     let found = rows(columns, |row| {
         let pattern = compiled.get(patterns.value(row), flags_of(columns, 2, row))?;
         no_global(pattern, "regexp_like")?;
@@ -93,48 +95,51 @@ fn likes(columns: &[ArrayRef]) -> Result<ArrayRef> {
 fn replaced(columns: &[ArrayRef]) -> Result<ArrayRef> {
     made(columns, |out, texts, row| {
         let pattern = texts.pattern(row, 3)?;
-        let places = if pattern.is_global { Places::All } else { Places::Nth(1) };
+        let places = if pattern.is_global { ReplaceScope::All } else { ReplaceScope::Nth(1) };
         let change = Replacement { regex: &pattern.regex, text: texts.replacements.value(row), places };
-        change.write(out, texts.texts.value(row), 0)
+        change.write(out, texts.strings.value(row), 0)
     })
 }
 
 /// `regexp_replace` with a start and the number of the match to replace, 0 for all.
 fn replaced_nth(columns: &[ArrayRef]) -> Result<ArrayRef> {
     made(columns, |out, texts, row| {
-        let (text, replacement) = (texts.texts.value(row), texts.replacements.value(row));
+        let (text, replacement) = (texts.strings.value(row), texts.replacements.value(row));
         let start = start_of(text, integer(columns, 3, row, 1))?;
         let pattern = texts.pattern(row, 5)?;
         let number = integer(columns, 4, row, if pattern.is_global { 0 } else { 1 });
         if number < 0 {
             return Err(refusal(INVALID_PARAMETER_VALUE, format!("invalid value for parameter \"n\": {number}")));
         }
-        let places = if number == 0 { Places::All } else { Places::Nth(number.unsigned_abs()) };
+        let places = if number == 0 { ReplaceScope::All } else { ReplaceScope::Nth(number.unsigned_abs()) };
         Replacement { regex: &pattern.regex, text: replacement, places }.write(out, text, start)
     })
 }
 
 /// The arguments of `regexp_replace`.
-struct Replaced<'a> {
+struct ReplaceArguments<'a> {
     columns: &'a [ArrayRef],
-    texts: &'a StringArray,
+    strings: &'a StringArray,
     replacements: &'a StringArray,
-    compiled: Compiled,
+    compiled: PatternCache,
 }
 
-impl Replaced<'_> {
+impl ReplaceArguments<'_> {
     /// The pattern of a row. `flags`: the column with the flags.
-    fn pattern(&mut self, row: usize, flags: usize) -> Result<Rc<Pattern>> {
-        let pattern = texts_of(&self.columns[1]).value(row);
+    fn pattern(&mut self, row: usize, flags: usize) -> Result<Rc<CompiledPattern>> {
+        let pattern = strings_of(&self.columns[1]).value(row);
         self.compiled.get(pattern, flags_of(self.columns, flags, row)).cloned()
     }
 }
 
-fn made(columns: &[ArrayRef], one: impl Fn(&mut Texts, &mut Replaced, usize) -> Result<()>) -> Result<ArrayRef> {
-    let (texts, replacements) = (texts_of(&columns[0]), texts_of(&columns[2]));
-    let mut replaced = Replaced { columns, texts, replacements, compiled: Compiled::default() };
-    let mut out = Texts::with_rows(texts.len());
-    for row in 0..texts.len() {
+fn made(
+    columns: &[ArrayRef],
+    one: impl Fn(&mut BudgetedStringBuilder, &mut ReplaceArguments, usize) -> Result<()>,
+) -> Result<ArrayRef> {
+    let (strings, replacements) = (strings_of(&columns[0]), strings_of(&columns[2]));
+    let mut replaced = ReplaceArguments { columns, strings, replacements, compiled: PatternCache::default() };
+    let mut out = BudgetedStringBuilder::with_rows(strings.len());
+    for row in 0..strings.len() {
         if all_valid(columns, row) {
             one(&mut out, &mut replaced, row)?;
             out.end_value();
@@ -158,32 +163,32 @@ pub(crate) fn start_of(text: &str, start: i32) -> Result<usize> {
 }
 
 #[derive(Clone, Copy)]
-enum Places {
+enum ReplaceScope {
     All,
     Nth(u32),
 }
 
 /// A replacement for matches.
 struct Replacement<'a> {
-    regex: &'a Regex,
+    regex: &'a PgRegex,
     text: &'a str,
-    places: Places,
+    places: ReplaceScope,
 }
 
 impl Replacement<'_> {
     /// Writes the text with its matches replaced. `start`: the byte position from which matches count.
-    fn write(&self, out: &mut Texts, text: &str, start: usize) -> Result<()> {
+    fn write(&self, out: &mut BudgetedStringBuilder, text: &str, start: usize) -> Result<()> {
         let mut copied = 0;
         for (count, captures) in (1..).zip(self.regex.matches(text, start)) {
             let captures = captures?;
-            if matches!(self.places, Places::Nth(wanted) if count != wanted) {
+            if matches!(self.places, ReplaceScope::Nth(wanted) if count != wanted) {
                 continue;
             }
             let found = captures.whole();
             out.push(&text[copied..found.start])?;
             expand(&captures, self.text, out)?;
             copied = found.end;
-            if matches!(self.places, Places::Nth(_)) {
+            if matches!(self.places, ReplaceScope::Nth(_)) {
                 break;
             }
         }
@@ -192,7 +197,7 @@ impl Replacement<'_> {
 }
 
 /// Expands a replacement: `\1` to `\9` are groups, `\&` is the whole match, `\\` a backslash.
-fn expand(captures: &Captures, replacement: &str, out: &mut Texts) -> Result<()> {
+fn expand(captures: &RegexCaptures, replacement: &str, out: &mut BudgetedStringBuilder) -> Result<()> {
     let mut rest = replacement;
     while let Some((before, behind)) = rest.split_once('\\') {
         out.push(before)?;
@@ -215,8 +220,8 @@ fn expand(captures: &Captures, replacement: &str, out: &mut Texts) -> Result<()>
 }
 
 fn splits(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let (texts, patterns) = (texts_of(&columns[0]), texts_of(&columns[1]));
-    let mut compiled = Compiled::default();
+    let (texts, patterns) = (strings_of(&columns[0]), strings_of(&columns[1]));
+    let mut compiled = PatternCache::default();
     let mut arrays = ListBuilder::new(StringBuilder::new());
     for row in 0..texts.len() {
         if !all_valid(columns, row) {
@@ -234,7 +239,7 @@ fn splits(columns: &[ArrayRef]) -> Result<ArrayRef> {
 }
 
 /// Splits a text at its matches. Empty matches at the ends of the text, or directly after another match, do not split.
-fn split<'a>(regex: &Regex, text: &'a str) -> Result<Vec<&'a str>> {
+fn split<'a>(regex: &PgRegex, text: &'a str) -> Result<Vec<&'a str>> {
     let (mut parts, mut start) = (Vec::new(), 0);
     for found in regex.matches(text, 0) {
         let found = found?.whole();
@@ -254,12 +259,12 @@ mod tests {
 
     fn replace_all(text: &str, pattern: &str, replacement: &str, flags: &str) -> String {
         let pattern = compile(pattern, flags).unwrap();
-        let places = if pattern.is_global { Places::All } else { Places::Nth(1) };
+        let places = if pattern.is_global { ReplaceScope::All } else { ReplaceScope::Nth(1) };
         replace(&Replacement { regex: &pattern.regex, text: replacement, places }, text, 0)
     }
 
     fn replace(replacement: &Replacement, text: &str, start: usize) -> String {
-        let mut out = Texts::with_rows(1);
+        let mut out = BudgetedStringBuilder::with_rows(1);
         replacement.write(&mut out, text, start).unwrap();
         out.end_value();
         out.finish().unwrap().as_string::<i32>().value(0).to_owned()
@@ -280,7 +285,7 @@ mod tests {
         assert_eq!(replace_all("a[b]&c", "[][&]", "-", "g"), "a-b--c");
         assert_eq!(replace_all("a1 b2", "[[:digit:]&&]", "#", "g"), "a# b#");
         let regex = compile("a|e|i|o|u", "i").unwrap().regex;
-        let third = Replacement { regex: &regex, text: "X", places: Places::Nth(3) };
+        let third = Replacement { regex: &regex, text: "X", places: ReplaceScope::Nth(3) };
         assert_eq!(replace(&third, "A PostgreSQL function", 0), "A PostgrXSQL function");
     }
 

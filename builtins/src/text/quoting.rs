@@ -6,22 +6,24 @@ use arrow::array::{ArrayRef, StringArray};
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
 
-use crate::form::{Form, Kind, functions as of_forms, texts_of};
+use crate::form::{FormType, FunctionForm, functions as of_forms, strings_of};
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
-    static IDENTIFIER: &[Form] = &[Form::new(&[Kind::Text], Kind::Text, |columns| quoted(columns, quote_identifier))];
-    static LITERAL: &[Form] = &[Form::new(&[Kind::Text], Kind::Text, |columns| quoted(columns, quote_literal))];
-    static NULLABLE: &[Form] = &[Form::new(&[Kind::Text], Kind::Text, quote_nullable)];
+    static IDENTIFIER: &[FunctionForm] =
+        &[FunctionForm::new(&[FormType::Text], FormType::Text, |columns| quoted(columns, quote_identifier))];
+    static LITERAL: &[FunctionForm] =
+        &[FunctionForm::new(&[FormType::Text], FormType::Text, |columns| quoted(columns, quote_literal))];
+    static NULLABLE: &[FunctionForm] = &[FunctionForm::new(&[FormType::Text], FormType::Text, quote_nullable)];
     of_forms(&[("quote_ident", IDENTIFIER), ("quote_literal", LITERAL), ("quote_nullable", NULLABLE)])
 }
 
 fn quoted(columns: &[ArrayRef], quote: fn(&str) -> String) -> Result<ArrayRef> {
-    Ok(Arc::new(texts_of(&columns[0]).iter().map(|text| text.map(quote)).collect::<StringArray>()))
+    Ok(Arc::new(strings_of(&columns[0]).iter().map(|text| text.map(quote)).collect::<StringArray>()))
 }
 
 fn quote_nullable(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let quote = |text: Option<&str>| Some(text.map_or_else(|| "NULL".to_owned(), quote_literal));
-    Ok(Arc::new(texts_of(&columns[0]).iter().map(quote).collect::<StringArray>()))
+    Ok(Arc::new(strings_of(&columns[0]).iter().map(quote).collect::<StringArray>()))
 }
 
 /// Names that must be quoted: all keywords of PostgreSQL 15 except the unreserved ones.

@@ -9,18 +9,19 @@ use datafusion::logical_expr::ScalarUDF;
 use meridian_types::sqlstate::{INVALID_ESCAPE_SEQUENCE, INVALID_USE_OF_ESCAPE_CHARACTER};
 
 use crate::failures::refusal;
-use crate::form::{Form, Kind, all_valid, functions as of_forms, texts_of};
+use crate::form::{FormType, FunctionForm, all_valid, functions as of_forms, strings_of};
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
-    use Kind::Text;
-    static FORMS: &[Form] = &[Form::new(&[Text], Text, expressions), Form::new(&[Text, Text], Text, expressions)];
+    use FormType::Text;
+    static FORMS: &[FunctionForm] =
+        &[FunctionForm::new(&[Text], Text, expressions), FunctionForm::new(&[Text, Text], Text, expressions)];
     of_forms(&[("similar_to_escape", FORMS)])
 }
 
 fn expressions(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let one = |row: usize| {
-        let escape = || columns.get(1).map_or("\\", |escapes| texts_of(escapes).value(row));
-        all_valid(columns, row).then(|| expression(texts_of(&columns[0]).value(row), escape())).transpose()
+        let escape = || columns.get(1).map_or("\\", |escapes| strings_of(escapes).value(row));
+        all_valid(columns, row).then(|| expression(strings_of(&columns[0]).value(row), escape())).transpose()
     };
     Ok(Arc::new((0..columns[0].len()).map(one).collect::<Result<StringArray>>()?))
 }
@@ -66,7 +67,7 @@ fn expression(pattern: &str, escape: &str) -> Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::text::expressions::{Options, Regex};
+    use crate::text::regexp::{PgRegex, RegexOptions};
 
     #[test]
     fn patterns_match_the_whole_text() {
@@ -79,7 +80,7 @@ mod tests {
 
     #[test]
     fn separators_mark_the_earliest_part() {
-        let regex = Regex::try_new(&expression("%#\"o+b_#\"%", "#").unwrap(), Options::default()).unwrap();
+        let regex = PgRegex::try_new(&expression("%#\"o+b_#\"%", "#").unwrap(), RegexOptions::default()).unwrap();
         assert_eq!(regex.nth("foobar", 0, 0).unwrap().unwrap().text(1), Some("ooba"));
     }
 }

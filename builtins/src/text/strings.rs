@@ -12,32 +12,38 @@ use md5::{Digest, Md5};
 use meridian_types::sqlstate::INVALID_PARAMETER_VALUE;
 
 use crate::failures::refusal;
-use crate::form::{Form, Kind, all_valid, functions as of_forms, texts_of};
-use crate::string_budget::Texts;
+use crate::form::{FormType, FunctionForm, all_valid, functions as of_forms, strings_of};
+use crate::string_budget::BudgetedStringBuilder;
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
-    use Kind::{Any, Array, BigInt, Bytes, Integer, Text};
-    static REPEAT: &[Form] = &[Form::new(&[Text, BigInt], Text, repeated)];
-    static LPAD: &[Form] = &[
-        Form::new(&[Text, BigInt], Text, |columns| padded(columns, Side::Left)),
-        Form::new(&[Text, BigInt, Text], Text, |columns| padded(columns, Side::Left)),
+    use FormType::{Any, Array, BigInt, Bytes, Integer, Text};
+    static REPEAT: &[FunctionForm] = &[FunctionForm::new(&[Text, BigInt], Text, repeated)];
+    static LPAD: &[FunctionForm] = &[
+        FunctionForm::new(&[Text, BigInt], Text, |columns| padded(columns, Side::Left)),
+        FunctionForm::new(&[Text, BigInt, Text], Text, |columns| padded(columns, Side::Left)),
     ];
-    static RPAD: &[Form] = &[
-        Form::new(&[Text, BigInt], Text, |columns| padded(columns, Side::Right)),
-        Form::new(&[Text, BigInt, Text], Text, |columns| padded(columns, Side::Right)),
+    static RPAD: &[FunctionForm] = &[
+        FunctionForm::new(&[Text, BigInt], Text, |columns| padded(columns, Side::Right)),
+        FunctionForm::new(&[Text, BigInt, Text], Text, |columns| padded(columns, Side::Right)),
     ];
-    static REPLACE: &[Form] = &[Form::new(&[Text, Text, Text], Text, replaced)];
+    static REPLACE: &[FunctionForm] = &[FunctionForm::new(&[Text, Text, Text], Text, replaced)];
     // The planner has converted the values to strings.
-    static CONCAT: &[Form] = &[Form::repeated(&[Any], Text, concatenated)];
-    static CONCAT_WITH: &[Form] = &[Form::repeated(&[Text, Any], Text, joined_values)];
-    static TWO: &[Form] = &[Form::new(&[Text, Text], Text, chained)];
-    static JOIN: &[Form] = &[Form::new(&[Array, Text], Text, joined), Form::new(&[Array, Text, Text], Text, joined)];
-    static SPLIT_PART: &[Form] = &[Form::new(&[Text, Text, BigInt], Text, split_parts)];
-    static TO_ARRAY: &[Form] =
-        &[Form::new(&[Text, Text], Kind::Texts, to_arrays), Form::new(&[Text, Text, Text], Kind::Texts, to_arrays)];
-    static TO_HEX: &[Form] = &[Form::new(&[Integer], Text, to_hex), Form::new(&[BigInt], Text, to_hex)];
-    static MD5: &[Form] =
-        &[Form::new(&[Text], Text, md5_of_texts).total(), Form::new(&[Bytes], Text, md5_of_bytes).total()];
+    static CONCAT: &[FunctionForm] = &[FunctionForm::repeated(&[Any], Text, concatenated)];
+    static CONCAT_WITH: &[FunctionForm] = &[FunctionForm::repeated(&[Text, Any], Text, joined_values)];
+    static TWO: &[FunctionForm] = &[FunctionForm::new(&[Text, Text], Text, chained)];
+    static JOIN: &[FunctionForm] =
+        &[FunctionForm::new(&[Array, Text], Text, joined), FunctionForm::new(&[Array, Text, Text], Text, joined)];
+    static SPLIT_PART: &[FunctionForm] = &[FunctionForm::new(&[Text, Text, BigInt], Text, split_parts)];
+    static TO_ARRAY: &[FunctionForm] = &[
+        FunctionForm::new(&[Text, Text], FormType::Texts, to_arrays),
+        FunctionForm::new(&[Text, Text, Text], FormType::Texts, to_arrays),
+    ];
+    static TO_HEX: &[FunctionForm] =
+        &[FunctionForm::new(&[Integer], Text, to_hex), FunctionForm::new(&[BigInt], Text, to_hex)];
+    static MD5: &[FunctionForm] = &[
+        FunctionForm::new(&[Text], Text, md5_of_strings).total(),
+        FunctionForm::new(&[Bytes], Text, md5_of_bytes).total(),
+    ];
     of_forms(&[
         ("repeat", REPEAT),
         ("lpad", LPAD),
@@ -55,9 +61,12 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
 }
 
 /// Builds a text for each row without NULL.
-fn made(columns: &[ArrayRef], mut one: impl FnMut(&mut Texts, usize) -> Result<()>) -> Result<ArrayRef> {
+fn made(
+    columns: &[ArrayRef],
+    mut one: impl FnMut(&mut BudgetedStringBuilder, usize) -> Result<()>,
+) -> Result<ArrayRef> {
     let rows = columns[0].len();
-    let mut texts = Texts::with_rows(rows);
+    let mut texts = BudgetedStringBuilder::with_rows(rows);
     for row in 0..rows {
         if all_valid(columns, row) {
             one(&mut texts, row)?;
@@ -70,7 +79,7 @@ fn made(columns: &[ArrayRef], mut one: impl FnMut(&mut Texts, usize) -> Result<(
 }
 
 fn repeated(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let (texts, counts) = (texts_of(&columns[0]), columns[1].as_primitive::<Int64Type>());
+    let (texts, counts) = (strings_of(&columns[0]), columns[1].as_primitive::<Int64Type>());
     made(columns, |out, row| out.push_repeated(texts.value(row), usize::try_from(counts.value(row)).unwrap_or(0)))
 }
 
@@ -81,8 +90,8 @@ enum Side {
 }
 
 fn padded(columns: &[ArrayRef], side: Side) -> Result<ArrayRef> {
-    let (texts, lengths) = (texts_of(&columns[0]), columns[1].as_primitive::<Int64Type>());
-    let fills = columns.get(2).map(texts_of);
+    let (texts, lengths) = (strings_of(&columns[0]), columns[1].as_primitive::<Int64Type>());
+    let fills = columns.get(2).map(strings_of);
     made(columns, |out, row| {
         let fill = fills.map_or(" ", |fills| fills.value(row));
         pad(out, texts.value(row), usize::try_from(lengths.value(row)).unwrap_or(0), fill, side)
@@ -90,7 +99,7 @@ fn padded(columns: &[ArrayRef], side: Side) -> Result<ArrayRef> {
 }
 
 /// Pads or cuts a text to `length` characters.
-fn pad(out: &mut Texts, text: &str, length: usize, fill: &str, side: Side) -> Result<()> {
+fn pad(out: &mut BudgetedStringBuilder, text: &str, length: usize, fill: &str, side: Side) -> Result<()> {
     let missing = length.saturating_sub(text.chars().count());
     if missing == 0 || fill.is_empty() {
         let end = text.char_indices().nth(length).map_or(text.len(), |(end, _)| end);
@@ -107,7 +116,7 @@ fn pad(out: &mut Texts, text: &str, length: usize, fill: &str, side: Side) -> Re
 }
 
 fn replaced(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let [texts, patterns, replacements] = [0, 1, 2].map(|column: usize| texts_of(&columns[column]));
+    let [texts, patterns, replacements] = [0, 1, 2].map(|column: usize| strings_of(&columns[column]));
     made(columns, |out, row| {
         let (text, pattern, replacement) = (texts.value(row), patterns.value(row), replacements.value(row));
         if pattern.is_empty() {
@@ -121,14 +130,14 @@ fn replaced(columns: &[ArrayRef]) -> Result<ArrayRef> {
 
 /// `||`: concatenates two strings.
 fn chained(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let (left, right) = (texts_of(&columns[0]), texts_of(&columns[1]));
+    let (left, right) = (strings_of(&columns[0]), strings_of(&columns[1]));
     made(columns, |out, row| out.push(left.value(row)).and_then(|()| out.push(right.value(row))))
 }
 
 /// `concat`: all values without NULLs.
 fn concatenated(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let values: Vec<_> = columns.iter().map(texts_of).collect();
-    let mut texts = Texts::with_rows(columns[0].len());
+    let values: Vec<_> = columns.iter().map(strings_of).collect();
+    let mut texts = BudgetedStringBuilder::with_rows(columns[0].len());
     for row in 0..columns[0].len() {
         for column in values.iter().filter(|column| column.is_valid(row)) {
             texts.push(column.value(row))?;
@@ -140,14 +149,14 @@ fn concatenated(columns: &[ArrayRef]) -> Result<ArrayRef> {
 
 /// `concat_ws`: all values without NULLs, with the first argument between them.
 fn joined_values(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let (delimiters, values) = (texts_of(&columns[0]), columns[1..].iter().map(texts_of).collect::<Vec<_>>());
+    let (delimiters, values) = (strings_of(&columns[0]), columns[1..].iter().map(strings_of).collect::<Vec<_>>());
     made(&columns[..1], |out, row| {
         let values = values.iter().filter(|column| column.is_valid(row)).map(|column| column.value(row));
         join(out, values, delimiters.value(row))
     })
 }
 
-fn join<'a>(out: &mut Texts, values: impl Iterator<Item = &'a str>, delimiter: &str) -> Result<()> {
+fn join<'a>(out: &mut BudgetedStringBuilder, values: impl Iterator<Item = &'a str>, delimiter: &str) -> Result<()> {
     for (place, value) in values.enumerate() {
         if place > 0 {
             out.push(delimiter)?;
@@ -160,8 +169,8 @@ fn join<'a>(out: &mut Texts, values: impl Iterator<Item = &'a str>, delimiter: &
 /// `array_to_string`: the elements with a delimiter between them. The planner has converted the array to `text[]`. A
 /// NULL is left out, or replaced by the third argument.
 fn joined(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let (lists, delimiters) = (columns[0].as_list::<i32>(), texts_of(&columns[1]));
-    let nulls = columns.get(2).map(texts_of);
+    let (lists, delimiters) = (columns[0].as_list::<i32>(), strings_of(&columns[1]));
+    let nulls = columns.get(2).map(strings_of);
     made(&columns[..2], |out, row| {
         let null = nulls.filter(|nulls| nulls.is_valid(row)).map(|nulls| nulls.value(row));
         let elements = lists.value(row);
@@ -171,7 +180,7 @@ fn joined(columns: &[ArrayRef]) -> Result<ArrayRef> {
 }
 
 fn split_parts(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let (texts, delimiters) = (texts_of(&columns[0]), texts_of(&columns[1]));
+    let (texts, delimiters) = (strings_of(&columns[0]), strings_of(&columns[1]));
     let numbers = columns[2].as_primitive::<Int64Type>();
     made(columns, |out, row| out.push(split_part(texts.value(row), delimiters.value(row), numbers.value(row))?))
 }
@@ -194,8 +203,8 @@ fn split_part<'a>(text: &'a str, delimiter: &str, number: i64) -> Result<&'a str
 }
 
 fn to_arrays(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let (texts, delimiters) = (texts_of(&columns[0]), texts_of(&columns[1]));
-    let nulls = columns.get(2).map(texts_of);
+    let (texts, delimiters) = (strings_of(&columns[0]), strings_of(&columns[1]));
+    let nulls = columns.get(2).map(strings_of);
     let mut arrays = ListBuilder::new(StringBuilder::new());
     for row in 0..texts.len() {
         if texts.is_null(row) {
@@ -234,8 +243,8 @@ fn to_hex(columns: &[ArrayRef]) -> Result<ArrayRef> {
     Ok(Arc::new(hex))
 }
 
-fn md5_of_texts(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let digests = texts_of(&columns[0]).iter().map(|text| text.map(|text| hex_digest(text.as_bytes())));
+fn md5_of_strings(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let digests = strings_of(&columns[0]).iter().map(|text| text.map(|text| hex_digest(text.as_bytes())));
     Ok(Arc::new(digests.collect::<StringArray>()))
 }
 
@@ -255,7 +264,7 @@ mod tests {
 
     use super::*;
 
-    fn texts(values: &[&str]) -> ArrayRef {
+    fn string_array(values: &[&str]) -> ArrayRef {
         Arc::new(StringArray::from(values.to_vec()))
     }
 
@@ -282,7 +291,7 @@ mod tests {
     #[test]
     fn strings_are_padded_or_truncated() {
         let padded = |text: &str, length, fill: &str, side| {
-            let mut out = Texts::with_rows(1);
+            let mut out = BudgetedStringBuilder::with_rows(1);
             pad(&mut out, text, length, fill, side).unwrap();
             out.end_value();
             only(out.finish())
@@ -298,21 +307,24 @@ mod tests {
     #[test]
     fn results_respect_the_value_size_limit() {
         let count = |count: i64| -> ArrayRef { Arc::new(Int64Array::from(vec![count])) };
-        assert_eq!(only(repeated(&[texts(&["ab"]), count(3)])), "ababab");
-        assert_eq!(only(repeated(&[texts(&["ab"]), count(-3)])), "");
-        let refused = repeated(&[texts(&["ab"]), count(i64::MAX)]);
+        assert_eq!(only(repeated(&[string_array(&["ab"]), count(3)])), "ababab");
+        assert_eq!(only(repeated(&[string_array(&["ab"]), count(-3)])), "");
+        let refused = repeated(&[string_array(&["ab"]), count(i64::MAX)]);
         assert!(matches!(refused, Err(DataFusionError::External(_))), "{refused:?}");
-        assert!(padded(&[texts(&["ab"]), count(2_000_000_000)], Side::Left).is_err());
+        assert!(padded(&[string_array(&["ab"]), count(2_000_000_000)], Side::Left).is_err());
     }
 
     #[test]
     fn strings_are_replaced_and_joined() {
-        assert_eq!(only(replaced(&[texts(&["aXbX"]), texts(&["X"]), texts(&["--"])])), "a--b--");
-        assert_eq!(only(replaced(&[texts(&["abc"]), texts(&[""]), texts(&["x"])])), "abc");
-        assert_eq!(only(chained(&[texts(&["a"]), texts(&["b"])])), "ab");
+        assert_eq!(only(replaced(&[string_array(&["aXbX"]), string_array(&["X"]), string_array(&["--"])])), "a--b--");
+        assert_eq!(only(replaced(&[string_array(&["abc"]), string_array(&[""]), string_array(&["x"])])), "abc");
+        assert_eq!(only(chained(&[string_array(&["a"]), string_array(&["b"])])), "ab");
         let null: ArrayRef = Arc::new(StringArray::new_null(1));
-        assert_eq!(only(concatenated(&[texts(&["a"]), Arc::clone(&null), texts(&["b"])])), "ab");
-        assert_eq!(only(joined_values(&[texts(&[", "]), texts(&["a"]), null, texts(&["b"])])), "a, b");
+        assert_eq!(only(concatenated(&[string_array(&["a"]), Arc::clone(&null), string_array(&["b"])])), "ab");
+        assert_eq!(
+            only(joined_values(&[string_array(&[", "]), string_array(&["a"]), null, string_array(&["b"])])),
+            "a, b"
+        );
     }
 
     #[test]

@@ -12,25 +12,26 @@ use meridian_types::sqlstate::{
 };
 
 use crate::failures::refusal;
-use crate::form::{Form, Kind, all_valid, functions as of_forms, texts_of};
+use crate::form::{FormType, FunctionForm, all_valid, functions as of_forms, strings_of};
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
-    use Kind::{Bytes, Integer, Text};
-    static PART: &[Form] = &[
-        Form::new(&[Text, Integer], Text, text_parts),
-        Form::new(&[Text, Integer, Integer], Text, text_parts),
-        Form::new(&[Bytes, Integer], Bytes, byte_parts),
-        Form::new(&[Bytes, Integer, Integer], Bytes, byte_parts),
+    use FormType::{Bytes, Integer, Text};
+    static PART: &[FunctionForm] = &[
+        FunctionForm::new(&[Text, Integer], Text, text_parts),
+        FunctionForm::new(&[Text, Integer, Integer], Text, text_parts),
+        FunctionForm::new(&[Bytes, Integer], Bytes, byte_parts),
+        FunctionForm::new(&[Bytes, Integer, Integer], Bytes, byte_parts),
     ];
-    static OVERLAY: &[Form] = &[
-        Form::new(&[Text, Text, Integer], Text, overlaid),
-        Form::new(&[Text, Text, Integer, Integer], Text, overlaid),
+    static OVERLAY: &[FunctionForm] = &[
+        FunctionForm::new(&[Text, Text, Integer], Text, overlaid),
+        FunctionForm::new(&[Text, Text, Integer, Integer], Text, overlaid),
     ];
-    static LENGTH: &[Form] =
-        &[Form::new(&[Text], Integer, lengths).total(), Form::new(&[Bytes], Integer, lengths).total()];
-    static CHARACTER: &[Form] = &[Form::new(&[Integer], Text, characters)];
-    static LEFT: &[Form] = &[Form::new(&[Text, Integer], Text, |columns| ends(columns, left)).total()];
-    static RIGHT: &[Form] = &[Form::new(&[Text, Integer], Text, |columns| ends(columns, right)).total()];
+    static LENGTH: &[FunctionForm] =
+        &[FunctionForm::new(&[Text], Integer, lengths).total(), FunctionForm::new(&[Bytes], Integer, lengths).total()];
+    static CHARACTER: &[FunctionForm] = &[FunctionForm::new(&[Integer], Text, characters)];
+    static LEFT: &[FunctionForm] = &[FunctionForm::new(&[Text, Integer], Text, |columns| ends(columns, left)).total()];
+    static RIGHT: &[FunctionForm] =
+        &[FunctionForm::new(&[Text, Integer], Text, |columns| ends(columns, right)).total()];
     of_forms(&[
         ("substr", PART),
         ("substring", PART),
@@ -45,12 +46,12 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
 /// A part of a value, from the position `start` up to the one before `end`. `start` may lie before the beginning of the
 /// value.
 #[derive(Clone, Copy, Debug, PartialEq)]
-struct Part {
+struct SubstringRange {
     start: i64,
     end: i64,
 }
 
-impl Part {
+impl SubstringRange {
     fn try_new(start: i32, length: Option<i32>) -> Result<Self> {
         let start = i64::from(start);
         match length {
@@ -101,7 +102,7 @@ fn place_of(text: &str, character: usize) -> usize {
 }
 
 fn ends(columns: &[ArrayRef], end: fn(&str, i32) -> &str) -> Result<ArrayRef> {
-    let (texts, counts) = (texts_of(&columns[0]), columns[1].as_primitive::<Int32Type>());
+    let (texts, counts) = (strings_of(&columns[0]), columns[1].as_primitive::<Int32Type>());
     let one = |(text, count): (Option<_>, Option<_>)| text.zip(count).map(|(text, count)| end(text, count));
     Ok(Arc::new(texts.iter().zip(counts).map(one).collect::<StringArray>()))
 }
@@ -127,9 +128,9 @@ fn border(text: &str, count: i32) -> usize {
 }
 
 fn text_parts(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let texts = texts_of(&columns[0]);
+    let texts = strings_of(&columns[0]);
     let one = |row: usize| {
-        let part = all_valid(columns, row).then(|| Part::of(columns, row)).transpose()?;
+        let part = all_valid(columns, row).then(|| SubstringRange::of(columns, row)).transpose()?;
         Ok(part.map(|part| part.of_text(texts.value(row))))
     };
     Ok(Arc::new((0..texts.len()).map(one).collect::<Result<StringArray>>()?))
@@ -138,14 +139,14 @@ fn text_parts(columns: &[ArrayRef]) -> Result<ArrayRef> {
 fn byte_parts(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let values = columns[0].as_binary::<i32>();
     let one = |row: usize| {
-        let part = all_valid(columns, row).then(|| Part::of(columns, row)).transpose()?;
+        let part = all_valid(columns, row).then(|| SubstringRange::of(columns, row)).transpose()?;
         Ok(part.map(|part| part.of_bytes(values.value(row))))
     };
     Ok(Arc::new((0..values.len()).map(one).collect::<Result<BinaryArray>>()?))
 }
 
 fn overlaid(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let (texts, patches) = (texts_of(&columns[0]), texts_of(&columns[1]));
+    let (texts, patches) = (strings_of(&columns[0]), strings_of(&columns[1]));
     let number = |column: &ArrayRef, row: usize| column.as_primitive::<Int32Type>().value(row);
     let one = |row: usize| -> Result<Option<String>> {
         if !all_valid(columns, row) {
@@ -166,8 +167,8 @@ fn overlay(text: &str, patch: &str, start: i32, length: Option<i32>) -> Result<S
     let Some(end) = start.checked_add(length) else {
         return Err(refusal(NUMERIC_VALUE_OUT_OF_RANGE, "integer out of range"));
     };
-    let before = Part::try_new(1, Some(start - 1))?.of_text(text);
-    let behind = Part::try_new(end, None)?.of_text(text);
+    let before = SubstringRange::try_new(1, Some(start - 1))?.of_text(text);
+    let behind = SubstringRange::try_new(end, None)?.of_text(text);
     Ok([before, patch, behind].concat())
 }
 
@@ -175,11 +176,11 @@ fn lengths(columns: &[ArrayRef]) -> Result<ArrayRef> {
     // An array has 32-bit offsets, so the length of a value fits an i32.
     let lengths: Int32Array = match columns[0].data_type() {
         DataType::Binary => columns[0].as_binary::<i32>().iter().map(|v| v.map(|v| v.len() as i32)).collect(),
-        _ if texts_of(&columns[0]).is_ascii() => {
-            let lengths = texts_of(&columns[0]).offsets().lengths().map(|length| length as i32);
+        _ if strings_of(&columns[0]).is_ascii() => {
+            let lengths = strings_of(&columns[0]).offsets().lengths().map(|length| length as i32);
             Int32Array::new(lengths.collect(), columns[0].nulls().cloned())
         }
-        _ => texts_of(&columns[0]).iter().map(|text| text.map(|text| text.chars().count() as i32)).collect(),
+        _ => strings_of(&columns[0]).iter().map(|text| text.map(|text| text.chars().count() as i32)).collect(),
     };
     Ok(Arc::new(lengths))
 }
@@ -216,7 +217,7 @@ mod tests {
 
     #[test]
     fn parts_are_counted_in_characters() {
-        let part = |start, length| Part::try_new(start, length).unwrap();
+        let part = |start, length| SubstringRange::try_new(start, length).unwrap();
         let check = |start, length, expected: &str| {
             assert_eq!(part(start, length).of_text("aébc"), expected, "{start} {length:?}");
         };
@@ -230,7 +231,7 @@ mod tests {
         check(i32::MIN, Some(i32::MAX), "");
         assert_eq!(part(2, Some(1)).of_bytes(&[1, 2, 3]), [2]);
         assert_eq!(part(5, None).of_bytes(&[1, 2, 3]), [0_u8; 0]);
-        assert!(Part::try_new(1, Some(-1)).is_err());
+        assert!(SubstringRange::try_new(1, Some(-1)).is_err());
     }
 
     #[test]

@@ -8,21 +8,23 @@ use datafusion::logical_expr::ScalarUDF;
 use meridian_types::sqlstate::{INVALID_PARAMETER_VALUE, NULL_VALUE_NOT_ALLOWED};
 
 use crate::failures::refusal;
-use crate::form::{Form, Kind, functions as of_forms, texts_of};
-use crate::string_budget::Texts;
+use crate::form::{FormType, FunctionForm, functions as of_forms, strings_of};
+use crate::string_budget::BudgetedStringBuilder;
 use crate::text::quoting::{quote_identifier, quote_literal};
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     // The planner has converted the arguments to strings.
-    static FORMAT: &[Form] =
-        &[Form::new(&[Kind::Text], Kind::Text, formats), Form::repeated(&[Kind::Text, Kind::Any], Kind::Text, formats)];
+    static FORMAT: &[FunctionForm] = &[
+        FunctionForm::new(&[FormType::Text], FormType::Text, formats),
+        FunctionForm::repeated(&[FormType::Text, FormType::Any], FormType::Text, formats),
+    ];
     of_forms(&[("format", FORMAT)])
 }
 
 fn formats(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let templates = texts_of(&columns[0]);
-    let arguments: Vec<_> = columns[1..].iter().map(texts_of).collect();
-    let mut made = Texts::with_rows(templates.len());
+    let templates = strings_of(&columns[0]);
+    let arguments: Vec<_> = columns[1..].iter().map(strings_of).collect();
+    let mut made = BudgetedStringBuilder::with_rows(templates.len());
     for row in 0..templates.len() {
         if templates.is_null(row) {
             made.push_null();
@@ -37,7 +39,7 @@ fn formats(columns: &[ArrayRef]) -> Result<ArrayRef> {
 }
 
 /// One `%...` specifier of a template.
-struct Place {
+struct FormatSpecifier {
     argument: usize,
     width: usize,
     /// Whether the value is padded on its right.
@@ -47,7 +49,7 @@ struct Place {
 
 /// Writes a template with `%s`, `%I` and `%L`. Specifiers may have a position, a width, and a `-` for padding on the
 /// right.
-fn format(out: &mut Texts, template: &str, arguments: &[Option<&str>]) -> Result<()> {
+fn format(out: &mut BudgetedStringBuilder, template: &str, arguments: &[Option<&str>]) -> Result<()> {
     let (mut rest, mut next) = (template, 0);
     while let Some((before, behind)) = rest.split_once('%') {
         out.push(before)?;
@@ -67,7 +69,7 @@ fn format(out: &mut Texts, template: &str, arguments: &[Option<&str>]) -> Result
 }
 
 /// Reads a specifier. `next`: the argument that is used if no position is given.
-fn take_place(rest: &mut &str, arguments: &[Option<&str>], next: &mut usize) -> Result<Place> {
+fn take_place(rest: &mut &str, arguments: &[Option<&str>], next: &mut usize) -> Result<FormatSpecifier> {
     let position = take_position(rest);
     let is_left = rest.starts_with('-');
     *rest = rest.trim_start_matches('-');
@@ -88,7 +90,7 @@ fn take_place(rest: &mut &str, arguments: &[Option<&str>], next: &mut usize) -> 
         return Err(refusal(INVALID_PARAMETER_VALUE, "unterminated format() type specifier"));
     };
     *rest = kinds.as_str();
-    Ok(Place { argument, width: width.unsigned_abs() as usize, is_left: is_left || width < 0, kind })
+    Ok(FormatSpecifier { argument, width: width.unsigned_abs() as usize, is_left: is_left || width < 0, kind })
 }
 
 /// Reads a position, such as `2$`.
@@ -132,7 +134,7 @@ fn formatted(kind: char, value: Option<&str>) -> Result<String> {
     }
 }
 
-fn push_filled(out: &mut Texts, text: &str, place: &Place) -> Result<()> {
+fn push_filled(out: &mut BudgetedStringBuilder, text: &str, place: &FormatSpecifier) -> Result<()> {
     let missing = place.width.saturating_sub(text.chars().count());
     if place.is_left {
         out.push(text)?;
@@ -151,7 +153,7 @@ mod tests {
     #[test]
     fn templates_are_filled() {
         let check = |template: &str, arguments: &[Option<&str>], expected: &str| {
-            let mut out = Texts::with_rows(1);
+            let mut out = BudgetedStringBuilder::with_rows(1);
             format(&mut out, template, arguments).unwrap();
             out.end_value();
             assert_eq!(out.finish().unwrap().as_string::<i32>().value(0), expected, "{template}");
@@ -168,7 +170,7 @@ mod tests {
         check("%3$s, %2$s, %s", &[Some("1"), Some("2"), Some("3")], "3, 2, 3");
         check("%s%L", &[None, None], "NULL");
         for template in ["%s %s", "%", "%x", "%0$s"] {
-            assert!(format(&mut Texts::with_rows(1), template, &[Some("a")]).is_err(), "{template}");
+            assert!(format(&mut BudgetedStringBuilder::with_rows(1), template, &[Some("a")]).is_err(), "{template}");
         }
     }
 }

@@ -13,10 +13,10 @@ use meridian_types::SqlType;
 
 use crate::failures::no_such_function;
 use crate::properties::Properties;
-use crate::string_budget::Texts;
+use crate::string_budget::BudgetedStringBuilder;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Kind {
+enum TextOperation {
     /// `text::varchar(n)`
     Varchar,
     /// `text::char(n)`
@@ -27,7 +27,7 @@ enum Kind {
 
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) struct TextFunction {
-    kind: Kind,
+    kind: TextOperation,
     signature: Signature,
 }
 
@@ -36,7 +36,7 @@ static FUNCTIONS: LazyLock<Vec<Arc<ScalarUDF>>> = LazyLock::new(|| {
         let signature = Signature::user_defined(Volatility::Immutable);
         Arc::new(ScalarUDF::from(TextFunction { kind, signature }))
     };
-    [Kind::Varchar, Kind::Char, Kind::Pad].into_iter().map(function).collect()
+    [TextOperation::Varchar, TextOperation::Char, TextOperation::Pad].into_iter().map(function).collect()
 });
 
 /// All functions of this module.
@@ -45,7 +45,7 @@ pub fn functions() -> Vec<Arc<ScalarUDF>> {
     FUNCTIONS.clone()
 }
 
-fn call(kind: Kind, text: Expr, length: u32) -> Expr {
+fn call(kind: TextOperation, text: Expr, length: u32) -> Expr {
     FUNCTIONS[kind as usize].call(vec![text, lit(i64::from(length))])
 }
 
@@ -54,8 +54,8 @@ fn call(kind: Kind, text: Expr, length: u32) -> Expr {
 #[must_use]
 pub fn cast_text(text: Expr, sql_type: &SqlType) -> Expr {
     match sql_type {
-        SqlType::Varchar(Some(length)) => call(Kind::Varchar, text, *length),
-        SqlType::Char(length) => call(Kind::Char, text, *length),
+        SqlType::Varchar(Some(length)) => call(TextOperation::Varchar, text, *length),
+        SqlType::Char(length) => call(TextOperation::Char, text, *length),
         _ => text,
     }
 }
@@ -63,21 +63,21 @@ pub fn cast_text(text: Expr, sql_type: &SqlType) -> Expr {
 /// A char(n) padded with spaces to its length.
 #[must_use]
 pub fn pad_char(text: Expr, length: u32) -> Expr {
-    call(Kind::Pad, text, length)
+    call(TextOperation::Pad, text, length)
 }
 
 impl Properties for TextFunction {
     fn is_total(&self) -> bool {
-        matches!(self.kind, Kind::Char | Kind::Varchar | Kind::Pad)
+        matches!(self.kind, TextOperation::Char | TextOperation::Varchar | TextOperation::Pad)
     }
 }
 
 impl ScalarUDFImpl for TextFunction {
     fn name(&self) -> &str {
         match self.kind {
-            Kind::Varchar => "cast_varchar",
-            Kind::Char => "cast_char",
-            Kind::Pad => "pad_char",
+            TextOperation::Varchar => "cast_varchar",
+            TextOperation::Char => "cast_char",
+            TextOperation::Pad => "pad_char",
         }
     }
 
@@ -104,8 +104,8 @@ impl ScalarUDFImpl for TextFunction {
             _ => None,
         };
         let sql_type = match (self.kind, length) {
-            (Kind::Varchar, Some(length)) => SqlType::Varchar(Some(length)),
-            (Kind::Char, Some(length)) => SqlType::Char(length),
+            (TextOperation::Varchar, Some(length)) => SqlType::Varchar(Some(length)),
+            (TextOperation::Char, Some(length)) => SqlType::Char(length),
             _ => SqlType::Text,
         };
         Ok(Arc::new(sql_type.field(self.name(), true)))
@@ -120,11 +120,13 @@ impl ScalarUDFImpl for TextFunction {
         let texts = text.to_array(if whole { 1 } else { args.number_rows })?;
         let texts = texts.as_string::<i32>().iter();
         let result: ArrayRef = match self.kind {
-            Kind::Varchar => Arc::new(texts.map(|text| text.map(|text| first(text, length))).collect::<StringArray>()),
-            Kind::Char => Arc::new(
+            TextOperation::Varchar => {
+                Arc::new(texts.map(|text| text.map(|text| first(text, length))).collect::<StringArray>())
+            }
+            TextOperation::Char => Arc::new(
                 texts.map(|text| text.map(|text| first(text, length).trim_end_matches(' '))).collect::<StringArray>(),
             ),
-            Kind::Pad => padded(texts, length)?,
+            TextOperation::Pad => padded(texts, length)?,
         };
         if whole {
             return Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(&result, 0)?));
@@ -142,7 +144,7 @@ fn first(text: &str, length: usize) -> &str {
 }
 
 fn padded<'a>(texts: impl ExactSizeIterator<Item = Option<&'a str>>, length: usize) -> Result<ArrayRef> {
-    let mut made = Texts::with_rows(texts.len());
+    let mut made = BudgetedStringBuilder::with_rows(texts.len());
     for text in texts {
         match text {
             Some(text) => {

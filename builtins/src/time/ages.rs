@@ -12,7 +12,7 @@ use meridian_types::sqlstate::{DATETIME_FIELD_OVERFLOW, UNDEFINED_FUNCTION};
 use meridian_types::time::US_PER_DAY;
 
 use crate::failures::refusal;
-use crate::form::{Form, Kind, functions as of_forms};
+use crate::form::{FormType, FunctionForm, functions as of_forms};
 
 const DAYS_PER_MONTH: i32 = 30;
 const NS_PER_DAY: i64 = US_PER_DAY * 1000;
@@ -21,15 +21,16 @@ const US_PER_SECOND: f64 = 1e6;
 const TIMESTAMP_MIN_US: i64 = -2_440_588 * US_PER_DAY;
 
 pub fn functions() -> Vec<Arc<ScalarUDF>> {
-    static AGE: &[Form] = &[
-        Form::new(&[Kind::Timestamp, Kind::Timestamp], Kind::Interval, ages),
-        Form::new(&[Kind::Timestamptz, Kind::Timestamptz], Kind::Interval, ages),
+    static AGE: &[FunctionForm] = &[
+        FunctionForm::new(&[FormType::Timestamp, FormType::Timestamp], FormType::Interval, ages),
+        FunctionForm::new(&[FormType::Timestamptz, FormType::Timestamptz], FormType::Interval, ages),
     ];
-    static DAYS: &[Form] = &[Form::new(&[Kind::Interval], Kind::Interval, |columns| justified(columns, justify_days))];
-    static HOURS: &[Form] =
-        &[Form::new(&[Kind::Interval], Kind::Interval, |columns| justified(columns, justify_hours))];
-    static BOTH: &[Form] =
-        &[Form::new(&[Kind::Interval], Kind::Interval, |columns| justified(columns, justify_interval))];
+    static DAYS: &[FunctionForm] =
+        &[FunctionForm::new(&[FormType::Interval], FormType::Interval, |columns| justified(columns, justify_days))];
+    static HOURS: &[FunctionForm] =
+        &[FunctionForm::new(&[FormType::Interval], FormType::Interval, |columns| justified(columns, justify_hours))];
+    static BOTH: &[FunctionForm] =
+        &[FunctionForm::new(&[FormType::Interval], FormType::Interval, |columns| justified(columns, justify_interval))];
     of_forms(&[("age", AGE), ("justify_days", DAYS), ("justify_hours", HOURS), ("justify_interval", BOTH)])
 }
 

@@ -16,22 +16,23 @@ use meridian_types::sqlstate::{DATETIME_FIELD_OVERFLOW, FEATURE_NOT_SUPPORTED};
 use meridian_types::time::{US_PER_DAY, bucket_start};
 
 use crate::failures::refusal;
-use crate::form::{Form, Kind, functions as of_forms};
+use crate::form::{FormType, FunctionForm, functions as of_forms};
 use crate::time::intervals::{negate, out_of_range};
 
 /// Range of a date, 4714-11-24 BC to 5874897-12-31, in days since 1970-01-01.
 const DAYS: std::ops::RangeInclusive<i64> = -2_440_588..=2_145_042_905;
 
 pub fn functions() -> Vec<Arc<ScalarUDF>> {
-    use Kind::{Date, Integer, Interval, Timestamp, Timestamptz};
-    static ADD: &[Form] = &[Form::new(&[Date, Integer], Date, |columns| moved(columns, 1))];
-    static SUBTRACT: &[Form] = &[Form::new(&[Date, Integer], Date, |columns| moved(columns, -1))];
-    static DIFFERENCE: &[Form] = &[Form::new(&[Date, Date], Integer, differences)];
-    static SUM: &[Form] = &[Form::new(&[Interval, Interval], Interval, |columns| sums(columns, Some))];
-    static REST: &[Form] = &[Form::new(&[Interval, Interval], Interval, |columns| sums(columns, negate))];
-    static BIN: &[Form] = &[
-        Form::new(&[Interval, Timestamp, Timestamp], Timestamp, bins),
-        Form::new(&[Interval, Timestamptz, Timestamptz], Timestamptz, bins),
+    use FormType::{Date, Integer, Interval, Timestamp, Timestamptz};
+    static ADD: &[FunctionForm] = &[FunctionForm::new(&[Date, Integer], Date, |columns| moved(columns, 1))];
+    static SUBTRACT: &[FunctionForm] = &[FunctionForm::new(&[Date, Integer], Date, |columns| moved(columns, -1))];
+    static DIFFERENCE: &[FunctionForm] = &[FunctionForm::new(&[Date, Date], Integer, differences)];
+    static SUM: &[FunctionForm] = &[FunctionForm::new(&[Interval, Interval], Interval, |columns| sums(columns, Some))];
+    static REST: &[FunctionForm] =
+        &[FunctionForm::new(&[Interval, Interval], Interval, |columns| sums(columns, negate))];
+    static BIN: &[FunctionForm] = &[
+        FunctionForm::new(&[Interval, Timestamp, Timestamp], Timestamp, bins),
+        FunctionForm::new(&[Interval, Timestamptz, Timestamptz], Timestamptz, bins),
     ];
     of_forms(&[
         ("date_add", ADD),

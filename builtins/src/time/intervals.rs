@@ -5,7 +5,7 @@ use datafusion::common::DataFusionError;
 use meridian_types::calendar::{date_of, days_of, month_days};
 use meridian_types::sqlstate::DATETIME_FIELD_OVERFLOW;
 use meridian_types::time::US_PER_DAY;
-use meridian_types::zone::Zone;
+use meridian_types::zone::ZoneRules;
 
 use crate::failures::refusal;
 
@@ -49,7 +49,7 @@ pub fn add_interval(time_us: i64, interval: IntervalMonthDayNano) -> Option<i64>
 /// Adds an interval to a point in time, as PostgreSQL does: months in local time, then days in local time, then the
 /// rest in elapsed time.
 #[must_use]
-pub fn add_interval_in(zone: Zone, mut time_us: i64, interval: IntervalMonthDayNano) -> Option<i64> {
+pub fn add_interval_in(zone: ZoneRules, mut time_us: i64, interval: IntervalMonthDayNano) -> Option<i64> {
     let IntervalMonthDayNano { months, days, nanoseconds } = interval;
     for part in [IntervalMonthDayNano::new(months, 0, 0), IntervalMonthDayNano::new(0, days, 0)] {
         if part != IntervalMonthDayNano::ZERO {

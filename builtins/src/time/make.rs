@@ -14,10 +14,10 @@ use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, Sca
 use meridian_types::calendar::{days_of, month_days};
 use meridian_types::sqlstate::{DATETIME_FIELD_OVERFLOW, INVALID_PARAMETER_VALUE};
 use meridian_types::time::US_PER_DAY;
-use meridian_types::zone::Zone;
+use meridian_types::zone::ZoneRules;
 
 use crate::failures::{no_such_function, refusal};
-use crate::form::{Form, functions as of_forms, texts_of};
+use crate::form::{FunctionForm, functions as of_forms, strings_of};
 use crate::properties::Properties;
 use crate::time::dates::interval_of;
 use crate::time::parts::time_type;
@@ -26,15 +26,15 @@ use crate::time::parts::time_type;
 const DAYS_MIN: i64 = -2_440_588;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Kind {
+enum MakeKind {
     Date,
     Timestamp,
     IsFinite,
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Make {
-    kind: Kind,
+pub(crate) struct MakeFunction {
+    kind: MakeKind,
     signature: Signature,
 }
 
@@ -43,29 +43,30 @@ pub(crate) struct Make {
 pub fn functions() -> Vec<Arc<ScalarUDF>> {
     let function = |kind| {
         let signature = Signature::user_defined(Volatility::Immutable);
-        Arc::new(ScalarUDF::from(Make { kind, signature }))
+        Arc::new(ScalarUDF::from(MakeFunction { kind, signature }))
     };
-    let mut functions: Vec<_> = [Kind::Date, Kind::Timestamp, Kind::IsFinite].into_iter().map(function).collect();
+    let mut functions: Vec<_> =
+        [MakeKind::Date, MakeKind::Timestamp, MakeKind::IsFinite].into_iter().map(function).collect();
     functions.extend(by_forms());
     functions
 }
 
 fn by_forms() -> Vec<Arc<ScalarUDF>> {
-    use crate::form::Kind::{Double, Integer, Interval, Text, Time, Timestamptz};
-    static INTERVAL: &[Form] = &[
-        Form::new(&[], Interval, intervals),
-        Form::new(&[Integer], Interval, intervals),
-        Form::new(&[Integer; 2], Interval, intervals),
-        Form::new(&[Integer; 3], Interval, intervals),
-        Form::new(&[Integer; 4], Interval, intervals),
-        Form::new(&[Integer; 5], Interval, intervals),
-        Form::new(&[Integer; 6], Interval, intervals),
-        Form::new(&[Integer, Integer, Integer, Integer, Integer, Integer, Double], Interval, intervals),
+    use crate::form::FormType::{Double, Integer, Interval, Text, Time, Timestamptz};
+    static INTERVAL: &[FunctionForm] = &[
+        FunctionForm::new(&[], Interval, intervals),
+        FunctionForm::new(&[Integer], Interval, intervals),
+        FunctionForm::new(&[Integer; 2], Interval, intervals),
+        FunctionForm::new(&[Integer; 3], Interval, intervals),
+        FunctionForm::new(&[Integer; 4], Interval, intervals),
+        FunctionForm::new(&[Integer; 5], Interval, intervals),
+        FunctionForm::new(&[Integer; 6], Interval, intervals),
+        FunctionForm::new(&[Integer, Integer, Integer, Integer, Integer, Integer, Double], Interval, intervals),
     ];
-    static TIME: &[Form] = &[Form::new(&[Integer, Integer, Double], Time, times)];
-    static TIMESTAMPTZ: &[Form] = &[
-        Form::new(&[Integer, Integer, Integer, Integer, Integer, Double], Timestamptz, zoned),
-        Form::new(&[Integer, Integer, Integer, Integer, Integer, Double, Text], Timestamptz, zoned),
+    static TIME: &[FunctionForm] = &[FunctionForm::new(&[Integer, Integer, Double], Time, times)];
+    static TIMESTAMPTZ: &[FunctionForm] = &[
+        FunctionForm::new(&[Integer, Integer, Integer, Integer, Integer, Double], Timestamptz, zoned),
+        FunctionForm::new(&[Integer, Integer, Integer, Integer, Integer, Double, Text], Timestamptz, zoned),
     ];
     of_forms(&[("make_interval", INTERVAL), ("make_time", TIME), ("make_timestamptz", TIMESTAMPTZ)])
 }
@@ -111,16 +112,16 @@ fn times(columns: &[ArrayRef]) -> Result<ArrayRef> {
 /// Builds timestamptz values from parts in a zone's local time.
 fn zoned(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let seconds = columns[5].as_primitive::<Float64Type>();
-    let zones = columns.get(6).map(texts_of);
+    let zones = columns.get(6).map(strings_of);
     let one = |row: usize| -> Result<Option<i64>> {
         let Some(parts) = ints(&columns[..5], row).filter(|_| seconds.is_valid(row)) else { return Ok(None) };
         let local_us = timestamp(&parts, seconds.value(row))?;
         let zone = match zones {
-            None => Zone::UTC,
+            None => ZoneRules::UTC,
             Some(zones) if zones.is_null(row) => return Ok(None),
-            Some(zones) => match Zone::parse(zones.value(row)) {
+            Some(zones) => match ZoneRules::parse(zones.value(row)) {
                 // Unlike in AT TIME ZONE, a bare offset counts eastwards here.
-                Some(Zone::Fixed(west_s)) if zones.value(row).starts_with(['+', '-']) => Zone::Fixed(-west_s),
+                Some(ZoneRules::Fixed(west_s)) if zones.value(row).starts_with(['+', '-']) => ZoneRules::Fixed(-west_s),
                 Some(zone) => zone,
                 None => {
                     return Err(refusal(
@@ -143,18 +144,18 @@ fn is_int(data_type: &DataType) -> bool {
     matches!(data_type, DataType::Int16 | DataType::Int32 | DataType::Null)
 }
 
-impl Properties for Make {
+impl Properties for MakeFunction {
     fn is_total(&self) -> bool {
-        matches!(self.kind, Kind::IsFinite)
+        matches!(self.kind, MakeKind::IsFinite)
     }
 }
 
-impl ScalarUDFImpl for Make {
+impl ScalarUDFImpl for MakeFunction {
     fn name(&self) -> &str {
         match self.kind {
-            Kind::Date => "make_date",
-            Kind::Timestamp => "make_timestamp",
-            Kind::IsFinite => "isfinite",
+            MakeKind::Date => "make_date",
+            MakeKind::Timestamp => "make_timestamp",
+            MakeKind::IsFinite => "isfinite",
         }
     }
 
@@ -164,15 +165,15 @@ impl ScalarUDFImpl for Make {
 
     fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
         match (self.kind, types) {
-            (Kind::Date, [_, _, _]) if types.iter().all(is_int) => return Ok(vec![DataType::Int32; 3]),
-            (Kind::Timestamp, [parts @ .., seconds])
+            (MakeKind::Date, [_, _, _]) if types.iter().all(is_int) => return Ok(vec![DataType::Int32; 3]),
+            (MakeKind::Timestamp, [parts @ .., seconds])
                 if parts.len() == 5 && parts.iter().all(is_int) && (seconds.is_numeric() || seconds.is_null()) =>
             {
                 let mut types = vec![DataType::Int32; 5];
                 types.push(DataType::Float64);
                 return Ok(types);
             }
-            (Kind::IsFinite, [time]) => {
+            (MakeKind::IsFinite, [time]) => {
                 if let Some(time) = time_type(time).filter(|time| !matches!(time, DataType::Time64(_))) {
                     return Ok(vec![time]);
                 }
@@ -184,9 +185,9 @@ impl ScalarUDFImpl for Make {
 
     fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
         Ok(match self.kind {
-            Kind::Date => DataType::Date32,
-            Kind::Timestamp => DataType::Timestamp(TimeUnit::Microsecond, None),
-            Kind::IsFinite => DataType::Boolean,
+            MakeKind::Date => DataType::Date32,
+            MakeKind::Timestamp => DataType::Timestamp(TimeUnit::Microsecond, None),
+            MakeKind::IsFinite => DataType::Boolean,
         })
     }
 
@@ -195,8 +196,8 @@ impl ScalarUDFImpl for Make {
         let rows = if whole { 1 } else { args.number_rows };
         let columns = args.args.iter().map(|arg| arg.to_array(rows)).collect::<Result<Vec<_>>>()?;
         let result: ArrayRef = match (self.kind, columns.as_slice()) {
-            (Kind::Date, [_, _, _]) => Arc::new(make(&columns, rows, date)?.into_iter().collect::<Date32Array>()),
-            (Kind::Timestamp, [parts @ .., seconds]) => {
+            (MakeKind::Date, [_, _, _]) => Arc::new(make(&columns, rows, date)?.into_iter().collect::<Date32Array>()),
+            (MakeKind::Timestamp, [parts @ .., seconds]) => {
                 let seconds = seconds.as_primitive::<Float64Type>();
                 let mut times = Vec::with_capacity(rows);
                 for row in 0..rows {
@@ -207,7 +208,7 @@ impl ScalarUDFImpl for Make {
                 }
                 Arc::new(TimestampMicrosecondArray::from(times))
             }
-            (Kind::IsFinite, [times]) => is_finite(times),
+            (MakeKind::IsFinite, [times]) => is_finite(times),
             _ => return internal_err!("{} with {} arguments", self.name(), columns.len()),
         };
         if whole {

@@ -12,16 +12,16 @@ use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility, lit,
 };
 use meridian_types::SqlType;
-use meridian_types::modifier::Modifier;
+use meridian_types::modifier::TypeModifier;
 use meridian_types::modifier::cut_name;
 use meridian_types::numeric::{Numeric, round};
-use meridian_types::packed::Packed;
+use meridian_types::packed::PackedType;
 use meridian_types::packed::zoned_time::ZonedTime;
 use meridian_types::sqlstate::NUMERIC_VALUE_OUT_OF_RANGE;
 use meridian_types::sqlstate::{DATETIME_FIELD_OVERFLOW, INVALID_PARAMETER_VALUE};
 
 use crate::failures::{no_such_function, refusal};
-use crate::number::numerics::{Numbers, collect, refused};
+use crate::number::numerics::{NumericColumn, collect, numeric_error};
 
 static ROUND: LazyLock<Arc<ScalarUDF>> = LazyLock::new(|| {
     let signature = Signature::user_defined(Volatility::Immutable);
@@ -34,12 +34,12 @@ pub fn functions() -> Vec<Arc<ScalarUDF>> {
 
 /// An expression that rounds or cuts a value to a type modifier.
 #[must_use]
-pub fn round_time(time: Expr, modifier: Modifier) -> Expr {
+pub fn round_time(time: Expr, modifier: TypeModifier) -> Expr {
     ROUND.call(vec![time, lit(modifier.typmod())])
 }
 
 /// Rounds or cuts the values of an array to a type modifier.
-pub fn round_array(times: &ArrayRef, modifier: Modifier) -> Result<ArrayRef> {
+pub fn round_array(times: &ArrayRef, modifier: TypeModifier) -> Result<ArrayRef> {
     let out_of_range = |what: &str| refusal(DATETIME_FIELD_OVERFLOW, format!("{what} out of range"));
     Ok(match times.data_type() {
         DataType::Timestamp(TimeUnit::Microsecond, zone) => {
@@ -66,8 +66,8 @@ pub fn round_array(times: &ArrayRef, modifier: Modifier) -> Result<ArrayRef> {
             };
             Arc::new(times.as_binary::<i32>().iter().map(|time| time.and_then(round)).collect::<BinaryArray>())
         }
-        DataType::LargeBinary if let Modifier::Numeric { precision, scale } = modifier => {
-            let numbers = Numbers::of(times)?;
+        DataType::LargeBinary if let TypeModifier::Numeric { precision, scale } = modifier => {
+            let numbers = NumericColumn::of(times)?;
             let one = |row| limited(&numbers.value(row)?, precision, scale);
             collect((0..times.len()).map(|row| times.is_valid(row).then(|| one(row)).transpose()))?
         }
@@ -83,7 +83,7 @@ pub fn round_array(times: &ArrayRef, modifier: Modifier) -> Result<ArrayRef> {
 }
 
 fn limited(number: &Numeric, precision: u16, scale: i16) -> Result<Numeric> {
-    let rounded = round(number, scale.into()).map_err(refused)?;
+    let rounded = round(number, scale.into()).map_err(numeric_error)?;
     let fits = match &rounded {
         Numeric::NaN => true,
         Numeric::Finite(of) => {
@@ -97,7 +97,11 @@ fn limited(number: &Numeric, precision: u16, scale: i16) -> Result<Numeric> {
 
 /// The type of values with a modifier. Of the types that are held as bytes, only one has modifiers.
 fn type_of(data_type: &DataType) -> Option<SqlType> {
-    if *data_type == DataType::Binary { Some(SqlType::Packed(Packed::Timetz)) } else { SqlType::of_arrow(data_type) }
+    if *data_type == DataType::Binary {
+        Some(SqlType::Packed(PackedType::Timetz))
+    } else {
+        SqlType::of_arrow(data_type)
+    }
 }
 
 /// `round_time(value, typmod)`
@@ -106,9 +110,9 @@ struct RoundTime {
     signature: Signature,
 }
 
-fn modifier_of(data_type: &DataType, typmod: i32) -> Result<Modifier> {
+fn modifier_of(data_type: &DataType, typmod: i32) -> Result<TypeModifier> {
     let sql_type = type_of(data_type);
-    match sql_type.and_then(|sql_type| Modifier::of_typmod(&sql_type, typmod)) {
+    match sql_type.and_then(|sql_type| TypeModifier::of_typmod(&sql_type, typmod)) {
         Some(modifier) => Ok(modifier),
         None => Err(refusal(INVALID_PARAMETER_VALUE, format!("type modifier {typmod} of {data_type} is unknown"))),
     }
@@ -173,11 +177,11 @@ mod tests {
     #[test]
     fn a_rounded_time_keeps_its_type_and_modifier() {
         let time = lit(ScalarValue::TimestampMicrosecond(Some(1_500), None));
-        let rounded = round_time(time, Modifier::Digits(3));
+        let rounded = round_time(time, TypeModifier::Digits(3));
         let (_, field) = rounded.to_field(&DFSchema::empty()).unwrap();
-        assert_eq!(Modifier::of_field(&field), Some(Modifier::Digits(3)));
+        assert_eq!(TypeModifier::of_field(&field), Some(TypeModifier::Digits(3)));
         let times: ArrayRef = Arc::new(TimestampMicrosecondArray::from(vec![Some(1_501), None, Some(i64::MAX)]));
-        let rounded = round_array(&times, Modifier::Digits(3)).unwrap();
+        let rounded = round_array(&times, TypeModifier::Digits(3)).unwrap();
         let expected = [Some(2_000), None, Some(i64::MAX)];
         assert!(rounded.as_primitive::<TimestampMicrosecondType>().iter().eq(expected));
     }

@@ -9,14 +9,14 @@ use arrow::datatypes::{ArrowPrimitiveType, Time64MicrosecondType, TimestampMicro
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
 
-use crate::form::{Form, Kind, functions as of_forms};
+use crate::form::{FormType, FunctionForm, functions as of_forms};
 
 pub fn functions() -> Vec<Arc<ScalarUDF>> {
-    use Kind::{Bool, Time, Timestamp, Timestamptz};
-    static OVERLAPS: &[Form] = &[
-        Form::new(&[Timestamp; 4], Bool, overlap::<TimestampMicrosecondType>).total(),
-        Form::new(&[Timestamptz; 4], Bool, overlap::<TimestampMicrosecondType>).total(),
-        Form::new(&[Time; 4], Bool, overlap::<Time64MicrosecondType>).total(),
+    use FormType::{Bool, Time, Timestamp, Timestamptz};
+    static OVERLAPS: &[FunctionForm] = &[
+        FunctionForm::new(&[Timestamp; 4], Bool, overlap::<TimestampMicrosecondType>).total(),
+        FunctionForm::new(&[Timestamptz; 4], Bool, overlap::<TimestampMicrosecondType>).total(),
+        FunctionForm::new(&[Time; 4], Bool, overlap::<Time64MicrosecondType>).total(),
     ];
     of_forms(&[("overlaps", OVERLAPS)])
 }

@@ -31,7 +31,7 @@ const ZONE_UNITS: [&str; 5] = ["timezone", "timezone_h", "timezone_hour", "timez
 
 /// A unit of time in SQL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Unit {
+pub enum SqlTimeUnit {
     Microsecond,
     Millisecond,
     Second,
@@ -53,7 +53,7 @@ pub enum Unit {
     Epoch,
 }
 
-impl Unit {
+impl SqlTimeUnit {
     /// Parses PostgreSQL's names of units (`deltatktbl` and `datetktbl` in datetime.c).
     pub fn parse(name: &str) -> Option<Self> {
         Some(match name.trim().to_ascii_lowercase().as_str() {
@@ -105,12 +105,12 @@ impl Unit {
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Part {
+struct ExtractFunction {
     is_numeric: bool,
     signature: Signature,
 }
 
-impl Part {
+impl ExtractFunction {
     fn new(is_numeric: bool) -> Self {
         Self { is_numeric, signature: Signature::user_defined(Volatility::Immutable) }
     }
@@ -119,13 +119,13 @@ impl Part {
 /// `date_part` and `extract`.
 #[must_use]
 pub fn functions() -> Vec<Arc<ScalarUDF>> {
-    [false, true].into_iter().map(|is_numeric| Arc::new(ScalarUDF::from(Part::new(is_numeric)))).collect()
+    [false, true].into_iter().map(|is_numeric| Arc::new(ScalarUDF::from(ExtractFunction::new(is_numeric)))).collect()
 }
 
 /// `EXTRACT(unit FROM time)`.
 #[must_use]
 pub fn extract(args: Vec<Expr>) -> Expr {
-    Arc::new(ScalarUDF::from(Part::new(true))).call(args)
+    Arc::new(ScalarUDF::from(ExtractFunction::new(true))).call(args)
 }
 
 /// The type in which functions of times calculate; `None` for a type that is no time.
@@ -139,7 +139,7 @@ pub(crate) fn time_type(data_type: &DataType) -> Option<DataType> {
     })
 }
 
-impl ScalarUDFImpl for Part {
+impl ScalarUDFImpl for ExtractFunction {
     fn name(&self) -> &str {
         if self.is_numeric { "extract" } else { "date_part" }
     }
@@ -165,7 +165,7 @@ impl ScalarUDFImpl for Part {
     fn return_field_from_args(&self, args: ReturnFieldArgs) -> Result<FieldRef> {
         let data_type = match (self.is_numeric, args.arg_fields, args.scalar_arguments) {
             (true, [_, time], [Some(ScalarValue::Utf8(Some(unit))), ..]) => {
-                let scale = Unit::parse(unit).map_or(0, |unit| unit.scale(time.data_type()));
+                let scale = SqlTimeUnit::parse(unit).map_or(0, |unit| unit.scale(time.data_type()));
                 DataType::Decimal128(PRECISION, scale)
             }
             (true, ..) => DataType::Decimal128(PRECISION, 6),
@@ -183,7 +183,7 @@ impl ScalarUDFImpl for Part {
         if times.null_count() == times.len() {
             return Ok(ScalarValue::try_from(args.return_type())?.into());
         }
-        let Some(unit) = Unit::parse(name) else {
+        let Some(unit) = SqlTimeUnit::parse(name) else {
             let is_of_zone = ZONE_UNITS.iter().any(|unit| name.eq_ignore_ascii_case(unit));
             let (sqlstate, what) =
                 if is_of_zone { (FEATURE_NOT_SUPPORTED, "supported") } else { (INVALID_PARAMETER_VALUE, "recognized") };
@@ -237,7 +237,7 @@ fn shown_type(data_type: &DataType) -> &'static str {
     }
 }
 
-fn parts(unit: Unit, times: &ArrayRef, scale: i8, is_numeric: bool) -> Result<Vec<Option<Value>>> {
+fn parts(unit: SqlTimeUnit, times: &ArrayRef, scale: i8, is_numeric: bool) -> Result<Vec<Option<Value>>> {
     let data_type = times.data_type();
     let unsupported = || {
         Err(refusal(
@@ -269,7 +269,7 @@ fn parts(unit: Unit, times: &ArrayRef, scale: i8, is_numeric: bool) -> Result<Ve
             times.as_primitive::<Date32Type>().iter().map(|days| days.and_then(part)).collect()
         }
         DataType::Time64(_) => {
-            let part = |us: i64| if unit == Unit::Epoch { Some(us.into()) } else { clock_part(unit, us) };
+            let part = |us: i64| if unit == SqlTimeUnit::Epoch { Some(us.into()) } else { clock_part(unit, us) };
             if part(0).is_none() {
                 return unsupported();
             }
@@ -286,23 +286,23 @@ fn parts(unit: Unit, times: &ArrayRef, scale: i8, is_numeric: bool) -> Result<Ve
     })
 }
 
-fn timestamp_part(unit: Unit, us: i64) -> i128 {
+fn timestamp_part(unit: SqlTimeUnit, us: i64) -> i128 {
     date_time_part(unit, us.div_euclid(US_PER_DAY), us.rem_euclid(US_PER_DAY))
 }
 
 /// A part of a time of day, or of an interval's time; `None` if there is no such part.
-fn clock_part(unit: Unit, us: i64) -> Option<i128> {
+fn clock_part(unit: SqlTimeUnit, us: i64) -> Option<i128> {
     let part = match unit {
         // Seconds, milliseconds and microseconds include the fraction. They have 6, 3 and 0 digits after the point.
-        Unit::Second | Unit::Millisecond | Unit::Microsecond => us % 60_000_000,
-        Unit::Minute => us / 60_000_000 % 60,
-        Unit::Hour => us / 3_600_000_000,
+        SqlTimeUnit::Second | SqlTimeUnit::Millisecond | SqlTimeUnit::Microsecond => us % 60_000_000,
+        SqlTimeUnit::Minute => us / 60_000_000 % 60,
+        SqlTimeUnit::Hour => us / 3_600_000_000,
         _ => return None,
     };
     Some(part.into())
 }
 
-fn date_time_part(unit: Unit, days: i64, us: i64) -> i128 {
+fn date_time_part(unit: SqlTimeUnit, days: i64, us: i64) -> i128 {
     if let Some(part) = clock_part(unit, us) {
         return part;
     }
@@ -310,19 +310,19 @@ fn date_time_part(unit: Unit, days: i64, us: i64) -> i128 {
     // There is no year 0: the year before 1 is -1.
     let shown = |year: i64| if year > 0 { year } else { year - 1 };
     let part = match unit {
-        Unit::Day => day.into(),
-        Unit::Month => month.into(),
-        Unit::Quarter => i64::from((month - 1) / 3 + 1),
-        Unit::Year => shown(year),
-        Unit::Decade => year.div_euclid(10),
-        Unit::Century => count_of(year, 100),
-        Unit::Millennium => count_of(year, 1000),
-        Unit::DayOfWeek => weekday(days),
-        Unit::IsoDayOfWeek => (weekday(days) + 6) % 7 + 1,
-        Unit::DayOfYear => days - days_of(year, 1, 1) + 1,
-        Unit::Week => iso_week(days).1,
-        Unit::IsoYear => shown(iso_week(days).0),
-        Unit::Epoch => return i128::from(days) * i128::from(US_PER_DAY) + i128::from(us),
+        SqlTimeUnit::Day => day.into(),
+        SqlTimeUnit::Month => month.into(),
+        SqlTimeUnit::Quarter => i64::from((month - 1) / 3 + 1),
+        SqlTimeUnit::Year => shown(year),
+        SqlTimeUnit::Decade => year.div_euclid(10),
+        SqlTimeUnit::Century => count_of(year, 100),
+        SqlTimeUnit::Millennium => count_of(year, 1000),
+        SqlTimeUnit::DayOfWeek => weekday(days),
+        SqlTimeUnit::IsoDayOfWeek => (weekday(days) + 6) % 7 + 1,
+        SqlTimeUnit::DayOfYear => days - days_of(year, 1, 1) + 1,
+        SqlTimeUnit::Week => iso_week(days).1,
+        SqlTimeUnit::IsoYear => shown(iso_week(days).0),
+        SqlTimeUnit::Epoch => return i128::from(days) * i128::from(US_PER_DAY) + i128::from(us),
         _ => {
             // The Julian day has 20 digits after the point.
             let unit = 10_i128.pow(20);
@@ -345,18 +345,18 @@ pub(crate) fn iso_week(days: i64) -> (i64, i64) {
     (year, (thursday - days_of(year, 1, 1)) / 7 + 1)
 }
 
-fn interval_part(unit: Unit, interval: IntervalMonthDayNano) -> Option<i128> {
+fn interval_part(unit: SqlTimeUnit, interval: IntervalMonthDayNano) -> Option<i128> {
     let us = interval.nanoseconds / 1000;
     let (years, months) = (interval.months / 12, interval.months % 12);
     let part = match unit {
-        Unit::Day => interval.days,
-        Unit::Month => months,
-        Unit::Quarter => months / 3 + 1,
-        Unit::Year => years,
-        Unit::Decade => years / 10,
-        Unit::Century => years / 100,
-        Unit::Millennium => years / 1000,
-        Unit::Epoch => {
+        SqlTimeUnit::Day => interval.days,
+        SqlTimeUnit::Month => months,
+        SqlTimeUnit::Quarter => months / 3 + 1,
+        SqlTimeUnit::Year => years,
+        SqlTimeUnit::Decade => years / 10,
+        SqlTimeUnit::Century => years / 100,
+        SqlTimeUnit::Millennium => years / 1000,
+        SqlTimeUnit::Epoch => {
             // A year has 365.25 days, so quarters of a day are counted.
             let quarters = i128::from(years) * 1461 + (i128::from(months) * 30 + i128::from(interval.days)) * 4;
             return Some(quarters * i128::from(US_PER_DAY / 4) + i128::from(us));
@@ -378,40 +378,40 @@ mod tests {
     fn parts_of_dates_are_postgresqls() {
         let check = |unit, days, expected| assert_eq!(date_time_part(unit, days, 0), expected, "{unit:?} of {days}");
         let day = at(2024, 2, 29);
-        check(Unit::Year, day, 2024);
-        check(Unit::Quarter, day, 1);
-        check(Unit::Week, day, 9);
-        check(Unit::DayOfYear, day, 60);
-        check(Unit::DayOfWeek, day, 4);
-        check(Unit::IsoDayOfWeek, at(2024, 3, 3), 7);
-        check(Unit::Century, at(2000, 12, 31), 20);
-        check(Unit::Century, at(2001, 1, 1), 21);
-        check(Unit::Century, at(0, 1, 1), -1);
-        check(Unit::Millennium, at(2001, 1, 1), 3);
-        check(Unit::Year, at(0, 1, 1), -1);
-        check(Unit::Decade, at(-1, 1, 1), -1);
-        check(Unit::IsoYear, at(2021, 1, 3), 2020);
-        check(Unit::Week, at(2021, 1, 3), 53);
-        check(Unit::Julian, at(2006, 2, 3), 2_453_770 * 10_i128.pow(20));
-        check(Unit::Epoch, 1, 86_400_000_000);
+        check(SqlTimeUnit::Year, day, 2024);
+        check(SqlTimeUnit::Quarter, day, 1);
+        check(SqlTimeUnit::Week, day, 9);
+        check(SqlTimeUnit::DayOfYear, day, 60);
+        check(SqlTimeUnit::DayOfWeek, day, 4);
+        check(SqlTimeUnit::IsoDayOfWeek, at(2024, 3, 3), 7);
+        check(SqlTimeUnit::Century, at(2000, 12, 31), 20);
+        check(SqlTimeUnit::Century, at(2001, 1, 1), 21);
+        check(SqlTimeUnit::Century, at(0, 1, 1), -1);
+        check(SqlTimeUnit::Millennium, at(2001, 1, 1), 3);
+        check(SqlTimeUnit::Year, at(0, 1, 1), -1);
+        check(SqlTimeUnit::Decade, at(-1, 1, 1), -1);
+        check(SqlTimeUnit::IsoYear, at(2021, 1, 3), 2020);
+        check(SqlTimeUnit::Week, at(2021, 1, 3), 53);
+        check(SqlTimeUnit::Julian, at(2006, 2, 3), 2_453_770 * 10_i128.pow(20));
+        check(SqlTimeUnit::Epoch, 1, 86_400_000_000);
     }
 
     #[test]
     fn an_intervals_epoch_counts_years_of_365_and_a_quarter_days() {
         let interval = IntervalMonthDayNano::new(14, 3, 14_706_000_000_000);
-        assert_eq!(interval_part(Unit::Epoch, interval), Some(37_015_506_000_000));
-        assert_eq!(interval_part(Unit::Month, interval), Some(2));
-        assert_eq!(interval_part(Unit::Second, interval), Some(6_000_000));
-        assert_eq!(interval_part(Unit::Hour, interval), Some(4));
-        assert_eq!(interval_part(Unit::DayOfWeek, interval), None);
+        assert_eq!(interval_part(SqlTimeUnit::Epoch, interval), Some(37_015_506_000_000));
+        assert_eq!(interval_part(SqlTimeUnit::Month, interval), Some(2));
+        assert_eq!(interval_part(SqlTimeUnit::Second, interval), Some(6_000_000));
+        assert_eq!(interval_part(SqlTimeUnit::Hour, interval), Some(4));
+        assert_eq!(interval_part(SqlTimeUnit::DayOfWeek, interval), None);
     }
 
     #[test]
     fn extract_has_the_digits_of_its_unit() {
         let timestamp = DataType::Timestamp(TimeUnit::Microsecond, None);
-        assert_eq!(Unit::Epoch.scale(&timestamp), 6);
-        assert_eq!(Unit::Epoch.scale(&DataType::Date32), 0);
-        assert_eq!(Unit::parse("MILLISECONDS").map(|unit| unit.scale(&timestamp)), Some(3));
-        assert_eq!(Unit::parse("fortnight"), None);
+        assert_eq!(SqlTimeUnit::Epoch.scale(&timestamp), 6);
+        assert_eq!(SqlTimeUnit::Epoch.scale(&DataType::Date32), 0);
+        assert_eq!(SqlTimeUnit::parse("MILLISECONDS").map(|unit| unit.scale(&timestamp)), Some(3));
+        assert_eq!(SqlTimeUnit::parse("fortnight"), None);
     }
 }

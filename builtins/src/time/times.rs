@@ -16,7 +16,7 @@ use meridian_types::sqlstate::{
     DATETIME_FIELD_OVERFLOW, DIVISION_BY_ZERO, INVALID_PARAMETER_VALUE, INVALID_TIME_ZONE_DISPLACEMENT_VALUE,
 };
 use meridian_types::time::US_PER_DAY;
-use meridian_types::zone::Zone;
+use meridian_types::zone::ZoneRules;
 
 use crate::failures::{no_such_function, refusal};
 use crate::properties::Properties;
@@ -27,7 +27,7 @@ const INTERVAL: DataType = DataType::Interval(IntervalUnit::MonthDayNano);
 const TIMESTAMP: DataType = DataType::Timestamp(TimeUnit::Microsecond, None);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Kind {
+enum TimeOperation {
     /// `timezone(zone, timestamptz)` returns the zone's local time; `timezone(zone, timestamp)` does the reverse.
     Zone,
     /// `time_difference(a, b)`: days and time between two timestamps.
@@ -50,7 +50,7 @@ enum Kind {
 
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) struct TimeFunction {
-    kind: Kind,
+    kind: TimeOperation,
     signature: Signature,
 }
 
@@ -60,15 +60,15 @@ static FUNCTIONS: LazyLock<Vec<Arc<ScalarUDF>>> = LazyLock::new(|| {
         Arc::new(ScalarUDF::from(TimeFunction { kind, signature }))
     };
     [
-        Kind::Zone,
-        Kind::Difference,
-        Kind::Multiply,
-        Kind::Divide,
-        Kind::Order,
-        Kind::Add,
-        Kind::Subtract,
-        Kind::ToDate,
-        Kind::FromDate,
+        TimeOperation::Zone,
+        TimeOperation::Difference,
+        TimeOperation::Multiply,
+        TimeOperation::Divide,
+        TimeOperation::Order,
+        TimeOperation::Add,
+        TimeOperation::Subtract,
+        TimeOperation::ToDate,
+        TimeOperation::FromDate,
     ]
     .into_iter()
     .map(function)
@@ -81,62 +81,62 @@ pub fn functions() -> Vec<Arc<ScalarUDF>> {
     FUNCTIONS.clone()
 }
 
-fn function(kind: Kind) -> Arc<ScalarUDF> {
+fn function(kind: TimeOperation) -> Arc<ScalarUDF> {
     Arc::clone(&FUNCTIONS[kind as usize])
 }
 
 /// AT TIME ZONE.
 #[must_use]
 pub fn timezone() -> Arc<ScalarUDF> {
-    function(Kind::Zone)
+    function(TimeOperation::Zone)
 }
 
 /// Difference of two timestamps.
 #[must_use]
 pub fn time_difference() -> Arc<ScalarUDF> {
-    function(Kind::Difference)
+    function(TimeOperation::Difference)
 }
 
 /// The number by which intervals are compared.
 #[must_use]
 pub fn interval_order() -> Arc<ScalarUDF> {
-    function(Kind::Order)
+    function(TimeOperation::Order)
 }
 
 /// An interval times a double precision number.
 #[must_use]
 pub fn interval_multiply() -> Arc<ScalarUDF> {
-    function(Kind::Multiply)
+    function(TimeOperation::Multiply)
 }
 
 /// An interval divided by a double precision number.
 #[must_use]
 pub fn interval_divide() -> Arc<ScalarUDF> {
-    function(Kind::Divide)
+    function(TimeOperation::Divide)
 }
 
 /// A timestamp plus an interval.
 #[must_use]
 pub fn time_add() -> Arc<ScalarUDF> {
-    function(Kind::Add)
+    function(TimeOperation::Add)
 }
 
 /// A timestamp minus an interval.
 #[must_use]
 pub fn time_subtract() -> Arc<ScalarUDF> {
-    function(Kind::Subtract)
+    function(TimeOperation::Subtract)
 }
 
 /// The date of a timestamp.
 #[must_use]
 pub fn timestamp_to_date() -> Arc<ScalarUDF> {
-    function(Kind::ToDate)
+    function(TimeOperation::ToDate)
 }
 
 /// Midnight of a date.
 #[must_use]
 pub fn date_to_timestamp() -> Arc<ScalarUDF> {
-    function(Kind::FromDate)
+    function(TimeOperation::FromDate)
 }
 
 pub(crate) fn timestamptz() -> DataType {
@@ -149,22 +149,22 @@ fn is_text(data_type: &DataType) -> bool {
 
 impl Properties for TimeFunction {
     fn is_total(&self) -> bool {
-        matches!(self.kind, Kind::Order | Kind::ToDate)
+        matches!(self.kind, TimeOperation::Order | TimeOperation::ToDate)
     }
 }
 
 impl ScalarUDFImpl for TimeFunction {
     fn name(&self) -> &str {
         match self.kind {
-            Kind::Zone => "timezone",
-            Kind::Difference => "time_difference",
-            Kind::Order => "interval_order",
-            Kind::Multiply => "interval_multiply",
-            Kind::Divide => "interval_divide",
-            Kind::Add => "time_add",
-            Kind::Subtract => "time_subtract",
-            Kind::ToDate => "timestamp_to_date",
-            Kind::FromDate => "date_to_timestamp",
+            TimeOperation::Zone => "timezone",
+            TimeOperation::Difference => "time_difference",
+            TimeOperation::Order => "interval_order",
+            TimeOperation::Multiply => "interval_multiply",
+            TimeOperation::Divide => "interval_divide",
+            TimeOperation::Add => "time_add",
+            TimeOperation::Subtract => "time_subtract",
+            TimeOperation::ToDate => "timestamp_to_date",
+            TimeOperation::FromDate => "date_to_timestamp",
         }
     }
 
@@ -174,7 +174,7 @@ impl ScalarUDFImpl for TimeFunction {
 
     fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
         match (self.kind, types) {
-            (Kind::Zone, [zone, time]) if is_text(zone) || matches!(zone, DataType::Interval(_)) => {
+            (TimeOperation::Zone, [zone, time]) if is_text(zone) || matches!(zone, DataType::Interval(_)) => {
                 let zone = if is_text(zone) { DataType::Utf8 } else { INTERVAL };
                 if matches!(time, DataType::Timestamp(_, None)) {
                     return Ok(vec![zone, TIMESTAMP]);
@@ -183,26 +183,29 @@ impl ScalarUDFImpl for TimeFunction {
                     return Ok(vec![zone, timestamptz()]);
                 }
             }
-            (Kind::Difference, [DataType::Timestamp(_, a), DataType::Timestamp(_, b)])
+            (TimeOperation::Difference, [DataType::Timestamp(_, a), DataType::Timestamp(_, b)])
                 if a.is_some() == b.is_some() =>
             {
                 let data_type = if a.is_some() { timestamptz() } else { TIMESTAMP };
                 return Ok(vec![data_type.clone(), data_type]);
             }
-            (Kind::Order, [DataType::Interval(_)]) => return Ok(vec![INTERVAL]),
-            (Kind::Multiply | Kind::Divide, [DataType::Interval(_), factor]) if factor.is_numeric() => {
+            (TimeOperation::Order, [DataType::Interval(_)]) => return Ok(vec![INTERVAL]),
+            (TimeOperation::Multiply | TimeOperation::Divide, [DataType::Interval(_), factor])
+                if factor.is_numeric() =>
+            {
                 return Ok(vec![INTERVAL, DataType::Float64]);
             }
-            (Kind::Add | Kind::Subtract, [DataType::Timestamp(_, zone), DataType::Interval(_)]) => {
+            (TimeOperation::Add | TimeOperation::Subtract, [DataType::Timestamp(_, zone), DataType::Interval(_)]) => {
                 return Ok(vec![if zone.is_some() { timestamptz() } else { TIMESTAMP }, INTERVAL]);
             }
-            (Kind::Add | Kind::Subtract, [DataType::Timestamp(_, Some(_)), DataType::Interval(_), zone])
-                if is_text(zone) =>
-            {
+            (
+                TimeOperation::Add | TimeOperation::Subtract,
+                [DataType::Timestamp(_, Some(_)), DataType::Interval(_), zone],
+            ) if is_text(zone) => {
                 return Ok(vec![timestamptz(), INTERVAL, DataType::Utf8]);
             }
-            (Kind::ToDate, [DataType::Timestamp(_, None)]) => return Ok(vec![TIMESTAMP]),
-            (Kind::FromDate, [DataType::Date32]) => return Ok(types.to_vec()),
+            (TimeOperation::ToDate, [DataType::Timestamp(_, None)]) => return Ok(vec![TIMESTAMP]),
+            (TimeOperation::FromDate, [DataType::Date32]) => return Ok(types.to_vec()),
             _ => {}
         }
         Err(no_such_function(self.name(), types))
@@ -210,13 +213,13 @@ impl ScalarUDFImpl for TimeFunction {
 
     fn return_type(&self, types: &[DataType]) -> Result<DataType> {
         Ok(match (self.kind, types) {
-            (Kind::Zone, [_, DataType::Timestamp(_, None)]) => timestamptz(),
-            (Kind::Zone, _) => TIMESTAMP,
-            (Kind::Difference | Kind::Multiply | Kind::Divide, _) => INTERVAL,
-            (Kind::Order, _) => DataType::Decimal128(38, 0),
-            (Kind::Add | Kind::Subtract, [time, ..]) => time.clone(),
-            (Kind::ToDate, _) => DataType::Date32,
-            (Kind::FromDate | Kind::Add | Kind::Subtract, _) => TIMESTAMP,
+            (TimeOperation::Zone, [_, DataType::Timestamp(_, None)]) => timestamptz(),
+            (TimeOperation::Zone, _) => TIMESTAMP,
+            (TimeOperation::Difference | TimeOperation::Multiply | TimeOperation::Divide, _) => INTERVAL,
+            (TimeOperation::Order, _) => DataType::Decimal128(38, 0),
+            (TimeOperation::Add | TimeOperation::Subtract, [time, ..]) => time.clone(),
+            (TimeOperation::ToDate, _) => DataType::Date32,
+            (TimeOperation::FromDate | TimeOperation::Add | TimeOperation::Subtract, _) => TIMESTAMP,
         })
     }
 
@@ -224,24 +227,24 @@ impl ScalarUDFImpl for TimeFunction {
         let whole = args.args.iter().all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
         let rows = if whole { 1 } else { args.number_rows };
         let result = match (self.kind, args.args.as_slice()) {
-            (Kind::Zone, [zone, time]) => shift(zone, &time.to_array(rows)?)?,
-            (Kind::Difference, [left, right]) => difference(&left.to_array(rows)?, &right.to_array(rows)?)?,
-            (Kind::Order, [interval]) => interval_keys(&interval.to_array(rows)?)?,
-            (Kind::Add | Kind::Subtract, [time, interval, zone @ ..]) => {
+            (TimeOperation::Zone, [zone, time]) => shift(zone, &time.to_array(rows)?)?,
+            (TimeOperation::Difference, [left, right]) => difference(&left.to_array(rows)?, &right.to_array(rows)?)?,
+            (TimeOperation::Order, [interval]) => interval_keys(&interval.to_array(rows)?)?,
+            (TimeOperation::Add | TimeOperation::Subtract, [time, interval, zone @ ..]) => {
                 let zone = match zone {
                     [] => None,
                     [ColumnarValue::Scalar(ScalarValue::Utf8(Some(name)))] => Some(parse_zone(name)?),
                     _ => return internal_err!("{} with a zone that is not a constant", self.name()),
                 };
-                let subtracts = self.kind == Kind::Subtract;
+                let subtracts = self.kind == TimeOperation::Subtract;
                 add(&time.to_array(rows)?, &interval.to_array(rows)?, zone, subtracts)?
             }
-            (Kind::ToDate, [time]) => to_date(&time.to_array(rows)?)?,
-            (Kind::FromDate, [date]) => from_date(&date.to_array(rows)?)?,
-            (Kind::Multiply, [interval, factor]) => {
+            (TimeOperation::ToDate, [time]) => to_date(&time.to_array(rows)?)?,
+            (TimeOperation::FromDate, [date]) => from_date(&date.to_array(rows)?)?,
+            (TimeOperation::Multiply, [interval, factor]) => {
                 scaled(&interval.to_array(rows)?, &factor.to_array(rows)?, multiply_one)?
             }
-            (Kind::Divide, [interval, divisor]) => {
+            (TimeOperation::Divide, [interval, divisor]) => {
                 let divisor = divisor.to_array(rows)?;
                 if divisor.as_primitive::<Float64Type>().iter().any(|divisor| divisor == Some(0.0)) {
                     return Err(refusal(DIVISION_BY_ZERO, "division by zero"));
@@ -257,18 +260,18 @@ impl ScalarUDFImpl for TimeFunction {
     }
 }
 
-pub fn parse_zone(name: &str) -> Result<Zone> {
+pub fn parse_zone(name: &str) -> Result<ZoneRules> {
     let unknown = || refusal(INVALID_PARAMETER_VALUE, format!("time zone \"{name}\" not recognized"));
-    Zone::parse(name).ok_or_else(unknown)
+    ZoneRules::parse(name).ok_or_else(unknown)
 }
 
 /// A time zone with this offset from Greenwich.
-fn zone_at(distance: IntervalMonthDayNano) -> Result<Zone> {
+fn zone_at(distance: IntervalMonthDayNano) -> Result<ZoneRules> {
     if distance.months != 0 || distance.days != 0 {
         return Err(refusal(INVALID_PARAMETER_VALUE, "interval time zone must not include months or days"));
     }
     let east = i32::try_from(distance.nanoseconds / 1_000_000_000).ok().filter(|east_s| east_s.unsigned_abs() < 86_400);
-    east.map(Zone::Fixed)
+    east.map(ZoneRules::Fixed)
         .ok_or_else(|| refusal(INVALID_TIME_ZONE_DISPLACEMENT_VALUE, "time zone displacement out of range"))
 }
 
@@ -278,8 +281,8 @@ fn shift(zone: &ColumnarValue, times: &ArrayRef) -> Result<ArrayRef> {
     };
     let times = times.as_primitive::<TimestampMicrosecondType>();
     Ok(Arc::new(match from {
-        Some(_) => map_in_zones(zone, times, Zone::to_local)?,
-        None => map_in_zones(zone, times, Zone::to_utc)?.with_timezone("UTC"),
+        Some(_) => map_in_zones(zone, times, ZoneRules::to_local)?,
+        None => map_in_zones(zone, times, ZoneRules::to_utc)?.with_timezone("UTC"),
     }))
 }
 
@@ -287,9 +290,9 @@ fn shift(zone: &ColumnarValue, times: &ArrayRef) -> Result<ArrayRef> {
 pub(crate) fn map_in_zones(
     zone: &ColumnarValue,
     times: &TimestampMicrosecondArray,
-    map: impl Fn(Zone, i64) -> Option<i64>,
+    map: impl Fn(ZoneRules, i64) -> Option<i64>,
 ) -> Result<TimestampMicrosecondArray> {
-    let move_one = |zone: Zone, time: i64| map(zone, time).ok_or_else(out_of_range);
+    let move_one = |zone: ZoneRules, time: i64| map(zone, time).ok_or_else(out_of_range);
     Ok(match zone {
         ColumnarValue::Scalar(ScalarValue::Utf8(Some(name))) => {
             let zone = parse_zone(name)?;
@@ -320,7 +323,7 @@ pub(crate) fn map_in_zones(
     })
 }
 
-fn add(times: &ArrayRef, intervals: &ArrayRef, zone: Option<Zone>, subtracts: bool) -> Result<ArrayRef> {
+fn add(times: &ArrayRef, intervals: &ArrayRef, zone: Option<ZoneRules>, subtracts: bool) -> Result<ArrayRef> {
     let DataType::Timestamp(_, type_zone) = times.data_type() else {
         return internal_err!("time_add of {}", times.data_type());
     };
@@ -485,7 +488,7 @@ mod tests {
         assert_eq!(result.as_primitive::<TimestampMicrosecondType>().values(), &[i64::MAX, 1_709_164_800_000_000]);
         assert!(add(&times(&[i64::MAX - 1, 0]), &months(1), None, false).is_err());
         // The day of the clock change has only 23 hours.
-        let berlin = Zone::parse("Europe/Berlin");
+        let berlin = ZoneRules::parse("Europe/Berlin");
         let day: ArrayRef = Arc::new(IntervalMonthDayNanoArray::from(vec![IntervalMonthDayNano::new(0, 1, 0)]));
         let result = add(&times(&[1_711_839_600_000_000]), &day, berlin, false).unwrap();
         assert_eq!(

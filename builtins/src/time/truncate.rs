@@ -10,12 +10,12 @@ use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, Sca
 use meridian_types::calendar::{date_of, days_of, weekday};
 use meridian_types::sqlstate::{FEATURE_NOT_SUPPORTED, INVALID_PARAMETER_VALUE};
 use meridian_types::time::US_PER_DAY;
-use meridian_types::zone::Zone;
+use meridian_types::zone::ZoneRules;
 
 use crate::failures::{no_such_function, refusal};
 use crate::form::is_text;
 use crate::time::intervals::out_of_range;
-use crate::time::parts::{Unit, time_type};
+use crate::time::parts::{SqlTimeUnit, time_type};
 use crate::time::times::{map_in_zones, timestamptz};
 use crate::time::units::for_each_unit;
 
@@ -86,7 +86,7 @@ impl ScalarUDFImpl for Truncate {
         if times.null_count() == times.len() {
             return Ok(ScalarValue::try_from(args.return_type())?.into());
         }
-        let unit = Unit::parse(name).filter(|unit| truncate(*unit, 0).is_some());
+        let unit = SqlTimeUnit::parse(name).filter(|unit| truncate(*unit, 0).is_some());
         let Some(unit) = unit else {
             return Err(refusal(INVALID_PARAMETER_VALUE, format!("unit \"{name}\" not recognized for type of a time")));
         };
@@ -99,7 +99,7 @@ impl ScalarUDFImpl for Truncate {
                 };
                 Arc::new(truncated.with_timezone_opt(type_zone.clone()))
             }
-            _ if unit == Unit::Week => {
+            _ if unit == SqlTimeUnit::Week => {
                 return Err(refusal(FEATURE_NOT_SUPPORTED, format!("unit \"{name}\" not supported for type interval")));
             }
             _ => {
@@ -117,19 +117,19 @@ impl ScalarUDFImpl for Truncate {
 }
 
 /// The length of a unit in microseconds, if it is constant.
-fn width_us(unit: Unit) -> Option<i64> {
+fn width_us(unit: SqlTimeUnit) -> Option<i64> {
     Some(match unit {
-        Unit::Microsecond => 1,
-        Unit::Millisecond => 1000,
-        Unit::Second => 1_000_000,
-        Unit::Minute => 60_000_000,
-        Unit::Hour => 3_600_000_000,
+        SqlTimeUnit::Microsecond => 1,
+        SqlTimeUnit::Millisecond => 1000,
+        SqlTimeUnit::Second => 1_000_000,
+        SqlTimeUnit::Minute => 60_000_000,
+        SqlTimeUnit::Hour => 3_600_000_000,
         _ => return None,
     })
 }
 
 /// Truncates a timestamp; `None` if the result is out of range, or the unit is not allowed.
-fn truncate(unit: Unit, us: i64) -> Option<i64> {
+fn truncate(unit: SqlTimeUnit, us: i64) -> Option<i64> {
     if us == i64::MIN || us == i64::MAX {
         return Some(us);
     }
@@ -140,15 +140,15 @@ fn truncate(unit: Unit, us: i64) -> Option<i64> {
     let (year, month, _) = date_of(days);
     let first = |year: i64| days_of(year, 1, 1);
     let start = match unit {
-        Unit::Day => days,
-        Unit::Week => days - (weekday(days) + 6) % 7,
-        Unit::Month => days_of(year, month, 1),
-        Unit::Quarter => days_of(year, (month - 1) / 3 * 3 + 1, 1),
-        Unit::Year => first(year),
-        Unit::Decade => first(year - year.rem_euclid(10)),
+        SqlTimeUnit::Day => days,
+        SqlTimeUnit::Week => days - (weekday(days) + 6) % 7,
+        SqlTimeUnit::Month => days_of(year, month, 1),
+        SqlTimeUnit::Quarter => days_of(year, (month - 1) / 3 * 3 + 1, 1),
+        SqlTimeUnit::Year => first(year),
+        SqlTimeUnit::Decade => first(year - year.rem_euclid(10)),
         // Centuries and millennia begin with a year that ends in 1.
-        Unit::Century => first(year - (year - 1).rem_euclid(100)),
-        Unit::Millennium => first(year - (year - 1).rem_euclid(1000)),
+        SqlTimeUnit::Century => first(year - (year - 1).rem_euclid(100)),
+        SqlTimeUnit::Millennium => first(year - (year - 1).rem_euclid(1000)),
         _ => return None,
     };
     start.checked_mul(US_PER_DAY)
@@ -156,24 +156,24 @@ fn truncate(unit: Unit, us: i64) -> Option<i64> {
 
 /// Truncates in local time. Hours and smaller units keep the offset of the value, so the two occurrences of a repeated
 /// hour stay distinct. Days and larger units take the offset of their start.
-fn truncate_in(zone: Zone, unit: Unit, us: i64) -> Option<i64> {
+fn truncate_in(zone: ZoneRules, unit: SqlTimeUnit, us: i64) -> Option<i64> {
     let local = zone.to_local(us)?;
     let start = truncate(unit, local)?;
     if width_us(unit).is_some() { us.checked_sub(local - start) } else { zone.to_utc(start) }
 }
 
-fn truncate_interval(unit: Unit, interval: IntervalMonthDayNano) -> IntervalMonthDayNano {
+fn truncate_interval(unit: SqlTimeUnit, interval: IntervalMonthDayNano) -> IntervalMonthDayNano {
     let IntervalMonthDayNano { months, days, nanoseconds } = interval;
     if let Some(width) = width_us(unit) {
         return IntervalMonthDayNano::new(months, days, nanoseconds - nanoseconds % (width * 1000));
     }
     let months_of = match unit {
-        Unit::Day => return IntervalMonthDayNano::new(months, days, 0),
-        Unit::Month => 1,
-        Unit::Quarter => 3,
-        Unit::Year => 12,
-        Unit::Decade => 120,
-        Unit::Century => 1200,
+        SqlTimeUnit::Day => return IntervalMonthDayNano::new(months, days, 0),
+        SqlTimeUnit::Month => 1,
+        SqlTimeUnit::Quarter => 3,
+        SqlTimeUnit::Year => 12,
+        SqlTimeUnit::Decade => 120,
+        SqlTimeUnit::Century => 1200,
         _ => 12_000,
     };
     IntervalMonthDayNano::new(months - months % months_of, 0, 0)
@@ -188,23 +188,26 @@ mod tests {
         let us = |year, month, day| days_of(year, month, day) * US_PER_DAY;
         let time = us(2024, 8, 15) + 45_296_789_012;
         let check = |unit, expected| assert_eq!(truncate(unit, time), Some(expected), "{unit:?}");
-        check(Unit::Millisecond, us(2024, 8, 15) + 45_296_789_000);
-        check(Unit::Hour, us(2024, 8, 15) + 12 * 3_600_000_000);
-        check(Unit::Day, us(2024, 8, 15));
-        check(Unit::Week, us(2024, 8, 12));
-        check(Unit::Quarter, us(2024, 7, 1));
-        check(Unit::Decade, us(2020, 1, 1));
-        check(Unit::Century, us(2001, 1, 1));
-        check(Unit::Millennium, us(2001, 1, 1));
-        assert_eq!(truncate(Unit::Day, -1), Some(-US_PER_DAY));
-        assert_eq!(truncate(Unit::Month, i64::MAX), Some(i64::MAX));
-        assert_eq!(truncate(Unit::Epoch, 0), None);
+        check(SqlTimeUnit::Millisecond, us(2024, 8, 15) + 45_296_789_000);
+        check(SqlTimeUnit::Hour, us(2024, 8, 15) + 12 * 3_600_000_000);
+        check(SqlTimeUnit::Day, us(2024, 8, 15));
+        check(SqlTimeUnit::Week, us(2024, 8, 12));
+        check(SqlTimeUnit::Quarter, us(2024, 7, 1));
+        check(SqlTimeUnit::Decade, us(2020, 1, 1));
+        check(SqlTimeUnit::Century, us(2001, 1, 1));
+        check(SqlTimeUnit::Millennium, us(2001, 1, 1));
+        assert_eq!(truncate(SqlTimeUnit::Day, -1), Some(-US_PER_DAY));
+        assert_eq!(truncate(SqlTimeUnit::Month, i64::MAX), Some(i64::MAX));
+        assert_eq!(truncate(SqlTimeUnit::Epoch, 0), None);
     }
 
     #[test]
     fn intervals_are_cut_towards_zero() {
         let interval = IntervalMonthDayNano::new(-14, 3, 3_661_000_000_000);
-        assert_eq!(truncate_interval(Unit::Year, interval), IntervalMonthDayNano::new(-12, 0, 0));
-        assert_eq!(truncate_interval(Unit::Minute, interval), IntervalMonthDayNano::new(-14, 3, 3_660_000_000_000));
+        assert_eq!(truncate_interval(SqlTimeUnit::Year, interval), IntervalMonthDayNano::new(-12, 0, 0));
+        assert_eq!(
+            truncate_interval(SqlTimeUnit::Minute, interval),
+            IntervalMonthDayNano::new(-14, 3, 3_660_000_000_000)
+        );
     }
 }

@@ -20,7 +20,7 @@ pub fn pack_runs(batch: &RecordBatch) -> Result<RecordBatch, ArrowError> {
 
 /// Restores the batch that [`pack_runs`] was given.
 pub(super) fn unpack_runs(batch: &RecordBatch) -> Result<RecordBatch, ArrowError> {
-    let plain = |column: &ArrayRef| column.as_run_opt().map_or_else(|| Ok(Arc::clone(column)), texts_of);
+    let plain = |column: &ArrayRef| column.as_run_opt().map_or_else(|| Ok(Arc::clone(column)), strings_of);
     with_columns(batch, batch.columns().iter().map(plain).collect::<Result<_, _>>()?)
 }
 
@@ -63,7 +63,7 @@ fn are_equal(texts: &StringArray, rows: Range<usize>) -> bool {
         && offsets.iter().zip(&offsets[1..]).fold(0, |bits, (start, end)| bits | ((end - start) ^ width)) == 0
 }
 
-fn texts_of(runs: &RunArray<Int32Type>) -> Result<ArrayRef, ArrowError> {
+fn strings_of(runs: &RunArray<Int32Type>) -> Result<ArrayRef, ArrowError> {
     let values = runs.values().as_string_opt::<i32>().filter(|values| values.null_count() == 0);
     let values = values.ok_or_else(|| ArrowError::IpcError("runs must hold texts".to_owned()))?;
     let (mut parts, mut start) = (Vec::new(), 0);

@@ -11,10 +11,10 @@ use crate::options::WriterOptions;
 use crate::row::Row;
 use crate::v1::{MESSAGE_BYTES_MAX, size_bytes, slices};
 
-pub(super) struct Queue {
+pub(super) struct BatchQueue {
     options: WriterOptions,
-    open: Option<Open>,
-    sealed: VecDeque<Batch>,
+    open: Option<OpenBatch>,
+    sealed: VecDeque<QueuedBatch>,
     /// Number of rows in all batches sealed so far.
     row_count: u64,
     /// Rows of the last batch. New builders have room for as many, since growing copies their values.
@@ -22,14 +22,14 @@ pub(super) struct Queue {
 }
 
 /// The rows of one request.
-pub(super) struct Batch {
+pub(super) struct QueuedBatch {
     /// Position of the first row among all rows of the writer.
     pub first_row: u64,
     pub parts: Vec<RecordBatch>,
 }
 
 /// The batch that is being filled, either through `builders` or through `parts`.
-struct Open {
+struct OpenBatch {
     schema: SchemaRef,
     builders: Vec<Box<dyn ArrayBuilder>>,
     parts: Vec<RecordBatch>,
@@ -38,7 +38,7 @@ struct Open {
     since: Instant,
 }
 
-impl Queue {
+impl BatchQueue {
     pub fn new(mut options: WriterOptions) -> Self {
         options.batch_bytes = options.batch_bytes.min(MESSAGE_BYTES_MAX / 2);
         Self { options, open: None, sealed: VecDeque::new(), row_count: 0, last_rows: 0 }
@@ -59,7 +59,7 @@ impl Queue {
             self.seal();
         }
         let builders = || schema.fields().iter().map(|field| make_builder(field.data_type(), self.last_rows)).collect();
-        let open = self.open.get_or_insert_with(|| Open::new(schema, builders()));
+        let open = self.open.get_or_insert_with(|| OpenBatch::new(schema, builders()));
         open.bytes += row.append(&mut open.builders);
         open.rows += 1;
         let is_new = open.rows == 1;
@@ -70,12 +70,12 @@ impl Queue {
         let WriterOptions { batch_rows, batch_bytes, .. } = self.options;
         for part in slices(batch, batch_rows, batch_bytes).into_iter().filter(|part| part.num_rows() > 0) {
             let (rows, bytes) = (part.num_rows(), size_bytes(&part));
-            let is_alike = |open: &Open| open.builders.is_empty() && open.schema == part.schema();
-            let fits = |open: &Open| open.rows + rows <= batch_rows && open.bytes + bytes <= batch_bytes;
+            let is_alike = |open: &OpenBatch| open.builders.is_empty() && open.schema == part.schema();
+            let fits = |open: &OpenBatch| open.rows + rows <= batch_rows && open.bytes + bytes <= batch_bytes;
             if !self.open.as_ref().is_some_and(|open| is_alike(open) && fits(open)) {
                 self.seal();
             }
-            let open = self.open.get_or_insert_with(|| Open::new(part.schema_ref(), Vec::new()));
+            let open = self.open.get_or_insert_with(|| OpenBatch::new(part.schema_ref(), Vec::new()));
             open.rows += rows;
             open.bytes += bytes;
             open.parts.push(part);
@@ -89,7 +89,7 @@ impl Queue {
     }
 
     /// The next batch to send.
-    pub fn pop(&mut self, now: Instant) -> Option<Batch> {
+    pub fn pop(&mut self, now: Instant) -> Option<QueuedBatch> {
         if self.sealed.is_empty() && self.due().is_some_and(|due| due <= now) {
             self.seal();
         }
@@ -97,7 +97,7 @@ impl Queue {
     }
 
     /// Returns a failed batch to its place.
-    pub fn put_back(&mut self, batch: Batch) {
+    pub fn put_back(&mut self, batch: QueuedBatch) {
         let place = self.sealed.partition_point(|other| other.first_row < batch.first_row);
         self.sealed.insert(place, batch);
     }
@@ -108,12 +108,12 @@ impl Queue {
     }
 
     pub fn seal(&mut self) {
-        let Some(Open { schema, mut builders, mut parts, rows, .. }) = self.open.take() else { return };
+        let Some(OpenBatch { schema, mut builders, mut parts, rows, .. }) = self.open.take() else { return };
         if !builders.is_empty() {
             let columns = builders.iter_mut().map(|builder| builder.finish()).collect();
             parts.push(RecordBatch::try_new(schema, columns).expect("a row appends one value to each column"));
         }
-        self.sealed.push_back(Batch { first_row: self.row_count, parts });
+        self.sealed.push_back(QueuedBatch { first_row: self.row_count, parts });
         self.row_count += rows as u64;
         self.last_rows = rows;
     }
@@ -128,7 +128,7 @@ impl Queue {
     }
 }
 
-impl Open {
+impl OpenBatch {
     fn new(schema: &SchemaRef, builders: Vec<Box<dyn ArrayBuilder>>) -> Self {
         Self { schema: Arc::clone(schema), builders, parts: Vec::new(), rows: 0, bytes: 0, since: Instant::now() }
     }

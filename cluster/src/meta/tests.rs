@@ -58,7 +58,7 @@ impl Meta for Member {
             self.taken.lock().unwrap().push((request.producer, request.sequence));
         }
         let outcome = match treatment {
-            Treatment::Answer => Outcome::Reply(Reply::Done.into()),
+            Treatment::Answer => Outcome::Reply(CommandReply::Done.into()),
             Treatment::Swallow => std::future::pending().await,
             Treatment::Unknown => return Err(Refusal::OutcomeUnknown("no quorum".to_owned()).into()),
             Treatment::NotLeader => Outcome::NotLeader(wire::NotLeader::default()),
@@ -114,14 +114,14 @@ impl Meta for Member {
 }
 
 /// Proposes a command to a member that behaves like this. Also returns the proposals that the member took.
-async fn propose(wait: Duration, treat: Treat) -> (Result<Reply, Refusal>, Vec<(u64, u64)>) {
+async fn propose(wait: Duration, treat: Treat) -> (Result<CommandReply, Refusal>, Vec<(u64, u64)>) {
     let member = Member { treat, taken: Arc::default(), asked: Arc::default() };
-    let channels = Channels::new();
+    let channels = ChannelPool::new();
     let served = channels.listen_local(ADDRESS);
     let server = Server::builder().add_service(MetaServer::new(member.clone()));
     let server = tokio::spawn(server.serve_with_incoming(served));
     let client = MetaClient::new(channels, vec![ADDRESS.to_owned()]);
-    let proposed = client.propose(Command::AllocateProducer, Instant::now() + wait).await;
+    let proposed = client.propose(MetaCommand::AllocateProducer, Instant::now() + wait).await;
     server.abort();
     let taken = member.taken.lock().unwrap().clone();
     (proposed.map(|(reply, _)| reply), taken)
@@ -163,8 +163,8 @@ async fn a_proposal_that_nobody_took_is_surely_not_applied() {
     }
     // No process listens on this port.
     let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    let client = MetaClient::new(Channels::new(), vec![port.to_string()]);
-    let proposed = client.propose(Command::AllocateProducer, Instant::now() + SHORT).await;
+    let client = MetaClient::new(ChannelPool::new(), vec![port.to_string()]);
+    let proposed = client.propose(MetaCommand::AllocateProducer, Instant::now() + SHORT).await;
     assert!(matches!(proposed, Err(Refusal::Unavailable(_))), "{proposed:?}");
 }
 
@@ -176,7 +176,7 @@ async fn a_lost_answer_is_asked_for_again_under_the_same_identity() {
         _ => Treatment::Answer,
     };
     let (proposed, taken) = propose(LONG, treat).await;
-    assert_eq!(proposed, Ok(Reply::Done));
+    assert_eq!(proposed, Ok(CommandReply::Done));
     assert_eq!(taken.len(), 3);
     assert!(taken.iter().all(|identity| *identity == taken[0]), "{taken:?}");
 }
@@ -190,7 +190,7 @@ async fn a_rejection_is_final_despite_lost_answers() {
 
 #[tokio::test]
 async fn a_leader_that_is_elected_again_ends_the_watch_at_another_member() {
-    let meta = MetaClient::new(Channels::default(), Vec::new());
+    let meta = MetaClient::new(ChannelPool::default(), Vec::new());
     meta.confirm("first".to_owned());
     let mut found = Box::pin(meta.wait_for_other_leader("second"));
     assert!(found.as_mut().now_or_never().is_none(), "an old answer tells nothing");

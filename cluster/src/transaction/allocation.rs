@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
-use meridian_proto::catalog::{Cell, Table};
-use meridian_proto::command::Command;
+use meridian_proto::catalog::{ChunkCell, Table};
+use meridian_proto::command::MetaCommand;
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::{CatalogVersion, ChunkId, Refusal, TimeUs};
 use tokio::time::Instant;
@@ -12,7 +12,7 @@ use tracing::warn;
 
 use super::{Inner, Transaction, WRITE_TIMEOUT};
 use crate::chunk_limit::NewCells;
-use crate::split::{CellRows, Parts};
+use crate::split::{CellRows, RowsByCell};
 use crate::view::CatalogView;
 
 impl Transaction {
@@ -23,14 +23,14 @@ impl Transaction {
         batch: &RecordBatch,
         version: CatalogVersion,
     ) -> Result<Vec<(ChunkId, CellRows)>, Refusal> {
-        self.locate_parts(table, batch, Parts::try_new(table, batch)?, version).await
+        self.locate_parts(table, batch, RowsByCell::try_new(table, batch)?, version).await
     }
 
     pub(super) async fn locate_parts(
         &mut self,
         table: &Arc<Table>,
         batch: &RecordBatch,
-        parts: Parts,
+        parts: RowsByCell,
         version: CatalogVersion,
     ) -> Result<Vec<(ChunkId, CellRows)>, Refusal> {
         let deadline = Instant::now() + WRITE_TIMEOUT;
@@ -56,7 +56,7 @@ impl Transaction {
     /// Drops, in the background, the empty chunks that the transaction created before it reached the limit.
     pub(super) fn drop_excess_chunks(&self) {
         let overflowed = self.new_cells.values().filter(|cells| cells.has_overflowed);
-        let cells: Vec<Cell> = overflowed.flat_map(NewCells::cells).collect();
+        let cells: Vec<ChunkCell> = overflowed.flat_map(NewCells::cells).collect();
         if cells.is_empty() {
             return;
         }
@@ -76,9 +76,10 @@ impl Transaction {
 
 impl Inner {
     /// Returns a view that has the new chunks.
-    async fn allocate(&self, cells: Vec<Cell>, deadline: Instant) -> Result<Arc<CatalogView>, Refusal> {
+    async fn allocate(&self, cells: Vec<ChunkCell>, deadline: Instant) -> Result<Arc<CatalogView>, Refusal> {
         let at = std::time::UNIX_EPOCH.elapsed().ok().map(|now| TimeUs(now.as_micros() as i64));
-        let proposed = self.cluster.meta.propose(Command::AllocateChunks { cells, takes_turns: true, at }, deadline);
+        let proposed =
+            self.cluster.meta.propose(MetaCommand::AllocateChunks { cells, takes_turns: true, at }, deadline);
         // If the chunk was allocated all the same, it is empty: no row of this statement was sent.
         let (_, allocated) = proposed.await.map_err(|refusal| match refusal {
             Refusal::OutcomeUnknown(reason) => Refusal::Unavailable(reason),

@@ -10,9 +10,9 @@ use futures::future::join_all;
 use meridian_proto::rows::encode_rows;
 use meridian_proto::{ChunkId, NodeId, Refusal, SchemaVersion, TransactionId, Ts, wire};
 
-use super::change::{ChunkWrite, Gone, add_gone};
-use super::{Inner, Patience, Route, Staged, StatementStamp, Transaction, resolve_request, route};
-use crate::coordinator::Piece;
+use super::change::{ChunkWrite, RowsToDelete, add_tombstones};
+use super::{Inner, IntentResult, RetryBudget, Route, StatementStamp, Transaction, resolve_request, route};
+use crate::coordinator::BatchHeader;
 use crate::data::SendError;
 
 /// Memory of the rows from which a write batch travels alone. Its call then costs little beside its rows.
@@ -22,7 +22,7 @@ const BUNDLE_BYTES_MAX: usize = 2 << 20;
 /// Chunks of a bundle, which a shard appends without a pause.
 pub(super) const BUNDLE_CHUNKS_MAX: usize = 512;
 
-pub(super) type EncodedWrite = (Piece, wire::WriteRequest);
+pub(super) type EncodedWrite = (BatchHeader, wire::WriteRequest);
 
 /// Write batches for one node that were not sent yet.
 #[derive(Default)]
@@ -33,15 +33,19 @@ struct Bundle {
 
 impl Transaction {
     /// Sends one write batch to each of the chunks.
-    pub(super) async fn start_pieces(
+    pub(super) async fn start_batches(
         &mut self,
         writes: Vec<ChunkWrite>,
         schema_version: SchemaVersion,
         stamp: StatementStamp,
     ) -> Result<(), Refusal> {
-        if self.has_late {
+        if self.has_buffered {
             // A write batch may delete the rows of an earlier one without reading them.
-            self.inner.cluster.late.wait(self.id, |chunk| writes.iter().any(|write| write.chunk == chunk)).await?;
+            self.inner
+                .cluster
+                .buffered_changes
+                .wait(self.id, |chunk| writes.iter().any(|write| write.chunk == chunk))
+                .await?;
         }
         for bundle in self.bundle(writes) {
             self.start_bundle(bundle, schema_version, stamp).await?;
@@ -55,8 +59,8 @@ impl Transaction {
         let mut open = BTreeMap::<NodeId, usize>::new();
         for write in writes {
             let bytes = write.rows.get_array_memory_size()
-                + match &write.gone {
-                    Some(Gone::Named(rows)) => rows.hashes.len(),
+                + match &write.deleted {
+                    Some(RowsToDelete::Named(rows)) => rows.hashes.len(),
                     _ => 0,
                 };
             let Some(to) = route(&view, write.chunk).ok().filter(|_| bytes < ALONE_BYTES) else {
@@ -85,8 +89,8 @@ impl Transaction {
     ) -> Result<(), Refusal> {
         let permit = self.room_for(bundle.bytes).await?;
         let (inner, first) = (Arc::clone(&self.inner), bundle.writes[0].chunk);
-        let staged = self.stage_writes(bundle.writes, schema_version, stamp);
-        self.pieces.spawn(async move {
+        let staged = self.register_intents(bundle.writes, schema_version, stamp);
+        self.batches.spawn(async move {
             let _permit = permit;
             match encode_writes(staged) {
                 Ok(writes) => inner.send_bundle(writes).await,
@@ -97,21 +101,21 @@ impl Transaction {
     }
 
     /// Registers the writes as intents of the transaction. Their requests lack only the rows.
-    pub(super) fn stage_writes(
+    pub(super) fn register_intents(
         &mut self,
         writes: Vec<ChunkWrite>,
         schema_version: SchemaVersion,
         stamp: StatementStamp,
     ) -> Vec<(EncodedWrite, RecordBatch)> {
-        let stage = |ChunkWrite { chunk, rows, gone }| {
-            let piece = self.core.stage(chunk);
-            self.note_piece(piece, stamp);
+        let intent = |ChunkWrite { chunk, rows, deleted }| {
+            let piece = self.core.next_intent(chunk);
+            self.note_batch(piece, stamp);
             let mut request = self.inner.request_without_rows(self.id, piece, schema_version, stamp);
             (request.has_locks, request.unique_keys) = (self.has_locks_in(chunk), self.keys_to_check(chunk, true));
-            add_gone(&mut request, gone);
+            add_tombstones(&mut request, deleted);
             ((piece, request), rows)
         };
-        writes.into_iter().map(stage).collect()
+        writes.into_iter().map(intent).collect()
     }
 
     /// Sends small write batches, with one call to each node.
@@ -122,7 +126,7 @@ impl Transaction {
         }
         for writes in by_node.into_values() {
             let inner = Arc::clone(&self.inner);
-            self.pieces.spawn(async move { inner.send_bundle(writes).await });
+            self.batches.spawn(async move { inner.send_bundle(writes).await });
         }
     }
 }
@@ -137,8 +141,8 @@ pub(super) fn encode_writes(staged: Vec<(EncodedWrite, RecordBatch)>) -> Result<
 }
 
 impl Inner {
-    async fn send_bundle(&self, writes: Vec<EncodedWrite>) -> Vec<Staged> {
-        let patience = Patience::statement();
+    async fn send_bundle(&self, writes: Vec<EncodedWrite>) -> Vec<IntentResult> {
+        let patience = RetryBudget::statement();
         let answer = if writes.len() > 1 { self.try_bundle(&writes, None, patience).await.ok() } else { None };
         self.finish_bundle(writes, answer, patience).await
     }
@@ -148,7 +152,7 @@ impl Inner {
         &self,
         writes: &[EncodedWrite],
         decide: Option<wire::DecideRequest>,
-        patience: Patience,
+        patience: RetryBudget,
     ) -> Result<wire::WriteManyResponse, SendError> {
         let (view, first) = (self.cluster.catalog.current(), writes[0].0.chunk);
         let route_to = |chunk| route(&view, chunk).map_err(|refusal| SendError { refusal, sent: false });
@@ -167,8 +171,8 @@ impl Inner {
         &self,
         writes: Vec<EncodedWrite>,
         mut answer: Option<wire::WriteManyResponse>,
-        patience: Patience,
-    ) -> Vec<Staged> {
+        patience: RetryBudget,
+    ) -> Vec<IntentResult> {
         let (mut ends, mut again) = (Vec::with_capacity(writes.len()), Vec::new());
         for (position, (piece, request)) in (0..).zip(writes) {
             let told = answer.as_mut().map(|answer| (answer.refusals.remove(&position), Ts(answer.max_read)));
@@ -176,7 +180,7 @@ impl Inner {
                 Some((None, max_read)) => ends.push((piece.chunk, Ok(max_read))),
                 Some((Some(Ok(refusal)), _)) if is_final(&refusal) => ends.push((piece.chunk, Err(refusal))),
                 _ => again.push(async move {
-                    let sent = self.send_piece_with(patience, piece, request).await;
+                    let sent = self.send_batch_with(patience, piece, request).await;
                     (piece.chunk, sent.map(|response| Ts(response.max_read)))
                 }),
             }
@@ -205,7 +209,7 @@ impl Inner {
         let Ok(routes @ [first, ..]) = routes.as_deref() else { return chunks };
         let resolves = routes.iter().map(|to| resolve_request(id, *to, commit)).collect();
         let request = wire::ResolveManyRequest { resolves, is_deferred };
-        let call = self.cluster.resolve_many(first.node, request, Patience::statement().deadline);
+        let call = self.cluster.resolve_many(first.node, request, RetryBudget::statement().deadline);
         let Ok(answer) = self.cluster.at_primary(first.node, chunks[0], call).await else { return chunks };
         answer.refused.iter().filter_map(|position| chunks.get(*position as usize).copied()).collect()
     }

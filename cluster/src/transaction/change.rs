@@ -14,17 +14,17 @@ use super::{StatementStamp, Transaction};
 use crate::split::CellRows;
 
 /// Size at which new rows are cut into several batches. A shard takes 64 MiB at once, and rows differ in length.
-const PIECE_BYTES: usize = 16 << 20;
+const BATCH_BYTES: usize = 16 << 20;
 
 /// The deleted and the new rows of one chunk.
 #[derive(Default)]
-struct Part {
-    gone: Option<Gone>,
-    come: Option<RecordBatch>,
+struct ChunkRowChanges {
+    deleted: Option<RowsToDelete>,
+    inserted: Option<RecordBatch>,
 }
 
 /// The rows that a write batch deletes.
-pub(super) enum Gone {
+pub(super) enum RowsToDelete {
     Named(wire::DeletedRows),
     /// A portion at the chunk's primary, which has the new rows, too.
     Portion(u64),
@@ -34,18 +34,21 @@ pub(super) enum Gone {
 pub(super) struct ChunkWrite {
     pub chunk: ChunkId,
     pub rows: RecordBatch,
-    pub gone: Option<Gone>,
+    pub deleted: Option<RowsToDelete>,
 }
 
 impl ChunkWrite {
     pub fn inserts(parts: Vec<(ChunkId, CellRows)>) -> Vec<Self> {
-        parts.into_iter().map(|(chunk, part)| Self { chunk, rows: part.rows, gone: None }).collect()
+        parts.into_iter().map(|(chunk, part)| Self { chunk, rows: part.rows, deleted: None }).collect()
     }
 }
 
-impl Part {
-    fn all_gone() -> Self {
-        Self { gone: Some(Gone::Named(wire::DeletedRows { all: true, ..wire::DeletedRows::default() })), come: None }
+impl ChunkRowChanges {
+    fn all_deleted() -> Self {
+        Self {
+            deleted: Some(RowsToDelete::Named(wire::DeletedRows { all: true, ..wire::DeletedRows::default() })),
+            inserted: None,
+        }
     }
 }
 
@@ -60,43 +63,43 @@ impl Transaction {
     pub async fn change(
         &mut self,
         table: &Arc<Table>,
-        gone: &RecordBatch,
-        come: &RecordBatch,
+        deleted: &RecordBatch,
+        inserted: &RecordBatch,
         stamp: StatementStamp,
         is_all: bool,
     ) -> Result<(), Refusal> {
-        let mut parts: BTreeMap<ChunkId, Part> = BTreeMap::new();
-        if gone.num_rows() > 0 {
-            for (chunk, cell) in self.locate(table, gone, stamp.version).await? {
-                parts.entry(chunk).or_default().gone = Some(Gone::Named(deleted_rows(table, &cell.rows)?));
+        let mut parts: BTreeMap<ChunkId, ChunkRowChanges> = BTreeMap::new();
+        if deleted.num_rows() > 0 {
+            for (chunk, cell) in self.locate(table, deleted, stamp.version).await? {
+                parts.entry(chunk).or_default().deleted = Some(RowsToDelete::Named(deleted_rows(table, &cell.rows)?));
             }
         }
-        if come.num_rows() > 0 {
-            for (chunk, cell) in self.locate(table, come, stamp.version).await? {
-                parts.entry(chunk).or_default().come = Some(cell.rows);
+        if inserted.num_rows() > 0 {
+            for (chunk, cell) in self.locate(table, inserted, stamp.version).await? {
+                parts.entry(chunk).or_default().inserted = Some(cell.rows);
             }
         }
         self.send_parts(table, parts, stamp, is_all).await
     }
 
-    /// Sends the tombstones of rows as write intents; [`Self::settle`] waits until they are durable.
+    /// Sends the tombstones of rows as write intents; [`Self::wait_durable`] waits until they are durable.
     pub async fn send_tombstones(
         &mut self,
         table: &Arc<Table>,
-        gone: &RecordBatch,
+        deleted: &RecordBatch,
         stamp: StatementStamp,
     ) -> Result<(), Refusal> {
         self.check_failed()?;
-        if gone.num_rows() == 0 {
+        if deleted.num_rows() == 0 {
             return Ok(());
         }
         self.core.note_snapshot(stamp.snapshot);
         let mut writes = Vec::new();
-        for (chunk, cell) in self.locate(table, gone, stamp.version).await? {
-            let gone = Some(Gone::Named(deleted_rows(table, &cell.rows)?));
-            writes.push(ChunkWrite { chunk, rows: RecordBatch::new_empty(table.schema.arrow()), gone });
+        for (chunk, cell) in self.locate(table, deleted, stamp.version).await? {
+            let deleted = Some(RowsToDelete::Named(deleted_rows(table, &cell.rows)?));
+            writes.push(ChunkWrite { chunk, rows: RecordBatch::new_empty(table.schema.arrow()), deleted });
         }
-        self.start_pieces(writes, table.schema.version, stamp).await
+        self.start_batches(writes, table.schema.version, stamp).await
     }
 
     /// Like [`Self::change`], for rows that the primaries hold. The portions must be locked, and of different chunks.
@@ -107,7 +110,9 @@ impl Transaction {
         stamp: StatementStamp,
         is_all: bool,
     ) -> Result<(), Refusal> {
-        let part = |of: &wire::Portion| (ChunkId(of.chunk), Part { gone: Some(Gone::Portion(of.id)), come: None });
+        let part = |of: &wire::Portion| {
+            (ChunkId(of.chunk), ChunkRowChanges { deleted: Some(RowsToDelete::Portion(of.id)), inserted: None })
+        };
         self.send_parts(table, portions.iter().map(part).collect(), stamp, is_all).await
     }
 
@@ -115,7 +120,7 @@ impl Transaction {
     pub async fn empty(&mut self, table: &Arc<Table>, stamp: StatementStamp, is_all: bool) -> Result<(), Refusal> {
         let deadline = tokio::time::Instant::now() + super::WRITE_TIMEOUT;
         let view = self.inner.cluster.catalog.wait_for(stamp.version, deadline).await?;
-        let parts = view.chunks_of(table.id).map(|chunk| (chunk.id, Part::all_gone())).collect();
+        let parts = view.chunks_of(table.id).map(|chunk| (chunk.id, ChunkRowChanges::all_deleted())).collect();
         self.send_parts(table, parts, stamp, is_all).await
     }
 
@@ -126,19 +131,25 @@ impl Transaction {
         chunks: &[ChunkId],
         stamp: StatementStamp,
     ) -> Result<(), Refusal> {
-        self.send_parts(table, chunks.iter().map(|chunk| (*chunk, Part::all_gone())).collect(), stamp, false).await
+        self.send_parts(
+            table,
+            chunks.iter().map(|chunk| (*chunk, ChunkRowChanges::all_deleted())).collect(),
+            stamp,
+            false,
+        )
+        .await
     }
 
     /// Number of write batches that were sent to a chunk.
     #[must_use]
-    pub fn pieces_of(&self, chunk: ChunkId) -> u32 {
-        self.core.pieces_of(chunk)
+    pub fn batches_of(&self, chunk: ChunkId) -> u32 {
+        self.core.batches_of(chunk)
     }
 
     async fn send_parts(
         &mut self,
         table: &Arc<Table>,
-        parts: BTreeMap<ChunkId, Part>,
+        parts: BTreeMap<ChunkId, ChunkRowChanges>,
         stamp: StatementStamp,
         is_all: bool,
     ) -> Result<(), Refusal> {
@@ -152,31 +163,31 @@ impl Transaction {
         let nothing = nothing.map_err(|error| Refusal::Protocol(error.to_string()))?;
         let mut writes = Vec::with_capacity(parts.len());
         for (chunk, part) in parts {
-            let mut rows = part.come.unwrap_or_else(|| nothing.clone());
-            let piece_rows = rows.num_rows().div_ceil(rows.get_array_memory_size() / PIECE_BYTES + 1);
+            let mut rows = part.inserted.unwrap_or_else(|| nothing.clone());
+            let piece_rows = rows.num_rows().div_ceil(rows.get_array_memory_size() / BATCH_BYTES + 1);
             while rows.num_rows() > piece_rows {
-                writes.push(ChunkWrite { chunk, rows: rows.slice(0, piece_rows), gone: None });
+                writes.push(ChunkWrite { chunk, rows: rows.slice(0, piece_rows), deleted: None });
                 rows = rows.slice(piece_rows, rows.num_rows() - piece_rows);
             }
             if is_only_chunk && writes.is_empty() && !self.core.has_writes() && self.relies_only_on(chunk) {
                 self.confirm_old_locks().await?;
-                let piece = self.core.only(chunk);
-                let mut request = self.inner.piece_request(self.id, piece, &rows, table.schema.version, stamp)?;
+                let piece = self.core.only_batch(chunk);
+                let mut request = self.inner.batch_request(self.id, piece, &rows, table.schema.version, stamp)?;
                 request.has_locks = self.has_locks_in(chunk);
-                add_gone(&mut request, part.gone);
+                add_tombstones(&mut request, part.deleted);
                 return self.send_in_one_phase(chunk, request).await;
             }
-            writes.push(ChunkWrite { chunk, rows, gone: part.gone });
+            writes.push(ChunkWrite { chunk, rows, deleted: part.deleted });
         }
-        self.start_pieces(writes, table.schema.version, stamp).await?;
-        self.settle().await
+        self.start_batches(writes, table.schema.version, stamp).await?;
+        self.wait_durable().await
     }
 }
 
-pub(super) fn add_gone(request: &mut wire::WriteRequest, gone: Option<Gone>) {
+pub(super) fn add_tombstones(request: &mut wire::WriteRequest, gone: Option<RowsToDelete>) {
     match gone {
-        Some(Gone::Named(rows)) => request.deleted = Some(rows),
-        Some(Gone::Portion(id)) => request.portion = Some(id),
+        Some(RowsToDelete::Named(rows)) => request.deleted = Some(rows),
+        Some(RowsToDelete::Portion(id)) => request.portion = Some(id),
         None => {}
     }
 }

@@ -10,11 +10,11 @@ use meridian_proto::{ChunkId, Refusal, Ts};
 
 use super::bundles::{BUNDLE_CHUNKS_MAX, EncodedWrite, encode_writes};
 use super::change::ChunkWrite;
-use super::ending::safer_than_holder;
-use super::{CommitError, Patience, StatementStamp, Transaction, decide_request, route};
-use crate::coordinator::{Coordinator, Decide, End};
+use super::ending::safer_than_record_chunk;
+use super::{CommitError, RetryBudget, StatementStamp, Transaction, decide_request, route};
+use crate::coordinator::{CommitAction, CommitCoordinator, DecisionRequest};
 use crate::data::is_dead;
-use crate::split::Parts;
+use crate::split::RowsByCell;
 use crate::view::CatalogView;
 
 /// Size of the last rows up to which the commit record's shard waits for the other shards, to save a sync.
@@ -23,8 +23,8 @@ const KEPT_BYTES_MAX: usize = 128 << 10;
 impl Transaction {
     /// Commits. `None`: there was nothing to commit.
     pub async fn commit(mut self) -> Result<Option<Ts>, CommitError> {
-        if let (None, None) = (self.holder, &self.failed)
-            && let End::Committed(commit) = self.core.end()
+        if let (None, None) = (self.record_chunk, &self.failed)
+            && let CommitAction::Committed(commit) = self.core.end()
         {
             self.finish().await;
             return Ok(Some(commit));
@@ -41,16 +41,16 @@ impl Transaction {
             let Some(decide) = self.core.abort().filter(|_| self.may_be_committed) else {
                 return Err(Box::pin(self.fail_commit(refusal)).await);
             };
-            return match self.inner.decide(self.id, &decide, false, Patience::brief()).await {
+            return match self.inner.decide(self.id, &decide, false, RetryBudget::brief()).await {
                 Ok(Ts(0)) => self.finish_commit(decide, Ts(0)).await.map_err(|_| CommitError::Aborted(refusal)),
                 Ok(commit) => self.finish_commit(decide, commit).await,
                 Err(_) => Err(CommitError::Unknown(refusal)),
             };
         }
         let commit = match self.core.end() {
-            End::Nothing => None,
-            End::Committed(commit) => Some(commit),
-            End::Decide(decide) => {
+            CommitAction::Nothing => None,
+            CommitAction::Committed(commit) => Some(commit),
+            CommitAction::Decide(decide) => {
                 let commit = self.ask_for_commit(&decide).await?;
                 return self.finish_commit(decide, commit).await;
             }
@@ -64,7 +64,7 @@ impl Transaction {
         &mut self,
         table: &Arc<Table>,
         batch: &RecordBatch,
-        parts: Parts,
+        parts: RowsByCell,
         stamp: StatementStamp,
     ) -> Result<(), Refusal> {
         self.core.note_snapshot(stamp.snapshot);
@@ -76,15 +76,15 @@ impl Transaction {
         {
             self.confirm_old_locks().await?;
             let mut request =
-                self.inner.piece_request(self.id, self.core.only(chunk), rows, table.schema.version, stamp)?;
+                self.inner.batch_request(self.id, self.core.only_batch(chunk), rows, table.schema.version, stamp)?;
             (request.has_locks, request.unique_keys) = (self.has_locks_in(chunk), self.keys_to_check(chunk, false));
             return self.send_in_one_phase(chunk, request).await;
         }
         // All shards work on a large batch at the same time.
         if writes.len() > BUNDLE_CHUNKS_MAX || batch_bytes(batch) > KEPT_BYTES_MAX {
-            return self.start_pieces(writes, table.schema.version, stamp).await;
+            return self.start_batches(writes, table.schema.version, stamp).await;
         }
-        let encoded = encode_writes(self.stage_writes(writes, table.schema.version, stamp));
+        let encoded = encode_writes(self.register_intents(writes, table.schema.version, stamp));
         self.unsent.extend(encoded.inspect_err(|refusal| self.failed = Some(refusal.clone()))?);
         Ok(())
     }
@@ -92,24 +92,25 @@ impl Transaction {
     /// Does everything that must precede the decision. Returns the write batches that are to travel with it.
     async fn prepare_commit(&mut self) -> Result<Vec<EncodedWrite>, Refusal> {
         self.check_failed()?;
-        let Some(holder) = self.holder else { return self.confirm_locks().await.map(|()| Vec::new()) };
-        let mut unsent = if self.has_late { self.inner.cluster.late.withdraw(self.id) } else { Vec::new() };
+        let Some(record_chunk) = self.record_chunk else { return self.confirm_locks().await.map(|()| Vec::new()) };
+        let mut unsent =
+            if self.has_buffered { self.inner.cluster.buffered_changes.withdraw(self.id) } else { Vec::new() };
         unsent.append(&mut self.unsent);
-        if self.core.lone_stage().is_some()
-            && self.relies_only_on(holder)
+        if self.core.lone_intent().is_some()
+            && self.relies_only_on(record_chunk)
             && let Some((_, request)) = unsent.pop()
         {
-            self.core = Coordinator::default();
-            self.inner.open.forget_holder(self.id.sequence.0);
+            self.core = CommitCoordinator::default();
+            self.inner.open.forget_record_chunk(self.id.sequence.0);
             self.confirm_old_locks().await?;
-            return self.send_in_one_phase(holder, request).await.map(|()| Vec::new());
+            return self.send_in_one_phase(record_chunk, request).await.map(|()| Vec::new());
         }
         let view = self.inner.cluster.catalog.current();
-        let (last, earlier) = unsent.into_iter().partition(|(piece, _)| shares_sync(&view, piece.chunk, holder));
+        let (last, earlier) = unsent.into_iter().partition(|(piece, _)| shares_sync(&view, piece.chunk, record_chunk));
         self.start_encoded(earlier);
         self.start_traces().await?;
-        self.settle().await?;
-        if let Some(Decide { participants, .. }) = self.core.abort() {
+        self.wait_durable().await?;
+        if let Some(DecisionRequest { participants, .. }) = self.core.abort() {
             self.inner.wait_for_replicas(&participants).await?;
         }
         self.confirm_old_locks().await?;
@@ -118,19 +119,19 @@ impl Transaction {
     }
 
     /// Returns the decision, with the participants that lack it. `None`: the writes are only stored, or have failed.
-    async fn decide_with_writes(&mut self, writes: Vec<EncodedWrite>) -> Option<(Decide, Ts)> {
+    async fn decide_with_writes(&mut self, writes: Vec<EncodedWrite>) -> Option<(DecisionRequest, Ts)> {
         if writes.is_empty() {
             return None;
         }
-        let End::Decide(mut decide) = self.core.end_with(writes.len()) else { return None };
-        let to = route(&self.inner.cluster.catalog.current(), decide.holder).ok();
-        let (request, patience) = (to.map(|to| decide_request(self.id, to, &decide, true)), Patience::statement());
+        let CommitAction::Decide(mut decide) = self.core.end_with(writes.len()) else { return None };
+        let to = route(&self.inner.cluster.catalog.current(), decide.record_chunk).ok();
+        let (request, patience) = (to.map(|to| decide_request(self.id, to, &decide, true)), RetryBudget::statement());
         self.may_be_committed = true;
         let answer = self.inner.try_bundle(&writes, request, patience).await;
         if let Some(decided) = answer.as_ref().ok().and_then(|answer| answer.decided) {
             decide
                 .participants
-                .retain(|chunk| *chunk == decide.holder || writes.iter().all(|(piece, _)| piece.chunk != *chunk));
+                .retain(|chunk| *chunk == decide.record_chunk || writes.iter().all(|(piece, _)| piece.chunk != *chunk));
             return Some((decide, Ts(decided.commit)));
         }
         self.may_be_committed = answer.as_ref().map_or_else(|error| error.sent, |answer| answer.is_in_doubt);
@@ -140,9 +141,9 @@ impl Transaction {
     }
 
     /// The decision may stand even if this future is dropped. A later abort then learns it from the commit record.
-    pub(super) async fn ask_for_commit(&mut self, decide: &Decide) -> Result<Ts, CommitError> {
+    pub(super) async fn ask_for_commit(&mut self, decide: &DecisionRequest) -> Result<Ts, CommitError> {
         let was_asked = std::mem::replace(&mut self.may_be_committed, true);
-        match self.inner.decide(self.id, decide, true, Patience::statement()).await {
+        match self.inner.decide(self.id, decide, true, RetryBudget::statement()).await {
             Err(CommitError::Aborted(refusal)) if was_asked => Err(CommitError::Unknown(refusal)),
             decided => {
                 self.may_be_committed = !matches!(decided, Err(CommitError::Aborted(Refusal::NodeDown(_))));
@@ -151,13 +152,13 @@ impl Transaction {
         }
     }
 
-    async fn finish_commit(&mut self, decide: Decide, commit: Ts) -> Result<Option<Ts>, CommitError> {
-        let safer = safer_than_holder(&self.inner.cluster.catalog.current(), &decide);
+    async fn finish_commit(&mut self, decide: DecisionRequest, commit: Ts) -> Result<Option<Ts>, CommitError> {
+        let safer = safer_than_record_chunk(&self.inner.cluster.catalog.current(), &decide);
         self.ended = true;
-        self.inner.open.forget_holder(self.id.sequence.0);
+        self.inner.open.forget_record_chunk(self.id.sequence.0);
         let held = std::mem::take(&mut self.held);
-        let holder = decide.holder;
-        self.hand_on(decide, commit, held).await;
+        let record_chunk = decide.record_chunk;
+        self.resolve_in_background(decide, commit, held).await;
         if commit == Ts(0) {
             return Err(CommitError::Aborted(Refusal::Aborted("by its commit record's chunk".to_owned())));
         }
@@ -165,7 +166,7 @@ impl Transaction {
             self.inner.resolve_now(self.id, &safer, commit).await.map_err(CommitError::Unknown)?;
         }
         // R26: a replica may have been lost while the commit record was on its way.
-        self.inner.wait_for_replicas(&[holder]).await.map_err(CommitError::Unknown)?;
+        self.inner.wait_for_replicas(&[record_chunk]).await.map_err(CommitError::Unknown)?;
         Ok(Some(commit))
     }
 
@@ -183,10 +184,10 @@ impl Transaction {
 }
 
 /// Whether a write to the chunk can precede the commit record in one sync. The shard checks this again.
-fn shares_sync(view: &CatalogView, chunk: ChunkId, holder: ChunkId) -> bool {
-    let Some((chunk, holder)) = view.chunk(chunk).zip(view.chunk(holder)) else { return false };
+fn shares_sync(view: &CatalogView, chunk: ChunkId, record_chunk: ChunkId) -> bool {
+    let Some((chunk, record_chunk)) = view.chunk(chunk).zip(view.chunk(record_chunk)) else { return false };
     let shard = |chunk: &Chunk| (chunk.primary, view.shard_on(chunk, chunk.primary));
-    let shares_wal = || !chunk.is_replicated() && !holder.is_replicated() && shard(chunk) == shard(holder);
+    let shares_wal = || !chunk.is_replicated() && !record_chunk.is_replicated() && shard(chunk) == shard(record_chunk);
     // A call to a dead node would turn a sure failure into an unknown outcome.
-    !is_dead(view, holder.primary) && (chunk.id == holder.id || shares_wal())
+    !is_dead(view, record_chunk.primary) && (chunk.id == record_chunk.id || shares_wal())
 }

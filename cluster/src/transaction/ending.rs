@@ -11,38 +11,50 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::warn;
 
-use super::{CommitError, Inner, Patience, UNLOCK_AFTER, WRITE_TIMEOUT, locks};
-use crate::coordinator::Decide;
+use super::{CommitError, Inner, RetryBudget, UNLOCK_AFTER, WRITE_TIMEOUT, locks};
+use crate::coordinator::DecisionRequest;
 use crate::view::CatalogView;
 
 /// Longest wait for the commit record's chunk before the other participants hear of a rollback.
-const HOLDER_WAIT: Duration = Duration::from_secs(1);
+const RECORD_CHUNK_WAIT: Duration = Duration::from_secs(1);
 
 /// The participants that may survive the loss of the commit record's chunk, because more of their replicas are in sync.
-pub(super) fn safer_than_holder(view: &CatalogView, decide: &Decide) -> Vec<ChunkId> {
+pub(super) fn safer_than_record_chunk(view: &CatalogView, decide: &DecisionRequest) -> Vec<ChunkId> {
     let replica_count = |id: ChunkId| view.chunk(id).map_or(0, |chunk| chunk.in_sync.len());
-    let of_holder = replica_count(decide.holder);
+    let of_holder = replica_count(decide.record_chunk);
     decide.participants.iter().copied().filter(|id| replica_count(*id) > of_holder).collect()
 }
 
 /// Sends the outcome to the participants. The transaction is resolved when all of them have logged it.
-pub(super) async fn resolve_all(inner: Arc<Inner>, id: TransactionId, decide: Decide, commit: Ts, held: locks::Held) {
+pub(super) async fn resolve_all(
+    inner: Arc<Inner>,
+    id: TransactionId,
+    decide: DecisionRequest,
+    commit: Ts,
+    held: locks::AcquiredLocks,
+) {
     // R10: the low-water mark stays below this transaction while a participant may still ask for its outcome.
-    if tell_deferred(&inner, id, &decide, commit, &held).await
-        || tell_participants(&inner, id, &decide, commit, held).await
+    if resolve_deferred(&inner, id, &decide, commit, &held).await
+        || resolve_participants(&inner, id, &decide, commit, held).await
     {
-        inner.settle(id);
+        inner.note_resolved(id);
     }
 }
 
 /// Tells each node a commit in one call, which releases its locks at once and causes no sync (R48). Returns whether
 /// that has reached all participants.
-async fn tell_deferred(inner: &Inner, id: TransactionId, decide: &Decide, commit: Ts, held: &locks::Held) -> bool {
+async fn resolve_deferred(
+    inner: &Inner,
+    id: TransactionId,
+    decide: &DecisionRequest,
+    commit: Ts,
+    held: &locks::AcquiredLocks,
+) -> bool {
     let view = inner.cluster.catalog.current();
     if commit == Ts(0) || view.cluster_version() < ClusterVersion::SECOND {
         return false;
     }
-    let bundles = inner.by_node(decide.participants.iter().copied().filter(|chunk| *chunk != decide.holder));
+    let bundles = inner.by_node(decide.participants.iter().copied().filter(|chunk| *chunk != decide.record_chunk));
     let nodes = bundles.iter().filter_map(|chunks| Some(view.chunk(chunks[0])?.primary)).collect();
     let told = join_all(bundles.into_iter().map(|chunks| inner.try_resolve_bundle(id, chunks, commit, true)));
     let (untold, ()) =
@@ -53,16 +65,16 @@ async fn tell_deferred(inner: &Inner, id: TransactionId, decide: &Decide, commit
 
 /// Returns whether all participants have logged the outcome. The locks are released then, so that waiting transactions
 /// see the outcome of the rows.
-async fn tell_participants(
+async fn resolve_participants(
     inner: &Arc<Inner>,
     id: TransactionId,
-    decide: &Decide,
+    decide: &DecisionRequest,
     commit: Ts,
-    held: locks::Held,
+    held: locks::AcquiredLocks,
 ) -> bool {
     let mut held = Some(held);
     let mut tasks = JoinSet::new();
-    for chunks in inner.by_node(decide.participants.iter().copied().filter(|chunk| *chunk != decide.holder)) {
+    for chunks in inner.by_node(decide.participants.iter().copied().filter(|chunk| *chunk != decide.record_chunk)) {
         let inner = Arc::clone(inner);
         tasks.spawn(async move { inner.resolve_bundle(id, chunks, commit).await });
     }
@@ -98,21 +110,21 @@ async fn tell_participants(
 pub(super) async fn abort_all(
     inner: Arc<Inner>,
     id: TransactionId,
-    decide: Decide,
-    mut held: locks::Held,
+    decide: DecisionRequest,
+    mut held: locks::AcquiredLocks,
     may_be_committed: bool,
 ) {
     let told = {
-        let mut asked = std::pin::pin!(inner.decide(id, &decide, false, Patience::background()));
-        match tokio::time::timeout(HOLDER_WAIT, &mut asked).await {
+        let mut asked = std::pin::pin!(inner.decide(id, &decide, false, RetryBudget::background()));
+        match tokio::time::timeout(RECORD_CHUNK_WAIT, &mut asked).await {
             Ok(told) => told,
             Err(_) if may_be_committed => asked.await,
             // Only this gateway can ask for a commit, so the answer is sure to be an abort.
-            Err(_) => join(asked, tell_participants(&inner, id, &decide, Ts(0), std::mem::take(&mut held))).await.0,
+            Err(_) => join(asked, resolve_participants(&inner, id, &decide, Ts(0), std::mem::take(&mut held))).await.0,
         }
     };
     // The renewals stop here. If the abort did not reach the commit record's chunk, that chunk aborts by itself.
-    inner.open.forget_holder(id.sequence.0);
+    inner.open.forget_record_chunk(id.sequence.0);
     match told {
         Ok(outcome) => resolve_all(inner, id, decide, outcome, held).await,
         // The commit record's chunk was dropped. It told all participants its decisions before, so an intent that is

@@ -26,7 +26,7 @@ impl Transaction {
     ) -> Result<(), Refusal> {
         let (floor, _) = self.inner.cluster.meta.timestamp(Instant::now() + WRITE_TIMEOUT).await?;
         request.mode = Some(wire::write_request::Mode::OnePhase(wire::OnePhase { floor: floor.0 }));
-        let sent = self.inner.send_piece(self.core.only(chunk), request).await;
+        let sent = self.inner.send_batch(self.core.only_batch(chunk), request).await;
         let response = sent.inspect_err(|refusal| self.failed = Some(refusal.clone()))?;
         self.core.committed_at_once(Ts(response.commit));
         Ok(())

@@ -15,8 +15,8 @@ use meridian_proto::{CatalogVersion, ChunkId, NodeId, Refusal, SchemaVersion, Sh
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::{Instant, timeout_at};
 
-use super::{StatementStamp, Transaction, Transactions};
-use crate::split::Parts;
+use super::{StatementStamp, Transaction, TransactionClient};
+use crate::split::RowsByCell;
 
 /// Rounds of one queue that run at a time: one is being synced while the next one travels.
 const SLOTS: usize = 2;
@@ -77,7 +77,7 @@ impl Transaction {
         &mut self,
         table: &Arc<Table>,
         rows: &RecordBatch,
-        parts: &Parts,
+        parts: &RowsByCell,
         stamp: StatementStamp,
     ) -> GroupAnswer {
         let bytes = batch_bytes(rows);
@@ -91,7 +91,7 @@ impl Transaction {
         };
         if let Some(slots) = slots {
             let (all, keys) =
-                (Transactions { inner: Arc::clone(&self.inner), scope: None }, self.held.unique_keys.clone());
+                (TransactionClient { inner: Arc::clone(&self.inner), scope: None }, self.held.unique_keys.clone());
             // The round goes on if this session ends.
             tokio::spawn(all.run_round(key, slots, Arc::clone(table), keys, stamp));
         }
@@ -101,7 +101,7 @@ impl Transaction {
     fn queue_key(
         &self,
         table: &Table,
-        parts: &Parts,
+        parts: &RowsByCell,
         bytes: usize,
         stamp: StatementStamp,
     ) -> Option<(QueueKey, Option<ChunkId>)> {
@@ -139,12 +139,12 @@ impl Transaction {
         let Ok(rows) = concat_batches(members[0].rows.schema_ref(), members.iter().map(|member| &member.rows)) else {
             return Ok(None);
         };
-        self.write_last(table, &rows, Parts::try_new(table, &rows)?, StatementStamp { snapshot, ..stamp }).await?;
+        self.write_last(table, &rows, RowsByCell::try_new(table, &rows)?, StatementStamp { snapshot, ..stamp }).await?;
         Ok(self.commit().await?)
     }
 }
 
-impl Transactions {
+impl TransactionClient {
     /// Commits all inserts that wait in a queue.
     async fn run_round(
         self,

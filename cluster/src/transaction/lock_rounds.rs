@@ -9,8 +9,8 @@ use futures::future::join_all;
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::{ChunkId, NodeId, Refusal, Ts, wire};
 
-use super::locks::{Lock, LockWait};
-use super::{Inner, Patience, Route, Transaction, route};
+use super::locks::{ChunkLockSet, LockWait};
+use super::{Inner, RetryBudget, Route, Transaction, route};
 
 /// Size of the requests in one call, unless a single one is larger. A message may have ten times as much.
 const CALL_BYTES_MAX: usize = 8 << 20;
@@ -33,7 +33,7 @@ impl Transaction {
     /// transaction holds some of the locks, and `wait` is `No`.
     pub async fn lock_many(
         &mut self,
-        mut locks: Vec<(ChunkId, Lock)>,
+        mut locks: Vec<(ChunkId, ChunkLockSet)>,
         snapshot: Ts,
         wait: LockWait,
     ) -> Result<Option<Vec<wire::LockResponse>>, Refusal> {
@@ -56,8 +56,10 @@ impl Transaction {
         &mut self,
         searches: Vec<(ChunkId, wire::KeySearch)>,
     ) -> Result<Vec<wire::LockResponse>, Refusal> {
-        let as_read =
-            |search| Lock { search: Some(wire::KeySearch { is_snapshot_read: true, ..search }), ..Lock::default() };
+        let as_read = |search| ChunkLockSet {
+            search: Some(wire::KeySearch { is_snapshot_read: true, ..search }),
+            ..ChunkLockSet::default()
+        };
         let requests = self
             .prepare_round(searches.into_iter().map(|(chunk, search)| (chunk, as_read(search))).collect(), Ts(0))
             .await?;
@@ -72,12 +74,16 @@ impl Transaction {
         Ok(responses)
     }
 
-    async fn prepare_round(&mut self, locks: Vec<(ChunkId, Lock)>, snapshot: Ts) -> Result<Vec<ChunkRequest>, Refusal> {
+    async fn prepare_round(
+        &mut self,
+        locks: Vec<(ChunkId, ChunkLockSet)>,
+        snapshot: Ts,
+    ) -> Result<Vec<ChunkRequest>, Refusal> {
         self.check_failed()?;
-        if self.has_late {
+        if self.has_buffered {
             // A search must find the transaction's own rows.
             let is_searched = |late: ChunkId| locks.iter().any(|(chunk, lock)| *chunk == late && lock.search.is_some());
-            self.inner.cluster.late.wait(self.id, is_searched).await?;
+            self.inner.cluster.buffered_changes.wait(self.id, is_searched).await?;
         }
         Ok(locks.into_iter().map(|(chunk, lock)| (chunk, self.lock_request(chunk, lock, snapshot))).collect())
     }
@@ -89,12 +95,12 @@ impl Transaction {
         let grants = self.inner.ask_in_round(requests, self.held.round).await.into_iter().map_while(|grant| grant);
         let mut responses = Vec::with_capacity(requests.len());
         for ((chunk, request), (response, route)) in requests.iter().zip(grants) {
-            self.inner.turns.note(request.ticket, *chunk, false);
+            self.inner.queue_places.note(request.ticket, *chunk, false);
             self.note_granted(*chunk, request, route);
             responses.push(response);
         }
         let revocation = |(chunk, request): &ChunkRequest| {
-            let nothing = Lock { ticket: request.ticket, ..Lock::default() };
+            let nothing = ChunkLockSet { priority: request.ticket, ..ChunkLockSet::default() };
             (*chunk, wire::LockRequest { revokes: true, ..self.lock_request(*chunk, nothing, Ts(0)) })
         };
         let revocations: Vec<_> = requests.iter().skip(responses.len() + 1).map(revocation).collect();
@@ -143,7 +149,7 @@ impl Inner {
                 });
             }
             let (sent, rest) = routed.split_at(locks.len());
-            let call = self.cluster.lock_many(node, wire::LockManyRequest { locks }, Patience::statement().deadline);
+            let call = self.cluster.lock_many(node, wire::LockManyRequest { locks }, RetryBudget::statement().deadline);
             let Ok(answer) = self.cluster.at_primary(node, requests[first].0, call).await else { break };
             let granted = sent.iter().zip(answer.responses).filter(|(_, response)| response.is_locked);
             grants.extend(granted.map(|((index, to), response)| (*index, (response, *to))));

@@ -13,8 +13,8 @@ use meridian_proto::{CatalogVersion, ChunkId, CommandId, NodeId, Refusal, Transa
 use tokio::time::Instant;
 use tracing::debug;
 
-use super::{Inner, Patience, Route, StatementStamp, Transaction, WRITE_TIMEOUT, change, wire_transaction};
-use crate::coordinator::End;
+use super::{Inner, RetryBudget, Route, StatementStamp, Transaction, WRITE_TIMEOUT, change, wire_transaction};
+use crate::coordinator::CommitAction;
 use crate::data::is_dead;
 use crate::view::CatalogView;
 
@@ -28,7 +28,7 @@ const CONFIRM_AFTER: Duration = Duration::from_millis(200);
 
 /// The locks wanted in one chunk.
 #[derive(Clone, Debug, Default)]
-pub struct Lock {
+pub struct ChunkLockSet {
     /// Hashes of keys or rows that no other transaction may have locked.
     pub exclusive: Vec<u64>,
     pub shared: Vec<u64>,
@@ -39,7 +39,7 @@ pub struct Lock {
     /// Whether the answer is to have a bound of the chunk's times.
     pub wants_time_max: bool,
     /// Priority in a row's lock queue: the start of the statement in microseconds. 0 does not queue.
-    pub ticket: u64,
+    pub priority: u64,
     /// Hash of the row's key; 0 if it is not known.
     pub row_key: u64,
     /// Keys whose rows the answer is to have. Only for [`Transaction::lock_many`].
@@ -58,7 +58,7 @@ pub enum LockWait {
 
 /// Chunks and nodes at which the transaction holds locks.
 #[derive(Debug, Default)]
-pub(super) struct Held {
+pub(super) struct AcquiredLocks {
     /// Time of the last grant in each chunk, and the catalog version then.
     chunks: BTreeMap<ChunkId, (Instant, CatalogVersion)>,
     /// Chunks with a lock that only makes schema changes wait. Its loss is harmless: rows name their schema (R18).
@@ -76,7 +76,7 @@ pub(super) struct Held {
     pub unique_keys: Vec<wire::LockedKey>,
 }
 
-impl Held {
+impl AcquiredLocks {
     pub fn is_empty(&self) -> bool {
         self.asked.is_empty() && self.nodes.is_empty()
     }
@@ -106,7 +106,13 @@ impl Transaction {
     /// # Errors
     /// `Conflict`: a row of `unchanged` was changed since the snapshot, or the chunk's node has restarted. 55P03 and
     /// 40P01 as in PostgreSQL.
-    pub async fn lock(&mut self, chunk: ChunkId, lock: Lock, snapshot: Ts, wait: LockWait) -> Result<bool, Refusal> {
+    pub async fn lock(
+        &mut self,
+        chunk: ChunkId,
+        lock: ChunkLockSet,
+        snapshot: Ts,
+        wait: LockWait,
+    ) -> Result<bool, Refusal> {
         self.check_failed()?;
         Ok(self.wait_for_lock(chunk, self.lock_request(chunk, lock, snapshot), wait).await?.is_locked)
     }
@@ -145,12 +151,12 @@ impl Transaction {
                 .ask_for_lock(chunk, wire::LockRequest { wait_ms: left.as_millis() as u32, ..request.clone() });
             let answer = tokio::select! {
                 response = asked => response,
-                () = self.inner.deadlock(self.id) => return Err(refused(DEADLOCK_DETECTED, "deadlock detected")),
+                () = self.inner.deadlock(self.id) => return Err(rejection(DEADLOCK_DETECTED, "deadlock detected")),
             };
             if let Err(lost @ Refusal::Aborted(_)) = &answer {
                 self.failed = Some(lost.clone());
             }
-            self.inner.turns.note(request.ticket, chunk, matches!(answer, Err(Refusal::Conflict(_))));
+            self.inner.queue_places.note(request.ticket, chunk, matches!(answer, Err(Refusal::Conflict(_))));
             let (response, route) = answer?;
             if response.is_locked {
                 self.note_granted(chunk, &request, route);
@@ -159,14 +165,14 @@ impl Transaction {
             match wait {
                 LockWait::No => return Ok(response),
                 LockWait::AtMost(most) if started.elapsed() >= most => {
-                    return Err(refused(LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout"));
+                    return Err(rejection(LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout"));
                 }
                 _ => {}
             }
         }
     }
 
-    pub(super) fn lock_request(&self, chunk: ChunkId, lock: Lock, snapshot: Ts) -> wire::LockRequest {
+    pub(super) fn lock_request(&self, chunk: ChunkId, lock: ChunkLockSet, snapshot: Ts) -> wire::LockRequest {
         wire::LockRequest {
             wire_version: WIRE_VERSION,
             catalog_version: 0,
@@ -181,7 +187,7 @@ impl Transaction {
             snapshot: snapshot.0,
             portion: lock.portion,
             wants_time_max: lock.wants_time_max,
-            ticket: lock.ticket,
+            ticket: lock.priority,
             row_key: lock.row_key,
             search: lock.search,
             round: 0,
@@ -193,7 +199,7 @@ impl Transaction {
     pub async fn announce(&mut self, chunk: ChunkId, wait: LockWait) -> Result<(), Refusal> {
         let (had_locks, relied) = (self.has_locks_in(chunk), self.held.relied_on.contains(&chunk));
         // No key has this hash in practice, so only a lock on the whole chunk conflicts.
-        self.lock(chunk, Lock { shared: vec![0], ..Lock::default() }, Ts(0), wait).await?;
+        self.lock(chunk, ChunkLockSet { shared: vec![0], ..ChunkLockSet::default() }, Ts(0), wait).await?;
         if !had_locks && self.held.chunks.remove(&chunk).is_some() {
             self.held.announced.insert(chunk);
         }
@@ -217,7 +223,7 @@ impl Transaction {
 
     /// Waits until no other transaction has locked the whole chunk. Nothing is locked.
     pub async fn wait_for_chunk(&mut self, chunk: ChunkId, wait: LockWait) -> Result<(), Refusal> {
-        self.lock(chunk, Lock::default(), Ts(0), wait).await.map(drop)
+        self.lock(chunk, ChunkLockSet::default(), Ts(0), wait).await.map(drop)
     }
 
     /// Locks a whole chunk, and waits for the transactions that have write intents in it.
@@ -231,7 +237,7 @@ impl Transaction {
         wait: LockWait,
     ) -> Result<(), Refusal> {
         let rows = wire::DeletedRows { all: true, ..wire::DeletedRows::default() };
-        let lock = Lock { unchanged: Some(rows), ..Lock::default() };
+        let lock = ChunkLockSet { unchanged: Some(rows), ..ChunkLockSet::default() };
         self.lock(chunk, lock, unchanged_since.unwrap_or(Ts(u64::MAX)), wait).await.map(drop)
     }
 
@@ -244,13 +250,13 @@ impl Transaction {
     /// Makes sure that the locks last until the decision. Without a decision they must have lasted until now.
     pub(super) async fn confirm_locks(&mut self) -> Result<(), Refusal> {
         match self.core.end() {
-            End::Decide(_) => {}
-            End::Nothing if self.relies_on_locks() => return self.confirm_old_locks().await,
-            End::Nothing | End::Committed(_) => return Ok(()),
+            CommitAction::Decide(_) => {}
+            CommitAction::Nothing if self.relies_on_locks() => return self.confirm_old_locks().await,
+            CommitAction::Nothing | CommitAction::Committed(_) => return Ok(()),
         }
         self.start_traces().await?;
         let confirmed = self.confirm_old_locks().await;
-        self.settle().await.and(confirmed)
+        self.wait_durable().await.and(confirmed)
     }
 
     /// Whether a write to this chunk relies on no lock elsewhere. Only then can the chunk commit it in one phase.
@@ -262,14 +268,14 @@ impl Transaction {
     /// lacks the locks. Afterwards every primary of the chunk keeps others out until it has the decision (R21).
     pub(super) async fn start_traces(&mut self) -> Result<(), Refusal> {
         let view = self.inner.cluster.catalog.current();
-        let due: Vec<ChunkId> = self.held.relied_on.iter().copied().filter(|id| !self.core.has_stage(*id)).collect();
+        let due: Vec<ChunkId> = self.held.relied_on.iter().copied().filter(|id| !self.core.has_intent(*id)).collect();
         for chunk in due {
             let Some(table) = view.chunk(chunk).and_then(|chunk| view.stored_table(chunk.table)) else { continue };
             let command = self.last_command.unwrap_or(CommandId(0));
             let stamp = StatementStamp { snapshot: Ts(0), version: view.version(), command };
-            let trace = change::ChunkWrite { chunk, rows: RecordBatch::new_empty(table.schema.arrow()), gone: None };
+            let trace = change::ChunkWrite { chunk, rows: RecordBatch::new_empty(table.schema.arrow()), deleted: None };
             self.held.traced.insert(chunk);
-            self.start_pieces(vec![trace], table.schema.version, stamp).await?;
+            self.start_batches(vec![trace], table.schema.version, stamp).await?;
         }
         Ok(())
     }
@@ -302,14 +308,14 @@ impl Inner {
         request: wire::LockRequest,
     ) -> Result<(wire::LockResponse, Route), Refusal> {
         let waited = Duration::from_millis(request.wait_ms.into());
-        let patience = Patience { deadline: Instant::now() + WRITE_TIMEOUT + waited, outlasts_nodes: false };
+        let patience = RetryBudget { deadline: Instant::now() + WRITE_TIMEOUT + waited, outlasts_nodes: false };
         let attempt = |route: Route, deadline| {
             let mut request = request.clone();
             request.chunk = Some(route.chunk);
             request.catalog_version = route.version.0;
             async move { self.cluster.lock(route.node, request, deadline).await.map(|response| (response, route)) }
         };
-        self.until(chunk, patience, attempt).await.map_err(|error| error.refusal)
+        self.retry_at_primary(chunk, patience, attempt).await.map_err(|error| error.refusal)
     }
 
     /// Returns when the transaction is part of a deadlock and is the youngest in it.
@@ -357,7 +363,7 @@ fn is_victim(edges: &BTreeMap<TransactionId, BTreeSet<TransactionId>>, own: Tran
 }
 
 /// Releases the locks in the background.
-pub(super) fn unlock(inner: &Arc<Inner>, id: TransactionId, held: Option<Held>) {
+pub(super) fn unlock(inner: &Arc<Inner>, id: TransactionId, held: Option<AcquiredLocks>) {
     let Some(held) = held.filter(|held| !held.nodes.is_empty()) else { return };
     let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
     let inner = Arc::clone(inner);
@@ -365,7 +371,7 @@ pub(super) fn unlock(inner: &Arc<Inner>, id: TransactionId, held: Option<Held>) 
 }
 
 /// Releases the locks. A node that does not get the message releases them when the gateway's renewals stop.
-pub(super) async fn unlock_now(inner: &Inner, id: TransactionId, held: Held) {
+pub(super) async fn unlock_now(inner: &Inner, id: TransactionId, held: AcquiredLocks) {
     let deadline = Instant::now() + super::UNLOCK_AFTER;
     let (view, mut nodes) = (inner.cluster.catalog.current(), held.nodes);
     // A request may have followed a failover, taken its locks there, and then failed.
@@ -378,18 +384,18 @@ pub(super) async fn unlock_now(inner: &Inner, id: TransactionId, held: Held) {
 }
 
 /// Locks for rows that must be unchanged since they were read.
-pub fn rows_to_lock(table: &Table, rows: &RecordBatch) -> Result<Lock, Refusal> {
+pub fn rows_to_lock(table: &Table, rows: &RecordBatch) -> Result<ChunkLockSet, Refusal> {
     let rows = change::deleted_rows(table, rows)?;
     // The low half of each row's hash.
     let exclusive = rows.hashes.as_chunks::<16>().0.iter().map(|hash| u128::from_le_bytes(*hash) as u64).collect();
-    Ok(Lock { exclusive, unchanged: Some(rows), ..Lock::default() })
+    Ok(ChunkLockSet { exclusive, unchanged: Some(rows), ..ChunkLockSet::default() })
 }
 
 fn packed(hashes: &[u64]) -> Vec<u8> {
     hashes.iter().map(|hash| hash.to_le_bytes()).collect::<Vec<_>>().into_flattened()
 }
 
-fn refused(sqlstate: &str, message: &str) -> Refusal {
+fn rejection(sqlstate: &str, message: &str) -> Refusal {
     Refusal::Statement { sqlstate: sqlstate.to_owned(), message: message.to_owned() }
 }
 

@@ -8,8 +8,8 @@ use meridian_proto::catalog::Table;
 use meridian_proto::{ChunkId, Refusal, wire};
 use tokio::time::Instant;
 
-use super::change::{ChunkWrite, Gone};
-use super::{StatementStamp, Transaction, Transactions};
+use super::change::{ChunkWrite, RowsToDelete};
+use super::{StatementStamp, Transaction, TransactionClient};
 use crate::view::CatalogView;
 
 impl Transaction {
@@ -22,14 +22,14 @@ impl Transaction {
         stamp: StatementStamp,
     ) -> Result<(), Refusal> {
         self.core.note_snapshot(stamp.snapshot);
-        let write = ChunkWrite { chunk, rows, gone: tombstone.map(Gone::Named) };
-        self.start_pieces(vec![write], table.schema.version, stamp).await?;
+        let write = ChunkWrite { chunk, rows, deleted: tombstone.map(RowsToDelete::Named) };
+        self.start_batches(vec![write], table.schema.version, stamp).await?;
         self.collect_finished()
     }
 
     /// Returns when all participants have logged the commit, so that a column may be dropped next (R18).
     pub async fn commit_everywhere(self) -> Result<(), Refusal> {
-        let others: Vec<_> = self.core.participants().filter(|chunk| Some(*chunk) != self.holder).collect();
+        let others: Vec<_> = self.core.participants().filter(|chunk| Some(*chunk) != self.record_chunk).collect();
         let (inner, id) = (Arc::clone(&self.inner), self.id);
         match self.commit().await? {
             Some(commit) => inner.resolve_now(id, &others, commit).await,
@@ -38,7 +38,7 @@ impl Transaction {
     }
 }
 
-impl Transactions {
+impl TransactionClient {
     /// Returns whether the view lacked rows, and a later one does not. After the deadline a statement goes on without
     /// tables, so that a standby whose replay is stuck can still be inspected and promoted.
     pub(super) async fn wait_for_replay(&self, view: &CatalogView, deadline: Instant) -> bool {

@@ -7,19 +7,19 @@ use arrow::datatypes::SchemaRef;
 use meridian_proto::catalog::Table;
 use meridian_proto::{ChunkId, Refusal, Ts, wire};
 
-use super::{Lock, LockWait, StatementStamp, Transaction, route};
-use crate::late::ChangedRow;
-use crate::local::{Fragment, ScanPart};
+use super::{ChunkLockSet, LockWait, StatementStamp, Transaction, route};
+use crate::buffered_changes::ChangedRow;
+use crate::local::{ScanPart, SendableFragment};
 
 /// The change of a row that stays in its chunk.
 pub struct SingleChange<'a> {
     pub table: &'a Table,
     pub chunk: ChunkId,
     /// The locks of the old row, which name it as `unchanged`.
-    pub lock: Lock,
-    pub gone: &'a RecordBatch,
+    pub lock: ChunkLockSet,
+    pub deleted: &'a RecordBatch,
     /// The new row, or none.
-    pub come: &'a RecordBatch,
+    pub inserted: &'a RecordBatch,
     pub stamp: StatementStamp,
 }
 
@@ -27,14 +27,14 @@ impl Transaction {
     /// Locks, writes and commits the only change of a transaction. [`Self::commit`] must follow. Returns false if
     /// nothing was done, since another transaction has one of the locks.
     pub async fn change_at_once(&mut self, change: &SingleChange<'_>) -> Result<bool, Refusal> {
-        let SingleChange { table, chunk, ref lock, gone, come, stamp } = *change;
+        let SingleChange { table, chunk, ref lock, deleted, inserted, stamp } = *change;
         self.check_failed()?;
         if self.core.has_writes() || self.relies_on_locks() {
             return Ok(false);
         }
         let mut request =
-            self.inner.piece_request(self.id, self.core.only(chunk), come, table.schema.version, stamp)?;
-        request.kept_columns = ChangedRow::new(table, lock.row_key, gone, come).kept_columns();
+            self.inner.batch_request(self.id, self.core.only_batch(chunk), inserted, table.schema.version, stamp)?;
+        request.kept_columns = ChangedRow::new(table, lock.row_key, deleted, inserted).kept_columns();
         let mut lock = self.lock_request(chunk, lock.clone(), stamp.snapshot);
         (request.deleted, request.lock) = (lock.rows.take(), Some(lock));
         match self.send_in_one_phase(chunk, request).await {
@@ -51,14 +51,14 @@ impl Transaction {
     pub async fn read_and_lock(
         &mut self,
         mut request: wire::ScanRequest,
-        fragment: &dyn Fragment,
+        fragment: &dyn SendableFragment,
         schema: &SchemaRef,
-        ticket: u64,
+        priority: u64,
     ) -> Option<Vec<RecordBatch>> {
         let (inner, snapshot) = (Arc::clone(&self.inner), Ts(request.snapshot));
         let chunk = ChunkId(request.chunks.first()?.chunk);
         let to = route(&inner.cluster.catalog.current(), chunk).ok().filter(|to| request.chunks == [to.chunk])?;
-        let mut lock = self.lock_request(chunk, Lock { ticket, ..Lock::default() }, snapshot);
+        let mut lock = self.lock_request(chunk, ChunkLockSet { priority, ..ChunkLockSet::default() }, snapshot);
         lock.chunk = Some(to.chunk);
         request.lock = Some(lock.clone());
         self.note_asked(chunk);
@@ -78,7 +78,7 @@ impl Transaction {
         if let Some(hash) = locked {
             lock.exclusive = hash.to_le_bytes().to_vec();
             self.note_granted(chunk, &lock, to);
-            inner.turns.note(ticket, chunk, false);
+            inner.queue_places.note(priority, chunk, false);
         }
         self.locked_by_read = locked.map(|hash| (chunk, hash, snapshot));
         Some(rows)
@@ -96,33 +96,38 @@ impl Transaction {
     }
 
     /// Buffers a change whose locks the transaction holds. If it is rejected later, the transaction can only abort.
-    pub async fn change_late(&mut self, change: SingleChange<'_>) -> Result<(), Refusal> {
-        let SingleChange { table, chunk, lock, gone, come, stamp } = change;
+    pub async fn buffer_change(&mut self, change: SingleChange<'_>) -> Result<(), Refusal> {
+        let SingleChange { table, chunk, lock, deleted, inserted, stamp } = change;
         self.check_failed()?;
-        self.inner.cluster.late.wait_for_row(self.id, chunk, lock.row_key).await?;
+        self.inner.cluster.buffered_changes.wait_for_row(self.id, chunk, lock.row_key).await?;
         self.core.note_snapshot(stamp.snapshot);
-        let (piece, row) = (self.core.stage(chunk), ChangedRow::new(table, lock.row_key, gone, come));
-        self.note_piece(piece, stamp);
-        let request = self.inner.piece_request(self.id, piece, come, table.schema.version, stamp)?;
+        let (piece, row) = (self.core.next_intent(chunk), ChangedRow::new(table, lock.row_key, deleted, inserted));
+        self.note_batch(piece, stamp);
+        let request = self.inner.batch_request(self.id, piece, inserted, table.schema.version, stamp)?;
         let request = wire::WriteRequest {
             deleted: lock.unchanged,
             has_locks: true,
             kept_columns: row.kept_columns(),
             ..request
         };
-        let (inner, sending) = (Arc::clone(&self.inner), self.inner.cluster.late.add(self.id, piece, row, request));
-        self.has_late = true;
-        self.pieces.spawn(async move {
+        let (inner, sending) =
+            (Arc::clone(&self.inner), self.inner.cluster.buffered_changes.add(self.id, piece, row, request));
+        self.has_buffered = true;
+        self.batches.spawn(async move {
             let Some(request) = sending.due().await else { return Vec::new() };
-            let response = Box::pin(inner.send_piece(piece, request)).await;
+            let response = Box::pin(inner.send_batch(piece, request)).await;
             vec![(chunk, response.inspect(|_| sending.note_stored()).map(|response| Ts(response.max_read)))]
         });
-        if self.inner.cluster.late.is_full(self.id) { self.settle().await } else { self.collect_finished() }
+        if self.inner.cluster.buffered_changes.is_full(self.id) {
+            self.wait_durable().await
+        } else {
+            self.collect_finished()
+        }
     }
 
     /// Whether any change was buffered.
     #[must_use]
-    pub fn has_late_pieces(&self) -> bool {
-        self.has_late
+    pub fn has_buffered_changes(&self) -> bool {
+        self.has_buffered
     }
 }

@@ -19,11 +19,11 @@ use std::time::Instant;
 
 use arrow::array::{ArrayRef, Float64Array, RecordBatch, StringArray, TimestampMicrosecondArray};
 use futures::executor::block_on;
-use meridian_engine::leaf::{LEAF_CACHE_BYTES_MAX, LeafCache, RowGroupScan};
+use meridian_engine::leaf::{LEAF_CACHE_BYTES_MAX, RowGroupScan, ScanCache};
 use meridian_engine::segment::{
     PageCache, SegmentExpectation, SegmentLimits, SegmentReader, SegmentRows, SegmentSpec, write,
 };
-use meridian_engine::{Bound, Disk, SimulatedDisk, SortKey, Value};
+use meridian_engine::{Disk, SimulatedDisk, SortKey, ValueBound, ZoneValue};
 use meridian_proto::ids::{ChunkId, ClusterId, ColumnId, SchemaVersion, SegmentId, TableId};
 use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::types::SqlType;
@@ -130,18 +130,19 @@ fn measure_reads(
     let seconds = best(read_all);
     println!("  ten metrics from the cache: {:.1} M values/s", (rows * METRICS) as f64 / seconds / 1e6);
 
-    let pieces = |group: &usize| block_on(reader.pieces(*group)).expect("read").map_or(0, |pieces| pieces.len());
-    let statistics = |group: &usize| black_box(block_on(reader.piece_columns(*group, metrics)).expect("read")).len();
+    let pieces = |group: &usize| block_on(reader.series_blocks(*group)).expect("read").map_or(0, |pieces| pieces.len());
+    let statistics =
+        |group: &usize| black_box(block_on(reader.series_block_columns(*group, metrics)).expect("read")).len();
     let count: usize = groups.iter().map(pieces).sum();
     black_box(groups.iter().map(statistics).sum::<usize>());
     println!("  {} row groups, {count} pieces, {} KiB in the cache", groups.len(), cache.figures().bytes >> 10);
 
-    let leaf_cache = LeafCache::new(LEAF_CACHE_BYTES_MAX);
+    let leaf_cache = ScanCache::new(LEAF_CACHE_BYTES_MAX);
     let columns = [schema.columns[0].clone(), schema.columns[TAGS + 1].clone()];
     let mut random = ChaCha8Rng::seed_from_u64(2);
     let hours = rows / hosts / 360 - 1;
     for (name, shift) in [("aligned", 0), ("ragged", 1_234_000_000)] {
-        let looks: Vec<[Bound; 2]> =
+        let looks: Vec<[ValueBound; 2]> =
             (0..2000).map(|_| look(random.random_range(0..hosts), random.random_range(0..hours), shift)).collect();
         let mut found = 0;
         let mut look_all = || {
@@ -162,12 +163,16 @@ fn measure_reads(
 }
 
 /// Bounds for one host and one hour.
-fn look(host: usize, hour: usize, shift: i64) -> [Bound; 2] {
-    let name = Some(Value::Bytes(format!("host_{host:05}").into_bytes()));
+fn look(host: usize, hour: usize, shift: i64) -> [ValueBound; 2] {
+    let name = Some(ZoneValue::Bytes(format!("host_{host:05}").into_bytes()));
     let first = START + hour as i64 * 3_600_000_000 + shift;
     [
-        Bound { column: 1, min: name.clone(), max: name },
-        Bound { column: 0, min: Some(Value::Int(first)), max: Some(Value::Int(first + 3_600_000_000 - 1)) },
+        ValueBound { column: 1, min: name.clone(), max: name },
+        ValueBound {
+            column: 0,
+            min: Some(ZoneValue::Int(first)),
+            max: Some(ZoneValue::Int(first + 3_600_000_000 - 1)),
+        },
     ]
 }
 

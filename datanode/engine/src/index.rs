@@ -13,11 +13,11 @@ use meridian_proto::{ColumnId, SqlType, numeric};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::order::{OrderColumn, RowOrder};
-use crate::scan::{Bound, Scan, SortKey, Value};
+use crate::scan::{ScanSpec, SortKey, ValueBound, ZoneValue};
 
 /// The columns by which a table's rows are looked up.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Indexes {
+pub struct IndexedColumns {
     /// Columns by which segments are sorted instead of the chunk's sort key: the primary key of a plain table.
     pub key: Vec<ColumnId>,
     /// Columns of all keys, foreign keys and indexes.
@@ -35,7 +35,7 @@ pub struct SeriesColumns {
 
 /// The indexed columns that a scan restricts to single values. Each wanted row has one of these in each column.
 #[derive(Debug)]
-pub struct Sought {
+pub struct IndexLookup {
     pub columns: Vec<SoughtColumn>,
 }
 
@@ -44,10 +44,10 @@ pub struct SoughtColumn {
     /// Position in the table's schema.
     pub position: usize,
     /// The values with their hashes, sorted by hash.
-    pub values: Vec<(u64, Bound)>,
+    pub values: Vec<(u64, ValueBound)>,
 }
 
-impl Indexes {
+impl IndexedColumns {
     /// The series and the time of a chunk's new segments.
     pub(crate) fn sort_key(&self, sort: &SortKey, schema: &TableSchema) -> SortKey {
         let Some(series) = &self.series else { return sort.clone() };
@@ -87,7 +87,7 @@ impl Indexes {
     }
 
     /// `None` for a scan that names no value of an index, or only whole series or moments.
-    pub(crate) fn sought(&self, scan: &Scan, sort: &SortKey, schema: &TableSchema) -> Option<Sought> {
+    pub(crate) fn sought(&self, scan: &ScanSpec, sort: &SortKey, schema: &TableSchema) -> Option<IndexLookup> {
         let of_column = |id: &ColumnId| {
             let position = schema.position_of(*id)?;
             let lists = scan.bounds.iter().map(std::slice::from_ref).chain(scan.any_of.iter().map(Vec::as_slice));
@@ -97,11 +97,11 @@ impl Indexes {
         let columns: Vec<SoughtColumn> = self.columns.iter().filter_map(of_column).collect();
         let ids = || columns.iter().map(|column| schema.columns[column.position].id);
         let names_points = columns.len() > 1 && ids().any(|id| Some(id) == sort.time);
-        (names_points || ids().any(|id| !sort.has(id))).then_some(Sought { columns })
+        (names_points || ids().any(|id| !sort.has(id))).then_some(IndexLookup { columns })
     }
 }
 
-impl Sought {
+impl IndexLookup {
     /// The column with the most values.
     ///
     /// # Panics
@@ -114,8 +114,8 @@ impl Sought {
 
 impl SoughtColumn {
     /// `None` unless each of the alternatives is one value of this column.
-    fn of(position: usize, sql_type: &SqlType, alternatives: &[Bound]) -> Option<Self> {
-        let hashed = |bound: &Bound| {
+    fn of(position: usize, sql_type: &SqlType, alternatives: &[ValueBound]) -> Option<Self> {
+        let hashed = |bound: &ValueBound| {
             (bound.column == position).then(|| hash_of(bound, sql_type))?.map(|hash| (hash, bound.clone()))
         };
         let mut values = alternatives.iter().map(hashed).collect::<Option<Vec<_>>>()?;
@@ -131,7 +131,7 @@ impl SoughtColumn {
 
 /// The form in which the values of a type are hashed.
 #[derive(Clone, Copy)]
-enum Form {
+enum HashForm {
     Int,
     Float,
     Decimal,
@@ -140,16 +140,16 @@ enum Form {
     NumericKey,
 }
 
-fn form_of(data_type: &DataType) -> Option<Form> {
+fn form_of(data_type: &DataType) -> Option<HashForm> {
     use DataType::{Date32, Int16, Int32, Int64, Time64, Timestamp};
     Some(match data_type {
         Int16 | Int32 | Int64 | Date32 | Time64(TimeUnit::Microsecond) | Timestamp(TimeUnit::Microsecond, _) => {
-            Form::Int
+            HashForm::Int
         }
-        DataType::Float32 | DataType::Float64 => Form::Float,
-        DataType::Decimal128(..) => Form::Decimal,
-        DataType::Utf8 | DataType::Binary | DataType::FixedSizeBinary(_) => Form::Bytes,
-        DataType::LargeBinary => Form::NumericKey,
+        DataType::Float32 | DataType::Float64 => HashForm::Float,
+        DataType::Decimal128(..) => HashForm::Decimal,
+        DataType::Utf8 | DataType::Binary | DataType::FixedSizeBinary(_) => HashForm::Bytes,
+        DataType::LargeBinary => HashForm::NumericKey,
         _ => return None,
     })
 }
@@ -159,15 +159,17 @@ pub(crate) fn has_hashes(sql_type: &SqlType) -> bool {
 }
 
 /// The hash of all values within a bound; `None` if they may have several, or the bound has another type.
-pub(crate) fn hash_of(bound: &Bound, sql_type: &SqlType) -> Option<u64> {
+pub(crate) fn hash_of(bound: &ValueBound, sql_type: &SqlType) -> Option<u64> {
     match (form_of(&sql_type.arrow())?, bound.min.as_ref()?, bound.max.as_ref()?) {
-        (Form::Int, Value::Int(min), Value::Int(max)) => (min == max).then(|| hash_int(*min)),
+        (HashForm::Int, ZoneValue::Int(min), ZoneValue::Int(max)) => (min == max).then(|| hash_int(*min)),
         // The two zeros are equal, and NaN equals nothing.
-        (Form::Float, Value::Float(min), Value::Float(max)) => (min == max).then(|| hash_float(*min)),
-        (Form::Decimal, Value::Decimal(min), Value::Decimal(max)) => (min == max).then(|| hash_decimal(*min)),
-        (Form::Bytes, Value::Bytes(min), Value::Bytes(max)) => (min == max).then(|| xxh3_64(min)),
+        (HashForm::Float, ZoneValue::Float(min), ZoneValue::Float(max)) => (min == max).then(|| hash_float(*min)),
+        (HashForm::Decimal, ZoneValue::Decimal(min), ZoneValue::Decimal(max)) => {
+            (min == max).then(|| hash_decimal(*min))
+        }
+        (HashForm::Bytes, ZoneValue::Bytes(min), ZoneValue::Bytes(max)) => (min == max).then(|| xxh3_64(min)),
         // All byte strings between two that begin with a key begin with it, too.
-        (Form::NumericKey, Value::Bytes(min), Value::Bytes(max)) => {
+        (HashForm::NumericKey, ZoneValue::Bytes(min), ZoneValue::Bytes(max)) => {
             let (key, _) = numeric::split_key(min)?;
             max.starts_with(key).then(|| xxh3_64(key))
         }

@@ -23,11 +23,11 @@ pub mod keys;
 pub mod stored;
 pub mod visibility;
 
-pub mod deletion;
-pub mod deletion_list;
+pub mod tombstone;
+pub mod tombstone_list;
 
 pub mod locks;
-pub mod settled;
+pub mod resolved;
 
 pub mod record;
 pub mod replica;
@@ -50,19 +50,25 @@ pub mod arbitrary;
 #[cfg(test)]
 mod testing;
 
-pub use deletion::DeletedRows;
 pub use disk::{Disk, DiskError, DiskFile, LocalDisk, SimulatedDisk};
 pub use error::EngineError;
-pub use index::{Indexes, SeriesColumns};
-pub use leaf::{BucketSearch, GroupMemory, GroupStates, SeriesPredicate, SeriesSearch, SeriesTest, Want};
-pub use objects::{Object, Objects, SimulatedObjects};
-pub use replica::{Answer, Decide, Decision, Question, Resolve, Undo, Verdict, Write, WriteMode};
-pub use scan::{Bound, Buckets, Ends, Grid, Measure, Scan, ScanStatistics, Series, SortColumn, SortKey, Top, Value};
-pub use settled::Settled;
-pub use shard::{
-    AppendedWrite, Capture, ChunkCopy, ChunkForm, ChunkSizes, ChunkSpec, CompactionLimits, CompressOutcome,
-    CompressionOrder, CopyPart, DecompressOutcome, Difference, DifferenceSpec, Image, ImageFacts, ImagePart,
-    KeyMatches, KeySearch, OpenStage, OrderBy, RecoveryReport, ScanMemory, ScanStream, SegmentBytes, Shard,
-    ShardOptions, ShardStatus, SortedScan, SortedStream, TierOutcome, Unread, Written,
+pub use index::{IndexedColumns, SeriesColumns};
+pub use leaf::{BucketSearch, GroupMemory, GroupStates, ReadStrategy, SeriesPredicate, SeriesSearch, SeriesTest};
+pub use objects::{SimulatedObjects, TierBackend, TieredSegment};
+pub use replica::{
+    CommitDecision, CommitRecord, DecideTransaction, OutcomeQuery, ReplicaWrite, ResolveIntent, TransactionOutcome,
+    UndoCommands, WriteMode,
 };
-pub use statistics::{Answered, Fact, Facts};
+pub use resolved::ResolvedSequences;
+pub use scan::{
+    BucketLimit, BucketMeasure, BucketQuery, ScanSpec, ScanStatistics, SeriesEndsQuery, SortColumn, SortKey, TimeGrid,
+    ValueBound, WantedEnds, ZoneValue,
+};
+pub use shard::{
+    AppendedWrite, CaptureFacts, ChunkCapture, ChunkCopy, ChunkForm, ChunkSizes, ChunkSpec, CompactionLimits,
+    CompressOutcome, CompressionOrder, CopyPart, DecompressOutcome, DifferenceSpec, DifferenceStream, KeyMatches,
+    KeySearch, OpenIntent, OrderBy, RecoveryReport, RestoreInput, RestorePart, ScanMemory, ScanStream, SegmentBytes,
+    Shard, ShardOptions, ShardStatus, SortedScan, SortedStream, TierOutcome, UnreadScan, WriteAck,
+};
+pub use statistics::{FactAnswer, FactAnswers, SummaryAggregate};
+pub use tombstone::DeletedRows;

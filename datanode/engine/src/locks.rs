@@ -4,7 +4,7 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Instant;
 
-use meridian_proto::key_hash::Prehashed;
+use meridian_proto::key_hash::PrehashedState;
 use meridian_proto::{ChunkId, TransactionId};
 
 /// Hashes that one transaction may lock on a node, some 100 MB. Then it locks whole chunks, which blocks other writers.
@@ -19,7 +19,7 @@ const NO_KEY: u64 = 0;
 
 /// The locks that a transaction asks for in one chunk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Wanted {
+pub struct RequestedLocks {
     /// Hashes that no other transaction may have locked in any way.
     pub exclusive: Vec<u64>,
     /// Hashes on which other transactions may have shared locks, too.
@@ -30,12 +30,12 @@ pub struct Wanted {
 #[derive(Default)]
 pub struct LockTable {
     chunks: HashMap<ChunkId, ChunkLocks>,
-    holders: HashMap<TransactionId, Holder>,
+    holders: HashMap<TransactionId, LockOwner>,
     waits: HashMap<TransactionId, Vec<TransactionId>>,
     presumed: HashSet<(ChunkId, TransactionId)>,
 }
 
-struct Holder {
+struct LockOwner {
     since: Instant,
     /// Number of hashes that were granted, in all chunks.
     granted: usize,
@@ -45,7 +45,7 @@ struct Holder {
 #[derive(Default)]
 struct ChunkLocks {
     /// The common table of exclusive locks. A request probes it once for each hash, however many writers there are.
-    owners: HashMap<u64, TransactionId, Prehashed>,
+    owners: HashMap<u64, TransactionId, PrehashedState>,
     grants: BTreeMap<TransactionId, Grants>,
     /// The other locks, which a request tests for each of their holders.
     own_sets: BTreeMap<TransactionId, OwnSets>,
@@ -63,26 +63,26 @@ struct Grants {
 /// The locks that a transaction's last request in a chunk has added, if that was part of a parallel round.
 struct RevocableGrant {
     round: u64,
-    added: Wanted,
+    added: RequestedLocks,
     is_first: bool,
 }
 
 #[derive(Default)]
 struct OwnSets {
-    exclusive: HashSet<u64, Prehashed>,
-    shared: HashSet<u64, Prehashed>,
+    exclusive: HashSet<u64, PrehashedState>,
+    shared: HashSet<u64, PrehashedState>,
     all: bool,
 }
 
 impl OwnSets {
-    fn blocks(&self, wanted: &Wanted) -> bool {
+    fn blocks(&self, wanted: &RequestedLocks) -> bool {
         self.all
             || wanted.exclusive.iter().any(|hash| self.exclusive.contains(hash) || self.shared.contains(hash))
             || wanted.shared.iter().any(|hash| self.exclusive.contains(hash))
     }
 }
 
-impl Wanted {
+impl RequestedLocks {
     fn count(&self) -> usize {
         self.exclusive.len() + self.shared.len()
     }
@@ -94,7 +94,7 @@ impl ChunkLocks {
     }
 
     /// Adds hashes that no other transaction holds. Returns those that are new.
-    fn add(&mut self, transaction: TransactionId, wanted: &Wanted, is_common: bool) -> Wanted {
+    fn add(&mut self, transaction: TransactionId, wanted: &RequestedLocks, is_common: bool) -> RequestedLocks {
         let mut added = wanted.clone();
         // No key has this hash, so the mere grant is enough: a lock on the whole chunk waits for it.
         added
@@ -134,7 +134,7 @@ impl LockTable {
         &mut self,
         chunk: ChunkId,
         transaction: TransactionId,
-        wanted: &Wanted,
+        wanted: &RequestedLocks,
         now: Instant,
     ) -> Result<(), Vec<TransactionId>> {
         self.acquire_in_round(chunk, transaction, wanted, None, now)
@@ -145,7 +145,7 @@ impl LockTable {
         &mut self,
         chunk: ChunkId,
         transaction: TransactionId,
-        wanted: &Wanted,
+        wanted: &RequestedLocks,
         round: Option<u64>,
         now: Instant,
     ) -> Result<(), Vec<TransactionId>> {
@@ -155,10 +155,11 @@ impl LockTable {
             return Err(Vec::new());
         }
         self.check_all(chunk, transaction, wanted, takes_all)?;
-        if had_all || *wanted == Wanted::default() {
+        if had_all || *wanted == RequestedLocks::default() {
             return Ok(());
         }
-        let holder = self.holders.entry(transaction).or_insert(Holder { since: now, granted: 0, chunks: Vec::new() });
+        let holder =
+            self.holders.entry(transaction).or_insert(LockOwner { since: now, granted: 0, chunks: Vec::new() });
         let locks = self.chunks.entry(chunk).or_default();
         let is_first = !locks.grants.contains_key(&transaction);
         holder.chunks.extend(is_first.then_some(chunk));
@@ -201,7 +202,12 @@ impl LockTable {
     }
 
     /// Checks that no other transaction holds a conflicting lock.
-    pub fn check(&self, chunk: ChunkId, transaction: TransactionId, wanted: &Wanted) -> Result<(), Vec<TransactionId>> {
+    pub fn check(
+        &self,
+        chunk: ChunkId,
+        transaction: TransactionId,
+        wanted: &RequestedLocks,
+    ) -> Result<(), Vec<TransactionId>> {
         self.check_all(chunk, transaction, wanted, wanted.all)
     }
 
@@ -209,7 +215,7 @@ impl LockTable {
         &self,
         chunk: ChunkId,
         transaction: TransactionId,
-        wanted: &Wanted,
+        wanted: &RequestedLocks,
         takes_all: bool,
     ) -> Result<(), Vec<TransactionId>> {
         let of_chunk = self.presumed.iter().filter(|(presumed, holder)| *presumed == chunk && *holder != transaction);
@@ -229,7 +235,7 @@ impl LockTable {
         if holders.is_empty() { Ok(()) } else { Err(holders.into_iter().collect()) }
     }
 
-    fn is_too_much(&self, chunk: ChunkId, transaction: TransactionId, wanted: &Wanted) -> bool {
+    fn is_too_much(&self, chunk: ChunkId, transaction: TransactionId, wanted: &RequestedLocks) -> bool {
         let held = || {
             self.chunks.get(&chunk).and_then(|locks| locks.grants.get(&transaction)).map_or(0, |grants| grants.count)
         };
@@ -315,12 +321,12 @@ mod tests {
         TransactionId { producer: ProducerId(1), sequence: Sequence(sequence) }
     }
 
-    fn exclusive(hashes: &[u64]) -> Wanted {
-        Wanted { exclusive: hashes.to_vec(), ..Wanted::default() }
+    fn exclusive(hashes: &[u64]) -> RequestedLocks {
+        RequestedLocks { exclusive: hashes.to_vec(), ..RequestedLocks::default() }
     }
 
-    fn shared(hashes: &[u64]) -> Wanted {
-        Wanted { shared: hashes.to_vec(), ..Wanted::default() }
+    fn shared(hashes: &[u64]) -> RequestedLocks {
+        RequestedLocks { shared: hashes.to_vec(), ..RequestedLocks::default() }
     }
 
     #[test]

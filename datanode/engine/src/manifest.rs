@@ -5,7 +5,7 @@
 mod state;
 mod v2;
 mod versions;
-mod image;
+mod chunk_backup;
 
 use std::path::Path;
 
@@ -18,7 +18,7 @@ use crate::layout::MANIFEST_NAME;
 use crate::stored::{self, SchemaV1, SortKeyV1};
 
 pub use self::state::StateV3;
-pub use self::versions::{Versions, validate_rewrite};
+pub use self::versions::{VersionInvariant, validate_rewrite};
 pub use crate::stored::{CompressionV2, RunV1, SegmentV2};
 
 /// Version 5 has the numbers of the objects before the layout of version 3.
@@ -186,14 +186,14 @@ mod tests {
 
     use meridian_proto::ColumnId;
 
-    use super::state::{DecisionV3, EndedV3, SettledV3, StageV3};
+    use super::state::{DecisionV3, EndedV3, IntentV3, ResolvedSequencesV3};
     use super::*;
-    use crate::deletion_list::DeletionV3;
     use crate::disk::SimulatedDisk;
     use crate::order::{OrderColumn, RowOrder};
     use crate::replica::ANY_TIME;
     use crate::stored::OrderV2;
     use crate::testing::run;
+    use crate::tombstone_list::TombstoneV3;
 
     fn owner() -> ManifestOwner {
         ManifestOwner { cluster: ClusterId(1 << 100 | 5), node: NodeId(3), chunk: ChunkId(7) }
@@ -206,7 +206,7 @@ mod tests {
         manifest.bitmaps = vec![SegmentBitmapsV3 { segment: 3, upto: 90, bitmaps }];
         let (transaction, commit, time, hashes) = ((9, 3), Some(77), Some((-1, 1)), Some(vec![1, u128::MAX]));
         let state = &mut manifest.state;
-        state.deletions = vec![DeletionV3 { lsn: 90, transaction, command: 1, snapshot: 70, commit, time, hashes }];
+        state.deletions = vec![TombstoneV3 { lsn: 90, transaction, command: 1, snapshot: 70, commit, time, hashes }];
         (state.epoch, state.settled[0].open, state.invalidations) = (3, vec![1], vec![((-1, 1), 77)]);
         state.wish = Some((95, Some(manifest.segments[0].order.clone())));
         assert_eq!(StateV3::from(&state.restore()), *state);
@@ -222,8 +222,8 @@ mod tests {
         let state = StateV3 {
             lsn: 100,
             horizon: 6,
-            stages: vec![StageV3 { transaction: (9, 4), holder: 8, pieces, time: Some(ANY_TIME) }],
-            settled: vec![SettledV3 { producer: 9, below: 2, open: Vec::new() }],
+            stages: vec![IntentV3 { transaction: (9, 4), holder: 8, pieces, time: Some(ANY_TIME) }],
+            settled: vec![ResolvedSequencesV3 { producer: 9, below: 2, open: Vec::new() }],
             ended: ends.map(ended).into(),
             decisions: ends.map(decision).into(),
             ..StateV3::default()

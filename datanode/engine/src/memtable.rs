@@ -24,16 +24,16 @@ use meridian_proto::{CommandId, TransactionId, Ts};
 
 pub use self::commits::VersionedRows;
 use self::convert::SchemaConversion;
-use self::findings::Findings;
-pub use self::findings::Reading;
+use self::findings::BatchFacts;
+pub use self::findings::MemtableRead;
 pub(crate) use self::look_up::MemoryMatches;
-use self::look_up::{LookUps, Numbered};
+use self::look_up::{HashIndexes, RowNumbering};
 pub use self::series::MemoryRows;
 use self::series::SharedIndex;
-use crate::deletion::Origin;
-use crate::deletion_list::Deletions;
 use crate::replica::ANY_TIME;
-use crate::visibility::{Outcome, View};
+use crate::tombstone::RowOrigin;
+use crate::tombstone_list::TombstoneFilter;
+use crate::visibility::{IntentOutcome, ReaderView};
 
 /// Batches with fewer rows than this are merged. Otherwise single-row inserts would take 20 KB of memory a row.
 const SMALL_ROWS: usize = 1024;
@@ -46,7 +46,7 @@ const INDEXED_ROWS_PER_READ: usize = 4;
 
 /// Commit timestamps of the rows of a batch.
 #[derive(Clone, Debug)]
-pub enum Commits {
+pub enum BatchCommits {
     All(Ts),
     Each(Rc<[u64]>),
 }
@@ -54,38 +54,38 @@ pub enum Commits {
 #[derive(Clone, Debug)]
 pub struct CommittedRows {
     pub batch: RecordBatch,
-    pub commits: Commits,
+    pub commits: BatchCommits,
     newest_commit: Ts,
     /// Number of the committed rows before these.
     first: usize,
     bytes: usize,
-    findings: RefCell<Findings>,
+    findings: RefCell<BatchFacts>,
 }
 
 #[derive(Clone, Debug)]
-pub struct StagedRows {
+pub struct IntentRows {
     pub batch: RecordBatch,
     pub command: CommandId,
     /// Number of the write intent's rows before these.
     first: usize,
     bytes: usize,
-    findings: RefCell<Findings>,
+    findings: RefCell<BatchFacts>,
 }
 
 /// The rows themselves, in order of arrival.
 #[derive(Clone, Debug, Default)]
-pub struct Contents {
+pub struct MemtableContents {
     pub committed: Vec<CommittedRows>,
-    pub stages: BTreeMap<TransactionId, Vec<StagedRows>>,
-    look_ups: LookUps,
+    pub intents: BTreeMap<TransactionId, Vec<IntentRows>>,
+    look_ups: HashIndexes,
     series: SharedIndex,
 }
 
 #[derive(Debug, Default)]
 pub struct Memtable {
-    contents: Contents,
+    contents: MemtableContents,
     bytes: usize,
-    staged_bytes: usize,
+    intent_bytes: usize,
     rows: u64,
     /// Number of small batches at the end of the committed ones.
     small_tail: usize,
@@ -102,9 +102,9 @@ pub struct VisibleRows {
 
 /// Rows that are being flushed, and the outcomes of their transactions that arrived meanwhile.
 #[derive(Clone, Debug)]
-pub struct Frozen {
-    pub contents: Rc<Contents>,
-    outcomes: BTreeMap<TransactionId, Outcome>,
+pub struct FrozenMemtable {
+    pub contents: Rc<MemtableContents>,
+    outcomes: BTreeMap<TransactionId, IntentOutcome>,
     bytes: usize,
     rows: u64,
 }
@@ -119,7 +119,7 @@ impl Memtable {
     /// Adds committed rows that take `bytes` of memory.
     pub fn insert(&mut self, batch: RecordBatch, commit: Ts, bytes: usize) -> Result<(), ArrowError> {
         self.count(&batch, bytes);
-        self.push(batch, Commits::All(commit), bytes);
+        self.push(batch, BatchCommits::All(commit), bytes);
         if self.small_tail >= SMALL_BATCHES_MAX {
             self.merge_small_tail()?;
         }
@@ -127,7 +127,7 @@ impl Memtable {
     }
 
     /// Adds rows of an undecided transaction.
-    pub fn stage(
+    pub fn insert_intent(
         &mut self,
         transaction: TransactionId,
         command: CommandId,
@@ -135,27 +135,32 @@ impl Memtable {
         bytes: usize,
     ) -> Result<(), ArrowError> {
         self.count(&batch, bytes);
-        self.staged_bytes += bytes;
-        let stage = self.contents.stages.entry(transaction).or_default();
-        push_staged(stage, batch, command, bytes);
-        let saved = merge_small_stage(stage)?;
-        self.staged_bytes -= saved;
+        self.intent_bytes += bytes;
+        let intent = self.contents.intents.entry(transaction).or_default();
+        push_intent_rows(intent, batch, command, bytes);
+        let saved = merge_small_intent_batches(intent)?;
+        self.intent_bytes -= saved;
         self.bytes -= saved;
         Ok(())
     }
 
     /// Commits the write intent of a transaction. Rows that the transaction itself deleted again, by the tombstones in
     /// `own`, are dropped.
-    pub fn commit(&mut self, transaction: TransactionId, commit: Ts, own: &Deletions<'_>) -> Result<(), ArrowError> {
-        for staged in self.contents.take_stage(transaction) {
-            self.staged_bytes -= staged.bytes;
-            let StagedRows { mut batch, command, bytes, .. } = staged;
-            if let Some(left) = own.left(&batch, |_| Origin::Stage(transaction, command, None))? {
+    pub fn commit(
+        &mut self,
+        transaction: TransactionId,
+        commit: Ts,
+        own: &TombstoneFilter<'_>,
+    ) -> Result<(), ArrowError> {
+        for staged in self.contents.take_intent(transaction) {
+            self.intent_bytes -= staged.bytes;
+            let IntentRows { mut batch, command, bytes, .. } = staged;
+            if let Some(left) = own.left(&batch, |_| RowOrigin::Intent(transaction, command, None))? {
                 let before = batch.num_rows();
                 batch = filter_record_batch(&batch, &BooleanArray::new(left, None))?;
                 self.rows -= (before - batch.num_rows()) as u64;
             }
-            self.push(batch, Commits::All(commit), bytes);
+            self.push(batch, BatchCommits::All(commit), bytes);
             if self.small_tail >= SMALL_BATCHES_MAX {
                 self.merge_small_tail()?;
             }
@@ -164,8 +169,8 @@ impl Memtable {
     }
 
     pub fn discard(&mut self, transaction: TransactionId) {
-        for staged in self.contents.take_stage(transaction) {
-            self.staged_bytes -= staged.bytes;
+        for staged in self.contents.take_intent(transaction) {
+            self.intent_bytes -= staged.bytes;
             self.bytes -= staged.bytes;
             self.rows -= staged.batch.num_rows() as u64;
         }
@@ -173,44 +178,49 @@ impl Memtable {
 
     /// Removes the rows of the transaction's write intent from this command on.
     pub fn discard_from(&mut self, transaction: TransactionId, from: CommandId) {
-        for staged in self.contents.take_stage(transaction) {
+        for staged in self.contents.take_intent(transaction) {
             if staged.command < from {
-                self.contents.put_staged(transaction, staged);
+                self.contents.put_intent_rows(transaction, staged);
                 continue;
             }
-            self.staged_bytes -= staged.bytes;
+            self.intent_bytes -= staged.bytes;
             self.bytes -= staged.bytes;
             self.rows -= staged.batch.num_rows() as u64;
         }
     }
 
     /// Empties the memtable for a flush.
-    pub fn freeze(&mut self) -> Frozen {
+    pub fn freeze(&mut self) -> FrozenMemtable {
         let taken = std::mem::take(self);
-        Frozen { contents: Rc::new(taken.contents), outcomes: BTreeMap::new(), bytes: taken.bytes, rows: taken.rows }
+        FrozenMemtable {
+            contents: Rc::new(taken.contents),
+            outcomes: BTreeMap::new(),
+            bytes: taken.bytes,
+            rows: taken.rows,
+        }
     }
 
     /// Puts back the rows of a failed flush, in front of rows that arrived since.
-    pub fn restore(&mut self, frozen: Frozen, deletions: &Deletions<'_>) -> Result<(), ArrowError> {
+    pub fn restore(&mut self, frozen: FrozenMemtable, tombstones: &TombstoneFilter<'_>) -> Result<(), ArrowError> {
         let since = std::mem::take(self);
         let contents = Rc::unwrap_or_clone(frozen.contents);
         self.bytes = frozen.bytes + since.bytes;
         self.rows = frozen.rows + since.rows;
         self.contents.committed = contents.committed;
-        self.contents.stages = contents.stages;
-        self.staged_bytes = self.contents.stages.values().flatten().map(|staged| staged.bytes).sum();
+        self.contents.intents = contents.intents;
+        self.intent_bytes = self.contents.intents.values().flatten().map(|staged| staged.bytes).sum();
         for (transaction, outcome) in frozen.outcomes {
             match outcome {
-                Outcome::Committed(commit) => self.commit(transaction, commit, deletions)?,
-                Outcome::Aborted => self.discard(transaction),
-                Outcome::Undecided => {}
+                IntentOutcome::Committed(commit) => self.commit(transaction, commit, tombstones)?,
+                IntentOutcome::Aborted => self.discard(transaction),
+                IntentOutcome::Undecided => {}
             }
         }
         since.contents.committed.into_iter().for_each(|rows| self.push(rows.batch, rows.commits, rows.bytes));
-        for (transaction, staged) in since.contents.stages {
-            staged.into_iter().for_each(|staged| self.contents.put_staged(transaction, staged));
+        for (transaction, staged) in since.contents.intents {
+            staged.into_iter().for_each(|staged| self.contents.put_intent_rows(transaction, staged));
         }
-        self.staged_bytes += since.staged_bytes;
+        self.intent_bytes += since.intent_bytes;
         self.small_tail = 0;
         Ok(())
     }
@@ -221,7 +231,7 @@ impl Memtable {
     }
 
     #[must_use]
-    pub fn contents(&self) -> &Contents {
+    pub fn contents(&self) -> &MemtableContents {
         &self.contents
     }
 
@@ -236,8 +246,8 @@ impl Memtable {
     }
 
     #[must_use]
-    pub fn staged_bytes(&self) -> usize {
-        self.staged_bytes
+    pub fn intent_bytes(&self) -> usize {
+        self.intent_bytes
     }
 
     #[must_use]
@@ -247,7 +257,7 @@ impl Memtable {
 
     #[must_use]
     pub fn committed_rows(&self) -> usize {
-        self.contents.committed.last().map_or(0, Numbered::end)
+        self.contents.committed.last().map_or(0, RowNumbering::end)
     }
 
     #[must_use]
@@ -269,12 +279,12 @@ impl Memtable {
         self.rows += batch.num_rows() as u64;
     }
 
-    fn push(&mut self, batch: RecordBatch, commits: Commits, bytes: usize) {
+    fn push(&mut self, batch: RecordBatch, commits: BatchCommits, bytes: usize) {
         self.small_tail = if batch.num_rows() < SMALL_ROWS { self.small_tail + 1 } else { 0 };
-        let first = self.contents.committed.last().map_or(0, Numbered::end);
+        let first = self.contents.committed.last().map_or(0, RowNumbering::end);
         let newest_commit = match &commits {
-            Commits::All(commit) => *commit,
-            Commits::Each(commits) => Ts(commits.iter().copied().max().unwrap_or(0)),
+            BatchCommits::All(commit) => *commit,
+            BatchCommits::Each(commits) => Ts(commits.iter().copied().max().unwrap_or(0)),
         };
         self.contents.committed.push(CommittedRows {
             batch,
@@ -296,48 +306,48 @@ impl Memtable {
         committed.truncate(committed.len() - self.small_tail);
         self.bytes -= before - bytes;
         self.small_tail = 0;
-        self.push(batch, Commits::Each(commits), bytes);
+        self.push(batch, BatchCommits::Each(commits), bytes);
         Ok(())
     }
 }
 
-fn push_staged(stage: &mut Vec<StagedRows>, batch: RecordBatch, command: CommandId, bytes: usize) {
-    let first = stage.last().map_or(0, Numbered::end);
-    stage.push(StagedRows { batch, command, first, bytes, findings: RefCell::default() });
+fn push_intent_rows(intent: &mut Vec<IntentRows>, batch: RecordBatch, command: CommandId, bytes: usize) {
+    let first = intent.last().map_or(0, RowNumbering::end);
+    intent.push(IntentRows { batch, command, first, bytes, findings: RefCell::default() });
 }
 
 /// Merges the small batches of one command at the end of a write intent; returns the bytes saved.
-fn merge_small_stage(stage: &mut Vec<StagedRows>) -> Result<usize, ArrowError> {
-    let Some(command) = stage.last().map(|last| last.command) else { return Ok(0) };
-    let is_small = |rows: &&StagedRows| rows.batch.num_rows() < SMALL_ROWS && rows.command == command;
-    let small = stage.iter().rev().take(SMALL_BATCHES_MAX).take_while(is_small).count();
+fn merge_small_intent_batches(intent: &mut Vec<IntentRows>) -> Result<usize, ArrowError> {
+    let Some(command) = intent.last().map(|last| last.command) else { return Ok(0) };
+    let is_small = |rows: &&IntentRows| rows.batch.num_rows() < SMALL_ROWS && rows.command == command;
+    let small = intent.iter().rev().take(SMALL_BATCHES_MAX).take_while(is_small).count();
     if small < SMALL_BATCHES_MAX {
         return Ok(0);
     }
-    let tail = stage.split_off(stage.len() - small);
+    let tail = intent.split_off(intent.len() - small);
     let batch = concat_batches(&tail[0].batch.schema(), tail.iter().map(|rows| &rows.batch))?;
     let before: usize = tail.iter().map(|rows| rows.bytes).sum();
     let bytes = batch.get_array_memory_size().min(before);
-    push_staged(stage, batch, command, bytes);
+    push_intent_rows(intent, batch, command, bytes);
     Ok(before - bytes)
 }
 
-impl Frozen {
+impl FrozenMemtable {
     /// Notes the outcome of a transaction whose rows are being flushed.
-    pub fn settle(&mut self, transaction: TransactionId, outcome: Outcome) {
-        if self.contents.stages.contains_key(&transaction) {
+    pub fn resolve(&mut self, transaction: TransactionId, outcome: IntentOutcome) {
+        if self.contents.intents.contains_key(&transaction) {
             self.outcomes.insert(transaction, outcome);
         }
     }
 
     #[must_use]
-    pub fn outcome(&self, transaction: TransactionId) -> Outcome {
-        self.outcomes.get(&transaction).copied().unwrap_or(Outcome::Undecided)
+    pub fn outcome(&self, transaction: TransactionId) -> IntentOutcome {
+        self.outcomes.get(&transaction).copied().unwrap_or(IntentOutcome::Undecided)
     }
 
     /// Gives readers the rows under the new schema. The running flush keeps the contents that it began with.
     pub fn convert(&mut self, from: &TableSchema, to: &TableSchema) -> Result<(), ArrowError> {
-        let mut contents = Contents::clone(&self.contents);
+        let mut contents = MemtableContents::clone(&self.contents);
         contents.convert(from, to)?;
         self.contents = Rc::new(contents);
         Ok(())
@@ -361,16 +371,18 @@ impl CommittedRows {
     }
 
     /// Which rows are seen: all, none, or a mask.
-    fn seen(&self, view: &View) -> Seen {
+    fn seen(&self, view: &ReaderView) -> BatchVisibility {
         match &self.commits {
-            _ if view.sees(self.newest_commit) => Seen::All,
-            Commits::All(_) => Seen::None,
-            Commits::Each(commits) => Seen::Some(commits.iter().map(|commit| view.sees(Ts(*commit))).collect()),
+            _ if view.sees(self.newest_commit) => BatchVisibility::All,
+            BatchCommits::All(_) => BatchVisibility::None,
+            BatchCommits::Each(commits) => {
+                BatchVisibility::Some(commits.iter().map(|commit| view.sees(Ts(*commit))).collect())
+            }
         }
     }
 }
 
-impl Numbered for CommittedRows {
+impl RowNumbering for CommittedRows {
     fn first(&self) -> usize {
         self.first
     }
@@ -380,7 +392,7 @@ impl Numbered for CommittedRows {
     }
 }
 
-impl Numbered for StagedRows {
+impl RowNumbering for IntentRows {
     fn first(&self) -> usize {
         self.first
     }
@@ -390,7 +402,7 @@ impl Numbered for StagedRows {
     }
 }
 
-impl Commits {
+impl BatchCommits {
     #[must_use]
     pub fn get(&self, row: usize) -> Ts {
         match self {
@@ -400,22 +412,23 @@ impl Commits {
     }
 }
 
-enum Seen {
+enum BatchVisibility {
     All,
     None,
     Some(BooleanBuffer),
 }
 
-impl Contents {
+impl MemtableContents {
     /// The visible rows, projected, in order of arrival. `outcome` gives the known outcome of a write intent.
     pub fn visible(
         &self,
-        reading: &Reading<'_>,
-        outcome: impl Fn(TransactionId) -> Outcome,
+        reading: &MemtableRead<'_>,
+        outcome: impl Fn(TransactionId) -> IntentOutcome,
     ) -> Result<Vec<VisibleRows>, ArrowError> {
         let (view, mut found) = (reading.view, Vec::new());
-        let origin =
-            |rows: &CommittedRows, row| Some(rows.commits.get(row)).filter(|of| view.sees(*of)).map(Origin::Committed);
+        let origin = |rows: &CommittedRows, row| {
+            Some(rows.commits.get(row)).filter(|of| view.sees(*of)).map(RowOrigin::Committed)
+        };
         let unsearched = self.look_ups.find((None, &self.committed), reading, origin, &mut found)?;
         let found = found.into_iter().map(|batch| VisibleRows { batch, times: ANY_TIME });
         Ok(found.chain(self.visible_among(unsearched, reading, outcome)?).collect())
@@ -425,15 +438,15 @@ impl Contents {
     fn visible_among<'a>(
         &self,
         committed: impl IntoIterator<Item = &'a CommittedRows>,
-        reading: &Reading<'_>,
-        outcome: impl Fn(TransactionId) -> Outcome,
+        reading: &MemtableRead<'_>,
+        outcome: impl Fn(TransactionId) -> IntentOutcome,
     ) -> Result<Vec<VisibleRows>, ArrowError> {
-        let Reading { view, columns, bounds, .. } = *reading;
+        let MemtableRead { view, columns, bounds, .. } = *reading;
         let (mut visible, mut found) = (Vec::new(), Vec::new());
         let time = reading.time.and_then(|time| reading.schema.position_of(time));
         let at_any_time = |batch| VisibleRows { batch, times: ANY_TIME };
         let add = |visible: &mut Vec<VisibleRows>,
-                   (batch, findings): (&RecordBatch, &mut Findings),
+                   (batch, findings): (&RecordBatch, &mut BatchFacts),
                    seen: Option<BooleanBuffer>,
                    left: Option<BooleanBuffer>| {
             let rows = match (seen, left) {
@@ -458,27 +471,27 @@ impl Contents {
                 continue;
             }
             let seen = match rows.seen(view) {
-                Seen::All => None,
-                Seen::None => continue,
-                Seen::Some(mask) => Some(mask),
+                BatchVisibility::All => None,
+                BatchVisibility::None => continue,
+                BatchVisibility::Some(mask) => Some(mask),
             };
-            let left = findings.left(&rows.batch, reading, |row| Origin::Committed(rows.commits.get(row)))?;
+            let left = findings.left(&rows.batch, reading, |row| RowOrigin::Committed(rows.commits.get(row)))?;
             add(&mut visible, (&rows.batch, &mut findings), seen, left)?;
         }
-        for (transaction, stage) in &self.stages {
+        for (transaction, intent) in &self.intents {
             let outcome = outcome(*transaction);
-            if !view.sees_stage(*transaction, CommandId(0), outcome) {
+            if !view.sees_intent(*transaction, CommandId(0), outcome) {
                 continue;
             }
             let commit = match outcome {
-                Outcome::Committed(commit) => Some(commit),
-                Outcome::Undecided | Outcome::Aborted => view.resolved.get(transaction).copied(),
+                IntentOutcome::Committed(commit) => Some(commit),
+                IntentOutcome::Undecided | IntentOutcome::Aborted => view.resolved.get(transaction).copied(),
             };
-            let origin = |staged: &StagedRows, _| {
-                let is_seen = view.sees_stage(*transaction, staged.command, outcome);
-                is_seen.then_some(Origin::Stage(*transaction, staged.command, commit))
+            let origin = |staged: &IntentRows, _| {
+                let is_seen = view.sees_intent(*transaction, staged.command, outcome);
+                is_seen.then_some(RowOrigin::Intent(*transaction, staged.command, commit))
             };
-            let unsearched = self.look_ups.find((Some(*transaction), stage), reading, origin, &mut found)?;
+            let unsearched = self.look_ups.find((Some(*transaction), intent), reading, origin, &mut found)?;
             visible.extend(found.drain(..).map(at_any_time));
             for staged in unsearched {
                 let Some(origin) = origin(staged, 0) else { continue };
@@ -494,35 +507,35 @@ impl Contents {
 
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.committed.is_empty() && self.stages.is_empty()
+        self.committed.is_empty() && self.intents.is_empty()
     }
 
     /// All batches, whoever sees their rows.
     pub fn batches(&self) -> impl Iterator<Item = &RecordBatch> {
-        self.committed.iter().map(|rows| &rows.batch).chain(self.stages.values().flatten().map(|rows| &rows.batch))
+        self.committed.iter().map(|rows| &rows.batch).chain(self.intents.values().flatten().map(|rows| &rows.batch))
     }
 
-    fn take_stage(&mut self, transaction: TransactionId) -> Vec<StagedRows> {
+    fn take_intent(&mut self, transaction: TransactionId) -> Vec<IntentRows> {
         self.look_ups.forget(transaction);
-        self.stages.remove(&transaction).unwrap_or_default()
+        self.intents.remove(&transaction).unwrap_or_default()
     }
 
-    fn put_staged(&mut self, transaction: TransactionId, staged: StagedRows) {
-        let stage = self.stages.entry(transaction).or_default();
-        stage.push(StagedRows { first: stage.last().map_or(0, Numbered::end), ..staged });
+    fn put_intent_rows(&mut self, transaction: TransactionId, staged: IntentRows) {
+        let intent = self.intents.entry(transaction).or_default();
+        intent.push(IntentRows { first: intent.last().map_or(0, RowNumbering::end), ..staged });
     }
 
     fn convert(&mut self, from: &TableSchema, to: &TableSchema) -> Result<(), ArrowError> {
-        self.look_ups = LookUps::default();
+        self.look_ups = HashIndexes::default();
         self.series = SharedIndex::default();
-        let staged = self.stages.values().flatten().map(|rows| rows.batch.num_rows());
+        let staged = self.intents.values().flatten().map(|rows| rows.batch.num_rows());
         let rows_max = self.committed.iter().map(|rows| rows.batch.num_rows()).chain(staged).max();
         let conversion = SchemaConversion::try_new(from, to, rows_max.unwrap_or(0))?;
         for rows in &mut self.committed {
             rows.batch = conversion.apply(&rows.batch)?;
             rows.findings.take();
         }
-        for staged in self.stages.values_mut().flatten() {
+        for staged in self.intents.values_mut().flatten() {
             staged.batch = conversion.apply(&staged.batch)?;
             staged.findings.take();
         }

@@ -25,45 +25,45 @@ const OBJECT_BIT: u64 = 1 << 63;
 
 /// A segment in the tier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Object {
+pub struct TieredSegment {
     pub chunk: ChunkId,
     pub segment: SegmentId,
     pub bytes: u64,
 }
 
 /// The store of the tier, behind the node's cache. Its rejections are errors of a statement, on which no node acts.
-pub trait Objects: Debug + Send + Sync {
+pub trait TierBackend: Debug + Send + Sync {
     /// Random bits for the number of a new object.
     fn random(&self) -> u64;
 
     /// Writes an object, which exists only if all parts came without an error.
     fn write<'a>(
         &'a self,
-        object: Object,
+        object: TieredSegment,
         parts: LocalBoxStream<'a, Result<Bytes, Refusal>>,
     ) -> LocalBoxFuture<'a, Result<(), Refusal>>;
 
     /// The CRC-32C of the object as the store has it, whatever is cached.
-    fn checksum(&self, object: Object) -> LocalBoxFuture<'_, Result<u32, Refusal>>;
+    fn checksum(&self, object: TieredSegment) -> LocalBoxFuture<'_, Result<u32, Refusal>>;
 
     /// All bytes of a range within the object.
-    fn read(&self, object: Object, range: Range<u64>) -> LocalBoxFuture<'_, Result<Vec<u8>, Refusal>>;
+    fn read(&self, object: TieredSegment, range: Range<u64>) -> LocalBoxFuture<'_, Result<Vec<u8>, Refusal>>;
 
     /// Begins to cache both ends of an object that will be opened soon.
-    fn prefetch(&self, object: Object);
+    fn prefetch(&self, object: TieredSegment);
 
     /// Evicts the object from the cache.
-    fn forget(&self, object: Object);
+    fn forget(&self, object: TieredSegment);
 }
 
 /// The bytes of a segment, wherever they lie.
 pub enum SegmentFile<F> {
     Local(F),
-    Tiered { objects: Arc<dyn Objects>, object: Object, path: PathBuf },
+    Tiered { objects: Arc<dyn TierBackend>, object: TieredSegment, path: PathBuf },
 }
 
 impl<F: DiskFile> SegmentFile<F> {
-    pub fn tiered(objects: Option<&Arc<dyn Objects>>, object: Object) -> Result<Self, EngineError> {
+    pub fn tiered(objects: Option<&Arc<dyn TierBackend>>, object: TieredSegment) -> Result<Self, EngineError> {
         let missing = || {
             let message = format!("chunk {} lies in the tier, and tier.url is not set on its data node", object.chunk);
             EngineError::Tier(Refusal::Statement { sqlstate: CANNOT_CONNECT_NOW.to_owned(), message })
@@ -114,6 +114,6 @@ pub fn is_object(segment: SegmentId) -> bool {
 }
 
 /// A random number, so that two primaries never write the same object. A collision is as likely as one in 2^63.
-pub(crate) fn new_number(objects: &dyn Objects) -> SegmentId {
+pub(crate) fn new_number(objects: &dyn TierBackend) -> SegmentId {
     SegmentId(objects.random() | OBJECT_BIT)
 }

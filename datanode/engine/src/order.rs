@@ -45,7 +45,7 @@ impl From<&SortKey> for RowOrder {
 }
 
 /// Makes the sort keys of rows.
-pub struct Keys {
+pub struct SortKeyEncoder {
     positions: Vec<usize>,
     fields: Vec<SortField>,
     /// `None` without sort columns: all keys are equal, rows stay in order of arrival.
@@ -55,7 +55,7 @@ pub struct Keys {
 /// Sort keys of some rows.
 pub struct KeyRows(Option<Rows>);
 
-impl Keys {
+impl SortKeyEncoder {
     /// For batches that have the table's columns.
     pub fn new(order: &RowOrder, schema: &TableSchema) -> Result<Self, ArrowError> {
         let segment_by = order.segment_by.iter().map(|column| OrderColumn::ascending(*column));
@@ -142,7 +142,7 @@ impl KeyRows {
 /// merge sort yields, because a sort in one go would block the shard.
 pub async fn sorted_rows(keys: &[KeyRows], row_counts: &[usize]) -> Vec<(u32, u32)> {
     let mut rows = with_prefixes(keys, row_counts).await;
-    let compare = |a: &Prefixed, b: &Prefixed| {
+    let compare = |a: &PrefixedRow, b: &PrefixedRow| {
         let by_keys = || keys[a.batch as usize].compare(a.row as usize, &keys[b.batch as usize], b.row as usize);
         a.prefix.cmp(&b.prefix).then_with(by_keys)
     };
@@ -175,13 +175,13 @@ pub async fn sorted_rows(keys: &[KeyRows], row_counts: &[usize]) -> Vec<(u32, u3
 
 /// A row with the first bytes in which keys differ. They decide most comparisons without a miss of the cache.
 #[derive(Clone, Copy)]
-struct Prefixed {
+struct PrefixedRow {
     prefix: u64,
     batch: u32,
     row: u32,
 }
 
-async fn with_prefixes(keys: &[KeyRows], row_counts: &[usize]) -> Vec<Prefixed> {
+async fn with_prefixes(keys: &[KeyRows], row_counts: &[usize]) -> Vec<PrefixedRow> {
     let all = || {
         let batches = keys.iter().zip(row_counts).zip(0_u32..);
         batches.flat_map(|((keys, count), batch)| (0..*count).map(move |row| (keys.bytes(row), batch, row as u32)))
@@ -199,7 +199,7 @@ async fn with_prefixes(keys: &[KeyRows], row_counts: &[usize]) -> Vec<Prefixed> 
     for (key, batch, row) in all() {
         let mut prefix = [0; size_of::<u64>()];
         prefix.iter_mut().zip(&key[common.len()..]).for_each(|(byte, of_key)| *byte = *of_key);
-        rows.push(Prefixed { prefix: u64::from_be_bytes(prefix), batch, row });
+        rows.push(PrefixedRow { prefix: u64::from_be_bytes(prefix), batch, row });
         if rows.len() % STEP_ROWS == 0 {
             breathe().await;
         }
@@ -244,7 +244,7 @@ mod tests {
         let order = RowOrder { segment_by: vec![ColumnId(1)], order_by: vec![descending] };
         let rows = [(None, Some(1)), (Some(1), Some(9)), (Some(1), Some(2)), (Some(1), None), (Some(2), Some(100))];
         crate::testing::run(async move {
-            let keys = Keys::new(&order, &schema()).unwrap().of(&batch(&rows)).await.unwrap();
+            let keys = SortKeyEncoder::new(&order, &schema()).unwrap().of(&batch(&rows)).await.unwrap();
             assert!((1..rows.len()).all(|row| keys.compare(row - 1, &keys, row).is_lt()));
         });
     }
@@ -258,7 +258,7 @@ mod tests {
                 .map(|count| (0..*count).map(|_| random.random_range(0..500)).collect())
                 .collect();
             let order = RowOrder::from(&SortKey { segment_by: vec![], time: Some(ColumnId(1)) });
-            let converter = Keys::new(&order, &schema()).unwrap();
+            let converter = SortKeyEncoder::new(&order, &schema()).unwrap();
             let mut keys = Vec::new();
             for values in &values {
                 let rows: Vec<_> = values.iter().map(|value| (Some(*value), None)).collect();

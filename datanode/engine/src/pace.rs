@@ -40,9 +40,9 @@ thread_local! {
 }
 
 /// A write that somebody waits for. While it exists, long work of this shard yields more often.
-pub struct Awaited(());
+pub struct AwaitedWrite(());
 
-impl Awaited {
+impl AwaitedWrite {
     #[must_use]
     pub fn begin() -> Self {
         WRITES.set(WRITES.get() + 1);
@@ -50,7 +50,7 @@ impl Awaited {
     }
 }
 
-impl Drop for Awaited {
+impl Drop for AwaitedWrite {
     fn drop(&mut self) {
         WRITES.set(WRITES.get() - 1);
     }
@@ -105,12 +105,12 @@ async fn sleep_past_poll(mut wait: Duration) {
 
 /// An event within a shard: [`Self::raise`] wakes every task that waits for it.
 #[derive(Default)]
-pub struct Signal {
+pub struct ShardSignal {
     raised: Cell<u64>,
     waiting: RefCell<Vec<Waker>>,
 }
 
-impl Signal {
+impl ShardSignal {
     pub fn raise(&self) {
         self.raised.set(self.raised.get() + 1);
         for waker in self.waiting.take() {
@@ -119,17 +119,17 @@ impl Signal {
     }
 
     /// Resolves at the next [`Self::raise`]. Call it before checking the condition, so that no event is missed.
-    pub fn next(&self) -> Raised<'_> {
-        Raised { signal: self, seen: self.raised.get() }
+    pub fn next(&self) -> SignalWait<'_> {
+        SignalWait { signal: self, seen: self.raised.get() }
     }
 }
 
-pub struct Raised<'a> {
-    signal: &'a Signal,
+pub struct SignalWait<'a> {
+    signal: &'a ShardSignal,
     seen: u64,
 }
 
-impl Future for Raised<'_> {
+impl Future for SignalWait<'_> {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {

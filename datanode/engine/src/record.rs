@@ -16,12 +16,12 @@ use meridian_proto::time_cover::TimeCover;
 use meridian_proto::{ChunkId, CommandId, Epoch, Lsn, SchemaVersion, TableId, TransactionId, Ts};
 use rkyv::{Archive, Deserialize, Serialize};
 
-use crate::deletion::DeletedRows;
-use crate::deletion_list::DeletionV3;
 use crate::order::RowOrder;
+use crate::resolved::ResolvedSequences;
 use crate::scan::SortKey;
-use crate::settled::Settled;
 use crate::stored::{CompressionV2, SegmentV2};
+use crate::tombstone::DeletedRows;
+use crate::tombstone_list::TombstoneV3;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogRecord {
@@ -31,11 +31,11 @@ pub struct LogRecord {
     pub lsn: Lsn,
     /// Last LSN that is known to be acknowledged once this record is durable here. Each replica logs its own value.
     pub acknowledged: Lsn,
-    pub body: Body,
+    pub body: RecordBody,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Body {
+pub enum RecordBody {
     /// Describes the chunk, so that recovery needs no catalog. It begins every epoch and every schema version.
     Spec(Arc<SpecBody>),
     Rows(RowsBody),
@@ -56,12 +56,12 @@ pub enum Body {
     /// No later tombstone has a snapshot below this timestamp, so rewrites may merge the commits up to it (R38).
     Floor(Ts),
     Tier(Arc<TierV1>),
-    Local(Local),
+    Local(LocalRecord),
 }
 
 /// A record that belongs to one replica and takes no position of the replicated log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Local {
+pub enum LocalRecord {
     /// Voids the earlier records above this record's LSN (R8).
     Cut,
     Removed,
@@ -74,12 +74,12 @@ pub enum Local {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RowsBody {
     pub transaction: TransactionId,
-    pub settled: Settled,
-    pub piece: u32,
+    pub resolved: ResolvedSequences,
+    pub batch_number: u32,
     pub command: CommandId,
     pub snapshot: Ts,
     pub schema_version: SchemaVersion,
-    pub standing: Standing,
+    pub commit_state: CommitState,
     /// Rows that this write deletes, as the statement saw them at its snapshot.
     pub deleted: Option<Arc<DeletedRows>>,
     pub added: AddedRows,
@@ -100,11 +100,11 @@ pub struct AddedRows {
 
 /// Condition under which a batch of rows becomes visible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum CommitState {
     /// Committed in one phase, with this timestamp.
     Committed(Ts),
     /// A write intent, with its commit record's chunk. No chunk has the id 0, which stands for the catalog (R16).
-    Staged { holder: ChunkId },
+    Intent { holder: ChunkId },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -129,7 +129,7 @@ pub struct SpecBody {
 pub struct TierV1 {
     pub objects: Vec<SegmentV2>,
     /// The tombstones whose rows the objects may still have.
-    pub deletions: Vec<DeletionV3>,
+    pub deletions: Vec<TombstoneV3>,
     pub horizon: u64,
     pub compression: Option<CompressionV2>,
 }
@@ -138,7 +138,7 @@ impl TierV1 {
     /// Size of the record, about.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        let hashes = self.deletions.iter().filter_map(|deletion| deletion.hashes.as_deref()).map(size_of_val);
+        let hashes = self.deletions.iter().filter_map(|tombstone| tombstone.hashes.as_deref()).map(size_of_val);
         size_of_val(self.objects.as_slice()) + size_of_val(self.deletions.as_slice()) + hashes.sum::<usize>()
     }
 }
@@ -146,8 +146,8 @@ impl TierV1 {
 impl LogRecord {
     /// A local record about the chunk as a whole.
     #[must_use]
-    pub fn local(chunk: ChunkId, epoch: Epoch, local: Local) -> Self {
-        Self { chunk, epoch, lsn: Lsn(0), acknowledged: Lsn(0), body: Body::Local(local) }
+    pub fn local(chunk: ChunkId, epoch: Epoch, local: LocalRecord) -> Self {
+        Self { chunk, epoch, lsn: Lsn(0), acknowledged: Lsn(0), body: RecordBody::Local(local) }
     }
 
     #[must_use]
@@ -159,8 +159,8 @@ impl LogRecord {
     #[must_use]
     pub fn bytes(&self) -> usize {
         let rows = match &self.body {
-            Body::Rows(rows) => rows,
-            Body::Tier(tier) => return size_of::<Self>() + tier.bytes(),
+            RecordBody::Rows(rows) => rows,
+            RecordBody::Tier(tier) => return size_of::<Self>() + tier.bytes(),
             _ => return size_of::<Self>(),
         };
         let hashes = rows.deleted.as_ref().and_then(|deleted| deleted.hashes.as_deref());
@@ -168,12 +168,12 @@ impl LogRecord {
     }
 }
 
-impl Body {
+impl RecordBody {
     /// The transaction that the record ends, with its commit timestamp unless it is aborted.
     #[must_use]
     pub fn outcome(&self) -> Option<(TransactionId, Option<Ts>)> {
         match self {
-            Self::Rows(rows) => rows.standing.commit().map(|commit| (rows.transaction, Some(commit))),
+            Self::Rows(rows) => rows.commit_state.commit().map(|commit| (rows.transaction, Some(commit))),
             Self::Decision(DecisionBody { transaction, commit, .. }) | Self::Resolve { transaction, commit } => {
                 Some((*transaction, *commit))
             }
@@ -187,12 +187,12 @@ impl Body {
     }
 }
 
-impl Standing {
+impl CommitState {
     #[must_use]
     pub fn commit(self) -> Option<Ts> {
         match self {
             Self::Committed(commit) => Some(commit),
-            Self::Staged { .. } => None,
+            Self::Intent { .. } => None,
         }
     }
 }

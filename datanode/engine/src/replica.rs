@@ -25,35 +25,40 @@ mod tier;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use meridian_proto::replicas::{LogPosition, Proposal, ReplicaSet};
+use meridian_proto::replicas::{InSyncProposal, LogPosition, ReplicaSet};
 use meridian_proto::{CatalogVersion, ChunkId, Epoch, Lsn, NodeId, Refusal, SchemaVersion, TransactionId, Ts};
 
 use self::intents::IntentBounds;
-use self::log::Log;
-use self::peers::{Peer, Peers};
-use self::planted::{Bug, is_planted};
-use self::role::Event;
-use crate::record::{Body, Local, LogRecord, SpecBody};
+use self::log::ChunkLog;
+use self::peers::{PeerProgress, PeerTracker};
+use self::planted::{EngineBug, is_planted};
+use self::role::RoleEvent;
+use crate::record::{LocalRecord, LogRecord, RecordBody, SpecBody};
 
 pub use self::intents::ForeignIntents;
-pub use self::invalidations::{Invalidation, Invalidations};
-pub use self::messages::{Append, Effect, Message, Outgoing, Progress};
+pub use self::invalidations::{InvalidatedRange, InvalidationLog};
+pub use self::messages::{AppendRecords, LogProgress, OutboxEntry, PeerMessage, ReplicaEffect};
 pub use self::peers::ReplicaLimits;
-pub use self::requests::{Answer, Decide, Decision, Question, Resolve, Step, Undo, Write, WriteAnswer, WriteMode};
-pub use self::role::Role;
-pub(crate) use self::state::deletion_of;
-pub use self::state::{ANY_TIME, CompressionWish, Ended, Piece, ReplicaState, Stage, Verdict};
+pub use self::requests::{
+    CommitDecision, DecideTransaction, OutcomeQuery, ReplicaReply, ReplicaWrite, ResolveIntent, TransactionOutcome,
+    UndoCommands, WriteAnswer, WriteMode,
+};
+pub use self::role::ReplicaRole;
+pub(crate) use self::state::tombstone_of;
+pub use self::state::{
+    ANY_TIME, CommitRecord, CompressionRequest, DedupeEntry, IntentBatch, ReplicaState, WriteIntent,
+};
 
 pub struct Replica {
     chunk: ChunkId,
     node: NodeId,
     limits: ReplicaLimits,
-    role: Role,
+    role: ReplicaRole,
     /// The newest known replicas. After a restart only their epoch is known.
     set: ReplicaSet,
-    log: Log,
+    log: ChunkLog,
     state: ReplicaState,
-    peers: Peers,
+    peers: PeerTracker,
     /// LSN and schema version of the last description that this primary appended.
     described: (Lsn, SchemaVersion),
     /// Greatest snapshot that was read here. It is not logged: a new primary asks the oracle for a value (R3).
@@ -66,7 +71,7 @@ pub struct Replica {
     is_outdated: bool,
     /// LSN at which a replayed log went on after a gap, until a cut voids that record.
     gap: Option<Lsn>,
-    effects: Vec<Effect>,
+    effects: Vec<ReplicaEffect>,
 }
 
 impl Replica {
@@ -77,12 +82,12 @@ impl Replica {
             chunk,
             node,
             limits,
-            role: Role::Fenced,
+            role: ReplicaRole::Fenced,
             set: ReplicaSet { epoch: epoch.max(state.position.epoch), ..ReplicaSet::default() },
-            log: Log::new(state.position),
+            log: ChunkLog::new(state.position),
             described: (Lsn(0), state.schema_version),
             state,
-            peers: Peers::default(),
+            peers: PeerTracker::default(),
             max_read: Ts(0),
             intents: BTreeMap::new(),
             is_retired: false,
@@ -96,12 +101,12 @@ impl Replica {
     pub fn replay(&mut self, record: &LogRecord) -> bool {
         self.set.epoch = self.set.epoch.max(record.epoch);
         let kept = match &record.body {
-            Body::Local(Local::Cut) => record.lsn,
-            Body::Local(Local::SpecV1(spec)) => {
+            RecordBody::Local(LocalRecord::Cut) => record.lsn,
+            RecordBody::Local(LocalRecord::SpecV1(spec)) => {
                 self.state.schema_version = self.state.schema_version.max(spec.schema.version);
                 return false;
             }
-            Body::Local(Local::Removed | Local::Receiving) => return false,
+            RecordBody::Local(LocalRecord::Removed | LocalRecord::Receiving) => return false,
             // A record replaces an earlier one with its LSN, even if a full disk refused the cut between them.
             _ => Lsn(record.lsn.0.saturating_sub(1)),
         };
@@ -129,15 +134,20 @@ impl Replica {
 
     /// Acts by the catalog: takes the role that `set` gives this node, and as primary logs a newer schema. `max_read`
     /// is a timestamp that was asked for after the node had learned of the epoch (R3).
-    pub fn configure(&mut self, set: &ReplicaSet, spec: &Arc<SpecBody>, max_read: Ts) -> Result<Step<()>, Refusal> {
+    pub fn configure(
+        &mut self,
+        set: &ReplicaSet,
+        spec: &Arc<SpecBody>,
+        max_read: Ts,
+    ) -> Result<ReplicaReply<()>, Refusal> {
         if set.epoch < self.set.epoch {
             return Err(self.stale(set.epoch));
         }
-        if set.epoch > self.set.epoch || self.role == Role::Fenced {
+        if set.epoch > self.set.epoch || self.role == ReplicaRole::Fenced {
             self.enter_epoch(set, spec)?;
         }
         if !self.role.leads() {
-            return Ok(Step::Done(()));
+            return Ok(ReplicaReply::Done(()));
         }
         self.max_read = self.max_read.max(max_read);
         if spec.schema.version > self.described.1 {
@@ -148,24 +158,24 @@ impl Replica {
 
     fn enter_epoch(&mut self, set: &ReplicaSet, spec: &Arc<SpecBody>) -> Result<(), Refusal> {
         let event = match (set.is_led_by(self.node), set.lists(self.node)) {
-            (true, _) => Event::Appointed,
-            (false, true) => Event::Listed,
-            (false, false) => Event::Unlisted,
+            (true, _) => RoleEvent::Appointed,
+            (false, true) => RoleEvent::Listed,
+            (false, false) => RoleEvent::Unlisted,
         };
-        if event == Event::Appointed {
+        if event == RoleEvent::Appointed {
             self.check_appointment(set, spec)?;
         }
-        if self.role.leads() && event != Event::Appointed {
-            self.refuse_waiting("the chunk has another primary");
+        if self.role.leads() && event != RoleEvent::Appointed {
+            self.reject_waiting("the chunk has another primary");
         } else if self.role.leads() && set.in_sync.len() < set.in_sync_min {
-            self.refuse_waiting("too few replicas are in sync");
+            self.reject_waiting("too few replicas are in sync");
         }
         self.set = set.clone();
         self.intents.clear();
-        self.peers = Peers::default();
+        self.peers = PeerTracker::default();
         self.change_role(event);
-        if event == Event::Appointed {
-            self.take_office(spec);
+        if event == RoleEvent::Appointed {
+            self.promote(spec);
         }
         Ok(())
     }
@@ -175,7 +185,7 @@ impl Replica {
             return Err(self.not_primary());
         }
         // R3: a peer may hold records of this epoch that the log here has lost. Their positions must not be reused.
-        if set.epoch == self.set.epoch && !set.is_alone() && !is_planted(Bug::EpochReused) {
+        if set.epoch == self.set.epoch && !set.is_alone() && !is_planted(EngineBug::EpochReused) {
             return Err(self.not_primary());
         }
         let (asked, current) = (spec.schema.version, self.logged_schema_version());
@@ -183,32 +193,34 @@ impl Replica {
     }
 
     /// Promotion: appends the epoch's first record. Once that is acknowledged, the in-sync set has this log (R3).
-    fn take_office(&mut self, spec: &Arc<SpecBody>) {
+    fn promote(&mut self, spec: &Arc<SpecBody>) {
         let end = self.log.end();
         if self.set.is_alone() && self.state.position == end && end.epoch == self.set.epoch {
             self.described = (end.lsn, self.state.schema_version);
-            return self.change_role(Event::EpochAcknowledged);
+            return self.change_role(RoleEvent::EpochAcknowledged);
         }
-        let all = self.set.peers().map(|node| (node, Peer { sent: end.lsn, ..Peer::default() })).collect();
-        self.peers = Peers { all, first: end.lsn.next(), epoch_ends: self.log.epoch_ends(), ..Peers::default() };
+        let all =
+            self.set.peers().map(|node| (node, PeerProgress { sent: end.lsn, ..PeerProgress::default() })).collect();
+        self.peers =
+            PeerTracker { all, first: end.lsn.next(), epoch_ends: self.log.epoch_ends(), ..PeerTracker::default() };
         self.describe(spec);
-        if is_planted(Bug::ServesUnaligned) {
+        if is_planted(EngineBug::ServesUnaligned) {
             self.log.confirm(self.peers.first);
         }
     }
 
     fn describe(&mut self, spec: &Arc<SpecBody>) {
-        self.described = (self.append(Body::Spec(Arc::clone(spec))), spec.schema.version);
+        self.described = (self.append(RecordBody::Spec(Arc::clone(spec))), spec.schema.version);
     }
 
-    /// Notes that the oldest record of an [`Effect::Log`] is durable.
+    /// Notes that the oldest record of an [`ReplicaEffect::ChunkLog`] is durable.
     pub fn synced(&mut self) {
         self.log.finish_write();
         if self.role.leads() { self.confirm_held() } else { self.report_durable() }
     }
 
     /// Notes that the disk has rejected all records that are not durable yet.
-    pub fn log_refused(&mut self, refusal: &Refusal) {
+    pub fn log_rejected(&mut self, refusal: &Refusal) {
         let durable = self.log.durable();
         let were_private = self.log.after(durable).all(|record| record.acknowledged == record.lsn);
         self.log.abandon_writes();
@@ -217,25 +229,26 @@ impl Replica {
             return;
         }
         if were_private && self.log.confirmed() >= durable {
-            self.effects.push(Effect::Refuse { after: durable, refusal: refusal.clone() });
+            self.effects.push(ReplicaEffect::Reject { after: durable, refusal: refusal.clone() });
         } else {
             // A peer may hold the records and become primary.
-            self.refuse_waiting(&refusal.to_string());
+            self.reject_waiting(&refusal.to_string());
         }
         self.described = (self.described.0.min(durable), self.logged_schema_version());
         if !self.set.is_alone() || self.peers.first > durable {
-            self.change_role(Event::PositionsLost);
+            self.change_role(RoleEvent::PositionsLost);
         }
         if !self.set.is_alone() {
-            let unchanged = Proposal { epoch: self.set.epoch, in_sync: self.set.in_sync.clone(), is_aligned: false };
+            let unchanged =
+                InSyncProposal { epoch: self.set.epoch, in_sync: self.set.in_sync.clone(), is_aligned: false };
             self.peers.proposal.get_or_insert(unchanged);
         }
     }
 
     /// The record that [`Self::acknowledge`] would return. An owner that cannot apply it yet leaves it pending.
     #[must_use]
-    pub fn ripe(&self) -> Option<&LogRecord> {
-        self.log.ripe()
+    pub fn next_replicated(&self) -> Option<&LogRecord> {
+        self.log.next_replicated()
     }
 
     /// Folds the next record that the whole in-sync set holds, and returns it for the owner to apply.
@@ -246,37 +259,37 @@ impl Replica {
             self.intents.remove(&transaction);
         }
         self.log.trim(self.peers.unneeded(), self.limits.retained_bytes_max);
-        if self.role == Role::TakingOffice && record.lsn == self.peers.first {
-            self.change_role(Event::EpochAcknowledged);
+        if self.role == ReplicaRole::Promoting && record.lsn == self.peers.first {
+            self.change_role(RoleEvent::EpochAcknowledged);
         }
         Some(record)
     }
 
-    pub fn take_effects(&mut self) -> Vec<Effect> {
+    pub fn take_effects(&mut self) -> Vec<ReplicaEffect> {
         std::mem::take(&mut self.effects)
     }
 
     /// Rejects snapshots below `horizon` from now on, so that rows deleted up to it may be removed (R24).
-    pub fn raise_horizon(&mut self, horizon: Ts) {
-        self.state.horizon = self.state.horizon.max(horizon);
+    pub fn raise_gc_horizon(&mut self, horizon: Ts) {
+        self.state.gc_horizon = self.state.gc_horizon.max(horizon);
     }
 
     /// Forgets tombstones whose rows were removed.
-    pub fn forget_deletions(&mut self, is_purged: impl Fn(Lsn) -> bool) {
-        let horizon = self.state.horizon;
-        for (_, purged) in self.state.deletions.forget(is_purged) {
+    pub fn forget_tombstones(&mut self, is_purged: impl Fn(Lsn) -> bool) {
+        let horizon = self.state.gc_horizon;
+        for (_, purged) in self.state.tombstones.forget(is_purged) {
             assert!(purged.commit().is_some_and(|commit| commit <= horizon), "a snapshot can still see purged rows");
-            self.state.deletion_bytes -= purged.rows.memory_bytes();
+            self.state.tombstone_bytes -= purged.rows.memory_bytes();
         }
     }
 
     /// Notes that this replica has carried out the compression requests up to this LSN.
-    pub fn fulfil_wish(&mut self, upto: Lsn) {
-        self.state.wish.take_if(|wish| wish.lsn <= upto);
+    pub fn finish_compression_request(&mut self, upto: Lsn) {
+        self.state.compression_request.take_if(|wish| wish.lsn <= upto);
     }
 
     #[must_use]
-    pub fn role(&self) -> Role {
+    pub fn role(&self) -> ReplicaRole {
         self.role
     }
 
@@ -321,15 +334,15 @@ impl Replica {
     /// Rejects a request unless this replica is the primary of its epoch (R28).
     pub fn check(&self, epoch: Epoch) -> Result<(), Refusal> {
         match self.role {
-            Role::Fenced => Err(self.not_primary()),
+            ReplicaRole::Fenced => Err(self.not_primary()),
             _ if epoch != self.set.epoch => Err(self.stale(epoch)),
-            Role::Primary => Ok(()),
+            ReplicaRole::Primary => Ok(()),
             _ => Err(self.not_primary()),
         }
     }
 
     /// Appends a record as primary. It goes to the disk and to all peers at once.
-    fn append(&mut self, body: Body) -> Lsn {
+    fn append(&mut self, body: RecordBody) -> Lsn {
         assert!(self.role.leads(), "a replica in the role {:?} appends", self.role);
         let lsn = self.appended().next();
         // Without peers a durable record is acknowledged, and recovery must know that without asking anybody.
@@ -346,18 +359,18 @@ impl Replica {
 
     fn write_to_disk(&mut self, record: LogRecord) {
         self.log.start_write(&record);
-        self.effects.push(Effect::Log(record));
+        self.effects.push(ReplicaEffect::Log(record));
     }
 
-    fn step<T>(&self, lsn: Lsn, answer: T) -> Step<T> {
-        if lsn <= self.acknowledged() { Step::Done(answer) } else { Step::Wait { lsn, answer } }
+    fn step<T>(&self, lsn: Lsn, answer: T) -> ReplicaReply<T> {
+        if lsn <= self.acknowledged() { ReplicaReply::Done(answer) } else { ReplicaReply::Wait { lsn, answer } }
     }
 
     /// The newest description among the pending records.
     #[must_use]
     pub fn pending_spec(&self) -> Option<&SpecBody> {
         self.log.pending().rev().find_map(|record| match &record.body {
-            Body::Spec(spec) => Some(spec.as_ref()),
+            RecordBody::Spec(spec) => Some(spec.as_ref()),
             _ => None,
         })
     }
@@ -366,14 +379,14 @@ impl Replica {
         self.pending_spec().map_or(self.state.schema_version, |spec| spec.schema.version)
     }
 
-    fn change_role(&mut self, event: Event) {
+    fn change_role(&mut self, event: RoleEvent) {
         self.role = self.role.after(event).unwrap_or_else(|| panic!("{event:?} in the role {:?}", self.role));
     }
 
     /// R25: a pending record may still take effect, so its caller must not hear "not applied".
-    fn refuse_waiting(&mut self, reason: &str) {
+    fn reject_waiting(&mut self, reason: &str) {
         let refusal = Refusal::OutcomeUnknown(reason.to_owned());
-        self.effects.push(Effect::Refuse { after: self.acknowledged(), refusal });
+        self.effects.push(ReplicaEffect::Reject { after: self.acknowledged(), refusal });
     }
 
     fn stale(&self, asked: Epoch) -> Refusal {

@@ -1,6 +1,8 @@
 //! The request of a reader to a chunk, and the value types that pruning works with.
 
-pub use meridian_proto::leaf::{Buckets, Ends, Grid, Measure, Series, SortColumn, Top};
+pub use meridian_proto::leaf::{
+    BucketLimit, BucketMeasure, BucketQuery, SeriesEndsQuery, SortColumn, TimeGrid, WantedEnds,
+};
 use meridian_proto::uuidv7::Uuid;
 use meridian_proto::{ChunkId, ColumnId, CommandId, Epoch, TransactionId, Ts};
 
@@ -11,16 +13,16 @@ const ROWS_BESIDE_WRITES: usize = 2048;
 
 /// A read of one chunk at one snapshot.
 #[derive(Clone, Debug)]
-pub struct Scan {
+pub struct ScanSpec {
     pub chunk: ChunkId,
     pub epoch: Epoch,
     pub snapshot: Ts,
     /// Positions in the table's schema, in the order in which the columns are returned.
     pub columns: Vec<usize>,
     /// Ranges of values, for pruning only: rows outside of them may be returned.
-    pub bounds: Vec<Bound>,
+    pub bounds: Vec<ValueBound>,
     /// Alternatives, as from `IN (...)`: a row must meet one bound of each list. For pruning only, too.
-    pub any_of: Vec<Vec<Bound>>,
+    pub any_of: Vec<Vec<ValueBound>>,
     /// The reader's own transaction: write intents of its commands below this one are visible.
     pub own: Option<(TransactionId, CommandId)>,
     /// Commit timestamps that the reader learned from commit records, for write intents that are unresolved here.
@@ -30,16 +32,16 @@ pub struct Scan {
 
 /// A range that a column's value must lie in, both ends included. NULL lies in no range.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Bound {
+pub struct ValueBound {
     /// Position in the table's schema.
     pub column: usize,
-    pub min: Option<Value>,
-    pub max: Option<Value>,
+    pub min: Option<ZoneValue>,
+    pub max: Option<ZoneValue>,
 }
 
 /// A value in the form that zone maps use.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Value {
+pub enum ZoneValue {
     /// Integers, dates, times, timestamps, booleans, as in the Arrow array.
     Int(i64),
     Float(f64),
@@ -49,7 +51,7 @@ pub enum Value {
     Decimal(i128),
 }
 
-impl Value {
+impl ZoneValue {
     /// The number that [`meridian_proto::row_hash::numbers_of_times`] gives for a value of a time column.
     #[must_use]
     pub fn time(&self) -> Option<i64> {
@@ -61,11 +63,11 @@ impl Value {
     }
 }
 
-impl Bound {
+impl ValueBound {
     /// Whether no value of a time column meets the bound, if its times lie in a range with both ends.
     #[must_use]
     pub fn excludes_times(&self, (least, greatest): (i64, i64)) -> bool {
-        let [min, max] = [&self.min, &self.max].map(|end| end.as_ref().and_then(Value::time));
+        let [min, max] = [&self.min, &self.max].map(|end| end.as_ref().and_then(ZoneValue::time));
         min.is_some_and(|min| min > greatest) || max.is_some_and(|max| max < least)
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashSet};
 use arrow::array::{RecordBatch, UInt32Array};
 use arrow::compute::take;
 use meridian_proto::SqlType;
-use meridian_proto::key_hash::Prehashed;
+use meridian_proto::key_hash::PrehashedState;
 use meridian_proto::row_hash::numbers_of_times;
 use meridian_proto::schema::TableSchema;
 use meridian_proto::series::SeriesReason;
@@ -200,7 +200,8 @@ impl<'a> SeriesSample<'a> {
 
     /// The rows that equal an earlier one in the set and the time; `None` if they are more than `ties_max`.
     async fn ties(&self, set: u32, times: &[u64], ties_max: usize) -> Option<usize> {
-        let (members, mut seen): (Vec<_>, HashSet<u64, Prehashed>) = (self.members(set).collect(), HashSet::default());
+        let (members, mut seen): (Vec<_>, HashSet<u64, PrehashedState>) =
+            (self.members(set).collect(), HashSet::default());
         for (row, time) in times.iter().enumerate() {
             seen.insert(
                 members.iter().fold(xxh3_64(&time.to_le_bytes()), |all, column| combined(all, column.hashes[row])),
@@ -227,7 +228,7 @@ impl<'a> SeriesSample<'a> {
 }
 
 async fn distinct(hashes: &[u64]) -> u64 {
-    let mut seen = HashSet::<u64, Prehashed>::default();
+    let mut seen = HashSet::<u64, PrehashedState>::default();
     for step in hashes.chunks(STEP_ROWS) {
         seen.extend(step);
         breathe().await;

@@ -51,12 +51,12 @@ mod restamp;
 mod capture;
 mod restore;
 mod tier;
-mod piece;
+mod open_row_group;
 mod stream;
 mod difference;
 
 mod key_search;
-mod series_survey;
+mod series_analyzer;
 mod sorted;
 
 mod ends;
@@ -75,41 +75,43 @@ use futures::future::LocalBoxFuture;
 use meridian_proto::{CatalogVersion, ChunkId, Epoch, Lsn, Refusal, TableId, TransactionId, Ts};
 
 use self::budget::ScanBudget;
-use self::chunk::Chunk;
+use self::chunk::ShardChunk;
 use self::commit::CommitQueue;
-use self::compact::Rewrites;
-use self::due::Due;
-use self::ends::Stages;
-use self::flush::Flushes;
-use self::lifecycle::{Lifecycle, ShardLife};
+use self::compact::RewriteScheduler;
+use self::due::DueWork;
+use self::ends::IntentIndex;
+use self::flush::FlushScheduler;
+use self::lifecycle::{ShardLife, ShardLifecycle};
 use self::live_segment::OpenSegments;
 use self::memory::WriteMemory;
-use self::outbox::Outbox;
-use self::residence::Removals;
-use crate::deletion::DeletedRows;
+use self::outbox::ShardOutbox;
+use self::residence::ChunkRemovals;
 use crate::disk::{Disk, LocalDisk};
 use crate::error::EngineError;
-use crate::index::Indexes;
+use crate::index::IndexedColumns;
 use crate::keys::NewestTimes;
-use crate::leaf::{LEAF_CACHE_BYTES_MAX, LeafCache, Want};
-use crate::pace::executor::{Queue, QueueLatency, Task};
-use crate::replica::{Answer, Decide, Decision, Question, Resolve, Role, Undo};
-use crate::scan::Scan;
+use crate::leaf::{LEAF_CACHE_BYTES_MAX, ReadStrategy, ScanCache};
+use crate::pace::executor::{QueueLatency, ShardTask, TaskQueue};
+use crate::replica::{
+    CommitDecision, DecideTransaction, OutcomeQuery, ReplicaRole, ResolveIntent, TransactionOutcome, UndoCommands,
+};
+use crate::scan::ScanSpec;
+use crate::tombstone::DeletedRows;
 use crate::wal::Wal;
 
 pub use self::arbitrary::{log_arbitrary, manifest_arbitrary};
-pub use self::budget::{Permit, ScanMemory, Unread};
-pub use self::capture::{Capture, ChunkForm, ImageFacts, SegmentBytes};
+pub use self::budget::{ScanMemory, ScanPermit, UnreadScan};
+pub use self::capture::{CaptureFacts, ChunkCapture, ChunkForm, SegmentBytes};
 pub use self::compress::{ChunkSizes, CompressOutcome, CompressionOrder, DecompressOutcome, OrderBy};
 pub use self::copy::{ChunkCopy, CopyPart};
-pub use self::difference::{Difference, DifferenceSpec};
-pub use self::ends::OpenStage;
+pub use self::difference::{DifferenceSpec, DifferenceStream};
+pub use self::ends::OpenIntent;
 pub use self::footprints::PointFilter;
 pub use self::intents::PendingAnswer;
 pub use self::key_search::{KeyMatches, KeySearch};
-pub use self::options::{ChunkSpec, RecoveryReport, ShardOptions, ShardStatus, Written};
+pub use self::options::{ChunkSpec, RecoveryReport, ShardOptions, ShardStatus, WriteAck};
 pub use self::pick::CompactionLimits;
-pub use self::restore::{Image, ImagePart};
+pub use self::restore::{RestoreInput, RestorePart};
 pub use self::sorted::{SortedScan, SortedStream};
 pub use self::stream::ScanStream;
 pub use self::tier::TierOutcome;
@@ -134,10 +136,10 @@ impl<D: Disk> Clone for Shard<D> {
 struct Handle<D: Disk> {
     inner: Rc<Inner<D>>,
     /// The shard's loops, cancelled when dropped.
-    tasks: RefCell<Vec<Task<()>>>,
+    tasks: RefCell<Vec<ShardTask<()>>>,
     /// Jobs that finish even when their caller is gone: a flush that is cancelled halfway would lose its rows from
     /// memory.
-    jobs: RefCell<BTreeMap<u64, Task<()>>>,
+    jobs: RefCell<BTreeMap<u64, ShardTask<()>>>,
     job_next: Cell<u64>,
 }
 
@@ -145,22 +147,22 @@ struct Inner<D: Disk> {
     options: ShardOptions,
     disk: D,
     wal: Wal<D>,
-    chunks: RefCell<BTreeMap<ChunkId, Rc<Chunk<D>>>>,
+    chunks: RefCell<BTreeMap<ChunkId, Rc<ShardChunk<D>>>>,
     /// The tables that have keys or indexes.
-    indexes: RefCell<BTreeMap<TableId, Rc<Indexes>>>,
-    life: Lifecycle,
+    indexes: RefCell<BTreeMap<TableId, Rc<IndexedColumns>>>,
+    life: ShardLifecycle,
     /// Whether the disk was full at the last try.
     is_disk_full: Cell<bool>,
     commits: CommitQueue<D>,
-    outbox: Outbox,
+    outbox: ShardOutbox,
     memory: WriteMemory,
-    flushes: Flushes,
-    rewrites: Rewrites,
-    stages: Stages,
-    removals: Removals,
+    flushes: FlushScheduler,
+    rewrites: RewriteScheduler,
+    intents: IntentIndex,
+    removals: ChunkRemovals,
     opened: Rc<OpenSegments<D::File>>,
     scan_budget: Rc<ScanBudget>,
-    leaf_cache: Rc<LeafCache<D::File>>,
+    leaf_cache: Rc<ScanCache<D::File>>,
     newest_times: Rc<NewestTimes>,
 }
 
@@ -168,11 +170,11 @@ impl<D: Disk> Shard<D> {
     /// Opens the shard on another disk, as simulations do.
     pub async fn open_on(disk: D, mut options: ShardOptions) -> Result<(Self, RecoveryReport), EngineError> {
         options.wal_bytes_max = options.wal_bytes_max.max(4 * options.wal_file_bytes as u64);
-        let due = Rc::<Due>::default();
+        let due = Rc::<DueWork>::default();
         let recovered = recovery::recover(&disk, &options, &due).await?;
-        let commits = Queue::new("commit", COMMIT_SHARES, QueueLatency::Urgent);
-        let flushes = Queue::new("flush", FLUSH_SHARES, QueueLatency::Relaxed);
-        let rewrites = Queue::new("rewrite", REWRITE_SHARES, QueueLatency::Relaxed);
+        let commits = TaskQueue::new("commit", COMMIT_SHARES, QueueLatency::Urgent);
+        let flushes = TaskQueue::new("flush", FLUSH_SHARES, QueueLatency::Relaxed);
+        let rewrites = TaskQueue::new("rewrite", REWRITE_SHARES, QueueLatency::Relaxed);
         let inner = Rc::new(Inner {
             opened: Rc::new(OpenSegments::new(
                 options.open_bytes_max,
@@ -186,20 +188,20 @@ impl<D: Disk> Shard<D> {
             disk,
             is_disk_full: Cell::new(recovered.wal.wants_ready()),
             wal: recovered.wal,
-            stages: Stages::new(recovered.past, recovered.chunks.values()),
+            intents: IntentIndex::new(recovered.past, recovered.chunks.values()),
             chunks: RefCell::new(recovered.chunks),
             indexes: RefCell::default(),
-            life: Lifecycle::default(),
+            life: ShardLifecycle::default(),
             commits: CommitQueue::default(),
-            outbox: Outbox::default(),
+            outbox: ShardOutbox::default(),
             memory: WriteMemory::default(),
-            flushes: Flushes::default(),
-            rewrites: Rewrites::new(rewrites, due),
-            removals: Removals::default(),
-            leaf_cache: Rc::new(LeafCache::new(LEAF_CACHE_BYTES_MAX)),
+            flushes: FlushScheduler::default(),
+            rewrites: RewriteScheduler::new(rewrites, due),
+            removals: ChunkRemovals::default(),
+            leaf_cache: Rc::new(ScanCache::new(LEAF_CACHE_BYTES_MAX)),
         });
         inner.count_all();
-        inner.removals.gone.replace(recovered.removed);
+        inner.removals.removed.replace(recovered.removed);
         inner.chunks.borrow().values().for_each(|chunk| inner.note_work(chunk));
         let listing = Rc::downgrade(&inner);
         inner.wal.list_chunks_by(Box::new(move || listing.upgrade().map_or_else(Vec::new, |inner| inner.inventory())));
@@ -210,7 +212,7 @@ impl<D: Disk> Shard<D> {
             }
         }
         inner.release_log().await?;
-        let loops: [(Queue, LocalBoxFuture<'static, ()>); 4] = [
+        let loops: [(TaskQueue, LocalBoxFuture<'static, ()>); 4] = [
             (commits, Rc::clone(&inner).commit_loop().boxed_local()),
             (flushes, Rc::clone(&inner).flush_loop().boxed_local()),
             (flushes, Rc::clone(&inner).ready_loop().boxed_local()),
@@ -223,22 +225,22 @@ impl<D: Disk> Shard<D> {
 
     /// The role of the chunk's replica; `None` when the chunk is not here.
     #[must_use]
-    pub fn role(&self, chunk: ChunkId) -> Option<Role> {
+    pub fn role(&self, chunk: ChunkId) -> Option<ReplicaRole> {
         self.inner().chunk(chunk).ok().map(|chunk| chunk.state.borrow().replica.role())
     }
 
     /// Commits or aborts a transaction whose commit record belongs in this chunk (R11).
-    pub async fn decide(&self, decide: Decide) -> Result<Decision, Refusal> {
+    pub async fn decide(&self, decide: DecideTransaction) -> Result<CommitDecision, Refusal> {
         self.inner().step(decide.chunk, |state| state.replica.decide(&decide)).await
     }
 
     /// Resolves a participant's write intent; durable when it returns.
-    pub async fn resolve(&self, resolve: Resolve) -> Result<(), Refusal> {
+    pub async fn resolve(&self, resolve: ResolveIntent) -> Result<(), Refusal> {
         self.start_resolve(resolve, false)?.await
     }
 
     /// Discards the transaction's write intent in the chunk from command `from` on.
-    pub async fn undo(&self, undo: Undo) -> Result<(), Refusal> {
+    pub async fn undo(&self, undo: UndoCommands) -> Result<(), Refusal> {
         let held = self.inner().chunk(undo.chunk)?;
         // The record cannot be applied during a flush, and would hold back all records behind it.
         let _flushing = held.flushing.lock().await;
@@ -262,7 +264,7 @@ impl<D: Disk> Shard<D> {
     }
 
     /// Outcome of a transaction, asked at its commit record's chunk (R12, R25).
-    pub async fn outcome(&self, question: Question) -> Result<Answer, Refusal> {
+    pub async fn outcome(&self, question: OutcomeQuery) -> Result<TransactionOutcome, Refusal> {
         self.inner().step(question.chunk, |state| state.replica.outcome(&question)).await
     }
 
@@ -281,24 +283,24 @@ impl<D: Disk> Shard<D> {
         while self.inner().start(&chunk, |state| state.replica.begin_read(epoch, snapshot))?.finish().await.is_err() {}
         let state = chunk.state.borrow();
         state.replica.check(epoch)?;
-        Ok(state.replica.foreign_stages())
+        Ok(state.replica.undecided_foreign_intents())
     }
 
     /// Starts a scan of the visible rows. [`Self::begin_read`] must come first.
-    pub fn scan(&self, scan: Scan) -> Result<ScanStream<D>, Refusal> {
-        self.scan_for(scan, Want::default())
+    pub fn scan(&self, scan: ScanSpec) -> Result<ScanStream<D>, Refusal> {
+        self.scan_for(scan, ReadStrategy::default())
     }
 
     /// Like [`Self::scan`], but returns only some of the rows, or answers instead of rows.
-    pub fn scan_for(&self, scan: Scan, want: Want) -> Result<ScanStream<D>, Refusal> {
+    pub fn scan_for(&self, scan: ScanSpec, want: ReadStrategy) -> Result<ScanStream<D>, Refusal> {
         let chunk = self.readable(&scan)?;
         ScanStream::new(self.inner(), chunk, scan, want)
     }
 
     /// The visible rows of several chunks in one order. [`Self::begin_read`] must come first for each of them.
     pub fn scan_sorted(&self, scan: SortedScan) -> Result<SortedStream<D>, Refusal> {
-        let want = Want::Rows(Rc::clone(&scan.predicates));
-        let part = |of: &Scan| sorted::Part::new(self.inner(), self.readable(of)?, of, &want);
+        let want = ReadStrategy::Rows(Rc::clone(&scan.predicates));
+        let part = |of: &ScanSpec| sorted::ScannedChunk::new(self.inner(), self.readable(of)?, of, &want);
         let parts = scan.scans.iter().map(part).collect::<Result<_, _>>()?;
         SortedStream::new(self.inner(), scan, parts)
     }
@@ -317,7 +319,7 @@ impl<D: Disk> Shard<D> {
         ScanMemory::new(&self.inner().scan_budget)
     }
 
-    fn readable(&self, scan: &Scan) -> Result<Rc<Chunk<D>>, Refusal> {
+    fn readable(&self, scan: &ScanSpec) -> Result<Rc<ShardChunk<D>>, Refusal> {
         let inner = self.inner();
         inner.check_alive()?;
         let chunk = inner.chunk(scan.chunk)?;
@@ -339,7 +341,7 @@ impl<D: Disk> Shard<D> {
         let chunk = self.inner().chunk(chunk)?;
         let state = chunk.state.borrow();
         state.replica.check(epoch)?;
-        let staged = state.replica.state().stages.values().flat_map(|stage| stage.times.ranges());
+        let staged = state.replica.state().intents.values().flat_map(|intent| intent.times.ranges());
         Ok(state.replica.state().invalidations.since(since).chain(staged).collect())
     }
 
@@ -362,7 +364,7 @@ impl<D: Disk> Shard<D> {
         Ok(())
     }
 
-    async fn flush_in_background(&self, chunk: Rc<Chunk<D>>) -> Result<(), EngineError> {
+    async fn flush_in_background(&self, chunk: Rc<ShardChunk<D>>) -> Result<(), EngineError> {
         let inner = Rc::clone(self.inner());
         let flushed = self.in_background(async move { inner.flush_chunk(&chunk).await }).await;
         flushed.map_err(|error| self.inner().fail_if_unsynced(error))
@@ -389,7 +391,7 @@ impl<D: Disk> Shard<D> {
             if let Some(handle) = handle.upgrade() {
                 // The task removes itself from the list, and must not be cancelled by that.
                 let finished = handle.jobs.borrow_mut().remove(&job);
-                finished.into_iter().for_each(Task::detach);
+                finished.into_iter().for_each(ShardTask::detach);
             }
         });
         self.0.jobs.borrow_mut().insert(job, task);
@@ -410,7 +412,7 @@ impl<D: Disk> Shard<D> {
         // Records that wait for other replicas will not be acknowledged here any more, and a job may wait for one.
         let unknown = Refusal::OutcomeUnknown("the shard is closing".to_owned());
         for chunk in inner.outbox.ticking.take().into_iter().flat_map(|id| inner.chunk(id)) {
-            chunk.state.borrow_mut().pending.refuse_after(Lsn(0), &unknown);
+            chunk.state.borrow_mut().pending.reject_after(Lsn(0), &unknown);
         }
         for task in jobs.into_values().chain(tasks) {
             task.await;
@@ -472,19 +474,19 @@ impl<D: Disk> Shard<D> {
 }
 
 impl<D: Disk> Inner<D> {
-    fn chunk(&self, chunk: ChunkId) -> Result<Rc<Chunk<D>>, Refusal> {
+    fn chunk(&self, chunk: ChunkId) -> Result<Rc<ShardChunk<D>>, Refusal> {
         let found = self.chunks.borrow().get(&chunk).cloned();
         found.ok_or(Refusal::NotPrimary { chunk, known: CatalogVersion(0) })
     }
 
-    fn indexes_of(&self, table: TableId) -> Rc<Indexes> {
+    fn indexes_of(&self, table: TableId) -> Rc<IndexedColumns> {
         self.indexes.borrow().get(&table).cloned().unwrap_or_default()
     }
 
     /// Chunks whose manifest must be there at the next start.
     fn inventory(&self) -> Vec<ChunkId> {
         let chunks = self.chunks.borrow();
-        let stays = |chunk: &&Rc<Chunk<D>>| chunk.state.borrow().files.has_manifest && !chunk.is_leaving();
+        let stays = |chunk: &&Rc<ShardChunk<D>>| chunk.state.borrow().files.has_manifest && !chunk.is_leaving();
         chunks.values().filter(stays).map(|chunk| chunk.id).collect()
     }
 

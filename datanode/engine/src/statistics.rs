@@ -1,13 +1,13 @@
 //! Facts about rows that are known without decoding them. A row set is answered for as a whole: here a row group, by
 //! its zone maps. [`crate::leaf`] uses the series blocks of row groups, which also have sums and ends.
 
-pub use meridian_proto::leaf::Fact;
+pub use meridian_proto::leaf::SummaryAggregate;
 use meridian_proto::schema::Column;
 
-use crate::scan::Value;
+use crate::scan::ZoneValue;
 
 /// Statistics of one row set.
-pub trait PieceStatistics {
+pub trait RowSetStatistics {
     fn rows(&self) -> u64;
 
     /// `None`: nothing is known of the column here.
@@ -15,67 +15,67 @@ pub trait PieceStatistics {
 }
 
 /// Statistics of one column of a row set. Known values are exact: a truncated zone map, or one that cannot tell the two
-/// zeros of floats apart, gives [`Known::Unknown`].
+/// zeros of floats apart, gives [`KnownValue::Unknown`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ColumnStatistics {
     pub nulls: u64,
-    pub min: Known,
-    pub max: Known,
-    pub sum: Known,
+    pub min: KnownValue,
+    pub max: KnownValue,
+    pub sum: KnownValue,
     /// Values in the rows with the least and the greatest time.
-    pub first: Known,
-    pub last: Known,
+    pub first: KnownValue,
+    pub last: KnownValue,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub enum Known {
+pub enum KnownValue {
     #[default]
     Unknown,
     /// No such value exists: the row set has NULLs only.
     Null,
-    Value(Value),
+    Value(ZoneValue),
 }
 
-/// The answer to a [`Fact`] for some of the rows.
+/// The answer to a [`SummaryAggregate`] for some of the rows.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Answered {
+pub enum FactAnswer {
     Count(u64),
     /// `None`: all values are NULL.
-    Value(Option<Value>),
+    Value(Option<ZoneValue>),
 }
 
 /// Answers for all row sets added so far: one per question, in their order.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Facts {
-    questions: Vec<Fact>,
-    answers: Vec<Answered>,
-    pieces: u64,
+pub struct FactAnswers {
+    questions: Vec<SummaryAggregate>,
+    answers: Vec<FactAnswer>,
+    row_sets: u64,
 }
 
-impl Facts {
+impl FactAnswers {
     #[must_use]
-    pub fn new(questions: Vec<Fact>) -> Self {
-        let nothing = |fact: &Fact| match fact {
-            Fact::Rows | Fact::Count(_) => Answered::Count(0),
-            Fact::Min(_) | Fact::Max(_) => Answered::Value(None),
+    pub fn new(questions: Vec<SummaryAggregate>) -> Self {
+        let nothing = |fact: &SummaryAggregate| match fact {
+            SummaryAggregate::Rows | SummaryAggregate::Count(_) => FactAnswer::Count(0),
+            SummaryAggregate::Min(_) | SummaryAggregate::Max(_) => FactAnswer::Value(None),
         };
         let answers = questions.iter().map(nothing).collect();
-        Self { questions, answers, pieces: 0 }
+        Self { questions, answers, row_sets: 0 }
     }
 
     #[must_use]
-    pub fn answers(&self) -> &[Answered] {
+    pub fn answers(&self) -> &[FactAnswer] {
         &self.answers
     }
 
     /// How many row sets were answered for.
     #[must_use]
-    pub fn pieces(&self) -> u64 {
-        self.pieces
+    pub fn row_sets(&self) -> u64 {
+        self.row_sets
     }
 
     /// Adds a row set if all questions can be answered for it. Otherwise it adds nothing, and the rows must be decoded.
-    pub fn add(&mut self, piece: &impl PieceStatistics, columns: &[Column]) -> bool {
+    pub fn add(&mut self, piece: &impl RowSetStatistics, columns: &[Column]) -> bool {
         let Some(more) = self.questions.iter().map(|fact| answer(*fact, piece, columns)).collect::<Option<Vec<_>>>()
         else {
             return false;
@@ -86,18 +86,18 @@ impl Facts {
 
     /// Adds the answers of another scan to the same questions.
     pub fn add_all(&mut self, other: Self) {
-        let pieces = self.pieces + other.pieces;
+        let pieces = self.row_sets + other.row_sets;
         self.merge(other.answers);
-        self.pieces = pieces;
+        self.row_sets = pieces;
     }
 
-    fn merge(&mut self, more: Vec<Answered>) {
+    fn merge(&mut self, more: Vec<FactAnswer>) {
         for ((fact, sum), more) in self.questions.iter().zip(&mut self.answers).zip(more) {
             match (sum, more) {
-                (Answered::Count(sum), Answered::Count(more)) => *sum += more,
-                (Answered::Value(known), Answered::Value(Some(more))) => {
+                (FactAnswer::Count(sum), FactAnswer::Count(more)) => *sum += more,
+                (FactAnswer::Value(known), FactAnswer::Value(Some(more))) => {
                     let better = known.as_ref().is_none_or(|known| match fact {
-                        Fact::Min(_) => is_less(&more, known),
+                        SummaryAggregate::Min(_) => is_less(&more, known),
                         _ => is_less(known, &more),
                     });
                     if better {
@@ -107,32 +107,32 @@ impl Facts {
                 _ => {}
             }
         }
-        self.pieces += 1;
+        self.row_sets += 1;
     }
 }
 
-fn answer(fact: Fact, piece: &impl PieceStatistics, columns: &[Column]) -> Option<Answered> {
+fn answer(fact: SummaryAggregate, piece: &impl RowSetStatistics, columns: &[Column]) -> Option<FactAnswer> {
     let known = |at: usize| piece.column(columns.get(at)?);
-    let value = |known: Known| match known {
-        Known::Unknown => None,
-        Known::Null => Some(Answered::Value(None)),
-        Known::Value(value) => Some(Answered::Value(Some(value))),
+    let value = |known: KnownValue| match known {
+        KnownValue::Unknown => None,
+        KnownValue::Null => Some(FactAnswer::Value(None)),
+        KnownValue::Value(value) => Some(FactAnswer::Value(Some(value))),
     };
     match fact {
-        Fact::Rows => Some(Answered::Count(piece.rows())),
-        Fact::Count(at) => Some(Answered::Count(piece.rows() - known(at)?.nulls)),
-        Fact::Min(at) => value(known(at)?.min),
-        Fact::Max(at) => value(known(at)?.max),
+        SummaryAggregate::Rows => Some(FactAnswer::Count(piece.rows())),
+        SummaryAggregate::Count(at) => Some(FactAnswer::Count(piece.rows() - known(at)?.nulls)),
+        SummaryAggregate::Min(at) => value(known(at)?.min),
+        SummaryAggregate::Max(at) => value(known(at)?.max),
     }
 }
 
 /// Compares two values of one column, neither of them NaN.
-fn is_less(a: &Value, b: &Value) -> bool {
+fn is_less(a: &ZoneValue, b: &ZoneValue) -> bool {
     match (a, b) {
-        (Value::Int(a), Value::Int(b)) => a < b,
-        (Value::Float(a), Value::Float(b)) => a < b,
-        (Value::Bytes(a), Value::Bytes(b)) => a < b,
-        (Value::Decimal(a), Value::Decimal(b)) => a < b,
+        (ZoneValue::Int(a), ZoneValue::Int(b)) => a < b,
+        (ZoneValue::Float(a), ZoneValue::Float(b)) => a < b,
+        (ZoneValue::Bytes(a), ZoneValue::Bytes(b)) => a < b,
+        (ZoneValue::Decimal(a), ZoneValue::Decimal(b)) => a < b,
         _ => false,
     }
 }
@@ -143,9 +143,9 @@ mod tests {
 
     use super::*;
 
-    struct Piece(u64, Option<ColumnStatistics>);
+    struct TestRowSet(u64, Option<ColumnStatistics>);
 
-    impl PieceStatistics for Piece {
+    impl RowSetStatistics for TestRowSet {
         fn rows(&self) -> u64 {
             self.0
         }
@@ -155,10 +155,10 @@ mod tests {
         }
     }
 
-    fn ints(rows: u64, nulls: u64, range: Option<(i64, i64)>) -> Piece {
-        let known = |value| range.map_or(Known::Null, |_| Known::Value(Value::Int(value)));
+    fn ints(rows: u64, nulls: u64, range: Option<(i64, i64)>) -> TestRowSet {
+        let known = |value| range.map_or(KnownValue::Null, |_| KnownValue::Value(ZoneValue::Int(value)));
         let (min, max) = range.unwrap_or_default();
-        Piece(rows, Some(ColumnStatistics { nulls, min: known(min), max: known(max), ..Default::default() }))
+        TestRowSet(rows, Some(ColumnStatistics { nulls, min: known(min), max: known(max), ..Default::default() }))
     }
 
     #[test]
@@ -173,19 +173,24 @@ mod tests {
             missing: None,
         };
         let columns = [column];
-        let mut facts = Facts::new(vec![Fact::Rows, Fact::Count(0), Fact::Min(0), Fact::Max(0)]);
+        let mut facts = FactAnswers::new(vec![
+            SummaryAggregate::Rows,
+            SummaryAggregate::Count(0),
+            SummaryAggregate::Min(0),
+            SummaryAggregate::Max(0),
+        ]);
         assert!(facts.add(&ints(5, 5, None), &columns));
-        assert_eq!(facts.answers()[2], Answered::Value(None));
+        assert_eq!(facts.answers()[2], FactAnswer::Value(None));
         assert!(facts.add(&ints(10, 3, Some((-4, 7))), &columns));
         assert!(facts.add(&ints(1, 0, Some((2, 2))), &columns));
-        assert!(!facts.add(&Piece(100, None), &columns));
-        let unknown = ColumnStatistics { min: Known::Value(Value::Int(-100)), ..Default::default() };
-        assert!(!facts.add(&Piece(100, Some(unknown)), &columns));
-        let value = |value| Answered::Value(Some(Value::Int(value)));
-        let expected = [Answered::Count(16), Answered::Count(8), value(-4), value(7)];
-        assert_eq!((facts.answers(), facts.pieces()), (&expected[..], 3));
+        assert!(!facts.add(&TestRowSet(100, None), &columns));
+        let unknown = ColumnStatistics { min: KnownValue::Value(ZoneValue::Int(-100)), ..Default::default() };
+        assert!(!facts.add(&TestRowSet(100, Some(unknown)), &columns));
+        let value = |value| FactAnswer::Value(Some(ZoneValue::Int(value)));
+        let expected = [FactAnswer::Count(16), FactAnswer::Count(8), value(-4), value(7)];
+        assert_eq!((facts.answers(), facts.row_sets()), (&expected[..], 3));
         let mut all = facts.clone();
         all.add_all(facts);
-        assert_eq!((all.answers()[0].clone(), all.pieces()), (Answered::Count(32), 6));
+        assert_eq!((all.answers()[0].clone(), all.row_sets()), (FactAnswer::Count(32), 6));
     }
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::pace::event_loop::{EventLoop, LoopChoice};
-use crate::pace::executor::{self, Queue, QueueLatency, Task};
+use crate::pace::executor::{self, QueueLatency, ShardTask, TaskQueue};
 
 /// Runs a test on the event loop that a shard would get in this environment.
 pub fn run<T>(test: impl Future<Output = T>) -> T {
@@ -18,8 +18,8 @@ pub fn run_on<T>(choice: LoopChoice, test: impl Future<Output = T>) -> T {
 }
 
 /// Starts a task beside the test.
-pub fn spawn<T: 'static>(future: impl Future<Output = T> + 'static) -> Task<T> {
-    Queue::new("test", 1000, QueueLatency::Relaxed).spawn(future)
+pub fn spawn<T: 'static>(future: impl Future<Output = T> + 'static) -> ShardTask<T> {
+    TaskQueue::new("test", 1000, QueueLatency::Relaxed).spawn(future)
 }
 
 /// Pause between two looks at a condition. A plain yield would keep the executor from its timers.
@@ -30,9 +30,9 @@ pub async fn tick() {
 /// With `MERIDIAN_WRITE_CORPUS=1`, adds the bytes to the corpus of a fuzz target, as a seed.
 pub fn keep_in_corpus(target: &str, name: &str, bytes: &[u8]) {
     if std::env::var_os("MERIDIAN_WRITE_CORPUS").is_some() {
-        let folder = corpus(target);
-        std::fs::create_dir_all(&folder).expect("the tree can be written");
-        std::fs::write(folder.join(name), bytes).expect("the tree can be written");
+        let directory = corpus(target);
+        std::fs::create_dir_all(&directory).expect("the tree can be written");
+        std::fs::write(directory.join(name), bytes).expect("the tree can be written");
     }
 }
 

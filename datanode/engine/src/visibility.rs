@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use meridian_proto::{CommandId, TransactionId, Ts};
 
-use crate::scan::Scan;
+use crate::scan::ScanSpec;
 
 #[derive(Clone, Debug, Default)]
-pub struct View {
+pub struct ReaderView {
     pub snapshot: Ts,
     pub own: Option<(TransactionId, CommandId)>,
     /// Commit timestamps that the reader learned from commit records.
@@ -17,15 +17,15 @@ pub struct View {
 
 /// Outcome of a write intent, as far as the chunk knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum IntentOutcome {
     Undecided,
     Committed(Ts),
     Aborted,
 }
 
-impl View {
+impl ReaderView {
     #[must_use]
-    pub fn of(scan: &Scan) -> Self {
+    pub fn of(scan: &ScanSpec) -> Self {
         Self { snapshot: scan.snapshot, own: scan.own, resolved: scan.resolved.iter().copied().collect() }
     }
 
@@ -42,11 +42,11 @@ impl View {
 
     /// Whether a write intent's rows of this command are visible.
     #[must_use]
-    pub fn sees_stage(&self, transaction: TransactionId, command: CommandId, outcome: Outcome) -> bool {
+    pub fn sees_intent(&self, transaction: TransactionId, command: CommandId, outcome: IntentOutcome) -> bool {
         match outcome {
-            Outcome::Committed(commit) => self.sees(commit),
-            Outcome::Aborted => false,
-            Outcome::Undecided => match self.own {
+            IntentOutcome::Committed(commit) => self.sees(commit),
+            IntentOutcome::Aborted => false,
+            IntentOutcome::Undecided => match self.own {
                 Some((own, before)) if own == transaction => command < before,
                 _ => self.resolved.get(&transaction).is_some_and(|commit| self.sees(*commit)),
             },

@@ -19,16 +19,16 @@ use futures::lock::Mutex;
 use meridian_proto::ChunkId;
 use tracing::debug;
 
-use self::batch::{KIND_CHUNKS, KIND_MARK, KIND_START, Part};
+use self::batch::{KIND_CHUNKS, KIND_MARKER, KIND_START, RecordParts};
 use self::header::{HEADER_BYTES, WAL_FORMAT_VERSION};
-use self::recovery::{FileState, Listed};
+use self::recovery::{FileState, WalFileEntry};
 use crate::disk::{self, AlignedBuffer, BLOCK_BYTES, Disk, DiskFile};
 use crate::error::EngineError;
 use crate::layout;
 use crate::record::LogRecord;
 
-pub use header::Owner;
-pub use recovery::{Cut, WalReport};
+pub use header::WalOwner;
+pub use recovery::{TornBatch, WalReport};
 
 /// Most empty files kept ready beside the active one. Further released files are deleted instead of reused.
 const READY_FILES_MAX: usize = 2;
@@ -36,7 +36,7 @@ const READY_FILES_MAX: usize = 2;
 #[derive(Clone, Debug)]
 pub struct WalOptions {
     pub directory: PathBuf,
-    pub owner: Owner,
+    pub owner: WalOwner,
     /// Size of a new file; a longer batch makes its file longer.
     pub file_bytes: u64,
 }
@@ -64,8 +64,8 @@ impl From<WalPosition> for (u64, u64) {
 pub struct Wal<D: Disk> {
     disk: D,
     options: WalOptions,
-    active: RefCell<Option<Rc<Active<D>>>>,
-    ready: RefCell<VecDeque<Ready<D>>>,
+    active: RefCell<Option<Rc<ActiveFile<D>>>>,
+    ready: RefCell<VecDeque<ReadyFile<D>>>,
     /// Files that a failed write has left with a name but no header yet, with their sizes. Such files are finished
     /// later, since a missing one would look like a gap.
     unfinished: RefCell<VecDeque<(u64, u64)>>,
@@ -75,20 +75,20 @@ pub struct Wal<D: Disk> {
     /// Locked while a file is created, renamed or deleted.
     shape: Mutex<()>,
     /// Lists the chunks that have a manifest, for the first batch of a file.
-    inventory: RefCell<Inventory>,
+    inventory: RefCell<ChunkInventory>,
 }
 
 /// Returns the chunks that have a manifest now.
-pub type Inventory = Box<dyn Fn() -> Vec<ChunkId>>;
+pub type ChunkInventory = Box<dyn Fn() -> Vec<ChunkId>>;
 
-struct Ready<D: Disk> {
+struct ReadyFile<D: Disk> {
     sequence: u64,
     file: D::File,
     bytes: u64,
 }
 
 /// The file that batches are written to.
-struct Active<D: Disk> {
+struct ActiveFile<D: Disk> {
     sequence: u64,
     file: D::File,
     bytes: Cell<u64>,
@@ -119,7 +119,7 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Continues with the files that recovery found; `ends` holds the position of the next batch in each.
-    async fn resume(disk: D, options: WalOptions, files: Vec<Listed>, ends: &[u64]) -> Result<Self, EngineError> {
+    async fn resume(disk: D, options: WalOptions, files: Vec<WalFileEntry>, ends: &[u64]) -> Result<Self, EngineError> {
         let wal = Self {
             disk,
             options,
@@ -145,16 +145,16 @@ impl<D: Disk> Wal<D> {
                     let previous_end = previous_end.unwrap_or(last_end);
                     // A file holds records of one version, so a file of an older release gets no more.
                     let bytes = if is_old { *end } else { listed.bytes };
-                    wal.activate(Ready { sequence: listed.sequence, file, bytes }, *end, previous_end);
+                    wal.activate(ReadyFile { sequence: listed.sequence, file, bytes }, *end, previous_end);
                     last_end = *end;
                 }
                 FileState::Ready => {
-                    let ready = Ready { sequence: listed.sequence, file, bytes: listed.bytes };
+                    let ready = ReadyFile { sequence: listed.sequence, file, bytes: listed.bytes };
                     wal.ready.borrow_mut().push_back(ready);
                 }
                 FileState::Raw => {
                     wal.write_header(&file, listed.sequence).await?;
-                    let ready = Ready { sequence: listed.sequence, file, bytes: listed.bytes };
+                    let ready = ReadyFile { sequence: listed.sequence, file, bytes: listed.bytes };
                     wal.ready.borrow_mut().push_back(ready);
                 }
             }
@@ -164,7 +164,7 @@ impl<D: Disk> Wal<D> {
 
     /// From now on the first batch of a file lists the chunks that `inventory` returns. The loss of a chunk's directory
     /// is then noticed even when the log holds no other record of the chunk.
-    pub fn list_chunks_by(&self, inventory: Inventory) {
+    pub fn list_chunks_by(&self, inventory: ChunkInventory) {
         *self.inventory.borrow_mut() = inventory;
     }
 
@@ -177,11 +177,11 @@ impl<D: Disk> Wal<D> {
 
     /// Writes an empty record that proves, by its position, that everything before it was synced. If the last batch
     /// before a quiet time rots, recovery can then tell it from a torn one.
-    pub async fn mark(&self) -> Result<(), EngineError> {
-        self.commit_parts(vec![Part { kind: KIND_MARK, head: Vec::new(), rows: Bytes::new() }]).await.map(drop)
+    pub async fn write_marker(&self) -> Result<(), EngineError> {
+        self.commit_parts(vec![RecordParts { kind: KIND_MARKER, head: Vec::new(), rows: Bytes::new() }]).await.map(drop)
     }
 
-    async fn commit_parts(&self, mut parts: Vec<Part>) -> Result<u64, EngineError> {
+    async fn commit_parts(&self, mut parts: Vec<RecordParts>) -> Result<u64, EngineError> {
         assert!(!parts.is_empty(), "an empty batch would read as the end of the log");
         let active = self.room_for(batch::batch_bytes(&parts)).await?;
         let start = active.position.get();
@@ -219,7 +219,7 @@ impl<D: Disk> Wal<D> {
     }
 
     /// The file for a batch of this size: the active one, unless it has records already and too little space.
-    async fn room_for(&self, batch_bytes: usize) -> Result<Rc<Active<D>>, EngineError> {
+    async fn room_for(&self, batch_bytes: usize) -> Result<Rc<ActiveFile<D>>, EngineError> {
         let active = self.active.borrow().clone();
         match active {
             Some(active)
@@ -233,7 +233,7 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Makes the next ready file the active one.
-    async fn switch(&self) -> Result<Rc<Active<D>>, EngineError> {
+    async fn switch(&self) -> Result<Rc<ActiveFile<D>>, EngineError> {
         loop {
             let next = self.ready.borrow_mut().pop_front();
             if let Some(ready) = next {
@@ -244,9 +244,9 @@ impl<D: Disk> Wal<D> {
         }
     }
 
-    fn activate(&self, ready: Ready<D>, position: u64, previous_end: u64) -> Rc<Active<D>> {
+    fn activate(&self, ready: ReadyFile<D>, position: u64, previous_end: u64) -> Rc<ActiveFile<D>> {
         assert!(ready.sequence >= self.end().file, "log files are used in order");
-        let active = Rc::new(Active {
+        let active = Rc::new(ActiveFile {
             sequence: ready.sequence,
             file: ready.file,
             bytes: Cell::new(ready.bytes),
@@ -289,7 +289,7 @@ impl<D: Disk> Wal<D> {
             let file = self.disk.open(&self.options.directory.join(layout::wal_name(sequence))).await?;
             self.write_header(&file, sequence).await?;
             self.unfinished.borrow_mut().pop_front();
-            self.ready.borrow_mut().push_back(Ready { sequence, file, bytes });
+            self.ready.borrow_mut().push_back(ReadyFile { sequence, file, bytes });
         }
     }
 
@@ -369,18 +369,18 @@ impl<D: Disk> Wal<D> {
     }
 }
 
-fn record_part(record: &LogRecord) -> Part {
+fn record_part(record: &LogRecord) -> RecordParts {
     let (head, rows) = record.encode();
-    Part { kind: record.kind(), head, rows }
+    RecordParts { kind: record.kind(), head, rows }
 }
 
-fn start_part(previous_end: u64) -> Part {
-    Part { kind: KIND_START, head: previous_end.to_le_bytes().to_vec(), rows: Bytes::new() }
+fn start_part(previous_end: u64) -> RecordParts {
+    RecordParts { kind: KIND_START, head: previous_end.to_le_bytes().to_vec(), rows: Bytes::new() }
 }
 
-fn chunks_part(chunks: &[ChunkId]) -> Part {
+fn chunks_part(chunks: &[ChunkId]) -> RecordParts {
     let head = chunks.iter().flat_map(|chunk| chunk.0.to_le_bytes()).collect();
-    Part { kind: KIND_CHUNKS, head, rows: Bytes::new() }
+    RecordParts { kind: KIND_CHUNKS, head, rows: Bytes::new() }
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::future::{try_join, try_join3};
 use meridian_cluster::CatalogView;
-use meridian_cluster::channel::Traffic;
+use meridian_cluster::channel::TrafficClass;
 use meridian_cluster::data::is_dead;
 use meridian_engine::{CopyPart, Shard};
 use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
@@ -20,11 +20,11 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tracing::{info, warn};
 
-use super::healing::{Healer, verify};
+use super::healing::{ReplicaHealer, verify};
 use super::messages::{decode_part, encode_part};
-use super::peers::Peers;
-use super::throttle::Throttle;
-use crate::bridge::Lane;
+use super::peers::ReplicationPeers;
+use super::throttle::ByteThrottle;
+use crate::bridge::ShardLane;
 use crate::replica_roles::LocalChunk;
 use crate::request::{ChunkRef, chunk_ref};
 use crate::tier::find_on;
@@ -39,14 +39,14 @@ type Target = (ChunkId, NodeId);
 /// Bytes done and bytes in all.
 type Progress = (u64, u64);
 
-pub struct Copies {
-    peers: Arc<Peers>,
-    healer: Arc<Healer>,
+pub struct CopyScheduler {
+    peers: Arc<ReplicationPeers>,
+    healer: Arc<ReplicaHealer>,
     queue: Mutex<BTreeMap<Target, State>>,
     noted: Notify,
     arrivals: Semaphore,
-    sent: Throttle,
-    received: Throttle,
+    sent: ByteThrottle,
+    received: ByteThrottle,
 }
 
 #[derive(Clone, Copy)]
@@ -56,9 +56,10 @@ enum State {
     Paused { until: Instant },
 }
 
-impl Copies {
-    pub fn new(peers: Arc<Peers>, healer: Arc<Healer>, rate: u64) -> Self {
-        let (arrivals, sent, received) = (Semaphore::new(ARRIVALS_MAX), Throttle::new(rate), Throttle::new(rate));
+impl CopyScheduler {
+    pub fn new(peers: Arc<ReplicationPeers>, healer: Arc<ReplicaHealer>, rate: u64) -> Self {
+        let (arrivals, sent, received) =
+            (Semaphore::new(ARRIVALS_MAX), ByteThrottle::new(rate), ByteThrottle::new(rate));
         Self { peers, healer, queue: Mutex::default(), noted: Notify::new(), arrivals, sent, received }
     }
 
@@ -132,11 +133,11 @@ impl Copies {
         self.check_objects(&local, to).await?;
         // The receiver deletes its older replica first. That replica may have the last intact copy of a corrupt page.
         if local.chunk.in_sync.len() == 1 {
-            verify(&local, &Throttle::new(0)).await?;
+            verify(&local, &ByteThrottle::new(0)).await?;
         }
-        let (mut client, envelope) = (self.peers.client(to, Traffic::Copies)?, self.peers.envelope(to));
+        let (mut client, envelope) = (self.peers.client(to, TrafficClass::Copies)?, self.peers.envelope(to));
         let ((sender, parts), (stream, body)) = (flume::bounded(1), mpsc::channel(1));
-        let read = local.shard.call(Lane::Scan, move |shard: Shard| read_parts(shard, chunk, envelope, sender));
+        let read = local.shard.call(ShardLane::Scan, move |shard: Shard| read_parts(shard, chunk, envelope, sender));
         let source = &local;
         let forward = async move {
             while let Ok((part, progress)) = parts.recv_async().await {
@@ -162,7 +163,7 @@ impl Copies {
     async fn check_objects(&self, local: &LocalChunk, to: NodeId) -> Result<(), Refusal> {
         let (cluster, id) = (&self.peers.cluster, local.chunk.id);
         let objects =
-            local.shard.call(Lane::Control, move |shard: Shard| async move { shard.tiered_objects(id) }).await?;
+            local.shard.call(ShardLane::Control, move |shard: Shard| async move { shard.tiered_objects(id) }).await?;
         if objects.is_empty() {
             return Ok(());
         }
@@ -209,7 +210,7 @@ impl Copies {
             }
             Ok::<(), Refusal>(())
         };
-        try_join(local.shard.call(Lane::Scan, write), forward).await.map(drop)
+        try_join(local.shard.call(ShardLane::Scan, write), forward).await.map(drop)
     }
 
     fn queue(&self) -> MutexGuard<'_, BTreeMap<Target, State>> {

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::join;
-use meridian_cluster::channel::Traffic;
+use meridian_cluster::channel::TrafficClass;
 use meridian_cluster::data::is_dead;
 use meridian_engine::Shard;
 use meridian_proto::{ChunkId, Epoch, NodeId, Refusal, wire};
@@ -14,15 +14,15 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tracing::{debug, error, warn};
 
-use super::peers::Peers;
-use super::throttle::Throttle;
-use crate::bridge::{Lane, ShardHandle};
+use super::peers::ReplicationPeers;
+use super::throttle::ByteThrottle;
+use crate::bridge::{ShardHandle, ShardLane};
 use crate::replica_roles::LocalChunk;
 use crate::request::ChunkRef;
 
 const DISCARD_WAIT: Duration = Duration::from_secs(10);
 /// Pause after the catalog has refused to give up an outdated replica.
-const REFUSED_PAUSE: Duration = Duration::from_secs(1);
+const REJECTED_PAUSE: Duration = Duration::from_secs(1);
 /// Interval at which damage is healed that a rewrite has met, or for which there was no good replica before.
 const RETRY_EVERY: Duration = Duration::from_secs(300);
 /// Interval at which damaged chunks are checked for a new epoch, which may have brought a good replica.
@@ -30,10 +30,10 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Most damaged replicas in a heartbeat: 256 x 200 bytes = 50 KB.
 pub(super) const REPORTED_MAX: usize = 256;
 
-pub struct Healer {
-    peers: Arc<Peers>,
+pub struct ReplicaHealer {
+    peers: Arc<ReplicationPeers>,
     /// Locked while a chunk is healed, since many reads meet the same damage at once.
-    turn: tokio::sync::Mutex<()>,
+    healing: tokio::sync::Mutex<()>,
     outdated: Mutex<BTreeSet<ChunkId>>,
     noted: Notify,
     damaged: Mutex<BTreeMap<ChunkId, Damage>>,
@@ -46,11 +46,11 @@ struct Damage {
     detail: String,
 }
 
-impl Healer {
-    pub fn new(peers: Arc<Peers>) -> Self {
+impl ReplicaHealer {
+    pub fn new(peers: Arc<ReplicationPeers>) -> Self {
         Self {
             peers,
-            turn: tokio::sync::Mutex::default(),
+            healing: tokio::sync::Mutex::default(),
             outdated: Mutex::default(),
             noted: Notify::new(),
             damaged: Mutex::default(),
@@ -91,7 +91,7 @@ impl Healer {
                 retried = Instant::now();
                 due.extend(self.damaged().keys());
                 for shard in self.peers.roles.shards() {
-                    due.extend(doubted(shard).await);
+                    due.extend(suspect_chunks(shard).await);
                 }
             }
             for chunk in due {
@@ -102,7 +102,7 @@ impl Healer {
 
     /// Heals the damage that a scan has met. True if one of its chunks has another primary now.
     pub async fn heal_for_scan(&self, shard: &ShardHandle<Shard>, chunks: &[ChunkRef]) -> bool {
-        for chunk in doubted(shard).await {
+        for chunk in suspect_chunks(shard).await {
             let is_alone = self.peers.view().chunk(chunk).is_some_and(|known| known.in_sync.len() == 1);
             if chunks.iter().any(|read| read.chunk == chunk) && !(is_alone && self.is_damaged(chunk)) {
                 self.heal(chunk).await;
@@ -114,7 +114,7 @@ impl Healer {
 
     /// Gives up this node's replica if it is damaged and another one is not. Damage that stays is noted.
     pub async fn heal(&self, chunk: ChunkId) {
-        let _turn = self.turn.lock().await;
+        let _turn = self.healing.lock().await;
         match self.try_to_heal(chunk).await {
             Some(damage) => self.damaged().insert(chunk, damage),
             None => self.damaged().remove(&chunk),
@@ -125,7 +125,7 @@ impl Healer {
         let view = self.peers.view();
         let known = view.chunk(chunk).filter(|of| of.in_sync.contains(&self.peers.node))?;
         let local = self.peers.roles.place(&view, known)?;
-        let Err(Refusal::Corruption(damage)) = verify(&local, &Throttle::new(0)).await else { return None };
+        let Err(Refusal::Corruption(damage)) = verify(&local, &ByteThrottle::new(0)).await else { return None };
         let Err(error) = self.replace(&local).await else {
             warn!(%chunk, damage, "a damaged replica is replaced by a copy");
             return None;
@@ -160,12 +160,12 @@ impl Healer {
             shard.condemn(chunk);
             Ok(())
         };
-        local.shard.call(Lane::Replication, condemn).await?;
+        local.shard.call(ShardLane::Replication, condemn).await?;
         self.discard(chunk).await
     }
 
     async fn verify_at(&self, node: NodeId, chunk: ChunkId) -> Result<(), Refusal> {
-        let mut client = self.peers.client(node, Traffic::Calls)?;
+        let mut client = self.peers.client(node, TrafficClass::Calls)?;
         let request = wire::VerifyChunkRequest { envelope: Some(self.peers.envelope(node)), chunk: chunk.0 };
         let call = async move { client.verify_chunk(request).await.map(drop).map_err(Refusal::from_status) };
         self.peers.as_long_as(|view| !is_dead(view, node), call).await
@@ -181,20 +181,20 @@ impl Healer {
             warn!(%chunk, "this replica lacks acknowledged rows; the data directory is an old copy");
             if let Err(error) = self.discard(chunk).await {
                 debug!(%chunk, %error, "could not leave the in-sync set yet");
-                tokio::time::sleep(REFUSED_PAUSE).await;
+                tokio::time::sleep(REJECTED_PAUSE).await;
             }
         }
     }
 
     async fn discard(&self, chunk: ChunkId) -> Result<(), Refusal> {
         let (cluster, deadline) = (&self.peers.cluster, Instant::now() + DISCARD_WAIT);
-        let version = cluster.meta.discard_copy(chunk, self.peers.node, deadline).await?;
+        let version = cluster.meta.discard_replica(chunk, self.peers.node, deadline).await?;
         cluster.catalog.wait_for(version, deadline).await.map(drop)
     }
 }
 
 /// Verifies all checksums of a replica. Dropping the future ends the work on the shard.
-pub async fn verify(local: &LocalChunk, throttle: &Throttle) -> Result<(), Refusal> {
+pub async fn verify(local: &LocalChunk, throttle: &ByteThrottle) -> Result<(), Refusal> {
     let (chunk, (sender, reads)) = (local.chunk.id, flume::bounded::<u64>(1));
     let verify = move |shard: Shard| async move {
         shard.verify_chunk(chunk, &async |bytes| sender.send_async(bytes).await.map_err(|_| Refusal::Canceled)).await
@@ -204,10 +204,10 @@ pub async fn verify(local: &LocalChunk, throttle: &Throttle) -> Result<(), Refus
             throttle.pass(bytes).await;
         }
     };
-    join(local.shard.call(Lane::Scan, verify), pace).await.0
+    join(local.shard.call(ShardLane::Scan, verify), pace).await.0
 }
 
-async fn doubted(shard: &ShardHandle<Shard>) -> Vec<ChunkId> {
-    let listed = shard.call(Lane::Replication, |shard: Shard| async move { Ok(shard.doubted_chunks()) });
+async fn suspect_chunks(shard: &ShardHandle<Shard>) -> Vec<ChunkId> {
+    let listed = shard.call(ShardLane::Replication, |shard: Shard| async move { Ok(shard.suspect_chunks()) });
     listed.await.unwrap_or_default()
 }

@@ -11,16 +11,16 @@ use flume::r#async::RecvStream;
 use futures::channel::oneshot;
 use futures::{FutureExt, Stream, StreamExt};
 use meridian_cluster::CatalogView;
-use meridian_cluster::channel::Traffic;
+use meridian_cluster::channel::TrafficClass;
 use meridian_engine::record::LogRecord;
-use meridian_engine::replica::Message;
+use meridian_engine::replica::PeerMessage;
 use meridian_proto::{ChunkId, Incarnation, NodeId, Refusal, wire};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tracing::debug;
 
 use super::messages;
-use super::peers::{Peers, Phase};
+use super::peers::{ReplicationPeers, ShutdownPhase};
 
 /// Bytes that wait for one node: two of the longest records. Pending records share their bytes with the queue.
 const QUEUE_BYTES_MAX: usize = 128 << 20;
@@ -28,48 +28,48 @@ const QUEUE_BYTES_MAX: usize = 128 << 20;
 pub(super) const BATCH_BYTES: usize = 1 << 20;
 const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
 
-pub struct Links {
-    peers: Arc<Peers>,
+pub struct PeerLinks {
+    peers: Arc<ReplicationPeers>,
     runtime: Handle,
     open: Mutex<HashMap<NodeId, Link>>,
 }
 
 struct Link {
-    queue: flume::Sender<Queued>,
+    queue: flume::Sender<QueuedMessage>,
     room: Arc<Semaphore>,
 }
 
-struct Queued {
+struct QueuedMessage {
     chunk: ChunkId,
-    message: Message,
+    message: PeerMessage,
     bytes: OwnedSemaphorePermit,
 }
 
-impl Links {
-    pub fn new(peers: Arc<Peers>) -> Self {
+impl PeerLinks {
+    pub fn new(peers: Arc<ReplicationPeers>) -> Self {
         Self { peers, runtime: Handle::current(), open: Mutex::default() }
     }
 
     /// Queues a message. Shards call this on their own threads.
-    pub fn send(&self, to: NodeId, chunk: ChunkId, message: Message) {
-        let records = if let Message::Append(append) = &message { append.records.as_slice() } else { &[] };
-        let bytes = size_of::<Queued>() + records.iter().map(LogRecord::bytes).sum::<usize>();
+    pub fn send(&self, to: NodeId, chunk: ChunkId, message: PeerMessage) {
+        let records = if let PeerMessage::Append(append) = &message { append.records.as_slice() } else { &[] };
+        let bytes = size_of::<QueuedMessage>() + records.iter().map(LogRecord::bytes).sum::<usize>();
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         let link = open.entry(to).or_insert_with(|| self.start_link(to));
         if let Ok(bytes) = Arc::clone(&link.room).try_acquire_many_owned(bytes.min(QUEUE_BYTES_MAX) as u32) {
             // The send fails when this node has stopped.
-            let _ = link.queue.send(Queued { chunk, message, bytes });
+            let _ = link.queue.send(QueuedMessage { chunk, message, bytes });
         }
     }
 
     fn start_link(&self, to: NodeId) -> Link {
         let ((queue, queued), peers) = (flume::unbounded(), Arc::clone(&self.peers));
-        self.runtime.spawn(async move { peers.until(Phase::Stopped, keep_link(&peers, to, queued)).await });
+        self.runtime.spawn(async move { peers.until(ShutdownPhase::Stopped, keep_link(&peers, to, queued)).await });
         Link { queue, room: Arc::new(Semaphore::new(QUEUE_BYTES_MAX)) }
     }
 }
 
-async fn keep_link(peers: &Arc<Peers>, to: NodeId, queued: flume::Receiver<Queued>) {
+async fn keep_link(peers: &Arc<ReplicationPeers>, to: NodeId, queued: flume::Receiver<QueuedMessage>) {
     while let Ok(first) = queued.recv_async().await {
         if let Err(error) = stream_to(peers, to, first, queued.clone()).await {
             debug!(%to, %error, "replication stream ended");
@@ -81,13 +81,13 @@ async fn keep_link(peers: &Arc<Peers>, to: NodeId, queued: flume::Receiver<Queue
 
 /// Sends messages to one process of the node.
 async fn stream_to(
-    peers: &Arc<Peers>,
+    peers: &Arc<ReplicationPeers>,
     to: NodeId,
-    first: Queued,
-    queued: flume::Receiver<Queued>,
+    first: QueuedMessage,
+    queued: flume::Receiver<QueuedMessage>,
 ) -> Result<(), Refusal> {
     let known = incarnation(&peers.view(), to);
-    let mut client = peers.client(to, Traffic::Replication)?;
+    let mut client = peers.client(to, TrafficClass::Replication)?;
     let (_running, ended) = oneshot::channel();
     let next = queued.clone().into_stream();
     let batches = Batches { peers: Arc::clone(peers), to, first: Some(first), next, queued, ended };
@@ -101,11 +101,11 @@ fn incarnation(view: &CatalogView, node: NodeId) -> Option<Incarnation> {
 
 /// The body of one call. Messages are encoded only when the connection has room for them.
 struct Batches {
-    peers: Arc<Peers>,
+    peers: Arc<ReplicationPeers>,
     to: NodeId,
-    first: Option<Queued>,
-    next: RecvStream<'static, Queued>,
-    queued: flume::Receiver<Queued>,
+    first: Option<QueuedMessage>,
+    next: RecvStream<'static, QueuedMessage>,
+    queued: flume::Receiver<QueuedMessage>,
     /// Closed when the call is given up. The connection owns the body, which must not take the next call's messages.
     ended: oneshot::Receiver<()>,
 }
@@ -128,7 +128,7 @@ impl Stream for Batches {
     }
 }
 
-fn fill_batch(first: Queued, queued: &flume::Receiver<Queued>) -> Vec<wire::ReplicaMessage> {
+fn fill_batch(first: QueuedMessage, queued: &flume::Receiver<QueuedMessage>) -> Vec<wire::ReplicaMessage> {
     let (mut batch, mut bytes) = (Vec::new(), 0);
     for next in std::iter::once(first).chain(queued.try_iter()) {
         batch.push(messages::encode(next.chunk, &next.message));

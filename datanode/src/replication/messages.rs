@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use meridian_engine::CopyPart;
 use meridian_engine::record::LogRecord;
-use meridian_engine::replica::{Append, Message, Progress};
+use meridian_engine::replica::{AppendRecords, LogProgress, PeerMessage};
 use meridian_engine::wal::header::WAL_FORMAT_VERSION;
 use meridian_proto::replicas::LogPosition;
 use meridian_proto::wire::copy_part::Part;
@@ -13,45 +13,45 @@ use meridian_proto::{ChunkId, Epoch, Lsn, Refusal, SegmentId, frame, wire};
 /// Type of the frame around a copy's manifest.
 const KIND_MANIFEST: u8 = 1;
 
-pub fn encode(chunk: ChunkId, message: &Message) -> wire::ReplicaMessage {
+pub fn encode(chunk: ChunkId, message: &PeerMessage) -> wire::ReplicaMessage {
     let end = |end: &LogPosition| wire::EpochEnd { epoch: end.epoch.0, lsn: end.lsn.0 };
     let body = match message {
-        Message::Append(append) => Body::Append(wire::ReplicaAppend {
+        PeerMessage::Append(append) => Body::Append(wire::ReplicaAppend {
             epoch_ends: append.epoch_ends.iter().map(end).collect(),
             acknowledged: append.acknowledged.0,
             previous: append.previous.0,
             records: append.records.iter().map(encode_record).collect(),
         }),
-        Message::Progress(progress) => Body::Progress(wire::ReplicaProgress {
+        PeerMessage::Progress(progress) => Body::Progress(wire::ReplicaProgress {
             durable: progress.durable.0,
             acknowledged: progress.acknowledged.0,
             gap_after: progress.gap_after.map(u64::from),
         }),
-        Message::Missing(_) => Body::Missing(true),
-        Message::Ahead(_) => Body::Ahead(true),
+        PeerMessage::Missing(_) => Body::Missing(true),
+        PeerMessage::Ahead(_) => Body::Ahead(true),
     };
     wire::ReplicaMessage { chunk: chunk.0, epoch: message.epoch().0, body: Some(body) }
 }
 
-pub fn decode(message: wire::ReplicaMessage) -> Result<Message, Refusal> {
+pub fn decode(message: wire::ReplicaMessage) -> Result<PeerMessage, Refusal> {
     let epoch = Epoch(message.epoch);
     let end = |end: &wire::EpochEnd| LogPosition { epoch: Epoch(end.epoch), lsn: Lsn(end.lsn) };
     Ok(match message.body.ok_or_else(|| Refusal::Protocol("an empty message of a replica".to_owned()))? {
-        Body::Append(append) => Message::Append(Append {
+        Body::Append(append) => PeerMessage::Append(AppendRecords {
             epoch,
             epoch_ends: append.epoch_ends.iter().map(end).collect(),
             acknowledged: Lsn(append.acknowledged),
             previous: Lsn(append.previous),
             records: append.records.iter().map(|bytes| decode_record(bytes)).collect::<Result<_, _>>()?,
         }),
-        Body::Progress(progress) => Message::Progress(Progress {
+        Body::Progress(progress) => PeerMessage::Progress(LogProgress {
             epoch,
             durable: Lsn(progress.durable),
             acknowledged: Lsn(progress.acknowledged),
             gap_after: progress.gap_after.map(Lsn),
         }),
-        Body::Missing(_) => Message::Missing(epoch),
-        Body::Ahead(_) => Message::Ahead(epoch),
+        Body::Missing(_) => PeerMessage::Missing(epoch),
+        Body::Ahead(_) => PeerMessage::Ahead(epoch),
     })
 }
 
@@ -92,7 +92,7 @@ fn decode_record(bytes: &[u8]) -> Result<LogRecord, Refusal> {
     LogRecord::decode(WAL_FORMAT_VERSION, frame.kind, frame.payload).map_err(Refusal::Protocol)
 }
 
-fn unframe(bytes: &[u8]) -> Result<frame::Frame<'_>, Refusal> {
+fn unframe(bytes: &[u8]) -> Result<frame::RecordFrame<'_>, Refusal> {
     frame::decode(bytes).map_err(|error| Refusal::Protocol(format!("a message was corrupted in transit: {error}")))
 }
 
@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn a_record_arrives_unchanged_or_is_refused() {
-        let body = meridian_engine::record::Body::Compression(None);
+        let body = meridian_engine::record::RecordBody::Compression(None);
         let record = LogRecord { chunk: ChunkId(7), epoch: Epoch(2), lsn: Lsn(4), acknowledged: Lsn(3), body };
         let bytes = encode_record(&record);
         assert_eq!(decode_record(&bytes), Ok(record));

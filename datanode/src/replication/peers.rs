@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use meridian_cluster::channel::{MESSAGE_BYTES_MAX, Traffic};
+use meridian_cluster::channel::{MESSAGE_BYTES_MAX, TrafficClass};
 use meridian_cluster::{CatalogView, Cluster, NodeChannel};
 use meridian_proto::wire::replication_client::ReplicationClient;
 use meridian_proto::{CatalogVersion, ClusterId, NodeId, Refusal, WIRE_VERSION, wire};
@@ -11,32 +11,32 @@ use tokio::sync::watch;
 use crate::replica_roles::ReplicaRoles;
 use crate::request::check_wire_version;
 
-pub struct Peers {
+pub struct ReplicationPeers {
     pub node: NodeId,
     pub cluster: Cluster,
     pub roles: Arc<ReplicaRoles>,
     cluster_id: ClusterId,
-    phase: watch::Sender<Phase>,
+    phase: watch::Sender<ShutdownPhase>,
 }
 
 /// The steps of a node's shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Phase {
+pub enum ShutdownPhase {
     Running,
     Draining,
     Stopped,
 }
 
-impl Peers {
+impl ReplicationPeers {
     pub fn new(node: NodeId, cluster_id: ClusterId, cluster: Cluster, roles: Arc<ReplicaRoles>) -> Self {
-        Self { node, cluster, roles, cluster_id, phase: watch::Sender::new(Phase::Running) }
+        Self { node, cluster, roles, cluster_id, phase: watch::Sender::new(ShutdownPhase::Running) }
     }
 
     pub fn view(&self) -> Arc<CatalogView> {
         self.cluster.catalog.current()
     }
 
-    pub fn client(&self, to: NodeId, traffic: Traffic) -> Result<ReplicationClient<NodeChannel>, Refusal> {
+    pub fn client(&self, to: NodeId, traffic: TrafficClass) -> Result<ReplicationClient<NodeChannel>, Refusal> {
         let channel = self.cluster.channels.open(to, &self.cluster.address_of(to)?, traffic);
         Ok(ReplicationClient::new(channel).max_encoding_message_size(MESSAGE_BYTES_MAX))
     }
@@ -61,12 +61,12 @@ impl Peers {
         Ok((NodeId(envelope.from), CatalogVersion(envelope.catalog_version)))
     }
 
-    pub fn enter(&self, phase: Phase) {
+    pub fn enter(&self, phase: ShutdownPhase) {
         self.phase.send_replace(phase);
     }
 
     /// Runs the work; `None` if the node reaches the phase first.
-    pub async fn until<T>(&self, phase: Phase, work: impl Future<Output = T>) -> Option<T> {
+    pub async fn until<T>(&self, phase: ShutdownPhase, work: impl Future<Output = T>) -> Option<T> {
         let mut phases = self.phase.subscribe();
         tokio::select! {
             biased;

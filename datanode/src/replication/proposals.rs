@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use meridian_proto::replicas::Proposal;
+use meridian_proto::replicas::InSyncProposal;
 use meridian_proto::{ChunkId, Refusal};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
-use super::peers::Peers;
+use super::peers::ReplicationPeers;
 use crate::watchdog::Watchdog;
 
 /// Timeout of one attempt. A primary repeats its proposal at each tick.
@@ -18,23 +18,23 @@ const PROPOSE_WAIT: Duration = Duration::from_secs(2);
 /// Pause after an entry, in which the proposals for the next one gather.
 const PAUSE: Duration = Duration::from_millis(20);
 
-pub struct Proposals {
+pub struct InSyncProposals {
     watchdog: Arc<Watchdog>,
-    waiting: Mutex<BTreeMap<ChunkId, Proposal>>,
+    waiting: Mutex<BTreeMap<ChunkId, InSyncProposal>>,
     noted: Notify,
 }
 
-impl Proposals {
+impl InSyncProposals {
     pub fn new(watchdog: Arc<Watchdog>) -> Self {
         Self { watchdog, waiting: Mutex::default(), noted: Notify::new() }
     }
 
-    pub fn note(&self, chunk: ChunkId, proposal: Proposal) {
+    pub fn note(&self, chunk: ChunkId, proposal: InSyncProposal) {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner).insert(chunk, proposal);
         self.noted.notify_one();
     }
 
-    pub async fn send_for_ever(&self, peers: &Peers) {
+    pub async fn send_for_ever(&self, peers: &ReplicationPeers) {
         loop {
             self.noted.notified().await;
             if let Err(error) = self.send(peers).await {
@@ -44,7 +44,7 @@ impl Proposals {
         }
     }
 
-    async fn send(&self, peers: &Peers) -> Result<(), Refusal> {
+    async fn send(&self, peers: &ReplicationPeers) -> Result<(), Refusal> {
         let view = peers.view();
         let mut waiting = std::mem::take(&mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
         waiting.retain(|id, proposal| {

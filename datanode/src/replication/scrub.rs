@@ -6,9 +6,9 @@ use std::time::Duration;
 use meridian_proto::{ChunkId, Refusal};
 use tracing::{debug, error, info};
 
-use super::healing::{Healer, verify};
-use super::peers::Peers;
-use super::throttle::Throttle;
+use super::healing::{ReplicaHealer, verify};
+use super::peers::ReplicationPeers;
+use super::throttle::ByteThrottle;
 
 /// Longest time from the start to the first pass.
 pub(super) const FIRST_AFTER: Duration = Duration::from_secs(600);
@@ -16,18 +16,18 @@ pub(super) const FIRST_AFTER: Duration = Duration::from_secs(600);
 const CHUNK_BYTES: u64 = 64 << 10;
 
 /// `rate` gives the bytes a second of each pass; with 0 nothing is read.
-pub async fn scrub_for_ever(peers: &Peers, healer: &Healer, rate: impl Fn() -> u64, pause: Duration) {
+pub async fn scrub_for_ever(peers: &ReplicationPeers, healer: &ReplicaHealer, rate: impl Fn() -> u64, pause: Duration) {
     if rate() == 0 {
         return;
     }
     tokio::time::sleep(pause.min(FIRST_AFTER)).await;
     loop {
-        scrub(peers, healer, &Throttle::new(rate())).await;
+        scrub(peers, healer, &ByteThrottle::new(rate())).await;
         tokio::time::sleep(pause).await;
     }
 }
 
-async fn scrub(peers: &Peers, healer: &Healer, throttle: &Throttle) {
+async fn scrub(peers: &ReplicationPeers, healer: &ReplicaHealer, throttle: &ByteThrottle) {
     let mut chunks: Vec<ChunkId> = peers.view().chunks_on(peers.node).map(|chunk| chunk.id).collect();
     // The order is random: a node that restarts before its pass ends would otherwise never reach its last chunks.
     let order = RandomState::new();

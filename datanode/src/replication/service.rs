@@ -7,53 +7,53 @@ use futures::stream::FusedStream;
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use meridian_cluster::CatalogView;
 use meridian_engine::Shard;
-use meridian_engine::replica::Message;
+use meridian_engine::replica::PeerMessage;
 use meridian_proto::catalog::Chunk;
 use meridian_proto::wire::replication_server::Replication;
 use meridian_proto::{ChunkId, NodeId, Refusal, wire};
 use prost::Message as _;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::copies::Copies;
+use super::copies::CopyScheduler;
 use super::healing::verify;
 use super::links::BATCH_BYTES;
 use super::messages::decode;
-use super::peers::{Peers, Phase};
-use super::throttle::Throttle;
-use crate::bridge::Lane;
+use super::peers::{ReplicationPeers, ShutdownPhase};
+use super::throttle::ByteThrottle;
+use crate::bridge::ShardLane;
 
 pub struct ReplicationService {
-    peers: Arc<Peers>,
-    copies: Arc<Copies>,
+    peers: Arc<ReplicationPeers>,
+    copies: Arc<CopyScheduler>,
 }
 
 #[derive(Clone)]
 struct Delivery {
     chunk: ChunkId,
-    message: Message,
+    message: PeerMessage,
     /// Whether every shard gets the message, because the chunk's table is dropped and its shard unknown.
     is_for_any: bool,
 }
 
-type Done = Result<Response<wire::ReplicationDone>, Status>;
+type DoneResponse = Result<Response<wire::ReplicationDone>, Status>;
 
 #[tonic::async_trait]
 impl Replication for ReplicationService {
-    async fn replicate(&self, request: Request<Streaming<wire::ReplicaBatch>>) -> Done {
-        answer(self.peers.until(Phase::Stopped, self.take_batches(request.into_inner())).await)
+    async fn replicate(&self, request: Request<Streaming<wire::ReplicaBatch>>) -> DoneResponse {
+        answer(self.peers.until(ShutdownPhase::Stopped, self.take_batches(request.into_inner())).await)
     }
 
-    async fn copy_chunk(&self, request: Request<Streaming<wire::CopyPart>>) -> Done {
-        answer(self.peers.until(Phase::Draining, self.copies.receive(request.into_inner())).await)
+    async fn copy_chunk(&self, request: Request<Streaming<wire::CopyPart>>) -> DoneResponse {
+        answer(self.peers.until(ShutdownPhase::Draining, self.copies.receive(request.into_inner())).await)
     }
 
-    async fn verify_chunk(&self, request: Request<wire::VerifyChunkRequest>) -> Done {
-        answer(self.peers.until(Phase::Draining, self.verify(request.into_inner())).await)
+    async fn verify_chunk(&self, request: Request<wire::VerifyChunkRequest>) -> DoneResponse {
+        answer(self.peers.until(ShutdownPhase::Draining, self.verify(request.into_inner())).await)
     }
 }
 
 impl ReplicationService {
-    pub fn new(peers: Arc<Peers>, copies: Arc<Copies>) -> Self {
+    pub fn new(peers: Arc<ReplicationPeers>, copies: Arc<CopyScheduler>) -> Self {
         Self { peers, copies }
     }
 
@@ -87,7 +87,7 @@ impl ReplicationService {
             }
             let shard = view.chunk(chunk.id).and_then(|active| view.shard_on(active, self.peers.node));
             let delivery = Delivery { chunk: chunk.id, message: decode(message)?, is_for_any: shard.is_none() };
-            if matches!(&delivery.message, Message::Append(append) if !append.records.is_empty()) {
+            if matches!(&delivery.message, PeerMessage::Append(append) if !append.records.is_empty()) {
                 roles.writes.note_write();
             }
             match shard {
@@ -100,7 +100,7 @@ impl ReplicationService {
         let mut calls = Vec::new();
         for (shard, deliveries) in roles.shards().iter().zip(by_shard) {
             if !deliveries.is_empty() {
-                calls.push(shard.call(Lane::Replication, move |shard: Shard| deliver_on(shard, from, deliveries)));
+                calls.push(shard.call(ShardLane::Replication, move |shard: Shard| deliver_on(shard, from, deliveries)));
             }
         }
         try_join_all(calls).await.map(drop)
@@ -111,7 +111,7 @@ impl ReplicationService {
         let chunk = view.chunk(ChunkId(request.chunk)).filter(|chunk| chunk.in_sync.contains(&self.peers.node));
         let local = chunk.and_then(|chunk| self.peers.roles.place(&view, chunk));
         let local = local.ok_or_else(|| Refusal::Conflict(format!("chunk {} is not in sync here", request.chunk)))?;
-        verify(&local, &Throttle::new(0)).await
+        verify(&local, &ByteThrottle::new(0)).await
     }
 }
 
@@ -148,7 +148,7 @@ async fn deliver_on(shard: Shard, from: NodeId, deliveries: Vec<Delivery>) -> Re
     Ok(())
 }
 
-fn answer(outcome: Option<Result<(), Refusal>>) -> Done {
+fn answer(outcome: Option<Result<(), Refusal>>) -> DoneResponse {
     outcome.unwrap_or_else(|| Err(Refusal::Unavailable("the node is stopping".to_owned())))?;
     Ok(Response::new(wire::ReplicationDone {}))
 }

@@ -8,14 +8,14 @@ use tokio::time::Instant;
 /// Unused time that may be caught up on. Without it, each late timer would lower the rate.
 const BURST: Duration = Duration::from_millis(100);
 
-pub struct Throttle {
+pub struct ByteThrottle {
     /// 0: no limit.
     rate: u64,
     /// Time at which the bytes so far are paid for.
     paid_at: Mutex<Instant>,
 }
 
-impl Throttle {
+impl ByteThrottle {
     pub fn new(rate: u64) -> Self {
         Self { rate, paid_at: Mutex::new(Instant::now()) }
     }
@@ -43,10 +43,10 @@ mod tests {
 
     #[test]
     fn callers_share_the_rate_and_idle_time_is_not_saved_up() {
-        let (throttle, now, second) = (Throttle::new(1000), Instant::now(), Duration::from_secs(1));
+        let (throttle, now, second) = (ByteThrottle::new(1000), Instant::now(), Duration::from_secs(1));
         assert_eq!(throttle.book(1000, now), second - BURST);
         assert_eq!(throttle.book(1000, now), 2 * second - BURST);
         assert_eq!(throttle.book(1000, now + 60 * second), second - BURST);
-        assert_eq!(Throttle::new(0).book(1000, now), Duration::ZERO);
+        assert_eq!(ByteThrottle::new(0).book(1000, now), Duration::ZERO);
     }
 }

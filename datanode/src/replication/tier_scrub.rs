@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::join3;
-use meridian_engine::{Object, Shard};
+use meridian_engine::{Shard, TieredSegment};
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::sqlstate::DATA_CORRUPTED;
 use meridian_proto::{ChunkId, Refusal, SegmentId, wire};
@@ -15,11 +15,11 @@ use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 
 use super::healing::REPORTED_MAX;
-use super::peers::Peers;
+use super::peers::ReplicationPeers;
 use super::scrub::FIRST_AFTER;
-use super::throttle::Throttle;
-use crate::bridge::{Lane, ShardHandle};
-use crate::tier::{META_WAIT, Tier};
+use super::throttle::ByteThrottle;
+use crate::bridge::{ShardHandle, ShardLane};
+use crate::tier::{CachedTier, META_WAIT};
 
 /// Pause between two looks for objects in which a query has met damage.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -27,12 +27,12 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const RECHECK_AFTER: Duration = Duration::from_secs(600);
 
 pub struct TierScrub {
-    peers: Arc<Peers>,
-    tier: Tier,
-    damaged: Mutex<Damaged>,
+    peers: Arc<ReplicationPeers>,
+    tier: CachedTier,
+    damaged: Mutex<DamagedObjects>,
 }
 
-type Damaged = BTreeMap<(ChunkId, SegmentId), (Object, String)>;
+type DamagedObjects = BTreeMap<(ChunkId, SegmentId), (TieredSegment, String)>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Depth {
@@ -41,7 +41,7 @@ enum Depth {
 }
 
 impl TierScrub {
-    pub fn new(peers: Arc<Peers>, tier: Tier) -> Self {
+    pub fn new(peers: Arc<ReplicationPeers>, tier: CachedTier) -> Self {
         Self { peers, tier, damaged: Mutex::default() }
     }
 
@@ -85,7 +85,7 @@ impl TierScrub {
         // A node that restarts before its pass ends would otherwise never reach its last chunks.
         let order = RandomState::new();
         chunks.sort_by_cached_key(|chunk| order.hash_one(chunk));
-        let throttle = Throttle::new(if depth == Depth::Checksums { self.tier.scrub_rate() } else { 0 });
+        let throttle = ByteThrottle::new(if depth == Depth::Checksums { self.tier.scrub_rate() } else { 0 });
         let (mut objects, mut unchecked, mut failure) = (0_u64, 0_u64, None);
         for chunk in chunks {
             for object in self.objects_of(chunk).await {
@@ -125,14 +125,17 @@ impl TierScrub {
     }
 
     /// Notes whether the object is damaged. Fails if the store has not told.
-    async fn check(&self, object: Object, depth: Depth) -> Result<(), Refusal> {
+    async fn check(&self, object: TieredSegment, depth: Depth) -> Result<(), Refusal> {
         let checked = match (depth, self.led_shard(object.chunk)) {
             (_, None) => Ok(()),
             (Depth::Sizes, _) => self.tier.find(object).await,
             (Depth::Checksums, Some(shard)) => {
                 let objects = self.tier.uncached();
                 shard
-                    .call(Lane::Scan, move |shard: Shard| async move { shard.verify_object(&objects, object).await })
+                    .call(
+                        ShardLane::Scan,
+                        move |shard: Shard| async move { shard.verify_object(&objects, object).await },
+                    )
                     .await
             }
         };
@@ -157,10 +160,10 @@ impl TierScrub {
     }
 
     /// The chunk's objects, if this node leads it.
-    async fn objects_of(&self, chunk: ChunkId) -> Vec<Object> {
+    async fn objects_of(&self, chunk: ChunkId) -> Vec<TieredSegment> {
         let Some(shard) = self.led_shard(chunk) else { return Vec::new() };
         shard
-            .call(Lane::Replication, move |shard: Shard| async move { shard.tiered_objects(chunk) })
+            .call(ShardLane::Replication, move |shard: Shard| async move { shard.tiered_objects(chunk) })
             .await
             .unwrap_or_default()
     }
@@ -171,7 +174,7 @@ impl TierScrub {
         Some(self.peers.roles.place(&view, led)?.shard)
     }
 
-    fn damaged(&self) -> MutexGuard<'_, Damaged> {
+    fn damaged(&self) -> MutexGuard<'_, DamagedObjects> {
         self.damaged.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

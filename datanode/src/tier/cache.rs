@@ -8,7 +8,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, Shared};
-use meridian_engine::Object;
+use meridian_engine::TieredSegment;
 use meridian_proto::{ChunkId, Refusal, SegmentId};
 use tracing::debug;
 
@@ -25,8 +25,8 @@ const REQUESTED_PART: u64 = 4;
 const FILE_BYTES_MIN: u64 = 4096;
 
 /// An object and the number of a block in it.
-pub type Key = (ChunkId, SegmentId, u64);
-pub type Fetch = Shared<BoxFuture<'static, Result<Bytes, Refusal>>>;
+pub type BlockKey = (ChunkId, SegmentId, u64);
+pub type BlockFetch = Shared<BoxFuture<'static, Result<Bytes, Refusal>>>;
 
 pub struct BlockCache {
     directory: PathBuf,
@@ -35,17 +35,17 @@ pub struct BlockCache {
 }
 
 /// The place from which a block can be read.
-pub enum Block {
+pub enum BlockSource {
     /// The number of its file.
     Stored(u64),
-    Requested(Fetch),
+    Requested(BlockFetch),
 }
 
 #[derive(Default)]
 struct Index {
-    stored: HashMap<Key, Entry>,
-    by_use: BTreeMap<u64, Key>,
-    requested: HashMap<Key, Fetch>,
+    stored: HashMap<BlockKey, Entry>,
+    by_use: BTreeMap<u64, BlockKey>,
+    requested: HashMap<BlockKey, BlockFetch>,
     bytes: u64,
     /// The last number of a use or a file.
     counter: u64,
@@ -70,10 +70,10 @@ impl BlockCache {
     }
 
     /// Finds a block, or has it fetched. A reader that goes through the object gets the next blocks fetched too.
-    pub fn find(&self, object: Object, number: u64, fetch: impl Fn(u64) -> Fetch) -> Block {
+    pub fn find(&self, object: TieredSegment, number: u64, fetch: impl Fn(u64) -> BlockFetch) -> BlockSource {
         let (mut index, key) = (self.index(), |number| (object.chunk, object.segment, number));
-        let block = index.touch(key(number)).map(Block::Stored).unwrap_or_else(|| {
-            Block::Requested(index.requested.entry(key(number)).or_insert_with(|| fetch(number)).clone())
+        let block = index.touch(key(number)).map(BlockSource::Stored).unwrap_or_else(|| {
+            BlockSource::Requested(index.requested.entry(key(number)).or_insert_with(|| fetch(number)).clone())
         });
         let behind = (0..number).rev().take((AHEAD_BLOCKS_MAX / AHEAD_PER_BLOCK) as usize);
         let ahead = behind.take_while(|earlier| index.has(key(*earlier))).count() as u64 * AHEAD_PER_BLOCK;
@@ -82,16 +82,21 @@ impl BlockCache {
     }
 
     /// Has blocks fetched that will be read soon, as far as there is room.
-    pub fn prefetch(&self, object: Object, numbers: impl Iterator<Item = u64>, fetch: impl Fn(u64) -> Fetch) {
+    pub fn prefetch(
+        &self,
+        object: TieredSegment,
+        numbers: impl Iterator<Item = u64>,
+        fetch: impl Fn(u64) -> BlockFetch,
+    ) {
         self.request(&mut self.index(), object, numbers, fetch);
     }
 
     fn request(
         &self,
         index: &mut Index,
-        object: Object,
+        object: TieredSegment,
         numbers: impl Iterator<Item = u64>,
-        fetch: impl Fn(u64) -> Fetch,
+        fetch: impl Fn(u64) -> BlockFetch,
     ) {
         let requests_max = REQUESTS_MAX.min(self.bytes_max / BLOCK_BYTES / REQUESTED_PART);
         for number in numbers.filter(|number| number * BLOCK_BYTES < object.bytes) {
@@ -103,7 +108,7 @@ impl BlockCache {
     }
 
     /// Ends a request, with the block if it came. Blocks the thread.
-    pub fn finish(&self, key: Key, block: Option<&[u8]>) {
+    pub fn finish(&self, key: BlockKey, block: Option<&[u8]>) {
         let file = self.index().next_number();
         let write = |block: &[u8]| {
             std::fs::create_dir_all(&self.directory).and_then(|()| std::fs::write(self.path(file), block))
@@ -136,7 +141,7 @@ impl BlockCache {
     }
 
     /// Evicts some blocks of an object. Returns their files, for [`Self::delete`].
-    pub fn forget(&self, object: Object, numbers: impl Iterator<Item = u64>) -> Vec<u64> {
+    pub fn forget(&self, object: TieredSegment, numbers: impl Iterator<Item = u64>) -> Vec<u64> {
         let mut index = self.index();
         numbers.filter_map(|number| index.remove((object.chunk, object.segment, number))).collect()
     }
@@ -157,7 +162,7 @@ impl BlockCache {
 }
 
 impl Index {
-    fn has(&self, key: Key) -> bool {
+    fn has(&self, key: BlockKey) -> bool {
         self.stored.contains_key(&key) || self.requested.contains_key(&key)
     }
 
@@ -167,7 +172,7 @@ impl Index {
     }
 
     /// Notes a use of a stored block, and returns its file.
-    fn touch(&mut self, key: Key) -> Option<u64> {
+    fn touch(&mut self, key: BlockKey) -> Option<u64> {
         let now = self.next_number();
         let entry = self.stored.get_mut(&key)?;
         self.by_use.remove(&std::mem::replace(&mut entry.last_use, now));
@@ -175,14 +180,14 @@ impl Index {
         Some(entry.file)
     }
 
-    fn insert(&mut self, key: Key, entry: Entry) {
+    fn insert(&mut self, key: BlockKey, entry: Entry) {
         self.bytes += entry.bytes;
         self.by_use.insert(entry.last_use, key);
         self.stored.insert(key, entry);
     }
 
     /// Returns the block's file.
-    fn remove(&mut self, key: Key) -> Option<u64> {
+    fn remove(&mut self, key: BlockKey) -> Option<u64> {
         let entry = self.stored.remove(&key)?;
         self.by_use.remove(&entry.last_use);
         self.bytes -= entry.bytes;
@@ -198,7 +203,7 @@ mod tests {
 
     use super::*;
 
-    const OBJECT: Object = Object { chunk: ChunkId(1), segment: SegmentId(2), bytes: 100 * BLOCK_BYTES };
+    const OBJECT: TieredSegment = TieredSegment { chunk: ChunkId(1), segment: SegmentId(2), bytes: 100 * BLOCK_BYTES };
 
     /// The blocks that a read of one block asks the store for.
     fn asked_by(cache: &BlockCache, number: u64) -> Vec<u64> {
@@ -222,13 +227,13 @@ mod tests {
 
     #[test]
     fn the_files_stay_within_the_limit_and_the_used_blocks_stay() {
-        let folder = tempfile::tempdir().unwrap();
-        let cache = BlockCache::new(folder.path().to_owned(), 2 * FILE_BYTES_MIN);
+        let directory = tempfile::tempdir().unwrap();
+        let cache = BlockCache::new(directory.path().to_owned(), 2 * FILE_BYTES_MIN);
         for number in [0, 10, 20] {
             cache.finish((OBJECT.chunk, OBJECT.segment, number), Some(b"rows"));
             assert_eq!(asked_by(&cache, 0), [0; 0]);
         }
-        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 2);
+        assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 2);
         assert_eq!([10, 20].map(|number| asked_by(&cache, number).len()), [1, 0]);
     }
 }

@@ -8,12 +8,12 @@ use arrow::array::{ArrayRef, Float64Array, RecordBatch, StringArray, TimestampMi
 use arrow::datatypes::SchemaRef;
 use bytes::Bytes;
 use datafusion::physical_plan::ExecutionPlan;
-use meridian_cluster::{CatalogView, Channels, Cluster, Fragment, PlanObject, ScanPart, ScanStream};
+use meridian_cluster::{CatalogView, ChannelPool, Cluster, PlanObject, ScanPart, ScanStream, SendableFragment};
 use meridian_datanode::{DataNode, DataNodeOptions, HEARTBEAT, LoopChoice, ReplicationOptions, SCAN_BYTES_MAX_DEFAULT};
 use meridian_fragment::{ChunkScanExec, FRAGMENT_VERSION, encode};
-use meridian_meta::{Bootstrap, Member, MemberOptions};
-use meridian_proto::catalog::{Cell, Chunk, NodeRole, Table};
-use meridian_proto::command::{Command, CreateHypertable, CreateTable, JoinNode, Reply};
+use meridian_meta::{BootstrapMode, MemberOptions, MetaMember};
+use meridian_proto::catalog::{Chunk, ChunkCell, NodeRole, Table};
+use meridian_proto::command::{CommandReply, CreateHypertable, CreateTable, JoinNode, MetaCommand};
 use meridian_proto::rows::encode_rows;
 use meridian_proto::schema::Column;
 use meridian_proto::{
@@ -35,7 +35,7 @@ pub fn soon() -> Instant {
 /// A fragment that always travels as bytes.
 struct OnlyBytes(Bytes);
 
-impl Fragment for OnlyBytes {
+impl SendableFragment for OnlyBytes {
     fn object(&self) -> Option<PlanObject> {
         None
     }
@@ -45,23 +45,23 @@ impl Fragment for OnlyBytes {
     }
 }
 
-pub struct Lab {
+pub struct DataNodeLab {
     pub cluster: Cluster,
     pub cluster_id: ClusterId,
     pub node: NodeId,
-    member: Member,
+    member: MetaMember,
     servers: Vec<JoinHandle<()>>,
     data_node: Option<DataNode>,
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
     shards: u16,
 }
 
-impl Lab {
+impl DataNodeLab {
     pub async fn start(shards: u16) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let channels = Channels::new();
+        let directory = tempfile::tempdir().unwrap();
+        let channels = ChannelPool::new();
         let listener = channels.listen_local(META_ADDRESS);
-        let member = Member::start(member_options(folder.path(), channels.clone())).await.unwrap();
+        let member = MetaMember::start(member_options(directory.path(), channels.clone())).await.unwrap();
         let server = Server::builder().add_service(member.service()).serve_with_incoming(listener);
         let servers = vec![tokio::spawn(async move { server.await.unwrap() })];
         let (cluster_id, _) = member.ready().await.unwrap();
@@ -73,20 +73,20 @@ impl Lab {
             sql_address: None,
             shards,
         };
-        let (reply, _) = cluster.meta.propose(Command::JoinNode(join), soon()).await.unwrap();
-        let Reply::Node(node) = reply else { panic!("{reply:?}") };
-        let mut lab = Self { cluster, cluster_id, node, member, servers, data_node: None, folder, shards };
+        let (reply, _) = cluster.meta.propose(MetaCommand::JoinNode(join), soon()).await.unwrap();
+        let CommandReply::Node(node) = reply else { panic!("{reply:?}") };
+        let mut lab = Self { cluster, cluster_id, node, member, servers, data_node: None, directory, shards };
         lab.start_data_node().await;
         lab
     }
 
-    pub fn data_folder(&self) -> std::path::PathBuf {
-        self.folder.path().join("data")
+    pub fn data_directory(&self) -> std::path::PathBuf {
+        self.directory.path().join("data")
     }
 
     pub fn options(&self) -> DataNodeOptions {
         DataNodeOptions {
-            directory: self.data_folder(),
+            directory: self.data_directory(),
             address: DATA_ADDRESS.to_owned(),
             name: "dn1".to_owned(),
             shards: self.shards,
@@ -96,7 +96,7 @@ impl Lab {
             node: self.node,
             memtable_bytes_max: None,
             history: None,
-            deletion_bytes_max: None,
+            tombstone_bytes_max: None,
             flush_age: None,
             wal_file_bytes: None,
             scan_bytes_max: SCAN_BYTES_MAX_DEFAULT,
@@ -142,7 +142,7 @@ impl Lab {
         self.member.shutdown().await;
     }
 
-    pub async fn propose(&self, command: Command) -> Reply {
+    pub async fn propose(&self, command: MetaCommand) -> CommandReply {
         let (reply, version) = self.cluster.meta.propose(command, soon()).await.unwrap();
         self.cluster.catalog.wait_for(version, soon()).await.unwrap();
         reply
@@ -172,7 +172,7 @@ impl Lab {
             if_not_exists: false,
             ..Default::default()
         };
-        self.propose(Command::CreateTable(create)).await;
+        self.propose(MetaCommand::CreateTable(create)).await;
         let hypertable = CreateHypertable {
             namespace: namespace(),
             table: name.to_owned(),
@@ -185,16 +185,16 @@ impl Lab {
             sealed: Vec::new(),
             indexes: Vec::new(),
         };
-        self.propose(Command::CreateHypertable(hypertable)).await;
+        self.propose(MetaCommand::CreateHypertable(hypertable)).await;
         let view = self.cluster.catalog.current();
         Arc::clone(view.table_by_name("public", name).unwrap())
     }
 
     pub async fn allocate(&self, table: &Table, slot: u32) -> Arc<Chunk> {
         let start = table.chunk_range(meridian_proto::TimeUs(0)).start;
-        let cells = vec![Cell { table: table.id, slot: Slot(slot), start }];
-        let reply = self.propose(Command::AllocateChunks { cells, takes_turns: true, at: None }).await;
-        let Reply::Chunks(chunks) = reply else { panic!("{reply:?}") };
+        let cells = vec![ChunkCell { table: table.id, slot: Slot(slot), start }];
+        let reply = self.propose(MetaCommand::AllocateChunks { cells, takes_turns: true, at: None }).await;
+        let CommandReply::Chunks(chunks) = reply else { panic!("{reply:?}") };
         self.chunk(chunks[0])
     }
 
@@ -306,11 +306,11 @@ impl Lab {
     }
 }
 
-fn member_options(folder: &Path, channels: Channels) -> MemberOptions {
+fn member_options(directory: &Path, channels: ChannelPool) -> MemberOptions {
     MemberOptions {
         name: "an1".to_owned(),
-        bootstrap: Bootstrap::Init { replication_factor: 1 },
-        ..MemberOptions::new(folder.join("access"), META_ADDRESS, channels)
+        bootstrap: BootstrapMode::Init { replication_factor: 1 },
+        ..MemberOptions::new(directory.join("access"), META_ADDRESS, channels)
     }
 }
 

@@ -11,8 +11,8 @@ use meridian_proto::rows::{decode_rows, encode_rows};
 use prost::Message;
 
 use super::join::invalid;
-use crate::broadcast_hash::{Broadcast, BroadcastHashJoinExec};
-use crate::join::{Expression, Join, Plan};
+use crate::broadcast_hash::{BroadcastHashJoinExec, BroadcastInput};
+use crate::join::{ExecPlanRef, InMemoryJoin, JoinExprRef};
 use crate::schemas::{decode_schema, encode_schema};
 
 /// The first byte, which tells the kind of operator.
@@ -67,7 +67,7 @@ pub(super) fn encode(
     converter: &dyn PhysicalProtoConverterExtension,
 ) -> Result<()> {
     let (join, rows) = (node.join(), &node.side().rows);
-    let encoded = |expr: &Expression| converter.physical_expr_to_proto(expr, codec);
+    let encoded = |expr: &JoinExprRef| converter.physical_expr_to_proto(expr, codec);
     let filter = |filter: &JoinFilter| -> Result<Filter> {
         Ok(Filter {
             condition: encoded(filter.expression())?,
@@ -95,7 +95,7 @@ pub(super) fn encode(
 
 pub(super) fn decode(
     bytes: &[u8],
-    input: &Plan,
+    input: &ExecPlanRef,
     context: &PhysicalPlanDecodeContext<'_>,
     converter: &dyn PhysicalProtoConverterExtension,
 ) -> Result<BroadcastHashJoinExec> {
@@ -115,7 +115,7 @@ pub(super) fn decode(
         let sources = filter.columns.iter().zip(&filter.is_left).map(source).collect::<Result<_>>()?;
         Ok(JoinFilter::new(converter.proto_to_physical_expr(&filter.condition, &schema, context)?, sources, schema))
     };
-    let join = Join {
+    let join = InMemoryJoin {
         kind: JoinType::from(protobuf::JoinType::try_from(message.kind).map_err(invalid)?),
         on: message.left_keys.iter().zip(&message.right_keys).map(pair).collect::<Result<_>>()?,
         filter: message.filter.as_ref().map(filter).transpose()?,
@@ -125,7 +125,7 @@ pub(super) fn decode(
     };
     let rows = decode_rows(&message.rows, &left).map_err(invalid)?;
     BroadcastHashJoinExec::try_new(
-        Broadcast { partners_max: message.partners_max as usize, rows, plan: None },
+        BroadcastInput { partners_max: message.partners_max as usize, rows, plan: None },
         join,
         input.clone(),
     )

@@ -12,13 +12,13 @@ use datafusion_proto::physical_plan::{
 use datafusion_proto::protobuf::PhysicalExprNode;
 use prost::Message;
 
-use crate::series_join::{Edge, Partners, SeriesCondition, SeriesJoinExec, joined_schema};
+use crate::series_join::{PartnerChoice, SeriesCondition, SeriesJoinExec, TimeEdge, joined_schema};
 
 /// The first byte, which tells the kind of operator.
 pub(super) const KIND: u8 = b's';
 
 const KINDS: [JoinType; 4] = [JoinType::Inner, JoinType::Left, JoinType::LeftSemi, JoinType::LeftAnti];
-const PARTNERS: [Partners; 3] = [Partners::All, Partners::Earliest, Partners::Latest];
+const PARTNERS: [PartnerChoice; 3] = [PartnerChoice::All, PartnerChoice::Earliest, PartnerChoice::Latest];
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct Join {
@@ -58,7 +58,7 @@ pub(super) fn encode(
 ) -> Result<()> {
     let on = node.condition();
     let encoded = |expr: &Arc<dyn PhysicalExpr>| converter.physical_expr_to_proto(expr, codec);
-    let is_included = |edge: &Option<Edge>| edge.as_ref().is_some_and(|edge| edge.is_included);
+    let is_included = |edge: &Option<TimeEdge>| edge.as_ref().is_some_and(|edge| edge.is_included);
     let join = Join {
         kind: KINDS.iter().take_while(|kind| **kind != on.kind).count() as u64,
         partners: PARTNERS.iter().take_while(|partners| **partners != on.partners).count() as u64,
@@ -93,7 +93,7 @@ pub(super) fn decode(
     let (of_outer, of_inner) = (outer.schema(), inner.schema());
     let decoded = |expr: &PhysicalExprNode, schema: &Schema| converter.proto_to_physical_expr(expr, schema, context);
     let edge = |time: &Option<PhysicalExprNode>, is_included| {
-        time.as_ref().map(|time| decoded(time, &of_outer).map(|time| Edge { time, is_included })).transpose()
+        time.as_ref().map(|time| decoded(time, &of_outer).map(|time| TimeEdge { time, is_included })).transpose()
     };
     let keys = join.outer_keys.iter().zip(&join.inner_keys);
     let keys = keys.map(|(outer, inner)| Ok((decoded(outer, &of_outer)?, decoded(inner, &of_inner)?)));

@@ -37,13 +37,13 @@ impl Place {
     const NONE: Self = Self { batch: u32::MAX, row: u32::MAX };
 }
 
-struct Held {
+struct BufferedBatch {
     rows: RecordBatch,
     /// Sort keys of the rows, as bytes. `None` if there is no order within a key.
     ranks: Option<Rows>,
 }
 
-impl Held {
+impl BufferedBatch {
     fn size_bytes(&self) -> usize {
         let column = |column: &ArrayRef| column.to_data().get_slice_memory_size().unwrap_or(0);
         let columns: usize = self.rows.columns().iter().map(column).sum();
@@ -51,7 +51,7 @@ impl Held {
     }
 }
 
-pub(super) struct Kept {
+pub(super) struct FirstRowsBuffer {
     schema: SchemaRef,
     keys: Vec<Arc<dyn PhysicalExpr>>,
     order: Order,
@@ -61,12 +61,12 @@ pub(super) struct Kept {
     group_of: Vec<usize>,
     /// Position of each key's first row.
     places: Vec<Place>,
-    held: Vec<Held>,
+    held: Vec<BufferedBatch>,
     held_bytes: usize,
     stale_rows: usize,
 }
 
-impl Kept {
+impl FirstRowsBuffer {
     pub fn try_new(
         schema: SchemaRef,
         keys: Vec<Arc<dyn PhysicalExpr>>,
@@ -116,12 +116,12 @@ impl Kept {
     }
 
     /// Takes out all first rows, and starts again without any.
-    pub fn take(&mut self) -> Result<Leaving> {
+    pub fn take(&mut self) -> Result<FirstRowsOutput> {
         let places = self.places_in_order()?;
         let held = mem::take(&mut self.held).into_iter().map(|held| held.rows).collect();
         (self.held_bytes, self.stale_rows) = (0, 0);
         self.groups = groups_of(&self.keys, &self.schema)?;
-        Ok(Leaving { held, places, next: 0 })
+        Ok(FirstRowsOutput { held, places, next: 0 })
     }
 
     /// Positions of all first rows, sorted by keys if that is wanted, otherwise in the order of the batches.
@@ -165,7 +165,7 @@ impl Kept {
 
     fn hold(&mut self, batch: &RecordBatch, ranks: Option<Rows>, mut moved: Vec<usize>) -> Result<()> {
         let held = if moved.len() == batch.num_rows() {
-            Held { rows: batch.clone(), ranks }
+            BufferedBatch { rows: batch.clone(), ranks }
         } else if moved.is_empty() {
             return Ok(());
         } else {
@@ -175,7 +175,7 @@ impl Kept {
                 self.places[*group].row = row as u32;
             }
             let ranks = ranks.map(|ranks| self.order.gather(rows.values().iter().map(|row| (&ranks, *row))));
-            Held { rows: take_record_batch(batch, &rows)?, ranks: ranks.flatten() }
+            BufferedBatch { rows: take_record_batch(batch, &rows)?, ranks: ranks.flatten() }
         };
         self.held_bytes += held.size_bytes();
         self.held.push(held);
@@ -193,12 +193,12 @@ impl Kept {
                 places.iter().filter_map(|place| Some((self.held[place.batch as usize].ranks.as_ref()?, place.row)));
             let ranks = self.order.gather(ranks);
             let held: Vec<&RecordBatch> = self.held.iter().map(|held| &held.rows).collect();
-            packed.push(Held { rows: gather(&held, &places)?, ranks });
+            packed.push(BufferedBatch { rows: gather(&held, &places)?, ranks });
         }
         for (at, group) in groups.into_iter().enumerate() {
             self.places[group] = Place { batch: (at / PACKED_ROWS) as u32, row: (at % PACKED_ROWS) as u32 };
         }
-        self.held_bytes = packed.iter().map(Held::size_bytes).sum();
+        self.held_bytes = packed.iter().map(BufferedBatch::size_bytes).sum();
         self.held = packed;
         self.stale_rows = 0;
         Ok(())
@@ -244,13 +244,13 @@ impl Order {
 
 /// First rows that are being returned.
 #[derive(Default)]
-pub(super) struct Leaving {
+pub(super) struct FirstRowsOutput {
     held: Vec<RecordBatch>,
     places: Vec<Place>,
     next: usize,
 }
 
-impl Leaving {
+impl FirstRowsOutput {
     pub fn next(&mut self, rows_max: usize) -> Result<Option<RecordBatch>> {
         let upto = self.next + self.rows_at_once(rows_max);
         if self.next == upto {
@@ -264,7 +264,7 @@ impl Leaving {
     }
 }
 
-impl Leaving {
+impl FirstRowsOutput {
     /// Number of rows in the next output batch. A long run of adjacent rows is returned by itself, so that it is not
     /// copied.
     fn rows_at_once(&self, rows_max: usize) -> usize {

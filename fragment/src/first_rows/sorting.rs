@@ -27,7 +27,7 @@ pub(super) fn firsts_by_sorting(
     context: &TaskContext,
 ) -> Result<SendableRecordBatchStream> {
     let schema = rows.schema();
-    let mut firsts = Firsts::try_new(&keys, &schema)?;
+    let mut firsts = FirstOfRuns::try_new(&keys, &schema)?;
     let Some(sorts) = LexOrdering::new(keys.into_iter().chain(order)) else {
         return internal_err!("first rows without a key");
     };
@@ -69,14 +69,14 @@ pub(super) fn nothing(schema: SchemaRef) -> SendableRecordBatchStream {
 }
 
 /// Takes the first row of each run of equal keys.
-struct Firsts {
+struct FirstOfRuns {
     keys: Vec<Arc<dyn PhysicalExpr>>,
     converter: RowConverter,
     /// Key of the previous row.
     last: Option<OwnedRow>,
 }
 
-impl Firsts {
+impl FirstOfRuns {
     fn try_new(keys: &[PhysicalSortExpr], schema: &SchemaRef) -> Result<Self> {
         let field = |sort: &PhysicalSortExpr| sort.expr.data_type(schema).map(SortField::new);
         let converter = RowConverter::new(keys.iter().map(field).collect::<Result<_>>()?)?;

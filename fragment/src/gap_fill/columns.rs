@@ -13,43 +13,51 @@ use arrow::datatypes::{ArrowPrimitiveType, DataType, Float64Type, Int64Type};
 use datafusion::common::{DataFusionError, Result, internal_err};
 use meridian_hyperfunctions::failures::refusal;
 use meridian_proto::SqlType;
-use meridian_proto::nan::OneNan;
+use meridian_proto::nan::CanonicalNan;
 use meridian_proto::sqlstate::{DIVISION_BY_ZERO, NUMERIC_VALUE_OUT_OF_RANGE};
 
-use super::filling::{Filled, Lookup};
-use super::steps::{Step, Steps};
+use super::filling::{FillLookup, FillMethod};
+use super::steps::{FillStep, FillSteps};
 
 /// A filled column, with what it remembers of the rows that have come out.
-pub(super) enum Column {
-    Last(Last),
-    Whole(Line<Int64Type>),
-    Real(Line<Float64Type>),
+pub(super) enum FillColumn {
+    Last(LocfState),
+    Whole(InterpolationState<Int64Type>),
+    Real(InterpolationState<Float64Type>),
 }
 
-impl Column {
-    pub(super) fn new(filled: &Filled, rows: &RecordBatch) -> Result<Self> {
+impl FillColumn {
+    pub(super) fn new(filled: &FillMethod, rows: &RecordBatch) -> Result<Self> {
         let data_type = rows.column(filled.value()).data_type().clone();
         Ok(match filled {
-            Filled::Last { value, before, null_is_missing } => Self::Last(Last {
+            FillMethod::Last { value, before, null_is_missing } => Self::Last(LocfState {
                 value: *value,
                 before: *before,
                 null_is_missing: *null_is_missing,
                 last: new_null_array(&data_type, 1),
             }),
-            Filled::Line { value, before, after } if data_type.is_integer() => {
-                Self::Whole(Line { value: *value, before: *before, after: *after, last: None, kind: PhantomData })
-            }
-            Filled::Line { value, before, after } if data_type.is_floating() => {
-                Self::Real(Line { value: *value, before: *before, after: *after, last: None, kind: PhantomData })
-            }
-            Filled::Line { .. } => return internal_err!("interpolate of type {data_type}"),
+            FillMethod::Line { value, before, after } if data_type.is_integer() => Self::Whole(InterpolationState {
+                value: *value,
+                before: *before,
+                after: *after,
+                last: None,
+                kind: PhantomData,
+            }),
+            FillMethod::Line { value, before, after } if data_type.is_floating() => Self::Real(InterpolationState {
+                value: *value,
+                before: *before,
+                after: *after,
+                last: None,
+                kind: PhantomData,
+            }),
+            FillMethod::Line { .. } => return internal_err!("interpolate of type {data_type}"),
         })
     }
 
     pub(super) fn fill(
         &mut self,
-        steps: &[Step],
-        all: &Steps,
+        steps: &[FillStep],
+        all: &FillSteps,
         rows: &RecordBatch,
         settings: &RecordBatch,
     ) -> Result<ArrayRef> {
@@ -62,24 +70,24 @@ impl Column {
 }
 
 /// The looked-up values, and whether there is one for each row.
-fn looked_up(lookup: Option<Lookup>, rows: &RecordBatch, settings: &RecordBatch) -> Option<(ArrayRef, bool)> {
+fn looked_up(lookup: Option<FillLookup>, rows: &RecordBatch, settings: &RecordBatch) -> Option<(ArrayRef, bool)> {
     lookup.map(|lookup| match lookup {
-        Lookup::Row(column) => (Arc::clone(rows.column(column)), true),
-        Lookup::Setting(column) => (Arc::clone(settings.column(column)), false),
+        FillLookup::Row(column) => (Arc::clone(rows.column(column)), true),
+        FillLookup::Setting(column) => (Arc::clone(settings.column(column)), false),
     })
 }
 
 /// `locf`. A NULL of the input is a value like others, unless it counts as missing.
-pub(super) struct Last {
+pub(super) struct LocfState {
     value: usize,
-    before: Option<Lookup>,
+    before: Option<FillLookup>,
     null_is_missing: bool,
     /// The value that came out last.
     last: ArrayRef,
 }
 
-impl Last {
-    fn fill(&mut self, steps: &[Step], start: i64, rows: &RecordBatch, settings: &RecordBatch) -> Result<ArrayRef> {
+impl LocfState {
+    fn fill(&mut self, steps: &[FillStep], start: i64, rows: &RecordBatch, settings: &RecordBatch) -> Result<ArrayRef> {
         let values = rows.column(self.value);
         let nothing = new_null_array(values.data_type(), 1);
         let before = looked_up(self.before, rows, settings).filter(|(values, _)| !values.is_empty());
@@ -113,32 +121,38 @@ fn at(array: &ArrayRef, row: usize) -> Result<ArrayRef> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Point<T> {
+pub(super) struct FillPoint<T> {
     time: i64,
     value: T,
 }
 
 /// `interpolate`. A NULL of the input interrupts the line.
-pub(super) struct Line<T: ArrowPrimitiveType> {
+pub(super) struct InterpolationState<T: ArrowPrimitiveType> {
     value: usize,
-    before: Option<Lookup>,
-    after: Option<Lookup>,
+    before: Option<FillLookup>,
+    after: Option<FillLookup>,
     /// The last row of the group, or the point before the range.
-    last: Option<Point<T::Native>>,
+    last: Option<FillPoint<T::Native>>,
     kind: PhantomData<T>,
 }
 
-impl<T: ArrowPrimitiveType> Line<T>
+impl<T: ArrowPrimitiveType> InterpolationState<T>
 where
-    T::Native: Number,
+    T::Native: FillNumber,
 {
-    fn fill(&mut self, steps: &[Step], all: &Steps, rows: &RecordBatch, settings: &RecordBatch) -> Result<ArrayRef> {
+    fn fill(
+        &mut self,
+        steps: &[FillStep],
+        all: &FillSteps,
+        rows: &RecordBatch,
+        settings: &RecordBatch,
+    ) -> Result<ArrayRef> {
         let column = rows.column(self.value);
         let values = cast(column, &T::DATA_TYPE)?;
         let values = values.as_primitive::<T>();
         let point = |row: usize| {
             let time = all.times()[row];
-            values.is_valid(row).then(|| Point { time, value: values.value(row) })
+            values.is_valid(row).then(|| FillPoint { time, value: values.value(row) })
         };
         let before = Points::<T>::read(self.before, rows, settings)?;
         let after = Points::<T>::read(self.after, rows, settings)?;
@@ -191,7 +205,7 @@ struct Points<T: ArrowPrimitiveType> {
 }
 
 impl<T: ArrowPrimitiveType> Points<T> {
-    fn read(lookup: Option<Lookup>, rows: &RecordBatch, settings: &RecordBatch) -> Result<Option<Self>> {
+    fn read(lookup: Option<FillLookup>, rows: &RecordBatch, settings: &RecordBatch) -> Result<Option<Self>> {
         let Some((records, is_of_row)) = looked_up(lookup, rows, settings) else { return Ok(None) };
         let Some(records) = records.as_struct_opt().filter(|records| records.num_columns() >= 2).cloned() else {
             return Ok(None);
@@ -200,23 +214,23 @@ impl<T: ArrowPrimitiveType> Points<T> {
         Ok(Some(Self { times: numbers(records.column(0))?, values, records, is_of_row }))
     }
 
-    fn of(&self, step: &Step) -> Option<Point<T::Native>> {
+    fn of(&self, step: &FillStep) -> Option<FillPoint<T::Native>> {
         let row = if self.is_of_row { step.member } else { 0 };
         let is_known = row < self.records.len()
             && self.records.is_valid(row)
             && self.times.is_valid(row)
             && self.values.is_valid(row);
-        is_known.then(|| Point { time: self.times.value(row), value: self.values.value(row) })
+        is_known.then(|| FillPoint { time: self.times.value(row), value: self.values.value(row) })
     }
 }
 
-pub(super) trait Number: Copy {
+pub(super) trait FillNumber: Copy {
     /// The value at `time` on the line through two points.
-    fn between(time: i64, last: Point<Self>, next: Point<Self>) -> Result<Self>;
+    fn between(time: i64, last: FillPoint<Self>, next: FillPoint<Self>) -> Result<Self>;
 }
 
-impl Number for f64 {
-    fn between(time: i64, last: Point<Self>, next: Point<Self>) -> Result<Self> {
+impl FillNumber for f64 {
+    fn between(time: i64, last: FillPoint<Self>, next: FillPoint<Self>) -> Result<Self> {
         // Rounding must not change what is constant.
         if last.value == next.value {
             return Ok(last.value);
@@ -227,9 +241,9 @@ impl Number for f64 {
     }
 }
 
-impl Number for i64 {
+impl FillNumber for i64 {
     /// Rounds halves away from zero, as numerics are rounded.
-    fn between(time: i64, last: Point<Self>, next: Point<Self>) -> Result<Self> {
+    fn between(time: i64, last: FillPoint<Self>, next: FillPoint<Self>) -> Result<Self> {
         let distance = |from: Self, to: Self| i128::from(to) - i128::from(from);
         let (rise, run, part) =
             (distance(last.value, next.value), distance(last.time, next.time), distance(last.time, time));
@@ -262,8 +276,8 @@ impl Number for i64 {
 mod tests {
     use super::*;
 
-    fn between<T: Number>(time: i64, last: (i64, T), next: (i64, T)) -> Result<T> {
-        let point = |(time, value)| Point { time, value };
+    fn between<T: FillNumber>(time: i64, last: (i64, T), next: (i64, T)) -> Result<T> {
+        let point = |(time, value)| FillPoint { time, value };
         T::between(time, point(last), point(next))
     }
 

@@ -12,38 +12,38 @@ use futures::StreamExt;
 use meridian_hyperfunctions::BucketRange;
 use meridian_hyperfunctions::failures::refusal;
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
-use meridian_proto::zone::Zone;
+use meridian_proto::zone::ZoneRules;
 
-use super::columns::{Column, numbers};
-use super::filling::{Bound, Filling};
-use super::steps::{Step, Steps};
+use super::columns::{FillColumn, numbers};
+use super::filling::{FillBound, GapFillSpec};
+use super::steps::{FillStep, FillSteps};
 
-pub(super) struct Filler {
+pub(super) struct GapFiller {
     input: SendableRecordBatchStream,
     has_ended: bool,
     /// The last row of the batch before, then the rows of the current batch.
     rows: RecordBatch,
-    steps: Steps,
-    columns: Vec<Column>,
+    steps: FillSteps,
+    columns: Vec<FillColumn>,
     settings: RecordBatch,
-    filling: Arc<Filling>,
+    filling: Arc<GapFillSpec>,
     schema: SchemaRef,
     batch_rows: usize,
 }
 
-impl Filler {
+impl GapFiller {
     /// Refuses the settings of a range that cannot be filled.
     pub(super) fn try_new(
         settings: RecordBatch,
         input: SendableRecordBatchStream,
-        filling: Arc<Filling>,
+        filling: Arc<GapFillSpec>,
         schema: SchemaRef,
         batch_rows: usize,
     ) -> Result<Self> {
         let range = range_of(&settings, &filling, schema.field(filling.time).data_type())?;
         let rows = RecordBatch::new_empty(input.schema());
-        let columns = filling.filled.iter().map(|filled| Column::new(filled, &rows)).collect::<Result<_>>()?;
-        let steps = Steps::new(range, !filling.groups.is_empty());
+        let columns = filling.filled.iter().map(|filled| FillColumn::new(filled, &rows)).collect::<Result<_>>()?;
+        let steps = FillSteps::new(range, !filling.groups.is_empty());
         Ok(Self { input, has_ended: false, rows, steps, columns, settings, filling, schema, batch_rows })
     }
 
@@ -73,7 +73,7 @@ impl Filler {
         let times = numbers(self.rows.column(self.filling.time))?;
         let absent = self.filling.presence.and_then(|column| self.rows.column(column).logical_nulls());
         if times.null_count() > absent.as_ref().map_or(0, NullBuffer::null_count) {
-            return Err(refused("invalid time_bucket_gapfill argument: ts cannot be NULL"));
+            return Err(rejection("invalid time_bucket_gapfill argument: ts cannot be NULL"));
         }
         let mut begins = vec![false; self.rows.num_rows()];
         if !self.filling.keys.is_empty() {
@@ -84,7 +84,7 @@ impl Filler {
         Ok(())
     }
 
-    fn batch(&mut self, steps: &[Step]) -> Result<RecordBatch> {
+    fn batch(&mut self, steps: &[FillStep]) -> Result<RecordBatch> {
         let place = |row: usize| u32::try_from(row).ok();
         let rows: UInt32Array = steps.iter().map(|step| step.row.and_then(place)).collect();
         let members = UInt32Array::from_iter_values(steps.iter().map(|step| step.member as u32));
@@ -119,31 +119,31 @@ pub(super) async fn one_row(mut settings: SendableRecordBatchStream) -> Result<O
     Ok(None)
 }
 
-fn times_of(steps: &[Step], time_type: &DataType) -> Result<ArrayRef> {
+fn times_of(steps: &[FillStep], time_type: &DataType) -> Result<ArrayRef> {
     let times: ArrayRef = Arc::new(Int64Array::from_iter_values(steps.iter().map(|step| step.time)));
     let times = if *time_type == DataType::Date32 { cast(&times, &DataType::Int32)? } else { times };
     Ok(cast(&times, time_type)?)
 }
 
-fn range_of(settings: &RecordBatch, filling: &Filling, time_type: &DataType) -> Result<BucketRange> {
+fn range_of(settings: &RecordBatch, filling: &GapFillSpec, time_type: &DataType) -> Result<BucketRange> {
     let null = |name: &str| format!("invalid time_bucket_gapfill argument: {name} cannot be NULL");
     let width = settings.column(0);
     if width.is_null(0) {
-        return Err(refused(null("bucket_width")));
+        return Err(rejection(null("bucket_width")));
     }
     let zone = match ScalarValue::try_from_array(settings.column(1), 0)? {
         _ if !filling.has_zone => None,
         ScalarValue::Utf8(Some(name)) => {
-            let unknown = || refused(format!("time zone \"{name}\" not recognized"));
-            Some(Zone::parse(&name).ok_or_else(unknown)?)
+            let unknown = || rejection(format!("time zone \"{name}\" not recognized"));
+            Some(ZoneRules::parse(&name).ok_or_else(unknown)?)
         }
-        _ => return Err(refused(null("timezone"))),
+        _ => return Err(rejection(null("timezone"))),
     };
-    let bounds = |name: &str, bounds: &[Bound]| {
-        let value = |bound: &Bound| {
+    let bounds = |name: &str, bounds: &[FillBound]| {
+        let value = |bound: &FillBound| {
             let value = numbers(settings.column(bound.setting))?;
             if value.is_null(0) {
-                return Err(refused(null(name)));
+                return Err(rejection(null(name)));
             }
             // An infinity is no time that has a next one.
             Ok(value.value(0).saturating_add(i64::from(bound.is_after)))
@@ -158,10 +158,10 @@ fn range_of(settings: &RecordBatch, filling: &Filling, time_type: &DataType) -> 
     let is_date = *time_type == DataType::Date32;
     let width = width
         .as_primitive_opt::<IntervalMonthDayNanoType>()
-        .ok_or_else(|| refused("bucket_width must be an interval"))?;
+        .ok_or_else(|| rejection("bucket_width must be an interval"))?;
     BucketRange::of_times(width.value(0), zone, is_date, start, finish)
 }
 
-fn refused(message: impl Into<String>) -> DataFusionError {
+fn rejection(message: impl Into<String>) -> DataFusionError {
     refusal(INVALID_PARAMETER_VALUE, message)
 }

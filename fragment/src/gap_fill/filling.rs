@@ -4,7 +4,7 @@ use arrow::datatypes::Schema;
 
 /// Roles of the columns in gap filling. All numbers are places of columns.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Filling {
+pub struct GapFillSpec {
     /// Number of the aggregate's columns. They come first, in the rows and in the output.
     pub columns: usize,
     /// The column of the buckets.
@@ -14,24 +14,24 @@ pub struct Filling {
     /// Columns by which groups are told apart.
     pub keys: Vec<usize>,
     /// Columns of the output after those of the aggregate.
-    pub filled: Vec<Filled>,
+    pub filled: Vec<FillMethod>,
     /// Whether the settings have a time zone after the width.
     pub has_zone: bool,
-    pub starts: Vec<Bound>,
-    pub finishes: Vec<Bound>,
+    pub starts: Vec<FillBound>,
+    pub finishes: Vec<FillBound>,
     /// A column that is NULL in a row which only names a group without rows.
     pub presence: Option<usize>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Filled {
+pub enum FillMethod {
     /// `locf`: the value of the row before.
-    Last { value: usize, before: Option<Lookup>, null_is_missing: bool },
+    Last { value: usize, before: Option<FillLookup>, null_is_missing: bool },
     /// `interpolate`: a value on the line between the rows around the gap.
-    Line { value: usize, before: Option<Lookup>, after: Option<Lookup> },
+    Line { value: usize, before: Option<FillLookup>, after: Option<FillLookup> },
 }
 
-impl Filled {
+impl FillMethod {
     #[must_use]
     pub fn value(&self) -> usize {
         match self {
@@ -42,7 +42,7 @@ impl Filled {
 
 /// Where a value from outside of the range is found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Lookup {
+pub enum FillLookup {
     /// A column of the rows, since it depends on the group.
     Row(usize),
     Setting(usize),
@@ -50,29 +50,35 @@ pub enum Lookup {
 
 /// A bound of the range, from an argument or a condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Bound {
+pub struct FillBound {
     pub setting: usize,
     /// Whether the range begins, or ends, one unit of time after the value.
     pub is_after: bool,
 }
 
-impl Filling {
+impl GapFillSpec {
     /// Whether the inputs have all the columns that the filling names.
     pub(super) fn fits(&self, rows: &Schema, settings: &Schema) -> bool {
         let in_rows = |column: usize| column < rows.fields().len();
         let in_settings = |column: usize| column < settings.fields().len();
         let is_found = |lookup| match lookup {
-            Lookup::Row(column) => in_rows(column),
-            Lookup::Setting(column) => in_settings(column),
+            FillLookup::Row(column) => in_rows(column),
+            FillLookup::Setting(column) => in_settings(column),
         };
         let lookups = self.filled.iter().flat_map(|filled| match *filled {
-            Filled::Last { before, .. } => [before, None],
-            Filled::Line { before, after, .. } => [before, after],
+            FillMethod::Last { before, .. } => [before, None],
+            FillMethod::Line { before, after, .. } => [before, after],
         });
         self.time < self.columns
             && in_rows(self.columns - 1)
             && in_settings(1)
-            && self.keys.iter().copied().chain(self.presence).chain(self.filled.iter().map(Filled::value)).all(in_rows)
+            && self
+                .keys
+                .iter()
+                .copied()
+                .chain(self.presence)
+                .chain(self.filled.iter().map(FillMethod::value))
+                .all(in_rows)
             && self.starts.iter().chain(&self.finishes).all(|bound| in_settings(bound.setting))
             && lookups.flatten().all(is_found)
     }

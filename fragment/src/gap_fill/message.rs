@@ -7,11 +7,11 @@ use datafusion::common::{Result, ScalarValue, plan_err};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion_proto::protobuf;
 
-use super::filling::{Bound, Filled, Filling, Lookup};
-use super::operator::{GapFillExec, Settings};
+use super::filling::{FillBound, FillLookup, FillMethod, GapFillSpec};
+use super::operator::{GapFillExec, GapFillSettings};
 
 #[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct Gaps {
+pub(crate) struct GapFillMessage {
     #[prost(uint64, tag = "1")]
     columns: u64,
     #[prost(uint64, tag = "2")]
@@ -66,14 +66,14 @@ struct GapBound {
     is_after: bool,
 }
 
-impl Gaps {
+impl GapFillMessage {
     pub(crate) fn of(node: &GapFillExec) -> Result<Self> {
-        let Settings::Known(row) = &node.settings else { return plan_err!("a fragment cannot compute bounds") };
+        let GapFillSettings::Known(row) = &node.settings else { return plan_err!("a fragment cannot compute bounds") };
         let mut settings = Vec::new();
         for column in row.columns() {
             settings.push(protobuf::ScalarValue::try_from(&ScalarValue::try_from_array(column, 0)?)?);
         }
-        let bound = |bound: &Bound| GapBound { setting: bound.setting as u64, is_after: bound.is_after };
+        let bound = |bound: &FillBound| GapBound { setting: bound.setting as u64, is_after: bound.is_after };
         let filling = node.filling();
         Ok(Self {
             columns: filling.columns as u64,
@@ -91,8 +91,8 @@ impl Gaps {
     }
 
     pub(crate) fn over(self, rows: Arc<dyn ExecutionPlan>) -> Result<GapFillExec> {
-        let bound = |bound: &GapBound| Bound { setting: bound.setting as usize, is_after: bound.is_after };
-        let filling = Filling {
+        let bound = |bound: &GapBound| FillBound { setting: bound.setting as usize, is_after: bound.is_after };
+        let filling = GapFillSpec {
             columns: self.columns as usize,
             time: self.time as usize,
             groups: self.groups.iter().map(|column| *column as usize).collect(),
@@ -105,33 +105,33 @@ impl Gaps {
         };
         let settings = self.settings.iter().map(ScalarValue::try_from).collect::<Result<Vec<_>, _>>()?;
         let schema = Schema::try_from(&self.schema.unwrap_or_default())?;
-        GapFillExec::try_new(rows, Settings::known(&settings)?, Arc::new(filling), Arc::new(schema))
+        GapFillExec::try_new(rows, GapFillSettings::known(&settings)?, Arc::new(filling), Arc::new(schema))
     }
 }
 
 impl GapColumn {
-    fn of(filled: &Filled) -> Self {
+    fn of(filled: &FillMethod) -> Self {
         let lookup = |lookup| match lookup {
-            Lookup::Row(column) => GapLookup { column: column as u64, is_of_row: true },
-            Lookup::Setting(column) => GapLookup { column: column as u64, is_of_row: false },
+            FillLookup::Row(column) => GapLookup { column: column as u64, is_of_row: true },
+            FillLookup::Setting(column) => GapLookup { column: column as u64, is_of_row: false },
         };
         let (is_line, before, after, null_is_missing) = match *filled {
-            Filled::Last { before, null_is_missing, .. } => (false, before, None, null_is_missing),
-            Filled::Line { before, after, .. } => (true, before, after, false),
+            FillMethod::Last { before, null_is_missing, .. } => (false, before, None, null_is_missing),
+            FillMethod::Line { before, after, .. } => (true, before, after, false),
         };
         let (before, after) = (before.map(lookup), after.map(lookup));
         Self { is_line, value: filled.value() as u64, before, after, null_is_missing }
     }
 
-    fn filled(self) -> Filled {
+    fn filled(self) -> FillMethod {
         let lookup = |GapLookup { column, is_of_row }| match is_of_row {
-            true => Lookup::Row(column as usize),
-            false => Lookup::Setting(column as usize),
+            true => FillLookup::Row(column as usize),
+            false => FillLookup::Setting(column as usize),
         };
         let (value, before) = (self.value as usize, self.before.map(lookup));
         match self.is_line {
-            true => Filled::Line { value, before, after: self.after.map(lookup) },
-            false => Filled::Last { value, before, null_is_missing: self.null_is_missing },
+            true => FillMethod::Line { value, before, after: self.after.map(lookup) },
+            false => FillMethod::Last { value, before, null_is_missing: self.null_is_missing },
         }
     }
 }

@@ -22,15 +22,15 @@ use datafusion::physical_plan::{
 use futures::future::ok;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 
-use super::filler::{Filler, one_row};
-use super::filling::Filling;
+use super::filler::{GapFiller, one_row};
+use super::filling::GapFillSpec;
 use crate::operator_methods;
 
 #[derive(Debug)]
 pub struct GapFillExec {
     rows: Arc<dyn ExecutionPlan>,
-    pub(super) settings: Settings,
-    filling: Arc<Filling>,
+    pub(super) settings: GapFillSettings,
+    filling: Arc<GapFillSpec>,
     /// The order of the input: keys of the groups, then time.
     order: LexOrdering,
     properties: Arc<PlanProperties>,
@@ -41,8 +41,8 @@ impl GapFillExec {
     /// Refuses a filling that names columns beyond those of its input.
     pub fn try_new(
         rows: Arc<dyn ExecutionPlan>,
-        settings: Settings,
-        filling: Arc<Filling>,
+        settings: GapFillSettings,
+        filling: Arc<GapFillSpec>,
         schema: SchemaRef,
     ) -> Result<Self> {
         let input = rows.schema();
@@ -71,7 +71,7 @@ impl GapFillExec {
     }
 
     #[must_use]
-    pub fn filling(&self) -> &Filling {
+    pub fn filling(&self) -> &GapFillSpec {
         &self.filling
     }
 
@@ -111,8 +111,8 @@ impl ExecutionPlan for GapFillExec {
 
     fn children(&self) -> Vec<&Arc<dyn ExecutionPlan>> {
         match &self.settings {
-            Settings::Known(_) => vec![&self.rows],
-            Settings::Query(settings) => vec![&self.rows, settings],
+            GapFillSettings::Known(_) => vec![&self.rows],
+            GapFillSettings::Query(settings) => vec![&self.rows, settings],
         }
     }
 
@@ -123,14 +123,14 @@ impl ExecutionPlan for GapFillExec {
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let mut children = children.into_iter();
         let Some(rows) = children.next() else { return internal_err!("gaps are filled without rows") };
-        let settings = children.next().map_or_else(|| self.settings.clone(), Settings::Query);
+        let settings = children.next().map_or_else(|| self.settings.clone(), GapFillSettings::Query);
         Ok(Arc::new(Self::try_new(rows, settings, Arc::clone(&self.filling), self.schema())?))
     }
 
     fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
         let settings = match &self.settings {
-            Settings::Known(row) => ok(Some(row.clone())).boxed(),
-            Settings::Query(plan) => one_row(plan.execute(0, Arc::clone(&context))?).boxed(),
+            GapFillSettings::Known(row) => ok(Some(row.clone())).boxed(),
+            GapFillSettings::Query(plan) => one_row(plan.execute(0, Arc::clone(&context))?).boxed(),
         };
         let batch_rows = context.session_config().batch_size();
         let rows = self.rows.execute(partition, context)?;
@@ -139,7 +139,7 @@ impl ExecutionPlan for GapFillExec {
         // The settings come first, so that wrong arguments fail before any row is read.
         let filler = async move {
             let settings = settings.await?;
-            settings.map(|settings| Filler::try_new(settings, rows, filling, schema, batch_rows)).transpose()
+            settings.map(|settings| GapFiller::try_new(settings, rows, filling, schema, batch_rows)).transpose()
         };
         let batches = stream::once(filler).map_ok(move |filler| {
             let metrics = metrics.clone();
@@ -163,13 +163,13 @@ impl ExecutionPlan for GapFillExec {
 
 /// One row with the width, the bounds, and the looked-up values that are the same for all groups.
 #[derive(Clone, Debug)]
-pub enum Settings {
+pub enum GapFillSettings {
     Known(RecordBatch),
     /// A second input, which keeps the operator at the gateway.
     Query(Arc<dyn ExecutionPlan>),
 }
 
-impl Settings {
+impl GapFillSettings {
     pub fn known(values: &[ScalarValue]) -> Result<Self> {
         let columns = values.iter().map(|value| Ok(("setting", value.to_array()?))).collect::<Result<Vec<_>>>()?;
         Ok(Self::Known(RecordBatch::try_from_iter(columns)?))

@@ -5,7 +5,7 @@ use meridian_hyperfunctions::BucketRange;
 
 /// A row of the output. Rows of the input are given by their places.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Step {
+pub(super) struct FillStep {
     pub time: i64,
     /// The row of the input; `None` for a gap.
     pub row: Option<usize>,
@@ -17,7 +17,7 @@ pub(super) struct Step {
     pub is_first: bool,
 }
 
-pub(super) struct Steps {
+pub(super) struct FillSteps {
     range: BucketRange,
     /// The buckets that the current group has not reached; `None` before the first group.
     buckets: Option<BucketRange>,
@@ -32,7 +32,7 @@ pub(super) struct Steps {
     is_first: bool,
 }
 
-impl Steps {
+impl FillSteps {
     /// Without groups, all buckets come out even if there are no rows.
     pub(super) fn new(range: BucketRange, has_groups: bool) -> Self {
         let buckets = if has_groups { None } else { Some(range.clone()) };
@@ -64,7 +64,7 @@ impl Steps {
 
     /// The next steps, at most `count`. Fewer are returned at the end of the rows. `has_ended` tells whether there are
     /// no further rows.
-    pub(super) fn take(&mut self, count: usize, has_ended: bool) -> Vec<Step> {
+    pub(super) fn take(&mut self, count: usize, has_ended: bool) -> Vec<FillStep> {
         let mut steps = Vec::with_capacity(count);
         while steps.len() < count
             && let Some(step) = self.next(has_ended)
@@ -75,13 +75,13 @@ impl Steps {
             let until = step.next.map_or(i64::MAX, |row| self.times[row]);
             while let Some(time) = buckets.current().filter(|time| *time < until && steps.len() < count) {
                 buckets.advance();
-                steps.push(Step { time, is_first: false, ..step });
+                steps.push(FillStep { time, is_first: false, ..step });
             }
         }
         steps
     }
 
-    fn next(&mut self, has_ended: bool) -> Option<Step> {
+    fn next(&mut self, has_ended: bool) -> Option<FillStep> {
         // The gaps of a group without rows come out like those behind a group's last row.
         while self.absent.as_ref().is_some_and(|absent| self.row < absent.len() && absent.is_null(self.row)) {
             if let Some(gap) = self.gap(None, self.row.saturating_sub(1), None) {
@@ -110,15 +110,15 @@ impl Steps {
             buckets.advance();
         }
         (self.row, self.has_begun) = (row + 1, false);
-        Some(Step { time, row: Some(row), member: row, next: None, is_first: std::mem::take(&mut self.is_first) })
+        Some(FillStep { time, row: Some(row), member: row, next: None, is_first: std::mem::take(&mut self.is_first) })
     }
 
     /// A gap before `until`, or before the end of the range.
-    fn gap(&mut self, until: Option<i64>, member: usize, next: Option<usize>) -> Option<Step> {
+    fn gap(&mut self, until: Option<i64>, member: usize, next: Option<usize>) -> Option<FillStep> {
         let buckets = self.buckets.as_mut()?;
         let time = buckets.current().filter(|time| until.is_none_or(|until| *time < until))?;
         buckets.advance();
-        Some(Step { time, row: None, member, next, is_first: std::mem::take(&mut self.is_first) })
+        Some(FillStep { time, row: None, member, next, is_first: std::mem::take(&mut self.is_first) })
     }
 }
 
@@ -127,8 +127,8 @@ mod tests {
     use super::*;
 
     /// Steps in the form `time` for rows and `(time)` for gaps, with `|` where a group begins.
-    fn texts(steps: &[Step]) -> String {
-        let text = |step: &Step| {
+    fn step_strings(steps: &[FillStep]) -> String {
+        let text = |step: &FillStep| {
             let mark = if step.is_first { "|" } else { "" };
             if step.row.is_some() { format!("{mark}{}", step.time) } else { format!("{mark}({})", step.time) }
         };
@@ -142,9 +142,9 @@ mod tests {
     #[test]
     fn gaps_are_filled_within_the_range_only() {
         let check = |times: &[i64], expected: &str| {
-            let mut steps = Steps::new(range(), false);
+            let mut steps = FillSteps::new(range(), false);
             steps.read(times.to_vec(), vec![false; times.len()], None, 0);
-            assert_eq!(texts(&steps.take(100, true)), expected);
+            assert_eq!(step_strings(&steps.take(100, true)), expected);
         };
         check(&[10, 30], "|(0) 10 (20) 30");
         check(&[-20, 0, 60], "|-20 0 (10) (20) (30) 60");
@@ -154,15 +154,15 @@ mod tests {
 
     #[test]
     fn each_group_is_filled_by_itself_across_batches() {
-        let mut steps = Steps::new(range(), true);
+        let mut steps = FillSteps::new(range(), true);
         steps.read(vec![10, 20, 20], vec![true, false, true], None, 0);
-        assert_eq!(texts(&steps.take(4, false)), "|(0) 10 20 (30)");
-        assert_eq!(texts(&steps.take(100, false)), "|(0) (10) 20");
+        assert_eq!(step_strings(&steps.take(4, false)), "|(0) 10 20 (30)");
+        assert_eq!(step_strings(&steps.take(100, false)), "|(0) (10) 20");
         // The last row of the batch before comes first again.
         steps.read(vec![20, 30, 0], vec![false, false, true], None, 1);
         let found = steps.take(100, true);
-        assert_eq!(texts(&found), "30 |0 (10) (20) (30)");
+        assert_eq!(step_strings(&found), "30 |0 (10) (20) (30)");
         assert_eq!(found.last().map(|step| (step.member, step.next)), Some((2, None)));
-        assert!(Steps::new(range(), true).take(100, true).is_empty(), "no group, no rows");
+        assert!(FillSteps::new(range(), true).take(100, true).is_empty(), "no group, no rows");
     }
 }

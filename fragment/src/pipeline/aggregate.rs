@@ -19,7 +19,7 @@ use super::expression::VectorExpr;
 use super::frame::VectorFrame;
 use super::fused_sums::{FusedState, FusedSums};
 use super::group_table::GroupTable;
-use crate::join::Expression;
+use crate::join::JoinExprRef;
 use crate::memory_pool::HASH_AGGREGATE;
 use crate::vector::batch_of;
 
@@ -67,7 +67,7 @@ impl VectorAggregate {
 
     pub fn try_new(node: &AggregateExec, context: &TaskContext) -> Result<Self> {
         let (input, is_merge) = (node.input().schema(), node.mode().input_mode() != AggregateInputMode::Raw);
-        let compile = |expr: &Expression| VectorExpr::try_new(expr, &input);
+        let compile = |expr: &JoinExprRef| VectorExpr::try_new(expr, &input);
         let keys = node.group_expr().expr().iter().map(|(key, _)| compile(key)).collect::<Result<Vec<_>>>()?;
         let (mut sums, mut functions) = (FusedSums::default(), Vec::new());
         let arguments = aggregate_expressions(node.aggr_expr(), node.mode(), keys.len())?;

@@ -13,12 +13,12 @@ use meridian_proto::rows::{bits_of, bits_of_pairs};
 use super::expression::{VectorExpr, without_nulls};
 use super::frame::VectorFrame;
 use super::integers::{as_integers, integer_of, native_values};
-use crate::join::{Expression, position_of};
+use crate::join::{JoinExprRef, position_of};
 
 /// Rows for each passing one up to which the next comparison tests them all. That is cheaper than picking some.
 const TESTED_PER_PASSING_MAX: usize = 16;
 
-pub(super) struct Conjunction {
+pub(super) struct VectorConjunction {
     /// Each comparison with its expression, which serves decimals beyond 64 bits.
     comparisons: Vec<(Comparison, VectorExpr)>,
     others: Vec<VectorExpr>,
@@ -33,8 +33,8 @@ enum Comparison {
     Less { columns: [usize; 2], is_negated: bool },
 }
 
-impl Conjunction {
-    pub fn try_new(predicate: &Expression, schema: &Schema) -> Result<Self> {
+impl VectorConjunction {
+    pub fn try_new(predicate: &JoinExprRef, schema: &Schema) -> Result<Self> {
         let (mut comparisons, mut others) = (Vec::new(), Vec::new());
         for term in split_conjunction(predicate) {
             let expr = VectorExpr::try_new(term, schema)?;
@@ -70,7 +70,7 @@ impl Conjunction {
 }
 
 impl Comparison {
-    fn of(term: &Expression, schema: &Schema) -> Option<Self> {
+    fn of(term: &JoinExprRef, schema: &Schema) -> Option<Self> {
         use Operator::{Eq, Gt, GtEq, Lt, LtEq};
         let term = term.downcast_ref::<BinaryExpr>().filter(|term| matches!(term.op(), Eq | Lt | LtEq | Gt | GtEq))?;
         let (column, operator) = (compared_column(term.left())?, *term.op());
@@ -121,7 +121,7 @@ impl Comparison {
 }
 
 /// The planner adds zero to a double, so that both zeros are equal. Here they are anyway.
-fn compared_column(expr: &Expression) -> Option<usize> {
+fn compared_column(expr: &JoinExprRef) -> Option<usize> {
     let is_zero = |addend: &Literal| matches!(addend.value(), ScalarValue::Float64(Some(0.0)));
     let sum = expr.downcast_ref::<BinaryExpr>().filter(|sum| *sum.op() == Operator::Plus);
     position_of(sum.filter(|sum| sum.right().downcast_ref().is_some_and(is_zero)).map_or(expr, BinaryExpr::left))

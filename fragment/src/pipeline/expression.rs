@@ -13,7 +13,7 @@ use meridian_proto::rows::bits_of;
 use super::frame::VectorFrame;
 use super::integers::IntegerExpr;
 use super::like::SubstringPattern;
-use crate::join::{Expression, columns_read, is_volatile, position_of};
+use crate::join::{JoinExprRef, columns_read, is_volatile, position_of};
 use crate::vector::{batch_of, expand};
 
 /// Entries of a dictionary for each row up to which they are computed instead of the rows. Later vectors share them.
@@ -22,7 +22,7 @@ const ENTRIES_PER_ROW_MAX: usize = 2;
 const ENTRY_BYTES_MAX: usize = 1 << 10;
 
 pub(super) struct VectorExpr {
-    pub expr: Expression,
+    pub expr: JoinExprRef,
     pub data_type: DataType,
     pub integers: Option<IntegerExpr>,
     pattern: Option<SubstringPattern>,
@@ -33,7 +33,7 @@ pub(super) struct VectorExpr {
 }
 
 impl VectorExpr {
-    pub fn try_new(expr: &Expression, schema: &Schema) -> Result<Self> {
+    pub fn try_new(expr: &JoinExprRef, schema: &Schema) -> Result<Self> {
         let data_type = expr.data_type(schema)?;
         let has_integer_form = data_type.is_decimal() || data_type == DataType::Int64;
         let integers = has_integer_form.then(|| IntegerExpr::compile(expr, schema)).flatten();

@@ -12,7 +12,7 @@ use meridian_hyperfunctions::decimals::operator_of;
 use meridian_proto::rows::{map_pairs, vectorised};
 
 use super::frame::VectorFrame;
-use crate::join::{Expression, position_of};
+use crate::join::{JoinExprRef, position_of};
 
 /// An expression of integers and unscaled decimals that fails on no value.
 #[derive(Clone, PartialEq)]
@@ -34,7 +34,7 @@ enum Operand {
 }
 
 impl IntegerExpr {
-    pub fn compile(expr: &Expression, schema: &Schema) -> Option<Self> {
+    pub fn compile(expr: &JoinExprRef, schema: &Schema) -> Option<Self> {
         match Operand::compile(expr, schema)? {
             (Operand::Varying(compiled), _) => Some(compiled),
             (Operand::Constant(_), _) => None,
@@ -82,7 +82,7 @@ impl IntegerExpr {
 
 impl Operand {
     /// Also returns the expression's type.
-    fn compile(expr: &Expression, schema: &Schema) -> Option<(Self, DataType)> {
+    fn compile(expr: &JoinExprRef, schema: &Schema) -> Option<(Self, DataType)> {
         if let Some(at) = position_of(expr) {
             let data_type = schema.fields().get(at)?.data_type();
             return digits_of(data_type).map(|_| (Self::Varying(IntegerExpr::Column(at)), data_type.clone()));

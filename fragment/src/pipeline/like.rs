@@ -4,7 +4,7 @@ use arrow::array::{Array, BooleanArray, BooleanBufferBuilder, StringArray};
 use datafusion::physical_expr::expressions::{LikeExpr, Literal};
 use memchr::memmem::Finder;
 
-use crate::join::{Expression, position_of};
+use crate::join::{JoinExprRef, position_of};
 
 pub(super) struct SubstringPattern {
     pub column: usize,
@@ -13,7 +13,7 @@ pub(super) struct SubstringPattern {
 }
 
 impl SubstringPattern {
-    pub fn of(expr: &Expression) -> Option<Self> {
+    pub fn of(expr: &JoinExprRef) -> Option<Self> {
         let like = expr.downcast_ref::<LikeExpr>().filter(|like| !like.case_insensitive())?;
         let pattern = like.pattern().downcast_ref::<Literal>()?.value().try_as_str()??;
         let inner = pattern.strip_prefix('%')?.strip_suffix('%').filter(|inner| !inner.contains(['_', '\\']))?;

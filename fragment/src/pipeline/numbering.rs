@@ -23,7 +23,7 @@ pub(super) fn combinations(keys: &[ArrayRef]) -> Option<(Vec<usize>, usize)> {
             });
             dictionary.values().len()
         } else if let Some(strings) = key.as_string_opt() {
-            number_texts(strings, &mut combined, count)?
+            number_strings(strings, &mut combined, count)?
         } else {
             number_words(key, &mut combined, count)?
         };
@@ -32,7 +32,7 @@ pub(super) fn combinations(keys: &[ArrayRef]) -> Option<(Vec<usize>, usize)> {
     Some((combined, count))
 }
 
-fn number_texts(texts: &StringArray, combined: &mut [usize], step: usize) -> Option<usize> {
+fn number_strings(texts: &StringArray, combined: &mut [usize], step: usize) -> Option<usize> {
     let (offsets, bytes) = (texts.value_offsets(), texts.value_data());
     if let Some(length) = common_length(texts) {
         let bytes = &bytes[offsets[0] as usize..][..length * texts.len()];

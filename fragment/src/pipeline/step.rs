@@ -9,29 +9,29 @@ use datafusion::physical_expr::expressions::DynamicFilterPhysicalExpr;
 use datafusion::physical_plan::filter::FilterExec;
 use datafusion::physical_plan::projection::ProjectionExec;
 
-use super::conjunction::Conjunction;
+use super::conjunction::VectorConjunction;
 use super::expression::VectorExpr;
 use super::frame::VectorFrame;
-use crate::join::{Expression, Plan, position_of};
+use crate::join::{ExecPlanRef, JoinExprRef, position_of};
 
 /// Columns of an operator's input up to which it joins a pipeline. Each expression costs time for each of them.
 const COLUMNS_MAX: usize = 256;
 
 pub(super) enum PipelineStep {
-    Filter(Conjunction),
+    Filter(VectorConjunction),
     /// Some columns in another order.
     Pick(Vec<usize>, SchemaRef),
     Project(Vec<VectorExpr>, SchemaRef),
     /// The changing condition of a top-N above. It spares the decoding of rows that come too late.
-    Cutoff(Expression),
+    Cutoff(JoinExprRef),
 }
 
 impl PipelineStep {
     /// Adds an operator's steps, the last one first. False: it has none.
-    pub fn add_reversed(operator: &Plan, steps: &mut Vec<Self>) -> Result<bool> {
+    pub fn add_reversed(operator: &ExecPlanRef, steps: &mut Vec<Self>) -> Result<bool> {
         if let Some(filter) = fusable::<FilterExec>(operator).filter(|_| operator.fetch().is_none()) {
             steps.extend(filter.projection().as_deref().map(|columns| Self::Pick(columns.to_vec(), operator.schema())));
-            steps.push(Self::Filter(Conjunction::try_new(filter.predicate(), &filter.input().schema())?));
+            steps.push(Self::Filter(VectorConjunction::try_new(filter.predicate(), &filter.input().schema())?));
         } else if let Some(list) = fusable::<ProjectionExec>(operator) {
             let input = list.input().schema();
             let items = list.expr().iter().map(|item| VectorExpr::try_new(&item.expr, &input));
@@ -50,7 +50,7 @@ impl PipelineStep {
                 else {
                     return Ok(());
                 };
-                return Conjunction::try_new(&cutoff.current()?, &frame.schema)?.apply(frame);
+                return VectorConjunction::try_new(&cutoff.current()?, &frame.schema)?.apply(frame);
             }
             Self::Pick(columns, schema) => {
                 (columns.iter().map(|at| frame.columns[*at].clone()).collect(), Arc::clone(schema))
@@ -72,7 +72,7 @@ impl PipelineStep {
 }
 
 /// The operator itself, and not a wrapper that measures it or defers its errors.
-pub(super) fn fusable<T: Any>(operator: &Plan) -> Option<&T> {
+pub(super) fn fusable<T: Any>(operator: &ExecPlanRef) -> Option<&T> {
     let own = (operator.as_ref() as &dyn Any).downcast_ref()?;
     operator.children().iter().all(|input| input.schema().fields().len() <= COLUMNS_MAX).then_some(own)
 }

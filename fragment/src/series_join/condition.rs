@@ -17,9 +17,9 @@ pub struct SeriesCondition {
     pub keys: Vec<(Expression, Expression)>,
     /// The time of an inner row, which is never NULL; `None` if the whole series are partners.
     pub time: Option<Expression>,
-    pub from: Option<Edge>,
-    pub to: Option<Edge>,
-    pub partners: Partners,
+    pub from: Option<TimeEdge>,
+    pub to: Option<TimeEdge>,
+    pub partners: PartnerChoice,
     /// A further condition on pairs, over the columns at `filter_columns`.
     pub filter: Option<Expression>,
     /// Positions among the outer columns, followed by the inner ones.
@@ -30,7 +30,7 @@ pub struct SeriesCondition {
 
 /// An end of the partners' times.
 #[derive(Clone, Debug)]
-pub struct Edge {
+pub struct TimeEdge {
     /// An expression of the outer row.
     pub time: Expression,
     pub is_included: bool,
@@ -38,7 +38,7 @@ pub struct Edge {
 
 /// The partners among the inner rows between the edges.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Partners {
+pub enum PartnerChoice {
     All,
     Earliest,
     Latest,
@@ -77,11 +77,11 @@ impl SeriesCondition {
         let width = outer.fields().len() + inner.fields().len();
         let is_valid = time.as_ref().is_none_or(is_series_time)
             && self.filter_columns.iter().all(|column| *column < width)
-            && (self.partners == Partners::All || time.is_some() && self.filter.is_none());
+            && (self.partners == PartnerChoice::All || time.is_some() && self.filter.is_none());
         if is_valid { Ok(()) } else { plan_err!("series cannot be joined by {self}") }
     }
 
-    fn edges(&self) -> impl Iterator<Item = &Edge> {
+    fn edges(&self) -> impl Iterator<Item = &TimeEdge> {
         self.from.iter().chain(&self.to)
     }
 
@@ -101,7 +101,7 @@ impl SeriesCondition {
 impl fmt::Display for SeriesCondition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut terms: Vec<_> = self.keys.iter().map(|(outer, inner)| format!("{inner} = {outer}")).collect();
-        let compared = |edge: &Option<Edge>, sign: char| {
+        let compared = |edge: &Option<TimeEdge>, sign: char| {
             let (time, edge) = (self.time.as_ref()?, edge.as_ref()?);
             Some(format!("{time} {sign}{} {}", if edge.is_included { "=" } else { "" }, edge.time))
         };
@@ -111,10 +111,10 @@ impl fmt::Display for SeriesCondition {
         }
         write!(f, "join_type={}, on=[{}]", self.kind, terms.join(", "))?;
         match (self.partners, &self.filter) {
-            (Partners::Earliest, _) => f.write_str(", earliest"),
-            (Partners::Latest, _) => f.write_str(", latest"),
-            (Partners::All, Some(filter)) => write!(f, ", filter={filter}"),
-            (Partners::All, None) => Ok(()),
+            (PartnerChoice::Earliest, _) => f.write_str(", earliest"),
+            (PartnerChoice::Latest, _) => f.write_str(", latest"),
+            (PartnerChoice::All, Some(filter)) => write!(f, ", filter={filter}"),
+            (PartnerChoice::All, None) => Ok(()),
         }
     }
 }

@@ -14,17 +14,17 @@ use datafusion::physical_expr::{PhysicalExpr, conjunction_opt};
 use datafusion::physical_plan::filter::FilterExec;
 use datafusion::physical_plan::{ChildrenPropertiesMode, ExecutionPlan, ReplaceChildrenOptions};
 
-use super::condition::{Edge, SeriesCondition};
+use super::condition::{SeriesCondition, TimeEdge};
 use super::sides::OuterRows;
-use crate::bound::{Bound, bounds_of};
+use crate::bound::{ScanBound, bounds_of};
+use crate::scan_strategy::is_exact;
 use crate::trace::{derived, trace, with_leaf};
-use crate::want::is_exact;
 
 type Plan = Arc<dyn ExecutionPlan>;
 type Expression = Arc<dyn PhysicalExpr>;
 
 /// Gives an inner side a condition over its columns. The side may leave out the rows that fail it.
-pub type Narrow = fn(&Plan, &Expression) -> Result<Plan>;
+pub type NarrowFn = fn(&Plan, &Expression) -> Result<Plan>;
 
 /// Most keys that a condition lists. Each row group's directory of series is tested against the list.
 const KEYS_MAX: usize = 1024;
@@ -60,10 +60,10 @@ pub(super) fn condition_of_filters(on: &SeriesCondition, outer: &Plan) -> Option
     }
     let time = on.time.as_ref().filter(|time| time.is::<Column>())?;
     let predicates = trace(outer)?.predicates;
-    let bounds: Vec<Bound> =
+    let bounds: Vec<ScanBound> =
         predicates.iter().flat_map(|(predicate, columns)| bounds_of(predicate, &positions_of(columns))).collect();
     let mut terms = Vec::new();
-    for Bound { column, min, max } in &bounds {
+    for ScanBound { column, min, max } in &bounds {
         for (edge, op, end) in [(&on.from, Operator::GtEq, min), (&on.to, Operator::LtEq, max)] {
             let value = edge.as_ref().zip(end.as_ref()).and_then(|(edge, end)| edge_at(edge, outer, *column, end));
             terms.extend(value.map(|value| compared(time, op, value)));
@@ -74,7 +74,7 @@ pub(super) fn condition_of_filters(on: &SeriesCondition, outer: &Plan) -> Option
 
 /// The edge of a row that has `value` in this column of the table. `None` unless the edge depends on that column alone,
 /// and never falls as it rises.
-fn edge_at(edge: &Edge, outer: &Plan, column: usize, value: &ScalarValue) -> Option<ScalarValue> {
+fn edge_at(edge: &TimeEdge, outer: &Plan, column: usize, value: &ScalarValue) -> Option<ScalarValue> {
     let edge = derived(&edge.time, outer).filter(|edge| edge.column == column && edge.has_only_steps)?;
     edge.steps.filter(|steps| steps.is_exact() && *steps.column_type() == value.data_type())?;
     let row = RecordBatch::try_from_iter([("time", value.to_array().ok()?)]).ok()?;

@@ -13,16 +13,16 @@ use datafusion::common::{JoinType, Result, internal_err};
 use datafusion::physical_expr::PhysicalExpr;
 use meridian_proto::rows::batch_bytes;
 
-use super::condition::{Edge, Partners, SeriesCondition};
+use super::condition::{PartnerChoice, SeriesCondition, TimeEdge};
 
 /// Reads the keys and times of both sides.
-pub(super) struct Reader {
+pub(super) struct JoinKeyReader {
     pub on: Arc<SeriesCondition>,
     converter: RowConverter,
 }
 
 /// The runs of a batch.
-pub(super) struct Runs {
+pub(super) struct KeyRuns {
     pub ranges: Vec<Range<usize>>,
     /// The key of each run, as one array for each of its columns.
     pub values: Vec<ArrayRef>,
@@ -34,7 +34,7 @@ pub(super) struct Runs {
 pub(super) struct OuterRows {
     pub batch: RecordBatch,
     pub bytes: usize,
-    pub runs: Runs,
+    pub runs: KeyRuns,
     /// The least and the greatest time of each row's partners. `from` is the greater one if an edge is NULL.
     pub from: Vec<i64>,
     pub to: Vec<i64>,
@@ -44,11 +44,11 @@ pub(super) struct OuterRows {
 pub(super) struct InnerRows {
     pub batch: RecordBatch,
     pub bytes: usize,
-    pub runs: Runs,
+    pub runs: KeyRuns,
     times: Option<ScalarBuffer<i64>>,
 }
 
-impl Reader {
+impl JoinKeyReader {
     pub(super) fn try_new(on: Arc<SeriesCondition>, outer: &Schema) -> Result<Self> {
         let mut types = on.keys.iter().map(|(key, _)| key.data_type(outer)).collect::<Result<Vec<_>>>()?;
         if types.is_empty() {
@@ -62,7 +62,7 @@ impl Reader {
     pub(super) fn outer(&self, batch: RecordBatch) -> Result<OuterRows> {
         let runs = self.runs(self.on.keys.iter().map(|(key, _)| key), &batch)?;
         let (mut from, mut to) = (vec![i64::MIN; batch.num_rows()], vec![i64::MAX; batch.num_rows()]);
-        let times_at = |edge: &Option<Edge>| edge.as_ref().map(|edge| times_of(&edge.time, &batch)).transpose();
+        let times_at = |edge: &Option<TimeEdge>| edge.as_ref().map(|edge| times_of(&edge.time, &batch)).transpose();
         let starts = times_at(&self.on.from)?;
         let ends = if self.on.equal_time().is_some() { starts.clone() } else { times_at(&self.on.to)? };
         let mut empty = Vec::new();
@@ -91,11 +91,11 @@ impl Reader {
         Ok(InnerRows { bytes: batch_bytes(&batch), batch, runs, times })
     }
 
-    pub(super) fn inner_runs(&self, batch: &RecordBatch) -> Result<Runs> {
+    pub(super) fn inner_runs(&self, batch: &RecordBatch) -> Result<KeyRuns> {
         self.runs(self.on.keys.iter().map(|(_, key)| key), batch)
     }
 
-    fn runs<'a>(&self, keys: impl Iterator<Item = &'a Arc<dyn PhysicalExpr>>, batch: &RecordBatch) -> Result<Runs> {
+    fn runs<'a>(&self, keys: impl Iterator<Item = &'a Arc<dyn PhysicalExpr>>, batch: &RecordBatch) -> Result<KeyRuns> {
         let rows = batch.num_rows();
         let mut columns = keys.map(|key| key.evaluate(batch)?.into_array(rows)).collect::<Result<Vec<_>>>()?;
         if columns.is_empty() {
@@ -110,7 +110,7 @@ impl Reader {
             return internal_err!("the rows of a join of series are not sorted");
         }
         let whole = values.iter().fold(None, |whole, column| NullBuffer::union(whole.as_ref(), column.nulls()));
-        Ok(Runs { ranges, values, keys, whole })
+        Ok(KeyRuns { ranges, values, keys, whole })
     }
 
     /// The partners of an outer row among the inner rows of one series. The search begins at `near`, and leaves it
@@ -139,15 +139,15 @@ impl Reader {
         let needs_one = self.on.filter.is_none() && matches!(self.on.kind, JoinType::LeftSemi | JoinType::LeftAnti);
         match self.on.partners {
             _ if start >= end => end = start,
-            Partners::Latest => start = end - 1,
-            Partners::All if !needs_one => {}
-            Partners::All | Partners::Earliest => end = start + 1,
+            PartnerChoice::Latest => start = end - 1,
+            PartnerChoice::All if !needs_one => {}
+            PartnerChoice::All | PartnerChoice::Earliest => end = start + 1,
         }
         series.start + start..series.start + end
     }
 }
 
-impl Runs {
+impl KeyRuns {
     pub(super) fn key(&self, run: usize) -> Row<'_> {
         self.keys.row(run)
     }

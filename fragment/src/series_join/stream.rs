@@ -19,8 +19,8 @@ use meridian_proto::rows::batch_bytes;
 
 use super::condition::SeriesCondition;
 use super::joined_schema;
-use super::narrow::{Narrow, condition_of, condition_of_filters, with_condition};
-use super::sides::{InnerRows, OuterRows, Reader};
+use super::narrow::{NarrowFn, condition_of, condition_of_filters, with_condition};
+use super::sides::{InnerRows, JoinKeyReader, OuterRows};
 use crate::leaf::{PART_BATCH_ROWS, context_of_part, pause};
 use crate::memory_pool::SERIES_JOIN;
 
@@ -35,15 +35,15 @@ const SERIES_BYTES: usize = 2 << 20;
 /// Approximate size of a batch of pairs, which may repeat long texts.
 const BATCH_BYTES: usize = 2 << 20;
 
-pub(super) struct Joining {
-    reader: Reader,
+pub(super) struct SeriesJoinStream {
+    reader: JoinKeyReader,
     schema: SchemaRef,
     filter_schema: SchemaRef,
     context: Arc<TaskContext>,
     outer: Outer,
     inner: Inner,
     /// The inner side, until it is begun.
-    inner_plan: Option<(Plan, Option<Narrow>)>,
+    inner_plan: Option<(Plan, Option<NarrowFn>)>,
 }
 
 struct Outer {
@@ -52,7 +52,7 @@ struct Outer {
     input: Option<SendableRecordBatchStream>,
     /// Batches that were read. The first is being joined.
     batches: VecDeque<OuterRows>,
-    at: Place,
+    at: PairCursor,
     /// Whether a row of the first batch has a partner so far.
     is_matched: Vec<bool>,
     memory: MemoryReservation,
@@ -60,7 +60,7 @@ struct Outer {
 
 /// The next pair within a batch of outer rows.
 #[derive(Clone, Copy, Default)]
-struct Place {
+struct PairCursor {
     run: usize,
     row: usize,
     partners_done: usize,
@@ -90,16 +90,16 @@ struct Pairs {
     inner: Vec<u32>,
 }
 
-impl Joining {
+impl SeriesJoinStream {
     pub(super) fn try_new(
         (outer, inner): (&Plan, &Plan),
         on: Arc<SeriesCondition>,
-        narrow: Option<Narrow>,
+        narrow: Option<NarrowFn>,
         schema: SchemaRef,
         context: Arc<TaskContext>,
     ) -> Result<Self> {
         let filter_schema = joined_schema(&outer.schema(), &inner.schema(), on.kind).project(&on.filter_columns)?;
-        let reader = Reader::try_new(on, &outer.schema())?;
+        let reader = JoinKeyReader::try_new(on, &outer.schema())?;
         let memory = MemoryConsumer::new(SERIES_JOIN).register(context.memory_pool());
         let inner_plan = Some((Arc::clone(inner), narrow));
         let inner = Inner {
@@ -114,7 +114,7 @@ impl Joining {
         };
         let input = Some(outer.execute(0, context_of_part(&context, outer, None))?);
         let (plan, batches) = (Arc::clone(outer), VecDeque::new());
-        let outer = Outer { plan, input, batches, at: Place::default(), is_matched: Vec::new(), memory };
+        let outer = Outer { plan, input, batches, at: PairCursor::default(), is_matched: Vec::new(), memory };
         Ok(Self { reader, schema, filter_schema: Arc::new(filter_schema), context, outer, inner, inner_plan })
     }
 
@@ -148,7 +148,7 @@ impl Joining {
         Ok(None)
     }
 
-    fn begin_inner(&self, plan: &Plan, narrow: Option<Narrow>) -> Result<SendableRecordBatchStream> {
+    fn begin_inner(&self, plan: &Plan, narrow: Option<NarrowFn>) -> Result<SendableRecordBatchStream> {
         let condition = match self.outer.input {
             None => condition_of(&self.reader.on, &self.outer.batches, &plan.schema())?,
             Some(_) => condition_of_filters(&self.reader.on, &self.outer.plan),
@@ -186,7 +186,7 @@ impl Joining {
                 }
                 (at.row, at.partners_done) = (at.row + 1, 0);
             }
-            *at = Place { run: at.run + 1, row: run.end, ..Place::default() };
+            *at = PairCursor { run: at.run + 1, row: run.end, ..PairCursor::default() };
         }
         pairs
     }
@@ -237,7 +237,7 @@ impl Joining {
 }
 
 impl Outer {
-    async fn read_ahead(&mut self, reader: &Reader, bytes_max: usize) -> Result<()> {
+    async fn read_ahead(&mut self, reader: &JoinKeyReader, bytes_max: usize) -> Result<()> {
         while self.read(reader).await? {
             let bytes = self.batches.back().map_or(0, |rows| rows.bytes);
             if self.memory.try_grow(bytes).is_err() || self.memory.size() > bytes_max {
@@ -248,7 +248,7 @@ impl Outer {
     }
 
     /// Adds a batch; false at the end of the rows.
-    async fn read(&mut self, reader: &Reader) -> Result<bool> {
+    async fn read(&mut self, reader: &JoinKeyReader) -> Result<bool> {
         while let Some(input) = &mut self.input {
             match input.try_next().await? {
                 Some(batch) if batch.num_rows() == 0 => {}
@@ -263,10 +263,10 @@ impl Outer {
     }
 
     /// Makes the first batch one with rows left to join; false if there is none.
-    async fn advance(&mut self, reader: &Reader) -> Result<bool> {
+    async fn advance(&mut self, reader: &JoinKeyReader) -> Result<bool> {
         if let Some(done) = self.batches.pop_front_if(|rows| rows.runs.ranges.len() == self.at.run) {
             self.memory.shrink(done.bytes.min(self.memory.size()));
-            self.at = Place::default();
+            self.at = PairCursor::default();
             self.is_matched.clear();
         }
         if self.batches.is_empty() && !self.read(reader).await? {
@@ -312,7 +312,7 @@ impl Inner {
     }
 
     /// Reads one batch. Series before `key` have no partners left, and are dropped.
-    async fn read_towards(&mut self, key: Row<'_>, reader: &Reader) -> Result<()> {
+    async fn read_towards(&mut self, key: Row<'_>, reader: &JoinKeyReader) -> Result<()> {
         let Some(input) = &mut self.input else { return Ok(()) };
         let batch = input.try_next().await?;
         if !self.is_open(key) {
@@ -347,7 +347,7 @@ impl Inner {
         std::mem::take(&mut self.open)
     }
 
-    fn complete_open(&mut self, reader: &Reader) -> Result<()> {
+    fn complete_open(&mut self, reader: &JoinKeyReader) -> Result<()> {
         let rows = concat_batches(&self.complete.batch.schema(), &self.take_open())?;
         (self.complete, self.series) = (reader.inner(rows)?, 0);
         self.memory.resize(self.complete.bytes);
@@ -356,7 +356,7 @@ impl Inner {
 
     /// Drops the newer rows of the open series that would be no partners even if the series had no others. `outer` are
     /// all outer rows of the series. A few look-ups in a long series then need little memory.
-    fn thin_out(&mut self, outer: &[(&OuterRows, Range<usize>)], reader: &Reader) -> Result<()> {
+    fn thin_out(&mut self, outer: &[(&OuterRows, Range<usize>)], reader: &JoinKeyReader) -> Result<()> {
         let searches: usize = outer.iter().map(|(_, run)| run.len()).sum();
         let count: usize = self.open[self.thinned..].iter().map(RecordBatch::num_rows).sum();
         if searches == 0 || searches > count {

@@ -348,7 +348,7 @@ mod tests {
         }
     }
 
-    fn texts(array: &ArrayRef) -> Vec<Option<&str>> {
+    fn strings(array: &ArrayRef) -> Vec<Option<&str>> {
         array.as_string::<i32>().iter().collect()
     }
 
@@ -357,7 +357,7 @@ mod tests {
         let rows = [(Some("a"), Some(5)), (Some("b"), None), (None, Some(9)), (Some("c"), Some(9))];
         let mut last = groups(End::Last);
         last.update_batch(&columns(&rows), &[0, 0, 0, 0], None, 1).unwrap();
-        assert_eq!(texts(&last.evaluate(EmitTo::All).unwrap()), [None]);
+        assert_eq!(strings(&last.evaluate(EmitTo::All).unwrap()), [None]);
         let mut first = EndAccumulator {
             end: End::First,
             value: ScalarValue::Utf8(None),
@@ -374,8 +374,8 @@ mod tests {
         right.update_batch(&columns(&[(Some("c"), Some(2)), (Some("d"), Some(6))]), &[0, 1], None, 2).unwrap();
         let state = right.state(EmitTo::All).unwrap();
         left.merge_batch(&state, &[0, 1], 3).unwrap();
-        assert_eq!(texts(&left.evaluate(EmitTo::First(2)).unwrap()), [Some("c"), Some("b")]);
-        assert_eq!(texts(&left.evaluate(EmitTo::All).unwrap()), [None]);
+        assert_eq!(strings(&left.evaluate(EmitTo::First(2)).unwrap()), [Some("c"), Some("b")]);
+        assert_eq!(strings(&left.evaluate(EmitTo::All).unwrap()), [None]);
     }
 
     #[test]
@@ -384,7 +384,7 @@ mod tests {
         let rows = columns(&[(Some("a"), Some(1)), (Some("b"), Some(2)), (Some("c"), Some(3))]);
         let mut last = groups(End::Last);
         last.update_batch(&rows, &[0, 0, 0], Some(&filter), 1).unwrap();
-        assert_eq!(texts(&last.evaluate(EmitTo::All).unwrap()), [Some("a")]);
+        assert_eq!(strings(&last.evaluate(EmitTo::All).unwrap()), [Some("a")]);
         let state = last.convert_to_state(&rows, Some(&filter)).unwrap();
         assert_eq!(state[1].null_count(), 2);
     }

@@ -7,13 +7,13 @@ use datafusion::common::Result;
 use meridian_builtins::failures::refusal;
 use meridian_builtins::time::intervals::out_of_range;
 use meridian_proto::calendar::{date_of, month_days};
-use meridian_proto::continuous::Bucketing;
+use meridian_proto::continuous::BucketSpec;
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use meridian_proto::time::{US_PER_DAY, bucket_start};
-use meridian_proto::zone::Zone;
+use meridian_proto::zone::ZoneRules;
 use meridian_proto::{SqlType, TimeUs};
 
-use crate::time::bucket::{Buckets, Width};
+use crate::time::bucket::{BucketArguments, TimeBucketWidth};
 
 /// Times with finite borders, about the years 50 to 9900. Borders must be written in SQL, and found in any zone.
 const TIMES_US: (i64, i64) = (-700_000 * US_PER_DAY, 2_900_000 * US_PER_DAY);
@@ -21,9 +21,9 @@ const TIMES_US: (i64, i64) = (-700_000 * US_PER_DAY, 2_900_000 * US_PER_DAY);
 const PROBES_MAX: usize = 100;
 
 #[derive(Clone, Debug)]
-pub(super) struct Borders {
+pub(super) struct BucketBorders {
     /// `None` for integers.
-    buckets: Option<Buckets>,
+    buckets: Option<BucketArguments>,
     origin: i64,
     /// Width of the narrowest bucket.
     width: i64,
@@ -33,9 +33,9 @@ pub(super) struct Borders {
     unit: i64,
 }
 
-impl Borders {
+impl BucketBorders {
     /// Rejects a width that is not positive.
-    pub(super) fn try_new(bucketing: &Bucketing, time: &SqlType, zone: Zone) -> Result<Self> {
+    pub(super) fn try_new(bucketing: &BucketSpec, time: &SqlType, zone: ZoneRules) -> Result<Self> {
         if bucketing.width <= 0 {
             return Err(refusal(INVALID_PARAMETER_VALUE, "period must be greater than 0"));
         }
@@ -81,7 +81,10 @@ impl Borders {
     /// Whether an offset of months moves a time's day and its neighbour to the same last day of a shorter month.
     /// Buckets then have times of several days.
     fn is_folded(&self, time: i64) -> bool {
-        let Some(Buckets { width: Width::Fixed { .. }, offset: Some(offset), .. }) = self.buckets else { return false };
+        let Some(BucketArguments { width: TimeBucketWidth::Fixed { .. }, offset: Some(offset), .. }) = self.buckets
+        else {
+            return false;
+        };
         let (year, month, day) = date_of(time.div_euclid(US_PER_DAY));
         let target = year * 12 + i64::from(month) - 1 - i64::from(offset.months);
         let target_days = month_days(target.div_euclid(12), target.rem_euclid(12) as u32 + 1);
@@ -96,13 +99,18 @@ impl Borders {
     }
 }
 
-fn buckets_of(bucketing: &Bucketing, zone: Zone) -> Result<Buckets> {
+fn buckets_of(bucketing: &BucketSpec, zone: ZoneRules) -> Result<BucketArguments> {
     let local = |origin: TimeUs| zone.to_local(origin.0).ok_or_else(out_of_range);
     let width = match bucketing.is_monthly {
-        true => Width::Months(bucketing.width.try_into().map_err(|_| out_of_range())?),
-        false => Width::Fixed { us: bucketing.width },
+        true => TimeBucketWidth::Months(bucketing.width.try_into().map_err(|_| out_of_range())?),
+        false => TimeBucketWidth::Fixed { us: bucketing.width },
     };
-    Ok(Buckets { width, origin_us: bucketing.origin.map(local).transpose()?, offset: bucketing.offset, zone: None })
+    Ok(BucketArguments {
+        width,
+        origin_us: bucketing.origin.map(local).transpose()?,
+        offset: bucketing.offset,
+        zone: None,
+    })
 }
 
 #[cfg(test)]
@@ -111,8 +119,8 @@ mod tests {
 
     #[test]
     fn borders_beyond_a_type_are_infinite() {
-        let bucketing = Bucketing { width: 10, ..Bucketing::default() };
-        let grid = Borders::try_new(&bucketing, &SqlType::Int2, Zone::UTC).unwrap();
+        let bucketing = BucketSpec { width: 10, ..BucketSpec::default() };
+        let grid = BucketBorders::try_new(&bucketing, &SqlType::Int2, ZoneRules::UTC).unwrap();
         assert_eq!(
             [-32_765, -5, 10, 40_000].map(|time| (grid.floor(time), grid.ceil(time))),
             [(i64::MIN, -32_760), (-10, 0), (10, 10), (32_760, i64::MAX)]

@@ -7,26 +7,26 @@ use meridian_builtins::failures::refusal;
 use meridian_builtins::time::intervals::{add_interval, interval_us, negate, out_of_range};
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use meridian_proto::time::{BUCKET_ORIGIN_US, bucket_start};
-use meridian_proto::zone::Zone;
+use meridian_proto::zone::ZoneRules;
 
 /// The arguments that determine the bucket of a timestamp.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Buckets {
-    pub width: Width,
+pub(crate) struct BucketArguments {
+    pub width: TimeBucketWidth,
     /// Origin of the buckets, in local time if there is a zone.
     pub origin_us: Option<i64>,
     pub offset: Option<IntervalMonthDayNano>,
     /// Time zone whose local time determines the buckets.
-    pub zone: Option<Zone>,
+    pub zone: Option<ZoneRules>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Width {
+pub(crate) enum TimeBucketWidth {
     Fixed { us: i64 },
     Months(i32),
 }
 
-impl Width {
+impl TimeBucketWidth {
     /// Rejects the same widths as TimescaleDB: months combined with days or time, and widths that are not positive.
     pub(crate) fn try_new(interval: IntervalMonthDayNano) -> Result<Self> {
         if interval.months != 0 {
@@ -43,7 +43,7 @@ impl Width {
     }
 }
 
-impl Buckets {
+impl BucketArguments {
     /// Start of the bucket that contains `time_us`. Each infinity is a bucket of its own.
     pub(crate) fn start(&self, time_us: i64) -> Result<i64> {
         if time_us == i64::MIN || time_us == i64::MAX {
@@ -64,7 +64,7 @@ impl Buckets {
             if !times.contains(&time_us) {
                 start = self.try_start(time_us)?;
                 times = match self.width {
-                    Width::Fixed { us } if is_even => start..start.saturating_add(us),
+                    TimeBucketWidth::Fixed { us } if is_even => start..start.saturating_add(us),
                     _ => time_us..time_us + 1,
                 };
             }
@@ -81,8 +81,8 @@ impl Buckets {
             local = add_interval(local, negate(offset)?)?;
         }
         let mut start = match self.width {
-            Width::Fixed { us } => bucket_start(local, us, self.origin_us.unwrap_or(BUCKET_ORIGIN_US))?,
-            Width::Months(months) => month_start(local, months, self.origin_us)?,
+            TimeBucketWidth::Fixed { us } => bucket_start(local, us, self.origin_us.unwrap_or(BUCKET_ORIGIN_US))?,
+            TimeBucketWidth::Months(months) => month_start(local, months, self.origin_us)?,
         };
         if let Some(offset) = self.offset {
             start = add_interval(start, offset)?;

@@ -6,9 +6,9 @@ use meridian_builtins::failures::refusal;
 use meridian_builtins::time::intervals::{add_interval, out_of_range};
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use meridian_proto::time::{US_PER_DAY, bucket_start};
-use meridian_proto::zone::Zone;
+use meridian_proto::zone::ZoneRules;
 
-use crate::time::bucket::{Buckets, Width};
+use crate::time::bucket::{BucketArguments, TimeBucketWidth};
 
 const WIDTH: &str = "invalid time_bucket_gapfill argument: bucket_width must be greater than 0";
 
@@ -16,7 +16,7 @@ const WIDTH: &str = "invalid time_bucket_gapfill argument: bucket_width must be 
 /// of their type: days for dates, microseconds for timestamps.
 #[derive(Clone, Debug)]
 pub struct BucketRange {
-    step: Step,
+    step: BucketStride,
     start: i64,
     finish: i64,
     /// Local start of the current bucket of months, or of the next bucket of a fixed width in a zone.
@@ -27,13 +27,13 @@ pub struct BucketRange {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Step {
+enum BucketStride {
     Fixed(i64),
     /// The width in microseconds of local time.
-    Local(i64, Zone),
+    Local(i64, ZoneRules),
     Months {
         months: i32,
-        zone: Option<Zone>,
+        zone: Option<ZoneRules>,
         unit_us: i64,
     },
 }
@@ -46,14 +46,14 @@ impl BucketRange {
             return Err(refusal(INVALID_PARAMETER_VALUE, WIDTH));
         }
         let start = bucket_start(start, width, 0).ok_or_else(out_of_range)?;
-        Ok(Self { step: Step::Fixed(width), start, finish, local: start, moved: None, current: Some(start) })
+        Ok(Self { step: BucketStride::Fixed(width), start, finish, local: start, moved: None, current: Some(start) })
     }
 
     /// # Errors
     /// `time_bucket` rejects the width, or a bound is infinite or out of range.
     pub fn of_times(
         width: IntervalMonthDayNano,
-        zone: Option<Zone>,
+        zone: Option<ZoneRules>,
         is_date: bool,
         start: i64,
         finish: i64,
@@ -62,7 +62,7 @@ impl BucketRange {
         if parts.iter().any(|part| *part < 0) || parts == [0; 3] {
             return Err(refusal(INVALID_PARAMETER_VALUE, WIDTH));
         }
-        let width = Width::try_new(width)?;
+        let width = TimeBucketWidth::try_new(width)?;
         let unit_us = if is_date { US_PER_DAY } else { 1 };
         let (earliest, latest) =
             if is_date { (i64::from(i32::MIN), i64::from(i32::MAX)) } else { (i64::MIN, i64::MAX) };
@@ -74,20 +74,20 @@ impl BucketRange {
         }
         let zone = zone.filter(|zone| !zone.is_utc());
         let step = match (width, zone) {
-            (Width::Fixed { us }, _) if us % unit_us != 0 => {
+            (TimeBucketWidth::Fixed { us }, _) if us % unit_us != 0 => {
                 return Err(refusal(INVALID_PARAMETER_VALUE, "interval must not have sub-day precision"));
             }
-            (Width::Fixed { us }, None) => Step::Fixed(us / unit_us),
-            (Width::Fixed { us }, Some(zone)) => Step::Local(us, zone),
-            (Width::Months(months), zone) => Step::Months { months, zone, unit_us },
+            (TimeBucketWidth::Fixed { us }, None) => BucketStride::Fixed(us / unit_us),
+            (TimeBucketWidth::Fixed { us }, Some(zone)) => BucketStride::Local(us, zone),
+            (TimeBucketWidth::Months(months), zone) => BucketStride::Months { months, zone, unit_us },
         };
         let start_us = start.checked_mul(unit_us).ok_or_else(out_of_range)?;
         let local_us = zone.map_or(Some(start_us), |zone| zone.to_local(start_us)).ok_or_else(out_of_range)?;
-        let local_us = Buckets { width, origin_us: None, offset: None, zone: None }.start(local_us)?;
+        let local_us = BucketArguments { width, origin_us: None, offset: None, zone: None }.start(local_us)?;
         let start_us = zone.map_or(Some(local_us), |zone| zone.to_utc(local_us)).ok_or_else(out_of_range)?;
         let (start, local) = (start_us.div_euclid(unit_us), local_us.div_euclid(unit_us));
         let mut range = Self { step, start, finish, local, moved: None, current: Some(start) };
-        if let Step::Local(width, zone) = step {
+        if let BucketStride::Local(width, zone) = step {
             range.start = range.next_in_zone(width, zone).ok_or_else(out_of_range)?;
             range.current = Some(range.start);
         }
@@ -113,9 +113,9 @@ impl BucketRange {
 
     fn after(&mut self, last: i64) -> Option<i64> {
         match self.step {
-            Step::Fixed(width) => last.checked_add(width),
-            Step::Local(width, zone) => self.next_in_zone(width, zone),
-            Step::Months { months, zone, unit_us } => {
+            BucketStride::Fixed(width) => last.checked_add(width),
+            BucketStride::Local(width, zone) => self.next_in_zone(width, zone),
+            BucketStride::Months { months, zone, unit_us } => {
                 let width = IntervalMonthDayNano { months, days: 0, nanoseconds: 0 };
                 let local_us = add_interval(self.local.checked_mul(unit_us)?, width)?;
                 self.local = local_us.div_euclid(unit_us);
@@ -125,7 +125,7 @@ impl BucketRange {
     }
 
     /// The least start that has not come out yet. Buckets whose times a clock change skips altogether are left out.
-    fn next_in_zone(&mut self, width: i64, zone: Zone) -> Option<i64> {
+    fn next_in_zone(&mut self, width: i64, zone: ZoneRules) -> Option<i64> {
         let skipped_by = |local: i64| Some(zone.to_local(zone.to_utc(local)?)? - local);
         loop {
             let (start, end) = (zone.to_utc(self.local)?, self.local.saturating_add(width));
@@ -170,7 +170,7 @@ mod tests {
 
     fn check(width: IntervalMonthDayNano, zone: &str, bounds: [&str; 2], expected: &[&str]) {
         let [start, finish] = bounds.map(us);
-        let range = BucketRange::of_times(width, Zone::parse(zone), false, start, finish).unwrap();
+        let range = BucketRange::of_times(width, ZoneRules::parse(zone), false, start, finish).unwrap();
         let text = |us| DateTime::from_timestamp_micros(us).unwrap().format("%m-%d %H:%M").to_string();
         assert_eq!(all(range).into_iter().map(text).collect::<Vec<_>>(), expected, "{zone}");
     }

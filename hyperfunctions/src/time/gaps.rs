@@ -21,16 +21,18 @@ pub const INTERPOLATE: &str = "interpolate";
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     // Not immutable, so that plans with gaps are not cached.
     let signature = || Signature::user_defined(Volatility::Stable);
-    [GAPFILL, LOCF, INTERPOLATE].map(|name| Arc::new(ScalarUDF::from(Mark { name, signature: signature() }))).into()
+    [GAPFILL, LOCF, INTERPOLATE]
+        .map(|name| Arc::new(ScalarUDF::from(GapFillMarker { name, signature: signature() })))
+        .into()
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Mark {
+struct GapFillMarker {
     name: &'static str,
     signature: Signature,
 }
 
-impl ScalarUDFImpl for Mark {
+impl ScalarUDFImpl for GapFillMarker {
     fn name(&self) -> &'static str {
         self.name
     }

@@ -6,11 +6,11 @@
 
 use datafusion::common::Result;
 use meridian_builtins::time::times::parse_zone;
-use meridian_proto::continuous::{Bucketing, TimeSet};
-use meridian_proto::zone::Zone;
+use meridian_proto::continuous::{BucketSpec, TimeSet};
+use meridian_proto::zone::ZoneRules;
 use meridian_proto::{SqlType, TimeRange, TimeUs};
 
-use crate::time::borders::Borders;
+use crate::time::borders::BucketBorders;
 
 const US_PER_SECOND: i64 = 1_000_000;
 /// Distance within which a clock change matters. None moves the clocks by more than a day.
@@ -18,8 +18,8 @@ const NEAR_S: i64 = 25 * 3600;
 
 #[derive(Clone, Debug)]
 pub struct BucketGrid {
-    borders: Borders,
-    zone: Zone,
+    borders: BucketBorders,
+    zone: ZoneRules,
 }
 
 /// At the time `at`, the clocks jump from the local time `from` to the local time `to`.
@@ -33,7 +33,7 @@ struct ClockChange {
 /// A bucket whose local `start` is skipped, so that `time_bucket` returns the local time `moved`. Buckets that start
 /// between the two are out of order with it, and no range of buckets ends among them.
 #[derive(Clone, Copy, Debug)]
-struct Overtaken {
+struct ShiftedBucket {
     start: i64,
     moved: i64,
 }
@@ -41,9 +41,9 @@ struct Overtaken {
 impl BucketGrid {
     /// # Errors
     /// The width is not positive, or the zone is unknown.
-    pub fn try_new(bucketing: &Bucketing, time: &SqlType) -> Result<Self> {
-        let zone = bucketing.zone.as_deref().map_or(Ok(Zone::UTC), parse_zone)?;
-        Ok(Self { borders: Borders::try_new(bucketing, time, zone)?, zone })
+    pub fn try_new(bucketing: &BucketSpec, time: &SqlType) -> Result<Self> {
+        let zone = bucketing.zone.as_deref().map_or(Ok(ZoneRules::UTC), parse_zone)?;
+        Ok(Self { borders: BucketBorders::try_new(bucketing, time, zone)?, zone })
     }
 
     /// The buckets that have one of these times.
@@ -129,11 +129,11 @@ impl BucketGrid {
     }
 
     /// The bucket that starts before a local time, and whose start is moved to that time or beyond.
-    fn overtaken(&self, local: i64) -> Option<Overtaken> {
+    fn overtaken(&self, local: i64) -> Option<ShiftedBucket> {
         let change = self.change_near(self.utc(local))?;
         let start = Some(self.borders.floor(change.to)).filter(|start| (change.from..change.to).contains(start))?;
         let moved = start + (change.to - change.from);
-        (start < local && local <= moved).then_some(Overtaken { start, moved })
+        (start < local && local <= moved).then_some(ShiftedBucket { start, moved })
     }
 
     /// Like PostgreSQL, this takes clock changes to be more than two days apart.

@@ -8,13 +8,13 @@ use arrow::datatypes::{DataType, IntervalMonthDayNano, TimeUnit};
 use datafusion::common::ScalarValue;
 use datafusion::logical_expr::ScalarUDF;
 use meridian_builtins::number::arithmetic::decimal_to_double;
-use meridian_builtins::time::parts::{self, Unit};
+use meridian_builtins::time::parts::{self, SqlTimeUnit};
 use meridian_builtins::time::{times, truncate};
 use meridian_proto::calendar::{date_of, days_of};
 use meridian_proto::time::{BUCKET_ORIGIN_US, US_PER_DAY, US_PER_SECOND, bucket_start};
-use meridian_proto::zone::Zone;
+use meridian_proto::zone::ZoneRules;
 
-use crate::time::bucket::Width;
+use crate::time::bucket::TimeBucketWidth;
 use crate::time::time_bucket::TimeBucket;
 
 static KERNELS: LazyLock<Vec<Arc<ScalarUDF>>> = LazyLock::new(|| {
@@ -63,12 +63,12 @@ enum Step {
         origin: i64,
     },
     Date,
-    Midnight(Zone),
+    Midnight(ZoneRules),
     SecondsOfDays,
     YearOfDays,
     /// From UTC to local time, in a zone with clock changes. This step and the next may step back at a change.
-    ToLocal(Zone),
-    ToUtc(Zone),
+    ToLocal(ZoneRules),
+    ToUtc(ZoneRules),
 }
 
 /// The values of a comparison's left side that satisfy it.
@@ -127,7 +127,7 @@ impl TimeSteps {
         KERNELS.iter().find(|known| known.as_ref() == kernel)?;
         let mut next = self.clone();
         match (kernel.name(), arguments, self.result) {
-            ("date_to_timestamp", [None], Scale::Days) => next.push(Step::Midnight(Zone::UTC)),
+            ("date_to_timestamp", [None], Scale::Days) => next.push(Step::Midnight(ZoneRules::UTC)),
             ("timestamp_to_date", [None], Scale::Microseconds) => next.push(Step::Date),
             ("timezone", [Some(zone), None], Scale::Microseconds) => {
                 next.has_zone = !self.has_zone;
@@ -139,7 +139,7 @@ impl TimeSteps {
                 next.push(Step::Shift(fixed_us(length)?.checked_mul(if name == "time_add" { 1 } else { -1 })?));
             }
             ("date_trunc", [Some(unit), None, zone @ ..], Scale::Microseconds) => {
-                let zone = zone.first().map_or(Some(Zone::UTC), |zone| zone_of((*zone)?))?;
+                let zone = zone.first().map_or(Some(ZoneRules::UTC), |zone| zone_of((*zone)?))?;
                 next.push_rounding(truncation(unit_of(unit)?)?, zone, 0)?;
             }
             ("time_bucket", [Some(width), None, others @ ..], _) => {
@@ -164,23 +164,23 @@ impl TimeSteps {
         self.steps.push(step);
     }
 
-    fn push_local(&mut self, zone: Zone) {
+    fn push_local(&mut self, zone: ZoneRules) {
         self.push(match zone {
-            Zone::Fixed(east_s) => Step::Shift(i64::from(east_s) * US_PER_SECOND),
-            Zone::Named(_) => Step::ToLocal(zone),
+            ZoneRules::Fixed(east_s) => Step::Shift(i64::from(east_s) * US_PER_SECOND),
+            ZoneRules::Named(_) => Step::ToLocal(zone),
         });
     }
 
-    fn push_utc(&mut self, zone: Zone) {
+    fn push_utc(&mut self, zone: ZoneRules) {
         match (zone, self.steps.last_mut()) {
-            (Zone::Fixed(east_s), _) => self.push(Step::Shift(-i64::from(east_s) * US_PER_SECOND)),
+            (ZoneRules::Fixed(east_s), _) => self.push(Step::Shift(-i64::from(east_s) * US_PER_SECOND)),
             // No clock change exceeds a day, so midnights keep their order.
             (_, Some(Step::Midnight(of))) if of.is_utc() => *of = zone,
             _ => self.push(Step::ToUtc(zone)),
         }
     }
 
-    fn push_rounding(&mut self, rounding: Step, zone: Zone, offset_us: i64) -> Option<()> {
+    fn push_rounding(&mut self, rounding: Step, zone: ZoneRules, offset_us: i64) -> Option<()> {
         self.push_local(zone);
         self.push(Step::Shift(offset_us.checked_neg()?));
         self.push(rounding);
@@ -195,7 +195,7 @@ impl TimeSteps {
             self.push(Step::IntegerFloor { width: number_of(width).filter(|width| *width > 0)?, origin });
             return Some(());
         }
-        let (mut zone, mut origin, mut offset_us) = (Zone::UTC, None, 0);
+        let (mut zone, mut origin, mut offset_us) = (ZoneRules::UTC, None, 0);
         for (index, other) in others.iter().enumerate() {
             match other {
                 absent if absent.is_null() && index > 0 => {}
@@ -206,13 +206,15 @@ impl TimeSteps {
             }
         }
         let is_date = self.result == Scale::Days;
-        let rounding = match Width::try_new(interval_of(width)?).ok()? {
-            Width::Fixed { us } if is_date && us % US_PER_DAY != 0 => return None,
-            Width::Fixed { us } => Step::Floor { width: us, origin: origin.unwrap_or(BUCKET_ORIGIN_US) },
-            Width::Months(width) => Step::Months { width: width.into(), origin: origin.map_or(2000 * 12, month_of) },
+        let rounding = match TimeBucketWidth::try_new(interval_of(width)?).ok()? {
+            TimeBucketWidth::Fixed { us } if is_date && us % US_PER_DAY != 0 => return None,
+            TimeBucketWidth::Fixed { us } => Step::Floor { width: us, origin: origin.unwrap_or(BUCKET_ORIGIN_US) },
+            TimeBucketWidth::Months(width) => {
+                Step::Months { width: width.into(), origin: origin.map_or(2000 * 12, month_of) }
+            }
         };
         if is_date {
-            self.push(Step::Midnight(Zone::UTC));
+            self.push(Step::Midnight(ZoneRules::UTC));
         }
         self.push_rounding(rounding, zone, offset_us)?;
         if is_date {
@@ -221,12 +223,12 @@ impl TimeSteps {
         Some(())
     }
 
-    fn push_field(&mut self, unit: Unit) -> Option<()> {
+    fn push_field(&mut self, unit: SqlTimeUnit) -> Option<()> {
         match (unit, self.result) {
-            (Unit::Epoch, Scale::Days) => self.push(Step::SecondsOfDays),
-            (Unit::Epoch, _) => self.result = Scale::Field(6),
-            (Unit::Year, Scale::Days) => self.push(Step::YearOfDays),
-            (Unit::Year, _) => [Step::Date, Step::YearOfDays].into_iter().for_each(|step| self.push(step)),
+            (SqlTimeUnit::Epoch, Scale::Days) => self.push(Step::SecondsOfDays),
+            (SqlTimeUnit::Epoch, _) => self.result = Scale::Field(6),
+            (SqlTimeUnit::Year, Scale::Days) => self.push(Step::YearOfDays),
+            (SqlTimeUnit::Year, _) => [Step::Date, Step::YearOfDays].into_iter().for_each(|step| self.push(step)),
             _ => return None,
         }
         Some(())
@@ -370,7 +372,7 @@ fn first_with(mut least: i64, mut greatest: i64, holds: impl Fn(i64) -> bool) ->
 }
 
 /// Spans of UTC that lie within one bucket of local time each.
-fn local_grain(zone: Zone, width: i64, origin: i64, earliest: i64) -> Option<Grain> {
+fn local_grain(zone: ZoneRules, width: i64, origin: i64, earliest: i64) -> Option<Grain> {
     let unit = [US_PER_HOUR, US_PER_HOUR / 4].into_iter().find(|unit| aligned_since(zone, *unit) <= earliest)?;
     let common = [width, origin.rem_euclid(unit)].into_iter().fold(unit, greatest_divisor);
     // An odd origin would cut buckets into more spans than they have rows.
@@ -382,10 +384,10 @@ fn greatest_divisor(one: i64, other: i64) -> i64 {
 }
 
 /// The time from which a zone's offsets, and the moments of their changes, are multiples of `unit` microseconds.
-fn aligned_since(zone: Zone, unit: i64) -> i64 {
+fn aligned_since(zone: ZoneRules, unit: i64) -> i64 {
     /// A day after the last listed clock change of any zone, in the year 2106. The rules repeat from there on.
     const LAST_DAY: i64 = 50_000;
-    static KNOWN: Mutex<Vec<(Zone, i64, i64)>> = Mutex::new(Vec::new());
+    static KNOWN: Mutex<Vec<(ZoneRules, i64, i64)>> = Mutex::new(Vec::new());
     let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some((.., since)) = known.iter().find(|known| (known.0, known.1) == (zone, unit)) {
         return *since;
@@ -407,23 +409,23 @@ fn aligned_since(zone: Zone, unit: i64) -> i64 {
     since
 }
 
-fn truncation(unit: Unit) -> Option<Step> {
+fn truncation(unit: SqlTimeUnit) -> Option<Step> {
     let floor = |width| Step::Floor { width, origin: BUCKET_ORIGIN_US };
     let months = |width, year: i64| Step::Months { width, origin: year * 12 };
     Some(match unit {
-        Unit::Microsecond => floor(1),
-        Unit::Millisecond => floor(1000),
-        Unit::Second => floor(US_PER_SECOND),
-        Unit::Minute => floor(US_PER_MINUTE),
-        Unit::Hour => floor(US_PER_HOUR),
-        Unit::Day => floor(US_PER_DAY),
-        Unit::Week => floor(7 * US_PER_DAY),
-        Unit::Month => months(1, 2000),
-        Unit::Quarter => months(3, 2000),
-        Unit::Year => months(12, 2000),
-        Unit::Decade => months(120, 2000),
-        Unit::Century => months(1200, 2001),
-        Unit::Millennium => months(12_000, 2001),
+        SqlTimeUnit::Microsecond => floor(1),
+        SqlTimeUnit::Millisecond => floor(1000),
+        SqlTimeUnit::Second => floor(US_PER_SECOND),
+        SqlTimeUnit::Minute => floor(US_PER_MINUTE),
+        SqlTimeUnit::Hour => floor(US_PER_HOUR),
+        SqlTimeUnit::Day => floor(US_PER_DAY),
+        SqlTimeUnit::Week => floor(7 * US_PER_DAY),
+        SqlTimeUnit::Month => months(1, 2000),
+        SqlTimeUnit::Quarter => months(3, 2000),
+        SqlTimeUnit::Year => months(12, 2000),
+        SqlTimeUnit::Decade => months(120, 2000),
+        SqlTimeUnit::Century => months(1200, 2001),
+        SqlTimeUnit::Millennium => months(12_000, 2001),
         _ => return None,
     })
 }
@@ -466,10 +468,10 @@ fn fixed_us(interval: IntervalMonthDayNano) -> Option<i64> {
     i64::from(days).checked_mul(US_PER_DAY)?.checked_add(nanoseconds / 1000)
 }
 
-fn zone_of(name: &ScalarValue) -> Option<Zone> {
-    Zone::parse(name.try_as_str()??)
+fn zone_of(name: &ScalarValue) -> Option<ZoneRules> {
+    ZoneRules::parse(name.try_as_str()??)
 }
 
-fn unit_of(name: &ScalarValue) -> Option<Unit> {
-    Unit::parse(name.try_as_str()??)
+fn unit_of(name: &ScalarValue) -> Option<SqlTimeUnit> {
+    SqlTimeUnit::parse(name.try_as_str()??)
 }

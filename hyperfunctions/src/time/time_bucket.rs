@@ -23,9 +23,9 @@ use meridian_builtins::form::is_text;
 use meridian_builtins::time::intervals::out_of_range;
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use meridian_proto::time::{US_PER_DAY, bucket_start};
-use meridian_proto::zone::Zone;
+use meridian_proto::zone::ZoneRules;
 
-use crate::time::bucket::{Buckets, Width};
+use crate::time::bucket::{BucketArguments, TimeBucketWidth};
 
 const INTERVAL: DataType = DataType::Interval(IntervalUnit::MonthDayNano);
 
@@ -209,20 +209,20 @@ fn scalar_of(arg: &ColumnarValue) -> Option<ScalarValue> {
 }
 
 /// Parses all arguments except the time. `None` if an argument is NULL and makes the result NULL.
-fn parse_buckets(values: &[ScalarValue], time_type: &DataType) -> Result<Option<Buckets>> {
+fn parse_buckets(values: &[ScalarValue], time_type: &DataType) -> Result<Option<BucketArguments>> {
     let Some(width) = interval_of(&values[0]) else { return Ok(None) };
-    let width = Width::try_new(width)?;
+    let width = TimeBucketWidth::try_new(width)?;
     if *time_type == DataType::Date32
-        && let Width::Fixed { us } = width
+        && let TimeBucketWidth::Fixed { us } = width
         && us % US_PER_DAY != 0
     {
         return Err(refusal(INVALID_PARAMETER_VALUE, "interval must not have sub-day precision"));
     }
-    let mut buckets = Buckets { width, origin_us: None, offset: None, zone: None };
+    let mut buckets = BucketArguments { width, origin_us: None, offset: None, zone: None };
     for (index, value) in values[1..].iter().enumerate() {
         match value {
             ScalarValue::Utf8(Some(name)) => {
-                let zone = Zone::parse(name);
+                let zone = ZoneRules::parse(name);
                 buckets.zone =
                     Some(zone.ok_or_else(|| {
                         refusal(INVALID_PARAMETER_VALUE, format!("time zone \"{name}\" not recognized"))
@@ -250,7 +250,7 @@ fn interval_of(value: &ScalarValue) -> Option<IntervalMonthDayNano> {
     }
 }
 
-fn map_times(times: &ArrayRef, buckets: impl Fn(usize) -> Result<Option<Buckets>>) -> Result<ArrayRef> {
+fn map_times(times: &ArrayRef, buckets: impl Fn(usize) -> Result<Option<BucketArguments>>) -> Result<ArrayRef> {
     match times.data_type() {
         DataType::Date32 => {
             let days = times.as_primitive::<Date32Type>();

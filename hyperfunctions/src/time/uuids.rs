@@ -8,8 +8,8 @@ use arrow::datatypes::TimestampMicrosecondType;
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
 use meridian_builtins::failures::refusal;
-use meridian_builtins::form::Kind::{Integer, Timestamptz, Uuid};
-use meridian_builtins::form::{self, Form, all_valid};
+use meridian_builtins::form::FormType::{Integer, Timestamptz, Uuid};
+use meridian_builtins::form::{self, FunctionForm, all_valid};
 use meridian_proto::sqlstate::{DATETIME_FIELD_OVERFLOW, INVALID_PARAMETER_VALUE};
 
 /// Positions of the fields' lowest bits.
@@ -22,16 +22,19 @@ const VARIANT: u128 = 0b10;
 /// Parts of a millisecond that the fraction counts.
 const PARTS: u128 = 1 << 12;
 
-static FUNCTIONS: &[(&str, &[Form])] = &[
-    ("to_uuidv7_boundary", &[Form::new(&[Timestamptz], Uuid, of_times)]),
-    ("uuidv7_of", &[Form::new(&[Timestamptz, Uuid], Uuid, of_times)]),
-    ("uuid_version", &[Form::new(&[Uuid], Integer, versions).total()]),
-    ("uuid_timestamp", &[Form::new(&[Uuid], Timestamptz, |columns| times(columns, |of| Ok(time_of(of)))).total()]),
+static FUNCTIONS: &[(&str, &[FunctionForm])] = &[
+    ("to_uuidv7_boundary", &[FunctionForm::new(&[Timestamptz], Uuid, of_times)]),
+    ("uuidv7_of", &[FunctionForm::new(&[Timestamptz, Uuid], Uuid, of_times)]),
+    ("uuid_version", &[FunctionForm::new(&[Uuid], Integer, versions).total()]),
+    (
+        "uuid_timestamp",
+        &[FunctionForm::new(&[Uuid], Timestamptz, |columns| times(columns, |of| Ok(time_of(of)))).total()],
+    ),
     (
         "uuid_timestamp_micros",
-        &[Form::new(&[Uuid], Timestamptz, |columns| times(columns, |of| Ok(exact_time_of(of)))).total()],
+        &[FunctionForm::new(&[Uuid], Timestamptz, |columns| times(columns, |of| Ok(exact_time_of(of)))).total()],
     ),
-    ("uuidv7_time", &[Form::new(&[Uuid], Timestamptz, |columns| times(columns, required_time_of))]),
+    ("uuidv7_time", &[FunctionForm::new(&[Uuid], Timestamptz, |columns| times(columns, required_time_of))]),
 ];
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {

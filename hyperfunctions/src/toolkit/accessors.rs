@@ -8,19 +8,21 @@ use arrow::datatypes::{ArrowPrimitiveType, DataType, Float64Type, Int64Type, Tim
 use datafusion::common::{DataFusionError, Result};
 use datafusion::logical_expr::ScalarUDF;
 use meridian_builtins::failures::refusal;
-use meridian_builtins::form::Kind::{self, BigInt, Bytes, Double, Text, Timestamptz};
-use meridian_builtins::form::{self, Form, all_valid};
+use meridian_builtins::form::FormType::{self, BigInt, Bytes, Double, Text, Timestamptz};
+use meridian_builtins::form::{self, FunctionForm, all_valid};
 use meridian_proto::sqlstate::{
     INVALID_BINARY_REPRESENTATION, INVALID_PARAMETER_VALUE, NUMERIC_VALUE_OUT_OF_RANGE,
     OBJECT_NOT_IN_PREREQUISITE_STATE,
 };
 
 use super::courses::{self, TREND_ORIGIN};
-use super::points::{self, LTTB_POINTS_MIN, Point, US_PER_SECOND};
+use super::points::{self, LTTB_POINTS_MIN, TimePoint, US_PER_SECOND};
 use super::reading::{each, lists, option, rows, summary_at, time_at, typed};
 use super::smoothing::smoothed;
-use super::summary::Summary::{self, Candle, Counter, Digest, Distinct, Pairs, Points, Sketch, Statistics, Weighted};
 use super::summary::TOOLKIT_TEXT;
+use super::summary::ToolkitSummary::{
+    self, Candle, Counter, Digest, Distinct, Pairs, Points, Sketch, Statistics, Weighted,
+};
 use super::{candle, statistics};
 
 /// Accessors whose names aggregates have, too. A planner that knows the argument's type calls them by these names.
@@ -31,7 +33,7 @@ pub const STATS_VARIANCE: &str = "stats_variance";
 /// An accessor without further arguments: its name, the type of its result, and its value for each kind of summary.
 macro_rules! accessor {
     ($name:expr, $gives:expr, $arrow:ty, $($kind:pat => $value:expr),+) => {
-        ($name, &[Form::new(&[Bytes], $gives, |columns| {
+        ($name, &[FunctionForm::new(&[Bytes], $gives, |columns| {
             typed($gives, &each::<$arrow>(columns, 0, |summary, _| match summary {
                 $($kind => Ok($value.into()),)+
                 other => Err(other.lacks($name)),
@@ -61,11 +63,11 @@ macro_rules! by_method {
                 other => Err(other.lacks($name)),
             })
         }
-        ($name, &[Form::new(&[Bytes], Double, run), Form::new(&[Bytes, Text], Double, run)])
+        ($name, &[FunctionForm::new(&[Bytes], Double, run), FunctionForm::new(&[Bytes, Text], Double, run)])
     }};
 }
 
-static ACCESSORS: &[(&str, &[Form])] = &[
+static ACCESSORS: &[(&str, &[FunctionForm])] = &[
     number!("delta", Counter(of) => of.delta()),
     number!("increase", Counter(of) => of.delta()),
     number!("rate", Counter(of) => of.rate()),
@@ -82,8 +84,8 @@ static ACCESSORS: &[(&str, &[Form])] = &[
     time!("first_time", Counter(of) => of.first.time, Weighted(of) => of.first.time),
     time!("last_time", Counter(of) => of.last.time, Weighted(of) => of.last.time),
     number!("average", Weighted(of) => of.average(), Statistics(of) => of.mean()),
-    ("integral", &[Form::new(&[Bytes], Double, integral), Form::new(&[Bytes, Text], Double, integral)]),
-    ("num_vals", &[Form::new(&[Bytes], BigInt, value_count)]),
+    ("integral", &[FunctionForm::new(&[Bytes], Double, integral), FunctionForm::new(&[Bytes, Text], Double, integral)]),
+    ("num_vals", &[FunctionForm::new(&[Bytes], BigInt, value_count)]),
     number!(STATS_SUM, Statistics(of) => of.sum),
     by_method!(STATS_VARIANCE, Statistics(of) => of, variance),
     by_method!(STATS_STDDEV, Statistics(of) => of, deviation),
@@ -101,7 +103,10 @@ static ACCESSORS: &[(&str, &[Form])] = &[
     by_method!("skewness_y", Pairs(of) => of.y, skewness),
     by_method!("kurtosis_x", Pairs(of) => of.x, kurtosis),
     by_method!("kurtosis_y", Pairs(of) => of.y, kurtosis),
-    ("covariance", &[Form::new(&[Bytes], Double, covariance), Form::new(&[Bytes, Text], Double, covariance)]),
+    (
+        "covariance",
+        &[FunctionForm::new(&[Bytes], Double, covariance), FunctionForm::new(&[Bytes, Text], Double, covariance)],
+    ),
     number!("slope", Pairs(of) => of.slope(), Counter(of) => trend(&of)?.slope()),
     number!("intercept", Pairs(of) => of.intercept(), Counter(of) => trend(&of)?.intercept()),
     number!("stats_corr", Pairs(of) => of.correlation(), Counter(of) => trend(&of)?.correlation()),
@@ -109,9 +114,9 @@ static ACCESSORS: &[(&str, &[Form])] = &[
     number!("determination_coeff", Pairs(of) => of.determination()),
     time!("counter_zero_time", Counter(of) => zero_time(&of)?),
     time!("gauge_zero_time", Counter(of) => zero_time(&of)?),
-    ("approx_percentile", &[Form::new(&[Double, Bytes], Double, percentile)]),
-    ("approx_percentile_rank", &[Form::new(&[Double, Bytes], Double, percentile_rank)]),
-    ("approx_percentile_array", &[Form::new(&[Kind::Array, Bytes], Kind::Doubles, percentiles)]),
+    ("approx_percentile", &[FunctionForm::new(&[Double, Bytes], Double, percentile)]),
+    ("approx_percentile_rank", &[FunctionForm::new(&[Double, Bytes], Double, percentile_rank)]),
+    ("approx_percentile_array", &[FunctionForm::new(&[FormType::Array, Bytes], FormType::Doubles, percentiles)]),
     number!("mean", Sketch(of) => of.mean(), Digest(of) => of.sum / of.count() as f64),
     number!("total", Sketch(of) => of.sum, Digest(of) => of.sum),
     number!("min_val", Digest(of) => of.min),
@@ -129,16 +134,18 @@ static ACCESSORS: &[(&str, &[Form])] = &[
     time!("close_time", Candle(of) => of.close.time),
     number!("volume", Candle(of) => of.volume),
     number!("vwap", Candle(of) => of.vwap()),
-    ("candlestick", &[Form::new(&[Timestamptz, Double, Double, Double, Double, Double], Bytes, candlestick)]),
+    ("candlestick", &[FunctionForm::new(&[Timestamptz, Double, Double, Double, Double, Double], Bytes, candlestick)]),
     (
         "timevector_lttb",
-        &[Form::new(&[Bytes, BigInt], Bytes, |of| resampled(of, LTTB_POINTS_MIN, points::Points::downsampled))],
+        &[FunctionForm::new(&[Bytes, BigInt], Bytes, |of| {
+            resampled(of, LTTB_POINTS_MIN, points::PointSeries::downsampled)
+        })],
     ),
-    ("timevector_smooth", &[Form::new(&[Bytes, BigInt], Bytes, |of| resampled(of, 1, smoothed))]),
-    ("timevector_delta", &[Form::new(&[Bytes], Bytes, differences)]),
-    ("check_summary", &[Form::new(&[Bytes], Kind::Bool, check)]),
-    ("timevector_times", &[Form::new(&[Bytes], Kind::Timestamptzs, times)]),
-    ("timevector_values", &[Form::new(&[Bytes], Kind::Doubles, values)]),
+    ("timevector_smooth", &[FunctionForm::new(&[Bytes, BigInt], Bytes, |of| resampled(of, 1, smoothed))]),
+    ("timevector_delta", &[FunctionForm::new(&[Bytes], Bytes, differences)]),
+    ("check_summary", &[FunctionForm::new(&[Bytes], FormType::Bool, check)]),
+    ("timevector_times", &[FunctionForm::new(&[Bytes], FormType::Timestamptzs, times)]),
+    ("timevector_values", &[FunctionForm::new(&[Bytes], FormType::Doubles, values)]),
 ];
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
@@ -148,7 +155,7 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
 /// True, or else an error. Reads only the length of our own bytes.
 fn check(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let is_whole = |mut bytes: &[u8]| match bytes.starts_with(TOOLKIT_TEXT) {
-        true => Summary::read(&mut bytes).is_ok(),
+        true => ToolkitSummary::read(&mut bytes).is_ok(),
         false => prost::decode_length_delimiter(&mut bytes).is_ok_and(|length| length == bytes.len()),
     };
     if !columns[0].as_binary::<i32>().iter().flatten().all(is_whole) {
@@ -160,7 +167,7 @@ fn check(columns: &[ArrayRef]) -> Result<ArrayRef> {
 
 fn value_count(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let count = |summary| match summary {
-        Statistics(of) | Pairs(statistics::Pairs { x: of, .. }) => Ok(of.count as i64),
+        Statistics(of) | Pairs(statistics::BivariateStats { x: of, .. }) => Ok(of.count as i64),
         Sketch(of) => Ok(of.count()),
         Digest(of) => Ok(of.count()),
         other => Err(other.lacks("num_vals")),
@@ -174,17 +181,23 @@ fn candlestick(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let number = |place: usize, row: usize| columns[place].as_primitive::<Float64Type>().value(row);
     let candle = |row: usize| {
         let (prices, volume) = ([1, 2, 3, 4].map(|place| number(place, row)), columns[5].is_valid(row));
-        Candle(candle::Candle::of_period(time_at(&columns[0], row), prices, volume.then(|| number(5, row)))).bytes()
+        Candle(candle::CandlestickSummary::of_period(time_at(&columns[0], row), prices, volume.then(|| number(5, row))))
+            .bytes()
     };
     let candles = (0..columns[0].len()).map(|row| all_valid(&columns[..5], row).then(|| candle(row)));
     Ok(Arc::new(candles.collect::<BinaryArray>()))
 }
 
-fn resampled(columns: &[ArrayRef], least: u64, resample: fn(&points::Points) -> points::Points) -> Result<ArrayRef> {
+fn resampled(
+    columns: &[ArrayRef],
+    least: u64,
+    resample: fn(&points::PointSeries) -> points::PointSeries,
+) -> Result<ArrayRef> {
     let series = rows(columns, 0, |summary, row| {
         let Points(given) = summary else { return Err(summary.lacks("lttb")) };
         let resolution = columns[1].as_primitive::<Int64Type>().value(row).max(0).cast_unsigned();
-        let mut all = points::Points { points: given.points, ..points::Points::with_resolution(resolution, least)? };
+        let mut all =
+            points::PointSeries { points: given.points, ..points::PointSeries::with_resolution(resolution, least)? };
         all.sort();
         Ok(Some(Points(resample(&all)).bytes()))
     })?;
@@ -195,8 +208,8 @@ fn resampled(columns: &[ArrayRef], least: u64, resample: fn(&points::Points) -> 
 fn differences(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let series = rows(columns, 0, |summary, _| {
         let Points(given) = summary else { return Err(summary.lacks("delta")) };
-        let changes = given.points.windows(2).map(|pair| Point { value: pair[1].value - pair[0].value, ..pair[1] });
-        Ok(Some(Points(points::Points { points: changes.collect(), ..points::Points::default() }).bytes()))
+        let changes = given.points.windows(2).map(|pair| TimePoint { value: pair[1].value - pair[0].value, ..pair[1] });
+        Ok(Some(Points(points::PointSeries { points: changes.collect(), ..points::PointSeries::default() }).bytes()))
     })?;
     Ok(Arc::new(series.into_iter().collect::<BinaryArray>()))
 }
@@ -209,7 +222,7 @@ fn integral(columns: &[ArrayRef]) -> Result<ArrayRef> {
 }
 
 /// `None` for a sample of one value.
-fn divisor(of: statistics::Statistics, method: Option<&str>) -> Result<Option<f64>> {
+fn divisor(of: statistics::UnivariateStats, method: Option<&str>) -> Result<Option<f64>> {
     let divisor = match method {
         None | Some("sample" | "samp") => of.count - 1.0,
         Some("population" | "pop") => of.count,
@@ -218,20 +231,20 @@ fn divisor(of: statistics::Statistics, method: Option<&str>) -> Result<Option<f6
     Ok((divisor > 0.0).then_some(divisor))
 }
 
-fn variance(of: statistics::Statistics, divisor: f64) -> Result<f64> {
+fn variance(of: statistics::UnivariateStats, divisor: f64) -> Result<f64> {
     Ok(of.squares / divisor)
 }
 
-fn deviation(of: statistics::Statistics, divisor: f64) -> Result<f64> {
+fn deviation(of: statistics::UnivariateStats, divisor: f64) -> Result<f64> {
     variance(of, divisor).map(f64::sqrt)
 }
 
-fn skewness(of: statistics::Statistics, divisor: f64) -> Result<f64> {
-    Ok(of.shape.ok_or_else(|| not_kept("skewness"))?.cubes / divisor / deviation(of, divisor)?.powi(3))
+fn skewness(of: statistics::UnivariateStats, divisor: f64) -> Result<f64> {
+    Ok(of.shape.ok_or_else(|| missing_from_summary("skewness"))?.cubes / divisor / deviation(of, divisor)?.powi(3))
 }
 
-fn kurtosis(of: statistics::Statistics, divisor: f64) -> Result<f64> {
-    Ok(of.shape.ok_or_else(|| not_kept("kurtosis"))?.fourths / divisor / variance(of, divisor)?.powi(2))
+fn kurtosis(of: statistics::UnivariateStats, divisor: f64) -> Result<f64> {
+    Ok(of.shape.ok_or_else(|| missing_from_summary("kurtosis"))?.fourths / divisor / variance(of, divisor)?.powi(2))
 }
 
 fn covariance(columns: &[ArrayRef]) -> Result<ArrayRef> {
@@ -241,18 +254,18 @@ fn covariance(columns: &[ArrayRef]) -> Result<ArrayRef> {
     })
 }
 
-fn trend(counter: &courses::Counter) -> Result<statistics::Pairs> {
-    counter.trend.ok_or_else(|| not_kept("trend"))
+fn trend(counter: &courses::CounterAgg) -> Result<statistics::BivariateStats> {
+    counter.trend.ok_or_else(|| missing_from_summary("trend"))
 }
 
 /// The time at which the trend is zero; `None` if no timestamp is that far away.
-fn zero_time(counter: &courses::Counter) -> Result<Option<i64>> {
+fn zero_time(counter: &courses::CounterAgg) -> Result<Option<i64>> {
     const US_MAX: f64 = 2e17;
     let us = trend(counter)?.x_intercept().map(|seconds| seconds * US_PER_SECOND);
     Ok(us.filter(|us| us.abs() < US_MAX).map(|us| TREND_ORIGIN.time + us.round() as i64))
 }
 
-fn not_kept(what: &str) -> DataFusionError {
+fn missing_from_summary(what: &str) -> DataFusionError {
     let message = format!("the summary has no {what}: if an earlier version has stored it, compute it again");
     refusal(OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }
@@ -272,7 +285,7 @@ fn percentiles(columns: &[ArrayRef]) -> Result<ArrayRef> {
     Ok(Arc::new(ListArray::from_iter_primitive::<Float64Type, _, _>(lists)))
 }
 
-fn percentile_of(summary: &Summary, fraction: f64) -> Result<Option<f64>> {
+fn percentile_of(summary: &ToolkitSummary, fraction: f64) -> Result<Option<f64>> {
     match (summary, fraction) {
         (Sketch(sketch), 0.0..=1.0) => Ok(sketch.percentile(fraction)),
         (Digest(digest), 0.0..=1.0) => Ok(Some(digest.percentile(fraction))),
@@ -294,14 +307,14 @@ fn percentile_rank(columns: &[ArrayRef]) -> Result<ArrayRef> {
 }
 
 fn times(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    typed(Kind::Timestamptzs, &parts::<TimestampMicrosecondType>(columns, |point| point.time)?)
+    typed(FormType::Timestamptzs, &parts::<TimestampMicrosecondType>(columns, |point| point.time)?)
 }
 
 fn values(columns: &[ArrayRef]) -> Result<ArrayRef> {
     parts::<Float64Type>(columns, |point| point.value)
 }
 
-fn parts<T: ArrowPrimitiveType>(columns: &[ArrayRef], part: fn(Point) -> T::Native) -> Result<ArrayRef> {
+fn parts<T: ArrowPrimitiveType>(columns: &[ArrayRef], part: fn(TimePoint) -> T::Native) -> Result<ArrayRef> {
     lists::<T>(columns, |summary| match summary {
         Points(all) => Ok(all.points.into_iter().map(part).map(Some).collect()),
         other => Err(other.lacks("unnest")),

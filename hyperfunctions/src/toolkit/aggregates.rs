@@ -9,15 +9,15 @@ use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::utils::{AggregateOrderSensitivity, format_state_name};
 use datafusion::logical_expr::{Accumulator, AggregateUDF, AggregateUDFImpl, Signature, Volatility};
 use meridian_builtins::failures::no_such_function;
-use meridian_builtins::form::Kind::{self, Any, BigInt, Bytes, Double, Interval, Text, Timestamptz};
+use meridian_builtins::form::FormType::{self, Any, BigInt, Bytes, Double, Interval, Text, Timestamptz};
 use meridian_builtins::number::numerics::UNLIMITED;
 
 use super::makers::SummaryKind;
-use super::states::Timeline;
-use super::summary::Summary;
+use super::states::StateTimeline;
+use super::summary::ToolkitSummary;
 
 /// The arguments of each form of an aggregate.
-type Forms = &'static [&'static [Kind]];
+type Forms = &'static [&'static [FormType]];
 
 /// The third argument is a `tstzrange`.
 const BOUNDED: Forms = &[&[Timestamptz, Double], &[Timestamptz, Double, Bytes]];
@@ -58,20 +58,20 @@ const AGGREGATES: [(&str, SummaryKind, Forms); 22] = [
 pub(crate) fn aggregates() -> Vec<Arc<AggregateUDF>> {
     let function = |(name, maker, takes)| {
         let signature = Signature::user_defined(Volatility::Immutable);
-        Arc::new(AggregateUDF::from(Summarize { name, maker, takes, signature }))
+        Arc::new(AggregateUDF::from(ToolkitAggregate { name, maker, takes, signature }))
     };
     AGGREGATES.map(function).into()
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Summarize {
+struct ToolkitAggregate {
     name: &'static str,
     maker: SummaryKind,
     takes: Forms,
     signature: Signature,
 }
 
-impl AggregateUDFImpl for Summarize {
+impl AggregateUDFImpl for ToolkitAggregate {
     fn name(&self) -> &str {
         self.name
     }
@@ -82,7 +82,7 @@ impl AggregateUDFImpl for Summarize {
 
     fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
         // Arrow cannot cast numerics without limits, so the accumulator converts them.
-        let fit = |(kind, given): (&Kind, &DataType)| match (kind, given) {
+        let fit = |(kind, given): (&FormType, &DataType)| match (kind, given) {
             (Double, &UNLIMITED) => Some(UNLIMITED),
             _ => kind.fit(given, true),
         };
@@ -104,7 +104,7 @@ impl AggregateUDFImpl for Summarize {
         if args.is_distinct {
             return not_impl_err!("DISTINCT in {}", self.name);
         }
-        Ok(Box::new(Parts { maker: self.maker, parts: Vec::new(), timeline_bytes: 0 }))
+        Ok(Box::new(SummaryAccumulator { maker: self.maker, parts: Vec::new(), timeline_bytes: 0 }))
     }
 
     fn order_sensitivity(&self) -> AggregateOrderSensitivity {
@@ -113,17 +113,17 @@ impl AggregateUDFImpl for Summarize {
 }
 
 #[derive(Debug)]
-struct Parts {
+struct SummaryAccumulator {
     maker: SummaryKind,
     /// One summary, or several that wait to be joined in the order of time.
-    parts: Vec<Summary>,
+    parts: Vec<ToolkitSummary>,
     /// Memory of the periods in all parts.
     timeline_bytes: usize,
 }
 
-impl Parts {
-    fn add(&mut self, summary: Summary) -> Result<()> {
-        if let Summary::Timeline(timeline) | Summary::StateRows(timeline) = &summary {
+impl SummaryAccumulator {
+    fn add(&mut self, summary: ToolkitSummary) -> Result<()> {
+        if let ToolkitSummary::Timeline(timeline) | ToolkitSummary::StateRows(timeline) = &summary {
             self.timeline_bytes += timeline.heap_bytes();
         }
         match self.parts.last_mut().filter(|_| summary.ends().is_none()) {
@@ -134,7 +134,7 @@ impl Parts {
     }
 }
 
-impl Accumulator for Parts {
+impl Accumulator for SummaryAccumulator {
     fn update_batch(&mut self, columns: &[ArrayRef]) -> Result<()> {
         match self.maker {
             SummaryKind::Rollup => self.merge_batch(columns),
@@ -146,7 +146,7 @@ impl Accumulator for Parts {
     fn merge_batch(&mut self, states: &[ArrayRef]) -> Result<()> {
         for mut bytes in states[0].as_binary::<i32>().iter().flatten() {
             while !bytes.is_empty() {
-                self.add(Summary::read(&mut bytes)?)?;
+                self.add(ToolkitSummary::read(&mut bytes)?)?;
             }
         }
         Ok(())
@@ -159,11 +159,11 @@ impl Accumulator for Parts {
     /// Keeps the state, since a window evaluates it for each row.
     fn evaluate(&mut self) -> Result<ScalarValue> {
         match self.parts.as_mut_slice() {
-            [Summary::Points(points)] => return Ok(encoded(self.maker.finish(points)?.as_slice())),
-            [Summary::StateRows(rows)] => {
-                return Ok(encoded(&[Summary::Timeline(Timeline::of_rows(&mut rows.periods)?)]));
+            [ToolkitSummary::Points(points)] => return Ok(encoded(self.maker.finish(points)?.as_slice())),
+            [ToolkitSummary::StateRows(rows)] => {
+                return Ok(encoded(&[ToolkitSummary::Timeline(StateTimeline::of_rows(&mut rows.periods)?)]));
             }
-            _ => self.parts.sort_by_key(Summary::ends),
+            _ => self.parts.sort_by_key(ToolkitSummary::ends),
         }
         let mut parts = self.parts.iter().cloned();
         let Some(mut whole) = parts.next() else { return Ok(ScalarValue::Binary(None)) };
@@ -174,13 +174,13 @@ impl Accumulator for Parts {
 
     fn size(&self) -> usize {
         size_of_val(self)
-            + self.parts.capacity() * size_of::<Summary>()
+            + self.parts.capacity() * size_of::<ToolkitSummary>()
             + self.timeline_bytes
-            + self.parts.first().map_or(0, Summary::heap_bytes)
+            + self.parts.first().map_or(0, ToolkitSummary::heap_bytes)
     }
 }
 
-fn encoded(summaries: &[Summary]) -> ScalarValue {
+fn encoded(summaries: &[ToolkitSummary]) -> ScalarValue {
     let mut bytes = Vec::new();
     summaries.iter().for_each(|summary| summary.write(&mut bytes));
     ScalarValue::Binary(Some(bytes))

@@ -2,18 +2,18 @@
 
 use prost::Message;
 
-use super::points::Point;
+use super::points::TimePoint;
 
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct Candle {
+pub(super) struct CandlestickSummary {
     #[prost(message, required, tag = "1")]
-    pub open: Point,
+    pub open: TimePoint,
     #[prost(message, required, tag = "2")]
-    pub high: Point,
+    pub high: TimePoint,
     #[prost(message, required, tag = "3")]
-    pub low: Point,
+    pub low: TimePoint,
     #[prost(message, required, tag = "4")]
-    pub close: Point,
+    pub close: TimePoint,
     /// `None` if a trade has no volume.
     #[prost(double, optional, tag = "5")]
     pub volume: Option<f64>,
@@ -22,8 +22,8 @@ pub(super) struct Candle {
     turnover: f64,
 }
 
-impl Candle {
-    pub(super) fn of(price: Point, volume: Option<f64>) -> Self {
+impl CandlestickSummary {
+    pub(super) fn of(price: TimePoint, volume: Option<f64>) -> Self {
         Self {
             open: price,
             high: price,
@@ -36,14 +36,14 @@ impl Candle {
 
     /// A period that is summarized already. Its trades count with their typical price.
     pub(super) fn of_period(time: i64, prices: [f64; 4], volume: Option<f64>) -> Self {
-        let [open, high, low, close] = prices.map(|value| Point { time, value });
+        let [open, high, low, close] = prices.map(|value| TimePoint { time, value });
         let typical = (high.value + low.value + close.value) / 3.0;
         Self { open, high, low, close, volume, turnover: typical * volume.unwrap_or(0.0) }
     }
 
     /// With equal timestamps, the first row gives the open and the close. High and low prefer any number to NaN.
     pub(super) fn merged(self, other: Self) -> Self {
-        let extreme = |own: Point, next: Point, is_beyond: bool| {
+        let extreme = |own: TimePoint, next: TimePoint, is_beyond: bool| {
             let is_earlier = next.value == own.value && next.time < own.time;
             if is_beyond || is_earlier || (own.value.is_nan() && !next.value.is_nan()) { next } else { own }
         };

@@ -6,23 +6,23 @@ use meridian_builtins::failures::refusal;
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use prost::Message;
 
-use super::points::{Bounds, Point, US_PER_SECOND};
-use super::statistics::{Pairs, Statistics};
+use super::points::{SummaryBounds, TimePoint, US_PER_SECOND};
+use super::statistics::{BivariateStats, UnivariateStats};
 
 /// The time from which a trend counts its seconds: the year 2000, as in the toolkit.
-pub(super) const TREND_ORIGIN: Point = Point { time: 946_684_800_000_000, value: 0.0 };
+pub(super) const TREND_ORIGIN: TimePoint = TimePoint { time: 946_684_800_000_000, value: 0.0 };
 
 /// A counter, which begins at zero again whenever it falls, or a gauge, which just falls.
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct Counter {
+pub(super) struct CounterAgg {
     #[prost(message, required, tag = "1")]
-    pub first: Point,
+    pub first: TimePoint,
     #[prost(message, required, tag = "2")]
-    pub second: Point,
+    pub second: TimePoint,
     #[prost(message, required, tag = "3")]
-    pub penultimate: Point,
+    pub penultimate: TimePoint,
     #[prost(message, required, tag = "4")]
-    pub last: Point,
+    pub last: TimePoint,
     /// Sum of the values before resets.
     #[prost(double, tag = "5")]
     reset_sum: f64,
@@ -34,20 +34,20 @@ pub(super) struct Counter {
     pub elements: i64,
     /// Values without their resets, over seconds. `None` after an overflow, and in the summaries of earlier versions.
     #[prost(message, optional, tag = "9")]
-    pub trend: Option<Pairs>,
+    pub trend: Option<BivariateStats>,
     #[prost(message, optional, tag = "10")]
-    pub bounds: Option<Bounds>,
+    pub bounds: Option<SummaryBounds>,
     #[prost(bool, tag = "11")]
     pub is_gauge: bool,
 }
 
 /// The area under a value.
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct Weighted {
+pub(super) struct TimeWeightAgg {
     #[prost(message, required, tag = "1")]
-    pub first: Point,
+    pub first: TimePoint,
     #[prost(message, required, tag = "2")]
-    pub last: Point,
+    pub last: TimePoint,
     /// Value times seconds.
     #[prost(double, tag = "3")]
     pub area: f64,
@@ -56,10 +56,10 @@ pub(super) struct Weighted {
     pub is_linear: bool,
 }
 
-impl Counter {
-    pub(super) fn of(point: Point, is_gauge: bool) -> Self {
-        let [y, x] = [point.value, TREND_ORIGIN.seconds_to(point)].map(Statistics::without_shape);
-        let (first, trend) = (point, Some(Pairs::of(y, x)));
+impl CounterAgg {
+    pub(super) fn of(point: TimePoint, is_gauge: bool) -> Self {
+        let [y, x] = [point.value, TREND_ORIGIN.seconds_to(point)].map(UnivariateStats::without_shape);
+        let (first, trend) = (point, Some(BivariateStats::of(y, x)));
         Self { first, second: point, penultimate: point, last: point, elements: 1, trend, is_gauge, ..Self::default() }
     }
 
@@ -78,12 +78,12 @@ impl Counter {
             changes: self.changes.saturating_add(later.changes).saturating_add(has_changed.into()),
             elements: self.elements.saturating_add(later.elements),
             trend: trends.and_then(|(own, more)| own.merged(more.raised(self.reset_sum + lost)).ok()),
-            bounds: Bounds::around(self.bounds, later.bounds),
+            bounds: SummaryBounds::around(self.bounds, later.bounds),
             is_gauge: self.is_gauge,
         }
     }
 
-    pub(super) fn is_reset(&self, from: Point, to: Point) -> bool {
+    pub(super) fn is_reset(&self, from: TimePoint, to: TimePoint) -> bool {
         !self.is_gauge && to.value < from.value
     }
 
@@ -113,8 +113,8 @@ impl Counter {
     }
 }
 
-impl Weighted {
-    pub(super) fn of(point: Point, is_linear: bool) -> Self {
+impl TimeWeightAgg {
+    pub(super) fn of(point: TimePoint, is_linear: bool) -> Self {
         Self { first: point, last: point, area: 0.0, is_linear }
     }
 
@@ -141,6 +141,6 @@ impl Weighted {
     }
 }
 
-fn per_second(amount: f64, first: Point, last: Point) -> Option<f64> {
+fn per_second(amount: f64, first: TimePoint, last: TimePoint) -> Option<f64> {
     (first.time < last.time).then(|| amount / first.seconds_to(last))
 }

@@ -6,30 +6,30 @@ use arrow::array::{Array, ArrayRef, BinaryArray, BooleanArray, TimestampMicrosec
 use arrow::datatypes::{Int64Type, IntervalMonthDayNanoType, TimestampMicrosecondType};
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
-use meridian_builtins::form::Kind::{BigInt, Bool, Bytes, Interval, Text, Timestamptz, Timestamptzs};
-use meridian_builtins::form::{self, Form};
+use meridian_builtins::form::FormType::{BigInt, Bool, Bytes, Interval, Text, Timestamptz, Timestamptzs};
+use meridian_builtins::form::{self, FunctionForm};
 
 use super::heartbeats::{HeartbeatSummary, LiveRange};
 use super::reading::{each, interval_of, lists, rows, span_at, summary_at, time_at, typed};
-use super::summary::Summary;
+use super::summary::ToolkitSummary;
 
 /// A last text is the time zone.
-static ACCESSORS: &[(&str, &[Form])] = &[
-    ("uptime", &[Form::new(&[Bytes], Interval, |columns| duration(columns, live))]),
-    ("downtime", &[Form::new(&[Bytes], Interval, |columns| duration(columns, dead))]),
-    ("num_live_ranges", &[Form::new(&[Bytes], BigInt, |columns| count(columns, live))]),
-    ("num_gaps", &[Form::new(&[Bytes], BigInt, |columns| count(columns, dead))]),
-    ("live_starts", &[Form::new(&[Bytes], Timestamptzs, |columns| times(columns, live, |span| span.start))]),
-    ("live_ends", &[Form::new(&[Bytes], Timestamptzs, |columns| times(columns, live, |span| span.end))]),
-    ("dead_starts", &[Form::new(&[Bytes], Timestamptzs, |columns| times(columns, dead, |span| span.start))]),
-    ("dead_ends", &[Form::new(&[Bytes], Timestamptzs, |columns| times(columns, dead, |span| span.end))]),
-    ("live_at", &[Form::new(&[Bytes, Timestamptz], Bool, live_at)]),
-    ("heartbeat_interpolate", &[Form::new(&[Bytes, Bytes], Bytes, interpolate)]),
+static ACCESSORS: &[(&str, &[FunctionForm])] = &[
+    ("uptime", &[FunctionForm::new(&[Bytes], Interval, |columns| duration(columns, live))]),
+    ("downtime", &[FunctionForm::new(&[Bytes], Interval, |columns| duration(columns, dead))]),
+    ("num_live_ranges", &[FunctionForm::new(&[Bytes], BigInt, |columns| count(columns, live))]),
+    ("num_gaps", &[FunctionForm::new(&[Bytes], BigInt, |columns| count(columns, dead))]),
+    ("live_starts", &[FunctionForm::new(&[Bytes], Timestamptzs, |columns| times(columns, live, |span| span.start))]),
+    ("live_ends", &[FunctionForm::new(&[Bytes], Timestamptzs, |columns| times(columns, live, |span| span.end))]),
+    ("dead_starts", &[FunctionForm::new(&[Bytes], Timestamptzs, |columns| times(columns, dead, |span| span.start))]),
+    ("dead_ends", &[FunctionForm::new(&[Bytes], Timestamptzs, |columns| times(columns, dead, |span| span.end))]),
+    ("live_at", &[FunctionForm::new(&[Bytes, Timestamptz], Bool, live_at)]),
+    ("heartbeat_interpolate", &[FunctionForm::new(&[Bytes, Bytes], Bytes, interpolate)]),
     (
         "trim_to",
         &[
-            Form::new(&[Bytes, Timestamptz, Interval], Bytes, trim_to),
-            Form::new(&[Bytes, Timestamptz, Interval, Text], Bytes, trim_to),
+            FunctionForm::new(&[Bytes, Timestamptz, Interval], Bytes, trim_to),
+            FunctionForm::new(&[Bytes, Timestamptz, Interval, Text], Bytes, trim_to),
         ],
     ),
 ];
@@ -38,20 +38,20 @@ pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     form::functions(ACCESSORS)
 }
 
-type Ranges = fn(Summary) -> Result<Vec<LiveRange>>;
+type Ranges = fn(ToolkitSummary) -> Result<Vec<LiveRange>>;
 
-fn heartbeats(summary: Summary, accessor: &str) -> Result<HeartbeatSummary> {
+fn heartbeats(summary: ToolkitSummary, accessor: &str) -> Result<HeartbeatSummary> {
     match summary {
-        Summary::Heartbeats(heartbeats) => Ok(heartbeats),
+        ToolkitSummary::Heartbeats(heartbeats) => Ok(heartbeats),
         other => Err(other.lacks(accessor)),
     }
 }
 
-fn live(summary: Summary) -> Result<Vec<LiveRange>> {
+fn live(summary: ToolkitSummary) -> Result<Vec<LiveRange>> {
     Ok(heartbeats(summary, "live_ranges")?.live_ranges().collect())
 }
 
-fn dead(summary: Summary) -> Result<Vec<LiveRange>> {
+fn dead(summary: ToolkitSummary) -> Result<Vec<LiveRange>> {
     Ok(heartbeats(summary, "dead_ranges")?.dead_ranges().collect())
 }
 
@@ -104,7 +104,7 @@ fn changed(
     let summaries = rows(&columns[..1], 0, |summary, row| {
         let mut own = heartbeats(summary, accessor)?;
         change(&mut own, row)?;
-        Ok(Some(Summary::Heartbeats(own).bytes()))
+        Ok(Some(ToolkitSummary::Heartbeats(own).bytes()))
     })?;
     Ok(Arc::new(summaries.into_iter().collect::<BinaryArray>()))
 }

@@ -2,7 +2,7 @@
 
 use datafusion::common::Result;
 use meridian_builtins::failures::refusal;
-use meridian_proto::packed::range::{self, Bound, Range, Side};
+use meridian_proto::packed::range::{self, BoundSide, RangeBound, RangeValue};
 use meridian_proto::sqlstate::{INVALID_BINARY_REPRESENTATION, INVALID_PARAMETER_VALUE};
 use prost::Message;
 
@@ -10,7 +10,7 @@ pub(super) const US_PER_SECOND: f64 = 1e6;
 pub(super) const LTTB_POINTS_MIN: u64 = 3;
 
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct Point {
+pub(super) struct TimePoint {
     #[prost(sfixed64, tag = "1")]
     pub time: i64,
     #[prost(double, tag = "2")]
@@ -18,9 +18,9 @@ pub(super) struct Point {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Points {
+pub(super) struct PointSeries {
     #[prost(message, repeated, tag = "1")]
-    pub points: Vec<Point>,
+    pub points: Vec<TimePoint>,
     /// Method of `time_weight`.
     #[prost(bool, tag = "2")]
     pub is_linear: bool,
@@ -29,32 +29,32 @@ pub(super) struct Points {
     pub resolution: u64,
     /// Bounds of `counter_agg` and `gauge_agg`.
     #[prost(message, optional, tag = "4")]
-    pub bounds: Option<Bounds>,
+    pub bounds: Option<SummaryBounds>,
 }
 
 /// The times that a summary stands for: from the start to before the end. `None` is an open side.
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct Bounds {
+pub(super) struct SummaryBounds {
     #[prost(sfixed64, optional, tag = "1")]
     pub start: Option<i64>,
     #[prost(sfixed64, optional, tag = "2")]
     pub end: Option<i64>,
 }
 
-impl Bounds {
+impl SummaryBounds {
     /// Reads a `tstzrange`; `None` for the empty one.
     pub(super) fn of_range(bytes: &[u8]) -> Result<Option<Self>> {
         let range =
-            Range::decode(bytes).ok_or_else(|| refusal(INVALID_BINARY_REPRESENTATION, "bounds are no range"))?;
-        let time = |bound: &Bound, is_past: fn(Side) -> bool| match bound {
-            Bound::Finite(range::Point::Whole(time), side) if ![i64::MIN, i64::MAX].contains(time) => {
+            RangeValue::decode(bytes).ok_or_else(|| refusal(INVALID_BINARY_REPRESENTATION, "bounds are no range"))?;
+        let time = |bound: &RangeBound, is_past: fn(BoundSide) -> bool| match bound {
+            RangeBound::Finite(range::RangePoint::Whole(time), side) if ![i64::MIN, i64::MAX].contains(time) => {
                 Some(time + i64::from(is_past(*side)))
             }
             _ => None,
         };
         Ok(range.0.map(|(lower, upper)| Self {
-            start: time(&lower, |side| side != Side::At),
-            end: time(&upper, |side| side == Side::At),
+            start: time(&lower, |side| side != BoundSide::At),
+            end: time(&upper, |side| side == BoundSide::At),
         }))
     }
 
@@ -72,7 +72,7 @@ impl Bounds {
     }
 }
 
-impl Point {
+impl TimePoint {
     pub(super) fn seconds_to(self, later: Self) -> f64 {
         (i128::from(later.time) - i128::from(self.time)) as f64 / US_PER_SECOND
     }
@@ -84,7 +84,7 @@ impl Point {
     }
 }
 
-impl Points {
+impl PointSeries {
     /// The parameters of `lttb` or `asap_smooth`, which need at least `least` points.
     pub(super) fn with_resolution(resolution: u64, least: u64) -> Result<Self> {
         if resolution < least {
@@ -118,7 +118,7 @@ impl Points {
             // Sums stand for the mean of the next run, which scales all areas alike.
             let across: f64 = next.iter().map(|point| kept.seconds_to(*point)).sum();
             let up: f64 = next.iter().map(|point| point.value - kept.value).sum();
-            let area = |point: &Point| (kept.seconds_to(*point) * up - (point.value - kept.value) * across).abs();
+            let area = |point: &TimePoint| (kept.seconds_to(*point) * up - (point.value - kept.value) * across).abs();
             points.extend(all[border(run)..border(run + 1)].iter().min_by(|a, b| area(b).total_cmp(&area(a))));
         }
         points.extend(all.last());

@@ -7,25 +7,34 @@ use arrow::array::{ArrayRef, AsArray, ListBuilder, StringBuilder};
 use arrow::datatypes::{ArrowPrimitiveType, Float64Type, Int64Type, TimestampMicrosecondType};
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
-use meridian_builtins::form::Kind::{BigInt, BigInts, Bytes, Double, Doubles, Text, Texts, Timestamptzs};
-use meridian_builtins::form::{self, Form, texts_of};
+use meridian_builtins::form::FormType::{BigInt, BigInts, Bytes, Double, Doubles, Text, Texts, Timestamptzs};
+use meridian_builtins::form::{self, FunctionForm, strings_of};
 
 use super::extremes::{ExtremeValues, ValueType, float_of};
 use super::frequencies::{FrequencySketch, ValueCount};
 use super::reading::{each, lists, rows, typed};
-use super::summary::Summary;
+use super::summary::ToolkitSummary;
 
-static ACCESSORS: &[(&str, &[Form])] = &[
-    ("extreme_floats", &[Form::new(&[Bytes], Doubles, |of| values::<Float64Type>(of, ValueType::Float, float_of))]),
-    ("extreme_ints", &[Form::new(&[Bytes], BigInts, |of| values::<Int64Type>(of, ValueType::Integer, |key| key))]),
-    ("extreme_times", &[Form::new(&[Bytes], Timestamptzs, times)]),
-    ("extreme_data", &[Form::new(&[Bytes], Texts, data)]),
-    ("frequent_values", &[Form::new(&[Bytes], Texts, |columns| texts(columns, |of, _| Ok(of.ranked())))]),
-    ("frequent_minima", &[Form::new(&[Bytes], Doubles, |columns| shares(columns, |of| of.least))]),
-    ("frequent_maxima", &[Form::new(&[Bytes], Doubles, |columns| shares(columns, |of| of.most))]),
-    ("frequent_top", &[Form::new(&[Bytes], Texts, top), Form::new(&[Bytes, BigInt], Texts, top)]),
-    ("min_frequency", &[Form::new(&[Bytes, Text], Double, |columns| share(columns, |of| of.least))]),
-    ("max_frequency", &[Form::new(&[Bytes, Text], Double, |columns| share(columns, |of| of.most))]),
+static ACCESSORS: &[(&str, &[FunctionForm])] = &[
+    (
+        "extreme_floats",
+        &[FunctionForm::new(&[Bytes], Doubles, |of| values::<Float64Type>(of, ValueType::Float, float_of))],
+    ),
+    (
+        "extreme_ints",
+        &[FunctionForm::new(&[Bytes], BigInts, |of| values::<Int64Type>(of, ValueType::Integer, |key| key))],
+    ),
+    ("extreme_times", &[FunctionForm::new(&[Bytes], Timestamptzs, times)]),
+    ("extreme_data", &[FunctionForm::new(&[Bytes], Texts, data)]),
+    (
+        "frequent_values",
+        &[FunctionForm::new(&[Bytes], Texts, |columns| value_strings(columns, |of, _| Ok(of.ranked())))],
+    ),
+    ("frequent_minima", &[FunctionForm::new(&[Bytes], Doubles, |columns| shares(columns, |of| of.least))]),
+    ("frequent_maxima", &[FunctionForm::new(&[Bytes], Doubles, |columns| shares(columns, |of| of.most))]),
+    ("frequent_top", &[FunctionForm::new(&[Bytes], Texts, top), FunctionForm::new(&[Bytes, BigInt], Texts, top)]),
+    ("min_frequency", &[FunctionForm::new(&[Bytes, Text], Double, |columns| share(columns, |of| of.least))]),
+    ("max_frequency", &[FunctionForm::new(&[Bytes, Text], Double, |columns| share(columns, |of| of.most))]),
 ];
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
@@ -38,7 +47,7 @@ fn values<T: ArrowPrimitiveType>(
     value_of: fn(i64) -> T::Native,
 ) -> Result<ArrayRef> {
     lists::<T>(columns, |summary| match summary {
-        Summary::Extremes(of) if of.value_type == wanted as i32 => {
+        ToolkitSummary::Extremes(of) if of.value_type == wanted as i32 => {
             Ok(of.entries.iter().map(|entry| Some(value_of(entry.key))).collect())
         }
         other => Err(other.lacks("into_array")),
@@ -51,29 +60,32 @@ fn times(columns: &[ArrayRef]) -> Result<ArrayRef> {
 
 fn data(columns: &[ArrayRef]) -> Result<ArrayRef> {
     text_lists(rows(columns, 0, |summary, _| match summary {
-        Summary::Extremes(ExtremeValues { has_data: true, entries, .. }) => {
+        ToolkitSummary::Extremes(ExtremeValues { has_data: true, entries, .. }) => {
             Ok(Some(entries.into_iter().map(|entry| entry.data).collect()))
         }
         other => Err(other.lacks("into_values")),
     })?)
 }
 
-fn frequencies(summary: Summary) -> Result<FrequencySketch> {
+fn frequencies(summary: ToolkitSummary) -> Result<FrequencySketch> {
     match summary {
-        Summary::Frequencies(frequencies) => Ok(frequencies),
+        ToolkitSummary::Frequencies(frequencies) => Ok(frequencies),
         other => Err(other.lacks("topn")),
     }
 }
 
 fn top(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    texts(columns, |of, row| {
+    value_strings(columns, |of, row| {
         let given = columns.get(1).map(|counts| counts.as_primitive::<Int64Type>().value(row));
         let count = given.map_or(of.wanted, |count| count.max(0).cast_unsigned());
         of.top(count)
     })
 }
 
-fn texts(columns: &[ArrayRef], choose: impl Fn(FrequencySketch, usize) -> Result<Vec<ValueCount>>) -> Result<ArrayRef> {
+fn value_strings(
+    columns: &[ArrayRef],
+    choose: impl Fn(FrequencySketch, usize) -> Result<Vec<ValueCount>>,
+) -> Result<ArrayRef> {
     text_lists(rows(columns, 0, |summary, row| {
         Ok(Some(choose(frequencies(summary)?, row)?.into_iter().map(|counter| Some(counter.value)).collect()))
     })?)
@@ -90,7 +102,7 @@ fn shares(columns: &[ArrayRef], count: fn(&ValueCount) -> u64) -> Result<ArrayRe
 fn share(columns: &[ArrayRef], count: fn(&ValueCount) -> u64) -> Result<ArrayRef> {
     each::<Float64Type>(columns, 0, |summary, row| {
         let of = frequencies(summary)?;
-        Ok(Some(of.find(texts_of(&columns[1]).value(row)).map_or(0, count) as f64 / of.total as f64))
+        Ok(Some(of.find(strings_of(&columns[1]).value(row)).map_or(0, count) as f64 / of.total as f64))
     })
 }
 

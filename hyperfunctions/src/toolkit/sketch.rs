@@ -21,7 +21,7 @@ const NAN: i64 = i64::MAX;
 
 /// Counts of values by buckets. The order of the buckets' numbers is that of the values.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Sketch {
+pub(super) struct PercentileSketch {
     #[prost(uint64, tag = "1")]
     buckets_max: u64,
     #[prost(double, tag = "2")]
@@ -35,7 +35,7 @@ pub(super) struct Sketch {
     pub sum: f64,
 }
 
-impl Sketch {
+impl PercentileSketch {
     pub(super) fn try_new(buckets_max: u64, first_error: f64) -> Result<Self> {
         let sketch = Self { buckets_max, first_error, ..Self::default() };
         if sketch.is_valid() {
@@ -170,8 +170,8 @@ impl Sketch {
 mod tests {
     use super::*;
 
-    fn sketch(values: impl IntoIterator<Item = f64>) -> Sketch {
-        let mut sketch = Sketch::try_new(BUCKETS_DEFAULT, ERROR_DEFAULT).unwrap();
+    fn sketch(values: impl IntoIterator<Item = f64>) -> PercentileSketch {
+        let mut sketch = PercentileSketch::try_new(BUCKETS_DEFAULT, ERROR_DEFAULT).unwrap();
         values.into_iter().for_each(|value| sketch.add(value));
         sketch
     }
@@ -193,7 +193,7 @@ mod tests {
         for fraction in [0.01, 0.5, 0.99] {
             near(many.percentile(fraction), fraction * 1e5, 0.04);
         }
-        assert_eq!(Sketch::default().percentile(0.5), None);
+        assert_eq!(PercentileSketch::default().percentile(0.5), None);
     }
 
     #[test]

@@ -2,19 +2,19 @@
 //! Prioritizing Attention via Time Series Smoothing", 2017). Like the toolkit, it finds the window by bisection
 //! alone.
 
-use super::points::{Point, Points};
+use super::points::{PointSeries, TimePoint};
 
 /// The points must be sorted by time. They count as evenly spaced, and so are the results.
-pub(super) fn smoothed(all: &Points) -> Points {
+pub(super) fn smoothed(all: &PointSeries) -> PointSeries {
     let (points, resolution) = (&all.points, all.resolution as usize);
     let stride = if points.len() > resolution.saturating_mul(2) { points.len() / resolution } else { 1 };
-    let mean_of = |run: &[Point]| run.iter().map(|point| point.value).sum::<f64>() / stride as f64;
+    let mean_of = |run: &[TimePoint]| run.iter().map(|point| point.value).sum::<f64>() / stride as f64;
     let values: Vec<f64> = points.chunks_exact(stride).map(mean_of).collect();
     let averages = moving_average(&values, best_window(&values));
     let (first, last) = (points.first().map_or(0, |of| of.time), points.last().map_or(0, |of| of.time));
     let step = (i128::from(last) - i128::from(first)) / (averages.len() as i128 - 1).max(1);
-    let point = |(place, value): (i128, f64)| Point { time: (i128::from(first) + place * step) as i64, value };
-    Points { points: (0..).zip(averages).map(point).collect(), ..Points::default() }
+    let point = |(place, value): (i128, f64)| TimePoint { time: (i128::from(first) + place * step) as i64, value };
+    PointSeries { points: (0..).zip(averages).map(point).collect(), ..PointSeries::default() }
 }
 
 fn best_window(values: &[f64]) -> usize {

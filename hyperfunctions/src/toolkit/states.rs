@@ -9,23 +9,23 @@ use prost::Message;
 
 /// At least one period. A period lasts until the next one starts, and the last one until the last row.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Timeline {
+pub(super) struct StateTimeline {
     #[prost(message, repeated, tag = "1")]
-    pub periods: Vec<Period>,
+    pub periods: Vec<StatePeriod>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Period {
+pub(super) struct StatePeriod {
     #[prost(sfixed64, tag = "1")]
     pub start: i64,
     #[prost(sfixed64, tag = "2")]
     pub end: i64,
     #[prost(message, required, tag = "3")]
-    pub state: State,
+    pub state: StateValue,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Message)]
-pub(super) struct State {
+pub(super) struct StateValue {
     #[prost(string, tag = "1")]
     pub text: String,
     /// `None` for a text.
@@ -33,9 +33,9 @@ pub(super) struct State {
     pub number: Option<i64>,
 }
 
-impl Timeline {
+impl StateTimeline {
     /// The timeline of single rows, each of which is a period without length.
-    pub(super) fn of_rows(rows: &mut [Period]) -> Result<Self> {
+    pub(super) fn of_rows(rows: &mut [StatePeriod]) -> Result<Self> {
         rows.sort_unstable_by_key(|row| row.start);
         if rows.windows(2).any(|pair| pair[0].start == pair[1].start && pair[0].state != pair[1].state) {
             return Err(refusal(DATA_EXCEPTION, "state_agg has two different states at one time"));
@@ -46,7 +46,7 @@ impl Timeline {
     }
 
     /// Appends later periods. The last state lasts until the first of them.
-    pub(super) fn extend(&mut self, later: impl IntoIterator<Item = Period>) {
+    pub(super) fn extend(&mut self, later: impl IntoIterator<Item = StatePeriod>) {
         for next in later {
             match self.periods.last_mut() {
                 Some(last) if last.state == next.state => last.end = next.end,
@@ -84,7 +84,7 @@ impl Timeline {
         let mut whole = Self::default();
         if let Some(last) = before.and_then(|mut before| before.periods.pop()) {
             let is_late = self.ends().is_none_or(|(first, _)| start < first);
-            whole.extend(is_late.then_some(Period { start, end: start, ..last }));
+            whole.extend(is_late.then_some(StatePeriod { start, end: start, ..last }));
         }
         whole.extend(self.periods);
         if let Some(last) = whole.periods.last_mut() {
@@ -94,26 +94,26 @@ impl Timeline {
     }
 
     /// Microseconds in a state between two times.
-    pub(super) fn duration_in(&self, state: &State, start: i64, end: i64) -> i64 {
+    pub(super) fn duration_in(&self, state: &StateValue, start: i64, end: i64) -> i64 {
         let periods = self.periods.iter().filter(|period| period.state == *state);
         periods.map(|of| of.end.min(end).saturating_sub(of.start.max(start)).max(0)).fold(0, i64::saturating_add)
     }
 
     /// Microseconds in each state.
-    pub(super) fn durations(&self) -> BTreeMap<&State, i64> {
+    pub(super) fn durations(&self) -> BTreeMap<&StateValue, i64> {
         let mut durations = BTreeMap::<_, i64>::new();
-        for Period { start, end, state } in &self.periods {
+        for StatePeriod { start, end, state } in &self.periods {
             let duration = durations.entry(state).or_default();
             *duration = duration.saturating_add(end.saturating_sub(*start));
         }
         durations
     }
 
-    pub(super) fn state_at(self, time: i64) -> Option<State> {
+    pub(super) fn state_at(self, time: i64) -> Option<StateValue> {
         self.periods.into_iter().take_while(|period| period.start <= time).last().map(|period| period.state)
     }
 
     pub(super) fn heap_bytes(&self) -> usize {
-        self.periods.iter().map(|period| size_of::<Period>() + period.state.text.len()).sum()
+        self.periods.iter().map(|period| size_of::<StatePeriod>() + period.state.text.len()).sum()
     }
 }

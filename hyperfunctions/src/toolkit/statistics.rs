@@ -3,12 +3,12 @@
 //! 2008).
 
 use datafusion::common::Result;
-use meridian_builtins::aggregate::deviations::Moments;
+use meridian_builtins::aggregate::deviations::VarianceMoments;
 use prost::Message;
 
 /// The moments of some values. The default is that of only NULLs.
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct Statistics {
+pub(super) struct UnivariateStats {
     #[prost(double, tag = "1")]
     pub count: f64,
     #[prost(double, tag = "2")]
@@ -17,12 +17,12 @@ pub(super) struct Statistics {
     pub squares: f64,
     /// `None` in a counter's trend, and in the stored summaries of versions without `skewness`.
     #[prost(message, optional, tag = "4")]
-    pub shape: Option<Shape>,
+    pub shape: Option<HigherMoments>,
 }
 
 /// Sums of the third and fourth powers of the distances from the mean.
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct Shape {
+pub(super) struct HigherMoments {
     #[prost(double, tag = "1")]
     pub cubes: f64,
     #[prost(double, tag = "2")]
@@ -31,19 +31,19 @@ pub(super) struct Shape {
 
 /// The moments of some pairs.
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct Pairs {
+pub(super) struct BivariateStats {
     #[prost(message, required, tag = "1")]
-    pub x: Statistics,
+    pub x: UnivariateStats,
     #[prost(message, required, tag = "2")]
-    pub y: Statistics,
+    pub y: UnivariateStats,
     /// Sum of the products of both distances from the means.
     #[prost(double, tag = "3")]
     pub products: f64,
 }
 
-impl Statistics {
+impl UnivariateStats {
     pub(super) fn of(value: f64) -> Self {
-        Self { shape: Some(Shape::default()), ..Self::without_shape(value) }
+        Self { shape: Some(HigherMoments::default()), ..Self::without_shape(value) }
     }
 
     pub(super) fn without_shape(value: f64) -> Self {
@@ -59,11 +59,11 @@ impl Statistics {
         Ok(Self { count: moments.count, sum: moments.sum, squares: moments.squares, shape: self.shape_with(other) })
     }
 
-    fn moments(self) -> Moments {
-        Moments { count: self.count, sum: self.sum, squares: self.squares }
+    fn moments(self) -> VarianceMoments {
+        VarianceMoments { count: self.count, sum: self.sum, squares: self.squares }
     }
 
-    fn shape_with(self, other: Self) -> Option<Shape> {
+    fn shape_with(self, other: Self) -> Option<HigherMoments> {
         let (own, more) = self.shape.zip(other.shape)?;
         let (left, right) = (self.count, other.count);
         let step = (other.mean() - self.mean()) / (left + right);
@@ -72,7 +72,7 @@ impl Statistics {
         let fourths = step.powi(4) * weight * (left * left - left * right + right * right)
             + 6.0 * step * step * (left * left * other.squares + right * right * self.squares)
             + 4.0 * step * (left * more.cubes - right * own.cubes);
-        Some(Shape { cubes: own.cubes + more.cubes + cubes, fourths: own.fourths + more.fourths + fourths })
+        Some(HigherMoments { cubes: own.cubes + more.cubes + cubes, fourths: own.fourths + more.fourths + fourths })
     }
 
     pub(super) fn mean(self) -> f64 {
@@ -80,8 +80,8 @@ impl Statistics {
     }
 }
 
-impl Pairs {
-    pub(super) fn of(y: Statistics, x: Statistics) -> Self {
+impl BivariateStats {
+    pub(super) fn of(y: UnivariateStats, x: UnivariateStats) -> Self {
         Self { x, y, products: x.squares * y.squares }
     }
 

@@ -7,46 +7,46 @@ use meridian_proto::sqlstate::{
 };
 use prost::{Message, Oneof};
 
-use super::candle::Candle;
-use super::courses::{Counter, Weighted};
-use super::digest::Digest;
-use super::distinct::{Distinct, PRECISIONS};
+use super::candle::CandlestickSummary;
+use super::courses::{CounterAgg, TimeWeightAgg};
 use super::extremes::ExtremeValues;
 use super::frequencies::FrequencySketch;
 use super::heartbeats::{HeartbeatSummary, LiveRange};
-use super::points::{Bounds, Point, Points};
-use super::sketch::Sketch;
-use super::states::Timeline;
-use super::statistics::{Pairs, Statistics};
+use super::hyperloglog::{HllSketch, PRECISIONS};
+use super::points::{PointSeries, SummaryBounds, TimePoint};
+use super::sketch::PercentileSketch;
+use super::states::StateTimeline;
+use super::statistics::{BivariateStats, UnivariateStats};
+use super::tdigest::TDigestSketch;
 
 /// The start of a summary as TimescaleDB's toolkit writes it. No message of ours has such a first tag.
 pub(super) const TOOLKIT_TEXT: &[u8] = b"(version:1,";
 
 #[derive(Clone, PartialEq, Oneof)]
-pub(super) enum Summary {
+pub(super) enum ToolkitSummary {
     #[prost(message, tag = "1")]
-    Counter(Counter),
+    Counter(CounterAgg),
     #[prost(message, tag = "2")]
-    Weighted(Weighted),
+    Weighted(TimeWeightAgg),
     #[prost(message, tag = "3")]
-    Statistics(Statistics),
+    Statistics(UnivariateStats),
     #[prost(message, tag = "4")]
-    Sketch(Sketch),
+    Sketch(PercentileSketch),
     #[prost(message, tag = "5")]
-    Distinct(Distinct),
+    Distinct(HllSketch),
     #[prost(message, tag = "6")]
-    Candle(Candle),
+    Candle(CandlestickSummary),
     #[prost(message, tag = "7")]
-    Points(Points),
+    Points(PointSeries),
     #[prost(message, tag = "8")]
-    Pairs(Pairs),
+    Pairs(BivariateStats),
     #[prost(message, tag = "9")]
-    Digest(Digest),
+    Digest(TDigestSketch),
     #[prost(message, tag = "10")]
-    Timeline(Timeline),
+    Timeline(StateTimeline),
     /// The unsorted rows of an unfinished `state_agg`.
     #[prost(message, tag = "11")]
-    StateRows(Timeline),
+    StateRows(StateTimeline),
     #[prost(message, tag = "12")]
     Heartbeats(HeartbeatSummary),
     #[prost(message, tag = "13")]
@@ -57,11 +57,11 @@ pub(super) enum Summary {
 
 #[derive(Clone, PartialEq, Message)]
 struct Envelope {
-    #[prost(oneof = "Summary", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14")]
-    summary: Option<Summary>,
+    #[prost(oneof = "ToolkitSummary", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14")]
+    summary: Option<ToolkitSummary>,
 }
 
-impl Summary {
+impl ToolkitSummary {
     /// Appends the summary with its length, so that several can follow one another.
     pub(super) fn write(&self, bytes: &mut Vec<u8>) {
         prost::encoding::encode_varint(self.encoded_len() as u64, bytes);
@@ -77,7 +77,7 @@ impl Summary {
     /// Reads the next summary.
     pub(super) fn read(bytes: &mut &[u8]) -> Result<Self> {
         let summary = match bytes.starts_with(TOOLKIT_TEXT) {
-            true => std::str::from_utf8(std::mem::take(bytes)).ok().and_then(Digest::parse).map(Self::Digest),
+            true => std::str::from_utf8(std::mem::take(bytes)).ok().and_then(TDigestSketch::parse).map(Self::Digest),
             false => Envelope::decode_length_delimited(bytes).ok().and_then(|envelope| envelope.summary),
         };
         let is_valid = |summary: &Self| match summary {
@@ -99,9 +99,9 @@ impl Summary {
         }
     }
 
-    pub(super) fn end_points(&self) -> Option<(Point, Point)> {
+    pub(super) fn end_points(&self) -> Option<(TimePoint, TimePoint)> {
         match self {
-            Self::Counter(Counter { first, last, .. }) | Self::Weighted(Weighted { first, last, .. }) => {
+            Self::Counter(CounterAgg { first, last, .. }) | Self::Weighted(TimeWeightAgg { first, last, .. }) => {
                 Some((*first, *last))
             }
             _ => None,
@@ -140,7 +140,7 @@ impl Summary {
             (Self::Candle(own), Self::Candle(next)) => *own = own.merged(next),
             (Self::Points(own), Self::Points(next)) => {
                 own.points.extend(next.points);
-                own.bounds = Bounds::around(own.bounds, next.bounds);
+                own.bounds = SummaryBounds::around(own.bounds, next.bounds);
             }
             _ => {
                 return Err(refusal(
@@ -163,7 +163,7 @@ impl Summary {
     }
 
     pub(super) fn has_only_nulls(&self) -> bool {
-        matches!(self, Self::Statistics(of) | Self::Pairs(Pairs { x: of, .. }) if of.count == 0.0)
+        matches!(self, Self::Statistics(of) | Self::Pairs(BivariateStats { x: of, .. }) if of.count == 0.0)
     }
 
     /// The memory outside of the value, unless it is that of a timeline, which takes long to count.
@@ -174,7 +174,7 @@ impl Summary {
             Self::Heartbeats(heartbeats) => heartbeats.live.capacity() * size_of::<LiveRange>(),
             Self::Extremes(extremes) => extremes.heap_bytes(),
             Self::Frequencies(frequencies) => frequencies.heap_bytes(),
-            Self::Points(all) => all.points.capacity() * size_of::<Point>(),
+            Self::Points(all) => all.points.capacity() * size_of::<TimePoint>(),
             Self::Digest(digest) => digest.heap_bytes(),
             _ => 0,
         }
@@ -183,7 +183,7 @@ impl Summary {
     /// The toolkit's name for this kind.
     pub(super) fn type_name(&self) -> &'static str {
         match self {
-            Self::Counter(Counter { is_gauge: true, .. }) => "gaugesummary",
+            Self::Counter(CounterAgg { is_gauge: true, .. }) => "gaugesummary",
             Self::Counter(_) => "countersummary",
             Self::Weighted(_) => "timeweightsummary",
             Self::Statistics(_) => "statssummary1d",

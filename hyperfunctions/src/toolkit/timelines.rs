@@ -8,63 +8,72 @@ use arrow::array::{
 use arrow::datatypes::{ArrowPrimitiveType, Int64Type, IntervalMonthDayNanoType, TimestampMicrosecondType};
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
-use meridian_builtins::form::Kind::{self, BigInt, Bytes, Interval, Text, Timestamptz};
-use meridian_builtins::form::{self, Form, all_valid, texts_of};
+use meridian_builtins::form::FormType::{self, BigInt, Bytes, Interval, Text, Timestamptz};
+use meridian_builtins::form::{self, FunctionForm, all_valid, strings_of};
 
 use super::reading::{self, each, interval_of, rows, span_at, summary_at, time_at, typed};
-use super::states::{Period, State, Timeline};
-use super::summary::Summary;
+use super::states::{StatePeriod, StateTimeline, StateValue};
+use super::summary::ToolkitSummary;
 
 /// A last text is the time zone.
-static ACCESSORS: &[(&str, &[Form])] = &[
+static ACCESSORS: &[(&str, &[FunctionForm])] = &[
     (
         "duration_in",
-        &[Form::new(&[Bytes, Text], Interval, duration_in), Form::new(&[Bytes, BigInt], Interval, duration_in)],
+        &[
+            FunctionForm::new(&[Bytes, Text], Interval, duration_in),
+            FunctionForm::new(&[Bytes, BigInt], Interval, duration_in),
+        ],
     ),
     (
         "duration_within",
         &[
-            Form::new(&[Bytes, Text, Timestamptz, Interval], Interval, duration_in),
-            Form::new(&[Bytes, BigInt, Timestamptz, Interval], Interval, duration_in),
-            Form::new(&[Bytes, Text, Timestamptz, Interval, Text], Interval, duration_in),
-            Form::new(&[Bytes, BigInt, Timestamptz, Interval, Text], Interval, duration_in),
+            FunctionForm::new(&[Bytes, Text, Timestamptz, Interval], Interval, duration_in),
+            FunctionForm::new(&[Bytes, BigInt, Timestamptz, Interval], Interval, duration_in),
+            FunctionForm::new(&[Bytes, Text, Timestamptz, Interval, Text], Interval, duration_in),
+            FunctionForm::new(&[Bytes, BigInt, Timestamptz, Interval, Text], Interval, duration_in),
         ],
     ),
-    ("state_at", &[Form::new(&[Bytes, Timestamptz], Text, text_at)]),
-    ("state_at_int", &[Form::new(&[Bytes, Timestamptz], BigInt, number_at)]),
+    ("state_at", &[FunctionForm::new(&[Bytes, Timestamptz], Text, text_at)]),
+    ("state_at_int", &[FunctionForm::new(&[Bytes, Timestamptz], BigInt, number_at)]),
     (
         "timeline_interpolated",
         &[
-            Form::new(&[Bytes, Timestamptz, Interval, Bytes], Bytes, interpolated),
-            Form::new(&[Bytes, Timestamptz, Interval, Bytes, Text], Bytes, interpolated),
+            FunctionForm::new(&[Bytes, Timestamptz, Interval, Bytes], Bytes, interpolated),
+            FunctionForm::new(&[Bytes, Timestamptz, Interval, Bytes, Text], Bytes, interpolated),
         ],
     ),
-    ("timeline_in", &[Form::new(&[Bytes, Text], Bytes, periods_in), Form::new(&[Bytes, BigInt], Bytes, periods_in)]),
-    ("timeline_texts", &[Form::new(&[Bytes], Kind::Texts, |columns| texts(columns, in_order))]),
-    ("timeline_numbers", &[Form::new(&[Bytes], Kind::BigInts, |columns| numbers(columns, in_order))]),
-    ("timeline_starts", &[Form::new(&[Bytes], Kind::Timestamptzs, |columns| times(columns, |of| of.start))]),
-    ("timeline_ends", &[Form::new(&[Bytes], Kind::Timestamptzs, |columns| times(columns, |of| of.end))]),
-    ("state_texts", &[Form::new(&[Bytes], Kind::Texts, |columns| texts(columns, distinct))]),
-    ("state_numbers", &[Form::new(&[Bytes], Kind::BigInts, |columns| numbers(columns, distinct))]),
-    ("state_durations", &[Form::new(&[Bytes], Kind::Intervals, durations)]),
+    (
+        "timeline_in",
+        &[FunctionForm::new(&[Bytes, Text], Bytes, periods_in), FunctionForm::new(&[Bytes, BigInt], Bytes, periods_in)],
+    ),
+    ("timeline_texts", &[FunctionForm::new(&[Bytes], FormType::Texts, |columns| state_strings(columns, in_order))]),
+    ("timeline_numbers", &[FunctionForm::new(&[Bytes], FormType::BigInts, |columns| numbers(columns, in_order))]),
+    (
+        "timeline_starts",
+        &[FunctionForm::new(&[Bytes], FormType::Timestamptzs, |columns| times(columns, |of| of.start))],
+    ),
+    ("timeline_ends", &[FunctionForm::new(&[Bytes], FormType::Timestamptzs, |columns| times(columns, |of| of.end))]),
+    ("state_texts", &[FunctionForm::new(&[Bytes], FormType::Texts, |columns| state_strings(columns, distinct))]),
+    ("state_numbers", &[FunctionForm::new(&[Bytes], FormType::BigInts, |columns| numbers(columns, distinct))]),
+    ("state_durations", &[FunctionForm::new(&[Bytes], FormType::Intervals, durations)]),
 ];
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     form::functions(ACCESSORS)
 }
 
-fn timeline(summary: Summary, accessor: &str) -> Result<Timeline> {
+fn timeline(summary: ToolkitSummary, accessor: &str) -> Result<StateTimeline> {
     match summary {
-        Summary::Timeline(timeline) => Ok(timeline),
+        ToolkitSummary::Timeline(timeline) => Ok(timeline),
         other => Err(other.lacks(accessor)),
     }
 }
 
 /// The state in a text or bigint column.
-pub(super) fn state_in(column: &ArrayRef, row: usize) -> State {
+pub(super) fn state_in(column: &ArrayRef, row: usize) -> StateValue {
     match column.as_primitive_opt::<Int64Type>() {
-        Some(numbers) => State { text: String::new(), number: Some(numbers.value(row)) },
-        None => State { text: texts_of(column).value(row).to_owned(), number: None },
+        Some(numbers) => StateValue { text: String::new(), number: Some(numbers.value(row)) },
+        None => StateValue { text: strings_of(column).value(row).to_owned(), number: None },
     }
 }
 
@@ -126,21 +135,21 @@ fn periods_in(columns: &[ArrayRef]) -> Result<ArrayRef> {
 }
 
 /// A timeline without periods is NULL.
-fn bytes_of(timeline: Timeline) -> Option<Vec<u8>> {
-    (!timeline.periods.is_empty()).then(|| Summary::Timeline(timeline).bytes())
+fn bytes_of(timeline: StateTimeline) -> Option<Vec<u8>> {
+    (!timeline.periods.is_empty()).then(|| ToolkitSummary::Timeline(timeline).bytes())
 }
 
-type States = fn(&Timeline) -> Vec<&State>;
+type States = fn(&StateTimeline) -> Vec<&StateValue>;
 
-fn in_order(timeline: &Timeline) -> Vec<&State> {
+fn in_order(timeline: &StateTimeline) -> Vec<&StateValue> {
     timeline.periods.iter().map(|period| &period.state).collect()
 }
 
-fn distinct(timeline: &Timeline) -> Vec<&State> {
+fn distinct(timeline: &StateTimeline) -> Vec<&StateValue> {
     timeline.durations().into_keys().collect()
 }
 
-fn texts(columns: &[ArrayRef], states: States) -> Result<ArrayRef> {
+fn state_strings(columns: &[ArrayRef], states: States) -> Result<ArrayRef> {
     let mut lists = ListBuilder::new(StringBuilder::new());
     for timeline in rows(columns, 0, |summary, _| timeline(summary, "state_timeline")?.with_integers(false).map(Some))?
     {
@@ -153,9 +162,9 @@ fn numbers(columns: &[ArrayRef], states: States) -> Result<ArrayRef> {
     lists::<Int64Type>(columns, |of| Ok(states(&of.with_integers(true)?).iter().map(|state| state.number).collect()))
 }
 
-fn times(columns: &[ArrayRef], part: fn(&Period) -> i64) -> Result<ArrayRef> {
+fn times(columns: &[ArrayRef], part: fn(&StatePeriod) -> i64) -> Result<ArrayRef> {
     let times = lists::<TimestampMicrosecondType>(columns, |of| Ok(of.periods.iter().map(part).map(Some).collect()))?;
-    typed(Kind::Timestamptzs, &times)
+    typed(FormType::Timestamptzs, &times)
 }
 
 fn durations(columns: &[ArrayRef]) -> Result<ArrayRef> {
@@ -166,7 +175,7 @@ fn durations(columns: &[ArrayRef]) -> Result<ArrayRef> {
 
 fn lists<T: ArrowPrimitiveType>(
     columns: &[ArrayRef],
-    list: impl Fn(Timeline) -> Result<Vec<Option<T::Native>>>,
+    list: impl Fn(StateTimeline) -> Result<Vec<Option<T::Native>>>,
 ) -> Result<ArrayRef> {
     reading::lists::<T>(columns, |summary| list(timeline(summary, "state_timeline")?))
 }

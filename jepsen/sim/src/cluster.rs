@@ -30,41 +30,41 @@ use meridian_engine::replica::planted;
 use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::{ChunkId, NodeId};
 
-use self::history::History;
-use self::meta::Meta;
-use self::network::Network;
-use self::node::Node;
-use self::store::Disk;
+use self::history::SimHistory;
+use self::meta::SimMeta;
+use self::network::SimNetwork;
+use self::node::SimNode;
+use self::store::SimStorage;
 
-pub use self::faults::Crash;
-pub use self::gateway::{Gateway, Snapshot};
-pub use self::history::Summary;
+pub use self::faults::CrashEffect;
+pub use self::gateway::{SimGateway, SimSnapshot};
+pub use self::history::EventCounts;
 pub use self::meta::replicas;
-pub use self::network::{Link, META, pass};
+pub use self::network::{LinkFault, META, pass};
 pub use self::plant::{PLANTS, Plant};
-pub use self::transaction::{Statement, Transaction};
+pub use self::transaction::{SimStatement, SimTransaction};
 pub use self::workload::run;
 
 pub const NODES: [NodeId; 4] = [NodeId(1), NodeId(2), NodeId(3), NodeId(4)];
 pub const GATEWAYS: [NodeId; 2] = [NodeId(11), NodeId(12)];
 
-pub struct Cluster {
+pub struct SimCluster {
     plant: Option<Plant>,
-    pub network: Rc<Network>,
-    pub meta: RefCell<Meta>,
-    history: RefCell<History>,
-    disks: BTreeMap<NodeId, RefCell<Disk>>,
+    pub network: Rc<SimNetwork>,
+    pub meta: RefCell<SimMeta>,
+    history: RefCell<SimHistory>,
+    disks: BTreeMap<NodeId, RefCell<SimStorage>>,
     /// The running processes.
-    nodes: RefCell<BTreeMap<NodeId, Rc<Node>>>,
-    gateways: RefCell<BTreeMap<NodeId, Rc<Gateway>>>,
+    nodes: RefCell<BTreeMap<NodeId, Rc<SimNode>>>,
+    gateways: RefCell<BTreeMap<NodeId, Rc<SimGateway>>>,
 }
 
 /// Starts a cluster without chunks, plays the script, ends all faults and checks every promise. The error describes the
 /// first broken promise or assertion.
-pub fn play(seed: u64, plant: Option<Plant>, script: impl AsyncFnOnce(&Rc<Cluster>)) -> Result<Summary, String> {
-    let cluster = Rc::new(Cluster {
+pub fn play(seed: u64, plant: Option<Plant>, script: impl AsyncFnOnce(&Rc<SimCluster>)) -> Result<EventCounts, String> {
+    let cluster = Rc::new(SimCluster {
         plant,
-        network: Network::new(seed),
+        network: SimNetwork::new(seed),
         meta: RefCell::default(),
         history: RefCell::default(),
         disks: NODES.into_iter().map(|node| (node, RefCell::default())).collect(),
@@ -89,9 +89,9 @@ pub fn play(seed: u64, plant: Option<Plant>, script: impl AsyncFnOnce(&Rc<Cluste
     })
 }
 
-impl Cluster {
+impl SimCluster {
     #[must_use]
-    pub fn gateway(&self, address: NodeId) -> Rc<Gateway> {
+    pub fn gateway(&self, address: NodeId) -> Rc<SimGateway> {
         Rc::clone(&self.gateways.borrow()[&address])
     }
 
@@ -101,7 +101,7 @@ impl Cluster {
         self.meta.borrow().catalog.chunks[&chunk].clone()
     }
 
-    fn node(&self, address: NodeId) -> Option<Rc<Node>> {
+    fn node(&self, address: NodeId) -> Option<Rc<SimNode>> {
         self.nodes.borrow().get(&address).cloned()
     }
 

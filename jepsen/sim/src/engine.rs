@@ -14,11 +14,12 @@ use std::time::Duration;
 
 use futures::future::{Either, join_all, select};
 use futures::{FutureExt, pin_mut};
-use meridian_engine::disk::simulated::{self, Misdeed, Omission, Overlooked};
-use meridian_engine::pace::executor::{self, Queue, simulate};
+use meridian_engine::disk::simulated::{self, DiskOmission, FaultyWrite, SkippedCheck};
+use meridian_engine::pace::executor::{self, TaskQueue, simulate};
 use meridian_engine::{
-    Answer, ChunkSpec, CompactionLimits, CompressionOrder, Decide, Decision, DiskError, EngineError, OrderBy, Question,
-    RecoveryReport, Scan, Settled, Shard, ShardOptions, SimulatedDisk, SortKey, Write, WriteMode,
+    ChunkSpec, CommitDecision, CompactionLimits, CompressionOrder, DecideTransaction, DiskError, EngineError, OrderBy,
+    OutcomeQuery, RecoveryReport, ReplicaWrite, ResolvedSequences, ScanSpec, Shard, ShardOptions, SimulatedDisk,
+    SortKey, TransactionOutcome, WriteMode,
 };
 use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::rows::encode_rows;
@@ -29,7 +30,7 @@ use meridian_proto::{
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use crate::ledger::{self, Group, Ledger, Seen, Standing};
+use crate::ledger::{self, LedgerGroup, LedgerState, RowLedger, ScannedRowNumbers};
 use crate::seeds::panic_text;
 
 const CHUNKS: [ChunkId; 2] = [ChunkId(7), ChunkId(8)];
@@ -91,17 +92,17 @@ impl EnginePlant {
     }
 
     /// The part of the bug that the simulated disk can imitate.
-    pub(crate) fn omission(self) -> Option<Omission> {
+    pub(crate) fn omission(self) -> Option<DiskOmission> {
         Some(match self {
-            Self::LogNotSynced => Omission::FileSync(".wal"),
-            Self::SegmentsNotSynced => Omission::FileSync(".seg"),
-            Self::ManifestsNotSynced => Omission::FileSync(".tmp"),
-            Self::FileNamesNotSynced => Omission::FileNameSync,
-            Self::FolderNamesNotSynced => Omission::FolderNameSync,
-            Self::WriteErrorsOverlooked => Omission::WriteError,
-            Self::SyncErrorsOverlooked => Omission::SyncError,
-            Self::FullDiskOverlooked => Omission::DiskFull,
-            Self::SlowSyncsNotAwaited => Omission::SlowSync,
+            Self::LogNotSynced => DiskOmission::FileSync(".wal"),
+            Self::SegmentsNotSynced => DiskOmission::FileSync(".seg"),
+            Self::ManifestsNotSynced => DiskOmission::FileSync(".tmp"),
+            Self::FileNamesNotSynced => DiskOmission::FileNameSync,
+            Self::FolderNamesNotSynced => DiskOmission::DirectoryNameSync,
+            Self::WriteErrorsOverlooked => DiskOmission::WriteError,
+            Self::SyncErrorsOverlooked => DiskOmission::SyncError,
+            Self::FullDiskOverlooked => DiskOmission::DiskFull,
+            Self::SlowSyncsNotAwaited => DiskOmission::SlowSync,
             _ => return None,
         })
     }
@@ -112,20 +113,20 @@ impl EnginePlant {
         self.overlooked().is_some()
     }
 
-    fn overlooked(self) -> Option<Overlooked> {
+    fn overlooked(self) -> Option<SkippedCheck> {
         match self {
-            Self::LossOverlooked | Self::MisdirectionOverlooked => Some(Overlooked::LaterBatches),
-            Self::RotOverlooked => Some(Overlooked::Checksums),
+            Self::LossOverlooked | Self::MisdirectionOverlooked => Some(SkippedCheck::LaterBatches),
+            Self::RotOverlooked => Some(SkippedCheck::Checksums),
             _ => None,
         }
     }
 
     /// The kind of lie for which the bug matters.
-    fn lie(self) -> Option<Lie> {
+    fn lie(self) -> Option<SilentFault> {
         match self {
-            Self::LossOverlooked => Some(Lie::Loss),
-            Self::MisdirectionOverlooked => Some(Lie::Misdirection),
-            Self::RotOverlooked => Some(Lie::Rot),
+            Self::LossOverlooked => Some(SilentFault::Loss),
+            Self::MisdirectionOverlooked => Some(SilentFault::Misdirection),
+            Self::RotOverlooked => Some(SilentFault::Rot),
             _ => None,
         }
     }
@@ -133,7 +134,7 @@ impl EnginePlant {
 
 /// Faults of a disk that it does not report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Lie {
+enum SilentFault {
     Loss,
     Misdirection,
     Rot,
@@ -173,14 +174,14 @@ impl Sum for EngineSummary {
 
 /// A violated promise.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct EngineBroken {
+pub struct EngineViolation {
     pub seed: u64,
     pub life: u64,
     pub what: String,
 }
 
 /// Runs one seed, from a new disk to the final check.
-pub fn run(seed: u64, plant: Option<EnginePlant>) -> Result<EngineSummary, EngineBroken> {
+pub fn run(seed: u64, plant: Option<EnginePlant>) -> Result<EngineSummary, EngineViolation> {
     let life = Rc::new(Cell::new(0));
     let noted = Rc::clone(&life);
     let ran =
@@ -190,11 +191,11 @@ pub fn run(seed: u64, plant: Option<EnginePlant>) -> Result<EngineSummary, Engin
         Ok(Err(what)) => what,
         Err(panic) => panic_text(panic.as_ref()),
     };
-    Err(EngineBroken { seed, life: life.get(), what })
+    Err(EngineViolation { seed, life: life.get(), what })
 }
 
 /// Why a life of the shard ended early.
-enum End {
+enum LifeEnd {
     Broken(String),
     /// Stored bytes were damaged, and the shard reported it. With a single replica, nothing more can be expected.
     Reported,
@@ -202,20 +203,20 @@ enum End {
     Over,
 }
 
-type Step = Result<(), End>;
+type LifeResult = Result<(), LifeEnd>;
 
 struct World {
     plant: Option<EnginePlant>,
     random: RefCell<ChaCha8Rng>,
-    ledger: Ledger,
+    ledger: RowLedger,
     oracle: Cell<u64>,
     life: Rc<Cell<u64>>,
     sequences: RefCell<[u64; CLIENTS as usize]>,
     /// Writes without an answer, which the next life repeats or asks about.
-    open_writes: RefCell<Vec<(Write, Rc<Group>)>>,
-    open_decisions: RefCell<Vec<(ChunkId, TransactionId, Rc<Group>)>>,
+    open_writes: RefCell<Vec<(ReplicaWrite, Rc<LedgerGroup>)>>,
+    open_decisions: RefCell<Vec<(ChunkId, TransactionId, Rc<LedgerGroup>)>>,
     /// Results of earlier scans. A later scan at the same snapshot must return the same rows.
-    snapshots: RefCell<Vec<(ChunkId, u64, Seen)>>,
+    snapshots: RefCell<Vec<(ChunkId, u64, ScannedRowNumbers)>>,
     /// Whether this disk loses writes, misdirects them, or lets bits rot.
     lies: Cell<bool>,
     /// Whether stored bytes were damaged.
@@ -231,7 +232,7 @@ impl World {
         Rc::new(Self {
             plant,
             random: RefCell::new(ChaCha8Rng::seed_from_u64(seed)),
-            ledger: Ledger::default(),
+            ledger: RowLedger::default(),
             oracle: Cell::new(10),
             life,
             sequences: RefCell::default(),
@@ -259,12 +260,12 @@ impl World {
             let lived = self.live(disk.clone(), life == LIVES).await;
             match lived {
                 Ok(next) => disk = next,
-                Err(End::Reported) => {
+                Err(LifeEnd::Reported) => {
                     self.count(|summary| summary.reported += 1);
                     break;
                 }
-                Err(End::Broken(what)) => return Err(what),
-                Err(End::Over) => return Err("the shard was gone while it should be there".to_owned()),
+                Err(LifeEnd::Broken(what)) => return Err(what),
+                Err(LifeEnd::Over) => return Err("the shard was gone while it should be there".to_owned()),
             }
         }
         Ok(self.summary.get())
@@ -272,20 +273,20 @@ impl World {
 
     /// Runs one life of the shard: opens it, checks it, and works until something ends it. Returns the disk for the
     /// next life.
-    async fn live(self: &Rc<Self>, disk: SimulatedDisk, is_last: bool) -> Result<SimulatedDisk, End> {
+    async fn live(self: &Rc<Self>, disk: SimulatedDisk, is_last: bool) -> Result<SimulatedDisk, LifeEnd> {
         self.count(|summary| summary.lives += 1);
         let (disk, shard, report) = self.open(disk).await?;
         let disk = &disk;
-        let tail_is_lost = disk.misdeeds().iter().any(is_unseen_in_the_log);
+        let tail_is_lost = disk.faulty_writes().iter().any(is_unseen_in_the_log);
         if self.is_damaged.get() && (report.cut.is_some() || tail_is_lost) {
             // This damage cannot be distinguished from a torn last write. The recovery report names it.
-            return Err(End::Reported);
+            return Err(LifeEnd::Reported);
         }
-        self.take_office(&shard).await?;
+        self.promote(&shard).await?;
         for chunk in CHUNKS {
             self.check(&shard, chunk).await?;
         }
-        self.settle(&shard).await?;
+        self.resolve_unanswered(&shard).await?;
         if is_last {
             for chunk in CHUNKS {
                 self.rewrite(&shard, chunk, 3).await?;
@@ -308,10 +309,10 @@ impl World {
         disk.behave();
         self.count(|summary| summary.digest = summary.digest.rotate_left(1) ^ u64::from(disk.digest()));
         let next = if is_cut || self.random(2) == 0 { disk.crash() } else { disk.clone() };
-        if self.does(Lie::Rot) && self.random(3) == 0 && next.rot(&directory()).is_some() {
+        if self.does(SilentFault::Rot) && self.random(3) == 0 && next.rot(&directory()).is_some() {
             self.damage();
         }
-        if !next.misdeeds().is_empty() {
+        if !next.faulty_writes().is_empty() {
             self.damage();
         }
         Ok(next)
@@ -319,7 +320,10 @@ impl World {
 
     /// Opens the shard. Before that, some attempts may be interrupted by a power cut or a failed read. The final
     /// attempt must find the same state as the first one would have.
-    async fn open(&self, disk: SimulatedDisk) -> Result<(SimulatedDisk, Shard<SimulatedDisk>, RecoveryReport), End> {
+    async fn open(
+        &self,
+        disk: SimulatedDisk,
+    ) -> Result<(SimulatedDisk, Shard<SimulatedDisk>, RecoveryReport), LifeEnd> {
         let mut disk = disk;
         for _ in 0..self.random(6).saturating_sub(3) {
             *self.disk.borrow_mut() = Some(disk.clone());
@@ -337,7 +341,7 @@ impl World {
     }
 
     /// Opens the shard under a fault and drops it. Returns the disk for the next attempt.
-    async fn open_interrupted(&self, disk: &SimulatedDisk) -> Result<SimulatedDisk, End> {
+    async fn open_interrupted(&self, disk: &SimulatedDisk) -> Result<SimulatedDisk, LifeEnd> {
         let opened = Shard::open_on(disk.clone(), options());
         match select(opened.boxed_local(), disk.power_lost().boxed_local()).await {
             Either::Left((Err(error), _)) if !is_failed_read(&error) => return Err(self.opening(&error)),
@@ -347,18 +351,18 @@ impl World {
         Ok(disk.clone())
     }
 
-    fn opening(&self, error: &EngineError) -> End {
+    fn opening(&self, error: &EngineError) -> LifeEnd {
         match error {
             EngineError::Corruption { .. } | EngineError::Foreign { .. } | EngineError::NewerFormat { .. }
                 if self.is_damaged.get() =>
             {
-                End::Reported
+                LifeEnd::Reported
             }
-            error => End::Broken(format!("the shard does not open: {error}")),
+            error => LifeEnd::Broken(format!("the shard does not open: {error}")),
         }
     }
 
-    async fn take_office(&self, shard: &Shard<SimulatedDisk>) -> Step {
+    async fn promote(&self, shard: &Shard<SimulatedDisk>) -> LifeResult {
         for chunk in CHUNKS {
             let sort = SortKey { segment_by: vec![ColumnId(2)], time: Some(ColumnId(1)) };
             let (epoch, max_read) = (self.epoch(), Ts(self.tick()));
@@ -370,13 +374,13 @@ impl World {
                 sort,
                 max_read,
             };
-            shard.create_chunk(spec).await.map_err(|refusal| self.refused("open", &refusal))?;
+            shard.create_chunk(spec).await.map_err(|refusal| self.rejected("open", &refusal))?;
         }
         Ok(())
     }
 
     /// Retries unanswered writes of the previous life, and asks for the outcome of unanswered commits.
-    async fn settle(&self, shard: &Shard<SimulatedDisk>) -> Step {
+    async fn resolve_unanswered(&self, shard: &Shard<SimulatedDisk>) -> LifeResult {
         for (mut write, group) in self.open_writes.take() {
             if self.random(2) == 0 {
                 continue;
@@ -386,19 +390,19 @@ impl World {
                 write.transaction = self.transaction(0);
             }
             match shard.write(write).await {
-                Ok(_) => group.standing.set(Standing::Acknowledged),
-                Err(refusal) => return Err(self.refused("repeat", &refusal)),
+                Ok(_) => group.state.set(LedgerState::Acknowledged),
+                Err(refusal) => return Err(self.rejected("repeat", &refusal)),
             }
         }
         for (chunk, transaction, group) in self.open_decisions.take() {
-            let question = Question { chunk, epoch: self.epoch(), transaction, snapshot: Ts(0) };
-            match shard.outcome(question).await.map_err(|refusal| self.refused("ask", &refusal))? {
-                Answer::Committed { .. } => group.standing.set(Standing::Acknowledged),
-                Answer::Aborted => group.standing.set(Standing::Absent),
-                Answer::Undecided | Answer::Unknown => {
+            let question = OutcomeQuery { chunk, epoch: self.epoch(), transaction, snapshot: Ts(0) };
+            match shard.outcome(question).await.map_err(|refusal| self.rejected("ask", &refusal))? {
+                TransactionOutcome::Committed { .. } => group.state.set(LedgerState::Acknowledged),
+                TransactionOutcome::Aborted => group.state.set(LedgerState::Absent),
+                TransactionOutcome::Undecided | TransactionOutcome::Unknown => {
                     let decide = self.decision(chunk, transaction, false, 1, Ts(0));
-                    shard.decide(decide).await.map_err(|refusal| self.refused("abort", &refusal))?;
-                    group.standing.set(Standing::Absent);
+                    shard.decide(decide).await.map_err(|refusal| self.rejected("abort", &refusal))?;
+                    group.state.set(LedgerState::Absent);
                 }
             }
         }
@@ -429,17 +433,17 @@ impl World {
         if often(6) {
             disk.limit_space(Some(self.random(300_000)));
         }
-        if self.does(Lie::Loss) && often(2) {
+        if self.does(SilentFault::Loss) && often(2) {
             disk.lose_write(1 + self.random(80));
         }
-        if self.does(Lie::Misdirection) && often(2) {
+        if self.does(SilentFault::Misdirection) && often(2) {
             disk.misdirect_write(1 + self.random(80));
         }
     }
 
     /// Runs the clients until they have finished or the shard has ended. Returns true after a power cut.
-    async fn work(self: &Rc<Self>, shard: &Shard<SimulatedDisk>, disk: &SimulatedDisk) -> Result<bool, End> {
-        let queue = Queue::Simulated;
+    async fn work(self: &Rc<Self>, shard: &Shard<SimulatedDisk>, disk: &SimulatedDisk) -> Result<bool, LifeEnd> {
+        let queue = TaskQueue::Simulated;
         let clients: Vec<_> = (0..CLIENTS)
             .map(|client| {
                 let (world, shard, disk) = (Rc::clone(self), shard.clone(), disk.clone());
@@ -454,7 +458,7 @@ impl World {
             Either::Left((Either::Left((ended, _)), _)) => {
                 for end in ended {
                     match end {
-                        Ok(()) | Err(End::Over) => {}
+                        Ok(()) | Err(LifeEnd::Over) => {}
                         Err(end) => return Err(end),
                     }
                 }
@@ -465,11 +469,11 @@ impl World {
                 self.count(|summary| summary.power_cuts += u64::from(is_cut));
                 Ok(is_cut)
             }
-            Either::Right(_) => Err(End::Broken("a life without an end: somebody waits for nothing".to_owned())),
+            Either::Right(_) => Err(LifeEnd::Broken("a life without an end: somebody waits for nothing".to_owned())),
         }
     }
 
-    async fn client(&self, client: u64, shard: &Shard<SimulatedDisk>, disk: &SimulatedDisk) -> Step {
+    async fn client(&self, client: u64, shard: &Shard<SimulatedDisk>, disk: &SimulatedDisk) -> LifeResult {
         for step in 0..CLIENT_STEPS {
             let chunk = CHUNKS[usize::from(self.random(4) == 0)];
             match self.random(20) {
@@ -487,31 +491,31 @@ impl World {
             if client == 0 && step == CLIENT_STEPS / 2 {
                 disk.limit_space(None);
             }
-            if self.does(Lie::Rot) && self.random(100) == 0 && disk.rot(&directory()).is_some() {
+            if self.does(SilentFault::Rot) && self.random(100) == 0 && disk.rot(&directory()).is_some() {
                 self.damage();
             }
         }
         Ok(())
     }
 
-    async fn write(&self, client: u64, shard: &Shard<SimulatedDisk>, chunk: ChunkId) -> Step {
+    async fn write(&self, client: u64, shard: &Shard<SimulatedDisk>, chunk: ChunkId) -> LifeResult {
         let count = 1 + self.random(60) as i64;
-        let group = self.ledger.begin(chunk, count, Standing::Flying);
-        let write = self.piece(chunk, self.transaction(client), 0, WriteMode::OnePhase, group.first, count);
+        let group = self.ledger.begin(chunk, count, LedgerState::InFlight);
+        let write = self.write_batch(chunk, self.transaction(client), 0, WriteMode::OnePhase, group.first, count);
         // The write is noted before it is sent, since the power may fail at any moment.
         self.open_writes.borrow_mut().push((write.clone(), Rc::clone(&group)));
         match shard.write(write).await {
             Ok(written) if written.row_count == count as u64 => {
-                group.standing.set(Standing::Acknowledged);
+                group.state.set(LedgerState::Acknowledged);
                 self.count(|summary| summary.acknowledged += 1);
             }
-            Ok(written) => return Err(End::Broken(format!("{} of {count} rows written", written.row_count))),
+            Ok(written) => return Err(LifeEnd::Broken(format!("{} of {count} rows written", written.row_count))),
             Err(Refusal::OutcomeUnknown(_)) => {
-                group.standing.set(Standing::Unknown);
-                return Err(End::Over);
+                group.state.set(LedgerState::Unknown);
+                return Err(LifeEnd::Over);
             }
             Err(refusal) => {
-                group.standing.set(Standing::Absent);
+                group.state.set(LedgerState::Absent);
                 self.count(|summary| summary.refused += 1);
                 self.over(&refusal, "write")?;
             }
@@ -521,15 +525,16 @@ impl World {
     }
 
     /// Runs a transaction that this chunk decides.
-    async fn transact(&self, client: u64, shard: &Shard<SimulatedDisk>, chunk: ChunkId) -> Step {
+    async fn transact(&self, client: u64, shard: &Shard<SimulatedDisk>, chunk: ChunkId) -> LifeResult {
         let pieces = 1 + self.random(3) as u32;
         let piece_rows = 1 + self.random(40) as i64;
         let transaction = self.transaction(client);
-        let group = self.ledger.begin(chunk, i64::from(pieces) * piece_rows, Standing::Absent);
+        let group = self.ledger.begin(chunk, i64::from(pieces) * piece_rows, LedgerState::Absent);
         let mut max_read = Ts(0);
         for piece in 0..pieces {
             let first = group.first + i64::from(piece) * piece_rows;
-            let write = self.piece(chunk, transaction, piece, WriteMode::Stage { holder: chunk }, first, piece_rows);
+            let write =
+                self.write_batch(chunk, transaction, piece, WriteMode::Intent { holder: chunk }, first, piece_rows);
             match shard.write(write).await {
                 Ok(written) => max_read = max_read.max(written.max_read),
                 Err(refusal) => return self.over(&refusal, "stage"),
@@ -541,21 +546,21 @@ impl World {
         }
         let commit = self.random(5) > 0;
         if commit {
-            group.standing.set(Standing::Flying);
+            group.state.set(LedgerState::InFlight);
             self.open_decisions.borrow_mut().push((chunk, transaction, Rc::clone(&group)));
         }
         match shard.decide(self.decision(chunk, transaction, commit, pieces, max_read)).await {
-            Ok(Decision::Committed(_)) if commit => {
-                group.standing.set(Standing::Acknowledged);
+            Ok(CommitDecision::Committed(_)) if commit => {
+                group.state.set(LedgerState::Acknowledged);
                 self.count(|summary| summary.acknowledged += 1);
             }
-            Ok(Decision::Aborted) if !commit => {}
-            Ok(decision) => return Err(End::Broken(format!("commit {commit} became {decision:?}"))),
+            Ok(CommitDecision::Aborted) if !commit => {}
+            Ok(decision) => return Err(LifeEnd::Broken(format!("commit {commit} became {decision:?}"))),
             Err(Refusal::OutcomeUnknown(_)) => {
-                return Err(End::Over);
+                return Err(LifeEnd::Over);
             }
             Err(refusal) => {
-                group.standing.set(Standing::Absent);
+                group.state.set(LedgerState::Absent);
                 self.over(&refusal, "decide")?;
             }
         }
@@ -563,7 +568,7 @@ impl World {
         Ok(())
     }
 
-    async fn rewrite(&self, shard: &Shard<SimulatedDisk>, chunk: ChunkId, how: u64) -> Step {
+    async fn rewrite(&self, shard: &Shard<SimulatedDisk>, chunk: ChunkId, how: u64) -> LifeResult {
         let by_row = OrderBy { column: 2, descending: true, nulls_first: false };
         let done = match how {
             0 => shard.compact().await.map(drop).map_err(Refusal::from),
@@ -587,12 +592,12 @@ impl World {
     }
 
     /// Reads the chunk at a new snapshot and checks the rows.
-    async fn check(&self, shard: &Shard<SimulatedDisk>, chunk: ChunkId) -> Step {
+    async fn check(&self, shard: &Shard<SimulatedDisk>, chunk: ChunkId) -> LifeResult {
         let snapshot = self.tick();
-        let before = self.ledger.standings(chunk);
+        let before = self.ledger.states(chunk);
         let Some(seen) = self.scan(shard, chunk, snapshot).await? else { return Ok(()) };
         self.count(|summary| summary.scans += 1);
-        self.ledger.check(&before, chunk, &seen).map_err(End::Broken)?;
+        self.ledger.check(&before, chunk, &seen).map_err(LifeEnd::Broken)?;
         let mut snapshots = self.snapshots.borrow_mut();
         if snapshots.len() >= 4 {
             let oldest = self.random(4) as usize;
@@ -603,7 +608,7 @@ impl World {
     }
 
     /// Repeats a read at an earlier snapshot. It must return the same rows.
-    async fn check_again(&self, shard: &Shard<SimulatedDisk>) -> Step {
+    async fn check_again(&self, shard: &Shard<SimulatedDisk>) -> LifeResult {
         let count = self.snapshots.borrow().len() as u64;
         if count == 0 {
             return Ok(());
@@ -612,19 +617,24 @@ impl World {
         match self.scan(shard, chunk, snapshot).await? {
             Some(seen) if seen != expected => {
                 let (was, is) = (expected.len(), seen.len());
-                Err(End::Broken(format!("snapshot {snapshot} of chunk {chunk} had {was} rows and now has {is}")))
+                Err(LifeEnd::Broken(format!("snapshot {snapshot} of chunk {chunk} had {was} rows and now has {is}")))
             }
             _ => Ok(()),
         }
     }
 
     /// All visible rows; `None` if the scan was rejected for lack of a resource.
-    async fn scan(&self, shard: &Shard<SimulatedDisk>, chunk: ChunkId, snapshot: u64) -> Result<Option<Seen>, End> {
+    async fn scan(
+        &self,
+        shard: &Shard<SimulatedDisk>,
+        chunk: ChunkId,
+        snapshot: u64,
+    ) -> Result<Option<ScannedRowNumbers>, LifeEnd> {
         let epoch = self.epoch();
         if let Err(refusal) = shard.begin_read(chunk, epoch, Ts(snapshot)).await {
             return self.over(&refusal, "read").map(|()| None);
         }
-        let scan = Scan {
+        let scan = ScanSpec {
             chunk,
             epoch,
             snapshot: Ts(snapshot),
@@ -639,10 +649,10 @@ impl World {
             Ok(stream) => stream,
             Err(refusal) => return self.over(&refusal, "scan").map(|()| None),
         };
-        let mut seen = Seen::new();
+        let mut seen = ScannedRowNumbers::new();
         while let Some(batch) = stream.next().await {
             match batch {
-                Ok(batch) => seen.extend(ledger::read(&batch).map_err(End::Broken)?),
+                Ok(batch) => seen.extend(ledger::read(&batch).map_err(LifeEnd::Broken)?),
                 Err(refusal) => return self.over(&refusal, "scan").map(|()| None),
             }
         }
@@ -651,29 +661,29 @@ impl World {
     }
 
     /// Handles a rejection. An expected one lets the client continue or ends the life.
-    fn over(&self, refusal: &Refusal, what: &str) -> Step {
+    fn over(&self, refusal: &Refusal, what: &str) -> LifeResult {
         match refusal {
             Refusal::DiskFull(_) | Refusal::Memory(_) | Refusal::Overloaded(_) => Ok(()),
             // A sector that cannot be read or written is also reported as corruption.
             Refusal::Corruption(what) if self.is_failing.get() && what.contains("os error 5") => Ok(()),
-            Refusal::Unavailable(_) | Refusal::OutcomeUnknown(_) => Err(End::Over),
-            refusal => Err(self.refused(what, refusal)),
+            Refusal::Unavailable(_) | Refusal::OutcomeUnknown(_) => Err(LifeEnd::Over),
+            refusal => Err(self.rejected(what, refusal)),
         }
     }
 
-    fn refused(&self, what: &str, refusal: &Refusal) -> End {
+    fn rejected(&self, what: &str, refusal: &Refusal) -> LifeEnd {
         match refusal {
-            Refusal::Corruption(_) if self.is_damaged_now() => End::Reported,
-            refusal => End::Broken(format!("{what} was rejected: {refusal}")),
+            Refusal::Corruption(_) if self.is_damaged_now() => LifeEnd::Reported,
+            refusal => LifeEnd::Broken(format!("{what} was rejected: {refusal}")),
         }
     }
 
-    fn does(&self, lie: Lie) -> bool {
+    fn does(&self, lie: SilentFault) -> bool {
         self.lies.get() && self.plant.and_then(EnginePlant::lie).is_none_or(|only| only == lie)
     }
 
     fn is_damaged_now(&self) -> bool {
-        let has_lied = self.disk.borrow().as_ref().is_some_and(|disk| !disk.misdeeds().is_empty());
+        let has_lied = self.disk.borrow().as_ref().is_some_and(|disk| !disk.faulty_writes().is_empty());
         self.is_damaged.get() || has_lied
     }
 
@@ -683,22 +693,22 @@ impl World {
         }
     }
 
-    fn piece(
+    fn write_batch(
         &self,
         chunk: ChunkId,
         transaction: TransactionId,
-        piece: u32,
+        batch_number: u32,
         mode: WriteMode,
         first: i64,
         count: i64,
-    ) -> Write {
-        Write {
+    ) -> ReplicaWrite {
+        ReplicaWrite {
             chunk,
             epoch: self.epoch(),
             transaction,
-            settled: Settled::default(),
-            piece,
-            command: CommandId(piece),
+            resolved: ResolvedSequences::default(),
+            batch_number,
+            command: CommandId(batch_number),
             snapshot: Ts(self.tick()),
             schema_version: SchemaVersion(1),
             mode,
@@ -707,8 +717,23 @@ impl World {
         }
     }
 
-    fn decision(&self, chunk: ChunkId, transaction: TransactionId, commit: bool, pieces: u32, max_read: Ts) -> Decide {
-        Decide { chunk, epoch: self.epoch(), transaction, commit, max_read, participants: vec![chunk], pieces }
+    fn decision(
+        &self,
+        chunk: ChunkId,
+        transaction: TransactionId,
+        commit: bool,
+        batch_count: u32,
+        max_read: Ts,
+    ) -> DecideTransaction {
+        DecideTransaction {
+            chunk,
+            epoch: self.epoch(),
+            transaction,
+            commit,
+            max_read,
+            participants: vec![chunk],
+            batch_count,
+        }
     }
 
     fn transaction(&self, client: u64) -> TransactionId {
@@ -740,7 +765,7 @@ impl World {
 
 /// Whether damage to the log can look like a log that ended earlier. This is so if no later record proves that there
 /// was more.
-fn is_unseen_in_the_log(misdeed: &Misdeed) -> bool {
+fn is_unseen_in_the_log(misdeed: &FaultyWrite) -> bool {
     let is_log = |path: &Path| path.extension().is_some_and(|extension| extension == "wal");
     let target = misdeed.target.as_ref().map(|(path, _)| path.as_path());
     misdeed.later_log_writes == 0 && (is_log(&misdeed.path) || target.is_some_and(is_log))
@@ -759,7 +784,7 @@ pub(crate) fn options() -> ShardOptions {
     ShardOptions {
         wal_file_bytes: 32 << 10,
         memtable_bytes_max: 64 << 10,
-        staged_bytes_max: 8 << 10,
+        intent_bytes_max: 8 << 10,
         compaction: CompactionLimits { overlap_max: 3, small_count: 4, ..CompactionLimits::default() },
         rewrite_bytes_max: 64 << 10,
         open_files_max: 2,

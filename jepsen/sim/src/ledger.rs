@@ -12,9 +12,9 @@ use meridian_proto::{ChunkId, ColumnId, SchemaVersion, SqlType};
 
 /// The state of rows that were written together, as their client knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum LedgerState {
     /// In flight: all of the rows or none may be visible.
-    Flying,
+    InFlight,
     Acknowledged,
     /// Rejected, aborted, or an undecided write intent: none of the rows may be visible.
     Absent,
@@ -24,46 +24,51 @@ pub enum Standing {
 
 /// Rows with consecutive numbers, which one transaction wrote to one chunk.
 #[derive(Debug)]
-pub struct Group {
+pub struct LedgerGroup {
     pub chunk: ChunkId,
     pub first: i64,
     pub count: i64,
-    pub standing: Cell<Standing>,
+    pub state: Cell<LedgerState>,
 }
 
 #[derive(Default)]
-pub struct Ledger {
-    groups: RefCell<BTreeMap<i64, Rc<Group>>>,
+pub struct RowLedger {
+    groups: RefCell<BTreeMap<i64, Rc<LedgerGroup>>>,
     row_next: Cell<i64>,
 }
 
 /// The result of a scan: row numbers in ascending order.
-pub type Seen = Vec<i64>;
+pub type ScannedRowNumbers = Vec<i64>;
 
-impl Ledger {
+impl RowLedger {
     /// Reserves numbers for new rows.
-    pub fn begin(&self, chunk: ChunkId, count: i64, standing: Standing) -> Rc<Group> {
+    pub fn begin(&self, chunk: ChunkId, count: i64, standing: LedgerState) -> Rc<LedgerGroup> {
         let first = self.row_next.replace(self.row_next.get() + count);
-        let group = Rc::new(Group { chunk, first, count, standing: Cell::new(standing) });
+        let group = Rc::new(LedgerGroup { chunk, first, count, state: Cell::new(standing) });
         self.groups.borrow_mut().insert(first, Rc::clone(&group));
         group
     }
 
     /// The current state of all groups in the chunk.
-    pub fn standings(&self, chunk: ChunkId) -> Vec<(Rc<Group>, Standing)> {
+    pub fn states(&self, chunk: ChunkId) -> Vec<(Rc<LedgerGroup>, LedgerState)> {
         let groups = self.groups.borrow();
         let of_chunk = groups.values().filter(|group| group.chunk == chunk);
-        of_chunk.map(|group| (Rc::clone(group), group.standing.get())).collect()
+        of_chunk.map(|group| (Rc::clone(group), group.state.get())).collect()
     }
 
     /// Checks the rows of a scan against the states before the scan and now.
-    pub fn check(&self, before: &[(Rc<Group>, Standing)], chunk: ChunkId, seen: &Seen) -> Result<(), String> {
+    pub fn check(
+        &self,
+        before: &[(Rc<LedgerGroup>, LedgerState)],
+        chunk: ChunkId,
+        seen: &ScannedRowNumbers,
+    ) -> Result<(), String> {
         if let Some(pair) = seen.windows(2).find(|pair| pair[0] == pair[1]) {
             return Err(format!("row {} was returned twice", pair[0]));
         }
         let mut explained = 0;
-        let before: BTreeMap<i64, Standing> = before.iter().map(|(group, known)| (group.first, *known)).collect();
-        for (group, now) in self.standings(chunk) {
+        let before: BTreeMap<i64, LedgerState> = before.iter().map(|(group, known)| (group.first, *known)).collect();
+        for (group, now) in self.states(chunk) {
             let start = seen.partition_point(|row| *row < group.first);
             let end = seen.partition_point(|row| *row < group.first + group.count);
             let found = (end - start) as i64;
@@ -72,10 +77,10 @@ impl Ledger {
                 return Err(format!("{found} of the {} rows from {} were returned", group.count, group.first));
             }
             let known = before.get(&group.first).copied();
-            if known == Some(Standing::Acknowledged) && found == 0 {
+            if known == Some(LedgerState::Acknowledged) && found == 0 {
                 return Err(format!("the {} rows from {} were acknowledged and are gone", group.count, group.first));
             }
-            if known == Some(Standing::Absent) && now == Standing::Absent && found > 0 {
+            if known == Some(LedgerState::Absent) && now == LedgerState::Absent && found > 0 {
                 return Err(format!("the {} rows from {} were rejected but are visible", group.count, group.first));
             }
         }
@@ -139,7 +144,7 @@ pub fn rows(first: i64, count: i64) -> RecordBatch {
 }
 
 /// The numbers of the rows. Fails if the content of any row is not what was written.
-pub fn read(batch: &RecordBatch) -> Result<Seen, String> {
+pub fn read(batch: &RecordBatch) -> Result<ScannedRowNumbers, String> {
     let times = batch.column(0).as_primitive::<TimestampMicrosecondType>();
     let (hosts, notes) = (batch.column(1).as_string::<i32>(), batch.column(3).as_string::<i32>());
     let numbers = batch.column(2).as_primitive::<Int64Type>();

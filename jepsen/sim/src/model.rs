@@ -13,7 +13,7 @@ mod table;
 
 mod archived;
 mod counts;
-mod images;
+mod stored_backups;
 
 mod world;
 
@@ -37,12 +37,12 @@ use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use meridian_engine::pace::executor::simulate;
-use meridian_engine::replica::planted::{Bug, plant};
+use meridian_engine::replica::planted::{EngineBug, plant};
 
-use self::archived::Archive;
-use self::images::Backups;
-use self::world::World;
-pub use self::world::{Activity, Counts, StatementBug};
+use self::archived::ModelArchive;
+use self::stored_backups::ModelBackups;
+use self::world::ModelWorld;
+pub use self::world::{ActivityCounts, ModelActivity, StatementBug};
 use crate::seeds::panic_text;
 
 const LIVES: u64 = 4;
@@ -52,7 +52,7 @@ const LIVES: u64 = 4;
 pub enum BackupBug {
     /// R35: a capture looks up the commit records of write intents with the timestamp 0.
     HolderAskedWithZero,
-    Engine(Bug),
+    Engine(EngineBug),
 }
 
 /// A bug for a run with an archive.
@@ -60,59 +60,63 @@ pub enum BackupBug {
 pub enum ArchiveBug {
     /// R53: a step has only the recent commits of a chunk that the last cut lacked.
     NewChunkTakenForOld,
-    Engine(Bug),
+    Engine(EngineBug),
 }
 
 /// Runs one seed, from new disks to the final check. Returns what happened, or the first broken promise.
-pub fn run(seed: u64, bug: Option<Bug>) -> Result<Counts, String> {
+pub fn run(seed: u64, bug: Option<EngineBug>) -> Result<ActivityCounts, String> {
     planted(seed, bug, async move {
-        let world = World::new(seed, None);
+        let world = ModelWorld::new(seed, None);
         world.run(world.new_disks(), LIVES).await.map(|()| world.counts.take())
     })
 }
 
 /// Like [`run`], with clients that break a rule of tombstones.
-pub fn run_with_statement_bug(seed: u64, bug: StatementBug) -> Result<Counts, String> {
+pub fn run_with_statement_bug(seed: u64, bug: StatementBug) -> Result<ActivityCounts, String> {
     planted(seed, None, async move {
-        let mut world = World::new(seed, None);
+        let mut world = ModelWorld::new(seed, None);
         world.statement_bug = Some(bug);
         world.run(world.new_disks(), LIVES).await.map(|()| world.counts.take())
     })
 }
 
 /// Like [`run`], with backups and their restores.
-pub fn run_with_backups(seed: u64, bug: Option<BackupBug>) -> Result<Counts, String> {
+pub fn run_with_backups(seed: u64, bug: Option<BackupBug>) -> Result<ActivityCounts, String> {
     let in_engine = if let Some(BackupBug::Engine(bug)) = bug { Some(bug) } else { None };
     planted(seed, in_engine, async move {
-        let world = World::new(seed, Some(Backups::new(bug == Some(BackupBug::HolderAskedWithZero))));
+        let world = ModelWorld::new(seed, Some(ModelBackups::new(bug == Some(BackupBug::HolderAskedWithZero))));
         world.run(world.new_disks(), LIVES).await?;
         world.check_backups().await.map(|()| world.counts.take())
     })
 }
 
 /// Like [`run`], with a continuous archive and its replay. Every fourth seed has a tier too.
-pub fn run_with_archive(seed: u64, bug: Option<ArchiveBug>) -> Result<Counts, String> {
+pub fn run_with_archive(seed: u64, bug: Option<ArchiveBug>) -> Result<ActivityCounts, String> {
     let in_engine = if let Some(ArchiveBug::Engine(bug)) = bug { Some(bug) } else { None };
     planted(seed, in_engine, async move {
-        let world = World::new(seed, Some(Backups::default()));
+        let world = ModelWorld::new(seed, Some(ModelBackups::default()));
         let mut world = if seed % 4 == 3 { world.with_tier() } else { world };
         let takes_new_for_old = bug == Some(ArchiveBug::NewChunkTakenForOld);
-        world.archive = Some(Archive { takes_new_for_old, steps: RefCell::default() });
+        world.archive = Some(ModelArchive { takes_new_for_old, steps: RefCell::default() });
         world.run(world.new_disks(), LIVES).await?;
         world.check_archive().await.map(|()| world.counts.take())
     })
 }
 
 /// Like [`run`], with a tier. Every fourth seed has backups too.
-pub fn run_with_tier(seed: u64, bug: Option<Bug>) -> Result<Counts, String> {
+pub fn run_with_tier(seed: u64, bug: Option<EngineBug>) -> Result<ActivityCounts, String> {
     planted(seed, bug, async move {
-        let world = World::new(seed, (seed % 4 == 3).then(Backups::default)).with_tier();
+        let world = ModelWorld::new(seed, (seed % 4 == 3).then(ModelBackups::default)).with_tier();
         world.run(world.new_disks(), LIVES).await?;
         world.check_backups().await.map(|()| world.counts.take())
     })
 }
 
-fn planted(seed: u64, bug: Option<Bug>, run: impl Future<Output = Result<Counts, String>>) -> Result<Counts, String> {
+fn planted(
+    seed: u64,
+    bug: Option<EngineBug>,
+    run: impl Future<Output = Result<ActivityCounts, String>>,
+) -> Result<ActivityCounts, String> {
     plant(bug);
     let ran = catch_unwind(AssertUnwindSafe(|| simulate(seed, run)));
     plant(None);

@@ -19,13 +19,13 @@ const LEAST: u64 = 1000;
 
 /// The seeds to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Seeds {
+pub struct SeedRange {
     range: Range<u64>,
     /// Time after which no further seed is started, except for the first [`LEAST`].
     time_max: Option<Duration>,
 }
 
-impl Seeds {
+impl SeedRange {
     /// The seeds that the environment asks for. `MERIDIAN_SIM_SEED=17`: only that seed. `MERIDIAN_SIM_SEEDS=1000000`:
     /// that many, beginning with `MERIDIAN_SIM_FIRST`. Otherwise `most`, or fewer on a busy machine.
     ///
@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn every_seed_runs_once() {
-        let seeds = Seeds { range: 3..103, time_max: None };
+        let seeds = SeedRange { range: 3..103, time_max: None };
         let mut ran = seeds.run(Ok::<_, ()>).unwrap();
         ran.sort_unstable();
         assert_eq!(ran, (3..103).collect::<Vec<_>>());
@@ -143,13 +143,13 @@ mod tests {
 
     #[test]
     fn minimum_seeds_run_past_time_limit() {
-        let seeds = Seeds { range: 0..3 * LEAST, time_max: Some(Duration::ZERO) };
+        let seeds = SeedRange { range: 0..3 * LEAST, time_max: Some(Duration::ZERO) };
         assert_eq!(seeds.run(Ok::<_, ()>).unwrap().len() as u64, LEAST);
     }
 
     #[test]
     fn the_smallest_broken_seed_is_named() {
         let run = |seed| if seed % 10 == 7 { Err("broken") } else { Ok(seed) };
-        assert_eq!(Seeds::up_to(100).run(run), Err((7, "broken")));
+        assert_eq!(SeedRange::up_to(100).run(run), Err((7, "broken")));
     }
 }

@@ -8,11 +8,11 @@ use std::path::Path;
 
 use futures::FutureExt;
 use futures::future::{Either, select};
-use meridian_engine::disk::simulated::Omission;
+use meridian_engine::disk::simulated::DiskOmission;
 use meridian_engine::pace::executor::simulate;
 use meridian_engine::{
-    ChunkSizes, ChunkSpec, CompactionLimits, CompressionOrder, Scan, Settled, Shard, ShardOptions, SimulatedDisk,
-    SortKey, Write, WriteMode,
+    ChunkSizes, ChunkSpec, CompactionLimits, CompressionOrder, ReplicaWrite, ResolvedSequences, ScanSpec, Shard,
+    ShardOptions, SimulatedDisk, SortKey, WriteMode,
 };
 use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::rows::encode_rows;
@@ -32,7 +32,7 @@ const OPEN_OPERATIONS: u64 = 30;
 
 /// The action that is interrupted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Act {
+pub enum ShardAction {
     /// Flushes rows and a write intent from memory, beside an existing segment.
     Flush,
     Compact,
@@ -43,7 +43,14 @@ pub enum Act {
     Remove,
 }
 
-pub const ACTS: [Act; 6] = [Act::Flush, Act::Compact, Act::Compress, Act::Recompress, Act::Decompress, Act::Remove];
+pub const ACTS: [ShardAction; 6] = [
+    ShardAction::Flush,
+    ShardAction::Compact,
+    ShardAction::Compress,
+    ShardAction::Recompress,
+    ShardAction::Decompress,
+    ShardAction::Remove,
+];
 
 /// Statistics of the power cuts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -66,10 +73,10 @@ impl Sum for StepsSummary {
 }
 
 /// The state of the chunk after a start; `None` if the chunk does not exist.
-type Found = Option<ChunkSizes>;
+type RecoveredSizes = Option<ChunkSizes>;
 
 /// Cuts the power once at every disk operation of the action. A planted bug takes effect only after the preparation.
-pub fn run(act: Act, seed: u64, plant: Option<EnginePlant>) -> Result<StepsSummary, String> {
+pub fn run(act: ShardAction, seed: u64, plant: Option<EnginePlant>) -> Result<StepsSummary, String> {
     simulate(seed, async {
         let base = prepared(act, seed).await.map_err(|refusal| format!("{act:?} is not prepared: {refusal}"))?;
         let omission = plant.and_then(EnginePlant::omission);
@@ -100,37 +107,37 @@ pub fn run(act: Act, seed: u64, plant: Option<EnginePlant>) -> Result<StepsSumma
 }
 
 /// A synced disk on which the action can be done.
-async fn prepared(act: Act, seed: u64) -> Result<SimulatedDisk, Refusal> {
+async fn prepared(act: ShardAction, seed: u64) -> Result<SimulatedDisk, Refusal> {
     let disk = SimulatedDisk::new(seed);
     let shard = open(&disk, Epoch(1), false).await?;
-    let flushes = if act == Act::Flush { 1 } else { 5 };
+    let flushes = if act == ShardAction::Flush { 1 } else { 5 };
     for number in 0..flushes {
         write(&shard, number, WriteMode::OnePhase).await?;
         shard.flush().await?;
     }
     match act {
-        Act::Flush => {
+        ShardAction::Flush => {
             write(&shard, flushes, WriteMode::OnePhase).await?;
-            write(&shard, flushes + 1, WriteMode::Stage { holder: CHUNK }).await?;
+            write(&shard, flushes + 1, WriteMode::Intent { holder: CHUNK }).await?;
         }
-        Act::Recompress => {
+        ShardAction::Recompress => {
             shard.compress(CHUNK, Epoch(1), CompressionOrder::default()).await?;
             write(&shard, flushes, WriteMode::OnePhase).await?;
             shard.flush().await?;
         }
-        Act::Decompress => shard.compress(CHUNK, Epoch(1), CompressionOrder::default()).await.map(drop)?,
-        Act::Compact | Act::Compress | Act::Remove => {}
+        ShardAction::Decompress => shard.compress(CHUNK, Epoch(1), CompressionOrder::default()).await.map(drop)?,
+        ShardAction::Compact | ShardAction::Compress | ShardAction::Remove => {}
     }
     shard.close().await;
     Ok(disk)
 }
 
 /// The visible rows after the preparation.
-fn rows_expected(act: Act) -> Vec<i64> {
+fn rows_expected(act: ShardAction) -> Vec<i64> {
     let writes = match act {
-        Act::Flush => 2,
-        Act::Recompress => 6,
-        Act::Compact | Act::Compress | Act::Decompress | Act::Remove => 5,
+        ShardAction::Flush => 2,
+        ShardAction::Recompress => 6,
+        ShardAction::Compact | ShardAction::Compress | ShardAction::Decompress | ShardAction::Remove => 5,
     };
     (0..writes * WRITE_ROWS).collect()
 }
@@ -139,9 +146,9 @@ fn rows_expected(act: Act) -> Vec<i64> {
 /// finished.
 async fn interrupted(
     base: &SimulatedDisk,
-    act: Act,
+    act: ShardAction,
     cut: u64,
-    omission: Option<Omission>,
+    omission: Option<DiskOmission>,
 ) -> Result<(SimulatedDisk, bool), String> {
     let disk = base.crash();
     if let Some(omission) = omission {
@@ -158,7 +165,12 @@ async fn interrupted(
 }
 
 /// Checks the state after a cut, then completes the action if necessary. Returns whether it had already been done.
-async fn check(disk: &SimulatedDisk, act: Act, before: &Found, after: &Found) -> Result<bool, String> {
+async fn check(
+    disk: &SimulatedDisk,
+    act: ShardAction,
+    before: &RecoveredSizes,
+    after: &RecoveredSizes,
+) -> Result<bool, String> {
     let mut disk = disk.clone();
     if disk.digest().is_multiple_of(2) {
         // The power is cut again during the next start.
@@ -183,23 +195,23 @@ async fn check(disk: &SimulatedDisk, act: Act, before: &Found, after: &Found) ->
 }
 
 /// Opens the shard and performs the action.
-async fn perform(disk: &SimulatedDisk, act: Act, epoch: Epoch) -> Result<(), Refusal> {
-    let shard = open(disk, epoch, act == Act::Compact).await?;
+async fn perform(disk: &SimulatedDisk, act: ShardAction, epoch: Epoch) -> Result<(), Refusal> {
+    let shard = open(disk, epoch, act == ShardAction::Compact).await?;
     match act {
-        Act::Flush => shard.flush().await?,
-        Act::Compact => shard.compact().await.map(drop)?,
-        Act::Compress | Act::Recompress => {
+        ShardAction::Flush => shard.flush().await?,
+        ShardAction::Compact => shard.compact().await.map(drop)?,
+        ShardAction::Compress | ShardAction::Recompress => {
             shard.compress(CHUNK, epoch, CompressionOrder::default()).await.map(drop)?;
         }
-        Act::Decompress => shard.decompress(CHUNK, epoch).await.map(drop)?,
-        Act::Remove => shard.remove_chunk(CHUNK).await?,
+        ShardAction::Decompress => shard.decompress(CHUNK, epoch).await.map(drop)?,
+        ShardAction::Remove => shard.remove_chunk(CHUNK).await?,
     }
     shard.close().await;
     Ok(())
 }
 
 /// The state of the chunk after a start. Checks every row and file on the way.
-async fn found(disk: &SimulatedDisk, act: Act, epoch: Epoch) -> Result<Found, String> {
+async fn found(disk: &SimulatedDisk, act: ShardAction, epoch: Epoch) -> Result<RecoveredSizes, String> {
     let opened = Shard::open_on(disk.clone(), plain_options()).await;
     let (shard, _) = opened.map_err(|error| format!("the shard does not open: {error}"))?;
     let Some(sizes) = shard.chunk_sizes(CHUNK) else {
@@ -212,7 +224,7 @@ async fn found(disk: &SimulatedDisk, act: Act, epoch: Epoch) -> Result<Found, St
     if segments != sizes.segments || !files.iter().all(named) {
         return Err(format!("{} segments, but these files: {files:?}", sizes.segments));
     }
-    take_office(&shard, epoch).await.map_err(|refusal| refusal.to_string())?;
+    promote(&shard, epoch).await.map_err(|refusal| refusal.to_string())?;
     let rows = scanned(&shard, epoch).await?;
     if rows != rows_expected(act) {
         return Err(format!("{} rows instead of {}", rows.len(), rows_expected(act).len()));
@@ -230,7 +242,7 @@ fn files(disk: &SimulatedDisk) -> Vec<String> {
 async fn open(disk: &SimulatedDisk, epoch: Epoch, compacts: bool) -> Result<Shard<SimulatedDisk>, Refusal> {
     let options = if compacts { options() } else { plain_options() };
     let (shard, _) = Shard::open_on(disk.clone(), options).await?;
-    take_office(&shard, epoch).await?;
+    promote(&shard, epoch).await?;
     Ok(shard)
 }
 
@@ -240,7 +252,7 @@ fn plain_options() -> ShardOptions {
     ShardOptions { compaction: never, ..options() }
 }
 
-async fn take_office(shard: &Shard<SimulatedDisk>, epoch: Epoch) -> Result<(), Refusal> {
+async fn promote(shard: &Shard<SimulatedDisk>, epoch: Epoch) -> Result<(), Refusal> {
     let sort = SortKey { segment_by: vec![ColumnId(2)], time: Some(ColumnId(1)) };
     let (table, schema, max_read) = (TableId(16_400), ledger::schema(), Ts(10));
     shard
@@ -257,12 +269,12 @@ async fn take_office(shard: &Shard<SimulatedDisk>, epoch: Epoch) -> Result<(), R
 
 async fn write(shard: &Shard<SimulatedDisk>, number: i64, mode: WriteMode) -> Result<(), Refusal> {
     let rows = ledger::rows(number * WRITE_ROWS, WRITE_ROWS);
-    let write = Write {
+    let write = ReplicaWrite {
         chunk: CHUNK,
         epoch: Epoch(1),
         transaction: TransactionId { producer: ProducerId(1), sequence: Sequence(number as u64 + 1) },
-        settled: Settled::default(),
-        piece: 0,
+        resolved: ResolvedSequences::default(),
+        batch_number: 0,
         command: CommandId(0),
         snapshot: Ts(1),
         schema_version: SchemaVersion(1),
@@ -275,7 +287,7 @@ async fn write(shard: &Shard<SimulatedDisk>, number: i64, mode: WriteMode) -> Re
 
 async fn scanned(shard: &Shard<SimulatedDisk>, epoch: Epoch) -> Result<Vec<i64>, String> {
     shard.begin_read(CHUNK, epoch, SNAPSHOT).await.map_err(|refusal| refusal.to_string())?;
-    let scan = Scan {
+    let scan = ScanSpec {
         chunk: CHUNK,
         epoch,
         snapshot: SNAPSHOT,

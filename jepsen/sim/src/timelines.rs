@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_cluster::CatalogView;
-use meridian_meta::catalog::{Catalog, Proposal};
+use meridian_meta::catalog::{Catalog, CommandProposal};
 use meridian_proto::StartMark;
-use meridian_proto::command::Command;
+use meridian_proto::command::MetaCommand;
 use meridian_proto::timeline::{CatalogTimeline, StoreTimelines, TIER_ANNOUNCEMENT, TimelinePoint};
 use rand::seq::IteratorRandom;
 use rand::{Rng, SeedableRng};
@@ -75,7 +75,7 @@ struct Cluster {
 struct StoredBackup {
     origin: TimelinePoint,
     cut: u64,
-    images: [ChunkVersion; CHUNKS],
+    chunk_backups: [ChunkVersion; CHUNKS],
 }
 
 struct World {
@@ -191,11 +191,11 @@ impl World {
             bug == Some(TimelineBug::NewestInherited) || timelines.is_after_forks(backup.origin)
         };
         let base = self.backups.values().rfind(is_base);
-        let images = std::array::from_fn(|chunk| match base {
-            Some(base) if directories.chunks[chunk].commit <= base.cut => base.images[chunk],
+        let chunk_backups = std::array::from_fn(|chunk| match base {
+            Some(base) if directories.chunks[chunk].commit <= base.cut => base.chunk_backups[chunk],
             _ => directories.chunks[chunk],
         });
-        if images != directories.chunks {
+        if chunk_backups != directories.chunks {
             return Err(format!("a backup of cluster {at} holds other rows than the cluster"));
         }
         self.counts.inherited_after_fork += u64::from(base.is_some() && timelines.is_forked());
@@ -203,7 +203,7 @@ impl World {
         self.backups.retain(|_, backup| {
             bug != Some(TimelineBug::ForeignBackupsExpire) && !timelines.is_exclusive(Some(backup.origin))
         });
-        self.backups.insert(number, StoredBackup { origin, cut: directories.timestamp, images });
+        self.backups.insert(number, StoredBackup { origin, cut: directories.timestamp, chunk_backups });
         directories.backups = [number].into();
         self.outdate_copies(at);
         Ok(())
@@ -217,8 +217,8 @@ impl World {
         let Cluster { directories: Directories { catalog, .. }, leader, .. } = &mut self.clusters[at];
         // Some entries of the log change nothing.
         let index = catalog.version().0 + self.random.random_range(1..3);
-        let command = Command::SetSetting { name: TIER_ANNOUNCEMENT.to_owned(), value: Some(index.to_string()) };
-        catalog.apply_entry(index, Proposal::once(command), leader.expect("only a running cluster acts"));
+        let command = MetaCommand::SetSetting { name: TIER_ANNOUNCEMENT.to_owned(), value: Some(index.to_string()) };
+        catalog.apply_entry(index, CommandProposal::once(command), leader.expect("only a running cluster acts"));
     }
 
     fn timeline(&self, at: usize) -> CatalogTimeline {
@@ -240,7 +240,7 @@ impl World {
     fn timelines(&self, at: usize) -> StoreTimelines {
         let (own, announced) = (self.timeline(at), self.announced.keys().copied());
         let tips = match self.bug {
-            Some(TimelineBug::RestartForks) => announced.filter(|point| point.era != own.tip().era).collect(),
+            Some(TimelineBug::RestartForks) => announced.filter(|point| point.segment != own.tip().segment).collect(),
             _ => own.foreign_tips(announced),
         };
         StoreTimelines { own, others: tips.iter().map(|tip| self.announced[tip].clone()).collect() }

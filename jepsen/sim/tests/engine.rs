@@ -4,31 +4,31 @@
 //! 5000 on: `MERIDIAN_SIM_SEEDS=1000000 MERIDIAN_SIM_FIRST=5000 cargo test -p jepsen-sim --test engine
 //! loses_nothing -- --nocapture`.
 
-use jepsen_sim::engine::{ENGINE_PLANTS, EngineBroken, EnginePlant, EngineSummary, run};
-use jepsen_sim::seeds::{Seeds, again, planted};
+use jepsen_sim::engine::{ENGINE_PLANTS, EnginePlant, EngineSummary, EngineViolation, run};
+use jepsen_sim::seeds::{SeedRange, again, planted};
 
 /// Seeds of the first suite, and of both suites together.
 const SEEDS_FIRST: u64 = 200;
 const SEEDS_MOST: u64 = 800;
 const PLANT_SEEDS: u64 = 2000;
 
-fn described(broken: &EngineBroken, plant: Option<EnginePlant>) -> String {
-    let EngineBroken { seed, life, what } = broken;
+fn described(broken: &EngineViolation, plant: Option<EnginePlant>) -> String {
+    let EngineViolation { seed, life, what } = broken;
     format!("seed {seed}, life {life}: {what}\nagain: {}", again("loses_nothing", *seed, plant))
 }
 
 #[test]
 fn a_shard_on_a_bad_disk_loses_nothing_and_returns_nothing_wrong() {
-    check(&Seeds::asked(SEEDS_FIRST));
+    check(&SeedRange::asked(SEEDS_FIRST));
 }
 
 #[test]
 #[ignore = "second suite: takes a minute"]
 fn further_seeds_pass_and_cover_each_activity() {
-    check(&Seeds::within(SEEDS_FIRST..SEEDS_MOST));
+    check(&SeedRange::within(SEEDS_FIRST..SEEDS_MOST));
 }
 
-fn check(seeds: &Seeds) {
+fn check(seeds: &SeedRange) {
     let plant = planted(EnginePlant::named);
     let ran = seeds.run(|seed| run(seed, plant));
     let summaries = ran.unwrap_or_else(|(_, broken)| panic!("{}", described(&broken, plant)));
@@ -53,7 +53,7 @@ fn planted_bugs_on_a_bad_disk_are_caught() {
     // Bugs that no disk can imitate are compiled in only with debug assertions.
     let built_in = ENGINE_PLANTS.into_iter().filter(|plant| cfg!(debug_assertions) || !plant.is_overlooked());
     for plant in built_in {
-        let caught = Seeds::up_to(PLANT_SEEDS).run(|seed| run(seed, Some(plant)));
+        let caught = SeedRange::up_to(PLANT_SEEDS).run(|seed| run(seed, Some(plant)));
         let (_, broken) = caught.expect_err(&format!("{plant:?} is not caught by {PLANT_SEEDS} seeds"));
         println!("{plant:?}: {}", described(&broken, Some(plant)));
     }

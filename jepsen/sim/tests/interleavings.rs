@@ -4,10 +4,12 @@
 use std::rc::Rc;
 
 use futures::join;
-use jepsen_sim::cluster::Link::{Cut, Slow};
+use jepsen_sim::cluster::LinkFault::{Cut, Slow};
 use jepsen_sim::cluster::Plant::{self, *};
-use jepsen_sim::cluster::Statement::{Delete, Insert, Update, Upsert};
-use jepsen_sim::cluster::{Cluster, Crash, GATEWAYS, Gateway, META, NODES, Summary, Transaction, pass, play, replicas};
+use jepsen_sim::cluster::SimStatement::{Delete, Insert, Update, Upsert};
+use jepsen_sim::cluster::{
+    CrashEffect, EventCounts, GATEWAYS, META, NODES, SimCluster, SimGateway, SimTransaction, pass, play, replicas,
+};
 use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::{ChunkId, NodeId};
 
@@ -24,15 +26,19 @@ const G: NodeId = GATEWAYS[0];
 const SEEDS: u64 = 8;
 
 /// Plays a script with the cluster and its two gateways, and with chunk X on these nodes.
-fn check(x: &[NodeId], plants: &[Plant], script: impl AsyncFn(&Rc<Cluster>, &Rc<Gateway>, &Rc<Gateway>)) -> Summary {
+fn check(
+    x: &[NodeId],
+    plants: &[Plant],
+    script: impl AsyncFn(&Rc<SimCluster>, &Rc<SimGateway>, &Rc<SimGateway>),
+) -> EventCounts {
     check_with(&replicas(x), plants, script)
 }
 
 fn check_with(
     x: &ReplicaSet,
     plants: &[Plant],
-    script: impl AsyncFn(&Rc<Cluster>, &Rc<Gateway>, &Rc<Gateway>),
-) -> Summary {
+    script: impl AsyncFn(&Rc<SimCluster>, &Rc<SimGateway>, &Rc<SimGateway>),
+) -> EventCounts {
     let run = |seed, plant| {
         play(seed, plant, async |cluster| {
             cluster.create_chunk(x.clone());
@@ -51,7 +57,7 @@ fn check_with(
 }
 
 /// An open transaction with a row in each chunk; the first chunk gets its commit record.
-async fn staged(gateway: &Rc<Gateway>, chunks: &[ChunkId]) -> Transaction {
+async fn with_intents(gateway: &Rc<SimGateway>, chunks: &[ChunkId]) -> SimTransaction {
     let mut transaction = gateway.begin();
     for chunk in chunks {
         transaction.run(*chunk, Insert).await.unwrap();
@@ -60,7 +66,7 @@ async fn staged(gateway: &Rc<Gateway>, chunks: &[ChunkId]) -> Transaction {
 }
 
 /// Inserts into X, and does something else once the write was sent. True if the insert has committed.
-async fn insert_and(gateway: &Rc<Gateway>, meanwhile: impl Future<Output = ()>) -> bool {
+async fn insert_and(gateway: &Rc<SimGateway>, meanwhile: impl Future<Output = ()>) -> bool {
     let later = async {
         pass(15).await;
         meanwhile.await;
@@ -73,9 +79,9 @@ async fn after(ms: u64, act: impl FnOnce()) {
     act();
 }
 
-async fn fail_over(cluster: &Cluster) {
+async fn fail_over(cluster: &SimCluster) {
     let old = cluster.set_of(X).primary;
-    cluster.crash(old, Crash::LostTail);
+    cluster.crash(old, CrashEffect::LostTail);
     cluster.until(X, |set| !set.in_sync.contains(&old)).await;
 }
 
@@ -87,7 +93,7 @@ mod lost_or_doubled {
         let summary = check(&[P, B], &[RestartKeepsEpoch], async |cluster, g, h| {
             cluster.slow_disk(P, 50);
             let restart = async {
-                cluster.crash(P, Crash::LostTail);
+                cluster.crash(P, CrashEffect::LostTail);
                 cluster.heal();
                 assert!(h.execute(X, Insert).await);
             };
@@ -102,14 +108,14 @@ mod lost_or_doubled {
     fn write_arrives_while_replica_joins() {
         check(&[P, B], &[NoJointAcknowledgement], async |cluster, g, h| {
             cluster.move_chunk(X, &[P, B, N]);
-            let mut transaction = staged(g, &[X]).await;
+            let mut transaction = with_intents(g, &[X]).await;
             let planned = transaction.plan(X, Insert).await.unwrap();
             cluster.network.set(META, P, Cut);
             cluster.until(X, |set| set.in_sync.contains(&N)).await;
             cluster.network.set(P, N, Slow(40));
             join!(transaction.write(planned), after(15, || cluster.heal())).0.unwrap();
             assert!(transaction.end(true).await);
-            cluster.crash(B, Crash::LostTail);
+            cluster.crash(B, CrashEffect::LostTail);
             fail_over(cluster).await;
             assert_eq!(h.count().await, Ok(2));
         });
@@ -143,8 +149,8 @@ mod lost_or_doubled {
     #[test]
     fn record_chunk_is_dropped_before_resolution() {
         check(&[P, B], &[DropTheHolder], async |cluster, g, h| {
-            assert!(staged(g, &[X, Y]).await.decide(true).await.unwrap().is_some());
-            let undecided = staged(h, &[X, Y]).await;
+            assert!(with_intents(g, &[X, Y]).await.decide(true).await.unwrap().is_some());
+            let undecided = with_intents(h, &[X, Y]).await;
             cluster.drop_chunk(X);
             pass(200).await;
             assert!(!undecided.end(true).await);
@@ -156,7 +162,7 @@ mod lost_or_doubled {
     #[test]
     fn record_chunk_moves_before_resolution() {
         check(&[P], &[ReaderAsksNobody], async |cluster, g, h| {
-            let transaction = staged(g, &[X, Y]).await;
+            let transaction = with_intents(g, &[X, Y]).await;
             transaction.decide(true).await.unwrap();
             cluster.move_chunk(X, &[N]);
             cluster.until(X, |set| set.in_sync == [N]).await;
@@ -184,8 +190,8 @@ mod lost_or_doubled {
     fn replica_with_torn_wal_starts_first_after_power_cut() {
         check(&[P, B], &[RotTakenForTorn], async |cluster, g, _| {
             assert!(g.execute(X, Insert).await);
-            cluster.crash(P, Crash::TornTail);
-            cluster.crash(B, Crash::RottenTail);
+            cluster.crash(P, CrashEffect::TornTail);
+            cluster.crash(B, CrashEffect::RottenTail);
             cluster.start(B);
             assert!(g.count().await.is_err(), "the chunk waits");
             cluster.start(P);
@@ -196,7 +202,7 @@ mod lost_or_doubled {
     #[test]
     fn tombstones_surround_replica_copy() {
         check(&[P], &[], async |cluster, g, _| {
-            assert!(staged(g, &[X; 12]).await.end(true).await);
+            assert!(with_intents(g, &[X; 12]).await.end(true).await);
             cluster.network.set(P, N, Slow(10));
             cluster.move_chunk(X, &[N]);
             for _ in 0..10 {
@@ -211,7 +217,7 @@ mod lost_or_doubled {
     fn a_primary_comes_back_with_an_empty_disk() {
         check(&[P, B], &[], async |cluster, g, _| {
             assert!(g.execute(X, Insert).await);
-            cluster.crash(P, Crash::EmptyDisk);
+            cluster.crash(P, CrashEffect::EmptyDisk);
             cluster.start(P);
             assert_eq!(g.count().await, Ok(1));
         });
@@ -263,7 +269,7 @@ mod wrong_without_faults {
     #[test]
     fn reader_passes_participant_before_intent_arrives() {
         check(&[P], &[CommitBeforeLastStage], async |_, g, h| {
-            let mut transaction = staged(g, &[X]).await;
+            let mut transaction = with_intents(g, &[X]).await;
             let planned = transaction.plan(Y, Insert).await.unwrap();
             let snapshot = h.snapshot().await.unwrap();
             h.read(&snapshot, Y).await.unwrap();
@@ -304,7 +310,7 @@ mod wrong_without_faults {
     #[test]
     fn tombstone_hits_committed_unresolved_intent() {
         check(&[P, B], &[OutcomeNotLogged], async |cluster, g, h| {
-            staged(g, &[Y, X]).await.decide(true).await.unwrap();
+            with_intents(g, &[Y, X]).await.decide(true).await.unwrap();
             assert!(h.execute(X, Delete).await);
             fail_over(cluster).await;
             assert_eq!(h.count().await, Ok(1));
@@ -346,7 +352,7 @@ mod wrong_without_faults {
                     transaction.decide(true).await.unwrap();
                 }
             }
-            cluster.crash(G, Crash::LostTail);
+            cluster.crash(G, CrashEffect::LostTail);
             assert_eq!(h.count().await, Ok(1));
         });
     }
@@ -370,7 +376,7 @@ mod wrong_under_faults {
     #[test]
     fn a_snapshot_was_served_by_the_former_primary() {
         check(&[P, B], &[MaxReadZeroInOffice], async |cluster, g, h| {
-            let transaction = staged(g, &[X, Y]).await;
+            let transaction = with_intents(g, &[X, Y]).await;
             let snapshot = h.snapshot().await.unwrap();
             assert_eq!(h.read_all(&snapshot).await, Ok(0));
             fail_over(cluster).await;
@@ -382,7 +388,7 @@ mod wrong_under_faults {
     #[test]
     fn participant_asks_deposed_primary_for_commit_record() {
         check(&[P, B], &[QuestionByOldView], async |cluster, g, h| {
-            let transaction = staged(g, &[X, Y]).await;
+            let transaction = with_intents(g, &[X, Y]).await;
             [(P, META), (META, P), (META, D)].into_iter().for_each(|(from, to)| cluster.network.set(from, to, Cut));
             cluster.until(X, |set| set.in_sync == [B]).await;
             g.snapshot().await.unwrap();
@@ -395,7 +401,7 @@ mod wrong_under_faults {
     #[test]
     fn stuck_gateway_writes_and_commits_after_abort() {
         check(&[P, B], &[], async |cluster, g, h| {
-            let mut transaction = staged(g, &[X, Y]).await;
+            let mut transaction = with_intents(g, &[X, Y]).await;
             cluster.process(G).unwrap().pause();
             cluster.until_whole().await;
             assert_eq!(transaction.decide(true).await, Ok(None));
@@ -410,7 +416,7 @@ mod wrong_under_faults {
             check(&[P, B], &[], async |cluster, g, h| {
                 cluster.network.set(G, P, Slow(500));
                 let mend = after(15, || cluster.heal());
-                assert_eq!(join!(staged(g, &[X]), mend).0.end(commit).await, commit);
+                assert_eq!(join!(with_intents(g, &[X]), mend).0.end(commit).await, commit);
                 assert!(g.execute(X, Insert).await);
                 pass(600).await;
                 assert_eq!(h.count().await, Ok(1 + usize::from(commit)));
@@ -421,7 +427,7 @@ mod wrong_under_faults {
     #[test]
     fn long_transaction_renews_only_at_record_chunk() {
         check(&[P, B], &[], async |cluster, g, h| {
-            let transaction = staged(g, &[X, Y]).await;
+            let transaction = with_intents(g, &[X, Y]).await;
             cluster.network.set(G, D, Cut);
             pass(2000).await;
             assert_eq!(h.count().await, Ok(0));
@@ -495,7 +501,7 @@ mod progress {
     #[test]
     fn too_few_replicas_reject_writes_and_serve_reads() {
         check_with(&ReplicaSet { in_sync_min: 2, ..replicas(&[P, B]) }, &[], async |cluster, g, _| {
-            cluster.crash(B, Crash::LostTail);
+            cluster.crash(B, CrashEffect::LostTail);
             assert_eq!(g.begin().run(X, Insert).await.unwrap_err().sqlstate(), "08007", "logged before the shrink");
             assert_eq!(g.begin().run(X, Insert).await.unwrap_err().sqlstate(), "57P03");
             assert_eq!(g.count().await, Ok(0));
@@ -513,10 +519,10 @@ mod progress {
 
     #[test]
     fn isolated_lagging_replica_delays_nobody_and_is_recopied() {
-        let followed = ReplicaSet { followers: vec![N], ..replicas(&[P, B]) };
+        let followed = ReplicaSet { lagging: vec![N], ..replicas(&[P, B]) };
         let summary = check_with(&followed, &[], async |cluster, g, _| {
             cluster.isolate(N);
-            assert!(staged(g, &[X; 60]).await.end(true).await);
+            assert!(with_intents(g, &[X; 60]).await.end(true).await);
             assert_eq!(cluster.set_of(X), followed);
         });
         assert_eq!(summary["copies"], 2, "the primary keeps a bounded log for a lagging replica");
@@ -527,7 +533,7 @@ mod progress {
         check(&[P], &[], async |cluster, g, h| {
             cluster.network.set(P, N, Slow(8));
             cluster.move_chunk(X, &[P, N]);
-            let write = async |gateway: &Rc<Gateway>| {
+            let write = async |gateway: &Rc<SimGateway>| {
                 for _ in 0..60 {
                     if cluster.set_of(X).in_sync.contains(&N) {
                         return true;
@@ -554,7 +560,7 @@ mod progress {
     #[test]
     fn without_the_oracle_statements_fail_and_transactions_stay() {
         check(&[P], &[], async |cluster, g, _| {
-            let transaction = staged(g, &[X, Y]).await;
+            let transaction = with_intents(g, &[X, Y]).await;
             cluster.network.set(G, META, Cut);
             assert_eq!(g.count().await.unwrap_err().sqlstate(), "57P03");
             assert!(transaction.end(true).await);

@@ -3,9 +3,9 @@
 //! To run more seeds without a time limit: `MERIDIAN_SIM_SEEDS=1000000 cargo test -p jepsen-sim --test
 //! model agree -- --nocapture`.
 
-use jepsen_sim::model::{Activity, Counts, StatementBug, run, run_with_statement_bug};
-use jepsen_sim::seeds::{Seeds, again};
-use meridian_engine::replica::planted::Bug;
+use jepsen_sim::model::{ActivityCounts, ModelActivity, StatementBug, run, run_with_statement_bug};
+use jepsen_sim::seeds::{SeedRange, again};
+use meridian_engine::replica::planted::EngineBug;
 
 /// Seeds of the first suite, and of both suites together.
 const SEEDS_FIRST: u64 = 20;
@@ -13,23 +13,23 @@ const SEEDS_MOST: u64 = 120;
 
 #[test]
 fn all_reads_and_each_replica_agree_with_the_model() {
-    check(&Seeds::asked(SEEDS_FIRST));
+    check(&SeedRange::asked(SEEDS_FIRST));
 }
 
 #[test]
 #[ignore = "second suite: takes a minute"]
 fn further_seeds_pass_and_cover_each_activity() {
-    check(&Seeds::within(SEEDS_FIRST..SEEDS_MOST));
+    check(&SeedRange::within(SEEDS_FIRST..SEEDS_MOST));
 }
 
-fn check(seeds: &Seeds) {
+fn check(seeds: &SeedRange) {
     let ran = seeds.run(|seed| run(seed, None));
-    let runs = ran.unwrap_or_else(|(seed, what)| panic!("{what}\nagain: {}", again("agree", seed, None::<Bug>)));
-    let mut all = Counts::new();
+    let runs = ran.unwrap_or_else(|(seed, what)| panic!("{what}\nagain: {}", again("agree", seed, None::<EngineBug>)));
+    let mut all = ActivityCounts::new();
     runs.iter().flatten().for_each(|(activity, count)| *all.entry(*activity).or_default() += count);
     println!("{} seeds: {all:?}", runs.len());
     if runs.len() >= 100 {
-        use Activity::*;
+        use ModelActivity::*;
         let ends =
             [Commit, Conflict, RollbackToSavepoint, Read, EndedSnapshot, UnseenTwin, SparedTwin, KeyFound, KeyChanged];
         for activity in ends.into_iter().chain([
@@ -72,7 +72,7 @@ fn a_read_by_key_that_passes_a_tombstone_finds_too_many_rows() {
 #[test]
 #[cfg(debug_assertions)]
 fn a_purge_that_erases_commit_timestamps_loses_rows_of_the_model() {
-    for bug in [Bug::CommitsErased, Bug::CommitsErasedDuringPurge] {
+    for bug in [EngineBug::CommitsErased, EngineBug::CommitsErasedDuringPurge] {
         let mut failures = (0..40).filter_map(|seed| run(seed, Some(bug)).err());
         assert!(failures.any(|what| what.contains("has lost")), "{bug:?} is not caught");
     }
@@ -81,7 +81,7 @@ fn a_purge_that_erases_commit_timestamps_loses_rows_of_the_model() {
 #[test]
 #[cfg(debug_assertions)]
 fn a_search_for_keys_that_skips_too_much_misses_rows_of_the_model() {
-    for bug in [Bug::StoredTimesForgotten, Bug::UnseenChangesIgnored] {
+    for bug in [EngineBug::StoredTimesForgotten, EngineBug::UnseenChangesIgnored] {
         let mut failures = (0..40).filter_map(|seed| run(seed, Some(bug)).err());
         assert!(failures.any(|what| what.contains("has lost")), "{bug:?} is not caught");
     }

@@ -4,8 +4,8 @@
 //! 5000 on: `MERIDIAN_SIM_SEEDS=1000000 MERIDIAN_SIM_FIRST=5000 cargo test -p jepsen-sim --test seeds
 //! keep_the_promises -- --nocapture`. `MERIDIAN_SIM_TRACE=1` prints faults, epochs and records.
 
-use jepsen_sim::cluster::{PLANTS, Plant, Summary, run};
-use jepsen_sim::seeds::{Seeds, again, planted};
+use jepsen_sim::cluster::{EventCounts, PLANTS, Plant, run};
+use jepsen_sim::seeds::{SeedRange, again, planted};
 
 const SEEDS_MOST: u64 = 1000;
 const PLANT_SEEDS: u64 = 2000;
@@ -35,11 +35,11 @@ const EVENTS: [&str; 20] = [
 
 #[test]
 fn clusters_under_faults_keep_the_promises() {
-    let (seeds, plant) = (Seeds::asked(SEEDS_MOST), planted(Plant::named));
+    let (seeds, plant) = (SeedRange::asked(SEEDS_MOST), planted(Plant::named));
     let summaries = seeds
         .run(|seed| run(seed, plant))
         .unwrap_or_else(|(seed, broken)| panic!("{broken}\nagain: {}", again("keep_the_promises", seed, plant)));
-    let (count, mut all) = (summaries.len() as u64, Summary::new());
+    let (count, mut all) = (summaries.len() as u64, EventCounts::new());
     summaries.into_iter().flatten().for_each(|(event, times)| *all.entry(event).or_default() += times);
     println!("{count} seeds: {all:?}");
     for event in EVENTS.into_iter().filter(|_| count >= SEEDS_MOST) {
@@ -57,7 +57,9 @@ fn the_same_seed_runs_the_same() {
 #[test]
 fn planted_bugs_are_caught_by_random_runs() {
     let is_missed = |plant: &&Plant| {
-        let Err((seed, broken)) = Seeds::up_to(PLANT_SEEDS).run(|seed| run(seed, Some(**plant))) else { return true };
+        let Err((seed, broken)) = SeedRange::up_to(PLANT_SEEDS).run(|seed| run(seed, Some(**plant))) else {
+            return true;
+        };
         println!("{plant:?} at seed {seed}: {broken}");
         run(seed, None).is_err()
     };

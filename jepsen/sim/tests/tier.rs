@@ -3,9 +3,9 @@
 //! To run more seeds without a time limit: `MERIDIAN_SIM_SEEDS=1000000 cargo test -p jepsen-sim --test
 //! tier agree -- --nocapture`.
 
-use jepsen_sim::model::{Activity, Counts, run_with_tier};
-use jepsen_sim::seeds::{Seeds, again};
-use meridian_engine::replica::planted::Bug;
+use jepsen_sim::model::{ActivityCounts, ModelActivity, run_with_tier};
+use jepsen_sim::seeds::{SeedRange, again};
+use meridian_engine::replica::planted::EngineBug;
 
 /// Seeds of the first suite, and of both suites together.
 const SEEDS_FIRST: u64 = 20;
@@ -13,23 +13,23 @@ const SEEDS_MOST: u64 = 160;
 
 #[test]
 fn tiered_chunks_agree_with_the_model() {
-    check(&Seeds::asked(SEEDS_FIRST));
+    check(&SeedRange::asked(SEEDS_FIRST));
 }
 
 #[test]
 #[ignore = "second suite: takes a minute"]
 fn further_seeds_pass_and_cover_each_activity() {
-    check(&Seeds::within(SEEDS_FIRST..SEEDS_MOST));
+    check(&SeedRange::within(SEEDS_FIRST..SEEDS_MOST));
 }
 
-fn check(seeds: &Seeds) {
+fn check(seeds: &SeedRange) {
     let ran = seeds.run(|seed| run_with_tier(seed, None));
-    let runs = ran.unwrap_or_else(|(seed, what)| panic!("{what}\nagain: {}", again("agree", seed, None::<Bug>)));
-    let mut all = Counts::new();
+    let runs = ran.unwrap_or_else(|(seed, what)| panic!("{what}\nagain: {}", again("agree", seed, None::<EngineBug>)));
+    let mut all = ActivityCounts::new();
     runs.iter().flatten().for_each(|(activity, count)| *all.entry(*activity).or_default() += count);
     println!("{} seeds: {all:?}", runs.len());
     if runs.len() >= 100 {
-        use Activity::*;
+        use ModelActivity::*;
         let of_tier = [Round, SpoiledRound, FailedUpload, TieredRead, ReadDuringOutage, RaisedFloor, CollectedObject];
         for activity in of_tier.into_iter().chain([DroppedColumn, Copy, PowerCut, Restore]) {
             assert!(all.contains_key(&activity), "no {activity:?} in {all:?}");
@@ -47,11 +47,11 @@ fn the_same_seed_of_a_tier_runs_the_same() {
 #[test]
 #[cfg(debug_assertions)]
 fn each_planted_fault_of_tiering_is_caught() {
-    use Bug::*;
+    use EngineBug::*;
     for bug in [
-        CommitsMergedPastDeletions,
+        CommitsMergedPastTombstones,
         TieredDespiteWrites,
-        OwnDeletionsKeptAtTier,
+        OwnTombstonesKeptAtTier,
         UploadTrusted,
         UploadsCollected,
         PurgedObjectsCollected,

@@ -2,14 +2,14 @@
 //!
 //! To run more seeds: `MERIDIAN_SIM_SEEDS=1000000 cargo test -p jepsen-sim --test timelines harm -- --nocapture`.
 
-use jepsen_sim::seeds::{Seeds, again};
+use jepsen_sim::seeds::{SeedRange, again};
 use jepsen_sim::timelines::{TimelineBug, run};
 
 const SEEDS_MOST: u64 = 500;
 
 #[test]
 fn old_copies_and_clones_do_no_harm() {
-    let ran = Seeds::asked(SEEDS_MOST).run(|seed| run(seed, None));
+    let ran = SeedRange::asked(SEEDS_MOST).run(|seed| run(seed, None));
     let runs = ran.unwrap_or_else(|(seed, what)| panic!("{what}\nagain: {}", again("harm", seed, None::<TimelineBug>)));
     let mut products =
         runs.iter().map(|run| run.old_copies * run.clones * run.inherited_after_fork * run.collected_after_fork);

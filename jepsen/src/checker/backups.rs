@@ -4,17 +4,19 @@
 
 use std::collections::BTreeSet;
 
-use super::violations::{Anomaly, Violations};
-use crate::history::{Backup, Call, Operation, Outcome, Stored};
+use super::violations::{HistoryAnomaly, HistoryViolations};
+use crate::history::{BackupOperation, ClientCall, ClientOperation, ListedBackup, OperationOutcome};
 
-pub fn check(backups: &[Backup], violations: &mut Violations) {
-    for Backup { name, end_us, outcome, stored, .. } in backups {
+pub fn check(backups: &[BackupOperation], violations: &mut HistoryViolations) {
+    for BackupOperation { name, end_us, outcome, stored, .. } in backups {
         let mut found = |anomaly, subject| violations.add_at(anomaly, subject, *end_us);
         match (outcome, stored) {
-            (Outcome::Acknowledged(_), None) => found(Anomaly::Lost, format!("backup {name}")),
-            (_, Some(Stored { reads: Err(flaw), .. })) => found(Anomaly::BrokenBackup, format!("{name}: {flaw}")),
-            (Outcome::Failed(error) | Outcome::Unknown(error), _) if error.starts_with("XX") => {
-                found(Anomaly::InternalError, error.clone());
+            (OperationOutcome::Acknowledged(_), None) => found(HistoryAnomaly::Lost, format!("backup {name}")),
+            (_, Some(ListedBackup { reads: Err(flaw), .. })) => {
+                found(HistoryAnomaly::BrokenBackup, format!("{name}: {flaw}"))
+            }
+            (OperationOutcome::Failed(error) | OperationOutcome::Unknown(error), _) if error.starts_with("XX") => {
+                found(HistoryAnomaly::InternalError, error.clone());
             }
             _ => {}
         }
@@ -22,18 +24,18 @@ pub fn check(backups: &[Backup], violations: &mut Violations) {
 }
 
 /// The reads of all restored backups, each lasting as long as the backup's snapshot may have been taken.
-pub fn reads(operations: &[Operation], backups: &[Backup]) -> Vec<Operation> {
+pub fn reads(operations: &[ClientOperation], backups: &[BackupOperation]) -> Vec<ClientOperation> {
     let mut all = Vec::new();
     for backup in backups {
-        let Some(Stored { number, reads: Ok(reads) }) = &backup.stored else { continue };
+        let Some(ListedBackup { number, reads: Ok(reads) }) = &backup.stored else { continue };
         let end_us = latest_us(backup, *number, backups);
         let start_us = earliest_us(backup, operations).min(end_us);
-        all.extend(reads.iter().cloned().map(|(call, rows)| Operation {
+        all.extend(reads.iter().cloned().map(|(call, rows)| ClientOperation {
             gateway: backup.gateway,
             start_us,
             end_us,
             call,
-            outcome: Outcome::Acknowledged(rows),
+            outcome: OperationOutcome::Acknowledged(rows),
             backup: Some(backup.name.clone()),
         }));
     }
@@ -41,28 +43,29 @@ pub fn reads(operations: &[Operation], backups: &[Backup]) -> Vec<Operation> {
 }
 
 /// A backup without an answer may have gone on, but only until a later one was taken.
-fn latest_us(backup: &Backup, number: u64, backups: &[Backup]) -> u64 {
-    let is_later = |other: &&Backup| other.stored.as_ref().is_some_and(|stored| stored.number >= number);
-    let answered = backups.iter().filter(is_later).filter(|other| !matches!(other.outcome, Outcome::Unknown(_)));
+fn latest_us(backup: &BackupOperation, number: u64, backups: &[BackupOperation]) -> u64 {
+    let is_later = |other: &&BackupOperation| other.stored.as_ref().is_some_and(|stored| stored.number >= number);
+    let answered =
+        backups.iter().filter(is_later).filter(|other| !matches!(other.outcome, OperationOutcome::Unknown(_)));
     answered.map(|other| other.end_us).min().unwrap_or(u64::MAX).max(backup.end_us)
 }
 
 /// A snapshot lies after the start of each write that it shows (R4). So one table dates the snapshot of all others.
-fn earliest_us(backup: &Backup, operations: &[Operation]) -> u64 {
+fn earliest_us(backup: &BackupOperation, operations: &[ClientOperation]) -> u64 {
     let (mut appends, mut transfers, mut values) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     for (call, rows) in backup.stored.iter().flat_map(|stored| &stored.reads).flatten() {
         let firsts = rows.iter().map(|row| row[0]);
         match call {
-            Call::ReadAppends { .. } => appends.extend(firsts),
-            Call::Audit => transfers.extend(firsts.map(|first| -first)),
-            Call::Read { .. } => values.extend(firsts),
+            ClientCall::ReadAppends { .. } => appends.extend(firsts),
+            ClientCall::Audit => transfers.extend(firsts.map(|first| -first)),
+            ClientCall::Read { .. } => values.extend(firsts),
             _ => {}
         }
     }
-    let is_shown = |write: &&Operation| match write.call {
-        Call::Append { id, .. } => appends.contains(&id),
-        Call::Transfer { id, .. } => transfers.contains(&id),
-        Call::Write { value, .. } => values.contains(&value),
+    let is_shown = |write: &&ClientOperation| match write.call {
+        ClientCall::Append { id, .. } => appends.contains(&id),
+        ClientCall::Transfer { id, .. } => transfers.contains(&id),
+        ClientCall::Write { value, .. } => values.contains(&value),
         _ => false,
     };
     operations.iter().filter(is_shown).map(|write| write.start_us).fold(backup.start_us, u64::max)
@@ -71,30 +74,30 @@ fn earliest_us(backup: &Backup, operations: &[Operation]) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::{ACCOUNTS, OPENING_BALANCE, Rows, Step};
+    use crate::history::{ACCOUNTS, IntegerRows, ListStep, OPENING_BALANCE};
 
-    const DONE: Outcome = Outcome::Acknowledged(Vec::new());
-    const FAILED: Outcome = Outcome::Failed(String::new());
-    const UNKNOWN: Outcome = Outcome::Unknown(String::new());
+    const DONE: OperationOutcome = OperationOutcome::Acknowledged(Vec::new());
+    const FAILED: OperationOutcome = OperationOutcome::Failed(String::new());
+    const UNKNOWN: OperationOutcome = OperationOutcome::Unknown(String::new());
 
     /// Writes, one after another: before, during and after the time from 25 to 65.
-    fn history() -> Vec<Operation> {
-        let append = |id| Call::Append { id, rows: 2 };
+    fn history() -> Vec<ClientOperation> {
+        let append = |id| ClientCall::Append { id, rows: 2 };
         let extend = |element| {
-            let steps = vec![Step::Append { key: 1, element }];
-            Call::Transact { steps, first_answer_us: None, commit_sent_us: None }
+            let steps = vec![ListStep::Append { key: 1, element }];
+            ClientCall::Transact { steps, first_answer_us: None, commit_sent_us: None }
         };
         let writes = [
             (10, append(1), DONE),
             (15, extend(1), DONE),
             (20, append(2), FAILED),
             (30, append(3), DONE),
-            (40, Call::Transfer { id: 1, from: 0, to: 1, amount: 5 }, DONE),
+            (40, ClientCall::Transfer { id: 1, from: 0, to: 1, amount: 5 }, DONE),
             (50, append(4), UNKNOWN),
             (70, append(5), DONE),
             (75, extend(2), DONE),
         ];
-        let timed = |(start_us, call, outcome)| Operation {
+        let timed = |(start_us, call, outcome)| ClientOperation {
             gateway: 0,
             start_us,
             end_us: start_us + 1,
@@ -105,29 +108,29 @@ mod tests {
         writes.map(timed).into()
     }
 
-    fn backup(outcome: Outcome, reads: Vec<(Call, Rows)>) -> Backup {
-        let stored = Some(Stored { number: 1, reads: Ok(reads) });
-        Backup { name: "b1".to_owned(), gateway: 0, start_us: 25, end_us: 65, outcome, stored }
+    fn backup(outcome: OperationOutcome, reads: Vec<(ClientCall, IntegerRows)>) -> BackupOperation {
+        let stored = Some(ListedBackup { number: 1, reads: Ok(reads) });
+        BackupOperation { name: "b1".to_owned(), gateway: 0, start_us: 25, end_us: 65, outcome, stored }
     }
 
-    fn appends(ids: &[i64]) -> (Call, Rows) {
-        (Call::ReadAppends { from: 0 }, ids.iter().map(|id| vec![*id, 2, 3]).collect())
+    fn appends(ids: &[i64]) -> (ClientCall, IntegerRows) {
+        (ClientCall::ReadAppends { from: 0 }, ids.iter().map(|id| vec![*id, 2, 3]).collect())
     }
 
-    fn bank(debit: i64, credit: i64, transfers: usize) -> (Call, Rows) {
-        let mut rows: Rows = (0..ACCOUNTS).map(|account| vec![account, OPENING_BALANCE]).collect();
+    fn bank(debit: i64, credit: i64, transfers: usize) -> (ClientCall, IntegerRows) {
+        let mut rows: IntegerRows = (0..ACCOUNTS).map(|account| vec![account, OPENING_BALANCE]).collect();
         (rows[0][1], rows[1][1]) = (OPENING_BALANCE - debit, OPENING_BALANCE + credit);
         rows.extend(vec![vec![-1, 5]; transfers]);
-        (Call::Audit, rows)
+        (ClientCall::Audit, rows)
     }
 
-    fn list(elements: &[i64]) -> (Call, Rows) {
-        (Call::ReadLists, vec![[&[1], elements].concat()])
+    fn list(elements: &[i64]) -> (ClientCall, IntegerRows) {
+        (ClientCall::ReadLists, vec![[&[1], elements].concat()])
     }
 
     /// `expected` is the beginning of a violation, or empty for none at all.
     #[track_caller]
-    fn check(backups: &[Backup], expected: &str) {
+    fn check(backups: &[BackupOperation], expected: &str) {
         let found: Vec<String> = crate::checker::check_with_backups(&history(), backups).lines().collect();
         let is_right =
             if expected.is_empty() { found.is_empty() } else { found.iter().any(|it| it.starts_with(expected)) };
@@ -147,7 +150,7 @@ mod tests {
             (vec![appends(&[])], "Lost: append 1 in backup b1"),
             (vec![appends(&[1, 2])], "Ghost: append 2"),
             (vec![appends(&[1, 3, 5])], "Ghost: append 5"),
-            (vec![(Call::ReadAppends { from: 0 }, vec![vec![1, 1, 1]])], "Torn: append 1"),
+            (vec![(ClientCall::ReadAppends { from: 0 }, vec![vec![1, 1, 1]])], "Torn: append 1"),
             (vec![bank(5, 0, 1)], "WrongBalance"),
             (vec![bank(5, 5, 0)], "WrongBalance"),
             (vec![list(&[])], "Lost: element 1"),
@@ -164,16 +167,19 @@ mod tests {
     fn a_backup_without_an_answer_ends_before_the_next_one() {
         let unanswered = backup(UNKNOWN, vec![appends(&[1, 3, 5])]);
         check(std::slice::from_ref(&unanswered), "");
-        let stored = Some(Stored { number: 2, reads: Ok(Vec::new()) });
-        check(&[unanswered, Backup { start_us: 66, end_us: 68, stored, ..backup(DONE, vec![]) }], "Ghost: append 5");
+        let stored = Some(ListedBackup { number: 2, reads: Ok(Vec::new()) });
+        check(
+            &[unanswered, BackupOperation { start_us: 66, end_us: 68, stored, ..backup(DONE, vec![]) }],
+            "Ghost: append 5",
+        );
     }
 
     #[test]
     fn only_a_backup_that_was_not_acknowledged_may_be_missing_and_none_may_be_broken() {
-        let with = |outcome, stored| [Backup { stored, ..backup(outcome, vec![]) }];
+        let with = |outcome, stored| [BackupOperation { stored, ..backup(outcome, vec![]) }];
         check(&with(UNKNOWN, None), "");
         check(&with(DONE, None), "Lost: backup b1");
-        check(&with(FAILED, Some(Stored { number: 1, reads: Err("damaged".to_owned()) })), "BrokenBackup: b1");
-        check(&with(Outcome::Failed("XX000: oops".to_owned()), None), "InternalError");
+        check(&with(FAILED, Some(ListedBackup { number: 1, reads: Err("damaged".to_owned()) })), "BrokenBackup: b1");
+        check(&with(OperationOutcome::Failed("XX000: oops".to_owned()), None), "InternalError");
     }
 }

@@ -11,11 +11,11 @@ use petgraph::algo::{astar, kosaraju_scc};
 use petgraph::graph::{DiGraph, EdgeReference, NodeIndex};
 use petgraph::visit::{EdgeFiltered, EdgeRef};
 
-use super::violations::Anomaly;
+use super::violations::HistoryAnomaly;
 
 /// Events, with edges from each to those that must come after it.
 #[derive(Default)]
-pub struct Graph {
+pub struct SerializationGraph {
     /// A node without an event is a junction, which joins many events to many others with few edges.
     edges: DiGraph<Option<Event>, Edge>,
     /// The snapshot and the commit of each transaction, by its place in the history.
@@ -24,7 +24,7 @@ pub struct Graph {
 
 /// The times between which an event happened.
 #[derive(Clone, Copy)]
-pub struct Span {
+pub struct EventSpan {
     pub earliest_us: u64,
     pub latest_us: u64,
 }
@@ -32,7 +32,7 @@ pub struct Span {
 struct Event {
     name: &'static str,
     transaction: usize,
-    span: Span,
+    span: EventSpan,
 }
 
 /// The reason for an order of two events. A number is the key of a list.
@@ -46,15 +46,15 @@ enum Edge {
     RealTime,
 }
 
-pub struct Cycle {
-    pub anomaly: Anomaly,
+pub struct AnomalyCycle {
+    pub anomaly: HistoryAnomaly,
     pub text: String,
     /// The transaction that ended last.
     pub witness: usize,
 }
 
-impl Graph {
-    pub fn add_transaction(&mut self, transaction: usize, snapshot: Span, commit: Span) {
+impl SerializationGraph {
+    pub fn add_transaction(&mut self, transaction: usize, snapshot: EventSpan, commit: EventSpan) {
         let events = [("snapshot", snapshot), ("commit", commit)];
         let nodes = events.map(|(name, span)| self.edges.add_node(Some(Event { name, transaction, span })));
         self.edges.add_edge(nodes[0], nodes[1], Edge::Onward);
@@ -87,7 +87,7 @@ impl Graph {
     }
 
     /// One cycle for each strongly connected component, made of the fewest kinds of edges.
-    pub fn into_cycles(mut self) -> Vec<Cycle> {
+    pub fn into_cycles(mut self) -> Vec<AnomalyCycle> {
         self.add_real_time();
         let mut is_reported = vec![false; self.edges.node_count()];
         let mut cycles = Vec::new();
@@ -108,7 +108,8 @@ impl Graph {
     /// A chain of junctions, one for the end of each span, orders all events with three edges an event.
     fn add_real_time(&mut self) {
         let span = |node: NodeIndex| Some((node, self.edges[node].as_ref()?.span));
-        let mut events: Vec<(NodeIndex, Span)> = self.events.values().flatten().copied().filter_map(span).collect();
+        let mut events: Vec<(NodeIndex, EventSpan)> =
+            self.events.values().flatten().copied().filter_map(span).collect();
         events.sort_by_key(|(_, span)| span.latest_us);
         let chain: Vec<_> = events.iter().map(|_| self.edges.add_node(None)).collect();
         for (place, (node, span)) in events.iter().enumerate() {
@@ -148,18 +149,18 @@ impl Graph {
     }
 
     /// Each step is a node with the edge that leaves it.
-    fn describe(&self, steps: &[(NodeIndex, Edge)]) -> Cycle {
+    fn describe(&self, steps: &[(NodeIndex, Edge)]) -> AnomalyCycle {
         let steps: Vec<_> = steps.iter().filter_map(|(node, edge)| Some((self.edges[*node].as_ref()?, edge))).collect();
         let count = |is_kind: fn(&Edge) -> bool| steps.iter().filter(|(_, edge)| is_kind(edge)).count();
         let anomaly = match count(|edge| matches!(edge, Edge::ReadWrite(_))) {
-            0 if count(|edge| matches!(edge, Edge::WriteRead(_))) == 0 => Anomaly::G0,
-            0 => Anomaly::G1c,
-            1 => Anomaly::GSingle,
-            _ => Anomaly::GNonadjacent,
+            0 if count(|edge| matches!(edge, Edge::WriteRead(_))) == 0 => HistoryAnomaly::G0,
+            0 => HistoryAnomaly::G1c,
+            1 => HistoryAnomaly::GSingle,
+            _ => HistoryAnomaly::GNonadjacent,
         };
         let words: Vec<_> = steps.iter().map(|(event, edge)| format!("{event} {edge}")).collect();
         let witness = steps.iter().map(|(event, _)| event.transaction).max().unwrap_or_default();
-        Cycle { anomaly, text: format!("{} {}", words.join(" "), steps[0].0), witness }
+        AnomalyCycle { anomaly, text: format!("{} {}", words.join(" "), steps[0].0), witness }
     }
 }
 

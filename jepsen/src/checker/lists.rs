@@ -8,9 +8,9 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::cycles::{Graph, Span};
-use super::violations::{Anomaly, Violations};
-use crate::history::{Call, Operation, Rows, Step};
+use super::cycles::{EventSpan, SerializationGraph};
+use super::violations::{HistoryAnomaly, HistoryViolations};
+use crate::history::{ClientCall, ClientOperation, IntegerRows, ListStep};
 
 /// All operations on one list.
 #[derive(Default)]
@@ -36,16 +36,16 @@ struct Read<'a> {
 }
 
 struct Checker<'a> {
-    operations: &'a [Operation],
-    violations: &'a mut Violations,
+    operations: &'a [ClientOperation],
+    violations: &'a mut HistoryViolations,
     lists: BTreeMap<i64, List<'a>>,
-    graph: Graph,
+    graph: SerializationGraph,
 }
 
-pub fn check(operations: &[Operation], violations: &mut Violations) {
-    let mut checker = Checker { operations, violations, lists: BTreeMap::new(), graph: Graph::default() };
+pub fn check(operations: &[ClientOperation], violations: &mut HistoryViolations) {
+    let mut checker = Checker { operations, violations, lists: BTreeMap::new(), graph: SerializationGraph::default() };
     for (transaction, operation) in operations.iter().enumerate() {
-        if let Call::Transact { steps, .. } = &operation.call {
+        if let ClientCall::Transact { steps, .. } = &operation.call {
             checker.add_steps(transaction, steps);
         }
         if let Some((snapshot, commit)) = spans(operation) {
@@ -53,7 +53,7 @@ pub fn check(operations: &[Operation], violations: &mut Violations) {
         }
     }
     for (transaction, operation) in operations.iter().enumerate() {
-        if let (Call::ReadLists, Some(rows)) = (&operation.call, operation.rows()) {
+        if let (ClientCall::ReadLists, Some(rows)) = (&operation.call, operation.rows()) {
             checker.add_whole_read(transaction, rows);
         }
     }
@@ -72,13 +72,13 @@ pub fn check(operations: &[Operation], violations: &mut Violations) {
 
 impl<'a> Checker<'a> {
     /// Within a transaction, a list is its state in the snapshot followed by the transaction's own elements.
-    fn add_steps(&mut self, transaction: usize, steps: &[Step]) {
+    fn add_steps(&mut self, transaction: usize, steps: &[ListStep]) {
         let mut rows = self.operations[transaction].rows().into_iter().flatten();
         let (mut appended, mut snapshots) = (BTreeMap::<i64, Vec<i64>>::new(), BTreeMap::new());
         for step in steps {
-            let (Step::Append { key, .. } | Step::Read { key }) = *step;
+            let (ListStep::Append { key, .. } | ListStep::Read { key }) = *step;
             let (list, own) = (self.lists.entry(key).or_default(), appended.entry(key).or_default());
-            if let Step::Append { element, .. } = *step {
+            if let ListStep::Append { element, .. } = *step {
                 let previous = own.last().copied();
                 if let Some(append) = previous.and_then(|previous| list.appends.get_mut(&previous)) {
                     append.is_last = false;
@@ -91,7 +91,7 @@ impl<'a> Checker<'a> {
                     Some(snapshot) => list.reads.push(Read { transaction, elements, snapshot_length: snapshot.len() }),
                     None => {
                         let subject = format!("T{transaction} read list {key} as {elements:?} against its own steps");
-                        self.report(Anomaly::Inconsistent, subject, transaction);
+                        self.report(HistoryAnomaly::Inconsistent, subject, transaction);
                     }
                 }
             }
@@ -99,12 +99,12 @@ impl<'a> Checker<'a> {
     }
 
     /// A list without a row was read as empty.
-    fn add_whole_read(&mut self, transaction: usize, rows: &'a Rows) {
+    fn add_whole_read(&mut self, transaction: usize, rows: &'a IntegerRows) {
         let mut shown = BTreeMap::new();
         for (key, elements) in rows.iter().filter_map(|row| row.split_first()) {
             self.lists.entry(*key).or_default();
             if shown.insert(*key, elements).is_some() {
-                self.report(Anomaly::Doubled, format!("list {key}"), transaction);
+                self.report(HistoryAnomaly::Doubled, format!("list {key}"), transaction);
             }
         }
         for (key, list) in &mut self.lists {
@@ -122,7 +122,7 @@ impl<'a> Checker<'a> {
         for (element, append) in list.appends.iter().filter(|(element, _)| !shown.contains(element)) {
             let write = &self.operations[append.transaction];
             if write.rows().is_some() && write.end_us < self.operations[last.transaction].start_us {
-                self.report(Anomaly::Lost, format!("element {element} of list {key}"), last.transaction);
+                self.report(HistoryAnomaly::Lost, format!("element {element} of list {key}"), last.transaction);
             }
         }
     }
@@ -133,7 +133,11 @@ impl<'a> Checker<'a> {
         let mut is_sound = self.check_elements(key, list, longest);
         if let Some(other) = list.reads.iter().find(|read| !longest.elements.starts_with(read.elements)) {
             let [one, another] = [other, longest].map(|read| format!("{:?} in T{}", read.elements, read.transaction));
-            self.report(Anomaly::IncompatibleOrder, format!("list {key} is {one} and {another}"), other.transaction);
+            self.report(
+                HistoryAnomaly::IncompatibleOrder,
+                format!("list {key} is {one} and {another}"),
+                other.transaction,
+            );
             self.check_elements(key, list, other);
             is_sound = false;
         }
@@ -144,10 +148,12 @@ impl<'a> Checker<'a> {
         let (mut shown, mut is_sound) = (BTreeSet::new(), true);
         for element in read.elements {
             let anomaly = match list.appends.get(element) {
-                _ if !shown.insert(*element) => Anomaly::Doubled,
-                None => Anomaly::Ghost,
-                Some(append) if self.operations[append.transaction].has_failed() => Anomaly::G1a,
-                Some(append) if append.previous.is_some_and(|previous| !shown.contains(&previous)) => Anomaly::Torn,
+                _ if !shown.insert(*element) => HistoryAnomaly::Doubled,
+                None => HistoryAnomaly::Ghost,
+                Some(append) if self.operations[append.transaction].has_failed() => HistoryAnomaly::G1a,
+                Some(append) if append.previous.is_some_and(|previous| !shown.contains(&previous)) => {
+                    HistoryAnomaly::Torn
+                }
                 Some(_) => continue,
             };
             self.report(anomaly, format!("element {element} of list {key}"), read.transaction);
@@ -167,7 +173,7 @@ impl<'a> Checker<'a> {
                 if !append.is_last && append.transaction != transaction {
                     let subject =
                         format!("list {key} ends with {element} in T{transaction}, amid T{}", append.transaction);
-                    self.report(Anomaly::G1b, subject, transaction);
+                    self.report(HistoryAnomaly::G1b, subject, transaction);
                     continue;
                 }
                 self.graph.add_write_read(key, append.transaction, transaction);
@@ -187,13 +193,13 @@ impl<'a> Checker<'a> {
         self.graph.add_read_write(key, &readers[order.len()], &later);
     }
 
-    fn report(&mut self, anomaly: Anomaly, subject: String, transaction: usize) {
+    fn report(&mut self, anomaly: HistoryAnomaly, subject: String, transaction: usize) {
         self.violations.add(anomaly, subject, &self.operations[transaction]);
     }
 }
 
 /// The writers that were acknowledged, and those with an unknown outcome of which any element was read.
-fn committed(operations: &[Operation], lists: &BTreeMap<i64, List>) -> BTreeSet<usize> {
+fn committed(operations: &[ClientOperation], lists: &BTreeMap<i64, List>) -> BTreeSet<usize> {
     let mut writers = BTreeSet::new();
     for list in lists.values() {
         let shown: BTreeSet<_> = list.reads.iter().flat_map(|read| read.elements).collect();
@@ -208,16 +214,16 @@ fn committed(operations: &[Operation], lists: &BTreeMap<i64, List>) -> BTreeSet<
 }
 
 /// The spans of the snapshot and of the commit, for an operation on lists that may have committed.
-fn spans(operation: &Operation) -> Option<(Span, Span)> {
-    let Operation { start_us, end_us, .. } = *operation;
+fn spans(operation: &ClientOperation) -> Option<(EventSpan, EventSpan)> {
+    let ClientOperation { start_us, end_us, .. } = *operation;
     let (first_answer_us, commit_sent_us) = match operation.call {
         _ if operation.has_failed() => return None,
-        Call::Transact { first_answer_us, commit_sent_us, .. } => (first_answer_us, commit_sent_us),
-        Call::ReadLists => (None, None),
+        ClientCall::Transact { first_answer_us, commit_sent_us, .. } => (first_answer_us, commit_sent_us),
+        ClientCall::ReadLists => (None, None),
         _ => return None,
     };
     // A commit with an unknown outcome may happen at any later time.
     let latest_us = operation.rows().map_or(u64::MAX, |_| end_us);
-    let snapshot = Span { earliest_us: start_us, latest_us: first_answer_us.unwrap_or(latest_us) };
-    Some((snapshot, Span { earliest_us: commit_sent_us.unwrap_or(start_us), latest_us }))
+    let snapshot = EventSpan { earliest_us: start_us, latest_us: first_answer_us.unwrap_or(latest_us) };
+    Some((snapshot, EventSpan { earliest_us: commit_sent_us.unwrap_or(start_us), latest_us }))
 }

@@ -3,51 +3,57 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::violations::{Anomaly, Violations};
-use crate::history::Operation;
+use super::violations::{HistoryAnomaly, HistoryViolations};
+use crate::history::ClientOperation;
 
-pub struct Set<'a> {
+pub struct GrowOnlySet<'a> {
     noun: &'static str,
-    writes: BTreeMap<i64, &'a Operation>,
+    writes: BTreeMap<i64, &'a ClientOperation>,
     /// The time from which each id is known to be in the set.
     known_us: BTreeMap<i64, u64>,
 }
 
 /// The operations in the order of their ends.
-pub fn by_end(operations: &[Operation]) -> Vec<&Operation> {
+pub fn by_end(operations: &[ClientOperation]) -> Vec<&ClientOperation> {
     let mut sorted: Vec<_> = operations.iter().collect();
     sorted.sort_by_key(|operation| operation.end_us);
     sorted
 }
 
-impl<'a> Set<'a> {
-    pub fn new(noun: &'static str, writes: BTreeMap<i64, &'a Operation>) -> Self {
+impl<'a> GrowOnlySet<'a> {
+    pub fn new(noun: &'static str, writes: BTreeMap<i64, &'a ClientOperation>) -> Self {
         let acknowledged = writes.iter().filter(|(_, write)| write.rows().is_some());
         Self { noun, known_us: acknowledged.map(|(id, write)| (*id, write.end_us)).collect(), writes }
     }
 
-    pub fn write(&self, id: i64) -> Option<&'a Operation> {
+    pub fn write(&self, id: i64) -> Option<&'a ClientOperation> {
         self.writes.get(&id).copied()
     }
 
     /// Checks a read of all ids from `from` on. Reads must come in the order of their ends.
-    pub fn check(&mut self, read: &Operation, from: i64, ids: impl Iterator<Item = i64>, violations: &mut Violations) {
+    pub fn check(
+        &mut self,
+        read: &ClientOperation,
+        from: i64,
+        ids: impl Iterator<Item = i64>,
+        violations: &mut HistoryViolations,
+    ) {
         let noun = self.noun;
         let mut found = |anomaly, id: i64| violations.add(anomaly, format!("{noun} {id}"), read);
         let mut shown = BTreeSet::new();
         for id in ids {
             if !shown.insert(id) {
-                found(Anomaly::Doubled, id);
+                found(HistoryAnomaly::Doubled, id);
             }
             if self.write(id).is_none_or(|write| write.has_failed() || write.start_us > read.end_us) {
-                found(Anomaly::Ghost, id);
+                found(HistoryAnomaly::Ghost, id);
             }
             let known_us = self.known_us.entry(id).or_insert(read.end_us);
             *known_us = read.end_us.min(*known_us);
         }
         for (id, known_us) in self.known_us.range(from..) {
             if *known_us < read.start_us && !shown.contains(id) {
-                found(Anomaly::Lost, *id);
+                found(HistoryAnomaly::Lost, *id);
             }
         }
     }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::history::{Operation, seconds};
+use crate::history::{ClientOperation, seconds};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Anomaly {
+pub enum HistoryAnomaly {
     /// A read lacks a write that was acknowledged, or shown to a reader, before the read began.
     Lost,
     Doubled,
@@ -39,10 +39,10 @@ pub enum Anomaly {
 
 /// For each anomaly and subject, the end of the first operation that showed it.
 #[derive(Debug, Default)]
-pub struct Violations(BTreeMap<(Anomaly, String), u64>);
+pub struct HistoryViolations(BTreeMap<(HistoryAnomaly, String), u64>);
 
-impl Violations {
-    pub fn add(&mut self, anomaly: Anomaly, subject: String, witness: &Operation) {
+impl HistoryViolations {
+    pub fn add(&mut self, anomaly: HistoryAnomaly, subject: String, witness: &ClientOperation) {
         match &witness.backup {
             // A backup without an answer may have no end.
             Some(backup) => self.add_at(anomaly, format!("{subject} in backup {backup}"), witness.start_us),
@@ -50,11 +50,11 @@ impl Violations {
         }
     }
 
-    pub fn add_at(&mut self, anomaly: Anomaly, subject: String, time_us: u64) {
+    pub fn add_at(&mut self, anomaly: HistoryAnomaly, subject: String, time_us: u64) {
         self.0.entry((anomaly, subject)).or_insert(time_us);
     }
 
-    pub fn count(&self, anomaly: Anomaly) -> usize {
+    pub fn count(&self, anomaly: HistoryAnomaly) -> usize {
         self.0.keys().filter(|(found, _)| *found == anomaly).count()
     }
 

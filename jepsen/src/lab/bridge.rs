@@ -10,31 +10,31 @@ use std::process::Command;
 
 use nix::sched::{CloneFlags, unshare};
 
-use super::link::Link;
-use super::relay::{HardwareAddress, Relay};
-use super::system::{Child, Isolation, execute, program};
+use super::link::LinkCondition;
+use super::relay::{FrameRelay, HardwareAddress};
+use super::system::{ChildGuard, PrivateNamespace, execute, program};
 use crate::Error;
 
 pub const SUBNET: &str = "10.77.0.0/16";
 const CLIENTS: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 1);
 const NOWHERE: HardwareAddress = [2, 0xff, 0, 0, 0, 0];
 
-pub struct Bridge {
+pub struct NetworkBridge {
     /// For each node, an idle process that keeps its namespace over restarts.
-    holders: Vec<Child>,
+    holders: Vec<ChildGuard>,
     /// Started for the first slow link.
-    relay: Option<Relay>,
+    relay: Option<FrameRelay>,
 }
 
-impl Bridge {
+impl NetworkBridge {
     /// Whether the tools are installed and the kernel has bridges and virtual links.
-    pub fn is_available(_: Isolation) -> bool {
+    pub fn is_available(_: PrivateNamespace) -> bool {
         let trial = "nsenter --version && ip link add name switch type bridge && ip link add type veth";
         execute(program("unshare").args(["--net", "sh", "-c", trial])).is_ok()
     }
 
     /// Moves the calling thread, and all that it starts afterwards, into a new network.
-    pub fn create(_: Isolation) -> Result<Self, Error> {
+    pub fn create(_: PrivateNamespace) -> Result<Self, Error> {
         unshare(CloneFlags::CLONE_NEWNET)?;
         // Without an address of its own, a bridge changes it when a port is added.
         ip(program("ip"), "link add name switch address 02:fe:00:00:00:00 up type bridge")?;
@@ -46,7 +46,7 @@ impl Bridge {
         let mut sleep = program("sleep");
         // SAFETY: one system call between fork and exec.
         unsafe { sleep.arg("infinity").pre_exec(|| Ok(unshare(CloneFlags::CLONE_NEWNET)?)) };
-        let (host, holder) = (self.holders.len(), Child(sleep.spawn()?));
+        let (host, holder) = (self.holders.len(), ChildGuard(sleep.spawn()?));
         let peer = format!("name eth0 address {} netns {}", spell(hardware_address(host)), holder.0.id());
         self.holders.push(holder);
         ip(program("ip"), &format!("link add name port{host} master switch up type veth peer {peer}"))?;
@@ -68,11 +68,11 @@ impl Bridge {
         format!("/proc/{}/ns/net", self.holders[host].0.id())
     }
 
-    pub fn set_link(&mut self, sender: usize, receiver: usize, link: Link) -> Result<(), Error> {
+    pub fn set_link(&mut self, sender: usize, receiver: usize, link: LinkCondition) -> Result<(), Error> {
         let hardware = spell(match link {
-            Link::Whole => hardware_address(receiver),
-            Link::Cut => NOWHERE,
-            Link::Slow(slowness) => {
+            LinkCondition::Whole => hardware_address(receiver),
+            LinkCondition::Cut => NOWHERE,
+            LinkCondition::Slow(slowness) => {
                 self.relay()?.slow_down(hardware_address(sender), hardware_address(receiver), slowness)
             }
         });
@@ -80,14 +80,15 @@ impl Bridge {
         ip(self.program(sender, "ip"), &words)
     }
 
-    fn relay(&mut self) -> Result<&Relay, Error> {
+    fn relay(&mut self) -> Result<&FrameRelay, Error> {
         let relay = match self.relay.take() {
             Some(relay) => relay,
             None => {
                 ip(program("ip"), "link add name relayport master switch up type veth peer name relay")?;
                 // Without `arp off`, this port would answer for the clients' address, which is in its namespace.
                 ip(program("ip"), "link set relay arp off up")?;
-                Relay::start("relay").map_err(|error| format!("slow-link needs packet sockets, or --proxy: {error}"))?
+                FrameRelay::start("relay")
+                    .map_err(|error| format!("slow-link needs packet sockets, or --proxy: {error}"))?
             }
         };
         Ok(self.relay.insert(relay))

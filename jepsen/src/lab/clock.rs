@@ -7,14 +7,14 @@ use std::process::Command;
 use std::time::UNIX_EPOCH;
 use std::{fs, io};
 
-use super::sql::Session;
+use super::sql::LabSession;
 use crate::Error;
 
 const LIBRARY: &str = "faketime/libfaketimeMT.so.1";
 
-pub struct Clocks {
+pub struct FakeClocks {
     library: PathBuf,
-    folder: PathBuf,
+    directory: PathBuf,
     /// The last process of each node.
     processes: BTreeMap<usize, SharedMemory>,
 }
@@ -22,13 +22,13 @@ pub struct Clocks {
 /// The files that libfaketime makes for the process with this id. A killed process leaves them behind.
 struct SharedMemory(u32);
 
-impl Clocks {
-    pub fn new(folder: &Path) -> Result<Self, Error> {
+impl FakeClocks {
+    pub fn new(directory: &Path) -> Result<Self, Error> {
         let debian = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
         let mut paths = [&debian, "/usr/lib64", "/usr/lib", "/usr/local/lib"].map(|it| Path::new(it).join(LIBRARY));
         let missing = "clock needs libfaketime; install it, or choose others with --nemesis";
         let library = std::mem::take(paths.iter_mut().find(|path| path.is_file()).ok_or(missing)?);
-        Ok(Self { library, folder: folder.to_owned(), processes: BTreeMap::new() })
+        Ok(Self { library, directory: directory.to_owned(), processes: BTreeMap::new() })
     }
 
     /// Gives a node's next process its clock, which starts with the right time.
@@ -44,7 +44,7 @@ impl Clocks {
 
     pub fn set(&self, node: usize, offset_seconds: i64) -> io::Result<()> {
         // A node reads the file at any moment, so the file is replaced as a whole.
-        let draft = self.folder.join("clock");
+        let draft = self.directory.join("clock");
         fs::write(&draft, format!("{offset_seconds:+}\n"))?;
         fs::rename(draft, self.path(node))
     }
@@ -54,7 +54,7 @@ impl Clocks {
     }
 
     fn path(&self, node: usize) -> PathBuf {
-        self.folder.join(format!("clock-{node}"))
+        self.directory.join(format!("clock-{node}"))
     }
 }
 
@@ -68,7 +68,7 @@ impl Drop for SharedMemory {
 }
 
 /// Fails unless `now()` of a session differs from the machine's time by an offset.
-pub async fn check_offset(session: &Session, offset_seconds: i64) -> Result<(), Error> {
+pub async fn check_offset(session: &LabSession, offset_seconds: i64) -> Result<(), Error> {
     let expected = || UNIX_EPOCH.elapsed().map(|time| time.as_secs().cast_signed() + offset_seconds);
     let before = expected()?;
     let row = session.client.query_one("SELECT floor(extract(epoch FROM now()))::bigint", &[]).await?;

@@ -12,9 +12,9 @@ use tempfile::TempDir;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-use super::sql::Session;
-use super::system::{Child, execute, program};
-use super::{Lab, eventually};
+use super::sql::LabSession;
+use super::system::{ChildGuard, execute, program};
+use super::{LabCluster, eventually};
 use crate::{Error, describe};
 
 /// Time in which the copy's collectors and its retention delete all that they would: four times a life's `tier.grace`.
@@ -22,11 +22,11 @@ const COLLECTION: Duration = Duration::from_secs(12);
 /// Time for the writes that are under way to end.
 const SETTLING: Duration = Duration::from_secs(2);
 
-impl Lab {
+impl LabCluster {
     /// Copies the directories of all members, which are paused or killed.
     pub async fn copy_directories(&self) -> Result<TempDir, Error> {
         sleep(SETTLING).await;
-        let copy = TempDir::new_in(self.folder.path())?;
+        let copy = TempDir::new_in(self.directory.path())?;
         for node in self.members() {
             execute(program("cp").arg("-a").arg(self.data_dir(node)).arg(copy.path().join(self.name(node))))?;
         }
@@ -81,13 +81,13 @@ fn run_apart(mut hosts: Vec<(IpAddr, Command)>, gateway: SocketAddr) -> Result<(
     for (address, _) in &hosts {
         execute(program("ip").args(["address", "add", &address.to_string(), "dev", "lo"]))?;
     }
-    let _nodes = hosts.iter_mut().map(|(_, command)| command.spawn().map(Child)).collect::<Result<Vec<_>, _>>()?;
+    let _nodes = hosts.iter_mut().map(|(_, command)| command.spawn().map(ChildGuard)).collect::<Result<Vec<_>, _>>()?;
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(drop_everything(gateway))
 }
 
 async fn drop_everything(gateway: SocketAddr) -> Result<(), Error> {
     let run = async |statement: &str| {
-        eventually(statement, async || Ok(Session::open(gateway).await?.texts(statement).await?)).await
+        eventually(statement, async || Ok(LabSession::open(gateway).await?.strings(statement).await?)).await
     };
     // The lab's cluster may have deleted objects of these tables before the copy was started.
     for schema in run("SELECT DISTINCT hypertable_schema FROM timescaledb_information.hypertables").await?.concat() {
@@ -96,7 +96,7 @@ async fn drop_everything(gateway: SocketAddr) -> Result<(), Error> {
     run("CALL backup_cluster()").await?;
     for name in run("SELECT name FROM meridian_information.backups").await?.concat() {
         // All but the copy's own backups are refused.
-        _ = Session::open(gateway).await?.texts(&format!("CALL drop_backup('{name}')")).await;
+        _ = LabSession::open(gateway).await?.strings(&format!("CALL drop_backup('{name}')")).await;
     }
     sleep(COLLECTION).await;
     Ok(())

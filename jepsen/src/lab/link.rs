@@ -7,14 +7,14 @@ use rand_chacha::ChaCha8Rng;
 use tokio::time::Instant;
 
 #[derive(Clone, Copy)]
-pub enum Link {
+pub enum LinkCondition {
     Whole,
     Cut,
-    Slow(Slowness),
+    Slow(SlowLinkSpec),
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Slowness {
+pub struct SlowLinkSpec {
     pub delay: Duration,
     /// The most that is added to the delay at random.
     pub jitter: Duration,
@@ -22,16 +22,16 @@ pub struct Slowness {
 }
 
 /// A slow link in use. It sends one piece after another, and never reorders them.
-pub struct Pace {
-    slowness: Slowness,
+pub struct LinkPacer {
+    slowness: SlowLinkSpec,
     random: ChaCha8Rng,
     /// The time at which the last piece has been sent.
     idle_at: Instant,
     last_arrival: Instant,
 }
 
-impl Pace {
-    pub fn new(slowness: Slowness) -> Self {
+impl LinkPacer {
+    pub fn new(slowness: SlowLinkSpec) -> Self {
         let (random, now) = (ChaCha8Rng::seed_from_u64(slowness.bytes_per_second.into()), Instant::now());
         Self { slowness, random, idle_at: now, last_arrival: now }
     }
@@ -43,7 +43,7 @@ impl Pace {
 
     /// Takes a piece, and returns the time of its arrival.
     pub fn send(&mut self, bytes: usize) -> Instant {
-        let Slowness { delay, jitter, bytes_per_second } = self.slowness;
+        let SlowLinkSpec { delay, jitter, bytes_per_second } = self.slowness;
         self.idle_at = self.idle_at.max(Instant::now()) + Duration::from_secs(bytes as u64) / bytes_per_second;
         self.last_arrival = self.last_arrival.max(self.idle_at + delay + jitter.mul_f64(self.random.random()));
         self.last_arrival

@@ -15,14 +15,14 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout_at;
 
-use super::link::{Link, Pace};
+use super::link::{LinkCondition, LinkPacer};
 
 const BUFFER_BYTES: usize = 64 << 10;
 /// Pieces under way in one direction of a connection: 32 x 64 KiB = 2 MiB at most, like a socket's buffer.
-const PIECES_MAX: usize = 32;
+const BUFFERS_MAX: usize = 32;
 
 #[derive(Default)]
-pub struct Proxies {
+pub struct ProxyNetwork {
     links: watch::Sender<Links>,
     listeners: JoinSet<()>,
 }
@@ -31,11 +31,11 @@ pub struct Proxies {
 struct Links {
     /// Pairs of sender and receiver.
     cut: BTreeSet<(usize, usize)>,
-    slow: BTreeMap<(usize, usize), Mutex<Pace>>,
+    slow: BTreeMap<(usize, usize), Mutex<LinkPacer>>,
     process_ids: BTreeMap<usize, u32>,
 }
 
-impl Proxies {
+impl ProxyNetwork {
     /// Starts the proxy for the next host, and returns its address. The host has the same IP address.
     pub async fn add_host(&mut self, port: u16) -> io::Result<SocketAddr> {
         let (host, links) = (self.listeners.len(), self.links.subscribe());
@@ -56,15 +56,15 @@ impl Proxies {
         self.links.send_modify(|links| links.process_ids.extend([(host, id)]));
     }
 
-    pub fn set_link(&self, sender: usize, receiver: usize, link: Link) {
+    pub fn set_link(&self, sender: usize, receiver: usize, link: LinkCondition) {
         let pair = (sender, receiver);
         self.links.send_modify(|links| {
             links.cut.remove(&pair);
             links.slow.remove(&pair);
             match link {
-                Link::Whole => {}
-                Link::Cut => links.cut.extend([pair]),
-                Link::Slow(slowness) => links.slow.extend([(pair, Mutex::new(Pace::new(slowness)))]),
+                LinkCondition::Whole => {}
+                LinkCondition::Cut => links.cut.extend([pair]),
+                LinkCondition::Slow(slowness) => links.slow.extend([(pair, Mutex::new(LinkPacer::new(slowness)))]),
             }
         });
     }
@@ -88,7 +88,7 @@ async fn forward(
     link: (usize, usize),
     mut links: watch::Receiver<Links>,
 ) -> io::Result<()> {
-    let ((pieces, mut under_way), paces) = (mpsc::channel(PIECES_MAX), links.clone());
+    let ((pieces, mut under_way), paces) = (mpsc::channel(BUFFERS_MAX), links.clone());
     let receive = async move {
         let mut buffer = vec![0; BUFFER_BYTES];
         loop {

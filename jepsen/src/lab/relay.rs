@@ -14,11 +14,11 @@ use tokio::io::unix::AsyncFd;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-use super::link::{Pace, Slowness};
+use super::link::{LinkPacer, SlowLinkSpec};
 use super::system::{OFFLOAD_HEADER_BYTES, packet_socket};
 
 /// The second byte of a marked hardware address. A host has 0 there.
-const MARK: u8 = 0xfd;
+const MARKER: u8 = 0xfd;
 /// Virtual links pass up to 64 KiB of TCP as one frame.
 const FRAME_BYTES_MAX: usize = 128 << 10;
 /// A link drops frames while it has more than this to send, as the queue of a router does.
@@ -26,14 +26,14 @@ const BACKLOG_MAX: Duration = Duration::from_millis(250);
 
 pub type HardwareAddress = [u8; 6];
 /// By the addresses of sender and receiver.
-type Paces = Mutex<BTreeMap<(HardwareAddress, HardwareAddress), Pace>>;
+type Paces = Mutex<BTreeMap<(HardwareAddress, HardwareAddress), LinkPacer>>;
 
-pub struct Relay {
+pub struct FrameRelay {
     paces: Arc<Paces>,
     _task: JoinSet<()>,
 }
 
-impl Relay {
+impl FrameRelay {
     pub fn start(interface: &str) -> io::Result<Self> {
         let (file, paces) = (packet_socket(interface)?, Arc::default());
         // SAFETY: the file owns its descriptor, and is never replaced.
@@ -42,9 +42,14 @@ impl Relay {
     }
 
     /// Returns the address to which the sender must send.
-    pub fn slow_down(&self, sender: HardwareAddress, receiver: HardwareAddress, slowness: Slowness) -> HardwareAddress {
-        self.paces.lock().expect("no holder panics").insert((sender, receiver), Pace::new(slowness));
-        with_mark(receiver, MARK)
+    pub fn slow_down(
+        &self,
+        sender: HardwareAddress,
+        receiver: HardwareAddress,
+        slowness: SlowLinkSpec,
+    ) -> HardwareAddress {
+        self.paces.lock().expect("no holder panics").insert((sender, receiver), LinkPacer::new(slowness));
+        with_marker(receiver, MARKER)
     }
 }
 
@@ -72,14 +77,15 @@ async fn run(socket: AsyncFd<File>, paces: Arc<Paces>) {
 fn redirect(frame: &mut [u8], paces: &Paces) -> Option<Instant> {
     let bytes = frame.len();
     let ([target, source, ..], _) = frame.get_mut(OFFLOAD_HEADER_BYTES..)?.as_chunks_mut::<6>() else { return None };
-    let (receiver, mut paces) = (with_mark(*target, 0), paces.lock().expect("no holder panics"));
-    let pace = paces.get_mut(&(*source, receiver)).filter(|pace| target[1] == MARK && pace.backlog() < BACKLOG_MAX)?;
+    let (receiver, mut paces) = (with_marker(*target, 0), paces.lock().expect("no holder panics"));
+    let pace =
+        paces.get_mut(&(*source, receiver)).filter(|pace| target[1] == MARKER && pace.backlog() < BACKLOG_MAX)?;
     // The bridge learns ports from sources. With the sender's address, the relay would get all the sender's frames.
     (*source, *target) = (*target, receiver);
     Some(pace.send(bytes))
 }
 
-fn with_mark(mut address: HardwareAddress, mark: u8) -> HardwareAddress {
+fn with_marker(mut address: HardwareAddress, mark: u8) -> HardwareAddress {
     address[1] = mark;
     address
 }

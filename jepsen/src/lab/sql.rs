@@ -11,12 +11,12 @@ use crate::Error;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Dropping a session closes its socket, also in the middle of a statement.
-pub struct Session {
+pub struct LabSession {
     pub client: Client,
     _connection: JoinSet<Result<(), tokio_postgres::Error>>,
 }
 
-impl Session {
+impl LabSession {
     pub async fn open(address: SocketAddr) -> Result<Self, Error> {
         let url = format!("postgresql://meridian@{address}/meridian");
         let (client, connection) =
@@ -25,7 +25,7 @@ impl Session {
     }
 
     /// The rows of statements as texts. NULL is an empty text.
-    pub async fn texts(&self, statements: &str) -> Result<Vec<Vec<String>>, tokio_postgres::Error> {
+    pub async fn strings(&self, statements: &str) -> Result<Vec<Vec<String>>, tokio_postgres::Error> {
         let rows = self.client.simple_query(statements).await?.into_iter().filter_map(|message| match message {
             SimpleQueryMessage::Row(row) => {
                 Some((0..row.len()).map(|column| row.get(column).unwrap_or_default().to_owned()).collect())

@@ -27,9 +27,9 @@ const PACKET_VNET_HDR: libc::c_int = 15;
 
 /// Proof that this process has a private mount namespace, and may create further namespaces.
 #[derive(Clone, Copy)]
-pub struct Isolation(());
+pub struct PrivateNamespace(());
 
-impl Isolation {
+impl PrivateNamespace {
     /// Must be called before the first thread is started. `None` where namespaces are forbidden.
     pub fn enter() -> Option<Self> {
         if unshare(CloneFlags::CLONE_NEWNS).is_err() {
@@ -42,13 +42,13 @@ impl Isolation {
 }
 
 /// A small file system in memory.
-pub struct Disk(PathBuf);
+pub struct TmpfsDisk(PathBuf);
 
-impl Disk {
-    pub fn mount(_: Isolation, folder: PathBuf) -> Result<Self, Error> {
+impl TmpfsDisk {
+    pub fn mount(_: PrivateNamespace, directory: PathBuf) -> Result<Self, Error> {
         let size = format!("size={DISK_MEBIBYTES}m");
-        execute(program("mount").args(["--no-mtab", "-t", "tmpfs", "-o", &size, "none"]).arg(&folder))?;
-        Ok(Self(folder))
+        execute(program("mount").args(["--no-mtab", "-t", "tmpfs", "-o", &size, "none"]).arg(&directory))?;
+        Ok(Self(directory))
     }
 
     pub fn fill(&self) -> io::Result<()> {
@@ -64,7 +64,7 @@ impl Disk {
     }
 }
 
-impl Drop for Disk {
+impl Drop for TmpfsDisk {
     fn drop(&mut self) {
         // After an error, the mount still ends with this process.
         let _ = execute(program("umount").args(["--no-mtab", "--lazy"]).arg(&self.0));
@@ -72,9 +72,9 @@ impl Drop for Disk {
 }
 
 /// A child process that is killed when this is dropped.
-pub struct Child(pub std::process::Child);
+pub struct ChildGuard(pub std::process::Child);
 
-impl Child {
+impl ChildGuard {
     pub fn signal(&mut self, signal: Signal) {
         if let Ok(None) = self.0.try_wait() {
             // The child is not waited for yet, so the id is still its own. An error means that it has ended.
@@ -97,7 +97,7 @@ impl Child {
     }
 }
 
-impl Drop for Child {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
         self.signal(Signal::SIGKILL);
         // An error means that the child was waited for already.

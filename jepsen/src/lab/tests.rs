@@ -9,18 +9,18 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::{Instant, timeout};
 
-use super::link::{Link, Pace, Slowness};
+use super::link::{LinkCondition, LinkPacer, SlowLinkSpec};
 use super::system::{execute, program};
-use super::{Bridge, CLUSTER_PORT, Isolation, PATIENCE, Proxies};
+use super::{CLUSTER_PORT, NetworkBridge, PATIENCE, PrivateNamespace, ProxyNetwork};
 
 const DELAY: Duration = Duration::from_millis(300);
-const SLOW: Slowness = Slowness { delay: DELAY, jitter: Duration::ZERO, bytes_per_second: 100_000 };
+const SLOW: SlowLinkSpec = SlowLinkSpec { delay: DELAY, jitter: Duration::ZERO, bytes_per_second: 100_000 };
 
 #[test]
 fn jitter_varies_the_delay_within_its_limit() {
     let delay = |bytes_per_second| {
         let before = Instant::now();
-        let arrival = Pace::new(Slowness { jitter: DELAY, bytes_per_second, ..SLOW }).send(0);
+        let arrival = LinkPacer::new(SlowLinkSpec { jitter: DELAY, bytes_per_second, ..SLOW }).send(0);
         assert!((before + DELAY..=Instant::now() + 2 * DELAY).contains(&arrival));
         arrival - Instant::now()
     };
@@ -30,7 +30,7 @@ fn jitter_varies_the_delay_within_its_limit() {
 
 #[tokio::test]
 async fn proxies_slow_a_link() {
-    let mut proxies = Proxies::default();
+    let mut proxies = ProxyNetwork::default();
     let address = proxies.add_host(CLUSTER_PORT).await.unwrap();
     let listener = TcpListener::bind((address.ip(), CLUSTER_PORT)).await.unwrap();
     proxies.set_process_id(1, std::process::id());
@@ -41,7 +41,7 @@ async fn proxies_slow_a_link() {
 #[tokio::test]
 #[ignore = "second suite: needs network namespaces"]
 async fn the_bridge_slows_a_link() {
-    let Some(isolation) = Isolation::enter() else {
+    let Some(isolation) = PrivateNamespace::enter() else {
         // A process with threads cannot enter a user namespace, so the test starts again within one.
         assert!(std::env::var_os("IS_MAPPED").is_none(), "namespaces are forbidden");
         let mut again = program("unshare");
@@ -51,7 +51,7 @@ async fn the_bridge_slows_a_link() {
             .args(["--ignored", "the_bridge_slows_a_link"]);
         return execute(again.env("IS_MAPPED", "1")).unwrap();
     };
-    let mut bridge = Bridge::create(isolation).unwrap();
+    let mut bridge = NetworkBridge::create(isolation).unwrap();
     let addresses: [Ipv4Addr; 2] = std::array::from_fn(|_| bridge.add_host().unwrap());
     let [listener, sender] = [0, 1].map(|host| socket_in(File::open(bridge.namespace(host)).unwrap()));
     listener.bind((addresses[0], CLUSTER_PORT).into()).unwrap();
@@ -60,12 +60,12 @@ async fn the_bridge_slows_a_link() {
     check_link(sender, listener.accept().await.unwrap().0, |link| bridge.set_link(1, 0, link).unwrap()).await;
 }
 
-async fn check_link(mut sender: TcpStream, mut receiver: TcpStream, mut set_link: impl FnMut(Link)) {
-    set_link(Link::Slow(SLOW));
+async fn check_link(mut sender: TcpStream, mut receiver: TcpStream, mut set_link: impl FnMut(LinkCondition)) {
+    set_link(LinkCondition::Slow(SLOW));
     assert!(transfer(&mut sender, &mut receiver, 1).await >= DELAY);
     assert!(transfer(&mut sender, &mut receiver, 200_000).await >= DELAY + Duration::from_secs(2));
-    set_link(Link::Slow(Slowness { delay: 2 * PATIENCE, ..SLOW }));
-    set_link(Link::Whole);
+    set_link(LinkCondition::Slow(SlowLinkSpec { delay: 2 * PATIENCE, ..SLOW }));
+    set_link(LinkCondition::Whole);
     transfer(&mut sender, &mut receiver, 200_000).await;
 }
 

@@ -6,23 +6,23 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::calls::{Failure, outcome, query};
-use super::model::{Anomaly, Finding, Model, Row, Table};
+use super::calls::{CallFailure, outcome, query};
+use super::model::{LifeAnomaly, LifeFinding, LifeTable, TenantModel, TenantRow};
 use super::schema::{DEVICES_PER_TENANT, FIRST_TICK, KEPT_TICKS};
-use super::summary::Summary;
-use crate::lab::{PATIENCE, Session};
+use super::summary::LifeSummary;
+use crate::lab::{LabSession, PATIENCE};
 
 pub const TENANTS: i64 = 4;
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
 /// Shortest time without a transaction that the summary lists.
 const GAP_MIN_US: u64 = 1_000_000;
 
-pub struct Application {
+pub struct LifeApplication {
     pub gateways: Vec<SocketAddr>,
-    pub tenants: Vec<Tenant>,
+    pub tenants: Vec<TenantState>,
     /// Raised before the table `clock` is, so no policy has seen a later time.
     pub tick: Cell<i64>,
-    pub summary: RefCell<Summary>,
+    pub summary: RefCell<LifeSummary>,
     pub is_stopped: Cell<bool>,
     /// Held during a restore, whose chunks appear with one replica.
     pub restoring: tokio::sync::Mutex<()>,
@@ -31,25 +31,30 @@ pub struct Application {
     started: Instant,
 }
 
-pub struct Tenant {
+pub struct TenantState {
     pub first_device: i64,
-    pub model: RefCell<Model>,
+    pub model: RefCell<TenantModel>,
     /// Whether the model's pending write is a transaction.
     pub is_in_transaction: Cell<bool>,
 }
 
 /// A client's connection. After an error it goes to the next access node, which rolls back an open transaction.
-pub struct Connection {
+pub struct FailoverConnection {
     gateway: usize,
-    session: Option<Session>,
+    session: Option<LabSession>,
 }
 
-impl Application {
+impl LifeApplication {
     pub fn new(gateways: Vec<SocketAddr>) -> Self {
         let tenant = |number: i64| {
             let first_device = number * DEVICES_PER_TENANT;
-            let model = Model::new(vec![Row { table: Table::Tenants, device: first_device, time: 0, value: 0 }]);
-            Tenant { first_device, model: RefCell::new(model), is_in_transaction: Cell::new(false) }
+            let model = TenantModel::new(vec![TenantRow {
+                table: LifeTable::Tenants,
+                device: first_device,
+                time: 0,
+                value: 0,
+            }]);
+            TenantState { first_device, model: RefCell::new(model), is_in_transaction: Cell::new(false) }
         };
         let (summary, is_stopped, restoring, progress_us) = Default::default();
         let (tenants, tick) = ((0..TENANTS).map(tenant).collect(), Cell::new(FIRST_TICK));
@@ -69,7 +74,7 @@ impl Application {
         self.tick.get() - KEPT_TICKS
     }
 
-    pub fn report(&self, findings: impl IntoIterator<Item = Finding>) {
+    pub fn report(&self, findings: impl IntoIterator<Item = LifeFinding>) {
         findings.into_iter().for_each(|finding| self.summary.borrow_mut().add(finding, self.seconds()));
     }
 
@@ -85,40 +90,48 @@ impl Application {
     /// Makes a call and counts it. A call is never given up early: it could then take effect at any later time.
     pub async fn call<T>(
         &self,
-        connection: &mut Connection,
+        connection: &mut FailoverConnection,
         kind: &str,
-        call: impl AsyncFnOnce(&Session) -> Result<T, Failure>,
-    ) -> Result<T, Failure> {
+        call: impl AsyncFnOnce(&LabSession) -> Result<T, CallFailure>,
+    ) -> Result<T, CallFailure> {
         let session = match connection.session.take().filter(|session| !session.client.is_closed()) {
             Some(session) => session,
             None => self.connect(connection).await?,
         };
-        let silence = |_| Failure { is_unknown: true, ..Failure::new("timeout", format!("no answer in {PATIENCE:?}")) };
+        let silence =
+            |_| CallFailure { is_unknown: true, ..CallFailure::new("timeout", format!("no answer in {PATIENCE:?}")) };
         let result = timeout(PATIENCE, call(&session)).await.map_err(silence).and_then(|result| result);
         self.count(kind, result.as_ref().err());
         connection.session = result.is_ok().then_some(session);
         result
     }
 
-    pub async fn execute(&self, connection: &mut Connection, kind: &str, statement: &str) -> Result<(), Failure> {
-        self.call(connection, kind, async |session: &Session| query(session, statement).await.map(drop)).await
+    pub async fn execute(
+        &self,
+        connection: &mut FailoverConnection,
+        kind: &str,
+        statement: &str,
+    ) -> Result<(), CallFailure> {
+        self.call(connection, kind, async |session: &LabSession| query(session, statement).await.map(drop)).await
     }
 
-    async fn connect(&self, connection: &mut Connection) -> Result<Session, Failure> {
+    async fn connect(&self, connection: &mut FailoverConnection) -> Result<LabSession, CallFailure> {
         sleep(RECONNECT_PAUSE).await;
         connection.gateway = (connection.gateway + 1) % self.gateways.len();
-        Session::open(self.gateways[connection.gateway]).await.map_err(|error| Failure::new("08001", error.to_string()))
+        LabSession::open(self.gateways[connection.gateway])
+            .await
+            .map_err(|error| CallFailure::new("08001", error.to_string()))
     }
 
-    pub fn count(&self, kind: &str, failure: Option<&Failure>) {
+    pub fn count(&self, kind: &str, failure: Option<&CallFailure>) {
         self.summary.borrow_mut().calls.entry(kind.to_owned()).or_default()[outcome(failure)] += 1;
         let Some(failure) = failure else { return };
         self.summary.borrow_mut().errors.entry(failure.code.clone()).or_insert((0, failure.message.clone())).0 += 1;
-        self.report((!failure.is_expected()).then(|| (Anomaly::UnexpectedError, format!("{kind}: {failure}"))));
+        self.report((!failure.is_expected()).then(|| (LifeAnomaly::UnexpectedError, format!("{kind}: {failure}"))));
     }
 }
 
-impl Connection {
+impl FailoverConnection {
     /// Connections with different numbers begin at different access nodes.
     pub fn new(number: usize) -> Self {
         Self { gateway: number, session: None }

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::application::{Application, Connection};
-use super::calls::{Failure, query, read_rows};
-use super::model::{Table, nearest_differences};
+use super::application::{FailoverConnection, LifeApplication};
+use super::calls::{CallFailure, query, read_rows};
+use super::model::{LifeTable, nearest_differences};
 use super::summary::BACKUP_CHECK;
-use crate::lab::Session;
+use crate::lab::LabSession;
 
 /// Pause between two checks, in which the policy alone takes backups.
 const CHECK_PAUSE: Duration = Duration::from_secs(8);
@@ -20,9 +20,9 @@ const PREFIX: &str = "checked_";
 /// The SQLSTATE for a backup that is still being restored, which it is until a lost access node counts as dead.
 const IN_USE: &str = "55006";
 
-impl Application {
+impl LifeApplication {
     pub async fn restore_on(&self) {
-        let (connection, mut of_policy) = (&mut Connection::new(2), BTreeSet::new());
+        let (connection, mut of_policy) = (&mut FailoverConnection::new(2), BTreeSet::new());
         for round in 0.. {
             sleep(CHECK_PAUSE).await;
             if self.is_stopped.get() {
@@ -35,7 +35,7 @@ impl Application {
     }
 
     /// A tenant that is quiet during the backup has one state to compare with, and any other a few.
-    async fn check_backup(&self, connection: &mut Connection, name: &str) -> Result<(), Failure> {
+    async fn check_backup(&self, connection: &mut FailoverConnection, name: &str) -> Result<(), CallFailure> {
         let versions: Vec<usize> = self.tenants.iter().map(|tenant| tenant.model.borrow().version()).collect();
         self.execute(connection, "backup", &format!("CALL backup_cluster(name => '{name}')")).await?;
         let models = self.tenants.iter().zip(versions);
@@ -43,7 +43,7 @@ impl Application {
         let kept_from = self.kept_from();
         for attempt in 0..RESTORES_MAX {
             let schema = format!("{name}_{attempt}");
-            let check = async |session: &Session| {
+            let check = async |session: &LabSession| {
                 restore(session, name, &schema).await?;
                 query(session, &format!("BEGIN; SET LOCAL search_path = {schema}")).await?;
                 for (tenant, states) in self.tenants.iter().zip(&states) {
@@ -62,8 +62,8 @@ impl Application {
     }
 
     /// Also drops the schemas that faults have kept earlier rounds from dropping.
-    async fn drop_restored(&self, connection: &mut Connection) -> Result<(), Failure> {
-        let drop_all = async |session: &Session| {
+    async fn drop_restored(&self, connection: &mut FailoverConnection) -> Result<(), CallFailure> {
+        let drop_all = async |session: &LabSession| {
             let schemas = query(session, "SELECT nspname FROM pg_namespace").await?.concat();
             for schema in schemas.iter().filter(|schema| schema.starts_with(PREFIX)) {
                 query(session, &format!("DROP SCHEMA IF EXISTS {schema} CASCADE")).await?;
@@ -74,8 +74,12 @@ impl Application {
     }
 
     /// Drops the named backups, and counts those of the policy that have expired since the last call.
-    async fn drop_backups(&self, connection: &mut Connection, of_policy: &mut BTreeSet<String>) -> Result<(), Failure> {
-        let drop_all = async |session: &Session| {
+    async fn drop_backups(
+        &self,
+        connection: &mut FailoverConnection,
+        of_policy: &mut BTreeSet<String>,
+    ) -> Result<(), CallFailure> {
+        let drop_all = async |session: &LabSession| {
             let names = query(session, "SELECT name FROM meridian_information.backups").await?.concat();
             let (named, others): (BTreeSet<_>, _) = names.into_iter().partition(|name| name.starts_with(PREFIX));
             *self.summary.borrow_mut().backups_expired.get_or_insert(0) += of_policy.difference(&others).count();
@@ -92,9 +96,9 @@ impl Application {
     }
 }
 
-async fn restore(session: &Session, backup: &str, schema: &str) -> Result<(), Failure> {
+async fn restore(session: &LabSession, backup: &str, schema: &str) -> Result<(), CallFailure> {
     query(session, &format!("CREATE SCHEMA {schema}")).await?;
-    for table in Table::ALL {
+    for table in LifeTable::ALL {
         let call = format!("CALL restore_table('{table}', new_name => '{schema}.{table}', backup => '{backup}')");
         query(session, &call).await?;
     }

@@ -7,10 +7,10 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::sleep;
 
-use super::application::{Application, Connection};
-use super::calls::{Failure, query};
-use super::model::{Anomaly, Finding};
-use crate::lab::Session;
+use super::application::{FailoverConnection, LifeApplication};
+use super::calls::{CallFailure, query};
+use super::model::{LifeAnomaly, LifeFinding};
+use crate::lab::LabSession;
 
 const WRITERS: usize = 8;
 /// Rows of an insert, enough to reach both slots of the table.
@@ -22,27 +22,27 @@ const BURST_PAUSE: Duration = Duration::from_secs(2);
 /// Whether each insert was applied, by its number; `None` for an unknown outcome.
 type Outcomes = BTreeMap<usize, Option<bool>>;
 
-impl Application {
+impl LifeApplication {
     pub async fn burst_on(&self) {
         let (mut connections, mut outcomes) = (Vec::new(), Outcomes::new());
         for burst in (0..).take_while(|_| !self.is_stopped.get()) {
-            connections.resize_with(WRITERS, || Connection::new(burst));
+            connections.resize_with(WRITERS, || FailoverConnection::new(burst));
             let numbers = burst * WRITERS..;
             let inserts = connections.iter_mut().zip(numbers.clone()).map(|(connection, number)| {
                 let time = if burst % 3 == 2 { number / 2 * 2 } else { number };
-                self.call(connection, "insert of a burst", async move |session: &Session| {
+                self.call(connection, "insert of a burst", async move |session: &LabSession| {
                     insert(session, number, time).await
                 })
             });
             let results = join_all(inserts).await;
-            let is_applied = |result: &Result<bool, Failure>| match result {
+            let is_applied = |result: &Result<bool, CallFailure>| match result {
                 Ok(is_inserted) => Some(*is_inserted),
                 Err(failure) => failure.is_surely_not_applied().then_some(false),
             };
             outcomes.extend(numbers.clone().zip(results.iter().map(is_applied)));
             let first = numbers.start.saturating_sub(INSERTS_KEPT);
             outcomes = outcomes.split_off(&first);
-            let check = async |session: &Session| check(session, first, &outcomes).await;
+            let check = async |session: &LabSession| check(session, first, &outcomes).await;
             let checked =
                 self.call(&mut connections[0], "check of bursts", check).await.map(|found| self.report(found));
             // A connection changes its access node after an error.
@@ -55,25 +55,25 @@ impl Application {
 }
 
 /// Returns false if another writer has the keys.
-async fn insert(session: &Session, number: usize, time: usize) -> Result<bool, Failure> {
+async fn insert(session: &LabSession, number: usize, time: usize) -> Result<bool, CallFailure> {
     let rows: Vec<_> = (0..INSERT_ROWS).map(|device| format!("({device}, {time}, {number})")).collect();
     match query(session, &format!("INSERT INTO bursts VALUES {}", rows.join(", "))).await {
         Ok(_) => Ok(true),
         Err(failure) if failure.code == "23505" => Ok(false),
-        Err(failure) => Err(Failure { is_unknown: !failure.is_surely_not_applied(), ..failure }),
+        Err(failure) => Err(CallFailure { is_unknown: !failure.is_surely_not_applied(), ..failure }),
     }
 }
 
-async fn check(session: &Session, first: usize, outcomes: &Outcomes) -> Result<Vec<Finding>, Failure> {
+async fn check(session: &LabSession, first: usize, outcomes: &Outcomes) -> Result<Vec<LifeFinding>, CallFailure> {
     query(session, &format!("DELETE FROM bursts WHERE number < {first}")).await?;
     let stored = query(session, "SELECT number FROM bursts").await?.concat();
     let judge = |(number, is_applied): (&usize, &Option<bool>)| {
         let count = stored.iter().filter(|stored| stored.parse() == Ok(*number)).count();
         let anomaly = match (is_applied, count) {
             (Some(true) | None, INSERT_ROWS) | (Some(false) | None, 0) => return None,
-            (Some(false), _) => Anomaly::Ghost,
-            (_, ..INSERT_ROWS) => Anomaly::Lost,
-            _ => Anomaly::Doubled,
+            (Some(false), _) => LifeAnomaly::Ghost,
+            (_, ..INSERT_ROWS) => LifeAnomaly::Lost,
+            _ => LifeAnomaly::Doubled,
         };
         Some((anomaly, format!("insert {number} of the bursts has {count} rows")))
     };

@@ -5,10 +5,10 @@ use std::fmt::{self, Display, Formatter};
 use bytes::Bytes;
 use futures::SinkExt;
 
-use super::model::{Row, Table};
+use super::model::{LifeTable, TenantRow};
 use super::schema::DEVICES_PER_TENANT;
-use super::script::{DEVICES, Step, VALUES};
-use crate::lab::Session;
+use super::script::{DEVICES, ScriptStep, VALUES};
+use crate::lab::LabSession;
 
 /// SQLSTATEs after which nothing was applied: those of R25, of a deadlock, a lock's timeout and an old snapshot.
 const NOT_APPLIED: [&str; 6] = ["40001", "53", "57P0", "40P01", "55P03", "72000"];
@@ -16,7 +16,7 @@ const NOT_APPLIED: [&str; 6] = ["40001", "53", "57P0", "40P01", "55P03", "72000"
 const BROKEN: &str = "driver";
 
 #[derive(Debug)]
-pub struct Failure {
+pub struct CallFailure {
     /// The SQLSTATE, or a word if the server sent none.
     pub code: String,
     pub message: String,
@@ -24,7 +24,7 @@ pub struct Failure {
     pub is_unknown: bool,
 }
 
-impl Failure {
+impl CallFailure {
     pub fn new(code: &str, message: String) -> Self {
         Self { code: code.to_owned(), message, is_unknown: false }
     }
@@ -40,14 +40,14 @@ impl Failure {
 }
 
 /// The place of a call's outcome among acknowledged, failed and unknown.
-pub fn outcome(failure: Option<&Failure>) -> usize {
+pub fn outcome(failure: Option<&CallFailure>) -> usize {
     failure.map_or(0, |failure| 1 + usize::from(failure.is_unknown))
 }
 
 /// Runs the steps of a write. Only the last one commits.
-pub async fn write(session: &Session, steps: &[Step]) -> Result<(), Failure> {
+pub async fn write(session: &LabSession, steps: &[ScriptStep]) -> Result<(), CallFailure> {
     for (number, step) in (1..).zip(steps) {
-        run(session, step).await.map_err(|failure| Failure {
+        run(session, step).await.map_err(|failure| CallFailure {
             is_unknown: number == steps.len() && !failure.is_surely_not_applied(),
             ..failure
         })?;
@@ -55,20 +55,20 @@ pub async fn write(session: &Session, steps: &[Step]) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn run(session: &Session, step: &Step) -> Result<(), Failure> {
+async fn run(session: &LabSession, step: &ScriptStep) -> Result<(), CallFailure> {
     match step {
-        Step::Run(statement) => query(session, statement).await.map(drop),
-        Step::Copy { statement, lines } => {
+        ScriptStep::Run(statement) => query(session, statement).await.map(drop),
+        ScriptStep::Copy { statement, lines } => {
             let mut sink = std::pin::pin!(session.client.copy_in(statement).await?);
             sink.send(Bytes::from(lines.clone())).await?;
             Ok(sink.finish().await.map(drop)?)
         }
-        Step::Read { statement, values } => match query(session, statement).await?.concat() {
+        ScriptStep::Read { statement, values } => match query(session, statement).await?.concat() {
             found if found == *values => Ok(()),
-            found => Err(Failure::new("misread", format!("`{statement}` gives {found:?} instead of {values:?}"))),
+            found => Err(CallFailure::new("misread", format!("`{statement}` gives {found:?} instead of {values:?}"))),
         },
-        Step::Refused { statement, code } => match query(session, statement).await {
-            Ok(_) => Err(Failure::new("accepted", format!("`{statement}` must fail with {code}"))),
+        ScriptStep::Rejected { statement, code } => match query(session, statement).await {
+            Ok(_) => Err(CallFailure::new("accepted", format!("`{statement}` must fail with {code}"))),
             Err(failure) if failure.code == *code => Ok(()),
             Err(failure) => Err(failure),
         },
@@ -76,9 +76,9 @@ async fn run(session: &Session, step: &Step) -> Result<(), Failure> {
 }
 
 /// The rows of a statement. An unexpected error names the statement.
-pub async fn query(session: &Session, statement: &str) -> Result<Vec<Vec<String>>, Failure> {
-    session.texts(statement).await.map_err(|error| {
-        let mut failure = Failure::from(error);
+pub async fn query(session: &LabSession, statement: &str) -> Result<Vec<Vec<String>>, CallFailure> {
+    session.strings(statement).await.map_err(|error| {
+        let mut failure = CallFailure::from(error);
         if !failure.is_expected() {
             failure.message += &format!(", in `{:.120}`", statement.split_whitespace().collect::<Vec<_>>().join(" "));
         }
@@ -87,21 +87,23 @@ pub async fn query(session: &Session, statement: &str) -> Result<Vec<Vec<String>
 }
 
 /// All rows of a tenant, from one snapshot.
-pub async fn read_rows(session: &Session, first_device: i64) -> Result<Vec<Row>, Failure> {
-    read_parts(session, &Table::ALL.map(|table| (table, owned("device", first_device)))).await
+pub async fn read_rows(session: &LabSession, first_device: i64) -> Result<Vec<TenantRow>, CallFailure> {
+    read_parts(session, &LifeTable::ALL.map(|table| (table, owned("device", first_device)))).await
 }
 
 /// The same rows, by single values of keys and of the columns that have an index now and then.
-pub async fn look_up_rows(session: &Session, first_device: i64) -> Result<Vec<Row>, Failure> {
-    let mut parts = vec![(Table::Tenants, format!("device = {first_device}"))];
-    parts.extend((first_device..first_device + DEVICES).map(|device| (Table::Devices, format!("device = {device}"))));
+pub async fn look_up_rows(session: &LabSession, first_device: i64) -> Result<Vec<TenantRow>, CallFailure> {
+    let mut parts = vec![(LifeTable::Tenants, format!("device = {first_device}"))];
+    parts.extend(
+        (first_device..first_device + DEVICES).map(|device| (LifeTable::Devices, format!("device = {device}"))),
+    );
     // Only a statement of its own reads by key, past the writes of other keys (R48).
     query(session, "BEGIN ISOLATION LEVEL REPEATABLE READ").await?;
     let mut rows = Vec::new();
     for part in std::mem::take(&mut parts) {
         rows.extend(read_parts(session, &[part]).await?);
     }
-    for table in [Table::Readings, Table::Events, Table::Samples] {
+    for table in [LifeTable::Readings, LifeTable::Events, LifeTable::Samples] {
         parts
             .extend((0..VALUES).map(|value| (table, format!("value = {value} AND {}", owned("device", first_device)))));
     }
@@ -110,19 +112,19 @@ pub async fn look_up_rows(session: &Session, first_device: i64) -> Result<Vec<Ro
 }
 
 /// The rows of tables that meet conditions, at one snapshot.
-async fn read_parts(session: &Session, parts: &[(Table, String)]) -> Result<Vec<Row>, Failure> {
-    let part = |(table, condition): &(Table, String)| {
+async fn read_parts(session: &LabSession, parts: &[(LifeTable, String)]) -> Result<Vec<TenantRow>, CallFailure> {
+    let part = |(table, condition): &(LifeTable, String)| {
         let time = if table.has_time() { "time" } else { "0" };
         format!("SELECT {}, device, {time} AS time, value FROM {table} WHERE {condition}", *table as usize)
     };
     let parts: Vec<String> = parts.iter().map(part).collect();
     let parse = |texts: &[String]| {
         let number = |column: usize| texts.get(column)?.parse::<i64>().ok();
-        let table = *Table::ALL.get(usize::try_from(number(0)?).ok()?)?;
-        Some(Row { table, device: number(1)?, time: number(2)?, value: number(3)? })
+        let table = *LifeTable::ALL.get(usize::try_from(number(0)?).ok()?)?;
+        Some(TenantRow { table, device: number(1)?, time: number(2)?, value: number(3)? })
     };
     let rows = query(session, &parts.join(" UNION ALL ")).await?;
-    rows.iter().map(|texts| parse(texts).ok_or_else(|| Failure::new("unreadable", format!("{texts:?}")))).collect()
+    rows.iter().map(|texts| parse(texts).ok_or_else(|| CallFailure::new("unreadable", format!("{texts:?}")))).collect()
 }
 
 /// The condition that a column holds a device number of a tenant.
@@ -130,7 +132,7 @@ pub fn owned(column: &str, first_device: i64) -> String {
     format!("{column} >= {first_device} AND {column} < {}", first_device + DEVICES_PER_TENANT)
 }
 
-impl From<tokio_postgres::Error> for Failure {
+impl From<tokio_postgres::Error> for CallFailure {
     fn from(error: tokio_postgres::Error) -> Self {
         match error.as_db_error() {
             Some(error) => Self::new(error.code().code(), error.message().to_owned()),
@@ -139,10 +141,10 @@ impl From<tokio_postgres::Error> for Failure {
     }
 }
 
-impl Display for Failure {
+impl Display for CallFailure {
     fn fmt(&self, f: &mut Formatter) -> fmt::Result {
         write!(f, "{}: {}", self.code, self.message)
     }
 }
 
-impl std::error::Error for Failure {}
+impl std::error::Error for CallFailure {}

@@ -5,20 +5,24 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::application::{Application, Connection, Tenant};
-use super::calls::{Failure, look_up_rows, owned, query, read_rows};
-use super::model::{Anomaly, differences};
-use super::schema::{AGGREGATES, Aggregate, BUCKET_TICKS, CONSTRAINTS, EVENT_TICKS};
-use crate::lab::Session;
+use super::application::{FailoverConnection, LifeApplication, TenantState};
+use super::calls::{CallFailure, look_up_rows, owned, query, read_rows};
+use super::model::{LifeAnomaly, differences};
+use super::schema::{AGGREGATES, BUCKET_TICKS, CONSTRAINTS, EVENT_TICKS, LifeAggregate};
+use crate::lab::LabSession;
 
 /// A statement with an unknown outcome counts as failed once reads have not shown it for this long. An access node
 /// tries a write for 15 s, and a transaction without its access node is aborted after 6 s.
 const QUARANTINE: Duration = Duration::from_secs(15);
 const QUARANTINE_READ_PAUSE: Duration = Duration::from_millis(500);
 
-impl Application {
-    pub async fn check_rows(&self, connection: &mut Connection, tenant: &Tenant) -> Result<(), Failure> {
-        let check = async |session: &Session| {
+impl LifeApplication {
+    pub async fn check_rows(
+        &self,
+        connection: &mut FailoverConnection,
+        tenant: &TenantState,
+    ) -> Result<(), CallFailure> {
+        let check = async |session: &LabSession| {
             let version = tenant.model.borrow().version();
             let seen = read_rows(session, tenant.first_device).await?;
             self.report(tenant.model.borrow().judge(version, &seen, self.kept_from()));
@@ -27,8 +31,12 @@ impl Application {
         self.call(connection, "check of rows", check).await
     }
 
-    pub async fn check_look_ups(&self, connection: &mut Connection, tenant: &Tenant) -> Result<(), Failure> {
-        let check = async |session: &Session| {
+    pub async fn check_look_ups(
+        &self,
+        connection: &mut FailoverConnection,
+        tenant: &TenantState,
+    ) -> Result<(), CallFailure> {
+        let check = async |session: &LabSession| {
             let version = tenant.model.borrow().version();
             let seen = look_up_rows(session, tenant.first_device).await?;
             self.report(tenant.model.borrow().judge(version, &seen, self.kept_from()));
@@ -37,12 +45,12 @@ impl Application {
         self.call(connection, "check of look-ups", check).await
     }
 
-    pub async fn check_constraints(&self, connection: &mut Connection) -> Result<(), Failure> {
-        let check = async |session: &Session| {
+    pub async fn check_constraints(&self, connection: &mut FailoverConnection) -> Result<(), CallFailure> {
+        let check = async |session: &LabSession| {
             for (meaning, statement) in CONSTRAINTS {
                 let rows = query(session, statement).await?;
                 self.report(
-                    rows.iter().map(|row| (Anomaly::BrokenConstraint, format!("{meaning}: {}", row.join(", ")))),
+                    rows.iter().map(|row| (LifeAnomaly::BrokenConstraint, format!("{meaning}: {}", row.join(", ")))),
                 );
             }
             Ok(())
@@ -51,8 +59,8 @@ impl Application {
     }
 
     /// Refreshes all buckets that are kept. Only the stale ones are computed, so a forgotten change stays wrong.
-    pub async fn refresh(&self, connection: &mut Connection) -> Result<(), Failure> {
-        for Aggregate { name, expires, .. } in AGGREGATES {
+    pub async fn refresh(&self, connection: &mut FailoverConnection) -> Result<(), CallFailure> {
+        for LifeAggregate { name, expires, .. } in AGGREGATES {
             let recent = (self.kept_from() - BUCKET_TICKS, self.tick.get() + BUCKET_TICKS);
             let (start, end) = if expires { recent } else { (0, EVENT_TICKS) };
             let refresh = format!("CALL refresh_continuous_aggregate('{name}', {start}, {end})");
@@ -62,16 +70,20 @@ impl Application {
     }
 
     /// The tenant must not have written since the last refresh began.
-    pub async fn check_aggregates(&self, connection: &mut Connection, tenant: &Tenant) -> Result<(), Failure> {
-        let check = async |session: &Session| {
-            for Aggregate { name, query: raw, expires, .. } in AGGREGATES {
+    pub async fn check_aggregates(
+        &self,
+        connection: &mut FailoverConnection,
+        tenant: &TenantState,
+    ) -> Result<(), CallFailure> {
+        let check = async |session: &LabSession| {
+            for LifeAggregate { name, query: raw, expires, .. } in AGGREGATES {
                 let own = owned("subject", tenant.first_device);
                 let side =
                     |weight, rows: &str| format!("SELECT {weight}, bucket, subject, n, total FROM {rows} WHERE {own}");
                 let both = format!("{} UNION ALL {}", side(1, name), side(-1, &format!("({raw}) raw")));
                 let mut rows = query(session, &both).await?;
                 rows.retain(|row| !(expires && row[1].parse().is_ok_and(|bucket: i64| bucket < self.kept_from())));
-                self.report(unmatched(&rows).map(|text| (Anomaly::WrongAggregate, format!("{name} {text}"))));
+                self.report(unmatched(&rows).map(|text| (LifeAnomaly::WrongAggregate, format!("{name} {text}"))));
             }
             Ok(())
         };
@@ -79,10 +91,10 @@ impl Application {
     }
 
     /// Finds out whether the tenant's write with an unknown outcome was applied, if there is one.
-    pub async fn resolve(&self, connection: &mut Connection, tenant: &Tenant) -> Result<(), Failure> {
+    pub async fn resolve(&self, connection: &mut FailoverConnection, tenant: &TenantState) -> Result<(), CallFailure> {
         let Some(after) = tenant.model.borrow().pending().map(<[_]>::to_vec) else { return Ok(()) };
         let before = tenant.model.borrow().current().to_vec();
-        let resolve = async |session: &Session| {
+        let resolve = async |session: &LabSession| {
             let mut settled = Instant::now() + QUARANTINE;
             if tenant.is_in_transaction.get() {
                 query(session, &format!("UPDATE tenants SET value = value WHERE device = {}", tenant.first_device))

@@ -8,11 +8,11 @@ use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::application::{Application, Connection, Tenant};
-use super::calls::{self, Failure, outcome, query};
-use super::model::{Anomaly, Table};
-use super::script::{self, Script};
-use crate::lab::Session;
+use super::application::{FailoverConnection, LifeApplication, TenantState};
+use super::calls::{self, CallFailure, outcome, query};
+use super::model::{LifeAnomaly, LifeTable};
+use super::script::{self, WriteScript};
+use crate::lab::LabSession;
 
 /// The share of a writer's turns in which it checks the aggregates, and of a reader's for the constraints.
 const DEAR_CHECKS: f64 = 0.05;
@@ -24,9 +24,9 @@ const CHORE_PAUSE: Duration = Duration::from_secs(2);
 /// Time for which a data node leads no chunk, so that readers see the other copies.
 const HANDOVER: Duration = Duration::from_secs(4);
 
-impl Application {
+impl LifeApplication {
     pub async fn write_on(&self, number: usize, mut random: ChaCha8Rng, pause: Duration) {
-        let (tenant, connection) = (&self.tenants[number], &mut Connection::new(number));
+        let (tenant, connection) = (&self.tenants[number], &mut FailoverConnection::new(number));
         while !self.is_stopped.get() {
             let next = Instant::now() + pause.mul_f64(random.random_range(0.0..2.0));
             if tenant.model.borrow().pending().is_some() {
@@ -43,7 +43,7 @@ impl Application {
     }
 
     pub async fn read_on(&self, number: usize, mut random: ChaCha8Rng, pause: Duration) {
-        let connection = &mut Connection::new(number);
+        let connection = &mut FailoverConnection::new(number);
         while !self.is_stopped.get() {
             let next = Instant::now() + pause.mul_f64(random.random_range(0.0..2.0));
             let tenant = &self.tenants[random.random_range(0..self.tenants.len())];
@@ -59,7 +59,7 @@ impl Application {
     }
 
     pub async fn tick_on(&self) {
-        let connection = &mut Connection::new(0);
+        let connection = &mut FailoverConnection::new(0);
         while !self.is_stopped.get() {
             let next = Instant::now() + TICK;
             self.tick.set(self.tick.get() + 1);
@@ -70,8 +70,10 @@ impl Application {
 
     /// Does an operator's chores in turn. `data_nodes` take turns in handing their chunks over.
     pub async fn operate_on(&self, data_nodes: &[String]) {
-        let connection = &mut Connection::new(1);
-        for (round, table) in [Table::Devices, Table::Readings, Table::Events].into_iter().cycle().enumerate() {
+        let connection = &mut FailoverConnection::new(1);
+        for (round, table) in
+            [LifeTable::Devices, LifeTable::Readings, LifeTable::Events].into_iter().cycle().enumerate()
+        {
             for chore in 0..5 {
                 sleep(CHORE_PAUSE).await;
                 _ = match chore {
@@ -95,11 +97,17 @@ impl Application {
     }
 
     /// The outcome of an unknown write stays pending in the model.
-    async fn write(&self, connection: &mut Connection, tenant: &Tenant, Script { kind, steps, after }: Script) {
+    async fn write(
+        &self,
+        connection: &mut FailoverConnection,
+        tenant: &TenantState,
+        WriteScript { kind, steps, after }: WriteScript,
+    ) {
         let start_us = self.now_us();
         tenant.model.borrow_mut().start_write(after);
         tenant.is_in_transaction.set(steps.len() > 1);
-        let result = self.call(connection, kind, async |session: &Session| calls::write(session, &steps).await).await;
+        let result =
+            self.call(connection, kind, async |session: &LabSession| calls::write(session, &steps).await).await;
         self.summary.borrow_mut().writes[outcome(result.as_ref().err())] += 1;
         match result {
             Err(failure) if failure.is_unknown => {}
@@ -117,13 +125,13 @@ impl Application {
     /// The transaction begins anew after any earlier outcome.
     async fn add_column(
         &self,
-        connection: &mut Connection,
-        table: Table,
+        connection: &mut FailoverConnection,
+        table: LifeTable,
         has_default: bool,
         changes_type: bool,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CallFailure> {
         let (default, value) = if has_default { ("DEFAULT 7", "7") } else { ("", "NULL") };
-        let migrate = async |session: &Session| {
+        let migrate = async |session: &LabSession| {
             query(session, &format!("BEGIN; {}", drop_column(table))).await?;
             query(session, &format!("ALTER TABLE {table} ADD COLUMN extra int {default}")).await?;
             if changes_type {
@@ -134,25 +142,26 @@ impl Application {
         self.call(connection, "ALTER TABLE", migrate).await?;
         let wrong = format!("SELECT device, extra FROM {table} WHERE extra IS DISTINCT FROM {value}");
         let rows =
-            self.call(connection, "check of a new column", async |session: &Session| query(session, &wrong).await);
-        let finding = |row: Vec<String>| (Anomaly::Changed, format!("{table} (device, extra) = ({})", row.join(", ")));
+            self.call(connection, "check of a new column", async |session: &LabSession| query(session, &wrong).await);
+        let finding =
+            |row: Vec<String>| (LifeAnomaly::Changed, format!("{table} (device, extra) = ({})", row.join(", ")));
         self.report(rows.await?.into_iter().map(finding));
         Ok(())
     }
 
     /// Policies may fail as the clients' calls may, and with 57014 if their run was given to another node.
-    async fn check_jobs(&self, connection: &mut Connection) -> Result<(), Failure> {
+    async fn check_jobs(&self, connection: &mut FailoverConnection) -> Result<(), CallFailure> {
         let errors =
             "SELECT sqlerrcode, err_message FROM timescaledb_information.job_errors WHERE sqlerrcode <> '57014'";
         let rows =
-            self.call(connection, "check of jobs", async |session: &Session| query(session, errors).await).await?;
-        let failures = rows.iter().map(|row| Failure::new(&row[0], row[1].clone()));
+            self.call(connection, "check of jobs", async |session: &LabSession| query(session, errors).await).await?;
+        let failures = rows.iter().map(|row| CallFailure::new(&row[0], row[1].clone()));
         let unexpected = failures.filter(|failure| !failure.is_expected());
-        self.report(unexpected.map(|failure| (Anomaly::UnexpectedError, format!("a policy: {failure}"))));
+        self.report(unexpected.map(|failure| (LifeAnomaly::UnexpectedError, format!("a policy: {failure}"))));
         Ok(())
     }
 
-    async fn hand_over(&self, connection: &mut Connection, node: &str) -> Result<(), Failure> {
+    async fn hand_over(&self, connection: &mut FailoverConnection, node: &str) -> Result<(), CallFailure> {
         _ = self.execute(connection, "handover", &set_available(node, false)).await;
         sleep(HANDOVER).await;
         while self.execute(connection, "handover", &set_available(node, true)).await.is_err() && !self.is_stopped.get()
@@ -165,7 +174,7 @@ impl Application {
 /// The compression policy undoes this.
 const DECOMPRESS: &str = "SELECT decompress_chunk(c, true) FROM show_chunks('events', older_than => 8) c";
 
-fn change_index(table: Table, is_wanted: bool) -> String {
+fn change_index(table: LifeTable, is_wanted: bool) -> String {
     if is_wanted {
         format!("CREATE INDEX IF NOT EXISTS {table}_by_value ON {table} (value)")
     } else {
@@ -173,7 +182,7 @@ fn change_index(table: Table, is_wanted: bool) -> String {
     }
 }
 
-fn drop_column(table: Table) -> String {
+fn drop_column(table: LifeTable) -> String {
     format!("ALTER TABLE {table} DROP COLUMN IF EXISTS extra")
 }
 

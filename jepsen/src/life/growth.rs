@@ -18,14 +18,14 @@ const STEP_SHARE_MIN: f64 = 0.15;
 const MEBIBYTE: f64 = (1 << 20) as f64;
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Sample {
+pub struct ResourceSample {
     pub seconds: f64,
     pub process: u32,
     /// In the order of [`RESOURCES`].
     pub used: [f64; 3],
 }
 
-pub struct Resource {
+pub struct TrackedResource {
     pub name: &'static str,
     /// A smaller rise is noise.
     rise_min: f64,
@@ -33,59 +33,59 @@ pub struct Resource {
     ends_with_process: bool,
 }
 
-pub const RESOURCES: [Resource; 3] = [
-    Resource { name: "memory in MiB", rise_min: 24.0, ends_with_process: true },
-    Resource { name: "disk in MiB", rise_min: 8.0, ends_with_process: false },
-    Resource { name: "descriptors", rise_min: 80.0, ends_with_process: true },
+pub const RESOURCES: [TrackedResource; 3] = [
+    TrackedResource { name: "memory in MiB", rise_min: 24.0, ends_with_process: true },
+    TrackedResource { name: "disk in MiB", rise_min: 8.0, ends_with_process: false },
+    TrackedResource { name: "descriptors", rise_min: 80.0, ends_with_process: true },
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Trend {
+pub enum GrowthTrend {
     TooShort,
     Bounded,
     Grows { from: f64, to: f64 },
 }
 
-impl Sample {
+impl ResourceSample {
     /// `None` if the process has ended. Memory is without mapped files, since the program is read in bit by bit.
-    pub fn take(seconds: f64, process: u32, folder: &Path) -> Option<Self> {
+    pub fn take(seconds: f64, process: u32, directory: &Path) -> Option<Self> {
         let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
         let kibibytes: f64 = status.split_once("RssAnon:")?.1.split_whitespace().next()?.parse().ok()?;
         let descriptors = fs::read_dir(format!("/proc/{process}/fd")).ok()?.count();
         Some(Self {
             seconds,
             process,
-            used: [kibibytes / 1024.0, disk_bytes(folder) as f64 / MEBIBYTE, descriptors as f64],
+            used: [kibibytes / 1024.0, disk_bytes(directory) as f64 / MEBIBYTE, descriptors as f64],
         })
     }
 
     /// A folder that belongs to no process.
-    pub fn of_folder(seconds: f64, folder: &Path) -> Self {
-        Self { seconds, process: 0, used: [0.0, disk_bytes(folder) as f64 / MEBIBYTE, 0.0] }
+    pub fn of_directory(seconds: f64, directory: &Path) -> Self {
+        Self { seconds, process: 0, used: [0.0, disk_bytes(directory) as f64 / MEBIBYTE, 0.0] }
     }
 }
 
 /// Judges one resource of a node over the whole run, and over the time of each of its processes.
-pub fn trend(samples: &[Sample], resource: usize) -> Trend {
+pub fn trend(samples: &[ResourceSample], resource: usize) -> GrowthTrend {
     let whole = trend_of_span(samples, resource);
     let lives = samples.chunk_by(|one, next| one.process == next.process);
     let mut trends = lives.filter(|_| RESOURCES[resource].ends_with_process).map(|life| trend_of_span(life, resource));
-    trends.find(|trend| matches!(trend, Trend::Grows { .. })).unwrap_or(whole)
+    trends.find(|trend| matches!(trend, GrowthTrend::Grows { .. })).unwrap_or(whole)
 }
 
-fn trend_of_span(samples: &[Sample], resource: usize) -> Trend {
-    let (Some(first), Some(last)) = (samples.first(), samples.last()) else { return Trend::TooShort };
+fn trend_of_span(samples: &[ResourceSample], resource: usize) -> GrowthTrend {
+    let (Some(first), Some(last)) = (samples.first(), samples.last()) else { return GrowthTrend::TooShort };
     let warm = first.seconds + WARM_UP_SECONDS.max((last.seconds - first.seconds) / 3.0);
     let values: Vec<f64> = samples.iter().filter(|one| one.seconds >= warm).map(|one| one.used[resource]).collect();
     if values.len() < PARTS * PART_SAMPLES_MIN {
-        return Trend::TooShort;
+        return GrowthTrend::TooShort;
     }
     let part = |number: usize| median(&values[values.len() * number / PARTS..values.len() * (number + 1) / PARTS]);
     let levels: [f64; PARTS] = std::array::from_fn(part);
     let (from, to) = (levels[0], levels[PARTS - 1]);
     let is_large = to - from >= RESOURCES[resource].rise_min.max(from * RISE_SHARE_MIN);
     let is_steady = levels.windows(2).all(|pair| pair[1] - pair[0] >= (to - from) * STEP_SHARE_MIN);
-    if is_large && is_steady { Trend::Grows { from, to } } else { Trend::Bounded }
+    if is_large && is_steady { GrowthTrend::Grows { from, to } } else { GrowthTrend::Bounded }
 }
 
 fn median(values: &[f64]) -> f64 {
@@ -95,12 +95,12 @@ fn median(values: &[f64]) -> f64 {
 }
 
 /// Files that vanish meanwhile count as empty.
-fn disk_bytes(folder: &Path) -> u64 {
+fn disk_bytes(directory: &Path) -> u64 {
     let bytes = |entry: fs::DirEntry| {
         let metadata = entry.metadata().ok()?;
         Some(metadata.blocks() * 512 + if metadata.is_dir() { disk_bytes(&entry.path()) } else { 0 })
     };
-    fs::read_dir(folder).into_iter().flatten().flatten().filter_map(bytes).sum()
+    fs::read_dir(directory).into_iter().flatten().flatten().filter_map(bytes).sum()
 }
 
 #[cfg(test)]
@@ -116,10 +116,10 @@ mod tests {
         let sample = |second: u32| {
             let noise = random.random_range(0.0..10.0) + if random.random_bool(0.05) { 500.0 } else { 0.0 };
             let used = used(second.into(), (second % restart_every).into()) + noise;
-            Sample { seconds: second.into(), process: second / restart_every, used: [used; 3] }
+            ResourceSample { seconds: second.into(), process: second / restart_every, used: [used; 3] }
         };
         let samples: Vec<_> = (0..1800).step_by(3).map(sample).collect();
-        [0, 1, 2].map(|resource| matches!(trend(&samples, resource), Trend::Grows { .. }))
+        [0, 1, 2].map(|resource| matches!(trend(&samples, resource), GrowthTrend::Grows { .. }))
     }
 
     const NEVER: u32 = u32::MAX;
@@ -145,18 +145,19 @@ mod tests {
 
     #[test]
     fn a_short_series_is_not_judged() {
-        let sample = |second: u32| Sample { seconds: second.into(), process: 1, used: [f64::from(second) * 100.0; 3] };
-        assert_eq!(trend(&(0..40).map(sample).collect::<Vec<_>>(), 0), Trend::TooShort);
+        let sample =
+            |second: u32| ResourceSample { seconds: second.into(), process: 1, used: [f64::from(second) * 100.0; 3] };
+        assert_eq!(trend(&(0..40).map(sample).collect::<Vec<_>>(), 0), GrowthTrend::TooShort);
     }
 
     #[test]
     fn a_sample_measures_a_process_and_its_folder() {
-        let folder = tempfile::tempdir().unwrap();
-        fs::create_dir(folder.path().join("inner")).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        fs::create_dir(directory.path().join("inner")).unwrap();
         let mut bytes = vec![0; 2 << 20];
         ChaCha8Rng::seed_from_u64(1).fill(&mut bytes[..]);
-        fs::write(folder.path().join("inner/file"), &bytes).unwrap();
-        let [memory, disk, descriptors] = Sample::take(0.0, std::process::id(), folder.path()).unwrap().used;
+        fs::write(directory.path().join("inner/file"), &bytes).unwrap();
+        let [memory, disk, descriptors] = ResourceSample::take(0.0, std::process::id(), directory.path()).unwrap().used;
         assert!(memory >= 2.0 && (2.0..3.0).contains(&disk) && descriptors >= 3.0, "{memory} {disk} {descriptors}");
     }
 }

@@ -9,10 +9,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use super::application::{Application, Connection};
-use super::calls::{Failure, query};
-use super::model::{Anomaly, Finding};
-use crate::lab::{HTTP_PORT, PATIENCE, Session};
+use super::application::{FailoverConnection, LifeApplication};
+use super::calls::{CallFailure, query};
+use super::model::{LifeAnomaly, LifeFinding};
+use crate::lab::{HTTP_PORT, LabSession, PATIENCE};
 
 const SERIES: usize = 6;
 /// Rounds after which a point gets its second field. By then its row is flushed.
@@ -21,16 +21,16 @@ const LATE_ROUNDS: usize = 3;
 const ROUNDS_KEPT: usize = 10;
 const ROUND_PAUSE: Duration = Duration::from_secs(2);
 
-impl Application {
+impl LifeApplication {
     pub async fn send_points_on(&self) {
-        let (mut connection, mut round) = (Connection::new(0), 0);
+        let (mut connection, mut round) = (FailoverConnection::new(0), 0);
         for attempt in (0..).take_while(|_| !self.is_stopped.get()) {
             let lines = lines_of(round);
             let gateways = [attempt, attempt + 1].map(|number| self.gateways[number % self.gateways.len()]);
             let answers = join_all(gateways.map(|gateway| post(gateway, &lines))).await;
             answers.iter().for_each(|answer| self.count("line protocol", answer.as_ref().err()));
             if answers.iter().any(Result::is_ok) {
-                let check = async |session: &Session| check(session, round).await;
+                let check = async |session: &LabSession| check(session, round).await;
                 self.report(self.call(&mut connection, "check of points", check).await.ok().flatten());
                 round += 1;
             }
@@ -46,7 +46,7 @@ fn lines_of(round: usize) -> String {
     fields.flat_map(lines).collect()
 }
 
-async fn post(gateway: SocketAddr, lines: &str) -> Result<(), Failure> {
+async fn post(gateway: SocketAddr, lines: &str) -> Result<(), CallFailure> {
     let exchange = async {
         let mut stream = TcpStream::connect((gateway.ip(), HTTP_PORT)).await?;
         let head = "POST /write?precision=s HTTP/1.1\r\nHost: localhost\r\nConnection: close";
@@ -58,12 +58,12 @@ async fn post(gateway: SocketAddr, lines: &str) -> Result<(), Failure> {
     let message = answer.lines().last().unwrap_or("no answer").to_owned();
     match answer.split(' ').nth(1) {
         Some("204") => Ok(()),
-        Some("503") | None => Err(Failure { is_unknown: true, ..Failure::new("08007", message) }),
-        Some(status) => Err(Failure::new(&format!("HTTP {status}"), message)),
+        Some("503") | None => Err(CallFailure { is_unknown: true, ..CallFailure::new("08007", message) }),
+        Some(status) => Err(CallFailure::new(&format!("HTTP {status}"), message)),
     }
 }
 
-async fn check(session: &Session, round: usize) -> Result<Option<Finding>, Failure> {
+async fn check(session: &LabSession, round: usize) -> Result<Option<LifeFinding>, CallFailure> {
     let first = round.saturating_sub(ROUNDS_KEPT);
     query(session, &format!("DELETE FROM points WHERE time < to_timestamp({first})")).await?;
     let select = format!(
@@ -76,9 +76,9 @@ async fn check(session: &Session, round: usize) -> Result<Option<Finding>, Failu
     };
     let expected: Vec<_> = (first..=round).flat_map(rows_at).collect();
     let anomaly = match stored.len().cmp(&expected.len()) {
-        std::cmp::Ordering::Less => Anomaly::Lost,
-        std::cmp::Ordering::Equal => Anomaly::Changed,
-        std::cmp::Ordering::Greater => Anomaly::Doubled,
+        std::cmp::Ordering::Less => LifeAnomaly::Lost,
+        std::cmp::Ordering::Equal => LifeAnomaly::Changed,
+        std::cmp::Ordering::Greater => LifeAnomaly::Doubled,
     };
     Ok((stored != expected).then(|| (anomaly, format!("the points after round {round} are {stored:?}"))))
 }

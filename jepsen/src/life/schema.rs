@@ -40,7 +40,7 @@ pub fn periods() -> Vec<String> {
 }
 
 /// A continuous aggregate with the columns (bucket, subject, n, total). A subject is a device number.
-pub struct Aggregate {
+pub struct LifeAggregate {
     pub name: &'static str,
     /// The aggregate's rows, computed from the raw ones.
     pub query: &'static str,
@@ -51,15 +51,15 @@ pub struct Aggregate {
 }
 
 /// Each aggregate stands after its source.
-pub const AGGREGATES: [Aggregate; 3] = [
-    Aggregate {
+pub const AGGREGATES: [LifeAggregate; 3] = [
+    LifeAggregate {
         name: "by_device",
         query: "SELECT time_bucket(4, time) AS bucket, device AS subject, count(*) AS n, sum(value) AS total
                 FROM readings GROUP BY 1, 2",
         stacked: None,
         expires: true,
     },
-    Aggregate {
+    LifeAggregate {
         name: "by_pair",
         query: "SELECT time_bucket(8, time) AS bucket, device / 2 * 2 AS subject, count(*) AS n, sum(value) AS total
                 FROM readings GROUP BY 1, 2",
@@ -69,7 +69,7 @@ pub const AGGREGATES: [Aggregate; 3] = [
         ),
         expires: true,
     },
-    Aggregate {
+    LifeAggregate {
         name: "event_totals",
         query: "SELECT time_bucket(2, time) AS bucket, device AS subject, count(*) AS n, sum(value) AS total
                 FROM events GROUP BY 1, 2",
@@ -141,7 +141,7 @@ pub fn tables(tenant_count: i64, copies: u8) -> Vec<String> {
             format!("ALTER TABLE {table} SET (timescaledb.compress, timescaledb.compress_segmentby = 'device')"),
         ]);
     }
-    statements.extend(AGGREGATES.iter().map(|Aggregate { name, query, stacked, .. }| {
+    statements.extend(AGGREGATES.iter().map(|LifeAggregate { name, query, stacked, .. }| {
         let options = "timescaledb.continuous, timescaledb.materialized_only = true";
         format!("CREATE MATERIALIZED VIEW {name} WITH ({options}) AS {} WITH NO DATA", stacked.unwrap_or(query))
     }));
@@ -158,7 +158,7 @@ pub fn policies(has_backups: bool, has_tier: bool, has_standby: bool) -> Vec<(St
     let retention = |table| policy("retention", "add_retention_policy", table, KEPT_TICKS.to_string());
     let mut policies = vec![compression("readings"), compression("events"), retention("readings")];
     policies.extend([compression("samples"), retention("samples")]);
-    for Aggregate { name, expires, .. } in AGGREGATES {
+    for LifeAggregate { name, expires, .. } in AGGREGATES {
         let start = if expires { WRITTEN_TICKS.to_string() } else { "NULL".to_owned() };
         policies.push(policy("refresh", "add_continuous_aggregate_policy", name, format!("{start}, 1")));
         policies.extend(expires.then(|| retention(name)));

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::growth::{RESOURCES, Sample, Trend, trend};
-use super::model::{Anomaly, Finding};
+use super::growth::{GrowthTrend, RESOURCES, ResourceSample, trend};
+use super::model::{LifeAnomaly, LifeFinding};
 use crate::Error;
 
 const FILE: &str = "life.json";
@@ -22,7 +22,7 @@ pub const BACKUP_CHECK: &str = "check of a backup";
 pub const STANDBY_CHECK: &str = "check of the standby";
 
 #[derive(Default, Serialize, Deserialize)]
-pub struct Summary {
+pub struct LifeSummary {
     /// The numbers of acknowledged, failed and unknown calls of each kind.
     pub calls: BTreeMap<String, [u64; 3]>,
     /// The same numbers for all of the tenants' writes.
@@ -30,7 +30,7 @@ pub struct Summary {
     /// For each SQLSTATE, its count and first message.
     pub errors: BTreeMap<String, (u64, String)>,
     /// For each anomaly and subject, the second at which it was first seen.
-    pub findings: BTreeMap<Anomaly, BTreeMap<String, f64>>,
+    pub findings: BTreeMap<LifeAnomaly, BTreeMap<String, f64>>,
     /// Runs of each background task.
     pub tasks: BTreeMap<String, u64>,
     /// Copies of chunks that were read at the end.
@@ -42,21 +42,21 @@ pub struct Summary {
     /// Times without an acknowledged transaction that lasted over a second: their ends and lengths, in microseconds.
     pub gaps_us: Vec<(u64, u64)>,
     /// By node, and those of the backups' store.
-    pub samples: BTreeMap<String, Vec<Sample>>,
+    pub samples: BTreeMap<String, Vec<ResourceSample>>,
 }
 
-impl Summary {
-    pub fn read(folder: &Path) -> Result<Self, Error> {
-        let path = folder.join(FILE);
+impl LifeSummary {
+    pub fn read(directory: &Path) -> Result<Self, Error> {
+        let path = directory.join(FILE);
         let bytes = std::fs::read(&path).map_err(|error| format!("could not read {}: {error}", path.display()))?;
         Ok(serde_json::from_slice(&bytes).map_err(|error| format!("{} is no summary: {error}", path.display()))?)
     }
 
-    pub fn write(&self, folder: &Path) -> Result<(), Error> {
-        Ok(std::fs::write(folder.join(FILE), serde_json::to_vec(self)?)?)
+    pub fn write(&self, directory: &Path) -> Result<(), Error> {
+        Ok(std::fs::write(directory.join(FILE), serde_json::to_vec(self)?)?)
     }
 
-    pub fn add(&mut self, (anomaly, subject): Finding, seconds: f64) {
+    pub fn add(&mut self, (anomaly, subject): LifeFinding, seconds: f64) {
         let subjects = self.findings.entry(anomaly).or_default();
         if subjects.len() >= FINDINGS_MAX || subjects.contains_key(&subject) {
             return;
@@ -67,7 +67,7 @@ impl Summary {
         subjects.insert(subject, seconds);
     }
 
-    pub fn count(&self, anomaly: Anomaly) -> usize {
+    pub fn count(&self, anomaly: LifeAnomaly) -> usize {
         self.findings.get(&anomaly).map_or(0, BTreeMap::len)
     }
 
@@ -81,7 +81,7 @@ impl Summary {
         let mut lines: Vec<String> = found.into_iter().map(|(_, line)| line).collect();
         for (node, samples) in &self.samples {
             for (index, resource) in RESOURCES.iter().enumerate() {
-                if let Trend::Grows { from, to } = trend(samples, index) {
+                if let GrowthTrend::Grows { from, to } = trend(samples, index) {
                     lines.push(format!("Growth: {} of {node}, steadily from {from:.0} to {to:.0}", resource.name));
                 }
             }
@@ -101,13 +101,13 @@ impl Summary {
 
     /// For each node, cells with the last and the greatest use of each resource, and its trend.
     pub fn usage(&self) -> impl Iterator<Item = (&String, [String; 3])> {
-        let cell = |samples: &[Sample], resource: usize| {
+        let cell = |samples: &[ResourceSample], resource: usize| {
             let last = samples.last().map_or(0.0, |sample| sample.used[resource]);
             let most = samples.iter().map(|sample| sample.used[resource]).fold(0.0, f64::max);
             let trend = match trend(samples, resource) {
-                Trend::TooShort => "too short to tell",
-                Trend::Bounded => "bounded",
-                Trend::Grows { .. } => "GROWS",
+                GrowthTrend::TooShort => "too short to tell",
+                GrowthTrend::Bounded => "bounded",
+                GrowthTrend::Grows { .. } => "GROWS",
             };
             format!("{last:.0}, at most {most:.0}: {trend}")
         };

@@ -16,7 +16,7 @@ const NEWER: [&str; 4] = ["backup", "backup collector", "restore", "indexing"];
 /// Tasks that must run on nodes with a tier.
 const OF_TIER: [&str; 2] = ["tiering", "tier collection"];
 
-pub struct Tasks {
+pub struct TaskCounter {
     /// Runs by task. A task that must run has an entry from the start.
     pub counts: BTreeMap<String, u64>,
     /// The damaged chunks that all passes of the scrub have met.
@@ -34,7 +34,7 @@ struct Event {
     damaged: u64,
 }
 
-impl Tasks {
+impl TaskCounter {
     pub fn new(policies: BTreeMap<String, String>) -> Self {
         let names = REQUIRED.map(str::to_owned).into_iter().chain(policies.values().cloned());
         Self { counts: names.map(|name| (name, 0)).collect(), damaged: 0, policies, read_bytes: BTreeMap::new() }
@@ -76,7 +76,7 @@ mod tests {
     #[test]
     fn each_event_is_counted_once_while_a_log_grows() {
         let mut log = tempfile::NamedTempFile::new().unwrap();
-        let mut tasks = Tasks::new([("1000".to_owned(), "retention".to_owned())].into());
+        let mut tasks = TaskCounter::new([("1000".to_owned(), "retention".to_owned())].into());
         for text in [
             "{\"task\":\"flush\"}\nno JSON\n{\"message\":\"flush\"}\n{\"task\":\"flu",
             "sh\"}\n{\"task\":\"job\",\"job\":\"1000\"}\n{\"task\":\"scrub\",\"damaged\":2}\n",

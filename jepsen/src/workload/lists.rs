@@ -4,7 +4,7 @@ use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 use tokio_postgres::{Client, Error};
 
-use crate::history::{Call, Rows, Step};
+use crate::history::{ClientCall, IntegerRows, ListStep};
 
 pub const COLUMNS: &str = "elements text NOT NULL, PRIMARY KEY (key, time)";
 pub const HYPERTABLE: &str = "lists";
@@ -17,7 +17,7 @@ const WRITERS_PER_LIST: i64 = 8;
 /// Lists that share a chunk interval. Later ones create new chunks, also during faults.
 const LISTS_PER_INTERVAL: i64 = 40;
 
-pub fn pick(id: i64, writes: bool, random: &mut ChaCha8Rng) -> Call {
+pub fn pick(id: i64, writes: bool, random: &mut ChaCha8Rng) -> ClientCall {
     let count = random.random_range(2..=STEPS_MAX);
     let surely_appends = random.random_range(0..count);
     let kinds: Vec<bool> = (0..count).map(|at| writes && (at == surely_appends || random.random_bool(0.4))).collect();
@@ -26,11 +26,11 @@ pub fn pick(id: i64, writes: bool, random: &mut ChaCha8Rng) -> Call {
     let mut written: Vec<i64> = kinds.iter().filter(|appends| **appends).map(|_| pick_key()).collect();
     written.sort_unstable_by(|one, other| other.cmp(one));
     let step = |(appends, element): (bool, i64)| match written.pop_if(|_| appends) {
-        Some(key) => Step::Append { key, element },
-        None => Step::Read { key: pick_key() },
+        Some(key) => ListStep::Append { key, element },
+        None => ListStep::Read { key: pick_key() },
     };
     let steps = kinds.into_iter().zip(id * STEPS_MAX..).map(step).collect();
-    Call::Transact { steps, first_answer_us: None, commit_sent_us: None }
+    ClientCall::Transact { steps, first_answer_us: None, commit_sent_us: None }
 }
 
 /// Even elements are appended by UPDATE if the list has a row, and all others by an upsert.
@@ -52,13 +52,13 @@ pub async fn read(client: &Client, key: i64) -> Result<Vec<i64>, Error> {
     Ok([key].into_iter().chain(rows.iter().flat_map(|row| &row[1..]).copied()).collect())
 }
 
-pub async fn read_all(client: &Client) -> Result<Rows, Error> {
+pub async fn read_all(client: &Client) -> Result<IntegerRows, Error> {
     let parts = [HYPERTABLE, PLAIN_TABLE].map(|table| format!("SELECT key, elements FROM {table}"));
     query(client, &parts.join(" UNION ALL ")).await
 }
 
-async fn query(client: &Client, query: &str) -> Result<Rows, Error> {
-    let mut lists = Rows::new();
+async fn query(client: &Client, query: &str) -> Result<IntegerRows, Error> {
+    let mut lists = IntegerRows::new();
     for row in client.query_typed(query, &[]).await? {
         // A word that is no number becomes an element that nobody has appended.
         let elements = row.try_get::<_, &str>(1)?.split(' ').map(|word| word.parse().unwrap_or(-1));

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use tokio_postgres::{Client, Error};
 
 use super::lists;
-use crate::history::{ACCOUNTS, Call, OPENING_BALANCE, REGISTERS, Rows, Step};
+use crate::history::{ACCOUNTS, ClientCall, IntegerRows, ListStep, OPENING_BALANCE, REGISTERS};
 use crate::settings::Workload;
 
 /// Slots of each hypertable: one for each data node to lead.
@@ -56,7 +56,7 @@ pub fn tables(workload: Workload) -> &'static [&'static str] {
 }
 
 /// One call on a connection.
-pub struct Attempt<'a> {
+pub struct CallAttempt<'a> {
     pub client: &'a Client,
     /// The time at which the first step of a transaction on lists was answered.
     pub first_answer: Option<Instant>,
@@ -64,38 +64,38 @@ pub struct Attempt<'a> {
     pub commit_sent: Option<Instant>,
 }
 
-impl Attempt<'_> {
-    pub async fn run(&mut self, call: &Call) -> Result<Rows, Error> {
+impl CallAttempt<'_> {
+    pub async fn run(&mut self, call: &ClientCall) -> Result<IntegerRows, Error> {
         const BALANCES: &str = "SELECT key, balance FROM accounts";
         match *call {
-            Call::Append { id, rows } => self.append(id, rows).await,
-            Call::ReadAppends { from } => {
+            ClientCall::Append { id, rows } => self.append(id, rows).await,
+            ClientCall::ReadAppends { from } => {
                 let recent = format!("time >= '{}' AND id >= {from}", time(from));
                 self.read(&format!("SELECT id, count(*), sum(mark)::bigint FROM appends WHERE {recent} GROUP BY id"))
                     .await
             }
-            Call::Write { key, value } if value % 2 == 0 => {
+            ClientCall::Write { key, value } if value % 2 == 0 => {
                 self.commit(&format!("UPDATE registers SET value = {value} WHERE key = {key}")).await
             }
-            Call::Write { key, value } => {
+            ClientCall::Write { key, value } => {
                 let insert = format!("INSERT INTO registers VALUES ({TIME}, {key}, {value})");
                 self.commit(&format!("{insert} ON CONFLICT (key, time) DO UPDATE SET value = excluded.value")).await
             }
-            Call::Read { key } => self.read(&format!("SELECT value FROM registers WHERE key = {key}")).await,
-            Call::Transfer { id, from, to, amount } => self.transfer(id, from, to, amount).await,
-            Call::ReadBalances => self.read(BALANCES).await,
-            Call::Audit => self.read(&format!("{BALANCES} UNION ALL SELECT -key, amount FROM transfers")).await,
-            Call::Move { ref chunk, ref source, ref target } => {
+            ClientCall::Read { key } => self.read(&format!("SELECT value FROM registers WHERE key = {key}")).await,
+            ClientCall::Transfer { id, from, to, amount } => self.transfer(id, from, to, amount).await,
+            ClientCall::ReadBalances => self.read(BALANCES).await,
+            ClientCall::Audit => self.read(&format!("{BALANCES} UNION ALL SELECT -key, amount FROM transfers")).await,
+            ClientCall::Move { ref chunk, ref source, ref target } => {
                 self.commit(&format!("CALL timescaledb_experimental.move_chunk('{chunk}', '{source}', '{target}')"))
                     .await
             }
-            Call::Transact { ref steps, .. } => self.transact(steps).await,
-            Call::ReadLists => lists::read_all(self.client).await,
+            ClientCall::Transact { ref steps, .. } => self.transact(steps).await,
+            ClientCall::ReadLists => lists::read_all(self.client).await,
         }
     }
 
     /// Appends by INSERT, by COPY, or by two INSERTs in a transaction.
-    async fn append(&mut self, id: i64, rows: i64) -> Result<Rows, Error> {
+    async fn append(&mut self, id: i64, rows: i64) -> Result<IntegerRows, Error> {
         let insert = |numbers| format!("INSERT INTO appends VALUES ({})", append_rows(id, numbers).join("), ("));
         match id % 3 {
             1 => {
@@ -103,7 +103,7 @@ impl Attempt<'_> {
                 let mut sink = std::pin::pin!(sink);
                 sink.send(Bytes::from(append_rows(id, 0..rows).join("\n"))).await?;
                 self.commit_sent = Some(Instant::now());
-                sink.finish().await.map(|_| Rows::new())
+                sink.finish().await.map(|_| IntegerRows::new())
             }
             2 if rows > 1 => {
                 for statement in ["BEGIN", &insert(0..rows / 2), &insert(rows / 2..rows)] {
@@ -116,7 +116,7 @@ impl Attempt<'_> {
     }
 
     /// Odd transfers compute the balances in the client, so only snapshot isolation prevents lost updates.
-    async fn transfer(&mut self, id: i64, from: i64, to: i64, amount: i64) -> Result<Rows, Error> {
+    async fn transfer(&mut self, id: i64, from: i64, to: i64, amount: i64) -> Result<IntegerRows, Error> {
         let reads_first = id % 2 == 1;
         self.client.batch_execute(if reads_first { "BEGIN ISOLATION LEVEL REPEATABLE READ" } else { "BEGIN" }).await?;
         // Accounts are locked in order, since a deadlock would count as a second without writes.
@@ -135,25 +135,25 @@ impl Attempt<'_> {
         self.commit("COMMIT").await
     }
 
-    async fn transact(&mut self, steps: &[Step]) -> Result<Rows, Error> {
+    async fn transact(&mut self, steps: &[ListStep]) -> Result<IntegerRows, Error> {
         self.client.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ").await?;
-        let mut rows = Rows::new();
+        let mut rows = IntegerRows::new();
         for step in steps {
             match *step {
-                Step::Append { key, element } => lists::append(self.client, key, element).await?,
-                Step::Read { key } => rows.push(lists::read(self.client, key).await?),
+                ListStep::Append { key, element } => lists::append(self.client, key, element).await?,
+                ListStep::Read { key } => rows.push(lists::read(self.client, key).await?),
             }
             self.first_answer.get_or_insert_with(Instant::now);
         }
         self.commit("COMMIT").await.map(|_| rows)
     }
 
-    async fn commit(&mut self, statement: &str) -> Result<Rows, Error> {
+    async fn commit(&mut self, statement: &str) -> Result<IntegerRows, Error> {
         self.commit_sent = Some(Instant::now());
-        self.client.batch_execute(statement).await.map(|()| Rows::new())
+        self.client.batch_execute(statement).await.map(|()| IntegerRows::new())
     }
 
-    async fn read(&self, query: &str) -> Result<Rows, Error> {
+    async fn read(&self, query: &str) -> Result<IntegerRows, Error> {
         let rows = self.client.query_typed(query, &[]).await?;
         rows.iter().map(|row| (0..row.len()).map(|column| row.try_get(column)).collect()).collect()
     }

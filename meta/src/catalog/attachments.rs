@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use meridian_proto::catalog::{Chunk, PlacementGroup, Table};
-use meridian_proto::continuous::Continuous;
+use meridian_proto::continuous::ContinuousView;
 use meridian_proto::placement::TableChange;
 use meridian_proto::sqlstate::{HYPERTABLE_NOT_EXIST, INSUFFICIENT_NUM_DATA_NODES};
 use meridian_proto::{GroupId, NodeId, Refusal, TableId};
@@ -37,8 +37,8 @@ impl Catalog {
             for chunk in by_hand.cloned().collect::<Vec<_>>() {
                 self.put_chunk(Chunk { operation: None, ..chunk });
             }
-            let factor = self.reference_factor();
-            self.replicate_references(|_| factor);
+            let factor = self.plain_table_factor();
+            self.replicate_plain_tables(|_| factor);
         }
         Ok(())
     }
@@ -54,7 +54,7 @@ impl Catalog {
     }
 
     /// Gives a new continuous aggregate the replication factor and the nodes of its source.
-    pub(super) fn follow_source(&mut self, aggregate: &Continuous) {
+    pub(super) fn follow_source(&mut self, aggregate: &ContinuousView) {
         let group_of = |table: TableId| Some(PlacementGroup::clone(&self.groups[&self.tables.get(&table)?.group]));
         let id = aggregate.materialization;
         let (Some(source), Some(own)) = (group_of(aggregate.source), group_of(id)) else { return };
@@ -109,7 +109,7 @@ impl Catalog {
                 group.blocked.retain(|other| *other != node);
                 self.check_enough(table, &group, force)?;
                 if !self.lives(node) {
-                    self.check_twins(self.data_node(node)?, self.chunks_of(table.id))?;
+                    self.check_other_replicas(self.data_node(node)?, self.chunks_of(table.id))?;
                 }
             }
             TableChange::Block(node) => {

@@ -2,19 +2,24 @@
 
 use std::collections::BTreeMap;
 
-use meridian_proto::catalog::{CatalogObjectKey, Cell, Chunk, ChunkState, Node, PlacementGroup, Table};
-use meridian_proto::command::Reply;
+use meridian_proto::catalog::{CatalogObjectKey, Chunk, ChunkCell, ChunkState, Node, PlacementGroup, Table};
+use meridian_proto::command::CommandReply;
 use meridian_proto::{ChunkId, Epoch, NodeId, Refusal, Slot, TableId, TimeRange, TimeUs};
 
 use super::groups::{is_rotating, is_willing};
-use super::{Catalog, Outcome, chunk_cell};
+use super::{Catalog, CommandOutcome, chunk_cell};
 
 /// Shard turns wrap at this number. Most numbers of shards divide it, so the rotation stays even.
-const SHARD_TURNS: i128 = 5040 << 10;
+const SHARD_OFFSETS: i128 = 5040 << 10;
 
 impl Catalog {
     /// Creates chunks for all of the cells or for none. Idempotent: a cell keeps the chunk that it has.
-    pub(super) fn allocate_chunks(&mut self, cells: &[Cell], takes_turns: bool, at: Option<TimeUs>) -> Outcome {
+    pub(super) fn allocate_chunks(
+        &mut self,
+        cells: &[ChunkCell],
+        takes_turns: bool,
+        at: Option<TimeUs>,
+    ) -> CommandOutcome {
         let mut places = Vec::with_capacity(cells.len());
         for cell in cells {
             let (table, range) = self.check_cell(*cell)?;
@@ -22,8 +27,11 @@ impl Catalog {
                 true => None,
                 false => Some(self.pick_nodes(table, *cell, at.is_none())?),
             };
-            let shard_turn =
-                if takes_turns { shard_turn(&self.groups[&table.group_at(cell.start)], table, *cell) } else { 0 };
+            let shard_turn = if takes_turns {
+                pick_shard_offset(&self.groups[&table.group_at(cell.start)], table, *cell)
+            } else {
+                0
+            };
             places.push((range, shard_turn, nodes));
         }
         let chunks = cells.iter().zip(places).map(|(cell, (range, shard_turn, nodes))| match nodes {
@@ -31,14 +39,14 @@ impl Catalog {
             Some(nodes) if !self.cells.contains_key(cell) => self.create_chunk(*cell, range, shard_turn, nodes, at),
             _ => self.cells[cell],
         });
-        Ok(Reply::Chunks(chunks.collect()))
+        Ok(CommandReply::Chunks(chunks.collect()))
     }
 
     fn create_chunk(
         &mut self,
-        cell: Cell,
+        cell: ChunkCell,
         range: TimeRange,
-        shard_turn: u32,
+        shard_offset: u32,
         nodes: Vec<NodeId>,
         created: Option<TimeUs>,
     ) -> ChunkId {
@@ -58,23 +66,23 @@ impl Catalog {
             wanted: nodes,
             suspects: Vec::new(),
             operation: None,
-            followers: Vec::new(),
+            lagging: Vec::new(),
             state: ChunkState::Active,
-            shard_turn,
+            shard_offset,
         });
         id
     }
 
     /// Ends a seal by raising the chunk's epoch: a seal holds for one epoch only (R17).
-    pub(super) fn reopen_chunk(&mut self, id: ChunkId, epoch: Epoch) -> Outcome {
+    pub(super) fn reopen_chunk(&mut self, id: ChunkId, epoch: Epoch) -> CommandOutcome {
         if let Some(chunk) = self.chunks.get(&id).filter(|chunk| chunk.epoch == epoch) {
             self.put_chunk(Chunk { epoch: epoch.next(), ..Chunk::clone(chunk) });
         }
-        Ok(Reply::Done)
+        Ok(CommandReply::Done)
     }
 
     /// Marks chunks as dropped. Chunks that were dropped before are left out of the answer.
-    pub(super) fn drop_chunks(&mut self, table: TableId, chunks: &[ChunkId]) -> Outcome {
+    pub(super) fn drop_chunks(&mut self, table: TableId, chunks: &[ChunkId]) -> CommandOutcome {
         let mut dropped = Vec::with_capacity(chunks.len());
         for id in chunks {
             let Some(chunk) = self.chunks.get(id).filter(|chunk| chunk.table == table).cloned() else { continue };
@@ -85,11 +93,11 @@ impl Catalog {
         }
         let ranges: Vec<TimeRange> = dropped.iter().map(|id| self.dropping[id].range).collect();
         self.invalidate(table, &ranges);
-        Ok(Reply::Chunks(dropped))
+        Ok(CommandReply::Chunks(dropped))
     }
 
     /// A chunk in a later epoch stays, since rows may have reached it after its seal ended (R17).
-    pub(super) fn drop_sealed_chunks(&mut self, sealed: &[(ChunkId, Epoch)]) -> Outcome {
+    pub(super) fn drop_sealed_chunks(&mut self, sealed: &[(ChunkId, Epoch)]) -> CommandOutcome {
         let mut by_table = BTreeMap::<TableId, Vec<ChunkId>>::new();
         for (id, epoch) in sealed {
             if let Some(chunk) = self.chunks.get(id).filter(|chunk| chunk.epoch == *epoch) {
@@ -99,24 +107,24 @@ impl Catalog {
         for (table, chunks) in by_table {
             self.drop_chunks(table, &chunks)?;
         }
-        Ok(Reply::Done)
+        Ok(CommandReply::Done)
     }
 
     /// Removes chunks whose decisions are known to all participants. Their files may be deleted.
-    pub(super) fn forget_chunks(&mut self, chunks: &[ChunkId]) -> Outcome {
+    pub(super) fn forget_chunks(&mut self, chunks: &[ChunkId]) -> CommandOutcome {
         for id in chunks {
             if !self.is_kept_for_backup(*id) {
                 self.forget_dropped(*id);
             }
         }
-        Ok(Reply::Done)
+        Ok(CommandReply::Done)
     }
 
     /// Removes a dropped chunk even if a backup has yet to capture it. That backup starts again.
     pub(super) fn forget_dropped(&mut self, id: ChunkId) {
         if let Some(chunk) = self.dropping.remove(&id) {
             for node in chunk.nodes() {
-                self.copies.remove(&(node, id));
+                self.replicas.remove(&(node, id));
             }
             self.changed.insert(CatalogObjectKey::Chunk(id));
         }
@@ -135,13 +143,13 @@ impl Catalog {
     }
 
     pub(super) fn chunks_of(&self, table: TableId) -> impl Iterator<Item = &Chunk> {
-        let first = Cell { table, slot: Slot(0), start: TimeUs::NEG_INFINITY };
+        let first = ChunkCell { table, slot: Slot(0), start: TimeUs::NEG_INFINITY };
         let cells = self.cells.range(first..).take_while(move |(cell, _)| cell.table == table);
         cells.map(|(_, chunk)| &*self.chunks[chunk])
     }
 
     /// The cell's table and time range. Rejects a cell that does not fit the table.
-    fn check_cell(&self, cell: Cell) -> Result<(&Table, TimeRange), Refusal> {
+    fn check_cell(&self, cell: ChunkCell) -> Result<(&Table, TimeRange), Refusal> {
         let Some(table) = self.tables.get(&cell.table) else {
             // The table existed in the writer's view (R2).
             return Err(Refusal::Conflict(format!("table {} was dropped", cell.table)));
@@ -160,11 +168,11 @@ impl Catalog {
 
     /// The nodes of a new chunk, the primary first. Other nodes stand in for those of its slot that cannot take it;
     /// balancing brings the slot's chunks together later.
-    fn pick_nodes(&self, table: &Table, cell: Cell, is_old_entry: bool) -> Result<Vec<NodeId>, Refusal> {
+    fn pick_nodes(&self, table: &Table, cell: ChunkCell, is_old_entry: bool) -> Result<Vec<NodeId>, Refusal> {
         let group = &self.groups[&table.group_at(cell.start)];
-        let copies = usize::from(group.replication_factor);
-        let mut nodes = Vec::with_capacity(copies);
-        self.add_copies(group, &mut nodes, copies, &preferred_nodes(group, table, cell, self.places_by_shard()));
+        let replicas = usize::from(group.replication_factor);
+        let mut nodes = Vec::with_capacity(replicas);
+        self.add_replicas(group, &mut nodes, replicas, &preferred_nodes(group, table, cell, self.places_by_shard()));
         if nodes.is_empty() {
             let leads =
                 |node| self.chunks_on(node).filter(|of| of.primary == node && of.state == ChunkState::Active).count();
@@ -174,13 +182,13 @@ impl Catalog {
             let emptiest = self.live_data_nodes().min_by_key(rank);
             nodes.push(emptiest.ok_or_else(|| Refusal::Unavailable("no data node is alive".to_owned()))?.id);
         }
-        self.add_spare_copies(group, &mut nodes, copies, cell.slot);
+        self.add_spare_replicas(group, &mut nodes, replicas, cell.slot);
         Ok(nodes)
     }
 }
 
 /// Nodes for a new chunk, best first.
-fn preferred_nodes(group: &PlacementGroup, table: &Table, cell: Cell, mixes_partners: bool) -> Vec<NodeId> {
+fn preferred_nodes(group: &PlacementGroup, table: &Table, cell: ChunkCell, mixes_partners: bool) -> Vec<NodeId> {
     let mut nodes = group.slots[cell.slot.0 as usize].clone();
     if is_rotating(group) && !nodes.is_empty() {
         // Successive intervals start on successive nodes. The group's id shifts the first node, so that tables differ
@@ -197,16 +205,16 @@ fn preferred_nodes(group: &PlacementGroup, table: &Table, cell: Cell, mixes_part
 
 /// The turn that picks the shard of a chunk. Without a space key, intervals rotate over the nodes first; after each
 /// round they move to the next shard of each node.
-fn shard_turn(group: &PlacementGroup, table: &Table, cell: Cell) -> u32 {
+fn pick_shard_offset(group: &PlacementGroup, table: &Table, cell: ChunkCell) -> u32 {
     if !is_rotating(group) {
         return 0;
     }
     let nodes = group.slots[cell.slot.0 as usize].len().max(1) as i128;
-    (interval_number(table, cell) + i128::from(group.id.0)).div_euclid(nodes).rem_euclid(SHARD_TURNS) as u32
+    (interval_number(table, cell) + i128::from(group.id.0)).div_euclid(nodes).rem_euclid(SHARD_OFFSETS) as u32
 }
 
 /// Number of the cell's interval, counted from the epoch of time.
-fn interval_number(table: &Table, cell: Cell) -> i128 {
+fn interval_number(table: &Table, cell: ChunkCell) -> i128 {
     let interval = table.hypertable().map_or(1, |hypertable| hypertable.chunk_interval_us);
     let number = if cell.start == TimeUs::NEG_INFINITY { 0 } else { cell.start.0.div_euclid(interval) };
     i128::from(number)

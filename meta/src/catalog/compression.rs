@@ -2,14 +2,14 @@
 
 use meridian_proto::Refusal;
 use meridian_proto::catalog::{Hypertable, Table, TableKind};
-use meridian_proto::command::{Reply, SetCompression};
+use meridian_proto::command::{CommandReply, SetCompression};
 use meridian_proto::compression::Compression;
 use meridian_proto::sqlstate::{HYPERTABLE_NOT_EXIST, UNDEFINED_TABLE};
 
-use super::{Catalog, Outcome};
+use super::{Catalog, CommandOutcome};
 
 impl Catalog {
-    pub(super) fn set_compression(&mut self, set: &SetCompression) -> Outcome {
+    pub(super) fn set_compression(&mut self, set: &SetCompression) -> CommandOutcome {
         let Some(id) = self.table_id(&set.namespace, &set.table) else {
             return Err(Refusal::catalog(UNDEFINED_TABLE, format!("relation \"{}\" does not exist", set.table)));
         };
@@ -25,11 +25,11 @@ impl Catalog {
         let mut changed = Hypertable { compression: after.transpose()?, ..hypertable.clone() };
         changed.set_by_time_alone(set.is_by_time_alone);
         if changed == *hypertable {
-            return Ok(Reply::Done);
+            return Ok(CommandReply::Done);
         }
         let kind = TableKind::Hypertable(changed);
         let table = Table { kind, ..Table::clone(table) };
         self.put_table(table);
-        Ok(Reply::Done)
+        Ok(CommandReply::Done)
     }
 }

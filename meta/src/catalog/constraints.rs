@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use meridian_proto::catalog::{CatalogObjectKey, Table};
-use meridian_proto::command::Reply;
+use meridian_proto::command::CommandReply;
 use meridian_proto::constraint::{Constraint, ConstraintKind, ForeignKey};
 use meridian_proto::role::EVERYBODY;
 use meridian_proto::sqlstate::{
@@ -14,7 +14,7 @@ use meridian_proto::sqlstate::{
 use meridian_proto::{ColumnId, Refusal, SchemaVersion, TableId};
 
 use super::tables::check_columns;
-use super::{Catalog, Outcome, name_of};
+use super::{Catalog, CommandOutcome, name_of};
 
 impl Catalog {
     /// Checks the constraints of a new or changed table, and gives new constraints their oids.
@@ -115,7 +115,7 @@ impl Catalog {
     }
 
     /// Replaces a table's definition: its columns, constraints or names.
-    pub(super) fn alter_table(&mut self, mut table: Table, from: SchemaVersion) -> Outcome {
+    pub(super) fn alter_table(&mut self, mut table: Table, from: SchemaVersion) -> CommandOutcome {
         let Some(was) = self.tables.get(&table.id).cloned() else {
             return Err(Refusal::catalog(UNDEFINED_TABLE, format!("relation \"{}\" does not exist", table.name)));
         };
@@ -168,6 +168,6 @@ impl Catalog {
         }
         self.names.remove(&name_of(&was));
         self.put_table(table);
-        Ok(Reply::Done)
+        Ok(CommandReply::Done)
     }
 }

@@ -1,14 +1,14 @@
 //! Draining, deleting and replacing data nodes. None of them takes a chunk's last replica.
 
-use meridian_proto::catalog::{Chunk, ChunkState, Node, NodeRole, NodeState, PlacementGroup, Standing};
+use meridian_proto::catalog::{Chunk, ChunkState, Node, NodeRole, NodeState, PlacementFlags, PlacementGroup};
+use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::placement::NodeChange;
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::sqlstate::{DATA_NODE_IN_USE, DUPLICATE_OBJECT, INSUFFICIENT_NUM_DATA_NODES, WRONG_OBJECT_TYPE};
-use meridian_proto::workspace::workspace_of;
 use meridian_proto::{ChunkId, Incarnation, NodeId, Refusal};
 
 use super::Catalog;
-use super::groups::{is_reference, pinned_key, stays};
+use super::groups::{is_plain_group, pinned_key, stays};
 
 impl Catalog {
     pub(super) fn data_node(&self, id: NodeId) -> Result<&Node, Refusal> {
@@ -35,7 +35,7 @@ impl Catalog {
                 }
                 node.address = address;
             }
-            NodeChange::Zone(zone) => node.standing.zone = zone,
+            NodeChange::Zone(zone) => node.flags.zone = zone,
             NodeChange::Draining(true) => {
                 self.check_spare(&node)?;
                 if node.state != NodeState::Live {
@@ -44,14 +44,14 @@ impl Catalog {
                         self.cluster_version() < ClusterVersion::SECOND
                             || !self.is_being_restored(&self.tables[&chunk.table])
                     };
-                    self.check_twins(&node, self.active_chunks_on(id).filter(is_spared))?;
+                    self.check_other_replicas(&node, self.active_chunks_on(id).filter(is_spared))?;
                 }
-                node.standing.is_draining = true;
+                node.flags.is_draining = true;
             }
-            NodeChange::Draining(false) => node.standing.is_draining = false,
-            NodeChange::Unavailable(is) => node.standing.is_unavailable = is,
-            NodeChange::Full(is) => node.standing.is_full = is,
-            NodeChange::Lost(is) => node.standing.is_lost = is && node.state == NodeState::Dead,
+            NodeChange::Draining(false) => node.flags.is_draining = false,
+            NodeChange::Unavailable(is) => node.flags.is_unavailable = is,
+            NodeChange::Full(is) => node.flags.is_full = is,
+            NodeChange::Lost(is) => node.flags.is_lost = is && node.state == NodeState::Dead,
         }
         if node != *self.nodes[&id] {
             self.put_node(node);
@@ -61,7 +61,7 @@ impl Catalog {
 
     pub(super) fn delete_node(&mut self, id: NodeId, force: bool) -> Result<(), Refusal> {
         let node = self.data_node(id)?;
-        self.check_other_copies(node)?;
+        self.check_other_live_replicas(node)?;
         if !force {
             if let Some(chunk) = self.active_chunks_on(id).next() {
                 let (name, table) = (&node.name, &self.tables[&chunk.table].name);
@@ -93,17 +93,18 @@ impl Catalog {
             return Err(Refusal::catalog(DUPLICATE_OBJECT, message));
         }
         // The other replicas may come back soon, as after a power cut.
-        self.check_twins(&node, kept.into_iter()).map_err(|refusal| Refusal::Unavailable(refusal.to_string()))?;
-        let restores = restored.iter().filter_map(|chunk| workspace_of(&self.tables[&chunk.table].namespace));
+        self.check_other_replicas(&node, kept.into_iter())
+            .map_err(|refusal| Refusal::Unavailable(refusal.to_string()))?;
+        let restores = restored.iter().filter_map(|chunk| pending_ddl_of(&self.tables[&chunk.table].namespace));
         for oid in restores.collect::<Vec<_>>() {
-            if let Some(workspace) = self.workspaces.get(&oid).cloned() {
-                self.close_workspace(&workspace);
+            if let Some(pending_ddl) = self.pending_ddls.get(&oid).cloned() {
+                self.close_pending_ddl(&pending_ddl);
             }
         }
         self.counters.node += 1;
         let id = NodeId(self.counters.node);
-        let standing = Standing { is_full: false, is_lost: false, ..node.standing.clone() };
-        self.put_node(Node { id, incarnation: Incarnation(0), standing, ..node });
+        let flags = PlacementFlags { is_full: false, is_lost: false, ..node.flags.clone() };
+        self.put_node(Node { id, incarnation: Incarnation(0), flags, ..node });
         let changed = self
             .groups
             .values()
@@ -117,10 +118,10 @@ impl Catalog {
 
     /// Number of chunks on a node. A draining node is not empty while others may need the decisions of dropped ones.
     #[must_use]
-    pub fn copy_count(&self, node: &Node) -> usize {
-        let copies = self.copies.range((node.id, ChunkId(0))..=(node.id, ChunkId(u64::MAX)));
-        let is_asked = node.standing.is_draining && node.state == NodeState::Live;
-        copies.filter(|(_, chunk)| is_asked || !self.dropping.contains_key(chunk)).count()
+    pub fn replica_count(&self, node: &Node) -> usize {
+        let replicas = self.replicas.range((node.id, ChunkId(0))..=(node.id, ChunkId(u64::MAX)));
+        let is_asked = node.flags.is_draining && node.state == NodeState::Live;
+        replicas.filter(|(_, chunk)| is_asked || !self.dropping.contains_key(chunk)).count()
     }
 
     fn active_chunks_on(&self, node: NodeId) -> impl Iterator<Item = &Chunk> {
@@ -128,11 +129,11 @@ impl Catalog {
     }
 
     /// Checks that each chunk that is in sync on a node is also in sync on another live node.
-    fn check_other_copies(&self, node: &Node) -> Result<(), Refusal> {
-        self.check_twins(node, self.active_chunks_on(node.id))
+    fn check_other_live_replicas(&self, node: &Node) -> Result<(), Refusal> {
+        self.check_other_replicas(node, self.active_chunks_on(node.id))
     }
 
-    pub(super) fn check_twins<'a>(
+    pub(super) fn check_other_replicas<'a>(
         &self,
         node: &Node,
         mut chunks: impl Iterator<Item = &'a Chunk>,
@@ -154,9 +155,9 @@ impl Catalog {
     fn check_spare(&self, node: &Node) -> Result<(), Refusal> {
         for table in self.tables.values() {
             let group = &self.groups[&table.group];
-            let needed = usize::from(if is_reference(group) { table.in_sync_min } else { group.replication_factor });
+            let needed = usize::from(if is_plain_group(group) { table.in_sync_min } else { group.replication_factor });
             let others =
-                self.data_nodes().filter(|other| other.id != node.id && stays(group, other) && !other.standing.is_lost);
+                self.data_nodes().filter(|other| other.id != node.id && stays(group, other) && !other.flags.is_lost);
             if stays(group, node) && others.take(needed).count() < needed {
                 let message = format!(
                     "insufficient number of data nodes: \"{}\" needs {needed} other than \"{}\"",

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use meridian_proto::catalog::CatalogObjectKey;
-use meridian_proto::command::Reply;
+use meridian_proto::command::CommandReply;
 use meridian_proto::database::{Database, restoring_setting, stored_or_initial};
-use meridian_proto::role::{Access, EVERYBODY, Role};
+use meridian_proto::role::{EVERYBODY, ObjectAcl, Role};
 use meridian_proto::sqlstate::{DUPLICATE_DATABASE, INVALID_CATALOG_NAME, OBJECT_IN_USE, SYNTAX_ERROR};
 use meridian_proto::{CatalogVersion, DatabaseId, Refusal, RoleId};
 
-use super::{Catalog, Outcome};
+use super::{Catalog, CommandOutcome};
 
 impl Catalog {
     /// Runs a step whose names are those of a database.
@@ -39,25 +39,25 @@ impl Catalog {
         database: Database,
         owner: RoleId,
         template: DatabaseId,
-    ) -> Outcome {
+    ) -> CommandOutcome {
         self.check_database_name(&database.name)?;
         let Database { extensions, has_public_schema, .. } =
             Database::clone(self.database(template).ok_or_else(dropped_database)?);
         if !self.has_role(owner) {
             return Err(Refusal::Conflict(format!("the owner of database \"{}\" was dropped", database.name)));
         }
-        if database.builder.is_some_and(|workspace| !self.workspaces.contains_key(&workspace)) {
+        if database.builder.is_some_and(|pending_ddl| !self.pending_ddls.contains_key(&pending_ddl)) {
             return Err(Refusal::Aborted("its access node was taken for dead".to_owned()));
         }
         let id = DatabaseId(self.next_oid());
         self.store_initial_databases();
         self.put_database(Database { id, revision: 0, extensions, has_public_schema, ..database });
-        self.put_access(Access::of_database(id, owner));
+        self.put_access(ObjectAcl::of_database(id, owner));
         self.copy_template(version, template, id);
-        Ok(Reply::Oid(id.0))
+        Ok(CommandReply::Oid(id.0))
     }
 
-    pub(super) fn alter_database(&mut self, mut database: Database) -> Outcome {
+    pub(super) fn alter_database(&mut self, mut database: Database) -> CommandOutcome {
         let was = self.database(database.id).ok_or_else(dropped_database)?;
         if was.revision != database.revision {
             return Err(Refusal::Conflict(format!("database \"{}\" was changed", was.name)));
@@ -69,10 +69,10 @@ impl Catalog {
         database.revision += 1;
         self.store_initial_databases();
         self.put_database(database);
-        Ok(Reply::Done)
+        Ok(CommandReply::Done)
     }
 
-    pub(super) fn drop_database(&mut self, id: DatabaseId) -> Outcome {
+    pub(super) fn drop_database(&mut self, id: DatabaseId) -> CommandOutcome {
         self.database(id).ok_or_else(dropped_database)?;
         // Two sessions may drop each other's database. A catalog without any would have the initial ones again.
         if self.databases().all(|other| other.id == id || other.builder.is_some()) {
@@ -80,11 +80,11 @@ impl Catalog {
         }
         self.store_initial_databases();
         self.remove_database(id);
-        Ok(Reply::Done)
+        Ok(CommandReply::Done)
     }
 
-    pub(super) fn drop_unfinished_databases(&mut self, workspace: u32) {
-        let unfinished = self.databases.values().filter(|database| database.builder == Some(workspace));
+    pub(super) fn drop_unfinished_databases(&mut self, pending_ddl: u32) {
+        let unfinished = self.databases.values().filter(|database| database.builder == Some(pending_ddl));
         let unfinished: Vec<_> = unfinished.map(|database| database.id).collect();
         unfinished.into_iter().for_each(|id| self.remove_database(id));
     }
@@ -155,26 +155,26 @@ pub(super) fn dropped_database() -> Refusal {
 #[cfg(test)]
 mod tests {
     use meridian_proto::catalog::NodeRole;
-    use meridian_proto::command::{Command, CreateTable, JoinNode};
+    use meridian_proto::command::{CreateTable, JoinNode, MetaCommand};
+    use meridian_proto::pending_ddl::PendingDdlStep;
     use meridian_proto::role::BOOTSTRAP;
     use meridian_proto::schema::Column;
-    use meridian_proto::workspace::WorkspaceStep;
     use meridian_proto::{ColumnId, SqlType};
 
     use super::*;
-    use crate::catalog::Proposal;
+    use crate::catalog::CommandProposal;
 
-    fn run(catalog: &mut Catalog, database: DatabaseId, command: Command) -> Outcome {
+    fn run(catalog: &mut Catalog, database: DatabaseId, command: MetaCommand) -> CommandOutcome {
         let index = catalog.version().0 + 1;
-        catalog.apply_proposal(index, Proposal { database, ..Proposal::once(command) }).outcome
+        catalog.apply_proposal(index, CommandProposal { database, ..CommandProposal::once(command) }).outcome
     }
 
-    fn table() -> Command {
+    fn table() -> MetaCommand {
         let (id, name, sql_type) = (ColumnId(0), "a".to_owned(), SqlType::Int4);
         let columns =
             vec![Column { id, name, sql_type, not_null: false, default: None, modifier: None, missing: None }];
         let (namespace, name) = ("public".to_owned(), "t".to_owned());
-        Command::CreateTable(CreateTable { namespace, name, columns, ..CreateTable::default() })
+        MetaCommand::CreateTable(CreateTable { namespace, name, columns, ..CreateTable::default() })
     }
 
     fn homes(catalog: &Catalog) -> Vec<DatabaseId> {
@@ -186,7 +186,7 @@ mod tests {
         let (mut catalog, main, other) = (Catalog::default(), DatabaseId::MAIN, DatabaseId::POSTGRES);
         run(&mut catalog, main, table()).unwrap();
         run(&mut catalog, other, table()).unwrap();
-        run(&mut catalog, main, Command::DropDatabase(other)).unwrap();
+        run(&mut catalog, main, MetaCommand::DropDatabase(other)).unwrap();
         assert!(run(&mut catalog, other, table()).is_err());
         assert_eq!(homes(&catalog), [main]);
         catalog.take_changed();
@@ -198,13 +198,18 @@ mod tests {
         let (mut catalog, main) = (Catalog::default(), DatabaseId::MAIN);
         let (name, address) = ("an1".to_owned(), "a:1".to_owned());
         let join = JoinNode { role: NodeRole::Access, name, address, sql_address: None, shards: 0 };
-        let Ok(Reply::Node(node)) = run(&mut catalog, main, Command::JoinNode(join)) else { panic!("no node") };
-        let Ok(Reply::Oid(oid)) = run(&mut catalog, main, Command::OpenWorkspace { node }) else { panic!("no OID") };
+        let Ok(CommandReply::Node(node)) = run(&mut catalog, main, MetaCommand::JoinNode(join)) else {
+            panic!("no node")
+        };
+        let Ok(CommandReply::Oid(oid)) = run(&mut catalog, main, MetaCommand::OpenPendingDdl { node }) else {
+            panic!("no OID")
+        };
         run(&mut catalog, main, table()).unwrap();
         let database = Box::new(Database { builder: Some(oid), ..Database::new(main, "copy") });
-        run(&mut catalog, main, Command::CreateDatabase { database, owner: BOOTSTRAP, template: main }).unwrap();
+        run(&mut catalog, main, MetaCommand::CreateDatabase { database, owner: BOOTSTRAP, template: main }).unwrap();
         assert_eq!((homes(&catalog).len(), catalog.databases().count()), (2, 5));
-        run(&mut catalog, main, Command::Workspace { oid, step: WorkspaceStep::Close { is_resolved: false } }).unwrap();
+        run(&mut catalog, main, MetaCommand::PendingDdl { oid, step: PendingDdlStep::Close { is_resolved: false } })
+            .unwrap();
         assert_eq!((homes(&catalog), catalog.databases().count()), (vec![main], 4));
     }
 }

@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use meridian_proto::catalog::{Dimension, Division, Hypertable, PastInterval, Table, TableKind};
-use meridian_proto::command::{ChangeDimensions, DimensionChange, Reply};
+use meridian_proto::catalog::{Dimension, DimensionDivision, Hypertable, PastInterval, Table, TableKind};
+use meridian_proto::command::{ChangeDimensions, CommandReply, DimensionChange};
 use meridian_proto::sqlstate::{FEATURE_NOT_SUPPORTED, HYPERTABLE_NOT_EXIST, UNDEFINED_TABLE};
 use meridian_proto::{Refusal, SchemaVersion, TimeRange, TimeUs};
 
 use super::hypertables::{check_keys, chunk_interval};
-use super::{Catalog, Outcome};
+use super::{Catalog, CommandOutcome};
 
 impl Catalog {
-    pub(super) fn change_dimensions(&mut self, change: ChangeDimensions) -> Outcome {
+    pub(super) fn change_dimensions(&mut self, change: ChangeDimensions) -> CommandOutcome {
         let Some(id) = self.table_id(&change.namespace, &change.table) else {
             return Err(Refusal::catalog(UNDEFINED_TABLE, format!("relation \"{}\" does not exist", change.table)));
         };
@@ -42,7 +42,7 @@ impl Catalog {
                 self.keep_attachments(id, &group);
             }
         }
-        Ok(Reply::Done)
+        Ok(CommandReply::Done)
     }
 
     /// Records dimensions. A dump creates its table from them, so they are checked like those of a new table.
@@ -58,8 +58,8 @@ impl Catalog {
         for dimension in hypertable.further_dimensions() {
             let column = table.schema.column(dimension.column).ok_or_else(changed)?;
             match dimension.division {
-                Division::Partitions(count) => space.push((column.name.clone(), Some(count))),
-                Division::Interval(width) => chunk_interval(column, Some(width)).map(drop)?,
+                DimensionDivision::Partitions(count) => space.push((column.name.clone(), Some(count))),
+                DimensionDivision::Interval(width) => chunk_interval(column, Some(width)).map(drop)?,
             }
         }
         // Another transaction may have added a hash dimension that this one has not seen.
@@ -98,20 +98,20 @@ impl Catalog {
 
 #[cfg(test)]
 mod tests {
-    use meridian_proto::command::Command;
+    use meridian_proto::command::MetaCommand;
 
-    use super::super::tests::{Lab, create_hypertable, create_table};
+    use super::super::tests::{TestCatalog, create_hypertable, create_table};
     use super::*;
 
     const DAY: i64 = 86_400_000_000;
 
-    fn change(change: DimensionChange) -> Command {
+    fn change(change: DimensionChange) -> MetaCommand {
         let (namespace, table) = ("public".to_owned(), "cpu".to_owned());
-        Command::ChangeDimensions(ChangeDimensions { namespace, table, change, sealed: vec![] })
+        MetaCommand::ChangeDimensions(ChangeDimensions { namespace, table, change, sealed: vec![] })
     }
 
-    fn lab() -> Lab {
-        let mut lab = Lab::new(2);
+    fn lab() -> TestCatalog {
+        let mut lab = TestCatalog::new(2);
         lab.ok(create_table("cpu"));
         lab.ok(create_hypertable("cpu", &[]));
         lab
@@ -140,6 +140,6 @@ mod tests {
         assert_eq!((lab.table("cpu").space_cells(), lab.group("cpu").slots.len()), (vec![8], 8));
         let chunk = lab.allocate(&[("cpu", 7, 0)])[0];
         let message = format!("could not serialize access: rows may have come into chunk {chunk} of \"cpu\"");
-        lab.refused(space(4), "40001", &message);
+        lab.rejected(space(4), "40001", &message);
     }
 }

@@ -4,32 +4,32 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_proto::catalog::{CatalogObjectKey, Hypertable, Node, NodeRole, NodeState, PlacementGroup, Table};
-use meridian_proto::command::Command;
+use meridian_proto::command::MetaCommand;
 use meridian_proto::slot::shard_of;
 use meridian_proto::{GroupId, NodeId, Slot, TableId};
 
 use super::Catalog;
 use super::hypertables::hash_class;
-use crate::placement::{Candidate, Placement, Problem, by_node, place};
+use crate::placement::{CandidateNode, Placement, PlacementProblem, by_node, place};
 
 /// Prefix of the key of a rotating group. Such a group has one slot, which lists every node; its chunks start on the
 /// nodes in turn.
 const ROTATING: &str = "time";
 /// Prefix of the key of a plain table's group.
-const REFERENCE: &str = "reference";
+const PLAIN: &str = "reference";
 /// The setting that names the rule by which log entries place slots and chunks. Without it they follow [`by_node`].
 const RULE: &str = "meridian.placement";
 /// The value of [`RULE`] for [`place`].
 const BY_SHARD: &str = "by shard";
 
 /// Number of slots that each shard of each node leads.
-pub(super) struct Loads(BTreeMap<NodeId, Vec<u64>>);
+pub(super) struct ShardLoads(BTreeMap<NodeId, Vec<u64>>);
 
 impl Catalog {
     /// The command after which log entries place by shard. Earlier entries keep their results in every replay.
     #[must_use]
-    pub fn place_by_shard() -> Command {
-        Command::SetSetting { name: RULE.to_owned(), value: Some(BY_SHARD.to_owned()) }
+    pub fn place_by_shard() -> MetaCommand {
+        MetaCommand::SetSetting { name: RULE.to_owned(), value: Some(BY_SHARD.to_owned()) }
     }
 
     #[must_use]
@@ -37,23 +37,23 @@ impl Catalog {
         self.setting(RULE) == Some(BY_SHARD)
     }
 
-    pub(super) fn create_reference_group(&mut self, table: TableId) -> GroupId {
-        self.create_group(format!("{REFERENCE}({table})"), self.reference_factor(), 1)
+    pub(super) fn create_plain_group(&mut self, table: TableId) -> GroupId {
+        self.create_group(format!("{PLAIN}({table})"), self.plain_table_factor(), 1)
     }
 
     /// Replicas of plain tables: as many as any hypertable has, since its writes and joins may need them. The number is
     /// never below a table's minimum of in-sync replicas.
-    pub(super) fn reference_factor(&self) -> u16 {
-        let factors = self.groups.values().filter(|group| !is_reference(group)).map(|group| group.replication_factor);
+    pub(super) fn plain_table_factor(&self) -> u16 {
+        let factors = self.groups.values().filter(|group| !is_plain_group(group)).map(|group| group.replication_factor);
         factors.chain(self.tables.values().map(|table| table.in_sync_min)).fold(self.default_factor(), Ord::max)
     }
 
     /// Changes the number of replicas of each plain table.
-    pub(super) fn replicate_references(&mut self, factor: impl Fn(u16) -> u16) {
+    pub(super) fn replicate_plain_tables(&mut self, factor: impl Fn(u16) -> u16) {
         let differing = self
             .groups
             .values()
-            .filter(|of| is_reference(of) && factor(of.replication_factor) != of.replication_factor);
+            .filter(|of| is_plain_group(of) && factor(of.replication_factor) != of.replication_factor);
         for mut group in differing.map(|group| PlacementGroup::clone(group)).collect::<Vec<_>>() {
             group.replication_factor = factor(group.replication_factor);
             group.slots = self.place_group(&group, false);
@@ -70,7 +70,7 @@ impl Catalog {
         pinned: &[NodeId],
     ) -> GroupId {
         let key = group_key(table, hypertable, pinned);
-        self.replicate_references(|factor| factor.max(replication_factor));
+        self.replicate_plain_tables(|factor| factor.max(replication_factor));
         let existing = self
             .groups
             .values()
@@ -153,32 +153,33 @@ impl Catalog {
             .into_iter()
             .filter(|node| nobody_lives || node.state == NodeState::Live || (!may_move && holds(node)));
         let candidates = candidates(group, nodes, &loads, |node| is_willing(group, node));
-        let copies = usize::from(group.replication_factor);
+        let replicas = usize::from(group.replication_factor);
         let rule = if self.places_by_shard() { place } else { by_node::place };
-        rule(&Problem { candidates, slot_count: group.slots.len(), copies, may_move }, &group.slots)
+        rule(&PlacementProblem { candidates, slot_count: group.slots.len(), replicas, may_move }, &group.slots)
     }
 
     /// The loads from groups other than `except`.
-    pub(super) fn loads(&self, except: Option<GroupId>) -> Loads {
-        let mut loads = Loads(self.data_nodes().map(|node| (node.id, vec![0; node.shards.max(1).into()])).collect());
+    pub(super) fn loads(&self, except: Option<GroupId>) -> ShardLoads {
+        let mut loads =
+            ShardLoads(self.data_nodes().map(|node| (node.id, vec![0; node.shards.max(1).into()])).collect());
         for group in self.groups.values().filter(|group| Some(group.id) != except && !is_rotating(group)) {
             loads.add(group, &group.slots);
         }
         loads
     }
 
-    /// Adds the first of the `offered` nodes that accept chunks until there are `copies`. Other zones go first.
-    pub(super) fn add_copies(
+    /// Adds the first of the `offered` nodes that accept chunks until there are `replicas`. Other zones go first.
+    pub(super) fn add_replicas(
         &self,
         group: &PlacementGroup,
         nodes: &mut Vec<NodeId>,
-        copies: usize,
+        replicas: usize,
         offered: &[NodeId],
     ) {
-        while nodes.len() < copies {
+        while nodes.len() < replicas {
             let is_apart = |node: &&Node| {
-                let zone = &node.standing.zone;
-                zone.is_empty() || nodes.iter().all(|other| self.nodes[other].standing.zone != *zone)
+                let zone = &node.flags.zone;
+                zone.is_empty() || nodes.iter().all(|other| self.nodes[other].flags.zone != *zone)
             };
             let free = offered.iter().filter(|id| !nodes.contains(id)).map(|id| &*self.nodes[id]);
             let mut free = free.filter(|node| accepts(group, node));
@@ -187,13 +188,19 @@ impl Catalog {
         }
     }
 
-    /// Adds any nodes until there are `copies`. The chunks of a slot get the same ones.
-    pub(super) fn add_spare_copies(&self, group: &PlacementGroup, nodes: &mut Vec<NodeId>, copies: usize, slot: Slot) {
-        if nodes.len() < copies {
+    /// Adds any nodes until there are `replicas`. The chunks of a slot get the same ones.
+    pub(super) fn add_spare_replicas(
+        &self,
+        group: &PlacementGroup,
+        nodes: &mut Vec<NodeId>,
+        replicas: usize,
+        slot: Slot,
+    ) {
+        if nodes.len() < replicas {
             let mut all: Vec<NodeId> = self.live_data_nodes().map(|node| node.id).collect();
             let turn = (group.id.0 as usize + slot.0 as usize) % all.len().max(1);
             all.rotate_left(turn);
-            self.add_copies(group, nodes, copies, &all);
+            self.add_replicas(group, nodes, replicas, &all);
         }
     }
 
@@ -206,7 +213,7 @@ impl Catalog {
     }
 }
 
-impl Loads {
+impl ShardLoads {
     pub(super) fn add(&mut self, group: &PlacementGroup, slots: &Placement) {
         for (nodes, slot) in slots.iter().zip(0..) {
             if let Some(shards) = nodes.first().and_then(|primary| self.0.get_mut(primary)) {
@@ -227,31 +234,31 @@ impl Loads {
 
 /// Whether the group's chunks may stay on a node.
 pub(super) fn stays(group: &PlacementGroup, node: &Node) -> bool {
-    node.state != NodeState::Draining && !node.standing.is_draining && group.is_attached(node.id)
+    node.state != NodeState::Draining && !node.flags.is_draining && group.is_attached(node.id)
 }
 
 /// Whether neither an operator nor a full disk keeps new chunks of the group from a node.
 pub(super) fn is_willing(group: &PlacementGroup, node: &Node) -> bool {
     let is_barred = group.blocked.contains(&node.id) || group.detached.contains(&node.id);
-    !(is_barred || node.standing.is_draining || node.standing.is_unavailable || node.standing.is_full)
+    !(is_barred || node.flags.is_draining || node.flags.is_unavailable || node.flags.is_full)
 }
 
 /// Whether a node can take a new replica now.
 pub(super) fn accepts(group: &PlacementGroup, node: &Node) -> bool {
-    node.state == NodeState::Live && !node.standing.is_stopping && is_willing(group, node) && group.is_attached(node.id)
+    node.state == NodeState::Live && !node.flags.is_stopping && is_willing(group, node) && group.is_attached(node.id)
 }
 
 pub(super) fn candidates<'a>(
     group: &PlacementGroup,
     nodes: impl Iterator<Item = &'a Node>,
-    loads: &Loads,
+    loads: &ShardLoads,
     is_open: impl Fn(&Node) -> bool,
-) -> Vec<Candidate> {
+) -> Vec<CandidateNode> {
     let mut zones = BTreeMap::new();
     let candidate = |node: &'a Node| {
-        let (zone, next) = (node.standing.zone.as_str(), zones.len());
+        let (zone, next) = (node.flags.zone.as_str(), zones.len());
         let shard_loads = loads.of(group, node.id);
-        Candidate {
+        CandidateNode {
             node: node.id,
             weight: u32::from(node.shards),
             load: shard_loads.iter().sum(),
@@ -263,8 +270,8 @@ pub(super) fn candidates<'a>(
     nodes.map(candidate).collect()
 }
 
-pub(super) fn is_reference(group: &PlacementGroup) -> bool {
-    group.key.starts_with(REFERENCE)
+pub(super) fn is_plain_group(group: &PlacementGroup) -> bool {
+    group.key.starts_with(PLAIN)
 }
 
 /// Whether the group has a single slot with all its nodes, over which its intervals rotate.

@@ -1,7 +1,7 @@
 //! Handovers (R42). A node gives chunks to other in-sync replicas. A stopping node then leaves their in-sync sets.
 
-use meridian_proto::catalog::{Node, NodeState, Standing};
-use meridian_proto::placement::{HandOver, Occasion};
+use meridian_proto::catalog::{Node, NodeState, PlacementFlags};
+use meridian_proto::placement::{HandOver, HandoverReason};
 use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::{ChunkId, NodeId};
 
@@ -13,16 +13,16 @@ impl Catalog {
         let Some(node) = self.nodes.get(&asked.node).filter(|node| node.incarnation == asked.incarnation) else {
             return;
         };
-        let node = Node { standing: Standing { is_stopping: true, ..node.standing.clone() }, ..Node::clone(node) };
-        if asked.occasion != Occasion::Balance && !self.is_stopping(node.id) {
+        let node = Node { flags: PlacementFlags { is_stopping: true, ..node.flags.clone() }, ..Node::clone(node) };
+        if asked.occasion != HandoverReason::Balance && !self.is_stopping(node.id) {
             self.put_node(node.clone());
         }
-        asked.chunks.iter().for_each(|chunk| self.pass_office(asked, *chunk));
-        if asked.occasion != Occasion::Stopped {
+        asked.chunks.iter().for_each(|chunk| self.promote_successor(asked, *chunk));
+        if asked.occasion != HandoverReason::Stopped {
             return;
         }
         for chunk in self.chunks_on(node.id).map(|chunk| chunk.id).collect::<Vec<_>>() {
-            self.pass_office(asked, chunk);
+            self.promote_successor(asked, chunk);
             self.change_replicas(chunk, |catalog, set| {
                 failover::shrink(&set, |other| other == asked.node)
                     .filter(|_| catalog.may_succeed(asked, &set, set.primary))
@@ -35,10 +35,10 @@ impl Catalog {
     }
 
     pub(super) fn is_stopping(&self, node: NodeId) -> bool {
-        self.nodes.get(&node).is_some_and(|node| node.standing.is_stopping)
+        self.nodes.get(&node).is_some_and(|node| node.flags.is_stopping)
     }
 
-    fn pass_office(&mut self, asked: &HandOver, chunk: ChunkId) {
+    fn promote_successor(&mut self, asked: &HandOver, chunk: ChunkId) {
         self.change_replicas(chunk, |catalog, set| {
             let mut candidates = set.wanted.iter().chain(&set.in_sync).copied();
             let primary =

@@ -12,14 +12,14 @@ const KEYS_MAX: usize = 100_000;
 
 /// The history, in memory only. A member that has just started has none, and sends whole catalogs at first.
 #[derive(Clone, Debug, Default)]
-pub struct History {
+pub struct CatalogHistory {
     /// Version after which all changes are known.
     known_after: CatalogVersion,
     steps: VecDeque<(CatalogVersion, Vec<CatalogObjectKey>)>,
     key_count: usize,
 }
 
-impl History {
+impl CatalogHistory {
     /// An empty history that begins at `version`.
     #[must_use]
     pub fn starting_at(version: CatalogVersion) -> Self {

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use meridian_proto::catalog::{CHUNK_INTERVAL_US_DEFAULT, Hypertable, SpaceDimension, Table, TableKind};
-use meridian_proto::command::{CreateHypertable, Reply};
-use meridian_proto::packed::Packed;
+use meridian_proto::command::{CommandReply, CreateHypertable};
+use meridian_proto::packed::PackedType;
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{
     DUPLICATE_DIMENSION, HYPERTABLE_EXISTS, INSUFFICIENT_NUM_DATA_NODES, INVALID_PARAMETER_VALUE, UNDEFINED_COLUMN,
@@ -12,7 +12,7 @@ use meridian_proto::sqlstate::{
 };
 use meridian_proto::{ColumnId, NodeId, Refusal, SchemaVersion, SqlType};
 
-use super::{Catalog, Outcome};
+use super::{Catalog, CommandOutcome};
 
 /// Fewest slots of a hypertable with a hash dimension, unless the user chooses a number.
 const SLOTS_MIN: u32 = 16;
@@ -24,7 +24,7 @@ pub(super) const INT16_MAX: u32 = 32_767;
 pub(super) const SLOTS_MAX: u32 = 65_536;
 
 impl Catalog {
-    pub(super) fn create_hypertable(&mut self, create: CreateHypertable) -> Outcome {
+    pub(super) fn create_hypertable(&mut self, create: CreateHypertable) -> CommandOutcome {
         let Some(id) = self.table_id(&create.namespace, &create.table) else {
             return Err(Refusal::catalog(UNDEFINED_TABLE, format!("relation \"{}\" does not exist", create.table)));
         };
@@ -32,7 +32,7 @@ impl Catalog {
         if table.hypertable().is_some() {
             let message = format!("table \"{}\" is already a hypertable", table.name);
             if create.if_not_exists {
-                return Ok(Reply::Skipped(format!("{message}, skipping")));
+                return Ok(CommandReply::Skipped(format!("{message}, skipping")));
             }
             return Err(Refusal::catalog(HYPERTABLE_EXISTS, message));
         }
@@ -65,7 +65,7 @@ impl Catalog {
             compression: None,
         };
         self.turn_into_hypertable(&table, hypertable, replication_factor, &pinned);
-        Ok(Reply::Hypertable { id: id_given, table: id, created: true })
+        Ok(CommandReply::Hypertable { id: id_given, table: id, created: true })
     }
 
     /// Gives a table dimensions. Its chunks have no rows, and are dropped.
@@ -149,7 +149,7 @@ impl Catalog {
     fn replication_factor(&self, create: &CreateHypertable, pinned: &[NodeId]) -> Result<u16, Refusal> {
         let factor = create.replication_factor.unwrap_or_else(|| self.default_factor());
         let chosen = self.data_nodes().filter(|node| pinned.is_empty() || pinned.contains(&node.id));
-        let nodes = chosen.filter(|node| !node.standing.is_draining).count();
+        let nodes = chosen.filter(|node| !node.flags.is_draining).count();
         if nodes == 0 {
             return Err(Refusal::Catalog {
                 sqlstate: INSUFFICIENT_NUM_DATA_NODES.to_owned(),
@@ -246,7 +246,7 @@ pub(super) fn hash_class(sql_type: &SqlType) -> Option<&'static str> {
         SqlType::Time => "time",
         SqlType::Uuid => "uuid",
         SqlType::Bytea => "bytea",
-        SqlType::Packed(Packed::NumRange | Packed::NumMultirange)
+        SqlType::Packed(PackedType::NumRange | PackedType::NumMultirange)
         | SqlType::Interval
         | SqlType::Jsonb
         | SqlType::Json

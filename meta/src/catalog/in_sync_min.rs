@@ -22,7 +22,7 @@ impl Catalog {
                 self.put_chunk(Chunk { epoch: chunk.epoch.next(), ..chunk });
             }
             // Plain tables have no replication factor of their own.
-            self.replicate_references(|factor| factor.max(table.in_sync_min));
+            self.replicate_plain_tables(|factor| factor.max(table.in_sync_min));
         }
     }
 }

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use meridian_proto::catalog::CatalogObjectKey;
-use meridian_proto::command::{AlterJob, Command, JobFailure, Reply};
+use meridian_proto::command::{AlterJob, CommandReply, JobFailure, MetaCommand};
 use meridian_proto::database::restoring_setting;
-use meridian_proto::job::{FIRST_JOB, Job, JobError, Lease};
+use meridian_proto::job::{FIRST_JOB, Job, JobError, JobLease};
 use meridian_proto::sqlstate::{DUPLICATE_OBJECT, UNDEFINED_OBJECT};
 use meridian_proto::{JobId, NodeId, Refusal, TableId, TimeUs};
 
-use super::{Catalog, Outcome};
+use super::{Catalog, CommandOutcome};
 
 /// Errors that each job keeps. Views copy them with every change of the job, so they are few.
 const ERRORS_MAX: usize = 10;
@@ -24,12 +24,12 @@ const CRASH: &str = "job crash detected, see server logs";
 
 impl Catalog {
     /// The id is given out before the job is created, so that a transaction knows it before its commit.
-    pub(super) fn allocate_job(&mut self) -> Outcome {
+    pub(super) fn allocate_job(&mut self) -> CommandOutcome {
         self.counters.job += 1;
-        Ok(Reply::Job(JobId(self.counters.job)))
+        Ok(CommandReply::Job(JobId(self.counters.job)))
     }
 
-    pub(super) fn create_job(&mut self, job: Job) -> Outcome {
+    pub(super) fn create_job(&mut self, job: Job) -> CommandOutcome {
         if job.id.0 < FIRST_JOB || job.id.0 > self.counters.job || self.jobs.contains_key(&job.id) {
             return Err(Refusal::Protocol(format!("job {} has an id that was not given to it", job.id)));
         }
@@ -45,7 +45,7 @@ impl Catalog {
         }
         self.check_scope()?;
         self.put_job(Job { database: self.scope, ..job });
-        Ok(Reply::Done)
+        Ok(CommandReply::Done)
     }
 
     fn check_policy(&self, job: &Job) -> Result<(), Refusal> {
@@ -61,25 +61,25 @@ impl Catalog {
         Ok(())
     }
 
-    pub(super) fn alter_job(&mut self, alter: AlterJob) -> Outcome {
+    pub(super) fn alter_job(&mut self, alter: AlterJob) -> CommandOutcome {
         let mut job = self.job(alter.id)?;
         (job.config, job.schedule, job.is_scheduled) = (alter.config, alter.schedule, alter.is_scheduled);
         job.action = job.action.map(|action| alter.action.unwrap_or(action));
         job.name = alter.name.or(job.name);
         job.history.next_start = alter.next_start.or(job.history.next_start);
         self.put_job(job);
-        Ok(Reply::Done)
+        Ok(CommandReply::Done)
     }
 
-    pub(super) fn drop_job(&mut self, id: JobId) -> Outcome {
+    pub(super) fn drop_job(&mut self, id: JobId) -> CommandOutcome {
         self.job(id)?;
         self.remove_job(id);
-        Ok(Reply::Done)
+        Ok(CommandReply::Done)
     }
 
     /// The commands that start due jobs, the most overdue first. Each goes to the runner with the fewest runs.
     #[must_use]
-    pub fn pick_runs(&self, runners: &[NodeId], now: TimeUs) -> Vec<Command> {
+    pub fn pick_runs(&self, runners: &[NodeId], now: TimeUs) -> Vec<MetaCommand> {
         let mut due: Vec<_> = self.jobs.values().filter(|job| self.is_due(job, now)).collect();
         due.sort_by_key(|job| job.history.next_start);
         let mut busy: Vec<NodeId> = self.jobs.values().filter_map(|job| self.runner_of(job)).collect();
@@ -91,7 +91,7 @@ impl Catalog {
             let in_turn = runners[first..].iter().chain(&runners[..first]).copied();
             let node = in_turn.min_by_key(load).filter(|node| load(node) < RUNS_MAX)?;
             busy.push(node);
-            Some(Command::StartJob { id: job.id, run, node, at: now })
+            Some(MetaCommand::StartJob { id: job.id, run, node, at: now })
         };
         due.into_iter().map_while(start).collect()
     }
@@ -112,13 +112,13 @@ impl Catalog {
     }
 
     /// Repeats the leader's checks, since other entries may have come between its decision and this one.
-    pub(super) fn start_job(&mut self, id: JobId, run: u64, node: NodeId, at: TimeUs) -> Outcome {
+    pub(super) fn start_job(&mut self, id: JobId, run: u64, node: NodeId, at: TimeUs) -> CommandOutcome {
         let mut job = self.job(id)?;
         if !job.is_scheduled {
             return Err(Refusal::Conflict(format!("job {id} is not scheduled any more")));
         }
         let holder = self.known_node(node)?;
-        let lease = Lease { node, incarnation: holder.incarnation };
+        let lease = JobLease { node, incarnation: holder.incarnation };
         if job.history.runs + 1 != run || self.runner_of(&job).is_some() {
             return Err(Refusal::Conflict(format!("another node has run {run} of job {id}")));
         }
@@ -133,7 +133,7 @@ impl Catalog {
         }
         (history.runs, history.lease, history.last_start, history.next_start) = (run, Some(lease), Some(at), None);
         self.put_job(job);
-        Ok(Reply::Done)
+        Ok(CommandReply::Done)
     }
 
     pub(super) fn finish_job(
@@ -143,7 +143,7 @@ impl Catalog {
         at: TimeUs,
         next_start: TimeUs,
         failure: Option<JobFailure>,
-    ) -> Outcome {
+    ) -> CommandOutcome {
         let mut job = self.job(id)?;
         let history = &mut job.history;
         if history.runs != run || history.lease.take().is_none() {
@@ -169,7 +169,7 @@ impl Catalog {
             }
         }
         self.put_job(job);
-        Ok(Reply::Done)
+        Ok(CommandReply::Done)
     }
 
     fn job(&self, id: JobId) -> Result<Job, Refusal> {
@@ -210,16 +210,16 @@ fn keep_error(errors: &mut Vec<JobError>, error: JobError) {
 
 #[cfg(test)]
 mod tests {
-    use meridian_proto::job::{JobHistory, Schedule};
+    use meridian_proto::job::{JobHistory, JobSchedule};
 
-    use super::super::tests::{Lab, create_hypertable, create_table, start};
+    use super::super::tests::{TestCatalog, create_hypertable, create_table, start};
     use super::*;
 
     const JOB: JobId = JobId(FIRST_JOB);
 
     fn new_job(table: TableId) -> Job {
         let interval = meridian_proto::job::no_time();
-        let schedule = Schedule {
+        let schedule = JobSchedule {
             interval,
             initial_start: None,
             is_fixed: false,
@@ -246,29 +246,29 @@ mod tests {
     }
 
     /// A catalog with a job and two nodes that could run it.
-    fn lab() -> Lab {
-        let mut lab = Lab::new(2);
+    fn lab() -> TestCatalog {
+        let mut lab = TestCatalog::new(2);
         lab.ok(create_table("cpu"));
         lab.ok(create_hypertable("cpu", &[]));
-        assert_eq!(lab.ok(Command::AllocateJob), Reply::Job(JOB));
+        assert_eq!(lab.ok(MetaCommand::AllocateJob), CommandReply::Job(JOB));
         let job = new_job(lab.table("cpu").id);
-        lab.ok(Command::CreateJob(Box::new(job)));
+        lab.ok(MetaCommand::CreateJob(Box::new(job)));
         lab
     }
 
-    fn take(run: u64, node: u64) -> Command {
-        Command::StartJob { id: JOB, run, node: NodeId(node), at: TimeUs(30) }
+    fn take(run: u64, node: u64) -> MetaCommand {
+        MetaCommand::StartJob { id: JOB, run, node: NodeId(node), at: TimeUs(30) }
     }
 
-    fn finish(run: u64, failure: Option<&str>) -> Command {
+    fn finish(run: u64, failure: Option<&str>) -> MetaCommand {
         let failure = failure.map(|text| JobFailure { sqlstate: "XX000".to_owned(), message: text.to_owned() });
-        Command::FinishJob { id: JOB, run, at: TimeUs(30), next_start: TimeUs(30), failure }
+        MetaCommand::FinishJob { id: JOB, run, at: TimeUs(30), next_start: TimeUs(30), failure }
     }
 
     #[test]
     fn a_job_is_due_at_its_time_and_at_once_when_its_process_is_gone() {
         let mut lab = lab();
-        let picked = |lab: &Lab, now| lab.catalog.pick_runs(&[NodeId(1), NodeId(2)], TimeUs(now));
+        let picked = |lab: &TestCatalog, now| lab.catalog.pick_runs(&[NodeId(1), NodeId(2)], TimeUs(now));
         assert!(picked(&lab, 0).is_empty());
         assert!(lab.catalog.pick_runs(&[], TimeUs(30)).is_empty());
         assert_eq!(picked(&lab, 30), [take(1, 2)]);
@@ -283,9 +283,9 @@ mod tests {
         const DAY: i64 = 86_400_000_000;
         let is_due = |start, finish, next_start, now| {
             let mut lab = lab();
-            lab.ok(Command::StartJob { id: JOB, run: 1, node: NodeId(1), at: TimeUs(start) });
+            lab.ok(MetaCommand::StartJob { id: JOB, run: 1, node: NodeId(1), at: TimeUs(start) });
             let (at, next_start) = (TimeUs(finish), TimeUs(next_start));
-            lab.ok(Command::FinishJob { id: JOB, run: 1, at, next_start, failure: None });
+            lab.ok(MetaCommand::FinishJob { id: JOB, run: 1, at, next_start, failure: None });
             !lab.catalog.pick_runs(&[NodeId(1)], TimeUs(now)).is_empty()
         };
         assert!(!is_due(30, DAY, DAY + 100, 129) && is_due(30, DAY, DAY + 100, 130), "the runner's clock");
@@ -297,13 +297,13 @@ mod tests {
     fn one_node_has_each_run() {
         let mut lab = lab();
         lab.ok(take(1, 1));
-        lab.refused(take(1, 2), "40001", "could not serialize access: another node has run 1 of job 1000");
-        lab.refused(take(2, 2), "40001", "could not serialize access: another node has run 2 of job 1000");
+        lab.rejected(take(1, 2), "40001", "could not serialize access: another node has run 1 of job 1000");
+        lab.rejected(take(2, 2), "40001", "could not serialize access: another node has run 2 of job 1000");
         lab.ok(finish(1, None));
-        lab.refused(finish(1, None), "40001", "could not serialize access: run 1 of job 1000 is over");
+        lab.rejected(finish(1, None), "40001", "could not serialize access: run 1 of job 1000 is over");
         let history = lab.catalog.jobs[&JOB].history.clone();
         assert_eq!((history.next_start, history.successes, history.lease), (Some(TimeUs(30)), 1, None));
-        lab.refused(take(1, 2), "40001", "could not serialize access: another node has run 1 of job 1000");
+        lab.rejected(take(1, 2), "40001", "could not serialize access: another node has run 1 of job 1000");
         lab.ok(take(2, 2));
     }
 
@@ -313,7 +313,7 @@ mod tests {
         lab.ok(take(1, 1));
         lab.ok(start(NodeId(1), 2, "d:1"));
         lab.ok(take(2, 2));
-        lab.refused(finish(1, None), "40001", "could not serialize access: run 1 of job 1000 is over");
+        lab.rejected(finish(1, None), "40001", "could not serialize access: run 1 of job 1000 is over");
         let errors = lab.catalog.jobs[&JOB].history.errors.clone();
         assert_eq!((errors.len(), errors[0].message.as_str()), (1, CRASH));
         lab.ok(finish(2, None));
@@ -329,31 +329,31 @@ mod tests {
         }
         let job = &lab.catalog.jobs[&JOB];
         assert_eq!((job.is_scheduled, job.history.failures, job.history.errors.len()), (false, 2, 2));
-        lab.refused(take(3, 1), "40001", "could not serialize access: job 1000 is not scheduled any more");
+        lab.rejected(take(3, 1), "40001", "could not serialize access: job 1000 is not scheduled any more");
     }
 
     #[test]
     fn only_a_further_policy_stands_beside_another() {
         let mut lab = lab();
-        lab.ok(Command::AllocateJob);
+        lab.ok(MetaCommand::AllocateJob);
         let second = Job { id: JobId(FIRST_JOB + 1), ..new_job(lab.table("cpu").id) };
         let message = "hypertable \"cpu\" already has a job with procedure policy_retention";
-        lab.refused(Command::CreateJob(Box::new(second.clone())), "42710", message);
-        lab.ok(Command::CreateJob(Box::new(Job { is_further: true, ..second })));
+        lab.rejected(MetaCommand::CreateJob(Box::new(second.clone())), "42710", message);
+        lab.ok(MetaCommand::CreateJob(Box::new(Job { is_further: true, ..second })));
     }
 
     #[test]
     fn jobs_are_dropped_with_their_table_and_ids_are_not_reused() {
         let mut lab = lab();
         let again = new_job(lab.table("cpu").id);
-        lab.refused(
-            Command::CreateJob(Box::new(again)),
+        lab.rejected(
+            MetaCommand::CreateJob(Box::new(again)),
             "08P01",
             "bad request: job 1000 has an id that was not given to it",
         );
-        lab.ok(Command::DropTable { namespace: "public".into(), name: "cpu".into(), if_exists: false });
+        lab.ok(MetaCommand::DropTable { namespace: "public".into(), name: "cpu".into(), if_exists: false });
         assert!(lab.catalog.jobs.is_empty());
-        lab.refused(Command::DropJob { id: JOB }, "42704", "job 1000 not found");
-        assert_eq!(lab.ok(Command::AllocateJob), Reply::Job(JobId(FIRST_JOB + 1)));
+        lab.rejected(MetaCommand::DropJob { id: JOB }, "42704", "job 1000 not found");
+        assert_eq!(lab.ok(MetaCommand::AllocateJob), CommandReply::Job(JobId(FIRST_JOB + 1)));
     }
 }

@@ -34,7 +34,7 @@ impl Catalog {
         let (id, from, to) = (chunk.id, &source.name, &target.name);
         let (sqlstate, message) = if source.id == target.id {
             (UNDEFINED_OBJECT, "source and destination data node match".to_owned())
-        } else if !chunk.is_settled() {
+        } else if !chunk.is_placed() {
             (OBJECT_IN_USE, format!("chunk {id} is being moved or repaired"))
         } else if !chunk.lists(source.id) {
             (UNDEFINED_OBJECT, format!("chunk {id} does not exist on source data node \"{from}\""))
@@ -45,7 +45,7 @@ impl Catalog {
         } else if !accepts(group, target) {
             let reason = if group.blocked.contains(&target.id) { "blocked" } else { target.condition() };
             (OBJECT_NOT_IN_PREREQUISITE_STATE, format!("data node \"{to}\" takes no new chunks: it is {reason}"))
-        } else if self.sound_copies(chunk).next().is_none() {
+        } else if self.sound_replicas(chunk).next().is_none() {
             (OBJECT_NOT_IN_PREREQUISITE_STATE, format!("chunk {id} has no replica on a live data node"))
         } else {
             return Ok(());
@@ -63,7 +63,7 @@ impl Catalog {
                 format!("chunk copy operation \"{operation}\" does not exist"),
             ));
         }
-        for chunk in chunks.into_iter().filter(|chunk| !chunk.followers.is_empty()) {
+        for chunk in chunks.into_iter().filter(|chunk| !chunk.lagging.is_empty()) {
             let id = chunk.id;
             self.put_chunk(Chunk { operation: None, ..chunk });
             self.change_replicas(id, |_, set| failover::intend(&set, set.in_sync.clone()));

@@ -1,19 +1,19 @@
 //! Nodes. A node joins under an id that is never reused, and the catalog counts its starts.
 
-use meridian_proto::catalog::{CatalogObjectKey, ChunkState, Node, NodeRole, NodeState, Standing};
-use meridian_proto::command::{JoinNode, Reply};
+use meridian_proto::catalog::{CatalogObjectKey, ChunkState, Node, NodeRole, NodeState, PlacementFlags};
+use meridian_proto::command::{CommandReply, JoinNode};
 use meridian_proto::release::Release;
 use meridian_proto::replicas::LogEnd;
 use meridian_proto::sqlstate::{
     DUPLICATE_OBJECT, INVALID_PARAMETER_VALUE, OBJECT_IN_USE, OBJECT_NOT_IN_PREREQUISITE_STATE, UNDEFINED_OBJECT,
 };
-use meridian_proto::start::{HeardStart, Start};
-use meridian_proto::{Incarnation, NodeId, Refusal, era};
+use meridian_proto::start::{KnownStart, ProcessStart};
+use meridian_proto::{Incarnation, NodeId, Refusal, timeline_segment};
 
-use super::{Catalog, Outcome};
+use super::{Catalog, CommandOutcome};
 
 /// The details that a process announces when it starts.
-pub(super) struct Announcement {
+pub(super) struct StartAnnouncement {
     pub address: String,
     pub sql_address: Option<String>,
     pub shards: u16,
@@ -23,7 +23,7 @@ pub(super) struct Announcement {
 
 impl Catalog {
     /// Adds a node to the cluster. It counts as dead until its first process has started.
-    pub(super) fn join_node(&mut self, join: JoinNode) -> Outcome {
+    pub(super) fn join_node(&mut self, join: JoinNode) -> CommandOutcome {
         if join.address.is_empty() {
             return Err(Refusal::catalog(INVALID_PARAMETER_VALUE, "a node needs an address"));
         }
@@ -47,7 +47,7 @@ impl Catalog {
         if node != *existing {
             self.put_node(node);
         }
-        Ok(Reply::Node(id))
+        Ok(CommandReply::Node(id))
     }
 
     /// The node with the name of a joining one, or with its address if it has no name.
@@ -60,7 +60,7 @@ impl Catalog {
         self.nodes.values().map(|node| &**node).filter(|node| node.role == join.role).find(same)
     }
 
-    fn create_node(&mut self, join: JoinNode) -> Reply {
+    fn create_node(&mut self, join: JoinNode) -> CommandReply {
         self.counters.node += 1;
         let id = NodeId(self.counters.node);
         let name = if join.name.is_empty() { self.free_name(join.role) } else { join.name };
@@ -73,10 +73,10 @@ impl Catalog {
             incarnation: Incarnation(0),
             shards: join.shards,
             state: NodeState::Dead,
-            standing: Standing::default(),
+            flags: PlacementFlags::default(),
             release: Release::default(),
         });
-        Reply::Node(id)
+        CommandReply::Node(id)
     }
 
     fn free_name(&self, role: NodeRole) -> String {
@@ -88,7 +88,7 @@ impl Catalog {
         (1_u64..).map(|n| format!("{prefix}{n}")).find(|name| !taken(name)).unwrap_or_default()
     }
 
-    pub(super) fn start_node(&mut self, start: &Start, announced: Announcement) -> Outcome {
+    pub(super) fn start_node(&mut self, start: &ProcessStart, announced: StartAnnouncement) -> CommandOutcome {
         let id = start.node;
         let node = self.known_node(id)?;
         if let Some(objection) = self.objection(start) {
@@ -101,7 +101,7 @@ impl Catalog {
             sql_address: announced.sql_address,
             shards: announced.shards,
             state: if node.state == NodeState::Draining { NodeState::Draining } else { NodeState::Live },
-            standing: Standing { is_lost: false, is_stopping: false, ..node.standing.clone() },
+            flags: PlacementFlags { is_lost: false, is_stopping: false, ..node.flags.clone() },
             release: announced.release,
             ..node.clone()
         };
@@ -109,7 +109,7 @@ impl Catalog {
             let same = started.address == node.address && started.shards == node.shards;
             let message = format!("start {} of node {id} is known from another process", start.incarnation);
             return if same {
-                Ok(Reply::Done)
+                Ok(CommandReply::Done)
             } else {
                 Err(Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, message))
             };
@@ -119,21 +119,21 @@ impl Catalog {
         }
         let is_first = node.incarnation == Incarnation(0) && node.role == NodeRole::Data;
         self.put_node(started);
-        if start.mark.is_said() {
-            self.marks.insert(id, start.mark);
+        if start.nonce.is_set() {
+            self.start_nonces.insert(id, start.nonce);
         }
         // R3: no process may act in an epoch that was given to an earlier incarnation.
-        self.restart_copies(id, announced.log_end);
+        self.restart_replicas(id, announced.log_end);
         if is_first {
             self.replace_groups();
         }
-        Ok(Reply::Done)
+        Ok(CommandReply::Done)
     }
 
     /// Why the process of this start must not act, or `None`. An objection is final, even from a catalog that lags
     /// behind.
     #[must_use]
-    pub fn objection(&self, start: &Start) -> Option<String> {
+    pub fn objection(&self, start: &ProcessStart) -> Option<String> {
         let id = start.node;
         match self.nodes.get(&id) {
             // Ids are never reused, so a missing node was removed.
@@ -142,30 +142,30 @@ impl Catalog {
                 "data node \"{}\" was given up by `meridian cluster recover`, and cannot return; its files were kept",
                 node.name
             )),
-            Some(_) => self.heard_start(id)?.objection(start),
+            Some(_) => self.known_start(id)?.objection(start),
         }
     }
 
     /// The last start of a node that the catalog knows.
     #[must_use]
-    pub fn heard_start(&self, id: NodeId) -> Option<HeardStart> {
+    pub fn known_start(&self, id: NodeId) -> Option<KnownStart> {
         let incarnation = self.nodes.get(&id)?.incarnation;
-        let mark = self.marks.get(&id).copied().unwrap_or_default();
-        (incarnation > Incarnation(0)).then_some(HeardStart { incarnation, mark })
+        let nonce = self.start_nonces.get(&id).copied().unwrap_or_default();
+        (incarnation > Incarnation(0)).then_some(KnownStart { incarnation, nonce })
     }
 
-    pub(super) fn set_node_state(&mut self, id: NodeId, state: NodeState) -> Outcome {
+    pub(super) fn set_node_state(&mut self, id: NodeId, state: NodeState) -> CommandOutcome {
         let node = self.known_node(id)?;
         // A draining node stays so, whether it is alive or not.
         if node.state == state || node.state == NodeState::Draining {
-            return Ok(Reply::Done);
+            return Ok(CommandReply::Done);
         }
-        let node = Node { state, standing: Standing { is_lost: false, ..node.standing.clone() }, ..node.clone() };
+        let node = Node { state, flags: PlacementFlags { is_lost: false, ..node.flags.clone() }, ..node.clone() };
         self.put_node(node);
-        Ok(Reply::Done)
+        Ok(CommandReply::Done)
     }
 
-    pub(super) fn remove_node(&mut self, id: NodeId) -> Outcome {
+    pub(super) fn remove_node(&mut self, id: NodeId) -> CommandOutcome {
         let node = self.known_node(id)?;
         let name = node.name.clone();
         if let Some(chunk) = self.chunks_on(id).find(|chunk| chunk.state == ChunkState::Active) {
@@ -174,7 +174,7 @@ impl Catalog {
             return Err(Refusal::catalog(OBJECT_IN_USE, message));
         }
         self.forget_node(id)?;
-        Ok(Reply::Done)
+        Ok(CommandReply::Done)
     }
 
     /// Removes a node with its replicas. Each of its active chunks must have another in-sync replica.
@@ -183,10 +183,10 @@ impl Catalog {
         // had, so they are forgotten.
         let decided: Vec<_> = self.chunks_on(id).filter(|chunk| chunk.in_sync == [id]).map(|chunk| chunk.id).collect();
         decided.into_iter().for_each(|chunk| self.forget_dropped(chunk));
-        self.evict_copies(id);
+        self.evict_replicas(id);
         self.nodes.remove(&id);
-        self.marks.remove(&id);
-        self.set_setting(era::given_up(id), None)?;
+        self.start_nonces.remove(&id);
+        self.set_setting(timeline_segment::given_up(id), None)?;
         self.changed.insert(CatalogObjectKey::Node(id));
         self.replace_groups();
         Ok(())

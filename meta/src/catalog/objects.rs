@@ -5,28 +5,33 @@ use std::sync::Arc;
 
 use meridian_cluster::sequence_reached;
 use meridian_proto::catalog::{CatalogObjectKey, number_in_batch};
-use meridian_proto::command::Reply;
+use meridian_proto::command::CommandReply;
 use meridian_proto::continuous::INTERNAL;
 use meridian_proto::object::Sequence;
-use meridian_proto::object::{Comment, NEXT_UNCHANGED, Object, ObjectKind};
+use meridian_proto::object::{NEXT_UNCHANGED, ObjectComment, ObjectKind, SchemaObject};
+use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::sqlstate::{
     DEPENDENT_OBJECTS_STILL_EXIST, DUPLICATE_SCHEMA, DUPLICATE_TABLE, INVALID_SCHEMA_NAME,
     SEQUENCE_GENERATOR_LIMIT_EXCEEDED, UNDEFINED_TABLE,
 };
-use meridian_proto::workspace::workspace_of;
 use meridian_proto::{ColumnId, DatabaseId, FIRST_OID, Refusal, TableId};
 
-use super::{Catalog, Outcome};
+use super::{Catalog, CommandOutcome};
 
 impl Catalog {
-    pub(super) fn create_object(&mut self, mut object: Object, replaces: bool, if_not_exists: bool) -> Outcome {
+    pub(super) fn create_object(
+        &mut self,
+        mut object: SchemaObject,
+        replaces: bool,
+        if_not_exists: bool,
+    ) -> CommandOutcome {
         self.check_scope()?;
         object.database = self.scope;
         if matches!(object.kind, ObjectKind::Schema) {
             if self.has_schema(&object.name) {
                 let message = format!("schema \"{}\" already exists", object.name);
                 return if if_not_exists {
-                    Ok(Reply::Skipped(format!("{message}, skipping")))
+                    Ok(CommandReply::Skipped(format!("{message}, skipping")))
                 } else {
                     Err(Refusal::catalog(DUPLICATE_SCHEMA, message))
                 };
@@ -46,10 +51,10 @@ impl Catalog {
             let is_owned = matches!(&object.kind, ObjectKind::Sequence(sequence) if sequence.owner.is_some());
             if if_not_exists && is_owned {
                 // The table existed already, and the reply to its command says so.
-                return Ok(Reply::Done);
+                return Ok(CommandReply::Done);
             }
             if if_not_exists {
-                return Ok(Reply::Skipped(format!("{message}, skipping")));
+                return Ok(CommandReply::Skipped(format!("{message}, skipping")));
             }
             return Err(Refusal::catalog(DUPLICATE_TABLE, message));
         }
@@ -77,11 +82,11 @@ impl Catalog {
             self.follow_source(aggregate);
         }
         self.put_object(object);
-        Ok(Reply::Done)
+        Ok(CommandReply::Done)
     }
 
     /// Replaces an object's definition, which may include its name.
-    pub(super) fn alter_object(&mut self, mut object: Object) -> Outcome {
+    pub(super) fn alter_object(&mut self, mut object: SchemaObject) -> CommandOutcome {
         let Some(was) = self.objects.get(&object.oid).cloned() else {
             return Err(Refusal::Conflict(format!("\"{}\" was dropped", object.name)));
         };
@@ -92,7 +97,7 @@ impl Catalog {
         }
         // A refresh may have committed since the statement read the definition.
         if let Some((now, was)) = object.continuous_mut().zip(was.continuous()) {
-            now.progress = was.progress.clone();
+            now.refresh_state = was.refresh_state.clone();
         }
         object.database = was.database;
         let is_same = was.namespace == object.namespace && was.name == object.name;
@@ -105,7 +110,7 @@ impl Catalog {
             self.note_reached(object.oid, was, now);
         }
         self.put_object(object);
-        Ok(Reply::Done)
+        Ok(CommandReply::Done)
     }
 
     /// Keeps the furthest position of a sequence that is set back, for a restore to an earlier time.
@@ -136,7 +141,7 @@ impl Catalog {
         self.note_reached(oid, was, &now);
     }
 
-    pub(super) fn drop_object(&mut self, oid: u32) -> Outcome {
+    pub(super) fn drop_object(&mut self, oid: u32) -> CommandOutcome {
         let Some(object) = self.objects.get(&oid).cloned() else {
             return Err(Refusal::Conflict("it was dropped by somebody else".to_owned()));
         };
@@ -154,26 +159,26 @@ impl Catalog {
             ));
         }
         self.remove_object(oid);
-        Ok(Reply::Done)
+        Ok(CommandReply::Done)
     }
 
     /// Gives out values of a sequence. This does not change the catalog's version: views get the position only now
     /// and then, from [`Catalog::apply_entry`].
-    pub(super) fn advance_sequence(&mut self, oid: u32, count: u64) -> Outcome {
+    pub(super) fn advance_sequence(&mut self, oid: u32, count: u64) -> CommandOutcome {
         let object = self.objects.get_mut(&oid).map(Arc::make_mut);
-        let Some(Object { name, kind: ObjectKind::Sequence(sequence), .. }) = object else {
+        let Some(SchemaObject { name, kind: ObjectKind::Sequence(sequence), .. }) = object else {
             return Err(Refusal::catalog(UNDEFINED_TABLE, "the sequence does not exist any more"));
         };
         if count == 0 {
             let (first, count) = sequence.next.map_or((0, 0), |next| (next, 1));
-            return Ok(Reply::Sequence(meridian_proto::object::SequenceRange {
+            return Ok(CommandReply::Sequence(meridian_proto::object::SequenceRange {
                 first,
                 count,
                 increment: sequence.increment,
             }));
         }
         match sequence.take(count) {
-            Some(range) => Ok(Reply::Sequence(range)),
+            Some(range) => Ok(CommandReply::Sequence(range)),
             None => {
                 let (end, value) =
                     if sequence.increment > 0 { ("maximum", sequence.max) } else { ("minimum", sequence.min) };
@@ -204,29 +209,29 @@ impl Catalog {
     }
 
     pub(super) fn has_schema(&self, name: &str) -> bool {
-        let is_private = workspace_of(name).is_some_and(|oid| self.workspaces.contains_key(&oid));
+        let is_private = pending_ddl_of(name).is_some_and(|oid| self.pending_ddls.contains_key(&oid));
         let is_there = name == INTERNAL || is_private || self.schema(name).is_some();
         self.database(self.scope)
             .is_some_and(|database| is_there || name == super::tables::PUBLIC && database.has_public_schema)
     }
 
     /// A schema that a user has created.
-    pub(super) fn schema(&self, name: &str) -> Option<&Arc<Object>> {
+    pub(super) fn schema(&self, name: &str) -> Option<&Arc<SchemaObject>> {
         self.objects_in(self.scope).find(|object| object.name == name && matches!(object.kind, ObjectKind::Schema))
     }
 
-    pub(super) fn objects_in(&self, database: DatabaseId) -> impl Iterator<Item = &Arc<Object>> {
+    pub(super) fn objects_in(&self, database: DatabaseId) -> impl Iterator<Item = &Arc<SchemaObject>> {
         self.objects.values().filter(move |object| object.database == database)
     }
 
-    pub(super) fn object_by_name(&self, namespace: &str, name: &str) -> Option<&Arc<Object>> {
-        let is_it = |object: &&Arc<Object>| {
+    pub(super) fn object_by_name(&self, namespace: &str, name: &str) -> Option<&Arc<SchemaObject>> {
+        let is_it = |object: &&Arc<SchemaObject>| {
             object.namespace == namespace && object.name == name && !matches!(object.kind, ObjectKind::Schema)
         };
         self.objects_in(self.scope).find(is_it)
     }
 
-    pub(super) fn put_comment(&mut self, comment: Comment) {
+    pub(super) fn put_comment(&mut self, comment: ObjectComment) {
         let key = (comment.object, comment.column);
         self.changed.insert(CatalogObjectKey::Comment(key.0, key.1));
         if comment.text.is_empty() {
@@ -256,18 +261,18 @@ impl Catalog {
         };
         let stray: Vec<_> = self.comments.keys().copied().filter(|key| !is_there(key)).collect();
         for (object, column) in stray {
-            self.put_comment(Comment { object, column, text: String::new() });
+            self.put_comment(ObjectComment { object, column, text: String::new() });
         }
     }
 
-    pub(super) fn put_object(&mut self, object: Object) {
+    pub(super) fn put_object(&mut self, object: SchemaObject) {
         self.changed.insert(CatalogObjectKey::Object(object.oid));
         self.objects.insert(object.oid, Arc::new(object));
     }
 }
 
 /// Replaces the number of a table that the same batch created by the table's id.
-pub(super) fn name_created_owner(object: &mut Object, created: &[TableId]) {
+pub(super) fn name_created_owner(object: &mut SchemaObject, created: &[TableId]) {
     if let ObjectKind::Sequence(sequence) = &mut object.kind
         && let Some((table, _)) = &mut sequence.owner
         && let Some(id) = number_in_batch(*table).and_then(|number| created.get(number))

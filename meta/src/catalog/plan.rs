@@ -14,9 +14,9 @@ use meridian_proto::wire::MoveState;
 use meridian_proto::{ChunkId, Epoch, GroupId, NodeId};
 
 use super::Catalog;
-use super::groups::{Loads, accepts, candidates, is_reference, is_rotating, stays};
+use super::groups::{ShardLoads, accepts, candidates, is_plain_group, is_rotating, stays};
 use crate::failover;
-use crate::placement::{Placement, Problem, place};
+use crate::placement::{Placement, PlacementProblem, place};
 
 /// The setting that exists while balancing is paused.
 pub const BALANCING: &str = "meridian.balancing";
@@ -29,7 +29,7 @@ const UNEVEN_CHUNKS_MAX: usize = 2;
 
 /// Facts that heartbeats bring to the leader, and that the catalog does not hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Heard {
+pub struct HeartbeatFacts {
     /// The ends of the logs of suspects, with the epochs in which they were reported (R27).
     pub log_ends: BTreeMap<(ChunkId, NodeId), (Epoch, LogPosition)>,
     /// Nodes that have just come back. They are not promoted for the sake of balance, since they may fail again.
@@ -39,44 +39,44 @@ pub struct Heard {
 }
 
 #[derive(Debug, Default)]
-pub struct Plan {
-    pub health: Health,
+pub struct PlacementPlan {
+    pub health: ReplicationHealth,
     /// Running and waiting moves, the most urgent first.
-    pub moves: Vec<Move>,
+    pub moves: Vec<PlannedMove>,
     slots: Vec<(GroupId, Placement)>,
     steps: Vec<ChunkStep>,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Health {
+pub struct ReplicationHealth {
     pub chunks: u64,
     pub under_replicated: u64,
     /// Chunks without a live primary.
     pub unavailable: u64,
     /// Number of chunks whose only sound replica is on a node.
-    pub last_copies: BTreeMap<NodeId, u64>,
+    pub last_replicas: BTreeMap<NodeId, u64>,
 }
 
 /// A chunk whose in-sync replicas are not where they should be.
 #[derive(Debug)]
-pub struct Move {
+pub struct PlannedMove {
     pub chunk: Arc<Chunk>,
     pub target: Vec<NodeId>,
-    pub reason: Reason,
+    pub reason: MoveCause,
     pub state: MoveState,
     sound_count: usize,
 }
 
 /// Reasons for moves, the most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Reason {
+pub enum MoveCause {
     Repair,
     Drain,
     Manual,
     Balance,
 }
 
-impl Reason {
+impl MoveCause {
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -88,7 +88,7 @@ impl Reason {
     }
 }
 
-impl Plan {
+impl PlacementPlan {
     /// The commands that are due now.
     #[must_use]
     pub fn into_commands(self) -> Vec<PlacementCommand> {
@@ -105,12 +105,13 @@ impl Catalog {
 
     /// Makes a plan in one pass over all chunks. Without `may_balance` it only repairs and drains.
     #[must_use]
-    pub fn plan(&self, heard: &Heard, may_balance: bool) -> Plan {
+    pub fn plan(&self, heard: &HeartbeatFacts, may_balance: bool) -> PlacementPlan {
         let mut chunks: BTreeMap<GroupId, Vec<&Arc<Chunk>>> = BTreeMap::new();
         for chunk in self.chunks.values().filter(|chunk| !self.is_being_restored(&self.tables[&chunk.table])) {
             chunks.entry(self.tables[&chunk.table].group_at(chunk.range.start)).or_default().push(chunk);
         }
-        let mut planner = Planner { catalog: self, heard, may_balance, loads: self.loads(None), plan: Plan::default() };
+        let mut planner =
+            Planner { catalog: self, heard, may_balance, loads: self.loads(None), plan: PlacementPlan::default() };
         for group in self.groups.values() {
             planner.plan_group(group, &chunks.remove(&group.id).unwrap_or_default());
         }
@@ -124,10 +125,10 @@ impl Catalog {
 
 struct Planner<'a> {
     catalog: &'a Catalog,
-    heard: &'a Heard,
+    heard: &'a HeartbeatFacts,
     may_balance: bool,
-    loads: Loads,
-    plan: Plan,
+    loads: ShardLoads,
+    plan: PlacementPlan,
 }
 
 impl Planner<'_> {
@@ -135,7 +136,7 @@ impl Planner<'_> {
         let staying: Vec<NodeId> =
             self.catalog.data_nodes().filter(|node| stays(group, node)).map(|node| node.id).collect();
         let factor = usize::from(group.replication_factor);
-        let copies = if is_reference(group) { factor.min(staying.len().max(1)) } else { factor };
+        let replicas = if is_plain_group(group) { factor.min(staying.len().max(1)) } else { factor };
         let (slots, homes) = if is_rotating(group) {
             (vec![staying], self.place_chunks(group, chunks))
         } else {
@@ -143,15 +144,15 @@ impl Planner<'_> {
             (slots.clone(), slots)
         };
         let is_whole =
-            |home: &Vec<NodeId>| home.len() == copies && home.iter().all(|node| accepts(group, self.node(*node)));
+            |home: &Vec<NodeId>| home.len() == replicas && home.iter().all(|node| accepts(group, self.node(*node)));
         let whole: Vec<bool> = homes.iter().map(is_whole).collect();
         for (number, chunk) in chunks.iter().enumerate() {
             let at = if is_rotating(group) { number } else { chunk.slot.0 as usize };
-            let is_at_home = whole[at] && chunk.wanted == homes[at] && chunk.is_settled();
+            let is_at_home = whole[at] && chunk.wanted == homes[at] && chunk.is_placed();
             if is_at_home && chunk.primary == chunk.wanted[0] && chunk.suspects.is_empty() {
-                self.plan.health.count(&chunk.in_sync, chunk.primary, copies);
+                self.plan.health.count(&chunk.in_sync, chunk.primary, replicas);
             } else {
-                self.plan_chunk(group, chunk, &homes[at], copies);
+                self.plan_chunk(group, chunk, &homes[at], replicas);
             }
         }
         if slots != group.slots {
@@ -161,16 +162,16 @@ impl Planner<'_> {
         }
     }
 
-    fn problem(&self, group: &PlacementGroup, current: &Placement) -> Problem {
+    fn problem(&self, group: &PlacementGroup, current: &Placement) -> PlacementProblem {
         let holders: BTreeSet<NodeId> = current.iter().flatten().copied().collect();
         let nodes = self
             .catalog
             .data_nodes()
             .filter(|node| accepts(group, node) || (keeps(group, node) && holders.contains(&node.id)));
-        Problem {
+        PlacementProblem {
             candidates: candidates(group, nodes, &self.loads, |node| accepts(group, node)),
             slot_count: current.len(),
-            copies: group.replication_factor.into(),
+            replicas: group.replication_factor.into(),
             may_move: self.may_balance,
         }
     }
@@ -187,7 +188,7 @@ impl Planner<'_> {
             counts.entry(*node).and_modify(|count| *count += 1);
         }
         let (least, most) = (counts.values().min().unwrap_or(&0), counts.values().max().unwrap_or(&0));
-        let has_zones = problem.copies > 1 && problem.candidates.iter().any(|candidate| candidate.zone.is_some());
+        let has_zones = problem.replicas > 1 && problem.candidates.iter().any(|candidate| candidate.zone.is_some());
         problem.may_move &= has_zones || most - least > UNEVEN_CHUNKS_MAX;
         let mut placed = place(&problem, &current).into_iter();
         let home = |chunk: &&Arc<Chunk>| match chunk.operation {
@@ -197,33 +198,33 @@ impl Planner<'_> {
         chunks.iter().map(home).collect()
     }
 
-    fn plan_chunk(&mut self, group: &PlacementGroup, chunk: &Arc<Chunk>, home: &[NodeId], copies: usize) {
-        let sound: Vec<NodeId> = self.catalog.sound_copies(chunk).collect();
-        self.plan.health.count(&sound, chunk.primary, copies);
+    fn plan_chunk(&mut self, group: &PlacementGroup, chunk: &Arc<Chunk>, home: &[NodeId], replicas: usize) {
+        let sound: Vec<NodeId> = self.catalog.sound_replicas(chunk).collect();
+        self.plan.health.count(&sound, chunk.primary, replicas);
         let mut staying = sound.iter().filter(|node| !self.catalog.is_stopping(**node));
         // The other replicas will be gone in a moment.
         if let (Some(last), None, 2..) = (staying.next(), staying.next(), sound.len()) {
-            *self.plan.health.last_copies.entry(*last).or_default() += 1;
+            *self.plan.health.last_replicas.entry(*last).or_default() += 1;
         }
         self.plan_primary(chunk);
         if !sound.contains(&chunk.primary) {
             return;
         }
-        let target = self.pick_target(group, chunk, home, copies);
-        if target == chunk.wanted && chunk.is_settled() {
+        let target = self.pick_target(group, chunk, home, replicas);
+        if target == chunk.wanted && chunk.is_placed() {
             return;
         }
-        let reason = if sound.len() < copies {
-            Reason::Repair
+        let reason = if sound.len() < replicas {
+            MoveCause::Repair
         } else if chunk.nodes().any(|node| !stays(group, self.node(node))) {
-            Reason::Drain
+            MoveCause::Drain
         } else if chunk.operation.is_some() {
-            Reason::Manual
+            MoveCause::Manual
         } else {
-            Reason::Balance
+            MoveCause::Balance
         };
         let state = self.state_of_move(chunk, &target);
-        self.plan.moves.push(Move { chunk: Arc::clone(chunk), target, reason, state, sound_count: sound.len() });
+        self.plan.moves.push(PlannedMove { chunk: Arc::clone(chunk), target, reason, state, sound_count: sound.len() });
     }
 
     fn state_of_move(&self, chunk: &Chunk, target: &[NodeId]) -> MoveState {
@@ -238,11 +239,11 @@ impl Planner<'_> {
     }
 
     /// The nodes on which a chunk should be, the preferred primary first. `home` has those of its slot.
-    fn pick_target(&self, group: &PlacementGroup, chunk: &Chunk, home: &[NodeId], copies: usize) -> Vec<NodeId> {
-        let count = if chunk.operation.is_some() { copies.max(chunk.wanted.len()) } else { copies };
+    fn pick_target(&self, group: &PlacementGroup, chunk: &Chunk, home: &[NodeId], replicas: usize) -> Vec<NodeId> {
+        let count = if chunk.operation.is_some() { replicas.max(chunk.wanted.len()) } else { replicas };
         let is_kept = |id: &&NodeId| {
             let node = self.node(**id);
-            let cannot_catch_up = node.standing.is_lost || (node.standing.is_full && chunk.followers.contains(id));
+            let cannot_catch_up = node.flags.is_lost || (node.flags.is_full && chunk.lagging.contains(id));
             chunk.lists(node.id) && stays(group, node) && !cannot_catch_up
         };
         let mut target = Vec::with_capacity(count);
@@ -250,14 +251,14 @@ impl Planner<'_> {
             fill(&mut target, count, home.iter().filter(|node| is_kept(node) || accepts(group, self.node(**node))));
         }
         fill(&mut target, count, chunk.wanted.iter().chain(&chunk.in_sync).filter(is_kept));
-        self.catalog.add_copies(group, &mut target, copies, home);
-        self.catalog.add_spare_copies(group, &mut target, copies, chunk.slot);
+        self.catalog.add_replicas(group, &mut target, replicas, home);
+        self.catalog.add_spare_replicas(group, &mut target, replicas, chunk.slot);
         // Without a better node, a replica stays on a draining one, or waits for a lost one.
-        fill(&mut target, copies, chunk.in_sync.iter().chain(&chunk.wanted).filter(|node| group.is_attached(**node)));
-        if target.len() < copies {
+        fill(&mut target, replicas, chunk.in_sync.iter().chain(&chunk.wanted).filter(|node| group.is_attached(**node)));
+        if target.len() < replicas {
             // A detached node keeps its replica while its successor is down. Only a forced detach has no successor.
             let attached = self.catalog.data_nodes().filter(|node| group.is_attached(node.id)).count();
-            fill(&mut target, copies.min(attached), chunk.in_sync.iter());
+            fill(&mut target, replicas.min(attached), chunk.in_sync.iter());
         }
         if target.is_empty() { chunk.wanted.clone() } else { target }
     }
@@ -283,23 +284,23 @@ impl Planner<'_> {
 
     fn pick_better_primary(&self, chunk: &Chunk) -> Option<NodeId> {
         let is_fit = |id: NodeId| {
-            let Node { state, standing, .. } = self.node(id);
+            let Node { state, flags, .. } = self.node(id);
             let is_sound = chunk.in_sync.contains(&id) && !chunk.suspects.contains(&id);
-            is_sound && *state == NodeState::Live && !standing.is_full && !standing.is_unavailable
+            is_sound && *state == NodeState::Live && !flags.is_full && !flags.is_unavailable
         };
         // R42: a stopping primary picks the moment itself, when no transaction has locks in the chunk.
         let may_lead = |id: &NodeId| is_fit(*id) && (*id == chunk.primary || !self.catalog.is_stopping(*id));
         let best = chunk.wanted.iter().copied().find(may_lead).filter(|node| *node != chunk.primary)?;
-        let is_calm = self.may_balance && chunk.followers.is_empty() && !self.heard.unsteady.contains(&best);
+        let is_calm = self.may_balance && chunk.lagging.is_empty() && !self.heard.unsteady.contains(&best);
         (is_calm || !is_fit(chunk.primary)).then_some(best)
     }
 
     /// Starts waiting moves, the most endangered chunks first, as far as their nodes have room.
     fn start_moves(&mut self) {
-        let Plan { moves, steps, .. } = &mut self.plan;
+        let PlacementPlan { moves, steps, .. } = &mut self.plan;
         moves.sort_by_key(|of| (of.reason, of.sound_count, of.chunk.id));
         let mut busy: BTreeMap<(NodeId, bool), usize> = BTreeMap::new();
-        for end in moves.iter().filter(|of| of.state == MoveState::Running).flat_map(Move::ends) {
+        for end in moves.iter().filter(|of| of.state == MoveState::Running).flat_map(PlannedMove::ends) {
             *busy.entry(end).or_default() += 1;
         }
         for waiting in moves.iter().filter(|of| of.state == MoveState::Waiting && of.target != of.chunk.wanted) {
@@ -317,7 +318,7 @@ impl Planner<'_> {
     }
 }
 
-impl Move {
+impl PlannedMove {
     /// The nodes that send or receive files for this move, each with whether it is a repair.
     fn ends(&self) -> Vec<(NodeId, bool)> {
         let mut nodes: Vec<NodeId> =
@@ -325,24 +326,24 @@ impl Move {
         if !nodes.is_empty() {
             nodes.push(self.chunk.primary);
         }
-        nodes.into_iter().map(|node| (node, self.reason == Reason::Repair)).collect()
+        nodes.into_iter().map(|node| (node, self.reason == MoveCause::Repair)).collect()
     }
 }
 
-impl Health {
-    fn count(&mut self, sound: &[NodeId], primary: NodeId, copies: usize) {
+impl ReplicationHealth {
+    fn count(&mut self, sound: &[NodeId], primary: NodeId, replicas: usize) {
         self.chunks += 1;
-        self.under_replicated += u64::from(sound.len() < copies);
+        self.under_replicated += u64::from(sound.len() < replicas);
         self.unavailable += u64::from(!sound.contains(&primary));
         if let [last] = sound {
-            *self.last_copies.entry(*last).or_default() += 1;
+            *self.last_replicas.entry(*last).or_default() += 1;
         }
     }
 }
 
 /// Whether a node keeps its slots. A lost node keeps those with one replica, since nothing could replace them.
 fn keeps(group: &PlacementGroup, node: &Node) -> bool {
-    stays(group, node) && (!node.standing.is_lost || group.replication_factor == 1)
+    stays(group, node) && (!node.flags.is_lost || group.replication_factor == 1)
 }
 
 fn fill<'a>(nodes: &mut Vec<NodeId>, count: usize, offered: impl Iterator<Item = &'a NodeId>) {

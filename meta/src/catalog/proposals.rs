@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use meridian_proto::command::{Command, Reply};
+use meridian_proto::command::{CommandReply, MetaCommand};
 use meridian_proto::{CatalogVersion, DatabaseId, ProducerId, Refusal, Sequence, Ts, wire};
 use prost::Message;
 
-use super::{Catalog, Outcome};
+use super::{Catalog, CommandOutcome};
 
 /// Answers kept per proposer. A proposer has at most this many proposals in flight.
 const ANSWERS_MAX: usize = 128;
@@ -18,18 +18,18 @@ const PRODUCERS_MAX: usize = 1024;
 
 /// A command with the identity of its proposal. Producer 0 means that the command is never repeated.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Proposal {
+pub struct CommandProposal {
     pub producer: ProducerId,
     pub sequence: Sequence,
     /// The database whose objects the command names.
     pub database: DatabaseId,
-    pub command: Command,
+    pub command: MetaCommand,
 }
 
-impl Proposal {
+impl CommandProposal {
     /// A command of the meta group itself, which is never repeated.
     #[must_use]
-    pub fn once(command: Command) -> Self {
+    pub fn once(command: MetaCommand) -> Self {
         Self { producer: ProducerId(0), sequence: Sequence(0), database: DatabaseId::MAIN, command }
     }
 
@@ -42,14 +42,14 @@ impl Proposal {
             producer: ProducerId(request.producer),
             sequence: Sequence(request.sequence),
             database: DatabaseId::of_wire(request.database),
-            command: Command::try_from(request.command?).ok()?,
+            command: MetaCommand::try_from(request.command?).ok()?,
         })
     }
 }
 
 /// The field that a leader appends to the proposal in a log entry.
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(crate) struct LeaderMark {
+pub(crate) struct LeaderNonce {
     /// Nonce of the leader's process; 0 in entries of releases without timelines.
     #[prost(fixed64, tag = "15")]
     pub mark: u64,
@@ -57,48 +57,48 @@ pub(crate) struct LeaderMark {
 
 /// The result of a proposal, with the catalog version after it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
-    pub outcome: Outcome,
+pub struct ProposalResult {
+    pub outcome: CommandOutcome,
     pub version: CatalogVersion,
     /// The upper end of the oracle's timestamps before this entry. A new window begins there.
     pub oracle_before: Ts,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Proposals {
-    pub(super) producers: BTreeMap<ProducerId, Answered>,
+pub(super) struct ProposalCache {
+    pub(super) producers: BTreeMap<ProducerId, ProducerResults>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Answered {
+pub(super) struct ProducerResults {
     /// Index of the producer's last log entry.
     pub(super) used: u64,
     /// Highest sequence whose answer may have been forgotten.
     pub(super) forgotten_upto: Sequence,
-    pub(super) answers: BTreeMap<Sequence, (Outcome, CatalogVersion)>,
+    pub(super) answers: BTreeMap<Sequence, (CommandOutcome, CatalogVersion)>,
 }
 
 impl Catalog {
     /// Applies a proposal. If it was applied before, returns its first answer.
-    pub fn apply_proposal(&mut self, index: u64, proposal: Proposal) -> Answer {
-        let Proposal { producer, sequence, database, command } = proposal;
+    pub fn apply_proposal(&mut self, index: u64, proposal: CommandProposal) -> ProposalResult {
+        let CommandProposal { producer, sequence, database, command } = proposal;
         let oracle_before = self.oracle_upto();
         if producer == ProducerId(0) {
             let outcome = self.within(database, |catalog| catalog.apply(index, command));
-            return Answer { outcome, version: self.version(), oracle_before };
+            return ProposalResult { outcome, version: self.version(), oracle_before };
         }
         if let Some((outcome, version)) = self.proposals.answer(producer, sequence) {
-            return Answer { outcome, version, oracle_before };
+            return ProposalResult { outcome, version, oracle_before };
         }
         let outcome = self.within(database, |catalog| catalog.apply(index, command));
         let version = self.version();
         self.proposals.remember(index, producer, sequence, (outcome.clone(), version));
-        Answer { outcome, version, oracle_before }
+        ProposalResult { outcome, version, oracle_before }
     }
 }
 
-impl Proposals {
-    fn answer(&self, producer: ProducerId, sequence: Sequence) -> Option<(Outcome, CatalogVersion)> {
+impl ProposalCache {
+    fn answer(&self, producer: ProducerId, sequence: Sequence) -> Option<(CommandOutcome, CatalogVersion)> {
         let answered = self.producers.get(&producer)?;
         if let Some(answer) = answered.answers.get(&sequence) {
             return Some(answer.clone());
@@ -106,11 +106,17 @@ impl Proposals {
         let forgotten = sequence <= answered.forgotten_upto;
         forgotten.then(|| {
             let text = format!("proposal {producer}/{sequence} may have been applied before");
-            (Err::<Reply, _>(Refusal::OutcomeUnknown(text)), CatalogVersion(0))
+            (Err::<CommandReply, _>(Refusal::OutcomeUnknown(text)), CatalogVersion(0))
         })
     }
 
-    fn remember(&mut self, index: u64, producer: ProducerId, sequence: Sequence, answer: (Outcome, CatalogVersion)) {
+    fn remember(
+        &mut self,
+        index: u64,
+        producer: ProducerId,
+        sequence: Sequence,
+        answer: (CommandOutcome, CatalogVersion),
+    ) {
         let answered = self.producers.entry(producer).or_default();
         answered.used = index;
         answered.answers.insert(sequence, answer);

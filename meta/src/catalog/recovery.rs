@@ -5,13 +5,13 @@
 
 use std::sync::Arc;
 
-use meridian_proto::catalog::{CatalogDelta, CatalogObject, Chunk, NodeRole, Setting};
-use meridian_proto::command::{JoinNode, Reply};
-use meridian_proto::era::{self, Recovered};
+use meridian_proto::catalog::{CatalogDelta, CatalogObject, Chunk, ClusterSetting, NodeRole};
+use meridian_proto::command::{CommandReply, JoinNode};
 use meridian_proto::object::{ObjectKind, Sequence};
+use meridian_proto::timeline_segment::{self, MetaRecovery};
 use meridian_proto::{CatalogVersion, Epoch, NodeId, StartMark, Ts};
 
-use super::eras::ORACLE_UPTO;
+use super::timeline::ORACLE_UPTO;
 use super::{Catalog, Counters};
 
 /// The setting with a ceiling for each of the [`Counters`].
@@ -50,7 +50,7 @@ impl Catalog {
     /// When the view is no valid catalog, or the other arguments do not fit it.
     pub fn recover(
         view: CatalogDelta,
-        (generation, mark): (u64, StartMark),
+        (generation, nonce): (u64, StartMark),
         given_up: &[NodeId],
         founder: JoinNode,
     ) -> Result<(Self, NodeId), String> {
@@ -60,14 +60,14 @@ impl Catalog {
         let after = CatalogVersion(catalog.version.0 + 1);
         catalog.leap(leaps).ok_or("the catalog has no ids left")?;
         catalog.nodes.retain(|_, node| node.role == NodeRole::Data);
-        let Reply::Node(founder) = catalog.join_node(founder).map_err(|refusal| refusal.to_string())? else {
+        let CommandReply::Node(founder) = catalog.join_node(founder).map_err(|refusal| refusal.to_string())? else {
             return Err("the first access node got no id".to_owned());
         };
         catalog.give_up(given_up)?;
         let version = catalog.version;
-        let oracle = Setting { name: ORACLE_UPTO.to_owned(), value: catalog.oracle_upto.to_string() };
-        let recovered = Recovered { generation, mark, version }.setting();
-        for setting in [oracle, catalog.ceilings(), era::setting(after, mark), recovered] {
+        let oracle = ClusterSetting { name: ORACLE_UPTO.to_owned(), value: catalog.oracle_upto.to_string() };
+        let recovered = MetaRecovery { generation, nonce, version }.setting();
+        for setting in [oracle, catalog.ceilings(), timeline_segment::setting(after, nonce), recovered] {
             catalog.record(version, setting);
         }
         catalog.changed.clear();
@@ -77,21 +77,21 @@ impl Catalog {
 
     /// The recovery that has founded this catalog's group.
     #[must_use]
-    pub fn recovered(&self) -> Recovered {
-        Recovered::of(self.setting(era::RECOVERED))
+    pub fn recovered(&self) -> MetaRecovery {
+        MetaRecovery::of(self.setting(timeline_segment::RECOVERED))
     }
 
     #[must_use]
     pub fn is_given_up(&self, node: NodeId) -> bool {
-        self.setting(&era::given_up(node)).is_some()
+        self.setting(&timeline_segment::given_up(node)).is_some()
     }
 
     /// The setting that tells views the counters, rounded up.
-    pub(super) fn ceilings(&self) -> Setting {
+    pub(super) fn ceilings(&self) -> ClusterSetting {
         let Counters { oid, hypertable, group, chunk, node, producer, job } = self.counters;
         let counters = [oid.into(), hypertable.into(), group.into(), chunk, node, producer, job.into()];
         let ceilings = counters.map(|counter: u64| ((counter / CEILING_STEP + 1) * CEILING_STEP).to_string());
-        Setting { name: CEILINGS.to_owned(), value: ceilings.join(" ") }
+        ClusterSetting { name: CEILINGS.to_owned(), value: ceilings.join(" ") }
     }
 
     /// The stretch of its values that a sequence has reached. Views get its position whenever this changes.
@@ -117,7 +117,7 @@ impl Catalog {
                 CatalogObject::Object(object) => catalog.put_object(object),
                 CatalogObject::Role(role) => catalog.put_role(role),
                 CatalogObject::Access(access) => catalog.put_access(access),
-                CatalogObject::Workspace(workspace) => catalog.put_workspace(workspace),
+                CatalogObject::PendingDdl(pending_ddl) => catalog.put_pending_ddl(pending_ddl),
                 CatalogObject::Comment(comment) => catalog.put_comment(comment),
                 CatalogObject::Job(job) => catalog.put_job(job),
                 CatalogObject::Database(database) => catalog.put_database(database),
@@ -165,7 +165,7 @@ impl Catalog {
     fn give_up(&mut self, nodes: &[NodeId]) -> Result<(), String> {
         for node in nodes {
             let name = self.data_node(*node).map_err(|refusal| refusal.to_string())?.name.clone();
-            self.record(self.version, Setting { name: era::given_up(*node), value: name });
+            self.record(self.version, ClusterSetting { name: timeline_segment::given_up(*node), value: name });
         }
         self.lose_nodes(nodes, &[]);
         Ok(())
@@ -188,52 +188,52 @@ fn skip_of(sequence: &Sequence) -> i128 {
 #[cfg(test)]
 mod tests {
     use meridian_cluster::CatalogView;
-    use meridian_proto::catalog::{Cell, NodeState, REPLICATION_FACTOR_DEFAULT};
-    use meridian_proto::command::Command;
-    use meridian_proto::object::Object;
+    use meridian_proto::catalog::{ChunkCell, NodeState, REPLICATION_FACTOR_DEFAULT};
+    use meridian_proto::command::MetaCommand;
+    use meridian_proto::object::SchemaObject;
     use meridian_proto::placement::PlacementCommand;
-    use meridian_proto::start::Start;
+    use meridian_proto::start::ProcessStart;
     use meridian_proto::{ChunkId, Incarnation, Slot, TimeUs};
     use rand::{Rng, SeedableRng};
     use rand_chacha::ChaCha8Rng;
 
-    use super::super::tests::{Lab, create_table};
-    use super::super::{History, Proposal};
+    use super::super::tests::{TestCatalog, create_table};
+    use super::super::{CatalogHistory, CommandProposal};
     use super::*;
 
     /// A catalog with three data nodes, and the view that follows it.
-    struct Followed {
+    struct WatchedCatalog {
         catalog: Catalog,
         view: CatalogView,
         index: u64,
     }
 
-    impl Followed {
+    impl WatchedCatalog {
         fn new() -> Self {
-            let catalog = Lab::new(3).catalog;
+            let catalog = TestCatalog::new(3).catalog;
             let view = CatalogView::default().apply(&catalog.whole()).unwrap();
             let mut followed = Self { catalog, view, index: 100 };
-            followed.apply(Command::JoinNode(founder()));
-            followed.apply(Command::ExtendOracle { upto: Ts(5000) });
+            followed.apply(MetaCommand::JoinNode(founder()));
+            followed.apply(MetaCommand::ExtendOracle { upto: Ts(5000) });
             followed
         }
 
-        fn apply(&mut self, command: Command) -> Reply {
+        fn apply(&mut self, command: MetaCommand) -> CommandReply {
             self.index += 1;
-            let proposal = Proposal::once(command);
+            let proposal = CommandProposal::once(command);
             let reply = self.catalog.apply_entry(self.index, proposal, StartMark(7)).outcome.unwrap();
-            let mut history = History::starting_at(self.view.version());
+            let mut history = CatalogHistory::starting_at(self.view.version());
             history.record(self.catalog.take_changed(), &self.catalog);
             self.view = self.view.apply(&history.delta(&self.catalog, self.view.version())).unwrap();
             reply
         }
 
-        fn add_chunk(&mut self, name: &str, copies: u16) -> ChunkId {
-            let value = Some(copies.to_string());
-            self.apply(Command::SetSetting { name: REPLICATION_FACTOR_DEFAULT.to_owned(), value });
-            let Reply::Table { id, .. } = self.apply(create_table(name)) else { panic!() };
-            let cells = vec![Cell { table: id, slot: Slot(0), start: TimeUs::NEG_INFINITY }];
-            self.apply(Command::AllocateChunks { cells, takes_turns: true, at: None });
+        fn add_chunk(&mut self, name: &str, replicas: u16) -> ChunkId {
+            let value = Some(replicas.to_string());
+            self.apply(MetaCommand::SetSetting { name: REPLICATION_FACTOR_DEFAULT.to_owned(), value });
+            let CommandReply::Table { id, .. } = self.apply(create_table(name)) else { panic!() };
+            let cells = vec![ChunkCell { table: id, slot: Slot(0), start: TimeUs::NEG_INFINITY }];
+            self.apply(MetaCommand::AllocateChunks { cells, takes_turns: true, at: None });
             self.catalog.last_chunk()
         }
 
@@ -262,10 +262,10 @@ mod tests {
 
     #[test]
     fn counters_start_above_ids_that_no_object_of_the_view_has() {
-        let mut old = Followed::new();
+        let mut old = WatchedCatalog::new();
         old.add_chunk("t", 1);
-        old.apply(Command::AllocateOids { count: 5_000_000 });
-        (0..250).for_each(|_| drop(old.apply(Command::AllocateProducer)));
+        old.apply(MetaCommand::AllocateOids { count: 5_000_000 });
+        (0..250).for_each(|_| drop(old.apply(MetaCommand::AllocateProducer)));
         let (first, second) = (old.recover(1, &[]), old.recover(2, &[]));
         assert!(is_above(&first, &old.catalog));
         assert!(is_above(&second, &first), "the first attempt may have founded a group that no data node has heard");
@@ -274,23 +274,26 @@ mod tests {
 
     #[test]
     fn recovery_keeps_data_nodes_and_expels_access_nodes() {
-        let old = Followed::new();
+        let old = WatchedCatalog::new();
         let (new, seen) = (old.recover(1, &[]), old.view.version());
-        assert_eq!((new.era_at(seen), new.era_at(CatalogVersion(seen.0 + 1))), (StartMark(7), StartMark(9)));
-        assert_eq!(new.recovered(), Recovered { generation: 1, mark: StartMark(9), version: new.version() });
-        let objection = |node| new.objection(&Start::unmarked(NodeId(node), Incarnation(2)));
+        assert_eq!(
+            (new.timeline_segment_at(seen), new.timeline_segment_at(CatalogVersion(seen.0 + 1))),
+            (StartMark(7), StartMark(9))
+        );
+        assert_eq!(new.recovered(), MetaRecovery { generation: 1, nonce: StartMark(9), version: new.version() });
+        let objection = |node| new.objection(&ProcessStart::without_nonce(NodeId(node), Incarnation(2)));
         assert_eq!((objection(1), objection(4)), (None, Some("node 4 was removed from the cluster".to_owned())));
     }
 
     #[test]
     fn chunks_of_a_given_up_node_fail_over_or_become_unavailable() {
-        let mut old = Followed::new();
+        let mut old = WatchedCatalog::new();
         let (alone, twice) = (old.add_chunk("alone", 1), old.add_chunk("twice", 3));
         let lost = old.catalog.chunks[&alone].primary;
         let new = old.recover(1, &[lost]);
         assert_eq!((&new.chunks[&alone].in_sync[..], new.nodes[&lost].state), (&[lost][..], NodeState::Dead));
         assert!(new.chunks[&twice].in_sync.len() == 2 && !new.chunks[&twice].in_sync.contains(&lost));
-        assert!(new.objection(&Start::unmarked(lost, Incarnation(2))).is_some());
+        assert!(new.objection(&ProcessStart::without_nonce(lost, Incarnation(2))).is_some());
     }
 
     #[test]
@@ -299,14 +302,16 @@ mod tests {
         let small = Sequence { max: 32_767, ..wide.clone() };
         let falling = Sequence { next: Some(-1), increment: -7, min: -1_000_000, max: -1, ..wide.clone() };
         for (sequence, count) in [(wide, 900_001), (small, 5), (falling, 32)] {
-            let mut old = Followed::new();
+            let mut old = WatchedCatalog::new();
             let (namespace, name, kind) = ("public".to_owned(), "s".to_owned(), ObjectKind::Sequence(sequence));
-            let object = Object::new(namespace, name, kind);
-            old.apply(Command::CreateObject { object, replaces: false, if_not_exists: false });
+            let object = SchemaObject::new(namespace, name, kind);
+            old.apply(MetaCommand::CreateObject { object, replaces: false, if_not_exists: false });
             let oid = old.catalog.counters.oid;
             for _ in 0..60 {
-                let Reply::Sequence(given) = old.apply(Command::AdvanceSequence { oid, count }) else { panic!() };
-                let Ok(Reply::Sequence(next)) = old.recover(1, &[]).advance_sequence(oid, 1) else { panic!() };
+                let CommandReply::Sequence(given) = old.apply(MetaCommand::AdvanceSequence { oid, count }) else {
+                    panic!()
+                };
+                let Ok(CommandReply::Sequence(next)) = old.recover(1, &[]).advance_sequence(oid, 1) else { panic!() };
                 assert!((next.first - given.first) / given.increment >= count as i64, "{given:?}, then {next:?}");
             }
         }
@@ -315,16 +320,16 @@ mod tests {
     /// Three data nodes hear of a group's changes by chance, until the group is lost. Tells whether the catalog that is
     /// made of the view which `pick` chooses keeps all that any of them has acted on.
     fn keeps_what_nodes_know(seed: u64, pick: fn(&[CatalogView; 3]) -> &CatalogView) -> bool {
-        let (mut random, mut old) = (ChaCha8Rng::seed_from_u64(seed), Followed::new());
+        let (mut random, mut old) = (ChaCha8Rng::seed_from_u64(seed), WatchedCatalog::new());
         old.add_chunk("first", 3);
         let mut views = [(); 3].map(|()| old.view.clone());
         for step in 0..random.random_range(1..12) {
             let (nodes, live) = (vec![NodeId(random.random_range(1..=3))], old.view.live_data_nodes().count());
             match random.random_range(0..4) {
                 0 if live > 1 => {
-                    drop(old.apply(Command::Placement(PlacementCommand::LoseNodes { nodes, doubtful: vec![] })))
+                    drop(old.apply(MetaCommand::Placement(PlacementCommand::LoseNodes { nodes, doubtful: vec![] })))
                 }
-                1 => drop(old.apply(Command::AllocateOids { count: random.random_range(1..1000) })),
+                1 => drop(old.apply(MetaCommand::AllocateOids { count: random.random_range(1..1000) })),
                 _ => drop(old.add_chunk(&format!("t{step}"), random.random_range(1..=live as u16))),
             }
             views.iter_mut().filter(|_| random.random_bool(0.4)).for_each(|view| *view = old.view.clone());
@@ -348,13 +353,16 @@ mod tests {
 
     #[test]
     fn an_unsuitable_view_is_rejected() {
-        let old = Followed::new();
+        let old = WatchedCatalog::new();
         let refusal = |view, generation, given_up: &[NodeId]| {
             Catalog::recover(view, (generation, StartMark(9)), given_up, founder()).unwrap_err()
         };
         assert_eq!(refusal(old.recover(1, &[]).whole(), 1, &[]), "the catalog has had recovery 1 already");
         assert_eq!(refusal(old.whole(), u64::MAX, &[]), "the catalog has no ids left");
         assert_eq!(refusal(old.whole(), 1, &[NodeId(77)]), "node 77 does not exist");
-        assert_eq!(refusal(Lab::new(1).catalog.whole(), 1, &[]), "the view does not tell which ids were given out");
+        assert_eq!(
+            refusal(TestCatalog::new(1).catalog.whole(), 1, &[]),
+            "the view does not tell which ids were given out"
+        );
     }
 }

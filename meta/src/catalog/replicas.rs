@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_proto::catalog::{Chunk, Node, NodeRole, NodeState};
 use meridian_proto::placement::ChunkStep;
-use meridian_proto::replicas::{LogEnd, LogPosition, Proposal, ReplicaSet};
+use meridian_proto::replicas::{InSyncProposal, LogEnd, LogPosition, ReplicaSet};
 use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
 use meridian_proto::{ChunkId, NodeId, Refusal};
 
@@ -12,7 +12,7 @@ use super::Catalog;
 use crate::failover;
 
 impl Catalog {
-    pub(super) fn grant_proposals(&mut self, node: NodeId, proposals: &[(ChunkId, Proposal)]) {
+    pub(super) fn grant_proposals(&mut self, node: NodeId, proposals: &[(ChunkId, InSyncProposal)]) {
         for (chunk, proposal) in proposals.iter().filter(|(_, proposal)| is_set(&proposal.in_sync)) {
             self.change_replicas(*chunk, |catalog, set| {
                 // R42: a lagging replica that has stopped may still look caught up, and writes would wait for it.
@@ -24,7 +24,7 @@ impl Catalog {
     }
 
     /// Raises the epochs of all chunks on a node, in one entry (R3).
-    pub(super) fn restart_copies(&mut self, node: NodeId, end: LogEnd) {
+    pub(super) fn restart_replicas(&mut self, node: NodeId, end: LogEnd) {
         self.change_replicas_on(node, |catalog, set| Some(catalog.with_primary(failover::restart(&set, node, end)?)));
     }
 
@@ -33,7 +33,7 @@ impl Catalog {
             if let Some(node) = self.nodes.get(id).filter(|node| node.state == NodeState::Live) {
                 let mut node = Node { state: NodeState::Dead, ..Node::clone(node) };
                 // R42: an access node that fell silent during its stop may still have sessions.
-                node.standing.is_stopping &= node.role == NodeRole::Data;
+                node.flags.is_stopping &= node.role == NodeRole::Data;
                 self.put_node(node);
             }
         }
@@ -46,9 +46,9 @@ impl Catalog {
         }
     }
 
-    pub(super) fn discard_copy(&mut self, id: ChunkId, node: NodeId) -> Result<(), Refusal> {
+    pub(super) fn discard_replica(&mut self, id: ChunkId, node: NodeId) -> Result<(), Refusal> {
         let chunk = self.any_chunk(id).ok_or(Refusal::Dropping(id))?;
-        if chunk.in_sync.contains(&node) && self.sound_copies(chunk).all(|sound| sound == node) {
+        if chunk.in_sync.contains(&node) && self.sound_replicas(chunk).all(|sound| sound == node) {
             return Err(Refusal::catalog(
                 OBJECT_NOT_IN_PREREQUISITE_STATE,
                 format!("chunk {id} has no other live in-sync replica"),
@@ -61,13 +61,13 @@ impl Catalog {
     }
 
     /// Takes a node out of all its chunks. Each of them must have another in-sync replica.
-    pub(super) fn evict_copies(&mut self, node: NodeId) {
+    pub(super) fn evict_replicas(&mut self, node: NodeId) {
         self.change_replicas_on(node, |catalog, mut set| {
-            for nodes in [&mut set.in_sync, &mut set.followers, &mut set.suspects, &mut set.wanted] {
+            for nodes in [&mut set.in_sync, &mut set.lagging, &mut set.suspects, &mut set.wanted] {
                 nodes.retain(|other| *other != node);
             }
             // A move to the node is called off, so that the source keeps its replica.
-            set.wanted = set.in_sync.iter().chain(&set.followers).copied().collect();
+            set.wanted = set.in_sync.iter().chain(&set.lagging).copied().collect();
             if set.primary == node {
                 set.primary = *set.in_sync.first()?;
             }
@@ -103,7 +103,7 @@ impl Catalog {
     }
 
     /// The live nodes that surely have all acknowledged records of a chunk.
-    pub(super) fn sound_copies<'a>(&'a self, chunk: &'a Chunk) -> impl Iterator<Item = NodeId> + 'a {
+    pub(super) fn sound_replicas<'a>(&'a self, chunk: &'a Chunk) -> impl Iterator<Item = NodeId> + 'a {
         chunk.in_sync.iter().copied().filter(|node| self.lives(*node) && !chunk.suspects.contains(node))
     }
 
@@ -120,8 +120,8 @@ impl Catalog {
     ) {
         let Some(chunk) = self.any_chunk(id) else { return };
         let Some(next) = decide(self, chunk.replicas()).filter(|next| next.epoch != chunk.epoch) else { return };
-        let ReplicaSet { epoch, primary, in_sync, followers, suspects, wanted, .. } = next;
-        self.put_chunk(Chunk { epoch, primary, in_sync, followers, suspects, wanted, ..Chunk::clone(chunk) });
+        let ReplicaSet { epoch, primary, in_sync, lagging, suspects, wanted, .. } = next;
+        self.put_chunk(Chunk { epoch, primary, in_sync, lagging, suspects, wanted, ..Chunk::clone(chunk) });
     }
 }
 

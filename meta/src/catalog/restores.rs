@@ -2,46 +2,46 @@
 
 use meridian_proto::catalog::{CatalogObject, Table};
 use meridian_proto::job::Job;
+use meridian_proto::pending_ddl::{PendingDdlEntry, pending_ddl_of, private_namespace};
 use meridian_proto::role::{BOOTSTRAP, EVERYBODY, Role};
-use meridian_proto::transfer::{Transfer, TransferKind};
-use meridian_proto::workspace::{Workspace, private_namespace, workspace_of};
+use meridian_proto::transfer::{BackupTransfer, TransferKind};
 use meridian_proto::{ChunkId, JobId, Refusal, RoleId};
 
 use super::{Catalog, name_of};
 
 impl Catalog {
     /// Closes pending DDL, unless it holds tables that a later restore can take over.
-    pub(super) fn close_or_interrupt(&mut self, mut workspace: Workspace) {
-        let resumable = workspace.transfer.as_mut().filter(|transfer| transfer.resumption.is_some());
-        match resumable.filter(|_| self.private_tables(workspace.oid).next().is_some()) {
+    pub(super) fn close_or_interrupt(&mut self, mut pending_ddl: PendingDdlEntry) {
+        let resumable = pending_ddl.transfer.as_mut().filter(|transfer| transfer.resumption.is_some());
+        match resumable.filter(|_| self.private_tables(pending_ddl.oid).next().is_some()) {
             Some(transfer) => {
                 transfer.kind = TransferKind::Interrupted;
-                self.put_workspace(workspace);
+                self.put_pending_ddl(pending_ddl);
             }
-            None => self.close_workspace(&workspace),
+            None => self.close_pending_ddl(&pending_ddl),
         }
     }
 
     /// Moves the tables of an equal interrupted restore into the pending DDL `own`. The restore of a whole cluster
     /// discards all others, since it needs their OIDs.
-    pub(super) fn resume_restore(&mut self, own: u32, transfer: &Transfer) {
-        let interrupted = self.workspaces.values().filter(|workspace| workspace.is_interrupted_restore());
-        for workspace in interrupted.cloned().collect::<Vec<_>>() {
-            if workspace.transfer.as_ref().is_some_and(|earlier| earlier.resumption == transfer.resumption) {
-                for table in self.private_tables(workspace.oid).cloned().collect::<Vec<_>>() {
+    pub(super) fn resume_restore(&mut self, own: u32, transfer: &BackupTransfer) {
+        let interrupted = self.pending_ddls.values().filter(|pending_ddl| pending_ddl.is_interrupted_restore());
+        for pending_ddl in interrupted.cloned().collect::<Vec<_>>() {
+            if pending_ddl.transfer.as_ref().is_some_and(|earlier| earlier.resumption == transfer.resumption) {
+                for table in self.private_tables(pending_ddl.oid).cloned().collect::<Vec<_>>() {
                     self.names.remove(&name_of(&table));
                     self.put_table(Table { namespace: private_namespace(own), ..Table::clone(&table) });
                 }
             } else if transfer.kind != TransferKind::Restore {
                 continue;
             }
-            self.close_workspace(&workspace);
+            self.close_pending_ddl(&pending_ddl);
         }
     }
 
     /// Whether the pending DDL has this table from an interrupted restore. A table that differs is removed.
-    pub(super) fn keep_resumed_table(&mut self, workspace: u32, wanted: &Table) -> bool {
-        let resumed = self.tables.get(&wanted.id).filter(|table| workspace_of(&table.namespace) == Some(workspace));
+    pub(super) fn keep_resumed_table(&mut self, pending_ddl: u32, wanted: &Table) -> bool {
+        let resumed = self.tables.get(&wanted.id).filter(|table| pending_ddl_of(&table.namespace) == Some(pending_ddl));
         let Some(resumed) = resumed else { return false };
         let is_equal = resumed.schema == wanted.schema
             && resumed.row_security == wanted.row_security
@@ -52,10 +52,12 @@ impl Catalog {
         is_equal
     }
 
-    pub(super) fn drop_restored_chunks(&mut self, workspace: u32, chunks: &[ChunkId]) -> Result<(), Refusal> {
+    pub(super) fn drop_restored_chunks(&mut self, pending_ddl: u32, chunks: &[ChunkId]) -> Result<(), Refusal> {
         for id in chunks {
             let table = self.chunks.get(id).map(|chunk| chunk.table);
-            if let Some(table) = table.filter(|table| workspace_of(&self.tables[table].namespace) == Some(workspace)) {
+            if let Some(table) =
+                table.filter(|table| pending_ddl_of(&self.tables[table].namespace) == Some(pending_ddl))
+            {
                 self.drop_chunks(table, &[*id])?;
             }
         }

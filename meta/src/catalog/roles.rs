@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use meridian_proto::catalog::CatalogObjectKey;
-use meridian_proto::command::Reply;
-use meridian_proto::role::{Access, AccessChange, BOOTSTRAP, BOOTSTRAP_NAME, EVERYBODY, ObjectName, PREDEFINED, Role};
+use meridian_proto::command::CommandReply;
+use meridian_proto::role::{
+    AccessChange, BOOTSTRAP, BOOTSTRAP_NAME, EVERYBODY, ObjectAcl, ObjectName, PREDEFINED, Role,
+};
 use meridian_proto::sqlstate::{
     DEPENDENT_OBJECTS_STILL_EXIST, DUPLICATE_OBJECT, INVALID_GRANT_OPERATION, INVALID_SCHEMA_NAME, RESERVED_NAME,
     SYNTAX_ERROR, UNDEFINED_OBJECT, UNDEFINED_TABLE,
@@ -13,19 +15,19 @@ use meridian_proto::{Refusal, RoleId};
 
 use super::databases::dropped_database;
 use super::tables::PUBLIC;
-use super::{Catalog, Outcome};
+use super::{Catalog, CommandOutcome};
 
 impl Catalog {
-    pub(super) fn create_role(&mut self, mut role: Role) -> Outcome {
+    pub(super) fn create_role(&mut self, mut role: Role) -> CommandOutcome {
         self.check_role_name(&role)?;
         self.check_members(&role)?;
         role.id = RoleId(self.next_oid());
         role.revision = 0;
         self.put_role(role);
-        Ok(Reply::Done)
+        Ok(CommandReply::Done)
     }
 
-    pub(super) fn alter_role(&mut self, mut role: Role) -> Outcome {
+    pub(super) fn alter_role(&mut self, mut role: Role) -> CommandOutcome {
         let was = match self.roles.get(&role.id) {
             Some(was) => Role::clone(was),
             None if role.id == BOOTSTRAP => Role::bootstrap(),
@@ -40,11 +42,11 @@ impl Catalog {
         self.check_members(&role)?;
         role.revision += 1;
         self.put_role(role);
-        Ok(Reply::Done)
+        Ok(CommandReply::Done)
     }
 
     /// Refuses while the role owns something or has a privilege, as PostgreSQL does.
-    pub(super) fn drop_role(&mut self, id: RoleId) -> Outcome {
+    pub(super) fn drop_role(&mut self, id: RoleId) -> CommandOutcome {
         let Some(role) = self.roles.get(&id).cloned() else {
             return Err(Refusal::catalog(UNDEFINED_OBJECT, format!("role {id} does not exist")));
         };
@@ -52,7 +54,7 @@ impl Catalog {
             let message = format!("cannot drop role {} because it is required by the database system", role.name);
             return Err(Refusal::catalog(DEPENDENT_OBJECTS_STILL_EXIST, message));
         }
-        let names = |access: &Access| access.owner == id || access.grants.iter().any(|grant| grant.grantee == id);
+        let names = |access: &ObjectAcl| access.owner == id || access.grants.iter().any(|grant| grant.grantee == id);
         let has_jobs = self.jobs.values().any(|job| job.action.as_ref().is_some_and(|action| action.owner == id));
         let has_policies = self.tables.values().any(|table| table.row_security.roles().any(|role| role == id));
         if self.access.values().any(|access| names(access)) || has_jobs || has_policies {
@@ -75,10 +77,10 @@ impl Catalog {
             other.revision += 1;
             self.put_role(other);
         }
-        Ok(Reply::Done)
+        Ok(CommandReply::Done)
     }
 
-    pub(super) fn change_access(&mut self, object: &ObjectName, change: AccessChange) -> Outcome {
+    pub(super) fn change_access(&mut self, object: &ObjectName, change: AccessChange) -> CommandOutcome {
         let oid = self.oid_of(object)?;
         let role = match change {
             AccessChange::Own(role) => role,
@@ -88,20 +90,21 @@ impl Catalog {
         if !is_everybody && !self.has_role(role) {
             return Err(Refusal::catalog(UNDEFINED_OBJECT, format!("role {role} does not exist")));
         }
-        let mut access = self.access.get(&oid).map_or_else(|| Access::initial(oid), |access| Access::clone(access));
+        let mut access =
+            self.access.get(&oid).map_or_else(|| ObjectAcl::initial(oid), |access| ObjectAcl::clone(access));
         access.change(change);
         // The hypertable of a continuous aggregate has the owner and the privileges of its view.
         if let Some(continuous) = self.objects.get(&oid).and_then(|object| object.continuous()) {
             let object = continuous.materialization.0;
-            self.put_access(Access { object, ..access.clone() });
+            self.put_access(ObjectAcl { object, ..access.clone() });
         }
         // The query of a materialized view runs with the privileges of its owner.
         let query = self.objects.values().find(|object| object.materialized().is_some_and(|of| of.table.0 == oid));
         if let Some(object) = query.map(|query| query.oid) {
-            self.put_access(Access { object, owner: access.owner, grants: Vec::new() });
+            self.put_access(ObjectAcl { object, owner: access.owner, grants: Vec::new() });
         }
         self.put_access(access);
-        Ok(Reply::Done)
+        Ok(CommandReply::Done)
     }
 
     fn oid_of(&self, object: &ObjectName) -> Result<u32, Refusal> {
@@ -166,7 +169,7 @@ impl Catalog {
         self.roles.insert(role.id, Arc::new(role));
     }
 
-    pub(super) fn put_access(&mut self, access: Access) {
+    pub(super) fn put_access(&mut self, access: ObjectAcl) {
         self.changed.insert(CatalogObjectKey::Access(access.object));
         self.access.insert(access.object, Arc::new(access));
     }
@@ -181,16 +184,16 @@ impl Catalog {
 
 #[cfg(test)]
 mod tests {
-    use meridian_proto::role::{Grant, Membership, Privileges};
+    use meridian_proto::role::{Grant, Privileges, RoleMembership};
 
     use super::*;
 
     fn role(name: &str, groups: &[u32]) -> Role {
-        let member = |id: &u32| Membership { role: RoleId(*id), is_admin: false };
+        let member = |id: &u32| RoleMembership { role: RoleId(*id), is_admin: false };
         Role { name: name.to_owned(), member_of: groups.iter().map(member).collect(), ..Role::default() }
     }
 
-    fn state(outcome: Outcome) -> String {
+    fn state(outcome: CommandOutcome) -> String {
         match outcome {
             Err(Refusal::Catalog { sqlstate, .. }) => sqlstate,
             Err(Refusal::Conflict(_)) => "conflict".to_owned(),

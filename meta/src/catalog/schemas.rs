@@ -1,19 +1,19 @@
 //! The schema `public`, the extensions in it, and the names that follow a renamed schema.
 
 use meridian_proto::catalog::{Table, TableKind};
-use meridian_proto::command::Reply;
+use meridian_proto::command::CommandReply;
 use meridian_proto::database::{Database, DatabaseChange, SchemaRename};
 use meridian_proto::job::Job;
-use meridian_proto::object::{Comment, ObjectKind};
+use meridian_proto::object::{ObjectComment, ObjectKind};
 use meridian_proto::sqlstate::{DEPENDENT_OBJECTS_STILL_EXIST, DUPLICATE_SCHEMA};
 use meridian_proto::{ColumnId, Refusal};
 
 use super::databases::dropped_database;
 use super::tables::PUBLIC;
-use super::{Catalog, Outcome};
+use super::{Catalog, CommandOutcome};
 
 impl Catalog {
-    pub(super) fn change_database(&mut self, change: &DatabaseChange) -> Outcome {
+    pub(super) fn change_database(&mut self, change: &DatabaseChange) -> CommandOutcome {
         let mut database = Database::clone(self.database(self.scope).ok_or_else(dropped_database)?);
         match change {
             DatabaseChange::CreatePublicSchema if database.has_public_schema => return Err(schema_exists(PUBLIC)),
@@ -21,7 +21,7 @@ impl Catalog {
                 self.check_schema_empty(PUBLIC)?;
                 let object = self.scope.public_schema();
                 self.forget_access(object);
-                self.put_comment(Comment { object, column: ColumnId(0), text: String::new() });
+                self.put_comment(ObjectComment { object, column: ColumnId(0), text: String::new() });
                 self.move_default_grants(PUBLIC, None);
             }
             _ => {}
@@ -30,7 +30,7 @@ impl Catalog {
         self.alter_database(database)
     }
 
-    pub(super) fn finish_schema_rename(&mut self, rename: &SchemaRename) -> Outcome {
+    pub(super) fn finish_schema_rename(&mut self, rename: &SchemaRename) -> CommandOutcome {
         if self.check_schema_empty(&rename.from).is_err() {
             return Err(Refusal::Conflict(format!("schema \"{}\" has got a new member", rename.from)));
         }
@@ -59,7 +59,7 @@ impl Catalog {
             }
         }
         self.move_default_grants(&rename.from, Some(&rename.to));
-        Ok(Reply::Done)
+        Ok(CommandReply::Done)
     }
 
     pub(super) fn check_schema_empty(&self, name: &str) -> Result<(), Refusal> {

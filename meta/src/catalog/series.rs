@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use meridian_proto::catalog::{CatalogObjectKey, Hypertable, Table, TableKind};
-use meridian_proto::command::Reply;
+use meridian_proto::command::CommandReply;
 use meridian_proto::release::{CLUSTER_VERSION, ClusterVersion};
 use meridian_proto::series::{SeriesLayout, SeriesReason};
 use meridian_proto::{ColumnId, Refusal, SchemaVersion, TableId, TimeUs};
 
-use super::{Catalog, Outcome};
+use super::{Catalog, CommandOutcome};
 
 /// Newest chunk intervals that are rewritten into a new order. The newest one may have only just begun.
 const REWRITTEN_INTERVALS: usize = 2;
@@ -25,12 +25,12 @@ impl Catalog {
         schema_version: SchemaVersion,
         columns: Vec<ColumnId>,
         reason: SeriesReason,
-    ) -> Outcome {
+    ) -> CommandOutcome {
         let changed = || Refusal::Conflict(format!("table {id} was changed"));
         let table = self.tables.get(&id).cloned().ok_or_else(changed)?;
         let hypertable = table.hypertable().ok_or_else(changed)?;
         if hypertable.series.is_some() {
-            return Ok(Reply::Done);
+            return Ok(CommandReply::Done);
         }
         if table.schema.version != schema_version || self.is_being_restored(&table) {
             return Err(changed());
@@ -42,7 +42,7 @@ impl Catalog {
         }
         let series = SeriesLayout { columns, reason, since: self.rewritten_since(id) };
         self.put_series(&table, hypertable, Some(series));
-        Ok(Reply::Done)
+        Ok(CommandReply::Done)
     }
 
     /// Updates the layouts of the tables that the last command has changed, or of all after a new cluster version.
@@ -139,27 +139,27 @@ fn kept_choice(before: &Table, table: &Table) -> Option<(Vec<ColumnId>, SeriesRe
 #[cfg(test)]
 mod tests {
     use meridian_proto::SqlType;
-    use meridian_proto::command::{ChangeDimensions, Command, DimensionChange};
+    use meridian_proto::command::{ChangeDimensions, DimensionChange, MetaCommand};
     use meridian_proto::schema::Column;
 
-    use super::super::tests::{Lab, WEEK, compress, create_hypertable, create_table};
+    use super::super::tests::{TestCatalog, WEEK, compress, create_hypertable, create_table};
     use super::*;
 
     const HOST: ColumnId = ColumnId(2);
     const RACK: ColumnId = ColumnId(3);
 
-    fn lab(version: ClusterVersion, space: &[(&str, Option<u32>)], weeks: i64) -> Lab {
-        let mut lab = Lab::new(2);
-        lab.ok(Command::RaiseVersion(version));
+    fn lab(version: ClusterVersion, space: &[(&str, Option<u32>)], weeks: i64) -> TestCatalog {
+        let mut lab = TestCatalog::new(2);
+        lab.ok(MetaCommand::RaiseVersion(version));
         lab.ok(create_table("cpu"));
         lab.ok(create_hypertable("cpu", space));
         lab.allocate(&(0..weeks).map(|week| ("cpu", 0, week * WEEK)).collect::<Vec<_>>());
         lab
     }
 
-    fn choose(lab: &mut Lab, columns: &[ColumnId]) -> Outcome {
+    fn choose(lab: &mut TestCatalog, columns: &[ColumnId]) -> CommandOutcome {
         let (table, schema_version) = (lab.table("cpu").id, lab.table("cpu").schema.version);
-        lab.apply(Command::ChooseSeries {
+        lab.apply(MetaCommand::ChooseSeries {
             table,
             schema_version,
             columns: columns.to_vec(),
@@ -167,14 +167,14 @@ mod tests {
         })
     }
 
-    fn series(lab: &Lab) -> Option<(Vec<ColumnId>, SeriesReason, TimeUs)> {
+    fn series(lab: &TestCatalog) -> Option<(Vec<ColumnId>, SeriesReason, TimeUs)> {
         lab.table("cpu").hypertable()?.series.clone().map(|series| (series.columns, series.reason, series.since))
     }
 
-    fn alter(lab: &mut Lab, change: fn(&mut Vec<Column>)) {
+    fn alter(lab: &mut TestCatalog, change: fn(&mut Vec<Column>)) {
         let mut table = lab.table("cpu").clone();
         change(&mut table.schema.columns);
-        lab.ok(Command::AlterTable { from: table.schema.version, table: Box::new(table) });
+        lab.ok(MetaCommand::AlterTable { from: table.schema.version, table: Box::new(table) });
     }
 
     #[test]
@@ -215,7 +215,7 @@ mod tests {
             lab.ok(compress("cpu", segment_by));
             assert!(choose(&mut lab, &[HOST]).is_err());
             assert_eq!(series(&lab), None);
-            lab.ok(Command::RaiseVersion(ClusterVersion::SECOND));
+            lab.ok(MetaCommand::RaiseVersion(ClusterVersion::SECOND));
             assert_eq!(series(&lab), Some(expected));
         }
     }
@@ -232,7 +232,7 @@ mod tests {
             if has_compression {
                 lab.ok(compress("cpu", &[]));
             }
-            lab.ok(Command::ChangeDimensions(ChangeDimensions {
+            lab.ok(MetaCommand::ChangeDimensions(ChangeDimensions {
                 namespace: "public".into(),
                 table: "cpu".into(),
                 change: DimensionChange::Slots(vec![("host".into(), Some(2))]),

@@ -3,13 +3,13 @@
 
 use meridian_proto::Refusal;
 use meridian_proto::catalog::{CatalogObjectKey, REPLICATION_FACTOR_DEFAULT};
-use meridian_proto::command::Reply;
+use meridian_proto::command::CommandReply;
 use meridian_proto::database::bucket_setting;
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
-use meridian_proto::time_mark::RESTORE_POINT_PREFIX;
+use meridian_proto::time_index::RESTORE_POINT_PREFIX;
 
-use super::{Catalog, Outcome};
+use super::{Catalog, CommandOutcome};
 
 /// TimescaleDB's limit of the default replication factor.
 const REPLICATION_FACTOR_MAX: u32 = 65_536;
@@ -22,7 +22,7 @@ impl Catalog {
         self.setting(REPLICATION_FACTOR_DEFAULT).and_then(|value| value.parse().ok()).unwrap_or(1)
     }
 
-    pub(super) fn set_setting(&mut self, name: String, value: Option<String>) -> Outcome {
+    pub(super) fn set_setting(&mut self, name: String, value: Option<String>) -> CommandOutcome {
         if name.is_empty() {
             return Err(Refusal::catalog(SYNTAX_ERROR, "zero-length delimited identifier"));
         }
@@ -30,7 +30,7 @@ impl Catalog {
             check_replication_factor(value)?;
         }
         if self.settings.get(&name) == value.as_ref() {
-            return Ok(Reply::Done);
+            return Ok(CommandReply::Done);
         }
         match value {
             Some(value) => self.settings.insert(name.clone(), value),
@@ -40,7 +40,7 @@ impl Catalog {
             self.forget_restore_point();
         }
         self.changed.insert(CatalogObjectKey::Setting(name));
-        Ok(Reply::Done)
+        Ok(CommandReply::Done)
     }
 
     /// Forgets the bucket of a dropped table or schema. Members of 0.2.0 would keep it, and catalogs must agree (R43).

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use meridian_proto::catalog::{Division, Hypertable, PastSlots, SpaceDimension, Table, TableKind};
+use meridian_proto::catalog::{DimensionDivision, Hypertable, PastSlots, SpaceDimension, Table, TableKind};
+use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::release::ClusterVersion;
-use meridian_proto::workspace::workspace_of;
 use meridian_proto::{ChunkId, ColumnId, Refusal, SchemaVersion, TableId, wire};
 
 use super::Catalog;
@@ -50,7 +50,7 @@ impl Catalog {
         for (dimension, cells) in hypertable.space.iter_mut().zip(cells) {
             dimension.cells = *cells;
             let declared = hypertable.declared.iter_mut().filter(|declared| declared.column == dimension.column);
-            declared.for_each(|declared| declared.division = Division::Partitions(*cells));
+            declared.for_each(|declared| declared.division = DimensionDivision::Partitions(*cells));
         }
         let former = Arc::clone(&self.groups[&table.group]);
         let group =
@@ -117,7 +117,7 @@ impl Catalog {
         let aggregates = self.objects.values().filter_map(|object| object.continuous());
         let materializations: Vec<_> = aggregates.map(|aggregate| aggregate.materialization).collect();
         let is_named = move |table: &&Arc<Table>| {
-            workspace_of(&table.namespace).is_none() && !materializations.contains(&table.id)
+            pending_ddl_of(&table.namespace).is_none() && !materializations.contains(&table.id)
         };
         self.tables.values().filter(is_named)
     }

@@ -5,19 +5,19 @@ use std::collections::BTreeSet;
 
 use meridian_proto::archive::{ReplayPhase, STANDBY_POSITION, StandbyPosition};
 use meridian_proto::catalog::{CatalogObject, CatalogObjectKey, Chunk, PastSlots, Table, TableKind};
-use meridian_proto::command::{Command, Reply};
+use meridian_proto::command::{CommandReply, MetaCommand};
 use meridian_proto::job::Job;
-use meridian_proto::object::Comment;
+use meridian_proto::object::ObjectComment;
 use meridian_proto::sqlstate::READ_ONLY_SQL_TRANSACTION;
 use meridian_proto::transfer::CatalogReplay;
 use meridian_proto::{CatalogVersion, Refusal, TimeRange};
 
-use super::{Catalog, Outcome, chunk_cell, name_of};
+use super::{Catalog, CommandOutcome, chunk_cell, name_of};
 
 impl Catalog {
-    pub(super) fn expect_setting(&self, name: &str, value: Option<&str>) -> Outcome {
+    pub(super) fn expect_setting(&self, name: &str, value: Option<&str>) -> CommandOutcome {
         if self.setting(name) == value {
-            Ok(Reply::Done)
+            Ok(CommandReply::Done)
         } else {
             Err(Refusal::Conflict(format!("{name} has changed")))
         }
@@ -33,21 +33,21 @@ impl Catalog {
     }
 
     /// Sessions reject most writes themselves. This also stops those that began before the cluster became a standby.
-    pub(super) fn check_standby_takes(&self, command: &Command) -> Result<(), Refusal> {
+    pub(super) fn check_standby_takes(&self, command: &MetaCommand) -> Result<(), Refusal> {
         let is_ddl = matches!(
             command,
-            Command::CreateTable(_)
-                | Command::CreateObject { .. }
-                | Command::CreateRole(_)
-                | Command::CreateJob(_)
-                | Command::DropJob { .. }
-                | Command::AlterTable { .. }
-                | Command::DropTable { .. }
-                | Command::AlterObject(_)
-                | Command::DropObject { .. }
-                | Command::SetProgress { .. }
-                | Command::AdvanceSequence { count: 1.., .. }
-                | Command::CreateDatabase { .. }
+            MetaCommand::CreateTable(_)
+                | MetaCommand::CreateObject { .. }
+                | MetaCommand::CreateRole(_)
+                | MetaCommand::CreateJob(_)
+                | MetaCommand::DropJob { .. }
+                | MetaCommand::AlterTable { .. }
+                | MetaCommand::DropTable { .. }
+                | MetaCommand::AlterObject(_)
+                | MetaCommand::DropObject { .. }
+                | MetaCommand::SetProgress { .. }
+                | MetaCommand::AdvanceSequence { count: 1.., .. }
+                | MetaCommand::CreateDatabase { .. }
         );
         if is_ddl && self.is_standby() {
             return Err(Refusal::catalog(READ_ONLY_SQL_TRANSACTION, "cannot change the catalog during recovery"));
@@ -55,12 +55,12 @@ impl Catalog {
         Ok(())
     }
 
-    pub(super) fn replay(&mut self, version: CatalogVersion, replay: CatalogReplay) -> Outcome {
+    pub(super) fn replay(&mut self, version: CatalogVersion, replay: CatalogReplay) -> CommandOutcome {
         let before = self.clone();
         self.try_replay(version, replay).inspect_err(|_| *self = before)
     }
 
-    fn try_replay(&mut self, version: CatalogVersion, replay: CatalogReplay) -> Outcome {
+    fn try_replay(&mut self, version: CatalogVersion, replay: CatalogReplay) -> CommandOutcome {
         let CatalogReplay { floors, removed, mut changed } = replay;
         let is_table = |object: &CatalogObject| matches!(object, CatalogObject::Table(_));
         let needs_validation = !removed.is_empty() || changed.iter().any(is_table);
@@ -73,7 +73,7 @@ impl Catalog {
         if needs_validation {
             self.validate().map_err(Refusal::Protocol)?;
         }
-        Ok(Reply::Done)
+        Ok(CommandReply::Done)
     }
 
     /// The source may give an object the OID that one of the standby's chunks has.
@@ -119,7 +119,7 @@ impl Catalog {
             CatalogObjectKey::Access(oid) => self.forget_access(oid),
             CatalogObjectKey::Job(id) => self.remove_job(id),
             CatalogObjectKey::Comment(object, column) => {
-                self.put_comment(Comment { object, column, text: String::new() })
+                self.put_comment(ObjectComment { object, column, text: String::new() })
             }
             CatalogObjectKey::Database(id) => drop(self.databases.remove(&id)),
             other => return Err(Refusal::Protocol(format!("{other:?} cannot be replayed"))),
@@ -176,7 +176,7 @@ impl Catalog {
         table.group = match (own.filter(|own| space(own) == space(table)), table.hypertable()) {
             (Some(own), _) => own.group,
             (None, Some(hypertable)) => self.hypertable_group(table, hypertable, table.replication_factor, &[]),
-            (None, None) => self.create_reference_group(table.id),
+            (None, None) => self.create_plain_group(table.id),
         };
         self.regroup_past(table);
     }

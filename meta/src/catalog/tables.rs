@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use meridian_proto::catalog::{CatalogObjectKey, Cell, Chunk, ChunkState, Table, TableKind};
-use meridian_proto::command::{CreateTable, Reply};
+use meridian_proto::catalog::{CatalogObjectKey, Chunk, ChunkCell, ChunkState, Table, TableKind};
+use meridian_proto::command::{CommandReply, CreateTable};
 use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::sqlstate::{
     DUPLICATE_COLUMN, DUPLICATE_TABLE, FEATURE_NOT_SUPPORTED, INVALID_SCHEMA_NAME, SYNTAX_ERROR, TOO_MANY_COLUMNS,
@@ -11,7 +11,7 @@ use meridian_proto::sqlstate::{
 };
 use meridian_proto::{CatalogVersion, ColumnId, GroupId, Refusal, SchemaVersion, Slot, TableId, TimeUs};
 
-use super::{Catalog, Outcome, name_of};
+use super::{Catalog, CommandOutcome, name_of};
 
 /// PostgreSQL's limit (`MaxHeapAttributeNumber`).
 const COLUMNS_MAX: usize = 1600;
@@ -21,7 +21,7 @@ pub(super) const PUBLIC: &str = "public";
 const SYSTEM_COLUMNS: [&str; 6] = ["tableoid", "ctid", "xmin", "xmax", "cmin", "cmax"];
 
 impl Catalog {
-    pub(super) fn create_table(&mut self, version: CatalogVersion, create: CreateTable) -> Outcome {
+    pub(super) fn create_table(&mut self, version: CatalogVersion, create: CreateTable) -> CommandOutcome {
         if !self.has_schema(&create.namespace) {
             let message = format!("schema \"{}\" does not exist", create.namespace);
             return Err(Refusal::catalog(INVALID_SCHEMA_NAME, message));
@@ -30,7 +30,7 @@ impl Catalog {
         if self.table_id(&create.namespace, &create.name).is_some() || object.is_some() {
             let message = format!("relation \"{}\" already exists", create.name);
             if create.if_not_exists {
-                return Ok(Reply::Skipped(format!("{message}, skipping")));
+                return Ok(CommandReply::Skipped(format!("{message}, skipping")));
             }
             return Err(Refusal::catalog(DUPLICATE_TABLE, message));
         }
@@ -59,23 +59,23 @@ impl Catalog {
             generated: create.generated,
         };
         self.admit_constraints(&mut table).inspect_err(|_| self.counters = counters)?;
-        table.group = self.create_reference_group(id);
+        table.group = self.create_plain_group(id);
         let group = table.group;
         self.put_table(table);
-        Ok(Reply::Table { id, group })
+        Ok(CommandReply::Table { id, group })
     }
 
-    pub(super) fn drop_table(&mut self, namespace: &str, name: &str, if_exists: bool) -> Outcome {
+    pub(super) fn drop_table(&mut self, namespace: &str, name: &str, if_exists: bool) -> CommandOutcome {
         let Some(id) = self.table_id(namespace, name) else {
             let message = format!("table \"{name}\" does not exist");
             if if_exists {
-                return Ok(Reply::Skipped(format!("{message}, skipping")));
+                return Ok(CommandReply::Skipped(format!("{message}, skipping")));
             }
             return Err(Refusal::catalog(UNDEFINED_TABLE, message));
         };
         self.check_not_referenced(&self.tables[&id])?;
         self.remove_table(id);
-        Ok(Reply::Done)
+        Ok(CommandReply::Done)
     }
 
     pub(super) fn remove_table(&mut self, id: TableId) {
@@ -98,8 +98,8 @@ impl Catalog {
     /// Marks the table's chunks as dropped. Their primaries tell all participants their decisions, then have the chunks
     /// removed from the catalog (R14).
     pub(super) fn drop_chunks_of(&mut self, table: TableId) {
-        let first = Cell { table, slot: Slot(0), start: TimeUs::NEG_INFINITY };
-        let cells: Vec<Cell> =
+        let first = ChunkCell { table, slot: Slot(0), start: TimeUs::NEG_INFINITY };
+        let cells: Vec<ChunkCell> =
             self.cells.range(first..).map(|(cell, _)| *cell).take_while(|cell| cell.table == table).collect();
         for cell in cells {
             if let Some(chunk) = self.cells.remove(&cell).and_then(|id| self.chunks.remove(&id)) {

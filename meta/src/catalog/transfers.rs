@@ -3,15 +3,15 @@
 
 use std::sync::Arc;
 
-use meridian_proto::catalog::{CatalogObject, CatalogObjectKey, Cell, Chunk, Table, TableKind};
-use meridian_proto::command::Reply;
+use meridian_proto::catalog::{CatalogObject, CatalogObjectKey, Chunk, ChunkCell, Table, TableKind};
+use meridian_proto::command::CommandReply;
+use meridian_proto::pending_ddl::{PendingDdlEntry, pending_ddl_of, private_namespace};
 use meridian_proto::role::BOOTSTRAP;
 use meridian_proto::sqlstate::{DUPLICATE_TABLE, INVALID_SCHEMA_NAME, OBJECT_IN_USE, OBJECT_NOT_IN_PREREQUISITE_STATE};
-use meridian_proto::transfer::{Floors, LAST_BACKUP, LAST_RESTORE, Transfer, TransferKind, TransferStep};
-use meridian_proto::workspace::{Workspace, private_namespace, workspace_of};
+use meridian_proto::transfer::{BackupTransfer, CounterFloors, LAST_BACKUP, LAST_RESTORE, TransferKind, TransferStep};
 use meridian_proto::{CatalogVersion, ChunkId, FIRST_OID, Refusal, TimeUs, Ts};
 
-use super::{Catalog, Outcome, name_of};
+use super::{Catalog, CommandOutcome, name_of};
 
 /// The setting with the last number that a backup was given.
 const LAST_NUMBER: &str = "backup.number";
@@ -23,22 +23,22 @@ impl Catalog {
     pub(super) fn step_transfer(
         &mut self,
         version: CatalogVersion,
-        workspace: Workspace,
+        pending_ddl: PendingDdlEntry,
         step: TransferStep,
-    ) -> Outcome {
-        let Some(mut transfer) = workspace.transfer.clone() else {
+    ) -> CommandOutcome {
+        let Some(mut transfer) = pending_ddl.transfer.clone() else {
             let TransferStep::Begin(transfer, floors) = step else { return Err(out_of_order()) };
-            return self.begin_transfer(workspace, transfer, floors);
+            return self.begin_transfer(pending_ddl, transfer, floors);
         };
         match (step, transfer.kind.writes()) {
             (TransferStep::Discard, false) => {
-                self.close_workspace(&workspace);
-                return Ok(Reply::Done);
+                self.close_pending_ddl(&pending_ddl);
+                return Ok(CommandReply::Done);
             }
-            _ if workspace.is_interrupted_restore() => {
+            _ if pending_ddl.is_interrupted_restore() => {
                 return Err(Refusal::Aborted("the restore was interrupted".to_owned()));
             }
-            (TransferStep::DropChunks(chunks), false) => self.drop_restored_chunks(workspace.oid, &chunks)?,
+            (TransferStep::DropChunks(chunks), false) => self.drop_restored_chunks(pending_ddl.oid, &chunks)?,
             (TransferStep::EndResumption, false) => transfer.resumption = None,
             (TransferStep::Report(progress), _) => transfer.progress = progress,
             (TransferStep::KeepDropped(keeps), true) => {
@@ -48,14 +48,14 @@ impl Catalog {
                 return self.set_setting(LAST_BACKUP.to_owned(), Some(at.0.to_string()));
             }
             (TransferStep::AddTables(tables), false) => {
-                tables.into_iter().try_for_each(|table| self.add_table(version, workspace.oid, table))?;
+                tables.into_iter().try_for_each(|table| self.add_table(version, pending_ddl.oid, table))?;
             }
-            (TransferStep::AddChunks(cells), false) => return self.add_chunks(workspace.oid, &cells),
-            (TransferStep::Publish(objects), false) => return self.publish(&workspace, transfer.kind, objects),
+            (TransferStep::AddChunks(cells), false) => return self.add_chunks(pending_ddl.oid, &cells),
+            (TransferStep::Publish(objects), false) => return self.publish(&pending_ddl, transfer.kind, objects),
             _ => return Err(out_of_order()),
         }
-        self.put_workspace(Workspace { transfer: Some(transfer), ..workspace });
-        Ok(Reply::Done)
+        self.put_pending_ddl(PendingDdlEntry { transfer: Some(transfer), ..pending_ddl });
+        Ok(CommandReply::Done)
     }
 
     /// Timestamps up to this one may not be given out any more, since restored rows have them.
@@ -71,28 +71,35 @@ impl Catalog {
 
     /// Whether the table's chunks are being loaded. A second replica would be an empty one.
     pub(crate) fn is_being_restored(&self, table: &Table) -> bool {
-        workspace_of(&table.namespace).and_then(|oid| self.workspaces.get(&oid)).is_some_and(|of| of.transfer.is_some())
+        pending_ddl_of(&table.namespace)
+            .and_then(|oid| self.pending_ddls.get(&oid))
+            .is_some_and(|of| of.transfer.is_some())
     }
 
-    fn transfers(&self) -> impl Iterator<Item = &Transfer> {
-        self.workspaces.values().filter_map(|workspace| workspace.transfer.as_ref())
+    fn transfers(&self) -> impl Iterator<Item = &BackupTransfer> {
+        self.pending_ddls.values().filter_map(|pending_ddl| pending_ddl.transfer.as_ref())
     }
 
     fn number_in(&self, setting: &str) -> u64 {
         self.setting(setting).and_then(|number| number.parse().ok()).unwrap_or(0)
     }
 
-    fn begin_transfer(&mut self, workspace: Workspace, mut transfer: Transfer, floors: Floors) -> Outcome {
+    fn begin_transfer(
+        &mut self,
+        pending_ddl: PendingDdlEntry,
+        mut transfer: BackupTransfer,
+        floors: CounterFloors,
+    ) -> CommandOutcome {
         let excludes = |kind: TransferKind| kind == TransferKind::Restore || (kind.writes() && transfer.kind.writes());
         if let Some(other) = self.transfers().find(|other| excludes(other.kind)) {
             let message = format!("the {} of \"{}\" is running", other.kind.name(), other.name);
             return Err(Refusal::catalog(OBJECT_IN_USE, message));
         }
-        self.resume_restore(workspace.oid, &transfer);
+        self.resume_restore(pending_ddl.oid, &transfer);
         if transfer.kind == TransferKind::Restore {
-            self.check_empty(workspace.oid)?;
+            self.check_empty(pending_ddl.oid)?;
             // An open transaction may hold OIDs that objects of the backup have.
-            if self.workspaces.len() > 1 {
+            if self.pending_ddls.len() > 1 {
                 return Err(not_empty("another session is changing it"));
             }
         }
@@ -101,11 +108,11 @@ impl Catalog {
             self.set_setting(LAST_NUMBER.to_owned(), Some(transfer.number.to_string()))?;
         }
         self.raise_floors(floors)?;
-        self.put_workspace(Workspace { transfer: Some(transfer), ..workspace });
-        Ok(Reply::Done)
+        self.put_pending_ddl(PendingDdlEntry { transfer: Some(transfer), ..pending_ddl });
+        Ok(CommandReply::Done)
     }
 
-    pub(super) fn raise_floors(&mut self, floors: Floors) -> Result<(), Refusal> {
+    pub(super) fn raise_floors(&mut self, floors: CounterFloors) -> Result<(), Refusal> {
         let counters = &mut self.counters;
         counters.oid = counters.oid.max(floors.oid);
         counters.hypertable = counters.hypertable.max(floors.hypertable);
@@ -118,7 +125,7 @@ impl Catalog {
     }
 
     fn check_empty(&self, own: u32) -> Result<(), Refusal> {
-        let tables = self.tables.values().filter(|table| workspace_of(&table.namespace) != Some(own));
+        let tables = self.tables.values().filter(|table| pending_ddl_of(&table.namespace) != Some(own));
         let tables = tables.map(|table| format!("it has the table \"{}\"", table.name));
         let objects = self.objects.values().map(|object| format!("it has \"{}\"", object.name));
         let roles = self.roles.values().filter(|role| role.id != BOOTSTRAP);
@@ -135,14 +142,14 @@ impl Catalog {
             .map_or(Ok(()), |reason| Err(not_empty(&reason)))
     }
 
-    fn add_table(&mut self, version: CatalogVersion, workspace: u32, mut table: Table) -> Result<(), Refusal> {
-        if self.keep_resumed_table(workspace, &table) {
+    fn add_table(&mut self, version: CatalogVersion, pending_ddl: u32, mut table: Table) -> Result<(), Refusal> {
+        if self.keep_resumed_table(pending_ddl, &table) {
             return Ok(());
         }
         if table.id.0 > self.counters.oid || self.tables.contains_key(&table.id) {
             return Err(Refusal::Protocol(format!("the OID {} is not free", table.id)));
         }
-        (table.namespace, table.name) = (private_namespace(workspace), table.id.to_string());
+        (table.namespace, table.name) = (private_namespace(pending_ddl), table.id.to_string());
         (table.created, table.constraints) = (version, Vec::new());
         if let TableKind::Hypertable(hypertable) = &mut table.kind
             && hypertable.id == 0
@@ -152,17 +159,17 @@ impl Catalog {
         }
         table.group = match table.hypertable() {
             Some(hypertable) => self.hypertable_group(&table, hypertable, table.replication_factor, &[]),
-            None => self.create_reference_group(table.id),
+            None => self.create_plain_group(table.id),
         };
         self.regroup_past(&mut table);
         self.put_table(table);
         Ok(())
     }
 
-    fn add_chunks(&mut self, workspace: u32, cells: &[(Cell, Option<TimeUs>)]) -> Outcome {
+    fn add_chunks(&mut self, pending_ddl: u32, cells: &[(ChunkCell, Option<TimeUs>)]) -> CommandOutcome {
         let mut added = Vec::with_capacity(cells.len());
         for (cell, created) in cells {
-            if self.tables.get(&cell.table).is_none_or(|table| workspace_of(&table.namespace) != Some(workspace)) {
+            if self.tables.get(&cell.table).is_none_or(|table| pending_ddl_of(&table.namespace) != Some(pending_ddl)) {
                 return Err(out_of_order());
             }
             self.allocate_chunks(&[*cell], true, Some(created.unwrap_or(TimeUs(0))))?;
@@ -175,13 +182,18 @@ impl Catalog {
                 ..chunk
             });
         }
-        Ok(Reply::Chunks(added))
+        Ok(CommandReply::Chunks(added))
     }
 
-    fn publish(&mut self, workspace: &Workspace, kind: TransferKind, objects: Vec<CatalogObject>) -> Outcome {
+    fn publish(
+        &mut self,
+        pending_ddl: &PendingDdlEntry,
+        kind: TransferKind,
+        objects: Vec<CatalogObject>,
+    ) -> CommandOutcome {
         if kind == TransferKind::Restore {
-            self.check_empty(workspace.oid)?;
-            self.set_setting(LAST_RESTORE.to_owned(), Some(workspace.oid.to_string()))?;
+            self.check_empty(pending_ddl.oid)?;
+            self.set_setting(LAST_RESTORE.to_owned(), Some(pending_ddl.oid.to_string()))?;
             // The backup has all its databases, or none if its release knew only one.
             self.changed.extend(std::mem::take(&mut self.databases).into_keys().map(CatalogObjectKey::Database));
         }
@@ -204,16 +216,16 @@ impl Catalog {
             }
         }
         for table in tables {
-            self.within(table.database, |catalog| catalog.publish_table(workspace.oid, table))?;
+            self.within(table.database, |catalog| catalog.publish_table(pending_ddl.oid, table))?;
         }
         // A backup may be damaged in a way that its checksums do not show.
         self.validate().map_err(Refusal::Protocol)?;
-        Ok(Reply::Done)
+        Ok(CommandReply::Done)
     }
 
-    fn publish_table(&mut self, workspace: u32, wanted: Table) -> Result<(), Refusal> {
+    fn publish_table(&mut self, pending_ddl: u32, wanted: Table) -> Result<(), Refusal> {
         let Table { id, namespace, name, constraints, in_sync_min, .. } = wanted;
-        let loaded = self.tables.get(&id).filter(|table| workspace_of(&table.namespace) == Some(workspace));
+        let loaded = self.tables.get(&id).filter(|table| pending_ddl_of(&table.namespace) == Some(pending_ddl));
         let loaded = Arc::clone(loaded.ok_or_else(out_of_order)?);
         if !self.has_schema(&namespace) {
             return Err(Refusal::catalog(INVALID_SCHEMA_NAME, format!("schema \"{namespace}\" does not exist")));

@@ -2,11 +2,11 @@
 
 use meridian_proto::Refusal;
 use meridian_proto::catalog::{Node, NodeState};
-use meridian_proto::command::Reply;
+use meridian_proto::command::CommandReply;
 use meridian_proto::release::{CLUSTER_VERSION, ClusterVersion};
 use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
 
-use super::{Catalog, Outcome};
+use super::{Catalog, CommandOutcome};
 
 impl Catalog {
     #[must_use]
@@ -14,10 +14,10 @@ impl Catalog {
         ClusterVersion::of_setting(self.setting(CLUSTER_VERSION))
     }
 
-    pub(super) fn raise_version(&mut self, version: ClusterVersion) -> Outcome {
+    pub(super) fn raise_version(&mut self, version: ClusterVersion) -> CommandOutcome {
         let current = self.cluster_version();
         if version <= current {
-            return Ok(Reply::Done);
+            return Ok(CommandReply::Done);
         }
         // No node of a release without cluster versions can take part, so none needs a way back.
         let nodes = self.nodes().filter(|_| current != ClusterVersion::NONE);
@@ -33,7 +33,7 @@ impl Catalog {
 fn obstacle(node: &Node, version: ClusterVersion) -> Option<String> {
     let (role, name) = (node.role.name(), &node.name);
     // The operator may be putting the old release back on a node that is down.
-    if node.state == NodeState::Dead || node.standing.is_stopping {
+    if node.state == NodeState::Dead || node.flags.is_stopping {
         return Some(format!("{role} node {name} is {}", node.condition()));
     }
     (node.release.version < version).then(|| format!("{role} node {name} runs {}", node.release.number))

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use meridian_proto::FIRST_OID;
 use meridian_proto::catalog::{Chunk, NodeRole, PastSlots, Table};
-use meridian_proto::workspace::workspace_of;
+use meridian_proto::pending_ddl::pending_ddl_of;
 
 use super::{Catalog, chunk_cell, name_of};
 
@@ -19,7 +19,7 @@ impl Catalog {
         self.validate_indexes()?;
         self.validate_counters()?;
         self.validate_databases()?;
-        let stray = self.marks.keys().find(|node| !self.nodes.contains_key(node));
+        let stray = self.start_nonces.keys().find(|node| !self.nodes.contains_key(node));
         check(stray.is_none(), || format!("there is a start nonce of unknown node {stray:?}"))?;
         for job in self.jobs.values() {
             let is_tended =
@@ -83,7 +83,7 @@ impl Catalog {
         check((chunk.slot.0 as usize) < slots, || format!("chunk {id} is in slot {} of {slots}", chunk.slot))?;
         check(chunk.epoch.0 > 0, || format!("chunk {id} has no epoch"))?;
         check(chunk.in_sync.contains(&chunk.primary), || format!("the primary of chunk {id} is not in sync"))?;
-        let replicas: Vec<_> = chunk.in_sync.iter().chain(&chunk.followers).collect();
+        let replicas: Vec<_> = chunk.in_sync.iter().chain(&chunk.lagging).collect();
         let unique: BTreeSet<_> = replicas.iter().collect();
         check(unique.len() == replicas.len(), || format!("chunk {id} is on one node twice"))?;
         let is_followed = !chunk.wanted.is_empty() && chunk.wanted.iter().all(|node| chunk.lists(*node));
@@ -95,7 +95,7 @@ impl Catalog {
     /// A restore loads its tables before it creates their databases, so private tables are left out.
     fn validate_databases(&self) -> Result<(), String> {
         let tables =
-            self.tables.values().filter(|table| workspace_of(&table.namespace).is_none()).map(|of| of.database);
+            self.tables.values().filter(|table| pending_ddl_of(&table.namespace).is_none()).map(|of| of.database);
         let jobs = self.jobs.values().filter(|job| !job.is_backup_policy()).map(|job| job.database);
         let mut used = tables.chain(self.objects.values().map(|object| object.database)).chain(jobs);
         let missing = used.find(|id| self.database(*id).is_none());

@@ -7,18 +7,18 @@ use futures::future::join_all;
 use meridian_proto::NodeId;
 use meridian_proto::catalog::NodeState;
 
-use super::{Observed, attempt};
-use crate::oracle::marks::now;
-use crate::raft::Group;
+use super::{ObservedNodes, attempt};
+use crate::oracle::time_index::now;
+use crate::raft::RaftGroup;
 
 /// Interval of the search for due jobs, and so the longest delay of a start.
 const TICK: Duration = Duration::from_millis(100);
 
 /// Runs as long as the member does. It acts only while the member leads.
-pub async fn run(group: &Group, observed: &Observed, dead_after: Duration) {
+pub async fn run(group: &RaftGroup, observed: &ObservedNodes, dead_after: Duration) {
     loop {
         tokio::time::sleep(TICK).await;
-        if group.leadership().is_none() || group.is_resting() {
+        if group.leadership().is_none() || group.is_paused() {
             continue;
         }
         let runners = runners(group, observed, dead_after);
@@ -28,10 +28,10 @@ pub async fn run(group: &Group, observed: &Observed, dead_after: Duration) {
 }
 
 /// The live access nodes with a recent heartbeat. A run on a silent node would wait until the node counts as dead.
-fn runners(group: &Group, observed: &Observed, dead_after: Duration) -> Vec<NodeId> {
+fn runners(group: &RaftGroup, observed: &ObservedNodes, dead_after: Duration) -> Vec<NodeId> {
     let mut nodes: Vec<NodeId> = group.read(|state| {
         let live = state.catalog.access_nodes().filter(|node| node.state == NodeState::Live);
-        live.filter(|node| !node.standing.is_stopping).map(|node| node.id).collect()
+        live.filter(|node| !node.flags.is_stopping).map(|node| node.id).collect()
     });
     nodes.retain(|node| observed.heartbeat(*node).is_some_and(|heartbeat| heartbeat.at.elapsed() <= dead_after / 2));
     nodes

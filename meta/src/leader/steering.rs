@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_proto::catalog::{Node, NodeRole, NodeState};
-use meridian_proto::command::Command;
+use meridian_proto::command::MetaCommand;
 use meridian_proto::placement::{ChunkStep, NodeChange, PlacementCommand};
 use meridian_proto::release::{ClusterVersion, Release};
 use meridian_proto::replicas::LogPosition;
@@ -13,10 +13,10 @@ use meridian_proto::{CatalogVersion, ChunkId, Epoch, Incarnation, Lsn, NodeId, w
 use tokio::time::Instant;
 use tracing::{debug, error, info};
 
-use super::{Observed, TICK, attempt};
+use super::{ObservedNodes, TICK, attempt};
 use crate::catalog::Catalog;
-use crate::catalog::plan::Heard;
-use crate::raft::Group;
+use crate::catalog::plan::HeartbeatFacts;
+use crate::raft::RaftGroup;
 
 /// Time for which a node must have been alive before it is made a primary again.
 const STEADY_AFTER: Duration = Duration::from_secs(5);
@@ -28,12 +28,12 @@ const PAUSE_FACTOR: u32 = 4;
 const STOPPED_FACTOR: u32 = 10;
 
 /// Runs as long as the member does. It acts only while the member leads.
-pub async fn run(group: &Group, observed: &Observed, repair_after: Duration) {
-    let mut steering = Steering::default();
+pub async fn run(group: &RaftGroup, observed: &ObservedNodes, repair_after: Duration) {
+    let mut steering = PlacementDriver::default();
     loop {
         tokio::time::sleep(TICK.max(std::mem::take(&mut steering.planning_time) * PAUSE_FACTOR)).await;
-        if group.leadership().is_none() || group.is_resting() {
-            steering = Steering::default();
+        if group.leadership().is_none() || group.is_paused() {
+            steering = PlacementDriver::default();
             continue;
         }
         // The founder's join sets the version of a new cluster, and fails if that has the oldest one already.
@@ -41,7 +41,7 @@ pub async fn run(group: &Group, observed: &Observed, repair_after: Duration) {
             continue;
         }
         if group.read(|state| state.catalog.cluster_version()) == ClusterVersion::NONE {
-            attempt(group, Command::RaiseVersion(Release::own().oldest())).await;
+            attempt(group, MetaCommand::RaiseVersion(Release::own().oldest())).await;
         }
         if !group.read(|state| state.catalog.places_by_shard()) {
             attempt(group, Catalog::place_by_shard()).await;
@@ -50,37 +50,37 @@ pub async fn run(group: &Group, observed: &Observed, repair_after: Duration) {
         let (heard, changes) = steering.listen(&nodes, observed, repair_after);
         for (node, change) in changes {
             info!(%node, ?change, "updating a data node's lost or full flag");
-            attempt(group, Command::Placement(PlacementCommand::AlterNode { node, change })).await;
+            attempt(group, MetaCommand::Placement(PlacementCommand::AlterNode { node, change })).await;
         }
         let mut commands = steering.plan(group, heard).await;
         let orders = group.read(|state| steering.pick_orders(&state.catalog, &mut commands));
         *observed.orders() = orders;
         for command in commands {
             debug!(?command, "placement");
-            attempt(group, Command::Placement(command)).await;
+            attempt(group, MetaCommand::Placement(command)).await;
         }
     }
 }
 
 #[derive(Default)]
-struct Steering {
+struct PlacementDriver {
     /// The process and state of each data node, and when this leader first saw them.
     since: BTreeMap<NodeId, ((Incarnation, NodeState), Instant)>,
     /// The input of the last plan, if that had nothing to do.
-    idle_at: Option<(CatalogVersion, Heard)>,
+    idle_at: Option<(CatalogVersion, HeartbeatFacts)>,
     planning_time: Duration,
     /// Chunks that their primaries were asked to give back, with the time of the first order.
     asked: BTreeMap<ChunkId, Instant>,
 }
 
-impl Steering {
+impl PlacementDriver {
     fn listen(
         &mut self,
         nodes: &[Arc<Node>],
-        observed: &Observed,
+        observed: &ObservedNodes,
         repair_after: Duration,
-    ) -> (Heard, Vec<(NodeId, NodeChange)>) {
-        let (mut heard, mut changes, reports) = (Heard::default(), Vec::new(), observed.reports());
+    ) -> (HeartbeatFacts, Vec<(NodeId, NodeChange)>) {
+        let (mut heard, mut changes, reports) = (HeartbeatFacts::default(), Vec::new(), observed.reports());
         // An outage of all data nodes does not count. Otherwise the first ones back would copy the others' chunks.
         if nodes.iter().all(|node| node.role != NodeRole::Data || node.state == NodeState::Dead) {
             self.since.clear();
@@ -90,14 +90,14 @@ impl Steering {
             if age < STEADY_AFTER {
                 heard.unsteady.insert(node.id);
             }
-            let patience = repair_after.saturating_mul(if node.standing.is_stopping { STOPPED_FACTOR } else { 1 });
-            if node.state == NodeState::Dead && age >= patience && !node.standing.is_lost {
+            let patience = repair_after.saturating_mul(if node.flags.is_stopping { STOPPED_FACTOR } else { 1 });
+            if node.state == NodeState::Dead && age >= patience && !node.flags.is_lost {
                 changes.push((node.id, NodeChange::Lost(true)));
             }
             let Some(report) = reports.get(&node.id).filter(|report| report.incarnation == node.incarnation.0) else {
                 continue;
             };
-            if report.is_full != node.standing.is_full {
+            if report.is_full != node.flags.is_full {
                 changes.push((node.id, NodeChange::Full(report.is_full)));
             }
             heard.damaged.extend(
@@ -147,7 +147,7 @@ impl Steering {
     }
 
     /// Plans on a clone of the catalog, so that entries are applied meanwhile.
-    async fn plan(&mut self, group: &Group, heard: Heard) -> Vec<PlacementCommand> {
+    async fn plan(&mut self, group: &RaftGroup, heard: HeartbeatFacts) -> Vec<PlacementCommand> {
         let input = Some((group.read(|state| state.catalog.version()), heard.clone()));
         if input == self.idle_at {
             return Vec::new();
@@ -166,8 +166,7 @@ impl Steering {
 /// The primary that a step replaces, if that one works well and keeps its replica.
 fn replaced_for_balance(catalog: &Catalog, step: &ChunkStep) -> Option<NodeId> {
     let chunk = catalog.any_chunk(step.chunk)?;
-    let Node { id, state, standing, .. } = &**catalog.node(chunk.primary)?;
-    let is_well =
-        *state == NodeState::Live && !standing.is_full && !standing.is_unavailable && chunk.suspects.is_empty();
+    let Node { id, state, flags, .. } = &**catalog.node(chunk.primary)?;
+    let is_well = *state == NodeState::Live && !flags.is_full && !flags.is_unavailable && chunk.suspects.is_empty();
     (is_well && step.primary != *id && step.wanted == chunk.wanted && chunk.wanted.contains(id)).then_some(*id)
 }

@@ -8,13 +8,13 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tracing::warn;
 
 use super::TICK;
-use crate::raft::Group;
+use crate::raft::RaftGroup;
 
 /// Pause after a handover that no other member took. During a handover there are no timestamps.
 const HANDOVER_AGAIN: Duration = Duration::from_secs(60);
 
 /// Runs as long as the member does. `is_unfit`: this member leads, and another one could do it better.
-pub async fn hold(group: &Group, is_unfit: impl Fn() -> bool) {
+pub async fn hold(group: &RaftGroup, is_unfit: impl Fn() -> bool) {
     let mut ticks = tokio::time::interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let lease_length = group.intervals().election_max * 2;
@@ -40,7 +40,7 @@ pub async fn hold(group: &Group, is_unfit: impl Fn() -> bool) {
         if std::mem::replace(&mut logged, (has_quorum, hands_over)) != (has_quorum, hands_over) {
             warn!(has_quorum, hands_over, "the meta leader paused or resumed its heartbeats");
         }
-        group.set_resting(is_resting);
+        group.set_paused(is_resting);
     }
 }
 
@@ -81,34 +81,34 @@ impl Lease {
 struct Handover {
     /// Length of one pause: the time of an election.
     length: Duration,
-    resting_since: Option<Instant>,
+    paused_since: Option<Instant>,
     not_before: Option<Instant>,
 }
 
 impl Handover {
     fn new(length: Duration) -> Self {
-        Self { length, resting_since: None, not_before: None }
+        Self { length, paused_since: None, not_before: None }
     }
 
-    fn is_resting(&self) -> bool {
-        self.resting_since.is_some()
+    fn is_paused(&self) -> bool {
+        self.paused_since.is_some()
     }
 
     /// Whether the leader pauses from now on. `is_unfit`: this member leads, and another one could do it better.
     fn step(&mut self, is_unfit: bool, now: Instant) -> bool {
-        let Some(since) = self.resting_since else {
+        let Some(since) = self.paused_since else {
             let may_rest = self.not_before.is_none_or(|not_before| now >= not_before);
-            self.resting_since = (is_unfit && may_rest).then_some(now);
-            return self.is_resting();
+            self.paused_since = (is_unfit && may_rest).then_some(now);
+            return self.is_paused();
         };
         if !is_unfit {
-            self.resting_since = None;
+            self.paused_since = None;
         } else if now.duration_since(since) > self.length {
             // No other member was elected. A leader that accepts little is better than none.
-            self.resting_since = None;
+            self.paused_since = None;
             self.not_before = Some(now + HANDOVER_AGAIN);
         }
-        self.is_resting()
+        self.is_paused()
     }
 }
 

@@ -33,5 +33,5 @@ pub fn pick_voters(
 }
 
 fn zone_of(id: u64, access: &[Node]) -> Option<&str> {
-    access.iter().find(|node| node.id.0 == id).map(|node| node.standing.zone.as_str()).filter(|zone| !zone.is_empty())
+    access.iter().find(|node| node.id.0 == id).map(|node| node.flags.zone.as_str()).filter(|zone| !zone.is_empty())
 }

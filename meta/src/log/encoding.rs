@@ -3,7 +3,7 @@
 use meridian_proto::frame::FRAME_PAYLOAD_BYTES_MAX;
 use prost::Message;
 
-use super::{Entry, EntryId, Members, Payload, Vote};
+use super::{EntryId, MemberConfig, MetaLogEntry, RaftPayload, StoredVote};
 
 /// Longest command: its entry must fit into one record.
 pub const COMMAND_BYTES_MAX: usize = FRAME_PAYLOAD_BYTES_MAX - 1024;
@@ -86,21 +86,21 @@ impl From<EntryIdMessage> for EntryId {
     }
 }
 
-impl From<Members> for MembersMessage {
-    fn from(members: Members) -> Self {
+impl From<MemberConfig> for MembersMessage {
+    fn from(members: MemberConfig) -> Self {
         let voters = members.voters.into_iter().map(|nodes| VotersMessage { nodes: nodes.into_iter().collect() });
         Self { voters: voters.collect(), addresses: members.addresses }
     }
 }
 
-impl From<MembersMessage> for Members {
+impl From<MembersMessage> for MemberConfig {
     fn from(message: MembersMessage) -> Self {
         let voters = message.voters.into_iter().map(|voters| voters.nodes.into_iter().collect());
         Self { voters: voters.collect(), addresses: message.addresses }
     }
 }
 
-impl From<VoteMessage> for Vote {
+impl From<VoteMessage> for StoredVote {
     fn from(message: VoteMessage) -> Self {
         Self { term: message.term, node: message.node, committed: message.committed }
     }
@@ -108,27 +108,27 @@ impl From<VoteMessage> for Vote {
 
 /// An entry as bytes, on disk and between members.
 #[must_use]
-pub fn encode_entry(entry: &Entry) -> Vec<u8> {
+pub fn encode_entry(entry: &MetaLogEntry) -> Vec<u8> {
     let payload = match &entry.payload {
-        Payload::Blank => None,
-        Payload::Command(bytes) => Some(PayloadMessage::Command(bytes.clone())),
-        Payload::Members(members) => Some(PayloadMessage::Members(members.clone().into())),
+        RaftPayload::Blank => None,
+        RaftPayload::Command(bytes) => Some(PayloadMessage::Command(bytes.clone())),
+        RaftPayload::Members(members) => Some(PayloadMessage::Members(members.clone().into())),
     };
     EntryMessage { id: Some(entry.id.into()), payload }.encode_to_vec()
 }
 
 /// Reads the output of [`encode_entry`]; `None` for any other bytes.
 #[must_use]
-pub fn decode_entry(bytes: &[u8]) -> Option<Entry> {
+pub fn decode_entry(bytes: &[u8]) -> Option<MetaLogEntry> {
     let message = EntryMessage::decode(bytes).ok()?;
     let payload = match message.payload {
-        None => Payload::Blank,
-        Some(PayloadMessage::Command(bytes)) => Payload::Command(bytes),
-        Some(PayloadMessage::Members(members)) => Payload::Members(members.into()),
+        None => RaftPayload::Blank,
+        Some(PayloadMessage::Command(bytes)) => RaftPayload::Command(bytes),
+        Some(PayloadMessage::Members(members)) => RaftPayload::Members(members.into()),
     };
-    Some(Entry { id: message.id?.into(), payload })
+    Some(MetaLogEntry { id: message.id?.into(), payload })
 }
 
-pub(super) fn decode_members(bytes: &[u8]) -> Option<Members> {
+pub(super) fn decode_members(bytes: &[u8]) -> Option<MemberConfig> {
     MembersMessage::decode(bytes).ok().map(Into::into)
 }

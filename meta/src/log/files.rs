@@ -45,19 +45,19 @@ fn write_beside(beside: &Path, kind: u8, payloads: impl IntoIterator<Item: AsRef
 
 /// The type and payload of the file's only record; `None` when the file does not exist.
 pub fn read_whole(path: &Path) -> Result<Option<(u8, Vec<u8>)>, LogError> {
-    let Some(mut records) = Records::open(path)? else { return Ok(None) };
+    let Some(mut records) = RecordFileReader::open(path)? else { return Ok(None) };
     let only = records.read()?;
     records.finish().map(|()| Some(only))
 }
 
 /// Reads a file one record at a time.
-pub struct Records<'a> {
+pub struct RecordFileReader<'a> {
     path: &'a Path,
     file: File,
     position: u64,
 }
 
-impl<'a> Records<'a> {
+impl<'a> RecordFileReader<'a> {
     /// `None` when the file does not exist.
     pub fn open(path: &'a Path) -> Result<Option<Self>, LogError> {
         match File::open(path) {
@@ -100,10 +100,10 @@ impl<'a> Records<'a> {
 
 /// Makes the name of a file durable, by a sync of its directory.
 pub fn sync_parent(path: &Path) -> Result<(), LogError> {
-    path.parent().map_or(Ok(()), sync_folder)
+    path.parent().map_or(Ok(()), sync_directory)
 }
 
-pub fn sync_folder(path: &Path) -> Result<(), LogError> {
-    let folder = File::open(path).map_err(LogError::io("open", path))?;
-    folder.sync_all().map_err(LogError::io("sync", path))
+pub fn sync_directory(path: &Path) -> Result<(), LogError> {
+    let directory = File::open(path).map_err(LogError::io("open", path))?;
+    directory.sync_all().map_err(LogError::io("sync", path))
 }

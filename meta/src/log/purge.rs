@@ -6,13 +6,13 @@ use super::EntryId;
 
 /// The purge that Raft wants, and the limit that the saved snapshot sets.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Purge {
+pub struct LogPurge {
     wanted: Option<EntryId>,
     /// Index of the last entry in the saved snapshot.
     covered: Option<u64>,
 }
 
-impl Purge {
+impl LogPurge {
     #[must_use]
     pub fn new(covered: Option<u64>) -> Self {
         Self { wanted: None, covered }
@@ -53,7 +53,7 @@ mod tests {
 
     #[test]
     fn entries_are_purged_once_a_saved_snapshot_covers_them() {
-        let mut purge = Purge::new(Some(5));
+        let mut purge = LogPurge::new(Some(5));
         purge.want(id(5));
         assert_eq!(purge.take_allowed(), Some(id(5)));
         purge.want(id(9));
@@ -67,7 +67,7 @@ mod tests {
 
     #[test]
     fn a_log_that_ends_before_the_snapshot_waits_for_it() {
-        let mut purge = Purge::new(None);
+        let mut purge = LogPurge::new(None);
         assert!(!purge.holds_up(None));
         purge.want(id(9));
         assert!(purge.holds_up(None) && purge.holds_up(Some(id(8))) && !purge.holds_up(Some(id(9))));

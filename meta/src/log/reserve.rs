@@ -19,17 +19,17 @@ const PIECE_BYTES: u64 = 64 << 10;
 pub const FREE_BYTES_MIN: u64 = 4 << 20;
 
 #[derive(Debug)]
-pub struct Reserve {
+pub struct LogReserve {
     path: PathBuf,
     /// Current size of the reserve file.
     bytes: u64,
 }
 
-impl Reserve {
+impl LogReserve {
     /// Opens the reserve that an earlier process left.
     #[must_use]
-    pub fn open(folder: &Path) -> Self {
-        let path = folder.join("reserve");
+    pub fn open(directory: &Path) -> Self {
+        let path = directory.join("reserve");
         let bytes = std::fs::metadata(&path).map_or(0, |metadata| metadata.len());
         Self { path, bytes }
     }
@@ -59,9 +59,9 @@ impl Reserve {
             return Ok(());
         }
         let wanted = RESERVE_BYTES - self.bytes + FREE_BYTES_MIN;
-        let folder = self.path.parent().unwrap_or(&self.path);
+        let directory = self.path.parent().unwrap_or(&self.path);
         // If the file system does not tell its free space, the write is attempted.
-        if DiskSpace::of(folder).is_ok_and(|space| space.free_bytes < wanted) {
+        if DiskSpace::of(directory).is_ok_and(|space| space.free_bytes < wanted) {
             return Err(LogError::Full { what: "put by", path: self.path.clone() });
         }
         let open = OpenOptions::new().write(true).create(true).truncate(false).open(&self.path);
@@ -93,14 +93,14 @@ mod tests {
 
     #[test]
     fn the_reserve_is_released_in_steps_and_refilled() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut reserve = Reserve::open(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let mut reserve = LogReserve::open(directory.path());
         assert!(!reserve.is_whole() && !reserve.give().unwrap(), "nothing is put by yet");
         reserve.fill().unwrap();
         assert!(reserve.is_whole() && reserve.give().unwrap() && !reserve.is_whole());
-        let length = || std::fs::metadata(folder.path().join("reserve")).unwrap().len();
+        let length = || std::fs::metadata(directory.path().join("reserve")).unwrap().len();
         assert_eq!(length(), RESERVE_BYTES - PIECE_BYTES);
-        let mut again = Reserve::open(folder.path());
+        let mut again = LogReserve::open(directory.path());
         let pieces = (0..).take_while(|_| again.give().unwrap()).count() as u64;
         assert_eq!((pieces, length()), (RESERVE_BYTES / PIECE_BYTES - 1, 0));
         again.fill().unwrap();

@@ -25,8 +25,8 @@ use prost::Message;
 use tracing::warn;
 
 use super::encoding::{HeadMessage, decode_entry, encode_entry};
-use super::files::sync_folder;
-use super::{Entry, EntryId, LogError};
+use super::files::sync_directory;
+use super::{EntryId, LogError, MetaLogEntry};
 
 const HEAD_KIND: u8 = 1;
 const ENTRY_KIND: u8 = 2;
@@ -39,7 +39,7 @@ const SECTOR_BYTES: usize = 512;
 /// The files of a log, in order. The last one is open for appends.
 #[derive(Debug)]
 pub struct LogFiles {
-    folder: PathBuf,
+    directory: PathBuf,
     files: Vec<LogFile>,
     /// The last file, opened and positioned at its end.
     open: Option<File>,
@@ -61,25 +61,26 @@ struct LogFile {
 
 /// The entries found in a log's files.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Recovered {
+pub struct RecoveredEntries {
     /// The entry before the first one.
     pub previous: Option<EntryId>,
-    pub entries: BTreeMap<u64, Entry>,
+    pub entries: BTreeMap<u64, MetaLogEntry>,
     /// Bytes of a torn append that were cut off.
     pub torn_bytes: u64,
 }
 
 impl LogFiles {
-    /// Reads all files of `folder` and cuts off a torn end. Creates the directory if it is missing.
-    pub fn open(folder: &Path) -> Result<(Self, Recovered), LogError> {
-        Self::open_with(folder, FILE_BYTES_MAX)
+    /// Reads all files of `directory` and cuts off a torn end. Creates the directory if it is missing.
+    pub fn open(directory: &Path) -> Result<(Self, RecoveredEntries), LogError> {
+        Self::open_with(directory, FILE_BYTES_MAX)
     }
 
-    fn open_with(folder: &Path, file_bytes_max: u64) -> Result<(Self, Recovered), LogError> {
-        fs::create_dir_all(folder).map_err(LogError::io("create", folder))?;
-        let mut log = Self { folder: folder.to_owned(), files: Vec::new(), open: None, last: None, file_bytes_max };
-        let mut recovered = Recovered::default();
-        let found = list_files(folder)?;
+    fn open_with(directory: &Path, file_bytes_max: u64) -> Result<(Self, RecoveredEntries), LogError> {
+        fs::create_dir_all(directory).map_err(LogError::io("create", directory))?;
+        let mut log =
+            Self { directory: directory.to_owned(), files: Vec::new(), open: None, last: None, file_bytes_max };
+        let mut recovered = RecoveredEntries::default();
+        let found = list_files(directory)?;
         for (number, (first, path)) in found.iter().enumerate() {
             let is_last = number + 1 == found.len();
             let read = read_file(path, *first, is_last)?;
@@ -113,7 +114,7 @@ impl LogFiles {
 
     /// Appends entries that follow the last one. Returns once they are durable. If the disk is full, none of them is
     /// kept.
-    pub fn append(&mut self, entries: &[Entry]) -> Result<(), LogError> {
+    pub fn append(&mut self, entries: &[MetaLogEntry]) -> Result<(), LogError> {
         let Some(first) = entries.first() else { return Ok(()) };
         let full = self.files.last().is_none_or(|file| file.length >= self.file_bytes_max);
         if full {
@@ -152,7 +153,7 @@ impl LogFiles {
             fs::remove_file(&file.path).map_err(LogError::io("remove", &file.path))?;
             self.last = file.previous;
             self.files.pop();
-            sync_folder(&self.folder)?;
+            sync_directory(&self.directory)?;
         }
         if let Some(file) = self.files.last_mut() {
             let kept = file.positions.partition_point(|(_, id)| id.index < index);
@@ -180,7 +181,7 @@ impl LogFiles {
             fs::remove_file(&file.path).map_err(LogError::io("remove", &file.path))?;
             self.files.remove(0);
         }
-        sync_folder(&self.folder)
+        sync_directory(&self.directory)
     }
 
     /// Deletes all entries. The next entry follows `previous`.
@@ -191,13 +192,13 @@ impl LogFiles {
         for path in old {
             fs::remove_file(&path).map_err(LogError::io("remove", &path))?;
         }
-        sync_folder(&self.folder)?;
+        sync_directory(&self.directory)?;
         self.last = Some(previous);
         self.begin_file(previous.index + 1)
     }
 
     fn begin_file(&mut self, first: u64) -> Result<(), LogError> {
-        let path = self.folder.join(format!("{first:020}.log"));
+        let path = self.directory.join(format!("{first:020}.log"));
         let head = HeadMessage { version: LOG_VERSION, first, previous: self.last.map(Into::into) };
         let mut bytes = Vec::new();
         frame::encode(HEAD_KIND, &head.encode_to_vec(), &mut bytes);
@@ -207,7 +208,7 @@ impl LogFiles {
             return Err(error);
         }
         open.sync_all().map_err(LogError::io("sync", &path))?;
-        sync_folder(&self.folder)?;
+        sync_directory(&self.directory)?;
         let length = bytes.len() as u64;
         self.files.push(LogFile { path, first, previous: self.last, length, positions: Vec::new() });
         self.open = Some(open);
@@ -230,10 +231,10 @@ fn follows(last: Option<EntryId>, index: u64) -> bool {
 }
 
 /// The log files, ordered by the index in their name.
-fn list_files(folder: &Path) -> Result<Vec<(u64, PathBuf)>, LogError> {
+fn list_files(directory: &Path) -> Result<Vec<(u64, PathBuf)>, LogError> {
     let mut found = Vec::new();
-    for item in fs::read_dir(folder).map_err(LogError::io("read", folder))? {
-        let path = item.map_err(LogError::io("read", folder))?.path();
+    for item in fs::read_dir(directory).map_err(LogError::io("read", directory))? {
+        let path = item.map_err(LogError::io("read", directory))?.path();
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         match name.strip_suffix(".log").and_then(|stem| stem.parse::<u64>().ok()) {
             Some(first) => found.push((first, path)),
@@ -246,7 +247,7 @@ fn list_files(folder: &Path) -> Result<Vec<(u64, PathBuf)>, LogError> {
 
 struct ReadFile {
     /// `None` when the file ends within its head (row c).
-    file: Option<(LogFile, Vec<Entry>)>,
+    file: Option<(LogFile, Vec<MetaLogEntry>)>,
     torn_bytes: u64,
 }
 
@@ -301,7 +302,7 @@ fn read_head(path: &Path, first: u64, bytes: &[u8]) -> Result<(HeadMessage, usiz
     Ok((head, record.frame_bytes()))
 }
 
-fn read_entry(path: &Path, bytes: &[u8], position: usize, index: u64) -> Result<(Entry, usize), LogError> {
+fn read_entry(path: &Path, bytes: &[u8], position: usize, index: u64) -> Result<(MetaLogEntry, usize), LogError> {
     let damaged = |what: String| LogError::damaged(path, position as u64, what);
     let record = frame::decode(&bytes[position..]).map_err(|error| damaged(error.to_string()))?;
     let entry = decode_entry(record.payload).filter(|_| record.kind == ENTRY_KIND);
@@ -339,43 +340,43 @@ fn cut(path: &Path, length: u64) -> Result<(), LogError> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Payload;
+    use super::super::RaftPayload;
     use super::*;
 
-    fn entry(index: u64) -> Entry {
+    fn entry(index: u64) -> MetaLogEntry {
         let payload = match index % 3 {
-            0 => Payload::Blank,
-            _ => Payload::Command(vec![index as u8; (index % 40) as usize]),
+            0 => RaftPayload::Blank,
+            _ => RaftPayload::Command(vec![index as u8; (index % 40) as usize]),
         };
-        Entry { id: EntryId { term: 1, node: 1, index }, payload }
+        MetaLogEntry { id: EntryId { term: 1, node: 1, index }, payload }
     }
 
-    fn entries(range: std::ops::Range<u64>) -> Vec<Entry> {
+    fn entries(range: std::ops::Range<u64>) -> Vec<MetaLogEntry> {
         range.map(entry).collect()
     }
 
-    fn indexes(recovered: &Recovered) -> Vec<u64> {
+    fn indexes(recovered: &RecoveredEntries) -> Vec<u64> {
         recovered.entries.keys().copied().collect()
     }
 
     /// A log of three files of about three entries each.
-    fn small_log(folder: &Path) {
-        let (mut log, _) = LogFiles::open_with(folder, 100).unwrap();
+    fn small_log(directory: &Path) {
+        let (mut log, _) = LogFiles::open_with(directory, 100).unwrap();
         for index in 0..9 {
             log.append(&[entry(index)]).unwrap();
         }
         assert!(log.files.len() >= 3, "{} files", log.files.len());
     }
 
-    fn last_file(folder: &Path) -> PathBuf {
-        list_files(folder).unwrap().pop().unwrap().1
+    fn last_file(directory: &Path) -> PathBuf {
+        list_files(directory).unwrap().pop().unwrap().1
     }
 
     #[test]
     fn entries_are_there_after_a_restart_and_more_can_follow() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         for start in [0, 10, 20] {
-            let (mut log, recovered) = LogFiles::open_with(folder.path(), 300).unwrap();
+            let (mut log, recovered) = LogFiles::open_with(directory.path(), 300).unwrap();
             assert_eq!(recovered.entries.into_values().collect::<Vec<_>>(), entries(0..start));
             log.append(&entries(start..start + 10)).unwrap();
         }
@@ -383,41 +384,41 @@ mod tests {
 
     #[test]
     fn every_truncation_of_the_last_file_leaves_the_whole_entries_before() {
-        let folder = tempfile::tempdir().unwrap();
-        let (mut log, _) = LogFiles::open(folder.path()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let (mut log, _) = LogFiles::open(directory.path()).unwrap();
         log.append(&entries(0..6)).unwrap();
-        let path = last_file(folder.path());
+        let path = last_file(directory.path());
         let whole = fs::read(&path).unwrap();
         let ends: Vec<usize> =
             log.files[0].positions.iter().skip(1).map(|(at, _)| *at as usize).chain([whole.len()]).collect();
         for length in 0..whole.len() {
             fs::write(&path, &whole[..length]).unwrap();
-            let (mut log, recovered) = LogFiles::open(folder.path()).unwrap();
+            let (mut log, recovered) = LogFiles::open(directory.path()).unwrap();
             let kept = ends.iter().filter(|end| **end <= length).count() as u64;
             assert_eq!(recovered.entries.into_values().collect::<Vec<_>>(), entries(0..kept), "{length} bytes");
             // The log continues as if the torn entry had never been written.
             log.append(&entries(kept..kept + 1)).unwrap();
             drop(log);
-            let (_, again) = LogFiles::open(folder.path()).unwrap();
+            let (_, again) = LogFiles::open(directory.path()).unwrap();
             assert_eq!((again.entries.len() as u64, again.torn_bytes), (kept + 1, 0));
         }
     }
 
     #[test]
     fn an_append_whose_length_was_written_but_not_its_data_is_cut_off() {
-        let folder = tempfile::tempdir().unwrap();
-        let (mut log, _) = LogFiles::open(folder.path()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let (mut log, _) = LogFiles::open(directory.path()).unwrap();
         log.append(&entries(0..3)).unwrap();
-        let big = Entry { payload: Payload::Command(vec![7; 3000]), ..entry(3) };
+        let big = MetaLogEntry { payload: RaftPayload::Command(vec![7; 3000]), ..entry(3) };
         log.append(&[big]).unwrap();
-        let path = last_file(folder.path());
+        let path = last_file(directory.path());
         let whole = fs::read(&path).unwrap();
         let begin = log.files[0].positions[3].0 as usize;
         for border in (begin.next_multiple_of(SECTOR_BYTES)..whole.len()).step_by(SECTOR_BYTES).chain([begin]) {
             let mut torn = whole.clone();
             torn[border..].fill(0);
             fs::write(&path, torn).unwrap();
-            let (_, recovered) = LogFiles::open(folder.path()).unwrap();
+            let (_, recovered) = LogFiles::open(directory.path()).unwrap();
             assert_eq!(indexes(&recovered), [0, 1, 2], "zeros from {border}");
             assert_eq!(recovered.torn_bytes as usize, whole.len() - begin);
         }
@@ -425,15 +426,15 @@ mod tests {
 
     #[test]
     fn every_flipped_bit_is_damage_with_file_and_position_and_never_a_shorter_log() {
-        let folder = tempfile::tempdir().unwrap();
-        small_log(folder.path());
-        for (_, path) in list_files(folder.path()).unwrap() {
+        let directory = tempfile::tempdir().unwrap();
+        small_log(directory.path());
+        for (_, path) in list_files(directory.path()).unwrap() {
             let whole = fs::read(&path).unwrap();
             for bit in 0..whole.len() * 8 {
                 let mut damaged = whole.clone();
                 damaged[bit / 8] ^= 1 << (bit % 8);
                 fs::write(&path, &damaged).unwrap();
-                let error = LogFiles::open_with(folder.path(), 100).unwrap_err();
+                let error = LogFiles::open_with(directory.path(), 100).unwrap_err();
                 let LogError::Damaged { path: named, position, .. } = &error else { panic!("{error}") };
                 assert!(*named == path && *position <= (bit / 8) as u64, "bit {bit}: {error}");
                 assert_eq!(fs::read(&path).unwrap(), damaged, "nothing is cut off");
@@ -444,39 +445,40 @@ mod tests {
 
     #[test]
     fn a_torn_file_before_the_last_one_and_a_missing_file_are_damage() {
-        let folder = tempfile::tempdir().unwrap();
-        small_log(folder.path());
-        let files = list_files(folder.path()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        small_log(directory.path());
+        let files = list_files(directory.path()).unwrap();
         let (_, middle) = &files[1];
         let whole = fs::read(middle).unwrap();
         fs::write(middle, &whole[..whole.len() - 1]).unwrap();
-        assert!(LogFiles::open_with(folder.path(), 100).is_err());
+        assert!(LogFiles::open_with(directory.path(), 100).is_err());
         fs::remove_file(middle).unwrap();
-        let error = LogFiles::open_with(folder.path(), 100).unwrap_err();
+        let error = LogFiles::open_with(directory.path(), 100).unwrap_err();
         assert!(matches!(&error, LogError::Damaged { path, .. } if *path == files[2].1), "{error}");
     }
 
     #[test]
     fn a_newer_format_is_rejected_with_its_version() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let head = HeadMessage { version: LOG_VERSION + 1, first: 0, previous: None };
         let mut bytes = Vec::new();
         frame::encode(HEAD_KIND, &head.encode_to_vec(), &mut bytes);
-        fs::write(folder.path().join(format!("{:020}.log", 0)), bytes).unwrap();
-        assert!(matches!(LogFiles::open(folder.path()), Err(LogError::Newer { found: 2, known: 1, .. })));
+        fs::write(directory.path().join(format!("{:020}.log", 0)), bytes).unwrap();
+        assert!(matches!(LogFiles::open(directory.path()), Err(LogError::Newer { found: 2, known: 1, .. })));
     }
 
     #[test]
     fn new_entries_replace_truncated_ones() {
         for cut_at in 0..9 {
-            let folder = tempfile::tempdir().unwrap();
-            small_log(folder.path());
-            let (mut log, _) = LogFiles::open_with(folder.path(), 100).unwrap();
+            let directory = tempfile::tempdir().unwrap();
+            small_log(directory.path());
+            let (mut log, _) = LogFiles::open_with(directory.path(), 100).unwrap();
             log.truncate(cut_at).unwrap();
-            let replaced = Entry { id: EntryId { term: 2, node: 3, index: cut_at }, payload: Payload::Blank };
+            let replaced =
+                MetaLogEntry { id: EntryId { term: 2, node: 3, index: cut_at }, payload: RaftPayload::Blank };
             log.append(std::slice::from_ref(&replaced)).unwrap();
             drop(log);
-            let (_, recovered) = LogFiles::open_with(folder.path(), 100).unwrap();
+            let (_, recovered) = LogFiles::open_with(directory.path(), 100).unwrap();
             let mut expected = entries(0..cut_at);
             expected.push(replaced);
             assert_eq!(recovered.entries.into_values().collect::<Vec<_>>(), expected, "cut at {cut_at}");
@@ -485,12 +487,12 @@ mod tests {
 
     #[test]
     fn purge_deletes_files_and_keeps_the_previous_entry_id() {
-        let folder = tempfile::tempdir().unwrap();
-        small_log(folder.path());
-        let (mut log, _) = LogFiles::open_with(folder.path(), 100).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        small_log(directory.path());
+        let (mut log, _) = LogFiles::open_with(directory.path(), 100).unwrap();
         log.purge(entry(5).id).unwrap();
         drop(log);
-        let (_, recovered) = LogFiles::open_with(folder.path(), 100).unwrap();
+        let (_, recovered) = LogFiles::open_with(directory.path(), 100).unwrap();
         let first = *indexes(&recovered).first().unwrap();
         assert!((1..=6).contains(&first) && recovered.previous == Some(entry(first - 1).id), "begins with {first}");
         assert_eq!(*indexes(&recovered).last().unwrap(), 8);
@@ -498,13 +500,13 @@ mod tests {
 
     #[test]
     fn the_log_restarts_after_a_newer_snapshot() {
-        let folder = tempfile::tempdir().unwrap();
-        small_log(folder.path());
-        let (mut log, _) = LogFiles::open_with(folder.path(), 100).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        small_log(directory.path());
+        let (mut log, _) = LogFiles::open_with(directory.path(), 100).unwrap();
         log.purge(entry(99).id).unwrap();
         log.append(&entries(100..103)).unwrap();
         drop(log);
-        let (_, recovered) = LogFiles::open_with(folder.path(), 100).unwrap();
+        let (_, recovered) = LogFiles::open_with(directory.path(), 100).unwrap();
         assert_eq!(recovered.previous, Some(entry(99).id));
         assert_eq!(indexes(&recovered), [100, 101, 102]);
     }

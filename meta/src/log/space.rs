@@ -43,10 +43,10 @@ mod tests {
 
     #[test]
     fn disk_space_is_reported() {
-        let folder = tempfile::tempdir().unwrap();
-        let space = DiskSpace::of(folder.path()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let space = DiskSpace::of(directory.path()).unwrap();
         assert!(space.free_bytes > 0 && space.free_bytes + space.used_bytes > 0);
         assert!(space.available_bytes <= space.free_bytes);
-        assert!(DiskSpace::of(&folder.path().join("no such folder")).is_err());
+        assert!(DiskSpace::of(&directory.path().join("no such folder")).is_err());
     }
 }

@@ -7,7 +7,7 @@ use prost::Message;
 
 use super::encoding::VoteMessage;
 use super::files::{read_whole, write_whole};
-use super::{LogError, Vote};
+use super::{LogError, StoredVote};
 
 const VOTE_KIND: u8 = 1;
 const VOTE_VERSION: u32 = 1;
@@ -19,8 +19,8 @@ pub struct VoteFile {
 
 impl VoteFile {
     #[must_use]
-    pub fn new(folder: &Path) -> Self {
-        Self { path: folder.join("vote") }
+    pub fn new(directory: &Path) -> Self {
+        Self { path: directory.join("vote") }
     }
 
     #[must_use]
@@ -29,7 +29,7 @@ impl VoteFile {
     }
 
     /// Reads the vote; `None` when none was ever saved.
-    pub fn read(&self) -> Result<Option<Vote>, LogError> {
+    pub fn read(&self) -> Result<Option<StoredVote>, LogError> {
         let Some((kind, payload)) = read_whole(&self.path)? else { return Ok(None) };
         let message = VoteMessage::decode(payload.as_slice());
         let (VOTE_KIND, Ok(message)) = (kind, message) else {
@@ -42,8 +42,8 @@ impl VoteFile {
     }
 
     /// Writes the vote. Returns once it is durable.
-    pub fn save(&self, vote: Vote) -> Result<(), LogError> {
-        let Vote { term, node, committed } = vote;
+    pub fn save(&self, vote: StoredVote) -> Result<(), LogError> {
+        let StoredVote { term, node, committed } = vote;
         let message = VoteMessage { version: VOTE_VERSION, term, node, committed };
         write_whole(&self.path, VOTE_KIND, &message.encode_to_vec())
     }
@@ -55,21 +55,21 @@ mod tests {
 
     #[test]
     fn a_vote_is_there_after_it_was_saved() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = VoteFile::new(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let file = VoteFile::new(directory.path());
         assert_eq!(file.read().unwrap(), None);
         for term in 1..4 {
-            let vote = Vote { term, node: 7, committed: term % 2 == 0 };
+            let vote = StoredVote { term, node: 7, committed: term % 2 == 0 };
             file.save(vote).unwrap();
-            assert_eq!(VoteFile::new(folder.path()).read().unwrap(), Some(vote));
+            assert_eq!(VoteFile::new(directory.path()).read().unwrap(), Some(vote));
         }
     }
 
     #[test]
     fn every_damage_of_the_vote_is_an_error_and_never_another_vote() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = VoteFile::new(folder.path());
-        file.save(Vote { term: 300, node: 2, committed: true }).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let file = VoteFile::new(directory.path());
+        file.save(StoredVote { term: 300, node: 2, committed: true }).unwrap();
         let bytes = std::fs::read(file.path()).unwrap();
         for bit in 0..bytes.len() * 8 {
             let mut damaged = bytes.clone();
@@ -85,11 +85,11 @@ mod tests {
 
     #[test]
     fn a_half_written_new_vote_leaves_the_old_one() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = VoteFile::new(folder.path());
-        let vote = Vote { term: 3, node: 2, committed: false };
+        let directory = tempfile::tempdir().unwrap();
+        let file = VoteFile::new(directory.path());
+        let vote = StoredVote { term: 3, node: 2, committed: false };
         file.save(vote).unwrap();
-        std::fs::write(folder.path().join("vote.new"), [1, 2, 3]).unwrap();
+        std::fs::write(directory.path().join("vote.new"), [1, 2, 3]).unwrap();
         assert_eq!(file.read().unwrap(), Some(vote));
     }
 }

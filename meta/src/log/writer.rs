@@ -20,10 +20,13 @@ use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 use tracing::{debug, error, info, warn};
 
-use super::purge::Purge;
-use super::reserve::{FREE_BYTES_MIN, Reserve};
-use super::segment::Recovered;
-use super::{CatalogImage, DiskSpace, Entry, EntryId, ImageFile, Images, LogError, LogFiles, Payload, Vote, VoteFile};
+use super::purge::LogPurge;
+use super::reserve::{FREE_BYTES_MIN, LogReserve};
+use super::segment::RecoveredEntries;
+use super::{
+    DiskSpace, EntryId, LogError, LogFiles, MetaLogEntry, RaftPayload, RaftSnapshot, SnapshotFile, SnapshotStore,
+    StoredVote, VoteFile,
+};
 
 /// Pause between two attempts to refill the reserve.
 const LOOK_FOR_SPACE: Duration = Duration::from_secs(1);
@@ -31,14 +34,14 @@ const LOOK_FOR_SPACE: Duration = Duration::from_secs(1);
 const WAIT_FOR_SPACE: Duration = Duration::from_millis(200);
 
 /// Called when the write is durable, or with the error when it has failed.
-pub type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
+pub type SyncCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 /// The log of one member. Cheap to clone; all clones share it.
 #[derive(Clone)]
 pub struct LogStore(Arc<Inner>);
 
 struct Inner {
-    folder: PathBuf,
+    directory: PathBuf,
     memory: Mutex<Memory>,
     operations: Mutex<Sender<Operation>>,
     space: Arc<Space>,
@@ -55,44 +58,44 @@ struct Space {
 #[derive(Default)]
 struct Memory {
     /// All entries since the last purge: about 10,000 x a few hundred bytes.
-    entries: BTreeMap<u64, Entry>,
+    entries: BTreeMap<u64, MetaLogEntry>,
     purged: Option<EntryId>,
-    vote: Option<Vote>,
+    vote: Option<StoredVote>,
 }
 
 enum Operation {
-    Append(Vec<Entry>, Done),
-    Truncate(u64, Done),
-    Purge(EntryId, Done),
-    Vote(Vote, Done),
+    Append(Vec<MetaLogEntry>, SyncCallback),
+    Truncate(u64, SyncCallback),
+    Purge(EntryId, SyncCallback),
+    Vote(StoredVote, SyncCallback),
     /// A durable snapshot includes the entries up to this index.
-    Image(u64),
+    Snapshot(u64),
     /// Fails all operations that wait for a snapshot.
     StopWaiting,
     /// Ends the writing thread.
-    Close(Done),
+    Close(SyncCallback),
 }
 
 /// The contents of a directory, with its log opened.
-pub struct Opened {
+pub struct OpenedLog {
     pub store: LogStore,
-    pub images: Images,
+    pub snapshots: SnapshotStore,
     /// Bytes of a torn append that were cut off.
     pub torn_bytes: u64,
 }
 
 impl LogStore {
-    /// Opens the files in `folder` and starts the writing thread.
+    /// Opens the files in `directory` and starts the writing thread.
     ///
     /// # Errors
     /// When a file is damaged, or the files do not belong together.
-    pub fn open(folder: &Path) -> Result<Opened, LogError> {
-        let vote_file = VoteFile::new(folder);
-        let image_file = ImageFile::new(folder);
+    pub fn open(directory: &Path) -> Result<OpenedLog, LogError> {
+        let vote_file = VoteFile::new(directory);
+        let image_file = SnapshotFile::new(directory);
         // The vote and snapshot files are read before the log is opened. Opening the log cuts off a torn end, and a
         // directory with a file of a newer format must stay unchanged.
         let (vote, image) = (vote_file.read()?, image_file.read()?);
-        let (files, recovered) = LogFiles::open(&folder.join("log"))?;
+        let (files, recovered) = LogFiles::open(&directory.join("log"))?;
         let has_log = !recovered.entries.is_empty() || recovered.previous.is_some();
         if vote.is_none() && has_log && !is_founded_only(&recovered) {
             return Err(LogError::damaged(vote_file.path(), 0, "it is missing, but there is a log"));
@@ -106,9 +109,9 @@ impl LogStore {
         let writer = Writer {
             files,
             vote_file,
-            reserve: Reserve::open(folder),
+            reserve: LogReserve::open(directory),
             space: Arc::clone(&space),
-            purge: Purge::new(image.as_ref().and_then(|image| image.last).map(|last| last.index)),
+            purge: LogPurge::new(image.as_ref().and_then(|image| image.last).map(|last| last.index)),
             held: Vec::new(),
             looked: Instant::now(),
             is_used: false,
@@ -117,15 +120,15 @@ impl LogStore {
         thread::Builder::new()
             .name("meta-log".to_owned())
             .spawn(move || writer.run(&receiver))
-            .map_err(LogError::io("start the writer of", folder))?;
-        let (folder, memory, operations) = (folder.to_owned(), Mutex::new(memory), Mutex::new(sender));
-        let store = Self(Arc::new(Inner { folder, memory, operations, space }));
-        let images = Images::new(image_file, store.clone(), image);
-        Ok(Opened { store, images, torn_bytes })
+            .map_err(LogError::io("start the writer of", directory))?;
+        let (directory, memory, operations) = (directory.to_owned(), Mutex::new(memory), Mutex::new(sender));
+        let store = Self(Arc::new(Inner { directory, memory, operations, space }));
+        let snapshots = SnapshotStore::new(image_file, store.clone(), image);
+        Ok(OpenedLog { store, snapshots, torn_bytes })
     }
 
     #[must_use]
-    pub fn vote(&self) -> Option<Vote> {
+    pub fn vote(&self) -> Option<StoredVote> {
         self.memory().vote
     }
 
@@ -139,7 +142,7 @@ impl LogStore {
 
     /// Entries of `range` in order, as many as fit `bytes_max`, at least one.
     #[must_use]
-    pub fn entries(&self, range: impl RangeBounds<u64>, bytes_max: usize) -> Vec<Entry> {
+    pub fn entries(&self, range: impl RangeBounds<u64>, bytes_max: usize) -> Vec<MetaLogEntry> {
         let memory = self.memory();
         let mut bytes = 0;
         let mut entries = Vec::new();
@@ -154,7 +157,7 @@ impl LogStore {
     }
 
     /// Appends entries. They can be read when this returns, and are durable when `done` is called.
-    pub fn append(&self, entries: Vec<Entry>, done: Done) {
+    pub fn append(&self, entries: Vec<MetaLogEntry>, done: SyncCallback) {
         self.memory().entries.extend(entries.iter().map(|entry| (entry.id.index, entry.clone())));
         self.send(Operation::Append(entries, done));
     }
@@ -177,11 +180,11 @@ impl LogStore {
     }
 
     /// Notes that a durable snapshot includes the entries up to `index`.
-    pub fn note_image(&self, index: u64) {
-        self.send(Operation::Image(index));
+    pub fn note_snapshot(&self, index: u64) {
+        self.send(Operation::Snapshot(index));
     }
 
-    pub async fn save_vote(&self, vote: Vote) -> io::Result<()> {
+    pub async fn save_vote(&self, vote: StoredVote) -> io::Result<()> {
         self.wait(|done| Operation::Vote(vote, done)).await?;
         self.memory().vote = Some(vote);
         Ok(())
@@ -196,7 +199,7 @@ impl LogStore {
     pub fn is_short_of_space(&self, bytes: usize) -> bool {
         let wanted = FREE_BYTES_MIN + bytes as u64;
         // If the file system does not tell its free space, the write is attempted.
-        let is_full = || DiskSpace::of(&self.0.folder).is_ok_and(|space| space.free_bytes < wanted);
+        let is_full = || DiskSpace::of(&self.0.directory).is_ok_and(|space| space.free_bytes < wanted);
         self.0.space.is_short.load(Ordering::Acquire) || is_full()
     }
 
@@ -214,7 +217,7 @@ impl LogStore {
         let _ = self.wait(Operation::Close).await;
     }
 
-    async fn wait(&self, operation: impl FnOnce(Done) -> Operation) -> io::Result<()> {
+    async fn wait(&self, operation: impl FnOnce(SyncCallback) -> Operation) -> io::Result<()> {
         let (sender, receiver) = oneshot::channel();
         // The receiver is gone if its caller no longer waits.
         self.send(operation(Box::new(|result| drop(sender.send(result)))));
@@ -239,14 +242,18 @@ fn closed() -> io::Error {
 
 /// Whether the log has only the first entry of a new cluster. A founder saves its vote after that entry. If it is
 /// killed in between, it has promised nothing to any other member, so it may start without a vote.
-fn is_founded_only(recovered: &Recovered) -> bool {
+fn is_founded_only(recovered: &RecoveredEntries) -> bool {
     let only = recovered.entries.first_key_value().filter(|_| recovered.entries.len() == 1);
     recovered.previous.is_none()
-        && only.is_some_and(|(index, entry)| *index == 0 && matches!(entry.payload, Payload::Members(_)))
+        && only.is_some_and(|(index, entry)| *index == 0 && matches!(entry.payload, RaftPayload::Members(_)))
 }
 
 /// Checks that the snapshot reaches at least to the beginning of the log, so that no entry is missing between them.
-fn check_covered(file: &ImageFile, image: Option<&CatalogImage>, before_log: Option<EntryId>) -> Result<(), LogError> {
+fn check_covered(
+    file: &SnapshotFile,
+    image: Option<&RaftSnapshot>,
+    before_log: Option<EntryId>,
+) -> Result<(), LogError> {
     let Some(before) = before_log else { return Ok(()) };
     let covered = image.and_then(|image| image.last);
     if covered.is_none_or(|covered| covered.index < before.index) {
@@ -256,11 +263,11 @@ fn check_covered(file: &ImageFile, image: Option<&CatalogImage>, before_log: Opt
     Ok(())
 }
 
-impl Entry {
+impl MetaLogEntry {
     fn payload_bytes(&self) -> usize {
         match &self.payload {
-            super::Payload::Command(bytes) => bytes.len() + 64,
-            super::Payload::Blank | super::Payload::Members(_) => 256,
+            super::RaftPayload::Command(bytes) => bytes.len() + 64,
+            super::RaftPayload::Blank | super::RaftPayload::Members(_) => 256,
         }
     }
 }
@@ -273,7 +280,7 @@ impl Operation {
             | Self::Purge(_, done)
             | Self::Vote(_, done)
             | Self::Close(done) => done(copy(result)),
-            Self::Image(_) | Self::StopWaiting => {}
+            Self::Snapshot(_) | Self::StopWaiting => {}
         }
     }
 }
@@ -288,9 +295,9 @@ fn copy(result: &io::Result<()>) -> io::Result<()> {
 struct Writer {
     files: LogFiles,
     vote_file: VoteFile,
-    reserve: Reserve,
+    reserve: LogReserve,
     space: Arc<Space>,
-    purge: Purge,
+    purge: LogPurge,
     /// Operations that must wait until the snapshot is saved, in order. The log then continues after the snapshot.
     held: Vec<Operation>,
     /// Time of the last attempt to refill the reserve.
@@ -344,7 +351,7 @@ impl Writer {
                 let result = self.attempt(|writer| writer.vote_file.save(vote));
                 done(result);
             }
-            Operation::Image(index) => {
+            Operation::Snapshot(index) => {
                 self.purge.cover(index);
                 // A failed purge makes every later write fail, and those report it.
                 if self.purge_allowed().is_ok() {
@@ -415,8 +422,8 @@ impl Writer {
     /// Appends the entries together with all queued appends. Returns the operation after them.
     fn append_waiting(
         &mut self,
-        mut entries: Vec<Entry>,
-        done: Done,
+        mut entries: Vec<MetaLogEntry>,
+        done: SyncCallback,
         operations: &Receiver<Operation>,
     ) -> Option<Operation> {
         let mut waiting = vec![done];
@@ -484,60 +491,60 @@ impl Writer {
 mod tests {
     use super::*;
 
-    fn entry(index: u64) -> Entry {
-        Entry { id: EntryId { term: 1, node: 1, index }, payload: Payload::Command(vec![1; 100]) }
+    fn entry(index: u64) -> MetaLogEntry {
+        MetaLogEntry { id: EntryId { term: 1, node: 1, index }, payload: RaftPayload::Command(vec![1; 100]) }
     }
 
-    async fn append(store: &LogStore, entries: Vec<Entry>) -> io::Result<()> {
+    async fn append(store: &LogStore, entries: Vec<MetaLogEntry>) -> io::Result<()> {
         let (sender, receiver) = oneshot::channel();
         store.append(entries, Box::new(|result| drop(sender.send(result))));
         receiver.await.unwrap()
     }
 
-    fn vote() -> Vote {
-        Vote { term: 1, node: 1, committed: true }
+    fn vote() -> StoredVote {
+        StoredVote { term: 1, node: 1, committed: true }
     }
 
     #[tokio::test]
     async fn acknowledged_writes_survive_a_restart() {
-        let folder = tempfile::tempdir().unwrap();
-        let store = LogStore::open(folder.path()).unwrap().store;
+        let directory = tempfile::tempdir().unwrap();
+        let store = LogStore::open(directory.path()).unwrap().store;
         store.save_vote(vote()).await.unwrap();
         append(&store, (0..10).map(entry).collect()).await.unwrap();
         store.truncate(8).await.unwrap();
         store.close().await;
-        let opened = LogStore::open(folder.path()).unwrap();
+        let opened = LogStore::open(directory.path()).unwrap();
         assert_eq!(opened.store.vote(), Some(vote()));
         assert_eq!(opened.store.bounds(), (None, Some(entry(7).id)));
         assert_eq!(opened.store.entries(3..5, usize::MAX), [entry(3), entry(4)]);
         assert_eq!(opened.store.entries(3..8, 200).len(), 1, "at least one, however long");
     }
 
-    fn image(last: u64) -> CatalogImage {
-        CatalogImage { last: Some(entry(last).id), ..CatalogImage::default() }
+    fn image(last: u64) -> RaftSnapshot {
+        RaftSnapshot { last: Some(entry(last).id), ..RaftSnapshot::default() }
     }
 
     #[tokio::test]
     async fn a_purged_log_needs_its_snapshot() {
-        let folder = tempfile::tempdir().unwrap();
-        let Opened { store, images, .. } = LogStore::open(folder.path()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let OpenedLog { store, snapshots, .. } = LogStore::open(directory.path()).unwrap();
         store.save_vote(vote()).await.unwrap();
         append(&store, (0..10).map(entry).collect()).await.unwrap();
-        images.save(&image(20)).unwrap();
+        snapshots.save(&image(20)).unwrap();
         store.purge(entry(20).id).await.unwrap();
         assert_eq!(store.bounds(), (Some(entry(20).id), Some(entry(20).id)));
         store.close().await;
-        std::fs::remove_file(images.path()).unwrap();
-        let error = LogStore::open(folder.path()).err().unwrap().to_string();
+        std::fs::remove_file(snapshots.path()).unwrap();
+        let error = LogStore::open(directory.path()).err().unwrap().to_string();
         assert!(error.contains("image is damaged"), "{error}");
-        ImageFile::new(folder.path()).save(&image(20)).unwrap();
-        assert!(LogStore::open(folder.path()).is_ok());
+        SnapshotFile::new(directory.path()).save(&image(20)).unwrap();
+        assert!(LogStore::open(directory.path()).is_ok());
     }
 
     #[tokio::test]
     async fn a_crash_before_the_snapshot_is_saved_keeps_the_log() {
-        let folder = tempfile::tempdir().unwrap();
-        let Opened { store, images, .. } = LogStore::open(folder.path()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let OpenedLog { store, snapshots, .. } = LogStore::open(directory.path()).unwrap();
         store.save_vote(vote()).await.unwrap();
         append(&store, (0..10).map(entry).collect()).await.unwrap();
         store.purge(entry(20).id).await.unwrap();
@@ -545,17 +552,17 @@ mod tests {
         let (sender, mut appended) = oneshot::channel();
         store.append(vec![entry(21)], Box::new(|result| drop(sender.send(result))));
         // A vote does not wait for the snapshot.
-        store.save_vote(Vote { term: 2, ..vote() }).await.unwrap();
+        store.save_vote(StoredVote { term: 2, ..vote() }).await.unwrap();
         assert!(appended.try_recv().is_err(), "not durable before the image is");
         let copy = tempfile::tempdir().unwrap();
-        copy_all(folder.path(), copy.path());
+        copy_all(directory.path(), copy.path());
         let killed = LogStore::open(copy.path()).unwrap();
         assert_eq!(killed.store.bounds(), (None, Some(entry(9).id)));
 
-        images.save(&image(20)).unwrap();
+        snapshots.save(&image(20)).unwrap();
         appended.await.unwrap().unwrap();
         store.close().await;
-        let opened = LogStore::open(folder.path()).unwrap();
+        let opened = LogStore::open(directory.path()).unwrap();
         assert_eq!(opened.store.bounds(), (Some(entry(20).id), Some(entry(21).id)));
     }
 
@@ -573,8 +580,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_closed_log_waits_for_no_snapshot() {
-        let folder = tempfile::tempdir().unwrap();
-        let store = LogStore::open(folder.path()).unwrap().store;
+        let directory = tempfile::tempdir().unwrap();
+        let store = LogStore::open(directory.path()).unwrap().store;
         store.purge(entry(20).id).await.unwrap();
         let (sender, appended) = oneshot::channel();
         store.append(vec![entry(21)], Box::new(|result| drop(sender.send(result))));
@@ -584,40 +591,40 @@ mod tests {
 
     #[tokio::test]
     async fn a_founder_that_was_killed_before_its_first_vote_goes_on() {
-        let folder = tempfile::tempdir().unwrap();
-        let store = LogStore::open(folder.path()).unwrap().store;
-        let first = Entry { payload: Payload::Members(super::super::Members::default()), ..entry(0) };
+        let directory = tempfile::tempdir().unwrap();
+        let store = LogStore::open(directory.path()).unwrap().store;
+        let first = MetaLogEntry { payload: RaftPayload::Members(super::super::MemberConfig::default()), ..entry(0) };
         append(&store, vec![first]).await.unwrap();
         store.close().await;
-        let store = LogStore::open(folder.path()).unwrap().store;
+        let store = LogStore::open(directory.path()).unwrap().store;
         assert_eq!((store.vote(), store.bounds().1), (None, Some(entry(0).id)));
         append(&store, vec![entry(1)]).await.unwrap();
         store.close().await;
-        assert!(LogStore::open(folder.path()).is_err(), "an entry after the first one was voted for");
+        assert!(LogStore::open(directory.path()).is_err(), "an entry after the first one was voted for");
     }
 
     #[tokio::test]
     async fn a_log_whose_vote_is_gone_is_not_opened() {
-        let folder = tempfile::tempdir().unwrap();
-        let store = LogStore::open(folder.path()).unwrap().store;
+        let directory = tempfile::tempdir().unwrap();
+        let store = LogStore::open(directory.path()).unwrap().store;
         store.save_vote(vote()).await.unwrap();
         append(&store, vec![entry(0)]).await.unwrap();
         store.close().await;
-        std::fs::remove_file(folder.path().join("vote")).unwrap();
-        let error = LogStore::open(folder.path()).err().unwrap().to_string();
+        std::fs::remove_file(directory.path().join("vote")).unwrap();
+        let error = LogStore::open(directory.path()).err().unwrap().to_string();
         assert!(error.contains("vote is damaged") && error.contains("missing"), "{error}");
     }
 
     #[tokio::test]
     async fn after_a_failed_write_nothing_more_is_acknowledged() {
-        let folder = tempfile::tempdir().unwrap();
-        let store = LogStore::open(folder.path()).unwrap().store;
+        let directory = tempfile::tempdir().unwrap();
+        let store = LogStore::open(directory.path()).unwrap().store;
         store.save_vote(vote()).await.unwrap();
         append(&store, vec![entry(0)]).await.unwrap();
         // A directory in the place of the vote's temporary file makes the write fail.
-        std::fs::create_dir(folder.path().join("vote.new")).unwrap();
-        assert!(store.save_vote(Vote { term: 2, ..vote() }).await.is_err());
-        std::fs::remove_dir(folder.path().join("vote.new")).unwrap();
+        std::fs::create_dir(directory.path().join("vote.new")).unwrap();
+        assert!(store.save_vote(StoredVote { term: 2, ..vote() }).await.is_err());
+        std::fs::remove_dir(directory.path().join("vote.new")).unwrap();
         assert!(append(&store, vec![entry(1)]).await.is_err());
         assert!(store.save_vote(vote()).await.is_err());
         assert_eq!(store.vote(), Some(vote()));
@@ -625,8 +632,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_closed_log_answers_with_an_error() {
-        let folder = tempfile::tempdir().unwrap();
-        let store = LogStore::open(folder.path()).unwrap().store;
+        let directory = tempfile::tempdir().unwrap();
+        let store = LogStore::open(directory.path()).unwrap().store;
         store.close().await;
         assert!(store.save_vote(vote()).await.is_err());
     }

@@ -13,11 +13,11 @@ use tokio::sync::mpsc;
 use tracing::{debug, info};
 
 use super::recovered::FoundRequest;
-use super::{Bootstrap, Shared};
+use super::{BootstrapMode, Shared};
 use crate::error::MetaError;
-use crate::identity::{Identity, Stage, random_bytes};
+use crate::identity::{JoinStage, MemberIdentity, random_bytes};
 use crate::log::LogStore;
-use crate::raft::Group;
+use crate::raft::RaftGroup;
 use crate::service::InitRequest;
 
 /// Pause between two rounds of questions to the peers.
@@ -33,8 +33,8 @@ impl Shared {
         self: &Arc<Self>,
         init: &mut mpsc::Receiver<InitRequest>,
         found: &mut mpsc::Receiver<FoundRequest>,
-    ) -> Result<(Identity, Group), MetaError> {
-        if let Bootstrap::Init { replication_factor } = self.options.bootstrap {
+    ) -> Result<(MemberIdentity, RaftGroup), MetaError> {
+        if let BootstrapMode::Init { replication_factor } = self.options.bootstrap {
             return self.found(replication_factor.into()).await;
         }
         // Joining and creating take turns, so that a node that is being accepted cannot create a cluster as well.
@@ -42,7 +42,7 @@ impl Shared {
             if let Some(identity) = self.ask_peers().await? {
                 self.identity_file.save(&identity)?;
                 info!(cluster = %identity.cluster, node = %identity.node, "joined the cluster");
-                return self.begin(identity, LogStore::open(&self.folder)?).await;
+                return self.begin(identity, LogStore::open(&self.directory)?).await;
             }
             let request = tokio::select! {
                 Some(request) = init.recv() => request,
@@ -58,7 +58,7 @@ impl Shared {
                     let _ = request.answer.send(Ok((identity.cluster, identity.node)));
                     return Ok((identity, group));
                 }
-                Err(MetaError::Refused(refusal)) => {
+                Err(MetaError::Rejected(refusal)) => {
                     let _ = request.answer.send(Err(refusal));
                 }
                 Err(error) => {
@@ -70,18 +70,18 @@ impl Shared {
     }
 
     /// Creates a cluster with this member alone.
-    async fn found(&self, replication_factor: u32) -> Result<(Identity, Group), MetaError> {
-        let replication_factor = check_replication_factor(replication_factor).map_err(MetaError::Refused)?;
+    async fn found(&self, replication_factor: u32) -> Result<(MemberIdentity, RaftGroup), MetaError> {
+        let replication_factor = check_replication_factor(replication_factor).map_err(MetaError::Rejected)?;
         let cluster = ClusterId(u128::from_le_bytes(random_bytes()?));
-        let stage = Stage::Founding { replication_factor };
-        let identity = Identity::new(cluster, FOUNDER, stage);
+        let stage = JoinStage::Founding { replication_factor };
+        let identity = MemberIdentity::new(cluster, FOUNDER, stage);
         self.identity_file.save(&identity)?;
         info!(%cluster, "creating a cluster");
-        self.begin(identity, LogStore::open(&self.folder)?).await
+        self.begin(identity, LogStore::open(&self.directory)?).await
     }
 
     /// Asks each peer once to accept this node.
-    async fn ask_peers(&self) -> Result<Option<Identity>, MetaError> {
+    async fn ask_peers(&self) -> Result<Option<MemberIdentity>, MetaError> {
         let mut addresses: Vec<String> =
             self.options.peers.iter().filter(|peer| **peer != self.options.address).cloned().collect();
         let mut asked = 0;
@@ -96,7 +96,7 @@ impl Shared {
                 }
                 Ok(response) => return identity_of(&response).map(Some),
                 Err(Refusal::Unavailable(reason)) => debug!(address, reason, "could not join through peer"),
-                Err(refusal) => return Err(MetaError::Refused(refusal)),
+                Err(refusal) => return Err(MetaError::Rejected(refusal)),
             }
         }
         Ok(None)
@@ -133,7 +133,7 @@ impl Shared {
 }
 
 /// Rejects a second `cluster init`, which is a harmless mistake.
-pub(super) fn refuse_second_init(request: InitRequest, group: &Group) {
+pub(super) fn reject_second_init(request: InitRequest, group: &RaftGroup) {
     let message = format!("the cluster is initialised already, as {}", group.cluster());
     // Sending fails if the operator no longer waits.
     let _ = request.answer.send(Err(Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, message)));
@@ -146,10 +146,10 @@ fn check_replication_factor(asked: u32) -> Result<u16, Refusal> {
     Ok(factor.unsigned_abs())
 }
 
-fn identity_of(response: &wire::JoinResponse) -> Result<Identity, MetaError> {
-    let cluster = response.cluster_id.parse().map_err(|error| MetaError::Refused(Refusal::from(error)))?;
+fn identity_of(response: &wire::JoinResponse) -> Result<MemberIdentity, MetaError> {
+    let cluster = response.cluster_id.parse().map_err(|error| MetaError::Rejected(Refusal::from(error)))?;
     if response.node == 0 {
-        return Err(MetaError::Refused(Refusal::Protocol("the cluster gave no node id".to_owned())));
+        return Err(MetaError::Rejected(Refusal::Protocol("the cluster gave no node id".to_owned())));
     }
-    Ok(Identity::new(cluster, NodeId(response.node), Stage::Joining))
+    Ok(MemberIdentity::new(cluster, NodeId(response.node), JoinStage::Joining))
 }

@@ -14,10 +14,10 @@ use tracing::info;
 use super::{Shared, io_error};
 use crate::catalog::Catalog;
 use crate::error::MetaError;
-use crate::identity::{Identity, Stage};
-use crate::log::{CatalogImage, EntryId, ImageFile, LogStore, Members, Vote, VoteFile, write_whole};
-use crate::raft::Group;
-use crate::service::Phase;
+use crate::identity::{JoinStage, MemberIdentity};
+use crate::log::{EntryId, LogStore, MemberConfig, RaftSnapshot, SnapshotFile, StoredVote, VoteFile, write_whole};
+use crate::raft::RaftGroup;
+use crate::service::MemberPhase;
 
 /// The file that exists while the snapshot and the vote have no identity beside them.
 const UNFINISHED: &str = "recovering";
@@ -33,7 +33,7 @@ pub(super) struct FoundRequest {
 /// The member's service for `meridian cluster recover`.
 #[derive(Clone)]
 pub struct FounderService {
-    pub(super) phase: watch::Receiver<Phase>,
+    pub(super) phase: watch::Receiver<MemberPhase>,
     /// Closed once the member belongs to a group.
     pub(super) found: mpsc::Sender<FoundRequest>,
 }
@@ -42,9 +42,9 @@ pub struct FounderService {
 impl Founder for FounderService {
     async fn describe(&self, _: Request<wire::DescribeFounderRequest>) -> Result<Response<wire::FounderState>, Status> {
         Ok(Response::new(match &*self.phase.borrow() {
-            Phase::Waiting => wire::FounderState::default(),
-            Phase::Running(running) => describe(&running.group),
-            Phase::Failed(reason) => return Err(Refusal::Unavailable(reason.clone()).into()),
+            MemberPhase::Waiting => wire::FounderState::default(),
+            MemberPhase::Running(running) => describe(&running.group),
+            MemberPhase::Failed(reason) => return Err(Refusal::Unavailable(reason.clone()).into()),
         }))
     }
 
@@ -57,7 +57,7 @@ impl Founder for FounderService {
     }
 }
 
-fn describe(group: &Group) -> wire::FounderState {
+fn describe(group: &RaftGroup) -> wire::FounderState {
     group.read(|state| {
         let (catalog, recovered) = (&state.catalog, state.catalog.recovered());
         let data_nodes = catalog.nodes().filter(|node| node.role == NodeRole::Data && !catalog.is_given_up(node.id));
@@ -74,7 +74,7 @@ impl Shared {
     pub(super) async fn found_recovered(
         &self,
         FoundRequest { request, answer }: FoundRequest,
-    ) -> Result<Option<(Identity, Group)>, MetaError> {
+    ) -> Result<Option<(MemberIdentity, RaftGroup)>, MetaError> {
         let founded = match self.recover(request) {
             Ok((cluster, catalog, node)) => self.begin_on(cluster, catalog, node).await.map(Some),
             Err(refusal) => {
@@ -106,30 +106,30 @@ impl Shared {
         cluster: ClusterId,
         catalog: Catalog,
         node: NodeId,
-    ) -> Result<(Identity, Group), MetaError> {
+    ) -> Result<(MemberIdentity, RaftGroup), MetaError> {
         let last = Some(EntryId { term: FIRST_TERM, node: node.0, index: catalog.version().0 });
         let members =
-            Members { voters: vec![[node.0].into()], addresses: [(node.0, self.options.address.clone())].into() };
-        let identity = Identity::new(cluster, node, Stage::Settled);
-        write_whole(&self.folder.join(UNFINISHED), 1, &[])?;
-        ImageFile::new(&self.folder).save(&CatalogImage { last, members_set_by: last, members, catalog })?;
-        VoteFile::new(&self.folder).save(Vote { term: FIRST_TERM, node: node.0, committed: false })?;
+            MemberConfig { voters: vec![[node.0].into()], addresses: [(node.0, self.options.address.clone())].into() };
+        let identity = MemberIdentity::new(cluster, node, JoinStage::Joined);
+        write_whole(&self.directory.join(UNFINISHED), 1, &[])?;
+        SnapshotFile::new(&self.directory).save(&RaftSnapshot { last, members_set_by: last, members, catalog })?;
+        VoteFile::new(&self.directory).save(StoredVote { term: FIRST_TERM, node: node.0, committed: false })?;
         self.identity_file.save(&identity)?;
-        clear_unfinished(&self.folder, true)?;
+        clear_unfinished(&self.directory, true)?;
         info!(%cluster, %node, "creating a meta group from a recovered catalog");
-        self.begin(identity, LogStore::open(&self.folder)?).await
+        self.begin(identity, LogStore::open(&self.directory)?).await
     }
 }
 
 /// Removes the leftovers of founding a group: its marker, and without an identity all that it wrote.
-pub(super) fn clear_unfinished(folder: &Path, has_identity: bool) -> Result<(), MetaError> {
-    let marker = folder.join(UNFINISHED);
+pub(super) fn clear_unfinished(directory: &Path, has_identity: bool) -> Result<(), MetaError> {
+    let marker = directory.join(UNFINISHED);
     if !marker.exists() {
         return Ok(());
     }
-    let written = [ImageFile::new(folder).path().to_owned(), VoteFile::new(folder).path().to_owned()];
+    let written = [SnapshotFile::new(directory).path().to_owned(), VoteFile::new(directory).path().to_owned()];
     for path in written.into_iter().filter(|path| !has_identity && path.exists()).chain([marker]) {
-        let removed = std::fs::remove_file(&path).and_then(|()| std::fs::File::open(folder)?.sync_all());
+        let removed = std::fs::remove_file(&path).and_then(|()| std::fs::File::open(directory)?.sync_all());
         removed.map_err(|source| io_error("remove", &path, source))?;
     }
     Ok(())
@@ -142,10 +142,10 @@ mod tests {
     #[test]
     fn only_a_founding_without_identity_is_undone() {
         let left = |names: &[&str], has_identity| {
-            let folder = tempfile::tempdir().unwrap();
-            names.iter().for_each(|name| std::fs::write(folder.path().join(name), "").unwrap());
-            clear_unfinished(folder.path(), has_identity).unwrap();
-            std::fs::read_dir(folder.path()).unwrap().count()
+            let directory = tempfile::tempdir().unwrap();
+            names.iter().for_each(|name| std::fs::write(directory.path().join(name), "").unwrap());
+            clear_unfinished(directory.path(), has_identity).unwrap();
+            std::fs::read_dir(directory.path()).unwrap().count()
         };
         assert_eq!(left(&[UNFINISHED, "image"], false), 0);
         assert_eq!(left(&[UNFINISHED, "image", "vote"], true), 2);

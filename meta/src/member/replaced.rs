@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use meridian_cluster::Channels;
+use meridian_cluster::ChannelPool;
 use meridian_proto::catalog::{Node, NodeRole, NodeState};
 use meridian_proto::wire::recovery_client::RecoveryClient;
 use meridian_proto::{ClusterId, wire};
 
 use crate::catalog::Catalog;
-use crate::raft::Group;
+use crate::raft::RaftGroup;
 
 /// Pause between two rounds of questions.
 const ASK_AGAIN: Duration = Duration::from_millis(500);
@@ -23,12 +23,12 @@ const WITNESSES_MAX: usize = 8;
 
 /// Some data nodes, and the generation of the catalog that lists them.
 #[derive(Clone, Default)]
-pub(super) struct Witnesses {
+pub(super) struct RecoveryWitnesses {
     generation: u64,
     addresses: Vec<String>,
 }
 
-impl Witnesses {
+impl RecoveryWitnesses {
     /// Picks among the data nodes that `is_asked` accepts. Each round picks others.
     pub fn pick(catalog: &Catalog, round: usize, is_asked: impl Fn(&Node) -> bool) -> Self {
         let nodes: Vec<_> = catalog.nodes().filter(|node| node.role == NodeRole::Data && is_asked(node)).collect();
@@ -41,7 +41,7 @@ impl Witnesses {
     }
 
     /// The reason to end, if one of the nodes belongs to a later group.
-    pub async fn ask(&self, cluster: ClusterId, channels: &Channels) -> Option<String> {
+    pub async fn ask(&self, cluster: ClusterId, channels: &ChannelPool) -> Option<String> {
         let asked = self.addresses.iter().map(|address| async move {
             let mut client = RecoveryClient::new(channels.channel(address));
             let answer = tokio::time::timeout(PATIENCE, client.read_fence(wire::ReadFenceRequest {})).await;
@@ -60,12 +60,12 @@ impl Witnesses {
 
 /// Asks the data nodes that count as dead, or all while no leader is heard, for as long as the member runs. A member
 /// applies its log only under a leader, so without one it also asks the nodes that are `logged`.
-pub(super) async fn run(group: Group, logged: Witnesses, channels: Channels) {
+pub(super) async fn run(group: RaftGroup, logged: RecoveryWitnesses, channels: ChannelPool) {
     for round in 0.. {
         tokio::time::sleep(ASK_AGAIN).await;
         let is_current = group.is_current(PATIENCE);
         let is_asked = |node: &Node| !is_current || node.state == NodeState::Dead;
-        let witnesses = group.read(|state| Witnesses::pick(&state.catalog, round, is_asked));
+        let witnesses = group.read(|state| RecoveryWitnesses::pick(&state.catalog, round, is_asked));
         let mut reason = witnesses.ask(group.cluster(), &channels).await;
         if reason.is_none() && !is_current {
             reason = logged.ask(group.cluster(), &channels).await;

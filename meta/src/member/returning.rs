@@ -5,40 +5,40 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use meridian_proto::start::Start;
+use meridian_proto::start::ProcessStart;
 use meridian_proto::wire;
 use meridian_proto::wire::meta_client::MetaClient as WireClient;
 
 use super::MemberOptions;
-use super::replaced::Witnesses;
-use crate::catalog::{Catalog, Proposal};
+use super::replaced::RecoveryWitnesses;
+use crate::catalog::{Catalog, CommandProposal};
 use crate::error::MetaError;
-use crate::identity::{Identity, random_mark};
-use crate::log::{Opened, Payload};
+use crate::identity::{MemberIdentity, random_nonce};
+use crate::log::{OpenedLog, RaftPayload};
 
 /// Longest wait for the peers. A peer that does not answer is no reason to reject the directory.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Rejects the directory when a configured peer says that it belongs to another cluster or node, or is a copy.
-pub(super) async fn ask_peers(identity: &Identity, options: &MemberOptions) -> Result<(), MetaError> {
-    let start = identity.next_start(random_mark()?);
+pub(super) async fn ask_peers(identity: &MemberIdentity, options: &MemberOptions) -> Result<(), MetaError> {
+    let start = identity.next_start(random_nonce()?);
     ask(identity, options, &start, &options.peers).await
 }
 
 /// Rejects the directory in the same way, by its own catalog and the nodes in it. Returns the data nodes that it asked.
 pub(super) async fn ask_known(
-    identity: &Identity,
+    identity: &MemberIdentity,
     options: &MemberOptions,
-    opened: &Opened,
-) -> Result<Witnesses, MetaError> {
-    let start = identity.next_start(random_mark()?);
+    opened: &OpenedLog,
+) -> Result<RecoveryWitnesses, MetaError> {
+    let start = identity.next_start(random_nonce()?);
     let catalog = access_catalog(opened);
     let own_name = catalog.node(identity.node).map(|node| node.name.as_str());
     let against = other_name(own_name, &options.name).or_else(|| catalog.objection(&start));
-    against.map_or(Ok(()), |reason| Err(refused(options, &reason)))?;
-    let witnesses = Witnesses::pick(&catalog, 0, |_| true);
+    against.map_or(Ok(()), |reason| Err(rejection(options, &reason)))?;
+    let witnesses = RecoveryWitnesses::pick(&catalog, 0, |_| true);
     if let Some(reason) = witnesses.ask(identity.cluster, &options.channels).await {
-        return Err(refused(options, &format!("cannot be used: {reason}")));
+        return Err(rejection(options, &format!("cannot be used: {reason}")));
     }
     // These include the node's own last address: if the directory was copied, the original may still run there.
     let known = catalog.access_nodes().map(|node| node.address.clone());
@@ -47,9 +47,9 @@ pub(super) async fn ask_known(
 }
 
 async fn ask(
-    identity: &Identity,
+    identity: &MemberIdentity,
     options: &MemberOptions,
-    start: &Start,
+    start: &ProcessStart,
     addresses: &[String],
 ) -> Result<(), MetaError> {
     let request = wire::StatusRequest {
@@ -69,16 +69,16 @@ async fn ask(
     }));
     let answers: Vec<_> = asked.await.into_iter().flatten().collect();
     let against = answers.iter().find_map(|(peer, status)| contradiction(identity, options, peer, status));
-    against.map_or(Ok(()), |reason| Err(refused(options, &reason)))
+    against.map_or(Ok(()), |reason| Err(rejection(options, &reason)))
 }
 
-fn refused(options: &MemberOptions, reason: &str) -> MetaError {
+fn rejection(options: &MemberOptions, reason: &str) -> MetaError {
     MetaError::Identity(format!("data directory {} {reason}", options.directory.join("meta").display()))
 }
 
 /// A reason against the directory in a peer's answer, if there is one.
 fn contradiction(
-    identity: &Identity,
+    identity: &MemberIdentity,
     options: &MemberOptions,
     peer: &str,
     status: &wire::StatusResponse,
@@ -106,13 +106,13 @@ fn other_name(known: Option<&str>, name: &str) -> Option<String> {
 }
 
 /// The catalog from the directory's Raft snapshot and log. All commands count, since the ids of nodes depend on chunks.
-fn access_catalog(opened: &Opened) -> Catalog {
-    let image = opened.images.saved().unwrap_or_default();
+fn access_catalog(opened: &OpenedLog) -> Catalog {
+    let image = opened.snapshots.saved().unwrap_or_default();
     let mut catalog = image.catalog.clone();
     let after = image.last.map_or(0, |last| last.index + 1);
     for entry in opened.store.entries(after.., usize::MAX) {
-        if let Payload::Command(bytes) = &entry.payload
-            && let Some(proposal) = Proposal::decode(bytes)
+        if let RaftPayload::Command(bytes) = &entry.payload
+            && let Some(proposal) = CommandProposal::decode(bytes)
         {
             // A command that was rejected then is rejected again.
             let _ = catalog.apply_proposal(entry.id.index, proposal);
@@ -123,15 +123,15 @@ fn access_catalog(opened: &Opened) -> Catalog {
 
 #[cfg(test)]
 mod tests {
-    use meridian_cluster::Channels;
+    use meridian_cluster::ChannelPool;
     use meridian_proto::{ClusterId, NodeId};
 
     use super::*;
-    use crate::identity::Stage;
+    use crate::identity::JoinStage;
 
     #[test]
     fn peers_reject_another_nodes_directory() {
-        let identity = Identity::new(ClusterId(7), NodeId(2), Stage::Settled);
+        let identity = MemberIdentity::new(ClusterId(7), NodeId(2), JoinStage::Joined);
         let status = |cluster: u128, objection: &str| {
             let node = wire::Node { id: 2, name: "an2".to_owned(), ..wire::Node::default() };
             let nodes = vec![wire::NodeStatus { node: Some(node), ..wire::NodeStatus::default() }];
@@ -140,7 +140,7 @@ mod tests {
         };
         let check = |name: &str, status: &wire::StatusResponse| {
             let (peers, name) = (vec!["a:1".to_owned()], name.to_owned());
-            let options = MemberOptions { peers, name, ..MemberOptions::new("", "b:1", Channels::new()) };
+            let options = MemberOptions { peers, name, ..MemberOptions::new("", "b:1", ChannelPool::new()) };
             contradiction(&identity, &options, "a:1", status)
         };
         assert_eq!(check("an2", &status(7, "")), None);
@@ -150,7 +150,7 @@ mod tests {
         assert!(refused("an2", status(8, "")).contains("but a:1 is of cluster 0000"));
         assert_eq!(refused("an1", status(7, "")), "belongs to node \"an2\", this process was started as \"an1\"");
         assert_eq!(refused("an2", status(7, "it is a copy")), "cannot be used: it is a copy");
-        let options = MemberOptions::new("", "b:1", Channels::new());
+        let options = MemberOptions::new("", "b:1", ChannelPool::new());
         let elsewhere = contradiction(&identity, &options, "a:1", &status(8, ""));
         assert_eq!(elsewhere, None, "an address of the past, where another cluster is now");
     }

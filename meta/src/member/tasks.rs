@@ -4,9 +4,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use meridian_cluster::{Channels, MetaClient, NodeChannel};
+use meridian_cluster::{ChannelPool, MetaClient, NodeChannel};
 use meridian_proto::catalog::REPLICATION_FACTOR_DEFAULT;
-use meridian_proto::command::{Command, Reply};
+use meridian_proto::command::{CommandReply, MetaCommand};
 use meridian_proto::release::Release;
 use meridian_proto::replicas::LogEnd;
 use meridian_proto::wire::meta_client::MetaClient as WireClient;
@@ -17,13 +17,13 @@ use tokio_stream::wrappers::ReceiverStream;
 use tracing::debug;
 
 use super::{MemberOptions, Shared, replaced};
-use crate::catalog::{Catalog, Proposal};
+use crate::catalog::{Catalog, CommandProposal};
 use crate::error::MetaError;
-use crate::identity::{Identity, Stage};
+use crate::identity::{JoinStage, MemberIdentity};
 use crate::leader::{self, Heartbeat};
 use crate::log::DiskSpace;
-use crate::raft::{Failure, Group};
-use crate::service::{Phase, Running};
+use crate::raft::{RaftFailure, RaftGroup};
+use crate::service::{MemberPhase, RunningMember};
 
 /// Longest wait for one attempt to announce this start.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -35,17 +35,17 @@ const DISCOVER: Duration = Duration::from_millis(500);
 const LEADER_SILENCE: Duration = Duration::from_secs(1);
 
 impl Shared {
-    pub(super) fn start_tasks(&self, running: &Running, identity: &Identity) {
+    pub(super) fn start_tasks(&self, running: &RunningMember, identity: &MemberIdentity) {
         let group = running.group.clone();
         let observed = std::sync::Arc::clone(&running.observed);
         let (voters_max, dead_after) = (self.options.voters_max, self.options.dead_after);
         self.keep(tokio::spawn(leader::run(group, observed, voters_max, dead_after, self.options.repair_after)));
         self.keep(tokio::spawn(running.group.clone().log_leaders()));
         self.keep(tokio::spawn(running.group.clone().hold_back_elections()));
-        let reporter = Reporter {
+        let reporter = MemberHeartbeats {
             group: running.group.clone(),
             cluster: identity.cluster,
-            folder: self.folder.clone(),
+            directory: self.directory.clone(),
             channels: self.options.channels.clone(),
             heartbeat: self.options.heartbeat,
         };
@@ -58,8 +58,8 @@ impl Shared {
     }
 
     /// Announces this process to the cluster, and repeats it until the cluster has confirmed it (R3).
-    pub(super) async fn announce(&self, group: &Group, identity: &Identity) -> Result<(), MetaError> {
-        let start = Command::StartNode {
+    pub(super) async fn announce(&self, group: &RaftGroup, identity: &MemberIdentity) -> Result<(), MetaError> {
+        let start = MetaCommand::StartNode {
             start: identity.start(),
             address: self.options.address.clone(),
             sql_address: self.options.sql_address.clone(),
@@ -76,7 +76,7 @@ impl Shared {
             match announced {
                 Ok(()) => return Ok(()),
                 Err(Refusal::Unavailable(reason)) => debug!(reason, "could not announce this start to the cluster yet"),
-                Err(refusal) => return Err(MetaError::Refused(refusal)),
+                Err(refusal) => return Err(MetaError::Rejected(refusal)),
             }
             tokio::time::sleep(ANNOUNCE_AGAIN).await;
         }
@@ -84,7 +84,7 @@ impl Shared {
 
     /// Announces the start, but only to a leader that this member has heard. At the peers' addresses there may be
     /// another cluster, in which this node's id belongs to another node.
-    async fn announce_to_leader(&self, group: &Group, start: &Command) -> Result<(), Refusal> {
+    async fn announce_to_leader(&self, group: &RaftGroup, start: &MetaCommand) -> Result<(), Refusal> {
         let leader = group.leader_address();
         if leader.is_empty() || !group.is_current(LEADER_SILENCE) {
             return Err(Refusal::Unavailable("no leader was heard".to_owned()));
@@ -98,7 +98,12 @@ impl Shared {
         })
     }
 
-    async fn announce_as_leader(&self, group: &Group, identity: &Identity, start: &Command) -> Result<(), Refusal> {
+    async fn announce_as_leader(
+        &self,
+        group: &RaftGroup,
+        identity: &MemberIdentity,
+        start: &MetaCommand,
+    ) -> Result<(), Refusal> {
         // A leader that was just elected may not have applied all earlier entries yet.
         let caught_up = async {
             let confirmed = group.confirm().await?;
@@ -108,18 +113,19 @@ impl Shared {
         let late = |_| Refusal::Unavailable("no quorum in time".to_owned());
         tokio::time::timeout(ANNOUNCE_TIMEOUT, caught_up).await.map_err(late)?.map_err(unavailable)?;
         let is_new = group.read(|state| !state.catalog.gave_node_id(identity.node));
-        if let Stage::Founding { replication_factor } = identity.stage
+        if let JoinStage::Founding { replication_factor } = identity.stage
             && is_new
         {
-            let setting = Command::SetSetting {
+            let setting = MetaCommand::SetSetting {
                 name: REPLICATION_FACTOR_DEFAULT.to_owned(),
                 value: Some(replication_factor.to_string()),
             };
             // The commands are one entry. So if the catalog knows the founder, it also has the settings.
-            let version = Command::RaiseVersion(Release::own().version);
-            let commands = vec![Command::JoinNode(self.join_command()), setting, Catalog::place_by_shard(), version];
-            match propose(group, Command::Batch(commands)).await? {
-                Reply::Batch(replies) if replies.first() == Some(&Reply::Node(identity.node)) => {}
+            let version = MetaCommand::RaiseVersion(Release::own().version);
+            let commands =
+                vec![MetaCommand::JoinNode(self.join_command()), setting, Catalog::place_by_shard(), version];
+            match propose(group, MetaCommand::Batch(commands)).await? {
+                CommandReply::Batch(replies) if replies.first() == Some(&CommandReply::Node(identity.node)) => {}
                 reply => return Err(Refusal::Protocol(format!("unexpected reply to the first join: {reply:?}"))),
             }
         }
@@ -127,8 +133,8 @@ impl Shared {
     }
 }
 
-async fn propose(group: &Group, command: Command) -> Result<Reply, Refusal> {
-    let proposal = Proposal::once(command);
+async fn propose(group: &RaftGroup, command: MetaCommand) -> Result<CommandReply, Refusal> {
+    let proposal = CommandProposal::once(command);
     match tokio::time::timeout(ANNOUNCE_TIMEOUT, group.propose(&proposal)).await {
         Ok(Ok((answer, _))) => answer.outcome,
         Ok(Err(failure)) => Err(unavailable(failure)),
@@ -136,25 +142,25 @@ async fn propose(group: &Group, command: Command) -> Result<Reply, Refusal> {
     }
 }
 
-fn unavailable(failure: Failure) -> Refusal {
+fn unavailable(failure: RaftFailure) -> Refusal {
     match failure {
-        Failure::NotLeader(leader) => Refusal::Unavailable(format!("the meta leader is at \"{leader}\"")),
-        Failure::Unavailable(reason) => Refusal::Unavailable(reason),
+        RaftFailure::NotLeader(leader) => Refusal::Unavailable(format!("the meta leader is at \"{leader}\"")),
+        RaftFailure::Unavailable(reason) => Refusal::Unavailable(reason),
     }
 }
 
 /// Sends heartbeats to the current leader.
-struct Reporter {
-    group: Group,
+struct MemberHeartbeats {
+    group: RaftGroup,
     cluster: ClusterId,
     /// The member's directory, for its disk's figures.
-    folder: PathBuf,
-    channels: Channels,
+    directory: PathBuf,
+    channels: ChannelPool,
     heartbeat: Duration,
 }
 
-impl Reporter {
-    async fn run(self, observed: std::sync::Arc<leader::Observed>) {
+impl MemberHeartbeats {
+    async fn run(self, observed: std::sync::Arc<leader::ObservedNodes>) {
         loop {
             if self.group.leadership().is_some() {
                 observed.note(self.group.node(), self.own_heartbeat());
@@ -162,7 +168,7 @@ impl Reporter {
                 && leader != self.group.node()
                 && let Some(address) = self.group.address_of(leader)
             {
-                self.report_to(leader, WireClient::new(self.channels.node_channel(leader, &address))).await;
+                self.send_heartbeats_to(leader, WireClient::new(self.channels.node_channel(leader, &address))).await;
             }
             tokio::time::sleep(self.heartbeat).await;
         }
@@ -182,31 +188,31 @@ impl Reporter {
 
     /// The disk's figures; zeros if they cannot be read.
     fn space(&self) -> DiskSpace {
-        DiskSpace::of(&self.folder).unwrap_or_default()
+        DiskSpace::of(&self.directory).unwrap_or_default()
     }
 
-    fn report(&self) -> wire::NodeReport {
+    fn next_heartbeat(&self) -> wire::NodeReport {
         let space = self.space();
         let start = self.group.own_start();
         wire::NodeReport {
             node: start.node.0,
             incarnation: start.incarnation.0,
-            mark: start.mark.0,
+            mark: start.nonce.0,
             cluster_id: self.cluster.to_string(),
             catalog_version: self.group.read(|state| state.catalog.version()).0,
             disk_free_bytes: space.available_bytes,
             disk_used_bytes: space.used_bytes,
-            time_zone_rules: meridian_proto::zone::Database::get().version.clone(),
+            time_zone_rules: meridian_proto::zone::ZoneDatabase::get().version.clone(),
             ..Default::default()
         }
     }
 
     /// Sends heartbeats to one leader until it no longer leads. A node that was removed gets no log any more, but
     /// learns of its removal from these answers.
-    async fn report_to(&self, leader: NodeId, mut client: WireClient<NodeChannel>) {
+    async fn send_heartbeats_to(&self, leader: NodeId, mut client: WireClient<NodeChannel>) {
         let (sender, receiver) = mpsc::channel(1);
         // The channel is empty and has room for one report.
-        let _ = sender.try_send(self.report());
+        let _ = sender.try_send(self.next_heartbeat());
         let call = client.report(ReceiverStream::new(receiver));
         let Ok(Ok(answer)) = tokio::time::timeout(ANNOUNCE_TIMEOUT, call).await else { return };
         let mut orders = answer.into_inner();
@@ -217,7 +223,7 @@ impl Reporter {
                 Ok(Ok(None)) | Err(_) => return,
             }
             tokio::time::sleep(self.heartbeat).await;
-            if sender.send(self.report()).await.is_err() {
+            if sender.send(self.next_heartbeat()).await.is_err() {
                 return;
             }
         }
@@ -228,8 +234,8 @@ impl Reporter {
 /// have moved at once, this one may have been removed or started elsewhere, or it may be configured for another
 /// cluster.
 struct Discovery {
-    group: Group,
-    phase: watch::Receiver<Phase>,
+    group: RaftGroup,
+    phase: watch::Receiver<MemberPhase>,
     options: MemberOptions,
 }
 
@@ -290,7 +296,7 @@ impl Discovery {
     }
 
     fn question(&self) -> wire::StatusRequest {
-        let is_announced = matches!(&*self.phase.borrow(), Phase::Running(running) if running.is_announced);
+        let is_announced = matches!(&*self.phase.borrow(), MemberPhase::Running(running) if running.is_announced);
         let stage = if is_announced { wire::StartStage::Announced } else { wire::StartStage::Running };
         wire::StatusRequest {
             with_placement: false,

@@ -6,15 +6,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_proto::NodeId;
 
-use super::{Candidate, Placement, Problem};
+use super::{CandidateNode, Placement, PlacementProblem};
 
 /// Places every slot. Existing places are kept, and missing replicas go to the emptiest nodes.
 #[must_use]
-pub fn place(problem: &Problem, previous: &Placement) -> Placement {
+pub fn place(problem: &PlacementProblem, previous: &Placement) -> Placement {
     let mut draft = Draft::new(problem, previous);
     draft.fill();
     if problem.may_move {
-        draft.level_copies();
+        draft.level_replicas();
         draft.level_primaries();
     }
     draft.slots.iter().map(|nodes| nodes.iter().map(|node| problem.candidates[*node].node).collect()).collect()
@@ -22,8 +22,8 @@ pub fn place(problem: &Problem, previous: &Placement) -> Placement {
 
 /// An unfinished placement. Nodes are positions in the list of candidates.
 struct Draft<'a> {
-    candidates: &'a [Candidate],
-    copies: usize,
+    candidates: &'a [CandidateNode],
+    replicas: usize,
     slots: Vec<Vec<usize>>,
     /// Number of slots that each node leads.
     primaries: Vec<usize>,
@@ -33,18 +33,18 @@ struct Draft<'a> {
 
 impl<'a> Draft<'a> {
     /// Starts with the places of `previous` that can be kept.
-    fn new(problem: &'a Problem, previous: &Placement) -> Self {
+    fn new(problem: &'a PlacementProblem, previous: &Placement) -> Self {
         let candidates = &problem.candidates[..];
         let positions: BTreeMap<NodeId, usize> = candidates.iter().map(|of| of.node).zip(0..).collect();
         let mut draft = Self {
             candidates,
-            copies: problem.copies.min(candidates.len()),
+            replicas: problem.replicas.min(candidates.len()),
             slots: vec![Vec::new(); problem.slot_count],
             primaries: vec![0; candidates.len()],
             held: vec![BTreeSet::new(); candidates.len()],
         };
         for (slot, nodes) in previous.iter().enumerate().take(problem.slot_count) {
-            for node in nodes.iter().filter_map(|node| positions.get(node)).take(draft.copies) {
+            for node in nodes.iter().filter_map(|node| positions.get(node)).take(draft.replicas) {
                 draft.add(slot, *node);
             }
         }
@@ -69,7 +69,7 @@ impl<'a> Draft<'a> {
 
     fn fill(&mut self) {
         for slot in 0..self.slots.len() {
-            while self.slots[slot].len() < self.copies {
+            while self.slots[slot].len() < self.replicas {
                 let Some(node) = self.pick_node(slot) else { break };
                 self.add(slot, node);
             }
@@ -99,7 +99,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Moves replicas into unused zones, then from full nodes to empty ones.
-    fn level_copies(&mut self) {
+    fn level_replicas(&mut self) {
         for slot in 0..self.slots.len() {
             while let Some((source, target)) = self.pick_other_zone(slot) {
                 self.replace(slot, source, target);

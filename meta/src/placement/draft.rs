@@ -6,35 +6,35 @@ use std::ops::Range;
 
 use meridian_proto::NodeId;
 
-use super::{Candidate, Placement, Problem};
+use super::{CandidateNode, Placement, PlacementProblem};
 
 /// The number 1 in shares, which are fixed-point numbers. The product of two numbers of shards is below it.
 const WHOLE: i64 = 1 << 32;
 /// Most alternatives that are compared for one step. More would make large plans slow and hardly better.
 pub(super) const CHOICES_MAX: usize = 64;
 
-pub(super) struct Draft<'a> {
-    pub candidates: &'a [Candidate],
+pub(super) struct PlacementDraft<'a> {
+    pub candidates: &'a [CandidateNode],
     /// The nodes that may give and take replicas.
     pub open: Vec<usize>,
     /// Number of replicas that each slot must have.
-    pub copy_count: usize,
+    pub replica_count: usize,
     pub slots: Vec<Vec<usize>>,
-    pub shards: Vec<Shard>,
-    pub nodes: Vec<Tally>,
+    pub shards: Vec<DraftShard>,
+    pub nodes: Vec<DraftNode>,
     previous: &'a Placement,
 }
 
 #[derive(Clone, Default)]
-pub(super) struct Shard {
+pub(super) struct DraftShard {
     pub slots: Vec<usize>,
     pub primary_count: usize,
 }
 
 /// The counts of one node.
-pub(super) struct Tally {
+pub(super) struct DraftNode {
     pub shards: Range<usize>,
-    pub copy_count: usize,
+    pub replica_count: usize,
     pub primary_count: usize,
     /// Number of replicas that the previous placement did not have on the node.
     pub new_count: usize,
@@ -43,29 +43,29 @@ pub(super) struct Tally {
     shared: Vec<i64>,
 }
 
-impl<'a> Draft<'a> {
+impl<'a> PlacementDraft<'a> {
     /// Starts with the places of `previous` that can be kept.
-    pub fn new(problem: &'a Problem, previous: &'a Placement) -> Self {
+    pub fn new(problem: &'a PlacementProblem, previous: &'a Placement) -> Self {
         let candidates = &problem.candidates[..];
         let mut shard_count = 0;
-        let tally = |of: &Candidate| {
+        let tally = |of: &CandidateNode| {
             let weight = of.weight.max(1) as usize;
             shard_count += weight;
             let shards = shard_count - weight..shard_count;
-            Tally { shards, copy_count: 0, primary_count: 0, new_count: 0, weight, shared: Vec::new() }
+            DraftNode { shards, replica_count: 0, primary_count: 0, new_count: 0, weight, shared: Vec::new() }
         };
         let mut draft = Self {
             candidates,
             open: (0..candidates.len()).filter(|node| candidates[*node].is_open).collect(),
-            copy_count: problem.copies.min(candidates.len()),
+            replica_count: problem.replicas.min(candidates.len()),
             slots: vec![Vec::new(); problem.slot_count],
             nodes: candidates.iter().map(tally).collect(),
-            shards: vec![Shard::default(); shard_count],
+            shards: vec![DraftShard::default(); shard_count],
             previous,
         };
         let positions: BTreeMap<NodeId, usize> = candidates.iter().map(|of| of.node).zip(0..).collect();
         for (slot, nodes) in previous.iter().enumerate().take(problem.slot_count) {
-            for node in nodes.iter().filter_map(|node| positions.get(node)).take(draft.copy_count) {
+            for node in nodes.iter().filter_map(|node| positions.get(node)).take(draft.replica_count) {
                 draft.add(slot, *node);
             }
         }
@@ -108,7 +108,7 @@ impl<'a> Draft<'a> {
 
     /// Counts an added or removed replica. The slot lists only its other replicas meanwhile.
     fn count(&mut self, slot: usize, node: usize, is_primary: bool, change: isize) {
-        shift(&mut self.nodes[node].copy_count, change);
+        shift(&mut self.nodes[node].replica_count, change);
         if self.is_new(slot, node) {
             shift(&mut self.nodes[node].new_count, change);
         }
@@ -135,7 +135,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Number of replicas on the shard that a slot has, or would have, on a node.
-    pub fn copies_beside(&self, slot: usize, node: usize) -> usize {
+    pub fn replicas_beside(&self, slot: usize, node: usize) -> usize {
         self.shards[self.shard_of(slot, node)].slots.len()
     }
 

@@ -1,15 +1,15 @@
 //! Gives each node many partners: nodes with which it shares slots. A lost node is repaired from its partners. Two
 //! non-primary replicas swap at a time, between the same two shards, so no replica or primary count changes.
 
-use super::draft::{CHOICES_MAX, Draft};
+use super::draft::{CHOICES_MAX, PlacementDraft};
 
 /// Factor by which a node's partners may differ in common slots. An exchange costs two copies, so it must gain much.
 const UNEVEN_FACTOR_MAX: i64 = 2;
 
-impl Draft<'_> {
+impl PlacementDraft<'_> {
     /// Parts nodes that have too many slots in common. Returns whether any replica has moved.
     pub(super) fn mix_partners(&mut self) -> bool {
-        if self.copy_count < 2 {
+        if self.replica_count < 2 {
             return false;
         }
         let limits: Vec<[i64; 2]> = (0..self.nodes.len()).map(|node| self.least_limits(node)).collect();
@@ -57,7 +57,7 @@ impl Draft<'_> {
     /// The least limits that open nodes set for the partners of `node`: in other zones, and in its own.
     fn least_limits(&self, node: usize) -> [i64; 2] {
         let mut limits = [i64::MAX; 2];
-        if self.nodes[node].copy_count > 1 {
+        if self.nodes[node].replica_count > 1 {
             for &other in self.open.iter().filter(|other| **other != node) {
                 let least = &mut limits[usize::from(self.is_near(node, other))];
                 *least = self.limit(node, other).min(*least);

@@ -3,19 +3,19 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 
-use super::draft::Draft;
+use super::draft::PlacementDraft;
 
-impl Draft<'_> {
+impl PlacementDraft<'_> {
     /// Returns whether any primary has changed.
     pub(super) fn level_primaries(&mut self) -> bool {
         let mut has_changed = false;
-        while self.copy_count > 1 && (self.promote_backups() || self.promote_along_chains()) {
+        while self.replica_count > 1 && (self.promote_replicas() || self.promote_along_chains()) {
             has_changed = true;
         }
         has_changed
     }
 
-    fn promote_backups(&mut self) -> bool {
+    fn promote_replicas(&mut self) -> bool {
         let mut has_changed = false;
         for slot in 0..self.slots.len() {
             let Some((&primary, backups)) = self.slots[slot].split_first() else { continue };

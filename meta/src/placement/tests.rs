@@ -9,13 +9,13 @@ use rand_chacha::ChaCha8Rng;
 
 use super::*;
 
-fn candidate(node: u64, weight: u32) -> Candidate {
-    Candidate { node: NodeId(node), weight, load: 0, shard_loads: Vec::new(), zone: None, is_open: true }
+fn candidate(node: u64, weight: u32) -> CandidateNode {
+    CandidateNode { node: NodeId(node), weight, load: 0, shard_loads: Vec::new(), zone: None, is_open: true }
 }
 
-fn problem(nodes: &[(u64, u32)], slot_count: usize, copies: usize) -> Problem {
+fn problem(nodes: &[(u64, u32)], slot_count: usize, replicas: usize) -> PlacementProblem {
     let candidates = nodes.iter().map(|(node, weight)| candidate(*node, *weight)).collect();
-    Problem { candidates, slot_count, copies, may_move: true }
+    PlacementProblem { candidates, slot_count, replicas, may_move: true }
 }
 
 fn primaries(placement: &Placement, node: u64) -> usize {
@@ -23,16 +23,16 @@ fn primaries(placement: &Placement, node: u64) -> usize {
 }
 
 /// Number of copies that must be made to get from one placement to another.
-fn new_copies(before: &Placement, after: &Placement) -> usize {
+fn new_replicas(before: &Placement, after: &Placement) -> usize {
     before.iter().zip(after).map(|(then, now)| now.iter().filter(|node| !then.contains(node)).count()).sum()
 }
 
-fn copies_on(placement: &Placement, node: NodeId) -> usize {
+fn replicas_on(placement: &Placement, node: NodeId) -> usize {
     placement.iter().filter(|nodes| nodes.contains(&node)).count()
 }
 
 /// The fullest shard over the mean, counting the first `roles` nodes of each slot.
-fn unevenness(problem: &Problem, placement: &Placement, roles: usize) -> f64 {
+fn unevenness(problem: &PlacementProblem, placement: &Placement, roles: usize) -> f64 {
     let shards: BTreeMap<_, _> = problem.candidates.iter().map(|of| (of.node, of.weight as u16)).collect();
     let mut counts = BTreeMap::new();
     for (nodes, slot) in placement.iter().zip(0..) {
@@ -45,40 +45,42 @@ fn unevenness(problem: &Problem, placement: &Placement, roles: usize) -> f64 {
 }
 
 /// A cluster whose nodes have the numbers of `shards` in turn, and `zones` in runs.
-fn cluster(node_count: usize, shards: &[u32], zones: usize, slots_per_shard: u32, copies: usize) -> Problem {
-    let node = |at: usize| Candidate {
+fn cluster(node_count: usize, shards: &[u32], zones: usize, slots_per_shard: u32, replicas: usize) -> PlacementProblem {
+    let node = |at: usize| CandidateNode {
         zone: (zones > 0).then(|| at * zones / node_count),
         ..candidate(at as u64 + 1, shards[at % shards.len()])
     };
-    let candidates: Vec<Candidate> = (0..node_count).map(node).collect();
+    let candidates: Vec<CandidateNode> = (0..node_count).map(node).collect();
     let slot_count = candidates.iter().map(|of| of.weight * slots_per_shard).sum::<u32>().next_power_of_two() as usize;
-    Problem { candidates, slot_count, copies, may_move: true }
+    PlacementProblem { candidates, slot_count, replicas, may_move: true }
 }
 
-fn shape(problem: &Problem) -> String {
-    let Problem { candidates, slot_count, copies, .. } = problem;
-    format!("{} nodes like {:?}, {slot_count} slots, {copies} copies", candidates.len(), candidates.last())
+fn shape(problem: &PlacementProblem) -> String {
+    let PlacementProblem { candidates, slot_count, replicas, .. } = problem;
+    format!("{} nodes like {:?}, {slot_count} slots, {replicas} copies", candidates.len(), candidates.last())
 }
 
 #[track_caller]
-fn place_evenly(problem: &Problem, previous: &Placement) -> Placement {
+fn place_evenly(problem: &PlacementProblem, previous: &Placement) -> Placement {
     let placement = place(problem, previous);
-    let figures = [1, problem.copies].map(|roles| unevenness(problem, &placement, roles));
+    let figures = [1, problem.replicas].map(|roles| unevenness(problem, &placement, roles));
     assert!(figures.iter().all(|figure| *figure <= 1.25), "{figures:?} for {}", shape(problem));
     assert!(place(problem, &placement) == placement, "not idempotent for {}", shape(problem));
     placement
 }
 
 /// Places a cluster, then adds a node, then loses another. Each change may move a fifth more than it must.
-fn check_life(mut problem: Problem) {
+fn check_life(mut problem: PlacementProblem) {
     let first = place_evenly(&problem, &vec![]);
     let new = NodeId(1000);
-    problem.candidates.push(Candidate { node: new, ..problem.candidates[0].clone() });
+    problem.candidates.push(CandidateNode { node: new, ..problem.candidates[0].clone() });
     let grown = place_evenly(&problem, &first);
     let lost = problem.candidates.remove(1).node;
     let shrunk = place_evenly(&problem, &grown);
-    let changes =
-        [(new_copies(&first, &grown), copies_on(&grown, new)), (new_copies(&grown, &shrunk), copies_on(&grown, lost))];
+    let changes = [
+        (new_replicas(&first, &grown), replicas_on(&grown, new)),
+        (new_replicas(&grown, &shrunk), replicas_on(&grown, lost)),
+    ];
     assert!(changes.iter().all(|(moved, needed)| moved * 5 <= needed * 6), "{changes:?} for {}", shape(&problem));
     for ((before, after), (_, needed)) in [(&first, &grown), (&grown, &shrunk)].into_iter().zip(changes) {
         let promoted = before.iter().zip(after).filter(|(then, now)| then[0] != now[0]).count();
@@ -87,7 +89,7 @@ fn check_life(mut problem: Problem) {
 }
 
 /// The replicas that each node sends and receives in the repair of `lost`.
-fn repair(problem: &Problem, before: &Placement, lost: NodeId) -> [BTreeMap<NodeId, usize>; 2] {
+fn repair(problem: &PlacementProblem, before: &Placement, lost: NodeId) -> [BTreeMap<NodeId, usize>; 2] {
     let mut fewer = problem.clone();
     fewer.candidates.retain(|of| of.node != lost);
     let [mut sent, mut received] = [BTreeMap::new(), BTreeMap::new()];
@@ -101,8 +103,8 @@ fn repair(problem: &Problem, before: &Placement, lost: NodeId) -> [BTreeMap<Node
 #[test]
 fn the_default_number_of_slots_fills_all_shards_evenly() {
     for (nodes, shards) in [(2, 2), (2, 16), (3, 3), (4, 2), (4, 16), (6, 4), (7, 5), (16, 8), (100, 2)] {
-        for copies in 1..=3 {
-            place_evenly(&cluster(nodes, &[shards], 0, 4, copies), &vec![]);
+        for replicas in 1..=3 {
+            place_evenly(&cluster(nodes, &[shards], 0, 4, replicas), &vec![]);
         }
     }
 }
@@ -110,21 +112,21 @@ fn the_default_number_of_slots_fills_all_shards_evenly() {
 #[test]
 fn shards_stay_even_when_nodes_come_and_go() {
     for (nodes, shards) in [(3, 2), (4, 16), (6, 3), (20, 4)] {
-        (1..=3).for_each(|copies| check_life(cluster(nodes, &[shards], 0, 8, copies)));
+        (1..=3).for_each(|replicas| check_life(cluster(nodes, &[shards], 0, 8, replicas)));
     }
 }
 
 #[test]
 fn shards_of_unlike_nodes_stay_even() {
     for (nodes, shards) in [(8, &[2, 4][..]), (9, &[3, 4, 6]), (12, &[2, 16, 5, 8])] {
-        (1..=3).for_each(|copies| check_life(cluster(nodes, shards, 0, 8, copies)));
+        (1..=3).for_each(|replicas| check_life(cluster(nodes, shards, 0, 8, replicas)));
     }
 }
 
 #[test]
 fn shards_in_zones_stay_even() {
     for (nodes, shards, zones) in [(18, &[4][..], 3), (16, &[2], 2), (24, &[2, 4], 4)] {
-        (1..=3).for_each(|copies| check_life(cluster(nodes, shards, zones, 8, copies)));
+        (1..=3).for_each(|replicas| check_life(cluster(nodes, shards, zones, 8, replicas)));
     }
 }
 
@@ -135,14 +137,14 @@ fn a_hundred_nodes_of_sixteen_shards_stay_even() {
 
 #[test]
 fn all_nodes_send_and_receive_in_a_repair() {
-    for copies in 2..=3 {
-        let problem = cluster(20, &[8], 0, 4, copies);
+    for replicas in 2..=3 {
+        let problem = cluster(20, &[8], 0, 4, replicas);
         let former = by_node::place(&problem, &vec![]);
         for placement in [place(&problem, &vec![]), place(&problem, &former)] {
             for lost in [1, 8, 20].map(NodeId) {
                 for counts in repair(&problem, &placement, lost) {
                     let (most, all) = (*counts.values().max().unwrap(), counts.values().sum::<usize>());
-                    assert!(counts.len() == 19 && most * 7 <= all, "{copies} copies: {counts:?}");
+                    assert!(counts.len() == 19 && most * 7 <= all, "{replicas} copies: {counts:?}");
                 }
             }
         }
@@ -152,11 +154,11 @@ fn all_nodes_send_and_receive_in_a_repair() {
 #[test]
 fn placements_of_the_former_rule_become_even() {
     for (nodes, shards) in [(2, 2), (4, 16), (6, 4), (20, 8)] {
-        for copies in 1..=3 {
-            let problem = cluster(nodes, &[shards], 0, 4, copies);
+        for replicas in 1..=3 {
+            let problem = cluster(nodes, &[shards], 0, 4, replicas);
             let former = by_node::place(&problem, &vec![]);
             assert!(unevenness(&problem, &former, 1) >= 2.0);
-            assert_eq!(place(&Problem { may_move: false, ..problem.clone() }, &former), former);
+            assert_eq!(place(&PlacementProblem { may_move: false, ..problem.clone() }, &former), former);
             place_evenly(&problem, &former);
         }
     }
@@ -167,7 +169,7 @@ fn a_node_that_is_down_moves_no_replica() {
     let mut problem = cluster(9, &[2, 4, 3], 0, 8, 2);
     let before = place(&problem, &vec![]);
     problem.candidates[4].is_open = false;
-    assert_eq!(new_copies(&before, &place(&problem, &before)), 0);
+    assert_eq!(new_replicas(&before, &place(&problem, &before)), 0);
 }
 
 #[test]
@@ -180,7 +182,7 @@ fn few_slots_are_spread_over_the_nodes() {
 /// Logs are replayed through both rules. A new fingerprint here means that released catalogs would change.
 #[test]
 fn the_results_of_both_rules_never_change() {
-    let fingerprint = |rule: fn(&Problem, &Placement) -> Placement| {
+    let fingerprint = |rule: fn(&PlacementProblem, &Placement) -> Placement| {
         let (mut hash, mut placement) = (0_u64, Vec::new());
         for step in 0..60 {
             let shards = [&[2][..], &[4, 2], &[3, 8, 1]][step % 3];
@@ -208,17 +210,17 @@ fn a_node_with_more_shards_gets_more_slots() {
 #[test]
 fn slots_with_data_stay_when_a_node_comes() {
     let before = place(&problem(&[(4, 1), (5, 1)], 16, 1), &vec![]);
-    let more = Problem { may_move: false, ..problem(&[(4, 1), (5, 1), (6, 1)], 16, 1) };
+    let more = PlacementProblem { may_move: false, ..problem(&[(4, 1), (5, 1), (6, 1)], 16, 1) };
     assert_eq!(place(&more, &before), before);
-    assert_eq!(primaries(&place(&Problem { may_move: true, ..more }, &before), 6), 5);
+    assert_eq!(primaries(&place(&PlacementProblem { may_move: true, ..more }, &before), 6), 5);
 }
 
 #[test]
 fn only_the_slots_of_a_lost_node_move() {
     let before = place(&problem(&[(4, 1), (5, 1), (6, 1)], 12, 1), &vec![]);
-    let fewer = Problem { may_move: false, ..problem(&[(4, 1), (6, 1)], 12, 1) };
+    let fewer = PlacementProblem { may_move: false, ..problem(&[(4, 1), (6, 1)], 12, 1) };
     let after = place(&fewer, &before);
-    assert_eq!(new_copies(&before, &after), 4);
+    assert_eq!(new_replicas(&before, &after), 4);
     assert_eq!((primaries(&after, 4), primaries(&after, 6)), (6, 6));
 }
 
@@ -250,10 +252,10 @@ fn replicas_move_apart_when_nodes_get_zones() {
     assert!(place(&problem, &before).iter().all(|nodes| nodes[0].0 / 2 != nodes[1].0 / 2));
 }
 
-fn random_problem(random: &mut ChaCha8Rng) -> Problem {
+fn random_problem(random: &mut ChaCha8Rng) -> PlacementProblem {
     let nodes = random.random_range(0..9);
     let candidates = (0..nodes)
-        .map(|node| Candidate {
+        .map(|node| CandidateNode {
             node: NodeId(node + 1),
             weight: random.random_range(1..9),
             load: random.random_range(0..50),
@@ -262,10 +264,10 @@ fn random_problem(random: &mut ChaCha8Rng) -> Problem {
             is_open: random.random_bool(0.9),
         })
         .collect();
-    Problem {
+    PlacementProblem {
         candidates,
         slot_count: 1 << random.random_range(0..7),
-        copies: random.random_range(1..4),
+        replicas: random.random_range(1..4),
         may_move: random.random_bool(0.5),
     }
 }
@@ -280,8 +282,8 @@ fn every_seed_gives_a_whole_and_stable_placement() {
         second.slot_count = first.slot_count;
         let after = place(&second, &before);
 
-        let copies = second.copies.min(second.candidates.len());
-        assert!(after.iter().all(|nodes| nodes.len() == copies), "seed {seed}");
+        let replicas = second.replicas.min(second.candidates.len());
+        assert!(after.iter().all(|nodes| nodes.len() == replicas), "seed {seed}");
         assert_eq!(place(&second, &after), after, "seed {seed}: not idempotent");
         for nodes in &after {
             let mut unique = nodes.clone();
@@ -290,10 +292,10 @@ fn every_seed_gives_a_whole_and_stable_placement() {
             assert_eq!(unique.len(), nodes.len(), "seed {seed}: a node twice");
         }
         if second.may_move && second.candidates.iter().all(|of| of.is_open) {
-            let zones = |nodes: &mut dyn Iterator<Item = &Candidate>| {
+            let zones = |nodes: &mut dyn Iterator<Item = &CandidateNode>| {
                 nodes.map(|of| of.zone.ok_or(of.node)).collect::<BTreeSet<_>>().len()
             };
-            let possible = zones(&mut second.candidates.iter()).min(copies);
+            let possible = zones(&mut second.candidates.iter()).min(replicas);
             for nodes in &after {
                 assert_eq!(zones(&mut second.candidates.iter().filter(|of| nodes.contains(&of.node))), possible);
             }

@@ -19,9 +19,9 @@ use tracing::{info, warn};
 
 use super::addresses::AddressBook;
 use super::storage::{from_raft_membership, to_raft_membership};
-use super::{Applied, TypeConfig, to_entry_id, to_raft_id};
-use crate::catalog::{Answer, Catalog, History, LeaderMark, Proposal};
-use crate::log::{CatalogImage, EntryId, Images, Members};
+use super::{ApplyResult, TypeConfig, to_entry_id, to_raft_id};
+use crate::catalog::{Catalog, CatalogHistory, CommandProposal, LeaderNonce, ProposalResult};
+use crate::log::{EntryId, MemberConfig, RaftSnapshot, SnapshotStore};
 
 /// Pause between two attempts to save a snapshot on a full disk.
 const WAIT_FOR_SPACE: Duration = Duration::from_secs(1);
@@ -30,7 +30,7 @@ type Result<T> = std::result::Result<T, StorageError<u64>>;
 
 /// The position up to which this member has applied entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Progress {
+pub struct AppliedPosition {
     /// Index of the last applied entry.
     pub applied: u64,
     /// Index of the last entry that changed the catalog.
@@ -39,31 +39,31 @@ pub struct Progress {
 
 /// The state that results from the applied entries.
 #[derive(Clone, Debug, Default)]
-pub struct State {
+pub struct AppliedState {
     pub catalog: Catalog,
-    pub history: History,
+    pub history: CatalogHistory,
     applied: Option<EntryId>,
     members_set_by: Option<EntryId>,
-    members: Members,
+    members: MemberConfig,
 }
 
 /// The state for readers outside the state machine.
-pub(super) struct Published {
-    state: RwLock<State>,
-    progress: watch::Sender<Progress>,
+pub(super) struct PublishedState {
+    state: RwLock<AppliedState>,
+    progress: watch::Sender<AppliedPosition>,
 }
 
-impl Published {
-    pub(super) fn read<T>(&self, read: impl FnOnce(&State) -> T) -> T {
+impl PublishedState {
+    pub(super) fn read<T>(&self, read: impl FnOnce(&AppliedState) -> T) -> T {
         read(&self.state.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    pub(super) fn subscribe(&self) -> watch::Receiver<Progress> {
+    pub(super) fn subscribe(&self) -> watch::Receiver<AppliedPosition> {
         self.progress.subscribe()
     }
 
     /// Changes the state, then publishes the progress. So a task that waited for an index finds its entry applied.
-    fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+    fn change<T>(&self, change: impl FnOnce(&mut AppliedState) -> T) -> T {
         let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
         let result = change(&mut state);
         let progress = state.progress();
@@ -75,32 +75,32 @@ impl Published {
 
 /// The state machine, which applies entries.
 #[derive(Clone)]
-pub(super) struct Machine {
-    published: Arc<Published>,
-    images: Images,
+pub(super) struct CatalogStateMachine {
+    published: Arc<PublishedState>,
+    snapshots: SnapshotStore,
     book: AddressBook,
 }
 
-impl Machine {
+impl CatalogStateMachine {
     /// Starts from the state in the snapshot.
-    pub(super) fn new(images: Images, book: AddressBook) -> Self {
-        let state = images.saved().as_deref().map(State::from_image).unwrap_or_default();
+    pub(super) fn new(snapshots: SnapshotStore, book: AddressBook) -> Self {
+        let state = snapshots.saved().as_deref().map(AppliedState::from_snapshot).unwrap_or_default();
         learn_all(&state.catalog, &book);
         let progress = watch::Sender::new(state.progress());
-        let published = Arc::new(Published { state: RwLock::new(state), progress });
-        Self { published, images, book }
+        let published = Arc::new(PublishedState { state: RwLock::new(state), progress });
+        Self { published, snapshots, book }
     }
 
-    pub(super) fn published(&self) -> Arc<Published> {
+    pub(super) fn published(&self) -> Arc<PublishedState> {
         Arc::clone(&self.published)
     }
 
     /// Saves a snapshot. Waits while the disk is full; the log is kept meanwhile.
-    async fn save(&self, image: &Arc<CatalogImage>) -> Result<()> {
+    async fn save(&self, image: &Arc<RaftSnapshot>) -> Result<()> {
         let failed = |error: AnyError| StorageError::from(StorageIOError::write_snapshot(None, error));
         let mut is_waiting = false;
         loop {
-            let (images, content) = (self.images.clone(), Arc::clone(image));
+            let (images, content) = (self.snapshots.clone(), Arc::clone(image));
             let saved = tokio::task::spawn_blocking(move || images.save(&content)).await;
             match saved.map_err(|error| failed(AnyError::new(&error)))? {
                 Ok(()) => return Ok(()),
@@ -116,10 +116,10 @@ impl Machine {
     }
 }
 
-impl State {
-    fn from_image(image: &CatalogImage) -> Self {
+impl AppliedState {
+    fn from_snapshot(image: &RaftSnapshot) -> Self {
         Self {
-            history: History::starting_at(image.catalog.version()),
+            history: CatalogHistory::starting_at(image.catalog.version()),
             catalog: image.catalog.clone(),
             applied: image.last,
             members_set_by: image.members_set_by,
@@ -127,8 +127,8 @@ impl State {
         }
     }
 
-    fn image(&self) -> CatalogImage {
-        CatalogImage {
+    fn snapshot(&self) -> RaftSnapshot {
+        RaftSnapshot {
             last: self.applied,
             members_set_by: self.members_set_by,
             members: self.members.clone(),
@@ -136,15 +136,15 @@ impl State {
         }
     }
 
-    fn progress(&self) -> Progress {
-        Progress { applied: self.applied.map_or(0, |id| id.index), version: self.catalog.version() }
+    fn progress(&self) -> AppliedPosition {
+        AppliedPosition { applied: self.applied.map_or(0, |id| id.index), version: self.catalog.version() }
     }
 
     fn membership(&self) -> StoredMembership<u64, BasicNode> {
         StoredMembership::new(self.members_set_by.map(to_raft_id), to_raft_membership(self.members.clone()))
     }
 
-    fn apply(&mut self, entry: RaftEntry<TypeConfig>, book: &AddressBook) -> Result<Applied> {
+    fn apply(&mut self, entry: RaftEntry<TypeConfig>, book: &AddressBook) -> Result<ApplyResult> {
         let id = to_entry_id(&entry.log_id);
         let answer = match entry.payload {
             EntryPayload::Blank => None,
@@ -154,22 +154,28 @@ impl State {
                 None
             }
             EntryPayload::Normal(command) => {
-                let is_known = |proposal: &Proposal| proposal.command.version() <= Release::own().version;
-                let Some(proposal) = Proposal::decode(&command.0).filter(is_known) else {
+                let is_known = |proposal: &CommandProposal| proposal.command.version() <= Release::own().version;
+                let Some(proposal) = CommandProposal::decode(&command.0).filter(is_known) else {
                     // The proposer checked this command. A member that does not know it is older than the leader. If
                     // it skipped the entry, its catalog would differ from the others.
                     let what = AnyError::error("the entry holds a command that this version does not know");
                     return Err(StorageIOError::apply(entry.log_id, what).into());
                 };
-                let leader = StartMark(LeaderMark::decode(command.0.as_slice()).unwrap_or_default().mark);
+                let leader = StartMark(LeaderNonce::decode(command.0.as_slice()).unwrap_or_default().mark);
                 Some(self.apply_proposal(id.index, proposal, leader, book))
             }
         };
         self.applied = Some(id);
-        Ok(Applied { answer })
+        Ok(ApplyResult { answer })
     }
 
-    fn apply_proposal(&mut self, index: u64, proposal: Proposal, leader: StartMark, book: &AddressBook) -> Answer {
+    fn apply_proposal(
+        &mut self,
+        index: u64,
+        proposal: CommandProposal,
+        leader: StartMark,
+        book: &AddressBook,
+    ) -> ProposalResult {
         let answer = self.catalog.apply_entry(index, proposal, leader);
         let changed = self.catalog.take_changed();
         if !changed.is_empty() {
@@ -199,7 +205,7 @@ fn learn_all(catalog: &Catalog, book: &AddressBook) {
 }
 
 /// A Raft snapshot in openraft's form.
-pub(super) fn to_snapshot(image: Arc<CatalogImage>) -> Snapshot<TypeConfig> {
+pub(super) fn to_snapshot(image: Arc<RaftSnapshot>) -> Snapshot<TypeConfig> {
     let last = image.last.unwrap_or_default();
     let membership = to_raft_membership(image.members.clone());
     let meta = SnapshotMeta {
@@ -210,23 +216,23 @@ pub(super) fn to_snapshot(image: Arc<CatalogImage>) -> Snapshot<TypeConfig> {
     Snapshot { meta, snapshot: Box::new(image) }
 }
 
-impl RaftSnapshotBuilder<TypeConfig> for Machine {
+impl RaftSnapshotBuilder<TypeConfig> for CatalogStateMachine {
     async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>> {
-        let image = Arc::new(self.published.read(State::image));
+        let image = Arc::new(self.published.read(AppliedState::snapshot));
         self.save(&image).await?;
         info!(task = "catalog image", version = %image.catalog.version(), "saved a Raft snapshot");
         Ok(to_snapshot(image))
     }
 }
 
-impl RaftStateMachine<TypeConfig> for Machine {
+impl RaftStateMachine<TypeConfig> for CatalogStateMachine {
     type SnapshotBuilder = Self;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId<u64>>, StoredMembership<u64, BasicNode>)> {
         Ok(self.published.read(|state| (state.applied.map(to_raft_id), state.membership())))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Applied>>
+    async fn apply<I>(&mut self, entries: I) -> Result<Vec<ApplyResult>>
     where
         I: IntoIterator<Item = RaftEntry<TypeConfig>> + OptionalSend,
         I::IntoIter: OptionalSend,
@@ -238,23 +244,23 @@ impl RaftStateMachine<TypeConfig> for Machine {
 
     async fn get_snapshot_builder(&mut self) -> Self {
         // The builder gets a copy of the current state. Later entries must not get into a snapshot with this id.
-        let state = self.published.read(State::clone);
-        let published = Published { state: RwLock::new(state), progress: watch::Sender::default() };
+        let state = self.published.read(AppliedState::clone);
+        let published = PublishedState { state: RwLock::new(state), progress: watch::Sender::default() };
         Self { published: Arc::new(published), ..self.clone() }
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Arc<CatalogImage>>> {
+    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Arc<RaftSnapshot>>> {
         Ok(Box::default())
     }
 
     async fn install_snapshot(
         &mut self,
         _: &SnapshotMeta<u64, BasicNode>,
-        image: Box<Arc<CatalogImage>>,
+        image: Box<Arc<RaftSnapshot>>,
     ) -> Result<()> {
         self.save(&image).await?;
         learn_all(&image.catalog, &self.book);
-        let state = State::from_image(&image);
+        let state = AppliedState::from_snapshot(&image);
         let before = self.published.change(|current| std::mem::replace(current, state));
         // Freeing a million chunks would hold up the heartbeats on this thread.
         tokio::task::spawn_blocking(move || drop(before));
@@ -262,6 +268,6 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<TypeConfig>>> {
-        Ok(self.images.saved().map(to_snapshot))
+        Ok(self.snapshots.saved().map(to_snapshot))
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use meridian_proto::start::HeardStart;
+use meridian_proto::start::KnownStart;
 use meridian_proto::{Incarnation, Refusal, StartMark, wire};
 use openraft::Raft;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
@@ -11,7 +11,7 @@ use prost::Message;
 use super::machine::to_snapshot;
 use super::storage::{from_raft_entry, from_raft_vote, to_raft_entry, to_raft_vote};
 use super::{TypeConfig, to_entry_id, to_raft_id};
-use crate::log::{CatalogImage, EntryId, ImageDecoder, Vote, decode_entry, encode_entry};
+use crate::log::{EntryId, RaftSnapshot, SnapshotDecoder, StoredVote, decode_entry, encode_entry};
 
 /// Values of `RaftRequest.kind`.
 pub(super) const APPEND: u32 = 1;
@@ -65,9 +65,9 @@ pub(super) struct EnvelopeMessage {
 
 impl EnvelopeMessage {
     /// The target's last start, as the sender knows it.
-    pub(super) fn heard_of_target(&self) -> Option<HeardStart> {
+    pub(super) fn heard_of_target(&self) -> Option<KnownStart> {
         let incarnation = Incarnation(self.target_incarnation);
-        let heard = HeardStart { incarnation, mark: StartMark(self.target_mark) };
+        let heard = KnownStart { incarnation, nonce: StartMark(self.target_mark) };
         (incarnation > Incarnation(0)).then_some(heard)
     }
 }
@@ -157,15 +157,15 @@ struct SnapshotMessage {
 
 /// The Raft snapshot that a leader is sending.
 #[derive(Default)]
-pub(super) struct ArrivingImage(Arc<Mutex<ImageDecoder>>);
+pub(super) struct IncomingSnapshot(Arc<Mutex<SnapshotDecoder>>);
 
-impl ArrivingImage {
+impl IncomingSnapshot {
     /// Adds a part, and returns the snapshot after its last one. After an error the leader starts again.
-    async fn add(&self, message: SnapshotMessage) -> Result<Option<CatalogImage>, Refusal> {
+    async fn add(&self, message: SnapshotMessage) -> Result<Option<RaftSnapshot>, Refusal> {
         let decoder = Arc::clone(&self.0);
         // After the last part the whole catalog is validated, which would hold up the heartbeats on this thread.
         let decoded = tokio::task::spawn_blocking(move || match message.whole {
-            Some(whole) => CatalogImage::decode_v1(&whole).map(Some),
+            Some(whole) => RaftSnapshot::decode_v1(&whole).map(Some),
             None => decoder.lock().unwrap_or_else(PoisonError::into_inner).add(&message.piece),
         });
         decoded.await.map_err(stopped)?.map_err(Refusal::Protocol)
@@ -191,13 +191,13 @@ fn raft_id(message: &IdMessage) -> Id {
 }
 
 fn ballot_message(vote: &Ballot) -> BallotMessage {
-    let Vote { term, node, committed } = from_raft_vote(vote);
+    let StoredVote { term, node, committed } = from_raft_vote(vote);
     BallotMessage { term, node, committed }
 }
 
 fn ballot(message: Option<BallotMessage>) -> Option<Ballot> {
     let BallotMessage { term, node, committed } = message?;
-    Some(to_raft_vote(Vote { term, node, committed }))
+    Some(to_raft_vote(StoredVote { term, node, committed }))
 }
 
 pub(super) fn encode_append(envelope: EnvelopeMessage, request: AppendEntriesRequest<TypeConfig>) -> Vec<u8> {
@@ -261,7 +261,7 @@ pub(super) fn decode_snapshot_answer(body: &[u8]) -> Option<SnapshotResponse<u64
 }
 
 /// The result of another member's message.
-pub(super) struct Handled {
+pub(super) struct DispatchResult {
     pub body: Vec<u8>,
     pub sender: Option<(u64, String)>,
     /// Whether the sender leads, as far as this member knows.
@@ -271,10 +271,10 @@ pub(super) struct Handled {
 /// Passes a message to Raft.
 pub(super) async fn dispatch(
     raft: &Raft<TypeConfig>,
-    arriving: &ArrivingImage,
+    arriving: &IncomingSnapshot,
     kind: u32,
     body: &[u8],
-) -> Result<Handled, Refusal> {
+) -> Result<DispatchResult, Refusal> {
     match kind {
         APPEND => handle_append(raft, body).await,
         VOTE => handle_vote(raft, body).await,
@@ -310,7 +310,7 @@ pub(super) fn envelope_of(body: &[u8]) -> Result<EnvelopeMessage, Refusal> {
     }
 }
 
-async fn handle_append(raft: &Raft<TypeConfig>, body: &[u8]) -> Result<Handled, Refusal> {
+async fn handle_append(raft: &Raft<TypeConfig>, body: &[u8]) -> Result<DispatchResult, Refusal> {
     let Ok(message) = AppendMessage::decode(body) else { return malformed() };
     let entries: Option<Vec<_>> = message.entries.iter().map(|bytes| decode_entry(bytes).map(to_raft_entry)).collect();
     let (Some(vote), Some(entries)) = (ballot(message.vote), entries) else { return malformed() };
@@ -333,10 +333,10 @@ async fn handle_append(raft: &Raft<TypeConfig>, body: &[u8]) -> Result<Handled, 
         matched: matched.as_ref().map(id_message),
         vote: vote.as_ref().map(ballot_message),
     };
-    Ok(Handled { body: answer.encode_to_vec(), sender: sender(message.envelope), heard_leader })
+    Ok(DispatchResult { body: answer.encode_to_vec(), sender: sender(message.envelope), heard_leader })
 }
 
-async fn handle_vote(raft: &Raft<TypeConfig>, body: &[u8]) -> Result<Handled, Refusal> {
+async fn handle_vote(raft: &Raft<TypeConfig>, body: &[u8]) -> Result<DispatchResult, Refusal> {
     let Ok(message) = VoteMessage::decode(body) else { return malformed() };
     let Some(vote) = ballot(message.vote) else { return malformed() };
     if message.is_invited {
@@ -353,17 +353,21 @@ async fn handle_vote(raft: &Raft<TypeConfig>, body: &[u8]) -> Result<Handled, Re
         granted: response.vote_granted,
         last: response.last_log_id.as_ref().map(id_message),
     };
-    Ok(Handled { body: answer.encode_to_vec(), sender: sender(message.envelope), heard_leader: false })
+    Ok(DispatchResult { body: answer.encode_to_vec(), sender: sender(message.envelope), heard_leader: false })
 }
 
-async fn handle_snapshot(raft: &Raft<TypeConfig>, arriving: &ArrivingImage, body: &[u8]) -> Result<Handled, Refusal> {
+async fn handle_snapshot(
+    raft: &Raft<TypeConfig>,
+    arriving: &IncomingSnapshot,
+    body: &[u8],
+) -> Result<DispatchResult, Refusal> {
     let Ok(mut message) = SnapshotMessage::decode(body) else { return malformed() };
     let Some(vote) = ballot(message.vote.take()) else { return malformed() };
     let sender = sender(message.envelope.take());
     let Some(image) = arriving.add(message).await? else {
-        return Ok(Handled { body: Vec::new(), sender, heard_leader: false });
+        return Ok(DispatchResult { body: Vec::new(), sender, heard_leader: false });
     };
     let response = raft.install_full_snapshot(vote, to_snapshot(Arc::new(image))).await.map_err(stopped)?;
     let answer = SnapshotAnswer { vote: Some(ballot_message(&response.vote)) };
-    Ok(Handled { body: answer.encode_to_vec(), sender, heard_leader: response.vote == vote })
+    Ok(DispatchResult { body: answer.encode_to_vec(), sender, heard_leader: response.vote == vote })
 }

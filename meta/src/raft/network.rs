@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use meridian_cluster::Channels;
+use meridian_cluster::ChannelPool;
 use meridian_cluster::channel::CATALOG_BYTES_MAX;
-use meridian_proto::start::Start;
+use meridian_proto::start::ProcessStart;
 use meridian_proto::wire::meta_client::MetaClient as WireClient;
 use meridian_proto::{ClusterId, NodeId, Refusal, WIRE_VERSION, wire};
 use openraft::error::{Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable};
@@ -20,7 +20,7 @@ use tracing::{info, warn};
 
 use super::TypeConfig;
 use super::addresses::AddressBook;
-use super::machine::Published;
+use super::machine::PublishedState;
 use super::messages::{self, EnvelopeMessage};
 
 /// Pause before a member that could not be reached is retried.
@@ -30,15 +30,15 @@ type CallError = RPCError<u64, BasicNode, RaftError<u64>>;
 
 /// The reason why this process must no longer act for its member, once there is one.
 #[derive(Clone)]
-pub(super) struct Expelled(Arc<watch::Sender<Option<String>>>);
+pub(super) struct ExpulsionSignal(Arc<watch::Sender<Option<String>>>);
 
-impl Default for Expelled {
+impl Default for ExpulsionSignal {
     fn default() -> Self {
         Self(Arc::new(watch::Sender::new(None)))
     }
 }
 
-impl Expelled {
+impl ExpulsionSignal {
     /// Notes a reason. The first one is kept.
     pub(super) fn note(&self, reason: String) {
         self.0.send_if_modified(|known| {
@@ -62,46 +62,46 @@ impl Expelled {
 
 /// Connects to the members of the group only.
 #[derive(Clone)]
-pub(super) struct Network {
+pub(super) struct RaftTransport {
     pub(super) cluster: ClusterId,
-    pub(super) channels: Channels,
+    pub(super) channels: ChannelPool,
     pub(super) book: AddressBook,
     /// The start and the address of this process.
-    pub(super) start: Start,
+    pub(super) start: ProcessStart,
     pub(super) address: String,
-    pub(super) published: Arc<Published>,
-    pub(super) expelled: Expelled,
+    pub(super) published: Arc<PublishedState>,
+    pub(super) expelled: ExpulsionSignal,
     /// Whether this member leads but pauses, so that another one is elected.
-    pub(super) is_resting: Arc<AtomicBool>,
+    pub(super) is_paused: Arc<AtomicBool>,
     /// The term for which the last leader has invited this member to stand.
     pub(super) invited_term: Arc<AtomicU64>,
     /// The members whose last message failed.
     pub(super) unreachable: Arc<Mutex<BTreeSet<u64>>>,
 }
 
-impl Network {
-    pub(super) fn peer(&self, node: u64, address: String) -> Peer {
-        Peer { network: self.clone(), node, address }
+impl RaftTransport {
+    pub(super) fn peer(&self, node: u64, address: String) -> RaftPeer {
+        RaftPeer { network: self.clone(), node, address }
     }
 }
 
 /// One member as the target of messages.
-pub(super) struct Peer {
-    network: Network,
+pub(super) struct RaftPeer {
+    network: RaftTransport,
     node: u64,
     /// The member's address when it joined.
     address: String,
 }
 
-impl RaftNetworkFactory<TypeConfig> for Network {
-    type Network = Peer;
+impl RaftNetworkFactory<TypeConfig> for RaftTransport {
+    type Network = RaftPeer;
 
-    async fn new_client(&mut self, target: u64, node: &BasicNode) -> Peer {
+    async fn new_client(&mut self, target: u64, node: &BasicNode) -> RaftPeer {
         self.peer(target, node.addr.clone())
     }
 }
 
-impl Peer {
+impl RaftPeer {
     /// Asks the member to stand for the term after this leader's.
     pub(super) async fn invite(&self, term: u64, timeout: Duration) -> Result<(), tonic::Status> {
         self.send(messages::INVITATION, messages::encode_invitation(self.envelope(), term), timeout).await.map(drop)
@@ -148,21 +148,21 @@ impl Peer {
     /// Refuses to send while this leader pauses. Followers take every message for a sign that the leader works.
     /// Stopping only the heartbeats is not enough, since Raft repeats entries that were not answered.
     fn check_awake(&self) -> Result<(), Unreachable> {
-        if self.network.is_resting.load(Ordering::Acquire) {
+        if self.network.is_paused.load(Ordering::Acquire) {
             return Err(Unreachable::new(&AnyError::error("this leader is stepping down")));
         }
         Ok(())
     }
 
     fn envelope(&self) -> EnvelopeMessage {
-        let heard = self.network.published.read(|state| state.catalog.heard_start(NodeId(self.node)));
+        let heard = self.network.published.read(|state| state.catalog.known_start(NodeId(self.node)));
         EnvelopeMessage {
             sender: self.network.start.node.0,
             address: self.network.address.clone(),
             target: self.node,
             start: Some(self.network.start.clone().into()),
             target_incarnation: heard.map_or(0, |heard| heard.incarnation.0),
-            target_mark: heard.map_or(0, |heard| heard.mark.0),
+            target_mark: heard.map_or(0, |heard| heard.nonce.0),
         }
     }
 }
@@ -171,7 +171,7 @@ fn malformed() -> NetworkError {
     NetworkError::from(AnyError::error("the answer is malformed"))
 }
 
-impl RaftNetwork<TypeConfig> for Peer {
+impl RaftNetwork<TypeConfig> for RaftPeer {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
@@ -202,7 +202,7 @@ impl RaftNetwork<TypeConfig> for Peer {
         self.check_awake()?;
         let sending = async {
             let (mut answer, mut pieces, mut bytes) = (Vec::new(), 0, 0);
-            for piece in snapshot.snapshot.pieces() {
+            for piece in snapshot.snapshot.parts() {
                 (pieces, bytes) = (pieces + 1, bytes + piece.len());
                 let body = messages::encode_snapshot(self.envelope(), &vote, piece);
                 answer = self.send(messages::SNAPSHOT, body, option.hard_ttl()).await?;

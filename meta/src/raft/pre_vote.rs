@@ -7,9 +7,9 @@ use meridian_proto::wire::meta_client::MetaClient as WireClient;
 use meridian_proto::{NodeId, wire};
 use tokio::time::{sleep, timeout};
 
-use super::Group;
+use super::RaftGroup;
 
-impl Group {
+impl RaftGroup {
     /// Holds back this member's elections while another voter answers that it leads a quorum. Never returns.
     pub async fn hold_back_elections(self) {
         let heartbeat = self.intervals().heartbeat;

@@ -11,7 +11,7 @@ use openraft::{
 };
 
 use super::{CommandBytes, TypeConfig, to_entry_id, to_raft_id};
-use crate::log::{Entry, LogStore, Members, Payload, Vote};
+use crate::log::{LogStore, MemberConfig, MetaLogEntry, RaftPayload, StoredVote};
 
 /// Most bytes of entries that are read for one message.
 const MESSAGE_BYTES_MAX: usize = 8 << 20;
@@ -76,42 +76,42 @@ impl RaftLogStorage<TypeConfig> for RaftStorage {
     }
 }
 
-pub(super) fn to_raft_vote(vote: Vote) -> RaftVote<u64> {
+pub(super) fn to_raft_vote(vote: StoredVote) -> RaftVote<u64> {
     match vote.committed {
         true => RaftVote::new_committed(vote.term, vote.node),
         false => RaftVote::new(vote.term, vote.node),
     }
 }
 
-pub(super) fn from_raft_vote(vote: &RaftVote<u64>) -> Vote {
-    Vote { term: vote.leader_id.term, node: vote.leader_id.node_id, committed: vote.committed }
+pub(super) fn from_raft_vote(vote: &RaftVote<u64>) -> StoredVote {
+    StoredVote { term: vote.leader_id.term, node: vote.leader_id.node_id, committed: vote.committed }
 }
 
-pub(super) fn to_raft_entry(entry: Entry) -> RaftEntry<TypeConfig> {
+pub(super) fn to_raft_entry(entry: MetaLogEntry) -> RaftEntry<TypeConfig> {
     let payload = match entry.payload {
-        Payload::Blank => EntryPayload::Blank,
-        Payload::Command(bytes) => EntryPayload::Normal(CommandBytes(bytes)),
-        Payload::Members(members) => EntryPayload::Membership(to_raft_membership(members)),
+        RaftPayload::Blank => EntryPayload::Blank,
+        RaftPayload::Command(bytes) => EntryPayload::Normal(CommandBytes(bytes)),
+        RaftPayload::Members(members) => EntryPayload::Membership(to_raft_membership(members)),
     };
     RaftEntry { log_id: to_raft_id(entry.id), payload }
 }
 
-pub(super) fn from_raft_entry(entry: RaftEntry<TypeConfig>) -> Entry {
+pub(super) fn from_raft_entry(entry: RaftEntry<TypeConfig>) -> MetaLogEntry {
     let payload = match entry.payload {
-        EntryPayload::Blank => Payload::Blank,
-        EntryPayload::Normal(CommandBytes(bytes)) => Payload::Command(bytes),
-        EntryPayload::Membership(membership) => Payload::Members(from_raft_membership(&membership)),
+        EntryPayload::Blank => RaftPayload::Blank,
+        EntryPayload::Normal(CommandBytes(bytes)) => RaftPayload::Command(bytes),
+        EntryPayload::Membership(membership) => RaftPayload::Members(from_raft_membership(&membership)),
     };
-    Entry { id: to_entry_id(&entry.log_id), payload }
+    MetaLogEntry { id: to_entry_id(&entry.log_id), payload }
 }
 
-pub(super) fn to_raft_membership(members: Members) -> Membership<u64, BasicNode> {
+pub(super) fn to_raft_membership(members: MemberConfig) -> Membership<u64, BasicNode> {
     let nodes = members.addresses.into_iter().map(|(node, address)| (node, BasicNode::new(address)));
     Membership::new(members.voters, nodes.collect::<BTreeMap<_, _>>())
 }
 
-pub(super) fn from_raft_membership(membership: &Membership<u64, BasicNode>) -> Members {
-    Members {
+pub(super) fn from_raft_membership(membership: &Membership<u64, BasicNode>) -> MemberConfig {
+    MemberConfig {
         voters: membership.get_joint_config().clone(),
         addresses: membership.nodes().map(|(node, basic)| (*node, basic.addr.clone())).collect(),
     }

@@ -4,31 +4,31 @@ use openraft::StorageError;
 use openraft::testing::Suite;
 
 use super::addresses::AddressBook;
-use super::machine::Machine;
+use super::machine::CatalogStateMachine;
 use super::storage::RaftStorage;
 use super::{TypeConfig, messages};
 use crate::log::LogStore;
 
 struct Builder;
 
-impl openraft::testing::StoreBuilder<TypeConfig, RaftStorage, Machine, tempfile::TempDir> for Builder {
-    async fn build(&self) -> Result<(tempfile::TempDir, RaftStorage, Machine), StorageError<u64>> {
+impl openraft::testing::StoreBuilder<TypeConfig, RaftStorage, CatalogStateMachine, tempfile::TempDir> for Builder {
+    async fn build(&self) -> Result<(tempfile::TempDir, RaftStorage, CatalogStateMachine), StorageError<u64>> {
         Ok(build())
     }
 }
 
-fn build() -> (tempfile::TempDir, RaftStorage, Machine) {
-    let folder = tempfile::tempdir().unwrap();
-    let opened = LogStore::open(folder.path()).unwrap();
-    let machine = Machine::new(opened.images, AddressBook::default());
-    (folder, RaftStorage(opened.store), machine)
+fn build() -> (tempfile::TempDir, RaftStorage, CatalogStateMachine) {
+    let directory = tempfile::tempdir().unwrap();
+    let opened = LogStore::open(directory.path()).unwrap();
+    let machine = CatalogStateMachine::new(opened.snapshots, AddressBook::default());
+    (directory, RaftStorage(opened.store), machine)
 }
 
 /// Runs the suite without `get_initial_state_membership_from_log_and_sm`. That test appends entry 3 after entry 1, but
 /// our log accepts no gaps, as openraft's own rules for a log storage demand.
 #[tokio::test]
 async fn the_store_passes_the_openraft_suite() {
-    type Ours = Suite<TypeConfig, RaftStorage, Machine, Builder, tempfile::TempDir>;
+    type Ours = Suite<TypeConfig, RaftStorage, CatalogStateMachine, Builder, tempfile::TempDir>;
     macro_rules! check {
         ($($name:ident),* $(,)?) => {
             $({

@@ -7,14 +7,14 @@ use std::time::Duration;
 use meridian_proto::{NodeId, Refusal};
 use tracing::{debug, info};
 
-use super::Group;
+use super::RaftGroup;
 
 /// Longest wait for a voter to have the whole log. No command is accepted meanwhile.
 const CATCH_UP_WAIT: Duration = Duration::from_millis(200);
 /// Longest wait for the successor's election. After a failed one the voters' own timers start another.
 const ELECTION_WAIT: Duration = Duration::from_secs(2);
 
-impl Group {
+impl RaftGroup {
     /// Lets another voter lead, if this member does and one of `peers` can. It accepts no further commands.
     pub async fn hand_over(&self, peers: &[NodeId]) {
         let voters = self.membership().voters;

@@ -1,18 +1,18 @@
 //! The parts of the catalog that a backup needs and that no view has.
 
 use meridian_proto::catalog::CatalogObject;
-use meridian_proto::object::{Object, ObjectKind};
+use meridian_proto::object::{ObjectKind, SchemaObject};
 use meridian_proto::{Ts, wire};
 
-use crate::catalog::{Catalog, TimeMarks};
+use crate::catalog::{Catalog, TimeIndex};
 
-pub(super) fn facts(catalog: &Catalog, marks: &TimeMarks, from: Ts) -> wire::CutFacts {
+pub(super) fn facts(catalog: &Catalog, marks: &TimeIndex, from: Ts) -> wire::CutFacts {
     let mut alterations = wire::Alterations { last: catalog.last_altered().0, ..Default::default() };
     let mut sequences = Vec::new();
     for object in catalog.catalog_objects() {
         match object {
             CatalogObject::Table(table) => alterations.tables.extend([(table.id.0, catalog.table_altered(table.id).0)]),
-            CatalogObject::Object(object @ Object { kind: ObjectKind::Sequence(_), .. }) => {
+            CatalogObject::Object(object @ SchemaObject { kind: ObjectKind::Sequence(_), .. }) => {
                 sequences.push(object.into())
             }
             _ => {}

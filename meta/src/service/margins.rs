@@ -8,7 +8,7 @@ use meridian_proto::wire;
 use crate::catalog::Catalog;
 
 #[derive(Default)]
-pub struct Margins {
+pub struct ReplicaMargins {
     /// Chunks that are available, but below their table's minimum of in-sync replicas.
     pub read_only: u64,
     /// Chunks that the loss of one more replica would make read-only.
@@ -16,10 +16,9 @@ pub struct Margins {
     pub zone_losses: Vec<wire::ZoneLoss>,
 }
 
-impl Margins {
+impl ReplicaMargins {
     pub fn of(catalog: &Catalog) -> Self {
-        let zones: BTreeSet<_> =
-            catalog.nodes().map(|node| &node.standing.zone).filter(|zone| !zone.is_empty()).collect();
+        let zones: BTreeSet<_> = catalog.nodes().map(|node| &node.flags.zone).filter(|zone| !zone.is_empty()).collect();
         let losses = zones.into_iter().map(|zone| wire::ZoneLoss { zone: zone.clone(), ..Default::default() });
         let mut margins = Self { zone_losses: losses.collect(), ..Self::default() };
         for chunk in catalog.chunks() {
@@ -37,8 +36,7 @@ impl Margins {
         self.read_only += u64::from((1..in_sync_min).contains(&count));
         self.at_minimum += u64::from(in_sync_min > 1 && count == in_sync_min);
         for loss in &mut self.zone_losses {
-            let left =
-                replicas.clone().filter(|node| !node.standing.is_stopping && node.standing.zone != loss.zone).count();
+            let left = replicas.clone().filter(|node| !node.flags.is_stopping && node.flags.zone != loss.zone).count();
             loss.unavailable += u64::from(left == 0);
             loss.read_only += u64::from((1..in_sync_min).contains(&left));
         }

@@ -5,32 +5,32 @@ use std::cmp::Reverse;
 use meridian_proto::catalog::ChunkState;
 use meridian_proto::{ChunkId, NodeId, wire};
 
-use super::Running;
-use super::margins::Margins;
+use super::RunningMember;
+use super::margins::ReplicaMargins;
 use crate::catalog::Catalog;
-use crate::catalog::plan::{Heard, Move, Plan};
+use crate::catalog::plan::{HeartbeatFacts, PlacementPlan, PlannedMove};
 
 /// Most moves in an answer: 10,000 x 60 bytes = 0.6 MB.
 const MOVES_MAX: usize = 10_000;
 
-impl Running {
+impl RunningMember {
     /// Only the leader answers, since it alone hears the nodes.
     pub(super) async fn placement_status(&self) -> Option<wire::PlacementStatus> {
         if !self.group.is_undoubted_leader() {
             return None;
         }
         let catalog = self.group.read(|state| state.catalog.clone());
-        let copies: Vec<_> = self.observed.reports().values().flat_map(|report| report.copies.clone()).collect();
+        let replicas: Vec<_> = self.observed.reports().values().flat_map(|report| report.copies.clone()).collect();
         let damaged = self.observed.reports().values().flat_map(|report| report.damaged.clone()).collect();
         let large: Vec<_> =
             self.observed.reports().values().flat_map(|report| report.large_chunks.clone()).map(ChunkId).collect();
-        tokio::task::spawn_blocking(move || status(&catalog, &copies, damaged, &large)).await.ok()
+        tokio::task::spawn_blocking(move || status(&catalog, &replicas, damaged, &large)).await.ok()
     }
 }
 
 fn status(
     catalog: &Catalog,
-    copies: &[wire::CopyProgress],
+    replicas: &[wire::CopyProgress],
     mut damaged: Vec<wire::DamagedCopy>,
     large_chunks: &[ChunkId],
 ) -> wire::PlacementStatus {
@@ -40,26 +40,26 @@ fn status(
             .any_chunk(ChunkId(copy.chunk))
             .is_some_and(|of| of.state == ChunkState::Active && of.in_sync.contains(&NodeId(copy.node)))
     });
-    let heard = Heard {
+    let heard = HeartbeatFacts {
         damaged: damaged
             .iter()
             .filter(|copy| !copy.is_in_tier)
             .map(|copy| (ChunkId(copy.chunk), NodeId(copy.node)))
             .collect(),
-        ..Heard::default()
+        ..HeartbeatFacts::default()
     };
     // Paused moves are listed too, so that an operator can look at them first.
-    let Plan { health, mut moves, .. } = catalog.plan(&heard, true);
+    let PlacementPlan { health, mut moves, .. } = catalog.plan(&heard, true);
     // A mere change of the preferred primary is no move.
     moves.retain(|of| of.target.len() != of.chunk.in_sync.len() || !without(&of.target, &of.chunk.in_sync).is_empty());
     moves.sort_by_key(|of| Reverse(of.state));
-    let Margins { read_only, at_minimum, zone_losses } = Margins::of(catalog);
+    let ReplicaMargins { read_only, at_minimum, zone_losses } = ReplicaMargins::of(catalog);
     wire::PlacementStatus {
         chunks: health.chunks,
         under_replicated: health.under_replicated,
         unavailable: health.unavailable,
-        last_copies: health.last_copies.into_iter().map(|(node, count)| (node.0, count)).collect(),
-        moves: moves.iter().take(MOVES_MAX).map(|of| move_status(catalog, of, copies)).collect(),
+        last_copies: health.last_replicas.into_iter().map(|(node, count)| (node.0, count)).collect(),
+        moves: moves.iter().take(MOVES_MAX).map(|of| move_status(catalog, of, replicas)).collect(),
         move_count: moves.len() as u64,
         is_balancing_paused: catalog.is_balancing_paused(),
         narrow_tables: catalog.narrow_tables(),
@@ -71,9 +71,9 @@ fn status(
     }
 }
 
-fn move_status(catalog: &Catalog, of: &Move, copies: &[wire::CopyProgress]) -> wire::MoveStatus {
+fn move_status(catalog: &Catalog, of: &PlannedMove, replicas: &[wire::CopyProgress]) -> wire::MoveStatus {
     let to = without(&of.target, &of.chunk.in_sync);
-    let copy_to = |target: &u64| copies.iter().find(|copy| (copy.chunk, copy.target) == (of.chunk.id.0, *target));
+    let copy_to = |target: &u64| replicas.iter().find(|copy| (copy.chunk, copy.target) == (of.chunk.id.0, *target));
     let progress: Vec<_> = to.iter().filter_map(copy_to).collect();
     wire::MoveStatus {
         chunk: of.chunk.id.0,

@@ -11,7 +11,7 @@ use meridian_proto::{Incarnation, NodeId, Refusal, WIRE_VERSION, wire};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use super::Running;
+use super::RunningMember;
 
 /// Pause between two calls to a node.
 const CALL_EVERY: Duration = Duration::from_secs(1);
@@ -22,7 +22,7 @@ const ANSWER_WAIT: Duration = Duration::from_secs(3);
 /// Age up to which another node's answer shows that this leader can connect at all.
 const ANSWER_AGE_MAX: Duration = Duration::from_secs(3);
 
-enum Reach {
+enum Reachability {
     /// The node has answered.
     Fine,
     /// No answer in time. The node may be busy.
@@ -31,20 +31,20 @@ enum Reach {
     Refused(String),
 }
 
-impl Running {
+impl RunningMember {
     /// Keeps `is_reached` true unless the node takes no connections. Never returns.
     pub(super) async fn watch_reach(&self, node: NodeId, incarnation: Incarnation, is_reached: &AtomicBool) {
         loop {
             let reach = self.call_back(node, self.observed.is_reached(node, incarnation)).await;
-            if !matches!(reach, Reach::Late) {
-                self.observed.note_reached(node, incarnation, matches!(reach, Reach::Fine));
+            if !matches!(reach, Reachability::Late) {
+                self.observed.note_reached(node, incarnation, matches!(reach, Reachability::Fine));
             }
-            let pause = if matches!(reach, Reach::Late) { CALL_AGAIN } else { CALL_EVERY };
+            let pause = if matches!(reach, Reachability::Late) { CALL_AGAIN } else { CALL_EVERY };
             match self.unless_isolated(node, reach) {
-                Reach::Refused(address) if is_reached.swap(false, Ordering::Relaxed) => {
+                Reachability::Refused(address) if is_reached.swap(false, Ordering::Relaxed) => {
                     warn!(%node, address, "a data node takes no connections at its address; its heartbeats do not count");
                 }
-                Reach::Fine if !is_reached.swap(true, Ordering::Relaxed) => {
+                Reachability::Fine if !is_reached.swap(true, Ordering::Relaxed) => {
                     info!(%node, "a data node is reached again")
                 }
                 _ => {}
@@ -56,36 +56,36 @@ impl Running {
     /// A primary that takes no connections hears no other replica. It must not remove those that will replace it (R7).
     pub(super) async fn check_reach(&self, node: NodeId) -> Result<(), Refusal> {
         match self.unless_isolated(node, self.call_back(node, true).await) {
-            Reach::Fine => Ok(()),
-            Reach::Late | Reach::Refused(_) => {
+            Reachability::Fine => Ok(()),
+            Reachability::Late | Reachability::Refused(_) => {
                 Err(Refusal::NodeDown(format!("the meta leader gets no answer at the address of node {node}")))
             }
         }
     }
 
     /// `was_reached`: the node's process has answered before, so one broken connection proves nothing.
-    async fn call_back(&self, node: NodeId, was_reached: bool) -> Reach {
-        let Some(address) = self.address_to_call(node) else { return Reach::Fine };
+    async fn call_back(&self, node: NodeId, was_reached: bool) -> Reachability {
+        let Some(address) = self.address_to_call(node) else { return Reachability::Fine };
         // A renewal of no transactions needs no shard, and changes nothing.
         let request = wire::RenewRequest { wire_version: WIRE_VERSION, transactions: Vec::new() };
         let mut client = DataNodeClient::new(self.channels.node_channel(node, &address));
         match timeout(ANSWER_WAIT, client.renew(request)).await {
             // A call within this process shows nothing about its network.
-            Ok(Ok(_)) if self.channels.data_node(&address).is_some() => Reach::Fine,
+            Ok(Ok(_)) if self.channels.data_node(&address).is_some() => Reachability::Fine,
             Ok(Ok(_)) => {
                 self.observed.note_answer(node);
-                Reach::Fine
+                Reachability::Fine
             }
-            Ok(Err(status)) if never_connected(&status) => Reach::Refused(address),
+            Ok(Err(status)) if never_connected(&status) => Reachability::Refused(address),
             // A proxy without a target accepts connections, and closes them.
-            Ok(Err(status)) if !was_reached && status.details().is_empty() => Reach::Refused(address),
-            Ok(Err(_)) | Err(_) => Reach::Late,
+            Ok(Err(status)) if !was_reached && status.details().is_empty() => Reachability::Refused(address),
+            Ok(Err(_)) | Err(_) => Reachability::Late,
         }
     }
 
     /// A leader that reaches no other data node either cannot tell whose fault that is.
-    fn unless_isolated(&self, node: NodeId, reach: Reach) -> Reach {
-        if self.observed.has_other_answer(node, ANSWER_AGE_MAX) { reach } else { Reach::Fine }
+    fn unless_isolated(&self, node: NodeId, reach: Reachability) -> Reachability {
+        if self.observed.has_other_answer(node, ANSWER_AGE_MAX) { reach } else { Reachability::Fine }
     }
 
     /// `None` for an access node, and for the only data node, which nothing could replace.

@@ -1,15 +1,15 @@
 //! Warns of nodes whose time zone rules differ from the leader's. Such nodes may put one row into different days.
 
-use meridian_proto::zone::Database;
+use meridian_proto::zone::ZoneDatabase;
 use meridian_proto::{NodeId, wire};
 use tracing::warn;
 
-use super::Running;
+use super::RunningMember;
 
-impl Running {
+impl RunningMember {
     /// Warns once for each start of a node, before its heartbeat replaces the last one.
     pub(super) fn compare_time_zone_rules(&self, report: &wire::NodeReport) {
-        let (node, theirs, ours) = (NodeId(report.node), &report.time_zone_rules, &Database::get().version);
+        let (node, theirs, ours) = (NodeId(report.node), &report.time_zone_rules, &ZoneDatabase::get().version);
         if theirs.is_empty() || theirs == ours {
             return;
         }

@@ -7,9 +7,9 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::Phase;
+use super::MemberPhase;
 use crate::catalog::Catalog;
-use crate::raft::Group;
+use crate::raft::RaftGroup;
 
 /// Time without a message from the leader after which a member ends its streams, so that their followers choose another
 /// member.
@@ -22,31 +22,33 @@ const DELTAS_WAITING_MAX: usize = 1;
 type Delta = Result<wire::CatalogDelta, Status>;
 
 /// Streams the changes after version `after`. The first delta is a whole catalog if the history does not reach back
-/// that far, or if the follower's `era` at that version is of another timeline.
+/// that far, or if the follower's `timeline_segment` at that version is of another timeline.
 pub(super) fn start(
-    group: Group,
-    phase: watch::Receiver<Phase>,
+    group: RaftGroup,
+    phase: watch::Receiver<MemberPhase>,
     after: CatalogVersion,
-    era: StartMark,
+    timeline_segment: StartMark,
 ) -> ReceiverStream<Delta> {
     let (sender, receiver) = mpsc::channel(DELTAS_WAITING_MAX);
-    tokio::spawn(follow(group, phase, after, era, sender));
+    tokio::spawn(follow(group, phase, after, timeline_segment, sender));
     ReceiverStream::new(receiver)
 }
 
 async fn follow(
-    group: Group,
-    mut phase: watch::Receiver<Phase>,
+    group: RaftGroup,
+    mut phase: watch::Receiver<MemberPhase>,
     mut after: CatalogVersion,
-    era: StartMark,
+    timeline_segment: StartMark,
     sender: mpsc::Sender<Delta>,
 ) {
-    let (mut progress, mut unchecked) = (group.progress(), Some(era));
+    let (mut progress, mut unchecked) = (group.progress(), Some(timeline_segment));
     loop {
         progress.borrow_and_update();
         // A member that is behind its follower waits: views never go back.
         if group.read(|state| state.catalog.version()) > after {
-            let is_own = unchecked.take().is_none_or(|era| group.read(|state| state.catalog.era_at(after)) == era);
+            let is_own = unchecked.take().is_none_or(|timeline_segment| {
+                group.read(|state| state.catalog.timeline_segment_at(after)) == timeline_segment
+            });
             let delta = group.read(|state| {
                 (is_own && state.history.reaches(after)).then(|| state.history.delta(&state.catalog, after))
             });
@@ -62,7 +64,7 @@ async fn follow(
             changed = progress.changed() => changed.is_err(),
             () = sender.closed() => true,
             // The member is stopping or cannot continue.
-            changed = phase.changed() => changed.is_err() || matches!(*phase.borrow(), Phase::Failed(_)),
+            changed = phase.changed() => changed.is_err() || matches!(*phase.borrow(), MemberPhase::Failed(_)),
             () = tokio::time::sleep(LOOK) => !group.is_current(STALE_AFTER),
         };
         if ended {
@@ -82,7 +84,7 @@ async fn send(sender: &mpsc::Sender<Delta>, delta: wire::CatalogDelta) -> Option
 
 /// Sends a catalog in parts, each made when the follower has room for it.
 async fn send_whole(sender: &mpsc::Sender<Delta>, catalog: &Catalog) -> Option<CatalogVersion> {
-    let mut pieces = catalog.pieces().peekable();
+    let mut pieces = catalog.parts().peekable();
     while let Some(changed) = pieces.next() {
         let is_continued = pieces.peek().is_some();
         send(

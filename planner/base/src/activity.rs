@@ -7,10 +7,10 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use meridian_proto::{DatabaseId, TransactionId, wire};
 
-use crate::peers::Peers;
-use crate::settings::Settings;
+use crate::peers::GatewayPeers;
+use crate::settings::SessionSettings;
 use crate::statement_text::{logged, password_position};
-use crate::usage::Usage;
+use crate::usage::SessionStatistics;
 
 /// Maximum number of bytes of a statement's text that are stored, as in PostgreSQL.
 const QUERY_BYTES_MAX: usize = 1024;
@@ -18,14 +18,14 @@ const STRING_STARTS: [char; 2] = ['\'', '$'];
 
 /// All connected clients, by the process numbers of their sessions.
 #[derive(Debug, Default)]
-pub struct Activity {
-    clients: Mutex<BTreeMap<i32, Arc<Client>>>,
+pub struct ActivityRegistry {
+    clients: Mutex<BTreeMap<i32, Arc<ConnectedClient>>>,
     /// `None` for statements that are planned without a cluster.
-    pub peers: Option<Peers>,
+    pub peers: Option<GatewayPeers>,
     /// Start of this access node.
     pub started_us: i64,
     pub directories: NodeDirectories,
-    pub usage: Arc<Usage>,
+    pub usage: Arc<SessionStatistics>,
 }
 
 #[derive(Debug, Default)]
@@ -36,7 +36,7 @@ pub struct NodeDirectories {
 }
 
 /// The connection of a session, as its protocol front end offers it to other sessions.
-pub trait Link: std::fmt::Debug + Send + Sync {
+pub trait ConnectionLink: std::fmt::Debug + Send + Sync {
     /// Cancels the statement or ends the connection. Returns false for a wrong secret.
     fn signal(&self, request: &wire::SignalSessionRequest) -> bool;
 
@@ -44,20 +44,20 @@ pub trait Link: std::fmt::Debug + Send + Sync {
 }
 
 #[derive(Debug)]
-pub struct Client {
+pub struct ConnectedClient {
     pub user: String,
     pub database: DatabaseId,
     pub address: Option<SocketAddr>,
     pub connected_us: i64,
     /// Settings of the session, which contain `application_name`.
-    pub settings: Arc<Mutex<Settings>>,
-    doing: Mutex<Doing>,
-    kept: Mutex<Vec<Weak<Kept>>>,
-    link: OnceLock<Box<dyn Link>>,
+    pub settings: Arc<Mutex<SessionSettings>>,
+    activity: Mutex<ClientActivity>,
+    statements: Mutex<Vec<Weak<ListedStatement>>>,
+    link: OnceLock<Box<dyn ConnectionLink>>,
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Doing {
+pub struct ClientActivity {
     /// State as PostgreSQL names it; empty before the first statement.
     pub state: &'static str,
     pub changed_us: i64,
@@ -76,7 +76,7 @@ pub struct Doing {
     pub has_exported: bool,
 }
 
-impl Doing {
+impl ClientActivity {
     /// Removes the strings of a statement whose routine turns out to set a password.
     pub fn hide_strings(&mut self) {
         self.has_password = true;
@@ -92,22 +92,22 @@ impl Doing {
 
 /// A row of `pg_prepared_statements` or `pg_cursors`. It is listed until it is dropped.
 #[derive(Debug)]
-pub struct Kept {
+pub struct ListedStatement {
     pub name: String,
     pub query: String,
     pub created_us: i64,
-    pub kind: KeptKind,
+    pub kind: ListedStatementKind,
 }
 
 #[derive(Debug)]
-pub enum KeptKind {
+pub enum ListedStatementKind {
     Statement { types: Vec<u32>, is_from_sql: bool },
     Cursor { holds: bool, scrolls: bool },
 }
 
-fn list_for(client: &Client, row: Kept) -> Arc<Kept> {
+fn list_for(client: &ConnectedClient, row: ListedStatement) -> Arc<ListedStatement> {
     let new = Arc::new(row);
-    let mut all = lock(&client.kept);
+    let mut all = lock(&client.statements);
     if all.len() == all.capacity() {
         all.retain(|kept| kept.strong_count() > 0);
     }
@@ -119,8 +119,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Activity {
-    pub fn new(peers: Peers, started_us: i64, directories: NodeDirectories) -> Self {
+impl ActivityRegistry {
+    pub fn new(peers: GatewayPeers, started_us: i64, directories: NodeDirectories) -> Self {
         Self { clients: Mutex::default(), peers: Some(peers), started_us, directories, usage: Arc::default() }
     }
 
@@ -131,24 +131,24 @@ impl Activity {
     }
 
     /// Changes the entry of a session; `None` if the session is not listed.
-    pub fn note<T>(&self, pid: i32, change: impl FnOnce(&mut Doing) -> T) -> Option<T> {
+    pub fn note<T>(&self, pid: i32, change: impl FnOnce(&mut ClientActivity) -> T) -> Option<T> {
         let client = lock(&self.clients).get(&pid).cloned()?;
-        Some(change(&mut lock(&client.doing)))
+        Some(change(&mut lock(&client.activity)))
     }
 
     /// The prepared statements and cursors of the session that owns these settings.
-    pub fn kept_by(&self, settings: &Arc<Mutex<Settings>>) -> Vec<Arc<Kept>> {
+    pub fn statements_of(&self, settings: &Arc<Mutex<SessionSettings>>) -> Vec<Arc<ListedStatement>> {
         let client = lock(&self.clients).values().find(|client| Arc::ptr_eq(&client.settings, settings)).cloned();
-        client.map(|client| lock(&client.kept).iter().filter_map(Weak::upgrade).collect()).unwrap_or_default()
+        client.map(|client| lock(&client.statements).iter().filter_map(Weak::upgrade).collect()).unwrap_or_default()
     }
 
     /// Lists the cursor of a routine; `None` if the session has no client.
-    pub fn list(&self, pid: i32, row: Kept) -> Option<Arc<Kept>> {
+    pub fn list(&self, pid: i32, row: ListedStatement) -> Option<Arc<ListedStatement>> {
         let client = lock(&self.clients).get(&pid).cloned()?;
         Some(list_for(&client, row))
     }
 
-    pub fn clients(&self) -> Vec<(i32, Arc<Client>)> {
+    pub fn clients(&self) -> Vec<(i32, Arc<ConnectedClient>)> {
         lock(&self.clients).iter().map(|(pid, client)| (*pid, Arc::clone(client))).collect()
     }
 
@@ -158,27 +158,27 @@ impl Activity {
         user: &str,
         database: DatabaseId,
         address: Option<SocketAddr>,
-        settings: &Arc<Mutex<Settings>>,
+        settings: &Arc<Mutex<SessionSettings>>,
         now_us: i64,
-    ) -> Present {
-        let client = Arc::new(Client {
+    ) -> ClientRegistration {
+        let client = Arc::new(ConnectedClient {
             user: user.to_owned(),
             database,
             address,
             connected_us: now_us,
             settings: Arc::clone(settings),
-            doing: Mutex::default(),
-            kept: Mutex::default(),
+            activity: Mutex::default(),
+            statements: Mutex::default(),
             link: OnceLock::new(),
         });
         lock(&self.clients).insert(pid, Arc::clone(&client));
-        Present { activity: Arc::clone(self), pid, client }
+        ClientRegistration { activity: Arc::clone(self), pid, client }
     }
 }
 
-impl Client {
+impl ConnectedClient {
     pub fn listed(&self, pid: i32) -> wire::SessionActivity {
-        let doing = self.doing();
+        let doing = self.current_activity();
         let time = |us: i64| (us != 0).then_some(us);
         wire::SessionActivity {
             pid,
@@ -200,60 +200,60 @@ impl Client {
         }
     }
 
-    pub(crate) fn doing(&self) -> Doing {
-        lock(&self.doing).clone()
+    pub(crate) fn current_activity(&self) -> ClientActivity {
+        lock(&self.activity).clone()
     }
 }
 
 /// A connected client. Dropping this removes it from the list.
 #[derive(Debug)]
-pub struct Present {
-    activity: Arc<Activity>,
+pub struct ClientRegistration {
+    activity: Arc<ActivityRegistry>,
     pid: i32,
-    client: Arc<Client>,
+    client: Arc<ConnectedClient>,
 }
 
-impl Present {
-    pub fn attach(&self, link: Box<dyn Link>) {
+impl ClientRegistration {
+    pub fn attach(&self, link: Box<dyn ConnectionLink>) {
         self.client.link.get_or_init(|| link);
     }
 
     /// Lists a prepared statement or a cursor that the running statement creates.
-    pub fn list(&self, name: &str, kind: KeptKind) -> Arc<Kept> {
-        let Doing { query, query_us, .. } = self.client.doing();
-        list_for(&self.client, Kept { name: name.to_owned(), query, created_us: query_us, kind })
+    pub fn list(&self, name: &str, kind: ListedStatementKind) -> Arc<ListedStatement> {
+        let ClientActivity { query, query_us, .. } = self.client.current_activity();
+        list_for(&self.client, ListedStatement { name: name.to_owned(), query, created_us: query_us, kind })
     }
 
     pub fn note_snapshot(&self, id: Option<String>) {
-        let mut doing = lock(&self.client.doing);
+        let mut doing = lock(&self.client.activity);
         doing.has_exported &= doing.snapshot == id;
         doing.snapshot = id;
     }
 
     /// The text of the running statement, without secrets.
     pub fn statement(&self) -> String {
-        lock(&self.client.doing).statement.clone()
+        lock(&self.client.activity).statement.clone()
     }
 
     /// Notes which statement of a message runs next.
     pub fn note_statement(&self, text: &str) {
-        lock(&self.client.doing).note_statement(text);
+        lock(&self.client.activity).note_statement(text);
     }
 
     /// The start of the running message, without secrets.
     pub fn query(&self) -> String {
-        self.client.doing().query
+        self.client.current_activity().query
     }
 
     /// The start of the running statement; `None` if none runs.
     pub fn active_since_us(&self) -> Option<i64> {
-        let doing = lock(&self.client.doing);
+        let doing = lock(&self.client.activity);
         (doing.state == "active").then_some(doing.query_us)
     }
 
     /// Notes the start of a statement. `query` is `None` if its text was noted before.
     pub fn begin(&self, query: Option<&str>, now_us: i64) {
-        let mut doing = lock(&self.client.doing);
+        let mut doing = lock(&self.client.activity);
         if let Some(query) = query {
             doing.query.clear();
             let password = password_position(query);
@@ -265,8 +265,8 @@ impl Present {
     }
 
     /// Notes the end of a statement. `transaction_us` is the start of the transaction that is still open.
-    pub fn rest(&self, transaction_us: Option<i64>, has_failed: bool, now_us: i64) {
-        let mut doing = lock(&self.client.doing);
+    pub fn note_idle(&self, transaction_us: Option<i64>, has_failed: bool, now_us: i64) {
+        let mut doing = lock(&self.client.activity);
         doing.state = match transaction_us {
             None => "idle",
             Some(_) if has_failed => "idle in transaction (aborted)",
@@ -276,7 +276,7 @@ impl Present {
     }
 }
 
-impl Drop for Present {
+impl Drop for ClientRegistration {
     fn drop(&mut self) {
         lock(&self.activity.clients).remove(&self.pid);
     }
@@ -296,14 +296,14 @@ mod tests {
 
     #[test]
     fn clients_are_listed_while_connected() {
-        let activity = Arc::new(Activity::default());
-        let settings = Arc::new(Mutex::new(Settings::new("meridian", &[]).unwrap()));
+        let activity = Arc::new(ActivityRegistry::default());
+        let settings = Arc::new(Mutex::new(SessionSettings::new("meridian", &[]).unwrap()));
         let present = activity.enter(7, "meridian", DatabaseId::MAIN, None, &settings, 1);
         present.begin(Some(&"ü".repeat(600)), 2);
-        let doing = activity.clients()[0].1.doing();
+        let doing = activity.clients()[0].1.current_activity();
         assert_eq!((doing.state, doing.query.len(), doing.query_us), ("active", 1024, 2));
-        present.rest(Some(2), false, 3);
-        assert_eq!(activity.clients()[0].1.doing().state, "idle in transaction");
+        present.note_idle(Some(2), false, 3);
+        assert_eq!(activity.clients()[0].1.current_activity().state, "idle in transaction");
         drop(present);
         assert!(activity.clients().is_empty());
     }

@@ -22,11 +22,11 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
 pub(crate) use self::table::conflict;
-pub use self::table::{Mode, Request};
-use self::table::{Table, closes_circle};
-use crate::activity::Activity;
+pub use self::table::{AdvisoryLockMode, AdvisoryRequest};
+use self::table::{AdvisoryLockTable, closes_cycle};
+use crate::activity::ActivityRegistry;
 use crate::error::SqlError;
-use crate::peers::{Peers, access_nodes};
+use crate::peers::{GatewayPeers, access_nodes};
 
 /// Time for which a node keeps its locks after the catalog last confirmed that it lives. It outlasts an election.
 const LEASE: Duration = Duration::from_secs(8);
@@ -44,24 +44,24 @@ const LOCKS_MAX: usize = 64_000;
 
 #[derive(Debug, Default)]
 pub struct AdvisoryLocks {
-    table: Mutex<Table>,
+    table: Mutex<AdvisoryLockTable>,
     released: Notify,
     /// `None` for statements that are planned without a cluster.
-    peers: Option<Peers>,
+    peers: Option<GatewayPeers>,
     /// The last time at which this node surely lived by the catalog.
     confirmed: Mutex<Option<Instant>>,
     dead_since: Mutex<HashMap<NodeId, Instant>>,
 }
 
 /// A request in the table. Dropping this withdraws the request unless it was granted.
-struct Entered<'a> {
+struct AdvisoryRequestGuard<'a> {
     locks: &'a AdvisoryLocks,
-    request: Request,
+    request: AdvisoryRequest,
     number: u64,
 }
 
 impl AdvisoryLocks {
-    pub fn new(peers: Peers) -> Self {
+    pub fn new(peers: GatewayPeers) -> Self {
         Self { peers: Some(peers), ..Self::default() }
     }
 
@@ -69,7 +69,7 @@ impl AdvisoryLocks {
     ///
     /// # Errors
     /// 40P01 for a deadlock, 57P03 without a quorum.
-    pub async fn lock(&self, request: Request, waits: bool) -> Result<bool, SqlError> {
+    pub async fn lock(&self, request: AdvisoryRequest, waits: bool) -> Result<bool, SqlError> {
         let entered = self.enter(request)?;
         let (mut pause, mut searched) = (PAUSE_MIN, Instant::now());
         loop {
@@ -90,7 +90,7 @@ impl AdvisoryLocks {
         }
     }
 
-    fn enter(&self, request: Request) -> Result<Entered<'_>, SqlError> {
+    fn enter(&self, request: AdvisoryRequest) -> Result<AdvisoryRequestGuard<'_>, SqlError> {
         let mut table = lock(&self.table);
         if table.len() >= LOCKS_MAX {
             return Err(SqlError::new(
@@ -98,10 +98,10 @@ impl AdvisoryLocks {
                 format!("an access node holds at most {LOCKS_MAX} advisory locks"),
             ));
         }
-        Ok(Entered { locks: self, request, number: table.add(request) })
+        Ok(AdvisoryRequestGuard { locks: self, request, number: table.add(request) })
     }
 
-    async fn obstacle_elsewhere(&self, request: &Request) -> Result<AdvisoryState, Refusal> {
+    async fn remote_conflict(&self, request: &AdvisoryRequest) -> Result<AdvisoryState, Refusal> {
         let Some(peers) = &self.peers else { return Ok(AdvisoryState::Waiting) };
         // The view is confirmed after the claim: a node that joins later sees the claim, an earlier one is asked.
         if !self.confirm(peers, LEASE).await? {
@@ -110,21 +110,21 @@ impl AdvisoryLocks {
         let view = peers.cluster.catalog.current();
         let (mut others, forgotten) = (access_nodes(&view), self.forgotten(&view));
         // R42: a node that has stopped in order has ended its sessions.
-        others.retain(|node| !(node.state == NodeState::Dead && node.standing.is_stopping));
+        others.retain(|node| !(node.state == NodeState::Dead && node.flags.is_stopping));
         others.retain(|node| node.id != peers.node && !forgotten.contains(&node.id));
         let locks = peers.locks(others, Some(request.key)).await;
-        Ok(locks.map_or(AdvisoryState::Granted, |locks| request.obstacle(&locks)))
+        Ok(locks.map_or(AdvisoryState::Granted, |locks| request.conflicting_state(&locks)))
     }
 
-    async fn check_deadlock(&self, request: &Request) -> Result<(), SqlError> {
+    async fn check_deadlock(&self, request: &AdvisoryRequest) -> Result<(), SqlError> {
         let Some(peers) = &self.peers else { return Ok(()) };
         let locks = peers.locks(peers.live(), None).await.unwrap_or_default();
-        if closes_circle(request, &locks) { Err(SqlError::new(DEADLOCK_DETECTED, "deadlock detected")) } else { Ok(()) }
+        if closes_cycle(request, &locks) { Err(SqlError::new(DEADLOCK_DETECTED, "deadlock detected")) } else { Ok(()) }
     }
 
     /// Unlocks once. Returns whether the session had the lock.
     pub fn unlock(&self, pid: i32, key: Key, is_shared: bool) -> bool {
-        let held = (pid, Mode { is_shared, of_transaction: false }, AdvisoryState::Granted);
+        let held = (pid, AdvisoryLockMode { is_shared, of_transaction: false }, AdvisoryState::Granted);
         let was_locked =
             lock(&self.table).remove(key, |entry| (entry.request.pid, entry.request.mode, entry.state) == held);
         self.released.notify_waiters();
@@ -141,7 +141,7 @@ impl AdvisoryLocks {
         self.release(|request| request.pid == pid && !request.mode.of_transaction);
     }
 
-    fn release(&self, is_chosen: impl Fn(&Request) -> bool) {
+    fn release(&self, is_chosen: impl Fn(&AdvisoryRequest) -> bool) {
         if lock(&self.table).remove_all(is_chosen) {
             self.released.notify_waiters();
         }
@@ -153,7 +153,7 @@ impl AdvisoryLocks {
     }
 
     /// Renews the lease while locks are held, and ends their sessions if it runs out. Runs until it is dropped.
-    pub async fn keep_lease(&self, activity: &Activity) {
+    pub async fn keep_lease(&self, activity: &ActivityRegistry) {
         let Some(peers) = &self.peers else { return };
         loop {
             sleep(RENEWAL).await;
@@ -185,7 +185,7 @@ impl AdvisoryLocks {
     }
 
     /// Renews the lease if this node lives by the newest catalog. A lost lease stays lost until its locks are gone.
-    async fn confirm(&self, peers: &Peers, wait: Duration) -> Result<bool, Refusal> {
+    async fn confirm(&self, peers: &GatewayPeers, wait: Duration) -> Result<bool, Refusal> {
         let asked = Instant::now();
         let view = peers.cluster.confirmed_view(asked + wait).await?;
         let lives = view.node(peers.node).is_some_and(|node| node.state != NodeState::Dead);
@@ -206,25 +206,25 @@ impl AdvisoryLocks {
     }
 }
 
-impl Entered<'_> {
+impl AdvisoryRequestGuard<'_> {
     /// Takes the lock if nothing but waiting requests conflict with it. Returns the obstacle.
     async fn attempt(&self) -> Result<AdvisoryState, Refusal> {
         let Self { locks, request, number } = *self;
         {
             let mut table = lock(&locks.table);
-            match request.obstacle(&table.list(Some(request.key))) {
+            match request.conflicting_state(&table.list(Some(request.key))) {
                 AdvisoryState::Waiting => table.set(request.key, number, AdvisoryState::Claimed),
                 obstacle => return Ok(obstacle),
             }
         }
-        let obstacle = locks.obstacle_elsewhere(&request).await?;
+        let obstacle = locks.remote_conflict(&request).await?;
         let state = if obstacle == AdvisoryState::Waiting { AdvisoryState::Granted } else { AdvisoryState::Waiting };
         lock(&locks.table).set(request.key, number, state);
         Ok(obstacle)
     }
 }
 
-impl Drop for Entered<'_> {
+impl Drop for AdvisoryRequestGuard<'_> {
     fn drop(&mut self) {
         let mut table = lock(&self.locks.table);
         table.remove(self.request.key, |entry| entry.number == self.number && entry.state != AdvisoryState::Granted);

@@ -9,9 +9,9 @@ use datafusion::common::Result;
 use datafusion::physical_plan::ExecutionPlan;
 use futures::future::{BoxFuture, ready};
 
-pub type Planned<'a> = BoxFuture<'a, Result<Arc<dyn ExecutionPlan>>>;
+pub type PlanFuture<'a> = BoxFuture<'a, Result<Arc<dyn ExecutionPlan>>>;
 
-pub fn planned<'a>(plan: Result<Arc<dyn ExecutionPlan>>) -> Planned<'a> {
+pub fn planned<'a>(plan: Result<Arc<dyn ExecutionPlan>>) -> PlanFuture<'a> {
     Box::pin(ready(plan))
 }
 
@@ -25,7 +25,7 @@ macro_rules! scan_at_once {
             projection: Option<&'c [usize]>,
             filters: &'d [datafusion::logical_expr::Expr],
             limit: Option<usize>,
-        ) -> $crate::at_once::Planned<'f> {
+        ) -> $crate::at_once::PlanFuture<'f> {
             $crate::at_once::planned(self.$method(state, projection, filters, limit))
         }
     };

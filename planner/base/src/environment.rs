@@ -3,7 +3,7 @@
 use std::any::Any;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use meridian_pgtypes::Format;
+use meridian_pgtypes::FormatSettings;
 use meridian_proto::DatabaseId;
 use meridian_proto::sqlstate::{READ_ONLY_SQL_TRANSACTION, SUCCESSFUL_COMPLETION};
 
@@ -11,14 +11,14 @@ use crate::advisory::AdvisoryLocks;
 use crate::error::SqlError;
 use crate::evaluation::SharedEvaluation;
 use crate::notifications::SessionNotifications;
-use crate::outcome::{Notice, Notices};
-use crate::sequences::Sequences;
-use crate::settings::Settings;
+use crate::outcome::{SharedNotices, SqlNotice};
+use crate::sequences::SequenceCache;
+use crate::settings::SessionSettings;
 
 /// SET ROLE for a function.
 pub trait RoleSwitch: Send + Sync {
     /// Gives the session a role of which its user is a member, or with `None` that user again.
-    fn set_role(&self, settings: &mut Settings, role: Option<&str>, local: bool) -> Result<(), SqlError>;
+    fn set_role(&self, settings: &mut SessionSettings, role: Option<&str>, local: bool) -> Result<(), SqlError>;
 }
 
 impl std::fmt::Debug for dyn RoleSwitch {
@@ -28,11 +28,11 @@ impl std::fmt::Debug for dyn RoleSwitch {
 }
 
 #[derive(Clone, Debug)]
-pub struct Environment {
+pub struct StatementEnvironment {
     /// Settings, shared with the session because `set_config` changes them.
-    pub settings: Arc<Mutex<Settings>>,
+    pub settings: Arc<Mutex<SessionSettings>>,
     /// Notices for the client.
-    pub notices: Notices,
+    pub notices: SharedNotices,
     /// `None` for statements that are planned without a cluster.
     pub notifications: Option<Arc<SessionNotifications>>,
     /// Whether the transaction is read-only.
@@ -47,9 +47,9 @@ pub struct Environment {
     pub database_id: DatabaseId,
     pub pid: i32,
     pub locks: Arc<AdvisoryLocks>,
-    pub sequences: Arc<Sequences>,
+    pub sequences: Arc<SequenceCache>,
     /// Formats for reading and writing values as text. Its `now_us` is the start of the transaction.
-    pub format: Arc<Format>,
+    pub format: Arc<FormatSettings>,
     pub transaction_us: i64,
     pub statement_us: i64,
     pub evaluation: SharedEvaluation,
@@ -57,8 +57,8 @@ pub struct Environment {
     pub variables: Option<Arc<dyn Any + Send + Sync>>,
 }
 
-impl Environment {
-    pub fn settings(&self) -> MutexGuard<'_, Settings> {
+impl StatementEnvironment {
+    pub fn settings(&self) -> MutexGuard<'_, SessionSettings> {
         self.settings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -73,16 +73,16 @@ impl Environment {
         if self.read_only { Err(read_only(function)) } else { Ok(()) }
     }
 
-    pub fn tell(&self, severity: &'static str, message: String, hint: Option<&str>) {
+    pub fn send_notice(&self, severity: &'static str, message: String, hint: Option<&str>) {
         let notice =
-            Notice { severity, sqlstate: SUCCESSFUL_COMPLETION.to_owned(), message, hint: hint.map(str::to_owned) };
+            SqlNotice { severity, sqlstate: SUCCESSFUL_COMPLETION.to_owned(), message, hint: hint.map(str::to_owned) };
         self.notices.lock().unwrap_or_else(PoisonError::into_inner).push(notice);
     }
 
     /// Sends a notice, unless an equal one is still waiting to be sent.
-    pub fn tell_once(&self, message: String) {
+    pub fn send_notice_once(&self, message: String) {
         if !self.notices.lock().unwrap_or_else(PoisonError::into_inner).contains(&message) {
-            self.tell("NOTICE", message, None);
+            self.send_notice("NOTICE", message, None);
         }
     }
 

@@ -18,16 +18,16 @@ pub struct SqlError {
     /// Character position in the statement, from 1.
     pub position: Option<usize>,
     /// The token at fault. It becomes the position where the statement's text is known.
-    pub place: Option<Box<Place>>,
+    pub place: Option<Box<SourceLocation>>,
     /// PostgreSQL's CONTEXT, e.g. `COPY t, line 3, column v: "x"`.
     pub context: Option<String>,
     /// Table, column and constraint of a violated constraint.
-    pub about: Option<Box<About>>,
+    pub about: Option<Box<ErrorObjectNames>>,
 }
 
 /// The start of a token, as the tokenizer counts it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct SourceLocation {
     pub line: u32,
     pub column: u32,
     /// Whether the token before this one is meant, such as an operator, which has no place in the parser's tree.
@@ -36,7 +36,7 @@ pub struct Place {
 
 /// Names that PostgreSQL's protocol sends as separate fields, and drivers offer as such.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct About {
+pub struct ErrorObjectNames {
     pub schema: String,
     /// Empty for the constraint of a domain.
     pub table: String,
@@ -66,7 +66,8 @@ impl SqlError {
     pub fn about(mut self, table: &Table, constraint: Option<&str>) -> Self {
         let constraint = constraint.map(str::to_owned);
         let (schema, name) = (table.namespace.clone(), table.name.clone());
-        self.about = Some(Box::new(About { schema, table: name, constraint, ..About::default() }));
+        self.about =
+            Some(Box::new(ErrorObjectNames { schema, table: name, constraint, ..ErrorObjectNames::default() }));
         self
     }
 
@@ -111,7 +112,7 @@ impl SqlError {
 
     /// Adds a place, unless the error has a nearer one.
     #[must_use]
-    pub fn at(mut self, place: Option<Place>) -> Self {
+    pub fn at(mut self, place: Option<SourceLocation>) -> Self {
         self.place = self.place.or_else(|| place.map(Box::new));
         self
     }

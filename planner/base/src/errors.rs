@@ -145,7 +145,7 @@ fn plan_error(message: &str) -> SqlError {
     if let Some(failure) = failures::of_pattern(message) {
         return failure.into();
     }
-    if let Some(error) = call_refusal(message).or_else(|| cast_refusal(message)) {
+    if let Some(error) = call_rejection(message).or_else(|| cast_rejection(message)) {
         return error;
     }
     let (text, has) = (first_line(message), |parts: &[&str]| parts.iter().any(|part| message.contains(part)));
@@ -165,7 +165,7 @@ fn plan_error(message: &str) -> SqlError {
 }
 
 /// Translates the error of a function that checks the types of its arguments itself.
-fn call_refusal(message: &str) -> Option<SqlError> {
+fn call_rejection(message: &str) -> Option<SqlError> {
     let call = between(message, "argument types '", "'.")
         .or_else(|| between(message, "No function matches '", "'."))
         .or_else(|| message.strip_prefix("function ")?.strip_suffix(" does not exist"))?;
@@ -191,7 +191,7 @@ fn unplanned_subquery() -> SqlError {
 }
 
 /// Translates errors such as `Cannot cast type Int32 to Timestamp...` and `Unsupported CAST from Boolean to Date32`.
-fn cast_refusal(message: &str) -> Option<SqlError> {
+fn cast_rejection(message: &str) -> Option<SqlError> {
     let rest = message.split_once("CAST from ").or_else(|| message.split_once("cast from ")).map(|(_, rest)| rest)?;
     let (from, to) = first_line(rest).split_once(" to ")?;
     let text = format!("cannot cast type {} to {}", pg_type(from), pg_type(to.trim_end_matches('.')));
@@ -216,7 +216,7 @@ fn execution_error(message: &str) -> SqlError {
 
 fn not_implemented(message: &str) -> SqlError {
     let text = first_line(message);
-    if let Some(error) = cast_refusal(message) {
+    if let Some(error) = cast_rejection(message) {
         return error;
     }
     let subqueries = ["ScalarSubquery", "InSubquery", "Exists(", "SetComparison", "OuterReferenceColumn"];

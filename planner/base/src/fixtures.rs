@@ -14,19 +14,19 @@ use meridian_proto::{
     TimeRange, TimeUs,
 };
 
-use crate::environment::Environment;
-use crate::outcome::Notices;
-use crate::settings::Settings;
+use crate::environment::StatementEnvironment;
+use crate::outcome::SharedNotices;
+use crate::settings::SessionSettings;
 
-pub fn environment(zone: &str) -> Arc<Environment> {
-    let mut settings = Settings::new("meridian", &[]).unwrap();
+pub fn environment(zone: &str) -> Arc<StatementEnvironment> {
+    let mut settings = SessionSettings::new("meridian", &[]).unwrap();
     settings.set("timezone", zone, false).unwrap();
     let now_us = 1_700_000_000_000_000;
-    Arc::new(Environment {
+    Arc::new(StatementEnvironment {
         evaluation: Default::default(),
         format: Arc::new(settings.format(Some(now_us))),
         settings: Arc::new(Mutex::new(settings)),
-        notices: Notices::default(),
+        notices: SharedNotices::default(),
         notifications: None,
         read_only: false,
         user: "meridian".to_owned(),
@@ -58,7 +58,7 @@ pub fn view() -> CatalogView {
             incarnation: Incarnation(1),
             shards: 2,
             state: NodeState::Live,
-            standing: Default::default(),
+            flags: Default::default(),
         }));
     }
     let mut id = 100;
@@ -89,9 +89,9 @@ fn chunk(id: u64, table: TableId, slot: u32, range: TimeRange) -> Chunk {
         suspects: vec![],
         wanted: vec![],
         operation: None,
-        followers: vec![],
+        lagging: vec![],
         state: ChunkState::Active,
-        shard_turn: 0,
+        shard_offset: 0,
     }
 }
 

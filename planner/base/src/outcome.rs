@@ -10,7 +10,7 @@ use futures::Stream;
 use meridian_pgtypes::copy::CopyOptions;
 use meridian_proto::SqlType;
 use meridian_proto::modifier::ARRAY_OID_BIT;
-use meridian_proto::modifier::Modifier;
+use meridian_proto::modifier::TypeModifier;
 use meridian_proto::sqlstate::OUT_OF_MEMORY;
 
 use crate::catalog_types::CatalogType;
@@ -67,7 +67,7 @@ impl OutputColumn {
 }
 
 /// The result of one statement.
-pub enum Outcome {
+pub enum StatementOutcome {
     /// Rows. The front end appends their number to `tag`: `SELECT` becomes `SELECT 5`.
     Rows { columns: Vec<OutputColumn>, schema: SchemaRef, rows: RowStream, tag: &'static str },
     /// No rows. `tag` is the complete command tag, such as `CREATE TABLE`, `INSERT 0 3` or `BEGIN`.
@@ -90,11 +90,11 @@ pub struct CopyIn {
     /// Names and types of the columns that the client sends, in its order.
     pub columns: Vec<(String, SqlType)>,
     /// Type modifiers of these columns.
-    pub modifiers: Vec<Option<Modifier>>,
+    pub modifiers: Vec<Option<TypeModifier>>,
 }
 
 /// Notices of one session, shared with the functions of its statements.
-pub type Notices = Arc<Mutex<NoticeQueue>>;
+pub type SharedNotices = Arc<Mutex<NoticeQueue>>;
 
 /// Most notices of one statement. Further ones are dropped.
 const NOTICES_MAX: usize = 100_000;
@@ -104,7 +104,7 @@ const NOTICE_BYTES_UNRESERVED: usize = 1 << 20;
 /// Notices that wait for the end of their statement.
 #[derive(Debug, Default)]
 pub struct NoticeQueue {
-    notices: Vec<Notice>,
+    notices: Vec<SqlNotice>,
     raised_bytes: usize,
     memory: Option<MemoryReservation>,
 }
@@ -115,14 +115,14 @@ impl NoticeQueue {
     }
 
     /// Adds a notice of our own, which is short.
-    pub fn push(&mut self, notice: Notice) {
+    pub fn push(&mut self, notice: SqlNotice) {
         if self.notices.len() < NOTICES_MAX {
             self.notices.push(notice);
         }
     }
 
     /// Adds a notice of a user's routine, which may have any length.
-    pub fn raise(&mut self, notice: Notice, pool: &Arc<dyn MemoryPool>) -> Result<(), SqlError> {
+    pub fn raise(&mut self, notice: SqlNotice, pool: &Arc<dyn MemoryPool>) -> Result<(), SqlError> {
         if self.notices.len() >= NOTICES_MAX {
             return Ok(());
         }
@@ -153,14 +153,14 @@ impl NoticeQueue {
         self.raised_bytes = raised_bytes;
     }
 
-    pub fn take(&mut self) -> Vec<Notice> {
+    pub fn take(&mut self) -> Vec<SqlNotice> {
         std::mem::take(self).notices
     }
 }
 
 /// A NOTICE or WARNING, which is sent before the result.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Notice {
+pub struct SqlNotice {
     /// `NOTICE`, `WARNING`.
     pub severity: &'static str,
     pub sqlstate: String,

@@ -22,7 +22,7 @@ const MECHANISM: &str = "SCRAM-SHA-256";
 type Key = [u8; KEY_BYTES];
 
 #[derive(Clone, PartialEq, Eq)]
-pub struct Verifier {
+pub struct ScramVerifier {
     iterations: u32,
     salt: Vec<u8>,
     stored_key: Key,
@@ -30,20 +30,20 @@ pub struct Verifier {
 }
 
 /// Prints nothing secret.
-impl fmt::Debug for Verifier {
+impl fmt::Debug for ScramVerifier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Verifier").finish_non_exhaustive()
     }
 }
 
-impl fmt::Display for Verifier {
+impl fmt::Display for ScramVerifier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [salt, stored, server] = [&self.salt[..], &self.stored_key, &self.server_key].map(|of| STANDARD.encode(of));
         write!(f, "{MECHANISM}${}:{salt}${stored}:{server}", self.iterations)
     }
 }
 
-impl Verifier {
+impl ScramVerifier {
     /// The verifier of a new password.
     pub(crate) fn new(password: &str, iterations: u32) -> Self {
         Self::with_salt(password, rand::random::<[u8; SALT_BYTES]>().to_vec(), iterations)
@@ -79,15 +79,15 @@ impl Verifier {
 
     /// A verifier that no password fits, for roles that do not exist. The salt depends on the name, so that repeated
     /// attempts see the same one, as with a real role.
-    pub fn of_nobody(name: &str, secret: &[u8]) -> Self {
+    pub fn for_unknown_role(name: &str, secret: &[u8]) -> Self {
         let salt = sign(secret, name.as_bytes())[..SALT_BYTES].to_vec();
         Self { iterations: ITERATIONS, salt, stored_key: sign(secret, b"stored"), server_key: sign(secret, b"server") }
     }
 }
 
 /// The verifier for a PASSWORD clause, which holds a password or a verifier that the client computed.
-pub fn verifier_of(password: &str, iterations: u32) -> Result<Verifier, SqlError> {
-    if let Some(verifier) = Verifier::parse(password) {
+pub fn verifier_of(password: &str, iterations: u32) -> Result<ScramVerifier, SqlError> {
+    if let Some(verifier) = ScramVerifier::parse(password) {
         if verifier.iterations < ITERATIONS {
             return Err(SqlError::new(
                 INVALID_PARAMETER_VALUE,
@@ -102,12 +102,12 @@ pub fn verifier_of(password: &str, iterations: u32) -> Result<Verifier, SqlError
         return Err(SqlError::unsupported("passwords that are hashed by MD5 are not supported")
             .with_hint("Give the password itself, or a SCRAM-SHA-256 verifier."));
     }
-    Ok(Verifier::new(password, iterations))
+    Ok(ScramVerifier::new(password, iterations))
 }
 
 /// The verifier for a password from a node's configuration.
 pub fn default_verifier(password: &str) -> String {
-    Verifier::new(password, ITERATIONS).to_string()
+    ScramVerifier::new(password, ITERATIONS).to_string()
 }
 
 /// A new password of 128 random bits, and its verifier.
@@ -132,8 +132,8 @@ fn sha256(message: &[u8]) -> Key {
 }
 
 /// An exchange after the client's first message.
-pub struct Exchange {
-    verifier: Verifier,
+pub struct ScramExchange {
+    verifier: ScramVerifier,
     client_first: String,
     server_first: String,
     nonce: String,
@@ -147,11 +147,11 @@ fn malformed(what: &str) -> SqlError {
     SqlError::new(PROTOCOL_VIOLATION, format!("malformed SCRAM message: {what}"))
 }
 
-impl Exchange {
+impl ScramExchange {
     /// Reads the client's first message. `certificate` is the hash of the server's certificate if the client chose
     /// SCRAM-SHA-256-PLUS, and `can_bind` tells whether that was offered.
     pub fn begin(
-        verifier: Verifier,
+        verifier: ScramVerifier,
         message: &str,
         certificate: Option<&[u8]>,
         can_bind: bool,
@@ -219,11 +219,11 @@ mod tests {
     use super::*;
 
     /// The exchange in section 3 of RFC 7677.
-    fn published() -> Exchange {
+    fn published() -> ScramExchange {
         let salt = STANDARD.decode("W22ZaJ0SNY7soEsUEjb6gQ==").unwrap();
-        let verifier = Verifier::with_salt("pencil", salt, 4096);
+        let verifier = ScramVerifier::with_salt("pencil", salt, 4096);
         let nonce = "rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
-        Exchange {
+        ScramExchange {
             verifier,
             client_first: "n=user,r=rOprNGfwEbeRWgbNEkqO".to_owned(),
             server_first: format!("r={nonce},s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096"),
@@ -248,18 +248,18 @@ mod tests {
 
     #[test]
     fn a_verifier_is_stored_as_text() {
-        let verifier = Verifier::new("secret", ITERATIONS);
-        assert_eq!(Verifier::parse(&verifier.to_string()).as_ref(), Some(&verifier));
+        let verifier = ScramVerifier::new("secret", ITERATIONS);
+        assert_eq!(ScramVerifier::parse(&verifier.to_string()).as_ref(), Some(&verifier));
         assert_eq!(verifier_of(&verifier.to_string(), ITERATIONS).unwrap(), verifier, "a client may send a verifier");
         assert!(!format!("{verifier:?}").contains(&STANDARD.encode(verifier.stored_key)));
         assert_eq!(verifier_of("md50123456789abcdef0123456789abcdef", ITERATIONS).unwrap_err().sqlstate, "0A000");
-        assert!(Verifier::parse("SCRAM-SHA-256$0:a$b:c").is_none());
+        assert!(ScramVerifier::parse("SCRAM-SHA-256$0:a$b:c").is_none());
     }
 
     #[test]
     fn first_messages_are_checked() {
         let begin = |message: &str, certificate: Option<&[u8]>, can_bind| {
-            Exchange::begin(Verifier::new("x", ITERATIONS), message, certificate, can_bind)
+            ScramExchange::begin(ScramVerifier::new("x", ITERATIONS), message, certificate, can_bind)
                 .map(|exchange| exchange.binding)
         };
         assert_eq!(begin("n,,n=,r=abc", None, true).unwrap(), "biws");

@@ -20,12 +20,12 @@ pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 pub const CONNECTION_BITS: u32 = 20;
 
 #[derive(Clone)]
-pub struct Peers {
+pub struct GatewayPeers {
     pub cluster: Cluster,
     pub node: NodeId,
 }
 
-impl Peers {
+impl GatewayPeers {
     /// The sessions of all access nodes that live.
     pub async fn sessions(&self) -> Result<Vec<wire::SessionActivity>, Refusal> {
         let ask = |node: Arc<Node>| async move {
@@ -121,7 +121,7 @@ impl Peers {
     }
 }
 
-impl fmt::Debug for Peers {
+impl fmt::Debug for GatewayPeers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Peers").field("node", &self.node).finish_non_exhaustive()
     }

@@ -5,9 +5,9 @@
 const FRACTION_BITS: u32 = 52;
 
 #[derive(Clone, Copy, Debug)]
-pub struct Random([u64; 2]);
+pub struct SessionRandom([u64; 2]);
 
-impl Random {
+impl SessionRandom {
     /// `seed` lies between -1 and 1.
     pub fn seeded(seed: f64) -> Self {
         let mut state = ((seed * ((1_u64 << FRACTION_BITS) - 1) as f64) as i64).cast_unsigned();

@@ -8,7 +8,7 @@ use datafusion::execution::memory_pool::{MemoryConsumer, MemoryLimit, MemoryPool
 use meridian_fragment::OperatorPool;
 use meridian_proto::role::Role;
 
-use crate::settings::{ROLE_MEMORY, Settings};
+use crate::settings::{ROLE_MEMORY, SessionSettings};
 
 /// Every reservation counts in both pools, and either may reject it.
 #[derive(Debug)]
@@ -20,7 +20,7 @@ pub struct RolePool {
 /// The role's limit; 0 for none. Only the catalog counts, since a client chooses its session's settings.
 pub fn limit_kib(role: &Role) -> u64 {
     let setting = role.settings.iter().find(|(name, _)| name == ROLE_MEMORY);
-    let parsed = setting.and_then(|setting| Settings::new(&role.name, std::slice::from_ref(setting)).ok());
+    let parsed = setting.and_then(|setting| SessionSettings::new(&role.name, std::slice::from_ref(setting)).ok());
     parsed.map_or(0, |settings| settings.number(ROLE_MEMORY))
 }
 

@@ -5,7 +5,7 @@ use arrow::datatypes::IntervalMonthDayNano;
 use meridian_hyperfunctions::add_interval;
 use meridian_pgtypes::TimeZone;
 use meridian_proto::TimeUs;
-use meridian_proto::job::Schedule;
+use meridian_proto::job::JobSchedule;
 use meridian_proto::time::US_PER_DAY;
 
 /// Failures in a row that still lengthen the wait (`MAX_FAILURES_MULTIPLIER`).
@@ -18,7 +18,7 @@ const SLOTS_TRIED_MAX: i64 = 10_000;
 const US_PER_HOUR: i64 = 3_600_000_000;
 
 /// The start after a run that succeeded.
-pub fn after_success(schedule: &Schedule, finish: TimeUs) -> TimeUs {
+pub fn after_success(schedule: &JobSchedule, finish: TimeUs) -> TimeUs {
     if schedule.is_fixed {
         return next_slot(schedule, finish);
     }
@@ -26,7 +26,7 @@ pub fn after_success(schedule: &Schedule, finish: TimeUs) -> TimeUs {
 }
 
 /// The start after a run that failed. `failures` counts it and those directly before it.
-pub fn after_failure(schedule: &Schedule, finish: TimeUs, failures: u32) -> TimeUs {
+pub fn after_failure(schedule: &JobSchedule, finish: TimeUs, failures: u32) -> TimeUs {
     let factor = i64::from(failures.clamp(1, FAILURES_MAX));
     let wait = length_us(schedule.retry_period).saturating_mul(factor);
     let longest = length_us(schedule.interval).saturating_mul(WAITED_INTERVALS_MAX);
@@ -35,7 +35,7 @@ pub fn after_failure(schedule: &Schedule, finish: TimeUs, failures: u32) -> Time
 }
 
 /// The first whole interval after `initial_start` that is later than `finish`.
-fn next_slot(schedule: &Schedule, finish: TimeUs) -> TimeUs {
+fn next_slot(schedule: &JobSchedule, finish: TimeUs) -> TimeUs {
     let first = schedule.initial_start.unwrap_or(finish);
     let zone = zone_of(schedule);
     let IntervalMonthDayNano { months, days, nanoseconds } = schedule.interval;
@@ -48,7 +48,7 @@ fn next_slot(schedule: &Schedule, finish: TimeUs) -> TimeUs {
     slots.into_iter().find(|slot| *slot > finish).unwrap_or(TimeUs(i64::MAX))
 }
 
-fn zone_of(schedule: &Schedule) -> TimeZone {
+fn zone_of(schedule: &JobSchedule) -> TimeZone {
     schedule.time_zone.as_deref().and_then(TimeZone::parse).unwrap_or_else(TimeZone::utc)
 }
 
@@ -91,8 +91,8 @@ mod tests {
         IntervalMonthDayNano { months, days, nanoseconds: hours * HOUR * 1000 }
     }
 
-    fn schedule(interval: IntervalMonthDayNano, initial_start: Option<i64>, zone: Option<&str>) -> Schedule {
-        Schedule {
+    fn schedule(interval: IntervalMonthDayNano, initial_start: Option<i64>, zone: Option<&str>) -> JobSchedule {
+        JobSchedule {
             interval,
             initial_start: initial_start.map(TimeUs),
             is_fixed: initial_start.is_some(),
@@ -104,7 +104,7 @@ mod tests {
     }
 
     fn time(text: &str) -> TimeUs {
-        let format = meridian_pgtypes::Format::default();
+        let format = meridian_pgtypes::FormatSettings::default();
         let value =
             meridian_pgtypes::from_text(&meridian_proto::SqlType::Timestamptz, text.as_bytes(), &format).unwrap();
         TimeUs(value.as_primitive::<TimestampMicrosecondType>().value(0))

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use meridian_cluster::Cluster;
 use meridian_proto::catalog::NodeRole;
-use meridian_proto::command::{Command, Reply};
-use meridian_proto::object::{Object, Sequence, SequenceRange};
+use meridian_proto::command::{CommandReply, MetaCommand};
+use meridian_proto::object::{SchemaObject, Sequence, SequenceRange};
+use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::sqlstate::{INTERNAL_ERROR, SEQUENCE_GENERATOR_LIMIT_EXCEEDED};
 use meridian_proto::transfer::LAST_RESTORE;
-use meridian_proto::workspace::workspace_of;
 use meridian_proto::{CatalogVersion, NodeId, Refusal};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::Instant;
@@ -26,7 +26,7 @@ const META_TIMEOUT: Duration = Duration::from_secs(15);
 const RANGE: u64 = 32;
 
 #[derive(Default)]
-pub struct Sequences {
+pub struct SequenceCache {
     /// The cluster, with the runtime for its asynchronous calls. `None` without a catalog to ask.
     catalog: Option<(Cluster, Handle)>,
     /// This access node; `None` without a catalog.
@@ -55,13 +55,13 @@ struct Inner {
     discard_count: u64,
 }
 
-impl std::fmt::Debug for Sequences {
+impl std::fmt::Debug for SequenceCache {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Sequences")
     }
 }
 
-impl Sequences {
+impl SequenceCache {
     pub fn new(cluster: Cluster, node: NodeId) -> Self {
         Self {
             catalog: Handle::try_current().ok().map(|runtime| (cluster, runtime)),
@@ -101,16 +101,16 @@ impl Sequences {
     }
 
     /// Stores a sequence with its new position. The same entry makes the other access nodes discard their ranges.
-    pub fn store(&self, sequence: Object) -> Result<(), SqlError> {
-        let shared_by = self.node.filter(|_| workspace_of(&sequence.namespace).is_none());
+    pub fn store(&self, sequence: SchemaObject) -> Result<(), SqlError> {
+        let shared_by = self.node.filter(|_| pending_ddl_of(&sequence.namespace).is_none());
         let (Some((cluster, _)), Some(node)) = (&self.catalog, shared_by) else {
-            return self.propose(Command::AlterObject(sequence)).map(drop);
+            return self.propose(MetaCommand::AlterObject(sequence)).map(drop);
         };
         // The count tells calls at one version apart. A restart begins it again, and raises the version.
         let count = self.stored_count.fetch_add(1, Ordering::Relaxed);
         let value = Some(format!("{} {count}", cluster.catalog.current().version()));
-        let recall = Command::SetSetting { name: last_setval(node), value };
-        self.propose(Command::Batch(vec![Command::AlterObject(sequence), recall])).map(drop)
+        let recall = MetaCommand::SetSetting { name: last_setval(node), value };
+        self.propose(MetaCommand::Batch(vec![MetaCommand::AlterObject(sequence), recall])).map(drop)
     }
 
     /// Restarts a sequence at `next`. Reserved values are discarded.
@@ -199,14 +199,14 @@ impl Sequences {
     }
 
     fn allocate(&self, oid: u32, count: u64) -> Result<SequenceRange, SqlError> {
-        match self.propose(Command::AdvanceSequence { oid, count })? {
-            Reply::Sequence(range) => Ok(range),
+        match self.propose(MetaCommand::AdvanceSequence { oid, count })? {
+            CommandReply::Sequence(range) => Ok(range),
             _ => Err(SqlError::new(INTERNAL_ERROR, "the catalog returned no sequence values")),
         }
     }
 
     /// Proposes a command and blocks until the catalog answers, since expressions are evaluated synchronously.
-    fn propose(&self, command: Command) -> Result<Reply, SqlError> {
+    fn propose(&self, command: MetaCommand) -> Result<CommandReply, SqlError> {
         let Some((cluster, runtime)) = self.catalog.clone() else {
             return Err(SqlError::new(INTERNAL_ERROR, "there is no catalog to ask for values"));
         };

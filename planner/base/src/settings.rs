@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use datafusion::common::HashMap;
 use meridian_cluster::CatalogView;
-use meridian_pgtypes::{ByteaOutput, DateStyle, Encoding, Format, IntervalStyle, TimeZone};
+use meridian_pgtypes::{ByteaOutput, DateStyle, FormatSettings, IntervalStyle, TextEncoding, TimeZone};
 use meridian_proto::catalog::REPLICATION_FACTOR_DEFAULT;
 use meridian_proto::sqlstate::{
     CANT_CHANGE_RUNTIME_PARAM, INSUFFICIENT_PRIVILEGE, INVALID_PARAMETER_VALUE, SYNTAX_ERROR, UNDEFINED_OBJECT,
 };
 
 use crate::error::SqlError;
-use crate::random::Random;
+use crate::random::SessionRandom;
 
 pub const SERVER_VERSION: &str = "15.13";
 /// A parameter that only a superuser sets, by ALTER ROLE.
@@ -24,7 +24,7 @@ pub const DATA_DIRECTORY: &str = "data_directory";
 
 /// The type of a parameter, which determines how values are checked.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Kind {
+enum SettingType {
     Bool,
     Integer {
         min: i64,
@@ -55,7 +55,7 @@ enum Unit {
 struct Definition {
     name: &'static str,
     default: &'static str,
-    kind: Kind,
+    kind: SettingType,
     /// Whether changes are reported to clients (ParameterStatus).
     reported: bool,
     /// Description in SHOW ALL.
@@ -65,7 +65,7 @@ struct Definition {
 impl Definition {
     fn default(&self) -> &'static str {
         match self.name {
-            "meridian.time_zone_rules" => &meridian_proto::zone::Database::get().version,
+            "meridian.time_zone_rules" => &meridian_proto::zone::ZoneDatabase::get().version,
             _ => self.default,
         }
     }
@@ -83,84 +83,84 @@ mod facts;
 mod inert;
 pub mod listing;
 
-const fn integer(min: i64, max: i64, unit: Unit) -> Kind {
-    Kind::Integer { min, max, unit }
+const fn integer(min: i64, max: i64, unit: Unit) -> SettingType {
+    SettingType::Integer { min, max, unit }
 }
 
-const LEVELS: Kind =
-    Kind::Enum(&["debug5", "debug4", "debug3", "debug2", "debug1", "log", "notice", "warning", "error", "info"]);
-const ISOLATIONS: Kind = Kind::Enum(&["read uncommitted", "read committed", "repeatable read"]);
+const LEVELS: SettingType =
+    SettingType::Enum(&["debug5", "debug4", "debug3", "debug2", "debug1", "log", "notice", "warning", "error", "info"]);
+const ISOLATIONS: SettingType = SettingType::Enum(&["read uncommitted", "read committed", "repeatable read"]);
 
 /// The parameters that have an effect, or tell a fact.
 static DEFINITIONS: &[Definition] = definitions! {
-    "application_name" = "", Kind::Text, true, "Name of the client program, for pg_stat_activity.";
-    "array_nulls" = "on", Kind::Bool, false, "Always on: an unquoted NULL in an array literal is a null element.";
-    "backslash_quote" = "safe_encoding", Kind::Enum(&["safe_encoding", "on", "off"]), false,
+    "application_name" = "", SettingType::Text, true, "Name of the client program, for pg_stat_activity.";
+    "array_nulls" = "on", SettingType::Bool, false, "Always on: an unquoted NULL in an array literal is a null element.";
+    "backslash_quote" = "safe_encoding", SettingType::Enum(&["safe_encoding", "on", "off"]), false,
         "Accepts \\' in an escape string; it cannot be turned off.";
-    "block_size" = "8192", Kind::Fixed, false, "Page size that tools expect; Meridian's files have no such pages.";
-    "bytea_output" = "hex", Kind::Enum(&["hex", "escape"]), false, "How bytea values are written as text.";
-    "check_function_bodies" = "on", Kind::Bool, false,
+    "block_size" = "8192", SettingType::Fixed, false, "Page size that tools expect; Meridian's files have no such pages.";
+    "bytea_output" = "hex", SettingType::Enum(&["hex", "escape"]), false, "How bytea values are written as text.";
+    "check_function_bodies" = "on", SettingType::Bool, false,
         "If on, a routine's body is validated when the routine is created.";
-    "client_encoding" = "UTF8", Kind::Encoding, true, "Encoding of the text that this connection sends and receives.";
+    "client_encoding" = "UTF8", SettingType::Encoding, true, "Encoding of the text that this connection sends and receives.";
     "client_min_messages" = "notice", LEVELS, false, "Least severity of the notices that the client gets.";
-    "data_directory_mode" = "0700", Kind::Fixed, false, "Permission bits that tools expect of a data directory.";
-    "DateStyle" = "ISO, MDY", Kind::DateStyle, true, "How dates are written, and the order of day and month in input.";
-    "default_table_access_method" = "heap", Kind::Text, false,
+    "data_directory_mode" = "0700", SettingType::Fixed, false, "Permission bits that tools expect of a data directory.";
+    "DateStyle" = "ISO, MDY", SettingType::DateStyle, true, "How dates are written, and the order of day and month in input.";
+    "default_table_access_method" = "heap", SettingType::Text, false,
         "Always heap, which stands for Meridian's only storage engine.";
     "default_transaction_isolation" = "read committed", ISOLATIONS, false, "Isolation of transactions that name none.";
-    "default_transaction_read_only" = "off", Kind::Bool, true,
+    "default_transaction_read_only" = "off", SettingType::Bool, true,
         "If on, transactions cannot write unless they say READ WRITE.";
     "extra_float_digits" = "1", integer(-15, 3, Unit::None), false,
         "Above 0, floats are written in their shortest exact form; otherwise they are rounded.";
-    "hot_standby" = "on", Kind::Fixed, false, "Constant for tools that look for PostgreSQL's standbys.";
+    "hot_standby" = "on", SettingType::Fixed, false, "Constant for tools that look for PostgreSQL's standbys.";
     "idle_in_transaction_session_timeout" = "0", integer(0, INTEGER_MAX, Unit::Ms), false,
         "Ends a connection whose open transaction gets no statement for this long; 0 for no limit.";
     "idle_session_timeout" = "0", integer(0, INTEGER_MAX, Unit::Ms), false,
         "Ends a connection that is idle outside of a transaction for this long; 0 for no limit.";
-    "in_hot_standby" = "off", Kind::Fixed, true, "Whether the cluster is a standby, which takes no writes.";
-    "integer_datetimes" = "on", Kind::Fixed, true, "Always on: times are counted in whole microseconds.";
-    "IntervalStyle" = "postgres", Kind::Enum(IntervalStyle::NAMES), true, "How intervals are written as text.";
-    "lc_collate" = "C", Kind::Fixed, false, "Always C: strings sort by their bytes.";
-    "lc_ctype" = "C.UTF-8", Kind::Fixed, false, "Always C.UTF-8: letters and their cases are those of Unicode.";
-    "lc_monetary" = "C", Kind::Text, false, "Locale of currency signs; only C and POSIX.";
-    "lc_numeric" = "C", Kind::Text, false, "Locale of decimal points and group separators; only C and POSIX.";
-    "lc_time" = "C", Kind::Text, false, "Locale of the names of days and months; only C, POSIX and English ones.";
-    "listen_addresses" = "localhost", Kind::Fixed, false, "IP address at which this connection reached the node.";
+    "in_hot_standby" = "off", SettingType::Fixed, true, "Whether the cluster is a standby, which takes no writes.";
+    "integer_datetimes" = "on", SettingType::Fixed, true, "Always on: times are counted in whole microseconds.";
+    "IntervalStyle" = "postgres", SettingType::Enum(IntervalStyle::NAMES), true, "How intervals are written as text.";
+    "lc_collate" = "C", SettingType::Fixed, false, "Always C: strings sort by their bytes.";
+    "lc_ctype" = "C.UTF-8", SettingType::Fixed, false, "Always C.UTF-8: letters and their cases are those of Unicode.";
+    "lc_monetary" = "C", SettingType::Text, false, "Locale of currency signs; only C and POSIX.";
+    "lc_numeric" = "C", SettingType::Text, false, "Locale of decimal points and group separators; only C and POSIX.";
+    "lc_time" = "C", SettingType::Text, false, "Locale of the names of days and months; only C, POSIX and English ones.";
+    "listen_addresses" = "localhost", SettingType::Fixed, false, "IP address at which this connection reached the node.";
     "lock_timeout" = "0", integer(0, INTEGER_MAX, Unit::Ms), false,
         "Fails a statement that waits this long for one lock; 0 for no limit.";
     "log_min_duration_statement" = "-1", integer(-1, INTEGER_MAX, Unit::Ms), false,
         "Logs each statement that takes at least this long; -1 logs none.";
-    "log_statement" = "none", Kind::Enum(&["none", "ddl", "mod", "all"]), false,
+    "log_statement" = "none", SettingType::Enum(&["none", "ddl", "mod", "all"]), false,
         "Which statements the node writes to its log.";
-    "max_connections" = "1000", Kind::Fixed, false, "Number of SQL connections that this access node takes.";
-    "max_identifier_length" = "63", Kind::Fixed, false, "Bytes after which a name is cut.";
-    "max_index_keys" = "32", Kind::Fixed, false, "Number of columns that drivers expect an index to hold at most.";
-    "meridian.enable_change_pushdown" = "on", Kind::Bool, false, "Enables UPDATE and DELETE on data nodes, whose rows do not pass through the access node.";
-    "meridian.enable_join_pushdown" = "on", Kind::Bool, false, "Enables joins on data nodes, and scans that are pruned by the other side of a join.";
-    "meridian.enable_leaves" = "on", Kind::Bool, false,
+    "max_connections" = "1000", SettingType::Fixed, false, "Number of SQL connections that this access node takes.";
+    "max_identifier_length" = "63", SettingType::Fixed, false, "Bytes after which a name is cut.";
+    "max_index_keys" = "32", SettingType::Fixed, false, "Number of columns that drivers expect an index to hold at most.";
+    "meridian.enable_change_pushdown" = "on", SettingType::Bool, false, "Enables UPDATE and DELETE on data nodes, whose rows do not pass through the access node.";
+    "meridian.enable_join_pushdown" = "on", SettingType::Bool, false, "Enables joins on data nodes, and scans that are pruned by the other side of a join.";
+    "meridian.enable_leaves" = "on", SettingType::Bool, false,
         "Enables the scan strategies that answer from metadata, series directories and the ends of series.";
-    "meridian.enable_plan_cache" = "on", Kind::Bool, false, "Enables cached plans, which later statements reuse.";
-    "meridian.time_zone_rules" = "", Kind::Fixed, false, "Shows the release of the time zone rules of this access node.";
+    "meridian.enable_plan_cache" = "on", SettingType::Bool, false, "Enables cached plans, which later statements reuse.";
+    "meridian.time_zone_rules" = "", SettingType::Fixed, false, "Shows the release of the time zone rules of this access node.";
     "meridian.role_memory" = "0", integer(0, INTEGER_MAX, Unit::KiB), false, "Limits the memory of a role's statements on each access node; 0 for no limit of its own.";
-    "meridian.show_table_options" = "on", Kind::Bool, false, "Shows the definition of a hypertable in pg_class.reloptions, from which pg_dump writes it.";
-    "password_encryption" = "scram-sha-256", Kind::Enum(&["scram-sha-256", "md5"]), false,
+    "meridian.show_table_options" = "on", SettingType::Bool, false, "Shows the definition of a hypertable in pg_class.reloptions, from which pg_dump writes it.";
+    "password_encryption" = "scram-sha-256", SettingType::Enum(&["scram-sha-256", "md5"]), false,
         "How new passwords are hashed; md5 is rejected.";
-    "port" = "5433", Kind::Fixed, false, "Port of this access node for PostgreSQL's protocol.";
-    "role" = "none", Kind::Fixed, false, "Role whose privileges hold, as chosen by SET ROLE.";
-    "row_security" = "on", Kind::Bool, false, "Applies row-level security. If off, a statement that policies would restrict fails.";
+    "port" = "5433", SettingType::Fixed, false, "Port of this access node for PostgreSQL's protocol.";
+    "role" = "none", SettingType::Fixed, false, "Role whose privileges hold, as chosen by SET ROLE.";
+    "row_security" = "on", SettingType::Bool, false, "Applies row-level security. If off, a statement that policies would restrict fails.";
     "scram_iterations" = "4096", integer(4096, 1_000_000, Unit::None), false, "Sets the number of hash rounds for new passwords.";
-    "search_path" = "\"$user\", public", Kind::Text, false,
+    "search_path" = "\"$user\", public", SettingType::Text, false,
         "Schemas in which an unqualified name is looked up, in order.";
-    "server_encoding" = "UTF8", Kind::Fixed, true, "Always UTF8: the encoding of all stored text.";
-    "server_version" = "15.13", Kind::Fixed, true, "PostgreSQL release whose SQL and catalogs clients may assume.";
-    "server_version_num" = "150013", Kind::Fixed, false, "The same release as a number.";
-    "session_authorization" = "", Kind::Fixed, true, "Role that the session runs as before any SET ROLE.";
-    "is_superuser" = "on", Kind::Fixed, true, "On if the current role passes all privilege checks.";
-    "session_replication_role" = "origin", Kind::Enum(&["origin", "replica", "local"]), false,
+    "server_encoding" = "UTF8", SettingType::Fixed, true, "Always UTF8: the encoding of all stored text.";
+    "server_version" = "15.13", SettingType::Fixed, true, "PostgreSQL release whose SQL and catalogs clients may assume.";
+    "server_version_num" = "150013", SettingType::Fixed, false, "The same release as a number.";
+    "session_authorization" = "", SettingType::Fixed, true, "Role that the session runs as before any SET ROLE.";
+    "is_superuser" = "on", SettingType::Fixed, true, "On if the current role passes all privilege checks.";
+    "session_replication_role" = "origin", SettingType::Enum(&["origin", "replica", "local"]), false,
         "With replica, a superuser's writes fire no triggers.";
-    "shared_preload_libraries" = "timescaledb", Kind::Fixed, false, "Always timescaledb, which programs look for here.";
-    "ssl" = "off", Kind::Fixed, false, "On if this access node offers TLS.";
-    "standard_conforming_strings" = "on", Kind::Enum(&["on"]), true,
+    "shared_preload_libraries" = "timescaledb", SettingType::Fixed, false, "Always timescaledb, which programs look for here.";
+    "ssl" = "off", SettingType::Fixed, false, "On if this access node offers TLS.";
+    "standard_conforming_strings" = "on", SettingType::Enum(&["on"]), true,
         "Always on: a backslash is special only in an escape string.";
     "statement_timeout" = "0", integer(0, INTEGER_MAX, Unit::Ms), false,
         "Cancels a statement that runs this long; 0 for no limit.";
@@ -174,18 +174,18 @@ static DEFINITIONS: &[Definition] = definitions! {
         "Closes the connection if sent data stays unacknowledged for this long.";
     "timescaledb.hypertable_replication_factor_default" = "1", integer(1, 65_536, Unit::None), false,
         "Number of replicas of each chunk of a new hypertable.";
-    "TimeZone" = "UTC", Kind::TimeZone, true,
+    "TimeZone" = "UTC", SettingType::TimeZone, true,
         "Zone in which timestamptz values are written, and read if they name none.";
     "transaction_isolation" = "read committed", ISOLATIONS, false, "Isolation of the open transaction.";
     "transaction_timeout" = "0", integer(0, INTEGER_MAX, Unit::Ms), false, "Limits the duration of a transaction in PostgreSQL 17; here only 0.";
-    "transaction_read_only" = "off", Kind::Bool, false, "If on, the open transaction cannot write.";
-    "autovacuum" = "off", Kind::Fixed, false, "Always off: data nodes compact segments by themselves.";
-    "shared_buffers" = "16384", Kind::Fixed, false, "Constant for tools; the caches are those of the data nodes.";
-    "track_activities" = "on", Kind::Fixed, false, "Always on: pg_stat_activity has each session's statement.";
-    "wal_level" = "replica", Kind::Fixed, false, "Constant for tools; there is no logical decoding.";
-    "deadlock_timeout" = "1s", Kind::Fixed, false,
+    "transaction_read_only" = "off", SettingType::Bool, false, "If on, the open transaction cannot write.";
+    "autovacuum" = "off", SettingType::Fixed, false, "Always off: data nodes compact segments by themselves.";
+    "shared_buffers" = "16384", SettingType::Fixed, false, "Constant for tools; the caches are those of the data nodes.";
+    "track_activities" = "on", SettingType::Fixed, false, "Always on: pg_stat_activity has each session's statement.";
+    "wal_level" = "replica", SettingType::Fixed, false, "Constant for tools; there is no logical decoding.";
+    "deadlock_timeout" = "1s", SettingType::Fixed, false,
         "Shows the wait for a lock after which deadlocks are searched.";
-    "timescaledb.license" = "timescale", Kind::Fixed, false,
+    "timescaledb.license" = "timescale", SettingType::Fixed, false,
         "Tells programs that compression and continuous aggregates exist.";
 };
 
@@ -198,7 +198,7 @@ static BY_NAME: LazyLock<HashMap<String, &'static Definition>> =
 
 /// A row of SHOW ALL.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Setting {
+pub struct ShownSetting {
     pub name: String,
     pub value: String,
     pub description: &'static str,
@@ -209,18 +209,18 @@ type Values = HashMap<String, String>;
 
 /// The parameters of one session. Keys are names in lower case. Values are in the form that SHOW prints.
 #[derive(Clone, Debug, Default)]
-pub struct Settings {
+pub struct SessionSettings {
     /// Values to which RESET returns, where they differ from the registry's defaults.
     start: Values,
     current: Values,
-    transaction: Option<Saved>,
+    transaction: Option<SavedSettings>,
     /// The parsed form of the current values. Each change of those resets it.
-    format: OnceLock<Format>,
-    told: BTreeMap<&'static str, String>,
+    format: OnceLock<FormatSettings>,
+    last_reported: BTreeMap<&'static str, String>,
     /// The current values when `told` was last brought up to date.
-    told_for: Option<Values>,
+    last_reported_for: Option<Values>,
     /// The state of `random()` after `setseed`, which no rollback undoes.
-    pub random: Option<Random>,
+    pub random: Option<SessionRandom>,
     /// Whether the client gets Arrow, in which a numeric that can be infinite would be a text instead of a decimal.
     pub keeps_decimals: bool,
     /// Number of calls of `set_config`, after each of which routines compile their expressions again.
@@ -230,7 +230,7 @@ pub struct Settings {
 }
 
 #[derive(Clone, Debug)]
-struct Saved {
+struct SavedSettings {
     /// Values to restore after a rollback.
     before: Values,
     /// Values to keep after a commit.
@@ -239,7 +239,7 @@ struct Saved {
     is_autocommit: bool,
 }
 
-impl Settings {
+impl SessionSettings {
     /// `startup` are the parameters that the client sent when it connected. The caller must remove `user` and
     /// `database`, which are no settings.
     pub fn new(user: &str, startup: &[(String, String)]) -> Result<Self, SqlError> {
@@ -291,7 +291,7 @@ impl Settings {
 
     pub fn note_standby(&mut self, is_standby: bool) {
         if std::mem::replace(&mut self.is_standby, is_standby) != is_standby {
-            self.told_for = None;
+            self.last_reported_for = None;
         }
     }
 
@@ -314,7 +314,7 @@ impl Settings {
         let set = self.current.get(key).or_else(|| self.start.get(key));
         let value = set.cloned().or_else(|| BY_NAME.get(key).map(|d| d.default().to_owned()))?;
         Some(match BY_NAME.get(key).map(|d| d.kind) {
-            Some(Kind::Integer { unit, .. }) => show_integer(&value, unit),
+            Some(SettingType::Integer { unit, .. }) => show_integer(&value, unit),
             _ => value,
         })
     }
@@ -341,7 +341,7 @@ impl Settings {
     /// Checks a value, and returns it in the form in which it is stored.
     fn check(&self, key: &str, value: &str) -> Result<String, SqlError> {
         if key != DATE_STYLE {
-            return check(key, value).and_then(|value| check_kept(key, value));
+            return check(key, value).and_then(|value| check_supported(key, value));
         }
         // Parts that the new value omits keep their old value. DEFAULT stands for the value to which RESET returns.
         let default = self.start.get(key).map_or_else(DateStyle::default, |style| date_style(style));
@@ -352,7 +352,7 @@ impl Settings {
     pub fn reset(&mut self, name: &str, local: bool) -> Result<(), SqlError> {
         let key = canonical_key(name);
         match BY_NAME.get(&key) {
-            Some(definition) if definition.kind == Kind::Fixed => Err(cannot_change(definition.name)),
+            Some(definition) if definition.kind == SettingType::Fixed => Err(cannot_change(definition.name)),
             None if !key.contains('.') => Err(unrecognized(name)),
             _ => {
                 self.put(&key, None, local);
@@ -429,9 +429,9 @@ impl Settings {
         }
     }
 
-    fn saved(&mut self) -> &mut Saved {
+    fn saved(&mut self) -> &mut SavedSettings {
         let current = &self.current;
-        self.transaction.get_or_insert_with(|| Saved {
+        self.transaction.get_or_insert_with(|| SavedSettings {
             before: current.clone(),
             after: current.clone(),
             is_autocommit: true,
@@ -449,7 +449,7 @@ impl Settings {
     }
 
     /// Whether the client wants messages of this severity.
-    pub fn tells(&self, severity: &str) -> bool {
+    pub fn sends_severity(&self, severity: &str) -> bool {
         const RISING: [&str; 4] = ["LOG", "NOTICE", "WARNING", "ERROR"];
         let rank = |level: &str| RISING.iter().position(|known| known.eq_ignore_ascii_case(level));
         // Levels below LOG are for debugging, and include all messages.
@@ -457,7 +457,7 @@ impl Settings {
     }
 
     /// Restores the values that were valid when `earlier` was copied, for this transaction and after it.
-    pub fn go_back_to(&mut self, earlier: Self) {
+    pub fn roll_back_to(&mut self, earlier: Self) {
         self.current = earlier.current;
         self.format.take();
         self.transaction = earlier.transaction;
@@ -471,9 +471,9 @@ impl Settings {
     }
 
     #[must_use]
-    pub fn all(&self) -> Vec<Setting> {
+    pub fn all(&self) -> Vec<ShownSetting> {
         let mut all: Vec<_> = all_definitions()
-            .map(|definition| Setting {
+            .map(|definition| ShownSetting {
                 name: definition.name.to_owned(),
                 value: self.find(&definition.name.to_ascii_lowercase()).unwrap_or_default(),
                 description: definition.about,
@@ -485,22 +485,22 @@ impl Settings {
 
     /// All parameters that are reported to a client when it connects.
     pub fn reported(&mut self) -> Vec<(String, String)> {
-        self.told.clear();
-        self.told_for = None;
+        self.last_reported.clear();
+        self.last_reported_for = None;
         self.take_changed()
     }
 
     /// Reported parameters whose values have changed since they were last sent.
     pub fn take_changed(&mut self) -> Vec<(String, String)> {
         let mut changed = Vec::new();
-        if self.told_for.as_ref() == Some(&self.current) {
+        if self.last_reported_for.as_ref() == Some(&self.current) {
             return changed;
         }
-        self.told_for = Some(self.current.clone());
+        self.last_reported_for = Some(self.current.clone());
         for definition in DEFINITIONS.iter().filter(|definition| definition.reported) {
             let value = self.find(&definition.name.to_ascii_lowercase()).unwrap_or_default();
-            if self.told.get(definition.name) != Some(&value) {
-                self.told.insert(definition.name, value.clone());
+            if self.last_reported.get(definition.name) != Some(&value) {
+                self.last_reported.insert(definition.name, value.clone());
                 changed.push((definition.name.to_owned(), value));
             }
         }
@@ -513,8 +513,8 @@ impl Settings {
     }
 
     #[must_use]
-    pub fn format(&self, now_us: Option<i64>) -> Format {
-        let parsed = self.format.get_or_init(|| Format {
+    pub fn format(&self, now_us: Option<i64>) -> FormatSettings {
+        let parsed = self.format.get_or_init(|| FormatSettings {
             time_zone: self.time_zone(),
             date_style: date_style(self.raw(DATE_STYLE)),
             interval_style: IntervalStyle::parse(self.raw("intervalstyle")).unwrap_or_default(),
@@ -522,13 +522,13 @@ impl Settings {
             bytea_output: if self.raw("bytea_output") == "escape" { ByteaOutput::Escape } else { ByteaOutput::Hex },
             now_us: None,
         });
-        Format { now_us, ..parsed.clone() }
+        FormatSettings { now_us, ..parsed.clone() }
     }
 
     /// The character encoding of the client's strings.
     #[must_use]
-    pub fn client_encoding(&self) -> Encoding {
-        Encoding::parse(self.raw("client_encoding"), String::new).unwrap_or_default()
+    pub fn client_encoding(&self) -> TextEncoding {
+        TextEncoding::parse(self.raw("client_encoding"), String::new).unwrap_or_default()
     }
 
     #[must_use]
@@ -626,12 +626,12 @@ fn check(key: &str, value: &str) -> Result<String, SqlError> {
     };
     let name = definition.name;
     match definition.kind {
-        Kind::Fixed if value == definition.default() && !IDENTITY.contains(&key) => Ok(value.to_owned()),
-        Kind::Fixed => Err(cannot_change(name)),
-        Kind::Bool => parse_bool(value).map(|on| if on { "on" } else { "off" }.to_owned()).ok_or_else(|| {
+        SettingType::Fixed if value == definition.default() && !IDENTITY.contains(&key) => Ok(value.to_owned()),
+        SettingType::Fixed => Err(cannot_change(name)),
+        SettingType::Bool => parse_bool(value).map(|on| if on { "on" } else { "off" }.to_owned()).ok_or_else(|| {
             SqlError::new(INVALID_PARAMETER_VALUE, format!("parameter \"{name}\" requires a Boolean value"))
         }),
-        Kind::Integer { min, max, unit } => {
+        SettingType::Integer { min, max, unit } => {
             let number = parse_integer(value, unit).ok_or_else(|| invalid(name, value))?;
             if (min..=max).contains(&number) {
                 return Ok(number.to_string());
@@ -639,23 +639,25 @@ fn check(key: &str, value: &str) -> Result<String, SqlError> {
             let message = format!("{number} is outside the valid range for parameter \"{name}\" ({min} .. {max})");
             Err(SqlError::new(INVALID_PARAMETER_VALUE, message))
         }
-        Kind::Real { min, max } => match value.trim().parse::<f64>() {
+        SettingType::Real { min, max } => match value.trim().parse::<f64>() {
             Ok(number) if (min..=max).contains(&number) => Ok(number.to_string()),
             _ => Err(invalid(name, value)),
         },
-        Kind::Enum(values) => check_enum(name, value, values),
-        Kind::Text => Ok(value.to_owned()),
-        Kind::TimeZone => TimeZone::parse(value).map(|zone| zone.name().to_owned()).ok_or_else(|| invalid(name, value)),
-        Kind::DateStyle => Ok(date_style(value).to_string()),
-        Kind::Encoding => {
+        SettingType::Enum(values) => check_enum(name, value, values),
+        SettingType::Text => Ok(value.to_owned()),
+        SettingType::TimeZone => {
+            TimeZone::parse(value).map(|zone| zone.name().to_owned()).ok_or_else(|| invalid(name, value))
+        }
+        SettingType::DateStyle => Ok(date_style(value).to_string()),
+        SettingType::Encoding => {
             let invalid = || format!("invalid value for parameter \"{name}\": \"{value}\"");
-            Ok(Encoding::parse(value, invalid)?.name().to_owned())
+            Ok(TextEncoding::parse(value, invalid)?.name().to_owned())
         }
     }
 }
 
 /// Rejects a valid value whose guarantee Meridian does not give.
-fn check_kept(key: &str, value: String) -> Result<String, SqlError> {
+fn check_supported(key: &str, value: String) -> Result<String, SqlError> {
     let locale = value.split('.').next().unwrap_or_default();
     let is_kept = match key {
         "array_nulls" => value == "on",
@@ -786,8 +788,8 @@ fn parse_options(text: &str) -> Result<Vec<(String, String)>, SqlError> {
 mod tests {
     use super::*;
 
-    fn settings() -> Settings {
-        Settings::new("meridian", &[]).unwrap()
+    fn settings() -> SessionSettings {
+        SessionSettings::new("meridian", &[]).unwrap()
     }
 
     fn shown(name: &str, value: &str) -> String {
@@ -851,7 +853,7 @@ mod tests {
         let tells = |level: &str, severity: &str| {
             let mut settings = settings();
             settings.set("client_min_messages", level, false).unwrap();
-            settings.tells(severity)
+            settings.sends_severity(severity)
         };
         assert!(tells("notice", "NOTICE") && tells("debug1", "NOTICE") && tells("warning", "WARNING"));
         assert!(!tells("warning", "NOTICE") && !tells("error", "WARNING") && tells("error", "INFO"));
@@ -870,7 +872,7 @@ mod tests {
     #[test]
     fn reset_restores_startup_options() {
         let options = "-c statement_timeout=1s --search-path=a\\ b -cjit=off".to_owned();
-        let mut settings = Settings::new("u", &[("options".to_owned(), options)]).unwrap();
+        let mut settings = SessionSettings::new("u", &[("options".to_owned(), options)]).unwrap();
         assert_eq!(settings.get("search_path").unwrap(), "a b");
         settings.set("statement_timeout", "0", false).unwrap();
         settings.reset_all();

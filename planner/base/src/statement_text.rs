@@ -20,14 +20,14 @@ const FNV_PRIME: u64 = 0x100_0000_01b3;
 
 /// The id and the beginning of a prepared statement.
 #[derive(Clone, Debug, Default)]
-pub struct KeptText {
+pub struct RecordedText {
     pub id: u64,
     pub start: Arc<str>,
     /// The text for the log and for `pg_stat_activity`.
     pub logged: Arc<str>,
 }
 
-impl KeptText {
+impl RecordedText {
     #[must_use]
     pub fn new(sql: &str) -> Self {
         let start: Arc<str> = sql[..sql.ceil_char_boundary(EXAMPLE_BYTES_MAX)].into();

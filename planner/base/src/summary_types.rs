@@ -2,7 +2,7 @@
 //! each type as a domain over it.
 
 use arrow::datatypes::Field;
-use meridian_proto::modifier::{DOMAIN_KEY, Modifier};
+use meridian_proto::modifier::{DOMAIN_KEY, TypeModifier};
 
 /// Columns store the OIDs, so a new name goes to the end.
 const NAMES: [&str; 27] = [
@@ -89,7 +89,7 @@ impl SummaryType {
 
     /// The marker of a `bytea` column that has this type.
     #[must_use]
-    pub fn modifier(self) -> Modifier {
-        Modifier::of_domain(self.oid(), None)
+    pub fn modifier(self) -> TypeModifier {
+        TypeModifier::of_domain(self.oid(), None)
     }
 }

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use datafusion::common::runtime::JoinSetTracer;
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryPool, MemoryReservation};
 use futures::future::BoxFuture;
-use meridian_fragment::{Account, Endable, charged, inherit_account, thread_bytes};
+use meridian_fragment::{EndableWork, MemoryAccount, charged, inherit_account, thread_bytes};
 use meridian_proto::sqlstate::{OUT_OF_MEMORY, QUERY_CANCELED};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio_util::sync::CancellationToken;
@@ -27,28 +27,28 @@ const UNRESERVED_BYTES: usize = 8 << 20;
 /// Time between two checks. Checkpoints in between only read the clock.
 const CHECK_PERIOD: Duration = Duration::from_millis(2);
 /// Time after which planning leaves the other tasks of its thread to another thread.
-const TURN: Duration = Duration::from_millis(50);
+const TIME_SLICE: Duration = Duration::from_millis(50);
 
 thread_local! {
-    static STRETCH: RefCell<Option<Stretch>> = const { RefCell::new(None) };
+    static STRETCH: RefCell<Option<PollScope>> = const { RefCell::new(None) };
 }
 
 /// The supervision of a running statement. The node may end the statement while this exists.
-pub struct Supervision {
-    limits: Arc<Limits>,
-    endable: Endable,
+pub struct StatementSupervision {
+    limits: Arc<PlanningLimits>,
+    endable: EndableWork,
 }
 
 /// The limits of a statement's planning.
-pub struct Limits {
+pub struct PlanningLimits {
     pub cancel: CancellationToken,
     pub deadline: Option<Instant>,
     pub pool: Arc<dyn MemoryPool>,
 }
 
 /// The work of a statement between two awaits, which stays on one thread.
-struct Stretch {
-    limits: Arc<Limits>,
+struct PollScope {
+    limits: Arc<PlanningLimits>,
     is_interruptible: bool,
     /// `None` before the first checkpoint.
     planning: Option<Progress>,
@@ -58,22 +58,22 @@ struct Progress {
     /// The thread's bytes at the first checkpoint.
     start_bytes: isize,
     next_check: Instant,
-    turn_end: Instant,
+    time_slice_end: Instant,
     memory: Option<MemoryReservation>,
 }
 
 /// The payload with which a checkpoint unwinds.
 struct Interruption(SqlError);
 
-impl Supervision {
+impl StatementSupervision {
     pub fn begin(cancel: CancellationToken, timeout: Option<Duration>, pool: Arc<dyn MemoryPool>) -> Self {
         let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
-        let limits = Arc::new(Limits { cancel: cancel.clone(), deadline, pool });
-        Self { limits, endable: Endable::new(move || cancel.cancel()) }
+        let limits = Arc::new(PlanningLimits { cancel: cancel.clone(), deadline, pool });
+        Self { limits, endable: EndableWork::new(move || cancel.cancel()) }
     }
 
     pub fn run<F: Future>(&self, mut work: Pin<&mut F>) -> impl Future<Output = F::Output> {
-        poll_fn(move |context| self.stretch(|| work.as_mut().poll(context)))
+        poll_fn(move |context| self.in_poll_scope(|| work.as_mut().poll(context)))
     }
 
     /// Parses a text. The reservation counts its trees, if they are large.
@@ -81,7 +81,7 @@ impl Supervision {
         &self,
         parse: impl FnOnce() -> Result<T, SqlError>,
     ) -> Result<(T, Option<MemoryReservation>), SqlError> {
-        self.stretch(|| {
+        self.in_poll_scope(|| {
             let start_bytes = thread_bytes();
             let trees = parse()?;
             let mut memory = STRETCH.with_borrow_mut(|stretch| stretch.as_mut()?.planning.as_mut()?.memory.take());
@@ -93,24 +93,24 @@ impl Supervision {
     /// The statement's error, if the node has ended it for lack of memory.
     pub fn failure(&self) -> Option<SqlError> {
         let hint = "Send it again later, or ask for less at a time, or give the node more memory.";
-        self.endable.was_ended().then(|| SqlError::new(OUT_OF_MEMORY, Endable::REASON).with_hint(hint))
+        self.endable.was_ended().then(|| SqlError::new(OUT_OF_MEMORY, EndableWork::REASON).with_hint(hint))
     }
 
-    fn stretch<T>(&self, work: impl FnOnce() -> T) -> T {
-        charged(Some(self.endable.account()), || self.limits.stretch(work))
+    fn in_poll_scope<T>(&self, work: impl FnOnce() -> T) -> T {
+        charged(Some(self.endable.account()), || self.limits.in_poll_scope(work))
     }
 }
 
-impl Limits {
+impl PlanningLimits {
     /// Awaits a routine that a plan calls. It may run on any of the statement's threads.
     pub fn run<F: Future>(self, mut work: Pin<&mut F>) -> impl Future<Output = F::Output> {
         let limits = Arc::new(self);
-        poll_fn(move |context| limits.stretch(|| work.as_mut().poll(context)))
+        poll_fn(move |context| limits.in_poll_scope(|| work.as_mut().poll(context)))
     }
 
-    fn stretch<T>(self: &Arc<Self>, work: impl FnOnce() -> T) -> T {
-        let inner = Stretch { limits: Arc::clone(self), is_interruptible: false, planning: None };
-        let _outer = Outer { stretch: STRETCH.replace(Some(inner)), start_bytes: thread_bytes() };
+    fn in_poll_scope<T>(self: &Arc<Self>, work: impl FnOnce() -> T) -> T {
+        let inner = PollScope { limits: Arc::clone(self), is_interruptible: false, planning: None };
+        let _outer = OuterScopeGuard { poll_scope: STRETCH.replace(Some(inner)), start_bytes: thread_bytes() };
         work()
     }
 
@@ -142,20 +142,20 @@ impl Limits {
 }
 
 /// The stretch around a nested one. Dropping this resumes it.
-struct Outer {
-    stretch: Option<Stretch>,
+struct OuterScopeGuard {
+    poll_scope: Option<PollScope>,
     start_bytes: isize,
 }
 
-impl Drop for Outer {
+impl Drop for OuterScopeGuard {
     fn drop(&mut self) {
         // A nested routine hands rows to other threads, so its allocations say nothing about the outer planning.
-        if let Some(progress) = self.stretch.as_mut().and_then(|stretch| stretch.planning.as_mut()) {
+        if let Some(progress) = self.poll_scope.as_mut().and_then(|stretch| stretch.planning.as_mut()) {
             progress.start_bytes = progress.start_bytes.wrapping_add(thread_bytes().wrapping_sub(self.start_bytes));
         }
-        let inner = STRETCH.replace(self.stretch.take());
+        let inner = STRETCH.replace(self.poll_scope.take());
         if inner.is_some_and(|inner| inner.planning.is_some())
-            && let Some(account) = Account::current()
+            && let Some(account) = MemoryAccount::current()
         {
             account.set_planning_bytes(0);
         }
@@ -181,7 +181,7 @@ pub fn interruptible<T>(step: impl FnOnce() -> Result<T, SqlError>) -> Result<T,
 
 /// Runs a step that nothing interrupts, for a caller that takes any error for an answer.
 pub fn uninterrupted<T>(step: impl FnOnce() -> T) -> T {
-    let _outer = Outer { stretch: STRETCH.take(), start_bytes: thread_bytes() };
+    let _outer = OuterScopeGuard { poll_scope: STRETCH.take(), start_bytes: thread_bytes() };
     step()
 }
 
@@ -202,7 +202,7 @@ pub fn checkpoint_before(bytes: usize) {
 }
 
 /// Blocks the thread until `work` is done, or until its statement is canceled or runs out of time. On a thread that
-/// is outside of [`Supervision::run`] and [`Limits::run`], only `work` itself ends the wait.
+/// is outside of [`StatementSupervision::run`] and [`PlanningLimits::run`], only `work` itself ends the wait.
 pub fn block_on<T>(work: impl Future<Output = T>) -> Result<T, SqlError> {
     let limits = STRETCH.with_borrow(|stretch| stretch.as_ref().map(|stretch| Arc::clone(&stretch.limits)));
     let supervised = async {
@@ -212,7 +212,7 @@ pub fn block_on<T>(work: impl Future<Output = T>) -> Result<T, SqlError> {
             biased;
             error = limits.ended() => Err(error),
             // A stretch of its own keeps the work's checkpoints from unwinding through the runtime.
-            done = poll_fn(|context| limits.stretch(|| work.as_mut().poll(context))) => Ok(done),
+            done = poll_fn(|context| limits.in_poll_scope(|| work.as_mut().poll(context))) => Ok(done),
         }
     };
     match Handle::try_current() {
@@ -224,21 +224,21 @@ pub fn block_on<T>(work: impl Future<Output = T>) -> Result<T, SqlError> {
     }
 }
 
-impl Stretch {
+impl PollScope {
     fn check(&mut self, more_bytes: usize) -> Result<(), SqlError> {
         let now = Instant::now();
         let progress = self.planning.get_or_insert_with(|| Progress {
             start_bytes: thread_bytes(),
             next_check: now + CHECK_PERIOD,
-            turn_end: now + TURN,
+            time_slice_end: now + TIME_SLICE,
             memory: None,
         });
         if now < progress.next_check && more_bytes < UNRESERVED_BYTES {
             return Ok(());
         }
-        if now >= progress.turn_end {
+        if now >= progress.time_slice_end {
             leave_tasks_to_others();
-            progress.turn_end = now + TURN;
+            progress.time_slice_end = now + TIME_SLICE;
         }
         if self.limits.deadline.is_some_and(|deadline| now >= deadline) {
             return Err(timed_out());
@@ -248,7 +248,7 @@ impl Stretch {
         }
         let bytes = bytes_since(progress.start_bytes);
         self.limits.reserve(&mut progress.memory, bytes.saturating_add(more_bytes))?;
-        Account::current().inspect(|account| account.set_planning_bytes(bytes));
+        MemoryAccount::current().inspect(|account| account.set_planning_bytes(bytes));
         progress.next_check = now + CHECK_PERIOD;
         Ok(())
     }
@@ -290,7 +290,7 @@ impl JoinSetTracer for InheritedAccounts {
     }
 
     fn trace_block(&self, task: Box<dyn FnOnce() -> Spawned + Send>) -> Box<dyn FnOnce() -> Spawned + Send> {
-        let account = Account::current();
+        let account = MemoryAccount::current();
         Box::new(move || charged(account.as_ref(), task))
     }
 }

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use tracing::debug;
 
 use crate::error::SqlError;
-use crate::peers::{CALL_TIMEOUT, CONNECTION_BITS, Peers, access_nodes, pid_bits};
+use crate::peers::{CALL_TIMEOUT, CONNECTION_BITS, GatewayPeers, access_nodes, pid_bits};
 use crate::waits::is_deadlocked;
 
 /// Wait between searches for a deadlock, as PostgreSQL's `deadlock_timeout`.
@@ -32,7 +32,7 @@ static NUMBERS: AtomicU64 = AtomicU64::new(0);
 
 /// The requests of this node's sessions.
 pub struct TableLocks {
-    peers: Peers,
+    peers: GatewayPeers,
     sessions: Mutex<HashMap<i32, Requests>>,
     unlisted_count: AtomicU32,
 }
@@ -46,14 +46,14 @@ struct Requests {
 
 struct Entry {
     lock: TableLock,
-    asked_us: i64,
+    requested_us: i64,
     /// Sessions that the request waits for; `None` once it is granted.
     blockers: Option<Vec<i32>>,
 }
 
 /// The outcome of a lock wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Turn {
+pub enum LockWaitOutcome {
     Granted,
     /// Granted, although an access node could not be asked. Its writers must be fenced (R17).
     Unconfirmed,
@@ -62,7 +62,7 @@ pub enum Turn {
 }
 
 /// A weak request. Dropping this withdraws the request unless it was granted.
-struct Entered<'a>(&'a TableLocks, TableLock);
+struct WeakRequestGuard<'a>(&'a TableLocks, TableLock);
 
 /// A number above those of all earlier requests, and below those of all later ones.
 pub fn next_number() -> u64 {
@@ -70,7 +70,7 @@ pub fn next_number() -> u64 {
 }
 
 impl TableLocks {
-    pub fn new(peers: Peers) -> Self {
+    pub fn new(peers: GatewayPeers) -> Self {
         Self { peers, sessions: Mutex::default(), unlisted_count: AtomicU32::new(0) }
     }
 
@@ -86,8 +86,14 @@ impl TableLocks {
     }
 
     /// Takes a weak lock. This sends no message unless a strong lock is in the way.
-    pub async fn take(&self, pid: i32, table: TableId, mode: LockMode, wait: LockWait) -> Result<Turn, SqlError> {
-        let entered = Entered(self, self.enter(pid, table, mode));
+    pub async fn take(
+        &self,
+        pid: i32,
+        table: TableId,
+        mode: LockMode,
+        wait: LockWait,
+    ) -> Result<LockWaitOutcome, SqlError> {
+        let entered = WeakRequestGuard(self, self.enter(pid, table, mode));
         self.wait(&[entered.1], wait).await
     }
 
@@ -99,7 +105,7 @@ impl TableLocks {
         place: CatalogVersion,
         wait: LockWait,
     ) -> Result<(), SqlError> {
-        let entered = Entered(self, TableLock { place, ..self.enter(pid, table, LockMode::RowExclusive) });
+        let entered = WeakRequestGuard(self, TableLock { place, ..self.enter(pid, table, LockMode::RowExclusive) });
         self.wait(&[entered.1], wait).await?;
         self.release(pid, |lock, _| lock.number == entered.1.number);
         Ok(())
@@ -107,12 +113,12 @@ impl TableLocks {
 
     /// Adds a request that is not granted yet.
     pub fn enter(&self, pid: i32, table: TableId, mode: LockMode) -> TableLock {
-        let asked_us = std::time::UNIX_EPOCH.elapsed().map_or(0, |now| now.as_micros() as i64);
+        let requested_us = std::time::UNIX_EPOCH.elapsed().map_or(0, |now| now.as_micros() as i64);
         let mut sessions = self.sessions();
         // The view is read under the mutex: a request that a listing has missed knows the lock that asked for it.
         let place = self.peers.cluster.catalog.current().version();
         let lock = TableLock { table, mode, pid, number: next_number(), place };
-        let entry = Entry { lock, asked_us, blockers: Some(Vec::new()) };
+        let entry = Entry { lock, requested_us, blockers: Some(Vec::new()) };
         sessions.entry(pid).or_default().by_table.entry(table).or_default().push(entry);
         lock
     }
@@ -121,14 +127,14 @@ impl TableLocks {
     ///
     /// # Errors
     /// 55P03 and 40P01 as in PostgreSQL.
-    pub async fn wait(&self, locks: &[TableLock], wait: LockWait) -> Result<Turn, SqlError> {
+    pub async fn wait(&self, locks: &[TableLock], wait: LockWait) -> Result<LockWaitOutcome, SqlError> {
         let (catalog, started) = (&self.peers.cluster.catalog, Instant::now());
         let (mut pause, mut search_at, mut is_suspected) = (PAUSE_MIN, started + DEADLOCK_TIMEOUT, false);
         loop {
             let view = catalog.current();
             let turn = Box::pin(self.attempt(&view, locks)).await?;
             match wait {
-                _ if turn != Turn::Busy => return Ok(turn),
+                _ if turn != LockWaitOutcome::Busy => return Ok(turn),
                 LockWait::No => return Ok(turn),
                 LockWait::AtMost(most) if started.elapsed() >= most => {
                     return Err(SqlError::new(LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout"));
@@ -149,18 +155,18 @@ impl TableLocks {
         }
     }
 
-    async fn attempt(&self, view: &CatalogView, locks: &[TableLock]) -> Result<Turn, Refusal> {
-        let Some(first) = locks.first() else { return Ok(Turn::Granted) };
-        let strong = || view.workspaces().flat_map(|workspace| &workspace.locks);
+    async fn attempt(&self, view: &CatalogView, locks: &[TableLock]) -> Result<LockWaitOutcome, Refusal> {
+        let Some(first) = locks.first() else { return Ok(LockWaitOutcome::Granted) };
+        let strong = || view.pending_ddls().flat_map(|pending_ddl| &pending_ddl.locks);
         if first.mode.is_strong() && !strong().any(|listed| listed == first) {
             return Err(Refusal::Aborted("its access node was taken for dead".to_owned()));
         }
-        let (mut blockers, mut turn) = (self.blockers(locks, strong()), Turn::Granted);
+        let (mut blockers, mut turn) = (self.blockers(locks, strong()), LockWaitOutcome::Granted);
         if blockers.is_empty() && first.mode.conflicts(LockMode::RowExclusive) {
             let (nodes, tables) = (access_nodes(view), locks.iter().map(|lock| lock.table).collect::<Vec<_>>());
             let answers = join_all(nodes.iter().map(|node| self.weak_locks_on(node, &tables, first))).await;
             blockers = self.blockers(locks, answers.iter().flatten().flatten());
-            turn = if answers.contains(&None) { Turn::Unconfirmed } else { turn };
+            turn = if answers.contains(&None) { LockWaitOutcome::Unconfirmed } else { turn };
         }
         let mut sessions = self.sessions();
         let own = sessions.entry(first.pid).or_default();
@@ -171,7 +177,7 @@ impl TableLocks {
                 entry.blockers = (!blockers.is_empty()).then(|| blockers.iter().copied().collect());
             }
         }
-        Ok(if blockers.is_empty() { turn } else { Turn::Busy })
+        Ok(if blockers.is_empty() { turn } else { LockWaitOutcome::Busy })
     }
 
     /// The sessions whose requests among `others` block one of `locks`.
@@ -185,7 +191,7 @@ impl TableLocks {
         let is_blocking = |other: &&TableLock| {
             wanted.get(&other.table).is_some_and(|lock| {
                 let held = sessions.get(&lock.pid).into_iter().flat_map(|own| own.granted(lock.table));
-                stands_before(other, lock, held)
+                blocks_request(other, lock, held)
             })
         };
         others.filter(is_blocking).map(|other| other.pid).collect()
@@ -215,7 +221,7 @@ impl TableLocks {
             listed.extend(asked.flat_map(|(_, entries)| entries).map(|entry| wire::ListedTableLock {
                 lock: Some(entry.lock.into()),
                 is_granted: entry.blockers.is_none(),
-                asked_us: entry.asked_us,
+                asked_us: entry.requested_us,
                 blockers: entry.blockers.clone().unwrap_or_default(),
                 producer: own.writes.map_or(0, |id| id.producer.0),
                 sequence: own.writes.map_or(0, |id| id.sequence.0),
@@ -264,7 +270,7 @@ impl Requests {
     }
 }
 
-impl Drop for Entered<'_> {
+impl Drop for WeakRequestGuard<'_> {
     fn drop(&mut self) {
         let Self(locks, lock) = self;
         if let Some(entries) = locks.sessions().get_mut(&lock.pid).and_then(|own| own.by_table.get_mut(&lock.table)) {
@@ -275,7 +281,7 @@ impl Drop for Entered<'_> {
 
 /// Whether `wanted` must wait for `other`. A session passes a request that conflicts with a lock that it has `held`:
 /// that request waits for the session in any case.
-fn stands_before<'a>(other: &TableLock, wanted: &TableLock, mut held: impl Iterator<Item = &'a TableLock>) -> bool {
+fn blocks_request<'a>(other: &TableLock, wanted: &TableLock, mut held: impl Iterator<Item = &'a TableLock>) -> bool {
     // A weak request whose node knew a version is later than the strong ones of that version.
     let order = |lock: &TableLock| (lock.place, !lock.mode.is_strong());
     order(other) < order(wanted)
@@ -297,17 +303,17 @@ mod tests {
     fn of_two_conflicting_requests_exactly_one_waits() {
         for place in [4, 5, 6] {
             let (strong, weak) = (lock(Share, 5), lock(RowExclusive, place));
-            assert_eq!(stands_before(&strong, &weak, [].iter()), place >= 5);
-            assert_eq!(stands_before(&weak, &strong, [].iter()), place < 5);
+            assert_eq!(blocks_request(&strong, &weak, [].iter()), place >= 5);
+            assert_eq!(blocks_request(&weak, &strong, [].iter()), place < 5);
         }
     }
 
     #[test]
     fn a_session_passes_only_requests_that_wait_for_it() {
         let (waiting, wanted) = (lock(Share, 5), lock(AccessExclusive, 6));
-        assert!(!stands_before(&waiting, &wanted, [lock(RowExclusive, 4)].iter()));
-        assert!(stands_before(&waiting, &wanted, [lock(RowShare, 4)].iter()));
-        assert!(stands_before(&waiting, &wanted, [lock(Share, 4)].iter()));
-        assert!(!stands_before(&waiting, &wanted, [waiting].iter()), "its own");
+        assert!(!blocks_request(&waiting, &wanted, [lock(RowExclusive, 4)].iter()));
+        assert!(blocks_request(&waiting, &wanted, [lock(RowShare, 4)].iter()));
+        assert!(blocks_request(&waiting, &wanted, [lock(Share, 4)].iter()));
+        assert!(!blocks_request(&waiting, &wanted, [waiting].iter()), "its own");
     }
 }

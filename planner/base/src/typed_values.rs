@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arrow::array::StructArray;
 use arrow::datatypes::Field;
 use datafusion::common::{Result, ScalarValue};
-use meridian_pgtypes::{Format, to_text};
+use meridian_pgtypes::{FormatSettings, to_text};
 use meridian_proto::SqlType;
 
 /// Whether a parameter of this type must name it.
@@ -19,7 +19,7 @@ pub fn needs_type(sql_type: &SqlType) -> bool {
 pub fn with_type(value: ScalarValue, sql_type: &SqlType) -> Result<ScalarValue> {
     if sql_type.record().is_some() {
         // A text is read as the type that its context wants, also as an array.
-        return Ok(ScalarValue::Utf8(to_text(sql_type, &value.to_array()?, 0, &Format::default())));
+        return Ok(ScalarValue::Utf8(to_text(sql_type, &value.to_array()?, 0, &FormatSettings::default())));
     }
     if !needs_type(sql_type) {
         return Ok(value);

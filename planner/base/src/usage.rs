@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use meridian_cluster::CatalogView;
 use meridian_proto::catalog::Table;
-use meridian_proto::durations::Durations;
+use meridian_proto::durations::DurationHistogram;
 use meridian_proto::sqlstate::DEADLOCK_DETECTED;
 use meridian_proto::usage::TableCounts;
 use meridian_proto::wire::{self, DatabaseUsage, StatementUsage};
@@ -27,9 +27,9 @@ pub const INTERVAL_US: i64 = 5_000_000;
 const INTERVALS_MAX: usize = 720;
 
 #[derive(Debug, Default)]
-pub struct Usage {
+pub struct SessionStatistics {
     stripes: [Mutex<Stripe>; STRIPES],
-    past: Mutex<Past>,
+    past: Mutex<UsageHistory>,
 }
 
 #[derive(Debug, Default)]
@@ -45,13 +45,13 @@ struct Stripe {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Totals {
-    durations: Durations,
+    durations: DurationHistogram,
     rows_inserted: u64,
     errors: u64,
 }
 
 #[derive(Debug, Default)]
-struct Past {
+struct UsageHistory {
     intervals: VecDeque<wire::UsageInterval>,
     /// The totals at the end of the last interval.
     totals: Totals,
@@ -59,7 +59,7 @@ struct Past {
     reset_us: i64,
 }
 
-impl Usage {
+impl SessionStatistics {
     /// Notes rows that a statement has written, whether its transaction commits or not.
     pub fn note_rows(&self, table: &Table, inserted: u64, updated: u64, deleted: u64) {
         let mut stripe = self.own_stripe();
@@ -68,14 +68,14 @@ impl Usage {
     }
 
     /// Notes rows that others replace. Rows without a successor are deleted ones.
-    pub fn note_change(&self, table: &Table, gone: u64, come: u64) {
-        let updated = gone.min(come);
-        self.note_rows(table, come - updated, updated, gone - updated);
+    pub fn note_change(&self, table: &Table, deleted: u64, inserted: u64) {
+        let updated = deleted.min(inserted);
+        self.note_rows(table, inserted - updated, updated, deleted - updated);
     }
 
     pub fn read(&self, request: &wire::UsageRequest) -> wire::GatewayUsage {
         let (mut usage, mut tables, mut durations) =
-            (wire::GatewayUsage::default(), TableCounts::default(), Durations::default());
+            (wire::GatewayUsage::default(), TableCounts::default(), DurationHistogram::default());
         for stripe in self.stripes.iter().map(lock) {
             if request.with_statements {
                 usage.statements.extend(stripe.statements.values().cloned());
@@ -165,7 +165,7 @@ impl Stripe {
 }
 
 /// A statement that has succeeded.
-pub struct Execution<'a> {
+pub struct StatementExecution<'a> {
     pub id: u64,
     pub sql: &'a str,
     /// Number of calls: more than 1 for a driver's batch, and 0 for further rows of a portal.
@@ -178,8 +178,8 @@ pub struct Execution<'a> {
 
 /// Times and counts the statements of one session.
 #[derive(Debug)]
-pub struct Recorder {
-    usage: Arc<Usage>,
+pub struct UsageRecorder {
+    usage: Arc<SessionStatistics>,
     role: u32,
     database: u32,
     /// Start of the running statement.
@@ -192,9 +192,9 @@ pub struct Recorder {
     is_in_transaction: bool,
 }
 
-impl Recorder {
+impl UsageRecorder {
     #[must_use]
-    pub fn new(usage: Arc<Usage>, role: RoleId, database: DatabaseId) -> Self {
+    pub fn new(usage: Arc<SessionStatistics>, role: RoleId, database: DatabaseId) -> Self {
         let (role, database) = (role.0, database.0);
         Self {
             usage,
@@ -231,7 +231,7 @@ impl Recorder {
     }
 
     /// Counts the statement that was started last.
-    pub fn finish(&mut self, execution: &Execution) {
+    pub fn finish(&mut self, execution: &StatementExecution) {
         let Some(elapsed) = self.started.take().map(|started| started.elapsed()) else { return };
         self.is_in_transaction = execution.is_in_transaction;
         let mut stripe = self.usage.own_stripe();
@@ -250,7 +250,7 @@ impl Recorder {
     }
 
     /// Counts the commit of an implicit transaction, if the session has ended one since its last statement.
-    pub fn settle(&mut self, is_in_transaction: bool) {
+    pub fn count_implicit_commit(&mut self, is_in_transaction: bool) {
         if self.is_in_transaction && !is_in_transaction {
             self.is_in_transaction = false;
             self.usage.own_stripe().database(self.database).commits += 1;
@@ -267,8 +267,8 @@ impl Recorder {
         }
     }
 
-    fn note_statement(&self, stripe: &mut Stripe, execution: &Execution, elapsed: Duration) {
-        let (&Execution { id, sql, calls, .. }, &Self { role, database, .. }) = (execution, self);
+    fn note_statement(&self, stripe: &mut Stripe, execution: &StatementExecution, elapsed: Duration) {
+        let (&StatementExecution { id, sql, calls, .. }, &Self { role, database, .. }) = (execution, self);
         if stripe.statements.len() > STATEMENTS_MAX || stripe.text_bytes > TEXT_BYTES_MAX {
             stripe.evict();
         }
@@ -295,7 +295,7 @@ impl Recorder {
     }
 }
 
-impl Drop for Recorder {
+impl Drop for UsageRecorder {
     fn drop(&mut self) {
         if self.is_in_transaction {
             self.usage.own_stripe().database(self.database).rollbacks += 1;
@@ -314,12 +314,12 @@ mod tests {
 
     #[test]
     fn a_flood_of_statements_evicts_the_cheap_ones() {
-        let usage = Arc::new(Usage::default());
-        let mut recorder = Recorder::new(Arc::clone(&usage), RoleId(10), DatabaseId::MAIN);
+        let usage = Arc::new(SessionStatistics::default());
+        let mut recorder = UsageRecorder::new(Arc::clone(&usage), RoleId(10), DatabaseId::MAIN);
         for number in 0..3 * STATEMENTS_MAX {
             let sql = &format!("SELECT c{number}");
             recorder.started = Instant::now().checked_sub(Duration::from_secs(if number == 0 { 60 } else { 0 }));
-            recorder.finish(&Execution {
+            recorder.finish(&StatementExecution {
                 id: id_of(sql),
                 sql,
                 calls: 1,

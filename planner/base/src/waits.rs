@@ -12,13 +12,13 @@ use meridian_proto::{Refusal, wire};
 use tokio::time::Instant;
 
 use crate::advisory::conflict;
-use crate::peers::{CALL_TIMEOUT, Peers};
+use crate::peers::{CALL_TIMEOUT, GatewayPeers};
 
 /// A waiting session, and one that it waits for.
 type Wait = (i32, i32);
 
 /// For each session, the sessions whose locks it waits for.
-pub async fn blockers(peers: &Peers, pids: Vec<Option<i32>>) -> Result<ListArray, Refusal> {
+pub async fn blockers(peers: &GatewayPeers, pids: Vec<Option<i32>>) -> Result<ListArray, Refusal> {
     let tables = peers.all_table_locks().await?;
     let others = [advisory_waits(peers).await?, row_waits(peers, &tables).await?].concat();
     let holders = by_waiter(tables.iter().flat_map(table_waits).chain(others));
@@ -28,7 +28,7 @@ pub async fn blockers(peers: &Peers, pids: Vec<Option<i32>>) -> Result<ListArray
 
 /// The kind of lock that each waiting session waits for, as `wait_event` names it. A node that does not answer is left
 /// out, since sessions are looked at most while something is wrong.
-pub async fn wait_events(peers: &Peers) -> BTreeMap<i32, &'static str> {
+pub async fn wait_events(peers: &GatewayPeers) -> BTreeMap<i32, &'static str> {
     let tables = peers.all_table_locks().await.unwrap_or_default();
     let advisory = advisory_waits(peers).await.unwrap_or_default();
     let rows = transaction_waits(peers, &tables).await;
@@ -38,14 +38,14 @@ pub async fn wait_events(peers: &Peers) -> BTreeMap<i32, &'static str> {
 }
 
 /// The waits on data nodes, with one holder for each waiter. There are none while a data node does not answer.
-pub async fn transaction_waits(peers: &Peers, tables: &[ListedTableLock]) -> Vec<Wait> {
+pub async fn transaction_waits(peers: &GatewayPeers, tables: &[ListedTableLock]) -> Vec<Wait> {
     let holders = by_waiter(row_waits(peers, tables).await.unwrap_or_default().into_iter());
     holders.into_iter().filter_map(|(waiter, holders)| Some((waiter, *holders.first()?))).collect()
 }
 
 /// Whether a session's wait for a table is the latest such wait in a ring. So one session of each ring gives up.
 /// The waits of a node that does not answer are found by a later search.
-pub(crate) async fn is_deadlocked(peers: &Peers, pid: i32) -> bool {
+pub(crate) async fn is_deadlocked(peers: &GatewayPeers, pid: i32) -> bool {
     let tables = peers.all_table_locks().await.unwrap_or_default();
     let age = |listed: &ListedTableLock| (listed.asked_us, pid_of(listed));
     let Some(own) = tables.iter().filter(|of| !of.is_granted && pid_of(of) == pid).map(age).max() else { return false };
@@ -75,7 +75,7 @@ fn table_waits(listed: &ListedTableLock) -> Vec<Wait> {
     listed.blockers.iter().map(|holder| (pid_of(listed), *holder)).collect()
 }
 
-async fn advisory_waits(peers: &Peers) -> Result<Vec<Wait>, Refusal> {
+async fn advisory_waits(peers: &GatewayPeers) -> Result<Vec<Wait>, Refusal> {
     let locks = peers.locks(peers.live(), None).await?;
     let (granted, waiting): (Vec<_>, Vec<_>) =
         locks.into_iter().partition(|lock| lock.state() == AdvisoryState::Granted);
@@ -87,7 +87,7 @@ async fn advisory_waits(peers: &Peers) -> Result<Vec<Wait>, Refusal> {
 }
 
 /// `tables` tells the transactions of jobs, whose sessions are not listed.
-async fn row_waits(peers: &Peers, tables: &[ListedTableLock]) -> Result<Vec<Wait>, Refusal> {
+async fn row_waits(peers: &GatewayPeers, tables: &[ListedTableLock]) -> Result<Vec<Wait>, Refusal> {
     let (view, deadline) = (peers.cluster.catalog.current(), Instant::now() + CALL_TIMEOUT);
     let nodes: Vec<_> = view.data_nodes().filter(|node| node.state != NodeState::Dead).map(|node| node.id).collect();
     let answers = try_join_all(nodes.into_iter().map(|node| peers.cluster.waits(node, deadline))).await;

@@ -6,14 +6,14 @@ use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::{INVALID_COLUMN_REFERENCE, UNDEFINED_OBJECT};
 
 use crate::Result;
-use crate::print::Describer;
-use crate::registry::Implementation;
+use crate::print::ExprDeparser;
+use crate::registry::FunctionImpl;
 use crate::statement::ConflictKey;
-use crate::tree::{Expr, Node, Query};
-use crate::types::Type;
+use crate::tree::{BoundExpr, BoundQuery, ExprKind};
+use crate::types::ExprType;
 
 /// Binds an expression of a stored key, as the one target of a query over the table's row.
-type KeyBinder<'a> = &'a dyn Fn(&str) -> Result<Query>;
+type KeyBinder<'a> = &'a dyn Fn(&str) -> Result<BoundQuery>;
 
 /// The names of the keys.
 pub fn arbiters(table: &Table, wanted: &ConflictKey, bind: KeyBinder<'_>) -> Result<Vec<String>> {
@@ -46,10 +46,10 @@ pub fn arbiters(table: &Table, wanted: &ConflictKey, bind: KeyBinder<'_>) -> Res
 }
 
 /// Whether a clause lists exactly the columns and expressions of a key.
-fn has_parts(clause: &Query, columns: &[Option<usize>], parts: &[Query]) -> bool {
+fn has_parts(clause: &BoundQuery, columns: &[Option<usize>], parts: &[BoundQuery]) -> bool {
     let position =
-        |value: &Expr| if let Node::Column(column) = bare(value).node { Some(column.position) } else { None };
-    let is_part = |value: &Expr, part: &Query| are_equal(value, &part.targets[0], part);
+        |value: &BoundExpr| if let ExprKind::Column(column) = bare(value).node { Some(column.position) } else { None };
+    let is_part = |value: &BoundExpr, part: &BoundQuery| are_equal(value, &part.targets[0], part);
     let listed = &clause.targets;
     listed.iter().all(|value| columns.contains(&position(value)) || parts.iter().any(|part| is_part(value, part)))
         && columns.iter().all(|column| listed.iter().any(|value| position(value) == *column))
@@ -57,28 +57,28 @@ fn has_parts(clause: &Query, columns: &[Option<usize>], parts: &[Query]) -> bool
 }
 
 /// Whether the WHERE of a clause has every term of a partial key's condition.
-fn implies(clause: &Query, condition: &Query) -> bool {
-    let known: Vec<_> = clause.condition.iter().flat_map(Expr::terms).collect();
+fn implies(clause: &BoundQuery, condition: &BoundQuery) -> bool {
+    let known: Vec<_> = clause.condition.iter().flat_map(BoundExpr::terms).collect();
     condition.targets[0].terms().iter().all(|term| known.iter().any(|known| are_equal(known, term, condition)))
 }
 
 /// A restored key has all casts written out, and arrays in place of lists. Its description is that of the original.
-fn are_equal(left: &Expr, right: &Expr, scope: &Query) -> bool {
-    let describe = |value: &Expr| {
-        let query = &Query { targets: vec![bare(value).clone()], ..scope.clone() };
-        Describer { query, is_pretty: false, is_searched: &|_| false }.describe()
+fn are_equal(left: &BoundExpr, right: &BoundExpr, scope: &BoundQuery) -> bool {
+    let describe = |value: &BoundExpr| {
+        let query = &BoundQuery { targets: vec![bare(value).clone()], ..scope.clone() };
+        ExprDeparser { query, is_pretty: false, is_searched: &|_| false }.describe()
     };
     bare(left) == bare(right) || describe(left).is_some_and(|left| describe(right) == Some(left))
 }
 
 /// An expression without a cast to text, and without `= true`.
-fn bare(value: &Expr) -> &Expr {
+fn bare(value: &BoundExpr) -> &BoundExpr {
     match &value.node {
-        Node::Cast(inner, _) if value.of == Type::Text => inner,
-        Node::Call(call)
-            if matches!(call.function.implementation, Implementation::Compare(_))
+        ExprKind::Cast(inner, _) if value.of == ExprType::Text => inner,
+        ExprKind::Call(call)
+            if matches!(call.function.implementation, FunctionImpl::Compare(_))
                 && call.function.name == "="
-                && call.arguments[1].node == Node::Constant(ScalarValue::Boolean(Some(true))) =>
+                && call.arguments[1].node == ExprKind::Constant(ScalarValue::Boolean(Some(true))) =>
         {
             &call.arguments[0]
         }

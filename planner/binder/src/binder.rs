@@ -56,45 +56,45 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
-use meridian_pgtypes::Format;
+use meridian_pgtypes::FormatSettings;
 use meridian_proto::SqlType;
 use sqlparser::ast;
 
-pub use self::clause::Clause;
+pub use self::clause::ClauseKind;
 use self::parts::StatementState;
 pub use self::procedures::BoundCall;
-use self::scope::Level;
+use self::scope::QueryLevel;
 pub use self::updatable_views::check_takes_check_option;
 use crate::Result;
-use crate::catalog::Catalog;
+use crate::catalog::BinderCatalog;
 use crate::early_settings::check_query;
 use crate::session_calls::LoneCall;
-use crate::tree::{Query, Source};
-use crate::types::{Field, Type};
+use crate::tree::{BoundQuery, RelationSource};
+use crate::types::{BoundField, ExprType};
 use crate::variables::{StatementVariables, VariableParameter};
 
 /// A parameter such as `$1`.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Parameter {
+pub enum QueryParameter {
     /// Its first use that needs a type decides it.
     Open,
-    Typed(Type),
+    Typed(ExprType),
     /// A text counts as a quoted literal, since all types that are held as text arrive as one.
     Value(ScalarValue),
 }
 
-impl Parameter {
+impl QueryParameter {
     /// A parameter that clients send as this type. A string is as open as its value will be.
     #[must_use]
     pub fn declared(sql_type: &SqlType) -> Self {
-        let (declared, _) = Type::of_sql(sql_type);
+        let (declared, _) = ExprType::of_sql(sql_type);
         if declared.is_string() || declared.composite().is_some() { Self::Open } else { Self::Typed(declared) }
     }
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Parameters {
-    pub all: Vec<Parameter>,
+pub struct QueryParameters {
+    pub all: Vec<QueryParameter>,
     /// Whether the statement may use further ones, as while it is described.
     pub may_grow: bool,
     /// `None` unless the parameters are the variables of a routine.
@@ -103,32 +103,32 @@ pub struct Parameters {
 
 /// The use of a query's columns.
 #[derive(Clone, Copy)]
-pub struct Purpose<'a> {
+pub struct QueryPurpose<'a> {
     /// The clause that the select list stands for.
-    pub clause: Clause,
+    pub clause: ClauseKind,
     /// The columns to which the query's values are assigned.
-    pub columns: &'a [Field],
+    pub columns: &'a [BoundField],
 }
 
-impl Default for Purpose<'_> {
+impl Default for QueryPurpose<'_> {
     fn default() -> Self {
-        Self { clause: Clause::Select, columns: &[] }
+        Self { clause: ClauseKind::Select, columns: &[] }
     }
 }
 
 /// Rows that a caller supplies, such as `excluded`.
 #[derive(Clone, Debug)]
-pub struct Given {
+pub struct SuppliedRelation {
     pub name: String,
-    pub columns: Vec<Field>,
+    pub columns: Vec<BoundField>,
 }
 
 pub struct Binder<'a> {
-    catalog: &'a dyn Catalog,
-    format: &'a Format,
-    parameters: &'a mut Parameters,
+    catalog: &'a dyn BinderCatalog,
+    format: &'a FormatSettings,
+    parameters: &'a mut QueryParameters,
     /// The queries around the expression at hand, the innermost last.
-    levels: Vec<Level>,
+    levels: Vec<QueryLevel>,
     /// The views of the statement by schema and name; `None` while one is being bound.
     views: Views,
     /// Whether `$1` is an argument of a function in SQL.
@@ -138,7 +138,7 @@ pub struct Binder<'a> {
     /// Whether the outermost query runs only if it is a [`LoneCall`].
     expects_lone_call: bool,
     /// The variable that was bound last, if its expression does not tell all about it.
-    last_variable: Option<Box<(crate::tree::Expr, VariableParameter)>>,
+    last_variable: Option<Box<(crate::tree::BoundExpr, VariableParameter)>>,
     nesting: Nesting,
     /// Whether a query or a view so far has FOR UPDATE or FOR SHARE.
     locks_rows: bool,
@@ -148,7 +148,7 @@ pub struct Binder<'a> {
     statement: Option<StatementState<'a>>,
 }
 
-type Views = HashMap<(Option<String>, String), Option<Arc<Query>>>;
+type Views = HashMap<(Option<String>, String), Option<Arc<BoundQuery>>>;
 
 /// How many forms of each kind surround the expression at hand.
 #[derive(Default)]
@@ -163,7 +163,11 @@ struct Nesting {
 }
 
 impl<'a> Binder<'a> {
-    pub fn new(catalog: &'a dyn Catalog, format: &'a Format, parameters: &'a mut Parameters) -> Self {
+    pub fn new(
+        catalog: &'a dyn BinderCatalog,
+        format: &'a FormatSettings,
+        parameters: &'a mut QueryParameters,
+    ) -> Self {
         let (levels, views) = (Vec::new(), Views::new());
         Self {
             catalog,
@@ -187,22 +191,27 @@ impl<'a> Binder<'a> {
         Self { is_defining: true, ..self }
     }
 
-    pub fn bind_query(mut self, query: &ast::Query, purpose: Purpose<'_>) -> Result<Query> {
+    pub fn bind_query(mut self, query: &ast::Query, purpose: QueryPurpose<'_>) -> Result<BoundQuery> {
         let bound = self.open_query(query, purpose.clause)?;
         check_query(&bound)?;
-        self.assigned(Query { locks_rows: self.locks_rows, ..bound }, purpose)
+        self.assigned(BoundQuery { locks_rows: self.locks_rows, ..bound }, purpose)
     }
 
     pub fn bind_lone_call(mut self, query: &ast::Query) -> Result<Option<LoneCall>> {
         self.expects_lone_call = true;
-        Ok(LoneCall::find(&self.bind_query(query, Purpose::default())?))
+        Ok(LoneCall::find(&self.bind_query(query, QueryPurpose::default())?))
     }
 
     /// Binds expressions over given rows, as the targets of a query that reads those rows.
-    pub fn bind_values(mut self, values: &[&ast::Expr], rows: &[Given], purpose: Purpose<'_>) -> Result<Query> {
+    pub fn bind_values(
+        mut self,
+        values: &[&ast::Expr],
+        rows: &[SuppliedRelation],
+        purpose: QueryPurpose<'_>,
+    ) -> Result<BoundQuery> {
         let query = self.in_level(|binder| {
-            for Given { name, columns } in rows {
-                binder.add_relation(name.clone(), None, columns.clone(), Source::Given)?;
+            for SuppliedRelation { name, columns } in rows {
+                binder.add_relation(name.clone(), None, columns.clone(), RelationSource::Given)?;
             }
             binder.level().clause = purpose.clause;
             for value in values {
@@ -218,7 +227,7 @@ impl<'a> Binder<'a> {
     }
 
     /// The type and typmod that a cast or a column names.
-    pub fn bind_type(self, name: &ast::DataType) -> Result<Field> {
+    pub fn bind_type(self, name: &ast::DataType) -> Result<BoundField> {
         self.type_name(name)
     }
 }

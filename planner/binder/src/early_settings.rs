@@ -8,15 +8,15 @@ use std::sync::Arc;
 use meridian_planner_base::error::SqlError;
 
 use crate::Result;
-use crate::registry::{Implementation, Volatility};
+use crate::registry::{FunctionImpl, Volatility};
 use crate::side_effects::{StateAccess, visit_with_views};
 use crate::statement::{BoundOperation, BoundStatement};
-use crate::tree::{Call, Expr, Node, Query, Source};
+use crate::tree::{BoundExpr, BoundQuery, ExprKind, RelationSource, ResolvedCall};
 
 /// The lower-case name of a setting; `None` if it is computed.
 type SettingName = Option<String>;
 
-pub(crate) fn check_query(query: &Query) -> Result<()> {
+pub(crate) fn check_query(query: &BoundQuery) -> Result<()> {
     check(&early_settings(query), || policies_of(vec![query]))
 }
 
@@ -27,14 +27,14 @@ pub(crate) fn check_statement(statement: &BoundStatement) -> Result<()> {
         queries().filter(|rows| rows.inputs.is_none()).flat_map(|rows| early_settings(&rows.query)).collect();
     check(&names, || {
         let all = statement.operations().flat_map(BoundOperation::policies);
-        let checks: Vec<&Query> =
+        let checks: Vec<&BoundQuery> =
             all.flat_map(|of| of.old_rows.iter().chain(&of.new_rows)).map(|check| &*check.passing.query).collect();
         let conditions = checks.iter().flat_map(|check| check.expressions()).cloned();
         conditions.chain(policies_of(queries().map(|rows| &*rows.query).chain(checks.clone()).collect())).collect()
     })
 }
 
-fn check(names: &[SettingName], policies: impl FnOnce() -> Vec<Expr>) -> Result<()> {
+fn check(names: &[SettingName], policies: impl FnOnce() -> Vec<BoundExpr>) -> Result<()> {
     if names.is_empty() || !policies().iter().any(|policy| names.iter().any(|name| may_read(policy, name))) {
         return Ok(());
     }
@@ -43,7 +43,7 @@ fn check(names: &[SettingName], policies: impl FnOnce() -> Vec<Expr>) -> Result<
 }
 
 /// The settings that a query changes other than for the rows of a protected table.
-fn early_settings(statement: &Query) -> Vec<SettingName> {
+fn early_settings(statement: &BoundQuery) -> Vec<SettingName> {
     let mut names = Vec::new();
     if statement.volatility != Volatility::Effects {
         return names;
@@ -54,7 +54,7 @@ fn early_settings(statement: &Query) -> Vec<SettingName> {
         let clauses = targets.chain(in_from.chain(&query.condition).map(|clause| (clause, false)));
         for (part, is_target) in clauses.flat_map(|(clause, is_target)| clause.own_parts().zip(repeat(is_target))) {
             // A value from a protected table is meant to be read before the change.
-            if let Node::Call(call) = &part.node
+            if let ExprKind::Call(call) = &part.node
                 && StateAccess::of_call(call) == Some(StateAccess::SetSetting)
                 && !(is_target && may_have_protected_rows(query))
                 && policies_of(subqueries_of(part).collect()).is_empty()
@@ -66,28 +66,28 @@ fn early_settings(statement: &Query) -> Vec<SettingName> {
     names
 }
 
-fn may_have_protected_rows(query: &Query) -> bool {
-    let from = Query { relations: query.relations.clone(), ..Query::default() };
-    query.relations.iter().any(|relation| matches!(relation.source, Source::Cte { .. }))
+fn may_have_protected_rows(query: &BoundQuery) -> bool {
+    let from = BoundQuery { relations: query.relations.clone(), ..BoundQuery::default() };
+    query.relations.iter().any(|relation| matches!(relation.source, RelationSource::Cte { .. }))
         || !policies_of(vec![&from]).is_empty()
 }
 
 /// The policies of all tables that the queries read, also through views and other policies.
-fn policies_of(queries: Vec<&Query>) -> Vec<Expr> {
+fn policies_of(queries: Vec<&BoundQuery>) -> Vec<BoundExpr> {
     let (mut policies, mut known) = (Vec::new(), HashSet::new());
-    let mut waiting: Vec<Query> = queries.into_iter().cloned().collect();
+    let mut waiting: Vec<BoundQuery> = queries.into_iter().cloned().collect();
     while let Some(next) = waiting.pop() {
         next.visit(&mut |query| {
             for relation in &query.relations {
                 match &relation.source {
-                    Source::Table { table, .. } if let Some(policy) = &table.policy => {
+                    RelationSource::Table { table, .. } if let Some(policy) = &table.policy => {
                         waiting.extend(subqueries_of(policy).cloned());
-                        policies.push(Expr::clone(policy));
+                        policies.push(BoundExpr::clone(policy));
                     }
-                    Source::View { query, .. } | Source::Part { query: Some(query), .. }
+                    RelationSource::View { query, .. } | RelationSource::Part { query: Some(query), .. }
                         if known.insert(Arc::as_ptr(query)) =>
                     {
-                        waiting.push(Query::clone(query));
+                        waiting.push(BoundQuery::clone(query));
                     }
                     _ => {}
                 }
@@ -97,28 +97,31 @@ fn policies_of(queries: Vec<&Query>) -> Vec<Expr> {
     policies
 }
 
-fn subqueries_of(expr: &Expr) -> impl Iterator<Item = &Query> {
-    expr.own_parts().filter_map(|part| if let Node::Subquery(_, query) = &part.node { Some(&**query) } else { None })
+fn subqueries_of(expr: &BoundExpr) -> impl Iterator<Item = &BoundQuery> {
+    expr.own_parts()
+        .filter_map(|part| if let ExprKind::Subquery(_, query) = &part.node { Some(&**query) } else { None })
 }
 
 /// The role also decides which policies hold.
-fn may_read(policy: &Expr, name: &SettingName) -> bool {
+fn may_read(policy: &BoundExpr, name: &SettingName) -> bool {
     let Some(name) = name.as_deref().filter(|name| !["role", "session_authorization"].contains(name)) else {
         return true;
     };
     policy.any(&mut |part, _| match &part.node {
-        Node::Call(call) if matches!(call.function.implementation, Implementation::Routine(_)) => true,
-        Node::Subquery(_, query) => query.relations.iter().any(|of| matches!(of.source, Source::View { .. })),
-        Node::Call(call) if StateAccess::of_call(call) == Some(StateAccess::ReadSetting) => {
+        ExprKind::Call(call) if matches!(call.function.implementation, FunctionImpl::Routine(_)) => true,
+        ExprKind::Subquery(_, query) => {
+            query.relations.iter().any(|of| matches!(of.source, RelationSource::View { .. }))
+        }
+        ExprKind::Call(call) if StateAccess::of_call(call) == Some(StateAccess::ReadSetting) => {
             setting_of(call).is_none_or(|read| read == name)
         }
         _ => false,
     })
 }
 
-fn setting_of(call: &Call) -> SettingName {
+fn setting_of(call: &ResolvedCall) -> SettingName {
     match &call.arguments.first()?.node {
-        Node::Constant(name) => Some(name.try_as_str()??.to_ascii_lowercase()),
+        ExprKind::Constant(name) => Some(name.try_as_str()??.to_ascii_lowercase()),
         _ => None,
     }
 }

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use crate::deeper;
 use crate::output::{ColumnUse, OutputQuery, references};
-use crate::registry::{Implementation, Volatility};
+use crate::registry::{FunctionImpl, Volatility};
 use crate::rewrite::{operands, rewrite_query};
-use crate::tree::{Expr, Node, Query};
-use crate::types::Type;
+use crate::tree::{BoundExpr, BoundQuery, ExprKind};
+use crate::types::ExprType;
 
 pub struct LateValues {
     /// The query with a constant for each late value, and then the inputs of `values`.
@@ -35,7 +35,7 @@ impl OutputQuery {
     /// WHERE, if it calls a volatile routine and its rows go straight to the select list. A subquery of that list would
     /// run for the excluded rows too. For a reader that `stops_early`, any side effect counts, and a sort by
     /// columns comes first.
-    fn late_condition(&self, stops_early: bool) -> Option<&Expr> {
+    fn late_condition(&self, stops_early: bool) -> Option<&BoundExpr> {
         let query = &self.query;
         let condition = query.condition.as_ref()?;
         let mut routines = Vec::new();
@@ -48,7 +48,7 @@ impl OutputQuery {
             && query.distinct.is_none()
             && query.order.iter().all(|order| stops_early && is_column(&query.targets[order.by]))
             && [&query.having, &query.qualify, &query.offset, &query.limit].iter().all(|clause| clause.is_none())
-            && !query.targets.iter().any(|value| value.any(&mut |part, _| matches!(part.node, Node::Subquery(..))));
+            && !query.targets.iter().any(|value| value.any(&mut |part, _| matches!(part.node, ExprKind::Subquery(..))));
         is_direct.then_some(condition)
     }
 
@@ -70,10 +70,10 @@ impl OutputQuery {
     }
 
     /// `has_results`: the external values are a client's, and not only the columns of an old row.
-    fn split(&self, late_condition: Option<&Expr>, has_results: bool) -> Option<LateValues> {
+    fn split(&self, late_condition: Option<&BoundExpr>, has_results: bool) -> Option<LateValues> {
         let query = &self.query;
         let keys = query.groups.as_ref().map_or(&[][..], |groups| &groups.keys);
-        let terms = late_condition.into_iter().flat_map(Expr::terms).cloned();
+        let terms = late_condition.into_iter().flat_map(BoundExpr::terms).cloned();
         let (late_terms, early_terms): (Vec<_>, Vec<_>) =
             terms.partition(|term| term.volatility() == Volatility::Effects);
         let is_late = |position: &usize| {
@@ -88,7 +88,7 @@ impl OutputQuery {
         if positions.is_empty() && late_terms.is_empty() || query.distinct.is_some() {
             return None;
         }
-        let constant = Expr::new(Node::Constant(true.into()), Type::Bool);
+        let constant = BoundExpr::new(ExprKind::Constant(true.into()), ExprType::Bool);
         let mut inputs = vec![constant.clone()];
         let (mut source, mut values) = (self.clone(), self.values_at(&positions));
         values.insert(positions.len(), vec![("passes".to_owned(), constant.clone())], ColumnUse::Internal);
@@ -116,17 +116,17 @@ impl OutputQuery {
         let column = |position: &usize| (self.query.names[*position].clone(), self.query.targets[*position].clone());
         let (names, targets) = positions.iter().map(column).unzip();
         Self {
-            query: Arc::new(Query { names, targets, volatility: self.query.volatility, ..Query::default() }),
+            query: Arc::new(BoundQuery { names, targets, volatility: self.query.volatility, ..BoundQuery::default() }),
             uses: positions.iter().map(|position| self.uses[*position].clone()).collect(),
             inputs: None,
         }
     }
 }
 
-pub fn add_volatile_routines(value: &Expr, names: &mut Vec<String>) {
+pub fn add_volatile_routines(value: &BoundExpr, names: &mut Vec<String>) {
     value.any(&mut |part, depth| {
-        if let (Node::Call(call), 0) = (&part.node, depth)
-            && matches!(call.function.implementation, Implementation::Routine(_))
+        if let (ExprKind::Call(call), 0) = (&part.node, depth)
+            && matches!(call.function.implementation, FunctionImpl::Routine(_))
             && call.function.volatility == Volatility::Effects
             && !names.contains(&call.function.name)
         {
@@ -136,17 +136,17 @@ pub fn add_volatile_routines(value: &Expr, names: &mut Vec<String>) {
     });
 }
 
-fn is_column(value: &Expr) -> bool {
-    matches!(value.node, Node::Column(_))
+fn is_column(value: &BoundExpr) -> bool {
+    matches!(value.node, ExprKind::Column(_))
 }
 
-fn conjunction(mut terms: Vec<Expr>) -> Option<Expr> {
-    if terms.len() > 1 { Some(Expr::new(Node::And(terms), Type::Bool)) } else { terms.pop() }
+fn conjunction(mut terms: Vec<BoundExpr>) -> Option<BoundExpr> {
+    if terms.len() > 1 { Some(BoundExpr::new(ExprKind::And(terms), ExprType::Bool)) } else { terms.pop() }
 }
 
 /// Replaces the parts of a value that only its own query can compute by columns of an input.
-fn take_inputs(value: &mut Expr, query: &Query, is_in_branch: bool, inputs: &mut Vec<Expr>) {
-    use Node::{Aggregate, Column, Grouping, Set, Subquery, Window};
+fn take_inputs(value: &mut BoundExpr, query: &BoundQuery, is_in_branch: bool, inputs: &mut Vec<BoundExpr>) {
+    use ExprKind::{Aggregate, Column, Grouping, Set, Subquery, Window};
     let is_late = is_late_subquery(value, query, is_in_branch);
     let is_key = query.groups.as_ref().is_some_and(|groups| groups.keys.contains(value));
     match &mut value.node {
@@ -162,9 +162,9 @@ fn take_inputs(value: &mut Expr, query: &Query, is_in_branch: bool, inputs: &mut
         _ => {}
     }
     let is_in_branch = match value.node {
-        Node::Case(_) | Node::Choice(..) | Node::And(_) | Node::Or(_) => true,
+        ExprKind::Case(_) | ExprKind::Choice(..) | ExprKind::And(_) | ExprKind::Or(_) => true,
         // All fields of a subquery's row must come from one run.
-        Node::Field(..) => false,
+        ExprKind::Field(..) => false,
         _ => is_in_branch,
     };
     deeper(|| {
@@ -173,18 +173,18 @@ fn take_inputs(value: &mut Expr, query: &Query, is_in_branch: bool, inputs: &mut
 }
 
 /// Whether a subquery must wait for its branch or its operand, and gives the same rows outside of `query`.
-fn is_late_subquery(value: &Expr, query: &Query, is_in_branch: bool) -> bool {
-    matches!(&value.node, Node::Subquery(_, inner) if inner.volatility < Volatility::Volatile)
+fn is_late_subquery(value: &BoundExpr, query: &BoundQuery, is_in_branch: bool) -> bool {
+    matches!(&value.node, ExprKind::Subquery(_, inner) if inner.volatility < Volatility::Volatile)
         && (is_in_branch || value.volatility() == Volatility::Effects)
         && query.ctes.is_empty()
         && query.groups.is_none()
 }
 
 /// `depth` is the number of subqueries around the part.
-fn take_input(part: &mut Expr, depth: usize, inputs: &mut Vec<Expr>) {
-    let column = Expr::column(0, inputs.len(), &part.field(""));
+fn take_input(part: &mut BoundExpr, depth: usize, inputs: &mut Vec<BoundExpr>) {
+    let column = BoundExpr::column(0, inputs.len(), &part.field(""));
     let mut input = std::mem::replace(part, column);
-    if let (Node::Column(reader), Node::Column(source)) = (&mut part.node, &mut input.node) {
+    if let (ExprKind::Column(reader), ExprKind::Column(source)) = (&mut part.node, &mut input.node) {
         (reader.up, source.up) = (depth, source.up - depth);
     }
     inputs.push(input);

@@ -1,5 +1,5 @@
 //! Decides once what a statement means: which column a name is, which type a value has, which function a call runs. The
-//! rules are PostgreSQL 15's. A syntax tree and a [`catalog::Catalog`] go in. A [`tree::Query`] or a
+//! rules are PostgreSQL 15's. A syntax tree and a [`catalog::BinderCatalog`] go in. A [`tree::BoundQuery`] or a
 //! [`statement::BoundStatement`] comes out, with no name left to look up and no cast left to find. The crate knows no
 //! plan and no session.
 //!

@@ -1,7 +1,7 @@
 //! Prints a bound query as SQL that later DDL and a session's settings cannot give another meaning. Every column has
 //! its relation, every relation its schema, and every constant its type.
 //!
-//! Some trees have no spelling. A caller binds the text again, and compares the two trees in [`Style::Typed`].
+//! Some trees have no spelling. A caller binds the text again, and compares the two trees in [`PrintStyle::Typed`].
 
 mod constants;
 mod expressions;
@@ -12,19 +12,22 @@ mod described;
 use std::collections::HashSet;
 
 use meridian_hyperfunctions::quote_identifier;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 
 pub use self::constants::{column_types, relation_constants, time_constants};
-pub use self::described::Describer;
-use self::relations::Shown;
+pub use self::described::ExprDeparser;
+use self::relations::PrintedNames;
 use crate::deeper;
-use crate::tree::{Cte, Distinct, Expr, Groups, Node, Order, Query, SetKind, SetOperation, Source};
+use crate::tree::{
+    BoundCte, BoundDistinct, BoundExpr, BoundGroupBy, BoundQuery, ExprKind, OrderKey, RelationSource, SetKind,
+    SetOperation,
+};
 
 /// Stands for a part without a spelling. No parser takes it.
 const UNPRINTABLE: &str = "(*?)";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Style {
+pub enum PrintStyle {
     /// Without the conversions that the binder adds.
     Terse,
     /// With all conversions. Queries that print alike are equivalent.
@@ -33,54 +36,55 @@ pub enum Style {
 
 /// A relation's column that is about to get a name. `from` is `None` for a new column.
 #[derive(Clone, Copy, Debug)]
-pub struct Naming<'a> {
-    pub relation: &'a Name,
+pub struct ColumnNaming<'a> {
+    pub relation: &'a QualifiedName,
     pub from: Option<&'a str>,
     pub to: &'a str,
 }
 
 struct Printer<'a> {
-    style: Style,
-    naming: Option<Naming<'a>>,
+    style: PrintStyle,
+    naming: Option<ColumnNaming<'a>>,
     /// The names of all columns. A relation whose whole row is used must have none of them as its alias.
     column_names: HashSet<String>,
     /// The queries around the expression at hand, the innermost last.
     levels: Vec<Level<'a>>,
-    used: HashSet<(Name, String)>,
+    used: HashSet<(QualifiedName, String)>,
     /// The paths of relations that literals name. A cast to `text` would make their lookup a late one.
     relation_paths: Vec<String>,
 }
 
 struct Level<'a> {
-    query: &'a Query,
-    relations: Vec<Shown>,
+    query: &'a BoundQuery,
+    relations: Vec<PrintedNames>,
 }
 
 #[must_use]
-pub fn print(query: &Query, style: Style, naming: Option<Naming<'_>>) -> String {
+pub fn print(query: &BoundQuery, style: PrintStyle, naming: Option<ColumnNaming<'_>>) -> String {
     Printer::new(query, style, naming).query(query)
 }
 
 /// The first target of a query over given rows, with all its conversions. A single row has bare names of columns.
 #[must_use]
-pub fn print_value(query: &Query) -> String {
-    let mut printer = Printer::new(query, Style::Typed, None);
+pub fn print_value(query: &BoundQuery) -> String {
+    let mut printer = Printer::new(query, PrintStyle::Typed, None);
     let named = relation_constants(query).into_iter().map(|(_, path)| path);
-    printer.relation_paths = named.filter(|path| Name::parse(path).is_ok_and(|name| name.schema.is_some())).collect();
+    printer.relation_paths =
+        named.filter(|path| QualifiedName::parse(path).is_ok_and(|name| name.schema.is_some())).collect();
     printer.enter(query);
     query.targets.first().map(|value| printer.expr(value)).unwrap_or_default()
 }
 
 /// The columns that a query names, with their tables and views. As in PostgreSQL, a whole row names none.
 #[must_use]
-pub fn used_columns(query: &Query) -> HashSet<(Name, String)> {
-    let mut printer = Printer::new(query, Style::Terse, None);
+pub fn used_columns(query: &BoundQuery) -> HashSet<(QualifiedName, String)> {
+    let mut printer = Printer::new(query, PrintStyle::Terse, None);
     printer.query(query);
     printer.used
 }
 
 impl<'a> Printer<'a> {
-    fn new(query: &Query, style: Style, naming: Option<Naming<'a>>) -> Self {
+    fn new(query: &BoundQuery, style: PrintStyle, naming: Option<ColumnNaming<'a>>) -> Self {
         let mut column_names: HashSet<_> = naming.iter().map(|naming| naming.to.to_owned()).collect();
         query.visit(&mut |level| {
             column_names.extend(level.relations.iter().flat_map(|of| &of.columns).map(|column| column.name.clone()));
@@ -92,7 +96,7 @@ impl<'a> Printer<'a> {
         &self.levels[self.levels.len() - 1 - up]
     }
 
-    fn query(&mut self, query: &'a Query) -> String {
+    fn query(&mut self, query: &'a BoundQuery) -> String {
         self.enter(query);
         let text = deeper(|| [self.with(&query.ctes), self.body(query), self.order_and_limit(query)].concat());
         let text = text + &self.locks(query);
@@ -100,13 +104,13 @@ impl<'a> Printer<'a> {
         text
     }
 
-    fn with(&mut self, ctes: &'a [Cte]) -> String {
+    fn with(&mut self, ctes: &'a [BoundCte]) -> String {
         let word = if ctes.iter().any(|cte| cte.step.is_some()) { "WITH RECURSIVE " } else { "WITH " };
         let all: Vec<_> = ctes.iter().map(|cte| self.cte(cte)).collect();
         if all.is_empty() { String::new() } else { format!("{word}{} ", all.join(", ")) }
     }
 
-    fn cte(&mut self, cte: &'a Cte) -> String {
+    fn cte(&mut self, cte: &'a BoundCte) -> String {
         let names: Vec<_> = cte.columns.iter().map(|column| column.name.clone()).collect();
         let names = if names == cte.query.names { String::new() } else { name_list(&names) };
         let hint = cte.is_materialized.map_or("", |is| if is { "MATERIALIZED " } else { "NOT MATERIALIZED " });
@@ -120,10 +124,10 @@ impl<'a> Printer<'a> {
         format!("{}{names} AS {hint}({query})", quote_identifier(&cte.name))
     }
 
-    fn body(&mut self, query: &'a Query) -> String {
+    fn body(&mut self, query: &'a BoundQuery) -> String {
         match query.relations.first().map(|relation| &relation.source) {
-            Some(Source::Set(set)) => self.set_operation(set),
-            Some(Source::Values(rows)) => {
+            Some(RelationSource::Set(set)) => self.set_operation(set),
+            Some(RelationSource::Values(rows)) => {
                 let rows: Vec<_> = rows.iter().map(|row| format!("({})", self.list(row))).collect();
                 format!("VALUES {}", rows.join(", "))
             }
@@ -142,8 +146,8 @@ impl<'a> Printer<'a> {
     }
 
     /// One side of a set operation.
-    fn input(&mut self, query: &'a Query) -> String {
-        let is_set = query.relations.iter().any(|relation| matches!(relation.source, Source::Set(_)));
+    fn input(&mut self, query: &'a BoundQuery) -> String {
+        let is_set = query.relations.iter().any(|relation| matches!(relation.source, RelationSource::Set(_)));
         let is_bare =
             query.ctes.is_empty() && query.order.is_empty() && query.limit.is_none() && query.offset.is_none();
         if is_bare && !is_set && query.locks.is_empty() {
@@ -153,11 +157,11 @@ impl<'a> Printer<'a> {
         }
     }
 
-    fn select(&mut self, query: &'a Query) -> String {
+    fn select(&mut self, query: &'a BoundQuery) -> String {
         let mut text = match &query.distinct {
             None => "SELECT ".to_owned(),
-            Some(Distinct::All) => "SELECT DISTINCT ".to_owned(),
-            Some(Distinct::On(targets)) => {
+            Some(BoundDistinct::All) => "SELECT DISTINCT ".to_owned(),
+            Some(BoundDistinct::On(targets)) => {
                 let keys: Vec<_> = targets.iter().map(|target| self.target_key(query, *target)).collect();
                 format!("SELECT DISTINCT ON ({}) ", keys.join(", "))
             }
@@ -171,17 +175,17 @@ impl<'a> Printer<'a> {
         text + &self.clause(" QUALIFY ", query.qualify.as_ref())
     }
 
-    fn item(&mut self, value: &'a Expr, name: &str) -> String {
+    fn item(&mut self, value: &'a BoundExpr, name: &str) -> String {
         let (text, name) = (self.expr(value), quote_identifier(name));
-        let has_name = matches!(value.node, Node::Column(_)) && text.ends_with(&format!(".{name}"));
+        let has_name = matches!(value.node, ExprKind::Column(_)) && text.ends_with(&format!(".{name}"));
         if has_name { text } else { format!("{text} AS {name}") }
     }
 
-    fn clause(&mut self, words: &str, value: Option<&'a Expr>) -> String {
+    fn clause(&mut self, words: &str, value: Option<&'a BoundExpr>) -> String {
         value.map(|value| format!("{words}{}", self.expr(value))).unwrap_or_default()
     }
 
-    fn group_by(&mut self, query: &'a Query, groups: &'a Groups) -> String {
+    fn group_by(&mut self, query: &'a BoundQuery, groups: &'a BoundGroupBy) -> String {
         let mut key = |key: &usize| match groups.targets.iter().find(|(_, of)| of == key) {
             Some((target, _)) => self.target_key(query, *target),
             None => self.key(&groups.keys[*key]),
@@ -195,19 +199,19 @@ impl<'a> Printer<'a> {
         }
     }
 
-    fn target_key(&mut self, query: &'a Query, target: usize) -> String {
+    fn target_key(&mut self, query: &'a BoundQuery, target: usize) -> String {
         if target < query.names.len() { (target + 1).to_string() } else { self.key(&query.targets[target]) }
     }
 
     /// An expression where a number would be a position, and a bare name a target.
-    fn key(&mut self, value: &'a Expr) -> String {
+    fn key(&mut self, value: &'a BoundExpr) -> String {
         match value.node {
-            Node::Constant(_) => format!("{}::{}", self.atom(value), constants::type_name(value)),
+            ExprKind::Constant(_) => format!("{}::{}", self.atom(value), constants::type_name(value)),
             _ => self.expr(value),
         }
     }
 
-    fn order_and_limit(&mut self, query: &'a Query) -> String {
+    fn order_and_limit(&mut self, query: &'a BoundQuery) -> String {
         let keys: Vec<_> = query.order.iter().map(|of| self.target_key(query, of.by) + direction(of)).collect();
         let order = if keys.is_empty() { String::new() } else { format!(" ORDER BY {}", keys.join(", ")) };
         let offset = self.clause(" OFFSET ", query.offset.as_ref().map(expressions::written));
@@ -217,7 +221,7 @@ impl<'a> Printer<'a> {
     }
 }
 
-fn direction<T>(order: &Order<T>) -> &'static str {
+fn direction<T>(order: &OrderKey<T>) -> &'static str {
     match (order.is_descending, order.nulls_first) {
         (false, false) => "",
         (false, true) => " NULLS FIRST",

@@ -1,5 +1,5 @@
 //! The one registry of functions and operators. The built-in ones stand in the tables of `registry/`, whose notation
-//! `registry/notation.rs` describes. A catalog describes a user's routine by the same [`Function`].
+//! `registry/notation.rs` describes. A catalog describes a user's routine by the same [`FunctionOverload`].
 
 mod function;
 mod notation;
@@ -9,8 +9,8 @@ use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, LazyLock};
 
 pub use self::function::{
-    Absent, AggregateTransition, Comparison, Function, Handle, Implementation, Kind, Parameter, Pattern, Special,
-    Volatility,
+    AggregateTransition, ComparisonOp, FunctionImpl, FunctionKind, FunctionOverload, MissingArgument, OpaqueHandle,
+    OverloadParameter, Special, TypePattern, Volatility,
 };
 
 const TABLES: [&str; 15] = [
@@ -39,10 +39,10 @@ pub fn yields(name: &str) -> bool {
     NAMES.contains(name)
 }
 
-static BY_NAME: LazyLock<HashMap<String, Vec<Arc<Function>>>> = LazyLock::new(|| {
+static BY_NAME: LazyLock<HashMap<String, Vec<Arc<FunctionOverload>>>> = LazyLock::new(|| {
     let mut by_name = HashMap::<_, Vec<_>>::new();
     for function in TABLES.into_iter().flat_map(notation::parse) {
-        let is_procedure = function.kind == Kind::Procedure;
+        let is_procedure = function.kind == FunctionKind::Procedure;
         by_name
             .entry(if is_procedure { hidden_name(&function.name) } else { function.name.clone() })
             .or_default()
@@ -52,18 +52,18 @@ static BY_NAME: LazyLock<HashMap<String, Vec<Arc<Function>>>> = LazyLock::new(||
 });
 
 /// The built-in functions or operators of a name.
-pub fn find(name: &str) -> &'static [Arc<Function>] {
+pub fn find(name: &str) -> &'static [Arc<FunctionOverload>] {
     BY_NAME.get(name).map_or(&[], Vec::as_slice)
 }
 
 /// The built-in procedures of a name. Only CALL finds them.
-pub fn procedures(name: &str) -> &'static [Arc<Function>] {
+pub fn procedures(name: &str) -> &'static [Arc<FunctionOverload>] {
     find(&hidden_name(name))
 }
 
 /// All built-in functions and operators, sorted by name.
-pub fn all() -> Vec<&'static Function> {
-    let mut all: Vec<&Function> = BY_NAME.values().flatten().map(AsRef::as_ref).collect();
+pub fn all() -> Vec<&'static FunctionOverload> {
+    let mut all: Vec<&FunctionOverload> = BY_NAME.values().flatten().map(AsRef::as_ref).collect();
     all.sort_by_key(|function| &function.name);
     all
 }

@@ -2,14 +2,17 @@
 //! holds for much more than volatile functions.
 
 use crate::deeper;
-use crate::registry::{Implementation, Special, Volatility};
-use crate::tree::{Aggregate, Call, Distinct, Expr, From, JoinKind, Node, Query, Source, Sublink};
+use crate::registry::{FunctionImpl, Special, Volatility};
+use crate::tree::{
+    BoundAggregate, BoundDistinct, BoundExpr, BoundQuery, ExprKind, FromItem, JoinKind, RelationSource, ResolvedCall,
+    SublinkKind,
+};
 
 /// Whether a query's own level or a query within it may vary. The binder adds the CTEs that the level reads.
-pub(crate) fn may_vary(query: &Query) -> bool {
+pub(crate) fn may_vary(query: &BoundQuery) -> bool {
     query.limit.is_some()
         || query.offset.is_some()
-        || matches!(query.distinct, Some(Distinct::On(_)))
+        || matches!(query.distinct, Some(BoundDistinct::On(_)))
         || !query.windows.is_empty()
         || !query.aggregates.iter().all(ignores_order)
         || query.from.as_ref().is_some_and(picks_nearest)
@@ -17,7 +20,7 @@ pub(crate) fn may_vary(query: &Query) -> bool {
         || query.expressions().into_iter().any(value_may_vary)
 }
 
-fn ignores_order(aggregate: &Aggregate) -> bool {
+fn ignores_order(aggregate: &BoundAggregate) -> bool {
     match aggregate.call.function.special() {
         Some(Special::Count | Special::Min | Special::Max) => true,
         Some(Special::Sum) => !aggregate.result.is_float(),
@@ -26,30 +29,32 @@ fn ignores_order(aggregate: &Aggregate) -> bool {
 }
 
 /// An as-of join takes any of several rows that are equally near.
-fn picks_nearest(from: &From) -> bool {
-    let From::Join(join) = from else { return false };
+fn picks_nearest(from: &FromItem) -> bool {
+    let FromItem::Join(join) = from else { return false };
     matches!(join.kind, JoinKind::AsOf(_)) || deeper(|| picks_nearest(&join.left) || picks_nearest(&join.right))
 }
 
-fn source_may_vary(source: &Source) -> bool {
+fn source_may_vary(source: &RelationSource) -> bool {
     match source {
-        Source::Table { table, sample, .. } => sample.is_some() || table.policy.as_deref().is_some_and(value_may_vary),
-        Source::View { query, .. } => query.may_vary,
+        RelationSource::Table { table, sample, .. } => {
+            sample.is_some() || table.policy.as_deref().is_some_and(value_may_vary)
+        }
+        RelationSource::View { query, .. } => query.may_vary,
         other => other.queries().into_iter().any(|query| query.may_vary),
     }
 }
 
-fn value_may_vary(value: &Expr) -> bool {
+fn value_may_vary(value: &BoundExpr) -> bool {
     let itself = match &value.node {
-        Node::Call(call) | Node::Quantified { call, .. } => call_may_vary(call),
-        Node::Subquery(sublink, query) => matches!(sublink, Sublink::Array) || query.may_vary,
+        ExprKind::Call(call) | ExprKind::Quantified { call, .. } => call_may_vary(call),
+        ExprKind::Subquery(sublink, query) => matches!(sublink, SublinkKind::Array) || query.may_vary,
         _ => false,
     };
     itself || deeper(|| value.operands().into_iter().any(value_may_vary))
 }
 
 /// A stable routine may run any query.
-fn call_may_vary(call: &Call) -> bool {
-    let is_routine = matches!(call.function.implementation, Implementation::Routine(_));
+fn call_may_vary(call: &ResolvedCall) -> bool {
+    let is_routine = matches!(call.function.implementation, FunctionImpl::Routine(_));
     call.function.volatility >= if is_routine { Volatility::Stable } else { Volatility::Volatile }
 }

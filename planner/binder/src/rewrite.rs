@@ -2,32 +2,37 @@
 
 use std::sync::Arc;
 
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 
 use crate::deeper;
-use crate::registry::Function;
-use crate::tree::{Aggregate, Call, ColumnRef, Expr, FrameBound, From, JoinKind, Node, Query, Source, Sublink};
+use crate::registry::FunctionOverload;
+use crate::tree::{
+    BoundAggregate, BoundExpr, BoundQuery, ColumnRef, ExprKind, FrameBound, FromItem, JoinKind, RelationSource,
+    ResolvedCall, SublinkKind,
+};
 
 /// Gets each part after its operands, with the number of queries around it. A replacement is not visited again.
-type Rewriter<'a> = &'a mut dyn FnMut(&mut Expr, usize);
+type Rewriter<'a> = &'a mut dyn FnMut(&mut BoundExpr, usize);
 
-impl Expr {
+impl BoundExpr {
     /// The expression as the query `levels` above would have it. It must read no query below that one.
     #[must_use]
     pub fn lifted(&self, levels: usize) -> Self {
         let mut lifted = self.clone();
         rewrite_expr(&mut lifted, 0, &mut |part, depth| match &mut part.node {
-            Node::Column(ColumnRef { up, .. }) | Node::Aggregate { up, .. } if *up >= depth + levels => *up -= levels,
+            ExprKind::Column(ColumnRef { up, .. }) | ExprKind::Aggregate { up, .. } if *up >= depth + levels => {
+                *up -= levels
+            }
             _ => {}
         });
         lifted
     }
 }
 
-impl Query {
+impl BoundQuery {
     /// Gives a function another name in all its calls, except for those within views.
-    pub fn rename_calls(&mut self, is_renamed: &dyn Fn(&Function) -> bool, to: &Name) {
-        let rename = |call: &mut Call| {
+    pub fn rename_calls(&mut self, is_renamed: &dyn Fn(&FunctionOverload) -> bool, to: &QualifiedName) {
+        let rename = |call: &mut ResolvedCall| {
             if is_renamed(&call.function) {
                 let function = Arc::make_mut(&mut call.function);
                 function.schema.clone_from(&to.schema);
@@ -39,8 +44,8 @@ impl Query {
         let (mut values, inner) = children(self);
         while let Some(value) = values.pop() {
             match &mut value.node {
-                Node::Call(call) => rename(call),
-                Node::Subquery(_, query) => deeper(|| Arc::make_mut(query).rename_calls(is_renamed, to)),
+                ExprKind::Call(call) => rename(call),
+                ExprKind::Subquery(_, query) => deeper(|| Arc::make_mut(query).rename_calls(is_renamed, to)),
                 _ => {}
             }
             values.extend(operands(&mut value.node));
@@ -49,10 +54,10 @@ impl Query {
     }
 }
 
-pub(crate) fn rewrite_expr(expr: &mut Expr, depth: usize, each: Rewriter<'_>) {
+pub(crate) fn rewrite_expr(expr: &mut BoundExpr, depth: usize, each: Rewriter<'_>) {
     deeper(|| {
         operands(&mut expr.node).into_iter().for_each(|operand| rewrite_expr(operand, depth, each));
-        if let Node::Subquery(_, query) = &mut expr.node {
+        if let ExprKind::Subquery(_, query) = &mut expr.node {
             rewrite_query(Arc::make_mut(query), depth + 1, each);
         }
     });
@@ -60,7 +65,7 @@ pub(crate) fn rewrite_expr(expr: &mut Expr, depth: usize, each: Rewriter<'_>) {
 }
 
 /// Views, parts and the bodies of functions read nothing around them, and are left out.
-pub(crate) fn rewrite_query(query: &mut Query, depth: usize, each: Rewriter<'_>) {
+pub(crate) fn rewrite_query(query: &mut BoundQuery, depth: usize, each: Rewriter<'_>) {
     let mut volatility = query.volatility;
     let (values, inner) = children(query);
     for value in values {
@@ -74,9 +79,9 @@ pub(crate) fn rewrite_query(query: &mut Query, depth: usize, each: Rewriter<'_>)
     query.volatility = volatility;
 }
 
-/// Like [`Query::expressions`] and [`Query::inner`].
-pub(crate) fn children(query: &mut Query) -> (Vec<&mut Expr>, Vec<&mut Query>) {
-    let mut values: Vec<&mut Expr> = query.targets.iter_mut().chain(&mut query.sets).collect();
+/// Like [`BoundQuery::expressions`] and [`BoundQuery::inner`].
+pub(crate) fn children(query: &mut BoundQuery) -> (Vec<&mut BoundExpr>, Vec<&mut BoundQuery>) {
+    let mut values: Vec<&mut BoundExpr> = query.targets.iter_mut().chain(&mut query.sets).collect();
     let clauses = [&mut query.condition, &mut query.having, &mut query.qualify, &mut query.offset, &mut query.limit];
     values.extend(clauses.into_iter().flatten());
     values.extend(query.groups.iter_mut().flat_map(|groups| &mut groups.keys));
@@ -98,52 +103,58 @@ pub(crate) fn children(query: &mut Query) -> (Vec<&mut Expr>, Vec<&mut Query>) {
     }
     for relation in &mut query.relations {
         match &mut relation.source {
-            Source::Table { sample, .. } => values.extend(sample),
-            Source::Functions { calls, .. } => values.extend(calls),
-            Source::Values(rows) => values.extend(rows.iter_mut().flatten()),
-            Source::Query(query) => inner.push(Arc::make_mut(query)),
-            Source::Set(set) => inner.extend(&mut set.inputs),
-            Source::View { .. }
-            | Source::Cte { .. }
-            | Source::WorkTable { .. }
-            | Source::Part { .. }
-            | Source::Given => {}
+            RelationSource::Table { sample, .. } => values.extend(sample),
+            RelationSource::Functions { calls, .. } => values.extend(calls),
+            RelationSource::Values(rows) => values.extend(rows.iter_mut().flatten()),
+            RelationSource::Query(query) => inner.push(Arc::make_mut(query)),
+            RelationSource::Set(set) => inner.extend(&mut set.inputs),
+            RelationSource::View { .. }
+            | RelationSource::Cte { .. }
+            | RelationSource::WorkTable { .. }
+            | RelationSource::Part { .. }
+            | RelationSource::Given => {}
         }
     }
     (values, inner)
 }
 
-pub(crate) fn operands(node: &mut Node) -> Vec<&mut Expr> {
+pub(crate) fn operands(node: &mut ExprKind) -> Vec<&mut BoundExpr> {
     match node {
-        Node::Call(call) | Node::Quantified { call, .. } => call.arguments.iter_mut().collect(),
-        Node::Cast(value, _) | Node::TryCast(value) | Node::Not(value) | Node::Test(value, _) => vec![value],
-        Node::Field(value, _) => vec![value],
-        Node::And(all) | Node::Or(all) | Node::In(all) | Node::Choice(_, all) | Node::Array(all) => {
+        ExprKind::Call(call) | ExprKind::Quantified { call, .. } => call.arguments.iter_mut().collect(),
+        ExprKind::Cast(value, _) | ExprKind::TryCast(value) | ExprKind::Not(value) | ExprKind::Test(value, _) => {
+            vec![value]
+        }
+        ExprKind::Field(value, _) => vec![value],
+        ExprKind::And(all)
+        | ExprKind::Or(all)
+        | ExprKind::In(all)
+        | ExprKind::Choice(_, all)
+        | ExprKind::Array(all) => all.iter_mut().collect(),
+        ExprKind::Grouping(all) | ExprKind::Subquery(SublinkKind::Quantified { values: all, .. }, _) => {
             all.iter_mut().collect()
         }
-        Node::Grouping(all) | Node::Subquery(Sublink::Quantified { values: all, .. }, _) => all.iter_mut().collect(),
-        Node::IsDistinct(pair) | Node::Subscript(pair) => pair.iter_mut().collect(),
-        Node::Slice(parts) | Node::Between { parts, .. } => parts.iter_mut().collect(),
-        Node::Row { fields, marker } => fields.iter_mut().chain(marker.as_deref_mut()).collect(),
-        Node::Case(case) => {
+        ExprKind::IsDistinct(pair) | ExprKind::Subscript(pair) => pair.iter_mut().collect(),
+        ExprKind::Slice(parts) | ExprKind::Between { parts, .. } => parts.iter_mut().collect(),
+        ExprKind::Row { fields, marker } => fields.iter_mut().chain(marker.as_deref_mut()).collect(),
+        ExprKind::Case(case) => {
             let branches = case.branches.iter_mut().flat_map(|(when, then)| [when, then]);
             case.operand.iter_mut().chain(branches).chain(&mut case.otherwise).collect()
         }
-        Node::Column(_) | Node::Literal(_) | Node::Constant(_) | Node::Parameter(_) => Vec::new(),
-        Node::Subquery(..) | Node::Aggregate { .. } | Node::Window(_) | Node::Set(_) => Vec::new(),
+        ExprKind::Column(_) | ExprKind::Literal(_) | ExprKind::Constant(_) | ExprKind::Parameter(_) => Vec::new(),
+        ExprKind::Subquery(..) | ExprKind::Aggregate { .. } | ExprKind::Window(_) | ExprKind::Set(_) => Vec::new(),
     }
 }
 
-fn arguments(aggregate: &mut Aggregate) -> impl Iterator<Item = &mut Expr> {
+fn arguments(aggregate: &mut BoundAggregate) -> impl Iterator<Item = &mut BoundExpr> {
     let keys = aggregate.order.iter_mut().map(|order| &mut order.by);
     aggregate.call.arguments.iter_mut().chain(&mut aggregate.filter).chain(keys)
 }
 
-fn join_conditions(from: &mut From) -> Vec<&mut Expr> {
+fn join_conditions(from: &mut FromItem) -> Vec<&mut BoundExpr> {
     let mut found = Vec::new();
     let mut rest = vec![from];
     while let Some(part) = rest.pop() {
-        let From::Join(join) = part else { continue };
+        let FromItem::Join(join) = part else { continue };
         found.extend(&mut join.condition);
         if let JoinKind::AsOf(nearest) = &mut join.kind {
             found.push(nearest);

@@ -2,16 +2,16 @@
 //! is made between two plans. It then needs no transaction around it, and obeys WHERE and LIMIT.
 
 use meridian_planner_syntax::calls::function_name;
-use meridian_planner_syntax::statement::Query as QuerySyntax;
+use meridian_planner_syntax::statement::QueryStatement as QuerySyntax;
 use meridian_planner_syntax::statements::hypertable::lone_call_names;
 
 use crate::output::{ColumnUse, OutputQuery, columns_of, references};
 use crate::registry;
-use crate::tree::{Call, Expr, Node, Query, Relation, Source};
-use crate::types::Type;
+use crate::tree::{BoundExpr, BoundQuery, BoundRelation, ExprKind, RelationSource, ResolvedCall};
+use crate::types::ExprType;
 
 pub struct LoneCall {
-    pub call: Call,
+    pub call: ResolvedCall,
     /// A row for each call, which begins with its arguments.
     pub arguments: OutputQuery,
     /// The statement's result, over the rows that the calls return.
@@ -27,68 +27,69 @@ impl LoneCall {
 
     /// Whether the query can still fail after a call.
     pub fn needs_transaction(&self) -> bool {
-        let is_computed = |part: &Expr| !matches!(part.node, Node::Column(_) | Node::Row { .. });
+        let is_computed = |part: &BoundExpr| !matches!(part.node, ExprKind::Column(_) | ExprKind::Row { .. });
         self.arguments.query.from.is_some()
             || self.result.query.condition.is_some()
             || self.result.query.targets.iter().any(|target| target.any(&mut |part, _| is_computed(part)))
     }
 
-    pub(crate) fn find(query: &Query) -> Option<Self> {
+    pub(crate) fn find(query: &BoundQuery) -> Option<Self> {
         Self::in_from(query).or_else(|| Self::in_select_list(query))
     }
 
-    fn in_from(query: &Query) -> Option<Self> {
-        let [Relation { source: Source::Functions { calls, with_ordinality: false }, columns, .. }] =
+    fn in_from(query: &BoundQuery) -> Option<Self> {
+        let [BoundRelation { source: RelationSource::Functions { calls, with_ordinality: false }, columns, .. }] =
             query.relations.as_slice()
         else {
             return None;
         };
         let [value] = calls.as_slice() else { return None };
         let (filters, guards) =
-            query.condition.iter().flat_map(Expr::terms).cloned().partition(|term| term.reads_level(0));
-        let all = |terms: Vec<Expr>| (!terms.is_empty()).then(|| Expr::new(Node::And(terms), Type::Bool));
-        let calls = Query {
+            query.condition.iter().flat_map(BoundExpr::terms).cloned().partition(|term| term.reads_level(0));
+        let all =
+            |terms: Vec<BoundExpr>| (!terms.is_empty()).then(|| BoundExpr::new(ExprKind::And(terms), ExprType::Bool));
+        let calls = BoundQuery {
             ctes: query.ctes.clone(),
             condition: all(guards),
             limit: query.limit.clone(),
             volatility: query.volatility,
-            ..Query::default()
+            ..BoundQuery::default()
         };
-        Self::new(value, calls, Query { condition: all(filters), ..query.clone() }, columns.len())
+        Self::new(value, calls, BoundQuery { condition: all(filters), ..query.clone() }, columns.len())
     }
 
-    fn in_select_list(query: &Query) -> Option<Self> {
+    fn in_select_list(query: &BoundQuery) -> Option<Self> {
         let value = match (query.names.len(), query.targets.first()?, query.sets.as_slice()) {
-            (1, Expr { node: Node::Set(0), .. }, [call]) | (1, call, []) => call,
+            (1, BoundExpr { node: ExprKind::Set(0), .. }, [call]) | (1, call, []) => call,
             _ => return None,
         };
         if query.groups.is_some() || query.distinct.is_some() || query.order.iter().any(|order| order.by == 0) {
             return None;
         }
-        let mut calls = Query { sets: Vec::new(), ..query.clone() };
-        calls.targets[0] = Expr::new(Node::Constant(true.into()), Type::Bool);
+        let mut calls = BoundQuery { sets: Vec::new(), ..query.clone() };
+        calls.targets[0] = BoundExpr::new(ExprKind::Constant(true.into()), ExprType::Bool);
         let (returned, width) = match &value.of {
-            Type::Record(record) => {
+            ExprType::Record(record) => {
                 let fields = columns_of(0, &record.fields).into_iter().map(|(_, field)| field).collect();
-                (Expr::new(Node::Row { fields, marker: None }, value.of.clone()), record.fields.len())
+                (BoundExpr::new(ExprKind::Row { fields, marker: None }, value.of.clone()), record.fields.len())
             }
-            _ => (Expr::column(0, 0, &value.field("")), 1),
+            _ => (BoundExpr::column(0, 0, &value.field("")), 1),
         };
         Self::new(
             value,
             calls,
-            Query { names: query.names.clone(), targets: vec![returned], ..Query::default() },
+            BoundQuery { names: query.names.clone(), targets: vec![returned], ..BoundQuery::default() },
             width,
         )
     }
 
-    fn new(value: &Expr, calls: Query, result: Query, width: usize) -> Option<Self> {
+    fn new(value: &BoundExpr, calls: BoundQuery, result: BoundQuery, width: usize) -> Option<Self> {
         let call = match &value.node {
-            Node::Call(call) if call.function.runs_in_session() => call.clone(),
+            ExprKind::Call(call) if call.function.runs_in_session() => call.clone(),
             _ => return None,
         };
-        let column = |argument: &Expr| match argument.of {
-            Type::Unknown => ("argument".to_owned(), Expr { of: Type::Text, ..argument.clone() }),
+        let column = |argument: &BoundExpr| match argument.of {
+            ExprType::Unknown => ("argument".to_owned(), BoundExpr { of: ExprType::Text, ..argument.clone() }),
             _ => ("argument".to_owned(), argument.clone()),
         };
         let mut arguments = OutputQuery::new(calls, ColumnUse::External);

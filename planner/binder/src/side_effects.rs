@@ -3,8 +3,8 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use crate::registry::{Implementation, Volatility};
-use crate::tree::{Aggregate, Call, Expr, Node, Query, Source, Sublink};
+use crate::registry::{FunctionImpl, Volatility};
+use crate::tree::{BoundAggregate, BoundExpr, BoundQuery, ExprKind, RelationSource, ResolvedCall, SublinkKind};
 
 /// The state of a session that a call reads or changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,18 +26,18 @@ pub enum StateAccess {
 
 impl StateAccess {
     /// The accesses of an expression, without those of its subqueries.
-    pub fn within(expr: &Expr) -> Vec<Self> {
-        let access = |part: &Expr| if let Node::Call(call) = &part.node { Self::of_call(call) } else { None };
+    pub fn within(expr: &BoundExpr) -> Vec<Self> {
+        let access = |part: &BoundExpr| if let ExprKind::Call(call) = &part.node { Self::of_call(call) } else { None };
         expr.own_parts().filter_map(access).collect()
     }
 
     #[must_use]
-    pub fn of_call(call: &Call) -> Option<Self> {
+    pub fn of_call(call: &ResolvedCall) -> Option<Self> {
         Some(match (&call.function.implementation, call.function.volatility) {
-            (Implementation::Routine(_), Volatility::Effects) if call.function.schema.is_some() => Self::Anything,
+            (FunctionImpl::Routine(_), Volatility::Effects) if call.function.schema.is_some() => Self::Anything,
             // A stable routine reads tables at the snapshot of its statement.
-            (Implementation::Routine(_), Volatility::Stable) => Self::ReadSetting,
-            (Implementation::Routine(_), _) => return None,
+            (FunctionImpl::Routine(_), Volatility::Stable) => Self::ReadSetting,
+            (FunctionImpl::Routine(_), _) => return None,
             _ => match call.function.name.as_str() {
                 "nextval" => Self::Advance(call.arguments.first().and_then(constant_name)),
                 "setval" => Self::SetSequence,
@@ -63,7 +63,7 @@ impl StateAccess {
 
     /// The accesses that calls in other clauses can observe, and those that a LIMIT must stop.
     #[must_use]
-    pub fn across_clauses(statement: &Query) -> Vec<Self> {
+    pub fn across_clauses(statement: &BoundQuery) -> Vec<Self> {
         let (mut seen, mut found) = (Vec::<Self>::new(), Vec::<Self>::new());
         let add = |list: &mut Vec<Self>, access: &Self| list.extend((!list.contains(access)).then(|| access.clone()));
         visit_with_views(statement, &mut |query| {
@@ -86,7 +86,7 @@ impl StateAccess {
 
     /// All accesses that change the session's state or depend on `nextval`.
     #[must_use]
-    pub fn all_within(statement: &Query) -> Vec<Self> {
+    pub fn all_within(statement: &BoundQuery) -> Vec<Self> {
         let mut found = Vec::new();
         visit_with_views(statement, &mut |query| {
             for access in query.expressions().into_iter().flat_map(Self::within) {
@@ -98,15 +98,15 @@ impl StateAccess {
 
     /// Whether a query, without its views, reads a setting.
     #[must_use]
-    pub fn reads_settings(query: &Query) -> bool {
+    pub fn reads_settings(query: &BoundQuery) -> bool {
         query.any(
-            &mut |part, _| matches!(&part.node, Node::Call(call) if Self::of_call(call) == Some(Self::ReadSetting)),
+            &mut |part, _| matches!(&part.node, ExprKind::Call(call) if Self::of_call(call) == Some(Self::ReadSetting)),
         )
     }
 
     /// Whether a call has an effect that would outlast a rollback, other than that of `nextval`.
     #[must_use]
-    pub fn is_irreversible(call: &Call) -> bool {
+    pub fn is_irreversible(call: &ResolvedCall) -> bool {
         call.function.schema.is_none()
             && call.function.volatility == Volatility::Effects
             && !matches!(Self::of_call(call), Some(Self::Advance(_) | Self::ReadSequence | Self::Notify | Self::Sleep))
@@ -114,11 +114,11 @@ impl StateAccess {
 
     /// Whether a query or one of its views has such a call.
     #[must_use]
-    pub fn has_irreversible_call(statement: &Query) -> bool {
+    pub fn has_irreversible_call(statement: &BoundQuery) -> bool {
         let mut is_found = false;
         visit_with_views(statement, &mut |query| {
-            let mut parts = query.expressions().into_iter().flat_map(Expr::own_parts);
-            is_found |= parts.any(|part| matches!(&part.node, Node::Call(call) if Self::is_irreversible(call)));
+            let mut parts = query.expressions().into_iter().flat_map(BoundExpr::own_parts);
+            is_found |= parts.any(|part| matches!(&part.node, ExprKind::Call(call) if Self::is_irreversible(call)));
         });
         is_found
     }
@@ -151,13 +151,14 @@ impl StateAccess {
 }
 
 /// Visits a volatile view or part once, however often it is read.
-pub(crate) fn visit_with_views(statement: &Query, each: &mut dyn FnMut(&Query)) {
-    let (mut known, mut waiting, mut view) = (HashSet::new(), Vec::new(), None::<Arc<Query>>);
+pub(crate) fn visit_with_views(statement: &BoundQuery, each: &mut dyn FnMut(&BoundQuery)) {
+    let (mut known, mut waiting, mut view) = (HashSet::new(), Vec::new(), None::<Arc<BoundQuery>>);
     loop {
         view.as_deref().unwrap_or(statement).visit(&mut |query| {
             each(query);
             for relation in &query.relations {
-                if let Source::View { query, .. } | Source::Part { query: Some(query), .. } = &relation.source
+                if let RelationSource::View { query, .. } | RelationSource::Part { query: Some(query), .. } =
+                    &relation.source
                     && query.volatility >= Volatility::Volatile
                     && known.insert(Arc::as_ptr(query))
                 {
@@ -173,7 +174,7 @@ pub(crate) fn visit_with_views(statement: &Query, each: &mut dyn FnMut(&Query)) 
 }
 
 /// The accesses of the clauses that a level's LIMIT or EXISTS ends before the last row.
-fn stopped_early(query: &Query) -> Vec<StateAccess> {
+fn stopped_early(query: &BoundQuery) -> Vec<StateAccess> {
     let mut found = Vec::new();
     if query.limit.is_some() && query.order.is_empty() {
         visit_with_views(query, &mut |inner| {
@@ -184,7 +185,7 @@ fn stopped_early(query: &Query) -> Vec<StateAccess> {
     }
     for expr in query.expressions() {
         expr.any(&mut |part, depth| {
-            if let (Node::Subquery(Sublink::Exists, inner), 0) = (&part.node, depth) {
+            if let (ExprKind::Subquery(SublinkKind::Exists, inner), 0) = (&part.node, depth) {
                 found.extend(inner.condition.iter().flat_map(StateAccess::within));
             }
             false
@@ -194,19 +195,21 @@ fn stopped_early(query: &Query) -> Vec<StateAccess> {
 }
 
 /// The expressions of a level, in the groups that are evaluated together.
-fn clauses_of(query: &Query) -> Vec<Vec<&Expr>> {
+fn clauses_of(query: &BoundQuery) -> Vec<Vec<&BoundExpr>> {
     let keys = query.groups.as_ref().map_or(&[][..], |groups| &groups.keys);
-    let terms = [&query.condition, &query.having].into_iter().flatten().flat_map(Expr::terms);
+    let terms = [&query.condition, &query.having].into_iter().flatten().flat_map(BoundExpr::terms);
     let calls = query.aggregates.iter().chain(query.windows.iter().map(|window| &window.function));
-    let single = terms.chain(keys).chain(calls.flat_map(Aggregate::expressions)).map(|expr| vec![expr]);
+    let single = terms.chain(keys).chain(calls.flat_map(BoundAggregate::expressions)).map(|expr| vec![expr]);
     single.chain([query.targets.iter().filter(|target| !keys.contains(target)).collect()]).collect()
 }
 
 /// Names that differ only in their schema, quotes or case may mean the same sequence.
-fn constant_name(sequence: &Expr) -> Option<String> {
+fn constant_name(sequence: &BoundExpr) -> Option<String> {
     match &sequence.node {
-        Node::Cast(name, _) => constant_name(name),
-        Node::Constant(name) => Some(name.try_as_str()??.rsplit('.').next()?.trim_matches(['"', ' ']).to_lowercase()),
+        ExprKind::Cast(name, _) => constant_name(name),
+        ExprKind::Constant(name) => {
+            Some(name.try_as_str()??.rsplit('.').next()?.trim_matches(['"', ' ']).to_lowercase())
+        }
         _ => None,
     }
 }

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use meridian_planner_syntax::name::Name;
-use meridian_planner_syntax::statements::insert_values::Values;
+use meridian_planner_syntax::name::QualifiedName;
+use meridian_planner_syntax::statements::insert_values::ValuesList;
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::role::Privileges;
@@ -11,7 +11,7 @@ use meridian_proto::row_security::PolicyCommand;
 use meridian_proto::table_lock::LockMode;
 
 use crate::output::{ColumnUse, OutputQuery, visit_sources};
-use crate::tree::{Expr, Node, Query, RowWait, Source};
+use crate::tree::{BoundExpr, BoundQuery, ExprKind, RelationSource, RowWait};
 
 /// The number of a row that a MERGE leaves alone. DataFusion evaluates the condition of a NULL branch while planning.
 pub const NO_ACTION: i32 = -1;
@@ -49,9 +49,9 @@ pub enum BoundOperation {
 #[derive(Clone, Debug, Default)]
 pub struct TableAccess {
     /// The view whose query has the locking clause.
-    pub within: Option<Name>,
+    pub within: Option<QualifiedName>,
     /// The views above the table, beginning with the one that is named.
-    pub views: Vec<Name>,
+    pub views: Vec<QualifiedName>,
     /// Whether a write reads columns of its target.
     pub is_read: bool,
 }
@@ -103,7 +103,7 @@ pub struct BoundInsert {
 #[derive(Debug)]
 pub enum BoundSource {
     /// Constants and parameters go straight into their columns. The groups have all other cells, and may add columns.
-    Values(Arc<Values>, Vec<CellGroup>),
+    Values(Arc<ValuesList>, Vec<CellGroup>),
     Query(OutputQuery),
 }
 
@@ -127,7 +127,7 @@ pub enum ConflictKey {
     Any,
     Constraint(String),
     /// The parts of a key as targets over the table's row, and the condition that admits partial keys.
-    Inferred(Arc<Query>),
+    Inferred(Arc<BoundQuery>),
 }
 
 #[derive(Clone, Debug)]
@@ -184,7 +184,7 @@ pub struct BoundMerge {
     /// The numbers of the actions: those of `matched`, then those of `unmatched`.
     pub numbers: Vec<i32>,
     /// Whether a row of the join has a row of the target.
-    pub is_matched: Expr,
+    pub is_matched: BoundExpr,
     /// Whether equal rows of the target may get different actions.
     pub is_volatile: bool,
 }
@@ -330,7 +330,7 @@ impl BoundOperation {
     }
 
     /// Visits the relations of all plans.
-    pub(crate) fn visit_sources(&self, each: &mut dyn FnMut(&Source)) {
+    pub(crate) fn visit_sources(&self, each: &mut dyn FnMut(&RelationSource)) {
         self.queries().into_iter().for_each(|rows| visit_sources(&rows.query, 0, &mut |source, _| each(source)));
     }
 
@@ -462,10 +462,11 @@ impl BoundChange {
     }
 
     fn has_policy_subquery(&self) -> bool {
-        let has_subquery = |policy: &Expr| policy.own_parts().any(|part| matches!(part.node, Node::Subquery(..)));
+        let has_subquery =
+            |policy: &BoundExpr| policy.own_parts().any(|part| matches!(part.node, ExprKind::Subquery(..)));
         let mut sources = self.rows.query.relations.iter().map(|relation| &relation.source);
         sources.any(
-            |source| matches!(source, Source::Table { table, .. } if table.policy.as_deref().is_some_and(has_subquery)),
+            |source| matches!(source, RelationSource::Table { table, .. } if table.policy.as_deref().is_some_and(has_subquery)),
         )
     }
 

@@ -6,9 +6,9 @@ use crate::late_values::add_volatile_routines;
 use crate::output::is_uncorrelated;
 use crate::registry::Volatility;
 use crate::side_effects::visit_with_views;
-use crate::tree::{Expr, From, Node, Query, SetKind, Source};
+use crate::tree::{BoundExpr, BoundQuery, ExprKind, FromItem, RelationSource, SetKind};
 
-impl Query {
+impl BoundQuery {
     /// The names of the volatile routines that run between the rows of this query.
     #[must_use]
     pub fn streamed_routines(&self) -> Vec<String> {
@@ -32,14 +32,14 @@ impl Query {
     pub fn joins_by_effects(&self) -> bool {
         let mut is_found = false;
         visit_with_views(self, &mut |query| {
-            let mut conditions = query.from.iter().flat_map(From::conditions);
+            let mut conditions = query.from.iter().flat_map(FromItem::conditions);
             is_found |= conditions.any(|condition| condition.volatility() == Volatility::Effects);
         });
         is_found
     }
 }
 
-fn add_streamed(query: &Query, names: &mut Vec<String>) {
+fn add_streamed(query: &BoundQuery, names: &mut Vec<String>) {
     if query.volatility != Volatility::Effects {
         return;
     }
@@ -50,18 +50,21 @@ fn add_streamed(query: &Query, names: &mut Vec<String>) {
         return;
     }
     query.condition.iter().chain(&query.sets).for_each(|value| add_calls(value, names));
-    let mut inputs: Vec<&Query> = query.ctes.iter().map(|cte| cte.query.as_ref()).collect();
+    let mut inputs: Vec<&BoundQuery> = query.ctes.iter().map(|cte| cte.query.as_ref()).collect();
     inputs.extend(query.ctes.iter().filter_map(|cte| cte.step.as_ref()).map(|step| step.query.as_ref()));
     for relation in &query.relations {
         match &relation.source {
-            Source::Query(input) | Source::View { query: input, .. } | Source::Part { query: Some(input), .. } => {
+            RelationSource::Query(input)
+            | RelationSource::View { query: input, .. }
+            | RelationSource::Part { query: Some(input), .. } => {
                 inputs.push(input);
             }
-            Source::Set(set) if set.kind == SetKind::Union && set.is_all => inputs.extend(&set.inputs),
-            Source::Values(rows) => rows.iter().flatten().for_each(|value| add_calls(value, names)),
+            RelationSource::Set(set) if set.kind == SetKind::Union && set.is_all => inputs.extend(&set.inputs),
+            RelationSource::Values(rows) => rows.iter().flatten().for_each(|value| add_calls(value, names)),
             // A function that reads no other relation returns all its rows at once.
-            Source::Functions { calls, .. } => {
-                let reads_row = |call: &&Expr| call.any(&mut |part, depth| part.level().is_some_and(|up| up >= depth));
+            RelationSource::Functions { calls, .. } => {
+                let reads_row =
+                    |call: &&BoundExpr| call.any(&mut |part, depth| part.level().is_some_and(|up| up >= depth));
                 calls.iter().filter(reads_row).for_each(|call| add_calls(call, names));
             }
             _ => {}
@@ -71,10 +74,10 @@ fn add_streamed(query: &Query, names: &mut Vec<String>) {
 }
 
 /// Includes the correlated subqueries, which run for each row.
-fn add_calls(value: &Expr, names: &mut Vec<String>) {
+fn add_calls(value: &BoundExpr, names: &mut Vec<String>) {
     add_volatile_routines(value, names);
     for part in value.own_parts() {
-        if let Node::Subquery(_, query) = &part.node
+        if let ExprKind::Subquery(_, query) = &part.node
             && query.volatility == Volatility::Effects
             && !is_uncorrelated(query)
         {

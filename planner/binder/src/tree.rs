@@ -7,39 +7,39 @@
 use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
-use meridian_planner_base::error::Place;
-use meridian_planner_syntax::name::Name;
-pub use meridian_planner_syntax::query_spellings::Exclusion;
+use meridian_planner_base::error::SourceLocation;
+use meridian_planner_syntax::name::QualifiedName;
+pub use meridian_planner_syntax::query_spellings::FrameExclusion;
 
-use crate::casts::{self, Context};
+use crate::casts::{self, CastContext};
 use crate::deeper;
-use crate::registry::{Comparison, Function, Handle, Volatility};
-use crate::types::{Field, Type, Typmod};
+use crate::registry::{ComparisonOp, FunctionOverload, OpaqueHandle, Volatility};
+use crate::types::{BoundField, ExprType, Typmod};
 
 /// Most relations that the copies of one CTE add to a query. CTEs that each read the one before twice double a plan.
 pub const COPIED_RELATIONS_MAX: usize = 32;
 
 /// A SELECT. VALUES and set operations are its only relation, with their columns as its targets.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Query {
-    pub ctes: Vec<Cte>,
-    pub relations: Vec<Relation>,
-    pub from: Option<From>,
-    pub condition: Option<Expr>,
-    pub groups: Option<Groups>,
-    pub aggregates: Vec<Aggregate>,
-    pub having: Option<Expr>,
-    pub windows: Vec<Window>,
-    pub qualify: Option<Expr>,
+pub struct BoundQuery {
+    pub ctes: Vec<BoundCte>,
+    pub relations: Vec<BoundRelation>,
+    pub from: Option<FromItem>,
+    pub condition: Option<BoundExpr>,
+    pub groups: Option<BoundGroupBy>,
+    pub aggregates: Vec<BoundAggregate>,
+    pub having: Option<BoundExpr>,
+    pub windows: Vec<BoundWindow>,
+    pub qualify: Option<BoundExpr>,
     /// The calls of functions that return sets, outside of FROM.
-    pub sets: Vec<Expr>,
+    pub sets: Vec<BoundExpr>,
     /// The values of the columns, and after them those that only sorts need.
-    pub targets: Vec<Expr>,
+    pub targets: Vec<BoundExpr>,
     pub names: Vec<String>,
-    pub distinct: Option<Distinct>,
-    pub order: Vec<Order<usize>>,
-    pub offset: Option<Expr>,
-    pub limit: Option<Expr>,
+    pub distinct: Option<BoundDistinct>,
+    pub order: Vec<OrderKey<usize>>,
+    pub offset: Option<BoundExpr>,
+    pub limit: Option<BoundExpr>,
     pub with_ties: bool,
     /// The highest volatility within the query, with its subqueries, views and CTEs.
     pub volatility: Volatility,
@@ -89,18 +89,18 @@ pub enum RowWait {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct Cte {
+pub struct BoundCte {
     pub name: String,
-    pub columns: Vec<Field>,
-    pub query: Arc<Query>,
-    pub step: Option<Step>,
+    pub columns: Vec<BoundField>,
+    pub query: Arc<BoundQuery>,
+    pub step: Option<RecursiveTerm>,
     /// `None` unless the statement says MATERIALIZED or NOT MATERIALIZED.
     pub is_materialized: Option<bool>,
     /// Number of readers. A recursive term runs many times, and counts as two.
     pub uses: usize,
 }
 
-impl Cte {
+impl BoundCte {
     #[must_use]
     pub fn may_vary(&self) -> bool {
         self.query.may_vary || self.step.as_ref().is_some_and(|step| step.query.may_vary)
@@ -109,34 +109,34 @@ impl Cte {
 
 /// The recursive term of a CTE.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Step {
-    pub query: Arc<Query>,
+pub struct RecursiveTerm {
+    pub query: Arc<BoundQuery>,
     pub is_all: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct Relation {
+pub struct BoundRelation {
     pub alias: String,
-    pub columns: Vec<Field>,
-    pub source: Source,
+    pub columns: Vec<BoundField>,
+    pub source: RelationSource,
     /// Whether the whole row is used as a value. A column after the last then tells whether a join found the row.
     pub has_marker: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub enum Source {
+pub enum RelationSource {
     Table {
-        table: Box<Table>,
+        table: Box<BoundTable>,
         is_only: bool,
-        sample: Option<Expr>,
+        sample: Option<BoundExpr>,
     },
     View {
-        name: Name,
+        name: QualifiedName,
         names: Vec<String>,
-        query: Arc<Query>,
+        query: Arc<BoundQuery>,
         is_barrier: bool,
     },
-    Query(Arc<Query>),
+    Query(Arc<BoundQuery>),
     Cte {
         up: usize,
         index: usize,
@@ -149,35 +149,35 @@ pub enum Source {
     /// The rows of a part of a statement that writes. A CTE has its query here, which is copied unless it is stored.
     Part {
         index: usize,
-        query: Option<Arc<Query>>,
+        query: Option<Arc<BoundQuery>>,
     },
     /// Calls whose rows stand side by side.
     Functions {
-        calls: Vec<Expr>,
+        calls: Vec<BoundExpr>,
         with_ordinality: bool,
     },
-    Values(Vec<Vec<Expr>>),
+    Values(Vec<Vec<BoundExpr>>),
     Set(SetOperation),
     /// Columns that the caller supplies: those of a row that is checked, or the arguments of a function in SQL.
     Given,
 }
 
 #[derive(Clone, Debug)]
-pub struct Table {
+pub struct BoundTable {
     /// The name with its schema.
-    pub name: Name,
-    pub columns: Vec<Field>,
+    pub name: QualifiedName,
+    pub columns: Vec<BoundField>,
     /// OID of each column's domain.
     pub domains: Vec<Option<u32>>,
     /// Positions of the primary key's columns; empty without one.
     pub key: Vec<usize>,
     pub is_hypertable: bool,
     /// The condition of row-level security, over the table's columns as relation 0. It reads nothing around it.
-    pub policy: Option<Arc<Expr>>,
-    pub handle: Handle,
+    pub policy: Option<Arc<BoundExpr>>,
+    pub handle: OpaqueHandle,
 }
 
-impl PartialEq for Table {
+impl PartialEq for BoundTable {
     fn eq(&self, other: &Self) -> bool {
         self.name == other.name
     }
@@ -188,7 +188,7 @@ impl PartialEq for Table {
 pub struct SetOperation {
     pub kind: SetKind,
     pub is_all: bool,
-    pub inputs: Vec<Query>,
+    pub inputs: Vec<BoundQuery>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -199,17 +199,17 @@ pub enum SetKind {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub enum From {
+pub enum FromItem {
     Relation(usize),
-    Join(Box<Join>),
+    Join(Box<BoundJoin>),
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct Join {
+pub struct BoundJoin {
     pub kind: JoinKind,
-    pub left: From,
-    pub right: From,
-    pub condition: Option<Expr>,
+    pub left: FromItem,
+    pub right: FromItem,
+    pub condition: Option<BoundExpr>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -223,12 +223,12 @@ pub enum JoinKind {
     RightSemi,
     RightAnti,
     /// Each left row with the nearest right row that satisfies this comparison.
-    AsOf(Expr),
+    AsOf(BoundExpr),
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Groups {
-    pub keys: Vec<Expr>,
+pub struct BoundGroupBy {
+    pub keys: Vec<BoundExpr>,
     /// The number of keys that the statement names. The others are columns that a primary key determines.
     pub named: usize,
     /// The keys of each grouping set. A plain GROUP BY has one.
@@ -238,43 +238,43 @@ pub struct Groups {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub enum Distinct {
+pub enum BoundDistinct {
     All,
     On(Vec<usize>),
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct Order<T> {
+pub struct OrderKey<T> {
     pub by: T,
     pub is_descending: bool,
     pub nulls_first: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct Aggregate {
-    pub call: Call,
-    pub result: Type,
+pub struct BoundAggregate {
+    pub call: ResolvedCall,
+    pub result: ExprType,
     pub is_distinct: bool,
     pub ignores_nulls: bool,
-    pub filter: Option<Expr>,
-    pub order: Vec<Order<Expr>>,
+    pub filter: Option<BoundExpr>,
+    pub order: Vec<OrderKey<BoundExpr>>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct Window {
-    pub function: Aggregate,
-    pub partition: Vec<Expr>,
-    pub order: Vec<Order<Expr>>,
+pub struct BoundWindow {
+    pub function: BoundAggregate,
+    pub partition: Vec<BoundExpr>,
+    pub order: Vec<OrderKey<BoundExpr>>,
     /// `None` for the default frame.
-    pub frame: Option<Frame>,
+    pub frame: Option<BoundFrame>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct Frame {
+pub struct BoundFrame {
     pub units: FrameUnits,
     pub start: FrameBound,
     pub end: FrameBound,
-    pub exclusion: Option<Exclusion>,
+    pub exclusion: Option<FrameExclusion>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -287,75 +287,75 @@ pub enum FrameUnits {
 /// An offset of `None` is UNBOUNDED.
 #[derive(Clone, Debug, PartialEq)]
 pub enum FrameBound {
-    Preceding(Option<Expr>),
+    Preceding(Option<BoundExpr>),
     CurrentRow,
-    Following(Option<Expr>),
+    Following(Option<BoundExpr>),
 }
 
 #[derive(Clone, Debug)]
-pub struct Expr {
-    pub node: Node,
-    pub of: Type,
+pub struct BoundExpr {
+    pub node: ExprKind,
+    pub of: ExprType,
     pub typmod: Option<Typmod>,
-    pub place: Option<Place>,
+    pub place: Option<SourceLocation>,
 }
 
-impl PartialEq for Expr {
+impl PartialEq for BoundExpr {
     fn eq(&self, other: &Self) -> bool {
         self.of == other.of && self.typmod == other.typmod && deeper(|| self.node == other.node)
     }
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub enum Node {
+pub enum ExprKind {
     Column(ColumnRef),
     /// A quoted literal or a NULL of type `unknown`. In a finished tree only a NULL remains, as a text or for `any`.
     Literal(Option<String>),
     Constant(ScalarValue),
     /// A parameter without a value, counted from 0.
     Parameter(usize),
-    Call(Call),
+    Call(ResolvedCall),
     /// A conversion to the expression's type and typmod.
-    Cast(Box<Expr>, Context),
+    Cast(Box<BoundExpr>, CastContext),
     /// A conversion that gives NULL where it would fail.
-    TryCast(Box<Expr>),
-    And(Vec<Expr>),
-    Or(Vec<Expr>),
-    Not(Box<Expr>),
-    Test(Box<Expr>, Test),
-    IsDistinct(Box<[Expr; 2]>),
+    TryCast(Box<BoundExpr>),
+    And(Vec<BoundExpr>),
+    Or(Vec<BoundExpr>),
+    Not(Box<BoundExpr>),
+    Test(Box<BoundExpr>, IsTest),
+    IsDistinct(Box<[BoundExpr; 2]>),
     /// A value and its bounds, of one type. Only a BETWEEN with others in its operands has this form.
     Between {
-        parts: Box<[Expr; 3]>,
+        parts: Box<[BoundExpr; 3]>,
         is_symmetric: bool,
     },
     /// A value, then the values of the same type that it is looked for in.
-    In(Vec<Expr>),
+    In(Vec<BoundExpr>),
     /// An operator between its first argument and each element of its second.
     Quantified {
-        call: Call,
+        call: ResolvedCall,
         is_all: bool,
     },
-    Case(Box<Case>),
-    Choice(Choice, Vec<Expr>),
-    Array(Vec<Expr>),
+    Case(Box<BoundCase>),
+    Choice(ConditionalKind, Vec<BoundExpr>),
+    Array(Vec<BoundExpr>),
     /// A record. With a marker it is a relation's whole row, and NULL where the marker is.
     Row {
-        fields: Vec<Expr>,
-        marker: Option<Box<Expr>>,
+        fields: Vec<BoundExpr>,
+        marker: Option<Box<BoundExpr>>,
     },
-    Field(Box<Expr>, usize),
+    Field(Box<BoundExpr>, usize),
     /// An array or a jsonb, and the subscript.
-    Subscript(Box<[Expr; 2]>),
+    Subscript(Box<[BoundExpr; 2]>),
     /// An array, and the first and last subscript.
-    Slice(Box<[Expr; 3]>),
-    Subquery(Sublink, Arc<Query>),
+    Slice(Box<[BoundExpr; 3]>),
+    Subquery(SublinkKind, Arc<BoundQuery>),
     Aggregate {
         up: usize,
         index: usize,
     },
     /// `GROUPING(...)` of expressions that are keys of the groups of the innermost query that they read.
-    Grouping(Vec<Expr>),
+    Grouping(Vec<BoundExpr>),
     Window(usize),
     Set(usize),
 }
@@ -368,18 +368,18 @@ pub struct ColumnRef {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct Call {
-    pub function: Arc<Function>,
+pub struct ResolvedCall {
+    pub function: Arc<FunctionOverload>,
     /// The arguments in the order of their parameters.
-    pub arguments: Vec<Expr>,
+    pub arguments: Vec<BoundExpr>,
     /// The parameter of each argument. Only calls of routines can skip one.
     pub places: Vec<usize>,
     /// The definition of a function in SQL, one level below. Its only relation has the arguments as columns.
-    pub body: Option<Arc<Query>>,
+    pub body: Option<Arc<BoundQuery>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Test {
+pub enum IsTest {
     Null,
     NotNull,
     True,
@@ -389,15 +389,15 @@ pub enum Test {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct Case {
+pub struct BoundCase {
     /// With an operand, each branch has a value of the same type in place of a condition.
-    pub operand: Option<Expr>,
-    pub branches: Vec<(Expr, Expr)>,
-    pub otherwise: Option<Expr>,
+    pub operand: Option<BoundExpr>,
+    pub branches: Vec<(BoundExpr, BoundExpr)>,
+    pub otherwise: Option<BoundExpr>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Choice {
+pub enum ConditionalKind {
     Coalesce,
     Greatest,
     Least,
@@ -405,40 +405,40 @@ pub enum Choice {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub enum Sublink {
+pub enum SublinkKind {
     Value,
     Exists,
     Array,
     /// Compares values with the rows, whose columns are converted to the values' types.
     Quantified {
-        values: Vec<Expr>,
-        comparison: Comparison,
+        values: Vec<BoundExpr>,
+        comparison: ComparisonOp,
         is_all: bool,
     },
 }
 
-impl Expr {
+impl BoundExpr {
     #[must_use]
-    pub fn new(node: Node, of: Type) -> Self {
+    pub fn new(node: ExprKind, of: ExprType) -> Self {
         Self { node, of, typmod: None, place: None }
     }
 
     #[must_use]
-    pub fn column(relation: usize, position: usize, field: &Field) -> Self {
-        let node = Node::Column(ColumnRef { up: 0, relation, position });
+    pub fn column(relation: usize, position: usize, field: &BoundField) -> Self {
+        let node = ExprKind::Column(ColumnRef { up: 0, relation, position });
         Self { node, of: field.of.clone(), typmod: field.typmod, place: None }
     }
 
     #[must_use]
-    pub fn field(&self, name: impl Into<String>) -> Field {
-        Field { name: name.into(), of: self.of.clone(), typmod: self.typmod }
+    pub fn field(&self, name: impl Into<String>) -> BoundField {
+        BoundField { name: name.into(), of: self.of.clone(), typmod: self.typmod }
     }
 
     #[must_use]
     pub fn is_null(&self) -> bool {
         match &self.node {
-            Node::Literal(text) => text.is_none(),
-            Node::Constant(value) => value.is_null(),
+            ExprKind::Literal(text) => text.is_none(),
+            ExprKind::Constant(value) => value.is_null(),
             _ => false,
         }
     }
@@ -446,24 +446,30 @@ impl Expr {
     /// Whether the expression is a constant, or a cast of one.
     #[must_use]
     pub fn is_constant(&self) -> bool {
-        !self.any(&mut |part, _| !matches!(part.node, Node::Constant(_) | Node::Cast(..)))
+        !self.any(&mut |part, _| !matches!(part.node, ExprKind::Constant(_) | ExprKind::Cast(..)))
     }
 
     /// The operands, without those in a subquery.
     #[must_use]
     pub fn operands(&self) -> Vec<&Self> {
         match &self.node {
-            Node::Call(call) | Node::Quantified { call, .. } => call.arguments.iter().collect(),
-            Node::Cast(value, _) | Node::TryCast(value) | Node::Not(value) | Node::Test(value, _) => vec![value],
-            Node::Field(value, _) => vec![value],
-            Node::And(all) | Node::Or(all) | Node::In(all) | Node::Choice(_, all) | Node::Array(all) => {
+            ExprKind::Call(call) | ExprKind::Quantified { call, .. } => call.arguments.iter().collect(),
+            ExprKind::Cast(value, _) | ExprKind::TryCast(value) | ExprKind::Not(value) | ExprKind::Test(value, _) => {
+                vec![value]
+            }
+            ExprKind::Field(value, _) => vec![value],
+            ExprKind::And(all)
+            | ExprKind::Or(all)
+            | ExprKind::In(all)
+            | ExprKind::Choice(_, all)
+            | ExprKind::Array(all) => all.iter().collect(),
+            ExprKind::Grouping(all) | ExprKind::Subquery(SublinkKind::Quantified { values: all, .. }, _) => {
                 all.iter().collect()
             }
-            Node::Grouping(all) | Node::Subquery(Sublink::Quantified { values: all, .. }, _) => all.iter().collect(),
-            Node::IsDistinct(pair) | Node::Subscript(pair) => pair.iter().collect(),
-            Node::Slice(parts) | Node::Between { parts, .. } => parts.iter().collect(),
-            Node::Row { fields, marker } => fields.iter().chain(marker.as_deref()).collect(),
-            Node::Case(case) => {
+            ExprKind::IsDistinct(pair) | ExprKind::Subscript(pair) => pair.iter().collect(),
+            ExprKind::Slice(parts) | ExprKind::Between { parts, .. } => parts.iter().collect(),
+            ExprKind::Row { fields, marker } => fields.iter().chain(marker.as_deref()).collect(),
+            ExprKind::Case(case) => {
                 let branches = case.branches.iter().flat_map(|(when, then)| [when, then]);
                 case.operand.iter().chain(branches).chain(&case.otherwise).collect()
             }
@@ -490,7 +496,7 @@ impl Expr {
         test(self, depth)
             || deeper(|| {
                 self.operands().into_iter().any(|operand| operand.any_at(depth, test))
-                    || matches!(&self.node, Node::Subquery(_, query) if query.any_at(depth + 1, test))
+                    || matches!(&self.node, ExprKind::Subquery(_, query) if query.any_at(depth + 1, test))
             })
     }
 
@@ -504,7 +510,7 @@ impl Expr {
     #[must_use]
     pub fn level(&self) -> Option<usize> {
         match self.node {
-            Node::Column(ColumnRef { up, .. }) | Node::Aggregate { up, .. } => Some(up),
+            ExprKind::Column(ColumnRef { up, .. }) | ExprKind::Aggregate { up, .. } => Some(up),
             _ => None,
         }
     }
@@ -512,16 +518,16 @@ impl Expr {
     /// The levels up to the query whose groups a `GROUPING` asks about; `None` for any other expression.
     #[must_use]
     pub fn grouping_level(&self) -> Option<usize> {
-        matches!(self.node, Node::Grouping(_)).then(|| self.own_parts().filter_map(Self::level).min().unwrap_or(0))
+        matches!(self.node, ExprKind::Grouping(_)).then(|| self.own_parts().filter_map(Self::level).min().unwrap_or(0))
     }
 
     /// The highest volatility of the calls and casts. A query's aggregates, windows and sets do not count.
     #[must_use]
     pub fn volatility(&self) -> Volatility {
         let own = match &self.node {
-            Node::Call(call) | Node::Quantified { call, .. } => call.function.volatility,
-            Node::Cast(value, _) if casts::is_stable(&value.of, &self.of) => Volatility::Stable,
-            Node::Subquery(_, query) => query.volatility,
+            ExprKind::Call(call) | ExprKind::Quantified { call, .. } => call.function.volatility,
+            ExprKind::Cast(value, _) if casts::is_stable(&value.of, &self.of) => Volatility::Stable,
+            ExprKind::Subquery(_, query) => query.volatility,
             _ => Volatility::Immutable,
         };
         deeper(|| self.operands().into_iter().map(Self::volatility).fold(own, Volatility::max))
@@ -530,25 +536,25 @@ impl Expr {
     /// The terms of a conjunction.
     #[must_use]
     pub fn terms(&self) -> Vec<&Self> {
-        if let Node::And(all) = &self.node { all.iter().flat_map(Self::terms).collect() } else { vec![self] }
+        if let ExprKind::And(all) = &self.node { all.iter().flat_map(Self::terms).collect() } else { vec![self] }
     }
 }
 
-impl Query {
+impl BoundQuery {
     #[must_use]
-    pub fn columns(&self) -> Vec<Field> {
+    pub fn columns(&self) -> Vec<BoundField> {
         self.names.iter().zip(&self.targets).map(|(name, target)| target.field(name)).collect()
     }
 
     /// The expressions of this level.
     #[must_use]
-    pub fn expressions(&self) -> Vec<&Expr> {
-        let mut all: Vec<&Expr> = self.targets.iter().chain(&self.sets).collect();
+    pub fn expressions(&self) -> Vec<&BoundExpr> {
+        let mut all: Vec<&BoundExpr> = self.targets.iter().chain(&self.sets).collect();
         all.extend([&self.condition, &self.having, &self.qualify, &self.offset, &self.limit].into_iter().flatten());
         all.extend(self.groups.iter().flat_map(|groups| &groups.keys));
-        all.extend(self.aggregates.iter().flat_map(Aggregate::expressions));
-        all.extend(self.windows.iter().flat_map(Window::expressions));
-        all.extend(self.from.iter().flat_map(From::conditions));
+        all.extend(self.aggregates.iter().flat_map(BoundAggregate::expressions));
+        all.extend(self.windows.iter().flat_map(BoundWindow::expressions));
+        all.extend(self.from.iter().flat_map(FromItem::conditions));
         all.extend(self.relations.iter().flat_map(|relation| relation.source.expressions()));
         all
     }
@@ -561,12 +567,12 @@ impl Query {
         ctes.chain(self.relations.iter().flat_map(|relation| relation.source.queries())).collect()
     }
 
-    /// Like [`Expr::any`]. The query's own expressions have the depth 0.
-    pub fn any(&self, test: &mut dyn FnMut(&Expr, usize) -> bool) -> bool {
+    /// Like [`BoundExpr::any`]. The query's own expressions have the depth 0.
+    pub fn any(&self, test: &mut dyn FnMut(&BoundExpr, usize) -> bool) -> bool {
         self.any_at(0, test)
     }
 
-    fn any_at(&self, depth: usize, test: &mut dyn FnMut(&Expr, usize) -> bool) -> bool {
+    fn any_at(&self, depth: usize, test: &mut dyn FnMut(&BoundExpr, usize) -> bool) -> bool {
         self.expressions().into_iter().any(|expr| expr.any_at(depth, test))
             || deeper(|| self.inner().into_iter().any(|query| query.any_at(depth + 1, test)))
     }
@@ -577,7 +583,7 @@ impl Query {
         let mut parts = self.expressions();
         while let Some(part) = parts.pop() {
             parts.extend(part.operands());
-            if let Node::Subquery(_, query) = &part.node {
+            if let ExprKind::Subquery(_, query) = &part.node {
                 deeper(|| query.visit(each));
             }
         }
@@ -585,9 +591,9 @@ impl Query {
     }
 }
 
-impl Source {
+impl RelationSource {
     #[must_use]
-    pub fn expressions(&self) -> Vec<&Expr> {
+    pub fn expressions(&self) -> Vec<&BoundExpr> {
         match self {
             Self::Table { sample, .. } => sample.iter().collect(),
             Self::Functions { calls, .. } => calls.iter().collect(),
@@ -597,7 +603,7 @@ impl Source {
     }
 
     #[must_use]
-    pub fn queries(&self) -> Vec<&Query> {
+    pub fn queries(&self) -> Vec<&BoundQuery> {
         match self {
             Self::Query(query) => vec![query],
             Self::Set(set) => set.inputs.iter().collect(),
@@ -606,7 +612,7 @@ impl Source {
     }
 }
 
-impl From {
+impl FromItem {
     /// Whether a relation is on a side of a join that does not pass on its rows as they are.
     #[must_use]
     pub fn is_nullable(&self, index: usize) -> bool {
@@ -622,7 +628,7 @@ impl From {
     }
 
     #[must_use]
-    pub fn conditions(&self) -> Vec<&Expr> {
+    pub fn conditions(&self) -> Vec<&BoundExpr> {
         let (mut found, mut rest) = (Vec::new(), vec![self]);
         while let Some(part) = rest.pop() {
             if let Self::Join(join) = part {
@@ -645,14 +651,14 @@ impl From {
     }
 }
 
-impl Aggregate {
-    pub fn expressions(&self) -> impl Iterator<Item = &Expr> {
+impl BoundAggregate {
+    pub fn expressions(&self) -> impl Iterator<Item = &BoundExpr> {
         self.call.arguments.iter().chain(&self.filter).chain(self.order.iter().map(|order| &order.by))
     }
 }
 
-impl Window {
-    pub fn expressions(&self) -> impl Iterator<Item = &Expr> {
+impl BoundWindow {
+    pub fn expressions(&self) -> impl Iterator<Item = &BoundExpr> {
         let bounds = self.frame.iter().flat_map(|frame| [&frame.start, &frame.end]).filter_map(FrameBound::offset);
         let keys = self.partition.iter().chain(self.order.iter().map(|order| &order.by));
         self.function.expressions().chain(keys).chain(bounds)
@@ -661,7 +667,7 @@ impl Window {
 
 impl FrameBound {
     #[must_use]
-    pub fn offset(&self) -> Option<&Expr> {
+    pub fn offset(&self) -> Option<&BoundExpr> {
         match self {
             Self::Preceding(offset) | Self::Following(offset) => offset.as_ref(),
             Self::CurrentRow => None,

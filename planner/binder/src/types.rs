@@ -8,14 +8,14 @@ use arrow::array::{ArrayRef, as_string_array};
 use arrow::datatypes::{DataType, Field as ArrowField};
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::catalog_types::CatalogType;
-use meridian_planner_base::error::{About, SqlError};
+use meridian_planner_base::error::{ErrorObjectNames, SqlError};
 use meridian_planner_base::summary_types::SummaryType;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::routines::qualified;
 use meridian_proto::SqlType;
 use meridian_proto::modifier::ARRAY_OID_BIT;
-use meridian_proto::modifier::Modifier;
-use meridian_proto::packed::Packed;
+use meridian_proto::modifier::TypeModifier;
+use meridian_proto::packed::PackedType;
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::INVALID_TEXT_REPRESENTATION;
 use meridian_proto::sqlstate::{CHECK_VIOLATION, NOT_NULL_VIOLATION};
@@ -24,7 +24,7 @@ use meridian_proto::types::{RecordField, RecordType, SQL_TYPE_KEY};
 use crate::Result;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Type {
+pub enum ExprType {
     /// The type of a quoted literal, a NULL or a parameter, until its context gives it one.
     Unknown,
     Bool,
@@ -46,19 +46,19 @@ pub enum Type {
     Bytea,
     Jsonb,
     Json,
-    Packed(Packed),
+    Packed(PackedType),
     /// A type of the catalogs, but none of their arrays.
     Catalog(CatalogType),
     Summary(SummaryType),
     Enum(Arc<EnumType>),
-    Array(Arc<Type>),
-    Record(Arc<Record>),
+    Array(Arc<ExprType>),
+    Record(Arc<BoundRecord>),
     /// A result of one of DataFusion's own functions that SQL has no type for. Only such functions take it.
     Foreign(DataType),
 }
 
-pub const OID: Type = Type::Catalog(CatalogType::Oid);
-pub const NAME: Type = Type::Catalog(CatalogType::Name);
+pub const OID: ExprType = ExprType::Catalog(CatalogType::Oid);
+pub const NAME: ExprType = ExprType::Catalog(CatalogType::Name);
 
 /// The length or the digits that a column or a cast declares. An array's typmod applies to its elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -66,22 +66,22 @@ pub enum Typmod {
     Length(u32),
     /// Precision and scale of a numeric.
     Digits(u8, i8),
-    Modifier(Modifier),
+    Modifier(TypeModifier),
 }
 
 /// A column of a relation, or a field of a record.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Field {
+pub struct BoundField {
     pub name: String,
-    pub of: Type,
+    pub of: ExprType,
     pub typmod: Option<Typmod>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Record {
+pub struct BoundRecord {
     /// The composite type, or the relation whose row type this is; `None` for the type `record`.
-    pub name: Option<Name>,
-    pub fields: Vec<Field>,
+    pub name: Option<QualifiedName>,
+    pub fields: Vec<BoundField>,
     /// The form in which tables and results hold the values of a composite type.
     pub composite: Option<Arc<RecordType>>,
 }
@@ -98,7 +98,7 @@ pub struct EnumType {
 
 /// The enum types of a statement's catalog.
 #[derive(Clone, Debug, Default)]
-pub struct Enums(pub Vec<Arc<EnumType>>);
+pub struct EnumTypes(pub Vec<Arc<EnumType>>);
 
 /// A domain with all that it inherits from the domains below it.
 #[derive(Clone, Debug)]
@@ -116,22 +116,22 @@ pub struct DomainType {
     /// Name and condition of each CHECK constraint, in the order in which they are tested.
     pub checks: Vec<(String, String)>,
     /// The path from a checked value to its parts that have the domain; empty if the value itself has it.
-    pub path: Vec<Part>,
+    pub path: Vec<DomainPathStep>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Part {
+pub enum DomainPathStep {
     Elements,
     Field(usize),
 }
 
 /// The domains of a statement's catalog.
 #[derive(Clone, Debug, Default)]
-pub struct Domains(pub Vec<Arc<DomainType>>);
+pub struct DomainTypes(pub Vec<Arc<DomainType>>);
 
 /// PostgreSQL's `typcategory`. Values of different categories have no common type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Category {
+pub enum TypeCategory {
     Array,
     Boolean,
     Composite,
@@ -145,32 +145,34 @@ pub enum Category {
     Other,
 }
 
-impl Type {
+impl ExprType {
     #[must_use]
     pub fn array(self) -> Self {
         Self::Array(Arc::new(self))
     }
 
     #[must_use]
-    pub fn record(fields: Vec<Field>) -> Self {
-        Self::Record(Arc::new(Record { name: None, fields, composite: None }))
+    pub fn record(fields: Vec<BoundField>) -> Self {
+        Self::Record(Arc::new(BoundRecord { name: None, fields, composite: None }))
     }
 
     /// A composite type or the row type of a relation. Fields whose enum types `enums` lacks are text.
     #[must_use]
-    pub fn of_composite(of: &Arc<RecordType>, enums: &Enums) -> Self {
+    pub fn of_composite(of: &Arc<RecordType>, enums: &EnumTypes) -> Self {
         let field = |field: &RecordField| {
-            let modifier = field.typmod.and_then(|typmod| Modifier::of_typmod(&field.sql_type, typmod));
+            let modifier = field.typmod.and_then(|typmod| TypeModifier::of_typmod(&field.sql_type, typmod));
             let held = modifier.into_iter().fold(field.sql_type.field(&field.name, true), |held, of| of.mark(held));
             match (field.sql_type.record(), &field.sql_type) {
-                (Some(inner), SqlType::Array(_)) => Field::new(&field.name, Self::of_composite(inner, enums).array()),
-                (Some(inner), _) => Field::new(&field.name, Self::of_composite(inner, enums)),
-                (None, _) => Field::of_arrow(&held, |oid| enums.by_oid(oid).cloned().map(Self::Enum)),
+                (Some(inner), SqlType::Array(_)) => {
+                    BoundField::new(&field.name, Self::of_composite(inner, enums).array())
+                }
+                (Some(inner), _) => BoundField::new(&field.name, Self::of_composite(inner, enums)),
+                (None, _) => BoundField::of_arrow(&held, |oid| enums.by_oid(oid).cloned().map(Self::Enum)),
             }
         };
-        let name = Some(Name { schema: Some(of.namespace.clone()), name: of.name.clone() });
+        let name = Some(QualifiedName { schema: Some(of.namespace.clone()), name: of.name.clone() });
         let composite = (of.oid != 0).then(|| Arc::clone(of));
-        Self::Record(Arc::new(Record { name, fields: of.fields.iter().map(field).collect(), composite }))
+        Self::Record(Arc::new(BoundRecord { name, fields: of.fields.iter().map(field).collect(), composite }))
     }
 
     /// The composite type of the values, or of the elements of arrays.
@@ -182,16 +184,16 @@ impl Type {
     /// The type with no limit on the length of any field. A cast would truncate a string that an assignment rejects.
     #[must_use]
     pub fn without_lengths(&self) -> Self {
-        let field = |field: &Field| Field {
+        let field = |field: &BoundField| BoundField {
             name: field.name.clone(),
             of: field.of.without_lengths(),
             typmod: field.typmod.filter(|typmod| !matches!(typmod, Typmod::Length(_))),
         };
         match self {
             Self::Array(element) => element.without_lengths().array(),
-            Self::Record(record) => Self::Record(Arc::new(Record {
+            Self::Record(record) => Self::Record(Arc::new(BoundRecord {
                 fields: record.fields.iter().map(field).collect(),
-                ..Record::clone(record)
+                ..BoundRecord::clone(record)
             })),
             other => other.clone(),
         }
@@ -215,21 +217,21 @@ impl Type {
     }
 
     #[must_use]
-    pub fn category(&self) -> Category {
+    pub fn category(&self) -> TypeCategory {
         match self {
-            Self::Bool => Category::Boolean,
-            Self::Int2 | Self::Int4 | Self::Int8 | Self::Float4 | Self::Float8 | Self::Numeric => Category::Number,
-            Self::Text | Self::Varchar | Self::Char | Self::Catalog(CatalogType::Name) => Category::String,
-            Self::Timestamptz | Self::Timestamp | Self::Date | Self::Time => Category::DateTime,
-            Self::Packed(Packed::Timetz) => Category::DateTime,
-            Self::Packed(Packed::Inet | Packed::Cidr) => Category::Network,
-            Self::Packed(_) => Category::Range,
-            Self::Interval => Category::Timespan,
-            Self::Enum(_) => Category::Enum,
-            Self::Record(_) => Category::Composite,
-            other if other.is_oid() => Category::Number,
-            other if other.element().is_some() => Category::Array,
-            _ => Category::Other,
+            Self::Bool => TypeCategory::Boolean,
+            Self::Int2 | Self::Int4 | Self::Int8 | Self::Float4 | Self::Float8 | Self::Numeric => TypeCategory::Number,
+            Self::Text | Self::Varchar | Self::Char | Self::Catalog(CatalogType::Name) => TypeCategory::String,
+            Self::Timestamptz | Self::Timestamp | Self::Date | Self::Time => TypeCategory::DateTime,
+            Self::Packed(PackedType::Timetz) => TypeCategory::DateTime,
+            Self::Packed(PackedType::Inet | PackedType::Cidr) => TypeCategory::Network,
+            Self::Packed(_) => TypeCategory::Range,
+            Self::Interval => TypeCategory::Timespan,
+            Self::Enum(_) => TypeCategory::Enum,
+            Self::Record(_) => TypeCategory::Composite,
+            other if other.is_oid() => TypeCategory::Number,
+            other if other.element().is_some() => TypeCategory::Array,
+            _ => TypeCategory::Other,
         }
     }
 
@@ -238,7 +240,7 @@ impl Type {
     pub fn is_preferred(&self) -> bool {
         matches!(self, Self::Bool | Self::Float8 | Self::Text | Self::Timestamptz | Self::Interval)
             || *self == OID
-            || *self == Self::Packed(Packed::Inet)
+            || *self == Self::Packed(PackedType::Inet)
     }
 
     #[must_use]
@@ -253,7 +255,7 @@ impl Type {
 
     #[must_use]
     pub fn is_string(&self) -> bool {
-        self.category() == Category::String
+        self.category() == TypeCategory::String
     }
 
     /// Whether values are packed times or dates, whose text form depends on the session.
@@ -262,13 +264,13 @@ impl Type {
         matches!(
             self,
             Self::Packed(
-                Packed::Timetz
-                    | Packed::TsRange
-                    | Packed::TstzRange
-                    | Packed::DateRange
-                    | Packed::TsMultirange
-                    | Packed::TstzMultirange
-                    | Packed::DateMultirange
+                PackedType::Timetz
+                    | PackedType::TsRange
+                    | PackedType::TstzRange
+                    | PackedType::DateRange
+                    | PackedType::TsMultirange
+                    | PackedType::TstzMultirange
+                    | PackedType::DateMultirange
             )
         )
     }
@@ -303,7 +305,7 @@ impl Type {
             SqlType::Jsonb => Self::Jsonb,
             SqlType::Json => Self::Json,
             SqlType::Packed(of) => Self::Packed(*of),
-            SqlType::Record(of) => Self::of_composite(of, &Enums::default()),
+            SqlType::Record(of) => Self::of_composite(of, &EnumTypes::default()),
             SqlType::Array(element) => {
                 let (element, typmod) = Self::of_sql(element);
                 return (element.array(), typmod);
@@ -381,7 +383,11 @@ impl Type {
             Self::Catalog(_) | Self::Enum(_) => Self::Text,
             Self::Array(element) => element.held_by_routines().array(),
             Self::Record(record) => Self::record(
-                record.fields.iter().map(|field| Field { of: field.of.held_by_routines(), ..field.clone() }).collect(),
+                record
+                    .fields
+                    .iter()
+                    .map(|field| BoundField { of: field.of.held_by_routines(), ..field.clone() })
+                    .collect(),
             ),
             other => other.clone(),
         }
@@ -446,7 +452,7 @@ impl Type {
     }
 }
 
-/// A record type without a name, whose fields have types of [`Type::in_routines`].
+/// A record type without a name, whose fields have types of [`ExprType::in_routines`].
 pub fn anonymous_record(fields: impl Iterator<Item = (String, (SqlType, Option<String>))>) -> SqlType {
     let fields =
         fields.map(|(name, (sql_type, path))| RecordField { name, oid: sql_type.oid(), sql_type, path, typmod: None });
@@ -459,12 +465,12 @@ pub fn anonymous_record(fields: impl Iterator<Item = (String, (SqlType, Option<S
     }))
 }
 
-/// The Arrow type of records with these fields. Names stay with the [`Type`].
+/// The Arrow type of records with these fields. Names stay with the [`ExprType`].
 pub fn record_of(fields: impl IntoIterator<Item = DataType>) -> DataType {
     DataType::Struct(meridian_pgtypes::builder::record_fields(fields))
 }
 
-impl fmt::Display for Type {
+impl fmt::Display for ExprType {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unknown => f.write_str("unknown"),
@@ -484,24 +490,25 @@ impl fmt::Display for Type {
     }
 }
 
-impl Field {
+impl BoundField {
     #[must_use]
-    pub fn new(name: impl Into<String>, of: Type) -> Self {
+    pub fn new(name: impl Into<String>, of: ExprType) -> Self {
         Self { name: name.into(), of, typmod: None }
     }
 
     /// The column that an Arrow field describes by its metadata.
-    pub fn of_arrow(field: &ArrowField, user_type: impl FnOnce(u32) -> Option<Type>) -> Self {
-        let (of, typmod) = match (CatalogType::of_field(field), SqlType::of_field(field), Modifier::of_field(field)) {
-            (Some(of), ..) if of.arrow() == *field.data_type() => (Type::of_catalog(of), None),
-            _ if let Some(of) = SummaryType::of_field(field) => (Type::Summary(of), None),
-            (_, _, Some(Modifier::UserType(oid))) => {
-                let of = user_type(oid & !ARRAY_OID_BIT).unwrap_or(Type::Text);
+    pub fn of_arrow(field: &ArrowField, user_type: impl FnOnce(u32) -> Option<ExprType>) -> Self {
+        let (of, typmod) = match (CatalogType::of_field(field), SqlType::of_field(field), TypeModifier::of_field(field))
+        {
+            (Some(of), ..) if of.arrow() == *field.data_type() => (ExprType::of_catalog(of), None),
+            _ if let Some(of) = SummaryType::of_field(field) => (ExprType::Summary(of), None),
+            (_, _, Some(TypeModifier::UserType(oid))) => {
+                let of = user_type(oid & !ARRAY_OID_BIT).unwrap_or(ExprType::Text);
                 (if oid & ARRAY_OID_BIT == 0 { of } else { of.array() }, None)
             }
-            (_, Some(of), Some(modifier)) => (Type::of_sql(&of).0, Some(Typmod::Modifier(modifier))),
-            (_, Some(of), None) if field.metadata().contains_key(SQL_TYPE_KEY) => Type::of_sql(&of),
-            _ => (Type::of_arrow(field.data_type()), None),
+            (_, Some(of), Some(modifier)) => (ExprType::of_sql(&of).0, Some(Typmod::Modifier(modifier))),
+            (_, Some(of), None) if field.metadata().contains_key(SQL_TYPE_KEY) => ExprType::of_sql(&of),
+            _ => (ExprType::of_arrow(field.data_type()), None),
         };
         Self { name: field.name().clone(), of, typmod }
     }
@@ -531,14 +538,14 @@ impl EnumType {
     }
 }
 
-impl Enums {
+impl EnumTypes {
     #[must_use]
     pub fn by_oid(&self, oid: u32) -> Option<&Arc<EnumType>> {
         self.0.iter().find(|of| of.oid == oid)
     }
 
     #[must_use]
-    pub fn by_name(&self, name: &Name) -> Option<&Arc<EnumType>> {
+    pub fn by_name(&self, name: &QualifiedName) -> Option<&Arc<EnumType>> {
         self.0.iter().find(|of| {
             of.name == name.name && name.schema.as_ref().map_or(of.is_visible, |schema| *schema == of.namespace)
         })
@@ -563,19 +570,23 @@ impl DomainType {
             ),
             None => SqlError::new(NOT_NULL_VIOLATION, format!("domain {domain} does not allow null values")),
         };
-        let about = About { schema: self.namespace.clone(), constraint: check.map(str::to_owned), ..About::default() };
+        let about = ErrorObjectNames {
+            schema: self.namespace.clone(),
+            constraint: check.map(str::to_owned),
+            ..ErrorObjectNames::default()
+        };
         SqlError { about: Some(Box::new(about)), ..error }
     }
 }
 
-impl Domains {
+impl DomainTypes {
     #[must_use]
     pub fn by_oid(&self, oid: u32) -> Option<&Arc<DomainType>> {
         self.0.iter().find(|of| of.oid == oid)
     }
 
     #[must_use]
-    pub fn by_name(&self, name: &Name) -> Option<&Arc<DomainType>> {
+    pub fn by_name(&self, name: &QualifiedName) -> Option<&Arc<DomainType>> {
         self.0.iter().find(|of| {
             of.name == name.name && name.schema.as_ref().map_or(of.is_visible, |schema| *schema == of.namespace)
         })

@@ -9,12 +9,12 @@ use meridian_planner_base::typed_values::needs_type;
 use meridian_planner_syntax::grammar::SqlGrammar;
 use meridian_planner_syntax::routines::names::{starred_name, written_name};
 use meridian_planner_syntax::routines::program::OnConflict;
-use meridian_planner_syntax::statements::insert_values::{Values, VariableCell};
+use meridian_planner_syntax::statements::insert_values::{ValuesList, VariableCell};
 use sqlparser::ast;
 use sqlparser::tokenizer::Location;
 
 use crate::Result;
-use crate::types::{Field, Type};
+use crate::types::{BoundField, ExprType};
 
 pub trait VariableScope: fmt::Debug + Send + Sync {
     fn on_conflict(&self) -> OnConflict;
@@ -31,7 +31,7 @@ pub enum ScopedVariable {
     Value(VariableParameter),
     /// The marker is NULL where the record itself is.
     Record {
-        of: Type,
+        of: ExprType,
         fields: Vec<VariableParameter>,
         marker: VariableParameter,
     },
@@ -41,9 +41,9 @@ pub enum ScopedVariable {
 pub struct VariableParameter {
     /// Position among the statement's parameters.
     pub index: usize,
-    pub declared: Field,
+    pub declared: BoundField,
     /// The type of the parameter's value. Routines hold enums and OIDs as strings.
-    pub held: Type,
+    pub held: ExprType,
     pub domain_oid: Option<u32>,
     /// Whether subscripts count from 0, as those of `TG_ARGV` do.
     pub is_zero_based: bool,
@@ -80,12 +80,12 @@ impl StatementVariables {
 
 /// The rows of an INSERT with a parameter for each cell that is a variable, and for each field of `record.*`. Such
 /// cells take the fast path of a client's parameters. VALUES see no column, so no name in them has a conflict.
-pub fn with_variable_cells(values: &Values, scope: &dyn VariableScope) -> Result<Values> {
+pub fn with_variable_cells(values: &ValuesList, scope: &dyn VariableScope) -> Result<ValuesList> {
     let cell = |parameter: &VariableParameter| {
         let sql_type = parameter.held.sql_type(parameter.declared.typmod);
         let is_plain = parameter.held == parameter.declared.of
             && !needs_type(&sql_type)
-            && !matches!(parameter.held.innermost(), Type::Record(_));
+            && !matches!(parameter.held.innermost(), ExprType::Record(_));
         VariableCell { index: parameter.index, sql_type: is_plain.then_some(sql_type) }
     };
     values.with_variables(&|written: &ast::Expr| {

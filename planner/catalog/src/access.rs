@@ -7,24 +7,24 @@ use std::sync::{Arc, LazyLock};
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::statement::TableUse;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_proto::DatabaseId;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::GeneratedKind;
 use meridian_proto::continuous::INTERNAL;
-use meridian_proto::object::{Object, ObjectKind};
+use meridian_proto::object::{ObjectKind, SchemaObject};
+use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::role::{ObjectClass, PUBLIC_SCHEMA_OID, Privileges, SIGNAL_BACKEND};
 use meridian_proto::sqlstate::INSUFFICIENT_PRIVILEGE;
-use meridian_proto::workspace::workspace_of;
 
-use crate::actor::{Actor, denied};
-use crate::statement_catalog::{Overlay, PUBLIC, PolicySubject, StatementCatalog};
+use crate::actor::{EffectiveRole, denied};
+use crate::statement_catalog::{CatalogOverlay, PUBLIC, PolicySubject, StatementCatalog};
 
 impl StatementCatalog {
     /// The same catalog without checks, for what the server does by itself: constraints, and their actions on other
     /// tables.
     pub fn unchecked(&self) -> Self {
-        static SUPERUSER: LazyLock<Arc<Actor>> = LazyLock::new(|| Arc::new(Actor::superuser()));
+        static SUPERUSER: LazyLock<Arc<EffectiveRole>> = LazyLock::new(|| Arc::new(EffectiveRole::superuser()));
         Self { actor: Arc::clone(&SUPERUSER), view_owner: None, policy_subject: PolicySubject::Exempt, ..self.clone() }
     }
 
@@ -34,7 +34,7 @@ impl StatementCatalog {
             return Ok(());
         }
         // Until its commit, a new table is stored in a schema of the transaction's pending DDL.
-        if !self.overlay.created.contains(&table.id) || workspace_of(&table.namespace).is_none() {
+        if !self.overlay.created.contains(&table.id) || pending_ddl_of(&table.namespace).is_none() {
             self.check_lookup(&table.namespace)?;
         }
         let (held, _) = self.actor.privileges(&self.view.access(table.id.0), ObjectClass::Relation);
@@ -50,7 +50,7 @@ impl StatementCatalog {
         if self.actor.is_superuser || (namespace == INTERNAL && wanted == Privileges::USAGE) {
             return Ok(());
         }
-        let is_it = |object: &Arc<Object>| matches!(object.kind, ObjectKind::Schema) && object.name == namespace;
+        let is_it = |object: &Arc<SchemaObject>| matches!(object.kind, ObjectKind::Schema) && object.name == namespace;
         let own = self.overlay.temporary.as_deref() == Some(namespace);
         let oid = match namespace {
             PUBLIC => PUBLIC_SCHEMA_OID,
@@ -126,14 +126,14 @@ impl StatementCatalog {
         if ["pg_authid", "pg_shadow"].contains(&name) && schema.is_none_or(|schema| schema == "pg_catalog") {
             return Err(denied("table", name));
         }
-        let name = Name { schema: schema.map(str::to_owned), name: name.to_owned() };
+        let name = QualifiedName { schema: schema.map(str::to_owned), name: name.to_owned() };
         if let Some(found) = self.resolve(&name) {
             return self.check_table(&found, Privileges::SELECT);
         }
         self.object(&name).map_or(Ok(()), |view| self.check_view(&view, Privileges::SELECT))
     }
 
-    fn check_view(&self, view: &Object, wanted: Privileges) -> Result<(), SqlError> {
+    fn check_view(&self, view: &SchemaObject, wanted: Privileges) -> Result<(), SqlError> {
         self.check_lookup(&view.namespace)?;
         let (held, _) = self.actor.privileges(&self.view.access(view.oid), ObjectClass::Relation);
         if self.actor.is_superuser || held.has(wanted) { Ok(()) } else { Err(denied("view", &view.name)) }
@@ -141,7 +141,7 @@ impl StatementCatalog {
 
     /// Checks a written or locked table. Each view's owner needs the same privileges on the relation below it.
     pub fn check_use(&self, used: &TableUse<'_>) -> Result<(), SqlError> {
-        let find = |name: &Name| self.object(name).ok_or_else(|| name.not_found());
+        let find = |name: &QualifiedName| self.object(name).ok_or_else(|| name.not_found());
         let mut catalog = match &used.access.within {
             Some(name) => Cow::Owned(self.within_view(&*find(name)?)),
             None => Cow::Borrowed(self),
@@ -155,7 +155,7 @@ impl StatementCatalog {
     }
 
     /// Checks for the privilege to take values of a sequence. For an identity column, INSERT on its table is enough.
-    pub(crate) fn check_sequence(&self, object: &Object, wanted: Privileges) -> Result<(), SqlError> {
+    pub(crate) fn check_sequence(&self, object: &SchemaObject, wanted: Privileges) -> Result<(), SqlError> {
         if self.actor.is_superuser {
             return Ok(());
         }
@@ -173,7 +173,7 @@ impl StatementCatalog {
     }
 
     /// The catalog of a view's query. Its functions and system views still answer for the statement's role.
-    pub fn within_view(&self, view: &Object) -> Self {
+    pub fn within_view(&self, view: &SchemaObject) -> Self {
         let is_invoker = view.view_options().is_some_and(|options| options.is_invoker);
         let view_owner = (!is_invoker).then(|| self.owner_of(view));
         // A view's text names the schema of every relation outside of `public`.
@@ -199,7 +199,7 @@ impl StatementCatalog {
         check(&self.for_relation_checks())?;
         // Temporary tables of the reader must not shadow the relation.
         let outside = || {
-            let overlay = Arc::new(Overlay { temporary: None, ..Overlay::clone(&self.overlay) });
+            let overlay = Arc::new(CatalogOverlay { temporary: None, ..CatalogOverlay::clone(&self.overlay) });
             Self { is_in_view: false, overlay, ..self.clone() }
         };
         if self.view_owner.is_some() && !self.actor.is_superuser && check(&outside()).is_err() {
@@ -208,9 +208,9 @@ impl StatementCatalog {
         Ok(())
     }
 
-    pub(crate) fn owner_of(&self, object: &Object) -> Arc<Actor> {
+    pub(crate) fn owner_of(&self, object: &SchemaObject) -> Arc<EffectiveRole> {
         let owner = self.view.access(object.oid).owner;
         let role = self.view.roles().find(|role| role.id == owner);
-        Arc::new(role.map_or_else(|| Actor::nobody("nobody"), |role| Actor::of_role(&self.view, &role)))
+        Arc::new(role.map_or_else(|| EffectiveRole::nobody("nobody"), |role| EffectiveRole::of_role(&self.view, &role)))
     }
 }

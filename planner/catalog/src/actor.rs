@@ -6,14 +6,14 @@ use meridian_cluster::CatalogView;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::RoleId;
 use meridian_proto::role::{
-    Access, DATABASE_OWNER, EVERYBODY, ObjectClass, PREDEFINED, PUBLIC_SCHEMA_OID, Privileges, READ_ALL_DATA, Role,
+    DATABASE_OWNER, EVERYBODY, ObjectAcl, ObjectClass, PREDEFINED, PUBLIC_SCHEMA_OID, Privileges, READ_ALL_DATA, Role,
     WRITE_ALL_DATA,
 };
 use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, UNDEFINED_OBJECT};
 
 /// The role that a statement runs as.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Actor {
+pub struct EffectiveRole {
     pub role: RoleId,
     pub name: String,
     pub is_superuser: bool,
@@ -26,7 +26,7 @@ pub struct Actor {
     memberships: BTreeSet<RoleId>,
 }
 
-impl Actor {
+impl EffectiveRole {
     /// For the statements that the server runs by itself, and for those of superusers.
     pub fn superuser() -> Self {
         Self::of_role(&CatalogView::default(), &Role::bootstrap())
@@ -70,12 +70,12 @@ impl Actor {
         self.is_superuser || self.groups.contains(&role)
     }
 
-    pub(crate) fn owns(&self, access: &Access) -> bool {
+    pub(crate) fn owns(&self, access: &ObjectAcl) -> bool {
         self.acts_as(access.owner)
     }
 
     /// Privileges on an object, with those that the role may grant.
-    pub fn privileges(&self, access: &Access, class: ObjectClass) -> (Privileges, Privileges) {
+    pub fn privileges(&self, access: &ObjectAcl, class: ObjectClass) -> (Privileges, Privileges) {
         if self.owns(access) {
             return (class.all(), class.all());
         }
@@ -136,13 +136,13 @@ pub fn role_id(view: &CatalogView, name: &str) -> Result<RoleId, SqlError> {
 pub(crate) fn access_list(view: &CatalogView, object: u32, class: ObjectClass) -> Option<Vec<String>> {
     let access = view.access(object);
     // Without a list, pg_dump would take USAGE on `public` for revoked.
-    if *access == Access::initial(object) && object != PUBLIC_SCHEMA_OID {
+    if *access == ObjectAcl::initial(object) && object != PUBLIC_SCHEMA_OID {
         return None;
     }
     Some(access_items(view, &access, class))
 }
 
-pub(crate) fn access_items(view: &CatalogView, access: &Access, class: ObjectClass) -> Vec<String> {
+pub(crate) fn access_items(view: &CatalogView, access: &ObjectAcl, class: ObjectClass) -> Vec<String> {
     let name = |role| role_name(view, role).unwrap_or_default();
     let owner = name(access.owner);
     let own = format!("{owner}={}/{owner}", class.all().letters(Privileges::NONE));
@@ -164,12 +164,12 @@ pub(crate) fn denied(what: &str, name: &str) -> SqlError {
 mod tests {
     use meridian_proto::CatalogVersion;
     use meridian_proto::catalog::{CatalogDelta, CatalogObject};
-    use meridian_proto::role::{Grant, Membership};
+    use meridian_proto::role::{Grant, RoleMembership};
 
     use super::*;
 
     fn role(id: u32, groups: &[u32], inherits: bool) -> CatalogObject {
-        let member = |id: &u32| Membership { role: RoleId(*id), is_admin: false };
+        let member = |id: &u32| RoleMembership { role: RoleId(*id), is_admin: false };
         let member_of = groups.iter().map(member).collect();
         CatalogObject::Role(Role { id: RoleId(id), name: format!("r{id}"), inherits, member_of, ..Role::default() })
     }
@@ -184,12 +184,12 @@ mod tests {
         let view = view(vec![role(1, &[2], true), role(2, &[3], true), role(3, &[], true), role(4, &[2], false)]);
         let grant = |grantee, privileges| Grant { grantee: RoleId(grantee), privileges, grantable: Privileges::NONE };
         let grants = vec![grant(0, Privileges::SELECT), grant(3, Privileges::INSERT)];
-        let access = Access { object: 20_000, owner: RoleId(2), grants };
-        let held = |name: &str| Actor::find(&view, name).unwrap().privileges(&access, ObjectClass::Relation).0;
+        let access = ObjectAcl { object: 20_000, owner: RoleId(2), grants };
+        let held = |name: &str| EffectiveRole::find(&view, name).unwrap().privileges(&access, ObjectClass::Relation).0;
         assert_eq!(held("r1"), ObjectClass::Relation.all(), "a member of the owner");
         assert_eq!(held("r3"), Privileges::SELECT.with(Privileges::INSERT));
         assert_eq!(held("r4"), Privileges::SELECT, "a member that does not inherit");
-        assert!(Actor::find(&view, "r4").unwrap().is_member(RoleId(3)));
+        assert!(EffectiveRole::find(&view, "r4").unwrap().is_member(RoleId(3)));
         assert_eq!(held("meridian"), ObjectClass::Relation.all());
     }
 }

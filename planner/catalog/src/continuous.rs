@@ -5,14 +5,14 @@ use std::sync::Arc;
 use datafusion::scalar::ScalarValue;
 use meridian_cluster::split::date_time;
 use meridian_hyperfunctions::{BucketGrid, quote_identifier};
-use meridian_pgtypes::{Format, to_text};
+use meridian_pgtypes::{FormatSettings, to_text};
 use meridian_planner_base::error::SqlError;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::relation_names::{relations_in, replace_relations};
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::catalog::Table;
-use meridian_proto::continuous::{Continuous, Progress, TimeSet};
-use meridian_proto::object::{Object, ObjectKind, View};
+use meridian_proto::continuous::{ContinuousView, RefreshState, TimeSet};
+use meridian_proto::object::{ObjectKind, SchemaObject, View};
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{HYPERTABLE_NOT_EXIST, UNDEFINED_TABLE};
 use meridian_proto::uuidv7::Uuid;
@@ -22,52 +22,52 @@ use sqlparser::ast;
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
 
 #[derive(Clone, Debug)]
-pub struct Aggregate {
-    pub object: Arc<Object>,
+pub struct ResolvedAggregate {
+    pub object: Arc<SchemaObject>,
     /// Text of the defining query.
     pub query: String,
     /// The catalog's entry, with the refresh state that fits the statement's snapshot.
-    pub continuous: Continuous,
+    pub continuous: ContinuousView,
     pub materialization: Arc<Table>,
     pub source: Arc<Table>,
 }
 
 impl StatementCatalog {
     /// `None` for another kind of object.
-    pub(crate) fn aggregate_of(&self, object: &Arc<Object>) -> Option<Aggregate> {
+    pub(crate) fn aggregate_of(&self, object: &Arc<SchemaObject>) -> Option<ResolvedAggregate> {
         let ObjectKind::View(View { query, continuous: Some(continuous), .. }) = &object.kind else { return None };
-        Some(Aggregate {
+        Some(ResolvedAggregate {
             object: Arc::clone(object),
             query: query.clone(),
-            continuous: Continuous { progress: self.progress(object.oid), ..(**continuous).clone() },
+            continuous: ContinuousView { refresh_state: self.refresh_state(object.oid), ..(**continuous).clone() },
             materialization: self.table(continuous.materialization)?,
             source: self.table(continuous.source)?,
         })
     }
 
     /// A transaction that keeps its snapshot does not see the rows of later refreshes, so it keeps the watermark too.
-    fn progress(&self, oid: u32) -> Progress {
+    fn refresh_state(&self, oid: u32) -> RefreshState {
         let view = self.overlay.first_view.as_ref().unwrap_or(&self.view);
-        let stored = || Some(&view.objects().find(|object| object.oid == oid)?.continuous()?.progress);
+        let stored = || Some(&view.objects().find(|object| object.oid == oid)?.continuous()?.refresh_state);
         self.overlay.refreshed.get(&oid).or_else(stored).cloned().unwrap_or_default()
     }
 
-    pub fn aggregate(&self, name: &Name) -> Option<Aggregate> {
+    pub fn aggregate(&self, name: &QualifiedName) -> Option<ResolvedAggregate> {
         self.aggregate_of(&self.object(name)?)
     }
 
-    pub fn aggregate_by_oid(&self, oid: u32) -> Option<Aggregate> {
+    pub fn aggregate_by_oid(&self, oid: u32) -> Option<ResolvedAggregate> {
         self.aggregate_of(self.overlay.objects_of(&self.view).find(|object| object.oid == oid)?)
     }
 
     /// The aggregate whose rows a table stores.
-    pub fn aggregate_in(&self, table: TableId) -> Option<Aggregate> {
-        let is_it = |object: &&Arc<Object>| object.continuous().is_some_and(|of| of.materialization == table);
+    pub fn aggregate_in(&self, table: TableId) -> Option<ResolvedAggregate> {
+        let is_it = |object: &&Arc<SchemaObject>| object.continuous().is_some_and(|of| of.materialization == table);
         self.aggregate_of(self.overlay.objects_of(&self.view).find(is_it)?)
     }
 
     /// The table with this name, or the one that stores the aggregate with this name.
-    pub fn storage(&self, name: &Name) -> Option<Arc<Table>> {
+    pub fn storage(&self, name: &QualifiedName) -> Option<Arc<Table>> {
         self.resolve(name).or_else(|| Some(self.aggregate(name)?.materialization))
     }
 
@@ -77,7 +77,7 @@ impl StatementCatalog {
     }
 }
 
-impl Aggregate {
+impl ResolvedAggregate {
     pub fn grid(&self) -> Result<BucketGrid, SqlError> {
         Ok(BucketGrid::try_new(&self.continuous.bucketing, &time_column(&self.materialization)?.sql_type)?)
     }
@@ -98,7 +98,7 @@ impl Aggregate {
 
     /// The buckets that each query computes anew.
     pub fn live_range(&self) -> Option<TimeRange> {
-        let start = self.continuous.progress.watermark;
+        let start = self.continuous.refresh_state.watermark;
         (self.continuous.is_real_time && start != TimeUs::INFINITY).then_some(TimeRange { start, ..TimeRange::ALL })
     }
 
@@ -133,7 +133,7 @@ impl Aggregate {
     pub fn computed_rows(&self, range: TimeRange, owners: &StatementCatalog) -> Result<ast::Query, SqlError> {
         let mut query = Arc::unwrap_or_clone(parse_query_text(&self.query)?);
         query.order_by = None;
-        let is_source = |name: &Name| owners.storage(name).is_some_and(|table| table.id == self.source.id);
+        let is_source = |name: &QualifiedName| owners.storage(name).is_some_and(|table| table.id == self.source.id);
         let source = self.relations()?.into_iter().find(is_source);
         let source = source
             .ok_or_else(|| SqlError::new(UNDEFINED_TABLE, format!("the source of \"{}\" is gone", self.object.name)))?;
@@ -144,7 +144,7 @@ impl Aggregate {
     }
 
     /// The source and the plain tables that are joined with it.
-    pub fn relations(&self) -> Result<Vec<Name>, SqlError> {
+    pub fn relations(&self) -> Result<Vec<QualifiedName>, SqlError> {
         relations_in(&self.query)
     }
 }
@@ -195,7 +195,7 @@ fn time_literal(time: TimeUs, sql_type: &SqlType) -> Result<String, SqlError> {
 /// A constant in SQL that means the same in every session.
 pub fn literal(value: &ScalarValue) -> Result<String, SqlError> {
     let sql_type = SqlType::of_arrow(&value.data_type()).unwrap_or(SqlType::Text);
-    let text = to_text(&sql_type, &value.to_array()?, 0, &Format::default());
+    let text = to_text(&sql_type, &value.to_array()?, 0, &FormatSettings::default());
     let text = text.map_or_else(|| "NULL".to_owned(), |text| format!("'{}'", text.replace('\'', "''")));
     Ok(format!("{text}::{sql_type}"))
 }

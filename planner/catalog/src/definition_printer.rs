@@ -3,19 +3,19 @@
 //!
 //! A table's expression keeps its written form. ALTER COLUMN TYPE and ON CONFLICT read it without added casts.
 
-use meridian_planner_base::error::{Place, SqlError};
-use meridian_planner_binder::binder::Clause;
+use meridian_planner_base::error::{SourceLocation, SqlError};
+use meridian_planner_binder::binder::ClauseKind;
 use meridian_planner_binder::print::{relation_constants, time_constants};
-use meridian_planner_binder::registry::{Implementation, Volatility};
-use meridian_planner_binder::tree::{Node, Query};
-use meridian_planner_logical::plan::{Assignment, Planning, is_built_in};
+use meridian_planner_binder::registry::{FunctionImpl, Volatility};
+use meridian_planner_binder::tree::{BoundQuery, ExprKind};
+use meridian_planner_logical::plan::{AssignmentContext, StatementPlanner, is_built_in};
 use meridian_planner_logical::stored::ExpressionScope;
 use meridian_planner_syntax::literals::{is_cast_to_text, relation_literals, starts_at};
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::own_columns::unqualify_expression;
 use meridian_planner_syntax::printing::sql_text;
 use meridian_planner_syntax::qualifying::{SchemaLookup, qualify};
-use meridian_planner_syntax::routines::expressions::parse_code_expression;
+use meridian_planner_syntax::routines::expressions::parse_routine_expression;
 use meridian_planner_syntax::routines::qualified;
 use meridian_planner_syntax::statements::columns::ColumnValue;
 use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind, WrittenConstraint, columns_in};
@@ -29,19 +29,19 @@ use sqlparser::tokenizer::Span;
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
 
 pub struct DefinitionPrinter<'a> {
-    planning: &'a Planning<'a>,
+    planning: &'a StatementPlanner<'a>,
     catalog: &'a StatementCatalog,
 }
 
 impl<'a> DefinitionPrinter<'a> {
     /// `planning` and `catalog` are those of the defining statement.
-    pub fn new(planning: &'a Planning<'a>, catalog: &'a StatementCatalog) -> Self {
+    pub fn new(planning: &'a StatementPlanner<'a>, catalog: &'a StatementCatalog) -> Self {
         Self { planning, catalog }
     }
 
     /// A view is printed from its bound query, which fixes the meaning of `*` and of bare columns. `reader` binds as
     /// the view's readers will. A query that has no such spelling keeps its written form.
-    pub fn view(&self, written: &ast::Query, reader: &Planning<'_>) -> Result<String, SqlError> {
+    pub fn view(&self, written: &ast::Query, reader: &StatementPlanner<'_>) -> Result<String, SqlError> {
         let query = self.qualified(written, &self.planning.bind(written)?, DefinitionOwner::View)?;
         Ok(reader.printed(&self.planning.bind(&query)?, None).unwrap_or_else(|| sql_text(&query)))
     }
@@ -52,30 +52,35 @@ impl<'a> DefinitionPrinter<'a> {
     }
 
     /// An expression over the rows of a table. In a key or a generated column it must be immutable.
-    pub fn expression(&self, written: &ast::Expr, table: &Table, to: Assignment<'_>) -> Result<String, SqlError> {
+    pub fn expression(
+        &self,
+        written: &ast::Expr,
+        table: &Table,
+        to: AssignmentContext<'_>,
+    ) -> Result<String, SqlError> {
         let bound = self.planning.bind_value(written, table, to)?;
         let is_immutable = bound.targets.iter().all(|value| value.volatility() == Volatility::Immutable);
         let message = match to.clause {
-            Clause::Generation if !is_immutable => "generation expression is not immutable",
-            Clause::IndexExpression if !is_immutable => "functions in index expression must be marked IMMUTABLE",
+            ClauseKind::Generation if !is_immutable => "generation expression is not immutable",
+            ClauseKind::IndexExpression if !is_immutable => "functions in index expression must be marked IMMUTABLE",
             _ => return self.bound_expression(written, &bound, table),
         };
         Err(SqlError::new(INVALID_OBJECT_DEFINITION, message))
     }
 
     /// The condition of a trigger or the default of a parameter. One that needs no change keeps its spelling.
-    pub fn code_expression(&self, text: &str, scope: &ExpressionScope) -> Result<String, SqlError> {
-        let written = parse_code_expression(text)?;
-        let bound = self.planning.bind_code_expression(&written, scope);
+    pub fn routine_expression(&self, text: &str, scope: &ExpressionScope) -> Result<String, SqlError> {
+        let written = parse_routine_expression(text)?;
+        let bound = self.planning.bind_routine_expression(&written, scope);
         // Released versions let a default name an object that is created later.
         if let (Err(error), ExpressionScope::Parameter(_)) = (&bound, scope) {
-            self.planning.environment().tell(
+            self.planning.environment().send_notice(
                 "WARNING",
                 format!("a parameter's default is not valid: {}", error.message),
                 None,
             );
         }
-        let tree = self.qualified(&written, &bound.unwrap_or_default(), DefinitionOwner::Code)?;
+        let tree = self.qualified(&written, &bound.unwrap_or_default(), DefinitionOwner::Routine)?;
         Ok(if tree == written { text.to_owned() } else { sql_text(&tree) })
     }
 
@@ -85,11 +90,11 @@ impl<'a> DefinitionPrinter<'a> {
         let column = &table.schema.columns[position];
         match value {
             ColumnValue::Default(written) => {
-                let text = self.expression(written, table, Assignment::to(Clause::Default, &[column]))?;
+                let text = self.expression(written, table, AssignmentContext::to(ClauseKind::Default, &[column]))?;
                 table.schema.columns[position].default = Some(text);
             }
             ColumnValue::Generated(written) => {
-                let text = self.expression(written, table, Assignment::to(Clause::Generation, &[column]))?;
+                let text = self.expression(written, table, AssignmentContext::to(ClauseKind::Generation, &[column]))?;
                 table.generated.push(Generated { column: column.id, kind: GeneratedKind::Stored(text) });
             }
         }
@@ -100,7 +105,11 @@ impl<'a> DefinitionPrinter<'a> {
         match written {
             WrittenConstraint::OfColumns(spec) => Ok(spec.clone()),
             WrittenConstraint::Check { name, condition } => {
-                let kind = SpecKind::Check(self.expression(condition, table, Assignment::to(Clause::Check, &[]))?);
+                let kind = SpecKind::Check(self.expression(
+                    condition,
+                    table,
+                    AssignmentContext::to(ClauseKind::Check, &[]),
+                )?);
                 let columns = columns_in(condition).into_iter().filter(|name| table.schema.position(name).is_some());
                 Ok(ConstraintSpec { name: name.clone(), columns: columns.collect(), kind })
             }
@@ -122,8 +131,8 @@ impl<'a> DefinitionPrinter<'a> {
     }
 
     fn key(&self, shape: &IndexShape<ast::Expr>, nulls_equal: bool, table: &Table) -> Result<Key, SqlError> {
-        let shape =
-            shape.printed(&|value| self.expression(value, table, Assignment::to(Clause::IndexExpression, &[])))?;
+        let shape = shape
+            .printed(&|value| self.expression(value, table, AssignmentContext::to(ClauseKind::IndexExpression, &[])))?;
         let is_computed = shape.parts.iter().any(|part| part.column.is_none());
         let parts = shape.parts.into_iter().filter(|_| is_computed).map(|part| part.value).collect();
         Ok(Key { is_primary: false, nulls_equal, is_index: true, parts, condition: shape.condition })
@@ -131,7 +140,7 @@ impl<'a> DefinitionPrinter<'a> {
 
     /// An expression of an index that is not unique. It is never evaluated, so it may name objects that are missing.
     fn unevaluated(&self, written: &ast::Expr, table: &Table) -> Result<String, SqlError> {
-        let bound = self.planning.bind_value(written, table, Assignment::to(Clause::IndexExpression, &[]));
+        let bound = self.planning.bind_value(written, table, AssignmentContext::to(ClauseKind::IndexExpression, &[]));
         self.bound_expression(
             written,
             &bound.inspect_err(|error| self.note_invalid_part(error)).unwrap_or_default(),
@@ -140,16 +149,18 @@ impl<'a> DefinitionPrinter<'a> {
     }
 
     fn note_invalid_part(&self, error: &SqlError) {
-        self.planning.environment().tell_once(format!("{}, so a part of the index has no effect", error.message));
+        self.planning
+            .environment()
+            .send_notice_once(format!("{}, so a part of the index has no effect", error.message));
     }
 
-    fn bound_expression(&self, written: &ast::Expr, bound: &Query, table: &Table) -> Result<String, SqlError> {
+    fn bound_expression(&self, written: &ast::Expr, bound: &BoundQuery, table: &Table) -> Result<String, SqlError> {
         let mut tree = self.qualified(written, bound, DefinitionOwner::Table(table))?;
         unqualify_expression(&mut tree, &table.name, &table.schema);
         Ok(sql_text(&tree))
     }
 
-    fn qualified<T>(&self, written: &T, bound: &Query, owner: DefinitionOwner<'_>) -> Result<T, SqlError>
+    fn qualified<T>(&self, written: &T, bound: &BoundQuery, owner: DefinitionOwner<'_>) -> Result<T, SqlError>
     where
         T: Clone + ast::Visit + ast::VisitMut,
     {
@@ -168,7 +179,7 @@ impl<'a> DefinitionPrinter<'a> {
 
     /// The path for a literal such as that of `nextval('s')`; `None` if it has a schema or names nothing.
     fn relation_path(&self, literal: &str, table: Option<&Table>) -> Option<String> {
-        let name = Name::parse(literal).ok().filter(|name| name.schema.is_none())?;
+        let name = QualifiedName::parse(literal).ok().filter(|name| name.schema.is_none())?;
         if let Some(namespace) = self.catalog.namespace_of(&name) {
             return Some(qualified(namespace, &name.name));
         }
@@ -184,24 +195,24 @@ impl<'a> DefinitionPrinter<'a> {
 enum DefinitionOwner<'a> {
     View,
     Table(&'a Table),
-    Code,
+    Routine,
 }
 
 struct SessionSchemas<'a> {
     catalog: &'a StatementCatalog,
-    calls: Vec<(Place, Name)>,
+    calls: Vec<(SourceLocation, QualifiedName)>,
 }
 
 impl SchemaLookup for SessionSchemas<'_> {
-    fn of_relation(&self, name: &Name) -> Option<String> {
+    fn of_relation(&self, name: &QualifiedName) -> Option<String> {
         self.catalog.namespace_of(name).filter(|namespace| *namespace != PUBLIC).map(str::to_owned)
     }
 
-    fn of_type(&self, name: &Name) -> Option<String> {
+    fn of_type(&self, name: &QualifiedName) -> Option<String> {
         self.catalog.namespace_of(name).map(str::to_owned)
     }
 
-    fn of_function(&self, name: &Name, span: Span) -> Option<String> {
+    fn of_function(&self, name: &QualifiedName, span: Span) -> Option<String> {
         let calls = || self.calls.iter().filter(|(_, called)| called.name == name.name);
         if let Some((_, called)) = calls().find(|(place, _)| starts_at(span, *place)) {
             return called.schema.clone();
@@ -215,13 +226,16 @@ impl SchemaLookup for SessionSchemas<'_> {
 }
 
 /// The users' routines that the binder has chosen, with the places of their calls.
-fn routine_calls(query: &Query) -> Vec<(Place, Name)> {
+fn routine_calls(query: &BoundQuery) -> Vec<(SourceLocation, QualifiedName)> {
     let mut calls = Vec::new();
     query.any(&mut |part, _| {
-        if let (Node::Call(call), Some(place)) = (&part.node, part.place)
-            && matches!(call.function.implementation, Implementation::Routine(_))
+        if let (ExprKind::Call(call), Some(place)) = (&part.node, part.place)
+            && matches!(call.function.implementation, FunctionImpl::Routine(_))
         {
-            calls.push((place, Name { schema: call.function.schema.clone(), name: call.function.name.clone() }));
+            calls.push((
+                place,
+                QualifiedName { schema: call.function.schema.clone(), name: call.function.name.clone() },
+            ));
         }
         false
     });

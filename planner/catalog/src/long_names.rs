@@ -2,7 +2,7 @@
 
 use meridian_cluster::CatalogView;
 use meridian_proto::catalog::Table;
-use meridian_proto::object::{Object, ObjectKind};
+use meridian_proto::object::{ObjectKind, SchemaObject};
 
 /// Whether anything in the catalog has this name. Only statements with a long name pay for the search.
 pub fn has_name(view: &CatalogView, name: &str) -> bool {
@@ -16,7 +16,7 @@ fn names_of_table(table: &Table) -> impl Iterator<Item = &String> {
     [&table.name].into_iter().chain(columns).chain(table.constraints.iter().map(|constraint| &constraint.name))
 }
 
-fn is_of_object(object: &Object, name: &str) -> bool {
+fn is_of_object(object: &SchemaObject, name: &str) -> bool {
     object.name == name
         || match &object.kind {
             ObjectKind::View(view) => view.columns.iter().any(|column| column == name),

@@ -14,13 +14,13 @@ use datafusion::logical_expr::{
     ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature, Volatility,
 };
 use futures::{StreamExt, TryStreamExt, stream};
-use meridian_cluster::{ChunkSizes, Maintenance};
+use meridian_cluster::{ChunkSizes, MaintenanceKind};
 use meridian_planner_base::catalog_types::CatalogType;
-use meridian_planner_base::environment::Environment;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
-use meridian_planner_base::outcome::Notice;
-use meridian_planner_logical::functions::identifiers::Objects;
+use meridian_planner_base::outcome::SqlNotice;
+use meridian_planner_logical::functions::identifiers::ObjectLookup;
 use meridian_planner_syntax::calls::{hidden_name, no_such_function};
 use meridian_proto::catalog::{Chunk, Table};
 use meridian_proto::constraint::Constraint;
@@ -31,26 +31,26 @@ use meridian_proto::sqlstate::{
 };
 use meridian_proto::{ChunkId, DatabaseId, SqlType};
 
-use crate::relation::{Relation, qualified_chunk_name};
+use crate::relation::{TableOrChunk, qualified_chunk_name};
 use crate::statement_catalog::StatementCatalog;
 use crate::system::StatementObjects;
 
 /// Number of chunks that a statement rewrites at the same time. Consecutive chunks are mostly on different shards.
 const CHUNKS_AT_A_TIME: usize = 8;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Kind {
+enum ChunkFunctionKind {
     Maintain(MaintenanceCall),
     HypertableSize,
     TieredSize,
     /// `pg_table_size` or a similar function, by name.
-    RelationSize(&'static str, Counted),
+    RelationSize(&'static str, CountedBytes),
     ApproximateRowCount,
     DatabaseSize,
 }
 
 /// The bytes of a relation that a function counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Counted {
+enum CountedBytes {
     Own,
     Indexes,
     Both,
@@ -65,22 +65,26 @@ enum MaintenanceCall {
 }
 
 /// The function of that name for a statement; `None` for other names.
-pub(crate) fn find(name: &str, catalog: &StatementCatalog, environment: &Arc<Environment>) -> Option<Arc<ScalarUDF>> {
+pub(crate) fn find(
+    name: &str,
+    catalog: &StatementCatalog,
+    environment: &Arc<StatementEnvironment>,
+) -> Option<Arc<ScalarUDF>> {
     let kind = match name {
-        "compress_chunk" => Kind::Maintain(MaintenanceCall::Compress),
-        "decompress_chunk" => Kind::Maintain(MaintenanceCall::Decompress),
-        "hypertable_size" => Kind::HypertableSize,
-        "tier_chunk" => Kind::Maintain(MaintenanceCall::Tier),
-        "hypertable_tiered_size" => Kind::TieredSize,
-        "pg_database_size" => Kind::DatabaseSize,
-        "approximate_row_count" => Kind::ApproximateRowCount,
-        "pg_relation_size" => Kind::RelationSize("pg_relation_size", Counted::Own),
-        "pg_table_size" => Kind::RelationSize("pg_table_size", Counted::Own),
-        "pg_indexes_size" => Kind::RelationSize("pg_indexes_size", Counted::Indexes),
-        "pg_total_relation_size" => Kind::RelationSize("pg_total_relation_size", Counted::Both),
-        _ if name == hidden_name("convert_to_columnstore") => Kind::Maintain(MaintenanceCall::Compress),
-        _ if name == hidden_name("convert_to_rowstore") => Kind::Maintain(MaintenanceCall::Decompress),
-        _ if name == hidden_name("recompress_chunk") => Kind::Maintain(MaintenanceCall::Recompress),
+        "compress_chunk" => ChunkFunctionKind::Maintain(MaintenanceCall::Compress),
+        "decompress_chunk" => ChunkFunctionKind::Maintain(MaintenanceCall::Decompress),
+        "hypertable_size" => ChunkFunctionKind::HypertableSize,
+        "tier_chunk" => ChunkFunctionKind::Maintain(MaintenanceCall::Tier),
+        "hypertable_tiered_size" => ChunkFunctionKind::TieredSize,
+        "pg_database_size" => ChunkFunctionKind::DatabaseSize,
+        "approximate_row_count" => ChunkFunctionKind::ApproximateRowCount,
+        "pg_relation_size" => ChunkFunctionKind::RelationSize("pg_relation_size", CountedBytes::Own),
+        "pg_table_size" => ChunkFunctionKind::RelationSize("pg_table_size", CountedBytes::Own),
+        "pg_indexes_size" => ChunkFunctionKind::RelationSize("pg_indexes_size", CountedBytes::Indexes),
+        "pg_total_relation_size" => ChunkFunctionKind::RelationSize("pg_total_relation_size", CountedBytes::Both),
+        _ if name == hidden_name("convert_to_columnstore") => ChunkFunctionKind::Maintain(MaintenanceCall::Compress),
+        _ if name == hidden_name("convert_to_rowstore") => ChunkFunctionKind::Maintain(MaintenanceCall::Decompress),
+        _ if name == hidden_name("recompress_chunk") => ChunkFunctionKind::Maintain(MaintenanceCall::Recompress),
         _ => return None,
     };
     let arguments = (1..=kind.parameters()).map(TypeSignature::Any).collect();
@@ -90,7 +94,7 @@ pub(crate) fn find(name: &str, catalog: &StatementCatalog, environment: &Arc<Env
     Some(Arc::new(AsyncScalarUDF::new(Arc::new(function)).into_scalar_udf()))
 }
 
-impl Kind {
+impl ChunkFunctionKind {
     fn name(self) -> &'static str {
         match self {
             Self::Maintain(MaintenanceCall::Compress) => "compress_chunk",
@@ -159,7 +163,7 @@ impl ScalarUDFImpl for ChunkFunction {
             let names: Vec<_> = types[..=last].iter().map(name).collect();
             return Err(external(no_such_function(self.name(), &names.join(", "))));
         }
-        Ok(if matches!(self.call.kind, Kind::Maintain(_)) { DataType::Utf8 } else { DataType::Int64 })
+        Ok(if matches!(self.call.kind, ChunkFunctionKind::Maintain(_)) { DataType::Utf8 } else { DataType::Int64 })
     }
 
     fn invoke_with_args(&self, _args: ScalarFunctionArgs) -> Result<ColumnarValue> {
@@ -180,7 +184,7 @@ impl AsyncScalarUDFImpl for ChunkFunction {
         let answers: Vec<Answer> =
             stream::iter(calls).buffered(CHUNKS_AT_A_TIME).try_collect().await.map_err(external)?;
         let array: ArrayRef = match self.call.kind {
-            Kind::Maintain(_) => Arc::new(answers.into_iter().map(Answer::name).collect::<StringArray>()),
+            ChunkFunctionKind::Maintain(_) => Arc::new(answers.into_iter().map(Answer::name).collect::<StringArray>()),
             _ => Arc::new(answers.into_iter().map(Answer::count).collect::<Int64Array>()),
         };
         Ok(ColumnarValue::Array(array))
@@ -249,21 +253,21 @@ impl Answer {
 /// A function of one statement.
 #[derive(Debug)]
 struct Call {
-    kind: Kind,
+    kind: ChunkFunctionKind,
     catalog: StatementCatalog,
-    environment: Arc<Environment>,
+    environment: Arc<StatementEnvironment>,
 }
 
 impl Call {
     async fn run(self: Arc<Self>, arguments: Arguments) -> Result<Answer, SqlError> {
         let Some((relation, flags)) = arguments else { return Ok(Answer::Null) };
         match self.kind {
-            Kind::Maintain(maintenance) => self.maintain(maintenance, &relation, flags).await,
-            Kind::HypertableSize => self.hypertable_size(&relation, |sizes| sizes.bytes).await,
-            Kind::TieredSize => self.hypertable_size(&relation, |sizes| sizes.tiered_bytes).await,
-            Kind::DatabaseSize => self.database_size(&relation).await,
-            Kind::RelationSize(_, counted) => self.relation_size(&relation, counted).await,
-            Kind::ApproximateRowCount => self.approximate_row_count(&relation).await,
+            ChunkFunctionKind::Maintain(maintenance) => self.maintain(maintenance, &relation, flags).await,
+            ChunkFunctionKind::HypertableSize => self.hypertable_size(&relation, |sizes| sizes.bytes).await,
+            ChunkFunctionKind::TieredSize => self.hypertable_size(&relation, |sizes| sizes.tiered_bytes).await,
+            ChunkFunctionKind::DatabaseSize => self.database_size(&relation).await,
+            ChunkFunctionKind::RelationSize(_, counted) => self.relation_size(&relation, counted).await,
+            ChunkFunctionKind::ApproximateRowCount => self.approximate_row_count(&relation).await,
         }
     }
 
@@ -278,7 +282,7 @@ impl Call {
             return Err(SqlError::new(READ_ONLY_SQL_TRANSACTION, message));
         }
         let relation = self.catalog.relation(relation)?;
-        let Relation::Chunk(table, chunk) = &relation else { return Err(not_a_chunk(&relation)) };
+        let TableOrChunk::Chunk(table, chunk) = &relation else { return Err(not_a_chunk(&relation)) };
         self.catalog.check_table_owner(table)?;
         match maintenance {
             MaintenanceCall::Compress => self.compress(table, chunk, is_lenient, is_anew).await,
@@ -305,53 +309,54 @@ impl Call {
         })?;
         let maintain = |maintenance| self.catalog.maintenance.maintain(chunk.id, maintenance);
         if is_anew {
-            maintain(Maintenance::Decompress).await?;
+            maintain(MaintenanceKind::Decompress).await?;
         }
-        if !maintain(Maintenance::Compress).await?.changed && !maintain(Maintenance::Recompress).await?.changed {
+        if !maintain(MaintenanceKind::Compress).await?.changed && !maintain(MaintenanceKind::Recompress).await?.changed
+        {
             let message = format!("chunk \"{}\" is already compressed", name_of(table, chunk).name());
-            self.tell(DUPLICATE_OBJECT, message, if_not_compressed)?;
+            self.notice_or_error(DUPLICATE_OBJECT, message, if_not_compressed)?;
         }
         Ok(chunk_answer(table, chunk))
     }
 
     async fn decompress(&self, table: &Table, chunk: &Chunk, if_compressed: bool) -> Result<Answer, SqlError> {
-        let maintained = self.catalog.maintenance.maintain(chunk.id, Maintenance::Decompress).await?;
+        let maintained = self.catalog.maintenance.maintain(chunk.id, MaintenanceKind::Decompress).await?;
         if maintained.changed {
             return Ok(chunk_answer(table, chunk));
         }
         let message = format!("chunk \"{}\" is not compressed", name_of(table, chunk).name());
-        self.tell(OBJECT_NOT_IN_PREREQUISITE_STATE, message, if_compressed)?;
+        self.notice_or_error(OBJECT_NOT_IN_PREREQUISITE_STATE, message, if_compressed)?;
         Ok(Answer::Null)
     }
 
     async fn recompress(&self, table: &Table, chunk: &Chunk, if_not_compressed: bool) -> Result<Answer, SqlError> {
         check_enabled(table)?;
-        let maintained = self.catalog.maintenance.maintain(chunk.id, Maintenance::Recompress).await?;
+        let maintained = self.catalog.maintenance.maintain(chunk.id, MaintenanceKind::Recompress).await?;
         if !maintained.was_compressed {
             return Err(SqlError::new(RAISE_EXCEPTION, "call compress_chunk instead of recompress_chunk"));
         }
         if !maintained.changed {
             let message = format!("nothing to recompress in chunk \"{}\"", name_of(table, chunk).name());
             let sqlstate = if if_not_compressed { SUCCESSFUL_COMPLETION } else { RAISE_EXCEPTION };
-            self.tell(sqlstate, message, if_not_compressed)?;
+            self.notice_or_error(sqlstate, message, if_not_compressed)?;
         }
         Ok(Answer::Null)
     }
 
     async fn tier(&self, table: &Table, chunk: &Chunk) -> Result<Answer, SqlError> {
-        if !self.catalog.maintenance.maintain(chunk.id, Maintenance::Tier).await?.changed {
+        if !self.catalog.maintenance.maintain(chunk.id, MaintenanceKind::Tier).await?.changed {
             let message = format!("chunk \"{}\" has no rows outside of the tier", name_of(table, chunk).name());
-            self.tell(SUCCESSFUL_COMPLETION, message, true)?;
+            self.notice_or_error(SUCCESSFUL_COMPLETION, message, true)?;
         }
         Ok(chunk_answer(table, chunk))
     }
 
     /// Reports a message as a notice or as an error.
-    fn tell(&self, sqlstate: &str, message: String, as_notice: bool) -> Result<(), SqlError> {
+    fn notice_or_error(&self, sqlstate: &str, message: String, as_notice: bool) -> Result<(), SqlError> {
         if !as_notice {
             return Err(SqlError::new(sqlstate, message));
         }
-        let notice = Notice { severity: "NOTICE", sqlstate: sqlstate.to_owned(), message, hint: None };
+        let notice = SqlNotice { severity: "NOTICE", sqlstate: sqlstate.to_owned(), message, hint: None };
         self.environment.notices.lock().unwrap_or_else(PoisonError::into_inner).push(notice);
         Ok(())
     }
@@ -359,7 +364,7 @@ impl Call {
     /// The size of a hypertable. NULL for other relations, as in TimescaleDB, which sums over no rows then.
     async fn hypertable_size(&self, relation: &str, bytes: fn(&ChunkSizes) -> u64) -> Result<Answer, SqlError> {
         match self.catalog.relation(relation)? {
-            Relation::Table(table) if table.hypertable().is_some() => {
+            TableOrChunk::Table(table) if table.hypertable().is_some() => {
                 let sizes = self.catalog.sizes_of(&table).await?;
                 Ok(Answer::Count(sizes.values().map(bytes).sum()))
             }
@@ -368,17 +373,17 @@ impl Call {
     }
 
     /// The size of any relation: 0 for a catalog, NULL for an unknown OID.
-    async fn relation_size(&self, relation: &str, counted: Counted) -> Result<Answer, SqlError> {
+    async fn relation_size(&self, relation: &str, counted: CountedBytes) -> Result<Answer, SqlError> {
         let sizes = match self.catalog.relation(relation) {
-            Ok(Relation::Table(table)) => self.catalog.sizes_of(&table).await?,
-            Ok(Relation::Chunk(_, chunk)) => self.catalog.maintenance.sizes(vec![chunk.id]).await?,
+            Ok(TableOrChunk::Table(table)) => self.catalog.sizes_of(&table).await?,
+            Ok(TableOrChunk::Chunk(_, chunk)) => self.catalog.maintenance.sizes(vec![chunk.id]).await?,
             Err(error) => {
                 let objects = StatementObjects::new(self.catalog.clone());
                 let oid = objects.find(CatalogType::Regclass, relation).map_err(|_| error)?;
                 let index_of =
                     |table: Arc<Table>| Some((table.constraints.iter().find(|of| of.oid == oid)?.clone(), table));
                 if let Some((index, table)) = self.catalog.tables().into_iter().find_map(index_of)
-                    && counted != Counted::Indexes
+                    && counted != CountedBytes::Indexes
                 {
                     return self.catalog.index_bytes(&table, &index).await.map(Answer::Count);
                 }
@@ -387,9 +392,9 @@ impl Call {
             }
         };
         let bytes = |sizes: &ChunkSizes| match counted {
-            Counted::Own => sizes.bytes - sizes.index_bytes(),
-            Counted::Indexes => sizes.index_bytes(),
-            Counted::Both => sizes.bytes,
+            CountedBytes::Own => sizes.bytes - sizes.index_bytes(),
+            CountedBytes::Indexes => sizes.index_bytes(),
+            CountedBytes::Both => sizes.bytes,
         };
         Ok(Answer::Count(sizes.values().map(bytes).sum()))
     }
@@ -416,8 +421,8 @@ impl Call {
 
     async fn approximate_row_count(&self, relation: &str) -> Result<Answer, SqlError> {
         let sizes = match self.catalog.relation(relation)? {
-            Relation::Table(table) => self.catalog.sizes_of(&table).await?,
-            Relation::Chunk(_, chunk) => self.catalog.maintenance.sizes(vec![chunk.id]).await?,
+            TableOrChunk::Table(table) => self.catalog.sizes_of(&table).await?,
+            TableOrChunk::Chunk(_, chunk) => self.catalog.maintenance.sizes(vec![chunk.id]).await?,
         };
         Ok(Answer::Count(sizes.values().map(|sizes| sizes.rows).sum()))
     }
@@ -441,8 +446,8 @@ impl StatementCatalog {
     }
 }
 
-fn name_of(table: &Table, chunk: &Chunk) -> Relation {
-    Relation::Chunk(Arc::new(table.clone()), Arc::new(chunk.clone()))
+fn name_of(table: &Table, chunk: &Chunk) -> TableOrChunk {
+    TableOrChunk::Chunk(Arc::new(table.clone()), Arc::new(chunk.clone()))
 }
 
 fn chunk_answer(table: &Table, chunk: &Chunk) -> Answer {
@@ -461,10 +466,10 @@ fn check_enabled(table: &Table) -> Result<(), SqlError> {
         .with_hint("Enable compression using ALTER TABLE/MATERIALIZED VIEW with the timescaledb.compress option."))
 }
 
-fn not_a_chunk(relation: &Relation) -> SqlError {
+fn not_a_chunk(relation: &TableOrChunk) -> SqlError {
     let schema = match relation {
-        Relation::Table(table) => &table.namespace,
-        Relation::Chunk(..) => crate::relation::INTERNAL,
+        TableOrChunk::Table(table) => &table.namespace,
+        TableOrChunk::Chunk(..) => crate::relation::INTERNAL,
     };
     let detail = format!("schema_name: {schema}, table_name: {}", relation.name());
     SqlError::new(UNDEFINED_OBJECT, "chunk not found").with_detail(detail)

@@ -5,16 +5,16 @@ use std::sync::Arc;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::missing::{missing_type, unknown_type};
 use meridian_planner_base::summary_types::SummaryType;
-use meridian_planner_binder::types::{DomainType, Domains};
-use meridian_planner_syntax::name::{Name, TEMPORARY};
+use meridian_planner_binder::types::{DomainType, DomainTypes};
+use meridian_planner_syntax::name::{QualifiedName, TEMPORARY};
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::ConstraintKind;
 use meridian_proto::continuous::INTERNAL;
 use meridian_proto::database::Database;
 use meridian_proto::modifier::ARRAY_OID_BIT;
-use meridian_proto::modifier::Modifier;
-use meridian_proto::object::{Object, ObjectKind};
+use meridian_proto::modifier::TypeModifier;
+use meridian_proto::object::{ObjectKind, SchemaObject};
 use meridian_proto::role::Privileges;
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{DUPLICATE_TABLE, INVALID_SCHEMA_NAME};
@@ -25,7 +25,7 @@ use crate::statement_catalog::{PUBLIC, StatementCatalog};
 const UNSTORED_TYPES: &str = "cid oid regclass regnamespace regproc regprocedure regrole regtype tid xid";
 
 impl StatementCatalog {
-    pub fn schema(&self, name: &str) -> Option<Arc<Object>> {
+    pub fn schema(&self, name: &str) -> Option<Arc<SchemaObject>> {
         self.objects().into_iter().find(|object| object.kind == ObjectKind::Schema && object.name == name)
     }
 
@@ -44,7 +44,7 @@ impl StatementCatalog {
     }
 
     /// The schema in which a new object is created. The role must be allowed to create objects there.
-    pub fn namespace_for_new(&self, name: &Name) -> Result<String, SqlError> {
+    pub fn namespace_for_new(&self, name: &QualifiedName) -> Result<String, SqlError> {
         let is_there = |namespace: &&String| self.has_schema(namespace);
         let namespace = match &name.schema {
             Some(schema) if schema == TEMPORARY => self.overlay.temporary.as_ref(),
@@ -62,7 +62,7 @@ impl StatementCatalog {
     }
 
     /// Finds a table for new rows.
-    pub fn target_of_rows(&self, name: &Name) -> Result<Arc<Table>, SqlError> {
+    pub fn target_of_rows(&self, name: &QualifiedName) -> Result<Arc<Table>, SqlError> {
         let table = self.target(name)?;
         self.check_takes_rows(&table).map(|()| table)
     }
@@ -83,27 +83,29 @@ impl StatementCatalog {
 
     /// Fails with 42P07 if a table or another object has the name.
     pub fn check_free(&self, namespace: &str, name: &str) -> Result<(), SqlError> {
-        let qualified = Name { schema: Some(namespace.to_owned()), name: name.to_owned() };
+        let qualified = QualifiedName { schema: Some(namespace.to_owned()), name: name.to_owned() };
         self.namespace_of(&qualified).map_or(Ok(()), |_| Err(relation_exists(name)))
     }
 
     /// Gives a column the type of this name, in place of the placeholder `text` or `text[]`.
-    pub fn resolve_type(&self, column: &mut Column, name: &Name) -> Result<(), SqlError> {
+    pub fn resolve_type(&self, column: &mut Column, name: &QualifiedName) -> Result<(), SqlError> {
         let is_array = matches!(column.sql_type, SqlType::Array(_));
         let is_name = name.name == "name" && name.schema.as_deref().is_none_or(|schema| schema == "pg_catalog");
         let object = self.object(name);
         column.modifier = Some(match object.as_ref().map(|object| (object.oid, &object.kind)) {
-            _ if is_name => Modifier::Name,
+            _ if is_name => TypeModifier::Name,
             Some((oid, ObjectKind::Enum(_) | ObjectKind::Composite(_))) => {
-                Modifier::UserType(if is_array { oid | ARRAY_OID_BIT } else { oid })
+                TypeModifier::UserType(if is_array { oid | ARRAY_OID_BIT } else { oid })
             }
             Some((oid, ObjectKind::Domain(domain))) if is_array => {
                 let base = match (&domain.value.sql_type, domain.value.base_modifier()) {
-                    (SqlType::Text, Some(Modifier::UserType(oid))) => Some(Modifier::UserType(oid | ARRAY_OID_BIT)),
+                    (SqlType::Text, Some(TypeModifier::UserType(oid))) => {
+                        Some(TypeModifier::UserType(oid | ARRAY_OID_BIT))
+                    }
                     (SqlType::Array(_), _) => {
                         return Err(SqlError::unsupported("arrays of a domain over an array are not supported"));
                     }
-                    (_, base @ (None | Some(Modifier::Name))) => base,
+                    (_, base @ (None | Some(TypeModifier::Name))) => base,
                     _ => {
                         return Err(SqlError::unsupported(format!(
                             "arrays of type {} are not supported",
@@ -112,11 +114,11 @@ impl StatementCatalog {
                     }
                 };
                 column.sql_type = SqlType::Array(Box::new(domain.value.sql_type.clone()));
-                Modifier::of_domain(oid | ARRAY_OID_BIT, base)
+                TypeModifier::of_domain(oid | ARRAY_OID_BIT, base)
             }
             Some((oid, ObjectKind::Domain(domain))) => {
                 column.sql_type = domain.value.sql_type.clone();
-                Modifier::of_domain(oid, domain.value.base_modifier())
+                TypeModifier::of_domain(oid, domain.value.base_modifier())
             }
             _ if let Some(summary) = SummaryType::find(name.schema.as_deref(), &name.name) => {
                 // The elements of an array are plain bytea.
@@ -142,14 +144,16 @@ impl StatementCatalog {
         Ok(())
     }
 
-    pub fn domains(&self) -> Domains {
-        Domains(self.overlay.objects_of(&self.view).filter_map(|object| self.domain(object).map(Arc::new)).collect())
+    pub fn domains(&self) -> DomainTypes {
+        DomainTypes(
+            self.overlay.objects_of(&self.view).filter_map(|object| self.domain(object).map(Arc::new)).collect(),
+        )
     }
 
-    fn domain(&self, object: &Object) -> Option<DomainType> {
+    fn domain(&self, object: &SchemaObject) -> Option<DomainType> {
         let ObjectKind::Domain(own) = &object.kind else { return None };
         let (namespace, name, mut value) = (object.namespace.clone(), object.name.clone(), own.value.clone());
-        let is_visible = self.namespace_of(&Name { schema: None, name: name.clone() }) == Some(&namespace);
+        let is_visible = self.namespace_of(&QualifiedName { schema: None, name: name.clone() }) == Some(&namespace);
         let (mut lineage, mut not_null, mut checks) = (vec![object.oid], value.not_null, Vec::new());
         if let Some(below) = value.domain_oid().and_then(|oid| self.domain(self.object_by_oid(oid)?)) {
             value.default = value.default.or(below.value.default);

@@ -3,11 +3,11 @@
 
 use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::Table;
-use meridian_proto::object::{Object, ObjectKind};
+use meridian_proto::object::{ObjectKind, SchemaObject};
+use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, SNAPSHOT_TOO_OLD};
-use meridian_proto::workspace::workspace_of;
 
-use crate::actor::Actor;
+use crate::actor::EffectiveRole;
 use crate::statement_catalog::StatementCatalog;
 
 impl StatementCatalog {
@@ -15,12 +15,14 @@ impl StatementCatalog {
         let Some(past) = &self.overlay.past else { return Ok(()) };
         // The owners of views and of SECURITY DEFINER routines lend their privileges for today's rows only.
         let access = self.view.access(table.id.0);
-        let owns = |role: &&String| Actor::find(&self.view, role).is_some_and(|of| of.is_superuser || of.owns(&access));
+        let owns = |role: &&String| {
+            EffectiveRole::find(&self.view, role).is_some_and(|of| of.is_superuser || of.owns(&access))
+        };
         if ![&past.began_as, &past.runs_as].iter().all(owns) {
             let message = format!("must be owner of table {} to read it AS OF SYSTEM TIME", table.name);
             return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, message));
         }
-        if workspace_of(&table.namespace).is_some() {
+        if pending_ddl_of(&table.namespace).is_some() {
             let message = format!("temporary table \"{}\" cannot be read AS OF SYSTEM TIME", table.name);
             return Err(SqlError::new(SNAPSHOT_TOO_OLD, message));
         }
@@ -38,7 +40,7 @@ impl StatementCatalog {
             .try_for_each(|of| self.check_past_object(&of))
     }
 
-    pub(crate) fn check_past_object(&self, object: &Object) -> Result<(), SqlError> {
+    pub(crate) fn check_past_object(&self, object: &SchemaObject) -> Result<(), SqlError> {
         let hint = "Choose a later time, or query the tables themselves.";
         let (kind, what, hint) = match &object.kind {
             _ if !self.is_altered(object.oid) => return Ok(()),

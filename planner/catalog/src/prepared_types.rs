@@ -1,7 +1,7 @@
 //! Resolves the users' types that a PREPARE declares, so that a later search path does not change them.
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::statement::Statement;
 use meridian_planner_syntax::statements::columns::user_type;
 use meridian_planner_syntax::statements::prepare::PreparedBody;
@@ -25,7 +25,7 @@ impl StatementCatalog {
             {
                 *passed = Some(domain.value.sql_type.clone());
             }
-            rename_type(declared, &Name { schema: Some(schema), ..name });
+            rename_type(declared, &QualifiedName { schema: Some(schema), ..name });
         }
         body.with_casts(&types)
     }

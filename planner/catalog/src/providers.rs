@@ -4,28 +4,28 @@ use std::sync::Arc;
 
 use datafusion::catalog::TableProvider;
 use datafusion::logical_expr::ScalarUDF;
-use meridian_planner_base::environment::Environment;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
-use meridian_planner_binder::registry::{self, Function};
-use meridian_planner_binder::tree::Call;
-use meridian_planner_binder::types::{EnumType, Enums};
-use meridian_planner_logical::functions::identifiers::Objects;
-use meridian_planner_logical::relations::{AppliedPolicies, Facts, Relations};
+use meridian_planner_binder::registry::{self, FunctionOverload};
+use meridian_planner_binder::tree::ResolvedCall;
+use meridian_planner_binder::types::{EnumType, EnumTypes};
+use meridian_planner_logical::functions::identifiers::ObjectLookup;
+use meridian_planner_logical::relations::{AppliedPolicies, RelationMetadata, RelationProvider};
 use meridian_planner_logical::subplan::SubplanRunner;
 use meridian_planner_physical::table::MeridianTable;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::ConstraintKind;
-use meridian_proto::object::{Object, ObjectKind, View};
+use meridian_proto::object::{ObjectKind, SchemaObject, View};
 use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
 use sqlparser::ast;
 
 use crate::maintenance;
-use crate::relation::Relation;
-use crate::routines::function::{Host, described, kernel_of};
+use crate::relation::TableOrChunk;
+use crate::routines::function::{FunctionHost, described, kernel_of};
 use crate::statement_catalog::StatementCatalog;
 use crate::system::{PG_CATALOG, StatementObjects, is_system_name, system_table};
 use crate::timescale::catalog_functions;
@@ -35,10 +35,10 @@ use crate::timescale::information::{TIMESCALEDB_INFORMATION, check_provided, inf
 use crate::virtual_table::VirtualTable;
 use crate::{sequence_functions, system};
 
-impl Relations for StatementCatalog {
+impl RelationProvider for StatementCatalog {
     fn may_read(&self, schema: Option<&str>, name: &str) -> Result<(), SqlError> {
-        let written = Name { schema: schema.map(str::to_owned), name: name.to_owned() };
-        if let Some(Relation::Chunk(table, _)) = self.named_chunk(&written) {
+        let written = QualifiedName { schema: schema.map(str::to_owned), name: name.to_owned() };
+        if let Some(TableOrChunk::Chunk(table, _)) = self.named_chunk(&written) {
             self.check_relation(|catalog| catalog.check_table(&table, Privileges::SELECT))?;
             return self.check_past_table(&table);
         }
@@ -51,12 +51,12 @@ impl Relations for StatementCatalog {
         Ok(())
     }
 
-    fn policies(&self, name: &Name) -> Result<Option<AppliedPolicies>, SqlError> {
+    fn policies(&self, name: &QualifiedName) -> Result<Option<AppliedPolicies>, SqlError> {
         self.applied_policies(name)
     }
 
-    fn of_view(&self, schema: Option<&str>, name: &str) -> Option<Box<dyn Relations>> {
-        let view = self.object(&Name { schema: schema.map(str::to_owned), name: name.to_owned() })?;
+    fn of_view(&self, schema: Option<&str>, name: &str) -> Option<Box<dyn RelationProvider>> {
+        let view = self.object(&QualifiedName { schema: schema.map(str::to_owned), name: name.to_owned() })?;
         Some(Box::new(self.within_view(&view)))
     }
 
@@ -70,8 +70,8 @@ impl Relations for StatementCatalog {
         if schema == Some(TIMESCALEDB_CATALOG) && has_catalog_views(self) {
             return catalog_view(self, name);
         }
-        let name = Name { schema: schema.map(str::to_owned), name: name.to_owned() };
-        if let Some(Relation::Chunk(table, chunk)) = self.named_chunk(&name) {
+        let name = QualifiedName { schema: schema.map(str::to_owned), name: name.to_owned() };
+        if let Some(TableOrChunk::Chunk(table, chunk)) = self.named_chunk(&name) {
             let reader = self.reader_of(&table);
             return Some(Arc::new(MeridianTable::new(table, reader).of_chunk(chunk.id)));
         }
@@ -82,22 +82,22 @@ impl Relations for StatementCatalog {
         }
     }
 
-    fn target(&self, name: &Name) -> Result<Arc<Table>, SqlError> {
+    fn target(&self, name: &QualifiedName) -> Result<Arc<Table>, SqlError> {
         StatementCatalog::target(self, name)
     }
 
-    fn target_rows(&self, _name: &Name, table: &Arc<Table>) -> Option<Arc<dyn TableProvider>> {
+    fn target_rows(&self, _name: &QualifiedName, table: &Arc<Table>) -> Option<Arc<dyn TableProvider>> {
         Some(self.stored_rows(table))
     }
 
     /// Searches in the planner's order, views first: a view's schema decides whose privileges its query has.
-    fn facts(&self, name: &Name) -> Facts {
-        let within = |schema: &str| Facts { schema: Some(schema.to_owned()), ..Facts::default() };
+    fn facts(&self, name: &QualifiedName) -> RelationMetadata {
+        let within = |schema: &str| RelationMetadata { schema: Some(schema.to_owned()), ..RelationMetadata::default() };
         if let Some(view) = self.object(name).filter(|object| matches!(object.kind, ObjectKind::View(_))) {
             return within(&view.namespace);
         }
         if let Some(table) = self.resolve(name) {
-            return Facts {
+            return RelationMetadata {
                 key: key_of(&table),
                 indexed: indexed_columns(&table),
                 is_hypertable: table.hypertable().is_some(),
@@ -111,7 +111,7 @@ impl Relations for StatementCatalog {
     }
 
     fn view(&self, schema: Option<&str>, name: &str) -> Result<Option<(View, Arc<ast::Query>)>, SqlError> {
-        let name = Name { schema: schema.map(str::to_owned), name: name.to_owned() };
+        let name = QualifiedName { schema: schema.map(str::to_owned), name: name.to_owned() };
         let Some(object) = self.object(&name) else { return Ok(None) };
         let ObjectKind::View(view) = &object.kind else { return Ok(None) };
         let query = match self.aggregate_of(&object) {
@@ -122,7 +122,9 @@ impl Relations for StatementCatalog {
     }
 
     fn check_relation_name(&self, text: &str) -> Result<(), SqlError> {
-        let Ok(name @ Name { schema: Some(_), .. }) = Name::parse_in(&self.database, text) else { return Ok(()) };
+        let Ok(name @ QualifiedName { schema: Some(_), .. }) = QualifiedName::parse_in(&self.database, text) else {
+            return Ok(());
+        };
         self.namespace_of(&name).map_or(Ok(()), |namespace| self.check_lookup(namespace))
     }
 
@@ -130,14 +132,14 @@ impl Relations for StatementCatalog {
         self.is_in_view
     }
 
-    fn function(&self, name: &str, environment: &Arc<Environment>) -> Option<Arc<ScalarUDF>> {
+    fn function(&self, name: &str, environment: &Arc<StatementEnvironment>) -> Option<Arc<ScalarUDF>> {
         maintenance::find(name, self, environment)
             .or_else(|| catalog_functions::find(name, self, environment))
             .or_else(|| system::find_function(name, self, environment))
             .or_else(|| sequence_functions::find(name, self, environment))
     }
 
-    fn user_functions(&self, name: &Name) -> Result<Vec<Arc<Function>>, SqlError> {
+    fn user_functions(&self, name: &QualifiedName) -> Result<Vec<Arc<FunctionOverload>>, SqlError> {
         let callees = self.callees(name, false)?;
         if callees.is_empty() {
             // Scripts name the schema into which they have installed TimescaleDB, which may be any.
@@ -151,31 +153,35 @@ impl Relations for StatementCatalog {
         Ok(callees.into_iter().map(|callee| Arc::new(described(callee, &enums))).collect())
     }
 
-    fn routine(&self, call: &Call, environment: &Arc<Environment>) -> Result<Arc<ScalarUDF>, SqlError> {
+    fn routine(
+        &self,
+        call: &ResolvedCall,
+        environment: &Arc<StatementEnvironment>,
+    ) -> Result<Arc<ScalarUDF>, SqlError> {
         kernel_of(call, self, environment)
     }
 
     fn has_visible_effects(&self, routine: &str) -> bool {
-        let host = self.overlay.host.as_ref().and_then(|host| host.downcast_ref::<Arc<dyn Host>>());
+        let host = self.overlay.host.as_ref().and_then(|host| host.downcast_ref::<Arc<dyn FunctionHost>>());
         host.is_some_and(|host| host.has_visible_effects(routine, self))
     }
 
     fn subplan_runner(&self) -> Option<Arc<dyn SubplanRunner>> {
-        Some(Arc::<dyn Host>::clone(self.overlay.host.as_ref()?.downcast_ref()?))
+        Some(Arc::<dyn FunctionHost>::clone(self.overlay.host.as_ref()?.downcast_ref()?))
     }
 
-    fn objects(&self) -> Arc<dyn Objects> {
+    fn objects(&self) -> Arc<dyn ObjectLookup> {
         Arc::new(StatementObjects::new(self.clone()))
     }
 
-    fn enums(&self) -> Enums {
-        let of = |object: &Arc<Object>| {
+    fn enums(&self) -> EnumTypes {
+        let of = |object: &Arc<SchemaObject>| {
             let ObjectKind::Enum(labels) = &object.kind else { return None };
             let (namespace, name) = (object.namespace.clone(), object.name.clone());
-            let is_visible = self.namespace_of(&Name { schema: None, name: name.clone() }) == Some(&namespace);
+            let is_visible = self.namespace_of(&QualifiedName { schema: None, name: name.clone() }) == Some(&namespace);
             Some(Arc::new(EnumType { oid: object.oid, namespace, name, is_visible, labels: labels.clone() }))
         };
-        Enums(self.overlay.objects_of(&self.view).filter_map(of).collect())
+        EnumTypes(self.overlay.objects_of(&self.view).filter_map(of).collect())
     }
 }
 

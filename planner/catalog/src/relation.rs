@@ -4,17 +4,17 @@
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_proto::ChunkId;
 use meridian_proto::catalog::{Chunk, ChunkState, Hypertable, Table};
 pub(crate) use meridian_proto::continuous::INTERNAL;
 use meridian_proto::sqlstate::{HYPERTABLE_NOT_EXIST, INVALID_PARAMETER_VALUE, UNDEFINED_TABLE};
 
-use crate::continuous::Aggregate;
+use crate::continuous::ResolvedAggregate;
 use crate::statement_catalog::{StatementCatalog, without_hidden};
 
 #[derive(Clone, Debug)]
-pub enum Relation {
+pub enum TableOrChunk {
     Table(Arc<Table>),
     Chunk(Arc<Table>, Arc<Chunk>),
 }
@@ -36,7 +36,7 @@ fn parse_chunk_name(name: &str) -> Option<(u32, ChunkId)> {
     Some((hypertable.parse().ok()?, ChunkId(chunk.parse().ok()?)))
 }
 
-impl Relation {
+impl TableOrChunk {
     /// The name without its schema, as in messages.
     pub(crate) fn name(&self) -> String {
         match self {
@@ -51,35 +51,35 @@ impl Relation {
 impl StatementCatalog {
     /// # Errors
     /// 42P01 if there is no such relation, 42602 if the text is not a valid name.
-    pub(crate) fn relation(&self, text: &str) -> Result<Relation, SqlError> {
+    pub(crate) fn relation(&self, text: &str) -> Result<TableOrChunk, SqlError> {
         if let Ok(oid) = text.trim().parse::<u32>() {
             return self.relation_by_oid(oid);
         }
-        let name = Name::parse_in(&self.database, text)?;
-        let found = self.named_chunk(&name).or_else(|| self.storage(&name).map(Relation::Table));
+        let name = QualifiedName::parse_in(&self.database, text)?;
+        let found = self.named_chunk(&name).or_else(|| self.storage(&name).map(TableOrChunk::Table));
         found.ok_or_else(|| name.not_found())
     }
 
-    fn relation_by_oid(&self, oid: u32) -> Result<Relation, SqlError> {
-        let table = self.tables().into_iter().find(|table| table.id.0 == oid).map(Relation::Table);
+    fn relation_by_oid(&self, oid: u32) -> Result<TableOrChunk, SqlError> {
+        let table = self.tables().into_iter().find(|table| table.id.0 == oid).map(TableOrChunk::Table);
         let chunk = || self.chunk(self.view.chunks().find(|chunk| chunk.oid == oid)?);
         let missing = || SqlError::new(UNDEFINED_TABLE, format!("relation with OID {oid} does not exist"));
-        let stored = || Some(Relation::Table(self.aggregate_by_oid(oid)?.materialization));
+        let stored = || Some(TableOrChunk::Table(self.aggregate_by_oid(oid)?.materialization));
         table.or_else(stored).or_else(chunk).ok_or_else(missing)
     }
 
-    pub fn named_chunk(&self, Name { schema, name }: &Name) -> Option<Relation> {
+    pub fn named_chunk(&self, QualifiedName { schema, name }: &QualifiedName) -> Option<TableOrChunk> {
         let (_, id) = parse_chunk_name(name).filter(|_| schema.as_deref() == Some(INTERNAL))?;
         // Compared with the chunk's real name. Others could be parsed to the same numbers, such as one with leading
         // zeros.
         self.chunk(self.view.chunk(id)?).filter(|relation| relation.name().ends_with(name))
     }
 
-    fn chunk(&self, chunk: &Arc<Chunk>) -> Option<Relation> {
+    fn chunk(&self, chunk: &Arc<Chunk>) -> Option<TableOrChunk> {
         let table = self.view.table(chunk.table)?;
         let table = self.overlay.table(table)?;
         let is_there = chunk.state == ChunkState::Active && table.hypertable().is_some();
-        is_there.then(|| Relation::Chunk(table, Arc::clone(chunk)))
+        is_there.then(|| TableOrChunk::Chunk(table, Arc::clone(chunk)))
     }
 
     /// Finds the hypertable with this name.
@@ -88,7 +88,7 @@ impl StatementCatalog {
     /// TS001 for a table that is not a hypertable.
     pub(crate) fn hypertable(&self, text: &str) -> Result<Arc<Table>, SqlError> {
         match self.relation(text)? {
-            Relation::Table(table) if table.hypertable().is_some() => Ok(table),
+            TableOrChunk::Table(table) if table.hypertable().is_some() => Ok(table),
             other => {
                 let message = format!("\"{}\" is not a hypertable or a continuous aggregate", other.name());
                 Err(SqlError::new(HYPERTABLE_NOT_EXIST, message)
@@ -98,9 +98,9 @@ impl StatementCatalog {
     }
 
     /// Finds the continuous aggregate with this name, which must belong to the statement's role.
-    pub fn owned_aggregate(&self, text: &str) -> Result<Aggregate, SqlError> {
+    pub fn owned_aggregate(&self, text: &str) -> Result<ResolvedAggregate, SqlError> {
         let relation = self.relation(text)?;
-        let found = if let Relation::Table(table) = &relation { self.aggregate_in(table.id) } else { None };
+        let found = if let TableOrChunk::Table(table) = &relation { self.aggregate_in(table.id) } else { None };
         let other = || {
             SqlError::new(
                 INVALID_PARAMETER_VALUE,

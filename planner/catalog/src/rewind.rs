@@ -10,7 +10,7 @@ use meridian_hyperfunctions::BucketGrid;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_physical::latest_time::latest_time;
 use meridian_planner_physical::source::{ClusterSource, ReadStamp};
-use meridian_proto::continuous::{Continuous, Progress};
+use meridian_proto::continuous::{ContinuousView, RefreshState};
 use meridian_proto::{Refusal, TimeRange, TimeUs, Ts};
 use tokio::time::Instant;
 
@@ -20,17 +20,17 @@ use crate::continuous::{range_of, time_column};
 const META_WAIT: Duration = Duration::from_secs(15);
 
 /// `aggregate` has the refresh state of the backup, and its tables have been loaded with the commits up to `mark`.
-pub(crate) fn rewind_progress<'a>(
+pub(crate) fn rewind_refresh_state<'a>(
     cluster: &'a Cluster,
-    aggregate: &'a Continuous,
+    aggregate: &'a ContinuousView,
     mark: Ts,
-) -> BoxFuture<'a, Result<Progress, Refusal>> {
+) -> BoxFuture<'a, Result<RefreshState, Refusal>> {
     let refusal = |error: SqlError| Refusal::Statement { sqlstate: error.sqlstate, message: error.message };
-    progress_at(cluster, aggregate, mark).map_err(refusal).boxed()
+    refresh_state_at(cluster, aggregate, mark).map_err(refusal).boxed()
 }
 
 /// A bucket is current if it was so in the backup, and neither its stored rows nor its source changed after `mark`.
-async fn progress_at(cluster: &Cluster, aggregate: &Continuous, mark: Ts) -> Result<Progress, SqlError> {
+async fn refresh_state_at(cluster: &Cluster, aggregate: &ContinuousView, mark: Ts) -> Result<RefreshState, SqlError> {
     let deadline = Instant::now() + META_WAIT;
     let (snapshot, version) = cluster.meta.timestamp(deadline).await?;
     let view = cluster.catalog.wait_for(version, deadline).await?;
@@ -40,7 +40,8 @@ async fn progress_at(cluster: &Cluster, aggregate: &Continuous, mark: Ts) -> Res
     let before_mark = Ts(mark.0.saturating_sub(1));
     let chunks: Vec<_> = view.chunks_of(table.id).map(|chunk| chunk.id).collect();
     let undone = cluster.changes_of(&chunks, before_mark, snapshot).await?;
-    let progress = Progress { snapshot: aggregate.progress.snapshot.min(before_mark), ..aggregate.progress.clone() };
+    let progress =
+        RefreshState { snapshot: aggregate.refresh_state.snapshot.min(before_mark), ..aggregate.refresh_state.clone() };
     if undone.is_empty() {
         return Ok(progress);
     }
@@ -54,5 +55,5 @@ async fn progress_at(cluster: &Cluster, aggregate: &Continuous, mark: Ts) -> Res
         let buckets = TimeRange { end: end_of(change.max), ..range_of(change.min, change.max, time) };
         stale.with(grid.times_of(grid.around(buckets)).ranges()).bounded()
     });
-    Ok(Progress { watermark: last.map_or(TimeUs::NEG_INFINITY, end_of), stale, ..progress })
+    Ok(RefreshState { watermark: last.map_or(TimeUs::NEG_INFINITY, end_of), stale, ..progress })
 }

@@ -4,27 +4,27 @@
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_logical::relations::{AppliedPolicies, Relations};
+use meridian_planner_logical::relations::{AppliedPolicies, RelationProvider};
 use meridian_planner_physical::table::TableReader;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::catalog::Table;
 use meridian_proto::continuous::INTERNAL;
-use meridian_proto::object::Object;
+use meridian_proto::object::SchemaObject;
 use meridian_proto::role::EVERYBODY;
 use meridian_proto::row_security::Policy;
 use meridian_proto::sqlstate::INSUFFICIENT_PRIVILEGE;
 
-use crate::actor::Actor;
-use crate::continuous::Aggregate;
-use crate::relation::Relation;
+use crate::actor::EffectiveRole;
+use crate::continuous::ResolvedAggregate;
+use crate::relation::TableOrChunk;
 use crate::statement_catalog::{NamedTables, PUBLIC, PolicySubject, StatementCatalog};
 
 impl StatementCatalog {
-    pub(crate) fn applied_policies(&self, name: &Name) -> Result<Option<AppliedPolicies>, SqlError> {
+    pub(crate) fn applied_policies(&self, name: &QualifiedName) -> Result<Option<AppliedPolicies>, SqlError> {
         let Some(subject) = self.subject().filter(|subject| !subject.bypasses_row_security) else { return Ok(None) };
         let table = match self.named_chunk(name) {
-            Some(Relation::Chunk(table, _)) => Some(table),
+            Some(TableOrChunk::Chunk(table, _)) => Some(table),
             _ => self.storage(name),
         };
         let Some(table) = table.filter(|table| self.hides_rows_from(subject, table)) else { return Ok(None) };
@@ -35,7 +35,7 @@ impl StatementCatalog {
         let own = self.restricts(subject, &table).then(|| policies_for(subject, &table).cloned().collect());
         let mut aggregate = None;
         if let Some(stored) = self.stored_aggregate(&table).filter(|stored| self.inherits(subject, stored)) {
-            let unchecked: Box<dyn Relations> = Box::new(self.within_policy().unchecked());
+            let unchecked: Box<dyn RelationProvider> = Box::new(self.within_policy().unchecked());
             aggregate = Some((parse_query_text(&stored.query)?, unchecked));
         }
         Ok(Some(AppliedPolicies { table, own, relations: Box::new(self.within_policy()), aggregate }))
@@ -66,7 +66,7 @@ impl StatementCatalog {
     }
 
     /// A refresh runs the functions of the aggregate's owner on all rows, so no policy may keep rows from that role.
-    pub fn check_aggregate_owner(&self, aggregate: &Aggregate) -> Result<(), SqlError> {
+    pub fn check_aggregate_owner(&self, aggregate: &ResolvedAggregate) -> Result<(), SqlError> {
         let owner = self.owner_of(&aggregate.object);
         let is_foreign =
             |table: &Arc<Table>| !owner.bypasses_row_security && !owner.owns(&self.view.access(table.id.0));
@@ -101,7 +101,7 @@ impl StatementCatalog {
         TableReader { hides_rows: self.hides_rows(table), ..self.reader() }
     }
 
-    pub(crate) fn subject_within(&self, view: &Object) -> PolicySubject {
+    pub(crate) fn subject_within(&self, view: &SchemaObject) -> PolicySubject {
         match self.subject() {
             None => PolicySubject::Exempt,
             Some(reader) if view.continuous().is_some() => PolicySubject::Reader(Arc::clone(reader)),
@@ -109,7 +109,7 @@ impl StatementCatalog {
         }
     }
 
-    fn subject(&self) -> Option<&Arc<Actor>> {
+    fn subject(&self) -> Option<&Arc<EffectiveRole>> {
         match &self.policy_subject {
             PolicySubject::Privileged | PolicySubject::ExemptOn(_) => self.view_owner.as_ref().or(Some(&self.actor)),
             PolicySubject::Reader(reader) => Some(reader),
@@ -117,29 +117,29 @@ impl StatementCatalog {
         }
     }
 
-    fn hides_rows_from(&self, role: &Actor, table: &Table) -> bool {
+    fn hides_rows_from(&self, role: &EffectiveRole, table: &Table) -> bool {
         !role.bypasses_row_security
             && (self.restricts(role, table)
                 || self.stored_aggregate(table).is_some_and(|stored| self.inherits(role, &stored)))
     }
 
     /// Whether the table's own policies hold for a role without BYPASSRLS.
-    fn restricts(&self, role: &Actor, table: &Table) -> bool {
+    fn restricts(&self, role: &EffectiveRole, table: &Table) -> bool {
         table.row_security.is_enabled
             && (table.row_security.is_forced || !role.owns(&self.view.access(table.id.0)))
             && !matches!(self.policy_subject, PolicySubject::ExemptOn(id) if id == table.id)
     }
 
-    fn inherits(&self, role: &Actor, aggregate: &Aggregate) -> bool {
+    fn inherits(&self, role: &EffectiveRole, aggregate: &ResolvedAggregate) -> bool {
         !self.protected_sources(aggregate).is_ok_and(|sources| sources.iter().all(|table| !self.restricts(role, table)))
     }
 
-    fn stored_aggregate(&self, table: &Table) -> Option<Aggregate> {
+    fn stored_aggregate(&self, table: &Table) -> Option<ResolvedAggregate> {
         (table.namespace == INTERNAL).then(|| self.untracked().aggregate_in(table.id))?
     }
 
     /// The tables with row-level security that an aggregate reads, also through the aggregates below it.
-    fn protected_sources(&self, aggregate: &Aggregate) -> Result<Vec<Arc<Table>>, SqlError> {
+    fn protected_sources(&self, aggregate: &ResolvedAggregate) -> Result<Vec<Arc<Table>>, SqlError> {
         let mut protected = Vec::new();
         if self.has_row_security() {
             let catalog = self.within_policy().untracked();
@@ -163,7 +163,7 @@ impl StatementCatalog {
     }
 }
 
-fn policies_for<'a>(role: &'a Actor, table: &'a Table) -> impl Iterator<Item = &'a Policy> {
+fn policies_for<'a>(role: &'a EffectiveRole, table: &'a Table) -> impl Iterator<Item = &'a Policy> {
     table
         .row_security
         .policies

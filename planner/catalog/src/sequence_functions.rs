@@ -10,16 +10,16 @@ use datafusion::common::Result;
 use datafusion::logical_expr::{
     ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature, Volatility,
 };
-use meridian_planner_base::environment::Environment;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
-use meridian_planner_syntax::name::Name;
-use meridian_proto::object::{Object, ObjectKind, Sequence};
+use meridian_planner_syntax::name::QualifiedName;
+use meridian_proto::object::{ObjectKind, SchemaObject, Sequence};
+use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::{
     NUMERIC_VALUE_OUT_OF_RANGE, OBJECT_NOT_IN_PREREQUISITE_STATE, UNDEFINED_TABLE, WRONG_OBJECT_TYPE,
 };
-use meridian_proto::workspace::workspace_of;
 
 use crate::statement_catalog::StatementCatalog;
 
@@ -43,7 +43,11 @@ impl Function {
 }
 
 /// The sequence function of that name for a statement; `None` for other names.
-pub(crate) fn find(name: &str, catalog: &StatementCatalog, environment: &Arc<Environment>) -> Option<Arc<ScalarUDF>> {
+pub(crate) fn find(
+    name: &str,
+    catalog: &StatementCatalog,
+    environment: &Arc<StatementEnvironment>,
+) -> Option<Arc<ScalarUDF>> {
     let (function, arguments): (_, &[usize]) = match name {
         "nextval" => (Function::Next, &[1]),
         "currval" => (Function::Current, &[1]),
@@ -68,7 +72,7 @@ struct SequenceFunction {
     function: Function,
     signature: Signature,
     catalog: StatementCatalog,
-    environment: Arc<Environment>,
+    environment: Arc<StatementEnvironment>,
 }
 
 impl PartialEq for SequenceFunction {
@@ -147,18 +151,18 @@ impl SequenceFunction {
         }
     }
 
-    fn only(&self, names: &ArrayRef) -> Result<Option<Object>, SqlError> {
+    fn only(&self, names: &ArrayRef) -> Result<Option<SchemaObject>, SqlError> {
         let first = if names.is_empty() { return Ok(None) } else { names.slice(0, 1) };
         let is_one = (1..names.len()).all(|row| names.slice(row, 1).as_ref() == first.as_ref());
         if is_one { self.named(names, 0) } else { Ok(None) }
     }
 
-    fn check(&self, sequence: &Object) -> Result<(), SqlError> {
+    fn check(&self, sequence: &SchemaObject) -> Result<(), SqlError> {
         self.catalog.check_sequence(sequence, self.function.privileges())?;
         let overlay = &self.catalog.overlay;
         // A read-only transaction may change a temporary sequence, unless it reads the past.
         let is_exempt =
-            overlay.has_writing_caller || (overlay.past.is_none() && workspace_of(&sequence.namespace).is_some());
+            overlay.has_writing_caller || (overlay.past.is_none() && pending_ddl_of(&sequence.namespace).is_some());
         if (is_exempt && !self.catalog.view.is_standby()) || matches!(self.function, Function::Current | Function::Last)
         {
             return Ok(());
@@ -167,7 +171,7 @@ impl SequenceFunction {
     }
 
     /// The sequence with this name or oid.
-    fn named(&self, names: &ArrayRef, row: usize) -> Result<Option<Object>, SqlError> {
+    fn named(&self, names: &ArrayRef, row: usize) -> Result<Option<SchemaObject>, SqlError> {
         if names.is_null(row) {
             return Ok(None);
         }
@@ -178,16 +182,16 @@ impl SequenceFunction {
             let found = self.catalog.objects().into_iter().find(|object| i64::from(object.oid) == oid);
             let object = found.ok_or_else(missing)?;
             self.check(&object)?;
-            return Ok(Some(Object::clone(&object)));
+            return Ok(Some(SchemaObject::clone(&object)));
         }
         let names = cast(names, &DataType::Utf8)?;
-        let name = Name::parse_in(&self.catalog.database, names.as_string::<i32>().value(row))?;
+        let name = QualifiedName::parse_in(&self.catalog.database, names.as_string::<i32>().value(row))?;
         let object = self.catalog.object(&name).ok_or_else(|| name.not_found())?;
         if !matches!(object.kind, ObjectKind::Sequence(_)) {
             return Err(SqlError::new(WRONG_OBJECT_TYPE, format!("\"{}\" is not a sequence", name.name)));
         }
         self.check(&object)?;
-        Ok(Some(Object::clone(&object)))
+        Ok(Some(SchemaObject::clone(&object)))
     }
 
     /// `setval(sequence, value [, is_called])`

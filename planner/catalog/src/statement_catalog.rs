@@ -9,53 +9,53 @@ use datafusion::catalog::TableProvider;
 use datafusion::datasource::{ViewTable, provider_as_source};
 use datafusion::logical_expr::LogicalPlanBuilder;
 use meridian_cluster::CatalogView;
-use meridian_planner_base::activity::Activity;
+use meridian_planner_base::activity::ActivityRegistry;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::settings::Settings;
+use meridian_planner_base::settings::SessionSettings;
+use meridian_planner_physical::analyze::StatisticsCollector;
 use meridian_planner_physical::maintenance::ChunkMaintenance;
 use meridian_planner_physical::source::FragmentSource;
-use meridian_planner_physical::survey::Surveyor;
 use meridian_planner_physical::table::{MeridianTable, TableReader};
-use meridian_planner_syntax::name::{Name, TEMPORARY};
+use meridian_planner_syntax::name::{QualifiedName, TEMPORARY};
 use meridian_proto::catalog::{CatalogDelta, CatalogObject, CatalogObjectKey, Hypertable, Table, TableKind};
-use meridian_proto::command::Command;
-use meridian_proto::continuous::Progress;
+use meridian_proto::command::MetaCommand;
+use meridian_proto::continuous::RefreshState;
 use meridian_proto::database::DatabaseChange;
-use meridian_proto::object::{Comment, Object, ObjectKind};
-use meridian_proto::role::{Access, AccessChange, ObjectName};
+use meridian_proto::object::{ObjectComment, ObjectKind, SchemaObject};
+use meridian_proto::pending_ddl::pending_ddl_of;
+use meridian_proto::role::{AccessChange, ObjectAcl, ObjectName};
 use meridian_proto::sqlstate::WRONG_OBJECT_TYPE;
-use meridian_proto::time_mark::TimeMark;
-use meridian_proto::workspace::workspace_of;
+use meridian_proto::time_index::TimeIndexEntry;
 use meridian_proto::{CatalogVersion, ChunkId, ColumnId, NodeId, TableId};
 
-use crate::actor::Actor;
-use crate::backups::Backups;
+use crate::actor::EffectiveRole;
+use crate::backups::BackupAccess;
 
 pub const PUBLIC: &str = "public";
 
 /// The part of a statement's catalog that only its own session sees, above all the DDL of the open transaction.
 #[derive(Clone, Debug, Default)]
-pub struct Overlay {
+pub struct CatalogOverlay {
     pub created: Vec<TableId>,
     pub dropped: Vec<TableId>,
     /// Empty tables that get other dimensions at the commit.
     pub repartitioned: Vec<TableId>,
     /// Sequences, views, types and schemas that the transaction created or changed.
-    pub objects: Vec<Arc<Object>>,
+    pub objects: Vec<Arc<SchemaObject>>,
     pub dropped_objects: Vec<u32>,
     pub dropped_chunks: Arc<BTreeMap<ChunkId, DroppedChunk>>,
     /// Definitions of the created and altered tables.
     pub altered: BTreeMap<TableId, Arc<Table>>,
-    pub comments: Vec<Comment>,
+    pub comments: Vec<ObjectComment>,
     pub database_changes: Vec<DatabaseChange>,
     /// Changes of owners and privileges, with the OIDs of their objects.
     pub access: Vec<(u32, AccessChange)>,
     /// Refresh states of the continuous aggregates that the transaction has refreshed, by OID.
-    pub refreshed: BTreeMap<u32, Progress>,
+    pub refreshed: BTreeMap<u32, RefreshState>,
     /// The catalog at the snapshot that the transaction keeps.
     pub first_view: Option<Arc<CatalogView>>,
     /// Changes of jobs and of dimensions, made by functions.
-    pub jobs: Vec<Command>,
+    pub jobs: Vec<MetaCommand>,
     /// SQL schema of the session's temporary tables.
     pub temporary: Option<String>,
     /// The session that runs users' functions. Its type depends on this catalog, so it is not named here.
@@ -66,15 +66,15 @@ pub struct Overlay {
     pub has_writing_caller: bool,
     /// The data node to whose chunks `distributed_exec` limits the hypertables.
     pub node: Option<NodeId>,
-    pub past: Option<Past>,
+    pub past: Option<AsOfState>,
     /// Tables into which the statement may insert through a view, and whose identity columns it may thus advance.
     pub inserted_through_views: Vec<TableId>,
 }
 
 /// The earlier state that a transaction `AS OF SYSTEM TIME` reads.
 #[derive(Clone, Debug)]
-pub struct Past {
-    pub mark: TimeMark,
+pub struct AsOfState {
+    pub time_entry: TimeIndexEntry,
     /// Version of the last statement's view, and the sorted OIDs of the tables and objects that are unchanged since the
     /// past snapshot. `None` before the first snapshot, when statements are only described.
     pub unaltered: Option<(CatalogVersion, Arc<[u32]>)>,
@@ -91,10 +91,10 @@ pub struct DroppedChunk {
     /// Whether the chunk still has its rows, which the transaction must not see.
     pub is_hidden: bool,
     /// Number of the transaction's write batches in the chunk when it was hidden or emptied.
-    pub pieces: u32,
+    pub write_batch_count: u32,
 }
 
-impl Overlay {
+impl CatalogOverlay {
     /// The view with the transaction's grants, and without the dropped chunks that still have their rows.
     pub fn apply_to(&self, view: Arc<CatalogView>) -> Arc<CatalogView> {
         let view = self.apply_access(view);
@@ -109,7 +109,7 @@ impl Overlay {
 
     /// Notes a GRANT, a REVOKE or a new owner. A name without an object is rejected at the commit.
     pub fn note_access(&mut self, view: &CatalogView, name: &ObjectName, change: AccessChange) {
-        let is_schema = |object: &Object| object.kind == ObjectKind::Schema;
+        let is_schema = |object: &SchemaObject| object.kind == ObjectKind::Schema;
         let oids: Vec<u32> = match name {
             ObjectName::Database(id) => vec![id.0],
             ObjectName::Schema(name) if name == PUBLIC => vec![view.current_database().public_schema()],
@@ -119,8 +119,9 @@ impl Overlay {
             ObjectName::Relation { namespace, name } => match self.find(view, namespace, name) {
                 Some(table) => {
                     // The query of a materialized view has the owner of its table.
-                    let is_query =
-                        |object: &&Arc<Object>| object.materialized().is_some_and(|stored| stored.table == table.id);
+                    let is_query = |object: &&Arc<SchemaObject>| {
+                        object.materialized().is_some_and(|stored| stored.table == table.id)
+                    };
                     let query = matches!(change, AccessChange::Own(_)).then(|| self.objects_of(view).find(is_query));
                     [table.id.0].into_iter().chain(query.flatten().map(|query| query.oid)).collect()
                 }
@@ -183,7 +184,7 @@ impl Overlay {
     }
 
     /// The objects of the catalog with the transaction's changes.
-    pub fn objects_of<'a>(&'a self, view: &'a CatalogView) -> impl Iterator<Item = &'a Arc<Object>> {
+    pub fn objects_of<'a>(&'a self, view: &'a CatalogView) -> impl Iterator<Item = &'a Arc<SchemaObject>> {
         let stored = view.objects().filter(|object| self.objects.iter().all(|own| own.oid != object.oid));
         stored
             .chain(&self.objects)
@@ -191,14 +192,14 @@ impl Overlay {
     }
 
     fn shows(&self, namespace: &str) -> bool {
-        workspace_of(namespace).is_none() || self.temporary.as_deref() == Some(namespace)
+        pending_ddl_of(namespace).is_none() || self.temporary.as_deref() == Some(namespace)
     }
 }
 
 fn with_access(view: &CatalogView, changes: &[(u32, AccessChange)]) -> Arc<CatalogView> {
     let mut changed = BTreeMap::new();
     for (oid, change) in changes {
-        changed.entry(*oid).or_insert_with(|| Access::clone(&view.access(*oid))).change(*change);
+        changed.entry(*oid).or_insert_with(|| ObjectAcl::clone(&view.access(*oid))).change(*change);
     }
     let changed = changed.into_values().map(CatalogObject::Access).collect();
     let delta = CatalogDelta { from: view.version(), to: view.version(), changed, removed: Vec::new() };
@@ -225,22 +226,22 @@ pub fn has_hidden(table: &Table) -> bool {
 
 /// Commands of functions in a transaction block, which the session makes a part of the transaction's DDL.
 #[derive(Clone, Debug, Default)]
-pub struct Deferred(Arc<Mutex<Vec<Command>>>);
+pub struct DeferredCommands(Arc<Mutex<Vec<MetaCommand>>>);
 
-impl Deferred {
-    pub fn push(&self, command: Command) {
+impl DeferredCommands {
+    pub fn push(&self, command: MetaCommand) {
         self.lock().push(command);
     }
 
-    pub fn commands(&self) -> Vec<Command> {
+    pub fn commands(&self) -> Vec<MetaCommand> {
         self.lock().clone()
     }
 
-    pub fn take(&self) -> Vec<Command> {
+    pub fn take(&self) -> Vec<MetaCommand> {
         std::mem::take(&mut *self.lock())
     }
 
-    fn lock(&self) -> MutexGuard<'_, Vec<Command>> {
+    fn lock(&self) -> MutexGuard<'_, Vec<MetaCommand>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -250,35 +251,35 @@ impl Deferred {
 pub struct StatementCatalog {
     pub view: Arc<CatalogView>,
     /// The role that the statement runs as.
-    pub actor: Arc<Actor>,
-    pub overlay: Arc<Overlay>,
+    pub actor: Arc<EffectiveRole>,
+    pub overlay: Arc<CatalogOverlay>,
     pub source: Arc<dyn FragmentSource>,
     /// Whether a name is a relation of `pg_catalog`, which hides tables of other schemas.
     pub is_system_name: fn(&str) -> bool,
     pub maintenance: Arc<dyn ChunkMaintenance>,
     /// `None` without a cluster.
-    pub backups: Option<Backups>,
+    pub backups: Option<BackupAccess>,
     pub database: String,
     /// Schemas in which names without one are searched, after the temporary schema.
     pub search_path: Vec<String>,
     /// Whether names are those of a view's text, which temporary tables must not shadow.
     pub is_in_view: bool,
     /// The role whose privileges on relations count within a view; `None` outside, and with `security_invoker`.
-    pub view_owner: Option<Arc<Actor>>,
+    pub view_owner: Option<Arc<EffectiveRole>>,
     pub policy_subject: PolicySubject,
     /// The session's count of relations that `view_owner` may read and `actor` may not.
     pub privileged_reads: Arc<AtomicU64>,
     /// Whether plans may use specialized scan strategies instead of the plain scan.
-    pub leaves: bool,
+    pub uses_scan_strategies: bool,
     /// Takes the statistics of tables.
-    pub surveyor: Arc<Surveyor>,
+    pub statistics_collector: Arc<StatisticsCollector>,
     /// Settings of the session, which the system catalogs show.
-    pub settings: Arc<Mutex<Settings>>,
+    pub settings: Arc<Mutex<SessionSettings>>,
     /// Sessions of the access node.
-    pub activity: Arc<Activity>,
+    pub activity: Arc<ActivityRegistry>,
     pub named: NamedTables,
     /// Changes by functions that wait for the commit; `None` outside of a transaction block.
-    pub deferred: Option<Deferred>,
+    pub deferred: Option<DeferredCommands>,
     /// Whether the statement runs between BEGIN and COMMIT.
     pub is_in_block: bool,
 }
@@ -292,7 +293,7 @@ pub enum PolicySubject {
     /// The same, except on a table that its owner's DDL rewrites.
     ExemptOn(TableId),
     /// The reader of the continuous aggregate whose query this is.
-    Reader(Arc<Actor>),
+    Reader(Arc<EffectiveRole>),
     /// No role: constraints and refreshes see all rows.
     Exempt,
 }
@@ -339,7 +340,7 @@ impl NamedTables {
 
 impl StatementCatalog {
     /// Finds the table with this name.
-    pub fn resolve(&self, name: &Name) -> Option<Arc<Table>> {
+    pub fn resolve(&self, name: &QualifiedName) -> Option<Arc<Table>> {
         if name.schema.is_none() && (self.is_system_name)(&name.name) {
             return None;
         }
@@ -356,7 +357,7 @@ impl StatementCatalog {
     }
 
     /// The schemas in which a name is searched, in order.
-    pub fn namespaces<'a>(&'a self, name: &'a Name) -> impl Iterator<Item = &'a str> {
+    pub fn namespaces<'a>(&'a self, name: &'a QualifiedName) -> impl Iterator<Item = &'a str> {
         let schema = name.schema.as_deref();
         let temporary =
             self.overlay.temporary.as_deref().filter(|_| schema.map_or(!self.is_in_view, |schema| schema == TEMPORARY));
@@ -370,14 +371,14 @@ impl StatementCatalog {
     }
 
     /// The first searched schema that has a table or an object of this name.
-    pub fn namespace_of<'a>(&'a self, name: &'a Name) -> Option<&'a str> {
+    pub fn namespace_of<'a>(&'a self, name: &'a QualifiedName) -> Option<&'a str> {
         self.namespaces(name).find(|namespace| {
             self.overlay.find(&self.view, namespace, &name.name).is_some()
                 || self.object_in(namespace, &name.name).is_some()
         })
     }
 
-    fn object_in(&self, namespace: &str, name: &str) -> Option<&Arc<Object>> {
+    fn object_in(&self, namespace: &str, name: &str) -> Option<&Arc<SchemaObject>> {
         self.overlay
             .objects_of(&self.view)
             .find(|object| object.name == name && object.namespace == namespace && object.kind != ObjectKind::Schema)
@@ -412,28 +413,34 @@ impl StatementCatalog {
         all
     }
 
-    pub(crate) fn settings(&self) -> MutexGuard<'_, Settings> {
+    pub(crate) fn settings(&self) -> MutexGuard<'_, SessionSettings> {
         self.settings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Reads the tables of this catalog.
     pub fn reader(&self) -> TableReader {
         let (view, source) = (Arc::clone(&self.view), Arc::clone(&self.source));
-        TableReader { view, source, leaves: self.leaves, surveyor: Arc::clone(&self.surveyor), hides_rows: false }
+        TableReader {
+            view,
+            source,
+            uses_scan_strategies: self.uses_scan_strategies,
+            statistics_collector: Arc::clone(&self.statistics_collector),
+            hides_rows: false,
+        }
     }
 
     /// Sequences, views, types and schemas, with the transaction's changes.
-    pub fn objects(&self) -> Vec<Arc<Object>> {
+    pub fn objects(&self) -> Vec<Arc<SchemaObject>> {
         self.overlay.objects_of(&self.view).cloned().collect()
     }
 
     /// Finds the sequence, view or type with this name.
-    pub fn object(&self, name: &Name) -> Option<Arc<Object>> {
+    pub fn object(&self, name: &QualifiedName) -> Option<Arc<SchemaObject>> {
         self.object_in(self.namespace_of(name)?, &name.name).cloned()
     }
 
     /// Finds a table to write to; fails if there is none.
-    pub fn target(&self, name: &Name) -> Result<Arc<Table>, SqlError> {
+    pub fn target(&self, name: &QualifiedName) -> Result<Arc<Table>, SqlError> {
         let table = self.resolve(name).ok_or_else(|| match self.object(name) {
             Some(_) => SqlError::new(WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", name.name)),
             None => name.not_found(),
@@ -450,7 +457,7 @@ impl StatementCatalog {
     }
 
     /// The hidden view that fills a table; `None` unless the table is a materialized view.
-    pub fn query_of(&self, table: TableId) -> Option<&Arc<Object>> {
+    pub fn query_of(&self, table: TableId) -> Option<&Arc<SchemaObject>> {
         self.overlay.objects_of(&self.view).find(|object| object.materialized().is_some_and(|of| of.table == table))
     }
 

@@ -15,7 +15,7 @@ mod cached;
 
 mod enums;
 mod domains;
-mod code;
+mod user_routines;
 mod row_policies;
 mod comments;
 mod constraints;
@@ -55,8 +55,8 @@ use datafusion::common::Result;
 
 pub use self::constants::EXTENSION;
 pub(crate) use self::definitions::PG_CATALOG;
-use self::definitions::{Definition, INFORMATION_SCHEMA};
-pub use self::expressions::Spelling;
+use self::definitions::{INFORMATION_SCHEMA, SystemRelation};
+pub use self::expressions::ExpressionDeparser;
 pub use self::extensions::is_optional_extension;
 pub(crate) use self::functions::find as find_function;
 pub(crate) use self::objects::StatementObjects;
@@ -102,18 +102,18 @@ pub(crate) fn system_table(
     Some(VirtualTable::of_batches(Arc::clone(&definition.arrow), move || read(definition, &catalog)))
 }
 
-fn read(definition: &Definition, catalog: &StatementCatalog) -> Result<Vec<RecordBatch>> {
+fn read(definition: &SystemRelation, catalog: &StatementCatalog) -> Result<Vec<RecordBatch>> {
     Ok(vec![constant(definition)?, cached::rows(catalog, definition, || compute(definition, catalog))?])
 }
 
-fn compute(definition: &Definition, catalog: &StatementCatalog) -> Result<RecordBatch> {
+fn compute(definition: &SystemRelation, catalog: &StatementCatalog) -> Result<RecordBatch> {
     let rows = if definition.schema == INFORMATION_SCHEMA {
         information_schema::rows(catalog, definition.name).or_else(|| standard_usage::rows(catalog, definition.name))
     } else {
         catalogs::rows(catalog, definition.name).or_else(|| views::rows(catalog, definition.name))
     };
     let mut rows = rows.unwrap_or_default();
-    rows.extend(code::rows(catalog, definition.name));
+    rows.extend(user_routines::rows(catalog, definition.name));
     rows.extend(row_policies::rows(catalog, definition.name));
     rows.extend(dependencies::rows(catalog, definition.name));
     if definition.schema == INFORMATION_SCHEMA {
@@ -123,7 +123,7 @@ fn compute(definition: &Definition, catalog: &StatementCatalog) -> Result<Record
 }
 
 /// Rows that are the same in every cluster. They are computed once.
-fn constant(definition: &Definition) -> Result<RecordBatch> {
+fn constant(definition: &SystemRelation) -> Result<RecordBatch> {
     static MADE: LazyLock<Mutex<HashMap<u32, RecordBatch>>> = LazyLock::new(Mutex::default);
     let made = || MADE.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some(batch) = made().get(&definition.oid) {

@@ -20,8 +20,8 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
 use meridian_proto::TimeUs;
 
-pub(crate) type Row = Vec<ScalarValue>;
-pub(crate) type ReadRows = BoxFuture<'static, Result<Vec<Row>, SqlError>>;
+pub(crate) type VirtualRow = Vec<ScalarValue>;
+pub(crate) type ReadRows = BoxFuture<'static, Result<Vec<VirtualRow>, SqlError>>;
 type Read = Arc<dyn Fn(&[usize]) -> BoxStream<'static, Result<RecordBatch>> + Send + Sync>;
 
 pub(crate) struct VirtualTable {
@@ -125,7 +125,7 @@ impl PartitionStream for Reader {
     }
 }
 
-fn batch_of(schema: &SchemaRef, rows: &[Row]) -> Result<RecordBatch, SqlError> {
+fn batch_of(schema: &SchemaRef, rows: &[VirtualRow]) -> Result<RecordBatch, SqlError> {
     let column = |(index, field): (usize, &arrow::datatypes::FieldRef)| -> Result<ArrayRef> {
         if rows.is_empty() {
             return Ok(new_empty_array(field.data_type()));
@@ -153,7 +153,7 @@ pub(crate) fn optional_time(us: Option<i64>) -> ScalarValue {
     ScalarValue::TimestampMicrosecond(us, Some(Arc::from("UTC")))
 }
 
-pub(crate) fn texts(texts: impl IntoIterator<Item = String>) -> ScalarValue {
+pub(crate) fn string_list(texts: impl IntoIterator<Item = String>) -> ScalarValue {
     let texts: Vec<_> = texts.into_iter().map(text).collect();
     ScalarValue::List(ScalarValue::new_list_nullable(&texts, &arrow::datatypes::DataType::Utf8))
 }

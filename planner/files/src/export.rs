@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
 use arrow::datatypes::{Field, Schema, SchemaRef};
-use meridian_pgtypes::Format;
+use meridian_pgtypes::FormatSettings;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::OutputColumn;
 use meridian_proto::SqlType;
 
-use crate::import::{exactly, from_texts, to_texts};
+use crate::import::{exactly, from_strings, to_strings};
 
 /// A field with the SQL type in its metadata.
 pub fn field(name: &str, sql_type: &SqlType) -> Field {
@@ -49,5 +49,5 @@ pub(crate) fn export_as(array: &ArrayRef, sql_type: &SqlType, sent: &SqlType) ->
     {
         return exactly(array, sent);
     }
-    from_texts(&to_texts(array, sql_type), sent, &Format::default())
+    from_strings(&to_strings(array, sql_type), sent, &FormatSettings::default())
 }

@@ -11,10 +11,10 @@ use arrow::datatypes::{
 };
 use bytes::BytesMut;
 use meridian_pgtypes::calendar::{DATE_DAYS_MAX, DATE_INFINITY, DATE_NEG_INFINITY, DAYS_MIN, TIMESTAMP_MIN_US};
-use meridian_pgtypes::{ColumnBuilder, Encoder, Format};
+use meridian_pgtypes::{ColumnBuilder, FormatSettings, ValueEncoder};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
-use meridian_proto::nan::OneNan;
+use meridian_proto::nan::CanonicalNan;
 use meridian_proto::sqlstate::{DATATYPE_MISMATCH, DATETIME_FIELD_OVERFLOW, NUMERIC_VALUE_OUT_OF_RANGE};
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::types::SQL_TYPE_KEY;
@@ -49,14 +49,14 @@ pub fn column_type(field: &Field) -> Result<SqlType, SqlError> {
 }
 
 /// Converts the values of the column or parameter `name`.
-pub fn import(name: &str, array: &ArrayRef, wanted: &SqlType, format: &Format) -> Result<ArrayRef, SqlError> {
+pub fn import(name: &str, array: &ArrayRef, wanted: &SqlType, format: &FormatSettings) -> Result<ArrayRef, SqlError> {
     use {DataType as Arrow, SqlType as Sql};
     let is_whole = matches!(wanted, Sql::Int2 | Sql::Int4 | Sql::Int8);
     let is_number = is_whole || matches!(wanted, Sql::Float4 | Sql::Float8 | Sql::Numeric(_));
     match (array.data_type(), wanted) {
         (Arrow::Null, _) => Ok(new_null_array(&wanted.arrow(), array.len())),
         (Arrow::Dictionary(_, values), _) => import(name, &cast(array, values)?, wanted, format),
-        (Arrow::Utf8 | Arrow::LargeUtf8 | Arrow::Utf8View, _) => from_texts(array, wanted, format),
+        (Arrow::Utf8 | Arrow::LargeUtf8 | Arrow::Utf8View, _) => from_strings(array, wanted, format),
         (Arrow::Boolean, Sql::Bool)
         | (Arrow::FixedSizeBinary(16), Sql::Uuid | Sql::Bytea)
         | (Arrow::Binary | Arrow::LargeBinary | Arrow::BinaryView, Sql::Bytea) => Ok(cast(array, &wanted.arrow())?),
@@ -66,9 +66,9 @@ pub fn import(name: &str, array: &ArrayRef, wanted: &SqlType, format: &Format) -
         (given, _) if given.is_integer() && is_number && !matches!(wanted, Sql::Numeric(_)) => exactly(array, wanted),
         (given, _) if given.is_floating() && is_whole => whole_numbers(array, wanted),
         // Through their digits, numbers get PostgreSQL's rounding and range checks.
-        (Arrow::Float32, _) if is_number => from_texts(&to_texts(array, &Sql::Float4), wanted, format),
-        (Arrow::Float64, _) if is_number => from_texts(&to_texts(array, &Sql::Float8), wanted, format),
-        (given, _) if given.is_numeric() && is_number => from_texts(array, wanted, format),
+        (Arrow::Float32, _) if is_number => from_strings(&to_strings(array, &Sql::Float4), wanted, format),
+        (Arrow::Float64, _) if is_number => from_strings(&to_strings(array, &Sql::Float8), wanted, format),
+        (given, _) if given.is_numeric() && is_number => from_strings(array, wanted, format),
         (Arrow::Timestamp(unit, _), Sql::Timestamptz | Sql::Timestamp) => {
             within(microseconds(array, *unit, wanted)?, (TIMESTAMP_MIN_US, i64::MAX), &[i64::MIN], wanted)
         }
@@ -88,7 +88,7 @@ pub fn import(name: &str, array: &ArrayRef, wanted: &SqlType, format: &Format) -
 }
 
 /// Reads each value's text as a value of `wanted`.
-pub fn from_texts(array: &ArrayRef, wanted: &SqlType, format: &Format) -> Result<ArrayRef, SqlError> {
+pub fn from_strings(array: &ArrayRef, wanted: &SqlType, format: &FormatSettings) -> Result<ArrayRef, SqlError> {
     let array = cast(array, &DataType::Utf8)?;
     let texts = array.as_string::<i32>();
     let bytes = &texts.values()[texts.offsets()[0].as_usize()..texts.offsets()[texts.len()].as_usize()];
@@ -106,8 +106,8 @@ pub fn from_texts(array: &ArrayRef, wanted: &SqlType, format: &Format) -> Result
 }
 
 /// Each value's text in the default format.
-pub fn to_texts(array: &ArrayRef, sql_type: &SqlType) -> ArrayRef {
-    let encoder = Encoder::new(sql_type, array, &Format::default());
+pub fn to_strings(array: &ArrayRef, sql_type: &SqlType) -> ArrayRef {
+    let encoder = ValueEncoder::new(sql_type, array, &FormatSettings::default());
     let (mut texts, mut text) = (StringBuilder::new(), BytesMut::new());
     for row in 0..array.len() {
         if encoder.is_null(row) {

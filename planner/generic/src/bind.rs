@@ -39,11 +39,11 @@ use meridian_planner_physical::rules::push_down::absorbed;
 use meridian_planner_physical::rules::series_joins::place_as_of_joins;
 
 use crate::bound_expressions::{bound, has_plan_parameter};
-use crate::generic_scan::{Bindings, GenericScanExec};
+use crate::generic_scan::{GenericScanExec, PlanBindings};
 
 /// The plan for one statement. `None` if its scans have other numbers of partitions than `plan` was made for.
 /// Operators of a plan with joins stay at the gateway, until its stages have run.
-pub(crate) fn bind(plan: &Arc<dyn ExecutionPlan>, bindings: &Bindings) -> Result<Option<Arc<dyn ExecutionPlan>>> {
+pub(crate) fn bind(plan: &Arc<dyn ExecutionPlan>, bindings: &PlanBindings) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     if has_joins(plan) {
         return bound_plan(plan, bindings, false);
     }
@@ -55,7 +55,7 @@ pub(crate) fn bind(plan: &Arc<dyn ExecutionPlan>, bindings: &Bindings) -> Result
 
 fn bound_plan(
     plan: &Arc<dyn ExecutionPlan>,
-    bindings: &Bindings,
+    bindings: &PlanBindings,
     pushes: bool,
 ) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     if let Some(scan) = plan.downcast_ref::<GenericScanExec>() {
@@ -70,7 +70,7 @@ fn bound_plan(
     }
     if let [child] = children.as_slice()
         && pushes
-        && bindings.takes_short_way
+        && bindings.takes_fast_path
         && let Some(keyed) = keyed(plan, child, &bindings.values)?
     {
         return Ok(Some(Arc::new(keyed)));
@@ -166,7 +166,7 @@ fn has_plan_parameters(plan: &Arc<dyn ExecutionPlan>) -> Result<bool> {
 
 /// Rejects a plan that cannot be cached. There are three reasons: operators that would share state between runs, plan
 /// parameters that cannot be bound, and functions that are valid for one statement only.
-pub(crate) fn check_may_be_kept(plan: &Arc<dyn ExecutionPlan>) -> Result<()> {
+pub(crate) fn check_cacheable(plan: &Arc<dyn ExecutionPlan>) -> Result<()> {
     if plan.is::<GenericScanExec>() {
         return Ok(());
     }
@@ -177,7 +177,7 @@ pub(crate) fn check_may_be_kept(plan: &Arc<dyn ExecutionPlan>) -> Result<()> {
     if has_plan_parameters(plan)? && !can_bind_plan_parameters(plan)? {
         return plan_err!("{} cannot be cached with plan parameters", plan.name());
     }
-    plan.children().into_iter().try_for_each(check_may_be_kept)
+    plan.children().into_iter().try_for_each(check_cacheable)
 }
 
 fn is_known(plan: &Arc<dyn ExecutionPlan>) -> bool {

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use arrow::datatypes::SchemaRef;
 use datafusion::common::Result;
 use datafusion::physical_expr::PhysicalExpr;
-use meridian_planner_base::environment::Environment;
-use meridian_planner_logical::functions::session::Clock;
+use meridian_planner_base::environment::StatementEnvironment;
+use meridian_planner_logical::functions::session::ClockFunction;
 use meridian_planner_logical::generic_plan::{GenericPlanBuilder, PlanParameter};
 
 use crate::bound_expressions::bound;
 
 #[derive(Default)]
-pub struct ClockParameters(Vec<Clock>);
+pub struct ClockParameters(Vec<ClockFunction>);
 
 impl ClockParameters {
     /// `generic` must have no other plan parameters.
@@ -26,7 +26,7 @@ impl ClockParameters {
         &self,
         expr: &Arc<dyn PhysicalExpr>,
         schema: &SchemaRef,
-        environment: &Environment,
+        environment: &StatementEnvironment,
     ) -> Result<Arc<dyn PhysicalExpr>> {
         if self.0.is_empty() {
             return Ok(Arc::clone(expr));

@@ -16,20 +16,20 @@ use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, Par
 use meridian_fragment::{ChunkScanExec, operator_methods};
 use meridian_planner_base::at_once::scan_at_once;
 use meridian_planner_base::catalog_types::CatalogType;
-use meridian_planner_base::environment::Environment;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::registry::Function;
-use meridian_planner_binder::tree::Call;
-use meridian_planner_binder::types::Enums;
+use meridian_planner_binder::registry::FunctionOverload;
+use meridian_planner_binder::tree::ResolvedCall;
+use meridian_planner_binder::types::EnumTypes;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_logical::functions::identifiers::Objects;
-use meridian_planner_logical::relations::{AppliedPolicies, Facts, Relations};
-use meridian_planner_physical::estimate::Estimate;
+use meridian_planner_logical::functions::identifiers::ObjectLookup;
+use meridian_planner_logical::relations::{AppliedPolicies, RelationMetadata, RelationProvider};
+use meridian_planner_physical::estimate::CardinalityEstimate;
 use meridian_planner_physical::joins::OrderJoins;
 use meridian_planner_physical::table::{TableReader, leaf_of, predicates};
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_proto::catalog::Table;
-use meridian_proto::modifier::Modifier;
+use meridian_proto::modifier::TypeModifier;
 use meridian_proto::object::View;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
 use sqlparser::ast;
@@ -38,12 +38,12 @@ use crate::bound_expressions::{bound, has_unfolded_constant};
 
 /// Values and table reader with which a statement binds a cached plan.
 #[derive(Debug)]
-pub(crate) struct Bindings {
+pub(crate) struct PlanBindings {
     /// Values of the plan parameters, by number.
     pub values: Vec<ScalarValue>,
     pub reader: TableReader,
     /// Whether a row whose key is named may be read by the fast path.
-    pub takes_short_way: bool,
+    pub takes_fast_path: bool,
 }
 
 /// A statement's catalog while it plans for the cache. It offers only tables, because everything else depends on the
@@ -56,7 +56,7 @@ pub struct GenericCatalog<'a> {
 /// A table that a cached plan reads.
 #[derive(Clone, Debug)]
 pub struct FoundTable {
-    pub(crate) name: Name,
+    pub(crate) name: QualifiedName,
     pub(crate) table: Arc<Table>,
     /// OIDs of the policies that the plan applies; `None` for an exempt role.
     pub(crate) policies: Option<Vec<u32>>,
@@ -75,7 +75,7 @@ impl<'a> GenericCatalog<'a> {
     }
 }
 
-impl Relations for GenericCatalog<'_> {
+impl RelationProvider for GenericCatalog<'_> {
     fn may_read(&self, schema: Option<&str>, name: &str) -> Result<(), SqlError> {
         self.catalog.check_read(schema, name)
     }
@@ -84,7 +84,7 @@ impl Relations for GenericCatalog<'_> {
         self.catalog.check_relation_name(text)
     }
 
-    fn policies(&self, name: &Name) -> Result<Option<AppliedPolicies>, SqlError> {
+    fn policies(&self, name: &QualifiedName) -> Result<Option<AppliedPolicies>, SqlError> {
         let Some(applied) = self.catalog.policies(name)? else { return Ok(None) };
         if applied.aggregate.is_some() {
             return Err(SqlError::new(INTERNAL_ERROR, "a cached plan cannot look up inherited policies"));
@@ -94,15 +94,15 @@ impl Relations for GenericCatalog<'_> {
         Ok(Some(AppliedPolicies { relations: Box::new(within), ..applied }))
     }
 
-    fn of_view(&self, _schema: Option<&str>, _name: &str) -> Option<Box<dyn Relations>> {
+    fn of_view(&self, _schema: Option<&str>, _name: &str) -> Option<Box<dyn RelationProvider>> {
         None
     }
 
     fn find(&self, schema: Option<&str>, name: &str) -> Option<Arc<dyn TableProvider>> {
-        let name = Name { schema: schema.map(str::to_owned), name: name.to_owned() };
+        let name = QualifiedName { schema: schema.map(str::to_owned), name: name.to_owned() };
         let table = self.catalog.resolve(&name).filter(|table| self.catalog.is_populated(table.id))?;
         // A plan contains the labels of enum types, which may change without the table.
-        if table.schema.columns.iter().any(|column| column.modifier.and_then(Modifier::type_oid).is_some()) {
+        if table.schema.columns.iter().any(|column| column.modifier.and_then(TypeModifier::type_oid).is_some()) {
             return None;
         }
         let schema = table.schema.arrow();
@@ -119,15 +119,15 @@ impl Relations for GenericCatalog<'_> {
         Some(Arc::new(GenericTable { table, schema }))
     }
 
-    fn target(&self, name: &Name) -> Result<Arc<Table>, SqlError> {
+    fn target(&self, name: &QualifiedName) -> Result<Arc<Table>, SqlError> {
         self.catalog.target(name)
     }
 
-    fn target_rows(&self, name: &Name, _table: &Arc<Table>) -> Option<Arc<dyn TableProvider>> {
+    fn target_rows(&self, name: &QualifiedName, _table: &Arc<Table>) -> Option<Arc<dyn TableProvider>> {
         self.find(name.schema.as_deref(), &name.name)
     }
 
-    fn facts(&self, name: &Name) -> Facts {
+    fn facts(&self, name: &QualifiedName) -> RelationMetadata {
         self.catalog.facts(name)
     }
 
@@ -135,24 +135,24 @@ impl Relations for GenericCatalog<'_> {
         Ok(None)
     }
 
-    fn function(&self, _name: &str, _environment: &Arc<Environment>) -> Option<Arc<ScalarUDF>> {
+    fn function(&self, _name: &str, _environment: &Arc<StatementEnvironment>) -> Option<Arc<ScalarUDF>> {
         None
     }
 
-    fn user_functions(&self, _name: &Name) -> Result<Vec<Arc<Function>>, SqlError> {
+    fn user_functions(&self, _name: &QualifiedName) -> Result<Vec<Arc<FunctionOverload>>, SqlError> {
         Err(no_routines())
     }
 
-    fn routine(&self, _: &Call, _: &Arc<Environment>) -> Result<Arc<ScalarUDF>, SqlError> {
+    fn routine(&self, _: &ResolvedCall, _: &Arc<StatementEnvironment>) -> Result<Arc<ScalarUDF>, SqlError> {
         Err(no_routines())
     }
 
-    fn objects(&self) -> Arc<dyn Objects> {
-        Arc::new(Unnamed)
+    fn objects(&self) -> Arc<dyn ObjectLookup> {
+        Arc::new(NoObjectLookup)
     }
 
-    fn enums(&self) -> Enums {
-        Enums::default()
+    fn enums(&self) -> EnumTypes {
+        EnumTypes::default()
     }
 }
 
@@ -163,9 +163,9 @@ fn no_routines() -> SqlError {
 
 /// Rejects lookups of objects. Their OIDs and names may change while a plan is cached.
 #[derive(Debug)]
-struct Unnamed;
+struct NoObjectLookup;
 
-impl Objects for Unnamed {
+impl ObjectLookup for NoObjectLookup {
     fn find(&self, catalog_type: CatalogType, name: &str) -> Result<u32, SqlError> {
         Err(SqlError::new(INTERNAL_ERROR, format!("a cached plan cannot look up {} {name}", catalog_type.name())))
     }
@@ -206,7 +206,7 @@ impl GenericTable {
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         // Plans for one partition differ from plans for several. The first statement determines the number.
-        let Some(bindings) = state.config().get_extension::<Bindings>() else {
+        let Some(bindings) = state.config().get_extension::<PlanBindings>() else {
             return internal_err!("a generic scan was planned without bindings");
         };
         let predicates = predicates(state, &self.schema, filters)?;
@@ -214,12 +214,12 @@ impl GenericTable {
         let table = Arc::clone(&self.table);
         let scan = GenericScanExec::new(table, leaf, predicates, limit.filter(|_| filters.is_empty()));
         let partitions = scan.partitions_for(&bindings)?;
-        let estimate = bindings.reader.surveyor.statistics.estimate(
+        let estimate = bindings.reader.statistics_collector.statistics.estimate(
             &self.table,
             &scan.bound_predicates(&bindings)?,
             bindings.reader.hides_rows,
         );
-        let estimate = Some(Estimate::of_scan(&estimate, scan.leaf.projection()));
+        let estimate = Some(CardinalityEstimate::of_scan(&estimate, scan.strategy.projection()));
         Ok(Arc::new(GenericScanExec { estimate, ..scan.with_partitions(partitions) }))
     }
 }
@@ -228,13 +228,13 @@ impl GenericTable {
 #[derive(Clone, Debug)]
 pub(crate) struct GenericScanExec {
     table: Arc<Table>,
-    leaf: Arc<ChunkScanExec>,
+    strategy: Arc<ChunkScanExec>,
     /// Filters over all columns of the table.
     predicates: Vec<Arc<dyn PhysicalExpr>>,
     /// Number of rows that suffice from each partition.
     fetch: Option<usize>,
     /// Rows of the statement for which the plan was made.
-    estimate: Option<Estimate>,
+    estimate: Option<CardinalityEstimate>,
     properties: Arc<PlanProperties>,
 }
 
@@ -249,12 +249,12 @@ impl GenericScanExec {
         fetch: Option<usize>,
     ) -> Self {
         let properties = Arc::clone(leaf.properties());
-        Self { table, leaf: Arc::new(leaf), predicates, fetch, estimate: None, properties }
+        Self { table, strategy: Arc::new(leaf), predicates, fetch, estimate: None, properties }
     }
 
     fn with_partitions(self, partitions: usize) -> Self {
         let properties = PlanProperties::new(
-            self.leaf.properties().equivalence_properties().clone(),
+            self.strategy.properties().equivalence_properties().clone(),
             Partitioning::UnknownPartitioning(partitions),
             EmissionType::Incremental,
             Boundedness::Bounded,
@@ -267,26 +267,26 @@ impl GenericScanExec {
         self.properties.output_partitioning().partition_count()
     }
 
-    fn bound_predicates(&self, bindings: &Bindings) -> Result<Vec<Arc<dyn PhysicalExpr>>> {
-        let schema = self.leaf.table_schema();
+    fn bound_predicates(&self, bindings: &PlanBindings) -> Result<Vec<Arc<dyn PhysicalExpr>>> {
+        let schema = self.strategy.table_schema();
         self.predicates.iter().map(|predicate| bound(predicate, &bindings.values, schema)).collect()
     }
 
-    fn partitions_for(&self, bindings: &Bindings) -> Result<usize> {
+    fn partitions_for(&self, bindings: &PlanBindings) -> Result<usize> {
         let predicates = self.bound_predicates(bindings)?;
-        let (_, targets) = bindings.reader.targets(&self.table, &self.leaf, &predicates)?;
+        let (_, targets) = bindings.reader.targets(&self.table, &self.strategy, &predicates)?;
         // A scan without chunks has one empty partition.
         Ok(targets.targets.len().max(1))
     }
 
     /// The scan for one statement. `None` if it has another number of partitions than the plan was made for.
-    pub(crate) fn bind(&self, bindings: &Bindings) -> Result<Option<Arc<dyn ExecutionPlan>>> {
+    pub(crate) fn bind(&self, bindings: &PlanBindings) -> Result<Option<Arc<dyn ExecutionPlan>>> {
         let predicates = self.bound_predicates(bindings)?;
         // A value that fails only once a row reaches it would tell that a hidden row exists.
         if bindings.reader.hides_rows && predicates.iter().any(has_unfolded_constant) {
             return internal_err!("a value below a policy is not a constant");
         }
-        let (leaf, targets) = bindings.reader.targets(&self.table, &self.leaf, &predicates)?;
+        let (leaf, targets) = bindings.reader.targets(&self.table, &self.strategy, &predicates)?;
         if targets.targets.len().max(1) != self.partitions() {
             return Ok(None);
         }
@@ -308,7 +308,7 @@ impl ExecutionPlan for GenericScanExec {
     }
 
     fn schema(&self) -> SchemaRef {
-        self.leaf.schema()
+        self.strategy.schema()
     }
 
     fn properties(&self) -> &Arc<PlanProperties> {

@@ -3,21 +3,21 @@
 use arrow::array::Array;
 use datafusion::scalar::ScalarValue;
 use meridian_pgtypes::ByteaOutput;
-use meridian_planner_base::environment::Environment;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_binder::output::{ColumnUse, OutputQuery};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_logical::generic_plan::Number;
+use meridian_planner_logical::generic_plan::NumberLiteralType;
 use meridian_planner_syntax::fingerprint::Fingerprint;
 use meridian_proto::SqlType;
 
-use crate::template::{Asked, Shape};
+use crate::template::{PlanRequest, QueryShape};
 
 /// Maximum size of the key that distinguishes plans of one shape. A statement with larger constants or parameters is
 /// planned each time.
 const KEY_BYTES_MAX: usize = 16 << 10;
 
 /// The key that, together with the shape, identifies a statement's plan. `None` if its plan cannot be cached.
-pub fn key_of_values(shape: &Shape, asked: &Asked) -> Option<Vec<u8>> {
+pub fn key_of_values(shape: &QueryShape, asked: &PlanRequest) -> Option<Vec<u8>> {
     let mut key = key_of_constants(shape, asked.fingerprint, asked.environment, asked.catalog)?;
     // The target of an INSERT is not among the tables that its plan reads.
     let is_insert = |rows: &&OutputQuery| matches!(rows.uses.first(), Some(ColumnUse::Assigned(_)));
@@ -41,10 +41,10 @@ pub fn key_of_values(shape: &Shape, asked: &Asked) -> Option<Vec<u8>> {
 
 /// The key of a prepared statement's description, with declared types instead of parameter values.
 pub fn key_of_types(
-    shape: &Shape,
+    shape: &QueryShape,
     fingerprint: &Fingerprint,
     declared: &[Option<SqlType>],
-    environment: &Environment,
+    environment: &StatementEnvironment,
     catalog: &StatementCatalog,
 ) -> Option<Vec<u8>> {
     let mut key = key_of_constants(shape, fingerprint, environment, catalog)?;
@@ -55,9 +55,9 @@ pub fn key_of_types(
 }
 
 fn key_of_constants(
-    shape: &Shape,
+    shape: &QueryShape,
     fingerprint: &Fingerprint,
-    environment: &Environment,
+    environment: &StatementEnvironment,
     catalog: &StatementCatalog,
 ) -> Option<Vec<u8>> {
     let mut key = Vec::with_capacity(64);
@@ -66,10 +66,10 @@ fn key_of_constants(
     for (index, constant) in fingerprint.constants().iter().enumerate() {
         match (shape.is_generic_constant(index), constant.is_text) {
             (true, true) => {}
-            (true, false) => match Number::of(fingerprint.written(index))? {
-                Number::Int4 => key.push(1),
-                Number::Int8 => key.push(2),
-                Number::Numeric(precision, scale) => key.extend([3, precision, scale as u8]),
+            (true, false) => match NumberLiteralType::of(fingerprint.written(index))? {
+                NumberLiteralType::Int4 => key.push(1),
+                NumberLiteralType::Int8 => key.push(2),
+                NumberLiteralType::Numeric(precision, scale) => key.extend([3, precision, scale as u8]),
             },
             (false, _) => push_text(&mut key, fingerprint.written(index)),
         }
@@ -78,7 +78,7 @@ fn key_of_constants(
 }
 
 /// Roles with the same policies share their plans.
-fn push_policies(key: &mut Vec<u8>, shape: &Shape, catalog: &StatementCatalog) {
+fn push_policies(key: &mut Vec<u8>, shape: &QueryShape, catalog: &StatementCatalog) {
     for name in &shape.tables {
         let table = (!catalog.actor.bypasses_row_security).then(|| catalog.resolve(name)).flatten();
         let oids = table.and_then(|table| catalog.policy_oids(&table));
@@ -88,15 +88,19 @@ fn push_policies(key: &mut Vec<u8>, shape: &Shape, catalog: &StatementCatalog) {
 }
 
 /// Appends the state of the session that planning reads.
-pub fn push_settings(key: &mut Vec<u8>, environment: &Environment, catalog: &StatementCatalog) {
+pub fn push_settings(key: &mut Vec<u8>, environment: &StatementEnvironment, catalog: &StatementCatalog) {
     key.extend(environment.database_id.0.to_le_bytes());
     let format = &environment.format;
     push_text(key, format.time_zone.name());
     key.extend([format.date_style.form as u8, format.date_style.order as u8, format.interval_style as u8]);
     key.extend(format.extra_float_digits.to_le_bytes());
     let pushes_joins = environment.settings().is_on("meridian.enable_join_pushdown");
-    let flags =
-        [format.bytea_output == ByteaOutput::Hex, catalog.leaves, pushes_joins, environment.settings().keeps_decimals];
+    let flags = [
+        format.bytea_output == ByteaOutput::Hex,
+        catalog.uses_scan_strategies,
+        pushes_joins,
+        environment.settings().keeps_decimals,
+    ];
     catalog.search_path.iter().for_each(|schema| push_text(key, schema));
     key.extend(flags.map(u8::from));
     key.push(environment.settings().is_on("row_security").into());

@@ -11,7 +11,7 @@ use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties};
 use meridian_fragment::{PlanWalk, TreeWalk};
-use meridian_planner_base::environment::Environment;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::evaluation::PlanHazards;
 use meridian_planner_base::outcome::OutputColumn;
@@ -20,21 +20,21 @@ use meridian_planner_catalog::origins::traced_columns;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::functions::convert::reads_times;
 use meridian_planner_logical::generic_plan::{GenericPlanBuilder, PlanParameter, plan_parameters_as_functions};
-use meridian_planner_logical::plan::{Planning, variables_of};
+use meridian_planner_logical::plan::{StatementPlanner, variables_of};
 use meridian_planner_logical::spool::StoredRows;
 use meridian_planner_physical::rules::first_rows::first_rows;
 use meridian_planner_physical::rules::push_down::for_shards;
 use meridian_planner_physical::statistics::StatisticsCache;
 use meridian_planner_syntax::fingerprint::Fingerprint;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::trees::parse_client_statement;
 use meridian_proto::catalog::Table;
 use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
 use sqlparser::ast;
 
-use crate::bind::{bind, check_may_be_kept};
-use crate::generic_scan::{Bindings, FoundTable, GenericCatalog, GenericScanExec};
+use crate::bind::{bind, check_cacheable};
+use crate::generic_scan::{FoundTable, GenericCatalog, GenericScanExec, PlanBindings};
 
 /// Maximum number of physical plans of one template. They differ by the numbers of partitions of their scans.
 const VARIANTS_MAX: usize = 8;
@@ -43,28 +43,28 @@ const OPERATOR_BYTES: usize = 4 << 10;
 const EXPRESSION_BYTES: usize = 256;
 
 /// A statement that looks for its plan.
-pub struct Asked<'a> {
+pub struct PlanRequest<'a> {
     pub fingerprint: &'a Fingerprint,
     pub parameters: &'a [ScalarValue],
-    pub environment: &'a Arc<Environment>,
+    pub environment: &'a Arc<StatementEnvironment>,
     pub catalog: &'a StatementCatalog,
     pub base: &'a SessionState,
     /// The cacheable query of a statement that writes; `None` for a query of a client.
     pub change: Option<&'a OutputQuery>,
     /// Whether a row whose key is named may be read by the fast path, which EXPLAIN cannot show.
-    pub takes_short_way: bool,
+    pub takes_fast_path: bool,
 }
 
 /// The constants and parameters of a text that become plan parameters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Shape {
+pub struct QueryShape {
     constants: BTreeSet<usize>,
     parameters: BTreeSet<usize>,
     /// The tables that the text names. Their policies are a part of each plan's key.
-    pub(crate) tables: Vec<Name>,
+    pub(crate) tables: Vec<QualifiedName>,
 }
 
-impl Shape {
+impl QueryShape {
     pub fn is_generic_constant(&self, index: usize) -> bool {
         self.constants.contains(&index)
     }
@@ -76,11 +76,11 @@ impl Shape {
 
 /// The tables that a plan reads, as they were when it was made, with the names by which the query refers to them.
 #[derive(Clone, Debug, Default)]
-pub struct Tables(pub Vec<FoundTable>);
+pub struct PlanTables(pub Vec<FoundTable>);
 
-impl Tables {
+impl PlanTables {
     /// Whether the names still refer to the same, unchanged tables.
-    pub fn hold(&self, catalog: &StatementCatalog) -> bool {
+    pub fn are_current(&self, catalog: &StatementCatalog) -> bool {
         self.0.iter().all(|FoundTable { name, table, policies, .. }| match catalog.resolve(name) {
             Some(now) => {
                 (Arc::ptr_eq(&now, table) || now == *table)
@@ -92,8 +92,8 @@ impl Tables {
     }
 }
 
-pub struct Template {
-    tables: Tables,
+pub struct PlanTemplate {
+    tables: PlanTables,
     columns: Vec<OutputColumn>,
     hazards: PlanHazards,
     plan_parameters: Vec<PlanParameter>,
@@ -108,9 +108,9 @@ pub struct Template {
     size_bytes: usize,
 }
 
-impl Template {
+impl PlanTemplate {
     /// Creates a generic plan. An error means that the plan cannot be cached, not that the statement is wrong.
-    pub fn make(asked: &Asked) -> Result<(Shape, Self), SqlError> {
+    pub fn make(asked: &PlanRequest) -> Result<(QueryShape, Self), SqlError> {
         // Parsed from the query's own text. Within a longer statement, its constants have other positions.
         let grammar = variables_of(asked.environment, asked.parameters).map(|variables| variables.scope.grammar());
         let tree = grammar.unwrap_or_default().apply(|| parse_client_statement(asked.fingerprint.text()))?;
@@ -122,12 +122,12 @@ impl Template {
                 Attempt::Unfit(unfit) => held.extend(unfit),
             }
         }
-        Err(not_kept("constants without a type"))
+        Err(not_cacheable("constants without a type"))
     }
 
     /// Whether the template is still valid for a statement.
     pub fn holds(&self, catalog: &StatementCatalog) -> bool {
-        self.tables.hold(catalog)
+        self.tables.are_current(catalog)
     }
 
     /// Whether none of its tables was dropped, after which the template can never be valid again.
@@ -137,7 +137,7 @@ impl Template {
     }
 
     /// Whether a setting that a policy reads is missing or invalid. That says nothing against the plan.
-    pub fn lacks_session_value(&self, environment: &Environment) -> bool {
+    pub fn lacks_session_value(&self, environment: &StatementEnvironment) -> bool {
         self.plan_parameters
             .iter()
             .any(|parameter| matches!(parameter, PlanParameter::Session(value) if value.value(environment).is_err()))
@@ -148,7 +148,7 @@ impl Template {
     }
 
     /// The plan for one statement.
-    pub async fn plan(&self, asked: &Asked<'_>) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
+    pub async fn plan(&self, asked: &PlanRequest<'_>) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
         asked.environment.evaluation.note(self.hazards);
         if self.hazards.has_effects {
             asked.environment.evaluation.note_irreversible();
@@ -159,10 +159,10 @@ impl Template {
         let values = self.plan_parameters.iter().map(value).collect::<Result<_, _>>()?;
         let mut reader = asked.catalog.reader();
         reader.hides_rows = self.tables.0.iter().any(|found| found.policies.is_some());
-        let bindings = Bindings { values, reader, takes_short_way: asked.takes_short_way };
+        let bindings = PlanBindings { values, reader, takes_fast_path: asked.takes_fast_path };
         if !self.joined.is_empty() {
-            asked.catalog.surveyor.refresh(&self.joined).await;
-            self.drop_outdated(&bindings.reader.surveyor.statistics);
+            asked.catalog.statistics_collector.refresh(&self.joined).await;
+            self.drop_outdated(&bindings.reader.statistics_collector.statistics);
         }
         for (index, variant) in self.variants().into_iter().enumerate() {
             if let Some(plan) = bind(&variant, &bindings)? {
@@ -174,7 +174,7 @@ impl Template {
         }
         let bindings = Arc::new(bindings);
         let variant = self.variant(asked, &bindings).await?;
-        let plan = bind(&variant, &bindings)?.ok_or_else(|| not_kept("partitions that change"))?;
+        let plan = bind(&variant, &bindings)?.ok_or_else(|| not_cacheable("partitions that change"))?;
         self.put_first(variant);
         Ok(plan)
     }
@@ -201,7 +201,11 @@ impl Template {
     }
 
     /// Creates a physical plan for the numbers of partitions that this statement has.
-    async fn variant(&self, asked: &Asked<'_>, bindings: &Arc<Bindings>) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
+    async fn variant(
+        &self,
+        asked: &PlanRequest<'_>,
+        bindings: &Arc<PlanBindings>,
+    ) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
         let base = asked.base;
         let mut state = base.clone();
         state.config_mut().set_extension(Arc::clone(bindings));
@@ -211,10 +215,10 @@ impl Template {
             state.config_mut().options_mut().execution.target_partitions = 1;
             plan = base.query_planner().create_physical_plan(&self.logical, &state).await?;
         }
-        if asked.catalog.leaves {
+        if asked.catalog.uses_scan_strategies {
             plan = first_rows(plan)?;
         }
-        check_may_be_kept(&plan)?;
+        check_cacheable(&plan)?;
         Ok(with_filters_for_shards(plan)?)
     }
 
@@ -245,27 +249,29 @@ fn partitions_of_scans(plan: &Arc<dyn ExecutionPlan>) -> Result<Vec<usize>> {
 }
 
 enum Attempt {
-    Made(Box<(Shape, Template)>),
+    Made(Box<(QueryShape, PlanTemplate)>),
     /// Constants that must be part of the plan.
     Unfit(BTreeSet<usize>),
 }
 
-fn attempt(asked: &Asked, tree: &ast::Statement, held: &BTreeSet<usize>) -> Result<Attempt, SqlError> {
+fn attempt(asked: &PlanRequest, tree: &ast::Statement, held: &BTreeSet<usize>) -> Result<Attempt, SqlError> {
     let mut tree = tree.clone();
     let variables = variables_of(asked.environment, asked.parameters);
     let generic = GenericPlanBuilder::lift(&mut tree, asked.fingerprint, asked.parameters, variables, held)
-        .ok_or_else(|| not_kept("constants that are not found again"))?;
-    let mut shape = Shape {
+        .ok_or_else(|| not_cacheable("constants that are not found again"))?;
+    let mut shape = QueryShape {
         constants: generic.generic_constants().collect(),
         parameters: generic.generic_parameters().iter().copied().collect(),
         tables: Vec::new(),
     };
     let catalog = GenericCatalog::new(asked.catalog);
-    let planning = Planning::new(asked.base, Arc::clone(asked.environment), &catalog).with_plan_parameters(&generic);
+    let planning =
+        StatementPlanner::new(asked.base, Arc::clone(asked.environment), &catalog).with_plan_parameters(&generic);
     let planned = match &tree {
         ast::Statement::Query(query) if asked.change.is_none() => planning.query(query),
         write => planning.bind_statement(write).and_then(|bound| {
-            planning.output(bound.cacheable_query().ok_or_else(|| not_kept("stored rows"))?, &StoredRows::default())
+            planning
+                .output(bound.cacheable_query().ok_or_else(|| not_cacheable("stored rows"))?, &StoredRows::default())
         }),
     };
     let generic_plan = generic.finish();
@@ -282,18 +288,18 @@ fn attempt(asked: &Asked, tree: &ast::Statement, held: &BTreeSet<usize>) -> Resu
     check_times(&planned.plan)?;
     // Such a change must spare the rows that equal those which it has picked.
     if asked.change.is_some() && planned.plan.exists(|node| Ok(node.expressions().iter().any(Expr::is_volatile)))? {
-        return Err(not_kept("a volatile function"));
+        return Err(not_cacheable("a volatile function"));
     }
     let columns = traced_columns(&planned.plan, planned.columns.clone());
     let hazards = planned.hazards;
     let logical = plan_parameters_as_functions(planning.optimize(planned)?)?;
     drop(planning);
     let size_bytes = size_of_plan(asked, &logical)?;
-    let tables = Tables(catalog.into_found());
+    let tables = PlanTables(catalog.into_found());
     shape.tables = tables.0.iter().filter(|found| !found.is_in_policy).map(|found| found.name.clone()).collect();
     let joined =
         if has_join(&logical)? { tables.0.iter().map(|found| Arc::clone(&found.table)).collect() } else { Vec::new() };
-    let template = Template {
+    let template = PlanTemplate {
         tables,
         joined,
         rows: Mutex::default(),
@@ -311,13 +317,13 @@ pub fn has_join(plan: &LogicalPlan) -> Result<bool> {
     plan.exists(|node| Ok(matches!(node, LogicalPlan::Join(_))))
 }
 
-fn not_kept(why: &str) -> SqlError {
+fn not_cacheable(why: &str) -> SqlError {
     SqlError::new(INTERNAL_ERROR, format!("a plan with {why} is not cached"))
 }
 
 /// Rejects strings that are part of the plan and may be read as a time while planning: `today` means another day
 /// tomorrow.
-fn check_clock_words(asked: &Asked, shape: &Shape) -> Result<(), SqlError> {
+fn check_clock_words(asked: &PlanRequest, shape: &QueryShape) -> Result<(), SqlError> {
     let tells_time = |text: &str| {
         let text = text.to_ascii_lowercase();
         ["now", "today", "tomorrow", "yesterday"].iter().any(|word| text.contains(word))
@@ -327,7 +333,7 @@ fn check_clock_words(asked: &Asked, shape: &Shape) -> Result<(), SqlError> {
     let parameters = asked.parameters.iter().enumerate().filter(|(index, _)| !shape.is_generic_parameter(*index));
     let mut texts = parameters.filter_map(|(_, value)| value.try_as_str().flatten().map(str::to_owned));
     if held.any(|(index, _)| tells_time(asked.fingerprint.written(index))) || texts.any(|text| tells_time(&text)) {
-        return Err(not_kept("the name of a day"));
+        return Err(not_cacheable("the name of a day"));
     }
     Ok(())
 }
@@ -346,7 +352,7 @@ fn check_times(plan: &LogicalPlan) -> Result<()> {
     Ok(())
 }
 
-fn size_of_plan(asked: &Asked, plan: &LogicalPlan) -> Result<usize> {
+fn size_of_plan(asked: &PlanRequest, plan: &LogicalPlan) -> Result<usize> {
     let (mut operators, mut expressions) = (0, 0);
     plan.apply_nested(|plan| {
         operators += 1;

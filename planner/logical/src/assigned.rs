@@ -6,22 +6,26 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, RecordBatch};
 use arrow::datatypes::Schema;
 use datafusion::common::{DFSchema, ScalarValue};
-use meridian_pgtypes::Format;
+use meridian_pgtypes::FormatSettings;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::typed_values::{needs_type, without_type};
-use meridian_planner_binder::binder::Clause;
+use meridian_planner_binder::binder::ClauseKind;
 use meridian_proto::SqlType;
 use meridian_proto::schema::Column;
 use sqlparser::ast;
 
 use crate::functions::convert::cast_value;
-use crate::plan::{Assignment, Planning};
+use crate::plan::{AssignmentContext, StatementPlanner};
 
 /// The name of the column that has the parameters of one type.
 const GIVEN: &str = "parameter";
 
-/// A parameter as a value of a type; `None` if it needs [`Planning::assign_parameters`].
-pub fn without_cast(value: &ScalarValue, wanted: &SqlType, format: &Format) -> Result<Option<ScalarValue>, SqlError> {
+/// A parameter as a value of a type; `None` if it needs [`StatementPlanner::assign_parameters`].
+pub fn without_cast(
+    value: &ScalarValue,
+    wanted: &SqlType,
+    format: &FormatSettings,
+) -> Result<Option<ScalarValue>, SqlError> {
     use SqlType::{Bool, Float8, Int2, Int4, Int8, Jsonb, Text};
     // Drivers declare the smallest type that holds an integer.
     Ok(Some(match (value, wanted) {
@@ -45,7 +49,7 @@ pub fn without_cast(value: &ScalarValue, wanted: &SqlType, format: &Format) -> R
     }))
 }
 
-impl Planning<'_> {
+impl StatementPlanner<'_> {
     /// Assigns parameters of one type to a column. `written` is one of them as the statement has it, with its cast.
     pub fn assign_parameters(
         &self,
@@ -68,7 +72,7 @@ impl Planning<'_> {
             value = cast;
         }
         let schema = Arc::new(DFSchema::try_from(schema)?);
-        let assigned = self.value(&value, &schema, Assignment::to(Clause::Values, &[column]))?;
+        let assigned = self.value(&value, &schema, AssignmentContext::to(ClauseKind::Values, &[column]))?;
         Ok(self.compile(assigned.expr, &schema)?.evaluate(&rows)?.into_array(rows.num_rows())?)
     }
 }

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::calls::function_name;
-use meridian_planner_syntax::name::{Name, identifier, object_name};
+use meridian_planner_syntax::name::{QualifiedName, identifier, object_name};
 use meridian_planner_syntax::statements::hypertable::{argument_expr, argument_name};
 use meridian_planner_syntax::walk::{visit_expressions, visit_expressions_mut};
 use sqlparser::ast::{
@@ -24,8 +24,8 @@ pub struct BucketedQuery {
 }
 
 /// A relation in FROM.
-pub struct Joined {
-    pub name: Name,
+pub struct JoinedRelation {
+    pub name: QualifiedName,
     /// Name by which the query qualifies its columns.
     pub alias: String,
     /// Whether an outer join may fill its columns with NULL.
@@ -54,11 +54,11 @@ impl BucketedQuery {
             return Err(invalid("The select list must name its columns."));
         }
         let refused =
-            visit_expressions(query, |expr| refusal(expr).map_or(ControlFlow::Continue(()), ControlFlow::Break));
+            visit_expressions(query, |expr| rejection_of(expr).map_or(ControlFlow::Continue(()), ControlFlow::Break));
         refused.break_value().map_or_else(|| Ok(Self { query: query.clone(), select: (**select).clone() }), Err)
     }
 
-    pub fn relations(&self) -> Result<Vec<Joined>, SqlError> {
+    pub fn relations(&self) -> Result<Vec<JoinedRelation>, SqlError> {
         let mut found = Vec::new();
         self.select.from.iter().try_for_each(|from| gather(from, false, &mut found))?;
         Ok(found)
@@ -79,7 +79,12 @@ impl BucketedQuery {
     }
 
     /// The key that is a `time_bucket` of the source's time column.
-    pub fn bucket(&self, source: &Joined, time: &str, is_input: &dyn Fn(&str) -> bool) -> Result<Expr, SqlError> {
+    pub fn bucket(
+        &self,
+        source: &JoinedRelation,
+        time: &str,
+        is_input: &dyn Fn(&str) -> bool,
+    ) -> Result<Expr, SqlError> {
         let buckets: Vec<_> = self.keys(is_input).filter_map(|key| Some((key, bucketed_time(key)?))).collect();
         let message = match buckets.as_slice() {
             [(bucket, of)] if is_column(of, source, time) => return Ok((*bucket).clone()),
@@ -91,7 +96,7 @@ impl BucketedQuery {
     }
 
     /// Position of the item of the select list that is this column of the source.
-    pub fn position_of_column(&self, source: &Joined, column: &str) -> Option<usize> {
+    pub fn position_of_column(&self, source: &JoinedRelation, column: &str) -> Option<usize> {
         self.select.projection.iter().position(|item| expr_of(item).is_some_and(|expr| is_column(expr, source, column)))
     }
 
@@ -140,7 +145,7 @@ impl BucketedQuery {
     }
 }
 
-fn refusal(expr: &Expr) -> Option<SqlError> {
+fn rejection_of(expr: &Expr) -> Option<SqlError> {
     Some(match expr {
         Expr::Function(call) if call.over.is_some() => {
             invalid("A refresh computes single buckets, but a window function also reads their neighbours.")
@@ -168,7 +173,7 @@ fn refusal(expr: &Expr) -> Option<SqlError> {
     })
 }
 
-fn gather(from: &ast::TableWithJoins, is_optional: bool, found: &mut Vec<Joined>) -> Result<(), SqlError> {
+fn gather(from: &ast::TableWithJoins, is_optional: bool, found: &mut Vec<JoinedRelation>) -> Result<(), SqlError> {
     gather_factor(&from.relation, is_optional, found)?;
     from.joins.iter().try_for_each(|join| match join.join_operator {
         JoinOperator::Join(_) | JoinOperator::Inner(_) | JoinOperator::CrossJoin(_) => {
@@ -179,7 +184,7 @@ fn gather(from: &ast::TableWithJoins, is_optional: bool, found: &mut Vec<Joined>
     })
 }
 
-fn gather_factor(factor: &TableFactor, is_optional: bool, found: &mut Vec<Joined>) -> Result<(), SqlError> {
+fn gather_factor(factor: &TableFactor, is_optional: bool, found: &mut Vec<JoinedRelation>) -> Result<(), SqlError> {
     match factor {
         TableFactor::Table {
             name,
@@ -198,7 +203,7 @@ fn gather_factor(factor: &TableFactor, is_optional: bool, found: &mut Vec<Joined
             }
             let name = object_name(name)?;
             let alias = alias.as_ref().map_or_else(|| name.name.clone(), |alias| identifier(&alias.name));
-            found.push(Joined { name, alias, is_optional });
+            found.push(JoinedRelation { name, alias, is_optional });
             Ok(())
         }
         TableFactor::NestedJoin { table_with_joins, alias: None } => gather(table_with_joins, is_optional, found),
@@ -228,7 +233,7 @@ fn bucketed_time(expr: &Expr) -> Option<&Expr> {
     named.or(list.args.get(1)).and_then(argument_expr).map(bare)
 }
 
-fn is_column(expr: &Expr, of: &Joined, column: &str) -> bool {
+fn is_column(expr: &Expr, of: &JoinedRelation, column: &str) -> bool {
     match expr {
         Expr::Identifier(name) => identifier(name) == column,
         Expr::CompoundIdentifier(parts) => parts.iter().map(identifier).eq([of.alias.as_str(), column]),

@@ -9,8 +9,8 @@ use datafusion::physical_expr::PhysicalExpr;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::summary_types::SummaryType;
-use meridian_planner_binder::binder::Clause;
-use meridian_planner_binder::types::Domains;
+use meridian_planner_binder::binder::ClauseKind;
+use meridian_planner_binder::types::DomainTypes;
 use meridian_planner_syntax::routines::qualified;
 use meridian_planner_syntax::statements::constraints::renamed;
 use meridian_planner_syntax::trees::parse_expression;
@@ -21,7 +21,7 @@ use meridian_proto::object::Domain;
 use meridian_proto::schema::Column;
 use meridian_proto::types::ARRAY_OID_BIT;
 
-use crate::plan::{Assignment, Planning};
+use crate::plan::{AssignmentContext, StatementPlanner};
 use crate::row_expressions::loose_columns;
 
 #[derive(Clone)]
@@ -34,7 +34,7 @@ pub struct RowCheck {
 
 impl RowCheck {
     /// The CHECK constraints of a table, compiled.
-    pub fn all(table: &Table, planning: &Planning) -> Result<Vec<Self>, SqlError> {
+    pub fn all(table: &Table, planning: &StatementPlanner) -> Result<Vec<Self>, SqlError> {
         let mut checks = Vec::new();
         for constraint in &table.constraints {
             let ConstraintKind::Check(text) = &constraint.kind else { continue };
@@ -45,7 +45,7 @@ impl RowCheck {
         Ok(Self::of_domains(table, planning)?.into_iter().chain(checks).collect())
     }
 
-    fn of_domains(table: &Table, planning: &Planning) -> Result<Vec<Self>, SqlError> {
+    fn of_domains(table: &Table, planning: &StatementPlanner) -> Result<Vec<Self>, SqlError> {
         let (mut checks, domains) = (Vec::new(), LazyCell::new(|| planning.domains()));
         for column in table.schema.columns.iter().filter(|column| !column.is_hidden()) {
             if let Some(name) = column.user_type().and_then(|_| container_of_domains(column, planning, &domains)) {
@@ -69,9 +69,10 @@ impl RowCheck {
         Ok(checks)
     }
 
-    fn compile(name: &str, text: &str, table: &Table, planning: &Planning) -> Result<Self, SqlError> {
+    fn compile(name: &str, text: &str, table: &Table, planning: &StatementPlanner) -> Result<Self, SqlError> {
         let (columns, _) = loose_columns(table)?;
-        let condition = planning.value(&parse_expression(text)?, &columns, Assignment::to(Clause::Check, &[]))?;
+        let condition =
+            planning.value(&parse_expression(text)?, &columns, AssignmentContext::to(ClauseKind::Check, &[]))?;
         Ok(Self { name: name.to_owned(), condition: planning.compile(condition.expr, &columns)?, violation: None })
     }
 
@@ -84,8 +85,8 @@ impl RowCheck {
 }
 
 /// The name of a column's array or composite type, if its elements or fields have domains.
-fn container_of_domains(column: &Column, planning: &Planning, domains: &Domains) -> Option<String> {
-    fn has_domain(of: &SqlType, domains: &Domains) -> bool {
+fn container_of_domains(column: &Column, planning: &StatementPlanner, domains: &DomainTypes) -> Option<String> {
+    fn has_domain(of: &SqlType, domains: &DomainTypes) -> bool {
         let mut fields = of.record().into_iter().flat_map(|record| &record.fields);
         fields.any(|field| domains.by_oid(field.oid & !ARRAY_OID_BIT).is_some() || has_domain(&field.sql_type, domains))
     }

@@ -62,13 +62,13 @@ pub(crate) fn is_total(function: &ScalarUDF) -> bool {
 }
 
 fn properties(function: &ScalarUDF) -> Option<&dyn Properties> {
-    stated_by::<convert::Convert>(function)
-        .or_else(|| stated_by::<closure::Closure>(function))
+    stated_by::<convert::TextConversion>(function)
+        .or_else(|| stated_by::<closure::ClosureFunction>(function))
         .or_else(|| stated_by::<json::ToJson>(function))
-        .or_else(|| stated_by::<quantified::Quantified>(function))
+        .or_else(|| stated_by::<quantified::QuantifiedComparison>(function))
         .or_else(|| stated_by::<meridian_fragment::only_one::OnlyOne>(function))
-        .or_else(|| stated_by::<spread::Spread>(function))
+        .or_else(|| stated_by::<spread::SpreadConstant>(function))
         .or_else(|| stated_by::<time_bound::TimeBound>(function))
-        .or_else(|| stated_by::<typed::Typed>(function))
-        .or_else(|| stated_by::<records::Records>(function))
+        .or_else(|| stated_by::<typed::StripMetadata>(function))
+        .or_else(|| stated_by::<records::RecordFunction>(function))
 }

@@ -16,19 +16,19 @@ use datafusion::logical_expr::expr::Placeholder;
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use meridian_fragment::{PlanWalk, TreeWalk};
 use meridian_hyperfunctions::numerics::UNLIMITED;
-use meridian_pgtypes::Format;
-use meridian_planner_base::environment::Environment;
+use meridian_pgtypes::FormatSettings;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::typed_values::without_type;
-use meridian_planner_binder::binder::Parameter;
-use meridian_planner_binder::types::Type;
+use meridian_planner_binder::binder::QueryParameter;
+use meridian_planner_binder::types::ExprType;
 use meridian_planner_binder::variables::{ScopedVariable, StatementVariables};
 use meridian_planner_syntax::fingerprint::Fingerprint;
 use meridian_planner_syntax::routines::names::written_name;
 use meridian_planner_syntax::routines::program::OnConflict;
 use meridian_planner_syntax::tokens::offset_of;
 use meridian_planner_syntax::types::{modifier, sql_type};
-use meridian_planner_syntax::walk::WalkMut;
+use meridian_planner_syntax::walk::AstWalkMut;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
 use sqlparser::ast::{self, BinaryOperator, UnaryOperator, Value, ValueWithSpan, VisitorMut};
@@ -36,7 +36,7 @@ use sqlparser::tokenizer::Span;
 
 use crate::functions::convert::constant;
 use crate::functions::plan_parameter::plan_parameter;
-use crate::functions::session::Clock;
+use crate::functions::session::ClockFunction;
 use crate::parameters::parameter_uses;
 use crate::session_values::SessionValue;
 
@@ -44,17 +44,17 @@ use crate::session_values::SessionValue;
 #[derive(Clone, Debug, PartialEq)]
 pub enum PlanParameter {
     /// A constant of the text, by its index in [`Fingerprint`].
-    Constant(usize, Reading),
+    Constant(usize, ConstantSyntax),
     /// A parameter, counted from 0.
     Parameter(usize),
-    Clock(Clock),
+    Clock(ClockFunction),
     Session(SessionValue),
 }
 
 /// How the text of a constant is read as a value.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Reading {
-    Number(Number),
+pub enum ConstantSyntax {
+    Number(NumberLiteralType),
     Text,
     /// A text without a type that is compared with a value of this type, or cast to it.
     Typed(SqlType),
@@ -62,7 +62,7 @@ pub enum Reading {
 
 /// The type of a number, which depends on its digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Number {
+pub enum NumberLiteralType {
     Int4,
     Int8,
     /// A numeric with its precision and scale.
@@ -73,7 +73,7 @@ pub enum Number {
 /// parameter to double is as precise as a literal's. Queries with longer numerics are planned each time.
 const NUMERIC_DIGITS_MAX: usize = 15;
 
-impl Number {
+impl NumberLiteralType {
     /// The type of a number as written. `None` if it is too long, or neither a plain integer nor a plain decimal
     /// fraction.
     pub fn of(written: &str) -> Option<Self> {
@@ -121,17 +121,17 @@ impl PlanParameter {
         &self,
         fingerprint: &Fingerprint,
         parameters: &[ScalarValue],
-        environment: &Environment,
+        environment: &StatementEnvironment,
     ) -> Result<ScalarValue, SqlError> {
         let lost = || SqlError::new(INTERNAL_ERROR, "a plan parameter has no value");
         match self {
-            Self::Constant(index, Reading::Number(number)) => {
+            Self::Constant(index, ConstantSyntax::Number(number)) => {
                 number.value(fingerprint.written(*index)).ok_or_else(lost)
             }
-            Self::Constant(index, Reading::Text) => {
+            Self::Constant(index, ConstantSyntax::Text) => {
                 Ok(ScalarValue::Utf8(Some(fingerprint.unquoted(*index).into_owned())))
             }
-            Self::Constant(index, Reading::Typed(sql_type)) => {
+            Self::Constant(index, ConstantSyntax::Typed(sql_type)) => {
                 read(&fingerprint.unquoted(*index), sql_type, &environment.format)
             }
             Self::Parameter(index) => parameters.get(*index).cloned().ok_or_else(lost),
@@ -141,7 +141,7 @@ impl PlanParameter {
     }
 }
 
-fn read(text: &str, sql_type: &SqlType, format: &Format) -> Result<ScalarValue, SqlError> {
+fn read(text: &str, sql_type: &SqlType, format: &FormatSettings) -> Result<ScalarValue, SqlError> {
     Ok(constant(text, sql_type, format)?)
 }
 
@@ -152,23 +152,23 @@ pub struct GenericPlanBuilder<'a> {
     pub(crate) is_for_write: bool,
     parameters: &'a [ScalarValue],
     pub(crate) variables: Option<StatementVariables>,
-    constants: Vec<Lifted>,
+    constants: Vec<LiftedConstant>,
     /// Indexes of the client's parameters that stay without a value in the plan.
     generic_parameters: Vec<usize>,
     /// The clocks and the other values of the session.
     computed: Mutex<Vec<PlanParameter>>,
     /// How each replaced constant is read, by its position among the replaced ones; `None` if it is unfit.
-    readings: Mutex<BTreeMap<usize, Option<Reading>>>,
+    readings: Mutex<BTreeMap<usize, Option<ConstantSyntax>>>,
 }
 
 /// A constant that was replaced by a placeholder in the query's tree.
-struct Lifted {
+struct LiftedConstant {
     index: usize,
-    what: What,
+    what: LiftedKind,
 }
 
-enum What {
-    Number(Number),
+enum LiftedKind {
+    Number(NumberLiteralType),
     Text,
     /// A text or a whole number that is cast to this type.
     Cast(SqlType),
@@ -199,7 +199,7 @@ impl<'a> GenericPlanBuilder<'a> {
         if all_uses.keys().any(|number| *number > parameters.len()) {
             return None;
         }
-        let mut lift = Lift {
+        let mut lift = ConstantLifter {
             fingerprint,
             held,
             first: parameters.len() + 1,
@@ -210,7 +210,7 @@ impl<'a> GenericPlanBuilder<'a> {
         if query.walk_mut(&mut lift).is_break() {
             return None;
         }
-        let Lift { lifted, uses, mut variables, .. } = lift;
+        let ConstantLifter { lifted, uses, mut variables, .. } = lift;
         // A client's parameter is generic only if all its uses are such operands. A NULL is part of the
         // plan, since comparisons with NULL are never true.
         let is_generic = |index: &usize| {
@@ -239,24 +239,24 @@ impl<'a> GenericPlanBuilder<'a> {
     }
 
     /// The placeholders in the tree: first the client's parameters, then the replaced constants.
-    pub(crate) fn parameters(&self) -> Vec<Parameter> {
+    pub(crate) fn parameters(&self) -> Vec<QueryParameter> {
         let given = |(index, value): (usize, &ScalarValue)| match value {
             _ if self.variables.is_some() || !self.generic_parameters.contains(&index) => {
-                Parameter::Value(value.clone())
+                QueryParameter::Value(value.clone())
             }
-            ScalarValue::Utf8(_) => Parameter::Open,
-            _ => Parameter::Typed(Type::of_arrow(&value.data_type())),
+            ScalarValue::Utf8(_) => QueryParameter::Open,
+            _ => QueryParameter::Typed(ExprType::of_arrow(&value.data_type())),
         };
-        let lifted = |lifted: &Lifted| match &lifted.what {
-            What::Number(number) => Parameter::Typed(Type::of_sql(&number.sql_type()).0),
-            What::Text => Parameter::Open,
-            What::Cast(sql_type) => Parameter::Typed(Type::of_sql(sql_type).0),
+        let lifted = |lifted: &LiftedConstant| match &lifted.what {
+            LiftedKind::Number(number) => QueryParameter::Typed(ExprType::of_sql(&number.sql_type()).0),
+            LiftedKind::Text => QueryParameter::Open,
+            LiftedKind::Cast(sql_type) => QueryParameter::Typed(ExprType::of_sql(sql_type).0),
         };
         self.parameters.iter().enumerate().map(given).chain(self.constants.iter().map(lifted)).collect()
     }
 
     /// The plan parameter for one of the session's clocks.
-    pub(crate) fn clock(&self, clock: Clock) -> Expr {
+    pub(crate) fn clock(&self, clock: ClockFunction) -> Expr {
         self.computed(PlanParameter::Clock(clock), Field::new("clock", clock.data_type(), true))
     }
 
@@ -270,22 +270,23 @@ impl<'a> GenericPlanBuilder<'a> {
     }
 
     /// The plan parameter for one of [`Self::parameters`], to which the binder has given the type `of`.
-    pub(crate) fn placeholder(&self, index: usize, of: &Type) -> Result<(Expr, DataType), SqlError> {
+    pub(crate) fn placeholder(&self, index: usize, of: &ExprType) -> Result<(Expr, DataType), SqlError> {
         let made = |number, of: DataType| (placeholder(number, Field::new("lit", of.clone(), false)), of);
         let Some(number) = index.checked_sub(self.parameters.len()) else {
             let held = self.parameters[index].data_type();
             let position = self.generic_parameters.iter().position(|other| *other == index);
-            let position = position.filter(|_| held != DataType::Utf8 || text_reading(of) == Some(Reading::Text));
+            let position =
+                position.filter(|_| held != DataType::Utf8 || text_reading(of) == Some(ConstantSyntax::Text));
             let refused = || SqlError::unsupported("a plan with a string beside another type is not cached");
             return Ok(made(self.constants.len() + position.ok_or_else(refused)?, held));
         };
         let reading = match &self.constants[number].what {
-            What::Number(number) => Some(Reading::Number(*number)),
-            What::Cast(sql_type) => Some(Reading::Typed(sql_type.clone())),
-            What::Text => text_reading(of),
+            LiftedKind::Number(number) => Some(ConstantSyntax::Number(*number)),
+            LiftedKind::Cast(sql_type) => Some(ConstantSyntax::Typed(sql_type.clone())),
+            LiftedKind::Text => text_reading(of),
         };
         let held = match &reading {
-            Some(Reading::Number(number)) => number.sql_type().arrow(),
+            Some(ConstantSyntax::Number(number)) => number.sql_type().arrow(),
             _ => of.arrow(None),
         };
         self.readings.lock().unwrap_or_else(PoisonError::into_inner).insert(number, reading);
@@ -295,9 +296,12 @@ impl<'a> GenericPlanBuilder<'a> {
     /// The plan parameters of the plan that has been built.
     pub fn finish(&self) -> GenericPlan {
         let readings = self.readings.lock().unwrap_or_else(PoisonError::into_inner);
-        let constant = |(number, lifted): (usize, &Lifted)| {
+        let constant = |(number, lifted): (usize, &LiftedConstant)| {
             // A constant that does not occur in the plan is never read, so any reading will do.
-            PlanParameter::Constant(lifted.index, readings.get(&number).cloned().flatten().unwrap_or(Reading::Text))
+            PlanParameter::Constant(
+                lifted.index,
+                readings.get(&number).cloned().flatten().unwrap_or(ConstantSyntax::Text),
+            )
         };
         let mut plan_parameters: Vec<PlanParameter> = self.constants.iter().enumerate().map(constant).collect();
         plan_parameters.extend(self.generic_parameters.iter().copied().map(PlanParameter::Parameter));
@@ -350,30 +354,30 @@ fn number_in(id: &str) -> Option<usize> {
 }
 
 /// How a text is read as a value of a type. `None` if the plan depends on the text's value.
-fn text_reading(of: &Type) -> Option<Reading> {
-    use Type::{Bool, Date, Float4, Float8, Int2, Int4, Int8, Text, Timestamp, Timestamptz, Uuid, Varchar};
+fn text_reading(of: &ExprType) -> Option<ConstantSyntax> {
+    use ExprType::{Bool, Date, Float4, Float8, Int2, Int4, Int8, Text, Timestamp, Timestamptz, Uuid, Varchar};
     match of {
-        Text | Varchar => Some(Reading::Text),
+        Text | Varchar => Some(ConstantSyntax::Text),
         Bool | Int2 | Int4 | Int8 | Float4 | Float8 | Timestamptz | Timestamp | Date | Uuid => {
-            Some(Reading::Typed(of.sql_type(None)))
+            Some(ConstantSyntax::Typed(of.sql_type(None)))
         }
         _ => None,
     }
 }
 
 /// Replaces constants in a tree by placeholders.
-struct Lift<'a> {
+struct ConstantLifter<'a> {
     fingerprint: &'a Fingerprint,
     held: &'a BTreeSet<usize>,
     /// Number of the first new placeholder.
     first: usize,
-    lifted: Vec<Lifted>,
+    lifted: Vec<LiftedConstant>,
     /// Number of comparisons with columns for each parameter.
     uses: BTreeMap<usize, usize>,
     variables: Option<StatementVariables>,
 }
 
-impl VisitorMut for Lift<'_> {
+impl VisitorMut for ConstantLifter<'_> {
     type Break = ();
 
     fn pre_visit_select(&mut self, select: &mut ast::Select) -> ControlFlow<()> {
@@ -429,7 +433,7 @@ fn join_condition(join: &mut ast::JoinOperator) -> Option<&mut ast::Expr> {
     }
 }
 
-impl Lift<'_> {
+impl ConstantLifter<'_> {
     fn condition(&mut self, expr: &mut ast::Expr) -> ControlFlow<()> {
         use BinaryOperator::{And, Eq, Gt, GtEq, Lt, LtEq, NotEq, Or};
         match expr {
@@ -501,7 +505,8 @@ impl Lift<'_> {
         if let Some(variables) = &mut self.variables
             && let Some(name) = written_name(operand)
             && let Some(Ok(ScopedVariable::Value(parameter))) = variables.scope.find(&name.parts)
-            && text_reading(&parameter.declared.of).is_some_and(|reading| reading != Reading::Typed(SqlType::Bool))
+            && text_reading(&parameter.declared.of)
+                .is_some_and(|reading| reading != ConstantSyntax::Typed(SqlType::Bool))
         {
             variables.generic_parameters.push(parameter.index);
             variables.generic_places.push(name.place);
@@ -541,19 +546,19 @@ impl Lift<'_> {
         };
         let what = match (&value.value, cast) {
             (Value::Number(written, _), cast) if self.fingerprint.written(index) == written => {
-                match Number::of(written) {
-                    Some(number) => cast.map_or(What::Number(number), What::Cast),
+                match NumberLiteralType::of(written) {
+                    Some(number) => cast.map_or(LiftedKind::Number(number), LiftedKind::Cast),
                     None => return ControlFlow::Break(()),
                 }
             }
             (Value::SingleQuotedString(text), cast) if self.fingerprint.unquoted(index) == text.as_str() => {
-                cast.map_or(What::Text, What::Cast)
+                cast.map_or(LiftedKind::Text, LiftedKind::Cast)
             }
             _ => return ControlFlow::Break(()),
         };
         if !self.held.contains(&index) {
             let name = format!("${}", self.first + self.lifted.len());
-            self.lifted.push(Lifted { index, what });
+            self.lifted.push(LiftedConstant { index, what });
             *expr = ast::Expr::Value(ValueWithSpan { value: Value::Placeholder(name), span: Span::empty() });
         }
         ControlFlow::Continue(())
@@ -657,18 +662,18 @@ mod tests {
 
     #[test]
     fn numbers_have_the_types_of_their_digits() {
-        let check = |written: &str, number: Option<Number>, value: Option<ScalarValue>| {
-            assert_eq!(Number::of(written), number, "{written}");
+        let check = |written: &str, number: Option<NumberLiteralType>, value: Option<ScalarValue>| {
+            assert_eq!(NumberLiteralType::of(written), number, "{written}");
             assert_eq!(number.and_then(|number| number.value(written)), value, "{written}");
         };
         let numeric = |value, precision, scale| Some(ScalarValue::Decimal128(Some(value), precision, scale));
-        check("7", Some(Number::Int4), Some(ScalarValue::Int32(Some(7))));
-        check("3000000000", Some(Number::Int8), Some(ScalarValue::Int64(Some(3_000_000_000))));
-        check("90.0", Some(Number::Numeric(3, 1)), numeric(900, 3, 1));
-        check("0.05", Some(Number::Numeric(2, 2)), numeric(5, 2, 2));
-        check("007.50", Some(Number::Numeric(3, 2)), numeric(750, 3, 2));
-        check("0.0", Some(Number::Numeric(1, 1)), numeric(0, 1, 1));
-        check(".5", Some(Number::Numeric(1, 1)), numeric(5, 1, 1));
+        check("7", Some(NumberLiteralType::Int4), Some(ScalarValue::Int32(Some(7))));
+        check("3000000000", Some(NumberLiteralType::Int8), Some(ScalarValue::Int64(Some(3_000_000_000))));
+        check("90.0", Some(NumberLiteralType::Numeric(3, 1)), numeric(900, 3, 1));
+        check("0.05", Some(NumberLiteralType::Numeric(2, 2)), numeric(5, 2, 2));
+        check("007.50", Some(NumberLiteralType::Numeric(3, 2)), numeric(750, 3, 2));
+        check("0.0", Some(NumberLiteralType::Numeric(1, 1)), numeric(0, 1, 1));
+        check(".5", Some(NumberLiteralType::Numeric(1, 1)), numeric(5, 1, 1));
         for written in ["1e3", "1.", "9223372036854775808", "0.1234567890123456789"] {
             check(written, None, None);
         }

@@ -52,7 +52,7 @@ use datafusion::common::{Column, DFSchema, TableReference};
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::{EmptyRelation, Expr, Filter, LogicalPlan};
 use meridian_fragment::TreeWalk;
-use meridian_planner_base::environment::Environment;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::side_effects::StateAccess;
 use meridian_planner_binder::tree;
@@ -62,11 +62,11 @@ use self::ctes::CteRows;
 use self::infinities::InfiniteTimes;
 pub(crate) use self::kernels::derive;
 pub(crate) use self::select::calls_routine;
-pub(crate) use self::value::Value;
+pub(crate) use self::value::LoweredExpr;
 use crate::functions::session::SessionInput;
 use crate::generic_plan::GenericPlanBuilder;
 use crate::passes::SpecialCalls;
-use crate::relations::Relations;
+use crate::relations::RelationProvider;
 use crate::spool::StoredRows;
 use crate::wide_schemas::projection;
 
@@ -77,21 +77,21 @@ type Result<T> = std::result::Result<T, SqlError>;
 
 /// The facts about a statement that its plan depends on.
 #[derive(Clone, Copy)]
-pub(crate) struct Statement<'a> {
+pub(crate) struct LoweringContext<'a> {
     pub base: &'a SessionState,
-    pub environment: &'a Arc<Environment>,
-    pub relations: &'a dyn Relations,
+    pub environment: &'a Arc<StatementEnvironment>,
+    pub relations: &'a dyn RelationProvider,
     /// The plan parameters, if the plan is to be cached. It must then contain nothing of this statement alone.
     pub generic: Option<&'a GenericPlanBuilder<'a>>,
     /// Whether the plan only tells its columns, so that parameters need no values.
     pub is_described: bool,
 }
 
-pub(crate) struct Lowering<'a> {
-    statement: Statement<'a>,
+pub(crate) struct QueryLowering<'a> {
+    statement: LoweringContext<'a>,
     pub stored: StoredRows,
     /// The catalogs of the views around the expression at hand, the innermost last.
-    owners: Vec<Box<dyn Relations>>,
+    owners: Vec<Box<dyn RelationProvider>>,
     /// One frame for each level of the bound tree, the innermost last.
     frames: Vec<Frame>,
     /// The number of subqueries of the plan around the expression at hand.
@@ -155,16 +155,16 @@ pub(crate) struct Lowering<'a> {
 struct Frame {
     /// The depth at which these values are columns of the input. Deeper subqueries see them as outer columns.
     depth: usize,
-    relations: HashMap<usize, Vec<Value>>,
+    relations: HashMap<usize, Vec<LoweredExpr>>,
     /// The plan of the rows that the caller gives, whose columns are in `relations` from the start.
     given: Option<LogicalPlan>,
     /// Expressions that an operator below has computed: keys of groups, and filled gaps.
-    computed: Vec<(tree::Expr, Value)>,
+    computed: Vec<(tree::BoundExpr, LoweredExpr)>,
     /// For each key of grouping sets, whether a row's set lacks it.
-    absences: Vec<(tree::Expr, Value)>,
-    aggregates: Vec<Value>,
-    windows: Vec<Value>,
-    sets: HashMap<usize, Value>,
+    absences: Vec<(tree::BoundExpr, LoweredExpr)>,
+    aggregates: Vec<LoweredExpr>,
+    windows: Vec<LoweredExpr>,
+    sets: HashMap<usize, LoweredExpr>,
     /// Whether the expression at hand gives a column its value.
     is_in_target: bool,
     /// Whether the expression at hand is a LIMIT or an OFFSET.
@@ -182,20 +182,20 @@ struct Frame {
     /// The terms of WHERE that filter the sorted rows, until the limit has enough.
     terms_after_sort: Vec<Expr>,
     /// The last subquery that stands for a row, and its depth. The binder repeats it for each field.
-    row_subquery: Option<(Arc<tree::Query>, usize, Value)>,
+    row_subquery: Option<(Arc<tree::BoundQuery>, usize, LoweredExpr)>,
     ctes: Vec<CteRows>,
     /// The scans by which the recursive terms of CTEs read the rows of the step before.
     work_tables: HashMap<usize, LogicalPlan>,
 }
 
 /// A plan and the columns of its query.
-pub(crate) struct Rows {
+pub(crate) struct LoweredQuery {
     pub plan: LogicalPlan,
-    pub columns: Vec<Value>,
+    pub columns: Vec<LoweredExpr>,
 }
 
-impl<'a> Lowering<'a> {
-    pub(crate) fn new(statement: Statement<'a>) -> Self {
+impl<'a> QueryLowering<'a> {
+    pub(crate) fn new(statement: LoweringContext<'a>) -> Self {
         Self {
             statement,
             stored: StoredRows::default(),
@@ -244,7 +244,7 @@ impl<'a> Lowering<'a> {
         }
     }
 
-    fn catalog(&self) -> &dyn Relations {
+    fn catalog(&self) -> &dyn RelationProvider {
         self.owners.last().map_or(self.statement.relations, AsRef::as_ref)
     }
 
@@ -268,7 +268,7 @@ impl<'a> Lowering<'a> {
     }
 
     /// A value of the frame `up` levels above, as the expression at hand sees it.
-    fn seen(&self, up: usize, pick: impl FnOnce(&Frame) -> Option<&Value>) -> Result<Value> {
+    fn seen(&self, up: usize, pick: impl FnOnce(&Frame) -> Option<&LoweredExpr>) -> Result<LoweredExpr> {
         let frame = self.frames.len().checked_sub(up + 1).map(|at| &self.frames[at]);
         let (Some(frame), Some(value)) = (frame, frame.and_then(pick)) else { return Err(lost("a column")) };
         if frame.depth == self.depth {
@@ -283,7 +283,7 @@ impl<'a> Lowering<'a> {
             }
             other => Ok(Transformed::no(other)),
         });
-        Ok(Value::new(outer.data()?, value.data_type.clone()))
+        Ok(LoweredExpr::new(outer.data()?, value.data_type.clone()))
     }
 
     /// A search at each level of a long chain of CTEs would take quadratic time.
@@ -303,12 +303,12 @@ impl<'a> Lowering<'a> {
         TableReference::bare(if is_free { label.to_owned() } else { self.name(label) })
     }
 
-    fn column(&mut self, column: Column, data_type: DataType) -> Value {
+    fn column(&mut self, column: Column, data_type: DataType) -> LoweredExpr {
         self.columns.insert(column.clone(), data_type.clone());
-        Value::new(Expr::Column(column), data_type)
+        LoweredExpr::new(Expr::Column(column), data_type)
     }
 
-    fn columns_of(&mut self, schema: &DFSchema) -> Vec<Value> {
+    fn columns_of(&mut self, schema: &DFSchema) -> Vec<LoweredExpr> {
         schema
             .iter()
             .map(|(qualifier, field)| self.column((qualifier, field).into(), field.data_type().clone()))
@@ -316,13 +316,13 @@ impl<'a> Lowering<'a> {
     }
 
     /// Gives a value a new name. Returns the item for an operator, and the column that it makes.
-    fn named(&mut self, label: &str, value: Value) -> (Expr, Value) {
+    fn named(&mut self, label: &str, value: LoweredExpr) -> (Expr, LoweredExpr) {
         let name = self.name(label);
         (value.expr.alias(&name), self.column(Column::new_unqualified(name), value.data_type))
     }
 
     /// A plan with exactly these values as its columns, whose names differ also without their qualifiers.
-    fn project(&mut self, input: LogicalPlan, values: Vec<(&str, Value)>) -> Result<Rows> {
+    fn project(&mut self, input: LogicalPlan, values: Vec<(&str, LoweredExpr)>) -> Result<LoweredQuery> {
         let (mut items, mut columns, mut names) = (Vec::new(), Vec::new(), HashSet::new());
         for (label, value) in values {
             let (item, column) = match &value.expr {
@@ -334,15 +334,15 @@ impl<'a> Lowering<'a> {
             items.push(item);
             columns.push(column);
         }
-        Ok(Rows { plan: projected(input, items)?, columns })
+        Ok(LoweredQuery { plan: projected(input, items)?, columns })
     }
 
     /// Adds columns to a plan, and returns the new ones.
-    fn extend(&mut self, input: LogicalPlan, label: &str, values: Vec<Value>) -> Result<Rows> {
+    fn extend(&mut self, input: LogicalPlan, label: &str, values: Vec<LoweredExpr>) -> Result<LoweredQuery> {
         let mut items: Vec<Expr> = input.schema().columns().into_iter().map(Expr::Column).collect();
         let (more, columns): (Vec<_>, Vec<_>) = values.into_iter().map(|value| self.named(label, value)).unzip();
         items.extend(more);
-        Ok(Rows { plan: projected(input, items)?, columns })
+        Ok(LoweredQuery { plan: projected(input, items)?, columns })
     }
 }
 

@@ -5,62 +5,66 @@ use std::sync::Arc;
 
 use arrow::datatypes::FieldRef;
 use datafusion::catalog::TableProvider;
-use meridian_pgtypes::Format;
+use meridian_pgtypes::FormatSettings;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::binder::{Binder, Parameters};
-use meridian_planner_binder::catalog::{Catalog, CheckOption, Found, TablePolicies, TargetCatalog, View};
-use meridian_planner_binder::registry::{Function, Handle, Kind};
-use meridian_planner_binder::tree::{Expr, Table};
+use meridian_planner_binder::binder::{Binder, QueryParameters};
+use meridian_planner_binder::catalog::{
+    BinderCatalog, CheckOption, ResolvedRelation, ResolvedView, TablePolicies, TargetCatalog,
+};
+use meridian_planner_binder::registry::{FunctionKind, FunctionOverload, OpaqueHandle};
+use meridian_planner_binder::tree::{BoundExpr, BoundTable};
 use meridian_planner_binder::types::DomainType;
-use meridian_planner_binder::types::{Enums, Field, Record, Type};
-use meridian_planner_syntax::name::Name;
+use meridian_planner_binder::types::{BoundField, BoundRecord, EnumTypes, ExprType};
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::statements::views::check_option;
 use meridian_proto::catalog::Table as TableDefinition;
 use meridian_proto::modifier::DOMAIN_KEY;
 use meridian_proto::schema::Column;
 
-use crate::lower::{Statement, derive};
-use crate::relations::{AppliedPolicies, Facts, Relations};
+use crate::lower::{LoweringContext, derive};
+use crate::relations::{AppliedPolicies, RelationMetadata, RelationProvider};
 
-pub(crate) struct Names<'a> {
-    relations: &'a dyn Relations,
+pub(crate) struct NameResolver<'a> {
+    relations: &'a dyn RelationProvider,
     /// `None` without a planner, which alone knows the types of DataFusion's own functions.
-    statement: Option<Statement<'a>>,
+    statement: Option<LoweringContext<'a>>,
     /// The relations of a view's query, which take the place of the statement's.
-    owner: Option<Box<dyn Relations>>,
-    enums: OnceCell<Enums>,
+    owner: Option<Box<dyn RelationProvider>>,
+    enums: OnceCell<EnumTypes>,
 }
 
-impl<'a> Names<'a> {
-    pub(crate) fn new(statement: Statement<'a>) -> Self {
+impl<'a> NameResolver<'a> {
+    pub(crate) fn new(statement: LoweringContext<'a>) -> Self {
         Self { relations: statement.relations, statement: Some(statement), owner: None, enums: OnceCell::new() }
     }
 
-    fn relations(&self) -> &dyn Relations {
+    fn relations(&self) -> &dyn RelationProvider {
         self.owner.as_deref().unwrap_or(self.relations)
     }
 
-    fn within(&self, relations: Box<dyn Relations>) -> Box<dyn Catalog + '_> {
+    fn within(&self, relations: Box<dyn RelationProvider>) -> Box<dyn BinderCatalog + '_> {
         Box::new(Self { owner: Some(relations), enums: OnceCell::new(), ..*self })
     }
 
-    fn enums(&self) -> &Enums {
+    fn enums(&self) -> &EnumTypes {
         self.enums.get_or_init(|| self.relations().enums())
     }
 
-    pub(crate) fn field(&self, field: &arrow::datatypes::Field) -> Field {
-        Field::of_arrow(field, |oid| match self.enums().by_oid(oid) {
-            Some(of) => Some(Type::Enum(Arc::clone(of))),
-            None => self.relations().objects().composite(oid).map(|of| Type::of_composite(&of, self.enums())),
+    pub(crate) fn field(&self, field: &arrow::datatypes::Field) -> BoundField {
+        BoundField::of_arrow(field, |oid| match self.enums().by_oid(oid) {
+            Some(of) => Some(ExprType::Enum(Arc::clone(of))),
+            None => self.relations().objects().composite(oid).map(|of| ExprType::of_composite(&of, self.enums())),
         })
     }
 
-    fn find(&self, name: &Name) -> Result<Found<'_>, SqlError> {
+    fn find(&self, name: &QualifiedName) -> Result<ResolvedRelation<'_>, SqlError> {
         let (relations, schema) = (self.relations(), name.schema.as_deref());
-        let qualified = |facts: &Facts| Name { schema: facts.schema.clone(), name: name.name.clone() };
+        let qualified =
+            |facts: &RelationMetadata| QualifiedName { schema: facts.schema.clone(), name: name.name.clone() };
         if let Some((view, query)) = relations.view(schema, &name.name)? {
-            let types = view.types.iter().map(Type::of_sql).chain(std::iter::repeat((Type::Unknown, None)));
-            let columns = view.columns.into_iter().zip(types).map(|(name, (of, typmod))| Field { name, of, typmod });
+            let types = view.types.iter().map(ExprType::of_sql).chain(std::iter::repeat((ExprType::Unknown, None)));
+            let columns =
+                view.columns.into_iter().zip(types).map(|(name, (of, typmod))| BoundField { name, of, typmod });
             let catalog =
                 Box::new(Self { owner: relations.of_view(schema, &name.name), enums: OnceCell::new(), ..*self });
             let name = qualified(&relations.facts(name));
@@ -71,7 +75,7 @@ impl<'a> Names<'a> {
                 "CASCADED" => CheckOption::Cascaded,
                 _ => CheckOption::None,
             };
-            return Ok(Found::View(View {
+            return Ok(ResolvedRelation::View(ResolvedView {
                 name,
                 query,
                 columns: columns.collect(),
@@ -87,7 +91,7 @@ impl<'a> Names<'a> {
         let domains = provider.schema().fields().iter().map(domain_of).collect();
         let facts = relations.facts(name);
         let (name, handle) = (qualified(&facts), Arc::new(provider));
-        Ok(Found::Table(Table {
+        Ok(ResolvedRelation::Table(BoundTable {
             name,
             columns,
             domains,
@@ -99,17 +103,17 @@ impl<'a> Names<'a> {
     }
 }
 
-impl Catalog for Names<'_> {
-    fn relation(&self, name: &Name) -> Result<Found<'_>, SqlError> {
+impl BinderCatalog for NameResolver<'_> {
+    fn relation(&self, name: &QualifiedName) -> Result<ResolvedRelation<'_>, SqlError> {
         self.relations().may_read(name.schema.as_deref(), &name.name)?;
         self.find(name)
     }
 
-    fn definition(&self, name: &Name) -> Result<Found<'_>, SqlError> {
+    fn definition(&self, name: &QualifiedName) -> Result<ResolvedRelation<'_>, SqlError> {
         self.find(name)
     }
 
-    fn policies(&self, table: &Name) -> Result<Option<TablePolicies<'_>>, SqlError> {
+    fn policies(&self, table: &QualifiedName) -> Result<Option<TablePolicies<'_>>, SqlError> {
         let Some(AppliedPolicies { table, own, relations, aggregate }) = self.relations().policies(table)? else {
             return Ok(None);
         };
@@ -136,61 +140,62 @@ impl Catalog for Names<'_> {
         match self.statement {
             // A cached plan would run without the notice.
             Some(statement) if statement.generic.is_some() => return Err(SqlError::unsupported(message)),
-            Some(statement) if !statement.is_described => statement.environment.tell_once(message),
+            Some(statement) if !statement.is_described => statement.environment.send_notice_once(message),
             _ => {}
         }
         Ok(())
     }
 
-    fn user_type(&self, name: &Name) -> Option<Type> {
+    fn user_type(&self, name: &QualifiedName) -> Option<ExprType> {
         if let Some(of) = self.enums().by_name(name) {
-            return Some(Type::Enum(Arc::clone(of)));
+            return Some(ExprType::Enum(Arc::clone(of)));
         }
         if let Some(of) = self.relations().objects().composite_named(name) {
-            return Some(Type::of_composite(&of, self.enums()));
+            return Some(ExprType::of_composite(&of, self.enums()));
         }
         let (name, fields) = match self.find(name).ok()? {
-            Found::Table(table) => (table.name, table.columns),
-            Found::View(view) => (view.name, view.columns),
+            ResolvedRelation::Table(table) => (table.name, table.columns),
+            ResolvedRelation::View(view) => (view.name, view.columns),
         };
-        Some(Type::Record(Arc::new(Record { name: Some(name), fields, composite: None })))
+        Some(ExprType::Record(Arc::new(BoundRecord { name: Some(name), fields, composite: None })))
     }
 
-    fn domain(&self, name: &Name) -> Option<(Arc<DomainType>, Field)> {
+    fn domain(&self, name: &QualifiedName) -> Option<(Arc<DomainType>, BoundField)> {
         self.domain_by_oid(self.relations().objects().domains().by_name(name)?.oid)
     }
 
-    fn domain_by_oid(&self, oid: u32) -> Option<(Arc<DomainType>, Field)> {
+    fn domain_by_oid(&self, oid: u32) -> Option<(Arc<DomainType>, BoundField)> {
         let domain = Arc::clone(self.relations().objects().domains().by_oid(oid)?);
         let base = self.field(&domain.value.field());
         Some((domain, base))
     }
 
-    fn routines(&self, name: &Name) -> Result<Vec<Arc<Function>>, SqlError> {
+    fn routines(&self, name: &QualifiedName) -> Result<Vec<Arc<FunctionOverload>>, SqlError> {
         self.relations().user_functions(name)
     }
 
-    fn derive(&self, kernel: &str, kind: Kind, arguments: &[Expr]) -> Option<Type> {
+    fn derive(&self, kernel: &str, kind: FunctionKind, arguments: &[BoundExpr]) -> Option<ExprType> {
         derive(self.statement?, kernel, kind, arguments)
     }
 }
 
-impl TargetCatalog for Names<'_> {
-    fn target(&self, name: &Name) -> Result<Arc<TableDefinition>, SqlError> {
+impl TargetCatalog for NameResolver<'_> {
+    fn target(&self, name: &QualifiedName) -> Result<Arc<TableDefinition>, SqlError> {
         self.relations().target(name)
     }
 
-    fn scan(&self, name: &Name, table: &Arc<TableDefinition>) -> Result<Handle, SqlError> {
+    fn scan(&self, name: &QualifiedName, table: &Arc<TableDefinition>) -> Result<OpaqueHandle, SqlError> {
         Ok(Arc::new(self.relations().target_rows(name, table).ok_or_else(|| name.not_found())?))
     }
 
-    fn column(&self, column: &Column) -> Field {
+    fn column(&self, column: &Column) -> BoundField {
         self.field(&column.field())
     }
 }
 
 /// For each column of a view, whether it can be assigned. `None` if the view takes no writes at all.
-pub fn updatable_columns(relations: &dyn Relations, view: &Name) -> Option<Vec<bool>> {
-    let names = Names { relations, statement: None, owner: None, enums: OnceCell::new() };
-    Binder::new(&names, &Format::default(), &mut Parameters::default()).bind_updatable_columns(&names, view)
+pub fn updatable_columns(relations: &dyn RelationProvider, view: &QualifiedName) -> Option<Vec<bool>> {
+    let names = NameResolver { relations, statement: None, owner: None, enums: OnceCell::new() };
+    Binder::new(&names, &FormatSettings::default(), &mut QueryParameters::default())
+        .bind_updatable_columns(&names, view)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use meridian_planner_base::catalog_types::CatalogType;
-use meridian_planner_syntax::statement::Query;
+use meridian_planner_syntax::statement::QueryStatement;
 use meridian_planner_syntax::walk::visit_expressions;
 use sqlparser::ast::{self, Expr, Value, ValueWithSpan};
 
@@ -29,7 +29,7 @@ fn parameter(expr: &Expr) -> Option<usize> {
 
 /// Parameters whose only use is a cast to a catalog type, counted from 0, with that type. Clients are told exactly
 /// these types: some have built-in support only for them, and would query the catalog for any other.
-pub fn catalog_parameters(query: &Query) -> Vec<(usize, CatalogType)> {
+pub fn catalog_parameters(query: &QueryStatement) -> Vec<(usize, CatalogType)> {
     let Some(tree) = query.parsed() else { return Vec::new() };
     let mut found = Vec::new();
     let _: ControlFlow<()> = visit_expressions(tree.as_ref(), |expr| {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::optimizer::{Analyzer, AnalyzerRule};
-use meridian_planner_base::environment::Environment;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::{checkpoint, interruptible};
 
@@ -13,7 +13,7 @@ use crate::expansion::check_casts;
 use crate::rules::awaited_sorts::project_awaited_keys;
 use crate::rules::barrier::without_idle_barriers;
 use crate::rules::column_copies::limit_equivalences;
-use crate::rules::decorrelate::Decorrelate;
+use crate::rules::decorrelate::DecorrelateSubqueries;
 use crate::rules::effects::obey_conditions;
 use crate::rules::guards::guard_plan;
 use crate::rules::lateral_sets::LateralSets;
@@ -38,13 +38,13 @@ pub(crate) struct SpecialCalls {
 pub(crate) fn join_subqueries(
     plan: LogicalPlan,
     base: &SessionState,
-    environment: &Environment,
+    environment: &StatementEnvironment,
 ) -> Result<LogicalPlan, SqlError> {
     let has_as_of_joins = ["meridian.enable_leaves", "meridian.enable_join_pushdown"]
         .iter()
         .all(|name| environment.settings().is_on(name));
     let rules: Vec<Arc<dyn AnalyzerRule + Send + Sync>> =
-        vec![Arc::new(LateralSets), Arc::new(SingleRows), Arc::new(Decorrelate { has_as_of_joins })];
+        vec![Arc::new(LateralSets), Arc::new(SingleRows), Arc::new(DecorrelateSubqueries { has_as_of_joins })];
     Ok(Analyzer::with_rules(rules).execute_and_check(plan, base.config_options(), |_, _| checkpoint())?)
 }
 

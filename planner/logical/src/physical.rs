@@ -14,31 +14,31 @@ use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_planner::{DefaultPhysicalPlanner, ExtensionPlanner, PhysicalPlanner};
 use futures::future::{BoxFuture, ready};
 use meridian_fragment::BarrierExec;
-use meridian_fragment::gap_fill::{GapFillExec, Settings};
-use meridian_planner_base::at_once::Planned;
+use meridian_fragment::gap_fill::{GapFillExec, GapFillSettings};
+use meridian_planner_base::at_once::PlanFuture;
 
 use crate::gap_filling::node::GapFill;
 use crate::rules::barrier::SecurityBarrier;
 use crate::rules::decorrelate::AsOfJoin;
-use crate::serial::Serial;
+use crate::serial::SerialNode;
 
 /// DataFusion's planner, with our operators.
 #[derive(Debug)]
-pub struct Planner;
+pub struct MeridianQueryPlanner;
 
-impl QueryPlanner for Planner {
+impl QueryPlanner for MeridianQueryPlanner {
     fn create_physical_plan<'a: 'f, 'b: 'f, 'c: 'f, 'f>(
         &'a self,
         plan: &'b LogicalPlan,
         session: &'c dyn Session,
-    ) -> Planned<'f> {
+    ) -> PlanFuture<'f> {
         static PLANNER: LazyLock<DefaultPhysicalPlanner> =
-            LazyLock::new(|| DefaultPhysicalPlanner::with_extension_planners(vec![Arc::new(Planner)]));
+            LazyLock::new(|| DefaultPhysicalPlanner::with_extension_planners(vec![Arc::new(MeridianQueryPlanner)]));
         PLANNER.create_physical_plan(plan, session)
     }
 }
 
-impl ExtensionPlanner for Planner {
+impl ExtensionPlanner for MeridianQueryPlanner {
     fn plan_extension<'a: 'f, 'b: 'f, 'c: 'f, 'd: 'f, 'e: 'f, 'g: 'f, 'h: 'f, 'i: 'f, 'f>(
         &'a self,
         _planner: &'b dyn PhysicalPlanner,
@@ -51,13 +51,13 @@ impl ExtensionPlanner for Planner {
         Box::pin(ready(match node.as_any().downcast_ref::<AsOfJoin>() {
             Some(join) => join.physical(inputs).map(Some),
             None if node.as_any().is::<SecurityBarrier>() => BarrierExec::over(inputs).map(Some),
-            None if let Some(serial) = node.as_any().downcast_ref::<Serial>() => Ok(Some(serial.physical(inputs))),
+            None if let Some(serial) = node.as_any().downcast_ref::<SerialNode>() => Ok(Some(serial.physical(inputs))),
             None => Self::plan_gaps(node, inputs),
         }))
     }
 }
 
-impl Planner {
+impl MeridianQueryPlanner {
     fn plan_gaps(
         node: &dyn UserDefinedLogicalNode,
         inputs: &[Arc<dyn ExecutionPlan>],
@@ -66,8 +66,8 @@ impl Planner {
         let schema = Arc::clone(node.output().inner());
         let [rows, settings] = inputs else { return internal_err!("gaps are filled with rows and settings") };
         let settings = match known_row(settings) {
-            Some(values) => Settings::known(&values)?,
-            None => Settings::Query(Arc::clone(settings)),
+            Some(values) => GapFillSettings::known(&values)?,
+            None => GapFillSettings::Query(Arc::clone(settings)),
         };
         Ok(Some(Arc::new(GapFillExec::try_new(Arc::clone(rows), settings, Arc::clone(&node.filling), schema)?)))
     }

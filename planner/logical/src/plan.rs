@@ -9,21 +9,23 @@ use datafusion::common::{DFSchema, ScalarValue};
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::physical_expr::PhysicalExpr;
-use meridian_planner_base::environment::Environment;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::evaluation::PlanHazards;
 use meridian_planner_base::outcome::OutputColumn;
 use meridian_planner_base::supervision::interruptible;
-use meridian_planner_binder::binder::{Binder, Clause, Given, Parameter, Parameters, Purpose};
+use meridian_planner_binder::binder::{
+    Binder, ClauseKind, QueryParameter, QueryParameters, QueryPurpose, SuppliedRelation,
+};
 use meridian_planner_binder::catalog::TargetCatalog;
-use meridian_planner_binder::registry::{self, Implementation, Volatility};
+use meridian_planner_binder::registry::{self, FunctionImpl, Volatility};
 use meridian_planner_binder::side_effects::StateAccess;
-use meridian_planner_binder::tree::{self, Choice, Distinct, Node, Order, Query};
-use meridian_planner_binder::types::Domains;
-use meridian_planner_binder::types::{Enums, Field, Type};
+use meridian_planner_binder::tree::{self, BoundDistinct, BoundQuery, ConditionalKind, ExprKind, OrderKey};
+use meridian_planner_binder::types::DomainTypes;
+use meridian_planner_binder::types::{BoundField, EnumTypes, ExprType};
 use meridian_planner_binder::variables::{StatementVariables, VariableScope};
 use meridian_proto::SqlType;
-use meridian_proto::modifier::{ARRAY_OID_BIT, Modifier};
+use meridian_proto::modifier::{ARRAY_OID_BIT, TypeModifier};
 use meridian_proto::schema::Column;
 use sqlparser::ast;
 
@@ -31,28 +33,28 @@ use crate::expansion::check_size;
 use crate::functions::{session, simplified};
 use crate::generic_plan::GenericPlanBuilder;
 use crate::generic_values::{check_reusable, with_compilable_parameters};
-use crate::lower::{Lowering, Statement, calls_routine};
-use crate::names::Names;
+use crate::lower::{LoweringContext, QueryLowering, calls_routine};
+use crate::names::NameResolver;
 use crate::passes::{SpecialCalls, join_subqueries, optimize};
-use crate::relations::Relations;
+use crate::relations::RelationProvider;
 use crate::rules::effects::blocking;
 use crate::rules::guards::guard;
 use crate::rules::nested_cases::split_cases;
 use crate::rules::sorted_inputs::with_deferred_errors;
 
 /// The planner of one statement.
-pub struct Planning<'a> {
+pub struct StatementPlanner<'a> {
     pub(crate) base: &'a SessionState,
-    environment: Arc<Environment>,
-    relations: &'a dyn Relations,
+    environment: Arc<StatementEnvironment>,
+    relations: &'a dyn RelationProvider,
     generic: Option<&'a GenericPlanBuilder<'a>>,
-    parameters: Mutex<Parameters>,
+    parameters: Mutex<QueryParameters>,
     is_described: bool,
     is_tied_to_statement: AtomicBool,
 }
 
 /// A query's plan before the optimizer.
-pub struct Planned {
+pub struct UnoptimizedPlan {
     pub plan: LogicalPlan,
     pub columns: Vec<OutputColumn>,
     /// Whether the query has row locks, which only the plans of a bound statement take.
@@ -62,7 +64,7 @@ pub struct Planned {
 }
 
 /// An expression over single rows, ready to be compiled.
-pub struct Computed {
+pub struct PlannedExpr {
     pub expr: Expr,
     pub data_type: DataType,
     pub column: OutputColumn,
@@ -71,19 +73,23 @@ pub struct Computed {
 
 /// The clause that values stand in, and the columns to which they are assigned.
 #[derive(Clone, Copy, Default)]
-pub struct Assignment<'a> {
-    pub clause: Clause,
+pub struct AssignmentContext<'a> {
+    pub clause: ClauseKind,
     pub columns: &'a [&'a Column],
 }
 
-impl<'a> Assignment<'a> {
-    pub fn to(clause: Clause, columns: &'a [&'a Column]) -> Self {
+impl<'a> AssignmentContext<'a> {
+    pub fn to(clause: ClauseKind, columns: &'a [&'a Column]) -> Self {
         Self { clause, columns }
     }
 }
 
-impl<'a> Planning<'a> {
-    pub fn new(base: &'a SessionState, environment: Arc<Environment>, relations: &'a dyn Relations) -> Self {
+impl<'a> StatementPlanner<'a> {
+    pub fn new(
+        base: &'a SessionState,
+        environment: Arc<StatementEnvironment>,
+        relations: &'a dyn RelationProvider,
+    ) -> Self {
         Self {
             base,
             environment,
@@ -98,7 +104,7 @@ impl<'a> Planning<'a> {
     #[must_use]
     pub fn with_parameters(self, values: &[ScalarValue]) -> Self {
         let variables = variables_of(&self.environment, values);
-        self.with(values.iter().cloned().map(Parameter::Value).collect(), false).with_variables(variables)
+        self.with(values.iter().cloned().map(QueryParameter::Value).collect(), false).with_variables(variables)
     }
 
     #[must_use]
@@ -115,7 +121,7 @@ impl<'a> Planning<'a> {
     /// For a statement that is only described. A parameter that is declared a text is as open as its value will be.
     #[must_use]
     pub fn with_types(self, known: &[Option<SqlType>]) -> Self {
-        let parameter = |known: &Option<SqlType>| known.as_ref().map_or(Parameter::Open, Parameter::declared);
+        let parameter = |known: &Option<SqlType>| known.as_ref().map_or(QueryParameter::Open, QueryParameter::declared);
         self.with(known.iter().map(parameter).collect(), true)
     }
 
@@ -128,45 +134,50 @@ impl<'a> Planning<'a> {
         }
     }
 
-    fn with(self, all: Vec<Parameter>, is_described: bool) -> Self {
+    fn with(self, all: Vec<QueryParameter>, is_described: bool) -> Self {
         Self {
-            parameters: Mutex::new(Parameters { all, may_grow: is_described, variables: None }),
+            parameters: Mutex::new(QueryParameters { all, may_grow: is_described, variables: None }),
             is_described,
             ..self
         }
     }
 
-    pub fn environment(&self) -> &Arc<Environment> {
+    pub fn environment(&self) -> &Arc<StatementEnvironment> {
         &self.environment
     }
 
-    pub fn enums(&self) -> Enums {
+    pub fn enums(&self) -> EnumTypes {
         self.relations.enums()
     }
 
-    pub fn domains(&self) -> Domains {
+    pub fn domains(&self) -> DomainTypes {
         self.relations.objects().domains()
     }
 
     /// The type by which a column's values are read from clients. The catalog has text for a composite type.
     pub fn type_of(&self, column: &Column) -> SqlType {
-        let oid = column.modifier.and_then(Modifier::type_oid);
+        let oid = column.modifier.and_then(TypeModifier::type_oid);
         let composite = oid.and_then(|oid| self.relations.objects().composite(oid & !ARRAY_OID_BIT));
         composite.map_or_else(|| column.sql_type.clone(), |of| column.sql_type.with_record(of))
     }
 
     /// The types that the parameters have got so far.
-    pub fn parameter_types(&self) -> Vec<Option<Type>> {
-        let known = |parameter: &Parameter| if let Parameter::Typed(of) = parameter { Some(of.clone()) } else { None };
+    pub fn parameter_types(&self) -> Vec<Option<ExprType>> {
+        let known = |parameter: &QueryParameter| {
+            if let QueryParameter::Typed(of) = parameter { Some(of.clone()) } else { None }
+        };
         self.parameters.lock().unwrap_or_else(PoisonError::into_inner).all.iter().map(known).collect()
     }
 
-    pub(crate) fn statement(&self) -> Statement<'_> {
+    pub(crate) fn statement(&self) -> LoweringContext<'_> {
         let Self { base, ref environment, relations, generic, is_described, .. } = *self;
-        Statement { base, environment, relations, generic, is_described }
+        LoweringContext { base, environment, relations, generic, is_described }
     }
 
-    pub(crate) fn bound(&self, bind: impl Fn(Binder<'_>) -> Result<Query, SqlError>) -> Result<Query, SqlError> {
+    pub(crate) fn bound(
+        &self,
+        bind: impl Fn(Binder<'_>) -> Result<BoundQuery, SqlError>,
+    ) -> Result<BoundQuery, SqlError> {
         self.run_binder(|binder, _| bind(binder))
     }
 
@@ -175,7 +186,7 @@ impl<'a> Planning<'a> {
         &self,
         bind: impl for<'b> Fn(Binder<'b>, &'b dyn TargetCatalog) -> Result<T, SqlError>,
     ) -> Result<T, SqlError> {
-        let names = Names::new(self.statement());
+        let names = NameResolver::new(self.statement());
         let mut parameters = self.parameters.lock().unwrap_or_else(PoisonError::into_inner);
         let before = parameters.may_grow.then(|| parameters.all.clone());
         let bound = bind(Binder::new(&names, &self.environment.format, &mut parameters), &names)?;
@@ -186,48 +197,48 @@ impl<'a> Planning<'a> {
     }
 
     /// Resolves a query without planning it.
-    pub fn bind(&self, query: &ast::Query) -> Result<Query, SqlError> {
-        interruptible(|| self.bound(|binder| binder.bind_query(query, Purpose::default())))
+    pub fn bind(&self, query: &ast::Query) -> Result<BoundQuery, SqlError> {
+        interruptible(|| self.bound(|binder| binder.bind_query(query, QueryPurpose::default())))
     }
 
-    pub fn query(&self, query: &ast::Query) -> Result<Planned, SqlError> {
-        self.assigned(query, Assignment::default())
+    pub fn query(&self, query: &ast::Query) -> Result<UnoptimizedPlan, SqlError> {
+        self.assigned(query, AssignmentContext::default())
     }
 
     /// Plans a query whose values are converted to the types of a table's columns.
-    pub fn assigned(&self, query: &ast::Query, assignment: Assignment<'_>) -> Result<Planned, SqlError> {
+    pub fn assigned(&self, query: &ast::Query, assignment: AssignmentContext<'_>) -> Result<UnoptimizedPlan, SqlError> {
         let columns = self.fields_of(assignment);
-        let purpose = Purpose { clause: assignment.clause, columns: &columns };
+        let purpose = QueryPurpose { clause: assignment.clause, columns: &columns };
         interruptible(|| self.lowered(&self.bound(|binder| binder.bind_query(query, purpose))?, purpose))
     }
 
-    pub(crate) fn fields_of(&self, assignment: Assignment<'_>) -> Vec<Field> {
-        let names = Names::new(self.statement());
+    pub(crate) fn fields_of(&self, assignment: AssignmentContext<'_>) -> Vec<BoundField> {
+        let names = NameResolver::new(self.statement());
         assignment.columns.iter().map(|column| names.field(&column.field())).collect()
     }
 
-    fn lowered(&self, query: &Query, purpose: Purpose<'_>) -> Result<Planned, SqlError> {
-        let mut lowering = Lowering::new(self.statement());
+    fn lowered(&self, query: &BoundQuery, purpose: QueryPurpose<'_>) -> Result<UnoptimizedPlan, SqlError> {
+        let mut lowering = QueryLowering::new(self.statement());
         let sorted = with_order_of_keys(query);
         let query = sorted.as_ref().unwrap_or(query);
         let limited = self.environment.evaluation.get().rows_max.and_then(|count| with_limit_on_calls(query, count));
         let (plan, columns) = lowering.statement(limited.as_ref().unwrap_or(query), purpose)?;
-        Ok(Planned { locks_rows: query.locks_rows, ..self.analyzed(plan, columns, &lowering)? })
+        Ok(UnoptimizedPlan { locks_rows: query.locks_rows, ..self.analyzed(plan, columns, &lowering)? })
     }
 
     pub(crate) fn analyzed(
         &self,
         mut plan: LogicalPlan,
         columns: Vec<OutputColumn>,
-        lowering: &Lowering<'_>,
-    ) -> Result<Planned, SqlError> {
+        lowering: &QueryLowering<'_>,
+    ) -> Result<UnoptimizedPlan, SqlError> {
         check_size(&plan)?;
         let hazards = lowering.hazards(&plan)?;
         self.environment.evaluation.note(hazards);
         if lowering.has_subqueries {
             plan = join_subqueries(plan, self.base, &self.environment)?;
         }
-        Ok(Planned {
+        Ok(UnoptimizedPlan {
             plan,
             columns,
             locks_rows: false,
@@ -236,34 +247,39 @@ impl<'a> Planning<'a> {
         })
     }
 
-    pub fn optimize(&self, planned: Planned) -> Result<LogicalPlan, SqlError> {
+    pub fn optimize(&self, planned: UnoptimizedPlan) -> Result<LogicalPlan, SqlError> {
         let plan = optimize(planned.plan, self.base, planned.calls)?;
         let defers_errors = planned.hazards.fails_in_batches && self.environment.evaluation.get().stops_early;
         Ok(if defers_errors { with_deferred_errors(plan)? } else { plan })
     }
 
     /// Plans an expression over single rows of `schema`. It is not simplified, so all its calls can still be seen.
-    pub fn value(&self, value: &ast::Expr, schema: &DFSchema, to: Assignment<'_>) -> Result<Computed, SqlError> {
-        let (names, mut rows) = (Names::new(self.statement()), Vec::<Given>::new());
+    pub fn value(
+        &self,
+        value: &ast::Expr,
+        schema: &DFSchema,
+        to: AssignmentContext<'_>,
+    ) -> Result<PlannedExpr, SqlError> {
+        let (names, mut rows) = (NameResolver::new(self.statement()), Vec::<SuppliedRelation>::new());
         for (qualifier, field) in schema.iter() {
             let name = qualifier.map_or("", |qualifier| qualifier.table());
             match rows.last_mut().filter(|last| last.name == name) {
                 Some(last) => last.columns.push(names.field(field)),
-                None => rows.push(Given { name: name.to_owned(), columns: vec![names.field(field)] }),
+                None => rows.push(SuppliedRelation { name: name.to_owned(), columns: vec![names.field(field)] }),
             }
         }
         let columns = self.fields_of(to);
-        let purpose = Purpose { clause: to.clause, columns: &columns };
+        let purpose = QueryPurpose { clause: to.clause, columns: &columns };
         interruptible(|| {
             let query = self.bound(|binder| binder.bind_values(&[value], &rows, purpose))?;
             // A generated column is immutable.
-            if to.clause != Clause::Generation && is_tied_to_statement(&query) {
+            if to.clause != ClauseKind::Generation && is_tied_to_statement(&query) {
                 self.is_tied_to_statement.store(true, Ordering::Relaxed);
             }
-            let mut lowering = Lowering::new(self.statement());
+            let mut lowering = QueryLowering::new(self.statement());
             let lowered = lowering.over_rows(&query, schema, purpose)?.pop().filter(|_| !lowering.has_subqueries);
             let (value, column) = lowered.ok_or_else(|| SqlError::unsupported(format!("{value} needs a query")))?;
-            Ok(Computed {
+            Ok(PlannedExpr {
                 expr: value.expr,
                 data_type: value.data_type,
                 column,
@@ -293,24 +309,25 @@ impl<'a> Planning<'a> {
 }
 
 /// The variables of a routine's statement. The queries that a session makes for itself meanwhile have no parameters.
-pub fn variables_of(environment: &Environment, parameters: &[ScalarValue]) -> Option<StatementVariables> {
+pub fn variables_of(environment: &StatementEnvironment, parameters: &[ScalarValue]) -> Option<StatementVariables> {
     let scope = environment.variables.as_ref()?.downcast_ref::<Arc<dyn VariableScope>>()?;
     (!parameters.is_empty()).then(|| StatementVariables::new(Arc::clone(scope), parameters.len()))
 }
 
 /// PostgreSQL sorts for DISTINCT ON, and programs count on that order also without ORDER BY. With an ORDER BY,
 /// sets in the select list would be computed after DISTINCT ON, so such a query stays as it is.
-pub(crate) fn with_order_of_keys(query: &Query) -> Option<Query> {
-    let Some(Distinct::On(keys)) = query.distinct.as_ref().filter(|_| query.order.is_empty() && query.sets.is_empty())
+pub(crate) fn with_order_of_keys(query: &BoundQuery) -> Option<BoundQuery> {
+    let Some(BoundDistinct::On(keys)) =
+        query.distinct.as_ref().filter(|_| query.order.is_empty() && query.sets.is_empty())
     else {
         return None;
     };
-    let order = keys.iter().map(|key| Order { by: *key, is_descending: false, nulls_first: false }).collect();
-    Some(Query { order, ..query.clone() })
+    let order = keys.iter().map(|key| OrderKey { by: *key, is_descending: false, nulls_first: false }).collect();
+    Some(BoundQuery { order, ..query.clone() })
 }
 
 /// A query that makes no calls for the rows after the first `count`; `None` if the difference is unobservable.
-fn with_limit_on_calls(query: &Query, count: usize) -> Option<Query> {
+fn with_limit_on_calls(query: &BoundQuery, count: usize) -> Option<BoundQuery> {
     let has_one_row = query.relations.is_empty() && query.sets.is_empty();
     if has_one_row || query.volatility != Volatility::Effects && !calls_routine(query) {
         return None;
@@ -320,22 +337,23 @@ fn with_limit_on_calls(query: &Query, count: usize) -> Option<Query> {
 
 /// A query that ends after `count` rows, if its own limit allows that.
 #[must_use]
-pub fn with_limit(query: &Query, count: usize) -> Option<Query> {
+pub fn with_limit(query: &BoundQuery, count: usize) -> Option<BoundQuery> {
     if query.with_ties {
         return None;
     }
-    let count = tree::Expr::new(Node::Constant(ScalarValue::Int64(Some(count.try_into().ok()?))), Type::Int8);
+    let count =
+        tree::BoundExpr::new(ExprKind::Constant(ScalarValue::Int64(Some(count.try_into().ok()?))), ExprType::Int8);
     let limit = match query.limit.clone() {
-        Some(own) => tree::Expr::new(Node::Choice(Choice::Least, vec![own, count]), Type::Int8),
+        Some(own) => tree::BoundExpr::new(ExprKind::Choice(ConditionalKind::Least, vec![own, count]), ExprType::Int8),
         None => count,
     };
-    Some(Query { limit: Some(limit), ..query.clone() })
+    Some(BoundQuery { limit: Some(limit), ..query.clone() })
 }
 
-fn is_tied_to_statement(query: &Query) -> bool {
+fn is_tied_to_statement(query: &BoundQuery) -> bool {
     query.any(&mut |part, _| {
-        let Node::Call(call) = &part.node else { return false };
-        matches!(call.function.implementation, Implementation::Routine(_))
+        let ExprKind::Call(call) = &part.node else { return false };
+        matches!(call.function.implementation, FunctionImpl::Routine(_))
             || session::is_tied_to_statement(&call.function.name)
             || call.body.as_deref().is_some_and(is_tied_to_statement)
     })

@@ -4,41 +4,41 @@ use std::sync::Arc;
 
 use datafusion::catalog::TableProvider;
 use datafusion::logical_expr::ScalarUDF;
-use meridian_planner_base::environment::Environment;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::registry::Function;
-use meridian_planner_binder::tree::Call;
-use meridian_planner_binder::types::Enums;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_binder::registry::FunctionOverload;
+use meridian_planner_binder::tree::ResolvedCall;
+use meridian_planner_binder::types::EnumTypes;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::View;
 use meridian_proto::row_security::Policy;
 use sqlparser::ast;
 
-use crate::functions::identifiers::Objects;
+use crate::functions::identifiers::ObjectLookup;
 use crate::subplan::SubplanRunner;
 
 /// Looks up tables and functions for a statement.
-pub trait Relations: Send + Sync {
+pub trait RelationProvider: Send + Sync {
     /// Fails with 42501 if the statement's role may not read the relation.
     fn may_read(&self, schema: Option<&str>, name: &str) -> Result<(), SqlError>;
 
     /// `None` if no row of the relation is hidden from the role.
-    fn policies(&self, name: &Name) -> Result<Option<AppliedPolicies>, SqlError>;
+    fn policies(&self, name: &QualifiedName) -> Result<Option<AppliedPolicies>, SqlError>;
 
     /// The relations as the query of a view may read them.
-    fn of_view(&self, schema: Option<&str>, name: &str) -> Option<Box<dyn Relations>>;
+    fn of_view(&self, schema: Option<&str>, name: &str) -> Option<Box<dyn RelationProvider>>;
 
     fn find(&self, schema: Option<&str>, name: &str) -> Option<Arc<dyn TableProvider>>;
 
     /// The definition of a table whose rows may change.
-    fn target(&self, name: &Name) -> Result<Arc<Table>, SqlError>;
+    fn target(&self, name: &QualifiedName) -> Result<Arc<Table>, SqlError>;
 
     /// The rows of a target, with the columns that the transaction has dropped.
-    fn target_rows(&self, name: &Name, table: &Arc<Table>) -> Option<Arc<dyn TableProvider>>;
+    fn target_rows(&self, name: &QualifiedName, table: &Arc<Table>) -> Option<Arc<dyn TableProvider>>;
 
     /// The facts about a table or a view that exists.
-    fn facts(&self, name: &Name) -> Facts;
+    fn facts(&self, name: &QualifiedName) -> RelationMetadata;
 
     fn view(&self, schema: Option<&str>, name: &str) -> Result<Option<(View, Arc<ast::Query>)>, SqlError>;
 
@@ -51,18 +51,19 @@ pub trait Relations: Send + Sync {
     }
 
     /// A kernel that reads or changes the catalog.
-    fn function(&self, name: &str, environment: &Arc<Environment>) -> Option<Arc<ScalarUDF>>;
+    fn function(&self, name: &str, environment: &Arc<StatementEnvironment>) -> Option<Arc<ScalarUDF>>;
 
     /// The routines of this name that users have created.
-    fn user_functions(&self, name: &Name) -> Result<Vec<Arc<Function>>, SqlError>;
+    fn user_functions(&self, name: &QualifiedName) -> Result<Vec<Arc<FunctionOverload>>, SqlError>;
 
     /// The kernel for a call of one of [`Self::user_functions`].
-    fn routine(&self, call: &Call, environment: &Arc<Environment>) -> Result<Arc<ScalarUDF>, SqlError>;
+    fn routine(&self, call: &ResolvedCall, environment: &Arc<StatementEnvironment>)
+    -> Result<Arc<ScalarUDF>, SqlError>;
 
     /// The objects by whose names `regclass` and similar types are read and written.
-    fn objects(&self) -> Arc<dyn Objects>;
+    fn objects(&self) -> Arc<dyn ObjectLookup>;
 
-    fn enums(&self) -> Enums;
+    fn enums(&self) -> EnumTypes;
 
     /// Whether a routine of this name may write, raise a notice, or call a built-in function with side effects.
     fn has_visible_effects(&self, _routine: &str) -> bool {
@@ -76,7 +77,7 @@ pub trait Relations: Send + Sync {
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Facts {
+pub struct RelationMetadata {
     pub schema: Option<String>,
     /// Positions of the primary key's columns.
     pub key: Vec<usize>,
@@ -89,6 +90,6 @@ pub struct Facts {
 pub struct AppliedPolicies {
     pub table: Arc<Table>,
     pub own: Option<Vec<Policy>>,
-    pub relations: Box<dyn Relations>,
-    pub aggregate: Option<(Arc<ast::Query>, Box<dyn Relations>)>,
+    pub relations: Box<dyn RelationProvider>,
+    pub aggregate: Option<(Arc<ast::Query>, Box<dyn RelationProvider>)>,
 }

@@ -10,30 +10,34 @@ use meridian_fragment::TreeWalk;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::interruptible;
 use meridian_planner_binder::binder::BoundCall;
-use meridian_planner_binder::registry::Function;
+use meridian_planner_binder::registry::FunctionOverload;
 use meridian_planner_binder::session_calls::LoneCall;
-use meridian_planner_binder::types::{Field, Type};
-use meridian_planner_syntax::routines::statement::Call;
-use meridian_planner_syntax::statement::Query;
+use meridian_planner_binder::types::{BoundField, ExprType};
+use meridian_planner_syntax::routines::statement::CallStatement;
+use meridian_planner_syntax::statement::QueryStatement;
 
-use crate::plan::Planning;
+use crate::plan::StatementPlanner;
 
 /// Kernels that change or read the state of the running statement.
 const STATEMENT_KERNELS: [&str; 2] = ["set_config", "pg_trigger_depth"];
 
-impl Planning<'_> {
-    pub fn bind_call(&self, call: &Call, routines: &[Arc<Function>]) -> Result<BoundCall, SqlError> {
+impl StatementPlanner<'_> {
+    pub fn bind_call(&self, call: &CallStatement, routines: &[Arc<FunctionOverload>]) -> Result<BoundCall, SqlError> {
         interruptible(|| self.run_binder(|binder, _| binder.bind_call(call, routines)))
     }
 
-    pub fn bind_lone_call(&self, query: &Query) -> Result<Option<LoneCall>, SqlError> {
+    pub fn bind_lone_call(&self, query: &QueryStatement) -> Result<Option<LoneCall>, SqlError> {
         let tree = query.tree()?;
         interruptible(|| self.run_binder(|binder, _| binder.bind_lone_call(&tree)))
     }
 
     /// Compiles `SELECT expression` over an input with the parameters of its variables. `None` if the query must run as
     /// a statement, which also reports any error.
-    pub fn compile_over_variables(&self, query: &Query, input: &SchemaRef) -> Option<(Arc<dyn PhysicalExpr>, Field)> {
+    pub fn compile_over_variables(
+        &self,
+        query: &QueryStatement,
+        input: &SchemaRef,
+    ) -> Option<(Arc<dyn PhysicalExpr>, BoundField)> {
         let tree = query.tree().ok()?;
         let (row, result) = interruptible(|| self.run_binder(|binder, _| binder.bind_over_variables(&tree))).ok()??;
         if row.calls_routine() || !fits_variable(&result.of) {
@@ -52,10 +56,10 @@ impl Planning<'_> {
     }
 }
 
-fn fits_variable(result: &Type) -> bool {
+fn fits_variable(result: &ExprType) -> bool {
     match result {
-        Type::Array(element) => element.element().is_none() && fits_variable(element),
-        Type::Record(record) => record.fields.iter().all(|field| fits_variable(&field.of)),
-        other => !matches!(other, Type::Foreign(_)),
+        ExprType::Array(element) => element.element().is_none() && fits_variable(element),
+        ExprType::Record(record) => record.fields.iter().all(|field| fits_variable(&field.of)),
+        other => !matches!(other, ExprType::Foreign(_)),
     }
 }

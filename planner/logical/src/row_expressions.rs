@@ -9,9 +9,9 @@ use datafusion::physical_expr::PhysicalExpr;
 use meridian_fragment::TreeWalk;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::typed_values::with_type;
-use meridian_planner_binder::binder::Clause;
+use meridian_planner_binder::binder::ClauseKind;
 use meridian_planner_binder::side_effects::StateAccess;
-use meridian_planner_binder::tree::Node;
+use meridian_planner_binder::tree::ExprKind;
 use meridian_planner_syntax::statements::constraints::columns_in;
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::catalog::Table;
@@ -22,17 +22,18 @@ use meridian_proto::{ColumnId, SqlType};
 use sqlparser::ast;
 
 use crate::functions::session;
-use crate::plan::{Assignment, Planning};
+use crate::plan::{AssignmentContext, StatementPlanner};
 
 /// `accesses` gets the state that the default's calls read or change.
 pub fn compile_default(
-    planning: &Planning,
+    planning: &StatementPlanner,
     column: &Column,
     accesses: &mut Vec<StateAccess>,
 ) -> Result<Option<Arc<dyn PhysicalExpr>>, SqlError> {
     let Some(text) = &column.default else { return Ok(None) };
     let schema = Arc::new(DFSchema::empty());
-    let value = planning.value(&parse_expression(text)?, &schema, Assignment::to(Clause::Default, &[column]))?;
+    let value =
+        planning.value(&parse_expression(text)?, &schema, AssignmentContext::to(ClauseKind::Default, &[column]))?;
     accesses.extend(value.accesses);
     planning.compile(value.expr, &schema).map(Some)
 }
@@ -42,7 +43,7 @@ pub fn compile_generated(
     table: &Table,
     column: &Column,
     text: &str,
-    planning: &Planning,
+    planning: &StatementPlanner,
 ) -> Result<Arc<dyn PhysicalExpr>, SqlError> {
     let expr = parse_expression(text)?;
     let is_generated = |name: &String| {
@@ -54,7 +55,7 @@ pub fn compile_generated(
         return Err(SqlError::new(INVALID_OBJECT_DEFINITION, message));
     }
     let (columns, _) = loose_columns(table)?;
-    let value = planning.value(&expr, &columns, Assignment::to(Clause::Generation, &[column]))?.expr;
+    let value = planning.value(&expr, &columns, AssignmentContext::to(ClauseKind::Generation, &[column]))?.expr;
     check_immutable(&value, "generation expression is not immutable")?;
     planning.compile(value, &columns)
 }
@@ -63,31 +64,31 @@ pub fn compile_generated(
 pub fn compile_key_part(
     table: &Table,
     text: &str,
-    clause: Clause,
-    planning: &Planning,
+    clause: ClauseKind,
+    planning: &StatementPlanner,
 ) -> Result<(Arc<dyn PhysicalExpr>, SqlType), SqlError> {
     let (columns, _) = loose_columns(table)?;
-    let value = planning.value(&parse_expression(text)?, &columns, Assignment::to(clause, &[]))?;
+    let value = planning.value(&parse_expression(text)?, &columns, AssignmentContext::to(clause, &[]))?;
     check_immutable(&value.expr, "functions in index expression must be marked IMMUTABLE")?;
     Ok((planning.compile(value.expr, &columns)?, value.column.sql_type))
 }
 
 /// Whether a stored expression may read a column whose position passes a test.
-pub fn reads_column(table: &Table, text: &str, planning: &Planning, test: &dyn Fn(usize) -> bool) -> bool {
-    let bind = |value| planning.bind_value(&value, table, Assignment::to(Clause::Argument, &[]));
+pub fn reads_column(table: &Table, text: &str, planning: &StatementPlanner, test: &dyn Fn(usize) -> bool) -> bool {
+    let bind = |value| planning.bind_value(&value, table, AssignmentContext::to(ClauseKind::Argument, &[]));
     let Ok(bound) = parse_expression(text).and_then(bind) else { return true };
     let width = table.schema.columns.len();
     bound.any(
-        &mut |part, _| matches!(part.node, Node::Column(column) if column.position < width && test(column.position)),
+        &mut |part, _| matches!(part.node, ExprKind::Column(column) if column.position < width && test(column.position)),
     )
 }
 
 /// Evaluates a constant as a parameter of `sql_type`.
-pub fn constant_of(planning: &Planning, expr: &ast::Expr, sql_type: &SqlType) -> Result<ScalarValue, SqlError> {
+pub fn constant_of(planning: &StatementPlanner, expr: &ast::Expr, sql_type: &SqlType) -> Result<ScalarValue, SqlError> {
     let (name, sql_type) = ("argument".to_owned(), sql_type.clone());
     let column =
         Column { id: ColumnId(0), name, sql_type, not_null: false, default: None, modifier: None, missing: None };
-    let value = planning.value(expr, &DFSchema::empty(), Assignment::to(Clause::Argument, &[&column]))?;
+    let value = planning.value(expr, &DFSchema::empty(), AssignmentContext::to(ClauseKind::Argument, &[&column]))?;
     let value = planning.folded(value.expr)?;
     let value = value.ok_or_else(|| SqlError::unsupported(format!("argument {expr} must be a constant")))?;
     Ok(with_type(value, &column.sql_type)?)

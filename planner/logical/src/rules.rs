@@ -19,7 +19,7 @@ mod group_conditions;
 pub(crate) mod multisets;
 pub(crate) mod null_keys;
 mod late_projections;
-mod twin_timestamps;
+mod timestamp_collisions;
 mod empty_batches;
 mod local_groups;
 pub(crate) mod optimizer;

@@ -20,7 +20,7 @@ use datafusion::physical_plan::{
 };
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_cluster::scan::with_schema;
-use meridian_fragment::join::Plan;
+use meridian_fragment::join::ExecPlanRef;
 use meridian_fragment::operator_methods;
 use meridian_planner_base::errors::external;
 
@@ -28,7 +28,7 @@ use meridian_planner_base::errors::external;
 const GATHERED_ROWS_MAX: usize = 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Hash)]
-pub(crate) enum Batching {
+pub(crate) enum SerialBatching {
     Unchanged,
     SingleRows,
     Gathered,
@@ -36,42 +36,44 @@ pub(crate) enum Batching {
 
 /// Enters a plan after the logical optimizer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Serial {
+pub(crate) struct SerialNode {
     inputs: Vec<LogicalPlan>,
     schema: DFSchemaRef,
-    pub batching: Batching,
+    pub batching: SerialBatching,
 }
 
 #[derive(Debug)]
 pub struct SerialExec {
-    inputs: Vec<Plan>,
-    pub(crate) batching: Batching,
+    inputs: Vec<ExecPlanRef>,
+    pub(crate) batching: SerialBatching,
     properties: Arc<PlanProperties>,
 }
 
-impl Serial {
+impl SerialNode {
     pub(crate) fn append(inputs: Vec<LogicalPlan>, schema: DFSchemaRef) -> LogicalPlan {
-        LogicalPlan::Extension(Extension { node: Arc::new(Self { inputs, schema, batching: Batching::Unchanged }) })
+        LogicalPlan::Extension(Extension {
+            node: Arc::new(Self { inputs, schema, batching: SerialBatching::Unchanged }),
+        })
     }
 
-    pub(crate) fn rebatch(input: LogicalPlan, batching: Batching) -> LogicalPlan {
+    pub(crate) fn rebatch(input: LogicalPlan, batching: SerialBatching) -> LogicalPlan {
         let schema = Arc::clone(input.schema());
         LogicalPlan::Extension(Extension { node: Arc::new(Self { inputs: vec![input], schema, batching }) })
     }
 
-    pub(crate) fn physical(&self, inputs: &[Plan]) -> Plan {
+    pub(crate) fn physical(&self, inputs: &[ExecPlanRef]) -> ExecPlanRef {
         let fields = self.schema.fields().iter().map(|field| field.as_ref().clone().with_nullable(true));
         SerialExec::over(inputs.to_vec(), Arc::new(Schema::new(fields.collect::<Vec<_>>())), self.batching)
     }
 }
 
-impl PartialOrd for Serial {
+impl PartialOrd for SerialNode {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         (&self.inputs, self.batching).partial_cmp(&(&other.inputs, other.batching))
     }
 }
 
-impl UserDefinedLogicalNodeCore for Serial {
+impl UserDefinedLogicalNodeCore for SerialNode {
     fn name(&self) -> &'static str {
         "Serial"
     }
@@ -98,7 +100,7 @@ impl UserDefinedLogicalNodeCore for Serial {
 }
 
 impl SerialExec {
-    fn over(inputs: Vec<Plan>, schema: SchemaRef, batching: Batching) -> Plan {
+    fn over(inputs: Vec<ExecPlanRef>, schema: SchemaRef, batching: SerialBatching) -> ExecPlanRef {
         let known = match inputs.as_slice() {
             [only] => only.properties().equivalence_properties().clone(),
             _ => EquivalenceProperties::new(schema),
@@ -120,9 +122,9 @@ impl ExecutionPlan for SerialExec {
 
     fn name(&self) -> &'static str {
         match self.batching {
-            Batching::Unchanged => "SerialAppendExec",
-            Batching::SingleRows => "RowByRowExec",
-            Batching::Gathered => "GatherRowsExec",
+            SerialBatching::Unchanged => "SerialAppendExec",
+            SerialBatching::SingleRows => "RowByRowExec",
+            SerialBatching::Gathered => "GatherRowsExec",
         }
     }
 
@@ -130,7 +132,7 @@ impl ExecutionPlan for SerialExec {
         &self.properties
     }
 
-    fn children(&self) -> Vec<&Plan> {
+    fn children(&self) -> Vec<&ExecPlanRef> {
         self.inputs.iter().collect()
     }
 
@@ -142,7 +144,11 @@ impl ExecutionPlan for SerialExec {
         vec![self.inputs.len() == 1; self.inputs.len()]
     }
 
-    fn replace_children(self: Arc<Self>, children: Vec<Plan>, _options: ReplaceChildrenOptions) -> Result<Plan> {
+    fn replace_children(
+        self: Arc<Self>,
+        children: Vec<ExecPlanRef>,
+        _options: ReplaceChildrenOptions,
+    ) -> Result<ExecPlanRef> {
         Ok(Self::over(children, self.schema(), self.batching))
     }
 
@@ -150,9 +156,13 @@ impl ExecutionPlan for SerialExec {
         let inputs = stream::iter(self.inputs.clone()).map(move |input| execute_stream(input, Arc::clone(&context)));
         let (batches, schema) = (inputs.try_flatten(), self.schema());
         let batches = match self.batching {
-            Batching::Unchanged => batches.map(move |batch| with_schema(&batch?, &schema).map_err(external)).boxed(),
-            Batching::SingleRows => batches.map_ok(|batch| stream::iter(single_rows(batch))).try_flatten().boxed(),
-            Batching::Gathered => batches
+            SerialBatching::Unchanged => {
+                batches.map(move |batch| with_schema(&batch?, &schema).map_err(external)).boxed()
+            }
+            SerialBatching::SingleRows => {
+                batches.map_ok(|batch| stream::iter(single_rows(batch))).try_flatten().boxed()
+            }
+            SerialBatching::Gathered => batches
                 .try_ready_chunks(GATHERED_ROWS_MAX)
                 .map(move |rows| Ok(concat_batches(&schema, &rows.map_err(|failure| failure.1)?)?))
                 .boxed(),

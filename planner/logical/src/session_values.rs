@@ -7,7 +7,7 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use datafusion::common::ScalarValue;
 use datafusion::physical_expr::PhysicalExpr;
-use meridian_planner_base::environment::Environment;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 
 use crate::functions::session::SessionInput;
@@ -21,7 +21,7 @@ pub struct SessionValue {
 }
 
 impl SessionValue {
-    pub fn value(&self, environment: &Environment) -> Result<ScalarValue, SqlError> {
+    pub fn value(&self, environment: &StatementEnvironment) -> Result<ScalarValue, SqlError> {
         let columns = self.inputs.iter().map(|input| Ok(input.value(environment)?.to_array()?));
         let row = RecordBatch::try_new(Arc::clone(&self.schema), columns.collect::<Result<_, SqlError>>()?)?;
         Ok(ScalarValue::try_from_array(&self.expr.evaluate(&row)?.into_array(1)?, 0)?)

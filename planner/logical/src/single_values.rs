@@ -10,7 +10,7 @@ use datafusion::logical_expr::physical_planning_context::PhysicalPlanningContext
 use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
 use meridian_planner_base::error::SqlError;
 
-use crate::plan::Planning;
+use crate::plan::StatementPlanner;
 use crate::rules::effects::is_awaited;
 
 enum PreparedValue {
@@ -18,7 +18,7 @@ enum PreparedValue {
     Volatile(Arc<dyn PhysicalExpr>),
 }
 
-impl Planning<'_> {
+impl StatementPlanner<'_> {
     /// `None` if a plan must compute the values, or report an error at its position. No volatile call has run then.
     pub fn single_values(&self, exprs: Vec<Expr>) -> Result<Option<Vec<ScalarValue>>, SqlError> {
         let prepared: Option<Vec<_>> = exprs.into_iter().map(|expr| self.prepare_value(expr)).collect();

@@ -14,7 +14,7 @@ use datafusion::execution::SessionState;
 use datafusion::logical_expr::LogicalPlan;
 use futures::future::BoxFuture;
 use meridian_fragment::TreeWalk;
-use meridian_planner_base::environment::Environment;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::RowStream;
 use meridian_planner_base::supervision::interruptible;
@@ -24,7 +24,7 @@ pub(crate) use self::call::{SubplanCall, SubplanCallOptions};
 pub(crate) use self::row_lock::RowLockCall;
 pub(crate) use self::table::SubplanTable;
 use crate::passes::{SpecialCalls, join_subqueries, optimize};
-use crate::serial::{Batching, Serial};
+use crate::serial::{SerialBatching, SerialNode};
 
 /// Runs subplans for the statements of a session.
 pub trait SubplanRunner: fmt::Debug + Send + Sync {
@@ -34,7 +34,7 @@ pub trait SubplanRunner: fmt::Debug + Send + Sync {
     fn start<'a>(
         &'a self,
         plan: &'a LogicalPlan,
-        environment: &'a Environment,
+        environment: &'a StatementEnvironment,
     ) -> BoxFuture<'a, Result<RowStream, SqlError>>;
 
     /// Asks for the statement's transaction while its next plan runs.
@@ -50,7 +50,7 @@ pub trait SubplanRunner: fmt::Debug + Send + Sync {
 #[derive(Clone)]
 pub(crate) struct SubplanContext {
     pub runner: Arc<dyn SubplanRunner>,
-    pub environment: Arc<Environment>,
+    pub environment: Arc<StatementEnvironment>,
     pub calls: SpecialCalls,
 }
 
@@ -66,7 +66,7 @@ impl SubplanContext {
 /// Keeps nested calls on the thread of their caller. Each partition of each level would block one more.
 fn with_serial_calls(plan: LogicalPlan) -> datafusion::common::Result<LogicalPlan> {
     let serial = plan.transform_up(|node| match node.expressions().iter().any(SubplanCall::is_within) {
-        true => node.map_children(|input| Ok(Transformed::yes(Serial::rebatch(input, Batching::Unchanged)))),
+        true => node.map_children(|input| Ok(Transformed::yes(SerialNode::rebatch(input, SerialBatching::Unchanged)))),
         false => Ok(Transformed::no(node)),
     });
     serial.data()

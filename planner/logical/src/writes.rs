@@ -7,23 +7,23 @@ use datafusion::logical_expr::{Expr, LogicalPlan};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::interruptible;
 use meridian_planner_binder::arbiters::arbiters;
-use meridian_planner_binder::binder::Clause;
+use meridian_planner_binder::binder::ClauseKind;
 use meridian_planner_binder::output::OutputQuery;
 use meridian_planner_binder::statement::{BoundInsert, BoundStatement, CellGroup, ConflictKey, WritePolicies};
-use meridian_planner_binder::tree::Query;
-use meridian_planner_syntax::statements::insert::Insert;
-use meridian_planner_syntax::statements::insert_values::Values;
+use meridian_planner_binder::tree::BoundQuery;
+use meridian_planner_syntax::statements::insert::InsertStatement;
+use meridian_planner_syntax::statements::insert_values::ValuesList;
 use meridian_planner_syntax::statements::writes::WriteSyntax;
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::catalog::Table;
 use meridian_proto::row_security::PolicyCommand;
 use sqlparser::ast;
 
-use crate::lower::Lowering;
-use crate::plan::{Assignment, Planned, Planning, with_order_of_keys};
+use crate::lower::QueryLowering;
+use crate::plan::{AssignmentContext, StatementPlanner, UnoptimizedPlan, with_order_of_keys};
 use crate::spool::StoredRows;
 
-impl Planning<'_> {
+impl StatementPlanner<'_> {
     pub fn bind_write(&self, syntax: WriteSyntax<'_>) -> Result<BoundStatement, SqlError> {
         match syntax {
             WriteSyntax::Insert(insert) => self.bind_insert(insert),
@@ -35,12 +35,12 @@ impl Planning<'_> {
         interruptible(|| self.run_binder(|binder, targets| binder.bind_statement(targets, statement)))
     }
 
-    pub fn bind_insert(&self, insert: &Insert) -> Result<BoundStatement, SqlError> {
+    pub fn bind_insert(&self, insert: &InsertStatement) -> Result<BoundStatement, SqlError> {
         interruptible(|| self.run_binder(|binder, targets| binder.bind_insert(targets, insert)))
             .map_err(|error| if insert.is_from_cache { error.without_place() } else { error })
     }
 
-    pub fn bind_cells(&self, insert: &BoundInsert, values: &Values) -> Result<Vec<CellGroup>, SqlError> {
+    pub fn bind_cells(&self, insert: &BoundInsert, values: &ValuesList) -> Result<Vec<CellGroup>, SqlError> {
         interruptible(|| self.run_binder(|binder, targets| binder.bind_cells(targets, insert, values)))
     }
 
@@ -60,11 +60,11 @@ impl Planning<'_> {
     /// The names of the keys whose conflicts an ON CONFLICT clause handles.
     pub fn arbiters(&self, table: &Table, key: &ConflictKey) -> Result<Vec<String>, SqlError> {
         arbiters(table, key, &|text| {
-            self.bind_value(&parse_expression(text)?, table, Assignment::to(Clause::Argument, &[]))
+            self.bind_value(&parse_expression(text)?, table, AssignmentContext::to(ClauseKind::Argument, &[]))
         })
     }
 
-    pub fn output(&self, rows: &OutputQuery, stored: &StoredRows) -> Result<Planned, SqlError> {
+    pub fn output(&self, rows: &OutputQuery, stored: &StoredRows) -> Result<UnoptimizedPlan, SqlError> {
         self.lower_output(rows, self.lowering_over(stored))
     }
 
@@ -75,7 +75,7 @@ impl Planning<'_> {
         self.optimize(self.lower_output(rows, lowering)?)
     }
 
-    fn lower_output(&self, rows: &OutputQuery, mut lowering: Lowering<'_>) -> Result<Planned, SqlError> {
+    fn lower_output(&self, rows: &OutputQuery, mut lowering: QueryLowering<'_>) -> Result<UnoptimizedPlan, SqlError> {
         interruptible(|| {
             let sorted =
                 with_order_of_keys(&rows.query).map(|query| OutputQuery { query: query.into(), ..rows.clone() });
@@ -86,7 +86,7 @@ impl Planning<'_> {
 
     /// The values of a scalar query and then its condition, for [`Self::compile`] or [`Self::folded`].
     pub fn output_expressions(&self, rows: &OutputQuery, input: &DFSchema) -> Result<Vec<Expr>, SqlError> {
-        let mut lowering = Lowering::new(self.statement());
+        let mut lowering = QueryLowering::new(self.statement());
         let values = interruptible(|| lowering.output_expressions(rows, input))?;
         if lowering.has_subqueries {
             return Err(SqlError::unsupported("a function that runs a query is not supported in this place"));
@@ -95,7 +95,7 @@ impl Planning<'_> {
     }
 
     /// The optimized plan of a CTE whose rows become [`crate::spool::SpooledRows`].
-    pub fn for_spool(&self, query: &Query, stored: &StoredRows) -> Result<LogicalPlan, SqlError> {
+    pub fn for_spool(&self, query: &BoundQuery, stored: &StoredRows) -> Result<LogicalPlan, SqlError> {
         self.optimize(interruptible(|| {
             let mut lowering = self.lowering_over(stored);
             let plan = lowering.intermediate(query)?;
@@ -103,8 +103,8 @@ impl Planning<'_> {
         })?)
     }
 
-    fn lowering_over(&self, stored: &StoredRows) -> Lowering<'_> {
-        let mut lowering = Lowering::new(self.statement());
+    fn lowering_over(&self, stored: &StoredRows) -> QueryLowering<'_> {
+        let mut lowering = QueryLowering::new(self.statement());
         lowering.stored = stored.clone();
         lowering
     }

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use meridian_pgtypes::copy::{CopyDecoder, CopyEncoder, CopyFormat, CopyOptions};
-use meridian_pgtypes::{Format, TimeZone};
+use meridian_pgtypes::{FormatSettings, TimeZone};
 use meridian_proto::SqlType;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -33,9 +33,9 @@ const METRICS: [&str; 10] = [
 
 fn main() {
     let rows = std::env::args().nth(1).and_then(|text| text.parse().ok()).unwrap_or(1_000_000);
-    let utc = Format::default();
+    let utc = FormatSettings::default();
     let berlin = TimeZone::parse("Europe/Berlin").unwrap_or_else(TimeZone::utc);
-    let berlin = Format { time_zone: berlin, ..Format::default() };
+    let berlin = FormatSettings { time_zone: berlin, ..FormatSettings::default() };
     for (name, metric, zone, format, null_share) in [
         ("csv, integers", SqlType::Int8, "+00", &utc, 0.0),
         ("csv, floats of 2 decimals", SqlType::Float8, "+00", &utc, 0.0),
@@ -91,7 +91,7 @@ fn generate(rows: usize, has_decimals: bool, zone: &str, null_share: f64) -> Vec
 }
 
 /// Converts the rows to another format.
-fn translate(csv: &[u8], format: CopyFormat, columns: &[(String, SqlType)], session: &Format) -> Vec<u8> {
+fn translate(csv: &[u8], format: CopyFormat, columns: &[(String, SqlType)], session: &FormatSettings) -> Vec<u8> {
     let mut decoder = CopyDecoder::new(CopyOptions::of_format(CopyFormat::Csv), columns, session.clone());
     let mut encoder = CopyEncoder::new(CopyOptions::of_format(format), columns, session.clone());
     let mut messages: Vec<Bytes> = Vec::new();
@@ -108,7 +108,14 @@ fn translate(csv: &[u8], format: CopyFormat, columns: &[(String, SqlType)], sess
     messages.concat()
 }
 
-fn run(name: &str, rows: usize, data: &[u8], format: CopyFormat, columns: &[(String, SqlType)], session: &Format) {
+fn run(
+    name: &str,
+    rows: usize,
+    data: &[u8],
+    format: CopyFormat,
+    columns: &[(String, SqlType)],
+    session: &FormatSettings,
+) {
     let options = CopyOptions::of_format(format);
     let (mut decode_s, mut encode_s) = (f64::MAX, f64::MAX);
     // The fastest of three runs counts, since other processes can only slow it down.

@@ -1,23 +1,23 @@
 //! Abbreviations of time zones at the end of a literal (`12:00 PST`), with their seconds east of UTC. This is the
 //! default set of PostgreSQL 15 (`timezone_abbreviations`), sorted for binary search. An abbreviation whose meaning has
-//! changed over time is also a [`Shifting`].
+//! changed over time is also a [`DynamicAbbreviation`].
 
-use meridian_proto::zone::{TimeZone, Zone};
+use meridian_proto::zone::{TimeZone, ZoneRules};
 
 /// An abbreviation whose offset follows the history of its zone, as `MSK` does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Shifting {
+pub struct DynamicAbbreviation {
     name: &'static str,
-    zone: Zone,
+    zone: ZoneRules,
     /// The offset for a time without a date.
     pub today_east_s: i32,
 }
 
-impl Shifting {
+impl DynamicAbbreviation {
     #[must_use]
     pub fn find(abbreviation: &str) -> Option<Self> {
         let (name, zone) = SHIFTING.iter().find(|(name, _)| name.eq_ignore_ascii_case(abbreviation))?;
-        Some(Self { name, zone: Zone::parse(zone)?, today_east_s: offset_of(name)? })
+        Some(Self { name, zone: ZoneRules::parse(zone)?, today_east_s: offset_of(name)? })
     }
 
     /// Seconds east of UTC at a moment. During summer time the abbreviation keeps the offset of the winter before.

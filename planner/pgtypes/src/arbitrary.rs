@@ -4,12 +4,12 @@
 use arrow::array::{Array, ArrayRef, RecordBatch};
 use bytes::BytesMut;
 use meridian_proto::SqlType;
-use meridian_proto::packed::Packed;
+use meridian_proto::packed::PackedType;
 
 use crate::builder::{from_binary, from_text};
 use crate::copy::{CopyDecoder, CopyEncoder, CopyError, CopyFormat, CopyHeader, CopyOptions};
-use crate::encoder::Encoder;
-use crate::format::Format;
+use crate::encoder::ValueEncoder;
+use crate::format::FormatSettings;
 use crate::records::to_text;
 
 /// The time that `now` stands for: 2023-11-14 22:13:20 UTC.
@@ -34,14 +34,14 @@ pub fn value_arbitrary(bytes: &[u8]) {
     }
 }
 
-fn format() -> Format {
-    Format { now_us: Some(NOW_US), ..Format::default() }
+fn format() -> FormatSettings {
+    FormatSettings { now_us: Some(NOW_US), ..FormatSettings::default() }
 }
 
 /// Writes the value in both forms and reads it back.
 fn check_again(sql_type: &SqlType, array: &ArrayRef) {
     let mut binary = BytesMut::new();
-    Encoder::new(sql_type, array, &format()).binary(0, &mut binary);
+    ValueEncoder::new(sql_type, array, &format()).binary(0, &mut binary);
     let back = from_binary(sql_type, &binary).expect("what was written is read");
     assert!(back.to_data() == array.to_data(), "{sql_type}: {array:?} became {back:?}");
     let text = to_text(sql_type, array, 0, &format()).expect("a value that was read is not NULL");
@@ -153,11 +153,11 @@ pub fn types() -> [SqlType; 30] {
         array(SqlType::Numeric(None)),
         array(SqlType::Timestamptz),
         SqlType::Json,
-        SqlType::Packed(Packed::Inet),
-        SqlType::Packed(Packed::Cidr),
-        SqlType::Packed(Packed::Timetz),
-        SqlType::Packed(Packed::NumRange),
-        SqlType::Packed(Packed::DateRange),
-        SqlType::Packed(Packed::TstzRange),
+        SqlType::Packed(PackedType::Inet),
+        SqlType::Packed(PackedType::Cidr),
+        SqlType::Packed(PackedType::Timetz),
+        SqlType::Packed(PackedType::NumRange),
+        SqlType::Packed(PackedType::DateRange),
+        SqlType::Packed(PackedType::TstzRange),
     ]
 }

@@ -11,9 +11,9 @@ use arrow::array::{
 use arrow::buffer::{BooleanBuffer, NullBuffer, OffsetBuffer};
 use arrow::datatypes::{DataType, Field, Fields, IntervalMonthDayNano};
 use meridian_proto::SqlType;
-use meridian_proto::modifier::Modifier;
-use meridian_proto::nan::OneNan;
-use meridian_proto::packed::Packed;
+use meridian_proto::modifier::TypeModifier;
+use meridian_proto::nan::CanonicalNan;
+use meridian_proto::packed::PackedType;
 use meridian_proto::packed::zoned_time::ZonedTime;
 use meridian_proto::sqlstate::INVALID_TIME_ZONE_DISPLACEMENT_VALUE;
 use meridian_proto::sqlstate::{DATETIME_FIELD_OVERFLOW, PROGRAM_LIMIT_EXCEEDED};
@@ -27,10 +27,10 @@ use crate::calendar::{
 use crate::datetime::{self, DayCache};
 use crate::encoder::pack;
 use crate::error::ValueError;
-use crate::format::Format;
+use crate::format::FormatSettings;
 use crate::types::integer::exact;
 use crate::types::multirange;
-use crate::types::numeric::Limits;
+use crate::types::numeric::PrecisionScale;
 use crate::types::{array, boolean, bytea, float, integer, jsonb, numeric, record, string, uuid};
 use crate::types::{network, range};
 
@@ -48,7 +48,7 @@ enum Values {
     Int8(Int64Builder),
     Float4(Float32Builder),
     Float8(Float64Builder),
-    Numeric(Decimal128Builder, Limits),
+    Numeric(Decimal128Builder, PrecisionScale),
     /// A numeric without limits. The bytes are a buffer for the last value.
     Unlimited(LargeBinaryBuilder, Vec<u8>),
     Text(StringBuilder),
@@ -58,12 +58,12 @@ enum Values {
     Timestamp(TimestampMicrosecondBuilder, DayCache),
     Date(Date32Builder, DayCache),
     Time(Time64MicrosecondBuilder),
-    Interval(IntervalMonthDayNanoBuilder, Option<Modifier>),
+    Interval(IntervalMonthDayNanoBuilder, Option<TypeModifier>),
     Uuid(FixedSizeBinaryBuilder),
     Bytea(BinaryBuilder),
     Jsonb(StringBuilder),
     Json(StringBuilder),
-    Packed(BinaryBuilder, Packed),
+    Packed(BinaryBuilder, PackedType),
     Array(Box<ArrayValues>),
     Record(Box<RecordValues>),
 }
@@ -125,7 +125,7 @@ impl ColumnBuilder {
             SqlType::Json => Values::Json(text()),
             SqlType::Record(of) => {
                 let field = |field: &RecordField| {
-                    let modifier = field.typmod.and_then(|typmod| Modifier::of_typmod(&field.sql_type, typmod));
+                    let modifier = field.typmod.and_then(|typmod| TypeModifier::of_typmod(&field.sql_type, typmod));
                     Self::of(&field.sql_type, capacity, may_be_short).with_modifier(modifier)
                 };
                 let fields = of.fields.iter().map(field).collect();
@@ -149,7 +149,7 @@ impl ColumnBuilder {
 
     /// Sets the modifier of an interval type. A number without a unit then counts the modifier's smallest field.
     #[must_use]
-    pub fn with_modifier(mut self, modifier: Option<Modifier>) -> Self {
+    pub fn with_modifier(mut self, modifier: Option<TypeModifier>) -> Self {
         if let Values::Interval(_, of) = &mut self.values {
             *of = modifier.and_then(|modifier| modifier.base(&SqlType::Interval));
         }
@@ -158,7 +158,7 @@ impl ColumnBuilder {
 
     /// Appends a value in text form.
     #[inline]
-    pub fn push_text(&mut self, text: &[u8], format: &Format) -> Result<(), ValueError> {
+    pub fn push_text(&mut self, text: &[u8], format: &FormatSettings) -> Result<(), ValueError> {
         if let Values::Text(_) | Values::Sized(..) = self.values {
             return self.push_str(string::check(text)?, format);
         }
@@ -168,7 +168,7 @@ impl ColumnBuilder {
     /// Appends a value in text form that has no NUL character.
     #[inline(always)]
     #[expect(clippy::inline_always, reason = "COPY would pay for a call with each field")]
-    pub(crate) fn push_str(&mut self, text: &str, format: &Format) -> Result<(), ValueError> {
+    pub(crate) fn push_str(&mut self, text: &str, format: &FormatSettings) -> Result<(), ValueError> {
         match &mut self.values {
             Values::Float8(builder) => {
                 builder.append_value(float::parse_f64(text.as_bytes())?);
@@ -183,7 +183,7 @@ impl ColumnBuilder {
     }
 
     #[inline]
-    fn push_bytes(&mut self, text: &[u8], format: &Format) -> Result<(), ValueError> {
+    fn push_bytes(&mut self, text: &[u8], format: &FormatSettings) -> Result<(), ValueError> {
         match &mut self.values {
             Values::Float8(builder) => builder.append_value(float::parse_f64(text)?),
             Values::Int8(builder) => builder.append_value(integer::parse(text, i64::MIN, i64::MAX, "bigint")?),
@@ -214,7 +214,7 @@ impl ColumnBuilder {
         Ok(())
     }
 
-    fn push_rare(&mut self, text: &[u8], format: &Format) -> Result<(), ValueError> {
+    fn push_rare(&mut self, text: &[u8], format: &FormatSettings) -> Result<(), ValueError> {
         match &mut self.values {
             Values::Time(builder) => builder.append_value(datetime::parse_time(text, format)?),
             Values::Interval(builder, modifier) => {
@@ -488,7 +488,7 @@ fn too_large() -> ValueError {
     ValueError::new(PROGRAM_LIMIT_EXCEEDED, "too many bytes in one column of a batch")
 }
 
-fn packed_of_text(of: Packed, text: &[u8], format: &Format) -> Result<Vec<u8>, ValueError> {
+fn packed_of_text(of: PackedType, text: &[u8], format: &FormatSettings) -> Result<Vec<u8>, ValueError> {
     Ok(match SqlType::Packed(of).subtype() {
         Some(subtype) => {
             range::of_ends(range::parse(text)?, &subtype, |end| from_text(&subtype, end, format))?.encode()
@@ -496,12 +496,12 @@ fn packed_of_text(of: Packed, text: &[u8], format: &Format) -> Result<Vec<u8>, V
         None if let Some(range) = of.range() => {
             multirange::of_ranges(multirange::parse(text)?, |text| packed_of_text(range, text, format))?
         }
-        None if of == Packed::Timetz => datetime::parse_timetz(text, format)?.encode(),
+        None if of == PackedType::Timetz => datetime::parse_timetz(text, format)?.encode(),
         None => network::parse(text, of)?.encode(),
     })
 }
 
-fn packed_of_binary(of: Packed, bytes: &[u8]) -> Result<Vec<u8>, ValueError> {
+fn packed_of_binary(of: PackedType, bytes: &[u8]) -> Result<Vec<u8>, ValueError> {
     Ok(match SqlType::Packed(of).subtype() {
         Some(subtype) => {
             range::of_ends(range::parse_binary(bytes)?, &subtype, |end| from_binary(&subtype, end))?.encode()
@@ -509,7 +509,7 @@ fn packed_of_binary(of: Packed, bytes: &[u8]) -> Result<Vec<u8>, ValueError> {
         None if let Some(range) = of.range() => {
             multirange::of_ranges(multirange::parse_binary(bytes)?, |bytes| packed_of_binary(range, bytes))?
         }
-        None if of == Packed::Timetz => timetz_of_binary(bytes)?.encode(),
+        None if of == PackedType::Timetz => timetz_of_binary(bytes)?.encode(),
         None => network::parse_binary(bytes, of)?.encode(),
     })
 }
@@ -557,7 +557,7 @@ fn interval_of_binary(bytes: [u8; 16]) -> Result<IntervalMonthDayNano, ValueErro
 }
 
 /// Reads one value in text form, as an array of length 1.
-pub fn from_text(sql_type: &SqlType, text: &[u8], format: &Format) -> Result<ArrayRef, ValueError> {
+pub fn from_text(sql_type: &SqlType, text: &[u8], format: &FormatSettings) -> Result<ArrayRef, ValueError> {
     let mut builder = ColumnBuilder::new(sql_type, 1);
     builder.push_text(text, format)?;
     Ok(builder.finish())

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use bytes::{BufMut, BytesMut};
 
-use crate::encoder::{Encoder, SHORT_BYTES};
+use crate::encoder::{SHORT_BYTES, ValueEncoder};
 
 /// Size of the window in which short fields are collected before they are appended to the output.
 const WINDOW_BYTES: usize = 2048;
@@ -22,26 +22,26 @@ const STEADY_ROWS_MAX: usize = 1024;
 pub struct DataRowWriter {
     columns: Vec<ColumnWriter>,
     /// Groups of text columns, in order.
-    steady: Vec<Steady>,
+    steady: Vec<RepeatedColumns>,
     window: Box<[u8; WINDOW_BYTES]>,
 }
 
 /// A column and the form of its values.
 pub struct ColumnWriter {
-    pub values: Encoder,
+    pub values: ValueEncoder,
     pub is_binary: bool,
 }
 
 /// Adjacent text columns. The columns of a series stay the same for many rows, so their encoded fields are copied
 /// together.
-struct Steady {
+struct RepeatedColumns {
     columns: Range<usize>,
     /// The encoded fields for the rows before `until`. Empty if they are written one by one.
     fields: BytesMut,
     until: usize,
 }
 
-impl Steady {
+impl RepeatedColumns {
     /// The groups of adjacent text columns.
     fn among(columns: &[ColumnWriter]) -> Vec<Self> {
         let mut found: Vec<Self> = Vec::new();
@@ -64,7 +64,7 @@ impl Steady {
     }
 
     fn look(&mut self, row: usize, columns: &[ColumnWriter]) {
-        let rows = columns.iter().fold(STEADY_ROWS_MAX, |rows, column| column.values.same_texts(row, rows));
+        let rows = columns.iter().fold(STEADY_ROWS_MAX, |rows, column| column.values.string_run_length(row, rows));
         self.fields.clear();
         self.until = row + rows.max(STEADY_ROWS_MIN);
         if rows >= STEADY_ROWS_MIN {
@@ -77,7 +77,7 @@ impl Steady {
 impl DataRowWriter {
     #[must_use]
     pub fn new(columns: Vec<ColumnWriter>) -> Self {
-        Self { steady: Steady::among(&columns), columns, window: Box::new([0; WINDOW_BYTES]) }
+        Self { steady: RepeatedColumns::among(&columns), columns, window: Box::new([0; WINDOW_BYTES]) }
     }
 
     /// Appends the message of a row. Rows must be written in their order.
@@ -154,13 +154,13 @@ mod tests {
     use rand::{Rng, SeedableRng};
 
     use super::*;
-    use crate::Format;
+    use crate::FormatSettings;
 
     /// The fields of a row as each column writes them by itself.
     fn expected(columns: &[ColumnWriter], row: usize) -> Vec<u8> {
         let mut fields = BytesMut::new();
         for column in columns {
-            let write = if column.is_binary { Encoder::binary_field } else { Encoder::text_field };
+            let write = if column.is_binary { ValueEncoder::binary_field } else { ValueEncoder::text_field };
             write(&column.values, row, &mut fields);
         }
         let mut message = vec![b'D'];
@@ -171,7 +171,7 @@ mod tests {
     }
 
     /// Strings that stay the same for some rows. Some changes keep the length of the string.
-    fn texts(random: &mut StdRng, rows: usize) -> StringArray {
+    fn repeating_strings(random: &mut StdRng, rows: usize) -> StringArray {
         let (every, longest) = (random.random_range(1..400), [3, 40, 900][random.random_range(0..3)]);
         let has_nulls = random.random_ratio(1, 5);
         let mut text = String::new();
@@ -188,17 +188,17 @@ mod tests {
     #[test]
     fn repeated_strings_do_not_change_row_encoding() {
         let mut random = StdRng::seed_from_u64(1);
-        let format = Format::default();
+        let format = FormatSettings::default();
         for _ in 0..200 {
             let rows = random.random_range(1..3000);
             let first = random.random_range(0..rows);
             let column = |random: &mut StdRng| {
                 let (sql_type, array): (_, ArrayRef) = match random.random_ratio(2, 3) {
-                    true => (SqlType::Text, Arc::new(texts(random, rows))),
+                    true => (SqlType::Text, Arc::new(repeating_strings(random, rows))),
                     false => (SqlType::Int8, Arc::new(Int64Array::from_iter_values(0..rows as i64))),
                 };
                 let array = array.slice(first, rows - first);
-                ColumnWriter { values: Encoder::new(&sql_type, &array, &format), is_binary: random.random() }
+                ColumnWriter { values: ValueEncoder::new(&sql_type, &array, &format), is_binary: random.random() }
             };
             let mut writer = DataRowWriter::new((0..6).map(|_| column(&mut random)).collect());
             let (mut out, mut wanted) = (BytesMut::new(), Vec::new());

@@ -37,7 +37,7 @@ pub enum DateOrder {
 
 /// The form and the order, as far as a value names them.
 #[derive(Default)]
-struct Named {
+struct PartialDateStyle {
     form: Option<DateForm>,
     order: Option<DateOrder>,
 }
@@ -50,7 +50,7 @@ impl DateStyle {
             let message = format!("invalid value for parameter \"DateStyle\": \"{text}\"");
             ValueError::new(INVALID_PARAMETER_VALUE, message).with_detail(detail)
         };
-        let mut named = Named::default();
+        let mut named = PartialDateStyle::default();
         let (mut rest, mut has_conflict) = (before, false);
         for word in text.split(',').map(|word| word.trim().trim_matches('"')).filter(|word| !word.is_empty()) {
             if word.eq_ignore_ascii_case("default") {
@@ -62,7 +62,7 @@ impl DateStyle {
                 return Err(invalid(format!("Unrecognized key word: \"{}\".", word.to_ascii_lowercase())));
             }
             has_conflict |= conflicts(named.form, form) || conflicts(named.order, order);
-            named = Named { form: form.or(named.form), order: order.or(named.order) };
+            named = PartialDateStyle { form: form.or(named.form), order: order.or(named.order) };
         }
         if has_conflict {
             return Err(invalid("Conflicting \"datestyle\" specifications.".to_owned()));

@@ -7,7 +7,7 @@ use meridian_proto::sqlstate::{FEATURE_NOT_SUPPORTED, INVALID_PARAMETER_VALUE, U
 use crate::error::ValueError;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Encoding {
+pub enum TextEncoding {
     #[default]
     Utf8,
     /// All text is treated as UTF-8, without any conversion.
@@ -67,7 +67,7 @@ const WIN1252_HIGH: [char; 32] = [
     '–', '—', '˜', '™', 'š', '›', 'œ', '\0', 'ž', 'Ÿ',
 ];
 
-impl Encoding {
+impl TextEncoding {
     /// Finds an encoding by name. Case, quotes and punctuation are ignored. `invalid`: the message for a name that
     /// PostgreSQL does not know.
     pub fn parse(name: &str, invalid: impl FnOnce() -> String) -> Result<Self, ValueError> {
@@ -173,7 +173,7 @@ impl Encoding {
 /// Hint for clients that ask for UTF-16 or send it.
 pub(crate) const UTF16_HINT: &str = "UTF-16 cannot be read. Save the text as UTF-8.";
 
-fn no_equivalent(bytes: &[u8], from: Encoding, to: Encoding) -> ValueError {
+fn no_equivalent(bytes: &[u8], from: TextEncoding, to: TextEncoding) -> ValueError {
     let shown: Vec<String> = bytes.iter().map(|byte| format!("0x{byte:02x}")).collect();
     let (shown, from, to) = (shown.join(" "), from.name(), to.name());
     let message =
@@ -185,27 +185,30 @@ fn no_equivalent(bytes: &[u8], from: Encoding, to: Encoding) -> ValueError {
 mod tests {
     use super::*;
 
-    fn parse(name: &str) -> Result<Encoding, &'static str> {
-        Encoding::parse(name, || "invalid".to_owned()).map_err(|error| error.sqlstate)
+    fn parse(name: &str) -> Result<TextEncoding, &'static str> {
+        TextEncoding::parse(name, || "invalid".to_owned()).map_err(|error| error.sqlstate)
     }
 
     #[test]
     fn names_are_known_in_any_spelling() {
         for name in ["UTF8", "'utf-8'", "Utf_8", "UNICODE"] {
-            assert_eq!(parse(name), Ok(Encoding::Utf8), "{name}");
+            assert_eq!(parse(name), Ok(TextEncoding::Utf8), "{name}");
         }
-        assert_eq!((parse("latin-1"), parse("ISO_8859_1")), (Ok(Encoding::Latin1), Ok(Encoding::Latin1)));
-        assert_eq!((parse("windows-1252"), parse("sql_ascii")), (Ok(Encoding::Win1252), Ok(Encoding::SqlAscii)));
+        assert_eq!((parse("latin-1"), parse("ISO_8859_1")), (Ok(TextEncoding::Latin1), Ok(TextEncoding::Latin1)));
+        assert_eq!(
+            (parse("windows-1252"), parse("sql_ascii")),
+            (Ok(TextEncoding::Win1252), Ok(TextEncoding::SqlAscii))
+        );
         assert_eq!((parse("WINDOWS-1251"), parse("utf16"), parse("")), (Err("0A000"), Err("22023"), Err("22023")));
     }
 
     #[test]
     fn every_defined_byte_round_trips() {
-        for encoding in [Encoding::Latin1, Encoding::Win1252] {
+        for encoding in [TextEncoding::Latin1, TextEncoding::Win1252] {
             for byte in 1..=255_u8 {
                 let text = [byte];
                 let Ok(decoded) = encoding.decode(&text) else {
-                    assert!(encoding == Encoding::Win1252 && [0x81, 0x8d, 0x8f, 0x90, 0x9d].contains(&byte));
+                    assert!(encoding == TextEncoding::Win1252 && [0x81, 0x8d, 0x8f, 0x90, 0x9d].contains(&byte));
                     continue;
                 };
                 assert_eq!(*encoding.encode(std::str::from_utf8(&decoded).unwrap()).unwrap(), text);
@@ -215,13 +218,13 @@ mod tests {
 
     #[test]
     fn unmappable_characters_are_rejected() {
-        assert_eq!(*Encoding::Win1252.encode("5 €, ü").unwrap(), *b"5 \x80, \xfc");
-        let refused = Encoding::Latin1.encode("€").unwrap_err();
+        assert_eq!(*TextEncoding::Win1252.encode("5 €, ü").unwrap(), *b"5 \x80, \xfc");
+        let refused = TextEncoding::Latin1.encode("€").unwrap_err();
         assert_eq!(refused.sqlstate, "22P05");
         let expected = "character with byte sequence 0xe2 0x82 0xac in encoding \"UTF8\" has no equivalent in encoding \
                         \"LATIN1\"";
         assert_eq!(refused.message, expected);
-        assert_eq!(*Encoding::Latin1.encode_lossy("5 €"), *b"5 ?");
-        assert!(Encoding::Win1252.encode("\u{81}").is_err());
+        assert_eq!(*TextEncoding::Latin1.encode_lossy("5 €"), *b"5 ?");
+        assert!(TextEncoding::Win1252.encode("\u{81}").is_err());
     }
 }

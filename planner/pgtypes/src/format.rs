@@ -8,7 +8,7 @@ use crate::interval_style::IntervalStyle;
 
 /// The session settings that determine the form of values.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Format {
+pub struct FormatSettings {
     pub time_zone: TimeZone,
     pub date_style: DateStyle,
     pub interval_style: IntervalStyle,
@@ -29,7 +29,7 @@ pub enum ByteaOutput {
 }
 
 /// PostgreSQL's defaults, in UTC.
-impl Default for Format {
+impl Default for FormatSettings {
     fn default() -> Self {
         Self {
             time_zone: TimeZone::utc(),
@@ -42,7 +42,7 @@ impl Default for Format {
     }
 }
 
-impl Format {
+impl FormatSettings {
     pub(crate) fn now_us(&self) -> i64 {
         self.now_us.unwrap_or_else(|| {
             let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();

@@ -1,8 +1,9 @@
 //! PostgreSQL's formats of values, to and from Arrow.
 //!
 //! Each SQL type has a text and a binary form, and clients send and expect both. [`builder::ColumnBuilder`] reads
-//! values into Arrow arrays. [`encoder::Encoder`] writes them from Arrow arrays, with a single enum match per value.
-//! [`copy`] combines values into COPY's three formats. Output, accepted input and errors are those of PostgreSQL 15.
+//! values into Arrow arrays. [`encoder::ValueEncoder`] writes them from Arrow arrays, with a single enum match per
+//! value. [`copy`] combines values into COPY's three formats. Output, accepted input and errors are those of PostgreSQL
+//! 15.
 //!
 //! Modules in order; each uses only those above it.
 
@@ -30,16 +31,16 @@ pub mod copy;
 #[doc(hidden)]
 pub mod arbitrary;
 
-pub use abbreviations::Shifting;
+pub use abbreviations::DynamicAbbreviation;
 pub use arrow::datatypes::IntervalMonthDayNano;
 pub use builder::{ColumnBuilder, from_binary, from_text};
 pub use data_row::{ColumnWriter, DataRowWriter};
 pub use date_style::DateStyle;
 pub use datetime::{parse_interval, with_fields};
-pub use encoder::Encoder;
-pub use encoding::Encoding;
+pub use encoder::ValueEncoder;
+pub use encoding::TextEncoding;
 pub use error::ValueError;
-pub use format::{ByteaOutput, Format};
+pub use format::{ByteaOutput, FormatSettings};
 pub use interval_style::IntervalStyle;
 pub use meridian_proto::zone::TimeZone;
 pub use records::to_text;

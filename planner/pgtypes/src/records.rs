@@ -13,10 +13,10 @@ use bytes::BytesMut;
 use meridian_proto::SqlType;
 
 use crate::builder::{ColumnBuilder, record_fields};
-use crate::encoder::Encoder;
+use crate::encoder::ValueEncoder;
 pub use crate::encoder::{pack, with_elements};
 use crate::error::ValueError;
-use crate::format::Format;
+use crate::format::FormatSettings;
 
 /// The Arrow type of unpacked values.
 #[must_use]
@@ -40,7 +40,7 @@ pub fn unpack(sql_type: &SqlType, values: &ArrayRef) -> Result<ArrayRef, ValueEr
             Ok(Arc::new(ListArray::new(item, offsets, elements, lists.nulls().cloned())))
         }
         (SqlType::Record(_), _, Some(texts)) => {
-            let (mut builder, format) = (ColumnBuilder::of(sql_type, texts.len(), true), Format::default());
+            let (mut builder, format) = (ColumnBuilder::of(sql_type, texts.len(), true), FormatSettings::default());
             for text in texts {
                 match text {
                     Some(text) => builder.push_text(text.as_bytes(), &format)?,
@@ -53,11 +53,11 @@ pub fn unpack(sql_type: &SqlType, values: &ArrayRef) -> Result<ArrayRef, ValueEr
     }
 }
 
-impl Encoder {
+impl ValueEncoder {
     /// An encoder for the values of `array` as `sql_type`. It also accepts arrays that DataFusion returns instead of
     /// the type's own: other widths, units and scales, views and dictionaries.
     #[must_use]
-    pub fn new(sql_type: &SqlType, array: &ArrayRef, format: &Format) -> Self {
+    pub fn new(sql_type: &SqlType, array: &ArrayRef, format: &FormatSettings) -> Self {
         // A text that is no value of its composite type is written as it is.
         let unpacked = sql_type.record().and_then(|_| unpack(sql_type, array).ok());
         Self::of_unpacked(sql_type, unpacked.as_ref().unwrap_or(array), format)
@@ -66,9 +66,9 @@ impl Encoder {
 
 /// The text form of one value, `None` for NULL.
 #[must_use]
-pub fn to_text(sql_type: &SqlType, array: &ArrayRef, row: usize, format: &Format) -> Option<String> {
+pub fn to_text(sql_type: &SqlType, array: &ArrayRef, row: usize, format: &FormatSettings) -> Option<String> {
     let one = array.slice(row, 1);
-    let encoder = Encoder::new(sql_type, &one, format);
+    let encoder = ValueEncoder::new(sql_type, &one, format);
     if encoder.is_null(0) {
         return None;
     }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::BytesMut;
 use meridian_pgtypes::arbitrary::{copy_arbitrary, types, value_arbitrary};
-use meridian_pgtypes::{Encoder, Format, from_text};
+use meridian_pgtypes::{FormatSettings, ValueEncoder, from_text};
 
 /// A text for each of [`types`].
 const TEXTS: [&str; 30] = [
@@ -77,9 +77,9 @@ fn replay(target: &str, run: fn(&[u8])) {
 #[test]
 fn a_value_of_each_type_is_read_again_in_both_forms() {
     for (kind, (sql_type, text)) in types().iter().zip(TEXTS).enumerate() {
-        let array = from_text(sql_type, text.as_bytes(), &Format::default()).unwrap();
+        let array = from_text(sql_type, text.as_bytes(), &FormatSettings::default()).unwrap();
         let mut binary = BytesMut::new();
-        Encoder::new(sql_type, &array, &Format::default()).binary(0, &mut binary);
+        ValueEncoder::new(sql_type, &array, &FormatSettings::default()).binary(0, &mut binary);
         for (name, form, value) in [("text", 0, text.as_bytes()), ("binary", 1, &binary)] {
             let input = [&[kind as u8, form], value].concat();
             value_arbitrary(&input);

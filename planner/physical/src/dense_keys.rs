@@ -16,7 +16,7 @@ use datafusion::physical_expr::ScalarFunctionExpr;
 use datafusion::physical_plan::joins::{HashJoinExec, PartitionMode};
 use datafusion::physical_plan::metrics::MetricsSet;
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, ReplaceChildrenOptions};
-use meridian_fragment::join::{Expression, Join, Plan, position_of};
+use meridian_fragment::join::{ExecPlanRef, InMemoryJoin, JoinExprRef, position_of};
 use meridian_fragment::operator_methods;
 use meridian_proto::rows::{bits_of, map_values};
 
@@ -39,13 +39,13 @@ struct KeyRank {
 /// Takes the place of a join, under its name and with the properties that follow from its keys.
 #[derive(Debug)]
 struct DenseKeysExec {
-    join: Plan,
+    join: ExecPlanRef,
     /// The join that all partitions run.
-    executed: OnceLock<Plan>,
+    executed: OnceLock<ExecPlanRef>,
 }
 
 /// The operator itself, unless it is a hash join of a large side that has run.
-pub(crate) fn with_dense_keys(plan: Plan) -> Plan {
+pub(crate) fn with_dense_keys(plan: ExecPlanRef) -> ExecPlanRef {
     let side = plan.downcast_ref::<HashJoinExec>().and_then(|join| join.left().downcast_ref::<SideExec>());
     if side.is_some_and(|side| side.rows() >= ROWS_MIN) {
         Arc::new(DenseKeysExec { join: plan, executed: OnceLock::new() })
@@ -77,16 +77,20 @@ impl ExecutionPlan for DenseKeysExec {
 
     fn apply_expressions(
         &self,
-        visit: &mut dyn FnMut(&Expression) -> Result<TreeNodeRecursion>,
+        visit: &mut dyn FnMut(&JoinExprRef) -> Result<TreeNodeRecursion>,
     ) -> Result<TreeNodeRecursion> {
         self.join.apply_expressions(visit)
     }
 
-    fn children(&self) -> Vec<&Plan> {
+    fn children(&self) -> Vec<&ExecPlanRef> {
         self.join.children()
     }
 
-    fn replace_children(self: Arc<Self>, children: Vec<Plan>, options: ReplaceChildrenOptions) -> Result<Plan> {
+    fn replace_children(
+        self: Arc<Self>,
+        children: Vec<ExecPlanRef>,
+        options: ReplaceChildrenOptions,
+    ) -> Result<ExecPlanRef> {
         Arc::clone(&self.join).replace_children(children, options).map(with_dense_keys)
     }
 
@@ -102,14 +106,14 @@ impl ExecutionPlan for DenseKeysExec {
 }
 
 /// The same join by ranks; `None` where ranks gain nothing.
-fn by_ranks(plan: &Plan) -> Option<Plan> {
+fn by_ranks(plan: &ExecPlanRef) -> Option<ExecPlanRef> {
     let node = plan.downcast_ref::<HashJoinExec>().filter(|node| node.mode == PartitionMode::CollectLeft)?;
-    let mut join =
-        Join::of(plan).filter(|join| !join.nulls_equal && join.null_aware_keys.is_none() && plan.fetch().is_none())?;
+    let mut join = InMemoryJoin::of(plan)
+        .filter(|join| !join.nulls_equal && join.null_aware_keys.is_none() && plan.fetch().is_none())?;
     let [(left, right)] = &mut join.on[..] else { return None };
     let keys = node.left().downcast_ref::<SideExec>()?.whole()?.column(position_of(left)?);
     let function = Arc::new(ScalarUDF::from(KeyRank::of(keys)?));
-    let ranked = |key: &Expression| {
+    let ranked = |key: &JoinExprRef| {
         let field = Arc::new(Field::new(function.name(), DataType::UInt32, true));
         Arc::new(ScalarFunctionExpr::new(
             function.name(),

@@ -7,9 +7,9 @@ use datafusion::physical_plan::filter::FilterExec;
 use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::statistics::{StatisticsArgs, StatisticsContext};
 use datafusion::physical_plan::union::{InterleaveExec, UnionExec};
-use meridian_fragment::join::{Expression, Join, Plan, columns_read, position_of};
+use meridian_fragment::join::{ExecPlanRef, InMemoryJoin, JoinExprRef, columns_read, position_of};
 use meridian_fragment::{BroadcastHashJoinExec, ChunkScanExec, FirstRowsExec};
-use meridian_fragment::{Partners, SeriesJoinExec};
+use meridian_fragment::{PartnerChoice, SeriesJoinExec};
 
 use crate::remote_scan::RemoteScanExec;
 use crate::side::SideExec;
@@ -19,29 +19,29 @@ use crate::statistics::{ScanEstimate, UNKNOWN_ROWS, UNKNOWN_SHARE, compared_colu
 const VALUES_PER_RESULT: f64 = 10.0;
 
 #[derive(Clone, Debug)]
-pub struct Estimate {
+pub struct CardinalityEstimate {
     pub rows: f64,
     /// Distinct values of each column.
     pub distinct: Vec<f64>,
 }
 
 /// Finds the estimate of a scan that this crate does not know, such as that of a cached plan.
-pub type OtherScans = fn(&Plan) -> Option<Estimate>;
+pub type OtherScans = fn(&ExecPlanRef) -> Option<CardinalityEstimate>;
 
 #[derive(Clone, Copy)]
-pub struct Estimator<'a> {
+pub struct CardinalityEstimator<'a> {
     others: OtherScans,
     /// The scan in whose fragment the operators stand.
     scan: Option<&'a RemoteScanExec>,
 }
 
-impl Default for Estimator<'_> {
+impl Default for CardinalityEstimator<'_> {
     fn default() -> Self {
         Self::with(|_| None)
     }
 }
 
-impl<'a> Estimator<'a> {
+impl<'a> CardinalityEstimator<'a> {
     #[must_use]
     pub fn with(others: OtherScans) -> Self {
         Self { others, scan: None }
@@ -54,31 +54,32 @@ impl<'a> Estimator<'a> {
     }
 
     #[must_use]
-    pub fn of(self, plan: &Plan) -> Estimate {
+    pub fn of(self, plan: &ExecPlanRef) -> CardinalityEstimate {
         let estimate = self.unlimited(plan);
         plan.fetch().map_or(estimate.clone(), |rows| estimate.at_most(rows as f64))
     }
 
     /// Whether the plan reads a table on data nodes.
     #[must_use]
-    pub fn reads_table(self, plan: &Plan) -> bool {
+    pub fn reads_table(self, plan: &ExecPlanRef) -> bool {
         plan.is::<RemoteScanExec>()
             || (self.others)(plan).is_some()
             || plan.children().into_iter().any(|child| self.reads_table(child))
     }
 
-    fn unlimited(self, plan: &Plan) -> Estimate {
+    fn unlimited(self, plan: &ExecPlanRef) -> CardinalityEstimate {
         if let Some(join) = plan.downcast_ref::<BroadcastHashJoinExec>() {
             let side = join.side();
             let left = side.plan.as_ref().map(|plan| Self { scan: None, ..self }.of(plan));
-            let left = left.unwrap_or_else(|| Estimate::unique(side.rows.num_rows() as f64, side.rows.num_columns()));
+            let left = left
+                .unwrap_or_else(|| CardinalityEstimate::unique(side.rows.num_rows() as f64, side.rows.num_columns()));
             let columns = join.join().columns(side.rows.schema_ref(), &join.input().schema());
             return joined(join.join(), &left, &self.of(join.input()), &columns);
         }
         if let Some(join) = plan.downcast_ref::<SeriesJoinExec>() {
             return self.of_series(join);
         }
-        match (Join::of(plan), &plan.children()[..]) {
+        match (InMemoryJoin::of(plan), &plan.children()[..]) {
             (Some(join), [left, right]) => {
                 joined(&join, &self.of(left), &self.of(right), &join.columns(&left.schema(), &right.schema()))
             }
@@ -87,72 +88,80 @@ impl<'a> Estimator<'a> {
             (_, inputs) => {
                 let rows = inputs.iter().map(|input| self.of(input).rows);
                 let is_union = plan.is::<UnionExec>() || plan.is::<InterleaveExec>();
-                Estimate::unique(if is_union { rows.sum() } else { rows.fold(1.0, f64::max) }, width(plan))
+                CardinalityEstimate::unique(if is_union { rows.sum() } else { rows.fold(1.0, f64::max) }, width(plan))
             }
         }
     }
 
-    fn of_series(self, join: &SeriesJoinExec) -> Estimate {
+    fn of_series(self, join: &SeriesJoinExec) -> CardinalityEstimate {
         let (outer, inner, on) = (self.of(join.outer()), self.of(join.inner()), join.condition());
         let keys: Vec<_> =
             on.keys.iter().map(|(one, other)| (outer.distinct_of(one), inner.distinct_of(other))).collect();
         let has_pairs = matches!(on.kind, JoinType::Inner | JoinType::Left);
-        let rows = match has_pairs && on.partners == Partners::All && on.equal_time().is_none() {
+        let rows = match has_pairs && on.partners == PartnerChoice::All && on.equal_time().is_none() {
             true => {
                 inner_rows(outer.rows, inner.rows, &keys, usize::from(on.from.is_some()) + usize::from(on.to.is_some()))
             }
             false => outer.rows,
         };
         let distinct = [outer.distinct, inner.distinct].concat();
-        Estimate::new(rows, on.output.iter().map(|at| distinct[*at]))
+        CardinalityEstimate::new(rows, on.output.iter().map(|at| distinct[*at]))
     }
 
-    fn leaf(self, plan: &Plan) -> Estimate {
+    fn leaf(self, plan: &ExecPlanRef) -> CardinalityEstimate {
         if let Some(scan) = plan.downcast_ref::<RemoteScanExec>() {
-            return Estimator { scan: Some(scan), others: self.others }.of(scan.fragment());
+            return CardinalityEstimator { scan: Some(scan), others: self.others }.of(scan.fragment());
         }
         if let Some(leaf) = plan.downcast_ref::<ChunkScanExec>()
             && let Some(scan) = self.scan.and_then(|scan| scan.estimate(leaf))
         {
-            return Estimate::of_scan(scan, leaf.projection());
+            return CardinalityEstimate::of_scan(scan, leaf.projection());
         }
         if let Some(side) = plan.downcast_ref::<SideExec>() {
-            return side.plan().map_or_else(|| Estimate::unique(side.rows() as f64, width(plan)), |plan| self.of(plan));
+            return side
+                .plan()
+                .map_or_else(|| CardinalityEstimate::unique(side.rows() as f64, width(plan)), |plan| self.of(plan));
         }
         (self.others)(plan).unwrap_or_else(|| {
             let known = StatisticsContext::new().compute(plan.as_ref(), &StatisticsArgs::new()).ok();
             let rows = known.and_then(|known| known.num_rows.get_value().copied());
-            Estimate::unique(rows.map_or(UNKNOWN_ROWS, |rows| rows as f64), width(plan))
+            CardinalityEstimate::unique(rows.map_or(UNKNOWN_ROWS, |rows| rows as f64), width(plan))
         })
     }
 
-    fn above(self, plan: &Plan, input: &Plan) -> Estimate {
+    fn above(self, plan: &ExecPlanRef, input: &ExecPlanRef) -> CardinalityEstimate {
         let below = self.of(input);
         if let Some(filter) = plan.downcast_ref::<FilterExec>() {
             let share = |of| compared_column(of).map_or(UNKNOWN_SHARE, |at| 1.0 / below.distinct[at]);
             let shares = split_conjunction(filter.predicate()).into_iter().map(share);
             let rows = below.rows * if self.is_scan(input) { 1.0 } else { shares.product() };
             let columns = filter.projection().as_deref().map_or_else(|| (0..width(plan)).collect(), <[usize]>::to_vec);
-            return Estimate::new(rows, columns.into_iter().map(|at| below.distinct[at]));
+            return CardinalityEstimate::new(rows, columns.into_iter().map(|at| below.distinct[at]));
         }
         if let Some(projection) = plan.downcast_ref::<ProjectionExec>() {
-            return Estimate::new(below.rows, projection.expr().iter().map(|of| below.distinct_of(&of.expr)));
+            return CardinalityEstimate::new(
+                below.rows,
+                projection.expr().iter().map(|of| below.distinct_of(&of.expr)),
+            );
         }
         if let Some(aggregate) = plan.downcast_ref::<AggregateExec>() {
-            let coarser = |key: &Expression| if position_of(key).is_some() { 1.0 } else { VALUES_PER_RESULT };
+            let coarser = |key: &JoinExprRef| if position_of(key).is_some() { 1.0 } else { VALUES_PER_RESULT };
             let keys =
                 aggregate.group_expr().expr().iter().map(|(key, _)| (below.distinct_of(key) / coarser(key)).max(1.0));
             let rows = keys.clone().product::<f64>().min(below.rows);
-            return Estimate::new(rows, keys.chain(std::iter::repeat(rows)).take(width(plan)));
+            return CardinalityEstimate::new(rows, keys.chain(std::iter::repeat(rows)).take(width(plan)));
         }
         if let Some(first) = plan.downcast_ref::<FirstRowsExec>() {
             return below.at_most(first.keys().iter().map(|key| below.distinct_of(key)).product());
         }
-        Estimate::new(below.rows, below.distinct.iter().copied().chain(std::iter::repeat(below.rows)).take(width(plan)))
+        CardinalityEstimate::new(
+            below.rows,
+            below.distinct.iter().copied().chain(std::iter::repeat(below.rows)).take(width(plan)),
+        )
     }
 
     /// Whether the plan is a scan, whose estimate includes the filters directly above it.
-    fn is_scan(self, plan: &Plan) -> bool {
+    fn is_scan(self, plan: &ExecPlanRef) -> bool {
         let is_bare = |scan: &RemoteScanExec| self.is_scan(scan.fragment());
         plan.is::<ChunkScanExec>()
             || plan.downcast_ref::<RemoteScanExec>().is_some_and(is_bare)
@@ -161,7 +170,7 @@ impl<'a> Estimator<'a> {
     }
 }
 
-impl Estimate {
+impl CardinalityEstimate {
     pub(crate) fn new(rows: f64, distinct: impl Iterator<Item = f64>) -> Self {
         let rows = rows.clamp(1.0, 1e100);
         Self { rows, distinct: distinct.map(|values| values.min(rows).max(1.0)).collect() }
@@ -180,7 +189,7 @@ impl Estimate {
         Self::new(self.rows.min(rows), self.distinct.iter().copied())
     }
 
-    pub(crate) fn distinct_of(&self, expr: &Expression) -> f64 {
+    pub(crate) fn distinct_of(&self, expr: &JoinExprRef) -> f64 {
         columns_read(expr).iter().filter_map(|at| self.distinct.get(*at)).product::<f64>().min(self.rows)
     }
 }
@@ -203,11 +212,11 @@ pub(crate) fn matched_share(keys: &[(f64, f64)], has_filter: bool) -> f64 {
 }
 
 fn joined(
-    join: &Join,
-    left: &Estimate,
-    right: &Estimate,
+    join: &InMemoryJoin,
+    left: &CardinalityEstimate,
+    right: &CardinalityEstimate,
     columns: &[datafusion::physical_plan::joins::utils::ColumnIndex],
-) -> Estimate {
+) -> CardinalityEstimate {
     let keys: Vec<_> = join.on.iter().map(|(one, other)| (left.distinct_of(one), right.distinct_of(other))).collect();
     let swapped: Vec<_> = keys.iter().map(|(left, right)| (*right, *left)).collect();
     let inner = inner_rows(left.rows, right.rows, &keys, usize::from(join.filter.is_some()));
@@ -231,9 +240,9 @@ fn joined(
         JoinSide::Right => right.distinct[of.index],
         JoinSide::None => 2.0,
     });
-    Estimate::new(rows, distinct)
+    CardinalityEstimate::new(rows, distinct)
 }
 
-fn width(plan: &Plan) -> usize {
+fn width(plan: &ExecPlanRef) -> usize {
     plan.schema().fields().len()
 }

@@ -22,23 +22,23 @@ use meridian_fragment::ChunkScanExec;
 use meridian_proto::catalog::Table;
 use serde_json::json;
 
-pub use self::formats::Document;
-pub use self::node::Node;
-use self::node::{Estimate, Label, identifier};
-use self::sql::Sql;
+pub use self::formats::ExplainDocument;
+pub use self::node::ExplainNode;
+use self::node::{ColumnLabel, CostEstimate, identifier};
+use self::sql::ExprPrinter;
 pub use self::sql::TextOf;
-use crate::estimate::Estimator;
+use crate::estimate::CardinalityEstimator;
 use crate::joins::placement_of;
 use crate::operators::facts_of;
 use crate::remote_scan::RemoteScanExec;
-pub use crate::timing::Actual;
+pub use crate::timing::OperatorActuals;
 use crate::timing::actual_of;
 
 type Plan = Arc<dyn ExecutionPlan>;
 
 /// The parts of a node that are shown.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Shown {
+pub struct ExplainSections {
     pub costs: bool,
     /// Measured rows, of a plan that has run.
     pub actuals: bool,
@@ -51,9 +51,9 @@ pub struct Shown {
 }
 
 /// Draws the plans of one statement.
-pub struct Drawing<'a> {
+pub struct ExplainBuilder<'a> {
     view: &'a CatalogView,
-    shown: Shown,
+    shown: ExplainSections,
     text_of: Option<TextOf<'a>>,
     /// Whether columns are written with their tables.
     qualifies: bool,
@@ -62,9 +62,9 @@ pub struct Drawing<'a> {
     bytes_received: u64,
 }
 
-impl<'a> Drawing<'a> {
+impl<'a> ExplainBuilder<'a> {
     /// `plans` are all plans that will be drawn.
-    pub fn new(view: &'a CatalogView, shown: Shown, text_of: TextOf<'a>, plans: &[&Plan]) -> Self {
+    pub fn new(view: &'a CatalogView, shown: ExplainSections, text_of: TextOf<'a>, plans: &[&Plan]) -> Self {
         let qualifies = shown.outputs || plans.iter().map(|plan| remote::leaves_of(plan).len()).sum::<usize>() > 1;
         let text_of = (!shown.hides_constants).then_some(text_of);
         Self { view, shown, text_of, qualifies, scans: HashMap::new(), bytes_received: 0 }
@@ -75,29 +75,36 @@ impl<'a> Drawing<'a> {
         self.bytes_received
     }
 
-    pub fn query(&mut self, plan: &Plan) -> Node {
+    pub fn query(&mut self, plan: &Plan) -> ExplainNode {
         self.draw(plan, None)
     }
 
     /// The rows of an INSERT that stand in its text.
-    pub fn values(&self, rows: usize) -> Node {
-        let mut node = Node::new(if rows == 1 { "Result" } else { "Values Scan" });
+    pub fn values(&self, rows: usize) -> ExplainNode {
+        let mut node = ExplainNode::new(if rows == 1 { "Result" } else { "Values Scan" });
         node.estimate = self.shown.costs.then(|| costs::of_constants(rows));
-        node.actual = self.shown.actuals.then(|| Actual::untimed(rows as u64));
+        node.actual = self.shown.actuals.then(|| OperatorActuals::untimed(rows as u64));
         node
     }
 
     /// An INSERT, UPDATE, DELETE or MERGE, or one action of a MERGE. `operation` is its word, such as `Insert`.
-    pub fn write(&self, operation: &str, table: &str, sources: Vec<Node>, actual: Option<Actual>) -> Node {
-        let mut node = Node::new("ModifyTable").with_key("Operation", operation).on_table(table);
+    pub fn write(
+        &self,
+        operation: &str,
+        table: &str,
+        sources: Vec<ExplainNode>,
+        actual: Option<OperatorActuals>,
+    ) -> ExplainNode {
+        let mut node = ExplainNode::new("ModifyTable").with_key("Operation", operation).on_table(table);
         node.title = format!("{operation} on {}", identifier(table));
         node.estimate = self.shown.costs.then(|| costs::of_write(&sources));
-        Node { actual, children: sources, ..node }
+        ExplainNode { actual, children: sources, ..node }
     }
 
     /// `within` is the scan whose fragment the operator belongs to.
-    fn draw(&mut self, plan: &Plan, within: Option<&RemoteScanExec>) -> Node {
-        let mut children: Vec<Node> = remote::hidden_in(plan).into_iter().map(|own| self.draw(own, None)).collect();
+    fn draw(&mut self, plan: &Plan, within: Option<&RemoteScanExec>) -> ExplainNode {
+        let mut children: Vec<ExplainNode> =
+            remote::hidden_in(plan).into_iter().map(|own| self.draw(own, None)).collect();
         if plan.children().is_empty()
             && let Some(mut node) = children.pop()
         {
@@ -105,7 +112,7 @@ impl<'a> Drawing<'a> {
             return node;
         }
         children.extend(plan.children().into_iter().map(|child| self.draw(child, within)));
-        let inputs: Vec<&[Label]> = children.iter().map(|child| child.output.as_slice()).collect();
+        let inputs: Vec<&[ColumnLabel]> = children.iter().map(|child| child.output.as_slice()).collect();
         let mut node = if let Some(scan) = plan.downcast_ref::<RemoteScanExec>() {
             let mut fragment = self.draw(scan.fragment(), Some(scan));
             fragment.actual = self.shown.actuals.then(|| remote::actual_of_fragment(scan));
@@ -113,21 +120,22 @@ impl<'a> Drawing<'a> {
             let node = remote::scan_node(scan, self.view, self.shown.actuals, self.shown.reads);
             let output = fragment.output.clone();
             children = vec![fragment];
-            Node { output, ..node }
+            ExplainNode { output, ..node }
         } else if let Some(leaf) = plan.downcast_ref::<ChunkScanExec>() {
             self.leaf(leaf, within)
         } else {
-            details::describe(plan, &Sql::new(&inputs, self.text_of))
+            details::describe(plan, &ExprPrinter::new(&inputs, self.text_of))
         };
         // Readers of PostgreSQL's plans expect no operators that only move rows or compute columns.
         if (facts_of(plan.as_ref()).is_exchange || plan.is::<ProjectionExec>())
             && let Some(child) = children.pop()
         {
-            return Node { output: node.output, ..child };
+            return ExplainNode { output: node.output, ..child };
         }
         node.details
             .extend(placement_of(plan, within.is_some()).map(|placement| ("Placement".to_owned(), json!(placement))));
-        let estimator = within.map_or_else(Estimator::default, |scan| Estimator::default().within(scan));
+        let estimator =
+            within.map_or_else(CardinalityEstimator::default, |scan| CardinalityEstimator::default().within(scan));
         node.estimate = self.shown.costs.then(|| costs::estimate(plan, estimator.of(plan).rows.round(), &children));
         if self.shown.actuals {
             node.actual = within.map_or_else(|| actual_of(plan), |scan| remote::actual_on_shards(plan, scan));
@@ -138,17 +146,17 @@ impl<'a> Drawing<'a> {
             let spilled = plan.metrics().and_then(|metrics| metrics.spilled_bytes()).filter(|bytes| *bytes > 0);
             node.details.extend(spilled.map(|bytes| ("Bytes Spilled".to_owned(), json!(bytes))));
         }
-        Node { children: in_postgresqls_order(plan, children), ..node }
+        ExplainNode { children: in_postgresqls_order(plan, children), ..node }
     }
 
-    fn leaf(&mut self, leaf: &ChunkScanExec, within: Option<&RemoteScanExec>) -> Node {
+    fn leaf(&mut self, leaf: &ChunkScanExec, within: Option<&RemoteScanExec>) -> ExplainNode {
         let own = within.map(RemoteScanExec::table).filter(|table| table.id == leaf.table());
         let table = own.or_else(|| self.view.table(leaf.table()));
         let name = table.map_or_else(|| leaf.table().to_string(), |table| table.name.clone());
         let earlier = self.scans.entry(name.clone()).or_default();
         let alias = if *earlier == 0 { name.clone() } else { format!("{name}_{earlier}") };
         *earlier += 1;
-        let mut node = remote::leaf_node(leaf, &Sql::new(&[], self.text_of)).on_table(&name);
+        let mut node = remote::leaf_node(leaf, &ExprPrinter::new(&[], self.text_of)).on_table(&name);
         if alias != name {
             node.title = format!("{} {}", node.title, identifier(&alias));
         }
@@ -160,7 +168,7 @@ impl<'a> Drawing<'a> {
 }
 
 /// PostgreSQL shows the side that a join keeps in memory last, below a node that says so. DataFusion has it first.
-fn in_postgresqls_order(plan: &Plan, mut children: Vec<Node>) -> Vec<Node> {
+fn in_postgresqls_order(plan: &Plan, mut children: Vec<ExplainNode>) -> Vec<ExplainNode> {
     let is_loop = plan.is::<NestedLoopJoinExec>() || plan.is::<CrossJoinExec>();
     let is_broadcast = plan.is::<BroadcastHashJoinExec>() && children.len() == 2;
     if is_loop || is_broadcast || plan.is::<HashJoinExec>() {
@@ -172,7 +180,7 @@ fn in_postgresqls_order(plan: &Plan, mut children: Vec<Node>) -> Vec<Node> {
             "Hash"
         };
         let mut kept = children.remove(0).below(what);
-        kept.estimate = kept.estimate.map(|of| Estimate { startup_cost: of.total_cost, ..of });
+        kept.estimate = kept.estimate.map(|of| CostEstimate { startup_cost: of.total_cost, ..of });
         children.push(kept);
     }
     children

@@ -12,7 +12,7 @@ use datafusion::physical_plan::metrics::{BaselineMetrics, ExecutionPlanMetricsSe
 use datafusion::physical_plan::sorts::streaming_merge::StreamingMergeBuilder;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use futures::stream::select_all;
-use meridian_fragment::{ChunkScanExec, ChunkSource, Want, decode, paced, task_context};
+use meridian_fragment::{ChunkScanExec, ChunkSource, ScanStrategy, decode, paced, task_context};
 
 /// Runs an encoded fragment. `open` runs a leaf on each of the shards that have chunks of its table.
 pub(crate) fn run_gathered(
@@ -22,19 +22,20 @@ pub(crate) fn run_gathered(
 ) -> Result<SendableRecordBatchStream> {
     // A plan with a dynamic filter runs only once, so each partition decodes its own.
     let plan = paced(&decode(fragment)?)?;
-    let source = Arc::new(Gathered { open, context: Arc::clone(context) });
+    let source = Arc::new(GatheredSource { open, context: Arc::clone(context) });
     plan.execute(0, task_context(source, context.runtime_env(), context.session_config().batch_size()))
 }
 
-struct Gathered<F> {
+struct GatheredSource<F> {
     open: F,
     context: Arc<TaskContext>,
 }
 
-impl<F: Fn(ChunkScanExec) -> Vec<SendableRecordBatchStream> + Send + Sync> ChunkSource for Gathered<F> {
+impl<F: Fn(ChunkScanExec) -> Vec<SendableRecordBatchStream> + Send + Sync> ChunkSource for GatheredSource<F> {
     fn open(&self, leaf: &ChunkScanExec) -> Result<SendableRecordBatchStream> {
         // Other kinds of leaves may leave out rows, and their plans are also right with all of them.
-        let want = if matches!(leaf.want(), Want::Sorted(_)) { leaf.want().clone() } else { Want::Rows };
+        let want =
+            if matches!(leaf.want(), ScanStrategy::Sorted(_)) { leaf.want().clone() } else { ScanStrategy::Rows };
         let parts = (self.open)(leaf.with_want(want)?);
         match leaf.properties().output_ordering().filter(|_| parts.len() > 1) {
             None => Ok(Box::pin(RecordBatchStreamAdapter::new(leaf.schema(), select_all(parts)))),

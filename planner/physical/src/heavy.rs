@@ -126,18 +126,18 @@ fn with_stop(node: Arc<dyn ExecutionPlan>, cancel: &CancellationToken) -> Result
 }
 
 fn stopped_by(filter: &JoinFilter, cancel: &CancellationToken) -> JoinFilter {
-    let expression = Stop { inner: Arc::clone(filter.expression()), cancel: cancel.clone() };
+    let expression = CancelCheck { inner: Arc::clone(filter.expression()), cancel: cancel.clone() };
     JoinFilter::new(Arc::new(expression), filter.column_indices().to_vec(), Arc::clone(filter.schema()))
 }
 
 /// An expression that fails once its statement is cancelled.
 #[derive(Debug)]
-struct Stop {
+struct CancelCheck {
     inner: Arc<dyn PhysicalExpr>,
     cancel: CancellationToken,
 }
 
-impl PhysicalExpr for Stop {
+impl PhysicalExpr for CancelCheck {
     fn data_type(&self, schema: &Schema) -> Result<DataType> {
         self.inner.data_type(schema)
     }
@@ -168,22 +168,22 @@ impl PhysicalExpr for Stop {
     }
 }
 
-impl fmt::Display for Stop {
+impl fmt::Display for CancelCheck {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.inner.fmt(formatter)
     }
 }
 
 // Equality ignores the cancellation token, since it does not affect the expression's value.
-impl PartialEq for Stop {
+impl PartialEq for CancelCheck {
     fn eq(&self, other: &Self) -> bool {
         self.inner.eq(&other.inner)
     }
 }
 
-impl Eq for Stop {}
+impl Eq for CancelCheck {}
 
-impl Hash for Stop {
+impl Hash for CancelCheck {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.inner.hash(state);
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use datafusion::common::Result;
 use datafusion::physical_plan::recursive_query::RecursiveQueryExec;
 use datafusion::physical_plan::{ChildrenPropertiesMode, ReplaceChildrenOptions};
-use meridian_fragment::join::{Join, Plan};
+use meridian_fragment::join::{ExecPlanRef, InMemoryJoin};
 use meridian_fragment::{BroadcastHashJoinExec, SeriesJoinExec};
 
 use crate::side::SideExec;
@@ -19,18 +19,18 @@ mod stage;
 mod staged;
 
 pub use self::order::OrderJoins;
-pub use self::stage::Options;
+pub use self::stage::JoinStageOptions;
 pub use self::staged::{StagedExec, measured, prepare};
 
 /// Whether a plan has joins that run in stages. Such a plan must reach [`prepare`] with nothing pushed down.
 #[must_use]
-pub fn has_joins(plan: &Plan) -> bool {
-    !plan.is::<RecursiveQueryExec>() && (Join::of(plan).is_some() || plan.children().into_iter().any(has_joins))
+pub fn has_joins(plan: &ExecPlanRef) -> bool {
+    !plan.is::<RecursiveQueryExec>() && (InMemoryJoin::of(plan).is_some() || plan.children().into_iter().any(has_joins))
 }
 
 /// For a join: where it runs, and why.
 #[must_use]
-pub(crate) fn placement_of(plan: &Plan, is_on_shards: bool) -> Option<String> {
+pub(crate) fn placement_of(plan: &ExecPlanRef, is_on_shards: bool) -> Option<String> {
     if plan.is::<SeriesJoinExec>() {
         return Some(match is_on_shards {
             true => "shards, since the partners of each row are in its slot".to_owned(),
@@ -48,12 +48,13 @@ pub(crate) fn placement_of(plan: &Plan, is_on_shards: bool) -> Option<String> {
     }
     match left.downcast_ref::<SideExec>() {
         Some(side) if !side.reason().is_empty() => Some(format!("access node, since {}", side.reason())),
-        _ => Join::of(plan).map(|_| "access node, since it is part of a recursion or of a broadcast side".to_owned()),
+        _ => InMemoryJoin::of(plan)
+            .map(|_| "access node, since it is part of a recursion or of a broadcast side".to_owned()),
     }
 }
 
 /// The operator over other inputs, which may have fewer partitions.
-fn over(plan: &Plan, inputs: Vec<Plan>) -> Result<Plan> {
+fn over(plan: &ExecPlanRef, inputs: Vec<ExecPlanRef>) -> Result<ExecPlanRef> {
     if plan.children().into_iter().zip(&inputs).all(|(old, new)| Arc::ptr_eq(old, new)) {
         return Ok(Arc::clone(plan));
     }

@@ -76,14 +76,19 @@ impl KeyedExec {
 
     /// Runs the scan now, and has its shard lock the row (R49). Returns the plan over that row. `None` if the read has
     /// failed, or if a further condition could reject the row, which must then stay unlocked.
-    pub async fn with_locked_row(&self, source: &ClusterSource, writes: &mut Transaction, ticket: u64) -> Option<Self> {
+    pub async fn with_locked_row(
+        &self,
+        source: &ClusterSource,
+        writes: &mut Transaction,
+        priority: u64,
+    ) -> Option<Self> {
         let scan = self.scan.downcast_ref::<RemoteScanExec>()?;
         let (leaf, target) = (scan.fragment().downcast_ref::<ChunkScanExec>()?, scan.targets().targets.first()?);
         if !self.has_only_points(leaf) || !source.shares_fragments(target) {
             return None;
         }
         let fragment = PlannedFragment::new(Arc::clone(scan.fragment()));
-        let rows = writes.read_and_lock(source.request(target), &fragment, &scan.schema(), ticket).await?;
+        let rows = writes.read_and_lock(source.request(target), &fragment, &scan.schema(), priority).await?;
         Some(Self { scanned: Some(rows), ..self.clone() })
     }
 

@@ -12,7 +12,7 @@ use meridian_planner_base::errors::external;
 use meridian_proto::catalog::{Chunk, Table};
 use meridian_proto::row_hash::numbers_of_times;
 
-use crate::prune::{Target, Targets, route};
+use crate::prune::{ScanTarget, ScanTargets, route};
 use crate::remote_scan::RemoteScanExec;
 use crate::source::FragmentSource;
 
@@ -26,7 +26,7 @@ pub async fn latest_time(
     let Some(column) = column else { return Ok(None) };
     for targets in newest_first(view, table)? {
         let leaf = ChunkScanExec::try_new(table.id, table.schema.version, table.schema.arrow(), vec![column], vec![])?;
-        let targets = Arc::new(Targets { targets, ..Targets::default() });
+        let targets = Arc::new(ScanTargets { targets, ..ScanTargets::default() });
         let scan = RemoteScanExec::try_new(Arc::clone(table), targets, Arc::new(leaf), Arc::clone(&source))?;
         let (mut batches, mut latest) = (execute_stream(Arc::new(scan), Arc::default())?, None);
         while let Some(batch) = batches.try_next().await? {
@@ -40,7 +40,7 @@ pub async fn latest_time(
 }
 
 /// The targets of each chunk interval.
-fn newest_first(view: &CatalogView, table: &Table) -> Result<Vec<Vec<Target>>> {
+fn newest_first(view: &CatalogView, table: &Table) -> Result<Vec<Vec<ScanTarget>>> {
     let mut chunks: Vec<&Chunk> = view.chunks_of(table.id).map(AsRef::as_ref).collect();
     chunks.sort_by_key(|chunk| Reverse(chunk.range.start));
     let intervals = chunks.chunk_by(|left, right| left.range == right.range);

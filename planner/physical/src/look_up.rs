@@ -17,7 +17,7 @@ use datafusion::physical_plan::filter::FilterExecBuilder;
 use meridian_fragment::{ALTERNATIVES_MAX, numeric_key};
 use meridian_proto::catalog::Table;
 use meridian_proto::key_hash::with_short_numbers;
-use meridian_proto::packed::Packed;
+use meridian_proto::packed::PackedType;
 use meridian_proto::{SqlType, numeric};
 
 use crate::remote_scan::RemoteScanExec;
@@ -44,7 +44,7 @@ pub fn rows_like(
         let has_numbers = || values.as_string::<i32>().iter().flatten().any(|text| with_short_numbers(text).is_some());
         let is_written_freely = match table.schema.columns[*position].sql_type {
             SqlType::Jsonb => has_numbers(),
-            SqlType::Packed(Packed::NumRange | Packed::NumMultirange) => true,
+            SqlType::Packed(PackedType::NumRange | PackedType::NumMultirange) => true,
             ref arrays @ SqlType::Array(_) => !meridian_proto::key_hash::has_one_spelling(arrays),
             _ => false,
         };

@@ -7,8 +7,8 @@ use std::time::Duration;
 use datafusion::common::Result;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use meridian_cluster::{ChunkSizes, Cluster, Maintained, Maintenance};
-use meridian_proto::command::{Command, Reply};
+use meridian_cluster::{ChunkSizes, Cluster, MaintenanceKind, MaintenanceOutcome};
+use meridian_proto::command::{CommandReply, MetaCommand};
 use meridian_proto::{ChunkId, Refusal};
 use tokio::time::Instant;
 
@@ -19,12 +19,16 @@ const PROPOSE_WAIT: Duration = Duration::from_secs(15);
 
 /// Rewrites and measures chunks on their data nodes, and changes the catalog.
 pub trait ChunkMaintenance: fmt::Debug + Send + Sync {
-    fn maintain(&self, chunk: ChunkId, maintenance: Maintenance) -> BoxFuture<'static, Result<Maintained, Refusal>>;
+    fn maintain(
+        &self,
+        chunk: ChunkId,
+        maintenance: MaintenanceKind,
+    ) -> BoxFuture<'static, Result<MaintenanceOutcome, Refusal>>;
 
     /// Sizes of these chunks. Chunks that no longer exist are left out.
     fn sizes(&self, chunks: Vec<ChunkId>) -> BoxFuture<'static, Result<BTreeMap<ChunkId, ChunkSizes>, Refusal>>;
 
-    fn propose(&self, command: Command) -> BoxFuture<'static, Result<Reply, Refusal>>;
+    fn propose(&self, command: MetaCommand) -> BoxFuture<'static, Result<CommandReply, Refusal>>;
 
     /// The cluster itself, for the functions and views about its nodes.
     fn cluster(&self) -> Result<&Cluster, Refusal>;
@@ -35,7 +39,11 @@ impl ChunkMaintenance for ClusterSource {
         Ok(&self.cluster)
     }
 
-    fn maintain(&self, chunk: ChunkId, maintenance: Maintenance) -> BoxFuture<'static, Result<Maintained, Refusal>> {
+    fn maintain(
+        &self,
+        chunk: ChunkId,
+        maintenance: MaintenanceKind,
+    ) -> BoxFuture<'static, Result<MaintenanceOutcome, Refusal>> {
         let cluster = self.cluster.clone();
         async move { cluster.maintain_chunk(chunk, maintenance).await }.boxed()
     }
@@ -45,7 +53,7 @@ impl ChunkMaintenance for ClusterSource {
         async move { cluster.sizes_of(&chunks).await }.boxed()
     }
 
-    fn propose(&self, command: Command) -> BoxFuture<'static, Result<Reply, Refusal>> {
+    fn propose(&self, command: MetaCommand) -> BoxFuture<'static, Result<CommandReply, Refusal>> {
         let cluster = self.cluster.clone();
         async move { Ok(cluster.meta.propose(command, Instant::now() + PROPOSE_WAIT).await?.0) }.boxed()
     }

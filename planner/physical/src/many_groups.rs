@@ -108,14 +108,19 @@ impl ExecutionPlan for ManyGroupsExec {
         if can_aggregate_batches(&self.aggregate) {
             return aggregate_batches(&self.aggregate, input, context).map(make_cooperative);
         }
-        let work = Work { aggregate: Arc::clone(&self.aggregate), metrics: self.metrics.clone(), partition, context };
+        let work = AggregatePartition {
+            aggregate: Arc::clone(&self.aggregate),
+            metrics: self.metrics.clone(),
+            partition,
+            context,
+        };
         Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), stream::once(work.run(input)).try_flatten())))
     }
 }
 
 /// One partition of the aggregate.
 #[derive(Clone)]
-struct Work {
+struct AggregatePartition {
     aggregate: Plan,
     metrics: ExecutionPlanMetricsSet,
     partition: usize,
@@ -130,13 +135,13 @@ struct Block {
 }
 
 /// Blocks in a file, bucket by bucket.
-struct Spilled {
+struct SpilledBlocks {
     rows: SendableRecordBatchStream,
     /// Number of the batches of each bucket.
     batch_counts: Vec<usize>,
 }
 
-impl Work {
+impl AggregatePartition {
     async fn run(self, mut input: SendableRecordBatchStream) -> Result<Rows> {
         if let Some(node) = self.aggregate.downcast_ref() {
             input = match merge_in_array(node, input, &self.context).await? {
@@ -145,7 +150,7 @@ impl Work {
             };
         }
         let memory = MemoryConsumer::new("buckets of groups").with_can_spill(true).register(self.context.memory_pool());
-        let (mut blocks, mut files): (Vec<Block>, Vec<Spilled>) = (Vec::new(), Vec::new());
+        let (mut blocks, mut files): (Vec<Block>, Vec<SpilledBlocks>) = (Vec::new(), Vec::new());
         loop {
             let (mut batches, mut rows, mut bytes, mut fits, mut has_ended) = (Vec::new(), 0, 0, true, false);
             while rows < BLOCK_ROWS && bytes < BLOCK_BYTES_MAX && fits && !has_ended {
@@ -213,7 +218,7 @@ impl Work {
         Ok(Block { rows: take_record_batch(&rows, &UInt32Array::from(order))?, starts })
     }
 
-    async fn spill(&self, blocks: Vec<Block>) -> Result<Option<Spilled>> {
+    async fn spill(&self, blocks: Vec<Block>) -> Result<Option<SpilledBlocks>> {
         let (metrics, schema) =
             (SpillMetrics::new(&self.metrics, self.partition), self.aggregate.children()[0].schema());
         let files = SpillManager::new(self.context.runtime_env(), metrics, schema);
@@ -226,17 +231,17 @@ impl Work {
             tokio::task::yield_now().await;
         }
         let rows = file.finish()?.map(|file| files.read_spill_as_stream_unbuffered(file, None)).transpose()?;
-        Ok(rows.map(|rows| Spilled { rows, batch_counts }))
+        Ok(rows.map(|rows| SpilledBlocks { rows, batch_counts }))
     }
 
     /// The groups of one bucket after the other.
-    fn by_buckets(self, blocks: Vec<Block>, files: Vec<Spilled>, memory: MemoryReservation) -> Rows {
+    fn by_buckets(self, blocks: Vec<Block>, files: Vec<SpilledBlocks>, memory: MemoryReservation) -> Rows {
         let files: Vec<_> = files.into_iter().map(|file| Arc::new(tokio::sync::Mutex::new(file))).collect();
         let schema = self.aggregate.schema();
         let groups = stream::iter(0..BUCKETS).map(move |bucket| {
             let _held = &memory;
             let held: Vec<_> = blocks.iter().filter_map(|block| block.bucket(bucket)).map(Ok).collect();
-            let spilled = stream::iter(files.clone()).flat_map(move |file| Spilled::bucket(file, bucket));
+            let spilled = stream::iter(files.clone()).flat_map(move |file| SpilledBlocks::bucket(file, bucket));
             self.aggregated(stream::iter(held).chain(spilled).boxed())
         });
         make_cooperative(Box::pin(RecordBatchStreamAdapter::new(schema, groups.try_flatten()))).boxed()
@@ -250,7 +255,7 @@ impl Block {
     }
 }
 
-impl Spilled {
+impl SpilledBlocks {
     /// The rows of a bucket. Those of all earlier buckets were read.
     fn bucket(file: Arc<tokio::sync::Mutex<Self>>, bucket: usize) -> Rows {
         let next = move |(file, read): (Arc<tokio::sync::Mutex<Self>>, usize)| async move {

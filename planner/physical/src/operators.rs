@@ -4,7 +4,7 @@
 use datafusion::physical_plan::ExecutionPlan;
 
 #[derive(Clone, Copy)]
-pub struct Facts {
+pub struct OperatorTraits {
     /// PostgreSQL's name of the operator, where it differs from DataFusion's.
     pub title: Option<&'static str>,
     /// The operator's word in EXPLAIN's list of what runs on shards.
@@ -16,11 +16,11 @@ pub struct Facts {
     /// Whether the operator turns few rows into many, or computes over many rows at once.
     pub is_heavy: bool,
     /// The texts that the operator stores, if its rows have any.
-    pub texts: Texts,
+    pub strings: StringLength,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Texts {
+pub enum StringLength {
     /// No operator of the plan stores or rebuilds rows with texts.
     None,
     /// Texts are few or short: names of series, or the first rows of a sort.
@@ -28,16 +28,22 @@ pub enum Texts {
     Long,
 }
 
-const PLAIN: Facts =
-    Facts { title: None, pushed: None, is_silent: false, is_exchange: false, is_heavy: false, texts: Texts::None };
-const EXCHANGE: Facts = Facts { is_exchange: true, ..PLAIN.silent() };
-const HEAVY: Facts = Facts { is_heavy: true, ..PLAIN };
+const PLAIN: OperatorTraits = OperatorTraits {
+    title: None,
+    pushed: None,
+    is_silent: false,
+    is_exchange: false,
+    is_heavy: false,
+    strings: StringLength::None,
+};
+const EXCHANGE: OperatorTraits = OperatorTraits { is_exchange: true, ..PLAIN.silent() };
+const HEAVY: OperatorTraits = OperatorTraits { is_heavy: true, ..PLAIN };
 /// An operator that is heavy and also keeps its input.
-const BUFFERING: Facts = Facts { texts: Texts::Long, ..HEAVY };
+const BUFFERING: OperatorTraits = OperatorTraits { strings: StringLength::Long, ..HEAVY };
 
-pub fn facts_of(plan: &dyn ExecutionPlan) -> Facts {
+pub fn facts_of(plan: &dyn ExecutionPlan) -> OperatorTraits {
     match plan.name() {
-        "AggregateExec" => Facts { texts: Texts::Long, ..PLAIN.pushed("aggregate") },
+        "AggregateExec" => OperatorTraits { strings: StringLength::Long, ..PLAIN.pushed("aggregate") },
         "AsOfJoin" => HEAVY.titled("As-Of Join").pushed("as-of join"),
         "BarrierExec" => PLAIN.titled("Security Barrier").silent(),
         "BroadcastHashJoin" => PLAIN.titled("Broadcast Hash Join").pushed("join"),
@@ -55,7 +61,7 @@ pub fn facts_of(plan: &dyn ExecutionPlan) -> Facts {
         "FilterExec" => PLAIN.pushed("filter"),
         "FirstPointScan" => PLAIN.titled("First Point Scan").pushed("series ends"),
         "FirstRows" => PLAIN.pushed("first rows"),
-        "GapFillExec" => Facts { texts: Texts::Short, ..HEAVY.pushed("gap filling") },
+        "GapFillExec" => OperatorTraits { strings: StringLength::Short, ..HEAVY.pushed("gap filling") },
         "GatherRowsExec" => EXCHANGE,
         "GlobalLimitExec" | "LocalLimitExec" => PLAIN.titled("Limit").pushed("limit"),
         "HashJoinExec" => BUFFERING.titled("Hash Join"),
@@ -67,16 +73,16 @@ pub fn facts_of(plan: &dyn ExecutionPlan) -> Facts {
         "MetadataAggregate" => PLAIN.titled("Metadata Aggregate").pushed("metadata"),
         "ProjectionExec" => PLAIN.titled("Result").pushed("projection"),
         "RecursiveQueryExec" => HEAVY.titled("Recursive Union").silent(),
-        "RepartitionExec" => Facts { texts: Texts::Short, ..EXCHANGE },
+        "RepartitionExec" => OperatorTraits { strings: StringLength::Short, ..EXCHANGE },
         "RowByRowExec" => PLAIN.titled("Row By Row").silent(),
         "SerialAppendExec" => PLAIN.titled("Serial Append").silent(),
         "SeriesEndsScan" => PLAIN.titled("Series Ends Scan").pushed("series ends"),
         "SeriesJoin" => HEAVY.titled("Series Join").pushed("series join"),
         "SkipScan" => PLAIN.titled("Skip Scan").pushed("skip scan"),
-        "SortExec" => Facts { texts: Texts::Long, ..PLAIN },
+        "SortExec" => OperatorTraits { strings: StringLength::Long, ..PLAIN },
         "SortExec(TopK)" => PLAIN.titled("Sort").pushed("top-N"),
         "SortMergeJoinExec" => BUFFERING.titled("Merge Join"),
-        "SortPreservingMergeExec" => Facts { texts: Texts::Short, ..PLAIN.titled("Merge Append") },
+        "SortPreservingMergeExec" => OperatorTraits { strings: StringLength::Short, ..PLAIN.titled("Merge Append") },
         "StagedExec" => HEAVY,
         "StreamingTableExec" => PLAIN.titled("Catalog Scan").silent(),
         "SubplanScanExec" => HEAVY.titled("Subplan Scan").silent(),
@@ -89,7 +95,7 @@ pub fn facts_of(plan: &dyn ExecutionPlan) -> Facts {
     }
 }
 
-impl Facts {
+impl OperatorTraits {
     const fn titled(self, title: &'static str) -> Self {
         Self { title: Some(title), ..self }
     }

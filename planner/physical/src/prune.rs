@@ -10,7 +10,7 @@ use datafusion::physical_expr::expressions::{BinaryExpr, Column, InListExpr, Lit
 use datafusion::scalar::ScalarValue;
 use meridian_cluster::CatalogView;
 use meridian_cluster::split::date_time;
-use meridian_fragment::{Bound, bounds_of, neighbour};
+use meridian_fragment::{ScanBound, bounds_of, neighbour};
 use meridian_proto::catalog::{Chunk, Table};
 use meridian_proto::slot::{cell_of, hash_array};
 use meridian_proto::uuidv7::Uuid;
@@ -18,7 +18,7 @@ use meridian_proto::{ChunkId, ColumnId, Epoch, NodeId, Refusal, ShardId, Slot, T
 
 /// Chunks on one shard of a data node, which are one partition of a remote scan.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Target {
+pub struct ScanTarget {
     pub node: NodeId,
     pub shard: ShardId,
     pub chunks: Vec<(ChunkId, Epoch)>,
@@ -26,7 +26,7 @@ pub struct Target {
     cells: Vec<(TableId, Slot)>,
 }
 
-impl Target {
+impl ScanTarget {
     pub(crate) fn slots(&self) -> BTreeSet<Slot> {
         self.cells.iter().map(|(_, slot)| *slot).collect()
     }
@@ -45,9 +45,9 @@ impl Target {
 
 /// The chunks of a table that are left after pruning.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Targets {
+pub struct ScanTargets {
     /// Targets, sorted by node and shard.
-    pub targets: Vec<Target>,
+    pub targets: Vec<ScanTarget>,
     pub chunks_pruned: usize,
     /// Whether all rows with the same space keys are on one target.
     pub has_whole_keys: bool,
@@ -59,7 +59,7 @@ pub struct Targets {
     pub(crate) has_older_order: bool,
 }
 
-impl Targets {
+impl ScanTargets {
     /// Only the chunks that `earlier` has, too.
     pub(crate) fn within(mut self, earlier: &Self) -> Self {
         let allowed: BTreeSet<_> =
@@ -108,9 +108,9 @@ impl Targets {
                 None => chunks_pruned += 1,
             }
         }
-        let joined = |(target, entries): (&Target, BTreeSet<_>)| {
+        let joined = |(target, entries): (&ScanTarget, BTreeSet<_>)| {
             let (chunks, cells) = entries.into_iter().unzip();
-            Target { node: target.node, shard: target.shard, chunks, cells }
+            ScanTarget { node: target.node, shard: target.shard, chunks, cells }
         };
         let targets = self.targets.iter().zip(entries).map(joined).collect();
         let is_of_tables = !self.is_of_chunk && !inner.is_of_chunk;
@@ -126,9 +126,9 @@ impl Targets {
 }
 
 /// Bounds of a table's columns that follow from the predicates.
-pub(crate) fn bounds(predicates: &[Arc<dyn PhysicalExpr>], schema: &SchemaRef) -> Vec<Bound> {
+pub(crate) fn bounds(predicates: &[Arc<dyn PhysicalExpr>], schema: &SchemaRef) -> Vec<ScanBound> {
     let positions: Vec<usize> = (0..schema.fields().len()).collect();
-    let of_type = |bound: &Bound| {
+    let of_type = |bound: &ScanBound| {
         let wanted = schema.field(bound.column).data_type();
         [&bound.min, &bound.max].into_iter().flatten().all(|end| end.data_type() == *wanted && !end.is_null())
     };
@@ -141,7 +141,7 @@ pub(crate) fn bounds(predicates: &[Arc<dyn PhysicalExpr>], schema: &SchemaRef) -
 
 /// Moves the end of a bound for `<` and `>`, since bounds are inclusive. So `time < midnight` does not include the next
 /// day's chunk.
-fn without_excluded_end(mut bound: Bound, predicate: &Arc<dyn PhysicalExpr>) -> Bound {
+fn without_excluded_end(mut bound: ScanBound, predicate: &Arc<dyn PhysicalExpr>) -> ScanBound {
     let Some(binary) = predicate.downcast_ref::<BinaryExpr>() else { return bound };
     let (value, op) = match (binary.left(), binary.right()) {
         (left, right) if left.is::<Column>() => (right.downcast_ref::<Literal>(), Some(*binary.op())),
@@ -175,14 +175,19 @@ fn uuid_of(value: &ScalarValue) -> Option<Uuid> {
 pub(crate) fn prune(
     view: &CatalogView,
     table: &Table,
-    bounds: &[Bound],
+    bounds: &[ScanBound],
     predicates: &[Arc<dyn PhysicalExpr>],
-) -> Result<Targets, Refusal> {
+) -> Result<ScanTargets, Refusal> {
     // The view's chunks have the slots of the view's table, which may be newer than the plan's.
     let stored = view.table(table.id).map_or(table, AsRef::as_ref);
     if stored.hypertable().is_none() && table.hypertable().is_none() {
         let targets = route(view, view.chunks_of(table.id).map(AsRef::as_ref))?;
-        return Ok(Targets { targets, has_whole_keys: true, space_cells: Some(Vec::new()), ..Targets::default() });
+        return Ok(ScanTargets {
+            targets,
+            has_whole_keys: true,
+            space_cells: Some(Vec::new()),
+            ..ScanTargets::default()
+        });
     }
     let (time, hashes) = (time_bound(table, bounds), allowed_hashes(stored, table, predicates));
     let present = stored.space_cells();
@@ -198,7 +203,7 @@ pub(crate) fn prune(
     let series = stored.hypertable().and_then(|hypertable| hypertable.series.as_ref());
     let targets = route(view, kept.iter().copied())?;
     let has_whole_keys = space_cells.is_some() && has_whole_keys(&targets);
-    Ok(Targets {
+    Ok(ScanTargets {
         targets,
         chunks_pruned: view.chunk_count(table.id) - kept.len(),
         has_whole_keys,
@@ -221,13 +226,16 @@ fn candidates<'a>(view: &'a CatalogView, table: &Table, (min, max): TimeBound, m
 }
 
 /// Whether the chunks of each slot share a shard. A move or a failover spreads them, and so do turns among shards.
-fn has_whole_keys(targets: &[Target]) -> bool {
+fn has_whole_keys(targets: &[ScanTarget]) -> bool {
     let mut seen = BTreeSet::new();
-    targets.len() == 1 || targets.iter().flat_map(Target::slots).all(|slot| seen.insert(slot))
+    targets.len() == 1 || targets.iter().flat_map(ScanTarget::slots).all(|slot| seen.insert(slot))
 }
 
 /// Groups chunks by the shard that is their primary.
-pub(crate) fn route<'a>(view: &CatalogView, chunks: impl Iterator<Item = &'a Chunk>) -> Result<Vec<Target>, Refusal> {
+pub(crate) fn route<'a>(
+    view: &CatalogView,
+    chunks: impl Iterator<Item = &'a Chunk>,
+) -> Result<Vec<ScanTarget>, Refusal> {
     let mut by_shard: BTreeMap<(NodeId, ShardId), (Vec<_>, Vec<_>)> = BTreeMap::new();
     for chunk in chunks {
         let place = view.shard_of(chunk).ok_or_else(|| {
@@ -235,14 +243,14 @@ pub(crate) fn route<'a>(view: &CatalogView, chunks: impl Iterator<Item = &'a Chu
         })?;
         by_shard.entry(place).or_default().extend([((chunk.id, chunk.epoch), (chunk.table, chunk.slot))]);
     }
-    let target = |((node, shard), (chunks, cells))| Target { node, shard, chunks, cells };
+    let target = |((node, shard), (chunks, cells))| ScanTarget { node, shard, chunks, cells };
     Ok(by_shard.into_iter().map(target).collect())
 }
 
 /// Minimum and maximum time, both inclusive; `None` without a limit.
 type TimeBound = (Option<TimeUs>, Option<TimeUs>);
 
-fn time_bound(table: &Table, bounds: &[Bound]) -> TimeBound {
+fn time_bound(table: &Table, bounds: &[ScanBound]) -> TimeBound {
     let position = table.hypertable().and_then(|hypertable| table.schema.position_of(hypertable.time_column));
     let bound = bounds.iter().find(|bound| Some(bound.column) == position);
     let end = |value: &Option<ScalarValue>, of_uuid: fn(Uuid) -> TimeUs| {
@@ -347,14 +355,14 @@ mod tests {
         filters.iter().map(|filter| context.create_physical_expr(filter.clone(), &schema).unwrap()).collect()
     }
 
-    fn count(bounds: &[Bound], filters: &[Expr]) -> (usize, usize) {
+    fn count(bounds: &[ScanBound], filters: &[Expr]) -> (usize, usize) {
         let targets = prune(&view(), &metrics(), bounds, &physical(filters)).unwrap();
         (targets.chunk_count(), targets.chunks_pruned)
     }
 
     #[test]
     fn a_time_range_leaves_the_chunks_that_it_touches() {
-        let bound = |min, max| [Bound { column: 0, min, max }];
+        let bound = |min, max| [ScanBound { column: 0, min, max }];
         assert_eq!(count(&[], &[]), (12, 0));
         assert_eq!(count(&bound(time(US_PER_DAY), time(US_PER_DAY)), &[]), (4, 8));
         assert_eq!(count(&bound(time(US_PER_DAY - 1), None), &[]), (12, 0));

@@ -12,44 +12,44 @@ use datafusion::physical_plan::limit::LocalLimitExec;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties};
 use meridian_cluster::CatalogView;
-use meridian_fragment::join::Expression;
+use meridian_fragment::join::JoinExprRef;
 use meridian_fragment::{BroadcastHashJoinExec, TreeWalk};
 use meridian_fragment::{ChunkScanExec, operator_methods};
 use meridian_planner_base::errors::external;
 use meridian_proto::catalog::Table;
 
-use crate::prune::{Targets, bounds, prune};
-use crate::source::{FragmentSource, PlannedFragment, Traffic};
-use crate::statistics::{BackgroundSurvey, ScanEstimate, StatisticsCache, TableStatistics};
-use crate::yielding::in_turns;
+use crate::prune::{ScanTargets, bounds, prune};
+use crate::source::{FragmentSource, PartitionTraffic, PlannedFragment};
+use crate::statistics::{BackgroundAnalyze, ScanEstimate, StatisticsCache, TableStatistics};
+use crate::yielding::time_sliced;
 
 /// A scan on data nodes. Immutable except for its counters.
 #[derive(Debug)]
 pub struct RemoteScanExec {
     table: Arc<Table>,
     /// The tables of the fragment's further leaves. They have the same space dimensions.
-    joined: Vec<(Arc<Table>, Option<Arc<Selection>>)>,
-    targets: Arc<Targets>,
+    joined: Vec<(Arc<Table>, Option<Arc<ChunkSelection>>)>,
+    targets: Arc<ScanTargets>,
     fragment: Arc<PlannedFragment>,
     source: Arc<dyn FragmentSource>,
     properties: Arc<PlanProperties>,
     /// Whether specialized leaves may replace the plain scan.
-    leaves: bool,
+    uses_scan_strategies: bool,
     /// Whether a join of the fragment belongs to a view with `security_barrier`. No aggregate may move below it.
     has_barrier_join: bool,
     /// Counters for each partition.
-    traffic: Vec<Arc<Traffic>>,
-    selection: Option<Arc<Selection>>,
+    traffic: Vec<Arc<PartitionTraffic>>,
+    selection: Option<Arc<ChunkSelection>>,
 }
 
 /// How the chunks of a query's scan were chosen. The sides of joins may narrow the choice.
 #[derive(Debug)]
-pub(crate) struct Selection {
+pub(crate) struct ChunkSelection {
     pub view: Arc<CatalogView>,
     pub statistics: Arc<StatisticsCache>,
-    pub surveyor: Arc<dyn BackgroundSurvey>,
+    pub statistics_collector: Arc<dyn BackgroundAnalyze>,
     /// Conditions over all columns of the table.
-    pub predicates: Vec<Expression>,
+    pub predicates: Vec<JoinExprRef>,
     pub estimate: OnceLock<ScanEstimate>,
     pub hides_rows: bool,
 }
@@ -58,7 +58,7 @@ impl RemoteScanExec {
     /// `fragment` is a plan over a chunk scan with one partition. There must be at least one target.
     pub(crate) fn try_new(
         table: Arc<Table>,
-        targets: Arc<Targets>,
+        targets: Arc<ScanTargets>,
         fragment: Arc<dyn ExecutionPlan>,
         source: Arc<dyn FragmentSource>,
     ) -> Result<Self> {
@@ -82,7 +82,7 @@ impl RemoteScanExec {
             fragment: Arc::new(PlannedFragment::new(fragment)),
             source,
             properties: Arc::new(properties),
-            leaves: false,
+            uses_scan_strategies: false,
             has_barrier_join: false,
             traffic,
             selection: None,
@@ -97,16 +97,16 @@ impl RemoteScanExec {
             selection: self.selection.clone(),
             joined: self.joined.clone(),
             has_barrier_join: self.has_barrier_join,
-            ..scan.with_leaves(self.leaves)
+            ..scan.with_scan_strategies(self.uses_scan_strategies)
         })
     }
 
-    pub(crate) fn with_selection(self, selection: Selection) -> Self {
+    pub(crate) fn with_selection(self, selection: ChunkSelection) -> Self {
         Self { selection: Some(Arc::new(selection)), ..self }
     }
 
     /// The scan of those chunks that may also satisfy `more`; `None` if there are none. Nothing may be pushed down yet.
-    pub(crate) fn restricted(&self, more: Vec<Expression>) -> Result<Option<Self>> {
+    pub(crate) fn restricted(&self, more: Vec<JoinExprRef>) -> Result<Option<Self>> {
         let (Some(leaf), Some(known)) = (self.fragment().downcast_ref::<ChunkScanExec>(), &self.selection) else {
             return self.with_fragment(Arc::clone(self.fragment())).map(Some);
         };
@@ -120,10 +120,10 @@ impl RemoteScanExec {
         }
         let (view, statistics) = (Arc::clone(&known.view), Arc::clone(&known.statistics));
         let scan = Self::try_new(Arc::clone(&self.table), Arc::new(targets), Arc::new(leaf), Arc::clone(&self.source))?;
-        Ok(Some(scan.with_leaves(self.leaves).with_selection(Selection {
+        Ok(Some(scan.with_scan_strategies(self.uses_scan_strategies).with_selection(ChunkSelection {
             view,
             statistics,
-            surveyor: Arc::clone(&known.surveyor),
+            statistics_collector: Arc::clone(&known.statistics_collector),
             predicates,
             estimate: OnceLock::new(),
             hides_rows: known.hides_rows,
@@ -138,18 +138,18 @@ impl RemoteScanExec {
     }
 
     /// The fragment's tables that have statistics.
-    pub(crate) fn surveyed_tables(&self) -> impl Iterator<Item = (&Arc<Table>, Arc<TableStatistics>)> {
+    pub(crate) fn analyzed_tables(&self) -> impl Iterator<Item = (&Arc<Table>, Arc<TableStatistics>)> {
         self.tables().filter_map(|(table, known)| Some((table, known.as_ref()?.statistics.of(table)?)))
     }
 
     /// Asks for statistics of the table, which later statements will find.
-    pub(crate) fn request_survey(&self) {
+    pub(crate) fn request_analyze(&self) {
         if let Some(selection) = &self.selection {
-            selection.surveyor.request(&self.table);
+            selection.statistics_collector.request(&self.table);
         }
     }
 
-    fn tables(&self) -> impl Iterator<Item = (&Arc<Table>, &Option<Arc<Selection>>)> {
+    fn tables(&self) -> impl Iterator<Item = (&Arc<Table>, &Option<Arc<ChunkSelection>>)> {
         std::iter::once((&self.table, &self.selection)).chain(self.joined.iter().map(|(table, known)| (table, known)))
     }
 
@@ -159,7 +159,12 @@ impl RemoteScanExec {
     }
 
     /// One scan for a fragment with the leaves of this scan and of `inner`.
-    pub(crate) fn joined_with(&self, inner: &Self, targets: Targets, fragment: Arc<dyn ExecutionPlan>) -> Result<Self> {
+    pub(crate) fn joined_with(
+        &self,
+        inner: &Self,
+        targets: ScanTargets,
+        fragment: Arc<dyn ExecutionPlan>,
+    ) -> Result<Self> {
         let scan = Self::try_new(Arc::clone(&self.table), Arc::new(targets), fragment, Arc::clone(&self.source))?;
         let joined = self
             .tables()
@@ -167,7 +172,7 @@ impl RemoteScanExec {
             .chain(inner.tables())
             .map(|(table, known)| (Arc::clone(table), known.clone()))
             .collect();
-        Ok(Self { joined, selection: self.selection.clone(), ..scan.with_leaves(self.leaves) })
+        Ok(Self { joined, selection: self.selection.clone(), ..scan.with_scan_strategies(self.uses_scan_strategies) })
     }
 
     /// The table that a leaf of the fragment reads.
@@ -185,12 +190,12 @@ impl RemoteScanExec {
         self.has_barrier_join
     }
 
-    pub(crate) fn with_leaves(self, leaves: bool) -> Self {
-        Self { leaves, ..self }
+    pub(crate) fn with_scan_strategies(self, uses_scan_strategies: bool) -> Self {
+        Self { uses_scan_strategies, ..self }
     }
 
-    pub(crate) fn leaves(&self) -> bool {
-        self.leaves
+    pub(crate) fn uses_scan_strategies(&self) -> bool {
+        self.uses_scan_strategies
     }
 
     pub fn fragment(&self) -> &Arc<dyn ExecutionPlan> {
@@ -201,11 +206,11 @@ impl RemoteScanExec {
         &self.table
     }
 
-    pub fn targets(&self) -> &Targets {
+    pub fn targets(&self) -> &ScanTargets {
         &self.targets
     }
 
-    pub(crate) fn traffic(&self) -> &[Arc<Traffic>] {
+    pub(crate) fn traffic(&self) -> &[Arc<PartitionTraffic>] {
         &self.traffic
     }
 }
@@ -246,7 +251,7 @@ impl ExecutionPlan for RemoteScanExec {
         };
         let traffic = Arc::clone(&self.traffic[partition]);
         let rows = self.source.open(target.clone(), Arc::clone(&self.fragment), self.schema(), traffic, context);
-        Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), in_turns(rows))))
+        Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), time_sliced(rows))))
     }
 
     fn supports_limit_pushdown(&self) -> bool {

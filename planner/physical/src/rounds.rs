@@ -14,15 +14,15 @@ use meridian_proto::rows::batch_bytes;
 use meridian_proto::{Refusal, wire};
 use tokio::time::Instant;
 
-use crate::prune::Target;
+use crate::prune::ScanTarget;
 use crate::remote_scan::RemoteScanExec;
-use crate::source::{ClusterSource, PlannedFragment, Traffic, first_chunk};
+use crate::source::{ClusterSource, PartitionTraffic, PlannedFragment, first_chunk};
 
 /// Longest wait for the end of a stream whose portions are all written.
 const END_WAIT: Duration = Duration::from_secs(5);
 
 /// Dropping the rounds discards the portions that are not written.
-pub struct Rounds {
+pub struct ChangeRounds {
     request: Request,
     shards: Vec<ShardScan>,
     /// The rows for RETURNING so far.
@@ -39,8 +39,8 @@ struct Request {
 }
 
 struct ShardScan {
-    target: Target,
-    traffic: Arc<Traffic>,
+    target: ScanTarget,
+    traffic: Arc<PartitionTraffic>,
     /// `None` until the first round has arrived.
     stream: Option<ScanStream>,
     is_done: bool,
@@ -53,7 +53,7 @@ enum Progress {
     Moved(Vec<ShardScan>),
 }
 
-impl Rounds {
+impl ChangeRounds {
     /// `source` must read as the transaction that writes. `schema` is that of the rows for RETURNING.
     pub fn new(
         source: ClusterSource,
@@ -102,7 +102,7 @@ impl Rounds {
 }
 
 impl ShardScan {
-    fn new(target: Target, traffic: &Arc<Traffic>, deadline: Option<Instant>) -> Self {
+    fn new(target: ScanTarget, traffic: &Arc<PartitionTraffic>, deadline: Option<Instant>) -> Self {
         Self { target, traffic: Arc::clone(traffic), stream: None, is_done: false, deadline }
     }
 
@@ -153,7 +153,7 @@ impl ShardScan {
 }
 
 impl Request {
-    async fn send(&self, target: &Target) -> Result<ScanStream, Refusal> {
+    async fn send(&self, target: &ScanTarget) -> Result<ScanStream, Refusal> {
         if !self.source.shares_fragments(target) {
             return Err(Refusal::Conflict("a data node was restarted with another release".to_owned()));
         }

@@ -6,7 +6,7 @@ use datafusion::common::Result;
 use datafusion::physical_plan::ExecutionPlan;
 
 mod series_length;
-mod choose_leaf;
+mod scan_strategy;
 pub mod cte_inputs;
 mod cte_schemas;
 pub mod first_rows;

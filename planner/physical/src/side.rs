@@ -15,7 +15,7 @@ use datafusion::physical_plan::{
     DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties, execute_stream,
 };
 use futures::{StreamExt, TryStreamExt, stream};
-use meridian_fragment::join::Plan;
+use meridian_fragment::join::ExecPlanRef;
 use meridian_fragment::operator_methods;
 use meridian_proto::rows::batch_bytes;
 
@@ -28,7 +28,7 @@ const BATCH_BYTES_MAX: usize = i32::MAX as usize;
 pub struct SideExec {
     rows: Rows,
     /// The plan that computed the rows, if it is kept for EXPLAIN.
-    plan: Option<Plan>,
+    plan: Option<ExecPlanRef>,
     /// Why the join runs at the gateway.
     reason: &'static str,
     properties: Arc<PlanProperties>,
@@ -41,12 +41,12 @@ enum Rows {
     /// Rows that do not fit into memory. They can be read once.
     Streamed(Arc<Mutex<Option<SendableRecordBatchStream>>>, usize),
     /// The plan runs when its rows are asked for.
-    Later(Plan),
+    Later(ExecPlanRef),
 }
 
 impl SideExec {
     /// Runs a plan to its end, or until its rows and their hash table would take half of the statements' memory.
-    pub(crate) async fn run(plan: Plan, context: &Arc<TaskContext>) -> Result<Self> {
+    pub(crate) async fn run(plan: ExecPlanRef, context: &Arc<TaskContext>) -> Result<Self> {
         let (schema, pool) = (plan.schema(), context.memory_pool());
         let bytes_max = if let MemoryLimit::Finite(bytes) = pool.memory_limit() { bytes / 2 } else { usize::MAX };
         let memory = MemoryConsumer::new("side of a join").register(pool);
@@ -71,17 +71,17 @@ impl SideExec {
     }
 
     /// A side without rows, for EXPLAIN.
-    pub(crate) fn not_run(plan: Plan, context: &TaskContext) -> Self {
+    pub(crate) fn not_run(plan: ExecPlanRef, context: &TaskContext) -> Self {
         let memory = MemoryConsumer::new("side of a join").register(context.memory_pool());
         Self::new(Rows::Whole(RecordBatch::new_empty(plan.schema()), Arc::new(memory)), plan)
     }
 
     /// A plan that is ready to run, and that no rule may change again.
-    pub(crate) fn later(plan: Plan) -> Plan {
+    pub(crate) fn later(plan: ExecPlanRef) -> ExecPlanRef {
         Arc::new(Self::new(Rows::Later(Arc::clone(&plan)), plan))
     }
 
-    fn new(rows: Rows, plan: Plan) -> Self {
+    fn new(rows: Rows, plan: ExecPlanRef) -> Self {
         let properties = PlanProperties::new(
             EquivalenceProperties::new(plan.schema()),
             Partitioning::UnknownPartitioning(1),
@@ -96,7 +96,7 @@ impl SideExec {
         Self { plan: None, ..self }
     }
 
-    pub(crate) fn because(self, reason: &'static str) -> Plan {
+    pub(crate) fn because(self, reason: &'static str) -> ExecPlanRef {
         Arc::new(Self { reason, ..self })
     }
 
@@ -115,7 +115,7 @@ impl SideExec {
     }
 
     #[must_use]
-    pub fn plan(&self) -> Option<&Plan> {
+    pub fn plan(&self) -> Option<&ExecPlanRef> {
         self.plan.as_ref()
     }
 

@@ -19,7 +19,7 @@ use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use meridian_cluster::local::PointRead;
 use meridian_cluster::scan::with_schema;
-use meridian_cluster::{Cluster, Fragment, PlanObject, ScanPart, ScanStream};
+use meridian_cluster::{Cluster, PlanObject, ScanPart, ScanStream, SendableFragment};
 use meridian_fragment::{
     BARE_VERSION, ChunkScanExec, EachSlotExec, SharedFragment, encode, encode_bare, finishes_slots, fragment_version,
 };
@@ -34,7 +34,7 @@ use tokio::time::Instant;
 use tracing::debug;
 
 use crate::gathered::run_gathered;
-use crate::prune::{Target, route};
+use crate::prune::{ScanTarget, route};
 use crate::wide_limits::with_wide_limits;
 
 /// How long a fragment that reached the wrong node is retried with newer catalog views. After that the client gets the
@@ -101,7 +101,7 @@ fn holds_all_groups(node: &Arc<dyn ExecutionPlan>) -> bool {
         || node.downcast_ref::<FirstRowsExec>().is_some_and(|first| first.mode() == FirstRowsMode::Whole)
 }
 
-impl Fragment for PlannedFragment {
+impl SendableFragment for PlannedFragment {
     fn point_read(&self) -> Option<PointRead<'_>> {
         let leaf = self.plan.downcast_ref::<ChunkScanExec>()?;
         Some(PointRead { values: leaf.point_values()?, projection: leaf.projection() })
@@ -128,7 +128,7 @@ impl Fragment for PlannedFragment {
 /// A bare scan, for a data node of another release (R43).
 struct BareScan(Bytes);
 
-impl Fragment for BareScan {
+impl SendableFragment for BareScan {
     fn object(&self) -> Option<PlanObject> {
         None
     }
@@ -144,17 +144,17 @@ pub trait FragmentSource: fmt::Debug + Send + Sync {
     /// the data node.
     fn open(
         &self,
-        target: Target,
+        target: ScanTarget,
         fragment: Arc<PlannedFragment>,
         schema: SchemaRef,
-        traffic: Arc<Traffic>,
+        traffic: Arc<PartitionTraffic>,
         context: Arc<TaskContext>,
     ) -> BoxStream<'static, Result<RecordBatch>>;
 }
 
 /// Counters of the data received for one partition.
 #[derive(Debug, Default)]
-pub struct Traffic {
+pub struct PartitionTraffic {
     pub rows: AtomicU64,
     pub bytes: AtomicU64,
     pub elapsed_us: AtomicU64,
@@ -164,7 +164,7 @@ pub struct Traffic {
     pub is_measured: AtomicBool,
 }
 
-impl Traffic {
+impl PartitionTraffic {
     pub(crate) fn note_rows(&self, rows: usize, bytes: u64) {
         self.rows.fetch_add(rows as u64, Ordering::Relaxed);
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -226,13 +226,13 @@ impl fmt::Debug for ClusterSource {
 impl FragmentSource for ClusterSource {
     fn open(
         &self,
-        target: Target,
+        target: ScanTarget,
         fragment: Arc<PlannedFragment>,
         schema: SchemaRef,
-        traffic: Arc<Traffic>,
+        traffic: Arc<PartitionTraffic>,
         context: Arc<TaskContext>,
     ) -> BoxStream<'static, Result<RecordBatch>> {
-        let run = Run {
+        let run = PartitionRun {
             source: self.clone(),
             fragment,
             schema,
@@ -258,11 +258,11 @@ impl ClusterSource {
     /// Finds the target's chunks in the newest catalog view, since routes must always be the newest (R2).
     pub(crate) async fn route_again(
         &self,
-        target: &Target,
+        target: &ScanTarget,
         refusal: Refusal,
         deadline: &mut Option<Instant>,
-        traffic: &Traffic,
-    ) -> Result<Vec<Target>, Refusal> {
+        traffic: &PartitionTraffic,
+    ) -> Result<Vec<ScanTarget>, Refusal> {
         let deadline = *deadline.get_or_insert_with(|| Instant::now() + ROUTE_TIMEOUT);
         if Instant::now() >= deadline {
             return Err(refusal);
@@ -282,12 +282,12 @@ impl ClusterSource {
     }
 
     /// Whether the target's node reads the fragments of this release. If not, it runs only bare scans (R43).
-    pub(crate) fn shares_fragments(&self, target: &Target) -> bool {
+    pub(crate) fn shares_fragments(&self, target: &ScanTarget) -> bool {
         self.cluster.catalog.current().node(target.node).is_none_or(|node| node.release.shares_fragments())
     }
 
     /// The request without the plan. The plan is added later, either encoded or as an object, depending on the node.
-    pub(crate) fn request(&self, target: &Target) -> wire::ScanRequest {
+    pub(crate) fn request(&self, target: &ScanTarget) -> wire::ScanRequest {
         let stamp = self.stamp;
         // The epochs of chunks may come from a newer view than the statement's.
         let version = stamp.version.max(self.cluster.catalog.current().version());
@@ -316,29 +316,29 @@ impl ClusterSource {
 }
 
 /// A running partition.
-struct Run {
+struct PartitionRun {
     source: ClusterSource,
     fragment: Arc<PlannedFragment>,
     schema: SchemaRef,
-    traffic: Arc<Traffic>,
+    traffic: Arc<PartitionTraffic>,
     context: Arc<TaskContext>,
     /// Shards that have the chunks, at the start or after a change of the route.
-    waiting: Vec<Target>,
+    waiting: Vec<ScanTarget>,
     /// Slots, or the chunks of further shards, that are still to be sent, each by itself.
-    later: Vec<Target>,
+    later: Vec<ScanTarget>,
     /// Rows that were held back.
     ready: VecDeque<RecordBatch>,
     /// Whether the shard cannot run the fragment: it has run out of memory, or is of another release.
     is_taken_back: bool,
     /// Rows of the fragment, if it runs at the gateway.
     gathered: Option<SendableRecordBatchStream>,
-    current: Option<Current>,
+    current: Option<TargetStream>,
     /// End of the retries since the last successful answer.
     deadline: Option<Instant>,
 }
 
-struct Current {
-    target: Target,
+struct TargetStream {
+    target: ScanTarget,
     started: Instant,
     stream: ScanStream,
     has_returned: bool,
@@ -346,7 +346,7 @@ struct Current {
     held_bytes: usize,
 }
 
-impl Run {
+impl PartitionRun {
     async fn next(&mut self) -> Result<Option<RecordBatch>> {
         loop {
             if let Some(batch) = self.next_of_target().await? {
@@ -438,7 +438,7 @@ impl Run {
         }
     }
 
-    async fn start(&mut self, target: Target) -> Result<(), Refusal> {
+    async fn start(&mut self, target: ScanTarget) -> Result<(), Refusal> {
         let started = Instant::now();
         let (mut request, mut bare) = (self.source.request(&target), None);
         request.is_measured = self.traffic.is_measured.load(Ordering::Relaxed);
@@ -451,12 +451,18 @@ impl Run {
             };
             (request.fragment_version, bare) = (BARE_VERSION, Some(BareScan(bytes.into())));
         }
-        let fragment = bare.as_ref().map_or(self.fragment.as_ref() as &dyn Fragment, |bare| bare);
+        let fragment = bare.as_ref().map_or(self.fragment.as_ref() as &dyn SendableFragment, |bare| bare);
         let scan = Box::pin(self.source.cluster.scan(target.node, request, fragment, &self.schema));
         match self.source.cluster.read_at_primary(target.node, first_chunk(&target), scan).await {
             Ok(stream) => {
-                self.current =
-                    Some(Current { target, started, stream, has_returned: false, held: Vec::new(), held_bytes: 0 });
+                self.current = Some(TargetStream {
+                    target,
+                    started,
+                    stream,
+                    has_returned: false,
+                    held: Vec::new(),
+                    held_bytes: 0,
+                });
                 Ok(())
             }
             Err(refusal) if self.fragment.needs_spilling(&refusal) => {
@@ -469,7 +475,7 @@ impl Run {
     }
 
     /// Holds rows back. A long result begins again slot by slot, so that the gateway can still take over any slot.
-    fn hold(&mut self, mut current: Current, batch: RecordBatch) {
+    fn hold(&mut self, mut current: TargetStream, batch: RecordBatch) {
         current.held_bytes += batch_bytes(&batch).max(batch.num_rows());
         current.held.push(batch);
         if current.held_bytes > HELD_BYTES_MAX {
@@ -484,13 +490,13 @@ impl Run {
         self.current = Some(current);
     }
 
-    fn take_back(&mut self, target: Target) {
+    fn take_back(&mut self, target: ScanTarget) {
         debug!(node = %target.node, "fragment is too large for its shard, and runs at the gateway");
         self.traffic.retries.fetch_add(1, Ordering::Relaxed);
         (self.waiting, self.is_taken_back) = (vec![target], true);
     }
 
-    async fn route_again(&mut self, target: Target, refusal: Refusal) -> Result<(), Refusal> {
+    async fn route_again(&mut self, target: ScanTarget, refusal: Refusal) -> Result<(), Refusal> {
         self.waiting = self.source.route_again(&target, refusal, &mut self.deadline, &self.traffic).await?;
         if self.waiting.len() > 1 && self.fragment.is_divisible() {
             self.later.extend(self.waiting.drain(1..));
@@ -500,6 +506,6 @@ impl Run {
 }
 
 /// The chunk by which a failover of the target's node is noticed. One catalog entry moves all its chunks.
-pub(crate) fn first_chunk(target: &Target) -> ChunkId {
+pub(crate) fn first_chunk(target: &ScanTarget) -> ChunkId {
     target.chunks.first().map(|(chunk, _)| *chunk).unwrap_or_default()
 }

@@ -16,8 +16,8 @@ use datafusion::logical_expr::Operator;
 use datafusion::physical_expr::ScalarFunctionExpr;
 use datafusion::physical_expr::expressions::BinaryExpr;
 use futures::future::{BoxFuture, Shared};
-use meridian_fragment::join::{Expression, is_volatile, position_of};
-use meridian_fragment::{Bound, is_series_time};
+use meridian_fragment::join::{JoinExprRef, is_volatile, position_of};
+use meridian_fragment::{ScanBound, is_series_time};
 use meridian_fragment::{TreeWalk, is_known_scalar};
 use meridian_proto::catalog::Table;
 use meridian_proto::rows::batch_bytes;
@@ -39,7 +39,7 @@ const ROWS_PER_SECOND: f64 = 100_000.0;
 const COUNT_AGE_MIN: Duration = Duration::from_millis(100);
 const COUNT_AGE_MAX: Duration = Duration::from_secs(60);
 /// Age at which a table is surveyed again although its size stays, since updates may have changed its values.
-const SURVEY_AGE_MAX: Duration = Duration::from_secs(600);
+const STATISTICS_AGE_MAX: Duration = Duration::from_secs(600);
 /// Factor by which a table must grow or shrink to be surveyed again.
 const CHANGE_MIN: f64 = 1.25;
 
@@ -51,7 +51,7 @@ pub struct TableStatistics {
     /// Some of the rows, with all columns.
     pub sample: RecordBatch,
     pub(crate) version: SchemaVersion,
-    pub(crate) surveyed: Instant,
+    pub(crate) analyzed_at: Instant,
 }
 
 /// The rows that a scan's predicates select.
@@ -65,18 +65,18 @@ pub struct ScanEstimate {
 /// The statistics of one gateway.
 #[derive(Default)]
 pub struct StatisticsCache {
-    tables: Mutex<HashMap<TableId, Entry>>,
+    tables: Mutex<HashMap<TableId, StatisticsEntry>>,
     /// The starts of recent background surveys.
     requested: Mutex<HashMap<TableId, Instant>>,
 }
 
 /// Takes statistics for later statements, without delaying the present one.
-pub(crate) trait BackgroundSurvey: fmt::Debug + Send + Sync {
+pub(crate) trait BackgroundAnalyze: fmt::Debug + Send + Sync {
     /// Refreshes the statistics of a table if it is large.
     fn request(&self, table: &Arc<Table>);
 }
 
-pub(crate) struct Entry {
+pub(crate) struct StatisticsEntry {
     pub known: Option<Arc<TableStatistics>>,
     /// The last refresh, which may still run, and its start.
     pub refresh: Shared<BoxFuture<'static, ()>>,
@@ -93,12 +93,12 @@ impl StatisticsCache {
 
     /// `predicates` read all columns of the table. With `hides_rows`, a try on the sample would tell about such rows.
     #[must_use]
-    pub fn estimate(&self, table: &Table, predicates: &[Expression], hides_rows: bool) -> ScanEstimate {
+    pub fn estimate(&self, table: &Table, predicates: &[JoinExprRef], hides_rows: bool) -> ScanEstimate {
         let Some(known) = self.of(table) else {
             let rows = UNKNOWN_ROWS * UNKNOWN_SHARE.powi(predicates.len().min(3) as i32);
             return ScanEstimate { rows, distinct: vec![UNKNOWN_ROWS; table.schema.columns.len()] };
         };
-        let assumed = |predicate: &Expression| known.equal_share(predicate).unwrap_or(UNKNOWN_SHARE);
+        let assumed = |predicate: &JoinExprRef| known.equal_share(predicate).unwrap_or(UNKNOWN_SHARE);
         let share: f64 = if hides_rows { predicates.iter().map(assumed).product() } else { known.share(predicates) };
         ScanEstimate { rows: (known.rows * share).max(1.0), distinct: known.distinct.clone() }
     }
@@ -110,7 +110,7 @@ impl StatisticsCache {
         if let Some(entry) = tables.get_mut(&table) {
             entry.known = Some(Arc::new(known));
         }
-        let size = |entry: &Entry| entry.known.as_ref().map_or(0, |known| batch_bytes(&known.sample));
+        let size = |entry: &StatisticsEntry| entry.known.as_ref().map_or(0, |known| batch_bytes(&known.sample));
         let mut bytes: usize = tables.values().map(size).sum();
         while bytes > BYTES_MAX
             && let Some(oldest) = tables.iter().min_by_key(|(_, entry)| entry.started).map(|(id, _)| *id)
@@ -130,7 +130,7 @@ impl StatisticsCache {
         is_due
     }
 
-    pub(crate) fn lock(&self) -> MutexGuard<'_, HashMap<TableId, Entry>> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, HashMap<TableId, StatisticsEntry>> {
         self.tables.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -141,7 +141,7 @@ impl fmt::Debug for StatisticsCache {
     }
 }
 
-impl Entry {
+impl StatisticsEntry {
     pub(crate) fn is_due(&self, table: &Table, now: Instant) -> bool {
         let rows = self.known.as_ref().map_or(0.0, |known| known.rows);
         let age_max = Duration::from_secs_f64(rows / ROWS_PER_SECOND).clamp(COUNT_AGE_MIN, COUNT_AGE_MAX);
@@ -152,12 +152,12 @@ impl Entry {
 impl TableStatistics {
     /// Whether the statistics still describe a table that has this many rows now.
     pub(crate) fn holds(&self, rows: f64, now: Instant) -> bool {
-        rows.max(self.rows) <= rows.min(self.rows) * CHANGE_MIN && now - self.surveyed < SURVEY_AGE_MAX
+        rows.max(self.rows) <= rows.min(self.rows) * CHANGE_MIN && now - self.analyzed_at < STATISTICS_AGE_MAX
     }
 
     /// The share of rows that satisfy all predicates. They are tried on the sample together, so a pair of bounds or
     /// conditions that imply each other do not count twice.
-    fn share(&self, predicates: &[Expression]) -> f64 {
+    fn share(&self, predicates: &[JoinExprRef]) -> f64 {
         let count = self.sample.num_rows();
         let mut passing = BooleanBuffer::new_set(count);
         let (mut untried, mut independent) = (1.0, 1.0);
@@ -180,10 +180,10 @@ impl TableStatistics {
 
     /// The share of the narrowest range of whole numbers or times that the predicates ask for, or else 0. The sample is
     /// from few row groups, and a range of their sort key may lie between them.
-    fn range_share(&self, predicates: &[Expression]) -> f64 {
+    fn range_share(&self, predicates: &[JoinExprRef]) -> f64 {
         let number = |end: &Option<ScalarValue>| span_of(&end.as_ref()?.to_array().ok()?).map(|(number, _)| number);
         let bounds = bounds(predicates, self.sample.schema_ref());
-        let share = |bound: &Bound| {
+        let share = |bound: &ScanBound| {
             let (first, last) = span_of(self.sample.column(bound.column))?;
             let of_column = || bounds.iter().filter(|of| of.column == bound.column);
             let from = of_column().filter_map(|of| number(&of.min)).fold(first, f64::max);
@@ -194,8 +194,8 @@ impl TableStatistics {
     }
 
     /// The rows of the sample that satisfy a predicate; `None` if it fails, or might have an effect.
-    fn tried(&self, predicate: &Expression) -> Option<BooleanBuffer> {
-        let is_foreign = |node: &Expression| {
+    fn tried(&self, predicate: &JoinExprRef) -> Option<BooleanBuffer> {
+        let is_foreign = |node: &JoinExprRef| {
             Ok(node.downcast_ref::<ScalarFunctionExpr>().is_some_and(|of| !is_known_scalar(of.fun())))
         };
         if is_volatile(predicate) || predicate.exists(is_foreign).ok()? {
@@ -206,13 +206,13 @@ impl TableStatistics {
         Some(passes.nulls().map_or_else(|| passes.values().clone(), |nulls| passes.values() & nulls.inner()))
     }
 
-    fn equal_share(&self, predicate: &Expression) -> Option<f64> {
+    fn equal_share(&self, predicate: &JoinExprRef) -> Option<f64> {
         Some(1.0 / self.distinct.get(compared_column(predicate)?)?.max(1.0))
     }
 }
 
 /// The column that a predicate requires to equal a value.
-pub(crate) fn compared_column(predicate: &Expression) -> Option<usize> {
+pub(crate) fn compared_column(predicate: &JoinExprRef) -> Option<usize> {
     let equal = predicate.downcast_ref::<BinaryExpr>().filter(|of| *of.op() == Operator::Eq)?;
     position_of(equal.left()).or_else(|| position_of(equal.right()))
 }
@@ -235,12 +235,18 @@ mod tests {
     fn statistics() -> TableStatistics {
         let keys: ArrayRef = Arc::new(Int32Array::from_iter_values((0..1000).map(|key| key * 1000)));
         let sample = RecordBatch::try_from_iter([("key", keys)]).unwrap();
-        TableStatistics { rows: 1e6, distinct: vec![1e6], sample, version: SchemaVersion(1), surveyed: Instant::now() }
+        TableStatistics {
+            rows: 1e6,
+            distinct: vec![1e6],
+            sample,
+            version: SchemaVersion(1),
+            analyzed_at: Instant::now(),
+        }
     }
 
     fn rows(conditions: &[(Operator, i32)]) -> f64 {
         let known = statistics();
-        let compared = |(operator, value): &(Operator, i32)| -> Expression {
+        let compared = |(operator, value): &(Operator, i32)| -> JoinExprRef {
             Arc::new(BinaryExpr::new(column(known.sample.schema_ref(), 0), *operator, lit(*value)))
         };
         (known.rows * known.share(&conditions.iter().map(compared).collect::<Vec<_>>())).round()
@@ -256,8 +262,8 @@ mod tests {
     #[test]
     fn statistics_are_taken_anew_when_they_are_old_or_the_size_has_changed() {
         let known = statistics();
-        assert!(known.holds(1.1e6, known.surveyed + SURVEY_AGE_MAX / 2));
-        assert!(!known.holds(1e6, known.surveyed + SURVEY_AGE_MAX));
-        assert!(!known.holds(2e6, known.surveyed) && !known.holds(0.0, known.surveyed));
+        assert!(known.holds(1.1e6, known.analyzed_at + STATISTICS_AGE_MAX / 2));
+        assert!(!known.holds(1e6, known.analyzed_at + STATISTICS_AGE_MAX));
+        assert!(!known.holds(2e6, known.analyzed_at) && !known.holds(0.0, known.analyzed_at));
     }
 }

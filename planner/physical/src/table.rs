@@ -23,10 +23,10 @@ use meridian_planner_base::errors::external;
 use meridian_proto::ChunkId;
 use meridian_proto::catalog::Table;
 
-use crate::prune::{Targets, bounds, prune};
-use crate::remote_scan::{RemoteScanExec, Selection};
+use crate::analyze::StatisticsCollector;
+use crate::prune::{ScanTargets, bounds, prune};
+use crate::remote_scan::{ChunkSelection, RemoteScanExec};
 use crate::source::FragmentSource;
-use crate::survey::Surveyor;
 
 /// Reads tables for one statement: the catalog view for planning, and the source of the rows.
 #[derive(Clone, Debug)]
@@ -34,8 +34,8 @@ pub struct TableReader {
     pub view: Arc<CatalogView>,
     pub source: Arc<dyn FragmentSource>,
     /// Whether specialized leaves may replace the plain scan.
-    pub leaves: bool,
-    pub surveyor: Arc<Surveyor>,
+    pub uses_scan_strategies: bool,
+    pub statistics_collector: Arc<StatisticsCollector>,
     /// Whether policies may hide rows from the role, which estimates must then not reveal.
     pub hides_rows: bool,
 }
@@ -48,7 +48,7 @@ impl TableReader {
         table: &Table,
         leaf: &ChunkScanExec,
         predicates: &[Arc<dyn PhysicalExpr>],
-    ) -> Result<(ChunkScanExec, Targets)> {
+    ) -> Result<(ChunkScanExec, ScanTargets)> {
         let leaf = leaf.with_bounds(bounds(predicates, leaf.table_schema()))?;
         let targets = prune(&self.view, table, leaf.bounds(), predicates).map_err(external)?;
         Ok((leaf, targets))
@@ -59,7 +59,7 @@ impl TableReader {
         &self,
         table: &Arc<Table>,
         leaf: ChunkScanExec,
-        targets: Targets,
+        targets: ScanTargets,
         predicates: Vec<Arc<dyn PhysicalExpr>>,
         fetch: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
@@ -73,17 +73,17 @@ impl TableReader {
         };
         let source = Arc::clone(&self.source);
         let scan = RemoteScanExec::try_new(Arc::clone(table), Arc::new(targets), fragment, source)?;
-        let (view, statistics) = (Arc::clone(&self.view), Arc::clone(&self.surveyor.statistics));
-        let surveyor = Arc::<Surveyor>::clone(&self.surveyor);
-        let selection = Selection {
+        let (view, statistics) = (Arc::clone(&self.view), Arc::clone(&self.statistics_collector.statistics));
+        let statistics_collector = Arc::<StatisticsCollector>::clone(&self.statistics_collector);
+        let selection = ChunkSelection {
             view,
             statistics,
-            surveyor,
+            statistics_collector,
             predicates,
             estimate: OnceLock::new(),
             hides_rows: self.hides_rows,
         };
-        Ok(Arc::new(scan.with_leaves(self.leaves).with_selection(selection)))
+        Ok(Arc::new(scan.with_scan_strategies(self.uses_scan_strategies).with_selection(selection)))
     }
 }
 
@@ -109,14 +109,14 @@ impl MeridianTable {
 }
 
 /// Refreshes the statistics of the tables that a plan reads.
-pub async fn survey_tables(plan: &LogicalPlan) -> Result<()> {
+pub async fn analyze_tables(plan: &LogicalPlan) -> Result<()> {
     let mut tables = Vec::new();
     plan.apply_nested(|node| {
         if let LogicalPlan::TableScan(scan) = node
             && let Ok(provider) = source_as_provider(&scan.source)
             && let Some(stored) = provider.downcast_ref::<MeridianTable>()
         {
-            tables.push((Arc::clone(&stored.reader.surveyor), Arc::clone(&stored.table)));
+            tables.push((Arc::clone(&stored.reader.statistics_collector), Arc::clone(&stored.table)));
         }
         Ok(TreeNodeRecursion::Continue)
     })?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use datafusion::common::Result;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::metrics::{MetricValue, MetricsSet};
-use meridian_fragment::{Measured, measured};
+use meridian_fragment::{OperatorTiming, measured};
 
 use crate::remote_scan::RemoteScanExec;
 
@@ -15,7 +15,7 @@ type Plan = Arc<dyn ExecutionPlan>;
 
 /// Measurements of an operator, summed over its runs.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Actual {
+pub struct OperatorActuals {
     pub rows: u64,
     /// The number of runs. Only the recursive term of a CTE has several.
     pub loops: u64,
@@ -23,7 +23,7 @@ pub struct Actual {
     pub times: Option<(Duration, Duration)>,
 }
 
-impl Actual {
+impl OperatorActuals {
     /// One run, of which only the whole time is known.
     pub fn within(rows: u64, time: Duration) -> Self {
         Self { rows, loops: 1, times: Some((time, time)) }
@@ -34,8 +34,8 @@ impl Actual {
     }
 }
 
-impl From<Measured> for Actual {
-    fn from(Measured { loops, rows, first, total }: Measured) -> Self {
+impl From<OperatorTiming> for OperatorActuals {
+    fn from(OperatorTiming { loops, rows, first, total }: OperatorTiming) -> Self {
         Self { rows, loops, times: Some((first, total)) }
     }
 }
@@ -53,12 +53,12 @@ pub(crate) fn timed(plan: &Plan) -> Result<Plan> {
 }
 
 /// The measurements of an operator that has run, from [`timed`] or else from DataFusion's metrics.
-pub(crate) fn actual_of(plan: &Plan) -> Option<Actual> {
-    measured(plan).map(Actual::from).or_else(|| actual_in(&plan.metrics()?))
+pub(crate) fn actual_of(plan: &Plan) -> Option<OperatorActuals> {
+    measured(plan).map(OperatorActuals::from).or_else(|| actual_in(&plan.metrics()?))
 }
 
 /// DataFusion notes when an operator begins and ends, but not when its first row comes.
-fn actual_in(metrics: &MetricsSet) -> Option<Actual> {
+fn actual_in(metrics: &MetricsSet) -> Option<OperatorActuals> {
     let rows = metrics.output_rows()? as u64;
     let (mut starts, mut ends) = (Vec::new(), Vec::new());
     for metric in metrics.iter() {
@@ -70,5 +70,5 @@ fn actual_in(metrics: &MetricsSet) -> Option<Actual> {
     }
     let span = starts.into_iter().min().zip(ends.into_iter().max());
     let time = span.and_then(|(start, end)| (end - start).to_std().ok());
-    Some(time.map_or(Actual::untimed(rows), |time| Actual::within(rows, time)))
+    Some(time.map_or(OperatorActuals::untimed(rows), |time| OperatorActuals::within(rows, time)))
 }

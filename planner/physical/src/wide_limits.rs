@@ -8,9 +8,9 @@ use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::physical_plan::filter::FilterExec;
 use datafusion::physical_plan::limit::{GlobalLimitExec, LocalLimitExec};
 use meridian_fragment::TreeWalk;
-use meridian_fragment::join::Plan;
+use meridian_fragment::join::ExecPlanRef;
 
-pub(crate) fn with_wide_limits(fragment: &Plan) -> Result<Plan> {
+pub(crate) fn with_wide_limits(fragment: &ExecPlanRef) -> Result<ExecPlanRef> {
     let widened = Arc::clone(fragment).transform_up(|node| {
         let fetch = node.fetch().filter(|rows| u32::try_from(*rows).is_err());
         let input = match fetch {
@@ -20,7 +20,7 @@ pub(crate) fn with_wide_limits(fragment: &Plan) -> Result<Plan> {
         };
         let Some(input) = input else { return Ok(Transformed::no(node)) };
         let fetch = fetch.map(|rows| rows.min(i64::MAX as usize));
-        Ok(Transformed::yes(Arc::new(GlobalLimitExec::new(input, 0, fetch)) as Plan))
+        Ok(Transformed::yes(Arc::new(GlobalLimitExec::new(input, 0, fetch)) as ExecPlanRef))
     });
     widened.data()
 }

@@ -12,14 +12,14 @@ use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, ReplaceChildrenOptions};
 use futures::{Stream, StreamExt, stream};
-use meridian_fragment::join::Plan;
+use meridian_fragment::join::ExecPlanRef;
 use meridian_fragment::operator_methods;
 
 /// Time after which the next batch ends a turn.
-const TURN: Duration = Duration::from_millis(5);
+const TIME_SLICE: Duration = Duration::from_millis(5);
 
 /// The same batches. A turn also counts the time that their reader takes for them.
-pub(crate) fn in_turns<S: Stream + Unpin>(mut batches: S) -> impl Stream<Item = S::Item> {
+pub(crate) fn time_sliced<S: Stream + Unpin>(mut batches: S) -> impl Stream<Item = S::Item> {
     let (mut began, mut is_over) = (None, false);
     stream::poll_fn(move |task| {
         if std::mem::take(&mut is_over) {
@@ -28,14 +28,14 @@ pub(crate) fn in_turns<S: Stream + Unpin>(mut batches: S) -> impl Stream<Item = 
         }
         let since = began.take().unwrap_or_else(Instant::now);
         let next = ready!(batches.poll_next_unpin(task));
-        is_over = since.elapsed() >= TURN;
+        is_over = since.elapsed() >= TIME_SLICE;
         began = (!is_over).then_some(since);
         Poll::Ready(next)
     })
 }
 
 #[derive(Debug)]
-pub(crate) struct YieldingExec(pub Plan);
+pub(crate) struct YieldingExec(pub ExecPlanRef);
 
 impl DisplayAs for YieldingExec {
     fn fmt_as(&self, _format: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -54,7 +54,7 @@ impl ExecutionPlan for YieldingExec {
         self.0.properties()
     }
 
-    fn children(&self) -> Vec<&Plan> {
+    fn children(&self) -> Vec<&ExecPlanRef> {
         vec![&self.0]
     }
 
@@ -62,13 +62,17 @@ impl ExecutionPlan for YieldingExec {
         vec![true]
     }
 
-    fn replace_children(self: Arc<Self>, children: Vec<Plan>, _options: ReplaceChildrenOptions) -> Result<Plan> {
+    fn replace_children(
+        self: Arc<Self>,
+        children: Vec<ExecPlanRef>,
+        _options: ReplaceChildrenOptions,
+    ) -> Result<ExecPlanRef> {
         let [input] = children.as_slice() else { return internal_err!("turns are made for one input") };
         Ok(Arc::new(Self(Arc::clone(input))))
     }
 
     fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
-        let batches = in_turns(self.0.execute(partition, context)?);
+        let batches = time_sliced(self.0.execute(partition, context)?);
         Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), batches)))
     }
 }
@@ -86,7 +90,7 @@ mod tests {
     fn a_slow_batch_ends_the_turn_and_no_batch_is_lost() {
         let schema = Arc::new(Schema::empty());
         let batch = RecordBatch::new_empty(Arc::clone(&schema));
-        let slow = stream::repeat(batch).take(2).inspect(|_| std::thread::sleep(TURN)).map(Ok);
+        let slow = stream::repeat(batch).take(2).inspect(|_| std::thread::sleep(TIME_SLICE)).map(Ok);
         let plan = YieldingExec(plan_of(Box::pin(RecordBatchStreamAdapter::new(schema, slow))).unwrap());
         let mut rows = plan.execute(0, Arc::default()).unwrap();
         let polls: Vec<_> = (0..5).map(|_| rows.next().now_or_never().map(|next| next.is_some())).collect();

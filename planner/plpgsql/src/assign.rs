@@ -7,10 +7,10 @@ use arrow::buffer::OffsetBuffer;
 use arrow::compute::concat;
 use arrow::datatypes::Field;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_catalog::routines::callee::Declared;
+use meridian_planner_catalog::routines::callee::DeclarationType;
 use meridian_planner_catalog::routines::datum::Datum;
 use meridian_planner_syntax::routines::plpgsql::variable_of_type;
-use meridian_planner_syntax::routines::program::{Sql, Target};
+use meridian_planner_syntax::routines::program::{EmbeddedSql, PlTarget};
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{DATATYPE_MISMATCH, ERROR_IN_ASSIGNMENT, NULL_VALUE_NOT_ALLOWED};
 
@@ -21,7 +21,7 @@ use crate::frame::{CallFrame, FrameVariable, RecordValue, VariableReference, Var
 const SUBSCRIPT_MAX: i32 = 1 << 20;
 
 impl RoutineInterpreter<'_> {
-    pub(crate) fn type_in(&mut self, frame: &CallFrame, text: &str) -> Result<Declared, SqlError> {
+    pub(crate) fn type_in(&mut self, frame: &CallFrame, text: &str) -> Result<DeclarationType, SqlError> {
         if let Some(VariableReference { variable, field: None }) =
             variable_of_type(text).and_then(|name| frame.find(&name))
         {
@@ -31,7 +31,7 @@ impl RoutineInterpreter<'_> {
             return Ok(declared.clone());
         }
         let declared = self.executor.catalog().declared(text)?;
-        if matches!(&declared, Declared::Value(own) if own.polymorphic().is_some()) {
+        if matches!(&declared, DeclarationType::Value(own) if own.polymorphic().is_some()) {
             return Err(SqlError::unsupported(format!("a variable cannot have the pseudo-type {text}"))
                 .with_hint("Use parameter%TYPE."));
         }
@@ -43,9 +43,9 @@ impl RoutineInterpreter<'_> {
     pub(crate) async fn run_assignment(
         &mut self,
         frame: &mut CallFrame,
-        target: &Target,
-        element: Option<(&Sql, &Sql)>,
-        value: &Sql,
+        target: &PlTarget,
+        element: Option<(&EmbeddedSql, &EmbeddedSql)>,
+        value: &EmbeddedSql,
     ) -> Result<(), SqlError> {
         let (index, value) = match element {
             Some((_, whole)) if frame.value(&frame.target(target)?)?.into_datum()?.of.sql == SqlType::Jsonb => {
@@ -66,7 +66,7 @@ impl RoutineInterpreter<'_> {
     pub(crate) fn assign(
         &mut self,
         frame: &mut CallFrame,
-        target: &Target,
+        target: &PlTarget,
         value: VariableValue,
     ) -> Result<(), SqlError> {
         if let (None, [outer @ .., name]) = (frame.find(target), target.as_slice())
@@ -119,7 +119,7 @@ impl RoutineInterpreter<'_> {
     pub(crate) fn assign_row(
         &mut self,
         frame: &mut CallFrame,
-        targets: &[Target],
+        targets: &[PlTarget],
         row: RecordValue,
     ) -> Result<(), SqlError> {
         if let [target] = targets

@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex, OnceLock};
 use arrow::datatypes::SchemaRef;
 use datafusion::physical_expr::PhysicalExpr;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_catalog::routines::callee::{Callee, Declared};
-use meridian_planner_catalog::routines::datum::Type;
+use meridian_planner_catalog::routines::callee::{DeclarationType, ResolvedRoutine};
+use meridian_planner_catalog::routines::datum::DatumType;
 use meridian_planner_syntax::grammar::SqlGrammar;
 use meridian_planner_syntax::routines::plpgsql::{parse_program, split_statements};
-use meridian_planner_syntax::routines::program::{Program, Sql};
-use meridian_planner_syntax::routines::routine::Routine;
+use meridian_planner_syntax::routines::program::{EmbeddedSql, PlProgram};
+use meridian_planner_syntax::routines::routine::RoutineDefinition;
 use meridian_planner_syntax::statement::Statement;
 
 use crate::frame::{CallFrame, VariableReference};
@@ -27,16 +27,16 @@ const TEXT_BYTES_MAX: usize = 32 << 10;
 #[derive(Default)]
 pub struct RoutineCache {
     /// Bodies by OID, with the definitions from which they were parsed.
-    bodies: BTreeMap<u32, (Routine, Arc<RoutineBody>)>,
+    bodies: BTreeMap<u32, (RoutineDefinition, Arc<RoutineBody>)>,
     /// Statements of EXECUTE and casts, by their texts, numbers of parameters and grammars.
-    dynamic: HashMap<(String, usize, SqlGrammar), Arc<Sql>>,
+    dynamic: HashMap<(String, usize, SqlGrammar), Arc<EmbeddedSql>>,
     prepared: BTreeMap<u64, Vec<Arc<PreparedSql>>>,
-    pub(crate) types: HashMap<String, Declared>,
+    pub(crate) types: HashMap<String, DeclarationType>,
 }
 
 pub enum RoutineBody {
-    Sql(Vec<Sql>),
-    Program(Program),
+    Sql(Vec<EmbeddedSql>),
+    Program(PlProgram),
 }
 
 /// A statement with the types of its variables.
@@ -53,11 +53,11 @@ pub(crate) struct PreparedSql {
 pub(crate) struct CompiledExpression {
     pub expr: Arc<dyn PhysicalExpr>,
     pub input: SchemaRef,
-    pub result: Type,
+    pub result: DatumType,
 }
 
 impl RoutineBody {
-    pub fn parse(routine: &Routine) -> Result<Self, SqlError> {
+    pub fn parse(routine: &RoutineDefinition) -> Result<Self, SqlError> {
         routine.grammar.apply(|| {
             if routine.language == "sql" {
                 split_statements(&routine.body).map(Self::Sql)
@@ -75,7 +75,7 @@ impl RoutineCache {
         self.types.clear();
     }
 
-    pub(crate) fn body(&mut self, callee: &Callee) -> Result<Arc<RoutineBody>, SqlError> {
+    pub(crate) fn body(&mut self, callee: &ResolvedRoutine) -> Result<Arc<RoutineBody>, SqlError> {
         if let Some((_, body)) = self.bodies.get(&callee.oid).filter(|(routine, _)| *routine == callee.routine) {
             return Ok(Arc::clone(body));
         }
@@ -96,7 +96,7 @@ impl RoutineCache {
         self.dynamic.keys().map(|(text, ..)| text.len()).sum()
     }
 
-    pub(crate) fn dynamic(&mut self, text: String, parameter_count: usize, grammar: SqlGrammar) -> Arc<Sql> {
+    pub(crate) fn dynamic(&mut self, text: String, parameter_count: usize, grammar: SqlGrammar) -> Arc<EmbeddedSql> {
         let key = (text, parameter_count, grammar);
         if let Some(sql) = self.dynamic.get(&key) {
             return Arc::clone(sql);
@@ -107,15 +107,17 @@ impl RoutineCache {
             }
         }
         Arc::clone(
-            self.dynamic.entry(key).or_insert_with_key(|(text, ..)| Arc::new(grammar.apply(|| Sql::statement(text)))),
+            self.dynamic
+                .entry(key)
+                .or_insert_with_key(|(text, ..)| Arc::new(grammar.apply(|| EmbeddedSql::statement(text)))),
         )
     }
 
-    pub(crate) fn find(&self, sql: &Sql, frame: &CallFrame) -> Option<Arc<PreparedSql>> {
+    pub(crate) fn find(&self, sql: &EmbeddedSql, frame: &CallFrame) -> Option<Arc<PreparedSql>> {
         self.prepared.get(&sql.id)?.iter().find(|prepared| prepared.scope.serves(frame)).cloned()
     }
 
-    pub(crate) fn insert(&mut self, sql: &Sql, prepared: Arc<PreparedSql>) {
+    pub(crate) fn insert(&mut self, sql: &EmbeddedSql, prepared: Arc<PreparedSql>) {
         if self.prepared.len() >= STATEMENTS_MAX {
             self.prepared.clear();
         }

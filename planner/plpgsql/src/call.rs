@@ -5,10 +5,10 @@ use std::sync::Arc;
 use arrow::array::{Array, new_empty_array};
 use arrow::compute::concat;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_catalog::routines::callee::{Callee, Declared, INTERNAL};
-use meridian_planner_catalog::routines::datum::{Datum, Type};
-use meridian_planner_catalog::routines::function::{Calls, Results};
-use meridian_planner_syntax::routines::program::{Program, Sql};
+use meridian_planner_catalog::routines::callee::{DeclarationType, INTERNAL, ResolvedRoutine};
+use meridian_planner_catalog::routines::datum::{Datum, DatumType};
+use meridian_planner_catalog::routines::function::{RoutineCallBatch, RoutineResults};
+use meridian_planner_syntax::routines::program::{EmbeddedSql, PlProgram};
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{DATATYPE_MISMATCH, FUNCTION_EXECUTED_NO_RETURN_STATEMENT};
 
@@ -19,30 +19,33 @@ use crate::interpret::StepFlow;
 
 impl RoutineInterpreter<'_> {
     /// Makes the calls in their order.
-    pub fn call<'a>(&'a mut self, calls: Calls<'a>) -> SqlFuture<'a, Results> {
+    pub fn call<'a>(&'a mut self, calls: RoutineCallBatch<'a>) -> SqlFuture<'a, RoutineResults> {
         with_stack(Box::pin(self.call_each(calls)))
     }
 
     /// DO
-    pub fn run_anonymous<'a>(&'a mut self, program: &'a Program) -> SqlFuture<'a, ()> {
+    pub fn run_anonymous<'a>(&'a mut self, program: &'a PlProgram) -> SqlFuture<'a, ()> {
         Box::pin(async move { self.run_program(&mut CallFrame::default(), program).await.map(drop) })
     }
 
-    async fn call_each(&mut self, Calls { candidate, arguments, count }: Calls<'_>) -> Result<Results, SqlError> {
+    async fn call_each(
+        &mut self,
+        RoutineCallBatch { candidate, arguments, count }: RoutineCallBatch<'_>,
+    ) -> Result<RoutineResults, SqlError> {
         let callee = &candidate.callee;
         let mut given = vec![None; callee.types.len()];
         for (place, argument) in candidate.places.iter().zip(arguments) {
             given[*place] = Some(self.convert(argument, &callee.types[*place])?);
         }
         if let Some(column) = self.call_at_once(callee, &given, count)? {
-            return Ok(Results { columns: vec![column], counts: vec![1; count] });
+            return Ok(RoutineResults { columns: vec![column], counts: vec![1; count] });
         }
         let defaults: Vec<_> = callee.routine.grammar.apply(|| {
             callee
                 .routine
                 .parameters
                 .iter()
-                .map(|parameter| parameter.default.as_deref().map(Sql::expression))
+                .map(|parameter| parameter.default.as_deref().map(EmbeddedSql::expression))
                 .collect()
         });
         let (mut pieces, mut counts, mut memory) =
@@ -72,18 +75,19 @@ impl RoutineInterpreter<'_> {
             memory = frame.memory;
         }
         let columns = callee.columns().into_iter().enumerate().map(|(place, (_, of))| joined(&pieces, place, of));
-        Ok(Results { columns: columns.collect::<Result<_, _>>()?, counts })
+        Ok(RoutineResults { columns: columns.collect::<Result<_, _>>()?, counts })
     }
 
     /// Evaluates a function in SQL for all rows together; `None` unless it is one expression over its arguments.
     fn call_at_once(
         &mut self,
-        callee: &Arc<Callee>,
+        callee: &Arc<ResolvedRoutine>,
         given: &[Option<Datum>],
         count: usize,
     ) -> Result<Option<Datum>, SqlError> {
         let routine = &callee.routine;
-        let (Declared::Value(of), Some(values)) = (&callee.result, given.iter().cloned().collect::<Option<Vec<_>>>())
+        let (DeclarationType::Value(of), Some(values)) =
+            (&callee.result, given.iter().cloned().collect::<Option<Vec<_>>>())
         else {
             return Ok(None);
         };
@@ -109,7 +113,7 @@ impl RoutineInterpreter<'_> {
     }
 
     /// Runs a routine with its own role and settings. Its result is left in the frame.
-    pub fn run_routine<'a>(&'a mut self, callee: &'a Callee, frame: &'a mut CallFrame) -> SqlFuture<'a, ()> {
+    pub fn run_routine<'a>(&'a mut self, callee: &'a ResolvedRoutine, frame: &'a mut CallFrame) -> SqlFuture<'a, ()> {
         Box::pin(async move {
             if !callee.routine.is_definer && callee.routine.settings.is_empty() {
                 return self.run_body(callee, frame).await;
@@ -121,7 +125,7 @@ impl RoutineInterpreter<'_> {
         })
     }
 
-    async fn run_body(&mut self, callee: &Callee, frame: &mut CallFrame) -> Result<(), SqlError> {
+    async fn run_body(&mut self, callee: &ResolvedRoutine, frame: &mut CallFrame) -> Result<(), SqlError> {
         let routine = &callee.routine;
         if routine.language == INTERNAL {
             let arguments = frame.variables.iter().map(|variable| variable.value.clone().into_datum());
@@ -136,7 +140,8 @@ impl RoutineInterpreter<'_> {
                 return result.map_err(|error| within(error, &format!("SQL function \"{}\"", routine.name.name)));
             }
         };
-        let takes_value = !routine.returns_set && callee.result != Declared::Void && callee.outputs().next().is_none();
+        let takes_value =
+            !routine.returns_set && callee.result != DeclarationType::Void && callee.outputs().next().is_none();
         match flow {
             StepFlow::Return(Some(value)) if takes_value => self.return_row(frame, Some(value)),
             StepFlow::Return(Some(_)) => Err(SqlError::new(
@@ -155,17 +160,17 @@ impl RoutineInterpreter<'_> {
 
     async fn run_sql_body(
         &mut self,
-        callee: &Callee,
+        callee: &ResolvedRoutine,
         frame: &mut CallFrame,
-        statements: &[Sql],
+        statements: &[EmbeddedSql],
     ) -> Result<(), SqlError> {
-        if let ([only], Declared::Value(_)) = (statements, &callee.result)
+        if let ([only], DeclarationType::Value(_)) = (statements, &callee.result)
             && let Some(value) = self.evaluate_simple(frame, only, 1)?
         {
             return self.return_rows(frame, vec![value]);
         }
         let mut rows = ResultRows::default();
-        let takes_one_row = !callee.routine.returns_set && callee.result != Declared::Void;
+        let takes_one_row = !callee.routine.returns_set && callee.result != DeclarationType::Void;
         for (number, sql) in (1..).zip(statements) {
             rows = match takes_one_row && number == statements.len() {
                 true => self.first_rows(frame, sql, 1, false).await?,
@@ -173,8 +178,8 @@ impl RoutineInterpreter<'_> {
             };
         }
         match callee.result {
-            Declared::Void => Ok(()),
-            Declared::Value(ref of) if rows.count == 0 && of.fields().is_some() => Ok(()),
+            DeclarationType::Void => Ok(()),
+            DeclarationType::Value(ref of) if rows.count == 0 && of.fields().is_some() => Ok(()),
             _ if callee.routine.returns_set => self.return_rows(frame, rows.columns),
             _ => self.return_rows(frame, rows.record(0).values),
         }
@@ -182,7 +187,7 @@ impl RoutineInterpreter<'_> {
 }
 
 /// Concatenates arrays into one column.
-pub fn joined(pieces: &[Vec<Datum>], place: usize, of: Type) -> Result<Datum, SqlError> {
+pub fn joined(pieces: &[Vec<Datum>], place: usize, of: DatumType) -> Result<Datum, SqlError> {
     let arrays: Vec<&dyn Array> = pieces.iter().map(|piece| piece[place].values.as_ref()).collect();
     Ok(Datum { values: if arrays.is_empty() { new_empty_array(&of.sql.arrow()) } else { concat(&arrays)? }, of })
 }

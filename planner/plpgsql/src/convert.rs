@@ -5,8 +5,8 @@ use std::sync::Arc;
 use arrow::array::{Array, new_null_array};
 use meridian_pgtypes::ColumnBuilder;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_catalog::routines::callee::Declared;
-use meridian_planner_catalog::routines::datum::{Datum, Type, record_fields};
+use meridian_planner_catalog::routines::callee::DeclarationType;
+use meridian_planner_catalog::routines::datum::{Datum, DatumType, record_fields};
 use meridian_planner_syntax::grammar::SqlGrammar;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::DATATYPE_MISMATCH;
@@ -16,7 +16,7 @@ use crate::frame::{CallFrame, FrameVariable, RecordValue, VariableValue};
 
 impl RoutineInterpreter<'_> {
     /// Converts values as an assignment does: by a cast if there is one, else by way of their text.
-    pub fn convert(&mut self, datum: Datum, wanted: &Type) -> Result<Datum, SqlError> {
+    pub fn convert(&mut self, datum: Datum, wanted: &DatumType) -> Result<Datum, SqlError> {
         let (rows, of) = (datum.values.len(), wanted.clone());
         if datum.of == of && (of.name.is_none() || (of.sql.record().is_some() && of == of.sql.clone().into())) {
             return Ok(datum);
@@ -26,7 +26,7 @@ impl RoutineInterpreter<'_> {
         }
         // The cast to a domain would truncate a string that an assignment must reject.
         let datum = match of.name.is_some() && of.sql != SqlType::Text && datum.of.sql != of.sql {
-            true => self.convert(datum, &Type { sql: of.sql.clone(), name: None })?,
+            true => self.convert(datum, &DatumType { sql: of.sql.clone(), name: None })?,
             false if datum.of.is_respelled() && matches!(of.sql, SqlType::Varchar(_) | SqlType::Char(_)) => {
                 self.convert(datum, &SqlType::Text.into())?
             }
@@ -36,8 +36,11 @@ impl RoutineInterpreter<'_> {
             let as_text = if of.name.is_some() && of.sql == SqlType::Text { "::text" } else { "" };
             let sql =
                 self.executor.cache().dynamic(format!("SELECT $1::{}{as_text}", of.shown()), 1, SqlGrammar::Current);
-            let input =
-                FrameVariable::with("$1", VariableValue::Scalar(datum.clone()), Declared::Value(datum.of.clone()));
+            let input = FrameVariable::with(
+                "$1",
+                VariableValue::Scalar(datum.clone()),
+                DeclarationType::Value(datum.of.clone()),
+            );
             if let Some(cast) =
                 self.evaluate_simple(&CallFrame { variables: vec![input], ..CallFrame::default() }, &sql, rows)?
             {
@@ -55,29 +58,33 @@ impl RoutineInterpreter<'_> {
     }
 
     /// Converts a value for a variable. The fields of a row are assigned by position.
-    pub(crate) fn coerce(&mut self, value: VariableValue, declared: &Declared) -> Result<VariableValue, SqlError> {
+    pub(crate) fn coerce(
+        &mut self,
+        value: VariableValue,
+        declared: &DeclarationType,
+    ) -> Result<VariableValue, SqlError> {
         let value = match value {
             VariableValue::Scalar(datum) if datum.of.is_anonymous() => VariableValue::of(datum),
             other => other,
         };
         match (value, declared) {
-            (record @ VariableValue::Record(RecordValue { of: None, .. }), Declared::Value(of))
+            (record @ VariableValue::Record(RecordValue { of: None, .. }), DeclarationType::Value(of))
                 if let Some(fields) = of.fields() =>
             {
-                let mut row = self.coerce(record, &Declared::Row(fields))?;
+                let mut row = self.coerce(record, &DeclarationType::Row(fields))?;
                 if let VariableValue::Record(row) = &mut row {
                     row.of = Some(of.clone()).filter(|own| !own.is_anonymous());
                 }
                 Ok(row)
             }
-            (value, Declared::Value(of)) => self.convert(value.into_datum()?, of).map(VariableValue::of),
+            (value, DeclarationType::Value(of)) => self.convert(value.into_datum()?, of).map(VariableValue::of),
             (VariableValue::Scalar(datum), _)
                 if datum.of.fields().is_some()
                     && let record @ VariableValue::Record(_) = VariableValue::of(datum.clone()) =>
             {
                 self.coerce(record, declared)
             }
-            (VariableValue::Record(record), Declared::Row(fields)) if !Arc::ptr_eq(&record.fields, fields) => {
+            (VariableValue::Record(record), DeclarationType::Row(fields)) if !Arc::ptr_eq(&record.fields, fields) => {
                 let mut row = RecordValue { is_null: record.is_null, ..RecordValue::null(fields) };
                 for (field, value) in row.values.iter_mut().zip(record.values) {
                     *field = self.convert(value, &field.of)?;
@@ -86,7 +93,7 @@ impl RoutineInterpreter<'_> {
             }
             (record @ VariableValue::Record(_), _) => Ok(record),
             (value, _) if value.is_null() => Ok(VariableValue::null(declared)),
-            (value, Declared::Row(fields)) => {
+            (value, DeclarationType::Row(fields)) => {
                 let values = self.convert_row(self.fields_of(value)?, fields.iter().map(|(_, of)| of))?;
                 Ok(VariableValue::Record(RecordValue { fields: Arc::clone(fields), values, is_null: false, of: None }))
             }
@@ -109,7 +116,7 @@ impl RoutineInterpreter<'_> {
     pub fn convert_row<'a>(
         &mut self,
         row: Vec<Datum>,
-        wanted: impl ExactSizeIterator<Item = &'a Type>,
+        wanted: impl ExactSizeIterator<Item = &'a DatumType>,
     ) -> Result<Vec<Datum>, SqlError> {
         if row.len() != wanted.len() {
             return Err(SqlError::new(DATATYPE_MISMATCH, "structure of query does not match function result type")

@@ -2,9 +2,9 @@
 
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_catalog::routines::datum::{Datum, Type};
-use meridian_planner_syntax::routines::program::{CursorMotion, CursorQuery, OpenCursor, Target};
-use meridian_planner_syntax::statement::{Direction, Statement};
+use meridian_planner_catalog::routines::datum::{Datum, DatumType};
+use meridian_planner_syntax::routines::program::{CursorMotion, CursorQuery, OpenCursor, PlTarget};
+use meridian_planner_syntax::statement::{CursorDirection, Statement};
 use meridian_proto::sqlstate::{DATATYPE_MISMATCH, INVALID_CURSOR_DEFINITION, NULL_VALUE_NOT_ALLOWED};
 
 use crate::executor::{CursorOptions, NestedStatement, RoutineInterpreter, VariableValues};
@@ -12,7 +12,7 @@ use crate::frame::{CallFrame, FrameVariable, ResultRows, VariableValue};
 use crate::statements::RunnableSql;
 
 pub(crate) fn refcursor(name: &str) -> Datum {
-    Datum { of: Type::named(CatalogType::Refcursor.name()), ..Datum::text(Some(name)) }
+    Datum { of: DatumType::named(CatalogType::Refcursor.name()), ..Datum::text(Some(name)) }
 }
 
 impl RoutineInterpreter<'_> {
@@ -61,9 +61,9 @@ impl RoutineInterpreter<'_> {
     pub(crate) async fn run_fetch(
         &mut self,
         frame: &mut CallFrame,
-        variable: &Target,
+        variable: &PlTarget,
         motion: &CursorMotion,
-        targets: Option<&[Target]>,
+        targets: Option<&[PlTarget]>,
     ) -> Result<(), SqlError> {
         let name = self.assigned_cursor_name(frame, variable)?;
         let direction = match motion {
@@ -81,7 +81,7 @@ impl RoutineInterpreter<'_> {
     pub(crate) async fn fetch(
         &mut self,
         name: String,
-        direction: Direction,
+        direction: CursorDirection,
         moves: bool,
     ) -> Result<ResultRows, SqlError> {
         let statement = &Statement::Fetch { name, direction, moves };
@@ -95,13 +95,13 @@ impl RoutineInterpreter<'_> {
             .map(drop)
     }
 
-    pub(crate) fn assigned_cursor_name(&self, frame: &CallFrame, variable: &Target) -> Result<String, SqlError> {
+    pub(crate) fn assigned_cursor_name(&self, frame: &CallFrame, variable: &PlTarget) -> Result<String, SqlError> {
         let null =
             || SqlError::new(NULL_VALUE_NOT_ALLOWED, format!("cursor variable \"{}\" is null", variable.join(".")));
         self.cursor_name(frame, variable)?.ok_or_else(null)
     }
 
-    pub(crate) fn cursor_name(&self, frame: &CallFrame, variable: &Target) -> Result<Option<String>, SqlError> {
+    pub(crate) fn cursor_name(&self, frame: &CallFrame, variable: &PlTarget) -> Result<Option<String>, SqlError> {
         match frame.value(&frame.target(variable)?)? {
             VariableValue::Scalar(name) if name.of.name.as_deref() == Some(CatalogType::Refcursor.name()) => {
                 Ok(name.shown(&self.executor.format()))

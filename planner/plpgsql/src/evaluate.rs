@@ -5,13 +5,13 @@ use arrow::compute::concat_batches;
 use futures::TryStreamExt;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::{Outcome, OutputColumn};
+use meridian_planner_base::outcome::{OutputColumn, StatementOutcome};
 use meridian_planner_base::statement_text::split;
 use meridian_planner_binder::types;
-use meridian_planner_catalog::routines::datum::{Datum, Type};
-use meridian_planner_logical::relations::Relations;
+use meridian_planner_catalog::routines::datum::{Datum, DatumType};
+use meridian_planner_logical::relations::RelationProvider;
 use meridian_planner_syntax::grammar::SqlGrammar;
-use meridian_planner_syntax::routines::program::{Source, Sql};
+use meridian_planner_syntax::routines::program::{EmbeddedSql, PlQuery};
 use meridian_planner_syntax::statement::Statement;
 use meridian_proto::SqlType;
 use meridian_proto::rows::batch_bytes;
@@ -28,7 +28,7 @@ impl RoutineInterpreter<'_> {
         Box::pin(async move { self.run(self.without_variables(text)?).await })
     }
 
-    pub(crate) async fn run_sql(&mut self, frame: &CallFrame, sql: &Sql) -> Result<ResultRows, SqlError> {
+    pub(crate) async fn run_sql(&mut self, frame: &CallFrame, sql: &EmbeddedSql) -> Result<ResultRows, SqlError> {
         let runnable = self.runnable(frame, sql)?;
         self.run(runnable).await
     }
@@ -37,7 +37,7 @@ impl RoutineInterpreter<'_> {
     pub(crate) async fn first_rows(
         &mut self,
         frame: &CallFrame,
-        sql: &Sql,
+        sql: &EmbeddedSql,
         count: usize,
         is_into: bool,
     ) -> Result<ResultRows, SqlError> {
@@ -52,7 +52,7 @@ impl RoutineInterpreter<'_> {
         self.collect_up_to(outcome, count).await
     }
 
-    pub(crate) async fn run_source(&mut self, frame: &CallFrame, source: &Source) -> Result<ResultRows, SqlError> {
+    pub(crate) async fn run_source(&mut self, frame: &CallFrame, source: &PlQuery) -> Result<ResultRows, SqlError> {
         let runnable = self.runnable_source(frame, source).await?;
         self.run(runnable).await
     }
@@ -60,11 +60,11 @@ impl RoutineInterpreter<'_> {
     pub(crate) async fn runnable_source(
         &mut self,
         frame: &CallFrame,
-        source: &Source,
+        source: &PlQuery,
     ) -> Result<RunnableSql, SqlError> {
         let (text, using, grammar) = match source {
-            Source::Static(sql) => return self.runnable(frame, sql),
-            Source::Dynamic { text, using } => (self.evaluate_text(frame, text).await?, using, text.grammar),
+            PlQuery::Static(sql) => return self.runnable(frame, sql),
+            PlQuery::Dynamic { text, using } => (self.evaluate_text(frame, text).await?, using, text.grammar),
         };
         let text =
             text.ok_or_else(|| SqlError::new(NULL_VALUE_NOT_ALLOWED, "query string argument of EXECUTE is null"))?;
@@ -98,14 +98,14 @@ impl RoutineInterpreter<'_> {
     }
 
     /// Reads all rows of a statement, within the memory of statements.
-    pub async fn collect(&mut self, outcome: Outcome) -> Result<ResultRows, SqlError> {
+    pub async fn collect(&mut self, outcome: StatementOutcome) -> Result<ResultRows, SqlError> {
         self.collect_up_to(outcome, usize::MAX).await
     }
 
-    async fn collect_up_to(&mut self, outcome: Outcome, mut missing: usize) -> Result<ResultRows, SqlError> {
+    async fn collect_up_to(&mut self, outcome: StatementOutcome, mut missing: usize) -> Result<ResultRows, SqlError> {
         let (described, schema, mut rows, tag) = match outcome {
-            Outcome::Rows { columns, schema, rows, tag } => (columns, schema, rows, tag),
-            Outcome::Done { tag } => {
+            StatementOutcome::Rows { columns, schema, rows, tag } => (columns, schema, rows, tag),
+            StatementOutcome::Done { tag } => {
                 let count = tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0);
                 return Ok(ResultRows { count, tag, ..ResultRows::default() });
             }
@@ -134,22 +134,22 @@ impl RoutineInterpreter<'_> {
             .catalog_type
             .filter(|own| own.is_named() || matches!(own, CatalogType::Oid | CatalogType::Refcursor));
         let of_enum = column.enum_oid.and_then(|oid| {
-            let element = types::Type::Enum(self.executor.catalog().enums().by_oid(oid & !ARRAY_OID_BIT)?.clone());
+            let element = types::ExprType::Enum(self.executor.catalog().enums().by_oid(oid & !ARRAY_OID_BIT)?.clone());
             Some(if oid & ARRAY_OID_BIT == 0 { element } else { element.array() })
         });
-        let of_summary = column.summary_type.map(types::Type::Summary);
+        let of_summary = column.summary_type.map(types::ExprType::Summary);
         let named = of_catalog
-            .map(types::Type::of_catalog)
+            .map(types::ExprType::of_catalog)
             .or(of_enum)
             .or(of_summary)
-            .map(|bound| Type::of_bound(&bound, None));
+            .map(|bound| DatumType::of_bound(&bound, None));
         let datum = Datum::new(values, named.unwrap_or_else(|| column.sql_type.clone().into()))?;
         let Some(record) = &column.record_type else { return Ok(datum) };
         // A record stays a string if no variable can hold one of its fields, such as an array of arrays.
         Ok(self.convert(datum.clone(), &record.clone().into()).unwrap_or(datum))
     }
 
-    pub(crate) async fn evaluate(&mut self, frame: &CallFrame, sql: &Sql) -> Result<VariableValue, SqlError> {
+    pub(crate) async fn evaluate(&mut self, frame: &CallFrame, sql: &EmbeddedSql) -> Result<VariableValue, SqlError> {
         let prepared = self.prepare(frame, sql)?;
         if let Some(variable) = &prepared.lone_variable {
             return frame.value(variable);
@@ -165,27 +165,32 @@ impl RoutineInterpreter<'_> {
         }
     }
 
-    pub async fn holds_if_any(&mut self, frame: &CallFrame, condition: Option<&Sql>) -> Result<bool, SqlError> {
+    pub async fn holds_if_any(&mut self, frame: &CallFrame, condition: Option<&EmbeddedSql>) -> Result<bool, SqlError> {
         let Some(condition) = condition else { return Ok(true) };
         self.holds(frame, condition).await
     }
 
-    pub(crate) async fn evaluate_scalar(&mut self, frame: &CallFrame, sql: &Sql) -> Result<Datum, SqlError> {
+    pub(crate) async fn evaluate_scalar(&mut self, frame: &CallFrame, sql: &EmbeddedSql) -> Result<Datum, SqlError> {
         let value = self.evaluate(frame, sql).await?;
         value.into_datum()
     }
 
-    pub async fn evaluate_text(&mut self, frame: &CallFrame, sql: &Sql) -> Result<Option<String>, SqlError> {
+    pub async fn evaluate_text(&mut self, frame: &CallFrame, sql: &EmbeddedSql) -> Result<Option<String>, SqlError> {
         Ok(self.evaluate_scalar(frame, sql).await?.shown(&self.executor.format()))
     }
 
-    pub(crate) async fn holds(&mut self, frame: &CallFrame, sql: &Sql) -> Result<bool, SqlError> {
+    pub(crate) async fn holds(&mut self, frame: &CallFrame, sql: &EmbeddedSql) -> Result<bool, SqlError> {
         let value = self.evaluate_scalar(frame, sql).await?;
         Ok(self.convert(value, &SqlType::Bool.into())?.is_true())
     }
 
     /// `what` names the number in the error for NULL.
-    pub(crate) async fn evaluate_integer(&mut self, frame: &CallFrame, sql: &Sql, what: &str) -> Result<i32, SqlError> {
+    pub(crate) async fn evaluate_integer(
+        &mut self,
+        frame: &CallFrame,
+        sql: &EmbeddedSql,
+        what: &str,
+    ) -> Result<i32, SqlError> {
         let value = self.evaluate_scalar(frame, sql).await?;
         self.convert(value, &SqlType::Int4.into())?
             .as_integer()

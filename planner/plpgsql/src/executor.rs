@@ -5,16 +5,16 @@ use std::sync::Arc;
 use datafusion::execution::memory_pool::MemoryReservation;
 use datafusion::scalar::ScalarValue;
 use futures::future::BoxFuture;
-use meridian_pgtypes::Format;
+use meridian_pgtypes::FormatSettings;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::{Notice, Outcome};
+use meridian_planner_base::outcome::{SqlNotice, StatementOutcome};
 use meridian_planner_binder::variables::VariableScope;
-use meridian_planner_catalog::routines::callee::Callee;
+use meridian_planner_catalog::routines::callee::ResolvedRoutine;
 use meridian_planner_catalog::routines::datum::Datum;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_logical::plan::Planning;
+use meridian_planner_logical::plan::StatementPlanner;
 use meridian_planner_syntax::grammar::SqlGrammar;
-use meridian_planner_syntax::routines::statement::Call;
+use meridian_planner_syntax::routines::statement::CallStatement;
 use meridian_planner_syntax::statement::Statement;
 
 use crate::cache::RoutineCache;
@@ -35,31 +35,39 @@ pub trait StatementExecutor: Send {
 
     fn catalog(&self) -> StatementCatalog;
 
-    fn planning<'a>(&'a self, catalog: &'a StatementCatalog) -> Planning<'a>;
+    fn planning<'a>(&'a self, catalog: &'a StatementCatalog) -> StatementPlanner<'a>;
 
-    fn format(&self) -> Format;
+    fn format(&self) -> FormatSettings;
 
     /// A new reservation within the memory of statements.
     fn memory(&self) -> MemoryReservation;
 
     fn check_canceled(&self) -> Result<(), SqlError>;
 
-    fn notify(&self, notice: Notice) -> Result<(), SqlError>;
+    fn notify(&self, notice: SqlNotice) -> Result<(), SqlError>;
 
     fn parse(&self, text: &str, grammar: SqlGrammar) -> Result<Vec<Statement>, SqlError>;
 
-    fn execute<'a>(&'a mut self, statement: NestedStatement<'a>) -> SqlFuture<'a, Outcome>;
+    fn execute<'a>(&'a mut self, statement: NestedStatement<'a>) -> SqlFuture<'a, StatementOutcome>;
 
     /// Like [`Self::execute`], for a query of which only `count` rows are read.
-    fn execute_first<'a>(&'a mut self, query: NestedStatement<'a>, count: usize) -> SqlFuture<'a, Outcome>;
+    fn execute_first<'a>(&'a mut self, query: NestedStatement<'a>, count: usize) -> SqlFuture<'a, StatementOutcome>;
 
     /// Returns the cursor's name. [`Self::execute`] fetches from it and closes it.
     fn open_cursor<'a>(&'a mut self, query: NestedStatement<'a>, options: CursorOptions) -> SqlFuture<'a, String>;
 
-    fn call<'a>(&'a mut self, call: &'a Call, variables: &'a VariableValues) -> SqlFuture<'a, Vec<ProcedureOutput>>;
+    fn call<'a>(
+        &'a mut self,
+        call: &'a CallStatement,
+        variables: &'a VariableValues,
+    ) -> SqlFuture<'a, Vec<ProcedureOutput>>;
 
     /// Runs a routine that the gateway implements itself, and returns its rows.
-    fn call_internal<'a>(&'a mut self, callee: &'a Callee, arguments: Vec<Datum>) -> SqlFuture<'a, Vec<Vec<Datum>>>;
+    fn call_internal<'a>(
+        &'a mut self,
+        callee: &'a ResolvedRoutine,
+        arguments: Vec<Datum>,
+    ) -> SqlFuture<'a, Vec<Vec<Datum>>>;
 
     /// Begins a block. If that succeeds, [`Self::leave`] must follow.
     fn enter<'a>(&'a mut self, block: BlockKind<'a>) -> SqlFuture<'a, ()>;
@@ -103,7 +111,7 @@ pub enum BlockKind<'a> {
     /// A block with EXCEPTION.
     Subtransaction,
     /// The body of a routine that has a role or settings of its own.
-    Routine(&'a Callee),
+    Routine(&'a ResolvedRoutine),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

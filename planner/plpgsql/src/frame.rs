@@ -5,9 +5,9 @@ use std::sync::Arc;
 use arrow::array::{Array, ArrayRef, AsArray};
 use datafusion::execution::memory_pool::MemoryReservation;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::registry::Pattern;
-use meridian_planner_catalog::routines::callee::{Callee, Declared};
-use meridian_planner_catalog::routines::datum::{Datum, Fields, Type};
+use meridian_planner_binder::registry::TypePattern;
+use meridian_planner_catalog::routines::callee::{DeclarationType, ResolvedRoutine};
+use meridian_planner_catalog::routines::datum::{Datum, DatumFields, DatumType};
 use meridian_planner_syntax::routines::program::OnConflict;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{OBJECT_NOT_IN_PREREQUISITE_STATE, SYNTAX_ERROR, UNDEFINED_COLUMN};
@@ -15,7 +15,7 @@ use meridian_proto::sqlstate::{OBJECT_NOT_IN_PREREQUISITE_STATE, SYNTAX_ERROR, U
 #[derive(Default)]
 pub struct CallFrame {
     /// `None` for a DO block and for single expressions.
-    pub callee: Option<Arc<Callee>>,
+    pub callee: Option<Arc<ResolvedRoutine>>,
     pub on_conflict: OnConflict,
     /// Whether cursors scroll unless they say otherwise.
     pub moves_backward: bool,
@@ -48,7 +48,7 @@ pub struct FrameVariable {
     pub names: Vec<Arc<str>>,
     /// Name of the block or routine that declares the variable.
     pub label: Option<Arc<str>>,
-    pub declared: Declared,
+    pub declared: DeclarationType,
     pub value: VariableValue,
     pub is_constant: bool,
     pub not_null: bool,
@@ -64,19 +64,19 @@ pub enum VariableValue {
 
 #[derive(Clone)]
 pub struct RecordValue {
-    pub fields: Fields,
+    pub fields: DatumFields,
     pub values: Vec<Datum>,
     /// Whether the record itself is NULL, and not only its fields.
     pub is_null: bool,
     /// The composite type of the record, if it has one.
-    pub of: Option<Type>,
+    pub of: Option<DatumType>,
 }
 
 /// The result of a statement.
 #[derive(Default)]
 pub struct ResultRows {
     /// Empty if the statement returns no rows.
-    pub fields: Fields,
+    pub fields: DatumFields,
     pub columns: Vec<Datum>,
     /// Rows that were returned or changed.
     pub count: usize,
@@ -99,7 +99,7 @@ impl ResultRows {
 }
 
 impl RecordValue {
-    pub fn null(fields: &Fields) -> Self {
+    pub fn null(fields: &DatumFields) -> Self {
         Self {
             fields: Arc::clone(fields),
             values: fields.iter().map(|(_, of)| Datum::null(of)).collect(),
@@ -108,8 +108,8 @@ impl RecordValue {
         }
     }
 
-    pub(crate) fn own_type(&self) -> Type {
-        self.of.clone().unwrap_or_else(|| Type::of_record(&self.fields))
+    pub(crate) fn own_type(&self) -> DatumType {
+        self.of.clone().unwrap_or_else(|| DatumType::of_record(&self.fields))
     }
 }
 
@@ -128,7 +128,7 @@ impl VariableValue {
     }
 
     /// The result of an expression. A record without a composite type is never packed into a string.
-    pub(crate) fn computed(values: &ArrayRef, result: &Type) -> Result<Self, SqlError> {
+    pub(crate) fn computed(values: &ArrayRef, result: &DatumType) -> Result<Self, SqlError> {
         let record = values.as_struct_opt().filter(|_| result.is_anonymous() && values.is_valid(0));
         let Some((record, fields)) = record.and_then(|record| Some((record, result.fields()?))) else {
             return Datum::new(values, result.clone()).map(Self::Scalar);
@@ -146,12 +146,12 @@ impl VariableValue {
         }
     }
 
-    pub fn null(declared: &Declared) -> Self {
+    pub fn null(declared: &DeclarationType) -> Self {
         match declared {
-            Declared::Value(of) => Self::of(Datum::null(of)),
-            Declared::Row(fields) => Self::Record(RecordValue::null(fields)),
-            Declared::Record => Self::Record(RecordValue::null(&Fields::default())),
-            Declared::Void | Declared::Trigger => Self::Scalar(Datum::null(&SqlType::Text.into())),
+            DeclarationType::Value(of) => Self::of(Datum::null(of)),
+            DeclarationType::Row(fields) => Self::Record(RecordValue::null(fields)),
+            DeclarationType::Record => Self::Record(RecordValue::null(&DatumFields::default())),
+            DeclarationType::Void | DeclarationType::Trigger => Self::Scalar(Datum::null(&SqlType::Text.into())),
         }
     }
 
@@ -164,16 +164,16 @@ impl VariableValue {
 }
 
 impl FrameVariable {
-    pub fn new(name: &str, declared: Declared) -> Self {
+    pub fn new(name: &str, declared: DeclarationType) -> Self {
         Self::with(name, VariableValue::null(&declared), declared)
     }
 
     pub fn scalar(name: &str, datum: Datum) -> Self {
-        let declared = Declared::Value(datum.of.clone());
+        let declared = DeclarationType::Value(datum.of.clone());
         Self::with(name, VariableValue::of(datum), declared)
     }
 
-    pub(crate) fn with(name: &str, value: VariableValue, declared: Declared) -> Self {
+    pub(crate) fn with(name: &str, value: VariableValue, declared: DeclarationType) -> Self {
         Self {
             names: vec![name.into()],
             label: None,
@@ -211,7 +211,7 @@ impl CallFrame {
     }
 
     /// `values` has one entry for each parameter.
-    pub fn of_call(callee: &Arc<Callee>, values: Vec<Datum>) -> Self {
+    pub fn of_call(callee: &Arc<ResolvedRoutine>, values: Vec<Datum>) -> Self {
         let (mut frame, routine) = (Self::of_values(values), &callee.routine);
         for (variable, parameter) in frame.variables.iter_mut().zip(&routine.parameters) {
             variable.names.extend(parameter.name.as_deref().map(Arc::from));
@@ -223,8 +223,8 @@ impl CallFrame {
             frame.variables.retain(|_| parameters.next().is_some_and(|of| of.is_input()));
             (1..).zip(&mut frame.variables).for_each(|(number, of)| of.names[0] = format!("${number}").into());
             frame.on_conflict = OnConflict::Column;
-        } else if let Declared::Value(result) = &callee.result
-            && routine.returns.as_deref().and_then(Pattern::polymorphic).is_some()
+        } else if let DeclarationType::Value(result) = &callee.result
+            && routine.returns.as_deref().and_then(TypePattern::polymorphic).is_some()
         {
             frame.variables.push(FrameVariable::scalar("$0", Datum::null(result)));
         }
@@ -235,7 +235,7 @@ impl CallFrame {
     pub fn declare(&mut self, name: &str, value: VariableValue) {
         self.variables.push(match value {
             VariableValue::Scalar(datum) => FrameVariable::scalar(name, datum),
-            record => FrameVariable::with(name, record, Declared::Record),
+            record => FrameVariable::with(name, record, DeclarationType::Record),
         });
     }
 

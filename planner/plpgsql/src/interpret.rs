@@ -5,13 +5,14 @@ use std::sync::Arc;
 use arrow::array::Array;
 use futures::future::BoxFuture;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_catalog::routines::callee::Declared;
+use meridian_planner_catalog::routines::callee::DeclarationType;
 use meridian_planner_catalog::routines::datum::Datum;
 use meridian_planner_syntax::routines::program::{
-    Block, Declaration, Destination, Iteration, Line, Program, SUBJECT, Source, Sql, Step, Target,
+    EmbeddedSql, IntoClause, LoopKind, PlBlock, PlDeclaration, PlLine, PlProgram, PlQuery, PlStatement, PlTarget,
+    SUBJECT,
 };
-use meridian_planner_syntax::routines::statement::CodeStatement;
-use meridian_planner_syntax::statement::{Direction, Statement};
+use meridian_planner_syntax::routines::statement::RoutineStatement;
+use meridian_planner_syntax::statement::{CursorDirection, Statement};
 use meridian_proto::sqlstate::{
     ASSERT_FAILURE, CASE_NOT_FOUND, DATATYPE_MISMATCH, INVALID_PARAMETER_VALUE, NO_DATA_FOUND, NULL_VALUE_NOT_ALLOWED,
     SYNTAX_ERROR, TOO_MANY_ROWS,
@@ -32,23 +33,27 @@ pub(crate) enum StepFlow {
 }
 
 /// The iterations of a running loop.
-enum Turns<'a> {
-    While(Option<&'a Sql>),
+enum LoopIterations<'a> {
+    While(Option<&'a EmbeddedSql>),
     Range { from: i64, step: i64, count: usize },
-    Rows(&'a [Target], ResultRows),
-    Elements(&'a [Target], Datum),
+    Rows(&'a [PlTarget], ResultRows),
+    Elements(&'a [PlTarget], Datum),
     Cursor(String),
 }
 
 impl RoutineInterpreter<'_> {
-    pub(crate) async fn run_program(&mut self, frame: &mut CallFrame, program: &Program) -> Result<StepFlow, SqlError> {
+    pub(crate) async fn run_program(
+        &mut self,
+        frame: &mut CallFrame,
+        program: &PlProgram,
+    ) -> Result<StepFlow, SqlError> {
         (frame.on_conflict, frame.found, frame.at) = (program.on_conflict, frame.variables.len(), (1, "DECLARE"));
         frame.moves_backward = program.moves_backward;
         frame.variables.push(FrameVariable::scalar("found", Datum::flag(false)));
         self.run_block(frame, &program.block).await.map_err(|error| frame.located(error, frame.at))
     }
 
-    async fn run_block(&mut self, frame: &mut CallFrame, block: &Block) -> Result<StepFlow, SqlError> {
+    async fn run_block(&mut self, frame: &mut CallFrame, block: &PlBlock) -> Result<StepFlow, SqlError> {
         for declaration in &block.declarations {
             self.declare_variable(frame, declaration, block.label.as_deref()).await?;
         }
@@ -66,23 +71,23 @@ impl RoutineInterpreter<'_> {
     async fn declare_variable(
         &mut self,
         frame: &mut CallFrame,
-        declaration: &Declaration,
+        declaration: &PlDeclaration,
         label: Option<&str>,
     ) -> Result<(), SqlError> {
         match declaration {
-            Declaration::Alias { name, of } => {
+            PlDeclaration::Alias { name, of } => {
                 let variable = frame.target(of)?.variable;
                 if !frame.variables[variable].is_named(name) {
                     frame.variables[variable].names.push(name.as_str().into());
                 }
             }
-            Declaration::Cursor { name, .. } => {
+            PlDeclaration::Cursor { name, .. } => {
                 frame.variables.push(FrameVariable {
                     label: label.map(Arc::from),
                     ..FrameVariable::scalar(name, refcursor(name))
                 });
             }
-            Declaration::Variable { name, type_name, is_constant, not_null, value } => {
+            PlDeclaration::Variable { name, type_name, is_constant, not_null, value } => {
                 let mut variable = FrameVariable::new(name, self.type_in(frame, type_name)?);
                 (variable.label, variable.is_constant, variable.not_null) =
                     (label.map(Arc::from), *is_constant, *not_null);
@@ -98,7 +103,7 @@ impl RoutineInterpreter<'_> {
     }
 
     /// Runs a block with handlers. A caught error undoes the block's changes of the database, but not of variables.
-    async fn run_guarded(&mut self, frame: &mut CallFrame, block: &Block) -> Result<StepFlow, SqlError> {
+    async fn run_guarded(&mut self, frame: &mut CallFrame, block: &PlBlock) -> Result<StepFlow, SqlError> {
         self.executor.enter(BlockKind::Subtransaction).await?;
         let error = match self.run_lines(frame, &block.body).await {
             Ok(flow) => return self.executor.leave(BlockEnd::Succeeded).await.map(|()| flow),
@@ -119,7 +124,7 @@ impl RoutineInterpreter<'_> {
     fn run_lines<'a>(
         &'a mut self,
         frame: &'a mut CallFrame,
-        lines: &'a [Line],
+        lines: &'a [PlLine],
     ) -> BoxFuture<'a, Result<StepFlow, SqlError>> {
         with_stack(Box::pin(async move {
             // A loop without statements of SQL would never yield or end.
@@ -138,17 +143,17 @@ impl RoutineInterpreter<'_> {
         }))
     }
 
-    async fn run_step(&mut self, frame: &mut CallFrame, step: &Step) -> Result<StepFlow, SqlError> {
+    async fn run_step(&mut self, frame: &mut CallFrame, step: &PlStatement) -> Result<StepFlow, SqlError> {
         match step {
-            Step::Block(block) => return self.run_block(frame, block).await,
-            Step::Loop { label, over, body } => return self.run_loop(frame, label.as_deref(), over, body).await,
-            Step::Choose { subject, branches, otherwise } => {
+            PlStatement::Block(block) => return self.run_block(frame, block).await,
+            PlStatement::Loop { label, over, body } => return self.run_loop(frame, label.as_deref(), over, body).await,
+            PlStatement::Choose { subject, branches, otherwise } => {
                 let chosen = self.choose_branch(frame, subject.as_ref(), branches).await?.or(otherwise.as_ref());
                 return self
                     .run_lines(frame, chosen.ok_or_else(|| SqlError::new(CASE_NOT_FOUND, "case not found"))?)
                     .await;
             }
-            Step::Leave { continues, label, condition } => {
+            PlStatement::Leave { continues, label, condition } => {
                 if self.holds_if_any(frame, condition.as_ref()).await? {
                     return Ok(if *continues {
                         StepFlow::Continue(label.clone())
@@ -157,49 +162,53 @@ impl RoutineInterpreter<'_> {
                     });
                 }
             }
-            Step::Return(value) => return self.evaluate_if_any(frame, value.as_ref()).await.map(StepFlow::Return),
-            Step::ReturnNext(value) => {
+            PlStatement::Return(value) => {
+                return self.evaluate_if_any(frame, value.as_ref()).await.map(StepFlow::Return);
+            }
+            PlStatement::ReturnNext(value) => {
                 check_returns_set(frame, step)?;
                 let value = self.evaluate_if_any(frame, value.as_ref()).await?;
                 self.return_row(frame, value)?;
             }
-            Step::ReturnQuery(source) => {
+            PlStatement::ReturnQuery(source) => {
                 check_returns_set(frame, step)?;
                 let rows = self.run_source(frame, source).await?;
                 note_count(frame, &rows, true);
                 self.return_rows(frame, rows.columns)?;
             }
-            Step::Assign { target, index, whole, value } => {
+            PlStatement::Assign { target, index, whole, value } => {
                 self.run_assignment(frame, target, index.as_ref().zip(whole.as_ref()), value).await?
             }
-            Step::Raise(raise) => self.raise(frame, raise).await?,
-            Step::RaiseAgain => {
+            PlStatement::Raise(raise) => self.raise(frame, raise).await?,
+            PlStatement::RaiseAgain => {
                 let (error, at) = caught(frame, "RAISE without parameters")?;
                 frame.at = at;
                 return Err(error);
             }
-            Step::Assert { condition, message } => self.run_assertion(frame, condition, message.as_ref()).await?,
-            Step::Perform(sql) => {
+            PlStatement::Assert { condition, message } => {
+                self.run_assertion(frame, condition, message.as_ref()).await?
+            }
+            PlStatement::Perform(sql) => {
                 let rows = self.run_sql(frame, sql).await?;
                 note_count(frame, &rows, true);
             }
-            Step::Open(open) => drop(Box::pin(self.open(frame, open, false)).await?),
-            Step::Fetch { variable, motion, targets } => {
+            PlStatement::Open(open) => drop(Box::pin(self.open(frame, open, false)).await?),
+            PlStatement::Fetch { variable, motion, targets } => {
                 Box::pin(self.run_fetch(frame, variable, motion, targets.as_deref())).await?
             }
-            Step::Close(variable) => {
+            PlStatement::Close(variable) => {
                 let name = self.assigned_cursor_name(frame, variable)?;
                 self.close(name).await?;
             }
-            Step::Run { source, into } => self.run_into(frame, source, into.as_ref()).await?,
-            Step::Call { call, targets } => Box::pin(self.run_call(frame, call, targets)).await?,
-            Step::Diagnostics(items) => {
+            PlStatement::Run { source, into } => self.run_into(frame, source, into.as_ref()).await?,
+            PlStatement::Call { call, targets } => Box::pin(self.run_call(frame, call, targets)).await?,
+            PlStatement::Diagnostics(items) => {
                 for (target, item) in items {
                     let value = Datum::text(Some(&diagnostic(frame, item)?));
                     self.assign(frame, target, VariableValue::Scalar(value))?;
                 }
             }
-            Step::EndTransaction { commits } => self.executor.end_transaction(*commits).await?,
+            PlStatement::EndTransaction { commits } => self.executor.end_transaction(*commits).await?,
         }
         Ok(StepFlow::Next)
     }
@@ -207,7 +216,7 @@ impl RoutineInterpreter<'_> {
     async fn evaluate_if_any(
         &mut self,
         frame: &CallFrame,
-        sql: Option<&Sql>,
+        sql: Option<&EmbeddedSql>,
     ) -> Result<Option<VariableValue>, SqlError> {
         let Some(sql) = sql else { return Ok(None) };
         self.evaluate(frame, sql).await.map(Some)
@@ -216,9 +225,9 @@ impl RoutineInterpreter<'_> {
     async fn choose_branch<'a>(
         &mut self,
         frame: &mut CallFrame,
-        subject: Option<&Sql>,
-        branches: &'a [(Sql, Vec<Line>)],
-    ) -> Result<Option<&'a Vec<Line>>, SqlError> {
+        subject: Option<&EmbeddedSql>,
+        branches: &'a [(EmbeddedSql, Vec<PlLine>)],
+    ) -> Result<Option<&'a Vec<PlLine>>, SqlError> {
         if let Some(subject) = self.evaluate_if_any(frame, subject).await? {
             frame.declare(SUBJECT, subject);
         }
@@ -234,19 +243,17 @@ impl RoutineInterpreter<'_> {
         &mut self,
         frame: &mut CallFrame,
         label: Option<&str>,
-        over: &Iteration,
-        body: &[Line],
+        over: &LoopKind,
+        body: &[PlLine],
     ) -> Result<StepFlow, SqlError> {
         // A cursor variable that was NULL has its generated name only within the loop.
         let unnamed = match over {
-            Iteration::Cursor { open, .. } if self.cursor_name(frame, &open.variable)?.is_none() => {
-                Some(&open.variable)
-            }
+            LoopKind::Cursor { open, .. } if self.cursor_name(frame, &open.variable)?.is_none() => Some(&open.variable),
             _ => None,
         };
-        let turns = self.turns(frame, over, label).await?;
-        let flow = self.run_turns(frame, label, &turns, body).await;
-        let Turns::Cursor(name) = turns else { return flow };
+        let turns = self.iterations(frame, over, label).await?;
+        let flow = self.run_iterations(frame, label, &turns, body).await;
+        let LoopIterations::Cursor(name) = turns else { return flow };
         let closed = self.close(name).await;
         if let Some(variable) = unnamed {
             self.assign(frame, variable, VariableValue::Scalar(Datum::text(None)))?;
@@ -254,16 +261,16 @@ impl RoutineInterpreter<'_> {
         flow.and_then(|flow| closed.map(|()| flow))
     }
 
-    async fn run_turns(
+    async fn run_iterations(
         &mut self,
         frame: &mut CallFrame,
         label: Option<&str>,
-        turns: &Turns<'_>,
-        body: &[Line],
+        turns: &LoopIterations<'_>,
+        body: &[PlLine],
     ) -> Result<StepFlow, SqlError> {
         let is_own = |named: &Option<String>| named.is_none() || named.as_deref() == label;
         let (mut count, mut flow) = (0, StepFlow::Next);
-        while matches!(flow, StepFlow::Next) && self.begin_turn(frame, turns, count).await? {
+        while matches!(flow, StepFlow::Next) && self.begin_iteration(frame, turns, count).await? {
             count += 1;
             match self.run_lines(frame, body).await? {
                 StepFlow::Continue(named) if is_own(&named) => {}
@@ -271,39 +278,39 @@ impl RoutineInterpreter<'_> {
                 other => flow = other,
             }
         }
-        if !matches!(turns, Turns::While(_)) {
+        if !matches!(turns, LoopIterations::While(_)) {
             frame.set_found(count);
         }
         Ok(flow)
     }
 
-    async fn turns<'a>(
+    async fn iterations<'a>(
         &mut self,
         frame: &mut CallFrame,
-        over: &'a Iteration,
+        over: &'a LoopKind,
         label: Option<&str>,
-    ) -> Result<Turns<'a>, SqlError> {
+    ) -> Result<LoopIterations<'a>, SqlError> {
         Ok(match over {
-            Iteration::While(condition) => Turns::While(condition.as_ref()),
-            Iteration::Rows { targets, source } => {
-                Turns::Rows(targets, with_columns(self.run_source(frame, source).await?)?)
+            LoopKind::While(condition) => LoopIterations::While(condition.as_ref()),
+            LoopKind::Rows { targets, source } => {
+                LoopIterations::Rows(targets, with_columns(self.run_source(frame, source).await?)?)
             }
-            Iteration::Cursor { record, open } => {
+            LoopKind::Cursor { record, open } => {
                 let name = Box::pin(self.open(frame, open, true)).await?;
                 frame.variables.push(FrameVariable {
                     label: label.map(Arc::from),
-                    ..FrameVariable::new(record, Declared::Record)
+                    ..FrameVariable::new(record, DeclarationType::Record)
                 });
-                Turns::Cursor(name)
+                LoopIterations::Cursor(name)
             }
-            Iteration::Elements { targets, array } => {
+            LoopKind::Elements { targets, array } => {
                 let array = self.evaluate_scalar(frame, array).await?;
                 if array.is_null() {
                     return Err(SqlError::new(NULL_VALUE_NOT_ALLOWED, "FOREACH expression must not be null"));
                 }
-                Turns::Elements(targets, elements_of(&array)?)
+                LoopIterations::Elements(targets, elements_of(&array)?)
             }
-            Iteration::Range { name, is_reverse, from, to, by } => {
+            LoopKind::Range { name, is_reverse, from, to, by } => {
                 let from = i64::from(self.evaluate_integer(frame, from, "lower bound of FOR loop").await?);
                 let to = i64::from(self.evaluate_integer(frame, to, "upper bound of FOR loop").await?);
                 let by = match by {
@@ -321,28 +328,35 @@ impl RoutineInterpreter<'_> {
                     label: label.map(Arc::from),
                     ..FrameVariable::scalar(name, Datum::integer(0))
                 });
-                Turns::Range { from, step, count: usize::try_from(distance.div_euclid(by) + 1).unwrap_or(0) }
+                LoopIterations::Range { from, step, count: usize::try_from(distance.div_euclid(by) + 1).unwrap_or(0) }
             }
         })
     }
 
     /// Sets the variables of a loop for an iteration. Returns false after the last one.
-    async fn begin_turn(&mut self, frame: &mut CallFrame, turns: &Turns<'_>, turn: usize) -> Result<bool, SqlError> {
+    async fn begin_iteration(
+        &mut self,
+        frame: &mut CallFrame,
+        turns: &LoopIterations<'_>,
+        turn: usize,
+    ) -> Result<bool, SqlError> {
         match turns {
-            Turns::While(condition) => return self.holds_if_any(frame, *condition).await,
-            Turns::Range { from, step, count } if turn < *count => {
+            LoopIterations::While(condition) => return self.holds_if_any(frame, *condition).await,
+            LoopIterations::Range { from, step, count } if turn < *count => {
                 let last = frame.variables.len() - 1;
                 frame.variables[last].value = VariableValue::Scalar(Datum::integer((from + step * turn as i64) as i32));
             }
-            Turns::Rows(targets, rows) if turn < rows.count => self.assign_row(frame, targets, rows.record(turn))?,
+            LoopIterations::Rows(targets, rows) if turn < rows.count => {
+                self.assign_row(frame, targets, rows.record(turn))?
+            }
             // A query without rows sets the variables to NULL.
-            Turns::Rows(targets, rows) if turn == 0 => {
+            LoopIterations::Rows(targets, rows) if turn == 0 => {
                 return self.assign_row(frame, targets, rows.record(0)).map(|()| false);
             }
-            Turns::Elements([target], all) if turn < all.values.len() => {
+            LoopIterations::Elements([target], all) if turn < all.values.len() => {
                 self.assign(frame, target, VariableValue::Scalar(all.row(turn)))?
             }
-            Turns::Elements(targets, all) if turn < all.values.len() => {
+            LoopIterations::Elements(targets, all) if turn < all.values.len() => {
                 let VariableValue::Record(row) = VariableValue::of(all.row(turn)) else {
                     return Err(SqlError::new(
                         DATATYPE_MISMATCH,
@@ -351,8 +365,8 @@ impl RoutineInterpreter<'_> {
                 };
                 self.assign_row(frame, targets, row)?;
             }
-            Turns::Cursor(name) => {
-                let rows = self.fetch(name.clone(), Direction::Forward(1), false).await?;
+            LoopIterations::Cursor(name) => {
+                let rows = self.fetch(name.clone(), CursorDirection::Forward(1), false).await?;
                 let last = frame.variables.len() - 1;
                 frame.variables[last].value = VariableValue::Record(rows.record(0));
                 return Ok(rows.count > 0);
@@ -365,8 +379,8 @@ impl RoutineInterpreter<'_> {
     async fn run_assertion(
         &mut self,
         frame: &CallFrame,
-        condition: &Sql,
-        message: Option<&Sql>,
+        condition: &EmbeddedSql,
+        message: Option<&EmbeddedSql>,
     ) -> Result<(), SqlError> {
         if self.holds(frame, condition).await? {
             return Ok(());
@@ -381,12 +395,12 @@ impl RoutineInterpreter<'_> {
     async fn run_into(
         &mut self,
         frame: &mut CallFrame,
-        source: &Source,
-        into: Option<&Destination>,
+        source: &PlQuery,
+        into: Option<&IntoClause>,
     ) -> Result<(), SqlError> {
-        let is_static = matches!(source, Source::Static(_));
+        let is_static = matches!(source, PlQuery::Static(_));
         let rows = match (source, into) {
-            (Source::Static(sql), Some(into)) => {
+            (PlQuery::Static(sql), Some(into)) => {
                 self.first_rows(frame, sql, 1 + usize::from(into.is_strict), true).await?
             }
             _ => self.run_source(frame, source).await?,
@@ -413,14 +427,14 @@ impl RoutineInterpreter<'_> {
     async fn run_call(
         &mut self,
         frame: &mut CallFrame,
-        call: &Sql,
-        targets: &[Option<Target>],
+        call: &EmbeddedSql,
+        targets: &[Option<PlTarget>],
     ) -> Result<(), SqlError> {
         let runnable = self.runnable(frame, call)?;
         let call = match &*runnable.statements {
-            [Statement::Code(code)] if let CodeStatement::Call(call) = code.as_ref() => call,
-            [Statement::Code(code)]
-                if let CodeStatement::RunJob(call) = code.as_ref()
+            [Statement::Routine(code)] if let RoutineStatement::Call(call) = code.as_ref() => call,
+            [Statement::Routine(code)]
+                if let RoutineStatement::RunJob(call) = code.as_ref()
                     && self.has_procedure_for(call, &runnable.variables) =>
             {
                 call
@@ -453,7 +467,7 @@ fn with_columns(rows: ResultRows) -> Result<ResultRows, SqlError> {
     }
 }
 
-fn check_returns_set(frame: &CallFrame, step: &Step) -> Result<(), SqlError> {
+fn check_returns_set(frame: &CallFrame, step: &PlStatement) -> Result<(), SqlError> {
     let refusal = || SqlError::new(DATATYPE_MISMATCH, format!("cannot use {} in a non-SETOF function", step.title()));
     frame.callee.as_ref().filter(|of| of.routine.returns_set).map(drop).ok_or_else(refusal)
 }

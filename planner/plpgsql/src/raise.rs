@@ -1,8 +1,8 @@
 //! RAISE and GET DIAGNOSTICS.
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::Notice;
-use meridian_planner_syntax::routines::program::Raise;
+use meridian_planner_base::outcome::SqlNotice;
+use meridian_planner_syntax::routines::program::PlRaise;
 use meridian_planner_syntax::routines::sqlstate_of;
 use meridian_proto::sqlstate::{
     NULL_VALUE_NOT_ALLOWED, RAISE_EXCEPTION, STACKED_DIAGNOSTICS_ACCESSED_WITHOUT_ACTIVE_HANDLER,
@@ -13,9 +13,9 @@ use crate::executor::RoutineInterpreter;
 use crate::frame::{CallFrame, StepPosition};
 
 impl RoutineInterpreter<'_> {
-    pub(crate) async fn raise(&mut self, frame: &CallFrame, raise: &Raise) -> Result<(), SqlError> {
-        let (mut condition, mut message) = (raise.condition.clone(), raise.pieces.first().cloned());
-        for (argument, piece) in raise.arguments.iter().zip(raise.pieces.iter().skip(1)) {
+    pub(crate) async fn raise(&mut self, frame: &CallFrame, raise: &PlRaise) -> Result<(), SqlError> {
+        let (mut condition, mut message) = (raise.condition.clone(), raise.message_parts.first().cloned());
+        for (argument, piece) in raise.arguments.iter().zip(raise.message_parts.iter().skip(1)) {
             let value = self.evaluate_text(frame, argument).await?;
             message.get_or_insert_default().extend([value.as_deref().unwrap_or("<NULL>"), piece]);
         }
@@ -42,17 +42,17 @@ impl RoutineInterpreter<'_> {
         if raise.severity == "EXCEPTION" {
             return Err(error);
         }
-        self.tell_raised(raise.severity, error)
+        self.report_raised(raise.severity, error)
     }
 
-    fn tell_raised(
+    fn report_raised(
         &self,
         severity: &'static str,
         SqlError { sqlstate, mut message, detail, hint, .. }: SqlError,
     ) -> Result<(), SqlError> {
         message.extend(detail.map(|detail| format!("\nDETAIL:  {detail}")));
         message.shrink_to_fit();
-        self.executor.notify(Notice { severity, sqlstate, message, hint })
+        self.executor.notify(SqlNotice { severity, sqlstate, message, hint })
     }
 }
 

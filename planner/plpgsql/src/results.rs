@@ -2,37 +2,37 @@
 
 use arrow::array::Array;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_catalog::routines::callee::Declared;
-use meridian_planner_catalog::routines::datum::{Datum, Fields, Type};
+use meridian_planner_catalog::routines::callee::DeclarationType;
+use meridian_planner_catalog::routines::datum::{Datum, DatumFields, DatumType};
 use meridian_proto::SqlType;
 
 use crate::executor::RoutineInterpreter;
 use crate::frame::{CallFrame, VariableValue};
 
 /// Memory of one array of a column, besides its values.
-const PIECE_BYTES: usize = 200;
+const ARRAY_OVERHEAD_BYTES: usize = 200;
 
 impl RoutineInterpreter<'_> {
     /// Adds a row to the result: the value, or else the output parameters.
     pub(crate) fn return_row(&mut self, frame: &mut CallFrame, value: Option<VariableValue>) -> Result<(), SqlError> {
         let Some(callee) = frame.callee.clone() else { return Ok(()) };
         let row = match (value, &callee.result) {
-            (_, Declared::Void) => vec![Datum::text(Some(""))],
+            (_, DeclarationType::Void) => vec![Datum::text(Some(""))],
             (None, _) => callee
                 .outputs()
                 .map(|place| frame.variables[place].value.clone().into_datum())
                 .collect::<Result<_, _>>()?,
-            (Some(value), declared @ Declared::Value(result)) if result.sql.record().is_some() => {
+            (Some(value), declared @ DeclarationType::Value(result)) if result.sql.record().is_some() => {
                 vec![self.coerce(value, declared)?.into_datum()?]
             }
-            (Some(value), Declared::Value(_)) => vec![value.into_datum()?],
-            (Some(value), Declared::Trigger) if value.is_null() => return Ok(()),
-            (Some(value), Declared::Row(fields)) if value.is_null() => {
+            (Some(value), DeclarationType::Value(_)) => vec![value.into_datum()?],
+            (Some(value), DeclarationType::Trigger) if value.is_null() => return Ok(()),
+            (Some(value), DeclarationType::Row(fields)) if value.is_null() => {
                 fields.iter().map(|(_, of)| Datum::null(of)).collect()
             }
             (Some(value), _) => self.fields_of(value)?,
         };
-        if callee.result == Declared::Trigger {
+        if callee.result == DeclarationType::Trigger {
             frame.rows.push(row);
             return Ok(());
         }
@@ -42,7 +42,7 @@ impl RoutineInterpreter<'_> {
     pub(crate) fn return_rows(&mut self, frame: &mut CallFrame, columns: Vec<Datum>) -> Result<(), SqlError> {
         let wanted = frame.callee.as_ref().map(|callee| callee.columns()).unwrap_or_default();
         let piece = match frame.callee.as_ref().map(|callee| &callee.result) {
-            Some(Declared::Value(of)) => vec![self.result_of(columns, of)?],
+            Some(DeclarationType::Value(of)) => vec![self.result_of(columns, of)?],
             // The query of a function in SQL may return its rows as one column.
             _ if let ([row], 2..) = (columns.as_slice(), wanted.len())
                 && let Some((_, fields)) = row.fields() =>
@@ -53,15 +53,15 @@ impl RoutineInterpreter<'_> {
         };
         if let Some(memory) = &frame.memory {
             let sizes = piece.iter().filter_map(|column| column.values.to_data().get_slice_memory_size().ok());
-            memory.try_grow(sizes.map(|bytes| bytes + PIECE_BYTES).sum())?;
+            memory.try_grow(sizes.map(|bytes| bytes + ARRAY_OVERHEAD_BYTES).sum())?;
         }
         frame.rows.push(piece);
         Ok(())
     }
 
     /// The one column of a result. For a composite type the query may have returned the fields.
-    pub(crate) fn result_of(&mut self, columns: Vec<Datum>, of: &Type) -> Result<Datum, SqlError> {
-        let is_whole = |fields: &Fields| match (columns.as_slice(), &fields[..]) {
+    pub(crate) fn result_of(&mut self, columns: Vec<Datum>, of: &DatumType) -> Result<Datum, SqlError> {
+        let is_whole = |fields: &DatumFields| match (columns.as_slice(), &fields[..]) {
             ([only], [(_, field)]) => {
                 only.of.sql == of.sql
                     || (only.of.is_anonymous() && field.sql.record().is_none())

@@ -7,11 +7,11 @@ use arrow::array::{ArrayRef, BooleanArray};
 use arrow::datatypes::{Field as ArrowField, Schema, SchemaRef};
 use meridian_pgtypes::records::{unpack, unpacked_type};
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::types::{self, Domains, Enums};
+use meridian_planner_binder::types::{self, DomainTypes, EnumTypes};
 use meridian_planner_binder::variables::{ScopedVariable, VariableParameter, VariableScope};
-use meridian_planner_catalog::routines::datum::{Fields, Type};
+use meridian_planner_catalog::routines::datum::{DatumFields, DatumType};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_logical::relations::Relations;
+use meridian_planner_logical::relations::RelationProvider;
 use meridian_planner_syntax::grammar::SqlGrammar;
 use meridian_planner_syntax::routines::names::parameter_name;
 use meridian_planner_syntax::routines::program::OnConflict;
@@ -26,7 +26,7 @@ pub(crate) struct StatementScope {
     on_conflict: OnConflict,
     grammar: SqlGrammar,
     by_name: BTreeMap<Vec<String>, Result<ScopedVariable, SqlError>>,
-    parameters: Vec<(ValueSource, Type, VariableParameter)>,
+    parameters: Vec<(ValueSource, DatumType, VariableParameter)>,
     /// The variables that any name may mean, by their positions in the frame.
     expected: Vec<(usize, VariableType)>,
 }
@@ -40,15 +40,15 @@ struct ValueSource {
 
 #[derive(Debug)]
 enum VariableType {
-    Scalar(Type),
-    Record(Fields, Option<Type>),
+    Scalar(DatumType),
+    Record(DatumFields, Option<DatumType>),
 }
 
 struct ScopeBuilder<'a> {
     scope: StatementScope,
     frame: &'a CallFrame,
     catalog: &'a dyn Fn() -> StatementCatalog,
-    user_types: Option<(Enums, Domains)>,
+    user_types: Option<(EnumTypes, DomainTypes)>,
 }
 
 impl VariableScope for StatementScope {
@@ -181,14 +181,14 @@ impl ScopeBuilder<'_> {
         })
     }
 
-    fn parameter(&mut self, variable: usize, field: Option<usize>, own: &Type) -> VariableParameter {
+    fn parameter(&mut self, variable: usize, field: Option<usize>, own: &DatumType) -> VariableParameter {
         let source = ValueSource { variable, field };
         if let Some((.., known)) = self.scope.parameters.iter().find(|(known, ..)| *known == source) {
             return known.clone();
         }
         let index = self.scope.parameters.len();
         let (declared, domain_oid) = self.bound(own);
-        let held = if own.sql == SqlType::Text { types::Type::Text } else { declared.of.held_by_routines() };
+        let held = if own.sql == SqlType::Text { types::ExprType::Text } else { declared.of.held_by_routines() };
         let is_zero_based = self.frame.variables[variable].is_zero_based;
         let parameter = VariableParameter { index, declared, held, domain_oid, is_zero_based };
         self.scope.by_name.insert(vec![parameter_name(index)], Ok(ScopedVariable::Value(parameter.clone())));
@@ -197,13 +197,13 @@ impl ScopeBuilder<'_> {
     }
 
     /// The binder's type, and the OID of its domain.
-    fn bound(&mut self, own: &Type) -> (types::Field, Option<u32>) {
+    fn bound(&mut self, own: &DatumType) -> (types::BoundField, Option<u32>) {
         if own.name.is_none() && own.sql.record().is_none() {
-            return (own.bound("", &Enums::default()), None);
+            return (own.bound("", &EnumTypes::default()), None);
         }
         let (enums, domains) = self.user_types.get_or_insert_with(|| {
             let catalog = (self.catalog)();
-            (catalog.enums(), Relations::objects(&catalog).domains())
+            (catalog.enums(), RelationProvider::objects(&catalog).domains())
         });
         let name = own.name.as_deref().unwrap_or_default();
         let (name, array_bit) = name.strip_suffix("[]").map_or((name, 0), |element| (element, ARRAY_OID_BIT));

@@ -5,13 +5,13 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
 use datafusion::scalar::ScalarValue;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::types::Field;
+use meridian_planner_binder::types::BoundField;
 use meridian_planner_binder::variables::{StatementVariables, VariableScope, with_variable_cells};
-use meridian_planner_catalog::routines::datum::{Datum, Type};
+use meridian_planner_catalog::routines::datum::{Datum, DatumType};
 use meridian_planner_syntax::grammar::SqlGrammar;
 use meridian_planner_syntax::routines::names::{lone_expression, written_name};
-use meridian_planner_syntax::routines::program::{ParsedSql, Sql};
-use meridian_planner_syntax::routines::statement::Call;
+use meridian_planner_syntax::routines::program::{EmbeddedSql, ParsedSql};
+use meridian_planner_syntax::routines::statement::CallStatement;
 use meridian_planner_syntax::statement::Statement;
 use meridian_proto::sqlstate::{FEATURE_NOT_SUPPORTED, INTERNAL_ERROR};
 
@@ -28,12 +28,12 @@ pub(crate) struct RunnableSql {
 }
 
 impl RoutineInterpreter<'_> {
-    pub fn parsed<'a>(&self, sql: &'a Sql) -> Result<&'a ParsedSql, SqlError> {
+    pub fn parsed<'a>(&self, sql: &'a EmbeddedSql) -> Result<&'a ParsedSql, SqlError> {
         sql.parsed(&|text| self.executor.parse(text, sql.grammar))
     }
 
     /// The columns of a query; `None` for another statement.
-    pub fn describe(&mut self, frame: &CallFrame, sql: &Sql) -> Result<Option<Vec<Field>>, SqlError> {
+    pub fn describe(&mut self, frame: &CallFrame, sql: &EmbeddedSql) -> Result<Option<Vec<BoundField>>, SqlError> {
         let RunnableSql { statements, variables: VariableValues { scope, parameters }, .. } =
             self.runnable(frame, sql)?;
         let [Statement::Query(query)] = &*statements else { return Ok(None) };
@@ -44,7 +44,11 @@ impl RoutineInterpreter<'_> {
     }
 
     /// Whether a user's procedure comes before the built-in one that a CALL names.
-    pub fn has_procedure_for(&self, call: &Call, VariableValues { scope, parameters }: &VariableValues) -> bool {
+    pub fn has_procedure_for(
+        &self,
+        call: &CallStatement,
+        VariableValues { scope, parameters }: &VariableValues,
+    ) -> bool {
         let catalog = self.executor.catalog();
         let variables = scope.clone().map(|scope| StatementVariables::new(scope, parameters.len()));
         catalog.has_procedure_for(
@@ -53,7 +57,7 @@ impl RoutineInterpreter<'_> {
         )
     }
 
-    pub(crate) fn prepare(&mut self, frame: &CallFrame, sql: &Sql) -> Result<Arc<PreparedSql>, SqlError> {
+    pub(crate) fn prepare(&mut self, frame: &CallFrame, sql: &EmbeddedSql) -> Result<Arc<PreparedSql>, SqlError> {
         if let Some(prepared) = self.executor.cache().find(sql, frame) {
             return Ok(prepared);
         }
@@ -71,7 +75,7 @@ impl RoutineInterpreter<'_> {
         Ok(prepared)
     }
 
-    pub(crate) fn runnable(&mut self, frame: &CallFrame, sql: &Sql) -> Result<RunnableSql, SqlError> {
+    pub(crate) fn runnable(&mut self, frame: &CallFrame, sql: &EmbeddedSql) -> Result<RunnableSql, SqlError> {
         let prepared = self.prepare(frame, sql)?;
         let scope = &prepared.scope;
         let parameters = scope.values(frame)?.into_iter().map(|values| ScalarValue::try_from_array(&values, 0));
@@ -109,7 +113,7 @@ impl RoutineInterpreter<'_> {
     pub(crate) fn evaluate_simple(
         &mut self,
         frame: &CallFrame,
-        sql: &Sql,
+        sql: &EmbeddedSql,
         rows: usize,
     ) -> Result<Option<Datum>, SqlError> {
         let prepared = self.prepare(frame, sql)?;
@@ -122,10 +126,10 @@ impl RoutineInterpreter<'_> {
     pub(crate) fn compute<'p>(
         &self,
         frame: &CallFrame,
-        sql: &Sql,
+        sql: &EmbeddedSql,
         prepared: &'p PreparedSql,
         rows: usize,
-    ) -> Result<Option<(ArrayRef, &'p Type)>, SqlError> {
+    ) -> Result<Option<(ArrayRef, &'p DatumType)>, SqlError> {
         let Some(compiled) = prepared.compiled.get_or_init(|| self.compile(sql, &prepared.scope)) else {
             return Ok(None);
         };
@@ -139,13 +143,13 @@ impl RoutineInterpreter<'_> {
         }
     }
 
-    fn compile(&self, sql: &Sql, scope: &Arc<StatementScope>) -> Option<CompiledExpression> {
+    fn compile(&self, sql: &EmbeddedSql, scope: &Arc<StatementScope>) -> Option<CompiledExpression> {
         let [Statement::Query(query)] = self.parsed(sql).ok()?.statements.as_slice() else { return None };
         let catalog = self.executor.catalog();
         let input = scope.schema();
         let variables = StatementVariables::new(Arc::clone(scope) as Arc<dyn VariableScope>, input.fields().len());
         let planning = self.executor.planning(&catalog).with_variables(Some(variables));
         let (expr, result) = planning.compile_over_variables(query, &input)?;
-        Some(CompiledExpression { expr, input, result: Type::of_bound(&result.of, result.typmod) })
+        Some(CompiledExpression { expr, input, result: DatumType::of_bound(&result.of, result.typmod) })
     }
 }

@@ -2,12 +2,12 @@
 //! logged when it has run, whether its transaction commits or not. Also the statements that a superuser has asked to
 //! log, by `log_statement` and `log_min_duration_statement`.
 
-use meridian_planner_base::activity::Present;
+use meridian_planner_base::activity::ClientRegistration;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_base::statement_text::logged;
 use meridian_planner_logical::functions::session::clock_us;
-use meridian_planner_syntax::routines::statement::CodeStatement;
+use meridian_planner_syntax::routines::statement::RoutineStatement;
 use meridian_planner_syntax::statement::Statement;
 use meridian_proto::sqlstate::INSUFFICIENT_PRIVILEGE;
 use tracing::info;
@@ -19,19 +19,24 @@ const AUDITED: [&str; 7] = ["CREATE", "ALTER", "DROP", "TRUNCATE", "GRANT", "REV
 
 impl Session {
     /// `nested` is the text of a statement that a routine runs. Its constants may be secrets, and are hidden.
-    pub(crate) fn audit(&self, statement: &Statement, nested: Option<&str>, outcome: &Result<Outcome, SqlError>) {
+    pub(crate) fn audit(
+        &self,
+        statement: &Statement,
+        nested: Option<&str>,
+        outcome: &Result<StatementOutcome, SqlError>,
+    ) {
         let event = match (statement, outcome) {
             (Statement::CreateTableAs(_), Ok(_)) => "CREATE TABLE AS",
             (Statement::CreateMaterialized(_), Ok(_)) => "CREATE MATERIALIZED VIEW",
             (Statement::CreateHypertable(call), Ok(_)) => call.function,
             (Statement::ChangeSpace(call), Ok(_)) => call.function,
-            (_, Ok(Outcome::Done { tag })) if AUDITED.iter().any(|word| tag.starts_with(word)) => tag,
+            (_, Ok(StatementOutcome::Done { tag })) if AUDITED.iter().any(|word| tag.starts_with(word)) => tag,
             (_, Err(error)) if error.sqlstate == INSUFFICIENT_PRIVILEGE => "permission denied",
             _ => return,
         };
         let text = match nested {
             Some(text) => Some(logged(text, true).into_owned()),
-            None => self.present.as_ref().map(Present::statement),
+            None => self.registration.as_ref().map(ClientRegistration::statement),
         };
         info!(target: "audit", user = self.user, pid = self.pid, database = self.database, statement = text, "{event}");
     }
@@ -43,7 +48,7 @@ impl Session {
             "ddl" => self.contains(statement, &changes_definitions),
             _ => false,
         };
-        if let Some(present) = self.present.as_ref().filter(|_| is_wanted) {
+        if let Some(present) = self.registration.as_ref().filter(|_| is_wanted) {
             let statement = present.statement();
             info!(user = self.user, pid = self.pid, database = self.database, statement, "statement");
         }
@@ -62,7 +67,8 @@ impl Session {
     /// Logs the statement that has just ended, if it was slow. Its time includes the sending of its rows.
     pub(crate) fn log_duration(&self) {
         let Ok(least_ms) = self.settings().text("log_min_duration_statement").parse::<u32>() else { return };
-        let Some((present, started_us)) = self.present.as_ref().and_then(|of| Some((of, of.active_since_us()?))) else {
+        let Some((present, started_us)) = self.registration.as_ref().and_then(|of| Some((of, of.active_since_us()?)))
+        else {
             return;
         };
         let duration_ms = (clock_us() - started_us) / 1000;
@@ -81,7 +87,7 @@ fn changes_rows(statement: &Statement) -> bool {
 
 fn changes_definitions(statement: &Statement) -> bool {
     match statement {
-        Statement::Code(code) => matches!(**code, CodeStatement::Define { .. }),
+        Statement::Routine(code) => matches!(**code, RoutineStatement::Define { .. }),
         Statement::CreateTable(_)
         | Statement::CreateTableAs(_)
         | Statement::CreateMaterialized(_)

@@ -11,30 +11,30 @@ use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
 use datafusion::execution::memory_pool::TrackConsumersPool;
 use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
 use datafusion::execution::{SessionState, TaskContext};
-use meridian_backup::Runner;
-use meridian_cluster::{Cluster, Transaction, Transactions};
+use meridian_backup::BackupRunner;
+use meridian_cluster::{Cluster, Transaction, TransactionClient};
 use meridian_fragment::OperatorPool;
 use meridian_hyperfunctions::string_budget::set_bytes_max;
-use meridian_planner_base::activity::{Activity, NodeDirectories};
+use meridian_planner_base::activity::{ActivityRegistry, NodeDirectories};
 use meridian_planner_base::advisory::AdvisoryLocks;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::notifications::NotificationBroker;
-use meridian_planner_base::peers::Peers;
+use meridian_planner_base::peers::GatewayPeers;
 use meridian_planner_base::role_memory::RolePool;
-use meridian_planner_base::sequences::Sequences;
+use meridian_planner_base::sequences::SequenceCache;
 use meridian_planner_base::supervision::InheritedAccounts;
 use meridian_planner_base::table_locks::TableLocks;
 use meridian_planner_catalog::timescale::catalog_functions::archive_period;
 use meridian_planner_logical::functions::session::clock_us;
-use meridian_planner_logical::physical::Planner;
+use meridian_planner_logical::physical::MeridianQueryPlanner;
 use meridian_planner_logical::state::base_state;
 use meridian_planner_physical::heavy::HeavyThreads;
-use meridian_planner_physical::operators::Texts;
+use meridian_planner_physical::operators::StringLength;
 use meridian_planner_physical::statistics::StatisticsCache;
-use meridian_planner_physical::texts::{TEXT_BATCH_ROWS, TURN_BYTES};
+use meridian_planner_physical::strings::{TEXT_BATCH_ROWS, TURN_BYTES};
 use meridian_proto::sqlstate::INSUFFICIENT_RESOURCES;
 use meridian_proto::{DatabaseId, NodeId};
-use meridian_store::Locations;
+use meridian_store::StoreLocations;
 use tokio::sync::Semaphore;
 
 use crate::plan_cache::PlanCache;
@@ -43,7 +43,7 @@ use meridian_planner_generic::generic_scan::ORDER_JOINS;
 
 /// Maximum size of strings that functions create. They may use a quarter of the statements' memory, but never more than
 /// this.
-const MADE_BYTES_MAX: usize = 128 << 20;
+const CREATED_STRING_BYTES_MAX: usize = 128 << 20;
 
 /// Memory that every operator that can spill gets, whatever others use. It suffices for a few batches of 1024 rows of 2
 /// KB; a merge of spilled runs needs two for each run.
@@ -68,9 +68,9 @@ pub struct StatementResources {
 #[derive(Clone)]
 pub struct GatewayContext {
     pub cluster: Cluster,
-    pub transactions: Transactions,
+    pub transactions: TransactionClient,
     pub node: NodeId,
-    pub backups: Arc<Runner>,
+    pub backups: Arc<BackupRunner>,
     pub runtime: Arc<RuntimeEnv>,
     /// Functions, options and rules that all statements start with.
     pub(crate) base: Arc<SessionState>,
@@ -79,7 +79,7 @@ pub struct GatewayContext {
     /// Context for plans that store strings, with smaller batches.
     text_tasks: Arc<TaskContext>,
     /// Permits for statements that store long strings.
-    pub(crate) turns: Arc<Semaphore>,
+    pub(crate) long_string_permits: Arc<Semaphore>,
     pub(crate) heavy: Arc<HeavyThreads>,
     pub plans: Arc<PlanCache>,
     pub(crate) writes: Arc<WriteCache>,
@@ -87,28 +87,28 @@ pub struct GatewayContext {
     pub locks: Arc<AdvisoryLocks>,
     pub table_locks: Arc<TableLocks>,
     pub notifications: Arc<NotificationBroker>,
-    pub(crate) sequences: Arc<Sequences>,
-    pub activity: Arc<Activity>,
+    pub(crate) sequences: Arc<SequenceCache>,
+    pub activity: Arc<ActivityRegistry>,
     queries: Arc<AtomicU64>,
-    limited: Arc<Mutex<Limited>>,
+    limited: Arc<Mutex<LimitedContexts>>,
 }
 
 /// The budget for strings that functions create, beside `memory_bytes` for statements.
 #[must_use]
 pub fn string_bytes_max(memory_bytes: usize) -> usize {
-    (memory_bytes / 4).min(MADE_BYTES_MAX)
+    (memory_bytes / 4).min(CREATED_STRING_BYTES_MAX)
 }
 
 /// The contexts of open sessions with a memory limit, by role and limit.
-type Limited = HashMap<(String, u64), Weak<GatewayContext>>;
+type LimitedContexts = HashMap<(String, u64), Weak<GatewayContext>>;
 
 impl GatewayContext {
     pub fn new(
         cluster: Cluster,
-        transactions: Transactions,
+        transactions: TransactionClient,
         node: NodeId,
         resources: &StatementResources,
-        locations: Locations,
+        locations: StoreLocations,
     ) -> Result<Arc<Self>, SqlError> {
         let memory_bytes = resources.memory_bytes;
         let pool = TrackConsumersPool::new(OperatorPool::new(memory_bytes, OPERATOR_BYTES_MIN), CONSUMERS_NAMED);
@@ -125,18 +125,18 @@ impl GatewayContext {
         let _ = set_join_set_tracer(&InheritedAccounts);
         // Each partition of an operator has buffers of its own, so little memory also limits their number.
         let partitions = resources.threads.min((memory_bytes / TURN_BYTES).max(2));
-        let base = base_state(Arc::clone(&runtime), Arc::new(Planner), Arc::new(ORDER_JOINS), partitions);
+        let base = base_state(Arc::clone(&runtime), Arc::new(MeridianQueryPlanner), Arc::new(ORDER_JOINS), partitions);
         let tasks = base.task_ctx();
         let small = tasks.session_config().clone().with_batch_size(TEXT_BATCH_ROWS);
         let text_tasks = Arc::new(TaskContext::from(&base).with_session_config(small));
         let heavy = HeavyThreads::start(resources.threads.max(2)).map_err(|error| {
             SqlError::new(INSUFFICIENT_RESOURCES, format!("could not start the threads of queries: {error}"))
         })?;
-        let sequences = Arc::new(Sequences::new(cluster.clone(), node));
-        let peers = Peers { cluster: cluster.clone(), node };
+        let sequences = Arc::new(SequenceCache::new(cluster.clone(), node));
+        let peers = GatewayPeers { cluster: cluster.clone(), node };
         let directories =
             NodeDirectories { data: resources.data_directory.clone(), temporary: resources.temporary_files.clone() };
-        let backups = Runner::new(cluster.clone(), transactions.clone(), node, locations, archive_period);
+        let backups = BackupRunner::new(cluster.clone(), transactions.clone(), node, locations, archive_period);
         Ok(Arc::new(Self {
             cluster,
             transactions,
@@ -146,7 +146,7 @@ impl GatewayContext {
             base: Arc::new(base),
             tasks,
             text_tasks,
-            turns: Arc::new(Semaphore::new((memory_bytes / TURN_BYTES).clamp(2, Semaphore::MAX_PERMITS))),
+            long_string_permits: Arc::new(Semaphore::new((memory_bytes / TURN_BYTES).clamp(2, Semaphore::MAX_PERMITS))),
             heavy: Arc::new(heavy),
             plans: Arc::default(),
             writes: Arc::default(),
@@ -155,7 +155,7 @@ impl GatewayContext {
             table_locks: Arc::new(TableLocks::new(peers.clone())),
             notifications: Arc::new(NotificationBroker::new(peers.clone(), memory_bytes)),
             sequences,
-            activity: Arc::new(Activity::new(peers, clock_us(), directories)),
+            activity: Arc::new(ActivityRegistry::new(peers, clock_us(), directories)),
             queries: Arc::new(AtomicU64::new(1)),
             limited: Arc::default(),
         }))
@@ -204,8 +204,8 @@ impl GatewayContext {
     }
 
     /// The execution context for a plan that stores such strings.
-    pub(crate) fn tasks_for(&self, texts: Texts) -> Arc<TaskContext> {
-        Arc::clone(if texts == Texts::None { &self.tasks } else { &self.text_tasks })
+    pub(crate) fn tasks_for(&self, texts: StringLength) -> Arc<TaskContext> {
+        Arc::clone(if texts == StringLength::None { &self.tasks } else { &self.text_tasks })
     }
 
     /// The next statement's number, which identifies it in the logs of all nodes.

@@ -10,8 +10,8 @@ mod alter_column;
 mod object_kinds;
 mod dependents;
 mod definitions;
-mod code_expressions;
-mod table_texts;
+mod routine_expressions;
+mod table_expressions;
 mod domains;
 mod expression_dependents;
 mod composites;
@@ -45,23 +45,23 @@ use std::sync::Arc;
 
 use datafusion::scalar::ScalarValue;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::statement::Statement;
 use meridian_proto::catalog::Table;
-use meridian_proto::command::{Command, Reply};
+use meridian_proto::command::{CommandReply, MetaCommand};
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{DUPLICATE_TABLE, INTERNAL_ERROR, UNDEFINED_COLUMN, UNDEFINED_OBJECT};
 use tokio_util::sync::CancellationToken;
 
-use crate::dml::constraint_checker::Watch;
+use crate::dml::constraint_checker::KeyTracker;
 use crate::dml::rows::RowMaker;
 use crate::session::Session;
 use crate::statement_snapshot::meta_deadline;
 use crate::stream::check;
 
-pub(crate) fn done(tag: &str) -> Outcome {
-    Outcome::Done { tag: tag.to_owned() }
+pub(crate) fn done(tag: &str) -> StatementOutcome {
+    StatementOutcome::Done { tag: tag.to_owned() }
 }
 
 /// Changes definitions within the transaction of a session, and brings existing rows in line with them.
@@ -83,7 +83,7 @@ impl DdlExecutor<'_> {
         statement: &Statement,
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         match statement {
             Statement::Truncate { names, only, cascade, restarts } => {
                 Box::pin(self.truncate(names, only, *cascade, *restarts, cancel)).await
@@ -121,25 +121,25 @@ impl DdlExecutor<'_> {
     /// Compiles the DEFAULT, CHECK, key and generated expressions of a table, so that an invalid one is rejected now
     /// and not at the first row.
     fn check_expressions(&self, table: &Table, catalog: &StatementCatalog) -> Result<(), SqlError> {
-        Watch::new(table, &self.session.planning(catalog))?;
+        KeyTracker::new(table, &self.session.planning(catalog))?;
         RowMaker::new(Arc::new(table.clone()), vec![], &self.session.planning(catalog)).map(drop)
     }
 
     /// Proposes a command, and sends the notices of its reply to the client.
-    async fn propose(&mut self, command: Command, cancel: &CancellationToken) -> Result<Reply, SqlError> {
+    async fn propose(&mut self, command: MetaCommand, cancel: &CancellationToken) -> Result<CommandReply, SqlError> {
         let gateway = Arc::clone(&self.session.gateway);
         let proposed = gateway.cluster.meta.propose(command, meta_deadline());
         // Not cancelled once it is sent, since it may be applied all the same.
         check(cancel)?;
         let (reply, _) = proposed.await?;
-        self.tell_skipped(&reply);
+        self.report_skipped(&reply);
         Ok(reply)
     }
 
-    fn tell_skipped(&mut self, reply: &Reply) {
+    fn report_skipped(&mut self, reply: &CommandReply) {
         match reply {
-            Reply::Skipped(text) => self.session.notice("NOTICE", DUPLICATE_TABLE, text.clone()),
-            Reply::Batch(replies) => replies.iter().for_each(|reply| self.tell_skipped(reply)),
+            CommandReply::Skipped(text) => self.session.notice("NOTICE", DUPLICATE_TABLE, text.clone()),
+            CommandReply::Batch(replies) => replies.iter().for_each(|reply| self.report_skipped(reply)),
             _ => {}
         }
     }

@@ -6,11 +6,11 @@ use crate::stream::cancellable;
 use datafusion::scalar::ScalarValue;
 use futures::FutureExt;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::{Outcome, OutputColumn};
+use meridian_planner_base::outcome::{OutputColumn, StatementOutcome};
 use meridian_planner_binder::session_calls::LoneCall;
 use meridian_planner_syntax::calls::{REFRESH, REFRESH_POLICY, called_procedure};
-use meridian_planner_syntax::name::Name;
-use meridian_planner_syntax::routines::statement::{Call, CodeStatement};
+use meridian_planner_syntax::name::QualifiedName;
+use meridian_planner_syntax::routines::statement::{CallStatement, RoutineStatement};
 use meridian_planner_syntax::statement::Statement;
 use meridian_planner_syntax::statements::writes::{WriteStatement, has_write};
 use meridian_proto::SqlType;
@@ -20,12 +20,12 @@ use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
 use crate::query::explain::plan_column;
-use crate::routines::{RoutineExecutor, describe_code};
+use crate::routines::{RoutineExecutor, describe_routine_statement};
 use crate::session::Session;
 use crate::settings::{is_role, show_all_columns, show_columns};
 
 /// The types of a statement's parameters, and the columns of its result if it has one.
-pub(crate) type Described = (Vec<SqlType>, Option<Vec<OutputColumn>>);
+pub(crate) type StatementDescription = (Vec<SqlType>, Option<Vec<OutputColumn>>);
 
 impl Session {
     pub(crate) async fn dispatch(
@@ -33,7 +33,7 @@ impl Session {
         statement: &Statement,
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         match statement {
             Statement::Query(query) if LoneCall::is_possible(query) => {
                 Box::pin(RoutineExecutor::new(self).hypertable_query(query, parameters)).await
@@ -75,7 +75,7 @@ impl Session {
                 Some((refresh, batches)) => Box::pin(self.ddl().refresh_in_batches(refresh, batches, cancel)).await,
                 None => Box::pin(self.call(query, parameters, cancel)).await,
             },
-            Statement::Code(code) => Box::pin(RoutineExecutor::new(self).run(code, parameters)).await,
+            Statement::Routine(code) => Box::pin(RoutineExecutor::new(self).run(code, parameters)).await,
             Statement::Begin { modes, start } => Box::pin(self.begin(modes, *start, cancel)).await,
             Statement::Commit { chain } => Box::pin(self.end(true, *chain)).await,
             Statement::Rollback { chain } => Box::pin(self.end(false, *chain)).await,
@@ -85,7 +85,7 @@ impl Session {
             Statement::Declare(declare) => Box::pin(self.declare(declare, parameters, cancel)).await,
             Statement::Fetch { name, direction, moves } => Box::pin(self.fetch(name, *direction, *moves, cancel)).await,
             Statement::CloseCursor { name } => self.cursors.close(name.as_deref()),
-            Statement::Nothing { tag } => Ok(Outcome::Done { tag: (*tag).to_owned() }),
+            Statement::Nothing { tag } => Ok(StatementOutcome::Done { tag: (*tag).to_owned() }),
             Statement::SetConstraints { names, defers } => {
                 Box::pin(self.dml().set_constraints(names, *defers, cancel)).await
             }
@@ -97,7 +97,7 @@ impl Session {
                 } else {
                     Box::pin(self.set_transaction(modes, cancel)).await?
                 }
-                Ok(Outcome::Done { tag: "SET".to_owned() })
+                Ok(StatementOutcome::Done { tag: "SET".to_owned() })
             }
             Statement::Set { name, value, local } => {
                 self.check_past_setting(name)?;
@@ -114,7 +114,7 @@ impl Session {
                 let message =
                     "options of timescaledb_fdw have no effect: any small table is sent to the data nodes of a join";
                 self.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
-                Ok(Outcome::Done { tag: "ALTER FOREIGN DATA WRAPPER".to_owned() })
+                Ok(StatementOutcome::Done { tag: "ALTER FOREIGN DATA WRAPPER".to_owned() })
             }
             Statement::Reset { name } => {
                 self.check_past_setting(name.as_deref().unwrap_or_default())?;
@@ -131,7 +131,7 @@ impl Session {
                 };
                 let prepared = Box::pin(self.prepare(statement, &known)).await?;
                 self.save_prepared(name, prepared, true)?;
-                Ok(Outcome::Done { tag: "PREPARE".to_owned() })
+                Ok(StatementOutcome::Done { tag: "PREPARE".to_owned() })
             }
             Statement::Execute { name, arguments } => {
                 let prepared = self.find_prepared(name)?;
@@ -142,11 +142,11 @@ impl Session {
             Statement::Explain { options, statement } => {
                 Box::pin(self.explain(*options, statement, parameters, cancel)).await
             }
-            Statement::Refused(error) => Err(error.clone()),
+            Statement::Rejected(error) => Err(error.clone()),
         }
     }
 
-    fn deallocate(&mut self, name: Option<&str>) -> Result<Outcome, SqlError> {
+    fn deallocate(&mut self, name: Option<&str>) -> Result<StatementOutcome, SqlError> {
         match name {
             None => self.prepared.clear(),
             Some(name) => {
@@ -155,15 +155,15 @@ impl Session {
             }
         }
         let tag = if name.is_none() { "DEALLOCATE ALL" } else { "DEALLOCATE" };
-        Ok(Outcome::Done { tag: tag.to_owned() })
+        Ok(StatementOutcome::Done { tag: tag.to_owned() })
     }
 
     async fn vacuum(
         &mut self,
         tag: &str,
-        queries: &[(Name, Arc<ast::Query>)],
+        queries: &[(QualifiedName, Arc<ast::Query>)],
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         if tag == "VACUUM" && self.is_in_block() {
             return Err(SqlError::new(ACTIVE_SQL_TRANSACTION, "VACUUM cannot run inside a transaction block"));
         }
@@ -175,15 +175,15 @@ impl Session {
             let named = queries.iter().filter_map(|(name, _)| catalog.resolve(name));
             let mut tables = if queries.is_empty() { catalog.tables() } else { named.collect() };
             tables.retain(|table| catalog.check_table(table, Privileges::SELECT).is_ok());
-            cancellable(cancel, catalog.surveyor.analyze(&tables).map(Ok::<_, SqlError>)).await?;
+            cancellable(cancel, catalog.statistics_collector.analyze(&tables).map(Ok::<_, SqlError>)).await?;
         } else {
             let message = format!("{tag} has nothing to do: data nodes maintain their tables by themselves");
             self.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
         }
-        Ok(Outcome::Done { tag: tag.to_owned() })
+        Ok(StatementOutcome::Done { tag: tag.to_owned() })
     }
 
-    fn discard_all(&mut self) -> Result<Outcome, SqlError> {
+    fn discard_all(&mut self) -> Result<StatementOutcome, SqlError> {
         if self.is_in_block() {
             return Err(SqlError::new(ACTIVE_SQL_TRANSACTION, "DISCARD ALL cannot run inside a transaction block"));
         }
@@ -193,7 +193,7 @@ impl Session {
         self.settings().reset_all();
         self.gateway.locks.unlock_all(self.pid);
         self.notifications.unlisten_all();
-        Ok(Outcome::Done { tag: "DISCARD ALL".to_owned() })
+        Ok(StatementOutcome::Done { tag: "DISCARD ALL".to_owned() })
     }
 
     /// The types of a statement's parameters, and the columns of its result.
@@ -201,7 +201,7 @@ impl Session {
         &mut self,
         statement: &Statement,
         known: &[Option<SqlType>],
-    ) -> Result<Described, SqlError> {
+    ) -> Result<StatementDescription, SqlError> {
         let plain: Vec<SqlType> = known.iter().map(|t| t.clone().unwrap_or(SqlType::Text)).collect();
         Ok(match statement {
             Statement::Query(query) if LoneCall::is_possible(query) => {
@@ -219,13 +219,18 @@ impl Session {
             Statement::Call(query, call) => {
                 let catalog = self.describing_catalog(true).await?;
                 if catalog.has_procedure_for(call, &self.planning(&catalog).with_types(known)) {
-                    return describe_code(self, &catalog, &CodeStatement::Call(Call::clone(call)), known);
+                    return describe_routine_statement(
+                        self,
+                        &catalog,
+                        &RoutineStatement::Call(CallStatement::clone(call)),
+                        known,
+                    );
                 }
                 let arguments = called_procedure(query, &[REFRESH, REFRESH_POLICY]).map(|(_, arguments)| arguments);
                 (self.describe_query(arguments.as_ref().unwrap_or(query), known).await?.0, None)
             }
-            Statement::Code(code) => {
-                self.describing(|session, catalog| describe_code(session, catalog, code, known)).await?
+            Statement::Routine(code) => {
+                self.describing(|session, catalog| describe_routine_statement(session, catalog, code, known)).await?
             }
             Statement::LockingQuery(_)
             | Statement::Insert(_)
@@ -247,12 +252,12 @@ impl Session {
                 (plain, Some(show_columns(name)))
             }
             Statement::ShowAll => (plain, Some(show_all_columns())),
-            Statement::Refused(error) => return Err(error.clone()),
+            Statement::Rejected(error) => return Err(error.clone()),
             _ => (plain, None),
         })
     }
 }
 
-pub(crate) fn or_texts(known: Vec<Option<SqlType>>) -> Vec<SqlType> {
+pub(crate) fn default_to_text(known: Vec<Option<SqlType>>) -> Vec<SqlType> {
     known.into_iter().map(|known| known.unwrap_or(SqlType::Text)).collect()
 }

@@ -23,4 +23,4 @@ mod audit;
 pub(crate) mod tests;
 
 pub use dml::copy_parquet::{ParquetEncoder, SpoolFile};
-pub use session::{Prepared, Session, TransactionStatus};
+pub use session::{AnalyzedStatement, Session, TransactionStatus};

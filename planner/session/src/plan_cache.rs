@@ -1,5 +1,5 @@
 //! Caches plans between statements. A dashboard repeats the same queries with other times and hosts. A gateway caches
-//! their generic plans ([`Template`]), and binds those for each statement.
+//! their generic plans ([`PlanTemplate`]), and binds those for each statement.
 //!
 //! A plan is found by the shape of the text, by the constants that are not plan parameters, and by the session's
 //! settings that affect planning. It is valid as long as the tables that it reads are unchanged in the statement's own
@@ -13,20 +13,20 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use meridian_planner_base::environment::Environment;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::outcome::OutputColumn;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_generic::key::{key_of_types, key_of_values};
 use meridian_planner_syntax::fingerprint::Fingerprint;
 use meridian_proto::SqlType;
 
-pub(crate) use meridian_planner_generic::template::{Asked, Shape, Tables, Template, has_join};
+pub(crate) use meridian_planner_generic::template::{PlanRequest, PlanTables, PlanTemplate, QueryShape, has_join};
 
 /// Maximum number of cached shapes.
 const SHAPES_MAX: usize = 500;
 /// Maximum number of plans for one shape. They differ by settings, or by constants that are not plan parameters.
 const TEMPLATES_PER_SHAPE_MAX: usize = 20;
-/// Maximum size of all plans and their keys. [`Template::size_bytes`] estimates the size of a plan.
+/// Maximum size of all plans and their keys. [`PlanTemplate::size_bytes`] estimates the size of a plan.
 const BYTES_MAX: usize = 64 << 20;
 /// Maximum number of remembered texts that occurred once. Each takes 8 bytes in two collections.
 const SEEN_MAX: usize = 4096;
@@ -45,48 +45,48 @@ pub struct PlanCache {
 
 #[derive(Default)]
 struct State {
-    shapes: HashMap<Box<str>, Known>,
+    shapes: HashMap<Box<str>, ShapeEntry>,
     bytes: usize,
-    seen: Seen,
+    seen: RecentHashes,
 }
 
 /// A shape that has occurred more than once.
 #[derive(Default)]
-struct Known {
+struct ShapeEntry {
     /// Plan parameters of the shape; `None` if it was never planned with plan parameters.
-    shape: Option<Arc<Shape>>,
-    templates: HashMap<Box<[u8]>, Kept>,
+    shape: Option<Arc<QueryShape>>,
+    templates: HashMap<Box<[u8]>, CachedTemplate>,
     /// Descriptions of prepared statements. They are evicted with the shape.
-    descriptions: HashMap<Box<[u8]>, Arc<Description>>,
+    descriptions: HashMap<Box<[u8]>, Arc<CachedDescription>>,
     failures: u8,
     used: AtomicU64,
 }
 
-struct Kept {
-    template: Arc<Template>,
+struct CachedTemplate {
+    template: Arc<PlanTemplate>,
     used: AtomicU64,
 }
 
 /// The most recent hashes of statements.
 #[derive(Default)]
-struct Seen {
+struct RecentHashes {
     set: HashSet<u64>,
     order: VecDeque<u64>,
 }
 
 /// The types reported to a client for a prepared statement.
 #[derive(Clone, Debug)]
-pub(crate) struct Description {
-    pub tables: Tables,
+pub(crate) struct CachedDescription {
+    pub tables: PlanTables,
     pub parameters: Vec<SqlType>,
     pub columns: Vec<OutputColumn>,
 }
 
 /// The result of a lookup.
-pub(crate) enum Lookup {
-    Kept(Arc<Template>),
+pub(crate) enum PlanLookup {
+    Hit(Arc<PlanTemplate>),
     /// The statement recurs, but has no valid plan yet. It should get one.
-    Worth,
+    Recurring,
     New,
 }
 
@@ -107,57 +107,57 @@ impl PlanCache {
         self.read().shapes.get(fingerprint.shape()).is_some_and(|known| !known.templates.is_empty())
     }
 
-    pub(crate) fn find(&self, asked: &Asked) -> Lookup {
-        let found = self.look(asked);
-        let counter = if matches!(found, Lookup::Kept(_)) { &self.hits } else { &self.misses };
+    pub(crate) fn find(&self, asked: &PlanRequest) -> PlanLookup {
+        let found = self.lookup(asked);
+        let counter = if matches!(found, PlanLookup::Hit(_)) { &self.hits } else { &self.misses };
         counter.fetch_add(1, Ordering::Relaxed);
         found
     }
 
-    fn look(&self, asked: &Asked) -> Lookup {
+    fn lookup(&self, asked: &PlanRequest) -> PlanLookup {
         let now = self.clock.fetch_add(1, Ordering::Relaxed);
         let key = {
             let state = self.read();
             let Some(known) = state.shapes.get(asked.fingerprint.shape()) else {
                 drop(state);
-                return self.see(asked.fingerprint.shape().as_bytes(), &[]);
+                return self.note_occurrence(asked.fingerprint.shape().as_bytes(), &[]);
             };
             known.used.store(now, Ordering::Relaxed);
             if known.failures >= FAILURES_MAX {
-                return Lookup::New;
+                return PlanLookup::New;
             }
-            let Some(shape) = &known.shape else { return Lookup::Worth };
-            let Some(key) = key_of_values(shape, asked) else { return Lookup::New };
+            let Some(shape) = &known.shape else { return PlanLookup::Recurring };
+            let Some(key) = key_of_values(shape, asked) else { return PlanLookup::New };
             if let Some(kept) = known.templates.get(key.as_slice()) {
                 kept.used.store(now, Ordering::Relaxed);
                 return if kept.template.holds(asked.catalog) {
-                    Lookup::Kept(Arc::clone(&kept.template))
+                    PlanLookup::Hit(Arc::clone(&kept.template))
                 } else {
-                    Lookup::Worth
+                    PlanLookup::Recurring
                 };
             }
             key
         };
-        self.see(asked.fingerprint.shape().as_bytes(), &key)
+        self.note_occurrence(asked.fingerprint.shape().as_bytes(), &key)
     }
 
     /// Remembers a statement's first occurrence. From the second one on, its plan is worth caching.
-    fn see(&self, shape: &[u8], key: &[u8]) -> Lookup {
+    fn note_occurrence(&self, shape: &[u8], key: &[u8]) -> PlanLookup {
         let hash = self.hasher.hash_one((shape, key));
-        if self.write().seen.insert(hash) { Lookup::New } else { Lookup::Worth }
+        if self.write().seen.insert(hash) { PlanLookup::New } else { PlanLookup::Recurring }
     }
 
     /// Caches a plan, and replaces an older one with the same key.
-    pub(crate) fn keep(&self, asked: &Asked, shape: Shape, template: &Arc<Template>) {
+    pub(crate) fn insert_plan(&self, asked: &PlanRequest, shape: QueryShape, template: &Arc<PlanTemplate>) {
         let Some(key) = key_of_values(&shape, asked) else { return };
         let now = self.clock.fetch_add(1, Ordering::Relaxed);
         self.write().change(asked.fingerprint.shape(), now, |known| {
             if known.shape.as_deref() != Some(&shape) {
-                *known = Known { shape: Some(Arc::new(shape)), ..Known::default() };
+                *known = ShapeEntry { shape: Some(Arc::new(shape)), ..ShapeEntry::default() };
             }
             known.failures = 0;
             known.templates.retain(|_, kept| kept.template.has_its_tables(asked.catalog));
-            let kept = Kept { template: Arc::clone(template), used: AtomicU64::new(now) };
+            let kept = CachedTemplate { template: Arc::clone(template), used: AtomicU64::new(now) };
             known.templates.insert(key.into(), kept);
             if known.templates.len() > TEMPLATES_PER_SHAPE_MAX {
                 known.drop_oldest();
@@ -170,24 +170,24 @@ impl PlanCache {
         &self,
         fingerprint: &Fingerprint,
         declared: &[Option<SqlType>],
-        environment: &Environment,
+        environment: &StatementEnvironment,
         catalog: &StatementCatalog,
-    ) -> Option<Arc<Description>> {
+    ) -> Option<Arc<CachedDescription>> {
         let state = self.read();
         let known = state.shapes.get(fingerprint.shape())?;
         let key = key_of_types(known.shape.as_ref()?, fingerprint, declared, environment, catalog)?;
         let found = known.descriptions.get(key.as_slice())?;
-        found.tables.hold(catalog).then(|| Arc::clone(found))
+        found.tables.are_current(catalog).then(|| Arc::clone(found))
     }
 
     /// Caches a description if its shape is cached.
-    pub(crate) fn keep_description(
+    pub(crate) fn insert_description(
         &self,
         fingerprint: &Fingerprint,
         declared: &[Option<SqlType>],
-        environment: &Environment,
+        environment: &StatementEnvironment,
         catalog: &StatementCatalog,
-        description: Description,
+        description: CachedDescription,
     ) {
         let now = self.clock.fetch_add(1, Ordering::Relaxed);
         let mut state = self.write();
@@ -208,7 +208,7 @@ impl PlanCache {
         self.write().change(fingerprint.shape(), now, |known| {
             known.failures = known.failures.saturating_add(1);
             if known.failures >= FAILURES_MAX {
-                *known = Known { failures: known.failures, ..Known::default() };
+                *known = ShapeEntry { failures: known.failures, ..ShapeEntry::default() };
             }
         });
     }
@@ -232,7 +232,7 @@ impl PlanCache {
 
 impl State {
     /// Changes the entry of a shape. Then evicts the least recently used shapes until all limits hold.
-    fn change(&mut self, shape: &str, now: u64, change: impl FnOnce(&mut Known)) {
+    fn change(&mut self, shape: &str, now: u64, change: impl FnOnce(&mut ShapeEntry)) {
         let mut known = self.remove(shape).unwrap_or_default();
         change(&mut known);
         known.used = AtomicU64::new(now);
@@ -245,14 +245,14 @@ impl State {
         }
     }
 
-    fn remove(&mut self, shape: &str) -> Option<Known> {
+    fn remove(&mut self, shape: &str) -> Option<ShapeEntry> {
         let known = self.shapes.remove(shape)?;
         self.bytes -= known.size_bytes(shape);
         Some(known)
     }
 }
 
-impl Known {
+impl ShapeEntry {
     fn drop_oldest(&mut self) {
         let oldest = self.templates.iter().min_by_key(|(_, kept)| kept.used.load(Ordering::Relaxed));
         if let Some(key) = oldest.map(|(key, _)| key.clone()) {
@@ -267,7 +267,7 @@ impl Known {
     }
 }
 
-impl Description {
+impl CachedDescription {
     /// Estimated size.
     fn size_bytes(&self) -> usize {
         let names: usize = self.columns.iter().map(|column| column.name.len()).sum();
@@ -275,7 +275,7 @@ impl Description {
     }
 }
 
-impl Seen {
+impl RecentHashes {
     /// Adds a hash. Returns whether it is new.
     fn insert(&mut self, hash: u64) -> bool {
         if !self.set.insert(hash) {

@@ -17,28 +17,28 @@ use datafusion::physical_plan::ExecutionPlan;
 use datafusion::scalar::ScalarValue;
 use futures::StreamExt;
 use meridian_cluster::CatalogView;
-use meridian_planner_base::environment::Environment;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::evaluation::EvaluationState;
-use meridian_planner_base::outcome::{Outcome, OutputColumn};
-use meridian_planner_binder::types::{OID, Type, Typmod};
-use meridian_planner_catalog::backups::Backups;
+use meridian_planner_base::outcome::{OutputColumn, StatementOutcome};
+use meridian_planner_binder::types::{ExprType, OID, Typmod};
+use meridian_planner_catalog::backups::BackupAccess;
 use meridian_planner_catalog::origins::traced_columns;
-use meridian_planner_catalog::statement_catalog::{Overlay, Past, PolicySubject, StatementCatalog};
+use meridian_planner_catalog::statement_catalog::{AsOfState, CatalogOverlay, PolicySubject, StatementCatalog};
 use meridian_planner_catalog::system::is_system_name;
 use meridian_planner_logical::functions::identifiers::keep_oids;
 use meridian_planner_logical::functions::session::clock_us;
-use meridian_planner_logical::plan::Planning;
+use meridian_planner_logical::plan::StatementPlanner;
 use meridian_planner_logical::row_expressions::constant_of;
 use meridian_planner_logical::spool::StoredRows;
+use meridian_planner_physical::analyze::StatisticsCollector;
 use meridian_planner_physical::heavy::stoppable;
-use meridian_planner_physical::joins::{Options, has_joins, prepare};
+use meridian_planner_physical::joins::{JoinStageOptions, has_joins, prepare};
 use meridian_planner_physical::keyed::KeyedExec;
-use meridian_planner_physical::operators::Texts;
+use meridian_planner_physical::operators::StringLength;
 use meridian_planner_physical::source::{ClusterSource, FragmentSource, ReadStamp};
-use meridian_planner_physical::survey::Surveyor;
-use meridian_planner_physical::table::survey_tables;
-use meridian_planner_syntax::statement::{Query, Statement};
+use meridian_planner_physical::table::analyze_tables;
+use meridian_planner_syntax::statement::{QueryStatement, Statement};
 use meridian_planner_syntax::statements::writes::WriteSyntax;
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_planner_syntax::types::VARCHAR_LENGTH_MAX;
@@ -49,14 +49,14 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use self::lazy::LazyStart;
-use crate::dispatch::{Described, or_texts};
+use crate::dispatch::{StatementDescription, default_to_text};
 use crate::dml::write_statement::syntax_of;
 use crate::plan_cache::has_join;
-use crate::plan_cache::{Asked, Description, Lookup, Tables, Template};
+use crate::plan_cache::{CachedDescription, PlanLookup, PlanRequest, PlanTables, PlanTemplate};
 use crate::session::Session;
 use crate::statement_snapshot::{StatementSnapshot, meta_deadline};
 use crate::stream::{cancellable, check, collect, start};
-use crate::transaction::temporary::Temporary;
+use crate::transaction::temporary::TemporaryTables;
 use meridian_planner_generic::generic_scan::GenericCatalog;
 
 /// A query that is ready to be executed.
@@ -64,24 +64,24 @@ pub(crate) struct PlannedQuery {
     pub columns: Vec<OutputColumn>,
     pub plan: Arc<dyn ExecutionPlan>,
     /// Whether the plan came from the plan cache.
-    pub was_kept: bool,
+    pub was_cached: bool,
     /// Whether the query has row locks, as within a view. The plan would not take them, and must not run.
     pub locks_rows: bool,
 }
 
 impl Session {
-    pub(crate) fn environment(&self) -> Arc<Environment> {
+    pub(crate) fn environment(&self) -> Arc<StatementEnvironment> {
         let statement_us = clock_us();
         let transaction_us = self.transaction.as_ref().map_or(statement_us, |open| open.started_us());
         let format = Arc::new(self.current_settings().format(Some(transaction_us)));
-        Arc::new(Environment {
+        Arc::new(StatementEnvironment {
             settings: Arc::clone(&self.settings),
             notices: Arc::clone(&self.notices),
             notifications: Some(Arc::clone(&self.notifications)),
             read_only: self.is_read_only(),
             user: self.role_name(),
             session_user: self.settings().text("session_authorization").to_owned(),
-            roles: self.code.check_may_set_role("role").is_ok().then(|| Arc::clone(&self.gateway) as _),
+            roles: self.routine_state.check_may_set_role("role").is_ok().then(|| Arc::clone(&self.gateway) as _),
             database: self.database.clone(),
             database_id: self.database_id(),
             pid: self.pid,
@@ -91,7 +91,7 @@ impl Session {
             transaction_us,
             statement_us,
             evaluation: self.evaluation.clone(),
-            variables: self.code.variables(),
+            variables: self.routine_state.variables(),
         })
     }
 
@@ -102,42 +102,45 @@ impl Session {
 
     fn catalog_of(&self, view: Arc<CatalogView>, stamp: ReadStamp) -> StatementCatalog {
         let source = Arc::new(ClusterSource { cluster: self.gateway.cluster.clone(), stamp });
-        let mut overlay = self.transaction.as_ref().map_or_else(Overlay::default, |open| open.overlay().clone());
+        let mut overlay = self.transaction.as_ref().map_or_else(CatalogOverlay::default, |open| open.overlay().clone());
         overlay.follow_intervals(&view);
-        overlay.temporary = self.temporary.as_ref().map(Temporary::namespace);
+        overlay.temporary = self.temporary.as_ref().map(TemporaryTables::namespace);
         overlay.first_view = self.transaction.as_ref().and_then(|open| open.first_view());
-        overlay.past = self.past().map(|past| Past { runs_as: self.role_name(), ..past.clone() });
+        overlay.past = self.past().map(|past| AsOfState { runs_as: self.role_name(), ..past.clone() });
         let path = self.settings().text("search_path").to_owned();
         let schemas = path.split(',').map(|schema| schema.trim().trim_matches('"'));
         let search_path =
             schemas.map(|schema| if schema == "$user" { self.role_name() } else { schema.to_owned() }).collect();
         let committed =
             Arc::new(ClusterSource { cluster: source.cluster.clone(), stamp: ReadStamp { own: None, ..stamp } });
-        let surveyor = Surveyor {
+        let surveyor = StatisticsCollector {
             view: Arc::clone(&view),
             source: Arc::clone(&committed) as Arc<dyn FragmentSource>,
             sizes: committed,
-            context: self.gateway.tasks_for(Texts::None),
+            context: self.gateway.tasks_for(StringLength::None),
             statistics: Arc::clone(&self.gateway.statistics),
             has_fresh_snapshot: stamp.snapshot.0 != 0
-                && self.transaction.as_ref().is_none_or(|open| open.kept_snapshot().is_none()),
+                && self.transaction.as_ref().is_none_or(|open| open.transaction_snapshot().is_none()),
         };
-        self.with_code(StatementCatalog {
-            surveyor: Arc::new(surveyor),
+        self.with_routine_state(StatementCatalog {
+            statistics_collector: Arc::new(surveyor),
             actor: self.actor(&view),
             view: overlay.apply_to(view),
             overlay: Arc::new(overlay),
             source: Arc::clone(&source) as Arc<dyn FragmentSource>,
             is_system_name,
             maintenance: source,
-            backups: Some(Backups { runner: Arc::clone(&self.gateway.backups), notices: Arc::clone(&self.notices) }),
+            backups: Some(BackupAccess {
+                runner: Arc::clone(&self.gateway.backups),
+                notices: Arc::clone(&self.notices),
+            }),
             database: self.database.clone(),
             search_path,
             is_in_view: false,
             view_owner: None,
             policy_subject: PolicySubject::Privileged,
             privileged_reads: Arc::clone(&self.privileged_reads),
-            leaves: self.settings().is_on("meridian.enable_leaves"),
+            uses_scan_strategies: self.settings().is_on("meridian.enable_leaves"),
             settings: Arc::clone(&self.settings),
             activity: Arc::clone(&self.gateway.activity),
             named: self.named.clone(),
@@ -162,7 +165,7 @@ impl Session {
             let (_, version) = cluster.meta.timestamp(meta_deadline()).await?;
             view = cluster.catalog.wait_for(version, meta_deadline()).await?;
         }
-        self.check_workspaces()?;
+        self.check_pending_ddl()?;
         let stamp = ReadStamp { snapshot: 0.into(), version: view.version(), own: None, query: 0 };
         Ok(self.catalog_of(view, stamp))
     }
@@ -170,11 +173,11 @@ impl Session {
     /// Types of a prepared query's parameters and columns, from the plan cache if they are there.
     pub(crate) async fn describe_prepared(
         &mut self,
-        query: &Query,
+        query: &QueryStatement,
         known: &[Option<SqlType>],
     ) -> Result<(Vec<SqlType>, Vec<OutputColumn>), SqlError> {
         let catalog = self.describing_catalog(false).await?;
-        let fingerprint = query.fingerprint().filter(|_| self.keeps_plans() && catalog.overlay.is_empty());
+        let fingerprint = query.fingerprint().filter(|_| self.caches_plans() && catalog.overlay.is_empty());
         let Some(fingerprint) = fingerprint else { return self.describe_query(query.tree()?.as_ref(), known).await };
         let (environment, plans) = (self.environment(), &self.gateway.plans);
         if let Some(kept) = plans.find_description(fingerprint, known, &environment, &catalog) {
@@ -183,11 +186,12 @@ impl Session {
         let tree = query.tree()?;
         if plans.has_plans_of(fingerprint) {
             let generic = GenericCatalog::new(&catalog);
-            let planning = Planning::new(&self.gateway.base, Arc::clone(&environment), &generic);
+            let planning = StatementPlanner::new(&self.gateway.base, Arc::clone(&environment), &generic);
             if let Ok((parameters, columns)) = analyse(planning, &tree, known) {
-                let tables = Tables(generic.into_found());
-                let description = Description { tables, parameters: parameters.clone(), columns: columns.clone() };
-                plans.keep_description(fingerprint, known, &environment, &catalog, description);
+                let tables = PlanTables(generic.into_found());
+                let description =
+                    CachedDescription { tables, parameters: parameters.clone(), columns: columns.clone() };
+                plans.insert_description(fingerprint, known, &environment, &catalog, description);
                 return Ok((parameters, columns));
             }
         }
@@ -207,11 +211,13 @@ impl Session {
         catalog: &StatementCatalog,
         statement: &Statement,
         known: &[Option<SqlType>],
-    ) -> Result<Described, SqlError> {
+    ) -> Result<StatementDescription, SqlError> {
         let (planning, syntax) = (self.planning(catalog), syntax_of(statement)?);
         let key = self.description_key(syntax, known, catalog, planning.environment());
-        if let Some(cached) = key.as_ref().and_then(|key| self.gateway.writes.find::<Described>(&catalog.view, key)) {
-            return Ok(Described::clone(&cached));
+        if let Some(cached) =
+            key.as_ref().and_then(|key| self.gateway.writes.find::<StatementDescription>(&catalog.view, key))
+        {
+            return Ok(StatementDescription::clone(&cached));
         }
         let described = analyse_write(planning, syntax, known)?;
         if let Some(key) = key {
@@ -224,7 +230,7 @@ impl Session {
 
     /// The parameters, counted from 0, that a query compares with OIDs. Drivers look up an unknown type by
     /// `WHERE oid = $1`, and some send the value only as an `oid`.
-    pub fn oid_parameters(&self, query: &Query) -> Result<Vec<usize>, SqlError> {
+    pub fn oid_parameters(&self, query: &QueryStatement) -> Result<Vec<usize>, SqlError> {
         let stamp = ReadStamp { snapshot: 0.into(), version: 0.into(), own: None, query: 0 };
         let catalog = self.catalog_of(self.gateway.cluster.catalog.current(), stamp);
         let tree = query.tree()?;
@@ -248,8 +254,8 @@ impl Session {
         analysis(self, &catalog)
     }
 
-    pub(crate) fn planning<'a>(&'a self, catalog: &'a StatementCatalog) -> Planning<'a> {
-        Planning::new(&self.gateway.base, self.environment(), catalog)
+    pub(crate) fn planning<'a>(&'a self, catalog: &'a StatementCatalog) -> StatementPlanner<'a> {
+        StatementPlanner::new(&self.gateway.base, self.environment(), catalog)
     }
 
     /// The catalog at a new snapshot.
@@ -260,10 +266,10 @@ impl Session {
 
     pub(crate) async fn select(
         &mut self,
-        query: &Query,
+        query: &QueryStatement,
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         let snapshot = self.statement_snapshot(cancel).await?;
         let catalog = self.statement_catalog(&snapshot);
         let environment = self.environment();
@@ -279,50 +285,54 @@ impl Session {
         let schema = plan.schema();
         let rows = self.start_plan(plan, None, cancel).await?;
         let lazy = || self.lazy_start(query, parameters, catalog, &environment, cancel);
-        Ok(Outcome::Rows { columns, schema, rows: self.first_rows(rows, lazy).await?, tag: "SELECT" })
+        Ok(StatementOutcome::Rows { columns, schema, rows: self.first_rows(rows, lazy).await?, tag: "SELECT" })
     }
 
     /// Like [`Self::select`], for COPY TO. That waits for a schema change of its tables.
     pub(crate) async fn select_for_copy(
         &mut self,
-        query: &Query,
+        query: &QueryStatement,
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         let snapshot = self.statement_snapshot(cancel).await?;
         let catalog = self.statement_catalog(&snapshot);
         let environment = self.environment();
         let PlannedQuery { columns, plan, locks_rows, .. } =
             self.plan_by(&catalog, Arc::clone(&environment), &*query.tree()?, &[], cancel).await?;
-        self.check_unclaimed(&snapshot.view)?;
+        self.check_unfenced(&snapshot.view)?;
         if locks_rows {
             return Box::pin(self.dml().run_query(query, &[], cancel)).await;
         }
         let schema = plan.schema();
         let rows = self.start_plan(plan, None, cancel).await?;
         let lazy = || self.lazy_start(query, &[], catalog, &environment, cancel);
-        Ok(Outcome::Rows { columns, schema, rows: self.first_rows(rows, lazy).await?, tag: "SELECT" })
+        Ok(StatementOutcome::Rows { columns, schema, rows: self.first_rows(rows, lazy).await?, tag: "SELECT" })
     }
 
     /// The session may run other statements by the time that this plan is made.
     fn lazy_start(
         &self,
-        query: &Query,
+        query: &QueryStatement,
         parameters: &[ScalarValue],
         catalog: StatementCatalog,
-        environment: &Environment,
+        environment: &StatementEnvironment,
         cancel: &CancellationToken,
     ) -> LazyStart {
         let evaluation = self.evaluation.nested();
-        evaluation.set(EvaluationState { is_lazy: true, stops_early: self.code.is_nested(), ..self.evaluation.get() });
+        evaluation.set(EvaluationState {
+            is_lazy: true,
+            stops_early: self.routine_state.is_nested(),
+            ..self.evaluation.get()
+        });
         let settings = Arc::new(Mutex::new(self.settings().clone()));
-        let environment = Arc::new(Environment { evaluation, settings, ..environment.clone() });
-        let binary_columns = if self.code.is_nested() { Vec::new() } else { self.binary_columns.clone() };
+        let environment = Arc::new(StatementEnvironment { evaluation, settings, ..environment.clone() });
+        let binary_columns = if self.routine_state.is_nested() { Vec::new() } else { self.binary_columns.clone() };
         let (query, parameters) = (query.clone(), parameters.to_vec());
         let gateway = Arc::clone(&self.gateway);
         let options = self.join_options(cancel);
         Box::pin(async move {
             let plan = {
-                let planning = Planning::new(&gateway.base, environment, &catalog).with_parameters(&parameters);
+                let planning = StatementPlanner::new(&gateway.base, environment, &catalog).with_parameters(&parameters);
                 let mut planned = planning.query(&*query.tree()?)?;
                 keep_oids(&mut planned.plan, &binary_columns);
                 planning.optimize(planned)?
@@ -338,13 +348,13 @@ impl Session {
         query: &ast::Query,
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         let PlannedQuery { plan, .. } = self.plan_query(query, parameters, cancel).await?;
         let mut rows = start(plan, &self.gateway, cancel)?;
         while let Some(batch) = rows.next().await {
             batch?;
         }
-        Ok(Outcome::Done { tag: "CALL".to_owned() })
+        Ok(StatementOutcome::Done { tag: "CALL".to_owned() })
     }
 
     pub(crate) async fn plan_query(
@@ -356,7 +366,7 @@ impl Session {
         let snapshot = self.statement_snapshot(cancel).await?;
         let catalog = self.statement_catalog(&snapshot);
         let planned = self.plan_by(&catalog, self.environment(), query, parameters, cancel).await?;
-        self.check_unclaimed(&snapshot.view)?;
+        self.check_unfenced(&snapshot.view)?;
         Ok(planned)
     }
 
@@ -371,9 +381,9 @@ impl Session {
     }
 
     /// Plans a query, with a cached plan if there is one.
-    pub(crate) async fn plan_or_fill(
+    pub(crate) async fn plan_or_reuse(
         &mut self,
-        query: &Query,
+        query: &QueryStatement,
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<PlannedQuery, SqlError> {
@@ -390,28 +400,28 @@ impl Session {
 
     async fn plan_through_cache(
         &mut self,
-        query: &Query,
+        query: &QueryStatement,
         parameters: &[ScalarValue],
         catalog: &StatementCatalog,
-        environment: Arc<Environment>,
+        environment: Arc<StatementEnvironment>,
         cancel: &CancellationToken,
     ) -> Result<PlannedQuery, SqlError> {
         // A cached plan must not depend on tables that only this transaction has created or changed.
-        let fingerprint = query.fingerprint().filter(|_| self.keeps_plans() && catalog.overlay.is_empty());
+        let fingerprint = query.fingerprint().filter(|_| self.caches_plans() && catalog.overlay.is_empty());
         let Some(fingerprint) = fingerprint else {
             return self.plan_by(catalog, environment, query.tree()?.as_ref(), parameters, cancel).await;
         };
         let gateway = Arc::clone(&self.gateway);
-        let asked = Asked {
+        let asked = PlanRequest {
             fingerprint,
             parameters,
             environment: &environment,
             catalog,
             base: &gateway.base,
             change: None,
-            takes_short_way: self.takes_short_way(catalog),
+            takes_fast_path: self.takes_fast_path(catalog),
         };
-        let has_failed = match self.plan_kept(&asked, cancel).await {
+        let has_failed = match self.plan_cached(&asked, cancel).await {
             Ok(Some(planned)) => return Ok(planned),
             Ok(None) => false,
             Err(error) => {
@@ -429,26 +439,26 @@ impl Session {
     }
 
     /// Whether a kept plan may read a row by its key without DataFusion's operators.
-    pub(crate) fn takes_short_way(&self, catalog: &StatementCatalog) -> bool {
-        catalog.leaves && !self.watched.is_explained
+    pub(crate) fn takes_fast_path(&self, catalog: &StatementCatalog) -> bool {
+        catalog.uses_scan_strategies && !self.observed_plans.is_explained
     }
 
-    pub(crate) fn keeps_plans(&self) -> bool {
+    pub(crate) fn caches_plans(&self) -> bool {
         self.settings().is_on("meridian.enable_plan_cache") && self.evaluation.is_eager()
     }
 
     /// Plans a query from the cache; `None` if the cache has no plan for it. After an error the query may still be
     /// planned without the cache.
-    pub(crate) async fn plan_kept(
+    pub(crate) async fn plan_cached(
         &self,
-        asked: &Asked<'_>,
+        asked: &PlanRequest<'_>,
         cancel: &CancellationToken,
     ) -> Result<Option<PlannedQuery>, SqlError> {
         let (template, new) = match self.gateway.plans.find(asked) {
-            Lookup::New => return Ok(None),
-            Lookup::Kept(template) => (template, None),
-            Lookup::Worth => {
-                let (shape, template) = Template::make(asked)?;
+            PlanLookup::New => return Ok(None),
+            PlanLookup::Hit(template) => (template, None),
+            PlanLookup::Recurring => {
+                let (shape, template) = PlanTemplate::make(asked)?;
                 (Arc::new(template), Some(shape))
             }
         };
@@ -457,25 +467,25 @@ impl Session {
             plan => plan?,
         };
         let plan = if has_joins(&plan) { prepare(plan, self.join_options(cancel))? } else { stoppable(plan, cancel)? };
-        let was_kept = new.is_none();
+        let was_cached = new.is_none();
         if let Some(shape) = new {
-            self.gateway.plans.keep(asked, shape, &template);
+            self.gateway.plans.insert_plan(asked, shape, &template);
         }
-        Ok(Some(PlannedQuery { columns: template.columns().to_vec(), plan, was_kept, locks_rows: false }))
+        Ok(Some(PlannedQuery { columns: template.columns().to_vec(), plan, was_cached, locks_rows: false }))
     }
 
     pub(crate) async fn plan_by(
         &self,
         catalog: &StatementCatalog,
-        environment: Arc<Environment>,
+        environment: Arc<StatementEnvironment>,
         query: &ast::Query,
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<PlannedQuery, SqlError> {
         let (locks_rows, plan, columns) = {
-            let planning = Planning::new(&self.gateway.base, environment, catalog).with_parameters(parameters);
+            let planning = StatementPlanner::new(&self.gateway.base, environment, catalog).with_parameters(parameters);
             let mut planned = planning.query(query)?;
-            if !self.code.is_nested() {
+            if !self.routine_state.is_nested() {
                 keep_oids(&mut planned.plan, &self.binary_columns);
             }
             let columns = traced_columns(&planned.plan, planned.columns.clone());
@@ -484,7 +494,7 @@ impl Session {
         };
         check(cancel)?;
         let plan = self.physical(&plan, cancel).await?;
-        Ok(PlannedQuery { columns, plan, was_kept: false, locks_rows })
+        Ok(PlannedQuery { columns, plan, was_cached: false, locks_rows })
     }
 
     pub(crate) async fn physical(
@@ -515,11 +525,11 @@ impl Session {
         Ok(prepare(plan, self.join_options(cancel))?)
     }
 
-    pub(crate) fn join_options(&self, cancel: &CancellationToken) -> Options {
+    pub(crate) fn join_options(&self, cancel: &CancellationToken) -> JoinStageOptions {
         let settings = self.settings();
-        let (leaves, pushes_joins) =
+        let (uses_scan_strategies, pushes_joins) =
             (settings.is_on("meridian.enable_leaves"), settings.is_on("meridian.enable_join_pushdown"));
-        Options { leaves, pushes_joins, cancel: cancel.clone() }
+        JoinStageOptions { uses_scan_strategies, pushes_joins, cancel: cancel.clone() }
     }
 
     /// DataFusion's physical plan, with nothing pushed down.
@@ -545,7 +555,7 @@ impl Session {
         }
         let stamp = ReadStamp { snapshot: 0.into(), version: 0.into(), own: None, query: 0 };
         let catalog = self.catalog_of(self.gateway.cluster.catalog.current(), stamp);
-        let planning = Planning::new(&self.gateway.base, self.environment(), &catalog);
+        let planning = StatementPlanner::new(&self.gateway.base, self.environment(), &catalog);
         let evaluate = |(expr, sql_type): (&ast::Expr, &SqlType)| constant_of(&planning, expr, sql_type);
         arguments.iter().zip(types).map(evaluate).collect()
     }
@@ -565,7 +575,7 @@ impl Session {
         let catalog = self.catalog_now(cancel).await?.without_policies();
         let query = parse_query_text(text)?;
         let PlannedQuery { plan, .. } = self.plan_by(&catalog, self.environment(), &query, &[], cancel).await?;
-        self.check_unclaimed(&catalog.view)?;
+        self.check_unfenced(&catalog.view)?;
         let schema = plan.schema();
         Ok(collect(self.start_plan(plan, guarded, cancel).await?, &schema, &self.gateway).await?.0)
     }
@@ -577,45 +587,45 @@ async fn uncut_plan_in(
     cancel: &CancellationToken,
 ) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
     if has_join(plan)? {
-        cancellable(cancel, survey_tables(plan)).await?;
+        cancellable(cancel, analyze_tables(plan)).await?;
     }
     cancellable(cancel, state.query_planner().create_physical_plan(plan, state)).await
 }
 
 /// The types of a query's parameters and columns.
 pub(crate) fn analyse(
-    planning: Planning,
+    planning: StatementPlanner,
     query: &ast::Query,
     known: &[Option<SqlType>],
 ) -> Result<(Vec<SqlType>, Vec<OutputColumn>), SqlError> {
     let (planning, mut known) = (planning.with_types(known), known.to_vec());
     let planned = planning.query(query)?;
     learn_of(&planning, &mut known);
-    Ok((or_texts(known), traced_columns(&planned.plan, planned.columns)))
+    Ok((default_to_text(known), traced_columns(&planned.plan, planned.columns)))
 }
 
 fn analyse_write(
-    planning: Planning,
+    planning: StatementPlanner,
     syntax: WriteSyntax<'_>,
     known: &[Option<SqlType>],
-) -> Result<Described, SqlError> {
+) -> Result<StatementDescription, SqlError> {
     let planning = planning.with_types(known);
     let bound = planning.bind_write(syntax)?;
     let mut known = known.to_vec();
     bound.cell_parameters.iter().for_each(|(index, sql_type)| learn(&mut known, index + 1, sql_type));
     learn_of(&planning, &mut known);
-    let Some((rows, width)) = bound.main.result() else { return Ok((or_texts(known), None)) };
+    let Some((rows, width)) = bound.main.result() else { return Ok((default_to_text(known), None)) };
     let planned = planning.output(rows, &StoredRows::default())?;
     let mut columns = traced_columns(&planned.plan, planned.columns);
     columns.truncate(width);
-    Ok((or_texts(known), Some(columns)))
+    Ok((default_to_text(known), Some(columns)))
 }
 
 /// Adds the types that the binder has given to parameters, as clients send them.
-pub(crate) fn learn_of(planning: &Planning, known: &mut Vec<Option<SqlType>>) {
-    let sent_as = |of: Option<Type>| match of {
+pub(crate) fn learn_of(planning: &StatementPlanner, known: &mut Vec<Option<SqlType>>) {
+    let sent_as = |of: Option<ExprType>| match of {
         // Values of char(n) lose their padding when they are read. No length may refuse one.
-        Some(of) if *of.innermost() == Type::Char => of.sql_type(Some(Typmod::Length(VARCHAR_LENGTH_MAX))),
+        Some(of) if *of.innermost() == ExprType::Char => of.sql_type(Some(Typmod::Length(VARCHAR_LENGTH_MAX))),
         of => of.map_or(SqlType::Text, |of| of.sql_type(None)),
     };
     let found = planning.parameter_types();

@@ -17,5 +17,5 @@ mod define;
 mod define_trigger;
 
 pub(crate) use self::executor::RoutineExecutor;
-pub(crate) use self::invoke::describe_code;
-pub(crate) use self::state::Code;
+pub(crate) use self::invoke::describe_routine_statement;
+pub(crate) use self::state::RoutineState;

@@ -12,23 +12,23 @@ use std::time::Duration;
 use datafusion::execution::memory_pool::MemoryPool;
 use datafusion::scalar::ScalarValue;
 use futures::future::BoxFuture;
-use meridian_pgtypes::{Encoding, Format};
-use meridian_planner_base::activity::{Kept, KeptKind, Link, Present};
+use meridian_pgtypes::{FormatSettings, TextEncoding};
+use meridian_planner_base::activity::{ClientRegistration, ConnectionLink, ListedStatement, ListedStatementKind};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::evaluation::SharedEvaluation;
 use meridian_planner_base::notifications::SessionNotifications;
-use meridian_planner_base::outcome::{Notice, Notices, Outcome, OutputColumn};
+use meridian_planner_base::outcome::{OutputColumn, SharedNotices, SqlNotice, StatementOutcome};
 use meridian_planner_base::panics::caught;
 use meridian_planner_base::role_memory::limit_kib;
-use meridian_planner_base::settings::{DATA_DIRECTORY, ROLE_MEMORY, Settings};
-use meridian_planner_catalog::actor::Actor;
+use meridian_planner_base::settings::{DATA_DIRECTORY, ROLE_MEMORY, SessionSettings};
+use meridian_planner_catalog::actor::EffectiveRole;
 use meridian_planner_catalog::statement_catalog::NamedTables;
 use meridian_planner_logical::functions::session::clock_us;
 use meridian_planner_syntax::current_database::within_database;
 use meridian_planner_syntax::fingerprint::Fingerprint;
 use meridian_planner_syntax::ignored_clauses::with_ignored_clauses;
 use meridian_planner_syntax::parse::parse_repeated;
-use meridian_planner_syntax::statement::{Query, Statement};
+use meridian_planner_syntax::statement::{QueryStatement, Statement};
 use meridian_proto::database::Database;
 use meridian_proto::sqlstate::{
     DUPLICATE_PREPARED_STATEMENT, INVALID_SQL_STATEMENT_NAME, PROTOCOL_VIOLATION, SUCCESSFUL_COMPLETION,
@@ -38,16 +38,16 @@ use tokio_util::sync::CancellationToken;
 
 use crate::context::GatewayContext;
 use crate::dml::copy::CopyState;
-pub use crate::dml::copy_points::{Rejected, is_about_row};
+pub use crate::dml::copy_points::{RejectedPoint, is_about_row};
 pub use crate::dml::executor::WriteExecutor;
 pub use crate::dml::insert::batch::BatchValues;
-pub use crate::dml::insert::bound_rows::Bound;
-use crate::query::cursors::{CursorLocks, Cursors};
-use crate::query::explain::Watched;
-use crate::routines::Code;
+pub use crate::dml::insert::bound_rows::RawParameters;
+use crate::query::cursors::{CursorLocks, SessionCursors};
+use crate::query::explain::ObservedPlans;
+use crate::routines::RoutineState;
 pub use crate::statement_snapshot::meta_deadline;
 use crate::transaction::open::OpenTransaction;
-use crate::transaction::temporary::Temporary;
+use crate::transaction::temporary::TemporaryTables;
 
 /// Transaction status, as PostgreSQL's message ReadyForQuery reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,7 +62,7 @@ pub enum TransactionStatus {
 
 /// A statement after analysis. It is planned again for each execution, since the catalog may have changed.
 #[derive(Clone)]
-pub struct Prepared {
+pub struct AnalyzedStatement {
     pub statement: Statement,
     /// Types of `$1`, `$2`, ...
     pub parameters: Vec<SqlType>,
@@ -79,35 +79,35 @@ pub struct Session {
     pub(crate) database: String,
     pub(crate) pid: i32,
     /// Entry in the list of sessions; `None` until the session has a process number.
-    pub(crate) present: Option<Present>,
-    pub(crate) settings: Arc<Mutex<Settings>>,
-    pub(crate) prepared: HashMap<String, (Prepared, Option<Arc<Kept>>)>,
-    pub(crate) notices: Notices,
+    pub(crate) registration: Option<ClientRegistration>,
+    pub(crate) settings: Arc<Mutex<SessionSettings>>,
+    pub(crate) prepared: HashMap<String, (AnalyzedStatement, Option<Arc<ListedStatement>>)>,
+    pub(crate) notices: SharedNotices,
     pub(crate) notifications: Arc<SessionNotifications>,
     pub(crate) transaction: Option<OpenTransaction>,
     pub(crate) copy: Option<CopyState>,
     /// Tables that the statement has used; in REPEATABLE READ those of the whole transaction.
     pub(crate) named: NamedTables,
-    pub(crate) temporary: Option<Temporary>,
+    pub(crate) temporary: Option<TemporaryTables>,
     /// Whether pending DDL of the session was aborted, after which it runs no statement.
     pub(crate) is_abandoned: bool,
-    pub(crate) cursors: Cursors,
+    pub(crate) cursors: SessionCursors,
     pub(crate) cursor_locks: CursorLocks,
-    pub(crate) watched: Watched,
+    pub(crate) observed_plans: ObservedPlans,
     /// For each column of the running query, whether it is a named OID that the client wants in binary.
     pub(crate) binary_columns: Vec<bool>,
     /// Number of relations so far that the session could read only with the privileges of a view's owner.
     pub(crate) privileged_reads: Arc<AtomicU64>,
     /// Start of the running statement in microseconds. It lasts over all its attempts.
-    pub(crate) ticket: u64,
+    pub(crate) priority: u64,
     pub(crate) evaluation: SharedEvaluation,
     /// Number of rows that a routine will read of its next query.
     pub(crate) rows_wanted: Option<usize>,
     /// Whether the last ON CONFLICT has met no stored row. The next one is then tried as a plain insert.
     pub(crate) has_free_upsert_keys: bool,
-    pub(crate) code: Code,
+    pub(crate) routine_state: RoutineState,
     /// The role that statements run as, and the catalog version for which its privileges were found.
-    pub(crate) actor: Mutex<Option<(CatalogVersion, Arc<Actor>)>>,
+    pub(crate) actor: Mutex<Option<(CatalogVersion, Arc<EffectiveRole>)>>,
 }
 
 impl Session {
@@ -122,7 +122,7 @@ impl Session {
             !matches!(name.as_str(), "user" | "database" | "replication") && !name.starts_with("_pq_.")
         };
         let startup: Vec<_> = startup.into_iter().filter(ours).collect();
-        let mut settings = Settings::new(&user, &startup)?;
+        let mut settings = SessionSettings::new(&user, &startup)?;
         settings.describe(DATA_DIRECTORY, gateway.activity.directories.data.display().to_string());
         settings.inherit_replication_factor(&gateway.cluster.catalog.current());
         let memory_kib = gateway.cluster.catalog.current().role_by_name(&user).map_or(0, |role| limit_kib(&role));
@@ -139,22 +139,22 @@ impl Session {
         gateway: Arc<GatewayContext>,
         user: String,
         database: String,
-        settings: Arc<Mutex<Settings>>,
+        settings: Arc<Mutex<SessionSettings>>,
     ) -> Self {
-        let cursors = Cursors::default();
+        let cursors = SessionCursors::default();
         let (broker, pool) = (Arc::clone(&gateway.notifications), Arc::clone(&gateway.runtime.memory_pool));
         Self {
-            code: Code::new(&gateway, &cursors),
+            routine_state: RoutineState::new(&gateway, &cursors),
             notifications: Arc::new(SessionNotifications::new(broker, pool, gateway.cluster.meta.database())),
             gateway,
             _shared: None,
             user,
             database,
             pid: 0,
-            present: None,
+            registration: None,
             settings,
             prepared: HashMap::new(),
-            notices: Notices::default(),
+            notices: SharedNotices::default(),
             transaction: None,
             copy: None,
             named: NamedTables::default(),
@@ -163,10 +163,10 @@ impl Session {
 
             cursors,
             cursor_locks: CursorLocks::default(),
-            watched: Watched::default(),
+            observed_plans: ObservedPlans::default(),
             binary_columns: Vec::new(),
             privileged_reads: Arc::default(),
-            ticket: 0,
+            priority: 0,
             evaluation: SharedEvaluation::default(),
             rows_wanted: None,
             has_free_upsert_keys: false,
@@ -183,13 +183,13 @@ impl Session {
     pub fn identify(&mut self, pid: i32, peer: SocketAddr) {
         self.pid = pid;
         let activity = &self.gateway.activity;
-        self.present =
+        self.registration =
             Some(activity.enter(pid, &self.user, self.database_id(), Some(peer), &self.settings, clock_us()));
     }
 
     /// Lets other sessions signal this one.
-    pub fn attach_link(&self, link: Box<dyn Link>) {
-        if let Some(present) = &self.present {
+    pub fn attach_link(&self, link: Box<dyn ConnectionLink>) {
+        if let Some(present) = &self.registration {
             present.attach(link);
         }
     }
@@ -213,14 +213,14 @@ impl Session {
     /// Notes the start of a statement. `query` is its text; `None` if the text was noted before.
     pub fn begin_statement(&self, query: Option<&str>) {
         self.log_duration();
-        if let Some(present) = &self.present {
+        if let Some(present) = &self.registration {
             present.begin(query, clock_us());
         }
     }
 
     /// Notes which statement of a message with several runs next, for the log.
     pub fn note_statement(&self, text: &str) {
-        if let Some(present) = &self.present {
+        if let Some(present) = &self.registration {
             present.note_statement(text);
         }
     }
@@ -246,12 +246,12 @@ impl Session {
         self.gateway.cluster.meta.database()
     }
 
-    pub(crate) fn settings(&self) -> MutexGuard<'_, Settings> {
+    pub(crate) fn settings(&self) -> MutexGuard<'_, SessionSettings> {
         self.settings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The settings, with those that tell a standby brought up to date.
-    pub(crate) fn current_settings(&self) -> MutexGuard<'_, Settings> {
+    pub(crate) fn current_settings(&self) -> MutexGuard<'_, SessionSettings> {
         let (is_standby, mut settings) = (self.gateway.cluster.catalog.current().is_standby(), self.settings());
         settings.note_standby(is_standby);
         settings
@@ -261,12 +261,12 @@ impl Session {
     ///
     /// A statement with a cached plan or binding is not parsed, since both are found by the text.
     pub fn parse(&self, sql: &str) -> Result<Vec<Statement>, SqlError> {
-        let uses_caches = self.keeps_plans();
+        let uses_caches = self.caches_plans();
         if uses_caches
             && let Some(fingerprint) =
                 Fingerprint::of(sql).filter(|fingerprint| self.gateway.plans.has_plans_of(fingerprint))
         {
-            return Ok(vec![Statement::Query(Query::unread(fingerprint))]);
+            return Ok(vec![Statement::Query(QueryStatement::unread(fingerprint))]);
         }
         let earlier = |shape: &str| if uses_caches { self.cached_syntax(shape) } else { None };
         let (statements, ignored) =
@@ -282,21 +282,21 @@ impl Session {
         &'a mut self,
         statement: Statement,
         parameter_types: &'a [Option<SqlType>],
-    ) -> BoxFuture<'a, Result<Prepared, SqlError>> {
+    ) -> BoxFuture<'a, Result<AnalyzedStatement, SqlError>> {
         Box::pin(async move {
             self.check_not_failed(&statement)?;
             let (parameters, columns) = caught(self.describe(&statement, parameter_types)).await?;
-            Ok(Prepared { statement, parameters, columns })
+            Ok(AnalyzedStatement { statement, parameters, columns })
         })
     }
 
     /// Executes a statement. The returned rows must be read before the next call.
     pub fn execute<'a>(
         &'a mut self,
-        prepared: &'a Prepared,
+        prepared: &'a AnalyzedStatement,
         parameters: Vec<ScalarValue>,
         cancel: CancellationToken,
-    ) -> BoxFuture<'a, Result<Outcome, SqlError>> {
+    ) -> BoxFuture<'a, Result<StatementOutcome, SqlError>> {
         Box::pin(async move {
             let binary_columns = std::mem::take(&mut self.binary_columns);
             self.check_not_failed(&prepared.statement)?;
@@ -315,7 +315,11 @@ impl Session {
     }
 
     /// Prepares and executes a statement with a single timestamp, for the simple protocol.
-    pub fn run(&mut self, statement: Statement, cancel: CancellationToken) -> BoxFuture<'_, Result<Outcome, SqlError>> {
+    pub fn run(
+        &mut self,
+        statement: Statement,
+        cancel: CancellationToken,
+    ) -> BoxFuture<'_, Result<StatementOutcome, SqlError>> {
         Box::pin(async move {
             self.check_not_failed(&statement)?;
             self.settings().end_autocommit(true);
@@ -324,7 +328,11 @@ impl Session {
         })
     }
 
-    fn conclude(&self, statement: &Statement, outcome: Result<Outcome, SqlError>) -> Result<Outcome, SqlError> {
+    fn conclude(
+        &self,
+        statement: &Statement,
+        outcome: Result<StatementOutcome, SqlError>,
+    ) -> Result<StatementOutcome, SqlError> {
         // The next transaction may begin before the session rests.
         if matches!(statement, Statement::Commit { .. } | Statement::Rollback { .. }) {
             self.gateway.locks.end(self.pid, true);
@@ -336,21 +344,29 @@ impl Session {
 
     /// Saves a named prepared statement. Parse messages and SQL's PREPARE share one namespace. Fails with 42P05 if the
     /// name is taken.
-    pub fn save_prepared(&mut self, name: &str, prepared: Prepared, is_from_sql: bool) -> Result<(), SqlError> {
+    pub fn save_prepared(
+        &mut self,
+        name: &str,
+        prepared: AnalyzedStatement,
+        is_from_sql: bool,
+    ) -> Result<(), SqlError> {
         if self.prepared.contains_key(name) {
             return Err(SqlError::new(
                 DUPLICATE_PREPARED_STATEMENT,
                 format!("prepared statement \"{name}\" already exists"),
             ));
         }
-        let kind = KeptKind::Statement { types: prepared.parameters.iter().map(SqlType::oid).collect(), is_from_sql };
-        let listed = self.present.as_ref().map(|present| present.list(name, kind));
+        let kind = ListedStatementKind::Statement {
+            types: prepared.parameters.iter().map(SqlType::oid).collect(),
+            is_from_sql,
+        };
+        let listed = self.registration.as_ref().map(|present| present.list(name, kind));
         self.prepared.insert(name.to_owned(), (prepared, listed));
         Ok(())
     }
 
     /// Finds a named prepared statement; fails with 26000 if there is none.
-    pub fn find_prepared(&self, name: &str) -> Result<Prepared, SqlError> {
+    pub fn find_prepared(&self, name: &str) -> Result<AnalyzedStatement, SqlError> {
         let found = self.prepared.get(name).map(|(prepared, _)| prepared.clone());
         found.ok_or_else(|| {
             SqlError::new(INVALID_SQL_STATEMENT_NAME, format!("prepared statement \"{name}\" does not exist"))
@@ -362,13 +378,13 @@ impl Session {
         self.prepared.remove(name).is_some()
     }
 
-    pub fn take_notices(&mut self) -> Vec<Notice> {
+    pub fn take_notices(&mut self) -> Vec<SqlNotice> {
         let notices = self.notices.lock().unwrap_or_else(PoisonError::into_inner).take();
         if notices.is_empty() {
             return notices;
         }
         let settings = self.settings();
-        notices.into_iter().filter(|notice| settings.tells(notice.severity)).collect()
+        notices.into_iter().filter(|notice| settings.sends_severity(notice.severity)).collect()
     }
 
     /// All parameters that are reported to a client when it connects.
@@ -382,13 +398,13 @@ impl Session {
     }
 
     #[must_use]
-    pub fn format(&self) -> Format {
+    pub fn format(&self) -> FormatSettings {
         self.settings().format(self.transaction.as_ref().map(OpenTransaction::started_us))
     }
 
     /// The character encoding of the client's strings.
     #[must_use]
-    pub fn client_encoding(&self) -> Encoding {
+    pub fn client_encoding(&self) -> TextEncoding {
         self.settings().client_encoding()
     }
 
@@ -410,7 +426,7 @@ impl Session {
 
     pub(crate) fn notice(&self, severity: &'static str, sqlstate: &str, message: impl Into<String>) {
         let sqlstate = sqlstate.to_owned();
-        let notice = Notice { severity, sqlstate, message: message.into(), hint: None };
+        let notice = SqlNotice { severity, sqlstate, message: message.into(), hint: None };
         self.notices.lock().unwrap_or_else(PoisonError::into_inner).push(notice);
     }
 
@@ -429,7 +445,7 @@ impl Session {
 
     /// Notes that the session waits for the client's next request. Outside of a transaction this releases everything
     /// that a transaction holds, such as its advisory locks and local settings.
-    pub fn rest(&mut self) {
+    pub fn become_idle(&mut self) {
         self.settings().end_autocommit(true);
         self.log_duration();
         self.cursors.end_request(self.transaction.is_some());
@@ -438,8 +454,8 @@ impl Session {
             self.notifications.finish(None);
         }
         let open = self.transaction.as_ref().filter(|open| open.is_block());
-        if let Some(present) = &self.present {
-            present.rest(
+        if let Some(present) = &self.registration {
+            present.note_idle(
                 open.map(OpenTransaction::started_us),
                 open.is_some_and(OpenTransaction::has_failed),
                 clock_us(),

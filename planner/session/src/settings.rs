@@ -6,9 +6,9 @@ use arrow::array::{ArrayRef, RecordBatch, StringArray};
 use meridian_cluster::CatalogView;
 use meridian_planner_base::environment::RoleSwitch;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::{Outcome, OutputColumn};
-use meridian_planner_base::settings::Settings;
-use meridian_planner_catalog::actor::{Actor, role_id};
+use meridian_planner_base::outcome::{OutputColumn, StatementOutcome};
+use meridian_planner_base::settings::SessionSettings;
+use meridian_planner_catalog::actor::{EffectiveRole, role_id};
 use meridian_planner_syntax::statement::SetValue;
 use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, NO_ACTIVE_SQL_TRANSACTION};
 
@@ -18,7 +18,7 @@ use crate::session::Session;
 use crate::stream::ready;
 
 impl Session {
-    pub(crate) fn set(&mut self, name: &str, value: &SetValue, local: bool) -> Result<Outcome, SqlError> {
+    pub(crate) fn set(&mut self, name: &str, value: &SetValue, local: bool) -> Result<StatementOutcome, SqlError> {
         if local && self.transaction.is_none() {
             self.notice("WARNING", NO_ACTIVE_SQL_TRANSACTION, "SET LOCAL can only be used in transaction blocks");
             // The statement is its own transaction, so only the check of the value remains.
@@ -30,15 +30,15 @@ impl Session {
         self.assign_setting(name, value, local)
     }
 
-    fn assign_setting(&mut self, name: &str, value: &SetValue, local: bool) -> Result<Outcome, SqlError> {
+    fn assign_setting(&mut self, name: &str, value: &SetValue, local: bool) -> Result<StatementOutcome, SqlError> {
         if is_role(name) {
             return self.set_role(name, value, local);
         }
         apply(&mut self.settings(), name, value, local)?;
-        Ok(Outcome::Done { tag: "SET".to_owned() })
+        Ok(StatementOutcome::Done { tag: "SET".to_owned() })
     }
 
-    pub(crate) fn reset(&mut self, name: Option<&str>) -> Result<Outcome, SqlError> {
+    pub(crate) fn reset(&mut self, name: Option<&str>) -> Result<StatementOutcome, SqlError> {
         match name {
             Some(name) if is_role(name) => {
                 self.set_role(name, &SetValue::Default, false)?;
@@ -46,18 +46,18 @@ impl Session {
             Some(name) => self.settings().reset(name, false)?,
             None => self.settings().reset_preferences(),
         }
-        Ok(Outcome::Done { tag: "RESET".to_owned() })
+        Ok(StatementOutcome::Done { tag: "RESET".to_owned() })
     }
 
-    pub(crate) fn show(&mut self, name: &str) -> Result<Outcome, SqlError> {
+    pub(crate) fn show(&mut self, name: &str) -> Result<StatementOutcome, SqlError> {
         let value = self.current_settings().get(name)?;
-        texts(show_columns(name), vec![vec![value]], "SHOW")
+        text_result(show_columns(name), vec![vec![value]], "SHOW")
     }
 
-    pub(crate) fn show_all(&mut self) -> Result<Outcome, SqlError> {
+    pub(crate) fn show_all(&mut self) -> Result<StatementOutcome, SqlError> {
         let all = self.current_settings().all();
         let rows = all.into_iter().map(|setting| vec![setting.name, setting.value, setting.description.to_owned()]);
-        texts(show_all_columns(), rows.collect(), "SHOW")
+        text_result(show_all_columns(), rows.collect(), "SHOW")
     }
 
     /// Name of the role that statements run as.
@@ -68,7 +68,7 @@ impl Session {
     }
 
     /// The role that statements run as, with its privileges in this view.
-    pub(crate) fn actor(&self, view: &CatalogView) -> Arc<Actor> {
+    pub(crate) fn actor(&self, view: &CatalogView) -> Arc<EffectiveRole> {
         let name = self.role_name();
         let mut known = self.actor.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((version, actor)) = &*known
@@ -91,8 +91,8 @@ impl Session {
     }
 
     /// SET ROLE and SET SESSION AUTHORIZATION.
-    pub(crate) fn set_role(&mut self, name: &str, value: &SetValue, local: bool) -> Result<Outcome, SqlError> {
-        self.code.check_may_set_role(name)?;
+    pub(crate) fn set_role(&mut self, name: &str, value: &SetValue, local: bool) -> Result<StatementOutcome, SqlError> {
+        self.routine_state.check_may_set_role(name)?;
         let view = self.gateway.cluster.catalog.current();
         let value = match value {
             SetValue::Default => None,
@@ -101,7 +101,7 @@ impl Session {
         };
         if name == "role" {
             self.gateway.set_role(&mut self.settings(), value.as_deref(), local)?;
-            return Ok(Outcome::Done { tag: "SET".to_owned() });
+            return Ok(StatementOutcome::Done { tag: "SET".to_owned() });
         }
         if let Some(wanted) = &value {
             let (role, actor) = (role_id(&view, wanted)?, actor_named(&view, &self.user));
@@ -112,12 +112,12 @@ impl Session {
         let mut settings = self.settings();
         settings.put(name, value, local);
         self.gateway.set_role(&mut settings, None, local)?;
-        Ok(Outcome::Done { tag: "SET".to_owned() })
+        Ok(StatementOutcome::Done { tag: "SET".to_owned() })
     }
 }
 
 impl RoleSwitch for GatewayContext {
-    fn set_role(&self, settings: &mut Settings, role: Option<&str>, local: bool) -> Result<(), SqlError> {
+    fn set_role(&self, settings: &mut SessionSettings, role: Option<&str>, local: bool) -> Result<(), SqlError> {
         let (view, user) = (self.cluster.catalog.current(), settings.text("session_authorization").to_owned());
         if let Some(wanted) = role
             && !actor_named(&view, &user).is_member(role_id(&view, wanted)?)
@@ -131,8 +131,8 @@ impl RoleSwitch for GatewayContext {
     }
 }
 
-fn actor_named(view: &CatalogView, name: &str) -> Actor {
-    Actor::find(view, name).unwrap_or_else(|| Actor::nobody(name))
+fn actor_named(view: &CatalogView, name: &str) -> EffectiveRole {
+    EffectiveRole::find(view, name).unwrap_or_else(|| EffectiveRole::nobody(name))
 }
 
 /// Whether a parameter decides what the session may do.
@@ -140,7 +140,7 @@ pub(crate) fn is_role(name: &str) -> bool {
     ["role", "session_authorization"].iter().any(|role| name.eq_ignore_ascii_case(role))
 }
 
-pub(crate) fn apply(settings: &mut Settings, name: &str, value: &SetValue, local: bool) -> Result<(), SqlError> {
+pub(crate) fn apply(settings: &mut SessionSettings, name: &str, value: &SetValue, local: bool) -> Result<(), SqlError> {
     match value {
         SetValue::Default => settings.reset(name, local),
         // Only a list of names keeps the quotes of its identifiers.
@@ -155,7 +155,7 @@ fn unquoted(value: &str) -> &str {
 }
 
 pub(crate) fn show_columns(name: &str) -> Vec<OutputColumn> {
-    vec![text_column(&Settings::display_name(name))]
+    vec![text_column(&SessionSettings::display_name(name))]
 }
 
 pub(crate) fn show_all_columns() -> Vec<OutputColumn> {
@@ -163,15 +163,15 @@ pub(crate) fn show_all_columns() -> Vec<OutputColumn> {
 }
 
 /// A result whose columns are strings.
-pub(crate) fn texts(
+pub(crate) fn text_result(
     columns: Vec<OutputColumn>,
     rows: Vec<Vec<String>>,
     tag: &'static str,
-) -> Result<Outcome, SqlError> {
+) -> Result<StatementOutcome, SqlError> {
     let schema = Arc::new(schema_of(&columns));
     let array =
         |index: usize| -> ArrayRef { Arc::new(StringArray::from_iter_values(rows.iter().map(|row| &row[index]))) };
     let arrays = (0..columns.len()).map(array).collect();
     let batch = RecordBatch::try_new(Arc::clone(&schema), arrays)?;
-    Ok(Outcome::Rows { columns, schema, rows: ready(batch), tag })
+    Ok(StatementOutcome::Rows { columns, schema, rows: ready(batch), tag })
 }

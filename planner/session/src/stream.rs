@@ -18,8 +18,8 @@ use meridian_planner_base::errors::canceled;
 use meridian_planner_base::outcome::RowStream;
 use meridian_planner_base::panics::caught;
 use meridian_planner_physical::heavy;
-use meridian_planner_physical::operators::Texts;
-use meridian_planner_physical::texts::texts_of;
+use meridian_planner_physical::operators::StringLength;
+use meridian_planner_physical::strings::stored_strings;
 use meridian_proto::rows::batch_bytes;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
@@ -27,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 use crate::context::GatewayContext;
 
 /// How long a client may leave received rows without asking for more. After that, another statement gets the permit.
-const UNASKED_MAX: Duration = Duration::from_millis(200);
+const UNPOLLED_MAX: Duration = Duration::from_millis(200);
 /// Bytes of collected rows that need no reservation, so that short results pass beside a full pool.
 const UNRESERVED_BYTES: usize = 1 << 20;
 
@@ -58,10 +58,10 @@ pub(crate) fn start(
     gateway: &Arc<GatewayContext>,
     cancel: &CancellationToken,
 ) -> Result<RowStream, SqlError> {
-    let texts = texts_of(plan.as_ref());
+    let texts = stored_strings(plan.as_ref());
     let rows = match texts {
-        Texts::Long => in_turn(plan, Arc::clone(gateway)),
-        Texts::None | Texts::Short => run(plan, gateway, texts)?,
+        StringLength::Long => with_permit(plan, Arc::clone(gateway)),
+        StringLength::None | StringLength::Short => run(plan, gateway, texts)?,
     };
     Ok(with_cancel(rows, cancel.clone()))
 }
@@ -72,11 +72,11 @@ pub(crate) fn start_on_demand(
     gateway: &GatewayContext,
     cancel: &CancellationToken,
 ) -> Result<RowStream, SqlError> {
-    let tasks = gateway.tasks_for(texts_of(plan.as_ref()));
+    let tasks = gateway.tasks_for(stored_strings(plan.as_ref()));
     Ok(with_cancel(execute_stream(plan, tasks)?.map_err(SqlError::from).boxed(), cancel.clone()))
 }
 
-fn run(plan: Arc<dyn ExecutionPlan>, gateway: &GatewayContext, texts: Texts) -> Result<RowStream, SqlError> {
+fn run(plan: Arc<dyn ExecutionPlan>, gateway: &GatewayContext, texts: StringLength) -> Result<RowStream, SqlError> {
     let tasks = gateway.tasks_for(texts);
     Ok(if heavy::is_heavy(plan.as_ref()) {
         heavy::run(plan, tasks, &gateway.heavy)
@@ -87,12 +87,12 @@ fn run(plan: Arc<dyn ExecutionPlan>, gateway: &GatewayContext, texts: Texts) -> 
 
 /// Runs a plan with long strings when it gets a permit, since few such plans may run at once. The permit is released
 /// after the last row, or when the client stops asking for more. So a slow client blocks nobody.
-fn in_turn(plan: Arc<dyn ExecutionPlan>, gateway: Arc<GatewayContext>) -> RowStream {
+fn with_permit(plan: Arc<dyn ExecutionPlan>, gateway: Arc<GatewayContext>) -> RowStream {
     let begin = async move {
-        let permit = Arc::clone(&gateway.turns).acquire_owned().await.map_err(|_| canceled())?;
-        let rows = run(plan, &gateway, Texts::Long)?;
-        let turn = Arc::new(Turn { permit: Mutex::new(Some(permit)), steps: AtomicU64::new(0) });
-        tokio::spawn(end_unless_asked(Arc::downgrade(&turn)));
+        let permit = Arc::clone(&gateway.long_string_permits).acquire_owned().await.map_err(|_| canceled())?;
+        let rows = run(plan, &gateway, StringLength::Long)?;
+        let turn = Arc::new(StreamPermit { permit: Mutex::new(Some(permit)), steps: AtomicU64::new(0) });
+        tokio::spawn(end_unless_polled(Arc::downgrade(&turn)));
         Ok::<_, SqlError>(stream::unfold((rows, turn), |(mut rows, turn)| async move {
             turn.steps.fetch_add(1, Ordering::Relaxed);
             let next = rows.next().await?;
@@ -104,16 +104,16 @@ fn in_turn(plan: Arc<dyn ExecutionPlan>, gateway: Arc<GatewayContext>) -> RowStr
 }
 
 /// The permit of a statement with long strings.
-struct Turn {
+struct StreamPermit {
     permit: Mutex<Option<OwnedSemaphorePermit>>,
     /// Number of requests for rows plus number of answers. It is odd while a request is waiting.
     steps: AtomicU64,
 }
 
-async fn end_unless_asked(turn: Weak<Turn>) {
+async fn end_unless_polled(turn: Weak<StreamPermit>) {
     let mut seen = 1;
     loop {
-        tokio::time::sleep(UNASKED_MAX).await;
+        tokio::time::sleep(UNPOLLED_MAX).await;
         let Some(turn) = turn.upgrade() else { return };
         let steps = turn.steps.load(Ordering::Relaxed);
         if steps.is_multiple_of(2) && steps == seen {

@@ -28,31 +28,31 @@ use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
 use meridian_cluster::split::split;
-use meridian_cluster::{CatalogView, ChunkSizes, Fragment, Maintained, Maintenance};
-use meridian_fragment::{ChunkScanExec, ChunkSource, SortColumn, Want, decode, leaf_of, task_context};
-use meridian_pgtypes::Encoder;
-use meridian_planner_base::environment::Environment;
+use meridian_cluster::{CatalogView, ChunkSizes, MaintenanceKind, MaintenanceOutcome, SendableFragment};
+use meridian_fragment::{ChunkScanExec, ChunkSource, ScanStrategy, SortColumn, decode, leaf_of, task_context};
+use meridian_pgtypes::ValueEncoder;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::fixtures::{environment, view};
 use meridian_planner_base::outcome::OutputColumn;
-use meridian_planner_catalog::statement_catalog::{NamedTables, Overlay, StatementCatalog};
+use meridian_planner_catalog::statement_catalog::{CatalogOverlay, NamedTables, StatementCatalog};
 use meridian_planner_catalog::system::is_system_name;
-use meridian_planner_logical::physical::Planner;
-use meridian_planner_logical::plan::Planning;
+use meridian_planner_logical::physical::MeridianQueryPlanner;
+use meridian_planner_logical::plan::StatementPlanner;
 use meridian_planner_logical::state::base_state;
-use meridian_planner_physical::explain::{Document, Drawing, Shown};
+use meridian_planner_physical::analyze::StatisticsCollector;
+use meridian_planner_physical::explain::{ExplainBuilder, ExplainDocument, ExplainSections};
 use meridian_planner_physical::maintenance::ChunkMaintenance;
-use meridian_planner_physical::prune::Target;
+use meridian_planner_physical::prune::ScanTarget;
 use meridian_planner_physical::rules::distribute;
-use meridian_planner_physical::source::{FragmentSource, PlannedFragment, Traffic};
-use meridian_planner_physical::survey::Surveyor;
+use meridian_planner_physical::source::{FragmentSource, PartitionTraffic, PlannedFragment};
 use meridian_planner_syntax::parse::parse;
 use meridian_planner_syntax::statement::Statement;
-use meridian_proto::command::{Command, Reply};
+use meridian_proto::command::{CommandReply, MetaCommand};
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::{ChunkId, JobId, Refusal, TableId};
 
-use crate::plan_cache::tests::check_kept;
+use crate::plan_cache::tests::check_cached;
 use meridian_planner_generic::generic_scan::ORDER_JOINS;
 
 /// Shards in memory, which record the number of rows that each fragment returned.
@@ -69,7 +69,7 @@ struct Rows(RecordBatch);
 impl ChunkSource for Rows {
     fn open(&self, leaf: &ChunkScanExec) -> Result<SendableRecordBatchStream> {
         let rows = match leaf.want() {
-            Want::Sorted(order) => sorted(&self.0, order)?,
+            ScanStrategy::Sorted(order) => sorted(&self.0, order)?,
             _ => self.0.clone(),
         };
         let batch = rows.project(leaf.projection())?;
@@ -90,10 +90,10 @@ fn sorted(rows: &RecordBatch, order: &[SortColumn]) -> Result<RecordBatch> {
 impl FragmentSource for MemorySource {
     fn open(
         &self,
-        target: Target,
+        target: ScanTarget,
         fragment: Arc<PlannedFragment>,
         _schema: SchemaRef,
-        traffic: Arc<Traffic>,
+        traffic: Arc<PartitionTraffic>,
         _context: Arc<datafusion::execution::TaskContext>,
     ) -> BoxStream<'static, Result<RecordBatch>> {
         let plan = decode(&fragment.encoded().unwrap()).unwrap();
@@ -126,26 +126,30 @@ impl ChunkMaintenance for MemorySource {
         Err(Refusal::Unavailable("there is no cluster".to_owned()))
     }
 
-    fn maintain(&self, chunk: ChunkId, maintenance: Maintenance) -> BoxFuture<'static, Result<Maintained, Refusal>> {
+    fn maintain(
+        &self,
+        chunk: ChunkId,
+        maintenance: MaintenanceKind,
+    ) -> BoxFuture<'static, Result<MaintenanceOutcome, Refusal>> {
         let compressed = Arc::clone(&self.compressed);
         async move {
             let mut compressed = compressed.lock().unwrap();
             let was_compressed = compressed.contains(&chunk);
             let changed = match maintenance {
-                Maintenance::Compress => compressed.insert(chunk),
-                Maintenance::Recompress | Maintenance::Tier => false,
-                Maintenance::Decompress => compressed.remove(&chunk),
+                MaintenanceKind::Compress => compressed.insert(chunk),
+                MaintenanceKind::Recompress | MaintenanceKind::Tier => false,
+                MaintenanceKind::Decompress => compressed.remove(&chunk),
             };
-            Ok(Maintained { changed, was_compressed })
+            Ok(MaintenanceOutcome { changed, was_compressed })
         }
         .boxed()
     }
 
-    fn propose(&self, command: Command) -> BoxFuture<'static, Result<Reply, Refusal>> {
+    fn propose(&self, command: MetaCommand) -> BoxFuture<'static, Result<CommandReply, Refusal>> {
         let reply = match command {
-            Command::DropChunks { chunks, .. } => Reply::Chunks(chunks),
-            Command::AllocateJob => Reply::Job(JobId(1000)),
-            _ => Reply::Done,
+            MetaCommand::DropChunks { chunks, .. } => CommandReply::Chunks(chunks),
+            MetaCommand::AllocateJob => CommandReply::Job(JobId(1000)),
+            _ => CommandReply::Done,
         };
         async move { Ok(reply) }.boxed()
     }
@@ -165,18 +169,18 @@ impl ChunkMaintenance for MemorySource {
 }
 
 /// A session over `metrics` (8 hosts, hourly over 3 days) and `hosts`.
-pub(crate) struct Bench {
+pub(crate) struct QueryHarness {
     pub(crate) base: SessionState,
     pub(crate) catalog: StatementCatalog,
     source: Arc<MemorySource>,
     zone: String,
-    pub(crate) environment: Arc<Environment>,
+    pub(crate) environment: Arc<StatementEnvironment>,
 }
 
 /// The columns of a result, and its rows as strings.
-pub(crate) type Answer = (Vec<OutputColumn>, Vec<Vec<String>>);
+pub(crate) type TextResult = (Vec<OutputColumn>, Vec<Vec<String>>);
 
-impl Bench {
+impl QueryHarness {
     pub(crate) fn new() -> Self {
         Self::in_zone("UTC")
     }
@@ -190,7 +194,7 @@ impl Bench {
         let (returned, compressed) = (Mutex::default(), Arc::default());
         let source = Arc::new(MemorySource { view: Arc::clone(&view), tables, returned, compressed });
         let environment = environment(zone);
-        let surveyor = Surveyor {
+        let surveyor = StatisticsCollector {
             view: Arc::clone(&view),
             source: Arc::clone(&source) as Arc<dyn FragmentSource>,
             sizes: Arc::clone(&source) as Arc<dyn ChunkMaintenance>,
@@ -199,10 +203,10 @@ impl Bench {
             has_fresh_snapshot: true,
         };
         let catalog = StatementCatalog {
-            surveyor: Arc::new(surveyor),
-            actor: Arc::new(meridian_planner_catalog::actor::Actor::superuser()),
+            statistics_collector: Arc::new(surveyor),
+            actor: Arc::new(meridian_planner_catalog::actor::EffectiveRole::superuser()),
             view,
-            overlay: Arc::new(Overlay::default()),
+            overlay: Arc::new(CatalogOverlay::default()),
             source: Arc::clone(&source) as Arc<dyn FragmentSource>,
             is_system_name,
             maintenance: Arc::clone(&source) as Arc<dyn ChunkMaintenance>,
@@ -213,14 +217,15 @@ impl Bench {
             view_owner: None,
             policy_subject: Default::default(),
             privileged_reads: Arc::default(),
-            leaves: true,
+            uses_scan_strategies: true,
             settings: Arc::clone(&environment.settings),
             activity: Arc::default(),
             named: NamedTables::default(),
             deferred: None,
             is_in_block: false,
         };
-        let base = base_state(Arc::new(RuntimeEnv::default()), Arc::new(Planner), Arc::new(ORDER_JOINS), 2);
+        let base =
+            base_state(Arc::new(RuntimeEnv::default()), Arc::new(MeridianQueryPlanner), Arc::new(ORDER_JOINS), 2);
         Self { base, catalog, source, zone: zone.to_owned(), environment }
     }
 
@@ -236,39 +241,39 @@ impl Bench {
         let query = match parse(sql)?.remove(0) {
             Statement::Query(query) => query.tree()?,
             Statement::Call(query, _) => query,
-            Statement::Refused(error) => return Err(error),
+            Statement::Rejected(error) => return Err(error),
             other => panic!("{sql}: {other:?}"),
         };
         let planning =
-            Planning::new(&self.base, Arc::clone(&self.environment), &self.catalog).with_parameters(parameters);
+            StatementPlanner::new(&self.base, Arc::clone(&self.environment), &self.catalog).with_parameters(parameters);
         let planned = planning.query(&query)?;
         let (columns, plan) = (planned.columns.clone(), planning.optimize(planned)?);
         let physical = self.base.query_planner().create_physical_plan(&plan, &self.base);
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        Ok((columns, distribute(runtime.block_on(physical)?, self.catalog.leaves)?))
+        Ok((columns, distribute(runtime.block_on(physical)?, self.catalog.uses_scan_strategies)?))
     }
 
     /// The result of a new plan. Checks that a cached plan returns the same.
     /// The answer of `EXPLAIN (COSTS OFF)`.
-    fn explain(&self, sql: &str) -> Document {
+    fn explain(&self, sql: &str) -> ExplainDocument {
         let (_, plan) = self.plan(sql).unwrap();
         let text_of = |value: &_, of: &_| crate::query::explain::text_of(value, of, &self.environment.format);
-        let root = Drawing::new(&self.catalog.view, Shown::default(), &text_of, &[&plan]).query(&plan);
-        Document { root, ..Document::default() }
+        let root = ExplainBuilder::new(&self.catalog.view, ExplainSections::default(), &text_of, &[&plan]).query(&plan);
+        ExplainDocument { root, ..ExplainDocument::default() }
     }
 
-    pub(crate) fn rows(&self, sql: &str) -> Result<Answer, SqlError> {
+    pub(crate) fn rows(&self, sql: &str) -> Result<TextResult, SqlError> {
         let answer = self.rows_by_new_plan(sql);
-        check_kept(self, sql, &answer);
+        check_cached(self, sql, &answer);
         answer
     }
 
-    pub(crate) fn rows_by_new_plan(&self, sql: &str) -> Result<Answer, SqlError> {
+    pub(crate) fn rows_by_new_plan(&self, sql: &str) -> Result<TextResult, SqlError> {
         let (columns, plan) = self.plan(sql)?;
         self.run(columns, plan)
     }
 
-    pub(crate) fn run(&self, columns: Vec<OutputColumn>, plan: Arc<dyn ExecutionPlan>) -> Result<Answer, SqlError> {
+    pub(crate) fn run(&self, columns: Vec<OutputColumn>, plan: Arc<dyn ExecutionPlan>) -> Result<TextResult, SqlError> {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let batches = runtime.block_on(collect(plan, self.base.task_ctx()))?;
         let format = environment(&self.zone).format.clone();
@@ -277,10 +282,10 @@ impl Bench {
             let encoders: Vec<_> = columns
                 .iter()
                 .zip(batch.columns())
-                .map(|(c, array)| Encoder::new(&c.sql_type, array, &format))
+                .map(|(c, array)| ValueEncoder::new(&c.sql_type, array, &format))
                 .collect();
             for row in 0..batch.num_rows() {
-                let cell = |encoder: &Encoder| {
+                let cell = |encoder: &ValueEncoder| {
                     let mut text = BytesMut::new();
                     if encoder.is_null(row) {
                         return "NULL".to_owned();
@@ -295,7 +300,7 @@ impl Bench {
     }
 
     /// Rows in the format `a|b`, as psql prints them with -At.
-    fn texts(&self, sql: &str) -> Vec<String> {
+    fn strings(&self, sql: &str) -> Vec<String> {
         match self.rows(sql) {
             Ok((_, rows)) => rows.into_iter().map(|row| row.join("|")).collect(),
             Err(error) => panic!("{sql}: {error:?}"),

@@ -20,12 +20,12 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use meridian_cluster::LockWait;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_catalog::statement_catalog::NamedTables;
 use meridian_planner_logical::functions::session::clock_us;
 use meridian_planner_physical::source::ReadStamp;
-use meridian_planner_syntax::statement::{Isolation, Statement, TransactionModes};
-use meridian_proto::command::Command;
+use meridian_planner_syntax::statement::{SqlIsolation, Statement, TransactionModes};
+use meridian_proto::command::MetaCommand;
 use meridian_proto::sqlstate::{
     ACTIVE_SQL_TRANSACTION, IN_FAILED_SQL_TRANSACTION, INTERNAL_ERROR, NO_ACTIVE_SQL_TRANSACTION,
     READ_ONLY_SQL_TRANSACTION,
@@ -33,7 +33,7 @@ use meridian_proto::sqlstate::{
 use meridian_proto::{CommandId, Refusal};
 use tokio_util::sync::CancellationToken;
 
-use self::open::{Extent, Health, OpenTransaction, end_pending};
+use self::open::{OpenTransaction, TransactionExtent, TransactionHealth, end_pending};
 use crate::session::{Session, TransactionStatus};
 use crate::statement_snapshot::{StatementSnapshot, meta_deadline};
 use crate::stream::cancellable;
@@ -52,7 +52,7 @@ impl Session {
     /// Sync.
     pub async fn begin_implicit(&mut self) {
         if self.transaction.is_none() {
-            self.open(Extent::Message);
+            self.open(TransactionExtent::Message);
         }
     }
 
@@ -75,16 +75,16 @@ impl Session {
         Box::pin(async move {
             self.copy = None;
             // A query that fails while its rows are sent has committed nothing, so its notifications are not in doubt.
-            let is_uncommitted = !self.code.is_in_write();
-            self.code.reset();
+            let is_uncommitted = !self.routine_state.is_in_write();
+            self.routine_state.reset();
             if let Some(open) = &mut self.transaction {
                 open.drop_statement();
             }
             match &mut self.transaction {
                 // ROLLBACK TO may need the transaction's whole state.
-                Some(open) if !open.savepoints.is_empty() => open.health = Health::Failed,
+                Some(open) if !open.savepoints.is_empty() => open.health = TransactionHealth::Failed,
                 Some(open) if open.is_block() => {
-                    open.health = Health::Failed;
+                    open.health = TransactionHealth::Failed;
                     self.cursors.end(false);
                     // Nothing can be committed any more, so others need not wait for the ROLLBACK.
                     open.discard(&self.gateway).await;
@@ -111,7 +111,7 @@ impl Session {
         ))
     }
 
-    pub(crate) fn open(&mut self, extent: Extent) {
+    pub(crate) fn open(&mut self, extent: TransactionExtent) {
         self.settings().begin();
         self.named = NamedTables::default();
         self.transaction = Some(OpenTransaction::new(extent, clock_us()));
@@ -122,16 +122,16 @@ impl Session {
         modes: &TransactionModes,
         start: bool,
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         match &mut self.transaction {
             // Earlier statements of the same message become part of the transaction.
-            Some(open) if !open.is_block() => open.extent = Extent::Block,
+            Some(open) if !open.is_block() => open.extent = TransactionExtent::Block,
             Some(_) => self.notice("WARNING", ACTIVE_SQL_TRANSACTION, "there is already a transaction in progress"),
-            None => self.open(Extent::Block),
+            None => self.open(TransactionExtent::Block),
         }
         self.set_transaction(modes, cancel).await?;
         let tag = if start { "START TRANSACTION" } else { "BEGIN" };
-        Ok(Outcome::Done { tag: tag.to_owned() })
+        Ok(StatementOutcome::Done { tag: tag.to_owned() })
     }
 
     pub(crate) async fn set_transaction(
@@ -180,11 +180,11 @@ impl Session {
         self.transaction.is_some() && self.isolation().keeps_snapshot()
     }
 
-    fn isolation(&self) -> Isolation {
+    fn isolation(&self) -> SqlIsolation {
         if self.past().is_some() {
-            return Isolation::RepeatableRead;
+            return SqlIsolation::RepeatableRead;
         }
-        Isolation::parse(self.settings().text("transaction_isolation")).unwrap_or(Isolation::ReadCommitted)
+        SqlIsolation::parse(self.settings().text("transaction_isolation")).unwrap_or(SqlIsolation::ReadCommitted)
     }
 
     pub(crate) fn is_read_only(&self) -> bool {
@@ -202,7 +202,7 @@ impl Session {
         Ok(())
     }
 
-    pub(crate) async fn end(&mut self, commits: bool, chain: bool) -> Result<Outcome, SqlError> {
+    pub(crate) async fn end(&mut self, commits: bool, chain: bool) -> Result<StatementOutcome, SqlError> {
         let Some(open) = &self.transaction else {
             if chain {
                 let what = if commits { "COMMIT" } else { "ROLLBACK" };
@@ -212,7 +212,7 @@ impl Session {
                 ));
             }
             self.notice("WARNING", NO_ACTIVE_SQL_TRANSACTION, "there is no transaction in progress");
-            return Ok(Outcome::Done { tag: if commits { "COMMIT" } else { "ROLLBACK" }.to_owned() });
+            return Ok(StatementOutcome::Done { tag: if commits { "COMMIT" } else { "ROLLBACK" }.to_owned() });
         };
         let (failed, implicit) = (open.has_failed(), !open.is_block());
         if implicit {
@@ -224,18 +224,18 @@ impl Session {
             read_only: Some(self.is_read_only()),
             as_of: None,
         });
-        let mark = self.past().map(|past| past.mark);
+        let mark = self.past().map(|past| past.time_entry);
         if commits {
             self.commit().await?;
         } else {
             self.rollback().await;
         }
         if let Some(modes) = modes {
-            self.open(Extent::Block);
+            self.open(TransactionExtent::Block);
             self.set_modes(&modes, false)?;
             mark.map_or(Ok(()), |mark| self.read_at(mark))?;
         }
-        Ok(Outcome::Done { tag: if commits { "COMMIT" } else { "ROLLBACK" }.to_owned() })
+        Ok(StatementOutcome::Done { tag: if commits { "COMMIT" } else { "ROLLBACK" }.to_owned() })
     }
 
     pub(crate) async fn commit(&mut self) -> Result<(), SqlError> {
@@ -255,11 +255,11 @@ impl Session {
     }
 
     async fn before_commit(&mut self) -> Result<(), SqlError> {
-        self.check_workspaces_at_commit().await?;
+        self.check_pending_ddl_at_commit().await?;
         self.cursors.hold().await?;
         let Some(open) = &mut self.transaction else { return Ok(()) };
-        open.settle();
-        let has_ddl = !open.ddl.is_empty() || open.workspace.is_some() || !open.overlay.dropped_chunks.is_empty();
+        open.absorb_deferred();
+        let has_ddl = !open.ddl.is_empty() || open.pending_ddl.is_some() || !open.overlay.dropped_chunks.is_empty();
         if !has_ddl && open.deferral.is_empty() && !self.acts_on_commit() {
             self.notifications.prepare(meta_deadline()).await?;
             return self.dml().end_run(true).await;
@@ -270,23 +270,23 @@ impl Session {
         self.notifications.prepare(meta_deadline()).await?;
         Box::pin(self.check_still_empty()).await?;
         self.open_mut()?.drop_chunks_at_commit()?;
-        Box::pin(self.prepare_workspace()).await
+        Box::pin(self.prepare_pending_ddl()).await
     }
 
     async fn commit_open(&mut self, open: OpenTransaction) -> Result<(), SqlError> {
-        let OpenTransaction { writes, workspace, mut ddl, .. } = open;
+        let OpenTransaction { writes, pending_ddl, mut ddl, .. } = open;
         let cluster = &self.gateway.cluster;
         end_pending(&self.gateway, &mut ddl);
         let sealed = self.seal_for(&mut ddl).await?;
-        let committed = match workspace {
-            Some(workspace) => {
-                writes.unwrap_or_else(|| self.gateway.transactions.begin()).commit_with(workspace, ddl).await
+        let committed = match pending_ddl {
+            Some(pending_ddl) => {
+                writes.unwrap_or_else(|| self.gateway.transactions.begin()).commit_with(pending_ddl, ddl).await
             }
             // The transaction has either DDL or rows. Its locks end last.
             None => {
                 async {
                     if !ddl.is_empty() {
-                        cluster.meta.propose(Command::Batch(ddl), meta_deadline()).await?;
+                        cluster.meta.propose(MetaCommand::Batch(ddl), meta_deadline()).await?;
                     }
                     if let Some(writes) = writes {
                         writes.commit().await?;
@@ -335,13 +335,13 @@ impl Session {
             ),
             None => cancellable(cancel, self.gateway.transactions.snapshot(meta_deadline())).await?,
         };
-        self.check_workspaces()?;
+        self.check_pending_ddl()?;
         if keeps && self.transaction.as_ref().is_some_and(|open| open.snapshot.is_none()) {
             view.check_replayed()?;
         }
         let mut command = CommandId(0);
         if let Some(open) = &mut self.transaction {
-            open.settle();
+            open.absorb_deferred();
             if keeps && let Some(table) = self.named.changed_in(&view) {
                 return Err(Refusal::Conflict(format!("table \"{table}\" was dropped or changed")).into());
             }
@@ -367,7 +367,7 @@ impl Session {
     }
 
     pub(crate) fn is_alone(&self) -> bool {
-        self.transaction.as_ref().is_none_or(|open| open.extent == Extent::Statement)
+        self.transaction.as_ref().is_none_or(|open| open.extent == TransactionExtent::Statement)
     }
 
     /// Whether the session is between BEGIN and the end of that transaction.
@@ -391,8 +391,8 @@ impl Session {
     }
 }
 
-fn check_isolation(isolation: Isolation) -> Result<(), SqlError> {
-    if isolation == Isolation::Serializable {
+fn check_isolation(isolation: SqlIsolation) -> Result<(), SqlError> {
+    if isolation == SqlIsolation::Serializable {
         return Err(SqlError::unsupported("isolation level SERIALIZABLE is not supported")
             .with_hint("REPEATABLE READ is snapshot isolation."));
     }

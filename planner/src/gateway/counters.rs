@@ -11,9 +11,9 @@ const CLASSES_MAX: usize = 64;
 
 /// A number that many connections change concurrently.
 #[derive(Debug, Default)]
-pub struct Counter(AtomicU64);
+pub struct AtomicCounter(AtomicU64);
 
-impl Counter {
+impl AtomicCounter {
     pub fn add(&self, amount: u64) {
         self.0.fetch_add(amount, Ordering::Relaxed);
     }
@@ -29,32 +29,32 @@ impl Counter {
 }
 
 #[derive(Debug, Default)]
-pub struct Counters {
+pub struct GatewayCounters {
     /// Number of clients that are connected and have finished their start-up.
-    pub connections_open: Counter,
+    pub connections_open: AtomicCounter,
     /// Number of clients that have finished their start-up.
-    pub connections: Counter,
+    pub connections: AtomicCounter,
     /// Number of clients that were rejected at start-up, for any reason.
-    pub connections_refused: Counter,
+    pub connections_refused: AtomicCounter,
     /// Number of started statements.
-    pub statements: Counter,
+    pub statements: AtomicCounter,
     /// Number of rows sent to clients, including COPY TO STDOUT.
-    pub rows_sent: Counter,
+    pub rows_sent: AtomicCounter,
     /// Number of rows written by COPY FROM STDIN.
-    pub rows_copied: Counter,
+    pub rows_copied: AtomicCounter,
     /// Numbers of errors sent to clients, by the class of their SQLSTATE.
     errors: Mutex<BTreeMap<String, u64>>,
     /// Numbers of HTTP requests that were stored, that their senders discard, and that their senders repeat.
-    pub ingest_accepted: Counter,
-    pub ingest_rejected: Counter,
-    pub ingest_failed: Counter,
+    pub ingest_accepted: AtomicCounter,
+    pub ingest_rejected: AtomicCounter,
+    pub ingest_failed: AtomicCounter,
     /// Number of cancel requests that met a running statement.
-    pub cancels: Counter,
-    pub bytes_received: Counter,
-    pub bytes_sent: Counter,
+    pub cancels: AtomicCounter,
+    pub bytes_received: AtomicCounter,
+    pub bytes_sent: AtomicCounter,
 }
 
-impl Counters {
+impl GatewayCounters {
     pub fn note_error(&self, error: &SqlError) {
         let mut errors = self.errors.lock().unwrap_or_else(PoisonError::into_inner);
         let class = error.sqlstate.get(..2).filter(|class| errors.len() < CLASSES_MAX || errors.contains_key(*class));

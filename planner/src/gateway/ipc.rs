@@ -27,12 +27,12 @@ const CONTINUATION: u32 = u32::MAX;
 
 /// Decodes the messages of one stream, in their order.
 #[derive(Default)]
-pub struct Decoder {
+pub struct IpcDecoder {
     schema: Option<SchemaRef>,
     dictionaries: HashMap<i64, ArrayRef>,
 }
 
-impl Decoder {
+impl IpcDecoder {
     /// Returns the rows of a message. The schema gives an empty batch, a dictionary none.
     pub fn decode(&mut self, header: &[u8], body: Bytes) -> Result<Option<RecordBatch>, SqlError> {
         // Arrow panics on some messages that it could not have written itself.
@@ -66,12 +66,12 @@ impl Decoder {
 
 /// Joins the batches of one stream, within the limit for a single batch.
 #[derive(Default)]
-pub struct Joined {
+pub struct BatchConcatenator {
     batches: Vec<RecordBatch>,
     bytes: usize,
 }
 
-impl Joined {
+impl BatchConcatenator {
     pub fn push(&mut self, batch: RecordBatch) -> Result<(), SqlError> {
         self.bytes += batch_bytes(&batch);
         // An empty batch only carries the schema. Without it, a single batch is joined without a copy.
@@ -88,7 +88,7 @@ impl Joined {
 
 /// Decodes a whole stream into one batch; `None` for no bytes.
 pub fn decode_stream(mut bytes: Bytes) -> Result<Option<RecordBatch>, SqlError> {
-    let (mut decoder, mut joined) = (Decoder::default(), Joined::default());
+    let (mut decoder, mut joined) = (IpcDecoder::default(), BatchConcatenator::default());
     while !bytes.is_empty() {
         if bytes.try_get_u32_le() != Ok(CONTINUATION) {
             return Err(malformed("expected the start of a message"));

@@ -9,16 +9,16 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_base::schedule::{after_failure, after_success, length_us};
-use meridian_planner_base::supervision::Supervision;
+use meridian_planner_base::supervision::StatementSupervision;
 use meridian_planner_catalog::actor::role_name;
 use meridian_planner_catalog::timescale::catalog_functions::call_of;
 use meridian_planner_logical::functions::session::clock_us;
 use meridian_planner_session::context::GatewayContext;
 use meridian_planner_session::session::{Session, meta_deadline};
-use meridian_proto::command::{Command, JobFailure};
-use meridian_proto::job::{Job, Lease};
+use meridian_proto::command::{JobFailure, MetaCommand};
+use meridian_proto::job::{Job, JobLease};
 use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_CATALOG_NAME, QUERY_CANCELED, UNDEFINED_OBJECT};
 use meridian_proto::{JobId, Refusal, TimeUs};
 use tokio::task::JoinSet;
@@ -69,13 +69,13 @@ async fn follow_leases(context: &Arc<GatewayContext>, tasks: &mut JoinSet<()>, c
 }
 
 /// The lease that names this process. An older view could still show the node's previous incarnation.
-async fn own_lease(context: &GatewayContext) -> Lease {
+async fn own_lease(context: &GatewayContext) -> JobLease {
     loop {
         if let Ok((_, version)) = context.cluster.meta.timestamp(meta_deadline()).await
             && let Ok(view) = context.cluster.catalog.wait_for(version, meta_deadline()).await
             && let Some(node) = view.node(context.node)
         {
-            return Lease { node: node.id, incarnation: node.incarnation };
+            return JobLease { node: node.id, incarnation: node.incarnation };
         }
         sleep(PAUSE).await;
     }
@@ -114,7 +114,8 @@ async fn execute(context: &Arc<GatewayContext>, job: &Job, lost: &CancellationTo
     let mut session = Session::new(Arc::clone(context), owner, database, settings)?;
     let cancel = CancellationToken::new();
     let longest = u64::try_from(length_us(job.schedule.runtime_max)).ok().filter(|us| *us > 0);
-    let supervision = Supervision::begin(cancel.clone(), longest.map(Duration::from_micros), session.memory_pool());
+    let supervision =
+        StatementSupervision::begin(cancel.clone(), longest.map(Duration::from_micros), session.memory_pool());
     let supervised = async { supervision.run(pin!(run_statement(&mut session, &statement, &cancel))).await };
     let ended = tokio::select! {
         ended = supervised => ended.map_err(|error| supervision.failure().unwrap_or(error)),
@@ -134,7 +135,7 @@ async fn execute(context: &Arc<GatewayContext>, job: &Job, lost: &CancellationTo
 async fn run_statement(session: &mut Session, text: &str, cancel: &CancellationToken) -> Result<(), SqlError> {
     for statement in session.parse(text)? {
         // CALL has no rows.
-        let _: Outcome = session.run(statement, cancel.clone()).await?;
+        let _: StatementOutcome = session.run(statement, cancel.clone()).await?;
     }
     Ok(())
 }
@@ -151,7 +152,7 @@ async fn finish(context: &GatewayContext, job: &Job, run: u64, failure: Option<J
             None => after_success(&newest.schedule, at),
             Some(_) => after_failure(&newest.schedule, at, newest.history.failures_in_a_row + 1),
         };
-        let command = Command::FinishJob { id: job.id, run, at, next_start, failure: failure.clone() };
+        let command = MetaCommand::FinishJob { id: job.id, run, at, next_start, failure: failure.clone() };
         match context.cluster.meta.propose(command, meta_deadline()).await {
             Ok(_) => return,
             Err(refusal @ (Refusal::Unavailable(_) | Refusal::OutcomeUnknown(_))) => {

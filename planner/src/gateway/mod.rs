@@ -9,7 +9,7 @@ mod recording;
 mod jobs;
 pub mod pg;
 pub mod sessions;
-mod workspaces;
+mod abandoned_ddl;
 
 mod ipc;
 
@@ -25,7 +25,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_planner_base::notifications::NotificationBroker;
-use meridian_planner_base::usage::Usage;
+use meridian_planner_base::usage::SessionStatistics;
 use meridian_planner_catalog::long_names::has_name;
 use meridian_planner_session::context::GatewayContext;
 use meridian_planner_session::plan_cache::PlanCache;
@@ -35,8 +35,8 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-pub use self::counters::Counters;
-pub use self::pg::Admission;
+pub use self::counters::GatewayCounters;
+pub use self::pg::LoginChecks;
 
 /// Default limit of connected clients.
 pub const CONNECTIONS_MAX: usize = 1000;
@@ -54,13 +54,13 @@ pub struct GatewayOptions {
     pub message_bytes_max: usize,
     /// Memory for the parsed series of line protocol and remote write.
     pub series_cache_bytes: usize,
-    pub admission: Admission,
+    pub admission: LoginChecks,
     pub drain: Duration,
 }
 
 impl GatewayOptions {
     #[must_use]
-    pub fn new(sql_listener: TcpListener, context: Arc<GatewayContext>, admission: Admission) -> Self {
+    pub fn new(sql_listener: TcpListener, context: Arc<GatewayContext>, admission: LoginChecks) -> Self {
         Self {
             sql_listener,
             context,
@@ -75,9 +75,9 @@ impl GatewayOptions {
 
 /// A running gateway. Dropping it stops accepting clients, and closes connections without waiting for them.
 pub struct Gateway {
-    counters: Arc<Counters>,
+    counters: Arc<GatewayCounters>,
     plans: Arc<PlanCache>,
-    usage: Arc<Usage>,
+    usage: Arc<SessionStatistics>,
     notifications: Arc<NotificationBroker>,
     closing: CancellationToken,
     accepting: Option<JoinHandle<()>>,
@@ -89,7 +89,7 @@ pub struct Gateway {
 /// Starts to serve SQL clients, and the `connections` of gRPC and HTTP. Must be called within a tokio runtime.
 #[must_use]
 pub fn start(options: GatewayOptions, connections: mpsc::Receiver<TcpStream>) -> Gateway {
-    let counters = Arc::new(Counters::default());
+    let counters = Arc::new(GatewayCounters::default());
     let closing = CancellationToken::new();
     let GatewayOptions {
         sql_listener,
@@ -110,12 +110,13 @@ pub fn start(options: GatewayOptions, connections: mpsc::Receiver<TcpStream>) ->
     let (notifications, broker) = (Arc::clone(&context.notifications), Arc::clone(&context.notifications));
     tokio::spawn(ended.clone().run_until_cancelled_owned(async move { broker.run().await }));
     let (counted, stopped) = (Arc::clone(&counters), closing.clone());
-    tokio::spawn(closing.clone().run_until_cancelled_owned(workspaces::end_abandoned(Arc::clone(&context))));
+    tokio::spawn(closing.clone().run_until_cancelled_owned(abandoned_ddl::end_abandoned(Arc::clone(&context))));
     tokio::spawn(closing.clone().run_until_cancelled_owned(recording::keep_history(Arc::clone(&context))));
     let jobs = tokio::spawn(jobs::run(Arc::clone(&context), closing.clone(), drain));
-    let door = Arc::new(pg::Door::new(context, counted, connections_max, message_bytes_max, admission, stopped));
-    let calls = tokio::spawn(port::serve(Arc::clone(&door), connections, series_cache_bytes, drain));
-    let accepting = tokio::spawn(pg::accept(door, sql_listener, drain));
+    let front_end =
+        Arc::new(pg::FrontEndState::new(context, counted, connections_max, message_bytes_max, admission, stopped));
+    let calls = tokio::spawn(port::serve(Arc::clone(&front_end), connections, series_cache_bytes, drain));
+    let accepting = tokio::spawn(pg::accept(front_end, sql_listener, drain));
     Gateway {
         counters,
         plans,
@@ -131,7 +132,7 @@ pub fn start(options: GatewayOptions, connections: mpsc::Receiver<TcpStream>) ->
 
 impl Gateway {
     #[must_use]
-    pub fn counters(&self) -> Arc<Counters> {
+    pub fn counters(&self) -> Arc<GatewayCounters> {
         Arc::clone(&self.counters)
     }
 
@@ -142,7 +143,7 @@ impl Gateway {
     }
 
     #[must_use]
-    pub fn usage(&self) -> Arc<Usage> {
+    pub fn usage(&self) -> Arc<SessionStatistics> {
         Arc::clone(&self.usage)
     }
 

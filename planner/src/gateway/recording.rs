@@ -5,38 +5,38 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use datafusion::scalar::ScalarValue;
-use meridian_pgtypes::Encoder;
-use meridian_planner_base::statement_text::{EXAMPLE_BYTES_MAX, KeptText, id_of};
-use meridian_planner_base::usage::{Execution, INTERVAL_US, Recorder};
+use meridian_pgtypes::ValueEncoder;
+use meridian_planner_base::statement_text::{EXAMPLE_BYTES_MAX, RecordedText, id_of};
+use meridian_planner_base::usage::{INTERVAL_US, StatementExecution, UsageRecorder};
 use meridian_planner_logical::functions::session::clock_us;
 use meridian_planner_session::Session;
 use meridian_planner_session::context::GatewayContext;
 use meridian_proto::SqlType;
 
 /// The recorder of a session. Its statements count for the role that has logged in.
-pub fn recorder(context: &GatewayContext, session: &Session) -> Recorder {
+pub fn recorder(context: &GatewayContext, session: &Session) -> UsageRecorder {
     let role = context.cluster.catalog.current().role_by_name(session.user());
     let usage = Arc::clone(&context.activity.usage);
-    Recorder::new(usage, role.map(|role| role.id).unwrap_or_default(), session.database_id())
+    UsageRecorder::new(usage, role.map(|role| role.id).unwrap_or_default(), session.database_id())
 }
 
 /// Counts a statement without parameters.
-pub fn finish_text(recorder: &mut Recorder, session: &Session, sql: &str) {
+pub fn finish_text(recorder: &mut UsageRecorder, session: &Session, sql: &str) {
     let is_in_transaction = session.is_in_transaction();
-    recorder.finish(&Execution { id: id_of(sql), sql, calls: 1, literals: &Vec::new, is_in_transaction });
+    recorder.finish(&StatementExecution { id: id_of(sql), sql, calls: 1, literals: &Vec::new, is_in_transaction });
 }
 
 /// Counts executions of a prepared statement. Without its `values` the statement keeps its example.
 pub fn finish_prepared(
-    recorder: &mut Recorder,
+    recorder: &mut UsageRecorder,
     session: &Session,
-    text: &KeptText,
+    text: &RecordedText,
     (types, values): (&[SqlType], &[ScalarValue]),
     calls: u64,
 ) {
     let literals = &|| types.iter().zip(values).map_while(|(of, value)| literal(of, value, session)).collect();
     let is_in_transaction = session.is_in_transaction();
-    recorder.finish(&Execution { id: text.id, sql: &text.start, calls, literals, is_in_transaction });
+    recorder.finish(&StatementExecution { id: text.id, sql: &text.start, calls, literals, is_in_transaction });
 }
 
 /// A copy of the values for the example; none if they are too long for one.
@@ -48,7 +48,7 @@ fn literal(sql_type: &SqlType, value: &ScalarValue, session: &Session) -> Option
     let mut quoted = "NULL".to_owned();
     if !value.is_null() {
         let (array, mut text) = (value.to_array().ok()?, BytesMut::new());
-        Encoder::new(sql_type, &array, &session.format()).text(0, &mut text);
+        ValueEncoder::new(sql_type, &array, &session.format()).text(0, &mut text);
         quoted = format!("'{}'", String::from_utf8_lossy(&text).replace('\'', "''"));
     }
     // A text may stand for a value of an enum, so its place must decide its type.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use meridian_planner_base::activity::Activity;
+use meridian_planner_base::activity::ActivityRegistry;
 use meridian_planner_base::advisory::AdvisoryLocks;
 use meridian_planner_base::notifications::NotificationBroker;
 use meridian_planner_base::table_locks::TableLocks;
@@ -11,10 +11,10 @@ use meridian_proto::wire;
 use meridian_proto::wire::sessions_server::{Sessions, SessionsServer};
 use tonic::{Request, Response, Status};
 
-type Answered<T> = Result<Response<T>, Status>;
+type SessionsReply<T> = Result<Response<T>, Status>;
 
 pub struct SessionsService {
-    activity: Arc<Activity>,
+    activity: Arc<ActivityRegistry>,
     locks: Arc<AdvisoryLocks>,
     table_locks: Arc<TableLocks>,
     notifications: Arc<NotificationBroker>,
@@ -32,7 +32,7 @@ pub fn service(context: &GatewayContext) -> SessionsServer<SessionsService> {
 
 #[tonic::async_trait]
 impl Sessions for SessionsService {
-    async fn list_sessions(&self, _: Request<wire::ListSessionsRequest>) -> Answered<wire::ListSessionsResponse> {
+    async fn list_sessions(&self, _: Request<wire::ListSessionsRequest>) -> SessionsReply<wire::ListSessionsResponse> {
         let sessions = self.activity.clients().iter().map(|(pid, client)| client.listed(*pid)).collect();
         Ok(Response::new(wire::ListSessionsResponse { sessions }))
     }
@@ -40,21 +40,21 @@ impl Sessions for SessionsService {
     async fn signal_session(
         &self,
         request: Request<wire::SignalSessionRequest>,
-    ) -> Answered<wire::SignalSessionResponse> {
+    ) -> SessionsReply<wire::SignalSessionResponse> {
         Ok(Response::new(wire::SignalSessionResponse { is_delivered: self.activity.signal(request.get_ref()) }))
     }
 
     async fn list_advisory_locks(
         &self,
         request: Request<wire::ListAdvisoryLocksRequest>,
-    ) -> Answered<wire::ListAdvisoryLocksResponse> {
+    ) -> SessionsReply<wire::ListAdvisoryLocksResponse> {
         Ok(Response::new(wire::ListAdvisoryLocksResponse { locks: self.locks.list(request.get_ref().key) }))
     }
 
     async fn list_table_locks(
         &self,
         request: Request<wire::ListTableLocksRequest>,
-    ) -> Answered<wire::ListTableLocksResponse> {
+    ) -> SessionsReply<wire::ListTableLocksResponse> {
         let listed = self.table_locks.list(request.get_ref()).await;
         let locks = listed.map_err(|refusal| Status::unavailable(refusal.to_string()))?;
         Ok(Response::new(wire::ListTableLocksResponse { locks }))
@@ -63,7 +63,7 @@ impl Sessions for SessionsService {
     async fn read_notifications(
         &self,
         request: Request<wire::ReadNotificationsRequest>,
-    ) -> Answered<wire::ReadNotificationsResponse> {
+    ) -> SessionsReply<wire::ReadNotificationsResponse> {
         let read = self.notifications.serve(request.get_ref()).await;
         read.map(Response::new).map_err(|refusal| Status::unavailable(refusal.to_string()))
     }

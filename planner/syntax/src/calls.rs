@@ -193,11 +193,11 @@ mod tests {
         let refused = |sql: &str| match parse(sql) {
             Err(error) => (error.sqlstate, error.message),
             Ok(mut statements) => match statements.remove(0) {
-                Statement::Refused(error) => (error.sqlstate, error.message),
+                Statement::Rejected(error) => (error.sqlstate, error.message),
                 other => panic!("{sql}: {other:?}"),
             },
         };
-        assert!(matches!(parse("CALL s.copy_chunk('c')").unwrap()[0], Statement::Code(_)));
+        assert!(matches!(parse("CALL s.copy_chunk('c')").unwrap()[0], Statement::Routine(_)));
         assert_eq!(refused("CALL recompress_chunk").0, "42601");
         assert_eq!(refused("CALL recompress_chunk('c') x").0, "42601");
         assert_eq!(refused("CALL 1").0, "42601");

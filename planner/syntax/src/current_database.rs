@@ -15,14 +15,14 @@ thread_local! {
 }
 
 /// Puts the earlier database back, also when the parser is interrupted by a panic.
-struct Entered(Option<String>);
+struct DatabaseGuard(Option<String>);
 
 pub fn within_database<T>(name: &str, parse: impl FnOnce() -> T) -> T {
-    let _entered = Entered(CURRENT.replace(Some(name.to_owned())));
+    let _entered = DatabaseGuard(CURRENT.replace(Some(name.to_owned())));
     parse()
 }
 
-impl Drop for Entered {
+impl Drop for DatabaseGuard {
     fn drop(&mut self) {
         CURRENT.set(self.0.take());
     }

@@ -27,7 +27,7 @@ const USUAL_OPERAND: u8 = u8::MAX;
 pub const SYMMETRIC: &str = "SYMMETRIC";
 
 #[derive(Debug)]
-pub(crate) struct Postgres {
+pub(crate) struct PgDialect {
     like: PostgreSqlDialect,
     origin: TextOrigin,
     steps_left: AtomicUsize,
@@ -35,7 +35,7 @@ pub(crate) struct Postgres {
     next_operand: AtomicU8,
 }
 
-impl Postgres {
+impl PgDialect {
     /// The dialect for a text of `tokens` tokens, which set its limit of steps.
     pub(crate) fn for_tokens(tokens: usize) -> Self {
         let steps = STEPS_MIN.max(tokens.saturating_mul(STEPS_PER_TOKEN));
@@ -52,7 +52,7 @@ impl Postgres {
     }
 }
 
-impl Postgres {
+impl PgDialect {
     /// Parses an operator before a value. A sign binds more tightly than any operator between two values. The other
     /// prefixes bind as loosely as `||` (<https://www.postgresql.org/docs/15/sql-syntax-lexical.html#SQL-PRECEDENCE>).
     fn prefix_operator(&self, parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
@@ -158,7 +158,7 @@ macro_rules! like {
     };
 }
 
-impl Dialect for Postgres {
+impl Dialect for PgDialect {
     fn dialect(&self) -> TypeId {
         self.like.dialect()
     }

@@ -21,12 +21,12 @@ const WRITE: u8 = 3;
 pub struct Fingerprint {
     text: Box<str>,
     shape: Box<str>,
-    constants: Vec<Constant>,
+    constants: Vec<ConstantSpan>,
 }
 
 /// Position of a constant in the text, in bytes. The quotes of a string are included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Constant {
+pub struct ConstantSpan {
     pub start: usize,
     pub end: usize,
     pub is_text: bool,
@@ -75,13 +75,13 @@ impl Fingerprint {
     }
 
     /// The constants in the order of the text.
-    pub fn constants(&self) -> &[Constant] {
+    pub fn constants(&self) -> &[ConstantSpan] {
         &self.constants
     }
 
     /// The constant as written, with quotes.
     pub fn written(&self, index: usize) -> &str {
-        let Constant { start, end, .. } = self.constants[index];
+        let ConstantSpan { start, end, .. } = self.constants[index];
         &self.text[start..end]
     }
 
@@ -104,7 +104,7 @@ struct Scanner<'a> {
     /// End of the query, without a semicolon after it.
     end: usize,
     shape: String,
-    constants: Vec<Constant>,
+    constants: Vec<ConstantSpan>,
     /// Whether the text is known to be a write, or its first word was SELECT or WITH.
     is_accepted: bool,
 }
@@ -122,7 +122,7 @@ impl Scanner<'_> {
             if is_apart && !matches!(self.shape.as_bytes(), [] | [WRITE]) {
                 self.shape.push(' ');
             }
-            self.piece(first)?;
+            self.scan_token(first)?;
         }
     }
 
@@ -131,7 +131,7 @@ impl Scanner<'_> {
     }
 
     /// Reads one word, constant or other character.
-    fn piece(&mut self, first: u8) -> Option<()> {
+    fn scan_token(&mut self, first: u8) -> Option<()> {
         match first {
             b'\'' => self.string(),
             b'"' => self.copy_quoted(),
@@ -259,7 +259,7 @@ impl Scanner<'_> {
         if self.constants.len() == CONSTANTS_MAX {
             return None;
         }
-        self.constants.push(Constant { start: self.at, end, is_text: mark == TEXT });
+        self.constants.push(ConstantSpan { start: self.at, end, is_text: mark == TEXT });
         self.shape.push(mark.into());
         self.at = end;
         Some(())

@@ -14,7 +14,7 @@ use sqlparser::tokenizer::TokenWithSpan;
 
 pub use self::expressions::has_aggregate_clause;
 use self::rejection::{ClauseCheck, reject};
-use crate::walk::Walk;
+use crate::walk::AstWalk;
 
 /// Fails with 42601 if any part of a statement has such a clause.
 pub(crate) fn check_clauses(statement: &impl ast::Visit, tokens: &[TokenWithSpan]) -> Result<(), SqlError> {

@@ -3,16 +3,16 @@
 
 use std::ops::ControlFlow;
 
-use meridian_planner_base::error::{Place, SqlError};
+use meridian_planner_base::error::{SourceLocation, SqlError};
 use sqlparser::ast;
 use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan};
 
-use crate::name::Name;
+use crate::name::QualifiedName;
 use crate::tokens::tokenize;
 use crate::walk::visit_expressions;
 
 /// The text with other contents in the quoted literals at these places.
-pub fn replace_literals(text: &str, contents: &[(Place, String)]) -> Result<String, SqlError> {
+pub fn replace_literals(text: &str, contents: &[(SourceLocation, String)]) -> Result<String, SqlError> {
     let mut fixed = text.to_owned();
     if contents.is_empty() {
         return Ok(fixed);
@@ -34,12 +34,12 @@ pub fn replace_literals(text: &str, contents: &[(Place, String)]) -> Result<Stri
     Ok(fixed)
 }
 
-pub fn starts_at(span: Span, place: Place) -> bool {
+pub fn starts_at(span: Span, place: SourceLocation) -> bool {
     span.start == Location { line: place.line.into(), column: place.column.into() }
 }
 
 /// Whether the literal at a place of an expression is cast to `text`. `nextval('s'::text)` looks up `s` at each call.
-pub fn is_cast_to_text(tree: &impl ast::Visit, place: Place) -> bool {
+pub fn is_cast_to_text(tree: &impl ast::Visit, place: SourceLocation) -> bool {
     let find = |part: &ast::Expr| match part {
         ast::Expr::Cast { expr, data_type: ast::DataType::Text, kind: _, format: _ } if matches!(expr.as_ref(), ast::Expr::Value(literal) if starts_at(literal.span, place)) => {
             ControlFlow::Break(())
@@ -51,13 +51,16 @@ pub fn is_cast_to_text(tree: &impl ast::Visit, place: Place) -> bool {
 
 /// The text of an expression after `replace` has seen each literal that names a relation. No catalog is asked, since
 /// the relation may be dropped.
-pub fn map_relation_literals(text: &str, replace: &dyn Fn(&Name) -> Option<String>) -> Result<String, SqlError> {
+pub fn map_relation_literals(
+    text: &str,
+    replace: &dyn Fn(&QualifiedName) -> Option<String>,
+) -> Result<String, SqlError> {
     let mut tokens = tokenize(text)?;
     tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
     let mut mapped = text.to_owned();
     for (at, token) in tokens.iter().enumerate().rev() {
         if let Some(content) = relation_literal(&tokens, at)
-            && let Some(path) = Name::parse(content).ok().as_ref().and_then(replace)
+            && let Some(path) = QualifiedName::parse(content).ok().as_ref().and_then(replace)
         {
             let span = offset_of(text, token.span.start)..offset_of(text, token.span.end);
             mapped.replace_range(span, &format!("'{}'", path.replace('\'', "''")));

@@ -6,24 +6,24 @@ use meridian_proto::sqlstate::{INVALID_NAME, SYNTAX_ERROR, UNDEFINED_TABLE};
 use sqlparser::ast;
 
 use crate::current_database::{check_database, within_database};
-use crate::tokens::{Cursor, tokenize};
+use crate::tokens::{TokenCursor, tokenize};
 
 /// The name by which a session calls its own temporary schema.
 pub const TEMPORARY: &str = "pg_temp";
 
 /// A table's name as written.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Name {
+pub struct QualifiedName {
     pub schema: Option<String>,
     pub name: String,
 }
 
-impl Name {
+impl QualifiedName {
     /// Reads a `regclass`: `name` or `schema.name`, in lower case unless quoted.
     pub fn parse(text: &str) -> Result<Self, SqlError> {
         let invalid = || SqlError::new(INVALID_NAME, format!("invalid name syntax: \"{text}\""));
         let tokens = tokenize(text).map_err(|_| invalid())?;
-        let mut cursor = Cursor::new(text, &tokens);
+        let mut cursor = TokenCursor::new(text, &tokens);
         let (schema, name) =
             cursor.qualified().map_err(|error| if error.sqlstate == SYNTAX_ERROR { invalid() } else { error })?;
         cursor.expect_end().map_err(|_| invalid())?;
@@ -55,13 +55,13 @@ pub fn ident(name: &str) -> ast::Ident {
 }
 
 /// `name`, `schema.name` or `database.schema.name`.
-pub fn object_name(name: &ast::ObjectName) -> Result<Name, SqlError> {
+pub fn object_name(name: &ast::ObjectName) -> Result<QualifiedName, SqlError> {
     let parts: Option<Vec<String>> = name.0.iter().map(|part| part.as_ident().map(identifier)).collect();
     match parts.as_deref() {
-        Some([table]) => Ok(Name { schema: None, name: table.clone() }),
-        Some([schema, table]) => Ok(Name { schema: Some(schema.clone()), name: table.clone() }),
+        Some([table]) => Ok(QualifiedName { schema: None, name: table.clone() }),
+        Some([schema, table]) => Ok(QualifiedName { schema: Some(schema.clone()), name: table.clone() }),
         Some([database, schema, table]) => {
-            check_database(database).map(|()| Name { schema: Some(schema.clone()), name: table.clone() })
+            check_database(database).map(|()| QualifiedName { schema: Some(schema.clone()), name: table.clone() })
         }
         _ => Err(SqlError::new(SYNTAX_ERROR, format!("improper qualified name (too many dotted names): {name}"))),
     }

@@ -14,14 +14,15 @@ use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::calls::{PROCEDURES, function_name, procedure_call};
 use crate::current_database::{check_database, written_databases};
-use crate::dialect::Postgres;
+use crate::dialect::PgDialect;
 use crate::foreign_clauses::check_clauses;
 use crate::grammar::is_legacy;
 use crate::ignored_clauses::{clear_ignored, has_ignored, ignore, note_ignored};
-use crate::name::{Name, identifier, object_name};
-use crate::routines::statement::{Call, CodeStatement, ROUTINE_WORDS};
+use crate::name::{QualifiedName, identifier, object_name};
+use crate::routines::statement::{CallStatement, ROUTINE_WORDS, RoutineStatement};
 use crate::statement::{
-    CreateObject, CreateTableAs, Declare, DropObjects, Dropped, NewObject, OnCommit, Query, Statement,
+    CreateObject, CreateTableAs, DeclareCursor, DropObjects, NewObject, OnCommit, QueryStatement, SchemaObjectKind,
+    Statement,
 };
 use crate::statements::columns::user_type;
 use crate::statements::compression_settings::alter_table;
@@ -43,7 +44,7 @@ use crate::statements::set::{parameter_name, set, single_value, transaction_mode
 use crate::statements::vacuum::{cluster, reindex, vacuum};
 use crate::statements::views::{alter_as_table, create_view};
 use crate::statements::{alter_table, create_table, databases, roles, sequences, tuning, update_delete, writes};
-use crate::tokens::{Cursor, TextPosition, split, syntax_error, tokenize};
+use crate::tokens::{TextPosition, TokenCursor, split, syntax_error, tokenize};
 use crate::trees::{parse_client_query, parse_query, parse_sql, parser_error};
 use crate::types::sql_type;
 use crate::unbuilt::{unbuilt, unbuilt_statement};
@@ -67,13 +68,13 @@ pub fn parse_repeated(text: &str, earlier: ShapeLookup<'_>) -> Result<Vec<Statem
         let mut start = TextPosition::START;
         let statements = pieces.iter().map(|tokens| {
             start = tokens.first().map_or(start, |first| start.advanced(text, first.span.start));
-            Ok(with_shape(parse_tokens(text, tokens, start)?, &Cursor::new(text, tokens).starting_at(start)))
+            Ok(with_shape(parse_tokens(text, tokens, start)?, &TokenCursor::new(text, tokens).starting_at(start)))
         });
         statements.collect()
     })
 }
 
-impl Query {
+impl QueryStatement {
     /// The query's syntax tree, parsed when it is first needed.
     pub fn tree(&self) -> Result<Arc<ast::Query>, SqlError> {
         if let Some(tree) = self.tree.get() {
@@ -87,14 +88,14 @@ impl Query {
 
 /// Turns an error into a statement that fails when it is executed. Only syntax errors fail the whole text before
 /// anything runs.
-fn refused(result: Result<Statement, SqlError>) -> Result<Statement, SqlError> {
+fn defer_error(result: Result<Statement, SqlError>) -> Result<Statement, SqlError> {
     match result {
-        Err(error) if error.sqlstate != SYNTAX_ERROR => Ok(Statement::Refused(error)),
+        Err(error) if error.sqlstate != SYNTAX_ERROR => Ok(Statement::Rejected(error)),
         result => result,
     }
 }
 
-fn is_dumped_rule(cursor: &Cursor) -> bool {
+fn is_dumped_rule(cursor: &TokenCursor) -> bool {
     let names = [
         "integer_now",
         "policy_retention",
@@ -109,10 +110,12 @@ fn is_dumped_rule(cursor: &Cursor) -> bool {
 
 fn parse_tokens(text: &str, tokens: &[TokenWithSpan], start: TextPosition) -> Result<Statement, SqlError> {
     checkpoint();
-    refused(parse_statement(&mut Cursor::new(text, &tuning::without_index_tablespaces(tokens)).starting_at(start)))
+    defer_error(parse_statement(
+        &mut TokenCursor::new(text, &tuning::without_index_tablespaces(tokens)).starting_at(start),
+    ))
 }
 
-fn parse_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+fn parse_statement(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     let word = match cursor.peek() {
         Some(Token::Word(word)) if word.quote_style.is_none() => word.value.to_ascii_lowercase(),
         Some(Token::LParen) => return query_statement(cursor),
@@ -121,8 +124,8 @@ fn parse_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     if let Some(form) = unbuilt_statement(cursor.rest()) {
         return Err(unbuilt(form));
     }
-    if let Some(code) = CodeStatement::read(cursor, &word)? {
-        return Ok(Statement::Code(code.into()));
+    if let Some(code) = RoutineStatement::read(cursor, &word)? {
+        return Ok(Statement::Routine(code.into()));
     }
     match word.as_str() {
         "select" | "values" | "with" | "table" => query_statement(cursor),
@@ -160,8 +163,9 @@ fn parse_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         "drop" if let Some(kind) = dropped(cursor) => drop_objects(cursor, kind),
         "alter" if cursor.is_word_at(1, "table") => alter_as_table(cursor)?.map_or_else(|| alter_table(cursor), Ok),
         "alter"
-            if let Some(kind) = dropped(cursor)
-                .filter(|kind| matches!(kind, Dropped::Type | Dropped::Domain) || !changes_owner(cursor)) =>
+            if let Some(kind) = dropped(cursor).filter(|kind| {
+                matches!(kind, SchemaObjectKind::Type | SchemaObjectKind::Domain) || !changes_owner(cursor)
+            }) =>
         {
             alter_object(cursor, kind)
         }
@@ -183,7 +187,7 @@ fn parse_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         "vacuum" | "analyze" | "analyse" => vacuum(cursor),
         "cluster" => cluster(cursor),
         "reindex" => reindex(cursor),
-        _ => Err(refuse(cursor, &word)),
+        _ => Err(unknown_statement(cursor, &word)),
     }
 }
 
@@ -192,24 +196,24 @@ fn ignored(tag: &'static str) -> Statement {
     Statement::Nothing { tag }
 }
 
-fn is_role_at(cursor: &Cursor, place: usize) -> bool {
+fn is_role_at(cursor: &TokenCursor, place: usize) -> bool {
     ["role", "user", "group"].iter().any(|word| cursor.is_word_at(place, word))
 }
 
 /// Whether ALTER is about privileges, or about an object that only its owner can be changed of.
-fn has_owner(cursor: &Cursor) -> bool {
+fn has_owner(cursor: &TokenCursor) -> bool {
     ["default", "view", "sequence", "schema"].iter().chain(&ROUTINE_WORDS).any(|word| cursor.is_word_at(1, word))
 }
 
-fn dropped(cursor: &Cursor) -> Option<Dropped> {
+fn dropped(cursor: &TokenCursor) -> Option<SchemaObjectKind> {
     match cursor.rest().get(1).map(|token| &token.token) {
-        Some(Token::Word(word)) => Dropped::parse(&word.value.to_ascii_lowercase()),
+        Some(Token::Word(word)) => SchemaObjectKind::parse(&word.value.to_ascii_lowercase()),
         _ => None,
     }
 }
 
 /// Parses a query within another statement, up to its end.
-fn parse_query_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+fn parse_query_statement(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     match cursor.peek() {
         Some(Token::LParen) => query_statement(cursor),
         _ if ["select", "values", "with", "table"].iter().any(|word| cursor.is_word(word)) => query_statement(cursor),
@@ -219,7 +223,7 @@ fn parse_query_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
 
 /// The error for a statement that cannot be parsed. PostgreSQL's statements that are not supported are named; anything
 /// else is a syntax error.
-fn refuse(cursor: &Cursor, word: &str) -> SqlError {
+fn unknown_statement(cursor: &TokenCursor, word: &str) -> SqlError {
     let unsupported = |what: String| SqlError::unsupported(format!("{what} is not supported"));
     let second = match cursor.rest().get(1).map(|token| &token.token) {
         Some(Token::Word(word)) => word.value.to_ascii_uppercase(),
@@ -232,7 +236,7 @@ fn refuse(cursor: &Cursor, word: &str) -> SqlError {
     }
 }
 
-fn query_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+fn query_statement(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     let query = match parse_sql(cursor.text, cursor.rest())? {
         ast::Statement::Query(query) => query,
         _ => return Err(cursor.error()),
@@ -262,13 +266,13 @@ fn query_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     }
     // A query with a cached plan is not parsed, so it would get no notice, and no error in another database.
     if has_ignored() || !written_databases(&*query, cursor.rest()).is_empty() {
-        return Ok(Statement::Query(Query::of_tree(query.into())));
+        return Ok(Statement::Query(QueryStatement::of_tree(query.into())));
     }
-    Ok(Statement::Query(Query::read(cursor.rest_text(), query.into())))
+    Ok(Statement::Query(QueryStatement::read(cursor.rest_text(), query.into())))
 }
 
 /// Plans `CALL f(...)` as `SELECT f(...)`.
-fn call(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+fn call(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     let Some(first) = cursor.rest().first().cloned() else { return Err(cursor.error()) };
     cursor.skip(1);
     if !matches!(cursor.peek(), Some(Token::Word(_))) {
@@ -277,7 +281,7 @@ fn call(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let mut tokens = vec![TokenWithSpan { token: Token::make_keyword("SELECT"), span: first.span }];
     tokens.extend_from_slice(cursor.rest());
     // A query could go on with clauses, which a procedure would never see.
-    let mut rest = Cursor::new(cursor.text, cursor.rest());
+    let mut rest = TokenCursor::new(cursor.text, cursor.rest());
     rest.qualified()?;
     rest.expect(&Token::LParen)?;
     rest.up_to_close()?;
@@ -288,17 +292,17 @@ fn call(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     }
     let query = parse_query(cursor.text, &tokens)?;
     let invalid = || syntax_error(cursor.text, cursor.rest().get(1));
-    let written = Call::of_query(&query).ok_or_else(invalid)?;
+    let written = CallStatement::of_query(&query).ok_or_else(invalid)?;
     Ok(match written.name.name.as_str() {
-        "run_job" if written.arguments.len() == 1 => Statement::Code(CodeStatement::RunJob(written).into()),
+        "run_job" if written.arguments.len() == 1 => Statement::Routine(RoutineStatement::RunJob(written).into()),
         name if PROCEDURES.contains(&name) && function_name(&written.name.to_tree()).is_some() => {
             Statement::Call(procedure_call(&query).ok_or_else(invalid)?.into(), written.into())
         }
-        _ => Statement::Code(CodeStatement::Call(written).into()),
+        _ => Statement::Routine(RoutineStatement::Call(written).into()),
     })
 }
 
-fn create(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+fn create(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     let is_table = (1..4).any(|at| cursor.is_word_at(at, "table"));
     if cursor.is_word_at(1, "extension") {
         return create_extension(cursor);
@@ -318,7 +322,7 @@ fn create(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     create_table::parse_create_table(cursor)
 }
 
-fn create_object(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+fn create_object(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     if cursor.is_word_at(1, "sequence") {
         return sequences::create_sequence(cursor);
     }
@@ -350,11 +354,11 @@ fn create_object(cursor: &mut Cursor) -> Result<Statement, SqlError> {
                 "session_user" => roles::RoleSpec::Session,
                 name => roles::RoleSpec::Name(name.to_owned()),
             });
-            let Name { schema: database, name: own } = object_name(&name)?;
+            let QualifiedName { schema: database, name: own } = object_name(&name)?;
             if name.0.len() > 2 || database.is_some_and(|database| check_database(&database).is_err()) {
                 return Err(SqlError::new(SYNTAX_ERROR, "syntax error at or near \".\""));
             }
-            new(Name { schema: None, name: own }, NewObject::Schema { owner }, false, if_not_exists)
+            new(QualifiedName { schema: None, name: own }, NewObject::Schema { owner }, false, if_not_exists)
         }
         _ => {
             let what = cursor.rest().get(1).map(|token| token.token.to_string().to_ascii_uppercase());
@@ -364,9 +368,9 @@ fn create_object(cursor: &mut Cursor) -> Result<Statement, SqlError> {
 }
 
 /// Parses `DROP VIEW [IF EXISTS] a, b [CASCADE]` and similar statements.
-fn drop_objects(cursor: &mut Cursor, kind: Dropped) -> Result<Statement, SqlError> {
+fn drop_objects(cursor: &mut TokenCursor, kind: SchemaObjectKind) -> Result<Statement, SqlError> {
     cursor.skip(2);
-    ignore(&[(cursor.eat_word("concurrently") && kind != Dropped::Index, "CONCURRENTLY")]);
+    ignore(&[(cursor.eat_word("concurrently") && kind != SchemaObjectKind::Index, "CONCURRENTLY")]);
     let if_exists = cursor.eat_words(&["if", "exists"]);
     let names = names(cursor)?;
     let cascade = cursor.eat_word("cascade");
@@ -375,18 +379,18 @@ fn drop_objects(cursor: &mut Cursor, kind: Dropped) -> Result<Statement, SqlErro
     Ok(Statement::DropObjects(DropObjects { kind, names, if_exists, cascade }.into()))
 }
 
-fn names(cursor: &mut Cursor) -> Result<Vec<Name>, SqlError> {
+fn names(cursor: &mut TokenCursor) -> Result<Vec<QualifiedName>, SqlError> {
     let mut names = Vec::new();
     loop {
         let (schema, name) = cursor.qualified()?;
-        names.push(Name { schema, name });
+        names.push(QualifiedName { schema, name });
         if !cursor.eat(&Token::Comma) {
             return Ok(names);
         }
     }
 }
 
-fn drop_table(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+fn drop_table(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     cursor.skip(2);
     let if_exists = cursor.eat_words(&["if", "exists"]);
     let names = names(cursor)?;
@@ -396,7 +400,7 @@ fn drop_table(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     Ok(Statement::DropTable { names, if_exists, cascade })
 }
 
-fn transaction(cursor: &mut Cursor, word: &str) -> Result<Statement, SqlError> {
+fn transaction(cursor: &mut TokenCursor, word: &str) -> Result<Statement, SqlError> {
     cursor.skip(1);
     match word {
         "start" => {
@@ -432,7 +436,7 @@ fn transaction(cursor: &mut Cursor, word: &str) -> Result<Statement, SqlError> {
     }
 }
 
-fn parameter(cursor: &mut Cursor, word: &str) -> Result<Statement, SqlError> {
+fn parameter(cursor: &mut TokenCursor, word: &str) -> Result<Statement, SqlError> {
     cursor.skip(1);
     match word {
         "set" => set(cursor),
@@ -454,7 +458,7 @@ fn parameter(cursor: &mut Cursor, word: &str) -> Result<Statement, SqlError> {
     }
 }
 
-fn prepared(cursor: &mut Cursor, word: &str) -> Result<Statement, SqlError> {
+fn prepared(cursor: &mut TokenCursor, word: &str) -> Result<Statement, SqlError> {
     cursor.skip(1);
     match word {
         "prepare" => {
@@ -479,7 +483,7 @@ fn prepared(cursor: &mut Cursor, word: &str) -> Result<Statement, SqlError> {
                 | Statement::Insert(_) => {
                     Ok(Statement::Prepare { name, types, statement, body: prepared_body(cursor, declared)? })
                 }
-                Statement::Refused(_) => Ok(Statement::Prepare { name, types, statement, body: None }),
+                Statement::Rejected(_) => Ok(Statement::Prepare { name, types, statement, body: None }),
                 _ => Err(cursor.error()),
             }
         }
@@ -501,9 +505,12 @@ fn prepared(cursor: &mut Cursor, word: &str) -> Result<Statement, SqlError> {
 }
 
 /// Parses a list up to its closing parenthesis.
-fn parse_list<T>(cursor: &mut Cursor, item: fn(&mut Parser) -> Result<T, ParserError>) -> Result<Vec<T>, SqlError> {
+fn parse_list<T>(
+    cursor: &mut TokenCursor,
+    item: fn(&mut Parser) -> Result<T, ParserError>,
+) -> Result<Vec<T>, SqlError> {
     let inner = cursor.up_to_close()?;
-    let dialect = Postgres::for_tokens(inner.len());
+    let dialect = PgDialect::for_tokens(inner.len());
     let mut parser = Parser::new(&dialect).with_tokens_with_locations(inner.to_vec());
     let list = parser.parse_comma_separated(item).map_err(|error| parser_error(cursor.text, inner, &error))?;
     inner.get(parser.index()).map_or(Ok(list), |rest| Err(syntax_error(cursor.text, Some(rest))))
@@ -518,7 +525,7 @@ fn parameter_type(declared: &ast::DataType) -> Result<SqlType, SqlError> {
     }
 }
 
-fn prepared_body(cursor: &Cursor, declared: Vec<ast::DataType>) -> Result<Option<Arc<PreparedBody>>, SqlError> {
+fn prepared_body(cursor: &TokenCursor, declared: Vec<ast::DataType>) -> Result<Option<Arc<PreparedBody>>, SqlError> {
     let needs_cast =
         |name: &ast::DataType| sql_type(name).is_err() && matches!(parameter_type(name), Ok(SqlType::Text));
     if !declared.iter().any(needs_cast) {
@@ -530,7 +537,7 @@ fn prepared_body(cursor: &Cursor, declared: Vec<ast::DataType>) -> Result<Option
 }
 
 /// `DECLARE name [BINARY] [[NO] SCROLL] CURSOR [{WITH | WITHOUT} HOLD] FOR query`
-fn declare(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+fn declare(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     cursor.skip(1);
     let name = cursor.identifier()?;
     let mut scrolls = false;
@@ -552,11 +559,11 @@ fn declare(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     if name == DUMP_CURSOR {
         let kept = cursor.rest().iter().enumerate().filter(|(at, _)| !cursor.is_word_at(*at, "only"));
         let tokens: Vec<_> = kept.map(|(_, token)| token.clone()).collect();
-        let query = Query::of_tree(parse_query(cursor.text, &tokens)?);
-        return Ok(Statement::Declare(Declare { name, scrolls, holds, query }.into()));
+        let query = QueryStatement::of_tree(parse_query(cursor.text, &tokens)?);
+        return Ok(Statement::Declare(DeclareCursor { name, scrolls, holds, query }.into()));
     }
     match parse_query_statement(cursor)? {
-        Statement::Query(query) => Ok(Statement::Declare(Declare { name, scrolls, holds, query }.into())),
+        Statement::Query(query) => Ok(Statement::Declare(DeclareCursor { name, scrolls, holds, query }.into())),
         Statement::LockingQuery(ref locking) | Statement::Steps(ref locking)
             if let ast::Statement::Query(tree) = locking.tree()?
                 && !writes::has_write(tree) =>
@@ -564,15 +571,15 @@ fn declare(cursor: &mut Cursor) -> Result<Statement, SqlError> {
             if (holds || scrolls) && !tree.locks.is_empty() {
                 return Err(SqlError::unsupported("a cursor with FOR UPDATE cannot have SCROLL or WITH HOLD"));
             }
-            let query = Query::of_tree(tree.clone().into());
-            Ok(Statement::Declare(Declare { name, scrolls, holds, query }.into()))
+            let query = QueryStatement::of_tree(tree.clone().into());
+            Ok(Statement::Declare(DeclareCursor { name, scrolls, holds, query }.into()))
         }
-        Statement::Refused(error) => Err(error),
+        Statement::Rejected(error) => Err(error),
         _ => Err(SqlError::unsupported("DECLARE CURSOR for this statement is not supported")),
     }
 }
 
-fn explain(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+fn explain(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     cursor.skip(1);
     let is_list = cursor.peek() == Some(&Token::LParen)
         && !["select", "values", "with", "table"].iter().any(|word| cursor.is_word_at(1, word))
@@ -593,12 +600,12 @@ fn explain(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         | Statement::Merge(_)
         | Statement::Steps(_)
         | Statement::Execute { .. }
-        | Statement::Refused(_) => Ok(Statement::Explain { options, statement }),
+        | Statement::Rejected(_) => Ok(Statement::Explain { options, statement }),
         _ => Err(SqlError::unsupported("EXPLAIN of this statement is not supported")),
     }
 }
 
-fn explain_options(cursor: &mut Cursor) -> Result<Vec<(String, Option<String>)>, SqlError> {
+fn explain_options(cursor: &mut TokenCursor) -> Result<Vec<(String, Option<String>)>, SqlError> {
     let mut options = Vec::new();
     cursor.skip(1);
     loop {
@@ -620,7 +627,7 @@ mod tests {
     use meridian_pgtypes::copy::{CopyFormat, CopyHeader};
 
     use super::*;
-    use crate::statement::{Isolation, SetValue, TransactionModes};
+    use crate::statement::{SetValue, SqlIsolation, TransactionModes};
     use crate::statements::explain::ExplainFormat;
     use crate::statements::insert::InsertSource;
     use crate::trees::parse_expression;
@@ -629,11 +636,11 @@ mod tests {
         parse(sql).unwrap().remove(0)
     }
 
-    fn refusal(sql: &str) -> (String, String) {
+    fn rejection(sql: &str) -> (String, String) {
         let error = match parse(sql) {
             Err(error) => error,
             Ok(mut statements) => match statements.remove(0) {
-                Statement::Refused(error) => error,
+                Statement::Rejected(error) => error,
                 other => panic!("{sql}: {other:?}"),
             },
         };
@@ -667,7 +674,7 @@ mod tests {
         assert!(parse(&nested("abs(", ")")).is_ok());
         assert!(parse(&nested("greatest(1, ", ", 2)")).is_ok());
         let deep = format!("select {}true", "not (".repeat(5000));
-        assert_eq!(refusal(&deep).0, "54001");
+        assert_eq!(rejection(&deep).0, "54001");
     }
 
     #[test]
@@ -687,9 +694,9 @@ mod tests {
         assert_eq!(options("COPY t (a, b) FROM STDIN").delimiter, b'\t');
         assert_eq!(options("COPY (SELECT 1) TO STDOUT BINARY").format, CopyFormat::Binary);
         assert_eq!(options("COPY t TO STDOUT WITH DELIMITER ';' NULL ''").null, "");
-        assert_eq!(refusal("COPY t FROM '/etc/passwd'").0, "0A000");
-        assert_eq!(refusal("COPY t FROM STDIN (format xml)").0, "22023");
-        assert_eq!(refusal("COPY t FROM STDIN (quote 'x')").0, "0A000");
+        assert_eq!(rejection("COPY t FROM '/etc/passwd'").0, "0A000");
+        assert_eq!(rejection("COPY t FROM STDIN (format xml)").0, "22023");
+        assert_eq!(rejection("COPY t FROM STDIN (quote 'x')").0, "0A000");
     }
 
     #[test]
@@ -709,7 +716,8 @@ mod tests {
         expect("SET my.name = on", "my.name", "on", false);
         assert!(matches!(one("SHOW TIME ZONE"), Statement::Show { name } if name == "timezone"));
         assert!(matches!(one("RESET ALL"), Statement::Reset { name: None }));
-        let modes = TransactionModes { isolation: Some(Isolation::Serializable), read_only: Some(true), as_of: None };
+        let modes =
+            TransactionModes { isolation: Some(SqlIsolation::Serializable), read_only: Some(true), as_of: None };
         assert!(
             matches!(one("BEGIN ISOLATION LEVEL SERIALIZABLE, READ ONLY"), Statement::Begin { modes: m, start: false } if m == modes)
         );
@@ -718,7 +726,7 @@ mod tests {
 
     #[test]
     fn errors_name_the_unsupported_feature() {
-        let check = |sql: &str, message: &str| assert_eq!(refusal(sql), ("0A000".to_owned(), message.to_owned()));
+        let check = |sql: &str, message: &str| assert_eq!(rejection(sql), ("0A000".to_owned(), message.to_owned()));
         check("ALTER TABLE t DISABLE RULE a", "ALTER TABLE ... DISABLE RULE a is not supported");
     }
 

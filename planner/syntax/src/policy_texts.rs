@@ -8,17 +8,17 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::Table;
 use sqlparser::ast::{self, Expr, Ident, TableFactor, VisitorMut};
 
-use crate::name::{Name, ident, identifier};
+use crate::name::{QualifiedName, ident, identifier};
 use crate::printing::sql_text;
 use crate::relation_names::{alias_mut, alias_of, rename_relation, visit_named_relations};
 use crate::trees::{parse_expression, parse_query_text};
-use crate::walk::WalkMut;
+use crate::walk::AstWalkMut;
 
 /// `SELECT 1 FROM table WHERE condition`
 pub fn as_query(table: &Table, condition: Expr) -> Result<ast::Query, SqlError> {
     let mut query = Arc::unwrap_or_clone(parse_query_text("SELECT 1 FROM protected")?);
     if let ast::SetExpr::Select(select) = query.body.as_mut() {
-        let name = Name { schema: Some(table.namespace.clone()), name: table.name.clone() };
+        let name = QualifiedName { schema: Some(table.namespace.clone()), name: table.name.clone() };
         rename_relation(&mut select.from[0].relation, &name);
         select.selection = Some(condition);
     }
@@ -39,7 +39,7 @@ pub fn condition_of(query: &str) -> Result<String, SqlError> {
 
 /// The relations that the subqueries of a stored expression read.
 #[must_use]
-pub fn relations_of(text: &str) -> Vec<Name> {
+pub fn relations_of(text: &str) -> Vec<QualifiedName> {
     let mut names = Vec::new();
     with_relations(text, &mut |name| {
         names.push(name.clone());
@@ -49,7 +49,7 @@ pub fn relations_of(text: &str) -> Vec<Name> {
 }
 
 /// A stored expression whose subqueries read other relations, under their former names.
-pub fn with_relations(text: &str, replace: &mut dyn FnMut(&Name) -> Option<Name>) -> String {
+pub fn with_relations(text: &str, replace: &mut dyn FnMut(&QualifiedName) -> Option<QualifiedName>) -> String {
     let Ok(mut tree) = parse_expression(text) else { return text.to_owned() };
     let mut has_changed = false;
     let visited = visit_named_relations(&mut tree, &mut |name, factor| {

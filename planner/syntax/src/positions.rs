@@ -1,6 +1,6 @@
 //! Positions of errors. The binder knows the line and column of a token, but not the text that they refer to.
 
-use meridian_planner_base::error::{Place, SqlError};
+use meridian_planner_base::error::{SourceLocation, SqlError};
 use sqlparser::tokenizer::{Location, Token};
 
 use crate::tokens::{position_of, tokenize};
@@ -22,7 +22,7 @@ pub fn locate(mut error: SqlError, text: &str) -> SqlError {
 }
 
 /// `None` if no token starts at the place, as in a statement that Meridian has composed itself.
-fn position_at(place: Place, text: &str) -> Option<usize> {
+fn position_at(place: SourceLocation, text: &str) -> Option<usize> {
     let tokens = tokenize(text).ok()?;
     let start = Location { line: place.line.into(), column: place.column.into() };
     let at = tokens.iter().position(|token| token.span.start == start)?;
@@ -39,7 +39,8 @@ mod tests {
 
     #[test]
     fn places_become_positions() {
-        let error = |line, column, is_before| SqlError::unsupported("x").at(Some(Place { line, column, is_before }));
+        let error =
+            |line, column, is_before| SqlError::unsupported("x").at(Some(SourceLocation { line, column, is_before }));
         let position = |error| locate(error, "SELECT 'é',\n a + (b)").position;
         assert_eq!(position(error(2, 2, false)), Some(14));
         assert_eq!(position(error(2, 7, true)), Some(16));

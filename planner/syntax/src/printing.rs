@@ -8,19 +8,19 @@ use sqlparser::ast::{
     Expr, Ident, ObjectName, TableFactor, UnaryOperator, Value, ValueWithSpan, VisitMut, VisitorMut, WindowType,
 };
 
-use crate::query_spellings::Exclusion;
+use crate::query_spellings::FrameExclusion;
 use crate::spellings::is_only;
-use crate::walk::WalkMut;
+use crate::walk::AstWalkMut;
 
 pub fn sql_text<T: Clone + Display + VisitMut>(tree: &T) -> String {
     let mut escaped = tree.clone();
-    let _ = escaped.walk_mut(&mut Escaping);
+    let _ = escaped.walk_mut(&mut EscapeVisitor);
     escaped.to_string()
 }
 
-struct Escaping;
+struct EscapeVisitor;
 
-impl VisitorMut for Escaping {
+impl VisitorMut for EscapeVisitor {
     type Break = ();
 
     fn post_visit_value(&mut self, literal: &mut ValueWithSpan) -> ControlFlow<()> {
@@ -63,7 +63,7 @@ impl VisitorMut for Escaping {
         if let Expr::Function(call) = expr
             && let Some(WindowType::WindowSpec(window)) = &mut call.over
         {
-            Exclusion::spell_out(window);
+            FrameExclusion::spell_out(window);
         }
         if let Expr::UnaryOp { op, expr: operand } = expr
             && *op != UnaryOperator::Not

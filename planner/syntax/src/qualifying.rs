@@ -3,34 +3,34 @@
 use std::ops::ControlFlow;
 
 use meridian_planner_base::catalog_types::CatalogType;
-use meridian_planner_base::error::{Place, SqlError};
+use meridian_planner_base::error::{SourceLocation, SqlError};
 use sqlparser::ast::{self, ArrayElemTypeDef, DataType, Expr, ObjectName, TableFactor, Value, ValueWithSpan};
 use sqlparser::tokenizer::Span;
 
 use crate::literals::starts_at;
-use crate::name::{Name, object_name};
+use crate::name::{QualifiedName, object_name};
 use crate::relation_names::{rename_relation, visit_named_relations};
 use crate::statements::columns::user_type;
-use crate::walk::WalkMut;
+use crate::walk::AstWalkMut;
 
 /// The schemas that names have in the defining session. `None` leaves a name as it is written.
 pub trait SchemaLookup {
-    fn of_relation(&self, name: &Name) -> Option<String>;
-    fn of_type(&self, name: &Name) -> Option<String>;
+    fn of_relation(&self, name: &QualifiedName) -> Option<String>;
+    fn of_type(&self, name: &QualifiedName) -> Option<String>;
     /// `span` is that of the call's name, since overloads may lie in several schemas.
-    fn of_function(&self, name: &Name, span: Span) -> Option<String>;
+    fn of_function(&self, name: &QualifiedName, span: Span) -> Option<String>;
 }
 
 /// `literals` are the new contents of the quoted literals at these places.
 pub fn qualify(
     tree: &mut impl ast::VisitMut,
     schemas: &dyn SchemaLookup,
-    literals: &[(Place, String)],
+    literals: &[(SourceLocation, String)],
 ) -> Result<(), SqlError> {
     let _ = tree.walk_mut(&mut Qualifier { schemas, literals });
     visit_named_relations(tree, &mut |name, factor| {
         if let schema @ Some(_) = schemas.of_relation(name) {
-            rename_relation(factor, &Name { schema, name: name.name.clone() });
+            rename_relation(factor, &QualifiedName { schema, name: name.name.clone() });
         }
         Ok(())
     })
@@ -38,7 +38,7 @@ pub fn qualify(
 
 struct Qualifier<'a> {
     schemas: &'a dyn SchemaLookup,
-    literals: &'a [(Place, String)],
+    literals: &'a [(SourceLocation, String)],
 }
 
 impl Qualifier<'_> {
@@ -47,7 +47,7 @@ impl Qualifier<'_> {
             && let Ok(name) = object_name(written)
             && let schema @ Some(_) = self.schemas.of_function(&name, word.span)
         {
-            *written = Name { schema, ..name }.to_tree();
+            *written = QualifiedName { schema, ..name }.to_tree();
         }
     }
 
@@ -59,7 +59,7 @@ impl Qualifier<'_> {
         } else if let Some(name) = user_type(written).filter(|_| CatalogType::of_cast(written).is_none())
             && let schema @ Some(_) = self.schemas.of_type(&name)
         {
-            *written = DataType::Custom(Name { schema, ..name }.to_tree(), Vec::new());
+            *written = DataType::Custom(QualifiedName { schema, ..name }.to_tree(), Vec::new());
         }
     }
 }

@@ -17,13 +17,13 @@ const EXCLUDE: &str = "meridian.exclude ";
 
 /// The rows that EXCLUDE takes out of a window's frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Exclusion {
+pub enum FrameExclusion {
     CurrentRow,
     Group,
     Ties,
 }
 
-impl Exclusion {
+impl FrameExclusion {
     #[must_use]
     pub fn words(self) -> &'static str {
         match self {
@@ -65,7 +65,7 @@ pub(crate) fn respelled_queries(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWith
             [Keyword::FETCH, Keyword::FIRST | Keyword::NEXT, _] => named_count_to_limit(&mut tokens, at),
             [Keyword::SELECT, ..] if lacks_list_and_from(&tokens, at) => insert_single_row(&mut tokens, at + 1),
             [GROUPING, SETS, _] => flatten_sets(&mut tokens, at + 2),
-            [GROUP, BY, DISTINCT] => replace(&mut tokens, at + 2..at + 3, [mark(DISTINCT_SETS), Token::Comma]),
+            [GROUP, BY, DISTINCT] => replace(&mut tokens, at + 2..at + 3, [marker_token(DISTINCT_SETS), Token::Comma]),
             [GROUP, BY, ALL] if begins_item(&tokens, at + 3) => drop(tokens.remove(at + 2)),
             [Keyword::SUBSTRING, ..] if is(&tokens, at + 1, &Token::LParen) => similar_to_from(&mut tokens, at + 2),
             _ if is(&tokens, at, &Token::Period) && is(&tokens, at + 1, &Token::Mul) => wrap_row(&mut tokens, at),
@@ -99,7 +99,8 @@ fn lacks_list_and_from(tokens: &[TokenWithSpan], select: usize) -> bool {
 /// sqlparser takes an empty select list only before FROM.
 fn insert_single_row(tokens: &mut Vec<TokenWithSpan>, at: usize) {
     let [from, select, value, named] = ["FROM", "SELECT", "TRUE", "AS"].map(Token::make_keyword);
-    let clause = [from, Token::LParen, select, value, named, mark(SINGLE_ROW), Token::RParen, mark(SINGLE_ROW)];
+    let clause =
+        [from, Token::LParen, select, value, named, marker_token(SINGLE_ROW), Token::RParen, marker_token(SINGLE_ROW)];
     replace(tokens, at..at, clause);
 }
 
@@ -143,7 +144,7 @@ pub(crate) fn words(tokens: &[TokenWithSpan], at: usize) -> [Keyword; 3] {
     [0, 1, 2].map(|ahead| tokens.get(at + ahead).map_or(Keyword::NoKeyword, keyword))
 }
 
-fn mark(name: &str) -> Token {
+fn marker_token(name: &str) -> Token {
     Token::make_word(name, Some('"'))
 }
 
@@ -177,9 +178,9 @@ fn level_from(tokens: &[TokenWithSpan], start: usize) -> Vec<usize> {
 /// Turns `ORDER BY a ROWS ... EXCLUDE TIES` into `ORDER BY a, marker ROWS ...`.
 fn exclusion_to_key(tokens: &mut Vec<TokenWithSpan>, exclude: usize) {
     let (exclusion, end) = match words(tokens, exclude + 1) {
-        [Keyword::CURRENT, Keyword::ROW, _] => (Some(Exclusion::CurrentRow), exclude + 3),
-        [Keyword::GROUP, ..] => (Some(Exclusion::Group), exclude + 2),
-        [Keyword::TIES, ..] => (Some(Exclusion::Ties), exclude + 2),
+        [Keyword::CURRENT, Keyword::ROW, _] => (Some(FrameExclusion::CurrentRow), exclude + 3),
+        [Keyword::GROUP, ..] => (Some(FrameExclusion::Group), exclude + 2),
+        [Keyword::TIES, ..] => (Some(FrameExclusion::Ties), exclude + 2),
         [Keyword::NO, ..] if is_word(tokens, exclude + 2, "others") => (None, exclude + 3),
         _ => return,
     };
@@ -190,7 +191,11 @@ fn exclusion_to_key(tokens: &mut Vec<TokenWithSpan>, exclude: usize) {
     tokens.drain(exclude..end);
     if let Some(exclusion) = exclusion {
         let before = if has_order { vec![Token::Comma] } else { ["ORDER", "BY"].map(Token::make_keyword).into() };
-        replace(tokens, units..units, before.into_iter().chain([mark(&format!("{EXCLUDE}{}", exclusion.words()))]));
+        replace(
+            tokens,
+            units..units,
+            before.into_iter().chain([marker_token(&format!("{EXCLUDE}{}", exclusion.words()))]),
+        );
     }
 }
 

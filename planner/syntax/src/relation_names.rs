@@ -6,12 +6,12 @@ use std::sync::Arc;
 use meridian_planner_base::error::SqlError;
 use sqlparser::ast::{self, TableAlias, TableFactor, VisitorMut};
 
-use crate::name::{Name, ident, identifier, object_name};
+use crate::name::{QualifiedName, ident, identifier, object_name};
 use crate::printing::sql_text;
 use crate::trees::parse_query_text;
-use crate::walk::WalkMut;
+use crate::walk::AstWalkMut;
 
-type RelationVisit<'a> = &'a mut dyn FnMut(&Name, &mut TableFactor) -> Result<(), SqlError>;
+type RelationVisit<'a> = &'a mut dyn FnMut(&QualifiedName, &mut TableFactor) -> Result<(), SqlError>;
 
 /// Visits each item of FROM that names a table or a view rather than a CTE.
 pub fn visit_named_relations(tree: &mut impl ast::VisitMut, each: RelationVisit<'_>) -> Result<(), SqlError> {
@@ -19,7 +19,7 @@ pub fn visit_named_relations(tree: &mut impl ast::VisitMut, each: RelationVisit<
 }
 
 /// The relations that a stored query reads.
-pub fn relations_in(text: &str) -> Result<Vec<Name>, SqlError> {
+pub fn relations_in(text: &str) -> Result<Vec<QualifiedName>, SqlError> {
     let mut names = Vec::new();
     visit_named_relations(&mut Arc::unwrap_or_clone(parse_query_text(text)?), &mut |name, _| {
         names.push(name.clone());
@@ -29,7 +29,10 @@ pub fn relations_in(text: &str) -> Result<Vec<Name>, SqlError> {
 }
 
 /// A stored query after [`replace_relations`].
-pub fn map_relations(text: &str, replace: &mut dyn FnMut(&Name) -> Option<String>) -> Result<String, SqlError> {
+pub fn map_relations(
+    text: &str,
+    replace: &mut dyn FnMut(&QualifiedName) -> Option<String>,
+) -> Result<String, SqlError> {
     let mut query = Arc::unwrap_or_clone(parse_query_text(text)?);
     replace_relations(&mut query, replace).map(|()| sql_text(&query))
 }
@@ -38,7 +41,7 @@ pub fn map_relations(text: &str, replace: &mut dyn FnMut(&Name) -> Option<String
 /// ONLY and TABLESAMPLE.
 pub fn replace_relations(
     query: &mut ast::Query,
-    replace: &mut dyn FnMut(&Name) -> Option<String>,
+    replace: &mut dyn FnMut(&QualifiedName) -> Option<String>,
 ) -> Result<(), SqlError> {
     visit_named_relations(query, &mut |name, factor| {
         let Some(replacement) = replace(name) else { return Ok(()) };
@@ -58,7 +61,7 @@ pub fn replace_relations(
     })
 }
 
-pub(crate) fn rename_relation(factor: &mut TableFactor, to: &Name) {
+pub(crate) fn rename_relation(factor: &mut TableFactor, to: &QualifiedName) {
     if let TableFactor::Table {
         name,
         alias: _,

@@ -10,10 +10,10 @@ use sqlparser::keywords::Keyword;
 use sqlparser::parser::Parser;
 use sqlparser::tokenizer::{Span, Token, TokenWithSpan};
 
-use crate::dialect::{Postgres, is_isnull_word};
+use crate::dialect::{PgDialect, is_isnull_word};
 use crate::ignored_clauses::note_ignored;
 pub(crate) use crate::keywords::keyword;
-use crate::walk::WalkMut;
+use crate::walk::AstWalkMut;
 
 /// The table hint that stands for ONLY, which sqlparser does not know.
 const ONLY_HINT: &str = "meridian.only";
@@ -306,7 +306,7 @@ fn only_to_hint(tokens: &mut Vec<TokenWithSpan>, only: usize) {
         rest.remove(close);
         rest.remove(0);
     }
-    let dialect = Postgres::for_tokens(rest.len());
+    let dialect = PgDialect::for_tokens(rest.len());
     let mut parser = Parser::new(&dialect).with_tokens_with_locations(rest.clone());
     if !matches!(
         parser.parse_table_factor(),

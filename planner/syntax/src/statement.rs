@@ -16,8 +16,8 @@ use meridian_proto::{ColumnId, SqlType};
 use sqlparser::ast;
 
 use crate::fingerprint::Fingerprint;
-use crate::name::Name;
-use crate::routines::statement::{Call, CodeStatement};
+use crate::name::QualifiedName;
+use crate::routines::statement::{CallStatement, RoutineStatement};
 use crate::statements::alter_table::TableAction;
 use crate::statements::alter_table::TableChange;
 use crate::statements::columns::ColumnValue;
@@ -25,7 +25,7 @@ use crate::statements::constraints::WrittenConstraint;
 use crate::statements::continuous::ContinuousStatement;
 use crate::statements::databases::DatabaseStatement;
 use crate::statements::explain::ExplainOptions;
-use crate::statements::insert::Insert;
+use crate::statements::insert::InsertStatement;
 use crate::statements::prepare::PreparedBody;
 use crate::statements::roles::{RoleSpec, RoleStatement};
 use crate::statements::sequences::SequenceChange;
@@ -35,19 +35,19 @@ use crate::statements::writes::WriteStatement;
 #[derive(Clone, Debug)]
 pub enum Statement {
     /// SELECT, VALUES, TABLE, WITH.
-    Query(Query),
+    Query(QueryStatement),
     /// SELECT ... FOR UPDATE, FOR SHARE
     LockingQuery(Arc<WriteStatement>),
-    Insert(Arc<Insert>),
+    Insert(Arc<InsertStatement>),
     /// UPDATE, DELETE.
     Change(Arc<WriteStatement>),
     Merge(Arc<WriteStatement>),
     /// A statement with parts that write or lock rows, such as `WITH gone AS (DELETE ...)`.
     Steps(Arc<WriteStatement>),
     Truncate {
-        names: Vec<Name>,
+        names: Vec<QualifiedName>,
         /// The names that follow ONLY.
-        only: Vec<Name>,
+        only: Vec<QualifiedName>,
         cascade: bool,
         /// RESTART IDENTITY
         restarts: bool,
@@ -59,11 +59,11 @@ pub enum Statement {
     /// CREATE MATERIALIZED VIEW, other than of a continuous aggregate.
     CreateMaterialized(Arc<CreateTableAs>),
     RefreshMaterialized {
-        name: Name,
+        name: QualifiedName,
         has_rows: bool,
     },
     DropTable {
-        names: Vec<Name>,
+        names: Vec<QualifiedName>,
         if_exists: bool,
         /// Whether foreign keys that refer to the tables are dropped, too.
         cascade: bool,
@@ -80,7 +80,7 @@ pub enum Statement {
     AlterObject(Arc<AlterObject>),
     /// COMMENT ON. An empty text removes the comment.
     Comment {
-        on: Commented,
+        on: CommentTarget,
         text: String,
     },
     /// Roles, owners and privileges.
@@ -88,9 +88,9 @@ pub enum Statement {
     Database(Arc<DatabaseStatement>),
     /// CALL of a procedure, as the query that calls it as a function.
     /// The call as it is written follows, since a user's procedure may have the same name.
-    Call(Arc<ast::Query>, Arc<Call>),
+    Call(Arc<ast::Query>, Arc<CallStatement>),
     /// DO, CALL of a user's procedure, and definitions of routines and triggers.
-    Code(Arc<CodeStatement>),
+    Routine(Arc<RoutineStatement>),
     Begin {
         modes: TransactionModes,
         /// Whether the statement was written as START TRANSACTION. The command tag repeats that.
@@ -131,7 +131,7 @@ pub enum Statement {
     /// VACUUM or ANALYZE, with each table that it names and a query of the named columns.
     Vacuum {
         tag: &'static str,
-        queries: Vec<(Name, Arc<ast::Query>)>,
+        queries: Vec<(QualifiedName, Arc<ast::Query>)>,
     },
     /// Resets one parameter, or all for `None`.
     Reset {
@@ -153,7 +153,7 @@ pub enum Statement {
     AlterWrapper,
     /// SET CONSTRAINTS; without names, ALL.
     SetConstraints {
-        names: Vec<Name>,
+        names: Vec<QualifiedName>,
         defers: bool,
     },
     LockTables(LockTables),
@@ -166,10 +166,10 @@ pub enum Statement {
         names: Vec<String>,
         if_exists: bool,
     },
-    Declare(Arc<Declare>),
+    Declare(Arc<DeclareCursor>),
     Fetch {
         name: String,
-        direction: Direction,
+        direction: CursorDirection,
         /// Whether the statement is MOVE, which counts the rows instead of sending them.
         moves: bool,
     },
@@ -197,12 +197,12 @@ pub enum Statement {
         statement: Box<Statement>,
     },
     /// A statement that was parsed, but fails with this error when it is executed.
-    Refused(SqlError),
+    Rejected(SqlError),
 }
 
 #[derive(Clone, Debug)]
 pub struct LockTables {
-    pub names: Vec<Name>,
+    pub names: Vec<QualifiedName>,
     pub mode: LockMode,
     /// False for NOWAIT.
     pub waits: bool,
@@ -211,13 +211,13 @@ pub struct LockTables {
 /// A query as text, with its syntax tree. The text is parsed only when the tree is needed. A query with a cached plan
 /// never needs it.
 #[derive(Clone, Debug)]
-pub struct Query {
+pub struct QueryStatement {
     /// The text, split into shape and constants. `None` if the text has no shape; such a query is planned each time.
     fingerprint: Option<Arc<Fingerprint>>,
     pub tree: Arc<OnceLock<Arc<ast::Query>>>,
 }
 
-impl Query {
+impl QueryStatement {
     /// `text` must be the text of this query alone.
     pub(crate) fn read(text: &str, tree: Arc<ast::Query>) -> Self {
         Self { fingerprint: Fingerprint::of(text).map(Arc::new), tree: Arc::new(OnceLock::from(tree)) }
@@ -251,7 +251,7 @@ impl Query {
 
 #[derive(Clone, Debug)]
 pub struct CopyFrom {
-    pub table: Name,
+    pub table: QualifiedName,
     pub columns: Vec<String>,
     pub options: CopyOptions,
     pub file: CopyFile,
@@ -282,7 +282,7 @@ impl CopyTo {
 /// CREATE TABLE AS and SELECT INTO.
 #[derive(Clone, Debug)]
 pub struct CreateTableAs {
-    pub table: Name,
+    pub table: QualifiedName,
     /// Names of the columns; empty for those of the query.
     pub columns: Vec<String>,
     pub query: Arc<ast::Query>,
@@ -293,7 +293,7 @@ pub struct CreateTableAs {
 
 #[derive(Clone, Debug, Default)]
 pub struct CreateTable {
-    pub table: Name,
+    pub table: QualifiedName,
     pub columns: Vec<Column>,
     pub constraints: Vec<WrittenConstraint>,
     /// Defaults and generation expressions, by the name of their column.
@@ -303,9 +303,9 @@ pub struct CreateTable {
     /// The identity columns.
     pub generated: Vec<Generated>,
     /// Names of the types that are not built in, by the position of their column.
-    pub user_types: Vec<(usize, Name)>,
+    pub user_types: Vec<(usize, QualifiedName)>,
     /// The table whose columns come first.
-    pub like: Option<Like>,
+    pub like: Option<LikeClause>,
     /// The WITH options of a hypertable; empty for a plain table.
     pub options: BTreeMap<String, String>,
     pub on_commit: OnCommit,
@@ -323,13 +323,13 @@ pub enum OnCommit {
 
 /// `LIKE table INCLUDING ...`
 #[derive(Clone, Debug)]
-pub struct Like {
-    pub table: Name,
+pub struct LikeClause {
+    pub table: QualifiedName,
     /// Options such as `defaults` or `all` in their order, each with whether it is included.
     pub options: Vec<(String, bool)>,
 }
 
-impl Like {
+impl LikeClause {
     pub fn includes(&self, what: &str) -> bool {
         self.options.iter().rev().find(|(option, _)| option == what || option == "all").is_some_and(|(_, is_on)| *is_on)
     }
@@ -338,8 +338,8 @@ impl Like {
 /// ALTER VIEW, SEQUENCE, TYPE or INDEX.
 #[derive(Clone, Debug)]
 pub struct AlterObject {
-    pub kind: Dropped,
-    pub name: Name,
+    pub kind: SchemaObjectKind,
+    pub name: QualifiedName,
     pub if_exists: bool,
     pub change: ObjectChange,
 }
@@ -375,20 +375,20 @@ pub struct OptionChange {
 }
 
 #[derive(Clone, Debug)]
-pub enum Commented {
-    Table(Name),
-    Object(Dropped, Name),
-    Column(Name, String),
-    Constraint(Name, String),
-    Policy(Name, String),
-    Materialized(Name),
+pub enum CommentTarget {
+    Table(QualifiedName),
+    Object(SchemaObjectKind, QualifiedName),
+    Column(QualifiedName, String),
+    Constraint(QualifiedName, String),
+    Policy(QualifiedName, String),
+    Materialized(QualifiedName),
     Database(String),
 }
 
 /// CREATE VIEW, SEQUENCE or SCHEMA.
 #[derive(Clone, Debug)]
 pub struct CreateObject {
-    pub name: Name,
+    pub name: QualifiedName,
     pub kind: NewObject,
     pub replaces: bool,
     pub if_not_exists: bool,
@@ -404,7 +404,7 @@ pub enum NewObject {
     },
     Sequence {
         sequence: Sequence,
-        owner: Option<(Name, String)>,
+        owner: Option<(QualifiedName, String)>,
     },
     Schema {
         owner: Option<RoleSpec>,
@@ -419,14 +419,14 @@ pub enum NewObject {
 /// DROP VIEW, SEQUENCE, SCHEMA or INDEX.
 #[derive(Clone, Debug)]
 pub struct DropObjects {
-    pub kind: Dropped,
-    pub names: Vec<Name>,
+    pub kind: SchemaObjectKind,
+    pub names: Vec<QualifiedName>,
     pub if_exists: bool,
     pub cascade: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Dropped {
+pub enum SchemaObjectKind {
     View,
     Sequence,
     Schema,
@@ -437,7 +437,7 @@ pub enum Dropped {
     Trigger,
 }
 
-impl Dropped {
+impl SchemaObjectKind {
     /// The word for this kind of object in statements and messages.
     #[must_use]
     pub fn word(self) -> &'static str {
@@ -464,7 +464,7 @@ impl Dropped {
 /// `ALTER TABLE ... SET (timescaledb.compress ...)`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlterCompression {
-    pub table: Name,
+    pub table: QualifiedName,
     pub if_exists: bool,
     pub options: CompressionOptions,
 }
@@ -490,7 +490,7 @@ pub struct HypertableCall {
     pub function: &'static str,
     /// Whether the call has the form with `by_range`, which returns only (hypertable_id, created).
     pub generalized: bool,
-    pub table: Name,
+    pub table: QualifiedName,
     pub time_column: String,
     /// Columns for partitioning by hash, each with its number of partitions if that was given.
     pub space: Vec<(String, Option<u32>)>,
@@ -508,17 +508,17 @@ pub struct SpaceCall {
     pub function: &'static str,
     /// Whether the call has the form with `by_hash` or `by_range`, which returns only (dimension_id, created).
     pub generalized: bool,
-    pub table: Name,
+    pub table: QualifiedName,
     /// Column of the new dimension; `None` for `set_number_partitions`.
     pub added: Option<String>,
     /// Dimension that gets another number of partitions; `None` for the only one.
     pub dimension: Option<String>,
-    pub partitioning: Partitioning,
+    pub partitioning: DimensionMethod,
     pub if_not_exists: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Partitioning {
+pub enum DimensionMethod {
     /// Number of partitions.
     Hash(u32),
     Range(ChunkInterval),
@@ -534,21 +534,21 @@ pub enum ChunkInterval {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TransactionModes {
-    pub isolation: Option<Isolation>,
+    pub isolation: Option<SqlIsolation>,
     pub read_only: Option<bool>,
     /// Text of AS OF SYSTEM TIME: a timestamp, an interval, or the name of a restore point.
     pub as_of: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Isolation {
+pub enum SqlIsolation {
     ReadUncommitted,
     ReadCommitted,
     RepeatableRead,
     Serializable,
 }
 
-impl Isolation {
+impl SqlIsolation {
     /// The name that `SHOW transaction_isolation` prints.
     #[must_use]
     pub fn name(self) -> &'static str {
@@ -581,18 +581,18 @@ pub enum SetValue {
 }
 
 #[derive(Clone, Debug)]
-pub struct Declare {
+pub struct DeclareCursor {
     pub name: String,
     /// Whether the cursor can move backwards.
     pub scrolls: bool,
     /// Whether the cursor outlives its transaction.
     pub holds: bool,
-    pub query: Query,
+    pub query: QueryStatement,
 }
 
 /// The movement of a cursor, which determines the rows that it returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Direction {
+pub enum CursorDirection {
     /// Moves by that number of rows, and returns all of them. Negative numbers move backwards.
     Forward(i64),
     /// Moves to the row with that number, and returns it. Negative numbers count from the end.

@@ -339,14 +339,14 @@ impl TextPosition {
 }
 
 /// Reads the tokens of one statement in order.
-pub struct Cursor<'a> {
+pub struct TokenCursor<'a> {
     pub text: &'a str,
     tokens: &'a [TokenWithSpan],
     next: usize,
     start: TextPosition,
 }
 
-impl<'a> Cursor<'a> {
+impl<'a> TokenCursor<'a> {
     pub fn new(text: &'a str, tokens: &'a [TokenWithSpan]) -> Self {
         Self { text, tokens, next: 0, start: TextPosition::START }
     }

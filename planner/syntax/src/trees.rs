@@ -11,10 +11,10 @@ use sqlparser::tokenizer::{Location, Token, TokenWithSpan};
 
 use crate::ambiguous_words::{TextOrigin, fold_join_words};
 use crate::current_database::{check_database, written_databases};
-use crate::dialect::{Postgres, with_parser_stack};
+use crate::dialect::{PgDialect, with_parser_stack};
 use crate::foreign_clauses::check_clauses;
 pub use crate::foreign_clauses::has_aggregate_clause;
-use crate::name::Name;
+use crate::name::QualifiedName;
 use crate::query_spellings::respelled_queries;
 use crate::spellings::{keyword, respelled, restore_wildcards};
 use crate::tokens::{position_of, syntax_error, tokenize};
@@ -57,7 +57,7 @@ pub fn parse_expression(text: &str) -> Result<ast::Expr, SqlError> {
 }
 
 fn expression_from(text: &str, tokens: &[TokenWithSpan]) -> Result<ast::Expr, SqlError> {
-    let dialect = Postgres::for_tokens(tokens.len()).with_origin(TextOrigin::Printed);
+    let dialect = PgDialect::for_tokens(tokens.len()).with_origin(TextOrigin::Printed);
     let mut parser = Parser::new(&dialect)
         .with_recursion_limit(RECURSION_MAX)
         .with_tokens_with_locations(respelled_queries(respelled(with_selects(tokens))));
@@ -89,7 +89,7 @@ fn placeless_tokens(text: &str) -> Result<Vec<TokenWithSpan>, SqlError> {
 }
 
 /// The query for some columns of a table, or for all of them.
-pub(crate) fn columns_query(table: &Name, columns: &[String]) -> Result<Arc<ast::Query>, SqlError> {
+pub(crate) fn columns_query(table: &QualifiedName, columns: &[String]) -> Result<Arc<ast::Query>, SqlError> {
     let quote = |name: &String| format!("\"{}\"", name.replace('"', "\"\""));
     let list = columns.iter().map(quote).collect::<Vec<_>>().join(", ");
     let table = table.schema.iter().chain([&table.name]).map(quote).collect::<Vec<_>>().join(".");
@@ -102,7 +102,7 @@ pub(crate) fn parse_sql(text: &str, tokens: &[TokenWithSpan]) -> Result<ast::Sta
 }
 
 fn statement_from(origin: TextOrigin, text: &str, tokens: &[TokenWithSpan]) -> Result<ast::Statement, SqlError> {
-    let dialect = Postgres::for_tokens(tokens.len()).with_origin(origin);
+    let dialect = PgDialect::for_tokens(tokens.len()).with_origin(origin);
     let mut spelt = respelled_queries(respelled(respelled_writes(with_selects(tokens))));
     if origin == TextOrigin::Client {
         fold_join_words(&mut spelt);

@@ -6,12 +6,12 @@ use meridian_hyperfunctions::quote_identifier;
 use sqlparser::ast::{self, AccessExpr, ArrayElemTypeDef, DataType, Expr, TableFactor};
 use sqlparser::tokenizer::Span;
 
-use crate::name::{Name, identifier, object_name};
+use crate::name::{QualifiedName, identifier, object_name};
 use crate::printing::sql_text;
 use crate::tokens::offset_of;
 use crate::trees::{parse_expression, parse_query_text};
 use crate::types::element_type;
-use crate::walk::{Walk, visit_expressions, visit_expressions_mut};
+use crate::walk::{AstWalk, visit_expressions, visit_expressions_mut};
 
 /// The places of the names that select fields, as `a` does in `(c).a`. A walk takes these for the names of columns.
 pub(crate) fn field_places(tree: &impl ast::Visit) -> Vec<Span> {
@@ -34,19 +34,19 @@ fn fields_of(expr: &Expr) -> impl Iterator<Item = &ast::Ident> {
 }
 
 /// A stored query or expression in which each type that passes the test has the name `to`.
-pub fn with_type_renamed(text: &str, is_it: &dyn Fn(&Name) -> bool, to: &str) -> String {
+pub fn with_type_renamed(text: &str, is_it: &dyn Fn(&QualifiedName) -> bool, to: &str) -> String {
     let named = NameSearch::of_text(text).types.into_iter().filter(|(name, _)| is_it(name));
     replaced(text, named.map(|(_, place)| place).collect(), to)
 }
 
 /// The names of the types in a stored query or expression, without most built-in ones.
 #[must_use]
-pub fn types_in(text: &str) -> Vec<Name> {
+pub fn types_in(text: &str) -> Vec<QualifiedName> {
     NameSearch::of_text(text).types.into_iter().map(|(name, _)| name).collect()
 }
 
 /// Gives a user's type, or the elements of an array of it, another name.
-pub fn rename_type(written: &mut DataType, to: &Name) {
+pub fn rename_type(written: &mut DataType, to: &QualifiedName) {
     match written {
         DataType::Array(ArrayElemTypeDef::SquareBracket(element, _) | ArrayElemTypeDef::Qualified(element, _)) => {
             rename_type(element, to)
@@ -69,7 +69,7 @@ pub fn field_renamings<'a>(text: &'a str, from: &str, to: &str) -> impl Iterator
 }
 
 /// A stored expression with a further NULL in each `ROW(...)` that is cast to a row type; `None` if it has no such row.
-pub fn with_rows_widened(text: &str, row_type: &Name) -> Option<String> {
+pub fn with_rows_widened(text: &str, row_type: &QualifiedName) -> Option<String> {
     let (mut tree, mut is_changed) = (parse_expression(text).ok()?, false);
     let _: ControlFlow<()> = visit_expressions_mut(&mut tree, |part| {
         if let Expr::Cast { data_type: DataType::Custom(name, _), expr, kind: _, format: _ } = part
@@ -98,7 +98,7 @@ fn widen_row(row: &mut Expr) -> bool {
 
 #[derive(Default)]
 struct NameSearch {
-    types: Vec<(Name, Span)>,
+    types: Vec<(QualifiedName, Span)>,
     fields: Vec<ast::Ident>,
 }
 

@@ -6,8 +6,8 @@ use arrow::datatypes::{Field, Schema, SchemaRef};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::missing::{missing_type, unknown_type};
 use meridian_proto::SqlType;
-use meridian_proto::modifier::{DIGITS_MAX, Fields, Modifier};
-use meridian_proto::packed::Packed;
+use meridian_proto::modifier::{DIGITS_MAX, IntervalFieldSet, TypeModifier};
+use meridian_proto::packed::PackedType;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
 use sqlparser::ast::{
     ArrayElemTypeDef, CharacterLength, DataType, ExactNumberInfo, ObjectName, ObjectNamePart, TimezoneInfo,
@@ -35,7 +35,7 @@ pub fn sql_type(data_type: &DataType) -> Result<SqlType, SqlError> {
         DataType::Float(precision) => float(*precision)?,
         DataType::Numeric(limits) | DataType::Decimal(limits) | DataType::Dec(limits) => match numeric_limits(*limits)?
         {
-            Some((precision, scale)) if Modifier::of_numeric(precision, scale).is_none() => {
+            Some((precision, scale)) if TypeModifier::of_numeric(precision, scale).is_none() => {
                 SqlType::Numeric(Some((precision as u8, scale as i8)))
             }
             _ => SqlType::Numeric(None),
@@ -51,7 +51,7 @@ pub fn sql_type(data_type: &DataType) -> Result<SqlType, SqlError> {
         },
         DataType::Date => SqlType::Date,
         DataType::Time(_, TimezoneInfo::None | TimezoneInfo::WithoutTimeZone) => SqlType::Time,
-        DataType::Time(..) => SqlType::Packed(Packed::Timetz),
+        DataType::Time(..) => SqlType::Packed(PackedType::Timetz),
         DataType::Interval { .. } => SqlType::Interval,
         DataType::Uuid => SqlType::Uuid,
         DataType::Bytea => SqlType::Bytea,
@@ -195,18 +195,18 @@ fn character_length(length: Option<CharacterLength>) -> Result<Option<u32>, SqlE
 }
 
 /// The modifier in the name of a time type or a wide numeric, such as a number of digits.
-pub fn modifier(data_type: &DataType) -> Result<Option<Modifier>, SqlError> {
-    let of = |digits: &Option<u64>| digits.map(|digits| Modifier::Digits(kept_digits(digits)));
+pub fn modifier(data_type: &DataType) -> Result<Option<TypeModifier>, SqlError> {
+    let of = |digits: &Option<u64>| digits.map(|digits| TypeModifier::Digits(kept_digits(digits)));
     Ok(match data_type {
         DataType::Timestamp(digits, _) | DataType::Time(digits, _) => of(digits),
         DataType::Numeric(limits) | DataType::Decimal(limits) | DataType::Dec(limits) => {
-            numeric_limits(*limits)?.and_then(|(precision, scale)| Modifier::of_numeric(precision, scale))
+            numeric_limits(*limits)?.and_then(|(precision, scale)| TypeModifier::of_numeric(precision, scale))
         }
         DataType::Custom(..) if let Some(spelled) = keyword_form(data_type) => modifier(&spelled)?,
         DataType::Interval { fields: None, precision: None } => None,
         DataType::Interval { fields, precision } => {
             let fields = fields.as_ref().map(|fields| interval_fields(&fields.to_string())).transpose()?;
-            Some(Modifier::Interval { fields, digits: precision.map(kept_digits) })
+            Some(TypeModifier::Interval { fields, digits: precision.map(kept_digits) })
         }
         _ => None,
     })
@@ -217,8 +217,9 @@ pub fn kept_digits(digits: u64) -> u8 {
     u8::try_from(digits).unwrap_or(DIGITS_MAX).min(DIGITS_MAX)
 }
 
-fn interval_fields(name: &str) -> Result<Fields, SqlError> {
-    Fields::parse(name).ok_or_else(|| SqlError::new(SYNTAX_ERROR, format!("syntax error at or near \"{name}\"")))
+fn interval_fields(name: &str) -> Result<IntervalFieldSet, SqlError> {
+    IntervalFieldSet::parse(name)
+        .ok_or_else(|| SqlError::new(SYNTAX_ERROR, format!("syntax error at or near \"{name}\"")))
 }
 
 /// The field that a cast to this type produces.

@@ -12,11 +12,11 @@ use sqlparser::ast::{
 /// Number of visits between two checkpoints of a walk.
 const CHECKPOINT_STEPS: u32 = 64;
 
-pub trait Walk: Visit {
+pub trait AstWalk: Visit {
     fn walk<V: Visitor>(&self, visitor: &mut V) -> ControlFlow<V::Break> {
-        let mut caught = Caught { visitor, end: ControlFlow::Continue(()), steps: 0 };
+        let mut caught = ErasedVisitor { visitor, end: ControlFlow::Continue(()), steps: 0 };
         #[expect(clippy::disallowed_methods, reason = "the one reading walk")]
-        let _ = self.visit(&mut Caught::<dyn Visitor<Break = ()>, ()> {
+        let _ = self.visit(&mut ErasedVisitor::<dyn Visitor<Break = ()>, ()> {
             visitor: &mut caught,
             end: ControlFlow::Continue(()),
             steps: 0,
@@ -25,13 +25,13 @@ pub trait Walk: Visit {
     }
 }
 
-impl<T: Visit> Walk for T {}
+impl<T: Visit> AstWalk for T {}
 
-pub trait WalkMut: VisitMut {
+pub trait AstWalkMut: VisitMut {
     fn walk_mut<V: VisitorMut>(&mut self, visitor: &mut V) -> ControlFlow<V::Break> {
-        let mut caught = Caught { visitor, end: ControlFlow::Continue(()), steps: 0 };
+        let mut caught = ErasedVisitor { visitor, end: ControlFlow::Continue(()), steps: 0 };
         #[expect(clippy::disallowed_methods, reason = "the one changing walk")]
-        let _ = self.visit(&mut Caught::<dyn VisitorMut<Break = ()>, ()> {
+        let _ = self.visit(&mut ErasedVisitor::<dyn VisitorMut<Break = ()>, ()> {
             visitor: &mut caught,
             end: ControlFlow::Continue(()),
             steps: 0,
@@ -40,7 +40,7 @@ pub trait WalkMut: VisitMut {
     }
 }
 
-impl<T: VisitMut> WalkMut for T {}
+impl<T: VisitMut> AstWalkMut for T {}
 
 /// Visits each expression before its parts.
 pub fn visit_expressions<B>(tree: &impl Visit, each: impl FnMut(&Expr) -> ControlFlow<B>) -> ControlFlow<B> {
@@ -60,13 +60,13 @@ pub fn visit_relations<B>(tree: &impl Visit, each: impl FnMut(&ObjectName) -> Co
 }
 
 /// A visitor whose break value is stored separately, so that the walk need not know its type.
-pub struct Caught<'a, V: ?Sized, B> {
+pub struct ErasedVisitor<'a, V: ?Sized, B> {
     visitor: &'a mut V,
     end: ControlFlow<B>,
     steps: u32,
 }
 
-impl<V: ?Sized, B> Caught<'_, V, B> {
+impl<V: ?Sized, B> ErasedVisitor<'_, V, B> {
     fn step(&mut self) {
         self.steps = (self.steps + 1) % CHECKPOINT_STEPS;
         if self.steps == 0 {
@@ -77,7 +77,7 @@ impl<V: ?Sized, B> Caught<'_, V, B> {
 
 macro_rules! forward {
     ($($node:ty: $($method:ident)*;)*) => {
-        impl<V: Visitor<Break = B> + ?Sized, B> Visitor for Caught<'_, V, B> {
+        impl<V: Visitor<Break = B> + ?Sized, B> Visitor for ErasedVisitor<'_, V, B> {
             type Break = ();
             $($(fn $method(&mut self, node: &$node) -> ControlFlow<()> {
                 self.step();
@@ -85,7 +85,7 @@ macro_rules! forward {
             })*)*
         }
 
-        impl<V: VisitorMut<Break = B> + ?Sized, B> VisitorMut for Caught<'_, V, B> {
+        impl<V: VisitorMut<Break = B> + ?Sized, B> VisitorMut for ErasedVisitor<'_, V, B> {
             type Break = ();
             $($(fn $method(&mut self, node: &mut $node) -> ControlFlow<()> {
                 self.step();

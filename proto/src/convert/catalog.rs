@@ -2,8 +2,9 @@
 
 use super::{ConvertError, convert_all, error, into_all, narrow, required};
 use crate::catalog::{
-    CatalogDelta, CatalogObject, CatalogObjectKey, Cell, Chunk, ChunkState, Dimension, Division, Hypertable, Node,
-    NodeRole, NodeState, PastInterval, PastSlots, PlacementGroup, Setting, SpaceDimension, Standing, Table, TableKind,
+    CatalogDelta, CatalogObject, CatalogObjectKey, Chunk, ChunkCell, ChunkState, ClusterSetting, Dimension,
+    DimensionDivision, Hypertable, Node, NodeRole, NodeState, PastInterval, PastSlots, PlacementFlags, PlacementGroup,
+    SpaceDimension, Table, TableKind,
 };
 use crate::compression::{Compression, OrderBy};
 use crate::ids::{
@@ -11,7 +12,7 @@ use crate::ids::{
     Slot, TableId,
 };
 use crate::missing::MissingValue;
-use crate::modifier::Modifier;
+use crate::modifier::TypeModifier;
 use crate::release::{ClusterVersion, Release};
 use crate::schema::{Column, TableSchema};
 use crate::time::{TimeRange, TimeUs};
@@ -26,8 +27,8 @@ impl From<Column> for wire::Column {
             sql_type: column.sql_type.stored_name(),
             not_null: column.not_null,
             default_sql: column.default,
-            modifier: column.modifier.and_then(|of| of.base(&column.sql_type)).map(Modifier::typmod),
-            domain: column.modifier.and_then(Modifier::domain_oid),
+            modifier: column.modifier.and_then(|of| of.base(&column.sql_type)).map(TypeModifier::typmod),
+            domain: column.modifier.and_then(TypeModifier::domain_oid),
             missing: column.missing.map(|missing| missing.encoded().to_vec()),
         }
     }
@@ -40,7 +41,7 @@ impl TryFrom<wire::Column> for Column {
         let Some(sql_type) = SqlType::parse_stored(&wire.sql_type) else {
             return error(format!("unknown type {:.64?} of column {:.64?}", wire.sql_type, wire.name));
         };
-        let modifier = wire.modifier.map(|typmod| match Modifier::of_typmod(&sql_type, typmod) {
+        let modifier = wire.modifier.map(|typmod| match TypeModifier::of_typmod(&sql_type, typmod) {
             Some(modifier) => Ok(modifier),
             None => error(format!("type {sql_type} has no modifier {typmod}")),
         });
@@ -53,7 +54,7 @@ impl TryFrom<wire::Column> for Column {
         Ok(Self {
             id: ColumnId(narrow(wire.id, "column id")?),
             name: wire.name,
-            modifier: wire.domain.map(|oid| Modifier::of_domain(oid, modifier)).or(modifier),
+            modifier: wire.domain.map(|oid| TypeModifier::of_domain(oid, modifier)).or(modifier),
             sql_type,
             not_null: wire.not_null,
             default: wire.default_sql,
@@ -96,8 +97,8 @@ impl TryFrom<wire::SpaceDimension> for SpaceDimension {
 impl From<Dimension> for wire::Dimension {
     fn from(dimension: Dimension) -> Self {
         let division = match dimension.division {
-            Division::Partitions(count) => wire::dimension::Division::Partitions(count),
-            Division::Interval(width) => wire::dimension::Division::Interval(width),
+            DimensionDivision::Partitions(count) => wire::dimension::Division::Partitions(count),
+            DimensionDivision::Interval(width) => wire::dimension::Division::Interval(width),
         };
         Self { column: dimension.column.0.into(), division: Some(division) }
     }
@@ -108,8 +109,8 @@ impl TryFrom<wire::Dimension> for Dimension {
 
     fn try_from(wire: wire::Dimension) -> Result<Self, ConvertError> {
         let division = match required(wire.division, "division of a dimension")? {
-            wire::dimension::Division::Partitions(count) => Division::Partitions(count),
-            wire::dimension::Division::Interval(width) => Division::Interval(width),
+            wire::dimension::Division::Partitions(count) => DimensionDivision::Partitions(count),
+            wire::dimension::Division::Interval(width) => DimensionDivision::Interval(width),
         };
         Ok(Self { column: ColumnId(narrow(wire.column, "column id")?), division })
     }
@@ -351,9 +352,9 @@ impl From<Chunk> for wire::Chunk {
             suspects: raw_nodes(chunk.suspects),
             operation: chunk.operation,
             in_sync: raw_nodes(chunk.in_sync),
-            followers: raw_nodes(chunk.followers),
+            followers: raw_nodes(chunk.lagging),
             state: wire::ChunkState::from(chunk.state).into(),
-            shard_turn: chunk.shard_turn,
+            shard_turn: chunk.shard_offset,
         }
     }
 }
@@ -378,9 +379,9 @@ impl TryFrom<wire::Chunk> for Chunk {
             suspects: node_ids(wire.suspects),
             operation: wire.operation,
             in_sync: node_ids(wire.in_sync),
-            followers: node_ids(wire.followers),
+            lagging: node_ids(wire.followers),
             state: chunk_state(wire.state)?,
-            shard_turn: wire.shard_turn,
+            shard_offset: wire.shard_turn,
         })
     }
 }
@@ -448,12 +449,12 @@ impl From<Node> for wire::Node {
             incarnation: node.incarnation.0,
             shards: node.shards.into(),
             state: wire::NodeState::from(node.state).into(),
-            zone: node.standing.zone,
-            is_draining: node.standing.is_draining,
-            is_unavailable: node.standing.is_unavailable,
-            is_full: node.standing.is_full,
-            is_lost: node.standing.is_lost,
-            is_stopping: node.standing.is_stopping,
+            zone: node.flags.zone,
+            is_draining: node.flags.is_draining,
+            is_unavailable: node.flags.is_unavailable,
+            is_full: node.flags.is_full,
+            is_lost: node.flags.is_lost,
+            is_stopping: node.flags.is_stopping,
             release: Some(node.release.into()),
         }
     }
@@ -472,7 +473,7 @@ impl TryFrom<wire::Node> for Node {
             incarnation: Incarnation(wire.incarnation),
             shards: narrow(wire.shards, "shard count")?,
             state: node_state(wire.state)?,
-            standing: Standing {
+            flags: PlacementFlags {
                 zone: wire.zone,
                 is_draining: wire.is_draining,
                 is_unavailable: wire.is_unavailable,
@@ -497,13 +498,13 @@ impl From<wire::Release> for Release {
     }
 }
 
-impl From<Setting> for wire::Setting {
-    fn from(setting: Setting) -> Self {
+impl From<ClusterSetting> for wire::Setting {
+    fn from(setting: ClusterSetting) -> Self {
         Self { name: setting.name, value: setting.value }
     }
 }
 
-impl TryFrom<wire::Setting> for Setting {
+impl TryFrom<wire::Setting> for ClusterSetting {
     type Error = ConvertError;
 
     fn try_from(wire: wire::Setting) -> Result<Self, ConvertError> {
@@ -523,7 +524,7 @@ impl From<CatalogObject> for wire::CatalogObject {
             CatalogObject::Object(object) => Wire::Object(object.into()),
             CatalogObject::Role(role) => Wire::Role(role.into()),
             CatalogObject::Access(access) => Wire::Access(access.into()),
-            CatalogObject::Workspace(workspace) => Wire::Workspace(workspace.into()),
+            CatalogObject::PendingDdl(pending_ddl) => Wire::Workspace(pending_ddl.into()),
             CatalogObject::Comment(comment) => Wire::Comment(comment.into()),
             CatalogObject::Job(job) => Wire::Job(job.into()),
             CatalogObject::Database(database) => Wire::Database(database.into()),
@@ -546,7 +547,7 @@ impl TryFrom<wire::CatalogObject> for CatalogObject {
             Wire::Object(object) => Self::Object(object.try_into()?),
             Wire::Role(role) => Self::Role(role.try_into()?),
             Wire::Access(access) => Self::Access(access.try_into()?),
-            Wire::Workspace(workspace) => Self::Workspace(workspace.try_into()?),
+            Wire::Workspace(pending_ddl) => Self::PendingDdl(pending_ddl.try_into()?),
             Wire::Comment(comment) => Self::Comment(comment.try_into()?),
             Wire::Job(job) => Self::Job(job.try_into()?),
             Wire::Database(database) => Self::Database(database.into()),
@@ -566,7 +567,7 @@ impl From<CatalogObjectKey> for wire::CatalogObjectKey {
             CatalogObjectKey::Object(oid) => Wire::Object(oid),
             CatalogObjectKey::Role(role) => Wire::Role(role.0),
             CatalogObjectKey::Access(object) => Wire::Access(object),
-            CatalogObjectKey::Workspace(oid) => Wire::Workspace(oid),
+            CatalogObjectKey::PendingDdl(oid) => Wire::Workspace(oid),
             CatalogObjectKey::Comment(object, column) => {
                 Wire::Comment(wire::Comment { object, column: column.0.into(), text: String::new() })
             }
@@ -590,7 +591,7 @@ impl TryFrom<wire::CatalogObjectKey> for CatalogObjectKey {
             Wire::Setting(name) => Self::Setting(name),
             Wire::Role(role) => Self::Role(RoleId(role)),
             Wire::Access(object) => Self::Access(object),
-            Wire::Workspace(oid) => Self::Workspace(oid),
+            Wire::Workspace(oid) => Self::PendingDdl(oid),
             Wire::Comment(key) => Self::Comment(key.object, ColumnId(narrow(key.column, "column id")?)),
             Wire::Job(job) => Self::Job(JobId(job)),
             Wire::Database(id) => Self::Database(DatabaseId::of_wire(id)),
@@ -624,13 +625,13 @@ impl TryFrom<wire::CatalogDelta> for CatalogDelta {
     }
 }
 
-impl From<Cell> for wire::Cell {
-    fn from(cell: Cell) -> Self {
+impl From<ChunkCell> for wire::Cell {
+    fn from(cell: ChunkCell) -> Self {
         Self { table: cell.table.0, slot: cell.slot.0, start: cell.start.0 }
     }
 }
 
-impl TryFrom<wire::Cell> for Cell {
+impl TryFrom<wire::Cell> for ChunkCell {
     type Error = ConvertError;
 
     fn try_from(wire: wire::Cell) -> Result<Self, ConvertError> {
@@ -642,10 +643,10 @@ impl TryFrom<wire::Cell> for Cell {
 mod tests {
     use super::*;
     use crate::constraint::{Constraint, ConstraintKind, ForeignKey, Generated, GeneratedKind, Key, ReferenceAction};
-    use crate::object::{Object, ObjectKind, Sequence, View};
+    use crate::object::{ObjectKind, SchemaObject, Sequence, View};
 
     fn object(kind: ObjectKind) -> CatalogObject {
-        CatalogObject::Object(Object {
+        CatalogObject::Object(SchemaObject {
             oid: 16_500,
             database: DatabaseId(16_400),
             namespace: "public".into(),
@@ -731,8 +732,8 @@ mod tests {
             }),
             space: vec![SpaceDimension { column: ColumnId(2), cells: 16 }],
             declared: vec![
-                Dimension { column: ColumnId(2), division: Division::Partitions(3) },
-                Dimension { column: ColumnId(3), division: Division::Interval(9) },
+                Dimension { column: ColumnId(2), division: DimensionDivision::Partitions(3) },
+                Dimension { column: ColumnId(3), division: DimensionDivision::Interval(9) },
             ],
             compression: Some(Compression {
                 segment_by: vec![ColumnId(2)],
@@ -748,7 +749,7 @@ mod tests {
             incarnation: Incarnation(9),
             shards: 2,
             state: NodeState::Draining,
-            standing: Standing { zone: "a".into(), is_full: true, ..Standing::default() },
+            flags: PlacementFlags { zone: "a".into(), is_full: true, ..PlacementFlags::default() },
             release: Release::own().clone(),
         };
         let access =
@@ -763,14 +764,14 @@ mod tests {
             epoch: Epoch(3),
             primary: NodeId(4),
             in_sync: vec![NodeId(4), NodeId(5)],
-            followers: vec![NodeId(6)],
+            lagging: vec![NodeId(6)],
             suspects: vec![NodeId(5)],
             wanted: vec![NodeId(6), NodeId(4)],
             operation: Some("move".into()),
             state: ChunkState::Active,
-            shard_turn: 3,
+            shard_offset: 3,
         };
-        let dropping = Chunk { state: ChunkState::Dropping, followers: vec![], ..chunk.clone() };
+        let dropping = Chunk { state: ChunkState::Dropping, lagging: vec![], ..chunk.clone() };
         vec![
             CatalogObject::Table(table(TableKind::Reference)),
             CatalogObject::Table(table(TableKind::Hypertable(hypertable))),
@@ -788,14 +789,14 @@ mod tests {
             CatalogObject::Node(Node { state: NodeState::Live, ..node.clone() }),
             CatalogObject::Node(node),
             CatalogObject::Node(access),
-            CatalogObject::Setting(Setting { name: "timezone".into(), value: "UTC".into() }),
+            CatalogObject::Setting(ClusterSetting { name: "timezone".into(), value: "UTC".into() }),
             object(ObjectKind::Schema),
             object(ObjectKind::View(View {
                 query: "SELECT 1".into(),
                 columns: vec!["a".into()],
                 types: vec![SqlType::Int4],
                 continuous: None,
-                materialized: Some(crate::object::Materialized { table: TableId(16_390), is_populated: true }),
+                materialized: Some(crate::object::MaterializedStorage { table: TableId(16_390), is_populated: true }),
                 options: crate::object::ViewOptions {
                     is_invoker: false,
                     is_barrier: true,
@@ -823,8 +824,8 @@ mod tests {
         let delta =
             CatalogDelta { from: CatalogVersion(1), to: CatalogVersion(u64::MAX), changed: catalog_objects(), removed };
         assert_eq!(CatalogDelta::try_from(wire::CatalogDelta::from(delta.clone())), Ok(delta));
-        let cell = Cell { table: TableId(1), slot: Slot(2), start: TimeUs(-3) };
-        assert_eq!(Cell::try_from(wire::Cell::from(cell)), Ok(cell));
+        let cell = ChunkCell { table: TableId(1), slot: Slot(2), start: TimeUs(-3) };
+        assert_eq!(ChunkCell::try_from(wire::Cell::from(cell)), Ok(cell));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use super::catalog::{node_role, node_state};
 use super::role::{change_access, read_change};
 use super::{ConvertError, convert_all, into_all, narrow, required};
-use crate::command::{Command, CreateHypertable, CreateTable, JoinNode, Reply, SetCompression};
+use crate::command::{CommandReply, CreateHypertable, CreateTable, JoinNode, MetaCommand, SetCompression};
 use crate::compression::{CompressionChange, OrderByName};
 use crate::database::{DatabaseChange, SchemaRename};
 use crate::ids::{
@@ -13,39 +13,39 @@ use crate::ids::{
 use crate::object::SequenceRange;
 use crate::release::ClusterVersion;
 use crate::replicas::LogEnd;
-use crate::start::{PastStart, Start};
+use crate::start::{PastStart, ProcessStart};
 use crate::time::TimeUs;
 use crate::wire;
 
 impl From<PastStart> for wire::PastStart {
     fn from(past: PastStart) -> Self {
-        Self { incarnation: past.incarnation.0, mark: past.mark.0 }
+        Self { incarnation: past.incarnation.0, mark: past.nonce.0 }
     }
 }
 
 impl From<wire::PastStart> for PastStart {
     fn from(wire: wire::PastStart) -> Self {
-        Self { incarnation: Incarnation(wire.incarnation), mark: StartMark(wire.mark) }
+        Self { incarnation: Incarnation(wire.incarnation), nonce: StartMark(wire.mark) }
     }
 }
 
-impl From<Start> for wire::Start {
-    fn from(start: Start) -> Self {
+impl From<ProcessStart> for wire::Start {
+    fn from(start: ProcessStart) -> Self {
         Self {
             node: start.node.0,
             incarnation: start.incarnation.0,
-            mark: start.mark.0,
+            mark: start.nonce.0,
             before: into_all(start.before),
         }
     }
 }
 
-impl From<wire::Start> for Start {
+impl From<wire::Start> for ProcessStart {
     fn from(wire: wire::Start) -> Self {
         Self {
             node: NodeId(wire.node),
             incarnation: Incarnation(wire.incarnation),
-            mark: StartMark(wire.mark),
+            nonce: StartMark(wire.mark),
             before: wire.before.into_iter().map(Into::into).collect(),
         }
     }
@@ -214,20 +214,20 @@ impl TryFrom<wire::JoinNode> for JoinNode {
     }
 }
 
-impl From<Command> for wire::Command {
-    fn from(command: Command) -> Self {
+impl From<MetaCommand> for wire::Command {
+    fn from(command: MetaCommand) -> Self {
         use wire::command::Command as Wire;
         let command = match command {
-            Command::CreateTable(create) => Wire::CreateTable(create.into()),
-            Command::DropTable { namespace, name, if_exists } => {
+            MetaCommand::CreateTable(create) => Wire::CreateTable(create.into()),
+            MetaCommand::DropTable { namespace, name, if_exists } => {
                 Wire::DropTable(wire::DropTable { namespace, name, if_exists })
             }
-            Command::AlterTable { table, from } => {
+            MetaCommand::AlterTable { table, from } => {
                 Wire::AlterTable(wire::AlterTable { table: Some((*table).into()), from: from.0 })
             }
-            Command::CreateHypertable(create) => Wire::CreateHypertable(create.into()),
-            Command::SetCompression(set) => Wire::SetCompression(set.into()),
-            Command::ChooseSeries { table, schema_version, columns, reason } => {
+            MetaCommand::CreateHypertable(create) => Wire::CreateHypertable(create.into()),
+            MetaCommand::SetCompression(set) => Wire::SetCompression(set.into()),
+            MetaCommand::ChooseSeries { table, schema_version, columns, reason } => {
                 Wire::ChooseSeries(wire::ChooseSeries {
                     table: table.0,
                     schema_version: schema_version.0,
@@ -235,14 +235,14 @@ impl From<Command> for wire::Command {
                     reason: wire::SeriesReason::from(reason).into(),
                 })
             }
-            Command::ChangeDimensions(change) => Wire::ChangeDimensions(change.into()),
-            Command::AllocateChunks { cells, takes_turns, at } => Wire::AllocateChunks(wire::AllocateChunks {
+            MetaCommand::ChangeDimensions(change) => Wire::ChangeDimensions(change.into()),
+            MetaCommand::AllocateChunks { cells, takes_turns, at } => Wire::AllocateChunks(wire::AllocateChunks {
                 cells: into_all(cells),
                 takes_turns,
                 at: at.map(|at| at.0),
             }),
-            Command::JoinNode(join) => Wire::JoinNode(join.into()),
-            Command::StartNode { start, address, sql_address, shards, log_end, release } => {
+            MetaCommand::JoinNode(join) => Wire::JoinNode(join.into()),
+            MetaCommand::StartNode { start, address, sql_address, shards, log_end, release } => {
                 Wire::StartNode(wire::StartNode {
                     release: Some(release.into()),
                     node: start.node.0,
@@ -250,92 +250,94 @@ impl From<Command> for wire::Command {
                     address,
                     sql_address,
                     shards: shards.into(),
-                    mark: start.mark.0,
+                    mark: start.nonce.0,
                     before: into_all(start.before),
                     log_end: wire::start_node::LogEnd::from(log_end).into(),
                 })
             }
-            Command::Placement(command) => Wire::Placement(command.into()),
-            Command::SetNodeState { node, state } => {
+            MetaCommand::Placement(command) => Wire::Placement(command.into()),
+            MetaCommand::SetNodeState { node, state } => {
                 Wire::SetNodeState(wire::SetNodeState { node: node.0, state: wire::NodeState::from(state).into() })
             }
-            Command::RemoveNode { node } => Wire::RemoveNode(wire::RemoveNode { node: node.0 }),
-            Command::SetSetting { name, value } => Wire::SetSetting(wire::SetSetting { name, value }),
-            Command::ReopenChunk { chunk, epoch } => {
+            MetaCommand::RemoveNode { node } => Wire::RemoveNode(wire::RemoveNode { node: node.0 }),
+            MetaCommand::SetSetting { name, value } => Wire::SetSetting(wire::SetSetting { name, value }),
+            MetaCommand::ReopenChunk { chunk, epoch } => {
                 Wire::ReopenChunk(wire::ReopenChunk { chunk: chunk.0, epoch: epoch.0 })
             }
-            Command::SetProgress { view, progress, read_chunks } => {
+            MetaCommand::SetProgress { view, progress, read_chunks } => {
                 let read_chunks = read_chunks.into_iter().map(u64::from).collect();
                 Wire::SetProgress(wire::SetProgress { view, progress: Some(progress.into()), read_chunks })
             }
-            Command::DropChunks { table, chunks } => {
+            MetaCommand::DropChunks { table, chunks } => {
                 let chunks = chunks.into_iter().map(u64::from).collect();
                 Wire::DropChunks(wire::DropChunks { table: table.0, chunks })
             }
-            Command::DropSealedChunks(sealed) => Wire::DropSealedChunks(wire::DropSealedChunks {
+            MetaCommand::DropSealedChunks(sealed) => Wire::DropSealedChunks(wire::DropSealedChunks {
                 sealed: sealed.into_iter().map(|(chunk, epoch)| sealed_chunk(chunk, epoch)).collect(),
             }),
-            Command::ForgetChunks { chunks } => {
+            MetaCommand::ForgetChunks { chunks } => {
                 Wire::ForgetChunks(wire::ForgetChunks { chunks: chunks.into_iter().map(|chunk| chunk.0).collect() })
             }
-            Command::CreateObject { object, replaces, if_not_exists } => {
+            MetaCommand::CreateObject { object, replaces, if_not_exists } => {
                 Wire::CreateObject(wire::CreateObject { object: Some(object.into()), replaces, if_not_exists })
             }
-            Command::AlterObject(object) => Wire::AlterObject(object.into()),
-            Command::DropObject { oid } => Wire::DropObject(oid),
-            Command::AdvanceSequence { oid, count } => Wire::AdvanceSequence(wire::AdvanceSequence { oid, count }),
-            Command::CreateRole(role) => Wire::CreateRole((*role).into()),
-            Command::AlterRole(role) => Wire::AlterRole((*role).into()),
-            Command::DropRole { role } => Wire::DropRole(role.0),
-            Command::ChangeAccess { object, change } => Wire::ChangeAccess(change_access(object, change)),
-            Command::RaiseVersion(version) => Wire::RaiseVersion(version.0),
-            Command::ExpectSetting { name, value } => Wire::ExpectSetting(wire::SetSetting { name, value }),
-            Command::Replay(replay) => Wire::Replay(replay.into()),
-            Command::Rehearsal => Wire::Rehearsal(true),
-            Command::AllocateProducer => Wire::AllocateProducer(wire::AllocateProducer {}),
-            Command::ExtendOracle { upto } => Wire::ExtendOracle(wire::ExtendOracle { upto: upto.0 }),
-            Command::NoteMarks { marks, follows_gap } => {
+            MetaCommand::AlterObject(object) => Wire::AlterObject(object.into()),
+            MetaCommand::DropObject { oid } => Wire::DropObject(oid),
+            MetaCommand::AdvanceSequence { oid, count } => Wire::AdvanceSequence(wire::AdvanceSequence { oid, count }),
+            MetaCommand::CreateRole(role) => Wire::CreateRole((*role).into()),
+            MetaCommand::AlterRole(role) => Wire::AlterRole((*role).into()),
+            MetaCommand::DropRole { role } => Wire::DropRole(role.0),
+            MetaCommand::ChangeAccess { object, change } => Wire::ChangeAccess(change_access(object, change)),
+            MetaCommand::RaiseVersion(version) => Wire::RaiseVersion(version.0),
+            MetaCommand::ExpectSetting { name, value } => Wire::ExpectSetting(wire::SetSetting { name, value }),
+            MetaCommand::Replay(replay) => Wire::Replay(replay.into()),
+            MetaCommand::Rehearsal => Wire::Rehearsal(true),
+            MetaCommand::AllocateProducer => Wire::AllocateProducer(wire::AllocateProducer {}),
+            MetaCommand::ExtendOracle { upto } => Wire::ExtendOracle(wire::ExtendOracle { upto: upto.0 }),
+            MetaCommand::AppendTimeIndex { marks, follows_gap } => {
                 Wire::NoteMarks(wire::NoteMarks { marks: into_all(marks), follows_gap })
             }
-            Command::OpenWorkspace { node } => Wire::OpenWorkspace(node.0),
-            Command::Workspace { oid, step } => Wire::Workspace(wire::WorkspaceStep { oid, step: Some(step.into()) }),
-            Command::AllocateOids { count } => Wire::AllocateOids(count),
-            Command::SetComment(comment) => Wire::SetComment(comment.into()),
-            Command::CreateDatabase { database, owner, template } => Wire::CreateDatabase(wire::CreateDatabase {
+            MetaCommand::OpenPendingDdl { node } => Wire::OpenWorkspace(node.0),
+            MetaCommand::PendingDdl { oid, step } => {
+                Wire::Workspace(wire::WorkspaceStep { oid, step: Some(step.into()) })
+            }
+            MetaCommand::AllocateOids { count } => Wire::AllocateOids(count),
+            MetaCommand::SetComment(comment) => Wire::SetComment(comment.into()),
+            MetaCommand::CreateDatabase { database, owner, template } => Wire::CreateDatabase(wire::CreateDatabase {
                 database: Some((*database).into()),
                 owner: owner.0,
                 template: template.wire(),
             }),
-            Command::AlterDatabase(database) => Wire::AlterDatabase((*database).into()),
-            Command::DropDatabase(id) => Wire::DropDatabase(id.wire()),
-            Command::ChangeDatabase(DatabaseChange::CreatePublicSchema) => Wire::SetPublicSchema(true),
-            Command::ChangeDatabase(DatabaseChange::DropPublicSchema) => Wire::SetPublicSchema(false),
-            Command::ChangeDatabase(DatabaseChange::CreateExtension(name)) => Wire::CreateExtension(name),
-            Command::ChangeDatabase(DatabaseChange::DropExtension(name)) => Wire::DropExtension(name),
-            Command::FinishSchemaRename(SchemaRename { from, to, quoted_from, quoted_to }) => {
+            MetaCommand::AlterDatabase(database) => Wire::AlterDatabase((*database).into()),
+            MetaCommand::DropDatabase(id) => Wire::DropDatabase(id.wire()),
+            MetaCommand::ChangeDatabase(DatabaseChange::CreatePublicSchema) => Wire::SetPublicSchema(true),
+            MetaCommand::ChangeDatabase(DatabaseChange::DropPublicSchema) => Wire::SetPublicSchema(false),
+            MetaCommand::ChangeDatabase(DatabaseChange::CreateExtension(name)) => Wire::CreateExtension(name),
+            MetaCommand::ChangeDatabase(DatabaseChange::DropExtension(name)) => Wire::DropExtension(name),
+            MetaCommand::FinishSchemaRename(SchemaRename { from, to, quoted_from, quoted_to }) => {
                 Wire::FinishSchemaRename(wire::SchemaRename { from, to, quoted_from, quoted_to })
             }
-            Command::AllocateJob => Wire::AllocateJob(wire::AllocateJob {}),
-            Command::CreateJob(job) => Wire::CreateJob((*job).into()),
-            Command::AlterJob(alter) => Wire::AlterJob((*alter).into()),
-            Command::DropJob { id } => Wire::DropJob(id.0),
-            Command::StartJob { id, run, node, at } => {
+            MetaCommand::AllocateJob => Wire::AllocateJob(wire::AllocateJob {}),
+            MetaCommand::CreateJob(job) => Wire::CreateJob((*job).into()),
+            MetaCommand::AlterJob(alter) => Wire::AlterJob((*alter).into()),
+            MetaCommand::DropJob { id } => Wire::DropJob(id.0),
+            MetaCommand::StartJob { id, run, node, at } => {
                 Wire::StartJob(wire::StartJob { id: id.0, run, node: node.0, at: at.0 })
             }
-            Command::FinishJob { id, run, at, next_start, failure } => Wire::FinishJob(wire::FinishJob {
+            MetaCommand::FinishJob { id, run, at, next_start, failure } => Wire::FinishJob(wire::FinishJob {
                 id: id.0,
                 run,
                 at: at.0,
                 next_start: next_start.0,
                 failure: failure.map(Into::into),
             }),
-            Command::Batch(commands) => Wire::Batch(wire::CommandBatch { commands: into_all(commands) }),
+            MetaCommand::Batch(commands) => Wire::Batch(wire::CommandBatch { commands: into_all(commands) }),
         };
         Self { command: Some(command) }
     }
 }
 
-impl TryFrom<wire::Command> for Command {
+impl TryFrom<wire::Command> for MetaCommand {
     type Error = ConvertError;
 
     /// Batches within batches recurse. prost's limit for nested messages bounds the depth.
@@ -364,10 +366,10 @@ impl TryFrom<wire::Command> for Command {
             Wire::StartNode(start) => Self::StartNode {
                 log_end: start.log_end().into(),
                 release: start.release.unwrap_or_default().into(),
-                start: Start {
+                start: ProcessStart {
                     node: NodeId(start.node),
                     incarnation: Incarnation(start.incarnation),
-                    mark: StartMark(start.mark),
+                    nonce: StartMark(start.mark),
                     before: start.before.into_iter().map(Into::into).collect(),
                 },
                 address: start.address,
@@ -413,10 +415,12 @@ impl TryFrom<wire::Command> for Command {
             Wire::Rehearsal(_) => Self::Rehearsal,
             Wire::AllocateProducer(_) => Self::AllocateProducer,
             Wire::ExtendOracle(extend) => Self::ExtendOracle { upto: Ts(extend.upto) },
-            Wire::NoteMarks(note) => Self::NoteMarks { marks: into_all(note.marks), follows_gap: note.follows_gap },
-            Wire::OpenWorkspace(node) => Self::OpenWorkspace { node: NodeId(node) },
+            Wire::NoteMarks(note) => {
+                Self::AppendTimeIndex { marks: into_all(note.marks), follows_gap: note.follows_gap }
+            }
+            Wire::OpenWorkspace(node) => Self::OpenPendingDdl { node: NodeId(node) },
             Wire::Workspace(step) => {
-                Self::Workspace { oid: step.oid, step: required(step.step, "step of pending DDL")?.try_into()? }
+                Self::PendingDdl { oid: step.oid, step: required(step.step, "step of pending DDL")?.try_into()? }
             }
             Wire::AllocateOids(count) => Self::AllocateOids { count },
             Wire::SetComment(comment) => Self::SetComment(comment.try_into()?),
@@ -453,33 +457,33 @@ impl TryFrom<wire::Command> for Command {
     }
 }
 
-impl From<Reply> for wire::Reply {
-    fn from(reply: Reply) -> Self {
+impl From<CommandReply> for wire::Reply {
+    fn from(reply: CommandReply) -> Self {
         use wire::reply::Reply as Wire;
         let reply = match reply {
-            Reply::Done => Wire::Done(wire::Done {}),
-            Reply::Skipped(notice) => Wire::Skipped(notice),
-            Reply::Table { id, group } => Wire::Table(wire::TableReply { id: id.0, group: group.0 }),
-            Reply::Hypertable { id, table, created } => {
+            CommandReply::Done => Wire::Done(wire::Done {}),
+            CommandReply::Skipped(notice) => Wire::Skipped(notice),
+            CommandReply::Table { id, group } => Wire::Table(wire::TableReply { id: id.0, group: group.0 }),
+            CommandReply::Hypertable { id, table, created } => {
                 Wire::Hypertable(wire::HypertableReply { id, table: table.0, created })
             }
-            Reply::Chunks(chunks) => {
+            CommandReply::Chunks(chunks) => {
                 Wire::Chunks(wire::ChunksReply { chunks: chunks.into_iter().map(u64::from).collect() })
             }
-            Reply::Node(node) => Wire::Node(node.0),
-            Reply::Producer(producer) => Wire::Producer(producer.0),
-            Reply::Sequence(SequenceRange { first, count, increment }) => {
+            CommandReply::Node(node) => Wire::Node(node.0),
+            CommandReply::Producer(producer) => Wire::Producer(producer.0),
+            CommandReply::Sequence(SequenceRange { first, count, increment }) => {
                 Wire::Sequence(wire::SequenceReply { first, count, increment })
             }
-            Reply::Oid(oid) => Wire::Oid(oid),
-            Reply::Job(id) => Wire::Job(id.0),
-            Reply::Batch(replies) => Wire::Batch(wire::ReplyBatch { replies: into_all(replies) }),
+            CommandReply::Oid(oid) => Wire::Oid(oid),
+            CommandReply::Job(id) => Wire::Job(id.0),
+            CommandReply::Batch(replies) => Wire::Batch(wire::ReplyBatch { replies: into_all(replies) }),
         };
         Self { reply: Some(reply) }
     }
 }
 
-impl TryFrom<wire::Reply> for Reply {
+impl TryFrom<wire::Reply> for CommandReply {
     type Error = ConvertError;
 
     fn try_from(wire: wire::Reply) -> Result<Self, ConvertError> {
@@ -509,12 +513,12 @@ mod tests {
     use prost::Message;
 
     use super::*;
-    use crate::catalog::{Cell, NodeRole, NodeState};
+    use crate::catalog::{ChunkCell, NodeRole, NodeState};
     use crate::ids::{ColumnId, Slot};
     use crate::schema::Column;
     use crate::types::SqlType;
 
-    fn commands() -> Vec<Command> {
+    fn commands() -> Vec<MetaCommand> {
         let column = Column {
             id: ColumnId(0),
             name: "time".into(),
@@ -537,7 +541,7 @@ mod tests {
             indexes: vec![],
         };
         let compression = |change| {
-            Command::SetCompression(SetCompression {
+            MetaCommand::SetCompression(SetCompression {
                 namespace: "public".into(),
                 table: "weather".into(),
                 change,
@@ -553,7 +557,7 @@ mod tests {
             shards: 8,
         };
         vec![
-            Command::CreateTable(CreateTable {
+            MetaCommand::CreateTable(CreateTable {
                 namespace: "public".into(),
                 name: "weather".into(),
                 columns: vec![column],
@@ -561,15 +565,15 @@ mod tests {
                 constraints: vec![],
                 generated: vec![],
             }),
-            Command::DropTable { namespace: "public".into(), name: "weather".into(), if_exists: true },
-            Command::CreateHypertable(CreateHypertable {
+            MetaCommand::DropTable { namespace: "public".into(), name: "weather".into(), if_exists: true },
+            MetaCommand::CreateHypertable(CreateHypertable {
                 chunk_interval_us: None,
                 replication_factor: None,
                 ..hypertable.clone()
             }),
-            Command::CreateHypertable(hypertable),
+            MetaCommand::CreateHypertable(hypertable),
             compression(None),
-            Command::ChooseSeries {
+            MetaCommand::ChooseSeries {
                 table: TableId(1),
                 schema_version: SchemaVersion(2),
                 columns: vec![crate::ColumnId(3)],
@@ -577,18 +581,18 @@ mod tests {
             },
             compression(Some(CompressionChange::default())),
             compression(Some(CompressionChange { segment_by: Some(vec![]), order_by: Some(vec![order]) })),
-            Command::AllocateChunks {
-                cells: vec![Cell { table: TableId(1), slot: Slot(2), start: TimeUs(-3) }],
+            MetaCommand::AllocateChunks {
+                cells: vec![ChunkCell { table: TableId(1), slot: Slot(2), start: TimeUs(-3) }],
                 takes_turns: true,
                 at: None,
             },
-            Command::JoinNode(join),
-            Command::StartNode {
-                start: Start {
+            MetaCommand::JoinNode(join),
+            MetaCommand::StartNode {
+                start: ProcessStart {
                     node: NodeId(1),
                     incarnation: Incarnation(2),
-                    mark: StartMark(u64::MAX),
-                    before: vec![PastStart { incarnation: Incarnation(1), mark: StartMark(7) }],
+                    nonce: StartMark(u64::MAX),
+                    before: vec![PastStart { incarnation: Incarnation(1), nonce: StartMark(7) }],
                 },
                 address: "a:1".into(),
                 sql_address: None,
@@ -596,60 +600,60 @@ mod tests {
                 release: crate::release::Release::own().clone(),
                 log_end: LogEnd::Unreadable,
             },
-            Command::SetNodeState { node: NodeId(1), state: NodeState::Dead },
-            Command::RemoveNode { node: NodeId(1) },
-            Command::SetSetting { name: "a".into(), value: None },
-            Command::SetSetting { name: "a".into(), value: Some(String::new()) },
-            Command::ReopenChunk { chunk: ChunkId(1), epoch: Epoch(2) },
-            Command::DropSealedChunks(vec![(ChunkId(1), Epoch(2))]),
-            Command::ForgetChunks { chunks: vec![ChunkId(3), ChunkId(u64::MAX)] },
-            Command::AllocateProducer,
-            Command::ExtendOracle { upto: Ts(u64::MAX) },
-            Command::NoteMarks {
+            MetaCommand::SetNodeState { node: NodeId(1), state: NodeState::Dead },
+            MetaCommand::RemoveNode { node: NodeId(1) },
+            MetaCommand::SetSetting { name: "a".into(), value: None },
+            MetaCommand::SetSetting { name: "a".into(), value: Some(String::new()) },
+            MetaCommand::ReopenChunk { chunk: ChunkId(1), epoch: Epoch(2) },
+            MetaCommand::DropSealedChunks(vec![(ChunkId(1), Epoch(2))]),
+            MetaCommand::ForgetChunks { chunks: vec![ChunkId(3), ChunkId(u64::MAX)] },
+            MetaCommand::AllocateProducer,
+            MetaCommand::ExtendOracle { upto: Ts(u64::MAX) },
+            MetaCommand::AppendTimeIndex {
                 marks: vec![wire::TimeMark { time: -1, snapshot: 2, version: 3 }.into()],
                 follows_gap: true,
             },
-            Command::Batch(vec![]),
+            MetaCommand::Batch(vec![]),
         ]
     }
 
     #[test]
     fn every_command_survives_the_round_trip_as_bytes() {
         let mut all = commands();
-        all.push(Command::Batch(commands()));
+        all.push(MetaCommand::Batch(commands()));
         for command in all {
             let bytes = wire::Command::from(command.clone()).encode_to_vec();
             let decoded = wire::Command::decode(bytes.as_slice()).unwrap();
-            assert_eq!(Command::try_from(decoded), Ok(command));
+            assert_eq!(MetaCommand::try_from(decoded), Ok(command));
         }
     }
 
     #[test]
     fn every_reply_survives_the_round_trip() {
         let replies = vec![
-            Reply::Done,
-            Reply::Skipped("relation \"a\" already exists, skipping".into()),
-            Reply::Table { id: TableId(16_384), group: GroupId(1) },
-            Reply::Hypertable { id: 1, table: TableId(16_384), created: true },
-            Reply::Chunks(vec![ChunkId(1), ChunkId(2)]),
-            Reply::Node(NodeId(1)),
-            Reply::Producer(ProducerId(1)),
+            CommandReply::Done,
+            CommandReply::Skipped("relation \"a\" already exists, skipping".into()),
+            CommandReply::Table { id: TableId(16_384), group: GroupId(1) },
+            CommandReply::Hypertable { id: 1, table: TableId(16_384), created: true },
+            CommandReply::Chunks(vec![ChunkId(1), ChunkId(2)]),
+            CommandReply::Node(NodeId(1)),
+            CommandReply::Producer(ProducerId(1)),
         ];
-        let batch = Reply::Batch(replies.clone());
+        let batch = CommandReply::Batch(replies.clone());
         for reply in replies.into_iter().chain([batch]) {
-            assert_eq!(Reply::try_from(wire::Reply::from(reply.clone())), Ok(reply));
+            assert_eq!(CommandReply::try_from(wire::Reply::from(reply.clone())), Ok(reply));
         }
     }
 
     #[test]
     fn an_empty_command_is_an_error_and_no_panic() {
-        assert!(Command::try_from(wire::Command::default()).is_err());
-        assert!(Reply::try_from(wire::Reply::default()).is_err());
+        assert!(MetaCommand::try_from(wire::Command::default()).is_err());
+        assert!(CommandReply::try_from(wire::Reply::default()).is_err());
     }
 
     #[test]
     fn deeply_nested_messages_are_rejected() {
-        let mut command = wire::Command::from(Command::AllocateProducer);
+        let mut command = wire::Command::from(MetaCommand::AllocateProducer);
         for _ in 0..200 {
             let batch = wire::CommandBatch { commands: vec![command] };
             command = wire::Command { command: Some(wire::command::Command::Batch(batch)) };

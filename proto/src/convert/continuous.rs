@@ -3,19 +3,19 @@
 use arrow::datatypes::IntervalMonthDayNano;
 
 use super::{ConvertError, error, required};
-use crate::continuous::{Bucketing, Continuous, Progress};
+use crate::continuous::{BucketSpec, ContinuousView, RefreshState};
 use crate::ids::{TableId, Ts};
 use crate::time::{TimeRange, TimeUs};
 use crate::wire;
 
-impl From<Continuous> for wire::Continuous {
-    fn from(continuous: Continuous) -> Self {
-        let Bucketing { width, is_monthly, origin, offset, zone } = continuous.bucketing;
+impl From<ContinuousView> for wire::Continuous {
+    fn from(continuous: ContinuousView) -> Self {
+        let BucketSpec { width, is_monthly, origin, offset, zone } = continuous.bucketing;
         Self {
             materialization: continuous.materialization.0,
             source: continuous.source.0,
             is_real_time: continuous.is_real_time,
-            progress: Some(continuous.progress.into()),
+            progress: Some(continuous.refresh_state.into()),
             width,
             is_monthly,
             origin: origin.map(|origin| origin.0),
@@ -25,7 +25,7 @@ impl From<Continuous> for wire::Continuous {
     }
 }
 
-impl TryFrom<wire::Continuous> for Continuous {
+impl TryFrom<wire::Continuous> for ContinuousView {
     type Error = ConvertError;
 
     fn try_from(wire: wire::Continuous) -> Result<Self, ConvertError> {
@@ -36,8 +36,8 @@ impl TryFrom<wire::Continuous> for Continuous {
             materialization: TableId(wire.materialization),
             source: TableId(wire.source),
             is_real_time: wire.is_real_time,
-            progress: required(wire.progress, "progress of an aggregate")?.into(),
-            bucketing: Bucketing {
+            refresh_state: required(wire.progress, "progress of an aggregate")?.into(),
+            bucketing: BucketSpec {
                 width: wire.width,
                 is_monthly: wire.is_monthly,
                 origin: wire.origin.map(TimeUs),
@@ -48,15 +48,15 @@ impl TryFrom<wire::Continuous> for Continuous {
     }
 }
 
-impl From<Progress> for wire::RefreshProgress {
-    fn from(progress: Progress) -> Self {
+impl From<RefreshState> for wire::RefreshProgress {
+    fn from(progress: RefreshState) -> Self {
         let stale = progress.stale.ranges().map(|range| wire::StaleRange { start: range.start.0, end: range.end.0 });
         let (snapshot, watermark) = (progress.snapshot.0, progress.watermark.0);
         Self { revision: progress.revision, snapshot, watermark, stale: stale.collect() }
     }
 }
 
-impl From<wire::RefreshProgress> for Progress {
+impl From<wire::RefreshProgress> for RefreshState {
     fn from(wire: wire::RefreshProgress) -> Self {
         let stale = wire.stale.iter().map(|range| TimeRange { start: TimeUs(range.start), end: TimeUs(range.end) });
         let (snapshot, watermark) = (Ts(wire.snapshot), TimeUs(wire.watermark));

@@ -5,7 +5,7 @@ use arrow::datatypes::IntervalMonthDayNano;
 use super::{ConvertError, convert_all, into_all, required};
 use crate::command::{AlterJob, ChangeDimensions, DimensionChange, JobFailure};
 use crate::ids::{ChunkId, DatabaseId, Epoch, Incarnation, JobId, NodeId, RoleId, TableId};
-use crate::job::{Action, Job, JobError, JobHistory, Lease, Schedule};
+use crate::job::{Job, JobError, JobHistory, JobLease, JobSchedule, UserAction};
 use crate::time::TimeUs;
 use crate::wire;
 
@@ -19,8 +19,8 @@ fn read_interval(wire: Option<wire::Interval>) -> Result<IntervalMonthDayNano, C
     Ok(IntervalMonthDayNano { months: wire.months, days: wire.days, nanoseconds: wire.nanoseconds })
 }
 
-impl From<Schedule> for wire::Schedule {
-    fn from(schedule: Schedule) -> Self {
+impl From<JobSchedule> for wire::Schedule {
+    fn from(schedule: JobSchedule) -> Self {
         Self {
             interval: interval(schedule.interval),
             initial_start: schedule.initial_start.map(|time| time.0),
@@ -33,7 +33,7 @@ impl From<Schedule> for wire::Schedule {
     }
 }
 
-impl TryFrom<wire::Schedule> for Schedule {
+impl TryFrom<wire::Schedule> for JobSchedule {
     type Error = ConvertError;
 
     fn try_from(wire: wire::Schedule) -> Result<Self, ConvertError> {
@@ -87,13 +87,13 @@ impl TryFrom<wire::Job> for Job {
     }
 }
 
-impl From<Action> for wire::JobAction {
-    fn from(action: Action) -> Self {
+impl From<UserAction> for wire::JobAction {
+    fn from(action: UserAction) -> Self {
         Self { owner: action.owner.0, check: action.check }
     }
 }
 
-impl From<wire::JobAction> for Action {
+impl From<wire::JobAction> for UserAction {
     fn from(wire: wire::JobAction) -> Self {
         Self { owner: RoleId(wire.owner), check: wire.check }
     }
@@ -120,7 +120,8 @@ impl From<JobHistory> for wire::JobHistory {
 
 impl From<wire::JobHistory> for JobHistory {
     fn from(wire: wire::JobHistory) -> Self {
-        let lease = |wire: wire::Lease| Lease { node: NodeId(wire.node), incarnation: Incarnation(wire.incarnation) };
+        let lease =
+            |wire: wire::Lease| JobLease { node: NodeId(wire.node), incarnation: Incarnation(wire.incarnation) };
         Self {
             next_start: wire.next_start.map(TimeUs),
             lease: wire.lease.map(lease),
@@ -244,11 +245,11 @@ impl TryFrom<wire::ChangeDimensions> for ChangeDimensions {
 mod tests {
     use super::*;
     use crate::catalog::CatalogObject;
-    use crate::command::{Command, Reply};
+    use crate::command::{CommandReply, MetaCommand};
     use crate::job::no_time;
 
     fn job() -> Job {
-        let schedule = Schedule {
+        let schedule = JobSchedule {
             interval: IntervalMonthDayNano { months: -1, days: 2, nanoseconds: i64::MIN },
             initial_start: Some(TimeUs(-5)),
             is_fixed: true,
@@ -259,14 +260,14 @@ mod tests {
         };
         let error = JobError { start: TimeUs(1), finish: TimeUs(2), sqlstate: None, message: "lost".into() };
         let history = JobHistory {
-            lease: Some(Lease { node: NodeId(3), incarnation: Incarnation(4) }),
+            lease: Some(JobLease { node: NodeId(3), incarnation: Incarnation(4) }),
             last_start: Some(TimeUs(0)),
             runs: 3,
             errors: vec![error],
             ..JobHistory::default()
         };
         Job {
-            action: Some(Action { owner: RoleId(7), check: Some("public.check".to_owned()) }),
+            action: Some(UserAction { owner: RoleId(7), check: Some("public.check".to_owned()) }),
             id: JobId(1000),
             procedure: "policy_retention".into(),
             database: DatabaseId::POSTGRES,
@@ -297,25 +298,25 @@ mod tests {
         };
         let change = |change| {
             let sealed = vec![(ChunkId(1), Epoch(2))];
-            Command::ChangeDimensions(ChangeDimensions { namespace: "a".into(), table: "b".into(), change, sealed })
+            MetaCommand::ChangeDimensions(ChangeDimensions { namespace: "a".into(), table: "b".into(), change, sealed })
         };
-        let finish = |failure| Command::FinishJob { id, run: 1, at: TimeUs(-2), next_start: TimeUs(3), failure };
+        let finish = |failure| MetaCommand::FinishJob { id, run: 1, at: TimeUs(-2), next_start: TimeUs(3), failure };
         let commands = [
-            Command::DropChunks { table: TableId(1), chunks: vec![ChunkId(1), ChunkId(u64::MAX)] },
+            MetaCommand::DropChunks { table: TableId(1), chunks: vec![ChunkId(1), ChunkId(u64::MAX)] },
             change(DimensionChange::ChunkInterval(5)),
             change(DimensionChange::Slots(vec![("a".into(), Some(2))])),
             change(DimensionChange::Space(vec![("a".into(), None), ("b".into(), Some(3))])),
-            Command::AllocateJob,
-            Command::CreateJob(Box::new(job())),
-            Command::AlterJob(Box::new(alter)),
-            Command::DropJob { id },
-            Command::StartJob { id, run: 1, node: NodeId(2), at: TimeUs(-1) },
+            MetaCommand::AllocateJob,
+            MetaCommand::CreateJob(Box::new(job())),
+            MetaCommand::AlterJob(Box::new(alter)),
+            MetaCommand::DropJob { id },
+            MetaCommand::StartJob { id, run: 1, node: NodeId(2), at: TimeUs(-1) },
             finish(None),
             finish(Some(JobFailure { sqlstate: "XX000".into(), message: "no".into() })),
         ];
         for command in commands {
-            assert_eq!(Command::try_from(wire::Command::from(command.clone())), Ok(command));
+            assert_eq!(MetaCommand::try_from(wire::Command::from(command.clone())), Ok(command));
         }
-        assert_eq!(Reply::try_from(wire::Reply::from(Reply::Job(id))), Ok(Reply::Job(id)));
+        assert_eq!(CommandReply::try_from(wire::Reply::from(CommandReply::Job(id))), Ok(CommandReply::Job(id)));
     }
 }

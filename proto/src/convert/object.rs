@@ -2,13 +2,13 @@
 
 use super::{ConvertError, error, narrow, required};
 use crate::ids::{ColumnId, DatabaseId, TableId};
-use crate::object::{Comment, Object, ObjectKind, Sequence, StoredRoutine, Trigger, View, ViewOptions};
-use crate::object::{Domain, Materialized};
+use crate::object::{Domain, MaterializedStorage};
+use crate::object::{ObjectComment, ObjectKind, SchemaObject, Sequence, StoredRoutine, Trigger, View, ViewOptions};
 use crate::types::SqlType;
 use crate::wire;
 
-impl From<Object> for wire::Object {
-    fn from(object: Object) -> Self {
+impl From<SchemaObject> for wire::Object {
+    fn from(object: SchemaObject) -> Self {
         use wire::object::Kind as Wire;
         let kind = match object.kind {
             ObjectKind::Sequence(sequence) => Wire::Sequence(sequence.into()),
@@ -37,7 +37,7 @@ impl From<Object> for wire::Object {
     }
 }
 
-impl TryFrom<wire::Object> for Object {
+impl TryFrom<wire::Object> for SchemaObject {
     type Error = ConvertError;
 
     fn try_from(wire: wire::Object) -> Result<Self, ConvertError> {
@@ -103,7 +103,7 @@ impl TryFrom<wire::View> for View {
         }
         let continuous = wire.continuous.map(TryInto::try_into).transpose()?.map(Box::new);
         let materialized =
-            wire.materialized.map(|of| Materialized { table: TableId(of.table), is_populated: of.is_populated });
+            wire.materialized.map(|of| MaterializedStorage { table: TableId(of.table), is_populated: of.is_populated });
         let options =
             ViewOptions { is_invoker: wire.is_invoker, is_barrier: wire.is_barrier, reloptions: wire.reloptions };
         Ok(Self { query: wire.query, columns: wire.columns, types, continuous, materialized, options })
@@ -206,13 +206,13 @@ impl From<wire::Trigger> for Trigger {
     }
 }
 
-impl From<Comment> for wire::Comment {
-    fn from(comment: Comment) -> Self {
+impl From<ObjectComment> for wire::Comment {
+    fn from(comment: ObjectComment) -> Self {
         Self { object: comment.object, column: comment.column.0.into(), text: comment.text }
     }
 }
 
-impl TryFrom<wire::Comment> for Comment {
+impl TryFrom<wire::Comment> for ObjectComment {
     type Error = ConvertError;
 
     fn try_from(wire: wire::Comment) -> Result<Self, ConvertError> {

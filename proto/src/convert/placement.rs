@@ -2,8 +2,8 @@
 
 use super::{ConvertError, into_all, narrow, required};
 use crate::ids::{ChunkId, Epoch, GroupId, Incarnation, NodeId};
-use crate::placement::{ChunkStep, HandOver, MoveChunk, NodeChange, Occasion, PlacementCommand, TableChange};
-use crate::replicas::Proposal;
+use crate::placement::{ChunkStep, HandOver, HandoverReason, MoveChunk, NodeChange, PlacementCommand, TableChange};
+use crate::replicas::InSyncProposal;
 use crate::wire::placement_command as message;
 use crate::wire::placement_command::hand_over::Occasion as WireOccasion;
 use crate::wire::{self, placement_command::Command as Wire};
@@ -14,7 +14,7 @@ impl From<PlacementCommand> for wire::PlacementCommand {
             PlacementCommand::Propose { node, proposals } => {
                 Wire::Propose(message::Propose { node: node.0, proposals: into_all(proposals) })
             }
-            PlacementCommand::DiscardCopy { chunk, node } => {
+            PlacementCommand::DiscardReplica { chunk, node } => {
                 Wire::DiscardCopy(message::DiscardCopy { chunk: chunk.0, node: node.0 })
             }
             PlacementCommand::LoseNodes { nodes, doubtful } => {
@@ -50,9 +50,9 @@ impl From<PlacementCommand> for wire::PlacementCommand {
                 peers: into_all(asked.peers),
                 chunks: into_all(asked.chunks),
                 occasion: match asked.occasion {
-                    Occasion::Balance => WireOccasion::Balance,
-                    Occasion::Stopping => WireOccasion::Stopping,
-                    Occasion::Stopped => WireOccasion::Stopped,
+                    HandoverReason::Balance => WireOccasion::Balance,
+                    HandoverReason::Stopping => WireOccasion::Stopping,
+                    HandoverReason::Stopped => WireOccasion::Stopped,
                 }
                 .into(),
             }),
@@ -67,7 +67,7 @@ impl TryFrom<wire::PlacementCommand> for PlacementCommand {
     fn try_from(wire: wire::PlacementCommand) -> Result<Self, ConvertError> {
         Ok(match required(wire.command, "placement command")? {
             Wire::Propose(asked) => Self::Propose { node: NodeId(asked.node), proposals: into_all(asked.proposals) },
-            Wire::DiscardCopy(copy) => Self::DiscardCopy { chunk: ChunkId(copy.chunk), node: NodeId(copy.node) },
+            Wire::DiscardCopy(copy) => Self::DiscardReplica { chunk: ChunkId(copy.chunk), node: NodeId(copy.node) },
             Wire::LoseNodes(lose) => Self::LoseNodes { nodes: into_all(lose.nodes), doubtful: into_all(lose.doubtful) },
             Wire::Steer(steer) => Self::Steer(into_all(steer.steps)),
             Wire::PlaceSlots(place) => Self::PlaceSlots {
@@ -95,9 +95,9 @@ impl TryFrom<wire::PlacementCommand> for PlacementCommand {
             Wire::PauseBalancing(is_paused) => Self::PauseBalancing(is_paused),
             Wire::HandOver(asked) => Self::HandOver(HandOver {
                 occasion: match asked.occasion() {
-                    WireOccasion::Balance => Occasion::Balance,
-                    WireOccasion::Stopping => Occasion::Stopping,
-                    WireOccasion::Stopped => Occasion::Stopped,
+                    WireOccasion::Balance => HandoverReason::Balance,
+                    WireOccasion::Stopping => HandoverReason::Stopping,
+                    WireOccasion::Stopped => HandoverReason::Stopped,
                 },
                 node: NodeId(asked.node),
                 incarnation: Incarnation(asked.incarnation),
@@ -108,15 +108,15 @@ impl TryFrom<wire::PlacementCommand> for PlacementCommand {
     }
 }
 
-impl From<(ChunkId, Proposal)> for message::Proposal {
-    fn from((chunk, Proposal { epoch, in_sync, is_aligned }): (ChunkId, Proposal)) -> Self {
+impl From<(ChunkId, InSyncProposal)> for message::Proposal {
+    fn from((chunk, InSyncProposal { epoch, in_sync, is_aligned }): (ChunkId, InSyncProposal)) -> Self {
         Self { chunk: chunk.0, epoch: epoch.0, in_sync: into_all(in_sync), is_aligned }
     }
 }
 
-impl From<message::Proposal> for (ChunkId, Proposal) {
+impl From<message::Proposal> for (ChunkId, InSyncProposal) {
     fn from(message::Proposal { chunk, epoch, in_sync, is_aligned }: message::Proposal) -> Self {
-        (ChunkId(chunk), Proposal { epoch: Epoch(epoch), in_sync: into_all(in_sync), is_aligned })
+        (ChunkId(chunk), InSyncProposal { epoch: Epoch(epoch), in_sync: into_all(in_sync), is_aligned })
     }
 }
 

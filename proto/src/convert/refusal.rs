@@ -87,7 +87,7 @@ impl TryFrom<wire::Refusal> for Refusal {
 
 impl From<Refusal> for Status {
     fn from(refusal: Refusal) -> Self {
-        let refusal = refusal.with_short_texts();
+        let refusal = refusal.with_short_strings();
         let code = refusal.code();
         let message = cut(refusal.to_string(), MESSAGE_BYTES_MAX);
         Self::with_details(code, message, wire::Refusal::from(refusal).encode_to_vec().into())
@@ -134,7 +134,7 @@ impl Refusal {
         }
     }
 
-    fn with_short_texts(mut self) -> Self {
+    fn with_short_strings(mut self) -> Self {
         match &mut self {
             Self::StaleEpoch { .. }
             | Self::NotPrimary { .. }

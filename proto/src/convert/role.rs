@@ -1,15 +1,17 @@
 //! Roles, and the privileges on objects.
 
 use super::{ConvertError, convert_all, error, into_all, narrow, required};
-use crate::catalog::Setting;
+use crate::catalog::ClusterSetting;
 use crate::ids::{DatabaseId, RoleId};
-use crate::role::{Access, AccessChange, DefaultGrant, Grant, Membership, ObjectClass, ObjectName, Privileges, Role};
+use crate::role::{
+    AccessChange, DefaultGrant, Grant, ObjectAcl, ObjectClass, ObjectName, Privileges, Role, RoleMembership,
+};
 use crate::time::TimeUs;
 use crate::wire;
 
 impl From<Role> for wire::Role {
     fn from(role: Role) -> Self {
-        let setting = |(name, value)| wire::Setting::from(Setting { name, value });
+        let setting = |(name, value)| wire::Setting::from(ClusterSetting { name, value });
         Self {
             id: role.id.0,
             name: role.name,
@@ -54,13 +56,13 @@ impl TryFrom<wire::Role> for Role {
     }
 }
 
-impl From<Membership> for wire::Membership {
-    fn from(member: Membership) -> Self {
+impl From<RoleMembership> for wire::Membership {
+    fn from(member: RoleMembership) -> Self {
         Self { role: member.role.0, is_admin: member.is_admin }
     }
 }
 
-impl From<wire::Membership> for Membership {
+impl From<wire::Membership> for RoleMembership {
     fn from(wire: wire::Membership) -> Self {
         Self { role: RoleId(wire.role), is_admin: wire.is_admin }
     }
@@ -115,13 +117,13 @@ impl TryFrom<wire::DefaultGrant> for DefaultGrant {
     }
 }
 
-impl From<Access> for wire::Access {
-    fn from(access: Access) -> Self {
+impl From<ObjectAcl> for wire::Access {
+    fn from(access: ObjectAcl) -> Self {
         Self { object: access.object, owner: access.owner.0, grants: into_all(access.grants) }
     }
 }
 
-impl TryFrom<wire::Access> for Access {
+impl TryFrom<wire::Access> for ObjectAcl {
     type Error = ConvertError;
 
     fn try_from(wire: wire::Access) -> Result<Self, ConvertError> {
@@ -174,7 +176,7 @@ mod tests {
             connections_max: Some(3),
             verifier: Some("SCRAM-SHA-256$1:a$b:c".to_owned()),
             valid_until: Some(TimeUs(5)),
-            member_of: vec![Membership { role: RoleId(9), is_admin: true }],
+            member_of: vec![RoleMembership { role: RoleId(9), is_admin: true }],
             settings: vec![("a".to_owned(), "b".to_owned())],
             defaults: vec![DefaultGrant {
                 database: DatabaseId::POSTGRES,
@@ -185,8 +187,8 @@ mod tests {
             ..Role::bootstrap()
         };
         assert_eq!(Role::try_from(wire::Role::from(role.clone())).unwrap(), role);
-        let access = Access { object: 5, owner: RoleId(7), grants: vec![grant] };
-        assert_eq!(Access::try_from(wire::Access::from(access.clone())).unwrap(), access);
+        let access = ObjectAcl { object: 5, owner: RoleId(7), grants: vec![grant] };
+        assert_eq!(ObjectAcl::try_from(wire::Access::from(access.clone())).unwrap(), access);
         let objects = [
             ObjectName::Database(DatabaseId(16_400)),
             ObjectName::Schema("s".to_owned()),

@@ -1,7 +1,7 @@
 //! The series columns of hypertables.
 
 use super::{ConvertError, error, narrow};
-use crate::command::Command;
+use crate::command::MetaCommand;
 use crate::ids::{ColumnId, SchemaVersion, TableId};
 use crate::series::{SeriesLayout, SeriesReason};
 use crate::time::TimeUs;
@@ -22,7 +22,7 @@ impl TryFrom<wire::SeriesLayout> for SeriesLayout {
     }
 }
 
-impl TryFrom<wire::ChooseSeries> for Command {
+impl TryFrom<wire::ChooseSeries> for MetaCommand {
     type Error = ConvertError;
 
     fn try_from(wire: wire::ChooseSeries) -> Result<Self, ConvertError> {

@@ -3,12 +3,14 @@
 use super::{ConvertError, convert_all, into_all, required};
 use crate::ids::{ChunkId, Ts};
 use crate::time::TimeUs;
-use crate::transfer::{CatalogReplay, Floors, Resumption, Transfer, TransferKind, TransferProgress, TransferStep};
+use crate::transfer::{
+    BackupTransfer, CatalogReplay, CounterFloors, ResumeKey, TransferKind, TransferProgress, TransferStep,
+};
 use crate::wire;
 use crate::wire::transfer_step::Step;
 
-impl From<Transfer> for wire::Transfer {
-    fn from(transfer: Transfer) -> Self {
+impl From<BackupTransfer> for wire::Transfer {
+    fn from(transfer: BackupTransfer) -> Self {
         Self {
             kind: transfer.kind as u32,
             number: transfer.number,
@@ -17,12 +19,12 @@ impl From<Transfer> for wire::Transfer {
             progress: Some(transfer.progress.into()),
             keeps_dropped: transfer.forgettable.is_some(),
             forgettable: into_all(transfer.forgettable.unwrap_or_default()),
-            resumption: transfer.resumption.map(|Resumption { key, first_oid }| wire::Resumption { key, first_oid }),
+            resumption: transfer.resumption.map(|ResumeKey { key, first_oid }| wire::Resumption { key, first_oid }),
         }
     }
 }
 
-impl TryFrom<wire::Transfer> for Transfer {
+impl TryFrom<wire::Transfer> for BackupTransfer {
     type Error = ConvertError;
 
     fn try_from(wire: wire::Transfer) -> Result<Self, ConvertError> {
@@ -33,7 +35,7 @@ impl TryFrom<wire::Transfer> for Transfer {
             started: TimeUs(wire.started),
             progress: wire.progress.unwrap_or_default().into(),
             forgettable: wire.keeps_dropped.then(|| wire.forgettable.into_iter().map(ChunkId).collect()),
-            resumption: wire.resumption.map(|wire::Resumption { key, first_oid }| Resumption { key, first_oid }),
+            resumption: wire.resumption.map(|wire::Resumption { key, first_oid }| ResumeKey { key, first_oid }),
         })
     }
 }
@@ -53,7 +55,7 @@ impl From<wire::TransferProgress> for TransferProgress {
 impl From<TransferStep> for wire::TransferStep {
     fn from(step: TransferStep) -> Self {
         let step = match step {
-            TransferStep::Begin(transfer, Floors { timestamp, oid, hypertable, job }) => {
+            TransferStep::Begin(transfer, CounterFloors { timestamp, oid, hypertable, job }) => {
                 let transfer = Some(transfer.into());
                 Step::Begin(wire::BeginTransfer { transfer, timestamp: timestamp.0, oid, hypertable, job })
             }
@@ -82,7 +84,7 @@ impl TryFrom<wire::TransferStep> for TransferStep {
     fn try_from(wire: wire::TransferStep) -> Result<Self, ConvertError> {
         Ok(match required(wire.step, "step of a transfer")? {
             Step::Begin(wire::BeginTransfer { transfer, timestamp, oid, hypertable, job }) => {
-                let floors = Floors { timestamp: Ts(timestamp), oid, hypertable, job };
+                let floors = CounterFloors { timestamp: Ts(timestamp), oid, hypertable, job };
                 Self::Begin(required(transfer, "transfer")?.try_into()?, floors)
             }
             Step::Report(progress) => Self::Report(progress.into()),
@@ -103,7 +105,7 @@ impl TryFrom<wire::TransferStep> for TransferStep {
 
 impl From<CatalogReplay> for wire::CatalogReplay {
     fn from(CatalogReplay { floors, removed, changed }: CatalogReplay) -> Self {
-        let Floors { timestamp, oid, hypertable, job } = floors;
+        let CounterFloors { timestamp, oid, hypertable, job } = floors;
         Self { removed: into_all(removed), changed: into_all(changed), oid, hypertable, job, timestamp: timestamp.0 }
     }
 }
@@ -113,7 +115,7 @@ impl TryFrom<wire::CatalogReplay> for CatalogReplay {
 
     fn try_from(wire: wire::CatalogReplay) -> Result<Self, ConvertError> {
         let wire::CatalogReplay { removed, changed, oid, hypertable, job, timestamp } = wire;
-        let floors = Floors { timestamp: Ts(timestamp), oid, hypertable, job };
+        let floors = CounterFloors { timestamp: Ts(timestamp), oid, hypertable, job };
         Ok(Self { floors, removed: convert_all(removed)?, changed: convert_all(changed)? })
     }
 }

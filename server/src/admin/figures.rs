@@ -1,5 +1,5 @@
 //! The metric values of this process. They are collected on request: by the admin port, or by an access node through
-//! the service `Usage`.
+//! the service `SessionStatistics`.
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
@@ -7,9 +7,9 @@ use std::time::Duration;
 use futures::future::OptionFuture;
 use meridian_cluster::{CatalogView, Cluster};
 use meridian_datanode::DataNode;
-use meridian_meta::Member;
-use meridian_planner::gateway::Counters;
-use meridian_planner::{PlanCache, PlanCacheFigures, Usage};
+use meridian_meta::MetaMember;
+use meridian_planner::gateway::GatewayCounters;
+use meridian_planner::{PlanCache, PlanCacheFigures, SessionStatistics};
 use meridian_proto::wire;
 use meridian_proto::wire::usage_server::{self, UsageServer};
 use tokio::sync::RwLock;
@@ -17,7 +17,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 use tonic::{Request, Response, Status};
 
-use super::process::Process;
+use super::process::ProcessMonitor;
 use crate::certificates::now_us;
 
 /// Longest wait for the meta leader or for the disk. A scrape must succeed when they hang.
@@ -25,10 +25,10 @@ const WAIT: Duration = Duration::from_secs(1);
 
 /// The components that provide metrics. They are added as the roles start.
 #[derive(Clone)]
-pub struct Sources(Arc<Parts>);
+pub struct MetricSources(Arc<SourceCells>);
 
-struct Parts {
-    process: Arc<Process>,
+struct SourceCells {
+    process: Arc<ProcessMonitor>,
     data: Arc<RwLock<Option<DataNode>>>,
     cluster: OnceLock<Cluster>,
     access: OnceLock<AccessSource>,
@@ -37,23 +37,23 @@ struct Parts {
 }
 
 pub struct AccessSource {
-    pub member: Arc<RwLock<Option<Member>>>,
-    pub counters: Arc<Counters>,
+    pub member: Arc<RwLock<Option<MetaMember>>>,
+    pub counters: Arc<GatewayCounters>,
     pub plans: Arc<PlanCache>,
-    pub usage: Arc<Usage>,
+    pub usage: Arc<SessionStatistics>,
 }
 
 /// All values of `/metrics`, read at one moment.
 #[derive(Default)]
-pub struct Figures {
+pub struct MetricValues {
     pub usage: wire::UsageResponse,
     pub catalog: Option<Arc<CatalogView>>,
-    pub access: Option<AccessFigures>,
+    pub access: Option<AccessMetricValues>,
     pub shards: Vec<wire::ShardStatus>,
 }
 
-pub struct AccessFigures {
-    pub counters: Arc<Counters>,
+pub struct AccessMetricValues {
+    pub counters: Arc<GatewayCounters>,
     pub plans: PlanCacheFigures,
     pub member: wire::StatusResponse,
     pub is_short_of_space: bool,
@@ -61,10 +61,10 @@ pub struct AccessFigures {
     pub placement: Option<wire::PlacementStatus>,
 }
 
-impl Sources {
-    pub fn new(process: Process, data: Arc<RwLock<Option<DataNode>>>) -> Self {
+impl MetricSources {
+    pub fn new(process: ProcessMonitor, data: Arc<RwLock<Option<DataNode>>>) -> Self {
         let (cluster, access, placement) = Default::default();
-        Self(Arc::new(Parts { process: Arc::new(process), data, cluster, access, placement }))
+        Self(Arc::new(SourceCells { process: Arc::new(process), data, cluster, access, placement }))
     }
 
     pub fn set_access(&self, access: AccessSource) {
@@ -87,14 +87,14 @@ impl Sources {
         UsageServer::new(self.clone())
     }
 
-    pub async fn figures(&self) -> Figures {
+    pub async fn figures(&self) -> MetricValues {
         let shards = async {
             let data = self.0.data.read().await;
             OptionFuture::from(data.as_ref().map(DataNode::status)).await.unwrap_or_default().shards
         };
         let usage = self.usage(wire::UsageRequest { with_data: true, ..wire::UsageRequest::default() });
         let (usage, access, shards) = tokio::join!(usage, self.access_figures(), shards);
-        Figures { usage, catalog: self.0.cluster.get().map(|cluster| cluster.catalog.current()), access, shards }
+        MetricValues { usage, catalog: self.0.cluster.get().map(|cluster| cluster.catalog.current()), access, shards }
     }
 
     async fn usage(&self, request: wire::UsageRequest) -> wire::UsageResponse {
@@ -105,7 +105,7 @@ impl Sources {
         wire::UsageResponse { process, gateway: self.0.access.get().map(|access| access.usage.read(&request)), data }
     }
 
-    async fn access_figures(&self) -> Option<AccessFigures> {
+    async fn access_figures(&self) -> Option<AccessMetricValues> {
         let source = self.0.access.get()?;
         let (member, is_short_of_space, mut newest) = {
             let member = source.member.read().await;
@@ -119,12 +119,12 @@ impl Sources {
         let mut placement = self.0.placement.lock().unwrap_or_else(PoisonError::into_inner);
         *placement = newest.or(placement.take());
         let (counters, plans) = (Arc::clone(&source.counters), source.plans.figures());
-        Some(AccessFigures { counters, plans, member, is_short_of_space, placement: placement.clone() })
+        Some(AccessMetricValues { counters, plans, member, is_short_of_space, placement: placement.clone() })
     }
 }
 
 #[tonic::async_trait]
-impl usage_server::Usage for Sources {
+impl usage_server::Usage for MetricSources {
     async fn read_usage(&self, request: Request<wire::UsageRequest>) -> Result<Response<wire::UsageResponse>, Status> {
         Ok(Response::new(self.usage(request.into_inner()).await))
     }

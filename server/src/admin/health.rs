@@ -4,35 +4,35 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 /// The state of the process for probes. Cheap to clone; all clones share it.
 #[derive(Clone)]
-pub struct Health {
-    phase: Arc<Mutex<Phase>>,
-    data_trouble: Arc<OnceLock<Trouble>>,
+pub struct ProcessHealth {
+    phase: Arc<Mutex<ProcessPhase>>,
+    data_trouble: Arc<OnceLock<FaultProbe>>,
 }
 
 /// Returns the reason why a part of the node cannot serve, if there is one.
-type Trouble = Box<dyn Fn() -> Option<String> + Send + Sync>;
+type FaultProbe = Box<dyn Fn() -> Option<String> + Send + Sync>;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Phase {
+pub enum ProcessPhase {
     /// The node is starting, and waits for this.
     Starting(String),
     Serving,
     Draining,
 }
 
-impl Default for Health {
+impl Default for ProcessHealth {
     fn default() -> Self {
-        let phase = Arc::new(Mutex::new(Phase::Starting("the process starts".to_owned())));
+        let phase = Arc::new(Mutex::new(ProcessPhase::Starting("the process starts".to_owned())));
         Self { phase, data_trouble: Arc::default() }
     }
 }
 
-impl Health {
-    pub fn set(&self, phase: Phase) {
+impl ProcessHealth {
+    pub fn set(&self, phase: ProcessPhase) {
         *self.phase.lock().unwrap_or_else(PoisonError::into_inner) = phase;
     }
 
-    pub fn phase(&self) -> Phase {
+    pub fn phase(&self) -> ProcessPhase {
         self.phase.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
     /// Asks `trouble` at every probe from now on.
@@ -44,9 +44,9 @@ impl Health {
     /// Why this node cannot serve, as far as it knows by itself.
     pub fn reason_not_ready(&self) -> Option<String> {
         match self.phase() {
-            Phase::Starting(waiting) => Some(format!("starting: {waiting}")),
-            Phase::Draining => Some("draining".to_owned()),
-            Phase::Serving => self.data_trouble.get().and_then(|trouble| trouble()),
+            ProcessPhase::Starting(waiting) => Some(format!("starting: {waiting}")),
+            ProcessPhase::Draining => Some("draining".to_owned()),
+            ProcessPhase::Serving => self.data_trouble.get().and_then(|trouble| trouble()),
         }
     }
 }
@@ -57,12 +57,12 @@ mod tests {
 
     #[test]
     fn stuck_component_makes_node_not_ready() {
-        let health = Health::default();
+        let health = ProcessHealth::default();
         health.watch_data(|| Some("shard 1 does not answer".to_owned()));
         assert_eq!(health.reason_not_ready().as_deref(), Some("starting: the process starts"));
-        health.set(Phase::Serving);
+        health.set(ProcessPhase::Serving);
         assert_eq!(health.reason_not_ready().as_deref(), Some("shard 1 does not answer"));
-        health.set(Phase::Draining);
+        health.set(ProcessPhase::Draining);
         assert_eq!(health.reason_not_ready().as_deref(), Some("draining"));
     }
 }

@@ -5,18 +5,18 @@ use meridian_planner::archive_period;
 use meridian_proto::TimeUs;
 use meridian_proto::archive::last_replayed;
 use meridian_proto::catalog::NodeState;
-use meridian_proto::durations::{BOUNDS_US, Durations};
+use meridian_proto::durations::{BOUNDS_US, DurationHistogram};
 use meridian_proto::transfer::LAST_BACKUP;
 use meridian_proto::wire::{self, TableUsage};
-use meridian_store::{Purpose, RequestEvent};
+use meridian_store::{RequestEvent, StorePurpose};
 use prometheus::TextEncoder;
 use prometheus::proto::MetricType::{COUNTER, GAUGE, HISTOGRAM};
 use prometheus::proto::{Bucket, Counter, Gauge, Histogram, LabelPair, Metric, MetricFamily, MetricType};
 
-use super::figures::{AccessFigures, Figures};
-use super::process::Resources;
+use super::figures::{AccessMetricValues, MetricValues};
+use super::process::ProcessResources;
 use crate::certificates::now_us;
-use crate::version::Version;
+use crate::version::BinaryVersion;
 
 /// Content type of Prometheus' text format, version 0.0.4.
 pub const CONTENT_TYPE: &str = prometheus::TEXT_FORMAT;
@@ -24,7 +24,7 @@ pub const CONTENT_TYPE: &str = prometheus::TEXT_FORMAT;
 /// The classes of SQLSTATEs that are listed from the start. `increase` would miss the first error of a new series.
 const USUAL_CLASSES: [&str; 10] = ["08", "22", "23", "28", "40", "42", "53", "57", "58", "XX"];
 
-type AccessMetric = (&'static str, &'static str, fn(&AccessFigures) -> u64);
+type AccessMetric = (&'static str, &'static str, fn(&AccessMetricValues) -> u64);
 type PlacementMetric = (&'static str, &'static str, fn(&wire::PlacementStatus) -> u64);
 type ShardMetric = (&'static str, &'static str, fn(&wire::ShardStatus) -> u64);
 type Labels = Vec<(&'static str, String)>;
@@ -100,9 +100,9 @@ const SHARD_COUNTERS: &[ShardMetric] = &[
 struct Families(Vec<MetricFamily>);
 
 /// The complete response of `/metrics`.
-pub fn render(figures: &Figures, has_quorum: bool, is_ready: bool) -> prometheus::Result<String> {
+pub fn render(figures: &MetricValues, has_quorum: bool, is_ready: bool) -> prometheus::Result<String> {
     let mut all = Families::default();
-    let version = vec![("version", Version::current().number.to_owned())];
+    let version = vec![("version", BinaryVersion::current().number.to_owned())];
     all.labelled(GAUGE, "meridian_build_info", "This binary's version; always 1.", [(version, 1)]);
     all.gauge(
         "meridian_has_quorum",
@@ -111,7 +111,12 @@ pub fn render(figures: &Figures, has_quorum: bool, is_ready: bool) -> prometheus
     );
     all.gauge("meridian_is_ready", "1 if /health/ready?exclude=replicas would answer 200.", u8::from(is_ready).into());
     for (name, help, event) in STORE_COUNTERS {
-        all.labelled(COUNTER, name, help, by("store", Purpose::ALL.map(|store| (store.name(), store.count(*event)))));
+        all.labelled(
+            COUNTER,
+            name,
+            help,
+            by("store", StorePurpose::ALL.map(|store| (store.name(), store.count(*event)))),
+        );
     }
     figures.usage.process.iter().for_each(|process| all.add_process(process));
     figures.usage.gateway.iter().for_each(|gateway| all.add_gateway(gateway));
@@ -135,7 +140,7 @@ impl Families {
         self.counter("process_cpu_seconds_total", "User and system CPU time.", process.cpu_us as f64 / 1e6);
         self.gauge("process_resident_memory_bytes", "Resident memory.", process.resident_bytes as f64);
         self.gauge("process_start_time_seconds", "Start of the process, since 1970.", process.started_us as f64 / 1e6);
-        if let (Some(resources), Ok(files)) = (Resources::read(), std::fs::read_dir("/proc/self/fd")) {
+        if let (Some(resources), Ok(files)) = (ProcessResources::read(), std::fs::read_dir("/proc/self/fd")) {
             self.gauge("process_threads", "Threads.", resources.threads as f64);
             self.gauge("process_open_fds", "Open files and sockets.", files.count() as f64);
         }
@@ -158,7 +163,7 @@ impl Families {
         self.labelled(COUNTER, "meridian_sql_rows_changed_total", "Rows that statements have changed.", rows);
     }
 
-    fn add_access(&mut self, access: &AccessFigures) {
+    fn add_access(&mut self, access: &AccessMetricValues) {
         ACCESS_COUNTERS.iter().for_each(|(name, help, value)| self.counter(name, help, value(access) as f64));
         ACCESS_GAUGES.iter().for_each(|(name, help, value)| self.gauge(name, help, value(access) as f64));
         if let Some(placement) = &access.placement {
@@ -261,7 +266,7 @@ impl Families {
     }
 
     fn histogram(&mut self, name: &str, help: &str, durations: Option<&wire::Durations>) {
-        let (durations, mut histogram, mut count) = (Durations::from(durations), Histogram::default(), 0);
+        let (durations, mut histogram, mut count) = (DurationHistogram::from(durations), Histogram::default(), 0);
         let buckets = BOUNDS_US.into_iter().zip(durations.counts).map(|(bound_us, more)| {
             count += more;
             let mut bucket = Bucket::default();

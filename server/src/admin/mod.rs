@@ -24,13 +24,13 @@ use meridian_cluster::MetaClient;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-pub use figures::{AccessSource, Sources};
-pub use health::{Health, Phase};
-pub use page::Console;
-pub use process::Process;
+pub use figures::{AccessSource, MetricSources};
+pub use health::{ProcessHealth, ProcessPhase};
+pub use page::ConsoleAddress;
+pub use process::ProcessMonitor;
 
-use crate::failure::Failure;
-use crate::version::Version;
+use crate::failure::CommandFailure;
+use crate::version::BinaryVersion;
 
 /// Timeout for the timestamp that a readiness probe asks for. A node that gets none in this time could not serve a
 /// statement either.
@@ -38,23 +38,23 @@ const QUORUM_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The state that the handlers use.
 #[derive(Clone)]
-pub struct Admin {
-    pub health: Health,
+pub struct AdminServer {
+    pub health: ProcessHealth,
     /// Client for the timestamp of a readiness probe. An answer proves that there is a leader with a quorum.
     pub meta: MetaClient,
-    pub sources: Sources,
+    pub sources: MetricSources,
     /// The configured name; empty if the node gets one from its cluster.
     pub name: String,
     pub role: &'static str,
-    pub console: Option<Console>,
+    pub console: Option<ConsoleAddress>,
     /// Whether a probe has found that the cluster can rely on this process.
     pub has_caught_up: Arc<AtomicBool>,
 }
 
 /// Serves the port until the process ends, so that probes get answers during a shutdown, too.
-pub fn start(listener: std::net::TcpListener, admin: Admin) -> Result<(), Failure> {
+pub fn start(listener: std::net::TcpListener, admin: AdminServer) -> Result<(), CommandFailure> {
     let listener = tokio::net::TcpListener::from_std(listener)
-        .map_err(|error| Failure::failed(format!("could not listen for HTTP: {error}")))?;
+        .map_err(|error| CommandFailure::failed(format!("could not listen for HTTP: {error}")))?;
     let router = Router::new()
         .route("/", get(front_page))
         .route("/health/live", get(live))
@@ -70,7 +70,7 @@ pub fn start(listener: std::net::TcpListener, admin: Admin) -> Result<(), Failur
     Ok(())
 }
 
-async fn front_page(State(admin): State<Admin>, headers: HeaderMap) -> Response {
+async fn front_page(State(admin): State<AdminServer>, headers: HeaderMap) -> Response {
     let (figures, reason) = tokio::join!(admin.sources.figures(), admin.reason_not_ready());
     let state = reason.map_or_else(|| "ready".to_owned(), |reason| format!("not ready: {reason}"));
     let mut facts = vec![("Node", admin.name), ("Role", admin.role.to_owned()), ("State", state)];
@@ -84,7 +84,7 @@ async fn live() -> Response {
     json_response(StatusCode::OK, &json!({ "live": true }))
 }
 
-async fn ready(State(admin): State<Admin>, uri: Uri) -> Response {
+async fn ready(State(admin): State<AdminServer>, uri: Uri) -> Response {
     let only_serving = uri.query().is_some_and(|query| query.split('&').any(|pair| pair == "exclude=replicas"));
     let reason = if only_serving { admin.reason_not_serving().await } else { admin.reason_not_ready().await };
     match reason {
@@ -93,7 +93,7 @@ async fn ready(State(admin): State<Admin>, uri: Uri) -> Response {
     }
 }
 
-async fn metrics_text(State(admin): State<Admin>) -> Response {
+async fn metrics_text(State(admin): State<AdminServer>) -> Response {
     let (figures, timestamp) =
         tokio::join!(admin.sources.figures(), admin.meta.timestamp(Instant::now() + QUORUM_TIMEOUT));
     match metrics::render(&figures, timestamp.is_ok(), timestamp.is_ok() && admin.health.reason_not_ready().is_none()) {
@@ -103,10 +103,10 @@ async fn metrics_text(State(admin): State<Admin>) -> Response {
 }
 
 async fn version() -> Response {
-    json_response(StatusCode::OK, &Version::current().to_json())
+    json_response(StatusCode::OK, &BinaryVersion::current().to_json())
 }
 
-impl Admin {
+impl AdminServer {
     async fn reason_not_ready(&self) -> Option<String> {
         if let Some(reason) = self.reason_not_serving().await {
             return Some(reason);

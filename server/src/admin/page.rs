@@ -5,21 +5,21 @@ use std::net::SocketAddr;
 use axum::http::uri::Authority;
 use meridian_cluster::CatalogView;
 
-use super::figures::Figures;
+use super::figures::MetricValues;
 use crate::certificates::{days_until, now_us};
-use crate::version::Version;
+use crate::version::BinaryVersion;
 
 /// The page has no script, so it could not run one that a node's name had smuggled in.
 pub const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; frame-ancestors 'none'";
 
 /// Where a browser finds the console.
 #[derive(Clone, Copy, Debug)]
-pub struct Console {
+pub struct ConsoleAddress {
     pub address: SocketAddr,
     pub has_tls: bool,
 }
 
-impl Console {
+impl ConsoleAddress {
     /// `host` is a name of this machine, for a port that listens on all its addresses.
     pub fn url(&self, host: &str) -> String {
         let scheme = if self.has_tls { "https" } else { "http" };
@@ -33,8 +33,8 @@ impl Console {
 /// `facts` are the first rows of the page. `asked` is the host by which the browser has reached this node.
 pub fn render(
     mut facts: Vec<(&str, String)>,
-    figures: &Figures,
-    console: Option<Console>,
+    figures: &MetricValues,
+    console: Option<ConsoleAddress>,
     asked: Option<Authority>,
 ) -> String {
     facts.extend(facts_of(figures));
@@ -46,12 +46,12 @@ pub fn render(
     format!(
         "{}<h1>Meridian {}</h1><p>{link}<a href=\"/metrics\">Metrics</a><table>{facts}</table>{}\n",
         include_str!("page.html"),
-        Version::current().number,
+        BinaryVersion::current().number,
         figures.catalog.as_deref().map(nodes).unwrap_or_default()
     )
 }
 
-fn facts_of(figures: &Figures) -> Vec<(&'static str, String)> {
+fn facts_of(figures: &MetricValues) -> Vec<(&'static str, String)> {
     let mut facts = Vec::new();
     if let Some(process) = &figures.usage.process {
         facts.push(("Running for", format!("{} min", (now_us() - process.started_us) / 60_000_000)));

@@ -6,38 +6,38 @@ use meridian_proto::wire;
 use nix::sys::statvfs::statvfs;
 use nix::unistd::{SysconfVar, sysconf};
 
-use crate::certificates::{Certificates, now_us};
-use crate::version::Version;
+use crate::certificates::{NodeCertificates, now_us};
+use crate::version::BinaryVersion;
 
-pub struct Process {
-    folder: PathBuf,
-    certificates: Certificates,
+pub struct ProcessMonitor {
+    directory: PathBuf,
+    certificates: NodeCertificates,
     started_us: i64,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Resources {
+pub struct ProcessResources {
     pub cpu_us: u64,
     pub resident_bytes: u64,
     pub threads: u64,
 }
 
-impl Process {
-    pub fn new(folder: PathBuf, certificates: Certificates) -> Self {
-        Self { folder, certificates, started_us: now_us() }
+impl ProcessMonitor {
+    pub fn new(directory: PathBuf, certificates: NodeCertificates) -> Self {
+        Self { directory, certificates, started_us: now_us() }
     }
 
     /// Reads files, and so may block.
     pub fn usage(&self) -> wire::ProcessUsage {
-        let Resources { cpu_us, resident_bytes, .. } = Resources::read().unwrap_or_default();
-        let disk = statvfs(&self.folder).map(|disk| {
+        let ProcessResources { cpu_us, resident_bytes, .. } = ProcessResources::read().unwrap_or_default();
+        let disk = statvfs(&self.directory).map(|disk| {
             // The blocks that are kept for root count neither as free nor as part of the disk.
             let (free, used) = (disk.blocks_available(), disk.blocks().saturating_sub(disk.blocks_free()));
             [free, free + used].map(|blocks| blocks.saturating_mul(disk.fragment_size()))
         });
         let [disk_free_bytes, disk_bytes] = disk.unwrap_or_default();
         wire::ProcessUsage {
-            version: Version::current().number.to_owned(),
+            version: BinaryVersion::current().number.to_owned(),
             started_us: self.started_us,
             cores: std::thread::available_parallelism().map_or(1, |cores| cores.get() as u32),
             cpu_us,
@@ -49,7 +49,7 @@ impl Process {
     }
 }
 
-impl Resources {
+impl ProcessResources {
     /// Reads `/proc/self/stat` (proc(5)); `None` if it does not exist.
     pub fn read() -> Option<Self> {
         let stat = std::fs::read_to_string("/proc/self/stat").ok()?;

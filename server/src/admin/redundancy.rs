@@ -2,8 +2,8 @@
 //! nothing but readiness.
 
 use meridian_cluster::{CatalogView, Cluster};
-use meridian_proto::catalog::{Chunk, Node, NodeState, Standing};
-use meridian_proto::workspace::workspace_of;
+use meridian_proto::catalog::{Chunk, Node, NodeState, PlacementFlags};
+use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::{CatalogVersion, NodeId, wire};
 use tokio::time::Instant;
 
@@ -51,20 +51,20 @@ fn check_node(id: NodeId, status: &wire::StatusResponse, view: &CatalogView) -> 
 /// Whether the chunk lacks a replica that this node is getting, or could get. A chunk whose primary is down does not
 /// count: whoever starts the nodes one by one would wait for ever.
 fn awaits(chunk: &Chunk, node: &Node, view: &CatalogView) -> bool {
-    let table = view.table(chunk.table).filter(|table| workspace_of(&table.namespace).is_none());
+    let table = view.table(chunk.table).filter(|table| pending_ddl_of(&table.namespace).is_none());
     let Some(group) = table.and_then(|table| view.group(table.group_at(chunk.range.start))) else { return false };
-    let is_running = |primary: &Node| primary.state == NodeState::Live && !primary.standing.is_stopping;
+    let is_running = |primary: &Node| primary.state == NodeState::Live && !primary.flags.is_stopping;
     let is_led =
         view.node(chunk.primary).is_some_and(|primary| is_running(primary)) && !chunk.suspects.contains(&chunk.primary);
     let sound_count = chunk.in_sync.iter().filter(|replica| !chunk.suspects.contains(replica)).count();
     if !is_led || sound_count >= usize::from(group.replication_factor) {
         return false;
     }
-    let Standing { is_draining, is_unavailable, is_full, .. } = node.standing;
+    let PlacementFlags { is_draining, is_unavailable, is_full, .. } = node.flags;
     let is_barred =
         is_draining || is_unavailable || is_full || group.blocked.contains(&node.id) || !group.is_attached(node.id);
     // A repair takes a few chunks at a time, so most of its chunks have no target yet.
     let may_be_target =
         !is_barred && !chunk.lists(node.id) && chunk.nodes().count() < usize::from(group.replication_factor);
-    may_be_target || chunk.followers.contains(&node.id) || chunk.suspects.contains(&node.id)
+    may_be_target || chunk.lagging.contains(&node.id) || chunk.suspects.contains(&node.id)
 }

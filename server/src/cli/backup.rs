@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 
 use clap::Subcommand;
-use meridian_backup::{ArchiveReport, tell_time, verify_archive};
+use meridian_backup::{ArchiveReport, format_time, verify_archive};
 use meridian_proto::transfer::TransferKind;
 use meridian_proto::{Refusal, TimeUs};
-use meridian_store::{Backup, Depth, Store};
+use meridian_store::{Backup, BlobStore, VerifyDepth};
 use serde_json::json;
 
-use super::operation::{AccessNode, bar, block_on};
+use super::operation::{AccessNodeArgs, bar, block_on};
 use super::start::ConfigArgs;
-use super::table::Table;
+use super::table::TextTable;
 use super::{OutputArgs, print_json, print_line};
 use crate::config::locations;
-use crate::failure::Failure;
+use crate::failure::CommandFailure;
 
 pub const EXAMPLES: &str = "\
 Examples:
@@ -36,7 +36,7 @@ pub enum BackupVerb {
         #[arg(long)]
         full: bool,
         #[command(flatten)]
-        node: AccessNode,
+        node: AccessNodeArgs,
     },
     /// List the backups at backup.url and restore.url; needs no cluster
     #[command(after_help = "Example: meridian backup list --set backup.url=file:///mnt/backups")]
@@ -63,25 +63,25 @@ pub enum BackupVerb {
     Drop {
         name: String,
         #[command(flatten)]
-        node: AccessNode,
+        node: AccessNodeArgs,
     },
 }
 
 /// The backups in the configured stores. One that is in both stores is found twice, since either copy may be damaged.
 #[derive(Default)]
-struct Found {
-    backups: Vec<(Store, Backup)>,
+struct ListedBackups {
+    backups: Vec<(BlobStore, Backup)>,
     unreadable: Vec<Refusal>,
 }
 
-pub fn run(verb: BackupVerb) -> Result<(), Failure> {
+pub fn run(verb: BackupVerb) -> Result<(), CommandFailure> {
     match verb {
         BackupVerb::Take { name, full, node } => {
             node.call(TransferKind::Backup, "backup_cluster", &[("name", name), ("full", Some(full.to_string()))])
         }
         BackupVerb::List { config, output } => block_on(list(&config, output)),
         BackupVerb::Verify { backup, full, config } => {
-            block_on(verify(&config, backup.as_deref(), if full { Depth::Full } else { Depth::Listing }))
+            block_on(verify(&config, backup.as_deref(), if full { VerifyDepth::Full } else { VerifyDepth::Listing }))
         }
         BackupVerb::Drop { name, node } => {
             node.call(TransferKind::Removal, "drop_backup", &[("name", Some(name.clone()))])?;
@@ -90,14 +90,14 @@ pub fn run(verb: BackupVerb) -> Result<(), Failure> {
     }
 }
 
-async fn list(config: &ConfigArgs, output: OutputArgs) -> Result<(), Failure> {
-    let mut found = Found::read(config).await?;
+async fn list(config: &ConfigArgs, output: OutputArgs) -> Result<(), CommandFailure> {
+    let mut found = ListedBackups::read(config).await?;
     found.backups.dedup_by_key(|(_, backup)| (backup.cluster, backup.number()));
     let described = found.backups.iter().map(|(_, backup)| describe(backup));
     if output.json {
         print_json(&json!({ "backups": Vec::from_iter(described) }))?;
     } else {
-        let mut table = Table::new(&COLUMNS);
+        let mut table = TextTable::new(&COLUMNS);
         let cell = |value: &serde_json::Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         described.for_each(|backup| table.push(COLUMNS.iter().map(|column| cell(&backup[column])).collect()));
         print_line(table.to_string().trim_end())?;
@@ -105,8 +105,8 @@ async fn list(config: &ConfigArgs, output: OutputArgs) -> Result<(), Failure> {
     found.check_descriptors()
 }
 
-async fn verify(config: &ConfigArgs, name: Option<&str>, depth: Depth) -> Result<(), Failure> {
-    let mut found = Found::read(config).await?;
+async fn verify(config: &ConfigArgs, name: Option<&str>, depth: VerifyDepth) -> Result<(), CommandFailure> {
+    let mut found = ListedBackups::read(config).await?;
     found.backups.retain(|(_, backup)| name.is_none_or(|name| backup.is_called(name)));
     let mut flawed = 0;
     for (store, backup) in &found.backups {
@@ -122,25 +122,28 @@ async fn verify(config: &ConfigArgs, name: Option<&str>, depth: Depth) -> Result
     let flawed_archives = if name.is_none() { verify_archives(&found, depth).await? } else { 0 };
     found.check_descriptors()?;
     match (found.backups.len(), name) {
-        (0, Some(name)) => Err(Failure::failed(format!("backup \"{name}\" does not exist"))),
-        (0, None) => Err(Failure::failed("there is no backup")),
-        (all, _) if flawed > 0 => Err(Failure::failed(format!("backups that are not whole: {flawed} of {all}"))),
-        _ if flawed_archives > 0 => Err(Failure::failed(format!("archives that are not whole: {flawed_archives}"))),
+        (0, Some(name)) => Err(CommandFailure::failed(format!("backup \"{name}\" does not exist"))),
+        (0, None) => Err(CommandFailure::failed("there is no backup")),
+        (all, _) if flawed > 0 => Err(CommandFailure::failed(format!("backups that are not whole: {flawed} of {all}"))),
+        _ if flawed_archives > 0 => {
+            Err(CommandFailure::failed(format!("archives that are not whole: {flawed_archives}")))
+        }
         _ => Ok(()),
     }
 }
 
 /// Returns the number of archives with flaws.
-async fn verify_archives(found: &Found, depth: Depth) -> Result<usize, Failure> {
+async fn verify_archives(found: &ListedBackups, depth: VerifyDepth) -> Result<usize, CommandFailure> {
     let archived = found.backups.iter().filter(|(_, backup)| backup.step().is_some());
     let archives: BTreeMap<_, _> = archived
         .map(|(store, backup)| ((backup.cluster.to_string(), store.url()), store.archive(backup.cluster)))
         .collect();
     let mut flawed = 0;
     for ((cluster, _), files) in archives {
-        let ArchiveReport { steps, flaws } = verify_archive(&files, depth).await.map_err(Failure::failed)?;
+        let ArchiveReport { steps, flaws } = verify_archive(&files, depth).await.map_err(CommandFailure::failed)?;
         let times = steps.first().zip(steps.last());
-        let span = times.map(|(first, last)| format!(", from {} to {},", tell_time(first.time), tell_time(last.time)));
+        let span =
+            times.map(|(first, last)| format!(", from {} to {},", format_time(first.time), format_time(last.time)));
         let is_whole = flaws.is_empty() && span.is_some();
         let verdict = if is_whole { "whole" } else { "NOT whole" };
         print_line(&format!("the archive of cluster {cluster}{} is {verdict}", span.unwrap_or_default()))?;
@@ -150,16 +153,18 @@ async fn verify_archives(found: &Found, depth: Depth) -> Result<usize, Failure> 
     Ok(flawed)
 }
 
-impl Found {
-    async fn read(config: &ConfigArgs) -> Result<Self, Failure> {
+impl ListedBackups {
+    async fn read(config: &ConfigArgs) -> Result<Self, CommandFailure> {
         let (locations, mut found) = (locations(&config.settings()?)?, Self::default());
         if locations.backup.is_none() && locations.restore.is_none() {
-            return Err(Failure::usage("`backup.url` is not configured; give --config, or --set backup.url=URL"));
+            return Err(CommandFailure::usage(
+                "`backup.url` is not configured; give --config, or --set backup.url=URL",
+            ));
         }
         for url in locations.readable() {
-            let store = locations.open(url).await.map_err(Failure::failed)?;
-            for cluster in store.clusters().await.map_err(Failure::failed)? {
-                let listing = store.backups(cluster).await.map_err(Failure::failed)?;
+            let store = locations.open(url).await.map_err(CommandFailure::failed)?;
+            for cluster in store.clusters().await.map_err(CommandFailure::failed)? {
+                let listing = store.backups(cluster).await.map_err(CommandFailure::failed)?;
                 found.backups.extend(listing.backups.into_iter().map(|backup| (store.clone(), backup)));
                 found.unreadable.extend(listing.unreadable.into_iter().map(|(_, refusal)| refusal));
             }
@@ -168,11 +173,11 @@ impl Found {
         Ok(found)
     }
 
-    fn check_descriptors(&self) -> Result<(), Failure> {
+    fn check_descriptors(&self) -> Result<(), CommandFailure> {
         self.unreadable.iter().for_each(|refusal| eprintln!("warning: {refusal}"));
         match self.unreadable.len() {
             0 => Ok(()),
-            count => Err(Failure::failed(format!("backups whose descriptors cannot be read: {count}"))),
+            count => Err(CommandFailure::failed(format!("backups whose descriptors cannot be read: {count}"))),
         }
     }
 }
@@ -182,8 +187,8 @@ fn describe(backup: &Backup) -> serde_json::Value {
         "name": backup.name(),
         "cluster": backup.cluster.to_string(),
         "number": backup.number(),
-        "as_of": tell_time(backup.cut().time),
-        "finished": tell_time(TimeUs(backup.descriptor.finished)),
+        "as_of": format_time(backup.cut().time),
+        "finished": format_time(TimeUs(backup.descriptor.finished)),
         "chunks": backup.descriptor.chunks,
         "bytes": backup.descriptor.bytes,
         "bytes_sent": backup.descriptor.bytes_sent,

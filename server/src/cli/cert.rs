@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use meridian_cluster::subject::Holder;
+use meridian_cluster::subject::SubjectKind;
 use meridian_proto::role::BOOTSTRAP_NAME;
 use tokio_rustls::rustls::pki_types::ServerName;
 
 use super::print_line;
-use crate::authority::{Authority, VERIFIER_FILE, write_private};
-use crate::failure::Failure;
+use crate::authority::{CertificateAuthority, VERIFIER_FILE, write_private};
+use crate::failure::CommandFailure;
 
 pub const EXAMPLES: &str = "\
 Examples:
@@ -87,29 +87,29 @@ struct NodeHosts {
     hosts: Vec<String>,
 }
 
-pub fn run(CertArgs { dir, days, verb }: CertArgs) -> Result<(), Failure> {
+pub fn run(CertArgs { dir, days, verb }: CertArgs) -> Result<(), CommandFailure> {
     match verb {
         CertVerb::Setup { cluster, nodes } => set_up(&dir, &cluster.cluster_name, &nodes.list()?, days),
         CertVerb::CreateCa(cluster) => create_authority(&dir, &cluster.cluster_name).map(drop),
         CertVerb::CreateNode(nodes) => {
-            let (nodes, authority) = (nodes.list()?, Authority::open(&dir)?);
+            let (nodes, authority) = (nodes.list()?, CertificateAuthority::open(&dir)?);
             nodes.iter().try_for_each(|(holder, node)| create_node(&authority, *holder, node, days).map(drop))
         }
-        CertVerb::CreateClient { role } => create_client(&Authority::open(&dir)?, &role, days).map(drop),
+        CertVerb::CreateClient { role } => create_client(&CertificateAuthority::open(&dir)?, &role, days).map(drop),
         CertVerb::Revoke { name } => {
-            let list = Authority::open(&dir)?.revoke(&name)?;
+            let list = CertificateAuthority::open(&dir)?.revoke(&name)?;
             print_line(&format!("{}: copy it beside ca.crt on every node; each then rejects {name}", list.display()))
         }
     }
 }
 
-fn set_up(dir: &Path, cluster: &str, nodes: &[(Holder, NodeHosts)], days: u32) -> Result<(), Failure> {
+fn set_up(dir: &Path, cluster: &str, nodes: &[(SubjectKind, NodeHosts)], days: u32) -> Result<(), CommandFailure> {
     let authority = create_authority(dir, cluster)?;
     let (password, verifier) = meridian_planner::random_password();
     for (holder, node) in nodes {
-        let folder = create_node(&authority, *holder, node, days)?;
-        if *holder != Holder::Data {
-            write_private(&folder.join(VERIFIER_FILE), &verifier)?;
+        let directory = create_node(&authority, *holder, node, days)?;
+        if *holder != SubjectKind::Data {
+            write_private(&directory.join(VERIFIER_FILE), &verifier)?;
         }
     }
     let file = create_client(&authority, BOOTSTRAP_NAME, days)?.join("password");
@@ -117,33 +117,40 @@ fn set_up(dir: &Path, cluster: &str, nodes: &[(Holder, NodeHosts)], days: u32) -
     print_line(&format!("{}: the first password of the superuser {BOOTSTRAP_NAME}", file.display()))
 }
 
-fn create_authority(dir: &Path, cluster: &str) -> Result<Authority, Failure> {
-    let authority = Authority::create(dir, cluster)?;
+fn create_authority(dir: &Path, cluster: &str) -> Result<CertificateAuthority, CommandFailure> {
+    let authority = CertificateAuthority::create(dir, cluster)?;
     print_line(&format!("{}: the authority of cluster {cluster}; keep ca.key off the nodes", dir.display()))?;
     Ok(authority)
 }
 
-fn create_node(authority: &Authority, holder: Holder, node: &NodeHosts, days: u32) -> Result<PathBuf, Failure> {
-    let folder = authority.issue(holder, &node.name, &node.hosts, days)?;
-    let (shown, host, role) = (folder.display(), &node.hosts[0], holder.unit());
+fn create_node(
+    authority: &CertificateAuthority,
+    holder: SubjectKind,
+    node: &NodeHosts,
+    days: u32,
+) -> Result<PathBuf, CommandFailure> {
+    let directory = authority.issue(holder, &node.name, &node.hosts, days)?;
+    let (shown, host, role) = (directory.display(), &node.hosts[0], holder.unit());
     print_line(&format!("{shown}: copy to {host}, for `meridian start --role {role} --certs {shown}`"))?;
-    Ok(folder)
+    Ok(directory)
 }
 
-fn create_client(authority: &Authority, role: &str, days: u32) -> Result<PathBuf, Failure> {
-    let folder = authority.issue(Holder::Client, role, &[], days)?;
-    print_line(&format!("{}: the certificate of the role {role}", folder.display()))?;
-    Ok(folder)
+fn create_client(authority: &CertificateAuthority, role: &str, days: u32) -> Result<PathBuf, CommandFailure> {
+    let directory = authority.issue(SubjectKind::Client, role, &[], days)?;
+    print_line(&format!("{}: the certificate of the role {role}", directory.display()))?;
+    Ok(directory)
 }
 
 impl Nodes {
     /// All nodes with their roles. Names are directories, so they must differ.
-    fn list(self) -> Result<Vec<(Holder, NodeHosts)>, Failure> {
-        let roles = [(Holder::Access, self.access), (Holder::Data, self.data), (Holder::All, self.node)];
+    fn list(self) -> Result<Vec<(SubjectKind, NodeHosts)>, CommandFailure> {
+        let roles = [(SubjectKind::Access, self.access), (SubjectKind::Data, self.data), (SubjectKind::All, self.node)];
         let all: Vec<_> = roles.into_iter().flat_map(|(holder, nodes)| std::iter::repeat(holder).zip(nodes)).collect();
         let mut taken = BTreeSet::from([BOOTSTRAP_NAME.to_owned()]);
         match all.iter().find(|(_, node)| !taken.insert(node.name.clone())) {
-            Some((_, node)) => Err(Failure::usage(format!("another node or the superuser is called {}", node.name))),
+            Some((_, node)) => {
+                Err(CommandFailure::usage(format!("another node or the superuser is called {}", node.name)))
+            }
             None => Ok(all),
         }
     }

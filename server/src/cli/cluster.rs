@@ -2,7 +2,7 @@
 
 mod moves;
 mod left_out;
-mod survey;
+mod inventory;
 mod recover;
 mod zones;
 mod safety;
@@ -16,18 +16,18 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use futures::future::join_all;
-use meridian_cluster::credentials::{CertificateFiles, Credentials};
-use meridian_cluster::{Channels, MetaClient};
+use meridian_cluster::credentials::{CertificateFiles, TlsCredentials};
+use meridian_cluster::{ChannelPool, MetaClient};
 use meridian_proto::wire::usage_client::UsageClient;
 use meridian_proto::{Refusal, wire};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
 pub use self::moves::{RebalanceArgs, run_rebalance};
-use super::table::Table;
+use super::table::TextTable;
 use super::{OutputArgs, print_json, print_line};
 use crate::certificates::days_until;
-use crate::failure::Failure;
+use crate::failure::CommandFailure;
 
 /// How long a command waits for the cluster unless told otherwise.
 const TIMEOUT_DEFAULT_S: u64 = 10;
@@ -52,15 +52,16 @@ pub struct ClusterArgs {
     cluster: Vec<String>,
     /// The directory of the client `meridian` from `meridian cert`, for a cluster with certificates
     #[arg(long, env = "MERIDIAN_CERTS", value_name = "DIR", value_parser = open_credentials)]
-    certs: Option<Arc<Credentials>>,
+    certs: Option<Arc<TlsCredentials>>,
     /// Seconds to wait for an answer
     #[arg(long, value_name = "SECONDS", default_value_t = TIMEOUT_DEFAULT_S)]
     timeout: u64,
 }
 
-fn open_credentials(folder: &str) -> Result<Arc<Credentials>, String> {
-    let (client, node) = (CertificateFiles::of_client(Path::new(folder)), CertificateFiles::of_node(Path::new(folder)));
-    Credentials::open(if node.certificate.exists() { node } else { client }).map(Arc::new)
+fn open_credentials(directory: &str) -> Result<Arc<TlsCredentials>, String> {
+    let (client, node) =
+        (CertificateFiles::of_client(Path::new(directory)), CertificateFiles::of_node(Path::new(directory)));
+    TlsCredentials::open(if node.certificate.exists() { node } else { client }).map(Arc::new)
 }
 
 fn parse_address(text: &str) -> Result<String, String> {
@@ -136,7 +137,7 @@ Examples:
     },
 }
 
-pub fn run_cluster(verb: ClusterVerb) -> Result<(), Failure> {
+pub fn run_cluster(verb: ClusterVerb) -> Result<(), CommandFailure> {
     match verb {
         ClusterVerb::Init { mut cluster, replication_factor, if_needed, output } => {
             if if_needed {
@@ -168,7 +169,7 @@ pub fn run_cluster(verb: ClusterVerb) -> Result<(), Failure> {
     }
 }
 
-pub fn run_node(verb: NodeVerb) -> Result<(), Failure> {
+pub fn run_node(verb: NodeVerb) -> Result<(), CommandFailure> {
     match verb {
         NodeVerb::List { cluster, output } => {
             let status = block_on(cluster.status())?;
@@ -187,7 +188,7 @@ pub fn run_node(verb: NodeVerb) -> Result<(), Failure> {
 
 impl ClusterArgs {
     fn client(&self) -> MetaClient {
-        MetaClient::new(Channels::with_credentials(self.certs.clone()), self.cluster.clone())
+        MetaClient::new(ChannelPool::with_credentials(self.certs.clone()), self.cluster.clone())
     }
 
     fn deadline(&self) -> Instant {
@@ -195,22 +196,22 @@ impl ClusterArgs {
     }
 
     /// A failure that names the addresses asked, since a wrong address is the usual mistake.
-    fn failure(&self, what: &str, refusal: &Refusal) -> Failure {
+    fn failure(&self, what: &str, refusal: &Refusal) -> CommandFailure {
         self.failure_at(what, &self.cluster.join(", "), refusal)
     }
 
-    fn failure_at(&self, what: &str, address: &str, refusal: &Refusal) -> Failure {
+    fn failure_at(&self, what: &str, address: &str, refusal: &Refusal) -> CommandFailure {
         let hint = match (&self.certs, refusal) {
             (Some(certs), _) => certs.last_failure().map(|reason| format!(" (TLS: {reason})")).unwrap_or_default(),
             (None, Refusal::Unavailable(_)) => " (a cluster with certificates needs --certs)".to_owned(),
             (None, _) => String::new(),
         };
-        Failure::failed(format!("could not {what} at {address}: {refusal}{hint}"))
+        CommandFailure::failed(format!("could not {what} at {address}: {refusal}{hint}"))
     }
 
     /// The id of the cluster that one of the nodes belongs to. A silent node may hold a cluster's only catalog, so
     /// all must answer before the result is `None`.
-    async fn existing(&self) -> Result<Option<String>, Failure> {
+    async fn existing(&self) -> Result<Option<String>, CommandFailure> {
         let (meta, deadline) = (self.client(), self.deadline());
         loop {
             let ask = async |address: &String| {
@@ -232,7 +233,7 @@ impl ClusterArgs {
 
     /// The earliest certificate expiry on each live node that answers; none in a cluster without certificates.
     async fn certificate_ends(&self, status: &wire::StatusResponse) -> CertificateEnds {
-        let channels = Channels::with_credentials(self.certs.clone());
+        let channels = ChannelPool::with_credentials(self.certs.clone());
         let ask = async |node: &wire::Node| {
             let mut client = UsageClient::new(channels.channel(&node.address));
             let usage = timeout(ANSWER_WAIT, client.read_usage(wire::UsageRequest::default())).await.ok()?.ok()?;
@@ -243,9 +244,11 @@ impl ClusterArgs {
         join_all(nodes.map(ask)).await.into_iter().flatten().collect()
     }
 
-    async fn init(&self, replication_factor: u32) -> Result<wire::InitClusterResponse, Failure> {
+    async fn init(&self, replication_factor: u32) -> Result<wire::InitClusterResponse, CommandFailure> {
         let [address] = self.cluster.as_slice() else {
-            return Err(Failure::usage("a cluster is created on one access node: --cluster takes one address here"));
+            return Err(CommandFailure::usage(
+                "a cluster is created on one access node: --cluster takes one address here",
+            ));
         };
         let mut client = self.client().client(address);
         let request = wire::InitClusterRequest { replication_factor };
@@ -266,27 +269,27 @@ impl ClusterArgs {
         }
     }
 
-    async fn status(&self) -> Result<wire::StatusResponse, Failure> {
+    async fn status(&self) -> Result<wire::StatusResponse, CommandFailure> {
         let status = self.client().status(self.deadline()).await;
         status.map_err(|refusal| self.failure("ask for the status", &refusal))
     }
 
-    async fn placement_status(&self) -> Result<wire::StatusResponse, Failure> {
+    async fn placement_status(&self) -> Result<wire::StatusResponse, CommandFailure> {
         let status = self.client().placement_status(self.deadline()).await;
         status.map_err(|refusal| self.failure("ask for the status", &refusal))
     }
 
     /// Removes the node with this name or id, and returns a description of it.
-    async fn remove(&self, meant: &str, cluster_id: Option<&str>) -> Result<String, Failure> {
+    async fn remove(&self, meant: &str, cluster_id: Option<&str>) -> Result<String, CommandFailure> {
         let status = self.status().await?;
         let cluster = format!("cluster {} at {}", status.cluster_id, self.cluster.join(", "));
         if let Some(other) = cluster_id.filter(|id| *id != status.cluster_id) {
-            return Err(Failure::failed(format!("this is {cluster}, not cluster {other}; nothing was removed")));
+            return Err(CommandFailure::failed(format!("this is {cluster}, not cluster {other}; nothing was removed")));
         }
         let nodes: Vec<&wire::Node> = status.nodes.iter().filter_map(|status| status.node.as_ref()).collect();
         let (id, told) = match meant.parse::<u64>() {
             Ok(id) => (id, format!("node {id}")),
-            Err(_) => find_by_name(&nodes, meant).map_err(Failure::failed)?,
+            Err(_) => find_by_name(&nodes, meant).map_err(CommandFailure::failed)?,
         };
         print_line(&format!("removing {told} from {cluster}"))?;
         let removed = self.client().leave(id, self.deadline()).await;
@@ -328,11 +331,11 @@ fn nearest_name<'a>(nodes: &[&'a wire::Node], name: &str) -> Option<&'a str> {
 const INIT_PAUSE: std::time::Duration = std::time::Duration::from_millis(50);
 
 /// Runs one request on its own runtime.
-fn block_on<T>(question: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+fn block_on<T>(question: impl Future<Output = Result<T, CommandFailure>>) -> Result<T, CommandFailure> {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| Failure::failed(format!("could not start: {error}")))?
+        .map_err(|error| CommandFailure::failed(format!("could not start: {error}")))?
         .block_on(question)
 }
 
@@ -342,7 +345,7 @@ fn status_text(status: &wire::StatusResponse, ends: &CertificateEnds) -> String 
     } else {
         format!("node {} at {}", status.leader, status.leader_address)
     };
-    let mut members = Table::new(&["member", "address", "votes", "matched"]);
+    let mut members = TextTable::new(&["member", "address", "votes", "matched"]);
     for member in &status.members {
         let votes = if member.voter { "yes" } else { "learns" };
         members.push(vec![
@@ -366,7 +369,7 @@ fn status_text(status: &wire::StatusResponse, ends: &CertificateEnds) -> String 
     )
 }
 
-fn nodes_table(status: &wire::StatusResponse, ends: &CertificateEnds) -> Table {
+fn nodes_table(status: &wire::StatusResponse, ends: &CertificateEnds) -> TextTable {
     let mut heads = vec![
         "id",
         "name",
@@ -382,7 +385,7 @@ fn nodes_table(status: &wire::StatusResponse, ends: &CertificateEnds) -> Table {
         "release",
     ];
     heads.extend((!ends.is_empty()).then_some("certificate"));
-    let mut table = Table::new(&heads);
+    let mut table = TextTable::new(&heads);
     for status in &status.nodes {
         let Some(node) = &status.node else { continue };
         let is_data = role_name(node) == "data";

@@ -4,10 +4,10 @@ use clap::Subcommand;
 use serde_json::json;
 
 use super::start::ConfigArgs;
-use super::table::Table;
+use super::table::TextTable;
 use super::{OutputArgs, print_json, print_line};
-use crate::config::{Config, Settings};
-use crate::failure::Failure;
+use crate::config::{LayeredConfig, NodeConfig};
+use crate::failure::CommandFailure;
 
 #[derive(Debug, Subcommand)]
 pub enum ConfigVerb {
@@ -32,14 +32,14 @@ pub enum ConfigVerb {
     },
 }
 
-pub fn run(verb: ConfigVerb) -> Result<(), Failure> {
+pub fn run(verb: ConfigVerb) -> Result<(), CommandFailure> {
     match verb {
         ConfigVerb::Show { config, output, origin } => show(&config.settings()?, output, origin),
         ConfigVerb::Check { config, output } => check(&config, output),
     }
 }
 
-fn show(settings: &Settings, output: OutputArgs, origin: bool) -> Result<(), Failure> {
+fn show(settings: &LayeredConfig, output: OutputArgs, origin: bool) -> Result<(), CommandFailure> {
     if output.json {
         let keys = settings.iter().map(|(key, _, origin)| {
             json!({
@@ -53,7 +53,7 @@ fn show(settings: &Settings, output: OutputArgs, origin: bool) -> Result<(), Fai
         return print_json(&json!({ "keys": keys.collect::<Vec<_>>() }));
     }
     if origin {
-        let mut table = Table::new(&["key", "value", "origin"]);
+        let mut table = TextTable::new(&["key", "value", "origin"]);
         for (key, value, origin) in settings.iter() {
             table.push(vec![key.name.to_owned(), value.written(key.form), origin.to_string()]);
         }
@@ -63,7 +63,7 @@ fn show(settings: &Settings, output: OutputArgs, origin: bool) -> Result<(), Fai
 }
 
 /// The settings in the form of an equivalent configuration file.
-fn as_file(settings: &Settings) -> String {
+fn as_file(settings: &LayeredConfig) -> String {
     let mut text = String::new();
     let mut section_before = "";
     for (key, value, _) in settings.iter() {
@@ -78,8 +78,8 @@ fn as_file(settings: &Settings) -> String {
     text.trim_end().to_owned()
 }
 
-fn check(args: &ConfigArgs, output: OutputArgs) -> Result<(), Failure> {
-    let config = Config::from_settings(&args.settings()?)?;
+fn check(args: &ConfigArgs, output: OutputArgs) -> Result<(), CommandFailure> {
+    let config = NodeConfig::from_settings(&args.settings()?)?;
     if output.json {
         return print_json(&json!({ "ok": true, "role": config.role.name() }));
     }
@@ -89,16 +89,16 @@ fn check(args: &ConfigArgs, output: OutputArgs) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Sources;
+    use crate::config::ConfigSources;
 
     #[test]
     fn config_show_round_trips() {
         let flags = vec![("cluster.join".to_owned(), "a:1,b:2".to_owned(), "--join".to_owned())];
-        let settings = Settings::load(&Sources { flags, ..Sources::default() }).unwrap();
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("m.toml");
+        let settings = LayeredConfig::load(&ConfigSources { flags, ..ConfigSources::default() }).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("m.toml");
         std::fs::write(&file, as_file(&settings)).unwrap();
-        let again = Settings::load(&Sources { file: Some(file), ..Sources::default() }).unwrap();
+        let again = LayeredConfig::load(&ConfigSources { file: Some(file), ..ConfigSources::default() }).unwrap();
         assert!(as_file(&settings).contains("memtable = \"256MiB\"  # "), "{}", as_file(&settings));
         for (key, value, _) in settings.iter() {
             assert_eq!(value, again.iter().find(|(other, ..)| other.name == key.name).unwrap().1, "{}", key.name);

@@ -1,4 +1,4 @@
-//! The command line: nouns, verbs, flags. Each command ends in `Ok` or in a [`Failure`].
+//! The command line: nouns, verbs, flags. Each command ends in `Ok` or in a [`CommandFailure`].
 
 mod cert;
 mod cluster;
@@ -11,7 +11,7 @@ mod restore;
 use clap::error::{ContextKind, ErrorKind};
 use clap::{Args, CommandFactory, Parser, Subcommand};
 
-use crate::failure::Failure;
+use crate::failure::CommandFailure;
 pub use crate::output::{print_json, print_line, table};
 
 #[derive(Debug, Parser)]
@@ -102,16 +102,16 @@ pub struct OutputArgs {
 
 impl Cli {
     /// Parses the command line. If help or the version was asked for, prints it and ends the process.
-    pub fn read() -> Result<Self, Failure> {
+    pub fn read() -> Result<Self, CommandFailure> {
         Self::try_parse().map_err(|error| match error.kind() {
             ErrorKind::DisplayHelp
             | ErrorKind::DisplayVersion
             | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => error.exit(),
-            _ => told(&error),
+            _ => usage_error_line(&error),
         })
     }
 
-    pub fn run(self) -> Result<(), Failure> {
+    pub fn run(self) -> Result<(), CommandFailure> {
         match self.command {
             Command::Start(args) => start::run(*args),
             Command::Cluster { verb } => cluster::run_cluster(verb),
@@ -130,11 +130,11 @@ impl Cli {
 }
 
 /// Turns an error of the command line into one line, without the usage that clap adds.
-fn told(error: &clap::Error) -> Failure {
+fn usage_error_line(error: &clap::Error) -> CommandFailure {
     if let Some(verb) = error.get(ContextKind::InvalidSubcommand).map(ToString::to_string)
         && let commands @ [_, ..] = &commands_with(&verb)[..]
     {
-        return Failure::usage(format!(
+        return CommandFailure::usage(format!(
             "unrecognized subcommand '{verb}'; try {}; `--help` tells more",
             commands.join(" or ")
         ));
@@ -143,7 +143,7 @@ fn told(error: &clap::Error) -> Failure {
     let said = text.split("\n\nUsage:").next().unwrap_or_default();
     let said = said.split("\n\nFor more information").next().unwrap_or_default();
     let said = said.trim().trim_start_matches("error: ").replace("\n\n", "; ");
-    Failure::usage(format!("{said}; `--help` tells more"))
+    CommandFailure::usage(format!("{said}; `--help` tells more"))
 }
 
 /// The commands with this verb. Clap would suggest only a similar word of the same level, as `start` for `status`.
@@ -153,8 +153,8 @@ fn commands_with(verb: &str) -> Vec<String> {
     nouns.map(|noun| format!("`meridian {} {verb}`", noun.get_name())).collect()
 }
 
-fn version(output: OutputArgs) -> Result<(), Failure> {
-    let version = crate::version::Version::current();
+fn version(output: OutputArgs) -> Result<(), CommandFailure> {
+    let version = crate::version::BinaryVersion::current();
     if output.json { print_json(&version.to_json()) } else { print_line(&version.to_string()) }
 }
 
@@ -171,7 +171,7 @@ mod tests {
     fn usage_error_is_one_line() {
         let check = |arguments: &[&str], expected: &str| {
             let error = Cli::try_parse_from(["meridian"].iter().chain(arguments)).unwrap_err();
-            assert_eq!(told(&error).to_string(), format!("{expected}; `--help` tells more"));
+            assert_eq!(usage_error_line(&error).to_string(), format!("{expected}; `--help` tells more"));
         };
         check(&["start", "--bogus"], "unexpected argument '--bogus' found");
         check(&["clustr"], "unrecognized subcommand 'clustr'; tip: a similar subcommand exists: 'cluster'");

@@ -8,15 +8,15 @@ use meridian_proto::transfer::TransferKind;
 use tokio_postgres::error::{DbError, Severity};
 
 use super::print_line;
-use crate::failure::Failure;
-use crate::import::connection::{Server, Tried, first_row, literal, reason};
-use crate::signals::Stop;
+use crate::failure::CommandFailure;
+use crate::import::connection::{FailureContext, SqlEndpoint, first_row, literal, reason};
+use crate::signals::StopSignals;
 
 /// Interval between two polls of the progress.
-const LOOK_PAUSE: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Args)]
-pub struct AccessNode {
+pub struct AccessNodeArgs {
     /// The access node to connect to, as a superuser
     #[arg(
         long,
@@ -28,19 +28,24 @@ pub struct AccessNode {
     to: String,
 }
 
-impl AccessNode {
+impl AccessNodeArgs {
     /// Calls a procedure with those of the named arguments that have a value.
-    pub fn call(&self, kind: TransferKind, procedure: &str, given: &[(&str, Option<String>)]) -> Result<(), Failure> {
-        let server = Server::parse("--to", &self.to)?.named(&format!("meridian {}", kind.name()));
+    pub fn call(
+        &self,
+        kind: TransferKind,
+        procedure: &str,
+        given: &[(&str, Option<String>)],
+    ) -> Result<(), CommandFailure> {
+        let server = SqlEndpoint::parse("--to", &self.to)?.named(&format!("meridian {}", kind.name()));
         let arguments =
             given.iter().filter_map(|(name, value)| Some(format!("{name} => {}", literal(value.as_ref()?))));
         block_on(run(&server, kind, &format!("CALL pg_catalog.{procedure}({})", Vec::from_iter(arguments).join(", "))))
     }
 }
 
-pub fn block_on(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+pub fn block_on(command: impl Future<Output = Result<(), CommandFailure>>) -> Result<(), CommandFailure> {
     let runtime =
-        tokio::runtime::Runtime::new().map_err(|error| Failure::failed(format!("could not start: {error}")))?;
+        tokio::runtime::Runtime::new().map_err(|error| CommandFailure::failed(format!("could not start: {error}")))?;
     let result = runtime.block_on(command);
     // A thread that hangs in a directory's mount must not keep the process.
     runtime.shutdown_background();
@@ -54,19 +59,19 @@ pub fn bar(label: String, length: u64, amounts: &str) -> ProgressBar {
     bar.with_prefix(label).with_finish(ProgressFinish::AndClear)
 }
 
-async fn run(server: &Server, kind: TransferKind, statement: &str) -> Result<(), Failure> {
+async fn run(server: &SqlEndpoint, kind: TransferKind, statement: &str) -> Result<(), CommandFailure> {
     let bar = bar(kind.name().to_owned(), 1, "{msg}").with_message("starting");
     let shown = bar.clone();
     let client = server.connect_with(move |notice| shown.suspend(|| print(&notice))).await;
     let client = client.tried("connect to the access node")?;
     client.batch_execute("SET client_min_messages = notice").await.tried("ask for notices")?;
-    let mut stop = Stop::listen()?;
+    let mut stop = StopSignals::listen()?;
     let canceling = async {
         stop.next().await;
         stop.exit_on_next();
         // A request that overtakes the statement cancels nothing, so it is repeated.
         while server.cancel(&client).await.is_ok() {
-            tokio::time::sleep(LOOK_PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     let beside = async {
@@ -80,12 +85,12 @@ async fn run(server: &Server, kind: TransferKind, statement: &str) -> Result<(),
     bar.finish_and_clear();
     result.map_err(|error| {
         let hint = error.as_db_error().and_then(DbError::hint).map(|hint| format!(". {hint}")).unwrap_or_default();
-        Failure::failed(format!("the {} failed: {}{hint}", kind.name(), reason(&error)))
+        CommandFailure::failed(format!("the {} failed: {}{hint}", kind.name(), reason(&error)))
     })
 }
 
 /// Ends silently at a failure, which the operation's own connection reports if it matters.
-async fn show_progress(server: &Server, kind: TransferKind, bar: &ProgressBar) {
+async fn show_progress(server: &SqlEndpoint, kind: TransferKind, bar: &ProgressBar) {
     if bar.is_hidden() {
         return;
     }
@@ -103,7 +108,7 @@ async fn show_progress(server: &Server, kind: TransferKind, bar: &ProgressBar) {
             bar.set_message(format!("{chunks_done} of {chunks} chunks, {}", indicatif::HumanBytes(bytes_done)));
         }
         bar.tick();
-        tokio::time::sleep(LOOK_PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -3,8 +3,8 @@
 use clap::Args;
 use meridian_proto::transfer::TransferKind;
 
-use super::operation::AccessNode;
-use crate::failure::Failure;
+use super::operation::AccessNodeArgs;
+use crate::failure::CommandFailure;
 
 pub const EXAMPLES: &str = "\
 The cluster's nodes read the backup from their backup.url or restore.url.
@@ -43,10 +43,10 @@ pub struct RestoreArgs {
     #[arg(long, conflicts_with_all = ["as_of", "database", "skip_damaged"])]
     standby: bool,
     #[command(flatten)]
-    node: AccessNode,
+    node: AccessNodeArgs,
 }
 
-pub fn run(args: &RestoreArgs) -> Result<(), Failure> {
+pub fn run(args: &RestoreArgs) -> Result<(), CommandFailure> {
     let arguments = [
         ("backup", args.backup.clone()),
         ("as_of", args.as_of.clone()),

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::config::{Config, KEYS, Settings, Sources};
-use crate::failure::Failure;
+use crate::config::{ConfigSources, KEYS, LayeredConfig, NodeConfig};
+use crate::failure::CommandFailure;
 
 pub const EXAMPLES: &str = "\
 Examples:
@@ -69,9 +69,9 @@ pub struct StartArgs {
     json: bool,
 }
 
-pub fn run(args: StartArgs) -> Result<(), Failure> {
+pub fn run(args: StartArgs) -> Result<(), CommandFailure> {
     let settings = args.config.settings()?;
-    let config = Config::from_settings(&settings)?;
+    let config = NodeConfig::from_settings(&settings)?;
     crate::telemetry::start(&config)?;
     if let Some(file) = settings.exposed_file() {
         tracing::warn!("{} holds a secret, and other users can read it; run `chmod o= {0}`", file.display());
@@ -81,16 +81,16 @@ pub fn run(args: StartArgs) -> Result<(), Failure> {
 
 impl ConfigArgs {
     /// The settings, with these flags as the topmost layer.
-    pub fn settings(&self) -> Result<Settings, Failure> {
-        let mut sources = Sources::from_environment();
+    pub fn settings(&self) -> Result<LayeredConfig, CommandFailure> {
+        let mut sources = ConfigSources::from_environment();
         if self.config.is_some() {
             sources.file.clone_from(&self.config);
         }
         sources.flags = self.flags()?;
-        Settings::load(&sources)
+        LayeredConfig::load(&sources)
     }
 
-    fn flags(&self) -> Result<Vec<(String, String, String)>, Failure> {
+    fn flags(&self) -> Result<Vec<(String, String, String)>, CommandFailure> {
         let named = [
             ("--role", "node.role", &self.role),
             ("--name", "node.name", &self.name),
@@ -116,7 +116,7 @@ impl ConfigArgs {
         }
         for pair in &self.set {
             let Some((key, value)) = pair.split_once('=') else {
-                return Err(Failure::usage(format!("--set wants KEY=VALUE, not \"{pair}\"")));
+                return Err(CommandFailure::usage(format!("--set wants KEY=VALUE, not \"{pair}\"")));
             };
             flags.push((key.to_owned(), value.to_owned(), "--set".to_owned()));
         }

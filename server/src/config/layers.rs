@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::keys::{self, Form, KEYS, Key};
-use crate::failure::Failure;
+use super::keys::{self, ConfigKey, ConfigValueForm, KEYS};
+use crate::failure::CommandFailure;
 
 /// Variables of Meridian that are not configuration keys.
 const OTHER_VARIABLES: &[&str] =
@@ -21,27 +21,27 @@ const HIDDEN: &str = "<hidden>";
 
 /// All keys with their values.
 #[derive(Clone, Debug)]
-pub struct Settings {
-    values: BTreeMap<&'static str, (Value, Origin)>,
+pub struct LayeredConfig {
+    values: BTreeMap<&'static str, (ConfigValue, ConfigOrigin)>,
 }
 
 /// A value whose form was checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Value {
+pub enum ConfigValue {
     Text(String),
     Count(u64),
     List(Vec<String>),
     Flag(bool),
-    Secret(Secret),
+    Secret(ConfigSecret),
 }
 
-/// A string that only [`Settings::secret`] reveals.
+/// A string that only [`LayeredConfig::secret`] reveals.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Secret(String);
+pub struct ConfigSecret(String);
 
 /// The layer from which a value comes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Origin {
+pub enum ConfigOrigin {
     Default,
     File { path: PathBuf, line: usize },
     Variable(String),
@@ -50,14 +50,14 @@ pub enum Origin {
 
 /// The layers above the defaults, the lowest first.
 #[derive(Clone, Debug, Default)]
-pub struct Sources {
+pub struct ConfigSources {
     pub file: Option<PathBuf>,
     pub variables: Vec<(String, String)>,
     /// Key, value as text, and the flag as the user wrote it.
     pub flags: Vec<(String, String, String)>,
 }
 
-impl Sources {
+impl ConfigSources {
     /// The environment of the process, and the file that it names, if any.
     pub fn from_environment() -> Self {
         let variables: Vec<_> = std::env::vars_os()
@@ -69,34 +69,35 @@ impl Sources {
     }
 }
 
-impl Settings {
+impl LayeredConfig {
     /// Combines the layers. Every key of every layer is checked, even if a higher layer overrides it.
-    pub fn load(sources: &Sources) -> Result<Self, Failure> {
+    pub fn load(sources: &ConfigSources) -> Result<Self, CommandFailure> {
         let mut settings = Self::defaults()?;
         if let Some(path) = &sources.file {
-            let text = std::fs::read_to_string(path)
-                .map_err(|error| Failure::usage(format!("could not read config file {}: {error}", path.display())))?;
+            let text = std::fs::read_to_string(path).map_err(|error| {
+                CommandFailure::usage(format!("could not read config file {}: {error}", path.display()))
+            })?;
             settings.add_file(path, &text)?;
         }
         settings.add_variables(&sources.variables)?;
         for (name, text, flag) in &sources.flags {
-            settings.add_text(name, text, Origin::Flag(flag.clone()))?;
+            settings.add_text(name, text, ConfigOrigin::Flag(flag.clone()))?;
         }
         Ok(settings)
     }
 
-    fn defaults() -> Result<Self, Failure> {
+    fn defaults() -> Result<Self, CommandFailure> {
         let mut settings = Self { values: BTreeMap::new() };
         for key in KEYS {
-            settings.add_text(key.name, key.default, Origin::Default)?;
+            settings.add_text(key.name, key.default, ConfigOrigin::Default)?;
         }
         Ok(settings)
     }
 
-    fn add_file(&mut self, path: &Path, text: &str) -> Result<(), Failure> {
+    fn add_file(&mut self, path: &Path, text: &str) -> Result<(), CommandFailure> {
         let document = DeTable::parse(text).map_err(|error| {
             let line = error.span().map_or(1, |span| line_of(text, span.start));
-            Failure::usage(format!("{}:{line}: {}", path.display(), error.message()))
+            CommandFailure::usage(format!("{}:{line}: {}", path.display(), error.message()))
         })?;
         for (section, entries) in document.get_ref() {
             let at = |key: &Spanned<_>| line_of(text, Spanned::span(key).start);
@@ -106,7 +107,7 @@ impl Settings {
             for (name, value) in entries {
                 let line = at(name);
                 let name = format!("{}.{}", section.get_ref(), name.get_ref());
-                let origin = Origin::File { path: path.to_owned(), line };
+                let origin = ConfigOrigin::File { path: path.to_owned(), line };
                 let Some(key) = keys::find(&name) else { return Err(unknown(&name, &origin.to_string())) };
                 let value = from_toml(key, value.get_ref()).map_err(|reason| wrong(key, &origin, &reason))?;
                 self.values.insert(key.name, (value, origin));
@@ -115,7 +116,7 @@ impl Settings {
         Ok(())
     }
 
-    fn add_variables(&mut self, variables: &[(String, String)]) -> Result<(), Failure> {
+    fn add_variables(&mut self, variables: &[(String, String)]) -> Result<(), CommandFailure> {
         for (variable, text) in variables {
             if OTHER_VARIABLES.contains(&variable.as_str()) {
                 continue;
@@ -132,16 +133,16 @@ impl Settings {
                 let meant = keys::nearest(&name.replace('_', ".")).or_else(|| keys::nearest(&name));
                 let hint = meant.and_then(keys::find).map(|key| format!("; did you mean {}?", key.variable()));
                 let hint = hint.unwrap_or_default();
-                return Err(Failure::usage(format!("environment variable {variable} is no key{hint}")));
+                return Err(CommandFailure::usage(format!("environment variable {variable} is no key{hint}")));
             };
-            self.add_text(key.name, text, Origin::Variable(variable.clone()))?;
+            self.add_text(key.name, text, ConfigOrigin::Variable(variable.clone()))?;
         }
         Ok(())
     }
 
-    fn add_text(&mut self, name: &str, text: &str, origin: Origin) -> Result<(), Failure> {
+    fn add_text(&mut self, name: &str, text: &str, origin: ConfigOrigin) -> Result<(), CommandFailure> {
         let Some(key) = keys::find(name) else { return Err(unknown(name, &origin.to_string())) };
-        if key.form == Form::Secret && matches!(origin, Origin::Flag(_)) {
+        if key.form == ConfigValueForm::Secret && matches!(origin, ConfigOrigin::Flag(_)) {
             let reason = format!("would show in the list of processes; put it in the file or in {}", key.variable());
             return Err(wrong(key, &origin, &reason));
         }
@@ -151,30 +152,30 @@ impl Settings {
     }
 
     /// All keys, in the order of the list.
-    pub fn iter(&self) -> impl Iterator<Item = (&'static Key, &Value, &Origin)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&'static ConfigKey, &ConfigValue, &ConfigOrigin)> {
         KEYS.iter().filter_map(|key| self.values.get(key.name).map(|(value, origin)| (key, value, origin)))
     }
 
     /// The failure for a value that has the right form, but cannot be used.
-    pub fn refuse(&self, name: &str, reason: &str) -> Failure {
+    pub fn reject(&self, name: &str, reason: &str) -> CommandFailure {
         match self.origin(name) {
-            Origin::Default => Failure::usage(format!("`{name}` {reason}")),
-            origin => Failure::usage(format!("{origin}: `{name}` {reason}")),
+            ConfigOrigin::Default => CommandFailure::usage(format!("`{name}` {reason}")),
+            origin => CommandFailure::usage(format!("{origin}: `{name}` {reason}")),
         }
     }
 
     /// The origin of a key's value.
-    pub fn origin(&self, name: &str) -> Origin {
-        self.values.get(name).map_or(Origin::Default, |(_, origin)| origin.clone())
+    pub fn origin(&self, name: &str) -> ConfigOrigin {
+        self.values.get(name).map_or(ConfigOrigin::Default, |(_, origin)| origin.clone())
     }
 
     pub fn text(&self, name: &str) -> String {
         match self.values.get(name) {
-            Some((Value::Text(text), _)) => text.clone(),
-            Some((Value::Count(count), _)) => count.to_string(),
-            Some((Value::List(list), _)) => list.join(","),
-            Some((Value::Flag(flag), _)) => flag.to_string(),
-            Some((Value::Secret(_), _)) => HIDDEN.to_owned(),
+            Some((ConfigValue::Text(text), _)) => text.clone(),
+            Some((ConfigValue::Count(count), _)) => count.to_string(),
+            Some((ConfigValue::List(list), _)) => list.join(","),
+            Some((ConfigValue::Flag(flag), _)) => flag.to_string(),
+            Some((ConfigValue::Secret(_), _)) => HIDDEN.to_owned(),
             None => String::new(),
         }
     }
@@ -182,7 +183,7 @@ impl Settings {
     /// The configuration file, if it supplies any value.
     pub(super) fn file(&self) -> Option<&Path> {
         self.values.values().find_map(|(_, origin)| match origin {
-            Origin::File { path, .. } => Some(path.as_path()),
+            ConfigOrigin::File { path, .. } => Some(path.as_path()),
             _ => None,
         })
     }
@@ -190,7 +191,7 @@ impl Settings {
     /// The configuration file, if it supplies a secret and every user of the machine may read it.
     pub fn exposed_file(&self) -> Option<&Path> {
         let file = self.values.values().find_map(|entry| match entry {
-            (Value::Secret(_), Origin::File { path, .. }) => Some(path.as_path()),
+            (ConfigValue::Secret(_), ConfigOrigin::File { path, .. }) => Some(path.as_path()),
             _ => None,
         });
         file.filter(|path| path.metadata().is_ok_and(|file| file.mode() & libc::S_IROTH != 0))
@@ -198,31 +199,31 @@ impl Settings {
 
     pub fn secret(&self, name: &str) -> Option<String> {
         match self.values.get(name) {
-            Some((Value::Secret(Secret(text)), _)) => Some(text.clone()),
+            Some((ConfigValue::Secret(ConfigSecret(text)), _)) => Some(text.clone()),
             _ => None,
         }
     }
 
     pub fn is_on(&self, name: &str) -> bool {
-        matches!(self.values.get(name), Some((Value::Flag(true), _)))
+        matches!(self.values.get(name), Some((ConfigValue::Flag(true), _)))
     }
 
     pub fn count(&self, name: &str) -> u64 {
         match self.values.get(name) {
-            Some((Value::Count(count), _)) => *count,
+            Some((ConfigValue::Count(count), _)) => *count,
             _ => 0,
         }
     }
 
     pub fn list(&self, name: &str) -> Vec<String> {
         match self.values.get(name) {
-            Some((Value::List(list), _)) => list.clone(),
+            Some((ConfigValue::List(list), _)) => list.clone(),
             _ => Vec::new(),
         }
     }
 }
 
-impl fmt::Display for Origin {
+impl fmt::Display for ConfigOrigin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Default => f.write_str("default"),
@@ -233,24 +234,24 @@ impl fmt::Display for Origin {
     }
 }
 
-impl fmt::Debug for Secret {
+impl fmt::Debug for ConfigSecret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(HIDDEN)
     }
 }
 
-impl Value {
+impl ConfigValue {
     /// The value as in a file. Numbers get the largest unit in which they are whole.
-    pub fn written(&self, form: Form) -> String {
+    pub fn written(&self, form: ConfigValueForm) -> String {
         match (self, form) {
-            (Self::Count(count), Form::Bytes) => with_unit(*count, BYTE_UNITS),
-            (Self::Count(count), Form::Duration) => with_unit(*count, TIME_UNITS),
+            (Self::Count(count), ConfigValueForm::Bytes) => with_unit(*count, BYTE_UNITS),
+            (Self::Count(count), ConfigValueForm::Duration) => with_unit(*count, TIME_UNITS),
             (value, _) => value.to_string(),
         }
     }
 }
 
-impl fmt::Display for Value {
+impl fmt::Display for ConfigValue {
     /// Writes the value as in a file.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -266,56 +267,61 @@ impl fmt::Display for Value {
     }
 }
 
-fn unknown(name: &str, place: &str) -> Failure {
+fn unknown(name: &str, place: &str) -> CommandFailure {
     let hint = match keys::nearest(name) {
         Some(meant) => format!("did you mean `{meant}`?"),
         None => "`meridian config show` lists all".to_owned(),
     };
-    Failure::usage(format!("{place}: unknown key `{name}`; {hint}"))
+    CommandFailure::usage(format!("{place}: unknown key `{name}`; {hint}"))
 }
 
-fn wrong(key: &Key, origin: &Origin, reason: &str) -> Failure {
-    Failure::usage(format!("{origin}: `{}` {reason}", key.name))
+fn wrong(key: &ConfigKey, origin: &ConfigOrigin, reason: &str) -> CommandFailure {
+    CommandFailure::usage(format!("{origin}: `{}` {reason}", key.name))
 }
 
 fn line_of(text: &str, offset: usize) -> usize {
     text.bytes().take(offset).filter(|byte| *byte == b'\n').count() + 1
 }
 
-fn from_toml(key: &Key, value: &DeValue<'_>) -> Result<Value, String> {
+fn from_toml(key: &ConfigKey, value: &DeValue<'_>) -> Result<ConfigValue, String> {
     match (key.form, value) {
-        (Form::Addresses, DeValue::Array(items)) => {
+        (ConfigValueForm::Addresses, DeValue::Array(items)) => {
             let texts = items.iter().map(|item| match item.get_ref() {
                 DeValue::String(text) => check_address(text).map(|()| text.to_string()),
                 other => Err(format!("wants a list of addresses, not of {}", with_article(other.type_str()))),
             });
-            texts.collect::<Result<_, _>>().map(Value::List)
+            texts.collect::<Result<_, _>>().map(ConfigValue::List)
         }
-        (Form::Urls, DeValue::Array(items)) => {
+        (ConfigValueForm::Urls, DeValue::Array(items)) => {
             let urls: Option<Vec<_>> = items.iter().map(|item| item.get_ref().as_str()).collect();
             from_text(key, &urls.ok_or("wants a list of URLs")?.join(","))
         }
-        (Form::Count | Form::Bytes | Form::Duration, DeValue::Integer(number)) => {
+        (ConfigValueForm::Count | ConfigValueForm::Bytes | ConfigValueForm::Duration, DeValue::Integer(number)) => {
             u64::from_str_radix(number.as_str(), number.radix())
-                .map(Value::Count)
+                .map(ConfigValue::Count)
                 .map_err(|_| format!("wants a whole number, not {number}"))
         }
-        (Form::Flag, DeValue::Boolean(flag)) => Ok(Value::Flag(*flag)),
-        (form, DeValue::String(text)) if form != Form::Count => from_text(key, text),
+        (ConfigValueForm::Flag, DeValue::Boolean(flag)) => Ok(ConfigValue::Flag(*flag)),
+        (form, DeValue::String(text)) if form != ConfigValueForm::Count => from_text(key, text),
         (form, other) => Err(format!("wants {}, not {}", wanted(form), with_article(other.type_str()))),
     }
 }
 
 /// The expected form, for the error about a value of another type.
-fn wanted(form: Form) -> &'static str {
+fn wanted(form: ConfigValueForm) -> &'static str {
     match form {
-        Form::Text | Form::Address | Form::Path | Form::Choice(_) | Form::Url | Form::Secret => "a text",
-        Form::Flag => "true or false",
-        Form::Addresses => "a list of addresses",
-        Form::Urls => "a list of URLs",
-        Form::Count => "a whole number",
-        Form::Bytes => BYTES_WANTED,
-        Form::Duration => DURATION_WANTED,
+        ConfigValueForm::Text
+        | ConfigValueForm::Address
+        | ConfigValueForm::Path
+        | ConfigValueForm::Choice(_)
+        | ConfigValueForm::Url
+        | ConfigValueForm::Secret => "a text",
+        ConfigValueForm::Flag => "true or false",
+        ConfigValueForm::Addresses => "a list of addresses",
+        ConfigValueForm::Urls => "a list of URLs",
+        ConfigValueForm::Count => "a whole number",
+        ConfigValueForm::Bytes => BYTES_WANTED,
+        ConfigValueForm::Duration => DURATION_WANTED,
     }
 }
 
@@ -327,47 +333,54 @@ fn with_article(noun: &str) -> String {
     format!("{article} {noun}")
 }
 
-fn from_text(key: &Key, text: &str) -> Result<Value, String> {
+fn from_text(key: &ConfigKey, text: &str) -> Result<ConfigValue, String> {
     let text = text.trim();
     match key.form {
-        Form::Text => Ok(Value::Text(text.to_owned())),
+        ConfigValueForm::Text => Ok(ConfigValue::Text(text.to_owned())),
         // Some files are optional. Their default is no path.
-        Form::Path if text.is_empty() && !key.default.is_empty() => Err("wants a path".to_owned()),
-        Form::Path => Ok(Value::Text(text.to_owned())),
+        ConfigValueForm::Path if text.is_empty() && !key.default.is_empty() => Err("wants a path".to_owned()),
+        ConfigValueForm::Path => Ok(ConfigValue::Text(text.to_owned())),
         // Only an optional key has an empty default.
-        Form::Address if text.is_empty() && key.default.is_empty() => Ok(Value::Text(String::new())),
-        Form::Address => check_address(text).map(|()| Value::Text(text.to_owned())),
-        Form::Addresses => {
+        ConfigValueForm::Address if text.is_empty() && key.default.is_empty() => Ok(ConfigValue::Text(String::new())),
+        ConfigValueForm::Address => check_address(text).map(|()| ConfigValue::Text(text.to_owned())),
+        ConfigValueForm::Addresses => {
             let list: Vec<_> = text.split(',').map(str::trim).filter(|item| !item.is_empty()).collect();
             list.iter().try_for_each(|item| check_address(item))?;
-            Ok(Value::List(list.into_iter().map(str::to_owned).collect()))
+            Ok(ConfigValue::List(list.into_iter().map(str::to_owned).collect()))
         }
-        Form::Count => text.parse().map(Value::Count).map_err(|_| format!("wants a whole number, not \"{text}\"")),
-        Form::Bytes => {
-            parse_bytes(text).map(Value::Count).ok_or_else(|| format!("wants {BYTES_WANTED}, not \"{text}\""))
+        ConfigValueForm::Count => {
+            text.parse().map(ConfigValue::Count).map_err(|_| format!("wants a whole number, not \"{text}\""))
         }
-        Form::Duration => {
-            parse_duration(text).map(Value::Count).ok_or_else(|| format!("wants {DURATION_WANTED}, not \"{text}\""))
+        ConfigValueForm::Bytes => {
+            parse_bytes(text).map(ConfigValue::Count).ok_or_else(|| format!("wants {BYTES_WANTED}, not \"{text}\""))
         }
-        Form::Flag => text.parse().map(Value::Flag).map_err(|_| format!("wants true or false, not \"{text}\"")),
+        ConfigValueForm::Duration => parse_duration(text)
+            .map(ConfigValue::Count)
+            .ok_or_else(|| format!("wants {DURATION_WANTED}, not \"{text}\"")),
+        ConfigValueForm::Flag => {
+            text.parse().map(ConfigValue::Flag).map_err(|_| format!("wants true or false, not \"{text}\""))
+        }
         // The error must not repeat the text, and `config show` must not get to it.
-        Form::Url if text.contains(['@', '?']) && !text.starts_with("file:///") => {
+        ConfigValueForm::Url if text.contains(['@', '?']) && !text.starts_with("file:///") => {
             Err("wants a URL without credentials or parameters".to_owned())
         }
-        Form::Urls => {
+        ConfigValueForm::Urls => {
             let urls = text.split(',').map(str::trim).filter(|url| !url.is_empty());
-            let check = |url: &str| from_text(&Key { form: Form::Url, ..*key }, url).map(|_| url.to_owned());
-            urls.map(check).collect::<Result<_, _>>().map(Value::List)
+            let check =
+                |url: &str| from_text(&ConfigKey { form: ConfigValueForm::Url, ..*key }, url).map(|_| url.to_owned());
+            urls.map(check).collect::<Result<_, _>>().map(ConfigValue::List)
         }
-        Form::Url => Ok(Value::Text(text.to_owned())),
-        Form::Secret if text.is_empty() => Ok(Value::Text(String::new())),
-        Form::Secret if text == HIDDEN => Err("wants the secret, which `meridian config show` leaves out".to_owned()),
-        Form::Secret if !text.chars().all(|letter| letter.is_ascii_graphic()) => {
+        ConfigValueForm::Url => Ok(ConfigValue::Text(text.to_owned())),
+        ConfigValueForm::Secret if text.is_empty() => Ok(ConfigValue::Text(String::new())),
+        ConfigValueForm::Secret if text == HIDDEN => {
+            Err("wants the secret, which `meridian config show` leaves out".to_owned())
+        }
+        ConfigValueForm::Secret if !text.chars().all(|letter| letter.is_ascii_graphic()) => {
             Err("wants only visible ASCII characters".to_owned())
         }
-        Form::Secret => Ok(Value::Secret(Secret(text.to_owned()))),
-        Form::Choice(choices) if choices.contains(&text) => Ok(Value::Text(text.to_owned())),
-        Form::Choice(choices) => Err(format!("wants one of {}, not \"{text}\"", choices.join(", "))),
+        ConfigValueForm::Secret => Ok(ConfigValue::Secret(ConfigSecret(text.to_owned()))),
+        ConfigValueForm::Choice(choices) if choices.contains(&text) => Ok(ConfigValue::Text(text.to_owned())),
+        ConfigValueForm::Choice(choices) => Err(format!("wants one of {}, not \"{text}\"", choices.join(", "))),
     }
 }
 
@@ -417,7 +430,7 @@ mod tests {
     use super::*;
 
     fn file_error(text: &str) -> String {
-        let mut settings = Settings::defaults().unwrap();
+        let mut settings = LayeredConfig::defaults().unwrap();
         settings.add_file(Path::new("m.toml"), text).unwrap_err().to_string()
     }
 
@@ -455,7 +468,7 @@ mod tests {
 
     #[test]
     fn only_misspelt_meridian_variables_are_rejected() {
-        let mut settings = Settings::defaults().unwrap();
+        let mut settings = LayeredConfig::defaults().unwrap();
         let mut add = |name: &str| settings.add_variables(&[(name.to_owned(), "127.0.0.1:1".to_owned())]);
         assert_eq!(
             add("MERIDIAN_SQL__LISEN").unwrap_err().to_string(),
@@ -474,14 +487,14 @@ mod tests {
 
     #[test]
     fn the_higher_layer_wins() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("m.toml");
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("m.toml");
         std::fs::write(
             &file,
             "[sql]\nlisten = \"127.0.0.1:1\"\n[data]\nshards = 3\n[cluster]\njoin = [\"a:1\", \"b:2\"]\n",
         )
         .unwrap();
-        let sources = Sources {
+        let sources = ConfigSources {
             file: Some(file.clone()),
             variables: vec![
                 ("MERIDIAN_SQL__LISTEN".to_owned(), "127.0.0.1:2".to_owned()),
@@ -489,14 +502,14 @@ mod tests {
             ],
             flags: vec![("admin.listen".to_owned(), "127.0.0.1:4".to_owned(), "--admin-listen".to_owned())],
         };
-        let settings = Settings::load(&sources).unwrap();
+        let settings = LayeredConfig::load(&sources).unwrap();
         assert_eq!(settings.text("sql.listen"), "127.0.0.1:2");
         assert_eq!(settings.text("admin.listen"), "127.0.0.1:4");
-        assert_eq!(settings.origin("admin.listen"), Origin::Flag("--admin-listen".to_owned()));
+        assert_eq!(settings.origin("admin.listen"), ConfigOrigin::Flag("--admin-listen".to_owned()));
         assert_eq!(settings.count("data.shards"), 3);
-        assert_eq!(settings.origin("data.shards"), Origin::File { path: file, line: 4 });
+        assert_eq!(settings.origin("data.shards"), ConfigOrigin::File { path: file, line: 4 });
         assert_eq!(settings.list("cluster.join"), ["a:1", "b:2"]);
-        assert_eq!(settings.origin("log.format"), Origin::Default);
+        assert_eq!(settings.origin("log.format"), ConfigOrigin::Default);
     }
 
     #[test]

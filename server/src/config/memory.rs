@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::layers::{Origin, Settings};
+use super::layers::{ConfigOrigin, LayeredConfig};
 
 /// The limit where the machine's memory cannot be read.
 const UNKNOWN_BYTES: usize = 4 << 30;
@@ -22,7 +22,7 @@ pub struct MemoryKeys {
     pub limit: MemoryLimit,
     statements: Key,
     messages: Key,
-    deletions: Key,
+    tombstones: Key,
     /// Memtable, scans, rewrites and page cache of one shard.
     shard: [Key; 4],
 }
@@ -35,7 +35,7 @@ struct Key {
 
 /// The budgets of a node, in bytes. Those of a role that the node lacks are 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Budgets {
+pub struct NodeBudgets {
     pub statements: usize,
     pub messages: usize,
     pub series_cache: usize,
@@ -44,36 +44,36 @@ pub struct Budgets {
     pub scans: usize,
     pub rewrites: usize,
     pub page_cache: usize,
-    pub deletions: usize,
+    pub tombstones: usize,
 }
 
 impl MemoryKeys {
-    pub(super) fn read(settings: &Settings) -> Self {
+    pub(super) fn read(settings: &LayeredConfig) -> Self {
         let key = |name: &str| Key {
             bytes: usize::try_from(settings.count(name)).unwrap_or(usize::MAX),
-            is_default: matches!(settings.origin(name), Origin::Default),
+            is_default: matches!(settings.origin(name), ConfigOrigin::Default),
         };
         Self {
             limit: MemoryLimit::find(Path::new("/"), key("node.memory").bytes),
             statements: key("sql.memory"),
             messages: key("sql.message_memory"),
-            deletions: key("data.deletion_memory"),
+            tombstones: key("data.deletion_memory"),
             shard: ["data.memtable", "data.scan_memory", "data.rewrite_memory", "data.page_cache"].map(key),
         }
     }
 
     /// Shrinks the defaults until all budgets take at most three quarters of the limit. The rest is for connections,
     /// the catalog and the allocator.
-    pub fn budgets(&self, has_access: bool, shard_count: usize) -> Budgets {
+    pub fn budgets(&self, has_access: bool, shard_count: usize) -> NodeBudgets {
         let limit = self.limit.bytes;
-        let mut budgets = Budgets { shard_count, ..Budgets::default() };
+        let mut budgets = NodeBudgets { shard_count, ..NodeBudgets::default() };
         if has_access {
             budgets.statements = if self.statements.bytes == 0 { limit / 4 } else { self.statements.bytes };
             budgets.messages = self.messages.at_most(limit / 16);
             budgets.series_cache = limit / 32;
         }
         if let Some(share) = (limit / 8).checked_div(shard_count) {
-            budgets.deletions = if self.deletions.bytes == 0 { share } else { self.deletions.bytes };
+            budgets.tombstones = if self.tombstones.bytes == 0 { share } else { self.tombstones.bytes };
         }
         let room = (limit / 4 * 3).saturating_sub(budgets.sum());
         if let Some(room) = room.checked_div(shard_count) {
@@ -104,10 +104,10 @@ impl Key {
     }
 }
 
-impl Budgets {
+impl NodeBudgets {
     /// The memory that the node holds when all budgets are used up.
     pub fn sum(&self) -> usize {
-        let shard = [self.memtable, self.scans, self.scans, self.rewrites, self.page_cache, self.deletions];
+        let shard = [self.memtable, self.scans, self.scans, self.rewrites, self.page_cache, self.tombstones];
         let shards = shard.into_iter().fold(0, usize::saturating_add).saturating_mul(self.shard_count);
         let built_strings = meridian_planner::context::string_bytes_max(self.statements);
         [self.statements, built_strings, self.messages, self.series_cache]
@@ -158,16 +158,16 @@ fn limit_files(root: &Path, mount: &str, groups: &str) -> Option<Vec<PathBuf>> {
         controllers.split(',').any(|name| name == controller).then_some(group)
     })?;
     let mut fields = place.split(' ').skip(3);
-    let (top_group, folder) = (fields.next()?, root.join(fields.next()?.trim_start_matches('/')));
+    let (top_group, directory) = (fields.next()?, root.join(fields.next()?.trim_start_matches('/')));
     // A container sees its own group at the top, under whatever name the host has for it.
     let below = Path::new(group).strip_prefix(top_group).unwrap_or(Path::new(""));
-    let folders = below.ancestors().map(|group| folder.join(group));
-    Some(folders.flat_map(|folder| names.iter().map(move |name| folder.join(name))).collect())
+    let directories = below.ancestors().map(|group| directory.join(group));
+    Some(directories.flat_map(|directory| names.iter().map(move |name| directory.join(name))).collect())
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::layers::Sources;
+    use super::super::layers::ConfigSources;
     use super::*;
 
     const MIB: usize = 1 << 20;
@@ -203,9 +203,10 @@ mod tests {
         assert_eq!(limit(groups, one, &hidden, 0), (4096, "cgroup"));
     }
 
-    fn budgets(limit: usize, flags: &[(&str, &str)], has_access: bool, shard_count: usize) -> Budgets {
+    fn budgets(limit: usize, flags: &[(&str, &str)], has_access: bool, shard_count: usize) -> NodeBudgets {
         let flags = flags.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned(), String::new())).collect();
-        let mut keys = MemoryKeys::read(&Settings::load(&Sources { flags, ..Sources::default() }).unwrap());
+        let mut keys =
+            MemoryKeys::read(&LayeredConfig::load(&ConfigSources { flags, ..ConfigSources::default() }).unwrap());
         keys.limit.bytes = limit;
         keys.budgets(has_access, shard_count)
     }
@@ -225,6 +226,6 @@ mod tests {
         assert!(ample.page_cache > 1024 * MIB, "{ample:?}");
         let mixed = budgets(1024 * MIB, &[("data.memtable", "512MiB"), ("data.page_cache", "0")], false, 1);
         assert_eq!((mixed.memtable, mixed.scans / MIB, mixed.page_cache), (512 * MIB, 42, 0));
-        assert_eq!((ample.deletions, mixed.deletions), (2048 * MIB, 128 * MIB));
+        assert_eq!((ample.tombstones, mixed.tombstones), (2048 * MIB, 128 * MIB));
     }
 }

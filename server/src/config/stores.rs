@@ -5,10 +5,10 @@ use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
 use meridian_datanode::TierOptions;
-use meridian_store::{Credentials, KeyRing, Location, Locations, Purpose, S3Options};
+use meridian_store::{KeyRing, S3Credentials, S3Options, StoreLocation, StoreLocations, StorePurpose};
 
-use super::layers::Settings;
-use crate::failure::Failure;
+use super::layers::LayeredConfig;
+use crate::failure::CommandFailure;
 
 const TIMEOUT_MIN: Duration = Duration::from_millis(100);
 const TIMEOUT_MAX: Duration = Duration::from_secs(3600);
@@ -16,24 +16,24 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(3600);
 const GRACE_MIN: Duration = Duration::from_secs(1);
 
 /// Checks the keys without opening a store, since a node must start while its store is down.
-pub fn locations(settings: &Settings) -> Result<Locations, Failure> {
+pub fn locations(settings: &LayeredConfig) -> Result<StoreLocations, CommandFailure> {
     let backup_keys = key_ring(settings, "backup.key_file")?.unwrap_or_default();
     let restore_keys = key_ring(settings, "restore.key_file")?.unwrap_or_else(|| backup_keys.clone());
-    Ok(Locations {
-        backup: location(settings, Purpose::Backup, "backup.timeout", backup_keys)?,
-        restore: location(settings, Purpose::Restore, "backup.timeout", restore_keys)?,
+    Ok(StoreLocations {
+        backup: location(settings, StorePurpose::Backup, "backup.timeout", backup_keys)?,
+        restore: location(settings, StorePurpose::Restore, "backup.timeout", restore_keys)?,
         files: super::files::prefixes(settings, &s3_options(settings, "s3")?)?,
         resume_within: Duration::from_millis(settings.count("restore.resume_within")),
     })
 }
 
-pub fn tier(settings: &Settings) -> Result<Option<TierOptions>, Failure> {
+pub fn tier(settings: &LayeredConfig) -> Result<Option<TierOptions>, CommandFailure> {
     let grace = Duration::from_millis(settings.count("tier.grace"));
     if grace < GRACE_MIN {
-        return Err(settings.refuse("tier.grace", "must be at least 1s"));
+        return Err(settings.reject("tier.grace", "must be at least 1s"));
     }
     let cache_bytes_max = Some(settings.count("tier.cache_size")).filter(|bytes| *bytes > 0);
-    let location = location(settings, Purpose::Tier, "tier.timeout", KeyRing::default())?;
+    let location = location(settings, StorePurpose::Tier, "tier.timeout", KeyRing::default())?;
     Ok(location.map(|location| TierOptions {
         location,
         cache_bytes_max,
@@ -43,23 +43,23 @@ pub fn tier(settings: &Settings) -> Result<Option<TierOptions>, Failure> {
 }
 
 fn location(
-    settings: &Settings,
-    purpose: Purpose,
+    settings: &LayeredConfig,
+    purpose: StorePurpose,
     timeout_key: &str,
     keys: KeyRing,
-) -> Result<Option<Location>, Failure> {
+) -> Result<Option<StoreLocation>, CommandFailure> {
     let timeout = Duration::from_millis(settings.count(timeout_key));
     if !(TIMEOUT_MIN..=TIMEOUT_MAX).contains(&timeout) {
-        return Err(settings.refuse(timeout_key, "must be from 100ms to 1h"));
+        return Err(settings.reject(timeout_key, "must be from 100ms to 1h"));
     }
     let (key, options) = (format!("{}.url", purpose.name()), s3_options(settings, purpose.name())?);
-    let parsed = given(settings, &key).map(|url| Location::parse(&url, &options, timeout)).transpose();
-    let parsed = parsed.map_err(|reason| settings.refuse(&key, &format!("cannot be used: {reason}")))?;
+    let parsed = given(settings, &key).map(|url| StoreLocation::parse(&url, &options, timeout)).transpose();
+    let parsed = parsed.map_err(|reason| settings.reject(&key, &format!("cannot be used: {reason}")))?;
     Ok(parsed.map(|location| location.used_for(purpose, keys)))
 }
 
 /// The keys of a store's own section, and else those of `s3`. Credentials come from one section as a whole.
-fn s3_options(settings: &Settings, section: &str) -> Result<S3Options, Failure> {
+fn s3_options(settings: &LayeredConfig, section: &str) -> Result<S3Options, CommandFailure> {
     let keys = |name: &str| [format!("{section}.{name}"), format!("s3.{name}")];
     let text = |name: &str| keys(name).iter().find_map(|key| given(settings, key));
     let is_on = |name: &str| keys(name).iter().any(|key| settings.is_on(key));
@@ -72,49 +72,49 @@ fn s3_options(settings: &Settings, section: &str) -> Result<S3Options, Failure> 
     })
 }
 
-fn credentials(settings: &Settings, section: &str) -> Result<Option<Credentials>, Failure> {
+fn credentials(settings: &LayeredConfig, section: &str) -> Result<Option<S3Credentials>, CommandFailure> {
     let key = |name: &str| format!("{section}.{name}");
     let ways = [
         ("access_key_id", access_key(settings, section)?),
-        ("credentials_file", given(settings, &key("credentials_file")).map(|path| Credentials::File(path.into()))),
+        ("credentials_file", given(settings, &key("credentials_file")).map(|path| S3Credentials::File(path.into()))),
         ("role", role(settings, &key("role"))?),
-        ("instance_role", settings.is_on(&key("instance_role")).then_some(Credentials::Instance)),
+        ("instance_role", settings.is_on(&key("instance_role")).then_some(S3Credentials::Instance)),
     ];
     let mut ways = ways.into_iter().filter_map(|(name, credentials)| Some((key(name), credentials?)));
     match (ways.next(), ways.next()) {
-        (Some((first, _)), Some((second, _))) => Err(settings.refuse(&second, &format!("excludes `{first}`"))),
+        (Some((first, _)), Some((second, _))) => Err(settings.reject(&second, &format!("excludes `{first}`"))),
         (only, _) => Ok(only.map(|(_, credentials)| credentials)),
     }
 }
 
-fn access_key(settings: &Settings, section: &str) -> Result<Option<Credentials>, Failure> {
+fn access_key(settings: &LayeredConfig, section: &str) -> Result<Option<S3Credentials>, CommandFailure> {
     let keys = ["access_key_id", "secret_access_key", "session_token"].map(|name| format!("{section}.{name}"));
     let [id_key, secret_key, token_key] = &keys;
-    let lacks = |key: &str, needed: &str| Err(settings.refuse(key, &format!("needs `{needed}`")));
+    let lacks = |key: &str, needed: &str| Err(settings.reject(key, &format!("needs `{needed}`")));
     match keys.each_ref().map(|key| settings.secret(key)) {
         [None, None, None] => Ok(None),
-        [Some(id), Some(secret), session_token] => Ok(Some(Credentials::Keys { id, secret, session_token })),
+        [Some(id), Some(secret), session_token] => Ok(Some(S3Credentials::Keys { id, secret, session_token })),
         [Some(_), None, _] => lacks(id_key, secret_key),
         [None, Some(_), _] => lacks(secret_key, id_key),
         [None, None, Some(_)] => lacks(token_key, id_key),
     }
 }
 
-fn role(settings: &Settings, key: &str) -> Result<Option<Credentials>, Failure> {
+fn role(settings: &LayeredConfig, key: &str) -> Result<Option<S3Credentials>, CommandFailure> {
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let role = match settings.text(key).as_str() {
-        "instance" => Ok(Credentials::Instance),
-        "web_identity" => Credentials::web_identity(variable),
-        "container" => Credentials::container(variable),
+        "instance" => Ok(S3Credentials::Instance),
+        "web_identity" => S3Credentials::web_identity(variable),
+        "container" => S3Credentials::container(variable),
         _ => return Ok(None),
     };
-    role.map(Some).map_err(|reason| settings.refuse(key, &reason))
+    role.map(Some).map_err(|reason| settings.reject(key, &reason))
 }
 
-fn key_ring(settings: &Settings, key: &str) -> Result<Option<KeyRing>, Failure> {
+fn key_ring(settings: &LayeredConfig, key: &str) -> Result<Option<KeyRing>, CommandFailure> {
     let Some(path) = given(settings, key) else { return Ok(None) };
     let keys = read_private(&path).map_err(|error| error.to_string()).and_then(|text| KeyRing::parse(&text));
-    keys.map(Some).map_err(|reason| settings.refuse(key, &format!("cannot be used: {path}: {reason}")))
+    keys.map(Some).map_err(|reason| settings.reject(key, &format!("cannot be used: {path}: {reason}")))
 }
 
 fn read_private(path: &str) -> io::Result<String> {
@@ -125,6 +125,6 @@ fn read_private(path: &str) -> io::Result<String> {
     }
 }
 
-fn given(settings: &Settings, key: &str) -> Option<String> {
+fn given(settings: &LayeredConfig, key: &str) -> Option<String> {
     Some(settings.text(key)).filter(|text| !text.is_empty())
 }

@@ -4,17 +4,17 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use meridian_datanode::{LoopChoice, ReplicationOptions, TierOptions};
-use meridian_store::Locations;
+use meridian_store::StoreLocations;
 
-use super::layers::{Origin, Settings};
+use super::layers::{ConfigOrigin, LayeredConfig};
 use super::memory::MemoryKeys;
 use super::stores::{locations, tier};
-use crate::failure::Failure;
+use crate::failure::CommandFailure;
 
 /// The configuration of a process.
 #[derive(Clone, Debug)]
-pub struct Config {
-    pub role: Role,
+pub struct NodeConfig {
+    pub role: ProcessRole,
     pub name: String,
     pub zone: String,
     pub data_dir: PathBuf,
@@ -46,7 +46,7 @@ pub struct Config {
     pub dead_after: Duration,
     pub drain_time: Duration,
     pub repair_after: Duration,
-    pub image_every_entries: u64,
+    pub snapshot_every_entries: u64,
     /// Address for gRPC and HTTP clients; `None` for a port that the node chooses.
     pub grpc_listen: Option<String>,
     pub admin_listen: String,
@@ -60,7 +60,7 @@ pub struct Config {
     pub wal_file_bytes: usize,
     pub hung_after: Duration,
     pub replication: ReplicationOptions,
-    pub locations: Locations,
+    pub locations: StoreLocations,
     pub tier: Option<TierOptions>,
     pub log_format: LogFormat,
     pub log_filter: String,
@@ -88,7 +88,7 @@ const NODE_BYTES_MIN: u64 = 64 << 20;
 const MEMORY_WAIT_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
+pub enum ProcessRole {
     All,
     Access,
     Data,
@@ -100,11 +100,11 @@ pub enum LogFormat {
     Json,
 }
 
-impl Config {
+impl NodeConfig {
     /// Reads the settings, and checks the rules that concern several keys.
-    pub fn from_settings(settings: &Settings) -> Result<Self, Failure> {
+    pub fn from_settings(settings: &LayeredConfig) -> Result<Self, CommandFailure> {
         let config = Self {
-            role: Role::from_name(&settings.text("node.role")),
+            role: ProcessRole::from_name(&settings.text("node.role")),
             name: settings.text("node.name"),
             zone: settings.text("node.zone"),
             data_dir: PathBuf::from(settings.text("node.data_dir")),
@@ -133,7 +133,7 @@ impl Config {
             drain_time: Duration::from_millis(settings.count("node.drain_time")),
             dead_after: Duration::from_millis(settings.count("cluster.dead_after")),
             repair_after: Duration::from_millis(settings.count("cluster.repair_after")),
-            image_every_entries: settings.count("cluster.image_every"),
+            snapshot_every_entries: settings.count("cluster.image_every"),
             grpc_listen: Some(settings.text("grpc.listen")).filter(|address| !address.is_empty()),
             admin_listen: settings.text("admin.listen"),
             shards: number(settings, "data.shards")?,
@@ -158,8 +158,8 @@ impl Config {
         Ok(config)
     }
 
-    fn validate(&self, settings: &Settings) -> Result<(), Failure> {
-        let wrong = |key: &str, reason: &str| Err(settings.refuse(key, reason));
+    fn validate(&self, settings: &LayeredConfig) -> Result<(), CommandFailure> {
+        let wrong = |key: &str, reason: &str| Err(settings.reject(key, reason));
         for (key, name) in [("node.name", &self.name), ("node.zone", &self.zone)] {
             if name.len() > NAME_BYTES_MAX || name.chars().any(char::is_control) {
                 return wrong(key, &format!("must have at most {NAME_BYTES_MAX} bytes, and no control characters"));
@@ -204,7 +204,7 @@ impl Config {
         if self.flush_age < Duration::from_millis(100) {
             return wrong("data.flush_after", "must be at least 100ms");
         }
-        if !(10..=1_000_000).contains(&self.image_every_entries) {
+        if !(10..=1_000_000).contains(&self.snapshot_every_entries) {
             return wrong("cluster.image_every", "must be from 10 to 1000000");
         }
         if self.hung_after < Duration::from_secs(1) {
@@ -236,11 +236,11 @@ impl Config {
 }
 
 /// `None` for an empty value.
-fn path(settings: &Settings, key: &str) -> Option<PathBuf> {
+fn path(settings: &LayeredConfig, key: &str) -> Option<PathBuf> {
     Some(settings.text(key)).filter(|path| !path.is_empty()).map(PathBuf::from)
 }
 
-impl Role {
+impl ProcessRole {
     fn from_name(name: &str) -> Self {
         match name {
             "access" => Self::Access,
@@ -266,26 +266,26 @@ impl Role {
     }
 }
 
-fn number<T: TryFrom<u64>>(settings: &Settings, key: &str) -> Result<T, Failure> {
+fn number<T: TryFrom<u64>>(settings: &LayeredConfig, key: &str) -> Result<T, CommandFailure> {
     T::try_from(settings.count(key))
-        .map_err(|_| Failure::usage(format!("{}: `{key}` is too large", settings.origin(key))))
+        .map_err(|_| CommandFailure::usage(format!("{}: `{key}` is too large", settings.origin(key))))
 }
 
 /// The value of a key whose default follows the machine; `None` unless it is set.
-fn given(settings: &Settings, key: &str) -> Option<u64> {
-    (settings.origin(key) != Origin::Default).then(|| settings.count(key))
+fn given(settings: &LayeredConfig, key: &str) -> Option<u64> {
+    (settings.origin(key) != ConfigOrigin::Default).then(|| settings.count(key))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::layers::Sources;
+    use super::super::layers::ConfigSources;
     use super::*;
 
     fn check(flags: &[(&str, &str)], expected: &str) {
         let flags =
             flags.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned(), format!("--set {key}"))).collect();
-        let settings = Settings::load(&Sources { flags, ..Sources::default() }).unwrap();
-        let result = Config::from_settings(&settings).map(|_| String::new());
+        let settings = LayeredConfig::load(&ConfigSources { flags, ..ConfigSources::default() }).unwrap();
+        let result = NodeConfig::from_settings(&settings).map(|_| String::new());
         assert_eq!(result.unwrap_or_else(|failure| failure.to_string()), expected);
     }
 

@@ -1,7 +1,7 @@
 //! The data of the demo: nycflights13, which is part of the binary, and the tables for it.
 
 /// A table with its data.
-pub struct Dataset {
+pub struct DemoDataset {
     pub table: &'static str,
     pub rows: u64,
     /// Size of the CSV text.
@@ -13,15 +13,15 @@ pub struct Dataset {
 }
 
 /// The data sets. Plain tables come first, since the others refer to them.
-pub const DATASETS: &[Dataset] = &[
-    Dataset {
+pub const DATASETS: &[DemoDataset] = &[
+    DemoDataset {
         table: "airlines",
         rows: 16,
         bytes: 386,
         compressed: include_bytes!("../../data/nycflights13/airlines.csv.zst"),
         statements: &["CREATE TABLE airlines (carrier text NOT NULL, name text NOT NULL)"],
     },
-    Dataset {
+    DemoDataset {
         table: "airports",
         rows: 1_458,
         bytes: 104_302,
@@ -30,7 +30,7 @@ pub const DATASETS: &[Dataset] = &[
             faa text NOT NULL, name text, lat double precision, lon double precision, alt integer, tz integer,
             dst text, tzone text)"],
     },
-    Dataset {
+    DemoDataset {
         table: "planes",
         rows: 3_322,
         bytes: 247_198,
@@ -39,7 +39,7 @@ pub const DATASETS: &[Dataset] = &[
             tailnum text NOT NULL, year integer, type text, manufacturer text, model text, engines integer,
             seats integer, speed integer, engine text)"],
     },
-    Dataset {
+    DemoDataset {
         table: "weather",
         rows: 26_115,
         bytes: 2_294_215,
@@ -54,7 +54,7 @@ pub const DATASETS: &[Dataset] = &[
                 chunk_time_interval => INTERVAL '30 days')",
         ],
     },
-    Dataset {
+    DemoDataset {
         table: "flights",
         rows: 336_776,
         bytes: 31_053_850,
@@ -71,7 +71,7 @@ pub const DATASETS: &[Dataset] = &[
     },
 ];
 
-impl Dataset {
+impl DemoDataset {
     /// Reads the CSV text, decompressing it on the fly.
     pub fn reader(&self) -> std::io::Result<impl std::io::Read + use<>> {
         zstd::stream::read::Decoder::new(self.compressed)

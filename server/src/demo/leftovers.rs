@@ -9,14 +9,14 @@ use std::path::{Path, PathBuf};
 use nix::unistd::geteuid;
 
 /// Prefix of a demo directory's name.
-pub const FOLDER_PREFIX: &str = "meridian-demo-";
+pub const DIRECTORY_PREFIX: &str = "meridian-demo-";
 const LOCK_FILE: &str = "demo.lock";
 /// The lock file of a running node in its own directory.
 const NODE_LOCK_FILE: &str = "lock";
 
 /// Locks the directory. The lock ends when it is dropped or the process ends, in whatever way.
-pub fn hold(folder: &Path) -> io::Result<File> {
-    let lock = File::create(folder.join(LOCK_FILE))?;
+pub fn hold(directory: &Path) -> io::Result<File> {
+    let lock = File::create(directory.join(LOCK_FILE))?;
     lock.try_lock().map_err(io::Error::from)?;
     Ok(lock)
 }
@@ -25,9 +25,10 @@ pub fn hold(folder: &Path) -> io::Result<File> {
 /// be removed is left to the next demo.
 pub fn remove(temporary: &Path) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(temporary) else { return Vec::new() };
-    let folders = entries.flatten().filter(|entry| entry.file_name().to_string_lossy().starts_with(FOLDER_PREFIX));
+    let directories =
+        entries.flatten().filter(|entry| entry.file_name().to_string_lossy().starts_with(DIRECTORY_PREFIX));
     let mut removed = Vec::new();
-    for path in folders.map(|entry| entry.path()) {
+    for path in directories.map(|entry| entry.path()) {
         // The lock is kept until the directory is removed. So two demos that start together do not remove the same one.
         if is_ours(&path) && take_lock(&path.join(LOCK_FILE)).is_some() && !has_live_node(&path) {
             match fs::remove_dir_all(&path) {
@@ -51,8 +52,8 @@ fn take_lock(path: &Path) -> Option<File> {
     lock.try_lock().is_ok().then_some(lock)
 }
 
-fn has_live_node(folder: &Path) -> bool {
-    let Ok(entries) = fs::read_dir(folder) else { return false };
+fn has_live_node(directory: &Path) -> bool {
+    let Ok(entries) = fs::read_dir(directory) else { return false };
     let locks = entries.flatten().map(|entry| entry.path().join(NODE_LOCK_FILE)).filter(|lock| lock.exists());
     locks.into_iter().any(|lock| take_lock(&lock).is_none())
 }

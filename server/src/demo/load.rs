@@ -8,21 +8,21 @@ use futures::SinkExt;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use tokio_postgres::Client;
 
-use super::data::{DATASETS, Dataset};
-use super::processes::Cluster;
+use super::data::{DATASETS, DemoDataset};
+use super::processes::DemoCluster;
 use super::{count, sql_error};
-use crate::failure::Failure;
+use crate::failure::CommandFailure;
 
 /// Size of one CopyData message.
-const PIECE_BYTES: usize = 64 << 10;
+const MESSAGE_BYTES: usize = 64 << 10;
 /// A data node is killed when half of this table is sent.
 const DISTURBED_TABLE: &str = "flights";
 
-pub async fn load(client: &Client, cluster: &mut Cluster) -> Result<(), Failure> {
+pub async fn load(client: &Client, cluster: &mut DemoCluster) -> Result<(), CommandFailure> {
     for dataset in DATASETS {
         for statement in dataset.statements {
             client.simple_query(statement).await.map_err(|error| {
-                Failure::failed(format!("could not create {}: {}", dataset.table, sql_error(&error)))
+                CommandFailure::failed(format!("could not create {}: {}", dataset.table, sql_error(&error)))
             })?;
         }
     }
@@ -31,14 +31,14 @@ pub async fn load(client: &Client, cluster: &mut Cluster) -> Result<(), Failure>
         let started = Instant::now();
         let rows = copy(client, dataset, cluster)
             .await
-            .map_err(|reason| Failure::failed(format!("could not load {}: {reason}", dataset.table)))?;
+            .map_err(|reason| CommandFailure::failed(format!("could not load {}: {reason}", dataset.table)))?;
         let seconds = started.elapsed().as_secs_f64();
         println!("  {:<9} {rows:>7} rows in {seconds:.2} s", dataset.table);
     }
-    for Dataset { table, rows, .. } in DATASETS {
+    for DemoDataset { table, rows, .. } in DATASETS {
         let counted = count(client, table).await?;
         if counted != *rows {
-            return Err(Failure::failed(format!("{table} has {counted} rows instead of {rows}")));
+            return Err(CommandFailure::failed(format!("{table} has {counted} rows instead of {rows}")));
         }
     }
     println!("With one data node down, count(*) finds every row of every table.");
@@ -46,7 +46,7 @@ pub async fn load(client: &Client, cluster: &mut Cluster) -> Result<(), Failure>
 }
 
 /// Runs one COPY and returns the number of rows that the server counted.
-async fn copy(client: &Client, dataset: &Dataset, cluster: &mut Cluster) -> Result<u64, String> {
+async fn copy(client: &Client, dataset: &DemoDataset, cluster: &mut DemoCluster) -> Result<u64, String> {
     let statement = format!("COPY {} FROM STDIN WITH (FORMAT csv, HEADER true, NULL 'NA')", dataset.table);
     let sink = client.copy_in::<_, Bytes>(&statement).await.map_err(|error| sql_error(&error))?;
     let mut sink = std::pin::pin!(sink);
@@ -54,8 +54,8 @@ async fn copy(client: &Client, dataset: &Dataset, cluster: &mut Cluster) -> Resu
     let mut reader = dataset.reader().map_err(|error| error.to_string())?;
     let mut is_kill_due = dataset.table == DISTURBED_TABLE;
     loop {
-        let mut piece = Vec::with_capacity(PIECE_BYTES);
-        (&mut reader).take(PIECE_BYTES as u64).read_to_end(&mut piece).map_err(|error| error.to_string())?;
+        let mut piece = Vec::with_capacity(MESSAGE_BYTES);
+        (&mut reader).take(MESSAGE_BYTES as u64).read_to_end(&mut piece).map_err(|error| error.to_string())?;
         if piece.is_empty() {
             break;
         }
@@ -73,7 +73,7 @@ async fn copy(client: &Client, dataset: &Dataset, cluster: &mut Cluster) -> Resu
 }
 
 /// A progress bar on a terminal. Elsewhere it is hidden, so that logs stay readable.
-fn progress_bar(dataset: &Dataset) -> ProgressBar {
+fn progress_bar(dataset: &DemoDataset) -> ProgressBar {
     let target =
         if std::io::stderr().is_terminal() { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
     let bar = ProgressBar::with_draw_target(Some(dataset.bytes), target);

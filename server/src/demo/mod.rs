@@ -14,9 +14,9 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 
-use crate::failure::Failure;
-use crate::signals::Stop;
-use processes::Cluster;
+use crate::failure::CommandFailure;
+use crate::signals::StopSignals;
+use processes::DemoCluster;
 
 /// Longest wait for the killed node to catch up.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(120);
@@ -30,53 +30,56 @@ pub struct DemoArgs {
 }
 
 /// How the demo ended.
-enum End {
+enum DemoExit {
     Done,
     /// Ctrl-C or SIGTERM.
     Stopped,
 }
 
-pub fn run(args: DemoArgs) -> Result<(), Failure> {
+pub fn run(args: DemoArgs) -> Result<(), CommandFailure> {
     // One thread: the nodes are killed when the thread that started them ends, and this one lasts until the end.
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| Failure::failed(format!("could not start: {error}")))?
+        .map_err(|error| CommandFailure::failed(format!("could not start: {error}")))?
         .block_on(run_until_stopped(args.exit))
 }
 
-async fn run_until_stopped(exit: bool) -> Result<(), Failure> {
-    let mut stop = Stop::listen()?;
+async fn run_until_stopped(exit: bool) -> Result<(), CommandFailure> {
+    let mut stop = StopSignals::listen()?;
     let temporary = std::env::temp_dir();
     for path in leftovers::remove(&temporary) {
         println!("Removed {}, left behind by a demo that was killed.", path.display());
     }
-    let unusable = |error| Failure::path("create a directory in", &temporary, &error);
-    let folder = tempfile::Builder::new().prefix(leftovers::FOLDER_PREFIX).tempdir_in(&temporary).map_err(unusable)?;
-    let _lives = leftovers::hold(folder.path()).map_err(unusable)?;
-    let mut cluster = Cluster::new(folder.path().to_owned());
+    let unusable = |error| CommandFailure::path("create a directory in", &temporary, &error);
+    let directory =
+        tempfile::Builder::new().prefix(leftovers::DIRECTORY_PREFIX).tempdir_in(&temporary).map_err(unusable)?;
+    let _lives = leftovers::hold(directory.path()).map_err(unusable)?;
+    let mut cluster = DemoCluster::new(directory.path().to_owned());
     let result = tokio::select! {
         result = show(&mut cluster, exit) => result,
-        () = stop.next() => Ok(End::Stopped),
+        () = stop.next() => Ok(DemoExit::Stopped),
     };
-    if let Ok(End::Stopped) = result {
+    if let Ok(DemoExit::Stopped) = result {
         println!("\nstopping ...");
     }
     let result = result.map_err(|failure| cluster.explain(failure));
     cluster.stop().await;
-    folder.close().map_err(|error| Failure::failed(format!("could not remove the temporary directory: {error}")))?;
+    directory
+        .close()
+        .map_err(|error| CommandFailure::failed(format!("could not remove the temporary directory: {error}")))?;
     result.map(|_| ())
 }
 
 /// Runs the visible part of the demo.
-async fn show(cluster: &mut Cluster, exit: bool) -> Result<End, Failure> {
+async fn show(cluster: &mut DemoCluster, exit: bool) -> Result<DemoExit, CommandFailure> {
     let started = Instant::now();
     if let Some(notice) = crate::version::BUILD_NOTICE {
         println!("{notice}");
     }
     println!(
         "Starting 3 access nodes and 3 data nodes in {}, with two replicas of each chunk",
-        cluster.folder().display()
+        cluster.directory().display()
     );
     cluster.start().await?;
     println!("The cluster is ready after {:.1} s.\n", started.elapsed().as_secs_f64());
@@ -90,7 +93,7 @@ async fn show(cluster: &mut Cluster, exit: bool) -> Result<End, Failure> {
     }
     repair(&client, cluster).await?;
     if exit {
-        return Ok(End::Done);
+        return Ok(DemoExit::Done);
     }
     let (host, port) = address.rsplit_once(':').unwrap_or((&address, "5433"));
     println!(
@@ -103,14 +106,14 @@ async fn show(cluster: &mut Cluster, exit: bool) -> Result<End, Failure> {
 }
 
 /// Starts the killed node again and waits until it has caught up.
-async fn repair(client: &tokio_postgres::Client, cluster: &mut Cluster) -> Result<(), Failure> {
+async fn repair(client: &tokio_postgres::Client, cluster: &mut DemoCluster) -> Result<(), CommandFailure> {
     let endangered = async || count(client, "meridian_information.placement WHERE live_copies < 2").await;
     println!("\n{} chunks have only one replica left. Starting the killed node again ...", endangered().await?);
     let started = Instant::now();
     cluster.restart_data_node().await?;
     while endangered().await? > 0 {
         if started.elapsed() > REPAIR_TIMEOUT {
-            return Err(Failure::failed("the killed node does not catch up"));
+            return Err(CommandFailure::failed("the killed node does not catch up"));
         }
         tokio::time::sleep(POLL_PAUSE).await;
     }
@@ -118,13 +121,13 @@ async fn repair(client: &tokio_postgres::Client, cluster: &mut Cluster) -> Resul
     Ok(())
 }
 
-async fn count(client: &tokio_postgres::Client, rows: &str) -> Result<u64, Failure> {
+async fn count(client: &tokio_postgres::Client, rows: &str) -> Result<u64, CommandFailure> {
     let row = client.query_one(&format!("SELECT count(*) FROM {rows}"), &[]).await;
-    let row = row.map_err(|error| Failure::failed(format!("could not count {rows}: {}", sql_error(&error))))?;
+    let row = row.map_err(|error| CommandFailure::failed(format!("could not count {rows}: {}", sql_error(&error))))?;
     Ok(row.get::<_, i64>(0).unsigned_abs())
 }
 
-async fn connect(address: &str) -> Result<tokio_postgres::Client, Failure> {
+async fn connect(address: &str) -> Result<tokio_postgres::Client, CommandFailure> {
     let (host, port) = address.rsplit_once(':').unwrap_or((address, "5433"));
     let mut config = tokio_postgres::Config::new();
     config.host(host).user("meridian").dbname("meridian").application_name("meridian demo");
@@ -132,7 +135,7 @@ async fn connect(address: &str) -> Result<tokio_postgres::Client, Failure> {
     let (client, connection) = config
         .connect(tokio_postgres::NoTls)
         .await
-        .map_err(|error| Failure::failed(format!("could not connect to {address}: {}", sql_error(&error))))?;
+        .map_err(|error| CommandFailure::failed(format!("could not connect to {address}: {}", sql_error(&error))))?;
     // The task ends with the client. An error of the connection also reaches the client's calls.
     tokio::spawn(connection);
     Ok(client)

@@ -12,7 +12,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
-use crate::failure::Failure;
+use crate::failure::CommandFailure;
 
 const ACCESS_NODES: usize = 3;
 const DATA_NODES: usize = 3;
@@ -25,8 +25,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 const LOG_LINES_SHOWN: usize = 5;
 
 /// The running nodes, access nodes first.
-pub struct Cluster {
-    folder: PathBuf,
+pub struct DemoCluster {
+    directory: PathBuf,
     nodes: Vec<Node>,
 }
 
@@ -40,13 +40,13 @@ struct Node {
     console: String,
 }
 
-impl Cluster {
-    pub fn new(folder: PathBuf) -> Self {
-        Self { folder, nodes: Vec::new() }
+impl DemoCluster {
+    pub fn new(directory: PathBuf) -> Self {
+        Self { directory, nodes: Vec::new() }
     }
 
-    pub fn folder(&self) -> &Path {
-        &self.folder
+    pub fn directory(&self) -> &Path {
+        &self.directory
     }
 
     /// SQL address of the first access node.
@@ -60,7 +60,7 @@ impl Cluster {
     }
 
     /// Starts all nodes, creates the cluster and waits until every node is ready.
-    pub async fn start(&mut self) -> Result<(), Failure> {
+    pub async fn start(&mut self) -> Result<(), CommandFailure> {
         let started = Instant::now();
         self.start_node("access", "an1".to_owned(), &[]).await?;
         let first = self.nodes[0].cluster.clone();
@@ -83,24 +83,28 @@ impl Cluster {
     }
 
     /// Kills the last data node with SIGKILL, and returns its name.
-    pub async fn kill_data_node(&mut self) -> Result<String, Failure> {
-        let mut node = self.nodes.pop().ok_or_else(|| Failure::failed("no node is running"))?;
-        node.child.kill().await.map_err(|error| Failure::failed(format!("could not kill {}: {error}", node.name)))?;
+    pub async fn kill_data_node(&mut self) -> Result<String, CommandFailure> {
+        let mut node = self.nodes.pop().ok_or_else(|| CommandFailure::failed("no node is running"))?;
+        node.child
+            .kill()
+            .await
+            .map_err(|error| CommandFailure::failed(format!("could not kill {}: {error}", node.name)))?;
         Ok(node.name)
     }
 
     /// Starts the killed data node again, with its directory.
-    pub async fn restart_data_node(&mut self) -> Result<(), Failure> {
+    pub async fn restart_data_node(&mut self) -> Result<(), CommandFailure> {
         let access: Vec<String> = self.nodes[..ACCESS_NODES].iter().map(|node| node.cluster.clone()).collect();
         self.start_node("data", format!("dn{DATA_NODES}"), &access).await?;
         self.wait_ready(self.nodes.len() - 1).await
     }
 
-    async fn start_node(&mut self, role: &str, name: String, join: &[String]) -> Result<(), Failure> {
-        let log = self.folder.join(format!("{name}.log"));
-        let mut command = node_command(role, &name, join, &self.folder.join(&name), &log)
-            .map_err(|error| Failure::failed(format!("could not prepare {name}: {error}")))?;
-        let mut child = command.spawn().map_err(|error| Failure::failed(format!("could not start {name}: {error}")))?;
+    async fn start_node(&mut self, role: &str, name: String, join: &[String]) -> Result<(), CommandFailure> {
+        let log = self.directory.join(format!("{name}.log"));
+        let mut command = node_command(role, &name, join, &self.directory.join(&name), &log)
+            .map_err(|error| CommandFailure::failed(format!("could not prepare {name}: {error}")))?;
+        let mut child =
+            command.spawn().map_err(|error| CommandFailure::failed(format!("could not start {name}: {error}")))?;
         let stdout = child.stdout.take();
         self.nodes.push(Node {
             name: name.clone(),
@@ -117,13 +121,13 @@ impl Cluster {
             // An end of the stream without a line means that the node has ended. `explain` then shows the end of its
             // log.
             let read = tokio::time::timeout(START_TIMEOUT, lines.read_line(&mut line)).await;
-            read.map_err(|_| Failure::failed(format!("{name} does not come up")))?
-                .map_err(|error| Failure::failed(format!("{name}: {error}")))?;
+            read.map_err(|_| CommandFailure::failed(format!("{name} does not come up")))?
+                .map_err(|error| CommandFailure::failed(format!("{name}: {error}")))?;
             // Further output is discarded. Otherwise it would fill the pipe and block the node.
             tokio::spawn(async move { tokio::io::copy(&mut lines, &mut tokio::io::sink()).await });
         }
         let announced: Value =
-            serde_json::from_str(&line).map_err(|_| Failure::failed(format!("{name} did not start")))?;
+            serde_json::from_str(&line).map_err(|_| CommandFailure::failed(format!("{name} did not start")))?;
         let address = |key: &str| announced[key].as_str().unwrap_or_default().to_owned();
         if let Some(node) = self.nodes.last_mut() {
             (node.sql, node.cluster, node.admin) = (address("sql"), address("cluster"), address("admin"));
@@ -132,26 +136,26 @@ impl Cluster {
         Ok(())
     }
 
-    async fn create_cluster(&self, address: &str) -> Result<(), Failure> {
+    async fn create_cluster(&self, address: &str) -> Result<(), CommandFailure> {
         let output = own_binary()
-            .map_err(|error| Failure::failed(format!("could not find the own binary: {error}")))?
+            .map_err(|error| CommandFailure::failed(format!("could not find the own binary: {error}")))?
             .args(["cluster", "init", "--replication-factor", "2", "--cluster", address])
             .kill_on_drop(true)
             .output()
             .await
-            .map_err(|error| Failure::failed(format!("could not run cluster init: {error}")))?;
+            .map_err(|error| CommandFailure::failed(format!("could not run cluster init: {error}")))?;
         if output.status.success() {
             return Ok(());
         }
-        Err(Failure::failed(format!("cluster init: {}", String::from_utf8_lossy(&output.stderr))))
+        Err(CommandFailure::failed(format!("cluster init: {}", String::from_utf8_lossy(&output.stderr))))
     }
 
-    async fn wait_ready(&mut self, position: usize) -> Result<(), Failure> {
+    async fn wait_ready(&mut self, position: usize) -> Result<(), CommandFailure> {
         let deadline = Instant::now() + START_TIMEOUT;
         let node = &mut self.nodes[position];
         loop {
             if let Ok(Some(status)) = node.child.try_wait() {
-                return Err(Failure::failed(format!("{} ended ({status})", node.name)));
+                return Err(CommandFailure::failed(format!("{} ended ({status})", node.name)));
             }
             let reason = match probe_ready(&node.admin).await {
                 Ok(None) => return Ok(()),
@@ -159,26 +163,26 @@ impl Cluster {
                 Err(error) => error.to_string(),
             };
             if Instant::now() > deadline {
-                return Err(Failure::failed(format!("{} is not ready: {reason}", node.name)));
+                return Err(CommandFailure::failed(format!("{} is not ready: {reason}", node.name)));
             }
             tokio::time::sleep(POLL_PAUSE).await;
         }
     }
 
     /// Waits until a node ends by itself, which should not happen.
-    pub async fn first_to_die(&mut self) -> Failure {
+    pub async fn first_to_die(&mut self) -> CommandFailure {
         let waits = self.nodes.iter_mut().map(|node| {
             Box::pin(async {
                 let status = node.child.wait().await;
                 let status = status.map_or_else(|error| error.to_string(), |status| status.to_string());
-                Failure::failed(format!("{} ended ({status})", node.name))
+                CommandFailure::failed(format!("{} ended ({status})", node.name))
             })
         });
         futures::future::select_all(waits).await.0
     }
 
     /// Adds the end of the logs of dead nodes to a failure.
-    pub fn explain(&mut self, failure: Failure) -> Failure {
+    pub fn explain(&mut self, failure: CommandFailure) -> CommandFailure {
         let mut line = failure.to_string();
         for node in &mut self.nodes {
             if let Ok(Some(_)) = node.child.try_wait() {
@@ -188,7 +192,7 @@ impl Cluster {
                 line.push_str(&format!("; {} ended: {}", node.name, words.join(" / ")));
             }
         }
-        Failure::failed(line)
+        CommandFailure::failed(line)
     }
 
     /// Ends all nodes: sends SIGTERM, waits, then kills those that remain.
@@ -227,9 +231,9 @@ fn own_binary() -> std::io::Result<Command> {
     Ok(command)
 }
 
-fn node_command(role: &str, name: &str, join: &[String], folder: &Path, log: &Path) -> std::io::Result<Command> {
+fn node_command(role: &str, name: &str, join: &[String], directory: &Path, log: &Path) -> std::io::Result<Command> {
     let mut command = own_binary()?;
-    command.args(["start", "--json", "--role", role, "--name", name, "--data-dir"]).arg(folder);
+    command.args(["start", "--json", "--role", role, "--name", name, "--data-dir"]).arg(directory);
     for flag in ["--sql-listen", "--cluster-listen", "--admin-listen"] {
         command.args([flag, "127.0.0.1:0"]);
     }

@@ -7,16 +7,16 @@ use serde_json::Value;
 use tokio_postgres::{Client, SimpleQueryMessage};
 
 use super::sql_error;
-use crate::failure::Failure;
-use crate::output::table::Table;
+use crate::failure::CommandFailure;
+use crate::output::table::TextTable;
 
-pub struct Query {
+pub struct DemoQuery {
     pub title: &'static str,
     pub sql: &'static str,
 }
 
-pub const QUERIES: &[Query] = &[
-    Query {
+pub const QUERIES: &[DemoQuery] = &[
+    DemoQuery {
         title: "Departures per hour and airport on Independence Day, with their mean delay in minutes",
         sql: "SELECT time_bucket('1 hour', time_hour) AS since, origin, count(*) AS flights,
        round(avg(dep_delay)::numeric, 1) AS mean_delay
@@ -25,14 +25,14 @@ WHERE time_hour >= '2013-07-04 12:00Z' AND time_hour < '2013-07-04 15:00Z'
 GROUP BY since, origin
 ORDER BY since, origin",
     },
-    Query {
+    DemoQuery {
         title: "Mean arrival delay of each airline, by its name",
         sql: "SELECT airlines.name, count(*) AS flights, round(avg(arr_delay)::numeric, 1) AS mean_delay
 FROM flights JOIN airlines ON airlines.carrier = flights.carrier
 GROUP BY airlines.name
 ORDER BY mean_delay DESC",
     },
-    Query {
+    DemoQuery {
         title: "The ten worst hours of the year",
         sql: "SELECT time_hour, origin, count(*) AS flights, round(avg(dep_delay)::numeric, 1) AS mean_delay
 FROM flights
@@ -41,13 +41,13 @@ HAVING count(dep_delay) >= 10
 ORDER BY mean_delay DESC
 LIMIT 10",
     },
-    Query {
+    DemoQuery {
         title: "The latest weather at each airport",
         sql: "SELECT DISTINCT ON (origin) origin, time_hour, temp, humid, wind_speed, visib
 FROM weather
 ORDER BY origin, time_hour DESC",
     },
-    Query {
+    DemoQuery {
         title: "Flights per month",
         sql: "SELECT date_trunc('month', time_hour) AS since, count(*) AS flights
 FROM flights
@@ -57,8 +57,9 @@ ORDER BY since",
 ];
 
 /// Runs a query and prints its result.
-pub async fn run(client: &Client, query: &Query) -> Result<(), Failure> {
-    let failed = |error: tokio_postgres::Error| Failure::failed(format!("{}: {}", query.title, sql_error(&error)));
+pub async fn run(client: &Client, query: &DemoQuery) -> Result<(), CommandFailure> {
+    let failed =
+        |error: tokio_postgres::Error| CommandFailure::failed(format!("{}: {}", query.title, sql_error(&error)));
     for line in query.sql.lines() {
         println!("    {line}");
     }
@@ -72,25 +73,25 @@ pub async fn run(client: &Client, query: &Query) -> Result<(), Failure> {
     }
     let explain = format!("EXPLAIN (ANALYZE, FORMAT JSON) {}", query.sql);
     let explained = client.simple_query(&explain).await.map_err(failed)?;
-    let document: Vec<String> = texts(&explained).into_iter().filter_map(|row| row.into_iter().next()).collect();
+    let document: Vec<String> = string_rows(&explained).into_iter().filter_map(|row| row.into_iter().next()).collect();
     println!("\n  {rows} rows in {milliseconds:.1} ms.{}", where_it_ran(&document.join("\n")));
     Ok(())
 }
 
-fn as_table(messages: &[SimpleQueryMessage]) -> (Table, usize) {
+fn as_table(messages: &[SimpleQueryMessage]) -> (TextTable, usize) {
     let header = messages.iter().find_map(|message| match message {
         SimpleQueryMessage::RowDescription(columns) => Some(columns.iter().map(|c| c.name().to_owned()).collect()),
         _ => None,
     });
-    let mut table = Table::new::<String>(&header.unwrap_or_else(Vec::new));
-    let rows = texts(messages);
+    let mut table = TextTable::new::<String>(&header.unwrap_or_else(Vec::new));
+    let rows = string_rows(messages);
     let count = rows.len();
     rows.into_iter().for_each(|row| table.push(row));
     (table, count)
 }
 
 /// The rows as strings. NULL is an empty string, as in psql.
-fn texts(messages: &[SimpleQueryMessage]) -> Vec<Vec<String>> {
+fn string_rows(messages: &[SimpleQueryMessage]) -> Vec<Vec<String>> {
     let rows = messages.iter().filter_map(|message| match message {
         SimpleQueryMessage::Row(row) => Some(row),
         _ => None,

@@ -6,13 +6,13 @@ use meridian_proto::time::{TimeRange, TimeUs};
 use serde_json::json;
 use tokio_postgres::{Client, Error};
 
-use super::connection::{Tried, first_row, literal};
-use super::ledger::{Entry, Ledger};
-use super::plan::{Aggregate, Step, Table};
-use super::rows::{self, Lane};
+use super::connection::{FailureContext, first_row, literal};
+use super::ledger::{ImportLedger, LedgerKey};
+use super::plan::{ImportAggregate, ImportStep, ImportTable};
+use super::rows::{self, CopyLane};
 use super::schema;
-use super::source::Source;
-use crate::failure::Failure;
+use super::source::ImportSource;
+use crate::failure::CommandFailure;
 
 /// TimescaleDB's lists of stale times: a table, its column for an aggregate's id, and the first and last stale time.
 const LOGS: [(&str, &str, &str); 3] = [
@@ -31,13 +31,13 @@ struct Store {
 
 /// Returns one sentence for each aggregate that lacks rows of the source.
 pub async fn fill(
-    source: &Source,
-    lanes: &[Lane],
-    ledger: &Ledger,
-    aggregates: &[Aggregate],
-) -> Result<Vec<String>, Failure> {
+    source: &ImportSource,
+    lanes: &[CopyLane],
+    ledger: &ImportLedger,
+    aggregates: &[ImportAggregate],
+) -> Result<Vec<String>, CommandFailure> {
     let (lane, mut tables, mut stores) = (&lanes[0], Vec::new(), Vec::new());
-    let is_due = |aggregate: &Aggregate| !ledger.has(&Entry::Aggregate(aggregate.name.clone()));
+    let is_due = |aggregate: &ImportAggregate| !ledger.has(&LedgerKey::Aggregate(aggregate.name.clone()));
     for aggregate in aggregates {
         let store = store_of(&lane.target, aggregate).await?;
         if is_due(aggregate) {
@@ -49,7 +49,7 @@ pub async fn fill(
         rows::transfer(source, lanes, ledger, &tables).await?;
     }
     let mut lacks = Vec::new();
-    for (aggregate @ Aggregate { name, spare, .. }, store) in aggregates.iter().zip(&stores) {
+    for (aggregate @ ImportAggregate { name, spare, .. }, store) in aggregates.iter().zip(&stores) {
         let Some(store) = store else {
             lacks.push(format!("{name} is missing; its rows are in {spare}. Create it, and use --aggregate {name}"));
             continue;
@@ -70,18 +70,20 @@ pub async fn fill(
 }
 
 /// Rejects a run for this aggregate alone before it has changed anything.
-pub async fn check_takes_rows(target: &Client, aggregate: &Aggregate) -> Result<(), Failure> {
+pub async fn check_takes_rows(target: &Client, aggregate: &ImportAggregate) -> Result<(), CommandFailure> {
     let name = &aggregate.name;
     if aggregate.has_summaries {
-        return Err(Failure::usage(format!("--aggregate: {name} stores summaries of the toolkit; refresh it instead")));
+        return Err(CommandFailure::usage(format!(
+            "--aggregate: {name} stores summaries of the toolkit; refresh it instead"
+        )));
     }
-    let missing = || Failure::usage(format!("--aggregate: create {name} in the target first, WITH NO DATA"));
+    let missing = || CommandFailure::usage(format!("--aggregate: create {name} in the target first, WITH NO DATA"));
     let store = store_of(target, aggregate).await?.ok_or_else(missing)?;
-    if Ledger::is_begun(target).await? { Ok(()) } else { check_empty(target, aggregate, &store.name).await }
+    if ImportLedger::is_begun(target).await? { Ok(()) } else { check_empty(target, aggregate, &store.name).await }
 }
 
 /// `None` if the target has no such aggregate.
-async fn store_of(target: &Client, aggregate: &Aggregate) -> Result<Option<Store>, Failure> {
+async fn store_of(target: &Client, aggregate: &ImportAggregate) -> Result<Option<Store>, CommandFailure> {
     let query = format!(
         "SELECT format('%I.%I', d.hypertable_schema, d.hypertable_name), quote_ident(column_name)
          FROM timescaledb_information.continuous_aggregates JOIN timescaledb_information.dimensions d
@@ -97,16 +99,16 @@ async fn store_of(target: &Client, aggregate: &Aggregate) -> Result<Option<Store
 /// The table that takes an aggregate's rows: its store if that can read them, or else its spare table.
 async fn prepare(
     target: &Client,
-    ledger: &Ledger,
-    aggregate: &Aggregate,
+    ledger: &ImportLedger,
+    aggregate: &ImportAggregate,
     store: Option<&Store>,
-) -> Result<Table, Failure> {
+) -> Result<ImportTable, CommandFailure> {
     let Some(Store { name, bucket }) = store.filter(|_| !aggregate.has_summaries) else {
         let statement = format!("CREATE TABLE {} ({})", aggregate.spare, aggregate.spare_columns);
-        schema::apply(target, ledger, [&Step { statement, is_required: true }]).await?;
+        schema::apply(target, ledger, [&ImportStep { statement, is_required: true }]).await?;
         return Ok(aggregate.rows_into(&aggregate.spare, &aggregate.bucket));
     };
-    let claim = Entry::Table(name.clone());
+    let claim = LedgerKey::Table(name.clone());
     if !ledger.has(&claim) {
         check_empty(target, aggregate, name).await?;
         target.batch_execute(&claim.insert("")).await.tried("record the progress")?;
@@ -114,15 +116,15 @@ async fn prepare(
     Ok(aggregate.rows_into(name, bucket))
 }
 
-async fn check_empty(target: &Client, aggregate: &Aggregate, store: &str) -> Result<(), Failure> {
+async fn check_empty(target: &Client, aggregate: &ImportAggregate, store: &str) -> Result<(), CommandFailure> {
     if first_row(target, &format!("SELECT 1 FROM {store} LIMIT 1")).await.tried("read the target")?.is_empty() {
         return Ok(());
     }
-    Err(Failure::failed(format!("the target's {} already has rows; TRUNCATE it", aggregate.name)))
+    Err(CommandFailure::failed(format!("the target's {} already has rows; TRUNCATE it", aggregate.name)))
 }
 
 /// Tells the target how current the copied rows are, or computes the rows that could not be copied.
-async fn complete(lane: &Lane, aggregate: &Aggregate) -> Result<(), Error> {
+async fn complete(lane: &CopyLane, aggregate: &ImportAggregate) -> Result<(), Error> {
     let (name, watermark) = (literal(&aggregate.name), time_of(aggregate.watermark, aggregate));
     if !aggregate.has_summaries {
         let stale = stale_times(&lane.source, aggregate).await?;
@@ -134,11 +136,11 @@ async fn complete(lane: &Lane, aggregate: &Aggregate) -> Result<(), Error> {
             .batch_execute(&format!("CALL pg_catalog.refresh_continuous_aggregate({name}, NULL, {end})"))
             .await?;
     }
-    lane.target.batch_execute(&Entry::Aggregate(aggregate.name.clone()).insert("")).await
+    lane.target.batch_execute(&LedgerKey::Aggregate(aggregate.name.clone()).insert("")).await
 }
 
-async fn stale_times(source: &Client, aggregate: &Aggregate) -> Result<TimeSet, Error> {
-    let Aggregate { id, raw_id, watermark, .. } = aggregate;
+async fn stale_times(source: &Client, aggregate: &ImportAggregate) -> Result<TimeSet, Error> {
+    let ImportAggregate { id, raw_id, watermark, .. } = aggregate;
     let mut query = format!("SELECT '{watermark}'::int8, {}", i64::MAX);
     if aggregate.is_tracked {
         // Writes from the threshold on are in no log.
@@ -164,7 +166,7 @@ async fn stale_times(source: &Client, aggregate: &Aggregate) -> Result<TimeSet, 
     Ok(source.query(&query, &[]).await?.iter().map(|row| range(row.get(0), row.get(1))).collect::<TimeSet>().bounded())
 }
 
-fn time_of(value: i64, aggregate: &Aggregate) -> TimeUs {
+fn time_of(value: i64, aggregate: &ImportAggregate) -> TimeUs {
     match value {
         _ if aggregate.is_integer || FINITE_US.contains(&value) => TimeUs(value),
         ..0 => TimeUs::NEG_INFINITY,

@@ -17,7 +17,7 @@ use tokio_postgres::error::DbError;
 use tokio_postgres::{AsyncMessage, Client, Config, Connection, NoTls, SimpleQueryMessage};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use crate::failure::Failure;
+use crate::failure::CommandFailure;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Parameters of a URL that the driver does not know, or not with all their values.
@@ -28,15 +28,15 @@ const SETTINGS: &str = "SET timezone = 'UTC'; SET datestyle = 'ISO'; SET interva
     SET statement_timeout = 0; SET idle_in_transaction_session_timeout = 0; SET row_security = off;
     SET check_function_bodies = off";
 
-pub struct Server {
+pub struct SqlEndpoint {
     config: Config,
     tls: MakeRustlsConnect,
 }
 
-impl Server {
+impl SqlEndpoint {
     /// Reads the value of `flag`. Errors do not repeat the URL, which may hold a password.
-    pub fn parse(flag: &str, url: &str) -> Result<Self, Failure> {
-        Self::from_url(url).map_err(|error| Failure::usage(format!("{flag}: {}", with_cause(error.as_ref()))))
+    pub fn parse(flag: &str, url: &str) -> Result<Self, CommandFailure> {
+        Self::from_url(url).map_err(|error| CommandFailure::usage(format!("{flag}: {}", with_cause(error.as_ref()))))
     }
 
     fn from_url(url: &str) -> Result<Self, Box<dyn Error>> {
@@ -110,13 +110,13 @@ where
 }
 
 /// Names what was tried when a statement fails.
-pub trait Tried<T> {
-    fn tried(self, what: &str) -> Result<T, Failure>;
+pub trait FailureContext<T> {
+    fn tried(self, what: &str) -> Result<T, CommandFailure>;
 }
 
-impl<T> Tried<T> for Result<T, tokio_postgres::Error> {
-    fn tried(self, what: &str) -> Result<T, Failure> {
-        self.map_err(|error| Failure::failed(format!("could not {what}: {}", reason(&error))))
+impl<T> FailureContext<T> for Result<T, tokio_postgres::Error> {
+    fn tried(self, what: &str) -> Result<T, CommandFailure> {
+        self.map_err(|error| CommandFailure::failed(format!("could not {what}: {}", reason(&error))))
     }
 }
 

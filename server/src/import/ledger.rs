@@ -5,23 +5,23 @@ use std::collections::BTreeMap;
 
 use tokio_postgres::Client;
 
-use super::connection::{Tried, first_row, literal};
-use super::plan::Table;
-use crate::failure::Failure;
+use super::connection::{FailureContext, first_row, literal};
+use super::plan::ImportTable;
+use crate::failure::CommandFailure;
 
 const TABLE: &str = "_meridian_import";
 /// The advisory lock of a running import: "import" in ASCII. The lock of a killed import is free after a moment.
 const LOCK: &str = "SET lock_timeout = '3s'; SELECT pg_advisory_lock(115922936033908); SET lock_timeout = 0";
 
 /// The key of a row in the ledger.
-pub enum Entry {
+pub enum LedgerKey {
     /// The value names the source database.
     Source,
     /// The table of this name was absent when the import first met it, so the import may replace its rows.
     Table(String),
     Statement(String),
     /// Copied rows, as `table WHERE condition`. The value is their fingerprint in the source.
-    Piece(String),
+    Range(String),
     /// All rows are copied and checked. They are never replaced afterwards, since triggers and cascades would act.
     Rows,
     /// The continuous aggregate of this name is filled.
@@ -29,42 +29,47 @@ pub enum Entry {
 }
 
 /// The entries of earlier runs.
-pub struct Ledger(BTreeMap<String, String>);
+pub struct ImportLedger(BTreeMap<String, String>);
 
-impl Ledger {
+impl ImportLedger {
     /// Begins or resumes an import. Changes nothing if the target has one of the tables from elsewhere.
-    pub async fn open(target: &Client, source: &str, tables: &[Table]) -> Result<Self, Failure> {
+    pub async fn open(target: &Client, source: &str, tables: &[ImportTable]) -> Result<Self, CommandFailure> {
         target.batch_execute(LOCK).await.tried("lock the target against another running import")?;
         let ledger = Self::read(target).await?;
         let mut claims = vec![format!("CREATE TABLE IF NOT EXISTS {TABLE} (entry text PRIMARY KEY, value text)")];
-        match ledger.value(&Entry::Source) {
-            None => claims.push(Entry::Source.insert(source)),
+        match ledger.value(&LedgerKey::Source) {
+            None => claims.push(LedgerKey::Source.insert(source)),
             Some(other) if other != source => {
-                return Err(Failure::failed(format!(
+                return Err(CommandFailure::failed(format!(
                     "the target has an unfinished import of {other}; finish it, or drop its tables and {TABLE}"
                 )));
             }
             Some(_) => {}
         }
-        for Table { name, .. } in tables.iter().filter(|table| !ledger.has(&Entry::Table(table.name.clone()))) {
+        for ImportTable { name, .. } in tables.iter().filter(|table| !ledger.has(&LedgerKey::Table(table.name.clone())))
+        {
             if exists(target, name).await? {
-                return Err(Failure::failed(format!("the target already has a table {name}; drop it or --exclude it")));
+                return Err(CommandFailure::failed(format!(
+                    "the target already has a table {name}; drop it or --exclude it"
+                )));
             }
-            if ledger.has(&Entry::Rows) {
-                return Err(Failure::failed(format!("table {name} is new since the rows were copied; --exclude it")));
+            if ledger.has(&LedgerKey::Rows) {
+                return Err(CommandFailure::failed(format!(
+                    "table {name} is new since the rows were copied; --exclude it"
+                )));
             }
-            claims.push(Entry::Table(name.clone()).insert(""));
+            claims.push(LedgerKey::Table(name.clone()).insert(""));
         }
         target.batch_execute(&claims.join(";")).await.tried("begin the import")?;
         Ok(ledger)
     }
 
     /// Whether the target has an unfinished import.
-    pub async fn is_begun(target: &Client) -> Result<bool, Failure> {
+    pub async fn is_begun(target: &Client) -> Result<bool, CommandFailure> {
         exists(target, TABLE).await
     }
 
-    async fn read(target: &Client) -> Result<Self, Failure> {
+    async fn read(target: &Client) -> Result<Self, CommandFailure> {
         if !Self::is_begun(target).await? {
             return Ok(Self(BTreeMap::new()));
         }
@@ -72,27 +77,27 @@ impl Ledger {
         Ok(Self(rows.iter().map(|row| (row.get(0), row.get(1))).collect()))
     }
 
-    pub fn has(&self, entry: &Entry) -> bool {
+    pub fn has(&self, entry: &LedgerKey) -> bool {
         self.value(entry).is_some()
     }
 
-    pub fn value(&self, entry: &Entry) -> Option<&str> {
+    pub fn value(&self, entry: &LedgerKey) -> Option<&str> {
         self.0.get(&entry.key()).map(String::as_str)
     }
 
     /// The import ranges of a table, with their fingerprints.
-    pub fn pieces(&self, table: &Table) -> impl Iterator<Item = (&str, &str)> {
+    pub fn ranges(&self, table: &ImportTable) -> impl Iterator<Item = (&str, &str)> {
         let start = format!("{} WHERE ", table.name);
         let pieces = self.0.iter().filter_map(|(key, value)| Some((key.strip_prefix("piece ")?, value.as_str())));
         pieces.filter(move |(rows, _)| rows.starts_with(&start))
     }
 
-    pub async fn close(&self, target: &Client) -> Result<(), Failure> {
+    pub async fn close(&self, target: &Client) -> Result<(), CommandFailure> {
         target.batch_execute(&format!("DROP TABLE {TABLE}")).await.tried("finish the import")
     }
 }
 
-impl Entry {
+impl LedgerKey {
     /// The statement that records this entry.
     pub fn insert(&self, value: &str) -> String {
         format!("INSERT INTO {TABLE} VALUES ({}, {})", literal(&self.key()), literal(value))
@@ -107,14 +112,14 @@ impl Entry {
             Self::Source => "source".to_owned(),
             Self::Table(name) => format!("table {name}"),
             Self::Statement(statement) => format!("statement {statement}"),
-            Self::Piece(rows) => format!("piece {rows}"),
+            Self::Range(rows) => format!("piece {rows}"),
             Self::Rows => "rows".to_owned(),
             Self::Aggregate(name) => format!("aggregate {name}"),
         }
     }
 }
 
-async fn exists(target: &Client, table: &str) -> Result<bool, Failure> {
+async fn exists(target: &Client, table: &str) -> Result<bool, CommandFailure> {
     let query = format!("SELECT to_regclass({}) IS NOT NULL", literal(table));
     Ok(first_row(target, &query).await.tried("read the target's schema")? == ["t"])
 }

@@ -16,14 +16,14 @@ mod aggregates;
 use clap::Args;
 use tokio_postgres::Client;
 
-use crate::failure::Failure;
+use crate::failure::CommandFailure;
 use crate::output::print_line;
-use connection::{Server, Tried, first_row};
-use ledger::{Entry, Ledger};
-use plan::{Choice, Plan, Step};
-use rows::Lane;
-use schema::Refused;
-use source::{Source, release};
+use connection::{FailureContext, SqlEndpoint, first_row};
+use ledger::{ImportLedger, LedgerKey};
+use plan::{ImportPlan, ImportSelection, ImportStep};
+use rows::CopyLane;
+use schema::RejectedStep;
+use source::{ImportSource, release};
 
 pub const EXAMPLES: &str = "\
 The same command resumes an import that was interrupted.
@@ -50,7 +50,7 @@ pub struct ImportArgs {
     )]
     to: String,
     #[command(flatten)]
-    choice: Choice,
+    choice: ImportSelection,
     /// Ranges of rows that are copied at a time, each with a connection to both ends
     #[arg(long, value_name = "COUNT", default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=64))]
     jobs: u16,
@@ -65,20 +65,25 @@ pub struct ImportArgs {
     dry_run: bool,
 }
 
-pub fn run(args: ImportArgs) -> Result<(), Failure> {
+pub fn run(args: ImportArgs) -> Result<(), CommandFailure> {
     let runtime = tokio::runtime::Runtime::new();
-    runtime.map_err(|error| Failure::failed(format!("could not start: {error}")))?.block_on(import(args))
+    runtime.map_err(|error| CommandFailure::failed(format!("could not start: {error}")))?.block_on(import(args))
 }
 
-async fn import(args: ImportArgs) -> Result<(), Failure> {
-    let (from, to) = (Server::parse("--from", &args.from)?, Server::parse("--to", &args.to)?);
+async fn import(args: ImportArgs) -> Result<(), CommandFailure> {
+    let (from, to) = (SqlEndpoint::parse("--from", &args.from)?, SqlEndpoint::parse("--to", &args.to)?);
     let count = if args.dry_run { 1 } else { args.jobs };
-    let (source, readers) = Source::open(&from, count, args.trust_version.as_deref()).await?;
+    let (source, readers) = ImportSource::open(&from, count, args.trust_version.as_deref()).await?;
     source.giving_way(Box::pin(read_and_copy(&args, &source, readers, &to))).await
 }
 
-async fn read_and_copy(args: &ImportArgs, source: &Source, readers: Vec<Client>, to: &Server) -> Result<(), Failure> {
-    let plan = Plan::read(&readers[0], source.has_timescaledb, &args.choice).await?;
+async fn read_and_copy(
+    args: &ImportArgs,
+    source: &ImportSource,
+    readers: Vec<Client>,
+    to: &SqlEndpoint,
+) -> Result<(), CommandFailure> {
+    let plan = ImportPlan::read(&readers[0], source.has_timescaledb, &args.choice).await?;
     release(&readers[0]).await?;
     if args.dry_run {
         return print_script(&plan);
@@ -86,20 +91,20 @@ async fn read_and_copy(args: &ImportArgs, source: &Source, readers: Vec<Client>,
     let mut source_name = first_row(&readers[0], SOURCE_NAME).await.tried("read the source's name")?.concat();
     let mut lanes = Vec::new();
     for source in readers {
-        lanes.push(Lane { source, target: connect_target(to).await? });
+        lanes.push(CopyLane { source, target: connect_target(to).await? });
     }
     let target = &lanes[0].target;
     if let (Some(_), [aggregate]) = (&args.choice.aggregate, plan.aggregates.as_slice()) {
         aggregates::check_takes_rows(target, aggregate).await?;
         source_name = format!("{} in {source_name}", aggregate.name);
     }
-    let ledger = Ledger::open(target, &source_name, &plan.tables).await?;
-    let verb = if ledger.has(&Entry::Source) { "Resuming" } else { "Beginning" };
+    let ledger = ImportLedger::open(target, &source_name, &plan.tables).await?;
+    let verb = if ledger.has(&LedgerKey::Source) { "Resuming" } else { "Beginning" };
     print_line(&format!("{verb} the import of {source_name}."))?;
     plan.notes.iter().try_for_each(|note| print_line(&format!("note: {note}")))?;
 
     let postponed = schema::apply(target, &ledger, &plan.before_rows).await?;
-    if ledger.has(&Entry::Rows) {
+    if ledger.has(&LedgerKey::Rows) {
         print_line("An earlier run has copied and checked the rows. Later changes of the source are not copied.")?;
     } else if !plan.tables.is_empty() {
         rows::transfer(source, &lanes, &ledger, &plan.tables).await?;
@@ -112,21 +117,21 @@ async fn read_and_copy(args: &ImportArgs, source: &Source, readers: Vec<Client>,
 
 /// Adds everything that comes after the rows.
 async fn finish(
-    source: &Source,
-    lanes: &[Lane],
-    ledger: &Ledger,
-    plan: &Plan,
-    postponed: Vec<Refused<'_>>,
-) -> Result<(), Failure> {
+    source: &ImportSource,
+    lanes: &[CopyLane],
+    ledger: &ImportLedger,
+    plan: &ImportPlan,
+    postponed: Vec<RejectedStep<'_>>,
+) -> Result<(), CommandFailure> {
     let target = &lanes[0].target;
-    if !ledger.has(&Entry::Rows) {
-        target.batch_execute(&Entry::Rows.insert("")).await.tried("record the progress")?;
+    if !ledger.has(&LedgerKey::Rows) {
+        target.batch_execute(&LedgerKey::Rows.insert("")).await.tried("record the progress")?;
     }
     let steps = postponed.iter().map(|refused| refused.step).chain(&plan.after_rows);
     let mut refused = schema::apply(target, ledger, steps).await?;
     let lacks = aggregates::fill(source, lanes, ledger, &plan.aggregates).await?;
     refused.extend(schema::apply(target, ledger, &plan.jobs).await?);
-    for Refused { step, reason } in &refused {
+    for RejectedStep { step, reason } in &refused {
         print_line(&format!("\n-- rejected: {reason}\n{};", step.statement))?;
     }
     lacks.iter().try_for_each(|lack| print_line(&format!("incomplete: {lack}")))?;
@@ -140,24 +145,24 @@ async fn finish(
     ledger.close(target).await?;
     match (refused.len(), lacks.len()) {
         (0, 0) => print_line("The import is finished."),
-        (statements, aggregates) => Err(Failure::failed(format!(
+        (statements, aggregates) => Err(CommandFailure::failed(format!(
             "the import is finished except for the rejected statements: {statements}, \
              and the incomplete aggregates: {aggregates}"
         ))),
     }
 }
 
-async fn connect_target(to: &Server) -> Result<Client, Failure> {
+async fn connect_target(to: &SqlEndpoint) -> Result<Client, CommandFailure> {
     let target = to.connect().await.tried("connect to the target")?;
     let version = first_row(&target, "SELECT version()").await.tried("read the target's version")?.concat();
     if !version.contains("Meridian") {
-        return Err(Failure::usage(format!("--to names no Meridian, but {version}")));
+        return Err(CommandFailure::usage(format!("--to names no Meridian, but {version}")));
     }
     Ok(target)
 }
 
-fn print_script(plan: &Plan) -> Result<(), Failure> {
-    let print = |steps: &[Step]| steps.iter().try_for_each(|step| print_line(&format!("{};", step.statement)));
+fn print_script(plan: &ImportPlan) -> Result<(), CommandFailure> {
+    let print = |steps: &[ImportStep]| steps.iter().try_for_each(|step| print_line(&format!("{};", step.statement)));
     // A line break in a name would end the comment.
     plan.notes.iter().try_for_each(|note| print_line(&format!("-- {}", note.replace(['\n', '\r'], " "))))?;
     print(&plan.before_rows)?;

@@ -6,9 +6,9 @@ use meridian_proto::series::UNKEYED_CHUNK_ROWS_MAX;
 use serde_json::json;
 use tokio_postgres::{Client, Error, Row};
 
-use super::connection::{Tried, first_row, literal};
-use super::source::refusal;
-use crate::failure::Failure;
+use super::connection::{FailureContext, first_row, literal};
+use super::source::source_rejection;
+use crate::failure::CommandFailure;
 
 const CHOSEN: &str = include_str!("plan/chosen.sql");
 /// The views of `timescaledb_information` that every known version has.
@@ -34,7 +34,7 @@ const UNFIT_HYPERTABLES: &str = "
 
 /// The part of the source that is imported.
 #[derive(Debug, Args)]
-pub struct Choice {
+pub struct ImportSelection {
     /// Import only this schema; may be repeated
     #[arg(long, value_name = "NAME")]
     schema: Vec<String>,
@@ -50,43 +50,43 @@ pub struct Choice {
 }
 
 #[derive(Default)]
-pub struct Plan {
-    pub before_rows: Vec<Step>,
-    pub tables: Vec<Table>,
-    pub after_rows: Vec<Step>,
-    pub aggregates: Vec<Aggregate>,
-    pub jobs: Vec<Step>,
+pub struct ImportPlan {
+    pub before_rows: Vec<ImportStep>,
+    pub tables: Vec<ImportTable>,
+    pub after_rows: Vec<ImportStep>,
+    pub aggregates: Vec<ImportAggregate>,
+    pub jobs: Vec<ImportStep>,
     pub paused_jobs: Vec<String>,
     pub notes: Vec<String>,
 }
 
-pub struct Step {
+pub struct ImportStep {
     pub statement: String,
     /// Whether the import ends if the target rejects the statement.
     pub is_required: bool,
 }
 
 /// Names are quoted for SQL, here and in the types below.
-pub struct Table {
+pub struct ImportTable {
     /// The names in the target, in the source, and for the user. They differ for the rows of an aggregate.
     pub name: String,
     pub origin: String,
     pub title: String,
     /// The table in a FROM clause of the source: with its chunks or partitions, without tables that inherit from it.
     pub scanned: String,
-    pub columns: Vec<Column>,
+    pub columns: Vec<ImportColumn>,
     /// Conditions that split the table into import ranges. Every row meets exactly one.
     pub conditions: Vec<String>,
 }
 
-pub struct Column {
+pub struct ImportColumn {
     pub name: String,
     /// The base type without modifiers; `other` for a type that becomes text.
     pub type_name: String,
 }
 
 /// A continuous aggregate.
-pub struct Aggregate {
+pub struct ImportAggregate {
     pub name: String,
     /// The condition for its row in `timescaledb_information.continuous_aggregates`.
     pub listed: String,
@@ -106,7 +106,7 @@ pub struct Aggregate {
     pub has_summaries: bool,
     is_compressed: bool,
     store: String,
-    columns: Vec<Column>,
+    columns: Vec<ImportColumn>,
     borders: Vec<String>,
 }
 
@@ -116,16 +116,22 @@ struct Catalog<'a> {
     input: String,
 }
 
-impl Plan {
-    pub async fn read(source: &Client, has_timescaledb: bool, choice: &Choice) -> Result<Self, Failure> {
+impl ImportPlan {
+    pub async fn read(
+        source: &Client,
+        has_timescaledb: bool,
+        choice: &ImportSelection,
+    ) -> Result<Self, CommandFailure> {
         let what = "read the source's schema";
         let catalog = Catalog::open(source, has_timescaledb, choice).await.tried(what)?;
         if let Some(row) = catalog.query(include_str!("plan/refusals.sql")).await.tried(what)?.first() {
-            return Err(refusal(row.get(0)));
+            return Err(source_rejection(row.get(0)));
         }
         if let Some(row) = catalog.query(UNFIT_HYPERTABLES).await.tried(what)?.first() {
             let (table, column): (&str, &str) = (row.get(0), row.get(1));
-            return Err(Failure::usage(format!("--hypertable: {table} is no plain table with a column \"{column}\"")));
+            return Err(CommandFailure::usage(format!(
+                "--hypertable: {table} is no plain table with a column \"{column}\""
+            )));
         }
         let mut plan = catalog.aggregates_and_jobs().await.tried(what)?;
         if choice.aggregate.is_none() {
@@ -135,16 +141,16 @@ impl Plan {
     }
 }
 
-impl Aggregate {
+impl ImportAggregate {
     /// The stored rows, for a table of the target whose column for the bucket may have another name.
-    pub fn rows_into(&self, table: &str, bucket: &str) -> Table {
+    pub fn rows_into(&self, table: &str, bucket: &str) -> ImportTable {
         let (mut selected, mut columns) = (Vec::new(), Vec::new());
-        for Column { name, type_name } in &self.columns {
+        for ImportColumn { name, type_name } in &self.columns {
             let new_name = if *name == self.bucket { bucket } else { name };
             selected.push(format!("{name} AS {new_name}"));
-            columns.push(Column { name: new_name.to_owned(), type_name: type_name.clone() });
+            columns.push(ImportColumn { name: new_name.to_owned(), type_name: type_name.clone() });
         }
-        Table {
+        ImportTable {
             name: table.to_owned(),
             origin: self.store.clone(),
             title: if table == self.spare { table } else { &self.name }.to_owned(),
@@ -155,15 +161,15 @@ impl Aggregate {
     }
 }
 
-impl Step {
+impl ImportStep {
     fn optional(statement: String) -> Self {
         Self { statement, is_required: false }
     }
 }
 
 impl<'a> Catalog<'a> {
-    async fn open(source: &'a Client, has_timescaledb: bool, choice: &Choice) -> Result<Self, Error> {
-        let Choice { schema, exclude, hypertable, aggregate } = choice;
+    async fn open(source: &'a Client, has_timescaledb: bool, choice: &ImportSelection) -> Result<Self, Error> {
+        let ImportSelection { schema, exclude, hypertable, aggregate } = choice;
         let choice = json!({
             "schemas": schema,
             "excluded": exclude,
@@ -190,27 +196,29 @@ impl<'a> Catalog<'a> {
         self.source.query(&format!("{CHOSEN}{query}"), &[&self.input]).await
     }
 
-    async fn aggregates_and_jobs(&self) -> Result<Plan, Error> {
+    async fn aggregates_and_jobs(&self) -> Result<ImportPlan, Error> {
         let aggregates = self.query(include_str!("plan/aggregates.sql")).await?.iter().map(aggregate).collect();
-        let mut plan = Plan { aggregates, ..Plan::default() };
-        for Aggregate { name, .. } in plan.aggregates.iter().filter(|aggregate| aggregate.is_compressed) {
-            plan.jobs.push(Step::optional(format!("ALTER MATERIALIZED VIEW {name} SET (timescaledb.compress = true)")));
+        let mut plan = ImportPlan { aggregates, ..ImportPlan::default() };
+        for ImportAggregate { name, .. } in plan.aggregates.iter().filter(|aggregate| aggregate.is_compressed) {
+            plan.jobs.push(ImportStep::optional(format!(
+                "ALTER MATERIALIZED VIEW {name} SET (timescaledb.compress = true)"
+            )));
         }
         for row in self.query(include_str!("plan/jobs.sql")).await? {
-            plan.jobs.push(Step::optional(row.get("statement")));
+            plan.jobs.push(ImportStep::optional(row.get("statement")));
             plan.paused_jobs.extend(row.get::<_, Option<String>>("paused"));
         }
         Ok(plan)
     }
 
-    async fn add_schema(&self, plan: &mut Plan) -> Result<(), Error> {
+    async fn add_schema(&self, plan: &mut ImportPlan) -> Result<(), Error> {
         plan.before_rows = self.steps(include_str!("plan/before_rows.sql")).await?;
         plan.tables = self.tables().await?;
         plan.after_rows = self.steps(include_str!("plan/after_rows.sql")).await?;
         plan.after_rows.extend(self.sequence_values().await?);
         plan.notes = self.query(include_str!("plan/notes.sql")).await?.iter().map(|row| row.get(0)).collect();
         for row in self.query(include_str!("plan/space_keys.sql")).await? {
-            plan.before_rows.push(Step::optional(row.get("statement")));
+            plan.before_rows.push(ImportStep::optional(row.get("statement")));
             plan.notes.push(row.get("note"));
         }
         for call in self.source.query(BUILT_IN_CALLS, &[]).await? {
@@ -221,21 +229,26 @@ impl<'a> Catalog<'a> {
         Ok(())
     }
 
-    async fn steps(&self, query: &str) -> Result<Vec<Step>, Error> {
-        Ok(self.query(query).await?.iter().map(|row| Step { statement: row.get(0), is_required: row.get(1) }).collect())
+    async fn steps(&self, query: &str) -> Result<Vec<ImportStep>, Error> {
+        Ok(self
+            .query(query)
+            .await?
+            .iter()
+            .map(|row| ImportStep { statement: row.get(0), is_required: row.get(1) })
+            .collect())
     }
 
-    async fn sequence_values(&self) -> Result<Vec<Step>, Error> {
+    async fn sequence_values(&self) -> Result<Vec<ImportStep>, Error> {
         let mut steps = Vec::new();
         for row in self.query("SELECT rel::text FROM sequences ORDER BY 1").await? {
             let name: &str = row.get(0);
             let state = first_row(self.source, &format!("SELECT last_value, is_called::text FROM {name}")).await?;
-            steps.push(Step::optional(format!("SELECT setval({}, {})", literal(name), state.join(", "))));
+            steps.push(ImportStep::optional(format!("SELECT setval({}, {})", literal(name), state.join(", "))));
         }
         Ok(steps)
     }
 
-    async fn tables(&self) -> Result<Vec<Table>, Error> {
+    async fn tables(&self) -> Result<Vec<ImportTable>, Error> {
         let mut tables = Vec::new();
         for row in self.query(include_str!("plan/tables.sql")).await? {
             let name: String = row.get("name");
@@ -247,13 +260,17 @@ impl<'a> Catalog<'a> {
                 _ => row.get("borders"),
             };
             let conditions = conditions(time_column.unwrap_or_default(), &borders);
-            tables.push(Table { origin: name.clone(), title: name.clone(), name, scanned, columns, conditions });
+            tables.push(ImportTable { origin: name.clone(), title: name.clone(), name, scanned, columns, conditions });
         }
         Ok(tables)
     }
 
     /// The borders between the months in which a table has rows.
-    async fn months(&self, scanned: &str, Column { name, type_name }: &Column) -> Result<Vec<String>, Error> {
+    async fn months(
+        &self,
+        scanned: &str,
+        ImportColumn { name, type_name }: &ImportColumn,
+    ) -> Result<Vec<String>, Error> {
         if type_name != "date" && !type_name.starts_with("timestamp") {
             return Ok(Vec::new());
         }
@@ -263,14 +280,14 @@ impl<'a> Catalog<'a> {
     }
 }
 
-fn columns_of(row: &Row) -> Vec<Column> {
+fn columns_of(row: &Row) -> Vec<ImportColumn> {
     let (names, types): (Vec<String>, Vec<String>) = (row.get("names"), row.get("types"));
-    names.into_iter().zip(types).map(|(name, type_name)| Column { name, type_name }).collect()
+    names.into_iter().zip(types).map(|(name, type_name)| ImportColumn { name, type_name }).collect()
 }
 
-fn aggregate(row: &Row) -> Aggregate {
+fn aggregate(row: &Row) -> ImportAggregate {
     let (schema, name) = (literal(row.get("view_schema")), literal(row.get("view_name")));
-    Aggregate {
+    ImportAggregate {
         name: row.get("name"),
         listed: format!("view_schema = {schema} AND view_name = {name}"),
         spare: row.get("spare"),

@@ -1,15 +1,15 @@
 //! The sessions in the source. They reject unsupported sources, and avoid blocking the application.
 //!
 //! All readers share one snapshot, but hold locks only while they read a range. So a job of the source can compress or
-//! drop a chunk between two ranges. Such a chunk looks empty under the snapshot, which [`Layout`] notices.
+//! drop a chunk between two ranges. Such a chunk looks empty under the snapshot, which [`SourceLayout`] notices.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use tokio_postgres::{Client, Error};
 
-use super::connection::{Server, Tried, first_row, literal};
-use crate::failure::Failure;
+use super::connection::{FailureContext, SqlEndpoint, first_row, literal};
+use crate::failure::CommandFailure;
 
 /// The last minor version of TimescaleDB 2 whose catalog is known here.
 const MINOR_MAX: u32 = 29;
@@ -37,7 +37,7 @@ const CHUNKS: &str = "
     JOIN _timescaledb_catalog.hypertable h ON to_regclass(format('%I.%I', schema_name, table_name)) = to_regclass(name)
     JOIN _timescaledb_catalog.chunk c ON hypertable_id = h.id";
 
-pub struct Source {
+pub struct ImportSource {
     /// A session without the snapshot, which sees the source as it is now.
     present: Client,
     reader_ids: Vec<String>,
@@ -45,15 +45,19 @@ pub struct Source {
 }
 
 /// Where the rows of some tables lie, as pairs of a table and one of its parts.
-pub struct Layout<'a> {
-    source: &'a Source,
+pub struct SourceLayout<'a> {
+    source: &'a ImportSource,
     tables: Vec<String>,
     parts: BTreeSet<(String, String)>,
 }
 
-impl Source {
+impl ImportSource {
     /// Opens `count` readers. `trusted` is a newer version of TimescaleDB for which the user vouches.
-    pub async fn open(server: &Server, count: u16, trusted: Option<&str>) -> Result<(Self, Vec<Client>), Failure> {
+    pub async fn open(
+        server: &SqlEndpoint,
+        count: u16,
+        trusted: Option<&str>,
+    ) -> Result<(Self, Vec<Client>), CommandFailure> {
         let present = server.connect().await.tried("connect to the source")?;
         let extension = first_row(&present, EXTENSION).await.tried("read the source's extensions")?;
         if let [version, switch] = extension.as_slice() {
@@ -69,7 +73,10 @@ impl Source {
     }
 
     /// Runs the work, and ends it as soon as it has held up another session of the source for too long.
-    pub async fn giving_way(&self, work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+    pub async fn giving_way(
+        &self,
+        work: impl Future<Output = Result<(), CommandFailure>>,
+    ) -> Result<(), CommandFailure> {
         let blocked = tokio::select! {
             result = work => return result,
             blocked = self.await_blocked() => blocked.tried("watch the source's locks")?,
@@ -77,7 +84,7 @@ impl Source {
         // A reader within a long statement would notice the closed connection only at its end.
         let ending = format!("SELECT pg_terminate_backend(id) FROM unnest(ARRAY[{}]) id", self.reader_ids.join(", "));
         self.present.batch_execute(&ending).await.tried("end the import's sessions in the source")?;
-        Err(Failure::failed(format!(
+        Err(CommandFailure::failed(format!(
             "the import has given way to {blocked} of the source, which waited for one of its locks; \
              pause the source's jobs and migrations, and run the command again to resume"
         )))
@@ -101,23 +108,23 @@ impl Source {
     }
 
     /// The layout of the tables at a reader's snapshot.
-    pub async fn layout(&self, reader: &Client, tables: Vec<String>) -> Result<Layout<'_>, Failure> {
-        Ok(Layout { source: self, parts: self.parts(reader, &tables).await?, tables })
+    pub async fn layout(&self, reader: &Client, tables: Vec<String>) -> Result<SourceLayout<'_>, CommandFailure> {
+        Ok(SourceLayout { source: self, parts: self.parts(reader, &tables).await?, tables })
     }
 
-    async fn parts(&self, client: &Client, tables: &[String]) -> Result<BTreeSet<(String, String)>, Failure> {
+    async fn parts(&self, client: &Client, tables: &[String]) -> Result<BTreeSet<(String, String)>, CommandFailure> {
         let query = format!("{FILES}{}", if self.has_timescaledb { CHUNKS } else { "" });
         let rows = client.query(&query, &[&tables]).await.tried("read the source's chunks")?;
         Ok(rows.iter().map(|row| (row.get(0), row.get(1))).collect())
     }
 }
 
-impl Layout<'_> {
+impl SourceLayout<'_> {
     /// Fails if rows may have escaped the snapshot. New chunks do no harm.
-    pub async fn check_kept(&self) -> Result<(), Failure> {
+    pub async fn check_unchanged(&self) -> Result<(), CommandFailure> {
         let present = self.source.parts(&self.source.present, &self.tables).await?;
         let Some((table, _)) = self.parts.difference(&present).next() else { return Ok(()) };
-        Err(Failure::failed(format!(
+        Err(CommandFailure::failed(format!(
             "the source has compressed, dropped or rewritten a part of {table} during the import, which hides rows \
              from its snapshot; pause the source's jobs, and run the command again to resume"
         )))
@@ -125,7 +132,7 @@ impl Layout<'_> {
 }
 
 /// Gives up a reader's locks. Its snapshot stays.
-pub async fn release(reader: &Client) -> Result<(), Failure> {
+pub async fn release(reader: &Client) -> Result<(), CommandFailure> {
     reader.batch_execute("ROLLBACK TO unlocked").await.tried("release the locks in the source")
 }
 
@@ -141,7 +148,7 @@ async fn begin(reader: &Client, snapshot: &mut Option<String>) -> Result<String,
 }
 
 /// `switch` is a setting that has turned the extension off, or empty.
-fn check_extension(version: &str, switch: &str, trusted: Option<&str>) -> Result<(), Failure> {
+fn check_extension(version: &str, switch: &str, trusted: Option<&str>) -> Result<(), CommandFailure> {
     let minor = version.strip_prefix("2.").and_then(|rest| rest.split('.').next()?.parse::<u32>().ok());
     let reason = match minor {
         None => format!("it has TimescaleDB {version}, and the import knows only 2.0 to 2.{MINOR_MAX}"),
@@ -152,9 +159,9 @@ fn check_extension(version: &str, switch: &str, trusted: Option<&str>) -> Result
         Some(_) if !switch.is_empty() => format!("{switch} is on, so compressed chunks would be read as empty"),
         Some(_) => return Ok(()),
     };
-    Err(refusal(&reason))
+    Err(source_rejection(&reason))
 }
 
-pub fn refusal(reason: &str) -> Failure {
-    Failure::failed(format!("the source is rejected: {reason}"))
+pub fn source_rejection(reason: &str) -> CommandFailure {
+    CommandFailure::failed(format!("the source is rejected: {reason}"))
 }

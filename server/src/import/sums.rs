@@ -3,14 +3,14 @@
 use tokio_postgres::{Client, Error};
 
 use super::connection::first_row;
-use super::plan::Column;
+use super::plan::ImportColumn;
 
 /// Most measures in one query. PostgreSQL returns at most 1664 columns.
 const MEASURES_MAX: usize = 1000;
 /// Relative difference allowed between sums of floats, which depend on the order of their terms.
 const TOLERANCE: f64 = 1e-9;
 
-pub struct Measure {
+pub struct TableMeasure {
     pub expression: String,
     comparison: Comparison,
 }
@@ -24,11 +24,11 @@ enum Comparison {
 }
 
 /// The measures of a table, beginning with the number of rows.
-pub fn measures(columns: &[Column]) -> Vec<Measure> {
+pub fn measures(columns: &[ImportColumn]) -> Vec<TableMeasure> {
     let mut measures = Vec::new();
-    let mut add = |comparison, expression| measures.push(Measure { expression, comparison });
+    let mut add = |comparison, expression| measures.push(TableMeasure { expression, comparison });
     add(Comparison::Text, "count(*)".to_owned());
-    for Column { name, type_name } in columns {
+    for ImportColumn { name, type_name } in columns {
         add(Comparison::Text, format!("count({name})"));
         match type_name.as_str() {
             "smallint" | "integer" | "bigint" => add(Comparison::Decimal, format!("sum({name})")),
@@ -65,7 +65,7 @@ pub async fn evaluate(client: &Client, expressions: &[&str], rows: &str) -> Resu
     Ok(values)
 }
 
-impl Measure {
+impl TableMeasure {
     pub fn agrees(&self, source: &str, target: &str) -> bool {
         match (self.comparison, source.parse::<f64>(), target.parse::<f64>()) {
             (Comparison::Float, Ok(source), Ok(target)) => (source - target).abs() <= source.abs() * TOLERANCE,

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use clap::builder::{BoolishValueParser, PossibleValuesParser, TypedValueParser};
 use meridian_pgtypes::date_style::DateOrder;
-use meridian_pgtypes::{Format, TimeZone};
+use meridian_pgtypes::{FormatSettings, TimeZone};
 use meridian_planner_files::load::{EpochUnit, LoadOptions};
 use meridian_proto::SqlType;
 
@@ -106,7 +106,7 @@ impl LoadArgs {
             lines_before_header: self.skip,
             rows_after_header: self.skip_after_header.into(),
             footer_rows: self.skip_footer.into(),
-            format: Format { time_zone: self.timezone.clone(), ..Format::default() },
+            format: FormatSettings { time_zone: self.timezone.clone(), ..FormatSettings::default() },
         }
     }
 }

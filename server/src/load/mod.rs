@@ -18,8 +18,8 @@ use meridian_planner_files::load::{InputFile, LoadFile, LoadOptions, TablePlan, 
 use tokio::sync::oneshot;
 use tokio_postgres::Client;
 
-use crate::failure::Failure;
-use crate::import::connection::{Server, Tried, literal};
+use crate::failure::CommandFailure;
+use crate::import::connection::{FailureContext, SqlEndpoint, literal};
 use crate::import::progress;
 use crate::output::print_line;
 pub use arguments::LoadArgs;
@@ -35,12 +35,12 @@ Examples:
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(300);
 
-pub fn run(args: &LoadArgs) -> Result<(), Failure> {
+pub fn run(args: &LoadArgs) -> Result<(), CommandFailure> {
     let runtime = tokio::runtime::Runtime::new();
-    runtime.map_err(|error| Failure::failed(format!("could not start: {error}")))?.block_on(load(args))
+    runtime.map_err(|error| CommandFailure::failed(format!("could not start: {error}")))?.block_on(load(args))
 }
 
-async fn load(args: &LoadArgs) -> Result<(), Failure> {
+async fn load(args: &LoadArgs) -> Result<(), CommandFailure> {
     let options = args.options();
     let client = if args.dry_run { None } else { Some(connect(&args.to, &options).await?) };
     let group_size = if args.table.is_some() { args.files.len() } else { 1 };
@@ -57,8 +57,8 @@ async fn load(args: &LoadArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn connect(url: &str, options: &LoadOptions) -> Result<Client, Failure> {
-    let server = Server::parse("--to", url)?.named("meridian load");
+async fn connect(url: &str, options: &LoadOptions) -> Result<Client, CommandFailure> {
+    let server = SqlEndpoint::parse("--to", url)?.named("meridian load");
     let client = server.connect().await.tried("connect (is `meridian start` running? --to names another node)")?;
     let zone = literal(options.format.time_zone.name());
     let settings = format!("RESET search_path; RESET row_security; SET datestyle = 'ISO, MDY'; SET timezone = {zone}");
@@ -72,7 +72,7 @@ async fn load_table(
     inputs: Vec<InputFile>,
     repeats: bool,
     options: &LoadOptions,
-) -> Result<(), Failure> {
+) -> Result<(), CommandFailure> {
     let mut target = TargetTable::open(client, table).await?;
     if target.ledger.is_none() {
         comment("the role lacks CREATE or SELECT, so a second run will load these files again")?;
@@ -111,9 +111,9 @@ fn plan_beside(
     early: &EarlyCopy,
     target: &TargetTable<'_>,
     table: &str,
-    planning: impl Future<Output = Result<TablePlan, Failure>>,
+    planning: impl Future<Output = Result<TablePlan, CommandFailure>>,
     options: &LoadOptions,
-) -> Result<(TablePlan, Option<u64>), Failure> {
+) -> Result<(TablePlan, Option<u64>), CommandFailure> {
     let runtime = tokio::runtime::Handle::current();
     // Each of the two blocks its thread.
     tokio::task::block_in_place(|| {
@@ -131,7 +131,7 @@ fn plan_beside(
     })
 }
 
-fn report(input: &InputFile, row_count: u64, table: &str) -> Result<(), Failure> {
+fn report(input: &InputFile, row_count: u64, table: &str) -> Result<(), CommandFailure> {
     comment(&format!("{}: {row_count} rows loaded into {table}", input.name))
 }
 
@@ -142,7 +142,7 @@ async fn plan(
     loaded: Vec<InputFile>,
     existing: Option<Vec<TargetColumn>>,
     options: &LoadOptions,
-) -> Result<TablePlan, Failure> {
+) -> Result<TablePlan, CommandFailure> {
     let mut files = Vec::new();
     for input in inputs {
         let file = read(input, options).await.map_err(failed)?;
@@ -203,10 +203,10 @@ async fn with_progress<T>(
 }
 
 /// The output is a SQL script, whatever the names of files and columns contain.
-fn comment(text: &str) -> Result<(), Failure> {
+fn comment(text: &str) -> Result<(), CommandFailure> {
     print_line(&format!("-- {}", text.replace(char::is_control, " ")))
 }
 
-fn failed(error: SqlError) -> Failure {
-    Failure::failed(describe(error))
+fn failed(error: SqlError) -> CommandFailure {
+    CommandFailure::failed(describe(error))
 }

@@ -12,8 +12,8 @@ use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
 use super::violations::{self, is_of_row};
-use crate::failure::Failure;
-use crate::import::connection::{Tried, literal, reason};
+use crate::failure::CommandFailure;
+use crate::import::connection::{FailureContext, literal, reason};
 
 /// Names the table of the hashes. Each role has its own, since one could make another's load skip a file.
 const LEDGER: &str = "SELECT format('%I.%I', coalesce(current_schema(), 'public'), '_loaded_by_' || current_user)";
@@ -32,7 +32,7 @@ pub(super) struct TargetTable<'a> {
 }
 
 impl<'a> TargetTable<'a> {
-    pub(super) async fn open(client: &'a Client, name: &'a str) -> Result<Self, Failure> {
+    pub(super) async fn open(client: &'a Client, name: &'a str) -> Result<Self, CommandFailure> {
         let rows = client.query(TARGET_COLUMNS, &[&name]).await.tried(&format!("look up the table {name}"))?;
         let columns = rows.iter().map(|row| TargetColumn::of_catalog(std::array::from_fn(|at| row.get(at))));
         let columns = (!rows.is_empty()).then(|| columns.collect());
@@ -46,17 +46,22 @@ impl<'a> TargetTable<'a> {
     }
 
     /// Runs `create` and the COPY in one transaction. Returns the number of rows.
-    pub(super) async fn load(&self, create: &str, copy: &FileCopy, options: &LoadOptions) -> Result<u64, Failure> {
+    pub(super) async fn load(
+        &self,
+        create: &str,
+        copy: &FileCopy,
+        options: &LoadOptions,
+    ) -> Result<u64, CommandFailure> {
         self.begin(create, &copy.file.input).await?;
         let row_count = match self.send(copy, options, &AtomicBool::new(false)).await? {
             Ok(row_count) => row_count,
-            Err(error) => return Err(Failure::failed(self.explain(&error, copy, options).await)),
+            Err(error) => return Err(CommandFailure::failed(self.explain(&error, copy, options).await)),
         };
         self.commit(&copy.file.input).await.map(|()| row_count)
     }
 
     /// Begins the transaction of a file.
-    pub(super) async fn begin(&self, create: &str, input: &InputFile) -> Result<(), Failure> {
+    pub(super) async fn begin(&self, create: &str, input: &InputFile) -> Result<(), CommandFailure> {
         let table = literal(self.name);
         // An error of the COMMIT could not be traced to its row.
         self.client
@@ -73,11 +78,11 @@ impl<'a> TargetTable<'a> {
         Ok(())
     }
 
-    pub(super) async fn commit(&self, input: &InputFile) -> Result<(), Failure> {
+    pub(super) async fn commit(&self, input: &InputFile) -> Result<(), CommandFailure> {
         self.client.batch_execute("COMMIT").await.tried(&format!("commit the rows of {}", input.name))
     }
 
-    pub(super) async fn roll_back(&self) -> Result<(), Failure> {
+    pub(super) async fn roll_back(&self) -> Result<(), CommandFailure> {
         self.client.batch_execute("ROLLBACK").await.tried("roll back")
     }
 
@@ -110,7 +115,7 @@ impl<'a> TargetTable<'a> {
         copy: &FileCopy,
         options: &LoadOptions,
         is_abandoned: &AtomicBool,
-    ) -> Result<Result<u64, tokio_postgres::Error>, Failure> {
+    ) -> Result<Result<u64, tokio_postgres::Error>, CommandFailure> {
         let sink = self.client.copy_in::<_, Bytes>(&copy.statement(self.name, options)).await;
         let mut sink = Box::pin(sink.tried(&format!("load {}", copy.file.input.name))?);
         let mut sent = Ok(());
@@ -120,7 +125,7 @@ impl<'a> TargetTable<'a> {
                 sent.is_ok() && !is_abandoned.load(Ordering::Relaxed)
             })
         });
-        written.map_err(|error| Failure::failed(describe(error)))?;
+        written.map_err(|error| CommandFailure::failed(describe(error)))?;
         Ok(match sent {
             Ok(()) => sink.as_mut().finish().await,
             Err(error) => Err(error),

@@ -4,12 +4,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_cluster::{Cluster, Transactions};
-use meridian_meta::{Bootstrap, Member, MemberOptions};
+use meridian_cluster::{Cluster, TransactionClient};
+use meridian_meta::{BootstrapMode, MemberOptions, MetaMember};
 use meridian_planner::gateway::pg::WaitingRoom;
 use meridian_planner::gateway::{self, Gateway, GatewayOptions};
 use meridian_planner::{GatewayContext, StatementResources};
-use meridian_proto::command::{Command, Reply};
+use meridian_proto::command::{CommandReply, MetaCommand};
 use meridian_proto::role::{self, BOOTSTRAP_NAME};
 use meridian_proto::{NodeId, Refusal};
 use tokio::net::TcpStream;
@@ -17,36 +17,37 @@ use tokio::sync::{RwLock, mpsc};
 use tokio::time::Instant;
 
 use super::Node;
-use super::grpc::Services;
-use crate::admin::{AccessSource, Sources};
-use crate::config::{Budgets, Config, Role};
-use crate::failure::Failure;
+use super::grpc::ServiceRouter;
+use crate::admin::{AccessSource, MetricSources};
+use crate::config::{NodeBudgets, NodeConfig, ProcessRole};
+use crate::failure::CommandFailure;
 
 /// Timeout for one attempt to get a producer number. Attempts are repeated until a leader answers.
 const PRODUCER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Replicas of each chunk of an embedded database.
 const REPLICATION_FACTOR: u16 = 1;
 
-pub struct Access {
+pub struct AccessRole {
     /// The member, shared with the figures.
-    member: Arc<RwLock<Option<Member>>>,
+    member: Arc<RwLock<Option<MetaMember>>>,
     node: NodeId,
     gateway: Option<Gateway>,
 }
 
-impl Access {
+impl AccessRole {
     /// Starts the member and waits until it belongs to a cluster.
-    pub async fn start(node: &Node) -> Result<Self, Failure> {
+    pub async fn start(node: &Node) -> Result<Self, CommandFailure> {
         let config = &node.config;
         // A process with both roles and no cluster to join is a whole database, so it creates its own cluster.
         // A data node that has lost its access node waits instead: it could never join a new cluster.
-        let bootstrap = if config.role == Role::All && config.join.is_empty() && !node.folder.has_data_node()? {
-            Bootstrap::Init { replication_factor: REPLICATION_FACTOR }
-        } else {
-            Bootstrap::Wait
-        };
+        let bootstrap =
+            if config.role == ProcessRole::All && config.join.is_empty() && !node.directory.has_data_node()? {
+                BootstrapMode::Init { replication_factor: REPLICATION_FACTOR }
+            } else {
+                BootstrapMode::Wait
+            };
         let address = node.addresses.cluster_advertised.clone();
-        let mut options = MemberOptions::new(node.folder.path(), address, node.channels.clone());
+        let mut options = MemberOptions::new(node.directory.path(), address, node.channels.clone());
         options.sql_address.clone_from(&node.addresses.sql_advertised);
         options.name.clone_from(&config.name);
         options.peers.clone_from(&config.join);
@@ -55,13 +56,13 @@ impl Access {
         options.heartbeat = config.heartbeat;
         options.dead_after = config.dead_after;
         options.repair_after = config.repair_after;
-        options.image_every_entries = config.image_every_entries;
+        options.snapshot_every_entries = config.snapshot_every_entries;
         let awaited = awaited(node)?;
-        let member = Member::start(options).await.map_err(Failure::failed)?;
+        let member = MetaMember::start(options).await.map_err(CommandFailure::failed)?;
         node.services.add(member.service());
         node.services.add(member.founder_service());
         awaited.iter().for_each(|awaited| node.waits_for(awaited));
-        let (cluster, id) = member.ready().await.map_err(Failure::failed)?;
+        let (cluster, id) = member.ready().await.map_err(CommandFailure::failed)?;
         tracing::debug!(%cluster, node = %id, "member of the meta group");
         Ok(Self { member: Arc::new(RwLock::new(Some(member))), node: id, gateway: None })
     }
@@ -69,25 +70,25 @@ impl Access {
     /// Gets a producer number for this start of the gateway, and opens the SQL port.
     pub async fn open_sql(
         &mut self,
-        config: &Config,
-        services: &Services,
+        config: &NodeConfig,
+        services: &ServiceRouter,
         cluster: Cluster,
         waiting_room: WaitingRoom,
         calls: mpsc::Receiver<TcpStream>,
-        (budgets, (temporary_files, temporary_space)): (Budgets, (PathBuf, u64)),
-    ) -> Result<(), Failure> {
+        (budgets, (temporary_files, temporary_space)): (NodeBudgets, (PathBuf, u64)),
+    ) -> Result<(), CommandFailure> {
         let producer = loop {
-            let asked = cluster.meta.propose(Command::AllocateProducer, Instant::now() + PRODUCER_TIMEOUT).await;
+            let asked = cluster.meta.propose(MetaCommand::AllocateProducer, Instant::now() + PRODUCER_TIMEOUT).await;
             match asked {
-                Ok((Reply::Producer(producer), _)) => break producer,
-                Ok((reply, _)) => return Err(Failure::failed(format!("no producer number but {reply:?}"))),
+                Ok((CommandReply::Producer(producer), _)) => break producer,
+                Ok((reply, _)) => return Err(CommandFailure::failed(format!("no producer number but {reply:?}"))),
                 Err(refusal) => tracing::warn!(error = %refusal, "no producer number yet"),
             }
         };
         tokio::spawn(super::zone::announce(cluster.clone(), self.node, config.zone.clone()));
         set_first_password(config, &cluster).await?;
-        super::heard::wait_for_data_nodes(&cluster.meta).await;
-        let transactions = Transactions::new(cluster.clone(), producer);
+        super::first_heartbeats::wait_for_data_nodes(&cluster.meta).await;
+        let transactions = TransactionClient::new(cluster.clone(), producer);
         let resources = StatementResources {
             memory_bytes: budgets.statements,
             threads: config.sql_threads,
@@ -96,11 +97,11 @@ impl Access {
             temporary_bytes_max: config.temporary_bytes_max.min(temporary_space),
         };
         let context = GatewayContext::new(cluster, transactions, self.node, &resources, config.locations.clone())
-            .map_err(|error| Failure::failed(format!("could not start the gateway: {error}")))?;
+            .map_err(|error| CommandFailure::failed(format!("could not start the gateway: {error}")))?;
         services.add(gateway::sessions::service(&context));
         let listener = waiting_room.close().await;
         let (listener, admission) =
-            listener.map_err(|error| Failure::failed(format!("could not listen for SQL: {error}")))?;
+            listener.map_err(|error| CommandFailure::failed(format!("could not listen for SQL: {error}")))?;
         let (message_bytes_max, connections_max) = (budgets.messages, config.connections_max);
         let options = GatewayOptions::new(listener, context, admission);
         self.gateway = Some(gateway::start(
@@ -116,7 +117,7 @@ impl Access {
         Ok(())
     }
 
-    pub fn set_figures(&self, sources: &Sources) {
+    pub fn set_figures(&self, sources: &MetricSources) {
         let Some(gateway) = &self.gateway else { return };
         let (counters, plans, usage) = (gateway.counters(), gateway.plans(), gateway.usage());
         sources.set_access(AccessSource { member: Arc::clone(&self.member), counters, plans, usage });
@@ -142,9 +143,9 @@ impl Access {
     }
 
     /// Waits until the member cannot continue.
-    pub async fn failed(&self) -> Failure {
+    pub async fn failed(&self) -> CommandFailure {
         match self.member.read().await.as_ref() {
-            Some(member) => Failure::failed(member.failed().await),
+            Some(member) => CommandFailure::failed(member.failed().await),
             None => std::future::pending().await,
         }
     }
@@ -157,7 +158,7 @@ impl Access {
 }
 
 /// Gives the superuser the configured password, unless the role has ever been changed.
-async fn set_first_password(config: &Config, cluster: &Cluster) -> Result<(), Failure> {
+async fn set_first_password(config: &NodeConfig, cluster: &Cluster) -> Result<(), CommandFailure> {
     let Some(verifier) = super::security::first_verifier(config)? else { return Ok(()) };
     while let Err(refusal) = propose_first_password(cluster, &verifier).await {
         tracing::warn!(error = %refusal, "the superuser has no password yet");
@@ -171,21 +172,21 @@ async fn propose_first_password(cluster: &Cluster, verifier: &str) -> Result<(),
     let (view, unchanged) = (cluster.confirmed_view(deadline).await?, role::Role::bootstrap());
     if view.role_by_name(BOOTSTRAP_NAME).is_some_and(|role| *role == unchanged) {
         let role = role::Role { verifier: Some(verifier.to_owned()), ..unchanged };
-        cluster.meta.propose(Command::AlterRole(Box::new(role)), deadline).await?;
+        cluster.meta.propose(MetaCommand::AlterRole(Box::new(role)), deadline).await?;
     }
     Ok(())
 }
 
 /// Describes what a member waits for before it serves; `None` if it creates its own cluster.
-fn awaited(node: &Node) -> Result<Option<String>, Failure> {
+fn awaited(node: &Node) -> Result<Option<String>, CommandFailure> {
     let config = &node.config;
-    Ok(Some(if node.folder.has_member()? {
+    Ok(Some(if node.directory.has_member()? {
         "the meta group to have a leader".to_owned()
     } else if !config.join.is_empty() {
         format!("the cluster at {} to take this node{}", config.join.join(", "), node.init_advice())
-    } else if node.folder.has_data_node()? {
+    } else if node.directory.has_data_node()? {
         "`meridian cluster recover`, since the directory has a data node but no catalog".to_owned()
-    } else if config.role == Role::All {
+    } else if config.role == ProcessRole::All {
         return Ok(None);
     } else {
         format!("`meridian cluster init --cluster {}`", node.addresses.cluster_advertised)

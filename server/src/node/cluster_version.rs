@@ -8,33 +8,34 @@ use std::time::Duration;
 use meridian_cluster::CatalogWatch;
 use meridian_proto::release::{ClusterVersion, Release};
 
-use crate::failure::Failure;
+use crate::failure::CommandFailure;
 
 const FILE: &str = "cluster-version";
 /// Pause before the file is written again, as on a full disk.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
 /// Rejects a directory that this binary must not open. Returns its version.
-pub fn check(folder: &Path) -> Result<ClusterVersion, Failure> {
-    let path = folder.join(FILE);
+pub fn check(directory: &Path) -> Result<ClusterVersion, CommandFailure> {
+    let path = directory.join(FILE);
     let version = match std::fs::read_to_string(&path) {
         Ok(text) => ClusterVersion::of_setting(Some(text.trim())),
         Err(error) if error.kind() == ErrorKind::NotFound => ClusterVersion::NONE,
-        Err(error) => return Err(Failure::path("read", &path, &error)),
+        Err(error) => return Err(CommandFailure::path("read", &path, &error)),
     };
-    let refused = |refusal| Failure::failed(format!("could not open data directory {}: {refusal}", folder.display()));
+    let refused =
+        |refusal| CommandFailure::failed(format!("could not open data directory {}: {refusal}", directory.display()));
     Release::own().check(version).map_err(refused)?;
     Ok(version)
 }
 
 /// Stores each new version that the catalog shows, for as long as the node runs.
-pub async fn follow(folder: PathBuf, mut stored: ClusterVersion, catalog: CatalogWatch) {
+pub async fn follow(directory: PathBuf, mut stored: ClusterVersion, catalog: CatalogWatch) {
     let mut views = catalog.subscribe();
     while let Ok(version) =
         views.wait_for(|view| view.cluster_version() > stored).await.map(|view| view.cluster_version())
     {
-        let folder = folder.clone();
-        match tokio::task::spawn_blocking(move || store(&folder, version)).await {
+        let directory = directory.clone();
+        match tokio::task::spawn_blocking(move || store(&directory, version)).await {
             Ok(Ok(())) => stored = version,
             Ok(Err(error)) => {
                 tracing::warn!(%error, "could not store the cluster version; retrying");
@@ -45,11 +46,11 @@ pub async fn follow(folder: PathBuf, mut stored: ClusterVersion, catalog: Catalo
     }
 }
 
-fn store(folder: &Path, version: ClusterVersion) -> std::io::Result<()> {
-    let new = folder.join(format!("{FILE}.new"));
+fn store(directory: &Path, version: ClusterVersion) -> std::io::Result<()> {
+    let new = directory.join(format!("{FILE}.new"));
     let mut file = File::create(&new)?;
     writeln!(file, "{version}")?;
     file.sync_all()?;
-    std::fs::rename(new, folder.join(FILE))?;
-    File::open(folder)?.sync_all()
+    std::fs::rename(new, directory.join(FILE))?;
+    File::open(directory)?.sync_all()
 }

@@ -3,27 +3,27 @@
 use std::time::Duration;
 
 use meridian_cluster::Cluster;
-use meridian_datanode::identity::{Folder, Identity};
+use meridian_datanode::identity::{DataDirectory, DataNodeIdentity};
 use meridian_datanode::{DataNode, DataNodeOptions};
 use meridian_proto::catalog::NodeRole;
 use meridian_proto::command::JoinNode;
 use meridian_proto::release::Release;
-use meridian_proto::start::Start;
+use meridian_proto::start::ProcessStart;
 use meridian_proto::{ClusterId, Incarnation, NodeId, Refusal, WIRE_VERSION, wire};
 use tokio::time::Instant;
 
 use super::Node;
-use crate::failure::Failure;
+use crate::failure::CommandFailure;
 
 /// Timeout for one attempt to join. Attempts are repeated until the cluster answers.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Joins the cluster and starts the data node.
-pub async fn start(node: &Node, cluster: Cluster) -> Result<DataNode, Failure> {
+pub async fn start(node: &Node, cluster: Cluster) -> Result<DataNode, CommandFailure> {
     let (cluster_id, id) = join(node, &cluster).await?;
     node.channels.own_nodes().add(cluster_id, id);
     let options = DataNodeOptions {
-        directory: node.folder.data(),
+        directory: node.directory.data(),
         address: node.addresses.cluster_advertised.clone(),
         name: node.config.name.clone(),
         shards: node.config.shards,
@@ -36,7 +36,7 @@ pub async fn start(node: &Node, cluster: Cluster) -> Result<DataNode, Failure> {
         memtable_bytes_max: Some(node.budgets.memtable),
         wal_file_bytes: Some(node.config.wal_file_bytes),
         scan_bytes_max: node.budgets.scans,
-        deletion_bytes_max: Some(node.budgets.deletions),
+        tombstone_bytes_max: Some(node.budgets.tombstones),
         rewrite_bytes_max: Some(node.budgets.rewrites),
         page_cache_bytes_max: Some(node.budgets.page_cache),
         memory_wait: Some(node.config.memory_wait),
@@ -46,12 +46,14 @@ pub async fn start(node: &Node, cluster: Cluster) -> Result<DataNode, Failure> {
         commit_history: node.config.commit_history,
         tier: node.config.tier.clone(),
     };
-    DataNode::start(options).await.map_err(Failure::failed)
+    DataNode::start(options).await.map_err(CommandFailure::failed)
 }
 
 /// Joins the cluster, and retries until it answers. The node's id is the one in its directory, or a new one.
-async fn join(node: &Node, cluster: &Cluster) -> Result<(ClusterId, NodeId), Failure> {
-    let identity = Folder::lock(&node.folder.data()).and_then(|folder| folder.read()).map_err(Failure::failed)?;
+async fn join(node: &Node, cluster: &Cluster) -> Result<(ClusterId, NodeId), CommandFailure> {
+    let identity = DataDirectory::lock(&node.directory.data())
+        .and_then(|directory| directory.read())
+        .map_err(CommandFailure::failed)?;
     let shards = match node.config.shards {
         0 => std::thread::available_parallelism().map_or(1, usize::from),
         shards => usize::from(shards),
@@ -79,7 +81,7 @@ async fn join(node: &Node, cluster: &Cluster) -> Result<(ClusterId, NodeId), Fai
                 if let Some(known) = &identity
                     && let Some(objection) = objection_to(known, cluster).await
                 {
-                    return Err(Failure::failed(format!("the cluster rejected this data node: {objection}")));
+                    return Err(CommandFailure::failed(format!("the cluster rejected this data node: {objection}")));
                 }
                 tracing::debug!(cluster = %cluster_id, node = response.node, "joined");
                 return Ok((cluster_id, NodeId(response.node)));
@@ -89,7 +91,7 @@ async fn join(node: &Node, cluster: &Cluster) -> Result<(ClusterId, NodeId), Fai
                 node.waits_for(&format!("the cluster at {}: {reason}{advice}", cluster.meta.addresses().join(", ")));
             }
             Err(refusal) => {
-                return Err(Failure::failed(format!("the cluster rejected this data node: {refusal}")));
+                return Err(CommandFailure::failed(format!("the cluster rejected this data node: {refusal}")));
             }
         }
     }
@@ -97,8 +99,8 @@ async fn join(node: &Node, cluster: &Cluster) -> Result<(ClusterId, NodeId), Fai
 
 /// The leader's objection to the directory's next start. The catalog would reject that start anyway, but only after the
 /// shards were opened and the directory has changed.
-async fn objection_to(known: &Identity, cluster: &Cluster) -> Option<String> {
-    let start = Start::unmarked(known.node, Incarnation(known.incarnation.0 + 1));
+async fn objection_to(known: &DataNodeIdentity, cluster: &Cluster) -> Option<String> {
+    let start = ProcessStart::without_nonce(known.node, Incarnation(known.incarnation.0 + 1));
     let request =
         wire::StatusRequest { cluster_id: known.cluster.to_string(), start: Some(start.into()), ..Default::default() };
     let mut leader = cluster.meta.client(&cluster.meta.pick_member()?);
@@ -106,7 +108,7 @@ async fn objection_to(known: &Identity, cluster: &Cluster) -> Option<String> {
     Some(status.objection).filter(|objection| !objection.is_empty())
 }
 
-fn parse_cluster_id(text: &str) -> Result<ClusterId, Failure> {
-    let unreadable = |_| Failure::failed(format!("the cluster calls itself \"{text}\", which is no cluster id"));
+fn parse_cluster_id(text: &str) -> Result<ClusterId, CommandFailure> {
+    let unreadable = |_| CommandFailure::failed(format!("the cluster calls itself \"{text}\", which is no cluster id"));
     text.parse().map_err(unreadable)
 }

@@ -10,8 +10,8 @@ use std::time::Duration;
 use meridian_cluster::LocalListener;
 use meridian_cluster::addressee::OwnNodes;
 use meridian_cluster::channel::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES, STREAMS_MAX};
-use meridian_cluster::credentials::Credentials;
-use meridian_cluster::subject::Subject;
+use meridian_cluster::credentials::TlsCredentials;
+use meridian_cluster::subject::CertificateSubject;
 use meridian_proto::Refusal;
 use meridian_proto::sqlstate::INVALID_AUTHORIZATION_SPECIFICATION;
 use tokio::task::JoinHandle;
@@ -23,7 +23,7 @@ use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 
 use super::handshakes::certified;
-use crate::failure::Failure;
+use crate::failure::CommandFailure;
 
 /// Interval and timeout of HTTP/2 pings. A node that lost power or its network closes no connection. Without pings, its
 /// scans would keep memory and files here for ever.
@@ -42,12 +42,12 @@ type Handler = Arc<dyn Fn(http::Request<Body>) -> Answer + Send + Sync>;
 /// The services of a node, selected by the request's path. The port is open before they are added. Until then their
 /// requests are rejected.
 #[derive(Clone)]
-pub struct Services {
+pub struct ServiceRouter {
     handlers: Arc<RwLock<Vec<(&'static str, Handler)>>>,
     own_nodes: Arc<OwnNodes>,
 }
 
-impl Services {
+impl ServiceRouter {
     pub fn new(own_nodes: Arc<OwnNodes>) -> Self {
         Self { handlers: Arc::default(), own_nodes }
     }
@@ -70,7 +70,7 @@ impl Services {
     }
 }
 
-impl Service<http::Request<Body>> for Services {
+impl Service<http::Request<Body>> for ServiceRouter {
     type Response = http::Response<Body>;
     type Error = Infallible;
     type Future = Answer;
@@ -87,19 +87,19 @@ impl Service<http::Request<Body>> for Services {
         let name = request.uri().path().split('/').nth(1).unwrap_or_default();
         match self.find(name) {
             Some(handler) => handler(request),
-            None => refuse(Refusal::Unavailable(format!("{name} is not served here (yet)"))),
+            None => reject(Refusal::Unavailable(format!("{name} is not served here (yet)"))),
         }
     }
 }
 
 /// The services behind a check of every call against the caller's certificate.
 #[derive(Clone)]
-struct Guarded {
-    services: Services,
+struct GuardedServices {
+    services: ServiceRouter,
     cluster: Arc<str>,
 }
 
-impl Service<http::Request<Body>> for Guarded {
+impl Service<http::Request<Body>> for GuardedServices {
     type Response = http::Response<Body>;
     type Error = Infallible;
     type Future = Answer;
@@ -109,46 +109,47 @@ impl Service<http::Request<Body>> for Guarded {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Answer {
-        let caller = request.extensions().get::<Arc<Subject>>();
+        let caller = request.extensions().get::<Arc<CertificateSubject>>();
         let caller = caller
             .ok_or_else(|| Refusal::catalog(INVALID_AUTHORIZATION_SPECIFICATION, "the caller has no certificate"));
         match caller.and_then(|caller| caller.check_call(&self.cluster, request.uri().path())) {
             Ok(()) => self.services.call(request),
             Err(refusal) => {
                 tracing::warn!(target: "audit", error = %refusal, "rejected a call");
-                refuse(refusal)
+                reject(refusal)
             }
         }
     }
 }
 
-fn refuse(refusal: Refusal) -> Answer {
+fn reject(refusal: Refusal) -> Answer {
     Box::pin(std::future::ready(Ok(tonic::Status::from(refusal).into_http())))
 }
 
 /// The running server.
-pub struct Grpc {
+pub struct ClusterPortServer {
     stop: CancellationToken,
     /// Cancelled when a server ended without being told to.
     failed: CancellationToken,
     tasks: Vec<JoinHandle<()>>,
 }
 
-impl Grpc {
+impl ClusterPortServer {
     pub fn start(
         listener: std::net::TcpListener,
         local: LocalListener,
-        services: Services,
-        credentials: Option<Arc<Credentials>>,
-    ) -> Result<Self, Failure> {
+        services: ServiceRouter,
+        credentials: Option<Arc<TlsCredentials>>,
+    ) -> Result<Self, CommandFailure> {
         let listener = tokio::net::TcpListener::from_std(listener)
-            .map_err(|error| Failure::failed(format!("could not listen for other nodes: {error}")))?;
+            .map_err(|error| CommandFailure::failed(format!("could not listen for other nodes: {error}")))?;
         let incoming = TcpIncoming::from(listener).with_nodelay(Some(true)).with_keepalive(Some(KEEP_ALIVE));
         let (stop, failed) = (CancellationToken::new(), CancellationToken::new());
         let stopped = stop.clone().cancelled_owned();
         let over_tcp: Pin<Box<dyn Future<Output = _> + Send>> = match credentials {
             Some(credentials) => {
-                let guarded = Guarded { services: services.clone(), cluster: credentials.subject().cluster.into() };
+                let guarded =
+                    GuardedServices { services: services.clone(), cluster: credentials.subject().cluster.into() };
                 Box::pin(server().serve_with_incoming_shutdown(guarded, certified(incoming, credentials), stopped))
             }
             None => Box::pin(server().serve_with_incoming_shutdown(services.clone(), incoming, stopped)),
@@ -162,9 +163,9 @@ impl Grpc {
     }
 
     /// Waits until the port is no longer served because of a failure.
-    pub async fn failed(&self) -> Failure {
+    pub async fn failed(&self) -> CommandFailure {
         self.failed.cancelled().await;
-        Failure::failed("the cluster port is no longer served")
+        CommandFailure::failed("the cluster port is no longer served")
     }
 
     /// Accepts no more requests, and lets those in flight finish until a timeout. A watch stream never ends by itself.

@@ -7,9 +7,9 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use futures::{Stream, StreamExt, future};
-use meridian_cluster::credentials::Credentials;
-use meridian_cluster::subject::Subject;
-use meridian_cluster::watched::Watched;
+use meridian_cluster::credentials::TlsCredentials;
+use meridian_cluster::subject::CertificateSubject;
+use meridian_cluster::watched::RevocableStream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
@@ -23,13 +23,16 @@ const HANDSHAKES_MAX: usize = 1024;
 const WARNING_PAUSE: Duration = Duration::from_secs(1);
 
 /// A connection whose caller is known. Each of its requests has the caller as an extension.
-pub struct Certified {
-    stream: Watched<TlsStream<TcpStream>>,
-    caller: Arc<Subject>,
+pub struct CertifiedStream {
+    stream: RevocableStream<TlsStream<TcpStream>>,
+    caller: Arc<CertificateSubject>,
 }
 
 /// The connections of `incoming` whose handshakes succeed.
-pub fn certified(incoming: TcpIncoming, credentials: Arc<Credentials>) -> impl Stream<Item = io::Result<Certified>> {
+pub fn certified(
+    incoming: TcpIncoming,
+    credentials: Arc<TlsCredentials>,
+) -> impl Stream<Item = io::Result<CertifiedStream>> {
     let mut warned: Option<Instant> = None;
     let handshakes = incoming.map(move |socket| shake_hands(Arc::clone(&credentials), socket));
     handshakes.buffer_unordered(HANDSHAKES_MAX).filter(move |shaken| {
@@ -43,31 +46,31 @@ pub fn certified(incoming: TcpIncoming, credentials: Arc<Credentials>) -> impl S
     })
 }
 
-async fn shake_hands(credentials: Arc<Credentials>, socket: io::Result<TcpStream>) -> io::Result<Certified> {
+async fn shake_hands(credentials: Arc<TlsCredentials>, socket: io::Result<TcpStream>) -> io::Result<CertifiedStream> {
     let socket = socket?;
     let peer = socket.peer_addr()?;
     let shaken = tokio::time::timeout(HANDSHAKE_TIMEOUT, credentials.accept(socket)).await;
     match shaken.unwrap_or_else(|elapsed| Err(elapsed.into())) {
-        Ok((stream, caller)) => Ok(Certified { stream, caller: Arc::new(caller) }),
+        Ok((stream, caller)) => Ok(CertifiedStream { stream, caller: Arc::new(caller) }),
         Err(error) => Err(io::Error::other(format!("no TLS with {peer}: {error}"))),
     }
 }
 
-impl Connected for Certified {
-    type ConnectInfo = Arc<Subject>;
+impl Connected for CertifiedStream {
+    type ConnectInfo = Arc<CertificateSubject>;
 
-    fn connect_info(&self) -> Arc<Subject> {
+    fn connect_info(&self) -> Arc<CertificateSubject> {
         Arc::clone(&self.caller)
     }
 }
 
-impl AsyncRead for Certified {
+impl AsyncRead for CertifiedStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_read(cx, bytes)
     }
 }
 
-impl AsyncWrite for Certified {
+impl AsyncWrite for CertifiedStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }

@@ -11,44 +11,47 @@ use tokio::sync::oneshot;
 use tonic::{Request, Response, Status};
 
 use super::Node;
-use crate::failure::Failure;
+use crate::failure::CommandFailure;
 
 /// Completes the node's configuration, from an invitation or from the one that its directory remembers.
-pub async fn learn_cluster(node: &mut Node) -> Result<(), Failure> {
-    let path = node.folder.path().join("join");
-    if identity::read(&node.folder.data()).map_err(Failure::failed)?.is_some() {
-        let unknown = |_| Failure::usage("`cluster.join` must name an access node of this data directory's cluster");
+pub async fn learn_cluster(node: &mut Node) -> Result<(), CommandFailure> {
+    let path = node.directory.path().join("join");
+    if identity::read(&node.directory.data()).map_err(CommandFailure::failed)?.is_some() {
+        let unknown =
+            |_| CommandFailure::usage("`cluster.join` must name an access node of this data directory's cluster");
         node.config.join = std::fs::read_to_string(&path).map_err(unknown)?.lines().map(str::to_owned).collect();
         return Ok(());
     }
     let (sender, invited) = oneshot::channel();
-    node.services
-        .add(NewcomerServer::new(Waiting { name: node.config.name.clone(), sender: Mutex::new(Some(sender)) }));
+    node.services.add(NewcomerServer::new(InvitationListener {
+        name: node.config.name.clone(),
+        sender: Mutex::new(Some(sender)),
+    }));
     node.waits_for(&format!(
         "add_data_node to add {}, since --join names no cluster",
         node.addresses.cluster_advertised
     ));
-    let invitation = invited.await.map_err(Failure::failed)?;
+    let invitation = invited.await.map_err(CommandFailure::failed)?;
     // The file is read only beside an identity, which is written later. So a torn one is never used.
     let save = || {
         let mut file = std::fs::File::create(&path)?;
         writeln!(file, "{}", invitation.access_nodes.join("\n"))?;
         file.sync_all()?;
-        std::fs::File::open(node.folder.path())?.sync_all()
+        std::fs::File::open(node.directory.path())?.sync_all()
     };
-    save().map_err(|error| Failure::path("write", &path, &error))?;
+    save().map_err(|error| CommandFailure::path("write", &path, &error))?;
     (node.config.name, node.config.join) = (invitation.name, invitation.access_nodes);
     Ok(())
 }
 
-struct Waiting {
+struct InvitationListener {
     /// The name from the configuration; empty for any.
     name: String,
     sender: Mutex<Option<oneshot::Sender<wire::Invitation>>>,
 }
 
 #[tonic::async_trait]
-impl Newcomer for Waiting {
+impl Newcomer for InvitationListener {
     async fn invite(&self, request: Request<wire::Invitation>) -> Result<Response<wire::Done>, Status> {
         let invitation = request.into_inner();
         if !self.name.is_empty() && self.name != invitation.name {

@@ -6,13 +6,13 @@ use std::os::unix::fs::FileExt;
 use std::ptr::null_mut;
 use std::time::{Duration, Instant};
 
-use meridian_datanode::identity::Folder;
-use meridian_planner::{Account, end_largest};
+use meridian_datanode::identity::DataDirectory;
+use meridian_planner::{MemoryAccount, end_largest};
 use nix::unistd::{SysconfVar, sysconf};
 
-use super::folder::DataFolder;
-use crate::config::{Budgets, Config};
-use crate::failure::Failure;
+use super::data_directory::LockedDataDirectory;
+use crate::config::{NodeBudgets, NodeConfig};
+use crate::failure::CommandFailure;
 
 /// Statements are ended when less than 1 / this part of the limit is free. They need that room until they notice.
 const MARGIN_PART: usize = 8;
@@ -27,8 +27,8 @@ const RELEASE_WAIT: Duration = Duration::from_secs(2);
 const WARNING_PAUSE: Duration = Duration::from_secs(60);
 
 /// Derives the node's budgets, and logs their sum.
-pub fn budgets(config: &Config, folder: &DataFolder) -> Budgets {
-    let shard_count = if config.role.has_data() { shard_count(config, folder) } else { 0 };
+pub fn budgets(config: &NodeConfig, directory: &LockedDataDirectory) -> NodeBudgets {
+    let shard_count = if config.role.has_data() { shard_count(config, directory) } else { 0 };
     let (limit, budgets) = (config.memory.limit, config.memory.budgets(config.role.has_access(), shard_count));
     tracing::info!(
         statements_mib = budgets.statements >> 20,
@@ -37,7 +37,7 @@ pub fn budgets(config: &Config, folder: &DataFolder) -> Budgets {
         shards = shard_count,
         memtable_mib = budgets.memtable >> 20,
         scans_mib = budgets.scans >> 20,
-        deletions_mib = budgets.deletions >> 20,
+        deletions_mib = budgets.tombstones >> 20,
         rewrites_mib = budgets.rewrites >> 20,
         page_cache_mib = budgets.page_cache >> 20,
         "memory budgets add up to {} MiB of {} MiB ({})",
@@ -55,9 +55,10 @@ pub fn budgets(config: &Config, folder: &DataFolder) -> Budgets {
 }
 
 /// A directory that was used before keeps its number of shards. One that cannot be read fails the start later.
-fn shard_count(config: &Config, folder: &DataFolder) -> usize {
-    let used = Some(folder.data()).filter(|data| data.exists());
-    let identity = used.and_then(|data| Folder::lock(&data).and_then(|folder| folder.read()).ok().flatten());
+fn shard_count(config: &NodeConfig, directory: &LockedDataDirectory) -> usize {
+    let used = Some(directory.data()).filter(|data| data.exists());
+    let identity =
+        used.and_then(|data| DataDirectory::lock(&data).and_then(|directory| directory.read()).ok().flatten());
     match identity.map_or(config.shards, |identity| identity.shards) {
         0 => std::thread::available_parallelism().map_or(1, usize::from),
         shards => usize::from(shards),
@@ -66,21 +67,21 @@ fn shard_count(config: &Config, folder: &DataFolder) -> usize {
 
 /// Starts the guard, which runs until the process ends. It has a thread of its own, since statements may block all
 /// others.
-pub fn start_guard(limit_bytes: usize) -> Result<(), Failure> {
+pub fn start_guard(limit_bytes: usize) -> Result<(), CommandFailure> {
     let Ok(sizes) = File::open("/proc/self/statm") else {
         tracing::warn!("the node's memory is not watched: /proc/self/statm cannot be read");
         return Ok(());
     };
     let guard = Guard { sizes, bytes_max: limit_bytes - limit_bytes / MARGIN_PART, ended: Vec::new(), warned: None };
     let started = std::thread::Builder::new().name("memory".to_owned()).spawn(move || guard.run());
-    started.map(drop).map_err(|error| Failure::failed(format!("could not start: {error}")))
+    started.map(drop).map_err(|error| CommandFailure::failed(format!("could not start: {error}")))
 }
 
 struct Guard {
     sizes: File,
     bytes_max: usize,
     /// Accounts of the statements that were ended lately, with the time.
-    ended: Vec<(Account, Instant)>,
+    ended: Vec<(MemoryAccount, Instant)>,
     warned: Option<Instant>,
 }
 

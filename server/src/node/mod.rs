@@ -3,14 +3,14 @@
 
 mod handshakes;
 mod grpc;
-mod heard;
+mod first_heartbeats;
 mod zone;
 mod security;
 mod access;
 mod client_port;
 mod cluster_version;
 mod data;
-mod folder;
+mod data_directory;
 mod invitation;
 mod memory;
 mod ports;
@@ -23,22 +23,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::OptionFuture;
-use meridian_cluster::{Channels, Cluster, MetaClient};
-use meridian_planner::gateway::pg::{Admission, WaitingRoom};
+use meridian_cluster::{ChannelPool, Cluster, MetaClient};
+use meridian_planner::gateway::pg::{LoginChecks, WaitingRoom};
 use serde_json::json;
 use tokio::sync::RwLock;
 
-use crate::admin::{Admin, Console, Health, Phase, Process, Sources};
-use crate::config::{Budgets, Config};
-use crate::failure::Failure;
-use crate::signals::Stop;
-use crate::version::{BUILD_NOTICE, Version};
-use access::Access;
+use crate::admin::{AdminServer, ConsoleAddress, MetricSources, ProcessHealth, ProcessMonitor, ProcessPhase};
+use crate::config::{NodeBudgets, NodeConfig};
+use crate::failure::CommandFailure;
+use crate::signals::StopSignals;
+use crate::version::{BUILD_NOTICE, BinaryVersion};
+use access::AccessRole;
 use client_port::ClientPort;
-use folder::DataFolder;
-use grpc::{Grpc, Services};
+use data_directory::LockedDataDirectory;
+use grpc::{ClusterPortServer, ServiceRouter};
 use meridian_datanode::{DataNode, RecoveryService};
-use ports::{Ports, local_address};
+use ports::{NodeListeners, local_address};
 
 /// Stack of every thread. Syntax trees are copied recursively: 1,024 nested queries x 64 KiB = 64 MiB.
 /// Unused stack takes no memory.
@@ -62,16 +62,16 @@ struct Addresses {
 
 /// The parts of a running node. They are added while it starts.
 struct Node {
-    config: Config,
-    budgets: Budgets,
+    config: NodeConfig,
+    budgets: NodeBudgets,
     addresses: Addresses,
-    folder: DataFolder,
-    channels: Channels,
-    services: Services,
-    health: Health,
-    sources: Sources,
-    grpc: Option<Grpc>,
-    access: Option<Access>,
+    directory: LockedDataDirectory,
+    channels: ChannelPool,
+    services: ServiceRouter,
+    health: ProcessHealth,
+    sources: MetricSources,
+    grpc: Option<ClusterPortServer>,
+    access: Option<AccessRole>,
     /// Set for data nodes only.
     recovery: Option<RecoveryService>,
     /// The data node, shared with the figures.
@@ -79,53 +79,53 @@ struct Node {
 }
 
 /// Why a node has ended, other than by a failure.
-enum End {
+enum NodeExit {
     Stopped,
     /// A recovery has changed the node's fence, which takes effect at a start.
     Restart,
 }
 
 /// Runs a node until it is stopped.
-pub fn run(config: Config, json: bool) -> Result<(), Failure> {
+pub fn run(config: NodeConfig, json: bool) -> Result<(), CommandFailure> {
     security::confine();
-    let channels = Channels::with_credentials(security::credentials(&config)?);
+    let channels = ChannelPool::with_credentials(security::credentials(&config)?);
     let admission = config.role.has_access().then(|| security::admission(&config)).transpose()?;
     if config.role.has_data() && config.event_loop == meridian_datanode::LoopChoice::IoUring {
-        meridian_datanode::probe_io_uring().map_err(Failure::failed)?;
+        meridian_datanode::probe_io_uring().map_err(CommandFailure::failed)?;
     }
     // The ports are bound before the directory is opened: a start that fails here leaves the directory unchanged.
-    let ports = Ports::bind(&config)?;
-    let folder = DataFolder::open(&config.data_dir)?;
-    folder.check(config.role)?;
-    cluster_version::check(folder.path())?;
+    let ports = NodeListeners::bind(&config)?;
+    let directory = LockedDataDirectory::open(&config.data_dir)?;
+    directory.check(config.role)?;
+    cluster_version::check(directory.path())?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .thread_name("meridian")
         .thread_stack_size(STACK_BYTES)
         .thread_keep_alive(IDLE_THREAD_TIME)
-        .on_thread_start(scheduling::take_short_turns)
+        .on_thread_start(scheduling::request_short_time_slices)
         .enable_all()
         .build()
-        .map_err(|error| Failure::failed(format!("could not start: {error}")))?;
+        .map_err(|error| CommandFailure::failed(format!("could not start: {error}")))?;
     memory::start_guard(config.memory.limit.bytes)?;
-    let recovery = config.role.has_data().then(|| recovery::open(&folder, config.role)).transpose()?;
-    let node = Node { recovery, ..Node::new(config, Addresses::of(&ports)?, folder, channels) };
+    let recovery = config.role.has_data().then(|| recovery::open(&directory, config.role)).transpose()?;
+    let node = Node { recovery, ..Node::new(config, Addresses::of(&ports)?, directory, channels) };
     let result = runtime.block_on(run_until_stopped(node, ports, admission, json));
     runtime.shutdown_timeout(RUNTIME_END_TIMEOUT);
     match result? {
-        End::Stopped => Ok(()),
-        End::Restart => Err(recovery::restart()),
+        NodeExit::Stopped => Ok(()),
+        NodeExit::Restart => Err(recovery::restart()),
     }
 }
 
 async fn run_until_stopped(
     mut node: Node,
-    ports: Ports,
-    admission: Option<Admission>,
+    ports: NodeListeners,
+    admission: Option<LoginChecks>,
     json: bool,
-) -> Result<End, Failure> {
-    let mut stop = Stop::listen()?;
+) -> Result<NodeExit, CommandFailure> {
+    let mut stop = StopSignals::listen()?;
     let mut fenced = std::pin::pin!(recovery::fence_changed(node.recovery.clone()));
-    tracing::info!(version = %Version::current(), role = node.config.role.name(), notice = BUILD_NOTICE, "starting");
+    tracing::info!(version = %BinaryVersion::current(), role = node.config.role.name(), notice = BUILD_NOTICE, "starting");
     time_zones::load();
     if json {
         node.announce()?;
@@ -133,8 +133,8 @@ async fn run_until_stopped(
     let started = tokio::select! {
         started = node.start(ports, admission) => started,
         // A stop during the start shuts down the parts that are already running.
-        () = stop.next() => return node.drain(stop, false).await.map(|()| End::Stopped),
-        () = &mut fenced => return node.drain(stop, false).await.map(|()| End::Restart),
+        () = stop.next() => return node.drain(stop, false).await.map(|()| NodeExit::Stopped),
+        () = &mut fenced => return node.drain(stop, false).await.map(|()| NodeExit::Restart),
     };
     if let Err(failure) = started {
         node.shutdown().await;
@@ -148,16 +148,16 @@ async fn run_until_stopped(
         node.greet()?;
     }
     let end = tokio::select! {
-        () = stop.next() => Ok(End::Stopped),
-        () = fenced => Ok(End::Restart),
+        () = stop.next() => Ok(NodeExit::Stopped),
+        () = fenced => Ok(NodeExit::Restart),
         failure = node.failed() => Err(failure),
     };
-    node.drain(stop, matches!(end, Ok(End::Stopped))).await?;
+    node.drain(stop, matches!(end, Ok(NodeExit::Stopped))).await?;
     end
 }
 
 impl Addresses {
-    fn of(ports: &Ports) -> Result<Self, Failure> {
+    fn of(ports: &NodeListeners) -> Result<Self, CommandFailure> {
         let sql = ports.sql.as_ref().map(local_address).transpose()?.map(|address| address.to_string());
         let grpc = ports.grpc.as_ref().map(|port| local_address(&port.listener)).transpose()?;
         let cluster = local_address(&ports.cluster)?.to_string();
@@ -173,23 +173,29 @@ impl Addresses {
 }
 
 impl Node {
-    fn new(config: Config, mut addresses: Addresses, folder: DataFolder, channels: Channels) -> Self {
+    fn new(
+        config: NodeConfig,
+        mut addresses: Addresses,
+        directory: LockedDataDirectory,
+        channels: ChannelPool,
+    ) -> Self {
         if let Some(advertised) = &config.cluster_advertise {
             addresses.cluster_advertised.clone_from(advertised);
         }
         if let (Some(_), Some(advertised)) = (&addresses.sql, &config.sql_advertise) {
             addresses.sql_advertised = Some(advertised.clone());
         }
-        let (process, data) = (Process::new(folder.path().to_owned(), security::certificates(&config)), Arc::default());
+        let (process, data) =
+            (ProcessMonitor::new(directory.path().to_owned(), security::certificates(&config)), Arc::default());
         Self {
-            budgets: memory::budgets(&config, &folder),
+            budgets: memory::budgets(&config, &directory),
             config,
             addresses,
-            folder,
-            services: Services::new(Arc::clone(channels.own_nodes())),
+            directory,
+            services: ServiceRouter::new(Arc::clone(channels.own_nodes())),
             channels,
-            health: Health::default(),
-            sources: Sources::new(process, Arc::clone(&data)),
+            health: ProcessHealth::default(),
+            sources: MetricSources::new(process, Arc::clone(&data)),
             grpc: None,
             access: None,
             recovery: None,
@@ -198,15 +204,16 @@ impl Node {
     }
 
     /// Starts the roles. The access node's member comes first, since the data node joins through it.
-    async fn start(&mut self, ports: Ports, admission: Option<Admission>) -> Result<(), Failure> {
+    async fn start(&mut self, ports: NodeListeners, admission: Option<LoginChecks>) -> Result<(), CommandFailure> {
         if let Some(recovery) = &self.recovery {
             self.services.add(recovery.server());
         }
         let local = self.channels.listen_local(&self.addresses.cluster_advertised);
-        self.grpc = Some(Grpc::start(ports.cluster, local, self.services.clone(), self.channels.credentials())?);
+        self.grpc =
+            Some(ClusterPortServer::start(ports.cluster, local, self.services.clone(), self.channels.credentials())?);
         let meta = MetaClient::new(self.channels.clone(), Vec::new());
         let (name, role, console) = (self.config.name.clone(), self.config.role.name(), self.console());
-        let admin = Admin {
+        let admin = AdminServer {
             health: self.health.clone(),
             meta: meta.clone(),
             sources: self.sources.clone(),
@@ -219,13 +226,13 @@ impl Node {
         tokio::spawn(security::certificates(&self.config).warn_of_ends());
         crate::admin::start(ports.admin, admin)?;
         let calls = ports.grpc.map(ClientPort::open).transpose();
-        let calls = calls.map_err(|error| Failure::failed(format!("could not listen for gRPC: {error}")))?;
+        let calls = calls.map_err(|error| CommandFailure::failed(format!("could not listen for gRPC: {error}")))?;
         let waiting_room =
             ports.sql.zip(admission).map(|(sql, admission)| self.open_waiting_room(sql, admission)).transpose()?;
 
         recovery::pass_fence(self).await?;
         if self.config.role.has_access() {
-            self.access = Some(Access::start(self).await?);
+            self.access = Some(AccessRole::start(self).await?);
         } else if self.config.join.is_empty() {
             invitation::learn_cluster(self).await?;
         }
@@ -234,33 +241,37 @@ impl Node {
         self.sources.set_cluster(cluster.clone());
         let catalog = cluster.catalog.clone();
         if self.config.role.has_data() {
-            self.health.set(Phase::Starting("waiting for the data node to open its shards".to_owned()));
+            self.health.set(ProcessPhase::Starting("waiting for the data node to open its shards".to_owned()));
             let data = data::start(self, cluster.clone()).await?;
             self.services.add(data.service());
             self.services.add(data.replication_service());
             self.services.add(data.archive_service(self.config.locations.clone()));
-            self.services.add(data.images_service(self.config.locations.clone()));
+            self.services.add(data.chunk_backup_service(self.config.locations.clone()));
             self.channels.set_data_node(&self.addresses.cluster_advertised, data.local());
             self.health.watch_data(data.trouble());
             *self.data.write().await = Some(data);
         }
         if let (Some(access), Some(waiting_room), Some(calls)) = (&mut self.access, waiting_room, calls) {
-            self.health.set(Phase::Starting("SQL to open".to_owned()));
-            let resources = (self.budgets, self.folder.temporary_files()?);
+            self.health.set(ProcessPhase::Starting("SQL to open".to_owned()));
+            let resources = (self.budgets, self.directory.temporary_files()?);
             access.open_sql(&self.config, &self.services, cluster, waiting_room, calls, resources).await?;
             access.set_figures(&self.sources);
         }
         // A node that the cluster has rejected must not take that cluster's version.
-        let folder = self.folder.path();
-        tokio::spawn(cluster_version::follow(folder.to_owned(), cluster_version::check(folder)?, catalog));
-        self.health.set(Phase::Serving);
+        let directory = self.directory.path();
+        tokio::spawn(cluster_version::follow(directory.to_owned(), cluster_version::check(directory)?, catalog));
+        self.health.set(ProcessPhase::Serving);
         Ok(())
     }
 
     /// Opens the SQL port before the gateway runs. Its clients get the same reason as a probe does.
-    fn open_waiting_room(&self, listener: std::net::TcpListener, admission: Admission) -> Result<WaitingRoom, Failure> {
+    fn open_waiting_room(
+        &self,
+        listener: std::net::TcpListener,
+        admission: LoginChecks,
+    ) -> Result<WaitingRoom, CommandFailure> {
         let listener = tokio::net::TcpListener::from_std(listener)
-            .map_err(|error| Failure::failed(format!("could not listen for SQL: {error}")))?;
+            .map_err(|error| CommandFailure::failed(format!("could not listen for SQL: {error}")))?;
         let health = self.health.clone();
         // A client may have entered the room just before the node became ready.
         let is_ready = || "the node has just become ready: connect again".to_owned();
@@ -275,9 +286,9 @@ impl Node {
         own.into_iter().chain(self.config.join.iter().filter(|_| !is_alone).cloned()).collect()
     }
 
-    fn console(&self) -> Option<Console> {
+    fn console(&self) -> Option<ConsoleAddress> {
         let has_tls = self.config.certs.is_some() || self.config.sql_certificate.is_some();
-        Some(Console { address: self.addresses.grpc.as_ref()?.parse().ok()?, has_tls })
+        Some(ConsoleAddress { address: self.addresses.grpc.as_ref()?.parse().ok()?, has_tls })
     }
 
     fn console_url(&self) -> Option<String> {
@@ -294,11 +305,11 @@ impl Node {
 
     fn waits_for(&self, what: &str) {
         tracing::info!("waiting for {what}");
-        self.health.set(Phase::Starting(format!("waiting for {what}")));
+        self.health.set(ProcessPhase::Starting(format!("waiting for {what}")));
     }
 
     /// Waits until a part of the node cannot continue.
-    async fn failed(&self) -> Failure {
+    async fn failed(&self) -> CommandFailure {
         let access = async {
             match &self.access {
                 Some(access) => access.failed().await,
@@ -309,7 +320,7 @@ impl Node {
         let data = self.data.read().await.as_ref().map(DataNode::failed);
         let data = async {
             match data {
-                Some(data) => Failure::failed(format!("the data node cannot go on: {}", data.await)),
+                Some(data) => CommandFailure::failed(format!("the data node cannot go on: {}", data.await)),
                 None => std::future::pending().await,
             }
         };
@@ -326,10 +337,10 @@ impl Node {
         }
     }
 
-    async fn drain(mut self, stop: Stop, is_orderly: bool) -> Result<(), Failure> {
+    async fn drain(mut self, stop: StopSignals, is_orderly: bool) -> Result<(), CommandFailure> {
         tracing::info!("draining; a second signal ends the process at once");
         stop.exit_on_next();
-        self.health.set(Phase::Draining);
+        self.health.set(ProcessPhase::Draining);
         if is_orderly {
             self.hand_over().await;
         }
@@ -344,7 +355,7 @@ impl Node {
         {
             let data = self.data.read().await;
             let (access, data) =
-                (self.access.as_ref().map(Access::begin_stop), data.as_ref().map(DataNode::begin_stop));
+                (self.access.as_ref().map(AccessRole::begin_stop), data.as_ref().map(DataNode::begin_stop));
             tokio::join!(OptionFuture::from(access), OptionFuture::from(data));
         }
         if let Some(access) = &mut self.access {
@@ -378,7 +389,7 @@ impl Node {
     }
 
     /// Prints one line of JSON for the program that started the process.
-    fn announce(&self) -> Result<(), Failure> {
+    fn announce(&self) -> Result<(), CommandFailure> {
         let line = json!({
             "role": self.config.role.name(),
             "process": std::process::id(),
@@ -393,10 +404,10 @@ impl Node {
     }
 
     /// Prints the essentials for a person who typed `meridian start`.
-    fn greet(&self) -> Result<(), Failure> {
-        let Version { number, .. } = Version::current();
-        let folder = self.config.data_dir.display();
-        let mut text = format!("Meridian {number} is running: {}. Data is in {folder}.\n", self.roles());
+    fn greet(&self) -> Result<(), CommandFailure> {
+        let BinaryVersion { number, .. } = BinaryVersion::current();
+        let directory = self.config.data_dir.display();
+        let mut text = format!("Meridian {number} is running: {}. Data is in {directory}.\n", self.roles());
         if let Some(address) = &self.addresses.sql {
             let (host, port) = address.rsplit_once(':').unwrap_or((address, "5433"));
             let who = security::who_may_connect(&self.config);
@@ -430,11 +441,11 @@ impl Node {
 }
 
 /// Prints to stdout. A closed pipe is no reason to end the node.
-fn print(text: &str) -> Result<(), Failure> {
+fn print(text: &str) -> Result<(), CommandFailure> {
     let mut stdout = std::io::stdout().lock();
     match stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
         Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
-            Err(Failure::failed(format!("could not write to stdout: {error}")))
+            Err(CommandFailure::failed(format!("could not write to stdout: {error}")))
         }
         _ => Ok(()),
     }

@@ -4,10 +4,10 @@
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 
 use super::client_port::{ClientPort, ask_for};
-use crate::config::Config;
-use crate::failure::Failure;
+use crate::config::NodeConfig;
+use crate::failure::CommandFailure;
 
-pub struct Ports {
+pub struct NodeListeners {
     /// Set for access nodes only.
     pub sql: Option<TcpListener>,
     pub grpc: Option<ClientPort>,
@@ -15,29 +15,29 @@ pub struct Ports {
     pub admin: TcpListener,
 }
 
-impl Ports {
-    pub fn bind(config: &Config) -> Result<Self, Failure> {
+impl NodeListeners {
+    pub fn bind(config: &NodeConfig) -> Result<Self, CommandFailure> {
         let sql = config.role.has_access().then(|| bind("sql.listen", &config.sql_listen)).transpose()?;
         let cluster = bind("cluster.listen", &config.cluster_listen)?;
         let admin = bind("admin.listen", &config.admin_listen)?;
         // The gRPC port comes last, so that its default takes no port that is configured.
         let grpc = sql.as_ref().map(|sql| match &config.grpc_listen {
             Some(address) => bind("grpc.listen", address).map(ClientPort::configured),
-            None => ClientPort::by_default(sql).map_err(|error| refusal("grpc.listen", "127.0.0.1:0", &error)),
+            None => ClientPort::by_default(sql).map_err(|error| bind_failure("grpc.listen", "127.0.0.1:0", &error)),
         });
         Ok(Self { grpc: grpc.transpose()?, sql, cluster, admin })
     }
 }
 
 /// The address of a bound listener.
-pub fn local_address(listener: &TcpListener) -> Result<SocketAddr, Failure> {
-    listener.local_addr().map_err(|error| Failure::failed(format!("could not read an own address: {error}")))
+pub fn local_address(listener: &TcpListener) -> Result<SocketAddr, CommandFailure> {
+    listener.local_addr().map_err(|error| CommandFailure::failed(format!("could not read an own address: {error}")))
 }
 
-fn bind(key: &str, address: &str) -> Result<TcpListener, Failure> {
+fn bind(key: &str, address: &str) -> Result<TcpListener, CommandFailure> {
     let candidates: Vec<SocketAddr> = address
         .to_socket_addrs()
-        .map_err(|error| Failure::failed(format!("could not resolve {address} (`{key}`): {error}")))?
+        .map_err(|error| CommandFailure::failed(format!("could not resolve {address} (`{key}`): {error}")))?
         .collect();
     // `bind` sets SO_REUSEADDR, so a restart need not wait for old connections of the previous process.
     let mut bound = TcpListener::bind(candidates.as_slice());
@@ -46,16 +46,16 @@ fn bind(key: &str, address: &str) -> Result<TcpListener, Failure> {
     if is_taken && key != "grpc.listen" && ask_for(candidates[0].port()).is_ok() {
         bound = TcpListener::bind(candidates.as_slice());
     }
-    let listener = bound.map_err(|error| refusal(key, address, &error))?;
+    let listener = bound.map_err(|error| bind_failure(key, address, &error))?;
     listener
         .set_nonblocking(true)
-        .map_err(|error| Failure::failed(format!("could not listen on {address} (`{key}`): {error}")))?;
+        .map_err(|error| CommandFailure::failed(format!("could not listen on {address} (`{key}`): {error}")))?;
     Ok(listener)
 }
 
-fn refusal(key: &str, address: &str, error: &std::io::Error) -> Failure {
+fn bind_failure(key: &str, address: &str, error: &std::io::Error) -> CommandFailure {
     let port = address.rsplit(':').next().unwrap_or_default();
-    Failure::failed(match error.kind() {
+    CommandFailure::failed(match error.kind() {
         std::io::ErrorKind::AddrInUse => format!(
             "port {port} is in use by another process: could not listen on {address}; \
              choose another one with --{} or `{key}`",

@@ -12,21 +12,21 @@ use meridian_proto::catalog::NodeRole;
 use meridian_proto::wire;
 
 use super::Node;
-use super::access::Access;
-use super::folder::DataFolder;
-use crate::config::Role;
-use crate::failure::Failure;
+use super::access::AccessRole;
+use super::data_directory::LockedDataDirectory;
+use crate::config::ProcessRole;
+use crate::failure::CommandFailure;
 
 /// Longest wait for the answer of one access node.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Pause between two rounds of questions.
-const ASK_AGAIN: Duration = Duration::from_millis(100);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Reads the directory's fence. Behind a new one, a process with both roles loses its access node.
-pub fn open(folder: &DataFolder, role: Role) -> Result<RecoveryService, Failure> {
-    let leave_group = |generation| folder.set_member_aside(generation).map_err(|failure| failure.to_string());
-    RecoveryService::open(&folder.data(), role.has_access(), leave_group).map_err(Failure::failed)
+pub fn open(directory: &LockedDataDirectory, role: ProcessRole) -> Result<RecoveryService, CommandFailure> {
+    let leave_group = |generation| directory.set_member_aside(generation).map_err(|failure| failure.to_string());
+    RecoveryService::open(&directory.data(), role.has_access(), leave_group).map_err(CommandFailure::failed)
 }
 
 /// Waits until the process must start again. One without a data node never must.
@@ -42,7 +42,7 @@ pub fn is_recovered(node: &Node) -> bool {
 }
 
 /// Returns when the node may start its roles, and sets the access nodes that it joins.
-pub async fn pass_fence(node: &mut Node) -> Result<(), Failure> {
+pub async fn pass_fence(node: &mut Node) -> Result<(), CommandFailure> {
     let Some(recovery) = node.recovery.clone() else { return Ok(()) };
     let fence = recovery.fence_at_start();
     if fence.is_waiting() {
@@ -50,7 +50,7 @@ pub async fn pass_fence(node: &mut Node) -> Result<(), Failure> {
     }
     let Some(group) = &fence.group else { return Ok(()) };
     // An access node of the directory is of the new group, and knows the others.
-    if node.folder.has_access_node()? {
+    if node.directory.has_access_node()? {
         return Ok(());
     }
     node.waits_for(&format!("the recovered meta group, which was founded at {}", group.address));
@@ -65,15 +65,15 @@ pub async fn pass_fence(node: &mut Node) -> Result<(), Failure> {
             node.config.join = addresses;
             return Ok(());
         }
-        tokio::time::sleep(ASK_AGAIN).await;
+        tokio::time::sleep(RETRY_PAUSE).await;
     }
 }
 
 /// Returns only with a failure. An access node of the process joins nobody, but may found the new group.
-async fn wait_behind_fence(node: &mut Node) -> Result<(), Failure> {
+async fn wait_behind_fence(node: &mut Node) -> Result<(), CommandFailure> {
     if node.config.role.has_access() {
         node.config.join.clear();
-        node.access = Some(Access::start(node).await?);
+        node.access = Some(AccessRole::start(node).await?);
     }
     node.waits_for("`meridian cluster recover` to finish; repeat it if it was interrupted");
     Err(node.failed().await)
@@ -90,10 +90,12 @@ async fn group_at(meta: &MetaClient, address: &str, cluster_id: &str, version: u
 }
 
 /// Replaces the process by a new start of its program, under the same process id. Returns only if that fails.
-pub fn restart() -> Failure {
+pub fn restart() -> CommandFailure {
     let error = match std::env::current_exe() {
         Ok(program) => std::process::Command::new(program).args(std::env::args_os().skip(1)).exec(),
         Err(error) => error,
     };
-    Failure::failed(format!("the recovery needs a new start of this node, which has failed: {error}; start it again"))
+    CommandFailure::failed(format!(
+        "the recovery needs a new start of this node, which has failed: {error}; start it again"
+    ))
 }

@@ -23,7 +23,7 @@ struct Attributes {
 
 /// Asks for short time slices for this thread. Kernels before 6.12 ignore the request. If it is refused, only the
 /// latency under load is higher.
-pub fn take_short_turns() {
+pub fn request_short_time_slices() {
     let size = mem::size_of::<Attributes>() as u32;
     let mut attributes =
         Attributes { size, policy: 0, flags: 0, nice: 0, priority: 0, runtime: 0, deadline: 0, period: 0 };

@@ -4,18 +4,18 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
-use meridian_cluster::credentials::{CertificateFiles, Credentials};
-use meridian_cluster::subject::Holder;
-use meridian_planner::gateway::pg::{Admission, AdmissionOptions, DefaultRules};
+use meridian_cluster::credentials::{CertificateFiles, TlsCredentials};
+use meridian_cluster::subject::SubjectKind;
+use meridian_planner::gateway::pg::{AdmissionOptions, DefaultRules, LoginChecks};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::stat::{Mode, umask};
 use nix::unistd::geteuid;
 use tracing::warn;
 
 use crate::authority::VERIFIER_FILE;
-use crate::certificates::Certificates;
-use crate::config::{Config, Role};
-use crate::failure::Failure;
+use crate::certificates::NodeCertificates;
+use crate::config::{NodeConfig, ProcessRole};
+use crate::failure::CommandFailure;
 
 /// Keeps the node's files and memory from other users, and allows as many sockets as the system does.
 pub fn confine() {
@@ -27,34 +27,34 @@ pub fn confine() {
 }
 
 /// All certificates that the configuration names.
-pub fn certificates(config: &Config) -> Certificates {
+pub fn certificates(config: &NodeConfig) -> NodeCertificates {
     let own = config.certs.as_deref().map(CertificateFiles::of_node);
     let own = own.into_iter().flat_map(|files| [("node", files.certificate), ("authority", files.authority)]);
     let of_sql = [("sql", &config.sql_certificate), ("client_authority", &config.sql_client_ca)];
     let of_sql = of_sql.into_iter().filter(|_| config.role.has_access());
-    Certificates(own.chain(of_sql.filter_map(|(purpose, path)| Some((purpose, path.clone()?)))).collect())
+    NodeCertificates(own.chain(of_sql.filter_map(|(purpose, path)| Some((purpose, path.clone()?)))).collect())
 }
 
 /// The node's certificate, which must be for its role.
-pub fn credentials(config: &Config) -> Result<Option<Arc<Credentials>>, Failure> {
-    let Some(folder) = &config.certs else { return Ok(None) };
-    let credentials = Credentials::open(CertificateFiles::of_node(folder));
+pub fn credentials(config: &NodeConfig) -> Result<Option<Arc<TlsCredentials>>, CommandFailure> {
+    let Some(directory) = &config.certs else { return Ok(None) };
+    let credentials = TlsCredentials::open(CertificateFiles::of_node(directory));
     let credentials = credentials.map_err(|reason| certificates(config).failure(reason))?;
     let subject = credentials.subject();
-    match (subject.holder, config.role) {
-        (Holder::All, _) | (Holder::Access, Role::Access) | (Holder::Data, Role::Data) => {
+    match (subject.kind, config.role) {
+        (SubjectKind::All, _) | (SubjectKind::Access, ProcessRole::Access) | (SubjectKind::Data, ProcessRole::Data) => {
             Ok(Some(Arc::new(credentials)))
         }
-        _ => Err(Failure::usage(format!(
+        _ => Err(CommandFailure::usage(format!(
             "{} has the certificate of {subject}, but this process has the role {}",
-            folder.display(),
+            directory.display(),
             config.role.name()
         ))),
     }
 }
 
 /// The checks of clients. The node's own certificate and authority serve them unless `sql` names others.
-pub fn admission(config: &Config) -> Result<Admission, Failure> {
+pub fn admission(config: &NodeConfig) -> Result<LoginChecks, CommandFailure> {
     let mut options = AdmissionOptions {
         certificate: config.sql_certificate.clone(),
         key: config.sql_key.clone(),
@@ -74,26 +74,29 @@ pub fn admission(config: &Config) -> Result<Admission, Failure> {
         }
         options.client_authority.get_or_insert(own.authority);
     }
-    Admission::load(options).map_err(|reason| certificates(config).failure(reason))
+    LoginChecks::load(options).map_err(|reason| certificates(config).failure(reason))
 }
 
 /// The verifier of the superuser's first password: that of `meridian cert setup`, or else of `sql.password_file`.
-pub fn first_verifier(config: &Config) -> Result<Option<String>, Failure> {
-    let read = |file: &Path| std::fs::read_to_string(file).map_err(|error| Failure::path("read", file, &error));
-    if let Some(file) = config.certs.as_ref().map(|folder| folder.join(VERIFIER_FILE)).filter(|file| file.exists()) {
+pub fn first_verifier(config: &NodeConfig) -> Result<Option<String>, CommandFailure> {
+    let read = |file: &Path| std::fs::read_to_string(file).map_err(|error| CommandFailure::path("read", file, &error));
+    if let Some(file) =
+        config.certs.as_ref().map(|directory| directory.join(VERIFIER_FILE)).filter(|file| file.exists())
+    {
         return Ok(Some(read(&file)?.trim().to_owned()));
     }
     let Some(file) = &config.password_file else { return Ok(None) };
     match read(file)?.lines().next().filter(|password| !password.is_empty()) {
         Some(password) => Ok(Some(meridian_planner::default_verifier(password))),
-        None => {
-            Err(Failure::usage(format!("{} (`sql.password_file`) has no password in its first line", file.display())))
-        }
+        None => Err(CommandFailure::usage(format!(
+            "{} (`sql.password_file`) has no password in its first line",
+            file.display()
+        ))),
     }
 }
 
 /// A sentence for the greeting about who may connect.
-pub fn who_may_connect(config: &Config) -> String {
+pub fn who_may_connect(config: &NodeConfig) -> String {
     match (&config.access_rules, &config.certs) {
         (Some(rules), _) => format!("{} says who may connect", rules.display()),
         (None, Some(_)) => "every client needs TLS, and a password or a certificate".to_owned(),
@@ -103,7 +106,7 @@ pub fn who_may_connect(config: &Config) -> String {
 }
 
 /// Warns of risks that earlier releases allowed, and that therefore do not stop a start.
-pub fn warn_of_risks(config: &Config, cluster_address: &str) {
+pub fn warn_of_risks(config: &NodeConfig, cluster_address: &str) {
     if geteuid().is_root() {
         warn!("this node runs as root; give it a user of its own");
     }

@@ -4,12 +4,12 @@ use std::fmt;
 
 /// Rows of text under a header.
 #[derive(Debug)]
-pub struct Table {
+pub struct TextTable {
     header: Vec<String>,
     rows: Vec<Vec<String>>,
 }
 
-impl Table {
+impl TextTable {
     pub fn new<S: AsRef<str>>(header: &[S]) -> Self {
         Self { header: header.iter().map(|name| name.as_ref().to_owned()).collect(), rows: Vec::new() }
     }
@@ -31,7 +31,7 @@ impl Table {
     }
 }
 
-impl fmt::Display for Table {
+impl fmt::Display for TextTable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let columns: Vec<(usize, bool)> =
             (0..self.header.len()).map(|column| (self.width(column), self.is_numeric(column))).collect();
@@ -54,7 +54,7 @@ mod tests {
 
     #[test]
     fn columns_align_with_numbers_on_the_right() {
-        let mut table = Table::new(&["name", "rows"]);
+        let mut table = TextTable::new(&["name", "rows"]);
         table.push(vec!["a".into(), "5".into()]);
         table.push(vec!["longer".into(), "12.5".into()]);
         assert_eq!(table.to_string(), " name   | rows\n--------+------\n a      |    5\n longer | 12.5\n");

@@ -2,7 +2,7 @@
 
 use nix::sys::signal::Signal;
 
-use crate::common::{Cluster, Node, Sql, sqlstate_of};
+use crate::common::{ServerCluster, ServerNode, SqlClient, sqlstate_of};
 
 const TEMPORARY: &str = "CREATE TEMP TABLE work (v int); INSERT INTO work VALUES (7)";
 const LASTING: &str = "CREATE TABLE work (v int); INSERT INTO work VALUES (1), (2), (3);
@@ -31,7 +31,7 @@ const CASES: &[(&[&str], &str)] = &[
     (&["BEGIN; ALTER TABLE claimed ADD COLUMN w int"], "INSERT INTO claimed VALUES (1, 1)"),
 ];
 
-async fn session(node: &Node, statements: &[&str]) -> Sql {
+async fn session(node: &ServerNode, statements: &[&str]) -> SqlClient {
     let sql = node.connect().await;
     for statement in statements {
         sql.run(statement).await;
@@ -41,7 +41,7 @@ async fn session(node: &Node, statements: &[&str]) -> Sql {
 
 #[tokio::test]
 async fn abandoned_session_ends_and_spares_permanent_tables() {
-    let mut cluster = Cluster::start(3, 1);
+    let mut cluster = ServerCluster::start(3, 1);
     cluster.wait_voters(3);
     let leader = cluster.leader();
     let (steady, paused) = (&cluster.access[leader], &cluster.access[(leader + 1) % 3]);

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::common::{Node, Sql, sqlstate_of};
+use crate::common::{ServerNode, SqlClient, sqlstate_of};
 
 /// Rules before one that trusts everybody, and whether they reject `guest` from the database `staff`.
 const RULES: &[(&str, bool)] = &[
@@ -38,13 +38,13 @@ fn replace(file: &Path, text: &str) {
     std::fs::rename(new, file).unwrap();
 }
 
-fn start(rules: &Path) -> Node {
+fn start(rules: &Path) -> ServerNode {
     replace(rules, "host all all all trust");
-    Node::start_with(&[&format!("--set=sql.access_rules={}", rules.display())])
+    ServerNode::start_with(&[&format!("--set=sql.access_rules={}", rules.display())])
 }
 
-async fn is_rejected(node: &Node) -> bool {
-    let login = Sql::try_connect_as(node.sql_port(), "guest", "staff").await;
+async fn is_rejected(node: &ServerNode) -> bool {
+    let login = SqlClient::try_connect_as(node.sql_port(), "guest", "staff").await;
     login.inspect_err(|error| assert_eq!(sqlstate_of(error), "28000")).is_err()
 }
 

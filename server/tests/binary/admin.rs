@@ -4,12 +4,12 @@ use std::process::Command;
 
 use nix::sys::signal::Signal;
 
-use crate::common::{Certs, Cluster, Node, NodeSpec, Port, binary, meridian, run};
+use crate::common::{NodeSpec, ReservedPort, ServerCluster, ServerNode, TestCerts, binary, meridian, run};
 
 #[tokio::test]
 #[ignore = "second suite: needs Prometheus"]
 async fn metrics_count_what_happened() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (v int)").await;
     sql.copy("COPY t FROM STDIN", "1\n2\n3\n").await.unwrap();
@@ -54,8 +54,8 @@ async fn metrics_count_what_happened() {
 
 #[test]
 fn certificate_expiry_is_in_log_metrics_and_status() {
-    let certs = Certs::new("setup --days 10 --node n1=127.0.0.1");
-    let node = Node::start_with(&["--certs", &certs.path("n1")]);
+    let certs = TestCerts::new("setup --days 10 --node n1=127.0.0.1");
+    let node = ServerNode::start_with(&["--certs", &certs.path("n1")]);
     assert!(node.log().contains("days_left=9"), "{}", node.log());
     assert!(node.get("/metrics").unwrap().1.contains("_expiry_timestamp_seconds{certificate=\"node\"}"));
     let status = certs.meridian(&format!("cluster status --certs certs/meridian --cluster {}", node.cluster_address()));
@@ -65,7 +65,7 @@ fn certificate_expiry_is_in_log_metrics_and_status() {
 #[test]
 #[ignore = "second suite: needs libfaketime"]
 fn future_and_version_1_certificates_are_explained() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let script = r#"
         LD_PRELOAD=$(echo /usr/lib/*/faketime/libfaketimeMT.so.1) FAKETIME=+2d "$0" cert setup --node n1=127.0.0.1
         start() { "$0" start "$@" 2>&1 || echo "exit $?"; }
@@ -74,7 +74,7 @@ fn future_and_version_1_certificates_are_explained() {
         openssl x509 -req -in old.csr -key old.key -out old.crt
         start --set sql.certificate=old.crt --set sql.key=old.key"#;
     let mut shell = Command::new("sh");
-    shell.args(["-ec", script]).arg(binary().get_program()).current_dir(&folder);
+    shell.args(["-ec", script]).arg(binary().get_program()).current_dir(&directory);
     let output = run(shell);
     assert!(output.stdout.contains("is the clock right?\nexit 1\n"), "{output:?}");
     assert!(output.stdout.contains("old.crt: it is older than version 3"), "{output:?}");
@@ -82,14 +82,14 @@ fn future_and_version_1_certificates_are_explained() {
 
 #[test]
 fn a_node_under_nohup_outlives_a_hangup_and_its_cluster_is_created_once() {
-    let folder = tempfile::tempdir().unwrap();
-    let (name, folder) = ("an1".to_owned(), folder.path().join("an1"));
-    let mut node = Node::new(NodeSpec { role: "access", name, folder, join: Vec::new(), flags: Vec::new() });
+    let directory = tempfile::tempdir().unwrap();
+    let (name, directory) = ("an1".to_owned(), directory.path().join("an1"));
+    let mut node = ServerNode::new(NodeSpec { role: "access", name, directory, join: Vec::new(), flags: Vec::new() });
     let (start, mut nohup) = (node.command(), Command::new("nohup"));
     nohup.arg(start.get_program()).args(start.get_args());
     node.run_command(nohup);
     node.signal(Signal::SIGHUP);
-    let (own, silent) = (node.cluster_address(), Port::take());
+    let (own, silent) = (node.cluster_address(), ReservedPort::take());
     let both = format!("{own},{}", silent.address());
     let init = |at: &str| meridian(&["cluster", "init", "--if-needed", "--json", "--timeout", "2", "--cluster", at]);
     assert_eq!(init(&both).code, Some(1), "the silent node may have a cluster");
@@ -100,11 +100,11 @@ fn a_node_under_nohup_outlives_a_hangup_and_its_cluster_is_created_once() {
 
 #[test]
 fn an_access_node_without_a_cluster_lives_and_is_not_ready() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut node = Node::new(NodeSpec {
+    let directory = tempfile::tempdir().unwrap();
+    let mut node = ServerNode::new(NodeSpec {
         role: "access",
         name: "an1".to_owned(),
-        folder: folder.path().join("an1"),
+        directory: directory.path().join("an1"),
         join: Vec::new(),
         flags: Vec::new(),
     });
@@ -122,12 +122,12 @@ fn an_access_node_without_a_cluster_lives_and_is_not_ready() {
 
 #[test]
 fn data_node_without_cluster_names_join_address() {
-    let folder = tempfile::tempdir().unwrap();
-    let nobody = Port::take();
-    let mut node = Node::new(NodeSpec {
+    let directory = tempfile::tempdir().unwrap();
+    let nobody = ReservedPort::take();
+    let mut node = ServerNode::new(NodeSpec {
         role: "data",
         name: "dn1".to_owned(),
-        folder: folder.path().join("dn1"),
+        directory: directory.path().join("dn1"),
         join: vec![nobody.address()],
         flags: Vec::new(),
     });
@@ -138,7 +138,7 @@ fn data_node_without_cluster_names_join_address() {
 }
 
 /// Waits until the node says that it is not ready for this reason.
-fn wait_reason(node: &Node, reason: &str) {
+fn wait_reason(node: &ServerNode, reason: &str) {
     let deadline = std::time::Instant::now() + crate::common::PATIENCE;
     loop {
         let (status, body) = node.get("/health/ready").unwrap();
@@ -152,7 +152,7 @@ fn wait_reason(node: &Node, reason: &str) {
 
 #[test]
 fn an_access_node_without_quorum_is_not_ready() {
-    let mut cluster = Cluster::start(3, 0);
+    let mut cluster = ServerCluster::start(3, 0);
     cluster.wait_voters(3);
     assert!(cluster.access[0].get("/metrics").unwrap().1.contains("meridian_has_quorum 1"));
     cluster.access[1].kill();

@@ -3,11 +3,13 @@
 use std::process::Command;
 use std::time::Duration;
 
-use meridian_cluster::{Channels, MetaClient};
-use meridian_proto::command::Command as CatalogCommand;
+use meridian_cluster::{ChannelPool, MetaClient};
+use meridian_proto::command::MetaCommand as CatalogCommand;
 use tokio::time::{Instant, sleep};
 
-use crate::common::{Cluster, Judge, Node, PATIENCE, Sql, run, run_script, sqlstate_of, until};
+use crate::common::{
+    AnswerOracle, PATIENCE, ServerCluster, ServerNode, SqlClient, run, run_script, sqlstate_of, until,
+};
 
 const QUIET: Duration = Duration::from_millis(200);
 const TABLE: &str = "CREATE TABLE m (time int NOT NULL, device text, v int);
@@ -16,7 +18,7 @@ const TABLE: &str = "CREATE TABLE m (time int NOT NULL, device text, v int);
 const STATE: &str = "SELECT count(*), sum(v) FROM m";
 
 /// A time with no commit near it.
-async fn moment(sql: &Sql) -> String {
+async fn moment(sql: &SqlClient) -> String {
     sleep(QUIET).await;
     let time = sql.one("SELECT now()").await;
     sleep(QUIET).await;
@@ -24,23 +26,23 @@ async fn moment(sql: &Sql) -> String {
 }
 
 /// The rows of a query at a time, or the SQLSTATE.
-async fn as_of(sql: &Sql, time: &str, query: &str) -> String {
+async fn as_of(sql: &SqlClient, time: &str, query: &str) -> String {
     let rows = sql.try_rows(&format!("BEGIN AS OF SYSTEM TIME '{time}'; {query}")).await;
     sql.run("ROLLBACK").await;
     rows.map_or_else(|error| sqlstate_of(&error), |rows| rows.join("; "))
 }
 
-async fn check(sql: &Sql, script: &str) {
-    let wrong = run_script(Judge::Nobody(sql), script).await;
+async fn check(sql: &SqlClient, script: &str) {
+    let wrong = run_script(AnswerOracle::Nobody(sql), script).await;
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-fn meta_of(node: &Node) -> MetaClient {
-    MetaClient::new(Channels::default(), vec![node.cluster_address()])
+fn meta_of(node: &ServerNode) -> MetaClient {
+    MetaClient::new(ChannelPool::default(), vec![node.cluster_address()])
 }
 
 /// Waits until the meta group's log has not grown for longer than the pause between two time index entries.
-async fn until_logged(node: &Node) {
+async fn until_logged(node: &ServerNode) {
     let (meta, deadline) = (meta_of(node), Instant::now() + PATIENCE);
     let mut applied = 0;
     while std::mem::replace(&mut applied, meta.status(deadline).await.unwrap().applied) != applied {
@@ -51,7 +53,7 @@ async fn until_logged(node: &Node) {
 
 #[tokio::test]
 async fn each_time_shows_its_own_state_also_after_a_restart() {
-    let mut node = Node::start();
+    let mut node = ServerNode::start();
     let sql = node.connect().await;
     sql.run(TABLE).await;
     let mut states = Vec::new();
@@ -95,14 +97,14 @@ async fn each_time_shows_its_own_state_also_after_a_restart() {
 #[tokio::test]
 #[ignore = "second suite: needs psql"]
 async fn psql_alone_undoes_a_wrong_delete() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run(TABLE).await;
     let time = moment(&sql).await;
     sql.run("DELETE FROM m WHERE device = 'a'; INSERT INTO m VALUES (5, 'c', 100)").await;
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let mut psql = Command::new("psql");
-    psql.current_dir(folder.path());
+    psql.current_dir(directory.path());
     psql.args(["-h", "127.0.0.1", "-p", &node.sql_port().to_string(), "-U", "meridian", "-X", "-v", "ON_ERROR_STOP=1"]);
     psql.args(["-c", &format!("BEGIN AS OF SYSTEM TIME '{time}'")]);
     psql.args(["-c", "\\copy (SELECT * FROM m WHERE device = 'a') TO 'lost.csv' CSV", "-c", "COMMIT"]);
@@ -114,7 +116,7 @@ async fn psql_alone_undoes_a_wrong_delete() {
 
 #[tokio::test]
 async fn as_of_rejects_writes_and_bad_times() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run(&format!("{TABLE}; CREATE SEQUENCE s")).await;
     let time = moment(&sql).await;
@@ -170,7 +172,7 @@ async fn as_of_rejects_writes_and_bad_times() {
 
 #[tokio::test]
 async fn only_owners_read_as_of() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let (sql, exporter) = (node.connect().await, node.connect().await);
     sql.run("CREATE ROLE owner; CREATE ROLE reader; GRANT CREATE ON SCHEMA public TO owner; SET ROLE owner").await;
     sql.run(TABLE).await;
@@ -218,7 +220,7 @@ async fn only_owners_read_as_of() {
 
 #[tokio::test]
 async fn compatible_and_rolled_back_changes_keep_the_past() {
-    let mut node = Node::start_with(&["--set", "data.flush_after=100ms"]);
+    let mut node = ServerNode::start_with(&["--set", "data.flush_after=100ms"]);
     let sql = node.connect().await;
     sql.run(TABLE).await;
     sql.run("CREATE TABLE p (k int NOT NULL, v int); INSERT INTO p VALUES (1, 1), (1, 2), (2, NULL)").await;
@@ -264,7 +266,7 @@ async fn compatible_and_rolled_back_changes_keep_the_past() {
 
 #[tokio::test]
 async fn as_of_rejects_only_redefined_objects() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let (sql, other) = (node.connect().await, node.connect().await);
     sql.run(TABLE).await;
     sql.run(
@@ -316,7 +318,7 @@ async fn as_of_rejects_only_redefined_objects() {
 
 #[tokio::test]
 async fn purged_history_is_rejected() {
-    let node = Node::start_with(&["--set", "data.history=1s"]);
+    let node = ServerNode::start_with(&["--set", "data.history=1s"]);
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (id int); INSERT INTO t VALUES (1), (2)").await;
     let time = moment(&sql).await;
@@ -327,7 +329,7 @@ async fn purged_history_is_rejected() {
 
 #[tokio::test]
 async fn time_index_survives_leader_change() {
-    let mut cluster = Cluster::start(3, 1);
+    let mut cluster = ServerCluster::start(3, 1);
     cluster.wait_voters(3);
     let leader = cluster.leader();
     let sql = cluster.access[(leader + 1) % 3].connect().await;

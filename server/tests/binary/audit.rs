@@ -3,11 +3,11 @@
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 
-use crate::common::Node;
+use crate::common::ServerNode;
 
 #[tokio::test]
 async fn the_audited_statement_is_quoted_wherever_it_stands() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     for number in 1..=5 {
         sql.run(&format!("CREATE TABLE t{number} (a int)")).await;
@@ -26,7 +26,7 @@ async fn the_audited_statement_is_quoted_wherever_it_stands() {
 
 #[tokio::test]
 async fn password_in_routine_is_not_shown() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let (sql, watcher) = (node.connect().await, node.connect().await);
     let change = "EXECUTE format('ALTER ROLE r PASSWORD %L', p);";
     sql.run(&format!("CREATE ROLE r; CREATE PROCEDURE renew(p text) LANGUAGE plpgsql AS $$ BEGIN {change} END $$"))
@@ -51,7 +51,7 @@ fn a_secret_in_a_readable_configuration_is_warned_of() {
     std::fs::write(&file, "[s3]\naccess_key_id = 'id'\nsecret_access_key = 'hush'\n").unwrap();
     for (mode, is_warned_of) in [(0o644, true), (0o640, false)] {
         std::fs::set_permissions(&file, Permissions::from_mode(mode)).unwrap();
-        let log = Node::start_with(&[&format!("--config={}", file.path().display())]).log();
+        let log = ServerNode::start_with(&[&format!("--config={}", file.path().display())]).log();
         assert_eq!(log.contains("other users can read it"), is_warned_of, "{log}");
     }
 }

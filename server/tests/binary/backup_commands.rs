@@ -7,7 +7,8 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 
 use crate::common::{
-    Cluster, Judge, Node, Output, Sql, binary, meridian, run, run_script, signal_at_end, signal_child, snapshot,
+    AnswerOracle, ProgramOutput, ServerCluster, ServerNode, SqlClient, binary, meridian, run, run_script,
+    signal_at_end, signal_child, snapshot,
 };
 
 const TABLE: &str = "
@@ -21,36 +22,36 @@ const RUNNING: &str = "SELECT operation, backup FROM meridian_information.backup
 const NAMES: &str = "SELECT name FROM meridian_information.backups ORDER BY number";
 
 /// An operator's directory, with a store and the configuration that names it.
-struct Desk {
-    folder: tempfile::TempDir,
+struct OperatorDirectory {
+    directory: tempfile::TempDir,
     config: String,
 }
 
-impl Desk {
+impl OperatorDirectory {
     fn new() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let desk = Self { config: folder.path().join("an1.toml").display().to_string(), folder };
+        let directory = tempfile::tempdir().unwrap();
+        let desk = Self { config: directory.path().join("an1.toml").display().to_string(), directory };
         std::fs::create_dir(desk.store()).unwrap();
         std::fs::write(&desk.config, format!("[backup]\nurl = \"file://{}\"\n", desk.store().display())).unwrap();
         desk
     }
 
     fn store(&self) -> PathBuf {
-        self.folder.path().join("store")
+        self.directory.path().join("store")
     }
 
-    fn node(&self) -> Node {
-        Node::start_with(&["--config", &self.config])
+    fn node(&self) -> ServerNode {
+        ServerNode::start_with(&["--config", &self.config])
     }
 
-    async fn filled(&self) -> (Node, Sql) {
+    async fn filled(&self) -> (ServerNode, SqlClient) {
         let node = self.node();
         let sql = node.connect().await;
         sql.run(TABLE).await;
         (node, sql)
     }
 
-    fn offline(&self, arguments: &[&str]) -> Output {
+    fn offline(&self, arguments: &[&str]) -> ProgramOutput {
         meridian(&[&["backup"], arguments, &["--config", &self.config]].concat())
     }
 
@@ -63,33 +64,33 @@ impl Desk {
     }
 }
 
-fn url(node: &Node) -> String {
+fn url(node: &ServerNode) -> String {
     format!("postgresql://meridian@127.0.0.1:{}/meridian", node.sql_port())
 }
 
-fn ask(node: &Node, arguments: &[&str]) -> Output {
+fn ask(node: &ServerNode, arguments: &[&str]) -> ProgramOutput {
     meridian(&[arguments, &["--to", &url(node)]].concat())
 }
 
-fn psql(node: &Node, folder: &Path, script: &str) -> Output {
-    std::fs::write(folder.join("script.sql"), script).unwrap();
+fn psql(node: &ServerNode, directory: &Path, script: &str) -> ProgramOutput {
+    std::fs::write(directory.join("script.sql"), script).unwrap();
     let mut command = Command::new(crate::common::postgres_program("psql"));
-    command.args(["-X", "-At", "-vON_ERROR_STOP=1", "-f", "script.sql", &url(node)]).current_dir(folder);
+    command.args(["-X", "-At", "-vON_ERROR_STOP=1", "-f", "script.sql", &url(node)]).current_dir(directory);
     run(command)
 }
 
 #[track_caller]
-fn assert_says(output: &Output, code: i32, part: &str) {
+fn assert_says(output: &ProgramOutput, code: i32, part: &str) {
     assert!(output.code == Some(code) && format!("{}{}", output.stdout, output.stderr).contains(part), "{output:?}");
 }
 
-async fn check_script(sql: &Sql, script: &str) {
-    assert_eq!(run_script(Judge::Nobody(sql), script).await, [] as [String; 0]);
+async fn check_script(sql: &SqlClient, script: &str) {
+    assert_eq!(run_script(AnswerOracle::Nobody(sql), script).await, [] as [String; 0]);
 }
 
 #[tokio::test]
 async fn the_command_line_takes_lists_drops_and_restores() {
-    let desk = Desk::new();
+    let desk = OperatorDirectory::new();
     assert_says(&desk.offline(&["verify"]), 1, "there is no backup");
     assert_says(&meridian(&["backup", "list"]), 2, "`backup.url` is not configured");
     let (mut node, sql) = desk.filled().await;
@@ -121,7 +122,7 @@ async fn the_command_line_takes_lists_drops_and_restores() {
 #[tokio::test]
 #[ignore = "second suite: needs psql"]
 async fn verify_and_view_report_damage() {
-    let desk = Desk::new();
+    let desk = OperatorDirectory::new();
     let (node, sql) = desk.filled().await;
     sql.run("INSERT INTO conditions SELECT '2026-01-01', md5(n::text), random() FROM generate_series(1, 5000) n").await;
     sql.run("CALL backup_cluster('only')").await;
@@ -133,7 +134,7 @@ async fn verify_and_view_report_damage() {
     desk.damage("backups");
     assert_says(&desk.offline(&["verify"]), 1, "is damaged");
     assert_says(&desk.offline(&["list"]), 1, "is damaged");
-    assert_says(&psql(&node, desk.folder.path(), NAMES), 0, "WARNING:  file://");
+    assert_says(&psql(&node, desk.directory.path(), NAMES), 0, "WARNING:  file://");
 }
 
 #[tokio::test]
@@ -148,7 +149,7 @@ async fn calls_need_a_superuser_and_no_transaction_block() {
         "SELECT remove_backup_policy(true)",
         "SELECT * FROM create_distributed_restore_point('p')",
     ];
-    let desk = Desk::new();
+    let desk = OperatorDirectory::new();
     let node = desk.node();
     let sql = node.connect().await;
     sql.run("CREATE ROLE plain; GRANT pg_read_all_data, pg_write_all_data, pg_monitor TO plain").await;
@@ -170,7 +171,7 @@ async fn calls_need_a_superuser_and_no_transaction_block() {
 
 #[tokio::test]
 async fn arguments_are_checked() {
-    let desk = Desk::new();
+    let desk = OperatorDirectory::new();
     let (_node, sql) = desk.filled().await;
     let script = r#"
 CALL backup_cluster(NULL, NULL);
@@ -214,7 +215,7 @@ SELECT remove_backup_policy(if_exists => true);
 // covers function: add_backup_policy, remove_backup_policy
 #[tokio::test]
 async fn the_policy_takes_backups_and_drops_the_expired_ones() {
-    let desk = Desk::new();
+    let desk = OperatorDirectory::new();
     let (node, sql) = desk.filled().await;
     let metrics = || node.get("/metrics").unwrap().1;
     assert!(!metrics().contains("meridian_backup_age_seconds"));
@@ -247,7 +248,7 @@ SELECT alter_job(1000, scheduled => false, config => '{"keep_all": "0", "keep_da
     restored.wait_for("SELECT count(*) > 0 FROM meridian_information.backups WHERE is_own", &["t"]).await;
     drop(new);
 
-    std::fs::rename(desk.store(), desk.folder.path().join("away")).unwrap();
+    std::fs::rename(desk.store(), desk.directory.path().join("away")).unwrap();
     sql.run("SELECT alter_job(1000, scheduled => true)").await;
     sql.wait_for("SELECT DISTINCT sqlerrcode FROM timescaledb_information.job_errors", &["58030"]).await;
     sql.run("SELECT remove_backup_policy()").await;
@@ -258,13 +259,13 @@ SELECT alter_job(1000, scheduled => false, config => '{"keep_all": "0", "keep_da
 #[tokio::test]
 #[ignore = "second suite: needs psql"]
 async fn a_restore_point_is_read_with_or_without_a_store() {
-    let desk = Desk::new();
-    for (node, has_store) in [(desk.node(), true), (Node::start(), false)] {
+    let desk = OperatorDirectory::new();
+    for (node, has_store) in [(desk.node(), true), (ServerNode::start(), false)] {
         let sql = node.connect().await;
         sql.run(TABLE).await;
         let script = "SELECT node_name, node_type, restore_point ~ '^[0-9A-F]+/[0-9A-F]+$'
                       FROM create_distributed_restore_point('v42'); DELETE FROM conditions";
-        let output = psql(&node, desk.folder.path(), script);
+        let output = psql(&node, desk.directory.path(), script);
         assert_says(&output, 0, "|access_node|t\nn1|data_node|t\n");
         assert_eq!(output.stderr.contains("has no backup"), !has_store, "{output:?}");
         assert_eq!(sql.rows(NAMES).await, Vec::from_iter(has_store.then_some("v42")));
@@ -280,8 +281,8 @@ async fn a_restore_point_is_read_with_or_without_a_store() {
 
 #[tokio::test]
 async fn a_backup_ends_with_its_statement() {
-    let desk = Desk::new();
-    let cluster = Cluster::start_with(1, 1, &["--config", &desk.config, "--set", "cluster.dead_after=1h"]);
+    let desk = OperatorDirectory::new();
+    let cluster = ServerCluster::start_with(1, 1, &["--config", &desk.config, "--set", "cluster.dead_after=1h"]);
     let sql = cluster.connect().await;
     sql.run(TABLE).await;
     cluster.data[0].signal(Signal::SIGSTOP);
@@ -339,12 +340,12 @@ fn the_configuration_is_checked_and_shows_no_secret() {
 #[tokio::test]
 #[ignore = "second suite: needs psql"]
 async fn dump_with_two_replicas_restores_on_one_node() {
-    let (cluster, one, folder) = (Cluster::start(1, 2), Node::start(), tempfile::tempdir().unwrap());
+    let (cluster, one, directory) = (ServerCluster::start(1, 2), ServerNode::start(), tempfile::tempdir().unwrap());
     let sql = cluster.connect().await;
     sql.run(&TABLE.replace("'time');", "'time', replication_factor => 2);")).await;
     let mut dump = Command::new(crate::common::postgres_program("pg_dump"));
     dump.arg(url(&cluster.access[0]));
-    assert_says(&psql(&one, folder.path(), &run(dump).stdout), 0, "gets replication factor 1 instead of 2");
+    assert_says(&psql(&one, directory.path(), &run(dump).stdout), 0, "gets replication factor 1 instead of 2");
     let sql = one.connect().await;
     assert_eq!(sql.one(SUM).await, WHOLE);
     sql.run("CREATE TABLE t (time timestamptz NOT NULL)").await;
@@ -362,7 +363,7 @@ fn blocks(page: &str) -> Vec<(&str, &str, &str)> {
 }
 
 /// Deletes rows, and returns a time at which they were there.
-async fn blunder(sql: &Sql) -> String {
+async fn blunder(sql: &SqlClient) -> String {
     // A time is exact to 100 ms.
     tokio::time::sleep(Duration::from_millis(250)).await;
     let before = sql.one("SELECT now()").await;
@@ -375,9 +376,9 @@ async fn blunder(sql: &Sql) -> String {
 #[ignore = "second suite: needs psql"]
 async fn the_commands_of_the_manual_work() {
     let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operating/backup.md")).unwrap();
-    let desk = Desk::new();
+    let desk = OperatorDirectory::new();
     let (first, sql) = desk.filled().await;
-    let (mut nodes, mut time, folder) = (vec![first], String::new(), desk.folder.path());
+    let (mut nodes, mut time, directory) = (vec![first], String::new(), desk.directory.path());
     for (heading, language, code) in blocks(&page) {
         let mut query = SUM.to_owned();
         match (heading, language) {
@@ -395,11 +396,11 @@ async fn the_commands_of_the_manual_work() {
         let node = nodes.last().unwrap();
         let code = code.replace("-5 minutes", &time).replace("2027-01-05 12:02+00", &time);
         let output = match language {
-            "sql" => psql(node, folder, &code),
-            "sh" => shell(node, folder, &code),
+            "sql" => psql(node, directory, &code),
+            "sh" => shell(node, directory, &code),
             _ => {
-                std::fs::write(folder.join("shown.toml"), &code).unwrap();
-                shell(node, folder, "meridian config check --config shown.toml")
+                std::fs::write(directory.join("shown.toml"), &code).unwrap();
+                shell(node, directory, "meridian config check --config shown.toml")
             }
         };
         assert_eq!(output.code, Some(0), "{code}: {output:?}");
@@ -419,9 +420,9 @@ fn cure(disaster: &str) -> Vec<String> {
 #[tokio::test]
 #[ignore = "second suite: a long run"]
 async fn documented_recovery_commands_work() {
-    let (desk, tier) = (Desk::new(), tempfile::tempdir().unwrap());
+    let (desk, tier) = (OperatorDirectory::new(), tempfile::tempdir().unwrap());
     let flags = ["--config", &desk.config, "--set", &format!("tier.url=file://{}", tier.path().display())];
-    let mut cluster = Cluster::start_with(3, 2, &flags);
+    let mut cluster = ServerCluster::start_with(3, 2, &flags);
     cluster.wait_voters(3);
     let (sql, address) = (cluster.connect().await, cluster.access[0].cluster_address());
     sql.run(&TABLE.replace("'time');", "'time', replication_factor => 1);")).await;
@@ -443,24 +444,24 @@ async fn documented_recovery_commands_work() {
     assert_eq!(sql.one(SUM).await, WHOLE);
 
     cluster.access[2].kill();
-    std::fs::remove_dir_all(cluster.access[2].folder()).unwrap();
-    crate::common::assert_refused(&cluster.access[2].run_to_failure(), "meridian node remove");
+    std::fs::remove_dir_all(cluster.access[2].directory()).unwrap();
+    crate::common::assert_rejected(&cluster.access[2].run_to_failure(), "meridian node remove");
     let removal = cure("an access node has lost its directory").concat().replace("10.0.0.1:5435", &address);
-    let output = shell(&cluster.access[0], desk.folder.path(), &removal);
+    let output = shell(&cluster.access[0], desk.directory.path(), &removal);
     assert_eq!(output.code, Some(0), "{output:?}");
     cluster.access[2].restart();
     assert_eq!(cluster.access[2].connect().await.one(SUM).await, WHOLE);
 
-    cluster.access.iter_mut().for_each(Node::kill);
+    cluster.access.iter_mut().for_each(ServerNode::kill);
     let page = crate::common::read_document("docs/operating/recovery.md");
     let recovery = blocks(&page)[0].2.lines().last().unwrap();
-    std::fs::remove_dir_all(cluster.access[0].folder()).unwrap();
+    std::fs::remove_dir_all(cluster.access[0].directory()).unwrap();
     cluster.access[0].spec_mut().join.clear();
     cluster.access[0].run();
     let recovery = recovery
         .replace("10.0.0.1:5435", &address)
         .replace("10.0.0.4:5435,10.0.0.5:5435", &cluster.data[0].cluster_address());
-    let output = shell(&cluster.access[0], desk.folder.path(), &format!("{recovery} --yes"));
+    let output = shell(&cluster.access[0], desk.directory.path(), &format!("{recovery} --yes"));
     assert_eq!(output.code, Some(0), "{output:?}");
     cluster.access[0].wait_ready();
     cluster.connect().await.wait_for(SUM, &[WHOLE]).await;
@@ -469,7 +470,7 @@ async fn documented_recovery_commands_work() {
 #[tokio::test]
 #[ignore = "second suite: needs psql"]
 async fn the_commands_of_the_archives_page_work() {
-    let (page, desk) = (crate::common::read_document("docs/operating/archive.md"), Desk::new());
+    let (page, desk) = (crate::common::read_document("docs/operating/archive.md"), OperatorDirectory::new());
     let ((source, sql), standby) = (desk.filled().await, desk.node());
     let (mut node, mut time) = (&source, String::new());
     for (heading, language, code) in blocks(&page) {
@@ -486,8 +487,8 @@ async fn the_commands_of_the_archives_page_work() {
             _ => {}
         }
         let code = code.replace("2027-01-05 12:02+00", &time);
-        let run: fn(&Node, &Path, &str) -> Output = if language == "sql" { psql } else { shell };
-        let output = run(node, desk.folder.path(), &code);
+        let run: fn(&ServerNode, &Path, &str) -> ProgramOutput = if language == "sql" { psql } else { shell };
+        let output = run(node, desk.directory.path(), &code);
         assert_eq!(output.code, Some(0), "{code}: {output:?}");
         sql.wait_for("SELECT name FROM meridian_information.backups WHERE is_own", &["backup-1"]).await;
     }
@@ -495,11 +496,11 @@ async fn the_commands_of_the_archives_page_work() {
 }
 
 /// Runs commands in which the manual's access node is `node`.
-fn shell(node: &Node, folder: &Path, code: &str) -> Output {
+fn shell(node: &ServerNode, directory: &Path, code: &str) -> ProgramOutput {
     let code = code.replace("postgresql://meridian@10.0.0.1:5433/meridian", &url(node));
     assert!(code.matches("://").count() == code.matches("@127.0.0.1:").count(), "another address in {code}");
     let mut command = Command::new("/bin/sh");
-    command.args(["-ec", &code]).current_dir(folder).env_clear().env("MERIDIAN_TO", url(node));
+    command.args(["-ec", &code]).current_dir(directory).env_clear().env("MERIDIAN_TO", url(node));
     command.env("PATH", Path::new(env!("CARGO_BIN_EXE_meridian")).parent().unwrap());
     run(command)
 }

@@ -14,18 +14,18 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::common::{Cluster, Node, Output, Sql, meridian};
+use crate::common::{ProgramOutput, ServerCluster, ServerNode, SqlClient, meridian};
 
 /// A directory for backups.
-struct Folder {
-    folder: tempfile::TempDir,
+struct BackupDirectory {
+    directory: tempfile::TempDir,
     setting: String,
 }
 
-impl Folder {
+impl BackupDirectory {
     fn new() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        Self { setting: format!("backup.url=file://{}", folder.path().display()), folder }
+        let directory = tempfile::tempdir().unwrap();
+        Self { setting: format!("backup.url=file://{}", directory.path().display()), directory }
     }
 
     fn flags(&self) -> [&str; 2] {
@@ -33,7 +33,7 @@ impl Folder {
     }
 
     fn files(&self) -> Vec<PathBuf> {
-        crate::common::snapshot(self.folder.path()).into_iter().map(|(path, _)| path).collect()
+        crate::common::snapshot(self.directory.path()).into_iter().map(|(path, _)| path).collect()
     }
 
     fn largest_file(&self) -> PathBuf {
@@ -46,13 +46,13 @@ impl Folder {
 }
 
 /// Runs a command of the binary against a node.
-fn call(node: &Node, arguments: &[&str]) -> Output {
+fn call(node: &ServerNode, arguments: &[&str]) -> ProgramOutput {
     let to = format!("--to=postgresql://meridian@127.0.0.1:{}/meridian", node.sql_port());
     meridian(&[arguments, &[to.as_str()]].concat())
 }
 
 /// The value of a series; 0 while it is absent.
-fn metric(node: &Node, series: &str) -> u64 {
+fn metric(node: &ServerNode, series: &str) -> u64 {
     let (_, page) = node.get("/metrics").unwrap();
     page.lines().find_map(|line| line.strip_prefix(series)?.trim().parse().ok()).unwrap_or(0)
 }
@@ -101,13 +101,13 @@ const STATE: &[&str] = &[
     "SELECT reloptions FROM pg_class WHERE relname = 'named'",
 ];
 
-async fn fill(sql: &Sql) {
+async fn fill(sql: &SqlClient) {
     for statement in SCHEMA {
         sql.run(statement).await;
     }
 }
 
-async fn state(sql: &Sql) -> Vec<Vec<String>> {
+async fn state(sql: &SqlClient) -> Vec<Vec<String>> {
     let mut state = Vec::new();
     for query in STATE {
         state.push(sql.rows(query).await);
@@ -116,7 +116,7 @@ async fn state(sql: &Sql) -> Vec<Vec<String>> {
 }
 
 /// The restored schema is not only there, but works.
-async fn go_on(sql: &Sql) {
+async fn go_on(sql: &SqlClient) {
     assert_eq!(sql.one("INSERT INTO fleet.devices (name) VALUES ('new') RETURNING id > 8, name").await, "t|NEW");
     assert_eq!(sql.fail("INSERT INTO fleet.devices (name) VALUES ('d1')").await.0, "23505");
     assert_eq!(sql.fail("INSERT INTO readings VALUES (now(), 4711)").await.0, "23503");
@@ -130,7 +130,7 @@ async fn go_on(sql: &Sql) {
 }
 
 /// The time, with pauses around it that make it exact.
-async fn moment(sql: &Sql) -> String {
+async fn moment(sql: &SqlClient) -> String {
     tokio::time::sleep(Duration::from_millis(250)).await;
     let now = sql.one("SELECT now()").await;
     tokio::time::sleep(Duration::from_millis(250)).await;
@@ -139,8 +139,8 @@ async fn moment(sql: &Sql) -> String {
 
 #[tokio::test]
 async fn a_backup_of_three_nodes_is_restored_on_one_and_on_five() {
-    let folder = Folder::new();
-    let mut source = Cluster::start_with(1, 3, &folder.flags());
+    let directory = BackupDirectory::new();
+    let mut source = ServerCluster::start_with(1, 3, &directory.flags());
     let sql = source.connect().await;
     fill(&sql).await;
     sql.run("SELECT set_replication_factor('readings', 2)").await;
@@ -152,7 +152,7 @@ async fn a_backup_of_three_nodes_is_restored_on_one_and_on_five() {
     let expected = state(&sql).await;
     source.kill_all();
 
-    let mut one = Node::start_with(&folder.flags());
+    let mut one = ServerNode::start_with(&directory.flags());
     one.connect().await.run("CALL restore_cluster('whole')").await;
     one.restart();
     let sql = one.connect().await;
@@ -162,7 +162,7 @@ async fn a_backup_of_three_nodes_is_restored_on_one_and_on_five() {
     assert_eq!(sql.fail("CALL restore_cluster('whole')").await.0, "55000");
     one.assert_no_panic();
 
-    let mut five = Cluster::start_with(1, 5, &["--set", &folder.setting.replace("backup.url", "restore.url")]);
+    let mut five = ServerCluster::start_with(1, 5, &["--set", &directory.setting.replace("backup.url", "restore.url")]);
     let sql = five.connect().await;
     sql.run("CALL restore_cluster()").await;
     assert_eq!(state(&sql).await, expected);
@@ -174,8 +174,8 @@ async fn a_backup_of_three_nodes_is_restored_on_one_and_on_five() {
 
 #[tokio::test]
 async fn backups_share_unchanged_files_and_drop_independently() {
-    let folder = Folder::new();
-    let mut node = Node::start_with(&folder.flags());
+    let directory = BackupDirectory::new();
+    let mut node = ServerNode::start_with(&directory.flags());
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (time int NOT NULL, v float8); SELECT create_hypertable('t', 'time', chunk_time_interval => 30000)").await;
     sql.run("INSERT INTO t SELECT n, random() FROM generate_series(1, 100000) n").await;
@@ -191,19 +191,19 @@ async fn backups_share_unchanged_files_and_drop_independently() {
     assert_eq!(sql.rows(shares).await, ["first|f|t", "second|t|f", "third|f|t"]);
     sql.run("CALL drop_backup('first')").await;
     sql.run("CALL drop_backup('third')").await;
-    assert!(folder.is_sound());
+    assert!(directory.is_sound());
     sql.run("CALL restore_table('t', 'copy', 'second')").await;
     assert_eq!(sql.rows("SELECT * FROM copy ORDER BY 1").await, sql.rows("SELECT * FROM t ORDER BY 1").await);
     sql.run("CALL drop_backup('second')").await;
-    let files = folder.files();
+    let files = directory.files();
     let kinds = files.iter().filter_map(|path| path.parent()?.file_name()?.to_str());
     assert_eq!(kinds.filter(|kind| *kind != "timelines").collect::<Vec<_>>(), ["claims", "rolls"]);
 }
 
 #[tokio::test]
 async fn a_table_comes_back_under_its_own_name_or_another() {
-    let folder = Folder::new();
-    let node = Node::start_with(&folder.flags());
+    let directory = BackupDirectory::new();
+    let node = ServerNode::start_with(&directory.flags());
     let sql = node.connect().await;
     fill(&sql).await;
     let (readings, devices) = (sql.rows(STATE[0]).await, sql.rows(STATE[1]).await);
@@ -230,8 +230,8 @@ async fn a_table_comes_back_under_its_own_name_or_another() {
 
 #[tokio::test]
 async fn any_moment_between_two_backups_is_restored() {
-    let folder = Folder::new();
-    let node = Node::start_with(&folder.flags());
+    let directory = BackupDirectory::new();
+    let node = ServerNode::start_with(&directory.flags());
     let sql = node.connect().await;
     fill(&sql).await;
     let before_ddl = moment(&sql).await;
@@ -249,7 +249,7 @@ async fn any_moment_between_two_backups_is_restored() {
     sql.run(&format!("CALL restore_table('readings', 'old', as_of => '{time}')")).await;
     assert_eq!(sql.rows("SELECT * FROM old ORDER BY time").await, expected[0]);
 
-    let other = Node::start_with(&folder.flags());
+    let other = ServerNode::start_with(&directory.flags());
     let sql = other.connect().await;
     sql.run(&format!("CALL restore_cluster(as_of => '{time}')")).await;
     assert_eq!(state(&sql).await, expected);
@@ -258,8 +258,9 @@ async fn any_moment_between_two_backups_is_restored() {
 
 #[tokio::test]
 async fn a_backup_is_one_snapshot_whatever_happens_meanwhile() {
-    let folder = Folder::new();
-    let mut cluster = Cluster::start_with(1, 2, &[&folder.flags()[..], &["--set", "data.history=2s"]].concat());
+    let directory = BackupDirectory::new();
+    let mut cluster =
+        ServerCluster::start_with(1, 2, &[&directory.flags()[..], &["--set", "data.history=2s"]].concat());
     let (sql, payer, changer) = (cluster.connect().await, cluster.connect().await, cluster.connect().await);
     sql.run("CREATE TABLE accounts (id int NOT NULL, balance int)").await;
     sql.run("SELECT create_hypertable('accounts', 'id', chunk_time_interval => 1)").await;
@@ -299,12 +300,12 @@ async fn a_backup_is_one_snapshot_whatever_happens_meanwhile() {
             assert!(["0|-", "10|45", "5|35"].contains(&rows.as_str()), "{rows}");
         }
     }
-    assert!(folder.is_sound());
+    assert!(directory.is_sound());
     cluster.assert_no_panic();
 }
 
 /// Everything that psql prints.
-fn psql(node: &Node, statement: &str) -> String {
+fn psql(node: &ServerNode, statement: &str) -> String {
     let mut psql = std::process::Command::new("psql");
     psql.args(["-h", "127.0.0.1", "-p", &node.sql_port().to_string(), "-U", "meridian", "-X", "-c", statement]);
     let output = crate::common::run(psql);
@@ -314,8 +315,8 @@ fn psql(node: &Node, statement: &str) -> String {
 #[tokio::test]
 #[ignore = "second suite: needs psql"]
 async fn restore_reports_remaining_steps() {
-    let folder = Folder::new();
-    let (node, other) = (Node::start_with(&folder.flags()), Node::start_with(&folder.flags()));
+    let directory = BackupDirectory::new();
+    let (node, other) = (ServerNode::start_with(&directory.flags()), ServerNode::start_with(&directory.flags()));
     let sql = node.connect().await;
     let types = "CREATE TYPE mood AS ENUM ('calm'); CREATE DOMAIN small AS int CHECK (VALUE < 9);
                  CREATE TYPE pair AS (n small, m mood)";
@@ -342,7 +343,7 @@ async fn restore_reports_remaining_steps() {
 #[tokio::test]
 #[ignore = "second suite: needs psql"]
 async fn pg_dump_takes_single_tables() {
-    let node = Node::start();
+    let node = ServerNode::start();
     node.connect().await.run("CREATE TABLE a AS SELECT 4711 AS v; CREATE TABLE b AS SELECT 4712 AS v").await;
     for choice in ["--table=a", "--exclude-table=b"] {
         let mut dump = std::process::Command::new(crate::common::postgres_program("pg_dump"));
@@ -355,12 +356,12 @@ async fn pg_dump_takes_single_tables() {
 /// The fixture is a backup of [`SCHEMA`].
 #[tokio::test]
 async fn a_backup_of_format_1_is_restored() {
-    let (folder, fixture) =
-        (Folder::new(), Path::new(env!("CARGO_MANIFEST_DIR")).join("../store/fixtures/backup-v1.tar.gz"));
+    let (directory, fixture) =
+        (BackupDirectory::new(), Path::new(env!("CARGO_MANIFEST_DIR")).join("../store/fixtures/backup-v1.tar.gz"));
     let archive = flate2::read::GzDecoder::new(std::fs::File::open(fixture).unwrap());
-    tar::Archive::new(archive).unpack(folder.folder.path()).unwrap();
-    assert!(folder.is_sound());
-    let (restored, fresh) = (Node::start_with(&folder.flags()), Node::start());
+    tar::Archive::new(archive).unpack(directory.directory.path()).unwrap();
+    assert!(directory.is_sound());
+    let (restored, fresh) = (ServerNode::start_with(&directory.flags()), ServerNode::start());
     let (sql, expected) = (restored.connect().await, fresh.connect().await);
     sql.run("CALL restore_cluster()").await;
     fill(&expected).await;

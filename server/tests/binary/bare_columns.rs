@@ -1,7 +1,7 @@
 //! Functions of a time column in conditions and groups, long products of numerics, and functions of strings that
 //! repeat. Plans compute these in other ways than they are written, and must still give PostgreSQL's rows.
 
-use crate::common::{Node, Postgres, Sql, Twins};
+use crate::common::{PostgresServer, ServerNode, SessionPair, SqlClient};
 
 /// Every 50 minutes around clock changes in Berlin and on Lord Howe Island, and around one at 00:01 in St. John's.
 const TIMES: &str = "
@@ -27,8 +27,8 @@ const COMPARED: &[(&str, &[&str])] = &[
     ("local", &["timestamptz '2024-10-27 01:10Z'", "timestamptz 'infinity'"]),
 ];
 
-async fn create(node: &Node, postgres: &Postgres) -> Twins {
-    let twins = Twins { ours: node.connect().await, theirs: postgres.connect().await };
+async fn create(node: &ServerNode, postgres: &PostgresServer) -> SessionPair {
+    let twins = SessionPair { ours: node.connect().await, theirs: postgres.connect().await };
     same(&twins, "CREATE TABLE m (time timestamptz NOT NULL, device int, local timestamp, day date, n int)").await;
     twins.ours.run("SELECT create_hypertable('m', 'time', chunk_time_interval => interval '2 days')").await;
     twins.ours.run("ALTER TABLE m SET (timescaledb.compress, timescaledb.compress_segmentby = 'device')").await;
@@ -37,20 +37,20 @@ async fn create(node: &Node, postgres: &Postgres) -> Twins {
     twins
 }
 
-async fn same(twins: &Twins, statement: &str) {
+async fn same(twins: &SessionPair, statement: &str) {
     let (ours, theirs) = twins.ask(statement).await;
     assert_eq!(theirs.sqlstate(), None, "{statement}");
     assert_eq!(ours, theirs, "{statement}");
 }
 
-async fn plan_of(sql: &Sql, query: &str) -> String {
+async fn plan_of(sql: &SqlClient, query: &str) -> String {
     sql.rows(&format!("EXPLAIN {query}")).await.join("\n")
 }
 
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn functions_of_times_select_and_group_postgresqls_rows_in_every_zone() {
-    let (node, postgres) = (Node::start(), Postgres::start());
+    let (node, postgres) = (ServerNode::start(), PostgresServer::start());
     let twins = create(&node, &postgres).await;
     for zone in ["UTC", "UTC-05:30", "Europe/Berlin", "America/St_Johns", "Australia/Lord_Howe"] {
         same(&twins, &format!("SET timezone = '{zone}'")).await;
@@ -77,7 +77,7 @@ async fn functions_of_times_select_and_group_postgresqls_rows_in_every_zone() {
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn a_condition_on_a_bucket_selects_the_rows_whose_bucket_satisfies_it() {
-    let (node, postgres) = (Node::start(), Postgres::start());
+    let (node, postgres) = (ServerNode::start(), PostgresServer::start());
     let sql = create(&node, &postgres).await.ours;
     for (bucket, values) in [
         ("time_bucket('7 hours', time)", ["'2024-03-30 01:00Z'", "'1969-12-31 12:00Z'"]),
@@ -101,7 +101,7 @@ async fn a_condition_on_a_bucket_selects_the_rows_whose_bucket_satisfies_it() {
 
 #[tokio::test]
 async fn functions_of_times_prune_chunks_also_in_cached_plans() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE m (time timestamptz NOT NULL, v int)").await;
     sql.run("SELECT create_hypertable('m', 'time', chunk_time_interval => interval '1 day')").await;
@@ -130,8 +130,8 @@ async fn functions_of_times_prune_chunks_also_in_cached_plans() {
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn long_products_of_numerics_are_exact_beyond_128_bits() {
-    let (node, postgres) = (Node::start(), Postgres::start());
-    let twins = Twins { ours: node.connect().await, theirs: postgres.connect().await };
+    let (node, postgres) = (ServerNode::start(), PostgresServer::start());
+    let twins = SessionPair { ours: node.connect().await, theirs: postgres.connect().await };
     same(&twins, "CREATE TABLE l (kind int, price numeric(15,2), discount numeric(15,2), tax numeric(15,2))").await;
     same(
         &twins,
@@ -160,8 +160,8 @@ async fn long_products_of_numerics_are_exact_beyond_128_bits() {
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn functions_of_repeated_strings_are_right_for_each_row() {
-    let (node, postgres) = (Node::start(), Postgres::start());
-    let twins = Twins { ours: node.connect().await, theirs: postgres.connect().await };
+    let (node, postgres) = (ServerNode::start(), PostgresServer::start());
+    let twins = SessionPair { ours: node.connect().await, theirs: postgres.connect().await };
     same(&twins, "CREATE TABLE s (n int, labels jsonb)").await;
     let labels =
         "CASE WHEN n % 11 > 0 THEN jsonb_build_object('job', 'j' || n % 7, 'ports', jsonb_build_array(n % 3)) END";
@@ -176,7 +176,7 @@ async fn functions_of_repeated_strings_are_right_for_each_row() {
 
 #[tokio::test]
 async fn dates_beyond_all_times_prune_nothing() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE m (day date NOT NULL); SELECT create_hypertable('m', 'day')").await;
     sql.run("INSERT INTO m VALUES ('2024-01-01')").await;

@@ -3,7 +3,7 @@
 use futures::TryStreamExt;
 use tokio_postgres::types::{FromSql, Kind, Type};
 
-use crate::common::{Node, Postgres, Sql, read_document};
+use crate::common::{PostgresServer, ServerNode, SqlClient, read_document};
 
 struct Bytes(Vec<u8>);
 
@@ -18,7 +18,7 @@ impl FromSql<'_> for Bytes {
 }
 
 /// Each value of a result with its type.
-async fn values(sql: &Sql, query: &str) -> Vec<(Type, Option<Vec<u8>>)> {
+async fn values(sql: &SqlClient, query: &str) -> Vec<(Type, Option<Vec<u8>>)> {
     let mut values = Vec::new();
     for row in sql.client.query(query, &[]).await.expect(query) {
         for (position, column) in row.columns().iter().enumerate() {
@@ -28,14 +28,14 @@ async fn values(sql: &Sql, query: &str) -> Vec<(Type, Option<Vec<u8>>)> {
     values
 }
 
-async fn with_schema(sql: Sql) -> Sql {
+async fn with_schema(sql: SqlClient) -> SqlClient {
     sql.run(&read_document("server/tests/binary/clients/programs/described.sql")).await;
     sql
 }
 
 #[tokio::test]
 async fn every_catalog_column_has_the_layout_of_its_type() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = with_schema(node.connect().await).await;
     let lengths = sql.client.query("SELECT oid, typlen FROM pg_type WHERE typlen BETWEEN 1 AND 16", &[]).await.unwrap();
     let lengths: std::collections::HashMap<u32, i16> = lengths.iter().map(|row| (row.get(0), row.get(1))).collect();
@@ -58,11 +58,11 @@ async fn every_catalog_column_has_the_layout_of_its_type() {
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn types_and_bytes_are_those_of_postgresql() {
-    let (node, postgres) = (Node::start(), Postgres::start());
+    let (node, postgres) = (ServerNode::start(), PostgresServer::start());
     let (ours, theirs) = (with_schema(node.connect().await).await, with_schema(postgres.connect().await).await);
     for query in read_document("server/tests/binary/binary_results/queries.sql").lines() {
         if query.starts_with("COPY") {
-            let copied = async |sql: &Sql| {
+            let copied = async |sql: &SqlClient| {
                 sql.client.copy_out(query).await.expect(query).try_collect::<Vec<_>>().await.expect(query).concat()
             };
             assert_eq!(copied(&ours).await, copied(&theirs).await, "{query}");
@@ -74,7 +74,7 @@ async fn types_and_bytes_are_those_of_postgresql() {
 
 #[tokio::test]
 async fn fetched_columns_name_their_table() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (a int, b text)").await;
     let table: u32 = sql.one("SELECT 't'::regclass::oid").await.parse().unwrap();

@@ -4,10 +4,10 @@ use futures::future::join_all;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::common::{Cluster, Node, Sql};
+use crate::common::{ServerCluster, ServerNode, SqlClient};
 
 /// The whole answer, from its status on.
-pub async fn post(node: &Node, query: &str, lines: &str) -> String {
+pub async fn post(node: &ServerNode, query: &str, lines: &str) -> String {
     let mut stream = TcpStream::connect(node.grpc_address()).await.unwrap();
     let head = format!("POST /write?precision=s&{query} HTTP/1.1\r\nHost: node\r\nConnection: close");
     stream.write_all(format!("{head}\r\nContent-Length: {}\r\n\r\n{lines}", lines.len()).as_bytes()).await.unwrap();
@@ -16,13 +16,13 @@ pub async fn post(node: &Node, query: &str, lines: &str) -> String {
     answer.split_off("HTTP/1.1 ".len())
 }
 
-pub async fn write(node: &Node, query: &str, lines: &str) {
+pub async fn write(node: &ServerNode, query: &str, lines: &str) {
     let answer = post(node, query, lines).await;
     assert!(answer.starts_with("204"), "{query}: {answer}");
 }
 
 /// The values of `v` in all tables of a name, each after its schema.
-async fn values(sql: &Sql, table: &str) -> Vec<String> {
+async fn values(sql: &SqlClient, table: &str) -> Vec<String> {
     let mut values = Vec::new();
     for schema in sql.rows(&format!("SELECT schemaname FROM pg_tables WHERE tablename = '{table}' ORDER BY 1")).await {
         values.extend(sql.rows(&format!("SELECT '{schema}', v FROM \"{schema}\".{table} ORDER BY v")).await);
@@ -34,7 +34,7 @@ async fn values(sql: &Sql, table: &str) -> Vec<String> {
 async fn a_table_belongs_to_its_first_bucket_also_after_a_restart_and_a_restore() {
     let store = tempfile::tempdir().unwrap();
     let flag = format!("--set=backup.url=file://{}", store.path().display());
-    let mut node = Node::start_with(&[&flag]);
+    let mut node = ServerNode::start_with(&[&flag]);
     write(&node, "db=south", "water v=1 60").await;
     for (value, query) in
         ["db=north", "db=south", "db=north&rp=yearly", "db=pg_x", "db=meridian", ""].iter().enumerate()
@@ -44,7 +44,7 @@ async fn a_table_belongs_to_its_first_bucket_also_after_a_restart_and_a_restore(
     node.restart();
     write(&node, "db=west", "water v=\"dry\" 60").await;
     node.connect().await.run("CALL backup_cluster()").await;
-    let node = Node::start_with(&[&flag]);
+    let node = ServerNode::start_with(&[&flag]);
     let sql = node.connect().await;
     sql.run("CALL restore_cluster()").await;
     sql.run("DROP TABLE water").await;
@@ -64,7 +64,7 @@ async fn a_table_belongs_to_its_first_bucket_also_after_a_restart_and_a_restore(
 
 #[tokio::test]
 async fn an_older_table_in_public_draws_no_other_points_there() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE SCHEMA a; CREATE SCHEMA b; CREATE TABLE own (time timestamptz, v float8)").await;
     for (value, query) in ["db=a", "db=b", "db=a&rp=long", "db=a"].iter().enumerate() {
@@ -76,9 +76,9 @@ async fn an_older_table_in_public_draws_no_other_points_there() {
 
 #[tokio::test]
 async fn a_sender_with_only_insert_gets_a_copy_and_no_further_privilege() {
-    let node = Node::start();
+    let node = ServerNode::start();
     node.connect().await.run("CREATE DATABASE plant").await;
-    let sql = Sql::connect_to(node.sql_port(), "plant").await;
+    let sql = SqlClient::connect_to(node.sql_port(), "plant").await;
     sql.run(
         "CREATE USER app; CREATE USER stranger; CREATE ROLE reader;
          CREATE TABLE m (gone int, id int GENERATED ALWAYS AS IDENTITY, time timestamptz PRIMARY KEY,
@@ -105,9 +105,9 @@ async fn a_sender_with_only_insert_gets_a_copy_and_no_further_privilege() {
 
 #[tokio::test]
 async fn buckets_that_race_through_several_access_nodes_get_one_table_each() {
-    let mut cluster = Cluster::start(3, 1);
+    let mut cluster = ServerCluster::start(3, 1);
     cluster.wait_voters(3);
-    let send = async |(node, number): (&Node, usize)| {
+    let send = async |(node, number): (&ServerNode, usize)| {
         write(node, &format!("db=d{}", number % 4), &format!("m v={} 60", number % 4)).await;
     };
     join_all(cluster.access.iter().cycle().zip(0..8).map(send)).await;
@@ -120,7 +120,7 @@ async fn buckets_that_race_through_several_access_nodes_get_one_table_each() {
 
 #[tokio::test]
 async fn points_that_need_too_many_chunks_are_rejected() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE m (time timestamptz PRIMARY KEY, v float8)").await;
     sql.run("SELECT create_hypertable('m', 'time', chunk_time_interval => 86400)").await;
@@ -132,7 +132,7 @@ async fn points_that_need_too_many_chunks_are_rejected() {
 
 #[tokio::test]
 async fn a_table_keeps_its_bucket_when_its_rows_are_copied() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE m (time timestamptz PRIMARY KEY, v float8)").await;
     write(&node, "db=meridian", "m v=1 60").await;
@@ -141,6 +141,6 @@ async fn a_table_keeps_its_bucket_when_its_rows_are_copied() {
     assert_eq!(values(&sql, "m").await, ["meridian/long|2", "public|1"]);
     sql.run("CREATE DATABASE plant TEMPLATE meridian").await;
     write(&node, "db=plant&rp=long", "m v=3 61").await;
-    let copy = Sql::connect_to(node.sql_port(), "plant").await;
+    let copy = SqlClient::connect_to(node.sql_port(), "plant").await;
     assert_eq!(values(&copy, "m").await, ["meridian/long|2", "meridian/long|3", "public|1"]);
 }

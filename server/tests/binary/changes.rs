@@ -3,19 +3,19 @@
 
 use std::sync::Arc;
 
-use crate::common::{Cluster, Node, Sql};
+use crate::common::{ServerCluster, ServerNode, SqlClient};
 
 const HOURS: &str = "INSERT INTO h SELECT timestamptz '2024-01-01Z' + n * interval '1 hour', 'd' || n % 10, n \
                      FROM generate_series(0, 1999) AS s(n)";
 
-async fn create_hypertable(sql: &Sql) {
+async fn create_hypertable(sql: &SqlClient) {
     sql.run("CREATE TABLE h (time timestamptz NOT NULL, dev text, v int)").await;
     sql.run("SELECT create_hypertable('h', 'time', 'dev', 4)").await;
 }
 
 #[tokio::test]
 async fn changes_and_returning_work_for_every_type() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (id int, name text, c char(5), n numeric(8,2), f float8, d date, j jsonb, a int[])").await;
     let rows =
@@ -37,7 +37,7 @@ async fn changes_and_returning_work_for_every_type() {
 
 #[tokio::test]
 async fn transaction_sees_and_rolls_back_own_changes() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let (sql, other) = (node.connect().await, node.connect().await);
     sql.run("CREATE TABLE t (id int, name text); INSERT INTO t VALUES (1, 'a'), (2, 'b')").await;
     for (end, expected) in [("ROLLBACK", ["1|a", "2|b"]), ("COMMIT", ["2|b", "3|C"])] {
@@ -52,7 +52,7 @@ async fn transaction_sees_and_rolls_back_own_changes() {
 
 #[tokio::test]
 async fn changes_of_compressed_chunks_survive_crash() {
-    let mut node = Node::start();
+    let mut node = ServerNode::start();
     let sql = node.connect().await;
     create_hypertable(&sql).await;
     sql.run(HOURS).await;
@@ -85,7 +85,7 @@ async fn changes_of_compressed_chunks_survive_crash() {
 
 #[tokio::test]
 async fn no_update_is_lost_among_many_on_one_row() {
-    let cluster = Arc::new(Cluster::start(1, 2));
+    let cluster = Arc::new(ServerCluster::start(1, 2));
     let sql = cluster.connect().await;
     create_hypertable(&sql).await;
     sql.run("INSERT INTO h VALUES ('2024-01-01Z', 'a', 0), ('2024-02-01Z', 'b', 0)").await;

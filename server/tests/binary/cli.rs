@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use crate::common::{Cluster, Node, NodeSpec, PATIENCE, Port, meridian};
+use crate::common::{NodeSpec, PATIENCE, ReservedPort, ServerCluster, ServerNode, meridian};
 
 #[test]
 fn status_and_node_list_show_every_node() {
-    let cluster = Cluster::start(3, 2);
+    let cluster = ServerCluster::start(3, 2);
     cluster.wait_voters(3);
     let address = cluster.access[1].cluster_address();
     let status = meridian(&["cluster", "status", "--json", "--cluster", &address]).json();
@@ -31,7 +31,7 @@ fn status_and_node_list_show_every_node() {
 
 #[test]
 fn nodes_report_free_disk_space() {
-    let cluster = Cluster::start(2, 1);
+    let cluster = ServerCluster::start(2, 1);
     let address = cluster.access[0].cluster_address();
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -47,7 +47,7 @@ fn nodes_report_free_disk_space() {
 
 #[test]
 fn a_cluster_is_created_once() {
-    let cluster = Cluster::start(1, 0);
+    let cluster = ServerCluster::start(1, 0);
     let again = meridian(&["cluster", "init", "--cluster", &cluster.access[0].cluster_address()]);
     assert_eq!(again.code, Some(1));
     assert!(again.error_line().contains("could not create a cluster"), "{again:?}");
@@ -55,11 +55,11 @@ fn a_cluster_is_created_once() {
 
 #[test]
 fn a_wrong_replication_factor_creates_no_cluster() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut node = Node::new(NodeSpec {
+    let directory = tempfile::tempdir().unwrap();
+    let mut node = ServerNode::new(NodeSpec {
         role: "access",
         name: "an1".to_owned(),
-        folder: folder.path().join("an1"),
+        directory: directory.path().join("an1"),
         join: Vec::new(),
         flags: Vec::new(),
     });
@@ -76,7 +76,7 @@ fn a_wrong_replication_factor_creates_no_cluster() {
 
 #[test]
 fn a_cluster_that_does_not_answer_is_a_failure_of_one_line() {
-    let port = Port::take();
+    let port = ReservedPort::take();
     let output = meridian(&["node", "list", "--timeout", "1", "--cluster", &port.address()]);
     assert_eq!(output.code, Some(1));
     assert!(output.error_line().contains(&port.address()), "{output:?}");

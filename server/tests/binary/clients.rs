@@ -7,7 +7,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use crate::common::{Node, run};
+use crate::common::{ServerNode, run};
 
 const PSYCOPG_SCRIPT: &str = include_str!("clients/psycopg_test.py");
 const DRIVERS_SCRIPT: &str = include_str!("clients/drivers_test.py");
@@ -21,7 +21,7 @@ fn python() -> PathBuf {
 
 /// Runs a script that prints `ok` at its end.
 fn check_script(script: &str) {
-    let node = Node::start();
+    let node = ServerNode::start();
     let mut command = Command::new(python());
     command.arg("-c").arg(script).arg(node.sql_port().to_string());
     let output = run(command);
@@ -66,7 +66,7 @@ fn psql_completes_names_within_a_transaction() {
 }
 
 /// The output of psql for a command, with runs of spaces collapsed.
-fn psql(node: &Node, command: &str) -> String {
+fn psql(node: &ServerNode, command: &str) -> String {
     let mut psql = Command::new("psql");
     psql.args(["-h", "127.0.0.1", "-p", &node.sql_port().to_string(), "-U", "meridian", "-X", "-c", command]);
     let output = run(psql);
@@ -78,7 +78,7 @@ fn psql(node: &Node, command: &str) -> String {
 #[test]
 #[ignore = "second suite: needs psql"]
 fn psql_describes_objects() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let created = "CREATE TABLE conditions (time timestamptz NOT NULL, device text, t float8 DEFAULT 1.5)";
     assert_eq!(psql(&node, created), "CREATE TABLE");
     assert!(psql(&node, "\\d").contains("public | conditions | table | meridian (1 row)"));
@@ -114,7 +114,7 @@ fn psql_describes_objects() {
 #[test]
 #[ignore = "second suite: needs psql"]
 fn psql_runs_a_script_with_copy_from_stdin() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let mut child = Command::new("psql")
         .args(["-h", "127.0.0.1", "-p", &node.sql_port().to_string(), "-U", "meridian", "-X", "-A", "-t"])
         .args(["-v", "ON_ERROR_STOP=1", "-f", "-"])
@@ -146,7 +146,7 @@ SELECT sum(v) FROM t;
 #[test]
 #[ignore = "second suite: needs psql"]
 fn pg_isready_succeeds() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let mut command = Command::new("pg_isready");
     command.args(["-h", "127.0.0.1", "-p", &node.sql_port().to_string()]);
     let output = run(command);

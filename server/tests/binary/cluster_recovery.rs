@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use meridian_cluster::credentials::{CertificateFiles, Credentials};
-use meridian_cluster::{CatalogView, Channels};
+use meridian_cluster::credentials::{CertificateFiles, TlsCredentials};
+use meridian_cluster::{CatalogView, ChannelPool};
 use meridian_proto::catalog::CatalogDelta;
 use meridian_proto::wire::founder_client::FounderClient;
 use meridian_proto::wire::recovery_client::RecoveryClient;
@@ -13,8 +13,8 @@ use meridian_proto::{Refusal, WIRE_VERSION, wire};
 use nix::sys::signal::Signal;
 
 use crate::common::{
-    Certs, Cluster, Loader, Node, NodeSpec, Output, PATIENCE, SmallDisk, Sql, assert_refused, changes, check_rows,
-    log_in, meridian, snapshot, until,
+    BackgroundLoad, NodeSpec, PATIENCE, ProgramOutput, ServerCluster, ServerNode, SmallDisk, SqlClient, TestCerts,
+    assert_rejected, changes, check_rows, log_in, meridian, snapshot, until,
 };
 
 const TABLE: &str = "
@@ -22,44 +22,46 @@ const TABLE: &str = "
     SELECT create_hypertable('m', 'time', chunk_time_interval => INTERVAL '1 day');
     INSERT INTO m (time, v) VALUES ('2024-01-01', 1), ('2024-01-02', 2), ('2024-01-03', 4)";
 
-const TWO_COPIES: &str = "SELECT set_replication_factor('m', 2)";
+const TWO_REPLICAS: &str = "SELECT set_replication_factor('m', 2)";
 
 /// The sum of `m`, and whether its ids differ.
 const SUM: &str = "SELECT sum(v), count(DISTINCT id) = count(*) FROM m";
 
 /// An access node with an empty directory beside the directory of `other`.
-fn empty_access_node(other: &Node, name: &str, join: Option<&Node>) -> Node {
-    let (folder, join) = (other.folder().with_file_name(name), join.map(Node::cluster_address).into_iter().collect());
-    let mut node = Node::new(NodeSpec { role: "access", name: name.to_owned(), folder, join, flags: Vec::new() });
+fn empty_access_node(other: &ServerNode, name: &str, join: Option<&ServerNode>) -> ServerNode {
+    let (directory, join) =
+        (other.directory().with_file_name(name), join.map(ServerNode::cluster_address).into_iter().collect());
+    let mut node =
+        ServerNode::new(NodeSpec { role: "access", name: name.to_owned(), directory, join, flags: Vec::new() });
     node.run();
     node
 }
 
 /// Kills all access nodes, and starts an empty one.
-fn lose_access_nodes(cluster: &mut Cluster) -> Node {
-    cluster.access.iter_mut().for_each(Node::kill);
+fn lose_access_nodes(cluster: &mut ServerCluster) -> ServerNode {
+    cluster.access.iter_mut().for_each(ServerNode::kill);
     empty_access_node(&cluster.access[0], "new1", None)
 }
 
-fn recover(founder: &Node, data: &Node, flags: &[&str]) -> Output {
+fn recover(founder: &ServerNode, data: &ServerNode, flags: &[&str]) -> ProgramOutput {
     let (founder, data) = (founder.cluster_address(), data.cluster_address());
     meridian(&[&["cluster", "recover", "--cluster", &founder, "--data-nodes", &data], flags].concat())
 }
 
 #[track_caller]
-fn assert_recovers(founder: &mut Node, data: &Node, flags: &[&str]) -> String {
+fn assert_recovers(founder: &mut ServerNode, data: &ServerNode, flags: &[&str]) -> String {
     let output = recover(founder, data, &[flags, &["--yes"]].concat());
     assert!(output.code == Some(0) && output.stdout.contains("is recovered"), "{output:?}");
     founder.wait_ready();
     output.stdout
 }
 
-fn data_node(node: &Node) -> RecoveryClient<tonic::transport::Channel> {
-    RecoveryClient::new(Channels::new().channel(&node.cluster_address()))
+fn data_node(node: &ServerNode) -> RecoveryClient<tonic::transport::Channel> {
+    RecoveryClient::new(ChannelPool::new().channel(&node.cluster_address()))
 }
 
 /// Waits until the view in a node's directory meets a condition.
-async fn stored_view(node: &Node, is_wanted: impl Fn(&CatalogView) -> bool) -> CatalogView {
+async fn stored_view(node: &ServerNode, is_wanted: impl Fn(&CatalogView) -> bool) -> CatalogView {
     let deadline = Instant::now() + PATIENCE;
     loop {
         if let Ok(whole) = data_node(node).read_view(wire::ReadViewRequest {}).await {
@@ -74,7 +76,7 @@ async fn stored_view(node: &Node, is_wanted: impl Fn(&CatalogView) -> bool) -> C
 }
 
 /// The first step of a recovery, for one node. Returns the id of the cluster.
-async fn fence(node: &Node, generation: wire::Generation) -> String {
+async fn fence(node: &ServerNode, generation: wire::Generation) -> String {
     let found = data_node(node).survey(wire::SurveyRequest {}).await.unwrap().into_inner();
     let request =
         wire::FenceRequest { cluster_id: found.cluster_id.clone(), node: found.node, generation: Some(generation) };
@@ -88,14 +90,14 @@ async fn fence(node: &Node, generation: wire::Generation) -> String {
 }
 
 #[track_caller]
-fn assert_ends_as_replaced(node: &mut Node) {
+fn assert_ends_as_replaced(node: &mut ServerNode) {
     assert_eq!(node.wait_end().code(), Some(1));
     assert!(node.log().contains("has replaced this node's meta group"), "{}", node.log());
 }
 
 #[tokio::test]
 async fn rows_and_objects_outlive_all_access_nodes() {
-    let mut cluster = Cluster::start(1, 2);
+    let mut cluster = ServerCluster::start(1, 2);
     let sql = cluster.connect().await;
     sql.run(TABLE).await;
     for statement in [
@@ -122,8 +124,8 @@ async fn rows_and_objects_outlive_all_access_nodes() {
     let mut founder = lose_access_nodes(&mut cluster);
     cluster.data[1].kill();
     cluster.data[1].run();
-    assert_refused(&recover(&founder, &cluster.data[1], &[]), "was not confirmed");
-    assert!(!cluster.data[0].folder().join("data/fence").exists());
+    assert_rejected(&recover(&founder, &cluster.data[1], &[]), "was not confirmed");
+    assert!(!cluster.data[0].directory().join("data/fence").exists());
     let findings = assert_recovers(&mut founder, &cluster.data[1], &[]);
     assert!(findings.contains("dn1") && findings.contains("dn2"), "{findings}");
 
@@ -141,18 +143,18 @@ async fn rows_and_objects_outlive_all_access_nodes() {
     sql.run("CALL refresh_continuous_aggregate('daily', NULL, NULL)").await;
     assert_eq!(sql.rows("SELECT v FROM daily ORDER BY day").await, ["42", "4", "16", "64"]);
     assert_eq!(sql.rows("SELECT DISTINCT chunk_name LIKE '%chunk' FROM timescaledb_information.chunks").await, ["t"]);
-    stored_view(&cluster.data[0], |view| view.all_dropping().count() + view.workspaces().count() == 0).await;
+    stored_view(&cluster.data[0], |view| view.all_dropping().count() + view.pending_ddls().count() == 0).await;
 
-    cluster.data.iter_mut().for_each(Node::restart);
+    cluster.data.iter_mut().for_each(ServerNode::restart);
     sql.wait_for(SUM, &["126|t"]).await;
     cluster.assert_no_panic();
 }
 
 #[tokio::test]
 async fn a_node_that_missed_the_last_changes_does_not_hide_them() {
-    let mut cluster = Cluster::start(1, 2);
+    let mut cluster = ServerCluster::start(1, 2);
     let sql = cluster.connect().await;
-    sql.run(&TABLE.replace("INSERT", &format!("{TWO_COPIES}; COMMIT; INSERT"))).await;
+    sql.run(&TABLE.replace("INSERT", &format!("{TWO_REPLICAS}; COMMIT; INSERT"))).await;
     cluster.data[0].kill();
     sql.run("INSERT INTO m (time, v) VALUES ('2024-01-01', 8), ('2024-01-02', 16), ('2024-01-03', 32)").await;
     sql.run("INSERT INTO m (time, v) VALUES ('2024-02-01', 64)").await;
@@ -160,7 +162,7 @@ async fn a_node_that_missed_the_last_changes_does_not_hide_them() {
     cluster.data[0].run();
     cluster.data[1].kill();
     let output = recover(&founder, &cluster.data[0], &["--yes", "--timeout", "2"]);
-    assert_refused(&output, "data node \"dn2\" does not answer");
+    assert_rejected(&output, "data node \"dn2\" does not answer");
     cluster.data[1].run();
     assert_recovers(&mut founder, &cluster.data[0], &[]);
     let sql = founder.connect().await;
@@ -172,12 +174,12 @@ async fn a_node_that_missed_the_last_changes_does_not_hide_them() {
 
 #[tokio::test]
 async fn a_returning_majority_ends_and_harms_nothing() {
-    let mut cluster = Cluster::start(3, 2);
+    let mut cluster = ServerCluster::start(3, 2);
     cluster.wait_voters(3);
-    let loader = Loader::start(&[cluster.access[0].sql_port()], 2).await;
+    let loader = BackgroundLoad::start(&[cluster.access[0].sql_port()], 2).await;
     loader.wait_acknowledged(10).await;
     let mut founder = empty_access_node(&cluster.access[0], "new1", None);
-    assert_refused(&recover(&founder, &cluster.data[0], &["--yes"]), "still has a quorum");
+    assert_rejected(&recover(&founder, &cluster.data[0], &["--yes"]), "still has a quorum");
     cluster.access[1..].iter().for_each(|node| node.signal(Signal::SIGSTOP));
     cluster.access[0].kill();
     let outcomes = loader.stop().await;
@@ -188,39 +190,39 @@ async fn a_returning_majority_ends_and_harms_nothing() {
     cluster.access[1..].iter().for_each(|node| node.signal(Signal::SIGCONT));
     cluster.data[0].restart();
     cluster.access[1..].iter_mut().for_each(assert_ends_as_replaced);
-    assert_refused(&cluster.access[1].run_to_failure(), "has replaced this node's meta group");
-    assert!(cluster.data.iter_mut().all(Node::is_running));
+    assert_rejected(&cluster.access[1].run_to_failure(), "has replaced this node's meta group");
+    assert!(cluster.data.iter_mut().all(ServerNode::is_running));
     check_rows(&founder.connect().await, &outcomes).await;
 }
 
 #[tokio::test]
 async fn a_node_that_was_given_up_is_rejected_and_keeps_its_files() {
-    let mut cluster = Cluster::start(1, 2);
+    let mut cluster = ServerCluster::start(1, 2);
     let sql = cluster.connect().await;
     sql.run(&TABLE.replace(" m ", " single ").replace("'m'", "'single'")).await;
-    sql.run(&TABLE.replace("INSERT", &format!("{TWO_COPIES}; COMMIT; INSERT"))).await;
+    sql.run(&TABLE.replace("INSERT", &format!("{TWO_REPLICAS}; COMMIT; INSERT"))).await;
     let mut founder = lose_access_nodes(&mut cluster);
-    assert_refused(&recover(&founder, &cluster.data[0], &["--yes", "--without", "dn2"]), "still runs");
+    assert_rejected(&recover(&founder, &cluster.data[0], &["--yes", "--without", "dn2"]), "still runs");
     cluster.data[1].kill();
     let misspelt = recover(&founder, &cluster.data[0], &["--yes", "--without", "dn2,dn7"]);
-    assert_refused(&misspelt, "there is no data node \"dn7\"");
+    assert_rejected(&misspelt, "there is no data node \"dn7\"");
     let findings = assert_recovers(&mut founder, &cluster.data[0], &["--without", "dn2"]);
     assert!(findings.contains("chunks of public.single") && !findings.contains("public.m"), "{findings}");
     let sql = founder.connect().await;
     sql.wait_for(SUM, &["7|t"]).await;
     assert_eq!(sql.fail("SELECT sum(v) FROM single").await.0, "57P03", "a lost chunk is not an empty one");
 
-    let before = snapshot(cluster.data[1].folder());
+    let before = snapshot(cluster.data[1].directory());
     cluster.data[1].spec_mut().join = vec![founder.cluster_address()];
-    assert_refused(&cluster.data[1].run_to_failure(), "data node \"dn2\" was given up");
-    assert_eq!(changes(&before, &snapshot(cluster.data[1].folder())), [] as [&Path; 0]);
+    assert_rejected(&cluster.data[1].run_to_failure(), "data node \"dn2\" was given up");
+    assert_eq!(changes(&before, &snapshot(cluster.data[1].directory())), [] as [&Path; 0]);
     sql.run("DROP TABLE single").await;
     sql.run("SELECT delete_data_node('dn2', force => true)").await;
 }
 
 #[tokio::test]
 async fn an_interrupted_recovery_is_repeated() {
-    let mut cluster = Cluster::start(1, 2);
+    let mut cluster = ServerCluster::start(1, 2);
     cluster.connect().await.run(TABLE).await;
     let mut first = lose_access_nodes(&mut cluster);
     // The first attempt ends after one fence, the second before the data nodes are directed.
@@ -232,7 +234,7 @@ async fn an_interrupted_recovery_is_repeated() {
     let view = Some(views[1].delta_since(&CatalogView::default()).into());
     let generation = Some(generation);
     let request = wire::FoundRequest { wire_version: WIRE_VERSION, cluster_id, generation, view, given_up: Vec::new() };
-    FounderClient::new(Channels::new().channel(&first.cluster_address())).found(request).await.unwrap();
+    FounderClient::new(ChannelPool::new().channel(&first.cluster_address())).found(request).await.unwrap();
     first.restart();
     cluster.data[1].kill();
     cluster.data[1].run();
@@ -252,7 +254,7 @@ async fn an_interrupted_recovery_is_repeated() {
 
 #[tokio::test]
 async fn ddl_and_rows_in_doubt_end_alike() {
-    let mut cluster = Cluster::start(1, 2);
+    let mut cluster = ServerCluster::start(1, 2);
     let sql = cluster.connect().await;
     sql.run(TABLE).await;
     sql.run("CREATE TABLE first (v int); COMMIT; INSERT INTO first VALUES (0)").await;
@@ -269,12 +271,12 @@ async fn ddl_and_rows_in_doubt_end_alike() {
     .await;
     cluster.data[0].signal(Signal::SIGSTOP);
     let commit = tokio::spawn(async move { sql.client.batch_execute("COMMIT").await });
-    stored_view(&cluster.data[1], |view| view.workspaces().any(|workspace| workspace.in_doubt().is_some())).await;
+    stored_view(&cluster.data[1], |view| view.pending_ddls().any(|workspace| workspace.in_doubt().is_some())).await;
     let mut founder = lose_access_nodes(&mut cluster);
     assert!(commit.await.unwrap().is_err());
     cluster.data[0].signal(Signal::SIGCONT);
     assert_recovers(&mut founder, &cluster.data[0], &[]);
-    stored_view(&cluster.data[1], |view| view.workspaces().count() == 0).await;
+    stored_view(&cluster.data[1], |view| view.pending_ddls().count() == 0).await;
     let sql = founder.connect().await;
     let doubt = sql.try_rows("SELECT v FROM doubt").await.ok();
     let found = (sql.one("SELECT sum(v) FROM first").await, doubt, sql.one(SUM).await);
@@ -284,19 +286,19 @@ async fn ddl_and_rows_in_doubt_end_alike() {
 
 #[tokio::test]
 async fn processes_with_both_roles_recover_among_themselves() {
-    let mut first = Node::start_with(&["--shards", "1"]);
-    let (folder, join) = (first.folder().with_file_name("n2"), vec![first.cluster_address()]);
+    let mut first = ServerNode::start_with(&["--shards", "1"]);
+    let (directory, join) = (first.directory().with_file_name("n2"), vec![first.cluster_address()]);
     let flags = vec!["--shards=1".to_owned()];
-    let mut second = Node::new(NodeSpec { role: "all", name: "n2".to_owned(), folder, join, flags });
+    let mut second = ServerNode::new(NodeSpec { role: "all", name: "n2".to_owned(), directory, join, flags });
     second.run();
     second.wait_ready();
     first.connect().await.run(TABLE).await;
     first.kill();
-    std::fs::remove_dir_all(first.folder().join("meta")).unwrap();
+    std::fs::remove_dir_all(first.directory().join("meta")).unwrap();
     first.run();
     until("the node waits", || first.log().contains("waiting for `meridian cluster recover`")).await;
     assert_recovers(&mut second, &first, &[]);
-    assert!(second.folder().join("meta.1/identity").exists());
+    assert!(second.directory().join("meta.1/identity").exists());
     first.wait_ready();
     first.connect().await.run("INSERT INTO m (time, v) VALUES ('2024-01-01', 8), ('2024-01-02', 16)").await;
     first.kill();
@@ -304,14 +306,14 @@ async fn processes_with_both_roles_recover_among_themselves() {
     first.run();
     second.run();
     first.wait_ready();
-    Sql::connect(second.sql_port()).await.wait_for(SUM, &["31|t"]).await;
+    SqlClient::connect(second.sql_port()).await.wait_for(SUM, &["31|t"]).await;
 }
 
 #[tokio::test]
 async fn a_damaged_view_stops_no_node_and_is_not_relied_on() {
-    let mut cluster = Cluster::start(1, 2);
+    let mut cluster = ServerCluster::start(1, 2);
     cluster.connect().await.run(TABLE).await;
-    let damage = |node: &Node| std::fs::write(node.folder().join("data/view"), "rot").unwrap();
+    let damage = |node: &ServerNode| std::fs::write(node.directory().join("data/view"), "rot").unwrap();
     cluster.data[0].kill();
     damage(&cluster.data[0]);
     cluster.data[0].restart();
@@ -320,7 +322,7 @@ async fn a_damaged_view_stops_no_node_and_is_not_relied_on() {
     for node in &cluster.data {
         stored_view(node, |view| view.table_by_name("public", "later").is_some()).await;
     }
-    let older = std::fs::read(cluster.data[1].folder().join("data/view")).unwrap();
+    let older = std::fs::read(cluster.data[1].directory().join("data/view")).unwrap();
     sql.run("INSERT INTO later VALUES (1)").await;
     let mut founder = lose_access_nodes(&mut cluster);
     // A change that has only reached one of the nodes would make the other one's copy too old.
@@ -332,12 +334,12 @@ async fn a_damaged_view_stops_no_node_and_is_not_relied_on() {
     }
     let newest = versions.into_iter().max().unwrap().1;
     cluster.data.sort_by_key(|node| node.name() != newest);
-    let path = cluster.data[0].folder().join("data/view");
+    let path = cluster.data[0].directory().join("data/view");
     let whole = std::fs::read(&path).unwrap();
     cluster.data.iter().for_each(damage);
-    assert_refused(&recover(&founder, &cluster.data[0], &["--yes"]), "has a readable copy of the catalog");
+    assert_rejected(&recover(&founder, &cluster.data[0], &["--yes"]), "has a readable copy of the catalog");
     std::fs::write(&path, older).unwrap();
-    assert_refused(&recover(&founder, &cluster.data[0], &["--yes"]), "has acted on catalog version");
+    assert_rejected(&recover(&founder, &cluster.data[0], &["--yes"]), "has acted on catalog version");
     std::fs::write(&path, whole).unwrap();
     assert_recovers(&mut founder, &cluster.data[0], &[]);
     assert_eq!(founder.connect().await.one("SELECT sum(v) + (SELECT v FROM later) FROM m").await, "8");
@@ -347,7 +349,7 @@ async fn a_damaged_view_stops_no_node_and_is_not_relied_on() {
 #[ignore = "second suite: needs a mount namespace"]
 async fn catalog_view_is_stored_on_full_disk() {
     let disk = SmallDisk::new(96);
-    let mut cluster = Cluster::start(1, 0);
+    let mut cluster = ServerCluster::start(1, 0);
     cluster.add_data_on(&disk, "dn1", &["--shards", "1", "--set", "data.wal_file=4MiB"]);
     cluster.wait_ready();
     let sql = cluster.connect().await;
@@ -356,7 +358,7 @@ async fn catalog_view_is_stored_on_full_disk() {
     sql.run("CREATE VIEW total AS SELECT sum(v) FROM m").await;
     stored_view(&cluster.data[0], |view| view.objects().any(|object| object.name == "total")).await;
     let mut founder = lose_access_nodes(&mut cluster);
-    assert_refused(&recover(&founder, &cluster.data[0], &["--yes"]), "the disk is full");
+    assert_rejected(&recover(&founder, &cluster.data[0], &["--yes"]), "the disk is full");
     disk.free();
     assert_recovers(&mut founder, &cluster.data[0], &[]);
     assert_eq!(founder.connect().await.one("SELECT * FROM total").await, "7");
@@ -365,7 +367,7 @@ async fn catalog_view_is_stored_on_full_disk() {
 #[tokio::test]
 #[ignore = "second suite: needs psql"]
 async fn with_certificates_no_data_node_and_no_other_client_may_recover() {
-    let certs = Certs::new("setup --access an1=127.0.0.1 an2=127.0.0.1 --data dn1=127.0.0.1");
+    let certs = TestCerts::new("setup --access an1=127.0.0.1 an2=127.0.0.1 --data dn1=127.0.0.1");
     certs.create("create-client alice");
     let mut lost = certs.node("access", "an1", None);
     lost.run();
@@ -385,7 +387,7 @@ async fn with_certificates_no_data_node_and_no_other_client_may_recover() {
     founder.run();
     let (node, client) = (certs.path("dn1"), certs.path("alice"));
     for files in [CertificateFiles::of_node(Path::new(&node)), CertificateFiles::of_client(Path::new(&client))] {
-        let channels = Channels::with_credentials(Some(Arc::new(Credentials::open(files).unwrap())));
+        let channels = ChannelPool::with_credentials(Some(Arc::new(TlsCredentials::open(files).unwrap())));
         let mut data = RecoveryClient::new(channels.channel(&data.cluster_address()));
         let mut founder = FounderClient::new(channels.channel(&founder.cluster_address()));
         for status in [

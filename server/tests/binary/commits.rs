@@ -4,11 +4,11 @@ use std::cell::Cell;
 
 use futures::future::{join, join_all};
 
-use crate::common::{Cluster, Node, Sql, sqlstate_of};
+use crate::common::{ServerCluster, ServerNode, SqlClient, sqlstate_of};
 
 const TABLES: [&str; 3] = ["a", "b", "c"];
 
-async fn accounts(sql: &Sql) {
+async fn accounts(sql: &SqlClient) {
     for table in TABLES {
         sql.run(&format!("CREATE TABLE {table} (id int PRIMARY KEY, n int)")).await;
         sql.run(&format!("INSERT INTO {table} VALUES (0, 0), (1, 0), (2, 0)")).await;
@@ -25,7 +25,7 @@ fn payment(id: usize, amount: usize) -> String {
     format!("BEGIN; {a}; SELECT n FROM a WHERE id = {id}; {b}; {c}; INSERT INTO history VALUES ({amount}); COMMIT")
 }
 
-fn count_of(node: &Node, histogram: &str) -> u64 {
+fn count_of(node: &ServerNode, histogram: &str) -> u64 {
     let (metrics, name) = (node.get("/metrics").unwrap().1, format!("meridian_{histogram}_duration_seconds_count"));
     let line = metrics.lines().find(|line| line.starts_with(&name)).unwrap();
     line.rsplit(' ').next().unwrap().parse().unwrap()
@@ -33,7 +33,7 @@ fn count_of(node: &Node, histogram: &str) -> u64 {
 
 #[tokio::test]
 async fn a_transaction_over_the_tables_of_one_shard_takes_one_sync_and_survives_a_crash() {
-    let mut node = Node::start_with(&["--shards", "1"]);
+    let mut node = ServerNode::start_with(&["--shards", "1"]);
     let sql = node.connect().await;
     accounts(&sql).await;
     // A transaction that a busy machine holds up has its buffer flushed.
@@ -54,7 +54,7 @@ async fn a_transaction_over_the_tables_of_one_shard_takes_one_sync_and_survives_
 
 #[tokio::test]
 async fn a_transaction_reads_its_buffered_changes() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let (sql, other) = (node.connect().await, node.connect().await);
     accounts(&sql).await;
     let (add, read) = ("UPDATE a SET n = n + 1 WHERE id = 1", "SELECT n FROM a WHERE id = 1");
@@ -80,7 +80,7 @@ async fn a_transaction_reads_its_buffered_changes() {
 
 #[tokio::test]
 async fn reads_by_key_see_concurrent_payments_whole_and_at_once() {
-    let cluster = Cluster::start(1, 2);
+    let cluster = ServerCluster::start(1, 2);
     let sql = cluster.connect().await;
     accounts(&sql).await;
     let (paid, running) = (Cell::new(0), Cell::new(4));
@@ -111,7 +111,7 @@ async fn reads_by_key_see_concurrent_payments_whole_and_at_once() {
 #[tokio::test]
 async fn concurrent_inserts_share_commits_and_keep_their_own_errors() {
     const WRITERS: usize = 16;
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (time int, device int, PRIMARY KEY (device, time))").await;
     sql.run("SELECT create_hypertable('t', 'time', 'device', 4, chunk_time_interval => 100000)").await;

@@ -17,9 +17,9 @@ fn the_page_lists_what_the_tests_cover() {
 }
 
 /// Relative paths and texts of the test files below a directory.
-fn files_in(folder: &Path, prefix: &str) -> Vec<(String, String)> {
+fn files_in(directory: &Path, prefix: &str) -> Vec<(String, String)> {
     let mut files = Vec::new();
-    for entry in fs::read_dir(folder).unwrap().map(Result::unwrap) {
+    for entry in fs::read_dir(directory).unwrap().map(Result::unwrap) {
         let (path, name) = (entry.path(), format!("{prefix}{}", entry.file_name().display()));
         if path.is_dir() {
             files.extend(files_in(&path, &format!("{name}/")));

@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use crate::common::{Node, Sql};
+use crate::common::{ServerNode, SqlClient};
 
 /// For a statement that others would take milliseconds for, on a busy machine.
 const SOON: Duration = Duration::from_secs(60);
 
-async fn start() -> (Node, Sql) {
-    let node = Node::start();
+async fn start() -> (ServerNode, SqlClient) {
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE h (ts timestamptz NOT NULL, host text, n int)").await;
     sql.run("SELECT create_hypertable('h', 'ts')").await;
@@ -52,7 +52,7 @@ fn grown(template: &str, size: usize) -> String {
 
 /// Runs the statements of `bench growth`. A cost that doubles with each part would never end.
 async fn check_growth(size: usize, is_chosen: impl Fn(&str) -> bool) {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     let mut statements =
         include_str!("../../../benches/src/growth.sql").lines().filter_map(|line| line.split_once(": "));
@@ -71,7 +71,7 @@ async fn nested_forms_do_not_double_with_each_level() {
 
 #[tokio::test]
 async fn many_and_deep_subqueries_give_postgresqls_rows() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (id int, v int); INSERT INTO t VALUES (1,10),(2,20),(3,0)").await;
     sql.run("CREATE TABLE m (time int NOT NULL, dev int, value text)").await;
@@ -209,7 +209,7 @@ async fn volatile_expression_is_evaluated_once() {
 
 #[tokio::test]
 async fn long_lists_have_their_rows_wherever_the_optimizer_moves_them() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE l AS SELECT nullif(n, 9) AS k, n::text AS s FROM generate_series(1, 10) n").await;
     let even = (1..1200).map(|n| (2 * n).to_string()).collect::<Vec<_>>().join(",");

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use tokio_postgres::SimpleQueryMessage;
 
-use crate::common::{Cluster, Node, PATIENCE, Sql, sqlstate_of};
+use crate::common::{PATIENCE, ServerCluster, ServerNode, SqlClient, sqlstate_of};
 
 /// Rows of the first load: 3 days x 24 devices x 250.
 const ROWS: usize = 18_000;
@@ -19,12 +19,12 @@ const ENABLE: &str = "ALTER TABLE m SET (timescaledb.compress, timescaledb.compr
 const COMPRESS_ALL: &str = "SELECT compress_chunk(c, if_not_compressed => true) FROM show_chunks('m') c";
 
 /// A hypertable of one-day chunks in four slots, with rows in no particular order and some NULLs.
-async fn create(sql: &Sql) {
+async fn create(sql: &SqlClient) {
     sql.run("CREATE TABLE m (time timestamptz NOT NULL, device text, site text, v double precision, n bigint)").await;
     sql.run("SELECT create_hypertable('m', 'time', 'device', 4, chunk_time_interval => INTERVAL '1 day')").await;
 }
 
-async fn load(sql: &Sql) {
+async fn load(sql: &SqlClient) {
     let line = |number: usize| {
         // 7919 is prime to the number of rows: every row once, far from its neighbours in time.
         let row = number * 7919 % ROWS;
@@ -38,7 +38,7 @@ async fn load(sql: &Sql) {
 }
 
 /// The results of queries of every kind.
-async fn answers(sql: &Sql) -> Vec<String> {
+async fn answers(sql: &SqlClient) -> Vec<String> {
     let mut answers = sql.rows("SELECT time, device, site, v, n FROM m ORDER BY n, time, device").await;
     for query in [
         "SELECT count(*), count(v), sum(n), min(time), max(time) FROM m",
@@ -60,19 +60,19 @@ fn assert_same(found: &[String], expected: &[String]) {
     assert!(found == expected, "{sizes:?} answers, the first difference is {first:?}");
 }
 
-async fn compressed_count(sql: &Sql) -> usize {
+async fn compressed_count(sql: &SqlClient) -> usize {
     let count = sql.one("SELECT count(*) FROM timescaledb_information.chunks WHERE is_compressed").await;
     count.parse().expect("a count")
 }
 
 /// The notices are lost to the driver; the rows are not.
-async fn compress_all(sql: &Sql) -> Vec<String> {
+async fn compress_all(sql: &SqlClient) -> Vec<String> {
     sql.rows(COMPRESS_ALL).await
 }
 
 #[tokio::test]
 async fn rows_are_the_same_before_and_after_compress_and_decompress() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     create(&sql).await;
     load(&sql).await;
@@ -97,7 +97,7 @@ async fn rows_are_the_same_before_and_after_compress_and_decompress() {
 
 #[tokio::test]
 async fn a_compressed_chunk_takes_new_rows_and_is_recompressed() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     create(&sql).await;
     load(&sql).await;
@@ -135,7 +135,7 @@ async fn a_compressed_chunk_takes_new_rows_and_is_recompressed() {
 
 #[tokio::test]
 async fn compression_outlives_restarts_and_kills() {
-    let mut node = Node::start_with(&["--set", "data.memtable=1MiB"]);
+    let mut node = ServerNode::start_with(&["--set", "data.memtable=1MiB"]);
     let sql = node.connect().await;
     create(&sql).await;
     load(&sql).await;
@@ -164,7 +164,7 @@ async fn compression_outlives_restarts_and_kills() {
 
 #[tokio::test]
 async fn a_kill_while_chunks_are_rewritten_leaves_every_row_once() {
-    let mut node = Node::start_with(&["--set", "data.memtable=1MiB"]);
+    let mut node = ServerNode::start_with(&["--set", "data.memtable=1MiB"]);
     let sql = node.connect().await;
     create(&sql).await;
     load(&sql).await;
@@ -200,7 +200,7 @@ async fn a_kill_while_chunks_are_rewritten_leaves_every_row_once() {
 
 #[tokio::test]
 async fn compressed_chunks_are_smaller_and_the_statistics_say_so() {
-    let node = Node::start_with(&["--set", "data.memtable=1MiB"]);
+    let node = ServerNode::start_with(&["--set", "data.memtable=1MiB"]);
     let sql = node.connect().await;
     create(&sql).await;
     for _ in 0..4 {
@@ -232,7 +232,7 @@ async fn compressed_chunks_are_smaller_and_the_statistics_say_so() {
 
 #[tokio::test]
 async fn settings_are_checked_as_timescaledb_does() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     create(&sql).await;
     sql.run("CREATE TABLE plain (a int)").await;
@@ -280,7 +280,7 @@ async fn settings_are_checked_as_timescaledb_does() {
 
 #[tokio::test]
 async fn settings_of_a_transaction_come_with_its_commit() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     let enabled = "SELECT hypertable_name, compression_enabled FROM timescaledb_information.hypertables ORDER BY 1";
     sql.run("BEGIN").await;
@@ -299,7 +299,7 @@ async fn settings_of_a_transaction_come_with_its_commit() {
 
 #[tokio::test]
 async fn chunks_are_named_in_every_form_and_mistakes_have_postgresqls_errors() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE \"Odd Name\" (\"Time\" timestamptz NOT NULL, \"D\" text)").await;
     sql.run("SELECT create_hypertable('\"Odd Name\"', 'Time')").await;
@@ -349,7 +349,7 @@ async fn chunks_are_named_in_every_form_and_mistakes_have_postgresqls_errors() {
 
 #[tokio::test]
 async fn calls_work_with_parameters_in_the_extended_protocol() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     create(&sql).await;
     load(&sql).await;
@@ -382,7 +382,7 @@ async fn calls_work_with_parameters_in_the_extended_protocol() {
 
 #[tokio::test]
 async fn chunks_of_every_data_node_are_compressed_and_counted() {
-    let mut cluster = Cluster::start(1, 3);
+    let mut cluster = ServerCluster::start(1, 3);
     let sql = cluster.connect().await;
     create(&sql).await;
     load(&sql).await;
@@ -417,7 +417,7 @@ async fn chunks_of_every_data_node_are_compressed_and_counted() {
 
 #[tokio::test]
 async fn writes_go_on_while_chunks_are_compressed() {
-    let node = Node::start_with(&["--set", "data.memtable=1MiB"]);
+    let node = ServerNode::start_with(&["--set", "data.memtable=1MiB"]);
     let sql = node.connect().await;
     create(&sql).await;
     load(&sql).await;
@@ -443,7 +443,7 @@ async fn writes_go_on_while_chunks_are_compressed() {
 
 #[tokio::test]
 async fn redundant_calls_give_notice_on_request() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let (client, mut connection) = {
         let mut config = tokio_postgres::Config::new();
         config.host("127.0.0.1").port(node.sql_port()).user("meridian").dbname("meridian");

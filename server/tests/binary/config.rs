@@ -1,11 +1,11 @@
 //! The configuration as its user meets it: layers, origins, mistakes.
 
-use crate::common::{Node, binary, meridian, run};
+use crate::common::{ServerNode, binary, meridian, run};
 
 #[test]
 fn a_flag_wins_over_the_environment_over_the_file_over_the_default() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("m.toml");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("m.toml");
     std::fs::write(&file, "[sql]\nlisten = \"127.0.0.1:1001\"\n[admin]\nlisten = \"127.0.0.1:1002\"\n").unwrap();
     let mut command = binary();
     command.args(["config", "show", "--origin", "--json", "--sql-listen", "127.0.0.1:3001"]);
@@ -24,11 +24,11 @@ fn a_flag_wins_over_the_environment_over_the_file_over_the_default() {
 
 #[test]
 fn a_wrong_key_ends_the_start_with_code_2_and_a_suggestion() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("m.toml");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("m.toml");
     std::fs::write(&file, "[node]\ndata_dirs = \"/nowhere\"\n").unwrap();
     let mut command = binary();
-    command.current_dir(folder.path()).arg("start").arg("--config").arg(&file);
+    command.current_dir(directory.path()).arg("start").arg("--config").arg(&file);
     let output = run(command);
     assert_eq!(output.code, Some(2));
     assert_eq!(
@@ -37,11 +37,11 @@ fn a_wrong_key_ends_the_start_with_code_2_and_a_suggestion() {
     );
 
     let mut command = binary();
-    command.current_dir(folder.path()).arg("start").env("MERIDIAN_NODE__DATADIR", "/nowhere");
+    command.current_dir(directory.path()).arg("start").env("MERIDIAN_NODE__DATADIR", "/nowhere");
     let output = run(command);
     assert_eq!(output.code, Some(2));
     assert!(output.error_line().contains("did you mean MERIDIAN_NODE__DATA_DIR?"), "{output:?}");
-    assert!(!folder.path().join("meridian-data").exists(), "nothing is touched");
+    assert!(!directory.path().join("meridian-data").exists(), "nothing is touched");
 }
 
 #[test]
@@ -73,11 +73,11 @@ fn invalid_value_error_names_expected_form() {
 
 #[tokio::test]
 async fn log_files_have_the_size_that_was_asked_for() {
-    let node = Node::start_with(&["--shards", "1", "--set", "data.wal_file=2MiB"]);
+    let node = ServerNode::start_with(&["--shards", "1", "--set", "data.wal_file=2MiB"]);
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (v int)").await;
     sql.run("INSERT INTO t VALUES (1)").await;
-    let files = std::fs::read_dir(node.folder().join("data/shard-0/wal")).unwrap().map(Result::unwrap);
+    let files = std::fs::read_dir(node.directory().join("data/shard-0/wal")).unwrap().map(Result::unwrap);
     // The next file may be in the making, under another name.
     let finished = files.filter(|file| file.path().extension().is_some_and(|extension| extension == "wal"));
     let sizes: Vec<u64> = finished.map(|file| file.metadata().unwrap().len()).collect();
@@ -86,8 +86,8 @@ async fn log_files_have_the_size_that_was_asked_for() {
 
 #[test]
 fn config_show_output_is_valid_config_file() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("m.toml");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("m.toml");
     let shown = meridian(&["config", "show", "--set", "data.memtable=128MiB"]);
     assert_eq!(shown.code, Some(0));
     std::fs::write(&file, &shown.stdout).unwrap();

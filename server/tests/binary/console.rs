@@ -5,10 +5,10 @@ use std::net::TcpStream;
 
 use serde_json::{Value, json};
 
-use crate::common::{Node, Sql};
+use crate::common::{ServerNode, SqlClient};
 
 /// Sends a request with these lines of its head. Returns the head and the body of the answer.
-fn send(node: &Node, head: &[&str], body: &str) -> (String, String) {
+fn send(node: &ServerNode, head: &[&str], body: &str) -> (String, String) {
     let mut stream = TcpStream::connect(node.grpc_address()).unwrap();
     write!(stream, "{}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}", head.join("\r\n"), body.len())
         .unwrap();
@@ -19,13 +19,13 @@ fn send(node: &Node, head: &[&str], body: &str) -> (String, String) {
 }
 
 /// Uploads a file as the superuser.
-fn upload(node: &Node, query: &str, contents: &str) -> Value {
+fn upload(node: &ServerNode, query: &str, contents: &str) -> Value {
     let line = format!("POST /console/load?{query} HTTP/1.1");
     serde_json::from_str(&send(node, &[&line, "Host: localhost", "Origin: http://localhost"], contents).1).unwrap()
 }
 
 /// A request of a page that was loaded from `origin`, to `host`. `login` is `role:password`.
-fn post(node: &Node, [host, origin]: [&str; 2], login: &str, request: &Value) -> Value {
+fn post(node: &ServerNode, [host, origin]: [&str; 2], login: &str, request: &Value) -> Value {
     let lines = [format!("Host: {host}"), format!("Origin: {origin}"), format!("Authorization: Token {login}")];
     let (head, body) =
         send(node, &["POST /console/sql HTTP/1.1", &lines[0], &lines[1], &lines[2]], &request.to_string());
@@ -33,13 +33,13 @@ fn post(node: &Node, [host, origin]: [&str; 2], login: &str, request: &Value) ->
     serde_json::from_str(&body).unwrap()
 }
 
-fn ask(node: &Node, login: &str, request: &Value) -> Value {
+fn ask(node: &ServerNode, login: &str, request: &Value) -> Value {
     post(node, ["localhost:1", "http://localhost:1"], login, request)
 }
 
 #[tokio::test]
 async fn every_query_of_the_page_runs() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let (head, page) = send(&node, &["GET /console/ HTTP/1.1", "Host: localhost"], "");
     assert!(head.contains("frame-ancestors 'none'") && page.contains("main.js"), "{head}");
     let script = "CREATE TABLE m (time timestamptz NOT NULL, v int) WITH (tsdb.hypertable); \
@@ -70,7 +70,7 @@ async fn every_query_of_the_page_runs() {
 
 #[test]
 fn the_console_does_not_open_ingest_to_pages_and_rejections_are_counted() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let head = ["POST /write HTTP/1.1", "Host: localhost", "Origin: http://localhost"];
     assert!(send(&node, &head, "m v=1").0.starts_with("HTTP/1.1 403"));
     assert!(send(&node, &head[..2], "m v=1").0.starts_with("HTTP/1.1 204"));
@@ -82,10 +82,10 @@ fn the_console_does_not_open_ingest_to_pages_and_rejections_are_counted() {
 
 #[tokio::test]
 async fn other_sites_cannot_use_trust_and_roles_keep_their_limits() {
-    let folder = tempfile::tempdir().unwrap();
-    let rules = folder.path().join("rules");
+    let directory = tempfile::tempdir().unwrap();
+    let rules = directory.path().join("rules");
     std::fs::write(&rules, "host all meridian all trust\nhost all app all scram-sha-256\n").unwrap();
-    let node = Node::start_with(&["--set", &format!("sql.access_rules={}", rules.display())]);
+    let node = ServerNode::start_with(&["--set", &format!("sql.access_rules={}", rules.display())]);
     let sql = node.connect().await;
     sql.run("CREATE ROLE app LOGIN PASSWORD 'secret'; CREATE TABLE hidden (v int)").await;
     let (drop, who) = (json!({ "sql": "DROP TABLE hidden" }), json!({ "sql": "SELECT current_user" }));
@@ -115,7 +115,7 @@ async fn other_sites_cannot_use_trust_and_roles_keep_their_limits() {
 
 #[tokio::test]
 async fn a_file_is_previewed_and_then_loaded_whole_or_not_at_all() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     let file = "When;Level\n01/02/2024 10:00;1,5\n02/02/2024 10:00;NA\n";
     let ambiguous = upload(&node, "file=Tank%201.csv", file);
@@ -146,7 +146,7 @@ async fn a_file_is_previewed_and_then_loaded_whole_or_not_at_all() {
 
 #[test]
 fn an_aggregate_has_a_watermark_and_only_queries_and_writes_have_plans() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let run = |request: Value| ask(&node, "meridian:", &request)["rows"].clone();
     run(
         json!({ "sql": "CREATE TABLE m (time timestamptz NOT NULL) WITH (tsdb.hypertable); INSERT INTO m VALUES ('2024-01-01')" }),
@@ -164,12 +164,12 @@ fn an_aggregate_has_a_watermark_and_only_queries_and_writes_have_plans() {
 
 #[tokio::test]
 async fn a_password_file_ends_the_trust_in_this_machine() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("password");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("password");
     std::fs::write(&file, "first secret\n").unwrap();
-    let node = Node::start_with(&["--set", &format!("sql.password_file={}", file.display())]);
+    let node = ServerNode::start_with(&["--set", &format!("sql.password_file={}", file.display())]);
     let who = json!({ "sql": "SELECT current_user" });
-    assert!(Sql::try_connect(node.sql_port()).await.is_err());
+    assert!(SqlClient::try_connect(node.sql_port()).await.is_err());
     assert_eq!(ask(&node, "meridian:", &who)["sqlstate"], "28P01");
     assert_eq!(ask(&node, "meridian:first secret", &who)["rows"], json!([["meridian"]]));
 }
@@ -177,7 +177,7 @@ async fn a_password_file_ends_the_trust_in_this_machine() {
 /// The hints for columns are PostgreSQL 15's.
 #[test]
 fn a_wrong_role_and_a_misspelt_column_get_hints() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let role = ask(&node, "postgres:", &json!({ "sql": "SELECT 1" }));
     assert_eq!(role["hint"], "The first superuser is called \"meridian\".");
     ask(&node, "meridian:", &json!({ "sql": "CREATE TABLE t (level int, name text); CREATE TABLE u (depth int)" }));

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use tokio_postgres::{AsyncMessage, Config, NoTls};
 
-use crate::common::{Cluster, Node, Sql};
-use crate::random_queries::choices::Choices;
+use crate::common::{ServerCluster, ServerNode, SqlClient};
+use crate::random_queries::choices::RandomChoices;
 
 const STEPS: usize = 40;
 /// Times lie below this one, in chunks of 100.
@@ -31,10 +31,10 @@ const AGGREGATES: [(&str, &str); 4] = [
 #[ignore = "second suite: a long run"]
 async fn refreshed_buckets_equal_their_recomputation() {
     let number = |name| std::env::var(name).map_or(1, |value| value.parse::<u64>().expect("a number"));
-    let mut cluster = Cluster::start(1, 2);
+    let mut cluster = ServerCluster::start(1, 2);
     for seed in (number("RANDOM_SEED")..).take(number("RANDOM_ROUNDS") as usize) {
         println!("RANDOM_SEED={seed}");
-        let (mut random, mut sql) = (Choices::random(seed), create(&cluster).await);
+        let (mut random, mut sql) = (RandomChoices::random(seed), create(&cluster).await);
         for step in 1..=STEPS {
             sql.run(&change(&mut random)).await;
             let aggregate = *random.one_of(&AGGREGATES);
@@ -55,7 +55,7 @@ async fn refreshed_buckets_equal_their_recomputation() {
 
 #[tokio::test]
 async fn concurrent_writers_refreshes_and_readers_agree() {
-    let cluster = Cluster::start(2, 2);
+    let cluster = ServerCluster::start(2, 2);
     let (sql, other, third) = (create(&cluster).await, cluster.access[1].connect().await, cluster.connect().await);
     sql.run("INSERT INTO m VALUES (1, 1, 1), (150, 2, 1)").await;
 
@@ -66,7 +66,7 @@ async fn concurrent_writers_refreshes_and_readers_agree() {
     assert_eq!(other.one("SELECT sum(total) FROM tens; COMMIT").await, "22");
     refresh_and_compare(&sql, AGGREGATES[0], 0, END).await;
 
-    let mut random = Choices::random(1);
+    let mut random = RandomChoices::random(1);
     for aggregate in AGGREGATES.repeat(2) {
         let call = format!("CALL refresh_continuous_aggregate('{}', NULL, NULL)", aggregate.0);
         let change = change(&mut random);
@@ -82,7 +82,7 @@ async fn concurrent_writers_refreshes_and_readers_agree() {
 
 #[tokio::test]
 async fn chunks_that_are_dropped_before_a_new_aggregate_commits_are_stale_in_it() {
-    let cluster = Cluster::start(1, 1);
+    let cluster = ServerCluster::start(1, 1);
     let (sql, other) = (cluster.connect().await, cluster.connect().await);
     sql.run(TABLES).await;
     other.run("INSERT INTO m VALUES (1, 1, 1), (150, 2, 1); SELECT pg_advisory_lock(1)").await;
@@ -99,7 +99,7 @@ async fn chunks_that_are_dropped_before_a_new_aggregate_commits_are_stale_in_it(
 
 #[tokio::test]
 async fn a_few_changed_rows_make_only_their_own_buckets_stale() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let (sql, (name, query)) = (node.connect().await, AGGREGATES[0]);
     sql.run(TABLES).await;
     sql.run("CREATE UNIQUE INDEX ON m (host, time)").await;
@@ -119,7 +119,7 @@ async fn a_few_changed_rows_make_only_their_own_buckets_stale() {
 }
 
 /// Refreshes an aggregate, and adds up the computed rows that its notices report.
-async fn rows_computed_by_refresh(node: &Node, name: &str) -> usize {
+async fn rows_computed_by_refresh(node: &ServerNode, name: &str) -> usize {
     let mut config = Config::new();
     config.host("127.0.0.1").port(node.sql_port()).user("meridian").dbname("meridian");
     let (client, mut connection) = config.connect(NoTls).await.unwrap();
@@ -137,7 +137,7 @@ async fn rows_computed_by_refresh(node: &Node, name: &str) -> usize {
     computed
 }
 
-async fn create(cluster: &Cluster) -> Sql {
+async fn create(cluster: &ServerCluster) -> SqlClient {
     let sql = cluster.connect().await;
     sql.run(TABLES).await;
     for (name, query) in AGGREGATES {
@@ -148,7 +148,7 @@ async fn create(cluster: &Cluster) -> Sql {
     sql
 }
 
-fn change(random: &mut Choices) -> String {
+fn change(random: &mut RandomChoices) -> String {
     let (from, host, v) = (random.pick(END), random.pick(4), 1 + random.pick(29));
     let to = (from + random.pick(120)).min(END - 1);
     let some = format!("time BETWEEN {from} AND {to} AND host = {host}");
@@ -170,7 +170,7 @@ fn change(random: &mut Choices) -> String {
     statement
 }
 
-async fn refresh_and_compare(sql: &Sql, (name, query): (&str, &str), start: usize, end: usize) {
+async fn refresh_and_compare(sql: &SqlClient, (name, query): (&str, &str), start: usize, end: usize) {
     let call = format!("CALL refresh_continuous_aggregate('{name}', {start}, {end})");
     println!("{call};");
     sql.run(&call).await;
@@ -183,7 +183,12 @@ async fn refresh_and_compare(sql: &Sql, (name, query): (&str, &str), start: usiz
 }
 
 /// Kills a node at some moment of a refresh, and starts it again. Returns a new connection.
-async fn kill_during_refresh(cluster: &mut Cluster, node: usize, name: &str, random: &mut Choices) -> Sql {
+async fn kill_during_refresh(
+    cluster: &mut ServerCluster,
+    node: usize,
+    name: &str,
+    random: &mut RandomChoices,
+) -> SqlClient {
     let (sql, call) = (cluster.connect().await, format!("CALL refresh_continuous_aggregate('{name}', NULL, NULL)"));
     let mut refresh = std::pin::pin!(sql.try_rows(&call));
     let ended = tokio::time::timeout(Duration::from_millis(1 + random.pick(100) as u64), &mut refresh).await;

@@ -2,11 +2,11 @@
 
 use futures::TryStreamExt;
 
-use crate::common::{Node, sqlstate_of};
+use crate::common::{ServerNode, sqlstate_of};
 
 #[tokio::test]
 async fn text_and_csv_are_read_as_postgresql_reads_them() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (id int, name text, value float8)").await;
     assert_eq!(sql.copy("COPY t FROM STDIN", "1\tone\t1.5\n2\t\\N\t\\N\n3\ta\\tb\\\\\t-3\n").await.unwrap(), 3);
@@ -24,7 +24,7 @@ async fn text_and_csv_are_read_as_postgresql_reads_them() {
 
 #[tokio::test]
 async fn a_bad_line_is_named_and_nothing_of_the_statement_is_visible() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (time timestamptz NOT NULL, id int, name text)").await;
     sql.run("SELECT create_hypertable('t', 'time')").await;
@@ -54,7 +54,7 @@ async fn a_bad_line_is_named_and_nothing_of_the_statement_is_visible() {
 #[tokio::test]
 async fn a_client_that_goes_away_in_the_middle_leaves_nothing() {
     use futures::SinkExt;
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (id int)").await;
     {
@@ -74,7 +74,7 @@ async fn a_client_that_goes_away_in_the_middle_leaves_nothing() {
 
 #[tokio::test]
 async fn a_row_may_refer_to_one_of_a_later_batch() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (id int PRIMARY KEY, parent int REFERENCES t, note text)").await;
     let rows = |count| (1..=count).map(|id| format!("{id}\t20000\t{id:>80}\n")).collect::<Vec<_>>().concat();
@@ -85,7 +85,7 @@ async fn a_row_may_refer_to_one_of_a_later_batch() {
 
 #[tokio::test]
 async fn rows_are_deleted_only_if_they_were_copied_out() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t AS SELECT '€' AS sign").await;
     let moved = async |encoding: &str| {
@@ -99,7 +99,7 @@ async fn rows_are_deleted_only_if_they_were_copied_out() {
 
 #[tokio::test]
 async fn volatile_functions_see_the_earlier_lines() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run(
         "CREATE TABLE t (name text, n bigint);

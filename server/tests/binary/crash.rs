@@ -5,15 +5,15 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 
-use crate::common::{Cluster, Loader, Node, Sql, check_rows, sqlstate_of};
+use crate::common::{BackgroundLoad, ServerCluster, ServerNode, SqlClient, check_rows, sqlstate_of};
 
 /// SQLSTATEs that a client may see while a node is gone.
 const WHILE_A_NODE_IS_GONE: &[&str] = &["57P01", "57P02", "57P03", "08007", "40001"];
 
 #[tokio::test]
 async fn a_killed_node_keeps_every_acknowledged_row() {
-    let mut node = Node::start_with(&["--set", "data.memtable=1MiB"]);
-    let load = Loader::start(&[node.sql_port()], 4).await;
+    let mut node = ServerNode::start_with(&["--set", "data.memtable=1MiB"]);
+    let load = BackgroundLoad::start(&[node.sql_port()], 4).await;
     for _ in 0..4 {
         load.wait_acknowledged(40).await;
         node.kill();
@@ -31,9 +31,9 @@ async fn a_killed_node_keeps_every_acknowledged_row() {
 
 #[tokio::test]
 async fn killed_data_nodes_keep_every_acknowledged_row() {
-    let mut cluster = Cluster::start(3, 3);
-    let ports: Vec<u16> = cluster.access.iter().map(Node::sql_port).collect();
-    let load = Loader::start(&ports, 3).await;
+    let mut cluster = ServerCluster::start(3, 3);
+    let ports: Vec<u16> = cluster.access.iter().map(ServerNode::sql_port).collect();
+    let load = BackgroundLoad::start(&ports, 3).await;
     for position in [0, 1, 2, 0] {
         load.wait_acknowledged(15).await;
         cluster.data[position].kill();
@@ -50,11 +50,11 @@ async fn killed_data_nodes_keep_every_acknowledged_row() {
 
 #[tokio::test]
 async fn killed_access_nodes_keep_every_acknowledged_row() {
-    let mut cluster = Cluster::start(3, 2);
+    let mut cluster = ServerCluster::start(3, 2);
     // With fewer, the rest would be no majority.
     cluster.wait_voters(3);
-    let ports: Vec<u16> = cluster.access.iter().map(Node::sql_port).collect();
-    let load = Loader::start(&ports, 3).await;
+    let ports: Vec<u16> = cluster.access.iter().map(ServerNode::sql_port).collect();
+    let load = BackgroundLoad::start(&ports, 3).await;
     for position in [2, 0, 1] {
         load.wait_acknowledged(15).await;
         cluster.access[position].kill();
@@ -69,13 +69,13 @@ async fn killed_access_nodes_keep_every_acknowledged_row() {
 
 #[tokio::test]
 async fn a_cluster_killed_as_a_whole_keeps_every_acknowledged_row() {
-    let mut cluster = Cluster::start(3, 3);
-    let ports: Vec<u16> = cluster.access.iter().map(Node::sql_port).collect();
-    let load = Loader::start(&ports, 3).await;
+    let mut cluster = ServerCluster::start(3, 3);
+    let ports: Vec<u16> = cluster.access.iter().map(ServerNode::sql_port).collect();
+    let load = BackgroundLoad::start(&ports, 3).await;
     for _ in 0..2 {
         load.wait_acknowledged(20).await;
         cluster.kill_all();
-        cluster.data.iter_mut().for_each(Node::switch_event_loop);
+        cluster.data.iter_mut().for_each(ServerNode::switch_event_loop);
         cluster.run_all();
     }
     load.wait_acknowledged(10).await;
@@ -86,7 +86,7 @@ async fn a_cluster_killed_as_a_whole_keeps_every_acknowledged_row() {
 
 #[tokio::test]
 async fn a_killed_leader_ends_a_copy_cleanly_and_the_next_statement_works_soon() {
-    let mut cluster = Cluster::start(3, 2);
+    let mut cluster = ServerCluster::start(3, 2);
     // With fewer, the rest would be no majority.
     cluster.wait_voters(3);
     let leader = cluster.leader();
@@ -126,13 +126,13 @@ async fn a_killed_leader_ends_a_copy_cleanly_and_the_next_statement_works_soon()
     cluster.assert_no_panic();
 }
 
-async fn sql_count(sql: &Sql) -> u64 {
+async fn sql_count(sql: &SqlClient) -> u64 {
     sql.one("SELECT count(*) FROM t").await.parse().unwrap()
 }
 
 #[tokio::test]
 async fn a_transaction_whose_gateway_dies_is_not_visible() {
-    let mut cluster = Cluster::start(3, 2);
+    let mut cluster = ServerCluster::start(3, 2);
     let survivor = cluster.access[0].connect().await;
     survivor.run("CREATE TABLE t (time timestamptz NOT NULL, device text)").await;
     survivor.run("SELECT create_distributed_hypertable('t', 'time', 'device', 4)").await;
@@ -147,7 +147,7 @@ async fn a_transaction_whose_gateway_dies_is_not_visible() {
 
 #[tokio::test]
 async fn only_ddl_that_was_never_proposed_is_said_to_be_surely_missing() {
-    let mut cluster = Cluster::start(3, 1);
+    let mut cluster = ServerCluster::start(3, 1);
     cluster.wait_voters(3);
     let leader = cluster.leader();
     let sql = cluster.access[leader].connect().await;

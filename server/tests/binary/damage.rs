@@ -5,17 +5,17 @@ use std::fs::{File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
-use crate::common::{Node, changes, error_of, snapshot, sqlstate_of};
+use crate::common::{ServerNode, changes, error_of, snapshot, sqlstate_of};
 
-/// Files below `folder` whose path contains `part`, by path.
-pub fn files(folder: &Path, part: &str) -> Vec<PathBuf> {
+/// Files below `directory` whose path contains `part`, by path.
+pub fn files(directory: &Path, part: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    let mut folders = vec![folder.to_owned()];
-    while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(folder).unwrap() {
+    let mut directories = vec![directory.to_owned()];
+    while let Some(directory) = directories.pop() {
+        for entry in std::fs::read_dir(directory).unwrap() {
             let path = entry.unwrap().path();
             if path.is_dir() {
-                folders.push(path);
+                directories.push(path);
             } else if path.to_string_lossy().contains(part) {
                 found.push(path);
             }
@@ -48,7 +48,7 @@ fn used_bytes(path: &Path) -> u64 {
     bytes.iter().rposition(|byte| *byte != 0).map_or(0, |position| position as u64 + 1)
 }
 
-async fn write_rows(node: &Node, statements: usize) {
+async fn write_rows(node: &ServerNode, statements: usize) {
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (time timestamptz NOT NULL, id bigint, note text)").await;
     sql.run("SELECT create_hypertable('t', 'time')").await;
@@ -64,15 +64,15 @@ async fn write_rows(node: &Node, statements: usize) {
 
 #[tokio::test]
 async fn a_flipped_bit_in_a_segment_is_reported_and_never_returned() {
-    let mut node = Node::start_with(&["--shards", "1", "--set", "data.memtable=1MiB"]);
+    let mut node = ServerNode::start_with(&["--shards", "1", "--set", "data.memtable=1MiB"]);
     write_rows(&node, 30).await;
-    let mut segments = files(node.folder(), ".seg");
+    let mut segments = files(node.directory(), ".seg");
     for _ in 0..100 {
         if !segments.is_empty() {
             break;
         }
         std::thread::sleep(std::time::Duration::from_millis(50));
-        segments = files(node.folder(), ".seg");
+        segments = files(node.directory(), ".seg");
     }
     assert!(!segments.is_empty(), "no segment was flushed");
     node.kill();
@@ -82,7 +82,7 @@ async fn a_flipped_bit_in_a_segment_is_reported_and_never_returned() {
     for offset in [length / 3, length / 2, length - 5] {
         std::fs::write(victim, &whole).unwrap();
         flip_bit(victim, offset);
-        let output = start_or_refuse(&mut node);
+        let output = start_or_fail(&mut node);
         let name = victim.file_name().unwrap().to_str().unwrap();
         match output {
             // The footer is read at the start, or when the segment is first asked for.
@@ -109,9 +109,9 @@ async fn a_flipped_bit_in_a_segment_is_reported_and_never_returned() {
 }
 
 /// Starts a node whose files were changed: `None` when it runs, else its error.
-fn start_or_refuse(node: &mut Node) -> Option<String> {
+fn start_or_fail(node: &mut ServerNode) -> Option<String> {
     let mut command = node.command();
-    let log = node.folder().with_extension("start");
+    let log = node.directory().with_extension("start");
     command.stdout(std::process::Stdio::null()).stderr(File::create(&log).unwrap());
     let mut child = command.spawn().unwrap();
     let deadline = std::time::Instant::now() + crate::common::PATIENCE;
@@ -139,12 +139,12 @@ fn start_or_refuse(node: &mut Node) -> Option<String> {
 
 #[tokio::test]
 async fn a_flipped_bit_in_the_wal_ends_the_start_with_file_and_position() {
-    let mut node = Node::start_with(&["--shards", "1"]);
+    let mut node = ServerNode::start_with(&["--shards", "1"]);
     write_rows(&node, 5).await;
     node.kill();
-    let wal = files(node.folder(), ".wal").into_iter().max_by_key(|path| used_bytes(path)).unwrap();
+    let wal = files(node.directory(), ".wal").into_iter().max_by_key(|path| used_bytes(path)).unwrap();
     flip_bit(&wal, used_bytes(&wal) / 2);
-    let line = start_or_refuse(&mut node).expect("a damaged log in the middle is not served");
+    let line = start_or_fail(&mut node).expect("a damaged log in the middle is not served");
     let name = wal.file_name().unwrap().to_str().unwrap();
     assert!(line.starts_with("meridian: ") && line.contains(name), "{line}");
     assert!(line.contains(" is damaged at byte "), "no position: {line}");
@@ -152,20 +152,20 @@ async fn a_flipped_bit_in_the_wal_ends_the_start_with_file_and_position() {
 
 #[tokio::test]
 async fn a_flipped_bit_in_an_identity_or_a_manifest_ends_the_start_with_its_file() {
-    let mut node = Node::start_with(&["--shards", "1", "--set", "data.memtable=1MiB"]);
+    let mut node = ServerNode::start_with(&["--shards", "1", "--set", "data.memtable=1MiB"]);
     write_rows(&node, 30).await;
     assert_eq!(node.stop(), Some(0), "{}", node.log());
-    let mut victims = files(&node.folder().join("data"), "MANIFEST");
+    let mut victims = files(&node.directory().join("data"), "MANIFEST");
     assert!(!victims.is_empty(), "nothing was flushed");
-    victims.push(node.folder().join("data/identity"));
+    victims.push(node.directory().join("data/identity"));
     for victim in &victims {
         let whole = std::fs::read(victim).unwrap();
         flip_bit(victim, used_bytes(victim) / 2);
-        let damaged = snapshot(&node.folder().join("data"));
-        let line = start_or_refuse(&mut node).unwrap_or_else(|| panic!("{} was accepted", victim.display()));
+        let damaged = snapshot(&node.directory().join("data"));
+        let line = start_or_fail(&mut node).unwrap_or_else(|| panic!("{} was accepted", victim.display()));
         let told = format!("{} is damaged", victim.display());
         assert!(line.starts_with("meridian: ") && line.contains(&told), "{line}");
-        assert_eq!(changes(&damaged, &snapshot(&node.folder().join("data"))), Vec::<PathBuf>::new(), "untouched");
+        assert_eq!(changes(&damaged, &snapshot(&node.directory().join("data"))), Vec::<PathBuf>::new(), "untouched");
         std::fs::write(victim, whole).unwrap();
     }
     node.run();
@@ -176,10 +176,10 @@ async fn a_flipped_bit_in_an_identity_or_a_manifest_ends_the_start_with_its_file
 
 #[tokio::test]
 async fn a_torn_tail_of_the_wal_is_cut() {
-    let mut node = Node::start_with(&["--shards", "1"]);
+    let mut node = ServerNode::start_with(&["--shards", "1"]);
     write_rows(&node, 3).await;
     node.kill();
-    let wal = files(node.folder(), ".wal").into_iter().max_by_key(|path| used_bytes(path)).unwrap();
+    let wal = files(node.directory(), ".wal").into_iter().max_by_key(|path| used_bytes(path)).unwrap();
     // The last write was not acknowledged as a whole: half of its end is missing.
     let end = used_bytes(&wal);
     let file = OpenOptions::new().write(true).open(&wal).unwrap();
@@ -198,14 +198,14 @@ async fn a_torn_tail_of_the_wal_is_cut() {
 
 #[tokio::test]
 async fn a_flipped_bit_in_the_meta_groups_files_ends_the_start_with_file_and_position() {
-    let mut node = Node::start_with(&["--shards", "1"]);
+    let mut node = ServerNode::start_with(&["--shards", "1"]);
     let sql = node.connect().await;
     for number in 0..20 {
         sql.run(&format!("CREATE TABLE t{number} (v int)")).await;
     }
     drop(sql);
     node.kill();
-    let candidates: Vec<PathBuf> = files(&node.folder().join("meta"), "")
+    let candidates: Vec<PathBuf> = files(&node.directory().join("meta"), "")
         .into_iter()
         .filter(|path| path.file_name().is_some_and(|name| name != "lock") && used_bytes(path) > 0)
         .collect();
@@ -213,7 +213,7 @@ async fn a_flipped_bit_in_the_meta_groups_files_ends_the_start_with_file_and_pos
     for victim in &candidates {
         let whole = std::fs::read(victim).unwrap();
         flip_bit(victim, used_bytes(victim) / 2);
-        let line = start_or_refuse(&mut node).unwrap_or_else(|| panic!("{} was accepted", victim.display()));
+        let line = start_or_fail(&mut node).unwrap_or_else(|| panic!("{} was accepted", victim.display()));
         let name = victim.file_name().unwrap().to_str().unwrap();
         let told = format!("{name} is damaged at byte ");
         assert!(line.starts_with("meridian: ") && line.contains(&told), "{line}");

@@ -2,15 +2,17 @@
 
 use nix::sys::signal::Signal;
 
-use crate::common::{Cluster, Judge, Node, Postgres, Sql, Twins, run_script, sqlstate_of, until};
+use crate::common::{
+    AnswerOracle, PostgresServer, ServerCluster, ServerNode, SessionPair, SqlClient, run_script, sqlstate_of, until,
+};
 
 /// The SQLSTATE of a login; empty if it succeeds.
 async fn login(port: u16, user: &str, database: &str) -> String {
-    Sql::try_connect_as(port, user, database).await.map_or_else(|error| sqlstate_of(&error), |_| String::new())
+    SqlClient::try_connect_as(port, user, database).await.map_or_else(|error| sqlstate_of(&error), |_| String::new())
 }
 
 /// Creates one object of each kind. `mark` is in their rows and definitions.
-async fn fill(sql: &Sql, mark: i32) {
+async fn fill(sql: &SqlClient, mark: i32) {
     for statement in [
         "CREATE SCHEMA app; CREATE TYPE app.mood AS ENUM ('calm', 'm#')",
         "CREATE TABLE app.t (id serial PRIMARY KEY, v int DEFAULT #, mood app.mood); COMMENT ON TABLE app.t IS '#'",
@@ -29,7 +31,7 @@ async fn fill(sql: &Sql, mark: i32) {
     }
 }
 
-async fn assert_filled(sql: &Sql, mark: i32) {
+async fn assert_filled(sql: &SqlClient, mark: i32) {
     let state = "SELECT v, mood, obj_description('app.t'::regclass), (TABLE w), (TABLE kept), (SELECT sum(v) FROM m),
         (SELECT sum(sum) FROM daily), (SELECT count(*) FROM timescaledb_information.jobs WHERE hypertable_name = 'm')
         FROM app.t";
@@ -37,18 +39,21 @@ async fn assert_filled(sql: &Sql, mark: i32) {
     assert_eq!(sql.one(state).await, format!("{mark}|m{mark}|{mark}|{twice}|{mark}|{sum}|{sum}|1"));
 }
 
-fn chunk_folders(node: &Node) -> usize {
-    let shards = std::fs::read_dir(node.folder().join("data")).unwrap();
+fn chunk_directories(node: &ServerNode) -> usize {
+    let shards = std::fs::read_dir(node.directory().join("data")).unwrap();
     shards.filter_map(|shard| std::fs::read_dir(shard.unwrap().path().join("chunks")).ok()).flatten().count()
 }
 
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn statements_are_answered_as_by_postgresql() {
-    let (node, postgres) = (Node::start(), Postgres::start());
-    let twins = Twins { ours: Sql::connect_to(node.sql_port(), "postgres").await, theirs: postgres.connect().await };
+    let (node, postgres) = (ServerNode::start(), PostgresServer::start());
+    let twins = SessionPair {
+        ours: SqlClient::connect_to(node.sql_port(), "postgres").await,
+        theirs: postgres.connect().await,
+    };
     twins.theirs.run("CREATE DATABASE meridian").await;
-    let judge = Judge::Postgres { twins: &twins, compresses: false };
+    let judge = AnswerOracle::Postgres { twins: &twins, compresses: false };
     let differences = run_script(judge, include_str!("databases/statements.sql")).await;
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
@@ -56,9 +61,9 @@ async fn statements_are_answered_as_by_postgresql() {
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn logins_are_answered_as_by_postgresql() {
-    let (node, postgres) = (Node::start(), Postgres::start());
+    let (node, postgres) = (ServerNode::start(), PostgresServer::start());
     for port in [postgres.port(), node.sql_port()] {
-        let admin = Sql::connect_to(port, "postgres").await;
+        let admin = SqlClient::connect_to(port, "postgres").await;
         admin.run("CREATE USER ann; CREATE USER bob").await;
         admin.run("CREATE DATABASE a OWNER ann CONNECTION LIMIT 1").await;
         admin.run("REVOKE ALL ON DATABASE a FROM PUBLIC").await;
@@ -68,14 +73,14 @@ async fn logins_are_answered_as_by_postgresql() {
         assert_eq!(login(port, "ann", "nothing").await, "3D000");
         assert_eq!(login(port, "meridian", "template0").await, "55000");
         assert_eq!(login(port, "bob", "a").await, "42501");
-        let ann = Sql::try_connect_as(port, "ann", "a").await.unwrap();
+        let ann = SqlClient::try_connect_as(port, "ann", "a").await.unwrap();
         let settings = "SELECT current_setting('app.x'), current_setting('app.y'), current_setting('app.z')";
         assert_eq!(ann.one(settings).await, "database|role|both");
         assert_eq!([login(port, "ann", "a").await, login(port, "meridian", "a").await], ["53300", ""]);
 
         ann.run("CREATE TABLE t (v int); CREATE SCHEMA s; GRANT CONNECT ON DATABASE a TO bob").await;
         ann.run("GRANT SELECT ON t TO bob; ALTER DATABASE a CONNECTION LIMIT -1").await;
-        let bob = Sql::try_connect_as(port, "bob", "a").await.unwrap();
+        let bob = SqlClient::try_connect_as(port, "bob", "a").await.unwrap();
         for refused in ["CREATE TABLE u (v int)", "CREATE TEMP TABLE u (v int)", "CREATE SCHEMA u"] {
             assert_eq!(bob.fail(refused).await.0, "42501", "{refused}");
         }
@@ -91,10 +96,11 @@ async fn logins_are_answered_as_by_postgresql() {
 
 #[tokio::test]
 async fn a_session_sees_only_its_database() {
-    let mut node = Node::start();
+    let mut node = ServerNode::start();
     let main = node.connect().await;
     main.run("CREATE DATABASE a").await;
-    let (a, empty) = (Sql::connect_to(node.sql_port(), "a").await, Sql::connect_to(node.sql_port(), "postgres").await);
+    let (a, empty) =
+        (SqlClient::connect_to(node.sql_port(), "a").await, SqlClient::connect_to(node.sql_port(), "postgres").await);
     // The two views that are left out cover the whole cluster, and grow with time.
     let catalogs = empty
         .rows(
@@ -173,18 +179,18 @@ async fn a_session_sees_only_its_database() {
 
     main.run("DROP SCHEMA app CASCADE; DROP TABLE m CASCADE").await;
     node.restart();
-    assert_filled(&Sql::connect_to(node.sql_port(), "a").await, 2).await;
+    assert_filled(&SqlClient::connect_to(node.sql_port(), "a").await, 2).await;
     node.assert_no_panic();
 }
 
 #[tokio::test]
 async fn a_copy_of_a_template_lives_on_its_own() {
-    let mut cluster = Cluster::start(1, 3);
+    let mut cluster = ServerCluster::start(1, 3);
     let (main, port) = (cluster.connect().await, cluster.access[0].sql_port());
     main.run("CREATE DATABASE a").await;
-    fill(&Sql::connect_to(port, "a").await, 2).await;
+    fill(&SqlClient::connect_to(port, "a").await, 2).await;
     main.run("CREATE DATABASE b TEMPLATE a").await;
-    let (a, b) = (Sql::connect_to(port, "a").await, Sql::connect_to(port, "b").await);
+    let (a, b) = (SqlClient::connect_to(port, "a").await, SqlClient::connect_to(port, "b").await);
     assert_filled(&b, 2).await;
     assert_eq!(b.one("INSERT INTO app.t DEFAULT VALUES RETURNING id > 1").await, "t");
     assert_eq!(b.fail("INSERT INTO m VALUES (now(), 4711)").await.0, "23503");
@@ -194,24 +200,24 @@ async fn a_copy_of_a_template_lives_on_its_own() {
     main.run("DROP DATABASE a WITH (FORCE)").await;
     assert_eq!(b.one("SELECT sum(sum), (SELECT count(*) FROM kept) FROM daily").await, "720|2");
 
-    Sql::connect_to(port, "template1").await.run("CREATE TABLE seed AS SELECT 1 AS v").await;
+    SqlClient::connect_to(port, "template1").await.run("CREATE TABLE seed AS SELECT 1 AS v").await;
     main.run("CREATE DATABASE c").await;
     main.run("CREATE DATABASE d TEMPLATE template0").await;
-    assert_eq!(Sql::connect_to(port, "c").await.one("TABLE seed").await, "1");
-    assert_eq!(Sql::connect_to(port, "d").await.fail("TABLE seed").await.0, "42P01");
+    assert_eq!(SqlClient::connect_to(port, "c").await.one("TABLE seed").await, "1");
+    assert_eq!(SqlClient::connect_to(port, "d").await.fail("TABLE seed").await.0, "42P01");
     cluster.assert_no_panic();
 }
 
 #[tokio::test]
 async fn a_drop_waits_for_sessions_of_all_access_nodes_and_frees_only_its_chunks() {
-    let mut cluster = Cluster::start(3, 1);
+    let mut cluster = ServerCluster::start(3, 1);
     let (main, far) = (cluster.access[0].connect().await, cluster.access[1].sql_port());
     fill(&main, 1).await;
-    let own = chunk_folders(&cluster.data[0]);
+    let own = chunk_directories(&cluster.data[0]);
     main.run("CREATE DATABASE a").await;
-    let a = Sql::try_connect_as(far, "meridian", "a").await.unwrap();
+    let a = SqlClient::try_connect_as(far, "meridian", "a").await.unwrap();
     fill(&a, 2).await;
-    assert!(chunk_folders(&cluster.data[0]) > own);
+    assert!(chunk_directories(&cluster.data[0]) > own);
     a.run("CREATE TEMP TABLE scratch AS SELECT 1; BEGIN; DELETE FROM m; CREATE TABLE undecided (v int)").await;
     let others = [cluster.connect().await, cluster.connect().await];
     let refusals = tokio::join!(
@@ -225,23 +231,23 @@ async fn a_drop_waits_for_sessions_of_all_access_nodes_and_frees_only_its_chunks
     assert_eq!(login(far, "meridian", "a").await, "3D000");
     cluster.data[0].restart();
     main.run("CREATE DATABASE a").await;
-    assert_eq!(Sql::connect_to(far, "a").await.fail("TABLE m").await.0, "42P01");
+    assert_eq!(SqlClient::connect_to(far, "a").await.fail("TABLE m").await.0, "42P01");
     assert_filled(&main, 1).await;
     main.run("DROP DATABASE a").await;
-    Sql::connect_to(far, "postgres").await.run("DROP DATABASE meridian WITH (FORCE)").await;
-    until("no chunk is left", || chunk_folders(&cluster.data[0]) == 0).await;
+    SqlClient::connect_to(far, "postgres").await.run("DROP DATABASE meridian WITH (FORCE)").await;
+    until("no chunk is left", || chunk_directories(&cluster.data[0]) == 0).await;
     cluster.assert_no_panic();
 }
 
 #[tokio::test]
 async fn backups_keep_the_databases_apart() {
-    let folder = tempfile::tempdir().unwrap();
-    let flags = ["--set", &format!("backup.url=file://{}", folder.path().display())];
-    let source = Node::start_with(&flags);
+    let directory = tempfile::tempdir().unwrap();
+    let flags = ["--set", &format!("backup.url=file://{}", directory.path().display())];
+    let source = ServerNode::start_with(&flags);
     let main = source.connect().await;
     main.run("CREATE DATABASE a").await;
     main.run("ALTER DATABASE a SET app.x = 'kept'").await;
-    let a = Sql::connect_to(source.sql_port(), "a").await;
+    let a = SqlClient::connect_to(source.sql_port(), "a").await;
     fill(&main, 1).await;
     fill(&a, 2).await;
     a.run("CALL backup_cluster('whole')").await;
@@ -249,14 +255,14 @@ async fn backups_keep_the_databases_apart() {
     a.run("CALL restore_table('m', new_name => 'other', database => 'meridian')").await;
     assert_eq!(a.one("SELECT (SELECT max(v) FROM own), (SELECT max(v) FROM other)").await, "2|1");
     assert_eq!(main.fail("TABLE own").await.0, "42P01");
-    let empty = Sql::connect_to(source.sql_port(), "postgres").await;
+    let empty = SqlClient::connect_to(source.sql_port(), "postgres").await;
     assert_eq!(empty.fail("CALL restore_table('m')").await.0, "42P01");
     drop(source);
 
-    let mut target = Node::start_with(&flags);
+    let mut target = ServerNode::start_with(&flags);
     target.connect().await.run("CALL restore_cluster('whole')").await;
     target.restart();
-    let a = Sql::connect_to(target.sql_port(), "a").await;
+    let a = SqlClient::connect_to(target.sql_port(), "a").await;
     assert_filled(&target.connect().await, 1).await;
     assert_filled(&a, 2).await;
     assert_eq!(a.one("SHOW app.x").await, "kept");
@@ -266,7 +272,7 @@ async fn backups_keep_the_databases_apart() {
 
 #[tokio::test]
 async fn a_login_without_a_quorum_is_rejected() {
-    let cluster = Cluster::start(3, 1);
+    let cluster = ServerCluster::start(3, 1);
     let port = cluster.access[0].sql_port();
     cluster.access[1..].iter().for_each(|node| node.signal(Signal::SIGSTOP));
     let is_unready = || cluster.access[0].get("/health/ready").is_ok_and(|(status, _)| status == 503);
@@ -274,12 +280,12 @@ async fn a_login_without_a_quorum_is_rejected() {
     let sqlstate = login(port, "meridian", "meridian").await;
     cluster.access[1..].iter().for_each(|node| node.signal(Signal::SIGCONT));
     assert_eq!(sqlstate, "57P03");
-    Sql::connect(port).await.run("SELECT 1").await;
+    SqlClient::connect(port).await.run("SELECT 1").await;
 }
 
 #[tokio::test]
 async fn a_stale_statement_names_the_routine_that_drivers_look_for() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (a int)").await;
     let statement = sql.client.prepare("SELECT * FROM t").await.unwrap();

@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 
-use crate::common::{Cluster, PATIENCE, Sql, error_of, sqlstate_of};
+use crate::common::{PATIENCE, ServerCluster, SqlClient, error_of, sqlstate_of};
 
 /// Tables `on1`, `on2` and `on3`, each on the data node of its number, and `spread` on all of them.
-async fn three_nodes() -> (Cluster, Sql) {
-    let cluster = Cluster::start(1, 3);
+async fn three_nodes() -> (ServerCluster, SqlClient) {
+    let cluster = ServerCluster::start(1, 3);
     let sql = cluster.connect().await;
     for number in 1..=3 {
         sql.run(&format!("CREATE TABLE on{number} (time timestamptz NOT NULL, v int)")).await;
@@ -33,7 +33,7 @@ fn insert_spread(round: u32) -> String {
 
 /// Asserts that the statement is rejected because that node is down.
 #[track_caller]
-fn assert_told(error: &tokio_postgres::Error, node: &str) {
+fn assert_names_dead_node(error: &tokio_postgres::Error, node: &str) {
     let message = error.as_db_error().map(|db| db.message().to_owned()).unwrap_or_default();
     assert_eq!(sqlstate_of(error), "57P03", "{}", error_of(error));
     assert!(message.contains(&format!("data node {node} at 127.0.0.1:")), "{message}");
@@ -53,7 +53,7 @@ async fn statements_that_need_a_dead_node_fail_and_the_others_do_not_notice() {
         meanwhile += 1;
         assert_eq!(sql.one("SELECT count(*) FROM on1").await, (meanwhile + 1).to_string());
     }
-    assert_told(&waiting.await.unwrap().unwrap_err(), "dn2");
+    assert_names_dead_node(&waiting.await.unwrap().unwrap_err(), "dn2");
     assert!(meanwhile > 0);
 
     // Later statements fail at once.
@@ -63,10 +63,10 @@ async fn statements_that_need_a_dead_node_fail_and_the_others_do_not_notice() {
         "SELECT count(*) FROM spread".to_owned(),
         insert_spread(1),
     ] {
-        assert_told(&sql.client.batch_execute(&statement).await.unwrap_err(), "dn2");
+        assert_names_dead_node(&sql.client.batch_execute(&statement).await.unwrap_err(), "dn2");
     }
     let data = (0..40).map(|row| format!("2024-01-01\tcopied-{row}\n")).collect::<String>();
-    assert_told(&sql.copy("COPY spread FROM STDIN", &data).await.unwrap_err(), "dn2");
+    assert_names_dead_node(&sql.copy("COPY spread FROM STDIN", &data).await.unwrap_err(), "dn2");
 
     // New tables and new chunks are placed on live nodes.
     sql.run("CREATE TABLE fresh (time timestamptz NOT NULL, v int)").await;
@@ -92,7 +92,7 @@ async fn a_node_that_hangs_is_given_up_and_comes_back() {
     let (mut cluster, sql) = three_nodes().await;
     cluster.data[2].signal(Signal::SIGSTOP);
     for statement in ["SELECT count(*) FROM on3", "SELECT count(*) FROM spread"] {
-        assert_told(&sql.client.batch_execute(statement).await.unwrap_err(), "dn3");
+        assert_names_dead_node(&sql.client.batch_execute(statement).await.unwrap_err(), "dn3");
         sql.run("INSERT INTO on1 VALUES ('2024-01-01', 1)").await;
     }
     // A row that was sent may have come in.
@@ -106,7 +106,7 @@ async fn a_node_that_hangs_is_given_up_and_comes_back() {
 }
 
 /// The answer, once there is one.
-async fn eventually(sql: &Sql, question: &str) -> String {
+async fn eventually(sql: &SqlClient, question: &str) -> String {
     let deadline = Instant::now() + PATIENCE;
     loop {
         match sql.try_rows(question).await {

@@ -8,12 +8,12 @@ use nix::sys::signal::Signal;
 
 use crate::common::{PATIENCE, binary, run, signal_child};
 
-/// Processes whose command line names `folder`.
-fn processes_of(folder: &Path) -> Vec<String> {
-    let folder = folder.to_string_lossy().into_owned();
+/// Processes whose command line names `directory`.
+fn processes_of(directory: &Path) -> Vec<String> {
+    let directory = directory.to_string_lossy().into_owned();
     let entries = std::fs::read_dir("/proc").unwrap().filter_map(Result::ok);
     let lines = entries.filter_map(|entry| std::fs::read_to_string(entry.path().join("cmdline")).ok());
-    lines.filter(|line| line.contains(&folder)).collect()
+    lines.filter(|line| line.contains(&directory)).collect()
 }
 
 #[test]
@@ -76,8 +76,8 @@ fn a_demo_that_is_stopped_or_killed_leaves_no_process_behind() {
 }
 
 fn the_next_demo_removes_the_files(temporary: &Path) {
-    let folders = || std::fs::read_dir(temporary).unwrap().map(|entry| entry.unwrap().path()).collect::<Vec<_>>();
-    let left = folders();
+    let directories = || std::fs::read_dir(temporary).unwrap().map(|entry| entry.unwrap().path()).collect::<Vec<_>>();
+    let left = directories();
     assert_eq!(left.len(), 1, "{left:?}");
     // An ending process loses its command line before its locks.
     for node in std::fs::read_dir(&left[0]).unwrap() {
@@ -90,11 +90,11 @@ fn the_next_demo_removes_the_files(temporary: &Path) {
     let mut demo = command.spawn().unwrap();
     let deadline = Instant::now() + PATIENCE;
     while left[0].exists() || processes_of(temporary).is_empty() {
-        assert!(Instant::now() < deadline, "{:?}", folders());
+        assert!(Instant::now() < deadline, "{:?}", directories());
         std::thread::sleep(Duration::from_millis(20));
     }
-    assert_eq!(folders().len(), 1, "its own");
+    assert_eq!(directories().len(), 1, "its own");
     signal_child(demo.id(), Signal::SIGTERM);
     assert_eq!(demo.wait().unwrap().code(), Some(0));
-    assert_eq!(folders(), Vec::<PathBuf>::new());
+    assert_eq!(directories(), Vec::<PathBuf>::new());
 }

@@ -1,15 +1,15 @@
 //! PostgreSQL's functions and operators: every expected row and SQLSTATE is what PostgreSQL 15 answers to the same
 //! statement, NULL as `-`.
 
-use crate::common::{Node, Sql};
+use crate::common::{ServerNode, SqlClient};
 
-async fn connect(node: &Node) -> Sql {
+async fn connect(node: &ServerNode) -> SqlClient {
     let sql = node.connect().await;
     sql.run("SET timezone = 'UTC'").await;
     sql
 }
 
-async fn check(sql: &Sql, cases: &[(&str, &[&str])]) {
+async fn check(sql: &SqlClient, cases: &[(&str, &[&str])]) {
     for (query, expected) in cases {
         assert_eq!(sql.rows(query).await, *expected, "{query}");
     }
@@ -17,7 +17,7 @@ async fn check(sql: &Sql, cases: &[(&str, &[&str])]) {
 
 #[tokio::test]
 async fn arrays_have_their_functions() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = connect(&node).await;
     check(&sql, &[
         ("SELECT ARRAY[1,2] @> '{1}', '{1}' <@ ARRAY[1,2], ARRAY[1,2] && '{2,3}', ARRAY[1,2] && ARRAY[3], ARRAY[1,NULL] @> ARRAY[NULL]::int[]", &["t|t|t|f|f"]),
@@ -34,7 +34,7 @@ async fn arrays_have_their_functions() {
 
 #[tokio::test]
 async fn cases_take_the_type_of_all_their_results() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = connect(&node).await;
     check(&sql, &[
         ("SELECT sum(CASE WHEN x IS NULL THEN '0' ELSE x END) FROM (VALUES (1.5)) a(x)", &["1.5"]),
@@ -48,7 +48,7 @@ async fn cases_take_the_type_of_all_their_results() {
 
 #[tokio::test]
 async fn deviations_keep_their_digits() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = connect(&node).await;
     check(&sql, &[
         ("SELECT var_pop(x), stddev_pop(x), var_samp(x) FROM (VALUES ('NaN'::float8)) q(x)", &["NaN|NaN|-"]),
@@ -61,7 +61,7 @@ async fn deviations_keep_their_digits() {
 
 #[tokio::test]
 async fn bad_input_gets_postgresqls_sqlstate() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = connect(&node).await;
     for (query, state) in [
         ("SELECT 0x1F", "42601"),
@@ -100,7 +100,7 @@ async fn bad_input_gets_postgresqls_sqlstate() {
 
 #[tokio::test]
 async fn intervals_are_added_up_and_ordered() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = connect(&node).await;
     check(&sql, &[
         ("SELECT sum(i), avg(i) FROM (VALUES (interval '1 day'), ('2 hours'), (NULL)) t(i)", &["1 day 02:00:00|13:00:00"]),
@@ -121,7 +121,7 @@ async fn intervals_are_added_up_and_ordered() {
 
 #[tokio::test]
 async fn jsonb_functions_give_what_postgresql_gives() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = connect(&node).await;
     check(&sql, &[
         ("SELECT jsonb_typeof('null'), jsonb_typeof('1.5'), jsonb_typeof('\"a\"'), jsonb_typeof('[]'), jsonb_typeof('{}'), jsonb_typeof('true')", &["null|number|string|array|object|boolean"]),
@@ -148,7 +148,7 @@ async fn jsonb_functions_give_what_postgresql_gives() {
 
 #[tokio::test]
 async fn jsonb_has_its_operators() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = connect(&node).await;
     check(&sql, &[
         ("SELECT '{\"a\":1,\"b\":{\"c\":[1,2]}}'::jsonb @> '{\"b\":{\"c\":[2]}}', '{\"a\":1}'::jsonb <@ '{\"a\":1,\"b\":2}', '[1,2]'::jsonb @> '1', '1'::jsonb @> '[1]'", &["t|t|t|f"]),
@@ -164,7 +164,7 @@ async fn jsonb_has_its_operators() {
 
 #[tokio::test]
 async fn jsonb_is_compared_by_its_value() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = connect(&node).await;
     check(&sql, &[
         ("SELECT '{\"a\":1}'::jsonb = '{\"a\":1}', '{\"a\": 1, \"bb\": 2}'::jsonb = '{\"bb\":2,\"a\":1.0}', '1'::jsonb <> '1.0', '10'::jsonb < '9'", &["t|t|f|f"]),
@@ -185,7 +185,7 @@ async fn jsonb_is_compared_by_its_value() {
 
 #[tokio::test]
 async fn numbers_are_written_by_templates() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = connect(&node).await;
     check(&sql, &[
         ("SELECT to_char(-0.1, '99.99'), to_char(-0.1, 'FM9.99'), to_char(12, '9990999.9'), to_char(12, 'FM9990999.9'), to_char(485, '999'), to_char(-485, '999')", &["  -.10|-.1|    0012.0|0012.| 485|-485"]),
@@ -199,7 +199,7 @@ async fn numbers_are_written_by_templates() {
 
 #[tokio::test]
 async fn prefix_operators_bind_as_in_postgresql() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = connect(&node).await;
     check(
         &sql,
@@ -220,7 +220,7 @@ async fn prefix_operators_bind_as_in_postgresql() {
 
 #[tokio::test]
 async fn reals_stay_reals() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = connect(&node).await;
     check(&sql, &[
         ("SELECT sum(x) FROM (VALUES (0.1::real)) a(x)", &["0.1"]),
@@ -237,7 +237,7 @@ async fn reals_stay_reals() {
 
 #[tokio::test]
 async fn set_returning_functions_give_rows() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = connect(&node).await;
     check(&sql, &[
         ("SELECT * FROM jsonb_array_elements('[1,\"a\",null]')", &["1", "\"a\"", "null"]),
@@ -264,7 +264,7 @@ async fn set_returning_functions_give_rows() {
 
 #[tokio::test]
 async fn left_right_and_size_functions() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = connect(&node).await;
     check(&sql, &[
         ("SELECT left('abc', 1) || 'x', right('abc', 2) || 'x', left('abc', -1), right('abc', -1), concat(left('ab', 1), 'y'), left('abc', 1) LIKE 'a%'", &["ax|bcx|ab|bc|ay|t"]),
@@ -277,7 +277,7 @@ async fn left_right_and_size_functions() {
 
 #[tokio::test]
 async fn subscripts_outside_of_an_array_are_null() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = connect(&node).await;
     check(&sql, &[
         ("SELECT (ARRAY[1,2])[-1], (ARRAY[1,2])[0], (ARRAY[1,2])[1], (ARRAY[1,2])[3]", &["-|-|1|-"]),
@@ -291,7 +291,7 @@ async fn subscripts_outside_of_an_array_are_null() {
 
 #[tokio::test]
 async fn strings_are_parsed_by_templates() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = connect(&node).await;
     check(&sql, &[
         ("SELECT to_date('05 Dec 2000', 'DD Mon YYYY'), to_date('20240229', 'YYYYMMDD'), to_date('95-7-4', 'YY-MM-DD'), to_date('2024 60', 'YYYY DDD')", &["2000-12-05|2024-02-29|1995-07-04|2024-02-29"]),
@@ -305,7 +305,7 @@ async fn strings_are_parsed_by_templates() {
 
 #[tokio::test]
 async fn times_are_written_by_templates() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = connect(&node).await;
     check(&sql, &[
         ("SELECT to_char(timestamp '2024-02-29 13:05:09.123456', 'YYYY-MM-DD HH24:MI:SS.US HH12 AM a.m. MS FF3')", &["2024-02-29 13:05:09.123456 01 PM p.m. 123 123"]),

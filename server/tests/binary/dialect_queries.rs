@@ -1,8 +1,8 @@
 //! Queries that mean what PostgreSQL means by them, through a driver and its parameters.
 
-use crate::common::{Node, Sql, sqlstate_of};
+use crate::common::{ServerNode, SqlClient, sqlstate_of};
 
-async fn fill(sql: &Sql) {
+async fn fill(sql: &SqlClient) {
     sql.run("SET timezone = 'UTC'").await;
     sql.run("CREATE TABLE t (k int, name text, short varchar(10), price numeric(10,2))").await;
     sql.run("INSERT INTO t VALUES (1, 'a', 'a', 1.50), (2, 'b', 'b', 2.25), (3, NULL, NULL, NULL)").await;
@@ -10,7 +10,7 @@ async fn fill(sql: &Sql) {
 
 #[tokio::test]
 async fn a_scalar_subquery_of_several_rows_is_an_error() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     fill(&sql).await;
     let message = "more than one row returned by a subquery used as an expression".to_owned();
@@ -29,7 +29,7 @@ async fn a_scalar_subquery_of_several_rows_is_an_error() {
 
 #[tokio::test]
 async fn arrays_are_parameters() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     fill(&sql).await;
     let keys = |rows: Vec<tokio_postgres::Row>| rows.iter().map(|row| row.get::<_, i32>(0)).collect::<Vec<_>>();
@@ -56,7 +56,7 @@ async fn arrays_are_parameters() {
 
 #[tokio::test]
 async fn a_long_series_is_cancelled() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("SET statement_timeout = '300ms'").await;
     let (state, _) = sql.fail("SELECT count(*) FROM generate_series(1, 100000000000) g WHERE g < 0").await;
@@ -65,7 +65,7 @@ async fn a_long_series_is_cancelled() {
 
 #[tokio::test]
 async fn transactions_are_started_by_their_name() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("START TRANSACTION ISOLATION LEVEL REPEATABLE READ").await;
     assert_eq!(sql.rows("SHOW transaction_isolation").await, ["repeatable read"]);
@@ -74,7 +74,7 @@ async fn transactions_are_started_by_their_name() {
 
 #[tokio::test]
 async fn literals_take_types_from_context() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (ts timestamptz, n int)").await;
     sql.run("INSERT INTO t VALUES ('2024-01-01', 1), (NULL, 2)").await;
@@ -103,7 +103,7 @@ async fn literals_take_types_from_context() {
 
 #[tokio::test]
 async fn is_distinct_from_binds_tighter_than_and_or() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (b bool, n int)").await;
     sql.run("INSERT INTO t VALUES (true, 1), (true, 2), (false, 3), (NULL, 4)").await;
@@ -118,7 +118,7 @@ async fn is_distinct_from_binds_tighter_than_and_or() {
 
 #[tokio::test]
 async fn nan_is_the_greatest_value_of_a_group() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (ts timestamptz NOT NULL, g int, d float8, r real)").await;
     sql.run("SELECT create_hypertable('t', 'ts', chunk_time_interval => interval '1 day')").await;
@@ -135,7 +135,7 @@ async fn nan_is_the_greatest_value_of_a_group() {
 
 #[tokio::test]
 async fn averages_are_rounded_to_the_nearest() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (ts timestamptz NOT NULL, g int, i int, b bigint, n numeric(10, 2))").await;
     sql.run("SELECT create_hypertable('t', 'ts')").await;
@@ -157,7 +157,7 @@ async fn averages_are_rounded_to_the_nearest() {
 
 #[tokio::test]
 async fn distinct_on_names_columns_by_their_places() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (k text, n int)").await;
     sql.run("INSERT INTO t VALUES ('a', 2), ('a', 1), ('b', 3)").await;
@@ -167,7 +167,7 @@ async fn distinct_on_names_columns_by_their_places() {
 
 #[tokio::test]
 async fn zero_and_minus_zero_are_one_value() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE z (k float8, r real, i int)").await;
     sql.run(
@@ -195,7 +195,7 @@ async fn zero_and_minus_zero_are_one_value() {
 
 #[tokio::test]
 async fn maximum_timestamp_is_in_last_chunk() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     for interval in [1, 7, i64::MAX] {
         sql.run(&format!("CREATE TABLE e{interval} (time bigint NOT NULL, v int)")).await;

@@ -1,11 +1,11 @@
 //! The places where DataFusion's SQL differs from PostgreSQL's, and the catalog queries of tools. Each statement gives
 //! PostgreSQL's names, types and values, or is rejected with 0A000 and a hint.
 
-use crate::common::{Node, Postgres, Sql, sqlstate_of};
+use crate::common::{PostgresServer, ServerNode, SqlClient, sqlstate_of};
 
-const REFUSED: &str = "0A000 with a hint";
+const REJECTED: &str = "0A000 with a hint";
 
-async fn answer(sql: &Sql, statement: &str) -> String {
+async fn answer(sql: &SqlClient, statement: &str) -> String {
     let described = async {
         let prepared = sql.client.prepare(statement).await?;
         // `name` and `varchar` are texts to every driver.
@@ -15,18 +15,18 @@ async fn answer(sql: &Sql, statement: &str) -> String {
     };
     described.await.unwrap_or_else(|error: tokio_postgres::Error| {
         let has_hint = error.as_db_error().is_some_and(|error| error.hint().is_some());
-        if sqlstate_of(&error) == "0A000" && has_hint { REFUSED.to_owned() } else { sqlstate_of(&error) }
+        if sqlstate_of(&error) == "0A000" && has_hint { REJECTED.to_owned() } else { sqlstate_of(&error) }
     })
 }
 
 /// `statements` has one statement a line. A line that ends in `-- refused` is not run by PostgreSQL.
 async fn compare(statements: &str) {
-    let (node, postgres) = (Node::start(), Postgres::start());
+    let (node, postgres) = (ServerNode::start(), PostgresServer::start());
     postgres.connect().await.run("CREATE DATABASE meridian").await;
-    let (ours, theirs) = (node.connect().await, Sql::connect(postgres.port()).await);
+    let (ours, theirs) = (node.connect().await, SqlClient::connect(postgres.port()).await);
     let mut differences = Vec::new();
     for line in statements.lines().filter(|line| !line.is_empty() && !line.starts_with("--")) {
-        let expected = if line.ends_with("-- refused") { REFUSED.to_owned() } else { answer(&theirs, line).await };
+        let expected = if line.ends_with("-- refused") { REJECTED.to_owned() } else { answer(&theirs, line).await };
         let own = answer(&ours, line).await;
         if own != expected {
             differences.push(format!("{line}\n  is {own}\n  not {expected}"));

@@ -1,15 +1,15 @@
 //! Values, functions and result types where PostgreSQL 15 and other query engines differ. Every expected row is what
 //! PostgreSQL 15 answers to the same statement, NULL as `-`.
 
-use crate::common::{Node, Sql};
+use crate::common::{ServerNode, SqlClient};
 
-async fn check(sql: &Sql, cases: &[(&str, &[&str])]) {
+async fn check(sql: &SqlClient, cases: &[(&str, &[&str])]) {
     for (query, expected) in cases {
         assert_eq!(sql.rows(query).await, *expected, "{query}");
     }
 }
 
-async fn check_states(sql: &Sql, cases: &[(&str, &str)]) {
+async fn check_states(sql: &SqlClient, cases: &[(&str, &str)]) {
     for (query, state) in cases {
         assert_eq!(sql.fail(query).await.0, *state, "{query}");
     }
@@ -17,7 +17,7 @@ async fn check_states(sql: &Sql, cases: &[(&str, &str)]) {
 
 #[tokio::test]
 async fn char_ignores_the_spaces_at_its_end() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE c (id int, a char(3), b varchar(5))").await;
     sql.run("INSERT INTO c VALUES (1, 'x', 'x'), (2, 'x  ', 'x '), (3, 'ab', 'y'), (4, '', '')").await;
@@ -51,7 +51,7 @@ async fn char_ignores_the_spaces_at_its_end() {
 
 #[tokio::test]
 async fn numbers_round_divide_and_overflow_as_postgresql_has_it() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     check(
         &sql,
@@ -82,7 +82,7 @@ async fn numbers_round_divide_and_overflow_as_postgresql_has_it() {
 
 #[tokio::test]
 async fn parts_of_times_have_postgresqls_values_and_digits() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("SET timezone = 'UTC'").await;
     check(
@@ -119,7 +119,7 @@ async fn parts_of_times_have_postgresqls_values_and_digits() {
 
 #[tokio::test]
 async fn infinite_times_stay_infinite() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     let cases: &[(&str, &[&str])] = &[
         (
@@ -148,7 +148,7 @@ async fn infinite_times_stay_infinite() {
 
 #[tokio::test]
 async fn days_of_an_interval_are_counted_on_the_sessions_clocks() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("SET timezone = 'Europe/Berlin'").await;
     sql.run("CREATE TABLE s (i interval); INSERT INTO s VALUES ('1 day'), ('24:00')").await;
@@ -164,7 +164,7 @@ async fn days_of_an_interval_are_counted_on_the_sessions_clocks() {
 
 #[tokio::test]
 async fn intervals_of_the_same_length_are_equal_everywhere() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE i (id int, v interval)").await;
     sql.run("INSERT INTO i VALUES (1, '1 mon'), (2, '30 days'), (3, '720:00'), (4, '1 day'), (5, NULL)").await;
@@ -183,7 +183,7 @@ async fn intervals_of_the_same_length_are_equal_everywhere() {
 
 #[tokio::test]
 async fn results_have_postgresqls_types() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     for (expression, expected) in [
         ("row_number() OVER ()", "int8"),
@@ -210,7 +210,7 @@ async fn results_have_postgresqls_types() {
 
 #[tokio::test]
 async fn arrays_and_bytes_are_postgresqls() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE a (f float8[], n numeric(6,2)[])").await;
     sql.run("INSERT INTO a VALUES (ARRAY[1.5], ARRAY[1]), (ARRAY[1,2], ARRAY[1.5])").await;

@@ -7,23 +7,29 @@ use std::time::{Duration, Instant};
 use meridian_proto::frame;
 
 use crate::common::{
-    Cluster, Loader, Node, NodeSpec, PATIENCE, Port, SmallDisk, Sql, binary, changes, check_rows, error_of, run,
-    snapshot, sqlstate_of,
+    BackgroundLoad, NodeSpec, PATIENCE, ReservedPort, ServerCluster, ServerNode, SmallDisk, SqlClient, binary, changes,
+    check_rows, error_of, run, snapshot, sqlstate_of,
 };
 
-fn spec(folder: &std::path::Path) -> NodeSpec {
-    NodeSpec { role: "all", name: "n1".to_owned(), folder: folder.to_owned(), join: Vec::new(), flags: Vec::new() }
+fn spec(directory: &std::path::Path) -> NodeSpec {
+    NodeSpec {
+        role: "all",
+        name: "n1".to_owned(),
+        directory: directory.to_owned(),
+        join: Vec::new(),
+        flags: Vec::new(),
+    }
 }
 
 #[test]
 fn a_directory_in_use_is_rejected() {
-    let node = Node::start();
-    let second = Node::new(spec(node.folder()));
+    let node = ServerNode::start();
+    let second = ServerNode::new(spec(node.directory()));
     let output = second.run_to_failure();
     assert_eq!(output.code, Some(1));
     assert_eq!(
         output.error_line(),
-        format!("meridian: data directory {} is in use by process {}", node.folder().display(), node.process_id())
+        format!("meridian: data directory {} is in use by process {}", node.directory().display(), node.process_id())
     );
 }
 
@@ -32,52 +38,52 @@ fn a_port_in_use_is_named_with_its_key() {
     for (flag, key) in
         [("--sql-listen", "sql.listen"), ("--cluster-listen", "cluster.listen"), ("--admin-listen", "admin.listen")]
     {
-        let folder = tempfile::tempdir().unwrap();
-        let port = Port::take();
+        let directory = tempfile::tempdir().unwrap();
+        let port = ReservedPort::take();
         let _holder = std::net::TcpListener::bind(port.address()).unwrap();
-        let mut node = Node::new(spec(&folder.path().join("data")));
+        let mut node = ServerNode::new(spec(&directory.path().join("data")));
         node.spec_mut().flags = vec!["--set".to_owned(), format!("{key}={}", port.address())];
         let output = node.run_to_failure();
         assert_eq!(output.code, Some(1), "{flag}: {output:?}");
         let line = output.error_line();
         assert!(line.contains(&format!("port {} is in use", port.number())) && line.contains(key), "{line}");
-        assert!(!folder.path().join("data").exists(), "nothing is touched");
+        assert!(!directory.path().join("data").exists(), "nothing is touched");
     }
 }
 
 #[test]
 fn a_port_in_use_leaves_a_directory_as_it_is() {
-    let mut node = Node::start();
+    let mut node = ServerNode::start();
     assert_eq!(node.stop(), Some(0));
-    let before = snapshot(node.folder());
-    let port = Port::take();
+    let before = snapshot(node.directory());
+    let port = ReservedPort::take();
     let _holder = std::net::TcpListener::bind(port.address()).unwrap();
     for key in ["sql.listen", "cluster.listen", "admin.listen"] {
         node.spec_mut().flags = vec!["--set".to_owned(), format!("{key}={}", port.address())];
         assert_eq!(node.run_to_failure().code, Some(1), "{key}");
-        assert_eq!(snapshot(node.folder()), before, "untouched");
+        assert_eq!(snapshot(node.directory()), before, "untouched");
     }
 }
 
 #[test]
 fn a_directory_of_a_newer_format_is_rejected_by_name_and_untouched() {
-    let mut node = Node::start();
+    let mut node = ServerNode::start();
     assert_eq!(node.stop(), Some(0));
     // The file, and where its version stands in the payload of its record.
     for (name, at) in [("data/identity", 0), ("meta/identity", 1), ("meta/vote", 1)] {
-        let path = node.folder().join(name);
+        let path = node.directory().join(name);
         let whole = std::fs::read(&path).unwrap();
         let mut payload = frame::decode(&whole).unwrap().payload.to_vec();
         payload[at] = 99;
         let mut newer = Vec::new();
         frame::encode(1, &payload, &mut newer);
         std::fs::write(&path, &newer).unwrap();
-        let before = snapshot(node.folder());
+        let before = snapshot(node.directory());
         let output = node.run_to_failure();
         assert_eq!(output.code, Some(1), "{output:?}");
         let line = output.stderr.lines().last().unwrap();
         assert!(line.starts_with("meridian: ") && line.contains("format version 99"), "{name}: {line}");
-        assert_eq!(snapshot(node.folder()), before, "{name}: untouched");
+        assert_eq!(snapshot(node.directory()), before, "{name}: untouched");
         std::fs::write(&path, whole).unwrap();
     }
     node.run();
@@ -118,7 +124,7 @@ fn crc32c(bytes: &[u8]) -> u32 {
 
 #[tokio::test]
 async fn files_of_a_newer_format_are_rejected_by_name_and_untouched() {
-    let mut node = Node::start_with(&["--shards", "1", "--set", "data.memtable=1MiB"]);
+    let mut node = ServerNode::start_with(&["--shards", "1", "--set", "data.memtable=1MiB"]);
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (id bigint, filler text)").await;
     for seed in 0..5 {
@@ -126,7 +132,7 @@ async fn files_of_a_newer_format_are_rejected_by_name_and_untouched() {
     }
     drop(sql);
     assert_eq!(node.stop(), Some(0), "{}", node.log());
-    let files: Vec<_> = snapshot(node.folder()).into_iter().map(|(path, _)| path).collect();
+    let files: Vec<_> = snapshot(node.directory()).into_iter().map(|(path, _)| path).collect();
     let kinds: [(&str, Raise); 4] =
         [(".wal", raise_head), ("MANIFEST", raise_head), (".seg", raise_segment), (".log", raise_meta_log)];
     for (ending, raise) in kinds {
@@ -137,7 +143,7 @@ async fn files_of_a_newer_format_are_rejected_by_name_and_untouched() {
         let mut newer = whole.clone();
         raise(&mut newer);
         std::fs::write(path, newer).unwrap();
-        let part = node.folder().join(if ending == ".log" { "meta" } else { "data" });
+        let part = node.directory().join(if ending == ".log" { "meta" } else { "data" });
         let before = snapshot(&part);
         let output = node.run_to_failure();
         assert_eq!(output.code, Some(1), "{output:?}");
@@ -169,9 +175,9 @@ pub fn in_namespace(command: &Command, setup: &str) -> Command {
 #[test]
 #[ignore = "second suite: needs a mount namespace"]
 fn read_only_disk_is_reported() {
-    let folder = tempfile::tempdir().unwrap();
-    let node = Node::new(spec(&folder.path().join("data")));
-    let mount = format!("mount -t tmpfs -o ro none {}", folder.path().display());
+    let directory = tempfile::tempdir().unwrap();
+    let node = ServerNode::new(spec(&directory.path().join("data")));
+    let mount = format!("mount -t tmpfs -o ro none {}", directory.path().display());
     let output = run(in_namespace(&node.command(), &mount));
     assert_eq!(output.code, Some(1), "{output:?}");
     assert!(output.error_line().contains("mounted read-only"), "{output:?}");
@@ -180,10 +186,10 @@ fn read_only_disk_is_reported() {
 #[test]
 #[ignore = "second suite: needs a mount namespace"]
 fn full_disk_at_start_is_reported() {
-    let folder = tempfile::tempdir().unwrap();
-    let data = folder.path().join("data");
-    let node = Node::new(spec(&data));
-    let path = folder.path().display();
+    let directory = tempfile::tempdir().unwrap();
+    let data = directory.path().join("data");
+    let node = ServerNode::new(spec(&data));
+    let path = directory.path().display();
     let setup = format!(
         "mount -t tmpfs -o size=64k none {path} && mkdir {path}/data && \
          (dd if=/dev/zero of={path}/filler bs=4k 2>/dev/null || true)"
@@ -211,18 +217,18 @@ fn scramble(state: &mut u64) -> u64 {
 }
 
 /// A whole database with small log files on a small disk.
-fn node_on(disk: &SmallDisk) -> Node {
+fn node_on(disk: &SmallDisk) -> ServerNode {
     let flags = ["--shards", "1", "--set", "data.memtable=8MiB", "--set", "data.wal_file=4MiB"];
-    Node::new(NodeSpec { flags: flags.map(str::to_owned).to_vec(), ..spec(&disk.path().join("data")) })
+    ServerNode::new(NodeSpec { flags: flags.map(str::to_owned).to_vec(), ..spec(&disk.path().join("data")) })
 }
 
-fn run_on(disk: &SmallDisk, node: &mut Node) {
+fn run_on(disk: &SmallDisk, node: &mut ServerNode) {
     node.run_command(disk.command(&node.command()));
     node.wait_ready();
 }
 
 /// Writes until the disk has no room; answers how many rows were acknowledged.
-async fn write_until_refused(sql: &Sql) -> u64 {
+async fn write_until_rejected(sql: &SqlClient) -> u64 {
     let mut acknowledged = 0;
     loop {
         match sql.copy("COPY t FROM STDIN", &noise(2_000, acknowledged)).await {
@@ -251,10 +257,10 @@ async fn full_disk_rejects_writes_serves_reads_and_recovers() {
     run_on(&disk, &mut node);
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (id bigint, filler text)").await;
-    let load = Loader::start(&[node.sql_port()], 2).await;
+    let load = BackgroundLoad::start(&[node.sql_port()], 2).await;
     load.wait_acknowledged(20).await;
     disk.fill();
-    let mut acknowledged = write_until_refused(&sql).await;
+    let mut acknowledged = write_until_rejected(&sql).await;
 
     // Also over connections that come later, and again and again.
     for round in 0..20 {
@@ -295,21 +301,21 @@ async fn start_on_full_disk_fails_and_loses_no_rows() {
     run_on(&disk, &mut node);
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (id bigint, filler text)").await;
-    let load = Loader::start(&[node.sql_port()], 2).await;
+    let load = BackgroundLoad::start(&[node.sql_port()], 2).await;
     load.wait_acknowledged(20).await;
     disk.fill();
-    let acknowledged = write_until_refused(&sql).await;
+    let acknowledged = write_until_rejected(&sql).await;
     // On the full disk, under load.
     node.kill();
     let outcomes = load.stop().await;
     disk.fill();
 
-    let folder = disk.seen_from_outside(node.folder());
-    let before = snapshot(&folder);
+    let directory = disk.seen_from_outside(node.directory());
+    let before = snapshot(&directory);
     let output = run(disk.command(&node.command()));
     assert_eq!(output.code, Some(1), "{output:?}");
     assert!(output.error_line().contains("the disk is full; free some space and start again"), "{output:?}");
-    assert_eq!(snapshot(&folder), before, "untouched");
+    assert_eq!(snapshot(&directory), before, "untouched");
 
     disk.free();
     run_on(&disk, &mut node);
@@ -331,7 +337,7 @@ fn wide_table(number: usize) -> String {
 #[ignore = "second suite: needs a mount namespace"]
 async fn meta_leader_on_full_disk_rejects_only_new_objects() {
     let disk = SmallDisk::new(64);
-    let mut cluster = Cluster::start_first_on(&disk);
+    let mut cluster = ServerCluster::start_first_on(&disk);
     let sql = cluster.connect().await;
     sql.run("CREATE TABLE t (v int)").await;
     sql.run("INSERT INTO t VALUES (1)").await;
@@ -373,7 +379,7 @@ async fn meta_leader_on_full_disk_rejects_only_new_objects() {
 #[ignore = "second suite: needs a mount namespace"]
 async fn a_leader_on_a_full_disk_hands_over_to_a_member_with_space() {
     let disk = SmallDisk::new(64);
-    let mut cluster = Cluster::start_first_on(&disk);
+    let mut cluster = ServerCluster::start_first_on(&disk);
     cluster.add_access("an2", &[]);
     cluster.add_access("an3", &[]);
     cluster.wait_ready();
@@ -399,14 +405,14 @@ async fn a_leader_on_a_full_disk_hands_over_to_a_member_with_space() {
     cluster.assert_no_panic();
 }
 
-fn metric(node: &Node, name: &str) -> u64 {
+fn metric(node: &ServerNode, name: &str) -> u64 {
     let (_, text) = node.get("/metrics").unwrap();
     let line = text.lines().find(|line| line.split(' ').next() == Some(name));
     line.and_then(|line| line.rsplit(' ').next()?.parse().ok()).unwrap_or_else(|| panic!("{name} in\n{text}"))
 }
 
 /// Entries of the meta group that a node has applied.
-fn applied(node: &Node) -> u64 {
+fn applied(node: &ServerNode) -> u64 {
     metric(node, "meridian_raft_applied_index")
 }
 
@@ -414,7 +420,7 @@ fn applied(node: &Node) -> u64 {
 #[ignore = "second suite: needs a mount namespace"]
 async fn a_follower_whose_disk_is_full_waits_and_catches_up_with_space() {
     let disk = SmallDisk::new(64);
-    let mut cluster = Cluster::start(2, 1);
+    let mut cluster = ServerCluster::start(2, 1);
     cluster.add_access_on(&disk, "an3");
     cluster.wait_ready();
     cluster.wait_voters(3);
@@ -453,8 +459,8 @@ async fn a_follower_whose_disk_is_full_waits_and_catches_up_with_space() {
 
 #[test]
 fn file_as_data_directory_is_reported() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("data");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("data");
     std::fs::write(&file, "x").unwrap();
     let mut command = binary();
     command.arg("start").arg("--data-dir").arg(&file);

@@ -1,10 +1,10 @@
 //! Tables that are dropped while in use: no other table suffers, and nobody gets a partial result.
 
-use crate::common::{Cluster, Node};
+use crate::common::{ServerCluster, ServerNode};
 
 #[tokio::test]
 async fn a_table_outlives_a_chunk_that_shared_its_transaction() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let (sql, other) = (node.connect().await, node.connect().await);
     sql.run("CREATE TABLE b (v int)").await;
     sql.run("CREATE TABLE a (v int NOT NULL); SELECT create_hypertable('a', 'v', chunk_time_interval => 1)").await;
@@ -22,7 +22,7 @@ async fn a_table_outlives_a_chunk_that_shared_its_transaction() {
 
 #[tokio::test]
 async fn data_nodes_resolve_intents_of_lost_gateway() {
-    let mut cluster = Cluster::start(3, 2);
+    let mut cluster = ServerCluster::start(3, 2);
     // Of two voters none can be lost.
     cluster.wait_voters(3);
     let lost = (0..3).find(|index| *index != cluster.leader()).unwrap();
@@ -41,7 +41,7 @@ async fn data_nodes_resolve_intents_of_lost_gateway() {
 
 #[tokio::test]
 async fn snapshot_does_not_see_recreated_table() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let (reader, other) = (node.connect().await, node.connect().await);
     other.run("CREATE TABLE t (v int); INSERT INTO t VALUES (1), (2), (3)").await;
     reader.run("BEGIN ISOLATION LEVEL REPEATABLE READ").await;
@@ -54,7 +54,8 @@ async fn snapshot_does_not_see_recreated_table() {
 #[tokio::test]
 async fn lost_chunk_directory_is_reported_as_damage() {
     // One shard, so that the rows of one table move on the log that holds the other's.
-    let mut node = Node::start_with(&["--shards", "1", "--set", "data.wal_file=4MiB", "--set", "data.memtable=16MiB"]);
+    let mut node =
+        ServerNode::start_with(&["--shards", "1", "--set", "data.wal_file=4MiB", "--set", "data.memtable=16MiB"]);
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (time timestamptz NOT NULL, v int)").await;
     sql.run("SELECT create_hypertable('t', 'time')").await;
@@ -63,15 +64,15 @@ async fn lost_chunk_directory_is_reported_as_damage() {
     // The log needs its rows no longer: so few would stay in it alone until it is full.
     sql.run("SELECT compress_chunk(c) FROM show_chunks('t') c").await;
     sql.run("CREATE TABLE filler (v text)").await;
-    let shard = node.folder().join("data/shard-0");
-    let (folder, first_log) = (shard.join("chunks/1"), shard.join("wal/0000000000000001.wal"));
+    let shard = node.directory().join("data/shard-0");
+    let (directory, first_log) = (shard.join("chunks/1"), shard.join("wal/0000000000000001.wal"));
     // Until the log holds nothing of the table any more. Equal strings would take no room in it.
-    while !folder.join("MANIFEST").exists() || first_log.exists() {
+    while !directory.join("MANIFEST").exists() || first_log.exists() {
         sql.run("INSERT INTO filler SELECT repeat('x', 1000) || n FROM generate_series(1, 4000) n").await;
     }
     drop(sql);
     assert_eq!(node.stop(), Some(0));
-    std::fs::remove_dir_all(&folder).unwrap();
+    std::fs::remove_dir_all(&directory).unwrap();
     let output = node.run_to_failure();
     let line = output.stderr.lines().last().unwrap();
     assert!(line.contains("chunks/1/MANIFEST is damaged"), "{line}");
@@ -79,7 +80,7 @@ async fn lost_chunk_directory_is_reported_as_damage() {
 
 #[tokio::test]
 async fn one_snapshot_notices_dropped_chunks() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let (reader, other) = (node.connect().await, node.connect().await);
     other.run("CREATE TABLE t (time int NOT NULL)").await;
     other.run("SELECT create_hypertable('t', 'time', chunk_time_interval => 1)").await;
@@ -92,11 +93,11 @@ async fn one_snapshot_notices_dropped_chunks() {
 
 #[tokio::test]
 async fn lost_wal_is_reported_as_damage() {
-    let mut node = Node::start_with(&["--shards", "1"]);
+    let mut node = ServerNode::start_with(&["--shards", "1"]);
     node.connect().await.run("CREATE TABLE t (v int); INSERT INTO t VALUES (1)").await;
     assert_eq!(node.stop(), Some(0));
     for lost in ["data/shard-0/wal", "data/shard-0"] {
-        std::fs::remove_dir_all(node.folder().join(lost)).unwrap();
+        std::fs::remove_dir_all(node.directory().join(lost)).unwrap();
         let output = node.run_to_failure();
         assert!(output.stderr.contains("shard-0/wal is damaged: the log is missing; if other nodes"), "{output:?}");
     }

@@ -1,28 +1,28 @@
 //! A table takes dimensions as soon as its rows are deleted, and the change loses no row of another writer (R17).
 
-use crate::common::{Cluster, Judge, Node, Sql, run_script};
+use crate::common::{AnswerOracle, ServerCluster, ServerNode, SqlClient, run_script};
 
-async fn check_script(sql: &Sql) {
+async fn check_script(sql: &SqlClient) {
     sql.run("SET statement_timeout = '60s'").await;
-    let wrong = run_script(Judge::Nobody(sql), include_str!("emptied_tables.sql")).await;
+    let wrong = run_script(AnswerOracle::Nobody(sql), include_str!("emptied_tables.sql")).await;
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
 #[tokio::test]
 async fn an_emptied_table_takes_dimensions_on_one_node() {
-    let node = Node::start();
+    let node = ServerNode::start();
     check_script(&node.connect().await).await;
 }
 
 #[tokio::test]
 async fn an_emptied_table_takes_dimensions_on_three_nodes() {
-    let cluster = Cluster::start(1, 3);
+    let cluster = ServerCluster::start(1, 3);
     check_script(&cluster.connect().await).await;
 }
 
 #[tokio::test]
 async fn new_dimensions_wait_for_a_writer_and_keep_its_rows() {
-    let cluster = Cluster::start(2, 1);
+    let cluster = ServerCluster::start(2, 1);
     let (sql, writer) = (cluster.access[0].connect().await, cluster.access[1].connect().await);
     sql.run("CREATE TABLE t (time timestamptz NOT NULL, dev int); SELECT create_hypertable('t', 'time', 'dev', 2)")
         .await;

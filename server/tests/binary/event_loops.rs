@@ -7,7 +7,7 @@ use std::process::Command;
 use nix::sys::resource::{Resource, setrlimit};
 use tempfile::TempDir;
 
-use crate::common::{Node, NodeSpec, run};
+use crate::common::{NodeSpec, ServerNode, run};
 use crate::disk::in_namespace;
 
 /// Some of the calls that Docker's default profile forbids.
@@ -35,7 +35,7 @@ fn a_node_that_demands_io_uring_does_not_start_without_it() {
     let output = run(forbid_like_docker(node.command()));
     assert_eq!(output.code, Some(1), "{output:?}");
     assert!(output.error_line().contains("io_uring cannot be used (Operation not permitted"), "{output:?}");
-    assert!(!node.folder().exists(), "nothing is touched");
+    assert!(!node.directory().exists(), "nothing is touched");
 }
 
 #[tokio::test]
@@ -96,16 +96,16 @@ async fn a_new_directory_gets_shards_by_the_cpu_quota_and_a_used_one_keeps_its_o
     let imitate = "mount -t tmpfs none /sys/fs/cgroup && cd /sys/fs/cgroup && mkdir cpu && \
         echo cpu > cgroup.controllers && echo 100000 100000 > cpu.max && echo 100000 > cpu/cpu.cfs_quota_us && \
         echo 100000 > cpu/cpu.cfs_period_us && set -- unshare --cgroup \"$@\"";
-    let run_with_quota = |node: &mut Node| {
+    let run_with_quota = |node: &mut ServerNode| {
         node.spec_mut().flags.clear();
         node.run_command(in_namespace(&node.command(), imitate));
         node.wait_ready();
     };
     let (_directory, mut new) = new_node("auto");
     run_with_quota(&mut new);
-    assert_eq!(["data/shard-0", "data/shard-1"].map(|shard| new.folder().join(shard).exists()), [true, false]);
+    assert_eq!(["data/shard-0", "data/shard-1"].map(|shard| new.directory().join(shard).exists()), [true, false]);
 
-    let mut used = Node::start_with(&["--shards=3"]);
+    let mut used = ServerNode::start_with(&["--shards=3"]);
     load_rows(&used).await;
     used.kill();
     run_with_quota(&mut used);
@@ -133,17 +133,20 @@ async fn shards_run_on_io_uring_also_where_they_cannot_be_pinned() {
     }
 }
 
-fn new_node(event_loop: &str) -> (TempDir, Node) {
+fn new_node(event_loop: &str) -> (TempDir, ServerNode) {
     let directory = tempfile::tempdir().unwrap();
     let flags = ["--shards=2", "--set=data.wal_file=1MiB", &format!("--set=data.event_loop={event_loop}")]
         .map(str::to_owned)
         .to_vec();
     let folder = directory.path().join("data");
-    (directory, Node::new(NodeSpec { role: "all", name: "n1".to_owned(), folder, join: Vec::new(), flags }))
+    (
+        directory,
+        ServerNode::new(NodeSpec { role: "all", name: "n1".to_owned(), directory: folder, join: Vec::new(), flags }),
+    )
 }
 
 /// Starts the node with a restriction, and uses it. Returns the only line of its log that names the portable loop.
-async fn check_portable(node: &mut Node, restrict: impl FnOnce(Command) -> Command) -> String {
+async fn check_portable(node: &mut ServerNode, restrict: impl FnOnce(Command) -> Command) -> String {
     node.run_command(restrict(node.command()));
     node.wait_ready();
     load_rows(node).await;
@@ -156,7 +159,7 @@ async fn check_portable(node: &mut Node, restrict: impl FnOnce(Command) -> Comma
 }
 
 /// Leaves half of the rows in segments, and half in the log.
-async fn load_rows(node: &Node) {
+async fn load_rows(node: &ServerNode) {
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (time int NOT NULL, device int); SELECT create_hypertable('t', 'time', 'device', 4)").await;
     sql.run("ALTER TABLE t SET (timescaledb.compress)").await;
@@ -165,7 +168,7 @@ async fn load_rows(node: &Node) {
     sql.run("INSERT INTO t SELECT n, n % 10 FROM generate_series(1001, 2000) n").await;
 }
 
-async fn check_rows(node: &Node) {
+async fn check_rows(node: &ServerNode) {
     assert_eq!(node.connect().await.one("SELECT sum(time + device) FROM t").await, "2010000");
 }
 

@@ -2,9 +2,9 @@
 
 use serde_json::Value;
 
-use crate::common::{Cluster, Node, Sql};
+use crate::common::{ServerCluster, ServerNode, SqlClient};
 
-async fn fill(sql: &Sql) {
+async fn fill(sql: &SqlClient) {
     sql.run("CREATE TABLE devices (id int PRIMARY KEY, name text, \"Limit\" float8)").await;
     sql.run("CREATE TABLE m (time timestamptz NOT NULL, device int, v float8, price numeric(15,2), free numeric, labels jsonb)")
         .await;
@@ -14,7 +14,7 @@ async fn fill(sql: &Sql) {
         .await;
 }
 
-async fn explain(sql: &Sql, statement: &str) -> String {
+async fn explain(sql: &SqlClient, statement: &str) -> String {
     sql.rows(&format!("EXPLAIN {statement}")).await.join("\n")
 }
 
@@ -69,7 +69,7 @@ const SPELLED: &[(&str, &[&str])] = &[
 
 #[tokio::test]
 async fn plans_are_spelled_in_sql() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     fill(&sql).await;
     sql.run("SET timezone = 'Europe/Berlin'").await;
@@ -93,14 +93,14 @@ fn find<'a>(node: &'a Value, node_type: &str) -> Option<&'a Value> {
     (node["Node Type"] == node_type).then_some(node).or_else(below)
 }
 
-async fn tree(sql: &Sql, statement: &str) -> Value {
+async fn tree(sql: &SqlClient, statement: &str) -> Value {
     serde_json::from_str::<Value>(&explain(sql, &format!("(ANALYZE, FORMAT JSON) {statement}")).await).unwrap()[0]
         .clone()
 }
 
 #[tokio::test]
 async fn json_has_postgresqls_keys_and_the_measurements_of_each_node() {
-    let cluster = Cluster::start(1, 2);
+    let cluster = ServerCluster::start(1, 2);
     let sql = cluster.connect().await;
     fill(&sql).await;
     let prepared = sql.client.prepare("EXPLAIN (FORMAT JSON) SELECT 1").await.unwrap();
@@ -128,7 +128,7 @@ async fn json_has_postgresqls_keys_and_the_measurements_of_each_node() {
 
 #[tokio::test]
 async fn operators_on_other_nodes_have_rows_and_times() {
-    let cluster = Cluster::start(1, 2);
+    let cluster = ServerCluster::start(1, 2);
     let sql = cluster.connect().await;
     fill(&sql).await;
     let broadcast = "SELECT name, count(*) FROM m JOIN devices d ON d.id = m.device AND m.v > d.\"Limit\" + 10 \
@@ -151,7 +151,7 @@ async fn operators_on_other_nodes_have_rows_and_times() {
 
 #[tokio::test]
 async fn options_choose_what_is_shown() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     fill(&sql).await;
     sql.run("SET meridian.enable_plan_cache = off").await;
@@ -176,7 +176,7 @@ async fn options_choose_what_is_shown() {
 
 #[tokio::test]
 async fn inserts_and_merges_write_only_under_analyze() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     fill(&sql).await;
     sql.run(
@@ -232,7 +232,7 @@ async fn inserts_and_merges_write_only_under_analyze() {
 
 #[tokio::test]
 async fn networks_ranges_rows_and_locks_are_explained_in_sql() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE h (k int, ip inet, net cidr, ports int4range, share numrange)").await;
     sql.run("INSERT INTO h VALUES (1, '10.0.0.1', '10.0.0.0/8', '[1,9)', '[1,2)')").await;

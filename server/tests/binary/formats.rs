@@ -3,16 +3,16 @@
 use std::io::Write;
 use std::process::{Command, Stdio};
 
-use crate::common::{Node, Sql};
+use crate::common::{ServerNode, SqlClient};
 
-async fn check(sql: &Sql, cases: &[(&str, &str)]) {
+async fn check(sql: &SqlClient, cases: &[(&str, &str)]) {
     for (query, expected) in cases {
         assert_eq!(sql.rows(query).await, [*expected], "{query}");
     }
 }
 
 /// The output of psql for a script, as bytes.
-fn psql(node: &Node, encoding: &str, script: &[u8]) -> Vec<u8> {
+fn psql(node: &ServerNode, encoding: &str, script: &[u8]) -> Vec<u8> {
     let mut child = Command::new("psql")
         .args(["-h", "127.0.0.1", "-p", &node.sql_port().to_string(), "-U", "meridian", "-X", "-q", "-A", "-t"])
         .env("PGCLIENTENCODING", encoding)
@@ -28,7 +28,7 @@ fn psql(node: &Node, encoding: &str, script: &[u8]) -> Vec<u8> {
 
 #[tokio::test]
 async fn dates_are_read_and_shown_in_the_datestyle() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE d (at date, time timestamptz)").await;
     sql.run("SET datestyle = 'ISO, DMY'").await;
@@ -54,7 +54,7 @@ async fn dates_are_read_and_shown_in_the_datestyle() {
 
 #[tokio::test]
 async fn only_rows_that_a_condition_holds_for_are_copied() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (a int NOT NULL, b text DEFAULT 'x')").await;
     let copied = sql.copy("COPY t (a) FROM STDIN WHERE a % 2 = 1 AND b = 'x'", "1\n2\n3\n\\N\n").await;
@@ -72,7 +72,7 @@ async fn only_rows_that_a_condition_holds_for_are_copied() {
 #[tokio::test]
 #[ignore = "second suite: needs psql"]
 async fn strings_use_client_encoding() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (a text)").await;
     let script = b"INSERT INTO t VALUES ('Z\xfcrich');\nCOPY t FROM STDIN;\nK\xf6ln\n\\.\nSELECT a AS \"\xe4\" FROM t ORDER BY a;\nSELECT '\xfc'::int;\n";

@@ -1,9 +1,9 @@
 //! Errors of functions and operators, with PostgreSQL 15's SQLSTATE and message: for constants, for columns, and only
 //! for rows that a statement reads. Also, no statement builds values beyond the node's memory.
 
-use crate::common::{Node, Sql};
+use crate::common::{ServerNode, SqlClient};
 
-async fn check(sql: &Sql, cases: &[(&str, &str, &str)]) {
+async fn check(sql: &SqlClient, cases: &[(&str, &str, &str)]) {
     for (expression, sqlstate, message) in cases {
         let failed = sql.fail(&format!("SELECT {expression}")).await;
         assert_eq!((failed.0.as_str(), failed.1.as_str()), (*sqlstate, *message), "{expression}");
@@ -60,7 +60,7 @@ const NUMBERS: &[(&str, &str, &str)] = &[
 ];
 
 /// Strings, bytes and patterns.
-const TEXTS: &[(&str, &str, &str)] = &[
+const STRINGS: &[(&str, &str, &str)] = &[
     ("substring('abc' FROM 1 FOR -1)", "22011", SUBSTRING),
     ("substr('abc', 1, -1)", "22011", SUBSTRING),
     ("substring('\\x0102'::bytea FROM 1 FOR -1)", "22011", SUBSTRING),
@@ -110,15 +110,15 @@ const TIMES: &[(&str, &str, &str)] = &[
 
 #[tokio::test]
 async fn domain_errors_match_postgresql() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     check(&sql, NUMBERS).await;
-    check(&sql, TEXTS).await;
+    check(&sql, STRINGS).await;
     check(&sql, TIMES).await;
     node.assert_no_panic();
 }
 
-async fn samples(sql: &Sql) {
+async fn samples(sql: &SqlClient) {
     sql.run("CREATE TABLE s (time timestamptz NOT NULL, i int, f float8, d int, name text)").await;
     sql.run("SELECT create_hypertable('s', 'time')").await;
     sql.run(
@@ -130,7 +130,7 @@ async fn samples(sql: &Sql) {
 
 #[tokio::test]
 async fn columns_fail_like_constants_on_every_node() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     samples(&sql).await;
     let cases = [
@@ -158,7 +158,7 @@ async fn columns_fail_like_constants_on_every_node() {
 
 #[tokio::test]
 async fn excluded_rows_raise_no_errors() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     samples(&sql).await;
     for (query, expected) in [
@@ -186,7 +186,7 @@ async fn excluded_rows_raise_no_errors() {
 
 #[tokio::test]
 async fn functions_that_only_plans_call_do_not_exist_for_statements() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     for call in [
         "pad_char('a', 9223372036854775807)",
@@ -213,7 +213,7 @@ fn peak_mib(process: u32) -> u64 {
 #[ignore = "second suite: a long run"]
 async fn huge_values_are_limited_by_memory() {
     const PEAK_MIB_MAX: u64 = 1024;
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     for query in [
         "SELECT length(repeat('x', 900000000))",

@@ -2,7 +2,7 @@
 
 // covers function: time_bucket_gapfill, locf, interpolate
 
-use crate::common::{Cluster, Node, Sql};
+use crate::common::{ServerCluster, ServerNode, SqlClient};
 
 /// Three days of two devices. `a` has a value every twelve hours, but none on the second day; `b` has one on each day,
 /// and one before the first.
@@ -15,21 +15,21 @@ const ROWS: &str = "2024-01-01 00:00Z,a,1\n\
                     2024-01-02 06:00Z,b,\n\
                     2024-01-03 06:00Z,b,30\n";
 
-async fn create(sql: &Sql) {
+async fn create(sql: &SqlClient) {
     sql.run("CREATE TABLE m (time timestamptz NOT NULL, device text, v double precision)").await;
     sql.run("SELECT create_hypertable('m', 'time', 'device', 4, chunk_time_interval => INTERVAL '1 day')").await;
     sql.copy("COPY m FROM STDIN WITH (FORMAT csv)", ROWS).await.unwrap();
     sql.run("SET timezone = 'UTC'").await;
 }
 
-async fn check(sql: &Sql, query: &str, expected: &[&str]) {
+async fn check(sql: &SqlClient, query: &str, expected: &[&str]) {
     // Sent twice, since the plan may be cached.
     for _ in 0..2 {
         assert_eq!(sql.rows(query).await, expected, "{query}");
     }
 }
 
-async fn check_all(sql: &Sql) {
+async fn check_all(sql: &SqlClient) {
     let range = "time >= '2024-01-01' AND time < '2024-01-05'";
     check(
         sql,
@@ -88,7 +88,7 @@ async fn check_all(sql: &Sql) {
 
 #[tokio::test]
 async fn gaps_are_filled_on_fresh_and_on_compressed_chunks() {
-    let mut cluster = Cluster::start(1, 2);
+    let mut cluster = ServerCluster::start(1, 2);
     let sql = cluster.connect().await;
     create(&sql).await;
     check_all(&sql).await;
@@ -109,14 +109,14 @@ async fn gaps_are_filled_on_fresh_and_on_compressed_chunks() {
     cluster.assert_no_panic();
 }
 
-async fn plan(sql: &Sql, group: &str) -> String {
+async fn plan(sql: &SqlClient, group: &str) -> String {
     let bucket = "time_bucket_gapfill('1 day', time, '2024-01-01', '2024-01-05')";
     sql.rows(&format!("EXPLAIN ANALYZE SELECT {bucket}, locf(avg(v)) FROM m GROUP BY 1, {group}")).await.join("\n")
 }
 
 #[tokio::test]
 async fn groups_that_exceed_a_shards_memory_are_filled_at_the_gateway() {
-    let cluster = Cluster::start_with(1, 1, &["--set", "data.scan_memory=8MiB"]);
+    let cluster = ServerCluster::start_with(1, 1, &["--set", "data.scan_memory=8MiB"]);
     let sql = cluster.connect().await;
     create(&sql).await;
     sql.run("INSERT INTO m SELECT '2024-01-02', repeat('x', 1000) || n, 1 FROM generate_series(1, 10000) n").await;
@@ -129,7 +129,7 @@ async fn groups_that_exceed_a_shards_memory_are_filled_at_the_gateway() {
 
 #[tokio::test]
 async fn gaps_are_filled_with_parameters_and_cancelled_in_time() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     create(&sql).await;
     let query = "SELECT count(*) FROM (SELECT time_bucket_gapfill('1 day', time, $1, $2) FROM m \

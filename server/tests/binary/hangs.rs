@@ -5,7 +5,7 @@ use nix::sys::ptrace;
 use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
 
-use crate::common::{Cluster, Node, SmallDisk, Sql, until};
+use crate::common::{ServerCluster, ServerNode, SmallDisk, SqlClient, until};
 
 const FLAGS: [&str; 3] = ["--set=data.wal_file=1MiB", "--set=data.hung_after=3s", "--shards=2"];
 const STATE: &str = "SELECT state FROM meridian_information.nodes WHERE node_name = 'dn2'";
@@ -24,9 +24,9 @@ async fn other_replicas_take_over_when_a_disk_hangs() {
 }
 
 /// The node hangs until the result of `hang` is dropped.
-async fn check_takeover<T>(hang: impl FnOnce(&Node, &SmallDisk) -> T, reason: &str) {
+async fn check_takeover<T>(hang: impl FnOnce(&ServerNode, &SmallDisk) -> T, reason: &str) {
     let disk = SmallDisk::new(128);
-    let mut cluster = Cluster::start(1, 1);
+    let mut cluster = ServerCluster::start(1, 1);
     cluster.add_data_on(&disk, "dn2", &FLAGS);
     cluster.wait_ready();
     let (sql, node) = (cluster.connect().await, &cluster.data[1]);
@@ -50,7 +50,7 @@ async fn check_takeover<T>(hang: impl FnOnce(&Node, &SmallDisk) -> T, reason: &s
 
 #[tokio::test]
 async fn a_hung_node_without_other_replicas_stays_alive() {
-    let mut cluster = Cluster::start(1, 1);
+    let mut cluster = ServerCluster::start(1, 1);
     cluster.add_data_with_shards("dn2", 1, &["--set=data.hung_after=1s"]);
     cluster.wait_ready();
     let (sql, node) = (cluster.connect().await, &cluster.data[1]);
@@ -71,7 +71,7 @@ async fn a_hung_node_without_other_replicas_stays_alive() {
 #[ignore = "second suite: needs a mount namespace"]
 async fn nodes_leave_a_leader_whose_disk_hangs() {
     let disk = SmallDisk::new(128);
-    let mut cluster = Cluster::start_first_on(&disk);
+    let mut cluster = ServerCluster::start_first_on(&disk);
     cluster.add_access("an2", &[]);
     cluster.add_access("an3", &[]);
     cluster.wait_ready();
@@ -90,7 +90,7 @@ async fn nodes_leave_a_leader_whose_disk_hangs() {
 }
 
 /// Ends other leaders until the first access node wins an election. It has an even chance in each.
-async fn elect_the_first(cluster: &mut Cluster) {
+async fn elect_the_first(cluster: &mut ServerCluster) {
     for _ in 0..20 {
         let leader = cluster.leader();
         if leader == 0 {
@@ -106,19 +106,19 @@ async fn elect_the_first(cluster: &mut Cluster) {
 }
 
 /// Writes to every chunk, and reads the rows back.
-async fn insert(sql: &Sql, time: u32) {
+async fn insert(sql: &SqlClient, time: u32) {
     sql.run(&format!("INSERT INTO t SELECT {time}, generate_series(1, {DEVICES})")).await;
     assert_eq!(sql.one(&format!("SELECT count(*) FROM t WHERE time = {time}")).await, DEVICES.to_string());
 }
 
-async fn assert_replaced(sql: &Sql, node: &Node, reason: &str) {
+async fn assert_replaced(sql: &SqlClient, node: &ServerNode, reason: &str) {
     assert_eq!(sql.one(STATE).await, "down");
     assert_eq!(sql.rows("SELECT DISTINCT primary_node FROM meridian_information.placement").await, ["dn1"]);
     let (status, body) = node.get("/health/ready").unwrap();
     assert!(status == 503 && body.contains(reason), "{status} {body}");
 }
 
-async fn until_dn2_leads_again(sql: &Sql) {
+async fn until_dn2_leads_again(sql: &SqlClient) {
     let led =
         "SELECT primary_node, min(live_copies), count(*) FROM meridian_information.placement GROUP BY 1 ORDER BY 1";
     let is_shared = format!("SELECT count(*), min(least) FROM ({led}) AS led (node, least, chunks) WHERE chunks > 3");
@@ -129,7 +129,7 @@ async fn until_dn2_leads_again(sql: &Sql) {
 struct StoppedThreads(Vec<Pid>);
 
 impl StoppedThreads {
-    fn of(node: &Node, name: &str) -> Self {
+    fn of(node: &ServerNode, name: &str) -> Self {
         let mut stopped = Self(Vec::new());
         for task in std::fs::read_dir(format!("/proc/{}/task", node.process_id())).unwrap().map(Result::unwrap) {
             if std::fs::read_to_string(task.path().join("comm")).is_ok_and(|found| found.trim() == name) {

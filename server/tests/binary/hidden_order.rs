@@ -1,6 +1,6 @@
 //! ORDER BY of columns that are not selected, where shards finish windows, groups and joins slot by slot.
 
-use crate::common::{Cluster, Node, Sql};
+use crate::common::{ServerCluster, ServerNode, SqlClient};
 
 const TABLES: &str = "
     CREATE TABLE m (at timestamptz NOT NULL, dev int, v int);
@@ -18,7 +18,7 @@ const SOURCES: [&str; 6] = [
      FROM m a JOIN m b USING (dev, at)) w WHERE v <> l",
 ];
 
-async fn check(sql: &Sql) {
+async fn check(sql: &SqlClient) {
     sql.run(TABLES).await;
     let values =
         |rows: Vec<String>| -> Vec<_> { rows.iter().map(|row| row.rsplit('|').next().unwrap().to_owned()).collect() };
@@ -42,13 +42,13 @@ async fn check(sql: &Sql) {
 #[tokio::test]
 async fn one_node_sorts_by_columns_that_are_not_selected() {
     for shards in ["1", "2"] {
-        let node = Node::start_with(&["--shards", shards]);
+        let node = ServerNode::start_with(&["--shards", shards]);
         check(&node.connect().await).await;
     }
 }
 
 #[tokio::test]
 async fn three_nodes_sort_by_columns_that_are_not_selected() {
-    let cluster = Cluster::start(1, 3);
+    let cluster = ServerCluster::start(1, 3);
     check(&cluster.connect().await).await;
 }

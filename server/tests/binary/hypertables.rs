@@ -3,7 +3,7 @@
 //! `common/script.rs` has their syntax. Each test has a new cluster, so that the ids of hypertables, chunks and jobs
 //! are known.
 
-use crate::common::{Cluster, Judge, run_script};
+use crate::common::{AnswerOracle, ServerCluster, run_script};
 
 #[tokio::test]
 async fn continuous_aggregates() {
@@ -51,8 +51,8 @@ async fn extensions_and_internal_names_that_installers_use() {
 }
 
 async fn run(text: &str) {
-    let mut cluster = Cluster::start(1, 2);
-    let differences = run_script(Judge::Nobody(&cluster.connect().await), text).await;
+    let mut cluster = ServerCluster::start(1, 2);
+    let differences = run_script(AnswerOracle::Nobody(&cluster.connect().await), text).await;
     assert!(differences.is_empty(), "{}", differences.join("\n"));
     cluster.assert_no_panic();
 }

@@ -3,7 +3,7 @@
 use futures::StreamExt;
 use tokio_postgres::{AsyncMessage, NoTls};
 
-use crate::common::{Node, Sql};
+use crate::common::{ServerNode, SqlClient};
 
 const STATEMENTS: &[(&str, &[&str])] = &[
     ("CREATE TABLE t (id int PRIMARY KEY, v int)", &[]),
@@ -65,8 +65,8 @@ const STATEMENTS: &[(&str, &[&str])] = &[
 
 #[tokio::test]
 async fn each_ignored_clause_gets_a_notice() {
-    let node = Node::start();
-    Sql::connect(node.sql_port()).await;
+    let node = ServerNode::start();
+    SqlClient::connect(node.sql_port()).await;
     let address = format!("host=127.0.0.1 port={} user=meridian dbname=meridian", node.sql_port());
     let (client, mut connection) = tokio_postgres::connect(&address, NoTls).await.unwrap();
     let (sender, notices) = std::sync::mpsc::channel();

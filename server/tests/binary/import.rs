@@ -1,25 +1,25 @@
 //! `meridian import` from PostgreSQL 15, and from an imitation of TimescaleDB on it.
 
-use crate::common::{Certs, Node, Output, Postgres, Sql, log_in, meridian};
+use crate::common::{PostgresServer, ProgramOutput, ServerNode, SqlClient, TestCerts, log_in, meridian};
 
 fn url(port: u16, database: &str) -> String {
     format!("postgresql://meridian@127.0.0.1:{port}/{database}")
 }
 
-fn import(postgres: &Postgres, to: &str, flags: &str) -> Output {
+fn import(postgres: &PostgresServer, to: &str, flags: &str) -> ProgramOutput {
     let from = url(postgres.port(), "postgres");
     meridian(&["import", "--from", &from, "--to", to].into_iter().chain(flags.split_whitespace()).collect::<Vec<_>>())
 }
 
 #[track_caller]
-fn check(output: &Output, code: i32, expected: &[&str]) {
+fn check(output: &ProgramOutput, code: i32, expected: &[&str]) {
     let said = format!("{}{}", output.stdout, output.stderr);
     assert_eq!(output.code, Some(code), "{said}");
     let words = said.split_whitespace().collect::<Vec<_>>().join(" ");
     expected.iter().for_each(|text| assert!(words.contains(text), "`{text}` is missing in:\n{said}"));
 }
 
-async fn compare(source: &Sql, target: &Sql, queries: &[&str]) {
+async fn compare(source: &SqlClient, target: &SqlClient, queries: &[&str]) {
     for query in queries {
         assert_eq!(target.rows(query).await, source.rows(query).await, "{query}");
     }
@@ -28,7 +28,7 @@ async fn compare(source: &Sql, target: &Sql, queries: &[&str]) {
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn an_import_is_resumed_catches_up_and_checks_its_rows() {
-    let (postgres, node) = (Postgres::start(), Node::start());
+    let (postgres, node) = (PostgresServer::start(), ServerNode::start());
     let (source, target) = (postgres.connect().await, node.connect().await);
     source.run(include_str!("import/postgres.sql")).await;
     let to = url(node.sql_port(), "meridian");
@@ -77,7 +77,7 @@ async fn an_import_is_resumed_catches_up_and_checks_its_rows() {
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn hypertables_come_with_their_settings_aggregates_and_policies() {
-    let (postgres, node) = (Postgres::start(), Node::start());
+    let (postgres, node) = (PostgresServer::start(), ServerNode::start());
     let (source, target) = (postgres.connect().await, node.connect().await);
     source.run(include_str!("import/timescaledb.sql")).await;
     let output = import(&postgres, &url(node.sql_port(), "meridian"), "");
@@ -126,7 +126,7 @@ async fn hypertables_come_with_their_settings_aggregates_and_policies() {
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn sources_that_would_hide_rows_are_rejected() {
-    let postgres = Postgres::start();
+    let postgres = PostgresServer::start();
     let source = postgres.connect().await;
     source.run(include_str!("import/timescaledb.sql")).await;
     let plan = |flags: &str| import(&postgres, &url(postgres.port(), "postgres"), &format!("--dry-run {flags}"));
@@ -151,10 +151,11 @@ async fn sources_that_would_hide_rows_are_rejected() {
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn an_import_gives_way_and_notices_rows_that_have_moved() {
-    let (postgres, node) = (Postgres::start(), Node::start());
+    let (postgres, node) = (PostgresServer::start(), ServerNode::start());
     let (watch, target) = (postgres.connect().await, node.connect().await);
     watch.run("CREATE DATABASE old ENCODING SQL_ASCII TEMPLATE template0").await;
-    let (source, job) = (Sql::connect_to(postgres.port(), "old").await, Sql::connect_to(postgres.port(), "old").await);
+    let (source, job) =
+        (SqlClient::connect_to(postgres.port(), "old").await, SqlClient::connect_to(postgres.port(), "old").await);
     source.run("CREATE TABLE a AS SELECT '°C' AS unit; CREATE TABLE b (n int) PARTITION BY LIST (n)").await;
     source.run("CREATE TABLE b1 PARTITION OF b FOR VALUES IN (1); CREATE TABLE b2 PARTITION OF b DEFAULT").await;
     source.run("INSERT INTO b VALUES (1), (2)").await;
@@ -184,7 +185,7 @@ async fn an_import_gives_way_and_notices_rows_that_have_moved() {
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL and psql"]
 async fn wrong_requests_change_nothing_and_certificates_are_verified() {
-    let (postgres, (certs, node)) = (Postgres::start(), Certs::with_node(&[]));
+    let (postgres, (certs, node)) = (PostgresServer::start(), TestCerts::with_node(&[]));
     postgres.connect().await.run("CREATE TABLE t AS SELECT 42 AS n").await;
     let with = |options: &str| format!("{}?{}", url(node.sql_port(), "meridian"), options.replace(' ', "&"));
     let options = format!("{} password={}", certs.verified(), certs.password());
@@ -195,7 +196,7 @@ async fn wrong_requests_change_nothing_and_certificates_are_verified() {
     check(&import(&postgres, &to, "--exclude nothing"), 1, &["relation \"nothing\" does not exist"]);
     check(&import(&postgres, &to, "--hypertable t:time"), 2, &["with a column \"time\""]);
     check(&import(&postgres, &with("password=wrong"), ""), 1, &["28P01"]);
-    let strangers = Certs::new("setup --node n1=127.0.0.1");
+    let strangers = TestCerts::new("setup --node n1=127.0.0.1");
     check(&import(&postgres, &with(&strangers.verified()), ""), 1, &["invalid peer certificate"]);
     check(&import(&postgres, &with(&certs.shown("meridian")), "--no-finish"), 0, &["Beginning"]);
     check(&import(&postgres, &to, ""), 0, &["The import is finished."]);
@@ -205,7 +206,7 @@ async fn wrong_requests_change_nothing_and_certificates_are_verified() {
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn a_table_with_large_chunks_gets_a_space_key_if_its_keys_allow_it() {
-    let (postgres, node) = (Postgres::start(), Node::start());
+    let (postgres, node) = (PostgresServer::start(), ServerNode::start());
     let (source, target) = (postgres.connect().await, node.connect().await);
     source.run(include_str!("import/timescaledb.sql")).await;
     let to = url(node.sql_port(), "meridian");

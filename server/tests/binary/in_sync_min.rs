@@ -1,6 +1,6 @@
 //! The table option `min_in_sync_replicas`.
 
-use crate::common::{Cluster, Judge, run_script, until};
+use crate::common::{AnswerOracle, ServerCluster, run_script, until};
 
 const DEFINITIONS: &str = "
 CREATE TABLE m (time int NOT NULL, v int)
@@ -30,9 +30,9 @@ const LACKING: &str = "SELECT under_replicated FROM meridian_information.safety"
 
 #[tokio::test]
 async fn a_table_below_its_minimum_is_read_but_not_written() {
-    let mut cluster = Cluster::start(1, 2);
+    let mut cluster = ServerCluster::start(1, 2);
     let (sql, open, other) = (cluster.connect().await, cluster.connect().await, cluster.connect().await);
-    let wrong = run_script(Judge::Nobody(&sql), DEFINITIONS).await;
+    let wrong = run_script(AnswerOracle::Nobody(&sql), DEFINITIONS).await;
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     sql.wait_for(LACKING, &["0"]).await;
     assert!(cluster.status(&[]).stdout.contains("yes, but up to 4 of the chunks would reject writes"));

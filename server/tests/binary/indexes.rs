@@ -1,19 +1,19 @@
 //! Keys are found and indexes skip rows, in memory and in segments. The counters of EXPLAIN show what was read.
 
-use crate::common::{Node, PATIENCE, Sql};
+use crate::common::{PATIENCE, ServerNode, SqlClient};
 
-fn start(flush_after: &str) -> Node {
-    Node::start_with(&["--set", &format!("data.flush_after={flush_after}")])
+fn start(flush_after: &str) -> ServerNode {
+    ServerNode::start_with(&["--set", &format!("data.flush_after={flush_after}")])
 }
 
 /// The sum of a counter, such as `rows scanned`, over the scans of a statement.
-async fn counted(sql: &Sql, statement: &str, counter: &str) -> u64 {
+async fn counted(sql: &SqlClient, statement: &str, counter: &str) -> u64 {
     let lines = sql.rows(&format!("EXPLAIN (ANALYZE, BUFFERS) {statement}")).await;
     let counts = lines.iter().flat_map(|line| line.split(", ")).filter_map(|part| part.strip_suffix(counter));
     counts.map(|count| count.trim().parse::<u64>().unwrap()).sum()
 }
 
-async fn until_counted(sql: &Sql, statement: &str, counter: &str, is_reached: impl Fn(u64) -> bool) {
+async fn until_counted(sql: &SqlClient, statement: &str, counter: &str, is_reached: impl Fn(u64) -> bool) {
     let started = std::time::Instant::now();
     while !is_reached(counted(sql, statement, counter).await) {
         assert!(started.elapsed() < PATIENCE, "{counter} of {statement}");
@@ -21,7 +21,7 @@ async fn until_counted(sql: &Sql, statement: &str, counter: &str, is_reached: im
     }
 }
 
-async fn until_filtered(sql: &Sql, table: &str) {
+async fn until_filtered(sql: &SqlClient, table: &str) {
     sql.wait_for(&format!("SELECT pg_indexes_size('{table}') > 0"), &["t"]).await;
 }
 
@@ -104,7 +104,7 @@ async fn an_index_chunk_skipping_and_a_sparse_index_skip_row_groups_of_existing_
 
 #[tokio::test]
 async fn chunk_skipping_is_part_of_its_transaction() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run(
         "BEGIN; CREATE TABLE m (time int NOT NULL, a int, b int, c int, d int);

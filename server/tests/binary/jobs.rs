@@ -12,10 +12,10 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 
-use crate::common::{Cluster, Node, PATIENCE, Sql, sqlstate_of};
+use crate::common::{PATIENCE, ServerCluster, ServerNode, SqlClient, sqlstate_of};
 
 /// A hypertable of one-day chunks with a row an hour, from `days` days ago until now.
-async fn create(sql: &Sql, name: &str, days: u32) {
+async fn create(sql: &SqlClient, name: &str, days: u32) {
     sql.run(&format!("CREATE TABLE {name} (time timestamptz NOT NULL, device text, v int)")).await;
     sql.run(&format!("SELECT create_hypertable('{name}', 'time', chunk_time_interval => INTERVAL '1 day')")).await;
     let rows = format!(
@@ -24,12 +24,12 @@ async fn create(sql: &Sql, name: &str, days: u32) {
     sql.run(&rows).await;
 }
 
-async fn number(sql: &Sql, query: &str) -> i64 {
+async fn number(sql: &SqlClient, query: &str) -> i64 {
     sql.one(query).await.parse().expect("a number")
 }
 
 /// Waits until a query answers `t`.
-async fn wait_for(sql: &Sql, query: &str) {
+async fn wait_for(sql: &SqlClient, query: &str) {
     let deadline = Instant::now() + PATIENCE;
     while sql.rows(query).await != ["t"] {
         let jobs = sql.rows("SELECT * FROM timescaledb_information.job_stats").await;
@@ -41,7 +41,7 @@ async fn wait_for(sql: &Sql, query: &str) {
 
 #[tokio::test]
 async fn dropped_chunks_are_gone_and_their_times_can_be_written_again() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     create(&sql, "m", 9).await;
     let old = sql.rows("SELECT show_chunks('m', older_than => INTERVAL '5 days')").await;
@@ -72,7 +72,7 @@ async fn dropped_chunks_are_gone_and_their_times_can_be_written_again() {
 
 #[tokio::test]
 async fn queries_go_on_while_chunks_are_dropped() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let (sql, reader) = (node.connect().await, node.connect().await);
     create(&sql, "m", 40).await;
     let dropping = async {
@@ -97,7 +97,7 @@ async fn queries_go_on_while_chunks_are_dropped() {
 
 #[tokio::test]
 async fn ten_thousand_chunks_are_dropped_by_one_call() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE m (time timestamptz NOT NULL)").await;
     sql.run("SELECT create_hypertable('m', 'time', chunk_time_interval => INTERVAL '1 minute')").await;
@@ -116,7 +116,7 @@ async fn ten_thousand_chunks_are_dropped_by_one_call() {
 
 #[tokio::test]
 async fn new_chunks_have_the_new_width_and_old_rows_stay() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE m (time timestamptz PRIMARY KEY, v int)").await;
     sql.run("SELECT create_hypertable('m', 'time', chunk_time_interval => INTERVAL '7 days')").await;
@@ -140,7 +140,7 @@ async fn new_chunks_have_the_new_width_and_old_rows_stay() {
 
 #[tokio::test]
 async fn hash_dimensions_change_while_the_table_is_empty() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     for table in ["m", "full_one"] {
         sql.run(&format!("CREATE TABLE {table} (time timestamptz NOT NULL, device text, site text)")).await;
@@ -163,7 +163,7 @@ async fn hash_dimensions_change_while_the_table_is_empty() {
 
 #[tokio::test]
 async fn policies_run_by_themselves() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     create(&sql, "m", 9).await;
     sql.run("ALTER TABLE m SET (timescaledb.compress)").await;
@@ -206,7 +206,7 @@ async fn policies_run_by_themselves() {
 
 #[tokio::test]
 async fn a_policy_is_part_of_the_transaction_that_creates_its_table() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     let migration = "BEGIN; CREATE TABLE m (time timestamptz NOT NULL); SELECT create_hypertable('m', 'time'); \
                      SELECT add_retention_policy('m', INTERVAL '1 month')";
@@ -226,7 +226,7 @@ async fn a_policy_is_part_of_the_transaction_that_creates_its_table() {
 
 #[tokio::test]
 async fn failing_job_is_reported_and_stops_after_retries() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     create(&sql, "m", 4).await;
     sql.run("CREATE ROLE ann LOGIN").await;
@@ -256,7 +256,7 @@ async fn failing_job_is_reported_and_stops_after_retries() {
 
 #[tokio::test]
 async fn a_run_ends_at_its_time_limit_and_with_its_job() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE PROCEDURE stuck(id int, config jsonb) LANGUAGE sql AS 'SELECT pg_advisory_lock(1)'").await;
     sql.run("SELECT pg_advisory_lock(1), add_job('stuck', '1 day', scheduled => false)").await;
@@ -270,9 +270,9 @@ async fn a_run_ends_at_its_time_limit_and_with_its_job() {
 }
 
 /// How often each run was started, by the logs of all access nodes.
-fn starts(cluster: &Cluster) -> BTreeMap<String, usize> {
+fn starts(cluster: &ServerCluster) -> BTreeMap<String, usize> {
     let mut starts = BTreeMap::new();
-    for line in cluster.access.iter().map(Node::log).collect::<String>().lines() {
+    for line in cluster.access.iter().map(ServerNode::log).collect::<String>().lines() {
         if let Some((_, run)) = line.split_once("job started") {
             *starts.entry(run.to_owned()).or_default() += 1;
         }
@@ -282,7 +282,7 @@ fn starts(cluster: &Cluster) -> BTreeMap<String, usize> {
 
 #[tokio::test]
 async fn several_access_nodes_run_a_job_once_each_time() {
-    let cluster = Cluster::start(3, 1);
+    let cluster = ServerCluster::start(3, 1);
     let sql = cluster.connect().await;
     create(&sql, "m", 3).await;
     let id = sql.one("SELECT add_retention_policy('m', INTERVAL '1 day', schedule_interval => '50 ms')").await;
@@ -297,7 +297,7 @@ async fn several_access_nodes_run_a_job_once_each_time() {
 
 #[tokio::test]
 async fn the_job_of_a_killed_node_runs_elsewhere() {
-    let mut cluster = Cluster::start_with(3, 1, &["--set", "cluster.dead_after=2s"]);
+    let mut cluster = ServerCluster::start_with(3, 1, &["--set", "cluster.dead_after=2s"]);
     cluster.wait_voters(3);
     let sql = cluster.connect().await;
     create(&sql, "m", 4).await;
@@ -306,7 +306,7 @@ async fn the_job_of_a_killed_node_runs_elsewhere() {
     cluster.data[0].signal(Signal::SIGSTOP);
     let added = sql.try_rows("SELECT add_compression_policy('m', INTERVAL '1 day')").await;
     added.unwrap_or_else(|error| panic!("{}", sqlstate_of(&error)));
-    let runs_job = |node: &Node| node.log().contains("job started");
+    let runs_job = |node: &ServerNode| node.log().contains("job started");
     let deadline = Instant::now() + PATIENCE;
     let runner = loop {
         if let Some(runner) = cluster.access.iter().position(runs_job) {

@@ -2,7 +2,7 @@
 
 use futures::FutureExt;
 
-use crate::common::{Cluster, Node, Sql};
+use crate::common::{ServerCluster, ServerNode, SqlClient};
 
 const FLEET: &str = "
     SET timezone = 'UTC';
@@ -18,12 +18,12 @@ const FLEET: &str = "
 const BY_REGION: &str = "SELECT s.region, sum(r.power) FROM readings r JOIN devices d ON d.id = r.device \
                          JOIN sites s ON s.id = d.site GROUP BY 1 ORDER BY 1";
 
-async fn create_fleet(sql: &Sql) {
+async fn create_fleet(sql: &SqlClient) {
     sql.run(FLEET).await;
     sql.run("SELECT compress_chunk(c) FROM show_chunks('readings') c").await;
 }
 
-async fn plan(sql: &Sql, query: &str) -> String {
+async fn plan(sql: &SqlClient, query: &str) -> String {
     sql.rows(&format!("EXPLAIN ANALYZE {query}")).await.join("\n")
 }
 
@@ -35,7 +35,7 @@ pub fn total(plan: &str, word: &str) -> u64 {
 
 #[tokio::test]
 async fn small_sides_restrict_scans_and_travel_to_the_shards() {
-    let mut cluster = Cluster::start(1, 3);
+    let mut cluster = ServerCluster::start(1, 3);
     let sql = cluster.connect().await;
     create_fleet(&sql).await;
     let by_name = "SELECT sum(power) FROM readings r JOIN devices d ON d.id = r.device WHERE d.name = 'd77'";
@@ -72,7 +72,7 @@ async fn small_sides_restrict_scans_and_travel_to_the_shards() {
 
 #[tokio::test]
 async fn statistics_need_no_analyze_and_show_only_to_readers() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     create_fleet(&sql).await;
     let site = "SELECT round(null_frac::numeric, 1), avg_width, n_distinct FROM pg_stats WHERE attname = 'site'";
@@ -91,7 +91,7 @@ async fn statistics_need_no_analyze_and_show_only_to_readers() {
 
 #[tokio::test]
 async fn a_join_that_does_not_fit_spills() {
-    let node = Node::start_with(&["--set", "sql.memory=64MiB"]);
+    let node = ServerNode::start_with(&["--set", "sql.memory=64MiB"]);
     let sql = node.connect().await;
     sql.run("CREATE TABLE a (k int, note text); CREATE TABLE b (k int, note text)").await;
     sql.run("INSERT INTO a SELECT n, repeat('a', 200) || n FROM generate_series(1, 300000) n").await;
@@ -108,7 +108,7 @@ async fn a_join_that_does_not_fit_spills() {
 #[ignore = "second suite: a long run"]
 async fn very_many_groups_are_the_same_in_memory_and_from_files() {
     for (memory, spills) in [("sql.memory=1GiB", false), ("sql.memory=32MiB", true)] {
-        let node = Node::start_with(&["--set", memory]);
+        let node = ServerNode::start_with(&["--set", memory]);
         let sql = node.connect().await;
         let rows = "SELECT nullif(n % 1000000, 7) AS k, n % 2 = 0 AS b, n FROM generate_series(1, 3000000) n";
         let groups = format!("SELECT k, count(*) AS c, max(n) - min(n) AS d FROM ({rows}) r GROUP BY k, b");
@@ -120,7 +120,7 @@ async fn very_many_groups_are_the_same_in_memory_and_from_files() {
 
 #[tokio::test]
 async fn a_join_of_slots_that_fits_no_shard_spills_at_the_gateway() {
-    let cluster = Cluster::start_with(1, 2, &["--set", "data.scan_memory=8MiB", "--set", "sql.memory=32MiB"]);
+    let cluster = ServerCluster::start_with(1, 2, &["--set", "data.scan_memory=8MiB", "--set", "sql.memory=32MiB"]);
     let sql = cluster.connect().await;
     sql.run("CREATE TABLE b (time int NOT NULL, device int, k int, p text)").await;
     sql.run("SELECT create_hypertable('b', 'time', 'device', 4, chunk_time_interval => 1000000)").await;
@@ -131,7 +131,7 @@ async fn a_join_of_slots_that_fits_no_shard_spills_at_the_gateway() {
 
 #[tokio::test]
 async fn a_change_takes_smaller_portions_while_its_join_holds_the_memory() {
-    let node = Node::start_with(&["--set", "sql.memory=32MiB"]);
+    let node = ServerNode::start_with(&["--set", "sql.memory=32MiB"]);
     let sql = node.connect().await;
     for table in ["a", "b"] {
         sql.run(&format!("CREATE TABLE {table} (k int, note text)")).await;
@@ -144,7 +144,7 @@ async fn a_change_takes_smaller_portions_while_its_join_holds_the_memory() {
 
 #[tokio::test]
 async fn the_small_side_restricts_a_change_that_runs_at_the_gateway() {
-    let cluster = Cluster::start(1, 3);
+    let cluster = ServerCluster::start(1, 3);
     let sql = cluster.connect().await;
     create_fleet(&sql).await;
     sql.run("ALTER TABLE readings ADD PRIMARY KEY (device, time)").await;
@@ -157,7 +157,7 @@ async fn the_small_side_restricts_a_change_that_runs_at_the_gateway() {
 
 #[tokio::test]
 async fn joins_have_their_rows_while_a_data_node_is_lost() {
-    let mut cluster = Cluster::start(1, 3);
+    let mut cluster = ServerCluster::start(1, 3);
     let sql = cluster.connect().await;
     sql.run("SET timescaledb.hypertable_replication_factor_default = 2").await;
     create_fleet(&sql).await;
@@ -176,7 +176,7 @@ async fn joins_have_their_rows_while_a_data_node_is_lost() {
 
 #[tokio::test]
 async fn a_costly_broadcast_join_lets_writes_pass() {
-    let node = Node::start_with(&["--shards", "1"]);
+    let node = ServerNode::start_with(&["--shards", "1"]);
     let (sql, other) = (node.connect().await, node.connect().await);
     sql.run("CREATE TABLE long AS SELECT md5(n::text) AS a FROM generate_series(1, 200000) n").await;
     sql.run("CREATE TABLE short AS SELECT n::text AS b FROM generate_series(1, 250) n").await;

@@ -1,16 +1,16 @@
 //! Shards check keys: what that reads, and that it finds every key in every layout and on every replica (R46).
 
-use crate::common::{Cluster, Node, Sql};
+use crate::common::{ServerCluster, ServerNode, SqlClient};
 
 /// The rows of a table that a statement reads.
-async fn rows_read(sql: &Sql, table: &str, statement: &str) -> u64 {
+async fn rows_read(sql: &SqlClient, table: &str, statement: &str) -> u64 {
     let counter = format!("SELECT seq_tup_read FROM pg_stat_user_tables WHERE relname = '{table}'");
     let before: u64 = sql.one(&counter).await.parse().unwrap();
     sql.run(statement).await;
     sql.one(&counter).await.parse::<u64>().unwrap() - before
 }
 
-async fn compress(sql: &Sql, table: &str, segment_by: &str) {
+async fn compress(sql: &SqlClient, table: &str, segment_by: &str) {
     sql.run(&format!(
         "ALTER TABLE {table} SET (timescaledb.compress, timescaledb.compress_segmentby = '{segment_by}')"
     ))
@@ -20,7 +20,7 @@ async fn compress(sql: &Sql, table: &str, segment_by: &str) {
 
 #[tokio::test]
 async fn a_row_that_is_the_newest_of_its_series_reads_nothing() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE m (time int, device int, PRIMARY KEY (device, time))").await;
     sql.run("SELECT create_hypertable('m', 'time', 'device', 2, chunk_time_interval => 1000)").await;
@@ -38,7 +38,7 @@ async fn a_row_that_is_the_newest_of_its_series_reads_nothing() {
 
 #[tokio::test]
 async fn scattered_rows_read_only_their_series_blocks_in_every_layout() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     for (table, space, segment_by) in
         [("tuned", ", 'device', 2", "device"), ("bare", "", ""), ("tagged", ", 'device', 2", "tag")]
@@ -67,7 +67,7 @@ async fn scattered_rows_read_only_their_series_blocks_in_every_layout() {
 
 #[tokio::test]
 async fn equal_values_of_another_spelling_are_found_in_memory_and_in_segments() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     let spellings = [
         ("numeric", "-1.5", "-1.500"),
@@ -103,7 +103,7 @@ async fn equal_values_of_another_spelling_are_found_in_memory_and_in_segments() 
 
 #[tokio::test]
 async fn a_write_that_meets_a_key_leaves_nothing_and_starts_over() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE m (time int, device int, PRIMARY KEY (device, time))").await;
     sql.run("SELECT create_hypertable('m', 'time', 'device', 4, chunk_time_interval => 1000)").await;
@@ -119,7 +119,7 @@ async fn a_write_that_meets_a_key_leaves_nothing_and_starts_over() {
 
 #[tokio::test]
 async fn returning_and_check_options_run_only_for_rows_with_free_keys() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 1); CREATE SEQUENCE s").await;
     sql.run("CREATE VIEW v AS SELECT * FROM t WHERE n > 0 WITH CHECK OPTION").await;
@@ -131,7 +131,7 @@ async fn returning_and_check_options_run_only_for_rows_with_free_keys() {
 
 #[tokio::test]
 async fn equal_batches_do_not_deadlock_and_keys_follow_their_primaries() {
-    let cluster = Cluster::start(1, 2);
+    let cluster = ServerCluster::start(1, 2);
     let (sql, other) = (cluster.connect().await, cluster.connect().await);
     sql.run("CREATE TABLE m (time int, v int, PRIMARY KEY (time))").await;
     sql.run("SELECT create_hypertable('m', 'time', chunk_time_interval => 100, replication_factor => 2)").await;
@@ -148,7 +148,8 @@ async fn equal_batches_do_not_deadlock_and_keys_follow_their_primaries() {
     assert_eq!(sql.one("SELECT count(*), sum(v) FROM m").await, "4|2");
 
     // Each node leads twice, and has missed the other one's rows in between.
-    let set_available = |node: &Node, is: bool| format!("SELECT alter_data_node('{}', available => {is})", node.name());
+    let set_available =
+        |node: &ServerNode, is: bool| format!("SELECT alter_data_node('{}', available => {is})", node.name());
     for (time, node) in (2..6).zip(cluster.data.iter().cycle()) {
         sql.run(&set_available(node, false)).await;
         sql.wait_for(

@@ -3,14 +3,14 @@
 
 use std::sync::Arc;
 
-use crate::common::{Cluster, Node, Sql, sqlstate_of};
+use crate::common::{ServerCluster, ServerNode, SqlClient, sqlstate_of};
 
-async fn devices(sql: &Sql) {
+async fn devices(sql: &SqlClient) {
     sql.run("CREATE TABLE d (id serial PRIMARY KEY, name text NOT NULL UNIQUE, v int DEFAULT 1 CHECK (v > 0))").await;
     sql.run("INSERT INTO d (name) VALUES ('a'), ('b')").await;
 }
 
-async fn readings(sql: &Sql) {
+async fn readings(sql: &SqlClient) {
     sql.run(
         "CREATE TABLE m (time timestamptz NOT NULL, device int REFERENCES d ON DELETE CASCADE, value float8, \
          PRIMARY KEY (time, device))",
@@ -21,7 +21,7 @@ async fn readings(sql: &Sql) {
 
 #[tokio::test]
 async fn violations_are_rejected_with_the_constraints_name() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     devices(&sql).await;
     readings(&sql).await;
@@ -51,7 +51,7 @@ async fn violations_are_rejected_with_the_constraints_name() {
 
 #[tokio::test]
 async fn on_conflict_updates_or_skips_rows() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     devices(&sql).await;
     readings(&sql).await;
@@ -81,7 +81,7 @@ async fn on_conflict_updates_or_skips_rows() {
 
 #[tokio::test]
 async fn concurrent_writes_of_one_key_apply_once_each() {
-    let cluster = Cluster::start(1, 3);
+    let cluster = ServerCluster::start(1, 3);
     let sql = cluster.connect().await;
     sql.run("CREATE TABLE c (id int PRIMARY KEY, n int NOT NULL)").await;
     let sessions = futures::future::join_all((0..8).map(|_| cluster.connect())).await;
@@ -97,7 +97,7 @@ async fn concurrent_writes_of_one_key_apply_once_each() {
 
 #[tokio::test]
 async fn row_locks_block_and_deadlocks_are_broken() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let (one, two) = (node.connect().await, Arc::new(node.connect().await));
     one.run("CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 0), (2, 0)").await;
     one.run("BEGIN; UPDATE t SET v = v + 1 WHERE id = 1").await;
@@ -124,7 +124,7 @@ async fn row_locks_block_and_deadlocks_are_broken() {
 
 #[tokio::test]
 async fn a_queue_hands_each_job_to_one_client() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let (one, two) = (node.connect().await, node.connect().await);
     one.run("CREATE TABLE jobs (id int PRIMARY KEY, state text); INSERT INTO jobs SELECT n, 'new' FROM generate_series(1, 4) n").await;
     let next = "SELECT id FROM jobs WHERE state = 'new' ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED";
@@ -139,7 +139,7 @@ async fn a_queue_hands_each_job_to_one_client() {
 
 #[tokio::test]
 async fn unique_key_survives_crash() {
-    let mut node = Node::start();
+    let mut node = ServerNode::start();
     let sql = node.connect().await;
     devices(&sql).await;
     drop(sql);

@@ -1,10 +1,10 @@
 //! An excluded row raises no error after more rows than the gateway's memory holds.
 
-use crate::common::Node;
+use crate::common::ServerNode;
 
 #[tokio::test]
 async fn volatile_results_larger_than_memory_skip_excluded_errors() {
-    let node = Node::start_with(&["--set", "sql.memory=32MiB"]);
+    let node = ServerNode::start_with(&["--set", "sql.memory=32MiB"]);
     let sql = node.connect().await;
     sql.run(
         "CREATE TABLE m (id int, v int);

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use crate::common::{Cluster, Node, Sql};
+use crate::common::{ServerCluster, ServerNode, SqlClient};
 
 const CREATE: &str = "
     CREATE TABLE m (time int NOT NULL, device int, site int, v int, UNIQUE (time, device, site));
@@ -18,14 +18,14 @@ fn upsert(times: &str) -> String {
 }
 
 /// The number of chunks of each interval.
-async fn slots(sql: &Sql) -> String {
+async fn slots(sql: &SqlClient) -> String {
     let chunks = "timescaledb_information.chunks WHERE hypertable_name = 'm'";
     sql.rows(&format!("SELECT count(*) FROM {chunks} GROUP BY range_start_integer ORDER BY range_start_integer"))
         .await
         .join(" ")
 }
 
-async fn primaries(sql: &Sql, start: &str) -> String {
+async fn primaries(sql: &SqlClient, start: &str) -> String {
     let chunks = "timescaledb_information.chunks JOIN meridian_information.placement USING (chunk_name)";
     sql.one(&format!(
         "SELECT count(DISTINCT primary_node) FROM {chunks} WHERE table_name = 'm' AND range_start_integer {start}"
@@ -35,7 +35,7 @@ async fn primaries(sql: &Sql, start: &str) -> String {
 
 #[tokio::test]
 async fn a_key_that_is_added_under_load_spreads_the_next_interval_and_loses_no_row() {
-    let mut cluster = Cluster::start(1, 3);
+    let mut cluster = ServerCluster::start(1, 3);
     let (sql, writer) = (cluster.connect().await, cluster.connect().await);
     sql.run(CREATE).await;
     sql.run("SELECT set_replication_factor('m', 2)").await;
@@ -74,9 +74,9 @@ async fn a_key_that_is_added_under_load_spreads_the_next_interval_and_loses_no_r
 
 #[tokio::test]
 async fn aggregates_and_backups_span_two_late_keys() {
-    let folder = tempfile::tempdir().unwrap();
-    let flags = ["--set", &format!("backup.url=file://{}", folder.path().display())];
-    let node = Node::start_with(&flags);
+    let directory = tempfile::tempdir().unwrap();
+    let flags = ["--set", &format!("backup.url=file://{}", directory.path().display())];
+    let node = ServerNode::start_with(&flags);
     let sql = node.connect().await;
     sql.run(CREATE).await;
     sql.run("CREATE FUNCTION tick() RETURNS int LANGUAGE sql STABLE AS 'SELECT 1000'").await;
@@ -90,7 +90,7 @@ async fn aggregates_and_backups_span_two_late_keys() {
     sql.run("SELECT add_dimension('m', 'site', 2)").await;
     sql.run(&upsert("400")).await;
     sql.run("CALL backup_cluster()").await;
-    let restored = Node::start_with(&flags);
+    let restored = ServerNode::start_with(&flags);
     let other = restored.connect().await;
     other.run("CALL restore_cluster()").await;
     for sql in [sql, other] {

@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use crate::common::{Cluster, Node, PATIENCE, Sql};
+use crate::common::{PATIENCE, ServerCluster, ServerNode, SqlClient};
 
 /// Queries, each with its expected scan strategy.
 const QUERIES: &[(&str, &str)] = &[
@@ -196,7 +196,7 @@ const CONDITIONS: &[(&str, &str)] = &[
     ("device NOT IN ('d1', 'd2') AND value >= 9.9", "device || '' NOT IN ('d1', 'd2') AND value + 0 >= 9.9"),
 ];
 
-async fn create(sql: &Sql) {
+async fn create(sql: &SqlClient) {
     sql.run("CREATE TABLE m (time timestamptz NOT NULL, device text, value float8, n bigint, note text, rare float8, i int, s smallint, \
              price numeric(12,2), amount numeric(24,6), r real, free numeric)")
         .await;
@@ -206,7 +206,7 @@ async fn create(sql: &Sql) {
 
 /// Rows from `first` on: ten devices, one of them without a name, a row every 40 seconds; no two of a device at one
 /// time.
-async fn copy_rows(sql: &Sql, first: usize, count: usize) {
+async fn copy_rows(sql: &SqlClient, first: usize, count: usize) {
     let mut lines = String::new();
     for row in first..first + count {
         let seconds = row * 4;
@@ -233,7 +233,7 @@ async fn copy_rows(sql: &Sql, first: usize, count: usize) {
     sql.copy("COPY m FROM STDIN WITH (FORMAT csv, NULL '\\N')", &lines).await.unwrap();
 }
 
-async fn check_all(sql: &Sql) {
+async fn check_all(sql: &SqlClient) {
     for (condition, plain) in CONDITIONS {
         let rows =
             async |condition| sql.rows(&format!("SELECT * FROM m WHERE {condition} ORDER BY time, n, value")).await;
@@ -260,8 +260,8 @@ async fn check_all(sql: &Sql) {
     }
 }
 
-fn segments(folder: &Path) -> Vec<PathBuf> {
-    let Ok(entries) = std::fs::read_dir(folder) else { return Vec::new() };
+fn segments(directory: &Path) -> Vec<PathBuf> {
+    let Ok(entries) = std::fs::read_dir(directory) else { return Vec::new() };
     let mut found = Vec::new();
     for path in entries.filter_map(Result::ok).map(|entry| entry.path()) {
         if path.is_dir() {
@@ -276,14 +276,14 @@ fn segments(folder: &Path) -> Vec<PathBuf> {
 #[tokio::test]
 #[ignore = "second suite: a long run"]
 async fn scan_strategies_match_plain_scan() {
-    let node = Node::start_with(&["--shards", "2", "--set", "data.memtable=1MiB"]);
+    let node = ServerNode::start_with(&["--shards", "2", "--set", "data.memtable=1MiB"]);
     let sql = node.connect().await;
     create(&sql).await;
     for part in 0..3 {
         copy_rows(&sql, part * 20_000, 20_000).await;
     }
     let deadline = Instant::now() + PATIENCE;
-    while segments(node.folder()).is_empty() {
+    while segments(node.directory()).is_empty() {
         assert!(Instant::now() < deadline, "no segment was flushed");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -322,7 +322,7 @@ async fn scan_strategies_match_plain_scan() {
 
 #[tokio::test]
 async fn first_rows_of_many_keys_spill() {
-    let node = Node::start_with(&["--shards", "2", "--set", "sql.memory=48MiB"]);
+    let node = ServerNode::start_with(&["--shards", "2", "--set", "sql.memory=48MiB"]);
     let sql = node.connect().await;
     sql.run("CREATE TABLE m (time timestamptz NOT NULL, id bigint, n bigint, note text)").await;
     sql.run("SELECT create_hypertable('m', 'time')").await;
@@ -351,7 +351,7 @@ fn sum_before(plan: &[String], word: &str) -> u64 {
 
 #[tokio::test]
 async fn a_limit_on_sorted_rows_reads_little() {
-    let node = Node::start_with(&["--shards", "2"]);
+    let node = ServerNode::start_with(&["--shards", "2"]);
     let sql = node.connect().await;
     create(&sql).await;
     copy_rows(&sql, 0, 60_000).await;
@@ -370,7 +370,7 @@ async fn a_limit_on_sorted_rows_reads_little() {
 #[tokio::test]
 #[ignore = "second suite: a long run"]
 async fn scan_strategies_work_on_several_data_nodes() {
-    let cluster = Cluster::start(1, 3);
+    let cluster = ServerCluster::start(1, 3);
     let sql = cluster.connect().await;
     create(&sql).await;
     copy_rows(&sql, 0, 60_000).await;
@@ -381,7 +381,7 @@ async fn scan_strategies_work_on_several_data_nodes() {
 /// Sums whose intermediate values overflow a numeric, and averages whose sums do.
 #[tokio::test]
 async fn sums_of_great_numerics_are_those_of_the_plain_scan() {
-    let node = Node::start_with(&["--shards", "2"]);
+    let node = ServerNode::start_with(&["--shards", "2"]);
     let sql = node.connect().await;
     sql.run("CREATE TABLE great (time timestamptz NOT NULL, device text, v numeric(38,0), w numeric)").await;
     sql.run("SELECT create_hypertable('great', 'time')").await;

@@ -13,7 +13,7 @@ use futures::future::join_all;
 use tokio_postgres::SimpleQueryMessage;
 use tokio_postgres::error::DbError;
 
-use crate::common::{Node, Sql, error_of};
+use crate::common::{ServerNode, SqlClient, error_of};
 
 const MIB: u64 = 1 << 20;
 
@@ -60,7 +60,7 @@ async fn overloaded_node_sheds_load_without_growth_or_loss() {
     let idle = node.memory_bytes("VmRSS");
 
     let numbers = Arc::new(AtomicU64::new(0));
-    let mut seen = Seen::default();
+    let mut seen = ClientOutcomes::default();
     let mut peaks = Vec::new();
     for _ in 0..ROUNDS {
         node.reset_peak();
@@ -77,7 +77,7 @@ async fn overloaded_node_sheds_load_without_growth_or_loss() {
     );
 
     assert!(seen.acknowledged.len() > 100 && seen.scans > 0, "hardly anything was served: {seen:?}");
-    assert!(seen.refused.contains_key("53200"), "nobody was refused for memory: {seen:?}");
+    assert!(seen.rejected.contains_key("53200"), "nobody was refused for memory: {seen:?}");
     assert!(peaks.iter().all(|peak| *peak <= bound), "{peaks:?} bytes, at most {bound}");
     let warm = peaks[..ROUNDS - 1].iter().max().unwrap();
     assert!(peaks[ROUNDS - 1] <= warm + GROWTH_BYTES, "it grows with time: {peaks:?}");
@@ -85,67 +85,67 @@ async fn overloaded_node_sheds_load_without_growth_or_loss() {
     node.assert_no_panic();
 }
 
-fn start() -> Node {
+fn start() -> ServerNode {
     let mut flags = vec!["--shards".to_owned(), "1".to_owned()];
     let budgets = BUDGETS.iter().map(|(key, bytes, _)| format!("{key}={bytes}"));
     for setting in budgets.chain([MEMORY_WAIT.to_owned(), format!("data.wal_file={MIB}")]) {
         flags.extend(["--set".to_owned(), setting]);
     }
-    Node::start_with(&flags.iter().map(String::as_str).collect::<Vec<_>>())
+    ServerNode::start_with(&flags.iter().map(String::as_str).collect::<Vec<_>>())
 }
 
 /// The outcomes that the clients saw.
 #[derive(Default)]
-struct Seen {
+struct ClientOutcomes {
     /// Statements, with their numbers of rows.
     acknowledged: BTreeMap<u64, u64>,
     /// How often, by SQLSTATE.
-    refused: BTreeMap<String, u64>,
+    rejected: BTreeMap<String, u64>,
     scans: u64,
 }
 
-impl Seen {
+impl ClientOutcomes {
     fn add(&mut self, other: Self) {
         self.acknowledged.extend(other.acknowledged);
-        for (sqlstate, count) in other.refused {
-            *self.refused.entry(sqlstate).or_default() += count;
+        for (sqlstate, count) in other.rejected {
+            *self.rejected.entry(sqlstate).or_default() += count;
         }
         self.scans += other.scans;
     }
 
     /// Every rejection says by class 53 that nothing happened, and what to do about it.
-    fn note_refusal(&mut self, error: &tokio_postgres::Error) {
+    fn note_rejection(&mut self, error: &tokio_postgres::Error) {
         let refusal = error.as_db_error().filter(|db| db.code().code().starts_with("53"));
         let refusal = refusal.unwrap_or_else(|| panic!("not a refusal: {}", error_of(error)));
         assert!(refusal.hint().is_some(), "no hint: {refusal:?}");
-        *self.refused.entry(DbError::code(refusal).code().to_owned()).or_default() += 1;
+        *self.rejected.entry(DbError::code(refusal).code().to_owned()).or_default() += 1;
     }
 }
 
-impl std::fmt::Debug for Seen {
+impl std::fmt::Debug for ClientOutcomes {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (acknowledged, refused, scans) = (self.acknowledged.len(), &self.refused, self.scans);
+        let (acknowledged, refused, scans) = (self.acknowledged.len(), &self.rejected, self.scans);
         write!(f, "{acknowledged} statements acknowledged, refused {refused:?}, {scans} scans")
     }
 }
 
 /// All clients at once, for [`LOAD`].
-async fn overload(node: &Node, numbers: &Arc<AtomicU64>) -> Seen {
+async fn overload(node: &ServerNode, numbers: &Arc<AtomicU64>) -> ClientOutcomes {
     let port = node.sql_port();
     let end = Instant::now() + LOAD;
     let writers =
         (0..WRITERS + COPIERS).map(|number| tokio::spawn(write(port, number < COPIERS, Arc::clone(numbers), end)));
     let scanners = (0..SCANNERS).map(|number| tokio::spawn(scan(port, number, end)));
-    let mut seen = Seen::default();
+    let mut seen = ClientOutcomes::default();
     for part in join_all(writers.chain(scanners).collect::<Vec<_>>()).await {
         seen.add(part.expect("a client"));
     }
     seen
 }
 
-async fn write(port: u16, copies: bool, numbers: Arc<AtomicU64>, end: Instant) -> Seen {
-    let sql = Sql::connect(port).await;
-    let mut seen = Seen::default();
+async fn write(port: u16, copies: bool, numbers: Arc<AtomicU64>, end: Instant) -> ClientOutcomes {
+    let sql = SqlClient::connect(port).await;
+    let mut seen = ClientOutcomes::default();
     while Instant::now() < end {
         let statement = numbers.fetch_add(1, Ordering::Relaxed);
         let (rows, written) = if copies {
@@ -156,7 +156,7 @@ async fn write(port: u16, copies: bool, numbers: Arc<AtomicU64>, end: Instant) -
         match written {
             Ok(()) => drop(seen.acknowledged.insert(statement, rows)),
             Err(error) => {
-                seen.note_refusal(&error);
+                seen.note_rejection(&error);
                 tokio::time::sleep(PAUSE).await;
             }
         }
@@ -196,9 +196,9 @@ fn filler(statement: u64, row: u64) -> String {
 }
 
 /// Whole tables over the wire, many groups, and a sort, in turn.
-async fn scan(port: u16, number: usize, end: Instant) -> Seen {
-    let sql = Sql::connect(port).await;
-    let mut seen = Seen::default();
+async fn scan(port: u16, number: usize, end: Instant) -> ClientOutcomes {
+    let sql = SqlClient::connect(port).await;
+    let mut seen = ClientOutcomes::default();
     let questions = [
         "SELECT * FROM load",
         "SELECT statement, row, count(*), max(filler) FROM load GROUP BY statement, row",
@@ -212,7 +212,7 @@ async fn scan(port: u16, number: usize, end: Instant) -> Seen {
         match rows_of(&sql, question).await {
             Ok(_) => seen.scans += 1,
             Err(error) => {
-                seen.note_refusal(&error);
+                seen.note_rejection(&error);
                 tokio::time::sleep(PAUSE).await;
             }
         }
@@ -221,7 +221,7 @@ async fn scan(port: u16, number: usize, end: Instant) -> Seen {
 }
 
 /// Takes the rows one by one and keeps none.
-async fn rows_of(sql: &Sql, question: &str) -> Result<u64, tokio_postgres::Error> {
+async fn rows_of(sql: &SqlClient, question: &str) -> Result<u64, tokio_postgres::Error> {
     let mut messages = std::pin::pin!(sql.client.simple_query_raw(question).await?);
     let mut rows = 0;
     while let Some(message) = messages.try_next().await? {
@@ -231,7 +231,7 @@ async fn rows_of(sql: &Sql, question: &str) -> Result<u64, tokio_postgres::Error
 }
 
 /// Every acknowledged statement is there once and whole, and no other.
-async fn check_rows(sql: &Sql, seen: &Seen) {
+async fn check_rows(sql: &SqlClient, seen: &ClientOutcomes) {
     let question = "SELECT statement, count(*), sum(row) FROM load GROUP BY statement";
     let numbers =
         |row: String| row.split('|').map(|number| number.parse::<u64>().expect("a number")).collect::<Vec<_>>();

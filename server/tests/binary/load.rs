@@ -5,7 +5,7 @@ use std::io::Write;
 use flate2::write::GzEncoder;
 use tempfile::TempDir;
 
-use crate::common::{Node, Output, Sql, binary, repository, run};
+use crate::common::{ProgramOutput, ServerNode, SqlClient, binary, repository, run};
 
 const CLEAN: &str = "time,place,level\n2024-01-05 10:00:00,Zürich,1234.5\n2024-02-20 00:30:00,\"a, b\",\n";
 const CLEAN_ROWS: [&str; 2] = ["2024-01-05 10:00:00+00|Zürich|1234.5", "2024-02-20 00:30:00+00|a, b|-"];
@@ -13,8 +13,8 @@ const TYPES: &str = "SELECT format_type(atttypid, atttypmod) FROM pg_attribute W
 
 /// A node, and a directory in which the command runs.
 struct LoadSite {
-    node: Node,
-    sql: Sql,
+    node: ServerNode,
+    sql: SqlClient,
     directory: TempDir,
 }
 
@@ -319,7 +319,7 @@ async fn a_dry_run_prints_the_script_that_creates_the_table() {
 
 impl LoadSite {
     async fn start() -> Self {
-        let node = Node::start();
+        let node = ServerNode::start();
         Self { sql: node.connect().await, node, directory: tempfile::tempdir().unwrap() }
     }
 
@@ -327,7 +327,7 @@ impl LoadSite {
         std::fs::write(self.directory.path().join(name), contents).unwrap();
     }
 
-    fn run(&self, arguments: &str) -> Output {
+    fn run(&self, arguments: &str) -> ProgramOutput {
         let mut command = binary();
         command.arg("load").args(arguments.split(' ')).current_dir(self.directory.path());
         command.arg(format!("--to=postgresql://meridian@127.0.0.1:{}/meridian", self.node.sql_port()));
@@ -335,7 +335,7 @@ impl LoadSite {
     }
 
     #[track_caller]
-    fn load(&self, arguments: &str) -> Output {
+    fn load(&self, arguments: &str) -> ProgramOutput {
         let output = self.run(arguments);
         assert_eq!(output.code, Some(0), "{arguments}: {output:?}");
         output

@@ -3,10 +3,10 @@
 
 use nix::sys::signal::Signal;
 
-use crate::common::{Cluster, Sql, meridian, sqlstate_of, until};
+use crate::common::{ServerCluster, SqlClient, meridian, sqlstate_of, until};
 
-fn cluster_with_two_copies() -> Cluster {
-    let (mut cluster, flags) = (Cluster::start(0, 0), ["--set", "cluster.dead_after=8s"]);
+fn cluster_with_two_replicas() -> ServerCluster {
+    let (mut cluster, flags) = (ServerCluster::start(0, 0), ["--set", "cluster.dead_after=8s"]);
     cluster.add_access("an1", &flags);
     let address = cluster.access[0].cluster_address();
     assert_eq!(meridian(&["cluster", "init", "--cluster", &address, "--replication-factor", "2"]).code, Some(0));
@@ -18,20 +18,20 @@ fn cluster_with_two_copies() -> Cluster {
 }
 
 /// The primary of a table's only chunk, and all nodes that have it.
-async fn place_of(sql: &Sql, table: &str) -> (String, String) {
+async fn place_of(sql: &SqlClient, table: &str) -> (String, String) {
     let of_table = format!("FROM meridian_information.placement WHERE table_name = '{table}'");
     sql.wait_for(&format!("SELECT live_copies {of_table}"), &["2"]).await;
     let row = sql.one(&format!("SELECT primary_node, in_sync {of_table}")).await;
     row.split_once('|').map(|(primary, in_sync)| (primary.to_owned(), in_sync.to_owned())).unwrap()
 }
 
-async fn state(sql: &Sql, statement: &str) -> String {
+async fn state(sql: &SqlClient, statement: &str) -> String {
     sql.try_rows(statement).await.map_or_else(|error| sqlstate_of(&error), |_| "done".to_owned())
 }
 
 #[tokio::test]
 async fn locks_survive_failover_until_commit() {
-    let mut cluster = cluster_with_two_copies();
+    let mut cluster = cluster_with_two_replicas();
     let sql = cluster.connect().await;
     sql.run("CREATE TABLE parent (id int PRIMARY KEY, v int)").await;
     sql.run("INSERT INTO parent VALUES (1, 0), (2, 0), (3, 0)").await;
@@ -89,7 +89,7 @@ async fn locks_survive_failover_until_commit() {
 
 #[tokio::test]
 async fn a_transaction_that_was_aborted_for_its_silence_never_misses_its_own_rows() {
-    let mut cluster = Cluster::start(3, 1);
+    let mut cluster = ServerCluster::start(3, 1);
     cluster.wait_voters(3);
     let paused = &cluster.access[(cluster.leader() + 1) % 3];
     let sql = cluster.connect().await;
@@ -118,7 +118,7 @@ async fn a_transaction_that_was_aborted_for_its_silence_never_misses_its_own_row
 
 #[tokio::test]
 async fn a_transaction_without_rows_cannot_commit_after_it_lost_its_locks() {
-    let mut cluster = Cluster::start(3, 1);
+    let mut cluster = ServerCluster::start(3, 1);
     cluster.wait_voters(3);
     let leader = cluster.leader();
     let (sql, paused) = (cluster.access[leader].connect().await, &cluster.access[(leader + 1) % 3]);

@@ -3,7 +3,7 @@
 
 // covers view: timescaledb_information.job_history
 
-use crate::common::{Cluster, Judge, Node, Sql, run_script};
+use crate::common::{AnswerOracle, ServerCluster, ServerNode, SqlClient, run_script};
 
 #[tokio::test]
 async fn the_first_tutorial_runs_in_order() {
@@ -42,7 +42,7 @@ async fn summaries_merge_over_nodes() {
 
 #[tokio::test]
 async fn jobs_keep_their_names_and_runs_across_a_restart() {
-    let mut node = Node::start();
+    let mut node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE PROCEDURE divide(id int, config jsonb) LANGUAGE sql AS $$ SELECT 1 / (config->>'by')::int $$")
         .await;
@@ -62,7 +62,7 @@ async fn jobs_keep_their_names_and_runs_across_a_restart() {
 
 #[tokio::test]
 async fn missing_features_are_rejected_with_a_reason() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE m (time timestamptz PRIMARY KEY, v int) WITH (tsdb.hypertable)").await;
     sql.run("CREATE FUNCTION noted() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'").await;
@@ -89,17 +89,17 @@ async fn missing_features_are_rejected_with_a_reason() {
 }
 
 async fn on_one_node(text: &str) {
-    let node = Node::start();
+    let node = ServerNode::start();
     check(&node.connect().await, text).await;
 }
 
 async fn on_a_cluster(text: &str) {
-    let mut cluster = Cluster::start(1, 2);
+    let mut cluster = ServerCluster::start(1, 2);
     check(&cluster.connect().await, text).await;
     cluster.assert_no_panic();
 }
 
-async fn check(sql: &Sql, text: &str) {
-    let differences = run_script(Judge::Nobody(sql), text).await;
+async fn check(sql: &SqlClient, text: &str) {
+    let differences = run_script(AnswerOracle::Nobody(sql), text).await;
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }

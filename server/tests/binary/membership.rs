@@ -4,14 +4,14 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 
-use crate::common::{Cluster, Node, NodeSpec, PATIENCE, meridian, snapshot, sqlstate_of};
+use crate::common::{NodeSpec, PATIENCE, ServerCluster, ServerNode, meridian, snapshot, sqlstate_of};
 
-fn status(cluster: &Cluster) -> serde_json::Value {
-    let addresses: Vec<String> = cluster.access.iter().map(Node::cluster_address).collect();
+fn status(cluster: &ServerCluster) -> serde_json::Value {
+    let addresses: Vec<String> = cluster.access.iter().map(ServerNode::cluster_address).collect();
     meridian(&["cluster", "status", "--json", "--cluster", &addresses.join(",")]).json()
 }
 
-fn node_id(cluster: &Cluster, name: &str) -> u64 {
+fn node_id(cluster: &ServerCluster, name: &str) -> u64 {
     let status = status(cluster);
     let nodes = status["nodes"].as_array().unwrap();
     nodes.iter().find(|node| node["name"] == name).unwrap()["id"].as_u64().unwrap()
@@ -19,7 +19,7 @@ fn node_id(cluster: &Cluster, name: &str) -> u64 {
 
 #[tokio::test]
 async fn fourth_access_node_serves_as_learner() {
-    let mut cluster = Cluster::start(3, 1);
+    let mut cluster = ServerCluster::start(3, 1);
     cluster.connect().await.run("CREATE TABLE t (v int)").await;
     cluster.add_access("an4", &[]);
     cluster.wait_ready();
@@ -33,8 +33,8 @@ async fn fourth_access_node_serves_as_learner() {
 
 /// Takes a node out by its name.
 #[track_caller]
-fn remove(cluster: &Cluster, name: &str) {
-    let addresses: Vec<String> = cluster.access.iter().map(Node::cluster_address).collect();
+fn remove(cluster: &ServerCluster, name: &str) {
+    let addresses: Vec<String> = cluster.access.iter().map(ServerNode::cluster_address).collect();
     let removed = meridian(&["node", "remove", name, "--cluster", &addresses.join(",")]);
     assert_eq!(removed.code, Some(0), "{removed:?}");
     let said = format!("node {name} (id ");
@@ -42,7 +42,7 @@ fn remove(cluster: &Cluster, name: &str) {
 }
 
 #[track_caller]
-fn assert_ends_as_removed(node: &mut Node) {
+fn assert_ends_as_removed(node: &mut ServerNode) {
     assert_eq!(node.wait_end().code(), Some(1));
     let log = node.log();
     let line = log.lines().last().unwrap_or_default();
@@ -52,7 +52,7 @@ fn assert_ends_as_removed(node: &mut Node) {
 
 #[tokio::test]
 async fn an_access_node_that_was_removed_ends_and_the_rest_goes_on() {
-    let mut cluster = Cluster::start(3, 1);
+    let mut cluster = ServerCluster::start(3, 1);
     cluster.add_access("an4", &[]);
     cluster.wait_ready();
     cluster.wait_voters(3);
@@ -77,7 +77,7 @@ async fn an_access_node_that_was_removed_ends_and_the_rest_goes_on() {
 
 #[tokio::test]
 async fn access_node_learns_of_missed_removal_from_any_peer() {
-    let mut cluster = Cluster::start(3, 0);
+    let mut cluster = ServerCluster::start(3, 0);
     cluster.add_access("an4", &[]);
     cluster.wait_ready();
     cluster.wait_voters(3);
@@ -100,7 +100,7 @@ async fn access_node_learns_of_missed_removal_from_any_peer() {
 
 #[test]
 fn an_access_node_that_was_removed_while_it_was_down_does_not_start_again() {
-    let mut cluster = Cluster::start(3, 0);
+    let mut cluster = ServerCluster::start(3, 0);
     cluster.wait_voters(3);
     cluster.access[2].kill();
     let mut gone = cluster.access.remove(2);
@@ -109,18 +109,18 @@ fn an_access_node_that_was_removed_while_it_was_down_does_not_start_again() {
     let join = std::mem::take(&mut gone.spec_mut().join);
     for join in [join, Vec::new()] {
         gone.spec_mut().join = join;
-        let before = snapshot(gone.folder());
+        let before = snapshot(gone.directory());
         let output = gone.run_to_failure();
         assert_eq!(output.code, Some(1), "{output:?}");
         let line = output.stderr.lines().last().unwrap();
         assert!(line.starts_with("meridian: ") && line.ends_with("was removed from the cluster"), "{line}");
-        assert_eq!(snapshot(gone.folder()), before, "untouched");
+        assert_eq!(snapshot(gone.directory()), before, "untouched");
     }
 }
 
 #[test]
 fn node_remove_takes_name_or_id_and_suggests_names() {
-    let mut cluster = Cluster::start(1, 2);
+    let mut cluster = ServerCluster::start(1, 2);
     let address = cluster.access[0].cluster_address();
     let remove = |node: &str| meridian(&["node", "remove", node, "--cluster", &address]);
     let refused = |node: &str| {
@@ -146,10 +146,10 @@ fn node_remove_takes_name_or_id_and_suggests_names() {
     assert!(refused("dn2").starts_with("meridian: there is no node \"dn2\""));
 
     // An access node and a data node of one name.
-    let mut namesake = Node::new(NodeSpec {
+    let mut namesake = ServerNode::new(NodeSpec {
         role: "data",
         name: "an1".to_owned(),
-        folder: cluster.data[0].folder().with_file_name("namesake"),
+        directory: cluster.data[0].directory().with_file_name("namesake"),
         join: vec![address.clone()],
         flags: vec!["--shards".to_owned(), "1".to_owned()],
     });
@@ -161,7 +161,7 @@ fn node_remove_takes_name_or_id_and_suggests_names() {
 
 #[tokio::test]
 async fn a_data_node_is_removed_only_when_it_is_empty() {
-    let mut cluster = Cluster::start(1, 2);
+    let mut cluster = ServerCluster::start(1, 2);
     let sql = cluster.connect().await;
     sql.run("CREATE TABLE t (time timestamptz NOT NULL, device text)").await;
     sql.run("SELECT create_distributed_hypertable('t', 'time', 'device', 16)").await;
@@ -192,8 +192,8 @@ async fn a_data_node_is_removed_only_when_it_is_empty() {
 
 #[tokio::test]
 async fn a_dead_data_node_is_shown_dead_and_live_again_when_it_is_back() {
-    let mut cluster = Cluster::start(1, 2);
-    let wait_for = |cluster: &Cluster, state: &str| {
+    let mut cluster = ServerCluster::start(1, 2);
+    let wait_for = |cluster: &ServerCluster, state: &str| {
         let deadline = Instant::now() + PATIENCE;
         loop {
             let status = status(cluster);
@@ -215,8 +215,8 @@ async fn a_dead_data_node_is_shown_dead_and_live_again_when_it_is_back() {
 #[tokio::test]
 async fn liveness_timeout_is_configurable() {
     let flags = ["--set", "cluster.heartbeat=100ms", "--set", "cluster.dead_after=8s"];
-    let mut cluster = Cluster::start_with(1, 1, &flags);
-    let state = |cluster: &Cluster| {
+    let mut cluster = ServerCluster::start_with(1, 1, &flags);
+    let state = |cluster: &ServerCluster| {
         let status = status(cluster);
         let nodes = status["nodes"].as_array().unwrap();
         nodes.iter().find(|node| node["name"] == "dn1").unwrap()["state"].clone()
@@ -237,17 +237,17 @@ async fn liveness_timeout_is_configurable() {
 
 #[test]
 fn a_directory_of_another_cluster_is_rejected_and_untouched() {
-    let mut cluster = Cluster::start(1, 2);
-    let other = Cluster::start(1, 0);
-    cluster.data.iter_mut().for_each(Node::kill);
+    let mut cluster = ServerCluster::start(1, 2);
+    let other = ServerCluster::start(1, 0);
+    cluster.data.iter_mut().for_each(ServerNode::kill);
 
     // Node 1 of the cluster, but asked to join another one.
-    let folder = cluster.data[0].folder().to_owned();
-    let before = snapshot(&folder);
-    let stray = Node::new(NodeSpec {
+    let directory = cluster.data[0].directory().to_owned();
+    let before = snapshot(&directory);
+    let stray = ServerNode::new(NodeSpec {
         role: "data",
         name: "dn1".to_owned(),
-        folder: folder.clone(),
+        directory: directory.clone(),
         join: vec![other.access[0].cluster_address()],
         flags: vec!["--shards".to_owned(), "1".to_owned()],
     });
@@ -255,16 +255,16 @@ fn a_directory_of_another_cluster_is_rejected_and_untouched() {
     assert_eq!(output.code, Some(1), "{output:?}");
     let line = output.stderr.lines().last().unwrap();
     assert!(line.starts_with("meridian: ") && line.contains("cluster"), "{line}");
-    assert_eq!(snapshot(&folder), before, "untouched");
+    assert_eq!(snapshot(&directory), before, "untouched");
 
     // An access node's directory, likewise.
     cluster.access[0].kill();
-    let folder = cluster.access[0].folder().to_owned();
-    let before = snapshot(&folder);
-    let stray = Node::new(NodeSpec {
+    let directory = cluster.access[0].directory().to_owned();
+    let before = snapshot(&directory);
+    let stray = ServerNode::new(NodeSpec {
         role: "access",
         name: "an1".to_owned(),
-        folder: folder.clone(),
+        directory: directory.clone(),
         join: vec![other.access[0].cluster_address()],
         flags: Vec::new(),
     });
@@ -272,40 +272,40 @@ fn a_directory_of_another_cluster_is_rejected_and_untouched() {
     assert_eq!(output.code, Some(1), "{output:?}");
     let line = output.stderr.lines().last().unwrap();
     assert!(line.starts_with("meridian: ") && line.contains("is of cluster"), "{line}");
-    assert_eq!(snapshot(&folder), before, "untouched");
+    assert_eq!(snapshot(&directory), before, "untouched");
 }
 
 #[tokio::test]
 async fn a_directory_of_another_node_is_rejected_and_untouched() {
-    let mut cluster = Cluster::start(3, 2);
+    let mut cluster = ServerCluster::start(3, 2);
     let sql = cluster.connect().await;
     sql.run("CREATE TABLE t (v int)").await;
     sql.run("INSERT INTO t VALUES (1)").await;
-    cluster.data.iter_mut().for_each(Node::kill);
+    cluster.data.iter_mut().for_each(ServerNode::kill);
     cluster.access[2].kill();
 
     let join = vec![cluster.access[0].cluster_address()];
     let cases = [
         // The node whose directory is used, the role and name at the start, and the expected error.
-        (cluster.data[0].folder(), "data", "dn2", "belongs to node \"dn1\""),
-        (cluster.data[1].folder(), "data", "dn9", "belongs to node \"dn2\""),
-        (cluster.data[0].folder(), "access", "an3", "belongs to data node"),
-        (cluster.access[2].folder(), "access", "an2", "belongs to node \"an3\""),
-        (cluster.access[2].folder(), "data", "dn1", "belongs to access node"),
+        (cluster.data[0].directory(), "data", "dn2", "belongs to node \"dn1\""),
+        (cluster.data[1].directory(), "data", "dn9", "belongs to node \"dn2\""),
+        (cluster.data[0].directory(), "access", "an3", "belongs to data node"),
+        (cluster.access[2].directory(), "access", "an2", "belongs to node \"an3\""),
+        (cluster.access[2].directory(), "data", "dn1", "belongs to access node"),
     ];
-    for (folder, role, name, said) in cases {
-        let before = snapshot(folder);
+    for (directory, role, name, said) in cases {
+        let before = snapshot(directory);
         let flags = if role == "data" { vec!["--shards".to_owned(), "1".to_owned()] } else { Vec::new() };
-        let spec = NodeSpec { role, name: name.to_owned(), folder: folder.to_owned(), join: join.clone(), flags };
-        let output = Node::new(spec).run_to_failure();
+        let spec = NodeSpec { role, name: name.to_owned(), directory: directory.to_owned(), join: join.clone(), flags };
+        let output = ServerNode::new(spec).run_to_failure();
         assert_eq!(output.code, Some(1), "{output:?}");
         let line = output.stderr.lines().last().unwrap();
         assert!(line.starts_with("meridian: ") && line.contains(said), "{line}");
-        assert_eq!(snapshot(folder), before, "untouched by {name}");
+        assert_eq!(snapshot(directory), before, "untouched by {name}");
     }
 
     // The directories still serve their own nodes.
-    cluster.data.iter_mut().for_each(Node::run);
+    cluster.data.iter_mut().for_each(ServerNode::run);
     cluster.access[2].run();
     cluster.wait_ready();
     assert_eq!(cluster.access[2].connect().await.one("SELECT count(*) FROM t").await, "1");

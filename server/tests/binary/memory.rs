@@ -4,23 +4,23 @@ use std::time::Duration;
 
 use tokio_postgres::NoTls;
 
-use crate::common::{Cluster, Node, Sql, error_of, sqlstate_of};
+use crate::common::{ServerCluster, ServerNode, SqlClient, error_of, sqlstate_of};
 
 const MIB: u64 = 1 << 20;
 /// Allowed growth of a node with `sql.memory=32MiB`. Uncounted, the statements here take several times as much.
 const GROWTH_BYTES_MAX: u64 = 200 * MIB;
 
 /// A node with small budgets.
-struct Small {
-    node: Node,
-    sql: Sql,
+struct SmallNode {
+    node: ServerNode,
+    sql: SqlClient,
 }
 
-impl Small {
+impl SmallNode {
     async fn start() -> Self {
         let budgets = ["sql.memory=32MiB", "data.memtable=16MiB", "data.scan_memory=16MiB", "data.page_cache=0"];
         let flags: Vec<_> = budgets.into_iter().flat_map(|budget| ["--set", budget]).collect();
-        let node = Node::start_with(&[&flags[..], &["--shards", "1"]].concat());
+        let node = ServerNode::start_with(&[&flags[..], &["--shards", "1"]].concat());
         let sql = node.connect().await;
         sql.run("CREATE TABLE small (v int); INSERT INTO small VALUES (1)").await;
         Self { node, sql }
@@ -58,7 +58,7 @@ fn nested(levels: usize, inner: &str, around: impl Fn(&str) -> String) -> String
 #[tokio::test]
 #[ignore = "second suite: a long run"]
 async fn windows_hold_no_more_than_the_budget() {
-    let small = Small::start().await;
+    let small = SmallNode::start().await;
     // Without OFFSET, the strings would be computed after the window.
     let over = |window: &str, rows: usize| {
         format!(
@@ -77,7 +77,7 @@ async fn windows_hold_no_more_than_the_budget() {
 
 #[tokio::test]
 async fn results_that_repeat_their_partition_are_counted_before_they_are_made() {
-    let small = Small::start().await;
+    let small = SmallNode::start().await;
     let over = |size: &str, window: &str, rows: u32| {
         format!("SELECT sum({size}(a)) FROM (SELECT {window} a FROM generate_series(1, {rows}) g) s")
     };
@@ -91,7 +91,7 @@ async fn results_that_repeat_their_partition_are_counted_before_they_are_made() 
 
 #[tokio::test]
 async fn partitions_are_whole_wherever_batches_end() {
-    let small = Small::start().await;
+    let small = SmallNode::start().await;
     for size in [1, 7, 4096, 8192, 10_000] {
         let rows = format!("SELECT g, nullif(g / {size}, 1) k FROM generate_series(0, {}) g", 30_000 / size * size - 1);
         let windows = "count(*) OVER (PARTITION BY k) n, min(g) OVER (PARTITION BY k) low";
@@ -103,7 +103,7 @@ async fn partitions_are_whole_wherever_batches_end() {
 
 #[tokio::test]
 async fn shared_ctes_spill_beyond_the_budget() {
-    let small = Small::start().await;
+    let small = SmallNode::start().await;
     // 200,000 rows of 250 bytes are 50 MB.
     let with = "WITH c AS (SELECT (random() * 1000)::int r, lpad(g::text, 250) x FROM generate_series(1, 200000) g)";
     let sum = "SELECT sum(r + octet_length(x)) FROM c";
@@ -116,7 +116,7 @@ async fn shared_ctes_spill_beyond_the_budget() {
 
 #[tokio::test]
 async fn locked_rows_and_results_of_steps_are_counted() {
-    let small = Small::start().await;
+    let small = SmallNode::start().await;
     small.sql.run("CREATE TABLE big (id int, x text)").await;
     small.sql.run("INSERT INTO big SELECT g, lpad(g::text, 200) FROM generate_series(1, 200000) g").await;
     small.check("SELECT count(x) FROM (SELECT * FROM big FOR UPDATE) y", "53200").await;
@@ -128,7 +128,7 @@ async fn locked_rows_and_results_of_steps_are_counted() {
 
 #[tokio::test]
 async fn notices_are_counted_until_they_are_sent() {
-    let small = Small::start().await;
+    let small = SmallNode::start().await;
     let raise = |count| {
         format!("DO $$ BEGIN FOR i IN 1..{count} LOOP RAISE NOTICE '%', repeat('a', 1000000); END LOOP; END $$")
     };
@@ -140,7 +140,7 @@ async fn notices_are_counted_until_they_are_sent() {
 
 #[tokio::test]
 async fn long_texts_of_statements_are_counted() {
-    let small = Small::start().await;
+    let small = SmallNode::start().await;
     let rows = |count, cell: &str| joined(count, ",", |row| format!("({row}{cell})"));
     small.check_once(&format!("INSERT INTO small VALUES {}", rows(300_000, "+1")), "53200").await;
     small.check(&format!("SELECT count(*) FROM (VALUES {}) v", rows(300_000, "")), "53200").await;
@@ -163,7 +163,7 @@ fn doubling_ctes(levels: usize, manner: &str) -> String {
 
 #[tokio::test]
 async fn plans_do_not_double_with_each_level() {
-    let small = Small::start().await;
+    let small = SmallNode::start().await;
     small.check(&doubling_ctes(25, ""), "1").await;
     let (sqlstate, _) = small.sql.fail(&doubling_ctes(25, "NOT MATERIALIZED")).await;
     assert!(["53200", "54001"].contains(&sqlstate.as_str()), "{sqlstate}");
@@ -181,7 +181,7 @@ async fn plans_do_not_double_with_each_level() {
 
 #[tokio::test]
 async fn groups_that_outgrow_their_shard_are_answered_each_time() {
-    let small = Small::start().await;
+    let small = SmallNode::start().await;
     small.sql.run("CREATE TABLE t (time timestamptz NOT NULL, device int, v float8)").await;
     small.sql.run("SELECT create_hypertable('t', 'time')").await;
     // A choice of series columns would run in the background, and count towards the peaks.
@@ -201,7 +201,7 @@ async fn groups_that_outgrow_their_shard_are_answered_each_time() {
 #[tokio::test]
 async fn choices_do_not_double_with_each_column() {
     const COLUMNS: usize = 28;
-    let small = Small::start().await;
+    let small = SmallNode::start().await;
     let columns = joined(COLUMNS, ", ", |n| format!("c{n} int"));
     small.sql.run(&format!("CREATE TABLE w ({columns}, last int); INSERT INTO w (last) VALUES (7)")).await;
     let list = joined(COLUMNS, ", ", |n| format!("c{n}"));
@@ -230,7 +230,7 @@ async fn choices_do_not_double_with_each_column() {
 
 #[tokio::test]
 async fn long_lists_are_answered() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE h (ts timestamptz NOT NULL, id int); SELECT create_hypertable('h', 'ts', 'id', 4)").await;
     sql.run("INSERT INTO h SELECT '2024-01-01', g * 999 FROM generate_series(1, 300) g").await;
@@ -244,7 +244,7 @@ async fn long_lists_are_answered() {
 /// The statement is only described, so nothing but planning can notice that it must stop.
 #[tokio::test]
 async fn planning_stops_at_a_timeout_and_at_a_cancel() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     let branch = nested(12, "1", |inner| format!("(SELECT {inner})"));
     let slow = format!("SELECT {}", joined(1500, ",", |column| format!("{branch} c{column}")));
@@ -273,7 +273,7 @@ const ENDED: &str = "ended the largest statement";
 
 #[tokio::test]
 async fn a_node_at_its_limit_ends_its_largest_statement_and_no_other() {
-    let node = Node::start_with(&OVERCOMMITTED);
+    let node = ServerNode::start_with(&OVERCOMMITTED);
     assert!(node.log().contains("MiB of 256 MiB (node.memory)") && node.log().contains("budgets exceed the limit"));
     let (large, small) = (node.connect().await, node.connect().await);
     large.run("SELECT pg_advisory_lock(1)").await;
@@ -293,7 +293,7 @@ async fn a_node_at_its_limit_ends_its_largest_statement_and_no_other() {
 
 #[tokio::test]
 async fn a_data_node_at_its_limit_ends_its_largest_scan() {
-    let mut cluster = Cluster::start(1, 0);
+    let mut cluster = ServerCluster::start(1, 0);
     cluster.add_data("dn1", &OVERCOMMITTED);
     cluster.wait_ready();
     let sql = cluster.access[0].connect().await;
@@ -308,7 +308,7 @@ async fn a_data_node_at_its_limit_ends_its_largest_scan() {
 
 #[test]
 fn default_budgets_follow_the_limit() {
-    let log = Node::start_with(&["--shards", "2", "--set", "node.memory=1GiB"]).log();
+    let log = ServerNode::start_with(&["--shards", "2", "--set", "node.memory=1GiB"]).log();
     assert!(log.contains("of 1024 MiB (node.memory)") && !log.contains("budgets exceed"), "{log}");
     assert!(log.contains("statements_mib=256") && log.contains("memtable_mib=24"), "{log}");
 }

@@ -3,9 +3,9 @@
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-use crate::common::{Cluster, Node, PATIENCE, Sql, sqlstate_of};
+use crate::common::{PATIENCE, ServerCluster, ServerNode, SqlClient, sqlstate_of};
 
-async fn table(sql: &Sql) {
+async fn table(sql: &SqlClient) {
     sql.run(
         "CREATE TABLE t (time int NOT NULL, v int); SELECT create_hypertable('t', 'time', chunk_time_interval => 1)",
     )
@@ -25,7 +25,7 @@ const IS_WHOLE: &str = "SELECT count(*) = 3 AND bool_and(v IS NOT DISTINCT FROM 
 
 #[tokio::test]
 async fn readers_see_ddl_and_rows_together() {
-    let cluster = Cluster::start(2, 2);
+    let cluster = ServerCluster::start(2, 2);
     let (writer, reader) = (cluster.connect().await, cluster.access[1].connect().await);
     table(&writer).await;
     writer.run(&migration(0)).await;
@@ -47,7 +47,7 @@ async fn readers_see_ddl_and_rows_together() {
 
 #[tokio::test]
 async fn a_crash_during_commit_leaves_all_or_nothing() {
-    let mut node = Node::start();
+    let mut node = ServerNode::start();
     let sql = node.connect().await;
     table(&sql).await;
     sql.run(&format!("BEGIN; {}", migration(0))).await;
@@ -68,7 +68,7 @@ async fn a_crash_during_commit_leaves_all_or_nothing() {
 
 #[tokio::test]
 async fn a_table_whose_rows_were_all_replaced_is_purged_and_changed_again() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     // More rows than a row group has, and more bytes than one write takes.
     sql.run("CREATE TABLE t AS SELECT n, repeat('x', 700) AS s FROM generate_series(1, 100000) n").await;
@@ -80,7 +80,7 @@ async fn a_table_whose_rows_were_all_replaced_is_purged_and_changed_again() {
 
 #[tokio::test]
 async fn rejected_ddl_rolls_back_rows() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let (sql, other) = (node.connect().await, node.connect().await);
     table(&sql).await;
     sql.run("BEGIN; DELETE FROM t; CREATE TABLE u AS SELECT 1 AS mine").await;
@@ -91,7 +91,7 @@ async fn rejected_ddl_rolls_back_rows() {
 
 #[tokio::test]
 async fn schema_changes_and_writers_wait_for_one_another() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let (sql, other) = (node.connect().await, node.connect().await);
     table(&sql).await;
     other.run("SET lock_timeout = 100").await;
@@ -114,7 +114,7 @@ async fn schema_changes_and_writers_wait_for_one_another() {
 
 #[tokio::test]
 async fn temporary_tables_are_private_and_end_with_their_session() {
-    let mut node = Node::start();
+    let mut node = ServerNode::start();
     for crashes in [false, true] {
         let (sql, other) = (node.connect().await, node.connect().await);
         sql.run("CREATE TEMP TABLE t AS SELECT 1 AS v").await;
@@ -134,7 +134,7 @@ async fn temporary_tables_are_private_and_end_with_their_session() {
     }
 }
 
-fn has_chunks(node: &Node) -> bool {
+fn has_chunks(node: &ServerNode) -> bool {
     let (_, metrics) = node.get("/metrics").unwrap();
     metrics.lines().any(|line| line.starts_with("meridian_shard_chunks") && !line.ends_with(" 0"))
 }

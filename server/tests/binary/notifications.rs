@@ -2,7 +2,7 @@
 
 use nix::sys::signal::Signal;
 
-use crate::common::{Cluster, Node, Postgres, RawClient, Sql, read_document};
+use crate::common::{PostgresServer, RawClient, ServerCluster, ServerNode, SqlClient, read_document};
 
 /// A client that listens on the channel `c`.
 struct Listener(RawClient);
@@ -54,7 +54,7 @@ fn check_cases(port: u16) {
 
 #[test]
 fn only_committed_notifications_are_sent() {
-    let node = Node::start();
+    let node = ServerNode::start();
     check_cases(node.sql_port());
     node.assert_no_panic();
 }
@@ -62,19 +62,19 @@ fn only_committed_notifications_are_sent() {
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn postgresql_sends_the_same() {
-    let postgres = Postgres::start();
+    let postgres = PostgresServer::start();
     postgres.connect().await.run("CREATE DATABASE meridian").await;
     check_cases(postgres.port());
 }
 
 #[tokio::test]
 async fn notifications_cross_access_nodes_in_order_and_after_their_rows() {
-    let mut cluster = Cluster::start(3, 1);
+    let mut cluster = ServerCluster::start(3, 1);
     let senders = [cluster.access[1].connect().await, cluster.access[2].connect().await];
     senders[0].run("CREATE TABLE t (v int); NOTIFY c, 'too early'").await;
     senders[0].run("CREATE DATABASE other").await;
     let mut listeners = [0, 1].map(|node| Listener::start(cluster.access[node].sql_port()));
-    Sql::connect_to(cluster.access[2].sql_port(), "other").await.run("NOTIFY c, 'other database'").await;
+    SqlClient::connect_to(cluster.access[2].sql_port(), "other").await.run("NOTIFY c, 'other database'").await;
     let send = async |sender: usize| {
         for first in (0..200).step_by(10) {
             let ten = format!("SELECT pg_notify('c', '{sender} ' || {first} + n) FROM generate_series(0, 9) n");
@@ -100,7 +100,7 @@ async fn notifications_cross_access_nodes_in_order_and_after_their_rows() {
 
 #[tokio::test]
 async fn a_listener_outlasts_an_orderly_restart_of_another_node_but_no_crash() {
-    let mut cluster = Cluster::start(2, 1);
+    let mut cluster = ServerCluster::start(2, 1);
     let port = cluster.access[0].sql_port();
     let (mut listener, bystander) = (Listener::start(port), cluster.connect().await);
     cluster.add_access("an3", &[]);
@@ -130,7 +130,7 @@ async fn a_listener_outlasts_an_orderly_restart_of_another_node_but_no_crash() {
 
 #[tokio::test]
 async fn a_commit_with_an_unknown_outcome_disconnects_the_listeners_of_its_channel() {
-    let cluster = Cluster::start(2, 1);
+    let cluster = ServerCluster::start(2, 1);
     let sender = cluster.connect().await;
     let [listener, mut other] = [1, 1].map(|node| Listener::start(cluster.access[node].sql_port()));
     assert_eq!(other.run("UNLISTEN c; LISTEN d"), "");
@@ -146,7 +146,7 @@ async fn a_commit_with_an_unknown_outcome_disconnects_the_listeners_of_its_chann
 
 #[tokio::test]
 async fn a_full_queue_disconnects_only_the_listener_that_is_behind() {
-    let node = Node::start_with(&["--set", "node.memory=512MiB"]);
+    let node = ServerNode::start_with(&["--set", "node.memory=512MiB"]);
     let sender = node.connect().await;
     let [mut reading, mut behind] = [node.sql_port(); 2].map(Listener::start);
     let large = |count: u32| format!("SELECT pg_notify('c', rpad(n::text, 7999)) FROM generate_series(1, {count}) n");

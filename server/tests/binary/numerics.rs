@@ -1,8 +1,8 @@
 //! Numerics of any size. Every expected row is what PostgreSQL 15 answers to the same statement, NULL as `-`.
 
-use crate::common::{Node, Sql};
+use crate::common::{ServerNode, SqlClient};
 
-async fn check(sql: &Sql, cases: &[(&str, &[&str])]) {
+async fn check(sql: &SqlClient, cases: &[(&str, &[&str])]) {
     for (query, expected) in cases {
         assert_eq!(sql.rows(query).await, *expected, "{query}");
     }
@@ -10,7 +10,7 @@ async fn check(sql: &Sql, cases: &[(&str, &[&str])]) {
 
 #[tokio::test]
 async fn results_of_numerics_have_postgresqls_digits_and_compare() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     check(
         &sql,
@@ -49,7 +49,7 @@ async fn results_of_numerics_have_postgresqls_digits_and_compare() {
 
 #[tokio::test]
 async fn numeric_column_round_trips() {
-    let mut node = Node::start();
+    let mut node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE w (id int, w numeric, p numeric(12,2))").await;
     sql.run("INSERT INTO w VALUES (1, 0.30000000000000004, 1.5), (2, 1.50, 2), (3, 'NaN', 3), (4, 'Infinity', 4), (5, 123456789012345678901234567890123456789012345678901234567890, 5), (6, '-Infinity', 6), (7, NULL, 7), (8, 1.5, 8), (9, -2, 9)").await;

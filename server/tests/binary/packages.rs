@@ -15,7 +15,7 @@ fn the_allocators_options_are_part_of_the_program() {
 #[test]
 #[ignore = "compresses the binary twice; .ci/clients runs it"]
 fn package_and_tarball_hold_a_program_that_runs() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let script = r#"
         "$0/../packaging/build" . "$1"
         dpkg-deb --extract meridian_*.deb root
@@ -31,5 +31,5 @@ fn package_and_tarball_hold_a_program_that_runs() {
         nm root/usr/bin/meridian 2>&1 | grep -q 'no symbols'"#;
     let mut shell = Command::new("bash");
     shell.args(["-exc", script, env!("CARGO_MANIFEST_DIR"), env!("CARGO_BIN_EXE_meridian")]);
-    assert!(shell.current_dir(&folder).status().unwrap().success());
+    assert!(shell.current_dir(&directory).status().unwrap().success());
 }

@@ -7,7 +7,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::common::{Cluster, Node, documents, read_document, repository, run};
+use crate::common::{ServerCluster, ServerNode, documents, read_document, repository, run};
 
 const TUTORIAL: &str = "docs/start/tutorial.md";
 const TROUBLESHOOTING: &str = "docs/operating/troubleshooting.md";
@@ -24,13 +24,13 @@ struct Example<'a> {
 #[test]
 #[ignore = "second suite: needs psql"]
 fn the_tutorial_prints_what_it_shows() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let data = repository().join("server/data/nycflights13");
     for table in ["airlines", "flights", "weather"] {
         let packed = std::fs::File::open(data.join(format!("{table}.csv.zst"))).unwrap();
-        std::fs::write(folder.path().join(format!("{table}.csv")), zstd::decode_all(packed).unwrap()).unwrap();
+        std::fs::write(directory.path().join(format!("{table}.csv")), zstd::decode_all(packed).unwrap()).unwrap();
     }
-    let faults = faults_of(TUTORIAL, folder.path());
+    let faults = faults_of(TUTORIAL, directory.path());
     assert!(faults.is_empty(), "{}", faults.join("\n"));
 }
 
@@ -46,21 +46,21 @@ fn all_other_pages_print_what_they_show() {
     assert!(faults.is_empty(), "{}", faults.join("\n"));
 }
 
-/// Runs a page on a server that has its stores in `folder`, and describes each example that went wrong.
-fn faults_of(path: &str, folder: &Path) -> Vec<String> {
+/// Runs a page on a server that has its stores in `directory`, and describes each example that went wrong.
+fn faults_of(path: &str, directory: &Path) -> Vec<String> {
     let stores = ["backup", "tier"].map(|store| {
-        std::fs::create_dir(folder.join(store)).unwrap();
-        format!("--set={store}.url=file://{}/{store}", folder.display())
+        std::fs::create_dir(directory.join(store)).unwrap();
+        format!("--set={store}.url=file://{}/{store}", directory.display())
     });
     let flags = stores.each_ref().map(String::as_str);
     if ON_TWO_DATA_NODES.contains(&path) {
-        faults_on(&Cluster::start_with(1, 2, &flags).access[0], path, folder)
+        faults_on(&ServerCluster::start_with(1, 2, &flags).access[0], path, directory)
     } else {
-        faults_on(&Node::start_with(&flags), path, folder)
+        faults_on(&ServerNode::start_with(&flags), path, directory)
     }
 }
 
-fn faults_on(node: &Node, path: &str, folder: &Path) -> Vec<String> {
+fn faults_on(node: &ServerNode, path: &str, directory: &Path) -> Vec<String> {
     let (page, readme) = (read_document(path), read_document("README.md"));
     let mut all = examples(&page);
     let has = |words: &str| all.iter().any(|example| example.sql.contains(words));
@@ -69,7 +69,7 @@ fn faults_on(node: &Node, path: &str, folder: &Path) -> Vec<String> {
     }
     let verbosity = if path == TROUBLESHOOTING { "verbose" } else { "default" };
     let fault = |Example { sql, shown }: Example| {
-        let printed = psql(sql, node, folder, verbosity);
+        let printed = psql(sql, node, directory, verbosity);
         let is_right = shown.map_or_else(|| !is_failure(&printed), |shown| fits(shown, &printed));
         let shown = shown.unwrap_or("no error");
         (!is_right).then(|| format!("=== {path}\n{sql}--- the page shows\n{shown}\n--- psql prints\n{printed}\n"))
@@ -99,12 +99,12 @@ fn is_failure(printed: &str) -> bool {
 }
 
 /// Results, notices and errors in the order of a terminal, without blanks at the ends of lines.
-fn psql(sql: &str, node: &Node, folder: &Path, verbosity: &str) -> String {
-    std::fs::write(folder.join("block.sql"), sql).unwrap();
+fn psql(sql: &str, node: &ServerNode, directory: &Path, verbosity: &str) -> String {
+    std::fs::write(directory.join("block.sql"), sql).unwrap();
     let port = node.sql_port();
     let line = format!("exec psql -X -h 127.0.0.1 -p {port} -U meridian -v VERBOSITY={verbosity} <block.sql 2>&1");
     let mut shell = Command::new("sh");
-    shell.arg("-c").arg(line).current_dir(folder);
+    shell.arg("-c").arg(line).current_dir(directory);
     // The environment could give psql another language or time zone.
     shell.env_clear().env("PATH", std::env::var_os("PATH").unwrap());
     let output = run(shell);

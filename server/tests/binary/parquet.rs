@@ -9,7 +9,9 @@ use bytes::Bytes;
 use futures::{SinkExt, TryStreamExt};
 use tempfile::TempDir;
 
-use crate::common::{HttpFault, Node, S3Server, Sql, meridian, read_document, repository, run, sqlstate_of};
+use crate::common::{
+    HttpFault, S3Server, ServerNode, SqlClient, meridian, read_document, repository, run, sqlstate_of,
+};
 
 const EVERY_TYPE: &str = include_str!("parquet/every_type.sql");
 
@@ -35,7 +37,7 @@ async fn every_type_round_trips_in_every_codec_and_format() {
 
 #[tokio::test]
 async fn columns_match_by_name_and_values_are_checked() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (id int2 PRIMARY KEY, at timestamptz(0), note text DEFAULT 'none')").await;
     let copy = async |columns: &str, select: &str| {
@@ -56,7 +58,7 @@ async fn columns_match_by_name_and_values_are_checked() {
 
 #[tokio::test]
 async fn a_file_of_another_format_or_with_damage_is_rejected() {
-    let node = Node::start_with(&["--set=sql.memory=128MiB"]);
+    let node = ServerNode::start_with(&["--set=sql.memory=128MiB"]);
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (n int)").await;
     let query = "COPY (SELECT generate_series(1, 100) AS n) TO STDOUT (FORMAT parquet, COMPRESSION zstd)";
@@ -153,7 +155,7 @@ async fn the_job_of_the_manual_exports_what_it_drops() {
 #[ignore = "second suite: needs an S3 server"]
 async fn s3_reads_and_writes_multipart_files() {
     let server = S3Server::start().await;
-    let node = Node::start_with(&[&server.config_flag(), "--set=files.urls=s3://bucket/lake"]);
+    let node = ServerNode::start_with(&[&server.config_flag(), "--set=files.urls=s3://bucket/lake"]);
     let sql = node.connect().await;
     sql.run("CREATE TABLE every AS SELECT n, repeat(md5(n::text), 100) AS long FROM generate_series(1, 4000) n").await;
     sql.run("CREATE TABLE back (LIKE every)").await;
@@ -171,7 +173,7 @@ async fn s3_reads_and_writes_multipart_files() {
 #[tokio::test]
 #[ignore = "second suite: needs Python"]
 async fn pyarrow_reads_our_files_and_we_read_its() {
-    let node = Node::start();
+    let node = ServerNode::start();
     node.connect().await.run(EVERY_TYPE).await;
     let mut python = Command::new(repository().join("target/python/bin/python"));
     python.arg("-c").arg(include_str!("parquet/pyarrow_test.py")).arg(node.sql_port().to_string());
@@ -180,25 +182,25 @@ async fn pyarrow_reads_our_files_and_we_read_its() {
     node.assert_no_panic();
 }
 
-pub async fn copy_out(sql: &Sql, statement: &str) -> Vec<u8> {
+pub async fn copy_out(sql: &SqlClient, statement: &str) -> Vec<u8> {
     let parts: Vec<Bytes> = sql.client.copy_out(statement).await.unwrap().try_collect().await.unwrap();
     parts.concat()
 }
 
-async fn copy_in(sql: &Sql, statement: &str, data: Vec<u8>) -> Result<u64, tokio_postgres::Error> {
+async fn copy_in(sql: &SqlClient, statement: &str, data: Vec<u8>) -> Result<u64, tokio_postgres::Error> {
     let mut sink = std::pin::pin!(sql.client.copy_in::<_, Bytes>(statement).await?);
     sink.send(data.into()).await?;
     sink.finish().await
 }
 
-async fn take_back(sql: &Sql) -> Vec<String> {
+async fn take_back(sql: &SqlClient) -> Vec<String> {
     sql.rows("SELECT * FROM back ORDER BY id; DELETE FROM back").await
 }
 
 /// A node whose only prefix is `lake` within the directory, and the URL of that prefix.
-fn node_with_files() -> (Node, TempDir, String) {
+fn node_with_files() -> (ServerNode, TempDir, String) {
     let directory = tempfile::tempdir().unwrap();
     std::fs::create_dir(directory.path().join("lake")).unwrap();
     let url = format!("file://{}/lake", directory.path().display());
-    (Node::start_with(&[&format!("--set=files.urls={url}")]), directory, url)
+    (ServerNode::start_with(&[&format!("--set=files.urls={url}")]), directory, url)
 }

@@ -3,18 +3,18 @@
 use nix::sys::signal::Signal;
 use tokio_postgres::NoTls;
 
-use crate::common::{Cluster, Sql, sqlstate_of};
+use crate::common::{ServerCluster, SqlClient, sqlstate_of};
 
 const WAITING: &str = "SELECT count(*) FROM pg_locks WHERE NOT granted";
 
-async fn pair(cluster: &Cluster) -> (Sql, Sql) {
+async fn pair(cluster: &ServerCluster) -> (SqlClient, SqlClient) {
     (cluster.access[0].connect().await, cluster.access[1].connect().await)
 }
 
 #[tokio::test]
 async fn a_session_is_seen_cancelled_and_ended_through_another_node() {
     const SLEEP: &str = "SELECT pg_sleep(600)";
-    let cluster = Cluster::start(2, 0);
+    let cluster = ServerCluster::start(2, 0);
     let (here, there) = pair(&cluster).await;
     let pid = there.one("SELECT pg_backend_pid()").await;
     let running = format!("SELECT query FROM pg_stat_activity WHERE pid = {pid} AND state = 'active'");
@@ -51,7 +51,7 @@ async fn a_session_is_seen_cancelled_and_ended_through_another_node() {
 
 #[tokio::test]
 async fn advisory_locks_hold_over_all_access_nodes() {
-    let cluster = Cluster::start(2, 0);
+    let cluster = ServerCluster::start(2, 0);
     let (here, there) = pair(&cluster).await;
     here.run("SELECT pg_advisory_lock(1); SELECT pg_advisory_lock(1); SELECT pg_advisory_lock_shared(2)").await;
     here.run("SELECT pg_advisory_unlock(1); BEGIN; SELECT pg_advisory_xact_lock(3); COMMIT; BEGIN").await;
@@ -72,7 +72,7 @@ async fn advisory_locks_hold_over_all_access_nodes() {
 #[tokio::test]
 async fn blockers_and_exported_snapshots_are_known_on_other_nodes() {
     const BEGIN: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ";
-    let cluster = Cluster::start(2, 1);
+    let cluster = ServerCluster::start(2, 1);
     let (here, there) = pair(&cluster).await;
     here.run("CREATE TABLE t (v int); INSERT INTO t VALUES (1)").await;
     let blocked =
@@ -99,7 +99,7 @@ async fn blockers_and_exported_snapshots_are_known_on_other_nodes() {
 #[tokio::test]
 #[ignore = "second suite: a long run"]
 async fn racing_sessions_never_hold_a_lock_together() {
-    let cluster = Cluster::start(3, 0);
+    let cluster = ServerCluster::start(3, 0);
     let holders = &std::cell::Cell::new(0);
     let racers = cluster.access.iter().cycle().take(6).map(|node| async move {
         let sql = node.connect().await;
@@ -116,7 +116,7 @@ async fn racing_sessions_never_hold_a_lock_together() {
 
 #[tokio::test]
 async fn a_silent_node_loses_its_locks_and_their_sessions() {
-    let cluster = Cluster::start(3, 0);
+    let cluster = ServerCluster::start(3, 0);
     cluster.wait_voters(3);
     let (here, there) = pair(&cluster).await;
     there.run("SELECT pg_advisory_lock(1)").await;

@@ -8,13 +8,13 @@ use std::collections::BTreeSet;
 
 use nix::sys::signal::Signal;
 
-use crate::common::{Cluster, Node, NodeSpec, Output, Sql, meridian};
+use crate::common::{NodeSpec, ProgramOutput, ServerCluster, ServerNode, SqlClient, meridian};
 use crate::damage::{files, flip_bit};
 
 const TOTALS: &str = "SELECT count(*), sum(time) FROM m JOIN devices ON id = device";
 
 /// A hypertable of four chunks with a foreign key to a plain table.
-async fn fill(cluster: &Cluster, factor: u16) -> Sql {
+async fn fill(cluster: &ServerCluster, factor: u16) -> SqlClient {
     let sql = cluster.connect().await;
     sql.run("CREATE TABLE devices (id int PRIMARY KEY)").await;
     sql.run("INSERT INTO devices SELECT generate_series(0, 49)").await;
@@ -25,33 +25,33 @@ async fn fill(cluster: &Cluster, factor: u16) -> Sql {
     sql
 }
 
-fn command(cluster: &Cluster, words: &str) -> Output {
+fn command(cluster: &ServerCluster, words: &str) -> ProgramOutput {
     let address = cluster.access[0].cluster_address();
     meridian(&words.split(' ').chain(["--cluster", &address]).collect::<Vec<_>>())
 }
 
-async fn settle(sql: &Sql) {
+async fn wait_for_moves(sql: &SqlClient) {
     sql.wait_for("SELECT * FROM meridian_information.moves", &[]).await;
     sql.wait_for(TOTALS, &["1000|500500"]).await;
 }
 
-async fn copies_on(sql: &Sql, node: &str) -> String {
+async fn replicas_on(sql: &SqlClient, node: &str) -> String {
     let view = "timescaledb_experimental.chunk_replication_status";
     sql.one(&format!("SELECT count(*) FROM {view} WHERE '{node}' = ANY (replica_nodes)")).await
 }
 
-async fn chunk_on(sql: &Sql, node: &str) -> String {
+async fn chunk_on(sql: &SqlClient, node: &str) -> String {
     let name = "min('_timescaledb_internal.' || chunk_name)";
     sql.one(&format!("SELECT {name} FROM meridian_information.placement WHERE primary_node = '{node}'")).await
 }
 
-async fn wait_for_state(sql: &Sql, node: &str, state: &str) {
+async fn wait_for_state(sql: &SqlClient, node: &str, state: &str) {
     sql.wait_for(&format!("SELECT state FROM meridian_information.nodes WHERE node_name = '{node}'"), &[state]).await;
 }
 
 #[tokio::test]
 async fn all_shards_of_two_nodes_get_chunks_from_the_first_row() {
-    let mut cluster = Cluster::start(1, 0);
+    let mut cluster = ServerCluster::start(1, 0);
     cluster.add_data_with_shards("dn1", 2, &[]);
     cluster.add_data_with_shards("dn2", 2, &[]);
     cluster.wait_ready();
@@ -62,8 +62,8 @@ async fn all_shards_of_two_nodes_get_chunks_from_the_first_row() {
     sql.run("INSERT INTO t SELECT 1, generate_series(1, 1000)").await;
     sql.run("ALTER TABLE t SET (timescaledb.compress)").await;
     sql.run("SELECT compress_chunk(show_chunks) FROM show_chunks('t')").await;
-    let chunks_in = |node: &Node, shard: &str| {
-        let segments = files(&node.folder().join("data").join(shard), ".seg");
+    let chunks_in = |node: &ServerNode, shard: &str| {
+        let segments = files(&node.directory().join("data").join(shard), ".seg");
         segments.iter().map(|segment| segment.parent()).collect::<BTreeSet<_>>().len()
     };
     let counts: Vec<_> = cluster.data.iter().map(|node| ["shard-0", "shard-1"].map(|of| chunks_in(node, of))).collect();
@@ -73,7 +73,7 @@ async fn all_shards_of_two_nodes_get_chunks_from_the_first_row() {
 
 #[tokio::test]
 async fn bad_requests_are_rejected_and_change_nothing() {
-    let cluster = Cluster::start(1, 2);
+    let cluster = ServerCluster::start(1, 2);
     let sql = fill(&cluster, 1).await;
     sql.run("CREATE ROLE guest").await;
     let placement = "SELECT * FROM meridian_information.placement ORDER BY chunk_id";
@@ -115,7 +115,7 @@ async fn bad_requests_are_rejected_and_change_nothing() {
 
 #[tokio::test]
 async fn chunks_are_moved_copied_and_detached_by_hand() {
-    let cluster = Cluster::start_with(1, 2, &["--set", "cluster.dead_after=60s"]);
+    let cluster = ServerCluster::start_with(1, 2, &["--set", "cluster.dead_after=60s"]);
     let (sql, other) = (fill(&cluster, 1).await, cluster.connect().await);
     let chunk = chunk_on(&sql, "dn1").await;
     let move_it = format!("CALL timescaledb_experimental.move_chunk('{chunk}', 'dn1', 'dn2', 'mine')");
@@ -130,27 +130,27 @@ async fn chunks_are_moved_copied_and_detached_by_hand() {
     cluster.data[1].signal(Signal::SIGCONT);
 
     sql.run(&move_it).await;
-    settle(&sql).await;
-    assert_eq!([copies_on(&sql, "dn1").await, copies_on(&sql, "dn2").await], ["1", "3"]);
+    wait_for_moves(&sql).await;
+    assert_eq!([replicas_on(&sql, "dn1").await, replicas_on(&sql, "dn2").await], ["1", "3"]);
     // The slot of the moved chunk now has chunks on both nodes.
     sql.run("BEGIN; INSERT INTO m SELECT 100000, id FROM devices").await;
     assert_eq!(sql.rows("SELECT count(*) FROM m GROUP BY device").await, ["21"; 50]);
     sql.run("ROLLBACK").await;
     sql.run("SELECT drop_chunks('m', newer_than => 100000)").await;
     sql.run(&format!("CALL timescaledb_experimental.copy_chunk('{chunk}', 'dn2', 'dn1')")).await;
-    assert_eq!([copies_on(&sql, "dn1").await, copies_on(&sql, "dn2").await], ["2", "3"]);
+    assert_eq!([replicas_on(&sql, "dn1").await, replicas_on(&sql, "dn2").await], ["2", "3"]);
 
     assert_eq!(sql.one("SELECT timescaledb_experimental.block_new_chunks('dn1')").await, "1");
     sql.run("INSERT INTO m VALUES (200000, NULL)").await;
     sql.run("BEGIN; INSERT INTO m SELECT 200000, id FROM devices; ROLLBACK").await;
-    assert_eq!(copies_on(&sql, "dn1").await, "2");
+    assert_eq!(replicas_on(&sql, "dn1").await, "2");
     assert_eq!(sql.one("SELECT timescaledb_experimental.allow_new_chunks('dn1', 'm')").await, "1");
     assert_eq!(sql.one("SELECT detach_data_node('dn1', 'm')").await, "1");
-    settle(&sql).await;
-    assert_eq!(copies_on(&sql, "dn1").await, "0");
+    wait_for_moves(&sql).await;
+    assert_eq!(replicas_on(&sql, "dn1").await, "0");
     assert_eq!(sql.one("SELECT * FROM attach_data_node('dn1', 'm')").await, "1|1|dn1");
     sql.run("SELECT set_replication_factor('m', 2)").await;
-    settle(&sql).await;
+    wait_for_moves(&sql).await;
     assert_eq!(sql.one("SELECT DISTINCT live_copies FROM meridian_information.placement").await, "2");
 
     assert_eq!(sql.one("SELECT available FROM alter_data_node('dn2', available => false)").await, "f");
@@ -159,20 +159,20 @@ async fn chunks_are_moved_copied_and_detached_by_hand() {
     assert_eq!(sql.one(unavailable).await, "dn2");
     assert_eq!(sql.fail("SELECT delete_data_node('dn2')").await.0, "TS504");
     assert_eq!(sql.one("SELECT delete_data_node('dn2', force => true)").await, "t");
-    settle(&sql).await;
+    wait_for_moves(&sql).await;
 }
 
 #[tokio::test]
 async fn a_new_node_fills_by_its_zone_and_a_drained_one_can_go() {
-    let mut cluster = Cluster::start_with(1, 2, &["--zone", "east"]);
+    let mut cluster = ServerCluster::start_with(1, 2, &["--zone", "east"]);
     let sql = fill(&cluster, 2).await;
     assert!(command(&cluster, "node drain dn1").error_line().contains("insufficient number of data nodes"));
-    settle(&sql).await;
+    wait_for_moves(&sql).await;
     assert_eq!(command(&cluster, "rebalance --pause").code, Some(0));
 
-    let folder = cluster.data[0].folder().with_file_name("dn3");
+    let directory = cluster.data[0].directory().with_file_name("dn3");
     let flags = ["--zone", "west", "--shards", "2"].map(str::to_owned).into();
-    let mut node = Node::new(NodeSpec { role: "data", name: String::new(), folder, join: vec![], flags });
+    let mut node = ServerNode::new(NodeSpec { role: "data", name: String::new(), directory, join: vec![], flags });
     let port = node.cluster_address().rsplit(':').next().unwrap().to_owned();
     let add = format!("SELECT add_data_node('dn3', host => '127.0.0.1', port => {port})");
     assert_eq!(sql.fail(&add).await.0, "08001");
@@ -183,44 +183,44 @@ async fn a_new_node_fills_by_its_zone_and_a_drained_one_can_go() {
     cluster.wait_ready();
 
     assert_eq!(command(&cluster, "rebalance --plan --json").json()["count"], 5);
-    assert_eq!(copies_on(&sql, "dn3").await, "0");
+    assert_eq!(replicas_on(&sql, "dn3").await, "0");
     assert_eq!(command(&cluster, "rebalance").code, Some(0));
-    assert_eq!(copies_on(&sql, "dn3").await, "4");
+    assert_eq!(replicas_on(&sql, "dn3").await, "4");
     assert_eq!(command(&cluster, "node remove dn1").code, Some(1));
     assert_eq!(command(&cluster, "node drain dn1").code, Some(0));
     wait_for_state(&sql, "dn1", "draining").await;
     assert_eq!(command(&cluster, "node remove dn1").code, Some(0));
     assert_eq!(command(&cluster, "cluster status --json").json()["placement"]["may_lose_data_node"], true);
-    settle(&sql).await;
+    wait_for_moves(&sql).await;
 }
 
 #[tokio::test]
 async fn lost_replicas_are_repaired_and_wiped_node_rejoins() {
-    let mut cluster = Cluster::start_with(1, 3, &["--repair-after", "1s"]);
+    let mut cluster = ServerCluster::start_with(1, 3, &["--repair-after", "1s"]);
     let sql = fill(&cluster, 2).await;
-    settle(&sql).await;
+    wait_for_moves(&sql).await;
     let name = sql.one("SELECT primary_node FROM meridian_information.placement WHERE table_name = 'devices'").await;
     let node = cluster.data.iter_mut().find(|node| node.name() == name).unwrap();
     node.kill();
     wait_for_state(&sql, &name, "down").await;
-    settle(&sql).await;
+    wait_for_moves(&sql).await;
     assert_eq!(sql.fail("INSERT INTO m VALUES (1, 50)").await.0, "23503");
     assert_eq!(sql.one("SELECT DISTINCT live_copies FROM meridian_information.placement").await, "2");
 
-    let old = node.folder().with_file_name("old");
-    std::fs::rename(node.folder(), &old).unwrap();
+    let old = node.directory().with_file_name("old");
+    std::fs::rename(node.directory(), &old).unwrap();
     node.run();
     wait_for_state(&sql, &name, "active").await;
-    settle(&sql).await;
-    assert_eq!(copies_on(&sql, &name).await, "2");
-    let ghost = Node::new(NodeSpec { folder: old, ..node.spec_mut().clone() });
+    wait_for_moves(&sql).await;
+    assert_eq!(replicas_on(&sql, &name).await, "2");
+    let ghost = ServerNode::new(NodeSpec { directory: old, ..node.spec_mut().clone() });
     assert!(ghost.run_to_failure().stderr.contains("was removed from the cluster"));
     cluster.assert_no_panic();
 }
 
 #[tokio::test]
 async fn dead_node_keeps_last_replicas_and_new_chunks_stay_on_attached_nodes() {
-    let mut cluster = Cluster::start(1, 3);
+    let mut cluster = ServerCluster::start(1, 3);
     let sql = cluster.connect().await;
     sql.run("CREATE TABLE t (time int NOT NULL, device int)").await;
     sql.run("SELECT create_distributed_hypertable('t', 'time', 'device', 4, data_nodes => '{dn1,dn2}')").await;
@@ -235,14 +235,14 @@ async fn dead_node_keeps_last_replicas_and_new_chunks_stay_on_attached_nodes() {
 
 #[tokio::test]
 async fn corrupt_last_replica_is_reported_and_droppable() {
-    let mut cluster = Cluster::start(1, 2);
+    let mut cluster = ServerCluster::start(1, 2);
     let sql = cluster.connect().await;
     sql.run("CREATE TABLE t (time int NOT NULL, v int)").await;
     sql.run("SELECT create_distributed_hypertable('t', 'time', data_nodes => '{dn1}')").await;
     sql.run("INSERT INTO t SELECT n, n FROM generate_series(1, 1000) n").await;
     sql.run("ALTER TABLE t SET (timescaledb.compress)").await;
     let chunk = sql.one("SELECT compress_chunk(show_chunks) FROM show_chunks('t')").await;
-    files(cluster.data[0].folder(), ".seg").iter().for_each(|segment| flip_bit(segment, 4100));
+    files(cluster.data[0].directory(), ".seg").iter().for_each(|segment| flip_bit(segment, 4100));
     sql.run("INSERT INTO t VALUES (1000000, 7)").await;
     sql.run("SELECT attach_data_node('dn2', 't')").await;
 
@@ -261,7 +261,7 @@ async fn corrupt_last_replica_is_reported_and_droppable() {
 
 #[tokio::test]
 async fn aggregates_stay_on_the_data_nodes_when_a_chunk_moves_after_planning() {
-    let cluster = Cluster::start(1, 2);
+    let cluster = ServerCluster::start(1, 2);
     let (sql, reader) = (cluster.connect().await, cluster.connect().await);
     sql.run("CREATE TABLE m (time int NOT NULL, v int); SELECT create_hypertable('m', by_range('time', 100))").await;
     sql.run("INSERT INTO m SELECT n, n % 7 FROM generate_series(0, 1599) n").await;

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use crate::common::{Cluster, Node, Sql, sqlstate_of};
+use crate::common::{ServerCluster, ServerNode, SqlClient, sqlstate_of};
 
-async fn fill(sql: &Sql) {
+async fn fill(sql: &SqlClient) {
     sql.run("CREATE TABLE m (time timestamptz NOT NULL, device text NOT NULL, value float8, n bigint)").await;
     sql.run("SELECT create_hypertable('m', 'time', chunk_time_interval => INTERVAL '1 day', partitioning_column => 'device', number_partitions => 4)").await;
     sql.run("CREATE TABLE devices (device text NOT NULL, place text)").await;
@@ -25,7 +25,7 @@ async fn fill(sql: &Sql) {
 }
 
 /// `hit` or `miss`.
-async fn plan_of(sql: &Sql, query: &str) -> String {
+async fn plan_of(sql: &SqlClient, query: &str) -> String {
     let lines = sql.rows(&format!("EXPLAIN {query}")).await;
     let line = lines.iter().find_map(|line| line.strip_prefix("Plan Cache: "));
     line.unwrap_or_else(|| panic!("{query}: {lines:#?}")).to_owned()
@@ -104,12 +104,12 @@ const PATTERNS: &[(&str, &[&str])] = &[
 ];
 
 /// Rows, or SQLSTATE and message.
-async fn answer(sql: &Sql, query: &str) -> Result<Vec<String>, String> {
+async fn answer(sql: &SqlClient, query: &str) -> Result<Vec<String>, String> {
     let rows = sql.try_rows(query).await;
     rows.map_err(|error| format!("{}: {}", sqlstate_of(&error), error.as_db_error().map_or("", |db| db.message())))
 }
 
-async fn compare_all(kept: &Sql, planned: &Sql) {
+async fn compare_all(kept: &SqlClient, planned: &SqlClient) {
     for (pattern, constants) in PATTERNS {
         // Each at least three times: seen, cached, used.
         for constant in constants.iter().chain(*constants).chain(*constants) {
@@ -121,7 +121,7 @@ async fn compare_all(kept: &Sql, planned: &Sql) {
 
 #[tokio::test]
 async fn query_with_semicolon_is_reparsed_for_another_cached_plan() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     fill(&sql).await;
     for count in [1, 1, 1, 2, 3, 2] {
@@ -133,7 +133,7 @@ async fn query_with_semicolon_is_reparsed_for_another_cached_plan() {
 #[tokio::test]
 #[ignore = "second suite: a long run"]
 async fn cached_plans_match_fresh_plans() {
-    let cluster = Cluster::start(1, 2);
+    let cluster = ServerCluster::start(1, 2);
     let (kept, planned) = (cluster.connect().await, cluster.connect().await);
     fill(&kept).await;
     planned.run("SET meridian.enable_plan_cache = off").await;
@@ -161,7 +161,7 @@ async fn cached_plans_match_fresh_plans() {
 
 #[tokio::test]
 async fn explain_and_metrics_report_cached_plans() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     fill(&sql).await;
     let query = |device: &str| format!("SELECT max(value) FROM m WHERE device = '{device}'");
@@ -190,7 +190,7 @@ async fn explain_and_metrics_report_cached_plans() {
 
 #[tokio::test]
 async fn time_and_random_values_are_not_cached() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     fill(&sql).await;
     let query = |what: &str, hour: usize| format!("SELECT {what} FROM m WHERE device = 'd1' AND n = {hour} LIMIT 1");
@@ -218,8 +218,8 @@ async fn time_and_random_values_are_not_cached() {
 
 #[tokio::test]
 async fn tables_that_changed_are_planned_anew() {
-    let cluster = Cluster::start(2, 1);
-    let (sql, other) = (cluster.connect().await, Sql::connect(cluster.access[1].sql_port()).await);
+    let cluster = ServerCluster::start(2, 1);
+    let (sql, other) = (cluster.connect().await, SqlClient::connect(cluster.access[1].sql_port()).await);
     sql.run("CREATE TABLE t (k text, v int)").await;
     sql.run("INSERT INTO t VALUES ('a', 1), ('b', 2)").await;
     let query = |k: &str| format!("SELECT * FROM t WHERE k = '{k}'");
@@ -261,16 +261,16 @@ async fn tables_that_changed_are_planned_anew() {
 
 #[tokio::test]
 async fn a_change_of_a_table_is_never_answered_by_an_old_plan() {
-    let cluster = Cluster::start(2, 1);
+    let cluster = ServerCluster::start(2, 1);
     let changer = cluster.connect().await;
     changer.run("CREATE TABLE g (k text, generation int)").await;
     changer.run("INSERT INTO g VALUES ('x', 0)").await;
     let (generation, over) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
     let mut readers = Vec::new();
-    for port in cluster.access.iter().map(Node::sql_port) {
+    for port in cluster.access.iter().map(ServerNode::sql_port) {
         let (generation, over) = (Arc::clone(&generation), Arc::clone(&over));
         readers.push(tokio::spawn(async move {
-            let sql = Sql::connect(port).await;
+            let sql = SqlClient::connect(port).await;
             let mut reads = 0_u64;
             while !over.load(Ordering::SeqCst) {
                 let committed = generation.load(Ordering::SeqCst);
@@ -309,7 +309,7 @@ async fn a_change_of_a_table_is_never_answered_by_an_old_plan() {
 
 #[tokio::test]
 async fn prepared_statements_use_cached_plans() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     fill(&sql).await;
     let query = "SELECT device, max(value) AS top FROM m WHERE device = $1 AND n < $2 GROUP BY device LIMIT $3";
@@ -367,7 +367,7 @@ const CHANGES: &[(&str, &[&str])] = &[
 
 #[tokio::test]
 async fn cached_dml_plans_match_fresh_plans() {
-    let nodes = [Node::start(), Node::start()];
+    let nodes = [ServerNode::start(), ServerNode::start()];
     let (kept, plain) = (nodes[0].connect().await, nodes[1].connect().await);
     plain.run("SET meridian.enable_plan_cache = off").await;
     for sql in [&kept, &plain] {
@@ -383,7 +383,7 @@ async fn cached_dml_plans_match_fresh_plans() {
     for (pattern, constants) in CHANGES {
         for constant in *constants {
             let change = pattern.replace("{0}", constant).replace("{}", constant);
-            let outcome = async |sql: &Sql| {
+            let outcome = async |sql: &SqlClient| {
                 let changed = sql.try_rows(&format!("{change} RETURNING *")).await.map_err(|error| sqlstate_of(&error));
                 let changed = changed.map(BTreeSet::from_iter);
                 (changed, sql.rows("SELECT *, (SELECT sum(n) FROM m) FROM c ORDER BY id").await)

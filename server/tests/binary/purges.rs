@@ -1,13 +1,13 @@
 //! The purge of deleted rows, with a short history: it takes no committed row, and ends no snapshot early.
 
-use crate::common::{Node, Sql, until};
+use crate::common::{ServerNode, SqlClient, until};
 
-fn start(history: &str) -> Node {
-    Node::start_with(&["--set", &format!("data.history={history}")])
+fn start(history: &str) -> ServerNode {
+    ServerNode::start_with(&["--set", &format!("data.history={history}")])
 }
 
 /// Waits until the chunks of the hypertable store this many rows, deleted ones included.
-async fn until_stored(sql: &Sql, table: &str, rows: u64) {
+async fn until_stored(sql: &SqlClient, table: &str, rows: u64) {
     sql.wait_for(&format!("SELECT approximate_row_count('{table}')"), &[&rows.to_string()]).await;
 }
 
@@ -66,7 +66,7 @@ async fn an_update_of_one_row_keeps_little_memory() {
 
 #[tokio::test]
 async fn changes_that_outgrow_their_memory_are_rejected_and_change_nothing() {
-    let node = Node::start_with(&["--set", "data.deletion_memory=64KiB"]);
+    let node = ServerNode::start_with(&["--set", "data.deletion_memory=64KiB"]);
     let sql = node.connect().await;
     sql.run("CREATE TABLE u (id int, n int); INSERT INTO u SELECT generate_series(1, 5000), 0").await;
     let (sqlstate, message) = sql.fail("UPDATE u SET n = 1").await;

@@ -1,6 +1,6 @@
 //! UPDATE and DELETE on data nodes: which statements run there, and that their rows stay there.
 
-use crate::common::{Cluster, Postgres, Proxy, Sql, Twins};
+use crate::common::{PostgresServer, ServerCluster, SessionPair, SqlClient, TcpProxy};
 
 const SCHEMA: &str = "
     CREATE TYPE mood AS ENUM ('bad', 'good');
@@ -19,8 +19,8 @@ const ROWS: &str = "
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn dml_runs_on_expected_node_and_matches_postgresql() {
-    let (cluster, postgres) = (Cluster::start(1, 2), Postgres::start());
-    let twins = Twins { ours: cluster.connect().await, theirs: postgres.connect().await };
+    let (cluster, postgres) = (ServerCluster::start(1, 2), PostgresServer::start());
+    let twins = SessionPair { ours: cluster.connect().await, theirs: postgres.connect().await };
     tokio::join!(twins.ours.run(SCHEMA), twins.theirs.run(SCHEMA));
     twins.ours.run("SELECT create_hypertable('m', 'time', 'device', 3, chunk_time_interval => 15)").await;
     twins.ours.run("ALTER TABLE m SET (timescaledb.compress, timescaledb.compress_segmentby = 'device')").await;
@@ -37,10 +37,10 @@ async fn dml_runs_on_expected_node_and_matches_postgresql() {
         }
     }
     a_deleted_key_is_locked(&twins.ours, &cluster.connect().await).await;
-    twins_that_are_not_picked_stay(&twins.ours).await;
+    unchosen_duplicates_stay(&twins.ours).await;
 }
 
-async fn a_deleted_key_is_locked(sql: &Sql, other: &Sql) {
+async fn a_deleted_key_is_locked(sql: &SqlClient, other: &SqlClient) {
     sql.run("BEGIN; DELETE FROM keyed WHERE id = 101").await;
     other.run("SET lock_timeout = 20").await;
     assert_eq!(other.fail("INSERT INTO keyed VALUES (101)").await.0, "55P03");
@@ -48,7 +48,7 @@ async fn a_deleted_key_is_locked(sql: &Sql, other: &Sql) {
     other.run("RESET lock_timeout; INSERT INTO keyed VALUES (101)").await;
 }
 
-async fn twins_that_are_not_picked_stay(sql: &Sql) {
+async fn unchosen_duplicates_stay(sql: &SqlClient) {
     for is_pushed in [true, false] {
         sql.run(&format!("SET meridian.enable_change_pushdown = {is_pushed}; DELETE FROM m")).await;
         sql.run("INSERT INTO m SELECT n % 2 * 20, 'd' FROM generate_series(1, 400) n").await;
@@ -61,7 +61,7 @@ async fn twins_that_are_not_picked_stay(sql: &Sql) {
 
 #[tokio::test]
 async fn changed_rows_do_not_leave_their_data_node() {
-    let (mut cluster, proxy) = (Cluster::start(1, 0), Proxy::start());
+    let (mut cluster, proxy) = (ServerCluster::start(1, 0), TcpProxy::start());
     cluster.add_data("dn1", &["--set", &format!("cluster.advertise={}", proxy.address())]);
     proxy.lead_to(&cluster.data[0].cluster_address());
     cluster.wait_ready();

@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use crate::common::{Cluster, Node, Sql, sqlstate_of};
+use crate::common::{ServerCluster, ServerNode, SqlClient, sqlstate_of};
 
 /// 3 devices x 4 days x 24 hours: value = device number + hour / 100.
-async fn fill(sql: &Sql) {
+async fn fill(sql: &SqlClient) {
     sql.run("CREATE TABLE m (time timestamptz NOT NULL, device text NOT NULL, value float8, note text)").await;
     sql.run("SELECT create_hypertable('m', 'time', chunk_time_interval => INTERVAL '1 day', partitioning_column => 'device', number_partitions => 4)").await;
     sql.run("CREATE TABLE devices (device text NOT NULL, place text)").await;
@@ -23,7 +23,7 @@ async fn fill(sql: &Sql) {
 
 #[tokio::test]
 async fn queries_are_right_wherever_they_run() {
-    let cluster = Cluster::start(1, 3);
+    let cluster = ServerCluster::start(1, 3);
     let sql = cluster.connect().await;
     fill(&sql).await;
     for (query, expected) in [
@@ -73,7 +73,7 @@ async fn queries_are_right_wherever_they_run() {
 
 #[tokio::test]
 async fn explain_says_what_runs_where() {
-    let cluster = Cluster::start(1, 2);
+    let cluster = ServerCluster::start(1, 2);
     let sql = cluster.connect().await;
     fill(&sql).await;
     let plan = sql.rows("EXPLAIN SELECT device, avg(value) FROM m WHERE time < '2024-01-02Z' GROUP BY device").await;
@@ -86,7 +86,7 @@ async fn explain_says_what_runs_where() {
 
 #[tokio::test]
 async fn all_forms_of_hypertable_creation_work() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     for (number, call) in [
         "create_hypertable('h0', 'time')",
@@ -113,7 +113,7 @@ async fn all_forms_of_hypertable_creation_work() {
 
 #[tokio::test]
 async fn settings_are_set_shown_and_reset() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("SET timezone = 'Europe/Berlin'").await;
     assert_eq!(sql.one("SHOW timezone").await, "Europe/Berlin");
@@ -127,7 +127,7 @@ async fn settings_are_set_shown_and_reset() {
 
 #[tokio::test]
 async fn cancel_and_timeout_stop_running_statements() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE numbers (x bigint); INSERT INTO numbers SELECT * FROM generate_series(1, 200000)").await;
     // Each far longer than the test has patience: one that waits, one that makes rows, one whose filter lets none

@@ -7,9 +7,9 @@ mod statements;
 
 use std::time::{Duration, Instant};
 
-use self::statements::{HYPERTABLES, SCHEMA, Statements, TABLES};
-use crate::common::{Cluster, Postgres, Twins};
-use crate::random_queries::choices::Choices;
+use self::statements::{ChangeGenerator, HYPERTABLES, SCHEMA, TABLES};
+use crate::common::{PostgresServer, ServerCluster, SessionPair};
+use crate::random_queries::choices::RandomChoices;
 
 const ROUNDS: u64 = 12;
 const STEPS: usize = 80;
@@ -21,12 +21,12 @@ const TIME: Duration = Duration::from_secs(50);
 async fn random_changes_leave_postgresqls_rows() {
     let number = |name| std::env::var(name).ok().map(|value| value.parse::<u64>().expect("a number"));
     let (first, rounds, started) = (number("RANDOM_SEED").unwrap_or(1), number("RANDOM_ROUNDS"), Instant::now());
-    let (mut cluster, postgres) = (Cluster::start(1, 2), Postgres::start());
+    let (mut cluster, postgres) = (ServerCluster::start(1, 2), PostgresServer::start());
     for seed in (first..first + rounds.unwrap_or(ROUNDS)).take_while(|_| rounds.is_some() || started.elapsed() < TIME) {
-        let twins = Twins { ours: cluster.connect().await, theirs: postgres.connect().await };
+        let sessions = SessionPair { ours: cluster.connect().await, theirs: postgres.connect().await };
         let mut round = Round {
-            twins,
-            statements: Statements::new(Choices::random(seed)),
+            sessions,
+            statements: ChangeGenerator::new(RandomChoices::random(seed)),
             script: vec![format!("-- RANDOM_SEED={seed}")],
         };
         round.play().await;
@@ -38,8 +38,8 @@ async fn random_changes_leave_postgresqls_rows() {
 }
 
 struct Round {
-    twins: Twins,
-    statements: Statements,
+    sessions: SessionPair,
+    statements: ChangeGenerator,
     /// The statements so far.
     script: Vec<String>,
 }
@@ -48,14 +48,14 @@ impl Round {
     async fn play(&mut self) {
         assert!(self.run(SCHEMA).await);
         self.script.push(HYPERTABLES.to_owned());
-        self.twins.ours.run(HYPERTABLES).await;
+        self.sessions.ours.run(HYPERTABLES).await;
         let (mut is_in_block, mut succeeded) = (false, 0);
         for _ in 0..STEPS {
             let statement = match (self.statements.choices.pick(20), is_in_block) {
                 (0 | 1, false) => "BEGIN; SAVEPOINT s".to_owned(),
                 (2, false) => {
                     self.script.push("-- all chunks are compressed".to_owned());
-                    self.twins.compress().await;
+                    self.sessions.compress().await;
                     continue;
                 }
                 (0..=2, true) => "COMMIT".to_owned(),
@@ -81,7 +81,7 @@ impl Round {
     /// Sends some statements through the gateway that data nodes could run.
     async fn choose_way(&mut self) {
         let set = format!("SET meridian.enable_change_pushdown = {}", self.statements.choices.chance(70));
-        self.twins.ours.run(&set).await;
+        self.sessions.ours.run(&set).await;
         self.script.push(set);
     }
 
@@ -90,13 +90,13 @@ impl Round {
         let query = format!(
             "SELECT attname FROM pg_attribute WHERE attrelid = '{table}'::regclass AND attname ~ '^v' ORDER BY attnum"
         );
-        self.statements.next(table, self.twins.theirs.rows(&query).await)
+        self.statements.next(table, self.sessions.theirs.rows(&query).await)
     }
 
     /// Returns whether the statement succeeded.
     async fn run(&mut self, statement: &str) -> bool {
         self.script.push(statement.to_owned());
-        let (ours, theirs) = self.twins.ask(statement).await;
+        let (ours, theirs) = self.sessions.ask(statement).await;
         // Several rows may violate several constraints. Which of them is met first is not defined.
         let is_violation = |sqlstate: Option<&str>| sqlstate.is_some_and(|of| of.starts_with("23") || of == "21000");
         if !(is_violation(ours.sqlstate()) && is_violation(theirs.sqlstate())) {
@@ -109,7 +109,7 @@ impl Round {
         for table in TABLES {
             // The second query is answered from metadata where no row is deleted.
             let query = format!("SELECT * FROM {table}; SELECT count(*), min(k), max(k) FROM {table}");
-            let (ours, theirs) = self.twins.ask(&query).await;
+            let (ours, theirs) = self.sessions.ask(&query).await;
             assert_eq!(ours, theirs, "{query}");
         }
     }

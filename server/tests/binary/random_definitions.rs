@@ -1,8 +1,8 @@
 //! A random expression has one value, whether it is selected or stored in the catalog first.
 //! `RANDOM_DEFINITIONS=500 RANDOM_SEED=7` runs more rounds, and others.
 
-use crate::common::{Node, Sql};
-use crate::random_queries::choices::Choices;
+use crate::common::{ServerNode, SqlClient};
+use crate::random_queries::choices::RandomChoices;
 
 const ROUNDS: u64 = 4;
 /// Expressions in a round, each a column of the same view or table.
@@ -48,9 +48,9 @@ const CONDITION_FORMS: &[&str] = &[
 #[tokio::test]
 async fn an_expression_has_one_value_wherever_it_is_stored() {
     let number = |name| std::env::var(name).ok().map(|value| value.parse::<u64>().unwrap());
-    let node = Node::start();
-    let sql = Sql::connect(node.sql_port()).await;
-    let mut choices = Choices::random(number("RANDOM_SEED").unwrap_or(1));
+    let node = ServerNode::start();
+    let sql = SqlClient::connect(node.sql_port()).await;
+    let mut choices = RandomChoices::random(number("RANDOM_SEED").unwrap_or(1));
     for _ in 0..number("RANDOM_DEFINITIONS").unwrap_or(ROUNDS) {
         let column = |place| {
             let name = format!("\"{place}{}\"", string(&mut choices).replace('"', "\"\""));
@@ -60,7 +60,7 @@ async fn an_expression_has_one_value_wherever_it_is_stored() {
     }
 }
 
-async fn check_round(sql: &Sql, columns: &[(String, String)]) {
+async fn check_round(sql: &SqlClient, columns: &[(String, String)]) {
     let list = |form: &str| {
         let items = columns.iter().map(|(name, value)| form.replace("<name>", name).replace("<value>", value));
         items.collect::<Vec<_>>().join(", ")
@@ -93,7 +93,7 @@ async fn check_round(sql: &Sql, columns: &[(String, String)]) {
     }
 }
 
-fn expression(kind: char, depth: usize, choices: &mut Choices) -> String {
+fn expression(kind: char, depth: usize, choices: &mut RandomChoices) -> String {
     let forms = match (kind, depth) {
         ('l', _) => return literal(choices),
         ('t', 0) => &["<l>::text"],
@@ -113,7 +113,7 @@ fn expression(kind: char, depth: usize, choices: &mut Choices) -> String {
     text + rest
 }
 
-fn literal(choices: &mut Choices) -> String {
+fn literal(choices: &mut RandomChoices) -> String {
     let content = string(choices);
     match choices.pick(6) {
         0 => format!("E'{}'", content.replace('\\', "\\\\").replace('\'', "\\'")),
@@ -123,6 +123,6 @@ fn literal(choices: &mut Choices) -> String {
     }
 }
 
-fn string(choices: &mut Choices) -> String {
+fn string(choices: &mut RandomChoices) -> String {
     (0..choices.pick(6)).map(|_| *choices.one_of(&PIECES)).collect()
 }

@@ -32,12 +32,12 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 
-use self::answers::Difference;
-use self::choices::{Choices, simpler};
-use self::layouts::{Both, LAYOUTS, Layout, Verdict, move_chunks};
-use self::tables::Setup;
-use self::trial::Trial;
-use crate::common::{Postgres, binary};
+use self::answers::TrialDifference;
+use self::choices::{RandomChoices, simpler};
+use self::layouts::{LAYOUTS, ServerPair, TrialLayout, TrialVerdict, move_chunks};
+use self::tables::SetupStatement;
+use self::trial::RandomTrial;
+use crate::common::{PostgresServer, binary};
 
 const TRIALS: u64 = 1000;
 const TRIALS_UNDER_POLICIES: u64 = 120;
@@ -54,7 +54,7 @@ const REDUCTIONS_PER_ERROR: usize = 3;
 const PROGRESS_TRIALS: u64 = 5000;
 
 /// A generator: a trial from its decisions, and the decisions that it took.
-type Generate = fn(Choices) -> (Trial, Vec<u32>);
+type Generate = fn(RandomChoices) -> (RandomTrial, Vec<u32>);
 
 /// The generators by name, each with its share of the trials.
 const FAMILIES: [(&str, Generate, usize); 3] =
@@ -76,7 +76,7 @@ fn from_environment(name: &str) -> Option<u64> {
 struct Counts {
     alike: usize,
     with_rows: usize,
-    refused: usize,
+    rejected: usize,
     unjudged: usize,
     different: usize,
     time: Duration,
@@ -87,7 +87,7 @@ struct Counts {
 struct Run {
     seed: u64,
     numbers: Vec<u64>,
-    layouts: &'static [Layout],
+    layouts: &'static [TrialLayout],
     /// The generators in the order in which a layout's trials use them.
     turns: Vec<(&'static str, Generate)>,
     skipped: &'static [u64],
@@ -97,7 +97,7 @@ struct Run {
     symptoms: RefCell<BTreeMap<String, Vec<u64>>>,
     /// PostgreSQL's errors for the trials that were not judged, by SQLSTATE: a count and one message.
     unjudged: RefCell<BTreeMap<String, (usize, String)>>,
-    reduced: RefCell<Vec<(u64, Difference)>>,
+    reduced: RefCell<Vec<(u64, TrialDifference)>>,
 }
 
 #[tokio::test]
@@ -118,16 +118,16 @@ async fn random_policies_leave_postgresqls_rows() {
     compare(&run, [tables::setup(), sides::setup(), policies::setup(run.seed)].into_iter().flatten().collect()).await;
 }
 
-async fn compare(run: &Run, setup: Vec<Setup>) {
+async fn compare(run: &Run, setup: Vec<SetupStatement>) {
     if from_environment("RANDOM_TABLES").is_some() {
         setup.iter().for_each(print_step);
     }
-    let (postgres, started) = (Postgres::start(), Instant::now());
-    let mut all = Both::start_all(run.layouts, &postgres, &setup).await;
+    let (postgres, started) = (PostgresServer::start(), Instant::now());
+    let mut all = ServerPair::start_all(run.layouts, &postgres, &setup).await;
     println!("{} has the tables after {:.1?}", binary().get_program().display(), started.elapsed());
     join_all(all.iter_mut().enumerate().map(|(place, both)| run.ask_layout(place, both))).await;
     run.print_summary();
-    all.iter_mut().for_each(Both::assert_no_panic);
+    all.iter_mut().for_each(ServerPair::assert_no_panic);
     let counts = run.counts.borrow();
     assert_eq!(counts.values().map(|counts| counts.different).sum::<usize>(), 0, "trials differ from PostgreSQL");
     let (alike, unjudged) = counts.values().fold((0, 0), |sum, counts| (sum.0 + counts.alike, sum.1 + counts.unjudged));
@@ -137,16 +137,18 @@ async fn compare(run: &Run, setup: Vec<Setup>) {
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn queries_that_once_differed_have_postgresqls_rows() {
-    let postgres = Postgres::start();
+    let postgres = PostgresServer::start();
     let cases = include_str!("random_queries/cases.sql").lines().filter(|line| line.ends_with(';'));
     let mut differences = Vec::new();
     let still = LAYOUTS.iter().take_while(|layout| !layout.is_moving).count();
-    for mut both in Both::start_all(&LAYOUTS[..still], &postgres, &tables::setup()).await {
+    for mut both in ServerPair::start_all(&LAYOUTS[..still], &postgres, &tables::setup()).await {
         for case in cases.clone() {
-            match both.judge(&Trial::of(case.to_owned())).await {
-                Verdict::Alike { .. } => {}
-                Verdict::Differs(difference) => differences.push(difference.to_string()),
-                Verdict::RefusedAlike | Verdict::Unjudged { .. } => panic!("PostgreSQL does not answer {case}"),
+            match both.judge(&RandomTrial::of(case.to_owned())).await {
+                TrialVerdict::Alike { .. } => {}
+                TrialVerdict::Differs(difference) => differences.push(difference.to_string()),
+                TrialVerdict::RejectedAlike | TrialVerdict::Unjudged { .. } => {
+                    panic!("PostgreSQL does not answer {case}")
+                }
             }
         }
         both.assert_no_panic();
@@ -154,12 +156,12 @@ async fn queries_that_once_differed_have_postgresqls_rows() {
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
-fn print_step(step: &Setup) {
+fn print_step(step: &SetupStatement) {
     match step {
-        Setup::All(statement) => println!("{statement};"),
-        Setup::Meridian(statement) => println!("{statement}; -- only Meridian"),
-        Setup::Compressed(statement) => println!("{statement}; -- only Meridian, compressed"),
-        Setup::Postgres(statement) => println!("{statement}; -- only PostgreSQL"),
+        SetupStatement::All(statement) => println!("{statement};"),
+        SetupStatement::Meridian(statement) => println!("{statement}; -- only Meridian"),
+        SetupStatement::Compressed(statement) => println!("{statement}; -- only Meridian, compressed"),
+        SetupStatement::Postgres(statement) => println!("{statement}; -- only PostgreSQL"),
     }
 }
 
@@ -190,13 +192,13 @@ impl Run {
     }
 
     /// The tables that the run's families read.
-    fn setup(&self) -> Vec<Setup> {
+    fn setup(&self) -> Vec<SetupStatement> {
         let reads = |is_join| self.turns.iter().any(|(family, _)| (*family == "joins") == is_join);
         [reads(false).then(tables::setup), reads(true).then(sides::setup)].into_iter().flatten().flatten().collect()
     }
 
     /// A trial's number decides its layout and its family, so that a run can be repeated.
-    async fn ask_layout(&self, place: usize, both: &mut Both) {
+    async fn ask_layout(&self, place: usize, both: &mut ServerPair) {
         let (port, is_moving, is_over) = (both.port(), both.layout.is_moving, Cell::new(false));
         let moves = async {
             if is_moving {
@@ -222,13 +224,13 @@ impl Run {
         tokio::join!(moves, trials);
     }
 
-    async fn ask(&self, number: u64, both: &mut Both) {
+    async fn ask(&self, number: u64, both: &mut ServerPair) {
         let (family, generate) = self.turns[number as usize / self.layouts.len() % self.turns.len()];
-        let (trial, made) = generate(Choices::random(self.seed << 32 | number));
+        let (trial, made) = generate(RandomChoices::random(self.seed << 32 | number));
         let started = Instant::now();
         let verdict = both.judge(&trial).await;
         self.count(family, &trial, &verdict, started.elapsed());
-        let Verdict::Differs(difference) = verdict else { return };
+        let TrialVerdict::Differs(difference) = verdict else { return };
         let alike = {
             let mut symptoms = self.symptoms.borrow_mut();
             let numbers = symptoms.entry(difference.symptom()).or_default();
@@ -246,7 +248,7 @@ impl Run {
         }
     }
 
-    fn count(&self, family: &'static str, trial: &Trial, verdict: &Verdict, time: Duration) {
+    fn count(&self, family: &'static str, trial: &RandomTrial, verdict: &TrialVerdict, time: Duration) {
         let mut all = self.counts.borrow_mut();
         let counts = all.entry(family).or_default();
         counts.time += time;
@@ -254,16 +256,16 @@ impl Run {
             counts.slowest = (time, trial.to_string());
         }
         match verdict {
-            Verdict::Alike { has_rows } => {
+            TrialVerdict::Alike { has_rows } => {
                 counts.alike += 1;
                 counts.with_rows += usize::from(*has_rows);
             }
-            Verdict::RefusedAlike => counts.refused += 1,
-            Verdict::Unjudged { state, message } => {
+            TrialVerdict::RejectedAlike => counts.rejected += 1,
+            TrialVerdict::Unjudged { state, message } => {
                 counts.unjudged += 1;
                 self.unjudged.borrow_mut().entry(state.clone()).or_insert_with(|| (0, message.clone())).0 += 1;
             }
-            Verdict::Differs(_) => counts.different += 1,
+            TrialVerdict::Differs(_) => counts.different += 1,
         }
     }
 
@@ -282,9 +284,9 @@ impl Run {
             println!("slowest, in {time:.1?}: {trial}");
         }
         for (family, counts) in self.counts.borrow().iter() {
-            let Counts { alike, with_rows, refused, unjudged, different, time, .. } = counts;
+            let Counts { alike, with_rows, rejected, unjudged, different, time, .. } = counts;
             println!(
-                "{family}: {different} differ, {alike} answered alike ({with_rows} with rows), {refused} refused by \
+                "{family}: {different} differ, {alike} answered alike ({with_rows} with rows), {rejected} refused by \
                  both, {unjudged} not judged, in {time:.0?}"
             );
         }
@@ -292,18 +294,23 @@ impl Run {
 }
 
 /// The smallest trial found that differs in the same way.
-async fn reduce(both: &mut Both, generate: Generate, mut made: Vec<u32>, mut smallest: Difference) -> Difference {
+async fn reduce(
+    both: &mut ServerPair,
+    generate: Generate,
+    mut made: Vec<u32>,
+    mut smallest: TrialDifference,
+) -> TrialDifference {
     let (deadline, symptom) = (Instant::now() + REDUCTION, smallest.symptom());
     let (mut ways, mut tried) = (simpler(&made), HashSet::new());
     // The search goes on where it had success: the ways before that place have mostly failed already.
     let (mut next, mut failures) = (0, 0);
     while failures < ways.len() && Instant::now() < deadline {
-        let (trial, fewer) = generate(Choices::again(ways[next % ways.len()].clone()));
+        let (trial, fewer) = generate(RandomChoices::again(ways[next % ways.len()].clone()));
         let text = trial.to_string();
         // Texts decide: fewer decisions can make a longer trial.
         if text.len() < smallest.trial.to_string().len()
             && tried.insert(text)
-            && let Verdict::Differs(difference) = both.judge(&trial).await
+            && let TrialVerdict::Differs(difference) = both.judge(&trial).await
             && difference.symptom() == symptom
         {
             (made, smallest, failures) = (fewer, *difference, 0);

@@ -9,7 +9,7 @@ mod statements;
 
 use self::schema::{HYPERTABLES, ROWS, TARGETS, contents, definitions, triggers};
 use self::statements::{RandomWrite, WriteGenerator, with_values};
-use crate::common::{Answer, Cluster, Node, Postgres, RawClient, Sql, Twins, answer};
+use crate::common::{PostgresServer, RawClient, ServerCluster, ServerNode, SessionPair, SqlAnswer, SqlClient, answer};
 
 const WRITES: u64 = 150;
 const CONDITIONS: u64 = 8;
@@ -21,7 +21,7 @@ const SEARCH_PATH: &str = "SET search_path = a";
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn one_node_has_postgresqls_tables() {
-    let node = Node::start();
+    let node = ServerNode::start();
     compare_with_postgres(node.sql_port(), 1).await;
     node.assert_no_panic();
 }
@@ -29,7 +29,7 @@ async fn one_node_has_postgresqls_tables() {
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn three_nodes_have_postgresqls_tables() {
-    let mut cluster = Cluster::start(1, 3);
+    let mut cluster = ServerCluster::start(1, 3);
     compare_with_postgres(cluster.access[0].sql_port(), 2).await;
     cluster.assert_no_panic();
 }
@@ -37,7 +37,7 @@ async fn three_nodes_have_postgresqls_tables() {
 /// `RANDOM_CONDITIONS` sets their number.
 #[tokio::test]
 async fn writes_change_exactly_the_rows_that_select_finds() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     let mut generator = WriteGenerator::new(setting("RANDOM_SEED").unwrap_or(1));
     for statement in [&definitions(&mut generator.choices, false), HYPERTABLES, ROWS, SEARCH_PATH] {
@@ -69,7 +69,7 @@ async fn writes_change_exactly_the_rows_that_select_finds() {
         for (write, marked_count) in &writes[..if target.name == target.table { 4 } else { 2 }] {
             assert_eq!(
                 answer(&sql, &format!("BEGIN; {write}")).await,
-                Answer::Done(found.len() as u64, Vec::new()),
+                SqlAnswer::Done(found.len() as u64, Vec::new()),
                 "{write}"
             );
             let (marked, left): (Vec<_>, Vec<_>) =
@@ -86,14 +86,18 @@ fn setting(name: &str) -> Option<u64> {
 }
 
 async fn compare_with_postgres(port: u16, default_seed: u64) {
-    let postgres = Postgres::start();
+    let postgres = PostgresServer::start();
     let first = setting("RANDOM_SEED").unwrap_or(default_seed);
     let round_count = setting("RANDOM_WRITES").unwrap_or(WRITES).div_ceil((TEXTS_PER_ROUND * RUNS_PER_TEXT) as u64);
     let mut failed = Vec::new();
     for seed in first..first + round_count {
-        let twins = Twins { ours: Sql::connect(port).await, theirs: postgres.connect().await };
-        let mut round =
-            Round { twins, driver: RawClient::connect(port), generator: WriteGenerator::new(seed), script: Vec::new() };
+        let sessions = SessionPair { ours: SqlClient::connect(port).await, theirs: postgres.connect().await };
+        let mut round = Round {
+            sessions,
+            driver: RawClient::connect(port),
+            generator: WriteGenerator::new(seed),
+            script: Vec::new(),
+        };
         if let Err(difference) = round.play().await {
             println!("-- RANDOM_SEED={seed}\n{};\n{difference}", round.script.join(";\n"));
             failed.push(seed);
@@ -104,7 +108,7 @@ async fn compare_with_postgres(port: u16, default_seed: u64) {
 }
 
 struct Round {
-    twins: Twins,
+    sessions: SessionPair,
     /// A second connection to Meridian, for batches.
     driver: RawClient,
     generator: WriteGenerator,
@@ -128,22 +132,22 @@ impl Round {
                 self.only_ours(&set).await;
             }
             if number == TEXTS_PER_ROUND / 2 {
-                self.twins.compress().await;
+                self.sessions.compress().await;
             }
             let write = self.generator.statement();
             let runs = [(); RUNS_PER_TEXT].map(|()| self.generator.parameters());
             let way = *self.generator.choices.one_of(&[
-                Way::Autocommit,
-                Way::Autocommit,
-                Way::Transaction,
-                Way::Batch,
-                Way::Routine,
+                SubmitMode::Autocommit,
+                SubmitMode::Autocommit,
+                SubmitMode::Transaction,
+                SubmitMode::Batch,
+                SubmitMode::Routine,
             ]);
-            let together = if way == Way::Autocommit || write.needs_own_transaction { 1 } else { RUNS_PER_TEXT };
+            let together = if way == SubmitMode::Autocommit || write.needs_own_transaction { 1 } else { RUNS_PER_TEXT };
             for runs in runs.chunks(together) {
                 success_count += usize::from(self.run(&write, runs, way).await?) * together;
             }
-            let (ours, theirs) = self.twins.ask(&contents()).await;
+            let (ours, theirs) = self.sessions.ask(&contents()).await;
             check_equal(&ours, &theirs)?;
         }
         assert!(success_count > TEXTS_PER_ROUND * RUNS_PER_TEXT / 3, "the statements hardly test anything");
@@ -151,29 +155,29 @@ impl Round {
     }
 
     /// Runs a statement once for each set of values, in one transaction. Returns whether that has committed.
-    async fn run(&mut self, write: &RandomWrite, runs: &[[usize; 3]], way: Way) -> Result<bool, String> {
+    async fn run(&mut self, write: &RandomWrite, runs: &[[usize; 3]], way: SubmitMode) -> Result<bool, String> {
         let plain = runs.iter().map(|values| with_values(&write.text, values)).collect::<Vec<_>>().join("; ");
-        let text = if way == Way::Routine { within_routine(write, runs) } else { plain };
+        let text = if way == SubmitMode::Routine { within_routine(write, runs) } else { plain };
         self.script.push(format!("/* {way:?} */ {text}"));
-        let (ours, theirs) = if way == Way::Batch {
-            let theirs = answer(&self.twins.theirs, &text).await;
+        let (ours, theirs) = if way == SubmitMode::Batch {
+            let theirs = answer(&self.sessions.theirs, &text).await;
             match (self.driver.batch(&write.text, runs), theirs) {
-                (Ok(count), Answer::Done(theirs, _)) => {
-                    (Answer::Done(count, Vec::new()), Answer::Done(theirs, Vec::new()))
+                (Ok(count), SqlAnswer::Done(theirs, _)) => {
+                    (SqlAnswer::Done(count, Vec::new()), SqlAnswer::Done(theirs, Vec::new()))
                 }
-                (Ok(count), theirs) => (Answer::Done(count, Vec::new()), theirs),
-                (Err(sqlstate), theirs) => (Answer::Failed(sqlstate, None), theirs),
+                (Ok(count), theirs) => (SqlAnswer::Done(count, Vec::new()), theirs),
+                (Err(sqlstate), theirs) => (SqlAnswer::Failed(sqlstate, None), theirs),
             }
-        } else if way == Way::Transaction {
-            let answers = self.twins.ask(&format!("BEGIN; {text}")).await;
+        } else if way == SubmitMode::Transaction {
+            let answers = self.sessions.ask(&format!("BEGIN; {text}")).await;
             self.prepare("COMMIT").await;
             answers
         } else {
-            self.twins.ask(&text).await
+            self.sessions.ask(&text).await
         };
         // Several rows may violate several constraints. Which of them is met first is not defined.
         let is_violation =
-            |answer: &Answer| answer.sqlstate().is_some_and(|code| code.starts_with("23") || code == "44000");
+            |answer: &SqlAnswer| answer.sqlstate().is_some_and(|code| code.starts_with("23") || code == "44000");
         if is_violation(&ours) && is_violation(&theirs) {
             return Ok(false);
         }
@@ -182,17 +186,17 @@ impl Round {
 
     async fn prepare(&mut self, statements: &str) {
         self.only_ours(statements).await;
-        self.twins.theirs.run(statements).await;
+        self.sessions.theirs.run(statements).await;
     }
 
     async fn only_ours(&mut self, statements: &str) {
         self.script.push(statements.to_owned());
-        self.twins.ours.run(statements).await;
+        self.sessions.ours.run(statements).await;
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Way {
+enum SubmitMode {
     Autocommit,
     Transaction,
     Batch,
@@ -213,14 +217,14 @@ fn within_routine(write: &RandomWrite, runs: &[[usize; 3]]) -> String {
 }
 
 /// The order of rows does not count, also after an ORDER BY within the statement.
-fn check_equal(ours: &Answer, theirs: &Answer) -> Result<(), String> {
+fn check_equal(ours: &SqlAnswer, theirs: &SqlAnswer) -> Result<(), String> {
     let [ours, theirs] = [ours, theirs].map(|answer| match answer {
-        Answer::Done(count, rows) => {
+        SqlAnswer::Done(count, rows) => {
             let mut rows = rows.clone();
             rows.sort();
             format!("{count} {rows:?}")
         }
-        Answer::Failed(sqlstate, _) => format!("error {sqlstate}"),
+        SqlAnswer::Failed(sqlstate, _) => format!("error {sqlstate}"),
     });
     if ours == theirs { Ok(()) } else { Err(format!("-- Meridian:   {ours}\n-- PostgreSQL: {theirs}")) }
 }

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::common::{Certs, Cluster, Node, Sql, assert_generated, meridian, read_document, until};
+use crate::common::{
+    ServerCluster, ServerNode, SqlClient, TestCerts, assert_generated, meridian, read_document, until,
+};
 
 const REGISTRY: &str = "planner/binder/src/registry";
 
@@ -46,7 +48,7 @@ fn the_page_of_functions_is_current() {
 
 #[tokio::test]
 async fn the_page_of_settings_is_current() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let text = configuration_keys() + &session_settings(&node.connect().await).await;
     assert_generated("docs/reference/settings.md", "reference", &text);
 }
@@ -54,10 +56,11 @@ async fn the_page_of_settings_is_current() {
 #[tokio::test]
 async fn the_page_of_metrics_is_current() {
     let backups = tempfile::tempdir().unwrap();
-    let cluster = Cluster::start_with(1, 1, &["--set", &format!("backup.url=file://{}", backups.path().display())]);
+    let cluster =
+        ServerCluster::start_with(1, 1, &["--set", &format!("backup.url=file://{}", backups.path().display())]);
     // Some metrics appear only with a job, a backup or a certificate.
     cluster.connect().await.run("SELECT add_backup_policy(every => '1 hour')").await;
-    let (_certs, certified) = Certs::with_node(&[]);
+    let (_certs, certified) = TestCerts::with_node(&[]);
     let scrape = || [&cluster.access[0], &cluster.data[0], &certified].map(metrics_of);
     let source = read_document("server/src/admin/metrics.rs");
     let is_name = |text: &&str| text.starts_with("meridian_") || text.starts_with("process_");
@@ -130,7 +133,7 @@ fn configuration_keys() -> String {
     text
 }
 
-async fn session_settings(sql: &Sql) -> String {
+async fn session_settings(sql: &SqlClient) -> String {
     const OWN: &str = "
         SELECT name, boot_val, coalesce(unit, ''), coalesce(array_to_string(enumvals, ', '), ''), context, short_desc
         FROM pg_settings WHERE extra_desc IS NULL AND context <> 'internal' ORDER BY lower(name)";
@@ -157,7 +160,7 @@ async fn session_settings(sql: &Sql) -> String {
 }
 
 /// The type, the labels and the help of each metric of a node, by its name.
-fn metrics_of(node: &Node) -> BTreeMap<String, [String; 3]> {
+fn metrics_of(node: &ServerNode) -> BTreeMap<String, [String; 3]> {
     let (_, page) = node.get("/metrics").expect("the metrics");
     let metric = |family: &str| {
         let mut lines = family.lines();

@@ -4,11 +4,11 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use crate::common::Node;
+use crate::common::ServerNode;
 
 #[tokio::test]
 async fn mistakes_have_the_sqlstate_that_postgresql_gives() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (id int NOT NULL, name varchar(3))").await;
     for (statement, sqlstate) in [
@@ -47,7 +47,7 @@ async fn mistakes_have_the_sqlstate_that_postgresql_gives() {
 
 #[tokio::test]
 async fn garbage_on_sql_port_is_harmless() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (v int)").await;
     let mut random = 0x2545_f491_4f6c_dd1d_u64;
@@ -95,7 +95,7 @@ async fn garbage_on_sql_port_is_harmless() {
 
 #[test]
 fn garbage_on_other_ports_is_harmless() {
-    let mut node = Node::start();
+    let mut node = ServerNode::start();
     for address in [node.cluster_address(), node.admin_address()] {
         for bytes in [&b""[..], &[0xff; 4096], &[0; 4096], b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\xff\xff\xff\xff\xff"] {
             let mut stream = TcpStream::connect(&address).unwrap();

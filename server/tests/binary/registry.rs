@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use crate::common::{Judge, Node, Postgres, Sql, run_script, sqlstate_of};
+use crate::common::{AnswerOracle, PostgresServer, ServerNode, SqlClient, run_script, sqlstate_of};
 
 /// Values of each type. The first is an ordinary one.
 const EDGES: [(&str, &[&str]); 20] = [
@@ -47,8 +47,8 @@ type Answer = Result<Vec<String>, String>;
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn functions_and_operators_answer_edge_values_as_postgresql_does() {
-    let (node, postgres) = (Node::start(), Postgres::start());
-    let (ours, theirs) = (Sql::connect(node.sql_port()).await, postgres.connect().await);
+    let (node, postgres) = (ServerNode::start(), PostgresServer::start());
+    let (ours, theirs) = (SqlClient::connect(node.sql_port()).await, postgres.connect().await);
     for sql in [&ours, &theirs] {
         // The last digits of a float depend on the system's library.
         sql.run("SET timezone = 'Europe/Berlin'; SET extra_float_digits = -1").await;
@@ -75,25 +75,25 @@ async fn functions_and_operators_answer_edge_values_as_postgresql_does() {
 
 #[tokio::test]
 async fn each_extension_keeps_its_answer() {
-    let (node, script) = (Node::start(), include_str!("registry/extensions.sql"));
+    let (node, script) = (ServerNode::start(), include_str!("registry/extensions.sql"));
     let is_called = |name: &String| script.contains(&format!(" {name}(")) || script.contains(&format!(" {name} "));
     let uncalled: Vec<_> = names_in(&["extensions"]).into_iter().filter(|name| !is_called(name)).collect();
     assert!(uncalled.is_empty(), "registry/extensions.sql lacks {uncalled:?}");
-    let wrong = run_script(Judge::Nobody(&Sql::connect(node.sql_port()).await), script).await;
+    let wrong = run_script(AnswerOracle::Nobody(&SqlClient::connect(node.sql_port()).await), script).await;
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
 fn names_in(tables: &[&str]) -> BTreeSet<String> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../planner/binder/src/registry");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../planner/binder/src/registry");
     let text: String =
-        tables.iter().map(|of| std::fs::read_to_string(folder.join(format!("{of}.txt"))).unwrap()).collect();
+        tables.iter().map(|of| std::fs::read_to_string(directory.join(format!("{of}.txt"))).unwrap()).collect();
     let heads = text.lines().filter(|line| !line.starts_with(' ') && !line.starts_with("# "));
     heads.filter_map(|head| head.split_once(": ")).flat_map(|(names, _)| names.split(' ')).map(str::to_owned).collect()
 }
 
 /// The first call of a signature that is answered otherwise. The calls that PostgreSQL answers are the rows of one
 /// query. Of those that it rejects, one for each SQLSTATE is tried.
-async fn difference(ours: &Sql, theirs: &Sql, name: &str, types: &[(&str, &[&str])]) -> Option<String> {
+async fn difference(ours: &SqlClient, theirs: &SqlClient, name: &str, types: &[(&str, &[&str])]) -> Option<String> {
     let (mut answered, mut refused) = (Vec::new(), BTreeMap::new());
     for row in rows_of(types) {
         match ask(theirs, &query(name, types.len(), std::slice::from_ref(&row))).await {
@@ -139,7 +139,7 @@ fn query(name: &str, count: usize, rows: &[String]) -> String {
     format!("SELECT *, pg_typeof(result) FROM (SELECT *, {call} AS result FROM (VALUES {}) v) r", rows.join(", "))
 }
 
-async fn ask(sql: &Sql, query: &str) -> Answer {
+async fn ask(sql: &SqlClient, query: &str) -> Answer {
     let mut rows = sql.try_rows(query).await.map_err(|error| sqlstate_of(&error))?;
     rows.sort();
     Ok(rows)

@@ -7,33 +7,34 @@ use std::process::Command;
 use tempfile::TempDir;
 
 use crate::buckets::write;
-use crate::common::{Node, NodeSpec, Sql, meridian, run};
+use crate::common::{NodeSpec, ServerNode, SqlClient, meridian, run};
 
 fn releases() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released")
 }
 
 fn unpack(archive: &Path) -> TempDir {
-    let folder = tempfile::tempdir().unwrap();
-    tar::Archive::new(zstd::Decoder::new(File::open(archive).unwrap()).unwrap()).unpack(folder.path()).unwrap();
-    folder
+    let directory = tempfile::tempdir().unwrap();
+    tar::Archive::new(zstd::Decoder::new(File::open(archive).unwrap()).unwrap()).unpack(directory.path()).unwrap();
+    directory
 }
 
 /// A node that runs on a copy of the archive's directory `data`, with its tier and its backups if it has any.
-fn open(archive: &Path) -> (TempDir, Node) {
-    let folder = unpack(archive);
-    let (name, data) = (String::new(), folder.path().join("data"));
+fn open(archive: &Path) -> (TempDir, ServerNode) {
+    let directory = unpack(archive);
+    let (name, data) = (String::new(), directory.path().join("data"));
     let mut flags = vec!["--shards".to_owned(), "2".to_owned()];
-    for (key, store) in [("tier.url", folder.path().join("tier")), ("backup.url", folder.path().join("backups"))] {
+    for (key, store) in [("tier.url", directory.path().join("tier")), ("backup.url", directory.path().join("backups"))]
+    {
         flags.extend(store.exists().then(|| format!("--set={key}=file://{}", store.display())));
     }
-    let mut node = Node::new(NodeSpec { role: "all", name, folder: data, join: Vec::new(), flags });
+    let mut node = ServerNode::new(NodeSpec { role: "all", name, directory: data, join: Vec::new(), flags });
     node.run();
     node.wait_ready();
-    (folder, node)
+    (directory, node)
 }
 
-fn read(node: &Node, script: &Path) -> String {
+fn read(node: &ServerNode, script: &Path) -> String {
     let mut psql = Command::new("psql");
     psql.args(["-Xq", "-h", "127.0.0.1", "-U", "meridian", "-p", &node.sql_port().to_string(), "-f"]).arg(script);
     psql.env("HTTP", format!("http://{}", node.grpc_address()));
@@ -41,7 +42,7 @@ fn read(node: &Node, script: &Path) -> String {
     output.stdout + &output.stderr
 }
 
-fn finalize(node: &Node) {
+fn finalize(node: &ServerNode) {
     let output = meridian(&["cluster", "upgrade", "--finalize", "--cluster", &node.cluster_address()]);
     assert_eq!(output.stdout, "the cluster has version 2 now\n", "{output:?}");
 }
@@ -82,7 +83,7 @@ fn release_3af33f2a_answers_as_it_did_also_after_a_write_and_a_crash() {
 async fn the_tier_the_backup_and_the_points_of_3af33f2a_serve_in_both_cluster_versions() {
     let (_folder, mut node) = open(&releases().join("3af33f2a/data.tar.zst"));
     for version in [1, 2] {
-        let sql = Sql::connect_to(node.sql_port(), "grid").await;
+        let sql = SqlClient::connect_to(node.sql_port(), "grid").await;
         sql.run("CALL restore_table('power', new_name => 'restored', backup => 'released')").await;
         assert_eq!(sql.one("SELECT count(*), sum(watts) FROM restored").await, "3510|77400");
         let kept = sql.rows("SELECT * FROM restored WHERE meter < 6 ORDER BY time").await;
@@ -105,8 +106,8 @@ async fn the_tier_the_backup_and_the_points_of_3af33f2a_serve_in_both_cluster_ve
 #[test]
 #[ignore = "second suite: needs psql"]
 fn an_empty_segmentby_gives_a_notice_until_the_upgrade_is_finalized() {
-    let (folder, node) = open(&releases().join("3af33f2a/routines.tar.zst"));
-    let script = folder.path().join("segmentby.sql");
+    let (directory, node) = open(&releases().join("3af33f2a/routines.tar.zst"));
+    let script = directory.path().join("segmentby.sql");
     let create = "CREATE TABLE by_time (time timestamptz NOT NULL) WITH (tsdb.hypertable, tsdb.segmentby = '')";
     std::fs::write(&script, format!("{create}; DROP TABLE by_time;")).unwrap();
     assert!(read(&node, &script).contains("an empty segmentby is not stored"));
@@ -153,11 +154,11 @@ async fn routines_and_triggers_keep_their_grammar_until_they_are_replaced() {
 /// `orphans.md` beside the archive has the statements and crashes that left its tables unreadable.
 #[tokio::test]
 async fn tables_that_a_drop_left_unreadable_are_repaired() {
-    let folder = unpack(&releases().join("1e91638/orphans.tar.zst"));
+    let directory = unpack(&releases().join("1e91638/orphans.tar.zst"));
     let start = |role, name: &str, join: &[String]| {
         let flags = ["--shards", "1", "--set", "data.wal_file=4MiB"].map(str::to_owned).to_vec();
-        let (name, folder) = (name.to_owned(), folder.path().join(name));
-        let mut node = Node::new(NodeSpec { role, name, folder, join: join.to_vec(), flags });
+        let (name, directory) = (name.to_owned(), directory.path().join(name));
+        let mut node = ServerNode::new(NodeSpec { role, name, directory, join: join.to_vec(), flags });
         node.run();
         node
     };
@@ -169,7 +170,7 @@ async fn tables_that_a_drop_left_unreadable_are_repaired() {
     assert_eq!(participant.stop(), Some(0));
     participant.run();
     let mut holder = start("data", "dn1", &join);
-    [&mut access, &mut participant, &mut holder].into_iter().for_each(Node::wait_ready);
+    [&mut access, &mut participant, &mut holder].into_iter().for_each(ServerNode::wait_ready);
 
     let sql = access.connect().await;
     sql.wait_for("SELECT v FROM committed ORDER BY v", &["1", "2"]).await;

@@ -5,27 +5,29 @@ use std::path::{Path, PathBuf};
 use futures::future::join_all;
 use nix::sys::signal::Signal;
 
-use crate::common::{Cluster, Loader, Node, NodeSpec, Port, Proxy, Sql, check_rows, snapshot, until};
+use crate::common::{
+    BackgroundLoad, NodeSpec, ReservedPort, ServerCluster, ServerNode, SqlClient, TcpProxy, check_rows, snapshot, until,
+};
 use crate::damage::{files, flip_bit};
 
 const FLAGS: [&str; 2] = ["--set=data.wal_file=1MiB", "--set=data.page_cache=0"];
 
 /// Waits until every chunk has two live replicas and none is moving.
-pub async fn until_whole(sql: &Sql) {
+pub async fn until_whole(sql: &SqlClient) {
     let unsettled = "SELECT count(*) FROM meridian_information.placement WHERE live_copies <> 2 \
                      UNION ALL SELECT count(*) FROM meridian_information.moves";
     sql.wait_for(unsettled, &["0", "0"]).await;
 }
 
 /// Position of the data node that leads a table's only chunk.
-pub async fn primary_of(cluster: &Cluster, sql: &Sql, table: &str) -> usize {
+pub async fn primary_of(cluster: &ServerCluster, sql: &SqlClient, table: &str) -> usize {
     let name =
         sql.one(&format!("SELECT primary_node FROM meridian_information.placement WHERE table_name = '{table}'")).await;
     cluster.data.iter().position(|node| node.name() == name).unwrap()
 }
 
 /// Gives one chunk of a primary another replica, so that a failover spreads the chunks of one scan over two nodes.
-async fn move_one_backup(sql: &Sql, table: &str, primary: &str) {
+async fn move_one_replica(sql: &SqlClient, table: &str, primary: &str) {
     let led = format!("table_name = '{table}' AND primary_node = '{primary}'");
     for row in
         sql.rows(&format!("SELECT chunk_name, in_sync FROM meridian_information.placement WHERE {led} LIMIT 1")).await
@@ -40,7 +42,7 @@ async fn move_one_backup(sql: &Sql, table: &str, primary: &str) {
 }
 
 /// Writes ten rows as intents to the chunks of `still`.
-async fn insert_everywhere(sql: &Sql) {
+async fn insert_everywhere(sql: &SqlClient) {
     for device in 0..10 {
         sql.run(&format!("INSERT INTO still VALUES ('1970-01-01 01:00Z', {device}, 0)")).await;
     }
@@ -50,9 +52,9 @@ async fn insert_everywhere(sql: &Sql) {
 
 #[tokio::test]
 async fn writes_and_reads_go_on_when_a_node_is_killed_or_hangs() {
-    let mut cluster = Cluster::start_with(1, 3, &FLAGS);
+    let mut cluster = ServerCluster::start_with(1, 3, &FLAGS);
     let (sql, locker) = (cluster.connect().await, cluster.connect().await);
-    let loader = Loader::start(&[cluster.access[0].sql_port()], 2).await;
+    let loader = BackgroundLoad::start(&[cluster.access[0].sql_port()], 2).await;
     loader.wait_acknowledged(10).await;
     sql.run("SELECT set_replication_factor('load', 2)").await;
     sql.run("CREATE TABLE keyed (id int PRIMARY KEY, v int); INSERT INTO keyed VALUES (1, 0)").await;
@@ -73,7 +75,7 @@ async fn writes_and_reads_go_on_when_a_node_is_killed_or_hangs() {
     let answers = read().await;
 
     let killed = primary_of(&cluster, &sql, "keyed").await;
-    move_one_backup(&sql, "still", cluster.data[killed].name()).await;
+    move_one_replica(&sql, "still", cluster.data[killed].name()).await;
     locker.run("BEGIN; SELECT * FROM keyed FOR UPDATE").await;
     let inserters = [cluster.connect().await, cluster.connect().await];
     for inserter in &inserters {
@@ -110,7 +112,7 @@ async fn writes_and_reads_go_on_when_a_node_is_killed_or_hangs() {
     sql.run("DROP TABLE load, still, keyed").await;
     cluster.data[killed].restart();
     for node in &cluster.data {
-        let chunks = node.folder().join("data/shard-0/chunks");
+        let chunks = node.directory().join("data/shard-0/chunks");
         until("dropped chunks are deleted", || std::fs::read_dir(&chunks).unwrap().next().is_none()).await;
     }
     cluster.assert_no_panic();
@@ -118,7 +120,7 @@ async fn writes_and_reads_go_on_when_a_node_is_killed_or_hangs() {
 
 #[tokio::test]
 async fn corrupt_and_stale_replicas_are_replaced() {
-    let mut cluster = Cluster::start_with(1, 2, &FLAGS);
+    let mut cluster = ServerCluster::start_with(1, 2, &FLAGS);
     let sql = cluster.connect().await;
     sql.run("CREATE TABLE t (time timestamptz NOT NULL, v int); SELECT create_hypertable('t', 'time')").await;
     sql.run("INSERT INTO t SELECT to_timestamp(g), g FROM generate_series(1, 1000) g").await;
@@ -126,20 +128,20 @@ async fn corrupt_and_stale_replicas_are_replaced() {
     sql.run("SELECT set_replication_factor('t', 2)").await;
     until_whole(&sql).await;
     let read = "SELECT count(*) FROM t WHERE extract(epoch FROM time) = v";
-    let rot = |folder: &Path| flip_bit(&files(folder, ".seg")[0], 4100);
+    let rot = |directory: &Path| flip_bit(&files(directory, ".seg")[0], 4100);
     let replaced = "a damaged replica is replaced";
 
     let first = primary_of(&cluster, &sql, "t").await;
-    cluster.data.iter().for_each(|node| rot(node.folder()));
+    cluster.data.iter().for_each(|node| rot(node.directory()));
     assert_eq!(sql.fail(read).await.0, "XX001", "no replica is given up for another damaged one");
     // The same bit flips back.
-    rot(cluster.data[1 - first].folder());
+    rot(cluster.data[1 - first].directory());
     assert_eq!(sql.one(read).await, "1000");
     assert!(cluster.data[first].log().contains(replaced));
     until_whole(&sql).await;
 
     let other = &mut cluster.data[1 - first];
-    rot(other.folder());
+    rot(other.directory());
     other.spec_mut().flags.push("--set=data.scrub_pause=1s".to_owned());
     other.restart();
     until("the scrub finds the damage", || other.log().contains(replaced)).await;
@@ -147,12 +149,12 @@ async fn corrupt_and_stale_replicas_are_replaced() {
 
     // A copy of a running node's directory has the newest incarnation, so only the other replica can tell its age.
     let primary = primary_of(&cluster, &sql, "t").await;
-    let old = snapshot(cluster.data[primary].folder());
+    let old = snapshot(cluster.data[primary].directory());
     for v in 1001..=1005 {
         sql.run(&format!("INSERT INTO t VALUES (to_timestamp({v}), {v})")).await;
     }
     cluster.data[primary].kill();
-    put_back(cluster.data[primary].folder(), old);
+    put_back(cluster.data[primary].directory(), old);
     cluster.data[primary].restart();
     assert_eq!(sql.one(read).await, "1005");
     until_whole(&sql).await;
@@ -162,15 +164,15 @@ async fn corrupt_and_stale_replicas_are_replaced() {
 }
 
 /// An access node and two data nodes, with the proxy before each of them.
-fn start_behind_proxies(folder: &Path) -> (Cluster, Proxy, [Proxy; 2]) {
-    let advertise = |proxy: &Proxy| format!("--set=cluster.advertise={}", proxy.address());
-    let (meta, proxies) = (Proxy::start(), [Proxy::start(), Proxy::start()]);
-    let mut cluster = Cluster::start_with(1, 0, &[&advertise(&meta)]);
+fn start_behind_proxies(directory: &Path) -> (ServerCluster, TcpProxy, [TcpProxy; 2]) {
+    let advertise = |proxy: &TcpProxy| format!("--set=cluster.advertise={}", proxy.address());
+    let (meta, proxies) = (TcpProxy::start(), [TcpProxy::start(), TcpProxy::start()]);
+    let mut cluster = ServerCluster::start_with(1, 0, &[&advertise(&meta)]);
     meta.lead_to(&cluster.access[0].cluster_address());
     for (name, proxy) in ["dn1", "dn2"].into_iter().zip(&proxies) {
-        let (folder, join) = (folder.join(name), vec![meta.address()]);
+        let (directory, join) = (directory.join(name), vec![meta.address()]);
         let flags = vec![advertise(proxy), "--shards=1".to_owned(), FLAGS[0].to_owned()];
-        let mut node = Node::new(NodeSpec { role: "data", name: name.to_owned(), folder, join, flags });
+        let mut node = ServerNode::new(NodeSpec { role: "data", name: name.to_owned(), directory, join, flags });
         proxy.lead_to(&node.cluster_address());
         node.run();
         cluster.data.push(node);
@@ -181,8 +183,8 @@ fn start_behind_proxies(folder: &Path) -> (Cluster, Proxy, [Proxy; 2]) {
 
 #[tokio::test]
 async fn a_primary_that_is_replaced_before_it_opens_a_new_chunk_gets_a_copy() {
-    let folder = tempfile::tempdir().unwrap();
-    let (cluster, meta, _proxies) = start_behind_proxies(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let (cluster, meta, _proxies) = start_behind_proxies(directory.path());
     let sql = cluster.connect().await;
     create_on(&sql, "t", &["dn1", "dn2"]).await;
     // The node hears of the new chunk, but gets the timestamp for its promotion only after the failover.
@@ -195,8 +197,8 @@ async fn a_primary_that_is_replaced_before_it_opens_a_new_chunk_gets_a_copy() {
 
 #[tokio::test]
 async fn primary_that_receives_nothing_fails_over() {
-    let folder = tempfile::tempdir().unwrap();
-    let (cluster, meta, proxies) = start_behind_proxies(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let (cluster, meta, proxies) = start_behind_proxies(directory.path());
     let sql = cluster.connect().await;
     create_on(&sql, "t", &["dn1", "dn2"]).await;
 
@@ -210,11 +212,11 @@ async fn primary_that_receives_nothing_fails_over() {
 
 #[tokio::test]
 async fn primary_that_accepts_no_connections_fails_over() {
-    let mut cluster = Cluster::start_with(1, 2, &FLAGS);
+    let mut cluster = ServerCluster::start_with(1, 2, &FLAGS);
     let sql = cluster.connect().await;
     create_on(&sql, "t", &["dn1", "dn2"]).await;
 
-    let (primary, closed) = (primary_of(&cluster, &sql, "t").await, Port::take());
+    let (primary, closed) = (primary_of(&cluster, &sql, "t").await, ReservedPort::take());
     cluster.data[primary].spec_mut().flags.push(format!("--set=cluster.advertise={}", closed.address()));
     cluster.data[primary].restart();
     sql.run("INSERT INTO t VALUES ('2000-01-01', 2)").await;
@@ -229,7 +231,7 @@ async fn primary_that_accepts_no_connections_fails_over() {
 
 #[tokio::test]
 async fn a_data_node_follows_access_nodes_that_joined_after_it() {
-    let mut cluster = Cluster::start(1, 1);
+    let mut cluster = ServerCluster::start(1, 1);
     cluster.add_access("an2", &[]);
     cluster.add_access("an3", &[]);
     cluster.wait_ready();
@@ -242,10 +244,10 @@ async fn a_data_node_follows_access_nodes_that_joined_after_it() {
 
 #[tokio::test]
 async fn a_leader_that_stood_still_counts_only_dead_nodes_as_dead() {
-    let mut cluster = Cluster::start_with(1, 2, &FLAGS);
+    let mut cluster = ServerCluster::start_with(1, 2, &FLAGS);
     let sql = cluster.connect().await;
     create_on(&sql, "t", &["dn1", "dn2"]).await;
-    let deaths = |cluster: &Cluster| cluster.access[0].log().matches("state=\"dead\"").count();
+    let deaths = |cluster: &ServerCluster| cluster.access[0].log().matches("state=\"dead\"").count();
     let before = deaths(&cluster);
 
     cluster.access[0].signal(Signal::SIGSTOP);
@@ -259,7 +261,7 @@ async fn a_leader_that_stood_still_counts_only_dead_nodes_as_dead() {
 
 #[tokio::test]
 async fn replicated_table_survives_loss_of_unreplicated_record_chunk() {
-    let mut cluster = Cluster::start_with(1, 4, &FLAGS);
+    let mut cluster = ServerCluster::start_with(1, 4, &FLAGS);
     let (committed, failed, reader) = (cluster.connect().await, cluster.connect().await, cluster.connect().await);
     create_on(&reader, "t", &["dn1", "dn2"]).await;
     for (sql, node, v) in [(&committed, "dn3", 2), (&failed, "dn4", 3)] {
@@ -283,15 +285,15 @@ async fn replicated_table_survives_loss_of_unreplicated_record_chunk() {
 }
 
 /// Creates a hypertable with one row, whose chunk has a replica on each of the nodes.
-async fn create_on(sql: &Sql, table: &str, nodes: &[&str]) {
+async fn create_on(sql: &SqlClient, table: &str, nodes: &[&str]) {
     let placement = format!("replication_factor => {}, data_nodes => '{{{}}}'", nodes.len(), nodes.join(","));
     sql.run(&format!("CREATE TABLE {table} (time timestamptz NOT NULL, v int)")).await;
     sql.run(&format!("SELECT create_distributed_hypertable('{table}', 'time', {placement})")).await;
     sql.run(&format!("INSERT INTO {table} VALUES ('2000-01-01', 1)")).await;
 }
 
-fn put_back(folder: &Path, files: Vec<(PathBuf, Vec<u8>)>) {
-    std::fs::remove_dir_all(folder).unwrap();
+fn put_back(directory: &Path, files: Vec<(PathBuf, Vec<u8>)>) {
+    std::fs::remove_dir_all(directory).unwrap();
     for (path, bytes) in files {
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(path, bytes).unwrap();

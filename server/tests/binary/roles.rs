@@ -4,7 +4,7 @@ use std::process::Command;
 
 use tokio_postgres::Config;
 
-use crate::common::{Node, Output, Postgres, Sql, assert_refused, run, sqlstate_of};
+use crate::common::{PostgresServer, ProgramOutput, ServerNode, SqlClient, assert_rejected, run, sqlstate_of};
 
 /// Statements under one role after another. Each result must equal PostgreSQL's.
 const SCENARIO: &[&str] = &[
@@ -98,7 +98,7 @@ const SCENARIO: &[&str] = &[
     "RESET ROLE",
 ];
 
-async fn answer(sql: &Sql, statement: &str) -> String {
+async fn answer(sql: &SqlClient, statement: &str) -> String {
     match sql.try_rows(statement).await {
         Ok(rows) => rows.join("; "),
         Err(error) => sqlstate_of(&error),
@@ -108,8 +108,8 @@ async fn answer(sql: &Sql, statement: &str) -> String {
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn privileges_are_those_of_postgresql() {
-    let (node, postgres) = (Node::start(), Postgres::start());
-    let (ours, theirs) = (Sql::connect(node.sql_port()).await, postgres.connect().await);
+    let (node, postgres) = (ServerNode::start(), PostgresServer::start());
+    let (ours, theirs) = (SqlClient::connect(node.sql_port()).await, postgres.connect().await);
     let mut differences = Vec::new();
     for statement in SCENARIO {
         let (own, expected) = (answer(&ours, statement).await, answer(&theirs, statement).await);
@@ -120,7 +120,7 @@ async fn privileges_are_those_of_postgresql() {
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
-fn psql(node: &Node, user: &str, password: &str, options: &str) -> Output {
+fn psql(node: &ServerNode, user: &str, password: &str, options: &str) -> ProgramOutput {
     let mut psql = Command::new("psql");
     let port = node.sql_port();
     psql.arg(format!("host=127.0.0.1 port={port} user={user} dbname=meridian connect_timeout=10 {options}"));
@@ -129,12 +129,12 @@ fn psql(node: &Node, user: &str, password: &str, options: &str) -> Output {
 }
 
 /// A certificate for 127.0.0.1 that signs itself.
-fn certificate(folder: &std::path::Path, name: &str) {
+fn certificate(directory: &std::path::Path, name: &str) {
     let mut openssl = Command::new("openssl");
     openssl.args(["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "2"]);
     openssl.args(["-subj", "/CN=127.0.0.1", "-addext", "subjectAltName=IP:127.0.0.1"]);
-    openssl.arg("-keyout").arg(folder.join(format!("{name}.key")));
-    openssl.arg("-out").arg(folder.join(format!("{name}.crt")));
+    openssl.arg("-keyout").arg(directory.join(format!("{name}.key")));
+    openssl.arg("-out").arg(directory.join(format!("{name}.crt")));
     let output = run(openssl);
     assert_eq!(output.code, Some(0), "{output:?}");
 }
@@ -142,39 +142,39 @@ fn certificate(folder: &std::path::Path, name: &str) {
 #[tokio::test]
 #[ignore = "second suite: needs psql and openssl"]
 async fn passwords_are_checked_over_tls_and_without() {
-    let folder = tempfile::tempdir().unwrap();
-    certificate(folder.path(), "first");
-    let path = |name: &str| folder.path().join(name).display().to_string();
+    let directory = tempfile::tempdir().unwrap();
+    certificate(directory.path(), "first");
+    let path = |name: &str| directory.path().join(name).display().to_string();
     let rules = "hostssl all secure all scram-sha-256\nhostnossl all secure all reject\n\
                  host all meridian 127.0.0.0/8 trust\nhost all all all scram-sha-256\n";
-    std::fs::write(folder.path().join("rules"), rules).unwrap();
+    std::fs::write(directory.path().join("rules"), rules).unwrap();
     let flags = [
         format!("--set=sql.certificate={}", path("first.crt")),
         format!("--set=sql.key={}", path("first.key")),
         format!("--set=sql.access_rules={}", path("rules")),
     ];
-    let mut node = Node::start_with(&flags.each_ref().map(String::as_str));
+    let mut node = ServerNode::start_with(&flags.each_ref().map(String::as_str));
     let sql = node.connect().await;
     sql.run("CREATE USER app PASSWORD 'pass wörd'; CREATE USER secure PASSWORD 'x'; CREATE USER open").await;
     sql.run("CREATE USER old PASSWORD 'x' VALID UNTIL '2020-01-01'; CREATE ROLE team PASSWORD 'x'").await;
 
     assert_eq!(psql(&node, "app", "pass wörd", "sslmode=disable").stdout, "app\n");
-    assert_refused(&psql(&node, "app", "wrong", "sslmode=disable"), "password authentication failed for user \"app\"");
+    assert_rejected(&psql(&node, "app", "wrong", "sslmode=disable"), "password authentication failed for user \"app\"");
     for (user, password) in [("nobody", "x"), ("open", ""), ("open", "x"), ("old", "x")] {
         let refused = psql(&node, user, password, "sslmode=disable");
         assert!(refused.code == Some(2), "{user}: {refused:?}");
     }
-    assert_refused(&psql(&node, "team", "x", "sslmode=disable"), "role \"team\" is not permitted to log in");
-    assert_refused(&psql(&node, "secure", "x", "sslmode=disable"), "pg_hba.conf rejects connection");
+    assert_rejected(&psql(&node, "team", "x", "sslmode=disable"), "role \"team\" is not permitted to log in");
+    assert_rejected(&psql(&node, "secure", "x", "sslmode=disable"), "pg_hba.conf rejects connection");
 
     let verified = format!("sslmode=verify-full channel_binding=require sslrootcert={}", path("first.crt"));
     assert_eq!(psql(&node, "secure", "x", &verified).stdout, "secure\n");
-    certificate(folder.path(), "second");
+    certificate(directory.path(), "second");
     let other = format!("sslmode=verify-full sslrootcert={}", path("second.crt"));
-    assert_refused(&psql(&node, "secure", "x", &other), "certificate verify failed");
+    assert_rejected(&psql(&node, "secure", "x", &other), "certificate verify failed");
     // New files are used without a restart.
-    std::fs::rename(folder.path().join("second.key"), folder.path().join("first.key")).unwrap();
-    std::fs::copy(folder.path().join("second.crt"), folder.path().join("first.crt")).unwrap();
+    std::fs::rename(directory.path().join("second.key"), directory.path().join("first.key")).unwrap();
+    std::fs::copy(directory.path().join("second.crt"), directory.path().join("first.crt")).unwrap();
     assert_eq!(psql(&node, "secure", "x", &other).stdout, "secure\n");
 
     let mut long = Command::new("psql");
@@ -198,7 +198,7 @@ async fn passwords_are_checked_over_tls_and_without() {
 
 #[tokio::test]
 async fn a_role_limits_and_configures_its_sessions() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE USER app CONNECTION LIMIT 1; ALTER ROLE app SET timezone = 'Asia/Tokyo'").await;
     assert_eq!(sql.fail("ALTER ROLE app SET nonsense = 1").await.0, "42704");

@@ -1,6 +1,6 @@
 //! FOR UPDATE wherever a query can stand, and EXPLAIN of the parts of a statement.
 
-use crate::common::Node;
+use crate::common::ServerNode;
 
 const SCHEMA: &str = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2); CREATE TABLE u (id int);
     CREATE VIEW plain AS SELECT -id AS negated FROM t;
@@ -9,7 +9,7 @@ const SCHEMA: &str = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES 
 
 #[tokio::test]
 async fn every_form_locks_its_rows_and_no_others() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let holder = node.connect().await;
     let other = node.connect().await;
     holder.run(SCHEMA).await;
@@ -53,7 +53,7 @@ async fn every_form_locks_its_rows_and_no_others() {
 
 #[tokio::test]
 async fn a_correlated_subquery_skips_or_awaits_a_locked_row() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let (holder, other) = (node.connect().await, node.connect().await);
     holder.run("CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 10), (2, 20)").await;
     holder.run("BEGIN; UPDATE t SET v = 11 WHERE id = 1").await;
@@ -74,7 +74,7 @@ async fn a_correlated_subquery_skips_or_awaits_a_locked_row() {
 
 #[tokio::test]
 async fn skip_locked_makes_no_calls_beyond_its_limit() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let (first, second) = (node.connect().await, node.connect().await);
     first
         .run(
@@ -93,7 +93,7 @@ async fn skip_locked_makes_no_calls_beyond_its_limit() {
 
 #[tokio::test]
 async fn a_subquery_locks_only_the_rows_that_its_reader_needs() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let (first, second) = (node.connect().await, node.connect().await);
     first.run("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t SELECT generate_series(1, 6)").await;
     let unlocked = "SELECT array_agg(id) FROM (SELECT id FROM t ORDER BY id FOR UPDATE SKIP LOCKED) x WHERE id % 7 > 0";

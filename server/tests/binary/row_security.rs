@@ -1,7 +1,7 @@
 //! Row-level security where PostgreSQL is no oracle. `scenarios/row_security.sql` has the rules that both share.
 
 use crate::buckets::{post, write};
-use crate::common::{Cluster, Judge, Node, RawClient, Sql, run_script, snapshot, sqlstate_of};
+use crate::common::{AnswerOracle, RawClient, ServerCluster, ServerNode, SqlClient, run_script, snapshot, sqlstate_of};
 use crate::view_security::{QUERIES, load};
 
 const READINGS: &str = "
@@ -29,17 +29,17 @@ const FURTHER_STATEMENTS: [&str; 6] = [
     "MERGE INTO w USING wanted ON 100 / n = id WHEN MATCHED AND val::int < 0 THEN DELETE",
 ];
 
-async fn readings() -> (Node, Sql, Sql) {
-    let node = Node::start();
+async fn readings() -> (ServerNode, SqlClient, SqlClient) {
+    let node = ServerNode::start();
     let owner = node.connect().await;
     owner.run(READINGS).await;
     owner.run("INSERT INTO m SELECT t, n, n FROM generate_series(0, 3) t, generate_series(1, 1000) n").await;
-    let app = Sql::try_connect_as(node.sql_port(), "app", "meridian").await.unwrap();
+    let app = SqlClient::try_connect_as(node.sql_port(), "app", "meridian").await.unwrap();
     (node, owner, app)
 }
 
 /// The second run of a statement has a cached plan, if it can have one.
-async fn check_poisoned_rows(sql: &Sql, runs: usize) {
+async fn check_poisoned_rows(sql: &SqlClient, runs: usize) {
     let mut expected = Vec::new();
     sql.run("DROP VIEW w; ALTER TABLE visible RENAME TO w").await;
     for statement in QUERIES.iter().chain(&FURTHER_STATEMENTS) {
@@ -59,7 +59,7 @@ async fn check_poisoned_rows(sql: &Sql, runs: usize) {
 
 #[tokio::test]
 async fn no_expression_of_a_tenant_meets_a_hidden_row() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     load(&sql).await;
     check_poisoned_rows(&sql, 2).await;
@@ -67,7 +67,7 @@ async fn no_expression_of_a_tenant_meets_a_hidden_row() {
 
 #[tokio::test]
 async fn no_expression_meets_a_hidden_row_in_compressed_chunks_of_three_nodes() {
-    let cluster = Cluster::start(1, 3);
+    let cluster = ServerCluster::start(1, 3);
     let sql = cluster.connect().await;
     load(&sql).await;
     sql.run("ALTER TABLE m SET (timescaledb.compress, timescaledb.compress_segmentby = 'tenant')").await;
@@ -95,7 +95,7 @@ async fn a_thousand_tenants_share_one_cached_plan() {
 #[tokio::test]
 async fn a_policy_prunes_and_pushes_down_as_its_written_condition_does() {
     let (_node, owner, app) = readings().await;
-    let outline = async |sql: &Sql, statement: &str| {
+    let outline = async |sql: &SqlClient, statement: &str| {
         let plan = sql.rows(&format!("EXPLAIN (COSTS OFF) {statement}")).await;
         let is_shown = |line: &&String| ["Chunks", "Pushed", "Changed On"].iter().any(|word| line.contains(word));
         plan.iter().filter(is_shown).map(|line| line.trim().to_owned()).collect::<Vec<_>>()
@@ -153,7 +153,7 @@ async fn copy_and_batches_check_their_rows() {
 
 #[tokio::test]
 async fn a_point_neither_changes_nor_confirms_a_hidden_row() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     write(&node, "db=a", "power,meter=1 v=1 60\npower,meter=2 v=200 60").await;
     sql.run("CREATE USER app; GRANT ALL ON power TO app").await;
@@ -179,9 +179,9 @@ async fn policies_hold_for_aggregates_chunks_the_tier_and_restored_tables() {
     let (backups, tier) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let flags = [("backup", &backups), ("tier", &tier)]
         .map(|(key, store)| format!("--set={key}.url=file://{}", store.path().display()));
-    let node = Node::start_with(&[&flags[0], &flags[1]]);
+    let node = ServerNode::start_with(&[&flags[0], &flags[1]]);
     let script = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/binary/hypertables/tenants.sql"));
-    let differences = run_script(Judge::Nobody(&node.connect().await), &script.unwrap()).await;
+    let differences = run_script(AnswerOracle::Nobody(&node.connect().await), &script.unwrap()).await;
     assert!(differences.is_empty(), "{}", differences.join("\n"));
     let files = snapshot(backups.path());
     let (_, descriptor) = files.iter().find(|(path, _)| path.ends_with("backups/1")).unwrap();

@@ -1,12 +1,12 @@
 //! A table on one shard is filtered, joined and aggregated by the node's idle cores too.
 
-use crate::common::Node;
+use crate::common::ServerNode;
 
 const ROWS: i64 = 600_000;
 
 #[tokio::test]
 async fn threads_see_the_rows_and_raise_the_errors_of_their_shard() {
-    let node = Node::start_with(&["--set", "log.filter=info,meridian_datanode::scan_threads=debug"]);
+    let node = ServerNode::start_with(&["--set", "log.filter=info,meridian_datanode::scan_threads=debug"]);
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (time int8 NOT NULL, v int8) \
              WITH (tsdb.hypertable, tsdb.partition_column = 'time', tsdb.chunk_interval = 1000000, tsdb.segmentby = '')").await;

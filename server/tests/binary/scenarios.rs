@@ -6,7 +6,10 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::common::{Cluster, Judge, Node, Postgres, Sql, WriteMode, record_script, run_script, run_writes_together};
+use crate::common::{
+    AnswerOracle, PostgresServer, ServerCluster, ServerNode, SqlClient, WriteMode, record_script, run_script,
+    run_writes_together,
+};
 
 const SETUP: &str = "CREATE SCHEMA s; SET search_path = s";
 const TEARDOWN: &str = "DROP SCHEMA s CASCADE";
@@ -17,30 +20,30 @@ const WRITES: &str = "after_events assignments bound_writes changes code_within_
 
 #[tokio::test]
 async fn one_node_with_fresh_chunks() {
-    run_all(Node::start().sql_port(), false).await;
+    run_all(ServerNode::start().sql_port(), false).await;
 }
 
 #[tokio::test]
 #[ignore = "second suite: a long run"]
 async fn one_node_with_compressed_chunks() {
-    run_all(Node::start().sql_port(), true).await;
+    run_all(ServerNode::start().sql_port(), true).await;
 }
 
 #[tokio::test]
 #[ignore = "second suite: a long run"]
 async fn three_nodes_with_fresh_chunks() {
-    run_all(Cluster::start(1, 3).access[0].sql_port(), false).await;
+    run_all(ServerCluster::start(1, 3).access[0].sql_port(), false).await;
 }
 
 #[tokio::test]
 async fn three_nodes_with_compressed_chunks() {
-    run_all(Cluster::start(1, 3).access[0].sql_port(), true).await;
+    run_all(ServerCluster::start(1, 3).access[0].sql_port(), true).await;
 }
 
 #[tokio::test]
 #[ignore = "second suite: a long run"]
 async fn writes_leave_the_same_rows_in_a_transaction_a_batch_and_a_routine() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let mut differences = Vec::new();
     for Scenario { name, text, answers_path } in scenarios() {
         if !WRITES.split(' ').any(|listed| listed == name) {
@@ -61,7 +64,7 @@ async fn writes_leave_the_same_rows_in_a_transaction_a_batch_and_a_routine() {
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn recorded_answers_are_those_of_postgres() {
-    let postgres = Postgres::start();
+    let postgres = PostgresServer::start();
     for Scenario { name, text, answers_path } in scenarios() {
         let sql = postgres.connect().await;
         sql.run(SETUP).await;
@@ -81,11 +84,11 @@ async fn run_all(port: u16, compresses: bool) {
     for Scenario { name, text, answers_path } in scenarios() {
         if !compresses || text.contains("timescaledb.compress") {
             let answers = std::fs::read_to_string(answers_path).unwrap_or_default();
-            let ours = Sql::connect(port).await;
+            let ours = SqlClient::connect(port).await;
             ours.run(SETUP).await;
-            let wrong = run_script(Judge::Recorded { ours: &ours, answers: &answers, compresses }, &text).await;
+            let wrong = run_script(AnswerOracle::Recorded { ours: &ours, answers: &answers, compresses }, &text).await;
             differences.extend(wrong.iter().map(|line| format!("{name}.sql:{line}")));
-            differences.extend(run_script(Judge::Nobody(&ours), &format!("{TEARDOWN};")).await);
+            differences.extend(run_script(AnswerOracle::Nobody(&ours), &format!("{TEARDOWN};")).await);
         }
     }
     assert!(differences.is_empty(), "{}", differences.join("\n"));

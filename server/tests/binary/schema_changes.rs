@@ -1,15 +1,15 @@
 //! ALTER TABLE, indexes, views, sequences and schemas, generated columns, CREATE TABLE AS, savepoints.
 
-use crate::common::{Node, Sql};
+use crate::common::{ServerNode, SqlClient};
 
-async fn table(sql: &Sql) {
+async fn table(sql: &SqlClient) {
     sql.run("CREATE TABLE t (id int PRIMARY KEY, name text, v int CHECK (v > 0))").await;
     sql.run("INSERT INTO t SELECT n, 'n' || n, n FROM generate_series(1, 5) n").await;
 }
 
 #[tokio::test]
 async fn columns_are_added_dropped_and_retyped() {
-    let mut node = Node::start();
+    let mut node = ServerNode::start();
     let sql = node.connect().await;
     table(&sql).await;
     sql.run("UPDATE t SET v = 70 WHERE id = 1; DELETE FROM t WHERE id = 2").await;
@@ -39,7 +39,7 @@ async fn columns_are_added_dropped_and_retyped() {
 
 #[tokio::test]
 async fn rollback_to_savepoint_undoes_later_changes() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     table(&sql).await;
     sql.run("BEGIN; INSERT INTO t VALUES (10, 'ten', 10); UPDATE t SET v = 11 WHERE id = 1; SAVEPOINT s").await;
@@ -56,7 +56,7 @@ async fn rollback_to_savepoint_undoes_later_changes() {
 
 #[tokio::test]
 async fn a_migration_is_one_transaction() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     table(&sql).await;
     sql.run("BEGIN; CREATE TABLE a (id serial PRIMARY KEY, x int); CREATE TABLE b (a int REFERENCES a)").await;
@@ -70,7 +70,7 @@ async fn a_migration_is_one_transaction() {
 
 #[tokio::test]
 async fn objects_are_made_and_named_as_postgresql_does() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     table(&sql).await;
     sql.run("CREATE SCHEMA s; CREATE TABLE s.g (a int GENERATED ALWAYS AS IDENTITY, b int, c int GENERATED ALWAYS AS (b * 2) STORED)").await;

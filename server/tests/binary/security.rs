@@ -8,7 +8,7 @@ use std::os::unix::fs::PermissionsExt;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 
-use crate::common::{Certs, Node, PATIENCE, assert_refused, log_in, snapshot};
+use crate::common::{PATIENCE, ServerNode, TestCerts, assert_rejected, log_in, snapshot};
 
 const SSL_REQUEST: &[u8] = b"\0\0\0\x08\x04\xd2\x16\x2f";
 
@@ -18,12 +18,12 @@ fn open(address: &str) -> TcpStream {
     socket
 }
 
-fn open_sql(node: &Node) -> TcpStream {
+fn open_sql(node: &ServerNode) -> TcpStream {
     open(&format!("127.0.0.1:{}", node.sql_port()))
 }
 
 /// Sends bytes, and returns everything that the node answers.
-fn exchange(node: &Node, bytes: &[u8]) -> String {
+fn exchange(node: &ServerNode, bytes: &[u8]) -> String {
     let (mut socket, mut answer) = (open_sql(node), Vec::new());
     socket.write_all(bytes).unwrap();
     // A node that closes with unread input resets the connection.
@@ -40,10 +40,10 @@ fn login_of(user: &str) -> Vec<u8> {
 }
 
 /// A node that wants passwords, also without TLS.
-fn with_passwords() -> (Certs, tempfile::NamedTempFile, Node) {
+fn with_passwords() -> (TestCerts, tempfile::NamedTempFile, ServerNode) {
     let rules = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&rules, "host all all all scram-sha-256").unwrap();
-    let (certs, node) = Certs::with_node(&[&format!("--set=sql.access_rules={}", rules.path().display())]);
+    let (certs, node) = TestCerts::with_node(&[&format!("--set=sql.access_rules={}", rules.path().display())]);
     (certs, rules, node)
 }
 
@@ -53,7 +53,7 @@ fn an_unknown_role_is_answered_like_a_known_one() {
     let (_certs, _rules, mut node) = with_passwords();
     let refusal = |user: &str| log_in(&node, &format!("user={user} password=wrong"), "").stderr.replace(user, "_");
     assert_eq!(refusal("meridian"), refusal("nobody"));
-    let salt = |node: &Node| {
+    let salt = |node: &ServerNode| {
         exchange(node, &login_of("nobody")).split(',').find(|part| part.starts_with("s=")).map(str::to_owned)
     };
     let before = salt(&node).expect("a salt");
@@ -83,7 +83,7 @@ fn damaged_logins_let_nobody_in() {
 
 #[tokio::test]
 async fn weak_verifiers_are_rejected() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("SET scram_iterations = 5000; CREATE USER app PASSWORD 'x'").await;
     let verifier = sql.one("SELECT rolpassword FROM pg_authid WHERE rolname = 'app'").await;
@@ -95,8 +95,11 @@ async fn weak_verifiers_are_rejected() {
 #[tokio::test]
 #[ignore = "second suite: needs psql"]
 async fn clients_are_limited_before_they_log_in() {
-    let node =
-        Node::start_with(&["--set=sql.login_timeout=3s", "--set=sql.logins_per_address=1", "--set=sql.connections=2"]);
+    let node = ServerNode::start_with(&[
+        "--set=sql.login_timeout=3s",
+        "--set=sql.logins_per_address=1",
+        "--set=sql.connections=2",
+    ]);
     let mut silent = open_sql(&node);
     silent.write_all(SSL_REQUEST).unwrap();
     silent.read_exact(&mut [0]).unwrap();
@@ -104,20 +107,20 @@ async fn clients_are_limited_before_they_log_in() {
     assert_eq!(silent.read(&mut [0]).unwrap(), 0, "the timeout ends the connection");
     let (first, _second) = (node.connect().await, node.connect().await);
     assert_eq!(first.one("SHOW max_connections").await, "2");
-    assert_refused(&log_in(&node, "", ""), "too many clients");
+    assert_rejected(&log_in(&node, "", ""), "too many clients");
 }
 
 #[test]
 #[ignore = "second suite: needs psql"]
 fn the_log_has_logins_and_changes_but_no_secrets() {
-    let (certs, node) = Certs::with_node(&["--set=log.filter=debug,h2=info"]);
+    let (certs, node) = TestCerts::with_node(&["--set=log.filter=debug,h2=info"]);
     let superuser = format!("password={}", certs.password());
     let shown = log_in(&node, &superuser, "CREATE USER app PASSWORD 'hush-1'; SELECT query FROM pg_stat_activity");
     assert_eq!(shown.stdout, "CREATE USER app PASSWORD \n");
     log_in(&node, &superuser, "ALTER USER nobody PASSWORD $$hush-2$$");
     log_in(&node, &superuser, "CREATE TABLE t (a int); GRANT INSERT ON t TO app");
-    assert_refused(&log_in(&node, "user=app password=hush-1", "SELECT * FROM t"), "permission denied");
-    assert_refused(&log_in(&node, "user=app password=hush-3", ""), "authentication failed");
+    assert_rejected(&log_in(&node, "user=app password=hush-1", "SELECT * FROM t"), "permission denied");
+    assert_rejected(&log_in(&node, "user=app password=hush-3", ""), "authentication failed");
     let told = node.log() + &node.get("/metrics").unwrap().1;
     for event in ["login address", "login refused", "CREATE ROLE", "CREATE TABLE", "GRANT", "permission denied"] {
         assert!(told.contains(&format!("audit: {event}")), "{event}");
@@ -129,8 +132,8 @@ fn the_log_has_logins_and_changes_but_no_secrets() {
 
 #[tokio::test]
 async fn sql_reaches_no_files_and_programs() {
-    let (node, folder) = (Node::start(), tempfile::tempdir().unwrap());
-    let (sql, file) = (node.connect().await, folder.path().join("rows.csv").display().to_string());
+    let (node, directory) = (ServerNode::start(), tempfile::tempdir().unwrap());
+    let (sql, file) = (node.connect().await, directory.path().join("rows.csv").display().to_string());
     std::fs::write(&file, "1\n").unwrap();
     sql.run("CREATE TABLE t (a int)").await;
     for statement in
@@ -143,13 +146,13 @@ async fn sql_reaches_no_files_and_programs() {
 
 #[tokio::test]
 async fn files_and_memory_are_kept_from_other_users() {
-    let mut node = Node::start_with(&["--set=data.wal_file=1MiB"]);
+    let mut node = ServerNode::start_with(&["--set=data.wal_file=1MiB"]);
     node.connect().await.run("CREATE TABLE t (a int); INSERT INTO t VALUES (1)").await;
     let limits = std::fs::read_to_string(format!("/proc/{}/limits", node.process_id())).unwrap();
     assert!(limits.split_whitespace().collect::<String>().contains("corefilesize00bytes"), "{limits}");
     node.stop();
-    for (file, _) in snapshot(node.folder()) {
-        for path in file.ancestors().take_while(|path| path.starts_with(node.folder())) {
+    for (file, _) in snapshot(node.directory()) {
+        for path in file.ancestors().take_while(|path| path.starts_with(node.directory())) {
             assert_eq!(path.metadata().unwrap().permissions().mode() & 0o077, 0, "{}", path.display());
         }
     }
@@ -157,7 +160,7 @@ async fn files_and_memory_are_kept_from_other_users() {
 
 #[test]
 fn http2_announces_its_limits_and_the_admin_port_changes_nothing() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let (mut socket, mut head) = (open(&node.cluster_address()), [0; 9]);
     socket.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").unwrap();
     socket.read_exact(&mut head).unwrap();
@@ -178,14 +181,14 @@ fn http2_announces_its_limits_and_the_admin_port_changes_nothing() {
 #[test]
 #[ignore = "second suite: needs psql"]
 fn a_role_keeps_to_its_memory_and_cannot_raise_it() {
-    let node = Node::start();
+    let node = ServerNode::start();
     log_in(&node, "", "CREATE USER app; ALTER ROLE app SET meridian.role_memory = '1MB'");
     let app = |statement| log_in(&node, "user=app options=--meridian.role_memory=0", statement);
-    assert_refused(&app("SET meridian.role_memory = 0"), "cannot be changed");
-    assert_refused(&app("ALTER ROLE app RESET meridian.role_memory"), "permission denied");
+    assert_rejected(&app("SET meridian.role_memory = 0"), "cannot be changed");
+    assert_rejected(&app("ALTER ROLE app RESET meridian.role_memory"), "permission denied");
     assert_eq!(app("ALTER ROLE app RESET ALL").stderr, "");
     assert_eq!(app("SHOW meridian.role_memory").stdout, "1MB\n");
     let large = "SELECT cardinality(array_agg(n)) FROM generate_series(1, 1000000) n";
-    assert_refused(&app(large), "memory");
+    assert_rejected(&app(large), "memory");
     assert_eq!(log_in(&node, "", large).stdout, "1000000\n");
 }

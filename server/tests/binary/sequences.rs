@@ -1,10 +1,10 @@
 //! Sequences on several access nodes, each of which reserves values ahead.
 
-use crate::common::Cluster;
+use crate::common::ServerCluster;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn setval_holds_on_all_access_nodes() {
-    let mut cluster = Cluster::start(3, 1);
+    let mut cluster = ServerCluster::start(3, 1);
     cluster.wait_voters(3);
     let (first, second) = (cluster.access[0].connect().await, cluster.access[1].connect().await);
     first.run("CREATE SEQUENCE q; CREATE SEQUENCE other").await;

@@ -3,30 +3,30 @@
 
 use std::time::{Duration, Instant};
 
-use crate::common::{Node, Sql};
+use crate::common::{ServerNode, SqlClient};
 
 const TICKS: &str = "timestamptz '2024-01-01' + i / 400 * interval '30 s'";
 const ALL_DIFFERENT: &str = "timestamptz '2024-01-01' + i * interval '1 s'";
 
-async fn load(sql: &Sql, table: &str, columns: &str, values: &str) {
+async fn load(sql: &SqlClient, table: &str, columns: &str, values: &str) {
     sql.run(&format!("CREATE TABLE {table} (time timestamptz NOT NULL, {columns})")).await;
     sql.run(&format!("SELECT create_hypertable('{table}', 'time')")).await;
     sql.run(&format!("INSERT INTO {table} SELECT {values} FROM generate_series(0::int8, 103999) i")).await;
 }
 
-async fn wait_for_layout(sql: &Sql, table: &str, layout: &str) {
+async fn wait_for_layout(sql: &SqlClient, table: &str, layout: &str) {
     let query =
         format!("SELECT series_columns, reason FROM meridian_information.layouts WHERE hypertable_name = '{table}'");
     sql.wait_for(&query, &[layout]).await;
 }
 
-async fn rows_scanned(sql: &Sql, query: &str) -> u64 {
+async fn rows_scanned(sql: &SqlClient, query: &str) -> u64 {
     let plan = sql.rows(&format!("EXPLAIN ANALYZE {query}")).await.join("\n");
     let (before, _) = plan.split_once(" rows scanned").expect(&plan);
     before.rsplit(' ').next().unwrap().parse().expect(&plan)
 }
 
-async fn assert_same(sql: &Sql, query: &str) {
+async fn assert_same(sql: &SqlClient, query: &str) {
     let expected = sql.rows(&query.replace("FROM t", "FROM plain")).await;
     for cache in ["cold", "warm"] {
         assert_eq!(sql.rows(query).await, expected, "{cache}: {query}");
@@ -35,7 +35,7 @@ async fn assert_same(sql: &Sql, query: &str) {
 
 #[tokio::test]
 async fn series_follow_from_keys_indexes_times_and_sizes() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     load(&sql, "noise", "kind int8, v float8", &format!("{ALL_DIFFERENT}, (random() * 500)::int8, random()")).await;
     load(&sql, "keyed", "site int8, device int8, PRIMARY KEY (time, device)", &format!("{TICKS}, i % 4, i % 400"))
@@ -72,7 +72,7 @@ async fn series_follow_from_keys_indexes_times_and_sizes() {
 
 #[tokio::test]
 async fn rows_that_queries_keep_reading_are_flushed_in_series_order() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     load(&sql, "t", "device int8, v int8", &format!("{TICKS}, i % 400, i * i % 1009")).await;
 
@@ -95,7 +95,7 @@ async fn rows_that_queries_keep_reading_are_flushed_in_series_order() {
     node.assert_no_panic();
 }
 
-async fn assert_newest_rows(sql: &Sql) {
+async fn assert_newest_rows(sql: &SqlClient) {
     for query in [
         "SELECT * FROM t ORDER BY time DESC, device LIMIT 20",
         "SELECT * FROM t WHERE v < 30 ORDER BY time, device DESC LIMIT 900",
@@ -111,7 +111,7 @@ async fn assert_newest_rows(sql: &Sql) {
 
 #[tokio::test]
 async fn the_label_index_finds_what_a_scan_finds() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run(
         "CREATE TABLE t (time timestamptz NOT NULL, labels jsonb, v int8) \
@@ -132,7 +132,7 @@ async fn the_label_index_finds_what_a_scan_finds() {
     assert_label_matches(&sql).await;
 }
 
-async fn assert_label_matches(sql: &Sql) {
+async fn assert_label_matches(sql: &SqlClient) {
     for condition in [
         "labels ->> 'a' = '1'",
         "labels ->> 'a' <> '1'",

@@ -2,15 +2,15 @@
 
 use std::time::{Duration, Instant};
 
-use crate::common::{Node, NodeSpec, PATIENCE, RawClient, Sql, error_of, meridian, sqlstate_of};
+use crate::common::{NodeSpec, PATIENCE, RawClient, ServerNode, SqlClient, error_of, meridian, sqlstate_of};
 
 #[tokio::test]
 async fn early_client_learns_why_node_waits() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut node = Node::new(NodeSpec {
+    let directory = tempfile::tempdir().unwrap();
+    let mut node = ServerNode::new(NodeSpec {
         role: "access",
         name: "an1".to_owned(),
-        folder: folder.path().join("an1"),
+        directory: directory.path().join("an1"),
         join: Vec::new(),
         flags: Vec::new(),
     });
@@ -22,7 +22,7 @@ async fn early_client_learns_why_node_waits() {
     }
     let (status, body) = node.get("/health/ready").unwrap();
     let probe: serde_json::Value = serde_json::from_str(&body).unwrap();
-    let Err(error) = Sql::try_connect(node.sql_port()).await else { panic!("there is nothing to talk to") };
+    let Err(error) = SqlClient::try_connect(node.sql_port()).await else { panic!("there is nothing to talk to") };
     assert_eq!((status, sqlstate_of(&error).as_str()), (503, "57P03"), "{}", error_of(&error));
     assert_eq!(error.as_db_error().and_then(|error| error.detail()), probe["reason"].as_str());
 
@@ -32,7 +32,7 @@ async fn early_client_learns_why_node_waits() {
 }
 
 /// Waits for the server to end the connection; answers how long that took.
-async fn ended_after(sql: &Sql) -> Duration {
+async fn ended_after(sql: &SqlClient) -> Duration {
     let started = Instant::now();
     while !sql.client.is_closed() {
         assert!(started.elapsed() < PATIENCE, "still open");
@@ -43,7 +43,7 @@ async fn ended_after(sql: &Sql) -> Duration {
 
 #[tokio::test]
 async fn an_idle_transaction_is_ended_and_its_rows_are_gone() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let other = node.connect().await;
     other.run("CREATE TABLE t (v int)").await;
     let sql = node.connect().await;
@@ -65,7 +65,7 @@ async fn an_idle_transaction_is_ended_and_its_rows_are_gone() {
 
 #[tokio::test]
 async fn idle_session_gets_termination_reason() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let mut client = RawClient::connect(node.sql_port());
     for (settings, sqlstate, text) in [
         ("SET idle_session_timeout = 200", "57P05", "terminating connection due to idle-session timeout"),
@@ -89,7 +89,7 @@ async fn idle_session_gets_termination_reason() {
 
 #[tokio::test]
 async fn a_client_may_set_its_keepalive() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("SET tcp_keepalives_idle = '1min'; SET tcp_keepalives_interval = 5; SET tcp_keepalives_count = 3").await;
     assert_eq!(sql.one("SHOW tcp_keepalives_idle").await, "1min");

@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use crate::common::{Node, PATIENCE};
+use crate::common::{PATIENCE, ServerNode};
 
 #[tokio::test]
 async fn only_long_series_are_grouped_and_joined_one_by_one() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let (sql, old) = (node.connect().await, node.connect().await);
     for (table, key, rows) in [("items", "n / 3", 105_000), ("readings", "n % 50", 105_000), ("devices", "n", 50)] {
         sql.run(&format!("CREATE TABLE {table} (time timestamptz NOT NULL, id int, v int)")).await;
@@ -48,7 +48,7 @@ async fn only_long_series_are_grouped_and_joined_one_by_one() {
 
 #[tokio::test]
 async fn a_range_join_on_another_column_stays_a_series_join_when_series_are_chosen() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE m (time int NOT NULL, device int, site int); CREATE INDEX ON m (device, time)").await;
     sql.run("SELECT create_hypertable('m', by_range('time', 1000000))").await;

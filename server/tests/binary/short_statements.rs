@@ -3,16 +3,16 @@
 
 use futures::future::{join, join_all};
 
-use crate::common::{Cluster, Node, Sql, sqlstate_of};
+use crate::common::{ServerCluster, ServerNode, SqlClient, sqlstate_of};
 
-async fn counters(sql: &Sql) {
+async fn counters(sql: &SqlClient) {
     sql.run("CREATE TABLE c (id int PRIMARY KEY, n int, log text)").await;
     sql.run("INSERT INTO c SELECT g, 0, '' FROM generate_series(1, 3) g").await;
 }
 
 #[tokio::test]
 async fn writers_of_one_row_are_served_in_the_order_of_their_arrival() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let (sql, holder) = (&node.connect().await, node.connect().await);
     counters(sql).await;
     let writers = join_all((0..7).map(|_| node.connect())).await;
@@ -22,7 +22,7 @@ async fn writers_of_one_row_are_served_in_the_order_of_their_arrival() {
     // A writer that a busy machine holds up loses its priority. By chance one round in 5,040 would be in order.
     while orders.len() < 50 && orders.last().is_none_or(|order| order != "0123456") {
         holder.run("BEGIN; UPDATE c SET log = '' WHERE id = 1").await;
-        let write = async |(place, writer): (usize, &Sql)| {
+        let write = async |(place, writer): (usize, &SqlClient)| {
             let arrived = format!("SELECT ({waiting}) >= {place}");
             sql.wait_for(&arrived, &["t"]).await;
             let update = format!("UPDATE c SET log = log || '{place}' WHERE id = 1");
@@ -41,7 +41,7 @@ async fn writers_of_one_row_are_served_in_the_order_of_their_arrival() {
 #[tokio::test]
 #[ignore = "second suite: a long run"]
 async fn contended_rows_lose_no_updates() {
-    let cluster = Cluster::start(1, 2);
+    let cluster = ServerCluster::start(1, 2);
     let sql = cluster.connect().await;
     counters(&sql).await;
     let statements = [
@@ -65,7 +65,7 @@ async fn contended_rows_lose_no_updates() {
 
 #[tokio::test]
 async fn a_transaction_that_changes_one_row_writes_the_log_once() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     counters(&sql).await;
     let written = || {
@@ -90,7 +90,7 @@ async fn a_transaction_that_changes_one_row_writes_the_log_once() {
 
 #[tokio::test]
 async fn a_change_is_whole_or_missing_when_its_node_restarts_before_the_commit() {
-    let mut cluster = Cluster::start(1, 1);
+    let mut cluster = ServerCluster::start(1, 1);
     let sql = cluster.connect().await;
     counters(&sql).await;
     for _ in 0..3 {
@@ -116,7 +116,7 @@ async fn a_change_is_whole_or_missing_when_its_node_restarts_before_the_commit()
 
 #[tokio::test]
 async fn routine_statements_and_insert_queries_cache_plans() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     counters(&sql).await;
     let hits = || {

@@ -2,16 +2,16 @@
 
 use std::time::{Duration, Instant};
 
-use crate::common::{Cluster, Node, NodeSpec, PATIENCE, Proxy, Sql, meridian};
+use crate::common::{NodeSpec, PATIENCE, ServerCluster, ServerNode, SqlClient, TcpProxy, meridian};
 
 const DOWN: &str = "SELECT node_name FROM meridian_information.nodes WHERE state = 'down'";
 
 /// Three access nodes, all but the first behind a proxy, and a data node. The first one leads.
-fn behind_proxies() -> (Cluster, Vec<Proxy>) {
-    let mut cluster = Cluster::start(1, 0);
+fn behind_proxies() -> (ServerCluster, Vec<TcpProxy>) {
+    let mut cluster = ServerCluster::start(1, 0);
     let mut proxies = Vec::new();
     for name in ["an2", "an3"] {
-        let proxy = Proxy::start();
+        let proxy = TcpProxy::start();
         cluster.add_access(name, &["--set", &format!("cluster.advertise={}", proxy.address())]);
         proxy.lead_to(&cluster.access.last().unwrap().cluster_address());
         proxies.push(proxy);
@@ -23,7 +23,7 @@ fn behind_proxies() -> (Cluster, Vec<Proxy>) {
 }
 
 /// Number of the leader and its term, as this node sees it.
-fn leader_by(node: &Node) -> (u64, u64) {
+fn leader_by(node: &ServerNode) -> (u64, u64) {
     let status = meridian(&["cluster", "status", "--json", "--cluster", &node.cluster_address()]).json();
     (status["leader"].as_u64().unwrap_or(0), status["term"].as_u64().unwrap_or(0))
 }
@@ -33,7 +33,8 @@ async fn a_leader_that_hears_nobody_is_replaced_while_statements_run() {
     let (mut cluster, proxies) = behind_proxies();
     assert_eq!(leader_by(&cluster.access[1]).0, 1);
     cluster.connect().await.run("CREATE TABLE t (v int)").await;
-    let clients: Vec<_> = cluster.access.iter().map(|node| tokio::spawn(write_until_told(node.sql_port()))).collect();
+    let clients: Vec<_> =
+        cluster.access.iter().map(|node| tokio::spawn(write_until_stopped(node.sql_port()))).collect();
 
     let deaf = cluster.access[0].process_id();
     proxies.iter().for_each(|proxy| proxy.make_deaf(deaf));
@@ -46,7 +47,7 @@ async fn a_leader_that_hears_nobody_is_replaced_while_statements_run() {
     // The data node still reaches the old leader, and must leave it.
     sql.wait_for(DOWN, &["an1"]).await;
 
-    proxies.iter().for_each(Proxy::hear);
+    proxies.iter().for_each(TcpProxy::hear);
     for (node, client) in cluster.access.iter().zip(clients) {
         let sql = node.connect().await;
         sql.run("INSERT INTO t VALUES (-2)").await;
@@ -56,8 +57,8 @@ async fn a_leader_that_hears_nobody_is_replaced_while_statements_run() {
 }
 
 /// A client that ignores errors and keeps writing.
-async fn write_until_told(port: u16) {
-    let sql = Sql::connect(port).await;
+async fn write_until_stopped(port: u16) {
+    let sql = SqlClient::connect(port).await;
     loop {
         // During the election statements may fail.
         let _ = sql.client.batch_execute("SET statement_timeout = '1s'; INSERT INTO t VALUES (1)").await;
@@ -68,17 +69,17 @@ async fn write_until_told(port: u16) {
 #[tokio::test]
 async fn a_first_start_that_is_killed_early_can_be_repeated() {
     for _ in 0..5 {
-        let folder = tempfile::tempdir().unwrap();
-        let mut node = Node::new(NodeSpec {
+        let directory = tempfile::tempdir().unwrap();
+        let mut node = ServerNode::new(NodeSpec {
             role: "all",
             name: "n1".to_owned(),
-            folder: folder.path().join("data"),
+            directory: directory.path().join("data"),
             join: Vec::new(),
             flags: Vec::new(),
         });
         node.run();
         // The log's first entry is written before the reserve is, and the first vote after it.
-        let reserve = node.folder().join("meta/reserve");
+        let reserve = node.directory().join("meta/reserve");
         let deadline = Instant::now() + PATIENCE;
         while !reserve.exists() {
             assert!(Instant::now() < deadline, "no reserve");

@@ -6,7 +6,7 @@ use std::pin::pin;
 use bytes::Bytes;
 use futures::SinkExt;
 
-use crate::common::{Cluster, Node, Sql, meridian};
+use crate::common::{ServerCluster, ServerNode, SqlClient, meridian};
 
 const CREATE: &str = "
     CREATE TABLE m (time int NOT NULL, device int, v int, UNIQUE (time, device));
@@ -15,18 +15,18 @@ const CREATE: &str = "
 const LATER: &str = "INSERT INTO m SELECT t, d, 1 FROM generate_series(200, 299, 10) t, generate_series(1, 100) d";
 
 /// The number of chunks of each interval.
-async fn slots(sql: &Sql, table: &str) -> String {
+async fn slots(sql: &SqlClient, table: &str) -> String {
     let chunks = format!("timescaledb_information.chunks WHERE hypertable_name = '{table}'");
     sql.rows(&format!("SELECT range_start_integer, count(*) FROM {chunks} GROUP BY 1 ORDER BY 1")).await.join(" ")
 }
 
-fn status(cluster: &Cluster) -> String {
+fn status(cluster: &ServerCluster) -> String {
     meridian(&["cluster", "status", "--cluster", &cluster.access[0].cluster_address()]).stdout
 }
 
 #[tokio::test]
 async fn the_status_names_a_statement_that_gives_new_times_more_slots() {
-    let mut cluster = Cluster::start(1, 3);
+    let mut cluster = ServerCluster::start(1, 3);
     let sql = cluster.connect().await;
     sql.run(CREATE).await;
     sql.run("INSERT INTO m VALUES (9900, 1, 1)").await;
@@ -60,9 +60,9 @@ async fn the_status_names_a_statement_that_gives_new_times_more_slots() {
 
 #[tokio::test]
 async fn a_change_takes_effect_at_its_commit_and_comes_back_with_a_backup() {
-    let folder = tempfile::tempdir().unwrap();
-    let flags = ["--set", &format!("backup.url=file://{}", folder.path().display())];
-    let node = Node::start_with(&flags);
+    let directory = tempfile::tempdir().unwrap();
+    let flags = ["--set", &format!("backup.url=file://{}", directory.path().display())];
+    let node = ServerNode::start_with(&flags);
     let sql = node.connect().await;
     sql.run(CREATE).await;
     sql.run("BEGIN; SELECT set_number_partitions('m', 3); ROLLBACK").await;
@@ -72,7 +72,7 @@ async fn a_change_takes_effect_at_its_commit_and_comes_back_with_a_backup() {
     sql.run("SELECT set_number_partitions('m', 1)").await;
     sql.run(&LATER.replace("200, 299", "500, 599")).await;
     sql.run("CALL backup_cluster()").await;
-    let restored = Node::start_with(&flags);
+    let restored = ServerNode::start_with(&flags);
     let other = restored.connect().await;
     other.run("CALL restore_cluster()").await;
     for sql in [sql, other] {
@@ -85,7 +85,7 @@ async fn a_change_takes_effect_at_its_commit_and_comes_back_with_a_backup() {
 
 #[tokio::test]
 async fn a_statement_over_many_slots_is_applied_whole_or_not_at_all() {
-    let mut cluster = Cluster::start(1, 2);
+    let mut cluster = ServerCluster::start(1, 2);
     let sql = cluster.connect().await;
     sql.run("CREATE TABLE m (time int NOT NULL, device int, v int)").await;
     sql.run("SELECT create_hypertable('m', 'time', 'device', 300, replication_factor => 2)").await;
@@ -99,7 +99,7 @@ async fn a_statement_over_many_slots_is_applied_whole_or_not_at_all() {
 
 #[tokio::test]
 async fn slots_change_during_a_copy_and_gaps_are_filled_across_the_change() {
-    let cluster = Cluster::start(1, 2);
+    let cluster = ServerCluster::start(1, 2);
     let (sql, writer, reader) = (cluster.connect().await, cluster.connect().await, cluster.connect().await);
     sql.run(CREATE).await;
     let rows = |times: Range<u32>| {
@@ -135,7 +135,7 @@ async fn slots_change_during_a_copy_and_gaps_are_filled_across_the_change() {
 
 #[tokio::test]
 async fn an_open_change_holds_back_other_ddl_and_follows_a_new_interval() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let (sql, other) = (node.connect().await, node.connect().await);
     sql.run(CREATE).await;
     sql.run("BEGIN; SELECT set_number_partitions('m', 3)").await;

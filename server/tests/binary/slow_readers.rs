@@ -2,14 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use crate::common::{Cluster, Node, PATIENCE, Proxy, Sql, Unread, sqlstate_of};
+use crate::common::{PATIENCE, ServerCluster, ServerNode, SqlClient, StalledReader, TcpProxy, sqlstate_of};
 
 /// Rows of 10 KB: what two of them keep in buffers on the way is less than the table.
 const HOURS: usize = 8;
 const ROWS_PER_HOUR: usize = 1_000;
 
 /// A table `t` with a chunk per hour, 10 MB each, which lie on the shards in turn.
-async fn fill(sql: &Sql) {
+async fn fill(sql: &SqlClient) {
     sql.run("CREATE TABLE t (time timestamptz NOT NULL, v int, x text)").await;
     sql.run("SELECT create_hypertable('t', 'time', chunk_time_interval => interval '1 hour')").await;
     for hour in 0..HOURS {
@@ -20,7 +20,7 @@ async fn fill(sql: &Sql) {
 }
 
 /// Reads, writes and commits over several chunks get their answers.
-async fn assert_others_go_on(sql: &Sql, round: i32) {
+async fn assert_others_go_on(sql: &SqlClient, round: i32) {
     sql.run(&format!("SET statement_timeout = {}", PATIENCE.as_millis())).await;
     let whole = format!("SELECT count(*) FROM t WHERE length(x) = 10000 AND v >= {}", round - 1_000_000);
     assert_eq!(sql.one(&whole).await, (HOURS * ROWS_PER_HOUR).to_string());
@@ -32,8 +32,8 @@ async fn assert_others_go_on(sql: &Sql, round: i32) {
 }
 
 /// One access node and one data node of eight shards, as on a machine with eight cores.
-async fn eight_shards(flags: &[&str]) -> (Cluster, Sql) {
-    let mut cluster = Cluster::start(1, 0);
+async fn eight_shards(flags: &[&str]) -> (ServerCluster, SqlClient) {
+    let mut cluster = ServerCluster::start(1, 0);
     cluster.add_data_with_shards("dn1", 8, flags);
     cluster.wait_ready();
     let sql = cluster.connect().await;
@@ -44,7 +44,8 @@ async fn eight_shards(flags: &[&str]) -> (Cluster, Sql) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unread_result_holds_up_neither_reads_nor_writes_of_its_gateway() {
     let (mut cluster, sql) = eight_shards(&[]).await;
-    let unread: Vec<_> = (0..4).map(|_| Unread::begin(cluster.access[0].sql_port(), "COPY t TO STDOUT")).collect();
+    let unread: Vec<_> =
+        (0..4).map(|_| StalledReader::begin(cluster.access[0].sql_port(), "COPY t TO STDOUT")).collect();
     assert_others_go_on(&sql, 1).await;
     for reader in unread {
         assert_eq!(reader.finish(), Ok(HOURS * ROWS_PER_HOUR), "it goes on where it stopped");
@@ -65,12 +66,12 @@ async fn a_large_order_by_over_many_shards_comes_to_its_end() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unread_results_cause_no_rejections() {
-    let mut node = Node::start();
+    let mut node = ServerNode::start();
     let sql = node.connect().await;
     fill(&sql).await;
     let port = node.sql_port();
     // More than the places of a shard.
-    let mut unread: Vec<_> = (0..80).map(|_| Unread::begin(port, "COPY t TO STDOUT")).collect();
+    let mut unread: Vec<_> = (0..80).map(|_| StalledReader::begin(port, "COPY t TO STDOUT")).collect();
     assert_others_go_on(&sql, 1).await;
     assert_eq!(unread.remove(0).finish(), Ok(HOURS * ROWS_PER_HOUR));
     assert!(node.is_running());
@@ -80,9 +81,9 @@ async fn unread_results_cause_no_rejections() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "second suite: a long run"]
 async fn scans_of_lost_gateway_are_canceled() {
-    let proxy = Proxy::start();
+    let proxy = TcpProxy::start();
     let advertised = format!("cluster.advertise={}", proxy.address());
-    let mut cluster = Cluster::start(1, 0);
+    let mut cluster = ServerCluster::start(1, 0);
     cluster.add_data("dn1", &["--set", &advertised]);
     proxy.lead_to(&cluster.data[0].cluster_address());
     cluster.wait_ready();
@@ -92,7 +93,7 @@ async fn scans_of_lost_gateway_are_canceled() {
     sql.run("ALTER TABLE t SET (timescaledb.compress)").await;
     sql.run("SELECT compress_chunk(c) FROM show_chunks('t') c").await;
     let port = cluster.access[0].sql_port();
-    let unread: Vec<_> = (0..70).map(|_| Unread::begin(port, "COPY t TO STDOUT")).collect();
+    let unread: Vec<_> = (0..70).map(|_| StalledReader::begin(port, "COPY t TO STDOUT")).collect();
     assert!(scan_bytes(&cluster.data[0]) > 0);
 
     // The gateway's machine is gone, and closes nothing.
@@ -116,7 +117,7 @@ async fn scans_of_lost_gateway_are_canceled() {
 }
 
 /// Memory of all scans of a data node.
-fn scan_bytes(node: &Node) -> u64 {
+fn scan_bytes(node: &ServerNode) -> u64 {
     let (_, text) = node.get("/metrics").unwrap();
     let lines = text.lines().filter(|line| line.starts_with("meridian_shard_scan_bytes"));
     lines.map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap() as u64).sum()
@@ -129,7 +130,7 @@ async fn a_burst_of_canceled_statements_breaks_nobody_elses() {
     let until = Instant::now() + Duration::from_secs(10);
     let canceled = (0..40).map(|client: u64| {
         tokio::spawn(async move {
-            let sql = Sql::connect(port).await;
+            let sql = SqlClient::connect(port).await;
             sql.run(&format!("SET statement_timeout = {}", client % 20 + 1)).await;
             let mut count = 0;
             while Instant::now() < until {
@@ -145,7 +146,7 @@ async fn a_burst_of_canceled_statements_breaks_nobody_elses() {
     let canceled: Vec<_> = canceled.collect();
     let mut whole = 0;
     while Instant::now() < until {
-        let reader = tokio::task::spawn_blocking(move || Unread::begin(port, "COPY t TO STDOUT").finish());
+        let reader = tokio::task::spawn_blocking(move || StalledReader::begin(port, "COPY t TO STDOUT").finish());
         assert_eq!(reader.await.unwrap(), Ok(HOURS * ROWS_PER_HOUR));
         whole += 1;
     }

@@ -5,14 +5,14 @@ use std::pin::pin;
 use bytes::Bytes;
 use futures::SinkExt;
 
-use crate::common::{Node, Sql};
+use crate::common::{ServerNode, SqlClient};
 
 /// Takes a snapshot, and reads no table with it.
 const SNAPSHOT: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1";
 const WAITING: &str = "SELECT count(*) FROM pg_stat_activity WHERE cardinality(pg_blocking_pids(pid)) > 0";
 
-async fn start() -> (Node, Sql, Sql, Sql) {
-    let node = Node::start_with(&["--shards", "1"]);
+async fn start() -> (ServerNode, SqlClient, SqlClient, SqlClient) {
+    let node = ServerNode::start_with(&["--shards", "1"]);
     let (reader, writer, third) = (node.connect().await, node.connect().await, node.connect().await);
     (node, reader, writer, third)
 }

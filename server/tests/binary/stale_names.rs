@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use meridian_cluster::{Channels, MetaClient};
+use meridian_cluster::{ChannelPool, MetaClient};
 use meridian_proto::wire;
 use tokio::time::{Instant, sleep};
 
-use crate::common::{Cluster, Node, PATIENCE, Proxy, until};
+use crate::common::{PATIENCE, ServerCluster, ServerNode, TcpProxy, until};
 
 const TABLE: &str = "CREATE TABLE m (time int NOT NULL, device int);
     SELECT create_hypertable('m', 'time', 'device', 4, chunk_time_interval => 100)";
@@ -15,20 +15,20 @@ const INSERT: &str = "INSERT INTO m SELECT 1, g FROM generate_series(1, 40) g";
 const OUTAGE: Duration = Duration::from_secs(4);
 
 /// Starts a node again, under a name that leads nowhere yet.
-fn run_named(node: &mut Node) -> Proxy {
-    let name = Proxy::start();
+fn run_named(node: &mut ServerNode) -> TcpProxy {
+    let name = TcpProxy::start();
     node.spec_mut().flags.extend(["--cluster-advertise".to_owned(), name.address()]);
     node.run();
     name
 }
 
-async fn until_probe_says(node: &Node, text: &str) {
+async fn until_probe_says(node: &ServerNode, text: &str) {
     until(text, || node.get("/health/ready").is_ok_and(|(_, body)| body.contains(text))).await;
 }
 
 #[tokio::test]
 async fn a_connection_to_another_data_node_is_not_kept() {
-    let mut cluster = Cluster::start(1, 2);
+    let mut cluster = ServerCluster::start(1, 2);
     let sql = cluster.connect().await;
     sql.run(TABLE).await;
     sql.run(INSERT).await;
@@ -47,7 +47,7 @@ async fn a_connection_to_another_data_node_is_not_kept() {
 
 #[tokio::test]
 async fn a_data_node_is_ready_when_the_next_one_may_stop() {
-    let mut cluster = Cluster::start(1, 2);
+    let mut cluster = ServerCluster::start(1, 2);
     let sql = cluster.connect().await;
     sql.run(TABLE).await;
     sql.run("SELECT set_replication_factor('m', 2)").await;
@@ -70,21 +70,21 @@ async fn a_data_node_is_ready_when_the_next_one_may_stop() {
 
 #[tokio::test]
 async fn a_voter_that_is_down_or_unreachable_causes_few_log_lines_and_elections() {
-    let mut cluster = Cluster::start(2, 0);
-    let name = Proxy::start();
+    let mut cluster = ServerCluster::start(2, 0);
+    let name = TcpProxy::start();
     cluster.add_access("an3", &["--cluster-advertise", &name.address()]);
     name.lead_to(&cluster.access[2].cluster_address());
     cluster.wait_ready();
     cluster.wait_voters(3);
     name.lead_to(&cluster.access[1].cluster_address());
-    let logs = |cluster: &Cluster| cluster.access[0].log() + &cluster.access[1].log();
+    let logs = |cluster: &ServerCluster| cluster.access[0].log() + &cluster.access[1].log();
     let before = logs(&cluster).lines().count();
     cluster.access[2].stop();
     until("a warning", || logs(&cluster).contains("an access node is unreachable")).await;
     cluster.access[2].run();
 
     // A loaded machine may cause an election. An unchecked voter would begin one in every period.
-    let meta = MetaClient::new(Channels::new(), Vec::new());
+    let meta = MetaClient::new(ChannelPool::new(), Vec::new());
     let address = cluster.access[2].cluster_address();
     let (mut term, deadline) = (0, Instant::now() + PATIENCE);
     loop {

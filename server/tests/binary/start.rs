@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 
-use crate::common::{Cluster, Node, PATIENCE, Port, Sql, binary, run, signal_child};
+use crate::common::{PATIENCE, ReservedPort, ServerCluster, ServerNode, SqlClient, binary, run, signal_child};
 
 /// psql against a node; a machine without psql fails the test.
-fn psql(port: u16, sql: &str) -> crate::common::Output {
+fn psql(port: u16, sql: &str) -> crate::common::ProgramOutput {
     let mut command = Command::new("psql");
     command.args(["-h", "127.0.0.1", "-p", &port.to_string(), "-U", "meridian", "-X", "-A", "-t", "-c", sql]);
     run(command)
@@ -17,14 +17,14 @@ fn psql(port: u16, sql: &str) -> crate::common::Output {
 #[test]
 #[ignore = "second suite: needs psql"]
 fn the_embedded_default_says_what_it_started_and_psql_connects() {
-    let folder = tempfile::tempdir().unwrap();
-    let (sql, cluster, admin) = (Port::take(), Port::take(), Port::take());
+    let directory = tempfile::tempdir().unwrap();
+    let (sql, cluster, admin) = (ReservedPort::take(), ReservedPort::take(), ReservedPort::take());
     let mut command = binary();
-    command.current_dir(folder.path()).arg("start");
+    command.current_dir(directory.path()).arg("start");
     command.env("MERIDIAN_SQL__LISTEN", sql.address());
     command.env("MERIDIAN_CLUSTER__LISTEN", cluster.address());
     command.env("MERIDIAN_ADMIN__LISTEN", admin.address());
-    let printed = std::fs::File::create(folder.path().join("stdout")).unwrap();
+    let printed = std::fs::File::create(directory.path().join("stdout")).unwrap();
     command.stdout(printed).stderr(std::process::Stdio::null());
     let started = Instant::now();
     let mut child = command.spawn().unwrap();
@@ -32,7 +32,7 @@ fn the_embedded_default_says_what_it_started_and_psql_connects() {
     let mut text = String::new();
     while !text.contains(&expected) && started.elapsed() < PATIENCE {
         std::thread::sleep(Duration::from_millis(10));
-        text = std::fs::read_to_string(folder.path().join("stdout")).unwrap();
+        text = std::fs::read_to_string(directory.path().join("stdout")).unwrap();
     }
     let answer = psql(sql.number(), "SELECT current_user, current_database(), 40 + 2");
     signal_child(child.id(), Signal::SIGINT);
@@ -44,12 +44,12 @@ fn the_embedded_default_says_what_it_started_and_psql_connects() {
     assert_eq!(text.contains("--release"), cfg!(debug_assertions), "{text}");
     assert_eq!((answer.code, answer.stdout.as_str()), (Some(0), "meridian|meridian|42\n"), "{answer:?}");
     assert_eq!(status.code(), Some(0));
-    assert!(folder.path().join("meridian-data/lock").exists());
+    assert!(directory.path().join("meridian-data/lock").exists());
 }
 
 #[tokio::test]
 async fn rows_survive_sigterm_and_kill() {
-    let mut node = Node::start();
+    let mut node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE plain (id int NOT NULL, name text DEFAULT 'nobody')").await;
     sql.run("CREATE TABLE series (time timestamptz NOT NULL, device text, value float8)").await;
@@ -76,7 +76,7 @@ async fn rows_survive_sigterm_and_kill() {
 
 #[tokio::test]
 async fn a_stop_waits_for_the_answer_of_a_running_statement() {
-    let mut node = Node::start();
+    let mut node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (v int)").await;
     let rows = "1\n".repeat(50_000);
@@ -96,7 +96,7 @@ async fn a_stop_waits_for_the_answer_of_a_running_statement() {
 
 #[tokio::test]
 async fn a_second_signal_ends_the_process_at_once() {
-    let mut node = Node::start();
+    let mut node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (v int)").await;
     sql.run("BEGIN").await;
@@ -114,16 +114,16 @@ async fn a_second_signal_ends_the_process_at_once() {
 
 #[tokio::test]
 async fn a_killed_node_accepts_sql_again() {
-    let mut node = Node::start();
+    let mut node = ServerNode::start();
     node.kill();
     node.run();
-    let sql = Sql::connect(node.sql_port()).await;
+    let sql = SqlClient::connect(node.sql_port()).await;
     assert_eq!(sql.one("SELECT 1").await, "1");
 }
 
 #[tokio::test]
 async fn every_access_node_serves_the_same_database() {
-    let cluster = Cluster::start(3, 3);
+    let cluster = ServerCluster::start(3, 3);
     let first = cluster.access[0].connect().await;
     first.run("CREATE TABLE t (time timestamptz NOT NULL, device text, v int)").await;
     first.run("SELECT create_distributed_hypertable('t', 'time', 'device')").await;
@@ -140,7 +140,7 @@ async fn every_access_node_serves_the_same_database() {
 
 #[tokio::test]
 async fn the_first_row_waits_for_a_data_node_that_is_on_its_way_up() {
-    let mut cluster = Cluster::start(1, 0);
+    let mut cluster = ServerCluster::start(1, 0);
     let sql = cluster.connect().await;
     sql.run("CREATE TABLE t (v int)").await;
     cluster.add_data("dn1", &[]);

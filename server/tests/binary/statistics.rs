@@ -1,10 +1,10 @@
 //! The cluster's counters of statements, transactions and rows, and the log of statements.
 
-use crate::common::{Cluster, Node, Sql};
+use crate::common::{ServerCluster, ServerNode, SqlClient};
 
 #[tokio::test]
 async fn statements_are_added_up_over_all_access_nodes() {
-    let mut cluster = Cluster::start(2, 1);
+    let mut cluster = ServerCluster::start(2, 1);
     let (first, second) = (cluster.access[0].connect().await, cluster.access[1].connect().await);
     first.run("CREATE EXTENSION pg_stat_statements").await;
     first.run("CREATE TABLE t (id int, v text); INSERT INTO t VALUES (1, 'a'), (2, 'b'), (3, 'c')").await;
@@ -29,11 +29,11 @@ async fn statements_are_added_up_over_all_access_nodes() {
 
 #[tokio::test]
 async fn a_role_sees_only_its_own_texts_and_nobody_a_password() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE ROLE app LOGIN PASSWORD 'hunter2'").await;
     sql.run("CREATE ROLE watcher LOGIN; GRANT pg_monitor TO watcher").await;
-    let connect = async |role| Sql::try_connect_as(node.sql_port(), role, "meridian").await.unwrap();
+    let connect = async |role| SqlClient::try_connect_as(node.sql_port(), role, "meridian").await.unwrap();
     let (app, watcher) = (connect("app").await, connect("watcher").await);
     app.client.query("SELECT $1::int + 1, $2::text AS own", &[&41_i32, &"it's"]).await.unwrap();
     let own = "SELECT query, slowest FROM meridian_information.statements WHERE query LIKE '%own'";
@@ -53,10 +53,10 @@ async fn a_role_sees_only_its_own_texts_and_nobody_a_password() {
 
 #[tokio::test]
 async fn rows_and_transactions_are_counted_for_tables_nodes_and_databases() {
-    let mut cluster = Cluster::start(1, 2);
+    let mut cluster = ServerCluster::start(1, 2);
     let observer = cluster.connect().await;
     observer.run("CREATE DATABASE counted").await;
-    let sql = Sql::connect_to(cluster.access[0].sql_port(), "counted").await;
+    let sql = SqlClient::connect_to(cluster.access[0].sql_port(), "counted").await;
     sql.run("CREATE TABLE m (time int NOT NULL, device int, v int); CREATE TABLE k (id int PRIMARY KEY, v int)").await;
     sql.run("SELECT create_hypertable('m', 'time', 'device', 4, chunk_time_interval => 1000)").await;
     sql.run("INSERT INTO m SELECT n, n, 0 FROM generate_series(1, 100) n").await;
@@ -96,7 +96,7 @@ async fn rows_and_transactions_are_counted_for_tables_nodes_and_databases() {
 
 #[tokio::test]
 async fn slow_statements_and_those_of_a_kind_are_logged() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("SET log_min_duration_statement = '300ms'; SET log_statement = 'ddl'").await;
     for statement in ["CREATE TABLE logged (v int)", "SELECT pg_sleep(0.35)", "SET log_min_duration_statement = -1"] {

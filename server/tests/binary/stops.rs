@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 
-use crate::common::{Cluster, Loader, Node, Outcome, Sql, check_rows, until};
+use crate::common::{BackgroundLoad, LoadOutcome, ServerCluster, ServerNode, SqlClient, check_rows, until};
 use crate::replicas::{primary_of, until_whole};
 
 const NEVER_DEAD: &str = "--set=cluster.dead_after=60s";
-const TWO_COPIES: &str = "ALTER ROLE meridian SET timescaledb.hypertable_replication_factor_default = 2";
+const TWO_REPLICAS: &str = "ALTER ROLE meridian SET timescaledb.hypertable_replication_factor_default = 2";
 
 /// A cluster with the table `accounts` on two replicas, and the position of its primary.
-async fn with_accounts(flags: &[&str]) -> (Cluster, Sql, usize) {
-    let cluster = Cluster::start_with(1, 2, flags);
+async fn with_accounts(flags: &[&str]) -> (ServerCluster, SqlClient, usize) {
+    let cluster = ServerCluster::start_with(1, 2, flags);
     let sql = cluster.connect().await;
     sql.run("CREATE TABLE events (time timestamptz NOT NULL)").await;
     sql.run("SELECT create_hypertable('events', 'time', replication_factor => 2)").await;
@@ -23,7 +23,7 @@ async fn with_accounts(flags: &[&str]) -> (Cluster, Sql, usize) {
     (cluster, sql, primary)
 }
 
-async fn until_state(sql: &Sql, node: &Node, state: &str) {
+async fn until_state(sql: &SqlClient, node: &ServerNode, state: &str) {
     let query = format!("SELECT state FROM meridian_information.nodes WHERE node_name = '{}'", node.name());
     sql.wait_for(&query, &[state]).await;
 }
@@ -31,11 +31,11 @@ async fn until_state(sql: &Sql, node: &Node, state: &str) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "second suite: a long run"]
 async fn all_nodes_restart_in_turn_while_writes_go_on() {
-    let mut cluster = Cluster::start_with(3, 3, &[NEVER_DEAD]);
+    let mut cluster = ServerCluster::start_with(3, 3, &[NEVER_DEAD]);
     cluster.wait_voters(3);
-    cluster.connect().await.run(TWO_COPIES).await;
-    let ports: Vec<u16> = cluster.access.iter().map(Node::sql_port).collect();
-    let loader = Loader::start(&ports, 3).await;
+    cluster.connect().await.run(TWO_REPLICAS).await;
+    let ports: Vec<u16> = cluster.access.iter().map(ServerNode::sql_port).collect();
+    let loader = BackgroundLoad::start(&ports, 3).await;
     loader.wait_acknowledged(10).await;
     for position in 0..3 {
         until_whole(&cluster.connect().await).await;
@@ -54,8 +54,8 @@ async fn all_nodes_restart_in_turn_while_writes_go_on() {
     }
     let outcomes = loader.stop().await;
     // Only the sessions of a stopped access node end.
-    let is_expected = |(_, outcome, state): &&(u64, Outcome, String)| {
-        *outcome == Outcome::Acknowledged || ["57P01", ""].contains(&state.as_str())
+    let is_expected = |(_, outcome, state): &&(u64, LoadOutcome, String)| {
+        *outcome == LoadOutcome::Acknowledged || ["57P01", ""].contains(&state.as_str())
     };
     assert_eq!(outcomes.iter().find(|outcome| !is_expected(outcome)), None);
     check_rows(&cluster.connect().await, &outcomes).await;
@@ -64,7 +64,7 @@ async fn all_nodes_restart_in_turn_while_writes_go_on() {
 
 #[tokio::test]
 async fn one_of_five_voters_hands_over_the_leadership() {
-    let mut cluster = Cluster::start_with(5, 0, &["--set=cluster.voters=5"]);
+    let mut cluster = ServerCluster::start_with(5, 0, &["--set=cluster.voters=5"]);
     cluster.wait_voters(5);
     let leader = cluster.leader();
     assert_eq!(cluster.access[leader].stop(), Some(0));
@@ -89,7 +89,7 @@ async fn a_data_node_lets_a_transaction_with_locks_end() {
 }
 
 /// Restarts the primary of `accounts`, and opens a transaction with a lock before the chunk returns to that node.
-async fn lock_before_return() -> (Cluster, Sql, usize) {
+async fn lock_before_return() -> (ServerCluster, SqlClient, usize) {
     let (mut cluster, sql, primary) = with_accounts(&[NEVER_DEAD]).await;
     assert_eq!(cluster.data[primary].stop(), Some(0));
     sql.run("BEGIN; SELECT FROM accounts WHERE id = 1 FOR UPDATE").await;
@@ -98,7 +98,7 @@ async fn lock_before_return() -> (Cluster, Sql, usize) {
     (cluster, sql, primary)
 }
 
-async fn until_primary(cluster: &Cluster, position: usize) {
+async fn until_primary(cluster: &ServerCluster, position: usize) {
     let query = "SELECT primary_node FROM meridian_information.placement WHERE table_name = 'accounts'";
     cluster.connect().await.wait_for(query, &[cluster.data[position].name()]).await;
 }
@@ -153,7 +153,7 @@ async fn stopped_node_delays_repair_tenfold() {
 
 #[tokio::test]
 async fn an_access_node_lets_a_transaction_end_and_closes_other_sessions() {
-    let mut node = Node::start_with(&["--set=node.drain_time=60s"]);
+    let mut node = ServerNode::start_with(&["--set=node.drain_time=60s"]);
     let (open, idle) = (node.connect().await, node.connect().await);
     open.run("CREATE TABLE notes (id int)").await;
     open.run("BEGIN; INSERT INTO notes VALUES (1)").await;
@@ -170,7 +170,7 @@ async fn an_access_node_lets_a_transaction_end_and_closes_other_sessions() {
 
 #[tokio::test]
 async fn an_idle_transaction_is_rolled_back_after_the_drain_time() {
-    let mut node = Node::start_with(&["--set=node.drain_time=200ms"]);
+    let mut node = ServerNode::start_with(&["--set=node.drain_time=200ms"]);
     let open = node.connect().await;
     open.run("CREATE TABLE notes (id int)").await;
     open.run("BEGIN; INSERT INTO notes VALUES (1)").await;
@@ -226,7 +226,7 @@ async fn no_other_node_may_be_lost_while_one_stops() {
 
 #[tokio::test]
 async fn a_running_job_ends_before_its_node_does() {
-    let mut node = Node::start();
+    let mut node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE steps (step int)").await;
     sql.run(

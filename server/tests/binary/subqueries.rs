@@ -1,11 +1,11 @@
 //! Joins, subqueries, order and groups in the forms that people write. Every expected row is what PostgreSQL 15 answers
 //! to the same statement, NULL as `-`.
 
-use crate::common::Node;
+use crate::common::ServerNode;
 
 /// Queries with their rows.
 async fn check(cases: &[(&str, &[&str])]) {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     for (query, rows) in cases {
         assert_eq!(sql.rows(query).await, *rows, "{query}");

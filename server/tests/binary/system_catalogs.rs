@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 
-use crate::common::{Node, Postgres, Sql};
+use crate::common::{PostgresServer, ServerNode, SqlClient};
 
 /// The differences between PostgreSQL's catalogs and Meridian's, as a diff.
 const DIFFERENCES: &str = include_str!("system_catalogs/differences.txt");
@@ -22,8 +22,8 @@ ORDER BY 1";
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn relations_and_columns_match_postgresql() {
-    let (node, postgres) = (Node::start(), Postgres::start());
-    let ours = Sql::connect(node.sql_port()).await.rows(COLUMNS).await;
+    let (node, postgres) = (ServerNode::start(), PostgresServer::start());
+    let ours = SqlClient::connect(node.sql_port()).await.rows(COLUMNS).await;
     let theirs = postgres.connect().await.rows(COLUMNS).await;
     let mut differences = String::new();
     for missing in theirs.iter().filter(|column| !ours.contains(column)) {
@@ -39,8 +39,8 @@ async fn relations_and_columns_match_postgresql() {
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn types_are_described_as_in_postgresql() {
-    let (node, postgres) = (Node::start(), Postgres::start());
-    let (ours, theirs) = (Sql::connect(node.sql_port()).await, postgres.connect().await);
+    let (node, postgres) = (ServerNode::start(), PostgresServer::start());
+    let (ours, theirs) = (SqlClient::connect(node.sql_port()).await, postgres.connect().await);
     let types = "SELECT oid, typname, typlen, typtype, typcategory, typdelim, typelem, typarray, typinput, typreceive, \
                  format_type(oid, NULL) FROM pg_type";
     let all = theirs.rows(types).await;
@@ -95,8 +95,8 @@ const QUESTIONS: [&str; 14] = [
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn keys_indexes_and_sequences_are_described_as_in_postgresql() {
-    let (node, postgres) = (Node::start(), Postgres::start());
-    let (ours, theirs) = (Sql::connect(node.sql_port()).await, postgres.connect().await);
+    let (node, postgres) = (ServerNode::start(), PostgresServer::start());
+    let (ours, theirs) = (SqlClient::connect(node.sql_port()).await, postgres.connect().await);
     for statement in APPLICATION {
         ours.run(statement).await;
         theirs.run(statement).await;
@@ -116,7 +116,7 @@ const OBJECTS: &str = "\
     UNION SELECT 'app'::regnamespace::oid, 'app' UNION SELECT oid, rolname FROM pg_roles WHERE rolname = 'reader'";
 
 /// The rows of a catalog that are about the varied schema, with names in place of OIDs.
-async fn varied_rows(sql: &Sql, query: &str) -> Vec<Vec<String>> {
+async fn varied_rows(sql: &SqlClient, query: &str) -> Vec<Vec<String>> {
     let objects = sql.rows(OBJECTS).await;
     let names: HashMap<&str, &str> = objects.iter().filter_map(|row| row.split_once('|')).collect();
     let named = |cell: &str| -> String {
@@ -133,8 +133,8 @@ async fn varied_rows(sql: &Sql, query: &str) -> Vec<Vec<String>> {
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn every_column_has_the_values_of_postgresql() {
-    let (node, postgres) = (Node::start(), Postgres::start());
-    let (ours, theirs) = (Sql::connect_to(node.sql_port(), "postgres").await, postgres.connect().await);
+    let (node, postgres) = (ServerNode::start(), PostgresServer::start());
+    let (ours, theirs) = (SqlClient::connect_to(node.sql_port(), "postgres").await, postgres.connect().await);
     for statement in include_str!("system_catalogs/varied.sql").split_inclusive(";\n") {
         tokio::join!(ours.run(statement), theirs.run(statement));
     }
@@ -178,7 +178,7 @@ async fn every_column_has_the_values_of_postgresql() {
 
 #[tokio::test]
 async fn cached_rows_follow_ddl_roles_and_settings() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let (one, other) = (node.connect().await, node.connect().await);
     let defaults = "SELECT coalesce(string_agg(column_default, ' ' ORDER BY ordinal_position), '') \
                     FROM information_schema.columns WHERE table_name = 't'";
@@ -204,7 +204,7 @@ async fn cached_rows_follow_ddl_roles_and_settings() {
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn grants_hold_within_their_transaction_as_in_postgresql() {
-    let (node, postgres) = (Node::start(), Postgres::start());
+    let (node, postgres) = (ServerNode::start(), PostgresServer::start());
     let (ours, theirs) = (node.connect().await, postgres.connect().await);
     let seen = "SELECT has_table_privilege('bob', 's.t', 'select'), has_schema_privilege('bob', 's', 'usage')";
     let listed = "SELECT (SELECT count(*) FROM information_schema.schemata WHERE schema_name IN ('s', 'public')), \

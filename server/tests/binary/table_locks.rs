@@ -9,7 +9,7 @@ use meridian_client::arrow::array::{Int64Array, RecordBatch};
 use nix::sys::signal::Signal;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::common::{Cluster, Node, Postgres, Sql, sqlstate_of};
+use crate::common::{PostgresServer, ServerCluster, ServerNode, SqlClient, sqlstate_of};
 
 const WAITING: &str = "SELECT count(*) FROM pg_locks WHERE NOT granted";
 const MODES: [&str; 8] = [
@@ -26,16 +26,16 @@ const LOGGER: &str = "CREATE TABLE log (id bigint); CREATE FUNCTION note() RETUR
                       'BEGIN INSERT INTO log VALUES (coalesce(NEW.id, OLD.id)); RETURN NULL; END'";
 const TRIGGER: &str = "CREATE TRIGGER g AFTER INSERT OR UPDATE OR DELETE ON t FOR EACH ROW EXECUTE FUNCTION note()";
 
-async fn pair(cluster: &Cluster) -> (Sql, Sql) {
+async fn pair(cluster: &ServerCluster) -> (SqlClient, SqlClient) {
     (cluster.access[0].connect().await, cluster.access[1].connect().await)
 }
 
-async fn answer(sql: &Sql, statement: &str) -> String {
+async fn answer(sql: &SqlClient, statement: &str) -> String {
     sql.try_rows(statement).await.map_or_else(|error| sqlstate_of(&error), |rows| rows.join(","))
 }
 
 /// Runs `end` once `statement` waits for a table. Returns the statement's answer.
-async fn waits_for(sql: &Sql, statement: &str, holder: &Sql, end: &str) -> String {
+async fn waits_for(sql: &SqlClient, statement: &str, holder: &SqlClient, end: &str) -> String {
     let ending = async {
         holder.wait_for(WAITING, &["1"]).await;
         holder.run(end).await;
@@ -81,10 +81,10 @@ fn script() -> Vec<(usize, String)> {
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn locks_conflict_and_end_as_in_postgresql() {
-    let (cluster, postgres) = (Cluster::start(2, 1), Postgres::start());
+    let (cluster, postgres) = (ServerCluster::start(2, 1), PostgresServer::start());
     postgres.connect().await.run("CREATE DATABASE meridian").await;
-    let ours = <[Sql; 2]>::from(pair(&cluster).await);
-    let theirs = [Sql::connect(postgres.port()).await, Sql::connect(postgres.port()).await];
+    let ours = <[SqlClient; 2]>::from(pair(&cluster).await);
+    let theirs = [SqlClient::connect(postgres.port()).await, SqlClient::connect(postgres.port()).await];
     let mut differences = Vec::new();
     for (line, (who, statement)) in script().into_iter().enumerate() {
         let (own, expected) = tokio::join!(answer(&ours[who], &statement), answer(&theirs[who], &statement));
@@ -95,7 +95,7 @@ async fn locks_conflict_and_end_as_in_postgresql() {
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
-async fn post_point(node: &Node, line: &str) {
+async fn post_point(node: &ServerNode, line: &str) {
     let mut stream = tokio::net::TcpStream::connect(node.grpc_address()).await.unwrap();
     let head = format!("POST /write HTTP/1.1\r\nHost: node\r\nConnection: close\r\nContent-Length: {}", line.len());
     stream.write_all(format!("{head}\r\n\r\n{line}").as_bytes()).await.unwrap();
@@ -106,7 +106,7 @@ async fn post_point(node: &Node, line: &str) {
 
 #[tokio::test]
 async fn every_kind_of_writer_waits_for_a_new_trigger_and_fires_it() {
-    let cluster = Cluster::start(2, 2);
+    let cluster = ServerCluster::start(2, 2);
     let (sql, node) = (cluster.connect().await, &cluster.access[1]);
     sql.run(LOGGER).await;
     for partition in ["SELECT 1", "SELECT create_hypertable('t', 'time', 'id', 4)"] {
@@ -145,7 +145,7 @@ async fn every_kind_of_writer_waits_for_a_new_trigger_and_fires_it() {
 
 #[tokio::test]
 async fn ddl_and_writers_wait_for_each_other() {
-    let cluster = Cluster::start(2, 1);
+    let cluster = ServerCluster::start(2, 1);
     let (here, there) = pair(&cluster).await;
     here.run(&format!("{LOGGER}; CREATE SCHEMA s")).await;
     let swap = "CREATE TABLE n (id bigint); ALTER TABLE t RENAME TO old; ALTER TABLE n RENAME TO t";
@@ -180,7 +180,7 @@ async fn ddl_and_writers_wait_for_each_other() {
 
 #[tokio::test]
 async fn waits_end_in_order_by_a_cancel_or_in_a_deadlock() {
-    let cluster = Cluster::start(2, 1);
+    let cluster = ServerCluster::start(2, 1);
     let ((here, there), third) = (pair(&cluster).await, cluster.connect().await);
     here.run("CREATE TABLE a AS SELECT 0 AS v; CREATE TABLE b AS SELECT 0 AS v").await;
     let (holder, pid) = (here.one("SELECT pg_backend_pid()").await, there.one("SELECT pg_backend_pid()").await);
@@ -214,7 +214,7 @@ async fn waits_end_in_order_by_a_cancel_or_in_a_deadlock() {
 
 #[tokio::test]
 async fn racing_sessions_never_write_beside_a_lock() {
-    let cluster = Cluster::start(2, 1);
+    let cluster = ServerCluster::start(2, 1);
     let sql = cluster.connect().await;
     sql.run("CREATE TABLE t (n bigint)").await;
     let racers = cluster.access.iter().cycle().take(5).enumerate().map(|(number, node)| async move {
@@ -234,7 +234,7 @@ async fn racing_sessions_never_write_beside_a_lock() {
 
 #[tokio::test]
 async fn a_silent_access_node_neither_keeps_its_locks_nor_writes_past_those_of_others() {
-    let cluster = Cluster::start(3, 1);
+    let cluster = ServerCluster::start(3, 1);
     cluster.wait_voters(3);
     let (silent, sql) = (&cluster.access[(cluster.leader() + 1) % 3], cluster.access[cluster.leader()].connect().await);
     sql.run(&format!("{LOGGER}; CREATE TABLE t (id bigint); CREATE TABLE u (id bigint)")).await;

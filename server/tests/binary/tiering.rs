@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use crate::common::{Cluster, Node, Sql, until};
+use crate::common::{ServerCluster, ServerNode, SqlClient, until};
 use crate::joins::total;
 
 pub const TIER_ALL: &str = "SELECT count(tier_chunk(chunk)) FROM show_chunks('m') chunk";
@@ -15,16 +15,19 @@ const WHERE_ROWS_LIE: &str =
     "SELECT count(*), sum(tiered_rows), sum(local_rows) FROM meridian_information.tiered_chunks";
 
 struct Tier {
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
     settings: Vec<String>,
 }
 
 impl Tier {
     fn new(settings: &[&str]) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        std::fs::create_dir(folder.path().join("tier")).unwrap();
-        let url = format!("tier.url=file://{}/tier", folder.path().display());
-        Self { settings: settings.iter().copied().chain([&*url]).map(|pair| format!("--set={pair}")).collect(), folder }
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::create_dir(directory.path().join("tier")).unwrap();
+        let url = format!("tier.url=file://{}/tier", directory.path().display());
+        Self {
+            settings: settings.iter().copied().chain([&*url]).map(|pair| format!("--set={pair}")).collect(),
+            directory,
+        }
     }
 
     fn flags(&self) -> Vec<&str> {
@@ -32,17 +35,17 @@ impl Tier {
     }
 
     fn objects(&self) -> BTreeSet<PathBuf> {
-        segments_in(&self.folder.path().join("tier"))
+        segments_in(&self.directory.path().join("tier"))
     }
 
     fn rename(&self, from: &str, to: &str) {
-        std::fs::rename(self.folder.path().join(from), self.folder.path().join(to)).unwrap();
+        std::fs::rename(self.directory.path().join(from), self.directory.path().join(to)).unwrap();
     }
 }
 
 /// Files may go while they are listed.
-pub fn segments_in(folder: &Path) -> BTreeSet<PathBuf> {
-    let paths = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+pub fn segments_in(directory: &Path) -> BTreeSet<PathBuf> {
+    let paths = std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
     let of = |path: PathBuf| {
         if path.extension().is_some_and(|end| end == "seg") { [path].into() } else { segments_in(&path) }
     };
@@ -50,7 +53,7 @@ pub fn segments_in(folder: &Path) -> BTreeSet<PathBuf> {
 }
 
 /// 4,000 rows in two intervals of two slots.
-pub async fn fill(sql: &Sql, copies: u8) {
+pub async fn fill(sql: &SqlClient, copies: u8) {
     sql.run("CREATE TABLE m (time int NOT NULL, device int, v int, note text, PRIMARY KEY (device, time))").await;
     sql.run(&format!(
         "SELECT create_hypertable('m', 'time', 'device', 2, chunk_time_interval => 100, replication_factor => {copies})"
@@ -65,7 +68,7 @@ pub async fn fill(sql: &Sql, copies: u8) {
 #[tokio::test]
 async fn tiered_chunks_are_stored_once_stay_writable_and_move_without_their_rows() {
     let tier = Tier::new(&[]);
-    let mut cluster = Cluster::start_with(1, 2, &tier.flags());
+    let mut cluster = ServerCluster::start_with(1, 2, &tier.flags());
     let sql = cluster.connect().await;
     fill(&sql, 2).await;
     assert_eq!([sql.one(TIER_ALL).await, sql.one(TIER_ALL).await, sql.one(SUMS).await], ["4", "4", "4000|4000"]);
@@ -97,7 +100,7 @@ async fn tiered_chunks_are_stored_once_stay_writable_and_move_without_their_rows
         )
         .await;
     }
-    assert!(cluster.data[2..].iter().all(|node| segments_in(node.folder()).is_empty()));
+    assert!(cluster.data[2..].iter().all(|node| segments_in(node.directory()).is_empty()));
     cluster.data[2].kill();
     sql.wait_for(SUMS, &["3801|4007"]).await;
     assert_eq!(tier.objects(), before);
@@ -106,7 +109,7 @@ async fn tiered_chunks_are_stored_once_stay_writable_and_move_without_their_rows
 #[tokio::test]
 async fn a_column_with_a_constant_default_is_added_without_the_store_and_survives_a_crash() {
     let tier = Tier::new(&[]);
-    let mut node = Node::start_with(&tier.flags());
+    let mut node = ServerNode::start_with(&tier.flags());
     let sql = node.connect().await;
     fill(&sql, 1).await;
     sql.run(TIER_ALL).await;
@@ -129,7 +132,7 @@ async fn a_column_with_a_constant_default_is_added_without_the_store_and_survive
 #[tokio::test]
 async fn a_store_that_is_down_or_damaged_fails_only_the_queries_that_need_it() {
     let tier = Tier::new(&["data.scrub_pause=1s"]);
-    let mut node = Node::start_with(&tier.flags());
+    let mut node = ServerNode::start_with(&tier.flags());
     let sql = node.connect().await;
     fill(&sql, 1).await;
     sql.run("SELECT tier_chunk(chunk) FROM show_chunks('m', older_than => 100) chunk").await;
@@ -144,11 +147,11 @@ async fn a_store_that_is_down_or_damaged_fails_only_the_queries_that_need_it() {
     assert_eq!(sql.one("SELECT time FROM m ORDER BY time DESC LIMIT 1").await, "199");
     assert_eq!(sql.one("SELECT count(*), min(time), max(time) FROM m").await, "4001|0|199");
     // The mount point of a share that is not mounted.
-    std::fs::create_dir(tier.folder.path().join("tier")).unwrap();
+    std::fs::create_dir(tier.directory.path().join("tier")).unwrap();
     assert_eq!([sql.fail(TIER_ALL).await.0, sql.fail(SUMS).await.0], ["57P03", "57P03"]);
 
     // The damage comes first, since a background read could cache the sound bytes.
-    let object = segments_in(&tier.folder.path().join("away")).pop_first().unwrap();
+    let object = segments_in(&tier.directory.path().join("away")).pop_first().unwrap();
     let sound = std::fs::read(&object).unwrap();
     let garbled: Vec<u8> = sound.iter().map(|byte| byte ^ 1).collect();
     std::fs::write(&object, &garbled).unwrap();
@@ -167,7 +170,7 @@ async fn a_store_that_is_down_or_damaged_fails_only_the_queries_that_need_it() {
 #[tokio::test]
 async fn the_policy_tiers_and_deleted_rows_and_dropped_chunks_leave_the_store() {
     let tier = Tier::new(&["data.history=1s", "tier.grace=1s"]);
-    let mut node = Node::start_with(&tier.flags());
+    let mut node = ServerNode::start_with(&tier.flags());
     let sql = node.connect().await;
     fill(&sql, 1).await;
     sql.run("CREATE FUNCTION tick() RETURNS int LANGUAGE sql STABLE AS 'SELECT 250'; SELECT set_integer_now_func('m', 'tick')").await;
@@ -195,7 +198,7 @@ async fn a_backup_needs_no_tier_and_a_restore_fills_its_own() {
     let backups = tempfile::tempdir().unwrap();
     let url = format!("backup.url=file://{}", backups.path().display());
     let (first, second) = (Tier::new(&[&url]), Tier::new(&[&url]));
-    let node = Node::start_with(&first.flags());
+    let node = ServerNode::start_with(&first.flags());
     let sql = node.connect().await;
     fill(&sql, 1).await;
     sql.run(TIER_ALL).await;
@@ -203,7 +206,7 @@ async fn a_backup_needs_no_tier_and_a_restore_fills_its_own() {
     sql.run("CALL backup_cluster()").await;
     drop((node, first));
     for (flags, places) in [(vec!["--set", &url], "0|-|-"), (second.flags(), "4|3800|0")] {
-        let node = Node::start_with(&flags);
+        let node = ServerNode::start_with(&flags);
         let sql = node.connect().await;
         sql.run("CALL restore_cluster()").await;
         assert_eq!([sql.one(SUMS).await, sql.one(WHERE_ROWS_LIE).await], ["3800|3800", places]);
@@ -213,7 +216,7 @@ async fn a_backup_needs_no_tier_and_a_restore_fills_its_own() {
 #[tokio::test]
 async fn a_chunk_stays_local_while_it_is_written_or_the_nodes_share_no_store() {
     let (own, other) = (Tier::new(&[]), Tier::new(&[]));
-    let mut cluster = Cluster::start(1, 0);
+    let mut cluster = ServerCluster::start(1, 0);
     cluster.add_data("dn1", &own.flags());
     cluster.wait_ready();
     let (sql, writer) = (cluster.connect().await, cluster.connect().await);
@@ -227,7 +230,7 @@ async fn a_chunk_stays_local_while_it_is_written_or_the_nodes_share_no_store() {
     assert!(refusal.0 == "55000" || refusal.0 == "57P03", "{refusal:?}");
     assert_eq!(sql.one("SELECT count(*) FROM m WHERE time < 100").await, "2020");
 
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     fill(&sql, 1).await;
     assert_eq!(sql.fail(TIER_ALL).await.0, "55000");
@@ -235,7 +238,7 @@ async fn a_chunk_stays_local_while_it_is_written_or_the_nodes_share_no_store() {
 
 #[tokio::test]
 async fn compression_merges_old_commits_and_ends_their_snapshots() {
-    let node = Node::start_with(&["--set", "data.history=1s", "--set", "data.commit_history=1s"]);
+    let node = ServerNode::start_with(&["--set", "data.history=1s", "--set", "data.commit_history=1s"]);
     let (sql, reader) = (node.connect().await, node.connect().await);
     for table in ["many", "one"] {
         sql.run(&format!(
@@ -264,7 +267,7 @@ async fn compression_merges_old_commits_and_ends_their_snapshots() {
 #[tokio::test]
 async fn group_by_does_not_analyze_tiered_chunks() {
     let tier = Tier::new(&[]);
-    let node = Node::start_with(&tier.flags());
+    let node = ServerNode::start_with(&tier.flags());
     let sql = node.connect().await;
     for table in ["m", "recent"] {
         sql.run(&format!("CREATE TABLE {table} (time int NOT NULL, device int)")).await;

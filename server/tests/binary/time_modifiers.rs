@@ -2,9 +2,9 @@
 //! they become values of such a type. Every expected row is what PostgreSQL 15 answers to the same statement, NULL as
 //! `-`.
 
-use crate::common::{Node, Sql};
+use crate::common::{ServerNode, SqlClient};
 
-async fn check(sql: &Sql, cases: &[(&str, &[&str])]) {
+async fn check(sql: &SqlClient, cases: &[(&str, &[&str])]) {
     for (query, expected) in cases {
         assert_eq!(sql.rows(query).await, *expected, "{query}");
     }
@@ -15,7 +15,7 @@ const TABLE: &str = "CREATE TABLE m (id int, a timestamp(3), b timestamptz(0), c
 
 #[tokio::test]
 async fn columns_keep_so_many_digits_and_fields() {
-    let mut node = Node::start();
+    let mut node = ServerNode::start();
     let sql = node.connect().await;
     sql.run(TABLE).await;
     sql.run(
@@ -58,7 +58,7 @@ async fn columns_keep_so_many_digits_and_fields() {
 
 #[tokio::test]
 async fn casts_and_literals_round_and_cut() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     check(
         &sql,
@@ -84,7 +84,7 @@ async fn casts_and_literals_round_and_cut() {
 
 #[tokio::test]
 async fn clients_are_told_of_modifiers() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run(TABLE).await;
     let statement = sql.client.prepare("SELECT a, b, c, d, e, g, a::timestamp, id FROM m").await.unwrap();
@@ -112,7 +112,7 @@ async fn clients_are_told_of_modifiers() {
 
 #[tokio::test]
 async fn bare_number_uses_smallest_interval_field() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE f (id int, a interval hour to minute, b interval day, c interval month DEFAULT '7')").await;
     sql.run("INSERT INTO f (id, a, b) VALUES (1, '90', '5')").await;

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use crate::common::{Cluster, Node, Postgres, Sql, until};
-use crate::random_queries::choices::Choices;
+use crate::common::{PostgresServer, ServerCluster, ServerNode, SqlClient, until};
+use crate::random_queries::choices::RandomChoices;
 
 /// Zones, and times in UTC at which their clocks change.
 const CHANGES: [(&str, &str); 12] = [
@@ -31,7 +31,7 @@ const CONVERSIONS: &str = "t, t::date, t::timestamp, t::time, t::timestamp::time
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn conversions_around_clock_changes_equal_postgresqls() {
-    let (node, postgres) = (Node::start(), Postgres::start());
+    let (node, postgres) = (ServerNode::start(), PostgresServer::start());
     let (ours, theirs) = (node.connect().await, postgres.connect().await);
     let compare = async |zone: &str, query: &str| {
         let statements = format!("SET TIME ZONE '{zone}'; {query}");
@@ -68,7 +68,7 @@ async fn conversions_around_clock_changes_equal_postgresqls() {
 
 #[tokio::test]
 async fn windows_that_follow_one_another_store_every_bucket_once() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     create_source(&sql).await;
     let hours = "generate_series(timestamptz '2024-03-30 00:00+01', '2024-03-31 23:00+02', interval '1 hour')";
@@ -97,7 +97,7 @@ async fn windows_that_follow_one_another_store_every_bucket_once() {
 #[tokio::test]
 #[ignore = "second suite: a long run"]
 async fn aggregates_equal_their_queries_while_clocks_change() {
-    let (node, mut random) = (Node::start(), Choices::random(1));
+    let (node, mut random) = (ServerNode::start(), RandomChoices::random(1));
     let sql = node.connect().await;
     create_source(&sql).await;
     for (zone, change) in &CHANGES[..9] {
@@ -129,8 +129,8 @@ async fn aggregates_equal_their_queries_while_clocks_change() {
 #[tokio::test]
 async fn rules_come_from_the_system_and_nodes_that_differ_are_named() {
     // A system on which Berlin has the rules of Tokyo, and no other zone is installed.
-    let folder = tempfile::tempdir().expect("a folder");
-    let (system, empty) = (folder.path().join("system"), folder.path().join("none"));
+    let directory = tempfile::tempdir().expect("a folder");
+    let (system, empty) = (directory.path().join("system"), directory.path().join("none"));
     std::fs::create_dir_all(system.join("Europe")).expect("a folder");
     std::fs::copy("/usr/share/zoneinfo/Asia/Tokyo", system.join("Europe/Berlin")).expect("tzdata");
     std::fs::write(system.join("Europe/Paris"), "TZif2 cut off").expect("a file");
@@ -138,7 +138,7 @@ async fn rules_come_from_the_system_and_nodes_that_differ_are_named() {
     let hours = "SELECT extract(hour FROM timestamptz '2026-12-25 12:00Z' AT TIME ZONE zone) \
         FROM unnest(ARRAY['europe/berlin', 'Europe/Paris', 'America/Vancouver']) zone";
 
-    let mut cluster = Cluster::start(1, 1);
+    let mut cluster = ServerCluster::start(1, 1);
     restart_with_rules(&mut cluster.access[0], &system);
     let sql = cluster.connect().await;
     assert_eq!(sql.rows(hours).await, ["21", "13", "5"]);
@@ -160,7 +160,7 @@ async fn rules_come_from_the_system_and_nodes_that_differ_are_named() {
 
 #[tokio::test]
 async fn a_zone_may_state_its_own_clock_changes() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     let hours = "SELECT extract(hour FROM timestamptz '2024-07-01Z' AT TIME ZONE zone), \
         extract(hour FROM timestamptz '2024-03-15Z' AT TIME ZONE zone) \
@@ -171,15 +171,15 @@ async fn a_zone_may_state_its_own_clock_changes() {
     assert_eq!(sql.fail("SET TIME ZONE 'CET-1CEST,M13.5.0,M10.5.0'").await.0, "22023");
 }
 
-fn restart_with_rules(node: &mut Node, folder: &Path) {
+fn restart_with_rules(node: &mut ServerNode, directory: &Path) {
     node.kill();
     let mut command = node.command();
-    command.env("TZDIR", folder);
+    command.env("TZDIR", directory);
     node.run_command(command);
     node.wait_ready();
 }
 
-async fn create_source(sql: &Sql) {
+async fn create_source(sql: &SqlClient) {
     sql.run("CREATE TABLE m (at timestamptz NOT NULL, v int); SELECT create_hypertable('m', 'at')").await;
 }
 
@@ -187,16 +187,16 @@ fn query_of(arguments: &str) -> String {
     format!("SELECT time_bucket({arguments}) AS b, sum(v) AS s FROM m GROUP BY 1")
 }
 
-async fn create_aggregate(sql: &Sql, name: &str, arguments: &str, is_real_time: bool) {
+async fn create_aggregate(sql: &SqlClient, name: &str, arguments: &str, is_real_time: bool) {
     let options = format!("timescaledb.continuous, timescaledb.materialized_only = {}", !is_real_time);
     sql.run(&format!("CREATE MATERIALIZED VIEW {name} WITH ({options}) AS {} WITH NO DATA", query_of(arguments))).await;
 }
 
-async fn refresh(sql: &Sql, name: &str, start: &str, end: &str) {
+async fn refresh(sql: &SqlClient, name: &str, start: &str, end: &str) {
     sql.run(&format!("CALL refresh_continuous_aggregate('{name}', {start}, {end})")).await;
 }
 
-async fn compare(sql: &Sql, aggregates: &[(&str, String)]) {
+async fn compare(sql: &SqlClient, aggregates: &[(&str, String)]) {
     for (name, arguments) in aggregates {
         let expected = sql.rows(&format!("{} ORDER BY 1", query_of(arguments))).await;
         assert_eq!(sql.rows(&format!("SELECT * FROM {name} ORDER BY 1")).await, expected, "{arguments}");

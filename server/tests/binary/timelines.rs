@@ -5,10 +5,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use meridian_store::{Location, S3Options};
+use meridian_store::{S3Options, StoreLocation};
 use nix::sys::signal::Signal;
 
-use crate::common::{Cluster, Node, NodeSpec, PATIENCE, Sql, assert_refused, meridian, until};
+use crate::common::{NodeSpec, PATIENCE, ServerCluster, ServerNode, SqlClient, assert_rejected, meridian, until};
 use crate::tiering::{SUMS, TIER_ALL, fill, segments_in};
 
 const FORK_WARNING: &str = "another timeline of this cluster";
@@ -38,14 +38,15 @@ impl Site {
         self.flags.iter().map(String::as_str).collect()
     }
 
-    fn run(&self, role: &'static str, directory: &str) -> Node {
+    fn run(&self, role: &'static str, directory: &str) -> ServerNode {
         let (folder, flags) = (self.path(directory), self.flags.clone());
-        let mut node = Node::new(NodeSpec { role, name: "n1".to_owned(), folder, join: Vec::new(), flags });
+        let mut node =
+            ServerNode::new(NodeSpec { role, name: "n1".to_owned(), directory: folder, join: Vec::new(), flags });
         node.run();
         node
     }
 
-    async fn start(&self, directory: &str) -> (Node, Sql) {
+    async fn start(&self, directory: &str) -> (ServerNode, SqlClient) {
         let mut node = self.run("all", directory);
         node.wait_ready();
         let sql = node.connect().await;
@@ -53,9 +54,9 @@ impl Site {
     }
 
     /// Copies the stopped node to `copy`, and starts it on other ports. A clone that reaches its original ends.
-    async fn copy(&self, node: &mut Node) -> Sql {
+    async fn copy(&self, node: &mut ServerNode) -> SqlClient {
         node.stop();
-        copy_directory(node.folder(), &self.path("copy"));
+        copy_directory(node.directory(), &self.path("copy"));
         let (moved, sql) = self.start("original").await;
         *node = moved;
         sql
@@ -75,7 +76,7 @@ impl Site {
     }
 
     /// Makes garbage in the tier and waits for its deletion, so that a collector has also met all earlier garbage.
-    async fn await_collection(&self, sql: &Sql) {
+    async fn await_collection(&self, sql: &SqlClient) {
         let before = self.objects();
         sql.run("CREATE TABLE bait (time int NOT NULL); SELECT create_hypertable('bait', 'time')").await;
         sql.run("INSERT INTO bait VALUES (1)").await;
@@ -103,7 +104,7 @@ fn copy_directory(source: &Path, target: &Path) {
 }
 
 /// The rows of `t` in the backup that these further arguments choose.
-async fn restored(sql: &Sql, arguments: &str) -> Vec<String> {
+async fn restored(sql: &SqlClient, arguments: &str) -> Vec<String> {
     sql.run("DROP TABLE IF EXISTS r").await;
     sql.run(&format!("CALL restore_table('t', new_name => 'r'{arguments})")).await;
     sql.rows("SELECT v FROM r ORDER BY v").await
@@ -152,7 +153,7 @@ async fn a_clone_and_its_original_keep_their_backups_apart_until_one_is_released
     let (clone_node, clone) = site.start("copy").await;
     assert_eq!(clone.fail("CALL drop_backup('backup-1')").await.0, "55006");
     for round in 0..5 {
-        let step = async |sql: &Sql, name: &str| {
+        let step = async |sql: &SqlClient, name: &str| {
             let value = format!("{name} {round}");
             sql.run(&format!("UPDATE t SET v = '{value}'")).await;
             sql.run("CALL backup_cluster()").await;
@@ -182,7 +183,7 @@ async fn a_backup_of_a_release_without_timelines_is_restored_but_not_inherited()
     sql.run("CREATE TABLE t (v text); INSERT INTO t VALUES ('monday')").await;
     sql.run("CALL backup_cluster()").await;
     let url = format!("file://{}", site.path("store").display());
-    let store = Location::parse(&url, &S3Options::default(), PATIENCE).unwrap().open().await.unwrap();
+    let store = StoreLocation::parse(&url, &S3Options::default(), PATIENCE).unwrap().open().await.unwrap();
     let mut backup = store.backups(store.clusters().await.unwrap()[0]).await.unwrap().backups.remove(0);
     backup.descriptor.timeline = None;
     store.publish(&backup).await.unwrap();
@@ -222,7 +223,7 @@ async fn no_backup_goes_into_the_mount_point_of_a_missing_share() {
 #[tokio::test]
 async fn a_share_that_goes_while_a_node_waits_for_the_meta_group_is_not_written() {
     let site = Site::new("tier");
-    let cluster = Cluster::start_with(1, 1, &site.flags());
+    let cluster = ServerCluster::start_with(1, 1, &site.flags());
     let sql = cluster.connect().await;
     fill(&sql, 1).await;
     cluster.access[0].signal(Signal::SIGSTOP);
@@ -282,7 +283,7 @@ async fn a_clone_and_its_original_tier_the_same_chunks() {
 #[tokio::test]
 async fn tiered_chunks_move_only_to_a_node_that_finds_their_objects() {
     let (site, unmounted) = (Site::new("tier"), Site::new("tier"));
-    let mut cluster = Cluster::start_with(1, 1, &site.flags());
+    let mut cluster = ServerCluster::start_with(1, 1, &site.flags());
     let sql = cluster.connect().await;
     fill(&sql, 1).await;
     sql.run(TIER_ALL).await;
@@ -306,7 +307,7 @@ async fn tiered_chunks_move_only_to_a_node_that_finds_their_objects() {
 #[tokio::test]
 async fn a_replica_that_returns_without_the_tier_rejoins_only_its_local_chunks() {
     let site = Site::new("tier");
-    let mut cluster = Cluster::start_with(1, 2, &site.flags());
+    let mut cluster = ServerCluster::start_with(1, 2, &site.flags());
     let sql = cluster.connect().await;
     fill(&sql, 2).await;
     sql.run("SELECT tier_chunk(chunk) FROM show_chunks('m', older_than => 100) chunk").await;
@@ -326,7 +327,7 @@ async fn a_replica_that_returns_without_the_tier_rejoins_only_its_local_chunks()
 #[tokio::test]
 async fn a_data_node_that_a_recovery_has_left_out_keeps_its_objects_and_returns_in_the_next() {
     let site = Site::new("tier");
-    let mut cluster = Cluster::start_with(1, 1, &site.flags());
+    let mut cluster = ServerCluster::start_with(1, 1, &site.flags());
     let sql = cluster.connect().await;
     sql.run("CREATE TABLE early (id serial PRIMARY KEY); INSERT INTO early DEFAULT VALUES").await;
     cluster.data[0].kill();
@@ -337,8 +338,8 @@ async fn a_data_node_that_a_recovery_has_left_out_keeps_its_objects_and_returns_
     sql.run(TIER_ALL).await;
     cluster.access[0].kill();
     cluster.data[0].run();
-    let recover = |founder: &Node, count: usize| {
-        let addresses = cluster.data[..count].iter().map(Node::cluster_address).collect::<Vec<_>>().join(",");
+    let recover = |founder: &ServerNode, count: usize| {
+        let addresses = cluster.data[..count].iter().map(ServerNode::cluster_address).collect::<Vec<_>>().join(",");
         meridian(&["cluster", "recover", "--yes", "--cluster", &founder.cluster_address(), "--data-nodes", &addresses])
     };
 
@@ -348,10 +349,10 @@ async fn a_data_node_that_a_recovery_has_left_out_keeps_its_objects_and_returns_
     site.await_collection(&sql).await;
     assert_eq!(site.objects().len(), 4);
     sql.run("INSERT INTO early DEFAULT VALUES; CREATE TABLE later AS SELECT 1 AS v").await;
-    assert_refused(&recover(&first, 2), "is not part of the recovered cluster");
+    assert_rejected(&recover(&first, 2), "is not part of the recovered cluster");
 
     let second = site.run("access", "second");
-    assert_refused(&recover(&second, 2), "public.later");
+    assert_rejected(&recover(&second, 2), "public.later");
     sql.run("DROP TABLE later").await;
     sql.run("INSERT INTO early DEFAULT VALUES").await;
     first.kill();

@@ -1,11 +1,11 @@
 //! Equal rows that a statement did not choose outlive its tombstones (R19). `scenarios/equal_rows.sql` has the
 //! statements that PostgreSQL can judge.
 
-use crate::common::{Cluster, Node, until};
+use crate::common::{ServerCluster, ServerNode, until};
 
 #[tokio::test]
 async fn unchosen_duplicates_survive_crash_and_purge() {
-    let mut node = Node::start_with(&["--set", "data.history=3s"]);
+    let mut node = ServerNode::start_with(&["--set", "data.history=3s"]);
     let (sql, other) = (node.connect().await, node.connect().await);
     sql.run("CREATE TABLE t (id int); INSERT INTO t VALUES (1), (1), (2)").await;
     sql.run("BEGIN ISOLATION LEVEL REPEATABLE READ; INSERT INTO t VALUES (3)").await;
@@ -24,7 +24,7 @@ async fn unchosen_duplicates_survive_crash_and_purge() {
 
 #[tokio::test]
 async fn an_update_by_node_keeps_the_rows_that_it_has_moved_onto_equal_ones() {
-    let cluster = Cluster::start(1, 3);
+    let cluster = ServerCluster::start(1, 3);
     let sql = cluster.connect().await;
     sql.run("CREATE TABLE t (time timestamptz NOT NULL, dev int); SELECT create_hypertable('t', 'time', 'dev', 6)")
         .await;

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::common::{Cluster, Node, Sql, sqlstate_of};
+use crate::common::{ServerCluster, ServerNode, SqlClient, sqlstate_of};
 
 #[tokio::test]
 async fn own_writes_are_seen_and_others_only_after_commit() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let (writer, reader) = (node.connect().await, node.connect().await);
     writer.run("CREATE TABLE t (time timestamptz NOT NULL, device text, v int)").await;
     writer.run("SELECT create_hypertable('t', 'time', 'device', 4)").await;
@@ -22,7 +22,7 @@ async fn own_writes_are_seen_and_others_only_after_commit() {
 
 #[tokio::test]
 async fn rolled_back_and_failed_transactions_leave_nothing() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (time timestamptz NOT NULL, v int)").await;
     sql.run("SELECT create_hypertable('t', 'time')").await;
@@ -42,7 +42,7 @@ async fn rolled_back_and_failed_transactions_leave_nothing() {
 
 #[tokio::test]
 async fn disconnect_rolls_back_transaction() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (v int)").await;
     {
@@ -55,7 +55,7 @@ async fn disconnect_rolls_back_transaction() {
 
 #[tokio::test]
 async fn statements_of_one_message_are_one_transaction() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (v int)").await;
     assert_eq!(sql.fail("INSERT INTO t VALUES (1); SELECT 1/0").await.0, "22012");
@@ -66,7 +66,7 @@ async fn statements_of_one_message_are_one_transaction() {
 
 #[tokio::test]
 async fn a_transaction_over_several_data_nodes_appears_at_once() {
-    let cluster = Cluster::start(1, 3);
+    let cluster = ServerCluster::start(1, 3);
     let sql = cluster.connect().await;
     sql.run("CREATE TABLE t (time timestamptz NOT NULL, device text, batch int)").await;
     sql.run("SELECT create_distributed_hypertable('t', 'time', 'device', 8)").await;
@@ -102,7 +102,7 @@ async fn a_transaction_over_several_data_nodes_appears_at_once() {
 
 /// Inserts rows of its own until told to stop; answers those that were acknowledged.
 async fn insert_until(stop: Arc<AtomicBool>, port: u16, table: String, writer: u64) -> u64 {
-    let sql = Sql::connect(port).await;
+    let sql = SqlClient::connect(port).await;
     let mut acknowledged = 0;
     for row in 0.. {
         if stop.load(Ordering::Relaxed) {
@@ -122,7 +122,7 @@ async fn insert_until(stop: Arc<AtomicBool>, port: u16, table: String, writer: u
 
 #[tokio::test]
 async fn rows_that_come_while_a_table_becomes_a_hypertable_are_not_lost() {
-    let cluster = Cluster::start(2, 2);
+    let cluster = ServerCluster::start(2, 2);
     let sql = cluster.connect().await;
     let (mut made, mut refused) = (0, 0);
     for round in 0..12 {
@@ -170,7 +170,7 @@ async fn rows_that_come_while_a_table_becomes_a_hypertable_are_not_lost() {
 
 #[tokio::test]
 async fn a_table_that_stays_plain_takes_rows_again() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let (sql, other) = (node.connect().await, node.connect().await);
     sql.run("CREATE TABLE t (time timestamptz NOT NULL, v int)").await;
     other.run("BEGIN; INSERT INTO t VALUES ('2024-01-01Z', 1)").await;

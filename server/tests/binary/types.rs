@@ -7,7 +7,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use futures::{SinkExt, TryStreamExt};
 use tokio_postgres::types::{FromSql, IsNull, Kind, ToSql, Type, to_sql_checked};
 
-use crate::common::{Node, Postgres, Sql, sqlstate_of};
+use crate::common::{PostgresServer, ServerNode, SqlClient, sqlstate_of};
 
 /// Column definition and values as PostgreSQL prints them.
 const TYPES: &[(&str, &[&str])] = &[
@@ -52,7 +52,7 @@ const TYPES: &[(&str, &[&str])] = &[
 
 #[tokio::test]
 async fn every_type_round_trips() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("SET timezone = 'UTC'").await;
     for (number, (name, values)) in TYPES.iter().enumerate() {
@@ -116,7 +116,7 @@ impl ToSql for Raw {
 /// Results and parameters in binary, and binary COPY out and in, leave every value as it was.
 #[tokio::test]
 async fn every_type_travels_as_binary() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("SET timezone = 'UTC'").await;
     for (number, (name, values)) in TYPES.iter().enumerate() {
@@ -153,7 +153,7 @@ async fn every_type_travels_as_binary() {
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn stored_values_have_postgresqls_binary_forms_after_a_restart() {
-    let (mut node, postgres) = (Node::start(), Postgres::start());
+    let (mut node, postgres) = (ServerNode::start(), PostgresServer::start());
     let columns: Vec<_> = TYPES.iter().enumerate().map(|(number, (name, _))| format!("c{number} {name}")).collect();
     let row = |id: usize| {
         let literal = |value: &&str| format!("'{}'", value.replace('\'', "''"));
@@ -179,14 +179,14 @@ async fn stored_values_have_postgresqls_binary_forms_after_a_restart() {
     }
 }
 
-async fn binary_rows(sql: &Sql, query: &str) -> Vec<(u32, Option<Vec<u8>>)> {
+async fn binary_rows(sql: &SqlClient, query: &str) -> Vec<(u32, Option<Vec<u8>>)> {
     let rows = sql.client.query(query, &[]).await.unwrap();
     rows.iter().map(|row| (row.columns()[0].type_().oid(), row.get::<_, Option<Raw>>(0).map(|raw| raw.0))).collect()
 }
 
 #[tokio::test]
 async fn parameters_keep_their_declared_types() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (b jsonb, a inet)").await;
     let (json, inet) = (Raw(br#"{"b":1,"a":2}"#.to_vec()), Raw(vec![2, 8, 0, 4, 10, 1, 2, 3]));
@@ -205,7 +205,7 @@ async fn parameters_keep_their_declared_types() {
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn composite_values_travel_in_text_and_binary() {
-    let (mut node, postgres) = (Node::start(), Postgres::start());
+    let (mut node, postgres) = (ServerNode::start(), PostgresServer::start());
     let schema = "CREATE TYPE spot AS (x numeric(4,1), at timestamptz, tags text[]);
                   CREATE TYPE area AS (name varchar(5), spot spot); CREATE TABLE t (a area, spots spot[])";
     node.connect().await.run(schema).await;
@@ -237,7 +237,7 @@ async fn composite_values_travel_in_text_and_binary() {
 
 #[tokio::test]
 async fn copy_and_drivers_meet_enums_and_domains() {
-    let mut node = Node::start();
+    let mut node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TYPE mood AS ENUM ('sad', 'ok'); CREATE DOMAIN positive AS int DEFAULT 7 CHECK (VALUE > 0)").await;
     sql.run("CREATE TABLE t (moods mood[], p positive)").await;
@@ -257,13 +257,13 @@ async fn copy_and_drivers_meet_enums_and_domains() {
     assert_eq!(sql.rows("SELECT * FROM t ORDER BY p").await, ["{ok,NULL}|2", "{ok,NULL}|7"]);
 }
 
-async fn check_copy(sql: &Sql, table: &str, expected: &[String], name: &str) {
+async fn check_copy(sql: &SqlClient, table: &str, expected: &[String], name: &str) {
     assert_eq!(sql.rows(&format!("SELECT v FROM {table} ORDER BY id")).await, expected, "{name} in {table}");
 }
 
 #[tokio::test]
 async fn parameters_and_rows_travel_as_binary() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     let client = &sql.client;
     sql.run("CREATE TABLE t (a int2, b int4, c int8, d float4, e float8, f text, g bool, h timestamptz, i bytea)")

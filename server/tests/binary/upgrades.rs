@@ -1,11 +1,11 @@
 //! Rolling upgrades. The same binary acts as the next release, with a further command and another fragment version.
 
-use meridian_cluster::{Channels, MetaClient};
-use meridian_proto::command::Command;
+use meridian_cluster::{ChannelPool, MetaClient};
+use meridian_proto::command::MetaCommand;
 use meridian_proto::release::{ClusterVersion, NEXT_RELEASE_VARIABLE};
 use tokio::time::Instant;
 
-use crate::common::{Cluster, Node, NodeSpec, PATIENCE, Sql, meridian, snapshot, until};
+use crate::common::{NodeSpec, PATIENCE, ServerCluster, ServerNode, SqlClient, meridian, snapshot, until};
 
 const QUERIES: &[&str] = &[
     "SELECT count(*), min(time), max(time), sum(value) FROM readings",
@@ -22,7 +22,7 @@ const QUERIES: &[&str] = &[
     "SELECT site FROM devices WHERE device = 'd2'",
 ];
 
-fn restart(node: &mut Node, is_next: bool) {
+fn restart(node: &mut ServerNode, is_next: bool) {
     assert_eq!(node.stop(), Some(0));
     let mut command = node.command();
     command.envs(is_next.then_some((NEXT_RELEASE_VARIABLE, "1")));
@@ -31,12 +31,12 @@ fn restart(node: &mut Node, is_next: bool) {
 }
 
 /// The exit code of `meridian cluster`, and all that it printed.
-fn ask(cluster: &Cluster, words: &[&str]) -> (Option<i32>, String) {
+fn ask(cluster: &ServerCluster, words: &[&str]) -> (Option<i32>, String) {
     let output = meridian(&[&["cluster"], words, &["--cluster", &cluster.access[0].cluster_address()]].concat());
     (output.code, output.stdout + &output.stderr)
 }
 
-async fn answers(sql: &Sql) -> Vec<Vec<String>> {
+async fn answers(sql: &SqlClient) -> Vec<Vec<String>> {
     let mut answers = Vec::new();
     for query in QUERIES {
         answers.push(sql.rows(query).await);
@@ -46,7 +46,7 @@ async fn answers(sql: &Sql) -> Vec<Vec<String>> {
 
 #[tokio::test]
 async fn two_releases_give_the_same_answers_and_can_go_back() {
-    let mut cluster = Cluster::start(1, 2);
+    let mut cluster = ServerCluster::start(1, 2);
     let sql = cluster.connect().await;
     sql.run("CREATE TABLE devices (device text PRIMARY KEY, site int)").await;
     sql.run("INSERT INTO devices SELECT 'd' || n, n % 3 FROM generate_series(1, 8) n").await;
@@ -78,11 +78,12 @@ async fn two_releases_give_the_same_answers_and_can_go_back() {
 
 #[tokio::test]
 async fn an_upgrade_is_finalized_only_with_all_nodes_and_shuts_the_old_release_out() {
-    let mut cluster = Cluster::start(2, 2);
+    let mut cluster = ServerCluster::start(2, 2);
     cluster.wait_voters(2);
     let (current, next) = (ClusterVersion::CURRENT, ClusterVersion::NEXT);
-    let meta = MetaClient::new(Channels::default(), cluster.access.iter().map(Node::cluster_address).collect());
-    let rehearse = async || meta.propose(Command::Rehearsal, Instant::now() + PATIENCE).await;
+    let meta =
+        MetaClient::new(ChannelPool::default(), cluster.access.iter().map(ServerNode::cluster_address).collect());
+    let rehearse = async || meta.propose(MetaCommand::Rehearsal, Instant::now() + PATIENCE).await;
     assert!(ask(&cluster, &["upgrade", "--finalize"]).1.starts_with(&format!("cluster version {current}\n")));
     restart(&mut cluster.access[0], true);
     restart(&mut cluster.data[0], true);
@@ -108,25 +109,26 @@ async fn an_upgrade_is_finalized_only_with_all_nodes_and_shuts_the_old_release_o
     assert_eq!(ask(&cluster, &["upgrade", "--finalize"]), (Some(0), format!("the cluster has version {next} now\n")));
     rehearse().await.unwrap();
 
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     for role in ["access", "data"] {
         let join = vec![cluster.access[0].cluster_address()];
-        let spec = NodeSpec { role, name: "late".into(), folder: folder.path().join(role), join, flags: Vec::new() };
-        let said = Node::new(spec).run_to_failure().stderr;
+        let spec =
+            NodeSpec { role, name: "late".into(), directory: directory.path().join(role), join, flags: Vec::new() };
+        let said = ServerNode::new(spec).run_to_failure().stderr;
         assert!(
             said.contains(&format!("the cluster has version {next}")) && said.contains("start a newer release"),
             "{said}"
         );
     }
     for node in [&mut cluster.data[0], &mut cluster.access[1]] {
-        let file = node.folder().join("cluster-version");
+        let file = node.directory().join("cluster-version");
         until("the folder has the version", || {
             std::fs::read_to_string(&file).is_ok_and(|text| text == format!("{next}\n"))
         })
         .await;
         assert_eq!(node.stop(), Some(0));
-        let before = snapshot(node.folder());
+        let before = snapshot(node.directory());
         assert!(node.run_to_failure().stderr.contains("could not open data directory"));
-        assert_eq!(crate::common::changes(&before, &snapshot(node.folder())), Vec::<std::path::PathBuf>::new());
+        assert_eq!(crate::common::changes(&before, &snapshot(node.directory())), Vec::<std::path::PathBuf>::new());
     }
 }

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use meridian_client::Client;
 use meridian_client::arrow::array::{FixedSizeBinaryArray, RecordBatch};
 
-use crate::common::{Cluster, Judge, Node, Postgres, Sql, meridian, run_script, sqlstate_of};
+use crate::common::{
+    AnswerOracle, PostgresServer, ServerCluster, ServerNode, SqlClient, meridian, run_script, sqlstate_of,
+};
 
 const RANDOM: &str = "9b1deb4d-3b7d-4bad-9bdd-2b0d7b3dcb6d";
 const COMPRESS: &str = "SELECT compress_chunk(c) FROM show_chunks('m') c";
@@ -39,7 +41,7 @@ const QUERIES: &[&str] = &[
 ];
 
 /// Three days, with 40 rows in the first millisecond of each hour. Their uuids arrive in no order.
-async fn create(sql: &Sql) {
+async fn create(sql: &SqlClient) {
     sql.run("CREATE TABLE m (id uuid, device int, n int, PRIMARY KEY (id, device))").await;
     sql.run("SELECT create_hypertable('m', 'id', 'device', 2, chunk_time_interval => INTERVAL '1 day')").await;
     sql.run("ALTER TABLE m SET (timescaledb.compress, timescaledb.compress_segmentby = 'device')").await;
@@ -47,7 +49,7 @@ async fn create(sql: &Sql) {
     add(sql, 0).await;
 }
 
-async fn add(sql: &Sql, first: i32) {
+async fn add(sql: &SqlClient, first: i32) {
     sql.run(&format!(
         "INSERT INTO twin SELECT to_uuidv7(t + n * 7 % 1000 * INTERVAL '1 microsecond'), n / 72 % 4, n, t
          FROM (SELECT n, timestamptz '2024-05-01Z' + n % 72 * INTERVAL '1 hour' AS t
@@ -65,11 +67,11 @@ fn of_hypertable(query: &str) -> String {
     query.replace("{m}", "m").replace("{t}", "id")
 }
 
-async fn middle(sql: &Sql) -> String {
+async fn middle(sql: &SqlClient) -> String {
     sql.one("SELECT id FROM twin WHERE time = '2024-05-02 06:00Z' ORDER BY id OFFSET 10 LIMIT 1").await
 }
 
-async fn compare(sql: &Sql, state: &str) {
+async fn compare(sql: &SqlClient, state: &str) {
     let id = middle(sql).await;
     for query in QUERIES.iter().map(|query| query.replace("{id}", &id)) {
         let (found, expected) = (sql.rows(&of_hypertable(&query)).await, sql.rows(&of_twin(&query)).await);
@@ -78,7 +80,7 @@ async fn compare(sql: &Sql, state: &str) {
     }
 }
 
-async fn change(sql: &Sql, statement: &str) {
+async fn change(sql: &SqlClient, statement: &str) {
     sql.run(&of_hypertable(statement)).await;
     sql.run(&of_twin(statement)).await;
 }
@@ -86,7 +88,7 @@ async fn change(sql: &Sql, statement: &str) {
 #[tokio::test]
 #[ignore = "second suite: a long run"]
 async fn uuids_of_one_millisecond_keep_their_order_wherever_they_are_stored() {
-    let mut cluster = Cluster::start(1, 2);
+    let mut cluster = ServerCluster::start(1, 2);
     let sql = cluster.connect().await;
     create(&sql).await;
     compare(&sql, "in memory").await;
@@ -110,7 +112,7 @@ async fn uuids_of_one_millisecond_keep_their_order_wherever_they_are_stored() {
 
 #[tokio::test]
 async fn conditions_on_the_uuid_prune_chunks() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     create(&sql).await;
     let id = middle(&sql).await;
@@ -145,7 +147,7 @@ async fn conditions_on_the_uuid_prune_chunks() {
 
 #[tokio::test]
 async fn other_versions_are_rejected_on_every_write_path() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE m (id uuid, n int) WITH (tsdb.hypertable, tsdb.partition_column = 'id')").await;
     sql.run("CREATE TABLE k (id uuid PRIMARY KEY, n int); SELECT create_hypertable('k', by_range('id'))").await;
@@ -187,14 +189,14 @@ async fn other_versions_are_rejected_on_every_write_path() {
 
 #[tokio::test]
 async fn keys_chunks_and_policies() {
-    let node = Node::start();
-    let differences = run_script(Judge::Nobody(&node.connect().await), include_str!("uuid_times.sql")).await;
+    let node = ServerNode::start();
+    let differences = run_script(AnswerOracle::Nobody(&node.connect().await), include_str!("uuid_times.sql")).await;
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
 #[tokio::test]
 async fn continuous_aggregates_follow_changes() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     create(&sql).await;
     let queries = [
@@ -228,13 +230,13 @@ async fn continuous_aggregates_follow_changes() {
 
 #[tokio::test]
 async fn a_backup_is_restored() {
-    let folder = tempfile::tempdir().unwrap();
-    let setting = format!("backup.url=file://{}", folder.path().display());
-    let source = Cluster::start_with(1, 1, &["--set", &setting]);
+    let directory = tempfile::tempdir().unwrap();
+    let setting = format!("backup.url=file://{}", directory.path().display());
+    let source = ServerCluster::start_with(1, 1, &["--set", &setting]);
     let sql = source.connect().await;
     create(&sql).await;
     sql.run("CALL backup_cluster('whole')").await;
-    let target = Cluster::start_with(1, 1, &["--set", &setting]);
+    let target = ServerCluster::start_with(1, 1, &["--set", &setting]);
     let sql = target.connect().await;
     sql.run("CALL restore_cluster('whole')").await;
     compare(&sql, "restored").await;
@@ -244,7 +246,7 @@ async fn a_backup_is_restored() {
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn a_hypertable_is_imported_chunk_by_chunk() {
-    let (postgres, node) = (Postgres::start(), Node::start());
+    let (postgres, node) = (PostgresServer::start(), ServerNode::start());
     let (source, target) = (postgres.connect().await, node.connect().await);
     source.run(include_str!("import/timescaledb.sql")).await;
     source

@@ -1,6 +1,6 @@
 //! Rows and columns that a view hides show in no error and no plan. `scenarios/view_privileges.sql` has the options.
 
-use crate::common::{Cluster, Node, Sql, snapshot};
+use crate::common::{ServerCluster, ServerNode, SqlClient, snapshot};
 
 /// Casts and divisions fail on the rows of the tenant `secret`, and on no others. Only divisions run on shards.
 const SCHEMA: &[&str] = &[
@@ -46,17 +46,17 @@ pub const QUERIES: &[&str] = &[
     "UPDATE wanted SET label = label FROM w WHERE n = id AND 100 / n > 0 RETURNING id > 0",
 ];
 
-pub async fn load(sql: &Sql) {
+pub async fn load(sql: &SqlClient) {
     for statement in SCHEMA {
         sql.run(statement).await;
     }
 }
 
-async fn define(sql: &Sql, query: &str) {
+async fn define(sql: &SqlClient, query: &str) {
     sql.run(&format!("CREATE OR REPLACE VIEW w WITH (security_barrier) AS {query}")).await;
 }
 
-async fn check_barriers(sql: &Sql) {
+async fn check_barriers(sql: &SqlClient) {
     let mut expected = Vec::new();
     for query in QUERIES {
         expected.push(sql.rows(query).await);
@@ -72,7 +72,7 @@ async fn check_barriers(sql: &Sql) {
 
 #[tokio::test]
 async fn no_expression_of_a_reader_meets_a_hidden_row() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     load(&sql).await;
     check_barriers(&sql).await;
@@ -83,7 +83,7 @@ async fn no_expression_of_a_reader_meets_a_hidden_row() {
 
 #[tokio::test]
 async fn barriers_hold_over_compressed_chunks_of_three_nodes() {
-    let cluster = Cluster::start(1, 3);
+    let cluster = ServerCluster::start(1, 3);
     let sql = cluster.connect().await;
     load(&sql).await;
     sql.run("ALTER TABLE m SET (timescaledb.compress, timescaledb.compress_segmentby = 'tenant')").await;
@@ -93,7 +93,7 @@ async fn barriers_hold_over_compressed_chunks_of_three_nodes() {
 
 #[tokio::test]
 async fn times_and_keys_prune_through_a_barrier() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     load(&sql).await;
     define(&sql, "SELECT *, time_bucket('1 day', at) AS day FROM m WHERE n > 0").await;
@@ -119,7 +119,7 @@ async fn times_and_keys_prune_through_a_barrier() {
 
 #[tokio::test]
 async fn explain_analyze_shows_no_value_that_the_role_cannot_read() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run(
         "CREATE TABLE devices (name text, token text);
@@ -144,9 +144,9 @@ async fn explain_analyze_shows_no_value_that_the_role_cannot_read() {
 #[tokio::test]
 async fn only_a_backup_with_view_options_has_the_format_that_older_releases_reject() {
     let store = tempfile::tempdir().unwrap();
-    let node = Node::start_with(&[&format!("--set=backup.url=file://{}", store.path().display())]);
+    let node = ServerNode::start_with(&[&format!("--set=backup.url=file://{}", store.path().display())]);
     node.connect().await.run("CREATE DATABASE other").await;
-    let sql = Sql::connect_to(node.sql_port(), "other").await;
+    let sql = SqlClient::connect_to(node.sql_port(), "other").await;
     for (number, definition) in [(1, "CREATE VIEW v AS SELECT 1"), (2, "ALTER VIEW v SET (security_invoker)")] {
         sql.run(definition).await;
         node.connect().await.run("CALL backup_cluster()").await;
@@ -158,7 +158,7 @@ async fn only_a_backup_with_view_options_has_the_format_that_older_releases_reje
 
 #[tokio::test]
 async fn objects_have_their_owners_and_grants_before_the_commit() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE ROLE guest; GRANT ALL ON SCHEMA public TO guest").await;
     sql.run(

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::common::{Cluster, Node, PATIENCE, Postgres, Sql, Twins, until};
+use crate::common::{PATIENCE, PostgresServer, ServerCluster, ServerNode, SessionPair, SqlClient, until};
 use crate::joins::total;
 
 const SCHEMA: &str = "
@@ -38,20 +38,20 @@ const BUCKET: &str = "CREATE FUNCTION time_bucket(interval, timestamptz) RETURNS
 const AROUND: &str = "SELECT a.level, sum(r.v) FROM a JOIN r ON r.device = a.device \
                       AND r.time BETWEEN a.time - interval '90 minutes' AND a.time GROUP BY 1";
 
-async fn create(ours: Sql, postgres: &Postgres) -> Twins {
-    let twins = Twins { ours, theirs: postgres.connect().await };
+async fn create(ours: SqlClient, postgres: &PostgresServer) -> SessionPair {
+    let twins = SessionPair { ours, theirs: postgres.connect().await };
     tokio::join!(twins.ours.run(SCHEMA), twins.theirs.run(SCHEMA));
     tokio::join!(twins.ours.run(HYPERTABLES), twins.theirs.run(BUCKET));
     tokio::join!(twins.ours.run(ROWS), twins.theirs.run(ROWS));
     twins
 }
 
-async fn plan(sql: &Sql, query: &str) -> String {
+async fn plan(sql: &SqlClient, query: &str) -> String {
     sql.rows(&format!("EXPLAIN ANALYZE {query}")).await.join("\n")
 }
 
 /// Compares the rows of all queries. With `checks_plans` also their plans, which come from the cache by then.
-async fn check_all(twins: &Twins, checks_plans: bool) {
+async fn check_all(twins: &SessionPair, checks_plans: bool) {
     let mut wrong = Vec::new();
     for line in include_str!("whole_slots.sql").lines().filter(|line| !line.starts_with("--")) {
         let (query, words) = line.split_once(" -- ").unwrap_or((line, ""));
@@ -71,7 +71,7 @@ async fn check_all(twins: &Twins, checks_plans: bool) {
     assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));
 }
 
-async fn check_fresh_and_compressed(twins: &Twins) {
+async fn check_fresh_and_compressed(twins: &SessionPair) {
     twins.ours.run("SET meridian.enable_plan_cache = off").await;
     check_all(twins, true).await;
     twins.compress().await;
@@ -87,7 +87,7 @@ async fn check_fresh_and_compressed(twins: &Twins) {
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn one_node_finishes_slots_with_postgresqls_rows() {
-    let (node, postgres) = (Node::start(), Postgres::start());
+    let (node, postgres) = (ServerNode::start(), PostgresServer::start());
     let twins = create(node.connect().await, &postgres).await;
     check_fresh_and_compressed(&twins).await;
 
@@ -106,7 +106,7 @@ async fn one_node_finishes_slots_with_postgresqls_rows() {
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn three_nodes_finish_slots_and_send_one_row_for_each_group() {
-    let (mut cluster, postgres) = (Cluster::start(1, 3), Postgres::start());
+    let (mut cluster, postgres) = (ServerCluster::start(1, 3), PostgresServer::start());
     let twins = create(cluster.connect().await, &postgres).await;
     check_fresh_and_compressed(&twins).await;
     let as_of = "SELECT level, sum((SELECT v FROM r WHERE r.device = a.device AND r.time <= a.time \
@@ -124,7 +124,7 @@ async fn three_nodes_finish_slots_and_send_one_row_for_each_group() {
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn the_gateway_finishes_a_slot_that_is_spread_over_nodes() {
-    let (mut cluster, postgres) = (Cluster::start(1, 2), Postgres::start());
+    let (mut cluster, postgres) = (ServerCluster::start(1, 2), PostgresServer::start());
     let twins = create(cluster.connect().await, &postgres).await;
     assert!(plan(&twins.ours, AROUND).await.contains("series join"));
     let chunk =
@@ -142,7 +142,7 @@ async fn the_gateway_finishes_a_slot_that_is_spread_over_nodes() {
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn groups_and_joins_are_right_across_a_change_of_slots() {
-    let (mut cluster, postgres) = (Cluster::start(1, 2), Postgres::start());
+    let (mut cluster, postgres) = (ServerCluster::start(1, 2), PostgresServer::start());
     let twins = create(cluster.connect().await, &postgres).await;
     let later = "
         INSERT INTO r SELECT time + interval '40 days', device, v, f, state FROM r;
@@ -165,7 +165,7 @@ async fn groups_and_joins_are_right_across_a_change_of_slots() {
 }
 
 /// A hypertable `m` with rows for the numbers `n` up to `count`.
-async fn create_long(sql: &Sql, slots: u32, values: &str, count: u32) {
+async fn create_long(sql: &SqlClient, slots: u32, values: &str, count: u32) {
     sql.run("CREATE TABLE m (time int NOT NULL, device int, note text)").await;
     sql.run(&format!("SELECT create_hypertable('m', 'time', 'device', {slots}, chunk_time_interval => 1000000)")).await;
     sql.run(&format!("INSERT INTO m SELECT {values} FROM generate_series(1, {count}) n")).await;
@@ -173,7 +173,7 @@ async fn create_long(sql: &Sql, slots: u32, values: &str, count: u32) {
 
 #[tokio::test]
 async fn a_shard_needs_the_memory_of_one_slot_and_else_leaves_the_work_to_the_gateway() {
-    let cluster = Cluster::start_with(1, 2, &["--set", "data.scan_memory=8MiB"]);
+    let cluster = ServerCluster::start_with(1, 2, &["--set", "data.scan_memory=8MiB"]);
     let sql = cluster.connect().await;
     create_long(&sql, 64, "n, n % 500, repeat('x', 1000) || n", 20_000).await;
     let groups = "SELECT device, note FROM m GROUP BY 1, 2 HAVING max(time) > 10";
@@ -205,7 +205,7 @@ async fn a_shard_needs_the_memory_of_one_slot_and_else_leaves_the_work_to_the_ga
 
 #[tokio::test]
 async fn a_long_series_streams_through_a_window_and_few_outer_rows_read_few_inner_ones() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     create_long(&sql, 2, "n, CASE WHEN n % 100 = 0 THEN n / 100 % 5 ELSE 2 END, repeat('x', 100)", 40_000).await;
     let steps = "SELECT sum(time - before), max(n), max(length(note)) FROM (SELECT time, note, lag(time) OVER w AS before, \
@@ -225,7 +225,7 @@ async fn a_long_series_streams_through_a_window_and_few_outer_rows_read_few_inne
 
 #[tokio::test]
 async fn many_outer_rows_read_only_the_inner_times_that_their_filter_allows() {
-    let node = Node::start_with(&["--set", "data.scan_memory=16MiB"]);
+    let node = ServerNode::start_with(&["--set", "data.scan_memory=16MiB"]);
     let sql = node.connect().await;
     sql.run("CREATE TABLE m (time timestamptz NOT NULL, device int)").await;
     sql.run("SELECT create_hypertable('m', 'time', 'device', 1, chunk_time_interval => interval '1 day')").await;
@@ -259,7 +259,7 @@ async fn many_outer_rows_read_only_the_inner_times_that_their_filter_allows() {
 
 #[tokio::test]
 async fn a_runaway_join_lets_writes_pass_and_ends_with_its_statement() {
-    let cluster = Cluster::start(1, 1);
+    let cluster = ServerCluster::start(1, 1);
     let (sql, other) = (cluster.connect().await, cluster.connect().await);
     create_long(&sql, 2, "n, 1, NULL", 100_000).await;
     let endless = "SELECT count(*) FROM m x JOIN m y ON y.device = x.device AND x.time + y.time < 0";
@@ -289,7 +289,7 @@ async fn a_runaway_join_lets_writes_pass_and_ends_with_its_statement() {
 
 #[tokio::test]
 async fn an_aggregate_whose_rows_never_pause_ends_with_its_statement() {
-    let cluster = Cluster::start(1, 1);
+    let cluster = ServerCluster::start(1, 1);
     let sql = cluster.connect().await;
     create_long(&sql, 8, "n, n % 16, NULL", 100_000).await;
     let endless =
@@ -305,7 +305,7 @@ async fn an_aggregate_whose_rows_never_pause_ends_with_its_statement() {
 }
 
 /// Hundredths of a second for which a node has used a core.
-fn busy_ticks(node: &Node) -> u64 {
+fn busy_ticks(node: &ServerNode) -> u64 {
     let stat = std::fs::read_to_string(format!("/proc/{}/stat", node.process_id())).unwrap();
     stat.rsplit(") ").next().unwrap().split(' ').skip(11).take(2).map(|ticks| ticks.parse::<u64>().unwrap()).sum()
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 
-use crate::common::{Cluster, Node, PATIENCE};
+use crate::common::{PATIENCE, ServerCluster, ServerNode};
 
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
 const GSS_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 48];
@@ -42,7 +42,7 @@ impl Message {
     }
 }
 
-fn address_of(node: &Node) -> SocketAddr {
+fn address_of(node: &ServerNode) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], node.sql_port()))
 }
 
@@ -258,13 +258,13 @@ fn random_bytes(seed: u64, count: usize) -> Vec<u8> {
 
 #[test]
 fn start_up() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let address = address_of(&node);
     encryption_is_refused_and_the_start_up_goes_on(address);
     versions_are_negotiated(address);
-    parameters_are_told(address);
-    strangers_are_refused(address);
-    senseless_first_packets_are_refused(address);
+    parameters_are_reported(address);
+    strangers_are_rejected(address);
+    invalid_first_packets_are_rejected(address);
 }
 
 fn encryption_is_refused_and_the_start_up_goes_on(address: SocketAddr) {
@@ -296,7 +296,7 @@ fn versions_are_negotiated(address: SocketAddr) {
     client.assert_dismissed("0A000", "protocol 2.0");
 }
 
-fn parameters_are_told(address: SocketAddr) {
+fn parameters_are_reported(address: SocketAddr) {
     let mut client = Client::bare(address);
     let parameters = [
         ("user", "meridian"),
@@ -332,7 +332,7 @@ fn parameters_are_told(address: SocketAddr) {
     assert_eq!(kinds(&messages), "CSZ", "a changed parameter is told again");
 }
 
-fn strangers_are_refused(address: SocketAddr) {
+fn strangers_are_rejected(address: SocketAddr) {
     let cases = [
         ("root", "meridian", "28000", "role \"root\" does not exist"),
         ("meridian", "nowhere", "3D000", "database \"nowhere\" does not exist"),
@@ -347,7 +347,7 @@ fn strangers_are_refused(address: SocketAddr) {
     }
 }
 
-fn senseless_first_packets_are_refused(address: SocketAddr) {
+fn invalid_first_packets_are_rejected(address: SocketAddr) {
     let packets: [(&str, &[u8]); 5] = [
         ("a request without a start-up", &query("SELECT 1")),
         ("HTTP", b"GET / HTTP/1.1\r\n\r\n"),
@@ -364,7 +364,7 @@ fn senseless_first_packets_are_refused(address: SocketAddr) {
 
 #[test]
 fn broken_clients_do_not_disturb_others() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let address = address_of(&node);
     let mut witness = Client::connect(address);
     for seed in 0..40 {
@@ -434,8 +434,8 @@ fn cut_messages_are_a_client_that_left(address: SocketAddr) {
 const MIB: usize = 1 << 20;
 
 /// A node whose clients' messages may take 8 MiB together.
-fn frugal_node() -> Node {
-    Node::start_with(&["--set", "sql.message_memory=8MiB"])
+fn frugal_node() -> ServerNode {
+    ServerNode::start_with(&["--set", "sql.message_memory=8MiB"])
 }
 
 /// A query of a little more than `bytes` bytes, most of them a comment.
@@ -443,7 +443,7 @@ fn long_query(sql: &str, bytes: usize) -> Vec<u8> {
     query(&format!("{sql} --{}", "x".repeat(bytes)))
 }
 
-fn resident_bytes(node: &Node) -> usize {
+fn resident_bytes(node: &ServerNode) -> usize {
     let status = std::fs::read_to_string(format!("/proc/{}/status", node.process_id())).unwrap();
     let line = status.lines().find(|line| line.starts_with("VmRSS:")).expect("resident memory");
     line.split_whitespace().nth(1).unwrap().parse::<usize>().unwrap() << 10
@@ -533,7 +533,7 @@ fn a_message_longer_than_all_memory_for_messages_is_rejected_at_its_head() {
 
 #[test]
 fn simple_queries() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let mut client = Client::connect(address_of(&node));
     assert_eq!(kinds(&client.query("")), "IZ");
     assert_eq!(kinds(&client.query(" ; -- nothing\n")), "IZ");
@@ -562,7 +562,7 @@ fn simple_queries() {
 
 #[test]
 fn transaction_states() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let mut client = Client::connect(address_of(&node));
     assert_eq!(status(&client.query("BEGIN")), 'T');
     assert_eq!(status(&client.query("SELECT 1")), 'T');
@@ -580,7 +580,7 @@ fn transaction_states() {
 
 #[test]
 fn extended_queries() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let address = address_of(&node);
     let mut client = Client::connect(address);
     client.run("CREATE TABLE ext (k int, v text)");
@@ -680,7 +680,7 @@ fn names_that_are_missing_or_taken(client: &mut Client) {
 
 #[test]
 fn copy_from_stdin() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let address = address_of(&node);
     let mut client = Client::connect(address);
     client.run("CREATE TABLE copied (k int, v text)");
@@ -742,7 +742,7 @@ fn a_client_that_leaves_leaves_nothing(client: &mut Client, address: SocketAddr)
 
 #[test]
 fn copy_to_stdout() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let mut client = Client::connect(address_of(&node));
     let messages = client
         .query("COPY (SELECT 1 AS a, 'x' AS b UNION ALL SELECT 2, NULL ORDER BY 1) TO STDOUT (FORMAT csv, HEADER)");
@@ -755,7 +755,7 @@ fn copy_to_stdout() {
 
 #[test]
 fn statements_are_stopped() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let address = address_of(&node);
     let mut client = Client::connect(address);
     client.run("CREATE TABLE stopped (k int)");
@@ -784,7 +784,7 @@ fn a_cancel_request_stops_the_statement(client: &mut Client, address: SocketAddr
 
 #[test]
 fn a_cancel_request_reaches_its_statement_through_any_access_node() {
-    let cluster = Cluster::start(3, 1);
+    let cluster = ServerCluster::start(3, 1);
     let mut client = Client::connect(address_of(&cluster.access[1]));
     client.run("CREATE TABLE stopped (k int)");
     for through in [0, 2] {
@@ -818,7 +818,7 @@ fn a_statement_that_takes_too_long_is_stopped(client: &mut Client) {
 
 #[test]
 fn idle_clients_are_told_of_a_shutdown() {
-    let mut node = Node::start();
+    let mut node = ServerNode::start();
     let mut client = Client::connect(address_of(&node));
     assert_eq!(client.value("SELECT 1"), "1");
     node.signal(Signal::SIGTERM);

@@ -2,11 +2,11 @@
 
 use futures::future::{join_all, try_join_all};
 
-use crate::common::{Cluster, Node, sqlstate_of};
+use crate::common::{ServerCluster, ServerNode, sqlstate_of};
 
 #[tokio::test]
 async fn a_batch_of_inserts_has_its_errors_in_their_places() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     for (key, bad, sqlstate) in
         [("NOT NULL", None, "23502"), ("PRIMARY KEY", Some(101), "23505"), ("CHECK (k >= 0)", Some(-1), "23514")]
@@ -30,7 +30,7 @@ async fn a_batch_of_inserts_has_its_errors_in_their_places() {
 
 #[tokio::test]
 async fn a_restart_within_a_batch_aborts_it_and_one_after_commit_loses_nothing() {
-    let mut cluster = Cluster::start(1, 1);
+    let mut cluster = ServerCluster::start(1, 1);
     let sql = cluster.connect().await;
     sql.run("CREATE TABLE t (k int PRIMARY KEY)").await;
     for commits_first in [false, true] {
@@ -51,7 +51,7 @@ async fn a_restart_within_a_batch_aborts_it_and_one_after_commit_loses_nothing()
 
 #[tokio::test]
 async fn no_update_of_a_contended_row_is_lost() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (k int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 0)").await;
     let forms = [
@@ -72,7 +72,7 @@ async fn no_update_of_a_contended_row_is_lost() {
 
 #[tokio::test]
 async fn a_queue_gives_each_job_to_one_taker() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let (first, second) = (node.connect().await, node.connect().await);
     first.run("CREATE TABLE jobs AS SELECT id, false AS taken FROM generate_series(1, 3) id").await;
     let take = "UPDATE jobs SET taken = true WHERE id IN \
@@ -89,7 +89,7 @@ async fn a_queue_gives_each_job_to_one_taker() {
 
 #[tokio::test]
 async fn a_lateral_subquery_locks_the_rows_that_it_returns() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let (sql, other) = (node.connect().await, node.connect().await);
     sql.run("CREATE TABLE jobs AS SELECT id FROM generate_series(1, 3) id").await;
     sql.run("BEGIN").await;
@@ -99,7 +99,7 @@ async fn a_lateral_subquery_locks_the_rows_that_it_returns() {
 
 #[tokio::test]
 async fn repeatable_read_does_not_write_over_rows_that_it_cannot_see() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let (sql, other) = (node.connect().await, node.connect().await);
     sql.run("CREATE TABLE t (k int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 0)").await;
     for (concurrent, own) in [
@@ -116,7 +116,7 @@ async fn repeatable_read_does_not_write_over_rows_that_it_cannot_see() {
 
 #[tokio::test]
 async fn upserts_wait_for_changed_rows_but_not_for_references() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let (sql, other) = (node.connect().await, node.connect().await);
     sql.run(
         "CREATE TABLE d (k int PRIMARY KEY, n int); CREATE TABLE r (k int REFERENCES d); INSERT INTO d VALUES (1, 0)",
@@ -136,7 +136,7 @@ async fn upserts_wait_for_changed_rows_but_not_for_references() {
 
 #[tokio::test]
 async fn a_table_whose_rows_are_all_replaced_keeps_its_size() {
-    let node = Node::start_with(&["--set", "data.history=1s"]);
+    let node = ServerNode::start_with(&["--set", "data.history=1s"]);
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (time int NOT NULL, v float8); SELECT create_hypertable('t', 'time', chunk_time_interval => 10000)").await;
     sql.run(

@@ -1,14 +1,14 @@
 //! Voters and replicas in zones, and the loss of one.
 
-use crate::common::{Cluster, until};
+use crate::common::{ServerCluster, until};
 
-async fn until_status_says(cluster: &Cluster, text: &str) {
+async fn until_status_says(cluster: &ServerCluster, text: &str) {
     until(text, || cluster.status(&[]).stdout.contains(text)).await;
 }
 
 #[tokio::test]
 async fn a_vote_moves_to_a_third_zone_and_the_first_may_then_be_lost() {
-    let mut cluster = Cluster::start_with(2, 1, &["--zone", "a"]);
+    let mut cluster = ServerCluster::start_with(2, 1, &["--zone", "a"]);
     cluster.add_access("an3", &["--zone", "b"]);
     cluster.add_data("dn2", &["--zone", "b"]);
     cluster.wait_ready();

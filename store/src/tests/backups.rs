@@ -8,20 +8,20 @@ use object_store::ObjectStoreExt;
 use object_store::path::Path;
 use ring::digest::{SHA256, SHA256_OUTPUT_LEN, digest};
 
-use super::faulty::{Fault, Faulty};
-use super::samples::{CLUSTER, backup_at, write_contents, write_image};
+use super::faulty::{FaultyBackend, InjectedStoreFault};
+use super::samples::{CLUSTER, backup_at, write_chunk_backup, write_contents};
 use crate::objects::path_of;
-use crate::{Backup, Depth, Retention, Store};
+use crate::{Backup, BackupRetention, BlobStore, VerifyDepth};
 
 const HOUR_US: i64 = 3_600_000_000;
 
-async fn numbers(store: &Store) -> Vec<u64> {
+async fn numbers(store: &BlobStore) -> Vec<u64> {
     store.backups(CLUSTER).await.unwrap().backups.iter().map(Backup::number).collect()
 }
 
 #[tokio::test]
 async fn backups_are_listed_by_number_until_they_are_withdrawn() {
-    let store = Faulty::default().store();
+    let store = FaultyBackend::default().store();
     for number in [9, 10, 11] {
         store.publish(&backup_at(number, 0)).await.unwrap();
     }
@@ -34,7 +34,7 @@ async fn backups_are_listed_by_number_until_they_are_withdrawn() {
 
 #[tokio::test]
 async fn a_descriptor_that_a_later_collector_did_not_see_is_late() {
-    let store = Faulty::default().store();
+    let store = FaultyBackend::default().store();
     store.write_roll(CLUSTER, 3, &meridian_proto::wire::BackupRoll { numbers: vec![1] }, &[]).await.unwrap();
     for number in 1..=3 {
         store.publish(&backup_at(number, 0)).await.unwrap();
@@ -45,8 +45,8 @@ async fn a_descriptor_that_a_later_collector_did_not_see_is_late() {
 
 #[tokio::test]
 async fn a_descriptor_that_the_store_loses_is_not_acknowledged() {
-    let faulty = Faulty::default();
-    for fault in [Fault::LostWrite, Fault::WrongBytes] {
+    let faulty = FaultyBackend::default();
+    for fault in [InjectedStoreFault::LostWrite, InjectedStoreFault::WrongBytes] {
         faulty.set_faults(&[fault], 1);
         assert!(faulty.store().publish(&backup_at(1, 0)).await.is_err(), "{fault:?}");
     }
@@ -54,7 +54,8 @@ async fn a_descriptor_that_the_store_loses_is_not_acknowledged() {
 
 #[tokio::test]
 async fn a_damaged_or_newer_descriptor_is_reported_and_stops_the_collector() {
-    let (store, path) = (Faulty::default().store(), |number: u64| Path::from(format!("{CLUSTER}/backups/{number}")));
+    let (store, path) =
+        (FaultyBackend::default().store(), |number: u64| Path::from(format!("{CLUSTER}/backups/{number}")));
     store.publish(&backup_at(1, 0)).await.unwrap();
     let sound = store.objects.get(&path(1)).await.unwrap().bytes().await.unwrap().to_vec();
     let check = async |number: u64, bytes: Vec<u8>, sqlstate: &str| {
@@ -87,7 +88,7 @@ fn recent_daily_named_and_newest_backups_do_not_expire() {
     backups[1].descriptor.name = "named".to_owned();
     let expired = |keep_all, keep_daily, now: i64| {
         let (keep_all, keep_daily) = (Duration::from_hours(keep_all), Duration::from_hours(keep_daily));
-        let expired = Retention { keep_all, keep_daily }.expired(&backups, TimeUs(now * HOUR_US));
+        let expired = BackupRetention { keep_all, keep_daily }.expired(&backups, TimeUs(now * HOUR_US));
         expired.map(Backup::number).collect::<Vec<_>>()
     };
     assert_eq!(expired(12, 100, 72), [1, 25, 49]);
@@ -98,17 +99,17 @@ fn recent_daily_named_and_newest_backups_do_not_expire() {
 
 #[tokio::test]
 async fn a_listing_shows_missing_objects_and_a_full_check_wrong_bytes() {
-    let (store, mut backup) = (Faulty::default().store(), backup_at(1, 0));
-    let image = write_image(&store, 1, Vec::new()).await.unwrap();
+    let (store, mut backup) = (FaultyBackend::default().store(), backup_at(1, 0));
+    let image = write_chunk_backup(&store, 1, Vec::new()).await.unwrap();
     backup.descriptor.contents = Some(write_contents(&store, 1, std::slice::from_ref(&image)).await.unwrap());
     let path = path_of(CLUSTER, image.manifest.as_ref().unwrap());
-    let flaws = async |depth: Depth| store.verify(&backup, depth, &|_| ()).await.unwrap();
-    assert!(flaws(Depth::Full).await.is_empty());
+    let flaws = async |depth: VerifyDepth| store.verify(&backup, depth, &|_| ()).await.unwrap();
+    assert!(flaws(VerifyDepth::Full).await.is_empty());
     store.objects.put(&path, "A MANIFEST".into()).await.unwrap();
-    assert!(flaws(Depth::Listing).await.is_empty());
-    assert!(flaws(Depth::Full).await[0].contains(&format!("{path} is damaged")));
+    assert!(flaws(VerifyDepth::Listing).await.is_empty());
+    assert!(flaws(VerifyDepth::Full).await[0].contains(&format!("{path} is damaged")));
     store.objects.put(&path, "short".into()).await.unwrap();
-    assert_eq!(flaws(Depth::Listing).await, [format!("{path} has 5 bytes, not 10")]);
+    assert_eq!(flaws(VerifyDepth::Listing).await, [format!("{path} has 5 bytes, not 10")]);
     store.objects.delete(&path).await.unwrap();
-    assert_eq!(flaws(Depth::Full).await, [format!("{path} is missing")]);
+    assert_eq!(flaws(VerifyDepth::Full).await, [format!("{path} is missing")]);
 }

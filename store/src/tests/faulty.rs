@@ -17,13 +17,13 @@ use object_store::{
     ObjectStoreExt, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
 };
 
-use crate::Store;
+use crate::BlobStore;
 
 /// The time limit of a request, which no pause reaches.
 pub const TIMEOUT: Duration = Duration::from_secs(3600);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub enum InjectedStoreFault {
     /// A request is carried out, and fails.
     LostAnswer,
     /// A write or a deletion is not carried out, and fails.
@@ -38,17 +38,17 @@ pub enum Fault {
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Faulty {
+pub struct FaultyBackend {
     pub memory: Arc<InMemory>,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<FaultyBackendState>>,
     /// Whether a failed read is reported as a missing object, which makes a collector go on.
     pub hides_failed_reads: bool,
 }
 
 #[derive(Debug, Default)]
-pub struct State {
+pub struct FaultyBackendState {
     pub seed: u64,
-    pub faults: Vec<Fault>,
+    pub faults: Vec<InjectedStoreFault>,
     /// Each fault strikes one in so many of the requests that it can strike.
     pub rarity: u64,
     /// Whether a caller has come to a pause since this was reset.
@@ -57,21 +57,21 @@ pub struct State {
     pub has_changed: bool,
 }
 
-impl Faulty {
-    pub fn store(&self) -> Store {
-        Store::on(Arc::new(self.clone()), "faulty://", TIMEOUT)
+impl FaultyBackend {
+    pub fn store(&self) -> BlobStore {
+        BlobStore::on(Arc::new(self.clone()), "faulty://", TIMEOUT)
     }
 
     /// The same objects without faults and pauses.
-    pub fn sound_store(&self) -> Store {
-        Store::on(Arc::clone(&self.memory) as Arc<dyn ObjectStore>, "sound://", TIMEOUT)
+    pub fn sound_store(&self) -> BlobStore {
+        BlobStore::on(Arc::clone(&self.memory) as Arc<dyn ObjectStore>, "sound://", TIMEOUT)
     }
 
-    pub fn state(&self) -> MutexGuard<'_, State> {
+    pub fn state(&self) -> MutexGuard<'_, FaultyBackendState> {
         self.state.lock().unwrap()
     }
 
-    pub fn set_faults(&self, faults: &[Fault], rarity: u64) {
+    pub fn set_faults(&self, faults: &[InjectedStoreFault], rarity: u64) {
         let mut state = self.state();
         (state.faults, state.rarity) = (faults.to_vec(), rarity);
     }
@@ -97,7 +97,7 @@ impl Faulty {
         .await;
     }
 
-    fn strikes(&self, fault: Fault) -> bool {
+    fn strikes(&self, fault: InjectedStoreFault) -> bool {
         let (is_possible, rarity) = {
             let state = self.state();
             (state.faults.contains(&fault), state.rarity)
@@ -105,10 +105,10 @@ impl Faulty {
         is_possible && self.random(rarity) == 0
     }
 
-    fn fail_by(&self, fault: Fault) -> Result<()> {
+    fn fail_by(&self, fault: InjectedStoreFault) -> Result<()> {
         let source = match fault {
             _ if !self.strikes(fault) => return Ok(()),
-            Fault::Full => std::io::Error::from(std::io::ErrorKind::StorageFull),
+            InjectedStoreFault::Full => std::io::Error::from(std::io::ErrorKind::StorageFull),
             _ => std::io::Error::other("the key AKIATEST with the secret hunter2 got no answer"),
         };
         Err(Error::Generic { store: "faulty", source: Box::new(source) })
@@ -117,21 +117,22 @@ impl Faulty {
     async fn delete_all(self, locations: BoxStream<'static, Result<Path>>) -> Result<Vec<Path>> {
         let paths: Vec<Path> = locations.try_collect().await?;
         self.pause().await;
-        self.fail_by(Fault::Full)?;
+        self.fail_by(InjectedStoreFault::Full)?;
         for path in &paths {
             self.memory.delete(path).await?;
         }
         self.state().has_changed = true;
-        self.fail_by(Fault::LostAnswer).map(|()| paths)
+        self.fail_by(InjectedStoreFault::LostAnswer).map(|()| paths)
     }
 
     /// Objects are hidden by their backup's number, since their names are random and a seed must repeat itself.
     async fn list_all(self, prefix: Option<Path>) -> Result<Vec<ObjectMeta>> {
         self.pause().await;
-        self.fail_by(Fault::LostAnswer)?;
+        self.fail_by(InjectedStoreFault::LostAnswer)?;
         let mut all: Vec<ObjectMeta> = self.memory.list(prefix.as_ref()).try_collect().await?;
         let has_descriptors = all.first().is_some_and(|first| is_descriptor(&first.location));
-        let fault = if has_descriptors { Fault::HiddenDescriptor } else { Fault::HiddenObjects };
+        let fault =
+            if has_descriptors { InjectedStoreFault::HiddenDescriptor } else { InjectedStoreFault::HiddenObjects };
         if !all.is_empty() && self.strikes(fault) {
             let number = |of: &ObjectMeta| of.location.as_ref().split('/').nth(2).map(str::to_owned);
             let hidden = number(&all[self.random(all.len() as u64) as usize]);
@@ -142,14 +143,18 @@ impl Faulty {
 }
 
 #[async_trait]
-impl ObjectStore for Faulty {
+impl ObjectStore for FaultyBackend {
     async fn put_opts(&self, location: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
         self.pause().await;
-        self.fail_by(Fault::Full)?;
-        let target = if self.strikes(Fault::LostWrite) { Arc::new(InMemory::new()) } else { Arc::clone(&self.memory) };
+        self.fail_by(InjectedStoreFault::Full)?;
+        let target = if self.strikes(InjectedStoreFault::LostWrite) {
+            Arc::new(InMemory::new())
+        } else {
+            Arc::clone(&self.memory)
+        };
         let written = target.put_opts(location, payload, options).await?;
         self.state().has_changed |= is_descriptor(location);
-        self.fail_by(Fault::LostAnswer).map(|()| written)
+        self.fail_by(InjectedStoreFault::LostAnswer).map(|()| written)
     }
 
     async fn put_multipart_opts(
@@ -162,14 +167,14 @@ impl ObjectStore for Faulty {
 
     async fn get_opts(&self, location: &Path, options: GetOptions) -> Result<GetResult> {
         self.pause().await;
-        match self.fail_by(Fault::LostAnswer) {
+        match self.fail_by(InjectedStoreFault::LostAnswer) {
             Err(error) if self.hides_failed_reads => {
                 return Err(Error::NotFound { path: location.to_string(), source: Box::new(error) });
             }
             answered => answered?,
         }
         let mut got = self.memory.get_opts(location, options).await?;
-        if self.strikes(Fault::WrongBytes) {
+        if self.strikes(InjectedStoreFault::WrongBytes) {
             let wrong = Bytes::from(vec![0xa5; (got.range.end - got.range.start) as usize]);
             got.payload = GetResultPayload::Stream(stream::iter([Ok(wrong)]).boxed());
         }
@@ -193,7 +198,7 @@ impl ObjectStore for Faulty {
     }
 }
 
-impl fmt::Display for Faulty {
+impl fmt::Display for FaultyBackend {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str("faulty")
     }

@@ -1,15 +1,15 @@
 //! The collector's index, and listings of more than a page.
 
-use super::faulty::Faulty;
-use super::samples::{CLUSTER, backup_at, write_contents, write_image};
+use super::faulty::FaultyBackend;
+use super::samples::{CLUSTER, backup_at, write_chunk_backup, write_contents};
 use crate::inventory::PAGE_OBJECTS;
 use crate::objects_of;
 
 #[tokio::test]
 async fn a_large_store_frees_dropped_backups_at_once_and_strays_in_turn() {
-    let (store, mut images) = (Faulty::default().sound_store(), Vec::new());
+    let (store, mut images) = (FaultyBackend::default().sound_store(), Vec::new());
     while images.iter().flat_map(objects_of).count() < PAGE_OBJECTS + 10 {
-        images.push(write_image(&store, 1, Vec::new()).await.unwrap());
+        images.push(write_chunk_backup(&store, 1, Vec::new()).await.unwrap());
     }
     let stray = store.write(CLUSTER, 2, "stray".into()).await.unwrap();
     for (number, has_stray) in [(1, true), (2, true), (3, false)] {

@@ -3,16 +3,16 @@
 use meridian_proto::sqlstate::IO_ERROR;
 
 use super::faulty::TIMEOUT;
-use crate::{Credentials, Location, S3Options};
+use crate::{S3Credentials, S3Options, StoreLocation};
 
 fn with_keys() -> S3Options {
     let credentials =
-        Credentials::Keys { id: "AKIATEST".to_owned(), secret: "hunter2".to_owned(), session_token: None };
+        S3Credentials::Keys { id: "AKIATEST".to_owned(), secret: "hunter2".to_owned(), session_token: None };
     S3Options { credentials: Some(credentials), ..S3Options::default() }
 }
 
 fn check(url: &str, options: &S3Options, is_valid: bool) {
-    let parsed = Location::parse(url, options, TIMEOUT);
+    let parsed = StoreLocation::parse(url, options, TIMEOUT);
     let shown = format!("{parsed:?}");
     assert_eq!(parsed.is_ok(), is_valid, "{url}: {shown}");
     assert!(!shown.contains("hunter2") && !shown.contains("AKIATEST"), "{shown}");
@@ -39,15 +39,16 @@ fn s3_needs_credentials_and_a_plain_endpoint() {
     check("s3://bucket", &at("http://AKIATEST:hunter2@127.0.0.1:9000"), false);
     check("s3://bucket", &S3Options { region: Some("eu/central".to_owned()), ..with_keys() }, false);
     check("s3://bucket", &S3Options::default(), false);
-    let without_id = Credentials::Keys { id: String::new(), secret: "hunter2".to_owned(), session_token: None };
+    let without_id = S3Credentials::Keys { id: String::new(), secret: "hunter2".to_owned(), session_token: None };
     check("s3://bucket", &S3Options { credentials: Some(without_id), ..S3Options::default() }, false);
 }
 
 #[tokio::test]
 async fn a_missing_directory_is_not_created() {
-    let folder = tempfile::tempdir().unwrap();
-    let missing = folder.path().join("unmounted");
-    let location = Location::parse(&format!("file://{}", missing.display()), &S3Options::default(), TIMEOUT).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let missing = directory.path().join("unmounted");
+    let location =
+        StoreLocation::parse(&format!("file://{}", missing.display()), &S3Options::default(), TIMEOUT).unwrap();
     assert_eq!(location.open().await.err().unwrap().sqlstate(), IO_ERROR);
     assert!(!missing.exists());
 }

@@ -7,22 +7,22 @@ use meridian_proto::sqlstate::{DATA_CORRUPTED, DISK_FULL, IO_ERROR, UNDEFINED_FI
 use meridian_proto::wire::StoredObject;
 use tempfile::TempDir;
 
-use super::faulty::{Fault, Faulty, TIMEOUT};
+use super::faulty::{FaultyBackend, InjectedStoreFault, TIMEOUT};
 use super::samples::CLUSTER;
 use crate::objects::path_of;
-use crate::{Location, S3Options, Store};
+use crate::{BlobStore, S3Options, StoreLocation};
 
 const PART: usize = 8 << 20;
 
-async fn in_folder() -> (TempDir, Store) {
-    let folder = tempfile::tempdir().unwrap();
-    let url = format!("file://{}", folder.path().display());
-    let store = Location::parse(&url, &S3Options::default(), TIMEOUT).unwrap().open().await.unwrap();
-    (folder, store)
+async fn in_directory() -> (TempDir, BlobStore) {
+    let directory = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", directory.path().display());
+    let store = StoreLocation::parse(&url, &S3Options::default(), TIMEOUT).unwrap().open().await.unwrap();
+    (directory, store)
 }
 
-fn file_of(folder: &TempDir, object: &StoredObject) -> PathBuf {
-    folder.path().join(path_of(CLUSTER, object).as_ref())
+fn file_of(directory: &TempDir, object: &StoredObject) -> PathBuf {
+    directory.path().join(path_of(CLUSTER, object).as_ref())
 }
 
 /// Bytes whose period divides no part, so that swapped parts would show.
@@ -32,7 +32,7 @@ fn pattern(length: usize) -> Bytes {
 
 #[tokio::test]
 async fn objects_of_any_size_are_read_back() {
-    let (_folder, store) = in_folder().await;
+    let (_folder, store) = in_directory().await;
     for length in [0, 1, PART, PART + 1, 2 * PART] {
         let (bytes, mut upload) = (pattern(length), store.upload(CLUSTER, 1).unwrap());
         upload.write(bytes.slice(..length / 3)).await.unwrap();
@@ -47,7 +47,7 @@ async fn objects_of_any_size_are_read_back() {
 
 #[tokio::test]
 async fn an_unfinished_object_does_not_exist() {
-    let (_folder, store) = in_folder().await;
+    let (_folder, store) = in_directory().await;
     let mut upload = store.upload(CLUSTER, 1).unwrap();
     upload.write(pattern(PART + 1)).await.unwrap();
     assert!(store.inventory(CLUSTER).await.unwrap().sizes.is_empty());
@@ -55,11 +55,11 @@ async fn an_unfinished_object_does_not_exist() {
 
 #[tokio::test]
 async fn the_last_part_of_a_damaged_object_never_comes() {
-    let (folder, store) = in_folder().await;
+    let (directory, store) = in_directory().await;
     let object = store.write(CLUSTER, 1, pattern(PART + 1)).await.unwrap();
     let mut damaged = pattern(PART + 1).to_vec();
     damaged[5] ^= 1;
-    std::fs::write(file_of(&folder, &object), damaged).unwrap();
+    std::fs::write(file_of(&directory, &object), damaged).unwrap();
     let mut download = store.download(CLUSTER, &object);
     let mut read = 0;
     while read < PART {
@@ -70,25 +70,25 @@ async fn the_last_part_of_a_damaged_object_never_comes() {
 
 #[tokio::test]
 async fn an_object_that_is_cut_off_or_missing_gives_an_error() {
-    let (folder, store) = in_folder().await;
+    let (directory, store) = in_directory().await;
     let object = store.write(CLUSTER, 1, pattern(100)).await.unwrap();
     for length in [99, 0] {
-        std::fs::write(file_of(&folder, &object), pattern(length)).unwrap();
+        std::fs::write(file_of(&directory, &object), pattern(length)).unwrap();
         let refusal = store.read(CLUSTER, &object).await.unwrap_err();
         assert_eq!(refusal.sqlstate(), DATA_CORRUPTED);
         assert!(refusal.to_string().ends_with(&format!("it has {length} bytes, not 100")), "{refusal}");
     }
-    std::fs::remove_file(file_of(&folder, &object)).unwrap();
+    std::fs::remove_file(file_of(&directory, &object)).unwrap();
     assert_eq!(store.read(CLUSTER, &object).await.unwrap_err().sqlstate(), UNDEFINED_FILE);
 }
 
 #[tokio::test]
 async fn failures_have_their_codes_and_no_secrets() {
-    let faulty = Faulty::default();
-    let store = Store { secrets: vec!["hunter2".to_owned(), "AKIATEST".to_owned()].into(), ..faulty.store() };
-    faulty.set_faults(&[Fault::Full], 1);
+    let faulty = FaultyBackend::default();
+    let store = BlobStore { secrets: vec!["hunter2".to_owned(), "AKIATEST".to_owned()].into(), ..faulty.store() };
+    faulty.set_faults(&[InjectedStoreFault::Full], 1);
     assert_eq!(store.write(CLUSTER, 1, pattern(1)).await.unwrap_err().sqlstate(), DISK_FULL);
-    faulty.set_faults(&[Fault::LostAnswer], 1);
+    faulty.set_faults(&[InjectedStoreFault::LostAnswer], 1);
     for refusal in [store.write(CLUSTER, 1, pattern(1)).await.unwrap_err(), store.backups(CLUSTER).await.unwrap_err()] {
         assert_eq!(refusal.sqlstate(), IO_ERROR);
         assert!(refusal.to_string().ends_with("the key *** with the secret *** got no answer"), "{refusal}");
@@ -98,11 +98,11 @@ async fn failures_have_their_codes_and_no_secrets() {
 #[tokio::test]
 async fn objects_on_a_shared_disk_are_whole_or_absent_whenever_commits_come() {
     use std::sync::atomic::{AtomicUsize, Ordering};
-    let (folder, store) = in_folder().await;
+    let (directory, store) = in_directory().await;
     let asked = std::sync::Arc::new(AtomicUsize::new(0));
     let counted = std::sync::Arc::clone(&asked);
     let is_busy = std::sync::Arc::new(move || counted.fetch_add(1, Ordering::Relaxed) % 5 < 3);
-    let store = store.beside(folder.path().to_owned(), is_busy).await;
+    let store = store.beside(directory.path().to_owned(), is_busy).await;
     for length in [0, 1, 1 << 20, (3 << 20) + 7] {
         let object = store.write(CLUSTER, 1, pattern(length)).await.unwrap();
         assert!(store.read(CLUSTER, &object).await.unwrap() == pattern(length).to_vec(), "{length}");
@@ -116,8 +116,8 @@ async fn objects_on_a_shared_disk_are_whole_or_absent_whenever_commits_come() {
 #[tokio::test]
 async fn any_range_of_an_encrypted_object_is_read_back_and_no_block_can_move() {
     const BLOCK: usize = 64 << 10;
-    let (folder, store) = in_folder().await;
-    let store = Store { keys: crate::KeyRing::parse(&"ab".repeat(32)).unwrap(), ..store };
+    let (directory, store) = in_directory().await;
+    let store = BlobStore { keys: crate::KeyRing::parse(&"ab".repeat(32)).unwrap(), ..store };
     for length in [1, BLOCK, BLOCK + 1, PART, PART + 1] {
         let object = store.write(CLUSTER, 1, pattern(length)).await.unwrap();
         assert!(store.inventory(CLUSTER).await.unwrap().has(&object), "{length}");
@@ -126,8 +126,8 @@ async fn any_range_of_an_encrypted_object_is_read_back_and_no_block_can_move() {
         assert!(tail == pattern(length).slice(length / 3..), "{length}");
     }
     let object = store.write(CLUSTER, 1, pattern(2 * BLOCK)).await.unwrap();
-    let mut swapped = std::fs::read(file_of(&folder, &object)).unwrap();
+    let mut swapped = std::fs::read(file_of(&directory, &object)).unwrap();
     swapped.rotate_left(BLOCK + 16);
-    std::fs::write(file_of(&folder, &object), swapped).unwrap();
+    std::fs::write(file_of(&directory, &object), swapped).unwrap();
     assert_eq!(store.probe(CLUSTER, &object).await.unwrap_err().sqlstate(), DATA_CORRUPTED);
 }

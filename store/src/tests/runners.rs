@@ -11,17 +11,23 @@ use futures::future::{LocalBoxFuture, poll_fn};
 use meridian_proto::wire::ChunkImage;
 use meridian_proto::{Refusal, TimeUs};
 
-use super::faulty::{Fault, Faulty};
-use super::samples::{CLUSTER, backup_at, write_contents, write_image};
+use super::faulty::{FaultyBackend, InjectedStoreFault};
+use super::samples::{CLUSTER, backup_at, write_chunk_backup, write_contents};
 use crate::objects::path_of;
-use crate::{Backup, Depth, Retention, objects_of};
+use crate::{Backup, BackupRetention, VerifyDepth, objects_of};
 
 const SEEDS: u64 = 60;
 /// Seeds within which a broken promise must be found.
 const SEEDS_MAX: u64 = 1000;
 const RUNNERS: usize = 20;
 const CHUNKS: usize = 2;
-const FAULTS: [Fault; 5] = [Fault::LostAnswer, Fault::Full, Fault::LostWrite, Fault::WrongBytes, Fault::HiddenObjects];
+const FAULTS: [InjectedStoreFault; 5] = [
+    InjectedStoreFault::LostAnswer,
+    InjectedStoreFault::Full,
+    InjectedStoreFault::LostWrite,
+    InjectedStoreFault::WrongBytes,
+    InjectedStoreFault::HiddenObjects,
+];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Bug {
@@ -43,7 +49,7 @@ struct Scope {
 #[derive(Default)]
 struct World {
     scope: Scope,
-    faulty: Faulty,
+    faulty: FaultyBackend,
     /// Number of the last lease, which ended all earlier ones. It also serves as the time.
     lease: Cell<u64>,
     /// Acknowledged backups that nobody has meant to drop.
@@ -103,8 +109,8 @@ impl World {
         for _ in 0..CHUNKS {
             images.push(match (inherited.pop(), self.faulty.random(3)) {
                 (Some(earlier), 0) => earlier,
-                (Some(earlier), 1) => write_image(&store, number, earlier.segments).await?,
-                _ => write_image(&store, number, Vec::new()).await?,
+                (Some(earlier), 1) => write_chunk_backup(&store, number, earlier.segments).await?,
+                _ => write_chunk_backup(&store, number, Vec::new()).await?,
             });
         }
         Ok(images)
@@ -129,7 +135,7 @@ impl World {
         let mut backups = self.faulty.store().backups(CLUSTER).await?.backups;
         backups.retain(|backup| backup.number() <= lease);
         let retention =
-            Retention { keep_all: Duration::from_micros(self.faulty.random(4)), keep_daily: Duration::ZERO };
+            BackupRetention { keep_all: Duration::from_micros(self.faulty.random(4)), keep_daily: Duration::ZERO };
         for backup in retention.expired(&backups, TimeUs(self.lease.get() as i64)) {
             self.withdraw(backup.number()).await?;
         }
@@ -213,7 +219,7 @@ impl World {
         promised.extend(backups.last().map(Backup::number));
         for number in promised {
             let backup = backups.iter().find(|of| of.number() == number).ok_or(format!("backup {number} is gone"))?;
-            let flaws = store.verify(backup, Depth::Listing, &|_| ()).await;
+            let flaws = store.verify(backup, VerifyDepth::Listing, &|_| ()).await;
             if let Some(flaw) = flaws.unwrap_or_else(|refusal| vec![refusal.to_string()]).first() {
                 return Err(format!("backup {number} is not whole: {flaw}"));
             }
@@ -244,8 +250,8 @@ async fn run(seeds: u64, scope: Scope) -> Result<u64, String> {
     for seed in 0..seeds {
         let world = World { scope, ..World::default() };
         world.faulty.state().seed = seed;
-        let hidden = scope.hides_descriptors.then_some(Fault::HiddenDescriptor);
-        let faults: Vec<Fault> = FAULTS.into_iter().chain(hidden).collect();
+        let hidden = scope.hides_descriptors.then_some(InjectedStoreFault::HiddenDescriptor);
+        let faults: Vec<InjectedStoreFault> = FAULTS.into_iter().chain(hidden).collect();
         world.faulty.set_faults(&faults, [40, 100, 1000][seed as usize % 3]);
         // Tokio's budget would make requests yield at moments that no seed decides.
         tokio::task::unconstrained(world.run()).await.map_err(|what| format!("seed {seed}: {what}"))?;

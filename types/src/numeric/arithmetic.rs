@@ -3,11 +3,11 @@
 
 use std::cmp::Ordering;
 
-use super::{Decimal, Natural, Numeric, SCALE_MAX, WHOLE_DIGITS_MAX};
+use super::{BigNatural, Decimal, Numeric, SCALE_MAX, WHOLE_DIGITS_MAX};
 
 /// Why there is no result. The text is PostgreSQL's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Fault {
+pub enum NumericError {
     #[error("division by zero")]
     DivisionByZero,
     #[error("value overflows numeric format")]
@@ -60,7 +60,7 @@ impl Numeric {
         }
     }
 
-    pub fn plus(&self, other: &Self) -> Result<Self, Fault> {
+    pub fn plus(&self, other: &Self) -> Result<Self, NumericError> {
         let (Self::Finite(a), Self::Finite(b)) = (self, other) else {
             return Ok(match (self, other) {
                 (Self::NaN, _) | (_, Self::NaN) => Self::NaN,
@@ -77,11 +77,11 @@ impl Numeric {
         })
     }
 
-    pub fn minus(&self, other: &Self) -> Result<Self, Fault> {
+    pub fn minus(&self, other: &Self) -> Result<Self, NumericError> {
         self.plus(&other.clone().negated())
     }
 
-    pub fn times(&self, other: &Self) -> Result<Self, Fault> {
+    pub fn times(&self, other: &Self) -> Result<Self, NumericError> {
         let (Self::Finite(a), Self::Finite(b)) = (self, other) else {
             let is_nan = [self, other].contains(&&Self::NaN);
             // Zero times infinity is NaN.
@@ -91,12 +91,12 @@ impl Numeric {
         if product.scale > SCALE_MAX { checked(rounded(&product, i64::from(SCALE_MAX))) } else { checked(product) }
     }
 
-    pub fn divided_by(&self, other: &Self) -> Result<Self, Fault> {
+    pub fn divided_by(&self, other: &Self) -> Result<Self, NumericError> {
         if [self, other].contains(&&Self::NaN) {
             return Ok(Self::NaN);
         }
         if other.sign() == 0 {
-            return Err(Fault::DivisionByZero);
+            return Err(NumericError::DivisionByZero);
         }
         match (self, other) {
             (Self::Finite(a), Self::Finite(b)) => checked(quotient(a, b, quotient_scale(a, b))),
@@ -107,12 +107,12 @@ impl Numeric {
     }
 
     /// The remainder, with the dividend's sign.
-    pub fn modulo(&self, other: &Self) -> Result<Self, Fault> {
+    pub fn modulo(&self, other: &Self) -> Result<Self, NumericError> {
         if [self, other].contains(&&Self::NaN) {
             return Ok(Self::NaN);
         }
         if other.sign() == 0 {
-            return Err(Fault::DivisionByZero);
+            return Err(NumericError::DivisionByZero);
         }
         let (Self::Finite(a), Self::Finite(b)) = (self, other) else {
             return Ok(if matches!(self, Self::Finite(_)) { self.clone() } else { Self::NaN });
@@ -123,9 +123,9 @@ impl Numeric {
     }
 
     /// `div(self, other)`: the quotient without its digits behind the point.
-    pub fn whole_quotient(&self, other: &Self) -> Result<Self, Fault> {
+    pub fn whole_quotient(&self, other: &Self) -> Result<Self, NumericError> {
         if other.sign() == 0 && ![self, other].contains(&&Self::NaN) {
-            return Err(Fault::DivisionByZero);
+            return Err(NumericError::DivisionByZero);
         }
         match (self, other) {
             (Self::Finite(a), Self::Finite(b)) => {
@@ -143,9 +143,9 @@ impl Numeric {
         if *self == Self::NaN { Self::NaN } else { Self::of_integer(self.sign().into()) }
     }
 
-    pub fn square_root(&self) -> Result<Self, Fault> {
+    pub fn square_root(&self) -> Result<Self, NumericError> {
         if self.sign() < 0 {
-            return Err(Fault::RootOfNegative);
+            return Err(NumericError::RootOfNegative);
         }
         let Self::Finite(value) = self else { return Ok(self.clone()) };
         let (weight, _) = leading_group(value);
@@ -160,10 +160,10 @@ impl Numeric {
 }
 
 /// Rejects a value with too many digits.
-fn checked(value: Decimal) -> Result<Numeric, Fault> {
+fn checked(value: Decimal) -> Result<Numeric, NumericError> {
     let whole_digits = (value.digits.digit_count() as u64).saturating_sub(value.scale.into());
     if value.scale > SCALE_MAX || whole_digits > WHOLE_DIGITS_MAX {
-        return Err(Fault::Overflow);
+        return Err(NumericError::Overflow);
     }
     Ok(Numeric::Finite(value))
 }
@@ -208,52 +208,52 @@ fn quotient(dividend: &Decimal, divisor: &Decimal, scale: u32) -> Decimal {
 /// Rounds to `scale` digits behind the point, halves away from zero. A negative scale rounds to tens, hundreds, and so
 /// on.
 fn rounded(value: &Decimal, scale: i64) -> Decimal {
-    cut(value, scale, Natural::divided_to_nearest)
+    cut(value, scale, BigNatural::divided_to_nearest)
 }
 
-fn cut(value: &Decimal, scale: i64, divide: impl Fn(&Natural, &Natural) -> Natural) -> Decimal {
+fn cut(value: &Decimal, scale: i64, divide: impl Fn(&BigNatural, &BigNatural) -> BigNatural) -> Decimal {
     let shown = scale.clamp(0, SCALE_MAX.into()) as u32;
     if i64::from(value.scale) <= scale {
         return Decimal::new(value.is_negative, value.digits.times_power(shown - value.scale), shown);
     }
     let dropped = i64::from(value.scale) - scale;
     let Ok(dropped) = u32::try_from(dropped.min(value.digits.digit_count() as i64 + 1)) else {
-        return Decimal::new(false, Natural::zero(), shown);
+        return Decimal::new(false, BigNatural::zero(), shown);
     };
     // A unit with more digits than the number leaves the same remainder, so the unit can be limited.
-    let unit = Natural::power_of_ten(dropped);
+    let unit = BigNatural::power_of_ten(dropped);
     let digits = divide(&value.digits, &unit).times_power(u32::try_from(-scale).unwrap_or(0));
     Decimal::new(value.is_negative, digits, shown)
 }
 
 /// `round(value, scale)`
-pub fn round(value: &Numeric, scale: i64) -> Result<Numeric, Fault> {
+pub fn round(value: &Numeric, scale: i64) -> Result<Numeric, NumericError> {
     let Numeric::Finite(decimal) = value else { return Ok(value.clone()) };
     checked(rounded(decimal, scale))
 }
 
 /// `trunc(value, scale)`
-pub fn truncate(value: &Numeric, scale: i64) -> Result<Numeric, Fault> {
+pub fn truncate(value: &Numeric, scale: i64) -> Result<Numeric, NumericError> {
     let Numeric::Finite(decimal) = value else { return Ok(value.clone()) };
     checked(cut(decimal, scale, |value, unit| value.divided_by(unit).0))
 }
 
 /// The smallest whole number that is not below `value`.
-pub fn ceiling(value: &Numeric) -> Result<Numeric, Fault> {
+pub fn ceiling(value: &Numeric) -> Result<Numeric, NumericError> {
     whole_beside(value, false)
 }
 
 /// The greatest whole number that is not above `value`.
-pub fn floor(value: &Numeric) -> Result<Numeric, Fault> {
+pub fn floor(value: &Numeric) -> Result<Numeric, NumericError> {
     whole_beside(value, true)
 }
 
 /// Cuts off the digits behind the point. If any were not 0, numbers of the given sign are moved away from zero.
-fn whole_beside(value: &Numeric, of_negatives: bool) -> Result<Numeric, Fault> {
+fn whole_beside(value: &Numeric, of_negatives: bool) -> Result<Numeric, NumericError> {
     let Numeric::Finite(decimal) = value else { return Ok(value.clone()) };
     let away = u128::from(decimal.is_negative == of_negatives);
     checked(cut(decimal, 0, |value, unit| {
         let (whole, rest) = value.divided_by(unit);
-        if rest.is_zero() { whole } else { whole.plus(&Natural::from(away)) }
+        if rest.is_zero() { whole } else { whole.plus(&BigNatural::from(away)) }
     }))
 }

@@ -9,7 +9,7 @@
 //! head 0x81 in two bytes, a greater one follows 0xfd in three. 0xfe is infinity, 0xff NaN. After the key comes the
 //! number of zeros that are shown behind the last digit, if there are any. It takes one byte, or 0xff and two bytes.
 
-use super::{Decimal, Natural, Numeric};
+use super::{BigNatural, Decimal, Numeric};
 
 const ZERO: u8 = 0x80;
 const TINY: u8 = 0x81;
@@ -67,7 +67,7 @@ pub fn encode_small(digits: i64, scale: u32, out: &mut Vec<u8>) -> bool {
 /// The fast path of [`decode`]: the digits and the scale of a finite number, if it has few digits.
 #[must_use]
 pub fn decode_small(bytes: &[u8]) -> Option<(i64, u32)> {
-    let view = View::of(bytes).filter(|view| view.kind == Kind::Finite && view.pairs.len() <= 9)?;
+    let view = EncodedNumeric::of(bytes).filter(|view| view.kind == NumericClass::Finite && view.pairs.len() <= 9)?;
     let (digits, scale) = (view.pairs().fold(0, |value, pair| value * 100 + i64::from(pair)), view.scale());
     let digits = match i64::from(scale) - 2 * (view.pairs.len() as i64 - view.exponent) {
         -1 => digits / 10,
@@ -125,10 +125,10 @@ fn encode_zeros(count: u32, out: &mut Vec<u8>) {
 }
 
 /// The parts of a byte string.
-struct View<'a> {
+struct EncodedNumeric<'a> {
     /// XORed with every byte of the key.
     mask: u8,
-    kind: Kind,
+    kind: NumericClass,
     exponent: i64,
     pairs: &'a [u8],
     key_length: usize,
@@ -136,13 +136,13 @@ struct View<'a> {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum NumericClass {
     Finite,
     Infinity,
     NaN,
 }
 
-impl<'a> View<'a> {
+impl<'a> EncodedNumeric<'a> {
     /// Splits a byte string; `None` if it is not one of a numeric.
     fn of(bytes: &'a [u8]) -> Option<Self> {
         let view = Self::of_key(bytes)?;
@@ -163,8 +163,8 @@ impl<'a> View<'a> {
         let unmasked = |place: usize| rest.get(place).map(|byte| i64::from(*byte ^ mask));
         let (exponent, length) = match first ^ mask {
             ZERO => (0, 0),
-            NAN => return special(Kind::NaN),
-            INFINITY => return special(Kind::Infinity),
+            NAN => return special(NumericClass::NaN),
+            INFINITY => return special(NumericClass::Infinity),
             TINY => ((unmasked(0)? << 8 | unmasked(1)?) - TINY_BIAS, 2),
             HUGE => (unmasked(0)? << 16 | unmasked(1)? << 8 | unmasked(2)?, 3),
             head => (i64::from(head - TINY - 1) + EXPONENT_MIN, 0),
@@ -177,7 +177,7 @@ impl<'a> View<'a> {
                 (&pairs[..count], length + count + 2)
             }
         };
-        Some(Self { mask, kind: Kind::Finite, exponent, pairs, key_length: end, zeros: 0 })
+        Some(Self { mask, kind: NumericClass::Finite, exponent, pairs, key_length: end, zeros: 0 })
     }
 
     fn pairs(&self) -> impl Iterator<Item = u8> {
@@ -196,34 +196,34 @@ impl<'a> View<'a> {
 /// The key: the part that sorts and compares as the number does.
 #[must_use]
 pub fn key(bytes: &[u8]) -> &[u8] {
-    View::of(bytes).map_or(bytes, |view| &bytes[..view.key_length])
+    EncodedNumeric::of(bytes).map_or(bytes, |view| &bytes[..view.key_length])
 }
 
 /// The key with which the bytes begin, and all that follows it.
 #[must_use]
 pub fn split_key(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
-    bytes.split_at_checked(View::of_key(bytes)?.key_length)
+    bytes.split_at_checked(EncodedNumeric::of_key(bytes)?.key_length)
 }
 
 /// Decodes a byte string; `None` if it is not one of a numeric.
 #[must_use]
 pub fn decode(bytes: &[u8]) -> Option<Numeric> {
-    let view = View::of(bytes)?;
+    let view = EncodedNumeric::of(bytes)?;
     match (view.kind, view.mask) {
-        (Kind::NaN, _) => return Some(Numeric::NaN),
-        (Kind::Infinity, 0) => return Some(Numeric::Infinity),
-        (Kind::Infinity, _) => return Some(Numeric::NegInfinity),
-        (Kind::Finite, _) => {}
+        (NumericClass::NaN, _) => return Some(Numeric::NaN),
+        (NumericClass::Infinity, 0) => return Some(Numeric::Infinity),
+        (NumericClass::Infinity, _) => return Some(Numeric::NegInfinity),
+        (NumericClass::Finite, _) => {}
     }
     let digits = if view.pairs.len() <= SMALL_PAIRS {
-        Natural::from(view.pairs().fold(0_u128, |value, pair| value * 100 + u128::from(pair)))
+        BigNatural::from(view.pairs().fold(0_u128, |value, pair| value * 100 + u128::from(pair)))
     } else {
-        Natural::of_digits(&view.pairs().flat_map(|pair| [pair / 10, pair % 10]).collect::<Vec<_>>())
+        BigNatural::of_digits(&view.pairs().flat_map(|pair| [pair / 10, pair % 10]).collect::<Vec<_>>())
     };
     // The last pair may end with a zero that is not shown.
     let (scale, held) = (view.scale(), 2 * (view.pairs.len() as i64 - view.exponent));
     let digits = match i64::from(scale) - held {
-        -1 => digits.divided_by(&Natural::from(10)).0,
+        -1 => digits.divided_by(&BigNatural::from(10)).0,
         shift => digits.times_power(u32::try_from(shift).ok()?),
     };
     Some(Numeric::Finite(Decimal::new(view.mask != 0, digits, scale)))
@@ -231,14 +231,14 @@ pub fn decode(bytes: &[u8]) -> Option<Numeric> {
 
 /// Appends the number as SQL shows it. Appends nothing for an invalid byte string.
 pub fn write_text(bytes: &[u8], out: &mut Vec<u8>) {
-    let Some(view) = View::of(bytes) else { return };
-    if view.kind == Kind::NaN {
+    let Some(view) = EncodedNumeric::of(bytes) else { return };
+    if view.kind == NumericClass::NaN {
         return out.extend(b"NaN");
     }
     if view.mask != 0 {
         out.push(b'-');
     }
-    if view.kind == Kind::Infinity {
+    if view.kind == NumericClass::Infinity {
         return out.extend(b"Infinity");
     }
     let mut digits = view.pairs().flat_map(|pair| [pair / 10 + b'0', pair % 10 + b'0']);

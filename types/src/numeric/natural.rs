@@ -11,7 +11,7 @@ const SMALL_LIMBS: usize = 4;
 const POWER_MAX: u32 = 38;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Natural(Size);
+pub struct BigNatural(Size);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Size {
@@ -20,13 +20,13 @@ enum Size {
     Large(Vec<u32>),
 }
 
-impl From<u128> for Natural {
+impl From<u128> for BigNatural {
     fn from(value: u128) -> Self {
         Self(Size::Small(value))
     }
 }
 
-impl Ord for Natural {
+impl Ord for BigNatural {
     fn cmp(&self, other: &Self) -> Ordering {
         match (&self.0, &other.0) {
             (Size::Small(a), Size::Small(b)) => a.cmp(b),
@@ -37,13 +37,13 @@ impl Ord for Natural {
     }
 }
 
-impl PartialOrd for Natural {
+impl PartialOrd for BigNatural {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl Natural {
+impl BigNatural {
     #[must_use]
     pub fn zero() -> Self {
         Self::from(0)

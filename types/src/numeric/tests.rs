@@ -14,7 +14,7 @@ fn number(text: &str) -> Numeric {
     }
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     let digits: Vec<u8> = whole.bytes().chain(fraction.bytes()).filter(|b| *b != b'-').map(|b| b - b'0').collect();
-    Numeric::Finite(Decimal::new(text.starts_with('-'), Natural::of_digits(&digits), fraction.len() as u32))
+    Numeric::Finite(Decimal::new(text.starts_with('-'), BigNatural::of_digits(&digits), fraction.len() as u32))
 }
 
 fn encoded(value: &Numeric) -> Vec<u8> {
@@ -23,7 +23,7 @@ fn encoded(value: &Numeric) -> Vec<u8> {
     bytes
 }
 
-fn check(operation: fn(&Numeric, &Numeric) -> Result<Numeric, Fault>, cases: &[(&str, &str, &str)]) {
+fn check(operation: fn(&Numeric, &Numeric) -> Result<Numeric, NumericError>, cases: &[(&str, &str, &str)]) {
     for (left, right, expected) in cases {
         let result = operation(&number(left), &number(right));
         assert_eq!(
@@ -194,13 +194,13 @@ fn long_division_is_the_inverse_of_multiplication() {
         for b in parts {
             for c in parts {
                 let digits: Vec<u8> = format!("7{a}{b}{c}{a}{c}").bytes().map(|b| b - b'0').collect();
-                numbers.push(Natural::of_digits(&digits));
+                numbers.push(BigNatural::of_digits(&digits));
             }
         }
     }
     for (place, divisor) in numbers.iter().enumerate() {
         for factor in numbers.iter().skip(place % 7).step_by(7) {
-            let rest = divisor.minus(&Natural::from(1));
+            let rest = divisor.minus(&BigNatural::from(1));
             let product = divisor.times(factor).plus(&rest);
             assert_eq!(product.divided_by(divisor), (factor.clone(), rest));
         }

@@ -6,22 +6,22 @@
 //!
 //! The bounds and the zeros are those of [`super::range`]. The bytes end before the 5 unless a numeric has zeros.
 
-use super::range::{Bound, MULTIRANGE_MARKER, Range, Side, after_bounds, key};
+use super::range::{BoundSide, MULTIRANGE_MARKER, RangeBound, RangeValue, after_bounds, key};
 
 const ZEROS_MARKER: u8 = 5;
 
 /// The lower and the upper bound of each range.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Multirange(Vec<(Bound, Bound)>);
+pub struct Multirange(Vec<(RangeBound, RangeBound)>);
 
 impl Multirange {
     #[must_use]
-    pub fn bounds(&self) -> &[(Bound, Bound)] {
+    pub fn bounds(&self) -> &[(RangeBound, RangeBound)] {
         &self.0
     }
 
-    pub fn ranges(&self) -> impl Iterator<Item = Range> {
-        self.0.iter().map(|bounds| Range(Some(bounds.clone())))
+    pub fn ranges(&self) -> impl Iterator<Item = RangeValue> {
+        self.0.iter().map(|bounds| RangeValue(Some(bounds.clone())))
     }
 
     #[must_use]
@@ -44,7 +44,7 @@ impl Multirange {
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         if bytes.first() != Some(&MULTIRANGE_MARKER) {
-            return Some(Self(Range::decode(bytes)?.0.into_iter().collect()));
+            return Some(Self(RangeValue::decode(bytes)?.0.into_iter().collect()));
         }
         let (mut bounds, rest) = bytes[1..].split_at(key(bytes).len() - 1);
         let mut zeros = if rest.is_empty() { rest } else { rest.strip_prefix(&[ZEROS_MARKER])? };
@@ -52,7 +52,7 @@ impl Multirange {
         while let Some(rest) = after_bounds(bounds) {
             let length = zeros.split_off_first().map_or(0, |length| usize::from(*length));
             let range = [&bounds[..bounds.len() - rest.len()], zeros.split_off(..length)?].concat();
-            ranges.extend(Range::decode(&range)?.0);
+            ranges.extend(RangeValue::decode(&range)?.0);
             bounds = rest;
         }
         Some(Self(ranges))
@@ -60,12 +60,12 @@ impl Multirange {
 }
 
 /// The union of the ranges.
-impl FromIterator<Range> for Multirange {
-    fn from_iter<I: IntoIterator<Item = Range>>(ranges: I) -> Self {
+impl FromIterator<RangeValue> for Multirange {
+    fn from_iter<I: IntoIterator<Item = RangeValue>>(ranges: I) -> Self {
         let mut sorted: Vec<_> = ranges.into_iter().filter_map(|range| range.0).collect();
         sorted.sort();
         sorted.dedup_by(|next, last| {
-            let joins = last.1.touching(Side::Above).is_none_or(|neighbour| next.0 <= neighbour);
+            let joins = last.1.touching(BoundSide::Above).is_none_or(|neighbour| next.0 <= neighbour);
             if joins && next.1 >= last.1 {
                 std::mem::swap(&mut last.1, &mut next.1);
             }

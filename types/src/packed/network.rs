@@ -7,14 +7,14 @@
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Network {
+pub struct NetworkAddress {
     pub is_v6: bool,
     pub address: u128,
     /// Length of the mask, at most [`Self::width`].
     pub bits: u8,
 }
 
-impl Network {
+impl NetworkAddress {
     /// The value with an address of 4 or 16 bytes; `None` for other lengths, or a mask that is too long.
     #[must_use]
     pub fn of_octets(octets: &[u8], bits: u8) -> Option<Self> {

@@ -31,14 +31,14 @@ pub(super) const MULTIRANGE_MARKER: u8 = 4;
 
 /// A value of a range's subtype.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Point {
+pub enum RangePoint {
     Whole(i64),
     /// The byte string of a numeric.
     Number(Vec<u8>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Side {
+pub enum BoundSide {
     Below,
     At,
     Above,
@@ -46,54 +46,54 @@ pub enum Side {
 
 /// A place on the line of all values. Lower and upper bounds can be compared with one another.
 #[derive(Clone, Debug)]
-pub enum Bound {
+pub enum RangeBound {
     Least,
-    Finite(Point, Side),
+    Finite(RangePoint, BoundSide),
     Greatest,
 }
 
 /// The bounds of a range; `None` for the empty one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Range(pub Option<(Bound, Bound)>);
+pub struct RangeValue(pub Option<(RangeBound, RangeBound)>);
 
 /// A subtype with a next value. Its ranges include their lower bound, and exclude their upper one.
 #[derive(Clone, Copy, Debug)]
-pub enum Discrete {
+pub enum DiscreteSubtype {
     Int4,
     Int8,
     Date,
 }
 
 /// The SQLSTATE and the message for bounds that make no range.
-pub type Fault = (&'static str, &'static str);
+pub type InvalidRange = (&'static str, &'static str);
 
-impl Range {
+impl RangeValue {
     /// A range from its ends, each with whether it is included. An end without a point is infinite.
     pub fn try_new(
-        lower: (Option<Point>, bool),
-        upper: (Option<Point>, bool),
-        discrete: Option<Discrete>,
-    ) -> Result<Self, Fault> {
+        lower: (Option<RangePoint>, bool),
+        upper: (Option<RangePoint>, bool),
+        discrete: Option<DiscreteSubtype>,
+    ) -> Result<Self, InvalidRange> {
         if lower.0.as_ref().zip(upper.0.as_ref()).is_some_and(|(lower, upper)| lower.compare(upper).is_gt()) {
             return Err((DATA_EXCEPTION, "range lower bound must be less than or equal to range upper bound"));
         }
-        let bound = |(point, is_included): (Option<Point>, bool), outside| {
-            point.map(|point| Bound::Finite(point, if is_included { Side::At } else { outside }))
+        let bound = |(point, is_included): (Option<RangePoint>, bool), outside| {
+            point.map(|point| RangeBound::Finite(point, if is_included { BoundSide::At } else { outside }))
         };
         let range = Self::between(
-            bound(lower, Side::Above).unwrap_or(Bound::Least),
-            bound(upper, Side::Below).unwrap_or(Bound::Greatest),
+            bound(lower, BoundSide::Above).unwrap_or(RangeBound::Least),
+            bound(upper, BoundSide::Below).unwrap_or(RangeBound::Greatest),
         );
         match (range.0, discrete) {
             (Some((lower, upper)), Some(of)) => {
-                Ok(Self::between(of.moved(lower, Side::At)?, of.moved(upper, Side::Below)?))
+                Ok(Self::between(of.moved(lower, BoundSide::At)?, of.moved(upper, BoundSide::Below)?))
             }
             (bounds, _) => Ok(Self(bounds)),
         }
     }
 
     #[must_use]
-    pub fn between(lower: Bound, upper: Bound) -> Self {
+    pub fn between(lower: RangeBound, upper: RangeBound) -> Self {
         Self((lower <= upper).then_some((lower, upper)))
     }
 
@@ -114,12 +114,12 @@ impl Range {
         if bytes.is_empty() {
             return Some(Self(None));
         }
-        let (mut lower, rest) = Bound::decode(bytes)?;
-        let (mut upper, rest) = Bound::decode(rest)?;
+        let (mut lower, rest) = RangeBound::decode(bytes)?;
+        let (mut upper, rest) = RangeBound::decode(rest)?;
         if let Some((length, zeros)) = rest.split_first() {
             let zeros: [&[u8]; 2] = zeros.split_at_checked(usize::from(*length))?.into();
             for (bound, zeros) in [&mut lower, &mut upper].into_iter().zip(zeros) {
-                if let Bound::Finite(Point::Number(number), _) = bound {
+                if let RangeBound::Finite(RangePoint::Number(number), _) = bound {
                     number.extend(zeros);
                 }
             }
@@ -139,34 +139,34 @@ pub fn key(bytes: &[u8]) -> &[u8] {
 }
 
 pub(super) fn after_bounds(bytes: &[u8]) -> Option<&[u8]> {
-    Some(Bound::decode(Bound::decode(bytes)?.1)?.1)
+    Some(RangeBound::decode(RangeBound::decode(bytes)?.1)?.1)
 }
 
-impl Bound {
+impl RangeBound {
     #[must_use]
-    pub fn point(&self) -> Option<&Point> {
+    pub fn point(&self) -> Option<&RangePoint> {
         if let Self::Finite(point, _) = self { Some(point) } else { None }
     }
 
     #[must_use]
     pub fn is_included(&self) -> bool {
-        matches!(self, Self::Finite(_, Side::At))
+        matches!(self, Self::Finite(_, BoundSide::At))
     }
 
     /// The bound of a neighbour that touches this one from `outside`; `None` for an infinite bound.
     #[must_use]
-    pub fn touching(&self, outside: Side) -> Option<Self> {
-        Some(Self::Finite(self.point()?.clone(), if self.is_included() { outside } else { Side::At }))
+    pub fn touching(&self, outside: BoundSide) -> Option<Self> {
+        Some(Self::Finite(self.point()?.clone(), if self.is_included() { outside } else { BoundSide::At }))
     }
 
     /// Appends the bound, and returns the zeros of its numeric.
     fn encode(&self, out: &mut Vec<u8>) -> &[u8] {
         match self {
             Self::Least => out.push(0),
-            Self::Finite(Point::Whole(number), side) => {
+            Self::Finite(RangePoint::Whole(number), side) => {
                 out.extend([&[1][..], &sorted_bytes(*number), &[*side as u8]].concat());
             }
-            Self::Finite(Point::Number(number), side) => {
+            Self::Finite(RangePoint::Number(number), side) => {
                 let key = numeric::key(number);
                 out.extend([&[2], key, &[*side as u8]].concat());
                 return &number[key.len()..];
@@ -180,18 +180,18 @@ impl Bound {
         let (point, rest) = match bytes.split_first()? {
             (0, rest) => return Some((Self::Least, rest)),
             (1, rest) => {
-                rest.split_first_chunk().map(|(number, rest)| (Point::Whole(of_sorted_bytes(*number)), rest))?
+                rest.split_first_chunk().map(|(number, rest)| (RangePoint::Whole(of_sorted_bytes(*number)), rest))?
             }
-            (2, rest) => numeric::split_key(rest).map(|(key, rest)| (Point::Number(key.to_vec()), rest))?,
+            (2, rest) => numeric::split_key(rest).map(|(key, rest)| (RangePoint::Number(key.to_vec()), rest))?,
             (3, rest) => return Some((Self::Greatest, rest)),
             _ => return None,
         };
         let (side, rest) = rest.split_first()?;
-        Some((Self::Finite(point, *[Side::Below, Side::At, Side::Above].get(usize::from(*side))?), rest))
+        Some((Self::Finite(point, *[BoundSide::Below, BoundSide::At, BoundSide::Above].get(usize::from(*side))?), rest))
     }
 }
 
-impl Ord for Bound {
+impl Ord for RangeBound {
     fn cmp(&self, other: &Self) -> Ordering {
         match (self, other) {
             (Self::Finite(one, side), Self::Finite(other, other_side)) => one.compare(other).then(side.cmp(other_side)),
@@ -202,21 +202,21 @@ impl Ord for Bound {
     }
 }
 
-impl PartialOrd for Bound {
+impl PartialOrd for RangeBound {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl PartialEq for Bound {
+impl PartialEq for RangeBound {
     fn eq(&self, other: &Self) -> bool {
         self.cmp(other).is_eq()
     }
 }
 
-impl Eq for Bound {}
+impl Eq for RangeBound {}
 
-impl Point {
+impl RangePoint {
     /// The values of an array of integers, times, dates or numerics without limits.
     pub fn of_array(values: &ArrayRef) -> Result<Vec<Option<Self>>, ArrowError> {
         if let Some(numbers) = values.as_binary_opt::<i64>() {
@@ -245,7 +245,7 @@ impl Point {
     }
 }
 
-impl Discrete {
+impl DiscreteSubtype {
     #[must_use]
     pub fn of(subtype: &DataType) -> Option<Self> {
         match subtype {
@@ -257,8 +257,8 @@ impl Discrete {
     }
 
     /// The same bound on the `wanted` side of its point. The infinite dates have no next value.
-    fn moved(self, bound: Bound, wanted: Side) -> Result<Bound, Fault> {
-        let Bound::Finite(Point::Whole(number), side) = bound else { return Ok(bound) };
+    fn moved(self, bound: RangeBound, wanted: BoundSide) -> Result<RangeBound, InvalidRange> {
+        let RangeBound::Finite(RangePoint::Whole(number), side) = bound else { return Ok(bound) };
         let is_infinite = matches!(self, Self::Date) && [i32::MIN, i32::MAX].map(i64::from).contains(&number);
         if side == wanted || is_infinite {
             return Ok(bound);
@@ -268,6 +268,6 @@ impl Discrete {
             Self::Int8 => (i64::MAX, (NUMERIC_VALUE_OUT_OF_RANGE, "bigint out of range")),
             Self::Date => (DAYS_MAX, (DATETIME_FIELD_OVERFLOW, "date out of range")),
         };
-        if number < last { Ok(Bound::Finite(Point::Whole(number + 1), wanted)) } else { Err(fault) }
+        if number < last { Ok(RangeBound::Finite(RangePoint::Whole(number + 1), wanted)) } else { Err(fault) }
     }
 }

@@ -5,15 +5,15 @@ use std::sync::{PoisonError, RwLock};
 
 use jiff::tz::TimeZone;
 
-use super::database::Named;
+use super::database::NamedZone;
 
 /// Most such zones in a process, which keeps them for good: 16,384 x 600 bytes = 10 MB. Some 40 are in use worldwide.
 const ZONES_MAX: usize = 16 << 10;
 /// Longest text of a zone, as in PostgreSQL.
 const TEXT_BYTES_MAX: usize = 255;
 
-pub(super) fn find(text: &str) -> Option<&'static Named> {
-    static ZONES: RwLock<BTreeMap<String, &'static Named>> = RwLock::new(BTreeMap::new());
+pub(super) fn find(text: &str) -> Option<&'static NamedZone> {
+    static ZONES: RwLock<BTreeMap<String, &'static NamedZone>> = RwLock::new(BTreeMap::new());
     let name = (text.len() <= TEXT_BYTES_MAX).then(|| text.to_ascii_uppercase())?;
     if let Some(known) = ZONES.read().unwrap_or_else(PoisonError::into_inner).get(&name) {
         return Some(*known);
@@ -23,5 +23,5 @@ pub(super) fn find(text: &str) -> Option<&'static Named> {
     if zones.len() >= ZONES_MAX {
         return None;
     }
-    Some(*zones.entry(name.clone()).or_insert_with(|| Box::leak(Box::new(Named { name, rules }))))
+    Some(*zones.entry(name.clone()).or_insert_with(|| Box::leak(Box::new(NamedZone { name, rules }))))
 }

@@ -8,11 +8,11 @@ use datafusion::common::DataFusionError;
 use meridian_types::numeric::{Numeric, ceiling, floor, truncate};
 use meridian_types::sqlstate::{STATEMENT_TOO_COMPLEX, UNDEFINED_OBJECT};
 
-use super::item::{Item, number};
-use super::parse::{LAST_LEVEL, Method, Operation, Path, Predicate, Step, Value};
+use super::item::{JsonItem, number};
+use super::parse::{LAST_LEVEL, ParsedJsonPath, PathAccessor, PathArithmetic, PathExpr, PathMethod, PathPredicate};
 use crate::failures::refusal;
-use crate::json::value::{Json, Quoted, find_key};
-use crate::number::numerics::refused;
+use crate::json::value::{JsonTree, QuotedString, find_key};
+use crate::number::numerics::numeric_error;
 
 const INVALID_SUBSCRIPT: &str = "22033";
 const NON_NUMERIC_ITEM: &str = "22036";
@@ -24,7 +24,7 @@ const OBJECT_NOT_FOUND: &str = "2203C";
 /// Most items that one evaluation may look at. A few `.**` in a row would otherwise take for ever.
 const ITEMS_MAX: usize = 50_000_000;
 
-pub(super) enum Fault {
+pub(super) enum JsonPathError {
     /// An error that makes a predicate unknown, and that the argument `silent` suppresses.
     Data(DataFusionError),
     Other(DataFusionError),
@@ -32,14 +32,14 @@ pub(super) enum Fault {
     Enough,
 }
 
-type Outcome<T = ()> = Result<T, Fault>;
-type Receiver<'r, 'a> = &'r mut dyn FnMut(Item<'a>) -> Outcome;
+type Outcome<T = ()> = Result<T, JsonPathError>;
+type Receiver<'r, 'a> = &'r mut dyn FnMut(JsonItem<'a>) -> Outcome;
 
 #[derive(Clone, Copy)]
 struct Scope<'s, 'a> {
-    root: &'a Json<'a>,
-    variables: &'a [(Quoted<'a>, Json<'a>)],
-    current: &'s Item<'a>,
+    root: &'a JsonTree<'a>,
+    variables: &'a [(QuotedString<'a>, JsonTree<'a>)],
+    current: &'s JsonItem<'a>,
     /// The length of the array whose subscript is being computed.
     length: usize,
     is_lax: bool,
@@ -49,31 +49,31 @@ struct Scope<'s, 'a> {
 }
 
 pub(super) fn evaluate<'a>(
-    path: &Path,
-    root: &'a Json<'a>,
-    variables: &'a [(Quoted<'a>, Json<'a>)],
+    path: &ParsedJsonPath,
+    root: &'a JsonTree<'a>,
+    variables: &'a [(QuotedString<'a>, JsonTree<'a>)],
     needs_one: bool,
-    found: &mut Vec<Item<'a>>,
+    found: &mut Vec<JsonItem<'a>>,
 ) -> Outcome {
     let (is_lax, items) = (!path.is_strict, &Cell::new(0));
-    let scope = Scope { root, variables, current: &Item::Null, length: 0, is_lax, is_lenient: is_lax, items };
+    let scope = Scope { root, variables, current: &JsonItem::Null, length: 0, is_lax, is_lenient: is_lax, items };
     scope.value(&path.value, &mut |item| {
         found.push(item);
-        if needs_one && is_lax { Err(Fault::Enough) } else { Ok(()) }
+        if needs_one && is_lax { Err(JsonPathError::Enough) } else { Ok(()) }
     })
 }
 
 fn wrong<T>(sqlstate: &'static str, message: impl Into<String>) -> Outcome<T> {
-    Err(Fault::Data(refusal(sqlstate, message)))
+    Err(JsonPathError::Data(refusal(sqlstate, message)))
 }
 
 /// `None` for an error in the data.
 fn unless_wrong<T>(outcome: Outcome<T>) -> Outcome<Option<T>> {
-    if let Err(Fault::Data(_)) = outcome { Ok(None) } else { outcome.map(Some) }
+    if let Err(JsonPathError::Data(_)) = outcome { Ok(None) } else { outcome.map(Some) }
 }
 
-fn descends(value: &Value) -> bool {
-    matches!(value, Value::Step(base, step) if matches!(step, Step::Descendants(_)) || descends(base))
+fn descends(value: &PathExpr) -> bool {
+    matches!(value, PathExpr::Step(base, step) if matches!(step, PathAccessor::Descendants(_)) || descends(base))
 }
 
 impl<'a> Scope<'_, 'a> {
@@ -81,37 +81,38 @@ impl<'a> Scope<'_, 'a> {
         if self.items.replace(self.items.get() + 1) < ITEMS_MAX {
             return Ok(());
         }
-        Err(Fault::Other(refusal(STATEMENT_TOO_COMPLEX, "jsonpath looks at too many items")))
+        Err(JsonPathError::Other(refusal(STATEMENT_TOO_COMPLEX, "jsonpath looks at too many items")))
     }
 
-    fn value(self, value: &Value, out: Receiver<'_, 'a>) -> Outcome {
+    fn value(self, value: &PathExpr, out: Receiver<'_, 'a>) -> Outcome {
         self.count()?;
         match value {
-            Value::Root => out(Item::of(self.root)),
-            Value::Current => out(self.current.clone()),
-            Value::Last => out(Item::Number(Numeric::of_integer(self.length as i128 - 1))),
-            Value::Constant(item) => out(item.clone()),
-            Value::Variable(name) => {
+            PathExpr::Root => out(JsonItem::of(self.root)),
+            PathExpr::Current => out(self.current.clone()),
+            PathExpr::Last => out(JsonItem::Number(Numeric::of_integer(self.length as i128 - 1))),
+            PathExpr::Constant(item) => out(item.clone()),
+            PathExpr::Variable(name) => {
                 let missing = || refusal(UNDEFINED_OBJECT, format!("could not find jsonpath variable \"{name}\""));
-                let place = find_key(self.variables, &Quoted::new(name)).map_err(|_| Fault::Other(missing()))?;
-                out(Item::of(&self.variables[place].1))
+                let place =
+                    find_key(self.variables, &QuotedString::new(name)).map_err(|_| JsonPathError::Other(missing()))?;
+                out(JsonItem::of(&self.variables[place].1))
             }
-            Value::Step(base, step) => {
+            PathExpr::Step(base, step) => {
                 let scope = Self { is_lenient: self.is_lenient || descends(base), ..self };
                 self.value(base, &mut |item| scope.step(step, item, self.is_lax, out))
             }
-            Value::Signed(operand, sign) => self.operands(operand)?.into_iter().try_for_each(|item| match item {
-                Item::Number(value) => out(Item::Number(if *sign == '-' { value.negated() } else { value })),
+            PathExpr::Signed(operand, sign) => self.operands(operand)?.into_iter().try_for_each(|item| match item {
+                JsonItem::Number(value) => out(JsonItem::Number(if *sign == '-' { value.negated() } else { value })),
                 _ => {
                     wrong(NUMBER_NOT_FOUND, format!("operand of unary jsonpath operator {sign} is not a numeric value"))
                 }
             }),
-            Value::Arithmetic(sides, mark, operation) => out(self.arithmetic(sides, *mark, *operation)?),
-            Value::Predicate(predicate) => out(self.holds(predicate)?.map_or(Item::Null, Item::Bool)),
+            PathExpr::Arithmetic(sides, mark, operation) => out(self.arithmetic(sides, *mark, *operation)?),
+            PathExpr::Predicate(predicate) => out(self.holds(predicate)?.map_or(JsonItem::Null, JsonItem::Bool)),
         }
     }
 
-    fn all(self, value: &Value, unwraps: bool) -> Outcome<Vec<Item<'a>>> {
+    fn all(self, value: &PathExpr, unwraps: bool) -> Outcome<Vec<JsonItem<'a>>> {
         let mut items = Vec::new();
         self.value(value, &mut |item| {
             items.extend(if unwraps && item.elements().is_some() { item.parts() } else { vec![item] });
@@ -120,76 +121,74 @@ impl<'a> Scope<'_, 'a> {
         Ok(items)
     }
 
-    fn operands(self, value: &Value) -> Outcome<Vec<Item<'a>>> {
+    fn operands(self, value: &PathExpr) -> Outcome<Vec<JsonItem<'a>>> {
         self.all(value, self.is_lax)
     }
 
-    fn arithmetic(self, [left, right]: &[Value; 2], mark: char, operation: Operation) -> Outcome<Item<'a>> {
-        let operand = |value: &Value, side: &str| match self.operands(value)?.as_slice() {
-            [Item::Number(value)] => Ok(value.clone()),
+    fn arithmetic(self, [left, right]: &[PathExpr; 2], mark: char, operation: PathArithmetic) -> Outcome<JsonItem<'a>> {
+        let operand = |value: &PathExpr, side: &str| match self.operands(value)?.as_slice() {
+            [JsonItem::Number(value)] => Ok(value.clone()),
             _ => wrong(
                 SINGLETON_REQUIRED,
                 format!("{side} operand of jsonpath operator {mark} is not a single numeric value"),
             ),
         };
         let result = operation(&operand(left, "left")?, &operand(right, "right")?);
-        result.map(Item::Number).map_err(|fault| Fault::Data(refused(fault)))
+        result.map(JsonItem::Number).map_err(|fault| JsonPathError::Data(numeric_error(fault)))
     }
 
     fn lacks(self, sqlstate: &'static str, message: &str) -> Outcome {
         if self.is_lenient { Ok(()) } else { wrong(sqlstate, message) }
     }
 
-    fn step(self, step: &Step, item: Item<'a>, unwraps: bool, out: Receiver<'_, 'a>) -> Outcome {
+    fn step(self, step: &PathAccessor, item: JsonItem<'a>, unwraps: bool, out: Receiver<'_, 'a>) -> Outcome {
         self.count()?;
         let is_array = item.elements().is_some();
         match (step, &item) {
-            (Step::Descendants(levels), _) => self.descend(item, levels, out),
-            (Step::Method(Method::Type, _), _) => out(Item::Text(item.kind().to_owned())),
-            (Step::Method(Method::Size, _), _) if is_array || self.is_lax => {
-                out(Item::Number(Numeric::of_integer(item.elements().map_or(1, <[_]>::len) as i128)))
+            (PathAccessor::Descendants(levels), _) => self.descend(item, levels, out),
+            (PathAccessor::Method(PathMethod::Type, _), _) => out(JsonItem::Text(item.kind().to_owned())),
+            (PathAccessor::Method(PathMethod::Size, _), _) if is_array || self.is_lax => {
+                out(JsonItem::Number(Numeric::of_integer(item.elements().map_or(1, <[_]>::len) as i128)))
             }
-            (Step::Method(Method::Size, _), _) => {
+            (PathAccessor::Method(PathMethod::Size, _), _) => {
                 self.lacks(ARRAY_NOT_FOUND, "jsonpath item method .size() can only be applied to an array")
             }
-            (Step::Elements, _) if is_array => item.parts().into_iter().try_for_each(out),
-            (Step::Elements, _) if self.is_lax => out(item),
-            (Step::Subscripts(all), _) if is_array || self.is_lax => self.subscripts(all, &item, out),
-            (Step::Elements | Step::Subscripts(_), _) => {
+            (PathAccessor::Elements, _) if is_array => item.parts().into_iter().try_for_each(out),
+            (PathAccessor::Elements, _) if self.is_lax => out(item),
+            (PathAccessor::Subscripts(all), _) if is_array || self.is_lax => self.subscripts(all, &item, out),
+            (PathAccessor::Elements | PathAccessor::Subscripts(_), _) => {
                 self.lacks(ARRAY_NOT_FOUND, "jsonpath array accessor can only be applied to an array")
             }
             _ if is_array && unwraps => item.parts().into_iter().try_for_each(|part| self.step(step, part, false, out)),
-            (Step::Member(key), Item::Nested(Json::Object(members))) => match find_key(members, key) {
-                Ok(place) => out(Item::of(&members[place].1)),
+            (PathAccessor::Member(key), JsonItem::Nested(JsonTree::Object(members))) => match find_key(members, key) {
+                Ok(place) => out(JsonItem::of(&members[place].1)),
                 Err(_) => self.lacks(MEMBER_NOT_FOUND, &format!("JSON object does not contain key {}", key.0)),
             },
-            (Step::Member(_), _) => {
+            (PathAccessor::Member(_), _) => {
                 self.lacks(MEMBER_NOT_FOUND, "jsonpath member accessor can only be applied to an object")
             }
-            (Step::Members, Item::Nested(Json::Object(_))) => item.parts().into_iter().try_for_each(out),
-            (Step::Members, _) => {
+            (PathAccessor::Members, JsonItem::Nested(JsonTree::Object(_))) => {
+                item.parts().into_iter().try_for_each(out)
+            }
+            (PathAccessor::Members, _) => {
                 self.lacks(OBJECT_NOT_FOUND, "jsonpath wildcard member accessor can only be applied to an object")
             }
-            (Step::Filter(condition), _) => {
-                if (Scope { current: &item, ..self }).holds(condition)? == Some(true) {
-                    out(item)
-                } else {
-                    Ok(())
-                }
+            (PathAccessor::Filter(condition), _) => {
+                if (Scope { current: &item, ..self }).holds(condition)? == Some(true) { out(item) } else { Ok(()) }
             }
-            (Step::Method(method, name), _) => out(Item::Number(of_number(*method, name, item)?)),
+            (PathAccessor::Method(method, name), _) => out(JsonItem::Number(of_number(*method, name, item)?)),
         }
     }
 
     /// The level `last` alone means the scalars at any level.
-    fn descend(self, item: Item<'a>, levels: &RangeInclusive<usize>, out: Receiver<'_, 'a>) -> Outcome {
+    fn descend(self, item: JsonItem<'a>, levels: &RangeInclusive<usize>, out: Receiver<'_, 'a>) -> Outcome {
         let mut open = vec![(item, 0)];
         while let Some((item, level)) = open.pop() {
             self.count()?;
             if level < *levels.end() {
                 open.extend(item.parts().into_iter().rev().map(|part| (part, level + 1)));
             }
-            let is_leaf = level > 0 && !matches!(item, Item::Nested(_));
+            let is_leaf = level > 0 && !matches!(item, JsonItem::Nested(_));
             if levels.contains(&level) || (*levels.start() == LAST_LEVEL && is_leaf) {
                 out(item)?;
             }
@@ -197,7 +196,7 @@ impl<'a> Scope<'_, 'a> {
         Ok(())
     }
 
-    fn subscripts(self, all: &[(Value, Option<Value>)], item: &Item<'a>, out: Receiver<'_, 'a>) -> Outcome {
+    fn subscripts(self, all: &[(PathExpr, Option<PathExpr>)], item: &JsonItem<'a>, out: Receiver<'_, 'a>) -> Outcome {
         let length = item.elements().map_or(1, <[_]>::len);
         for (first, last) in all {
             let first = Self { length, ..self }.subscript(first)?;
@@ -206,15 +205,15 @@ impl<'a> Scope<'_, 'a> {
                 self.lacks(INVALID_SUBSCRIPT, "jsonpath array subscript is out of bounds")?;
             }
             for place in first.max(0)..=last.min(length as i64 - 1) {
-                out(item.elements().map_or_else(|| item.clone(), |elements| Item::of(&elements[place as usize])))?;
+                out(item.elements().map_or_else(|| item.clone(), |elements| JsonItem::of(&elements[place as usize])))?;
             }
         }
         Ok(())
     }
 
-    fn subscript(self, value: &Value) -> Outcome<i64> {
+    fn subscript(self, value: &PathExpr) -> Outcome<i64> {
         let items = self.all(value, false)?;
-        let [Item::Number(value)] = items.as_slice() else {
+        let [JsonItem::Number(value)] = items.as_slice() else {
             return wrong(INVALID_SUBSCRIPT, "jsonpath array subscript is not a single numeric value");
         };
         let whole = if let Ok(Numeric::Finite(whole)) = truncate(value, 0) { whole.to_i128() } else { None };
@@ -225,43 +224,46 @@ impl<'a> Scope<'_, 'a> {
     }
 
     /// `None` is unknown.
-    fn holds(self, predicate: &Predicate) -> Outcome<Option<bool>> {
+    fn holds(self, predicate: &PathPredicate) -> Outcome<Option<bool>> {
         match predicate {
-            Predicate::And(sides) | Predicate::Or(sides) => {
-                let decisive = Some(matches!(predicate, Predicate::Or(_)));
+            PathPredicate::And(sides) | PathPredicate::Or(sides) => {
+                let decisive = Some(matches!(predicate, PathPredicate::Or(_)));
                 let left = self.holds(&sides[0])?;
                 let right = if left == decisive { left } else { self.holds(&sides[1])? };
                 Ok(if right == decisive { right } else { left.and(right) })
             }
-            Predicate::Not(inner) => Ok(self.holds(inner)?.map(|holds| !holds)),
-            Predicate::IsUnknown(inner) => Ok(Some(self.holds(inner)?.is_none())),
-            Predicate::Exists(value) if self.is_lax => match self.value(value, &mut |_| Err(Fault::Enough)) {
-                Err(Fault::Enough) => Ok(Some(true)),
+            PathPredicate::Not(inner) => Ok(self.holds(inner)?.map(|holds| !holds)),
+            PathPredicate::IsUnknown(inner) => Ok(Some(self.holds(inner)?.is_none())),
+            PathPredicate::Exists(value) if self.is_lax => match self.value(value, &mut |_| Err(JsonPathError::Enough))
+            {
+                Err(JsonPathError::Enough) => Ok(Some(true)),
                 outcome => unless_wrong(outcome.map(|()| false)),
             },
-            Predicate::Exists(value) => unless_wrong(self.all(value, false).map(|items| !items.is_empty())),
-            Predicate::Compare([left, right], orders) => {
+            PathPredicate::Exists(value) => unless_wrong(self.all(value, false).map(|items| !items.is_empty())),
+            PathPredicate::Compare([left, right], orders) => {
                 self.for_any(left, self.operands(right), &|left, right| Ok(compared(left, right, orders)))
             }
-            Predicate::StartsWith([text, start]) => {
+            PathPredicate::StartsWith([text, start]) => {
                 self.for_any(text, self.all(start, false), &|text, start| match (text, start) {
-                    (Item::Text(text), Item::Text(start)) => Ok(Some(text.starts_with(start))),
+                    (JsonItem::Text(text), JsonItem::Text(start)) => Ok(Some(text.starts_with(start))),
                     _ => Ok(None),
                 })
             }
-            Predicate::LikeRegex(text, regex) => self.for_any(text, Ok(vec![Item::Null]), &|text, _| match text {
-                Item::Text(text) => regex.is_match(text).map(Some).map_err(Fault::Other),
-                _ => Ok(None),
-            }),
+            PathPredicate::LikeRegex(text, regex) => {
+                self.for_any(text, Ok(vec![JsonItem::Null]), &|text, _| match text {
+                    JsonItem::Text(text) => regex.is_match(text).map(Some).map_err(JsonPathError::Other),
+                    _ => Ok(None),
+                })
+            }
         }
     }
 
     /// Whether any pair passes a test. An unknown pair decides a strict path, and a pair that passes a lax one.
     fn for_any(
         self,
-        left: &Value,
-        right: Outcome<Vec<Item<'a>>>,
-        test: &dyn Fn(&Item, &Item) -> Outcome<Option<bool>>,
+        left: &PathExpr,
+        right: Outcome<Vec<JsonItem<'a>>>,
+        test: &dyn Fn(&JsonItem, &JsonItem) -> Outcome<Option<bool>>,
     ) -> Outcome<Option<bool>> {
         let (Some(left), Some(right)) = (unless_wrong(self.operands(left))?, unless_wrong(right)?) else {
             return Ok(None);
@@ -280,28 +282,28 @@ impl<'a> Scope<'_, 'a> {
 }
 
 /// A null is unequal to every other value, but neither less nor greater.
-fn compared(left: &Item, right: &Item, orders: &[Ordering]) -> Option<bool> {
-    let has_null = matches!(left, Item::Null) || matches!(right, Item::Null);
+fn compared(left: &JsonItem, right: &JsonItem, orders: &[Ordering]) -> Option<bool> {
+    let has_null = matches!(left, JsonItem::Null) || matches!(right, JsonItem::Null);
     let order = left.compare(right).map(|order| orders.contains(&order));
     order.or(has_null.then_some(orders == [Ordering::Less, Ordering::Greater]))
 }
 
-fn of_number(method: Method, name: &str, item: Item) -> Outcome<Numeric> {
+fn of_number(method: PathMethod, name: &str, item: JsonItem) -> Outcome<Numeric> {
     let double = |text: &str| text.trim().parse::<f64>().ok().filter(|value| value.is_finite());
     let result = match (method, &item) {
-        (Method::Abs, Item::Number(value)) => {
+        (PathMethod::Abs, JsonItem::Number(value)) => {
             Ok(if value.sign() < 0 { value.clone().negated() } else { value.clone() })
         }
-        (Method::Ceiling, Item::Number(value)) => ceiling(value),
-        (Method::Floor, Item::Number(value)) => floor(value),
-        (Method::Double, Item::Number(value)) if double(&item.written()).is_some() => Ok(value.clone()),
-        (Method::Double, Item::Text(text)) if let Some(value) = double(text).and_then(of_double) => Ok(value),
+        (PathMethod::Ceiling, JsonItem::Number(value)) => ceiling(value),
+        (PathMethod::Floor, JsonItem::Number(value)) => floor(value),
+        (PathMethod::Double, JsonItem::Number(value)) if double(&item.written()).is_some() => Ok(value.clone()),
+        (PathMethod::Double, JsonItem::Text(text)) if let Some(value) = double(text).and_then(of_double) => Ok(value),
         _ => {
             let message = format!("jsonpath item method .{name}() can only be applied to a numeric value");
             return wrong(NON_NUMERIC_ITEM, message);
         }
     };
-    result.map_err(|fault| Fault::Data(refused(fault)))
+    result.map_err(|fault| JsonPathError::Data(numeric_error(fault)))
 }
 
 /// A double becomes a numeric with 15 digits, as in a cast.

@@ -2,42 +2,42 @@
 
 use std::cmp::Ordering;
 
-use meridian_types::numeric::{Decimal, Natural, Numeric, encode, key, write_text};
+use meridian_types::numeric::{BigNatural, Decimal, Numeric, encode, key, write_text};
 
-use crate::json::value::{Json, write_string};
+use crate::json::value::{JsonTree, write_string};
 
 /// Highest exponent of a number's text. A numeric has at most 131,072 digits before its point.
 const EXPONENT_MAX: i64 = 131_072;
 
 #[derive(Clone)]
-pub(super) enum Item<'a> {
+pub(super) enum JsonItem<'a> {
     Null,
     Bool(bool),
     Number(Numeric),
     Text(String),
     /// An array or an object.
-    Nested(&'a Json<'a>),
+    Nested(&'a JsonTree<'a>),
 }
 
-impl<'a> Item<'a> {
-    pub(super) fn of(value: &'a Json<'a>) -> Self {
+impl<'a> JsonItem<'a> {
+    pub(super) fn of(value: &'a JsonTree<'a>) -> Self {
         match value {
-            Json::Null => Self::Null,
-            Json::Bool(value) => Self::Bool(*value),
-            Json::Number(digits) => number(digits).map_or(Self::Null, Self::Number),
-            Json::String(text) => Self::Text(text.text().into_owned()),
+            JsonTree::Null => Self::Null,
+            JsonTree::Bool(value) => Self::Bool(*value),
+            JsonTree::Number(digits) => number(digits).map_or(Self::Null, Self::Number),
+            JsonTree::String(text) => Self::Text(text.text().into_owned()),
             nested => Self::Nested(nested),
         }
     }
 
-    pub(super) fn elements(&self) -> Option<&'a [Json<'a>]> {
-        if let Self::Nested(Json::Array(elements)) = self { Some(elements) } else { None }
+    pub(super) fn elements(&self) -> Option<&'a [JsonTree<'a>]> {
+        if let Self::Nested(JsonTree::Array(elements)) = self { Some(elements) } else { None }
     }
 
     /// The elements of an array, or the values of an object.
     pub(super) fn parts(&self) -> Vec<Self> {
         match self {
-            Self::Nested(Json::Object(members)) => members.iter().map(|(_, value)| Self::of(value)).collect(),
+            Self::Nested(JsonTree::Object(members)) => members.iter().map(|(_, value)| Self::of(value)).collect(),
             other => other.elements().into_iter().flatten().map(Self::of).collect(),
         }
     }
@@ -48,7 +48,7 @@ impl<'a> Item<'a> {
             Self::Bool(_) => "boolean",
             Self::Number(_) => "number",
             Self::Text(_) => "string",
-            Self::Nested(Json::Array(_)) => "array",
+            Self::Nested(JsonTree::Array(_)) => "array",
             Self::Nested(_) => "object",
         }
     }
@@ -95,7 +95,7 @@ pub(super) fn number(text: &str) -> Option<Numeric> {
     let unsigned = mantissa.strip_prefix('-').unwrap_or(mantissa);
     let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
     let digit = |digit: u8| digit.is_ascii_digit().then(|| digit - b'0');
-    let digits = Natural::of_digits(&whole.bytes().chain(fraction.bytes()).map(digit).collect::<Option<Vec<_>>>()?);
+    let digits = BigNatural::of_digits(&whole.bytes().chain(fraction.bytes()).map(digit).collect::<Option<Vec<_>>>()?);
     let scale = fraction.len() as i64 - exponent;
     let digits = digits.times_power(u32::try_from(-scale).unwrap_or(0));
     Some(Numeric::Finite(Decimal::new(mantissa.starts_with('-'), digits, u32::try_from(scale).unwrap_or(0))))

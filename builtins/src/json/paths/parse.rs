@@ -4,53 +4,53 @@ use std::cmp::Ordering;
 use std::ops::RangeInclusive;
 
 use datafusion::common::{DataFusionError, Result};
-use meridian_types::numeric::{Fault, Numeric};
+use meridian_types::numeric::{Numeric, NumericError};
 use meridian_types::sqlstate::{
     FEATURE_NOT_SUPPORTED, INVALID_TEXT_REPRESENTATION, STATEMENT_TOO_COMPLEX, SYNTAX_ERROR,
 };
 
-use super::item::{Item, number};
+use super::item::{JsonItem, number};
 use crate::failures::refusal;
-use crate::json::value::Quoted;
-use crate::text::expressions::{Options, Regex};
+use crate::json::value::QuotedString;
+use crate::text::regexp::{PgRegex, RegexOptions};
 
 /// Most operators, steps and parentheses around a part of a path. Paths are read and evaluated recursively.
 const DEPTH_MAX: usize = 100;
 /// The level `last` of `.**`.
 pub(super) const LAST_LEVEL: usize = usize::MAX;
 
-pub(super) struct Path {
+pub(super) struct ParsedJsonPath {
     pub is_strict: bool,
-    pub value: Value,
+    pub value: PathExpr,
 }
 
-pub(super) enum Value {
+pub(super) enum PathExpr {
     Root,
     Current,
     Last,
     Variable(String),
-    Constant(Item<'static>),
-    Step(Box<Value>, Step),
-    Signed(Box<Value>, char),
-    Arithmetic(Box<[Value; 2]>, char, Operation),
-    Predicate(Box<Predicate>),
+    Constant(JsonItem<'static>),
+    Step(Box<PathExpr>, PathAccessor),
+    Signed(Box<PathExpr>, char),
+    Arithmetic(Box<[PathExpr; 2]>, char, PathArithmetic),
+    Predicate(Box<PathPredicate>),
 }
 
-pub(super) type Operation = fn(&Numeric, &Numeric) -> std::result::Result<Numeric, Fault>;
+pub(super) type PathArithmetic = fn(&Numeric, &Numeric) -> std::result::Result<Numeric, NumericError>;
 
-pub(super) enum Step {
-    Member(Quoted<'static>),
+pub(super) enum PathAccessor {
+    Member(QuotedString<'static>),
     Members,
     /// Single subscripts, and ranges with both ends.
-    Subscripts(Vec<(Value, Option<Value>)>),
+    Subscripts(Vec<(PathExpr, Option<PathExpr>)>),
     Elements,
     Descendants(RangeInclusive<usize>),
-    Filter(Box<Predicate>),
-    Method(Method, &'static str),
+    Filter(Box<PathPredicate>),
+    Method(PathMethod, &'static str),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Method {
+pub(super) enum PathMethod {
     Type,
     Size,
     Double,
@@ -59,16 +59,16 @@ pub(super) enum Method {
     Abs,
 }
 
-pub(super) enum Predicate {
-    And(Box<[Predicate; 2]>),
-    Or(Box<[Predicate; 2]>),
-    Not(Box<Predicate>),
-    IsUnknown(Box<Predicate>),
-    Exists(Value),
+pub(super) enum PathPredicate {
+    And(Box<[PathPredicate; 2]>),
+    Or(Box<[PathPredicate; 2]>),
+    Not(Box<PathPredicate>),
+    IsUnknown(Box<PathPredicate>),
+    Exists(PathExpr),
     /// Two values, and the orders for which the comparison holds.
-    Compare([Value; 2], &'static [Ordering]),
-    StartsWith([Value; 2]),
-    LikeRegex(Value, Regex),
+    Compare([PathExpr; 2], &'static [Ordering]),
+    StartsWith([PathExpr; 2]),
+    LikeRegex(PathExpr, PgRegex),
 }
 
 const COMPARISONS: [(&str, &[Ordering]); 7] = [
@@ -80,18 +80,19 @@ const COMPARISONS: [(&str, &[Ordering]); 7] = [
     ("<", &[Ordering::Less]),
     (">", &[Ordering::Greater]),
 ];
-const SUMS: &[(char, Operation)] = &[('+', Numeric::plus), ('-', Numeric::minus)];
-const PRODUCTS: &[(char, Operation)] = &[('*', Numeric::times), ('/', Numeric::divided_by), ('%', Numeric::modulo)];
-const METHODS: [(&str, Method); 6] = [
-    ("type", Method::Type),
-    ("size", Method::Size),
-    ("double", Method::Double),
-    ("ceiling", Method::Ceiling),
-    ("floor", Method::Floor),
-    ("abs", Method::Abs),
+const SUMS: &[(char, PathArithmetic)] = &[('+', Numeric::plus), ('-', Numeric::minus)];
+const PRODUCTS: &[(char, PathArithmetic)] =
+    &[('*', Numeric::times), ('/', Numeric::divided_by), ('%', Numeric::modulo)];
+const METHODS: [(&str, PathMethod); 6] = [
+    ("type", PathMethod::Type),
+    ("size", PathMethod::Size),
+    ("double", PathMethod::Double),
+    ("ceiling", PathMethod::Ceiling),
+    ("floor", PathMethod::Floor),
+    ("abs", PathMethod::Abs),
 ];
 
-pub(super) fn parse(text: &str) -> Result<Path> {
+pub(super) fn parse(text: &str) -> Result<ParsedJsonPath> {
     if text.trim().is_empty() {
         return Err(refusal(
             INVALID_TEXT_REPRESENTATION,
@@ -101,7 +102,7 @@ pub(super) fn parse(text: &str) -> Result<Path> {
     let mut parser = Parser { rest: text.trim_start(), depth: 0, is_in_filter: false, is_in_subscript: false };
     let is_strict = !parser.eat_word("lax") && parser.eat_word("strict");
     let value = parser.disjunction()?;
-    if parser.rest.is_empty() { Ok(Path { is_strict, value }) } else { Err(parser.error()) }
+    if parser.rest.is_empty() { Ok(ParsedJsonPath { is_strict, value }) } else { Err(parser.error()) }
 }
 
 struct Parser<'a> {
@@ -150,54 +151,54 @@ impl<'a> Parser<'a> {
         if self.depth > DEPTH_MAX { Err(refusal(STATEMENT_TOO_COMPLEX, "stack depth limit exceeded")) } else { Ok(()) }
     }
 
-    fn predicate(&self, value: Value) -> Result<Predicate> {
-        if let Value::Predicate(predicate) = value { Ok(*predicate) } else { Err(self.error()) }
+    fn predicate(&self, value: PathExpr) -> Result<PathPredicate> {
+        if let PathExpr::Predicate(predicate) = value { Ok(*predicate) } else { Err(self.error()) }
     }
 
-    fn disjunction(&mut self) -> Result<Value> {
+    fn disjunction(&mut self) -> Result<PathExpr> {
         self.deepen()?;
-        self.joined("||", Predicate::Or, |parser| parser.joined("&&", Predicate::And, Self::condition))
+        self.joined("||", PathPredicate::Or, |parser| parser.joined("&&", PathPredicate::And, Self::condition))
     }
 
     fn joined(
         &mut self,
         mark: &str,
-        join: fn(Box<[Predicate; 2]>) -> Predicate,
-        operand: fn(&mut Self) -> Result<Value>,
-    ) -> Result<Value> {
+        join: fn(Box<[PathPredicate; 2]>) -> PathPredicate,
+        operand: fn(&mut Self) -> Result<PathExpr>,
+    ) -> Result<PathExpr> {
         let mut left = operand(self)?;
         while self.eat(mark) {
             self.deepen()?;
             let depth = self.depth;
             let right = operand(self)?;
-            left = Value::Predicate(Box::new(join(Box::new([self.predicate(left)?, self.predicate(right)?]))));
+            left = PathExpr::Predicate(Box::new(join(Box::new([self.predicate(left)?, self.predicate(right)?]))));
             self.depth = depth;
         }
         Ok(left)
     }
 
-    fn condition(&mut self) -> Result<Value> {
+    fn condition(&mut self) -> Result<PathExpr> {
         if self.eat("!") {
             let inner = self.primary()?;
-            return Ok(Value::Predicate(Box::new(Predicate::Not(Box::new(self.predicate(inner)?)))));
+            return Ok(PathExpr::Predicate(Box::new(PathPredicate::Not(Box::new(self.predicate(inner)?)))));
         }
         let left = self.sum()?;
         let predicate = if let Some((_, orders)) = COMPARISONS.iter().find(|(mark, _)| self.eat(mark)) {
-            Predicate::Compare([left, self.sum()?], orders)
+            PathPredicate::Compare([left, self.sum()?], orders)
         } else if self.eat_word("starts") && self.eat_word("with") {
-            Predicate::StartsWith([left, self.primary()?])
+            PathPredicate::StartsWith([left, self.primary()?])
         } else if self.eat_word("like_regex") {
-            Predicate::LikeRegex(left, self.regex()?)
+            PathPredicate::LikeRegex(left, self.regex()?)
         } else if self.eat_word("is") && self.eat_word("unknown") {
-            Predicate::IsUnknown(Box::new(self.predicate(left)?))
+            PathPredicate::IsUnknown(Box::new(self.predicate(left)?))
         } else {
             return Ok(left);
         };
-        Ok(Value::Predicate(Box::new(predicate)))
+        Ok(PathExpr::Predicate(Box::new(predicate)))
     }
 
-    fn regex(&mut self) -> Result<Regex> {
-        let (pattern, mut options) = (self.string()?, Options { stops_at_lines: true, ..Options::default() });
+    fn regex(&mut self) -> Result<PgRegex> {
+        let (pattern, mut options) = (self.string()?, RegexOptions { stops_at_lines: true, ..RegexOptions::default() });
         for flag in if self.eat_word("flag") { self.string()? } else { String::new() }.chars() {
             match flag {
                 'i' => options.ignores_case = true,
@@ -208,67 +209,71 @@ impl<'a> Parser<'a> {
                 _ => return Err(refusal(SYNTAX_ERROR, "invalid input syntax for type jsonpath")),
             }
         }
-        Regex::try_new(&pattern, options)
+        PgRegex::try_new(&pattern, options)
     }
 
-    fn sum(&mut self) -> Result<Value> {
+    fn sum(&mut self) -> Result<PathExpr> {
         self.arithmetic(SUMS, |parser| parser.arithmetic(PRODUCTS, Self::signed))
     }
 
-    fn arithmetic(&mut self, all: &[(char, Operation)], operand: fn(&mut Self) -> Result<Value>) -> Result<Value> {
+    fn arithmetic(
+        &mut self,
+        all: &[(char, PathArithmetic)],
+        operand: fn(&mut Self) -> Result<PathExpr>,
+    ) -> Result<PathExpr> {
         let mut left = operand(self)?;
         while let Some((mark, operation)) = all.iter().find(|(mark, _)| self.eat(&mark.to_string())) {
             self.deepen()?;
-            left = Value::Arithmetic(Box::new([left, operand(self)?]), *mark, *operation);
+            left = PathExpr::Arithmetic(Box::new([left, operand(self)?]), *mark, *operation);
         }
         Ok(left)
     }
 
-    fn signed(&mut self) -> Result<Value> {
+    fn signed(&mut self) -> Result<PathExpr> {
         if let Some(sign) = ['+', '-'].into_iter().find(|sign| self.eat(&sign.to_string())) {
             self.deepen()?;
-            return Ok(Value::Signed(Box::new(self.signed()?), sign));
+            return Ok(PathExpr::Signed(Box::new(self.signed()?), sign));
         }
         let mut value = self.primary()?;
         while let Some(step) = self.step()? {
             self.deepen()?;
-            value = Value::Step(Box::new(value), step);
+            value = PathExpr::Step(Box::new(value), step);
         }
         Ok(value)
     }
 
-    fn primary(&mut self) -> Result<Value> {
+    fn primary(&mut self) -> Result<PathExpr> {
         let misplaced = |message: &str| Err(refusal(SYNTAX_ERROR, message));
         Ok(match self.rest.as_bytes() {
             [b'(', ..] => self.parenthesized()?,
-            [b'"', ..] => Value::Constant(Item::Text(self.string()?)),
+            [b'"', ..] => PathExpr::Constant(JsonItem::Text(self.string()?)),
             [b'0'..=b'9', ..] | [b'.', b'0'..=b'9', ..] => self.number()?,
             [b'$', ..] => self.variable()?,
             [b'@', ..] if !self.is_in_filter => return misplaced("@ is not allowed in root expressions"),
-            _ if self.eat("@") => Value::Current,
+            _ if self.eat("@") => PathExpr::Current,
             _ if self.eat_word("last") => match self.is_in_subscript {
-                true => Value::Last,
+                true => PathExpr::Last,
                 false => return misplaced("LAST is allowed only in array subscripts"),
             },
-            _ if self.eat_word("exists") => Value::Predicate(Box::new(Predicate::Exists(self.parenthesized()?))),
-            _ if self.eat_word("null") => Value::Constant(Item::Null),
-            _ if self.eat_word("true") => Value::Constant(Item::Bool(true)),
-            _ if self.eat_word("false") => Value::Constant(Item::Bool(false)),
+            _ if self.eat_word("exists") => PathExpr::Predicate(Box::new(PathPredicate::Exists(self.parenthesized()?))),
+            _ if self.eat_word("null") => PathExpr::Constant(JsonItem::Null),
+            _ if self.eat_word("true") => PathExpr::Constant(JsonItem::Bool(true)),
+            _ if self.eat_word("false") => PathExpr::Constant(JsonItem::Bool(false)),
             _ => return Err(self.error()),
         })
     }
 
-    fn parenthesized(&mut self) -> Result<Value> {
+    fn parenthesized(&mut self) -> Result<PathExpr> {
         self.expect("(")?;
         let inner = self.disjunction()?;
         self.expect(")").map(|()| inner)
     }
 
-    fn variable(&mut self) -> Result<Value> {
+    fn variable(&mut self) -> Result<PathExpr> {
         self.rest = &self.rest[1..];
         let is_named = self.rest.starts_with('"') || !self.word().is_empty();
         self.take(0);
-        Ok(if is_named { Value::Variable(self.name()?) } else { Value::Root })
+        Ok(if is_named { PathExpr::Variable(self.name()?) } else { PathExpr::Root })
     }
 
     fn name(&mut self) -> Result<String> {
@@ -278,7 +283,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn number(&mut self) -> Result<Value> {
+    fn number(&mut self) -> Result<PathExpr> {
         let bytes = self.rest.as_bytes();
         let after_digits = |from: usize| from + bytes[from..].iter().take_while(|byte| byte.is_ascii_digit()).count();
         let mut end = after_digits(0);
@@ -292,7 +297,7 @@ impl<'a> Parser<'a> {
         };
         let value = number(&self.rest[..end]).ok_or_else(|| self.error())?;
         self.take(end);
-        Ok(Value::Constant(Item::Number(value)))
+        Ok(PathExpr::Constant(JsonItem::Number(value)))
     }
 
     fn string(&mut self) -> Result<String> {
@@ -318,33 +323,33 @@ impl<'a> Parser<'a> {
         Ok(text)
     }
 
-    fn step(&mut self) -> Result<Option<Step>> {
+    fn step(&mut self) -> Result<Option<PathAccessor>> {
         Ok(Some(if self.eat("?") {
             let outer = std::mem::replace(&mut self.is_in_filter, true);
             let condition = self.parenthesized()?;
             self.is_in_filter = outer;
-            Step::Filter(Box::new(self.predicate(condition)?))
+            PathAccessor::Filter(Box::new(self.predicate(condition)?))
         } else if self.eat("[") {
-            let step = if self.eat("*") { Step::Elements } else { self.subscripts()? };
+            let step = if self.eat("*") { PathAccessor::Elements } else { self.subscripts()? };
             self.expect("]").map(|()| step)?
         } else if !self.eat(".") {
             return Ok(None);
         } else if self.eat("**") {
-            Step::Descendants(if self.eat("{") { self.levels()? } else { 0..=LAST_LEVEL })
+            PathAccessor::Descendants(if self.eat("{") { self.levels()? } else { 0..=LAST_LEVEL })
         } else if self.eat("*") {
-            Step::Members
+            PathAccessor::Members
         } else {
             self.member()?
         }))
     }
 
-    fn member(&mut self) -> Result<Step> {
+    fn member(&mut self) -> Result<PathAccessor> {
         let name = self.name()?;
         if !self.eat("(") {
-            return Ok(Step::Member(Quoted::new(&name)));
+            return Ok(PathAccessor::Member(QuotedString::new(&name)));
         }
         match METHODS.iter().find(|(known, _)| known.eq_ignore_ascii_case(&name)) {
-            Some((name, method)) => self.expect(")").map(|()| Step::Method(*method, name)),
+            Some((name, method)) => self.expect(")").map(|()| PathAccessor::Method(*method, name)),
             None if ["datetime", "keyvalue"].contains(&name.to_ascii_lowercase().as_str()) => {
                 Err(refusal(FEATURE_NOT_SUPPORTED, format!("jsonpath item method .{name}() is not supported")))
             }
@@ -352,14 +357,14 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn subscripts(&mut self) -> Result<Step> {
+    fn subscripts(&mut self) -> Result<PathAccessor> {
         self.deepen()?;
         let (outer, mut all) = (std::mem::replace(&mut self.is_in_subscript, true), Vec::new());
         while all.is_empty() || self.eat(",") {
             all.push((self.sum()?, self.eat_word("to").then(|| self.sum()).transpose()?));
         }
         self.is_in_subscript = outer;
-        Ok(Step::Subscripts(all))
+        Ok(PathAccessor::Subscripts(all))
     }
 
     fn levels(&mut self) -> Result<RangeInclusive<usize>> {

@@ -63,7 +63,7 @@ impl GlommioFile {
     }
 
     /// Reads in parts until the file ends, which is slower.
-    async fn read_pieces(&self, start: u64, end: u64) -> Result<ReadBuffer, DiskError> {
+    async fn read_in_parts(&self, start: u64, end: u64) -> Result<ReadBuffer, DiskError> {
         let mut bytes = Vec::with_capacity((end - start) as usize);
         let mut position = start;
         while position < end {
@@ -113,7 +113,7 @@ impl DiskFile for GlommioFile {
         let read = self.read_blocks(block, (skip + length).next_multiple_of(BLOCK_BYTES)).await?;
         match ReadResult::slice(&read, skip, length) {
             Some(slice) => Ok(ReadBuffer::Direct(slice)),
-            None => self.read_pieces(position, position + length as u64).await,
+            None => self.read_in_parts(position, position + length as u64).await,
         }
     }
 

@@ -13,40 +13,40 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::{AlignedBuffer, BLOCK_BYTES, Disk, DiskError, DiskFile, ReadBuffer};
-use crate::pace::{Signal, executor};
+use crate::pace::{ShardSignal, executor};
 
 /// Bytes that a device writes as a whole.
 const SECTOR_BYTES: usize = 512;
 
 thread_local! {
-    static OVERLOOKED: Cell<Option<Overlooked>> = const { Cell::new(None) };
+    static OVERLOOKED: Cell<Option<SkippedCheck>> = const { Cell::new(None) };
 }
 
 /// A bug of the program that no disk fault can imitate: a check that is left out when data is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Overlooked {
+pub enum SkippedCheck {
     /// Checksums of pages are not compared.
     Checksums,
     /// Batches of the log behind an unreadable one are not looked for.
     LaterBatches,
 }
 
-/// Plants an [`Overlooked`] bug in all shards of this thread; only in builds with debug assertions.
-pub fn overlook(what: Option<Overlooked>) {
+/// Plants an [`SkippedCheck`] bug in all shards of this thread; only in builds with debug assertions.
+pub fn overlook(what: Option<SkippedCheck>) {
     OVERLOOKED.set(what);
 }
 
 /// Whether this bug is planted, which happens only in simulations that must notice it.
-pub(crate) fn overlooks(what: Overlooked) -> bool {
+pub(crate) fn overlooks(what: SkippedCheck) -> bool {
     cfg!(debug_assertions) && OVERLOOKED.get() == Some(what)
 }
 
 #[derive(Clone)]
-pub struct SimulatedDisk(Rc<RefCell<State>>, Rc<Signal>);
+pub struct SimulatedDisk(Rc<RefCell<State>>, Rc<ShardSignal>);
 
 /// A write that the disk acknowledged, but did not do, or did in another place.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Misdeed {
+pub struct FaultyWrite {
     pub path: PathBuf,
     pub position: u64,
     /// Where the bytes were written instead, in the same file or another one; `None`: nowhere.
@@ -64,7 +64,7 @@ struct State {
     directories_synced: BTreeSet<PathBuf>,
     operations: u64,
     faults: Faults,
-    misdeeds: Vec<Misdeed>,
+    faulty_writes: Vec<FaultyWrite>,
     /// Range of the last write of records into the log.
     log_end: Option<(PathBuf, u64, u64)>,
     is_log_dirty: bool,
@@ -72,12 +72,12 @@ struct State {
 
 /// A bug of the program above the disk, which the disk imitates by leaving something out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Omission {
+pub enum DiskOmission {
     /// Files whose names end like this are never synced.
     FileSync(&'static str),
     /// Directories are never synced for the names of files in them, or for those of directories.
     FileNameSync,
-    FolderNameSync,
+    DirectoryNameSync,
     /// Errors of writes or syncs are ignored, or those of a full disk.
     WriteError,
     SyncError,
@@ -87,12 +87,12 @@ pub enum Omission {
 }
 
 /// An operation that has begun.
-struct Moment {
+struct DiskOperation {
     is_last: bool,
     is_slow: bool,
 }
 
-impl Moment {
+impl DiskOperation {
     /// Returns, unless the power has failed.
     async fn end(self) {
         if self.is_last {
@@ -118,7 +118,7 @@ struct Faults {
     /// The n-th write from now is lost, or written elsewhere.
     write_lost_in: Option<u64>,
     write_misdirected_in: Option<u64>,
-    omission: Option<Omission>,
+    omission: Option<DiskOmission>,
 }
 
 #[derive(Default)]
@@ -151,7 +151,7 @@ impl SimulatedDisk {
             directories_synced: BTreeSet::new(),
             operations: 0,
             faults: Faults::default(),
-            misdeeds: Vec::new(),
+            faulty_writes: Vec::new(),
             log_end: None,
             is_log_dirty: false,
         })
@@ -182,7 +182,7 @@ impl SimulatedDisk {
             directories_synced: directories,
             operations: 0,
             faults: state.faults.planted(),
-            misdeeds: state.misdeeds.clone(),
+            faulty_writes: state.faulty_writes.clone(),
             log_end: state.log_end.clone(),
             is_log_dirty: false,
         })
@@ -240,7 +240,7 @@ impl SimulatedDisk {
     }
 
     /// Plants a bug, which survives crashes.
-    pub fn plant(&self, omission: Omission) {
+    pub fn plant(&self, omission: DiskOmission) {
         self.0.borrow_mut().faults.omission = Some(omission);
     }
 
@@ -252,8 +252,8 @@ impl SimulatedDisk {
 
     /// Writes that were lost or misdirected, including those before crashes.
     #[must_use]
-    pub fn misdeeds(&self) -> Vec<Misdeed> {
-        self.0.borrow().misdeeds.clone()
+    pub fn faulty_writes(&self) -> Vec<FaultyWrite> {
+        self.0.borrow().faulty_writes.clone()
     }
 
     /// Flips a random bit of a random file below the directory; returns file, position and bit. The log's last records
@@ -277,7 +277,7 @@ impl SimulatedDisk {
 
     /// A step of the simulation: other tasks may run, time may pass, the power may fail. The operation at which the
     /// power fails is done or not, and never returns.
-    async fn step(&self) -> Moment {
+    async fn step(&self) -> DiskOperation {
         executor::pause().await;
         let wait = {
             let mut state = self.0.borrow_mut();
@@ -302,7 +302,7 @@ impl SimulatedDisk {
         if !is_done {
             std::future::pending::<()>().await;
         }
-        Moment { is_last, is_slow: wait.is_some() }
+        DiskOperation { is_last, is_slow: wait.is_some() }
     }
 
     /// Flips one bit, both in the synced contents and in those that programs see.
@@ -453,7 +453,7 @@ impl Faults {
         Self { omission: self.omission, ..Self::default() }
     }
 
-    fn has(&self, omission: Omission) -> bool {
+    fn has(&self, omission: DiskOmission) -> bool {
         self.omission == Some(omission)
     }
 }
@@ -592,19 +592,19 @@ impl Disk for SimulatedDisk {
         let moment = self.step().await;
         {
             let mut state = self.0.borrow_mut();
-            if is_due(&mut state.faults.sync_fails_in) && !state.faults.has(Omission::SyncError) {
+            if is_due(&mut state.faults.sync_fails_in) && !state.faults.has(DiskOmission::SyncError) {
                 return Err(DiskError::SyncFailed { path: path.to_owned(), source: failed() });
             }
-            if !state.faults.has(Omission::FileNameSync) {
+            if !state.faults.has(DiskOmission::FileNameSync) {
                 let live: Vec<_> = children(&state.names, path).collect();
                 state.names_synced.retain(|name, _| name.parent() != Some(path));
                 state.names_synced.extend(live);
             }
-            if !state.faults.has(Omission::FolderNameSync) {
-                let folders = state.directories.iter().filter(|folder| folder.parent() == Some(path));
-                let folders: Vec<PathBuf> = folders.cloned().collect();
-                state.directories_synced.retain(|folder| folder.parent() != Some(path));
-                state.directories_synced.extend(folders);
+            if !state.faults.has(DiskOmission::DirectoryNameSync) {
+                let directories = state.directories.iter().filter(|directory| directory.parent() == Some(path));
+                let directories: Vec<PathBuf> = directories.cloned().collect();
+                state.directories_synced.retain(|directory| directory.parent() != Some(path));
+                state.directories_synced.extend(directories);
             }
         }
         moment.end().await;
@@ -622,13 +622,13 @@ impl SimulatedFile {
     /// Does a write that the disk acknowledges: in its place, unless a fault is due.
     fn write(&self, state: &mut State, position: u64, buffer: &[u8]) -> Result<(), DiskError> {
         if is_due(&mut state.faults.write_lost_in) {
-            self.note_misdeed(state, position, None);
+            self.note_faulty_write(state, position, None);
             return Ok(());
         }
         if is_due(&mut state.faults.write_misdirected_in)
             && let Some((path, contents, elsewhere)) = self.elsewhere(state, position)
         {
-            self.note_misdeed(state, position, Some((path.clone(), elsewhere)));
+            self.note_faulty_write(state, position, Some((path.clone(), elsewhere)));
             return put(state, &path, &contents, elsewhere, buffer);
         }
         let done = put(state, &self.path, &self.contents, position, buffer);
@@ -655,10 +655,10 @@ impl SimulatedFile {
         (!is_right).then_some((path, contents, elsewhere))
     }
 
-    fn note_misdeed(&self, state: &mut State, position: u64, target: Option<(PathBuf, u64)>) {
+    fn note_faulty_write(&self, state: &mut State, position: u64, target: Option<(PathBuf, u64)>) {
         // A log write from before this one proves nothing about it.
         state.is_log_dirty = false;
-        state.misdeeds.push(Misdeed { path: self.path.clone(), position, target, later_log_writes: 0 });
+        state.faulty_writes.push(FaultyWrite { path: self.path.clone(), position, target, later_log_writes: 0 });
     }
 
     /// Fails a write after an unknown part of it was done, perhaps all.
@@ -713,8 +713,8 @@ impl DiskFile for SimulatedFile {
                 self.write(&mut state, position, &buffer)
             };
             match done {
-                Err(DiskError::DiskFull { .. }) if state.faults.has(Omission::DiskFull) => {}
-                Err(DiskError::Io { .. }) if state.faults.has(Omission::WriteError) => {}
+                Err(DiskError::DiskFull { .. }) if state.faults.has(DiskOmission::DiskFull) => {}
+                Err(DiskError::Io { .. }) if state.faults.has(DiskOmission::WriteError) => {}
                 done => done?,
             }
         }
@@ -742,13 +742,13 @@ impl DiskFile for SimulatedFile {
                 state.lose_some(&mut self.contents.borrow_mut());
                 // The unsynced log records may be lost, and then prove nothing about the records before them.
                 state.is_log_dirty &= !is_log(&self.path, 1);
-                if !state.faults.has(Omission::SyncError) {
+                if !state.faults.has(DiskOmission::SyncError) {
                     return Err(DiskError::SyncFailed { path: self.path.clone(), source: failed() });
                 }
             }
             let is_omitted = match state.faults.omission {
-                Some(Omission::FileSync(suffix)) => self.path.to_string_lossy().ends_with(suffix),
-                Some(Omission::SlowSync) => moment.is_slow,
+                Some(DiskOmission::FileSync(suffix)) => self.path.to_string_lossy().ends_with(suffix),
+                Some(DiskOmission::SlowSync) => moment.is_slow,
                 _ => false,
             };
             if !is_omitted {
@@ -756,7 +756,7 @@ impl DiskFile for SimulatedFile {
             }
             let is_of_log = is_log(&self.path, 1);
             if is_of_log && std::mem::take(&mut state.is_log_dirty) {
-                state.misdeeds.iter_mut().for_each(|misdeed| misdeed.later_log_writes += 1);
+                state.faulty_writes.iter_mut().for_each(|misdeed| misdeed.later_log_writes += 1);
             }
         }
         moment.end().await;

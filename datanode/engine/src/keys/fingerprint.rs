@@ -6,7 +6,7 @@ use std::collections::HashSet;
 use arrow::array::{Array, ArrayRef, RecordBatch};
 use arrow::error::ArrowError;
 use meridian_proto::SqlType;
-use meridian_proto::key_hash::{Prehashed, canonical, key_hashes};
+use meridian_proto::key_hash::{PrehashedState, canonical, key_hashes};
 use meridian_proto::schema::TableSchema;
 
 use crate::index::hashes_of;
@@ -46,7 +46,7 @@ pub fn widened(half: u32) -> u64 {
 #[must_use]
 pub fn distinct_locks(hashes: &[Option<u128>]) -> Option<Vec<u64>> {
     let locks: Vec<u64> = hashes.iter().flatten().map(|hash| *hash as u64).collect();
-    let mut seen = HashSet::with_capacity_and_hasher(locks.len(), Prehashed::default());
+    let mut seen = HashSet::with_capacity_and_hasher(locks.len(), PrehashedState::default());
     locks.iter().all(|lock| seen.insert(*lock)).then_some(locks)
 }
 

@@ -7,15 +7,15 @@ use arrow::compute::cast;
 use arrow::datatypes::{DataType, Decimal128Type, Float64Type, Int64Type};
 use arrow::error::ArrowError;
 use meridian_proto::key_hash::with_short_numbers;
-use meridian_proto::packed::Packed;
+use meridian_proto::packed::PackedType;
 use meridian_proto::{SqlType, numeric};
 
 use crate::index::hash_of;
-use crate::scan::{Bound, Value};
+use crate::scan::{ValueBound, ZoneValue};
 
 pub struct ColumnPoints {
     /// For each key, the range of all stored forms of its value. It is open for NULL, and for unknown forms.
-    pub bounds: Vec<Bound>,
+    pub bounds: Vec<ValueBound>,
     /// For each key, the hash that a filter has for its value.
     pub hashes: Vec<Option<u64>>,
     /// The keys with closed bounds, in the order of their values.
@@ -27,48 +27,48 @@ pub struct ColumnPoints {
 impl ColumnPoints {
     /// `column` is the position in the table's schema.
     pub fn try_new(values: &ArrayRef, sql_type: &SqlType, column: usize) -> Result<Self, ArrowError> {
-        let bound = |min: Option<Value>| {
+        let bound = |min: Option<ZoneValue>| {
             let max = match (&min, sql_type) {
                 // The scale follows the key of a numeric.
-                (Some(Value::Bytes(key)), SqlType::Numeric(None)) => {
-                    Some(Value::Bytes([key, &[u8::MAX; 8][..]].concat()))
+                (Some(ZoneValue::Bytes(key)), SqlType::Numeric(None)) => {
+                    Some(ZoneValue::Bytes([key, &[u8::MAX; 8][..]].concat()))
                 }
                 _ => min.clone(),
             };
-            Bound { column, min, max }
+            ValueBound { column, min, max }
         };
-        let bounds: Vec<Bound> = stored_values(values, sql_type)?.into_iter().map(bound).collect();
+        let bounds: Vec<ValueBound> = stored_values(values, sql_type)?.into_iter().map(bound).collect();
         let (mut sorted, unbounded): (Vec<_>, Vec<_>) = (0..bounds.len()).partition(|key| bounds[*key].min.is_some());
         sorted.sort_unstable_by(|left, right| compare(&bounds[*left], &bounds[*right]));
         Ok(Self { hashes: bounds.iter().map(|bound| hash_of(bound, sql_type)).collect(), bounds, sorted, unbounded })
     }
 
     /// The range of all values; `None` if a key has an open bound.
-    pub fn hull(&self) -> Option<Bound> {
+    pub fn hull(&self) -> Option<ValueBound> {
         let (first, last) = self.sorted.first().zip(self.sorted.last()).filter(|_| self.unbounded.is_empty())?;
-        Some(Bound { max: self.bounds[*last].max.clone(), ..self.bounds[*first].clone() })
+        Some(ValueBound { max: self.bounds[*last].max.clone(), ..self.bounds[*first].clone() })
     }
 }
 
-fn stored_values(values: &ArrayRef, sql_type: &SqlType) -> Result<Vec<Option<Value>>, ArrowError> {
+fn stored_values(values: &ArrayRef, sql_type: &SqlType) -> Result<Vec<Option<ZoneValue>>, ArrowError> {
     use DataType::{Date32, Float32, Float64, Int16, Int32, Int64, Time64, Timestamp};
-    let bytes = |value: Option<&[u8]>| Some(Value::Bytes(value?.to_vec()));
+    let bytes = |value: Option<&[u8]>| Some(ZoneValue::Bytes(value?.to_vec()));
     Ok(match values.data_type() {
         Int16 | Int32 | Int64 | Date32 | Time64(_) | Timestamp(..) => {
-            cast(values, &Int64)?.as_primitive::<Int64Type>().iter().map(|value| value.map(Value::Int)).collect()
+            cast(values, &Int64)?.as_primitive::<Int64Type>().iter().map(|value| value.map(ZoneValue::Int)).collect()
         }
         Float32 | Float64 => {
-            let number = |value: Option<f64>| value.filter(|value| !value.is_nan()).map(Value::Float);
+            let number = |value: Option<f64>| value.filter(|value| !value.is_nan()).map(ZoneValue::Float);
             cast(values, &Float64)?.as_primitive::<Float64Type>().iter().map(number).collect()
         }
         DataType::Decimal128(..) => {
-            values.as_primitive::<Decimal128Type>().iter().map(|value| value.map(Value::Decimal)).collect()
+            values.as_primitive::<Decimal128Type>().iter().map(|value| value.map(ZoneValue::Decimal)).collect()
         }
         DataType::Utf8 => {
             let has_one_form = |text: &&str| *sql_type != SqlType::Jsonb || with_short_numbers(text).is_none();
             values.as_string::<i32>().iter().map(|text| bytes(text.filter(has_one_form).map(str::as_bytes))).collect()
         }
-        DataType::Binary if !matches!(sql_type, SqlType::Packed(Packed::NumRange | Packed::NumMultirange)) => {
+        DataType::Binary if !matches!(sql_type, SqlType::Packed(PackedType::NumRange | PackedType::NumMultirange)) => {
             values.as_binary::<i32>().iter().map(bytes).collect()
         }
         DataType::FixedSizeBinary(_) => values.as_fixed_size_binary().iter().map(bytes).collect(),
@@ -77,12 +77,12 @@ fn stored_values(values: &ArrayRef, sql_type: &SqlType) -> Result<Vec<Option<Val
     })
 }
 
-fn compare(left: &Bound, right: &Bound) -> Ordering {
+fn compare(left: &ValueBound, right: &ValueBound) -> Ordering {
     match (&left.min, &right.min) {
-        (Some(Value::Int(left)), Some(Value::Int(right))) => left.cmp(right),
-        (Some(Value::Float(left)), Some(Value::Float(right))) => left.total_cmp(right),
-        (Some(Value::Decimal(left)), Some(Value::Decimal(right))) => left.cmp(right),
-        (Some(Value::Bytes(left)), Some(Value::Bytes(right))) => left.cmp(right),
+        (Some(ZoneValue::Int(left)), Some(ZoneValue::Int(right))) => left.cmp(right),
+        (Some(ZoneValue::Float(left)), Some(ZoneValue::Float(right))) => left.total_cmp(right),
+        (Some(ZoneValue::Decimal(left)), Some(ZoneValue::Decimal(right))) => left.cmp(right),
+        (Some(ZoneValue::Bytes(left)), Some(ZoneValue::Bytes(right))) => left.cmp(right),
         _ => unreachable!("the closed bounds of a column have one type"),
     }
 }

@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use arrow::array::ArrayRef;
 use arrow::error::ArrowError;
-use meridian_proto::key_hash::Prehashed;
+use meridian_proto::key_hash::PrehashedState;
 use meridian_proto::row_hash::numbers_of_times;
 use meridian_proto::schema::{Column, TableSchema};
 
@@ -20,7 +20,7 @@ pub struct SoughtKeys {
     pub positions: Vec<usize>,
     pub columns: Vec<Column>,
     pub time_part: Option<usize>,
-    pub fingerprints: HashSet<u64, Prehashed>,
+    pub fingerprints: HashSet<u64, PrehashedState>,
     values: Vec<ArrayRef>,
     /// The time of each key; 0 without a time column.
     times: Vec<i64>,
@@ -31,7 +31,7 @@ pub struct SoughtKeys {
 
 /// The sought times of each series, sorted.
 pub struct SeriesTimes {
-    ranges: HashMap<u64, Range<usize>, Prehashed>,
+    ranges: HashMap<u64, Range<usize>, PrehashedState>,
     times: Vec<i64>,
 }
 
@@ -98,7 +98,7 @@ impl SoughtKeys {
         let mut pairs: Vec<(u32, i64)> = series.zip(self.times.iter().copied()).collect();
         pairs.sort_unstable();
         pairs.dedup();
-        let mut ranges = HashMap::with_capacity_and_hasher(pairs.len(), Prehashed::default());
+        let mut ranges = HashMap::with_capacity_and_hasher(pairs.len(), PrehashedState::default());
         for (at, (series, _)) in pairs.iter().enumerate() {
             ranges.entry(widened(*series)).or_insert(at..at).end += 1;
         }

@@ -12,18 +12,18 @@ use arrow::datatypes::{DECIMAL256_MAX_PRECISION, DataType};
 use meridian_proto::schema::Column;
 use meridian_proto::time::bucket_start;
 
-use super::groups::{GroupStates, Groups, SUM_OF_INTEGERS};
-use super::known_pieces::KnownPieces;
-use super::measured::{Measured, can_measure};
+use super::groups::{BucketGroups, GroupStates, SUM_OF_INTEGERS};
+use super::measured::{MeasureInput, can_measure};
+use super::measured_blocks::MeasuredBlocks;
 use super::predicate::SeriesPredicate;
 use super::ranges::RowRanges;
-use super::row_group::{Loaded, RowGroupScan};
-use super::runs::Runs;
+use super::row_group::{LoadedColumns, RowGroupScan};
+use super::runs::SeriesRuns;
 use super::series_filter::SelectedSeries;
 use crate::disk::DiskFile;
 use crate::error::{EngineError, flaw};
 use crate::pace::breathe;
-use crate::scan::{Buckets, Grid, Measure, Value};
+use crate::scan::{BucketMeasure, BucketQuery, TimeGrid, ZoneValue};
 
 /// Whether a search may use this many bytes in total. A row group for whose groups there is no memory is returned as
 /// rows, and their reader accounts for its own memory.
@@ -31,15 +31,15 @@ pub type GroupMemory = Box<dyn Fn(usize) -> bool>;
 
 /// State of one aggregation over one or several chunks.
 pub struct BucketSearch {
-    pub buckets: Buckets,
+    pub buckets: BucketQuery,
     pub(super) predicate: Option<SeriesPredicate>,
-    groups: RefCell<Groups>,
+    groups: RefCell<BucketGroups>,
     memory: GroupMemory,
 }
 
 /// Cost of the answer for a row group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Decoded {
+pub struct DecodeCost {
     /// Rows decoded one by one, because no piece's statistics answer for them.
     pub rows: usize,
     pub bytes_read: u64,
@@ -47,8 +47,8 @@ pub struct Decoded {
 
 impl BucketSearch {
     #[must_use]
-    pub fn new(buckets: Buckets, predicate: Option<SeriesPredicate>, memory: GroupMemory) -> Rc<Self> {
-        let groups = RefCell::new(Groups::new(&buckets.measures, buckets.top.is_some()));
+    pub fn new(buckets: BucketQuery, predicate: Option<SeriesPredicate>, memory: GroupMemory) -> Rc<Self> {
+        let groups = RefCell::new(BucketGroups::new(&buckets.measures, buckets.top.is_some()));
         Rc::new(Self { buckets, predicate, groups, memory })
     }
 
@@ -87,7 +87,7 @@ impl BucketSearch {
         ids: &[u32],
         rows: &[(usize, Range<usize>)],
         times: (i64, i64),
-        read: &Measured,
+        read: &MeasureInput,
     ) {
         let (mut from, mut added) = (0, 0);
         for (run, rows) in rows {
@@ -103,7 +103,7 @@ impl BucketSearch {
     }
 
     /// Adds rows or pieces of one series, bucket by bucket. No piece may lie in two buckets.
-    fn add_run(&self, key: u32, range: Range<usize>, (low, high): (i64, i64), measured: &Measured) {
+    fn add_run(&self, key: u32, range: Range<usize>, (low, high): (i64, i64), measured: &MeasureInput) {
         let mut groups = self.groups.borrow_mut();
         let times = measured.firsts();
         let mut next = range.start;
@@ -167,24 +167,24 @@ impl BucketSearch {
 }
 
 /// Type of a measure's values in the result; `None`: a count.
-fn value_type(measure: Measure, buckets: &Buckets, columns: &[DataType]) -> Option<DataType> {
+fn value_type(measure: BucketMeasure, buckets: &BucketQuery, columns: &[DataType]) -> Option<DataType> {
     let of = |column: usize| columns.get(column).cloned();
     match measure {
-        Measure::Rows | Measure::Count(_) => None,
-        Measure::Sum(column) => of(column).map(|of| match of {
+        BucketMeasure::Rows | BucketMeasure::Count(_) => None,
+        BucketMeasure::Sum(column) => of(column).map(|of| match of {
             DataType::Decimal128(_, scale) => DataType::Decimal256(DECIMAL256_MAX_PRECISION, scale),
             of if of.is_integer() => SUM_OF_INTEGERS,
             of if of.is_floating() => DataType::Float64,
             of => of,
         }),
-        Measure::Min(column) | Measure::Max(column) => of(column),
-        Measure::First(column) | Measure::Last(column) => of(column),
-        Measure::FirstTime | Measure::LastTime => of(buckets.time),
+        BucketMeasure::Min(column) | BucketMeasure::Max(column) => of(column),
+        BucketMeasure::First(column) | BucketMeasure::Last(column) => of(column),
+        BucketMeasure::FirstTime | BucketMeasure::LastTime => of(buckets.time),
     }
 }
 
 /// How a row group is aggregated.
-struct Shape<'a> {
+struct AggregationShape<'a> {
     segment_by: Vec<&'a Column>,
     /// Positions of the key's columns in `segment_by`.
     key: Vec<usize>,
@@ -193,14 +193,14 @@ struct Shape<'a> {
 
     /// Wanted times, both ends included.
     times: (i64, i64),
-    grid: Option<Grid>,
+    grid: Option<TimeGrid>,
     /// Measures, each with the column that it reads.
-    measures: Vec<(Measure, Option<&'a Column>)>,
+    measures: Vec<(BucketMeasure, Option<&'a Column>)>,
 }
 
 /// Series of a row group, and which of them are wanted.
-struct Chosen<'a> {
-    runs: &'a Runs,
+struct ChosenRuns<'a> {
+    runs: &'a SeriesRuns,
     /// One bit per series: whether it is wanted.
     chosen: &'a BooleanBuffer,
     /// Number of each series' key.
@@ -209,24 +209,24 @@ struct Chosen<'a> {
 
 /// Pieces and rows from which a row group is added up, each with the run that it belongs to.
 #[derive(Default)]
-struct Parts {
-    known: Option<Measured>,
-    pieces: Vec<(usize, Range<usize>)>,
+struct AggregationInputs {
+    known: Option<MeasureInput>,
+    series_blocks: Vec<(usize, Range<usize>)>,
     rows: Vec<(usize, Range<usize>)>,
 }
 
 impl<F: DiskFile> RowGroupScan<'_, F> {
     /// Adds the row group to the search's groups; `None` when it must be returned as rows instead.
-    pub async fn buckets(&self, search: &BucketSearch) -> Result<Option<Decoded>, EngineError> {
+    pub async fn buckets(&self, search: &BucketSearch) -> Result<Option<DecodeCost>, EngineError> {
         let Some(shape) = self.shape(search) else { return Ok(None) };
         let Some((least, greatest)) = self.reader.row_group(self.row_group).time else { return Ok(None) };
         if !search.has_buckets((least, greatest)) {
             return Ok(None);
         }
         let Some(times) = search.open_within(shape.times, (least, greatest)) else {
-            return Ok(Some(Decoded::default()));
+            return Ok(Some(DecodeCost::default()));
         };
-        let mut loaded = Loaded::default();
+        let mut loaded = LoadedColumns::default();
         let runs = self.runs(&mut loaded).await?;
         let SelectedSeries { bits: chosen, meets_bounds: true, meets_predicates: true } =
             self.select_series(&runs, search.predicate.as_slice()).await?
@@ -235,7 +235,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         };
         let count = chosen.count_set_bits();
         if count == 0 {
-            return Ok(Some(Decoded { rows: 0, bytes_read: loaded.bytes_read }));
+            return Ok(Some(DecodeCost { rows: 0, bytes_read: loaded.bytes_read }));
         }
         let keys = runs.selected_keys(&shape.key, &chosen).map_err(flaw)?;
         if !search.has_room(&keys, count, self.row_count(), times) {
@@ -245,7 +245,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         for (run, id) in chosen.set_indices().zip(search.key_ids(&keys, count)?) {
             ids[run] = id;
         }
-        let series = Chosen { runs: &runs, chosen: &chosen, ids: &ids };
+        let series = ChosenRuns { runs: &runs, chosen: &chosen, ids: &ids };
         let (first, rest) = search.nearest(times);
         let Some(mut rows) = self.add_times(search, &shape, &series, first, &mut loaded).await? else {
             return Ok(None);
@@ -255,7 +255,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
             let more = self.add_times(search, &shape, &series, rest, &mut loaded).await?;
             rows += more.ok_or_else(|| EngineError::Rows("a row of a series has no time".to_owned()))?;
         }
-        Ok(Some(Decoded { rows, bytes_read: loaded.bytes_read }))
+        Ok(Some(DecodeCost { rows, bytes_read: loaded.bytes_read }))
     }
 
     /// Adds the rows between two times, both included, and returns how many had to be read. `None`: a row has no time,
@@ -263,10 +263,10 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
     async fn add_times(
         &self,
         search: &BucketSearch,
-        shape: &Shape<'_>,
-        series: &Chosen<'_>,
+        shape: &AggregationShape<'_>,
+        series: &ChosenRuns<'_>,
         times: (i64, i64),
-        loaded: &mut Loaded,
+        loaded: &mut LoadedColumns,
     ) -> Result<Option<usize>, EngineError> {
         let mut parts = self.parts(shape, series, times, loaded).await?;
         if let Some(hidden) = &self.hidden {
@@ -274,7 +274,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         }
         let Some(rows) = self.measured_rows(shape, &parts.rows, loaded).await? else { return Ok(None) };
         if let Some(known) = &parts.known {
-            for (run, pieces) in parts.pieces {
+            for (run, pieces) in parts.series_blocks {
                 search.add_run(series.ids[run], pieces, times, known);
             }
         }
@@ -285,18 +285,18 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
     /// Splits the chosen series into pieces that answer for their rows, and rows that must be read.
     async fn parts(
         &self,
-        shape: &Shape<'_>,
-        series: &Chosen<'_>,
+        shape: &AggregationShape<'_>,
+        series: &ChosenRuns<'_>,
         times: (i64, i64),
-        loaded: &mut Loaded,
-    ) -> Result<Parts, EngineError> {
-        let mut parts = Parts::default();
-        let Chosen { runs, chosen, .. } = *series;
+        loaded: &mut LoadedColumns,
+    ) -> Result<AggregationInputs, EngineError> {
+        let mut parts = AggregationInputs::default();
+        let ChosenRuns { runs, chosen, .. } = *series;
         let series = || chosen.set_indices().map(|run| (run, runs.range(run)));
         if let Some(rows) = self.rows_in_tail(shape.time, times, &runs.rows_of(chosen), loaded).await? {
-            return Ok(Parts { rows: runs_within(series(), &rows), ..parts });
+            return Ok(AggregationInputs { rows: runs_within(series(), &rows), ..parts });
         }
-        let Some(known) = self.known_pieces(shape).await? else {
+        let Some(known) = self.measured_blocks(shape).await? else {
             parts.rows.extend(series());
             return Ok(parts);
         };
@@ -305,7 +305,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
                 rows,
                 shape.grid,
                 times,
-                |pieces| parts.pieces.push((run, pieces)),
+                |pieces| parts.series_blocks.push((run, pieces)),
                 |rows| {
                     parts.rows.push((run, rows));
                 },
@@ -316,31 +316,34 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
     }
 
     /// The pieces of the row group with their values of the measures; `None` if it has no pieces.
-    async fn known_pieces(&self, shape: &Shape<'_>) -> Result<Option<KnownPieces>, EngineError> {
+    async fn measured_blocks(&self, shape: &AggregationShape<'_>) -> Result<Option<MeasuredBlocks>, EngineError> {
         if self.reader.time_column() != Some(shape.time.id) {
             return Ok(None);
         }
-        let Some(pieces) = self.reader.pieces(self.row_group).await? else { return Ok(None) };
-        let Some(times) = self.reader.piece_statistics(self.row_group, shape.time).await? else { return Ok(None) };
+        let Some(pieces) = self.reader.series_blocks(self.row_group).await? else { return Ok(None) };
+        let Some(times) = self.reader.series_block_statistics(self.row_group, shape.time).await? else {
+            return Ok(None);
+        };
         let is_wide = shape.grid.is_none_or(|grid| grid.width >= pieces.width_us);
         let columns: Vec<Column> = shape.measures.iter().filter_map(|(_, column)| *column).cloned().collect();
-        let columns = if is_wide { self.reader.piece_columns(self.row_group, &columns).await? } else { Vec::new() };
+        let columns =
+            if is_wide { self.reader.series_block_columns(self.row_group, &columns).await? } else { Vec::new() };
         let mut columns = columns.into_iter();
         let measured: Vec<_> = shape
             .measures
             .iter()
             .map(|(measure, column)| (*measure, column.and_then(|_| columns.next().flatten())))
             .collect();
-        KnownPieces::new(pieces, &times, &measured, self.hidden.as_deref())
+        MeasuredBlocks::new(pieces, &times, &measured, self.hidden.as_deref())
     }
 
     /// Reads the measured columns of the given rows, which must ascend. `None`: a row has no time.
     async fn measured_rows(
         &self,
-        shape: &Shape<'_>,
+        shape: &AggregationShape<'_>,
         rows: &[(usize, Range<usize>)],
-        loaded: &mut Loaded,
-    ) -> Result<Option<Measured>, EngineError> {
+        loaded: &mut LoadedColumns,
+    ) -> Result<Option<MeasureInput>, EngineError> {
         let mut columns = vec![shape.time.clone()];
         for (_, column) in &shape.measures {
             if let Some(column) = column.filter(|column| columns.iter().all(|known| known.id != column.id)) {
@@ -351,12 +354,12 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         let read = self.read_rows(&columns, &ranges, loaded).await?;
         let place = |column: &Column| columns.iter().position(|known| known.id == column.id);
         let arrays = shape.measures.iter().map(|(_, column)| read.get(place((*column)?)?));
-        Measured::of_rows(&read[0], arrays)
+        MeasureInput::of_rows(&read[0], arrays)
     }
 
     /// How the search aggregates this row group. `None`: some commits are not visible, the bounds select other rows
     /// than whole series and times, or the segment is not sorted by the grouping columns.
-    fn shape(&self, search: &BucketSearch) -> Option<Shape<'_>> {
+    fn shape(&self, search: &BucketSearch) -> Option<AggregationShape<'_>> {
         // R30.
         if !self.is_all_committed() {
             return None;
@@ -374,9 +377,9 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         let mut times = (i64::MIN, i64::MAX);
         for bound in self.open_bounds() {
             if bound.column == search.buckets.time {
-                let end = |end: &Option<Value>, open| match end {
+                let end = |end: &Option<ZoneValue>, open| match end {
                     None => Some(open),
-                    Some(Value::Int(time)) => Some(*time),
+                    Some(ZoneValue::Int(time)) => Some(*time),
                     Some(_) => None,
                 };
                 times = (times.0.max(end(&bound.min, i64::MIN)?), times.1.min(end(&bound.max, i64::MAX)?));
@@ -384,7 +387,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
                 place(&bound.column)?;
             }
         }
-        let measure = |measure: &Measure| match measure.column() {
+        let measure = |measure: &BucketMeasure| match measure.column() {
             None => Some((*measure, None)),
             Some(at) => {
                 let column = column(at)?;
@@ -393,7 +396,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         };
         let measures = search.buckets.measures.iter().map(measure).collect::<Option<_>>()?;
         let (time, grid) = (column(search.buckets.time)?, search.buckets.grid);
-        Some(Shape { key, time, times, segment_by, grid, measures })
+        Some(AggregationShape { key, time, times, segment_by, grid, measures })
             .filter(|shape| shape.segment_by.iter().all(|known| known.id != time.id))
     }
 }
@@ -408,7 +411,7 @@ fn runs_within(
 
 /// Whether the grid has a bucket for every time from the least to the greatest. Infinite times have buckets of their
 /// own, which are not handled here.
-fn has_buckets(grid: Option<Grid>, least: i64, greatest: i64) -> bool {
+fn has_buckets(grid: Option<TimeGrid>, least: i64, greatest: i64) -> bool {
     let Some(grid) = grid else { return true };
     let start = |time| bucket_start(time, grid.width, grid.origin);
     let is_finite = least != i64::MIN && greatest != i64::MAX;
@@ -470,7 +473,7 @@ mod tests {
 
     #[test]
     fn a_grid_has_no_bucket_at_the_ends_of_time() {
-        let grid = Some(Grid { width: 10, origin: 0 });
+        let grid = Some(TimeGrid { width: 10, origin: 0 });
         assert!(has_buckets(grid, -5, 5));
         assert!(!has_buckets(grid, i64::MIN, 5));
         assert!(!has_buckets(grid, 0, i64::MAX - 1));

@@ -13,10 +13,10 @@ use meridian_proto::schema::Column;
 use super::key_directory::KeyDirectory;
 use super::label_index::LabelIndex;
 use super::ranges::RowRanges;
-use super::runs::Runs;
+use super::runs::SeriesRuns;
 use crate::disk::DiskFile;
 use crate::keys::combined;
-use crate::scan::Ends;
+use crate::scan::WantedEnds;
 use crate::segment::SegmentReader;
 
 /// Size of the cache of one shard. The last rows of 4000 series with 12 columns, in 20 row groups of 200 series, take
@@ -26,9 +26,9 @@ pub const LEAF_CACHE_BYTES_MAX: usize = 32 << 20;
 const ENTRY_BYTES: usize = 128;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Piece {
+enum ScanCacheKind {
     Runs,
-    Ends(Ends),
+    Ends(WantedEnds),
     /// A key directory, by the hash of its columns.
     Keys(u64),
     /// A label index, by the position of its column in the directory.
@@ -36,30 +36,30 @@ enum Piece {
     Tail,
 }
 
-impl Piece {
+impl ScanCacheKind {
     fn of_key(columns: &[ColumnId]) -> Self {
         Self::Keys(columns.iter().map(|id| u64::from(id.0)).fold(1, combined))
     }
 }
 
 #[derive(Clone)]
-enum Held {
-    Runs(Rc<Runs>),
+enum ScanCacheValue {
+    Runs(Rc<SeriesRuns>),
     Ends(Rc<EndRows>),
     Keys(Rc<KeyDirectory>),
     Labels(Rc<LabelIndex>),
-    Tail(Rc<Tail>),
+    Tail(Rc<RowGroupTail>),
 }
 
 /// All rows of a row group from some time on, decoded.
 #[derive(Clone)]
-pub(super) struct Tail {
+pub(super) struct RowGroupTail {
     pub since: i64,
     pub rows: RowRanges,
     pub columns: Vec<(ColumnId, ArrayRef)>,
 }
 
-impl Tail {
+impl RowGroupTail {
     pub fn column(&self, column: &Column) -> Option<&ArrayRef> {
         cached_column(&self.columns, column)
     }
@@ -75,7 +75,7 @@ pub(super) struct EndRows {
 }
 
 impl EndRows {
-    pub fn new(rows: UInt32Array, runs: &Runs) -> Self {
+    pub fn new(rows: UInt32Array, runs: &SeriesRuns) -> Self {
         let run_of = runs.runs_of(rows.values().iter().map(|row| *row as usize));
         Self { rows, run_of, columns: Vec::new() }
     }
@@ -100,24 +100,24 @@ impl EndRows {
 
 /// Address of the reader, row group and kind of result. No other reader can get this address while the entry exists,
 /// because its weak reference keeps the memory.
-type Key = (usize, usize, Piece);
+type Key = (usize, usize, ScanCacheKind);
 
 struct Entry<F: DiskFile> {
     reader: Weak<SegmentReader<F>>,
-    held: Held,
+    held: ScanCacheValue,
     bytes: usize,
     /// Number of the last use.
     used: u64,
 }
 
-pub struct LeafCache<F: DiskFile> {
+pub struct ScanCache<F: DiskFile> {
     entries: RefCell<HashMap<Key, Entry<F>>>,
     bytes: Cell<usize>,
     bytes_max: usize,
     uses: Cell<u64>,
 }
 
-impl<F: DiskFile> LeafCache<F> {
+impl<F: DiskFile> ScanCache<F> {
     #[must_use]
     pub fn new(bytes_max: usize) -> Self {
         Self { entries: RefCell::default(), bytes: Cell::new(0), bytes_max, uses: Cell::new(0) }
@@ -128,16 +128,21 @@ impl<F: DiskFile> LeafCache<F> {
         self.bytes.get()
     }
 
-    pub(super) fn runs(&self, reader: &Rc<SegmentReader<F>>, row_group: usize) -> Option<Rc<Runs>> {
-        match self.get(reader, row_group, Piece::Runs)? {
-            Held::Runs(runs) => Some(runs),
+    pub(super) fn runs(&self, reader: &Rc<SegmentReader<F>>, row_group: usize) -> Option<Rc<SeriesRuns>> {
+        match self.get(reader, row_group, ScanCacheKind::Runs)? {
+            ScanCacheValue::Runs(runs) => Some(runs),
             _ => None,
         }
     }
 
-    pub(super) fn ends(&self, reader: &Rc<SegmentReader<F>>, row_group: usize, ends: Ends) -> Option<Rc<EndRows>> {
-        match self.get(reader, row_group, Piece::Ends(ends))? {
-            Held::Ends(rows) => Some(rows),
+    pub(super) fn ends(
+        &self,
+        reader: &Rc<SegmentReader<F>>,
+        row_group: usize,
+        ends: WantedEnds,
+    ) -> Option<Rc<EndRows>> {
+        match self.get(reader, row_group, ScanCacheKind::Ends(ends))? {
+            ScanCacheValue::Ends(rows) => Some(rows),
             _ => None,
         }
     }
@@ -148,8 +153,8 @@ impl<F: DiskFile> LeafCache<F> {
         row_group: usize,
         columns: &[ColumnId],
     ) -> Option<Rc<KeyDirectory>> {
-        match self.get(reader, row_group, Piece::of_key(columns))? {
-            Held::Keys(keys) if keys.columns == columns => Some(keys),
+        match self.get(reader, row_group, ScanCacheKind::of_key(columns))? {
+            ScanCacheValue::Keys(keys) if keys.columns == columns => Some(keys),
             _ => None,
         }
     }
@@ -160,15 +165,15 @@ impl<F: DiskFile> LeafCache<F> {
         row_group: usize,
         position: usize,
     ) -> Option<Rc<LabelIndex>> {
-        match self.get(reader, row_group, Piece::Labels(position))? {
-            Held::Labels(index) => Some(index),
+        match self.get(reader, row_group, ScanCacheKind::Labels(position))? {
+            ScanCacheValue::Labels(index) => Some(index),
             _ => None,
         }
     }
 
-    pub(super) fn tail(&self, reader: &Rc<SegmentReader<F>>, row_group: usize) -> Option<Rc<Tail>> {
-        match self.get(reader, row_group, Piece::Tail)? {
-            Held::Tail(tail) => Some(tail),
+    pub(super) fn tail(&self, reader: &Rc<SegmentReader<F>>, row_group: usize) -> Option<Rc<RowGroupTail>> {
+        match self.get(reader, row_group, ScanCacheKind::Tail)? {
+            ScanCacheValue::Tail(tail) => Some(tail),
             _ => None,
         }
     }
@@ -180,42 +185,67 @@ impl<F: DiskFile> LeafCache<F> {
         position: usize,
         index: &Rc<LabelIndex>,
     ) {
-        self.put(reader, row_group, Piece::Labels(position), Held::Labels(Rc::clone(index)), index.memory_bytes());
+        self.put(
+            reader,
+            row_group,
+            ScanCacheKind::Labels(position),
+            ScanCacheValue::Labels(Rc::clone(index)),
+            index.memory_bytes(),
+        );
     }
 
-    pub(super) fn put_tail(&self, reader: &Rc<SegmentReader<F>>, row_group: usize, tail: &Rc<Tail>) {
+    pub(super) fn put_tail(&self, reader: &Rc<SegmentReader<F>>, row_group: usize, tail: &Rc<RowGroupTail>) {
         let values: usize = tail.columns.iter().map(|(_, array)| array.get_array_memory_size()).sum();
         self.put(
             reader,
             row_group,
-            Piece::Tail,
-            Held::Tail(Rc::clone(tail)),
+            ScanCacheKind::Tail,
+            ScanCacheValue::Tail(Rc::clone(tail)),
             values + size_of_val(tail.rows.as_slice()),
         );
     }
 
     pub(super) fn put_keys(&self, reader: &Rc<SegmentReader<F>>, row_group: usize, keys: &Rc<KeyDirectory>) {
-        self.put(reader, row_group, Piece::of_key(&keys.columns), Held::Keys(Rc::clone(keys)), keys.memory_bytes());
+        self.put(
+            reader,
+            row_group,
+            ScanCacheKind::of_key(&keys.columns),
+            ScanCacheValue::Keys(Rc::clone(keys)),
+            keys.memory_bytes(),
+        );
     }
 
-    pub(super) fn put_runs(&self, reader: &Rc<SegmentReader<F>>, row_group: usize, runs: &Rc<Runs>) {
+    pub(super) fn put_runs(&self, reader: &Rc<SegmentReader<F>>, row_group: usize, runs: &Rc<SeriesRuns>) {
         let bytes = runs.memory_bytes();
-        self.put(reader, row_group, Piece::Runs, Held::Runs(Rc::clone(runs)), bytes);
+        self.put(reader, row_group, ScanCacheKind::Runs, ScanCacheValue::Runs(Rc::clone(runs)), bytes);
     }
 
-    pub(super) fn put_ends(&self, reader: &Rc<SegmentReader<F>>, row_group: usize, ends: Ends, rows: &Rc<EndRows>) {
+    pub(super) fn put_ends(
+        &self,
+        reader: &Rc<SegmentReader<F>>,
+        row_group: usize,
+        ends: WantedEnds,
+        rows: &Rc<EndRows>,
+    ) {
         let bytes = rows.memory_bytes();
-        self.put(reader, row_group, Piece::Ends(ends), Held::Ends(Rc::clone(rows)), bytes);
+        self.put(reader, row_group, ScanCacheKind::Ends(ends), ScanCacheValue::Ends(Rc::clone(rows)), bytes);
     }
 
-    fn get(&self, reader: &Rc<SegmentReader<F>>, row_group: usize, piece: Piece) -> Option<Held> {
+    fn get(&self, reader: &Rc<SegmentReader<F>>, row_group: usize, piece: ScanCacheKind) -> Option<ScanCacheValue> {
         let mut entries = self.entries.borrow_mut();
         let entry = entries.get_mut(&key(reader, row_group, piece))?;
         entry.used = self.next_use();
         Some(entry.held.clone())
     }
 
-    fn put(&self, reader: &Rc<SegmentReader<F>>, row_group: usize, piece: Piece, held: Held, bytes: usize) {
+    fn put(
+        &self,
+        reader: &Rc<SegmentReader<F>>,
+        row_group: usize,
+        piece: ScanCacheKind,
+        held: ScanCacheValue,
+        bytes: usize,
+    ) {
         let bytes = bytes + ENTRY_BYTES;
         // An entry that would evict half of all others is not worth it.
         if bytes > self.bytes_max / 2 {
@@ -245,7 +275,7 @@ impl<F: DiskFile> LeafCache<F> {
             is_live
         });
         let mut by_use: Vec<(u64, Key)> = entries.iter().map(|(key, entry)| (entry.used, *key)).collect();
-        by_use.sort_unstable_by_key(|(used, (.., piece))| (*piece != Piece::Tail, *used));
+        by_use.sort_unstable_by_key(|(used, (.., piece))| (*piece != ScanCacheKind::Tail, *used));
         for (_, key) in by_use {
             if bytes <= self.bytes_max / 4 * 3 {
                 break;
@@ -256,7 +286,7 @@ impl<F: DiskFile> LeafCache<F> {
     }
 }
 
-fn key<F: DiskFile>(reader: &Rc<SegmentReader<F>>, row_group: usize, piece: Piece) -> Key {
+fn key<F: DiskFile>(reader: &Rc<SegmentReader<F>>, row_group: usize, piece: ScanCacheKind) -> Key {
     (Rc::as_ptr(reader).addr(), row_group, piece)
 }
 

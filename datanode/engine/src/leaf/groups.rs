@@ -14,8 +14,8 @@ use arrow::error::ArrowError;
 use arrow::row::{RowConverter, SortField};
 
 use super::hasher::FastMap;
-use super::measured::{Measured, Values};
-use crate::scan::{Measure, Top};
+use super::measured::{MeasureInput, MeasureValues};
+use crate::scan::{BucketLimit, BucketMeasure};
 
 /// Bytes of a key beside its text: its entry among the keys, and the table of its buckets.
 const KEY_BYTES: usize = 200;
@@ -29,14 +29,14 @@ const MOVED_BUCKETS_MAX: usize = 32;
 /// The type of sums of integers.
 pub(super) const SUM_OF_INTEGERS: DataType = DataType::Decimal128(38, 0);
 
-pub(super) struct Groups {
-    measures: Vec<Measure>,
+pub(super) struct BucketGroups {
+    measures: Vec<BucketMeasure>,
     converter: Option<RowConverter>,
     ids: FastMap<Box<[u8]>, u32>,
     /// Bytes of all keys.
     key_bytes: usize,
     /// Slots of each key.
-    places: Vec<Places>,
+    places: Vec<KeySlots>,
     /// Key of each slot. A slot is one group; `starts` has the start of its bucket.
     keys: Vec<u32>,
     starts: Vec<i64>,
@@ -58,7 +58,7 @@ pub struct GroupStates {
 
 /// The slots of one key.
 #[derive(Default)]
-struct Places {
+struct KeySlots {
     /// Bucket of the last look-up, and its slot.
     last: Option<(i64, u32)>,
     /// Buckets in ascending order, as most of them arrive.
@@ -67,7 +67,7 @@ struct Places {
     late: FastMap<i64, u32>,
 }
 
-impl Places {
+impl KeySlots {
     /// The slot of a bucket, which becomes `next` if it is new.
     fn find_or_add(&mut self, start: i64, next: u32) -> u32 {
         match self.sorted.binary_search_by_key(&start, |(known, _)| *known) {
@@ -87,16 +87,16 @@ enum State {
     /// No value has come yet that determines the type.
     Unknown,
     Counts(Vec<i64>),
-    Ints(Known<i64>),
+    Ints(MeasureSlots<i64>),
     /// Sums of integers, and values of numerics.
-    Decimals(Known<i128>),
+    Decimals(MeasureSlots<i128>),
     /// Sums of numerics. An intermediate sum may need more than 128 bits even if the result does not.
-    Wide(Known<i256>),
-    Floats(Known<f64>),
+    Wide(MeasureSlots<i256>),
+    Floats(MeasureSlots<f64>),
 }
 
 #[derive(Default)]
-struct Known<T> {
+struct MeasureSlots<T> {
     values: Vec<T>,
     /// Whether the slot has a value; NULL otherwise.
     valid: Vec<bool>,
@@ -104,12 +104,12 @@ struct Known<T> {
     times: Vec<Option<i64>>,
 }
 
-impl Groups {
+impl BucketGroups {
     /// `has_top`: whether [`Self::cut`] will be called.
-    pub fn new(measures: &[Measure], has_top: bool) -> Self {
-        let state = |measure: &Measure| match measure {
-            Measure::Rows | Measure::Count(_) => State::Counts(Vec::new()),
-            Measure::FirstTime | Measure::LastTime => State::Ints(Known::default()),
+    pub fn new(measures: &[BucketMeasure], has_top: bool) -> Self {
+        let state = |measure: &BucketMeasure| match measure {
+            BucketMeasure::Rows | BucketMeasure::Count(_) => State::Counts(Vec::new()),
+            BucketMeasure::FirstTime | BucketMeasure::LastTime => State::Ints(MeasureSlots::default()),
             _ => State::Unknown,
         };
         Self {
@@ -142,7 +142,7 @@ impl Groups {
     pub fn keys(&mut self, columns: &[ArrayRef], count: usize) -> Result<Vec<u32>, ArrowError> {
         if columns.is_empty() {
             if self.places.is_empty() {
-                self.places.push(Places::default());
+                self.places.push(KeySlots::default());
             }
             return Ok(vec![0; count]);
         }
@@ -164,7 +164,7 @@ impl Groups {
                     let id = self.places.len() as u32;
                     self.ids.insert(bytes.into(), id);
                     self.key_bytes += bytes.len();
-                    self.places.push(Places::default());
+                    self.places.push(KeySlots::default());
                     id
                 }
             });
@@ -173,7 +173,7 @@ impl Groups {
     }
 
     /// Adds rows or pieces that all belong to one group.
-    pub fn add(&mut self, key: u32, start: i64, rows: Range<usize>, measured: &Measured) {
+    pub fn add(&mut self, key: u32, start: i64, rows: Range<usize>, measured: &MeasureInput) {
         let slot = self.slot(key, start);
         for (at, (measure, state)) in self.measures.iter().zip(&mut self.states).enumerate() {
             add_to(*measure, state, slot, &rows, measured, at);
@@ -207,7 +207,7 @@ impl Groups {
     }
 
     /// The last wanted bucket, or `None` if there are not enough buckets.
-    pub fn cut(&self, top: Top) -> Option<i64> {
+    pub fn cut(&self, top: BucketLimit) -> Option<i64> {
         let index = top.count.checked_sub(1)?;
         let mut buckets = self.buckets.as_ref()?.iter();
         if top.newest { buckets.nth_back(index).copied() } else { buckets.nth(index).copied() }
@@ -216,7 +216,7 @@ impl Groups {
     /// Returns all groups, or only those that `cut` leaves. The table is empty afterwards.
     pub fn take(
         &mut self,
-        cut: Option<(i64, Top)>,
+        cut: Option<(i64, BucketLimit)>,
         types: &[Option<DataType>],
     ) -> Result<Option<GroupStates>, ArrowError> {
         let mut groups = std::mem::replace(self, Self::new(&self.measures, self.buckets.is_some()));
@@ -253,7 +253,7 @@ impl Groups {
 }
 
 impl GroupStates {
-    fn within(self, cut: i64, top: Top) -> Result<Self, ArrowError> {
+    fn within(self, cut: i64, top: BucketLimit) -> Result<Self, ArrowError> {
         let wanted = self.buckets.values().iter().map(|start| Some(top.holds(cut, *start))).collect();
         let chosen = |columns: Vec<ArrayRef>| -> Result<Vec<ArrayRef>, ArrowError> {
             columns.iter().map(|column| filter(column, &wanted)).collect()
@@ -299,36 +299,36 @@ impl State {
         }
     }
 
-    fn ints(&mut self) -> Option<&mut Known<i64>> {
+    fn ints(&mut self) -> Option<&mut MeasureSlots<i64>> {
         if matches!(self, Self::Unknown) {
-            *self = Self::Ints(Known::default());
+            *self = Self::Ints(MeasureSlots::default());
         }
         if let Self::Ints(known) = self { Some(known) } else { None }
     }
 
-    fn decimals(&mut self) -> Option<&mut Known<i128>> {
+    fn decimals(&mut self) -> Option<&mut MeasureSlots<i128>> {
         if matches!(self, Self::Unknown) {
-            *self = Self::Decimals(Known::default());
+            *self = Self::Decimals(MeasureSlots::default());
         }
         if let Self::Decimals(known) = self { Some(known) } else { None }
     }
 
-    fn wide(&mut self) -> Option<&mut Known<i256>> {
+    fn wide(&mut self) -> Option<&mut MeasureSlots<i256>> {
         if matches!(self, Self::Unknown) {
-            *self = Self::Wide(Known::default());
+            *self = Self::Wide(MeasureSlots::default());
         }
         if let Self::Wide(known) = self { Some(known) } else { None }
     }
 
-    fn floats(&mut self) -> Option<&mut Known<f64>> {
+    fn floats(&mut self) -> Option<&mut MeasureSlots<f64>> {
         if matches!(self, Self::Unknown) {
-            *self = Self::Floats(Known::default());
+            *self = Self::Floats(MeasureSlots::default());
         }
         if let Self::Floats(known) = self { Some(known) } else { None }
     }
 }
 
-impl<T: Copy + Default> Known<T> {
+impl<T: Copy + Default> MeasureSlots<T> {
     fn grow(&mut self, count: usize) {
         self.values.resize(count.max(self.values.len()), T::default());
         self.valid.resize(self.values.len(), false);
@@ -358,25 +358,32 @@ impl<T: Copy + Default> Known<T> {
 }
 
 /// Adds rows to one slot of a measure; `at` is the position of the measure.
-fn add_to(measure: Measure, state: &mut State, slot: usize, rows: &Range<usize>, measured: &Measured, at: usize) {
+fn add_to(
+    measure: BucketMeasure,
+    state: &mut State,
+    slot: usize,
+    rows: &Range<usize>,
+    measured: &MeasureInput,
+    at: usize,
+) {
     let (firsts, lasts, values) = (measured.firsts(), measured.lasts(), measured.values(at));
     match (measure, values) {
-        (Measure::Rows | Measure::Count(_), Some(Values::Counts(counts))) => {
+        (BucketMeasure::Rows | BucketMeasure::Count(_), Some(MeasureValues::Counts(counts))) => {
             count(state, slot, counts.values()[rows.clone()].iter().sum());
         }
-        (Measure::Rows, _) => count(state, slot, rows.len() as i64),
-        (Measure::Count(_), Some(values)) => {
+        (BucketMeasure::Rows, _) => count(state, slot, rows.len() as i64),
+        (BucketMeasure::Count(_), Some(values)) => {
             count(state, slot, (rows.len() - nulls_within(values.nulls(), rows)) as i64);
         }
-        (Measure::FirstTime, _) => extreme_int(state, slot, &firsts[rows.clone()], None, i64::min),
-        (Measure::LastTime, _) => extreme_int(state, slot, &lasts[rows.clone()], None, i64::max),
-        (Measure::Sum(_), Some(values @ Values::Float(_))) => {
+        (BucketMeasure::FirstTime, _) => extreme_int(state, slot, &firsts[rows.clone()], None, i64::min),
+        (BucketMeasure::LastTime, _) => extreme_int(state, slot, &lasts[rows.clone()], None, i64::max),
+        (BucketMeasure::Sum(_), Some(values @ MeasureValues::Float(_))) => {
             let nulls = nulls_of(values.nulls(), rows);
             if let (Some(sum), Some(known)) = (sum(&values.floats()[rows.clone()], nulls.as_ref()), state.floats()) {
                 known.merge(slot, sum, |a, b| a + b);
             }
         }
-        (Measure::Sum(_), Some(values @ Values::Int(_))) => {
+        (BucketMeasure::Sum(_), Some(values @ MeasureValues::Int(_))) => {
             let ints = &values.ints()[rows.clone()];
             // Cannot overflow: a sum of 2^63 of the greatest integers fits.
             let sum = match nulls_of(values.nulls(), rows) {
@@ -388,7 +395,7 @@ fn add_to(measure: Measure, state: &mut State, slot: usize, rows: &Range<usize>,
                 known.merge(slot, sum, |a: i128, b| a + b);
             }
         }
-        (Measure::Sum(_), Some(values @ Values::Decimal(_))) => {
+        (BucketMeasure::Sum(_), Some(values @ MeasureValues::Decimal(_))) => {
             let decimals = &values.decimals()[rows.clone()];
             let sum = match nulls_of(values.nulls(), rows) {
                 None => wide_sum(|| decimals.iter().copied()),
@@ -399,23 +406,23 @@ fn add_to(measure: Measure, state: &mut State, slot: usize, rows: &Range<usize>,
                 known.merge(slot, sum, i256::wrapping_add);
             }
         }
-        (Measure::Min(_) | Measure::Max(_), Some(values)) => extreme(measure, state, slot, rows, values),
-        (Measure::First(_), Some(values)) => {
+        (BucketMeasure::Min(_) | BucketMeasure::Max(_), Some(values)) => extreme(measure, state, slot, rows, values),
+        (BucketMeasure::First(_), Some(values)) => {
             let Some(row) = rows.clone().min_by_key(|row| firsts[*row]) else { return };
             end_value(state, slot, row, firsts[row], values, |time, known| time < known);
         }
-        (Measure::Last(_), Some(values)) => {
+        (BucketMeasure::Last(_), Some(values)) => {
             // Of rows with equal times, the first one counts.
             let Some(row) = rows.clone().rev().max_by_key(|row| lasts[*row]) else { return };
             end_value(state, slot, row, lasts[row], values, |time, known| time > known);
         }
         (
-            Measure::Count(_)
-            | Measure::Sum(_)
-            | Measure::First(_)
-            | Measure::Last(_)
-            | Measure::Min(_)
-            | Measure::Max(_),
+            BucketMeasure::Count(_)
+            | BucketMeasure::Sum(_)
+            | BucketMeasure::First(_)
+            | BucketMeasure::Last(_)
+            | BucketMeasure::Min(_)
+            | BucketMeasure::Max(_),
             _,
         ) => {}
     }
@@ -438,15 +445,15 @@ fn nulls_of(nulls: Option<&NullBuffer>, rows: &Range<usize>) -> Option<NullBuffe
     nulls.map(|nulls| nulls.slice(rows.start, rows.len())).filter(|nulls| nulls.null_count() > 0)
 }
 
-fn extreme(measure: Measure, state: &mut State, slot: usize, rows: &Range<usize>, values: &Values) {
+fn extreme(measure: BucketMeasure, state: &mut State, slot: usize, rows: &Range<usize>, values: &MeasureValues) {
     let nulls = nulls_of(values.nulls(), rows);
-    let is_min = matches!(measure, Measure::Min(_));
+    let is_min = matches!(measure, BucketMeasure::Min(_));
     match values {
-        Values::Int(_) => {
+        MeasureValues::Int(_) => {
             let better = if is_min { i64::min } else { i64::max };
             extreme_int(state, slot, &values.ints()[rows.clone()], nulls.as_ref(), better);
         }
-        Values::Float(_) => {
+        MeasureValues::Float(_) => {
             let better = if is_min { lesser } else { greater };
             let floats = &values.floats()[rows.clone()];
             let best = match &nulls {
@@ -458,7 +465,7 @@ fn extreme(measure: Measure, state: &mut State, slot: usize, rows: &Range<usize>
                 known.merge(slot, best, better);
             }
         }
-        Values::Decimal(_) => {
+        MeasureValues::Decimal(_) => {
             let better = if is_min { i128::min } else { i128::max };
             let decimals = &values.decimals()[rows.clone()];
             let best = match &nulls {
@@ -469,7 +476,7 @@ fn extreme(measure: Measure, state: &mut State, slot: usize, rows: &Range<usize>
                 known.merge(slot, best, better);
             }
         }
-        Values::Counts(_) | Values::Other(_) => {}
+        MeasureValues::Counts(_) | MeasureValues::Other(_) => {}
     }
 }
 
@@ -494,30 +501,30 @@ fn end_value(
     slot: usize,
     row: usize,
     time: i64,
-    values: &Values,
+    values: &MeasureValues,
     is_better: impl FnOnce(i64, i64) -> bool,
 ) {
     let is_null = values.nulls().is_some_and(|nulls| nulls.is_null(row));
     match values {
-        Values::Int(_) => {
+        MeasureValues::Int(_) => {
             let value = (!is_null).then(|| values.ints()[row]);
             if let Some(known) = state.ints() {
                 known.replace(slot, time, value, is_better);
             }
         }
-        Values::Float(_) => {
+        MeasureValues::Float(_) => {
             let value = (!is_null).then(|| values.floats()[row]);
             if let Some(known) = state.floats() {
                 known.replace(slot, time, value, is_better);
             }
         }
-        Values::Decimal(_) => {
+        MeasureValues::Decimal(_) => {
             let value = (!is_null).then(|| values.decimals()[row]);
             if let Some(known) = state.decimals() {
                 known.replace(slot, time, value, is_better);
             }
         }
-        Values::Counts(_) | Values::Other(_) => {}
+        MeasureValues::Counts(_) | MeasureValues::Other(_) => {}
     }
 }
 
@@ -584,23 +591,29 @@ mod tests {
 
     use super::*;
 
-    fn floats(values: &[Option<f64>]) -> Option<Values> {
-        Some(Values::Float(Arc::new(values.iter().copied().collect::<Float64Array>())))
+    fn floats(values: &[Option<f64>]) -> Option<MeasureValues> {
+        Some(MeasureValues::Float(Arc::new(values.iter().copied().collect::<Float64Array>())))
     }
 
     fn hosts(names: &[Option<&str>]) -> Vec<ArrayRef> {
         vec![Arc::new(names.iter().copied().collect::<StringArray>())]
     }
 
-    fn measured(times: &[i64], values: Vec<Option<Values>>) -> Measured {
+    fn measured(times: &[i64], values: Vec<Option<MeasureValues>>) -> MeasureInput {
         let times: ArrayRef = Arc::new(Int64Array::from(times.to_vec()));
-        Measured::of_times(&times, &times, values)
+        MeasureInput::of_times(&times, &times, values)
     }
 
     #[test]
     fn ranges_of_a_group_add_up_and_null_is_a_key() {
-        let measures = [Measure::Rows, Measure::Count(1), Measure::Sum(1), Measure::Min(1), Measure::Last(1)];
-        let mut groups = Groups::new(&measures, false);
+        let measures = [
+            BucketMeasure::Rows,
+            BucketMeasure::Count(1),
+            BucketMeasure::Sum(1),
+            BucketMeasure::Min(1),
+            BucketMeasure::Last(1),
+        ];
+        let mut groups = BucketGroups::new(&measures, false);
         let ids = groups.keys(&hosts(&[Some("a"), None]), 2).unwrap();
         let column = [Some(4.0), None, Some(1.0), Some(7.0)];
         let rows = |times: &[i64]| measured(times, measures.iter().map(|_| floats(&column)).collect());
@@ -641,9 +654,9 @@ mod tests {
 
     #[test]
     fn only_the_newest_buckets_are_kept_when_only_they_are_wanted() {
-        let mut groups = Groups::new(&[Measure::Rows], true);
+        let mut groups = BucketGroups::new(&[BucketMeasure::Rows], true);
         let id = groups.keys(&[], 1).unwrap()[0];
-        let top = |newest| Top { count: 2, newest };
+        let top = |newest| BucketLimit { count: 2, newest };
         let row = |time| measured(&[time], vec![None]);
         groups.add(id, 10, 0..1, &row(10));
         assert_eq!(groups.cut(top(true)), None);

@@ -9,12 +9,12 @@ use meridian_proto::schema::Column;
 
 use super::key_directory::{KeyDirectory, SeriesRows};
 use super::ranges::RowRanges;
-use super::row_group::{Loaded, RowGroupScan};
+use super::row_group::{LoadedColumns, RowGroupScan};
 use crate::disk::DiskFile;
 use crate::error::{EngineError, flaw};
 use crate::keys::{SoughtKeys, fingerprints, has_time_within};
 use crate::pace::breathe;
-use crate::segment::Pieces;
+use crate::segment::SeriesBlocks;
 
 /// A search that has to hash more than one in so many rows hashes all, and caches the directory for the next search.
 const DIRECTORY_FROM_ONE_IN: usize = 8;
@@ -64,7 +64,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
             return Ok(ranges(&found));
         };
         if self.reader.time_column() == Some(time.id)
-            && let Some(blocks) = self.reader.pieces(self.row_group).await?
+            && let Some(blocks) = self.reader.series_blocks(self.row_group).await?
         {
             found = found.into_iter().flat_map(|series| blocks_in_time(&blocks, series)).collect();
         }
@@ -103,7 +103,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
             ids.iter().map(|id| segment_by.iter().position(|column| column.id == *id)).collect();
         let directory = Rc::new(match places {
             Some(places) => {
-                let runs = self.runs(&mut Loaded::default()).await?;
+                let runs = self.runs(&mut LoadedColumns::default()).await?;
                 *decoded += runs.len() as u64;
                 let typed = places.iter().zip(&columns).map(|(place, column)| (runs.keys(*place), &column.sql_type));
                 KeyDirectory::new(
@@ -149,7 +149,7 @@ fn ids_of(keys: &SoughtKeys, parts: &[usize]) -> Vec<ColumnId> {
 }
 
 /// The rows of a series within the blocks whose buckets have a sought time.
-fn blocks_in_time<'a>(blocks: &Pieces, (rows, times): SeriesRows<'a>) -> impl Iterator<Item = SeriesRows<'a>> {
+fn blocks_in_time<'a>(blocks: &SeriesBlocks, (rows, times): SeriesRows<'a>) -> impl Iterator<Item = SeriesRows<'a>> {
     let first = blocks.starts.partition_point(|start| *start as usize <= rows.start) - 1;
     let end = blocks.starts.partition_point(|start| (*start as usize) < rows.end);
     (first..end).filter_map(move |block| {

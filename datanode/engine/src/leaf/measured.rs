@@ -7,19 +7,19 @@ use arrow::datatypes::{DataType, Decimal128Type, Float64Type, Int64Type};
 
 use super::runs::integers;
 use crate::error::{EngineError, flaw};
-use crate::scan::Measure;
+use crate::scan::BucketMeasure;
 
 /// Rows or pieces, in the order of the row group.
-pub(super) struct Measured {
+pub(super) struct MeasureInput {
     /// Time of the first and of the last row; for a single row both are its own time.
     firsts: Int64Array,
     lasts: Int64Array,
     /// Values for each measure.
-    values: Vec<Option<Values>>,
+    values: Vec<Option<MeasureValues>>,
 }
 
 /// A column's values as numbers.
-pub(super) enum Values {
+pub(super) enum MeasureValues {
     Int(ArrayRef),
     Float(ArrayRef),
     Decimal(ArrayRef),
@@ -29,19 +29,19 @@ pub(super) enum Values {
     Other(ArrayRef),
 }
 
-impl Measured {
+impl MeasureInput {
     /// `arrays`: one per measure. `None`: a row has no time.
     pub fn of_rows<'a>(
         times: &ArrayRef,
         arrays: impl Iterator<Item = Option<&'a ArrayRef>>,
     ) -> Result<Option<Self>, EngineError> {
         let Some(times) = integers(times) else { return Ok(None) };
-        let values = arrays.map(|array| array.map(Values::of).transpose()).collect::<Result<_, _>>()?;
+        let values = arrays.map(|array| array.map(MeasureValues::of).transpose()).collect::<Result<_, _>>()?;
         Ok(Some(Self::of_times(&times, &times, values)))
     }
 
     /// Both arrays must come from [`integers`].
-    pub fn of_times(firsts: &ArrayRef, lasts: &ArrayRef, values: Vec<Option<Values>>) -> Self {
+    pub fn of_times(firsts: &ArrayRef, lasts: &ArrayRef, values: Vec<Option<MeasureValues>>) -> Self {
         Self { firsts: firsts.as_primitive().clone(), lasts: lasts.as_primitive().clone(), values }
     }
 
@@ -58,12 +58,12 @@ impl Measured {
     }
 
     /// Values for the measure at position `at`.
-    pub fn values(&self, at: usize) -> Option<&Values> {
+    pub fn values(&self, at: usize) -> Option<&MeasureValues> {
         self.values.get(at)?.as_ref()
     }
 }
 
-impl Values {
+impl MeasureValues {
     pub fn of(array: &ArrayRef) -> Result<Self, EngineError> {
         Ok(match array.data_type() {
             DataType::Float64 => Self::Float(ArrayRef::clone(array)),
@@ -103,14 +103,16 @@ impl Values {
 }
 
 /// Whether the measure can be computed here for a column of this type.
-pub(super) fn can_measure(measure: Measure, data_type: &DataType) -> bool {
+pub(super) fn can_measure(measure: BucketMeasure, data_type: &DataType) -> bool {
     use DataType::{Decimal128, Float32, Float64, Int16, Int32, Int64};
     let is_number = matches!(data_type, Int16 | Int32 | Int64 | Float32 | Float64 | Decimal128(..));
     let is_time = matches!(data_type, DataType::Date32 | DataType::Timestamp(..) | DataType::Time64(_));
     match measure {
-        Measure::Rows | Measure::FirstTime | Measure::LastTime | Measure::Count(_) => true,
-        Measure::Sum(_) => is_number,
-        Measure::Min(_) | Measure::Max(_) | Measure::First(_) | Measure::Last(_) => is_number || is_time,
+        BucketMeasure::Rows | BucketMeasure::FirstTime | BucketMeasure::LastTime | BucketMeasure::Count(_) => true,
+        BucketMeasure::Sum(_) => is_number,
+        BucketMeasure::Min(_) | BucketMeasure::Max(_) | BucketMeasure::First(_) | BucketMeasure::Last(_) => {
+            is_number || is_time
+        }
     }
 }
 
@@ -120,12 +122,12 @@ mod tests {
 
     #[test]
     fn sums_are_of_numbers_and_extremes_of_what_is_held_as_one() {
-        assert!(can_measure(Measure::Sum(0), &DataType::Float32));
-        assert!(can_measure(Measure::Sum(0), &DataType::Int64));
-        assert!(can_measure(Measure::Sum(0), &DataType::Decimal128(12, 2)));
-        assert!(!can_measure(Measure::Sum(0), &DataType::Date32));
-        assert!(can_measure(Measure::Last(0), &DataType::Date32));
-        assert!(!can_measure(Measure::Max(0), &DataType::Utf8));
-        assert!(can_measure(Measure::Count(0), &DataType::Utf8));
+        assert!(can_measure(BucketMeasure::Sum(0), &DataType::Float32));
+        assert!(can_measure(BucketMeasure::Sum(0), &DataType::Int64));
+        assert!(can_measure(BucketMeasure::Sum(0), &DataType::Decimal128(12, 2)));
+        assert!(!can_measure(BucketMeasure::Sum(0), &DataType::Date32));
+        assert!(can_measure(BucketMeasure::Last(0), &DataType::Date32));
+        assert!(!can_measure(BucketMeasure::Max(0), &DataType::Utf8));
+        assert!(can_measure(BucketMeasure::Count(0), &DataType::Utf8));
     }
 }

@@ -14,16 +14,16 @@ use meridian_proto::schema::TableSchema;
 
 use super::buckets::BucketSearch;
 use super::label_index::LabelIndex;
-use super::measured::{Measured, can_measure};
+use super::measured::{MeasureInput, can_measure};
 use super::predicate::SeriesPredicate;
 use super::row_group::ends_of;
 use super::series_filter::passing;
-use super::series_index::{KeyBlock, Posting, SeriesIndex};
+use super::series_index::{KeyBlock, SeriesIndex, SeriesPosting};
 use super::within::within;
-use super::{SeriesSearch, Want};
+use super::{ReadStrategy, SeriesSearch};
 use crate::error::{EngineError, flaw};
 use crate::pace::breathe;
-use crate::scan::{BATCH_ROWS_MAX, Bound, Ends};
+use crate::scan::{BATCH_ROWS_MAX, ValueBound, WantedEnds};
 
 /// Rows that are indexed without a pause: some 100 us.
 const INDEXED_ROWS_MAX: usize = 2048;
@@ -60,8 +60,8 @@ pub struct MemoryScan {
 pub struct MemoryRequest<'a> {
     pub schema: &'a TableSchema,
     pub columns: &'a [usize],
-    pub bounds: &'a [Bound],
-    pub want: &'a Want,
+    pub bounds: &'a [ValueBound],
+    pub want: &'a ReadStrategy,
 }
 
 /// The result of a [`MemoryScan`].
@@ -99,9 +99,9 @@ impl MemoryRequest<'_> {
         self.bounds.iter().any(|bound| key.contains(&bound.column))
             || self.want.predicates().iter().any(|predicate| is_of_key(&predicate.columns))
             || match self.want {
-                Want::Series(search) => is_of_key(&search.series.key),
-                Want::Buckets(search) => !search.buckets.key.is_empty() && is_of_key(&search.buckets.key),
-                Want::Rows(_) | Want::Facts(_) => false,
+                ReadStrategy::Series(search) => is_of_key(&search.series.key),
+                ReadStrategy::Buckets(search) => !search.buckets.key.is_empty() && is_of_key(&search.buckets.key),
+                ReadStrategy::Rows(_) | ReadStrategy::Facts(_) => false,
             }
     }
 }
@@ -117,14 +117,14 @@ impl MemoryScan {
         }
         let hull = self.times.iter().fold((i64::MAX, i64::MIN), |all, times| (all.0.min(times.0), all.1.max(times.1)));
         let scan = IndexedScan::select(&self.index, batches, request).await.map_err(flaw)?;
-        if let Want::Buckets(search) = request.want
+        if let ReadStrategy::Buckets(search) = request.want
             && let Some(rows_examined) = scan.add_buckets(search, hull, row_count).await?
         {
             return Ok(MemoryAnswer { batch_count: batches.len(), rows: Vec::new(), rows_examined });
         }
         let rows_max = (row_count / GATHERED_PART).min(GATHERED_BYTES_MAX / self.row_bytes.max(1));
         let places = match request.want {
-            Want::Series(search) if scan.is_exact && scan.places_in_key(&search.series.key).is_some() => {
+            ReadStrategy::Series(search) if scan.is_exact && scan.places_in_key(&search.series.key).is_some() => {
                 scan.ends(search, rows_max).await.map_err(flaw)?
             }
             _ => scan.rows(rows_max).await,
@@ -244,9 +244,9 @@ impl<'a> IndexedScan<'a> {
     }
 
     /// The postings that the reader sees. The next row of a series mostly lies in the same batch, or in the next.
-    fn visible<'p>(&self, postings: impl Iterator<Item = &'p Posting>) -> impl Iterator<Item = (i64, RowPlace)> {
+    fn visible<'p>(&self, postings: impl Iterator<Item = &'p SeriesPosting>) -> impl Iterator<Item = (i64, RowPlace)> {
         let mut at = self.numbers.len() - 1;
-        postings.filter_map(move |&Posting { time, row }| {
+        postings.filter_map(move |&SeriesPosting { time, row }| {
             let has_row = |at: usize| self.numbers.get(at).is_some_and(|numbers| numbers.contains(&row));
             if !has_row(at) {
                 at = if has_row(at + 1) { at + 1 } else { self.numbers.partition_point(|numbers| numbers.end <= row) };
@@ -290,10 +290,10 @@ impl<'a> IndexedScan<'a> {
     }
 
     /// Returns the time of the series' last row if that was sought and found, and else the least time.
-    fn add_ends(&self, id: usize, ends: Ends, places: &mut Vec<RowPlace>) -> i64 {
+    fn add_ends(&self, id: usize, ends: WantedEnds, places: &mut Vec<RowPlace>) -> i64 {
         let mut index = self.index.borrow_mut();
         let postings = index.rows_of(id, self.times);
-        if ends == Ends::ANY {
+        if ends == WantedEnds::ANY {
             places.extend(self.visible(postings.iter()).next().map(|(_, place)| place));
         }
         let (mut first, mut last) = (None, None);
@@ -358,7 +358,7 @@ impl<'a> IndexedScan<'a> {
         &self,
         search: &BucketSearch,
         (times, places): (Vec<i64>, Vec<RowPlace>),
-    ) -> Result<Measured, EngineError> {
+    ) -> Result<MeasureInput, EngineError> {
         let mut columns = vec![None; self.request.schema.columns.len()];
         for at in search.buckets.measures.iter().filter_map(|measure| measure.column()) {
             if columns[at].is_none() {
@@ -367,7 +367,7 @@ impl<'a> IndexedScan<'a> {
         }
         let times: ArrayRef = Arc::new(Int64Array::from(times));
         let arrays = search.buckets.measures.iter().map(|measure| columns[measure.column()?].as_ref());
-        Ok(Measured::of_rows(&times, arrays)?.expect("a posting has a time"))
+        Ok(MeasureInput::of_rows(&times, arrays)?.expect("a posting has a time"))
     }
 
     async fn gather(&self, places: &[RowPlace]) -> Result<Vec<RecordBatch>, ArrowError> {

@@ -4,8 +4,8 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use crate::scan::Series;
-use crate::statistics::Fact;
+use crate::scan::SeriesEndsQuery;
+use crate::statistics::SummaryAggregate;
 
 mod hasher;
 mod ranges;
@@ -20,7 +20,7 @@ mod cache;
 mod measured;
 
 mod groups;
-mod known_pieces;
+mod measured_blocks;
 mod encoded_rows;
 mod row_group;
 mod series_filter;
@@ -33,32 +33,32 @@ mod series_index;
 mod memory_scan;
 
 pub use buckets::{BucketSearch, GroupMemory};
-pub use cache::{LEAF_CACHE_BYTES_MAX, LeafCache};
+pub use cache::{LEAF_CACHE_BYTES_MAX, ScanCache};
 pub use encoded_rows::EncodedRows;
 pub use groups::GroupStates;
 pub use memory_scan::{MemoryRequest, MemoryScan, NumberedBatch};
-pub(crate) use newest::Newest;
+pub(crate) use newest::NewestBySeries;
 pub use predicate::{SeriesPredicate, SeriesTest};
-pub use row_group::{Found, RowGroupScan};
+pub use row_group::{MatchedRows, RowGroupScan};
 pub use series_index::SeriesIndex;
-pub(crate) use strips::{Lie, Load, SortedBy, Strips, times_sorted};
+pub(crate) use strips::{SortedBy, SortedStrips, StripLoad, StripOrder, times_sorted};
 pub(crate) use within::within;
 
 /// Which of a chunk's rows a reader wants.
 #[derive(Clone)]
-pub enum Want {
+pub enum ReadStrategy {
     /// All rows that may lie within the bounds, except those of series that a predicate excludes.
     Rows(Rc<Vec<SeriesPredicate>>),
     /// Rows that decide about series. The bounds must be the whole predicate, except for conditions on the key alone.
     Series(Rc<SeriesSearch>),
     /// Answers, and the rows that no answer covers. The bounds must be the whole predicate.
-    Facts(Vec<Fact>),
+    Facts(Vec<SummaryAggregate>),
     /// Aggregates of groups, and the rows that none of them covers. The bounds and the search's predicate must be the
     /// whole predicate.
     Buckets(Rc<BucketSearch>),
 }
 
-impl Want {
+impl ReadStrategy {
     pub(crate) fn predicates(&self) -> &[SeriesPredicate] {
         match self {
             Self::Rows(predicates) => predicates,
@@ -69,7 +69,7 @@ impl Want {
     }
 }
 
-impl Default for Want {
+impl Default for ReadStrategy {
     fn default() -> Self {
         Self::Rows(Rc::default())
     }
@@ -77,15 +77,15 @@ impl Default for Want {
 
 /// State of a search over one or several chunks, best searched from the newest to the oldest.
 pub struct SeriesSearch {
-    pub series: Series,
+    pub series: SeriesEndsQuery,
     /// Conditions on the key.
     pub(crate) predicates: Vec<SeriesPredicate>,
-    pub(crate) newest: RefCell<Newest>,
+    pub(crate) newest: RefCell<NewestBySeries>,
 }
 
 impl SeriesSearch {
     #[must_use]
-    pub fn new(series: Series, predicates: Vec<SeriesPredicate>) -> Rc<Self> {
+    pub fn new(series: SeriesEndsQuery, predicates: Vec<SeriesPredicate>) -> Rc<Self> {
         Rc::new(Self { series, predicates, newest: RefCell::default() })
     }
 }

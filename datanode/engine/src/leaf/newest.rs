@@ -12,12 +12,12 @@ const SERIES_MAX: usize = 1 << 20;
 
 /// Newest times found so far, which grow from chunk to chunk of a search.
 #[derive(Default)]
-pub struct Newest {
+pub struct NewestBySeries {
     converter: Option<RowConverter>,
     times: FastMap<Box<[u8]>, i64>,
 }
 
-impl Newest {
+impl NewestBySeries {
     /// Whether a later time than `upto` was found for all these series.
     #[must_use]
     pub fn has_all_after(&mut self, keys: &[ArrayRef], series: usize, upto: i64) -> bool {
@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn series_are_found_by_all_key_columns_and_null_is_one() {
-        let mut newest = Newest::default();
+        let mut newest = NewestBySeries::default();
         let all = hosts(&[Some("a"), None]);
         assert!(!newest.has_all_after(&all, 2, 0));
         newest.note(&hosts(&[Some("a"), Some("a")]), &(Arc::new(TimestampMicrosecondArray::from(vec![9, 5])) as _));
@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn without_key_columns_everything_is_one_series() {
-        let mut newest = Newest::default();
+        let mut newest = NewestBySeries::default();
         newest.note(&[], &(Arc::new(Int64Array::from(vec![7, 3])) as _));
         assert!(newest.has_all_after(&[], 5, 6));
         assert!(!newest.has_all_after(&[], 5, 7));

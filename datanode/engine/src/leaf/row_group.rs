@@ -14,19 +14,19 @@ use meridian_proto::rows::bits_of;
 use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::{ColumnId, Ts};
 
-use super::cache::{EndRows, LeafCache};
+use super::cache::{EndRows, ScanCache};
 use super::encoded_rows::EncodedRows;
-use super::newest::Newest;
+use super::newest::NewestBySeries;
 use super::predicate::PASSING_SHARE_MAX;
 use super::predicate::SeriesPredicate;
 use super::ranges::RowRanges;
-use super::runs::Runs;
+use super::runs::SeriesRuns;
 use super::within::within;
 use crate::disk::DiskFile;
 use crate::error::{EngineError, flaw};
-use crate::index::{Sought, hashes_of};
+use crate::index::{IndexLookup, hashes_of};
 use crate::pace::breathe;
-use crate::scan::{Bound, Ends, Series, Value};
+use crate::scan::{SeriesEndsQuery, ValueBound, WantedEnds, ZoneValue};
 use crate::segment::{RowGroupRows, SegmentReader};
 
 /// Rows stay encoded if they are at least 1 / 4 of their row group. A tail covers no more.
@@ -39,16 +39,16 @@ pub struct RowGroupScan<'a, F: DiskFile> {
     /// A row group that its zone maps do not exclude.
     pub row_group: usize,
     pub schema: &'a TableSchema,
-    pub bounds: &'a [Bound],
+    pub bounds: &'a [ValueBound],
     /// The greatest commit timestamp that the reader sees, or in a run the last command. `None`: it sees all rows.
     pub seen_upto: Option<Ts>,
     /// Deleted rows, sorted.
     pub hidden: Option<Rc<[u32]>>,
-    pub cache: &'a LeafCache<F>,
+    pub cache: &'a ScanCache<F>,
 }
 
 /// Some rows of a row group.
-pub struct Found {
+pub struct MatchedRows {
     /// The requested columns, in the requested order.
     pub columns: Vec<ArrayRef>,
     pub rows: usize,
@@ -59,29 +59,29 @@ pub struct Found {
 
 /// Columns that were read, and the number of bytes read for them.
 #[derive(Default)]
-pub(super) struct Loaded {
+pub(super) struct LoadedColumns {
     arrays: Vec<(ColumnId, ArrayRef)>,
     pub(super) bytes_read: u64,
 }
 
-impl Loaded {
+impl LoadedColumns {
     pub(super) fn get(&self, id: ColumnId) -> Option<&ArrayRef> {
         self.arrays.iter().find(|(known, _)| *known == id).map(|(_, array)| array)
     }
 }
 
 /// A bound with its column.
-type ColumnBound<'b> = (&'b Column, &'b Bound);
+type ColumnBound<'b> = (&'b Column, &'b ValueBound);
 
 /// Rows that are still wanted, with the columns that were read of them.
-struct Narrowed {
+struct NarrowedRows {
     rows: RowRanges,
-    columns: Loaded,
+    columns: LoadedColumns,
     /// Whether all rows outside of the bounds were left out.
     is_exact: bool,
 }
 
-impl Narrowed {
+impl NarrowedRows {
     /// Keeps those of the rows whose bit is set.
     fn keep(&mut self, bits: &BooleanBuffer) -> Result<(), EngineError> {
         if bits.count_set_bits() == bits.len() {
@@ -115,7 +115,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
     }
 
     /// Bounds that the zone maps leave open.
-    pub(super) fn open_bounds(&self) -> Vec<&Bound> {
+    pub(super) fn open_bounds(&self) -> Vec<&ValueBound> {
         let statistics = self.reader.statistics(self.row_group);
         self.bounds.iter().filter(|bound| !statistics.is_within(self.schema, bound)).collect()
     }
@@ -127,7 +127,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
     /// The visible rows that may lie within the bounds, except those of series that a predicate excludes. Rows are
     /// narrowed by series, then by time, both without a read of rows where directories suffice, and then by the other
     /// columns of bounds. The requested columns are read only for the rows that remain.
-    pub async fn rows(&self, columns: &[Column], predicates: &[SeriesPredicate]) -> Result<Found, EngineError> {
+    pub async fn rows(&self, columns: &[Column], predicates: &[SeriesPredicate]) -> Result<MatchedRows, EngineError> {
         self.rows_among(RowRanges::all(self.row_count()), columns, predicates, None).await
     }
 
@@ -137,14 +137,14 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         rows: RowRanges,
         columns: &[Column],
         predicates: &[SeriesPredicate],
-        known: Option<&Rc<Runs>>,
-    ) -> Result<Found, EngineError> {
+        known: Option<&Rc<SeriesRuns>>,
+    ) -> Result<MatchedRows, EngineError> {
         let (left, runs) = self.narrow(rows, columns, predicates, known).await?;
         self.gather(columns, runs.as_deref(), left).await
     }
 
     /// The visible rows that may have the sought values, with all columns; `None` if they are more than `rows_max`.
-    pub async fn few_rows(&self, sought: &Sought, rows_max: usize) -> Result<Option<RowGroupRows>, EngineError> {
+    pub async fn few_rows(&self, sought: &IndexLookup, rows_max: usize) -> Result<Option<RowGroupRows>, EngineError> {
         let (mut left, _) = self.narrow(RowRanges::all(self.row_count()), &[], &[], None).await?;
         for of in &sought.columns {
             let column = &self.schema.columns[of.position];
@@ -175,8 +175,8 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         rows: RowRanges,
         columns: &[Column],
         predicates: &[SeriesPredicate],
-        known: Option<&Rc<Runs>>,
-    ) -> Result<(Narrowed, Option<Rc<Runs>>), EngineError> {
+        known: Option<&Rc<SeriesRuns>>,
+    ) -> Result<(NarrowedRows, Option<Rc<SeriesRuns>>), EngineError> {
         let (mut left, runs, by_row) = self.narrow_by_directories(rows, predicates, known).await?;
         self.narrow_by_predicates(&mut left, columns, predicates).await?;
         self.narrow_by_row(&mut left, by_row).await?;
@@ -188,9 +188,9 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         &self,
         mut rows: RowRanges,
         predicates: &[SeriesPredicate],
-        known: Option<&Rc<Runs>>,
-    ) -> Result<(Narrowed, Option<Rc<Runs>>, Vec<ColumnBound<'_>>), EngineError> {
-        let mut loaded = Loaded::default();
+        known: Option<&Rc<SeriesRuns>>,
+    ) -> Result<(NarrowedRows, Option<Rc<SeriesRuns>>, Vec<ColumnBound<'_>>), EngineError> {
+        let mut loaded = LoadedColumns::default();
         let open = self.open_bounds();
         let (by_series, by_row) = self.split_bounds(&open);
         let judges = self.judges(predicates);
@@ -206,8 +206,11 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
             is_exact = selected.meets_bounds;
             rows = rows.and(&runs.rows_of(&selected.bits));
         }
-        let mut left =
-            Narrowed { rows, columns: Loaded { bytes_read: loaded.bytes_read, ..Loaded::default() }, is_exact };
+        let mut left = NarrowedRows {
+            rows,
+            columns: LoadedColumns { bytes_read: loaded.bytes_read, ..LoadedColumns::default() },
+            is_exact,
+        };
         let by_row = self.narrow_by_time(&mut left, by_row).await?;
         Ok((left, runs, by_row))
     }
@@ -229,7 +232,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         &self,
         columns: &[Column],
         predicates: &[SeriesPredicate],
-    ) -> Result<(Found, Option<EncodedRows>), EngineError> {
+    ) -> Result<(MatchedRows, Option<EncodedRows>), EngineError> {
         let directory = (!predicates.is_empty()).then(|| self.cache.runs(self.reader, self.row_group)).flatten();
         let tests_rows = directory.is_some_and(|runs| runs.len() * SERIES_ROWS_MIN > self.row_count())
             && predicates.iter().all(|predicate| predicate.labels.is_empty());
@@ -243,8 +246,12 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         }
         self.hide_unseen(&mut left).await?;
         let (pages, bytes_read) = self.reader.share_pages(self.row_group, columns, &breathe).await?;
-        let found =
-            Found { columns: Vec::new(), rows: 0, is_exact: false, bytes_read: left.columns.bytes_read + bytes_read };
+        let found = MatchedRows {
+            columns: Vec::new(),
+            rows: 0,
+            is_exact: false,
+            bytes_read: left.columns.bytes_read + bytes_read,
+        };
         Ok((found, Some(EncodedRows::new(pages, left.rows))))
     }
 
@@ -279,9 +286,9 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
     /// the other bounds, or all bounds when there are no pieces.
     async fn narrow_by_time<'b>(
         &self,
-        left: &mut Narrowed,
-        bounds: Vec<(&'b Column, &'b Bound)>,
-    ) -> Result<Vec<(&'b Column, &'b Bound)>, EngineError> {
+        left: &mut NarrowedRows,
+        bounds: Vec<(&'b Column, &'b ValueBound)>,
+    ) -> Result<Vec<(&'b Column, &'b ValueBound)>, EngineError> {
         let (by_time, others) = self.split_time_bounds(bounds.iter().copied());
         let Some((column, _)) = by_time.first().copied().filter(|_| !left.rows.is_empty()) else { return Ok(bounds) };
         let (low, high) = time_range(&by_time);
@@ -289,7 +296,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
             left.rows = rows;
             return Ok(others);
         }
-        let Some(pieces) = self.reader.pieces(self.row_group).await? else { return Ok(bounds) };
+        let Some(pieces) = self.reader.series_blocks(self.row_group).await? else { return Ok(bounds) };
         let (mut inside, mut cut) = (RowRanges::default(), RowRanges::default());
         for (piece, first) in pieces.buckets.iter().enumerate() {
             let last = first + (pieces.width_us - 1);
@@ -329,7 +336,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
 
     /// The rows of the series blocks that overlap a range with both ends; `None` without such blocks.
     pub(super) async fn blocks_in_time(&self, (low, high): (i64, i64)) -> Result<Option<RowRanges>, EngineError> {
-        let Some(pieces) = self.reader.pieces(self.row_group).await? else { return Ok(None) };
+        let Some(pieces) = self.reader.series_blocks(self.row_group).await? else { return Ok(None) };
         let overlaps = |first: i64| low <= first + (pieces.width_us - 1) && first <= high;
         let rows = (0..pieces.len()).filter(|piece| overlaps(pieces.buckets[*piece]));
         Ok(Some(rows.map(|piece| pieces.rows_of(piece)).collect()))
@@ -338,7 +345,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
     /// Splits the bounds into those that are a range of time, and the others.
     fn split_time_bounds<'b>(
         &self,
-        bounds: impl Iterator<Item = (&'b Column, &'b Bound)>,
+        bounds: impl Iterator<Item = (&'b Column, &'b ValueBound)>,
     ) -> (Vec<ColumnBound<'b>>, Vec<ColumnBound<'b>>) {
         let time = self.reader.time_column();
         bounds.partition(|(column, bound)| Some(column.id) == time && ends_of(bound).is_some())
@@ -347,7 +354,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
     /// Drops the rows that fail those predicates which have dropped most rows so far, the strictest first.
     async fn narrow_by_predicates(
         &self,
-        left: &mut Narrowed,
+        left: &mut NarrowedRows,
         wanted: &[Column],
         predicates: &[SeriesPredicate],
     ) -> Result<(), EngineError> {
@@ -375,7 +382,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
     /// Each entry of a dictionary is tested once.
     async fn passing(
         &self,
-        left: &mut Narrowed,
+        left: &mut NarrowedRows,
         columns: &[Column],
         wanted: &[Column],
         predicate: &SeriesPredicate,
@@ -405,9 +412,9 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
     /// only once. Returns the other bounds.
     async fn narrow_by_term<'b>(
         &self,
-        left: &mut Narrowed,
-        bounds: Vec<(&'b Column, &'b Bound)>,
-    ) -> Result<Vec<(&'b Column, &'b Bound)>, EngineError> {
+        left: &mut NarrowedRows,
+        bounds: Vec<(&'b Column, &'b ValueBound)>,
+    ) -> Result<Vec<(&'b Column, &'b ValueBound)>, EngineError> {
         let mut others = Vec::with_capacity(bounds.len());
         for (column, bound) in bounds {
             let Some((terms, bytes_read)) =
@@ -431,7 +438,11 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
     }
 
     /// Drops rows outside of the bounds, whose columns are read for it.
-    async fn narrow_by_row(&self, left: &mut Narrowed, bounds: Vec<(&Column, &Bound)>) -> Result<(), EngineError> {
+    async fn narrow_by_row(
+        &self,
+        left: &mut NarrowedRows,
+        bounds: Vec<(&Column, &ValueBound)>,
+    ) -> Result<(), EngineError> {
         if bounds.is_empty() || left.rows.is_empty() {
             return Ok(());
         }
@@ -454,10 +465,10 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
     pub async fn series(
         &self,
         columns: &[Column],
-        series: &Series,
+        series: &SeriesEndsQuery,
         predicates: &[SeriesPredicate],
-        newest: &RefCell<Newest>,
-    ) -> Result<Found, EngineError> {
+        newest: &RefCell<NewestBySeries>,
+    ) -> Result<MatchedRows, EngineError> {
         let segment_by = self.segment_by();
         let column = |position: &usize| self.schema.columns.get(*position);
         let key: Option<Vec<usize>> = series
@@ -474,15 +485,15 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         };
         let search = Search { segment_by, key: &key, time, series, predicates, newest };
         // A bound on the key selects whole series. The filter above this scan removes the series that are too many.
-        let is_of_key = |bound: &&Bound| series.key.contains(&bound.column);
+        let is_of_key = |bound: &&ValueBound| series.key.contains(&bound.column);
         let is_whole = self.is_all_committed() && self.open_bounds().iter().all(is_of_key);
         if is_whole { self.whole_ends(columns, &search).await } else { self.ragged_ends(columns, &search).await }
     }
 
     /// The ends in a row group whose rows all count, taken from the cache or added to it.
-    async fn whole_ends(&self, columns: &[Column], search: &Search<'_>) -> Result<Found, EngineError> {
+    async fn whole_ends(&self, columns: &[Column], search: &Search<'_>) -> Result<MatchedRows, EngineError> {
         let ends = search.series.ends;
-        let mut loaded = Loaded::default();
+        let mut loaded = LoadedColumns::default();
         let runs = self.runs(&mut loaded).await?;
         let selected = self.select_series(&runs, search.predicates).await?.bits;
         if selected.count_set_bits() == 0 || self.is_older(&runs, &selected, search)? {
@@ -503,7 +514,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
             return Box::pin(self.ragged_ends(columns, search)).await;
         }
         let mut wanted: Vec<&Column> = columns.iter().collect();
-        if ends != Ends::ANY {
+        if ends != WantedEnds::ANY {
             wanted.push(search.time);
         }
         let known = self.with_end_columns(known, &wanted, search, &runs, &mut loaded).await?;
@@ -516,7 +527,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
             search.newest.borrow_mut().note(&keys, times);
         }
         held.truncate(columns.len());
-        Ok(Found { columns: held, rows: is_selected.true_count(), is_exact: true, bytes_read: loaded.bytes_read })
+        Ok(MatchedRows { columns: held, rows: is_selected.true_count(), is_exact: true, bytes_read: loaded.bytes_read })
     }
 
     /// The rows at the ends with all of these columns. Missing columns are made from the directory, or read.
@@ -525,8 +536,8 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         known: Rc<EndRows>,
         columns: &[&Column],
         search: &Search<'_>,
-        runs: &Runs,
-        loaded: &mut Loaded,
+        runs: &SeriesRuns,
+        loaded: &mut LoadedColumns,
     ) -> Result<Rc<EndRows>, EngineError> {
         let mut added: Vec<(ColumnId, ArrayRef)> = Vec::new();
         let mut missing: Vec<Column> = Vec::new();
@@ -555,13 +566,13 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
 
     async fn find_ends(
         &self,
-        runs: &Runs,
+        runs: &SeriesRuns,
         search: &Search<'_>,
-        loaded: &mut Loaded,
+        loaded: &mut LoadedColumns,
     ) -> Result<Option<UInt32Array>, EngineError> {
         let ends = search.series.ends;
         let time = std::slice::from_ref(search.time);
-        let known = if ends == Ends::ANY { None } else { self.end_pieces(runs, search).await? };
+        let known = if ends == WantedEnds::ANY { None } else { self.end_blocks(runs, search).await? };
         Ok(match known {
             Some(among) => {
                 let read = self.reader.read_columns(self.row_group, time, among.as_slice(), &breathe).await?;
@@ -569,7 +580,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
                 runs.ends_among(&among, &read.arrays[0], ends)
             }
             None => {
-                if ends != Ends::ANY {
+                if ends != WantedEnds::ANY {
                     self.load(time, loaded).await?;
                 }
                 runs.ends(loaded.get(search.time.id), ends)
@@ -578,14 +589,14 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
     }
 
     /// Rows that contain the ends of all series, judged by pieces; `None` when there are none.
-    async fn end_pieces(&self, runs: &Runs, search: &Search<'_>) -> Result<Option<RowRanges>, EngineError> {
-        let Some(pieces) = self.reader.pieces(self.row_group).await? else { return Ok(None) };
-        let times = self.reader.piece_statistics(self.row_group, search.time).await?;
-        Ok(times.and_then(|times| runs.end_pieces(&pieces, &times, search.series.ends)))
+    async fn end_blocks(&self, runs: &SeriesRuns, search: &Search<'_>) -> Result<Option<RowRanges>, EngineError> {
+        let Some(pieces) = self.reader.series_blocks(self.row_group).await? else { return Ok(None) };
+        let times = self.reader.series_block_statistics(self.row_group, search.time).await?;
+        Ok(times.and_then(|times| runs.end_blocks(&pieces, &times, search.series.ends)))
     }
 
     /// Whether later rows of all these series were found already.
-    fn is_older(&self, runs: &Runs, selected: &BooleanBuffer, search: &Search<'_>) -> Result<bool, EngineError> {
+    fn is_older(&self, runs: &SeriesRuns, selected: &BooleanBuffer, search: &Search<'_>) -> Result<bool, EngineError> {
         // A search for first rows needs the older row groups, too.
         let ends = search.series.ends;
         let Some((_, max)) = self.reader.row_group(self.row_group).time.filter(|_| ends.last && !ends.first) else {
@@ -596,7 +607,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
     }
 
     /// The ends in a row group of which only some rows count.
-    async fn ragged_ends(&self, columns: &[Column], search: &Search<'_>) -> Result<Found, EngineError> {
+    async fn ragged_ends(&self, columns: &[Column], search: &Search<'_>) -> Result<MatchedRows, EngineError> {
         let mut wanted = columns.to_vec();
         wanted.extend(search.segment_by.iter().map(|column| (*column).clone()));
         wanted.push(search.time.clone());
@@ -606,7 +617,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         if !found.is_exact || found.rows == 0 {
             return Ok(found);
         }
-        let runs = Runs::of(&keys, found.rows).map_err(flaw)?;
+        let runs = SeriesRuns::of(&keys, found.rows).map_err(flaw)?;
         let Some(rows) = runs.ends(times.as_ref(), search.series.ends) else { return Ok(found) };
         let run_of = runs.runs_of(rows.values().iter().map(|row| *row as usize));
         if let Some(times) = times.filter(|_| search.series.ends.last) {
@@ -624,8 +635,8 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
     #[expect(clippy::type_complexity, reason = "two lists that live for two lines")]
     pub(super) fn split_bounds<'b>(
         &'b self,
-        open: &[&'b Bound],
-    ) -> (Vec<(usize, &'b Column, &'b Bound)>, Vec<(&'b Column, &'b Bound)>) {
+        open: &[&'b ValueBound],
+    ) -> (Vec<(usize, &'b Column, &'b ValueBound)>, Vec<(&'b Column, &'b ValueBound)>) {
         let segment_by = self.reader.segment_by();
         let has_directory = self.segment_by().is_some();
         let (mut by_series, mut by_row) = (Vec::new(), Vec::new());
@@ -646,13 +657,13 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
     }
 
     /// The series directory. Call this only when the table has all columns of it.
-    pub(super) async fn runs(&self, loaded: &mut Loaded) -> Result<Rc<Runs>, EngineError> {
+    pub(super) async fn runs(&self, loaded: &mut LoadedColumns) -> Result<Rc<SeriesRuns>, EngineError> {
         if let Some(runs) = self.cache.runs(self.reader, self.row_group) {
             return Ok(runs);
         }
         let columns: Vec<Column> = self.segment_by().unwrap_or_default().into_iter().cloned().collect();
         // Every series begins with a piece, so the first row of each piece is enough.
-        let heads = self.reader.pieces(self.row_group).await?.map(|pieces| pieces.starts.clone());
+        let heads = self.reader.series_blocks(self.row_group).await?.map(|pieces| pieces.starts.clone());
         let keys = match &heads {
             Some(heads) => {
                 let rows: Vec<Range<usize>> = heads.iter().map(|row| *row as usize..*row as usize + 1).collect();
@@ -665,29 +676,34 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
                 columns.iter().filter_map(|column| loaded.get(column.id).cloned()).collect()
             }
         };
-        let runs = Rc::new(Runs::of_heads(&keys, heads.as_deref(), self.row_count()).map_err(flaw)?);
+        let runs = Rc::new(SeriesRuns::of_heads(&keys, heads.as_deref(), self.row_count()).map_err(flaw)?);
         breathe().await;
         self.cache.put_runs(self.reader, self.row_group, &runs);
         Ok(runs)
     }
 
     /// The column's values in the directory, if it is a segment-by column.
-    fn key_of<'r>(&self, runs: Option<&'r Runs>, column: &Column) -> Option<&'r ArrayRef> {
+    fn key_of<'r>(&self, runs: Option<&'r SeriesRuns>, column: &Column) -> Option<&'r ArrayRef> {
         let position = self.reader.segment_by().iter().position(|id| *id == column.id)?;
         runs.map(|runs| runs.keys(position)).filter(|key| *key.data_type() == column.sql_type.arrow())
     }
 
     /// Reads the columns that were not read yet, for all rows.
-    pub(super) async fn load(&self, columns: &[Column], loaded: &mut Loaded) -> Result<(), EngineError> {
+    pub(super) async fn load(&self, columns: &[Column], loaded: &mut LoadedColumns) -> Result<(), EngineError> {
         self.load_into(columns, &RowRanges::all(self.row_count()), loaded).await
     }
 
     /// Reads the columns that were not read yet, for the rows that remain.
-    async fn load_rows(&self, columns: &[Column], left: &mut Narrowed) -> Result<(), EngineError> {
+    async fn load_rows(&self, columns: &[Column], left: &mut NarrowedRows) -> Result<(), EngineError> {
         self.load_into(columns, &left.rows, &mut left.columns).await
     }
 
-    async fn load_into(&self, columns: &[Column], rows: &RowRanges, loaded: &mut Loaded) -> Result<(), EngineError> {
+    async fn load_into(
+        &self,
+        columns: &[Column],
+        rows: &RowRanges,
+        loaded: &mut LoadedColumns,
+    ) -> Result<(), EngineError> {
         let mut missing: Vec<Column> = Vec::new();
         for column in columns {
             if loaded.get(column.id).is_none() && missing.iter().all(|known| known.id != column.id) {
@@ -703,7 +719,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
     }
 
     /// Drops rows that the reader does not see.
-    async fn hide_unseen(&self, left: &mut Narrowed) -> Result<(), EngineError> {
+    async fn hide_unseen(&self, left: &mut NarrowedRows) -> Result<(), EngineError> {
         if let Some(hidden) = &self.hidden {
             let is_left = left.rows.bits_of(&RowRanges::all_except(self.row_count(), hidden));
             left.keep(&is_left)?;
@@ -716,7 +732,12 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
     }
 
     /// The columns of the visible rows that remain. Columns of the directory `runs` are made from it.
-    async fn gather(&self, columns: &[Column], runs: Option<&Runs>, mut left: Narrowed) -> Result<Found, EngineError> {
+    async fn gather(
+        &self,
+        columns: &[Column],
+        runs: Option<&SeriesRuns>,
+        mut left: NarrowedRows,
+    ) -> Result<MatchedRows, EngineError> {
         if !left.rows.is_empty() {
             self.hide_unseen(&mut left).await?;
         }
@@ -739,12 +760,12 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
             breathe().await;
         }
         let (rows, bytes_read) = (left.rows.count(), left.columns.bytes_read);
-        Ok(Found { columns: found, rows, is_exact: left.is_exact, bytes_read })
+        Ok(MatchedRows { columns: found, rows, is_exact: left.is_exact, bytes_read })
     }
 
-    fn nothing(&self, columns: &[Column], is_exact: bool, bytes_read: u64) -> Found {
+    fn nothing(&self, columns: &[Column], is_exact: bool, bytes_read: u64) -> MatchedRows {
         let columns = columns.iter().map(|column| new_empty_array(&column.sql_type.arrow())).collect();
-        Found { columns, rows: 0, is_exact, bytes_read }
+        MatchedRows { columns, rows: 0, is_exact, bytes_read }
     }
 }
 
@@ -754,14 +775,14 @@ struct Search<'a> {
     /// Positions of the key's columns among the segment-by columns.
     key: &'a [usize],
     time: &'a Column,
-    series: &'a Series,
+    series: &'a SeriesEndsQuery,
     predicates: &'a [SeriesPredicate],
-    newest: &'a RefCell<Newest>,
+    newest: &'a RefCell<NewestBySeries>,
 }
 
 impl Search<'_> {
     /// The key of each end.
-    fn keys(&self, runs: &Runs, run_of: &UInt32Array) -> Result<Vec<ArrayRef>, EngineError> {
+    fn keys(&self, runs: &SeriesRuns, run_of: &UInt32Array) -> Result<Vec<ArrayRef>, EngineError> {
         if run_of.values().iter().copied().eq(0..runs.len() as u32) {
             return Ok(self.key.iter().map(|position| ArrayRef::clone(runs.keys(*position))).collect());
         }
@@ -770,16 +791,16 @@ impl Search<'_> {
 }
 
 /// Range of time that all bounds together leave, both ends included.
-fn time_range(bounds: &[(&Column, &Bound)]) -> (i64, i64) {
+fn time_range(bounds: &[(&Column, &ValueBound)]) -> (i64, i64) {
     let ends = bounds.iter().filter_map(|(_, bound)| ends_of(bound));
     ends.fold((i64::MIN, i64::MAX), |all, ends| (all.0.max(ends.0), all.1.min(ends.1)))
 }
 
 /// Range of a bound on time, both ends included; `None` when an end is no time.
-pub(super) fn ends_of(bound: &Bound) -> Option<(i64, i64)> {
-    let end = |end: &Option<Value>, open| match end {
+pub(super) fn ends_of(bound: &ValueBound) -> Option<(i64, i64)> {
+    let end = |end: &Option<ZoneValue>, open| match end {
         None => Some(open),
-        Some(Value::Int(time)) => Some(*time),
+        Some(ZoneValue::Int(time)) => Some(*time),
         Some(_) => None,
     };
     Some((end(&bound.min, i64::MIN)?, end(&bound.max, i64::MAX)?))

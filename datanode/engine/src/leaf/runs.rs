@@ -12,10 +12,10 @@ use arrow::error::ArrowError;
 use meridian_proto::row_hash::numbers_of_times;
 
 use super::ranges::RowRanges;
-use crate::scan::Ends;
-use crate::segment::{PieceColumn, Pieces};
+use crate::scan::WantedEnds;
+use crate::segment::{SeriesBlockColumn, SeriesBlocks};
 
-pub struct Runs {
+pub struct SeriesRuns {
     /// Keys of the runs: one array per segment-by column, one row per run.
     keys: Vec<ArrayRef>,
     /// First row of each run; the first one is 0.
@@ -23,7 +23,7 @@ pub struct Runs {
     rows: usize,
 }
 
-impl Runs {
+impl SeriesRuns {
     /// Finds the runs of equal keys; NULL equals NULL. Without columns all rows are one run.
     pub fn of(columns: &[ArrayRef], rows: usize) -> Result<Self, ArrowError> {
         let starts: Vec<u32> = match columns {
@@ -96,8 +96,8 @@ impl Runs {
     /// where several rows have that time. Without either end it is the run's first row. `None`: a time is NULL or of
     /// another type.
     #[must_use]
-    pub fn ends(&self, times: Option<&ArrayRef>, ends: Ends) -> Option<UInt32Array> {
-        if ends == Ends::ANY {
+    pub fn ends(&self, times: Option<&ArrayRef>, ends: WantedEnds) -> Option<UInt32Array> {
+        if ends == WantedEnds::ANY {
             return Some(UInt32Array::from(self.starts.clone()));
         }
         let times = integers(times?)?;
@@ -117,7 +117,7 @@ impl Runs {
     /// Like [`Self::ends`], if only some rows were read, which must include all ends; `times` are the times of these
     /// rows.
     #[must_use]
-    pub fn ends_among(&self, read: &RowRanges, times: &ArrayRef, ends: Ends) -> Option<UInt32Array> {
+    pub fn ends_among(&self, read: &RowRanges, times: &ArrayRef, ends: WantedEnds) -> Option<UInt32Array> {
         let rows: Vec<u32> = read.rows().map(|row| row as u32).collect();
         let starts = self.starts.iter().map(|start| rows.partition_point(|row| row < start) as u32).collect();
         let among = Self { keys: Vec::new(), starts, rows: rows.len() };
@@ -127,7 +127,7 @@ impl Runs {
 
     /// Rows of the pieces with the least and the greatest time of each run. `None`: the pieces do not fit the runs.
     #[must_use]
-    pub fn end_pieces(&self, pieces: &Pieces, times: &PieceColumn, ends: Ends) -> Option<RowRanges> {
+    pub fn end_blocks(&self, pieces: &SeriesBlocks, times: &SeriesBlockColumn, ends: WantedEnds) -> Option<RowRanges> {
         let (firsts, lasts) = (integers(&times.mins)?, integers(&times.maxs)?);
         let (firsts, lasts) = (firsts.as_primitive::<Int64Type>().values(), lasts.as_primitive::<Int64Type>().values());
         let mut chosen = RowRanges::default();
@@ -165,10 +165,10 @@ mod tests {
 
     use super::*;
 
-    fn runs() -> Runs {
+    fn runs() -> SeriesRuns {
         let hosts: ArrayRef = Arc::new(StringArray::from(vec![None, None, Some("a"), Some("a"), Some("a"), Some("b")]));
         let racks: ArrayRef = Arc::new(Int64Array::from(vec![1, 1, 1, 2, 2, 2]));
-        Runs::of(&[hosts, racks], 6).unwrap()
+        SeriesRuns::of(&[hosts, racks], 6).unwrap()
     }
 
     #[test]
@@ -179,19 +179,19 @@ mod tests {
         let chosen = BooleanBuffer::from(vec![false, true, false, true]);
         assert_eq!(runs.rows_of(&chosen).as_slice(), [2..3, 5..6]);
         assert_eq!(runs.runs_of([0, 1, 4, 5].into_iter()).values(), &[0, 0, 2, 3]);
-        assert_eq!(Runs::of(&[], 4).unwrap().starts, [0]);
-        assert_eq!(Runs::of(&[], 0).unwrap().len(), 0);
+        assert_eq!(SeriesRuns::of(&[], 4).unwrap().starts, [0]);
+        assert_eq!(SeriesRuns::of(&[], 0).unwrap().len(), 0);
     }
 
     #[test]
     fn ends_are_all_rows_of_the_least_or_greatest_time() {
         let times: ArrayRef = Arc::new(TimestampMicrosecondArray::from(vec![3, 3, 9, 1, 4, 4]));
-        let ends = |first, last| runs().ends(Some(&times), Ends { first, last }).unwrap().values().to_vec();
+        let ends = |first, last| runs().ends(Some(&times), WantedEnds { first, last }).unwrap().values().to_vec();
         assert_eq!(ends(false, true), [0, 1, 2, 4, 5]);
         assert_eq!(ends(true, false), [0, 1, 2, 3, 5]);
         assert_eq!(ends(true, true), [0, 1, 2, 3, 4, 5]);
-        assert_eq!(runs().ends(None, Ends::ANY).unwrap().values(), &[0, 2, 3, 5]);
+        assert_eq!(runs().ends(None, WantedEnds::ANY).unwrap().values(), &[0, 2, 3, 5]);
         let holes: ArrayRef = Arc::new(Int64Array::from(vec![Some(1), None, None, None, None, None]));
-        assert_eq!(runs().ends(Some(&holes), Ends { first: true, last: false }), None);
+        assert_eq!(runs().ends(Some(&holes), WantedEnds { first: true, last: false }), None);
     }
 }

@@ -8,7 +8,7 @@ use arrow::buffer::BooleanBuffer;
 use super::label_index::LabelIndex;
 use super::predicate::SeriesPredicate;
 use super::row_group::RowGroupScan;
-use super::runs::Runs;
+use super::runs::SeriesRuns;
 use super::within::within;
 use crate::disk::DiskFile;
 use crate::error::{EngineError, flaw};
@@ -25,7 +25,7 @@ pub(super) struct SelectedSeries {
 impl<F: DiskFile> RowGroupScan<'_, F> {
     pub(super) async fn select_series(
         &self,
-        runs: &Runs,
+        runs: &SeriesRuns,
         predicates: &[SeriesPredicate],
     ) -> Result<SelectedSeries, EngineError> {
         let (mut bits, mut meets_bounds) = (BooleanBuffer::new_set(runs.len()), true);
@@ -54,7 +54,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         Ok(SelectedSeries { bits, meets_bounds, meets_predicates })
     }
 
-    async fn label_index(&self, runs: &Runs, position: usize) -> Option<Rc<LabelIndex>> {
+    async fn label_index(&self, runs: &SeriesRuns, position: usize) -> Option<Rc<LabelIndex>> {
         if let Some(index) = self.cache.labels(self.reader, self.row_group, position) {
             return Some(index);
         }

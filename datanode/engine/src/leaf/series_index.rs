@@ -41,14 +41,14 @@ pub(super) struct KeyBlock {
 
 #[derive(Clone, Copy)]
 #[repr(C, packed(4))]
-pub(super) struct Posting {
+pub(super) struct SeriesPosting {
     pub time: i64,
     pub row: u32,
 }
 
 #[derive(Default)]
 struct PostingList {
-    rows: Vec<Posting>,
+    rows: Vec<SeriesPosting>,
     has_late_rows: bool,
 }
 
@@ -101,9 +101,9 @@ impl SeriesIndex {
             if list.rows.len() == list.rows.capacity() {
                 let more = list.rows.len() / 4 + 4;
                 list.rows.reserve_exact(more);
-                self.bytes += more * size_of::<Posting>();
+                self.bytes += more * size_of::<SeriesPosting>();
             }
-            list.rows.push(Posting { time: *time, row: self.row_count as u32 + row });
+            list.rows.push(SeriesPosting { time: *time, row: self.row_count as u32 + row });
         }
         self.row_count += rows.num_rows();
         if !first_rows.is_empty() {
@@ -115,7 +115,7 @@ impl SeriesIndex {
     }
 
     /// The rows of a series within a range of times with both ends, by time and then by arrival.
-    pub(super) fn rows_of(&mut self, id: usize, (low, high): (i64, i64)) -> &[Posting] {
+    pub(super) fn rows_of(&mut self, id: usize, (low, high): (i64, i64)) -> &[SeriesPosting] {
         let list = &mut self.postings[id];
         if std::mem::take(&mut list.has_late_rows) {
             list.rows.sort_by_key(|posting| posting.time);
@@ -126,7 +126,8 @@ impl SeriesIndex {
 
     /// Loads the newest postings of many series at once. Each search would else wait for its own cache misses.
     pub(super) fn prefetch_newest(&self, ids: impl Iterator<Item = usize>) {
-        let newest = ids.flat_map(|id| self.postings[id].rows.iter().rev().step_by(64 / size_of::<Posting>()).take(4));
+        let newest =
+            ids.flat_map(|id| self.postings[id].rows.iter().rev().step_by(64 / size_of::<SeriesPosting>()).take(4));
         std::hint::black_box(newest.fold(0, |bits, posting| bits | posting.row));
     }
 
@@ -151,7 +152,7 @@ impl SeriesIndex {
 }
 
 /// The first posting whose time passes. The search gallops from the end, where most queries look.
-fn start_of_suffix(postings: &[Posting], passes: impl Fn(i64) -> bool) -> usize {
+fn start_of_suffix(postings: &[SeriesPosting], passes: impl Fn(i64) -> bool) -> usize {
     if passes(i64::MIN) {
         return 0;
     }

@@ -15,32 +15,32 @@ use meridian_proto::schema::Column;
 
 use super::predicate::SeriesPredicate;
 use super::ranges::RowRanges;
-use super::row_group::{Found, Loaded, RowGroupScan};
-use super::runs::{Runs, integers};
+use super::row_group::{LoadedColumns, MatchedRows, RowGroupScan};
+use super::runs::{SeriesRuns, integers};
 use crate::disk::DiskFile;
 use crate::error::{EngineError, flaw};
-use crate::order::{KeyRows, Keys};
-use crate::scan::{SortColumn, Value};
-use crate::statistics::{Known, PieceStatistics};
+use crate::order::{KeyRows, SortKeyEncoder};
+use crate::scan::{SortColumn, ZoneValue};
+use crate::statistics::{KnownValue, RowSetStatistics};
 
 /// A requested order.
 pub struct SortedBy {
     pub columns: Vec<SortColumn>,
     /// Sort keys of the batches that are read.
-    pub keys: Keys,
+    pub keys: SortKeyEncoder,
 }
 
 /// Order of a strip's rows, relative to the requested one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lie {
+pub enum StripOrder {
     Sorted,
     Reversed,
-    Anyhow,
+    Unsorted,
 }
 
 /// The strips of a row group that were not taken yet.
-pub struct Strips {
-    runs: Rc<Runs>,
+pub struct SortedStrips {
+    runs: Rc<SeriesRuns>,
     /// Rows that may be wanted; `None`: all.
     within: Option<RowRanges>,
     /// Runs of the directory in the requested order.
@@ -51,15 +51,15 @@ pub struct Strips {
     next: usize,
     /// Remaining rows of a strip that was taken in part.
     begun: Option<Range<usize>>,
-    lie: Lie,
+    strip_order: StripOrder,
     /// Whether the order ends with the time, so that rows of one strip have different keys.
     is_by_time: bool,
 }
 
 /// Rows to read together.
-pub struct Load {
+pub struct StripLoad {
     pub rows: RowRanges,
-    pub lie: Lie,
+    pub strip_order: StripOrder,
     /// Whether the strips are in reverse order in the file.
     pub is_backwards: bool,
     /// Number of rows of each strip, in the order of the file.
@@ -74,7 +74,8 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         for by in &wanted.columns {
             let Some(column) = self.schema.columns.get(by.column) else { break };
             let known = statistics.column(column).filter(|known| known.nulls == 0 || !by.nulls_first);
-            let Some(Known::Value(end)) = known.map(|known| if by.descending { known.max } else { known.min }) else {
+            let Some(KnownValue::Value(end)) = known.map(|known| if by.descending { known.max } else { known.min })
+            else {
                 break;
             };
             let Some(end) = array_of(&end, column) else { break };
@@ -87,7 +88,12 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
     }
 
     /// The visible rows of a load that may lie within the bounds.
-    pub async fn rows_of(&self, load: &Load, strips: &Strips, columns: &[Column]) -> Result<Found, EngineError> {
+    pub async fn rows_of(
+        &self,
+        load: &StripLoad,
+        strips: &SortedStrips,
+        columns: &[Column],
+    ) -> Result<MatchedRows, EngineError> {
         // If the table has dropped a column of the directory, `strips.runs` has no keys.
         let known = self.segment_by().is_some().then_some(&strips.runs);
         self.rows_among(load.rows.clone(), columns, &[], known).await
@@ -100,13 +106,13 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         wanted: &SortedBy,
         times: Option<bool>,
         predicates: &[SeriesPredicate],
-    ) -> Result<Option<Strips>, EngineError> {
+    ) -> Result<Option<SortedStrips>, EngineError> {
         let segment_by: Vec<&Column> = self.segment_by().unwrap_or_default();
         let Some((places, time)) = self.places(wanted, &segment_by) else { return Ok(None) };
         let runs = match self.segment_by() {
-            Some(_) => self.runs(&mut Loaded::default()).await?,
+            Some(_) => self.runs(&mut LoadedColumns::default()).await?,
             // The table has dropped a column of the directory, so series cannot be told apart any more.
-            None => Rc::new(Runs::of(&[], self.row_count()).map_err(flaw)?),
+            None => Rc::new(SeriesRuns::of(&[], self.row_count()).map_err(flaw)?),
         };
         let left = self.select_series(&runs, predicates).await?.bits;
         let end = time.and_then(|by| self.time_end(by));
@@ -117,15 +123,24 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         let bounds = wanted.keys.beginnings(&columns).map_err(flaw)?;
         let mut order: Vec<u32> = left.set_indices().map(|run| run as u32).collect();
         order.sort_by(|a, b| bounds.compare(*a as usize, &bounds, *b as usize));
-        let lie = match (time, times) {
-            (None, _) => Lie::Sorted,
+        let strip_order = match (time, times) {
+            (None, _) => StripOrder::Sorted,
             (Some(by), Some(descending)) if end.is_some() && self.segment_by().is_some() => {
-                if by.descending == descending { Lie::Sorted } else { Lie::Reversed }
+                if by.descending == descending { StripOrder::Sorted } else { StripOrder::Reversed }
             }
-            _ => Lie::Anyhow,
+            _ => StripOrder::Unsorted,
         };
         let within = self.rows_in_time().await?;
-        Ok(Some(Strips { runs, within, order, bounds, next: 0, begun: None, lie, is_by_time: time.is_some() }))
+        Ok(Some(SortedStrips {
+            runs,
+            within,
+            order,
+            bounds,
+            next: 0,
+            begun: None,
+            strip_order,
+            is_by_time: time.is_some(),
+        }))
     }
 
     /// Positions of the order's columns among the segment-by columns, and its last column if that is the time.
@@ -143,13 +158,13 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         let column = self.schema.columns.get(by.column)?;
         let known = self.reader.statistics(self.row_group).column(column).filter(|known| known.nulls == 0)?;
         match if by.descending { known.max } else { known.min } {
-            Known::Value(end) => array_of(&end, column),
-            Known::Unknown | Known::Null => None,
+            KnownValue::Value(end) => array_of(&end, column),
+            KnownValue::Unknown | KnownValue::Null => None,
         }
     }
 }
 
-impl Strips {
+impl SortedStrips {
     /// Lower bound of the remaining rows' keys; `None` when no row remains. The real keys may be higher in a strip that
     /// was taken in part.
     #[must_use]
@@ -169,7 +184,7 @@ impl Strips {
     }
 
     /// The next rows to read: at most about `rows_wanted`, unless a whole strip must be sorted first.
-    pub fn take(&mut self, rows_wanted: usize) -> Option<Load> {
+    pub fn take(&mut self, rows_wanted: usize) -> Option<StripLoad> {
         if let Some(begun) = self.begun.take() {
             return Some(self.part_of(begun, rows_wanted));
         }
@@ -182,12 +197,12 @@ impl Strips {
         }
     }
 
-    fn load_of(&mut self, strip: Range<usize>, rows_wanted: usize) -> Load {
+    fn load_of(&mut self, strip: Range<usize>, rows_wanted: usize) -> StripLoad {
         if strip.len() > 1 {
             return self.mixed(strip);
         }
         let rows = self.rows_of_run(self.order[strip.start]);
-        if self.lie != Lie::Anyhow && rows.len() > rows_wanted {
+        if self.strip_order != StripOrder::Unsorted && rows.len() > rows_wanted {
             return self.part_of(rows, rows_wanted);
         }
         self.with_following(rows, rows_wanted)
@@ -208,31 +223,36 @@ impl Strips {
     }
 
     /// All rows of a strip with several series that the order does not tell apart.
-    fn mixed(&self, strip: Range<usize>) -> Load {
+    fn mixed(&self, strip: Range<usize>) -> StripLoad {
         let mut runs = self.order[strip].to_vec();
         runs.sort_unstable();
         let rows: RowRanges = runs.iter().map(|run| self.rows_of_run(*run)).collect();
-        let lie = if self.is_by_time { Lie::Anyhow } else { Lie::Sorted };
-        Load { strip_rows: vec![rows.count()], rows, lie, is_backwards: false }
+        let strip_order = if self.is_by_time { StripOrder::Unsorted } else { StripOrder::Sorted };
+        StripLoad { strip_rows: vec![rows.count()], rows, strip_order, is_backwards: false }
     }
 
     /// The first rows of a strip, at most `rows_wanted`.
-    fn part_of(&mut self, rows: Range<usize>, rows_wanted: usize) -> Load {
+    fn part_of(&mut self, rows: Range<usize>, rows_wanted: usize) -> StripLoad {
         let count = rows.len().min(rows_wanted.max(1));
-        let (taken, left) = match self.lie {
-            Lie::Reversed => (rows.end - count..rows.end, rows.start..rows.end - count),
-            Lie::Sorted | Lie::Anyhow => (rows.start..rows.start + count, rows.start + count..rows.end),
+        let (taken, left) = match self.strip_order {
+            StripOrder::Reversed => (rows.end - count..rows.end, rows.start..rows.end - count),
+            StripOrder::Sorted | StripOrder::Unsorted => (rows.start..rows.start + count, rows.start + count..rows.end),
         };
         self.begun = (!left.is_empty()).then_some(left);
-        Load { rows: [taken].into_iter().collect(), lie: self.lie, is_backwards: false, strip_rows: vec![count] }
+        StripLoad {
+            rows: [taken].into_iter().collect(),
+            strip_order: self.strip_order,
+            is_backwards: false,
+            strip_rows: vec![count],
+        }
     }
 
     /// A whole strip, with the strips after it that still fit into `rows_wanted` and follow in one direction of the
     /// file.
-    fn with_following(&mut self, first: Range<usize>, rows_wanted: usize) -> Load {
+    fn with_following(&mut self, first: Range<usize>, rows_wanted: usize) -> StripLoad {
         let (mut ranges, mut count) = (vec![first], 0);
         let mut is_backwards = None;
-        while self.lie != Lie::Anyhow {
+        while self.strip_order != StripOrder::Unsorted {
             count += ranges[ranges.len() - 1].len();
             let before = self.next;
             let Some(strip) = self.next_strip() else { break };
@@ -251,7 +271,7 @@ impl Strips {
             ranges.reverse();
         }
         let strip_rows = ranges.iter().map(ExactSizeIterator::len).filter(|rows| *rows > 0).collect();
-        Load { rows: ranges.into_iter().collect(), lie: self.lie, is_backwards, strip_rows }
+        StripLoad { rows: ranges.into_iter().collect(), strip_order: self.strip_order, is_backwards, strip_rows }
     }
 }
 
@@ -268,17 +288,17 @@ pub fn times_sorted(times: &ArrayRef, is_descending: bool) -> bool {
 }
 
 /// A value as an array of one row; `None` for types without such values.
-fn array_of(value: &Value, column: &Column) -> Option<ArrayRef> {
+fn array_of(value: &ZoneValue, column: &Column) -> Option<ArrayRef> {
     let array: ArrayRef = match (value, column.sql_type.arrow()) {
-        (Value::Int(value), DataType::Int64 | DataType::Timestamp(..) | DataType::Time64(_)) => {
+        (ZoneValue::Int(value), DataType::Int64 | DataType::Timestamp(..) | DataType::Time64(_)) => {
             Arc::new(Int64Array::from(vec![*value]))
         }
-        (Value::Int(value), DataType::Int16 | DataType::Int32 | DataType::Date32) => {
+        (ZoneValue::Int(value), DataType::Int16 | DataType::Int32 | DataType::Date32) => {
             Arc::new(Int32Array::from(vec![i32::try_from(*value).ok()?]))
         }
-        (Value::Bytes(value), DataType::Utf8) => Arc::new(StringArray::from(vec![str::from_utf8(value).ok()?])),
-        (Value::Bytes(value), DataType::Binary) => Arc::new(BinaryArray::from(vec![value.as_slice()])),
-        (Value::Bytes(value), DataType::FixedSizeBinary(_)) => {
+        (ZoneValue::Bytes(value), DataType::Utf8) => Arc::new(StringArray::from(vec![str::from_utf8(value).ok()?])),
+        (ZoneValue::Bytes(value), DataType::Binary) => Arc::new(BinaryArray::from(vec![value.as_slice()])),
+        (ZoneValue::Bytes(value), DataType::FixedSizeBinary(_)) => {
             Arc::new(FixedSizeBinaryArray::try_from(vec![value.as_slice()]).ok()?)
         }
         _ => return None,

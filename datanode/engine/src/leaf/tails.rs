@@ -10,9 +10,9 @@ use arrow::datatypes::Int64Type;
 use meridian_proto::rows::bits_of;
 use meridian_proto::schema::Column;
 
-use super::cache::Tail;
+use super::cache::RowGroupTail;
 use super::ranges::RowRanges;
-use super::row_group::{Loaded, RowGroupScan};
+use super::row_group::{LoadedColumns, RowGroupScan};
 use super::runs::integers;
 use crate::disk::DiskFile;
 use crate::error::{EngineError, flaw};
@@ -30,7 +30,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         time: &Column,
         (low, high): (i64, i64),
         wanted: &RowRanges,
-        loaded: &mut Loaded,
+        loaded: &mut LoadedColumns,
     ) -> Result<Option<RowRanges>, EngineError> {
         let share =
             self.share_since(low).filter(|share| *share <= SHARE_MAX && self.reader.time_column() == Some(time.id));
@@ -47,7 +47,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         &self,
         columns: &[Column],
         rows: &RowRanges,
-        loaded: &mut Loaded,
+        loaded: &mut LoadedColumns,
     ) -> Result<Vec<ArrayRef>, EngineError> {
         let tail = (!rows.is_empty()).then(|| self.cache.tail(self.reader, self.row_group)).flatten();
         if let Some(mut tail) = tail.filter(|tail| tail.rows.and(rows) == *rows) {
@@ -69,24 +69,29 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         Some(max.abs_diff(low) as f64 / max.abs_diff(min) as f64)
     }
 
-    async fn is_scattered(&self, share: f64, loaded: &mut Loaded) -> Result<bool, EngineError> {
+    async fn is_scattered(&self, share: f64, loaded: &mut LoadedColumns) -> Result<bool, EngineError> {
         if self.segment_by().is_none_or(|columns| columns.is_empty()) {
             return Ok(false);
         }
         // The directory may load whole columns, which must not pass for those of the caller's rows.
-        let mut whole = Loaded::default();
+        let mut whole = LoadedColumns::default();
         let series = self.runs(&mut whole).await?.len();
         loaded.bytes_read += whole.bytes_read;
         Ok(share * self.row_count() as f64 <= SERIES_ROWS_MAX * series as f64)
     }
 
-    async fn read_tail(&self, time: &Column, since: i64, loaded: &mut Loaded) -> Result<Option<Rc<Tail>>, EngineError> {
+    async fn read_tail(
+        &self,
+        time: &Column,
+        since: i64,
+        loaded: &mut LoadedColumns,
+    ) -> Result<Option<Rc<RowGroupTail>>, EngineError> {
         let near = self.blocks_in_time((since, i64::MAX)).await?.unwrap_or_else(|| RowRanges::all(self.row_count()));
         let times = self.decode_rows(std::slice::from_ref(time), &near, loaded).await?.remove(0);
         let Some(is_new) = times_within(&times, since, i64::MAX) else { return Ok(None) };
         let rows = near.keep(&is_new);
         let times = filter(&times, &BooleanArray::new(is_new, None)).map_err(flaw)?;
-        let tail = Rc::new(Tail { since, rows, columns: vec![(time.id, times)] });
+        let tail = Rc::new(RowGroupTail { since, rows, columns: vec![(time.id, times)] });
         // One very old row makes all others look new.
         if tail.rows.count() * 2 <= self.row_count() {
             self.cache.put_tail(self.reader, self.row_group, &tail);
@@ -96,9 +101,9 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
 
     async fn widen_tail(
         &self,
-        tail: &mut Rc<Tail>,
+        tail: &mut Rc<RowGroupTail>,
         columns: &[Column],
-        loaded: &mut Loaded,
+        loaded: &mut LoadedColumns,
     ) -> Result<(), EngineError> {
         let missing: Vec<Column> = columns.iter().filter(|column| tail.column(column).is_none()).cloned().collect();
         if !missing.is_empty() {
@@ -113,7 +118,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         &self,
         columns: &[Column],
         rows: &RowRanges,
-        loaded: &mut Loaded,
+        loaded: &mut LoadedColumns,
     ) -> Result<Vec<ArrayRef>, EngineError> {
         let read = self.reader.read_columns(self.row_group, columns, rows.as_slice(), &breathe).await?;
         loaded.bytes_read += read.bytes_read;

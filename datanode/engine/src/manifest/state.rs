@@ -6,10 +6,13 @@ use meridian_proto::{
 };
 use rkyv::{Archive, Deserialize, Serialize};
 
-use crate::deletion_list::DeletionV3;
-use crate::replica::{CompressionWish, Ended, Invalidation, Invalidations, Piece, ReplicaState, Stage, Verdict};
-use crate::settled::Settled;
+use crate::replica::{
+    CommitRecord, CompressionRequest, DedupeEntry, IntentBatch, InvalidatedRange, InvalidationLog, ReplicaState,
+    WriteIntent,
+};
+use crate::resolved::ResolvedSequences;
 use crate::stored::OrderV2;
+use crate::tombstone_list::TombstoneV3;
 
 /// Producer and sequence.
 pub type TransactionV3 = (u64, u64);
@@ -22,11 +25,11 @@ pub struct StateV3 {
     pub lsn: u64,
     pub horizon: u64,
     pub schema_version: u32,
-    pub stages: Vec<StageV3>,
-    pub settled: Vec<SettledV3>,
+    pub stages: Vec<IntentV3>,
+    pub settled: Vec<ResolvedSequencesV3>,
     pub ended: Vec<EndedV3>,
     pub decisions: Vec<DecisionV3>,
-    pub deletions: Vec<DeletionV3>,
+    pub deletions: Vec<TombstoneV3>,
     /// Range of times, and greatest commit timestamp.
     pub invalidations: Vec<((i64, i64), u64)>,
     /// LSN and order.
@@ -37,7 +40,7 @@ pub struct StateV3 {
 }
 
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-pub struct StageV3 {
+pub struct IntentV3 {
     pub transaction: TransactionV3,
     pub holder: u64,
     /// Number, command and row count of each write batch.
@@ -46,7 +49,7 @@ pub struct StageV3 {
 }
 
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-pub struct SettledV3 {
+pub struct ResolvedSequencesV3 {
     pub producer: u64,
     pub below: u64,
     /// Open sequences below `below`.
@@ -73,15 +76,15 @@ impl From<&ReplicaState> for StateV3 {
         Self {
             epoch: state.position.epoch.0,
             lsn: state.position.lsn.0,
-            horizon: state.horizon.0,
+            horizon: state.gc_horizon.0,
             schema_version: state.schema_version.0,
-            stages: state.stages.iter().map(StageV3::of).collect(),
-            settled: state.settled.iter().map(SettledV3::of).collect(),
+            stages: state.intents.iter().map(IntentV3::of).collect(),
+            settled: state.resolved.iter().map(ResolvedSequencesV3::of).collect(),
             ended: state.ended.iter().map(EndedV3::of).collect(),
-            decisions: state.decisions.values().map(DecisionV3::of).collect(),
-            deletions: state.deletions.all().iter().map(DeletionV3::of).collect(),
+            decisions: state.commit_records.values().map(DecisionV3::of).collect(),
+            deletions: state.tombstones.all().iter().map(TombstoneV3::of).collect(),
             invalidations: state.invalidations.0.iter().map(|range| (range.time, range.commit.0)).collect(),
-            wish: state.wish.as_ref().map(|wish| (wish.lsn.0, wish.order.as_ref().map(OrderV2::from))),
+            wish: state.compression_request.as_ref().map(|wish| (wish.lsn.0, wish.order.as_ref().map(OrderV2::from))),
             objects: state.objects.iter().map(|object| object.0).collect(),
         }
     }
@@ -89,77 +92,78 @@ impl From<&ReplicaState> for StateV3 {
 
 impl StateV3 {
     /// Ends the compression requests up to this LSN.
-    pub fn fulfil_wish(&mut self, upto: Lsn) {
+    pub fn finish_compression_request(&mut self, upto: Lsn) {
         self.wish.take_if(|(lsn, _)| *lsn <= upto.0);
     }
 
     #[must_use]
     pub fn restore(&self) -> ReplicaState {
-        let ranges = self.invalidations.iter().map(|(time, commit)| Invalidation { time: *time, commit: Ts(*commit) });
+        let ranges =
+            self.invalidations.iter().map(|(time, commit)| InvalidatedRange { time: *time, commit: Ts(*commit) });
         let wish = self.wish.as_ref().map(|(lsn, order)| (Lsn(*lsn), order.as_ref().map(OrderV2::order)));
-        let deletions: Vec<_> = self.deletions.iter().map(DeletionV3::restore).collect();
+        let tombstones: Vec<_> = self.deletions.iter().map(TombstoneV3::restore).collect();
         ReplicaState {
             position: LogPosition { epoch: Epoch(self.epoch), lsn: Lsn(self.lsn) },
-            horizon: Ts(self.horizon),
+            gc_horizon: Ts(self.horizon),
             schema_version: SchemaVersion(self.schema_version),
-            stages: self.stages.iter().map(StageV3::restore).collect(),
-            settled: self.settled.iter().map(SettledV3::restore).collect(),
+            intents: self.stages.iter().map(IntentV3::restore).collect(),
+            resolved: self.settled.iter().map(ResolvedSequencesV3::restore).collect(),
             ended: self.ended.iter().map(EndedV3::restore).collect(),
-            decisions: self.decisions.iter().map(DecisionV3::restore).collect(),
-            deletion_bytes: deletions.iter().map(|(_, deletion)| deletion.rows.memory_bytes()).sum(),
-            deletions: deletions.into_iter().collect(),
-            invalidations: Invalidations(ranges.collect()),
-            wish: wish.map(|(lsn, order)| CompressionWish { lsn, order }),
+            commit_records: self.decisions.iter().map(DecisionV3::restore).collect(),
+            tombstone_bytes: tombstones.iter().map(|(_, tombstone)| tombstone.rows.memory_bytes()).sum(),
+            tombstones: tombstones.into_iter().collect(),
+            invalidations: InvalidationLog(ranges.collect()),
+            compression_request: wish.map(|(lsn, order)| CompressionRequest { lsn, order }),
             objects: self.objects.iter().copied().map(SegmentId).collect(),
             floor: Ts(0),
         }
     }
 }
 
-impl StageV3 {
-    fn of((id, stage): (&TransactionId, &Stage)) -> Self {
-        let pieces = stage.pieces.iter().map(|(number, piece)| (*number, piece.command.0, piece.row_count)).collect();
-        Self { transaction: stored(*id), holder: stage.holder.0, pieces, time: stage.times.hull() }
+impl IntentV3 {
+    fn of((id, intent): (&TransactionId, &WriteIntent)) -> Self {
+        let pieces = intent.batches.iter().map(|(number, piece)| (*number, piece.command.0, piece.row_count)).collect();
+        Self { transaction: stored(*id), holder: intent.record_chunk.0, pieces, time: intent.times.hull() }
     }
 
-    fn restore(&self) -> (TransactionId, Stage) {
-        let piece = |(number, command, row_count)| (number, Piece { row_count, command: CommandId(command) });
-        let pieces = self.pieces.iter().copied().map(piece).collect();
+    fn restore(&self) -> (TransactionId, WriteIntent) {
+        let piece = |(number, command, row_count)| (number, IntentBatch { row_count, command: CommandId(command) });
+        let batches = self.pieces.iter().copied().map(piece).collect();
         let times = self.time.into_iter().collect();
-        (restored(self.transaction), Stage { holder: ChunkId(self.holder), pieces, times })
+        (restored(self.transaction), WriteIntent { record_chunk: ChunkId(self.holder), batches, times })
     }
 }
 
-impl SettledV3 {
-    fn of((producer, settled): (&ProducerId, &Settled)) -> Self {
+impl ResolvedSequencesV3 {
+    fn of((producer, settled): (&ProducerId, &ResolvedSequences)) -> Self {
         Self { producer: producer.0, below: settled.below.0, open: settled.open.iter().map(|open| open.0).collect() }
     }
 
-    fn restore(&self) -> (ProducerId, Settled) {
+    fn restore(&self) -> (ProducerId, ResolvedSequences) {
         let open = self.open.iter().copied().map(Sequence).collect();
-        (ProducerId(self.producer), Settled { below: Sequence(self.below), open })
+        (ProducerId(self.producer), ResolvedSequences { below: Sequence(self.below), open })
     }
 }
 
 impl EndedV3 {
-    fn of((id, ended): (&TransactionId, &Ended)) -> Self {
-        Self { transaction: stored(*id), commit: ended.commit.map(u64::from), pieces: ended.pieces.clone() }
+    fn of((id, ended): (&TransactionId, &DedupeEntry)) -> Self {
+        Self { transaction: stored(*id), commit: ended.commit.map(u64::from), pieces: ended.batches.clone() }
     }
 
-    fn restore(&self) -> (TransactionId, Ended) {
-        (restored(self.transaction), Ended { commit: self.commit.map(Ts), pieces: self.pieces.clone() })
+    fn restore(&self) -> (TransactionId, DedupeEntry) {
+        (restored(self.transaction), DedupeEntry { commit: self.commit.map(Ts), batches: self.pieces.clone() })
     }
 }
 
 impl DecisionV3 {
-    fn of(verdict: &Verdict) -> Self {
+    fn of(verdict: &CommitRecord) -> Self {
         let participants = verdict.participants.iter().map(|chunk| chunk.0).collect();
         Self { transaction: stored(verdict.transaction), commit: verdict.commit.map(u64::from), participants }
     }
 
-    fn restore(&self) -> (TransactionId, Verdict) {
+    fn restore(&self) -> (TransactionId, CommitRecord) {
         let (transaction, participants) = (restored(self.transaction), self.participants.iter().copied().map(ChunkId));
-        (transaction, Verdict { transaction, commit: self.commit.map(Ts), participants: participants.collect() })
+        (transaction, CommitRecord { transaction, commit: self.commit.map(Ts), participants: participants.collect() })
     }
 }
 

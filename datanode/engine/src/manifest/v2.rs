@@ -4,7 +4,7 @@
 use meridian_proto::ChunkId;
 use rkyv::{Archive, Deserialize, Serialize};
 
-use super::state::{DecisionV3, EndedV3, SettledV3, StageV3, StateV3};
+use super::state::{DecisionV3, EndedV3, IntentV3, ResolvedSequencesV3, StateV3};
 use super::{CompressionV2, ManifestV3, SegmentV2};
 use crate::replica::ANY_TIME;
 use crate::stored::{SchemaV1, SortKeyV1};
@@ -35,7 +35,7 @@ pub struct TransactionV1 {
     pub producer: u64,
     pub sequence: u64,
     pub phase: PhaseV1,
-    pub pieces: Vec<PieceV1>,
+    pub pieces: Vec<WriteBatchV1>,
     pub participants: Vec<u64>,
 }
 
@@ -47,7 +47,7 @@ pub enum PhaseV1 {
 }
 
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-pub struct PieceV1 {
+pub struct WriteBatchV1 {
     pub piece: u32,
     pub command: u32,
     pub row_count: u64,
@@ -58,7 +58,8 @@ impl ManifestV2 {
     /// The same manifest in the newest version. The epoch of its last record is unknown, and counts as 0.
     pub fn upgrade(mut self, chunk: ChunkId) -> ManifestV3 {
         let schema = self.schemas.pop().unwrap_or(SchemaV1 { version: 0, columns: Vec::new() });
-        let settled = |low: LowWaterV1| SettledV3 { producer: low.producer, below: low.sequence, open: Vec::new() };
+        let settled =
+            |low: LowWaterV1| ResolvedSequencesV3 { producer: low.producer, below: low.sequence, open: Vec::new() };
         let mut state = StateV3 {
             lsn: self.flushed_upto,
             horizon: self.history_upto,
@@ -77,9 +78,9 @@ impl TransactionV1 {
     fn add_to(self, state: &mut StateV3, chunk: ChunkId) {
         let transaction = (self.producer, self.sequence);
         let commit = match self.phase {
-            PhaseV1::Staged { holder } => {
+            PhaseV1::Staged { holder: record_chunk } => {
                 let pieces = self.pieces.iter().map(|piece| (piece.piece, piece.command, piece.row_count)).collect();
-                return state.stages.push(StageV3 { transaction, holder, pieces, time: Some(ANY_TIME) });
+                return state.stages.push(IntentV3 { transaction, holder: record_chunk, pieces, time: Some(ANY_TIME) });
             }
             PhaseV1::Committed { commit } => Some(commit),
             PhaseV1::Aborted => None,

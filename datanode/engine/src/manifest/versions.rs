@@ -7,23 +7,23 @@ use super::{ManifestV3, SegmentV2};
 
 /// The facts of a stored manifest that bind the next one.
 #[derive(Clone, Debug, Default)]
-pub struct Versions {
-    horizon: Ts,
+pub struct VersionInvariant {
+    gc_horizon: Ts,
     /// The committed tombstones, each with its commit timestamp.
-    deletions: Vec<(Lsn, Ts)>,
+    tombstones: Vec<(Lsn, Ts)>,
     /// Whether a segment has rows whose commit timestamps an older release has erased.
     has_erased: bool,
     /// The same without the objects, which come from the primary with the timestamps that they have there.
     has_erased_file: bool,
 }
 
-impl Versions {
+impl VersionInvariant {
     #[must_use]
     pub fn of(manifest: &ManifestV3) -> Self {
         let committed = manifest.state.deletions.iter().filter_map(|of| Some((Lsn(of.lsn), Ts(of.commit?))));
         Self {
-            horizon: Ts(manifest.state.horizon),
-            deletions: committed.collect(),
+            gc_horizon: Ts(manifest.state.horizon),
+            tombstones: committed.collect(),
             has_erased: manifest.segments.iter().any(SegmentV2::has_erased_commits),
             has_erased_file: manifest
                 .segments
@@ -34,14 +34,14 @@ impl Versions {
 
     /// The first promise that `next` would break.
     pub fn validate(&self, next: &Self) -> Result<(), String> {
-        if next.horizon < self.horizon {
-            return Err(format!("the GC horizon falls from {} to {}", self.horizon, next.horizon));
+        if next.gc_horizon < self.gc_horizon {
+            return Err(format!("the GC horizon falls from {} to {}", self.gc_horizon, next.gc_horizon));
         }
         if next.has_erased_file && !self.has_erased {
             return Err("a new segment has rows without their commit timestamps".to_owned());
         }
-        let is_needed = |deletion: &&(Lsn, Ts)| deletion.1 > next.horizon;
-        match self.deletions.iter().filter(is_needed).find(|of| next.deletions.binary_search(of).is_err()) {
+        let is_needed = |tombstone: &&(Lsn, Ts)| tombstone.1 > next.gc_horizon;
+        match self.tombstones.iter().filter(is_needed).find(|of| next.tombstones.binary_search(of).is_err()) {
             Some((lsn, commit)) => Err(format!("tombstone {lsn} is dropped before the GC horizon reaches {commit}")),
             None => Ok(()),
         }
@@ -78,9 +78,9 @@ mod tests {
     use super::*;
     use crate::order::RowOrder;
 
-    fn versions(horizon: u64, deletions: &[(u64, u64)], has_erased: bool) -> Versions {
-        let deletions = deletions.iter().map(|(lsn, commit)| (Lsn(*lsn), Ts(*commit))).collect();
-        Versions { horizon: Ts(horizon), deletions, has_erased, has_erased_file: has_erased }
+    fn versions(horizon: u64, tombstones: &[(u64, u64)], has_erased: bool) -> VersionInvariant {
+        let tombstones = tombstones.iter().map(|(lsn, commit)| (Lsn(*lsn), Ts(*commit))).collect();
+        VersionInvariant { gc_horizon: Ts(horizon), tombstones, has_erased, has_erased_file: has_erased }
     }
 
     fn segment(rows: u64, least: u64) -> SegmentV2 {
@@ -91,7 +91,7 @@ mod tests {
     #[test]
     fn only_tombstones_below_the_gc_horizon_are_dropped() {
         let stored = versions(5, &[(1, 30), (2, 20)], false);
-        let check = |next: Versions| stored.validate(&next).err().unwrap_or_default();
+        let check = |next: VersionInvariant| stored.validate(&next).err().unwrap_or_default();
         assert_eq!(check(versions(20, &[(1, 30), (3, 40)], false)), "");
         assert_eq!(check(versions(20, &[], false)), "tombstone 1 is dropped before the GC horizon reaches 30");
         assert_eq!(check(versions(4, &[(1, 30), (2, 20)], false)), "the GC horizon falls from 5 to 4");

@@ -13,42 +13,42 @@ use meridian_proto::row_hash::numbers_of_times;
 use meridian_proto::schema::TableSchema;
 use meridian_proto::{ColumnId, Lsn};
 
-use crate::deletion::{Candidates, Deletion, Origin};
-use crate::deletion_list::{DeletionList, RowsHit, Span};
-use crate::index::Sought;
-use crate::scan::Bound;
-use crate::visibility::View;
+use crate::index::IndexLookup;
+use crate::scan::ValueBound;
+use crate::tombstone::{CandidateRows, RowOrigin, RowTombstone};
+use crate::tombstone_list::{LsnSpan, RowsHit, TombstoneList};
+use crate::visibility::ReaderView;
 
 /// One read of a chunk's rows in memory.
-pub struct Reading<'a> {
-    pub view: &'a View,
+pub struct MemtableRead<'a> {
+    pub view: &'a ReaderView,
     pub columns: &'a [usize],
     /// Ranges of values, for pruning only.
-    pub bounds: &'a [Bound],
+    pub bounds: &'a [ValueBound],
     /// Values of indexed columns, for pruning only.
-    pub sought: Option<&'a Sought>,
+    pub sought: Option<&'a IndexLookup>,
     /// Number of rows that indexes have spared the reader.
     pub skipped: Cell<usize>,
-    pub deletions: &'a DeletionList,
+    pub tombstones: &'a TombstoneList,
     pub schema: &'a TableSchema,
     pub time: Option<ColumnId>,
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Findings {
+pub(super) struct BatchFacts {
     /// Least and greatest value by the column's position; `None` if the column has no integers, times or uuids.
     ranges: Vec<(usize, Option<(i64, i64)>)>,
     /// LSN of the last tombstone that was matched with the batch.
     upto: Lsn,
-    hits: Vec<(Rc<Deletion>, Vec<u32>)>,
+    hits: Vec<(Rc<RowTombstone>, Vec<u32>)>,
     /// For each row, the index of its last entry in `hits`. Empty without hits.
     last_hit: Vec<u32>,
     /// The low bits of the rows' hashes, sorted. They rule out most tombstones without hashing the rows again.
     fingerprints: Vec<u32>,
 }
 
-impl Findings {
-    pub fn may_match(&mut self, batch: &RecordBatch, bounds: &[Bound]) -> bool {
+impl BatchFacts {
+    pub fn may_match(&mut self, batch: &RecordBatch, bounds: &[ValueBound]) -> bool {
         bounds.iter().all(|bound| self.range(batch, bound.column).is_none_or(|range| !bound.excludes_times(range)))
     }
 
@@ -56,15 +56,15 @@ impl Findings {
     pub fn left(
         &mut self,
         batch: &RecordBatch,
-        reading: &Reading<'_>,
-        origin: impl Fn(usize) -> Origin,
+        reading: &MemtableRead<'_>,
+        origin: impl Fn(usize) -> RowOrigin,
     ) -> Result<Option<BooleanBuffer>, ArrowError> {
-        let fresh = Span { after: self.upto, upto: reading.deletions.newest() };
+        let fresh = LsnSpan { after: self.upto, upto: reading.tombstones.newest() };
         if fresh.after < fresh.upto {
-            self.match_deletions(batch, reading, fresh, origin)?;
+            self.match_tombstones(batch, reading, fresh, origin)?;
             self.upto = fresh.upto;
         }
-        let mut seen = self.hits.iter().filter(|(deletion, _)| deletion.is_seen(reading.view)).peekable();
+        let mut seen = self.hits.iter().filter(|(tombstone, _)| tombstone.is_seen(reading.view)).peekable();
         if seen.peek().is_none() {
             return Ok(None);
         }
@@ -74,18 +74,18 @@ impl Findings {
         Ok(Some(left.finish()))
     }
 
-    fn match_deletions(
+    fn match_tombstones(
         &mut self,
         batch: &RecordBatch,
-        reading: &Reading<'_>,
-        fresh: Span,
-        origin: impl Fn(usize) -> Origin,
+        reading: &MemtableRead<'_>,
+        fresh: LsnSpan,
+        origin: impl Fn(usize) -> RowOrigin,
     ) -> Result<(), ArrowError> {
-        let matching = reading.deletions.matching(fresh, batch.num_rows());
+        let matching = reading.tombstones.matching(fresh, batch.num_rows());
         let times = reading.time.and_then(|time| self.range(batch, reading.schema.position_of(time)?));
-        let mut candidates = Candidates::try_new(batch, reading.schema, reading.time)?;
-        for (_, deletion) in matching.singly.iter().filter(|(_, deletion)| deletion.rows.overlaps(times)) {
-            if let Some(wanted) = deletion.rows.hashes.as_ref().filter(|wanted| wanted.len() <= batch.num_rows()) {
+        let mut candidates = CandidateRows::try_new(batch, reading.schema, reading.time)?;
+        for (_, tombstone) in matching.singly.iter().filter(|(_, tombstone)| tombstone.rows.overlaps(times)) {
+            if let Some(wanted) = tombstone.rows.hashes.as_ref().filter(|wanted| wanted.len() <= batch.num_rows()) {
                 if self.fingerprints.is_empty() {
                     self.fingerprints = candidates.hashes()?.iter().map(|hash| *hash as u32).collect();
                     self.fingerprints.sort_unstable();
@@ -94,33 +94,33 @@ impl Findings {
                     continue;
                 }
             }
-            self.add(deletion, candidates.hits(deletion, &origin)?, batch);
+            self.add(tombstone, candidates.hits(tombstone, &origin)?, batch);
         }
-        let is_in_time = |deletion: &Deletion| deletion.rows.overlaps(times);
-        if matching.is_by_row && reading.deletions.has_any(fresh, is_in_time) {
+        let is_in_time = |tombstone: &RowTombstone| tombstone.rows.overlaps(times);
+        if matching.is_by_row && reading.tombstones.has_any(fresh, is_in_time) {
             let mut hits = RowsHit::new();
-            reading.deletions.hits_by_row(fresh, (&mut candidates, 0..batch.num_rows()), &origin, &mut hits)?;
-            hits.into_values().for_each(|(deletion, rows)| self.add(&deletion, rows, batch));
+            reading.tombstones.hits_by_row(fresh, (&mut candidates, 0..batch.num_rows()), &origin, &mut hits)?;
+            hits.into_values().for_each(|(tombstone, rows)| self.add(&tombstone, rows, batch));
         }
         Ok(())
     }
 
-    fn add(&mut self, deletion: &Rc<Deletion>, mut rows: Vec<u32>, batch: &RecordBatch) {
-        rows.retain(|row| !self.was_gone(*row, deletion));
+    fn add(&mut self, tombstone: &Rc<RowTombstone>, mut rows: Vec<u32>, batch: &RecordBatch) {
+        rows.retain(|row| !self.was_deleted(*row, tombstone));
         if !rows.is_empty() {
             // The list began with all rows of the batch, and stays until the flush.
             rows.shrink_to_fit();
             self.last_hit.resize(batch.num_rows(), u32::MAX);
             rows.iter().for_each(|row| self.last_hit[*row as usize] = self.hits.len() as u32);
-            self.hits.push((Rc::clone(deletion), rows));
+            self.hits.push((Rc::clone(tombstone), rows));
         }
     }
 
     /// Whether the tombstone's statement saw the row deleted. A tombstone also names all former versions with the same
     /// values, so the hits of a row that returns to its values would grow quadratically.
-    fn was_gone(&self, row: u32, deletion: &Deletion) -> bool {
+    fn was_deleted(&self, row: u32, tombstone: &RowTombstone) -> bool {
         let earlier = self.last_hit.get(row as usize).and_then(|at| self.hits.get(*at as usize));
-        earlier.is_some_and(|(earlier, _)| deletion.follows(earlier))
+        earlier.is_some_and(|(earlier, _)| tombstone.follows(earlier))
     }
 
     pub fn range(&mut self, batch: &RecordBatch, column: usize) -> Option<(i64, i64)> {

@@ -9,15 +9,15 @@ use std::collections::{BTreeMap, HashMap};
 use arrow::array::{RecordBatch, UInt32Array};
 use arrow::compute::take_record_batch;
 use arrow::error::ArrowError;
-use meridian_proto::key_hash::Prehashed;
+use meridian_proto::key_hash::PrehashedState;
 use meridian_proto::schema::TableSchema;
 use meridian_proto::{TransactionId, Ts};
 
-use super::findings::Reading;
-use crate::deletion::{Candidates, Origin};
-use crate::deletion_list::Span;
-use crate::index::{Sought, hashes_of};
+use super::findings::MemtableRead;
+use crate::index::{IndexLookup, hashes_of};
 use crate::keys::{SoughtKeys, combined, fingerprints_at};
+use crate::tombstone::{CandidateRows, RowOrigin};
+use crate::tombstone_list::LsnSpan;
 
 /// Rows that one reader adds to a hash table, about. It scans the others, since the shard cannot yield meanwhile.
 const ADDED_ROWS_MAX: usize = 128 << 10;
@@ -29,7 +29,7 @@ const TABLES_MAX: usize = 8;
 const END: u32 = u32::MAX;
 
 /// A batch among others, whose rows are numbered through.
-pub(super) trait Numbered {
+pub(super) trait RowNumbering {
     /// The number of the first row.
     fn first(&self) -> usize;
     fn batch(&self) -> &RecordBatch;
@@ -41,7 +41,7 @@ pub(super) trait Numbered {
 
 /// The hash tables of the committed rows, and those of each write intent.
 #[derive(Clone, Debug, Default)]
-pub(super) struct LookUps {
+pub(super) struct HashIndexes {
     tables: RefCell<BTreeMap<Option<TransactionId>, Vec<Table>>>,
     bytes: Cell<usize>,
 }
@@ -52,10 +52,10 @@ struct Table {
     positions: Vec<usize>,
     /// Whether the hashes are the fingerprints of a unique key, which also cover NULL and all types.
     is_of_key: bool,
-    chains: HashMap<u64, Chain, Prehashed>,
+    chains: HashMap<u64, Chain, PrehashedState>,
     /// For each row, the next one in its chain.
     next: Vec<u32>,
-    deleted: Vec<Deleted>,
+    deleted: Vec<DeletedEntry>,
 }
 
 /// The rows with one hash, the newest first.
@@ -68,7 +68,7 @@ struct Chain {
 
 /// A row that a reader has found deleted, and has taken out of its chain.
 #[derive(Clone, Copy, Debug)]
-struct Deleted {
+struct DeletedEntry {
     row: u32,
     next: u32,
     /// A snapshot from which on this row and all behind it are deleted.
@@ -78,7 +78,7 @@ struct Deleted {
 /// One reader's search among some batches.
 struct Search<'a, T, O> {
     batches: &'a [T],
-    reading: &'a Reading<'a>,
+    reading: &'a MemtableRead<'a>,
     /// The origin of a row of a batch; `None` if the reader does not see it.
     origin: O,
     found: Vec<usize>,
@@ -98,28 +98,28 @@ pub struct MemoryMatches {
     pub tested: u64,
 }
 
-impl LookUps {
+impl HashIndexes {
     pub fn bytes(&self) -> usize {
         self.bytes.get()
     }
 
-    pub fn forget(&mut self, stage: TransactionId) {
-        let tables = self.tables.get_mut().remove(&Some(stage)).unwrap_or_default();
+    pub fn forget(&mut self, intent: TransactionId) {
+        let tables = self.tables.get_mut().remove(&Some(intent)).unwrap_or_default();
         *self.bytes.get_mut() -= tables.iter().map(Table::bytes).sum::<usize>();
     }
 
     /// Adds the visible rows that may have the sought values to `visible`. Returns the batches that are left to scan.
-    pub fn find<'a, T: Numbered>(
+    pub fn find<'a, T: RowNumbering>(
         &self,
-        (stage, batches): (Option<TransactionId>, &'a [T]),
-        reading: &Reading<'_>,
-        origin: impl Fn(&T, usize) -> Option<Origin>,
+        (intent, batches): (Option<TransactionId>, &'a [T]),
+        reading: &MemtableRead<'_>,
+        origin: impl Fn(&T, usize) -> Option<RowOrigin>,
         visible: &mut Vec<RecordBatch>,
     ) -> Result<&'a [T], ArrowError> {
         let Some(sought) = reading.sought.filter(|_| !batches.is_empty()) else { return Ok(batches) };
         let (positions, hashes) = keys_of(sought);
         let mut tables = self.tables.borrow_mut();
-        let Some(table) = table_of(tables.entry(stage).or_default(), positions) else { return Ok(batches) };
+        let Some(table) = table_of(tables.entry(intent).or_default(), positions) else { return Ok(batches) };
         let before = table.bytes();
         let (covered, rest) = batches.split_at(table.extend(batches, reading.schema, ADDED_ROWS_MAX)?);
         let tests_left = TESTED_ROWS_MAX + 2 * hashes.len();
@@ -137,18 +137,18 @@ impl LookUps {
 
     /// Adds about `rows_max` rows to a key's hash table, up to the last batch that may have a sought key. Returns the
     /// number of added rows.
-    pub fn index_keys<T: Numbered>(
+    pub fn index_keys<T: RowNumbering>(
         &self,
-        (stage, batches): (Option<TransactionId>, &[T]),
+        (intent, batches): (Option<TransactionId>, &[T]),
         (keys, schema): (&SoughtKeys, &TableSchema),
         may_have_key: impl Fn(&T) -> bool,
         rows_max: usize,
     ) -> Result<usize, ArrowError> {
         let mut tables = self.tables.borrow_mut();
-        let known = key_table(tables.get_mut(&stage), keys).map_or(0, |table| table.next.len());
+        let known = key_table(tables.get_mut(&intent), keys).map_or(0, |table| table.next.len());
         let covered = batches.partition_point(|rows| rows.end() <= known);
         let Some(last) = batches[covered..].iter().rposition(may_have_key) else { return Ok(0) };
-        let tables = tables.entry(stage).or_default();
+        let tables = tables.entry(intent).or_default();
         if key_table(Some(tables), keys).is_none() {
             tables.push(Table { positions: keys.positions.clone(), is_of_key: true, ..Table::default() });
         }
@@ -160,15 +160,15 @@ impl LookUps {
     }
 
     /// Adds the visible rows with these keys, among those that [`Self::index_keys`] has added.
-    pub fn find_keys<T: Numbered>(
+    pub fn find_keys<T: RowNumbering>(
         &self,
-        (stage, batches): (Option<TransactionId>, &[T]),
-        (keys, reading): (&SoughtKeys, &Reading<'_>),
-        origin: impl Fn(&T, usize) -> Option<Origin>,
+        (intent, batches): (Option<TransactionId>, &[T]),
+        (keys, reading): (&SoughtKeys, &MemtableRead<'_>),
+        origin: impl Fn(&T, usize) -> Option<RowOrigin>,
         matches: &mut MemoryMatches,
     ) -> Result<(), ArrowError> {
         let mut tables = self.tables.borrow_mut();
-        let Some(table) = key_table(tables.get_mut(&stage), keys) else { return Ok(()) };
+        let Some(table) = key_table(tables.get_mut(&intent), keys) else { return Ok(()) };
         // A large batch may meet the write intents of hundreds of small writers.
         let shared: Vec<u64> = match table.chains.len() < keys.fingerprints.len() {
             true => table.chains.keys().copied().filter(|hash| keys.fingerprints.contains(hash)).collect(),
@@ -187,7 +187,7 @@ impl LookUps {
 }
 
 /// The columns to hash, and the distinct hashes to seek. Of several lists only the longest one is used.
-fn keys_of(sought: &Sought) -> (Vec<usize>, Vec<u64>) {
+fn keys_of(sought: &IndexLookup) -> (Vec<usize>, Vec<u64>) {
     let longest = sought.longest().position;
     let (mut positions, mut hashes) = (Vec::new(), vec![0]);
     for column in sought.columns.iter().filter(|column| column.values.len() == 1 || column.position == longest) {
@@ -215,7 +215,7 @@ impl Table {
     fn bytes(&self) -> usize {
         self.chains.capacity() * size_of::<(u64, Chain)>()
             + self.next.capacity() * size_of::<u32>()
-            + self.deleted.capacity() * size_of::<Deleted>()
+            + self.deleted.capacity() * size_of::<DeletedEntry>()
     }
 
     fn hashes(&self, rows: &RecordBatch, schema: &TableSchema) -> Result<Vec<u64>, ArrowError> {
@@ -233,7 +233,7 @@ impl Table {
     /// Adds about `added_max` new rows. Returns the number of batches whose rows are all in the table.
     fn extend(
         &mut self,
-        batches: &[impl Numbered],
+        batches: &[impl RowNumbering],
         schema: &TableSchema,
         added_max: usize,
     ) -> Result<usize, ArrowError> {
@@ -252,7 +252,7 @@ impl Table {
         Ok(covered)
     }
 
-    fn search<T: Numbered, O: Fn(&T, usize) -> Option<Origin>>(
+    fn search<T: RowNumbering, O: Fn(&T, usize) -> Option<RowOrigin>>(
         &mut self,
         hash: u64,
         search: &mut Search<'_, T, O>,
@@ -270,7 +270,7 @@ impl Table {
             if let Some(commit) = search.test(row as usize)? {
                 *previous.map_or(&mut chain.row, |previous| &mut self.next[previous as usize]) = next;
                 let since = self.deleted.get(chain.deleted as usize).map_or(commit, |last| last.since.max(commit));
-                self.deleted.push(Deleted { row, next: chain.deleted, since });
+                self.deleted.push(DeletedEntry { row, next: chain.deleted, since });
                 chain.deleted = self.deleted.len() as u32 - 1;
             } else {
                 previous = Some(row);
@@ -282,7 +282,7 @@ impl Table {
     }
 }
 
-impl<T: Numbered, O: Fn(&T, usize) -> Option<Origin>> Search<'_, T, O> {
+impl<T: RowNumbering, O: Fn(&T, usize) -> Option<RowOrigin>> Search<'_, T, O> {
     fn batch_of(&self, number: usize) -> &T {
         &self.batches[self.batches.partition_point(|rows| rows.end() <= number)]
     }
@@ -290,22 +290,22 @@ impl<T: Numbered, O: Fn(&T, usize) -> Option<Origin>> Search<'_, T, O> {
     /// Notes a row if it is visible. Returns the commit timestamp of its tombstone, if that is known.
     fn test(&mut self, number: usize) -> Result<Option<Ts>, ArrowError> {
         self.tested += 1;
-        let Reading { view, deletions, schema, time, .. } = *self.reading;
+        let MemtableRead { view, tombstones, schema, time, .. } = *self.reading;
         let rows = self.batch_of(number);
         let Some(origin) = (self.origin)(rows, number - rows.first()) else {
             self.has_unseen = true;
             return Ok(None);
         };
         let mut hitting = Vec::new();
-        if !deletions.is_empty() {
+        if !tombstones.is_empty() {
             let row = rows.batch().slice(number - rows.first(), 1);
-            hitting = deletions.hitting(&Candidates::try_new(&row, schema, time)?.row(0, origin)?, Span::ALL);
+            hitting = tombstones.hitting(&CandidateRows::try_new(&row, schema, time)?.row(0, origin)?, LsnSpan::ALL);
         }
-        if hitting.iter().all(|deletion| !deletion.is_seen(view)) {
+        if hitting.iter().all(|tombstone| !tombstone.is_seen(view)) {
             self.found.push(number);
             self.has_unseen |= !hitting.is_empty();
         }
-        Ok(hitting.iter().filter_map(|deletion| deletion.commit()).min())
+        Ok(hitting.iter().filter_map(|tombstone| tombstone.commit()).min())
     }
 
     /// Adds the rows that were found, projected and in order of arrival.

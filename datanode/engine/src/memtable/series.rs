@@ -7,14 +7,14 @@ use std::rc::Rc;
 use arrow::error::ArrowError;
 use meridian_proto::TransactionId;
 
-use super::findings::Reading;
-use super::look_up::Numbered;
-use super::{CommittedRows, Contents, Seen, VisibleRows};
-use crate::deletion::Origin;
+use super::findings::MemtableRead;
+use super::look_up::RowNumbering;
+use super::{BatchVisibility, CommittedRows, MemtableContents, VisibleRows};
 use crate::error::{EngineError, flaw};
 use crate::leaf::{MemoryRequest, MemoryScan, NumberedBatch, SeriesIndex};
 use crate::replica::ANY_TIME;
-use crate::visibility::Outcome;
+use crate::tombstone::RowOrigin;
+use crate::visibility::IntentOutcome;
 
 /// Rows below which a memtable gets no index. A plan filters or groups so many in some 20 us.
 const ROWS_MIN: usize = 512;
@@ -33,13 +33,13 @@ pub struct MemoryRows {
     pub indexed: Vec<MemoryScan>,
 }
 
-impl Contents {
+impl MemtableContents {
     /// Like [`Self::visible`], but wholly visible batches are left to an index by the columns `key`, if there are any.
     pub fn add_visible(
         &self,
-        reading: &Reading<'_>,
+        reading: &MemtableRead<'_>,
         key: &[usize],
-        outcome: impl Fn(TransactionId) -> Outcome,
+        outcome: impl Fn(TransactionId) -> IntentOutcome,
         rows: &mut MemoryRows,
     ) -> Result<(), ArrowError> {
         self.series.recount();
@@ -53,8 +53,8 @@ impl Contents {
             if !findings.may_match(&committed.batch, reading.bounds) {
                 continue;
             }
-            let origin = |row| Origin::Committed(committed.commits.get(row));
-            if matches!(committed.seen(reading.view), Seen::All)
+            let origin = |row| RowOrigin::Committed(committed.commits.get(row));
+            if matches!(committed.seen(reading.view), BatchVisibility::All)
                 && findings.left(&committed.batch, reading, origin)?.is_none()
             {
                 scan.visible.push(numbered(committed));
@@ -68,7 +68,7 @@ impl Contents {
         Ok(())
     }
 
-    fn begin_scan(&self, reading: &Reading<'_>, key: &[usize]) -> Option<MemoryScan> {
+    fn begin_scan(&self, reading: &MemtableRead<'_>, key: &[usize]) -> Option<MemoryScan> {
         let last = self.committed.last().filter(|last| last.end() >= ROWS_MIN && !key.is_empty())?;
         let time = reading.schema.position_of(reading.time?).filter(|_| reading.sought.is_none())?;
         let mut slot = self.series.index.borrow_mut();

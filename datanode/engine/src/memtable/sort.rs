@@ -13,8 +13,8 @@ use meridian_proto::SqlType;
 use meridian_proto::schema::TableSchema;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::Commits;
-use crate::order::{Keys, RowOrder, sorted_rows};
+use super::BatchCommits;
+use crate::order::{RowOrder, SortKeyEncoder, sorted_rows};
 use crate::pace::breathe;
 use crate::scan::SortKey;
 
@@ -24,23 +24,23 @@ const STEP_ROWS: usize = 4096;
 pub const SORTED_BATCH_ROWS: usize = 8192;
 
 /// Rows to be sorted: batches in order of arrival.
-pub struct Unsorted {
+pub struct UnsortedBatches {
     pub schema: SchemaRef,
     pub batches: Vec<RecordBatch>,
     /// One per batch. A write intent's run has its commands here, or nothing if it has only one.
-    pub commits: Vec<Commits>,
+    pub commits: Vec<BatchCommits>,
 }
 
 /// Sorted rows, gathered batch by batch.
-pub struct Sorted {
-    rows: Unsorted,
+pub struct SortedBatches {
+    rows: UnsortedBatches,
     /// Number of the batch and row within it, for each row in order.
     order: Vec<(u32, u32)>,
     at: usize,
 }
 
 /// Sorts the rows. Takes about 100 ns a row.
-pub async fn sorted(rows: Unsorted, schema: &TableSchema, sort: &SortKey) -> Result<Sorted, ArrowError> {
+pub async fn sorted(rows: UnsortedBatches, schema: &TableSchema, sort: &SortKey) -> Result<SortedBatches, ArrowError> {
     let position = |id: &_| {
         let missing = || ArrowError::SchemaError(format!("sort column {id} is not in the table"));
         schema.position_of(*id).ok_or_else(missing)
@@ -53,26 +53,30 @@ pub async fn sorted(rows: Unsorted, schema: &TableSchema, sort: &SortKey) -> Res
     }
     let series = series_of(&rows, &segment_by).await?;
     let order = order_of(&rows, time, &series).await?;
-    Ok(Sorted { rows, order, at: 0 })
+    Ok(SortedBatches { rows, order, at: 0 })
 }
 
 /// Sorts the rows in any order, by comparing them.
-pub async fn sorted_by(rows: Unsorted, schema: &TableSchema, order: &RowOrder) -> Result<Sorted, ArrowError> {
-    let (keys, mut of_batches) = (Keys::new(order, schema)?, Vec::with_capacity(rows.batches.len()));
+pub async fn sorted_by(
+    rows: UnsortedBatches,
+    schema: &TableSchema,
+    order: &RowOrder,
+) -> Result<SortedBatches, ArrowError> {
+    let (keys, mut of_batches) = (SortKeyEncoder::new(order, schema)?, Vec::with_capacity(rows.batches.len()));
     for batch in &rows.batches {
         of_batches.push(keys.of(batch).await?);
     }
     let counts: Vec<usize> = rows.batches.iter().map(RecordBatch::num_rows).collect();
-    Ok(Sorted { order: sorted_rows(&of_batches, &counts).await, rows, at: 0 })
+    Ok(SortedBatches { order: sorted_rows(&of_batches, &counts).await, rows, at: 0 })
 }
 
-impl Sorted {
+impl SortedBatches {
     #[must_use]
     pub fn row_count(&self) -> usize {
         self.order.len()
     }
 
-    /// The next batch of rows, each with its value of [`Unsorted::commits`].
+    /// The next batch of rows, each with its value of [`UnsortedBatches::commits`].
     pub async fn next(&mut self) -> Option<Result<(RecordBatch, Option<Vec<u64>>), ArrowError>> {
         let end = self.order.len().min(self.at + SORTED_BATCH_ROWS);
         if self.at == end {
@@ -115,7 +119,7 @@ struct Series {
     ranks: Vec<u32>,
 }
 
-async fn series_of(rows: &Unsorted, segment_by: &[usize]) -> Result<Series, ArrowError> {
+async fn series_of(rows: &UnsortedBatches, segment_by: &[usize]) -> Result<Series, ArrowError> {
     if segment_by.is_empty() {
         return Ok(Series { of_row: Vec::new(), ranks: vec![0] });
     }
@@ -140,7 +144,7 @@ async fn series_of(rows: &Unsorted, segment_by: &[usize]) -> Result<Series, Arro
 #[derive(Default)]
 struct SeriesNumbers {
     /// Latest number of a key with this hash.
-    by_hash: HashMap<u64, u32, BuildHasherDefault<Unhashed>>,
+    by_hash: HashMap<u64, u32, BuildHasherDefault<IdentityHasher>>,
     keys: Vec<Box<[u8]>>,
     /// Earlier number of a key with the same hash.
     previous: Vec<Option<u32>>,
@@ -175,9 +179,9 @@ impl SeriesNumbers {
 
 /// Hasher for keys that are hashes already.
 #[derive(Default)]
-struct Unhashed(u64);
+struct IdentityHasher(u64);
 
-impl Hasher for Unhashed {
+impl Hasher for IdentityHasher {
     fn finish(&self) -> u64 {
         self.0
     }
@@ -193,13 +197,13 @@ impl Hasher for Unhashed {
 
 /// One row while it is sorted.
 #[derive(Clone, Copy)]
-struct Keyed {
+struct SortEntry {
     time: i64,
     batch: u32,
     row: u32,
 }
 
-async fn order_of(rows: &Unsorted, time: Option<usize>, series: &Series) -> Result<Vec<(u32, u32)>, ArrowError> {
+async fn order_of(rows: &UnsortedBatches, time: Option<usize>, series: &Series) -> Result<Vec<(u32, u32)>, ArrowError> {
     // Counting sort by rank keeps the order of arrival.
     let row_count = rows.batches.iter().map(RecordBatch::num_rows).sum();
     let mut starts = vec![0_usize; series.ranks.len() + 1];
@@ -212,7 +216,7 @@ async fn order_of(rows: &Unsorted, time: Option<usize>, series: &Series) -> Resu
     (1..starts.len()).for_each(|rank| starts[rank] += starts[rank - 1]);
     breathe().await;
 
-    let mut keyed = vec![Keyed { time: 0, batch: 0, row: 0 }; row_count];
+    let mut keyed = vec![SortEntry { time: 0, batch: 0, row: 0 }; row_count];
     let mut next = starts.clone();
     let mut arrival = 0;
     for (number, batch) in rows.batches.iter().enumerate() {
@@ -220,7 +224,7 @@ async fn order_of(rows: &Unsorted, time: Option<usize>, series: &Series) -> Resu
         for row in 0..batch.num_rows() {
             let rank = series.of_row.get(arrival).map_or(0, |number| series.ranks[*number as usize] as usize);
             let time = times.as_ref().map_or(0, |times| times.get(row));
-            keyed[next[rank]] = Keyed { time, batch: number as u32, row: row as u32 };
+            keyed[next[rank]] = SortEntry { time, batch: number as u32, row: row as u32 };
             next[rank] += 1;
             arrival += 1;
             if arrival % STEP_ROWS == 0 {

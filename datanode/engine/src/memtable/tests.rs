@@ -7,11 +7,11 @@ use arrow::datatypes::{Int64Type, TimestampMicrosecondType};
 use meridian_proto::schema::Column;
 use meridian_proto::{ColumnId, ProducerId, SchemaVersion, Sequence, SqlType};
 
-use super::sort::{Unsorted, sorted};
+use super::sort::{UnsortedBatches, sorted};
 use super::*;
-use crate::deletion_list::{DeletionList, Deletions};
 use crate::scan::SortKey;
 use crate::testing::run;
+use crate::tombstone_list::{TombstoneFilter, TombstoneList};
 
 const NOTHING: [i64; 0] = [];
 
@@ -36,8 +36,8 @@ fn schema() -> TableSchema {
     TableSchema { version: SchemaVersion(1), columns }
 }
 
-fn none(schema: &TableSchema) -> Deletions<'_> {
-    Deletions::new(Vec::new(), schema, None)
+fn none(schema: &TableSchema) -> TombstoneFilter<'_> {
+    TombstoneFilter::new(Vec::new(), schema, None)
 }
 
 fn key() -> SortKey {
@@ -61,8 +61,8 @@ fn id(sequence: u64) -> TransactionId {
     TransactionId { producer: ProducerId(1), sequence: Sequence(sequence) }
 }
 
-async fn sort_all(batches: Vec<RecordBatch>, commits: Vec<Commits>, key: &SortKey) -> (Vec<i64>, Vec<u64>) {
-    let rows = Unsorted { schema: schema().arrow(), batches, commits };
+async fn sort_all(batches: Vec<RecordBatch>, commits: Vec<BatchCommits>, key: &SortKey) -> (Vec<i64>, Vec<u64>) {
+    let rows = UnsortedBatches { schema: schema().arrow(), batches, commits };
     let mut sorted = sorted(rows, &schema(), key).await.unwrap();
     let (mut found, mut found_commits) = (Vec::new(), Vec::new());
     while let Some(next) = sorted.next().await {
@@ -78,7 +78,7 @@ fn rows_are_sorted_by_series_then_time_then_arrival() {
     run(async {
         let first = batch(&[(30, Some("b"), 1), (10, Some("a"), 2), (20, None, 3), (10, Some("b"), 4)]);
         let second = batch(&[(10, Some("a"), 5), (5, Some("a"), 6), (30, Some("b"), 7)]);
-        let commits = vec![Commits::All(Ts(50)), Commits::Each([60, 61, 62].into())];
+        let commits = vec![BatchCommits::All(Ts(50)), BatchCommits::Each([60, 61, 62].into())];
         let (found, found_commits) = sort_all(vec![first.clone(), second.clone()], commits, &key()).await;
         assert_eq!(found, [3, 6, 2, 5, 4, 1, 7]);
         assert_eq!(found_commits, [50, 61, 50, 60, 50, 50, 62]);
@@ -102,23 +102,23 @@ fn many_rows_are_sorted_as_a_plain_sort_would() {
     });
 }
 
-fn seen(memtable: &Memtable, view: &View) -> Vec<i64> {
-    let reading = super::Reading {
+fn seen(memtable: &Memtable, view: &ReaderView) -> Vec<i64> {
+    let reading = super::MemtableRead {
         view,
         columns: &[2],
         bounds: &[],
         sought: None,
         skipped: 0.into(),
-        deletions: &DeletionList::default(),
+        tombstones: &TombstoneList::default(),
         schema: &schema(),
         time: None,
     };
-    let batches = memtable.contents().visible(&reading, |_| Outcome::Undecided).unwrap();
+    let batches = memtable.contents().visible(&reading, |_| IntentOutcome::Undecided).unwrap();
     batches.iter().flat_map(|rows| values(&rows.batch, 0)).collect()
 }
 
-fn at(snapshot: u64) -> View {
-    View { snapshot: Ts(snapshot), ..View::default() }
+fn at(snapshot: u64) -> ReaderView {
+    ReaderView { snapshot: Ts(snapshot), ..ReaderView::default() }
 }
 
 #[test]
@@ -134,29 +134,29 @@ fn a_reader_sees_what_was_committed_at_or_below_its_snapshot() {
 #[test]
 fn intents_are_visible_to_later_commands_and_once_committed() {
     let mut memtable = Memtable::default();
-    memtable.stage(id(1), CommandId(0), batch(&[(1, None, 1)]), 100).unwrap();
-    memtable.stage(id(1), CommandId(1), batch(&[(1, None, 2)]), 100).unwrap();
+    memtable.insert_intent(id(1), CommandId(0), batch(&[(1, None, 1)]), 100).unwrap();
+    memtable.insert_intent(id(1), CommandId(1), batch(&[(1, None, 2)]), 100).unwrap();
     assert_eq!(seen(&memtable, &at(99)), NOTHING);
-    let own = |command| View { own: Some((id(1), CommandId(command))), ..at(5) };
+    let own = |command| ReaderView { own: Some((id(1), CommandId(command))), ..at(5) };
     assert_eq!(seen(&memtable, &own(0)), NOTHING);
     assert_eq!(seen(&memtable, &own(1)), [1]);
     assert_eq!(seen(&memtable, &own(2)), [1, 2]);
-    let resolved = |snapshot| View { resolved: BTreeMap::from([(id(1), Ts(30))]), ..at(snapshot) };
+    let resolved = |snapshot| ReaderView { resolved: BTreeMap::from([(id(1), Ts(30))]), ..at(snapshot) };
     assert_eq!(seen(&memtable, &resolved(29)), NOTHING);
     assert_eq!(seen(&memtable, &resolved(30)), [1, 2]);
     memtable.commit(id(1), Ts(30), &none(&schema())).unwrap();
     assert_eq!(seen(&memtable, &at(29)), NOTHING);
     assert_eq!(seen(&memtable, &at(30)), [1, 2]);
-    assert_eq!((memtable.staged_bytes(), memtable.bytes(), memtable.rows()), (0, 200, 2));
+    assert_eq!((memtable.intent_bytes(), memtable.bytes(), memtable.rows()), (0, 200, 2));
 }
 
 #[test]
 fn discarded_intents_are_removed() {
     let mut memtable = Memtable::default();
-    memtable.stage(id(1), CommandId(0), batch(&[(1, None, 1)]), 100).unwrap();
+    memtable.insert_intent(id(1), CommandId(0), batch(&[(1, None, 1)]), 100).unwrap();
     memtable.discard(id(1));
-    assert_eq!(seen(&memtable, &View { own: Some((id(1), CommandId(9))), ..at(99) }), NOTHING);
-    assert_eq!((memtable.staged_bytes(), memtable.bytes(), memtable.is_empty()), (0, 0, true));
+    assert_eq!(seen(&memtable, &ReaderView { own: Some((id(1), CommandId(9))), ..at(99) }), NOTHING);
+    assert_eq!((memtable.intent_bytes(), memtable.bytes(), memtable.is_empty()), (0, 0, true));
 }
 
 #[test]
@@ -164,22 +164,22 @@ fn merged_batches_keep_their_timestamps() {
     let mut memtable = Memtable::default();
     for n in 0..1000 {
         memtable.insert(batch(&[(n, Some("host"), n)]), Ts(n as u64), 2000).unwrap();
-        memtable.stage(id(1), CommandId(0), batch(&[(n, Some("host"), n)]), 2000).unwrap();
+        memtable.insert_intent(id(1), CommandId(0), batch(&[(n, Some("host"), n)]), 2000).unwrap();
     }
     assert!(memtable.contents().committed.len() < 100);
-    assert!(memtable.contents().stages[&id(1)].len() < 100);
+    assert!(memtable.contents().intents[&id(1)].len() < 100);
     assert!(memtable.bytes() < 1_000_000, "{}", memtable.bytes());
     assert_eq!(seen(&memtable, &at(499)), (0..500).collect::<Vec<_>>());
     memtable.commit(id(1), Ts(5000), &none(&schema())).unwrap();
     assert_eq!(seen(&memtable, &at(9999)).len(), 2000);
-    assert_eq!(memtable.staged_bytes(), 0);
+    assert_eq!(memtable.intent_bytes(), 0);
 }
 
 #[test]
 fn merged_transactions_keep_their_timestamps() {
     let mut memtable = Memtable::default();
     for n in 0..1000 {
-        memtable.stage(id(n as u64), CommandId(0), batch(&[(n, Some("host"), n)]), 2000).unwrap();
+        memtable.insert_intent(id(n as u64), CommandId(0), batch(&[(n, Some("host"), n)]), 2000).unwrap();
         memtable.commit(id(n as u64), Ts(n as u64), &none(&schema())).unwrap();
     }
     assert!(memtable.contents().committed.len() < 100);
@@ -191,19 +191,19 @@ fn a_failed_flush_restores_rows_and_outcomes() {
     let mut memtable = Memtable::default();
     memtable.insert(batch(&[(1, None, 1)]), Ts(10), 100).unwrap();
     for sequence in 1..=3 {
-        memtable.stage(id(sequence), CommandId(0), batch(&[(1, None, 1 + sequence as i64)]), 100).unwrap();
+        memtable.insert_intent(id(sequence), CommandId(0), batch(&[(1, None, 1 + sequence as i64)]), 100).unwrap();
     }
     let mut frozen = memtable.freeze();
     assert!(memtable.is_empty());
     memtable.insert(batch(&[(1, None, 5)]), Ts(12), 100).unwrap();
-    memtable.stage(id(3), CommandId(1), batch(&[(1, None, 6)]), 100).unwrap();
-    frozen.settle(id(1), Outcome::Committed(Ts(11)));
-    frozen.settle(id(2), Outcome::Aborted);
+    memtable.insert_intent(id(3), CommandId(1), batch(&[(1, None, 6)]), 100).unwrap();
+    frozen.resolve(id(1), IntentOutcome::Committed(Ts(11)));
+    frozen.resolve(id(2), IntentOutcome::Aborted);
     memtable.restore(frozen, &none(&schema())).unwrap();
     assert_eq!(seen(&memtable, &at(11)), [1, 2]);
     assert_eq!(seen(&memtable, &at(12)), [1, 2, 5]);
-    assert_eq!(seen(&memtable, &View { own: Some((id(3), CommandId(2))), ..at(0) }), [4, 6]);
-    assert_eq!((memtable.bytes(), memtable.staged_bytes(), memtable.rows()), (500, 200, 5));
+    assert_eq!(seen(&memtable, &ReaderView { own: Some((id(3), CommandId(2))), ..at(0) }), [4, 6]);
+    assert_eq!((memtable.bytes(), memtable.intent_bytes(), memtable.rows()), (500, 200, 5));
 }
 
 #[test]

@@ -12,7 +12,7 @@ use futures::{FutureExt, TryStreamExt};
 use meridian_proto::sqlstate::{CANNOT_CONNECT_NOW, DATA_CORRUPTED};
 use meridian_proto::{ChunkId, Refusal, SegmentId};
 
-use super::{Object, Objects};
+use super::{TierBackend, TieredSegment};
 use crate::pace::executor;
 
 /// One in so many writes meets each flaw, and one in so many reads caches wrong bytes.
@@ -67,7 +67,7 @@ impl SimulatedObjects {
         self.random().is_multiple_of(FLAWED_ONE_IN) && self.state().is_flawed
     }
 
-    fn with<T>(&self, object: Object, read: impl FnOnce(&[u8]) -> T) -> Result<T, Refusal> {
+    fn with<T>(&self, object: TieredSegment, read: impl FnOnce(&[u8]) -> T) -> Result<T, Refusal> {
         let state = self.state();
         let stored = state.stored.get(&(object.chunk, object.segment));
         stored.map(|bytes| read(bytes)).ok_or_else(|| failure(DATA_CORRUPTED, "an object is missing"))
@@ -78,7 +78,7 @@ impl SimulatedObjects {
     }
 }
 
-impl Objects for SimulatedObjects {
+impl TierBackend for SimulatedObjects {
     fn random(&self) -> u64 {
         let mut state = self.state();
         state.draws += 1;
@@ -87,7 +87,7 @@ impl Objects for SimulatedObjects {
 
     fn write<'a>(
         &'a self,
-        object: Object,
+        object: TieredSegment,
         parts: LocalBoxStream<'a, Result<Bytes, Refusal>>,
     ) -> LocalBoxFuture<'a, Result<(), Refusal>> {
         let written = async move {
@@ -104,11 +104,11 @@ impl Objects for SimulatedObjects {
         written.boxed_local()
     }
 
-    fn checksum(&self, object: Object) -> LocalBoxFuture<'_, Result<u32, Refusal>> {
+    fn checksum(&self, object: TieredSegment) -> LocalBoxFuture<'_, Result<u32, Refusal>> {
         async move { self.travel().await.and_then(|()| self.with(object, crc32c::crc32c)) }.boxed_local()
     }
 
-    fn read(&self, object: Object, range: Range<u64>) -> LocalBoxFuture<'_, Result<Vec<u8>, Refusal>> {
+    fn read(&self, object: TieredSegment, range: Range<u64>) -> LocalBoxFuture<'_, Result<Vec<u8>, Refusal>> {
         let read = async move {
             self.travel().await?;
             let mut bytes = self.with(object, |all| all[range.start as usize..range.end as usize].to_vec())?;
@@ -124,9 +124,9 @@ impl Objects for SimulatedObjects {
         read.boxed_local()
     }
 
-    fn prefetch(&self, _object: Object) {}
+    fn prefetch(&self, _object: TieredSegment) {}
 
-    fn forget(&self, object: Object) {
+    fn forget(&self, object: TieredSegment) {
         self.state().rotten.remove(&object.segment);
     }
 }

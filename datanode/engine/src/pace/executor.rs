@@ -21,7 +21,7 @@ pub use self::simulation::{pause, simulate};
 
 /// A queue of tasks. Queues divide processor time by their shares.
 #[derive(Clone, Copy)]
-pub enum Queue {
+pub enum TaskQueue {
     Glommio(TaskQueueHandle),
     Portable(usize),
     Simulated,
@@ -35,7 +35,7 @@ pub enum QueueLatency {
     Relaxed,
 }
 
-impl Queue {
+impl TaskQueue {
     /// A queue of this thread's event loop.
     #[must_use]
     pub fn new(name: &str, shares: usize, latency: QueueLatency) -> Self {
@@ -54,41 +54,43 @@ impl Queue {
     }
 
     /// Starts a task in this queue.
-    pub fn spawn<T: 'static>(self, future: impl Future<Output = T> + 'static) -> Task<T> {
+    pub fn spawn<T: 'static>(self, future: impl Future<Output = T> + 'static) -> ShardTask<T> {
         let task = match self {
-            Self::Glommio(queue) => glommio::spawn_local_into(future, queue).ok().map(Kind::Glommio),
-            Self::Portable(queue) => portable::current().map(|portable| Kind::Own(portable.spawn(queue, future))),
-            Self::Simulated => simulation::current().map(|simulation| Kind::Own(simulation.spawn(future))),
+            Self::Glommio(queue) => glommio::spawn_local_into(future, queue).ok().map(TaskBackend::Glommio),
+            Self::Portable(queue) => {
+                portable::current().map(|portable| TaskBackend::Own(portable.spawn(queue, future)))
+            }
+            Self::Simulated => simulation::current().map(|simulation| TaskBackend::Own(simulation.spawn(future))),
         };
-        Task(task.expect("a queue is used within its event loop"))
+        ShardTask(task.expect("a queue is used within its event loop"))
     }
 }
 
 /// A started task. It resolves to its result, and is cancelled where it stands when dropped.
-pub struct Task<T>(Kind<T>);
+pub struct ShardTask<T>(TaskBackend<T>);
 
-enum Kind<T> {
+enum TaskBackend<T> {
     Glommio(glommio::Task<T>),
     Own(TaskHandle<T>),
 }
 
-impl<T: 'static> Task<T> {
+impl<T: 'static> ShardTask<T> {
     /// Lets the task run to its end without its handle.
     pub fn detach(self) {
         match self.0 {
-            Kind::Glommio(task) => drop(task.detach()),
-            Kind::Own(mut task) => task.is_detached = true,
+            TaskBackend::Glommio(task) => drop(task.detach()),
+            TaskBackend::Own(mut task) => task.is_detached = true,
         }
     }
 }
 
-impl<T> Future for Task<T> {
+impl<T> Future for ShardTask<T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
         match &mut self.0 {
-            Kind::Glommio(task) => task.poll_unpin(context),
-            Kind::Own(task) => task.poll(context),
+            TaskBackend::Glommio(task) => task.poll_unpin(context),
+            TaskBackend::Own(task) => task.poll(context),
         }
     }
 }

@@ -7,11 +7,11 @@ use meridian_proto::{
     ChunkId, ColumnId, CommandId, Epoch, Lsn, ProducerId, SchemaVersion, Sequence, TableId, TransactionId, Ts,
 };
 
-use super::{AddedRows, Body, DecisionBody, Local, LogRecord, RowsBody, SpecBody, Standing, TierV1};
-use crate::deletion::DeletedRows;
+use super::{AddedRows, CommitState, DecisionBody, LocalRecord, LogRecord, RecordBody, RowsBody, SpecBody, TierV1};
 use crate::order::{OrderColumn, RowOrder};
-use crate::settled::Settled;
+use crate::resolved::ResolvedSequences;
 use crate::stored;
+use crate::tombstone::DeletedRows;
 
 // Record types 1, 2 and 9 belong to the WAL itself.
 const KIND_ROWS: u8 = 3;
@@ -28,7 +28,7 @@ const KIND_TIER: u8 = 13;
 const KIND_FLOOR: u8 = 14;
 
 const MODE_COMMITTED: u8 = 1;
-const MODE_STAGED: u8 = 2;
+const MODE_INTENT: u8 = 2;
 const FLAG_DELETES: u8 = 1;
 const FLAG_LIGHT: u8 = 2;
 /// Bytes of a rows record before the rows, without open sequences and deleted rows.
@@ -39,18 +39,18 @@ impl LogRecord {
     #[must_use]
     pub fn kind(&self) -> u8 {
         match self.body {
-            Body::Rows(_) => KIND_ROWS,
-            Body::Decision(_) => KIND_DECISION,
-            Body::Resolve { .. } => KIND_RESOLVE,
-            Body::Spec(_) => KIND_SPEC,
-            Body::Undo { .. } => KIND_UNDO,
-            Body::Compression(_) => KIND_COMPRESSION,
-            Body::Floor(_) => KIND_FLOOR,
-            Body::Tier(_) => KIND_TIER,
-            Body::Local(Local::Cut) => KIND_CUT,
-            Body::Local(Local::Removed) => KIND_REMOVED,
-            Body::Local(Local::Receiving) => KIND_RECEIVING,
-            Body::Local(Local::SpecV1(_)) => unreachable!("records of version 1 are never written"),
+            RecordBody::Rows(_) => KIND_ROWS,
+            RecordBody::Decision(_) => KIND_DECISION,
+            RecordBody::Resolve { .. } => KIND_RESOLVE,
+            RecordBody::Spec(_) => KIND_SPEC,
+            RecordBody::Undo { .. } => KIND_UNDO,
+            RecordBody::Compression(_) => KIND_COMPRESSION,
+            RecordBody::Floor(_) => KIND_FLOOR,
+            RecordBody::Tier(_) => KIND_TIER,
+            RecordBody::Local(LocalRecord::Cut) => KIND_CUT,
+            RecordBody::Local(LocalRecord::Removed) => KIND_REMOVED,
+            RecordBody::Local(LocalRecord::Receiving) => KIND_RECEIVING,
+            RecordBody::Local(LocalRecord::SpecV1(_)) => unreachable!("records of version 1 are never written"),
         }
     }
 
@@ -60,32 +60,32 @@ impl LogRecord {
         let mut bytes = Vec::with_capacity(ROWS_HEAD_BYTES);
         put(&mut bytes, &[self.chunk.0, self.epoch.0, self.lsn.0, self.acknowledged.0]);
         match &self.body {
-            Body::Rows(rows) => {
+            RecordBody::Rows(rows) => {
                 encode_rows(rows, &mut bytes);
                 return (bytes, rows.added.bytes.clone());
             }
-            Body::Decision(decision) => {
+            RecordBody::Decision(decision) => {
                 put_transaction(&mut bytes, decision.transaction);
                 put(&mut bytes, &[decision.commit.unwrap_or_default().0, decision.row_count]);
                 decision.participants.iter().for_each(|chunk| put(&mut bytes, &[chunk.0]));
             }
-            Body::Resolve { transaction, commit } => {
+            RecordBody::Resolve { transaction, commit } => {
                 put_transaction(&mut bytes, *transaction);
                 put(&mut bytes, &[commit.unwrap_or_default().0]);
             }
-            Body::Undo { transaction, from } => {
+            RecordBody::Undo { transaction, from } => {
                 put_transaction(&mut bytes, *transaction);
                 bytes.extend_from_slice(&from.0.to_le_bytes());
             }
-            Body::Spec(spec) => {
+            RecordBody::Spec(spec) => {
                 let stored =
                     stored::SpecV1 { table: spec.table.0, schema: (&spec.schema).into(), sort: (&spec.sort).into() };
                 bytes.extend_from_slice(&stored::to_bytes(&stored));
             }
-            Body::Compression(Some(order)) => encode_order(order, &mut bytes),
-            Body::Floor(floor) => put(&mut bytes, &[floor.0]),
-            Body::Tier(tier) => bytes.extend_from_slice(&stored::to_bytes(tier.as_ref())),
-            Body::Compression(None) | Body::Local(_) => {}
+            RecordBody::Compression(Some(order)) => encode_order(order, &mut bytes),
+            RecordBody::Floor(floor) => put(&mut bytes, &[floor.0]),
+            RecordBody::Tier(tier) => bytes.extend_from_slice(&stored::to_bytes(tier.as_ref())),
+            RecordBody::Compression(None) | RecordBody::Local(_) => {}
         }
         (bytes, Bytes::new())
     }
@@ -98,19 +98,19 @@ impl LogRecord {
         // A chunk had one replica in version 1, so every durable record was acknowledged.
         let acknowledged = if is_v1 { lsn } else { Lsn(word()?) };
         let body = match kind {
-            KIND_ROWS => decode_rows(&mut cursor, is_v1).map(Body::Rows),
-            KIND_DECISION => decode_decision(&mut cursor).map(Body::Decision),
+            KIND_ROWS => decode_rows(&mut cursor, is_v1).map(RecordBody::Rows),
+            KIND_DECISION => decode_decision(&mut cursor).map(RecordBody::Decision),
             KIND_RESOLVE => decode_resolve(&mut cursor),
-            KIND_SPEC if is_v1 => Some(Body::Local(Local::SpecV1(decode_spec(cursor.rest())?.into()))),
-            KIND_SPEC => Some(Body::Spec(decode_spec(cursor.rest())?.into())),
+            KIND_SPEC if is_v1 => Some(RecordBody::Local(LocalRecord::SpecV1(decode_spec(cursor.rest())?.into()))),
+            KIND_SPEC => Some(RecordBody::Spec(decode_spec(cursor.rest())?.into())),
             KIND_UNDO => decode_undo(&mut cursor),
-            KIND_COMPRESSION if cursor.rest().is_empty() => Some(Body::Compression(None)),
-            KIND_COMPRESSION => decode_order(&mut cursor).map(|order| Body::Compression(Some(order))),
-            KIND_FLOOR => cursor.word().map(|floor| Body::Floor(Ts(floor))),
-            KIND_TIER => decode_tier(cursor.rest()).map(|tier| Body::Tier(tier.into())),
-            KIND_CUT => Some(Body::Local(Local::Cut)),
-            KIND_REMOVED => Some(Body::Local(Local::Removed)),
-            KIND_RECEIVING => Some(Body::Local(Local::Receiving)),
+            KIND_COMPRESSION if cursor.rest().is_empty() => Some(RecordBody::Compression(None)),
+            KIND_COMPRESSION => decode_order(&mut cursor).map(|order| RecordBody::Compression(Some(order))),
+            KIND_FLOOR => cursor.word().map(|floor| RecordBody::Floor(Ts(floor))),
+            KIND_TIER => decode_tier(cursor.rest()).map(|tier| RecordBody::Tier(tier.into())),
+            KIND_CUT => Some(RecordBody::Local(LocalRecord::Cut)),
+            KIND_REMOVED => Some(RecordBody::Local(LocalRecord::Removed)),
+            KIND_RECEIVING => Some(RecordBody::Local(LocalRecord::Receiving)),
             _ => return Err(format!("unknown record type {kind}")),
         };
         let body = body.filter(|_| acknowledged <= lsn).ok_or_else(|| format!("record of type {kind} is malformed"))?;
@@ -119,21 +119,21 @@ impl LogRecord {
 }
 
 fn encode_rows(rows: &RowsBody, bytes: &mut Vec<u8>) {
-    let (mode, standing) = match rows.standing {
-        Standing::Committed(commit) => (MODE_COMMITTED, commit.0),
-        Standing::Staged { holder } => (MODE_STAGED, holder.0),
+    let (mode, standing) = match rows.commit_state {
+        CommitState::Committed(commit) => (MODE_COMMITTED, commit.0),
+        CommitState::Intent { holder: record_chunk } => (MODE_INTENT, record_chunk.0),
     };
     put_transaction(bytes, rows.transaction);
-    put(bytes, &[rows.settled.below.0, rows.snapshot.0, standing, rows.added.count]);
-    for half in [rows.piece, rows.command.0, rows.schema_version.0] {
+    put(bytes, &[rows.resolved.below.0, rows.snapshot.0, standing, rows.added.count]);
+    for half in [rows.batch_number, rows.command.0, rows.schema_version.0] {
         bytes.extend_from_slice(&half.to_le_bytes());
     }
     let flags = u8::from(rows.deleted.is_some()) * FLAG_DELETES + u8::from(rows.added.is_light) * FLAG_LIGHT;
-    let open = u16::try_from(rows.settled.open.len()).expect("the replica refuses more open transactions");
+    let open = u16::try_from(rows.resolved.open.len()).expect("the replica refuses more open transactions");
     bytes.extend_from_slice(&[mode, flags]);
     bytes.extend_from_slice(&open.to_le_bytes());
     put_time(bytes, rows.added.time);
-    rows.settled.open.iter().for_each(|sequence| put(bytes, &[sequence.0]));
+    rows.resolved.open.iter().for_each(|sequence| put(bytes, &[sequence.0]));
     if let Some(deleted) = &rows.deleted {
         put_time(bytes, deleted.time);
         put(bytes, &[deleted.hashes.as_ref().map_or(u64::MAX, |hashes| hashes.len() as u64)]);
@@ -144,21 +144,33 @@ fn encode_rows(rows: &RowsBody, bytes: &mut Vec<u8>) {
 fn decode_rows(cursor: &mut Cursor<'_>, is_v1: bool) -> Option<RowsBody> {
     let transaction = cursor.transaction()?;
     let (below, snapshot) = (Sequence(cursor.word()?), Ts(cursor.word()?));
-    let (standing, count) = (cursor.word()?, cursor.word()?);
-    let (piece, command, schema_version) = (cursor.half()?, CommandId(cursor.half()?), SchemaVersion(cursor.half()?));
+    let (commit_state, count) = (cursor.word()?, cursor.word()?);
+    let (batch_number, command, schema_version) =
+        (cursor.half()?, CommandId(cursor.half()?), SchemaVersion(cursor.half()?));
     let ([mode, flags], open) = (cursor.take()?, cursor.short()?);
-    let standing = match mode {
+    let commit_state = match mode {
         _ if flags & !(FLAG_DELETES | FLAG_LIGHT) != 0 => return None,
-        MODE_COMMITTED => Standing::Committed(Ts(standing)),
-        MODE_STAGED => Standing::Staged { holder: ChunkId(standing) },
+        MODE_COMMITTED => CommitState::Committed(Ts(commit_state)),
+        MODE_INTENT => CommitState::Intent { holder: ChunkId(commit_state) },
         _ => return None,
     };
     let time = if is_v1 { None } else { cursor.time()? };
-    let settled = Settled { below, open: (0..open).map(|_| cursor.word().map(Sequence)).collect::<Option<_>>()? };
+    let resolved =
+        ResolvedSequences { below, open: (0..open).map(|_| cursor.word().map(Sequence)).collect::<Option<_>>()? };
     let deleted = if flags & FLAG_DELETES == 0 { None } else { Some(Arc::new(decode_deleted(cursor)?)) };
     let bytes = Bytes::copy_from_slice(cursor.rest());
     let added = AddedRows { count, time, is_light: flags & FLAG_LIGHT != 0, bytes, ..Default::default() };
-    Some(RowsBody { transaction, settled, piece, command, snapshot, schema_version, standing, deleted, added })
+    Some(RowsBody {
+        transaction,
+        resolved,
+        batch_number,
+        command,
+        snapshot,
+        schema_version,
+        commit_state,
+        deleted,
+        added,
+    })
 }
 
 fn decode_deleted(cursor: &mut Cursor<'_>) -> Option<DeletedRows> {
@@ -203,17 +215,17 @@ fn decode_decision(cursor: &mut Cursor<'_>) -> Option<DecisionBody> {
     Some(DecisionBody { transaction, commit, row_count, participants })
 }
 
-fn decode_resolve(cursor: &mut Cursor<'_>) -> Option<Body> {
-    Some(Body::Resolve { transaction: cursor.transaction()?, commit: cursor.commit()? })
+fn decode_resolve(cursor: &mut Cursor<'_>) -> Option<RecordBody> {
+    Some(RecordBody::Resolve { transaction: cursor.transaction()?, commit: cursor.commit()? })
 }
 
-fn decode_undo(cursor: &mut Cursor<'_>) -> Option<Body> {
-    Some(Body::Undo { transaction: cursor.transaction()?, from: CommandId(cursor.half()?) })
+fn decode_undo(cursor: &mut Cursor<'_>) -> Option<RecordBody> {
+    Some(RecordBody::Undo { transaction: cursor.transaction()?, from: CommandId(cursor.half()?) })
 }
 
 fn decode_tier(bytes: &[u8]) -> Option<TierV1> {
     let tier: TierV1 = stored::from_bytes(bytes).ok()?;
-    let is_decided = tier.deletions.iter().all(|deletion| deletion.commit.is_some());
+    let is_decided = tier.deletions.iter().all(|tombstone| tombstone.commit.is_some());
     (is_decided && tier.objects.iter().all(|object| object.is_object() && object.run.is_none())).then_some(tier)
 }
 
@@ -289,12 +301,12 @@ mod tests {
     use super::*;
     use crate::scan::SortKey;
 
-    fn bodies() -> Vec<Body> {
+    fn bodies() -> Vec<RecordBody> {
         let transaction = TransactionId { producer: ProducerId(3), sequence: Sequence(9) };
         let rows = RowsBody {
             transaction,
-            settled: Settled { below: Sequence(4), open: Vec::new() },
-            piece: 5,
+            resolved: ResolvedSequences { below: Sequence(4), open: Vec::new() },
+            batch_number: 5,
             command: CommandId(6),
             snapshot: Ts(7),
             schema_version: SchemaVersion(8),
@@ -305,14 +317,14 @@ mod tests {
                 bytes: Bytes::from_static(b"rows"),
                 ..Default::default()
             },
-            standing: Standing::Committed(Ts(11)),
+            commit_state: CommitState::Committed(Ts(11)),
             deleted: None,
         };
         let deleted = DeletedRows { time: Some((-5, 5)), hashes: Some(vec![1, u128::MAX]), ..Default::default() };
-        let open = Settled { below: Sequence(4), open: vec![Sequence(1), Sequence(3)] };
-        let change = RowsBody { settled: open, deleted: Some(deleted.into()), ..rows.clone() };
+        let open = ResolvedSequences { below: Sequence(4), open: vec![Sequence(1), Sequence(3)] };
+        let change = RowsBody { resolved: open, deleted: Some(deleted.into()), ..rows.clone() };
         let all = RowsBody { deleted: Some(Arc::default()), ..rows.clone() };
-        let staged = RowsBody { standing: Standing::Staged { holder: ChunkId(12) }, ..rows.clone() };
+        let staged = RowsBody { commit_state: CommitState::Intent { holder: ChunkId(12) }, ..rows.clone() };
         let participants = vec![ChunkId(1), ChunkId(2)];
         let columns = vec![Column {
             id: ColumnId(1),
@@ -326,21 +338,26 @@ mod tests {
         let schema = TableSchema { version: SchemaVersion(2), columns };
         let sort = SortKey { segment_by: vec![ColumnId(2)], time: Some(ColumnId(1)) };
         vec![
-            Body::Rows(rows),
-            Body::Rows(staged),
-            Body::Rows(change),
-            Body::Rows(all),
-            Body::Decision(DecisionBody { transaction, commit: Some(Ts(5)), row_count: 7, participants }),
-            Body::Resolve { transaction, commit: None },
-            Body::Undo { transaction, from: CommandId(3) },
-            Body::Compression(Some(RowOrder::from(&sort))),
-            Body::Compression(None),
-            Body::Floor(Ts(9)),
-            Body::Tier(Arc::new(TierV1 { objects: Vec::new(), deletions: Vec::new(), horizon: 4, compression: None })),
-            Body::Spec(Arc::new(SpecBody { table: TableId(16_384), schema, sort })),
-            Body::Local(Local::Cut),
-            Body::Local(Local::Removed),
-            Body::Local(Local::Receiving),
+            RecordBody::Rows(rows),
+            RecordBody::Rows(staged),
+            RecordBody::Rows(change),
+            RecordBody::Rows(all),
+            RecordBody::Decision(DecisionBody { transaction, commit: Some(Ts(5)), row_count: 7, participants }),
+            RecordBody::Resolve { transaction, commit: None },
+            RecordBody::Undo { transaction, from: CommandId(3) },
+            RecordBody::Compression(Some(RowOrder::from(&sort))),
+            RecordBody::Compression(None),
+            RecordBody::Floor(Ts(9)),
+            RecordBody::Tier(Arc::new(TierV1 {
+                objects: Vec::new(),
+                deletions: Vec::new(),
+                horizon: 4,
+                compression: None,
+            })),
+            RecordBody::Spec(Arc::new(SpecBody { table: TableId(16_384), schema, sort })),
+            RecordBody::Local(LocalRecord::Cut),
+            RecordBody::Local(LocalRecord::Removed),
+            RecordBody::Local(LocalRecord::Receiving),
         ]
     }
 

@@ -4,9 +4,9 @@
 use meridian_proto::{ChunkId, Epoch, Lsn, Refusal, TransactionId, Ts};
 
 use super::Replica;
-use super::planted::{Bug, is_planted};
-use super::requests::{Resolve, Step, Write};
-use crate::record::{Body, LogRecord};
+use super::planted::{EngineBug, is_planted};
+use super::requests::{ReplicaReply, ReplicaWrite, ResolveIntent};
+use crate::record::{LogRecord, RecordBody};
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct IntentBounds {
@@ -32,9 +32,9 @@ impl Replica {
         epoch: Epoch,
         snapshot: Ts,
         is_relevant: impl Fn(&Self, TransactionId) -> bool,
-    ) -> Result<Step<()>, Refusal> {
-        if self.begin_read(epoch, snapshot)? == Step::Done(()) {
-            return Ok(Step::Done(()));
+    ) -> Result<ReplicaReply<()>, Refusal> {
+        if self.begin_read(epoch, snapshot)? == ReplicaReply::Done(()) {
+            return Ok(ReplicaReply::Done(()));
         }
         let is_awaited = |record: &&LogRecord| match record.body.outcome() {
             Some((id, Some(commit))) => commit <= snapshot && self.bounds(id).commit.is_none() && is_relevant(self, id),
@@ -45,11 +45,11 @@ impl Replica {
 
     pub fn foreign_intents(&self, snapshot: Ts, is_relevant: impl Fn(&Self, TransactionId) -> bool) -> ForeignIntents {
         let mut intents = ForeignIntents::default();
-        for (id, holder) in self.foreign_stages() {
+        for (id, record_chunk) in self.undecided_foreign_intents() {
             let IntentBounds { floor, commit } = self.bounds(id);
             match commit {
                 Some(commit) => intents.committed.push((id, commit)),
-                None if floor < snapshot && is_relevant(self, id) => intents.in_doubt.push((id, holder)),
+                None if floor < snapshot && is_relevant(self, id) => intents.in_doubt.push((id, record_chunk)),
                 None => {}
             }
         }
@@ -58,15 +58,15 @@ impl Replica {
 
     /// Whether the write's tombstones may have seen a commit that this log does not have yet (R19).
     #[must_use]
-    pub fn lacks_outcomes_for(&self, write: &Write) -> bool {
+    pub fn lacks_outcomes_for(&self, write: &ReplicaWrite) -> bool {
         write.deleted.is_some()
             && !self.foreign_intents(write.snapshot, |_, id| id != write.transaction).in_doubt.is_empty()
     }
 
     /// Resolves a participant's write intent by the acknowledged commit record.
-    pub fn resolve(&mut self, resolve: &Resolve) -> Result<Step<()>, Refusal> {
+    pub fn resolve(&mut self, resolve: &ResolveIntent) -> Result<ReplicaReply<()>, Refusal> {
         let step = self.log_outcome(resolve)?;
-        if step != Step::Done(()) {
+        if step != ReplicaReply::Done(()) {
             self.intents.entry(resolve.transaction).or_default().commit = resolve.commit;
         }
         Ok(step)
@@ -76,14 +76,15 @@ impl Replica {
     /// chunks of a shard, no record survives without those that were appended before it (R47).
     #[must_use]
     pub fn commits_in_wal_order(&self) -> bool {
-        let is_plain =
-            |record: &LogRecord| matches!(record.body, Body::Rows(_) | Body::Decision(_) | Body::Resolve { .. });
-        (self.set.is_alone() || is_planted(Bug::WalOrderAmongReplicas)) && self.log.pending().all(is_plain)
+        let is_plain = |record: &LogRecord| {
+            matches!(record.body, RecordBody::Rows(_) | RecordBody::Decision(_) | RecordBody::Resolve { .. })
+        };
+        (self.set.is_alone() || is_planted(EngineBug::WalOrderAmongReplicas)) && self.log.pending().all(is_plain)
     }
 
     pub(super) fn bounds(&self, id: TransactionId) -> IntentBounds {
         let mut bounds = self.intents.get(&id).copied().unwrap_or_default();
-        if is_planted(Bug::IntentFloorRises) {
+        if is_planted(EngineBug::IntentFloorRises) {
             bounds.floor = self.max_read;
         }
         bounds

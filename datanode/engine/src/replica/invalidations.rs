@@ -8,24 +8,24 @@ const RANGES_MAX: usize = 32;
 
 /// Ranges sorted by their start. They may cover more than was changed, never less.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Invalidations(pub Vec<Invalidation>);
+pub struct InvalidationLog(pub Vec<InvalidatedRange>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Invalidation {
+pub struct InvalidatedRange {
     /// Range of the time column, both ends included.
     pub time: (i64, i64),
     /// Greatest commit timestamp of the changes.
     pub commit: Ts,
 }
 
-impl Invalidations {
+impl InvalidationLog {
     /// Ranges that contain every row that was added or deleted by a commit above the snapshot.
     pub fn since(&self, snapshot: Ts) -> impl Iterator<Item = (i64, i64)> + '_ {
         self.0.iter().filter(move |range| range.commit > snapshot).map(|range| range.time)
     }
 
     pub fn note(&mut self, time: (i64, i64), commit: Ts) {
-        let new = Invalidation { time, commit };
+        let new = InvalidatedRange { time, commit };
         self.0.retain(|old| new.merged(*old) != new);
         self.0.insert(self.0.partition_point(|old| old.time < time), new);
         if self.0.len() > RANGES_MAX {
@@ -37,7 +37,7 @@ impl Invalidations {
     fn merge_cheapest(&mut self) {
         let newest = self.0.iter().map(|range| range.commit.0).max().unwrap_or(0);
         let cost = |at: usize| {
-            let Invalidation { time, commit } = self.0[at - 1].merged(self.0[at]);
+            let InvalidatedRange { time, commit } = self.0[at - 1].merged(self.0[at]);
             (time.1.abs_diff(time.0) as f64 / ((newest - commit.0) as f64 + 1.0), at)
         };
         let Some((_, at)) = (1..self.0.len()).map(cost).min_by(|a, b| a.0.total_cmp(&b.0)) else { return };
@@ -46,7 +46,7 @@ impl Invalidations {
     }
 }
 
-impl Invalidation {
+impl InvalidatedRange {
     fn merged(self, other: Self) -> Self {
         Self { time: hull(self.time, other.time), commit: self.commit.max(other.commit) }
     }
@@ -64,7 +64,7 @@ mod tests {
     #[test]
     fn no_change_is_missed_and_recent_ones_stay_narrow() {
         let time_of = |commit: u64| if commit.is_multiple_of(997) { commit as i64 } else { commit as i64 * 10 };
-        let mut list = Invalidations::default();
+        let mut list = InvalidationLog::default();
         (1..=10_000).for_each(|commit| list.note((time_of(commit), time_of(commit) + 5), Ts(commit)));
         assert_eq!(list.0.len(), RANGES_MAX);
         for commit in 1..=10_000 {

@@ -10,9 +10,9 @@ use std::collections::{BTreeSet, VecDeque};
 use meridian_proto::replicas::LogPosition;
 use meridian_proto::{Lsn, TransactionId};
 
-use crate::record::{Body, LogRecord};
+use crate::record::{LogRecord, RecordBody};
 
-pub struct Log {
+pub struct ChunkLog {
     /// Position before the first record in memory.
     base: LogPosition,
     records: VecDeque<LogRecord>,
@@ -27,7 +27,7 @@ pub struct Log {
     retained_bytes: usize,
 }
 
-impl Log {
+impl ChunkLog {
     pub fn new(base: LogPosition) -> Self {
         Self {
             base,
@@ -102,7 +102,7 @@ impl Log {
     /// Whether the record continues this log.
     pub fn is_next(&self, record: &LogRecord) -> bool {
         let end = self.end();
-        let is_local = matches!(record.body, Body::Local(_));
+        let is_local = matches!(record.body, RecordBody::Local(_));
         !is_local && end.lsn.0.checked_add(1) == Some(record.lsn.0) && record.epoch >= end.epoch
     }
 
@@ -148,13 +148,13 @@ impl Log {
     }
 
     /// The first pending record, if this replica and the whole in-sync set hold it.
-    pub fn ripe(&self) -> Option<&LogRecord> {
+    pub fn next_replicated(&self) -> Option<&LogRecord> {
         self.pending().next().filter(|record| record.lsn <= self.confirmed.min(self.durable))
     }
 
     /// Takes the next replicated record out of the pending ones.
     pub fn acknowledge(&mut self) -> Option<LogRecord> {
-        let record = self.ripe()?.clone();
+        let record = self.next_replicated()?.clone();
         if let Some(key) = key_of(&record) {
             self.by_transaction.remove(&key);
         }
@@ -190,7 +190,7 @@ impl Log {
 
 fn key_of(record: &LogRecord) -> Option<(TransactionId, Lsn)> {
     match &record.body {
-        Body::Rows(rows) => Some((rows.transaction, record.lsn)),
+        RecordBody::Rows(rows) => Some((rows.transaction, record.lsn)),
         body => body.outcome().map(|(transaction, _)| (transaction, record.lsn)),
     }
 }

@@ -1,24 +1,24 @@
 //! Messages between the replicas of a chunk, and the effects that a replica asks of its owner. Any message may be lost,
 //! repeated or overtaken.
 
-use meridian_proto::replicas::{LogPosition, Proposal};
+use meridian_proto::replicas::{InSyncProposal, LogPosition};
 use meridian_proto::{Epoch, Lsn, NodeId, Refusal};
 
 use crate::record::LogRecord;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Message {
-    Append(Append),
-    Progress(Progress),
+pub enum PeerMessage {
+    Append(AppendRecords),
+    Progress(LogProgress),
     /// A node's answer to an append for a chunk of which it has no replica.
     Missing(Epoch),
     /// A replica's answer to a primary that lacks acknowledged records, because it runs on an old copy of its disk.
     Ahead(Epoch),
 }
 
-/// Records from the primary. Without records it asks for a [`Progress`].
+/// Records from the primary. Without records it asks for a [`LogProgress`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Append {
+pub struct AppendRecords {
     pub epoch: Epoch,
     /// Last position of each recent epoch in the primary's log, by which the receiver aligns.
     pub epoch_ends: Vec<LogPosition>,
@@ -31,36 +31,36 @@ pub struct Append {
 
 /// The log of an aligned replica, in sync or lagging.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Progress {
+pub struct LogProgress {
     pub epoch: Epoch,
     pub durable: Lsn,
-    /// Greatest [`Append::acknowledged`] that the sender has seen.
+    /// Greatest [`AppendRecords::acknowledged`] that the sender has seen.
     pub acknowledged: Lsn,
     /// End of the sender's log, if it rejected records that would have left a gap (R8).
     pub gap_after: Option<Lsn>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Effect {
+pub enum ReplicaEffect {
     /// Write the record to the WAL, in order, and report the result.
     Log(LogRecord),
     /// Reject the callers that wait for an LSN above `after`.
-    Refuse {
+    Reject {
         after: Lsn,
         refusal: Refusal,
     },
-    Send(Outgoing),
+    Send(OutboxEntry),
 }
 
 /// A message or request that leaves the node. The replica repeats it until it sees the result.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outgoing {
+pub enum OutboxEntry {
     Message {
         to: NodeId,
-        message: Message,
+        message: PeerMessage,
     },
     /// A request to the meta group. The answer is a new epoch.
-    Proposal(Proposal),
+    Proposal(InSyncProposal),
     /// A copy of the chunk for a lagging replica that the retained records cannot bring up to date (R9).
     Copy {
         to: NodeId,
@@ -70,12 +70,12 @@ pub enum Outgoing {
     Outdated,
 }
 
-impl Message {
+impl PeerMessage {
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         match self {
-            Self::Append(Append { epoch, .. })
-            | Self::Progress(Progress { epoch, .. })
+            Self::Append(AppendRecords { epoch, .. })
+            | Self::Progress(LogProgress { epoch, .. })
             | Self::Missing(epoch)
             | Self::Ahead(epoch) => *epoch,
         }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use meridian_proto::replicas::{LogPosition, Proposal, ReplicaSet};
+use meridian_proto::replicas::{InSyncProposal, LogPosition, ReplicaSet};
 use meridian_proto::{Lsn, NodeId};
 
-use super::planted::{Bug, is_planted};
+use super::planted::{EngineBug, is_planted};
 
 /// Limits of replication. Times count ticks of the replica's owner, and affect only how fast failures are handled (R6).
 #[derive(Clone, Copy, Debug)]
@@ -36,14 +36,14 @@ impl Default for ReplicaLimits {
 }
 
 #[derive(Default)]
-pub struct Peers {
-    pub all: BTreeMap<NodeId, Peer>,
+pub struct PeerTracker {
+    pub all: BTreeMap<NodeId, PeerProgress>,
     /// LSN of the epoch's first record.
     pub first: Lsn,
     /// Ends of the earlier epochs in the primary's log.
     pub epoch_ends: Vec<LogPosition>,
     /// The one proposal of this epoch. It may be granted at any time, so it is never withdrawn.
-    pub proposal: Option<Proposal>,
+    pub proposal: Option<InSyncProposal>,
     /// Ticks since the epoch began.
     pub age_ticks: u32,
     /// Last LSN that the in-sync set held at the previous tick.
@@ -53,7 +53,7 @@ pub struct Peers {
 }
 
 #[derive(Default)]
-pub struct Peer {
+pub struct PeerProgress {
     pub sent: Lsn,
     pub durable: Lsn,
     /// Last LSN that the peer knows to be acknowledged.
@@ -66,11 +66,12 @@ pub struct Peer {
     pub copy_ticks: u32,
 }
 
-impl Peers {
+impl PeerTracker {
     /// The last LSN that the in-sync set holds, once that includes the epoch's first record (R3).
     pub fn held(&self, set: &ReplicaSet, own: Lsn) -> Option<Lsn> {
         // R7: a proposal may be granted already, so the old and the new set must both hold the record.
-        let proposed = self.proposal.iter().filter(|_| !is_planted(Bug::JoinerIgnored)).flat_map(|of| &of.in_sync);
+        let proposed =
+            self.proposal.iter().filter(|_| !is_planted(EngineBug::JoinerIgnored)).flat_map(|of| &of.in_sync);
         let closing_in = self.closing_in.iter().filter(|_| self.proposal.is_none());
         let awaited = set.in_sync.iter().chain(proposed).chain(closing_in).filter_map(|node| self.all.get(node));
         Some(awaited.map(|peer| peer.durable).fold(own, Lsn::min)).filter(|held| *held >= self.first)
@@ -82,7 +83,7 @@ impl Peers {
         let mark = std::mem::replace(&mut self.held_at_tick, confirmed).max(self.first);
         let is_close = |node: &NodeId| self.all.get(node).is_some_and(|peer| peer.durable >= mark);
         let may_join = |node: &NodeId| set.wanted.contains(node) && self.age_ticks >= limits.join_ticks;
-        self.closing_in = set.followers.iter().copied().filter(may_join).filter(is_close).collect();
+        self.closing_in = set.lagging.iter().copied().filter(may_join).filter(is_close).collect();
     }
 
     /// The last LSN that no peer needs any more.
@@ -91,7 +92,7 @@ impl Peers {
     }
 
     /// The change of the in-sync set that is due, if any.
-    pub fn pick_proposal(&self, set: &ReplicaSet, confirmed: Lsn, limits: &ReplicaLimits) -> Option<Proposal> {
+    pub fn pick_proposal(&self, set: &ReplicaSet, confirmed: Lsn, limits: &ReplicaLimits) -> Option<InSyncProposal> {
         let is_aligned = confirmed >= self.first;
         let mut in_sync = self.responsive(set, limits);
         if is_aligned && set.wanted.iter().all(|node| in_sync.contains(node)) {
@@ -99,10 +100,10 @@ impl Peers {
             in_sync.retain(|node| *node == set.primary || set.wanted.contains(node));
         } else if is_aligned && self.age_ticks >= limits.join_ticks {
             let is_ready = |node: &&NodeId| self.all.get(node).is_some_and(|peer| peer.durable >= confirmed);
-            in_sync.extend(set.followers.iter().filter(|node| set.wanted.contains(node)).filter(is_ready));
+            in_sync.extend(set.lagging.iter().filter(|node| set.wanted.contains(node)).filter(is_ready));
         }
         let is_due = in_sync != set.in_sync || (is_aligned && !set.suspects.is_empty());
-        is_due.then_some(Proposal { epoch: set.epoch, in_sync, is_aligned })
+        is_due.then_some(InSyncProposal { epoch: set.epoch, in_sync, is_aligned })
     }
 
     /// The in-sync set without lost replicas (R26), and without the slow ones that it can spare (R7).

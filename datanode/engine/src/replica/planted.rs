@@ -4,11 +4,11 @@
 use std::cell::Cell;
 
 thread_local! {
-    static PLANTED: Cell<Option<Bug>> = const { Cell::new(None) };
+    static PLANTED: Cell<Option<EngineBug>> = const { Cell::new(None) };
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Bug {
+pub enum EngineBug {
     /// R3: a restarted primary is promoted in its former epoch.
     EpochReused,
     /// R3: a new primary takes its own log for acknowledged.
@@ -28,19 +28,19 @@ pub enum Bug {
     /// R31: a purge erases the commit timestamps that only its own tombstones need, while these are still listed.
     CommitsErasedDuringPurge,
     /// R35: a chunk backup is reused although the chunk has a write intent, which may be committed.
-    ImageKeptDespiteStage,
+    BackupReusedDespiteIntent,
     /// R35: a chunk backup is reused although a commit has changed the chunk.
-    ImageKeptDespiteCommit,
+    BackupReusedDespiteCommit,
     /// R37: the runs of a restored chunk keep their transactions.
     TransactionsRestored,
     /// R37: a restore keeps the rows above the cut that share a segment with earlier ones.
     LaterRowsRestored,
     /// R38: commits are merged above the snapshot of a listed tombstone.
-    CommitsMergedPastDeletions,
+    CommitsMergedPastTombstones,
     /// R39: a tier record is appended although the log has grown during its round.
     TieredDespiteWrites,
     /// R39: a replica does not take back the tombstones that it has purged before the primary.
-    OwnDeletionsKeptAtTier,
+    OwnTombstonesKeptAtTier,
     /// R40: an object is not read back after its upload.
     UploadTrusted,
     /// R40: the objects of a running round count as garbage.
@@ -64,15 +64,15 @@ pub enum Bug {
 }
 
 /// Plants a bug in all replicas of this thread.
-pub fn plant(bug: Option<Bug>) {
+pub fn plant(bug: Option<EngineBug>) {
     PLANTED.set(bug);
 }
 
 /// Whether a bug erases commit timestamps. The assertions of R31 then stand back, so that a model has to find it.
 pub(crate) fn erases_commits() -> bool {
-    is_planted(Bug::CommitsErased) || is_planted(Bug::CommitsErasedDuringPurge)
+    is_planted(EngineBug::CommitsErased) || is_planted(EngineBug::CommitsErasedDuringPurge)
 }
 
-pub(crate) fn is_planted(bug: Bug) -> bool {
+pub(crate) fn is_planted(bug: EngineBug) -> bool {
     cfg!(debug_assertions) && PLANTED.get() == Some(bug)
 }

@@ -4,23 +4,23 @@ use meridian_proto::replicas::LogPosition;
 use meridian_proto::{Epoch, Lsn, NodeId};
 
 use super::Replica;
-use super::messages::{Append, Effect, Message, Outgoing, Progress};
-use super::peers::{Peer, Peers};
-use super::planted::{Bug, is_planted};
-use super::role::{Event, Role};
-use crate::record::{Local, LogRecord};
+use super::messages::{AppendRecords, LogProgress, OutboxEntry, PeerMessage, ReplicaEffect};
+use super::peers::{PeerProgress, PeerTracker};
+use super::planted::{EngineBug, is_planted};
+use super::role::{ReplicaRole, RoleEvent};
+use crate::record::{LocalRecord, LogRecord};
 
 impl Replica {
     /// Takes a message of another replica. A message of another epoch is dropped: only the catalog gives epochs.
-    pub fn deliver(&mut self, from: NodeId, message: Message) {
-        if message.epoch() != self.set.epoch || self.role == Role::Fenced {
+    pub fn deliver(&mut self, from: NodeId, message: PeerMessage) {
+        if message.epoch() != self.set.epoch || self.role == ReplicaRole::Fenced {
             return;
         }
         match (message, self.role.leads()) {
-            (Message::Append(append), false) if from == self.set.primary => self.on_append(append),
-            (Message::Progress(progress), true) => self.on_progress(from, progress),
-            (Message::Missing(_), true) => self.request_copy(from),
-            (Message::Ahead(_), true) if self.set.in_sync.contains(&from) => self.resign_as_outdated(),
+            (PeerMessage::Append(append), false) if from == self.set.primary => self.on_append(append),
+            (PeerMessage::Progress(progress), true) => self.on_progress(from, progress),
+            (PeerMessage::Missing(_), true) => self.request_copy(from),
+            (PeerMessage::Ahead(_), true) if self.set.in_sync.contains(&from) => self.resign_as_outdated(),
             _ => {}
         }
     }
@@ -28,10 +28,10 @@ impl Replica {
     /// Retries messages that may have been lost, and proposes a change of the in-sync set when one is due.
     pub fn tick(&mut self) {
         if let Some(proposal) = self.peers.proposal.clone() {
-            self.effects.push(Effect::Send(Outgoing::Proposal(proposal)));
+            self.effects.push(ReplicaEffect::Send(OutboxEntry::Proposal(proposal)));
         }
         if self.is_outdated && self.set.in_sync.contains(&self.node) {
-            self.effects.push(Effect::Send(Outgoing::Outdated));
+            self.effects.push(ReplicaEffect::Send(OutboxEntry::Outdated));
         }
         if !self.role.leads() {
             return;
@@ -57,8 +57,8 @@ impl Replica {
     /// Whether a tick has anything to do before the next record is appended.
     #[must_use]
     pub fn needs_ticks(&self) -> bool {
-        let is_behind = |peer: &Peer| peer.durable.min(peer.acknowledged) < self.appended();
-        let is_busy = !self.set.followers.is_empty() || self.peers.all.values().any(is_behind);
+        let is_behind = |peer: &PeerProgress| peer.durable.min(peer.acknowledged) < self.appended();
+        let is_busy = !self.set.lagging.is_empty() || self.peers.all.values().any(is_behind);
         self.is_outdated || self.peers.proposal.is_some() || (self.role.leads() && is_busy)
     }
 
@@ -97,14 +97,14 @@ impl Replica {
     /// records that the primary counts on (R7).
     #[must_use]
     pub fn accepts_copy(&self, epoch: Epoch, upto: Lsn) -> bool {
-        epoch == self.set.epoch && self.role == Role::Follower && upto > self.appended()
+        epoch == self.set.epoch && self.role == ReplicaRole::Lagging && upto > self.appended()
     }
 
-    fn on_append(&mut self, append: Append) {
-        if self.role == Role::Aligning {
+    fn on_append(&mut self, append: AppendRecords) {
+        if self.role == ReplicaRole::Aligning {
             if self.is_ahead_of(&append.epoch_ends) {
-                let message = Message::Ahead(self.set.epoch);
-                return self.effects.push(Effect::Send(Outgoing::Message { to: self.set.primary, message }));
+                let message = PeerMessage::Ahead(self.set.epoch);
+                return self.effects.push(ReplicaEffect::Send(OutboxEntry::Message { to: self.set.primary, message }));
             }
             self.align(&append.epoch_ends);
         }
@@ -128,9 +128,9 @@ impl Replica {
     }
 
     fn resign_as_outdated(&mut self) {
-        self.refuse_waiting("the primary lacks acknowledged records");
-        self.change_role(Event::PositionsLost);
-        (self.is_outdated, self.peers) = (true, Peers::default());
+        self.reject_waiting("the primary lacks acknowledged records");
+        self.change_role(RoleEvent::PositionsLost);
+        (self.is_outdated, self.peers) = (true, PeerTracker::default());
     }
 
     /// Cuts the log at the last position that it shares with the primary's (R8).
@@ -140,30 +140,33 @@ impl Replica {
         let common = self.log.common_with(epoch_ends);
         if !is_aligned && common < self.appended() {
             self.log.cut(common);
-            self.write_to_disk(LogRecord { lsn: common, ..LogRecord::local(self.chunk, self.set.epoch, Local::Cut) });
+            self.write_to_disk(LogRecord {
+                lsn: common,
+                ..LogRecord::local(self.chunk, self.set.epoch, LocalRecord::Cut)
+            });
         }
         let is_in_sync = self.set.in_sync.contains(&self.node);
-        self.change_role(if is_in_sync { Event::AlignedInSync } else { Event::AlignedBehind });
+        self.change_role(if is_in_sync { RoleEvent::AlignedInSync } else { RoleEvent::AlignedBehind });
     }
 
     pub(super) fn report_durable(&mut self) {
-        if is_planted(Bug::AppliesUnacknowledged) {
+        if is_planted(EngineBug::AppliesUnacknowledged) {
             self.log.confirm(self.durable());
         }
-        if matches!(self.role, Role::Backup | Role::Follower) {
+        if matches!(self.role, ReplicaRole::InSync | ReplicaRole::Lagging) {
             // One report is enough for a whole group commit.
-            self.effects.pop_if(|last| matches!(last, Effect::Send(Outgoing::Message { .. })));
+            self.effects.pop_if(|last| matches!(last, ReplicaEffect::Send(OutboxEntry::Message { .. })));
             self.report(None);
         }
     }
 
     fn report(&mut self, gap_after: Option<Lsn>) {
         let (epoch, durable, acknowledged) = (self.set.epoch, self.durable(), self.log.confirmed());
-        let message = Message::Progress(Progress { epoch, durable, acknowledged, gap_after });
-        self.effects.push(Effect::Send(Outgoing::Message { to: self.set.primary, message }));
+        let message = PeerMessage::Progress(LogProgress { epoch, durable, acknowledged, gap_after });
+        self.effects.push(ReplicaEffect::Send(OutboxEntry::Message { to: self.set.primary, message }));
     }
 
-    fn on_progress(&mut self, from: NodeId, progress: Progress) {
+    fn on_progress(&mut self, from: NodeId, progress: LogProgress) {
         let appended = self.appended();
         let Some(peer) = self.peers.all.get_mut(&from).filter(|_| progress.durable <= appended) else { return };
         if progress.durable > peer.durable {
@@ -192,16 +195,16 @@ impl Replica {
     }
 
     fn request_copy(&mut self, to: NodeId) {
-        let is_possible = self.role == Role::Primary && self.set.followers.contains(&to);
+        let is_possible = self.role == ReplicaRole::Primary && self.set.lagging.contains(&to);
         let Some(peer) = self.peers.all.get_mut(&to).filter(|peer| is_possible && peer.copy_ticks == 0) else { return };
         peer.copy_ticks = self.limits.lost_ticks;
-        self.effects.push(Effect::Send(Outgoing::Copy { to, epoch: self.set.epoch }));
+        self.effects.push(ReplicaEffect::Send(OutboxEntry::Copy { to, epoch: self.set.epoch }));
     }
 
     fn propose_if_due(&mut self) {
         if self.peers.proposal.is_none() {
             self.peers.proposal = self.peers.pick_proposal(&self.set, self.log.confirmed(), &self.limits);
-            self.effects.extend(self.peers.proposal.clone().map(Outgoing::Proposal).map(Effect::Send));
+            self.effects.extend(self.peers.proposal.clone().map(OutboxEntry::Proposal).map(ReplicaEffect::Send));
         }
     }
 
@@ -228,7 +231,7 @@ impl Replica {
 
     fn send_append(&mut self, to: NodeId, previous: Lsn, records: Vec<LogRecord>) {
         let (epoch, epoch_ends, acknowledged) = (self.set.epoch, self.peers.epoch_ends.clone(), self.log.confirmed());
-        let message = Message::Append(Append { epoch, epoch_ends, acknowledged, previous, records });
-        self.effects.push(Effect::Send(Outgoing::Message { to, message }));
+        let message = PeerMessage::Append(AppendRecords { epoch, epoch_ends, acknowledged, previous, records });
+        self.effects.push(ReplicaEffect::Send(OutboxEntry::Message { to, message }));
     }
 }

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_proto::{ChunkId, CommandId, Epoch, Lsn, SchemaVersion, TransactionId, Ts};
 
-use crate::deletion::DeletedRows;
-use crate::settled::Settled;
+use crate::resolved::ResolvedSequences;
+use crate::tombstone::DeletedRows;
 
 /// An answer, and when it may be given.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step<T> {
+pub enum ReplicaReply<T> {
     /// Once this LSN is acknowledged. A duplicate waits for the record of its original (R10).
     Wait {
         lsn: Lsn,
@@ -21,14 +21,14 @@ pub enum Step<T> {
 
 /// A batch of rows of one chunk.
 #[derive(Clone, Debug)]
-pub struct Write {
+pub struct ReplicaWrite {
     pub chunk: ChunkId,
     pub epoch: Epoch,
     pub transaction: TransactionId,
     /// Resolved transactions of the producer, whose dedupe entries can be forgotten.
-    pub settled: Settled,
+    pub resolved: ResolvedSequences,
     /// Number of this write batch within (transaction, chunk), from 0.
-    pub piece: u32,
+    pub batch_number: u32,
     pub command: CommandId,
     pub snapshot: Ts,
     pub schema_version: SchemaVersion,
@@ -42,7 +42,7 @@ pub struct Write {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteMode {
     OnePhase,
-    Stage { holder: ChunkId },
+    Intent { holder: ChunkId },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +53,7 @@ pub struct WriteAnswer {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Decide {
+pub struct DecideTransaction {
     pub chunk: ChunkId,
     pub epoch: Epoch,
     pub transaction: TransactionId,
@@ -62,17 +62,17 @@ pub struct Decide {
     pub max_read: Ts,
     pub participants: Vec<ChunkId>,
     /// Number of write batches in the commit record's chunk. A commit needs all of them.
-    pub pieces: u32,
+    pub batch_count: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Decision {
+pub enum CommitDecision {
     Committed(Ts),
     Aborted,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Resolve {
+pub struct ResolveIntent {
     pub chunk: ChunkId,
     pub epoch: Epoch,
     pub transaction: TransactionId,
@@ -82,18 +82,18 @@ pub struct Resolve {
 
 /// Discards a transaction's write intent from a command on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Undo {
+pub struct UndoCommands {
     pub chunk: ChunkId,
     pub epoch: Epoch,
     pub transaction: TransactionId,
     pub from: CommandId,
     /// Number of write batches that were sent to the chunk before this request.
-    pub pieces: u32,
+    pub batch_count: u32,
 }
 
 /// Asks for the outcome of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Question {
+pub struct OutcomeQuery {
     pub chunk: ChunkId,
     pub epoch: Epoch,
     pub transaction: TransactionId,
@@ -102,7 +102,7 @@ pub struct Question {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum TransactionOutcome {
     Undecided,
     Committed {
         commit: Ts,
@@ -113,16 +113,16 @@ pub enum Answer {
     Unknown,
 }
 
-impl<T> Step<T> {
-    pub fn map<U>(self, into: impl FnOnce(T) -> U) -> Step<U> {
+impl<T> ReplicaReply<T> {
+    pub fn map<U>(self, into: impl FnOnce(T) -> U) -> ReplicaReply<U> {
         match self {
-            Self::Wait { lsn, answer } => Step::Wait { lsn, answer: into(answer) },
-            Self::Done(answer) => Step::Done(into(answer)),
+            Self::Wait { lsn, answer } => ReplicaReply::Wait { lsn, answer: into(answer) },
+            Self::Done(answer) => ReplicaReply::Done(into(answer)),
         }
     }
 }
 
-impl From<Option<Ts>> for Decision {
+impl From<Option<Ts>> for CommitDecision {
     fn from(commit: Option<Ts>) -> Self {
         commit.map_or(Self::Aborted, Self::Committed)
     }

@@ -5,8 +5,8 @@ use meridian_proto::{CommandId, ProducerId, Sequence, TableId, TransactionId};
 
 use super::*;
 use crate::record::AddedRows;
+use crate::resolved::ResolvedSequences;
 use crate::scan::SortKey;
-use crate::settled::Settled;
 
 const EPOCH: Epoch = Epoch(3);
 const CHUNK: ChunkId = ChunkId(7);
@@ -16,7 +16,7 @@ fn fenced() -> Replica {
     Replica::new(CHUNK, NodeId(1), ReplicaLimits::default(), Epoch(0), ReplicaState::default())
 }
 
-fn open(replica: &mut Replica, epoch: Epoch, schema: u32, max_read: u64) -> Result<Step<()>, Refusal> {
+fn open(replica: &mut Replica, epoch: Epoch, schema: u32, max_read: u64) -> Result<ReplicaReply<()>, Refusal> {
     let schema = TableSchema { version: SchemaVersion(schema), columns: Vec::new() };
     let spec = Arc::new(SpecBody { table: TableId(1), schema, sort: SortKey::default() });
     replica.configure(&ReplicaSet::alone(NodeId(1), epoch), &spec, Ts(max_read))
@@ -32,7 +32,7 @@ fn replica() -> Replica {
 
 impl Replica {
     /// Writes four rows.
-    fn insert(&mut self, write: &Write) -> Result<Step<WriteAnswer>, Refusal> {
+    fn insert(&mut self, write: &ReplicaWrite) -> Result<ReplicaReply<WriteAnswer>, Refusal> {
         self.write(write, AddedRows { count: 4, ..AddedRows::default() })
     }
 }
@@ -41,12 +41,12 @@ fn id(sequence: u64) -> TransactionId {
     TransactionId { producer: ProducerId(1), sequence: Sequence(sequence) }
 }
 
-fn write(sequence: u64, piece: u32, mode: WriteMode) -> Write {
-    Write {
+fn write(sequence: u64, batch_number: u32, mode: WriteMode) -> ReplicaWrite {
+    ReplicaWrite {
         epoch: EPOCH,
         transaction: id(sequence),
-        settled: Settled::default(),
-        piece,
+        resolved: ResolvedSequences::default(),
+        batch_number,
         command: CommandId(0),
         snapshot: Ts(5),
         schema_version: SchemaVersion(1),
@@ -57,30 +57,38 @@ fn write(sequence: u64, piece: u32, mode: WriteMode) -> Write {
     }
 }
 
-fn below(sequence: u64) -> Settled {
-    Settled { below: Sequence(sequence), open: Vec::new() }
+fn below(sequence: u64) -> ResolvedSequences {
+    ResolvedSequences { below: Sequence(sequence), open: Vec::new() }
 }
 
-fn stage(sequence: u64, piece: u32, holder: ChunkId) -> Write {
-    write(sequence, piece, WriteMode::Stage { holder })
+fn write_intent(sequence: u64, piece: u32, record_chunk: ChunkId) -> ReplicaWrite {
+    write(sequence, piece, WriteMode::Intent { holder: record_chunk })
 }
 
-fn decide(sequence: u64, commit: bool, pieces: u32) -> Decide {
+fn decide(sequence: u64, commit: bool, batch_count: u32) -> DecideTransaction {
     let participants = vec![CHUNK, OTHER];
-    Decide { chunk: CHUNK, epoch: EPOCH, transaction: id(sequence), commit, max_read: Ts(20), participants, pieces }
+    DecideTransaction {
+        chunk: CHUNK,
+        epoch: EPOCH,
+        transaction: id(sequence),
+        commit,
+        max_read: Ts(20),
+        participants,
+        batch_count,
+    }
 }
 
-fn resolve(sequence: u64, commit: Option<u64>) -> Resolve {
-    Resolve { chunk: CHUNK, epoch: EPOCH, transaction: id(sequence), commit: commit.map(Ts) }
+fn resolve(sequence: u64, commit: Option<u64>) -> ResolveIntent {
+    ResolveIntent { chunk: CHUNK, epoch: EPOCH, transaction: id(sequence), commit: commit.map(Ts) }
 }
 
-fn question(sequence: u64, snapshot: u64) -> Question {
-    Question { chunk: CHUNK, epoch: EPOCH, transaction: id(sequence), snapshot: Ts(snapshot) }
+fn question(sequence: u64, snapshot: u64) -> OutcomeQuery {
+    OutcomeQuery { chunk: CHUNK, epoch: EPOCH, transaction: id(sequence), snapshot: Ts(snapshot) }
 }
 
-fn appended<T>(step: Result<Step<T>, Refusal>) -> T {
+fn appended<T>(step: Result<ReplicaReply<T>, Refusal>) -> T {
     match step {
-        Ok(Step::Wait { answer, .. }) => answer,
+        Ok(ReplicaReply::Wait { answer, .. }) => answer,
         Ok(_) => panic!("nothing was appended"),
         Err(refusal) => panic!("refused: {refusal}"),
     }
@@ -98,9 +106,9 @@ fn sync(replica: &mut Replica) -> Vec<LogRecord> {
 fn a_commit_timestamp_is_above_the_snapshot_and_everything_read() {
     let mut replica = replica();
     assert_eq!(appended(replica.insert(&write(1, 0, WriteMode::OnePhase))).commit, Some(Ts(11)));
-    assert_eq!(replica.begin_read(EPOCH, Ts(30)), Ok(Step::Wait { lsn: Lsn(2), answer: () }));
+    assert_eq!(replica.begin_read(EPOCH, Ts(30)), Ok(ReplicaReply::Wait { lsn: Lsn(2), answer: () }));
     assert_eq!(appended(replica.insert(&write(2, 0, WriteMode::OnePhase))).commit, Some(Ts(31)));
-    let late = Write { snapshot: Ts(50), ..write(3, 0, WriteMode::OnePhase) };
+    let late = ReplicaWrite { snapshot: Ts(50), ..write(3, 0, WriteMode::OnePhase) };
     assert_eq!(appended(replica.insert(&late)).commit, Some(Ts(51)));
 }
 
@@ -108,16 +116,16 @@ fn a_commit_timestamp_is_above_the_snapshot_and_everything_read() {
 fn a_reader_waits_for_the_last_pending_record_at_or_below_its_snapshot() {
     let mut replica = replica();
     appended(replica.insert(&write(1, 0, WriteMode::OnePhase)));
-    assert_eq!(replica.begin_read(EPOCH, Ts(10)), Ok(Step::Done(())), "commits at 11");
-    assert_eq!(replica.begin_read(EPOCH, Ts(11)), Ok(Step::Wait { lsn: Lsn(2), answer: () }));
+    assert_eq!(replica.begin_read(EPOCH, Ts(10)), Ok(ReplicaReply::Done(())), "commits at 11");
+    assert_eq!(replica.begin_read(EPOCH, Ts(11)), Ok(ReplicaReply::Wait { lsn: Lsn(2), answer: () }));
     sync(&mut replica);
-    assert_eq!(replica.begin_read(EPOCH, Ts(11)), Ok(Step::Done(())));
+    assert_eq!(replica.begin_read(EPOCH, Ts(11)), Ok(ReplicaReply::Done(())));
 }
 
 #[test]
 fn requests_of_another_epoch_are_refused() {
     let mut replica = replica();
-    let stale = Write { epoch: Epoch(2), ..write(1, 0, WriteMode::OnePhase) };
+    let stale = ReplicaWrite { epoch: Epoch(2), ..write(1, 0, WriteMode::OnePhase) };
     let refusal = Refusal::StaleEpoch { chunk: CHUNK, asked: Epoch(2), current: EPOCH };
     assert_eq!(replica.insert(&stale), Err(refusal.clone()));
     assert_eq!(replica.begin_read(Epoch(2), Ts(1)), Err(refusal));
@@ -128,7 +136,7 @@ fn requests_of_another_epoch_are_refused() {
 fn nothing_is_served_before_the_epoch_is_durable() {
     let mut replica = replica();
     appended(open(&mut replica, Epoch(4), 1, 10));
-    let newer = Write { epoch: Epoch(4), ..write(1, 0, WriteMode::OnePhase) };
+    let newer = ReplicaWrite { epoch: Epoch(4), ..write(1, 0, WriteMode::OnePhase) };
     assert!(matches!(replica.insert(&newer), Err(Refusal::NotPrimary { .. })));
     assert!(matches!(replica.insert(&write(1, 0, WriteMode::OnePhase)), Err(Refusal::StaleEpoch { .. })));
     sync(&mut replica);
@@ -144,7 +152,7 @@ fn a_restarted_replica_serves_nothing_before_promotion() {
     assert!(matches!(replica.begin_read(EPOCH, Ts(1)), Err(Refusal::NotPrimary { .. })));
     appended(open(&mut replica, Epoch(4), 1, 99));
     sync(&mut replica);
-    let next = Write { epoch: Epoch(4), ..write(2, 0, WriteMode::OnePhase) };
+    let next = ReplicaWrite { epoch: Epoch(4), ..write(2, 0, WriteMode::OnePhase) };
     assert_eq!(appended(replica.insert(&next)).commit, Some(Ts(100)));
 }
 
@@ -153,10 +161,10 @@ fn a_duplicate_waits_for_its_original_and_gets_its_answer() {
     let mut replica = replica();
     let answer = appended(replica.insert(&write(1, 0, WriteMode::OnePhase)));
     let again = write(1, 0, WriteMode::OnePhase);
-    assert_eq!(replica.insert(&again), Ok(Step::Wait { lsn: Lsn(2), answer }));
+    assert_eq!(replica.insert(&again), Ok(ReplicaReply::Wait { lsn: Lsn(2), answer }));
     sync(&mut replica);
     replica.begin_read(EPOCH, Ts(99)).unwrap();
-    assert_eq!(replica.insert(&again), Ok(Step::Done(answer)));
+    assert_eq!(replica.insert(&again), Ok(ReplicaReply::Done(answer)));
 }
 
 #[test]
@@ -165,7 +173,7 @@ fn old_schema_versions_are_rejected_except_for_duplicates() {
     let answer = appended(replica.insert(&write(1, 0, WriteMode::OnePhase)));
     sync(&mut replica);
     appended(open(&mut replica, EPOCH, 2, 10));
-    assert_eq!(replica.insert(&write(1, 0, WriteMode::OnePhase)), Ok(Step::Done(answer)));
+    assert_eq!(replica.insert(&write(1, 0, WriteMode::OnePhase)), Ok(ReplicaReply::Done(answer)));
     let refusal = Refusal::SchemaVersion { asked: SchemaVersion(1), current: SchemaVersion(2) };
     assert_eq!(replica.insert(&write(2, 0, WriteMode::OnePhase)), Err(refusal));
 }
@@ -174,7 +182,7 @@ fn old_schema_versions_are_rejected_except_for_duplicates() {
 fn below_the_low_water_mark_the_outcome_is_unknown() {
     let mut replica = replica();
     appended(replica.insert(&write(1, 0, WriteMode::OnePhase)));
-    appended(replica.insert(&Write { settled: below(5), ..write(5, 0, WriteMode::OnePhase) }));
+    appended(replica.insert(&ReplicaWrite { resolved: below(5), ..write(5, 0, WriteMode::OnePhase) }));
     sync(&mut replica);
     assert!(matches!(replica.insert(&write(1, 0, WriteMode::OnePhase)), Err(Refusal::OutcomeUnknown(_))));
     assert!(matches!(replica.outcome(&question(1, 0)), Err(Refusal::OutcomeUnknown(_))));
@@ -184,10 +192,10 @@ fn below_the_low_water_mark_the_outcome_is_unknown() {
 #[test]
 fn undecided_intents_outlive_the_low_water_mark() {
     let mut replica = replica();
-    appended(replica.insert(&stage(1, 0, OTHER)));
-    appended(replica.insert(&Write { settled: below(5), ..write(5, 0, WriteMode::OnePhase) }));
+    appended(replica.insert(&write_intent(1, 0, OTHER)));
+    appended(replica.insert(&ReplicaWrite { resolved: below(5), ..write(5, 0, WriteMode::OnePhase) }));
     sync(&mut replica);
-    assert_eq!(replica.foreign_stages(), vec![(id(1), OTHER)]);
+    assert_eq!(replica.undecided_foreign_intents(), vec![(id(1), OTHER)]);
     appended(replica.resolve(&resolve(1, Some(40))));
     assert_eq!(sync(&mut replica)[0].body.outcome(), Some((id(1), Some(Ts(40)))));
 }
@@ -196,17 +204,17 @@ fn undecided_intents_outlive_the_low_water_mark() {
 fn commits_lie_above_the_reads_of_all_participants() {
     for (own_read, expected) in [(15, 21), (33, 34)] {
         let mut replica = replica();
-        appended(replica.insert(&stage(1, 0, CHUNK)));
-        appended(replica.insert(&stage(1, 1, CHUNK)));
+        appended(replica.insert(&write_intent(1, 0, CHUNK)));
+        appended(replica.insert(&write_intent(1, 1, CHUNK)));
         sync(&mut replica);
         replica.begin_read(EPOCH, Ts(own_read)).unwrap();
-        let committed = Decision::Committed(Ts(expected));
+        let committed = CommitDecision::Committed(Ts(expected));
         assert_eq!(appended(replica.decide(&decide(1, true, 2))), committed);
-        assert_eq!(replica.decide(&decide(1, true, 2)), Ok(Step::Wait { lsn: Lsn(4), answer: committed }));
+        assert_eq!(replica.decide(&decide(1, true, 2)), Ok(ReplicaReply::Wait { lsn: Lsn(4), answer: committed }));
         assert_eq!(sync(&mut replica)[0].body.outcome(), Some((id(1), Some(Ts(expected)))));
-        assert_eq!(replica.decide(&decide(1, false, 2)), Ok(Step::Done(committed)), "decided is decided");
-        let answer = Answer::Committed { commit: Ts(expected), row_count: 8 };
-        assert_eq!(replica.outcome(&question(1, 0)), Ok(Step::Done(answer)));
+        assert_eq!(replica.decide(&decide(1, false, 2)), Ok(ReplicaReply::Done(committed)), "decided is decided");
+        let answer = TransactionOutcome::Committed { commit: Ts(expected), row_count: 8 };
+        assert_eq!(replica.outcome(&question(1, 0)), Ok(ReplicaReply::Done(answer)));
     }
 }
 
@@ -215,21 +223,21 @@ fn a_commit_with_missing_batches_aborts() {
     for staged in [0, 1] {
         let mut replica = replica();
         for piece in 0..staged {
-            appended(replica.insert(&stage(1, piece, CHUNK)));
+            appended(replica.insert(&write_intent(1, piece, CHUNK)));
         }
         sync(&mut replica);
-        assert_eq!(appended(replica.decide(&decide(1, true, 2))), Decision::Aborted);
+        assert_eq!(appended(replica.decide(&decide(1, true, 2))), CommitDecision::Aborted);
         sync(&mut replica);
-        assert!(matches!(replica.insert(&stage(1, 1, CHUNK)), Err(Refusal::Aborted(_))), "too late");
-        assert_eq!(replica.outcome(&question(1, 0)), Ok(Step::Done(Answer::Aborted)));
+        assert!(matches!(replica.insert(&write_intent(1, 1, CHUNK)), Err(Refusal::Aborted(_))), "too late");
+        assert_eq!(replica.outcome(&question(1, 0)), Ok(ReplicaReply::Done(TransactionOutcome::Aborted)));
     }
 }
 
 #[test]
 fn only_the_record_chunk_decides_and_only_participants_resolve() {
     let mut replica = replica();
-    appended(replica.insert(&stage(1, 0, OTHER)));
-    appended(replica.insert(&stage(2, 0, CHUNK)));
+    appended(replica.insert(&write_intent(1, 0, OTHER)));
+    appended(replica.insert(&write_intent(2, 0, CHUNK)));
     sync(&mut replica);
     assert!(matches!(replica.decide(&decide(1, true, 1)), Err(Refusal::Protocol(_))));
     assert!(matches!(replica.resolve(&resolve(2, Some(50))), Err(Refusal::Protocol(_))));
@@ -239,44 +247,45 @@ fn only_the_record_chunk_decides_and_only_participants_resolve() {
 #[test]
 fn undecided_transactions_commit_above_the_readers_snapshot() {
     let mut replica = replica();
-    appended(replica.insert(&stage(1, 0, CHUNK)));
+    appended(replica.insert(&write_intent(1, 0, CHUNK)));
     sync(&mut replica);
-    assert_eq!(replica.outcome(&question(1, 60)), Ok(Step::Done(Answer::Undecided)));
-    assert_eq!(appended(replica.decide(&decide(1, true, 1))), Decision::Committed(Ts(61)));
-    let wait = Step::Wait { lsn: Lsn(3), answer: Answer::Committed { commit: Ts(61), row_count: 4 } };
+    assert_eq!(replica.outcome(&question(1, 60)), Ok(ReplicaReply::Done(TransactionOutcome::Undecided)));
+    assert_eq!(appended(replica.decide(&decide(1, true, 1))), CommitDecision::Committed(Ts(61)));
+    let wait =
+        ReplicaReply::Wait { lsn: Lsn(3), answer: TransactionOutcome::Committed { commit: Ts(61), row_count: 4 } };
     assert_eq!(replica.outcome(&question(1, 70)), Ok(wait), "a decision that is not synced yet is waited for");
 }
 
 #[test]
 fn unknown_transactions_commit_above_the_readers_snapshot() {
     let mut replica = replica();
-    assert_eq!(replica.outcome(&question(1, 60)), Ok(Step::Done(Answer::Unknown)));
-    appended(replica.insert(&stage(1, 0, CHUNK)));
+    assert_eq!(replica.outcome(&question(1, 60)), Ok(ReplicaReply::Done(TransactionOutcome::Unknown)));
+    appended(replica.insert(&write_intent(1, 0, CHUNK)));
     sync(&mut replica);
-    assert_eq!(appended(replica.decide(&decide(1, true, 1))), Decision::Committed(Ts(61)));
+    assert_eq!(appended(replica.decide(&decide(1, true, 1))), CommitDecision::Committed(Ts(61)));
 }
 
 #[test]
 fn the_outcome_of_a_one_phase_write_is_told_once_it_is_synced() {
     let mut replica = replica();
     appended(replica.insert(&write(1, 0, WriteMode::OnePhase)));
-    let answer = Answer::Committed { commit: Ts(11), row_count: 4 };
-    assert_eq!(replica.outcome(&question(1, 0)), Ok(Step::Wait { lsn: Lsn(2), answer }));
+    let answer = TransactionOutcome::Committed { commit: Ts(11), row_count: 4 };
+    assert_eq!(replica.outcome(&question(1, 0)), Ok(ReplicaReply::Wait { lsn: Lsn(2), answer }));
     sync(&mut replica);
-    assert_eq!(replica.outcome(&question(1, 0)), Ok(Step::Done(answer)));
+    assert_eq!(replica.outcome(&question(1, 0)), Ok(ReplicaReply::Done(answer)));
 }
 
 #[test]
 fn readers_look_up_only_foreign_intents() {
     let mut replica = replica();
-    appended(replica.insert(&stage(1, 0, OTHER)));
-    assert!(replica.foreign_stages().is_empty(), "not synced: its acknowledgement will carry this read");
-    appended(replica.insert(&stage(2, 0, CHUNK)));
+    appended(replica.insert(&write_intent(1, 0, OTHER)));
+    assert!(replica.undecided_foreign_intents().is_empty(), "not synced: its acknowledgement will carry this read");
+    appended(replica.insert(&write_intent(2, 0, CHUNK)));
     sync(&mut replica);
-    assert_eq!(replica.foreign_stages(), vec![(id(1), OTHER)]);
+    assert_eq!(replica.undecided_foreign_intents(), vec![(id(1), OTHER)]);
     appended(replica.resolve(&resolve(1, None)));
     sync(&mut replica);
-    assert!(replica.foreign_stages().is_empty());
+    assert!(replica.undecided_foreign_intents().is_empty());
 }
 
 #[test]
@@ -284,8 +293,8 @@ fn an_abort_is_logged_without_an_intent() {
     let mut replica = replica();
     appended(replica.resolve(&resolve(1, None)));
     sync(&mut replica);
-    assert_eq!(replica.resolve(&resolve(1, None)), Ok(Step::Done(())));
-    assert!(matches!(replica.insert(&stage(1, 0, OTHER)), Err(Refusal::Aborted(_))));
+    assert_eq!(replica.resolve(&resolve(1, None)), Ok(ReplicaReply::Done(())));
+    assert!(matches!(replica.insert(&write_intent(1, 0, OTHER)), Err(Refusal::Aborted(_))));
     assert!(matches!(replica.resolve(&resolve(1, Some(9))), Err(Refusal::Protocol(_))));
 }
 
@@ -295,9 +304,9 @@ fn rejected_records_can_be_appended_again() {
     appended(replica.insert(&write(1, 0, WriteMode::OnePhase)));
     sync(&mut replica);
     appended(replica.insert(&write(2, 0, WriteMode::OnePhase)));
-    appended(replica.insert(&stage(3, 0, OTHER)));
-    replica.log_refused(&Refusal::DiskFull(String::new()));
-    assert_eq!(replica.begin_read(EPOCH, Ts(99)), Ok(Step::Done(())));
+    appended(replica.insert(&write_intent(3, 0, OTHER)));
+    replica.log_rejected(&Refusal::DiskFull(String::new()));
+    assert_eq!(replica.begin_read(EPOCH, Ts(99)), Ok(ReplicaReply::Done(())));
     appended(replica.insert(&write(2, 0, WriteMode::OnePhase)));
     assert_eq!(replica.appended(), Lsn(3), "without a gap");
 }
@@ -306,7 +315,7 @@ fn rejected_records_can_be_appended_again() {
 fn replayed(records: &[(u64, u64, Option<u64>)]) -> Result<(u64, (u64, u64)), String> {
     let mut replica = fenced();
     for (epoch, lsn, acknowledged) in records.iter().copied() {
-        let body = acknowledged.map_or(Body::Local(Local::Cut), |_| Body::Compression(None));
+        let body = acknowledged.map_or(RecordBody::Local(LocalRecord::Cut), |_| RecordBody::Compression(None));
         let (epoch, lsn, acknowledged) = (Epoch(epoch), Lsn(lsn), Lsn(acknowledged.unwrap_or(0)));
         replica.replay(&LogRecord { chunk: CHUNK, epoch, lsn, acknowledged, body });
         sync(&mut replica);
@@ -327,9 +336,9 @@ fn a_replay_keeps_the_unacknowledged_tail_aside_and_honours_cuts() {
 #[test]
 fn a_retired_record_chunk_aborts_pending_intents() {
     let mut replica = replica();
-    appended(replica.insert(&stage(1, 0, CHUNK)));
+    appended(replica.insert(&write_intent(1, 0, CHUNK)));
     appended(replica.retire());
     sync(&mut replica);
-    assert_eq!(replica.decide(&decide(1, true, 1)), Ok(Step::Done(Decision::Aborted)));
-    assert_eq!(replica.insert(&stage(2, 0, CHUNK)), Err(Refusal::Dropping(CHUNK)));
+    assert_eq!(replica.decide(&decide(1, true, 1)), Ok(ReplicaReply::Done(CommitDecision::Aborted)));
+    assert_eq!(replica.insert(&write_intent(2, 0, CHUNK)), Err(Refusal::Dropping(CHUNK)));
 }

@@ -6,21 +6,21 @@ use meridian_proto::sqlstate::OBJECT_IN_USE;
 use meridian_proto::{Epoch, Lsn, Refusal, SegmentId, Ts};
 
 use super::Replica;
-use super::planted::{Bug, is_planted};
-use super::requests::Step;
-use crate::record::{Body, LogRecord, TierV1};
+use super::planted::{EngineBug, is_planted};
+use super::requests::ReplicaReply;
+use crate::record::{LogRecord, RecordBody, TierV1};
 
 impl Replica {
     /// Rejects older snapshots from now on, and tells all replicas that no later tombstone has one.
-    pub fn raise_floor(&mut self, epoch: Epoch, floor: Ts) -> Result<Step<()>, Refusal> {
+    pub fn raise_floor(&mut self, epoch: Epoch, floor: Ts) -> Result<ReplicaReply<()>, Refusal> {
         self.check(epoch)?;
         if floor <= self.state.floor {
-            return Ok(Step::Done(()));
+            return Ok(ReplicaReply::Done(()));
         }
         // Later commits lie above the floor, as if a reader had been there.
         self.max_read = self.max_read.max(floor);
-        self.raise_horizon(floor);
-        Ok(Step::Wait { lsn: self.append(Body::Floor(floor)), answer: () })
+        self.raise_gc_horizon(floor);
+        Ok(ReplicaReply::Wait { lsn: self.append(RecordBody::Floor(floor)), answer: () })
     }
 
     /// The end of the log, at which a round may begin: no record is pending and no transaction is undecided.
@@ -32,27 +32,27 @@ impl Replica {
         if self.is_short() {
             return Err(Refusal::Unavailable(self.shortage()));
         }
-        let is_quiet = self.state.stages.is_empty() && self.appended() == self.acknowledged();
+        let is_quiet = self.state.intents.is_empty() && self.appended() == self.acknowledged();
         if is_quiet { Ok(self.appended()) } else { Err(self.being_written()) }
     }
 
     /// Rejects a round that began at `begun` if the log has grown since.
     pub fn check_quiet_since(&self, epoch: Epoch, begun: Lsn) -> Result<(), Refusal> {
-        if self.quiet_end(epoch)? == begun || is_planted(Bug::TieredDespiteWrites) {
+        if self.quiet_end(epoch)? == begun || is_planted(EngineBug::TieredDespiteWrites) {
             return Ok(());
         }
         Err(self.being_written())
     }
 
     /// Ends a round that began at `begun`.
-    pub fn tier(&mut self, epoch: Epoch, begun: Lsn, tier: TierV1) -> Result<Step<()>, Refusal> {
+    pub fn tier(&mut self, epoch: Epoch, begun: Lsn, tier: TierV1) -> Result<ReplicaReply<()>, Refusal> {
         self.check_quiet_since(epoch, begun)?;
-        Ok(Step::Wait { lsn: self.append(Body::Tier(Arc::new(tier))), answer: () })
+        Ok(ReplicaReply::Wait { lsn: self.append(RecordBody::Tier(Arc::new(tier))), answer: () })
     }
 
     /// Whether a tier record only waits for its owner to apply it, or the records before it.
     #[must_use]
-    pub fn has_ripe_tier(&self) -> bool {
+    pub fn has_replicated_tier_record(&self) -> bool {
         let ripe_upto = self.log.confirmed().min(self.durable());
         self.log.pending().take_while(|record| record.lsn <= ripe_upto).any(|record| tier_of(record).is_some())
     }
@@ -65,7 +65,7 @@ impl Replica {
     /// The objects of the last tier record that is acknowledged, and of the pending ones.
     pub fn named_objects(&self) -> impl Iterator<Item = SegmentId> {
         let pending = self.log.pending().filter_map(tier_of).flat_map(|tier| &tier.objects).map(|object| object.id());
-        self.state.objects.iter().copied().filter(|_| !is_planted(Bug::PurgedObjectsCollected)).chain(pending)
+        self.state.objects.iter().copied().filter(|_| !is_planted(EngineBug::PurgedObjectsCollected)).chain(pending)
     }
 
     fn being_written(&self) -> Refusal {
@@ -75,5 +75,5 @@ impl Replica {
 }
 
 fn tier_of(record: &LogRecord) -> Option<&TierV1> {
-    if let Body::Tier(tier) = &record.body { Some(tier) } else { None }
+    if let RecordBody::Tier(tier) = &record.body { Some(tier) } else { None }
 }

@@ -5,18 +5,21 @@ use meridian_proto::{ChunkId, CommandId, Epoch, Lsn, Refusal, TransactionId, Ts}
 
 use super::Replica;
 use super::intents::IntentBounds;
-use super::planted::{Bug, is_planted};
-use super::requests::{Answer, Decide, Decision, Question, Resolve, Step, Undo, Write, WriteAnswer, WriteMode};
-use super::state::{ANY_TIME, deletion_of};
-use crate::deletion::{DeletedRows, Deletion};
+use super::planted::{EngineBug, is_planted};
+use super::requests::{
+    CommitDecision, DecideTransaction, OutcomeQuery, ReplicaReply, ReplicaWrite, ResolveIntent, TransactionOutcome,
+    UndoCommands, WriteAnswer, WriteMode,
+};
+use super::state::{ANY_TIME, tombstone_of};
 use crate::order::RowOrder;
-use crate::record::{AddedRows, Body, DecisionBody, LogRecord, RowsBody, Standing};
+use crate::record::{AddedRows, CommitState, DecisionBody, LogRecord, RecordBody, RowsBody};
+use crate::tombstone::{DeletedRows, RowTombstone};
 
 /// A transaction as of the last appended record.
 #[derive(Clone, Copy)]
 enum Phase {
     Unknown,
-    Staged {
+    Intent {
         holder: ChunkId,
     },
     /// Ended by the record at `lsn`, or at an acknowledged one if that is 0.
@@ -25,17 +28,17 @@ enum Phase {
         commit: Option<Ts>,
     },
     /// Forgotten below the low-water mark.
-    Settled,
+    Resolved,
 }
 
 impl Replica {
     /// The answer to a repeated write, or the reason to reject it; `None` when the write is new (R10).
-    pub fn known(&self, write: &Write) -> Result<Option<Step<WriteAnswer>>, Refusal> {
+    pub fn known(&self, write: &ReplicaWrite) -> Result<Option<ReplicaReply<WriteAnswer>>, Refusal> {
         self.check(write.epoch)?;
         let id = write.transaction;
-        let phase = if self.state.is_settled(id) { Phase::Settled } else { self.phase(id) };
-        match (phase, self.piece(id, write.piece)) {
-            (Phase::Settled, _) => Err(settled(id)),
+        let phase = if self.state.is_resolved(id) { Phase::Resolved } else { self.phase(id) };
+        match (phase, self.logged_batch(id, write.batch_number)) {
+            (Phase::Resolved, _) => Err(already_resolved(id)),
             (Phase::Ended { commit: None, .. }, _) => Err(Refusal::Aborted(format!("transaction {id} was aborted"))),
             (_, Some(_)) if self.is_short() => Err(Refusal::OutcomeUnknown(self.shortage())),
             (Phase::Ended { commit, .. }, Some((lsn, row_count))) if write.mode == WriteMode::OnePhase => {
@@ -43,13 +46,17 @@ impl Replica {
             }
             (_, Some((lsn, row_count))) => Ok(Some(self.step(lsn, WriteAnswer { commit: None, row_count }))),
             (Phase::Unknown, None) => Ok(self.planted_duplicate(id)),
-            (Phase::Staged { holder }, None) if write.mode == (WriteMode::Stage { holder }) => Ok(None),
-            _ => Err(Refusal::Protocol(format!("batch {} does not fit transaction {id}", write.piece))),
+            (Phase::Intent { holder: record_chunk }, None)
+                if write.mode == (WriteMode::Intent { holder: record_chunk }) =>
+            {
+                Ok(None)
+            }
+            _ => Err(Refusal::Protocol(format!("batch {} does not fit transaction {id}", write.batch_number))),
         }
     }
 
     /// Appends a write, whose rows the log holds as `added`. Conflict check, timestamp and append are one step (R4).
-    pub fn write(&mut self, write: &Write, added: AddedRows) -> Result<Step<WriteAnswer>, Refusal> {
+    pub fn write(&mut self, write: &ReplicaWrite, added: AddedRows) -> Result<ReplicaReply<WriteAnswer>, Refusal> {
         if let Some(step) = self.known(write)? {
             return Ok(step);
         }
@@ -58,22 +65,31 @@ impl Replica {
             // R31: a commit at or below this snapshot would put the transaction's new rows under its own tombstone.
             self.max_read = self.max_read.max(write.snapshot);
         }
-        let standing = match write.mode {
-            WriteMode::OnePhase => Standing::Committed(self.commit_above(write.snapshot)),
-            WriteMode::Stage { holder } => {
+        let commit_state = match write.mode {
+            WriteMode::OnePhase => CommitState::Committed(self.commit_above(write.snapshot)),
+            WriteMode::Intent { holder: record_chunk } => {
                 self.intents.entry(write.transaction).or_insert(IntentBounds { floor: self.max_read, commit: None });
-                Standing::Staged { holder }
+                CommitState::Intent { holder: record_chunk }
             }
         };
-        let answer = WriteAnswer { commit: standing.commit(), row_count: added.count };
-        let Write { transaction, piece, command, snapshot, schema_version, .. } = *write;
-        let (settled, deleted) = (write.settled.clone(), write.deleted.clone());
-        let rows =
-            RowsBody { transaction, settled, piece, command, snapshot, schema_version, standing, deleted, added };
-        Ok(Step::Wait { lsn: self.append(Body::Rows(rows)), answer })
+        let answer = WriteAnswer { commit: commit_state.commit(), row_count: added.count };
+        let ReplicaWrite { transaction, batch_number, command, snapshot, schema_version, .. } = *write;
+        let (resolved, deleted) = (write.resolved.clone(), write.deleted.clone());
+        let rows = RowsBody {
+            transaction,
+            resolved,
+            batch_number,
+            command,
+            snapshot,
+            schema_version,
+            commit_state,
+            deleted,
+            added,
+        };
+        Ok(ReplicaReply::Wait { lsn: self.append(RecordBody::Rows(rows)), answer })
     }
 
-    fn check_write(&self, write: &Write) -> Result<(), Refusal> {
+    fn check_write(&self, write: &ReplicaWrite) -> Result<(), Refusal> {
         if self.is_retired {
             return Err(Refusal::Dropping(self.chunk));
         }
@@ -84,7 +100,7 @@ impl Replica {
         if write.schema_version != self.described.1 {
             return Err(Refusal::SchemaVersion { asked: write.schema_version, current: self.described.1 });
         }
-        if u16::try_from(write.settled.open.len()).is_err() {
+        if u16::try_from(write.resolved.open.len()).is_err() {
             return Err(Refusal::Protocol("a write lists too many open transactions".to_owned()));
         }
         write.deleted.as_ref().map_or(Ok(()), |rows| self.check_unchanged(write.transaction, write.snapshot, rows))
@@ -93,14 +109,14 @@ impl Replica {
     /// Rejects with a conflict when another transaction has deleted one of the rows since the snapshot, or is about to
     /// delete one (R20).
     pub fn check_unchanged(&self, transaction: TransactionId, snapshot: Ts, rows: &DeletedRows) -> Result<(), Refusal> {
-        if snapshot < self.state.horizon {
+        if snapshot < self.state.gc_horizon {
             return Err(Refusal::Conflict(format!("snapshot {snapshot} is too old to check for write conflicts")));
         }
-        let conflicts = |deletion: &Deletion| deletion.conflicts(transaction, snapshot, rows);
-        let pending = self.log.pending().filter(|_| !is_planted(Bug::ConflictCheckedEarly));
-        let mut pending = pending.filter_map(rows_of).filter_map(|(_, rows)| deletion_of(rows));
+        let conflicts = |tombstone: &RowTombstone| tombstone.conflicts(transaction, snapshot, rows);
+        let pending = self.log.pending().filter(|_| !is_planted(EngineBug::ConflictCheckedEarly));
+        let mut pending = pending.filter_map(rows_of).filter_map(|(_, rows)| tombstone_of(rows));
         let is_seen = |id| self.bounds(id).commit.is_some_and(|commit| commit <= snapshot);
-        if self.state.deletions.conflicts(transaction, snapshot, rows, is_seen) || pending.any(|new| conflicts(&new)) {
+        if self.state.tombstones.conflicts(transaction, snapshot, rows, is_seen) || pending.any(|new| conflicts(&new)) {
             return Err(Refusal::Conflict("a row was changed by a concurrent statement".to_owned()));
         }
         Ok(())
@@ -108,39 +124,47 @@ impl Replica {
 
     /// Appends the commit record (R11). A commit becomes an abort unless all batches of the write intent are here, so
     /// that no later request can commit the transaction.
-    pub fn decide(&mut self, decide: &Decide) -> Result<Step<Decision>, Refusal> {
+    pub fn decide(&mut self, decide: &DecideTransaction) -> Result<ReplicaReply<CommitDecision>, Refusal> {
         self.check(decide.epoch)?;
         let transaction = decide.transaction;
         let is_whole = match self.phase(transaction) {
             Phase::Ended { lsn, commit } => return Ok(self.step(lsn, commit.into())),
-            Phase::Settled => return Err(settled(transaction)),
-            Phase::Staged { holder } if holder != self.chunk => {
-                return Err(Refusal::Protocol(format!("chunk {holder} decides transaction {transaction}")));
+            Phase::Resolved => return Err(already_resolved(transaction)),
+            Phase::Intent { holder: record_chunk } if record_chunk != self.chunk => {
+                return Err(Refusal::Protocol(format!("chunk {record_chunk} decides transaction {transaction}")));
             }
             // Pending batches count: the commit record follows them in the log, and never survives without them.
-            Phase::Staged { .. } => self.row_counts(transaction).count() == decide.pieces as usize,
+            Phase::Intent { .. } => self.row_counts(transaction).count() == decide.batch_count as usize,
             Phase::Unknown => false,
         };
         let commit = (decide.commit && is_whole && !self.is_retired).then(|| self.commit_above(decide.max_read));
         let (row_count, participants) = (self.row_counts(transaction).sum(), decide.participants.clone());
-        let lsn = self.append(Body::Decision(DecisionBody { transaction, commit, row_count, participants }));
-        Ok(Step::Wait { lsn, answer: commit.into() })
+        let lsn = self.append(RecordBody::Decision(DecisionBody { transaction, commit, row_count, participants }));
+        Ok(ReplicaReply::Wait { lsn, answer: commit.into() })
     }
 
     /// Aborts a transaction whose commit record belongs in this chunk, unless it is decided already (R13, R14).
-    pub fn abandon(&mut self, transaction: TransactionId) -> Result<Step<Decision>, Refusal> {
+    pub fn abandon(&mut self, transaction: TransactionId) -> Result<ReplicaReply<CommitDecision>, Refusal> {
         let (chunk, epoch, participants) = (self.chunk, self.set.epoch, Vec::new());
-        self.decide(&Decide { chunk, epoch, transaction, commit: false, max_read: Ts(0), participants, pieces: 0 })
+        self.decide(&DecideTransaction {
+            chunk,
+            epoch,
+            transaction,
+            commit: false,
+            max_read: Ts(0),
+            participants,
+            batch_count: 0,
+        })
     }
 
     /// Closes a dropped chunk for writes and aborts its undecided transactions. After the step its commit records are
     /// complete (R14).
-    pub fn retire(&mut self) -> Result<Step<()>, Refusal> {
+    pub fn retire(&mut self) -> Result<ReplicaReply<()>, Refusal> {
         self.check(self.set.epoch)?;
         self.is_retired = true;
         let pending = self.log.pending().filter_map(rows_of).map(|(_, rows)| rows.transaction);
-        for transaction in self.state.stages.keys().copied().chain(pending).collect::<Vec<_>>() {
-            if matches!(self.phase(transaction), Phase::Staged { holder } if holder == self.chunk) {
+        for transaction in self.state.intents.keys().copied().chain(pending).collect::<Vec<_>>() {
+            if matches!(self.phase(transaction), Phase::Intent { holder: record_chunk } if record_chunk == self.chunk) {
                 self.abandon(transaction)?;
             }
         }
@@ -148,66 +172,73 @@ impl Replica {
     }
 
     /// Logs an outcome at a participant. The commit record may be pending, if it precedes this one in the WAL (R47).
-    pub fn log_outcome(&mut self, resolve: &Resolve) -> Result<Step<()>, Refusal> {
+    pub fn log_outcome(&mut self, resolve: &ResolveIntent) -> Result<ReplicaReply<()>, Refusal> {
         self.check(resolve.epoch)?;
-        let Resolve { transaction, commit, .. } = *resolve;
+        let ResolveIntent { transaction, commit, .. } = *resolve;
         let refused = |reason| Err(Refusal::Protocol(format!("transaction {transaction} {reason}")));
         match self.phase(transaction) {
             Phase::Ended { lsn, commit: known } if known == commit => Ok(self.step(lsn, ())),
             Phase::Ended { .. } => refused("was resolved differently"),
-            Phase::Settled => Ok(Step::Done(())),
-            Phase::Staged { holder } if holder == self.chunk => refused("is decided here, not resolved"),
+            Phase::Resolved => Ok(ReplicaReply::Done(())),
+            Phase::Intent { holder: record_chunk } if record_chunk == self.chunk => {
+                refused("is decided here, not resolved")
+            }
             Phase::Unknown if commit.is_some() => refused("has no write intent here"),
             // An abort is logged even without a write intent, so that a late one is rejected.
-            Phase::Staged { .. } | Phase::Unknown => {
-                Ok(Step::Wait { lsn: self.append(Body::Resolve { transaction, commit }), answer: () })
+            Phase::Intent { .. } | Phase::Unknown => {
+                Ok(ReplicaReply::Wait { lsn: self.append(RecordBody::Resolve { transaction, commit }), answer: () })
             }
         }
     }
 
     /// Discards the transaction's write intent from this command on.
-    pub fn undo(&mut self, undo: &Undo) -> Result<Step<()>, Refusal> {
-        let Undo { epoch, transaction, from, pieces, .. } = *undo;
+    pub fn undo(&mut self, undo: &UndoCommands) -> Result<ReplicaReply<()>, Refusal> {
+        let UndoCommands { epoch, transaction, from, batch_count, .. } = *undo;
         self.check(epoch)?;
         match self.phase(transaction) {
             // R10: later write batches are sent only after the original was answered. A late duplicate must spare them.
-            Phase::Staged { .. } if self.last_piece(transaction) >= Some(pieces) => Ok(Step::Done(())),
-            Phase::Staged { .. } => Ok(Step::Wait { lsn: self.append(Body::Undo { transaction, from }), answer: () }),
-            Phase::Unknown => Ok(Step::Done(())),
-            Phase::Ended { .. } | Phase::Settled => {
+            Phase::Intent { .. } if self.last_batch_number(transaction) >= Some(batch_count) => {
+                Ok(ReplicaReply::Done(()))
+            }
+            Phase::Intent { .. } => {
+                Ok(ReplicaReply::Wait { lsn: self.append(RecordBody::Undo { transaction, from }), answer: () })
+            }
+            Phase::Unknown => Ok(ReplicaReply::Done(())),
+            Phase::Ended { .. } | Phase::Resolved => {
                 Err(Refusal::Aborted(format!("transaction {transaction} is decided")))
             }
         }
     }
 
     /// Logs a request to compress the chunk in an order, or to decompress it. The answer is the request's LSN.
-    pub fn wish(&mut self, epoch: Epoch, order: Option<RowOrder>) -> Result<Step<Lsn>, Refusal> {
+    pub fn request_compression(&mut self, epoch: Epoch, order: Option<RowOrder>) -> Result<ReplicaReply<Lsn>, Refusal> {
         self.check(epoch)?;
-        let lsn = self.append(Body::Compression(order));
-        Ok(Step::Wait { lsn, answer: lsn })
+        let lsn = self.append(RecordBody::Compression(order));
+        Ok(ReplicaReply::Wait { lsn, answer: lsn })
     }
 
     /// R12: "undecided" is a promise that the transaction will not commit at or below the asker's snapshot.
-    pub fn outcome(&mut self, question: &Question) -> Result<Step<Answer>, Refusal> {
+    pub fn outcome(&mut self, question: &OutcomeQuery) -> Result<ReplicaReply<TransactionOutcome>, Refusal> {
         self.check(question.epoch)?;
         let answer = match self.phase(question.transaction) {
             Phase::Ended { lsn, commit } => {
                 let row_count = self.row_counts(question.transaction).sum();
-                let answer = commit.map_or(Answer::Aborted, |commit| Answer::Committed { commit, row_count });
+                let answer = commit
+                    .map_or(TransactionOutcome::Aborted, |commit| TransactionOutcome::Committed { commit, row_count });
                 return Ok(self.step(lsn, answer));
             }
-            Phase::Settled => return Err(settled(question.transaction)),
-            Phase::Staged { .. } => Answer::Undecided,
+            Phase::Resolved => return Err(already_resolved(question.transaction)),
+            Phase::Intent { .. } => TransactionOutcome::Undecided,
             // The promise holds for an unknown transaction, too: its write intent may still arrive and be committed.
-            Phase::Unknown => Answer::Unknown,
+            Phase::Unknown => TransactionOutcome::Unknown,
         };
         self.max_read = self.max_read.max(question.snapshot);
-        Ok(Step::Done(answer))
+        Ok(ReplicaReply::Done(answer))
     }
 
     /// From now on nothing commits at or below the snapshot (R4). The reader waits for pending records that already do
     /// (R5).
-    pub fn begin_read(&mut self, epoch: Epoch, snapshot: Ts) -> Result<Step<()>, Refusal> {
+    pub fn begin_read(&mut self, epoch: Epoch, snapshot: Ts) -> Result<ReplicaReply<()>, Refusal> {
         self.check(epoch)?;
         self.check_history(snapshot)?;
         self.max_read = self.max_read.max(snapshot);
@@ -217,8 +248,8 @@ impl Replica {
 
     /// Rejects a snapshot below the GC horizon, since row versions that it needs may be gone (R24).
     pub fn check_history(&self, snapshot: Ts) -> Result<(), Refusal> {
-        let horizon = self.state.horizon;
-        if snapshot >= horizon || is_planted(Bug::HorizonIgnored) {
+        let horizon = self.state.gc_horizon;
+        if snapshot >= horizon || is_planted(EngineBug::HorizonIgnored) {
             return Ok(());
         }
         Err(Refusal::Snapshot { snapshot, reason: format!("the history before {horizon} is not kept any more") })
@@ -234,15 +265,15 @@ impl Replica {
     }
 
     /// All undecided transactions with acknowledged rows here, each with its commit record's chunk.
-    pub fn stages(&self) -> impl Iterator<Item = (TransactionId, ChunkId)> + '_ {
-        self.state.stages.iter().map(|(id, stage)| (*id, stage.holder))
+    pub fn undecided_intents(&self) -> impl Iterator<Item = (TransactionId, ChunkId)> + '_ {
+        self.state.intents.iter().map(|(id, intent)| (*id, intent.record_chunk))
     }
 
     /// A time that no row in the log exceeds, whether committed, undecided or pending.
     #[must_use]
     pub fn time_max(&self) -> i64 {
         let committed = self.state.invalidations.0.iter().map(|range| range.time);
-        let staged = self.state.stages.values().filter_map(|stage| stage.times.hull());
+        let staged = self.state.intents.values().filter_map(|intent| intent.times.hull());
         let pending = self.log.pending().filter_map(rows_of).map(|(_, rows)| rows.added.time.unwrap_or(ANY_TIME));
         committed.chain(staged).chain(pending).map(|(_, max)| max).fold(i64::MIN, i64::max)
     }
@@ -250,28 +281,33 @@ impl Replica {
     /// Write intents whose commit records a reader must look up. An intent that this chunk decides commits above every
     /// snapshot read here. So do the later rows of an intent that has none yet.
     #[must_use]
-    pub fn foreign_stages(&self) -> Vec<(TransactionId, ChunkId)> {
-        let with_rows = self.state.stages.iter().filter(|(_, stage)| stage.times.hull().is_some());
-        with_rows.map(|(id, stage)| (*id, stage.holder)).filter(|(_, holder)| *holder != self.chunk).collect()
+    pub fn undecided_foreign_intents(&self) -> Vec<(TransactionId, ChunkId)> {
+        let with_rows = self.state.intents.iter().filter(|(_, intent)| intent.times.hull().is_some());
+        with_rows
+            .map(|(id, intent)| (*id, intent.record_chunk))
+            .filter(|(_, record_chunk)| *record_chunk != self.chunk)
+            .collect()
     }
 
     fn phase(&self, id: TransactionId) -> Phase {
-        let staged = |holder| Phase::Staged { holder };
+        let staged = |record_chunk| Phase::Intent { holder: record_chunk };
         let pending = self.log.pending_of(id).next_back().and_then(|record| match &record.body {
-            Body::Rows(RowsBody { standing: Standing::Staged { holder }, .. }) => Some(staged(*holder)),
+            RecordBody::Rows(RowsBody { commit_state: CommitState::Intent { holder: record_chunk }, .. }) => {
+                Some(staged(*record_chunk))
+            }
             body => body.outcome().map(|(_, commit)| Phase::Ended { lsn: record.lsn, commit }),
         });
         pending
-            .or_else(|| self.state.stages.get(&id).map(|stage| staged(stage.holder)))
+            .or_else(|| self.state.intents.get(&id).map(|intent| staged(intent.record_chunk)))
             .or_else(|| self.state.ended.get(&id).map(|ended| Phase::Ended { lsn: Lsn(0), commit: ended.commit }))
-            .unwrap_or_else(|| if self.state.is_settled(id) { Phase::Settled } else { Phase::Unknown })
+            .unwrap_or_else(|| if self.state.is_resolved(id) { Phase::Resolved } else { Phase::Unknown })
     }
 
     /// The LSN to wait for and the row count of a write batch that is in the log.
-    fn piece(&self, id: TransactionId, number: u32) -> Option<(Lsn, u64)> {
-        let pending = self.log.pending_of(id).filter_map(rows_of).find(|(_, rows)| rows.piece == number);
-        let staged = || Some((Lsn(0), self.state.stages.get(&id)?.pieces.get(&number)?.row_count));
-        let ended = || Some((Lsn(0), self.state.ended.get(&id)?.pieces.iter().find(|piece| piece.0 == number)?.1));
+    fn logged_batch(&self, id: TransactionId, number: u32) -> Option<(Lsn, u64)> {
+        let pending = self.log.pending_of(id).filter_map(rows_of).find(|(_, rows)| rows.batch_number == number);
+        let staged = || Some((Lsn(0), self.state.intents.get(&id)?.batches.get(&number)?.row_count));
+        let ended = || Some((Lsn(0), self.state.ended.get(&id)?.batches.iter().find(|piece| piece.0 == number)?.1));
         pending.map(|(lsn, rows)| (lsn, rows.added.count)).or_else(staged).or_else(ended)
     }
 
@@ -282,15 +318,15 @@ impl Replica {
     }
 
     /// The greatest number among the write batches of a write intent.
-    fn last_piece(&self, id: TransactionId) -> Option<u32> {
-        let staged = self.state.stages.get(&id).and_then(|stage| stage.pieces.keys().next_back().copied());
-        self.log.pending_of(id).filter_map(rows_of).map(|(_, rows)| rows.piece).chain(staged).max()
+    fn last_batch_number(&self, id: TransactionId) -> Option<u32> {
+        let staged = self.state.intents.get(&id).and_then(|intent| intent.batches.keys().next_back().copied());
+        self.log.pending_of(id).filter_map(rows_of).map(|(_, rows)| rows.batch_number).chain(staged).max()
     }
 
     /// The row count of each write batch of the transaction that is in the log.
     fn row_counts(&self, id: TransactionId) -> impl Iterator<Item = u64> {
-        let staged = self.state.stages.get(&id).into_iter().flat_map(|stage| stage.pieces.values());
-        let ended = self.state.ended.get(&id).into_iter().flat_map(|ended| &ended.pieces);
+        let staged = self.state.intents.get(&id).into_iter().flat_map(|intent| intent.batches.values());
+        let ended = self.state.ended.get(&id).into_iter().flat_map(|ended| &ended.batches);
         let pending = self.log.pending_of(id).filter_map(rows_of).map(|(_, rows)| rows.added.count);
         staged.map(|piece| piece.row_count).chain(ended.map(|piece| piece.1)).chain(pending)
     }
@@ -310,20 +346,20 @@ impl Replica {
         format!("chunk {} has {count} of the {needed} in-sync replicas that a write needs", self.chunk)
     }
 
-    fn planted_duplicate(&self, id: TransactionId) -> Option<Step<WriteAnswer>> {
-        let later = is_planted(Bug::HighestSequence).then(|| self.state.ended.range(id..).next())?;
+    fn planted_duplicate(&self, id: TransactionId) -> Option<ReplicaReply<WriteAnswer>> {
+        let later = is_planted(EngineBug::HighestSequence).then(|| self.state.ended.range(id..).next())?;
         let (_, ended) = later.filter(|(later, _)| later.producer == id.producer)?;
-        Some(Step::Done(WriteAnswer { commit: Some(ended.commit?), row_count: 0 }))
+        Some(ReplicaReply::Done(WriteAnswer { commit: Some(ended.commit?), row_count: 0 }))
     }
 }
 
 fn rows_of(record: &LogRecord) -> Option<(Lsn, &RowsBody)> {
     match &record.body {
-        Body::Rows(rows) => Some((record.lsn, rows)),
+        RecordBody::Rows(rows) => Some((record.lsn, rows)),
         _ => None,
     }
 }
 
-fn settled(transaction: TransactionId) -> Refusal {
+fn already_resolved(transaction: TransactionId) -> Refusal {
     Refusal::OutcomeUnknown(format!("transaction {transaction} is already resolved"))
 }

@@ -9,14 +9,14 @@ use std::hint::black_box;
 use arrow::array::{Array, ArrayRef, AsArray, UInt32Array};
 use arrow::compute::{concat, take};
 use arrow::datatypes::Int64Type;
-use meridian_proto::packed::Packed;
+use meridian_proto::packed::PackedType;
 use meridian_proto::types::SqlType;
 
-use super::decode::{self, Terms};
+use super::decode::{self, DictionaryColumn};
 use super::encode::ColumnEncoder;
-use super::encoding::selection::Selection;
-use super::footer::Footer;
-use super::pieces::{PieceColumn, Pieces};
+use super::encoding::selection::PageSelection;
+use super::footer::SegmentFooter;
+use super::series_blocks::{SeriesBlockColumn, SeriesBlocks};
 
 pub use file::segment_arbitrary;
 
@@ -26,7 +26,7 @@ const ROWS_MAX: u16 = 4096;
 /// too.
 const COMPARED_BYTES_MAX: usize = 1 << 20;
 /// Width of the pieces' buckets: an hour.
-const PIECES_WIDTH_US: i64 = 3_600_000_000;
+const SERIES_BLOCK_WIDTH_US: i64 = 3_600_000_000;
 
 /// Decodes the bytes. Byte 0 selects a type of [`types`], or a footer if it is greater. Bytes 1 and 2 are the number of
 /// rows, and the rest is the page. The result must be a value or an error, and some of the rows must have the same
@@ -48,7 +48,7 @@ fn rows_of(bytes: [u8; 2]) -> usize {
 fn decode_page(page: &[u8], sql_type: &SqlType, rows: usize) {
     let whole = decode::decode_page(page, sql_type, rows).map(|whole| sound(whole, rows));
     let ranges = [rows / 7..rows / 3, rows / 2..rows - rows / 4];
-    let selection = Selection::new(rows, &ranges);
+    let selection = PageSelection::new(rows, &ranges);
     let part = decode::decode_rows(page, sql_type, &selection).map(|part| sound(part, selection.count()));
     let Ok(Some(whole)) = whole else {
         decode_apart(page, sql_type, &selection, None);
@@ -70,7 +70,7 @@ fn sound(array: ArrayRef, rows: usize) -> Option<ArrayRef> {
 
 /// Decodes the page in the other ways that a reader has, as a dictionary or as commit timestamps, and compares the
 /// result with the expected values.
-fn decode_apart(page: &[u8], sql_type: &SqlType, selection: &Selection<'_>, expected: Option<&ArrayRef>) {
+fn decode_apart(page: &[u8], sql_type: &SqlType, selection: &PageSelection<'_>, expected: Option<&ArrayRef>) {
     match sql_type {
         SqlType::Text | SqlType::Bytea => {
             let terms = decode::decode_terms(page, sql_type, selection);
@@ -89,14 +89,14 @@ fn decode_apart(page: &[u8], sql_type: &SqlType, selection: &Selection<'_>, expe
     }
 }
 
-fn sound_terms(terms: Terms) -> Terms {
+fn sound_terms(terms: DictionaryColumn) -> DictionaryColumn {
     terms.entries.to_data().validate_full().expect("what decodes is sound");
     let count = terms.entries.len() as u32;
     assert!(terms.codes.iter().all(|code| *code < count), "a code points outside its dictionary");
     terms
 }
 
-fn spelled(terms: &Terms) -> ArrayRef {
+fn spelled(terms: &DictionaryColumn) -> ArrayRef {
     let codes = UInt32Array::new(terms.codes.clone().into(), terms.nulls.clone());
     take(&terms.entries, &codes, None).expect("codes lie within their dictionary")
 }
@@ -105,7 +105,7 @@ fn spelled(terms: &Terms) -> ArrayRef {
 #[doc(hidden)]
 pub fn footer_arbitrary(bytes: &[u8]) {
     for version in super::UNFILTERED_VERSION..=super::SEGMENT_VERSION {
-        let _ = black_box(Footer::decode(bytes, version, 1 << 20).map(|footer| footer.memory_bytes()));
+        let _ = black_box(SegmentFooter::decode(bytes, version, 1 << 20).map(|footer| footer.memory_bytes()));
     }
 }
 
@@ -116,15 +116,15 @@ pub fn pieces_arbitrary(bytes: &[u8]) {
     let Some(([kind, numbers @ ..], rest)) = bytes.split_first_chunk::<5>() else { return };
     let [count, rows] = [[numbers[0], numbers[1]], [numbers[2], numbers[3]]].map(rows_of);
     if let Some(sql_type) = types().get(usize::from(*kind)) {
-        if let Ok(column) = PieceColumn::decode(rest, sql_type, count) {
+        if let Ok(column) = SeriesBlockColumn::decode(rest, sql_type, count) {
             check_column(&column, count);
         }
-    } else if let Ok(pieces) = Pieces::decode(rest, PIECES_WIDTH_US, count, rows) {
-        check_pieces(&pieces, count, rows);
+    } else if let Ok(pieces) = SeriesBlocks::decode(rest, SERIES_BLOCK_WIDTH_US, count, rows) {
+        check_series_blocks(&pieces, count, rows);
     }
 }
 
-fn check_column(column: &PieceColumn, count: usize) {
+fn check_column(column: &SeriesBlockColumn, count: usize) {
     assert_eq!((column.counts.len(), column.counts.null_count()), (count, 0));
     let arrays = [&column.mins, &column.maxs, &column.firsts, &column.lasts];
     for array in arrays.into_iter().chain(&column.sums) {
@@ -134,7 +134,7 @@ fn check_column(column: &PieceColumn, count: usize) {
     assert!(column.known.as_ref().is_none_or(|known| known.len() == count));
 }
 
-fn check_pieces(pieces: &Pieces, count: usize, rows: usize) {
+fn check_series_blocks(pieces: &SeriesBlocks, count: usize, rows: usize) {
     assert_eq!((pieces.len(), pieces.buckets.len()), (count, count));
     let mut end = 0;
     for piece in 0..count {
@@ -171,7 +171,7 @@ fn check_round_trip(array: &ArrayRef, sql_type: &SqlType) {
     // Floats are compared by their bits.
     assert!(array.to_data() == back.to_data(), "{sql_type} as {:?}: {array:?} became {back:?}", facts.encoding);
     let some = array.len() / 3..array.len() - array.len() / 4;
-    let selection = Selection::new(array.len(), std::slice::from_ref(&some));
+    let selection = PageSelection::new(array.len(), std::slice::from_ref(&some));
     let back = decode::decode_rows(&page, sql_type, &selection).expect("a part of what was encoded decodes");
     let part = array.slice(some.start, some.len());
     assert!(part.to_data() == back.to_data(), "{sql_type} as {:?}: {part:?} became {back:?}", facts.encoding);
@@ -208,6 +208,6 @@ fn more_types() -> [SqlType; 8] {
         array(SqlType::Text),
         array(SqlType::Bool),
         SqlType::Json,
-        SqlType::Packed(Packed::Inet),
+        SqlType::Packed(PackedType::Inet),
     ]
 }

@@ -9,7 +9,7 @@
 //! after the last part: 4 bytes of placed checksum of all before
 //! ```
 
-use super::encoding::{Flaw, Input};
+use super::encoding::{DecodeFailure, DecodeInput};
 
 /// Appends a part, whose bytes `write` appends.
 pub fn write_part<E>(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>) -> Result<(), E>) -> Result<(), E> {
@@ -22,8 +22,8 @@ pub fn write_part<E>(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>) -> Resu
 }
 
 /// The parts of a bundle without its checksum; `None` for missing parts.
-pub fn parts<const COUNT: usize>(bytes: &[u8]) -> Result<[Option<&[u8]>; COUNT], Flaw> {
-    let mut input = Input::new(bytes);
+pub fn parts<const COUNT: usize>(bytes: &[u8]) -> Result<[Option<&[u8]>; COUNT], DecodeFailure> {
+    let mut input = DecodeInput::new(bytes);
     let mut parts = [None; COUNT];
     for part in &mut parts {
         let length = input.u32()? as usize;

@@ -14,34 +14,34 @@ use arrow::datatypes::{
 };
 use meridian_proto::types::SqlType;
 
-use super::encoding::bytes::{self, Decoded};
-use super::encoding::decimal::{self, Float};
-use super::encoding::plain::{self, Fixed};
-use super::encoding::selection::Selection;
-use super::encoding::{DECODED_BYTES_MAX, Encoding, Flaw, Input, bitmap, check_decoded_bytes};
+use super::encoding::bytes::{self, DecodedBytes};
+use super::encoding::decimal::{self, ScalableFloat};
+use super::encoding::plain::{self, FixedWidth};
+use super::encoding::selection::PageSelection;
+use super::encoding::{DECODED_BYTES_MAX, DecodeFailure, DecodeInput, PageEncoding, bitmap, check_decoded_bytes};
 use super::encoding::{constant, dictionary, integers, split};
-use super::page::{Parts, unframe};
+use super::page::{PageParts, unframe};
 
-const WRONG_ENCODING: Flaw = Flaw("the page's encoding does not fit the column's type");
+const WRONG_ENCODING: DecodeFailure = DecodeFailure("the page's encoding does not fit the column's type");
 
 /// Decodes a page (without its checksum) of `rows` values.
-pub fn decode_page(page: &[u8], sql_type: &SqlType, rows: usize) -> Result<ArrayRef, Flaw> {
-    decode_rows(page, sql_type, &Selection::new(rows, std::slice::from_ref(&(0..rows))))
+pub fn decode_page(page: &[u8], sql_type: &SqlType, rows: usize) -> Result<ArrayRef, DecodeFailure> {
+    decode_rows(page, sql_type, &PageSelection::new(rows, std::slice::from_ref(&(0..rows))))
 }
 
 /// Decodes the wanted rows of a page (without its checksum).
-pub fn decode_rows(page: &[u8], sql_type: &SqlType, selection: &Selection<'_>) -> Result<ArrayRef, Flaw> {
+pub fn decode_rows(page: &[u8], sql_type: &SqlType, selection: &PageSelection<'_>) -> Result<ArrayRef, DecodeFailure> {
     let values_max = values_bytes_max(sql_type, selection.rows());
-    let Parts { encoding, mask, values } = unframe(page, selection.rows(), values_max)?;
-    if encoding == Encoding::Null {
+    let PageParts { encoding, mask, values } = unframe(page, selection.rows(), values_max)?;
+    if encoding == PageEncoding::Null {
         // Offsets and values of NULLs take memory too: at most 16 bytes each.
         check_decoded_bytes(selection.count(), 16)?;
         return Ok(new_null_array(&sql_type.arrow(), selection.count()));
     }
     let nulls = mask.map(|mask| BooleanBuffer::new(mask.into(), 0, selection.rows()));
-    let mut input = Input::new(&values);
+    let mut input = DecodeInput::new(&values);
     if let SqlType::Array(element) = sql_type {
-        if encoding != Encoding::List {
+        if encoding != PageEncoding::List {
             return Err(WRONG_ENCODING);
         }
         return lists(&mut input, selection, element, nulls.map(NullBuffer::new));
@@ -54,28 +54,32 @@ pub fn decode_rows(page: &[u8], sql_type: &SqlType, selection: &Selection<'_>) -
 }
 
 /// Decodes the wanted rows of a dictionary page of texts or bytes.
-pub fn decode_terms(page: &[u8], sql_type: &SqlType, selection: &Selection<'_>) -> Result<Terms, Flaw> {
+pub fn decode_terms(
+    page: &[u8],
+    sql_type: &SqlType,
+    selection: &PageSelection<'_>,
+) -> Result<DictionaryColumn, DecodeFailure> {
     let values_max = values_bytes_max(sql_type, selection.rows());
-    let Parts { encoding, mask, values } = unframe(page, selection.rows(), values_max)?;
-    if encoding != Encoding::Terms {
+    let PageParts { encoding, mask, values } = unframe(page, selection.rows(), values_max)?;
+    if encoding != PageEncoding::Terms {
         return Err(WRONG_ENCODING);
     }
     let nulls = mask.map(|mask| BooleanBuffer::new(mask.into(), 0, selection.rows()));
     let nulls = nulls.map(|nulls| NullBuffer::new(selection.pick_bits(nulls)));
-    let mut input = Input::new(&values);
+    let mut input = DecodeInput::new(&values);
     let codes = dictionary::decode_codes(&mut input, selection)?;
     input.finish()?;
-    Ok(Terms { entries: bytes_array(codes.entries, sql_type, None)?, codes: codes.rows.into_each(), nulls })
+    Ok(DictionaryColumn { entries: bytes_array(codes.entries, sql_type, None)?, codes: codes.rows.into_each(), nulls })
 }
 
 /// Decodes the wanted rows of a page of commit timestamps.
-pub fn decode_commits(page: &[u8], selection: &Selection<'_>) -> Result<Vec<u64>, Flaw> {
+pub fn decode_commits(page: &[u8], selection: &PageSelection<'_>) -> Result<Vec<u64>, DecodeFailure> {
     let values_max = values_bytes_max(&SqlType::Int8, selection.rows());
-    let Parts { encoding, mask, values } = unframe(page, selection.rows(), values_max)?;
+    let PageParts { encoding, mask, values } = unframe(page, selection.rows(), values_max)?;
     if mask.is_some() {
-        return Err(Flaw("commit timestamps are never NULL"));
+        return Err(DecodeFailure("commit timestamps are never NULL"));
     }
-    let input = Input::new(&values);
+    let input = DecodeInput::new(&values);
     let mut page = Page { encoding, selection, nulls: None, input };
     let commits = page.integers(|commit| commit)?;
     page.input.finish()?;
@@ -84,22 +88,22 @@ pub fn decode_commits(page: &[u8], selection: &Selection<'_>) -> Result<Vec<u64>
 
 /// Decodes lists. All elements are decoded, whichever rows are wanted.
 fn lists(
-    input: &mut Input<'_>,
-    selection: &Selection<'_>,
+    input: &mut DecodeInput<'_>,
+    selection: &PageSelection<'_>,
     element: &SqlType,
     nulls: Option<NullBuffer>,
-) -> Result<ArrayRef, Flaw> {
+) -> Result<ArrayRef, DecodeFailure> {
     let offsets = bytes::decode_offsets(input, selection.rows())?;
     let elements = offsets.last().copied().unwrap_or(0) as usize;
     let values = decode_page(input.rest(), element, elements)?;
     let field = Arc::new(Field::new("item", element.arrow(), true));
     let array = ListArray::try_new(field, OffsetBuffer::new(offsets.into()), values, nulls);
-    let array: ArrayRef = Arc::new(array.map_err(|_| Flaw("the elements do not make up lists"))?);
+    let array: ArrayRef = Arc::new(array.map_err(|_| DecodeFailure("the elements do not make up lists"))?);
     if selection.is_whole() {
         return Ok(array);
     }
     let rows = UInt32Array::from_iter_values(selection.ranges().iter().cloned().flatten().map(|row| row as u32));
-    take(&array, &rows, None).map_err(|_| Flaw("the lists do not fit together"))
+    take(&array, &rows, None).map_err(|_| DecodeFailure("the lists do not fit together"))
 }
 
 /// Most bytes of encoded values that a page of this type can have. For fixed width the worst case is packed blocks of
@@ -113,13 +117,17 @@ fn values_bytes_max(sql_type: &SqlType, rows: usize) -> usize {
 }
 
 /// Texts or binary values as an Arrow array.
-pub(super) fn bytes_array(decoded: Decoded, sql_type: &SqlType, nulls: Option<NullBuffer>) -> Result<ArrayRef, Flaw> {
+pub(super) fn bytes_array(
+    decoded: DecodedBytes,
+    sql_type: &SqlType,
+    nulls: Option<NullBuffer>,
+) -> Result<ArrayRef, DecodeFailure> {
     let is_fitting = nulls.as_ref().is_none_or(|nulls| nulls.len() + 1 == decoded.offsets.len())
         && decoded.offsets.last().is_some_and(|end| *end as usize == decoded.bytes.len());
     if *sql_type == SqlType::Numeric(None) {
         let offsets: Vec<i64> = decoded.offsets.iter().map(|offset| i64::from(*offset)).collect();
         let array = LargeBinaryArray::try_new(OffsetBuffer::new(offsets.into()), decoded.bytes.into(), nulls);
-        return Ok(Arc::new(array.map_err(|_| Flaw("the bytes do not make up values"))?));
+        return Ok(Arc::new(array.map_err(|_| DecodeFailure("the bytes do not make up values"))?));
     }
     let (offsets, bytes) = (OffsetBuffer::new(decoded.offsets.into()), decoded.bytes.into());
     Ok(match sql_type {
@@ -132,14 +140,14 @@ pub(super) fn bytes_array(decoded: Decoded, sql_type: &SqlType, nulls: Option<Nu
         }
         SqlType::Bytea | SqlType::Packed(_) => {
             let array = BinaryArray::try_new(offsets, bytes, nulls);
-            Arc::new(array.map_err(|_| Flaw("the bytes do not make up values"))?)
+            Arc::new(array.map_err(|_| DecodeFailure("the bytes do not make up values"))?)
         }
-        _ => Arc::new(StringArray::try_new(offsets, bytes, nulls).map_err(|_| Flaw("a text is not UTF-8"))?),
+        _ => Arc::new(StringArray::try_new(offsets, bytes, nulls).map_err(|_| DecodeFailure("a text is not UTF-8"))?),
     })
 }
 
 /// Distinct values of a column, and which of them each wanted row has.
-pub struct Terms {
+pub struct DictionaryColumn {
     /// Distinct values, of the column's type.
     pub entries: ArrayRef,
     pub codes: Vec<u32>,
@@ -149,15 +157,15 @@ pub struct Terms {
 
 /// A page that is being decoded.
 struct Page<'a> {
-    encoding: Encoding,
-    selection: &'a Selection<'a>,
+    encoding: PageEncoding,
+    selection: &'a PageSelection<'a>,
     /// NULLs among the wanted rows.
     nulls: Option<NullBuffer>,
-    input: Input<'a>,
+    input: DecodeInput<'a>,
 }
 
 impl Page<'_> {
-    fn array(&mut self, sql_type: &SqlType) -> Result<ArrayRef, Flaw> {
+    fn array(&mut self, sql_type: &SqlType) -> Result<ArrayRef, DecodeFailure> {
         Ok(match sql_type {
             SqlType::Bool => self.booleans()?,
             SqlType::Int2 => self.integer_array::<Int16Type>(|value| value as i16, sql_type)?,
@@ -193,19 +201,19 @@ impl Page<'_> {
         &mut self,
         values: Vec<T::Native>,
         data_type: DataType,
-    ) -> Result<ArrayRef, Flaw> {
+    ) -> Result<ArrayRef, DecodeFailure> {
         if !PrimitiveArray::<T>::is_compatible(&data_type) {
             return Err(WRONG_ENCODING);
         }
         let array = PrimitiveArray::<T>::try_new(values.into(), self.nulls.take())
-            .map_err(|_| Flaw("the values do not match the null mask"))?;
+            .map_err(|_| DecodeFailure("the values do not match the null mask"))?;
         Ok(Arc::new(array.with_data_type(data_type)))
     }
 
-    fn integers<N: Fixed>(&mut self, convert: impl Fn(i64) -> N + Copy) -> Result<Vec<N>, Flaw> {
+    fn integers<N: FixedWidth>(&mut self, convert: impl Fn(i64) -> N + Copy) -> Result<Vec<N>, DecodeFailure> {
         match self.encoding {
-            Encoding::Plain => plain::decode(&mut self.input, self.selection),
-            Encoding::Constant => constant::decode(&mut self.input, self.selection.count()),
+            PageEncoding::Plain => plain::decode(&mut self.input, self.selection),
+            PageEncoding::Constant => constant::decode(&mut self.input, self.selection.count()),
             encoding => integers::decode(encoding, &mut self.input, self.selection, convert),
         }
     }
@@ -214,33 +222,33 @@ impl Page<'_> {
         &mut self,
         convert: impl Fn(i64) -> T::Native + Copy,
         sql_type: &SqlType,
-    ) -> Result<ArrayRef, Flaw>
+    ) -> Result<ArrayRef, DecodeFailure>
     where
-        T::Native: Fixed,
+        T::Native: FixedWidth,
     {
         let values = self.integers(convert)?;
         self.primitive::<T>(values, sql_type.arrow())
     }
 
-    fn float_array<T: ArrowPrimitiveType>(&mut self, sql_type: &SqlType) -> Result<ArrayRef, Flaw>
+    fn float_array<T: ArrowPrimitiveType>(&mut self, sql_type: &SqlType) -> Result<ArrayRef, DecodeFailure>
     where
-        T::Native: Float,
+        T::Native: ScalableFloat,
     {
         let (input, selection) = (&mut self.input, self.selection);
         let values = match self.encoding {
-            Encoding::Plain => plain::decode(input, selection)?,
-            Encoding::Constant => constant::decode(input, selection.count())?,
-            Encoding::Scaled => decimal::decode(input, selection)?,
-            Encoding::Ordered => integers::decode_nested(input, selection, T::Native::of_ordered)?,
-            Encoding::Split => split::decode(input, selection)?,
+            PageEncoding::Plain => plain::decode(input, selection)?,
+            PageEncoding::Constant => constant::decode(input, selection.count())?,
+            PageEncoding::Scaled => decimal::decode(input, selection)?,
+            PageEncoding::Ordered => integers::decode_nested(input, selection, T::Native::of_ordered)?,
+            PageEncoding::Split => split::decode(input, selection)?,
             _ => return Err(WRONG_ENCODING),
         };
         self.primitive::<T>(values, sql_type.arrow())
     }
 
-    fn decimals(&mut self, sql_type: &SqlType) -> Result<ArrayRef, Flaw> {
+    fn decimals(&mut self, sql_type: &SqlType) -> Result<ArrayRef, DecodeFailure> {
         let values = match self.encoding {
-            Encoding::Terms => {
+            PageEncoding::Terms => {
                 self.sixteen_bytes()?.as_chunks::<16>().0.iter().map(|b| i128::from_le_bytes(*b)).collect()
             }
             _ => self.integers(i128::from)?,
@@ -249,15 +257,15 @@ impl Page<'_> {
     }
 
     /// Values of 16 bytes each.
-    fn sixteen_bytes(&mut self) -> Result<Vec<u8>, Flaw> {
+    fn sixteen_bytes(&mut self) -> Result<Vec<u8>, DecodeFailure> {
         check_decoded_bytes(self.selection.rows(), 16)?;
         match self.encoding {
-            Encoding::Plain => Ok(plain::decode::<[u8; 16]>(&mut self.input, self.selection)?.into_flattened()),
-            Encoding::Constant => Ok(self.input.take(16)?.repeat(self.selection.count())),
-            Encoding::Terms => {
+            PageEncoding::Plain => Ok(plain::decode::<[u8; 16]>(&mut self.input, self.selection)?.into_flattened()),
+            PageEncoding::Constant => Ok(self.input.take(16)?.repeat(self.selection.count())),
+            PageEncoding::Terms => {
                 let decoded = dictionary::spell(self.codes()?, None)?;
                 if decoded.offsets.windows(2).any(|span| span[1] - span[0] != 16) {
-                    return Err(Flaw("an entry of fixed width has another length"));
+                    return Err(DecodeFailure("an entry of fixed width has another length"));
                 }
                 Ok(decoded.bytes)
             }
@@ -265,14 +273,14 @@ impl Page<'_> {
         }
     }
 
-    fn uuids(&mut self) -> Result<ArrayRef, Flaw> {
+    fn uuids(&mut self) -> Result<ArrayRef, DecodeFailure> {
         let bytes = self.sixteen_bytes()?;
         let (nulls, rows) = (self.nulls.take(), self.selection.count());
         let array = FixedSizeBinaryArray::try_new_with_len(16, bytes.into(), nulls, rows);
-        Ok(Arc::new(array.map_err(|_| Flaw("the bytes do not make up uuids"))?))
+        Ok(Arc::new(array.map_err(|_| DecodeFailure("the bytes do not make up uuids"))?))
     }
 
-    fn intervals(&mut self, sql_type: &SqlType) -> Result<ArrayRef, Flaw> {
+    fn intervals(&mut self, sql_type: &SqlType) -> Result<ArrayRef, DecodeFailure> {
         let bytes = self.sixteen_bytes()?;
         let interval = |bytes: &[u8; 16]| {
             let number = u128::from_le_bytes(*bytes);
@@ -282,13 +290,13 @@ impl Page<'_> {
         self.primitive::<IntervalMonthDayNanoType>(values, sql_type.arrow())
     }
 
-    fn booleans(&mut self) -> Result<ArrayRef, Flaw> {
+    fn booleans(&mut self) -> Result<ArrayRef, DecodeFailure> {
         let bits = match self.encoding {
-            Encoding::Bitmap => bitmap::decode(&mut self.input, self.selection)?,
-            Encoding::Constant => match self.input.u8()? {
+            PageEncoding::Bitmap => bitmap::decode(&mut self.input, self.selection)?,
+            PageEncoding::Constant => match self.input.u8()? {
                 0 => BooleanBuffer::new_unset(self.selection.count()),
                 1 => BooleanBuffer::new_set(self.selection.count()),
-                _ => return Err(Flaw("a boolean is neither true nor false")),
+                _ => return Err(DecodeFailure("a boolean is neither true nor false")),
             },
             _ => return Err(WRONG_ENCODING),
         };
@@ -296,12 +304,12 @@ impl Page<'_> {
     }
 
     /// Texts and binary values.
-    fn bytes(&mut self) -> Result<Decoded, Flaw> {
+    fn bytes(&mut self) -> Result<DecodedBytes, DecodeFailure> {
         let nulls = self.nulls.as_ref().filter(|nulls| nulls.null_count() > 0);
         match self.encoding {
-            Encoding::Bytes => bytes::decode(&mut self.input, self.selection),
-            Encoding::Constant => bytes::decode_constant(self.input.rest(), self.selection.count(), nulls),
-            Encoding::Terms => {
+            PageEncoding::Bytes => bytes::decode(&mut self.input, self.selection),
+            PageEncoding::Constant => bytes::decode_constant(self.input.rest(), self.selection.count(), nulls),
+            PageEncoding::Terms => {
                 let nulls = nulls.cloned();
                 dictionary::spell(self.codes()?, nulls.as_ref())
             }
@@ -309,7 +317,7 @@ impl Page<'_> {
         }
     }
 
-    fn codes(&mut self) -> Result<dictionary::Codes, Flaw> {
+    fn codes(&mut self) -> Result<dictionary::DictionaryCodes, DecodeFailure> {
         dictionary::decode_codes(&mut self.input, self.selection)
     }
 }

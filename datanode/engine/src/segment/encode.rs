@@ -12,13 +12,13 @@ use arrow::datatypes::{
 };
 use meridian_proto::types::SqlType;
 
-use super::encoding::decimal::{self, Float};
-use super::encoding::huffman::Codes;
-use super::encoding::plain::{self, Fixed};
+use super::encoding::decimal::{self, ScalableFloat};
+use super::encoding::huffman::RecentCodes;
+use super::encoding::plain::{self, FixedWidth};
 use super::encoding::{
-    Coders, DECODED_BYTES_MAX, Encoding, bitmap, bytes, constant, dictionary, integers, packed, split,
+    DECODED_BYTES_MAX, EncoderState, PageEncoding, bitmap, bytes, constant, dictionary, integers, packed, split,
 };
-use super::page::{Framer, Squeeze};
+use super::page::{PageFramer, ZstdMode};
 use super::zone::Zone;
 use crate::error::EngineError;
 
@@ -29,12 +29,12 @@ const SCALED_PART: usize = 2;
 const SPLIT_SAVES_PART: usize = 16;
 
 /// The chosen encoding, and how zstd may compress its bytes.
-type Taken = (Encoding, Squeeze);
+type EncodingChoice = (PageEncoding, ZstdMode);
 
 /// Encodes columns, one at a time. Each writer has one encoder, whose buffers are reused.
 pub struct ColumnEncoder {
-    framer: Framer,
-    coders: Coders,
+    framer: PageFramer,
+    coders: EncoderState,
     mask: Vec<u8>,
     values: Vec<u8>,
 }
@@ -42,14 +42,14 @@ pub struct ColumnEncoder {
 /// Facts about a page that the footer needs, besides the page's position.
 #[derive(Clone, Debug)]
 pub struct PageFacts {
-    pub encoding: Encoding,
+    pub encoding: PageEncoding,
     pub null_count: usize,
     pub zone: Zone,
 }
 
 impl ColumnEncoder {
     pub fn new() -> std::io::Result<Self> {
-        Ok(Self { framer: Framer::new()?, coders: Coders::new()?, mask: Vec::new(), values: Vec::new() })
+        Ok(Self { framer: PageFramer::new()?, coders: EncoderState::new()?, mask: Vec::new(), values: Vec::new() })
     }
 
     /// Appends the page of the column, without a checksum.
@@ -64,8 +64,8 @@ impl ColumnEncoder {
         }
         let null_count = array.null_count();
         if null_count == array.len() {
-            self.framer.frame((Encoding::Null, Squeeze::No), array.len(), &[], &[], out);
-            return Ok(PageFacts { encoding: Encoding::Null, null_count, zone: Zone::Unknown });
+            self.framer.frame((PageEncoding::Null, ZstdMode::No), array.len(), &[], &[], out);
+            return Ok(PageFacts { encoding: PageEncoding::Null, null_count, zone: Zone::Unknown });
         }
         let mut values = std::mem::take(&mut self.values);
         values.clear();
@@ -83,7 +83,7 @@ impl ColumnEncoder {
     }
 
     /// Appends a page of commit timestamps: unsigned numbers, which no SQL type has.
-    pub fn encode_commits(&mut self, commits: &[u64], out: &mut Vec<u8>) -> Encoding {
+    pub fn encode_commits(&mut self, commits: &[u64], out: &mut Vec<u8>) -> PageEncoding {
         self.values.clear();
         let signed: Vec<i64> = commits.iter().map(|commit| *commit as i64).collect();
         let taken = pick_integers(&signed, &signed, &mut self.coders.codes, &mut self.values);
@@ -96,7 +96,7 @@ impl ColumnEncoder {
         array: &ArrayRef,
         sql_type: &SqlType,
         out: &mut Vec<u8>,
-    ) -> Result<(Taken, Zone), EngineError> {
+    ) -> Result<(EncodingChoice, Zone), EngineError> {
         let coders = &mut self.coders;
         Ok(match sql_type {
             SqlType::Bool => booleans(array.as_boolean(), out),
@@ -145,14 +145,19 @@ impl ColumnEncoder {
     }
 
     /// Appends the packed lengths of the lists, then the page of all elements.
-    fn lists(&mut self, array: &ListArray, element: &SqlType, out: &mut Vec<u8>) -> Result<Taken, EngineError> {
+    fn lists(
+        &mut self,
+        array: &ListArray,
+        element: &SqlType,
+        out: &mut Vec<u8>,
+    ) -> Result<EncodingChoice, EngineError> {
         let offsets = array.value_offsets();
         let lengths: Vec<i64> = offsets.windows(2).map(|pair| i64::from(pair[1]) - i64::from(pair[0])).collect();
         packed::encode(&lengths, &packed::estimate(&lengths), out);
         let (first, last) = (offsets[0] as usize, offsets[array.len()] as usize);
         let elements = array.values().slice(first, last - first);
         self.encode(&elements, element, out)?;
-        Ok((Encoding::List, Squeeze::Whole))
+        Ok((PageEncoding::List, ZstdMode::Whole))
     }
 }
 
@@ -168,7 +173,7 @@ fn filled<'a, T: Copy>(values: &'a [T], nulls: Option<&NullBuffer>) -> Cow<'a, [
     Cow::Owned(values.iter().zip(nulls.iter()).map(fill).collect())
 }
 
-fn booleans(array: &BooleanArray, out: &mut Vec<u8>) -> (Taken, Zone) {
+fn booleans(array: &BooleanArray, out: &mut Vec<u8>) -> (EncodingChoice, Zone) {
     let bits = match array.nulls() {
         Some(nulls) => array.values() & nulls.inner(),
         None => array.values().clone(),
@@ -177,15 +182,19 @@ fn booleans(array: &BooleanArray, out: &mut Vec<u8>) -> (Taken, Zone) {
     let zone = Zone::Int { min: i64::from(trues == valid), max: i64::from(trues > 0) };
     if trues == 0 || trues == valid {
         out.push(u8::from(trues > 0));
-        return ((Encoding::Constant, Squeeze::No), zone);
+        return ((PageEncoding::Constant, ZstdMode::No), zone);
     }
     bitmap::encode(&bits, out);
-    ((Encoding::Bitmap, Squeeze::Whole), zone)
+    ((PageEncoding::Bitmap, ZstdMode::Whole), zone)
 }
 
-fn integers<T: ArrowPrimitiveType>(array: &PrimitiveArray<T>, codes: &mut Codes, out: &mut Vec<u8>) -> (Taken, Zone)
+fn integers<T: ArrowPrimitiveType>(
+    array: &PrimitiveArray<T>,
+    codes: &mut RecentCodes,
+    out: &mut Vec<u8>,
+) -> (EncodingChoice, Zone)
 where
-    T::Native: Fixed + Into<i64>,
+    T::Native: FixedWidth + Into<i64>,
 {
     let values = filled(array.values(), array.nulls());
     let wide: Vec<i64> = values.iter().map(|value| (*value).into()).collect();
@@ -198,41 +207,50 @@ fn range(values: &[i64]) -> (i64, i64) {
 }
 
 /// `wide` are the same values as 64 bits.
-fn pick_integers<T: Fixed>(values: &[T], wide: &[i64], codes: &mut Codes, out: &mut Vec<u8>) -> Taken {
+fn pick_integers<T: FixedWidth>(
+    values: &[T],
+    wide: &[i64],
+    codes: &mut RecentCodes,
+    out: &mut Vec<u8>,
+) -> EncodingChoice {
     let plan = integers::estimate(wide);
     match plan.encoding() {
-        Encoding::Constant => {
+        PageEncoding::Constant => {
             constant::encode(values[0], out);
-            (Encoding::Constant, Squeeze::No)
+            (PageEncoding::Constant, ZstdMode::No)
         }
         encoding if plan.bytes() < plain::estimate::<T>(values.len()) => {
             integers::encode(wide, &plan, codes, out);
-            (encoding, squeeze_of(&plan))
+            (encoding, zstd_mode_of(&plan))
         }
         _ => {
             plain::encode(values, out);
-            (Encoding::Plain, Squeeze::Blocks)
+            (PageEncoding::Plain, ZstdMode::Blocks)
         }
     }
 }
 
 /// How zstd may compress integers that are encoded by this plan.
-fn squeeze_of(plan: &integers::Plan) -> Squeeze {
-    if plan.encoding() == Encoding::Binned { Squeeze::No } else { Squeeze::Blocks }
+fn zstd_mode_of(plan: &integers::IntegerPlan) -> ZstdMode {
+    if plan.encoding() == PageEncoding::Binned { ZstdMode::No } else { ZstdMode::Blocks }
 }
 
-fn floats<T: ArrowPrimitiveType>(array: &PrimitiveArray<T>, codes: &mut Codes, out: &mut Vec<u8>) -> (Taken, Zone)
+fn floats<T: ArrowPrimitiveType>(
+    array: &PrimitiveArray<T>,
+    codes: &mut RecentCodes,
+    out: &mut Vec<u8>,
+) -> (EncodingChoice, Zone)
 where
-    T::Native: Float,
+    T::Native: ScalableFloat,
 {
     let values = filled(array.values(), array.nulls());
     (pick_floats(&values, codes, out), float_zone(&values))
 }
 
-fn pick_floats<T: Float>(values: &[T], codes: &mut Codes, out: &mut Vec<u8>) -> Taken {
+fn pick_floats<T: ScalableFloat>(values: &[T], codes: &mut RecentCodes, out: &mut Vec<u8>) -> EncodingChoice {
     if constant::estimate(values, |a, b| a.same_bits(*b)).is_some() {
         constant::encode(values[0], out);
-        return (Encoding::Constant, Squeeze::No);
+        return (PageEncoding::Constant, ZstdMode::No);
     }
     let plain_bytes = plain::estimate::<T>(values.len());
     let scaled = decimal::estimate(values);
@@ -240,7 +258,7 @@ fn pick_floats<T: Float>(values: &[T], codes: &mut Codes, out: &mut Vec<u8>) -> 
         && plan.bytes < plain_bytes / SCALED_PART
     {
         decimal::encode(values, plan, codes, out);
-        return (Encoding::Scaled, squeeze_of(&plan.plan));
+        return (PageEncoding::Scaled, zstd_mode_of(&plan.plan));
     }
     let ordered: Vec<i64> = values.iter().map(|value| value.to_ordered()).collect();
     let (plan, split) = (integers::estimate(&ordered), split::estimate(values));
@@ -250,24 +268,24 @@ fn pick_floats<T: Float>(values: &[T], codes: &mut Codes, out: &mut Vec<u8>) -> 
     match (scaled, split) {
         _ if best >= plain_bytes - plain_bytes / SPLIT_SAVES_PART => {
             plain::encode(values, out);
-            (Encoding::Plain, Squeeze::Blocks)
+            (PageEncoding::Plain, ZstdMode::Blocks)
         }
         (Some(plan), _) if scaled_bytes == best => {
             decimal::encode(values, &plan, codes, out);
-            (Encoding::Scaled, squeeze_of(&plan.plan))
+            (PageEncoding::Scaled, zstd_mode_of(&plan.plan))
         }
         (_, Some(plan)) if split_bytes == best => {
             split::encode(values, &plan, codes, out);
-            (Encoding::Split, Squeeze::No)
+            (PageEncoding::Split, ZstdMode::No)
         }
         _ => {
             integers::encode_nested(&ordered, &plan, codes, out);
-            (Encoding::Ordered, squeeze_of(&plan))
+            (PageEncoding::Ordered, zstd_mode_of(&plan))
         }
     }
 }
 
-fn float_zone<T: Float>(values: &[T]) -> Zone {
+fn float_zone<T: ScalableFloat>(values: &[T]) -> Zone {
     let (mut min, mut max, mut nan) = (f64::INFINITY, f64::NEG_INFINITY, false);
     for value in values {
         let value = value.to_f64();
@@ -278,7 +296,11 @@ fn float_zone<T: Float>(values: &[T]) -> Zone {
     Zone::Float { min, max, nan }
 }
 
-fn decimals(array: &PrimitiveArray<Decimal128Type>, coders: &mut Coders, out: &mut Vec<u8>) -> (Taken, Zone) {
+fn decimals(
+    array: &PrimitiveArray<Decimal128Type>,
+    coders: &mut EncoderState,
+    out: &mut Vec<u8>,
+) -> (EncodingChoice, Zone) {
     let values = filled(array.values(), array.nulls());
     let zone = values.iter().fold((i128::MAX, i128::MIN), |(min, max), value| (min.min(*value), max.max(*value)));
     let zone = Zone::Decimal { min: zone.0, max: zone.1 };
@@ -290,7 +312,7 @@ fn decimals(array: &PrimitiveArray<Decimal128Type>, coders: &mut Coders, out: &m
     (sixteen_bytes(&bytes, coders, out), zone)
 }
 
-fn uuids(values: &[[u8; 16]], coders: &mut Coders, out: &mut Vec<u8>) -> (Taken, Zone) {
+fn uuids(values: &[[u8; 16]], coders: &mut EncoderState, out: &mut Vec<u8>) -> (EncodingChoice, Zone) {
     let numbers = values.iter().map(|value| u128::from_be_bytes(*value));
     let (min, max) = numbers.fold((u128::MAX, u128::MIN), |(min, max), value| (min.min(value), max.max(value)));
     (sixteen_bytes(values, coders, out), Zone::of_bytes(&min.to_be_bytes(), &max.to_be_bytes()))
@@ -307,19 +329,19 @@ fn intervals(values: &[arrow::datatypes::IntervalMonthDayNano]) -> Vec<[u8; 16]>
     bytes
 }
 
-fn sixteen_bytes(values: &[[u8; 16]], coders: &mut Coders, out: &mut Vec<u8>) -> Taken {
+fn sixteen_bytes(values: &[[u8; 16]], coders: &mut EncoderState, out: &mut Vec<u8>) -> EncodingChoice {
     if constant::estimate(values, |a, b| a == b).is_some() {
         constant::encode(values[0], out);
-        return (Encoding::Constant, Squeeze::No);
+        return (PageEncoding::Constant, ZstdMode::No);
     }
     if let Some(plan) = dictionary::estimate(values.len(), |row| Some(&values[row][..]))
         && plan.bytes < plain::estimate::<[u8; 16]>(values.len())
     {
         dictionary::encode(&plan, coders, out);
-        return (Encoding::Terms, Squeeze::Blocks);
+        return (PageEncoding::Terms, ZstdMode::Blocks);
     }
     plain::encode(values, out);
-    (Encoding::Plain, Squeeze::Blocks)
+    (PageEncoding::Plain, ZstdMode::Blocks)
 }
 
 /// Texts and binary values.
@@ -327,9 +349,9 @@ fn strings(
     offsets: &[i32],
     data: &[u8],
     nulls: Option<&NullBuffer>,
-    coders: &mut Coders,
+    coders: &mut EncoderState,
     out: &mut Vec<u8>,
-) -> (Taken, Zone) {
+) -> (EncodingChoice, Zone) {
     let rows = offsets.len() - 1;
     let nulls = nulls.filter(|nulls| nulls.null_count() > 0);
     let bytes_of = |row: usize| &data[offsets[row] as usize..offsets[row + 1] as usize];
@@ -341,20 +363,20 @@ fn strings(
     let Some(plan) = plan else {
         let zone = bytes_zone((0..rows).filter(|row| nulls.is_none_or(|nulls| nulls.is_valid(*row))).map(bytes_of));
         bytes::encode(&bytes::estimate(rows, value), value, out);
-        return ((Encoding::Bytes, Squeeze::Whole), zone);
+        return ((PageEncoding::Bytes, ZstdMode::Whole), zone);
     };
     let zone = bytes_zone(plan.entries.iter().copied());
     if let [only] = plan.entries.as_slice() {
         out.extend_from_slice(only);
-        return ((Encoding::Constant, Squeeze::No), zone);
+        return ((PageEncoding::Constant, ZstdMode::No), zone);
     }
     let apart = bytes::estimate(rows, value);
     if apart.bytes < plan.bytes {
         bytes::encode(&apart, value, out);
-        return ((Encoding::Bytes, Squeeze::Whole), zone);
+        return ((PageEncoding::Bytes, ZstdMode::Whole), zone);
     }
     dictionary::encode(&plan, coders, out);
-    ((Encoding::Terms, Squeeze::Blocks), zone)
+    ((PageEncoding::Terms, ZstdMode::Blocks), zone)
 }
 
 fn bytes_zone<'a>(mut values: impl Iterator<Item = &'a [u8]>) -> Zone {

@@ -6,7 +6,7 @@ use meridian_proto::types::SqlType;
 use rkyv::util::AlignedVec;
 use rkyv::{Archive, Serialize};
 
-use super::encoding::Encoding;
+use super::encoding::PageEncoding;
 use super::filter::FILTER_BLOCK_BYTES;
 use super::format::HEADER_BYTES;
 use super::page::{PAGE_CHECKSUM_BYTES, PAGE_HEADER_BYTES};
@@ -137,7 +137,7 @@ pub struct SegmentSummary {
 }
 
 /// A validated footer.
-pub struct Footer {
+pub struct SegmentFooter {
     bytes: AlignedVec,
     has_filters: bool,
     columns: Vec<(ColumnId, SqlType)>,
@@ -150,7 +150,7 @@ impl FooterV6 {
     }
 }
 
-impl Footer {
+impl SegmentFooter {
     /// Validates the bytes of a footer: the archive itself, then that every page lies between the header
     /// and `pages_end`.
     pub fn decode(bytes: &[u8], version: u32, pages_end: u64) -> Result<Self, String> {
@@ -165,7 +165,7 @@ impl Footer {
         } else {
             rkyv::access::<ArchivedFooterV5, _>(&aligned).map_err(invalid)?
         };
-        check_pieces(archived, pages_end)?;
+        check_series_blocks(archived, pages_end)?;
         let contents = &archived.contents;
         let columns = columns(contents)?;
         check_row_groups(contents, pages_end)?;
@@ -178,7 +178,7 @@ impl Footer {
     }
 
     /// The pieces of a row group.
-    pub fn pieces(&self, row_group: usize) -> Option<&ArchivedFooterPieces> {
+    pub fn series_blocks(&self, row_group: usize) -> Option<&ArchivedFooterPieces> {
         self.archived().pieces[row_group].as_ref()
     }
 
@@ -246,7 +246,7 @@ fn check_row_groups(footer: &ArchivedFooterContents, pages_end: u64) -> Result<(
     if rows != footer.rows { Err("the row groups have not as many rows as the file".to_owned()) } else { Ok(()) }
 }
 
-fn check_pieces(footer: &ArchivedFooterV5, pages_end: u64) -> Result<(), String> {
+fn check_series_blocks(footer: &ArchivedFooterV5, pages_end: u64) -> Result<(), String> {
     let contents = &footer.contents;
     if footer.pieces.len() != contents.row_groups.len() {
         return Err("the footer has not one list of pieces for each row group".to_owned());
@@ -288,7 +288,7 @@ fn check_filters(footer: &ArchivedFooterV6, pages_end: u64) -> Result<(), String
 fn is_inside(page: &ArchivedFooterPage, pages_end: u64) -> bool {
     page.bytes >= (PAGE_HEADER_BYTES + PAGE_CHECKSUM_BYTES) as u32
         && is_between(page.offset.into(), page.bytes.into(), pages_end)
-        && Encoding::from_code(page.encoding).is_some()
+        && PageEncoding::from_code(page.encoding).is_some()
 }
 
 fn is_between(offset: u64, bytes: u32, pages_end: u64) -> bool {

@@ -20,7 +20,7 @@ const HEADER_FIELDS_BYTES: usize = 64;
 
 /// Identity of a segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Header {
+pub struct SegmentHeader {
     /// Version of the format, from [`UNFILTERED_VERSION`] to [`SEGMENT_VERSION`].
     pub version: u32,
     pub cluster: ClusterId,
@@ -32,13 +32,13 @@ pub struct Header {
 
 /// Position of the footer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Trailer {
+pub struct SegmentTrailer {
     pub footer_offset: u64,
     pub footer_bytes: usize,
     pub footer_checksum: u32,
 }
 
-impl Header {
+impl SegmentHeader {
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(HEADER_BYTES);
         bytes.extend_from_slice(HEADER_MAGIC);
@@ -86,9 +86,9 @@ fn checked_version(path: &Path, version: u32) -> Result<u32, EngineError> {
     }
 }
 
-impl Trailer {
+impl SegmentTrailer {
     /// The trailer's bytes. Their checksum covers the position `offset` of the trailer.
-    pub fn encode(&self, header: &Header, offset: u64) -> Vec<u8> {
+    pub fn encode(&self, header: &SegmentHeader, offset: u64) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(TRAILER_BYTES);
         bytes.extend_from_slice(&self.footer_offset.to_le_bytes());
         let footer_bytes = u32::try_from(self.footer_bytes).expect("a footer is far below 4 GiB");
@@ -108,7 +108,7 @@ impl Trailer {
     }
 
     /// Reads the trailer that lies at `offset` and ends the file.
-    pub fn decode(path: &Path, header: &Header, offset: u64, bytes: &[u8]) -> Result<Self, EngineError> {
+    pub fn decode(path: &Path, header: &SegmentHeader, offset: u64, bytes: &[u8]) -> Result<Self, EngineError> {
         let corrupt = |reason: &str| EngineError::corruption(path, offset, reason);
         let fields = bytes.first_chunk::<TRAILER_BYTES>().ok_or_else(|| corrupt("the file ends in its trailer"))?;
         if fields[24..] != *TRAILER_MAGIC {

@@ -20,15 +20,15 @@ mod format;
 mod footer;
 
 mod bundle;
-mod pieces;
+mod series_blocks;
 
 mod narrow_page;
 mod page_cache;
-mod piece_writer;
+mod series_block_writer;
 mod reader;
 
 mod shared_page;
-mod piece_reader;
+mod series_block_reader;
 mod search;
 mod relabel;
 mod statistics;
@@ -40,14 +40,14 @@ mod arbitrary;
 mod tests;
 
 pub use arbitrary::{decode_arbitrary, footer_arbitrary, pieces_arbitrary, round_trip_arbitrary, segment_arbitrary};
-pub use decode::Terms;
+pub use decode::DictionaryColumn;
 pub(crate) use encode::ColumnEncoder;
 pub use footer::SegmentSummary;
 pub use narrow_page::{NarrowPage, PageRows};
 pub use page_cache::{FilePages, PageCache, PageCacheFigures, ReadAhead};
-pub use pieces::{PieceColumn, Pieces};
-pub use reader::{Commits, RowGroup, RowGroupRows, SegmentExpectation, SegmentReader};
-pub use relabel::{Label, Relabel};
+pub use reader::{RowGroup, RowGroupCommits, RowGroupRows, SegmentExpectation, SegmentReader};
+pub use relabel::{SegmentLabel, SegmentRelabeler};
+pub use series_blocks::{SeriesBlockColumn, SeriesBlocks};
 pub use shared_page::SharedPage;
 pub use statistics::ZoneStatistics;
 pub use writer::{SegmentLimits, SegmentRows, SegmentSpec, write};

@@ -13,7 +13,7 @@ use arrow::datatypes::{
 };
 use meridian_proto::rows::{bits_of, map_values, vectorised};
 
-use super::encoding::decimal::{self, Float};
+use super::encoding::decimal::{self, ScalableFloat};
 
 pub struct NarrowPage {
     base: i64,
@@ -128,13 +128,13 @@ impl NarrowPage {
         Some(valid.map(|valid| &bits & &valid).unwrap_or(bits))
     }
 
-    fn floats<T: ArrowPrimitiveType<Native: Float>>(&self, rows: &PageRows<'_>) -> ArrayRef {
+    fn floats<T: ArrowPrimitiveType<Native: ScalableFloat>>(&self, rows: &PageRows<'_>) -> ArrayRef {
         match self.meaning {
-            Meaning::Scaled(1.0) => self.array::<T>(rows, |value| Float::from_f64(decimal::to_float(value))),
+            Meaning::Scaled(1.0) => self.array::<T>(rows, |value| ScalableFloat::from_f64(decimal::to_float(value))),
             Meaning::Scaled(power) => {
-                self.array::<T>(rows, move |value| Float::from_f64(decimal::to_float(value) / power))
+                self.array::<T>(rows, move |value| ScalableFloat::from_f64(decimal::to_float(value) / power))
             }
-            _ => self.array::<T>(rows, |value| Float::of_bits(value as u64)),
+            _ => self.array::<T>(rows, |value| ScalableFloat::of_bits(value as u64)),
         }
     }
 
@@ -193,7 +193,7 @@ fn integers_of(values: &ArrayRef, power: Option<f64>) -> Option<(ScalarBuffer<i6
     Some((integers, Meaning::Integer))
 }
 
-fn of_floats<T: Float>(values: &[T], power: Option<f64>) -> (ScalarBuffer<i64>, Meaning) {
+fn of_floats<T: ScalableFloat>(values: &[T], power: Option<f64>) -> (ScalarBuffer<i64>, Meaning) {
     let mut integers = vec![0; values.len()];
     match power.filter(|power| decimal::to_integers(values, *power, &mut integers) == 0) {
         Some(power) => (integers.into(), Meaning::Scaled(power)),

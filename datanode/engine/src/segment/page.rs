@@ -9,8 +9,8 @@ use std::sync::Arc;
 use meridian_proto::ids::{ChunkId, SegmentId};
 use zstd::bulk::Compressor;
 
-use super::encoding::section::{self, ZSTD_LEVEL, ZSTD_SAVES_PART, squeeze};
-use super::encoding::{DECODED_BYTES_MAX, Encoding, Flaw, Input};
+use super::encoding::section::{self, ZSTD_LEVEL, ZSTD_SAVES_PART, compress_if_smaller};
+use super::encoding::{DECODED_BYTES_MAX, DecodeFailure, DecodeInput, PageEncoding};
 
 /// Bytes before the null mask.
 pub const PAGE_HEADER_BYTES: usize = 20;
@@ -18,7 +18,7 @@ pub const PAGE_HEADER_BYTES: usize = 20;
 pub const PAGE_CHECKSUM_BYTES: usize = 4;
 
 /// Least size of values that are compressed as a whole: shorter ones save too little for the time that a reader needs.
-const SQUEEZED_BYTES_MIN: usize = 2048;
+const COMPRESSED_BYTES_MIN: usize = 2048;
 /// Values that can be read in part must shrink by 1 / 4 to be compressed, since compressed values are read as a whole.
 const PART_SAVES_PART: usize = 4;
 
@@ -28,7 +28,7 @@ const VALUES_ZSTD: u8 = 4;
 
 /// How zstd may compress the values of a page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Squeeze {
+pub enum ZstdMode {
     /// Not at all: the encoding has left no redundancy.
     No,
     /// Only for a large saving: blocks can be read separately as long as they are not compressed.
@@ -37,20 +37,20 @@ pub enum Squeeze {
 }
 
 /// Compresses the parts of pages. Each writer has one framer, whose context is reused.
-pub struct Framer {
+pub struct PageFramer {
     compressor: Compressor<'static>,
-    squeezed: Vec<u8>,
+    compressed: Vec<u8>,
 }
 
-impl Framer {
+impl PageFramer {
     pub fn new() -> std::io::Result<Self> {
-        Ok(Self { compressor: Compressor::new(ZSTD_LEVEL)?, squeezed: Vec::new() })
+        Ok(Self { compressor: Compressor::new(ZSTD_LEVEL)?, compressed: Vec::new() })
     }
 
     /// Appends a page without checksum. `mask` is empty when no row is NULL.
     pub fn frame(
         &mut self,
-        (encoding, may_squeeze): (Encoding, Squeeze),
+        (encoding, may_squeeze): (PageEncoding, ZstdMode),
         rows: usize,
         mask: &[u8],
         values: &[u8],
@@ -59,17 +59,17 @@ impl Framer {
         let start = out.len();
         let mut flags = if mask.is_empty() { 0 } else { NULLS };
         out.resize(start + PAGE_HEADER_BYTES, 0);
-        if self.squeeze(mask, ZSTD_SAVES_PART, out) {
+        if self.append_compressed(mask, ZSTD_SAVES_PART, out) {
             flags |= MASK_ZSTD;
         }
         let mask_end = out.len();
         let saves_part = match may_squeeze {
-            Squeeze::Blocks => PART_SAVES_PART,
-            Squeeze::No | Squeeze::Whole => ZSTD_SAVES_PART,
+            ZstdMode::Blocks => PART_SAVES_PART,
+            ZstdMode::No | ZstdMode::Whole => ZSTD_SAVES_PART,
         };
-        if may_squeeze == Squeeze::No || values.len() < SQUEEZED_BYTES_MIN {
+        if may_squeeze == ZstdMode::No || values.len() < COMPRESSED_BYTES_MIN {
             out.extend_from_slice(values);
-        } else if self.squeeze(values, saves_part, out) {
+        } else if self.append_compressed(values, saves_part, out) {
             flags |= VALUES_ZSTD;
         }
         let lengths = [rows, mask_end - start - PAGE_HEADER_BYTES, out.len() - mask_end, values.len()];
@@ -82,8 +82,8 @@ impl Framer {
     }
 
     /// Appends the part, compressed where that saves enough; returns whether it is compressed.
-    fn squeeze(&mut self, part: &[u8], saves_part: usize, out: &mut Vec<u8>) -> bool {
-        let stored = squeeze(&mut self.compressor, &mut self.squeezed, part, saves_part);
+    fn append_compressed(&mut self, part: &[u8], saves_part: usize, out: &mut Vec<u8>) -> bool {
+        let stored = compress_if_smaller(&mut self.compressor, &mut self.compressed, part, saves_part);
         out.extend_from_slice(stored);
         stored.len() < part.len()
     }
@@ -100,37 +100,37 @@ pub fn checksum(chunk: ChunkId, segment: SegmentId, offset: u64, page: &[u8]) ->
 
 /// A page's parts, decompressed but still encoded.
 #[derive(Debug)]
-pub struct Parts<'a> {
-    pub encoding: Encoding,
+pub struct PageParts<'a> {
+    pub encoding: PageEncoding,
     pub mask: Option<Vec<u8>>,
     pub values: Cow<'a, [u8]>,
 }
 
 /// Takes a page apart, which must have `rows` rows and at most `values_max` bytes of values.
-pub fn unframe<'a>(page: &'a [u8], rows: usize, values_max: usize) -> Result<Parts<'a>, Flaw> {
-    let mut input = Input::new(page);
+pub fn unframe<'a>(page: &'a [u8], rows: usize, values_max: usize) -> Result<PageParts<'a>, DecodeFailure> {
+    let mut input = DecodeInput::new(page);
     let [code, flags, zero_a, zero_b] = input.array::<4>()?;
-    let encoding = Encoding::from_code(code).ok_or(Flaw("the page's encoding is unknown"))?;
+    let encoding = PageEncoding::from_code(code).ok_or(DecodeFailure("the page's encoding is unknown"))?;
     if flags & !(NULLS | MASK_ZSTD | VALUES_ZSTD) != 0 || [zero_a, zero_b] != [0; 2] {
-        return Err(Flaw("the page's header has unknown flags"));
+        return Err(DecodeFailure("the page's header has unknown flags"));
     }
     if input.u32()? as usize != rows {
-        return Err(Flaw("the page has another number of rows than its row group"));
+        return Err(DecodeFailure("the page has another number of rows than its row group"));
     }
     let (mask_bytes, value_bytes) = (input.u32()? as usize, input.u32()? as usize);
     let values_raw = input.u32()? as usize;
     if values_raw > values_max.min(DECODED_BYTES_MAX) {
-        return Err(Flaw("the page's values are larger than they can be"));
+        return Err(DecodeFailure("the page's values are larger than they can be"));
     }
     let mask = input.take(mask_bytes)?;
     let mask = match flags & NULLS {
         0 if mask_bytes == 0 => None,
-        0 => return Err(Flaw("the page has a null mask that its header does not mention")),
+        0 => return Err(DecodeFailure("the page has a null mask that its header does not mention")),
         _ => Some(part(mask, flags & MASK_ZSTD != 0, rows.div_ceil(8))?.into_owned()),
     };
     let values = part(input.take(value_bytes)?, flags & VALUES_ZSTD != 0, values_raw)?;
     input.finish()?;
-    Ok(Parts { encoding, mask, values })
+    Ok(PageParts { encoding, mask, values })
 }
 
 /// The size of a page's values before zstd, by its header alone.
@@ -143,8 +143,8 @@ pub fn has_zstd(page: &[u8]) -> bool {
 }
 
 /// The same page without zstd, so that it can be read in parts.
-pub fn decompressed(page: &[u8], rows: usize) -> Result<Arc<[u8]>, Flaw> {
-    let Parts { mask, values, .. } = unframe(page, rows, DECODED_BYTES_MAX)?;
+pub fn decompressed(page: &[u8], rows: usize) -> Result<Arc<[u8]>, DecodeFailure> {
+    let PageParts { mask, values, .. } = unframe(page, rows, DECODED_BYTES_MAX)?;
     let mask = mask.unwrap_or_default();
     let lengths = [rows, mask.len(), values.len(), values.len()].map(|length| (length as u32).to_le_bytes());
     let head = [page[0], page[1] & NULLS, 0, 0];
@@ -152,10 +152,10 @@ pub fn decompressed(page: &[u8], rows: usize) -> Result<Arc<[u8]>, Flaw> {
 }
 
 /// One part of a page, which has `raw` bytes when decompressed.
-fn part<'a>(stored: &'a [u8], zstd: bool, raw: usize) -> Result<Cow<'a, [u8]>, Flaw> {
+fn part<'a>(stored: &'a [u8], zstd: bool, raw: usize) -> Result<Cow<'a, [u8]>, DecodeFailure> {
     match zstd {
         true => section::expand(stored, raw).map(Cow::Owned),
         false if stored.len() == raw => Ok(Cow::Borrowed(stored)),
-        false => Err(Flaw("a part of the page has another length than its header says")),
+        false => Err(DecodeFailure("a part of the page has another length than its header says")),
     }
 }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::narrow_page::NarrowPage;
-use super::pieces::{PieceColumn, Pieces};
+use super::series_blocks::{SeriesBlockColumn, SeriesBlocks};
 
 /// Bytes of an entry beside its contents.
 const ENTRY_BYTES: usize = 160;
@@ -34,24 +34,24 @@ const NARROW_OFFSET: u64 = 1;
 
 /// Cached form of a page.
 #[derive(Clone)]
-pub enum Held {
+pub enum CachedPage {
     /// Stored bytes without their checksum.
     Stored(Arc<[u8]>),
     /// A page without its zstd. It only borrows spare room, and gives way to any other page.
     Decompressed(Arc<[u8]>),
     /// A page that is ready for scans, beside its stored form.
     Narrow(Arc<NarrowPage>),
-    Pieces(Rc<Pieces>),
-    PieceColumn(Rc<PieceColumn>),
+    SeriesBlocks(Rc<SeriesBlocks>),
+    SeriesBlockColumn(Rc<SeriesBlockColumn>),
 }
 
-impl Held {
+impl CachedPage {
     fn bytes(&self) -> usize {
         match self {
             Self::Stored(page) | Self::Decompressed(page) => page.len(),
             Self::Narrow(page) => page.memory_bytes(),
-            Self::Pieces(pieces) => pieces.memory_bytes(),
-            Self::PieceColumn(column) => column.memory_bytes(),
+            Self::SeriesBlocks(pieces) => pieces.memory_bytes(),
+            Self::SeriesBlockColumn(column) => column.memory_bytes(),
         }
     }
 }
@@ -63,7 +63,7 @@ pub struct PageCache {
     /// All entries in the order in which they are considered for eviction. Some may belong to closed files.
     clock: RefCell<VecDeque<Weak<Entry>>>,
     entries: Rc<Cell<usize>>,
-    uses: RefCell<Uses>,
+    uses: RefCell<PageUseSketch>,
     file_next: Cell<u64>,
     hits: Cell<u64>,
     misses: Cell<u64>,
@@ -88,7 +88,7 @@ impl PageCache {
             bytes: Rc::default(),
             clock: RefCell::default(),
             entries: Rc::default(),
-            uses: RefCell::new(Uses { counts: vec![0; COUNTERS], noted: 0 }),
+            uses: RefCell::new(PageUseSketch { counts: vec![0; COUNTERS], noted: 0 }),
             file_next: Cell::new(0),
             hits: Cell::new(0),
             misses: Cell::new(0),
@@ -126,7 +126,7 @@ impl PageCache {
         }
         while self.bytes.get() + bytes > self.bytes_max {
             let Some(oldest) = self.oldest() else { return false };
-            if worth <= self.worth(oldest.key(), &oldest.held) && !matches!(oldest.held, Held::Decompressed(_)) {
+            if worth <= self.worth(oldest.key(), &oldest.held) && !matches!(oldest.held, CachedPage::Decompressed(_)) {
                 self.clock.borrow_mut().push_back(Rc::downgrade(&oldest));
                 return false;
             }
@@ -137,8 +137,8 @@ impl PageCache {
         true
     }
 
-    fn worth(&self, key: u64, held: &Held) -> u8 {
-        self.uses.borrow().of(key) * if matches!(held, Held::Narrow(_)) { 1 } else { NARROW_USES }
+    fn worth(&self, key: u64, held: &CachedPage) -> u8 {
+        self.uses.borrow().of(key) * if matches!(held, CachedPage::Narrow(_)) { 1 } else { NARROW_USES }
     }
 
     /// Takes the next entry out of the clock that was not used since the hand last passed it.
@@ -197,12 +197,12 @@ impl Hasher for OffsetHasher {
 }
 
 impl FilePages {
-    pub fn get(&self, offset: u64) -> Option<Held> {
+    pub fn get(&self, offset: u64) -> Option<CachedPage> {
         self.cache.uses.borrow_mut().note(self.key(offset));
         let ahead = self.ahead.borrow_mut().remove(&offset);
         if let Some(page) = ahead {
             self.cache.read_ahead.set(self.cache.read_ahead.get() + 1);
-            let held = Held::Stored(page);
+            let held = CachedPage::Stored(page);
             self.put(offset, &held);
             return Some(held);
         }
@@ -217,7 +217,7 @@ impl FilePages {
     }
 
     /// Caches the page if it is worth its memory.
-    pub fn put(&self, offset: u64, held: &Held) {
+    pub fn put(&self, offset: u64, held: &CachedPage) {
         let (key, bytes) = (self.key(offset), held.bytes() + ENTRY_BYTES);
         let replaced = self.entries.borrow_mut().remove(&offset);
         drop(replaced);
@@ -244,7 +244,7 @@ impl FilePages {
         let earlier_uses = self.cache.uses.borrow().of(key);
         self.cache.uses.borrow_mut().note(key);
         if let Some(entry) = self.entries.borrow().get(&(offset + NARROW_OFFSET))
-            && let Held::Narrow(page) = &entry.held
+            && let CachedPage::Narrow(page) = &entry.held
         {
             entry.is_used.set(true);
             return Some(Arc::clone(page));
@@ -252,7 +252,7 @@ impl FilePages {
         // The pages of one scan differ by at most one use, and must not evict each other.
         let worth = earlier_uses.checked_sub(1).filter(|_| self.has_entry(offset))?;
         let page = Arc::new(self.cache.makes_room(worth, bytes_max + 2 * ENTRY_BYTES).then(build)??);
-        self.put(offset + NARROW_OFFSET, &Held::Narrow(Arc::clone(&page)));
+        self.put(offset + NARROW_OFFSET, &CachedPage::Narrow(Arc::clone(&page)));
         Some(page)
     }
 
@@ -303,7 +303,7 @@ struct Entry {
     file: Weak<FilePages>,
     number: u64,
     offset: u64,
-    held: Held,
+    held: CachedPage,
     bytes: usize,
     /// Whether the entry was used since the clock hand last passed it.
     is_used: Cell<bool>,
@@ -332,12 +332,12 @@ fn key(number: u64, offset: u64) -> u64 {
 
 /// Estimated number of recent requests for each page. Pages share counters, so that a count may be too high, never too
 /// low.
-struct Uses {
+struct PageUseSketch {
     counts: Vec<u8>,
     noted: usize,
 }
 
-impl Uses {
+impl PageUseSketch {
     fn note(&mut self, key: u64) {
         // Only the least counters are raised: higher ones certainly include other pages.
         let count = self.of(key);
@@ -368,8 +368,8 @@ mod tests {
 
     const PAGE_BYTES: usize = 1000;
 
-    fn page() -> Held {
-        Held::Stored(vec![7; PAGE_BYTES].into())
+    fn page() -> CachedPage {
+        CachedPage::Stored(vec![7; PAGE_BYTES].into())
     }
 
     /// Requests a page, and reads it if it is not cached; returns whether it was.
@@ -402,7 +402,7 @@ mod tests {
         let cache = cache_of(100);
         let (spare, other) = (cache.file(), cache.file());
         for number in (0..).take_while(|_| spare.has_spare_room(PAGE_BYTES)) {
-            spare.put(number, &Held::Decompressed(vec![7; PAGE_BYTES].into()));
+            spare.put(number, &CachedPage::Decompressed(vec![7; PAGE_BYTES].into()));
             assert!((0..5).all(|_| ask(&spare, number)));
         }
         assert!(spare.has(80) && !spare.has(90));
@@ -462,7 +462,7 @@ mod tests {
         let page: Arc<[u8]> = vec![7; PAGE_BYTES].into();
         let ahead = file.hold_ahead(vec![(1, Arc::clone(&page)), (2, Arc::clone(&page))]);
         assert!(file.has(1) && file.has(2));
-        assert!(matches!(file.get(1), Some(Held::Stored(held)) if held == page));
+        assert!(matches!(file.get(1), Some(CachedPage::Stored(held)) if held == page));
         assert!(file.get(1).is_none(), "asked for");
         drop(ahead);
         assert!(file.get(2).is_none(), "given up");
@@ -474,7 +474,7 @@ mod tests {
     fn a_page_that_is_too_large_stays_outside_and_the_same_one_is_held_once() {
         let cache = cache_of(16);
         let file = cache.file();
-        file.put(1, &Held::Stored(vec![0; 4 * PAGE_BYTES].into()));
+        file.put(1, &CachedPage::Stored(vec![0; 4 * PAGE_BYTES].into()));
         assert!(file.get(1).is_none());
         file.put(2, &page());
         file.put(2, &page());

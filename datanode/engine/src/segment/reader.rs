@@ -14,23 +14,23 @@ use meridian_proto::ids::{ChunkId, ClusterId, ColumnId, SchemaVersion, SegmentId
 use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::types::SqlType;
 
-use super::decode::{self, Terms};
-use super::encoding::Encoding;
-use super::encoding::selection::Selection;
+use super::decode::{self, DictionaryColumn};
+use super::encoding::PageEncoding;
+use super::encoding::selection::PageSelection;
 use super::footer::{
-    ArchivedFooterCommits, ArchivedFooterPage, ArchivedFooterPlace, ArchivedFooterRowGroup, Footer, SegmentSummary,
-    widen,
+    ArchivedFooterCommits, ArchivedFooterPage, ArchivedFooterPlace, ArchivedFooterRowGroup, SegmentFooter,
+    SegmentSummary, widen,
 };
-use super::format::{HEADER_BYTES, Header, TRAILER_BYTES, Trailer};
+use super::format::{HEADER_BYTES, SegmentHeader, SegmentTrailer, TRAILER_BYTES};
 use super::missing::missing_zone;
 use super::page::{self, PAGE_CHECKSUM_BYTES};
-use super::page_cache::{FilePages, Held, ReadAhead};
-use crate::disk::simulated::{Overlooked, overlooks};
+use super::page_cache::{CachedPage, FilePages, ReadAhead};
+use crate::disk::simulated::{SkippedCheck, overlooks};
 use crate::disk::{Disk, DiskFile, ReadBuffer};
 use crate::error::EngineError;
 use crate::layout;
 use crate::objects::SegmentFile;
-use crate::scan::Bound;
+use crate::scan::ValueBound;
 
 /// Bytes read from the end when a file is opened: the footers of most files lie within, so that one read suffices.
 const TAIL_BYTES: u64 = 64 << 10;
@@ -53,8 +53,8 @@ pub struct SegmentExpectation {
 /// An open segment.
 pub struct SegmentReader<F: DiskFile> {
     file: SegmentFile<F>,
-    header: Header,
-    footer: Footer,
+    header: SegmentHeader,
+    footer: SegmentFooter,
     file_bytes: u64,
     /// Pages of this file in the shard's cache.
     pub(super) cache: Option<Rc<FilePages>>,
@@ -78,7 +78,7 @@ pub struct RowGroupRows {
     /// The requested columns, in the requested order.
     pub batch: RecordBatch,
     /// Commit timestamp of each row; `None` in a staged run.
-    pub commits: Option<Commits>,
+    pub commits: Option<RowGroupCommits>,
     /// Bytes that were read from the file.
     pub bytes_read: u64,
 }
@@ -93,7 +93,7 @@ pub struct RowGroupColumns {
 
 /// Commit timestamps of the rows of a row group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Commits {
+pub enum RowGroupCommits {
     /// All rows have the same one.
     All(Ts),
     Each(Vec<u64>),
@@ -101,14 +101,14 @@ pub enum Commits {
 
 /// Options of a read.
 #[derive(Clone, Copy)]
-struct Reading {
+struct PageReadOptions {
     has_commits: bool,
     /// Whether the pages are cached.
-    is_kept: bool,
+    is_cached: bool,
 }
 
-impl Reading {
-    const ALL: Self = Self { has_commits: true, is_kept: true };
+impl PageReadOptions {
+    const ALL: Self = Self { has_commits: true, is_cached: true };
 }
 
 /// Position of a page, and what it contains, for messages.
@@ -116,26 +116,26 @@ impl Reading {
 pub(super) struct PagePlace {
     pub(super) offset: u64,
     bytes: usize,
-    what: What,
+    what: PageKind,
 }
 
 #[derive(Clone, Copy)]
-pub(super) enum What {
+pub(super) enum PageKind {
     Column { row_group: usize, column: ColumnId },
     Commits { row_group: usize },
-    Pieces { row_group: usize },
-    PieceColumn { row_group: usize, column: ColumnId },
+    SeriesBlocks { row_group: usize },
+    SeriesBlockColumn { row_group: usize, column: ColumnId },
     Filter { row_group: usize, column: ColumnId },
 }
 
-impl fmt::Display for What {
+impl fmt::Display for PageKind {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Column { row_group, column } => write!(out, "row group {row_group}, column {column}"),
             Self::Commits { row_group } => write!(out, "row group {row_group}, commit timestamps"),
             Self::Filter { row_group, column } => write!(out, "row group {row_group}, filter of column {column}"),
-            Self::Pieces { row_group } => write!(out, "row group {row_group}, directory of pieces"),
-            Self::PieceColumn { row_group, column } => {
+            Self::SeriesBlocks { row_group } => write!(out, "row group {row_group}, directory of pieces"),
+            Self::SeriesBlockColumn { row_group, column } => {
                 write!(out, "row group {row_group}, statistics of column {column}")
             }
         }
@@ -143,11 +143,11 @@ impl fmt::Display for What {
 }
 
 impl PagePlace {
-    pub(super) fn of_page(page: &ArchivedFooterPage, what: What) -> Self {
+    pub(super) fn of_page(page: &ArchivedFooterPage, what: PageKind) -> Self {
         Self { offset: page.offset.to_native(), bytes: page.bytes.to_native() as usize, what }
     }
 
-    pub(super) fn of_bundle(place: &ArchivedFooterPlace, what: What) -> Self {
+    pub(super) fn of_bundle(place: &ArchivedFooterPlace, what: PageKind) -> Self {
         Self { offset: place.offset.to_native(), bytes: place.bytes.to_native() as usize, what }
     }
 }
@@ -174,9 +174,9 @@ impl<F: DiskFile> SegmentReader<F> {
         file: &SegmentFile<F>,
         file_bytes: u64,
         expected: SegmentExpectation,
-    ) -> Result<(Header, Footer), EngineError> {
+    ) -> Result<(SegmentHeader, SegmentFooter), EngineError> {
         let path = file.path();
-        let header = Header::decode(path, &file.read_at(0, HEADER_BYTES).await?)?;
+        let header = SegmentHeader::decode(path, &file.read_at(0, HEADER_BYTES).await?)?;
         check_identity(path, &header, expected)?;
         if file_bytes < (HEADER_BYTES + TRAILER_BYTES) as u64 {
             return Err(EngineError::corruption(path, file_bytes, "the file is cut off"));
@@ -184,14 +184,14 @@ impl<F: DiskFile> SegmentReader<F> {
         let tail_start = file_bytes.saturating_sub(TAIL_BYTES).max(HEADER_BYTES as u64);
         let tail = read_exactly(file, tail_start, (file_bytes - tail_start) as usize).await?;
         let trailer_offset = file_bytes - TRAILER_BYTES as u64;
-        let trailer = Trailer::decode(path, &header, trailer_offset, &tail[tail.len() - TRAILER_BYTES..])?;
+        let trailer = SegmentTrailer::decode(path, &header, trailer_offset, &tail[tail.len() - TRAILER_BYTES..])?;
         let footer = read_footer(file, &header, trailer, tail_start, &tail).await?;
         Ok((header, footer))
     }
 
     /// Refuses a file that a newer release has written, judged by its first block. Any other fault is reported when the
     /// file is opened.
-    pub async fn refuse_newer<D: Disk<File = F>>(
+    pub async fn reject_newer<D: Disk<File = F>>(
         disk: &D,
         directory: &Path,
         segment: SegmentId,
@@ -199,7 +199,7 @@ impl<F: DiskFile> SegmentReader<F> {
         let path = layout::segment_path(directory, segment);
         let Ok(file) = disk.open(&path).await else { return Ok(()) };
         let Ok(head) = file.read_at(0, HEADER_BYTES).await else { return Ok(()) };
-        match Header::decode(&path, &head) {
+        match SegmentHeader::decode(&path, &head) {
             Err(newer @ EngineError::NewerFormat { .. }) => Err(newer),
             _ => Ok(()),
         }
@@ -255,28 +255,28 @@ impl<F: DiskFile> SegmentReader<F> {
         self.footer.get().time_column.as_ref().map(|id| ColumnId(id.to_native()))
     }
 
-    pub(super) fn footer(&self) -> &Footer {
+    pub(super) fn footer(&self) -> &SegmentFooter {
         &self.footer
     }
 
     /// The row groups that may have a row within all bounds, in order. NULL meets no bound that has an end.
-    pub fn prune(&self, schema: &TableSchema, bounds: &[Bound]) -> Vec<usize> {
+    pub fn prune(&self, schema: &TableSchema, bounds: &[ValueBound]) -> Vec<usize> {
         (0..self.row_groups().len()).filter(|at| self.may_be_within(*at, schema, bounds)).collect()
     }
 
     /// Whether a row group may have a row within all bounds.
-    pub fn may_be_within(&self, row_group: usize, schema: &TableSchema, bounds: &[Bound]) -> bool {
+    pub fn may_be_within(&self, row_group: usize, schema: &TableSchema, bounds: &[ValueBound]) -> bool {
         let group = &self.footer.get().row_groups[row_group];
         bounds.iter().all(|bound| self.may_match(group, schema, bound))
     }
 
     /// Whether a row group may have a row that meets one bound of each list.
-    pub fn may_hold(&self, row_group: usize, schema: &TableSchema, any_of: &[Vec<Bound>]) -> bool {
+    pub fn may_hold(&self, row_group: usize, schema: &TableSchema, any_of: &[Vec<ValueBound>]) -> bool {
         let group = &self.footer.get().row_groups[row_group];
         any_of.iter().all(|bounds| bounds.iter().any(|bound| self.may_match(group, schema, bound)))
     }
 
-    fn may_match(&self, group: &ArchivedFooterRowGroup, schema: &TableSchema, bound: &Bound) -> bool {
+    fn may_match(&self, group: &ArchivedFooterRowGroup, schema: &TableSchema, bound: &ValueBound) -> bool {
         let Some(column) = schema.columns.get(bound.column) else { return true };
         if bound.min.is_none() && bound.max.is_none() {
             return true;
@@ -307,8 +307,15 @@ impl<F: DiskFile> SegmentReader<F> {
         pause: &impl AsyncFn(),
     ) -> Result<RowGroupRows, EngineError> {
         let all = 0..self.row_group(row_group).rows;
-        let selection = Selection::new(all.end, std::slice::from_ref(&all));
-        self.read_selection(row_group, columns, &selection, Reading { is_kept: false, ..Reading::ALL }, pause).await
+        let selection = PageSelection::new(all.end, std::slice::from_ref(&all));
+        self.read_selection(
+            row_group,
+            columns,
+            &selection,
+            PageReadOptions { is_cached: false, ..PageReadOptions::ALL },
+            pause,
+        )
+        .await
     }
 
     /// Like [`Self::read`], for some rows only: no other blocks are decoded. `ranges` must ascend and not overlap. The
@@ -323,8 +330,8 @@ impl<F: DiskFile> SegmentReader<F> {
         ranges: &[Range<usize>],
         pause: &impl AsyncFn(),
     ) -> Result<RowGroupRows, EngineError> {
-        let selection = Selection::new(self.row_group(row_group).rows, ranges);
-        self.read_selection(row_group, columns, &selection, Reading::ALL, pause).await
+        let selection = PageSelection::new(self.row_group(row_group).rows, ranges);
+        self.read_selection(row_group, columns, &selection, PageReadOptions::ALL, pause).await
     }
 
     /// Like [`Self::read_ranges`], without commit timestamps.
@@ -338,9 +345,9 @@ impl<F: DiskFile> SegmentReader<F> {
         ranges: &[Range<usize>],
         pause: &impl AsyncFn(),
     ) -> Result<RowGroupColumns, EngineError> {
-        let selection = Selection::new(self.row_group(row_group).rows, ranges);
+        let selection = PageSelection::new(self.row_group(row_group).rows, ranges);
         let positions = self.positions(columns)?;
-        let reading = Reading { has_commits: false, ..Reading::ALL };
+        let reading = PageReadOptions { has_commits: false, ..PageReadOptions::ALL };
         let (read, _) = self.read_arrays(row_group, (columns, &positions), &selection, reading, pause).await?;
         Ok(read)
     }
@@ -349,8 +356,8 @@ impl<F: DiskFile> SegmentReader<F> {
         &self,
         row_group: usize,
         columns: &[Column],
-        selection: &Selection<'_>,
-        reading: Reading,
+        selection: &PageSelection<'_>,
+        reading: PageReadOptions,
         pause: &impl AsyncFn(),
     ) -> Result<RowGroupRows, EngineError> {
         let positions = self.positions(columns)?;
@@ -366,20 +373,20 @@ impl<F: DiskFile> SegmentReader<F> {
         &self,
         row_group: usize,
         (columns, positions): (&[Column], &[Option<usize>]),
-        selection: &Selection<'_>,
-        reading: Reading,
+        selection: &PageSelection<'_>,
+        reading: PageReadOptions,
         pause: &impl AsyncFn(),
-    ) -> Result<(RowGroupColumns, Option<Commits>), EngineError> {
+    ) -> Result<(RowGroupColumns, Option<RowGroupCommits>), EngineError> {
         let group = &self.footer.get().row_groups[row_group];
         let place = |at: usize| {
-            let what = What::Column { row_group, column: self.footer.columns()[at].0 };
+            let what = PageKind::Column { row_group, column: self.footer.columns()[at].0 };
             PagePlace::of_page(&group.pages[at], what)
         };
         let commits = group.commits.as_ref().filter(|_| reading.has_commits);
         let commit_page = commits.and_then(|commits| commits.page.as_ref());
-        let commit_page = commit_page.map(|page| PagePlace::of_page(page, What::Commits { row_group }));
+        let commit_page = commit_page.map(|page| PagePlace::of_page(page, PageKind::Commits { row_group }));
         let pages = positions.iter().flatten().map(|at| place(*at)).chain(commit_page);
-        let stored = self.load(pages.collect(), reading.is_kept).await?;
+        let stored = self.load(pages.collect(), reading.is_cached).await?;
 
         let mut arrays = Vec::with_capacity(columns.len());
         for (column, position) in columns.iter().zip(positions) {
@@ -411,7 +418,7 @@ impl<F: DiskFile> SegmentReader<F> {
         let Some(cache) = &self.cache else { return Ok(None) };
         let group = &self.footer.get().row_groups[row_group];
         let place = |at: usize| {
-            let what = What::Column { row_group, column: self.footer.columns()[at].0 };
+            let what = PageKind::Column { row_group, column: self.footer.columns()[at].0 };
             PagePlace::of_page(&group.pages[at], what)
         };
         let mut pages: Vec<PagePlace> = self.positions(columns)?.into_iter().flatten().map(place).collect();
@@ -444,16 +451,16 @@ impl<F: DiskFile> SegmentReader<F> {
         row_group: usize,
         column: &Column,
         ranges: &[Range<usize>],
-    ) -> Result<Option<(Terms, u64)>, EngineError> {
+    ) -> Result<Option<(DictionaryColumn, u64)>, EngineError> {
         let is_bytes = matches!(column.sql_type, SqlType::Text | SqlType::Varchar(_) | SqlType::Bytea | SqlType::Jsonb);
         let Some(at) = self.positions(std::slice::from_ref(column))?[0].filter(|_| is_bytes) else { return Ok(None) };
         let page = &self.footer.get().row_groups[row_group].pages[at];
-        if page.encoding != Encoding::Terms.code() {
+        if page.encoding != PageEncoding::Terms.code() {
             return Ok(None);
         }
-        let place = PagePlace::of_page(page, What::Column { row_group, column: column.id });
+        let place = PagePlace::of_page(page, PageKind::Column { row_group, column: column.id });
         let stored = self.load(vec![place], true).await?;
-        let selection = Selection::new(self.row_group(row_group).rows, ranges);
+        let selection = PageSelection::new(self.row_group(row_group).rows, ranges);
         let terms = decode::decode_terms(stored.get(place), &column.sql_type, &selection);
         Ok(Some((terms.map_err(|flaw| self.damage(place, flaw.0))?, stored.bytes_read)))
     }
@@ -462,20 +469,20 @@ impl<F: DiskFile> SegmentReader<F> {
     pub async fn verify_row_group(&self, row_group: usize) -> Result<u64, EngineError> {
         let (group, columns) = (&self.footer.get().row_groups[row_group], self.footer.columns());
         let of_column =
-            |at: usize| PagePlace::of_page(&group.pages[at], What::Column { row_group, column: columns[at].0 });
+            |at: usize| PagePlace::of_page(&group.pages[at], PageKind::Column { row_group, column: columns[at].0 });
         let mut pages: Vec<PagePlace> = (0..columns.len()).map(of_column).collect();
         let commits = group.commits.as_ref().and_then(|commits| commits.page.as_ref());
-        pages.extend(commits.map(|page| PagePlace::of_page(page, What::Commits { row_group })));
-        if let Some(pieces) = self.footer.pieces(row_group) {
-            pages.push(PagePlace::of_bundle(&pieces.directory, What::Pieces { row_group }));
+        pages.extend(commits.map(|page| PagePlace::of_page(page, PageKind::Commits { row_group })));
+        if let Some(pieces) = self.footer.series_blocks(row_group) {
+            pages.push(PagePlace::of_bundle(&pieces.directory, PageKind::SeriesBlocks { row_group }));
             for statistics in pieces.columns.iter() {
                 let column = columns[usize::from(statistics.position.to_native())].0;
-                pages.push(PagePlace::of_bundle(&statistics.place, What::PieceColumn { row_group, column }));
+                pages.push(PagePlace::of_bundle(&statistics.place, PageKind::SeriesBlockColumn { row_group, column }));
             }
         }
         for filters in self.footer.filters() {
             let column = columns[usize::from(filters.position.to_native())].0;
-            pages.push(PagePlace::of_bundle(&filters.places[row_group], What::Filter { row_group, column }));
+            pages.push(PagePlace::of_bundle(&filters.places[row_group], PageKind::Filter { row_group, column }));
         }
         Ok(self.load(pages, false).await?.bytes_read)
     }
@@ -498,7 +505,7 @@ impl<F: DiskFile> SegmentReader<F> {
         &self,
         place: PagePlace,
         sql_type: &SqlType,
-        selection: &Selection<'_>,
+        selection: &PageSelection<'_>,
         stored: &StoredPages,
     ) -> Result<ArrayRef, EngineError> {
         let decoded = decode::decode_rows(stored.get(place), sql_type, selection);
@@ -509,20 +516,20 @@ impl<F: DiskFile> SegmentReader<F> {
         &self,
         commits: &ArchivedFooterCommits,
         page: Option<PagePlace>,
-        selection: &Selection<'_>,
+        selection: &PageSelection<'_>,
         stored: &StoredPages,
-    ) -> Result<Commits, EngineError> {
-        let Some(place) = page else { return Ok(Commits::All(Ts(commits.min.to_native()))) };
+    ) -> Result<RowGroupCommits, EngineError> {
+        let Some(place) = page else { return Ok(RowGroupCommits::All(Ts(commits.min.to_native()))) };
         let decoded = decode::decode_commits(stored.get(place), selection);
-        Ok(Commits::Each(decoded.map_err(|flaw| self.damage(place, flaw.0))?))
+        Ok(RowGroupCommits::Each(decoded.map_err(|flaw| self.damage(place, flaw.0))?))
     }
 
     /// The cached form of a page.
-    pub(super) fn held(&self, place: PagePlace) -> Option<Held> {
+    pub(super) fn held(&self, place: PagePlace) -> Option<CachedPage> {
         self.cache.as_ref()?.get(place.offset)
     }
 
-    pub(super) fn hold(&self, place: PagePlace, held: &Held) {
+    pub(super) fn hold(&self, place: PagePlace, held: &CachedPage) {
         if let Some(cache) = &self.cache {
             cache.put(place.offset, held);
         }
@@ -541,12 +548,12 @@ impl<F: DiskFile> SegmentReader<F> {
         for page in pages.iter().copied() {
             let is_reread = is_kept && self.cache.as_ref().is_some_and(|cache| cache.has_entry(page.offset));
             match self.held(page) {
-                Some(Held::Stored(bytes)) if is_reread && page::has_zstd(&bytes) => {
+                Some(CachedPage::Stored(bytes)) if is_reread && page::has_zstd(&bytes) => {
                     stored
                         .pages
                         .push((page.offset, StoredPage::Held(self.cache_decompressed(page, &bytes).unwrap_or(bytes))));
                 }
-                Some(Held::Stored(bytes) | Held::Decompressed(bytes)) => {
+                Some(CachedPage::Stored(bytes) | CachedPage::Decompressed(bytes)) => {
                     stored.pages.push((page.offset, StoredPage::Held(bytes)))
                 }
                 _ => missing.push(page),
@@ -559,7 +566,7 @@ impl<F: DiskFile> SegmentReader<F> {
                 let start = (page.offset - read.start) as usize;
                 let rows = start..self.verify(*page, start, &bytes)?;
                 if is_kept && let Some(cache) = &self.cache {
-                    cache.put(page.offset, &Held::Stored(bytes[rows.clone()].into()));
+                    cache.put(page.offset, &CachedPage::Stored(bytes[rows.clone()].into()));
                 }
                 stored.pages.push((page.offset, StoredPage::Read(Rc::clone(&bytes), rows)));
             }
@@ -570,10 +577,10 @@ impl<F: DiskFile> SegmentReader<F> {
 
     /// zstd takes most of the time of a scan of long strings, and a single row costs its whole page.
     fn cache_decompressed(&self, place: PagePlace, stored: &[u8]) -> Option<Arc<[u8]>> {
-        let What::Column { row_group, .. } = place.what else { return None };
+        let PageKind::Column { row_group, .. } = place.what else { return None };
         let cache = self.cache.as_ref().filter(|cache| cache.has_spare_room(page::value_bytes(stored)))?;
         let page = page::decompressed(stored, self.row_group(row_group).rows).ok()?;
-        cache.put(place.offset, &Held::Decompressed(Arc::clone(&page)));
+        cache.put(place.offset, &CachedPage::Decompressed(Arc::clone(&page)));
         Some(page)
     }
 
@@ -592,7 +599,7 @@ impl<F: DiskFile> SegmentReader<F> {
             return Err(self.damage(page, "the file ends within the page"));
         };
         let expected = page::checksum(self.header.chunk, self.header.segment, page.offset, contents);
-        if u32::from_le_bytes(*checksum) == expected || overlooks(Overlooked::Checksums) {
+        if u32::from_le_bytes(*checksum) == expected || overlooks(SkippedCheck::Checksums) {
             return Ok(start + contents.len());
         }
         Err(self.damage(page, "page checksum mismatch"))
@@ -603,7 +610,7 @@ impl<F: DiskFile> SegmentReader<F> {
     }
 }
 
-impl Commits {
+impl RowGroupCommits {
     pub fn get(&self, row: usize) -> Ts {
         match self {
             Self::All(commit) => *commit,
@@ -626,7 +633,7 @@ where
     }
 }
 
-fn check_identity(path: &Path, header: &Header, expected: SegmentExpectation) -> Result<(), EngineError> {
+fn check_identity(path: &Path, header: &SegmentHeader, expected: SegmentExpectation) -> Result<(), EngineError> {
     let found = SegmentExpectation { cluster: header.cluster, chunk: header.chunk, segment: header.segment };
     let name =
         |of: SegmentExpectation| format!("segment {} of chunk {} of cluster {}", of.segment, of.chunk, of.cluster);
@@ -653,11 +660,11 @@ async fn read_exactly<F: DiskFile>(
 
 async fn read_footer<F: DiskFile>(
     file: &SegmentFile<F>,
-    header: &Header,
-    trailer: Trailer,
+    header: &SegmentHeader,
+    trailer: SegmentTrailer,
     tail_start: u64,
     tail: &[u8],
-) -> Result<Footer, EngineError> {
+) -> Result<SegmentFooter, EngineError> {
     let apart;
     let bytes = if trailer.footer_offset >= tail_start {
         &tail[(trailer.footer_offset - tail_start) as usize..][..trailer.footer_bytes]
@@ -669,7 +676,7 @@ async fn read_footer<F: DiskFile>(
     if page::checksum(header.chunk, header.segment, trailer.footer_offset, bytes) != trailer.footer_checksum {
         return Err(damage("footer checksum mismatch".to_owned()));
     }
-    Footer::decode(bytes, header.version, trailer.footer_offset).map_err(damage)
+    SegmentFooter::decode(bytes, header.version, trailer.footer_offset).map_err(damage)
 }
 
 fn describe(group: &ArchivedFooterRowGroup) -> RowGroup {
@@ -752,7 +759,7 @@ mod tests {
     #[test]
     fn neighbouring_pages_are_read_together() {
         let check = |pages: &[(u64, usize)], expected: &[(u64, u64)]| {
-            let what = What::Commits { row_group: 0 };
+            let what = PageKind::Commits { row_group: 0 };
             let place = |(offset, bytes): &(u64, usize)| PagePlace { offset: *offset, bytes: *bytes, what };
             let pages: Vec<PagePlace> = pages.iter().map(place).collect();
             let read: Vec<(u64, u64)> = coalesce(&pages).iter().map(|read| (read.start, read.end)).collect();

@@ -7,8 +7,8 @@ use std::path::PathBuf;
 
 use meridian_proto::{ChunkId, ClusterId, SchemaVersion, SegmentId, TableId};
 
-use super::footer::{ArchivedFooterPage, ArchivedFooterPlace, Footer};
-use super::format::{HEADER_BYTES, Header, TRAILER_BYTES, Trailer};
+use super::footer::{ArchivedFooterPage, ArchivedFooterPlace, SegmentFooter};
+use super::format::{HEADER_BYTES, SegmentHeader, SegmentTrailer, TRAILER_BYTES};
 use super::page::{self, PAGE_CHECKSUM_BYTES};
 use super::reader::SegmentExpectation;
 use crate::disk::BLOCK_BYTES;
@@ -16,18 +16,18 @@ use crate::error::EngineError;
 
 /// The place of a file in another chunk.
 #[derive(Clone, Copy, Debug)]
-pub struct Label {
+pub struct SegmentLabel {
     pub cluster: ClusterId,
     pub table: TableId,
     pub chunk: ChunkId,
     pub segment: SegmentId,
 }
 
-pub struct Relabel {
+pub struct SegmentRelabeler {
     path: PathBuf,
-    source: Header,
-    target: Option<Label>,
-    trailer: Trailer,
+    source: SegmentHeader,
+    target: Option<SegmentLabel>,
+    trailer: SegmentTrailer,
     file_bytes: u64,
     /// Pages and bundles that are not checked yet, in order.
     pages: VecDeque<Range<u64>>,
@@ -36,12 +36,12 @@ pub struct Relabel {
     position: u64,
 }
 
-impl Relabel {
+impl SegmentRelabeler {
     /// `tail` has the file's last bytes, from its footer on. Without a `target` the file is only checked.
     pub fn try_new(
         path: PathBuf,
         source: SegmentExpectation,
-        target: Option<Label>,
+        target: Option<SegmentLabel>,
         (tail, file_bytes): (&[u8], u64),
     ) -> Result<Self, EngineError> {
         let trailer = trailer_of(&path, source, tail, file_bytes)?;
@@ -52,7 +52,7 @@ impl Relabel {
             return Err(damage("footer checksum mismatch"));
         }
         let source = header_of(source, tail);
-        let footer = Footer::decode(footer, source.version, trailer.footer_offset);
+        let footer = SegmentFooter::decode(footer, source.version, trailer.footer_offset);
         let pages = pages_of(&footer.map_err(|reason| damage(&reason))?);
         if pages.windows(2).any(|pair| pair[0].end > pair[1].start) {
             return Err(damage("two pages overlap"));
@@ -102,7 +102,7 @@ impl Relabel {
     }
 
     fn pass_header(&mut self) -> Result<(), EngineError> {
-        let header = Header::decode(&self.path, &self.held)?;
+        let header = SegmentHeader::decode(&self.path, &self.held)?;
         if (header.cluster, header.chunk, header.segment)
             != (self.source.cluster, self.source.chunk, self.source.segment)
         {
@@ -111,8 +111,9 @@ impl Relabel {
         if header.version != self.source.version {
             return Err(EngineError::corruption(&self.path, 0, "header and trailer have different format versions"));
         }
-        if let Some(Label { cluster, table, chunk, segment }) = self.target {
-            self.held[..HEADER_BYTES].copy_from_slice(&Header { cluster, table, chunk, segment, ..header }.encode());
+        if let Some(SegmentLabel { cluster, table, chunk, segment }) = self.target {
+            self.held[..HEADER_BYTES]
+                .copy_from_slice(&SegmentHeader { cluster, table, chunk, segment, ..header }.encode());
         }
         Ok(())
     }
@@ -131,27 +132,27 @@ impl Relabel {
     }
 
     fn pass_tail(&mut self) -> Result<(), EngineError> {
-        let Trailer { footer_offset, footer_bytes, footer_checksum } = self.trailer;
+        let SegmentTrailer { footer_offset, footer_bytes, footer_checksum } = self.trailer;
         let (trailer_at, trailer_offset) = (self.held.len() - TRAILER_BYTES, self.file_bytes - TRAILER_BYTES as u64);
         let footer = &self.held[(footer_offset - self.position) as usize..][..footer_bytes];
         let checksum = |chunk, segment| page::checksum(chunk, segment, footer_offset, footer);
-        let trailer = Trailer::decode(&self.path, &self.source, trailer_offset, &self.held[trailer_at..])?;
+        let trailer = SegmentTrailer::decode(&self.path, &self.source, trailer_offset, &self.held[trailer_at..])?;
         if trailer != self.trailer || checksum(self.source.chunk, self.source.segment) != footer_checksum {
             return Err(EngineError::corruption(&self.path, footer_offset, "footer checksum mismatch"));
         }
-        if let Some(Label { chunk, segment, .. }) = self.target {
-            let trailer = Trailer { footer_checksum: checksum(chunk, segment), ..trailer };
+        if let Some(SegmentLabel { chunk, segment, .. }) = self.target {
+            let trailer = SegmentTrailer { footer_checksum: checksum(chunk, segment), ..trailer };
             self.held[trailer_at..]
-                .copy_from_slice(&trailer.encode(&Header { chunk, segment, ..self.source }, trailer_offset));
+                .copy_from_slice(&trailer.encode(&SegmentHeader { chunk, segment, ..self.source }, trailer_offset));
         }
         Ok(())
     }
 }
 
 /// A header with the fields that checksums depend on, for a file that has this `end`.
-fn header_of(SegmentExpectation { cluster, chunk, segment }: SegmentExpectation, end: &[u8]) -> Header {
-    Header {
-        version: Trailer::version(end),
+fn header_of(SegmentExpectation { cluster, chunk, segment }: SegmentExpectation, end: &[u8]) -> SegmentHeader {
+    SegmentHeader {
+        version: SegmentTrailer::version(end),
         cluster,
         chunk,
         segment,
@@ -165,20 +166,20 @@ fn trailer_of(
     source: SegmentExpectation,
     end: &[u8],
     file_bytes: u64,
-) -> Result<Trailer, EngineError> {
+) -> Result<SegmentTrailer, EngineError> {
     let offset = file_bytes.saturating_sub(TRAILER_BYTES as u64);
-    Trailer::decode(path, &header_of(source, end), offset, &end[end.len().saturating_sub(TRAILER_BYTES)..])
+    SegmentTrailer::decode(path, &header_of(source, end), offset, &end[end.len().saturating_sub(TRAILER_BYTES)..])
 }
 
 /// The places of all bytes that end with a checksum, in order.
-fn pages_of(footer: &Footer) -> Vec<Range<u64>> {
+fn pages_of(footer: &SegmentFooter) -> Vec<Range<u64>> {
     let range = |offset: u64, bytes: u32| offset..offset + u64::from(bytes);
     let of_page = |page: &ArchivedFooterPage| range(page.offset.into(), page.bytes.into());
     let of_bundle = |place: &ArchivedFooterPlace| range(place.offset.into(), place.bytes.into());
     let mut pages = Vec::new();
     for (number, group) in footer.get().row_groups.iter().enumerate() {
         pages.extend(group.pages.iter().chain(group.commits.as_ref().and_then(|of| of.page.as_ref())).map(of_page));
-        if let Some(pieces) = footer.pieces(number) {
+        if let Some(pieces) = footer.series_blocks(number) {
             pages.extend(pieces.columns.iter().map(|column| &column.place).chain([&pieces.directory]).map(of_bundle));
         }
     }

@@ -7,13 +7,13 @@ use meridian_proto::schema::{Column, TableSchema};
 
 use super::filter;
 use super::footer::{ArchivedFooterPlace, ArchivedFooterRowGroup};
-use super::reader::{PagePlace, SegmentReader, What};
+use super::reader::{PageKind, PagePlace, SegmentReader};
 use super::zone::ArchivedZone;
 use crate::disk::DiskFile;
 use crate::error::EngineError;
-use crate::index::{Sought, has_hashes};
+use crate::index::{IndexLookup, has_hashes};
 use crate::keys::ColumnPoints;
-use crate::scan::Bound;
+use crate::scan::ValueBound;
 
 impl<F: DiskFile> SegmentReader<F> {
     /// Each column that could have filters, with their bytes if it has them.
@@ -25,7 +25,7 @@ impl<F: DiskFile> SegmentReader<F> {
 
     /// The row groups that may have a value within the bound, in a file that is sorted by this column, NULL first.
     /// `None` if zone maps do not follow that order. An older release, without filters, sorted in another way.
-    pub fn search(&self, column: &Column, bound: &Bound) -> Option<Range<usize>> {
+    pub fn search(&self, column: &Column, bound: &ValueBound) -> Option<Range<usize>> {
         let (at, _) = self.filters(column).filter(|_| !column.sql_type.arrow().is_floating())?;
         let groups = self.footer().get().row_groups.as_slice();
         let is_null = |group: &ArchivedFooterRowGroup| group.pages[at].null_count == group.rows;
@@ -43,13 +43,13 @@ impl<F: DiskFile> SegmentReader<F> {
         &self,
         row_group: usize,
         schema: &TableSchema,
-        sought: &Sought,
+        sought: &IndexLookup,
     ) -> Result<(bool, u64), EngineError> {
         let mut bytes_read = 0;
         for of in &sought.columns {
             let column = &schema.columns[of.position];
             let Some((at, places)) = self.filters(column) else { continue };
-            let place = PagePlace::of_bundle(&places[row_group], What::Filter { row_group, column: column.id });
+            let place = PagePlace::of_bundle(&places[row_group], PageKind::Filter { row_group, column: column.id });
             let stored = self.load(vec![place], true).await?;
             bytes_read += stored.bytes_read;
             let (filter, zone) = (stored.get(place), &self.footer().get().row_groups[row_group].pages[at].zone);
@@ -83,7 +83,7 @@ impl<F: DiskFile> SegmentReader<F> {
             return Ok(false);
         }
         let filtered = columns.iter().zip(points).filter_map(|(column, points)| {
-            let what = What::Filter { row_group, column: column.id };
+            let what = PageKind::Filter { row_group, column: column.id };
             Some((PagePlace::of_bundle(&self.filters(column)?.1[row_group], what), points))
         });
         let filtered: Vec<_> = filtered.collect();

@@ -14,14 +14,14 @@ use arrow::datatypes::{DataType, UInt32Type};
 use meridian_proto::schema::Column;
 use meridian_proto::types::SqlType;
 
-use super::decode::{Terms, bytes_array, decode_rows, decode_terms};
+use super::decode::{DictionaryColumn, bytes_array, decode_rows, decode_terms};
 use super::encoding::dictionary::entry_sizes;
-use super::encoding::selection::Selection;
-use super::encoding::{DECODED_BYTES_MAX, Encoding, Flaw, Input, bytes, decimal};
+use super::encoding::selection::PageSelection;
+use super::encoding::{DECODED_BYTES_MAX, DecodeFailure, DecodeInput, PageEncoding, bytes, decimal};
 use super::narrow_page::{NarrowPage, PageRows};
-use super::page::{self, Parts};
+use super::page::{self, PageParts};
 use super::page_cache::FilePages;
-use super::reader::{PagePlace, SegmentReader, What};
+use super::reader::{PageKind, PagePlace, SegmentReader};
 use super::zone::ArchivedZone;
 use crate::disk::DiskFile;
 use crate::error::{EngineError, flaw};
@@ -42,7 +42,7 @@ pub struct SharedPage {
     /// The least and the greatest value of a page of integers or decimals without NULLs.
     pub value_range: Option<(i64, i64)>,
     pub narrow: Option<Arc<NarrowPage>>,
-    opened: OnceLock<Result<OpenPage, Flaw>>,
+    opened: OnceLock<Result<OpenPage, DecodeFailure>>,
 }
 
 /// The work that all vectors of a page share.
@@ -65,7 +65,7 @@ impl<F: DiskFile> SegmentReader<F> {
     ) -> Result<(Vec<SharedPage>, u64), EngineError> {
         let (group, positions) = (&self.footer().get().row_groups[row_group], self.positions(columns)?);
         let place = |(at, column): (&Option<usize>, &Column)| {
-            Some(PagePlace::of_page(&group.pages[(*at)?], What::Column { row_group, column: column.id }))
+            Some(PagePlace::of_page(&group.pages[(*at)?], PageKind::Column { row_group, column: column.id }))
         };
         let stored = self.load(positions.iter().zip(columns).filter_map(place).collect(), true).await?;
         let path = Arc::from(self.path());
@@ -94,7 +94,7 @@ impl SharedPage {
     /// Whether each row's bytes are stored, so that skipping any row saves work.
     #[must_use]
     pub fn has_plain_strings(&self) -> bool {
-        self.stored.as_ref().is_some_and(|(_, page)| page.first() == Some(&Encoding::Bytes.code()))
+        self.stored.as_ref().is_some_and(|(_, page)| page.first() == Some(&PageEncoding::Bytes.code()))
     }
 
     /// The mean size of an encoded value.
@@ -115,11 +115,11 @@ impl SharedPage {
             let share = self.row_count.div_ceil(all.iter().map(Range::len).sum::<usize>().max(1));
             return narrow.entries().map_or(0, |entries| longest_if_short(entries).unwrap_or_else(|| whole() * share));
         }
-        match page.first().copied().and_then(Encoding::from_code) {
+        match page.first().copied().and_then(PageEncoding::from_code) {
             _ if self.column.sql_type.arrow().is_primitive() => 0,
-            Some(Encoding::Constant) => page::value_bytes(page),
+            Some(PageEncoding::Constant) => page::value_bytes(page),
             // The decoder reports a damaged page.
-            Some(Encoding::Terms) => {
+            Some(PageEncoding::Terms) => {
                 let parts = page::unframe(page, self.row_count, DECODED_BYTES_MAX);
                 match parts.and_then(|parts| entry_sizes(&parts.values)) {
                     Ok((count, bytes)) if bytes <= SMALL_DICTIONARY_BYTES => bytes / count.max(1),
@@ -133,7 +133,7 @@ impl SharedPage {
     /// The rows `all`, if the page cannot be decoded in parts. Each call for this page must name the same rows.
     pub fn decode_whole(&self, all: &[Range<usize>]) -> Result<Option<&ArrayRef>, EngineError> {
         let Some((_, page)) = &self.stored else { return Ok(None) };
-        match self.opened.get_or_init(|| self.open(page, &Selection::new(self.row_count, all))) {
+        match self.opened.get_or_init(|| self.open(page, &PageSelection::new(self.row_count, all))) {
             Ok(OpenPage::Decoded(array)) => Ok(Some(array)),
             Ok(_) => Ok(None),
             Err(flaw) => Err(self.damage(flaw)),
@@ -142,7 +142,7 @@ impl SharedPage {
 
     /// Some rows, after [`Self::decode_whole`] has returned `None`.
     pub fn decode_part(&self, rows: &[Range<usize>]) -> Result<ArrayRef, EngineError> {
-        let selection = Selection::new(self.row_count, rows);
+        let selection = PageSelection::new(self.row_count, rows);
         let decoded = match self.opened.get() {
             Some(Ok(OpenPage::Blocks(page, sql_type))) => decode_rows(page, sql_type, &selection),
             Some(Ok(OpenPage::Strings { page, offsets, nulls })) => {
@@ -160,9 +160,9 @@ impl SharedPage {
 
     /// A damaged page has none, and its decoder reports the damage.
     fn narrow_form(&self, cache: &FilePages) -> Option<Arc<NarrowPage>> {
-        use Encoding::{Binned, Ordered, Packed, Scaled, Split};
+        use PageEncoding::{Binned, Ordered, Packed, Scaled, Split};
         let (offset, page) = self.stored.as_ref()?;
-        let encoding = Encoding::from_code(*page.first()?)?;
+        let encoding = PageEncoding::from_code(*page.first()?)?;
         let parts = || page::unframe(page, self.row_count, DECODED_BYTES_MAX).ok();
         // The likely and the greatest size of an offset.
         let (width, width_max) = match (encoding, self.column.sql_type.arrow()) {
@@ -172,17 +172,17 @@ impl SharedPage {
             }
             (Scaled, _) => (2, 8),
             (Ordered | Split, _) => (8, 8),
-            (Encoding::Terms, DataType::Utf8) => (1, 4),
+            (PageEncoding::Terms, DataType::Utf8) => (1, 4),
             _ => return None,
         };
         if width * self.row_count > NARROW_GROWTH_MAX * page::value_bytes(page) {
             return None;
         }
         let (entries, entry_bytes) =
-            if encoding == Encoding::Terms { entry_sizes(&parts()?.values).ok()? } else { (0, 0) };
+            if encoding == PageEncoding::Terms { entry_sizes(&parts()?.values).ok()? } else { (0, 0) };
         cache.narrow(*offset, width_max * self.row_count + self.row_count / 8 + 4 * entries + entry_bytes, || {
             let rows = 0..self.row_count;
-            let all = Selection::new(self.row_count, std::slice::from_ref(&rows));
+            let all = PageSelection::new(self.row_count, std::slice::from_ref(&rows));
             let values = match self.open(page, &all).ok()? {
                 OpenPage::Blocks(page, sql_type) => decode_rows(&page, &sql_type, &all).ok()?,
                 OpenPage::Decoded(values) => values,
@@ -192,9 +192,9 @@ impl SharedPage {
         })
     }
 
-    fn open(&self, page: &Arc<[u8]>, all: &Selection<'_>) -> Result<OpenPage, Flaw> {
-        use Encoding::{Binned, Bytes, Constant, Ordered, Packed, Plain, Runs, Scaled};
-        let encoding = page.first().copied().and_then(Encoding::from_code);
+    fn open(&self, page: &Arc<[u8]>, all: &PageSelection<'_>) -> Result<OpenPage, DecodeFailure> {
+        use PageEncoding::{Binned, Bytes, Constant, Ordered, Packed, Plain, Runs, Scaled};
+        let encoding = page.first().copied().and_then(PageEncoding::from_code);
         let sql_type = match (&self.column.sql_type, encoding) {
             (SqlType::Numeric(Some(_)), Some(Packed | Binned | Runs)) => &SqlType::Int8,
             (sql_type, _) => sql_type,
@@ -203,11 +203,13 @@ impl SharedPage {
         let plain =
             || if page::has_zstd(page) { page::decompressed(page, self.row_count) } else { Ok(Arc::clone(page)) };
         Ok(match encoding {
-            Some(Encoding::Terms) if is_string => OpenPage::Decoded(dictionary(decode_terms(page, sql_type, all)?)?),
+            Some(PageEncoding::Terms) if is_string => {
+                OpenPage::Decoded(dictionary(decode_terms(page, sql_type, all)?)?)
+            }
             Some(Constant) if is_string && page::unframe(page, self.row_count, DECODED_BYTES_MAX)?.mask.is_none() => {
                 let entries =
-                    decode_rows(page, sql_type, &Selection::new(self.row_count, std::slice::from_ref(&(0..1))))?;
-                OpenPage::Decoded(dictionary(Terms { entries, codes: vec![0; all.count()], nulls: None })?)
+                    decode_rows(page, sql_type, &PageSelection::new(self.row_count, std::slice::from_ref(&(0..1))))?;
+                OpenPage::Decoded(dictionary(DictionaryColumn { entries, codes: vec![0; all.count()], nulls: None })?)
             }
             Some(Bytes) if is_string => open_strings(plain()?, self.row_count)?,
             Some(Plain | Constant | Packed | Binned | Scaled | Ordered) => OpenPage::Blocks(plain()?, sql_type.clone()),
@@ -215,26 +217,26 @@ impl SharedPage {
         })
     }
 
-    fn damage(&self, flaw: &Flaw) -> EngineError {
+    fn damage(&self, flaw: &DecodeFailure) -> EngineError {
         let offset = self.stored.as_ref().map_or(0, |(offset, _)| *offset);
         EngineError::corruption(&self.path, offset, format!("column {}: {}", self.column.id, flaw.0))
     }
 }
 
-fn open_strings(page: Arc<[u8]>, rows: usize) -> Result<OpenPage, Flaw> {
-    let Parts { mask, values, .. } = page::unframe(&page, rows, DECODED_BYTES_MAX)?;
-    let mut input = Input::new(&values);
+fn open_strings(page: Arc<[u8]>, rows: usize) -> Result<OpenPage, DecodeFailure> {
+    let PageParts { mask, values, .. } = page::unframe(&page, rows, DECODED_BYTES_MAX)?;
+    let mut input = DecodeInput::new(&values);
     let offsets = bytes::decode_offsets(&mut input, rows)?;
     input.take(offsets[rows] as usize)?;
     input.finish()?;
     Ok(OpenPage::Strings { offsets, nulls: mask.map(|mask| BooleanBuffer::new(mask.into(), 0, rows)), page })
 }
 
-fn dictionary(Terms { mut entries, mut codes, nulls }: Terms) -> Result<ArrayRef, Flaw> {
+fn dictionary(DictionaryColumn { mut entries, mut codes, nulls }: DictionaryColumn) -> Result<ArrayRef, DecodeFailure> {
     if let Some(nulls) = nulls.filter(|nulls| nulls.null_count() > 0) {
         (!nulls.inner()).set_indices().for_each(|row| codes[row] = entries.len() as u32);
         entries = concat(&[&entries, &new_null_array(entries.data_type(), 1)])
-            .map_err(|_| Flaw("a dictionary is too large"))?;
+            .map_err(|_| DecodeFailure("a dictionary is too large"))?;
     }
     // SAFETY: `decode_terms` has checked that each code names an entry, and NULL's entry was just added.
     Ok(Arc::new(unsafe { DictionaryArray::new_unchecked(UInt32Array::from(codes), entries) }))

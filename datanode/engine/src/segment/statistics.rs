@@ -10,8 +10,8 @@ use super::missing::missing_zone;
 use super::reader::SegmentReader;
 use super::zone::{ArchivedZone, ZONE_BYTES_MAX};
 use crate::disk::DiskFile;
-use crate::scan::{Bound, Value};
-use crate::statistics::{ColumnStatistics, Known, PieceStatistics};
+use crate::scan::{ValueBound, ZoneValue};
+use crate::statistics::{ColumnStatistics, KnownValue, RowSetStatistics};
 
 /// An end of a numeric's zone that is shorter than this surely is a value. A truncated end loses the bytes at its end
 /// that cannot be incremented, of which a numeric has at most four.
@@ -39,7 +39,7 @@ impl<F: DiskFile> SegmentReader<F> {
 impl ZoneStatistics<'_> {
     /// Whether every row surely lies within the bound.
     #[must_use]
-    pub fn is_within(&self, schema: &TableSchema, bound: &Bound) -> bool {
+    pub fn is_within(&self, schema: &TableSchema, bound: &ValueBound) -> bool {
         if bound.min.is_none() && bound.max.is_none() {
             return true;
         }
@@ -62,14 +62,15 @@ impl ZoneStatistics<'_> {
     }
 }
 
-impl PieceStatistics for ZoneStatistics<'_> {
+impl RowSetStatistics for ZoneStatistics<'_> {
     fn rows(&self) -> u64 {
         self.group.rows.to_native().into()
     }
 
     fn column(&self, column: &Column) -> Option<ColumnStatistics> {
         let rows = self.rows();
-        let all_null = || ColumnStatistics { nulls: rows, min: Known::Null, max: Known::Null, ..Default::default() };
+        let all_null =
+            || ColumnStatistics { nulls: rows, min: KnownValue::Null, max: KnownValue::Null, ..Default::default() };
         if self.lacks(column) {
             let known = missing_zone(column, |zone| extremes(zone, &column.sql_type));
             return Some(known.map_or_else(all_null, |(min, max)| ColumnStatistics { min, max, ..Default::default() }));
@@ -84,17 +85,17 @@ impl PieceStatistics for ZoneStatistics<'_> {
     }
 }
 
-fn is_within(zone: &ArchivedZone, bound: &Bound) -> bool {
+fn is_within(zone: &ArchivedZone, bound: &ValueBound) -> bool {
     macro_rules! within {
         ($variant:ident, $low:expr, $high:expr) => {{
             let above = match &bound.min {
                 None => true,
-                Some(Value::$variant(min)) => *min <= $low,
+                Some(ZoneValue::$variant(min)) => *min <= $low,
                 Some(_) => false,
             };
             let below = match &bound.max {
                 None => true,
-                Some(Value::$variant(max)) => $high <= *max,
+                Some(ZoneValue::$variant(max)) => $high <= *max,
                 Some(_) => false,
             };
             above && below
@@ -107,12 +108,12 @@ fn is_within(zone: &ArchivedZone, bound: &Bound) -> bool {
         ArchivedZone::Bytes { min, max: ArchivedOption::Some(max) } => {
             let above = match &bound.min {
                 None => true,
-                Some(Value::Bytes(low)) => low.as_slice() <= min.as_slice(),
+                Some(ZoneValue::Bytes(low)) => low.as_slice() <= min.as_slice(),
                 Some(_) => false,
             };
             let below = match &bound.max {
                 None => true,
-                Some(Value::Bytes(high)) => max.as_slice() <= high.as_slice(),
+                Some(ZoneValue::Bytes(high)) => max.as_slice() <= high.as_slice(),
                 Some(_) => false,
             };
             above && below
@@ -124,19 +125,24 @@ fn is_within(zone: &ArchivedZone, bound: &Bound) -> bool {
 }
 
 /// Least and greatest value, where the ends of the zone surely are values.
-fn extremes(zone: &ArchivedZone, sql_type: &SqlType) -> (Known, Known) {
-    let int = |value: i64| Known::Value(Value::Int(value));
+fn extremes(zone: &ArchivedZone, sql_type: &SqlType) -> (KnownValue, KnownValue) {
+    let int = |value: i64| KnownValue::Value(ZoneValue::Int(value));
     // A zone has the sign of whichever zero came first, which may not be the one that SQL's order wants.
-    let float = |value: f64| if value == 0.0 { Known::Unknown } else { Known::Value(Value::Float(value)) };
+    let float =
+        |value: f64| if value == 0.0 { KnownValue::Unknown } else { KnownValue::Value(ZoneValue::Float(value)) };
     let text = |value: &[u8]| {
-        if value.len() < ZONE_BYTES_MAX { Known::Value(Value::Bytes(value.to_vec())) } else { Known::Unknown }
+        if value.len() < ZONE_BYTES_MAX {
+            KnownValue::Value(ZoneValue::Bytes(value.to_vec()))
+        } else {
+            KnownValue::Unknown
+        }
     };
-    let numeric = |value: &[u8]| if value.len() < NUMERIC_BYTES_SURE { text(value) } else { Known::Unknown };
+    let numeric = |value: &[u8]| if value.len() < NUMERIC_BYTES_SURE { text(value) } else { KnownValue::Unknown };
     match (zone, sql_type) {
-        (_, SqlType::Bool) => (Known::Unknown, Known::Unknown),
+        (_, SqlType::Bool) => (KnownValue::Unknown, KnownValue::Unknown),
         (ArchivedZone::Int { min, max }, _) => (int(min.to_native()), int(max.to_native())),
         (ArchivedZone::Decimal { min, max }, _) => {
-            let decimal = |value: i128| Known::Value(Value::Decimal(value));
+            let decimal = |value: i128| KnownValue::Value(ZoneValue::Decimal(value));
             (decimal(min.to_native()), decimal(max.to_native()))
         }
         (ArchivedZone::Float { min, max, nan: false }, _) => (float(min.to_native()), float(max.to_native())),
@@ -147,7 +153,7 @@ fn extremes(zone: &ArchivedZone, sql_type: &SqlType) -> (Known, Known) {
         (ArchivedZone::Bytes { min, max: ArchivedOption::Some(max) }, SqlType::Numeric(None)) => {
             (numeric(min), numeric(max))
         }
-        _ => (Known::Unknown, Known::Unknown),
+        _ => (KnownValue::Unknown, KnownValue::Unknown),
     }
 }
 
@@ -161,22 +167,22 @@ mod tests {
         look(rkyv::access::<ArchivedZone, rkyv::rancor::Error>(&bytes).unwrap())
     }
 
-    fn check_within(zone: &Zone, min: Option<Value>, max: Option<Value>, expected: bool) {
-        let bound = Bound { column: 0, min, max };
+    fn check_within(zone: &Zone, min: Option<ZoneValue>, max: Option<ZoneValue>, expected: bool) {
+        let bound = ValueBound { column: 0, min, max };
         assert_eq!(with_zone(zone, |zone| is_within(zone, &bound)), expected, "{zone:?} in {bound:?}");
     }
 
     #[test]
     fn a_zone_lies_within_a_bound_when_both_ends_do() {
-        let int = |value| Some(Value::Int(value));
+        let int = |value| Some(ZoneValue::Int(value));
         let zone = Zone::Int { min: 3, max: 9 };
         check_within(&zone, int(3), int(9), true);
         check_within(&zone, int(4), None, false);
         check_within(&zone, None, int(8), false);
-        check_within(&zone, Some(Value::Float(0.0)), None, false);
-        check_within(&Zone::Float { min: 1.0, max: 2.0, nan: true }, Some(Value::Float(0.0)), None, false);
-        check_within(&Zone::Float { min: 1.0, max: 2.0, nan: false }, Some(Value::Float(f64::NAN)), None, false);
-        let bytes = |value: &str| Some(Value::Bytes(value.as_bytes().to_vec()));
+        check_within(&zone, Some(ZoneValue::Float(0.0)), None, false);
+        check_within(&Zone::Float { min: 1.0, max: 2.0, nan: true }, Some(ZoneValue::Float(0.0)), None, false);
+        check_within(&Zone::Float { min: 1.0, max: 2.0, nan: false }, Some(ZoneValue::Float(f64::NAN)), None, false);
+        let bytes = |value: &str| Some(ZoneValue::Bytes(value.as_bytes().to_vec()));
         check_within(&Zone::of_bytes(b"a", b"c"), bytes("a"), bytes("c"), true);
         check_within(&Zone::of_bytes(b"a", &[b'x'; 40]), bytes("a"), bytes(&"x".repeat(40)), false);
         check_within(&Zone::Unknown, int(3), None, false);
@@ -184,28 +190,28 @@ mod tests {
 
     #[test]
     fn extremes_are_told_only_where_they_are_values() {
-        let check = |zone: &Zone, sql_type: &SqlType, expected: (Known, Known)| {
+        let check = |zone: &Zone, sql_type: &SqlType, expected: (KnownValue, KnownValue)| {
             assert_eq!(with_zone(zone, |zone| extremes(zone, sql_type)), expected, "{zone:?}");
         };
-        let unknown = || (Known::Unknown, Known::Unknown);
-        let int = |value| Known::Value(Value::Int(value));
+        let unknown = || (KnownValue::Unknown, KnownValue::Unknown);
+        let int = |value| KnownValue::Value(ZoneValue::Int(value));
         check(&Zone::Int { min: 3, max: 9 }, &SqlType::Int4, (int(3), int(9)));
         check(&Zone::Int { min: 0, max: 1 }, &SqlType::Bool, unknown());
-        let decimal = |value| Known::Value(Value::Decimal(value));
+        let decimal = |value| KnownValue::Value(ZoneValue::Decimal(value));
         let numeric = SqlType::Numeric(Some((12, 2)));
         check(&Zone::Decimal { min: -150, max: 1 << 70 }, &numeric, (decimal(-150), decimal(1 << 70)));
-        let five = Known::Value(Value::Float(5.0));
-        check(&Zone::Float { min: 0.0, max: 5.0, nan: false }, &SqlType::Float8, (Known::Unknown, five));
+        let five = KnownValue::Value(ZoneValue::Float(5.0));
+        check(&Zone::Float { min: 0.0, max: 5.0, nan: false }, &SqlType::Float8, (KnownValue::Unknown, five));
         check(&Zone::Float { min: 0.0, max: 5.0, nan: true }, &SqlType::Float8, unknown());
-        let text = |text: &str| Known::Value(Value::Bytes(text.as_bytes().to_vec()));
-        check(&Zone::of_bytes(b"a", &[b'x'; 40]), &SqlType::Text, (text("a"), Known::Unknown));
-        check(&Zone::of_bytes(b"a", &[b'x'; 32]), &SqlType::Text, (text("a"), Known::Unknown));
+        let text = |text: &str| KnownValue::Value(ZoneValue::Bytes(text.as_bytes().to_vec()));
+        check(&Zone::of_bytes(b"a", &[b'x'; 40]), &SqlType::Text, (text("a"), KnownValue::Unknown));
+        check(&Zone::of_bytes(b"a", &[b'x'; 32]), &SqlType::Text, (text("a"), KnownValue::Unknown));
         check(&Zone::of_bytes(b"a", b"b"), &SqlType::Char(3), unknown());
         check(&Zone::of_bytes(b"a", b"b"), &SqlType::Numeric(None), (text("a"), text("b")));
         check(
             &Zone::of_bytes(b"a", &[[b'x'; 28], [0xff; 28]].concat()),
             &SqlType::Numeric(None),
-            (text("a"), Known::Unknown),
+            (text("a"), KnownValue::Unknown),
         );
     }
 }

@@ -17,9 +17,9 @@ use super::footer::{
     FooterColumn, FooterCommits, FooterContents, FooterFilters, FooterPage, FooterPieceColumn, FooterPieces,
     FooterPlace, FooterRange, FooterRowGroup, FooterV5, FooterV6, SegmentSummary, widen,
 };
-use super::format::{Header, TRAILER_BYTES, Trailer};
-use super::piece_writer::{self, FoundPieces, WIDTHS_US};
-use super::pieces::Pieces;
+use super::format::{SegmentHeader, SegmentTrailer, TRAILER_BYTES};
+use super::series_block_writer::{self, SeriesBlockLayout, WIDTHS_US};
+use super::series_blocks::SeriesBlocks;
 use super::zone::Zone;
 use super::{ROW_GROUP_BYTES_MAX, ROW_GROUP_ROWS_MAX, SEGMENT_VERSION, UNFILTERED_VERSION, filter, page};
 use crate::disk::{AlignedBuffer, BLOCK_BYTES, Disk, DiskError, DiskFile};
@@ -108,7 +108,7 @@ async fn write_file<D: Disk>(
     pause: &impl AsyncFn(),
 ) -> Result<SegmentSummary, EngineError> {
     let mut writer = SegmentWriter::new(disk.create(path).await?, spec)?;
-    let mut pending = Pending::new(spec, limits)?;
+    let mut pending = RowGroupBuffer::new(spec, limits)?;
     while let Some(rows) = rows.next().await {
         pending.push(rows?)?;
         while let Some(group) = pending.take_full()? {
@@ -123,7 +123,7 @@ async fn write_file<D: Disk>(
 }
 
 /// Rows that do not fill a row group yet.
-struct Pending {
+struct RowGroupBuffer {
     limits: SegmentLimits,
     schema: arrow::datatypes::SchemaRef,
     /// Positions of the segment-by columns; `time` is the column that rows are sorted by after them.
@@ -135,7 +135,7 @@ struct Pending {
     bytes: usize,
 }
 
-impl Pending {
+impl RowGroupBuffer {
     fn new(spec: &SegmentSpec, limits: SegmentLimits) -> Result<Self, EngineError> {
         let position = |id: &_| spec.schema.position_of(*id);
         let series: Option<Vec<usize>> = spec.sort.segment_by.iter().map(position).collect();
@@ -231,7 +231,7 @@ impl Pending {
         }
         let rows_error = |error: ArrowError| EngineError::Rows(error.to_string());
         let keys = self.series.iter().map(|at| tail_of(group, *at, tail)).collect::<Result<Vec<_>, _>>();
-        let series = piece_writer::series_of(&keys.map_err(rows_error)?, tail).map_err(rows_error)?;
+        let series = series_block_writer::series_of(&keys.map_err(rows_error)?, tail).map_err(rows_error)?;
         let kept = match series.as_slice() {
             [.., last] if last.start > 0 => Some(last.start),
             _ => match self.time.map(|at| tail_of(group, at, tail)).transpose().map_err(rows_error)? {
@@ -288,9 +288,9 @@ fn tail_of(group: &[SegmentRows], at: usize, rows: usize) -> Result<ArrayRef, Ar
 
 /// First row of the last bucket, for the widest buckets that have a border among these times.
 fn last_bucket(times: &ArrayRef) -> Option<usize> {
-    let times = piece_writer::times_of(times)?;
+    let times = series_block_writer::times_of(times)?;
     WIDTHS_US.iter().rev().find_map(|width| {
-        let bucket = piece_writer::bucket_of(*times.last()?, *width)?;
+        let bucket = series_block_writer::bucket_of(*times.last()?, *width)?;
         let start = times.iter().rposition(|time| !bucket.contains(time))? + 1;
         Some(start)
     })
@@ -363,7 +363,7 @@ fn array_bytes(array: &ArrayRef) -> usize {
 struct SegmentWriter<'a, F: DiskFile> {
     file: F,
     path: PathBuf,
-    header: Header,
+    header: SegmentHeader,
     spec: &'a SegmentSpec,
     time_column: Option<usize>,
     encoder: ColumnEncoder,
@@ -372,7 +372,7 @@ struct SegmentWriter<'a, F: DiskFile> {
     /// Number of bytes written, always whole blocks.
     position: u64,
     row_groups: Vec<FooterRowGroup>,
-    pieces: Vec<Option<FooterPieces>>,
+    series_blocks: Vec<Option<FooterPieces>>,
     filters: Vec<FooterFilters>,
 }
 
@@ -381,7 +381,7 @@ impl<'a, F: DiskFile> SegmentWriter<'a, F> {
         let columns = (0..).zip(&spec.schema.columns);
         let filtered = columns.filter(|(_, column)| spec.filtered.contains(&column.id) && has_hashes(&column.sql_type));
         let filters: Vec<_> = filtered.map(|(position, _)| FooterFilters { position, places: Vec::new() }).collect();
-        let header = Header {
+        let header = SegmentHeader {
             version: if filters.is_empty() { UNFILTERED_VERSION } else { SEGMENT_VERSION },
             cluster: spec.cluster,
             chunk: spec.chunk,
@@ -396,7 +396,7 @@ impl<'a, F: DiskFile> SegmentWriter<'a, F> {
             buffer: header.encode(),
             position: 0,
             row_groups: Vec::new(),
-            pieces: Vec::new(),
+            series_blocks: Vec::new(),
             filters,
             file,
             path,
@@ -408,7 +408,7 @@ impl<'a, F: DiskFile> SegmentWriter<'a, F> {
 
     async fn write_row_group(&mut self, group: Vec<SegmentRows>, pause: &impl AsyncFn()) -> Result<(), EngineError> {
         let rows: usize = group.iter().map(|rows| rows.batch.num_rows()).sum();
-        let found = self.find_pieces(&group)?;
+        let found = self.find_series_blocks(&group)?;
         pause().await;
         // Statistics are stored together behind the pages, so that they can be read without the pages.
         let (mut statistics, mut parts) = (Vec::new(), Vec::new());
@@ -431,10 +431,10 @@ impl<'a, F: DiskFile> SegmentWriter<'a, F> {
         let commits = self.write_commits(&group);
         self.row_groups.push(FooterRowGroup { rows: rows as u32, time, commits, pages });
         let pieces = match found {
-            Some(found) => Some(self.write_pieces(&found, &statistics, &parts)?),
+            Some(found) => Some(self.write_series_blocks(&found, &statistics, &parts)?),
             None => None,
         };
-        self.pieces.push(pieces);
+        self.series_blocks.push(pieces);
         for number in 0..self.filters.len() {
             let start = self.buffer.len();
             filter::encode(&whole(&group, self.filters[number].position.into())?, &mut self.buffer);
@@ -449,20 +449,20 @@ impl<'a, F: DiskFile> SegmentWriter<'a, F> {
     }
 
     /// The pieces of a row group; `None` where they would not pay.
-    fn find_pieces(&self, group: &[SegmentRows]) -> Result<Option<FoundPieces>, EngineError> {
+    fn find_series_blocks(&self, group: &[SegmentRows]) -> Result<Option<SeriesBlockLayout>, EngineError> {
         let Some(time) = self.time_column else { return Ok(None) };
         let times = whole(group, time)?;
-        let Some(times) = piece_writer::times_of(&times) else { return Ok(None) };
+        let Some(times) = series_block_writer::times_of(&times) else { return Ok(None) };
         let positions = self.spec.sort.segment_by.iter().filter_map(|id| self.spec.schema.position_of(*id));
         let keys = positions.map(|at| whole(group, at)).collect::<Result<Vec<_>, _>>()?;
-        let series = piece_writer::series_of(&keys, times.len());
-        Ok(piece_writer::find(&series.map_err(|error| EngineError::Rows(error.to_string()))?, times))
+        let series = series_block_writer::series_of(&keys, times.len());
+        Ok(series_block_writer::find(&series.map_err(|error| EngineError::Rows(error.to_string()))?, times))
     }
 
     /// Appends the statistics of a column; returns whether its type has any.
     fn encode_statistics(
         &mut self,
-        found: &FoundPieces,
+        found: &SeriesBlockLayout,
         at: usize,
         column: &ArrayRef,
         out: &mut Vec<u8>,
@@ -476,14 +476,14 @@ impl<'a, F: DiskFile> SegmentWriter<'a, F> {
     }
 
     /// Writes the directory and the statistics of the pieces. `parts`: column and end of each part of the statistics.
-    fn write_pieces(
+    fn write_series_blocks(
         &mut self,
-        found: &FoundPieces,
+        found: &SeriesBlockLayout,
         statistics: &[u8],
         parts: &[(usize, usize)],
     ) -> Result<FooterPieces, EngineError> {
         let start = self.buffer.len();
-        found.pieces.encode(&mut self.encoder, &mut self.buffer)?;
+        found.series_blocks.encode(&mut self.encoder, &mut self.buffer)?;
         let directory = self.seal(start);
         let (mut columns, mut from) = (Vec::with_capacity(parts.len()), 0);
         for (at, end) in parts {
@@ -492,7 +492,7 @@ impl<'a, F: DiskFile> SegmentWriter<'a, F> {
             columns.push(FooterPieceColumn { position: *at as u16, place: self.seal(start) });
             from = *end;
         }
-        let Pieces { width_us, starts, .. } = &found.pieces;
+        let SeriesBlocks { width_us, starts, .. } = &found.series_blocks;
         Ok(FooterPieces { width_us: *width_us, count: starts.len() as u32, directory, columns })
     }
 
@@ -546,11 +546,11 @@ impl<'a, F: DiskFile> SegmentWriter<'a, F> {
     }
 
     async fn finish(mut self) -> Result<SegmentSummary, EngineError> {
-        let rest = FooterV5 { pieces: std::mem::take(&mut self.pieces), contents: self.contents() };
+        let rest = FooterV5 { pieces: std::mem::take(&mut self.series_blocks), contents: self.contents() };
         let footer = FooterV6 { rest, filters: std::mem::take(&mut self.filters) };
         let bytes = footer.encode().map_err(|error| EngineError::Rows(format!("the footer: {error}")))?;
         let footer_offset = self.position + self.buffer.len() as u64;
-        let trailer = Trailer {
+        let trailer = SegmentTrailer {
             footer_offset,
             footer_bytes: bytes.len(),
             footer_checksum: page::checksum(self.header.chunk, self.header.segment, footer_offset, &bytes),

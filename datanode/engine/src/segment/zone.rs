@@ -1,7 +1,7 @@
 //! Zone maps: the least and the greatest value of a column in one row group. A zone map may only prove that no row
 //! matches. Whatever is unclear (NaN, a bound of another type, a text too long to store) counts as a match.
 
-use crate::scan::{Bound, Value};
+use crate::scan::{ValueBound, ZoneValue};
 
 /// Most bytes that are stored of a text or binary value.
 pub const ZONE_BYTES_MAX: usize = 32;
@@ -44,20 +44,22 @@ fn upper_bound(max: &[u8]) -> Option<Vec<u8>> {
 
 impl ArchivedZone {
     /// Whether a non-NULL value of the page can lie within the bound.
-    pub fn may_match(&self, bound: &Bound) -> bool {
+    pub fn may_match(&self, bound: &ValueBound) -> bool {
         let low = bound.min.as_ref().is_none_or(|min| self.reaches_up_to(min));
         let high = bound.max.as_ref().is_none_or(|max| self.reaches_down_to(max));
         low && high
     }
 
     /// Whether some value can be at least `value`.
-    pub(super) fn reaches_up_to(&self, value: &Value) -> bool {
+    pub(super) fn reaches_up_to(&self, value: &ZoneValue) -> bool {
         match (self, value) {
-            (Self::Int { max, .. }, Value::Int(value)) => max.to_native() >= *value,
+            (Self::Int { max, .. }, ZoneValue::Int(value)) => max.to_native() >= *value,
             // A NaN as bound excludes nothing.
-            (Self::Float { max, nan, .. }, Value::Float(value)) => *nan || value.is_nan() || max.to_native() >= *value,
-            (Self::Decimal { max, .. }, Value::Decimal(value)) => max.to_native() >= *value,
-            (Self::Bytes { max, .. }, Value::Bytes(value)) => {
+            (Self::Float { max, nan, .. }, ZoneValue::Float(value)) => {
+                *nan || value.is_nan() || max.to_native() >= *value
+            }
+            (Self::Decimal { max, .. }, ZoneValue::Decimal(value)) => max.to_native() >= *value,
+            (Self::Bytes { max, .. }, ZoneValue::Bytes(value)) => {
                 max.as_ref().is_none_or(|max| max.as_slice() >= value.as_slice())
             }
             _ => true,
@@ -65,12 +67,14 @@ impl ArchivedZone {
     }
 
     /// Whether some value can be at most `value`.
-    pub(super) fn reaches_down_to(&self, value: &Value) -> bool {
+    pub(super) fn reaches_down_to(&self, value: &ZoneValue) -> bool {
         match (self, value) {
-            (Self::Int { min, .. }, Value::Int(value)) => min.to_native() <= *value,
-            (Self::Float { min, nan, .. }, Value::Float(value)) => *nan || value.is_nan() || min.to_native() <= *value,
-            (Self::Decimal { min, .. }, Value::Decimal(value)) => min.to_native() <= *value,
-            (Self::Bytes { min, .. }, Value::Bytes(value)) => min.as_slice() <= value.as_slice(),
+            (Self::Int { min, .. }, ZoneValue::Int(value)) => min.to_native() <= *value,
+            (Self::Float { min, nan, .. }, ZoneValue::Float(value)) => {
+                *nan || value.is_nan() || min.to_native() <= *value
+            }
+            (Self::Decimal { min, .. }, ZoneValue::Decimal(value)) => min.to_native() <= *value,
+            (Self::Bytes { min, .. }, ZoneValue::Bytes(value)) => min.as_slice() <= value.as_slice(),
             _ => true,
         }
     }
@@ -80,16 +84,16 @@ impl ArchivedZone {
 mod tests {
     use super::*;
 
-    fn check(zone: Zone, min: Option<Value>, max: Option<Value>, expected: bool) {
+    fn check(zone: Zone, min: Option<ZoneValue>, max: Option<ZoneValue>, expected: bool) {
         let bytes = rkyv::to_bytes::<rkyv::rancor::Error>(&zone).unwrap();
         let archived = rkyv::access::<ArchivedZone, rkyv::rancor::Error>(&bytes).unwrap();
-        assert_eq!(archived.may_match(&Bound { column: 0, min, max }), expected, "{zone:?}");
+        assert_eq!(archived.may_match(&ValueBound { column: 0, min, max }), expected, "{zone:?}");
     }
 
     #[test]
     fn bounds_are_inclusive() {
         let zone = || Zone::Int { min: 5, max: 9 };
-        let int = |value| Some(Value::Int(value));
+        let int = |value| Some(ZoneValue::Int(value));
         check(zone(), int(9), None, true);
         check(zone(), int(10), None, false);
         check(zone(), None, int(5), true);
@@ -100,7 +104,7 @@ mod tests {
 
     #[test]
     fn nan_and_signed_zero_are_never_pruned() {
-        let float = |value| Some(Value::Float(value));
+        let float = |value| Some(ZoneValue::Float(value));
         let zone = |nan| Zone::Float { min: -0.0, max: 1.0, nan };
         check(zone(true), float(5.0), None, true);
         check(zone(false), float(5.0), None, false);
@@ -113,7 +117,7 @@ mod tests {
 
     #[test]
     fn long_texts_keep_a_true_upper_bound() {
-        let bytes = |value: &[u8]| Some(Value::Bytes(value.to_vec()));
+        let bytes = |value: &[u8]| Some(ZoneValue::Bytes(value.to_vec()));
         let long = vec![b'x'; 40];
         let zone = || Zone::of_bytes(&long, &long);
         check(zone(), bytes(&long), bytes(&long), true);
@@ -129,7 +133,7 @@ mod tests {
 
     #[test]
     fn a_bound_of_another_type_prunes_nothing() {
-        check(Zone::Int { min: 1, max: 2 }, Some(Value::Float(9.0)), None, true);
-        check(Zone::Unknown, Some(Value::Int(9)), Some(Value::Int(9)), true);
+        check(Zone::Int { min: 1, max: 2 }, Some(ZoneValue::Float(9.0)), None, true);
+        check(Zone::Unknown, Some(ZoneValue::Int(9)), Some(ZoneValue::Int(9)), true);
     }
 }

@@ -9,16 +9,16 @@ use meridian_proto::{CommandId, Lsn, TransactionId, Ts};
 
 use super::chunk::ChunkState;
 use super::live_segment::LiveSegment;
-use crate::deletion_list::Deletions;
 use crate::disk::Disk;
 use crate::memtable;
 use crate::pace::executor;
-use crate::record::{Body, DecisionBody, LogRecord, RowsBody, SpecBody, Standing, TierV1};
-use crate::visibility::Outcome;
+use crate::record::{CommitState, DecisionBody, LogRecord, RecordBody, RowsBody, SpecBody, TierV1};
+use crate::tombstone_list::TombstoneFilter;
+use crate::visibility::IntentOutcome;
 
 impl<D: Disk> ChunkState<D> {
     /// Applies the records that the in-sync set holds, and answers their callers. Returns the number of added rows.
-    pub fn apply_ripe(&mut self) -> Result<u64, String> {
+    pub fn apply_replicated(&mut self) -> Result<u64, String> {
         let mut row_count = 0;
         while !self.is_held_back()
             && let Some(record) = self.replica.acknowledge()
@@ -29,7 +29,7 @@ impl<D: Disk> ChunkState<D> {
             if let Some((transaction, _)) = record.body.outcome() {
                 self.footprints.forget(transaction);
             }
-            if let Body::Rows(rows) = &record.body {
+            if let RecordBody::Rows(rows) = &record.body {
                 row_count += rows.added.count;
             }
         }
@@ -39,34 +39,35 @@ impl<D: Disk> ChunkState<D> {
     /// Whether the next record must wait for work on the chunk's files.
     fn is_held_back(&self) -> bool {
         let is_busy = self.frozen.is_some() || self.is_rewritten;
-        match self.replica.ripe().map(|record| &record.body) {
+        match self.replica.next_replicated().map(|record| &record.body) {
             // An undo cannot take rows out of a file that is being written.
-            Some(Body::Undo { .. }) => self.frozen.is_some(),
-            Some(Body::Tier(_)) => is_busy,
+            Some(RecordBody::Undo { .. }) => self.frozen.is_some(),
+            Some(RecordBody::Tier(_)) => is_busy,
             // A tier record makes the purge needless, and the objects that the purge would read may be gone.
-            _ => self.awaits_purge() && (is_busy || !self.replica.has_ripe_tier()),
+            _ => self.awaits_purge() && (is_busy || !self.replica.has_replicated_tier_record()),
         }
     }
 
     /// Whether the next record is a schema that needs deleted rows to be gone.
     pub fn awaits_purge(&self) -> bool {
-        let next = self.replica.ripe().map(|record| &record.body);
-        matches!(next, Some(Body::Spec(spec)) if !self.is_prepared_for(&spec.schema))
+        let next = self.replica.next_replicated().map(|record| &record.body);
+        matches!(next, Some(RecordBody::Spec(spec)) if !self.is_prepared_for(&spec.schema))
     }
 
     fn apply(&mut self, record: &LogRecord) -> Result<(), ArrowError> {
         match &record.body {
-            Body::Spec(spec) => self.apply_spec(spec)?,
-            Body::Rows(rows) => self.apply_rows(record.lsn, rows)?,
-            Body::Decision(DecisionBody { transaction, commit, .. }) | Body::Resolve { transaction, commit } => {
+            RecordBody::Spec(spec) => self.apply_spec(spec)?,
+            RecordBody::Rows(rows) => self.apply_rows(record.lsn, rows)?,
+            RecordBody::Decision(DecisionBody { transaction, commit, .. })
+            | RecordBody::Resolve { transaction, commit } => {
                 self.apply_outcome(*transaction, *commit)?;
             }
-            Body::Undo { transaction, from } => {
+            RecordBody::Undo { transaction, from } => {
                 self.memtable.discard_from(*transaction, *from);
                 self.discard_runs(*transaction, *from);
             }
-            Body::Tier(tier) => self.apply_tier(tier),
-            Body::Compression(_) | Body::Floor(_) | Body::Local(_) => {}
+            RecordBody::Tier(tier) => self.apply_tier(tier),
+            RecordBody::Compression(_) | RecordBody::Floor(_) | RecordBody::Local(_) => {}
         }
         Ok(())
     }
@@ -89,13 +90,13 @@ impl<D: Disk> ChunkState<D> {
     fn apply_tier(&mut self, tier: &TierV1) {
         drop(self.memtable.freeze());
         let objects: Vec<_> = tier.objects.iter().cloned().map(LiveSegment::new).map(Rc::new).collect();
-        objects.iter().for_each(|object| object.is_settled.set(false));
+        objects.iter().for_each(|object| object.is_resolved.set(false));
         self.files.objects_held.retain(|object| object.strong_count() > 0);
         self.files.objects_held.extend(objects.iter().map(Rc::downgrade));
         self.files.garbage.extend(std::mem::replace(&mut self.segments, objects));
         self.files.compression.clone_from(&tier.compression);
-        let listed = &self.replica.state().deletions;
-        self.timers.purge_mark.take_if(|(_, marked)| marked.iter().all(|lsn| listed.get(*lsn).is_none()));
+        let listed = &self.replica.state().tombstones;
+        self.timers.purge_marker.take_if(|(_, marked)| marked.iter().all(|lsn| listed.get(*lsn).is_none()));
         (self.timers.oldest_row, self.timers.written_at) = (None, None);
         self.timers.note_decided();
     }
@@ -107,10 +108,10 @@ impl<D: Disk> ChunkState<D> {
             self.timers.oldest_row.get_or_insert_with(executor::now);
             self.timers.written_at = self.is_tiered().then(executor::now);
         }
-        match rows.standing {
+        match rows.commit_state {
             _ if batch.num_rows() == 0 => Ok(()),
-            Standing::Committed(commit) => self.memtable.insert(batch, commit, bytes),
-            Standing::Staged { .. } => self.memtable.stage(rows.transaction, rows.command, batch, bytes),
+            CommitState::Committed(commit) => self.memtable.insert(batch, commit, bytes),
+            CommitState::Intent { .. } => self.memtable.insert_intent(rows.transaction, rows.command, batch, bytes),
         }
     }
 
@@ -125,7 +126,7 @@ impl<D: Disk> ChunkState<D> {
 
     fn apply_outcome(&mut self, transaction: TransactionId, commit: Option<Ts>) -> Result<(), ArrowError> {
         if let Some(frozen) = &mut self.frozen {
-            frozen.settle(transaction, commit.map_or(Outcome::Aborted, Outcome::Committed));
+            frozen.resolve(transaction, commit.map_or(IntentOutcome::Aborted, IntentOutcome::Committed));
         }
         let Some(commit) = commit else {
             self.memtable.discard(transaction);
@@ -136,8 +137,8 @@ impl<D: Disk> ChunkState<D> {
             run.commit.set(Some(commit));
             self.timers.note_decided();
         }
-        let own = self.replica.state().deletions.committed_by(transaction, commit);
-        self.memtable.commit(transaction, commit, &Deletions::new(own, &self.schema, self.sort.time))
+        let own = self.replica.state().tombstones.committed_by(transaction, commit);
+        self.memtable.commit(transaction, commit, &TombstoneFilter::new(own, &self.schema, self.sort.time))
     }
 
     fn discard_runs(&mut self, transaction: TransactionId, from: CommandId) {

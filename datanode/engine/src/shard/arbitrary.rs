@@ -11,8 +11,8 @@ use crate::disk::SimulatedDisk;
 use crate::layout::{self, MANIFEST_NAME};
 use crate::manifest::{self, ManifestOwner};
 use crate::pace::executor::simulate;
-use crate::wal::batch::{self, KIND_START, Part};
-use crate::wal::{Owner, header};
+use crate::wal::batch::{self, KIND_START, RecordParts};
+use crate::wal::{WalOwner, header};
 
 const CLUSTER: ClusterId = ClusterId(9);
 const NODE: NodeId = NodeId(2);
@@ -29,7 +29,7 @@ const BATCH_BIT: u8 = 0x80;
 pub fn log_arbitrary(bytes: &[u8]) {
     let Some((form, bytes)) = bytes.split_first() else { return };
     let file = if form & 1 == 0 { bytes.to_vec() } else { records(bytes) };
-    let owner = Owner { cluster: CLUSTER, node: NODE, shard: SHARD };
+    let owner = WalOwner { cluster: CLUSTER, node: NODE, shard: SHARD };
     let file = [header::encode(owner, 1).as_slice(), &file].concat();
     open_and_flush(&layout::wal_directory(&directory()).join(layout::wal_name(1)), &file, None);
 }
@@ -45,7 +45,7 @@ pub fn manifest_arbitrary(bytes: &[u8]) {
         version => manifest::frame(owner, version, bytes),
     };
     let log = records(&[]);
-    let owner = Owner { cluster: CLUSTER, node: NODE, shard: SHARD };
+    let owner = WalOwner { cluster: CLUSTER, node: NODE, shard: SHARD };
     let log = [header::encode(owner, 1).as_slice(), &log].concat();
     open_and_flush(&layout::chunk_directory(&directory(), CHUNK).join(MANIFEST_NAME), &file, Some(&log));
 }
@@ -56,7 +56,7 @@ fn directory() -> PathBuf {
 
 /// Batches of the records in the bytes, one after another as in a log file.
 fn records(bytes: &[u8]) -> Vec<u8> {
-    let start = Part { kind: KIND_START, head: 0u64.to_le_bytes().to_vec(), rows: Bytes::new() };
+    let start = RecordParts { kind: KIND_START, head: 0u64.to_le_bytes().to_vec(), rows: Bytes::new() };
     let (mut file, mut parts, mut left) = (Vec::new(), vec![start], bytes);
     while let Some(([kind, length @ ..], rest)) = left.split_first_chunk::<3>() {
         let length = usize::from(u16::from_le_bytes(*length)).min(rest.len());
@@ -65,14 +65,14 @@ fn records(bytes: &[u8]) -> Vec<u8> {
         }
         // No frame has kind 0.
         let kind = (kind & !BATCH_BIT).max(1);
-        parts.push(Part { kind, head: rest[..length].to_vec(), rows: Bytes::new() });
+        parts.push(RecordParts { kind, head: rest[..length].to_vec(), rows: Bytes::new() });
         left = &rest[length..];
     }
     push_batch(&mut file, &parts);
     file
 }
 
-fn push_batch(file: &mut Vec<u8>, parts: &[Part]) {
+fn push_batch(file: &mut Vec<u8>, parts: &[RecordParts]) {
     if !parts.is_empty() {
         let start = header::HEADER_BYTES + file.len();
         file.extend_from_slice(&batch::encode(1, start as u32, parts));

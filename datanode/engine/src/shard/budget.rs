@@ -10,7 +10,7 @@ use meridian_proto::Refusal;
 
 use super::unread::UnreadScans;
 use crate::pace::wait_at_most;
-use crate::pace::{Signal, executor};
+use crate::pace::{ShardSignal, executor};
 
 /// Most scans that may wait for memory; further ones are rejected at once.
 const WAITING_MAX: usize = 1024;
@@ -20,7 +20,7 @@ pub struct ScanBudget {
     wait: Duration,
     taken: Cell<usize>,
     waiting: Cell<usize>,
-    freed: Signal,
+    freed: ShardSignal,
     pub(super) unread: UnreadScans,
 }
 
@@ -33,7 +33,7 @@ pub struct ScanMemory {
 }
 
 /// A part of a scan's memory; returned to the budget when dropped.
-pub struct Permit {
+pub struct ScanPermit {
     memory: Rc<ScanMemory>,
     bytes: usize,
 }
@@ -41,7 +41,7 @@ pub struct Permit {
 impl ScanBudget {
     pub fn new(bytes_max: usize, wait: Duration) -> Rc<Self> {
         let (taken, waiting, unread) = (Cell::new(0), Cell::new(0), UnreadScans::new(bytes_max));
-        Rc::new(Self { bytes_max, wait, taken, waiting, freed: Signal::default(), unread })
+        Rc::new(Self { bytes_max, wait, taken, waiting, freed: ShardSignal::default(), unread })
     }
 
     /// Bytes used by scans, unread ones included.
@@ -68,7 +68,7 @@ impl ScanBudget {
             return Err(Refusal::Overloaded(reason));
         }
         self.waiting.set(self.waiting.get() + 1);
-        let _waiting = Waiting(&self.waiting);
+        let _waiting = ScanWaitGuard(&self.waiting);
         let deadline = executor::now() + self.wait;
         loop {
             let freed = self.freed.next();
@@ -100,31 +100,31 @@ impl ScanMemory {
     }
 
     /// Reserves `bytes`, and waits for them if needed.
-    pub(super) async fn take(self: &Rc<Self>, bytes: usize) -> Result<Permit, Refusal> {
+    pub(super) async fn take(self: &Rc<Self>, bytes: usize) -> Result<ScanPermit, Refusal> {
         // An unread scan finishes what it has begun without a wait; its memory is not part of the common budget.
         if self.unread.get().is_none() {
             self.budget.wait_for(bytes).await?;
         }
         self.change(0, bytes);
-        Ok(Permit { memory: Rc::clone(self), bytes })
+        Ok(ScanPermit { memory: Rc::clone(self), bytes })
     }
 
     /// Reserves memory that the scan can do without, if that leaves most of the free memory to others.
-    pub(super) fn take_spare(self: &Rc<Self>, bytes: usize) -> Option<Permit> {
+    pub(super) fn take_spare(self: &Rc<Self>, bytes: usize) -> Option<ScanPermit> {
         (bytes <= self.bytes_left() / 4).then(|| {
             self.change(0, bytes);
-            Permit { memory: Rc::clone(self), bytes }
+            ScanPermit { memory: Rc::clone(self), bytes }
         })
     }
 
     /// Notes that nobody reads the results, of which `result_bytes` are buffered. Until the returned value is dropped,
     /// the scan's memory does not count against other scans.
     #[must_use]
-    pub fn begin_unread(self: &Rc<Self>, result_bytes: usize) -> Unread {
+    pub fn begin_unread(self: &Rc<Self>, result_bytes: usize) -> UnreadScan {
         let number = self.budget.unread.add(self.bytes.get() + result_bytes);
         self.unread.set(Some(number));
         self.budget.change(self.bytes.get(), 0);
-        Unread { memory: Rc::clone(self), number }
+        UnreadScan { memory: Rc::clone(self), number }
     }
 
     fn end_unread(&self, number: u64) {
@@ -142,7 +142,7 @@ impl ScanMemory {
     }
 }
 
-impl Permit {
+impl ScanPermit {
     /// Replaces an estimated size by the real one.
     pub fn set(&mut self, bytes: usize) {
         self.memory.change(self.bytes, bytes);
@@ -150,35 +150,35 @@ impl Permit {
     }
 }
 
-impl Drop for Permit {
+impl Drop for ScanPermit {
     fn drop(&mut self) {
         self.set(0);
     }
 }
 
 /// Counts a waiting scan for as long as it lives.
-struct Waiting<'a>(&'a Cell<usize>);
+struct ScanWaitGuard<'a>(&'a Cell<usize>);
 
-impl Drop for Waiting<'_> {
+impl Drop for ScanWaitGuard<'_> {
     fn drop(&mut self) {
         self.0.set(self.0.get() - 1);
     }
 }
 
 /// One scan, for as long as nobody reads its results.
-pub struct Unread {
+pub struct UnreadScan {
     memory: Rc<ScanMemory>,
     number: u64,
 }
 
-impl Unread {
+impl UnreadScan {
     /// Resolves when unread scans use too much memory and this one uses the most.
     pub async fn given_up(&self) {
         self.memory.budget.unread.given_up(self.number).await;
     }
 }
 
-impl Drop for Unread {
+impl Drop for UnreadScan {
     fn drop(&mut self) {
         self.memory.end_unread(self.number);
     }
@@ -187,10 +187,10 @@ impl Drop for Unread {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pace::executor::{Queue, simulate};
+    use crate::pace::executor::{TaskQueue, simulate};
 
     /// Memory for one more scan.
-    async fn take(budget: &Rc<ScanBudget>, bytes: usize) -> Result<Permit, Refusal> {
+    async fn take(budget: &Rc<ScanBudget>, bytes: usize) -> Result<ScanPermit, Refusal> {
         ScanMemory::new(budget).take(bytes).await
     }
 
@@ -200,7 +200,7 @@ mod tests {
             let budget = ScanBudget::new(100, Duration::from_secs(5));
             let first = take(&budget, 80).await.unwrap();
             let (waiting, start) = (Rc::clone(&budget), executor::now());
-            let second = Queue::Simulated.spawn(async move {
+            let second = TaskQueue::Simulated.spawn(async move {
                 let permit = take(&waiting, 50).await.unwrap();
                 (permit.bytes, executor::now() - start)
             });

@@ -7,7 +7,7 @@ use futures::lock::MutexGuard;
 use meridian_proto::{ChunkId, ClusterId, ColumnId, Epoch, Refusal, SchemaVersion, SegmentId, TransactionId, Ts};
 
 use super::Shard;
-use super::chunk::Chunk;
+use super::chunk::ShardChunk;
 use super::live_segment::LiveSegment;
 use crate::disk::{BLOCK_BYTES, Disk};
 use crate::error::EngineError;
@@ -15,25 +15,25 @@ use crate::error::EngineError;
 use crate::manifest::{self, ManifestV3};
 use crate::objects::SegmentFile;
 use crate::pace::breathe;
-use crate::replica::planted::{Bug, is_planted};
-use crate::segment::{Relabel, SegmentExpectation};
+use crate::replica::planted::{EngineBug, is_planted};
+use crate::segment::{SegmentExpectation, SegmentRelabeler};
 
 /// Bytes of a segment that are read and checked at once, in some 50 us.
 const READ_BYTES: u64 = 512 << 10;
 
 /// A chunk at a snapshot. Its files stay while this lives, unless the chunk leaves the shard.
-pub struct Capture<D: Disk> {
+pub struct ChunkCapture<D: Disk> {
     shard: Shard<D>,
-    chunk: Rc<Chunk<D>>,
+    chunk: Rc<ShardChunk<D>>,
     manifest: ManifestV3,
     _segments: Vec<Rc<LiveSegment<D::File>>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ImageFacts {
+pub struct CaptureFacts {
     /// With the node and a segment's number, this names a file for ever. An object's number is enough by itself.
     pub arrived_at: (u64, u64),
-    pub horizon: Ts,
+    pub gc_horizon: Ts,
     pub schema_version: SchemaVersion,
     pub columns: Vec<ColumnId>,
     /// Each with the size of its file.
@@ -46,15 +46,15 @@ pub struct ImageFacts {
 pub struct ChunkForm {
     pub is_compressed: bool,
     pub has_uncompressed_rows: bool,
-    pub has_deletions: bool,
+    pub has_tombstones: bool,
     pub is_tiered: bool,
 }
 
 /// The bytes of one segment, checked against their checksums, so that no corruption enters a backup.
 pub struct SegmentBytes<'a, D: Disk> {
-    chunk: &'a Chunk<D>,
+    chunk: &'a ShardChunk<D>,
     file: SegmentFile<D::File>,
-    check: Relabel,
+    check: SegmentRelabeler,
     position: u64,
     file_bytes: u64,
     pub footer_offset: u64,
@@ -68,14 +68,15 @@ impl<D: Disk> Shard<D> {
         let state = chunk.state.borrow();
         state.replica.check(epoch)?;
         let folded = state.replica.state();
-        let has_commit = folded.invalidations.since(since).next().is_some() && !is_planted(Bug::ImageKeptDespiteCommit);
-        let has_stage =
-            folded.stages.values().any(|of| of.times.hull().is_some()) && !is_planted(Bug::ImageKeptDespiteStage);
+        let has_commit =
+            folded.invalidations.since(since).next().is_some() && !is_planted(EngineBug::BackupReusedDespiteCommit);
+        let has_stage = folded.intents.values().any(|of| of.times.hull().is_some())
+            && !is_planted(EngineBug::BackupReusedDespiteIntent);
         let is_unchanged = !has_commit && !has_stage;
         Ok(is_unchanged.then(|| ChunkForm {
             is_compressed: state.files.compression.is_some(),
             has_uncompressed_rows: state.segments.iter().any(|segment| !segment.is_compressed.get()),
-            has_deletions: !state.replica.state().deletions.is_empty(),
+            has_tombstones: !state.replica.state().tombstones.is_empty(),
             is_tiered: state.segments.iter().any(|segment| segment.stored.is_object()),
         }))
     }
@@ -90,7 +91,7 @@ impl<D: Disk> Shard<D> {
         epoch: Epoch,
         snapshot: Ts,
         resolved: &[(TransactionId, Ts)],
-    ) -> Result<Capture<D>, Refusal> {
+    ) -> Result<ChunkCapture<D>, Refusal> {
         self.inner().check_alive()?;
         let chunk = self.inner().chunk(id)?;
         chunk.state.borrow().replica.check(epoch)?;
@@ -103,11 +104,14 @@ impl<D: Disk> Shard<D> {
         let state = chunk.state.borrow();
         let segments = state.segments.iter().chain(&state.files.garbage).cloned().collect();
         drop((state, flushing));
-        Ok(Capture { shard: self.clone(), chunk, manifest, _segments: segments })
+        Ok(ChunkCapture { shard: self.clone(), chunk, manifest, _segments: segments })
     }
 
     /// A manifest with all records that are acknowledged now, and the lock that keeps it in place.
-    async fn flushed_manifest<'a>(&self, chunk: &'a Rc<Chunk<D>>) -> Result<(ManifestV3, MutexGuard<'a, ()>), Refusal> {
+    async fn flushed_manifest<'a>(
+        &self,
+        chunk: &'a Rc<ShardChunk<D>>,
+    ) -> Result<(ManifestV3, MutexGuard<'a, ()>), Refusal> {
         loop {
             let needed = chunk.state.borrow().replica.acknowledged();
             let flushed = self.flush_in_background(Rc::clone(chunk)).await;
@@ -131,20 +135,20 @@ impl<D: Disk> Shard<D> {
     }
 }
 
-impl<D: Disk> Capture<D> {
+impl<D: Disk> ChunkCapture<D> {
     #[must_use]
-    pub fn facts(&self) -> ImageFacts {
+    pub fn facts(&self) -> CaptureFacts {
         let manifest = &self.manifest;
-        ImageFacts {
+        CaptureFacts {
             arrived_at: manifest.arrived_at,
-            horizon: Ts(manifest.state.horizon),
+            gc_horizon: Ts(manifest.state.horizon),
             schema_version: SchemaVersion(manifest.schema.version),
             columns: manifest.schema.columns.iter().map(|column| ColumnId(column.id)).collect(),
             segments: manifest.segments.iter().map(|segment| (segment.id(), segment.file_bytes)).collect(),
             form: ChunkForm {
                 is_compressed: manifest.compression.is_some(),
                 has_uncompressed_rows: manifest.segments.iter().any(|segment| !segment.is_compressed),
-                has_deletions: !manifest.state.deletions.is_empty(),
+                has_tombstones: !manifest.state.deletions.is_empty(),
                 is_tiered: manifest.segments.iter().any(|segment| segment.is_object()),
             },
         }
@@ -167,7 +171,7 @@ impl<D: Disk> Capture<D> {
 
     async fn try_open(&self, segment: SegmentId, file_bytes: u64) -> Result<SegmentBytes<'_, D>, EngineError> {
         let inner = self.shard.inner();
-        let file = inner.opened.file(&inner.disk, self.chunk.folder(), segment, file_bytes).await?;
+        let file = inner.opened.file(&inner.disk, self.chunk.id_and_directory(), segment, file_bytes).await?;
         SegmentBytes::open(inner.options.cluster, &self.chunk, file, (segment, file_bytes)).await
     }
 }
@@ -175,16 +179,16 @@ impl<D: Disk> Capture<D> {
 impl<'a, D: Disk> SegmentBytes<'a, D> {
     pub(super) async fn open(
         cluster: ClusterId,
-        chunk: &'a Chunk<D>,
+        chunk: &'a ShardChunk<D>,
         file: SegmentFile<D::File>,
         (segment, file_bytes): (SegmentId, u64),
     ) -> Result<Self, EngineError> {
         let source = SegmentExpectation { cluster, chunk: chunk.id, segment };
         let checked = async {
             let end = file.read_at(file_bytes.saturating_sub(BLOCK_BYTES as u64), BLOCK_BYTES).await?;
-            let footer_offset = Relabel::footer_offset(file.path(), source, (&end, file_bytes))?;
+            let footer_offset = SegmentRelabeler::footer_offset(file.path(), source, (&end, file_bytes))?;
             let tail = file.read_at(footer_offset, (file_bytes - footer_offset) as usize).await?;
-            Ok((Relabel::try_new(file.path().to_owned(), source, None, (&tail, file_bytes))?, footer_offset))
+            Ok((SegmentRelabeler::try_new(file.path().to_owned(), source, None, (&tail, file_bytes))?, footer_offset))
         };
         let (check, footer_offset) = checked.await.inspect_err(|error| _ = file.forget_damaged(error))?;
         Ok(Self { chunk, file, check, position: 0, file_bytes, footer_offset })

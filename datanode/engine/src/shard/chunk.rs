@@ -14,61 +14,61 @@ use futures::lock::Mutex;
 use meridian_proto::schema::TableSchema;
 use meridian_proto::{ChunkId, Epoch, Lsn, Refusal, SchemaVersion, SegmentId, TableId};
 
-use super::due::Due;
-use super::footprints::Footprints;
-use super::hidden::ChunkDeletions;
-use super::lifecycle::{ChunkLife, Removal};
-use super::live_segment::{Leftovers, LiveSegment};
+use super::due::DueWork;
+use super::footprints::WriteFootprints;
+use super::hidden::ChunkTombstones;
+use super::lifecycle::{ChunkLife, RemovalEvent};
+use super::live_segment::{LiveSegment, ObsoleteFiles};
 use super::options::ShardOptions;
-use super::pending::{LogPins, Pending};
-use crate::deletion::Deletion;
+use super::pending::{LogPins, PendingRecords};
 use crate::disk::Disk;
 use crate::error::EngineError;
-use crate::index::Sought;
+use crate::index::IndexLookup;
 use crate::keys::SeriesTracker;
 use crate::layout;
-use crate::manifest::{CompressionV2, ManifestV3, Versions};
-use crate::memtable::{Frozen, MemoryRows, Memtable, Reading};
+use crate::manifest::{CompressionV2, ManifestV3, VersionInvariant};
+use crate::memtable::{FrozenMemtable, MemoryRows, Memtable, MemtableRead};
 use crate::pace::executor;
 use crate::record::SpecBody;
 use crate::replica::{Replica, ReplicaState};
-use crate::scan::{Scan, SortKey};
-use crate::visibility::{Outcome, View};
+use crate::scan::{ScanSpec, SortKey};
+use crate::tombstone::RowTombstone;
+use crate::visibility::{IntentOutcome, ReaderView};
 use crate::wal::WalPosition;
 
-pub struct Chunk<D: Disk> {
+pub struct ShardChunk<D: Disk> {
     pub id: ChunkId,
     pub directory: PathBuf,
     pub state: RefCell<ChunkState<D>>,
     life: Cell<ChunkLife>,
     /// Locked while a compression request is logged and carried out. Locked before the shard's rewrite lock.
-    pub wishing: Mutex<()>,
+    pub compressing: Mutex<()>,
     /// Locked while segments are rewritten, or the chunk is removed. Locked before `flushing`.
     pub rewriting: Mutex<()>,
     /// Locked while the chunk's manifest is replaced, for example by a flush, or the chunk is removed.
     pub flushing: Mutex<()>,
     /// Earliest retry of a failed rewrite.
     pub rewrite_after: Cell<Option<Instant>>,
-    pub leftovers: Rc<Leftovers>,
-    pub health: Cell<Health>,
+    pub leftovers: Rc<ObsoleteFiles>,
+    pub health: Cell<ReplicaHealth>,
     /// Time of the last step of a copy from this replica.
     pub copied_at: Cell<Option<Instant>>,
 }
 
 /// The state of a replica's files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Health {
+pub enum ReplicaHealth {
     Sound,
     /// A read has met damage, perhaps in this chunk.
-    Doubted,
+    Suspect,
     /// Another replica is better. This one is removed as soon as it has left the in-sync set.
     Condemned,
 }
 
 pub struct ChunkState<D: Disk> {
     pub replica: Replica,
-    pub pending: Pending,
-    pub footprints: Footprints,
+    pub pending: PendingRecords,
+    pub footprints: WriteFootprints,
     pub pins: LogPins,
     pub table: TableId,
     pub sort: SortKey,
@@ -79,7 +79,7 @@ pub struct ChunkState<D: Disk> {
     /// a purge.
     pub tombstone_schema: Option<(Lsn, Arc<TableSchema>)>,
     pub memtable: Memtable,
-    pub frozen: Option<Frozen>,
+    pub frozen: Option<FrozenMemtable>,
     pub segments: Vec<Rc<LiveSegment<D::File>>>,
     pub files: ChunkFiles<D>,
     pub timers: ChunkTimers,
@@ -101,7 +101,7 @@ pub struct TrackedKey {
 pub struct ChunkFiles<D: Disk> {
     pub has_manifest: bool,
     /// The facts of the manifest on disk that the next one must respect (R31).
-    pub versions: Versions,
+    pub versions: VersionInvariant,
     /// Position in the WAL at which the chunk arrived as a copy.
     pub arrived_at: WalPosition,
     pub segment_next: SegmentId,
@@ -124,32 +124,32 @@ pub struct ChunkTimers {
     pub decided_since: Option<Instant>,
     /// A moment, and the sorted LSNs of the tombstones that were committed by then. Their rows can be purged once the
     /// history has passed since that moment.
-    pub purge_mark: Option<(Instant, Rc<[Lsn]>)>,
+    pub purge_marker: Option<(Instant, Rc<[Lsn]>)>,
     /// Arrival time of the last record with rows, in a chunk with objects.
     pub written_at: Option<Instant>,
 }
 
-impl<D: Disk> Chunk<D> {
+impl<D: Disk> ShardChunk<D> {
     /// `due` learns of the chunk's compactions and of its files that can be deleted.
-    pub fn new(id: ChunkId, options: &ShardOptions, state: ChunkState<D>, due: &Rc<Due>) -> Rc<Self> {
+    pub fn new(id: ChunkId, options: &ShardOptions, state: ChunkState<D>, due: &Rc<DueWork>) -> Rc<Self> {
         due.note_compaction(id, true);
         Rc::new(Self {
             id,
             directory: layout::chunk_directory(&options.directory, id),
             state: RefCell::new(state),
             life: Cell::new(ChunkLife::Live),
-            wishing: Mutex::new(()),
+            compressing: Mutex::new(()),
             rewriting: Mutex::new(()),
             flushing: Mutex::new(()),
             rewrite_after: Cell::new(None),
-            leftovers: Leftovers::new(id, due),
-            health: Cell::new(Health::Sound),
+            leftovers: ObsoleteFiles::new(id, due),
+            health: Cell::new(ReplicaHealth::Sound),
             copied_at: Cell::new(None),
         })
     }
 
     /// The id and the directory, by which a segment is opened.
-    pub fn folder(&self) -> (ChunkId, &Path) {
+    pub fn id_and_directory(&self) -> (ChunkId, &Path) {
         (self.id, &self.directory)
     }
 
@@ -162,7 +162,7 @@ impl<D: Disk> Chunk<D> {
         self.life.get() == ChunkLife::Removed
     }
 
-    pub fn note_removal(&self, event: Removal) {
+    pub fn note_removal(&self, event: RemovalEvent) {
         self.life.set(self.life.get().after(event));
     }
 
@@ -175,9 +175,9 @@ impl<D: Disk> Chunk<D> {
         Ok(())
     }
 
-    pub fn doubt(&self) {
-        if self.health.get() == Health::Sound {
-            self.health.set(Health::Doubted);
+    pub fn mark_suspect(&self) {
+        if self.health.get() == ReplicaHealth::Sound {
+            self.health.set(ReplicaHealth::Suspect);
         }
     }
 
@@ -188,7 +188,7 @@ impl<D: Disk> Chunk<D> {
                 Refusal::Conflict("the chunk was dropped or moved while it was read".to_owned())
             }
             Refusal::Corruption(_) => {
-                self.doubt();
+                self.mark_suspect();
                 refusal
             }
             refusal => refusal,
@@ -201,8 +201,8 @@ impl<D: Disk> ChunkState<D> {
     pub fn fresh(chunk: ChunkId, options: &ShardOptions, spec: &SpecBody) -> Self {
         Self {
             replica: Replica::new(chunk, options.node, options.replication, Epoch(0), ReplicaState::default()),
-            pending: Pending::default(),
-            footprints: Footprints::default(),
+            pending: PendingRecords::default(),
+            footprints: WriteFootprints::default(),
             pins: LogPins::default(),
             table: spec.table,
             sort: spec.sort.clone(),
@@ -214,7 +214,7 @@ impl<D: Disk> ChunkState<D> {
             segments: Vec::new(),
             files: ChunkFiles {
                 has_manifest: false,
-                versions: Versions::default(),
+                versions: VersionInvariant::default(),
                 arrived_at: WalPosition::default(),
                 segment_next: SegmentId(1),
                 compression: None,
@@ -237,12 +237,12 @@ impl<D: Disk> ChunkState<D> {
         let bitmaps: BTreeMap<_, _> = manifest.bitmaps.iter().map(|bitmaps| (bitmaps.segment, bitmaps)).collect();
         for segment in &segments {
             if let Some(stored) = bitmaps.get(&segment.stored.segment) {
-                segment.hits.restore(stored, &folded.deletions)?;
+                segment.hits.restore(stored, &folded.tombstones)?;
             }
         }
         let files = ChunkFiles {
             has_manifest: true,
-            versions: Versions::of(manifest),
+            versions: VersionInvariant::of(manifest),
             arrived_at: manifest.arrived_at.into(),
             segment_next: SegmentId(manifest.segment_next),
             compression: manifest.compression.clone(),
@@ -257,7 +257,7 @@ impl<D: Disk> ChunkState<D> {
     /// The manifest as of the acknowledged records, without the rows in memory.
     pub fn manifest(&self) -> ManifestV3 {
         let folded = self.replica.state();
-        let bitmaps = self.segments.iter().filter_map(|of| of.hits.store(of.stored.id(), &folded.deletions));
+        let bitmaps = self.segments.iter().filter_map(|of| of.hits.store(of.stored.id(), &folded.tombstones));
         ManifestV3 {
             table: self.table.0,
             schema: self.schema.as_ref().into(),
@@ -272,40 +272,40 @@ impl<D: Disk> ChunkState<D> {
         }
     }
 
-    pub fn deletions(&self) -> impl Iterator<Item = Rc<Deletion>> + use<D> {
-        self.replica.state().deletions.all().into_iter().map(|(_, deletion)| deletion)
+    pub fn tombstones(&self) -> impl Iterator<Item = Rc<RowTombstone>> + use<D> {
+        self.replica.state().tombstones.all().into_iter().map(|(_, tombstone)| tombstone)
     }
 
     /// The current tombstones, for a reader of segments.
-    pub fn chunk_deletions(&self) -> ChunkDeletions {
-        let list = self.replica.state().deletions.clone();
-        ChunkDeletions { upto: list.newest(), list, schema: Arc::clone(&self.schema), time: self.sort.time }
+    pub fn chunk_tombstones(&self) -> ChunkTombstones {
+        let list = self.replica.state().tombstones.clone();
+        ChunkTombstones { upto: list.newest(), list, schema: Arc::clone(&self.schema), time: self.sort.time }
     }
 
     /// The tombstones that may hide rows wrongly, because an older release has erased commit timestamps that they need.
-    pub fn doubted_deletions(&self) -> impl Iterator<Item = Rc<Deletion>> {
+    pub fn suspect_tombstones(&self) -> impl Iterator<Item = Rc<RowTombstone>> {
         let has_erased = self.segments.iter().any(|segment| segment.stored.has_erased_commits());
-        self.deletions().filter(move |deletion| has_erased && deletion.snapshot < self.replica.state().horizon)
+        self.tombstones().filter(move |tombstone| has_erased && tombstone.snapshot < self.replica.state().gc_horizon)
     }
 
     /// The rows in memory that a reader sees, in order of arrival, and the number of rows that were examined. Rows
     /// outside of the scan's bounds may be left out. A look-up takes memory, which the caller must count.
     pub fn visible_in_memory(
         &self,
-        (scan, view): (&Scan, &View),
+        (scan, view): (&ScanSpec, &ReaderView),
         columns: &[usize],
-        sought: Option<&Sought>,
+        sought: Option<&IndexLookup>,
         series: &[usize],
     ) -> Result<(MemoryRows, u64), ArrowError> {
-        let (bounds, deletions, skipped) = (&scan.bounds, &self.replica.state().deletions, Cell::new(0));
+        let (bounds, tombstones, skipped) = (&scan.bounds, &self.replica.state().tombstones, Cell::new(0));
         let (schema, time) = (&self.schema, self.sort.time);
-        let reading = Reading { view, columns, bounds, sought, skipped, deletions, schema, time };
+        let reading = MemtableRead { view, columns, bounds, sought, skipped, tombstones, schema, time };
         let mut rows = MemoryRows::default();
         if let Some(frozen) = &self.frozen {
             frozen.contents.add_visible(&reading, series, |of| frozen.outcome(of), &mut rows)?;
         }
-        self.memtable.contents().add_visible(&reading, series, |_| Outcome::Undecided, &mut rows)?;
-        let all = self.memtable.rows() + self.frozen.as_ref().map_or(0, Frozen::rows);
+        self.memtable.contents().add_visible(&reading, series, |_| IntentOutcome::Undecided, &mut rows)?;
+        let all = self.memtable.rows() + self.frozen.as_ref().map_or(0, FrozenMemtable::rows);
         Ok((rows, all.saturating_sub(reading.skipped.get() as u64)))
     }
 
@@ -336,7 +336,7 @@ impl<D: Disk> ChunkState<D> {
 
     /// Memory of rows: pending, acknowledged and being flushed.
     pub fn memory_bytes(&self) -> usize {
-        self.pending.bytes() + self.memtable.bytes() + self.frozen.as_ref().map_or(0, Frozen::bytes)
+        self.pending.bytes() + self.memtable.bytes() + self.frozen.as_ref().map_or(0, FrozenMemtable::bytes)
     }
 }
 

@@ -5,18 +5,18 @@ use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use meridian_proto::durations::Durations;
+use meridian_proto::durations::DurationHistogram;
 use meridian_proto::{Lsn, Refusal};
 use tracing::{error, warn};
 
 use super::Inner;
-use super::chunk::Chunk;
+use super::chunk::ShardChunk;
 use super::lifecycle::ShardLife;
-use super::pending::Waiter;
+use super::pending::AckWaiter;
 use super::space::read_only;
 use crate::disk::{Disk, DiskError};
 use crate::error::EngineError;
-use crate::pace::{Signal, executor, wait_at_most};
+use crate::pace::{ShardSignal, executor, wait_at_most};
 use crate::record::LogRecord;
 
 /// Size of one batch, about. A batch of 8 MiB takes 5-8 ms to write, and the next one waits for it.
@@ -26,38 +26,38 @@ const DEFERRAL_MAX: Duration = Duration::from_millis(50);
 
 /// Records on their way into the log.
 pub struct CommitQueue<D: Disk> {
-    records: RefCell<VecDeque<(LogRecord, Author<D>)>>,
-    pub filled: Signal,
+    records: RefCell<VecDeque<(LogRecord, RecordAuthor<D>)>>,
+    pub filled: ShardSignal,
     /// Set while a request runs whose records and messages no client waits for.
     pub is_deferring: Cell<bool>,
     /// Time of the next sync, while the queue has only deferred records.
     deferred_until: Cell<Option<Instant>>,
     /// Whether the log ends with a marker.
     pub is_marked: Cell<bool>,
-    pub mark_wanted: Cell<bool>,
+    pub marker_wanted: Cell<bool>,
     /// Raised when no log file is ready to follow the active one.
-    pub ready_wanted: Signal,
+    pub ready_wanted: ShardSignal,
     /// Times that batches took to be written and synced.
-    pub syncs: RefCell<Durations>,
+    pub syncs: RefCell<DurationHistogram>,
 }
 
 /// The party that learns whether a record became durable.
-pub enum Author<D: Disk> {
-    Replica(Rc<Chunk<D>>),
+pub enum RecordAuthor<D: Disk> {
+    Replica(Rc<ShardChunk<D>>),
     /// The shard itself, which removes or receives a chunk.
-    Shard(Waiter),
+    Shard(AckWaiter),
 }
 
 impl<D: Disk> Default for CommitQueue<D> {
     fn default() -> Self {
         Self {
             records: RefCell::default(),
-            filled: Signal::default(),
+            filled: ShardSignal::default(),
             is_deferring: Cell::new(false),
             deferred_until: Cell::new(None),
             is_marked: Cell::new(false),
-            mark_wanted: Cell::new(false),
-            ready_wanted: Signal::default(),
+            marker_wanted: Cell::new(false),
+            ready_wanted: ShardSignal::default(),
             syncs: RefCell::default(),
         }
     }
@@ -77,7 +77,7 @@ impl<D: Disk> CommitQueue<D> {
 }
 
 impl<D: Disk> Inner<D> {
-    pub fn enqueue(&self, record: LogRecord, author: Author<D>) {
+    pub fn enqueue(&self, record: LogRecord, author: RecordAuthor<D>) {
         let mut records = self.commits.records.borrow_mut();
         if !self.commits.is_deferring.get() {
             self.commits.deferred_until.set(None);
@@ -106,9 +106,9 @@ impl<D: Disk> Inner<D> {
             if !records.is_empty() {
                 self.commit(&records, authors).await?;
             } else if !self.life.is_running() {
-                return self.mark().await;
-            } else if self.commits.mark_wanted.take() {
-                self.mark().await?;
+                return self.write_marker().await;
+            } else if self.commits.marker_wanted.take() {
+                self.write_marker().await?;
             } else {
                 filled.await;
             }
@@ -116,7 +116,7 @@ impl<D: Disk> Inner<D> {
         Ok(())
     }
 
-    async fn commit(&self, records: &[LogRecord], authors: Vec<Author<D>>) -> Result<(), EngineError> {
+    async fn commit(&self, records: &[LogRecord], authors: Vec<RecordAuthor<D>>) -> Result<(), EngineError> {
         if self.is_read_only() && !self.wal.has_room(records) {
             // Rejected without a try: filling a new file with zeros until the disk is full takes long.
             self.give_up(authors, &read_only());
@@ -136,17 +136,17 @@ impl<D: Disk> Inner<D> {
         Ok(())
     }
 
-    async fn mark(&self) -> Result<(), EngineError> {
+    async fn write_marker(&self) -> Result<(), EngineError> {
         if self.commits.is_marked.replace(true) {
             return Ok(());
         }
-        match self.wal.mark().await {
+        match self.wal.write_marker().await {
             Err(error) if !error.is_disk_full() => Err(error),
             _ => Ok(()),
         }
     }
 
-    fn take_batch(&self) -> (Vec<LogRecord>, Vec<Author<D>>) {
+    fn take_batch(&self) -> (Vec<LogRecord>, Vec<RecordAuthor<D>>) {
         let mut queue = self.commits.records.borrow_mut();
         let (mut count, mut bytes) = (0, 0);
         while let Some((record, _)) = queue.get(count) {
@@ -159,17 +159,17 @@ impl<D: Disk> Inner<D> {
         queue.drain(..count).unzip()
     }
 
-    fn report_durable(&self, records: &[LogRecord], authors: Vec<Author<D>>, file: u64) {
+    fn report_durable(&self, records: &[LogRecord], authors: Vec<RecordAuthor<D>>, file: u64) {
         self.commits.is_marked.set(false);
         let mut chunks = Vec::with_capacity(records.len());
         for (record, author) in records.iter().zip(authors) {
             match author {
-                Author::Replica(chunk) => {
+                RecordAuthor::Replica(chunk) => {
                     chunk.state.borrow_mut().pins.note_durable(record, file);
                     chunk.state.borrow_mut().replica.synced();
                     chunks.push(chunk);
                 }
-                Author::Shard(waiter) => {
+                RecordAuthor::Shard(waiter) => {
                     self.removals.note_logged(record.chunk, file);
                     // The send fails when the caller is gone.
                     let _ = waiter.send(Ok(()));
@@ -184,18 +184,18 @@ impl<D: Disk> Inner<D> {
     }
 
     /// Rejects the batch and everything queued behind it: none of it is in the log.
-    fn give_up(&self, authors: Vec<Author<D>>, refusal: &Refusal) {
+    fn give_up(&self, authors: Vec<RecordAuthor<D>>, refusal: &Refusal) {
         let behind = self.commits.records.take().into_iter().map(|(_, author)| author);
         let mut chunks = BTreeMap::new();
         for author in authors.into_iter().chain(behind) {
             match author {
-                Author::Replica(chunk) => drop(chunks.insert(chunk.id, chunk)),
-                Author::Shard(waiter) => drop(waiter.send(Err(refusal.clone()))),
+                RecordAuthor::Replica(chunk) => drop(chunks.insert(chunk.id, chunk)),
+                RecordAuthor::Shard(waiter) => drop(waiter.send(Err(refusal.clone()))),
             }
         }
         for chunk in chunks.values() {
             self.drive(chunk, |state| {
-                state.replica.log_refused(refusal);
+                state.replica.log_rejected(refusal);
                 state.pending.drop_rows_after(state.replica.appended());
             });
         }
@@ -220,7 +220,7 @@ impl<D: Disk> Inner<D> {
         self.life.enter(ShardLife::Failed(Rc::new(error)));
         self.commits.records.borrow_mut().clear();
         for chunk in self.chunks.borrow().values() {
-            chunk.state.borrow_mut().pending.refuse_after(Lsn(0), &unknown);
+            chunk.state.borrow_mut().pending.reject_after(Lsn(0), &unknown);
         }
         self.memory.freed.raise();
     }

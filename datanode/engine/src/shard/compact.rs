@@ -8,49 +8,49 @@ use meridian_proto::ChunkId;
 use tracing::debug;
 
 use super::Inner;
-use super::chunk::{Chunk, ChunkState};
-use super::due::Due;
+use super::chunk::{ChunkState, ShardChunk};
+use super::due::DueWork;
 use super::live_segment::LiveSegment;
-use super::pick::{self, Job, RunFacts};
-use super::rewrite::{CompressionChange, Rewrite, RowEdit};
+use super::pick::{self, CompactionJob, RunFacts};
+use super::rewrite::{CompressionChange, RowEdit, SegmentRewrite};
 use crate::disk::{Disk, DiskFile};
 use crate::error::EngineError;
-use crate::pace::executor::{self, Queue};
-use crate::pace::{Signal, wait_at_most};
+use crate::pace::executor::{self, TaskQueue};
+use crate::pace::{ShardSignal, wait_at_most};
 
 /// Pause before a chunk is retried whose rewrite failed: the cause, damage or a full disk, does not pass at once.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 
-pub struct Rewrites {
-    pub queue: Queue,
+pub struct RewriteScheduler {
+    pub queue: TaskQueue,
     /// Chunks with work in the background.
-    pub due: Rc<Due>,
+    pub due: Rc<DueWork>,
     /// Locked during a rewrite of any chunk.
-    pub turn: Mutex<()>,
+    pub running: Mutex<()>,
     /// Raised when a compaction ends.
-    pub finished: Signal,
+    pub finished: ShardSignal,
 }
 
 /// The right to rewrite a chunk.
-pub struct Turn<'a, D: Disk> {
+pub struct RewriteGuard<'a, D: Disk> {
     inner: &'a Inner<D>,
-    chunk: &'a Rc<Chunk<D>>,
+    chunk: &'a Rc<ShardChunk<D>>,
     _locks: [MutexGuard<'a, ()>; 2],
 }
 
-impl<D: Disk> Drop for Turn<'_, D> {
+impl<D: Disk> Drop for RewriteGuard<'_, D> {
     fn drop(&mut self) {
         self.chunk.state.borrow_mut().is_rewritten = false;
-        let is_awaited = self.chunk.state.borrow().replica.has_ripe_tier();
+        let is_awaited = self.chunk.state.borrow().replica.has_replicated_tier_record();
         if is_awaited && !self.chunk.is_leaving() {
             self.inner.resume(self.chunk);
         }
     }
 }
 
-impl Rewrites {
-    pub fn new(queue: Queue, due: Rc<Due>) -> Self {
-        Self { queue, due, turn: Mutex::new(()), finished: Signal::default() }
+impl RewriteScheduler {
+    pub fn new(queue: TaskQueue, due: Rc<DueWork>) -> Self {
+        Self { queue, due, running: Mutex::new(()), finished: ShardSignal::default() }
     }
 }
 
@@ -62,7 +62,7 @@ impl<D: Disk> Inner<D> {
             if let Err(error) = self.remove_left().await {
                 self.note_background(error, "could not delete old segments; left for restart");
             }
-            if self.follow_next_wish(executor::now()).await {
+            if self.run_next_compression_request(executor::now()).await {
                 continue;
             }
             // Purges and compactions alternate: steady writes would otherwise keep deleted rows for ever.
@@ -92,13 +92,16 @@ impl<D: Disk> Inner<D> {
     }
 
     /// Waits for the right to rewrite the chunk. The chunk may be removed meanwhile, and a copy may have its directory.
-    pub async fn take_turn<'a>(&'a self, chunk: &'a Rc<Chunk<D>>) -> Result<Turn<'a, D>, EngineError> {
-        let locks = [self.rewrites.turn.lock().await, chunk.rewriting.lock().await];
+    pub async fn lock_for_rewrite<'a>(
+        &'a self,
+        chunk: &'a Rc<ShardChunk<D>>,
+    ) -> Result<RewriteGuard<'a, D>, EngineError> {
+        let locks = [self.rewrites.running.lock().await, chunk.rewriting.lock().await];
         if chunk.is_leaving() {
             return Err(EngineError::Interrupted("the chunk is removed"));
         }
         chunk.state.borrow_mut().is_rewritten = true;
-        Ok(Turn { inner: self, chunk, _locks: locks })
+        Ok(RewriteGuard { inner: self, chunk, _locks: locks })
     }
 
     /// Runs all compactions that are due now; returns their number.
@@ -121,13 +124,13 @@ impl<D: Disk> Inner<D> {
         Ok(())
     }
 
-    fn pick_compaction(&self, now: Instant) -> Option<Rc<Chunk<D>>> {
+    fn pick_compaction(&self, now: Instant) -> Option<Rc<ShardChunk<D>>> {
         if self.is_read_only() {
             // A rewrite needs space before it frees any.
             return None;
         }
         let is_possible =
-            |chunk: &Rc<Chunk<D>>| !chunk.is_leaving() && chunk.rewrite_after.get().is_none_or(|at| at <= now);
+            |chunk: &Rc<ShardChunk<D>>| !chunk.is_leaving() && chunk.rewrite_after.get().is_none_or(|at| at <= now);
         let due = self.chunks_to_compact().into_iter().filter(is_possible);
         // The chunk with the most overlap first: its readers gain the most.
         let picked = due.filter_map(|chunk| {
@@ -141,7 +144,7 @@ impl<D: Disk> Inner<D> {
         picked.max_by_key(|(overlap, _)| *overlap).map(|(_, chunk)| chunk)
     }
 
-    fn chunks_to_compact(&self) -> Vec<Rc<Chunk<D>>> {
+    fn chunks_to_compact(&self) -> Vec<Rc<ShardChunk<D>>> {
         let chunk = |id: ChunkId| {
             let chunk = self.chunk(id);
             if chunk.is_err() {
@@ -153,7 +156,7 @@ impl<D: Disk> Inner<D> {
     }
 
     /// Whether too many segments of the chunk overlap and a compaction is due that will change this.
-    pub fn is_compaction_behind(&self, chunk: &Chunk<D>) -> bool {
+    pub fn is_compaction_behind(&self, chunk: &ShardChunk<D>) -> bool {
         let is_possible = !self.is_read_only() && !chunk.is_leaving() && chunk.rewrite_after.get().is_none();
         let is_over = || overlap(chunk) > self.options.compaction.overlap_max;
         let is_due = || pick::pick(&facts(&chunk.state.borrow()), self.options.compaction).is_some();
@@ -163,23 +166,23 @@ impl<D: Disk> Inner<D> {
     /// Time of the next retry of a failed chunk.
     fn next_retry(&self, now: Instant) -> Option<Instant> {
         let to_index = self.rewrites.due.indexings().into_iter().flat_map(|id| self.chunk(id));
-        let due = self.chunks_to_compact().into_iter().chain(self.chunks_with_wishes()).chain(to_index);
+        let due = self.chunks_to_compact().into_iter().chain(self.chunks_with_compression_requests()).chain(to_index);
         due.filter_map(|chunk| chunk.rewrite_after.get()).filter(|retry| *retry > now).min()
     }
 
-    async fn compact_noted(self: &Rc<Self>, chunk: &Rc<Chunk<D>>) {
+    async fn compact_noted(self: &Rc<Self>, chunk: &Rc<ShardChunk<D>>) {
         let compacted = self.compact_chunk(chunk).await;
         self.note_rewrite(chunk, compacted, "a compaction failed and will be tried again");
     }
 
     /// Reports a failed rewrite, and sets the time of the chunk's next one.
-    pub fn note_rewrite<T>(&self, chunk: &Chunk<D>, result: Result<T, EngineError>, what: &'static str) {
+    pub fn note_rewrite<T>(&self, chunk: &ShardChunk<D>, result: Result<T, EngineError>, what: &'static str) {
         match result {
             Ok(_) => chunk.rewrite_after.set(None),
             Err(error) => {
                 chunk.rewrite_after.set(Some(executor::now() + RETRY_AFTER));
                 if matches!(error, EngineError::Corruption { .. }) {
-                    chunk.doubt();
+                    chunk.mark_suspect();
                 }
                 if !matches!(error, EngineError::Interrupted(_)) {
                     self.note_background(error, what);
@@ -189,15 +192,15 @@ impl<D: Disk> Inner<D> {
     }
 
     /// Runs the chunk's next compaction; false when none is due any more.
-    async fn compact_chunk(self: &Rc<Self>, chunk: &Rc<Chunk<D>>) -> Result<bool, EngineError> {
-        let _turn = self.take_turn(chunk).await?;
+    async fn compact_chunk(self: &Rc<Self>, chunk: &Rc<ShardChunk<D>>) -> Result<bool, EngineError> {
+        let _turn = self.lock_for_rewrite(chunk).await?;
         let started = executor::now();
         let rewrite = {
             let state = chunk.state.borrow();
             let Some(job) = pick::pick(&facts(&state), self.options.compaction) else { return Ok(false) };
             let order = self.order_of(&state);
             let inputs = inputs(&state, &job);
-            Rewrite { chunk: Rc::clone(chunk), inputs, order, is_compressed: false, edit: RowEdit::Keep }
+            SegmentRewrite { chunk: Rc::clone(chunk), inputs, order, is_compressed: false, edit: RowEdit::Keep }
         };
         let fresh = self.rewrite(&rewrite, CompressionChange::Keep).await?;
         let rows: u64 = fresh.iter().map(|segment| segment.rows).sum();
@@ -208,12 +211,12 @@ impl<D: Disk> Inner<D> {
     }
 }
 
-fn inputs<D: Disk>(state: &ChunkState<D>, job: &Job) -> Vec<Rc<LiveSegment<D::File>>> {
+fn inputs<D: Disk>(state: &ChunkState<D>, job: &CompactionJob) -> Vec<Rc<LiveSegment<D::File>>> {
     state.segments.iter().filter(|segment| job.inputs.contains(&segment.stored.id())).cloned().collect()
 }
 
 /// Greatest number of the chunk's segments that cover one moment.
-pub(super) fn overlap<D: Disk>(chunk: &Chunk<D>) -> usize {
+pub(super) fn overlap<D: Disk>(chunk: &ShardChunk<D>) -> usize {
     pick::overlap(&facts(&chunk.state.borrow()))
 }
 

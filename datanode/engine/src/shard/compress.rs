@@ -10,8 +10,8 @@ use std::time::Instant;
 use meridian_proto::{ChunkId, ColumnId, Epoch, Lsn, Refusal, Ts};
 use tracing::info;
 
-use super::chunk::{Chunk, ChunkState};
-use super::rewrite::{CompressionChange, Rewrite, RowEdit};
+use super::chunk::{ChunkState, ShardChunk};
+use super::rewrite::{CompressionChange, RowEdit, SegmentRewrite};
 use super::{Inner, Shard};
 use crate::disk::Disk;
 use crate::error::EngineError;
@@ -88,12 +88,14 @@ impl<D: Disk> Shard<D> {
             state.replica.check(epoch)?;
             state.compression_order(&order)?
         };
-        if chunk.state.borrow().is_as_wished(Some(&order)) {
+        if chunk.state.borrow().is_as_requested(Some(&order)) {
             return Ok(CompressOutcome::AlreadyCompressed);
         }
         let wish = Some(order.clone());
-        self.wish(chunk, epoch, wish, async move |inner, chunk, lsn| inner.compress_chunk(chunk, lsn, order).await)
-            .await
+        self.request_compression(chunk, epoch, wish, async move |inner, chunk, lsn| {
+            inner.compress_chunk(chunk, lsn, order).await
+        })
+        .await
     }
 
     /// Ends the chunk's history below `floor`. Later rewrites give one timestamp to all commits up to it (R38).
@@ -106,10 +108,11 @@ impl<D: Disk> Shard<D> {
         self.inner().check_alive()?;
         let chunk = self.inner().chunk(chunk)?;
         chunk.state.borrow().replica.check(epoch)?;
-        if chunk.state.borrow().is_as_wished(None) {
+        if chunk.state.borrow().is_as_requested(None) {
             return Ok(DecompressOutcome::NotCompressed);
         }
-        self.wish(chunk, epoch, None, async |inner, chunk, lsn| inner.decompress_chunk(chunk, lsn).await).await
+        self.request_compression(chunk, epoch, None, async |inner, chunk, lsn| inner.decompress_chunk(chunk, lsn).await)
+            .await
     }
 
     /// `None` when the chunk is not here.
@@ -119,17 +122,17 @@ impl<D: Disk> Shard<D> {
     }
 
     /// Logs a compression request, then carries it out on this replica.
-    async fn wish<T: 'static>(
+    async fn request_compression<T: 'static>(
         &self,
-        chunk: Rc<Chunk<D>>,
+        chunk: Rc<ShardChunk<D>>,
         epoch: Epoch,
         order: Option<RowOrder>,
-        carry_out: impl AsyncFnOnce(&Rc<Inner<D>>, &Rc<Chunk<D>>, Lsn) -> Result<T, EngineError> + 'static,
+        carry_out: impl AsyncFnOnce(&Rc<Inner<D>>, &Rc<ShardChunk<D>>, Lsn) -> Result<T, EngineError> + 'static,
     ) -> Result<T, Refusal> {
         let inner = Rc::clone(self.inner());
         let work = async move {
-            let _wishing = chunk.wishing.lock().await;
-            let lsn = inner.start(&chunk, |state| state.replica.wish(epoch, order))?.finish().await?;
+            let _wishing = chunk.compressing.lock().await;
+            let lsn = inner.start(&chunk, |state| state.replica.request_compression(epoch, order))?.finish().await?;
             let done = carry_out(&inner, &chunk, lsn).await;
             // The background loop retries a request that failed.
             inner.rewrites.due.raise();
@@ -141,12 +144,12 @@ impl<D: Disk> Shard<D> {
 
 impl<D: Disk> Inner<D> {
     /// Runs a compression request without a caller: on another replica, or after a crash. False when none is due.
-    pub async fn follow_next_wish(self: &Rc<Self>, now: Instant) -> bool {
+    pub async fn run_next_compression_request(self: &Rc<Self>, now: Instant) -> bool {
         let is_due =
-            |chunk: &Rc<Chunk<D>>| !self.is_read_only() && chunk.rewrite_after.get().is_none_or(|at| at <= now);
-        for chunk in self.chunks_with_wishes().into_iter().filter(is_due) {
-            let wish = chunk.state.borrow().replica.state().wish.clone();
-            let (Some(wish), Some(_wishing)) = (wish, chunk.wishing.try_lock()) else { continue };
+            |chunk: &Rc<ShardChunk<D>>| !self.is_read_only() && chunk.rewrite_after.get().is_none_or(|at| at <= now);
+        for chunk in self.chunks_with_compression_requests().into_iter().filter(is_due) {
+            let wish = chunk.state.borrow().replica.state().compression_request.clone();
+            let (Some(wish), Some(_wishing)) = (wish, chunk.compressing.try_lock()) else { continue };
             let followed = match wish.order {
                 Some(order) => self.compress_chunk(&chunk, wish.lsn, order).await.map(drop),
                 None => self.decompress_chunk(&chunk, wish.lsn).await.map(drop),
@@ -157,35 +160,35 @@ impl<D: Disk> Inner<D> {
         false
     }
 
-    pub fn chunks_with_wishes(&self) -> Vec<Rc<Chunk<D>>> {
-        let has_wish = |chunk: Rc<Chunk<D>>| chunk.state.borrow().replica.state().wish.is_some();
-        let wishing = self.rewrites.due.wishes(|id| self.chunk(*id).is_ok_and(has_wish));
+    pub fn chunks_with_compression_requests(&self) -> Vec<Rc<ShardChunk<D>>> {
+        let has_wish = |chunk: Rc<ShardChunk<D>>| chunk.state.borrow().replica.state().compression_request.is_some();
+        let wishing = self.rewrites.due.compression_requests(|id| self.chunk(*id).is_ok_and(has_wish));
         wishing.into_iter().flat_map(|id| self.chunk(id)).collect()
     }
 
     /// Ends a compression request that would change nothing.
-    async fn dismiss_wish(&self, chunk: &Chunk<D>, wish: Lsn) -> Result<(), EngineError> {
-        self.edit_manifest(chunk, |manifest| manifest.state.fulfil_wish(wish)).await?;
-        chunk.state.borrow_mut().replica.fulfil_wish(wish);
+    async fn dismiss_compression_request(&self, chunk: &ShardChunk<D>, wish: Lsn) -> Result<(), EngineError> {
+        self.edit_manifest(chunk, |manifest| manifest.state.finish_compression_request(wish)).await?;
+        chunk.state.borrow_mut().replica.finish_compression_request(wish);
         Ok(())
     }
 
     async fn compress_chunk(
         self: &Rc<Self>,
-        chunk: &Rc<Chunk<D>>,
+        chunk: &Rc<ShardChunk<D>>,
         wish: Lsn,
         order: RowOrder,
     ) -> Result<CompressOutcome, EngineError> {
-        let _turn = self.take_turn(chunk).await?;
+        let _turn = self.lock_for_rewrite(chunk).await?;
         // A rewrite works from the manifest, so the manifest must know every decision (R8).
         self.flush_chunk(chunk).await?;
         let Some((rewrite, bytes_before)) = self.plan_compression(chunk, order) else {
-            return self.dismiss_wish(chunk, wish).await.map(|()| CompressOutcome::AlreadyCompressed);
+            return self.dismiss_compression_request(chunk, wish).await.map(|()| CompressOutcome::AlreadyCompressed);
         };
         let started = executor::now();
         let bytes_inputs = rewrite.inputs.iter().map(|input| input.stored.file_bytes).sum();
         let compression = CompressionV2 { order: (&rewrite.order).into(), bytes_before };
-        let fresh = self.rewrite(&rewrite, CompressionChange::Wished(wish, Some(compression))).await?;
+        let fresh = self.rewrite(&rewrite, CompressionChange::Requested(wish, Some(compression))).await?;
         let (rows, bytes_after) = (fresh.iter().map(|s| s.rows).sum(), fresh.iter().map(|s| s.file_bytes).sum());
         let elapsed = executor::now() - started;
         info!(task = "compression", chunk = %chunk.id, rows, bytes_inputs, bytes_after, ?elapsed, "compressed");
@@ -196,7 +199,7 @@ impl<D: Disk> Inner<D> {
 
     /// The rewrite of all decided segments, and the bytes that they were made from; `None` when they are compressed in
     /// this order already.
-    fn plan_compression(&self, chunk: &Rc<Chunk<D>>, order: RowOrder) -> Option<(Rewrite<D>, u64)> {
+    fn plan_compression(&self, chunk: &Rc<ShardChunk<D>>, order: RowOrder) -> Option<(SegmentRewrite<D>, u64)> {
         let state = chunk.state.borrow();
         let inputs: Vec<_> = state.segments.iter().filter(|segment| segment.is_rewritable()).cloned().collect();
         let is_same = state.files.compression.as_ref().is_some_and(|compression| compression.order.order() == order);
@@ -207,21 +210,21 @@ impl<D: Disk> Inner<D> {
         let plain_bytes: u64 = plain.map(|segment| segment.stored.file_bytes).sum();
         let before = state.files.compression.as_ref().map_or(0, |compression| compression.bytes_before);
         Some((
-            Rewrite { chunk: Rc::clone(chunk), inputs, order, is_compressed: true, edit: RowEdit::Keep },
+            SegmentRewrite { chunk: Rc::clone(chunk), inputs, order, is_compressed: true, edit: RowEdit::Keep },
             before + plain_bytes,
         ))
     }
 
     async fn decompress_chunk(
         self: &Rc<Self>,
-        chunk: &Rc<Chunk<D>>,
+        chunk: &Rc<ShardChunk<D>>,
         wish: Lsn,
     ) -> Result<DecompressOutcome, EngineError> {
-        let _turn = self.take_turn(chunk).await?;
+        let _turn = self.lock_for_rewrite(chunk).await?;
         self.flush_chunk(chunk).await?;
         let is_compressed = chunk.state.borrow().files.compression.is_some();
         if !is_compressed {
-            return self.dismiss_wish(chunk, wish).await.map(|()| DecompressOutcome::NotCompressed);
+            return self.dismiss_compression_request(chunk, wish).await.map(|()| DecompressOutcome::NotCompressed);
         }
         let rewrite = {
             let state = chunk.state.borrow();
@@ -229,9 +232,9 @@ impl<D: Disk> Inner<D> {
                 state.segments.iter().filter(|segment| segment.is_compressed.get() && segment.is_rewritable());
             let order = self.order_of(&state);
             let inputs = compressed.cloned().collect();
-            Rewrite { chunk: Rc::clone(chunk), inputs, order, is_compressed: false, edit: RowEdit::Keep }
+            SegmentRewrite { chunk: Rc::clone(chunk), inputs, order, is_compressed: false, edit: RowEdit::Keep }
         };
-        self.rewrite(&rewrite, CompressionChange::Wished(wish, None)).await?;
+        self.rewrite(&rewrite, CompressionChange::Requested(wish, None)).await?;
         self.finish_rewrite(rewrite).await?;
         self.rewrites.due.note_compaction(chunk.id, true);
         self.rewrites.due.raise();
@@ -270,9 +273,11 @@ impl<D: Disk> ChunkState<D> {
     }
 
     /// Whether a compression request would change nothing, and need not be logged.
-    fn is_as_wished(&self, order: Option<&RowOrder>) -> bool {
+    fn is_as_requested(&self, order: Option<&RowOrder>) -> bool {
         let current = self.files.compression.as_ref().map(|compression| compression.order.order());
-        self.replica.state().wish.is_none() && current.as_ref() == order && !self.sizes().has_uncompressed_rows
+        self.replica.state().compression_request.is_none()
+            && current.as_ref() == order
+            && !self.sizes().has_uncompressed_rows
     }
 
     fn sizes(&self) -> ChunkSizes {

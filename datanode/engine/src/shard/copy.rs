@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use meridian_proto::{ChunkId, Epoch, Lsn, Refusal, SegmentId};
 
-use super::chunk::{Chunk, ChunkState};
+use super::chunk::{ChunkState, ShardChunk};
 use super::live_segment::LiveSegment;
 use super::options::ChunkSpec;
 use super::{Inner, Shard};
@@ -20,7 +20,7 @@ use crate::error::EngineError;
 use crate::layout;
 use crate::manifest::{self, ManifestV3, SegmentV2};
 use crate::pace::executor;
-use crate::record::Local;
+use crate::record::LocalRecord;
 
 /// Bytes of a segment that are copied at once; a multiple of the disk's block.
 const PART_BYTES: u64 = 256 << 10;
@@ -36,7 +36,7 @@ pub enum CopyPart {
 /// The source of a copy.
 pub struct ChunkCopy<D: Disk> {
     shard: Shard<D>,
-    chunk: Rc<Chunk<D>>,
+    chunk: Rc<ShardChunk<D>>,
     epoch: Epoch,
     round: Round<D>,
     sent: BTreeSet<SegmentId>,
@@ -113,7 +113,7 @@ impl<D: Disk> Shard<D> {
         Ok(ChunkCopy { shard: self.clone(), chunk, epoch, round, sent: BTreeSet::new(), position: 0, bytes_done: 0 })
     }
 
-    async fn start_round(&self, chunk: &Rc<Chunk<D>>) -> Result<Round<D>, Refusal> {
+    async fn start_round(&self, chunk: &Rc<ShardChunk<D>>) -> Result<Round<D>, Refusal> {
         self.inner().check_alive()?;
         let flushed = self.flush_in_background(Rc::clone(chunk)).await;
         let _flushing = chunk.flushing.lock().await;
@@ -136,22 +136,22 @@ impl<D: Disk> Shard<D> {
         parts: impl Stream<Item = CopyPart> + Unpin,
     ) -> Result<(), Refusal> {
         let (inner, id, epoch) = (self.inner(), spec.chunk, spec.replicas.epoch);
-        let accepts = |old: Rc<Chunk<D>>| old.state.borrow().replica.accepts_copy(epoch, upto);
-        if !spec.replicas.followers.contains(&inner.options.node) || !inner.chunk(id).map_or(true, accepts) {
+        let accepts = |old: Rc<ShardChunk<D>>| old.state.borrow().replica.accepts_copy(epoch, upto);
+        if !spec.replicas.lagging.contains(&inner.options.node) || !inner.chunk(id).map_or(true, accepts) {
             return Err(Refusal::Conflict(format!("this replica of chunk {id} needs no copy")));
         }
-        let _claim = inner.removals.claim(id)?;
+        let _claim = inner.removals.lock_directory(id)?;
         match inner.chunk(id) {
             Ok(old) => inner.remove(&old).await?,
             // An earlier attempt may have left files.
             Err(_) => {
-                inner.log_local(id, epoch, Local::Removed).await?;
-                inner.delete_folder(id).await?;
+                inner.log_local(id, epoch, LocalRecord::Removed).await?;
+                inner.delete_directory(id).await?;
             }
         }
-        let state = match inner.fill_folder(id, epoch, parts).await {
+        let state = match inner.fill_directory(id, epoch, parts).await {
             Ok(state) => state,
-            Err(refusal) => return inner.delete_folder(id).await.and(Err(refusal)),
+            Err(refusal) => return inner.delete_directory(id).await.and(Err(refusal)),
         };
         inner.admit(id, state);
         self.open_chunk(spec).await
@@ -161,8 +161,8 @@ impl<D: Disk> Shard<D> {
 impl<D: Disk> Inner<D> {
     /// Takes in a chunk whose directory is complete.
     pub(super) fn admit(&self, id: ChunkId, state: ChunkState<D>) {
-        self.count_deletions(0, state.replica.state().deletion_bytes);
-        let chunk = Chunk::new(id, &self.options, state, &self.rewrites.due);
+        self.count_tombstones(0, state.replica.state().tombstone_bytes);
+        let chunk = ShardChunk::new(id, &self.options, state, &self.rewrites.due);
         self.removals.pins.borrow_mut().remove(&id);
         self.note_work(&chunk);
         self.chunks.borrow_mut().insert(id, chunk);
@@ -170,14 +170,14 @@ impl<D: Disk> Inner<D> {
         self.rewrites.due.raise();
     }
 
-    async fn fill_folder(
+    async fn fill_directory(
         &self,
         id: ChunkId,
         epoch: Epoch,
         parts: impl Stream<Item = CopyPart> + Unpin,
     ) -> Result<ChunkState<D>, Refusal> {
         let (directory, arrived_at) = (layout::chunk_directory(&self.options.directory, id), self.wal.end().into());
-        self.log_local(id, epoch, Local::Receiving).await?;
+        self.log_local(id, epoch, LocalRecord::Receiving).await?;
         self.checked(self.disk.create_directory(&directory).await)?;
         self.checked(self.disk.sync_directory(&layout::chunks_directory(&self.options.directory)).await)?;
         let (manifest, mut received) = self.receive_segments(id, epoch, parts).await?;
@@ -238,7 +238,7 @@ impl<D: Disk> Inner<D> {
     /// Repeats the record of an arrival in the newest log file, so that a long copy does not pin the shard's log.
     pub(super) async fn renew_arrival(&self, id: ChunkId, epoch: Epoch) -> Result<(), Refusal> {
         let is_old = self.removals.pins.borrow().get(&id).is_some_and(|file| *file < self.wal.end().file);
-        if is_old { self.log_local(id, epoch, Local::Receiving).await } else { self.check_alive() }
+        if is_old { self.log_local(id, epoch, LocalRecord::Receiving).await } else { self.check_alive() }
     }
 
     pub(super) fn checked(&self, result: Result<(), impl Into<EngineError>>) -> Result<(), Refusal> {

@@ -13,18 +13,18 @@ use meridian_proto::schema::{Column, TableSchema, nullable_schema};
 use meridian_proto::{ChunkId, Epoch, Refusal, TransactionId, Ts};
 
 use super::Shard;
-use super::chunk::{Chunk, ChunkState};
-use super::hidden::ChunkDeletions;
+use super::chunk::{ChunkState, ShardChunk};
+use super::hidden::ChunkTombstones;
 use super::live_segment::LiveSegment;
-use super::piece::Piece;
-use crate::deletion::{Candidates, DeletedRows, Origin};
+use super::open_row_group::OpenRowGroup;
 use crate::disk::Disk;
 use crate::error::{EngineError, flaw};
-use crate::memtable::{Commits, Reading, VersionedRows};
+use crate::memtable::{BatchCommits, MemtableRead, VersionedRows};
 use crate::pace::breathe;
-use crate::replica::planted::{Bug, is_planted};
-use crate::replica::{ANY_TIME, Step};
-use crate::visibility::{Outcome, View};
+use crate::replica::planted::{EngineBug, is_planted};
+use crate::replica::{ANY_TIME, ReplicaReply};
+use crate::tombstone::{CandidateRows, DeletedRows, RowOrigin};
+use crate::visibility::{IntentOutcome, ReaderView};
 
 #[derive(Clone, Copy, Debug)]
 pub struct DifferenceSpec {
@@ -35,17 +35,17 @@ pub struct DifferenceSpec {
     pub upto: Ts,
 }
 
-pub struct Difference<D: Disk> {
+pub struct DifferenceStream<D: Disk> {
     shard: Shard<D>,
-    chunk: Rc<Chunk<D>>,
-    view: View,
+    chunk: Rc<ShardChunk<D>>,
+    view: ReaderView,
     selection: Selection,
-    deletions: ChunkDeletions,
+    chunk_tombstones: ChunkTombstones,
     /// Positions of the returned columns in the chunk's schema.
     positions: Vec<usize>,
     projected: SchemaRef,
     segments: Vec<Rc<LiveSegment<D::File>>>,
-    row_groups: Vec<Piece<D>>,
+    row_groups: Vec<OpenRowGroup<D>>,
     memory: Vec<VersionedRows>,
 }
 
@@ -79,12 +79,13 @@ impl<D: Disk> Shard<D> {
         let chunk = self.inner().chunk(spec.chunk)?;
         let Some(since) = spec.since.filter(|_| !chunk.is_leaving()) else { return Ok(false) };
         let replica = &mut chunk.state.borrow_mut().replica;
-        let has_intents = replica.state().stages.values().any(|stage| stage.times.ranges().next().is_some());
+        let has_intents = replica.state().intents.values().any(|intent| intent.times.ranges().next().is_some());
         if has_intents || replica.state().invalidations.since(since).next().is_some() {
             return Ok(false);
         }
         // R4: an idle chunk is read too, or a slow commit could still get a timestamp below `upto`.
-        Ok(is_planted(Bug::IdleChunkNotFenced) || matches!(replica.begin_read(spec.epoch, spec.upto)?, Step::Done(())))
+        Ok(is_planted(EngineBug::IdleChunkNotFenced)
+            || matches!(replica.begin_read(spec.epoch, spec.upto)?, ReplicaReply::Done(())))
     }
 
     /// [`Self::begin_difference`] must come first. `columns` are those of the table at `upto`.
@@ -96,10 +97,10 @@ impl<D: Disk> Shard<D> {
         spec: DifferenceSpec,
         columns: &[Column],
         resolved: &[(TransactionId, Ts)],
-    ) -> Result<Difference<D>, Refusal> {
+    ) -> Result<DifferenceStream<D>, Refusal> {
         self.inner().check_alive()?;
         let chunk = self.inner().chunk(spec.chunk)?;
-        let view = View { snapshot: spec.upto, own: None, resolved: resolved.iter().copied().collect() };
+        let view = ReaderView { snapshot: spec.upto, own: None, resolved: resolved.iter().copied().collect() };
         let state = chunk.state.borrow();
         state.replica.check(spec.epoch)?;
         state.replica.check_history(spec.upto)?;
@@ -115,16 +116,27 @@ impl<D: Disk> Shard<D> {
             },
         };
         let segments = state.segments.iter().filter(|segment| segment.may_be_seen(&view)).cloned().collect();
-        let deletions = state.chunk_deletions();
+        let chunk_tombstones = state.chunk_tombstones();
         drop(state);
         let in_memory = |state: &mut ChunkState<D>| rows_in_memory(state, &view, selection.named_above);
         let memory = self.inner().counting(&chunk, in_memory).map_err(flaw)?;
         let (shard, projected, row_groups) = (self.clone(), nullable_schema(columns), Vec::new());
-        Ok(Difference { shard, chunk, view, selection, deletions, positions, projected, segments, row_groups, memory })
+        Ok(DifferenceStream {
+            shard,
+            chunk,
+            view,
+            selection,
+            chunk_tombstones,
+            positions,
+            projected,
+            segments,
+            row_groups,
+            memory,
+        })
     }
 }
 
-impl<D: Disk> Difference<D> {
+impl<D: Disk> DifferenceStream<D> {
     /// Each tombstone removes all rows of the earlier state that it names.
     #[must_use]
     pub fn tombstones(&self) -> &[DeletedRows] {
@@ -148,14 +160,16 @@ impl<D: Disk> Difference<D> {
         }
     }
 
-    async fn open(&self, segment: &Rc<LiveSegment<D::File>>) -> Result<Vec<Piece<D>>, EngineError> {
+    async fn open(&self, segment: &Rc<LiveSegment<D::File>>) -> Result<Vec<OpenRowGroup<D>>, EngineError> {
         let (inner, commit) = (self.shard.inner(), self.commit_of_run(segment));
         if !self.selection.may_have(commit.or(segment.stored.commits.map(|(_, max)| Ts(max))), segment.stored.time) {
             return Ok(Vec::new());
         }
-        let reader = segment.reader(&inner.disk, self.chunk.folder(), inner.options.cluster, &inner.opened).await?;
+        let reader =
+            segment.reader(&inner.disk, self.chunk.id_and_directory(), inner.options.cluster, &inner.opened).await?;
         self.chunk.check_not_replaced()?;
-        let mut row_groups = Piece::<D>::all(&reader, segment, &self.deletions.schema, &[], &[], &self.view);
+        let mut row_groups =
+            OpenRowGroup::<D>::all(&reader, segment, &self.chunk_tombstones.schema, &[], &[], &self.view);
         row_groups.retain(|piece| {
             let group = reader.row_group(piece.row_group);
             self.selection.may_have(commit.or(group.commits.map(|(_, max)| max)), group.time)
@@ -163,11 +177,11 @@ impl<D: Disk> Difference<D> {
         Ok(row_groups)
     }
 
-    async fn read(&self, piece: &Piece<D>) -> Result<VersionedRows, EngineError> {
-        let Piece { reader, row_group, segment } = piece;
-        segment.find_hits_in(reader, *row_group, &self.deletions).await?;
+    async fn read(&self, piece: &OpenRowGroup<D>) -> Result<VersionedRows, EngineError> {
+        let OpenRowGroup { reader, row_group, segment } = piece;
+        segment.find_hits_in(reader, *row_group, &self.chunk_tombstones).await?;
         let hidden = segment.hits.hidden(*row_group, &self.view).unwrap_or_default();
-        let rows = reader.read(*row_group, &self.deletions.schema.columns, &breathe).await?;
+        let rows = reader.read(*row_group, &self.chunk_tombstones.schema.columns, &breathe).await?;
         // A run stores commands in place of commits, and its last ones may have been rolled back.
         let stored = |row: usize| rows.commits.as_ref().map_or(Ts(0), |commits| commits.get(row));
         let (count, seen_upto) = (rows.batch.num_rows(), segment.seen_upto(&self.view));
@@ -176,8 +190,8 @@ impl<D: Disk> Difference<D> {
         };
         let undeleted =
             (seen_upto.is_some() || !hidden.is_empty()).then(|| BooleanBuffer::collect_bool(count, is_left));
-        let each = || Commits::Each((0..count).map(|row| stored(row).0).collect());
-        let commits = self.commit_of_run(segment).map_or_else(each, Commits::All);
+        let each = || BatchCommits::Each((0..count).map(|row| stored(row).0).collect());
+        let commits = self.commit_of_run(segment).map_or_else(each, BatchCommits::All);
         Ok(VersionedRows { batch: rows.batch, commits, undeleted })
     }
 
@@ -189,7 +203,8 @@ impl<D: Disk> Difference<D> {
     fn select(&self, rows: &VersionedRows) -> Result<RecordBatch, ArrowError> {
         let mut selected = rows.batch.project(&self.positions)?;
         if !self.has_all(rows) {
-            let mut candidates = Candidates::try_new(&rows.batch, &self.deletions.schema, self.deletions.time)?;
+            let mut candidates =
+                CandidateRows::try_new(&rows.batch, &self.chunk_tombstones.schema, self.chunk_tombstones.time)?;
             let mut mask = Vec::with_capacity(rows.batch.num_rows());
             for row in 0..rows.batch.num_rows() {
                 let commit = rows.commits.get(row);
@@ -206,28 +221,28 @@ impl<D: Disk> Difference<D> {
         let is_new = |commit: Ts| self.view.sees(commit) && Some(commit) > self.selection.all_above;
         rows.undeleted.as_ref().is_none_or(|mask| mask.count_set_bits() == mask.len())
             && match &rows.commits {
-                Commits::All(commit) => is_new(*commit),
-                Commits::Each(commits) => commits.iter().all(|commit| is_new(Ts(*commit))),
+                BatchCommits::All(commit) => is_new(*commit),
+                BatchCommits::Each(commits) => commits.iter().all(|commit| is_new(Ts(*commit))),
             }
     }
 }
 
 impl Selection {
     /// The step's own tombstones and rows. `None` if some tombstones may be purged, or cover further columns.
-    fn of_commits<D: Disk>(state: &ChunkState<D>, since: Ts, view: &View, column_count: usize) -> Option<Self> {
-        if state.replica.state().horizon > since && !is_planted(Bug::PurgedTombstonesNotArchived) {
+    fn of_commits<D: Disk>(state: &ChunkState<D>, since: Ts, view: &ReaderView, column_count: usize) -> Option<Self> {
+        if state.replica.state().gc_horizon > since && !is_planted(EngineBug::PurgedTombstonesNotArchived) {
             return None;
         }
-        let earlier = View { snapshot: since, ..view.clone() };
-        let mut listed = state.replica.state().deletions.all();
-        listed.retain(|(_, deletion)| deletion.is_seen(view) && !deletion.is_seen(&earlier));
+        let earlier = ReaderView { snapshot: since, ..view.clone() };
+        let mut listed = state.replica.state().tombstones.all();
+        listed.retain(|(_, tombstone)| tombstone.is_seen(view) && !tombstone.is_seen(&earlier));
         if !listed.is_empty() && state.schema.columns.len() != column_count {
             return None;
         }
         // A replay also deletes the equal rows that a statement did not see. Their commits lie above its snapshot.
-        let least_snapshot = listed.iter().map(|(_, deletion)| deletion.snapshot).fold(since, Ts::min);
-        let named_above = if is_planted(Bug::SurvivorsNotArchived) { since } else { least_snapshot };
-        let tombstones = merged(listed.iter().map(|(_, deletion)| &*deletion.rows));
+        let least_snapshot = listed.iter().map(|(_, tombstone)| tombstone.snapshot).fold(since, Ts::min);
+        let named_above = if is_planted(EngineBug::SurvivorsNotArchived) { since } else { least_snapshot };
+        let tombstones = merged(listed.iter().map(|(_, tombstone)| &*tombstone.rows));
         Some(Self { all_above: Some(since), named_above: Some(named_above), tombstones })
     }
 
@@ -248,11 +263,11 @@ impl Selection {
         commit_max.is_none() || commit_max > self.all_above || (commit_max > self.named_above && is_named())
     }
 
-    fn has(&self, candidates: &mut Candidates<'_>, row: usize, commit: Ts) -> Result<bool, ArrowError> {
+    fn has(&self, candidates: &mut CandidateRows<'_>, row: usize, commit: Ts) -> Result<bool, ArrowError> {
         if Some(commit) > self.all_above || Some(commit) <= self.named_above {
             return Ok(Some(commit) > self.all_above);
         }
-        let candidate = candidates.row(row, Origin::Committed(commit))?;
+        let candidate = candidates.row(row, RowOrigin::Committed(commit))?;
         Ok(self.tombstones.iter().any(|tombstone| tombstone.names(&candidate)))
     }
 }
@@ -287,17 +302,17 @@ fn positions_in(schema: &TableSchema, columns: &[Column]) -> Option<Vec<usize>> 
 /// The oldest batch comes last.
 fn rows_in_memory<D: Disk>(
     state: &ChunkState<D>,
-    view: &View,
+    view: &ReaderView,
     floor: Option<Ts>,
 ) -> Result<Vec<VersionedRows>, ArrowError> {
-    let (deletions, schema, time) = (&state.replica.state().deletions, &state.schema, state.sort.time);
+    let (tombstones, schema, time) = (&state.replica.state().tombstones, &state.schema, state.sort.time);
     let reading =
-        Reading { view, columns: &[], bounds: &[], sought: None, skipped: Cell::new(0), deletions, schema, time };
+        MemtableRead { view, columns: &[], bounds: &[], sought: None, skipped: Cell::new(0), tombstones, schema, time };
     let mut rows = match &state.frozen {
         Some(frozen) => frozen.contents.committed_above(floor, &reading, |transaction| frozen.outcome(transaction))?,
         None => Vec::new(),
     };
-    rows.extend(state.memtable.contents().committed_above(floor, &reading, |_| Outcome::Undecided)?);
+    rows.extend(state.memtable.contents().committed_above(floor, &reading, |_| IntentOutcome::Undecided)?);
     rows.reverse();
     Ok(rows)
 }

@@ -5,20 +5,20 @@ use std::rc::Rc;
 use meridian_proto::{ChunkId, Refusal};
 
 use super::Inner;
-use super::chunk::{Chunk, ChunkState};
-use super::commit::Author;
-use super::pending::Started;
+use super::chunk::{ChunkState, ShardChunk};
+use super::commit::RecordAuthor;
+use super::pending::StartedRequest;
 use crate::disk::Disk;
 use crate::error::EngineError;
-use crate::record::{Body, Local};
-use crate::replica::{Effect, Step};
+use crate::record::{LocalRecord, RecordBody};
+use crate::replica::{ReplicaEffect, ReplicaReply};
 
 impl<D: Disk> Inner<D> {
     /// Runs a request from its arrival to its answer.
     pub async fn step<T>(
         &self,
         chunk: ChunkId,
-        step: impl FnOnce(&mut ChunkState<D>) -> Result<Step<T>, Refusal>,
+        step: impl FnOnce(&mut ChunkState<D>) -> Result<ReplicaReply<T>, Refusal>,
     ) -> Result<T, Refusal> {
         self.check_alive()?;
         self.start(&self.chunk(chunk)?, step)?.finish().await
@@ -27,9 +27,9 @@ impl<D: Disk> Inner<D> {
     /// Gives a request to the replica.
     pub fn start<T>(
         &self,
-        chunk: &Rc<Chunk<D>>,
-        step: impl FnOnce(&mut ChunkState<D>) -> Result<Step<T>, Refusal>,
-    ) -> Result<Started<T>, Refusal> {
+        chunk: &Rc<ShardChunk<D>>,
+        step: impl FnOnce(&mut ChunkState<D>) -> Result<ReplicaReply<T>, Refusal>,
+    ) -> Result<StartedRequest<T>, Refusal> {
         self.check_alive()?;
         if chunk.is_leaving() {
             return Err(Refusal::Dropping(chunk.id));
@@ -38,7 +38,7 @@ impl<D: Disk> Inner<D> {
             let step = step(state);
             // A new epoch may reject earlier callers. This caller must not be among them.
             self.carry_out(chunk, state);
-            if matches!(step, Ok(Step::Wait { .. })) {
+            if matches!(step, Ok(ReplicaReply::Wait { .. })) {
                 self.commits.hurry();
             }
             Ok(state.pending.start(step?))
@@ -46,11 +46,11 @@ impl<D: Disk> Inner<D> {
     }
 
     /// Gives any input to the replica.
-    pub fn drive<T>(&self, chunk: &Rc<Chunk<D>>, input: impl FnOnce(&mut ChunkState<D>) -> T) -> T {
+    pub fn drive<T>(&self, chunk: &Rc<ShardChunk<D>>, input: impl FnOnce(&mut ChunkState<D>) -> T) -> T {
         let (result, applied) = self.counting(chunk, |state| {
             let result = input(state);
             self.carry_out(chunk, state);
-            (result, state.replica.ripe().is_some().then(|| state.apply_ripe()))
+            (result, state.replica.next_replicated().is_some().then(|| state.apply_replicated()))
         });
         match applied {
             None => {}
@@ -64,47 +64,49 @@ impl<D: Disk> Inner<D> {
     }
 
     /// Applies the records that were synced, or that waited for a flush or a purge.
-    pub fn resume(&self, chunk: &Rc<Chunk<D>>) {
+    pub fn resume(&self, chunk: &Rc<ShardChunk<D>>) {
         self.drive(chunk, |_| ());
     }
 
-    fn carry_out(&self, chunk: &Rc<Chunk<D>>, state: &mut ChunkState<D>) {
+    fn carry_out(&self, chunk: &Rc<ShardChunk<D>>, state: &mut ChunkState<D>) {
         for effect in state.replica.take_effects() {
             match effect {
-                Effect::Log(record) => {
+                ReplicaEffect::Log(record) => {
                     match &record.body {
-                        Body::Rows(_) => state.pending.hold_rows(record.lsn, None, record.bytes()),
-                        Body::Local(Local::Cut) => state.pending.drop_rows_after(record.lsn),
+                        RecordBody::Rows(_) => state.pending.hold_rows(record.lsn, None, record.bytes()),
+                        RecordBody::Local(LocalRecord::Cut) => state.pending.drop_rows_after(record.lsn),
                         _ => {}
                     }
                     if state.replica.has_peers() {
                         self.outbox.want_ticks(chunk.id);
                     }
-                    self.enqueue(record, Author::Replica(Rc::clone(chunk)));
+                    self.enqueue(record, RecordAuthor::Replica(Rc::clone(chunk)));
                 }
-                Effect::Refuse { after, refusal } => {
+                ReplicaEffect::Reject { after, refusal } => {
                     // The rejected records may be cut, and others take their place.
                     state.footprints.clear();
-                    state.pending.refuse_after(after, &refusal);
+                    state.pending.reject_after(after, &refusal);
                 }
-                Effect::Send(outgoing) if self.commits.is_deferring.get() => self.outbox.defer(chunk.id, outgoing),
-                Effect::Send(outgoing) => self.outbox.push(chunk.id, outgoing),
+                ReplicaEffect::Send(outgoing) if self.commits.is_deferring.get() => {
+                    self.outbox.defer(chunk.id, outgoing)
+                }
+                ReplicaEffect::Send(outgoing) => self.outbox.push(chunk.id, outgoing),
             }
         }
     }
 
     /// Schedules the background work that the chunk's acknowledged records need.
-    pub fn note_work(&self, chunk: &Chunk<D>) {
+    pub fn note_work(&self, chunk: &ShardChunk<D>) {
         let state = chunk.state.borrow();
         let folded = state.replica.state();
-        if !folded.stages.is_empty() {
-            self.stages.chunks.borrow_mut().insert(chunk.id);
+        if !folded.intents.is_empty() {
+            self.intents.chunks.borrow_mut().insert(chunk.id);
         }
-        if !folded.deletions.is_empty() {
-            self.rewrites.due.note_deletions(chunk.id);
+        if !folded.tombstones.is_empty() {
+            self.rewrites.due.note_tombstones(chunk.id);
         }
-        if folded.wish.is_some() {
-            self.rewrites.due.note_wish(chunk.id);
+        if folded.compression_request.is_some() {
+            self.rewrites.due.note_compression_request(chunk.id);
         }
         if state.awaits_purge() {
             self.rewrites.due.raise();

@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 
 use meridian_proto::ChunkId;
 
-use crate::pace::{Raised, Signal};
+use crate::pace::{ShardSignal, SignalWait};
 
 #[derive(Default)]
-pub struct Due {
-    signal: Signal,
+pub struct DueWork {
+    signal: ShardSignal,
     /// Chunks that got segments since compaction last found nothing to do there.
     compactions: RefCell<BTreeSet<ChunkId>>,
     /// Chunks whose segments may lack the order or the filters that their table's indexes ask for.
@@ -18,14 +18,14 @@ pub struct Due {
     /// Chunks with files that no manifest names and no reader uses.
     leftovers: RefCell<BTreeSet<ChunkId>>,
     /// Chunks with deleted rows.
-    deletions: RefCell<BTreeSet<ChunkId>>,
+    tombstones: RefCell<BTreeSet<ChunkId>>,
     /// Chunks with a compression request.
-    wishes: RefCell<BTreeSet<ChunkId>>,
+    compression_requests: RefCell<BTreeSet<ChunkId>>,
 }
 
-impl Due {
+impl DueWork {
     /// Resolves when something became due after this call.
-    pub fn next(&self) -> Raised<'_> {
+    pub fn next(&self) -> SignalWait<'_> {
         self.signal.next()
     }
 
@@ -69,28 +69,28 @@ impl Due {
         self.indexings.borrow().iter().copied().collect()
     }
 
-    pub fn note_deletions(&self, chunk: ChunkId) {
+    pub fn note_tombstones(&self, chunk: ChunkId) {
         // The loop must learn when the space of these rows can be freed.
-        if self.deletions.borrow_mut().insert(chunk) {
+        if self.tombstones.borrow_mut().insert(chunk) {
             self.signal.raise();
         }
     }
 
     /// Keeps the chunks for which `has_any` is true.
-    pub fn retain_deletions(&self, has_any: impl FnMut(&ChunkId) -> bool) {
-        self.deletions.borrow_mut().retain(has_any);
+    pub fn retain_tombstones(&self, has_any: impl FnMut(&ChunkId) -> bool) {
+        self.tombstones.borrow_mut().retain(has_any);
     }
 
-    pub fn note_wish(&self, chunk: ChunkId) {
-        if self.wishes.borrow_mut().insert(chunk) {
+    pub fn note_compression_request(&self, chunk: ChunkId) {
+        if self.compression_requests.borrow_mut().insert(chunk) {
             self.signal.raise();
         }
     }
 
     /// Keeps and returns the chunks for which `has_wish` is true.
-    pub fn wishes(&self, has_wish: impl FnMut(&ChunkId) -> bool) -> BTreeSet<ChunkId> {
-        self.wishes.borrow_mut().retain(has_wish);
-        self.wishes.borrow().clone()
+    pub fn compression_requests(&self, has_wish: impl FnMut(&ChunkId) -> bool) -> BTreeSet<ChunkId> {
+        self.compression_requests.borrow_mut().retain(has_wish);
+        self.compression_requests.borrow().clone()
     }
 
     pub fn note_leftovers(&self, chunk: ChunkId) {

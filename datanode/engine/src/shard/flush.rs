@@ -16,28 +16,28 @@ use meridian_proto::{ChunkId, CommandId, SegmentId, TableId, TransactionId, Ts};
 use tracing::debug;
 
 use super::Inner;
-use super::chunk::{Chunk, ChunkState};
+use super::chunk::{ChunkState, ShardChunk};
 use super::live_segment::LiveSegment;
-use crate::deletion_list::Deletions;
 use crate::disk::Disk;
 use crate::error::EngineError;
 use crate::layout;
-use crate::manifest::{self, ManifestV3, RunV1, SegmentV2, Versions};
-use crate::memtable::sort::{Unsorted, sorted, sorted_by};
-use crate::memtable::{Commits, Contents};
+use crate::manifest::{self, ManifestV3, RunV1, SegmentV2, VersionInvariant};
+use crate::memtable::sort::{UnsortedBatches, sorted, sorted_by};
+use crate::memtable::{BatchCommits, MemtableContents};
 use crate::order::RowOrder;
-use crate::pace::{Signal, breathe, executor, wait_at_most};
+use crate::pace::{ShardSignal, breathe, executor, wait_at_most};
 use crate::replica::planted::erases_commits;
 use crate::scan::SortKey;
 use crate::segment::{self, SegmentLimits, SegmentRows, SegmentSpec, SegmentSummary};
-use crate::visibility::Outcome;
+use crate::tombstone_list::TombstoneFilter;
+use crate::visibility::IntentOutcome;
 
 /// Longest wait of a flush for compaction.
 const OVERLAP_WAIT: Duration = Duration::from_secs(2);
 /// Interval at which a shard with rows in memory looks for old ones, and pause after a failed flush.
 const TICK: Duration = Duration::from_secs(1);
 /// Time after which the manifest must know that a run was decided, where no other flush of the chunk writes it earlier.
-const SETTLE_AFTER: Duration = Duration::from_secs(10);
+const RESOLVE_AFTER: Duration = Duration::from_secs(10);
 /// Most flushes at once. A small flush mostly waits for the disk: one at a time, they would free only some 5 MB/s after
 /// a write to thousands of chunks.
 const FLUSHES_MAX: usize = 8;
@@ -58,8 +58,8 @@ const HOT_UNSORTED_ROWS_MIN: usize = 64 << 10;
 const HOT_AGE: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
-pub struct Flushes {
-    pub wanted: Signal,
+pub struct FlushScheduler {
+    pub wanted: ShardSignal,
     /// Whether the flush loop sleeps without a timer until the next write.
     is_asleep: Cell<bool>,
     /// Whether no record arrived since the last tick.
@@ -69,21 +69,21 @@ pub struct Flushes {
 }
 
 /// Input of a flush: the chunk as of one position of its log.
-struct Capture<F: crate::disk::DiskFile> {
+struct FlushInput<F: crate::disk::DiskFile> {
     manifest: ManifestV3,
-    contents: Rc<Contents>,
+    contents: Rc<MemtableContents>,
     schema: Arc<TableSchema>,
     sort: SortKey,
     table: TableId,
     /// Segments that are no longer in the list; the new manifest does not name them.
     garbage: Vec<Rc<LiveSegment<F>>>,
     /// Runs that the new manifest records as committed, and objects.
-    settled: Vec<Rc<LiveSegment<F>>>,
+    resolved: Vec<Rc<LiveSegment<F>>>,
 }
 
 /// Rows that become one segment.
-struct Part {
-    rows: Unsorted,
+struct FlushPart {
+    rows: UnsortedBatches,
     run: Option<(TransactionId, CommandId)>,
 }
 
@@ -105,7 +105,7 @@ impl<D: Disk> Inner<D> {
                 }
                 continue;
             }
-            self.mark_if_quiet();
+            self.request_marker_if_quiet();
             if self.is_idle() {
                 if let Err(error) = self.release_log().await {
                     self.note_background(error, "could not release obsolete WAL files");
@@ -126,15 +126,15 @@ impl<D: Disk> Inner<D> {
     }
 
     /// Requests a marker in the log after a tick without writes. Each marker costs a sync, so there are no more.
-    fn mark_if_quiet(&self) {
+    fn request_marker_if_quiet(&self) {
         if !self.commits.is_marked.get() && self.flushes.is_quiet.replace(true) {
-            self.commits.mark_wanted.set(true);
+            self.commits.marker_wanted.set(true);
             self.commits.filled.raise();
         }
     }
 
     /// Flushes a chunk and reports a failure; true when it succeeded.
-    async fn flush_noted(self: &Rc<Self>, chunk: &Rc<Chunk<D>>) -> bool {
+    async fn flush_noted(self: &Rc<Self>, chunk: &Rc<ShardChunk<D>>) -> bool {
         self.let_compaction_catch_up(chunk).await;
         let flushed = self.flush_chunk(chunk).await;
         self.memory.freed.raise();
@@ -150,7 +150,7 @@ impl<D: Disk> Inner<D> {
     /// Waits while too many segments of the chunk overlap, so that flushes do not make segments faster than compaction
     /// merges them. Memory fills meanwhile and writers wait, but only for half of the time after which they are
     /// rejected.
-    async fn let_compaction_catch_up(&self, chunk: &Chunk<D>) {
+    async fn let_compaction_catch_up(&self, chunk: &ShardChunk<D>) {
         let now = executor::now();
         let waited_since = self.memory_awaited_since().unwrap_or(now);
         let deadline = (now + OVERLAP_WAIT).min(waited_since + self.options.memory_wait / 2);
@@ -167,17 +167,17 @@ impl<D: Disk> Inner<D> {
     pub fn flush_if_due(&self) {
         self.flushes.is_quiet.set(false);
         let was_asleep = self.flushes.is_asleep.replace(false);
-        if was_asleep || self.memory_bytes() > self.options.memtable_bytes_max / 2 || self.is_staged_due() {
+        if was_asleep || self.memory_bytes() > self.options.memtable_bytes_max / 2 || self.is_intent_flush_due() {
             self.flushes.wanted.raise();
         }
     }
 
-    fn is_staged_due(&self) -> bool {
-        self.memory.staged_bytes.get() > self.options.staged_bytes_max
+    fn is_intent_flush_due(&self) -> bool {
+        self.memory.intent_bytes.get() > self.options.intent_bytes_max
     }
 
     /// The chunks to flush next, if any is due: the one that helps most, and small ones after it.
-    pub(super) fn pick_flushes(&self, now: Instant) -> Vec<Rc<Chunk<D>>> {
+    pub(super) fn pick_flushes(&self, now: Instant) -> Vec<Rc<ShardChunk<D>>> {
         let chunks = self.chunks.borrow();
         let by = |key: &dyn Fn(&ChunkState<D>) -> u64| {
             let keyed = chunks.values().map(|chunk| (key(&chunk.state.borrow()), chunk));
@@ -191,7 +191,7 @@ impl<D: Disk> Inner<D> {
             }
             keyed.sort_by_key(|(key, _)| Reverse(*key));
             let mut bytes = 0;
-            let is_next = |(at, (_, chunk)): &(usize, &(u64, &Rc<Chunk<D>>))| {
+            let is_next = |(at, (_, chunk)): &(usize, &(u64, &Rc<ShardChunk<D>>))| {
                 bytes += chunk.state.borrow().memtable.bytes() as u64;
                 *at == 0 || bytes <= self.options.memtable_bytes_max as u64 / SMALL_PART
             };
@@ -204,8 +204,8 @@ impl<D: Disk> Inner<D> {
                 return largest;
             }
         }
-        if self.is_staged_due() {
-            return by(&|state| state.memtable.staged_bytes() as u64);
+        if self.is_intent_flush_due() {
+            return by(&|state| state.memtable.intent_bytes() as u64);
         }
         if self.wal.bytes() > self.options.wal_bytes_max {
             return by(&|state| state.pins.flushing.or(state.pins.unflushed).map_or(0, |pin| u64::MAX - pin));
@@ -214,7 +214,7 @@ impl<D: Disk> Inner<D> {
             let over = since.and_then(|since| (now - since).checked_sub(wait));
             over.map_or(0, |over| over.as_nanos() as u64)
         };
-        let settle_after = SETTLE_AFTER.min(self.options.flush_age);
+        let settle_after = RESOLVE_AFTER.min(self.options.flush_age);
         by(&|state| {
             over(state.timers.oldest_row, self.flush_age_of(state)).max(over(state.timers.decided_since, settle_after))
         })
@@ -231,15 +231,18 @@ impl<D: Disk> Inner<D> {
     /// Writes the chunk's acknowledged rows into segments and its state into a new manifest.
     // Boxed and never inlined, so that other crates call this crate's copy.
     #[inline(never)]
-    pub fn flush_chunk<'a>(self: &'a Rc<Self>, chunk: &'a Rc<Chunk<D>>) -> LocalBoxFuture<'a, Result<(), EngineError>> {
+    pub fn flush_chunk<'a>(
+        self: &'a Rc<Self>,
+        chunk: &'a Rc<ShardChunk<D>>,
+    ) -> LocalBoxFuture<'a, Result<(), EngineError>> {
         Box::pin(self.run_flush(chunk))
     }
 
-    async fn run_flush(self: &Rc<Self>, chunk: &Rc<Chunk<D>>) -> Result<(), EngineError> {
+    async fn run_flush(self: &Rc<Self>, chunk: &Rc<ShardChunk<D>>) -> Result<(), EngineError> {
         let _flushing = chunk.flushing.lock().await;
         let Some(mut capture) = self.capture(chunk) else { return Ok(()) };
         let garbage = std::mem::take(&mut capture.garbage);
-        let settled = std::mem::take(&mut capture.settled);
+        let settled = std::mem::take(&mut capture.resolved);
         match self.write_capture(chunk, capture).await {
             Ok(fresh) => self.switch(chunk, fresh),
             Err(error) => {
@@ -248,16 +251,16 @@ impl<D: Disk> Inner<D> {
                 return Err(error);
             }
         }
-        settled.iter().for_each(|run| run.is_settled.set(true));
+        settled.iter().for_each(|run| run.is_resolved.set(true));
         garbage.iter().for_each(|segment| segment.leave(&chunk.leftovers));
         drop(garbage);
         self.remove_leftovers(chunk).await?;
         self.rewrites.due.note_compaction(chunk.id, true);
         self.rewrites.due.raise();
-        self.release_log_in_turn().await
+        self.release_log_if_due().await
     }
 
-    fn capture(&self, chunk: &Rc<Chunk<D>>) -> Option<Capture<D::File>> {
+    fn capture(&self, chunk: &Rc<ShardChunk<D>>) -> Option<FlushInput<D::File>> {
         self.counting(chunk, |state| {
             if chunk.is_removed() || (state.memtable.is_empty() && state.pins.unflushed.is_none()) {
                 return None;
@@ -270,8 +273,8 @@ impl<D: Disk> Inner<D> {
             state.pins.flushing = state.pins.unflushed.take();
             let is_decided =
                 |segment: &&Rc<LiveSegment<D::File>>| segment.commit.get().is_some() || segment.stored.is_object();
-            Some(Capture {
-                settled: state.segments.iter().filter(is_decided).cloned().collect(),
+            Some(FlushInput {
+                resolved: state.segments.iter().filter(is_decided).cloned().collect(),
                 manifest: state.manifest(),
                 contents,
                 schema: Arc::clone(&state.schema),
@@ -285,8 +288,8 @@ impl<D: Disk> Inner<D> {
     /// Writes the segments, then the manifest that names them.
     async fn write_capture(
         &self,
-        chunk: &Chunk<D>,
-        mut capture: Capture<D::File>,
+        chunk: &ShardChunk<D>,
+        mut capture: FlushInput<D::File>,
     ) -> Result<Vec<SegmentV2>, EngineError> {
         let started = executor::now();
         self.disk.create_directory(&chunk.directory).await?;
@@ -306,8 +309,8 @@ impl<D: Disk> Inner<D> {
 
     async fn write_parts(
         &self,
-        chunk: &Chunk<D>,
-        capture: &Capture<D::File>,
+        chunk: &ShardChunk<D>,
+        capture: &FlushInput<D::File>,
         fresh: &mut Vec<SegmentV2>,
     ) -> Result<(), EngineError> {
         let order = self.indexes_of(capture.table).order(&capture.sort, &capture.schema);
@@ -326,7 +329,7 @@ impl<D: Disk> Inner<D> {
     }
 
     /// The manifest on disk, without the records since the last flush. The caller has locked the chunk's `flushing`.
-    pub async fn load_manifest(&self, chunk: &Chunk<D>) -> Result<ManifestV3, EngineError> {
+    pub async fn load_manifest(&self, chunk: &ShardChunk<D>) -> Result<ManifestV3, EngineError> {
         let loaded = manifest::load(&self.disk, &chunk.directory, self.options.owner_of(chunk.id)).await?;
         loaded.ok_or_else(|| EngineError::corruption(&chunk.directory, 0, "the manifest is missing"))
     }
@@ -335,13 +338,13 @@ impl<D: Disk> Inner<D> {
     /// chunk's `flushing`.
     pub async fn store_manifest(
         &self,
-        chunk: &Chunk<D>,
+        chunk: &ShardChunk<D>,
         manifest: &mut ManifestV3,
         fresh: &[SegmentV2],
     ) -> Result<(), EngineError> {
         manifest.segment_next = chunk.state.borrow().files.segment_next.0;
-        manifest.state.horizon = chunk.state.borrow().replica.state().horizon.0;
-        let versions = Versions::of(manifest);
+        manifest.state.horizon = chunk.state.borrow().replica.state().gc_horizon.0;
+        let versions = VersionInvariant::of(manifest);
         // A process that ends here loses nothing. A manifest that breaks the invariant loses rows for good.
         let valid = chunk.state.borrow().files.versions.validate(&versions);
         assert!(valid.is_ok() || erases_commits(), "the manifest of chunk {} breaks R31: {valid:?}", chunk.id);
@@ -360,7 +363,7 @@ impl<D: Disk> Inner<D> {
     }
 
     /// Deletes files that no manifest names. If the disk refuses, the next start deletes them.
-    pub async fn discard(&self, chunk: &Chunk<D>, segments: impl Iterator<Item = SegmentId>) {
+    pub async fn discard(&self, chunk: &ShardChunk<D>, segments: impl Iterator<Item = SegmentId>) {
         for segment in segments {
             let _ = self.disk.remove(&layout::segment_path(&chunk.directory, segment)).await;
         }
@@ -368,11 +371,11 @@ impl<D: Disk> Inner<D> {
 
     async fn write_segment(
         &self,
-        chunk: &Chunk<D>,
-        capture: &Capture<D::File>,
+        chunk: &ShardChunk<D>,
+        capture: &FlushInput<D::File>,
         segment: SegmentId,
         order: &RowOrder,
-        rows: Unsorted,
+        rows: UnsortedBatches,
     ) -> Result<SegmentSummary, EngineError> {
         let by_series = SortKey { segment_by: order.segment_by.clone(), time: capture.sort.time };
         let sorted = if *order == RowOrder::from(&by_series) {
@@ -419,22 +422,22 @@ impl<D: Disk> Inner<D> {
     }
 
     /// Replaces the flushed rows by the new segments, for readers that come from now on. The manifest is durable.
-    fn switch(&self, chunk: &Rc<Chunk<D>>, fresh: Vec<SegmentV2>) {
+    fn switch(&self, chunk: &Rc<ShardChunk<D>>, fresh: Vec<SegmentV2>) {
         self.drive(chunk, |state| {
             let frozen = state.frozen.take();
             for stored in fresh {
                 let live = Rc::new(LiveSegment::new(stored));
                 let outcome = live.run.zip(frozen.as_ref()).map(|((of, _), frozen)| frozen.outcome(of));
-                if outcome.is_some_and(|outcome| outcome != Outcome::Undecided) {
+                if outcome.is_some_and(|outcome| outcome != IntentOutcome::Undecided) {
                     state.timers.note_decided();
                 }
                 match outcome {
-                    Some(Outcome::Aborted) => state.files.garbage.push(live),
-                    Some(Outcome::Committed(commit)) => {
+                    Some(IntentOutcome::Aborted) => state.files.garbage.push(live),
+                    Some(IntentOutcome::Committed(commit)) => {
                         live.commit.set(Some(commit));
                         state.segments.push(live);
                     }
-                    Some(Outcome::Undecided) | None => state.segments.push(live),
+                    Some(IntentOutcome::Undecided) | None => state.segments.push(live),
                 }
             }
             state.pins.flushing = None;
@@ -443,7 +446,7 @@ impl<D: Disk> Inner<D> {
     }
 
     /// Deletes files that no manifest names and no reader uses. The caller has locked the chunk's `flushing`.
-    pub async fn remove_leftovers(&self, chunk: &Chunk<D>) -> Result<(), EngineError> {
+    pub async fn remove_leftovers(&self, chunk: &ShardChunk<D>) -> Result<(), EngineError> {
         for segment in chunk.leftovers.take() {
             self.disk.remove(&layout::segment_path(&chunk.directory, segment)).await?;
         }
@@ -452,7 +455,7 @@ impl<D: Disk> Inner<D> {
 
     /// Like [`Self::release_log`], but does nothing in most calls when there are many chunks: each release looks at
     /// all.
-    pub async fn release_log_in_turn(&self) -> Result<(), EngineError> {
+    pub async fn release_log_if_due(&self) -> Result<(), EngineError> {
         let calls = self.flushes.unreleased.get() + 1;
         self.flushes.unreleased.set(calls);
         if calls * PICKED_PART < self.chunks.borrow().len() {
@@ -465,7 +468,7 @@ impl<D: Disk> Inner<D> {
     pub async fn release_log(&self) -> Result<(), EngineError> {
         self.flushes.unreleased.set(0);
         // Only the old log files tell the next start that these write intents must not be presumed aborted.
-        if self.has_old_stages() {
+        if self.has_old_intents() {
             return Ok(());
         }
         let oldest = {
@@ -485,8 +488,8 @@ impl<D: Disk> ChunkState<D> {
             if frozen.rows() > 0 {
                 self.timers.oldest_row = Some(executor::now());
             }
-            let deletions = Deletions::new(self.deletions().collect(), &self.schema, self.sort.time);
-            self.memtable.restore(frozen, &deletions).expect("the rows of a write intent can be read");
+            let tombstones = TombstoneFilter::new(self.tombstones().collect(), &self.schema, self.sort.time);
+            self.memtable.restore(frozen, &tombstones).expect("the rows of a write intent can be read");
         }
         self.pins.unflushed = self.pins.flushing.take().or(self.pins.unflushed);
         self.files.garbage.extend(garbage);
@@ -495,25 +498,25 @@ impl<D: Disk> ChunkState<D> {
 }
 
 /// One part for the committed rows, and one for each write intent.
-fn parts<F: crate::disk::DiskFile>(capture: &Capture<F>) -> Vec<Part> {
+fn parts<F: crate::disk::DiskFile>(capture: &FlushInput<F>) -> Vec<FlushPart> {
     let schema = capture.schema.arrow();
-    let unsorted = |batches: Vec<RecordBatch>, commits| Unsorted { schema: schema.clone(), batches, commits };
+    let unsorted = |batches: Vec<RecordBatch>, commits| UnsortedBatches { schema: schema.clone(), batches, commits };
     let mut parts = Vec::new();
     let committed = &capture.contents.committed;
     if committed.iter().any(|rows| rows.batch.num_rows() > 0) {
         let batches = committed.iter().map(|rows| rows.batch.clone()).collect();
         let commits = committed.iter().map(|rows| rows.commits.clone()).collect();
-        parts.push(Part { rows: unsorted(batches, commits), run: None });
+        parts.push(FlushPart { rows: unsorted(batches, commits), run: None });
     }
-    for (transaction, stage) in &capture.contents.stages {
-        let filled = || stage.iter().filter(|staged| staged.batch.num_rows() > 0);
+    for (transaction, intent) in &capture.contents.intents {
+        let filled = || intent.iter().filter(|staged| staged.batch.num_rows() > 0);
         let Some(first) = filled().map(|staged| staged.command).min() else { continue };
         let mut commands = Vec::new();
         if filled().any(|staged| staged.command != first) {
-            commands.extend(filled().map(|staged| Commits::All(Ts(staged.command.0.into()))));
+            commands.extend(filled().map(|staged| BatchCommits::All(Ts(staged.command.0.into()))));
         }
         let batches = filled().map(|staged| staged.batch.clone()).collect();
-        parts.push(Part { rows: unsorted(batches, commands), run: Some((*transaction, first)) });
+        parts.push(FlushPart { rows: unsorted(batches, commands), run: Some((*transaction, first)) });
     }
     parts
 }

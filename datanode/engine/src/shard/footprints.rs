@@ -7,7 +7,7 @@ use arrow::array::{ArrayRef, RecordBatch, Scalar};
 use arrow::compute::kernels::cmp::eq;
 use meridian_proto::{SchemaVersion, TransactionId};
 
-use crate::replica::Write;
+use crate::replica::ReplicaWrite;
 
 /// Size of a listed write batch. Each read by key compares all listed rows, which must cost less than a sync.
 const BATCH_BYTES_MAX: usize = 16 << 10;
@@ -22,7 +22,7 @@ pub struct PointFilter {
 }
 
 #[derive(Default)]
-pub struct Footprints(BTreeMap<TransactionId, Vec<Footprint>>);
+pub struct WriteFootprints(BTreeMap<TransactionId, Vec<Footprint>>);
 
 struct Footprint {
     schema_version: SchemaVersion,
@@ -31,9 +31,9 @@ struct Footprint {
     kept_columns: Option<Vec<u32>>,
 }
 
-impl Footprints {
-    pub fn note(&mut self, write: &Write, added: &RecordBatch, kept_columns: &[u32]) {
-        if write.rows.len() <= BATCH_BYTES_MAX && write.piece < BATCHES_MAX {
+impl WriteFootprints {
+    pub fn note(&mut self, write: &ReplicaWrite, added: &RecordBatch, kept_columns: &[u32]) {
+        if write.rows.len() <= BATCH_BYTES_MAX && write.batch_number < BATCHES_MAX {
             let kept_columns = write.deleted.as_ref().map(|_| kept_columns.to_vec());
             let footprint = Footprint { schema_version: write.schema_version, added: added.clone(), kept_columns };
             self.0.entry(write.transaction).or_default().push(footprint);

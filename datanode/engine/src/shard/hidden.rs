@@ -7,23 +7,23 @@ use arrow::array::BooleanArray;
 use meridian_proto::schema::TableSchema;
 use meridian_proto::{ColumnId, CommandId, Lsn};
 
-use super::hits::Hit;
+use super::hits::TombstoneHit;
 use super::live_segment::LiveSegment;
-use crate::deletion::{Candidates, Deletion, Origin};
-use crate::deletion_list::{DeletionList, RowsHit, Span};
 use crate::disk::DiskFile;
 use crate::error::{EngineError, flaw};
 use crate::pace::breathe;
 use crate::segment::{RowGroupRows, SegmentReader};
-use crate::visibility::View;
+use crate::tombstone::{CandidateRows, RowOrigin, RowTombstone};
+use crate::tombstone_list::{LsnSpan, RowsHit, TombstoneList};
+use crate::visibility::ReaderView;
 
 /// Rows whose tombstones are searched without a pause: some 200 us.
 const STEP_ROWS: usize = 2048;
 
 /// The tombstones of a chunk when a reader asked for them.
 #[derive(Clone)]
-pub struct ChunkDeletions {
-    pub list: DeletionList,
+pub struct ChunkTombstones {
+    pub list: TombstoneList,
     /// LSN of the last tombstone at that time.
     pub upto: Lsn,
     /// The columns that their hashes cover. A hash under another schema may miss its row.
@@ -34,13 +34,13 @@ pub struct ChunkDeletions {
 
 impl<F: DiskFile> LiveSegment<F> {
     /// Finds the rows that are hit by tombstones since the last call.
-    pub async fn find_hits(&self, reader: &SegmentReader<F>, deletions: &ChunkDeletions) -> Result<(), EngineError> {
-        if self.may_be_hit(Span { after: self.hits.upto(), upto: deletions.upto }, self.stored.time, deletions) {
+    pub async fn find_hits(&self, reader: &SegmentReader<F>, tombstones: &ChunkTombstones) -> Result<(), EngineError> {
+        if self.may_be_hit(LsnSpan { after: self.hits.upto(), upto: tombstones.upto }, self.stored.time, tombstones) {
             for row_group in 0..reader.row_groups().len() {
-                self.find_hits_in(reader, row_group, deletions).await?;
+                self.find_hits_in(reader, row_group, tombstones).await?;
             }
         }
-        self.hits.finish(deletions.upto);
+        self.hits.finish(tombstones.upto);
         Ok(())
     }
 
@@ -49,36 +49,42 @@ impl<F: DiskFile> LiveSegment<F> {
         &self,
         reader: &SegmentReader<F>,
         row_group: usize,
-        deletions: &ChunkDeletions,
+        tombstones: &ChunkTombstones,
     ) -> Result<usize, EngineError> {
-        let Some(span) = self.unmatched(reader, row_group, deletions) else { return Ok(0) };
-        let rows = reader.read(row_group, &deletions.schema.columns, &breathe).await?;
+        let Some(span) = self.unmatched(reader, row_group, tombstones) else { return Ok(0) };
+        let rows = reader.read(row_group, &tombstones.schema.columns, &breathe).await?;
         let (count, time) = (rows.batch.num_rows(), reader.row_group(row_group).time);
         let origin = |row: usize| self.origin(&rows, row);
-        let mut candidates = Candidates::try_new(&rows.batch, &deletions.schema, deletions.time).map_err(flaw)?;
-        let (matching, mut hits) = (deletions.list.matching(span, count), RowsHit::new());
-        for (lsn, deletion) in matching.singly.into_iter().filter(|(_, deletion)| self.may_hit(deletion, time)) {
-            let rows = candidates.hits(&deletion, origin).map_err(flaw)?;
-            hits.insert(lsn, (deletion, rows));
+        let mut candidates = CandidateRows::try_new(&rows.batch, &tombstones.schema, tombstones.time).map_err(flaw)?;
+        let (matching, mut hits) = (tombstones.list.matching(span, count), RowsHit::new());
+        for (lsn, tombstone) in matching.singly.into_iter().filter(|(_, tombstone)| self.may_hit(tombstone, time)) {
+            let rows = candidates.hits(&tombstone, origin).map_err(flaw)?;
+            hits.insert(lsn, (tombstone, rows));
             breathe().await;
         }
         for start in (0..count).step_by(STEP_ROWS).filter(|_| matching.is_by_row) {
             let step = (&mut candidates, start..count.min(start + STEP_ROWS));
-            deletions.list.hits_by_row(span, step, origin, &mut hits).map_err(flaw)?;
+            tombstones.list.hits_by_row(span, step, origin, &mut hits).map_err(flaw)?;
             breathe().await;
         }
-        let hits = hits.iter().filter_map(|(lsn, (deletion, rows))| Hit::new(*lsn, deletion, row_group, rows));
+        let hits =
+            hits.iter().filter_map(|(lsn, (tombstone, rows))| TombstoneHit::new(*lsn, tombstone, row_group, rows));
         self.hits.add(row_group, span.upto, hits);
         Ok(count)
     }
 
     /// The tombstones that were not matched with a row group yet; `None` if none of them can hit it.
-    pub fn unmatched(&self, reader: &SegmentReader<F>, row_group: usize, deletions: &ChunkDeletions) -> Option<Span> {
-        let span = Span { after: self.hits.upto_in(row_group), upto: deletions.upto };
+    pub fn unmatched(
+        &self,
+        reader: &SegmentReader<F>,
+        row_group: usize,
+        tombstones: &ChunkTombstones,
+    ) -> Option<LsnSpan> {
+        let span = LsnSpan { after: self.hits.upto_in(row_group), upto: tombstones.upto };
         if span.after >= span.upto {
             return None;
         }
-        if self.may_be_hit(span, reader.row_group(row_group).time, deletions) {
+        if self.may_be_hit(span, reader.row_group(row_group).time, tombstones) {
             return Some(span);
         }
         self.hits.add(row_group, span.upto, []);
@@ -89,35 +95,35 @@ impl<F: DiskFile> LiveSegment<F> {
     pub fn left_of(
         &self,
         rows: &RowGroupRows,
-        (deletions, span): (&ChunkDeletions, Span),
-        view: &View,
+        (tombstones, span): (&ChunkTombstones, LsnSpan),
+        view: &ReaderView,
     ) -> Result<BooleanArray, EngineError> {
-        let mut candidates = Candidates::try_new(&rows.batch, &deletions.schema, deletions.time).map_err(flaw)?;
+        let mut candidates = CandidateRows::try_new(&rows.batch, &tombstones.schema, tombstones.time).map_err(flaw)?;
         let is_left = |row: usize| {
             let row = candidates.row(row, self.origin(rows, row)).map_err(flaw)?;
-            Ok(Some(!deletions.list.hitting(&row, span).iter().any(|deletion| deletion.is_seen(view))))
+            Ok(Some(!tombstones.list.hitting(&row, span).iter().any(|tombstone| tombstone.is_seen(view))))
         };
         (0..rows.batch.num_rows()).map(is_left).collect()
     }
 
-    pub fn origin(&self, rows: &RowGroupRows, row: usize) -> Origin {
+    pub fn origin(&self, rows: &RowGroupRows, row: usize) -> RowOrigin {
         match (self.run, &rows.commits) {
             (Some((transaction, first)), commands) => {
                 let command = commands.as_ref().map_or(first, |commands| CommandId(commands.get(row).0 as u32));
-                Origin::Stage(transaction, command, self.commit.get())
+                RowOrigin::Intent(transaction, command, self.commit.get())
             }
-            (None, Some(commits)) => Origin::Committed(commits.get(row)),
-            (None, None) => Origin::Committed(0.into()),
+            (None, Some(commits)) => RowOrigin::Committed(commits.get(row)),
+            (None, None) => RowOrigin::Committed(0.into()),
         }
     }
 
-    fn may_be_hit(&self, span: Span, time: Option<(i64, i64)>, deletions: &ChunkDeletions) -> bool {
-        deletions.list.has_any(span, |deletion| self.may_hit(deletion, time))
+    fn may_be_hit(&self, span: LsnSpan, time: Option<(i64, i64)>, tombstones: &ChunkTombstones) -> bool {
+        tombstones.list.has_any(span, |tombstone| self.may_hit(tombstone, time))
     }
 
     /// Whether the statement of the tombstone may have seen a row of the segment with one of these times.
-    fn may_hit(&self, deletion: &Deletion, time: Option<(i64, i64)>) -> bool {
-        deletion.rows.overlaps(time)
-            && (self.run.is_some() || self.stored.commits.is_none_or(|(min, _)| min <= deletion.snapshot.0))
+    fn may_hit(&self, tombstone: &RowTombstone, time: Option<(i64, i64)>) -> bool {
+        tombstone.rows.overlaps(time)
+            && (self.run.is_some() || self.stored.commits.is_none_or(|(min, _)| min <= tombstone.snapshot.0))
     }
 }

@@ -8,22 +8,22 @@ use std::time::Instant;
 use meridian_proto::{ChunkId, ColumnId, TableId};
 use tracing::info;
 
-use super::chunk::{Chunk, ChunkState};
+use super::chunk::{ChunkState, ShardChunk};
 use super::live_segment::LiveSegment;
-use super::rewrite::{CompressionChange, Rewrite, RowEdit};
+use super::rewrite::{CompressionChange, RowEdit, SegmentRewrite};
 use super::{Inner, Shard};
 use crate::disk::Disk;
 use crate::error::EngineError;
-use crate::index::Indexes;
+use crate::index::IndexedColumns;
 use crate::order::RowOrder;
 
 impl<D: Disk> Shard<D> {
     /// Replaces the indexes of these tables. A shard forgets them when it closes.
-    pub fn set_indexes(&self, tables: &BTreeMap<TableId, Indexes>) {
+    pub fn set_indexes(&self, tables: &BTreeMap<TableId, IndexedColumns>) {
         let inner = self.inner();
         let mut known = inner.indexes.borrow_mut();
         for (table, indexes) in tables {
-            if *indexes == Indexes::default() {
+            if *indexes == IndexedColumns::default() {
                 known.remove(table);
             } else {
                 known.insert(*table, Rc::new(indexes.clone()));
@@ -60,11 +60,11 @@ impl<D: Disk> Inner<D> {
         true
     }
 
-    fn pick_indexing(&self, now: Instant) -> Option<Rc<Chunk<D>>> {
+    fn pick_indexing(&self, now: Instant) -> Option<Rc<ShardChunk<D>>> {
         let mut from = ChunkId(0);
         while let Some(id) = self.rewrites.due.next_indexing(from) {
             from = ChunkId(id.0 + 1);
-            let chunk = self.chunk(id).ok().filter(|chunk| self.doubted_segment(&chunk.state.borrow()).is_some());
+            let chunk = self.chunk(id).ok().filter(|chunk| self.unchecked_segment(&chunk.state.borrow()).is_some());
             let Some(chunk) = chunk else {
                 self.rewrites.due.note_indexing(id, false);
                 continue;
@@ -77,16 +77,17 @@ impl<D: Disk> Inner<D> {
         None
     }
 
-    async fn index_segment(self: &Rc<Self>, chunk: &Rc<Chunk<D>>) -> Result<(), EngineError> {
-        let _turn = self.take_turn(chunk).await?;
-        let Some(segment) = self.doubted_segment(&chunk.state.borrow()) else { return Ok(()) };
+    async fn index_segment(self: &Rc<Self>, chunk: &Rc<ShardChunk<D>>) -> Result<(), EngineError> {
+        let _turn = self.lock_for_rewrite(chunk).await?;
+        let Some(segment) = self.unchecked_segment(&chunk.state.borrow()) else { return Ok(()) };
         if segment.filter_bytes.get().is_none() {
-            let reader = segment.reader(&self.disk, chunk.folder(), self.options.cluster, &self.opened).await?;
+            let reader =
+                segment.reader(&self.disk, chunk.id_and_directory(), self.options.cluster, &self.opened).await?;
             segment.filter_bytes.get_or_init(|| reader.filter_bytes());
             return Ok(());
         }
         let (rows, by_key) = (segment.stored.rows, self.key_order(&chunk.state.borrow(), &segment));
-        let mut rewrite = Rewrite::of_one(chunk, segment, RowEdit::Keep);
+        let mut rewrite = SegmentRewrite::of_one(chunk, segment, RowEdit::Keep);
         rewrite.order = by_key.unwrap_or(rewrite.order);
         self.rewrite(&rewrite, CompressionChange::Keep).await?;
         info!(task = "indexing", chunk = %chunk.id, rows, "built indexes for segment");
@@ -94,7 +95,7 @@ impl<D: Disk> Inner<D> {
     }
 
     /// The first segment that is not known to have all that the indexes ask for.
-    fn doubted_segment(&self, state: &ChunkState<D>) -> Option<Rc<LiveSegment<D::File>>> {
+    fn unchecked_segment(&self, state: &ChunkState<D>) -> Option<Rc<LiveSegment<D::File>>> {
         let indexes = self.indexes.borrow().get(&state.table).cloned()?;
         let is_doubted = |segment: &&Rc<LiveSegment<D::File>>| {
             let order = segment.stored.order.order();

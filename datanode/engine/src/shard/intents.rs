@@ -5,9 +5,9 @@ use meridian_proto::{ChunkId, Epoch, Refusal, Ts};
 
 use super::Shard;
 use super::chunk::ChunkState;
-use super::footprints::{Footprints, PointFilter};
+use super::footprints::{PointFilter, WriteFootprints};
 use crate::disk::Disk;
-use crate::replica::{Decide, Decision, ForeignIntents, Replica, Resolve, Write};
+use crate::replica::{CommitDecision, DecideTransaction, ForeignIntents, Replica, ReplicaWrite, ResolveIntent};
 
 /// An answer whose records are appended. Any thread may await their acknowledgement.
 pub type PendingAnswer<T> = BoxFuture<'static, Result<T, Refusal>>;
@@ -16,28 +16,32 @@ impl<D: Disk> Shard<D> {
     /// Appends a commit record behind the write intents that were appended to `written` since the last yield, and the
     /// outcomes of those chunks behind it. `None`: nothing was appended, and the decision needs a call of its own.
     #[must_use]
-    pub fn decide_behind(&self, mut decide: Decide, written: &[ChunkId]) -> Option<PendingAnswer<Decision>> {
+    pub fn decide_behind(
+        &self,
+        mut decide: DecideTransaction,
+        written: &[ChunkId],
+    ) -> Option<PendingAnswer<CommitDecision>> {
         let (inner, transaction) = (self.inner(), decide.transaction);
-        let holder = inner.chunk(decide.chunk).ok()?;
-        let others = written.iter().filter(|id| **id != holder.id).map(|id| inner.chunk(*id).ok());
+        let record_chunk = inner.chunk(decide.chunk).ok()?;
+        let others = written.iter().filter(|id| **id != record_chunk.id).map(|id| inner.chunk(*id).ok());
         let others: Vec<_> = others.collect::<Option<_>>()?;
-        for chunk in others.iter().chain([&holder]) {
+        for chunk in others.iter().chain([&record_chunk]) {
             let replica = &chunk.state.borrow().replica;
             if !others.is_empty() && !replica.commits_in_wal_order() {
                 return None;
             }
             decide.max_read = decide.max_read.max(replica.max_read());
         }
-        let decided = inner.start(&holder, |state| state.replica.decide(&decide)).ok()?;
+        let decided = inner.start(&record_chunk, |state| state.replica.decide(&decide)).ok()?;
         let commit = match decided.answer {
-            Decision::Committed(commit) => Some(commit),
-            Decision::Aborted => None,
+            CommitDecision::Committed(commit) => Some(commit),
+            CommitDecision::Aborted => None,
         };
         // R5: readers do not find a pending write intent. The pending outcome makes them wait.
         let mut outcomes = Vec::with_capacity(others.len());
         for chunk in &others {
             outcomes.push(inner.start(chunk, |ChunkState { replica, .. }| {
-                replica.log_outcome(&Resolve { chunk: chunk.id, epoch: replica.epoch(), transaction, commit })
+                replica.log_outcome(&ResolveIntent { chunk: chunk.id, epoch: replica.epoch(), transaction, commit })
             }));
         }
         Some(Box::pin(async move {
@@ -51,7 +55,7 @@ impl<D: Disk> Shard<D> {
     }
 
     /// The first half of [`Self::resolve`]. A deferred record waits a moment for the sync of another one.
-    pub fn start_resolve(&self, resolve: Resolve, is_deferred: bool) -> Result<PendingAnswer<()>, Refusal> {
+    pub fn start_resolve(&self, resolve: ResolveIntent, is_deferred: bool) -> Result<PendingAnswer<()>, Refusal> {
         let (inner, chunk) = (self.inner(), self.inner().chunk(resolve.chunk)?);
         inner.commits.is_deferring.set(is_deferred);
         let started = inner.start(&chunk, |state| state.replica.resolve(&resolve));
@@ -71,7 +75,7 @@ impl<D: Disk> Shard<D> {
         self.inner().check_alive()?;
         let chunk = self.inner().chunk(chunk)?;
         chunk.state.borrow().replica.check_history(snapshot)?;
-        let is_relevant = |footprints: &Footprints, replica: &Replica, id| {
+        let is_relevant = |footprints: &WriteFootprints, replica: &Replica, id| {
             filter.is_none_or(|filter| footprints.may_touch(id, replica.batch_count(id), filter))
         };
         let begin = |ChunkState { replica, footprints, .. }: &mut ChunkState<D>| {
@@ -86,7 +90,7 @@ impl<D: Disk> Shard<D> {
 
     /// Whether commit records must be looked up, and their commits logged, before the write is appended (R19).
     #[must_use]
-    pub fn lacks_outcomes_for(&self, write: &Write) -> bool {
+    pub fn lacks_outcomes_for(&self, write: &ReplicaWrite) -> bool {
         self.inner().chunk(write.chunk).is_ok_and(|chunk| chunk.state.borrow().replica.lacks_outcomes_for(write))
     }
 }

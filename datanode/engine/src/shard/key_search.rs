@@ -16,21 +16,21 @@ use meridian_proto::rows::batch_bytes;
 use meridian_proto::{ChunkId, Epoch, Lsn, Refusal, SchemaVersion};
 
 use super::budget::ScanMemory;
-use super::chunk::{Chunk, ChunkState};
-use super::hidden::ChunkDeletions;
+use super::chunk::{ChunkState, ShardChunk};
+use super::hidden::ChunkTombstones;
 use super::live_segment::LiveSegment;
-use super::piece::{Piece, by_key};
+use super::open_row_group::{OpenRowGroup, by_key};
 use super::stream::row_bytes;
 use super::{Inner, Shard};
-use crate::deletion::Candidates;
-use crate::deletion_list::Span;
 use crate::disk::Disk;
 use crate::error::{EngineError, flaw};
 use crate::keys::{ColumnPoints, SoughtKeys, fingerprints_at};
-use crate::memtable::{MemoryMatches, Reading};
+use crate::memtable::{MemoryMatches, MemtableRead};
 use crate::pace::{breathe, executor};
-use crate::replica::planted::{Bug, is_planted};
-use crate::visibility::{Outcome, View};
+use crate::replica::planted::{EngineBug, is_planted};
+use crate::tombstone::CandidateRows;
+use crate::tombstone_list::LsnSpan;
+use crate::visibility::{IntentOutcome, ReaderView};
 
 /// Rows in memory that are hashed without a pause: about a millisecond.
 const HASHED_ROWS_MAX: usize = 16 << 10;
@@ -42,7 +42,7 @@ pub struct KeySearch {
     pub chunk: ChunkId,
     pub epoch: Epoch,
     pub schema_version: SchemaVersion,
-    pub view: View,
+    pub view: ReaderView,
     /// Whether the matches must be a read at the view's snapshot (R4, R5), as a tombstone needs (R19).
     pub is_fenced: bool,
     /// Positions of the key's columns in the table's schema.
@@ -71,10 +71,10 @@ pub struct KeyMatches {
 /// The part of a search that reads the segments, which were listed when the memtables were searched.
 struct SegmentSearch<'a, D: Disk> {
     inner: &'a Inner<D>,
-    chunk: &'a Chunk<D>,
+    chunk: &'a ShardChunk<D>,
     search: &'a KeySearch,
     keys: &'a SoughtKeys,
-    deletions: ChunkDeletions,
+    tombstones: ChunkTombstones,
     matches: KeyMatches,
     bytes: usize,
     /// Whether a tombstone has hidden a match.
@@ -109,20 +109,20 @@ impl<D: Disk> Shard<D> {
             chunk = self.searchable(search)?;
         }
         let matches = inner.counting(&chunk, |state| state.find_keys_in_memory(search, keys)).map_err(flaw)?;
-        let (bytes, deletions) = (matches.rows.iter().map(batch_bytes).sum(), chunk.state.borrow().chunk_deletions());
+        let (bytes, tombstones) = (matches.rows.iter().map(batch_bytes).sum(), chunk.state.borrow().chunk_tombstones());
         let stored =
-            SegmentSearch { inner, chunk: &chunk, search, keys, deletions, matches, bytes, has_deleted: false };
+            SegmentSearch { inner, chunk: &chunk, search, keys, tombstones, matches, bytes, has_deleted: false };
         let timeout = async { executor::sleep(search.duration_max).await };
         let mut matches = match select(pin!(stored.run()), pin!(timeout)).await {
             Either::Left((matches, _)) => matches.map_err(|refusal| chunk.explain(refusal))?,
             Either::Right(_) => KeyMatches { is_partial: true, ..KeyMatches::default() },
         };
         chunk.state.borrow().replica.check_reader(search.view.own)?;
-        matches.has_unseen &= !is_planted(Bug::UnseenChangesIgnored);
+        matches.has_unseen &= !is_planted(EngineBug::UnseenChangesIgnored);
         Ok(matches)
     }
 
-    fn searchable(&self, search: &KeySearch) -> Result<Rc<Chunk<D>>, Refusal> {
+    fn searchable(&self, search: &KeySearch) -> Result<Rc<ShardChunk<D>>, Refusal> {
         self.inner().check_alive()?;
         let chunk = self.inner().chunk(search.chunk)?;
         let state = chunk.state.borrow();
@@ -144,19 +144,19 @@ impl<D: Disk> ChunkState<D> {
         if asked == current { Ok(()) } else { Err(Refusal::SchemaVersion { asked, current }) }
     }
 
-    fn index_keys(&self, keys: &SoughtKeys, view: &View) -> Result<usize, ArrowError> {
+    fn index_keys(&self, keys: &SoughtKeys, view: &ReaderView) -> Result<usize, ArrowError> {
         self.contents().map(|rows| rows.index_keys(keys, &self.schema, view, HASHED_ROWS_MAX)).sum()
     }
 
     fn find_keys_in_memory(&self, search: &KeySearch, keys: &SoughtKeys) -> Result<KeyMatches, ArrowError> {
         let all: Vec<usize> = (0..self.schema.columns.len()).collect();
-        let reading = Reading {
+        let reading = MemtableRead {
             view: &search.view,
             columns: if search.wants_whole_rows { &all } else { &search.positions },
             bounds: &[],
             sought: None,
             skipped: Cell::new(0),
-            deletions: &self.replica.state().deletions,
+            tombstones: &self.replica.state().tombstones,
             schema: &self.schema,
             time: self.sort.time,
         };
@@ -164,7 +164,7 @@ impl<D: Disk> ChunkState<D> {
         if let Some(frozen) = &self.frozen {
             frozen.contents.find_keys(keys, &reading, |transaction| frozen.outcome(transaction), &mut found)?;
         }
-        self.memtable.contents().find_keys(keys, &reading, |_| Outcome::Undecided, &mut found)?;
+        self.memtable.contents().find_keys(keys, &reading, |_| IntentOutcome::Undecided, &mut found)?;
         Ok(KeyMatches { rows: found.rows, has_unseen: found.has_unseen, is_partial: false, rows_scanned: found.tested })
     }
 
@@ -204,28 +204,33 @@ impl<D: Disk> SegmentSearch<'_, D> {
 
     async fn search_segment(&mut self, segment: Rc<LiveSegment<D::File>>) -> Result<(), Refusal> {
         let (inner, keys) = (self.inner, self.keys);
-        let reader = segment.reader(&inner.disk, self.chunk.folder(), inner.options.cluster, &inner.opened).await?;
+        let reader =
+            segment.reader(&inner.disk, self.chunk.id_and_directory(), inner.options.cluster, &inner.opened).await?;
         self.chunk.check_not_replaced()?;
         let points = keys.points().map_err(flaw)?;
         let hulls: Vec<_> = points.iter().filter_map(ColumnPoints::hull).collect();
-        let row_groups = by_key(&reader, &segment, &self.deletions.schema, &hulls, &[]);
+        let row_groups = by_key(&reader, &segment, &self.tombstones.schema, &hulls, &[]);
         for row_group in row_groups.unwrap_or_else(|| (0..reader.row_groups().len()).collect()) {
             if self.bytes > self.search.bytes_max {
                 break;
             }
             if reader.may_have_key(row_group, &keys.columns, points).await? {
-                self.search_row_group(&Piece { reader: Rc::clone(&reader), row_group, segment: Rc::clone(&segment) })
-                    .await?;
+                self.search_row_group(&OpenRowGroup {
+                    reader: Rc::clone(&reader),
+                    row_group,
+                    segment: Rc::clone(&segment),
+                })
+                .await?;
             }
             breathe().await;
         }
         Ok(())
     }
 
-    async fn search_row_group(&mut self, group: &Piece<D>) -> Result<(), Refusal> {
-        let Piece { ref reader, row_group, ref segment } = *group;
+    async fn search_row_group(&mut self, group: &OpenRowGroup<D>) -> Result<(), Refusal> {
+        let OpenRowGroup { ref reader, row_group, ref segment } = *group;
         let (view, row_count) = (&self.search.view, reader.row_group(row_group).rows);
-        let scan = group.scan(&self.deletions.schema, &[], view, &self.inner.leaf_cache);
+        let scan = group.scan(&self.tombstones.schema, &[], view, &self.inner.leaf_cache);
         // The old versions of a row that is updated all the time fill whole row groups.
         if scan.hidden.as_ref().is_some_and(|hidden| hidden.len() == row_count) {
             self.has_deleted = true;
@@ -235,7 +240,7 @@ impl<D: Disk> SegmentSearch<'_, D> {
         let mut rows = scan.rows_with_keys(self.keys, &mut self.matches.rows_scanned).await?;
         self.drop_hidden(group, &mut rows);
         if rows.len() > VERSIONS_MAX + 2 * self.keys.fingerprints.len() {
-            self.matches.rows_scanned += segment.find_hits_in(reader, row_group, &self.deletions).await? as u64;
+            self.matches.rows_scanned += segment.find_hits_in(reader, row_group, &self.tombstones).await? as u64;
             self.drop_hidden(group, &mut rows);
         }
         match rows.is_empty() {
@@ -247,13 +252,13 @@ impl<D: Disk> SegmentSearch<'_, D> {
     }
 
     /// Drops the rows that earlier readers have found deleted.
-    fn drop_hidden(&mut self, group: &Piece<D>, rows: &mut Vec<usize>) {
+    fn drop_hidden(&mut self, group: &OpenRowGroup<D>, rows: &mut Vec<usize>) {
         let Some(hidden) = group.segment.hits.hidden(group.row_group, &self.search.view) else { return };
         self.has_deleted |= rows.extract_if(.., |row| hidden.binary_search(&(*row as u32)).is_ok()).count() > 0;
     }
 
-    async fn add_visible(&mut self, group: &Piece<D>, rows: &[usize]) -> Result<(), EngineError> {
-        let (ChunkDeletions { list, upto, schema, time }, view) = (&self.deletions, &self.search.view);
+    async fn add_visible(&mut self, group: &OpenRowGroup<D>, rows: &[usize]) -> Result<(), EngineError> {
+        let (ChunkTombstones { list, upto, schema, time }, view) = (&self.tombstones, &self.search.view);
         // Tombstones name rows by all their columns.
         let has_tombstones = *upto > Lsn(0);
         let is_whole = has_tombstones || self.search.wants_whole_rows;
@@ -262,13 +267,13 @@ impl<D: Disk> SegmentSearch<'_, D> {
             rows.chunk_by(|row, next| row + 1 == *next).map(|run| run[0]..run[0] + run.len()).collect();
         let read = group.reader.read_ranges(group.row_group, columns, &ranges, &breathe).await?;
         let mut candidates =
-            has_tombstones.then(|| Candidates::try_new(&read.batch, schema, *time)).transpose().map_err(flaw)?;
+            has_tombstones.then(|| CandidateRows::try_new(&read.batch, schema, *time)).transpose().map_err(flaw)?;
         let (seen_upto, mut is_visible) = (group.segment.seen_upto(view), Vec::with_capacity(rows.len()));
         for row in 0..rows.len() {
             let mut tombstones = Vec::new();
             if let Some(candidates) = &mut candidates {
                 let candidate = candidates.row(row, group.segment.origin(&read, row)).map_err(flaw)?;
-                tombstones = list.hitting(&candidate, Span { after: Lsn(0), upto: *upto });
+                tombstones = list.hitting(&candidate, LsnSpan { after: Lsn(0), upto: *upto });
             }
             let is_seen = seen_upto.zip(read.commits.as_ref()).is_none_or(|(upto, commits)| commits.get(row) <= upto);
             let is_deleted = tombstones.iter().any(|tombstone| tombstone.is_seen(view));

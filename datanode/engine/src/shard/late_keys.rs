@@ -10,8 +10,8 @@ use meridian_proto::row_hash::numbers_of_times;
 use super::chunk::{ChunkState, TrackedKey};
 use crate::disk::Disk;
 use crate::keys::{NewestTimes, SeriesTracker, SoughtKeys, fingerprints, fingerprints_at};
-use crate::memtable::Contents;
-use crate::replica::planted::{Bug, is_planted};
+use crate::memtable::MemtableContents;
+use crate::replica::planted::{EngineBug, is_planted};
 
 impl<D: Disk> ChunkState<D> {
     /// The keys that a row in the log may have; `None` without any. `values` are the columns at `positions`.
@@ -58,7 +58,7 @@ impl<D: Disk> ChunkState<D> {
     }
 
     /// The rows in memory, those that are being flushed first.
-    pub(super) fn contents(&self) -> impl Iterator<Item = &Contents> {
+    pub(super) fn contents(&self) -> impl Iterator<Item = &MemtableContents> {
         self.frozen.iter().map(|frozen| &*frozen.contents).chain([self.memtable.contents()])
     }
 
@@ -79,7 +79,7 @@ impl<D: Disk> ChunkState<D> {
 
     /// A time that no row exceeds, whether committed, undecided or pending.
     fn newest_time(&self, position: usize) -> i64 {
-        let segments = self.segments.iter().filter(|_| !is_planted(Bug::StoredTimesForgotten));
+        let segments = self.segments.iter().filter(|_| !is_planted(EngineBug::StoredTimesForgotten));
         let stored = segments.map(|segment| segment.stored.time.map_or(i64::MAX, |(_, max)| max));
         let pending = self.pending.batches().map(|rows| {
             let times = rows.and_then(|rows| numbers_of_times(rows.column(position)).ok());

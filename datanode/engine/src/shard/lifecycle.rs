@@ -6,12 +6,12 @@ use std::rc::Rc;
 use meridian_proto::Refusal;
 
 use crate::error::EngineError;
-use crate::pace::Signal;
+use crate::pace::ShardSignal;
 
 #[derive(Default)]
-pub struct Lifecycle {
+pub struct ShardLifecycle {
     state: RefCell<ShardLife>,
-    changed: Signal,
+    changed: ShardSignal,
 }
 
 #[derive(Clone, Default)]
@@ -34,13 +34,13 @@ pub enum ChunkLife {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub enum Removal {
-    Asked,
+pub enum RemovalEvent {
+    Requested,
     Logged,
-    Refused,
+    Rejected,
 }
 
-impl Lifecycle {
+impl ShardLifecycle {
     /// Enters a later state. The first failure stays.
     pub fn enter(&self, next: ShardLife) {
         let mut state = self.state.borrow_mut();
@@ -89,11 +89,11 @@ impl Lifecycle {
 
 impl ChunkLife {
     /// The table of transitions.
-    pub fn after(self, event: Removal) -> Self {
+    pub fn after(self, event: RemovalEvent) -> Self {
         match (self, event) {
-            (Self::Live | Self::Leaving, Removal::Asked) => Self::Leaving,
-            (Self::Leaving, Removal::Logged) => Self::Removed,
-            (Self::Leaving, Removal::Refused) => Self::Live,
+            (Self::Live | Self::Leaving, RemovalEvent::Requested) => Self::Leaving,
+            (Self::Leaving, RemovalEvent::Logged) => Self::Removed,
+            (Self::Leaving, RemovalEvent::Rejected) => Self::Live,
             _ => panic!("removal {event:?} of a chunk that is {self:?}"),
         }
     }

@@ -9,17 +9,17 @@ use std::sync::Arc;
 use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::{ChunkId, ClusterId, ColumnId, CommandId, SegmentId, SqlType, TransactionId, Ts};
 
-use super::due::Due;
-use super::hits::Hits;
+use super::due::DueWork;
+use super::hits::SegmentHits;
 use crate::disk::{Disk, DiskFile};
 use crate::error::EngineError;
 use crate::layout;
 use crate::manifest::{RunV1, SegmentV2};
-use crate::objects::{Object, Objects, SegmentFile, is_object};
-use crate::scan::{Bound, Value};
+use crate::objects::{SegmentFile, TierBackend, TieredSegment, is_object};
+use crate::scan::{ValueBound, ZoneValue};
 use crate::segment::{FilePages, PageCache, SegmentExpectation, SegmentReader};
-use crate::statistics::{ColumnStatistics, Known, PieceStatistics};
-use crate::visibility::{Outcome, View};
+use crate::statistics::{ColumnStatistics, KnownValue, RowSetStatistics};
+use crate::visibility::{IntentOutcome, ReaderView};
 
 /// A segment in the list.
 pub struct LiveSegment<F: DiskFile> {
@@ -32,33 +32,33 @@ pub struct LiveSegment<F: DiskFile> {
     /// Commit timestamp of a run, once it is decided.
     pub commit: Cell<Option<Ts>>,
     /// Whether the manifest knows all rows to be committed (R8). A rewrite takes no other segment.
-    pub is_settled: Cell<bool>,
+    pub is_resolved: Cell<bool>,
     pub is_compressed: Cell<bool>,
     /// List to which the file is added after its last reader, to be deleted; `None` while a manifest may name the file.
-    leftovers: RefCell<Option<Rc<Leftovers>>>,
+    leftovers: RefCell<Option<Rc<ObsoleteFiles>>>,
     reader: RefCell<Option<Rc<SegmentReader<F>>>>,
     /// Cached pages of the file, which stay when it is closed.
     pages: RefCell<Option<Rc<FilePages>>>,
     /// Number of the last use, by which the open segments are sorted.
     pub last_use: Cell<Option<u64>>,
     /// Rows of the segment that tombstones hit.
-    pub hits: Hits,
+    pub hits: SegmentHits,
     /// The result of [`SegmentReader::filter_bytes`], once the file was checked against indexes.
     pub filter_bytes: OnceCell<Vec<(ColumnId, Option<u64>)>>,
 }
 
 /// Files to delete: no manifest names them and no reader uses them.
-pub struct Leftovers {
+pub struct ObsoleteFiles {
     chunk: ChunkId,
     segments: RefCell<Vec<SegmentId>>,
-    due: Rc<Due>,
+    due: Rc<DueWork>,
 }
 
 /// Open segments of a shard: files and footers within a budget, and the cache of their pages. The least recently used
 /// segment is closed first, and opened again at its next use.
 pub struct OpenSegments<F: DiskFile> {
     pub pages: Rc<PageCache>,
-    pub objects: Option<Arc<dyn Objects>>,
+    pub objects: Option<Arc<dyn TierBackend>>,
     bytes_max: usize,
     files_max: usize,
     opened: RefCell<OpenList<F>>,
@@ -77,7 +77,7 @@ impl<F: DiskFile> LiveSegment<F> {
         let run = stored.run.as_ref().map(|run| (run.transaction(), CommandId(run.command)));
         let commit = stored.run.as_ref().and_then(|run| run.commit).map(Ts);
         Self {
-            is_settled: Cell::new(run.is_none() || commit.is_some()),
+            is_resolved: Cell::new(run.is_none() || commit.is_some()),
             is_compressed: Cell::new(stored.is_compressed),
             last_command: Cell::new(run.and(stored.commits).map(|(_, last)| last)),
             stored,
@@ -87,19 +87,19 @@ impl<F: DiskFile> LiveSegment<F> {
             reader: RefCell::new(None),
             pages: RefCell::new(None),
             last_use: Cell::new(None),
-            hits: Hits::default(),
+            hits: SegmentHits::default(),
             filter_bytes: OnceCell::new(),
         }
     }
 
     /// Has the file deleted after its last reader, since no manifest names it any more.
-    pub fn leave(&self, leftovers: &Rc<Leftovers>) {
+    pub fn leave(&self, leftovers: &Rc<ObsoleteFiles>) {
         *self.leftovers.borrow_mut() = Some(Rc::clone(leftovers));
     }
 
     /// Whether compaction, compression and indexing may take the segment. An object would come back to the disk.
     pub fn is_rewritable(&self) -> bool {
-        self.is_settled.get() && !self.stored.is_object()
+        self.is_resolved.get() && !self.stored.is_object()
     }
 
     /// The segment's entry in a manifest.
@@ -121,7 +121,7 @@ impl<F: DiskFile> LiveSegment<F> {
 
     /// The greatest commit timestamp, or command of a run, of the rows that a reader sees. `None`: it sees all.
     /// The caller has asked [`Self::may_be_seen`].
-    pub fn seen_upto(&self, view: &View) -> Option<Ts> {
+    pub fn seen_upto(&self, view: &ReaderView) -> Option<Ts> {
         let Some((transaction, _)) = self.run else { return Some(view.snapshot) };
         let own = view.own.filter(|(own, _)| *own == transaction);
         let before_own = own.map_or(Ts(u64::MAX), |(_, command)| Ts(command.0.saturating_sub(1).into()));
@@ -129,18 +129,18 @@ impl<F: DiskFile> LiveSegment<F> {
     }
 
     /// Whether a reader may see any of the rows, judged without opening the file.
-    pub fn may_be_seen(&self, view: &View) -> bool {
+    pub fn may_be_seen(&self, view: &ReaderView) -> bool {
         match self.run {
             Some((transaction, command)) => {
-                let outcome = self.commit.get().map_or(Outcome::Undecided, Outcome::Committed);
-                view.sees_stage(transaction, command, outcome)
+                let outcome = self.commit.get().map_or(IntentOutcome::Undecided, IntentOutcome::Committed);
+                view.sees_intent(transaction, command, outcome)
             }
             None => self.stored.commits.is_some_and(|(min, _)| view.sees(Ts(min))),
         }
     }
 
     /// Whether this is an object without a time within the bounds. A scan then does not need the tier.
-    pub fn is_object_outside(&self, bounds: &[Bound], schema: &TableSchema, time: Option<ColumnId>) -> bool {
+    pub fn is_object_outside(&self, bounds: &[ValueBound], schema: &TableSchema, time: Option<ColumnId>) -> bool {
         let Some(times) = self.stored.time.filter(|_| self.stored.is_object()) else { return false };
         let position = time.and_then(|time| schema.position_of(time));
         bounds.iter().filter(|bound| Some(bound.column) == position).any(|bound| bound.excludes_times(times))
@@ -190,8 +190,8 @@ impl<F: DiskFile> Drop for LiveSegment<F> {
     }
 }
 
-impl Leftovers {
-    pub fn new(chunk: ChunkId, due: &Rc<Due>) -> Rc<Self> {
+impl ObsoleteFiles {
+    pub fn new(chunk: ChunkId, due: &Rc<DueWork>) -> Rc<Self> {
         Rc::new(Self { chunk, segments: RefCell::default(), due: Rc::clone(due) })
     }
 
@@ -201,7 +201,12 @@ impl Leftovers {
 }
 
 impl<F: DiskFile> OpenSegments<F> {
-    pub fn new(bytes_max: usize, files_max: usize, page_bytes_max: usize, objects: Option<Arc<dyn Objects>>) -> Self {
+    pub fn new(
+        bytes_max: usize,
+        files_max: usize,
+        page_bytes_max: usize,
+        objects: Option<Arc<dyn TierBackend>>,
+    ) -> Self {
         let opened = OpenList { by_use: BTreeMap::new(), bytes: 0, uses: 0 };
         let pages = PageCache::new(page_bytes_max);
         Self { pages, objects, bytes_max, files_max: files_max.max(1), opened: RefCell::new(opened) }
@@ -216,7 +221,7 @@ impl<F: DiskFile> OpenSegments<F> {
         bytes: u64,
     ) -> Result<SegmentFile<F>, EngineError> {
         if is_object(segment) {
-            return SegmentFile::tiered(self.objects.as_ref(), Object { chunk, segment, bytes });
+            return SegmentFile::tiered(self.objects.as_ref(), TieredSegment { chunk, segment, bytes });
         }
         Ok(SegmentFile::Local(disk.open(&layout::segment_path(directory, segment)).await?))
     }
@@ -255,12 +260,12 @@ impl<F: DiskFile> OpenSegments<F> {
 }
 
 /// A segment as far as its manifest describes it.
-pub struct Listed<'a> {
+pub struct ListedSegment<'a> {
     pub stored: &'a SegmentV2,
     pub time: Option<ColumnId>,
 }
 
-impl PieceStatistics for Listed<'_> {
+impl RowSetStatistics for ListedSegment<'_> {
     fn rows(&self) -> u64 {
         self.stored.rows
     }
@@ -269,7 +274,7 @@ impl PieceStatistics for Listed<'_> {
         // The times of uuids do not tell the least and the greatest uuid.
         let has_ends = self.time == Some(column.id) && column.not_null && column.sql_type != SqlType::Uuid;
         let ends = self.stored.time.filter(|_| has_ends)?;
-        let [min, max] = [ends.0, ends.1].map(|end| Known::Value(Value::Int(end)));
+        let [min, max] = [ends.0, ends.1].map(|end| KnownValue::Value(ZoneValue::Int(end)));
         Some(ColumnStatistics { min, max, ..ColumnStatistics::default() })
     }
 }

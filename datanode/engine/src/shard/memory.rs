@@ -8,11 +8,11 @@ use std::time::Instant;
 use meridian_proto::{Refusal, TransactionId};
 
 use super::Inner;
-use super::chunk::{Chunk, ChunkState};
+use super::chunk::{ChunkState, ShardChunk};
 use super::space::read_only;
-use crate::deletion::DeletedRows;
 use crate::disk::Disk;
-use crate::pace::{Signal, executor, wait_at_most};
+use crate::pace::{ShardSignal, executor, wait_at_most};
+use crate::tombstone::DeletedRows;
 
 /// Most transactions whose writes may wait for memory; further ones are rejected at once.
 const WAITING_WRITERS_MAX: usize = 256;
@@ -24,27 +24,27 @@ pub struct WriteMemory {
     /// Memory of the rows that are not acknowledged yet.
     pending_bytes: Cell<usize>,
     /// Memory of undecided transactions' rows in memtables.
-    pub staged_bytes: Cell<usize>,
+    pub intent_bytes: Cell<usize>,
     /// Memory of the listed tombstones, which no flush frees.
-    deletion_bytes: Cell<usize>,
-    pub freed: Signal,
+    tombstone_bytes: Cell<usize>,
+    pub freed: ShardSignal,
     pub waiting_writers: WaitingWriters,
 }
 
 impl<D: Disk> Inner<D> {
     /// Changes a chunk and updates the shard's memory counters.
-    pub fn counting<T>(&self, chunk: &Chunk<D>, change: impl FnOnce(&mut ChunkState<D>) -> T) -> T {
+    pub fn counting<T>(&self, chunk: &ShardChunk<D>, change: impl FnOnce(&mut ChunkState<D>) -> T) -> T {
         let mut state = chunk.state.borrow_mut();
-        let (memory, staged) = (state.memory_bytes(), state.memtable.staged_bytes());
-        let (pending, deletions) = (state.pending.bytes(), state.replica.state().deletion_bytes);
+        let (memory, staged) = (state.memory_bytes(), state.memtable.intent_bytes());
+        let (pending, tombstones) = (state.pending.bytes(), state.replica.state().tombstone_bytes);
         let result = change(&mut state);
         if !chunk.is_removed() {
-            self.count_deletions(deletions, state.replica.state().deletion_bytes);
+            self.count_tombstones(tombstones, state.replica.state().tombstone_bytes);
         }
         self.memory.pending_bytes.set(self.memory.pending_bytes.get() + state.pending.bytes() - pending);
         self.memory.bytes.set(self.memory.bytes.get() + state.memory_bytes() - memory);
-        self.memory.staged_bytes.set(self.memory.staged_bytes.get() + state.memtable.staged_bytes() - staged);
-        assert!(self.memory.staged_bytes.get() <= self.memory_bytes(), "write intents are part of all rows");
+        self.memory.intent_bytes.set(self.memory.intent_bytes.get() + state.memtable.intent_bytes() - staged);
+        assert!(self.memory.intent_bytes.get() <= self.memory_bytes(), "write intents are part of all rows");
         result
     }
 
@@ -52,19 +52,19 @@ impl<D: Disk> Inner<D> {
     pub fn count_all(&self) {
         let chunks = self.chunks.borrow();
         self.memory.bytes.set(chunks.values().map(|chunk| chunk.state.borrow().memory_bytes()).sum());
-        self.memory.staged_bytes.set(chunks.values().map(|chunk| chunk.state.borrow().memtable.staged_bytes()).sum());
-        self.memory.deletion_bytes.set(self.held_deletion_bytes());
+        self.memory.intent_bytes.set(chunks.values().map(|chunk| chunk.state.borrow().memtable.intent_bytes()).sum());
+        self.memory.tombstone_bytes.set(self.held_tombstone_bytes());
     }
 
     /// Notes that the memory of a chunk's tombstones has changed.
-    pub fn count_deletions(&self, before: usize, after: usize) {
-        self.memory.deletion_bytes.set(self.memory.deletion_bytes.get() + after - before);
+    pub fn count_tombstones(&self, before: usize, after: usize) {
+        self.memory.tombstone_bytes.set(self.memory.tombstone_bytes.get() + after - before);
     }
 
     /// Rejects a tombstone that does not fit. Waiting is no use: only a purge frees this memory.
     pub fn check_room_for(&self, deleted: &DeletedRows) -> Result<(), Refusal> {
-        let bytes_max = self.options.deletion_bytes_max;
-        if self.memory.deletion_bytes.get() + deleted.memory_bytes() <= bytes_max {
+        let bytes_max = self.options.tombstone_bytes_max;
+        if self.memory.tombstone_bytes.get() + deleted.memory_bytes() <= bytes_max {
             return Ok(());
         }
         Err(Refusal::Memory(format!(
@@ -73,8 +73,8 @@ impl<D: Disk> Inner<D> {
         )))
     }
 
-    fn held_deletion_bytes(&self) -> usize {
-        self.chunks.borrow().values().map(|chunk| chunk.state.borrow().replica.state().deletion_bytes).sum()
+    fn held_tombstone_bytes(&self) -> usize {
+        self.chunks.borrow().values().map(|chunk| chunk.state.borrow().replica.state().tombstone_bytes).sum()
     }
 
     pub fn memory_bytes(&self) -> usize {
@@ -102,7 +102,7 @@ impl<D: Disk> Inner<D> {
         if fits() {
             return Ok(());
         }
-        let _waiting = Waiting::begin(&self.memory.waiting_writers, transaction, bytes)?;
+        let _waiting = WriteWaitGuard::begin(&self.memory.waiting_writers, transaction, bytes)?;
         let deadline = executor::now() + self.options.memory_wait;
         loop {
             let freed = self.memory.freed.next();
@@ -136,7 +136,7 @@ impl<D: Disk> Inner<D> {
     /// Whether the counter equals the memory that the chunks hold.
     pub fn is_counted_right(&self) -> bool {
         let held: usize = self.chunks.borrow().values().map(|chunk| chunk.state.borrow().memory_bytes()).sum();
-        held == self.memory_bytes() && self.held_deletion_bytes() == self.memory.deletion_bytes.get()
+        held == self.memory_bytes() && self.held_tombstone_bytes() == self.memory.tombstone_bytes.get()
     }
 }
 
@@ -153,12 +153,12 @@ pub(super) struct WaitingWrites {
 }
 
 /// Counts a waiting write for as long as it lives.
-struct Waiting<'a> {
+struct WriteWaitGuard<'a> {
     writers: &'a WaitingWriters,
     transaction: TransactionId,
 }
 
-impl<'a> Waiting<'a> {
+impl<'a> WriteWaitGuard<'a> {
     fn begin(writers: &'a WaitingWriters, transaction: TransactionId, bytes: usize) -> Result<Self, Refusal> {
         let mut waiting = writers.borrow_mut();
         if waiting.len() >= WAITING_WRITERS_MAX && !waiting.contains_key(&transaction) {
@@ -174,7 +174,7 @@ impl<'a> Waiting<'a> {
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for WriteWaitGuard<'_> {
     fn drop(&mut self) {
         let mut waiting = self.writers.borrow_mut();
         if let Entry::Occupied(mut writes) = waiting.entry(self.transaction) {

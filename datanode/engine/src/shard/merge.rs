@@ -15,7 +15,7 @@ use meridian_proto::schema::TableSchema;
 
 use crate::disk::DiskFile;
 use crate::error::EngineError;
-use crate::order::{KeyRows, Keys};
+use crate::order::{KeyRows, SortKeyEncoder};
 use crate::pace::breathe;
 use crate::segment::{SegmentReader, SegmentRows};
 
@@ -25,22 +25,22 @@ const BATCH_ROWS: usize = 8192;
 const SLICE_ROWS: usize = 512;
 
 /// Rows that get another commit timestamp, by row group.
-pub type Restamped = BTreeMap<usize, Vec<(u32, Ts)>>;
+pub type RestampedRows = BTreeMap<usize, Vec<(u32, Ts)>>;
 
 /// A sorted segment that is merged.
-pub struct Source<F: DiskFile> {
+pub struct MergeInput<F: DiskFile> {
     pub reader: Rc<SegmentReader<F>>,
     /// Commit timestamp of a decided run, whose rows have none of their own.
     pub commit: Option<Ts>,
     /// Deleted rows to leave out, sorted, by row group.
-    pub gone: Rc<BTreeMap<usize, Vec<u32>>>,
-    pub restamped: Rc<Restamped>,
+    pub deleted: Rc<BTreeMap<usize, Vec<u32>>>,
+    pub restamped: Rc<RestampedRows>,
 }
 
 /// Schema and order of the merged rows.
 pub struct MergeTarget {
     pub schema: Arc<TableSchema>,
-    pub keys: Keys,
+    pub keys: SortKeyEncoder,
     /// Greatest commit timestamp that a planted bug erases; 0 without one.
     pub erased_upto: Ts,
     /// The timestamp that all earlier commits get (R38).
@@ -55,12 +55,12 @@ pub struct GroupRows {
 
 impl MergeTarget {
     /// Reads a row group as rows of the table's current schema.
-    pub async fn read<F: DiskFile>(&self, source: &Source<F>, group: usize) -> Result<GroupRows, EngineError> {
+    pub async fn read<F: DiskFile>(&self, source: &MergeInput<F>, group: usize) -> Result<GroupRows, EngineError> {
         let rows = source.reader.read(group, &self.schema.columns, &breathe).await?;
         let count = rows.batch.num_rows();
         let mut commits = match (source.commit, &rows.commits) {
-            (Some(commit), _) => vec![self.kept(commit); count],
-            (None, Some(commits)) => (0..count).map(|row| self.kept(commits.get(row))).collect(),
+            (Some(commit), _) => vec![self.merged_commit(commit); count],
+            (None, Some(commits)) => (0..count).map(|row| self.merged_commit(commits.get(row))).collect(),
             (None, None) => {
                 return Err(EngineError::Rows(format!("{} has no commits", source.reader.path().display())));
             }
@@ -68,7 +68,7 @@ impl MergeTarget {
         for (row, commit) in source.restamped.get(&group).into_iter().flatten() {
             commits[*row as usize] = commit.0;
         }
-        let Some(gone) = source.gone.get(&group).filter(|gone| !gone.is_empty()) else {
+        let Some(gone) = source.deleted.get(&group).filter(|gone| !gone.is_empty()) else {
             return Ok(GroupRows { batch: rows.batch, commits });
         };
         let is_left: BooleanArray =
@@ -78,7 +78,7 @@ impl MergeTarget {
     }
 
     /// R31: no row gets a lower commit timestamp. No reader needs one below the GC horizon, but a tombstone may.
-    fn kept(&self, commit: Ts) -> u64 {
+    fn merged_commit(&self, commit: Ts) -> u64 {
         if commit <= self.erased_upto { 0 } else { commit.max(self.merged_upto).0 }
     }
 
@@ -109,27 +109,27 @@ pub async fn add_rows_after<F: DiskFile>(
 }
 
 /// A source and its next row.
-pub struct Cursor<F: DiskFile> {
-    source: Source<F>,
+pub struct MergeCursor<F: DiskFile> {
+    source: MergeInput<F>,
     group_next: usize,
-    current: Option<Current>,
+    current: Option<CurrentGroup>,
 }
 
-struct Current {
+struct CurrentGroup {
     rows: GroupRows,
     keys: KeyRows,
     at: usize,
 }
 
-impl<F: DiskFile> Cursor<F> {
+impl<F: DiskFile> MergeCursor<F> {
     /// Opens a source at its first row, with the first row group in memory.
-    pub async fn open(source: Source<F>, target: &MergeTarget) -> Result<Self, EngineError> {
+    pub async fn open(source: MergeInput<F>, target: &MergeTarget) -> Result<Self, EngineError> {
         let mut cursor = Self { source, group_next: 0, current: None };
         cursor.load(target).await?;
         Ok(cursor)
     }
 
-    pub fn into_source(self) -> Source<F> {
+    pub fn into_source(self) -> MergeInput<F> {
         self.source
     }
 
@@ -159,7 +159,7 @@ impl<F: DiskFile> Cursor<F> {
             return Err(EngineError::OutOfOrder { path: self.source.reader.path().to_owned() });
         }
         self.group_next += 1;
-        self.current = Some(Current { rows, keys, at: 0 });
+        self.current = Some(CurrentGroup { rows, keys, at: 0 });
         Ok(())
     }
 }
@@ -177,7 +177,7 @@ async fn is_sorted(keys: &KeyRows, count: usize) -> bool {
     true
 }
 
-impl Current {
+impl CurrentGroup {
     fn is_at_end(&self) -> bool {
         self.at == self.rows.batch.num_rows()
     }
@@ -204,10 +204,10 @@ impl Current {
 }
 
 /// Merges the rows of all cursors; rows with equal keys are in the order of the cursors.
-pub struct Merge<'a, F: DiskFile> {
+pub struct SegmentMerge<'a, F: DiskFile> {
     target: &'a MergeTarget,
     arrow: SchemaRef,
-    cursors: Vec<Cursor<F>>,
+    cursors: Vec<MergeCursor<F>>,
     ready: VecDeque<SegmentRows>,
 }
 
@@ -217,8 +217,8 @@ struct Stretch {
     rows: Range<usize>,
 }
 
-impl<'a, F: DiskFile> Merge<'a, F> {
-    pub fn new(target: &'a MergeTarget, cursors: Vec<Cursor<F>>) -> Self {
+impl<'a, F: DiskFile> SegmentMerge<'a, F> {
+    pub fn new(target: &'a MergeTarget, cursors: Vec<MergeCursor<F>>) -> Self {
         Self { target, arrow: target.arrow(), cursors, ready: VecDeque::new() }
     }
 
@@ -232,7 +232,7 @@ impl<'a, F: DiskFile> Merge<'a, F> {
             let stretches = self.take_stretches();
             self.gather(&stretches).map_err(arrow)?;
             for cursor in &mut self.cursors {
-                if cursor.current.as_ref().is_some_and(Current::is_at_end) {
+                if cursor.current.as_ref().is_some_and(CurrentGroup::is_at_end) {
                     cursor.load(self.target).await?;
                 }
             }
@@ -269,7 +269,7 @@ impl<'a, F: DiskFile> Merge<'a, F> {
 
     /// The cursor with the least row, other than `except`.
     fn least(&self, except: Option<usize>) -> Option<usize> {
-        let mut least: Option<(usize, &Current)> = None;
+        let mut least: Option<(usize, &CurrentGroup)> = None;
         for (at, cursor) in self.cursors.iter().enumerate() {
             let Some(current) = cursor.current.as_ref().filter(|current| Some(at) != except && !current.is_at_end())
             else {

@@ -4,19 +4,19 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_proto::durations::Durations;
+use meridian_proto::durations::DurationHistogram;
 use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::schema::TableSchema;
 use meridian_proto::{ChunkId, ClusterId, NodeId, ShardId, TableId, Ts};
 
 use super::pick::CompactionLimits;
 use crate::manifest::ManifestOwner;
-use crate::objects::Objects;
+use crate::objects::TierBackend;
 use crate::record::SpecBody;
 use crate::replica::ReplicaLimits;
 use crate::scan::SortKey;
 use crate::segment::{PageCacheFigures, SegmentLimits};
-use crate::wal::Cut;
+use crate::wal::TornBatch;
 
 /// Default size of the page cache. It holds 40 million rows of the TSBS shape with whole numbers (3.2 bytes each),
 /// which 4000 hosts send in 28 hours at one row every 10 seconds; or 11 million with two decimals (11.5 bytes each).
@@ -33,7 +33,7 @@ pub struct ShardOptions {
     /// writes wait when all of it is.
     pub memtable_bytes_max: usize,
     /// Memory of undecided transactions' rows. Above this limit they are flushed into runs on disk.
-    pub staged_bytes_max: usize,
+    pub intent_bytes_max: usize,
     /// Size of a log file; one is in use and up to two are kept ready.
     pub wal_file_bytes: usize,
     /// Size of the log above which the chunk with the oldest record is flushed, so that a restart has little to read.
@@ -43,7 +43,7 @@ pub struct ShardOptions {
     /// How long deleted rows are kept for snapshots from before their deletion.
     pub history: Duration,
     /// Memory of the tombstones that are listed until their purge. Above it, writes that delete rows are rejected.
-    pub deletion_bytes_max: usize,
+    pub tombstone_bytes_max: usize,
     /// How long a write or a scan waits for memory before it is rejected.
     pub memory_wait: Duration,
     /// Memory of compaction and compression.
@@ -60,7 +60,7 @@ pub struct ShardOptions {
     pub open_bytes_max: usize,
     pub open_files_max: usize,
     /// The tier; `None` on a node without one.
-    pub objects: Option<Arc<dyn Objects>>,
+    pub objects: Option<Arc<dyn TierBackend>>,
 }
 
 impl ShardOptions {
@@ -73,14 +73,14 @@ impl ShardOptions {
             cluster,
             node,
             memtable_bytes_max: 256 << 20,
-            staged_bytes_max: 32 << 20,
+            intent_bytes_max: 32 << 20,
             wal_file_bytes: 64 << 20,
             // Four times what flushes leave in memory: about a second of reading at a restart.
             wal_bytes_max: 512 << 20,
             flush_age: Duration::from_secs(600),
             history: Duration::from_secs(600),
             // 16 bytes for each of 64 million rows.
-            deletion_bytes_max: 1 << 30,
+            tombstone_bytes_max: 1 << 30,
             memory_wait: Duration::from_secs(5),
             // Half of it for row groups of nine segments, 13 MiB each in the TSBS shape; the rest for the rows that are
             // written.
@@ -123,7 +123,7 @@ impl ChunkSpec {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Written {
+pub struct WriteAck {
     /// Commit timestamp of a one-phase write.
     pub commit: Option<Ts>,
     /// The chunk's `max_read`, for the commit timestamp of the transaction (R4).
@@ -142,7 +142,7 @@ pub struct RecoveryReport {
     /// Rows that were read from the log into memory.
     pub wal_rows: u64,
     /// The unacknowledged end of the log that was cut off.
-    pub cut: Option<Cut>,
+    pub cut: Option<TornBatch>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -165,7 +165,7 @@ pub struct ShardStatus {
     /// Bytes of row groups that scans have decoded.
     pub scan_bytes: u64,
     /// Times that batches of the log took to be written and synced.
-    pub syncs: Durations,
+    pub syncs: DurationHistogram,
     /// Most records that another replica lacks of a chunk which the shard leads.
     pub lag_records: u64,
 }

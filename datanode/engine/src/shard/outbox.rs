@@ -10,9 +10,9 @@ use meridian_proto::{ChunkId, Epoch, Lsn, NodeId};
 
 use super::Shard;
 use crate::disk::Disk;
-use crate::pace::{Signal, executor};
-use crate::record::Body;
-use crate::replica::{Message, Outgoing};
+use crate::pace::{ShardSignal, executor};
+use crate::record::RecordBody;
+use crate::replica::{OutboxEntry, PeerMessage};
 
 /// Most entries of an outbox that nobody empties. Further ones are dropped, as a network may drop them.
 const OUTGOING_MAX: usize = 1 << 16;
@@ -22,28 +22,28 @@ const TICK: Duration = Duration::from_millis(100);
 const COPY_GRACE: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
-pub struct Outbox {
-    waiting: RefCell<Vec<(ChunkId, Outgoing)>>,
-    filled: Signal,
+pub struct ShardOutbox {
+    waiting: RefCell<Vec<(ChunkId, OutboxEntry)>>,
+    filled: ShardSignal,
     /// Chunks that may need ticks.
     pub ticking: RefCell<BTreeSet<ChunkId>>,
-    pub ticks_wanted: Signal,
+    pub ticks_wanted: ShardSignal,
 }
 
-impl Outbox {
+impl ShardOutbox {
     pub fn want_ticks(&self, chunk: ChunkId) {
         if self.ticking.borrow_mut().insert(chunk) {
             self.ticks_wanted.raise();
         }
     }
 
-    pub fn push(&self, chunk: ChunkId, outgoing: Outgoing) {
+    pub fn push(&self, chunk: ChunkId, outgoing: OutboxEntry) {
         self.defer(chunk, outgoing);
         self.hurry();
     }
 
     /// Adds an entry that leaves with the next one, so that its receiver syncs both at once.
-    pub fn defer(&self, chunk: ChunkId, outgoing: Outgoing) {
+    pub fn defer(&self, chunk: ChunkId, outgoing: OutboxEntry) {
         let mut waiting = self.waiting.borrow_mut();
         if waiting.len() < OUTGOING_MAX {
             waiting.push((chunk, outgoing));
@@ -59,7 +59,7 @@ impl Outbox {
 
 impl<D: Disk> Shard<D> {
     /// Waits until the outbox has entries, and takes them all.
-    pub async fn outgoing(&self) -> Vec<(ChunkId, Outgoing)> {
+    pub async fn outgoing(&self) -> Vec<(ChunkId, OutboxEntry)> {
         let outbox = &self.inner().outbox;
         loop {
             let filled = outbox.filled.next();
@@ -72,17 +72,19 @@ impl<D: Disk> Shard<D> {
     }
 
     /// Takes a message of another replica. The chunk must have been opened in the message's epoch.
-    pub fn deliver(&self, id: ChunkId, from: NodeId, mut message: Message) {
+    pub fn deliver(&self, id: ChunkId, from: NodeId, mut message: PeerMessage) {
         let inner = self.inner();
         let Ok(chunk) = inner.chunk(id) else {
-            if matches!(message, Message::Append(_)) && !inner.removals.is_busy(id) {
-                inner.outbox.push(id, Outgoing::Message { to: from, message: Message::Missing(message.epoch()) });
+            if matches!(message, PeerMessage::Append(_)) && !inner.removals.is_busy(id) {
+                inner
+                    .outbox
+                    .push(id, OutboxEntry::Message { to: from, message: PeerMessage::Missing(message.epoch()) });
             }
             return;
         };
-        if let Message::Append(append) = &mut message {
+        if let PeerMessage::Append(append) = &mut message {
             let state = chunk.state.borrow();
-            let has_rows = || append.records.iter().any(|record| matches!(record.body, Body::Rows(_)));
+            let has_rows = || append.records.iter().any(|record| matches!(record.body, RecordBody::Rows(_)));
             if inner.is_read_only() && (has_rows() || append.previous > state.replica.appended()) {
                 // An in-sync replica without space stays silent, so that its primary goes on without it.
                 return;

@@ -7,23 +7,23 @@ use arrow::array::RecordBatch;
 use futures::channel::oneshot;
 use meridian_proto::{Lsn, Refusal};
 
-use crate::record::{Body, Local, LogRecord};
-use crate::replica::Step;
+use crate::record::{LocalRecord, LogRecord, RecordBody};
+use crate::replica::ReplicaReply;
 
-pub type Waiter = oneshot::Sender<Result<(), Refusal>>;
+pub type AckWaiter = oneshot::Sender<Result<(), Refusal>>;
 
 /// An answer that holds once its record is acknowledged.
-pub struct Started<T> {
+pub struct StartedRequest<T> {
     pub answer: T,
     receiver: Option<oneshot::Receiver<Result<(), Refusal>>>,
 }
 
 #[derive(Default)]
-pub struct Pending {
+pub struct PendingRecords {
     /// Memory of each record's rows, with the batch if this replica has decoded it already.
     rows: BTreeMap<Lsn, (Option<RecordBatch>, usize)>,
     bytes: usize,
-    waiters: BTreeMap<Lsn, Vec<Waiter>>,
+    waiters: BTreeMap<Lsn, Vec<AckWaiter>>,
 }
 
 /// The oldest log files with records of a chunk that no manifest covers. Files are released oldest first.
@@ -36,8 +36,8 @@ pub struct LogPins {
     pub flushing: Option<u64>,
 }
 
-impl<T> Started<T> {
-    pub fn waiting(answer: T) -> (Waiter, Self) {
+impl<T> StartedRequest<T> {
+    pub fn waiting(answer: T) -> (AckWaiter, Self) {
         let (waiter, receiver) = oneshot::channel();
         (waiter, Self { answer, receiver: Some(receiver) })
     }
@@ -50,12 +50,12 @@ impl<T> Started<T> {
     }
 }
 
-impl Pending {
-    pub fn start<T>(&mut self, step: Step<T>) -> Started<T> {
+impl PendingRecords {
+    pub fn start<T>(&mut self, step: ReplicaReply<T>) -> StartedRequest<T> {
         match step {
-            Step::Done(answer) => Started { answer, receiver: None },
-            Step::Wait { lsn, answer } => {
-                let (waiter, started) = Started::waiting(answer);
+            ReplicaReply::Done(answer) => StartedRequest { answer, receiver: None },
+            ReplicaReply::Wait { lsn, answer } => {
+                let (waiter, started) = StartedRequest::waiting(answer);
                 self.waiters.entry(lsn).or_default().push(waiter);
                 started
             }
@@ -69,7 +69,7 @@ impl Pending {
         }
     }
 
-    pub fn refuse_after(&mut self, lsn: Lsn, refusal: &Refusal) {
+    pub fn reject_after(&mut self, lsn: Lsn, refusal: &Refusal) {
         for waiter in self.waiters.split_off(&lsn.next()).into_values().flatten() {
             let _ = waiter.send(Err(refusal.clone()));
         }
@@ -106,7 +106,7 @@ impl Pending {
 impl LogPins {
     /// Notes a replicated record or a cut that is durable in this file. Both void earlier records above them.
     pub fn note_durable(&mut self, record: &LogRecord, file: u64) {
-        if record.body == Body::Local(Local::Cut) {
+        if record.body == RecordBody::Local(LocalRecord::Cut) {
             return self.cut(record.lsn);
         }
         self.cut(Lsn(record.lsn.0 - 1));

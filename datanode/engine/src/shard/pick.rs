@@ -51,20 +51,20 @@ pub struct RunFacts {
 
 /// Segments to merge, in order of arrival.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Job {
+pub struct CompactionJob {
     pub inputs: Vec<SegmentId>,
 }
 
 /// The next job, if one is due. `runs` must be in order of arrival.
 #[must_use]
-pub fn pick(runs: &[RunFacts], limits: CompactionLimits) -> Option<Job> {
+pub fn pick(runs: &[RunFacts], limits: CompactionLimits) -> Option<CompactionJob> {
     let compressed = usize::from(runs.iter().any(|run| run.is_compressed));
     let overlap_max = limits.overlap_max.max(2).saturating_sub(compressed).max(1);
     let free: Vec<RunFacts> = runs.iter().filter(|run| !run.is_fixed).copied().collect();
     let picked = pick_tiny(&free, limits)
         .or_else(|| pick_overlapping(&free, overlap_max, limits))
         .or_else(|| pick_small(&free, limits))?;
-    Some(Job { inputs: picked.into_iter().map(|at| free[at].segment).collect() })
+    Some(CompactionJob { inputs: picked.into_iter().map(|at| free[at].segment).collect() })
 }
 
 /// Greatest number of segments that cover one moment. The compressed ones do not overlap one another and count as one.
@@ -198,7 +198,7 @@ mod tests {
     }
 
     /// Segments of the chunk after the job.
-    fn apply(runs: &[RunFacts], job: &Job, result: u64) -> Vec<RunFacts> {
+    fn apply(runs: &[RunFacts], job: &CompactionJob, result: u64) -> Vec<RunFacts> {
         let is_input = |run: &RunFacts| job.inputs.contains(&run.segment);
         let inputs: Vec<RunFacts> = runs.iter().filter(|run| is_input(run)).copied().collect();
         let time = inputs.iter().map(|run| run.time).reduce(|a, b| Some((a?.0.min(b?.0), a?.1.max(b?.1)))).flatten();

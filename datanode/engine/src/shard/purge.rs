@@ -10,14 +10,14 @@ use meridian_proto::schema::TableSchema;
 use meridian_proto::{ChunkId, Lsn, Refusal};
 use tracing::info;
 
-use super::chunk::{Chunk, ChunkState};
+use super::chunk::{ChunkState, ShardChunk};
 use super::live_segment::LiveSegment;
-use super::rewrite::{CompressionChange, Rewrite, RowEdit};
+use super::rewrite::{CompressionChange, RowEdit, SegmentRewrite};
 use super::{Inner, Shard};
-use crate::deletion::Deletion;
-use crate::deletion_list::{Listed, Span};
 use crate::disk::Disk;
 use crate::error::EngineError;
+use crate::tombstone::RowTombstone;
+use crate::tombstone_list::{ListedTombstone, LsnSpan};
 
 /// Least time between two looks at a chunk whose tombstones cannot be purged yet.
 const LOOK_AFTER: Duration = Duration::from_secs(1);
@@ -26,7 +26,7 @@ const LOOK_AFTER: Duration = Duration::from_secs(1);
 const TIERED_HISTORIES: u32 = 3;
 
 /// The committed tombstones that a purge takes.
-pub enum Purgeable {
+pub enum PurgeScope {
     All,
     /// The tombstones with these sorted LSNs.
     Marked(Rc<[Lsn]>),
@@ -36,7 +36,7 @@ impl<D: Disk> Shard<D> {
     /// Removes all deleted rows of a chunk now.
     pub async fn purge(&self, chunk: ChunkId) -> Result<(), Refusal> {
         let (inner, chunk) = (Rc::clone(self.inner()), self.inner().chunk(chunk)?);
-        let purged = self.in_background(async move { inner.purge_chunk(&chunk, &Purgeable::All).await }).await;
+        let purged = self.in_background(async move { inner.purge_chunk(&chunk, &PurgeScope::All).await }).await;
         purged.map_err(|error| self.inner().fail_if_unsynced(error).into())
     }
 }
@@ -44,19 +44,20 @@ impl<D: Disk> Shard<D> {
 impl<D: Disk> Inner<D> {
     /// Raises the GC horizon, rewrites the segments without the deleted rows, and then forgets the tombstones. Each
     /// step leaves a state that readers, a crash and a copy may meet (R31).
-    async fn purge_chunk(self: &Rc<Self>, chunk: &Rc<Chunk<D>>, which: &Purgeable) -> Result<(), EngineError> {
-        let _turn = self.take_turn(chunk).await?;
+    async fn purge_chunk(self: &Rc<Self>, chunk: &Rc<ShardChunk<D>>, which: &PurgeScope) -> Result<(), EngineError> {
+        let _turn = self.lock_for_rewrite(chunk).await?;
         // Chosen before the flush, so that all rows that they hit are in segments that the manifest knows as committed.
-        let is_due = |(lsn, _): &Listed| match which {
-            Purgeable::All => true,
-            Purgeable::Marked(lsns) => lsns.binary_search(lsn).is_ok(),
+        let is_due = |(lsn, _): &ListedTombstone| match which {
+            PurgeScope::All => true,
+            PurgeScope::Marked(lsns) => lsns.binary_search(lsn).is_ok(),
         };
-        let (lsns, due): (Vec<Lsn>, Vec<_>) = chunk.state.borrow().decided_deletions().filter(is_due).unzip();
-        let Some(newest) = due.iter().filter_map(|deletion| deletion.commit()).max() else { return Ok(()) };
+        let (lsns, due): (Vec<Lsn>, Vec<_>) = chunk.state.borrow().decided_tombstones().filter(is_due).unzip();
+        let Some(newest) = due.iter().filter_map(|tombstone| tombstone.commit()).max() else { return Ok(()) };
         self.flush_chunk(chunk).await?;
         // A reader with an older snapshot would miss the removed rows.
-        chunk.state.borrow_mut().replica.raise_horizon(newest);
-        let segments: Vec<_> = chunk.state.borrow().segments.iter().filter(|of| of.is_settled.get()).cloned().collect();
+        chunk.state.borrow_mut().replica.raise_gc_horizon(newest);
+        let segments: Vec<_> =
+            chunk.state.borrow().segments.iter().filter(|of| of.is_resolved.get()).cloned().collect();
         let due = Rc::<[_]>::from(due);
         let mut rows = 0;
         for segment in segments {
@@ -64,26 +65,26 @@ impl<D: Disk> Inner<D> {
         }
         let is_purged = |lsn: Lsn| lsns.binary_search(&lsn).is_ok();
         self.edit_manifest(chunk, |manifest| manifest.state.deletions.retain(|of| !is_purged(Lsn(of.lsn)))).await?;
-        self.drive(chunk, |state| state.replica.forget_deletions(is_purged));
+        self.drive(chunk, |state| state.replica.forget_tombstones(is_purged));
         info!(task = "purge", chunk = %chunk.id, rows, "removed deleted rows");
         Ok(())
     }
 
     async fn purge_segment(
         self: &Rc<Self>,
-        chunk: &Rc<Chunk<D>>,
+        chunk: &Rc<ShardChunk<D>>,
         segment: Rc<LiveSegment<D::File>>,
-        due: &Rc<[Rc<Deletion>]>,
+        due: &Rc<[Rc<RowTombstone>]>,
     ) -> Result<usize, EngineError> {
-        let deletions = chunk.state.borrow().chunk_deletions();
-        let reader = segment.reader(&self.disk, chunk.folder(), self.options.cluster, &self.opened).await?;
-        segment.find_hits(&reader, &deletions).await?;
+        let tombstones = chunk.state.borrow().chunk_tombstones();
+        let reader = segment.reader(&self.disk, chunk.id_and_directory(), self.options.cluster, &self.opened).await?;
+        segment.find_hits(&reader, &tombstones).await?;
         drop(reader);
         let rows = segment.hits.of(due).values().map(Vec::len).sum();
         if rows == 0 {
             return Ok(0);
         }
-        let rewrite = Rewrite::of_one(chunk, segment, RowEdit::Purge(Rc::clone(due)));
+        let rewrite = SegmentRewrite::of_one(chunk, segment, RowEdit::Purge(Rc::clone(due)));
         self.rewrite(&rewrite, CompressionChange::Keep).await?;
         self.finish_rewrite(rewrite).await?;
         Ok(rows)
@@ -91,23 +92,23 @@ impl<D: Disk> Inner<D> {
 
     /// The next chunk whose deleted rows were kept for long enough, with the tombstones to purge. Otherwise the time
     /// until the next look, if any chunk has tombstones.
-    pub fn next_purge(&self, now: Instant) -> Result<(Rc<Chunk<D>>, Purgeable), Option<Duration>> {
+    pub fn next_purge(&self, now: Instant) -> Result<(Rc<ShardChunk<D>>, PurgeScope), Option<Duration>> {
         let mut wait = None::<Duration>;
         // The most urgent purge so far: one that records wait for, or else the one with the oldest marker.
-        let mut next: Option<(Option<Instant>, Rc<Chunk<D>>, Purgeable)> = None;
+        let mut next: Option<(Option<Instant>, Rc<ShardChunk<D>>, PurgeScope)> = None;
         let chunks = self.chunks.borrow();
-        self.rewrites.due.retain_deletions(|id| {
+        self.rewrites.due.retain_tombstones(|id| {
             let Some(chunk) = chunks.get(id) else { return false };
             let mut state = chunk.state.borrow_mut();
-            let mark = state.purge_mark(now);
+            let mark = state.purge_marker(now);
             let left = mark.as_ref().map(|(since, _)| self.options.history.saturating_sub(now - *since));
             // A rewrite needs space before it frees any.
             let is_possible =
                 !self.is_read_only() && !chunk.is_leaving() && chunk.rewrite_after.get().is_none_or(|at| at <= now);
             let due = match mark {
-                _ if state.awaits_purge() => Some((None, Purgeable::All)),
+                _ if state.awaits_purge() => Some((None, PurgeScope::All)),
                 Some((since, _)) if state.awaits_round(since + self.options.history * TIERED_HISTORIES) => None,
-                Some((since, lsns)) if left == Some(Duration::ZERO) => Some((Some(since), Purgeable::Marked(lsns))),
+                Some((since, lsns)) if left == Some(Duration::ZERO) => Some((Some(since), PurgeScope::Marked(lsns))),
                 _ => None,
             };
             let left = if due.is_some() { LOOK_AFTER } else { left.unwrap_or_default().max(LOOK_AFTER) };
@@ -116,7 +117,7 @@ impl<D: Disk> Inner<D> {
             {
                 next = Some((since, Rc::clone(chunk), which));
             }
-            let has_deletions = !state.replica.state().deletions.is_empty();
+            let has_deletions = !state.replica.state().tombstones.is_empty();
             if has_deletions {
                 wait = Some(wait.map_or(left, |wait| wait.min(left)));
             }
@@ -126,10 +127,10 @@ impl<D: Disk> Inner<D> {
     }
 
     /// Purges a chunk for the compaction loop. After a failure the chunk is retried later.
-    pub async fn purge_noted(self: &Rc<Self>, chunk: &Rc<Chunk<D>>, which: Purgeable) {
+    pub async fn purge_noted(self: &Rc<Self>, chunk: &Rc<ShardChunk<D>>, which: PurgeScope) {
         let purged = self.purge_chunk(chunk, &which).await;
         if purged.is_ok() {
-            chunk.state.borrow_mut().timers.purge_mark = None;
+            chunk.state.borrow_mut().timers.purge_marker = None;
         }
         self.note_rewrite(chunk, purged, "could not purge deleted rows; will retry");
     }
@@ -140,7 +141,7 @@ impl<D: Disk> ChunkState<D> {
     /// purged before a column is dropped. Deleted rows may have NULLs, so they must be purged before a column refuses
     /// NULL. Neither holds for a change that only takes back what came after the last tombstone, as a ROLLBACK does.
     pub fn is_prepared_for(&self, schema: &TableSchema) -> bool {
-        !self.replica.state().deletions.has_committed()
+        !self.replica.state().tombstones.has_committed()
             || !self.schema.is_narrowed_by(schema)
             || self.schema_of_tombstones().is_some_and(|earlier| earlier.fits_into(schema))
     }
@@ -148,14 +149,14 @@ impl<D: Disk> ChunkState<D> {
     /// Remembers the schema that is about to be replaced, unless an earlier one still fits all committed tombstones.
     pub fn note_tombstone_schema(&mut self) {
         if !self.schema_of_tombstones().is_some_and(|earlier| earlier.fits_into(&self.schema)) {
-            self.tombstone_schema = Some((self.replica.state().deletions.newest(), Arc::clone(&self.schema)));
+            self.tombstone_schema = Some((self.replica.state().tombstones.newest(), Arc::clone(&self.schema)));
         }
     }
 
     fn schema_of_tombstones(&self) -> Option<&TableSchema> {
-        let ((after, schema), deletions) = (self.tombstone_schema.as_ref()?, &self.replica.state().deletions);
-        let later = Span { after: *after, upto: deletions.newest().max(*after) };
-        (!deletions.has_any(later, |deletion| deletion.commit().is_some())).then_some(schema.as_ref())
+        let ((after, schema), tombstones) = (self.tombstone_schema.as_ref()?, &self.replica.state().tombstones);
+        let later = LsnSpan { after: *after, upto: tombstones.newest().max(*after) };
+        (!tombstones.has_any(later, |tombstone| tombstone.commit().is_some())).then_some(schema.as_ref())
     }
 
     /// Whether the purge is left to a round, since the chunk has objects and no write after `limit`.
@@ -165,23 +166,23 @@ impl<D: Disk> ChunkState<D> {
     }
 
     /// The tombstones that were kept for their history.
-    pub fn expired_deletions(&self, now: Instant, history: Duration) -> Vec<Listed> {
-        let marked = self.timers.purge_mark.iter().filter(|(since, _)| now - *since >= history);
-        let listed = |lsn: &Lsn| Some((*lsn, self.replica.state().deletions.get(*lsn)?));
+    pub fn expired_tombstones(&self, now: Instant, history: Duration) -> Vec<ListedTombstone> {
+        let marked = self.timers.purge_marker.iter().filter(|(since, _)| now - *since >= history);
+        let listed = |lsn: &Lsn| Some((*lsn, self.replica.state().tombstones.get(*lsn)?));
         marked.flat_map(|(_, lsns)| lsns.iter()).filter_map(listed).collect()
     }
 
     /// The chunk's marker, which is set now if it has none. History counts from a tombstone's commit and not from its
     /// record, since snapshots that were taken while its transaction was open still need the rows (R24).
-    fn purge_mark(&mut self, now: Instant) -> Option<(Instant, Rc<[Lsn]>)> {
-        if self.timers.purge_mark.is_none() && self.replica.state().deletions.has_committed() {
-            let committed: Rc<[Lsn]> = self.decided_deletions().map(|(lsn, _)| lsn).collect();
-            self.timers.purge_mark = Some((now, committed));
+    fn purge_marker(&mut self, now: Instant) -> Option<(Instant, Rc<[Lsn]>)> {
+        if self.timers.purge_marker.is_none() && self.replica.state().tombstones.has_committed() {
+            let committed: Rc<[Lsn]> = self.decided_tombstones().map(|(lsn, _)| lsn).collect();
+            self.timers.purge_marker = Some((now, committed));
         }
-        self.timers.purge_mark.clone()
+        self.timers.purge_marker.clone()
     }
 
-    fn decided_deletions(&self) -> impl Iterator<Item = Listed> + use<D> {
-        self.replica.state().deletions.all().into_iter().filter(|(_, deletion)| deletion.commit().is_some())
+    fn decided_tombstones(&self) -> impl Iterator<Item = ListedTombstone> + use<D> {
+        self.replica.state().tombstones.all().into_iter().filter(|(_, tombstone)| tombstone.commit().is_some())
     }
 }

@@ -25,30 +25,30 @@ use std::rc::Rc;
 use meridian_proto::ids::SegmentId;
 use meridian_proto::{ChunkId, Lsn, TransactionId, Ts};
 
-use super::chunk::{Chunk, ChunkState};
-use super::due::Due;
+use super::chunk::{ChunkState, ShardChunk};
+use super::due::DueWork;
 use super::options::{RecoveryReport, ShardOptions};
 use crate::disk::Disk;
 use crate::error::EngineError;
 use crate::layout::{self, MANIFEST_NAME, TEMPORARY_SUFFIX};
 use crate::manifest;
-use crate::record::{Body, Local, LogRecord};
+use crate::record::{LocalRecord, LogRecord, RecordBody};
 use crate::segment::SegmentReader;
-use crate::wal::{Owner, Wal, WalOptions, WalPosition, WalReport};
+use crate::wal::{Wal, WalOptions, WalOwner, WalPosition, WalReport};
 
-pub(super) struct Recovered<D: Disk> {
+pub(super) struct RecoveredShard<D: Disk> {
     pub wal: Wal<D>,
-    pub chunks: BTreeMap<ChunkId, Rc<Chunk<D>>>,
+    pub chunks: BTreeMap<ChunkId, Rc<ShardChunk<D>>>,
     pub report: RecoveryReport,
-    pub past: Past,
+    pub past: LegacyOutcomes,
     /// Chunks whose removal is in the log.
     pub removed: BTreeSet<ChunkId>,
     /// Records of the chunks in which an older release may have hidden rows.
-    pub covered: BTreeMap<ChunkId, Covered>,
+    pub covered: BTreeMap<ChunkId, CoveredRecords>,
 }
 
 /// The records in the log that a chunk's manifest covers already.
-pub struct Covered {
+pub struct CoveredRecords {
     /// Position of the manifest.
     upto: Lsn,
     pub records: BTreeMap<Lsn, LogRecord>,
@@ -56,7 +56,7 @@ pub struct Covered {
 
 /// Facts from the log about transactions that an older release may have left without a chunk that decides them.
 #[derive(Debug, Default)]
-pub struct Past {
+pub struct LegacyOutcomes {
     /// Whether an older release wrote part of the log, and may have dropped a commit record before its write intents
     /// were resolved.
     pub is_old: bool,
@@ -67,8 +67,8 @@ pub struct Past {
 pub(super) async fn recover<D: Disk>(
     disk: &D,
     options: &ShardOptions,
-    due: &Rc<Due>,
-) -> Result<Recovered<D>, EngineError> {
+    due: &Rc<DueWork>,
+) -> Result<RecoveredShard<D>, EngineError> {
     let chunks_directory = layout::chunks_directory(&options.directory);
     disk.create_directory(&chunks_directory).await?;
     // If a power cut took away the name of this directory, everything in it would be lost.
@@ -85,12 +85,12 @@ pub(super) async fn recover<D: Disk>(
         rows: 0,
         due: Rc::clone(due),
     };
-    let folders = load_manifests(disk, options, &chunks_directory, &mut recovery).await?;
-    refuse_missing_log(disk, options, &recovery).await?;
+    let directories = load_manifests(disk, options, &chunks_directory, &mut recovery).await?;
+    reject_missing_log(disk, options, &recovery).await?;
 
     let wal_options = WalOptions {
         directory: layout::wal_directory(&options.directory),
-        owner: Owner { cluster: options.cluster, node: options.node, shard: options.shard },
+        owner: WalOwner { cluster: options.cluster, node: options.node, shard: options.shard },
         file_bytes: options.wal_file_bytes as u64,
     };
     let (wal, found) =
@@ -105,13 +105,20 @@ pub(super) async fn recover<D: Disk>(
         let replayed = chunk.state.borrow().replica.finish_replay();
         replayed.map_err(|reason| EngineError::corruption(&wal_options.directory, 0, reason))?;
     }
-    for folder in folders {
-        sweep(disk, &chunks_directory, folder, &recovery).await?;
+    for directory in directories {
+        sweep(disk, &chunks_directory, directory, &recovery).await?;
     }
-    refuse_lost_chunks(&chunks_directory, &found.listed, &recovery)?;
-    let past = Past { is_old: found.is_old, outcomes: std::mem::take(&mut recovery.outcomes) };
+    reject_lost_chunks(&chunks_directory, &found.listed, &recovery)?;
+    let past = LegacyOutcomes { is_old: found.is_old, outcomes: std::mem::take(&mut recovery.outcomes) };
     let report = recovery.report(found);
-    Ok(Recovered { wal, chunks: recovery.chunks, report, past, removed: recovery.removed, covered: recovery.covered })
+    Ok(RecoveredShard {
+        wal,
+        chunks: recovery.chunks,
+        report,
+        past,
+        removed: recovery.removed,
+        covered: recovery.covered,
+    })
 }
 
 /// Row A. Returns the numbers of all chunk directories.
@@ -121,10 +128,10 @@ async fn load_manifests<D: Disk>(
     chunks_directory: &Path,
     recovery: &mut Recovery<D>,
 ) -> Result<Vec<ChunkId>, EngineError> {
-    let mut folders = Vec::new();
+    let mut directories = Vec::new();
     for name in disk.list(chunks_directory).await? {
         let Some(chunk) = name.parse().ok().map(ChunkId) else { continue };
-        folders.push(chunk);
+        directories.push(chunk);
         let directory = chunks_directory.join(name);
         let owner = options.owner_of(chunk);
         // Synced first, so that the manifest that is read here is the one that survives a power cut.
@@ -132,21 +139,23 @@ async fn load_manifests<D: Disk>(
         if let Some(manifest) = manifest::load(disk, &directory, owner).await? {
             // If a newer release has written segments, the newest segment is one of them.
             if let Some(newest) = manifest.segments.iter().filter(|of| !of.is_object()).map(|of| of.segment).max() {
-                SegmentReader::refuse_newer(disk, &directory, SegmentId(newest)).await?;
+                SegmentReader::reject_newer(disk, &directory, SegmentId(newest)).await?;
             }
             let state = ChunkState::restore(chunk, options, &manifest)
                 .map_err(|reason| EngineError::corruption(&directory.join(MANIFEST_NAME), 0, reason))?;
-            if state.doubted_deletions().next().is_some() {
-                recovery.covered.insert(chunk, Covered { upto: Lsn(manifest.state.lsn), records: BTreeMap::new() });
+            if state.suspect_tombstones().next().is_some() {
+                recovery
+                    .covered
+                    .insert(chunk, CoveredRecords { upto: Lsn(manifest.state.lsn), records: BTreeMap::new() });
             }
-            recovery.chunks.insert(chunk, Chunk::new(chunk, options, state, &recovery.due));
+            recovery.chunks.insert(chunk, ShardChunk::new(chunk, options, state, &recovery.due));
         }
     }
-    Ok(folders)
+    Ok(directories)
 }
 
 /// Row H.
-async fn refuse_missing_log<D: Disk>(
+async fn reject_missing_log<D: Disk>(
     disk: &D,
     options: &ShardOptions,
     recovery: &Recovery<D>,
@@ -163,7 +172,7 @@ async fn refuse_missing_log<D: Disk>(
 }
 
 /// Row I: without the log's list, a chunk whose directory is lost would come back as an empty one.
-fn refuse_lost_chunks<D: Disk>(
+fn reject_lost_chunks<D: Disk>(
     chunks_directory: &Path,
     listed: &BTreeSet<ChunkId>,
     recovery: &Recovery<D>,
@@ -181,14 +190,14 @@ fn refuse_lost_chunks<D: Disk>(
 }
 
 struct Recovery<D: Disk> {
-    chunks: BTreeMap<ChunkId, Rc<Chunk<D>>>,
+    chunks: BTreeMap<ChunkId, Rc<ShardChunk<D>>>,
     /// Chunks that have records but no description so far, with the first log file of each.
     unknown: BTreeMap<ChunkId, u64>,
     removed: BTreeSet<ChunkId>,
     outcomes: BTreeMap<TransactionId, Option<Ts>>,
-    covered: BTreeMap<ChunkId, Covered>,
+    covered: BTreeMap<ChunkId, CoveredRecords>,
     rows: u64,
-    due: Rc<Due>,
+    due: Rc<DueWork>,
 }
 
 impl<D: Disk> Recovery<D> {
@@ -202,8 +211,9 @@ impl<D: Disk> Recovery<D> {
             // Row J.
             return Ok(());
         }
-        if record.body == Body::Local(Local::Removed) {
-            self.outcomes.extend(state.replica.state().decisions.iter().map(|(id, verdict)| (*id, verdict.commit)));
+        if record.body == RecordBody::Local(LocalRecord::Removed) {
+            self.outcomes
+                .extend(state.replica.state().commit_records.iter().map(|(id, verdict)| (*id, verdict.commit)));
             self.chunks.remove(&id);
             self.covered.remove(&id);
             self.removed.insert(id);
@@ -217,19 +227,24 @@ impl<D: Disk> Recovery<D> {
     }
 
     /// Takes a record of a chunk that is not known so far. Returns the chunk if the record is its first.
-    fn introduce(&mut self, options: &ShardOptions, position: WalPosition, record: &LogRecord) -> Option<Rc<Chunk<D>>> {
+    fn introduce(
+        &mut self,
+        options: &ShardOptions,
+        position: WalPosition,
+        record: &LogRecord,
+    ) -> Option<Rc<ShardChunk<D>>> {
         let id = record.chunk;
         let first_file = self.unknown.remove(&id).unwrap_or(position.file);
         match (&record.body, record.lsn.0) {
             // Row B.
-            (Body::Spec(spec), 1) | (Body::Local(Local::SpecV1(spec)), 0) => {
-                self.chunks.insert(id, Chunk::new(id, options, ChunkState::fresh(id, options, spec), &self.due));
+            (RecordBody::Spec(spec), 1) | (RecordBody::Local(LocalRecord::SpecV1(spec)), 0) => {
+                self.chunks.insert(id, ShardChunk::new(id, options, ChunkState::fresh(id, options, spec), &self.due));
             }
             // Rows C and K.
-            (Body::Local(Local::Removed | Local::Receiving), _) => {
+            (RecordBody::Local(LocalRecord::Removed | LocalRecord::Receiving), _) => {
                 self.removed.insert(id);
             }
-            (Body::Local(Local::Cut), 0) => {}
+            (RecordBody::Local(LocalRecord::Cut), 0) => {}
             _ => {
                 self.unknown.insert(id, first_file);
             }
@@ -238,7 +253,7 @@ impl<D: Disk> Recovery<D> {
     }
 
     fn report(&self, found: WalReport) -> RecoveryReport {
-        let segments = |chunk: &Rc<Chunk<D>>| chunk.state.borrow().segments.len();
+        let segments = |chunk: &Rc<ShardChunk<D>>| chunk.state.borrow().segments.len();
         RecoveryReport {
             chunks: self.chunks.len(),
             segments: self.chunks.values().map(segments).sum(),
@@ -251,12 +266,12 @@ impl<D: Disk> Recovery<D> {
     }
 }
 
-impl Covered {
+impl CoveredRecords {
     /// Takes the next record of the log. A cut, or a record with a known LSN, voids the records above it (R8).
     fn note(&mut self, record: &LogRecord) {
         match record.body {
-            Body::Local(Local::Cut) => drop(self.records.split_off(&record.lsn.next())),
-            Body::Local(_) => {}
+            RecordBody::Local(LocalRecord::Cut) => drop(self.records.split_off(&record.lsn.next())),
+            RecordBody::Local(_) => {}
             _ if record.lsn > self.upto => {}
             _ => {
                 self.records.split_off(&record.lsn);
@@ -268,7 +283,7 @@ impl Covered {
 
 /// Replays one record; returns the number of rows that entered the memtable.
 fn replay_into<D: Disk>(state: &mut ChunkState<D>, file: u64, record: &LogRecord) -> Result<u64, String> {
-    if let Body::Local(Local::SpecV1(spec)) = &record.body {
+    if let RecordBody::Local(LocalRecord::SpecV1(spec)) = &record.body {
         state.pins.unflushed.get_or_insert(file);
         if spec.schema.version > state.schema.version {
             state.apply_spec(spec).map_err(|error| error.to_string())?;
@@ -279,7 +294,7 @@ fn replay_into<D: Disk>(state: &mut ChunkState<D>, file: u64, record: &LogRecord
     } else {
         state.pins.cut(state.replica.appended());
     }
-    state.apply_ripe()
+    state.apply_replicated()
 }
 
 /// Rows E, F, G: leaves only the files in the directory that its manifest names.
@@ -291,7 +306,7 @@ async fn sweep<D: Disk>(
 ) -> Result<(), EngineError> {
     let directory = chunks_directory.join(id.to_string());
     if recovery.removed.contains(&id) && !recovery.chunks.contains_key(&id) {
-        return remove_folder(disk, chunks_directory, id).await;
+        return remove_chunk_directory(disk, chunks_directory, id).await;
     }
     let names = disk.list(&directory).await?;
     let Some(chunk) = recovery.chunks.get(&id) else {
@@ -321,7 +336,11 @@ async fn sweep<D: Disk>(
 }
 
 /// Deletes a chunk's directory, the manifest first: without it the other files mean nothing.
-pub(super) async fn remove_folder<D: Disk>(disk: &D, chunks_directory: &Path, id: ChunkId) -> Result<(), EngineError> {
+pub(super) async fn remove_chunk_directory<D: Disk>(
+    disk: &D,
+    chunks_directory: &Path,
+    id: ChunkId,
+) -> Result<(), EngineError> {
     let directory = chunks_directory.join(id.to_string());
     let mut names = match disk.list(&directory).await {
         Err(error) if error.is_not_found() => return Ok(()),

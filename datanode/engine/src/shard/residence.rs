@@ -8,28 +8,28 @@ use std::sync::Arc;
 use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::{CatalogVersion, ChunkId, Epoch, Lsn, Refusal, Ts};
 
-use super::chunk::{Chunk, ChunkState, Health};
-use super::commit::Author;
-use super::lifecycle::Removal;
+use super::chunk::{ChunkState, ReplicaHealth, ShardChunk};
+use super::commit::RecordAuthor;
+use super::lifecycle::RemovalEvent;
 use super::options::ChunkSpec;
-use super::pending::Started;
+use super::pending::StartedRequest;
 use super::{Inner, Shard, recovery};
 use crate::disk::Disk;
 use crate::layout;
-use crate::record::{Local, LogRecord, SpecBody};
+use crate::record::{LocalRecord, LogRecord, SpecBody};
 
 /// Chunks that have left the shard, or are being replaced.
 #[derive(Default)]
-pub struct Removals {
+pub struct ChunkRemovals {
     /// Chunks that were removed in this process or in its log. They come back only as copies.
-    pub gone: RefCell<BTreeSet<ChunkId>>,
+    pub removed: RefCell<BTreeSet<ChunkId>>,
     /// Log file with the record that tells recovery to delete a chunk's directory.
     pub pins: RefCell<BTreeMap<ChunkId, u64>>,
     busy: RefCell<BTreeSet<ChunkId>>,
 }
 
 /// The sole right to delete or fill a chunk's directory.
-pub struct FolderClaim<'a>(&'a Removals, ChunkId);
+pub struct DirectoryGuard<'a>(&'a ChunkRemovals, ChunkId);
 
 impl<D: Disk> Shard<D> {
     /// Creates an empty replica and opens it; a repeated request only opens it. Only an in-sync replica that the shard
@@ -39,7 +39,7 @@ impl<D: Disk> Shard<D> {
         inner.check_alive()?;
         if !self.has_had(id) && spec.replicas.in_sync.contains(&inner.options.node) {
             let state = ChunkState::fresh(id, &inner.options, &spec.body());
-            inner.chunks.borrow_mut().insert(id, Chunk::new(id, &inner.options, state, &inner.rewrites.due));
+            inner.chunks.borrow_mut().insert(id, ShardChunk::new(id, &inner.options, state, &inner.rewrites.due));
         }
         self.open_chunk(spec).await
     }
@@ -52,7 +52,7 @@ impl<D: Disk> Shard<D> {
         let chunk = inner.chunk(spec.chunk).map_err(|_| inner.explain_absence(&spec))?;
         let is_new_epoch = spec.replicas.epoch > chunk.state.borrow().replica.epoch();
         // A replica that has answered in this epoch may be joining the in-sync set, and must stay (R7).
-        if chunk.health.get() == Health::Condemned
+        if chunk.health.get() == ReplicaHealth::Condemned
             && is_new_epoch
             && !spec.replicas.in_sync.contains(&inner.options.node)
         {
@@ -84,7 +84,7 @@ impl<D: Disk> Shard<D> {
     /// Whether the chunk is here, or was. A shard that has lost a chunk's files does not open.
     #[must_use]
     pub fn has_had(&self, chunk: ChunkId) -> bool {
-        self.inner().chunk(chunk).is_ok() || self.inner().removals.gone.borrow().contains(&chunk)
+        self.inner().chunk(chunk).is_ok() || self.inner().removals.removed.borrow().contains(&chunk)
     }
 
     /// Removes the chunk with its files. A chunk that is not here is no error.
@@ -92,7 +92,7 @@ impl<D: Disk> Shard<D> {
         let inner = self.inner();
         inner.check_alive()?;
         let Ok(chunk) = inner.chunk(id) else { return Ok(()) };
-        let _claim = inner.removals.claim(id)?;
+        let _claim = inner.removals.lock_directory(id)?;
         inner.remove(&chunk).await
     }
 }
@@ -100,7 +100,7 @@ impl<D: Disk> Shard<D> {
 impl<D: Disk> Inner<D> {
     fn explain_absence(&self, spec: &ChunkSpec) -> Refusal {
         let chunk = spec.chunk;
-        if self.removals.gone.borrow().contains(&chunk) || !spec.replicas.in_sync.contains(&self.options.node) {
+        if self.removals.removed.borrow().contains(&chunk) || !spec.replicas.in_sync.contains(&self.options.node) {
             return Refusal::NotPrimary { chunk, known: CatalogVersion(0) };
         }
         let directory = layout::chunk_directory(&self.options.directory, chunk);
@@ -108,50 +108,52 @@ impl<D: Disk> Inner<D> {
     }
 
     /// Logs the chunk's removal, then deletes its files. The caller has locked the directory.
-    pub async fn remove(&self, chunk: &Rc<Chunk<D>>) -> Result<(), Refusal> {
-        chunk.note_removal(Removal::Asked);
+    pub async fn remove(&self, chunk: &Rc<ShardChunk<D>>) -> Result<(), Refusal> {
+        chunk.note_removal(RemovalEvent::Requested);
         let removed = Refusal::OutcomeUnknown("the chunk was removed".to_owned());
         // No answer of a peer is taken from now on, and a caller that waits for one may hold a lock below.
         if chunk.state.borrow().replica.has_peers() {
-            chunk.state.borrow_mut().pending.refuse_after(Lsn(0), &removed);
+            chunk.state.borrow_mut().pending.reject_after(Lsn(0), &removed);
         }
         let _rewriting = chunk.rewriting.lock().await;
         let _flushing = chunk.flushing.lock().await;
         let epoch = chunk.state.borrow().replica.epoch();
-        let logged = self.log_local(chunk.id, epoch, Local::Removed).await;
-        chunk.note_removal(if logged.is_ok() { Removal::Logged } else { Removal::Refused });
+        let logged = self.log_local(chunk.id, epoch, LocalRecord::Removed).await;
+        chunk.note_removal(if logged.is_ok() { RemovalEvent::Logged } else { RemovalEvent::Rejected });
         logged?;
         self.chunks.borrow_mut().remove(&chunk.id);
-        self.count_deletions(chunk.state.borrow().replica.state().deletion_bytes, 0);
+        self.count_tombstones(chunk.state.borrow().replica.state().tombstone_bytes, 0);
         self.counting(chunk, |state| {
             drop(state.memtable.freeze());
             state.frozen = None;
             state.pending.drop_rows_after(Lsn(0));
-            state.pending.refuse_after(Lsn(0), &removed);
+            state.pending.reject_after(Lsn(0), &removed);
         });
         self.memory.freed.raise();
-        self.delete_folder(chunk.id).await
+        self.delete_directory(chunk.id).await
     }
 
     /// Logs a record about a chunk's directory. The log keeps it until the directory is deleted or complete.
-    pub async fn log_local(&self, chunk: ChunkId, epoch: Epoch, local: Local) -> Result<(), Refusal> {
+    pub async fn log_local(&self, chunk: ChunkId, epoch: Epoch, local: LocalRecord) -> Result<(), Refusal> {
         self.check_alive()?;
-        let (waiter, started) = Started::waiting(());
-        self.enqueue(LogRecord::local(chunk, epoch, local), Author::Shard(waiter));
+        let (waiter, started) = StartedRequest::waiting(());
+        self.enqueue(LogRecord::local(chunk, epoch, local), RecordAuthor::Shard(waiter));
         started.finish().await
     }
 
-    pub async fn delete_folder(&self, chunk: ChunkId) -> Result<(), Refusal> {
+    pub async fn delete_directory(&self, chunk: ChunkId) -> Result<(), Refusal> {
         let chunks = layout::chunks_directory(&self.options.directory);
-        recovery::remove_folder(&self.disk, &chunks, chunk).await.map_err(|error| self.fail_if_unsynced(error))?;
+        recovery::remove_chunk_directory(&self.disk, &chunks, chunk)
+            .await
+            .map_err(|error| self.fail_if_unsynced(error))?;
         self.removals.pins.borrow_mut().remove(&chunk);
-        Ok(self.release_log_in_turn().await.map_err(|error| self.fail_if_unsynced(error))?)
+        Ok(self.release_log_if_due().await.map_err(|error| self.fail_if_unsynced(error))?)
     }
 }
 
-impl Removals {
+impl ChunkRemovals {
     pub fn note_logged(&self, chunk: ChunkId, file: u64) {
-        self.gone.borrow_mut().insert(chunk);
+        self.removed.borrow_mut().insert(chunk);
         self.pins.borrow_mut().insert(chunk, file);
     }
 
@@ -159,15 +161,15 @@ impl Removals {
         self.busy.borrow().contains(&chunk)
     }
 
-    pub fn claim(&self, chunk: ChunkId) -> Result<FolderClaim<'_>, Refusal> {
+    pub fn lock_directory(&self, chunk: ChunkId) -> Result<DirectoryGuard<'_>, Refusal> {
         if !self.busy.borrow_mut().insert(chunk) {
             return Err(Refusal::Unavailable(format!("chunk {chunk} is being removed or received")));
         }
-        Ok(FolderClaim(self, chunk))
+        Ok(DirectoryGuard(self, chunk))
     }
 }
 
-impl Drop for FolderClaim<'_> {
+impl Drop for DirectoryGuard<'_> {
     fn drop(&mut self) {
         self.0.busy.borrow_mut().remove(&self.1);
     }

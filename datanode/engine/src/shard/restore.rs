@@ -9,25 +9,25 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use meridian_proto::{ChunkId, Lsn, Refusal, SegmentId, Ts};
 
-use super::chunk::{Chunk, ChunkState};
+use super::chunk::{ChunkState, ShardChunk};
 use super::live_segment::LiveSegment;
 use super::merge::add_rows_after;
 use super::options::ChunkSpec;
-use super::rewrite::{Rewrite, RowEdit};
+use super::rewrite::{RowEdit, SegmentRewrite};
 use super::{Inner, Shard};
 use crate::disk::{AlignedBuffer, Disk, DiskFile};
 use crate::error::EngineError;
 use crate::layout;
 use crate::manifest::{self, ManifestOwner, ManifestV3, SegmentV2, StateV3};
 use crate::pace::breathe;
-use crate::record::Local;
-use crate::replica::planted::{Bug, is_planted};
-use crate::segment::{Label, Relabel, SegmentExpectation};
+use crate::record::LocalRecord;
+use crate::replica::planted::{EngineBug, is_planted};
+use crate::segment::{SegmentExpectation, SegmentLabel, SegmentRelabeler};
 
 /// Bytes of a segment that are checked and written at once.
 const WRITE_BYTES: usize = 1 << 20;
 
-pub struct Image {
+pub struct RestoreInput {
     /// The replica that was captured.
     pub source: ManifestOwner,
     pub manifest: Bytes,
@@ -37,7 +37,7 @@ pub struct Image {
 
 /// The segments of a chunk backup come in the order of its manifest.
 #[derive(Clone, Debug)]
-pub enum ImagePart {
+pub enum RestorePart {
     /// Begins a segment with its last bytes, from the footer on.
     Tail(Bytes),
     /// The next bytes of the whole file.
@@ -49,7 +49,7 @@ impl<D: Disk> Shard<D> {
     #[must_use]
     pub fn is_restored(&self, id: ChunkId, cut: Ts) -> bool {
         // Only a restore gives a chunk a GC horizon before its first tombstone.
-        self.inner().chunk(id).is_ok_and(|chunk| chunk.state.borrow().replica.state().horizon >= cut)
+        self.inner().chunk(id).is_ok_and(|chunk| chunk.state.borrow().replica.state().gc_horizon >= cut)
     }
 
     /// Gives a chunk that has only this replica, and no rows, those of a chunk backup. A repeated call changes nothing.
@@ -57,17 +57,17 @@ impl<D: Disk> Shard<D> {
     pub async fn restore_chunk(
         &self,
         spec: ChunkSpec,
-        image: Image,
-        parts: impl Stream<Item = ImagePart> + Unpin,
+        image: RestoreInput,
+        parts: impl Stream<Item = RestorePart> + Unpin,
     ) -> Result<(), Refusal> {
         let (inner, id, epoch) = (self.inner(), spec.chunk, spec.replicas.epoch);
         inner.check_alive()?;
-        let _claim = inner.removals.claim(id)?;
+        let _claim = inner.removals.lock_directory(id)?;
         let old = inner.chunk(id).ok();
         if self.is_restored(id, image.cut) {
             return Ok(());
         }
-        let is_unused = |old: &Rc<Chunk<D>>| {
+        let is_unused = |old: &Rc<ShardChunk<D>>| {
             let state = old.state.borrow();
             state.replica.epoch() <= epoch
                 && state.segments.is_empty()
@@ -78,27 +78,27 @@ impl<D: Disk> Shard<D> {
             return Err(Refusal::Conflict(format!("chunk {id} is in use")));
         }
         // From here on no opening creates an empty replica.
-        inner.removals.gone.borrow_mut().insert(id);
+        inner.removals.removed.borrow_mut().insert(id);
         match old {
             Some(old) => inner.remove(&old).await?,
             // An attempt whose caller went away may have left a manifest, whose files must not be written again.
-            None if inner.removals.pins.borrow().contains_key(&id) => inner.delete_folder(id).await?,
+            None if inner.removals.pins.borrow().contains_key(&id) => inner.delete_directory(id).await?,
             None => {}
         }
-        match inner.fill_from_image(&spec, image, parts).await {
+        match inner.fill_from_backup(&spec, image, parts).await {
             Ok(state) => inner.admit(id, state),
-            Err(refusal) => return inner.delete_folder(id).await.and(Err(refusal)),
+            Err(refusal) => return inner.delete_directory(id).await.and(Err(refusal)),
         }
         Ok(())
     }
 }
 
 impl<D: Disk> Inner<D> {
-    async fn fill_from_image(
+    async fn fill_from_backup(
         &self,
         spec: &ChunkSpec,
-        image: Image,
-        mut parts: impl Stream<Item = ImagePart> + Unpin,
+        image: RestoreInput,
+        mut parts: impl Stream<Item = RestorePart> + Unpin,
     ) -> Result<ChunkState<D>, Refusal> {
         let (id, epoch) = (spec.chunk, spec.replicas.epoch);
         let name = PathBuf::from(format!("the backup of chunk {}", image.source.chunk));
@@ -107,7 +107,7 @@ impl<D: Disk> Inner<D> {
             return Err(Refusal::Protocol(format!("{} does not reach back to {}", name.display(), image.cut)));
         }
         let (directory, arrived_at) = (layout::chunk_directory(&self.options.directory, id), self.wal.end().into());
-        self.log_local(id, epoch, Local::Receiving).await?;
+        self.log_local(id, epoch, LocalRecord::Receiving).await?;
         self.checked(self.disk.create_directory(&directory).await)?;
         self.checked(self.disk.sync_directory(&layout::chunks_directory(&self.options.directory)).await)?;
         for segment in &mut manifest.segments {
@@ -148,17 +148,17 @@ impl<D: Disk> Inner<D> {
         spec: &ChunkSpec,
         (name, source): (PathBuf, SegmentExpectation),
         segment: &SegmentV2,
-        parts: &mut (impl Stream<Item = ImagePart> + Unpin),
+        parts: &mut (impl Stream<Item = RestorePart> + Unpin),
     ) -> Result<(), Refusal> {
         let given_up = || Refusal::Unavailable(format!("the restore of chunk {} was canceled", spec.chunk));
-        let Some(ImagePart::Tail(tail)) = parts.next().await else { return Err(given_up()) };
+        let Some(RestorePart::Tail(tail)) = parts.next().await else { return Err(given_up()) };
         let label =
-            Label { cluster: self.options.cluster, table: spec.table, chunk: spec.chunk, segment: segment.id() };
-        let mut relabel = Relabel::try_new(name, source, Some(label), (&tail, segment.file_bytes))?;
+            SegmentLabel { cluster: self.options.cluster, table: spec.table, chunk: spec.chunk, segment: segment.id() };
+        let mut relabel = SegmentRelabeler::try_new(name, source, Some(label), (&tail, segment.file_bytes))?;
         let directory = layout::chunk_directory(&self.options.directory, spec.chunk);
         let (file, mut position) = (self.disk.create(&layout::segment_path(&directory, segment.id())).await?, 0);
         while !relabel.is_done() {
-            let Some(ImagePart::Contents(contents)) = parts.next().await else { return Err(given_up()) };
+            let Some(RestorePart::Contents(contents)) = parts.next().await else { return Err(given_up()) };
             for bytes in contents.chunks(WRITE_BYTES) {
                 breathe().await;
                 let blocks = relabel.pass(bytes)?;
@@ -176,7 +176,7 @@ impl<D: Disk> Inner<D> {
     /// backup's own columns, by which its tombstones name rows.
     async fn trim(&self, spec: &ChunkSpec, manifest: &mut ManifestV3, cut: Ts) -> Result<(), EngineError> {
         let state = ChunkState::restore(spec.chunk, &self.options, manifest).map_err(EngineError::Rows)?;
-        let chunk = Chunk::new(spec.chunk, &self.options, state, &Rc::default());
+        let chunk = ShardChunk::new(spec.chunk, &self.options, state, &Rc::default());
         let segments = chunk.state.borrow().segments.clone();
         manifest.segments.clear();
         for segment in segments {
@@ -185,8 +185,8 @@ impl<D: Disk> Inner<D> {
                 manifest.segments.push(segment.store());
                 continue;
             }
-            let _turn = self.take_turn(&chunk).await?;
-            let rewrite = Rewrite::of_one(&chunk, segment, RowEdit::LeaveOut(unseen));
+            let _turn = self.lock_for_rewrite(&chunk).await?;
+            let rewrite = SegmentRewrite::of_one(&chunk, segment, RowEdit::LeaveOut(unseen));
             manifest.segments.extend(self.write_fresh(&rewrite).await?);
         }
         manifest.segment_next = chunk.state.borrow().files.segment_next.0;
@@ -196,20 +196,20 @@ impl<D: Disk> Inner<D> {
     /// The rows that were deleted up to the cut, or committed after it, by row group.
     async fn unseen_rows(
         &self,
-        chunk: &Chunk<D>,
+        chunk: &ShardChunk<D>,
         segment: &Rc<LiveSegment<D::File>>,
         cut: Ts,
     ) -> Result<BTreeMap<usize, Vec<u32>>, EngineError> {
-        let deletions = chunk.state.borrow().chunk_deletions();
+        let tombstones = chunk.state.borrow().chunk_tombstones();
         let is_later = segment.run.is_none() && segment.stored.commits.is_some_and(|(_, max)| max > cut.0);
-        if deletions.list.is_empty() && !is_later {
+        if tombstones.list.is_empty() && !is_later {
             return Ok(BTreeMap::new());
         }
-        let reader = segment.reader(&self.disk, chunk.folder(), self.options.cluster, &self.opened).await?;
-        segment.find_hits(&reader, &deletions).await?;
-        let all: Vec<_> = deletions.list.all().into_iter().map(|(_, deletion)| deletion).collect();
+        let reader = segment.reader(&self.disk, chunk.id_and_directory(), self.options.cluster, &self.opened).await?;
+        segment.find_hits(&reader, &tombstones).await?;
+        let all: Vec<_> = tombstones.list.all().into_iter().map(|(_, tombstone)| tombstone).collect();
         let mut unseen = segment.hits.of(&all);
-        if is_later && !is_planted(Bug::LaterRowsRestored) {
+        if is_later && !is_planted(EngineBug::LaterRowsRestored) {
             add_rows_after(&reader, cut, &mut unseen).await?;
         }
         Ok(unseen)
@@ -218,7 +218,7 @@ impl<D: Disk> Inner<D> {
 
 /// The manifest of the new chunk. Its log begins here, and nothing in it names a transaction of the backup's cluster.
 fn adopted(mut manifest: ManifestV3, spec: &ChunkSpec, cut: Ts) -> ManifestV3 {
-    if !is_planted(Bug::TransactionsRestored) {
+    if !is_planted(EngineBug::TransactionsRestored) {
         manifest.segments.iter_mut().for_each(SegmentV2::forget_transaction);
     }
     let (epoch, schema_version) = (spec.replicas.epoch.0, spec.schema.version.0);

@@ -20,20 +20,22 @@ use futures::{StreamExt, stream};
 use meridian_proto::{Lsn, SegmentId, TableId, Ts};
 
 use super::Inner;
-use super::chunk::{Chunk, ChunkState};
+use super::chunk::{ChunkState, ShardChunk};
 use super::flush::stored;
 use super::live_segment::LiveSegment;
-use super::merge::{Cursor, GroupRows, Merge, MergeTarget, Restamped, Source, add_rows_after, gathered};
-use crate::deletion::Deletion;
+use super::merge::{
+    GroupRows, MergeCursor, MergeInput, MergeTarget, RestampedRows, SegmentMerge, add_rows_after, gathered,
+};
 use crate::disk::Disk;
 use crate::error::EngineError;
 use crate::manifest::{CompressionV2, ManifestV3, SegmentV2, validate_rewrite};
-use crate::objects::{self, Objects};
-use crate::order::{Keys, RowOrder, sorted_rows};
+use crate::objects::{self, TierBackend};
+use crate::order::{RowOrder, SortKeyEncoder, sorted_rows};
 use crate::pace::{breathe, wait_at_most};
-use crate::replica::planted::{Bug, erases_commits, is_planted};
+use crate::replica::planted::{EngineBug, erases_commits, is_planted};
 use crate::scan::SortKey;
 use crate::segment::{self, SegmentExpectation, SegmentReader, SegmentRows, SegmentSummary};
+use crate::tombstone::RowTombstone;
 
 /// Rows of a new segment, about: a chunk of 100 million rows has four files.
 const SEGMENT_ROWS: usize = 32 << 20;
@@ -44,8 +46,8 @@ const GATHER_ROWS: usize = 8192;
 const STAND_BACK: Duration = Duration::from_millis(20);
 
 /// Segments to rewrite, in order of arrival, and how.
-pub struct Rewrite<D: Disk> {
-    pub chunk: Rc<Chunk<D>>,
+pub struct SegmentRewrite<D: Disk> {
+    pub chunk: Rc<ShardChunk<D>>,
     pub inputs: Vec<Rc<LiveSegment<D::File>>>,
     pub order: RowOrder,
     pub is_compressed: bool,
@@ -56,11 +58,11 @@ pub struct Rewrite<D: Disk> {
 pub enum RowEdit {
     Keep,
     /// The rows of these tombstones are left out.
-    Purge(Rc<[Rc<Deletion>]>),
+    Purge(Rc<[Rc<RowTombstone>]>),
     /// The same, and the new files get numbers of objects.
-    Tier(Rc<[Rc<Deletion>]>, Arc<dyn Objects>),
+    Tier(Rc<[Rc<RowTombstone>]>, Arc<dyn TierBackend>),
     /// Rows of the only input get their erased commit timestamps back.
-    Restamp(Rc<Restamped>),
+    Restamp(Rc<RestampedRows>),
     /// These rows of the only input are left out. They are sorted, by row group.
     LeaveOut(BTreeMap<usize, Vec<u32>>),
 }
@@ -69,20 +71,20 @@ pub enum RowEdit {
 pub enum CompressionChange {
     Keep,
     /// The settings of the compression request at this LSN.
-    Wished(Lsn, Option<CompressionV2>),
+    Requested(Lsn, Option<CompressionV2>),
 }
 
-impl<D: Disk> Rewrite<D> {
+impl<D: Disk> SegmentRewrite<D> {
     /// The rewrite of one segment, which keeps its order as far as the table still has the columns.
-    pub fn of_one(chunk: &Rc<Chunk<D>>, segment: Rc<LiveSegment<D::File>>, edit: RowEdit) -> Self {
+    pub fn of_one(chunk: &Rc<ShardChunk<D>>, segment: Rc<LiveSegment<D::File>>, edit: RowEdit) -> Self {
         let (schema, mut order) = (Arc::clone(&chunk.state.borrow().schema), segment.stored.order.order());
         order.segment_by.retain(|column| schema.position_of(*column).is_some());
         order.order_by.retain(|by| schema.position_of(by.column).is_some());
         Self { chunk: Rc::clone(chunk), order, is_compressed: segment.is_compressed.get(), inputs: vec![segment], edit }
     }
 
-    fn purged(&self) -> &[Rc<Deletion>] {
-        if let RowEdit::Purge(deletions) | RowEdit::Tier(deletions, _) = &self.edit { deletions } else { &[] }
+    fn purged(&self) -> &[Rc<RowTombstone>] {
+        if let RowEdit::Purge(tombstones) | RowEdit::Tier(tombstones, _) = &self.edit { tombstones } else { &[] }
     }
 }
 
@@ -91,7 +93,7 @@ impl<D: Disk> Inner<D> {
     /// `rewriting`.
     pub async fn rewrite(
         &self,
-        rewrite: &Rewrite<D>,
+        rewrite: &SegmentRewrite<D>,
         compression: CompressionChange,
     ) -> Result<Vec<SegmentV2>, EngineError> {
         let fresh = self.write_fresh(rewrite).await?;
@@ -104,7 +106,7 @@ impl<D: Disk> Inner<D> {
     #[inline(never)]
     pub fn write_fresh<'a>(
         &'a self,
-        rewrite: &'a Rewrite<D>,
+        rewrite: &'a SegmentRewrite<D>,
     ) -> LocalBoxFuture<'a, Result<Vec<SegmentV2>, EngineError>> {
         Box::pin(async move {
             match self.write_rewritten(rewrite, false).await {
@@ -115,8 +117,12 @@ impl<D: Disk> Inner<D> {
         })
     }
 
-    async fn write_rewritten(&self, rewrite: &Rewrite<D>, sort_all: bool) -> Result<Vec<SegmentV2>, EngineError> {
-        let work = Work::new(self, rewrite)?;
+    async fn write_rewritten(
+        &self,
+        rewrite: &SegmentRewrite<D>,
+        sort_all: bool,
+    ) -> Result<Vec<SegmentV2>, EngineError> {
+        let work = RewriteState::new(self, rewrite)?;
         let written = work.run(rewrite, sort_all).await;
         // Segments of intermediate rounds are deleted; after an error, all new segments are.
         let kept: Vec<SegmentId> = written.iter().flatten().map(|summary| summary.segment).collect();
@@ -137,7 +143,7 @@ impl<D: Disk> Inner<D> {
     /// the last input.
     async fn switch_rewritten(
         &self,
-        rewrite: &Rewrite<D>,
+        rewrite: &SegmentRewrite<D>,
         fresh: &[SegmentV2],
         compression: CompressionChange,
     ) -> Result<(), EngineError> {
@@ -154,10 +160,10 @@ impl<D: Disk> Inner<D> {
         }
         manifest.bitmaps.retain(|bitmaps| !inputs.contains(&SegmentId(bitmaps.segment)));
         let mut fulfilled = Lsn(0);
-        if let CompressionChange::Wished(wish, settings) = compression {
+        if let CompressionChange::Requested(wish, settings) = compression {
             (fulfilled, manifest.compression) = (wish, settings);
         }
-        manifest.state.fulfil_wish(fulfilled);
+        manifest.state.finish_compression_request(fulfilled);
         self.store_manifest(chunk, &mut manifest, fresh).await?;
         {
             let mut state = chunk.state.borrow_mut();
@@ -165,14 +171,18 @@ impl<D: Disk> Inner<D> {
             let replaced = replace(&mut state.segments, &inputs, |segment| segment.stored.id(), &live);
             assert!(replaced, "decided segments leave the list by a rewrite only, and one runs at a time");
             state.files.compression = manifest.compression;
-            state.replica.fulfil_wish(fulfilled);
+            state.replica.finish_compression_request(fulfilled);
         }
         rewrite.inputs.iter().for_each(|input| input.leave(&chunk.leftovers));
         Ok(())
     }
 
     /// Changes the manifest on disk, whose position in the log stays as it is.
-    pub async fn edit_manifest(&self, chunk: &Chunk<D>, edit: impl FnOnce(&mut ManifestV3)) -> Result<(), EngineError> {
+    pub async fn edit_manifest(
+        &self,
+        chunk: &ShardChunk<D>,
+        edit: impl FnOnce(&mut ManifestV3),
+    ) -> Result<(), EngineError> {
         let _flushing = chunk.flushing.lock().await;
         if chunk.is_leaving() {
             return Err(EngineError::Interrupted("the chunk is removed"));
@@ -183,7 +193,7 @@ impl<D: Disk> Inner<D> {
     }
 
     /// Releases the inputs, whose files are deleted now or after their last reader.
-    pub async fn finish_rewrite(&self, rewrite: Rewrite<D>) -> Result<(), EngineError> {
+    pub async fn finish_rewrite(&self, rewrite: SegmentRewrite<D>) -> Result<(), EngineError> {
         let chunk = Rc::clone(&rewrite.chunk);
         drop(rewrite);
         let _flushing = chunk.flushing.lock().await;
@@ -192,7 +202,7 @@ impl<D: Disk> Inner<D> {
 
     /// Lets more urgent work run before each batch of a rewrite, and stops the rewrite when the chunk or the shard
     /// ends.
-    async fn give_way(&self, chunk: &Chunk<D>) -> Result<(), EngineError> {
+    async fn give_way(&self, chunk: &ShardChunk<D>) -> Result<(), EngineError> {
         breathe().await;
         if chunk.is_leaving() {
             return Err(EngineError::Interrupted("the chunk is removed"));
@@ -200,7 +210,7 @@ impl<D: Disk> Inner<D> {
         if !self.life.is_running() {
             return Err(EngineError::Interrupted("the shard closes"));
         }
-        if chunk.state.borrow().replica.has_ripe_tier() {
+        if chunk.state.borrow().replica.has_replicated_tier_record() {
             return Err(EngineError::Interrupted("the chunk is tiered"));
         }
         if self.is_memory_short() {
@@ -224,36 +234,38 @@ fn replace<T: Clone>(list: &mut Vec<T>, old: &[SegmentId], id: impl Fn(&T) -> Se
 }
 
 /// The greatest commit timestamp that a planted bug erases.
-fn planted_erasure<D: Disk>(state: &ChunkState<D>, purged: &[Rc<Deletion>]) -> Ts {
+fn planted_erasure<D: Disk>(state: &ChunkState<D>, purged: &[Rc<RowTombstone>]) -> Ts {
     if !erases_commits() {
         return Ts(0);
     }
-    let stays = |deletion: &Rc<Deletion>| !purged.iter().any(|other| Rc::ptr_eq(deletion, other));
-    let needed = state.deletions().filter(|_| !is_planted(Bug::CommitsErased)).filter(stays).map(|of| of.snapshot);
-    needed.fold(state.replica.state().horizon, Ts::min)
+    let stays = |tombstone: &Rc<RowTombstone>| !purged.iter().any(|other| Rc::ptr_eq(tombstone, other));
+    let needed =
+        state.tombstones().filter(|_| !is_planted(EngineBug::CommitsErased)).filter(stays).map(|of| of.snapshot);
+    needed.fold(state.replica.state().gc_horizon, Ts::min)
 }
 
-struct Work<'a, D: Disk> {
+struct RewriteState<'a, D: Disk> {
     inner: &'a Inner<D>,
-    chunk: &'a Chunk<D>,
+    chunk: &'a ShardChunk<D>,
     target: MergeTarget,
     table: TableId,
     /// The chunk's sort key.
     sort: SortKey,
     order: &'a RowOrder,
     /// The tier that the last round's segments are for.
-    tier: Option<&'a dyn Objects>,
+    tier: Option<&'a dyn TierBackend>,
     /// Segments whose files were begun.
     begun: RefCell<Vec<SegmentId>>,
     /// Number of deleted rows of the inputs that are left out.
     left_out: Cell<u64>,
 }
 
-impl<'a, D: Disk> Work<'a, D> {
-    fn new(inner: &'a Inner<D>, rewrite: &'a Rewrite<D>) -> Result<Self, EngineError> {
+impl<'a, D: Disk> RewriteState<'a, D> {
+    fn new(inner: &'a Inner<D>, rewrite: &'a SegmentRewrite<D>) -> Result<Self, EngineError> {
         let state = rewrite.chunk.state.borrow();
         let schema = Arc::clone(&state.schema);
-        let keys = Keys::new(&rewrite.order, &schema).map_err(|error| EngineError::Rows(error.to_string()))?;
+        let keys =
+            SortKeyEncoder::new(&rewrite.order, &schema).map_err(|error| EngineError::Rows(error.to_string()))?;
         Ok(Self {
             inner,
             chunk: &rewrite.chunk,
@@ -272,16 +284,17 @@ impl<'a, D: Disk> Work<'a, D> {
         })
     }
 
-    async fn run(&self, rewrite: &Rewrite<D>, sort_all: bool) -> Result<Vec<SegmentSummary>, EngineError> {
+    async fn run(&self, rewrite: &SegmentRewrite<D>, sort_all: bool) -> Result<Vec<SegmentSummary>, EngineError> {
         let mut sources = VecDeque::new();
         for input in &rewrite.inputs {
             let inner = self.inner;
-            let reader = input.reader(&inner.disk, self.chunk.folder(), inner.options.cluster, &inner.opened).await?;
+            let reader =
+                input.reader(&inner.disk, self.chunk.id_and_directory(), inner.options.cluster, &inner.opened).await?;
             let mut gone = if let RowEdit::LeaveOut(rows) = &rewrite.edit {
                 rows.clone()
             } else if input.run.is_some() || !rewrite.purged().is_empty() {
-                let deletions = self.chunk.state.borrow().chunk_deletions();
-                input.find_hits(&reader, &deletions).await?;
+                let tombstones = self.chunk.state.borrow().chunk_tombstones();
+                input.find_hits(&reader, &tombstones).await?;
                 input.hits.to_leave_out(input.run.map(|(transaction, _)| transaction), rewrite.purged())
             } else {
                 BTreeMap::new()
@@ -292,7 +305,7 @@ impl<'a, D: Disk> Work<'a, D> {
             let commit = input.commit.get().filter(|_| input.run.is_some());
             self.left_out.set(self.left_out.get() + gone.values().map(|rows| rows.len() as u64).sum::<u64>());
             let restamped = if let RowEdit::Restamp(rows) = &rewrite.edit { Rc::clone(rows) } else { Rc::default() };
-            let source = Source { reader, commit, gone: Rc::new(gone), restamped };
+            let source = MergeInput { reader, commit, deleted: Rc::new(gone), restamped };
             if sort_all || input.stored.order.order() != rewrite.order {
                 sources.extend(self.sort(&source).await?);
             } else {
@@ -303,19 +316,19 @@ impl<'a, D: Disk> Work<'a, D> {
     }
 
     /// Merges neighbouring sources, as many at a time as fit into memory, until the rest fits into one merge.
-    async fn merge_all(&self, mut sources: VecDeque<Source<D::File>>) -> Result<Vec<SegmentSummary>, EngineError> {
+    async fn merge_all(&self, mut sources: VecDeque<MergeInput<D::File>>) -> Result<Vec<SegmentSummary>, EngineError> {
         loop {
             let mut merged = VecDeque::new();
             while !sources.is_empty() {
                 let cursors = self.open_fitting(&mut sources).await?;
                 if sources.is_empty() && merged.is_empty() {
-                    return self.write_merged(Merge::new(&self.target, cursors), true).await;
+                    return self.write_merged(SegmentMerge::new(&self.target, cursors), true).await;
                 }
                 if cursors.len() == 1 {
-                    merged.extend(cursors.into_iter().map(Cursor::into_source));
+                    merged.extend(cursors.into_iter().map(MergeCursor::into_source));
                     continue;
                 }
-                for summary in self.write_merged(Merge::new(&self.target, cursors), false).await? {
+                for summary in self.write_merged(SegmentMerge::new(&self.target, cursors), false).await? {
                     merged.push_back(self.reopen(summary.segment).await?);
                 }
             }
@@ -328,12 +341,15 @@ impl<'a, D: Disk> Work<'a, D> {
 
     /// Opens sources from the front: two, and then as many as the budget allows. The row groups of a segment have about
     /// the same size, so the first one tells how much memory each takes.
-    async fn open_fitting(&self, sources: &mut VecDeque<Source<D::File>>) -> Result<Vec<Cursor<D::File>>, EngineError> {
+    async fn open_fitting(
+        &self,
+        sources: &mut VecDeque<MergeInput<D::File>>,
+    ) -> Result<Vec<MergeCursor<D::File>>, EngineError> {
         let budget = self.inner.options.rewrite_bytes_max / 2;
         let (mut cursors, mut bytes) = (Vec::new(), 0);
         while let Some(source) = sources.pop_front() {
             self.inner.give_way(self.chunk).await?;
-            let cursor = Cursor::open(source, &self.target).await?;
+            let cursor = MergeCursor::open(source, &self.target).await?;
             bytes += cursor.memory_bytes();
             if cursors.len() >= 2 && bytes > budget {
                 sources.push_front(cursor.into_source());
@@ -346,7 +362,7 @@ impl<'a, D: Disk> Work<'a, D> {
 
     async fn write_merged(
         &self,
-        mut merge: Merge<'_, D::File>,
+        mut merge: SegmentMerge<'_, D::File>,
         is_last_round: bool,
     ) -> Result<Vec<SegmentSummary>, EngineError> {
         let rows_max = if is_last_round { SEGMENT_ROWS } else { usize::MAX };
@@ -372,7 +388,7 @@ impl<'a, D: Disk> Work<'a, D> {
     async fn write(
         &self,
         rows: impl stream::Stream<Item = Result<SegmentRows, EngineError>> + Unpin,
-        tier: Option<&dyn Objects>,
+        tier: Option<&dyn TierBackend>,
     ) -> Result<SegmentSummary, EngineError> {
         let segment = tier.map_or_else(|| self.chunk.state.borrow_mut().take_segment(), objects::new_number);
         let identity = (self.table, self.chunk.id, segment);
@@ -381,14 +397,14 @@ impl<'a, D: Disk> Work<'a, D> {
         segment::write(&self.inner.disk, &self.chunk.directory, &spec, rows, limits, &breathe).await
     }
 
-    async fn reopen(&self, segment: SegmentId) -> Result<Source<D::File>, EngineError> {
+    async fn reopen(&self, segment: SegmentId) -> Result<MergeInput<D::File>, EngineError> {
         let expected = SegmentExpectation { cluster: self.inner.options.cluster, chunk: self.chunk.id, segment };
         let reader = SegmentReader::open(&self.inner.disk, &self.chunk.directory, expected).await?;
-        Ok(Source { reader: Rc::new(reader), commit: None, gone: Rc::default(), restamped: Rc::default() })
+        Ok(MergeInput { reader: Rc::new(reader), commit: None, deleted: Rc::default(), restamped: Rc::default() })
     }
 
     /// Sorts the rows of a source into new segments, each as long as memory allows.
-    async fn sort(&self, source: &Source<D::File>) -> Result<Vec<Source<D::File>>, EngineError> {
+    async fn sort(&self, source: &MergeInput<D::File>) -> Result<Vec<MergeInput<D::File>>, EngineError> {
         let budget = self.inner.options.rewrite_bytes_max / 2;
         let (mut sorted, mut groups, mut bytes) = (Vec::new(), Vec::new(), 0);
         let count = source.reader.row_groups().len();

@@ -21,23 +21,23 @@ use arrow::row::SortField;
 use futures::future::join;
 use meridian_proto::Refusal;
 
-use self::fresh::Fresh;
-use self::loose::Loose;
-pub(super) use self::part::Part;
+use self::fresh::MemtableSource;
+use self::loose::UnsortedSource;
+pub(super) use self::part::ScannedChunk;
 use self::rows::SeriesRows;
-use self::stretch::{Key, Stretch, Taken, gathered};
+use self::stretch::{OutputSlice, SortKeyBytes, SortedStretch, gathered};
 use super::Inner;
-use super::budget::{Permit, ScanMemory};
+use super::budget::{ScanMemory, ScanPermit};
 use super::live_segment::LiveSegment;
 use super::live_segment::OpenSegments;
-use super::piece::Piece;
+use super::open_row_group::OpenRowGroup;
 use super::stream::{row_bytes, rows as flaw};
 use crate::disk::{Disk, LocalDisk};
 use crate::error::EngineError;
-use crate::leaf::{LeafCache, SeriesPredicate, SortedBy, Want};
-use crate::order::Keys;
+use crate::leaf::{ReadStrategy, ScanCache, SeriesPredicate, SortedBy};
+use crate::order::SortKeyEncoder;
 use crate::pace::{self, breathe};
-use crate::scan::{BATCH_ROWS_MAX, Scan, ScanStatistics, SortColumn};
+use crate::scan::{BATCH_ROWS_MAX, ScanSpec, ScanStatistics, SortColumn};
 use crate::segment::ReadAhead;
 
 /// Memory of the decoded rows that wait in all sources together, about. 16 MiB are 40 Ki rows of 400 bytes.
@@ -59,23 +59,23 @@ const AHEAD_ROWS_MIN: usize = 4 * LOAD_ROWS_MIN;
 /// A scan of several chunks in one order.
 pub struct SortedScan {
     /// Scans of the same columns, which include those of the order.
-    pub scans: Vec<Scan>,
+    pub scans: Vec<ScanSpec>,
     pub order: Vec<SortColumn>,
     /// A series that any predicate excludes is skipped.
     pub predicates: Rc<Vec<SeriesPredicate>>,
 }
 
 pub struct SortedStream<D: Disk = LocalDisk> {
-    reading: Reading<D>,
+    reading: SortedContext<D>,
     /// The chunks, until the first read makes them sources.
-    unopened: Vec<Part<D>>,
+    unopened: Vec<ScannedChunk<D>>,
     sources: Vec<Source<D>>,
     /// Sources that have rows left, by the least key that each may have.
-    least: BinaryHeap<Reverse<(Key, usize)>>,
+    least: BinaryHeap<Reverse<(SortKeyBytes, usize)>>,
     /// Pages that were read ahead, with the number of their source.
     ahead: Option<(usize, ReadAhead)>,
     /// Rows for the next batch.
-    taken: Vec<Taken>,
+    taken: Vec<OutputSlice>,
     taken_rows: usize,
     ready: VecDeque<RecordBatch>,
     batch_rows: usize,
@@ -84,17 +84,17 @@ pub struct SortedStream<D: Disk = LocalDisk> {
 }
 
 /// State that all sources share.
-struct Reading<D: Disk> {
+struct SortedContext<D: Disk> {
     disk: D,
     opened: Rc<OpenSegments<D::File>>,
-    cache: Rc<LeafCache<D::File>>,
-    parts: Vec<Rc<Part<D>>>,
+    cache: Rc<ScanCache<D::File>>,
+    parts: Vec<Rc<ScannedChunk<D>>>,
     predicates: Rc<Vec<SeriesPredicate>>,
     sorted_by: Rc<SortedBy>,
     projected: SchemaRef,
     row_bytes: usize,
     held: Rc<ScanMemory>,
-    permit: Option<Permit>,
+    permit: Option<ScanPermit>,
     waiting_bytes: usize,
     /// Number of sources with rows that wait.
     waiting_sources: usize,
@@ -104,28 +104,28 @@ struct Reading<D: Disk> {
 
 /// A source that is sorted in itself: rows that were read, and the rest.
 struct Source<D: Disk> {
-    stretches: VecDeque<Stretch>,
-    rest: Rest<D>,
+    stretches: VecDeque<SortedStretch>,
+    rest: UnreadRows<D>,
 }
 
-enum Rest<D: Disk> {
+enum UnreadRows<D: Disk> {
     Nothing,
-    Segment(Rc<Part<D>>, Rc<LiveSegment<D::File>>),
-    RowGroup(Rc<Part<D>>, Piece<D>),
+    Segment(Rc<ScannedChunk<D>>, Rc<LiveSegment<D::File>>),
+    RowGroup(Rc<ScannedChunk<D>>, OpenRowGroup<D>),
     Series(Box<SeriesRows<D>>),
-    Loose(Box<Loose<D>>),
-    Memory(Rc<Part<D>>, Range<usize>),
-    Fresh(Box<Fresh>),
+    Loose(Box<UnsortedSource<D>>),
+    Memory(Rc<ScannedChunk<D>>, Range<usize>),
+    Fresh(Box<MemtableSource>),
 }
 
 impl<D: Disk> SortedStream<D> {
-    pub(super) fn new(inner: &Inner<D>, scan: SortedScan, parts: Vec<Part<D>>) -> Result<Self, Refusal> {
+    pub(super) fn new(inner: &Inner<D>, scan: SortedScan, parts: Vec<ScannedChunk<D>>) -> Result<Self, Refusal> {
         let Some(first) = parts.first() else {
             return Err(Refusal::Protocol("a sorted scan of no chunk".to_owned()));
         };
         let sorted_by = sorted_by(scan.order, first, &scan.scans[0].columns)?;
         let fields = first.columns.iter().map(|column| column.sql_type.field(&column.name, !column.not_null));
-        let reading = Reading {
+        let reading = SortedContext {
             disk: inner.disk.clone(),
             opened: Rc::clone(&inner.opened),
             cache: Rc::clone(&inner.leaf_cache),
@@ -216,24 +216,24 @@ impl<D: Disk> SortedStream<D> {
         self.reading.statistics
     }
 
-    async fn add_part(&mut self, mut part: Part<D>) -> Result<(), Refusal> {
-        part.read_indexes(&Want::Rows(Rc::clone(&self.reading.predicates))).await?;
+    async fn add_part(&mut self, mut part: ScannedChunk<D>) -> Result<(), Refusal> {
+        part.read_indexes(&ReadStrategy::Rows(Rc::clone(&self.reading.predicates))).await?;
         let part = &Rc::new(part);
         self.reading.parts.push(Rc::clone(part));
         let (segments, unseen) = part.segments();
         self.reading.statistics.segments_pruned += unseen;
         for segment in segments {
             let bound = part.least_key(segment.stored.time, &self.reading.sorted_by)?;
-            self.add(bound, Rest::Segment(Rc::clone(part), segment));
+            self.add(bound, UnreadRows::Segment(Rc::clone(part), segment));
         }
         self.reading.statistics.rows_scanned += part.rows_in_memory;
         for (bound, batches) in part.memory_sources(&self.reading.sorted_by)? {
-            self.add(bound, Rest::Memory(Rc::clone(part), batches));
+            self.add(bound, UnreadRows::Memory(Rc::clone(part), batches));
         }
         Ok(())
     }
 
-    fn add(&mut self, bound: Key, rest: Rest<D>) {
+    fn add(&mut self, bound: SortKeyBytes, rest: UnreadRows<D>) {
         self.least.push(Reverse((bound, self.sources.len())));
         self.sources.push(Source { stretches: VecDeque::new(), rest });
     }
@@ -289,7 +289,7 @@ impl<D: Disk> SortedStream<D> {
             self.least.push(Reverse((bound, at)));
         } else {
             // Releases the file, which is needed no longer.
-            self.sources[at].rest = Rest::Nothing;
+            self.sources[at].rest = UnreadRows::Nothing;
         }
         Ok(has_read)
     }
@@ -301,7 +301,7 @@ impl<D: Disk> SortedStream<D> {
         let is_known = |next: &usize| self.ahead.as_ref().is_some_and(|(source, _)| source == next);
         let next = next.filter(|next| self.reading.load_rows >= AHEAD_ROWS_MIN && !is_known(next));
         let next = next.and_then(|next| match &self.sources[next].rest {
-            Rest::RowGroup(part, piece) => {
+            UnreadRows::RowGroup(part, piece) => {
                 let scan = part.scan_of(piece, &self.reading.cache);
                 let columns = scan.first_read(&part.columns, &self.reading.predicates);
                 Some((next, Rc::clone(&piece.reader), piece.row_group, columns))
@@ -331,30 +331,33 @@ impl<D: Disk> SortedStream<D> {
     }
 
     async fn read_on(&mut self, at: usize) -> Result<(), Refusal> {
-        let rest = std::mem::replace(&mut self.sources[at].rest, Rest::Nothing);
+        let rest = std::mem::replace(&mut self.sources[at].rest, UnreadRows::Nothing);
         match rest {
-            Rest::Nothing => Ok(()),
-            Rest::Segment(part, segment) => {
+            UnreadRows::Nothing => Ok(()),
+            UnreadRows::Segment(part, segment) => {
                 for piece in self.reading.open(&part, segment).await? {
                     let bound = part.scan_of(&piece, &self.reading.cache).least_key(&self.reading.sorted_by)?;
-                    self.add(bound, Rest::RowGroup(Rc::clone(&part), piece));
+                    self.add(bound, UnreadRows::RowGroup(Rc::clone(&part), piece));
                 }
                 Ok(())
             }
-            Rest::RowGroup(part, piece) => {
+            UnreadRows::RowGroup(part, piece) => {
                 self.sources[at].rest = self.reading.open_row_group(part, piece).await?;
                 Ok(())
             }
-            Rest::Memory(part, batches) => {
-                self.sources[at].rest = Rest::Fresh(Box::new(Fresh::new(part.memory(batches).await?)));
+            UnreadRows::Memory(part, batches) => {
+                self.sources[at].rest = UnreadRows::Fresh(Box::new(MemtableSource::new(part.memory(batches).await?)));
                 Ok(())
             }
             mut rest => {
                 let stretches = match &mut rest {
-                    Rest::Series(series) => series.read_on(&mut self.reading).await?,
-                    Rest::Loose(loose) => loose.read_on(&mut self.reading).await?,
-                    Rest::Fresh(fresh) => fresh.read_on(&self.reading).await?,
-                    Rest::Nothing | Rest::Segment(..) | Rest::RowGroup(..) | Rest::Memory(..) => Vec::new(),
+                    UnreadRows::Series(series) => series.read_on(&mut self.reading).await?,
+                    UnreadRows::Loose(loose) => loose.read_on(&mut self.reading).await?,
+                    UnreadRows::Fresh(fresh) => fresh.read_on(&self.reading).await?,
+                    UnreadRows::Nothing
+                    | UnreadRows::Segment(..)
+                    | UnreadRows::RowGroup(..)
+                    | UnreadRows::Memory(..) => Vec::new(),
                 };
                 self.reading.waiting_bytes += stretches.iter().map(|stretch| stretch.bytes).sum::<usize>();
                 self.reading.waiting_sources += usize::from(!stretches.is_empty());
@@ -369,26 +372,32 @@ impl<D: Disk> SortedStream<D> {
 
 impl<D: Disk> Source<D> {
     /// Least key that the source may still have; `None` at its end.
-    fn bound(&self) -> Option<Key> {
+    fn bound(&self) -> Option<SortKeyBytes> {
         if let Some(stretch) = self.stretches.front() {
             return Some(stretch.least_key());
         }
         match &self.rest {
-            Rest::Nothing => None,
-            Rest::Segment(..) | Rest::RowGroup(..) | Rest::Memory(..) => Some(Key::default()),
-            Rest::Series(series) => series.bound(),
-            Rest::Loose(loose) => loose.bound(),
-            Rest::Fresh(fresh) => fresh.bound(),
+            UnreadRows::Nothing => None,
+            UnreadRows::Segment(..) | UnreadRows::RowGroup(..) | UnreadRows::Memory(..) => {
+                Some(SortKeyBytes::default())
+            }
+            UnreadRows::Series(series) => series.bound(),
+            UnreadRows::Loose(loose) => loose.bound(),
+            UnreadRows::Fresh(fresh) => fresh.bound(),
         }
     }
 }
 
-impl<D: Disk> Reading<D> {
+impl<D: Disk> SortedContext<D> {
     /// The row groups of a segment that may have rows within the bounds.
-    async fn open(&mut self, part: &Part<D>, segment: Rc<LiveSegment<D::File>>) -> Result<Vec<Piece<D>>, EngineError> {
-        let reader = segment.reader(&self.disk, part.chunk.folder(), part.cluster, &self.opened).await?;
+    async fn open(
+        &mut self,
+        part: &ScannedChunk<D>,
+        segment: Rc<LiveSegment<D::File>>,
+    ) -> Result<Vec<OpenRowGroup<D>>, EngineError> {
+        let reader = segment.reader(&self.disk, part.chunk.id_and_directory(), part.cluster, &self.opened).await?;
         part.chunk.check_not_replaced()?;
-        let pieces = part.pieces(&reader, &segment, &mut self.statistics).await?;
+        let pieces = part.row_groups(&reader, &segment, &mut self.statistics).await?;
         self.statistics.row_groups_pruned += (reader.row_groups().len() - pieces.len()) as u64;
         if pieces.is_empty() {
             self.statistics.segments_pruned += 1;
@@ -399,13 +408,17 @@ impl<D: Disk> Reading<D> {
         Ok(pieces)
     }
 
-    async fn open_row_group(&mut self, part: Rc<Part<D>>, piece: Piece<D>) -> Result<Rest<D>, EngineError> {
+    async fn open_row_group(
+        &mut self,
+        part: Rc<ScannedChunk<D>>,
+        piece: OpenRowGroup<D>,
+    ) -> Result<UnreadRows<D>, EngineError> {
         let times = part.times_descend(&piece);
         let scan = part.scan_of(&piece, &self.cache);
         self.statistics.row_groups_scanned += 1;
         Ok(match scan.strips(&self.sorted_by, times, &self.predicates).await? {
-            Some(strips) => Rest::Series(Box::new(SeriesRows::new(part, piece, strips))),
-            None => Rest::Loose(Box::new(Loose::new(part, piece))),
+            Some(strips) => UnreadRows::Series(Box::new(SeriesRows::new(part, piece, strips))),
+            None => UnreadRows::Loose(Box::new(UnsortedSource::new(part, piece))),
         })
     }
 
@@ -430,7 +443,7 @@ impl<D: Disk> Reading<D> {
 }
 
 /// Checks that the order's columns are among those read.
-fn sorted_by<D: Disk>(order: Vec<SortColumn>, part: &Part<D>, columns: &[usize]) -> Result<SortedBy, Refusal> {
+fn sorted_by<D: Disk>(order: Vec<SortColumn>, part: &ScannedChunk<D>, columns: &[usize]) -> Result<SortedBy, Refusal> {
     let (mut positions, mut fields) = (Vec::new(), Vec::new());
     for by in &order {
         let position = columns.iter().position(|column| *column == by.column);
@@ -439,6 +452,6 @@ fn sorted_by<D: Disk>(order: Vec<SortColumn>, part: &Part<D>, columns: &[usize])
         positions.push(position);
         fields.push(SortField::new_with_options(part.columns[position].sql_type.arrow(), options));
     }
-    let keys = Keys::over(positions, fields).map_err(|error: ArrowError| Refusal::from(flaw(error)))?;
+    let keys = SortKeyEncoder::over(positions, fields).map_err(|error: ArrowError| Refusal::from(flaw(error)))?;
     Ok(SortedBy { columns: order, keys })
 }

@@ -17,21 +17,21 @@ use meridian_proto::{ClusterId, Refusal, Ts};
 
 use self::top::TopScan;
 use super::Inner;
-use super::budget::{Permit, ScanMemory};
-use super::chunk::{Chunk, ChunkState};
-use super::hidden::ChunkDeletions;
-use super::live_segment::{Listed, LiveSegment, OpenSegments};
-use super::piece::Piece;
+use super::budget::{ScanMemory, ScanPermit};
+use super::chunk::{ChunkState, ShardChunk};
+use super::hidden::ChunkTombstones;
+use super::live_segment::{ListedSegment, LiveSegment, OpenSegments};
+use super::open_row_group::OpenRowGroup;
 use crate::disk::{Disk, LocalDisk};
 use crate::error::EngineError;
-use crate::index::Sought;
-use crate::leaf::{EncodedRows, LeafCache, MemoryRequest, RowGroupScan, SeriesPredicate, Want};
+use crate::index::IndexLookup;
+use crate::leaf::{EncodedRows, MemoryRequest, ReadStrategy, RowGroupScan, ScanCache, SeriesPredicate};
 use crate::memtable::{MemoryRows, VisibleRows};
 use crate::pace::breathe;
-use crate::scan::{BATCH_ROWS_MAX, Bound, Scan, ScanStatistics, paced_batch_rows};
+use crate::scan::{BATCH_ROWS_MAX, ScanSpec, ScanStatistics, ValueBound, paced_batch_rows};
 use crate::segment::ReadAhead;
-use crate::statistics::Facts;
-use crate::visibility::View;
+use crate::statistics::FactAnswers;
+use crate::visibility::ReaderView;
 
 /// Batches with fewer rows are joined with the next ones.
 const SMALL_ROWS: usize = 256;
@@ -50,9 +50,9 @@ pub struct ScanStream<D: Disk = LocalDisk> {
     opened: Rc<OpenSegments<D::File>>,
     held: Rc<ScanMemory>,
     /// Memory of the row group that was read last.
-    permit: Option<Permit>,
-    chunk: Rc<Chunk<D>>,
-    view: View,
+    permit: Option<ScanPermit>,
+    chunk: Rc<ShardChunk<D>>,
+    view: ReaderView,
     schema: std::sync::Arc<TableSchema>,
     /// Columns to read, in the order in which they are returned.
     columns: Vec<Column>,
@@ -61,16 +61,16 @@ pub struct ScanStream<D: Disk = LocalDisk> {
     projected: SchemaRef,
     /// Estimated bytes of a decoded row.
     row_bytes: usize,
-    bounds: Vec<Bound>,
-    any_of: Vec<Vec<Bound>>,
-    sought: Option<Sought>,
+    bounds: Vec<ValueBound>,
+    any_of: Vec<Vec<ValueBound>>,
+    sought: Option<IndexLookup>,
     batch_rows: usize,
-    want: Want,
-    cache: Rc<LeafCache<D::File>>,
+    want: ReadStrategy,
+    cache: Rc<ScanCache<D::File>>,
     segments: VecDeque<Rc<LiveSegment<D::File>>>,
-    deletions: ChunkDeletions,
+    tombstones: ChunkTombstones,
     /// Row groups to read, in this order.
-    pieces: VecDeque<Piece<D>>,
+    row_groups: VecDeque<OpenRowGroup<D>>,
     /// Pages read ahead for the first of these row groups.
     ahead: Option<ReadAhead>,
     /// Whether everything was read.
@@ -84,7 +84,7 @@ pub struct ScanStream<D: Disk = LocalDisk> {
     /// Whether a segment would spare the scan some of the work on these rows.
     reads_series: bool,
     top: Option<TopScan<D>>,
-    facts: Option<Facts>,
+    facts: Option<FactAnswers>,
     /// One of so many row groups is read.
     step: u64,
     defers_decoding: bool,
@@ -97,8 +97,13 @@ pub struct ScanStream<D: Disk = LocalDisk> {
 }
 
 impl<D: Disk> ScanStream<D> {
-    pub(super) fn new(inner: &Inner<D>, chunk: Rc<Chunk<D>>, scan: Scan, want: Want) -> Result<Self, Refusal> {
-        let view = View::of(&scan);
+    pub(super) fn new(
+        inner: &Inner<D>,
+        chunk: Rc<ShardChunk<D>>,
+        scan: ScanSpec,
+        want: ReadStrategy,
+    ) -> Result<Self, Refusal> {
+        let view = ReaderView::of(&scan);
         let state = chunk.state.borrow();
         let schema = std::sync::Arc::clone(&state.schema);
         let column = |position: &usize| schema.columns.get(*position).cloned();
@@ -109,7 +114,7 @@ impl<D: Disk> ScanStream<D> {
         let (seen, unseen): (Vec<_>, Vec<_>) = state.segments.iter().cloned().partition(|segment| {
             segment.may_be_seen(&view) && !segment.is_object_outside(&scan.bounds, &schema, state.sort.time)
         });
-        let deletions = state.chunk_deletions();
+        let tombstones = state.chunk_tombstones();
         let sought = inner.indexes_of(state.table).sought(&scan, &state.common_sort(), &schema);
         let request = MemoryRequest { schema: &schema, columns: &scan.columns, bounds: &scan.bounds, want: &want };
         let series = inner.series_for(&state, request);
@@ -120,7 +125,7 @@ impl<D: Disk> ScanStream<D> {
         let (memory, rows_scanned) = inner.counting(&chunk, in_memory).map_err(rows)?;
         let statistics =
             ScanStatistics { rows_scanned, segments_pruned: unseen.len() as u64, ..ScanStatistics::default() };
-        let reads_series = !series.is_empty() || !matches!(want, Want::Rows(_));
+        let reads_series = !series.is_empty() || !matches!(want, ReadStrategy::Rows(_));
         Ok(Self {
             disk: inner.disk.clone(),
             cluster: inner.options.cluster,
@@ -138,12 +143,12 @@ impl<D: Disk> ScanStream<D> {
             sought,
             positions: scan.columns,
             batch_rows: scan.batch_rows.clamp(1, BATCH_ROWS_MAX),
-            facts: if let Want::Facts(facts) = &want { Some(Facts::new(facts.clone())) } else { None },
+            facts: if let ReadStrategy::Facts(facts) = &want { Some(FactAnswers::new(facts.clone())) } else { None },
             want,
             cache: Rc::clone(&inner.leaf_cache),
             segments: seen.into(),
-            deletions,
-            pieces: VecDeque::new(),
+            tombstones,
+            row_groups: VecDeque::new(),
             ahead: None,
             is_drained: false,
             step: 1,
@@ -223,7 +228,7 @@ impl<D: Disk> ScanStream<D> {
                 Err(refusal) => {
                     // Damage ends the scan: no partial answers.
                     self.segments.clear();
-                    self.pieces.clear();
+                    self.row_groups.clear();
                     self.memory.clear();
                     self.ready.clear();
                     self.is_drained = true;
@@ -240,7 +245,7 @@ impl<D: Disk> ScanStream<D> {
 
     /// Memory for a further thread: one decoded row group, and as much for the encoded ones that wait.
     #[must_use]
-    pub fn reserve_for_thread(&self, rows: usize) -> Option<Permit> {
+    pub fn reserve_for_thread(&self, rows: usize) -> Option<ScanPermit> {
         self.held.take_spare(2 * rows * self.row_bytes)
     }
 
@@ -250,7 +255,7 @@ impl<D: Disk> ScanStream<D> {
     }
 
     /// The answers for rows that were not returned, complete when the stream has ended.
-    pub fn take_facts(&mut self) -> Option<Facts> {
+    pub fn take_facts(&mut self) -> Option<FactAnswers> {
         self.facts.take()
     }
 
@@ -293,9 +298,9 @@ impl<D: Disk> ScanStream<D> {
         if self.top.is_some() {
             return Box::pin(self.read_top()).await;
         }
-        if let Some(piece) = self.pieces.pop_front() {
+        if let Some(piece) = self.row_groups.pop_front() {
             let ahead = self.read_ahead();
-            let (read, ahead) = join(self.read_piece(&piece), ahead).await;
+            let (read, ahead) = join(self.read_row_group(&piece), ahead).await;
             self.statistics.bytes_read += ahead.as_ref().map_or(0, |(_, bytes)| *bytes);
             self.ahead = ahead.map(|(ahead, _)| ahead);
             read?;
@@ -307,8 +312,8 @@ impl<D: Disk> ScanStream<D> {
             while let Some(segment) = self.segments.pop_front() {
                 self.open(segment).await?;
             }
-            let time = |piece: &Piece<D>| piece.reader.row_group(piece.row_group).time;
-            let pieces = self.pieces.make_contiguous();
+            let time = |piece: &OpenRowGroup<D>| piece.reader.row_group(piece.row_group).time;
+            let pieces = self.row_groups.make_contiguous();
             if newest {
                 pieces.sort_by_cached_key(|piece| Reverse(time(piece).map(|(_, max)| max)));
             } else {
@@ -354,8 +359,8 @@ impl<D: Disk> ScanStream<D> {
     /// the row group's own read will report it.
     fn read_ahead(&self) -> impl Future<Output = Option<(ReadAhead, u64)>> + use<D> {
         // A search for series or buckets reads only a few rows and statistics, which stay in caches.
-        let wants_rows = matches!(self.want, Want::Rows(_) | Want::Facts(_));
-        let next = self.pieces.front().filter(|_| wants_rows).and_then(|next| {
+        let wants_rows = matches!(self.want, ReadStrategy::Rows(_) | ReadStrategy::Facts(_));
+        let next = self.row_groups.front().filter(|_| wants_rows).and_then(|next| {
             let scan = next.scan(&self.schema, &self.bounds, &self.view, &self.cache);
             let is_answered = self.facts.is_some() && scan.is_whole();
             (!is_answered).then(|| {
@@ -369,15 +374,15 @@ impl<D: Disk> ScanStream<D> {
     }
 
     fn series_predicates(&self) -> &[SeriesPredicate] {
-        if let Want::Rows(predicates) = &self.want { predicates } else { &[] }
+        if let ReadStrategy::Rows(predicates) = &self.want { predicates } else { &[] }
     }
 
     /// End of time at which the search should begin: true for the newest row groups. `None`: any order is as good.
     fn wants_one_end(&self) -> Option<bool> {
         match &self.want {
-            Want::Series(search) => search.series.ends.last.then_some(true),
-            Want::Buckets(search) => search.buckets.top.map(|top| top.newest),
-            Want::Rows(_) | Want::Facts(_) => None,
+            ReadStrategy::Series(search) => search.series.ends.last.then_some(true),
+            ReadStrategy::Buckets(search) => search.buckets.top.map(|top| top.newest),
+            ReadStrategy::Rows(_) | ReadStrategy::Facts(_) => None,
         }
     }
 
@@ -386,24 +391,24 @@ impl<D: Disk> ScanStream<D> {
         let (stored, Some(facts)) = (&segment.stored, &mut self.facts) else { return false };
         let is_whole = self.bounds.is_empty()
             && self.any_of.is_empty()
-            && self.deletions.list.is_empty()
+            && self.tombstones.list.is_empty()
             && stored.commits.is_some_and(|(_, max)| self.view.sees(Ts(max)));
-        let listed = Listed { stored, time: self.deletions.time };
+        let listed = ListedSegment { stored, time: self.tombstones.time };
         let is_answered = stored.is_object() && is_whole && facts.add(&listed, &self.schema.columns);
         self.statistics.segments_pruned += u64::from(is_answered);
         is_answered
     }
 
     async fn open(&mut self, segment: Rc<LiveSegment<D::File>>) -> Result<(), EngineError> {
-        let reader = segment.reader(&self.disk, self.chunk.folder(), self.cluster, &self.opened).await?;
+        let reader = segment.reader(&self.disk, self.chunk.id_and_directory(), self.cluster, &self.opened).await?;
         self.chunk.check_not_replaced()?;
         let all = reader.row_groups().len();
-        let pieces = Piece::all(&reader, &segment, &self.schema, &self.bounds, &self.any_of, &self.view);
-        let mut pieces = Piece::filter(pieces, &self.schema, self.sought.as_ref(), &mut self.statistics).await?;
+        let pieces = OpenRowGroup::all(&reader, &segment, &self.schema, &self.bounds, &self.any_of, &self.view);
+        let mut pieces = OpenRowGroup::filter(pieces, &self.schema, self.sought.as_ref(), &mut self.statistics).await?;
         pieces.retain(|_| self.is_sampled());
         // Hits that cover a whole segment get into the manifest, and so outlast a restart.
         if pieces.len() == all && self.sought.is_none() {
-            segment.find_hits(&reader, &self.deletions).await?;
+            segment.find_hits(&reader, &self.tombstones).await?;
         }
         self.statistics.row_groups_pruned += (all - pieces.len()) as u64;
         if pieces.is_empty() {
@@ -412,20 +417,20 @@ impl<D: Disk> ScanStream<D> {
         }
         self.statistics.segments_scanned += 1;
         self.statistics.segments_tiered += u64::from(segment.stored.is_object());
-        self.pieces.extend(pieces);
+        self.row_groups.extend(pieces);
         Ok(())
     }
 
     /// Reads the sought rows of a row group that new tombstones may have hit, if they are few. False: nothing was read.
-    async fn look_up(&mut self, piece: &Piece<D>) -> Result<bool, Refusal> {
+    async fn look_up(&mut self, piece: &OpenRowGroup<D>) -> Result<bool, Refusal> {
         let Some(sought) = &self.sought else { return Ok(false) };
-        let Some(span) = piece.segment.unmatched(&piece.reader, piece.row_group, &self.deletions) else {
+        let Some(span) = piece.segment.unmatched(&piece.reader, piece.row_group, &self.tombstones) else {
             return Ok(false);
         };
         let scan = piece.scan(&self.schema, &self.bounds, &self.view, &self.cache);
         let rows_max = TESTED_ROWS_MAX + 2 * sought.longest().values.len();
         let Some(found) = scan.few_rows(sought, rows_max).await? else { return Ok(false) };
-        let left = piece.segment.left_of(&found, (&self.deletions, span), &self.view)?;
+        let left = piece.segment.left_of(&found, (&self.tombstones, span), &self.view)?;
         let projected = found.batch.project(&self.positions).map_err(rows)?;
         let batch = filter_record_batch(&projected, &left).map_err(rows)?;
         self.ready.push_back(self.put_together(std::slice::from_ref(&batch), batch.num_rows()).map_err(rows)?);
@@ -433,7 +438,7 @@ impl<D: Disk> ScanStream<D> {
         Ok(true)
     }
 
-    async fn read_piece(&mut self, piece: &Piece<D>) -> Result<(), Refusal> {
+    async fn read_row_group(&mut self, piece: &OpenRowGroup<D>) -> Result<(), Refusal> {
         // The old versions of a row that is updated all the time fill whole row groups.
         let hidden = self.sought.as_ref().and_then(|_| piece.segment.hits.hidden(piece.row_group, &self.view));
         if hidden.is_some_and(|hidden| hidden.len() == piece.reader.row_group(piece.row_group).rows) {
@@ -443,7 +448,7 @@ impl<D: Disk> ScanStream<D> {
         if self.look_up(piece).await? {
             return Ok(());
         }
-        let matched = piece.segment.find_hits_in(&piece.reader, piece.row_group, &self.deletions).await?;
+        let matched = piece.segment.find_hits_in(&piece.reader, piece.row_group, &self.tombstones).await?;
         self.statistics.rows_scanned += if self.sought.is_some() { matched as u64 } else { 0 };
         let scan = piece.scan(&self.schema, &self.bounds, &self.view, &self.cache);
         // R30: a run is answered for as a whole only if this chunk knows its commit, not if only this reader does.
@@ -460,7 +465,7 @@ impl<D: Disk> ScanStream<D> {
         // Rows from before have been returned, or take little memory.
         self.permit = None;
         let mut permit = self.held.take(piece.reader.row_group(piece.row_group).rows * self.row_bytes).await?;
-        if let Want::Buckets(search) = &self.want
+        if let ReadStrategy::Buckets(search) = &self.want
             && is_settled
             && let Some(decoded) = scan.buckets(search).await?
         {
@@ -468,7 +473,7 @@ impl<D: Disk> ScanStream<D> {
             return Ok(());
         }
         let found = match &self.want {
-            Want::Series(search) => {
+            ReadStrategy::Series(search) => {
                 scan.series(&self.columns, &search.series, &search.predicates, &search.newest).await?
             }
             _ if self.may_stay_encoded(&scan) => {
@@ -477,7 +482,7 @@ impl<D: Disk> ScanStream<D> {
                 (found, self.encoded) = scan.encoded(&self.columns, self.series_predicates()).await?;
                 found
             }
-            Want::Rows(_) | Want::Facts(_) | Want::Buckets(_) => {
+            ReadStrategy::Rows(_) | ReadStrategy::Facts(_) | ReadStrategy::Buckets(_) => {
                 let found = scan.rows(&self.columns, self.series_predicates()).await?;
                 self.whole_reads_left = if found.rows > 0 { WHOLE_READS } else { 0 };
                 found
@@ -489,7 +494,7 @@ impl<D: Disk> ScanStream<D> {
             return Ok(());
         }
         // A cache examines no more rows than it returns.
-        let is_cached = found.bytes_read == 0 && (found.rows == 0 || matches!(self.want, Want::Series(_)));
+        let is_cached = found.bytes_read == 0 && (found.rows == 0 || matches!(self.want, ReadStrategy::Series(_)));
         let looked_at = if is_cached { found.rows } else { piece.reader.row_group(piece.row_group).rows };
         self.note_read(found.bytes_read, looked_at);
         if found.bytes_read == 0 && found.rows == 0 {

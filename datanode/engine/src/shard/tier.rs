@@ -17,22 +17,22 @@ use meridian_proto::{ChunkId, Epoch, Lsn, Refusal, SegmentId};
 use tracing::info;
 
 use super::capture::SegmentBytes;
-use super::chunk::{Chunk, ChunkState};
+use super::chunk::{ChunkState, ShardChunk};
 use super::compress::CompressionOrder;
 use super::live_segment::LiveSegment;
-use super::rewrite::{Rewrite, RowEdit};
+use super::rewrite::{RowEdit, SegmentRewrite};
 use super::{Inner, Shard};
-use crate::deletion::Deletion;
-use crate::deletion_list::DeletionV3;
 use crate::disk::Disk;
 use crate::error::EngineError;
 use crate::layout;
 use crate::manifest::{CompressionV2, SegmentV2};
-use crate::objects::{Object, Objects, SegmentFile};
+use crate::objects::{SegmentFile, TierBackend, TieredSegment};
 use crate::order::RowOrder;
 use crate::pace::executor;
 use crate::record::TierV1;
-use crate::replica::planted::{Bug, is_planted};
+use crate::replica::planted::{EngineBug, is_planted};
+use crate::tombstone::RowTombstone;
+use crate::tombstone_list::TombstoneV3;
 
 /// Longest wait for running transactions. A statement that has just returned may not have told all its chunks yet.
 const QUIET_WAIT: Duration = Duration::from_secs(2);
@@ -40,7 +40,7 @@ const QUIET_LOOK: Duration = Duration::from_millis(20);
 /// Size of a tier record, which is mostly its tombstones: a million rows, and a quarter of the longest message.
 const RECORD_BYTES_MAX: usize = 16 << 20;
 
-type Purged = Rc<[Rc<Deletion>]>;
+type PurgedTombstones = Rc<[Rc<RowTombstone>]>;
 type Segments<D> = Vec<Rc<LiveSegment<<D as Disk>::File>>>;
 
 /// Outcome of [`Shard::tier`].
@@ -58,7 +58,7 @@ struct Round {
     begun: Lsn,
     record: TierV1,
     /// The new objects, which are still files in the chunk's directory.
-    fresh: Vec<Object>,
+    fresh: Vec<TieredSegment>,
 }
 
 impl<D: Disk> Shard<D> {
@@ -72,7 +72,7 @@ impl<D: Disk> Shard<D> {
         id: ChunkId,
         epoch: Epoch,
         order: Option<CompressionOrder>,
-        confirm: impl AsyncFnOnce(Vec<Object>) -> Result<(), Refusal> + 'static,
+        confirm: impl AsyncFnOnce(Vec<TieredSegment>) -> Result<(), Refusal> + 'static,
     ) -> Result<TierOutcome, Refusal> {
         let (inner, chunk) = (Rc::clone(self.inner()), self.inner().chunk(id)?);
         inner.check_alive()?;
@@ -81,7 +81,7 @@ impl<D: Disk> Shard<D> {
         let objects = inner.options.objects.clone().ok_or_else(missing)?;
         let order = order.map(|order| chunk.state.borrow().compression_order(&order)).transpose()?;
         let work = async move {
-            let _wishing = chunk.wishing.lock().await;
+            let _wishing = chunk.compressing.lock().await;
             if !inner.needs_round(&chunk.state.borrow()) {
                 return Ok(TierOutcome::Unchanged);
             }
@@ -100,11 +100,11 @@ impl<D: Disk> Shard<D> {
     #[must_use]
     pub fn chunks_awaiting_round(&self) -> Vec<ChunkId> {
         let (inner, now) = (self.inner(), executor::now());
-        let awaits = |chunk: &&Rc<Chunk<D>>| {
+        let awaits = |chunk: &&Rc<ShardChunk<D>>| {
             let state = chunk.state.borrow();
             state.is_tiered()
                 && state.replica.role().leads()
-                && !state.expired_deletions(now, inner.options.history).is_empty()
+                && !state.expired_tombstones(now, inner.options.history).is_empty()
         };
         inner.chunks.borrow().values().filter(awaits).map(|chunk| chunk.id).collect()
     }
@@ -117,7 +117,8 @@ impl<D: Disk> Shard<D> {
         let state = chunk.state.borrow();
         state.replica.check(epoch)?;
         let held = state.files.objects_held.iter().filter_map(Weak::upgrade).map(|object| object.stored.id());
-        let uploading = state.files.objects_uploading.iter().copied().filter(|_| !is_planted(Bug::UploadsCollected));
+        let uploading =
+            state.files.objects_uploading.iter().copied().filter(|_| !is_planted(EngineBug::UploadsCollected));
         Ok(state.replica.named_objects().chain(held).chain(uploading).collect())
     }
 
@@ -134,7 +135,7 @@ impl<D: Disk> Shard<D> {
     }
 
     /// The objects that a scan of the chunk reads.
-    pub fn tiered_objects(&self, id: ChunkId) -> Result<Vec<Object>, Refusal> {
+    pub fn tiered_objects(&self, id: ChunkId) -> Result<Vec<TieredSegment>, Refusal> {
         let chunk = self.inner().chunk(id)?;
         let state = chunk.state.borrow();
         let objects = state.segments.iter().filter(|segment| segment.stored.is_object());
@@ -156,16 +157,16 @@ impl<D: Disk> Inner<D> {
         !state.memtable.is_empty()
             || state.frozen.is_some()
             || state.segments.iter().any(|segment| !segment.stored.is_object())
-            || !state.expired_deletions(executor::now(), self.options.history).is_empty()
+            || !state.expired_tombstones(executor::now(), self.options.history).is_empty()
     }
 
     /// Writes the new objects as files.
     async fn start_round(
         self: &Rc<Self>,
-        chunk: &Rc<Chunk<D>>,
+        chunk: &Rc<ShardChunk<D>>,
         epoch: Epoch,
         order: Option<RowOrder>,
-        objects: &Arc<dyn Objects>,
+        objects: &Arc<dyn TierBackend>,
     ) -> Result<Round, Refusal> {
         let deadline = executor::now() + QUIET_WAIT;
         while chunk.state.borrow().replica.quiet_end(epoch).is_err() && executor::now() < deadline {
@@ -174,15 +175,15 @@ impl<D: Disk> Inner<D> {
         let explain = |error| chunk.explain(self.fail_if_unsynced(error).into());
         // The tier is asked without the shard's rewrite lock, so that an outage blocks no compaction.
         self.find_hits_in_objects(chunk).await.map_err(explain)?;
-        let _turn = self.take_turn(chunk).await?;
+        let _turn = self.lock_for_rewrite(chunk).await?;
         let begun = chunk.state.borrow().replica.quiet_end(epoch)?;
         self.flush_chunk(chunk).await.map_err(explain)?;
         chunk.state.borrow().replica.check_quiet_since(epoch, begun)?;
-        let (purged, mut record) = self.split_deletions(&chunk.state.borrow())?;
+        let (purged, mut record) = self.split_tombstones(&chunk.state.borrow())?;
         self.find_hits_in_objects(chunk).await.map_err(explain)?;
         let (inputs, order, is_compressed) = self.plan_round(&chunk.state.borrow(), order, &purged, &mut record);
         let edit = RowEdit::Tier(purged, Arc::clone(objects));
-        let rewrite = Rewrite { chunk: Rc::clone(chunk), inputs, order, is_compressed, edit };
+        let rewrite = SegmentRewrite { chunk: Rc::clone(chunk), inputs, order, is_compressed, edit };
         let fresh = self.write_fresh(&rewrite).await.map_err(explain)?;
         let round_objects = fresh.iter().map(|segment| object_of(chunk.id, segment)).collect();
         record.objects.extend(fresh);
@@ -190,34 +191,37 @@ impl<D: Disk> Inner<D> {
     }
 
     /// Matches the tombstones with the objects, if any of them are to be purged.
-    async fn find_hits_in_objects(&self, chunk: &Chunk<D>) -> Result<(), EngineError> {
-        let (segments, deletions) = {
+    async fn find_hits_in_objects(&self, chunk: &ShardChunk<D>) -> Result<(), EngineError> {
+        let (segments, tombstones) = {
             let state = chunk.state.borrow();
-            if state.expired_deletions(executor::now(), self.options.history).is_empty() {
+            if state.expired_tombstones(executor::now(), self.options.history).is_empty() {
                 return Ok(());
             }
-            (state.segments.clone(), state.chunk_deletions())
+            (state.segments.clone(), state.chunk_tombstones())
         };
         for object in segments.iter().filter(|segment| segment.stored.is_object()) {
-            let reader = object.reader(&self.disk, chunk.folder(), self.options.cluster, &self.opened).await?;
-            object.find_hits(&reader, &deletions).await?;
+            let reader =
+                object.reader(&self.disk, chunk.id_and_directory(), self.options.cluster, &self.opened).await?;
+            object.find_hits(&reader, &tombstones).await?;
         }
         Ok(())
     }
 
     /// The tombstones that the round purges, and a record with the others.
-    fn split_deletions(&self, state: &ChunkState<D>) -> Result<(Purged, TierV1), Refusal> {
-        let (folded, expired) = (state.replica.state(), state.expired_deletions(executor::now(), self.options.history));
-        let mut left = folded.deletions.all();
+    fn split_tombstones(&self, state: &ChunkState<D>) -> Result<(PurgedTombstones, TierV1), Refusal> {
+        let (folded, expired) =
+            (state.replica.state(), state.expired_tombstones(executor::now(), self.options.history));
+        let mut left = folded.tombstones.all();
         left.retain(|(lsn, _)| expired.binary_search_by_key(lsn, |(of, _)| *of).is_err());
-        if left.iter().map(|(_, deletion)| deletion.rows.memory_bytes()).sum::<usize>() > RECORD_BYTES_MAX {
+        if left.iter().map(|(_, tombstone)| tombstone.rows.memory_bytes()).sum::<usize>() > RECORD_BYTES_MAX {
             let message = "many rows of the chunk were changed within data.history; it can be tiered after that time";
             return Err(failure(OBJECT_IN_USE, message.to_owned()));
         }
-        let horizon = expired.iter().filter_map(|(_, deletion)| deletion.commit()).fold(folded.horizon, Ord::max).0;
-        let (deletions, compression) = (left.iter().map(DeletionV3::of).collect(), state.files.compression.clone());
-        let record = TierV1 { objects: Vec::new(), deletions, horizon, compression };
-        Ok((expired.into_iter().map(|(_, deletion)| deletion).collect(), record))
+        let horizon =
+            expired.iter().filter_map(|(_, tombstone)| tombstone.commit()).fold(folded.gc_horizon, Ord::max).0;
+        let (tombstones, compression) = (left.iter().map(TombstoneV3::of).collect(), state.files.compression.clone());
+        let record = TierV1 { objects: Vec::new(), deletions: tombstones, horizon, compression };
+        Ok((expired.into_iter().map(|(_, tombstone)| tombstone).collect(), record))
     }
 
     /// The segments to rewrite, their new order, and whether that is one of compression. The other segments go into the
@@ -226,7 +230,7 @@ impl<D: Disk> Inner<D> {
         &self,
         state: &ChunkState<D>,
         order: Option<RowOrder>,
-        purged: &[Rc<Deletion>],
+        purged: &[Rc<RowTombstone>],
         record: &mut TierV1,
     ) -> (Segments<D>, RowOrder, bool) {
         let limits = self.options.compaction;
@@ -254,11 +258,11 @@ impl<D: Disk> Inner<D> {
 
     async fn finish_round(
         self: &Rc<Self>,
-        chunk: &Rc<Chunk<D>>,
+        chunk: &Rc<ShardChunk<D>>,
         epoch: Epoch,
         Round { begun, record, fresh }: Round,
-        objects: &dyn Objects,
-        confirm: impl AsyncFnOnce(Vec<Object>) -> Result<(), Refusal>,
+        objects: &dyn TierBackend,
+        confirm: impl AsyncFnOnce(Vec<TieredSegment>) -> Result<(), Refusal>,
     ) -> Result<TierOutcome, Refusal> {
         let (started, bytes) = (executor::now(), fresh.iter().map(|object| object.bytes).sum());
         let uploads = async {
@@ -282,7 +286,12 @@ impl<D: Disk> Inner<D> {
     }
 
     /// The object is read back, since it will be the only copy of its rows.
-    async fn upload(&self, chunk: &Chunk<D>, object: Object, objects: &dyn Objects) -> Result<(), Refusal> {
+    async fn upload(
+        &self,
+        chunk: &ShardChunk<D>,
+        object: TieredSegment,
+        objects: &dyn TierBackend,
+    ) -> Result<(), Refusal> {
         let opened = async {
             let file =
                 SegmentFile::Local(self.disk.open(&layout::segment_path(&chunk.directory, object.segment)).await?);
@@ -294,15 +303,15 @@ impl<D: Disk> Inner<D> {
             Ok(part.map(|part| (part, file)))
         });
         objects.write(object, parts.boxed_local()).await?;
-        if is_planted(Bug::UploadTrusted) || objects.checksum(object).await? == checksum.get() {
+        if is_planted(EngineBug::UploadTrusted) || objects.checksum(object).await? == checksum.get() {
             return Ok(());
         }
         Err(failure(DATA_CORRUPTED, format!("the tier returns other bytes of chunk {} than it was given", chunk.id)))
     }
 }
 
-fn object_of(chunk: ChunkId, segment: &SegmentV2) -> Object {
-    Object { chunk, segment: segment.id(), bytes: segment.file_bytes }
+fn object_of(chunk: ChunkId, segment: &SegmentV2) -> TieredSegment {
+    TieredSegment { chunk, segment: segment.id(), bytes: segment.file_bytes }
 }
 
 fn failure(sqlstate: &str, message: String) -> Refusal {

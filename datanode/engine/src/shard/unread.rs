@@ -6,7 +6,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crate::pace::{Signal, executor};
+use crate::pace::{ShardSignal, executor};
 
 /// Memory limit of unread scans, as a multiple of the limit for scans that are read.
 const PARTS_MAX: usize = 4;
@@ -17,14 +17,14 @@ const UNREAD_MIN: Duration = Duration::from_secs(1);
 pub struct UnreadScans {
     bytes_max: usize,
     bytes: Cell<usize>,
-    held: RefCell<BTreeMap<u64, Held>>,
+    held: RefCell<BTreeMap<u64, UnreadMemory>>,
     next: Cell<u64>,
     /// Raised when unread scans use too much memory.
-    exceeded: Signal,
+    exceeded: ShardSignal,
 }
 
 #[derive(Clone, Copy)]
-struct Held {
+struct UnreadMemory {
     bytes: usize,
     since: Instant,
 }
@@ -37,7 +37,7 @@ impl UnreadScans {
             bytes: Cell::new(0),
             held: RefCell::default(),
             next: Cell::new(0),
-            exceeded: Signal::default(),
+            exceeded: ShardSignal::default(),
         }
     }
 
@@ -49,7 +49,7 @@ impl UnreadScans {
     pub fn add(&self, bytes: usize) -> u64 {
         let number = self.next.get();
         self.next.set(number + 1);
-        self.held.borrow_mut().insert(number, Held { bytes, since: executor::now() });
+        self.held.borrow_mut().insert(number, UnreadMemory { bytes, since: executor::now() });
         self.count(0, bytes);
         number
     }

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use meridian_proto::{ChunkId, Refusal, SegmentId};
 
-use super::chunk::{Chunk, Health};
+use super::chunk::{ReplicaHealth, ShardChunk};
 use super::{Inner, Shard};
 use crate::disk::Disk;
 use crate::layout;
-use crate::objects::{Object, Objects, SegmentFile};
+use crate::objects::{SegmentFile, TierBackend, TieredSegment};
 use crate::segment::{SegmentExpectation, SegmentReader};
 
 impl<D: Disk> Shard<D> {
@@ -24,14 +24,14 @@ impl<D: Disk> Shard<D> {
     ) -> Result<(), Refusal> {
         let chunk = self.inner().chunk(id)?;
         self.inner().verify_files(&chunk, pace).await.map_err(|refusal| chunk.explain(refusal))?;
-        if chunk.health.get() == Health::Doubted {
-            chunk.health.set(Health::Sound);
+        if chunk.health.get() == ReplicaHealth::Suspect {
+            chunk.health.set(ReplicaHealth::Sound);
         }
         Ok(())
     }
 
     /// Verifies all checksums of a segment in the tier, with the bytes that `objects` gives.
-    pub async fn verify_object(&self, objects: &Arc<dyn Objects>, object: Object) -> Result<(), Refusal> {
+    pub async fn verify_object(&self, objects: &Arc<dyn TierBackend>, object: TieredSegment) -> Result<(), Refusal> {
         let cluster = self.inner().options.cluster;
         let expected = SegmentExpectation { cluster, chunk: object.chunk, segment: object.segment };
         let reader = SegmentReader::of(SegmentFile::<D::File>::tiered(Some(objects), object)?, expected).await?;
@@ -44,15 +44,15 @@ impl<D: Disk> Shard<D> {
 
     /// Chunks in which a read or a rewrite may have met damage.
     #[must_use]
-    pub fn doubted_chunks(&self) -> Vec<ChunkId> {
+    pub fn suspect_chunks(&self) -> Vec<ChunkId> {
         let chunks = self.inner().chunks.borrow();
-        chunks.values().filter(|chunk| chunk.health.get() != Health::Sound).map(|chunk| chunk.id).collect()
+        chunks.values().filter(|chunk| chunk.health.get() != ReplicaHealth::Sound).map(|chunk| chunk.id).collect()
     }
 
     /// Has the replica removed in the first epoch in which it is not in sync. Its primary then sends a copy.
     pub fn condemn(&self, id: ChunkId) {
         if let Ok(chunk) = self.inner().chunk(id) {
-            chunk.health.set(Health::Condemned);
+            chunk.health.set(ReplicaHealth::Condemned);
         }
     }
 }
@@ -60,7 +60,7 @@ impl<D: Disk> Shard<D> {
 impl<D: Disk> Inner<D> {
     async fn verify_files(
         &self,
-        chunk: &Chunk<D>,
+        chunk: &ShardChunk<D>,
         pace: &impl AsyncFn(u64) -> Result<(), Refusal>,
     ) -> Result<(), Refusal> {
         let has_manifest = chunk.state.borrow().files.has_manifest;

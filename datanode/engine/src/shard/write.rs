@@ -10,43 +10,43 @@ use meridian_proto::sqlstate::PROGRAM_LIMIT_EXCEEDED;
 use meridian_proto::time_cover::TimeCover;
 
 use super::Shard;
-use super::chunk::{Chunk, ChunkState};
-use super::options::Written;
-use super::pending::Started;
+use super::chunk::{ChunkState, ShardChunk};
+use super::options::WriteAck;
+use super::pending::StartedRequest;
 use super::space::read_only;
 use crate::disk::Disk;
 use crate::memtable;
 use crate::record::AddedRows;
-use crate::replica::{Step, Write, WriteAnswer};
+use crate::replica::{ReplicaReply, ReplicaWrite, WriteAnswer};
 
 /// Most bytes of rows in one write: what fits into a log record beside its head, and the wire's limit.
 const WRITE_BYTES_MAX: usize = 64 << 20;
 
 /// A write that has passed all checks and has its place in the log. A crash can still take it away.
 pub struct AppendedWrite<D: Disk> {
-    chunk: Rc<Chunk<D>>,
-    started: Started<WriteAnswer>,
+    chunk: Rc<ShardChunk<D>>,
+    started: StartedRequest<WriteAnswer>,
 }
 
 impl<D: Disk> Shard<D> {
     /// Appends rows; they are acknowledged when it returns. A repeated write gets the answer of its original (R10).
-    pub async fn write(&self, write: Write) -> Result<Written, Refusal> {
+    pub async fn write(&self, write: ReplicaWrite) -> Result<WriteAck, Refusal> {
         self.append(write).await?.acknowledged().await
     }
 
     /// Whether the log has this write already (R10).
-    pub fn has_write(&self, write: &Write) -> Result<bool, Refusal> {
+    pub fn has_write(&self, write: &ReplicaWrite) -> Result<bool, Refusal> {
         Ok(self.inner().chunk(write.chunk)?.state.borrow().replica.known(write)?.is_some())
     }
 
     /// The first half of [`Self::write`], which waits for no disk.
-    pub async fn append(&self, write: Write) -> Result<AppendedWrite<D>, Refusal> {
+    pub async fn append(&self, write: ReplicaWrite) -> Result<AppendedWrite<D>, Refusal> {
         self.wait_for_room(&write).await?;
         self.append_now(&write, &[])
     }
 
     /// Returns when the shard has memory and disk space for the write.
-    pub async fn wait_for_room(&self, write: &Write) -> Result<(), Refusal> {
+    pub async fn wait_for_room(&self, write: &ReplicaWrite) -> Result<(), Refusal> {
         let inner = self.inner();
         inner.check_alive()?;
         let chunk = inner.chunk(write.chunk)?;
@@ -66,7 +66,7 @@ impl<D: Disk> Shard<D> {
     }
 
     /// Appends a write after [`Self::wait_for_room`]. In `kept_columns` each deleted row equals an added one.
-    pub fn append_now(&self, write: &Write, kept_columns: &[u32]) -> Result<AppendedWrite<D>, Refusal> {
+    pub fn append_now(&self, write: &ReplicaWrite, kept_columns: &[u32]) -> Result<AppendedWrite<D>, Refusal> {
         let chunk = self.inner().chunk(write.chunk)?;
         let started = self.inner().start(&chunk, |state| state.write(write, kept_columns))?;
         Ok(AppendedWrite { chunk, started })
@@ -79,17 +79,17 @@ impl<D: Disk> AppendedWrite<D> {
         self.started.answer.row_count
     }
 
-    pub async fn acknowledged(self) -> Result<Written, Refusal> {
+    pub async fn acknowledged(self) -> Result<WriteAck, Refusal> {
         let WriteAnswer { commit, row_count } = self.started.finish().await?;
         // R4: read only now, when the intent is visible. An earlier reader has raised the value, a later one finds the
         // intent.
         let max_read = self.chunk.state.borrow().replica.max_read();
-        Ok(Written { commit, max_read, row_count })
+        Ok(WriteAck { commit, max_read, row_count })
     }
 }
 
 impl<D: Disk> ChunkState<D> {
-    fn write(&mut self, write: &Write, kept_columns: &[u32]) -> Result<Step<WriteAnswer>, Refusal> {
+    fn write(&mut self, write: &ReplicaWrite, kept_columns: &[u32]) -> Result<ReplicaReply<WriteAnswer>, Refusal> {
         // While the write waited for memory, its original or a new schema may have arrived.
         if let Some(step) = self.replica.known(write)? {
             return Ok(step);

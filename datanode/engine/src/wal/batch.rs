@@ -12,7 +12,7 @@ use crate::disk::{AlignedBuffer, BLOCK_BYTES};
 /// First record of each file: where the file before it ends.
 pub const KIND_START: u8 = 1;
 /// Empty record, whose position proves that all batches before it were synced.
-pub const KIND_MARK: u8 = 2;
+pub const KIND_MARKER: u8 = 2;
 /// Second record of a file: ids of the chunks that have a manifest when it is begun (8 each).
 pub const KIND_CHUNKS: u8 = 9;
 
@@ -20,14 +20,14 @@ pub const RECORD_ALIGN_BYTES: usize = 64;
 const PREFIX_BYTES: usize = 24;
 
 /// Contents of one record that is to be written.
-pub struct Part {
+pub struct RecordParts {
     pub kind: u8,
     pub head: Vec<u8>,
     /// Encoded rows, written after the head.
     pub rows: Bytes,
 }
 
-impl Part {
+impl RecordParts {
     fn aligned_bytes(&self) -> usize {
         let payload = PREFIX_BYTES + self.head.len() + self.rows.len();
         (FRAME_HEADER_BYTES + payload).next_multiple_of(RECORD_ALIGN_BYTES)
@@ -36,13 +36,13 @@ impl Part {
 
 /// Bytes that the parts take as one batch, without the padding at its end.
 #[must_use]
-pub fn batch_bytes(parts: &[Part]) -> usize {
-    parts.iter().map(Part::aligned_bytes).sum()
+pub fn batch_bytes(parts: &[RecordParts]) -> usize {
+    parts.iter().map(RecordParts::aligned_bytes).sum()
 }
 
 /// Encodes the batch into a buffer for a direct write: the only copy of the rows on their way to the disk.
 #[must_use]
-pub fn encode(sequence: u64, batch_start: u32, parts: &[Part]) -> AlignedBuffer {
+pub fn encode(sequence: u64, batch_start: u32, parts: &[RecordParts]) -> AlignedBuffer {
     let total = batch_bytes(parts);
     let mut buffer = AlignedBuffer::new(total);
     let mut at = 0;
@@ -67,7 +67,7 @@ pub fn encode(sequence: u64, batch_start: u32, parts: &[Part]) -> AlignedBuffer 
 
 /// A valid record of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Found<'a> {
+pub struct WalRecord<'a> {
     pub kind: u8,
     pub position: usize,
     pub batch_start: usize,
@@ -76,7 +76,7 @@ pub struct Found<'a> {
     pub payload: &'a [u8],
 }
 
-impl Found<'_> {
+impl WalRecord<'_> {
     fn aligned_bytes(&self) -> usize {
         (FRAME_HEADER_BYTES + PREFIX_BYTES + self.payload.len()).next_multiple_of(RECORD_ALIGN_BYTES)
     }
@@ -84,15 +84,15 @@ impl Found<'_> {
 
 /// Why there is no batch at a position.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Unreadable {
+pub struct UnreadableBatch {
     pub position: usize,
     pub reason: String,
 }
 
 /// The record at `position` of the file with this sequence. Records of an earlier life, or moved by a misdirected
 /// write, are unreadable.
-pub fn record_at(file: &[u8], sequence: u64, position: usize) -> Result<Found<'_>, Unreadable> {
-    let unreadable = |reason: String| Unreadable { position, reason };
+pub fn record_at(file: &[u8], sequence: u64, position: usize) -> Result<WalRecord<'_>, UnreadableBatch> {
+    let unreadable = |reason: String| UnreadableBatch { position, reason };
     let bytes = file.get(position..).filter(|bytes| !bytes.is_empty());
     let bytes = bytes.ok_or_else(|| unreadable("the file ends".to_owned()))?;
     let frame = frame::decode(bytes).map_err(|error| unreadable(error.to_string()))?;
@@ -105,7 +105,7 @@ pub fn record_at(file: &[u8], sequence: u64, position: usize) -> Result<Found<'_
         return Err(unreadable(format!("record of file {found_sequence} at {}", half(8))));
     }
     let payload = &frame.payload[PREFIX_BYTES..];
-    Ok(Found { kind: frame.kind, position, batch_start: half(12), batch_bytes: half(16), payload })
+    Ok(WalRecord { kind: frame.kind, position, batch_start: half(12), batch_bytes: half(16), payload })
 }
 
 /// Whether a record of the file's current use begins at `position`, even if the rest of it cannot be read.
@@ -120,14 +120,14 @@ pub fn begins_at(file: &[u8], sequence: u64, position: usize) -> bool {
 }
 
 /// All records of the batch that begins at `start`.
-pub fn batch_at(file: &[u8], sequence: u64, start: usize) -> Result<Vec<Found<'_>>, Unreadable> {
+pub fn batch_at(file: &[u8], sequence: u64, start: usize) -> Result<Vec<WalRecord<'_>>, UnreadableBatch> {
     let mut found = Vec::new();
     let mut position = start;
     loop {
         let record = record_at(file, sequence, position)?;
         if record.batch_start != start {
             let reason = format!("record of the batch at {}", record.batch_start);
-            return Err(Unreadable { position, reason });
+            return Err(UnreadableBatch { position, reason });
         }
         position += record.aligned_bytes();
         let end = start + record.batch_bytes;
@@ -136,7 +136,7 @@ pub fn batch_at(file: &[u8], sequence: u64, start: usize) -> Result<Vec<Found<'_
             return Ok(found);
         }
         if position > end {
-            return Err(Unreadable { position, reason: format!("record beyond the end {end} of its batch") });
+            return Err(UnreadableBatch { position, reason: format!("record beyond the end {end} of its batch") });
         }
     }
 }

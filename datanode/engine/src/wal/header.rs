@@ -18,20 +18,20 @@ const USED_BYTES: usize = 64;
 
 /// Owner of a shard's files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Owner {
+pub struct WalOwner {
     pub cluster: ClusterId,
     pub node: NodeId,
     pub shard: ShardId,
 }
 
-impl fmt::Display for Owner {
+impl fmt::Display for WalOwner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "cluster {}, node {}, shard {}", self.cluster, self.node, self.shard)
     }
 }
 
 #[must_use]
-pub fn encode(owner: Owner, sequence: u64) -> [u8; HEADER_BYTES] {
+pub fn encode(owner: WalOwner, sequence: u64) -> [u8; HEADER_BYTES] {
     let mut block = [0; HEADER_BYTES];
     block[0..8].copy_from_slice(MAGIC);
     block[8..12].copy_from_slice(&WAL_FORMAT_VERSION.to_le_bytes());
@@ -46,7 +46,7 @@ pub fn encode(owner: Owner, sequence: u64) -> [u8; HEADER_BYTES] {
 
 /// Sequence and format version from the header; `None` without a readable header. A header of another owner, or of a
 /// newer release, is an error: its checksum is right, so it is no damage.
-pub fn decode(block: &[u8], owner: Owner, path: &Path) -> Result<Option<(u64, u32)>, EngineError> {
+pub fn decode(block: &[u8], owner: WalOwner, path: &Path) -> Result<Option<(u64, u32)>, EngineError> {
     let Some(head) = block.first_chunk::<USED_BYTES>() else { return Ok(None) };
     let (Some(stored), Some(version)) = (half(head, 12), half(head, 8)) else { return Ok(None) };
     if &head[0..8] != MAGIC || stored != checksum(head) {
@@ -58,7 +58,7 @@ pub fn decode(block: &[u8], owner: Owner, path: &Path) -> Result<Option<(u64, u3
     let mut cluster = [0; 16];
     cluster.copy_from_slice(&head[16..32]);
     let word = |at: usize| head[at..].first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
-    let found = Owner {
+    let found = WalOwner {
         cluster: ClusterId(u128::from_le_bytes(cluster)),
         node: NodeId(word(32)),
         shard: ShardId(u16::from_le_bytes([head[48], head[49]])),

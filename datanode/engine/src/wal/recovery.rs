@@ -18,10 +18,10 @@ use std::path::{Path, PathBuf};
 
 use meridian_proto::ChunkId;
 
-use super::batch::{self, KIND_CHUNKS, KIND_MARK, KIND_START, Unreadable};
-use super::header::{self, HEADER_BYTES, Owner, WAL_FORMAT_VERSION};
+use super::batch::{self, KIND_CHUNKS, KIND_MARKER, KIND_START, UnreadableBatch};
+use super::header::{self, HEADER_BYTES, WAL_FORMAT_VERSION, WalOwner};
 use super::{Wal, WalOptions, WalPosition};
-use crate::disk::simulated::{Overlooked, overlooks};
+use crate::disk::simulated::{SkippedCheck, overlooks};
 use crate::disk::{BLOCK_BYTES, Disk, DiskFile};
 use crate::error::EngineError;
 use crate::layout;
@@ -29,7 +29,7 @@ use crate::record::LogRecord;
 
 /// A torn batch that was cut off. None of its writes was acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Cut {
+pub struct TornBatch {
     pub path: PathBuf,
     pub position: u64,
     pub reason: String,
@@ -41,7 +41,7 @@ pub struct WalReport {
     pub file_count: usize,
     pub records: u64,
     pub bytes: u64,
-    pub cut: Option<Cut>,
+    pub cut: Option<TornBatch>,
     /// Chunks that had a manifest when one of the files was begun.
     pub listed: BTreeSet<ChunkId>,
     /// Whether an older release wrote one of the files.
@@ -50,7 +50,7 @@ pub struct WalReport {
 
 /// A log file, found by its name.
 #[derive(Clone, Debug)]
-pub(super) struct Listed {
+pub(super) struct WalFileEntry {
     pub sequence: u64,
     pub path: PathBuf,
     pub bytes: u64,
@@ -117,7 +117,7 @@ async fn read_all<D: Disk>(disk: &D, path: &Path) -> Result<Vec<u8>, EngineError
     Ok(bytes)
 }
 
-async fn list<D: Disk>(disk: &D, options: &WalOptions) -> Result<Vec<Listed>, EngineError> {
+async fn list<D: Disk>(disk: &D, options: &WalOptions) -> Result<Vec<WalFileEntry>, EngineError> {
     let mut files = Vec::new();
     for name in disk.list(&options.directory).await? {
         let path = options.directory.join(&name);
@@ -136,7 +136,12 @@ async fn list<D: Disk>(disk: &D, options: &WalOptions) -> Result<Vec<Listed>, En
 }
 
 /// Rows F and G; also tells whether the file has records.
-async fn examine<D: Disk>(disk: &D, owner: Owner, sequence: u64, path: PathBuf) -> Result<Listed, EngineError> {
+async fn examine<D: Disk>(
+    disk: &D,
+    owner: WalOwner,
+    sequence: u64,
+    path: PathBuf,
+) -> Result<WalFileEntry, EngineError> {
     let file = disk.open(&path).await?;
     let bytes = file.size().await?;
     let head = file.read_at(0, HEADER_BYTES + BLOCK_BYTES).await?;
@@ -161,12 +166,12 @@ async fn examine<D: Disk>(disk: &D, owner: Owner, sequence: u64, path: PathBuf) 
         (_, true) => return Err(EngineError::corruption(&path, 0, "the header cannot be read")),
         (_, false) => FileState::Raw,
     };
-    Ok(Listed { sequence, path, bytes, version, state })
+    Ok(WalFileEntry { sequence, path, bytes, version, state })
 }
 
 /// Row H: the files up to the last one that was begun follow one another.
-fn check_sequences(files: &[Listed]) -> Result<(), EngineError> {
-    let begun = |file: &Listed| matches!(file.state, FileState::Begun { .. });
+fn check_sequences(files: &[WalFileEntry]) -> Result<(), EngineError> {
+    let begun = |file: &WalFileEntry| matches!(file.state, FileState::Begun { .. });
     let used = files.iter().rposition(begun).map_or(0, |last| last + 1);
     for (index, file) in files[..used].iter().enumerate() {
         if !begun(file) {
@@ -183,7 +188,7 @@ fn check_sequences(files: &[Listed]) -> Result<(), EngineError> {
 /// Rows A to E. `until` is `Some` when the next file has records, and holds the end of this file if the next one names
 /// it. Returns the position of the next batch.
 fn read_file(
-    file: &Listed,
+    file: &WalFileEntry,
     bytes: &[u8],
     until: Option<Option<u64>>,
     report: &mut WalReport,
@@ -211,18 +216,18 @@ fn read_file(
 }
 
 fn end_of(
-    file: &Listed,
+    file: &WalFileEntry,
     bytes: &[u8],
     start: usize,
     until: Option<Option<u64>>,
-    unreadable: Unreadable,
+    unreadable: UnreadableBatch,
     report: &mut WalReport,
 ) -> Result<u64, EngineError> {
     let damage = |reason: String| Err(EngineError::corruption(&file.path, unreadable.position as u64, reason));
     if let Some(end) = until.flatten() {
         return damage(format!("{}; the log goes on to byte {end} and into the next file", unreadable.reason));
     }
-    let later = batch::later_batch(bytes, file.sequence, start).filter(|_| !overlooks(Overlooked::LaterBatches));
+    let later = batch::later_batch(bytes, file.sequence, start).filter(|_| !overlooks(SkippedCheck::LaterBatches));
     if let Some(later) = later {
         return damage(format!("{}; a later record can be read at byte {later}", unreadable.reason));
     }
@@ -233,24 +238,27 @@ fn end_of(
     }
     // Rows A and C end alike, but a batch that was begun in the file's current use is reported as cut.
     if batch::begins_at(bytes, file.sequence, start) {
-        report.cut =
-            Some(Cut { path: file.path.clone(), position: unreadable.position as u64, reason: unreadable.reason });
+        report.cut = Some(TornBatch {
+            path: file.path.clone(),
+            position: unreadable.position as u64,
+            reason: unreadable.reason,
+        });
     }
     Ok(start as u64)
 }
 
 /// The chunks that a file's second record names.
-fn listed_in(record: &batch::Found<'_>) -> impl Iterator<Item = ChunkId> {
+fn listed_in(record: &batch::WalRecord<'_>) -> impl Iterator<Item = ChunkId> {
     let names = if record.kind == KIND_CHUNKS { record.payload } else { &[] };
     names.as_chunks::<8>().0.iter().map(|id| ChunkId(u64::from_le_bytes(*id)))
 }
 
 fn visit_record(
-    file: &Listed,
-    found: &batch::Found<'_>,
+    file: &WalFileEntry,
+    found: &batch::WalRecord<'_>,
     visit: &mut impl FnMut(WalPosition, LogRecord) -> Result<(), EngineError>,
 ) -> Result<(), EngineError> {
-    if matches!(found.kind, KIND_START | KIND_MARK | KIND_CHUNKS) {
+    if matches!(found.kind, KIND_START | KIND_MARKER | KIND_CHUNKS) {
         return Ok(());
     }
     // The checksum is right, so these bytes were written like this: by a newer release, or by a bug of ours.

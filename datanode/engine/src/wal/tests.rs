@@ -6,12 +6,12 @@ use meridian_proto::{ChunkId, ClusterId, Epoch, Lsn, NodeId, ProducerId, Sequenc
 
 use super::*;
 use crate::disk::{BLOCK_BYTES, LocalDisk, SimulatedDisk};
-use crate::pace::executor::{Queue, simulate};
-use crate::record::Body;
+use crate::pace::executor::{TaskQueue, simulate};
+use crate::record::RecordBody;
 use crate::testing::run;
 
 fn options(directory: &Path) -> WalOptions {
-    let owner = Owner { cluster: ClusterId(7), node: NodeId(3), shard: ShardId(1) };
+    let owner = WalOwner { cluster: ClusterId(7), node: NodeId(3), shard: ShardId(1) };
     WalOptions { directory: directory.to_owned(), owner, file_bytes: 64 << 10 }
 }
 
@@ -23,8 +23,12 @@ fn directory() -> PathBuf {
 fn entry(lsn: u64, size: usize) -> LogRecord {
     let transaction = TransactionId { producer: ProducerId(lsn), sequence: Sequence(1) };
     let participants = vec![ChunkId(lsn); size];
-    let body =
-        Body::Decision(crate::record::DecisionBody { transaction, commit: Some(Ts(lsn)), row_count: 0, participants });
+    let body = RecordBody::Decision(crate::record::DecisionBody {
+        transaction,
+        commit: Some(Ts(lsn)),
+        row_count: 0,
+        participants,
+    });
     LogRecord { chunk: ChunkId(1), epoch: Epoch(1), lsn: Lsn(lsn), acknowledged: Lsn(0), body }
 }
 
@@ -149,7 +153,7 @@ fn no_flipped_bit_loses_a_record_before_the_last_batch() {
 fn a_corrupt_batch_before_a_marker_is_damage() {
     run(async {
         let disk = SimulatedDisk::new(7);
-        filled(&disk, 3, 10).await.mark().await.unwrap();
+        filled(&disk, 3, 10).await.write_marker().await.unwrap();
         disk.flip_bit(&name(1), 3 * BLOCK_BYTES as u64 + 100, 2);
         assert!(matches!(open(&disk.crash(), &directory()).await, Err(EngineError::Corruption { .. })));
     });
@@ -255,7 +259,7 @@ fn a_file_filled_during_a_release_is_kept() {
             let wal = Rc::new(filled(&disk, 30, 300).await);
             disk.slow_down(2);
             let releasing = Rc::clone(&wal);
-            let release = Queue::Simulated.spawn(async move {
+            let release = TaskQueue::Simulated.spawn(async move {
                 // No record is needed now, but records that arrive from now on are written to this file.
                 let active = releasing.active.borrow().as_ref().unwrap().sequence;
                 releasing.release_before(u64::MAX).await.unwrap();

@@ -7,7 +7,7 @@ use meridian_proto::calendar::days_of;
 use meridian_proto::time::US_PER_DAY;
 
 use super::*;
-use crate::time::bucket::{Buckets, Width};
+use crate::time::bucket::{BucketArguments, TimeBucketWidth};
 use crate::time::bucket_range::BucketRange;
 
 const MINUTE: i64 = 60 * US_PER_SECOND;
@@ -46,20 +46,24 @@ impl Random {
 }
 
 struct Case {
-    bucketing: Bucketing,
+    bucketing: BucketSpec,
     grid: BucketGrid,
-    buckets: Buckets,
+    buckets: BucketArguments,
     /// The bucket of each time within four days of `middle`.
     starts: BTreeMap<i64, i64>,
     middle: i64,
 }
 
 impl Case {
-    fn new(bucketing: Bucketing, middle: i64) -> Self {
+    fn new(bucketing: BucketSpec, middle: i64) -> Self {
         let grid = BucketGrid::try_new(&bucketing, &SqlType::Timestamptz).unwrap();
-        let width = if bucketing.is_monthly { Width::Months(1) } else { Width::Fixed { us: bucketing.width } };
+        let width = if bucketing.is_monthly {
+            TimeBucketWidth::Months(1)
+        } else {
+            TimeBucketWidth::Fixed { us: bucketing.width }
+        };
         let origin_us = bucketing.origin.map(|origin| grid.local(origin.0));
-        let buckets = Buckets { width, origin_us, offset: bucketing.offset, zone: Some(grid.zone) };
+        let buckets = BucketArguments { width, origin_us, offset: bucketing.offset, zone: Some(grid.zone) };
         let times = (middle - 4 * US_PER_DAY..middle + 4 * US_PER_DAY).step_by(STEP as usize);
         let starts = times.map(|time| (time, buckets.start(time).unwrap())).collect();
         Self { bucketing, grid, buckets, starts, middle }
@@ -120,7 +124,7 @@ impl Case {
 
     /// Gap filling makes the buckets that times can have, in order.
     fn check_gaps(&self) {
-        let Width::Fixed { us } = self.buckets.width else { return };
+        let TimeBucketWidth::Fixed { us } = self.buckets.width else { return };
         let (start, finish) = (self.middle - 2 * US_PER_DAY, self.middle + 2 * US_PER_DAY);
         let width = IntervalMonthDayNano::new(0, 0, us * 1000);
         let mut range = BucketRange::of_times(width, self.buckets.zone, false, start, finish).unwrap();
@@ -137,14 +141,14 @@ impl Case {
 fn ranges_of_buckets_agree_with_time_bucket_when_clocks_change() {
     let mut random = Random(1);
     for (name, year, month, day) in CHANGES {
-        let plain = Bucketing { width: STEP, zone: Some((*name).to_owned()), ..Bucketing::default() };
+        let plain = BucketSpec { width: STEP, zone: Some((*name).to_owned()), ..BucketSpec::default() };
         let grid = BucketGrid::try_new(&plain, &SqlType::Timestamptz).unwrap();
         let change = grid.change_near(days_of(*year, *month, *day) * US_PER_DAY + US_PER_DAY / 2).expect(name);
         for (minutes, variant) in WIDTHS.iter().flat_map(|minutes| (0..3).map(move |variant| (minutes, variant))) {
             // Offsets and origins put a border close to the change.
             let near = (random.below(37) - 18) * STEP;
             let offset = IntervalMonthDayNano::new(0, 0, (change.from.rem_euclid(US_PER_DAY) + near) * 1000);
-            let bucketing = Bucketing {
+            let bucketing = BucketSpec {
                 width: (minutes * MINUTE).max(1),
                 is_monthly: *minutes == 0,
                 offset: (variant == 1).then_some(offset),
@@ -168,7 +172,7 @@ fn no_range_ends_among_the_days_that_an_offset_of_months_folds() {
     let mut random = Random(2);
     for (minutes, hours) in [(60, 0), (420, 0), (1440, 0), (1440, 6)] {
         let offset = Some(IntervalMonthDayNano::new(1, 0, hours * 60 * MINUTE * 1000));
-        let bucketing = Bucketing { width: minutes * MINUTE, offset, ..Bucketing::default() };
+        let bucketing = BucketSpec { width: minutes * MINUTE, offset, ..BucketSpec::default() };
         let case = Case::new(bucketing, days_of(2024, 3, 30) * US_PER_DAY);
         (0..20).for_each(|_| case.check_changes(case.window(&mut random)));
     }
@@ -177,7 +181,7 @@ fn no_range_ends_among_the_days_that_an_offset_of_months_folds() {
 #[test]
 fn infinite_times_have_buckets_in_every_zone() {
     for zone in ["Asia/Tokyo", "America/Havana"] {
-        let bucketing = Bucketing { width: US_PER_DAY, zone: Some(zone.to_owned()), ..Bucketing::default() };
+        let bucketing = BucketSpec { width: US_PER_DAY, zone: Some(zone.to_owned()), ..BucketSpec::default() };
         let grid = BucketGrid::try_new(&bucketing, &SqlType::Timestamptz).unwrap();
         assert_eq!([grid.around(TimeRange::ALL), grid.inside(TimeRange::ALL)], [TimeRange::ALL; 2]);
         assert!(grid.times_of(TimeRange::ALL).covers(TimeRange::ALL));

@@ -2,24 +2,24 @@
 
 use std::rc::Rc;
 
-use meridian_engine::replica::Role;
-use meridian_meta::failover::{Greatest, LogEnd};
+use meridian_engine::replica::ReplicaRole;
+use meridian_meta::failover::{HighWaterMarks, LogEnd};
 use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::{ChunkId, NodeId, Ts};
 
-use super::gateway::Gateway;
-use super::network::{Link, META, Process, pass};
-use super::node::Node;
-use super::store::Disk;
-use super::transaction::Statement;
-use super::{Cluster, GATEWAYS, NODES};
+use super::gateway::SimGateway;
+use super::network::{LinkFault, META, SimProcess, pass};
+use super::node::SimNode;
+use super::store::SimStorage;
+use super::transaction::SimStatement;
+use super::{GATEWAYS, NODES, SimCluster};
 
 /// Longest wait for a state that must come.
 const PATIENCE_MS: u64 = 10_000;
 
 /// The effect of a crash on the node's WAL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Crash {
+pub enum CrashEffect {
     /// The unsynced records are gone without a trace.
     LostTail,
     /// The unsynced records have reached the disk.
@@ -31,40 +31,40 @@ pub enum Crash {
     EmptyDisk,
 }
 
-impl Cluster {
+impl SimCluster {
     /// Starts a node or gateway unless it runs.
     pub fn start(self: &Rc<Self>, address: NodeId) {
         if self.process(address).is_some() {
             return;
         }
         if GATEWAYS.contains(&address) {
-            self.gateways.borrow_mut().insert(address, Gateway::start(self, address));
+            self.gateways.borrow_mut().insert(address, SimGateway::start(self, address));
         } else {
-            let node = Node::recover(self, address);
-            node.spawn(Node::run);
+            let node = SimNode::recover(self, address);
+            node.spawn(SimNode::run);
             self.nodes.borrow_mut().insert(address, node);
         }
     }
 
-    pub fn crash(&self, address: NodeId, crash: Crash) {
+    pub fn crash(&self, address: NodeId, crash: CrashEffect) {
         self.network.trace(format_args!("{address} crashes: {crash:?}"));
         self.process(address).inspect(|process| process.kill());
         self.gateways.borrow_mut().remove(&address);
         let Some(node) = self.nodes.borrow_mut().remove(&address) else { return };
         self.count("crashes");
-        if crash == Crash::KeptTail {
+        if crash == CrashEffect::KeptTail {
             let count = node.unsynced.borrow().len();
             node.write_batch(count);
         }
         let mut disk = node.disk().borrow_mut();
         match crash {
-            Crash::LostTail | Crash::KeptTail => return,
-            Crash::TornTail => {}
-            Crash::RottenTail => {
+            CrashEffect::LostTail | CrashEffect::KeptTail => return,
+            CrashEffect::TornTail => {}
+            CrashEffect::RottenTail => {
                 let kept = disk.log.len().saturating_sub(disk.last_batch);
                 disk.log.truncate(kept);
             }
-            Crash::EmptyDisk => *disk = Disk { damage: Some(LogEnd::Lost), ..Disk::default() },
+            CrashEffect::EmptyDisk => *disk = SimStorage { damage: Some(LogEnd::Lost), ..SimStorage::default() },
         }
         disk.damage.get_or_insert(LogEnd::Unreadable);
     }
@@ -72,8 +72,8 @@ impl Cluster {
     /// Cuts a process off from the meta group and all data nodes, in both directions.
     pub fn isolate(&self, address: NodeId) {
         for other in NODES.into_iter().chain([META]).filter(|other| *other != address) {
-            self.network.set(address, other, Link::Cut);
-            self.network.set(other, address, Link::Cut);
+            self.network.set(address, other, LinkFault::Cut);
+            self.network.set(other, address, LinkFault::Cut);
         }
     }
 
@@ -93,8 +93,8 @@ impl Cluster {
 
     /// A running node's report to a restored meta group.
     #[must_use]
-    pub fn greatest(&self, node: NodeId) -> Greatest {
-        let mut greatest = Greatest::default();
+    pub fn greatest(&self, node: NodeId) -> HighWaterMarks {
+        let mut greatest = HighWaterMarks::default();
         for replica in self.nodes.borrow()[&node].chunks.borrow().values().map(|chunk| &chunk.replica) {
             let commits = replica.state().invalidations.0.iter().map(|range| range.commit);
             greatest.timestamp = commits.fold(greatest.timestamp.max(replica.max_read()), Ts::max);
@@ -104,7 +104,7 @@ impl Cluster {
     }
 
     #[must_use]
-    pub fn process(&self, address: NodeId) -> Option<Rc<Process>> {
+    pub fn process(&self, address: NodeId) -> Option<Rc<SimProcess>> {
         let gateway = self.gateways.borrow().get(&address).map(|gateway| Rc::clone(&gateway.member.process));
         gateway.or_else(|| self.node(address).map(|node| Rc::clone(&node.member.process)))
     }
@@ -145,10 +145,10 @@ impl Cluster {
 
     fn is_whole(&self, id: ChunkId, set: &ReplicaSet) -> bool {
         let last = self.history.borrow().last_acknowledged(id).filter(|last| last.epoch == set.epoch);
-        let is_current = |node: Rc<Node>| {
+        let is_current = |node: Rc<SimNode>| {
             node.chunks.borrow().get(&id).map(|chunk| &chunk.replica).is_some_and(|replica| {
-                let is_at_rest = replica.state().stages.is_empty() && replica.appended() == replica.acknowledged();
-                is_at_rest && replica.role() != Role::Fenced && Some(replica.state().position) == last
+                let is_at_rest = replica.state().intents.is_empty() && replica.appended() == replica.acknowledged();
+                is_at_rest && replica.role() != ReplicaRole::Fenced && Some(replica.state().position) == last
             })
         };
         let is_placed = set.in_sync.len() == set.wanted.len() && set.wanted.iter().all(|of| set.in_sync.contains(of));
@@ -158,7 +158,7 @@ impl Cluster {
 
     /// Heals the cluster, writes to every chunk, reads every replica, and checks the whole history.
     pub(super) async fn finish(self: &Rc<Self>) {
-        GATEWAYS.into_iter().for_each(|address| self.crash(address, Crash::LostTail));
+        GATEWAYS.into_iter().for_each(|address| self.crash(address, CrashEffect::LostTail));
         self.heal();
         // Late messages may still disturb an attempt.
         let mut attempts = 0..10;
@@ -172,7 +172,7 @@ impl Cluster {
         let gateway = self.gateway(GATEWAYS[0]);
         self.until_whole().await;
         for chunk in self.catalog().active() {
-            gateway.execute(chunk, Statement::Upsert(9)).await.then_some(())?;
+            gateway.execute(chunk, SimStatement::Upsert(9)).await.then_some(())?;
         }
         self.until_whole().await;
         let catalog = self.catalog();

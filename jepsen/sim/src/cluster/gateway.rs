@@ -5,26 +5,26 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use futures::future::join_all;
-use meridian_engine::Settled;
-use meridian_engine::replica::Step;
-use meridian_engine::visibility::View;
+use meridian_engine::ResolvedSequences;
+use meridian_engine::replica::ReplicaReply;
+use meridian_engine::visibility::ReaderView;
 use meridian_proto::{CatalogVersion, ChunkId, Lsn, NodeId, ProducerId, Refusal, Sequence, TransactionId, Ts};
 
-use super::meta::{CATALOG, Catalog, Member};
-use super::node::{Node, elsewhere};
+use super::meta::{CATALOG, SimCatalog, SimMember};
+use super::node::{SimNode, elsewhere};
 use super::plant::Plant;
-use super::service::Route;
-use super::store::Row;
-use super::{Cluster, NODES};
+use super::service::SimRoute;
+use super::store::SimRow;
+use super::{NODES, SimCluster};
 
 /// Attempts of a request before its statement fails.
 const ATTEMPTS_MAX: u64 = 14;
 const RENEW_MS: u64 = 80;
 
-pub struct Gateway {
-    pub(super) member: Member,
+pub struct SimGateway {
+    pub(super) member: SimMember,
     producer: ProducerId,
-    pub(super) settled: RefCell<Settled>,
+    pub(super) resolved: RefCell<ResolvedSequences>,
     /// Transactions that a client still works on.
     pub(super) running: RefCell<BTreeSet<TransactionId>>,
     cached: Cell<Option<(Ts, CatalogVersion)>>,
@@ -32,18 +32,18 @@ pub struct Gateway {
 
 /// A statement's timestamp, and the view that it plans with.
 #[derive(Clone)]
-pub struct Snapshot {
+pub struct SimSnapshot {
     pub(super) timestamp: Ts,
-    pub(super) view: Rc<Catalog>,
+    pub(super) view: Rc<SimCatalog>,
 }
 
-impl Gateway {
-    pub(super) fn start(cluster: &Rc<Cluster>, address: NodeId) -> Rc<Self> {
-        let (member, producer) = (Member::new(cluster, address), ProducerId(cluster.serial()));
+impl SimGateway {
+    pub(super) fn start(cluster: &Rc<SimCluster>, address: NodeId) -> Rc<Self> {
+        let (member, producer) = (SimMember::new(cluster, address), ProducerId(cluster.serial()));
         let gateway = Rc::new(Self {
             member,
             producer,
-            settled: RefCell::default(),
+            resolved: RefCell::default(),
             running: RefCell::default(),
             cached: Cell::new(None),
         });
@@ -51,7 +51,7 @@ impl Gateway {
         gateway
     }
 
-    pub(super) fn cluster(&self) -> &Rc<Cluster> {
+    pub(super) fn cluster(&self) -> &Rc<SimCluster> {
         &self.member.cluster
     }
 
@@ -68,14 +68,14 @@ impl Gateway {
     }
 
     pub(super) fn next_identity(&self) -> TransactionId {
-        let mut settled = self.settled.borrow_mut();
+        let mut settled = self.resolved.borrow_mut();
         let sequence = settled.below;
         settled.below = Sequence(sequence.0 + 1);
         settled.open.push(sequence);
         TransactionId { producer: self.producer, sequence }
     }
 
-    pub async fn snapshot(&self) -> Result<Snapshot, Refusal> {
+    pub async fn snapshot(&self) -> Result<SimSnapshot, Refusal> {
         let told = self.cluster().history.borrow().told_upto;
         let (timestamp, version) = match self.cached.take() {
             Some(cached) => cached,
@@ -88,14 +88,14 @@ impl Gateway {
         };
         assert!(timestamp >= told, "snapshot {timestamp} misses the acknowledged commit at {told}");
         self.member.catch_up(if self.cluster().has(Plant::StaleView) { CatalogVersion(1) } else { version }).await?;
-        Ok(Snapshot { timestamp, view: self.member.view() })
+        Ok(SimSnapshot { timestamp, view: self.member.view() })
     }
 
     /// Calls a chunk's primary, and retries by the newest route under the same identity (R25).
-    pub(super) async fn insist<T: Clone + 'static>(
+    pub(super) async fn call_with_retries<T: Clone + 'static>(
         &self,
         chunk: ChunkId,
-        serve: impl AsyncFnOnce(Rc<Node>, Route) -> Result<T, Refusal> + Clone + 'static,
+        serve: impl AsyncFnOnce(Rc<SimNode>, SimRoute) -> Result<T, Refusal> + Clone + 'static,
     ) -> Result<T, Refusal> {
         for attempt in 1..ATTEMPTS_MAX {
             match self.member.ask(chunk, serve.clone()).await {
@@ -110,45 +110,53 @@ impl Gateway {
     }
 
     /// Reads one chunk at its primary (R28).
-    pub async fn read(&self, at: &Snapshot, chunk: ChunkId) -> Result<Vec<Row>, Refusal> {
+    pub async fn read(&self, at: &SimSnapshot, chunk: ChunkId) -> Result<Vec<SimRow>, Refusal> {
         let snapshot = at.timestamp;
         if self.cluster().has(Plant::BackupServesReads)
             && let Some(backup) = self.cluster().set_of(chunk).in_sync.last()
         {
-            let read = async move |node: Rc<Node>| node.scan(chunk, &View { snapshot, ..View::default() }, Lsn(0));
+            let read = async move |node: Rc<SimNode>| {
+                node.scan(chunk, &ReaderView { snapshot, ..ReaderView::default() }, Lsn(0))
+            };
             return Ok(self.note_read(at, chunk, self.member.ask_node(*backup, read).await?));
         }
-        let read = async move |node: Rc<Node>, route| {
+        let read = async move |node: Rc<SimNode>, route| {
             let (view, lsn) = node.begin_read(route, snapshot, None).await?;
             node.scan(chunk, &view, lsn)
         };
-        Ok(self.note_read(at, chunk, self.insist(chunk, read).await?))
+        Ok(self.note_read(at, chunk, self.call_with_retries(chunk, read).await?))
     }
 
     /// Reads the rows of one key, past the writes of other keys (R48).
-    pub async fn read_key(&self, at: &Snapshot, chunk: ChunkId, key: u8) -> Result<Vec<Row>, Refusal> {
+    pub async fn read_key(&self, at: &SimSnapshot, chunk: ChunkId, key: u8) -> Result<Vec<SimRow>, Refusal> {
         let snapshot = at.timestamp;
-        let read = async move |node: Rc<Node>, route| {
+        let read = async move |node: Rc<SimNode>, route| {
             let (view, lsn) = node.begin_read(route, snapshot, Some(key)).await?;
             node.scan(chunk, &view, lsn)
         };
-        let mut rows = self.insist(chunk, read).await?;
+        let mut rows = self.call_with_retries(chunk, read).await?;
         rows.retain(|row| row.key == key);
         self.cluster().history.borrow_mut().reads.push((chunk, snapshot, Some(key), rows.clone()));
         Ok(rows)
     }
 
     /// Checks the rows of any replica, once that has the primary's log. No statement reads like this.
-    pub(super) async fn inspect(&self, at: &Snapshot, chunk: ChunkId, replica: NodeId) -> Result<Vec<Row>, Refusal> {
+    pub(super) async fn inspect(
+        &self,
+        at: &SimSnapshot,
+        chunk: ChunkId,
+        replica: NodeId,
+    ) -> Result<Vec<SimRow>, Refusal> {
         let snapshot = at.timestamp;
-        let (view, lsn) =
-            self.insist(chunk, async move |node, route| node.begin_read(route, snapshot, None).await).await?;
+        let (view, lsn) = self
+            .call_with_retries(chunk, async move |node, route| node.begin_read(route, snapshot, None).await)
+            .await?;
         let rows = self.member.ask_node(replica, async move |node| node.scan(chunk, &view, lsn)).await?;
         Ok(self.note_read(at, chunk, rows))
     }
 
     /// Reads the catalog and all chunks; returns the number of rows in the chunks.
-    pub async fn read_all(&self, at: &Snapshot) -> Result<usize, Refusal> {
+    pub async fn read_all(&self, at: &SimSnapshot) -> Result<usize, Refusal> {
         let defined = at.view.definitions.iter().filter(|(_, commit)| *commit <= at.timestamp);
         self.note_read(at, CATALOG, defined.map(|(row, _)| *row).collect());
         // A statement takes a chunk that its view lacks for empty.
@@ -166,13 +174,13 @@ impl Gateway {
     /// No violating row may commit above the snapshot that the scan then takes.
     pub async fn prove(&self, chunk: ChunkId) -> Result<(), Refusal> {
         assert!(self.snapshot().await?.view.is_enforcing(), "a constraint is enforced before it is proven");
-        let drained = async move |node: Rc<Node>, route| {
+        let drained = async move |node: Rc<SimNode>, route| {
             node.serve(route, |of| {
-                if of.replica.state().stages.is_empty() { Ok(Step::Done(())) } else { Err(elsewhere(chunk)) }
+                if of.replica.state().intents.is_empty() { Ok(ReplicaReply::Done(())) } else { Err(elsewhere(chunk)) }
             })
             .await
         };
-        self.insist(chunk, drained).await?;
+        self.call_with_retries(chunk, drained).await?;
         let snapshot = self.snapshot().await?;
         self.read(&snapshot, chunk).await?;
         self.cluster().count("proofs");
@@ -180,7 +188,7 @@ impl Gateway {
         Ok(())
     }
 
-    fn note_read(&self, at: &Snapshot, chunk: ChunkId, rows: Vec<Row>) -> Vec<Row> {
+    fn note_read(&self, at: &SimSnapshot, chunk: ChunkId, rows: Vec<SimRow>) -> Vec<SimRow> {
         (!rows.is_empty()).then(|| self.cluster().count("reads"));
         self.cluster().history.borrow_mut().reads.push((chunk, at.timestamp, None, rows.clone()));
         rows

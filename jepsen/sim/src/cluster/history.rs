@@ -5,22 +5,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_engine::record::LogRecord;
-use meridian_engine::replica::Invalidations;
+use meridian_engine::replica::InvalidationLog;
 use meridian_proto::replicas::LogPosition;
 use meridian_proto::{ChunkId, Lsn, TransactionId, Ts};
 
-use super::store::Row;
+use super::store::SimRow;
 
 /// How often each kind of event happened in a run.
-pub type Summary = BTreeMap<&'static str, u64>;
+pub type EventCounts = BTreeMap<&'static str, u64>;
 
 #[derive(Default)]
-pub struct History {
-    pub summary: Summary,
+pub struct SimHistory {
+    pub summary: EventCounts,
     /// Changes that clients asked for.
-    pub changes: Vec<Change>,
+    pub changes: Vec<RequestedChange>,
     /// Reads of a whole chunk or of one key, with their snapshots and results.
-    pub reads: Vec<(ChunkId, Ts, Option<u8>, Vec<Row>)>,
+    pub reads: Vec<(ChunkId, Ts, Option<u8>, Vec<SimRow>)>,
     /// Chunks whose rows were proven to keep the constraint, with the proof's snapshot.
     pub proofs: Vec<(ChunkId, Ts)>,
     /// Greatest commit timestamp that a client was told.
@@ -29,17 +29,17 @@ pub struct History {
     outcomes: BTreeMap<TransactionId, Option<Ts>>,
 }
 
-pub struct Change {
+pub struct RequestedChange {
     pub transaction: TransactionId,
     pub chunk: ChunkId,
-    pub added: Option<Row>,
-    pub deleted: Option<Row>,
+    pub added: Option<SimRow>,
+    pub deleted: Option<SimRow>,
 }
 
 /// Commit timestamps of a row's insertion and deletion.
-type Lives = BTreeMap<Row, (Ts, Option<Ts>)>;
+type RowLifetimes = BTreeMap<SimRow, (Ts, Option<Ts>)>;
 
-impl History {
+impl SimHistory {
     /// Notes a record that a replica applies. All replicas must apply the same one at an LSN.
     pub fn acknowledge(&mut self, record: &LogRecord) {
         let first =
@@ -72,10 +72,10 @@ impl History {
             let all = lives.entry(chunk).or_insert_with(|| self.lives(chunk)).iter();
             let alive =
                 all.filter(|(_, (from, until))| *from <= snapshot && until.is_none_or(|until| until > snapshot));
-            let expected: Vec<Row> =
+            let expected: Vec<SimRow> =
                 alive.map(|(row, _)| *row).filter(|row| key.is_none_or(|key| row.key == key)).collect();
             rows.sort_unstable();
-            let numbers = |rows: &[Row]| rows.iter().map(|row| row.number).collect::<Vec<_>>();
+            let numbers = |rows: &[SimRow]| rows.iter().map(|row| row.number).collect::<Vec<_>>();
             assert!(
                 rows == expected,
                 "chunk {chunk} at {snapshot} showed {:?}, not {:?}",
@@ -92,15 +92,15 @@ impl History {
     }
 
     /// Checks that a refresh at the snapshot before any change would find the change's time.
-    pub fn check_invalidations(&self, chunk: ChunkId, list: &Invalidations) {
+    pub fn check_invalidations(&self, chunk: ChunkId, list: &InvalidationLog) {
         for (row, (from, until)) in self.lives(chunk) {
             let mut ranges = list.since(Ts(until.unwrap_or(from).0 - 1));
             assert!(ranges.any(|(min, max)| (min..=max).contains(&row.number.into())), "{row:?} is not invalidated");
         }
     }
 
-    fn lives(&self, chunk: ChunkId) -> Lives {
-        let mut lives = Lives::new();
+    fn lives(&self, chunk: ChunkId) -> RowLifetimes {
+        let mut lives = RowLifetimes::new();
         for change in self.changes.iter().filter(|change| change.chunk == chunk) {
             let Some(commit) = self.outcomes.get(&change.transaction).copied().flatten() else { continue };
             lives.extend(change.added.map(|row| (row, (commit, None))));

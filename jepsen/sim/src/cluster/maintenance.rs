@@ -2,19 +2,19 @@
 
 use std::rc::Rc;
 
-use meridian_engine::replica::{Step, Verdict};
+use meridian_engine::replica::{CommitRecord, ReplicaReply};
 use meridian_meta::failover::LogEnd;
 use meridian_proto::{ChunkId, Refusal, TransactionId, Ts};
 
-use super::meta::{CATALOG, Catalog, Report};
+use super::meta::{CATALOG, SimCatalog, SimHeartbeat};
 use super::network::META;
-use super::node::{Chunk, Node};
+use super::node::{SimChunk, SimNode};
 use super::plant::Plant;
-use super::service::Route;
+use super::service::SimRoute;
 
 const TICK_MS: u64 = 20;
 
-impl Node {
+impl SimNode {
     pub async fn run(self: Rc<Self>) {
         self.register().await;
         self.spawn(Self::commit_loop);
@@ -51,10 +51,10 @@ impl Node {
     /// The answer brings the catalog, and orders to delete the replicas that it does not list.
     fn send_heartbeat(&self) {
         let (id, cluster) = (self.id, Rc::clone(self.cluster()));
-        let report: Report =
+        let report: SimHeartbeat =
             self.chunks.borrow().iter().map(|(id, of)| (*id, (of.replica.epoch(), of.replica.end()))).collect();
         let is_unlisted =
-            move |view: &Catalog, chunk: &ChunkId| !view.chunks.get(chunk).is_some_and(|set| set.lists(id));
+            move |view: &SimCatalog, chunk: &ChunkId| !view.chunks.get(chunk).is_some_and(|set| set.lists(id));
         self.cluster().network.send(id, META, move || {
             let view = cluster.catalog();
             let orders: Vec<ChunkId> = report.keys().copied().filter(|chunk| is_unlisted(&view, chunk)).collect();
@@ -75,16 +75,16 @@ impl Node {
         });
     }
 
-    fn tend(&self, id: ChunkId, chunk: &mut Chunk) {
+    fn tend(&self, id: ChunkId, chunk: &mut SimChunk) {
         chunk.replica.tick();
         if self.cluster().network.below(15) == 0 {
-            self.disk().borrow_mut().flush(id, chunk.image());
+            self.disk().borrow_mut().flush(id, chunk.manifest());
         }
         // A lock protects its transaction's records until their outcome is logged, even if the gateway is silent.
-        let Chunk { replica, locks, .. } = chunk;
+        let SimChunk { replica, locks, .. } = chunk;
         let is_quiet = replica.appended() == replica.acknowledged();
         locks.grants.retain(|holder, _| {
-            let is_abandoned = self.is_silent(*holder) && is_quiet && !replica.state().stages.contains_key(holder);
+            let is_abandoned = self.is_silent(*holder) && is_quiet && !replica.state().intents.contains_key(holder);
             !(is_abandoned && locks.table.release(*holder)) && locks.table.knows(*holder)
         });
     }
@@ -95,16 +95,21 @@ impl Node {
         if self.member.view().dropped.contains(&id) {
             return self.spawn(async move |node| drop(node.retire(route).await));
         }
-        let stages: Vec<_> = self.chunks.borrow()[&id].replica.stages().collect();
+        let stages: Vec<_> = self.chunks.borrow()[&id].replica.undecided_intents().collect();
         for (transaction, holder) in stages.into_iter().filter(|(transaction, _)| self.is_silent(*transaction)) {
-            self.spawn(async move |node| drop(node.settle(route, transaction, holder).await));
+            self.spawn(async move |node| drop(node.resolve_abandoned(route, transaction, holder).await));
         }
     }
 
     /// Has the commit record's chunk abort a transaction whose gateway is silent there too. Logs the outcome (R13).
-    async fn settle(self: Rc<Self>, route: Route, transaction: TransactionId, holder: ChunkId) -> Result<(), Refusal> {
+    async fn resolve_abandoned(
+        self: Rc<Self>,
+        route: SimRoute,
+        transaction: TransactionId,
+        holder: ChunkId,
+    ) -> Result<(), Refusal> {
         let abandon = async move |node: Rc<Self>, route| match node.is_silent(transaction) {
-            true => node.serve_as_holder(route, |chunk| chunk.replica.abandon(transaction)).await.map(drop),
+            true => node.serve_as_record_chunk(route, |chunk| chunk.replica.abandon(transaction)).await.map(drop),
             false => Ok(()),
         };
         let abandoned = match holder {
@@ -116,7 +121,7 @@ impl Node {
         let outcome = match abandoned {
             // R14: a commit record's chunk leaves the catalog only when all participants have logged its commits.
             Err(Refusal::Dropping(_)) => Some(None),
-            _ => self.ask_holder(holder, transaction, Ts(0)).await?,
+            _ => self.ask_record_chunk(holder, transaction, Ts(0)).await?,
         };
         let Some(commit) = outcome else { return Ok(()) };
         self.cluster().count("abandoned stages");
@@ -124,11 +129,12 @@ impl Node {
     }
 
     /// Passes on a dropped chunk's commit records, then has the catalog forget it (R14).
-    async fn retire(self: Rc<Self>, route: Route) -> Result<(), Refusal> {
-        let decisions =
-            self.serve_as_holder(route, |chunk| Ok(Step::Done(chunk.replica.state().decisions.clone()))).await?;
+    async fn retire(self: Rc<Self>, route: SimRoute) -> Result<(), Refusal> {
+        let decisions = self
+            .serve_as_record_chunk(route, |chunk| Ok(ReplicaReply::Done(chunk.replica.state().commit_records.clone())))
+            .await?;
         let verdicts = decisions.into_values().filter(|_| !self.cluster().has(Plant::DropTheHolder));
-        for Verdict { transaction, commit, participants } in verdicts {
+        for CommitRecord { transaction, commit, participants } in verdicts {
             for participant in participants {
                 match self
                     .member

@@ -6,14 +6,14 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use meridian_engine::pace::executor::now;
-use meridian_meta::failover::{self, Greatest, LogEnd};
-use meridian_proto::replicas::{LogPosition, Proposal, ReplicaSet};
+use meridian_meta::failover::{self, HighWaterMarks, LogEnd};
+use meridian_proto::replicas::{InSyncProposal, LogPosition, ReplicaSet};
 use meridian_proto::{CatalogVersion, ChunkId, Epoch, NodeId, Refusal, SchemaVersion, TransactionId, Ts};
 
-use super::Cluster;
-use super::network::{META, Process, pass, spawn};
+use super::SimCluster;
+use super::network::{META, SimProcess, pass, spawn};
 use super::plant::Plant;
-use super::store::Row;
+use super::store::SimRow;
 
 /// The catalog's id as a commit record's chunk (R16). Its rows are the DDL of transactions.
 pub const CATALOG: ChunkId = ChunkId(0);
@@ -21,7 +21,7 @@ pub const CATALOG: ChunkId = ChunkId(0);
 const DEAD_AFTER: Duration = Duration::from_millis(150);
 
 #[derive(Clone, Default)]
-pub struct Catalog {
+pub struct SimCatalog {
     pub version: CatalogVersion,
     /// Every version after the first enforces the constraint.
     pub schema: SchemaVersion,
@@ -29,29 +29,29 @@ pub struct Catalog {
     /// Dropped chunks. They stay in `chunks` until they have passed on their commit records (R14).
     pub dropped: BTreeSet<ChunkId>,
     pub chunk_count: u64,
-    pub definitions: Vec<(Row, Ts)>,
+    pub definitions: Vec<(SimRow, Ts)>,
 }
 
 /// A node's heartbeat: the epoch and the end of the log of each of its replicas.
-pub type Report = BTreeMap<ChunkId, (Epoch, LogPosition)>;
+pub type SimHeartbeat = BTreeMap<ChunkId, (Epoch, LogPosition)>;
 
 #[derive(Clone, Default)]
-pub struct Meta {
-    pub catalog: Rc<Catalog>,
-    pub decisions: BTreeMap<TransactionId, Option<Ts>>,
+pub struct SimMeta {
+    pub catalog: Rc<SimCatalog>,
+    pub commit_records: BTreeMap<TransactionId, Option<Ts>>,
     timestamp: Ts,
     /// The state of a leader that does not know of its successor.
     deposed: Option<(Ts, CatalogVersion)>,
     incarnations: BTreeMap<NodeId, u64>,
-    heard: BTreeMap<NodeId, (Instant, Report)>,
+    heartbeats: BTreeMap<NodeId, (Instant, SimHeartbeat)>,
     serial: u64,
 }
 
 /// A process with its own view of the catalog.
-pub struct Member {
-    pub cluster: Rc<Cluster>,
-    pub process: Rc<Process>,
-    view: RefCell<Rc<Catalog>>,
+pub struct SimMember {
+    pub cluster: Rc<SimCluster>,
+    pub process: Rc<SimProcess>,
+    view: RefCell<Rc<SimCatalog>>,
 }
 
 /// The replicas of a new chunk; the first one is its primary.
@@ -60,7 +60,7 @@ pub fn replicas(nodes: &[NodeId]) -> ReplicaSet {
     ReplicaSet { in_sync: nodes.into(), wanted: nodes.into(), ..ReplicaSet::alone(nodes[0], Epoch(1)) }
 }
 
-impl Catalog {
+impl SimCatalog {
     pub fn active(&self) -> Vec<ChunkId> {
         self.chunks.keys().copied().filter(|chunk| !self.dropped.contains(chunk)).collect()
     }
@@ -70,19 +70,20 @@ impl Catalog {
     }
 }
 
-impl Meta {
+impl SimMeta {
     /// Restores a backup above everything that the data nodes report (R29); false while too few have reported.
-    pub fn restore(&mut self, backup: &Self, reports: &BTreeMap<NodeId, Greatest>) -> bool {
+    pub fn restore(&mut self, backup: &Self, reports: &BTreeMap<NodeId, HighWaterMarks>) -> bool {
         let sets = backup.catalog.chunks.values();
         let Some(floor) = failover::restored_floor(sets, backup.incarnations.len(), reports) else { return false };
-        let mut catalog = Catalog { version: CatalogVersion(self.catalog.version.0 + 1), ..(*backup.catalog).clone() };
+        let mut catalog =
+            SimCatalog { version: CatalogVersion(self.catalog.version.0 + 1), ..(*backup.catalog).clone() };
         catalog.chunks.values_mut().for_each(|set| set.epoch = set.epoch.max(floor.epoch).next());
         (self.catalog, self.timestamp) = (catalog.into(), backup.timestamp.max(floor.timestamp));
         true
     }
 }
 
-impl Cluster {
+impl SimCluster {
     pub(super) fn start_meta(self: &Rc<Self>) {
         let cluster = Rc::clone(self);
         spawn(async move {
@@ -97,19 +98,19 @@ impl Cluster {
     }
 
     fn live(&self, chunk: ChunkId, set: &ReplicaSet) -> BTreeMap<NodeId, LogPosition> {
-        let end = |(node, (at, report)): (&NodeId, &(Instant, Report))| {
+        let end = |(node, (at, report)): (&NodeId, &(Instant, SimHeartbeat))| {
             let (epoch, end) = report.get(&chunk).copied().unwrap_or_default();
             let is_current = epoch == set.epoch || !set.suspects.contains(node);
             (now() - *at < DEAD_AFTER && is_current).then_some((*node, end))
         };
-        self.meta.borrow().heard.iter().filter_map(end).collect()
+        self.meta.borrow().heartbeats.iter().filter_map(end).collect()
     }
 
-    pub(super) fn catalog(&self) -> Rc<Catalog> {
+    pub(super) fn catalog(&self) -> Rc<SimCatalog> {
         Rc::clone(&self.meta.borrow().catalog)
     }
 
-    pub(super) fn change<T>(&self, change: impl FnOnce(&mut Catalog) -> T) -> T {
+    pub(super) fn change<T>(&self, change: impl FnOnce(&mut SimCatalog) -> T) -> T {
         let mut meta = self.meta.borrow_mut();
         let catalog = Rc::make_mut(&mut meta.catalog);
         catalog.version.0 += 1;
@@ -186,11 +187,11 @@ impl Cluster {
         }
     }
 
-    pub(super) fn hear(&self, node: NodeId, report: Report) {
-        self.meta.borrow_mut().heard.insert(node, (now(), report));
+    pub(super) fn hear(&self, node: NodeId, report: SimHeartbeat) {
+        self.meta.borrow_mut().heartbeats.insert(node, (now(), report));
     }
 
-    pub(super) fn propose(&self, chunk: ChunkId, from: NodeId, proposal: &Proposal) {
+    pub(super) fn propose(&self, chunk: ChunkId, from: NodeId, proposal: &InSyncProposal) {
         self.change_set(chunk, |set| {
             let next = failover::grant(set, from, proposal)?;
             (next.in_sync.len() > set.in_sync.len()).then(|| self.count("joins"));
@@ -203,29 +204,29 @@ impl Cluster {
     pub(super) fn decide_in_catalog(
         &self,
         transaction: TransactionId,
-        definition: Option<Row>,
+        definition: Option<SimRow>,
     ) -> Result<Option<Ts>, Refusal> {
-        if let Some(known) = self.meta.borrow().decisions.get(&transaction) {
+        if let Some(known) = self.meta.borrow().commit_records.get(&transaction) {
             return Ok(*known);
         }
         let commit = definition.and(Some(self.timestamp()?.0));
         self.change(|catalog| catalog.definitions.extend(definition.zip(commit)));
-        self.meta.borrow_mut().decisions.insert(transaction, commit);
+        self.meta.borrow_mut().commit_records.insert(transaction, commit);
         self.history.borrow_mut().decide(transaction, commit);
         Ok(commit)
     }
 }
 
-impl Member {
-    pub fn new(cluster: &Rc<Cluster>, address: NodeId) -> Self {
-        Self { cluster: Rc::clone(cluster), process: Process::new(address), view: RefCell::default() }
+impl SimMember {
+    pub fn new(cluster: &Rc<SimCluster>, address: NodeId) -> Self {
+        Self { cluster: Rc::clone(cluster), process: SimProcess::new(address), view: RefCell::default() }
     }
 
-    pub fn view(&self) -> Rc<Catalog> {
+    pub fn view(&self) -> Rc<SimCatalog> {
         Rc::clone(&self.view.borrow())
     }
 
-    pub fn learn(&self, view: Rc<Catalog>) {
+    pub fn learn(&self, view: Rc<SimCatalog>) {
         if view.version > self.view().version {
             self.view.replace(view);
         }
@@ -245,7 +246,7 @@ impl Member {
 
     pub async fn ask_meta<T: Clone + 'static>(
         &self,
-        serve: impl FnOnce(&Cluster) -> Result<T, Refusal> + Clone + 'static,
+        serve: impl FnOnce(&SimCluster) -> Result<T, Refusal> + Clone + 'static,
     ) -> Result<T, Refusal> {
         let cluster = Rc::clone(&self.cluster);
         self.cluster.network.call(&self.process, META, move |reply| reply(serve(&cluster))).await

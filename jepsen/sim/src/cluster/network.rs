@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures::channel::oneshot;
 use futures::future::{Either, select};
-use meridian_engine::pace::executor::{Queue, sleep};
+use meridian_engine::pace::executor::{TaskQueue, sleep};
 use meridian_proto::{NodeId, Refusal};
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -21,10 +21,10 @@ pub const META: NodeId = NodeId(0);
 /// Time after which a caller gives up.
 const CALL_MS: u64 = 60;
 
-pub struct Network {
+pub struct SimNetwork {
     random: RefCell<ChaCha8Rng>,
     /// Faulty links, by sender and receiver.
-    links: RefCell<BTreeMap<(NodeId, NodeId), Link>>,
+    links: RefCell<BTreeMap<(NodeId, NodeId), LinkFault>>,
     /// Messages in a thousand that are lost; as many are repeated, and as many come late.
     pub noise: Cell<u64>,
     /// Set by `MERIDIAN_SIM_TRACE`: prints faults, epochs and acknowledged records.
@@ -32,14 +32,14 @@ pub struct Network {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Link {
+pub enum LinkFault {
     Cut,
     /// Messages that are sent now arrive after this many milliseconds.
     Slow(u64),
 }
 
 /// The tasks of one start of a node or gateway.
-pub struct Process {
+pub struct SimProcess {
     pub address: NodeId,
     /// Length of this process's millisecond in microseconds: clocks drift.
     pub millisecond_us: Cell<u64>,
@@ -49,9 +49,9 @@ pub struct Process {
 }
 
 /// The callback that answers a caller.
-pub type Reply<T> = Rc<dyn Fn(Result<T, Refusal>)>;
+pub type ReplyCallback<T> = Rc<dyn Fn(Result<T, Refusal>)>;
 
-impl Network {
+impl SimNetwork {
     pub fn new(seed: u64) -> Rc<Self> {
         let (random, is_traced) =
             (ChaCha8Rng::seed_from_u64(seed).into(), std::env::var_os("MERIDIAN_SIM_TRACE").is_some());
@@ -73,7 +73,7 @@ impl Network {
     }
 
     /// Breaks one direction of a link.
-    pub fn set(&self, from: NodeId, to: NodeId, link: Link) {
+    pub fn set(&self, from: NodeId, to: NodeId, link: LinkFault) {
         self.links.borrow_mut().insert((from, to), link);
     }
 
@@ -88,8 +88,8 @@ impl Network {
     pub fn send(&self, from: NodeId, to: NodeId, deliver: impl FnOnce() + Clone + 'static) {
         let is_hit = || self.below(1000) < self.noise.get();
         let slow_ms = match self.links.borrow().get(&(from, to)) {
-            Some(Link::Cut) => return,
-            Some(Link::Slow(ms)) => *ms,
+            Some(LinkFault::Cut) => return,
+            Some(LinkFault::Slow(ms)) => *ms,
             None if is_hit() => return,
             None => 0,
         };
@@ -106,13 +106,13 @@ impl Network {
     /// Sends a request and waits for the first answer. Without one the outcome is unknown.
     pub async fn call<T: Clone + 'static>(
         self: &Rc<Self>,
-        caller: &Process,
+        caller: &SimProcess,
         to: NodeId,
-        serve: impl FnOnce(Reply<T>) + Clone + 'static,
+        serve: impl FnOnce(ReplyCallback<T>) + Clone + 'static,
     ) -> Result<T, Refusal> {
         let (sender, receiver) = oneshot::channel();
         let (network, from, sender) = (Rc::clone(self), caller.address, Rc::new(Cell::new(Some(sender))));
-        let reply: Reply<T> = Rc::new(move |answer| {
+        let reply: ReplyCallback<T> = Rc::new(move |answer| {
             let sender = Rc::clone(&sender);
             network.send(to, from, move || drop(sender.take().map(|sender| sender.send(answer))));
         });
@@ -126,7 +126,7 @@ impl Network {
     }
 }
 
-impl Process {
+impl SimProcess {
     pub fn new(address: NodeId) -> Rc<Self> {
         Rc::new(Self {
             address,
@@ -167,7 +167,7 @@ impl Process {
 }
 
 pub fn spawn(task: impl Future<Output = ()> + 'static) {
-    Queue::Simulated.spawn(task).detach();
+    TaskQueue::Simulated.spawn(task).detach();
 }
 
 /// Lets virtual milliseconds pass.

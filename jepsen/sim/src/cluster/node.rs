@@ -9,44 +9,46 @@ use std::time::Duration;
 use futures::channel::oneshot;
 use meridian_engine::SortKey;
 use meridian_engine::locks::LockTable;
-use meridian_engine::pace::{Signal, wait_at_most};
-use meridian_engine::record::{Body, LogRecord, SpecBody};
-use meridian_engine::replica::{Effect, Message, Outgoing, Replica, ReplicaLimits, Role, Step};
+use meridian_engine::pace::{ShardSignal, wait_at_most};
+use meridian_engine::record::{LogRecord, RecordBody, SpecBody};
+use meridian_engine::replica::{
+    OutboxEntry, PeerMessage, Replica, ReplicaEffect, ReplicaLimits, ReplicaReply, ReplicaRole,
+};
 use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::schema::TableSchema;
 use meridian_proto::{CatalogVersion, ChunkId, Epoch, Lsn, NodeId, Refusal, SchemaVersion, TableId, TransactionId, Ts};
 
-use super::Cluster;
-use super::meta::Member;
+use super::SimCluster;
+use super::meta::SimMember;
 use super::network::{META, pass};
 use super::plant::Plant;
-use super::store::{Disk, Image, Rows};
+use super::store::{SimManifest, SimRows, SimStorage};
 
 /// Limits so small that a run of two seconds meets all of them.
 const LIMITS: ReplicaLimits =
     ReplicaLimits { lost_ticks: 8, slow_ticks: 12, join_ticks: 2, retained_bytes_max: 4000, message_bytes_max: 600 };
 const DEFERRAL: Duration = Duration::from_millis(5);
 
-pub struct Node {
+pub struct SimNode {
     pub id: NodeId,
-    pub member: Member,
-    pub chunks: RefCell<BTreeMap<ChunkId, Chunk>>,
+    pub member: SimMember,
+    pub chunks: RefCell<BTreeMap<ChunkId, SimChunk>>,
     /// Whether the meta group has counted this start. Before that the node acts in no epoch (R3).
     pub is_registered: Cell<bool>,
-    /// Records that are not durable yet, each with the number of its [`Chunk`].
+    /// Records that are not durable yet, each with the number of its [`SimChunk`].
     pub unsynced: RefCell<Vec<(u64, LogRecord)>>,
-    appended: Signal,
+    appended: ShardSignal,
     pub ticks: Cell<u64>,
     /// Tick of each transaction's last renewal, or of the first question about it (R13).
     pub renewals: RefCell<BTreeMap<TransactionId, u64>>,
 }
 
-pub struct Chunk {
+pub struct SimChunk {
     /// Number that tells this replica from a former one of the same chunk.
     number: u64,
     pub replica: Replica,
-    pub rows: Rows,
-    pub locks: Locks,
+    pub rows: SimRows,
+    pub locks: SimLocks,
     /// The newest configuration that the replica was given, or will be.
     opened: (Epoch, SchemaVersion),
     waiters: Vec<(Lsn, oneshot::Sender<Result<(), Refusal>>)>,
@@ -54,34 +56,34 @@ pub struct Chunk {
 
 /// Locks of one epoch (R21).
 #[derive(Default)]
-pub struct Locks {
+pub struct SimLocks {
     pub epoch: Epoch,
     pub table: LockTable,
     /// The number of each grant, which a write presents. A lock that was lost and granted again has another one.
     pub grants: BTreeMap<TransactionId, u64>,
 }
 
-impl Chunk {
-    pub fn image(&self) -> Image {
-        Image { epoch: self.replica.epoch(), state: self.replica.state().into(), rows: self.rows.clone() }
+impl SimChunk {
+    pub fn manifest(&self) -> SimManifest {
+        SimManifest { epoch: self.replica.epoch(), state: self.replica.state().into(), rows: self.rows.clone() }
     }
 }
 
-impl Node {
+impl SimNode {
     /// Starts from the disk.
-    pub fn recover(cluster: &Rc<Cluster>, id: NodeId) -> Rc<Self> {
+    pub fn recover(cluster: &Rc<SimCluster>, id: NodeId) -> Rc<Self> {
         let node = Rc::new(Self {
             id,
-            member: Member::new(cluster, id),
+            member: SimMember::new(cluster, id),
             chunks: RefCell::default(),
             is_registered: Cell::new(false),
             unsynced: RefCell::default(),
-            appended: Signal::default(),
+            appended: ShardSignal::default(),
             ticks: Cell::new(0),
             renewals: RefCell::default(),
         });
         let disk = cluster.disks[&id].borrow();
-        disk.images.iter().for_each(|(chunk, image)| node.load(*chunk, image));
+        disk.manifests.iter().for_each(|(chunk, image)| node.load(*chunk, image));
         for record in &disk.log {
             node.drive(record.chunk, |chunk| chunk.replica.replay(record));
         }
@@ -89,11 +91,11 @@ impl Node {
         node
     }
 
-    pub fn cluster(&self) -> &Rc<Cluster> {
+    pub fn cluster(&self) -> &Rc<SimCluster> {
         &self.member.cluster
     }
 
-    pub fn disk(&self) -> &RefCell<Disk> {
+    pub fn disk(&self) -> &RefCell<SimStorage> {
         &self.cluster().disks[&self.id]
     }
 
@@ -103,22 +105,22 @@ impl Node {
     }
 
     /// Gives the replica an input, carries out its effects and applies what is acknowledged.
-    pub fn drive<T>(&self, id: ChunkId, input: impl FnOnce(&mut Chunk) -> T) -> Option<T> {
+    pub fn drive<T>(&self, id: ChunkId, input: impl FnOnce(&mut SimChunk) -> T) -> Option<T> {
         let mut chunks = self.chunks.borrow_mut();
         let chunk = chunks.get_mut(&id)?;
         let result = input(chunk);
         for effect in chunk.replica.take_effects() {
             match effect {
-                Effect::Log(record) => {
-                    matches!(record.body, Body::Local(_)).then(|| self.cluster().count("cuts"));
+                ReplicaEffect::Log(record) => {
+                    matches!(record.body, RecordBody::Local(_)).then(|| self.cluster().count("cuts"));
                     self.unsynced.borrow_mut().push((chunk.number, record));
                     self.appended.raise();
                 }
-                Effect::Refuse { after, refusal } => {
+                ReplicaEffect::Reject { after, refusal } => {
                     let refused = chunk.waiters.extract_if(.., |(lsn, _)| *lsn > after);
                     refused.for_each(|(_, waiter)| drop(waiter.send(Err(refusal.clone()))));
                 }
-                Effect::Send(outgoing) => self.send(id, chunk, outgoing),
+                ReplicaEffect::Send(outgoing) => self.send(id, chunk, outgoing),
             }
         }
         while let Some(record) = chunk.replica.acknowledge() {
@@ -127,7 +129,7 @@ impl Node {
         Some(result)
     }
 
-    fn apply(&self, chunk: &mut Chunk, record: &LogRecord) {
+    fn apply(&self, chunk: &mut SimChunk, record: &LogRecord) {
         self.cluster().network.trace(format_args!("node {} applies {record:?}", self.id));
         self.cluster().history.borrow_mut().acknowledge(record);
         self.cluster().check_held(record.chunk);
@@ -142,38 +144,38 @@ impl Node {
     pub async fn step<T>(
         &self,
         id: ChunkId,
-        step: impl FnOnce(&mut Chunk) -> Result<Step<T>, Refusal>,
+        step: impl FnOnce(&mut SimChunk) -> Result<ReplicaReply<T>, Refusal>,
     ) -> Result<T, Refusal> {
         let (waiter, receiver) = oneshot::channel();
         match self.drive(id, step).ok_or(elsewhere(id))?? {
-            Step::Done(answer) => Ok(answer),
-            Step::Wait { lsn, answer } => {
+            ReplicaReply::Done(answer) => Ok(answer),
+            ReplicaReply::Wait { lsn, answer } => {
                 self.drive(id, |chunk| chunk.waiters.push((lsn, waiter)));
                 receiver.await.unwrap_or(Err(Refusal::OutcomeUnknown("removed".into()))).map(|()| answer)
             }
         }
     }
 
-    fn send(&self, id: ChunkId, chunk: &Chunk, outgoing: Outgoing) {
+    fn send(&self, id: ChunkId, chunk: &SimChunk, outgoing: OutboxEntry) {
         let (cluster, from) = (Rc::clone(self.cluster()), self.id);
         match outgoing {
-            Outgoing::Message { to, message } => self.send_message(id, to, message),
-            Outgoing::Proposal(proposal) => {
+            OutboxEntry::Message { to, message } => self.send_message(id, to, message),
+            OutboxEntry::Proposal(proposal) => {
                 self.cluster().network.send(from, META, move || cluster.propose(id, from, &proposal));
             }
-            Outgoing::Copy { to, .. } => {
-                let image = chunk.image();
+            OutboxEntry::Copy { to, .. } => {
+                let image = chunk.manifest();
                 cluster.tell(from, to, async move |node| node.receive(id, image));
             }
             // No fault of the simulation brings back an old disk.
-            Outgoing::Outdated => panic!("node {from} was made primary of chunk {id} without acknowledged records"),
+            OutboxEntry::Outdated => panic!("node {from} was made primary of chunk {id} without acknowledged records"),
         }
     }
 
-    fn send_message(&self, id: ChunkId, to: NodeId, message: Message) {
+    fn send_message(&self, id: ChunkId, to: NodeId, message: PeerMessage) {
         let (from, version) = (self.id, self.member.view().version);
         self.cluster().tell(from, to, async move |node| {
-            let missing = matches!(message, Message::Append(_)).then_some(Message::Missing(message.epoch()));
+            let missing = matches!(message, PeerMessage::Append(_)).then_some(PeerMessage::Missing(message.epoch()));
             if node.catch_up(version).await.is_ok()
                 && node.drive(id, |chunk| chunk.replica.deliver(from, message)).is_none()
                 && let Some(missing) = missing
@@ -190,7 +192,7 @@ impl Node {
                 continue;
             }
             // R48: outcomes wait a moment for the sync of another record.
-            if self.unsynced.borrow().iter().all(|(_, record)| matches!(record.body, Body::Resolve { .. })) {
+            if self.unsynced.borrow().iter().all(|(_, record)| matches!(record.body, RecordBody::Resolve { .. })) {
                 wait_at_most(self.appended.next(), DEFERRAL).await;
             }
             // A batch has a limited size, so the records of one call may be synced apart.
@@ -198,7 +200,7 @@ impl Node {
             let sync_ms = 1 + self.cluster().network.below(3) + self.disk().borrow().slow_ms;
             pass(sync_ms).await;
             if self.disk().borrow().is_full {
-                self.refuse_unsynced();
+                self.reject_unsynced();
                 continue;
             }
             for id in self.write_batch(count) {
@@ -219,12 +221,12 @@ impl Node {
         ids
     }
 
-    fn refuse_unsynced(&self) {
+    fn reject_unsynced(&self) {
         let refused: BTreeMap<_, _> = self.unsynced.take().into_iter().map(|(number, of)| (number, of.chunk)).collect();
         for (number, id) in refused {
             self.drive(id, |chunk| {
                 if chunk.number == number {
-                    chunk.replica.log_refused(&Refusal::DiskFull(String::new()));
+                    chunk.replica.log_rejected(&Refusal::DiskFull(String::new()));
                     chunk.opened = Default::default();
                 }
             });
@@ -244,7 +246,7 @@ impl Node {
         let view = self.member.view();
         for (id, set) in &view.chunks {
             if set.in_sync.contains(&self.id) && !self.chunks.borrow().contains_key(id) {
-                self.install(*id, Image::default());
+                self.install(*id, SimManifest::default());
             }
             let (id, schema) = (*id, view.schema);
             let before = self.drive(id, |chunk| std::mem::replace(&mut chunk.opened, (set.epoch, schema)));
@@ -253,14 +255,14 @@ impl Node {
             }
             let set = set.clone();
             if set.is_led_by(self.id) && !self.cluster().has(Plant::MaxReadZeroInOffice) {
-                self.spawn(async move |node| node.take_office(id, &set, schema).await);
+                self.spawn(async move |node| node.promote(id, &set, schema).await);
             } else {
                 self.configure(id, &set, schema, Ts(0));
             }
         }
     }
 
-    async fn take_office(&self, id: ChunkId, set: &ReplicaSet, schema: SchemaVersion) {
+    async fn promote(&self, id: ChunkId, set: &ReplicaSet, schema: SchemaVersion) {
         while self.drive(id, |chunk| chunk.opened) == Some((set.epoch, schema)) {
             if let Ok((max_read, _)) = self.member.timestamp().await {
                 return self.configure(id, set, schema, max_read);
@@ -275,8 +277,8 @@ impl Node {
         self.drive(id, |chunk| drop(chunk.replica.configure(set, &spec, max_read)));
     }
 
-    fn receive(self: &Rc<Self>, id: ChunkId, image: Image) {
-        let is_follower = |set: &ReplicaSet| set.epoch == image.epoch && set.followers.contains(&self.id);
+    fn receive(self: &Rc<Self>, id: ChunkId, image: SimManifest) {
+        let is_follower = |set: &ReplicaSet| set.epoch == image.epoch && set.lagging.contains(&self.id);
         let accepts = self.drive(id, |chunk| chunk.replica.accepts_copy(image.epoch, Lsn(image.state.lsn)));
         if self.member.view().chunks.get(&id).is_some_and(is_follower) && accepts != Some(false) {
             self.cluster().count("copies");
@@ -285,18 +287,18 @@ impl Node {
         }
     }
 
-    fn install(&self, id: ChunkId, image: Image) {
+    fn install(&self, id: ChunkId, image: SimManifest) {
         self.disk().borrow_mut().remove(id);
         self.load(id, &image);
         self.disk().borrow_mut().flush(id, image);
     }
 
-    fn load(&self, id: ChunkId, image: &Image) {
-        let chunk = Chunk {
+    fn load(&self, id: ChunkId, image: &SimManifest) {
+        let chunk = SimChunk {
             number: self.cluster().serial(),
             replica: Replica::new(id, self.id, LIMITS, image.epoch, image.state.restore()),
             rows: image.rows.clone(),
-            locks: Locks::default(),
+            locks: SimLocks::default(),
             opened: Default::default(),
             waiters: Vec::new(),
         };
@@ -307,20 +309,25 @@ impl Node {
         self.chunks
             .borrow()
             .iter()
-            .filter(|(_, chunk)| chunk.replica.role() == Role::Primary)
+            .filter(|(_, chunk)| chunk.replica.role() == ReplicaRole::Primary)
             .map(|(id, _)| *id)
             .collect()
     }
 }
 
-impl Cluster {
+impl SimCluster {
     /// Sends a message that runs in whichever process the node has when it arrives.
-    pub(super) fn tell(self: &Rc<Self>, from: NodeId, to: NodeId, task: impl AsyncFnOnce(Rc<Node>) + Clone + 'static) {
+    pub(super) fn tell(
+        self: &Rc<Self>,
+        from: NodeId,
+        to: NodeId,
+        task: impl AsyncFnOnce(Rc<SimNode>) + Clone + 'static,
+    ) {
         let cluster = Rc::clone(self);
         self.network.send(from, to, move || cluster.run_at(to, task));
     }
 
-    pub(super) fn run_at(&self, node: NodeId, task: impl AsyncFnOnce(Rc<Node>) + 'static) {
+    pub(super) fn run_at(&self, node: NodeId, task: impl AsyncFnOnce(Rc<SimNode>) + 'static) {
         if let Some(node) = self.node(node).filter(|node| node.is_registered.get()) {
             node.spawn(task);
         }

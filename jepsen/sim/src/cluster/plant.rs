@@ -1,6 +1,6 @@
 //! Bugs that a run can plant, each a rule of docs/internals/protocol.md left out. The simulation must catch every one.
 
-use meridian_engine::replica::planted::Bug;
+use meridian_engine::replica::planted::EngineBug;
 
 macro_rules! plants {
     ($($(#[$doc:meta])* $name:ident,)*) => {
@@ -90,17 +90,17 @@ impl Plant {
         cfg!(debug_assertions) || self.in_core().is_none()
     }
 
-    pub(super) fn in_core(self) -> Option<Bug> {
+    pub(super) fn in_core(self) -> Option<EngineBug> {
         Some(match self {
-            Self::RestartKeepsEpoch => Bug::EpochReused,
-            Self::ServeBeforeAligned => Bug::ServesUnaligned,
-            Self::YieldBeforeAppend => Bug::ConflictCheckedEarly,
-            Self::NoJointAcknowledgement => Bug::JoinerIgnored,
-            Self::FlushBeforeAcknowledged => Bug::AppliesUnacknowledged,
-            Self::HighestSequenceDedupe => Bug::HighestSequence,
-            Self::CollectedVersionRead => Bug::HorizonIgnored,
-            Self::WalOrderAmongReplicas => Bug::WalOrderAmongReplicas,
-            Self::IntentFloorRises => Bug::IntentFloorRises,
+            Self::RestartKeepsEpoch => EngineBug::EpochReused,
+            Self::ServeBeforeAligned => EngineBug::ServesUnaligned,
+            Self::YieldBeforeAppend => EngineBug::ConflictCheckedEarly,
+            Self::NoJointAcknowledgement => EngineBug::JoinerIgnored,
+            Self::FlushBeforeAcknowledged => EngineBug::AppliesUnacknowledged,
+            Self::HighestSequenceDedupe => EngineBug::HighestSequence,
+            Self::CollectedVersionRead => EngineBug::HorizonIgnored,
+            Self::WalOrderAmongReplicas => EngineBug::WalOrderAmongReplicas,
+            Self::IntentFloorRises => EngineBug::IntentFloorRises,
             _ => return None,
         })
     }

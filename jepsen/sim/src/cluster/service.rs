@@ -2,33 +2,36 @@
 
 use std::rc::Rc;
 
-use meridian_engine::locks::Wanted;
+use meridian_engine::locks::RequestedLocks;
 use meridian_engine::pace::executor::now;
-use meridian_engine::replica::{Answer, Decide, Decision, Question, Replica, Resolve, Step, Write, WriteAnswer};
-use meridian_engine::visibility::View;
+use meridian_engine::replica::{
+    CommitDecision, DecideTransaction, OutcomeQuery, Replica, ReplicaReply, ReplicaWrite, ResolveIntent,
+    TransactionOutcome, WriteAnswer,
+};
+use meridian_engine::visibility::ReaderView;
 use meridian_proto::{CatalogVersion, ChunkId, Epoch, Lsn, NodeId, Refusal, TransactionId, Ts};
 
-use super::meta::{CATALOG, Member};
-use super::node::{Chunk, Locks, Node, elsewhere};
+use super::meta::{CATALOG, SimMember};
+use super::node::{SimChunk, SimLocks, SimNode, elsewhere};
 use super::plant::Plant;
-use super::store::Row;
+use super::store::SimRow;
 
 /// Ticks without a renewal after which a transaction is aborted (R13).
 const SILENCE_TICKS: u64 = 15;
 
 /// A chunk as a request's sender knows it (R2).
 #[derive(Clone, Copy)]
-pub struct Route {
+pub struct SimRoute {
     pub chunk: ChunkId,
     pub epoch: Epoch,
     pub version: CatalogVersion,
 }
 
-impl Member {
-    pub fn route(&self, chunk: ChunkId) -> Result<(NodeId, Route), Refusal> {
+impl SimMember {
+    pub fn route(&self, chunk: ChunkId) -> Result<(NodeId, SimRoute), Refusal> {
         let view = self.view();
         match view.chunks.get(&chunk) {
-            Some(set) => Ok((set.primary, Route { chunk, epoch: set.epoch, version: view.version })),
+            Some(set) => Ok((set.primary, SimRoute { chunk, epoch: set.epoch, version: view.version })),
             None if view.dropped.contains(&chunk) => Err(Refusal::Dropping(chunk)),
             None => Err(elsewhere(chunk)),
         }
@@ -37,7 +40,7 @@ impl Member {
     pub async fn ask_node<T: Clone + 'static>(
         &self,
         to: NodeId,
-        serve: impl AsyncFnOnce(Rc<Node>) -> Result<T, Refusal> + Clone + 'static,
+        serve: impl AsyncFnOnce(Rc<SimNode>) -> Result<T, Refusal> + Clone + 'static,
     ) -> Result<T, Refusal> {
         let cluster = Rc::clone(&self.cluster);
         let network = &self.cluster.network;
@@ -50,45 +53,49 @@ impl Member {
     pub async fn ask<T: Clone + 'static>(
         &self,
         chunk: ChunkId,
-        serve: impl AsyncFnOnce(Rc<Node>, Route) -> Result<T, Refusal> + Clone + 'static,
+        serve: impl AsyncFnOnce(Rc<SimNode>, SimRoute) -> Result<T, Refusal> + Clone + 'static,
     ) -> Result<T, Refusal> {
         let (primary, route) = self.route(chunk)?;
         self.ask_node(primary, async move |node| serve(node, route).await).await
     }
 }
 
-impl Node {
+impl SimNode {
     /// Runs a request at a chunk that is not dropped.
     pub async fn serve<T>(
         self: &Rc<Self>,
-        route: Route,
-        step: impl FnOnce(&mut Chunk) -> Result<Step<T>, Refusal>,
+        route: SimRoute,
+        step: impl FnOnce(&mut SimChunk) -> Result<ReplicaReply<T>, Refusal>,
     ) -> Result<T, Refusal> {
-        if self.seat(route).await? { Err(Refusal::Dropping(route.chunk)) } else { self.step(route.chunk, step).await }
+        if self.check_primary(route).await? {
+            Err(Refusal::Dropping(route.chunk))
+        } else {
+            self.step(route.chunk, step).await
+        }
     }
 
     /// Runs a request at a commit record's chunk, which answers even when it is dropped (R14).
-    pub async fn serve_as_holder<T>(
+    pub async fn serve_as_record_chunk<T>(
         self: &Rc<Self>,
-        route: Route,
-        step: impl FnOnce(&mut Chunk) -> Result<Step<T>, Refusal>,
+        route: SimRoute,
+        step: impl FnOnce(&mut SimChunk) -> Result<ReplicaReply<T>, Refusal>,
     ) -> Result<T, Refusal> {
-        if self.seat(route).await? {
+        if self.check_primary(route).await? {
             self.step(route.chunk, |chunk| chunk.replica.retire()).await?;
         }
         self.step(route.chunk, step).await
     }
 
     /// Checks that this node leads the chunk in the route's epoch and the view's schema. True: the chunk is dropped.
-    async fn seat(self: &Rc<Self>, route: Route) -> Result<bool, Refusal> {
+    async fn check_primary(self: &Rc<Self>, route: SimRoute) -> Result<bool, Refusal> {
         self.catch_up(route.version).await?;
         let view = self.member.view();
-        let checked = self.drive(route.chunk, |Chunk { replica, locks, .. }| {
+        let checked = self.drive(route.chunk, |SimChunk { replica, locks, .. }| {
             replica.check(route.epoch)?;
-            let stages = || replica.stages().map(|(transaction, _)| (route.chunk, transaction)).collect();
+            let stages = || replica.undecided_intents().map(|(transaction, _)| (route.chunk, transaction)).collect();
             if locks.epoch != route.epoch {
                 // The keys of undecided transactions are unknown here, so each of them locks the whole chunk.
-                *locks = Locks { epoch: route.epoch, ..Locks::default() };
+                *locks = SimLocks { epoch: route.epoch, ..SimLocks::default() };
                 locks.table.presume(stages());
             }
             if replica.state().schema_version < view.schema { Err(elsewhere(route.chunk)) } else { Ok(()) }
@@ -99,14 +106,14 @@ impl Node {
     /// Returns the commit timestamp of a one-phase write, and `max_read`. `grant` proves the lock on the row's key.
     pub async fn write(
         self: Rc<Self>,
-        route: Route,
-        write: Write,
-        row: Option<Row>,
+        route: SimRoute,
+        write: ReplicaWrite,
+        row: Option<SimRow>,
         grant: Option<u64>,
     ) -> Result<(Option<Ts>, Ts), Refusal> {
-        let write = Write { epoch: route.epoch, ..write };
+        let write = ReplicaWrite { epoch: route.epoch, ..write };
         let lacks_outcomes =
-            self.serve(route, |chunk| Ok(Step::Done(chunk.replica.lacks_outcomes_for(&write)))).await?;
+            self.serve(route, |chunk| Ok(ReplicaReply::Done(chunk.replica.lacks_outcomes_for(&write)))).await?;
         if lacks_outcomes && !self.cluster().has(Plant::OutcomeNotLogged) {
             // R19: every replica must know the commits that the tombstone saw before it applies the tombstone.
             for (transaction, commit) in self.begin_read(route, write.snapshot, None).await?.0.resolved {
@@ -114,16 +121,16 @@ impl Node {
             }
         }
         let answer = self.serve(route, |chunk| self.append(chunk, write, row, grant)).await?;
-        self.step(route.chunk, |chunk| Ok(Step::Done((answer.commit, chunk.replica.max_read())))).await
+        self.step(route.chunk, |chunk| Ok(ReplicaReply::Done((answer.commit, chunk.replica.max_read())))).await
     }
 
     pub fn append(
         &self,
-        chunk: &mut Chunk,
-        mut write: Write,
-        row: Option<Row>,
+        chunk: &mut SimChunk,
+        mut write: ReplicaWrite,
+        row: Option<SimRow>,
         grant: Option<u64>,
-    ) -> Result<Step<WriteAnswer>, Refusal> {
+    ) -> Result<ReplicaReply<WriteAnswer>, Refusal> {
         let is_lost = grant.is_some() && chunk.locks.grants.get(&write.transaction) != grant.as_ref();
         if is_lost && chunk.replica.known(&write)?.is_none() && !self.cluster().has(Plant::LostLockIgnored) {
             return Err(Refusal::Conflict("the lock was lost".to_owned()));
@@ -131,43 +138,43 @@ impl Node {
         if self.cluster().has(Plant::ProofWithoutFence) {
             write.schema_version = chunk.replica.state().schema_version;
         }
-        chunk.replica.write(&write, row.map(Row::added).unwrap_or_default())
+        chunk.replica.write(&write, row.map(SimRow::added).unwrap_or_default())
     }
 
-    pub async fn lock(self: Rc<Self>, route: Route, transaction: TransactionId, key: u8) -> Result<u64, Refusal> {
-        let lock = |Chunk { replica, locks, .. }: &mut Chunk| {
+    pub async fn lock(self: Rc<Self>, route: SimRoute, transaction: TransactionId, key: u8) -> Result<u64, Refusal> {
+        let lock = |SimChunk { replica, locks, .. }: &mut SimChunk| {
             for (chunk, presumed) in locks.table.presumed().clone() {
-                if !replica.state().stages.contains_key(&presumed) {
+                if !replica.state().intents.contains_key(&presumed) {
                     locks.table.release_presumed(chunk, presumed);
                 }
             }
-            let wanted = Wanted { exclusive: vec![key.into()], ..Wanted::default() };
+            let wanted = RequestedLocks { exclusive: vec![key.into()], ..RequestedLocks::default() };
             if locks.table.acquire(route.chunk, transaction, &wanted, now()).is_err() {
                 self.cluster().count("lock waits");
                 return Err(Refusal::Unavailable("the key is locked".to_owned()));
             }
-            Ok(Step::Done(*locks.grants.entry(transaction).or_insert_with(|| self.cluster().serial())))
+            Ok(ReplicaReply::Done(*locks.grants.entry(transaction).or_insert_with(|| self.cluster().serial())))
         };
         self.serve(route, lock).await
     }
 
-    pub async fn decide(self: Rc<Self>, route: Route, decide: Decide) -> Result<Option<Ts>, Refusal> {
-        let decide = Decide { epoch: route.epoch, ..decide };
-        Ok(match self.serve_as_holder(route, |chunk| chunk.replica.decide(&decide)).await? {
-            Decision::Committed(commit) => Some(commit),
-            Decision::Aborted => None,
+    pub async fn decide(self: Rc<Self>, route: SimRoute, decide: DecideTransaction) -> Result<Option<Ts>, Refusal> {
+        let decide = DecideTransaction { epoch: route.epoch, ..decide };
+        Ok(match self.serve_as_record_chunk(route, |chunk| chunk.replica.decide(&decide)).await? {
+            CommitDecision::Committed(commit) => Some(commit),
+            CommitDecision::Aborted => None,
         })
     }
 
     pub async fn resolve(
         self: &Rc<Self>,
-        route: Route,
+        route: SimRoute,
         transaction: TransactionId,
         commit: Option<Ts>,
     ) -> Result<(), Refusal> {
-        let resolve = Resolve { chunk: route.chunk, epoch: route.epoch, transaction, commit };
+        let resolve = ResolveIntent { chunk: route.chunk, epoch: route.epoch, transaction, commit };
         // R48: the locks end before the record is durable.
-        self.serve(route, |Chunk { replica, locks, .. }| {
+        self.serve(route, |SimChunk { replica, locks, .. }| {
             replica.resolve(&resolve).inspect(|_| _ = locks.table.release(transaction))
         })
         .await
@@ -177,29 +184,29 @@ impl Node {
     /// only for the rows of that key.
     pub async fn begin_read(
         self: &Rc<Self>,
-        mut route: Route,
+        mut route: SimRoute,
         snapshot: Ts,
         key: Option<u8>,
-    ) -> Result<(View, Lsn), Refusal> {
+    ) -> Result<(ReaderView, Lsn), Refusal> {
         let cluster = self.cluster();
         if cluster.has(Plant::QuestionByOldView) {
             route.version = CatalogVersion(0);
         }
-        let skip = |step| if cluster.has(Plant::ReaderSkipsPending) { Step::Done(()) } else { step };
+        let skip = |step| if cluster.has(Plant::ReaderSkipsPending) { ReplicaReply::Done(()) } else { step };
         let is_relevant = |_: &Replica, id| key.is_none_or(|key| self.touches(id, route.chunk, key));
         self.serve(route, |chunk| chunk.replica.begin_scan(route.epoch, snapshot, is_relevant).map(skip)).await?;
-        let list = |chunk: &mut Chunk| {
-            Ok(Step::Done((chunk.replica.foreign_intents(snapshot, is_relevant), chunk.replica.acknowledged())))
+        let list = |chunk: &mut SimChunk| {
+            Ok(ReplicaReply::Done((chunk.replica.foreign_intents(snapshot, is_relevant), chunk.replica.acknowledged())))
         };
         let (intents, lsn) = self.serve(route, list).await?;
-        let mut view = View { snapshot, ..View::default() };
+        let mut view = ReaderView { snapshot, ..ReaderView::default() };
         for commit in intents.committed.into_iter().filter(|_| !cluster.has(Plant::DeferredOutcomeIgnored)) {
             cluster.count("reads of deferred outcomes");
             view.resolved.extend([commit]);
         }
         for (transaction, holder) in intents.in_doubt.into_iter().filter(|_| !cluster.has(Plant::ReaderAsksNobody)) {
             // A dropped commit record's chunk may have resolved the listed intents since, so the read restarts.
-            let answer = self.ask_holder(holder, transaction, snapshot).await.map_err(|_| elsewhere(holder))?;
+            let answer = self.ask_record_chunk(holder, transaction, snapshot).await.map_err(|_| elsewhere(holder))?;
             view.resolved.extend(answer.flatten().map(|commit| (transaction, commit)));
         }
         Ok((view, lsn))
@@ -217,7 +224,7 @@ impl Node {
     }
 
     /// The rows of a replica that has acknowledged the log up to `lsn`.
-    pub fn scan(&self, id: ChunkId, view: &View, lsn: Lsn) -> Result<Vec<Row>, Refusal> {
+    pub fn scan(&self, id: ChunkId, view: &ReaderView, lsn: Lsn) -> Result<Vec<SimRow>, Refusal> {
         let chunks = self.chunks.borrow();
         let chunk = chunks.get(&id).filter(|chunk| chunk.replica.acknowledged() >= lsn).ok_or(elsewhere(id))?;
         chunk.replica.check_history(view.snapshot)?;
@@ -225,7 +232,7 @@ impl Node {
     }
 
     /// The transaction's outcome; `None` while it is undecided (R12).
-    pub async fn ask_holder(
+    pub async fn ask_record_chunk(
         &self,
         holder: ChunkId,
         transaction: TransactionId,
@@ -234,17 +241,17 @@ impl Node {
         if holder == CATALOG {
             return self
                 .member
-                .ask_meta(move |cluster| Ok(cluster.meta.borrow().decisions.get(&transaction).copied()))
+                .ask_meta(move |cluster| Ok(cluster.meta.borrow().commit_records.get(&transaction).copied()))
                 .await;
         }
-        let ask = async move |node: Rc<Self>, route: Route| {
-            let question = Question { chunk: holder, epoch: route.epoch, transaction, snapshot };
-            node.serve_as_holder(route, |chunk| chunk.replica.outcome(&question)).await
+        let ask = async move |node: Rc<Self>, route: SimRoute| {
+            let question = OutcomeQuery { chunk: holder, epoch: route.epoch, transaction, snapshot };
+            node.serve_as_record_chunk(route, |chunk| chunk.replica.outcome(&question)).await
         };
         Ok(match self.member.ask(holder, ask).await? {
-            Answer::Committed { commit, .. } => Some(Some(commit)),
-            Answer::Aborted => Some(None),
-            Answer::Undecided | Answer::Unknown => None,
+            TransactionOutcome::Committed { commit, .. } => Some(Some(commit)),
+            TransactionOutcome::Aborted => Some(None),
+            TransactionOutcome::Undecided | TransactionOutcome::Unknown => None,
         })
     }
 

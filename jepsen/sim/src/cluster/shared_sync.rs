@@ -3,46 +3,46 @@
 use std::rc::Rc;
 
 use futures::future::{join, join_all};
-use meridian_engine::replica::{Decide, Decision, Resolve, Step, Write};
+use meridian_engine::replica::{CommitDecision, DecideTransaction, ReplicaReply, ReplicaWrite, ResolveIntent};
 use meridian_proto::{Refusal, Ts};
 
-use super::node::{Chunk, Node, elsewhere};
+use super::node::{SimChunk, SimNode, elsewhere};
 use super::plant::Plant;
-use super::service::Route;
-use super::store::Row;
+use super::service::SimRoute;
+use super::store::SimRow;
 
 #[derive(Clone)]
 pub struct BufferedWrite {
-    pub write: Write,
-    pub row: Option<Row>,
+    pub write: ReplicaWrite,
+    pub row: Option<SimRow>,
     pub grant: Option<u64>,
 }
 
-impl Node {
+impl SimNode {
     /// Returns the commit timestamp once all chunks of the call have logged it.
     pub async fn write_and_decide(
         self: Rc<Self>,
-        writes: Vec<(Route, BufferedWrite)>,
-        holder: Route,
-        decide: Decide,
+        writes: Vec<(SimRoute, BufferedWrite)>,
+        holder: SimRoute,
+        decide: DecideTransaction,
     ) -> Result<Ts, Refusal> {
         let (cluster, declined) = (self.cluster(), || elsewhere(holder.chunk));
-        let others: Vec<Route> =
+        let others: Vec<SimRoute> =
             writes.iter().map(|(route, _)| *route).filter(|route| route.chunk != holder.chunk).collect();
         for route in others.iter().chain([&holder]) {
-            self.serve(*route, |_| Ok(Step::Done(()))).await?;
+            self.serve(*route, |_| Ok(ReplicaReply::Done(()))).await?;
         }
         // Nothing yields from here until all records are appended.
         for (route, BufferedWrite { write, row, grant }) in writes {
-            let append = |chunk: &mut Chunk| match chunk.replica.lacks_outcomes_for(&write) {
+            let append = |chunk: &mut SimChunk| match chunk.replica.lacks_outcomes_for(&write) {
                 true => Err(declined()),
-                false => self.append(chunk, Write { epoch: route.epoch, ..write }, row, grant),
+                false => self.append(chunk, ReplicaWrite { epoch: route.epoch, ..write }, row, grant),
             };
             self.drive(route.chunk, append).ok_or_else(declined)??;
         }
-        let mut decide = Decide { epoch: holder.epoch, ..decide };
+        let mut decide = DecideTransaction { epoch: holder.epoch, ..decide };
         for route in others.iter().chain([&holder]) {
-            let look = |chunk: &mut Chunk| (chunk.replica.commits_in_wal_order(), chunk.replica.max_read());
+            let look = |chunk: &mut SimChunk| (chunk.replica.commits_in_wal_order(), chunk.replica.max_read());
             let (is_ordered, max_read) = self.drive(route.chunk, look).ok_or_else(declined)?;
             if !others.is_empty() && !is_ordered {
                 return Err(declined());
@@ -52,15 +52,16 @@ impl Node {
             }
         }
         let decided = self.drive(holder.chunk, |chunk| chunk.replica.decide(&decide)).ok_or_else(declined)??;
-        let (Step::Done(answer) | Step::Wait { answer, .. }) = decided;
-        let commit = if let Decision::Committed(commit) = answer { Some(commit) } else { None };
+        let (ReplicaReply::Done(answer) | ReplicaReply::Wait { answer, .. }) = decided;
+        let commit = if let CommitDecision::Committed(commit) = answer { Some(commit) } else { None };
         cluster.count(if others.is_empty() {
             "commits with buffered writes"
         } else {
             "commits of several chunks in one sync"
         });
-        let log_outcome = |route: &Route| {
-            let resolve = Resolve { chunk: route.chunk, epoch: route.epoch, transaction: decide.transaction, commit };
+        let log_outcome = |route: &SimRoute| {
+            let resolve =
+                ResolveIntent { chunk: route.chunk, epoch: route.epoch, transaction: decide.transaction, commit };
             self.step(route.chunk, move |chunk| chunk.replica.log_outcome(&resolve))
         };
         let (decided, outcomes) = (self.step(holder.chunk, |_| Ok(decided)), join_all(others.iter().map(log_outcome)));

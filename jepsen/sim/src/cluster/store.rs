@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use meridian_engine::deletion::Origin;
 use meridian_engine::manifest::StateV3;
-use meridian_engine::record::{AddedRows, Body, LogRecord};
+use meridian_engine::record::{AddedRows, LogRecord, RecordBody};
 use meridian_engine::replica::Replica;
-use meridian_engine::visibility::{Outcome, View};
+use meridian_engine::tombstone::RowOrigin;
+use meridian_engine::visibility::{IntentOutcome, ReaderView};
 use meridian_meta::failover::LogEnd;
 use meridian_proto::replicas::LogPosition;
 use meridian_proto::{ChunkId, CommandId, Epoch, Lsn, TransactionId, Ts};
 
 /// A row. Its number is unique, and serves as its time and its hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Row {
+pub struct SimRow {
     pub number: u32,
     /// Unique key within the chunk; 0: none.
     pub key: u8,
@@ -22,11 +22,11 @@ pub struct Row {
 }
 
 #[derive(Clone, Default)]
-pub struct Rows(Vec<Version>);
+pub struct SimRows(Vec<Version>);
 
 #[derive(Clone)]
 struct Version {
-    row: Row,
+    row: SimRow,
     transaction: TransactionId,
     command: CommandId,
     commit: Option<Ts>,
@@ -36,15 +36,15 @@ struct Version {
 
 /// A manifest with its segments.
 #[derive(Clone, Default)]
-pub struct Image {
+pub struct SimManifest {
     pub epoch: Epoch,
     pub state: StateV3,
-    pub rows: Rows,
+    pub rows: SimRows,
 }
 
 #[derive(Default)]
-pub struct Disk {
-    pub images: BTreeMap<ChunkId, Image>,
+pub struct SimStorage {
+    pub manifests: BTreeMap<ChunkId, SimManifest>,
     pub log: Vec<LogRecord>,
     /// Records in the last batch of the log.
     pub last_batch: usize,
@@ -55,7 +55,7 @@ pub struct Disk {
     pub slow_ms: u64,
 }
 
-impl Row {
+impl SimRow {
     pub fn added(self) -> AddedRows {
         let bytes = [&self.number.to_le_bytes()[..], &[self.key, self.is_violating.into()]].concat().into();
         AddedRows {
@@ -73,18 +73,19 @@ impl Row {
     }
 }
 
-impl Rows {
+impl SimRows {
     /// Applies the record that the replica has just acknowledged.
     pub fn apply(&mut self, replica: &Replica, record: &LogRecord) {
-        if let Some((lsn, deletion)) = replica.state().deletions.get(record.lsn).map(|of| (&record.lsn, of)) {
-            let is_named = |row: Row| deletion.rows.hashes.iter().flatten().any(|hash| *hash == u128::from(row.number));
-            let was_seen = |of: &Version| deletion.saw(Origin::Stage(of.transaction, of.command, of.commit));
+        if let Some((lsn, deletion)) = replica.state().tombstones.get(record.lsn).map(|of| (&record.lsn, of)) {
+            let is_named =
+                |row: SimRow| deletion.rows.hashes.iter().flatten().any(|hash| *hash == u128::from(row.number));
+            let was_seen = |of: &Version| deletion.saw(RowOrigin::Intent(of.transaction, of.command, of.commit));
             self.0.iter_mut().filter(|of| is_named(of.row) && was_seen(of)).for_each(|of| of.hits.push(*lsn));
         }
         match (&record.body, record.body.outcome()) {
-            (Body::Rows(rows), _) => {
-                let (transaction, command, commit) = (rows.transaction, rows.command, rows.standing.commit());
-                self.0.extend(Row::of(&rows.added).map(|row| Version {
+            (RecordBody::Rows(rows), _) => {
+                let (transaction, command, commit) = (rows.transaction, rows.command, rows.commit_state.commit());
+                self.0.extend(SimRow::of(&rows.added).map(|row| Version {
                     row,
                     transaction,
                     command,
@@ -92,7 +93,7 @@ impl Rows {
                     hits: Vec::new(),
                 }));
             }
-            (Body::Undo { transaction, from }, _) => {
+            (RecordBody::Undo { transaction, from }, _) => {
                 self.0.retain(|of| of.transaction != *transaction || of.command < *from)
             }
             (_, Some((id, None))) => self.0.retain(|of| of.transaction != id),
@@ -103,45 +104,46 @@ impl Rows {
         }
     }
 
-    pub fn visible(&self, replica: &Replica, view: &View) -> Vec<Row> {
-        let hides = |hit: &Lsn| replica.state().deletions.get(*hit).is_some_and(|of| of.is_seen(view));
+    pub fn visible(&self, replica: &Replica, view: &ReaderView) -> Vec<SimRow> {
+        let hides = |hit: &Lsn| replica.state().tombstones.get(*hit).is_some_and(|of| of.is_seen(view));
         let is_visible = |of: &&Version| {
-            let outcome = of.commit.map_or(Outcome::Undecided, Outcome::Committed);
-            view.sees_stage(of.transaction, of.command, outcome) && !of.hits.iter().any(hides)
+            let outcome = of.commit.map_or(IntentOutcome::Undecided, IntentOutcome::Committed);
+            view.sees_intent(of.transaction, of.command, outcome) && !of.hits.iter().any(hides)
         };
         self.0.iter().filter(is_visible).map(|of| of.row).collect()
     }
 
     /// Removes the rows of all committed tombstones (R24).
     pub fn purge(&mut self, replica: &mut Replica) {
-        let committed = replica.state().deletions.all().into_iter().filter_map(|(lsn, of)| Some((lsn, of.commit()?)));
+        let committed = replica.state().tombstones.all().into_iter().filter_map(|(lsn, of)| Some((lsn, of.commit()?)));
         let purged: BTreeMap<Lsn, Ts> = committed.collect();
-        replica.raise_horizon(purged.values().max().copied().unwrap_or_default());
+        replica.raise_gc_horizon(purged.values().max().copied().unwrap_or_default());
         self.0.retain(|of| !of.hits.iter().any(|hit| purged.contains_key(hit)));
-        replica.forget_deletions(|lsn| purged.contains_key(&lsn));
+        replica.forget_tombstones(|lsn| purged.contains_key(&lsn));
     }
 }
 
-impl Disk {
+impl SimStorage {
     pub fn holds(&self, chunk: ChunkId, position: LogPosition) -> bool {
-        let is_flushed = self.images.get(&chunk).is_some_and(|image| image.state.lsn >= position.lsn.0);
+        let is_flushed = self.manifests.get(&chunk).is_some_and(|image| image.state.lsn >= position.lsn.0);
         let last = self.log.iter().rfind(|record| {
-            let is_cut = matches!(record.body, Body::Local(_));
+            let is_cut = matches!(record.body, RecordBody::Local(_));
             record.chunk == chunk && record.lsn.0 + u64::from(is_cut) <= position.lsn.0
         });
         is_flushed || last.is_some_and(|record| record.position() == position)
     }
 
     /// Stores a manifest, and truncates the part of the log that manifests cover.
-    pub fn flush(&mut self, chunk: ChunkId, image: Image) {
-        self.images.insert(chunk, image);
-        let is_covered = |of: &&LogRecord| self.images.get(&of.chunk).is_some_and(|image| image.state.lsn >= of.lsn.0);
+    pub fn flush(&mut self, chunk: ChunkId, image: SimManifest) {
+        self.manifests.insert(chunk, image);
+        let is_covered =
+            |of: &&LogRecord| self.manifests.get(&of.chunk).is_some_and(|image| image.state.lsn >= of.lsn.0);
         let count = self.log.iter().take_while(is_covered).count();
         self.log.drain(..count);
     }
 
     pub fn remove(&mut self, chunk: ChunkId) {
-        self.images.remove(&chunk);
+        self.manifests.remove(&chunk);
         self.log.retain(|record| record.chunk != chunk);
         self.last_batch = 0;
     }

@@ -4,24 +4,24 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use futures::future::join_all;
-use meridian_cluster::coordinator::{Coordinator, End};
+use meridian_cluster::coordinator::{CommitAction, CommitCoordinator};
 use meridian_engine::DeletedRows;
-use meridian_engine::replica::{Decide, Undo, Write, WriteMode};
+use meridian_engine::replica::{DecideTransaction, ReplicaWrite, UndoCommands, WriteMode};
 use meridian_proto::{ChunkId, CommandId, Epoch, Refusal, TransactionId, Ts};
 
-use super::gateway::{Gateway, Snapshot};
-use super::history::Change;
+use super::gateway::{SimGateway, SimSnapshot};
+use super::history::RequestedChange;
 use super::meta::CATALOG;
-use super::node::Node;
+use super::node::SimNode;
 use super::plant::Plant;
-use super::service::Route;
+use super::service::SimRoute;
 use super::shared_sync::BufferedWrite;
-use super::store::Row;
+use super::store::SimRow;
 
 /// A statement on one chunk. Statements do not see their transaction's rows, so only inserts may follow one another on
 /// a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Statement {
+pub enum SimStatement {
     /// Inserts a row, which violates the constraint unless that is enforced.
     Insert,
     /// Inserts a row, and rolls back to the savepoint before it.
@@ -34,47 +34,47 @@ pub enum Statement {
     Upsert(u8),
 }
 
-pub struct Transaction {
-    gateway: Rc<Gateway>,
+pub struct SimTransaction {
+    gateway: Rc<SimGateway>,
     id: TransactionId,
-    core: Coordinator,
+    core: CommitCoordinator,
     /// The chunk of a transaction that is one write.
     only: Option<ChunkId>,
     /// The transaction's DDL, which puts its commit record in the catalog (R16).
-    definition: Option<Row>,
+    definition: Option<SimRow>,
     command: CommandId,
     has_failed: bool,
 }
 
 /// A statement that has read what it needs, and has not written yet.
-pub struct Planned {
-    snapshot: Snapshot,
-    change: Change,
+pub struct PlannedChange {
+    snapshot: SimSnapshot,
+    change: RequestedChange,
     grant: Option<u64>,
 }
 
-impl Gateway {
-    pub fn begin(self: &Rc<Self>) -> Transaction {
-        let (gateway, id, core) = (Rc::clone(self), self.next_identity(), Coordinator::default());
+impl SimGateway {
+    pub fn begin(self: &Rc<Self>) -> SimTransaction {
+        let (gateway, id, core) = (Rc::clone(self), self.next_identity(), CommitCoordinator::default());
         self.running.borrow_mut().insert(id);
-        Transaction { gateway, id, core, only: None, definition: None, command: CommandId(0), has_failed: false }
+        SimTransaction { gateway, id, core, only: None, definition: None, command: CommandId(0), has_failed: false }
     }
 
     /// Runs a statement as a transaction of one phase; true if it is known to have committed.
-    pub async fn execute(self: &Rc<Self>, chunk: ChunkId, statement: Statement) -> bool {
+    pub async fn execute(self: &Rc<Self>, chunk: ChunkId, statement: SimStatement) -> bool {
         let mut transaction = self.begin();
-        transaction.only = (statement != Statement::InsertAndUndo).then_some(chunk);
+        transaction.only = (statement != SimStatement::InsertAndUndo).then_some(chunk);
         let is_done = transaction.run(chunk, statement).await.is_ok();
         transaction.end(is_done).await
     }
 }
 
-impl Transaction {
+impl SimTransaction {
     /// Adds DDL. It must come before the first statement.
     pub fn define(&mut self) {
         let cluster = self.gateway.cluster();
-        let row = Some(Row { number: cluster.serial() as u32, key: 0, is_violating: false });
-        let change = Change { transaction: self.id, chunk: CATALOG, added: row, deleted: None };
+        let row = Some(SimRow { number: cluster.serial() as u32, key: 0, is_violating: false });
+        let change = RequestedChange { transaction: self.id, chunk: CATALOG, added: row, deleted: None };
         cluster.history.borrow_mut().changes.push(change);
         if cluster.has(Plant::TwoCommitPoints) {
             drop(cluster.decide_in_catalog(self.gateway.next_identity(), row));
@@ -83,52 +83,55 @@ impl Transaction {
         }
     }
 
-    pub async fn run(&mut self, chunk: ChunkId, statement: Statement) -> Result<(), Refusal> {
+    pub async fn run(&mut self, chunk: ChunkId, statement: SimStatement) -> Result<(), Refusal> {
         let planned = self.plan(chunk, statement).await?;
         let added = planned.change.added;
         self.write(planned).await?;
-        if statement == Statement::InsertAndUndo {
-            let (transaction, from, pieces) = (self.id, self.command, self.core.pieces_of(chunk));
+        if statement == SimStatement::InsertAndUndo {
+            let (transaction, from, batch_count) = (self.id, self.command, self.core.batches_of(chunk));
             self.gateway.cluster().history.borrow_mut().changes.retain(|change| change.added != added);
-            let undo = async move |node: Rc<Node>, route: Route| {
-                node.serve(route, |of| of.replica.undo(&Undo { chunk, epoch: route.epoch, transaction, from, pieces }))
-                    .await
+            let undo = async move |node: Rc<SimNode>, route: SimRoute| {
+                node.serve(route, |of| {
+                    of.replica.undo(&UndoCommands { chunk, epoch: route.epoch, transaction, from, batch_count })
+                })
+                .await
             };
-            self.gateway.insist(chunk, undo).await.inspect_err(|_| self.has_failed = true)?;
+            self.gateway.call_with_retries(chunk, undo).await.inspect_err(|_| self.has_failed = true)?;
         }
         Ok(())
     }
 
-    pub async fn plan(&self, chunk: ChunkId, statement: Statement) -> Result<Planned, Refusal> {
+    pub async fn plan(&self, chunk: ChunkId, statement: SimStatement) -> Result<PlannedChange, Refusal> {
         let (gateway, id) = (&self.gateway, self.id);
         let (key, grant) = match statement {
-            Statement::Upsert(key) => {
-                (key, Some(gateway.insist(chunk, async move |node, route| node.lock(route, id, key).await).await?))
-            }
+            SimStatement::Upsert(key) => (
+                key,
+                Some(gateway.call_with_retries(chunk, async move |node, route| node.lock(route, id, key).await).await?),
+            ),
             _ => (0, None),
         };
         // R21: the snapshot follows the lock, so that it sees the key's last owner.
         let snapshot = gateway.snapshot().await?;
         let deleted = match statement {
-            Statement::Insert | Statement::InsertAndUndo => None,
-            Statement::Update | Statement::Delete => gateway.read(&snapshot, chunk).await?.pop(),
-            Statement::Upsert(_) => gateway.read_key(&snapshot, chunk, key).await?.pop(),
+            SimStatement::Insert | SimStatement::InsertAndUndo => None,
+            SimStatement::Update | SimStatement::Delete => gateway.read(&snapshot, chunk).await?.pop(),
+            SimStatement::Upsert(_) => gateway.read_key(&snapshot, chunk, key).await?.pop(),
         };
         let (number, key) = (gateway.cluster().serial() as u32, deleted.map_or(key, |old| old.key));
-        let added = (statement != Statement::Delete).then_some(Row {
+        let added = (statement != SimStatement::Delete).then_some(SimRow {
             number,
             key,
             is_violating: !snapshot.view.is_enforcing(),
         });
-        Ok(Planned { snapshot, change: Change { transaction: id, chunk, added, deleted }, grant })
+        Ok(PlannedChange { snapshot, change: RequestedChange { transaction: id, chunk, added, deleted }, grant })
     }
 
-    pub async fn write(&mut self, planned: Planned) -> Result<(), Refusal> {
+    pub async fn write(&mut self, planned: PlannedChange) -> Result<(), Refusal> {
         let write = self.buffer(planned);
         self.send(write).await
     }
 
-    fn buffer(&mut self, planned: Planned) -> BufferedWrite {
+    fn buffer(&mut self, planned: PlannedChange) -> BufferedWrite {
         let write = BufferedWrite { write: self.request(&planned), row: planned.change.added, grant: planned.grant };
         self.gateway.cluster().history.borrow_mut().changes.push(planned.change);
         write
@@ -136,17 +139,18 @@ impl Transaction {
 
     async fn send(&mut self, BufferedWrite { mut write, row, grant }: BufferedWrite) -> Result<(), Refusal> {
         let (cluster, chunk) = (self.gateway.cluster(), write.chunk);
-        let send = |write: Write| async move |node: Rc<Node>, route| node.write(route, write, row, grant).await;
+        let send =
+            |write: ReplicaWrite| async move |node: Rc<SimNode>, route| node.write(route, write, row, grant).await;
         if self.only.is_some() && cluster.has(Plant::RepeatUnderNewIdentity) {
             let answer = self.gateway.member.ask(chunk, send(write.clone())).await;
             if matches!(answer, Err(Refusal::OutcomeUnknown(_))) {
                 write.transaction = self.gateway.next_identity();
             }
         }
-        match self.gateway.insist(chunk, send(write)).await {
+        match self.gateway.call_with_retries(chunk, send(write)).await {
             Ok((Some(commit), _)) if self.only.is_some() => self.core.committed_at_once(commit),
-            Ok(_) if cluster.has(Plant::CommitBeforeLastStage) => self.core.staged(Ts(0)),
-            Ok((_, max_read)) => self.core.staged(max_read),
+            Ok(_) if cluster.has(Plant::CommitBeforeLastStage) => self.core.note_acknowledged(Ts(0)),
+            Ok((_, max_read)) => self.core.note_acknowledged(max_read),
             Err(refusal) => {
                 matches!(refusal, Refusal::Conflict(_)).then(|| cluster.count("conflicts"));
                 self.has_failed = true;
@@ -157,10 +161,10 @@ impl Transaction {
     }
 
     /// Commits with the gateway's buffered writes (R49). Writes to the commit record's node carry the request (R47).
-    pub async fn commit_buffered(mut self, planned: Vec<Planned>) -> Result<bool, Refusal> {
+    pub async fn commit_buffered(mut self, planned: Vec<PlannedChange>) -> Result<bool, Refusal> {
         let (gateway, transaction) = (Rc::clone(&self.gateway), self.id);
         let buffered: Vec<_> = planned.into_iter().map(|planned| self.buffer(planned)).collect();
-        let Some(holder) = self.core.abort().map(|decide| decide.holder) else { return Ok(false) };
+        let Some(holder) = self.core.abort().map(|decide| decide.record_chunk) else { return Ok(false) };
         let (node, holder) = gateway.member.route(holder)?;
         let mut last = Vec::new();
         for write in buffered {
@@ -169,11 +173,18 @@ impl Transaction {
                 _ => self.send(write).await?,
             }
         }
-        let End::Decide(at) = self.core.end_with(last.len()) else { return Ok(false) };
-        let (Route { chunk, epoch, .. }, participants, writes) = (holder, at.participants, last.clone());
-        let decide =
-            Decide { chunk, epoch, transaction, commit: true, max_read: at.floor, participants, pieces: at.pieces };
-        let call = async move |node: Rc<Node>| node.write_and_decide(writes, holder, decide).await;
+        let CommitAction::Decide(at) = self.core.end_with(last.len()) else { return Ok(false) };
+        let (SimRoute { chunk, epoch, .. }, participants, writes) = (holder, at.participants, last.clone());
+        let decide = DecideTransaction {
+            chunk,
+            epoch,
+            transaction,
+            commit: true,
+            max_read: at.floor,
+            participants,
+            batch_count: at.batches,
+        };
+        let call = async move |node: Rc<SimNode>| node.write_and_decide(writes, holder, decide).await;
         if let Ok(commit) = gateway.member.ask_node(node, call).await {
             gateway.cluster().history.borrow_mut().tell(transaction, Some(commit));
             let is_told = |id: &ChunkId| *id == chunk || last.iter().any(|(route, _)| route.chunk == *id);
@@ -191,26 +202,27 @@ impl Transaction {
         Ok(self.end(true).await)
     }
 
-    fn request(&mut self, Planned { snapshot, change, .. }: &Planned) -> Write {
+    fn request(&mut self, PlannedChange { snapshot, change, .. }: &PlannedChange) -> ReplicaWrite {
         self.command.0 += 1;
         self.core.note_snapshot(snapshot.timestamp);
-        let piece = if self.only.is_some() { self.core.only(change.chunk) } else { self.core.stage(change.chunk) };
-        let holder = self.definition.map(|_| CATALOG).or(piece.holder);
-        let named = |row: Row| DeletedRows {
+        let piece =
+            if self.only.is_some() { self.core.only_batch(change.chunk) } else { self.core.next_intent(change.chunk) };
+        let holder = self.definition.map(|_| CATALOG).or(piece.record_chunk);
+        let named = |row: SimRow| DeletedRows {
             time: row.added().time,
             hashes: Some(vec![row.number.into()]),
             ..Default::default()
         };
-        Write {
+        ReplicaWrite {
             chunk: change.chunk,
             epoch: Epoch(0),
             transaction: self.id,
-            settled: self.gateway.settled.borrow().clone(),
-            piece: piece.number,
+            resolved: self.gateway.resolved.borrow().clone(),
+            batch_number: piece.number,
             command: self.command,
             snapshot: snapshot.timestamp,
             schema_version: snapshot.view.schema,
-            mode: holder.map_or(WriteMode::OnePhase, |holder| WriteMode::Stage { holder }),
+            mode: holder.map_or(WriteMode::OnePhase, |holder| WriteMode::Intent { holder }),
             rows: Default::default(),
             deleted: change.deleted.map(named).map(Arc::new),
         }
@@ -219,21 +231,26 @@ impl Transaction {
     /// Writes the commit record, and tells the client. An error leaves the outcome unknown.
     pub async fn decide(&self, commit: bool) -> Result<Option<Ts>, Refusal> {
         let (transaction, commit) = (self.id, commit && !self.has_failed);
-        let end = if commit { self.core.end() } else { self.core.abort().map_or(End::Nothing, End::Decide) };
-        let decide = async |chunk, max_read, participants, pieces| {
-            let decide = Decide { chunk, epoch: Epoch(0), transaction, commit, max_read, participants, pieces };
-            self.gateway.insist(chunk, async move |node, route| node.decide(route, decide).await).await
+        let end = if commit {
+            self.core.end()
+        } else {
+            self.core.abort().map_or(CommitAction::Nothing, CommitAction::Decide)
+        };
+        let decide = async |chunk, max_read, participants, batch_count| {
+            let decide =
+                DecideTransaction { chunk, epoch: Epoch(0), transaction, commit, max_read, participants, batch_count };
+            self.gateway.call_with_retries(chunk, async move |node, route| node.decide(route, decide).await).await
         };
         let outcome = match (end, self.only) {
             _ if self.definition.is_some() => {
                 let definition = self.definition.filter(|_| commit);
                 self.gateway.member.ask_meta(move |cluster| cluster.decide_in_catalog(transaction, definition)).await?
             }
-            (End::Committed(commit), _) => Some(commit),
-            (End::Decide(at), _) => decide(at.holder, at.floor, at.participants, at.pieces).await?,
+            (CommitAction::Committed(commit), _) => Some(commit),
+            (CommitAction::Decide(at), _) => decide(at.record_chunk, at.floor, at.participants, at.batches).await?,
             // R25: a rejected write may have a duplicate in flight. Only an abort record makes "not applied" sure.
-            (End::Nothing, Some(chunk)) => decide(chunk, Ts(0), Vec::new(), 0).await?,
-            (End::Nothing, None) => return Ok(None),
+            (CommitAction::Nothing, Some(chunk)) => decide(chunk, Ts(0), Vec::new(), 0).await?,
+            (CommitAction::Nothing, None) => return Ok(None),
         };
         self.gateway.cluster().history.borrow_mut().tell(transaction, outcome);
         self.gateway.cluster().count(if outcome.is_some() { "commits" } else { "aborts" });
@@ -249,15 +266,17 @@ impl Transaction {
 
     async fn resolve(&self, chunks: impl Iterator<Item = ChunkId>, outcome: Option<Ts>) {
         let id = self.id;
-        let tell = |chunk| self.gateway.insist(chunk, async move |node, route| node.resolve(route, id, outcome).await);
+        let tell = |chunk| {
+            self.gateway.call_with_retries(chunk, async move |node, route| node.resolve(route, id, outcome).await)
+        };
         let told = join_all(chunks.map(tell)).await;
         if told.iter().all(|told| matches!(told, Ok(()) | Err(Refusal::Dropping(_)))) {
-            self.gateway.settled.borrow_mut().open.retain(|open| *open != id.sequence);
+            self.gateway.resolved.borrow_mut().open.retain(|open| *open != id.sequence);
         }
     }
 }
 
-impl Drop for Transaction {
+impl Drop for SimTransaction {
     fn drop(&mut self) {
         self.gateway.running.borrow_mut().remove(&self.id);
     }

@@ -8,21 +8,21 @@ use meridian_meta::failover::{self, LogEnd};
 use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::{ChunkId, NodeId, Refusal};
 
-use super::faults::Crash;
-use super::gateway::Gateway;
-use super::history::Summary;
+use super::faults::CrashEffect;
+use super::gateway::SimGateway;
+use super::history::EventCounts;
 use super::meta::replicas;
-use super::network::{Link, META, pass};
+use super::network::{LinkFault, META, pass};
 use super::plant::Plant;
-use super::transaction::Statement::{self, Delete, Insert, InsertAndUndo, Update, Upsert};
-use super::{Cluster, GATEWAYS, NODES, play};
+use super::transaction::SimStatement::{self, Delete, Insert, InsertAndUndo, Update, Upsert};
+use super::{GATEWAYS, NODES, SimCluster, play};
 
 const CHUNKS: usize = 3;
 const CLIENTS: usize = 3;
 const FAULTS: usize = 12;
 /// Time within which the faults begin.
 const RUN_MS: u64 = 1500;
-const STATEMENTS: [Statement; 8] = [Insert, Insert, InsertAndUndo, Update, Update, Delete, Upsert(1), Upsert(2)];
+const STATEMENTS: [SimStatement; 8] = [Insert, Insert, InsertAndUndo, Update, Update, Delete, Upsert(1), Upsert(2)];
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
@@ -68,7 +68,7 @@ const KINDS: [Fault; 18] = [
 ];
 
 /// Runs one seed.
-pub fn run(seed: u64, plant: Option<Plant>) -> Result<Summary, String> {
+pub fn run(seed: u64, plant: Option<Plant>) -> Result<EventCounts, String> {
     play(seed, plant, async |cluster| {
         let network = &cluster.network;
         network.noise.set(network.pick(&[0, 3, 10, 30]));
@@ -86,7 +86,7 @@ pub fn run(seed: u64, plant: Option<Plant>) -> Result<Summary, String> {
     })
 }
 
-impl Cluster {
+impl SimCluster {
     async fn strike(self: &Rc<Self>, fault: Fault) {
         let network = &self.network;
         let (node, gateway, chunk) = (network.pick(&NODES), network.pick(&GATEWAYS), self.any_chunk());
@@ -110,17 +110,17 @@ impl Cluster {
             }
             Fault::ClockDrift => process.iter().for_each(|of| of.millisecond_us.set(network.pick(&[300, 900, 3000]))),
             Fault::Isolation => during(ms, |is_on| if is_on { self.isolate(node) } else { network.mend_all() }).await,
-            Fault::OneWay => self.break_links(&[link], network.pick(&[Link::Cut, Link::Slow(ms)]), ms).await,
+            Fault::OneWay => self.break_links(&[link], network.pick(&[LinkFault::Cut, LinkFault::Slow(ms)]), ms).await,
             Fault::Flapping => {
                 for _ in 0..4 {
-                    self.break_links(&[(node, other), (other, node)], Link::Cut, ms / 3).await;
+                    self.break_links(&[(node, other), (other, node)], LinkFault::Cut, ms / 3).await;
                     pass(ms / 20).await;
                 }
             }
-            Fault::LaggingViews if ms % 2 == 0 => self.depose_holder(gateway, chunk).await,
+            Fault::LaggingViews if ms % 2 == 0 => self.fail_over_record_chunk(gateway, chunk).await,
             Fault::LaggingViews => {
                 let links = [(node, META), (META, node), (META, network.pick(&NODES))];
-                self.break_links(&links, Link::Cut, 300 + ms).await;
+                self.break_links(&links, LinkFault::Cut, 300 + ms).await;
             }
             Fault::LeaderChange => self.change_leader(),
             Fault::Move => self.move_chunk(chunk, &self.any_nodes()),
@@ -135,7 +135,7 @@ impl Cluster {
     }
 
     async fn restart(self: &Rc<Self>, address: NodeId, down_ms: u64) {
-        self.crash(address, self.network.pick(&[Crash::LostTail, Crash::KeptTail, Crash::TornTail]));
+        self.crash(address, self.network.pick(&[CrashEffect::LostTail, CrashEffect::KeptTail, CrashEffect::TornTail]));
         if down_ms > 0 {
             pass(down_ms).await;
         }
@@ -152,7 +152,7 @@ impl Cluster {
         };
         if catalog.chunks.values().all(survives) {
             self.count("lost disks");
-            self.crash(node, self.network.pick(&[Crash::RottenTail, Crash::EmptyDisk]));
+            self.crash(node, self.network.pick(&[CrashEffect::RottenTail, CrashEffect::EmptyDisk]));
             // A proposal under way could make the node the only in-sync replica after all. A new epoch voids it.
             for chunk in catalog.chunks.iter().filter(|(_, set)| set.primary == node).map(|(chunk, _)| *chunk) {
                 self.change_set(chunk, |set| failover::restart(set, node, LogEnd::Whole));
@@ -164,12 +164,12 @@ impl Cluster {
     async fn move_and_return(&self, chunk: ChunkId, node: NodeId) {
         let wanted = self.set_of(chunk).wanted;
         self.move_chunk(chunk, &wanted.iter().copied().filter(|other| *other != node).collect::<Vec<_>>());
-        self.break_links(&[(META, node)], Link::Slow(400), 300).await;
+        self.break_links(&[(META, node)], LinkFault::Slow(400), 300).await;
         self.move_chunk(chunk, &wanted);
     }
 
     /// Decides a transaction after its commit record's chunk fails over. The old primary and a participant miss that.
-    async fn depose_holder(&self, gateway: NodeId, holder: ChunkId) {
+    async fn fail_over_record_chunk(&self, gateway: NodeId, holder: ChunkId) {
         let (gateway, participant) = (self.gateway(gateway), self.any_chunk());
         let [deposed, lagging] = [holder, participant].map(|chunk| self.set_of(chunk).primary);
         Rc::clone(&gateway.member.process).spawn(async move {
@@ -180,10 +180,10 @@ impl Cluster {
             // The snapshot brings the new route.
             let _ = transaction.decide(is_written && gateway.snapshot().await.is_ok()).await;
         });
-        self.break_links(&[(deposed, META), (META, deposed), (META, lagging)], Link::Cut, 800).await;
+        self.break_links(&[(deposed, META), (META, deposed), (META, lagging)], LinkFault::Cut, 800).await;
     }
 
-    async fn break_links(&self, links: &[(NodeId, NodeId)], link: Link, ms: u64) {
+    async fn break_links(&self, links: &[(NodeId, NodeId)], link: LinkFault, ms: u64) {
         links.iter().for_each(|(from, to)| self.network.set(*from, *to, link));
         pass(ms).await;
         links.iter().for_each(|(from, to)| self.network.mend(*from, *to));
@@ -207,7 +207,7 @@ impl Cluster {
         set.in_sync_min = set.in_sync.len().min(self.network.pick(&[1, 1, 2]));
         if self.network.below(5) == 0 {
             // Lagging replicas come with moves, and these stay for the whole run.
-            set.followers = NODES.into_iter().filter(|node| !set.in_sync.contains(node)).collect();
+            set.lagging = NODES.into_iter().filter(|node| !set.in_sync.contains(node)).collect();
         }
         self.create_chunk(set);
     }
@@ -225,7 +225,7 @@ impl Cluster {
     }
 }
 
-impl Gateway {
+impl SimGateway {
     async fn act(self: &Rc<Self>) -> Result<(), Refusal> {
         let (network, chunk) = (&self.cluster().network, self.cluster().any_chunk());
         match network.below(17) {

@@ -5,21 +5,21 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use meridian_engine::pace::executor;
-use meridian_engine::{Difference, DifferenceSpec, SimulatedDisk};
+use meridian_engine::{DifferenceSpec, DifferenceStream, SimulatedDisk};
 use meridian_proto::sqlstate::CANNOT_CONNECT_NOW;
 use meridian_proto::{Refusal, TransactionId, Ts};
 
-use super::archived::{Archive, ChunkDifference, Step};
-use super::images::Backups;
-use super::table::Definition;
-use super::world::{Activity, Replica, World, refused};
+use super::archived::{ChunkDifference, ModelArchive, ModelArchiveStep};
+use super::stored_backups::ModelBackups;
+use super::table::ModelSchema;
+use super::world::{ModelActivity, ModelReplica, ModelWorld, unexpected_rejection};
 
 /// Longest outage of the archive. It exceeds every history, so that purges pass the last cut.
 const OUTAGE_MAX_MS: u64 = 6000;
 
-impl World {
+impl ModelWorld {
     /// Takes a backup, and then one step after another. A step that a crash interrupts is given up.
-    pub async fn write_archive(&self, primary: &Replica, archive: &Archive) -> Result<(), String> {
+    pub async fn write_archive(&self, primary: &ModelReplica, archive: &ModelArchive) -> Result<(), String> {
         let backups = self.backups.as_ref().expect("an archive begins with a backup");
         loop {
             let first_cut = backups.complete.borrow().first().map(|backup| backup.cut);
@@ -33,7 +33,13 @@ impl World {
         }
     }
 
-    async fn add_step(&self, primary: &Replica, archive: &Archive, backups: &Backups, since: Ts) -> Result<(), String> {
+    async fn add_step(
+        &self,
+        primary: &ModelReplica,
+        archive: &ModelArchive,
+        backups: &ModelBackups,
+        since: Ts,
+    ) -> Result<(), String> {
         let cut = self.new_backup();
         match self.take_step(primary, archive, (since, cut.cut), cut.definition).await {
             Ok(step) => {
@@ -42,22 +48,24 @@ impl World {
                 // Every later backup has the cut of a step.
                 backups.running.replace(self.one_in(16).then_some(cut));
             }
-            Err(Refusal::Snapshot { .. }) => self.count(Activity::OvertakenStep),
+            Err(Refusal::Snapshot { .. }) => self.count(ModelActivity::OvertakenStep),
             Err(refusal) if self.tier.is_some() && refusal.sqlstate() == CANNOT_CONNECT_NOW => {
-                self.count(Activity::ReadDuringOutage);
+                self.count(ModelActivity::ReadDuringOutage);
             }
-            Err(refusal) => return Err(format!("the step from {since} to {}: {}", cut.cut, refused(refusal))),
+            Err(refusal) => {
+                return Err(format!("the step from {since} to {}: {}", cut.cut, unexpected_rejection(refusal)));
+            }
         }
         Ok(())
     }
 
     async fn take_step(
         &self,
-        primary: &Replica,
-        archive: &Archive,
+        primary: &ModelReplica,
+        archive: &ModelArchive,
         (since, upto): (Ts, Ts),
-        definition: Definition,
-    ) -> Result<Step, Refusal> {
+        definition: ModelSchema,
+    ) -> Result<ModelArchiveStep, Refusal> {
         let chunks = self.chunks.iter().copied().map(|chunk| async move {
             let is_new = self.one_in(24);
             let since = (!is_new || archive.takes_new_for_old).then_some(since);
@@ -68,31 +76,31 @@ impl World {
             let difference = primary.difference(spec, &definition.schema().columns, &resolved)?;
             self.read_difference(difference, definition, is_new).await
         });
-        Ok(Step { upto, definition, differences: try_join_all(chunks).await? })
+        Ok(ModelArchiveStep { upto, definition, differences: try_join_all(chunks).await? })
     }
 
     /// The commits of the chunk's write intents; `None` if the chunk has not changed.
     async fn begin_difference(
         &self,
-        primary: &Replica,
+        primary: &ModelReplica,
         spec: DifferenceSpec,
     ) -> Result<Option<Vec<(TransactionId, Ts)>>, Refusal> {
         self.stall().await;
         let Some(intents) = primary.begin_difference(spec).await? else {
-            self.count(Activity::IdleChunk);
+            self.count(ModelActivity::IdleChunk);
             return Ok(None);
         };
         self.stall().await;
         let resolved = self.commits_of(primary, &intents, spec.upto).await?;
-        resolved.iter().for_each(|_| self.count(Activity::CommitHeardByStep));
+        resolved.iter().for_each(|_| self.count(ModelActivity::CommitHeardByStep));
         self.stall().await;
         Ok(Some(resolved))
     }
 
     async fn read_difference(
         &self,
-        mut difference: Difference<SimulatedDisk>,
-        definition: Definition,
+        mut difference: DifferenceStream<SimulatedDisk>,
+        definition: ModelSchema,
         is_new: bool,
     ) -> Result<ChunkDifference, Refusal> {
         let (tombstones, mut batches) = (difference.tombstones().to_vec(), Vec::new());
@@ -112,15 +120,22 @@ impl World {
     /// Waits seldom, since only frequent cuts fall between the snapshot and the commit of a statement.
     async fn stall(&self) {
         if self.one_in(4) {
-            self.dawdle().await;
+            self.random_pause().await;
         }
     }
 
-    fn count_step(&self, step: &Step) {
-        self.count(Activity::Step);
-        step.differences.iter().filter(|difference| difference.is_new).for_each(|_| self.count(Activity::NewChunk));
+    fn count_step(&self, step: &ModelArchiveStep) {
+        self.count(ModelActivity::Step);
+        step.differences
+            .iter()
+            .filter(|difference| difference.is_new)
+            .for_each(|_| self.count(ModelActivity::NewChunk));
         for tombstone in step.differences.iter().flat_map(|difference| &difference.tombstones) {
-            self.count(if tombstone.hashes.is_some() { Activity::ArchivedHashes } else { Activity::ArchivedRange });
+            self.count(if tombstone.hashes.is_some() {
+                ModelActivity::ArchivedHashes
+            } else {
+                ModelActivity::ArchivedRange
+            });
         }
     }
 }

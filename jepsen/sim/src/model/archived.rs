@@ -7,19 +7,19 @@ use arrow::array::RecordBatch;
 use meridian_engine::DeletedRows;
 use meridian_proto::Ts;
 
-use super::table::Definition;
+use super::table::ModelSchema;
 
-pub struct Archive {
+pub struct ModelArchive {
     /// Whether the bug is planted that archives a new chunk like one of the last cut.
     pub takes_new_for_old: bool,
     /// The steps in order. The first one begins at the cut of the first backup.
-    pub steps: RefCell<Vec<Step>>,
+    pub steps: RefCell<Vec<ModelArchiveStep>>,
 }
 
-pub struct Step {
+pub struct ModelArchiveStep {
     pub upto: Ts,
     /// The table at `upto`.
-    pub definition: Definition,
+    pub definition: ModelSchema,
     /// One difference for each chunk, in the world's order.
     pub differences: Vec<ChunkDifference>,
 }

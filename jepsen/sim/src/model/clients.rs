@@ -6,26 +6,30 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arrow::array::Scalar;
-use meridian_cluster::twins::Twins;
+use meridian_cluster::duplicates::DuplicateRows;
 use meridian_engine::pace::executor;
 use meridian_engine::shard::PointFilter;
 use meridian_engine::{
-    Answer, Answered, Decide, Decision, DeletedRows, Fact, Question, Resolve, Scan, Settled, SortColumn, SortedScan,
-    Undo, Want, Write, WriteMode,
+    CommitDecision, DecideTransaction, DeletedRows, FactAnswer, OutcomeQuery, ReadStrategy, ReplicaWrite,
+    ResolveIntent, ResolvedSequences, ScanSpec, SortColumn, SortedScan, SummaryAggregate, TransactionOutcome,
+    UndoCommands, WriteMode,
 };
 use meridian_proto::rows::encode_rows;
 use meridian_proto::sqlstate::CANNOT_CONNECT_NOW;
 use meridian_proto::{ChunkId, CommandId, Refusal, TransactionId, Ts};
 
-use super::counts::{Change, Found, Read};
-use super::table::{Definition, Row, Wanted};
-use super::world::{Activity, ELSEWHERE, HISTORY_MIN, Open, Replica, Snapshot, StatementBug, World, refused};
+use super::counts::{ModelChange, ObservedRead, ObservedResult};
+use super::table::{CountedRow, ModelFilter, ModelSchema};
+use super::world::{
+    ELSEWHERE, HISTORY_MIN, ModelActivity, ModelReplica, ModelSnapshot, ModelTransaction, ModelWorld, StatementBug,
+    unexpected_rejection,
+};
 
 /// A transaction, as its gateway knows it.
 struct Transaction {
     id: TransactionId,
     mode: WriteMode,
-    definition: Definition,
+    definition: ModelSchema,
     command: CommandId,
     max_read: Ts,
     /// The first command after the savepoint, and the number of changes before it.
@@ -33,78 +37,80 @@ struct Transaction {
 }
 
 /// One write of a statement.
-struct Piece {
+struct ModelWriteBatch {
     command: CommandId,
     /// The statement's intent, by which the model counts.
-    change: Change,
+    change: ModelChange,
     deleted: Option<DeletedRows>,
     /// Duplicate rows that are written again. The model knows nothing of them.
-    spared: Vec<Row>,
+    spared: Vec<CountedRow>,
 }
 
-impl World {
+impl ModelWorld {
     /// Runs one transaction on these chunks: a single statement, or several with an end that may come from elsewhere.
-    pub async fn transact(&self, primary: &Replica, chunks: &[ChunkId]) -> Result<(), String> {
+    pub async fn transact(&self, primary: &ModelReplica, chunks: &[ChunkId]) -> Result<(), String> {
         let (id, mut chunk) = (self.new_transaction(), self.pick(chunks));
-        let holder = if self.one_in(4) { ELSEWHERE } else { chunk };
-        let is_single = holder == chunk && self.one_in(2);
-        let mode = if is_single { WriteMode::OnePhase } else { WriteMode::Stage { holder } };
+        let record_chunk = if self.one_in(4) { ELSEWHERE } else { chunk };
+        let is_single = record_chunk == chunk && self.one_in(2);
+        let mode = if is_single { WriteMode::OnePhase } else { WriteMode::Intent { holder: record_chunk } };
         let (definition, command) = (self.definition.get(), CommandId(0));
         let mut transaction = Transaction { id, mode, definition, command, max_read: Ts(0), savepoint: None };
-        self.open
-            .borrow_mut()
-            .insert(id, Open { holder, changes: Vec::new(), pieces: BTreeMap::new(), is_ending: false });
+        self.open.borrow_mut().insert(
+            id,
+            ModelTransaction { record_chunk, changes: Vec::new(), batch_counts: BTreeMap::new(), is_ending: false },
+        );
         let repeatable = self.one_in(3).then(|| self.snapshot());
         for _ in 0..if is_single { 1 } else { 1 + self.random(5) } {
             self.use_savepoint(primary, &mut transaction).await?;
             self.run_statement(primary, chunk, &mut transaction, repeatable.unwrap_or_else(|| self.snapshot())).await?;
             transaction.command.0 += 1;
             chunk = self.pick(chunks);
-            self.dawdle().await;
+            self.random_pause().await;
         }
-        if is_single || self.pieces_of(id).is_empty() {
+        if is_single || self.batch_counts_of(id).is_empty() {
             self.end(id, None);
             return Ok(());
         }
-        if holder != ELSEWHERE && self.one_in(3) {
+        if record_chunk != ELSEWHERE && self.one_in(3) {
             return self.commit_with_inserts(primary, chunks, &transaction).await;
         }
         if self.backups.is_some() {
             self.with_open(id, |open| open.is_ending = true);
             executor::sleep(Duration::from_millis(self.random(100))).await;
         }
-        self.finish(primary, id, (!self.one_in(6)).then_some(transaction.max_read)).await.map_err(refused)
+        self.finish(primary, id, (!self.one_in(6)).then_some(transaction.max_read)).await.map_err(unexpected_rejection)
     }
 
     /// R47: a last row for each chunk travels with the request to commit.
     async fn commit_with_inserts(
         &self,
-        primary: &Replica,
+        primary: &ModelReplica,
         chunks: &[ChunkId],
         transaction: &Transaction,
     ) -> Result<(), String> {
         let snapshot = self.snapshot();
         let insert = |chunk| {
-            let change = Change { chunk, removed: Vec::new(), added: vec![self.random_row(transaction.definition)] };
-            let piece = Piece { command: transaction.command, change, deleted: None, spared: Vec::new() };
+            let change =
+                ModelChange { chunk, removed: Vec::new(), added: vec![self.random_row(transaction.definition)] };
+            let piece = ModelWriteBatch { command: transaction.command, change, deleted: None, spared: Vec::new() };
             self.request(transaction, snapshot, piece)
         };
         let writes = chunks.iter().copied().map(insert).collect::<Result<_, _>>()?;
-        self.dawdle().await;
-        let floor = self.write_and_decide(primary, writes, snapshot.ts).await.map_err(refused)?;
-        self.finish(primary, transaction.id, Some(floor)).await.map_err(refused)
+        self.random_pause().await;
+        let floor = self.write_and_decide(primary, writes, snapshot.ts).await.map_err(unexpected_rejection)?;
+        self.finish(primary, transaction.id, Some(floor)).await.map_err(unexpected_rejection)
     }
 
-    async fn use_savepoint(&self, primary: &Replica, transaction: &mut Transaction) -> Result<(), String> {
+    async fn use_savepoint(&self, primary: &ModelReplica, transaction: &mut Transaction) -> Result<(), String> {
         let id = transaction.id;
         match transaction.savepoint {
             Some((from, kept)) if self.one_in(3) => {
-                for (chunk, pieces) in self.pieces_of(id) {
-                    let undo = Undo { chunk, epoch: self.epoch(), transaction: id, from, pieces };
-                    primary.undo(undo).await.map_err(refused)?;
+                for (chunk, batch_count) in self.batch_counts_of(id) {
+                    let undo = UndoCommands { chunk, epoch: self.epoch(), transaction: id, from, batch_count };
+                    primary.undo(undo).await.map_err(unexpected_rejection)?;
                 }
                 self.with_open(id, |open| open.changes.truncate(kept));
-                self.count(Activity::RollbackToSavepoint);
+                self.count(ModelActivity::RollbackToSavepoint);
             }
             _ if self.one_in(3) => {
                 transaction.savepoint = Some((transaction.command, self.with_open(id, |open| open.changes.len())));
@@ -117,38 +123,38 @@ impl World {
     /// Reads the table, and changes the rows that a condition picks.
     async fn run_statement(
         &self,
-        primary: &Replica,
+        primary: &ModelReplica,
         chunk: ChunkId,
         transaction: &mut Transaction,
-        snapshot: Snapshot,
+        snapshot: ModelSnapshot,
     ) -> Result<(), String> {
         let own = Some((transaction.id, transaction.command));
         let Some(rows) = self.read(primary, chunk, snapshot, own).await? else { return Ok(()) };
         let (change, deleted) = self.pick_change(chunk, transaction.definition, rows.clone());
         if self.one_in(3) {
-            self.dawdle().await;
+            self.random_pause().await;
         }
         if transaction.mode != WriteMode::OnePhase && !change.removed.is_empty() && self.one_in(3) {
             return self.change_with_trigger(primary, transaction, snapshot, rows, change).await;
         }
-        let piece = Piece { command: transaction.command, change, deleted, spared: Vec::new() };
+        let piece = ModelWriteBatch { command: transaction.command, change, deleted, spared: Vec::new() };
         self.send(primary, transaction, snapshot, piece).await.map(drop)
     }
 
     /// R19: between the read of `seen` and the change, a trigger copies chosen rows, deletes others, and may skip some.
     async fn change_with_trigger(
         &self,
-        primary: &Replica,
+        primary: &ModelReplica,
         transaction: &mut Transaction,
-        snapshot: Snapshot,
-        mut seen: Vec<Row>,
-        change: Change,
+        snapshot: ModelSnapshot,
+        mut seen: Vec<CountedRow>,
+        change: ModelChange,
     ) -> Result<(), String> {
-        let Change { chunk, removed: mut chosen, mut added } = change;
+        let ModelChange { chunk, removed: mut chosen, mut added } = change;
         let (definition, mut read) = (transaction.definition, transaction.command);
-        let piece = |command, removed: Vec<Row>, added| {
-            let deleted = (!removed.is_empty()).then(|| definition.deletion(&removed));
-            Piece { command, change: Change { chunk, removed, added }, deleted, spared: Vec::new() }
+        let piece = |command, removed: Vec<CountedRow>, added| {
+            let deleted = (!removed.is_empty()).then(|| definition.tombstone(&removed));
+            ModelWriteBatch { command, change: ModelChange { chunk, removed, added }, deleted, spared: Vec::new() }
         };
         // One of the new rows equals the rows that the trigger deletes.
         let other = seen.iter().copied().find(|row| !chosen.contains(row));
@@ -168,21 +174,21 @@ impl World {
             let Some(counted) = counted else { return Ok(()) };
             (seen, read) = (counted, last);
         }
-        let mut twins = Twins::default();
+        let mut twins = DuplicateRows::default();
         twins.note_picked(&definition.hashes(&chosen));
         let is_spared = twins.spared(&definition.hashes(&seen));
         let spared = is_spared.values().set_indices().map(|row| seen[row]).collect();
         let (mut tombstone, mut rows) =
-            (piece(read, chosen, Vec::new()), Piece { spared, ..piece(last, Vec::new(), added) });
+            (piece(read, chosen, Vec::new()), ModelWriteBatch { spared, ..piece(last, Vec::new(), added) });
         match self.statement_bug {
             Some(StatementBug::LateTombstone) => tombstone.command = last,
             Some(StatementBug::EarlyRows) => rows.command = read,
             Some(StatementBug::TwinsForgotten) => rows.spared.clear(),
             Some(StatementBug::AllColumnsKept) | None => {}
         }
-        self.dawdle().await;
+        self.random_pause().await;
         if self.send(primary, transaction, snapshot, tombstone).await? {
-            self.count(if rows.spared.is_empty() { Activity::UnseenTwin } else { Activity::SparedTwin });
+            self.count(if rows.spared.is_empty() { ModelActivity::UnseenTwin } else { ModelActivity::SparedTwin });
             self.send(primary, transaction, snapshot, rows).await?;
         }
         Ok(())
@@ -191,15 +197,15 @@ impl World {
     /// Returns false if the write batch has met a conflict.
     async fn send(
         &self,
-        primary: &Replica,
+        primary: &ModelReplica,
         transaction: &mut Transaction,
-        snapshot: Snapshot,
-        piece: Piece,
+        snapshot: ModelSnapshot,
+        piece: ModelWriteBatch,
     ) -> Result<bool, String> {
         let (write, change) = self.request(transaction, snapshot, piece)?;
         let (chunk, kept_columns) = (change.chunk, self.kept_columns(&change));
         if primary.lacks_outcomes_for(&write) {
-            self.log_outcomes(primary, chunk, snapshot.ts).await.map_err(refused)?;
+            self.log_outcomes(primary, chunk, snapshot.ts).await.map_err(unexpected_rejection)?;
         }
         // The change is noted before it is sent, since the power may fail at any moment.
         self.with_open(transaction.id, |open| open.changes.push(change));
@@ -210,28 +216,33 @@ impl World {
         match written.await {
             Ok(written) if written.commit.is_some() => self.end(transaction.id, written.commit),
             Ok(written) => {
-                self.with_open(transaction.id, |open| *open.pieces.entry(chunk).or_default() += 1);
+                self.with_open(transaction.id, |open| *open.batch_counts.entry(chunk).or_default() += 1);
                 transaction.max_read = transaction.max_read.max(written.max_read).max(snapshot.ts);
             }
             Err(Refusal::Conflict(_)) => {
                 self.with_open(transaction.id, |open| open.changes.pop());
-                self.count(Activity::Conflict);
+                self.count(ModelActivity::Conflict);
                 return Ok(false);
             }
-            Err(refusal) => return Err(refused(refusal)),
+            Err(refusal) => return Err(unexpected_rejection(refusal)),
         }
         Ok(true)
     }
 
-    fn request(&self, transaction: &Transaction, snapshot: Snapshot, piece: Piece) -> Result<(Write, Change), String> {
-        let Piece { command, change, deleted, spared } = piece;
+    fn request(
+        &self,
+        transaction: &Transaction,
+        snapshot: ModelSnapshot,
+        piece: ModelWriteBatch,
+    ) -> Result<(ReplicaWrite, ModelChange), String> {
+        let ModelWriteBatch { command, change, deleted, spared } = piece;
         let (chunk, rows) = (change.chunk, [&change.added[..], &spared[..]].concat());
-        let write = Write {
+        let write = ReplicaWrite {
             chunk,
             epoch: self.epoch(),
             transaction: transaction.id,
-            settled: Settled::default(),
-            piece: self.pieces_of(transaction.id).get(&chunk).copied().unwrap_or(0),
+            resolved: ResolvedSequences::default(),
+            batch_number: self.batch_counts_of(transaction.id).get(&chunk).copied().unwrap_or(0),
             command,
             snapshot: snapshot.ts,
             schema_version: transaction.definition.schema().version,
@@ -243,7 +254,12 @@ impl World {
     }
 
     /// An INSERT, a DELETE, an UPDATE that may change nothing, or the removal of a range of times.
-    fn pick_change(&self, chunk: ChunkId, definition: Definition, mut rows: Vec<Row>) -> (Change, Option<DeletedRows>) {
+    fn pick_change(
+        &self,
+        chunk: ChunkId,
+        definition: ModelSchema,
+        mut rows: Vec<CountedRow>,
+    ) -> (ModelChange, Option<DeletedRows>) {
         let like = self.random_row(definition);
         let kind = self.random(12);
         let by = if kind == 0 { 0 } else { self.random(5) };
@@ -256,35 +272,42 @@ impl World {
         let added = match kind {
             0 => {
                 let range = DeletedRows { time: Some((like.time, like.time)), hashes: None, ..Default::default() };
-                return (Change { chunk, removed: rows, added: Vec::new() }, Some(range));
+                return (ModelChange { chunk, removed: rows, added: Vec::new() }, Some(range));
             }
             _ if kind <= 4 || rows.is_empty() => {
                 let added = (0..=self.random(8)).map(|_| self.random_row(definition)).collect();
-                return (Change { chunk, removed: Vec::new(), added }, None);
+                return (ModelChange { chunk, removed: Vec::new(), added }, None);
             }
             5 => Vec::new(),
             6..=8 => rows.clone(),
-            9 => rows.iter().map(|row| Row { extra: like.extra, ..*row }).collect(),
-            _ => rows.iter().map(|row| Row { value: like.value, ..*row }).collect(),
+            9 => rows.iter().map(|row| CountedRow { extra: like.extra, ..*row }).collect(),
+            _ => rows.iter().map(|row| CountedRow { value: like.value, ..*row }).collect(),
         };
-        let deleted = definition.deletion(&rows);
-        (Change { chunk, removed: rows, added }, Some(deleted))
+        let deleted = definition.tombstone(&rows);
+        (ModelChange { chunk, removed: rows, added }, Some(deleted))
     }
 
-    fn random_row(&self, definition: Definition) -> Row {
+    fn random_row(&self, definition: ModelSchema) -> CountedRow {
         let any = || self.random(self.distinct) as i64;
-        Row { time: any(), device: any() as u8, value: any(), extra: definition.extra_of(self.one_in(2).then(any)) }
+        CountedRow {
+            time: any(),
+            device: any() as u8,
+            value: any(),
+            extra: definition.extra_of(self.one_in(2).then(any)),
+        }
     }
 
     /// R19: the commits that a statement has seen are logged before its tombstone.
-    async fn log_outcomes(&self, primary: &Replica, chunk: ChunkId, snapshot: Ts) -> Result<(), Refusal> {
+    async fn log_outcomes(&self, primary: &ModelReplica, chunk: ChunkId, snapshot: Ts) -> Result<(), Refusal> {
         let stages = match primary.begin_read(chunk, self.epoch(), snapshot).await {
             Err(Refusal::Snapshot { .. }) => return Ok(()),
             stages => stages?,
         };
         for (transaction, commit) in self.commits_of(primary, &stages, Ts(0)).await? {
             if commit <= snapshot {
-                primary.resolve(Resolve { chunk, epoch: self.epoch(), transaction, commit: Some(commit) }).await?;
+                primary
+                    .resolve(ResolveIntent { chunk, epoch: self.epoch(), transaction, commit: Some(commit) })
+                    .await?;
             }
         }
         Ok(())
@@ -293,28 +316,30 @@ impl World {
     /// Writes the commit record: a commit above a timestamp, or else an abort. Then the other chunks resolve by it.
     pub async fn finish(
         &self,
-        primary: &Replica,
+        primary: &ModelReplica,
         transaction: TransactionId,
         above: Option<Ts>,
     ) -> Result<(), Refusal> {
-        let (holder, pieces) = (self.with_open(transaction, |open| open.holder), self.pieces_of(transaction));
+        let (holder, batch_count) =
+            (self.with_open(transaction, |open| open.record_chunk), self.batch_counts_of(transaction));
         let epoch = self.epoch();
         let commit = if holder == ELSEWHERE {
             *self.decided_elsewhere.borrow_mut().entry(transaction).or_insert_with(|| above.map(|_| self.timestamp()))
         } else {
             let (commit, max_read, participants) = (above.is_some(), above.unwrap_or_default(), self.chunks.clone());
-            let pieces = pieces.get(&holder).copied().unwrap_or(0);
-            let decide = Decide { chunk: holder, epoch, transaction, commit, max_read, participants, pieces };
+            let batch_count = batch_count.get(&holder).copied().unwrap_or(0);
+            let decide =
+                DecideTransaction { chunk: holder, epoch, transaction, commit, max_read, participants, batch_count };
             match primary.decide(decide).await? {
-                Decision::Committed(commit) => Some(commit),
-                Decision::Aborted => None,
+                CommitDecision::Committed(commit) => Some(commit),
+                CommitDecision::Aborted => None,
             }
         };
         // An aborted transaction may have a write intent whose acknowledgement was lost.
-        let is_told = |chunk: &ChunkId| *chunk != holder && (commit.is_none() || pieces.contains_key(chunk));
+        let is_told = |chunk: &ChunkId| *chunk != holder && (commit.is_none() || batch_count.contains_key(chunk));
         for chunk in self.chunks.iter().copied().filter(is_told) {
-            self.dawdle().await;
-            primary.start_resolve(Resolve { chunk, epoch, transaction, commit }, commit.is_some())?.await?;
+            self.random_pause().await;
+            primary.start_resolve(ResolveIntent { chunk, epoch, transaction, commit }, commit.is_some())?.await?;
         }
         self.end(transaction, commit);
         Ok(())
@@ -323,55 +348,56 @@ impl World {
     /// Reads all rows, in one of the ways that a shard has, for the model to judge. `None`: the snapshot has ended.
     pub async fn read(
         &self,
-        primary: &Replica,
+        primary: &ModelReplica,
         chunk: ChunkId,
-        snapshot: Snapshot,
+        snapshot: ModelSnapshot,
         own: Option<(TransactionId, CommandId)>,
-    ) -> Result<Option<Vec<Row>>, String> {
+    ) -> Result<Option<Vec<CountedRow>>, String> {
         match self.try_read(primary, chunk, snapshot.ts, own).await {
             Ok(rows) => Ok(Some(rows)),
             Err(Refusal::Snapshot { .. }) if self.forces_purges || executor::now() - snapshot.taken >= HISTORY_MIN => {
-                self.count(Activity::EndedSnapshot);
+                self.count(ModelActivity::EndedSnapshot);
                 Ok(None)
             }
             Err(refusal) if self.tier.is_some() && refusal.sqlstate() == CANNOT_CONNECT_NOW => {
-                self.count(Activity::ReadDuringOutage);
+                self.count(ModelActivity::ReadDuringOutage);
                 Ok(None)
             }
-            Err(refusal) => Err(refused(refusal)),
+            Err(refusal) => Err(unexpected_rejection(refusal)),
         }
     }
 
     async fn try_read(
         &self,
-        primary: &Replica,
+        primary: &ModelReplica,
         chunk: ChunkId,
         snapshot: Ts,
         own: Option<(TransactionId, CommandId)>,
-    ) -> Result<Vec<Row>, Refusal> {
+    ) -> Result<Vec<CountedRow>, Refusal> {
         let (epoch, columns, (bounds, any_of, resolved)) = (self.epoch(), vec![0, 1, 2, 3], Default::default());
-        let scan = Scan { chunk, epoch, snapshot, columns, bounds, any_of, own, resolved, batch_rows: 16 };
+        let scan = ScanSpec { chunk, epoch, snapshot, columns, bounds, any_of, own, resolved, batch_rows: 16 };
         let own = own.map(|(id, _)| self.with_open(id, |open| open.changes.clone())).unwrap_or_default();
         if self.one_in(3) {
             self.read_point(primary, scan.clone(), own.clone()).await?;
         }
         let scan = self.begin_scan(primary, scan, None).await?;
         if self.one_in(4) {
-            let (definition, found) = (self.definition.get(), Found::Count(count(primary, scan.clone()).await?));
-            self.model.borrow_mut().note(Read {
+            let (definition, found) =
+                (self.definition.get(), ObservedResult::Count(count(primary, scan.clone()).await?));
+            self.model.borrow_mut().note(ObservedRead {
                 chunk,
                 snapshot,
                 definition,
                 own: own.clone(),
-                wanted: Wanted::default(),
+                wanted: ModelFilter::default(),
                 found,
             });
         }
-        let look = async |wanted: Wanted| {
+        let look = async |wanted: ModelFilter| {
             let (bounds, any_of) = wanted.bounds();
-            let (definition, rows) = self.scan(primary, Scan { bounds, any_of, ..scan.clone() }).await?;
-            let (own, found) = (own.clone(), Found::Rows(rows.clone()));
-            self.model.borrow_mut().note(Read { chunk, snapshot, definition, own, wanted, found });
+            let (definition, rows) = self.scan(primary, ScanSpec { bounds, any_of, ..scan.clone() }).await?;
+            let (own, found) = (own.clone(), ObservedResult::Rows(rows.clone()));
+            self.model.borrow_mut().note(ObservedRead { chunk, snapshot, definition, own, wanted, found });
             Ok::<_, Refusal>(rows)
         };
         if self.one_in(2) {
@@ -381,60 +407,74 @@ impl World {
         for _ in 0..self.random(3) {
             look(self.random_wanted()).await?;
         }
-        let rows = look(Wanted::default()).await?;
-        self.count(Activity::Read);
+        let rows = look(ModelFilter::default()).await?;
+        self.count(ModelActivity::Read);
         Ok(rows)
     }
 
     /// R48: reads the rows with one value, past the unresolved writes of other values.
-    async fn read_point(&self, primary: &Replica, scan: Scan, own: Vec<Change>) -> Result<(), Refusal> {
+    async fn read_point(&self, primary: &ModelReplica, scan: ScanSpec, own: Vec<ModelChange>) -> Result<(), Refusal> {
         let (definition, position) = (self.definition.get(), self.random(3) as usize);
         let (like, chunk, snapshot) = (self.random_row(definition), scan.chunk, scan.snapshot);
         let values = vec![(position, Scalar::new(Arc::clone(definition.batch(&[like]).column(position))))];
         let filter = PointFilter { schema_version: definition.schema().version, values };
-        let wanted = Wanted(vec![(position, vec![like.lasting_values()[position]])]);
-        let scan = self.begin_scan(primary, Scan { bounds: wanted.bounds().0, ..scan }, Some(&filter)).await?;
+        let wanted = ModelFilter(vec![(position, vec![like.lasting_values()[position]])]);
+        let scan = self.begin_scan(primary, ScanSpec { bounds: wanted.bounds().0, ..scan }, Some(&filter)).await?;
         let (definition, rows) = self.scan(primary, scan).await?;
-        self.model.borrow_mut().note(Read { chunk, snapshot, definition, own, wanted, found: Found::Rows(rows) });
+        self.model.borrow_mut().note(ObservedRead {
+            chunk,
+            snapshot,
+            definition,
+            own,
+            wanted,
+            found: ObservedResult::Rows(rows),
+        });
         Ok(())
     }
 
     /// Gives a scan the commits that its chunk has not applied yet.
-    async fn begin_scan(&self, primary: &Replica, scan: Scan, filter: Option<&PointFilter>) -> Result<Scan, Refusal> {
+    async fn begin_scan(
+        &self,
+        primary: &ModelReplica,
+        scan: ScanSpec,
+        filter: Option<&PointFilter>,
+    ) -> Result<ScanSpec, Refusal> {
         let intents = primary.begin_scan(scan.chunk, scan.epoch, scan.snapshot, filter).await?;
         if !intents.committed.is_empty() {
-            self.count(Activity::DeferredOutcomeRead);
+            self.count(ModelActivity::DeferredOutcomeRead);
         }
         let heard = self.commits_of(primary, &intents.in_doubt, scan.snapshot).await?;
-        Ok(Scan { resolved: [intents.committed, heard].concat(), ..scan })
+        Ok(ScanSpec { resolved: [intents.committed, heard].concat(), ..scan })
     }
 
-    fn random_wanted(&self) -> Wanted {
+    fn random_wanted(&self) -> ModelFilter {
         let values = || (0..1 + self.random(5) / 3).map(|_| self.random(self.distinct + 1) as i64).collect();
         let first = self.random(4) as usize;
-        Wanted((0..4).filter(|column| *column == first || self.one_in(4)).map(|column| (column, values())).collect())
+        ModelFilter(
+            (0..4).filter(|column| *column == first || self.one_in(4)).map(|column| (column, values())).collect(),
+        )
     }
 
     /// The rows, and the definition that they came in. Some readers stall with their sources fixed.
-    async fn scan(&self, primary: &Replica, scan: Scan) -> Result<(Definition, Vec<Row>), Refusal> {
+    async fn scan(&self, primary: &ModelReplica, scan: ScanSpec) -> Result<(ModelSchema, Vec<CountedRow>), Refusal> {
         let mut stream = primary.scan(scan.clone())?;
         let order = vec![SortColumn { column: 0, descending: self.one_in(2), nulls_first: false }];
         let by_time = SortedScan { scans: vec![scan], order, predicates: Rc::default() };
         let mut sorted = self.one_in(4).then(|| primary.scan_sorted(by_time)).transpose()?;
-        let (definition, mut rows) = (Definition::named(stream.schema().field(3).name()), Vec::new());
+        let (definition, mut rows) = (ModelSchema::named(stream.schema().field(3).name()), Vec::new());
         loop {
             if self.one_in(12) {
-                self.dawdle().await;
+                self.random_pause().await;
             }
             let next = if let Some(sorted) = &mut sorted { sorted.next().await } else { stream.next().await };
             let Some(batch) = next else { break };
             rows.extend(definition.rows(&batch?));
         }
         if stream.statistics().segments_tiered > 0 {
-            self.count(Activity::TieredRead);
+            self.count(ModelActivity::TieredRead);
         }
         if stream.statistics().row_groups_filtered > 0 {
-            self.count(Activity::FilteredRowGroup);
+            self.count(ModelActivity::FilteredRowGroup);
         }
         Ok((definition, rows))
     }
@@ -442,36 +482,36 @@ impl World {
     /// R12: the commits of these write intents, as a reader learns them from their commit records.
     pub async fn commits_of(
         &self,
-        primary: &Replica,
+        primary: &ModelReplica,
         stages: &[(TransactionId, ChunkId)],
         snapshot: Ts,
     ) -> Result<Vec<(TransactionId, Ts)>, Refusal> {
         let mut commits = Vec::new();
         for (transaction, chunk) in stages.iter().copied() {
-            let question = Question { chunk, epoch: self.epoch(), transaction, snapshot };
+            let question = OutcomeQuery { chunk, epoch: self.epoch(), transaction, snapshot };
             if chunk == ELSEWHERE {
                 let commit = self.decided_elsewhere.borrow().get(&transaction).copied().flatten();
                 commits.extend(commit.map(|commit| (transaction, commit)));
-            } else if let Answer::Committed { commit, .. } = primary.outcome(question).await? {
+            } else if let TransactionOutcome::Committed { commit, .. } = primary.outcome(question).await? {
                 commits.push((transaction, commit));
             }
         }
         Ok(commits)
     }
 
-    fn pieces_of(&self, id: TransactionId) -> BTreeMap<ChunkId, u32> {
-        self.with_open(id, |open| open.pieces.clone())
+    fn batch_counts_of(&self, id: TransactionId) -> BTreeMap<ChunkId, u32> {
+        self.with_open(id, |open| open.batch_counts.clone())
     }
 }
 
 /// The number of rows, from footers where they answer (R30).
-async fn count(primary: &Replica, scan: Scan) -> Result<u64, Refusal> {
-    let (mut stream, mut count) = (primary.scan_for(scan, Want::Facts(vec![Fact::Rows]))?, 0);
+async fn count(primary: &ModelReplica, scan: ScanSpec) -> Result<u64, Refusal> {
+    let (mut stream, mut count) = (primary.scan_for(scan, ReadStrategy::Facts(vec![SummaryAggregate::Rows]))?, 0);
     while let Some(batch) = stream.next().await {
         count += batch?.num_rows() as u64;
     }
     for answer in stream.take_facts().expect("facts were asked for").answers() {
-        if let Answered::Count(rows) = answer {
+        if let FactAnswer::Count(rows) = answer {
             count += rows;
         }
     }

@@ -3,17 +3,22 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use meridian_engine::visibility::View;
-use meridian_engine::{KeySearch, Scan};
+use meridian_engine::visibility::ReaderView;
+use meridian_engine::{KeySearch, ScanSpec};
 use meridian_proto::{Refusal, Ts};
 
-use super::counts::{Change, Found, Read};
-use super::table::{Row, Wanted};
-use super::world::{Activity, Replica, World};
+use super::counts::{ModelChange, ObservedRead, ObservedResult};
+use super::table::{CountedRow, ModelFilter};
+use super::world::{ModelActivity, ModelReplica, ModelWorld};
 
-impl World {
+impl ModelWorld {
     /// Searches random keys at the snapshot of a scan that has begun. Then it searches them as a check of keys does.
-    pub async fn search_keys(&self, primary: &Replica, scan: &Scan, own: &[Change]) -> Result<(), Refusal> {
+    pub async fn search_keys(
+        &self,
+        primary: &ModelReplica,
+        scan: &ScanSpec,
+        own: &[ModelChange],
+    ) -> Result<(), Refusal> {
         match self.try_search_keys(primary, scan, own).await {
             // The shard has yet to log a change of columns, or has logged a later one.
             Err(Refusal::SchemaVersion { .. }) => Ok(()),
@@ -21,14 +26,20 @@ impl World {
         }
     }
 
-    async fn try_search_keys(&self, primary: &Replica, scan: &Scan, own: &[Change]) -> Result<(), Refusal> {
+    async fn try_search_keys(
+        &self,
+        primary: &ModelReplica,
+        scan: &ScanSpec,
+        own: &[ModelChange],
+    ) -> Result<(), Refusal> {
         let (definition, chunk, epoch) = (self.definition.get(), scan.chunk, scan.epoch);
         let positions = self.pick(&[&[1, 0][..], &[1, 0], &[0, 2, 1], &[2, 0], &[0], &[1, 2]]);
         let any = || self.random(self.distinct + 1) as i64;
-        let keys: Vec<Row> =
-            (0..=self.random(4)).map(|_| Row { time: any(), device: any() as u8, value: any(), extra: None }).collect();
+        let keys: Vec<CountedRow> = (0..=self.random(4))
+            .map(|_| CountedRow { time: any(), device: any() as u8, value: any(), extra: None })
+            .collect();
         let batch = definition.batch(&keys);
-        let find = async |view: View| {
+        let find = async |view: ReaderView| {
             let search = KeySearch {
                 chunk,
                 epoch,
@@ -42,31 +53,32 @@ impl World {
                 duration_max: Duration::from_secs(3600),
             };
             let matches = primary.find_keys(&search).await?;
-            let rows: Vec<Row> = matches.rows.iter().flat_map(|batch| definition.rows(batch)).collect();
+            let rows: Vec<CountedRow> = matches.rows.iter().flat_map(|batch| definition.rows(batch)).collect();
             Ok::<_, Refusal>((rows, matches.has_unseen))
         };
-        let note = |snapshot: Ts, rows: &[Row]| {
+        let note = |snapshot: Ts, rows: &[CountedRow]| {
             for key in &keys {
                 let values = key.lasting_values();
-                let wanted = Wanted(positions.iter().map(|position| (*position, vec![values[*position]])).collect());
-                let (own, found) = (own.to_vec(), Found::Rows(rows.to_vec()));
-                let read = Read { chunk, snapshot, definition, own, wanted, found };
+                let wanted =
+                    ModelFilter(positions.iter().map(|position| (*position, vec![values[*position]])).collect());
+                let (own, found) = (own.to_vec(), ObservedResult::Rows(rows.to_vec()));
+                let read = ObservedRead { chunk, snapshot, definition, own, wanted, found };
                 self.model.borrow_mut().note_unfenced(read, scan.own.map(|(reader, _)| reader));
             }
         };
-        note(scan.snapshot, &find(View::of(scan)).await?.0);
+        note(scan.snapshot, &find(ReaderView::of(scan)).await?.0);
 
         // Without any outcomes, a search that reports nothing unseen must also be right at a later snapshot.
         let later = self.timestamp();
         primary.begin_read(chunk, epoch, later).await?;
-        let (rows, has_unseen) = find(View { resolved: BTreeMap::new(), ..View::of(scan) }).await?;
+        let (rows, has_unseen) = find(ReaderView { resolved: BTreeMap::new(), ..ReaderView::of(scan) }).await?;
         if has_unseen {
-            self.count(Activity::KeyChanged);
+            self.count(ModelActivity::KeyChanged);
             return Ok(());
         }
         note(later, &rows);
         if !rows.is_empty() {
-            self.count(Activity::KeyFound);
+            self.count(ModelActivity::KeyFound);
         }
         Ok(())
     }

@@ -9,16 +9,16 @@ use std::time::Duration;
 use futures::future::{LocalBoxFuture, join_all, pending, select_all, try_join_all};
 use futures::{FutureExt, stream};
 use meridian_engine::pace::executor;
-use meridian_engine::replica::Outgoing;
+use meridian_engine::replica::OutboxEntry;
 use meridian_engine::segment::SegmentLimits;
 use meridian_engine::{
-    CompactionLimits, CompressionOrder, CopyPart, Objects, OrderBy, Shard, ShardOptions, SimulatedDisk,
+    CompactionLimits, CompressionOrder, CopyPart, OrderBy, Shard, ShardOptions, SimulatedDisk, TierBackend,
 };
 use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::{ChunkId, Epoch, NodeId, Refusal};
 
-use super::table::Definition;
-use super::world::{Activity, HISTORY_MIN, NODES, Replica, World, refused};
+use super::table::ModelSchema;
+use super::world::{HISTORY_MIN, ModelActivity, ModelReplica, ModelWorld, NODES, unexpected_rejection};
 use crate::engine::options;
 
 const WRITERS: u64 = 3;
@@ -26,21 +26,21 @@ const TRANSACTIONS: usize = 6;
 /// Longest life in simulated time. A longer one means that somebody waits for nothing.
 const LIFE_MAX: Duration = Duration::from_secs(3600);
 /// Interval at which a task polls its condition.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 type Work<'a> = LocalBoxFuture<'a, Result<(), String>>;
 
 /// The running shards of one life.
 struct Life<'a> {
-    world: &'a World,
+    world: &'a ModelWorld,
     disks: &'a [SimulatedDisk; 2],
-    shards: [Replica; 2],
+    shards: [ModelReplica; 2],
     copies_wanted: RefCell<BTreeSet<ChunkId>>,
     /// The chunks whose primary has proposed its lagging replica for the in-sync set (R7).
     joined: RefCell<BTreeSet<ChunkId>>,
 }
 
-impl World {
+impl ModelWorld {
     pub fn new_disks(&self) -> [SimulatedDisk; 2] {
         NODES.map(|_| SimulatedDisk::new(self.random(u64::MAX)))
     }
@@ -76,10 +76,10 @@ impl World {
             set.in_sync = vec![set.primary];
         }
         set.wanted = NODES.into();
-        set.followers = NODES.into_iter().filter(|node| !shrinks && !set.in_sync.contains(node)).collect();
+        set.lagging = NODES.into_iter().filter(|node| !shrinks && !set.in_sync.contains(node)).collect();
     }
 
-    pub async fn open_shard(&self, disk: &SimulatedDisk, node: NodeId) -> Result<Replica, String> {
+    pub async fn open_shard(&self, disk: &SimulatedDisk, node: NodeId) -> Result<ModelReplica, String> {
         let opened = Shard::open_on(disk.clone(), self.options(node)).await;
         let (shard, _) = opened.map_err(|error| format!("a shard does not open: {error}"))?;
         self.set_indexes(&shard);
@@ -91,10 +91,10 @@ impl World {
         ShardOptions {
             cluster: self.cluster,
             node,
-            objects: self.tier.as_ref().map(|tier| Arc::clone(&tier.objects) as Arc<dyn Objects>),
+            objects: self.tier.as_ref().map(|tier| Arc::clone(&tier.objects) as Arc<dyn TierBackend>),
             history: HISTORY_MIN + Duration::from_millis(self.random(3000)),
             flush_age: Duration::from_millis(200 + self.random(8000)),
-            staged_bytes_max: [1 << 10, 1 << 20][self.random(2) as usize],
+            intent_bytes_max: [1 << 10, 1 << 20][self.random(2) as usize],
             memtable_bytes_max: 1 << 20,
             small_row_group: SegmentLimits {
                 row_group_rows_max: 2 + self.random(12) as usize,
@@ -107,7 +107,7 @@ impl World {
 }
 
 impl<'a> Life<'a> {
-    async fn start(world: &'a World, disks: &'a [SimulatedDisk; 2]) -> Result<Self, String> {
+    async fn start(world: &'a ModelWorld, disks: &'a [SimulatedDisk; 2]) -> Result<Self, String> {
         let shards = [world.open_shard(&disks[0], NODES[0]).await?, world.open_shard(&disks[1], NODES[1]).await?];
         Ok(Self { world, disks, shards, copies_wanted: RefCell::default(), joined: RefCell::default() })
     }
@@ -116,7 +116,7 @@ impl<'a> Life<'a> {
     async fn live(&self, is_first: bool) -> Result<(), String> {
         let world = self.world;
         let work = async {
-            self.take_office(is_first).await?;
+            self.promote(is_first).await?;
             // A backup of the last life goes on while its transactions are still in doubt.
             let backups = match &world.archive {
                 Some(archive) => world.write_archive(self.primary(), archive).boxed_local(),
@@ -127,7 +127,7 @@ impl<'a> Life<'a> {
         let cuts = self
             .disks
             .iter()
-            .map(|disk| disk.power_lost().map(|()| world.count(Activity::PowerCut)).map(Ok).boxed_local());
+            .map(|disk| disk.power_lost().map(|()| world.count(ModelActivity::PowerCut)).map(Ok).boxed_local());
         self.connected(cuts.chain([work.boxed_local()]).collect()).await
     }
 
@@ -156,10 +156,10 @@ impl<'a> Life<'a> {
     /// Ends all transactions, and waits until both replicas are in sync.
     async fn heal(&self) -> Result<(), String> {
         let work = async {
-            self.take_office(false).await?;
+            self.promote(false).await?;
             self.end_transactions().await?;
-            while !self.world.replicas.borrow().followers.is_empty() && !self.is_joined() {
-                executor::sleep(LOOK_EVERY).await;
+            while !self.world.replicas.borrow().lagging.is_empty() && !self.is_joined() {
+                executor::sleep(POLL_INTERVAL).await;
             }
             Ok(())
         };
@@ -171,9 +171,9 @@ impl<'a> Life<'a> {
         let (world, shard) = (self.world, self.shard(node));
         world.replicas.replace(ReplicaSet::alone(node, Epoch(world.epoch().0 + 1)));
         for chunk in world.chunks.iter().copied() {
-            shard.open_chunk(world.spec(chunk)).await.map_err(refused)?;
+            shard.open_chunk(world.spec(chunk)).await.map_err(unexpected_rejection)?;
             world.read(shard, chunk, world.snapshot(), None).await?;
-            shard.purge(chunk).await.map_err(refused)?;
+            shard.purge(chunk).await.map_err(unexpected_rejection)?;
             world.read(shard, chunk, world.snapshot(), None).await?.ok_or("a new snapshot has ended")?;
         }
         world.model.borrow_mut().check()
@@ -195,53 +195,53 @@ impl<'a> Life<'a> {
         loop {
             for (chunk, outgoing) in self.shard(from).outgoing().await {
                 match outgoing {
-                    Outgoing::Message { to, message } => self.shard(to).deliver(chunk, from, message),
-                    Outgoing::Copy { .. } => drop(self.copies_wanted.borrow_mut().insert(chunk)),
-                    Outgoing::Proposal(proposal) if proposal.in_sync.len() == NODES.len() => {
+                    OutboxEntry::Message { to, message } => self.shard(to).deliver(chunk, from, message),
+                    OutboxEntry::Copy { .. } => drop(self.copies_wanted.borrow_mut().insert(chunk)),
+                    OutboxEntry::Proposal(proposal) if proposal.in_sync.len() == NODES.len() => {
                         self.joined.borrow_mut().insert(chunk);
                     }
-                    Outgoing::Proposal(_) => {}
-                    Outgoing::Outdated => return Err(format!("node {from} lacks acknowledged records")),
+                    OutboxEntry::Proposal(_) => {}
+                    OutboxEntry::Outdated => return Err(format!("node {from} lacks acknowledged records")),
                 }
             }
         }
     }
 
     async fn copy(&self) -> Result<(), String> {
-        let Some(follower) = self.world.replicas.borrow().followers.first().copied() else { return pending().await };
+        let Some(follower) = self.world.replicas.borrow().lagging.first().copied() else { return pending().await };
         loop {
-            executor::sleep(LOOK_EVERY).await;
+            executor::sleep(POLL_INTERVAL).await;
             let Some(chunk) = self.copies_wanted.borrow_mut().pop_first() else { continue };
-            let mut copy = self.primary().copy_chunk(chunk, self.world.epoch()).await.map_err(refused)?;
+            let mut copy = self.primary().copy_chunk(chunk, self.world.epoch()).await.map_err(unexpected_rejection)?;
             let mut parts = Vec::new();
             while !matches!(parts.last(), Some(CopyPart::Manifest(_))) {
-                self.world.dawdle().await;
-                parts.push(copy.next_part().await.map_err(refused)?);
+                self.world.random_pause().await;
+                parts.push(copy.next_part().await.map_err(unexpected_rejection)?);
             }
             match self.shard(follower).receive_chunk(self.world.spec(chunk), copy.upto(), stream::iter(parts)).await {
-                Ok(()) => self.world.count(Activity::Copy),
+                Ok(()) => self.world.count(ModelActivity::Copy),
                 // The lagging replica has caught up meanwhile.
                 Err(Refusal::Conflict(_)) => {}
-                Err(refusal) => return Err(refused(refusal)),
+                Err(refusal) => return Err(unexpected_rejection(refusal)),
             }
             self.copies_wanted.borrow_mut().remove(&chunk);
         }
     }
 
     /// Opens the replicas in the new epoch.
-    async fn take_office(&self, is_first: bool) -> Result<(), String> {
+    async fn promote(&self, is_first: bool) -> Result<(), String> {
         let (world, set) = (self.world, self.world.replicas.borrow().clone());
         for node in set.peers().chain([set.primary]) {
             for chunk in &world.chunks {
                 let (shard, spec) = (self.shard(node), world.spec(*chunk));
                 let opened = if is_first { shard.create_chunk(spec).await } else { shard.open_chunk(spec).await };
                 // A node that lost its power during a replica copy has no replica.
-                if !set.followers.contains(&node) {
-                    opened.map_err(refused)?;
+                if !set.lagging.contains(&node) {
+                    opened.map_err(unexpected_rejection)?;
                 }
             }
         }
-        world.is_claimed.set(false);
+        world.is_fenced.set(false);
         Ok(())
     }
 
@@ -250,7 +250,7 @@ impl<'a> Life<'a> {
         let world = self.world;
         let open: Vec<_> = world.open.borrow().keys().copied().collect();
         for id in open {
-            world.finish(self.primary(), id, None).await.map_err(refused)?;
+            world.finish(self.primary(), id, None).await.map_err(unexpected_rejection)?;
         }
         for chunk in &world.chunks {
             world.read(self.primary(), *chunk, world.snapshot(), None).await?;
@@ -260,8 +260,8 @@ impl<'a> Life<'a> {
 
     async fn write(&self, chunks: &[ChunkId]) -> Result<(), String> {
         for _ in 0..TRANSACTIONS {
-            while self.world.is_claimed.get() || self.world.tier.as_ref().is_some_and(|tier| tier.is_quiet.get()) {
-                executor::sleep(LOOK_EVERY).await;
+            while self.world.is_fenced.get() || self.world.tier.as_ref().is_some_and(|tier| tier.is_quiet.get()) {
+                executor::sleep(POLL_INTERVAL).await;
             }
             self.world.transact(self.primary(), chunks).await?;
         }
@@ -276,13 +276,13 @@ impl<'a> Life<'a> {
                 snapshot = self.world.snapshot();
             }
             self.world.read(self.primary(), self.world.pick(&self.world.chunks), snapshot, None).await?;
-            self.world.dawdle().await;
+            self.world.random_pause().await;
             executor::sleep(Duration::from_millis(self.world.random(40))).await;
         }
     }
 
     /// Asks a shard for the work that it also does by its timers.
-    async fn keep_up(&self, shard: &Replica) -> Result<(), String> {
+    async fn keep_up(&self, shard: &ModelReplica) -> Result<(), String> {
         let (world, is_primary) = (self.world, std::ptr::eq(shard, self.primary()));
         loop {
             executor::sleep(Duration::from_millis(world.random(1500))).await;
@@ -294,12 +294,12 @@ impl<'a> Life<'a> {
                 5 if is_primary => {
                     let by_value = OrderBy { column: 2, descending: world.one_in(2), nulls_first: false };
                     let order = CompressionOrder { segment_by: vec![1], order_by: vec![by_value] };
-                    shard.compress(chunk, world.epoch(), order).await.map(|_| world.count(Activity::Compression))
+                    shard.compress(chunk, world.epoch(), order).await.map(|_| world.count(ModelActivity::Compression))
                 }
                 6 if is_primary => shard.decompress(chunk, world.epoch()).await.map(drop),
                 7 => {
                     world.set_indexes(shard);
-                    world.count(Activity::ChangedIndexes);
+                    world.count(ModelActivity::ChangedIndexes);
                     Ok(())
                 }
                 _ => Ok(()),
@@ -308,7 +308,7 @@ impl<'a> Life<'a> {
             let is_overtaken = world.tier.is_some() && (!is_primary || matches!(done, Err(Refusal::Unavailable(_))));
             // A lagging replica may be absent, or be replaced by a new copy.
             if !is_overtaken && (is_primary || world.replicas.borrow().in_sync.len() == NODES.len()) {
-                done.map_err(refused)?;
+                done.map_err(unexpected_rejection)?;
             }
         }
     }
@@ -321,14 +321,14 @@ impl<'a> Life<'a> {
         }
         loop {
             executor::sleep(Duration::from_millis(world.random(20_000))).await;
-            world.is_claimed.set(true);
+            world.is_fenced.set(true);
             while !world.open.borrow().is_empty() {
-                executor::sleep(LOOK_EVERY).await;
+                executor::sleep(POLL_INTERVAL).await;
             }
             let (old, adds) = (world.definition.get(), world.one_in(3));
             world
                 .definition
-                .set(Definition { extra: old.extra + u16::from(!adds), added: old.added + u16::from(adds) });
+                .set(ModelSchema { extra: old.extra + u16::from(!adds), added: old.added + u16::from(adds) });
             for chunk in &world.chunks {
                 let open = async || self.primary().open_chunk(world.spec(*chunk)).await;
                 match open().await {
@@ -336,10 +336,10 @@ impl<'a> Life<'a> {
                     Err(Refusal::Unavailable(_)) if world.tier.is_some() => open().await,
                     opened => opened,
                 }
-                .map_err(refused)?;
+                .map_err(unexpected_rejection)?;
             }
-            world.is_claimed.set(false);
-            world.count(if adds { Activity::AddedColumn } else { Activity::DroppedColumn });
+            world.is_fenced.set(false);
+            world.count(if adds { ModelActivity::AddedColumn } else { ModelActivity::DroppedColumn });
         }
     }
 
@@ -347,11 +347,11 @@ impl<'a> Life<'a> {
         self.joined.borrow().len() == self.world.chunks.len()
     }
 
-    fn primary(&self) -> &Replica {
+    fn primary(&self) -> &ModelReplica {
         self.shard(self.world.replicas.borrow().primary)
     }
 
-    fn shard(&self, node: NodeId) -> &Replica {
+    fn shard(&self, node: NodeId) -> &ModelReplica {
         &self.shards[node.0 as usize]
     }
 }

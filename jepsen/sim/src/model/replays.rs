@@ -5,15 +5,15 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use futures::future::{Either, select};
-use meridian_engine::{DeletedRows, Resolve, Settled, Write, WriteMode};
+use meridian_engine::{DeletedRows, ReplicaWrite, ResolveIntent, ResolvedSequences, WriteMode};
 use meridian_proto::rows::encode_rows;
 use meridian_proto::{ChunkId, CommandId, Refusal, TransactionId, Ts};
 
-use super::archived::{ChunkDifference, Step};
-use super::images::Backup;
-use super::world::{Activity, ELSEWHERE, NODES, Replica, World, refused};
+use super::archived::{ChunkDifference, ModelArchiveStep};
+use super::stored_backups::ModelBackup;
+use super::world::{ELSEWHERE, ModelActivity, ModelReplica, ModelWorld, NODES, unexpected_rejection};
 
-impl World {
+impl ModelWorld {
     /// Replays the archive from its first backup, and from its last one.
     pub async fn check_archive(&self) -> Result<(), String> {
         let (Some(backups), Some(archive)) = (&self.backups, &self.archive) else { return Ok(()) };
@@ -33,30 +33,30 @@ impl World {
 
     async fn replay_after(
         &self,
-        backup: &Backup,
-        steps: &[Step],
+        backup: &ModelBackup,
+        steps: &[ModelArchiveStep],
         standby: &Self,
-        shard: &Replica,
+        shard: &ModelReplica,
     ) -> Result<(), String> {
         for step in steps.iter().filter(|step| step.upto > backup.cut) {
             if step.definition != standby.definition.get() {
-                self.count(Activity::ReplayedColumnChange);
+                self.count(ModelActivity::ReplayedColumnChange);
             }
             standby.model.replace(self.model.borrow().restored(step.upto, Self::id_in_successor));
             let replayed = async {
-                standby.replay(shard, step).await.map_err(refused)?;
+                standby.replay(shard, step).await.map_err(unexpected_rejection)?;
                 standby.compare_latest(shard).await
             };
             let explain =
                 |what| format!("the backup at {}, restored and replayed to {}: {what}", backup.cut, step.upto);
             replayed.await.map_err(explain)?;
-            self.count(Activity::ReplayedStep);
+            self.count(ModelActivity::ReplayedStep);
         }
         Ok(())
     }
 
     /// Changes the columns, and then writes the step as one transaction.
-    async fn replay(&self, shard: &Replica, step: &Step) -> Result<(), Refusal> {
+    async fn replay(&self, shard: &ModelReplica, step: &ModelArchiveStep) -> Result<(), Refusal> {
         self.definition.set(step.definition);
         for chunk in &self.chunks {
             shard.open_chunk(self.spec(*chunk)).await?;
@@ -71,7 +71,7 @@ impl World {
         }
         let commit = Some(self.timestamp());
         for chunk in written {
-            shard.resolve(Resolve { chunk, epoch: self.epoch(), transaction, commit }).await?;
+            shard.resolve(ResolveIntent { chunk, epoch: self.epoch(), transaction, commit }).await?;
         }
         Ok(())
     }
@@ -82,31 +82,31 @@ impl World {
         difference: &ChunkDifference,
         transaction: TransactionId,
         snapshot: Ts,
-    ) -> Vec<Write> {
+    ) -> Vec<ReplicaWrite> {
         let definition = self.definition.get();
         // A tombstone for all rows stands for the drop of the chunk that a new one replaces.
         let dropped = difference.is_new.then(DeletedRows::default);
         let tombstones = dropped.into_iter().chain(difference.tombstones.iter().cloned());
         let tombstones = tombstones.map(|tombstone| (Some(Arc::new(tombstone)), definition.batch(&[])));
         let records = tombstones.chain(difference.batches.iter().map(|batch| (None, batch.clone())));
-        let writes = records.zip(0..).map(|((deleted, batch), piece)| Write {
+        let writes = records.zip(0..).map(|((deleted, batch), batch_number)| ReplicaWrite {
             chunk,
             epoch: self.epoch(),
             transaction,
-            settled: Settled::default(),
-            piece,
+            resolved: ResolvedSequences::default(),
+            batch_number,
             // With one command for all records, no tombstone hides a row of its own step (R19).
             command: CommandId(1),
             snapshot,
             schema_version: definition.schema().version,
-            mode: WriteMode::Stage { holder: ELSEWHERE },
+            mode: WriteMode::Intent { holder: ELSEWHERE },
             rows: encode_rows(&batch).expect("the model's types can be encoded"),
             deleted,
         });
         writes.collect()
     }
 
-    async fn compare_latest(&self, shard: &Replica) -> Result<(), String> {
+    async fn compare_latest(&self, shard: &ModelReplica) -> Result<(), String> {
         for chunk in &self.chunks {
             self.read(shard, *chunk, self.snapshot(), None).await?.ok_or("a new snapshot has ended")?;
         }

@@ -6,18 +6,18 @@ use std::task::Poll;
 
 use futures::future::{Either, poll_fn, select};
 use futures::{FutureExt, stream};
-use meridian_engine::{Image, ImagePart, Resolve, SimulatedDisk};
+use meridian_engine::{ResolveIntent, RestoreInput, RestorePart, SimulatedDisk};
 use meridian_proto::{ChunkId, Refusal, Ts};
 
-use super::images::{Backup, ChunkImage};
-use super::world::{Activity, NODES, Replica, Snapshot, World, refused};
+use super::stored_backups::{ModelBackup, ModelChunkBackup};
+use super::world::{ModelActivity, ModelReplica, ModelSnapshot, ModelWorld, NODES, unexpected_rejection};
 
 /// Lives of a restored cluster. The second begins with a restart.
 const LIVES_AFTER: u64 = 2;
 /// Disk operations of a restore, about. An interruption comes within these.
 const OPERATIONS: u64 = 80;
 
-impl World {
+impl ModelWorld {
     /// Restores every backup. One of the new clusters lives on, and its own backups are restored in turn.
     pub async fn check_backups(&self) -> Result<(), String> {
         let mut restored = self.restore_all().await?;
@@ -33,17 +33,17 @@ impl World {
     }
 
     /// Restores each backup at its cut, and some of them at an earlier timestamp too.
-    async fn restore_all(&self) -> Result<Vec<(World, [SimulatedDisk; 2])>, String> {
+    async fn restore_all(&self) -> Result<Vec<(ModelWorld, [SimulatedDisk; 2])>, String> {
         let (backups, mut restored) = (self.backups.as_ref().map(|of| of.complete.take()), Vec::new());
         for backup in backups.iter().flatten() {
-            let least = backup.horizon().max(Ts(1));
+            let least = backup.gc_horizon().max(Ts(1));
             let earlier = self.pick(&[least, Ts(least.0 + self.random(backup.cut.0 - least.0 + 1))]);
             for cut in [backup.cut].into_iter().chain(self.one_in(2).then_some(earlier)) {
                 let world = self.successor(backup, cut);
                 let disks = world.restore(backup, cut).await;
                 let disks = disks.map_err(|what| format!("the backup at {}, restored at {cut}: {what}", backup.cut))?;
-                self.count(if cut == backup.cut { Activity::Restore } else { Activity::EarlierRestore });
-                for activity in [Activity::InterruptedRestore, Activity::RefusedImage] {
+                self.count(if cut == backup.cut { ModelActivity::Restore } else { ModelActivity::EarlierRestore });
+                for activity in [ModelActivity::InterruptedRestore, ModelActivity::RefusedImage] {
                     world.counts.borrow().get(&activity).into_iter().for_each(|_| self.count(activity));
                 }
                 restored.push((world, disks));
@@ -53,13 +53,13 @@ impl World {
     }
 
     /// Fills this world's chunks, and compares them with its model. Returns the disks after a crash.
-    async fn restore(&self, backup: &Backup, cut: Ts) -> Result<[SimulatedDisk; 2], String> {
+    async fn restore(&self, backup: &ModelBackup, cut: Ts) -> Result<[SimulatedDisk; 2], String> {
         let [mut disk, other] = self.new_disks();
         let mut shard = self.open_shard(&disk, NODES[0]).await?;
-        for (chunk, image) in self.chunks.iter().zip(backup.images.values()) {
+        for (chunk, image) in self.chunks.iter().zip(backup.chunk_backups.values()) {
             // A request may open a chunk before its backup arrives.
             if self.one_in(4) {
-                shard.create_chunk(self.spec(*chunk)).await.map_err(refused)?;
+                shard.create_chunk(self.spec(*chunk)).await.map_err(unexpected_rejection)?;
             }
             if self.one_in(6) {
                 self.offer_flawed(&shard, *chunk, image, cut).await?;
@@ -74,7 +74,7 @@ impl World {
             }
             drop(shard);
             disk = disk.crash();
-            self.count(Activity::InterruptedRestore);
+            self.count(ModelActivity::InterruptedRestore);
             self.replicas.borrow_mut().epoch.0 += self.random(2);
             shard = self.open_shard(&disk, NODES[0]).await?;
         }
@@ -84,14 +84,14 @@ impl World {
         Ok([disk.crash(), other])
     }
 
-    pub async fn load_all(&self, shard: &Replica, backup: &Backup, cut: Ts) -> Result<(), String> {
-        for (chunk, image) in self.chunks.iter().zip(backup.images.values()) {
+    pub async fn load_all(&self, shard: &ModelReplica, backup: &ModelBackup, cut: Ts) -> Result<(), String> {
+        for (chunk, image) in self.chunks.iter().zip(backup.chunk_backups.values()) {
             if self.one_in(4) {
                 let load = self.load(shard, *chunk, image, cut, self.parts_of(image));
-                within_polls(self.random(OPERATIONS), load).await.transpose().map_err(refused)?;
+                within_polls(self.random(OPERATIONS), load).await.transpose().map_err(unexpected_rejection)?;
             }
             for _ in 0..=self.random(2) {
-                self.load(shard, *chunk, image, cut, self.parts_of(image)).await.map_err(refused)?;
+                self.load(shard, *chunk, image, cut, self.parts_of(image)).await.map_err(unexpected_rejection)?;
             }
         }
         Ok(())
@@ -99,23 +99,23 @@ impl World {
 
     async fn load(
         &self,
-        shard: &Replica,
+        shard: &ModelReplica,
         chunk: ChunkId,
-        image: &ChunkImage,
+        image: &ModelChunkBackup,
         cut: Ts,
-        parts: Vec<ImagePart>,
+        parts: Vec<RestorePart>,
     ) -> Result<(), Refusal> {
-        let image = Image { source: image.source, manifest: image.manifest.clone().into(), cut };
+        let image = RestoreInput { source: image.source, manifest: image.manifest.clone().into(), cut };
         shard.restore_chunk(self.spec(chunk), image, stream::iter(parts)).await
     }
 
     /// The files in parts of any size.
-    fn parts_of(&self, image: &ChunkImage) -> Vec<ImagePart> {
+    fn parts_of(&self, image: &ModelChunkBackup) -> Vec<RestorePart> {
         let mut parts = Vec::new();
         for file in &image.files {
-            parts.push(ImagePart::Tail(file.bytes[file.footer_offset..].to_vec().into()));
+            parts.push(RestorePart::Tail(file.bytes[file.footer_offset..].to_vec().into()));
             let contents = file.bytes.chunks(1000 + self.random(10_000) as usize);
-            parts.extend(contents.map(|bytes| ImagePart::Contents(bytes.to_vec().into())));
+            parts.extend(contents.map(|bytes| RestorePart::Contents(bytes.to_vec().into())));
         }
         parts
     }
@@ -124,15 +124,15 @@ impl World {
     /// give an error, and leave no chunk.
     async fn offer_flawed(
         &self,
-        shard: &Replica,
+        shard: &ModelReplica,
         chunk: ChunkId,
-        image: &ChunkImage,
+        image: &ModelChunkBackup,
         mut cut: Ts,
     ) -> Result<(), String> {
         let (mut image, flaw) = (image.clone(), self.random(6));
         let files = image.files.len() as u64;
         match flaw {
-            0 if image.facts.horizon > Ts(1) => cut = Ts(image.facts.horizon.0 - 1),
+            0 if image.facts.gc_horizon > Ts(1) => cut = Ts(image.facts.gc_horizon.0 - 1),
             1 if files > 0 => {}
             2 if files > 1 => image.files.swap(0, 1),
             3 | 4 if files > 0 => self.flip_bit(&mut image.files[self.random(files) as usize].bytes),
@@ -143,7 +143,7 @@ impl World {
         if self.load(shard, chunk, &image, cut, parts).await.is_ok() || shard.role(chunk).is_some() {
             return Err(format!("a backup with flaw {flaw} has left chunk {chunk}"));
         }
-        self.count(Activity::RefusedImage);
+        self.count(ModelActivity::RefusedImage);
         Ok(())
     }
 
@@ -155,19 +155,19 @@ impl World {
 
     /// Reads at the cut and now, and verifies all files. Some new transactions are aborted first, which would take the
     /// restored runs with their ids along.
-    async fn compare(&self, shard: &Replica, cut: Ts) -> Result<(), String> {
+    async fn compare(&self, shard: &ModelReplica, cut: Ts) -> Result<(), String> {
         let aborted: Vec<_> = (0..self.random(3)).map(|_| self.new_transaction()).collect();
         for chunk in self.chunks.iter().copied() {
-            shard.open_chunk(self.spec(chunk)).await.map_err(refused)?;
+            shard.open_chunk(self.spec(chunk)).await.map_err(unexpected_rejection)?;
             for transaction in aborted.iter().copied() {
-                let abort = Resolve { chunk, epoch: self.epoch(), transaction, commit: None };
-                shard.resolve(abort).await.map_err(refused)?;
+                let abort = ResolveIntent { chunk, epoch: self.epoch(), transaction, commit: None };
+                shard.resolve(abort).await.map_err(unexpected_rejection)?;
             }
             let now = self.snapshot();
-            for snapshot in [Snapshot { ts: cut, ..now }, now] {
+            for snapshot in [ModelSnapshot { ts: cut, ..now }, now] {
                 self.read(shard, chunk, snapshot, None).await?.ok_or("the history of a restored chunk has ended")?;
             }
-            shard.verify_chunk(chunk, &async |_| Ok(())).await.map_err(refused)?;
+            shard.verify_chunk(chunk, &async |_| Ok(())).await.map_err(unexpected_rejection)?;
         }
         self.model.borrow_mut().check()
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch, StringArray};
 use arrow::datatypes::Int64Type;
-use meridian_engine::{Bound, DeletedRows, SortKey, Value};
+use meridian_engine::{DeletedRows, SortKey, ValueBound, ZoneValue};
 use meridian_proto::missing::MissingValue;
 use meridian_proto::row_hash::row_hashes;
 use meridian_proto::schema::{Column, TableSchema};
@@ -18,7 +18,7 @@ const DEVICE: ColumnId = ColumnId(2);
 const ADDED_FIRST: u16 = 1000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Definition {
+pub struct ModelSchema {
     /// Number of the fourth column, from 1.
     pub extra: u16,
     /// Number of the columns after the fourth, which hold only their missing values.
@@ -26,7 +26,7 @@ pub struct Definition {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Row {
+pub struct CountedRow {
     pub time: i64,
     pub device: u8,
     pub value: i64,
@@ -36,39 +36,40 @@ pub struct Row {
 
 /// For some of the first four columns by position, the values of which a row must have one.
 #[derive(Clone, Debug, Default)]
-pub struct Wanted(pub Vec<(usize, Vec<i64>)>);
+pub struct ModelFilter(pub Vec<(usize, Vec<i64>)>);
 
-impl Wanted {
-    pub fn takes(&self, row: &Row, definition: Definition) -> bool {
+impl ModelFilter {
+    pub fn takes(&self, row: &CountedRow, definition: ModelSchema) -> bool {
         let values = [Some(row.time), Some(row.device.into()), Some(row.value), definition.value_of_extra(row)];
         self.0.iter().all(|(column, wanted)| values[*column].is_some_and(|value| wanted.contains(&value)))
     }
 
     /// The bounds of the single values, and the alternatives of the others.
-    pub fn bounds(&self) -> (Vec<Bound>, Vec<Vec<Bound>>) {
+    pub fn bounds(&self) -> (Vec<ValueBound>, Vec<Vec<ValueBound>>) {
         let point = |column: usize, value: i64| {
-            let value = if column == 1 { Value::Bytes(value.to_string().into_bytes()) } else { Value::Int(value) };
-            Bound { column, min: Some(value.clone()), max: Some(value) }
+            let value =
+                if column == 1 { ZoneValue::Bytes(value.to_string().into_bytes()) } else { ZoneValue::Int(value) };
+            ValueBound { column, min: Some(value.clone()), max: Some(value) }
         };
         let lists = self.0.iter().map(|(column, values)| values.iter().map(|value| point(*column, *value)).collect());
-        let (single, several): (Vec<Vec<Bound>>, _) = lists.partition(|list: &Vec<Bound>| list.len() == 1);
+        let (single, several): (Vec<Vec<ValueBound>>, _) = lists.partition(|list: &Vec<ValueBound>| list.len() == 1);
         (single.concat(), several)
     }
 }
 
-impl Row {
+impl CountedRow {
     /// The values of the three columns that are never replaced.
     pub fn lasting_values(&self) -> [i64; 3] {
         [self.time, self.device.into(), self.value]
     }
 
     /// The row as a reader of this definition sees it.
-    pub fn under(self, definition: Definition) -> Self {
+    pub fn under(self, definition: ModelSchema) -> Self {
         Self { extra: self.extra.filter(|(of, _)| *of == definition.extra), ..self }
     }
 }
 
-impl Definition {
+impl ModelSchema {
     pub fn schema(self) -> TableSchema {
         let column = |id, name: String, sql_type| Column {
             id,
@@ -108,7 +109,7 @@ impl Definition {
         Self { extra: name.parse().expect("the fourth column is named by its number"), added: 0 }
     }
 
-    pub fn batch(self, rows: &[Row]) -> RecordBatch {
+    pub fn batch(self, rows: &[CountedRow]) -> RecordBatch {
         let mut columns: Vec<ArrayRef> = vec![
             Arc::new(rows.iter().map(|row| row.time).collect::<Int64Array>()),
             Arc::new(rows.iter().map(|row| Some(row.device.to_string())).collect::<StringArray>()),
@@ -120,9 +121,9 @@ impl Definition {
         RecordBatch::try_new(self.schema().arrow(), columns).expect("the columns are those of the schema")
     }
 
-    pub fn rows(self, batch: &RecordBatch) -> Vec<Row> {
+    pub fn rows(self, batch: &RecordBatch) -> Vec<CountedRow> {
         let numbers = |column: usize| batch.column(column).as_primitive::<Int64Type>();
-        let row = |(at, extra): (usize, Option<i64>)| Row {
+        let row = |(at, extra): (usize, Option<i64>)| CountedRow {
             time: numbers(0).value(at),
             device: batch.column(1).as_string::<i32>().value(at).parse().expect("a device is a number"),
             value: numbers(2).value(at),
@@ -131,12 +132,12 @@ impl Definition {
         numbers(3).iter().enumerate().map(row).collect()
     }
 
-    pub fn hashes(self, rows: &[Row]) -> Vec<u128> {
+    pub fn hashes(self, rows: &[CountedRow]) -> Vec<u128> {
         row_hashes(&self.schema().columns, self.batch(rows).columns(), rows.len()).expect("these types have hashes")
     }
 
     /// The tombstone of these rows, as a data node names them (R19).
-    pub fn deletion(self, rows: &[Row]) -> DeletedRows {
+    pub fn tombstone(self, rows: &[CountedRow]) -> DeletedRows {
         let mut hashes = self.hashes(rows);
         hashes.sort_unstable();
         hashes.dedup();
@@ -144,12 +145,12 @@ impl Definition {
         DeletedRows { time: times().min().zip(times().max()), hashes: Some(hashes), ..Default::default() }
     }
 
-    /// [`Row::extra`] for a value of the fourth column.
+    /// [`CountedRow::extra`] for a value of the fourth column.
     pub fn extra_of(self, value: Option<i64>) -> Option<(u16, Option<i64>)> {
         (value != missing_value(self.extra_id())).then_some((self.extra, value))
     }
 
-    fn value_of_extra(self, row: &Row) -> Option<i64> {
+    fn value_of_extra(self, row: &CountedRow) -> Option<i64> {
         row.extra.map_or(missing_value(self.extra_id()), |(_, value)| value)
     }
 

@@ -8,12 +8,12 @@ use meridian_engine::pace::executor;
 use meridian_engine::{CompressionOrder, TierOutcome};
 use meridian_proto::sqlstate::{CANNOT_CONNECT_NOW, DATA_CORRUPTED, OBJECT_IN_USE};
 
-use super::world::{Activity, HISTORY_MIN, Replica, Tier, World, refused};
+use super::world::{HISTORY_MIN, ModelActivity, ModelReplica, ModelTier, ModelWorld, unexpected_rejection};
 
 /// Interval at which a round looks whether the transactions have ended.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-impl World {
+impl ModelWorld {
     /// Ends the outage and the pause of an earlier life.
     pub fn reset_tier(&self) {
         if let Some(tier) = &self.tier {
@@ -22,7 +22,7 @@ impl World {
         }
     }
 
-    pub async fn tend_tier(&self, primary: &Replica) -> Result<(), String> {
+    pub async fn tend_tier(&self, primary: &ModelReplica) -> Result<(), String> {
         let Some(tier) = &self.tier else { return pending().await };
         let all = try_join4(
             self.run_rounds(tier, primary),
@@ -33,16 +33,16 @@ impl World {
         all.await.map(drop)
     }
 
-    async fn run_rounds(&self, tier: &Tier, primary: &Replica) -> Result<(), String> {
+    async fn run_rounds(&self, tier: &ModelTier, primary: &ModelReplica) -> Result<(), String> {
         loop {
             executor::sleep(Duration::from_millis(self.random(2000))).await;
             tier.is_quiet.set(!self.one_in(4));
             while tier.is_quiet.get() && !self.open.borrow().is_empty() {
-                executor::sleep(LOOK_EVERY).await;
+                executor::sleep(POLL_INTERVAL).await;
             }
             // Some writers come back while the round runs.
             let returns = async {
-                self.dawdle().await;
+                self.random_pause().await;
                 tier.is_quiet.set(false);
             };
             let order = self.one_in(2).then(|| CompressionOrder { segment_by: vec![1], order_by: Vec::new() });
@@ -53,48 +53,48 @@ impl World {
             };
             match futures::join!(primary.tier(self.pick(&self.chunks), self.epoch(), order, confirm), returns).0 {
                 Ok(TierOutcome::Unchanged) => {}
-                Ok(TierOutcome::Tiered { .. }) => self.count(Activity::Round),
-                Err(refusal) if refusal.sqlstate() == OBJECT_IN_USE => self.count(Activity::SpoiledRound),
+                Ok(TierOutcome::Tiered { .. }) => self.count(ModelActivity::Round),
+                Err(refusal) if refusal.sqlstate() == OBJECT_IN_USE => self.count(ModelActivity::SpoiledRound),
                 Err(refusal) if [CANNOT_CONNECT_NOW, DATA_CORRUPTED].contains(&refusal.sqlstate()) => {
-                    self.count(Activity::FailedUpload);
+                    self.count(ModelActivity::FailedUpload);
                 }
-                Err(refusal) => return Err(refused(refusal)),
+                Err(refusal) => return Err(unexpected_rejection(refusal)),
             }
         }
     }
 
-    async fn collect(&self, tier: &Tier, primary: &Replica) -> Result<(), String> {
+    async fn collect(&self, tier: &ModelTier, primary: &ModelReplica) -> Result<(), String> {
         loop {
             let chunk = self.pick(&self.chunks);
             let listed = tier.objects.list(chunk);
             executor::sleep(Duration::from_millis(self.random(200))).await;
-            let needed = primary.needed_objects(chunk, self.epoch()).map_err(refused)?;
+            let needed = primary.needed_objects(chunk, self.epoch()).map_err(unexpected_rejection)?;
             tier.garbage
                 .borrow_mut()
                 .extend(listed.into_iter().filter(|of| !needed.contains(of)).map(|of| (chunk, of)));
-            self.dawdle().await;
+            self.random_pause().await;
             for (chunk, segment) in tier.garbage.take() {
                 tier.objects.delete(chunk, segment);
-                self.count(Activity::CollectedObject);
+                self.count(ModelActivity::CollectedObject);
             }
         }
     }
 
-    async fn raise_floors(&self, primary: &Replica) -> Result<(), String> {
+    async fn raise_floors(&self, primary: &ModelReplica) -> Result<(), String> {
         loop {
             let floor = self.timestamp();
             executor::sleep(HISTORY_MIN + Duration::from_millis(self.random(6000))).await;
-            primary.raise_floor(self.pick(&self.chunks), self.epoch(), floor).await.map_err(refused)?;
-            self.count(Activity::RaisedFloor);
+            primary.raise_floor(self.pick(&self.chunks), self.epoch(), floor).await.map_err(unexpected_rejection)?;
+            self.count(ModelActivity::RaisedFloor);
         }
     }
 
     /// Backups and dropped columns would fail with the store, so their runs have no outages.
-    async fn cut_store(&self, tier: &Tier) -> Result<(), String> {
+    async fn cut_store(&self, tier: &ModelTier) -> Result<(), String> {
         while self.backups.is_none() && !self.forces_purges {
             executor::sleep(Duration::from_millis(self.random(12_000))).await;
             tier.objects.set_down(true);
-            self.dawdle().await;
+            self.random_pause().await;
             tier.objects.set_down(false);
         }
         Ok(())

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use meridian_engine::pace::executor;
-use meridian_engine::{ChunkSpec, Indexes, SeriesColumns, Shard, SimulatedDisk, SimulatedObjects};
+use meridian_engine::{ChunkSpec, IndexedColumns, SeriesColumns, Shard, SimulatedDisk, SimulatedObjects};
 use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::{
     ChunkId, ClusterId, Epoch, NodeId, ProducerId, Refusal, SegmentId, Sequence, TableId, TransactionId, Ts,
@@ -14,10 +14,10 @@ use meridian_proto::{
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::archived::Archive;
-use super::counts::{Change, Model};
-use super::images::{Backup, Backups};
-use super::table::Definition;
+use super::archived::ModelArchive;
+use super::counts::{CountingModel, ModelChange};
+use super::stored_backups::{ModelBackup, ModelBackups};
+use super::table::ModelSchema;
 
 /// The commit record's chunk for transactions that no real chunk decides. The world plays its part.
 pub const ELSEWHERE: ChunkId = ChunkId(1);
@@ -25,11 +25,11 @@ pub const NODES: [NodeId; 2] = [NodeId(0), NodeId(1)];
 /// The shortest history of a replica. Each one has its own, so that they purge at different points of the log.
 pub const HISTORY_MIN: Duration = Duration::from_secs(1);
 
-pub type Replica = Shard<SimulatedDisk>;
+pub type ModelReplica = Shard<SimulatedDisk>;
 
 /// The kinds of work that a run counts, to show that it did them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Activity {
+pub enum ModelActivity {
     Commit,
     Conflict,
     RollbackToSavepoint,
@@ -110,27 +110,27 @@ pub enum StatementBug {
     AllColumnsKept,
 }
 
-pub type Counts = BTreeMap<Activity, u64>;
+pub type ActivityCounts = BTreeMap<ModelActivity, u64>;
 
 /// A snapshot, and when it was taken.
 #[derive(Clone, Copy)]
-pub struct Snapshot {
+pub struct ModelSnapshot {
     pub ts: Ts,
     pub taken: Instant,
 }
 
 /// A transaction whose end the model does not know yet.
-pub struct Open {
-    pub holder: ChunkId,
-    pub changes: Vec<Change>,
+pub struct ModelTransaction {
+    pub record_chunk: ChunkId,
+    pub changes: Vec<ModelChange>,
     /// Number of the acknowledged write batches at each chunk that has any.
-    pub pieces: BTreeMap<ChunkId, u32>,
+    pub batch_counts: BTreeMap<ChunkId, u32>,
     /// Whether all statements have run.
     pub is_ending: bool,
 }
 
 /// The store of the tier. It outlives crashes.
-pub struct Tier {
+pub struct ModelTier {
     pub objects: Arc<SimulatedObjects>,
     /// Whether new transactions wait, so that a round can begin.
     pub is_quiet: Cell<bool>,
@@ -138,7 +138,7 @@ pub struct Tier {
     pub garbage: RefCell<Vec<(ChunkId, SegmentId)>>,
 }
 
-pub struct World {
+pub struct ModelWorld {
     random: RefCell<ChaCha8Rng>,
     oracle: Cell<u64>,
     /// Sequence of the last transaction of the only producer.
@@ -146,30 +146,30 @@ pub struct World {
     pub cluster: ClusterId,
     pub chunks: Vec<ChunkId>,
     /// `None` in a run without backups.
-    pub backups: Option<Backups>,
+    pub backups: Option<ModelBackups>,
     /// `None` in a run without a continuous archive.
-    pub archive: Option<Archive>,
+    pub archive: Option<ModelArchive>,
     /// `None` in a run without a tier.
-    pub tier: Option<Tier>,
+    pub tier: Option<ModelTier>,
     /// The replicas of every chunk.
     pub replicas: RefCell<ReplicaSet>,
-    pub definition: Cell<Definition>,
+    pub definition: Cell<ModelSchema>,
     /// Whether the table is fenced for a change of its columns, which keeps new writers out (R18).
-    pub is_claimed: Cell<bool>,
+    pub is_fenced: Cell<bool>,
     /// Whether purges are also asked for, as by a dropped column. Otherwise no snapshot may end before its history.
     pub forces_purges: bool,
     /// Number of distinct times, devices and values.
     pub distinct: u64,
     pub statement_bug: Option<StatementBug>,
-    pub open: RefCell<BTreeMap<TransactionId, Open>>,
+    pub open: RefCell<BTreeMap<TransactionId, ModelTransaction>>,
     /// The commit records of [`ELSEWHERE`]; `None`: aborted.
     pub decided_elsewhere: RefCell<BTreeMap<TransactionId, Option<Ts>>>,
-    pub model: RefCell<Model>,
-    pub counts: RefCell<Counts>,
+    pub model: RefCell<CountingModel>,
+    pub counts: RefCell<ActivityCounts>,
 }
 
-impl World {
-    pub fn new(seed: u64, backups: Option<Backups>) -> Self {
+impl ModelWorld {
+    pub fn new(seed: u64, backups: Option<ModelBackups>) -> Self {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let alone = ReplicaSet::alone(NODES[0], Epoch(0));
         Self {
@@ -181,8 +181,8 @@ impl World {
             archive: None,
             tier: None,
             replicas: RefCell::new(ReplicaSet { in_sync: NODES.into(), wanted: NODES.into(), ..alone }),
-            definition: Cell::new(Definition { extra: 1, added: 0 }),
-            is_claimed: Cell::new(false),
+            definition: Cell::new(ModelSchema { extra: 1, added: 0 }),
+            is_fenced: Cell::new(false),
             forces_purges: random.random_bool(0.6),
             distinct: random.random_range(2..=4),
             statement_bug: None,
@@ -197,12 +197,12 @@ impl World {
     pub fn with_tier(self) -> Self {
         let objects = Arc::new(SimulatedObjects::new(self.random(u64::MAX)));
         objects.set_flawed(self.backups.is_none());
-        Self { tier: Some(Tier { objects, is_quiet: Cell::new(false), garbage: RefCell::default() }), ..self }
+        Self { tier: Some(ModelTier { objects, is_quiet: Cell::new(false), garbage: RefCell::default() }), ..self }
     }
 
     /// A new cluster whose catalog and model are this one's at `cut`. Its chunks have one replica, and no rows yet.
-    pub fn successor(&self, backup: &Backup, cut: Ts) -> Self {
-        let backups = self.backups.as_ref().map(|backups| Backups::new(backups.asks_with_zero));
+    pub fn successor(&self, backup: &ModelBackup, cut: Ts) -> Self {
+        let backups = self.backups.as_ref().map(|backups| ModelBackups::new(backups.asks_with_zero));
         Self {
             oracle: self.oracle.clone(),
             // The first transactions get the ids of those whose runs the chunk backups may still have.
@@ -229,7 +229,7 @@ impl World {
     }
 
     /// Gives a replica any key, series and indexes. No read may depend on them.
-    pub fn set_indexes(&self, replica: &Replica) {
+    pub fn set_indexes(&self, replica: &ModelReplica) {
         let ids: Vec<_> = self.definition.get().schema().columns.iter().take(4).map(|column| column.id).collect();
         let mut key: Vec<_> = (0..self.random(3)).map(|_| self.pick(&ids)).collect();
         key.dedup();
@@ -238,7 +238,7 @@ impl World {
         let series =
             (!self.one_in(4)).then(|| SeriesColumns { columns: series, since: self.pick(&[i64::MIN, i64::MAX]) });
         let columns = ids.into_iter().filter(|id| key.contains(id) || !self.one_in(3)).collect();
-        replica.set_indexes(&[(self.table(), Indexes { key, columns, series })].into());
+        replica.set_indexes(&[(self.table(), IndexedColumns { key, columns, series })].into());
     }
 
     fn table(&self) -> TableId {
@@ -259,11 +259,11 @@ impl World {
         TransactionId { producer: ProducerId(1), sequence: Sequence(self.sequence.get()) }
     }
 
-    pub fn snapshot(&self) -> Snapshot {
-        Snapshot { ts: self.timestamp(), taken: executor::now() }
+    pub fn snapshot(&self) -> ModelSnapshot {
+        ModelSnapshot { ts: self.timestamp(), taken: executor::now() }
     }
 
-    pub fn with_open<T>(&self, id: TransactionId, use_it: impl FnOnce(&mut Open) -> T) -> T {
+    pub fn with_open<T>(&self, id: TransactionId, use_it: impl FnOnce(&mut ModelTransaction) -> T) -> T {
         use_it(self.open.borrow_mut().get_mut(&id).expect("the transaction is open"))
     }
 
@@ -272,14 +272,14 @@ impl World {
         let ended = self.open.borrow_mut().remove(&transaction);
         if let Some((open, commit)) = ended.zip(commit) {
             self.model.borrow_mut().commit(transaction, commit, open.changes);
-            self.count(Activity::Commit);
-            if open.pieces.len() > 1 {
-                self.count(Activity::CommitOverTwoChunks);
+            self.count(ModelActivity::Commit);
+            if open.batch_counts.len() > 1 {
+                self.count(ModelActivity::CommitOverTwoChunks);
             }
         }
     }
 
-    pub fn count(&self, activity: Activity) {
+    pub fn count(&self, activity: ModelActivity) {
         *self.counts.borrow_mut().entry(activity).or_default() += 1;
     }
 
@@ -296,13 +296,13 @@ impl World {
     }
 
     /// Waits for no time, a moment, or longer than a history.
-    pub async fn dawdle(&self) {
+    pub async fn random_pause(&self) {
         let longest_ms = [1, 1, 20, 300, 3000][self.random(5) as usize];
         executor::sleep(Duration::from_millis(self.random(longest_ms))).await;
     }
 }
 
 /// The violation for an unexpected rejection.
-pub fn refused(refusal: Refusal) -> String {
+pub fn unexpected_rejection(refusal: Refusal) -> String {
     format!("rejected: {refusal}")
 }

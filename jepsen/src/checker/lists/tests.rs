@@ -5,44 +5,45 @@ use std::collections::BTreeMap;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use crate::history::{Call, Operation, Outcome, Rows, Step};
+use crate::history::{ClientCall, ClientOperation, IntegerRows, ListStep, OperationOutcome};
 
 /// A transaction that overlaps all others. `1+5` appends 5 to list 1, and `1=4,5` reads that list as 4, 5.
-fn transaction(text: &str) -> Operation {
+fn transaction(text: &str) -> ClientOperation {
     timed([0, 100, 0, 100], text)
 }
 
 /// The times are those of the start, the first answer, the sending of COMMIT and the end.
-fn timed([start_us, first_answer_us, commit_sent_us, end_us]: [u64; 4], text: &str) -> Operation {
-    let (mut steps, mut rows) = (Vec::new(), Rows::new());
+fn timed([start_us, first_answer_us, commit_sent_us, end_us]: [u64; 4], text: &str) -> ClientOperation {
+    let (mut steps, mut rows) = (Vec::new(), IntegerRows::new());
     for word in text.split(' ') {
         let numbers: Vec<i64> = word.split(['+', '=', ',']).filter_map(|number| number.parse().ok()).collect();
         if word.contains('+') {
-            steps.push(Step::Append { key: numbers[0], element: numbers[1] });
+            steps.push(ListStep::Append { key: numbers[0], element: numbers[1] });
         } else {
-            steps.push(Step::Read { key: numbers[0] });
+            steps.push(ListStep::Read { key: numbers[0] });
             rows.push(numbers);
         }
     }
-    let call = Call::Transact { steps, first_answer_us: Some(first_answer_us), commit_sent_us: Some(commit_sent_us) };
-    Operation { gateway: 0, start_us, end_us, call, outcome: Outcome::Acknowledged(rows), backup: None }
+    let call =
+        ClientCall::Transact { steps, first_answer_us: Some(first_answer_us), commit_sent_us: Some(commit_sent_us) };
+    ClientOperation { gateway: 0, start_us, end_us, call, outcome: OperationOutcome::Acknowledged(rows), backup: None }
 }
 
 /// A transaction that overlaps none with another number.
-fn at(number: u64, text: &str) -> Operation {
+fn at(number: u64, text: &str) -> ClientOperation {
     timed([0, 1, 2, 3].map(|time_us| 200 + number * 10 + time_us), text)
 }
 
-fn unknown(operation: Operation) -> Operation {
-    Operation { outcome: Outcome::Unknown(String::new()), ..operation }
+fn unknown(operation: ClientOperation) -> ClientOperation {
+    ClientOperation { outcome: OperationOutcome::Unknown(String::new()), ..operation }
 }
 
-fn lines(operations: &[Operation]) -> Vec<String> {
+fn lines(operations: &[ClientOperation]) -> Vec<String> {
     crate::checker::check(operations).lines().collect()
 }
 
 #[track_caller]
-fn check(operations: &[Operation], expected: &str) {
+fn check(operations: &[ClientOperation], expected: &str) {
     let lines = lines(operations);
     let mut found: Vec<_> = lines.iter().map(|line| line.split(':').next().unwrap()).collect();
     found.dedup();
@@ -106,7 +107,7 @@ fn an_unknown_transaction_appears_whole_at_any_time_and_stays() {
 
 #[test]
 fn damaged_lists_are_found() {
-    let failed = Operation { outcome: Outcome::Failed(String::new()), ..transaction("1+1") };
+    let failed = ClientOperation { outcome: OperationOutcome::Failed(String::new()), ..transaction("1+1") };
     check(&[failed, transaction("1=1")], "G1a");
     check_overlapping(&["1+1 1+2", "1=1", "1=1,2"], "G1b");
     check_overlapping(&["1+1 1+2", "1=2,1"], "Torn");
@@ -126,7 +127,11 @@ fn a_transaction_agrees_with_itself() {
 
 #[test]
 fn a_read_of_all_lists_shows_each_once() {
-    let read = |rows| Operation { call: Call::ReadLists, outcome: Outcome::Acknowledged(rows), ..at(2, "1=") };
+    let read = |rows| ClientOperation {
+        call: ClientCall::ReadLists,
+        outcome: OperationOutcome::Acknowledged(rows),
+        ..at(2, "1=")
+    };
     check(&[at(1, "1+1 2="), read(vec![vec![1, 1]])], "");
     check(&[at(1, "1+1"), read(vec![])], "Lost GSingle");
     check(&[at(1, "1+1"), read(vec![vec![1, 1], vec![1, 1]])], "Doubled");
@@ -139,7 +144,7 @@ fn a_long_history_of_a_model_passes_unless_the_model_lets_both_writers_win() {
 }
 
 /// Transaction n takes its snapshot at the time 10 n, and commits while some later ones are open.
-fn model_history(transactions: u64, detects_conflicts: bool) -> Vec<Operation> {
+fn model_history(transactions: u64, detects_conflicts: bool) -> Vec<ClientOperation> {
     let mut random = ChaCha8Rng::seed_from_u64(1);
     let mut times: Vec<_> = (1..=transactions).map(|n| (n * 10 + random.random_range(0..5) * 10 + 5, n)).collect();
     times.sort_unstable();
@@ -162,7 +167,7 @@ fn model_history(transactions: u64, detects_conflicts: bool) -> Vec<Operation> {
         let operation = timed([snapshot_us - 2, snapshot_us + 2, commit_us - 2, commit_us + 2], &words.join(" "));
         let is_changed = |key| lists.get(key).and_then(|list| list.last()).is_some_and(|last| last.0 > snapshot_us);
         if detects_conflicts && own.iter().any(|(key, _)| is_changed(key)) {
-            return Operation { outcome: Outcome::Failed(String::new()), ..operation };
+            return ClientOperation { outcome: OperationOutcome::Failed(String::new()), ..operation };
         }
         own.into_iter().for_each(|(key, element)| lists.entry(key).or_default().push((commit_us, element)));
         if random.random_bool(0.1) { unknown(operation) } else { operation }

@@ -1,8 +1,8 @@
 //! Plans carried out on a catalog, with primaries that copy at once.
 
-use meridian_proto::command::{Command, CreateHypertable, Reply};
+use meridian_proto::command::{CommandReply, CreateHypertable, MetaCommand};
 use meridian_proto::placement::{MoveChunk, NodeChange, TableChange};
-use meridian_proto::replicas::{LogEnd, Proposal};
+use meridian_proto::replicas::{InSyncProposal, LogEnd};
 use meridian_proto::slot::shard_of;
 use meridian_proto::{Lsn, TimeUs, wire};
 use rand::seq::IndexedRandom;
@@ -10,19 +10,19 @@ use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::*;
-use crate::catalog::Outcome;
-use crate::catalog::tests::{Lab, WEEK, create_table, hyper, start};
+use crate::catalog::CommandOutcome;
+use crate::catalog::tests::{TestCatalog, WEEK, create_table, hyper, start};
 
 const A: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);
 
-impl Lab {
+impl TestCatalog {
     /// Adds a hypertable. With one slot it has no space key.
     fn with(mut self, name: &str, factor: u16, slots: u32, weeks: i64) -> Self {
         let space = [("host", Some(slots))];
         let create = hyper(name, &space[..usize::from(slots > 1)]);
         self.ok(create_table(name));
-        self.ok(Command::CreateHypertable(CreateHypertable { replication_factor: Some(factor), ..create }));
+        self.ok(MetaCommand::CreateHypertable(CreateHypertable { replication_factor: Some(factor), ..create }));
         self.allocate(
             &(0..slots).flat_map(|slot| (0..weeks).map(move |week| (name, slot, week * WEEK))).collect::<Vec<_>>(),
         );
@@ -30,17 +30,17 @@ impl Lab {
     }
 
     /// Applies a command as it comes from the log.
-    fn place(&mut self, command: PlacementCommand) -> Outcome {
+    fn place(&mut self, command: PlacementCommand) -> CommandOutcome {
         assert_eq!(wire::PlacementCommand::from(command.clone()).try_into(), Ok(command.clone()));
         let before = self.catalog.clone();
-        self.apply(Command::Placement(command)).inspect_err(|_| assert_eq!(self.catalog, before))
+        self.apply(MetaCommand::Placement(command)).inspect_err(|_| assert_eq!(self.catalog, before))
     }
 
-    fn alter(&mut self, node: NodeId, change: NodeChange) -> Outcome {
+    fn alter(&mut self, node: NodeId, change: NodeChange) -> CommandOutcome {
         self.place(PlacementCommand::AlterNode { node, change })
     }
 
-    fn change_table(&mut self, name: &str, change: TableChange) -> Outcome {
+    fn change_table(&mut self, name: &str, change: TableChange) -> CommandOutcome {
         self.place(PlacementCommand::AlterTables { tables: vec![self.table(name).id], change, force: false })
     }
 
@@ -50,14 +50,14 @@ impl Lab {
 
     fn restart(&mut self, node: NodeId, end: LogEnd) {
         let mut command = start(node, self.catalog.nodes[&node].incarnation.0 + 1, &format!("d:{node}"));
-        if let Command::StartNode { log_end, .. } = &mut command {
+        if let MetaCommand::StartNode { log_end, .. } = &mut command {
             *log_end = end;
         }
         self.ok(command);
     }
 
-    fn plan(&self) -> Plan {
-        self.catalog.plan(&Heard::default(), true)
+    fn plan(&self) -> PlacementPlan {
+        self.catalog.plan(&HeartbeatFacts::default(), true)
     }
 
     /// One step of the leader and of each primary. No such step may cost a chunk a copy that it needs.
@@ -70,7 +70,7 @@ impl Lab {
             let stays = |node: &NodeId| !is_moved || *node == chunk.primary || chunk.wanted.contains(node);
             let in_sync: Vec<NodeId> = chunk.nodes().filter(stays).filter(|node| self.catalog.lives(*node)).collect();
             if in_sync != chunk.in_sync {
-                let proposals = vec![(chunk.id, Proposal { epoch: chunk.epoch, in_sync, is_aligned: true })];
+                let proposals = vec![(chunk.id, InSyncProposal { epoch: chunk.epoch, in_sync, is_aligned: true })];
                 self.catalog.grant_proposals(chunk.primary, &proposals);
             }
         }
@@ -79,11 +79,14 @@ impl Lab {
             let attached = before.data_nodes().filter(|node| group.is_attached(node.id)).count();
             let needed = was.wanted.len().min(attached).min(usize::from(group.replication_factor));
             let now = &self.catalog.chunks[&was.id];
-            assert!(self.catalog.sound_copies(now).count() >= needed.min(before.sound_copies(was).count()), "{now:?}");
+            assert!(
+                self.catalog.sound_replicas(now).count() >= needed.min(before.sound_replicas(was).count()),
+                "{now:?}"
+            );
         }
     }
 
-    fn settle(&mut self) {
+    fn converge(&mut self) {
         for _ in 0..50 {
             self.catalog.take_changed();
             self.step();
@@ -94,7 +97,7 @@ impl Lab {
         panic!("no end: {:?}", self.plan());
     }
 
-    fn copies_on(&self, node: NodeId) -> usize {
+    fn replicas_on(&self, node: NodeId) -> usize {
         self.catalog.chunks_on(node).count()
     }
 
@@ -103,7 +106,7 @@ impl Lab {
         let mut counts = BTreeMap::new();
         for chunk in self.catalog.chunks() {
             let origin = self.catalog.groups[&self.catalog.tables[&chunk.table].group].origin;
-            *counts.entry((chunk.primary, shard_of(origin, chunk.slot, chunk.shard_turn, 2))).or_default() += 1;
+            *counts.entry((chunk.primary, shard_of(origin, chunk.slot, chunk.shard_offset, 2))).or_default() += 1;
         }
         counts.into_values().collect()
     }
@@ -116,7 +119,7 @@ impl Lab {
 #[test]
 fn a_new_table_uses_all_shards_without_a_move() {
     for factor in 1..=3 {
-        let lab = Lab::new(4).with("cpu", factor, 32, 1);
+        let lab = TestCatalog::new(4).with("cpu", factor, 32, 1);
         assert_eq!(lab.led_by_shards(), [4; 8]);
         assert_eq!(lab.plan().into_commands(), []);
     }
@@ -124,7 +127,7 @@ fn a_new_table_uses_all_shards_without_a_move() {
 
 #[test]
 fn plain_tables_use_all_shards() {
-    let mut lab = Lab::new(2);
+    let mut lab = TestCatalog::new(2);
     for name in ["a", "b", "c", "d", "e", "f", "g", "h"] {
         lab.ok(create_table(name));
         lab.allocate(&[(name, 0, TimeUs::NEG_INFINITY.0)]);
@@ -134,7 +137,7 @@ fn plain_tables_use_all_shards() {
 
 #[test]
 fn intervals_without_a_space_key_pair_all_nodes() {
-    let lab = Lab::new(5).with("log", 2, 1, 20);
+    let lab = TestCatalog::new(5).with("log", 2, 1, 20);
     assert_eq!(lab.homes().into_iter().collect::<BTreeSet<_>>().len(), 5 * 4);
     assert_eq!(lab.led_by_shards(), [2; 10]);
     assert_eq!(lab.plan().into_commands(), []);
@@ -142,7 +145,8 @@ fn intervals_without_a_space_key_pair_all_nodes() {
 
 #[test]
 fn logs_of_earlier_releases_give_their_chunks_the_same_nodes() {
-    let homes = |nodes, factor, slots, weeks| Lab::of_earlier_release(nodes).with("cpu", factor, slots, weeks).homes();
+    let homes =
+        |nodes, factor, slots, weeks| TestCatalog::of_earlier_release(nodes).with("cpu", factor, slots, weeks).homes();
     assert_eq!(homes(2, 1, 4, 1), [[1], [2], [1], [2]]);
     assert_eq!(homes(3, 2, 6, 1), [[1, 2], [2, 3], [3, 1], [1, 2], [2, 3], [3, 1]]);
     assert_eq!(homes(3, 2, 1, 6), [[3, 1], [1, 2], [2, 3], [3, 1], [1, 2], [2, 3]]);
@@ -150,27 +154,30 @@ fn logs_of_earlier_releases_give_their_chunks_the_same_nodes() {
 
 #[test]
 fn a_cluster_of_an_earlier_release_reaches_all_shards_by_moves() {
-    let mut lab = Lab::of_earlier_release(2).with("cpu", 1, 16, 1);
+    let mut lab = TestCatalog::of_earlier_release(2).with("cpu", 1, 16, 1);
     assert_eq!((lab.led_by_shards(), lab.plan().moves.len()), (vec![8; 2], 8));
-    lab.settle();
+    lab.converge();
     assert_eq!(lab.led_by_shards(), [4; 4]);
 }
 
 #[test]
 fn failover_takes_one_entry_and_repair_follows_node_loss() {
-    let mut lab = Lab::new(3).with("cpu", 2, 6, 2);
+    let mut lab = TestCatalog::new(3).with("cpu", 2, 6, 2);
     lab.lose(A);
     assert!(lab.catalog.chunks().all(|chunk| !chunk.in_sync.contains(&A)));
-    lab.settle();
-    assert_eq!((lab.copies_on(A), lab.plan().health.under_replicated), (8, 8));
+    lab.converge();
+    assert_eq!((lab.replicas_on(A), lab.plan().health.under_replicated), (8, 8));
     lab.alter(A, NodeChange::Lost(true)).unwrap();
-    lab.settle();
-    assert_eq!((lab.copies_on(A), lab.plan().health), (0, Health { chunks: 12, ..Health::default() }));
+    lab.converge();
+    assert_eq!(
+        (lab.replicas_on(A), lab.plan().health),
+        (0, ReplicationHealth { chunks: 12, ..ReplicationHealth::default() })
+    );
 }
 
 #[test]
 fn nodes_that_die_together_stay_in_sync_and_the_longest_log_leads() {
-    let mut lab = Lab::new(2).with("cpu", 2, 1, 1);
+    let mut lab = TestCatalog::new(2).with("cpu", 2, 1, 1);
     lab.place(PlacementCommand::LoseNodes { nodes: vec![A], doubtful: vec![B] }).unwrap();
     lab.lose(B);
     lab.restart(A, LogEnd::Unreadable);
@@ -178,7 +185,7 @@ fn nodes_that_die_together_stay_in_sync_and_the_longest_log_leads() {
     let Chunk { id, epoch, .. } = *lab.catalog.chunks[&ChunkId(1)];
     let primary = |epoch, a, b| {
         let end = |(node, lsn)| ((id, node), (epoch, LogPosition { epoch: Epoch(1), lsn: Lsn(lsn) }));
-        let heard = Heard { log_ends: [(A, a), (B, b)].map(end).into(), ..Heard::default() };
+        let heard = HeartbeatFacts { log_ends: [(A, a), (B, b)].map(end).into(), ..HeartbeatFacts::default() };
         lab.catalog.plan(&heard, true).steps.first().map(|step| step.primary)
     };
     assert_eq!((primary(epoch, 9, 8), primary(epoch, 8, 9), primary(Epoch(1), 8, 9)), (Some(A), Some(B), None));
@@ -186,10 +193,10 @@ fn nodes_that_die_together_stay_in_sync_and_the_longest_log_leads() {
 
 #[test]
 fn the_most_endangered_chunks_are_repaired_first_and_few_at_a_time() {
-    let mut lab = Lab::new(4).with("thrice", 3, 4, 40).with("twice", 2, 4, 10);
+    let mut lab = TestCatalog::new(4).with("thrice", 3, 4, 40).with("twice", 2, 4, 10);
     lab.lose(A);
     lab.alter(A, NodeChange::Lost(true)).unwrap();
-    let Plan { steps, moves, .. } = lab.plan();
+    let PlacementPlan { steps, moves, .. } = lab.plan();
     let started: Vec<_> =
         steps.iter().filter(|step| !step.wanted.contains(&A) && lab.catalog.chunks[&step.chunk].lists(A)).collect();
     assert_eq!(lab.catalog.chunks[&started[0].chunk].table, lab.table("twice").id);
@@ -198,32 +205,32 @@ fn the_most_endangered_chunks_are_repaired_first_and_few_at_a_time() {
 
 #[test]
 fn a_new_node_fills_and_a_drained_one_empties() {
-    let mut lab = Lab::new(2).with("cpu", 2, 6, 2).with("log", 1, 1, 9);
+    let mut lab = TestCatalog::new(2).with("cpu", 2, 6, 2).with("log", 1, 1, 9);
     assert_eq!(lab.alter(A, NodeChange::Draining(true)).unwrap_err().sqlstate(), "TS170");
     let new = lab.add_data_node(3);
-    lab.settle();
-    assert_eq!(lab.copies_on(new), 8 + 3);
+    lab.converge();
+    assert_eq!(lab.replicas_on(new), 8 + 3);
     lab.alter(A, NodeChange::Draining(true)).unwrap();
-    lab.settle();
-    lab.ok(Command::RemoveNode { node: A });
+    lab.converge();
+    lab.ok(MetaCommand::RemoveNode { node: A });
 }
 
 #[test]
 fn a_detached_node_keeps_its_replicas_until_replaced() {
-    let mut lab = Lab::new(2).with("cpu", 2, 2, 1);
+    let mut lab = TestCatalog::new(2).with("cpu", 2, 2, 1);
     let spare = lab.add_data_node(3);
     lab.lose(spare);
     lab.change_table("cpu", TableChange::Detach(A)).unwrap();
-    lab.settle();
-    assert_eq!(lab.copies_on(A), 2);
+    lab.converge();
+    assert_eq!(lab.replicas_on(A), 2);
     lab.restart(spare, LogEnd::Whole);
-    lab.settle();
-    assert_eq!((lab.copies_on(A), lab.copies_on(spare)), (0, 2));
+    lab.converge();
+    assert_eq!((lab.replicas_on(A), lab.replicas_on(spare)), (0, 2));
 }
 
 #[test]
 fn a_table_keeps_its_shards_when_leaving_and_rejoining_its_group() {
-    let mut lab = Lab::new(2).with("cpu", 1, 4, 1).with("disk", 1, 4, 1);
+    let mut lab = TestCatalog::new(2).with("cpu", 1, 4, 1).with("disk", 1, 4, 1);
     lab.change_table("cpu", TableChange::ReplicationFactor(2)).unwrap();
     assert_eq!((lab.group("cpu").origin, lab.group("disk").replication_factor), (lab.group("disk").id, 1));
     lab.change_table("disk", TableChange::ReplicationFactor(2)).unwrap();
@@ -232,28 +239,28 @@ fn a_table_keeps_its_shards_when_leaving_and_rejoining_its_group() {
 
 #[test]
 fn replay_rejects_factors_that_an_earlier_release_rejected() {
-    let mut lab = Lab::new(2);
+    let mut lab = TestCatalog::new(2);
     lab.ok(create_table("cpu"));
     let logged =
         wire::CreateHypertable { replication_factor: Some(2), may_replicate: false, ..hyper("cpu", &[]).into() };
-    assert!(lab.apply(Command::CreateHypertable(logged.try_into().unwrap())).is_err());
+    assert!(lab.apply(MetaCommand::CreateHypertable(logged.try_into().unwrap())).is_err());
 }
 
-fn disturb(lab: &mut Lab, random: &mut ChaCha8Rng) -> Outcome {
+fn disturb(lab: &mut TestCatalog, random: &mut ChaCha8Rng) -> CommandOutcome {
     let nodes: Vec<NodeId> = lab.catalog.nodes.keys().copied().collect();
     let (node, table) = (*nodes.choose(random).unwrap(), *["cpu", "log"].choose(random).unwrap());
     let chunk = ChunkId(random.random_range(1..=14));
     match random.random_range(0..15) {
         0 => lab.lose(node),
         1 | 2 => lab.restart(node, LogEnd::Whole),
-        3 => return Ok(Reply::Node(lab.add_data_node(lab.catalog.counters.node + 1))),
+        3 => return Ok(CommandReply::Node(lab.add_data_node(lab.catalog.counters.node + 1))),
         4 => return lab.alter(node, NodeChange::Lost(true)),
         5 => return lab.alter(node, NodeChange::Draining(random.random())),
         6 => return lab.alter(node, NodeChange::Zone(random.random_range(0..2).to_string())),
         7 => return lab.alter(node, NodeChange::Full(random.random())),
         8 => return lab.place(PlacementCommand::ReplaceNode { node }),
         9 => return lab.place(PlacementCommand::DeleteNode { node, force: nodes.len() > 3 }),
-        10 => return lab.place(PlacementCommand::DiscardCopy { chunk, node }),
+        10 => return lab.place(PlacementCommand::DiscardReplica { chunk, node }),
         11 => return lab.change_table(table, TableChange::ReplicationFactor(random.random_range(1..=3))),
         12 => return lab.change_table(table, TableChange::Detach(node)),
         13 => return lab.change_table(table, TableChange::Block(node)),
@@ -263,7 +270,7 @@ fn disturb(lab: &mut Lab, random: &mut ChaCha8Rng) -> Outcome {
             return lab.place(PlacementCommand::MoveChunk(asked));
         }
     }
-    Ok(Reply::Done)
+    Ok(CommandReply::Done)
 }
 
 #[test]
@@ -271,23 +278,23 @@ fn every_seed_converges_with_all_replicas() {
     for seed in 0..100 {
         println!("seed {seed}");
         let mut random = ChaCha8Rng::seed_from_u64(seed);
-        let mut lab = Lab::new(4).with("cpu", 2, 4, 2).with("log", 2, 1, 6);
+        let mut lab = TestCatalog::new(4).with("cpu", 2, 4, 2).with("log", 2, 1, 6);
         for _ in 0..30 {
             if disturb(&mut lab, &mut random).is_ok() && random.random() {
                 lab.step();
             }
         }
-        lab.settle();
+        lab.converge();
         for node in lab.catalog.nodes.clone().into_keys() {
             lab.restart(node, LogEnd::Whole);
         }
         for number in 100..103 {
             lab.add_data_node(number);
         }
-        lab.settle();
+        lab.converge();
         let plan = lab.plan();
         assert!(plan.moves.is_empty() && plan.health.under_replicated == 0, "{plan:?}");
-        assert!(lab.catalog.nodes().all(|node| !node.standing.is_draining || lab.copies_on(node.id) == 0));
+        assert!(lab.catalog.nodes().all(|node| !node.flags.is_draining || lab.replicas_on(node.id) == 0));
         assert_eq!(Catalog::decode(&lab.catalog.encode()).unwrap(), lab.catalog);
     }
 }

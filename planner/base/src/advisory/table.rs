@@ -6,7 +6,7 @@ use meridian_proto::wire::{AdvisoryKey as Key, AdvisoryLock, AdvisoryState};
 
 /// The kind of a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Mode {
+pub struct AdvisoryLockMode {
     pub is_shared: bool,
     /// Whether the lock ends with the transaction.
     pub of_transaction: bool,
@@ -14,21 +14,21 @@ pub struct Mode {
 
 /// A session's request for a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Request {
+pub struct AdvisoryRequest {
     pub pid: i32,
     pub key: Key,
-    pub mode: Mode,
-    pub asked_us: i64,
+    pub mode: AdvisoryLockMode,
+    pub requested_us: i64,
 }
 
-impl Request {
+impl AdvisoryRequest {
     pub(super) fn listed(&self, state: AdvisoryState) -> AdvisoryLock {
-        let Self { pid, key, mode, asked_us } = *self;
-        AdvisoryLock { key: Some(key), pid, is_shared: mode.is_shared, state: state.into(), asked_us }
+        let Self { pid, key, mode, requested_us } = *self;
+        AdvisoryLock { key: Some(key), pid, is_shared: mode.is_shared, state: state.into(), asked_us: requested_us }
     }
 
     /// The furthest state among the locks that conflict with this one. `Waiting` if none is in the way.
-    pub(super) fn obstacle(&self, locks: &[AdvisoryLock]) -> AdvisoryState {
+    pub(super) fn conflicting_state(&self, locks: &[AdvisoryLock]) -> AdvisoryState {
         let own = self.listed(AdvisoryState::Waiting);
         locks.iter().filter(|other| conflict(&own, other)).map(AdvisoryLock::state).max().unwrap_or_default()
     }
@@ -36,28 +36,28 @@ impl Request {
 
 /// Requests by key and number. A session that has locked twice has two entries, and must unlock twice.
 #[derive(Debug, Default)]
-pub(super) struct Table {
-    entries: HashMap<Key, Vec<Entry>>,
+pub(super) struct AdvisoryLockTable {
+    entries: HashMap<Key, Vec<AdvisoryLockEntry>>,
     numbers: u64,
     len: usize,
 }
 
 #[derive(Debug)]
-pub(super) struct Entry {
+pub(super) struct AdvisoryLockEntry {
     pub number: u64,
-    pub request: Request,
+    pub request: AdvisoryRequest,
     pub state: AdvisoryState,
 }
 
-impl Table {
+impl AdvisoryLockTable {
     pub(super) fn len(&self) -> usize {
         self.len
     }
 
     /// Adds a waiting request, and returns its number.
-    pub(super) fn add(&mut self, request: Request) -> u64 {
+    pub(super) fn add(&mut self, request: AdvisoryRequest) -> u64 {
         (self.numbers, self.len) = (self.numbers + 1, self.len + 1);
-        let entry = Entry { number: self.numbers, request, state: AdvisoryState::Waiting };
+        let entry = AdvisoryLockEntry { number: self.numbers, request, state: AdvisoryState::Waiting };
         self.entries.entry(request.key).or_default().push(entry);
         self.numbers
     }
@@ -69,7 +69,7 @@ impl Table {
     }
 
     /// Removes the first chosen entry of a key. Returns whether there was one.
-    pub(super) fn remove(&mut self, key: Key, is_chosen: impl Fn(&Entry) -> bool) -> bool {
+    pub(super) fn remove(&mut self, key: Key, is_chosen: impl Fn(&AdvisoryLockEntry) -> bool) -> bool {
         let Some(entries) = self.entries.get_mut(&key) else { return false };
         let Some(place) = entries.iter().position(is_chosen) else { return false };
         entries.swap_remove(place);
@@ -81,7 +81,7 @@ impl Table {
     }
 
     /// Removes all chosen requests. Returns whether there were any.
-    pub(super) fn remove_all(&mut self, is_chosen: impl Fn(&Request) -> bool) -> bool {
+    pub(super) fn remove_all(&mut self, is_chosen: impl Fn(&AdvisoryRequest) -> bool) -> bool {
         self.entries.retain(|_, entries| {
             entries.retain(|entry| !is_chosen(&entry.request));
             !entries.is_empty()
@@ -91,7 +91,7 @@ impl Table {
     }
 
     pub(super) fn list(&self, key: Option<Key>) -> Vec<AdvisoryLock> {
-        let listed = |entry: &Entry| entry.request.listed(entry.state);
+        let listed = |entry: &AdvisoryLockEntry| entry.request.listed(entry.state);
         match key {
             Some(key) => self.entries.get(&key).into_iter().flatten().map(listed).collect(),
             None => self.entries.values().flatten().map(listed).collect(),
@@ -104,10 +104,10 @@ pub(crate) fn conflict(one: &AdvisoryLock, other: &AdvisoryLock) -> bool {
 }
 
 /// Whether `request` is the latest in a circle of waits. Each circle has one such request, so one session gives up.
-pub(super) fn closes_circle(request: &Request, locks: &[AdvisoryLock]) -> bool {
+pub(super) fn closes_cycle(request: &AdvisoryRequest, locks: &[AdvisoryLock]) -> bool {
     let (granted, mut waiting): (Vec<AdvisoryLock>, Vec<_>) =
         locks.iter().partition(|lock| lock.state() == AdvisoryState::Granted);
-    waiting.retain(|lock| (lock.asked_us, lock.pid) < (request.asked_us, request.pid));
+    waiting.retain(|lock| (lock.asked_us, lock.pid) < (request.requested_us, request.pid));
     let (mut reached, mut open) = (BTreeSet::new(), vec![request.listed(AdvisoryState::Waiting)]);
     while let Some(wanted) = open.pop() {
         for held in granted.iter().filter(|held| conflict(&wanted, held) && reached.insert(held.pid)) {
@@ -123,12 +123,17 @@ mod tests {
 
     #[test]
     fn deadlock_aborts_only_the_latest_request() {
-        let mode = Mode { is_shared: false, of_transaction: false };
-        let request = |pid, number, asked_us| Request { pid, key: Key { number, ..Key::default() }, mode, asked_us };
+        let mode = AdvisoryLockMode { is_shared: false, of_transaction: false };
+        let request = |pid, number, requested_us| AdvisoryRequest {
+            pid,
+            key: Key { number, ..Key::default() },
+            mode,
+            requested_us,
+        };
         let held = [1, 2, 3].map(|pid| request(pid, pid.into(), 0).listed(AdvisoryState::Granted));
         let waits = [request(1, 2, 10), request(2, 3, 30), request(3, 1, 20), request(4, 1, 40)];
         let all = [&held[..], &waits.map(|wait| wait.listed(AdvisoryState::Waiting))].concat();
-        assert_eq!(waits.map(|wait| closes_circle(&wait, &all)), [false, true, false, false]);
-        assert!(!closes_circle(&waits[1], &all[1..]), "the circle is open");
+        assert_eq!(waits.map(|wait| closes_cycle(&wait, &all)), [false, true, false, false]);
+        assert!(!closes_cycle(&waits[1], &all[1..]), "the circle is open");
     }
 }

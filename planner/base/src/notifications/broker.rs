@@ -13,10 +13,10 @@ use meridian_proto::{NodeId, Refusal};
 use tokio::sync::{Notify, OnceCell};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::feeds::{Feed, Feeds, Gap, Sender};
-use super::listeners::Listeners;
+use super::feeds::{FeedSource, NotificationFeed, NotificationFeeds, NotificationGap};
+use super::listeners::ListenerRegistry;
 use super::log::NotificationLog;
-use crate::peers::{CALL_TIMEOUT, Peers, access_nodes};
+use crate::peers::{CALL_TIMEOUT, GatewayPeers, access_nodes};
 
 /// Longest wait of a read for a new notification, well within [`CALL_TIMEOUT`].
 const POLL: Duration = Duration::from_secs(1);
@@ -29,7 +29,7 @@ const QUEUE_BYTES_MIN: usize = 8 << 20;
 
 #[derive(Debug)]
 pub struct NotificationBroker {
-    peers: Peers,
+    peers: GatewayPeers,
     pub(super) queue_bytes_max: usize,
     state: Mutex<BrokerState>,
     incarnation: OnceCell<u64>,
@@ -40,19 +40,19 @@ pub struct NotificationBroker {
 #[derive(Debug, Default)]
 pub(super) struct BrokerState {
     log: NotificationLog,
-    pub feeds: Feeds,
-    pub listeners: Listeners,
+    pub feeds: NotificationFeeds,
+    pub listeners: ListenerRegistry,
 }
 
 impl BrokerState {
     fn restart_after_gap(&mut self, detail: &str) {
         self.listeners.disconnect_all(detail);
-        self.feeds = Feeds::default();
+        self.feeds = NotificationFeeds::default();
     }
 }
 
 impl NotificationBroker {
-    pub fn new(peers: Peers, statement_memory_bytes: usize) -> Self {
+    pub fn new(peers: GatewayPeers, statement_memory_bytes: usize) -> Self {
         Self {
             peers,
             queue_bytes_max: (statement_memory_bytes / MEMORY_DIVISOR).max(QUEUE_BYTES_MIN),
@@ -158,7 +158,7 @@ impl NotificationBroker {
 
     async fn read_to_end(&self, node: NodeId) -> Result<(), Refusal> {
         let mut end = self.pull(node, false).await?;
-        while self.state().feeds.get(node).and_then(Feed::position).is_some_and(|position| position < end) {
+        while self.state().feeds.get(node).and_then(NotificationFeed::position).is_some_and(|position| position < end) {
             end = end.min(self.pull(node, false).await?);
         }
         Ok(())
@@ -168,8 +168,11 @@ impl NotificationBroker {
     async fn pull(&self, id: NodeId, waits: bool) -> Result<u64, Refusal> {
         let Some(node) = self.peers.cluster.catalog.current().node(id).cloned() else { return Ok(0) };
         let feed = self.state().feeds.get(id);
-        let request =
-            ReadNotificationsRequest { follower: self.peers.node.0, position: feed.and_then(Feed::position), waits };
+        let request = ReadNotificationsRequest {
+            follower: self.peers.node.0,
+            position: feed.and_then(NotificationFeed::position),
+            waits,
+        };
         let response = self.peers.notifications(&node, request).await;
         let end = response.as_ref().map(|response| response.end).map_err(Refusal::clone);
         let mut state = self.state();
@@ -185,7 +188,7 @@ impl NotificationBroker {
         state: &mut BrokerState,
         node: NodeId,
         response: Option<ReadNotificationsResponse>,
-    ) -> Result<(), Gap> {
+    ) -> Result<(), NotificationGap> {
         let Some(response) = response else {
             let sender = self.senders().into_iter().find(|sender| sender.id == node);
             return sender.map_or(Ok(()), |sender| state.feeds.note_failure(sender, Instant::now()));
@@ -199,7 +202,7 @@ impl NotificationBroker {
     fn nodes_to_read(&self) -> Vec<NodeId> {
         let mut state = self.state();
         if state.listeners.is_empty() {
-            state.feeds = Feeds::default();
+            state.feeds = NotificationFeeds::default();
             return Vec::new();
         }
         let senders = self.senders();
@@ -209,11 +212,15 @@ impl NotificationBroker {
         senders.into_iter().filter(|sender| state.feeds.needs_read(*sender)).map(|sender| sender.id).collect()
     }
 
-    fn senders(&self) -> Vec<Sender> {
+    fn senders(&self) -> Vec<FeedSource> {
         let others = access_nodes(&self.peers.cluster.catalog.current()).into_iter();
         others
             .filter(|node| node.id != self.peers.node)
-            .map(|node| Sender { id: node.id, incarnation: node.incarnation.0, is_dead: node.state == NodeState::Dead })
+            .map(|node| FeedSource {
+                id: node.id,
+                incarnation: node.incarnation.0,
+                is_dead: node.state == NodeState::Dead,
+            })
             .collect()
     }
 

@@ -11,8 +11,8 @@ use tokio::time::Instant;
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
-pub(super) struct Feeds {
-    by_node: HashMap<NodeId, Feed>,
+pub(super) struct NotificationFeeds {
+    by_node: HashMap<NodeId, NotificationFeed>,
     silent_since: HashMap<NodeId, Instant>,
     /// Whether all nodes have had a feed. Only then may sessions listen, and a node without a feed is a new one.
     pub is_established: bool,
@@ -20,14 +20,14 @@ pub(super) struct Feeds {
 
 /// Another access node, as the catalog shows it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Sender {
+pub(super) struct FeedSource {
     pub id: NodeId,
     pub incarnation: u64,
     pub is_dead: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Feed {
+pub(super) struct NotificationFeed {
     incarnation: u64,
     progress: Progress,
 }
@@ -44,31 +44,33 @@ enum Progress {
 
 /// Committed notifications may be missing.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Gap;
+pub(super) struct NotificationGap;
 
-impl Feed {
+impl NotificationFeed {
     pub fn position(self) -> Option<u64> {
         if let Progress::At(position) = self.progress { Some(position) } else { None }
     }
 }
 
-impl Feeds {
-    pub fn get(&self, node: NodeId) -> Option<Feed> {
+impl NotificationFeeds {
+    pub fn get(&self, node: NodeId) -> Option<NotificationFeed> {
         self.by_node.get(&node).copied()
     }
 
     /// Notes the nodes that are dead from the beginning, and forgets those that have left the cluster.
-    pub fn follow_catalog(&mut self, senders: &[Sender]) -> Result<(), Gap> {
+    pub fn follow_catalog(&mut self, senders: &[FeedSource]) -> Result<(), NotificationGap> {
         for sender in
             senders.iter().filter(|sender| sender.is_dead && (!self.is_established || sender.incarnation == 0))
         {
-            self.by_node.entry(sender.id).or_insert(Feed { incarnation: sender.incarnation, progress: Progress::Dead });
+            self.by_node
+                .entry(sender.id)
+                .or_insert(NotificationFeed { incarnation: sender.incarnation, progress: Progress::Dead });
         }
         let mut removed = self.by_node.extract_if(|id, _| senders.iter().all(|sender| sender.id != *id));
-        if removed.any(|(_, feed)| feed.position().is_some()) { Err(Gap) } else { Ok(()) }
+        if removed.any(|(_, feed)| feed.position().is_some()) { Err(NotificationGap) } else { Ok(()) }
     }
 
-    pub fn needs_read(&self, sender: Sender) -> bool {
+    pub fn needs_read(&self, sender: FeedSource) -> bool {
         self.get(sender.id).is_none_or(|feed| match feed.progress {
             Progress::At(_) => true,
             Progress::Ended => sender.incarnation > feed.incarnation,
@@ -77,7 +79,11 @@ impl Feeds {
     }
 
     /// Takes the response to a read at the feed's position, and returns the notifications to deliver.
-    pub fn advance(&mut self, node: NodeId, response: ReadNotificationsResponse) -> Result<Vec<Notification>, Gap> {
+    pub fn advance(
+        &mut self,
+        node: NodeId,
+        response: ReadNotificationsResponse,
+    ) -> Result<Vec<Notification>, NotificationGap> {
         let ReadNotificationsResponse { incarnation, start, notifications, end, is_last } = response;
         let next = if is_last { Progress::Ended } else { Progress::At(start + notifications.len() as u64) };
         let known = self.get(node).map(|feed| (feed.progress, incarnation.checked_sub(feed.incarnation)));
@@ -87,21 +93,21 @@ impl Feeds {
             None | Some((Progress::Ended | Progress::Dead, Some(1))) => Progress::At(0),
             Some((Progress::At(position), Some(0))) if position == start => next,
             Some((Progress::Dead, Some(0))) if end == 0 => next,
-            Some(_) => return Err(Gap),
+            Some(_) => return Err(NotificationGap),
         };
-        self.by_node.insert(node, Feed { incarnation, progress });
+        self.by_node.insert(node, NotificationFeed { incarnation, progress });
         self.silent_since.remove(&node);
         Ok(notifications)
     }
 
     /// Notes a failed read. A process that dies may have committed notifications that nobody has read.
-    pub fn note_failure(&mut self, sender: Sender, now: Instant) -> Result<(), Gap> {
+    pub fn note_failure(&mut self, sender: FeedSource, now: Instant) -> Result<(), NotificationGap> {
         if !self.needs_read(sender) {
             self.silent_since.remove(&sender.id);
             return Ok(());
         }
         let since = *self.silent_since.entry(sender.id).or_insert(now);
-        if sender.is_dead || now - since >= SILENCE_MAX { Err(Gap) } else { Ok(()) }
+        if sender.is_dead || now - since >= SILENCE_MAX { Err(NotificationGap) } else { Ok(()) }
     }
 }
 
@@ -110,24 +116,24 @@ mod tests {
     use super::Progress::{At, Dead, Ended};
     use super::*;
 
-    const SENDER: Sender = Sender { id: NodeId(2), incarnation: 5, is_dead: false };
+    const SENDER: FeedSource = FeedSource { id: NodeId(2), incarnation: 5, is_dead: false };
 
-    fn feeds(progress: Progress) -> Feeds {
-        let by_node = HashMap::from([(SENDER.id, Feed { incarnation: 5, progress })]);
-        Feeds { by_node, is_established: true, ..Feeds::default() }
+    fn feeds(progress: Progress) -> NotificationFeeds {
+        let by_node = HashMap::from([(SENDER.id, NotificationFeed { incarnation: 5, progress })]);
+        NotificationFeeds { by_node, is_established: true, ..NotificationFeeds::default() }
     }
 
     #[test]
     fn a_response_continues_the_feed_or_is_a_gap() {
         for (before, incarnation, start, expected) in [
             (At(7), 5, 7, Ok(At(7))),
-            (At(7), 5, 9, Err(Gap)),
-            (At(7), 6, 7, Err(Gap)),
+            (At(7), 5, 9, Err(NotificationGap)),
+            (At(7), 6, 7, Err(NotificationGap)),
             (Ended, 6, 3, Ok(At(0))),
-            (Ended, 7, 0, Err(Gap)),
+            (Ended, 7, 0, Err(NotificationGap)),
             (Dead, 6, 3, Ok(At(0))),
             (Dead, 5, 0, Ok(At(0))),
-            (Dead, 5, 3, Err(Gap)),
+            (Dead, 5, 3, Err(NotificationGap)),
         ] {
             let mut feeds = feeds(before);
             let response = ReadNotificationsResponse { incarnation, start, end: start, ..Default::default() };
@@ -140,12 +146,12 @@ mod tests {
     fn long_silence_is_a_gap() {
         let (mut feeds, now) = (feeds(At(0)), Instant::now());
         assert_eq!(feeds.note_failure(SENDER, now), Ok(()));
-        assert_eq!(feeds.note_failure(SENDER, now + SILENCE_MAX), Err(Gap));
+        assert_eq!(feeds.note_failure(SENDER, now + SILENCE_MAX), Err(NotificationGap));
     }
 
     #[test]
     fn a_removed_node_is_a_gap_unless_its_log_has_ended() {
-        assert_eq!(feeds(At(0)).follow_catalog(&[]), Err(Gap));
+        assert_eq!(feeds(At(0)).follow_catalog(&[]), Err(NotificationGap));
         assert_eq!(feeds(Ended).follow_catalog(&[]), Ok(()));
     }
 }

@@ -14,7 +14,7 @@ use crate::error::SqlError;
 const SLOT_BYTES: usize = 2 * size_of::<usize>();
 
 #[derive(Debug, Default)]
-pub(super) struct Listeners {
+pub(super) struct ListenerRegistry {
     by_pid: HashMap<i32, Listener>,
     /// Process numbers by database and channel.
     by_channel: HashMap<(u32, String), BTreeSet<i32>>,
@@ -40,7 +40,7 @@ struct Listener {
     signals: Arc<ListenerSignals>,
 }
 
-impl Listeners {
+impl ListenerRegistry {
     pub fn is_empty(&self) -> bool {
         self.by_pid.is_empty()
     }

@@ -23,7 +23,7 @@ pub enum ListenChange {
 
 /// Entries are numbered like table locks, so that one number marks a savepoint for both.
 #[derive(Debug)]
-pub(super) struct Pending {
+pub(super) struct PendingNotifications {
     pub notifications: Vec<(u64, Arc<Notification>)>,
     pub changes: Vec<(u64, ListenChange)>,
     /// Whether the commit has begun.
@@ -33,7 +33,7 @@ pub(super) struct Pending {
     bytes_max: usize,
 }
 
-impl Pending {
+impl PendingNotifications {
     pub fn new(memory: MemoryReservation, bytes_max: usize) -> Self {
         Self {
             notifications: Vec::new(),

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::broker::NotificationBroker;
 use super::listeners::ListenerSignals;
-use super::pending::{ListenChange, Pending};
+use super::pending::{ListenChange, PendingNotifications};
 use crate::error::SqlError;
 
 /// PostgreSQL's limits.
@@ -26,7 +26,7 @@ pub struct SessionNotifications {
     broker: Arc<NotificationBroker>,
     pool: Arc<dyn MemoryPool>,
     database: u32,
-    pending: Mutex<Option<Pending>>,
+    pending: Mutex<Option<PendingNotifications>>,
     /// The process number and the signals of a session whose protocol has notifications.
     receiver: OnceLock<(i32, Arc<ListenerSignals>)>,
     /// Whether the session has ever listened. Other sessions need not take the broker's lock.
@@ -77,10 +77,10 @@ impl SessionNotifications {
         self.add(|pending| theirs.notifications.into_iter().try_for_each(|(_, sent)| pending.notify(sent)))
     }
 
-    fn add(&self, add: impl FnOnce(&mut Pending) -> Result<(), SqlError>) -> Result<(), SqlError> {
+    fn add(&self, add: impl FnOnce(&mut PendingNotifications) -> Result<(), SqlError>) -> Result<(), SqlError> {
         // One transaction alone never fills the queue.
         let bytes_max = self.broker.queue_bytes_max / 2;
-        let new = || Pending::new(MemoryConsumer::new("notifications").register(&self.pool), bytes_max);
+        let new = || PendingNotifications::new(MemoryConsumer::new("notifications").register(&self.pool), bytes_max);
         add(self.pending().get_or_insert_with(new))
     }
 
@@ -106,7 +106,7 @@ impl SessionNotifications {
     }
 
     /// Makes the node follow the others, if the transaction has a LISTEN. Returns whether it has one.
-    fn register(&self, pending: &Pending) -> Result<bool, SqlError> {
+    fn register(&self, pending: &PendingNotifications) -> Result<bool, SqlError> {
         let new: HashSet<&String> = pending.new_channels().collect();
         let Some((pid, signals)) = self.receiver.get().filter(|_| !new.is_empty()) else { return Ok(false) };
         let mut state = self.broker.state();
@@ -142,7 +142,7 @@ impl SessionNotifications {
         self.discard(pending, is_in_doubt);
     }
 
-    fn discard(&self, pending: Pending, is_in_doubt: bool) {
+    fn discard(&self, pending: PendingNotifications, is_in_doubt: bool) {
         if !pending.changes.is_empty() {
             self.apply(Vec::new());
         }
@@ -209,7 +209,7 @@ impl SessionNotifications {
         self.receiver.get().filter(|_| self.has_listened.load(Ordering::Relaxed))
     }
 
-    fn pending(&self) -> MutexGuard<'_, Option<Pending>> {
+    fn pending(&self) -> MutexGuard<'_, Option<PendingNotifications>> {
         self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,15 +1,15 @@
 //! The rows of `pg_settings`.
 
 use super::inert::INERT;
-use super::{BY_NAME, Definition, Kind, OF_SUPERUSERS, Settings, Unit, all_definitions};
+use super::{BY_NAME, Definition, OF_SUPERUSERS, SessionSettings, SettingType, Unit, all_definitions};
 
 /// A row of `pg_settings`. Values are in the parameter's own unit.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Listed {
+pub struct SettingRow {
     pub name: &'static str,
     pub value: String,
     pub unit: Option<&'static str>,
-    pub about: &'static str,
+    pub description: &'static str,
     /// False for a parameter that is accepted and ignored.
     pub has_effect: bool,
     /// `user` or `superuser` for a parameter that SET can change, `internal` for a fixed one.
@@ -24,14 +24,14 @@ pub struct Listed {
     pub at_start: String,
 }
 
-impl Settings {
-    pub fn listed(&self) -> Vec<Listed> {
+impl SessionSettings {
+    pub fn listed(&self) -> Vec<SettingRow> {
         let mut listed: Vec<_> = all_definitions().map(|definition| self.list(definition)).collect();
         listed.sort_by_key(|setting| setting.name.to_ascii_lowercase());
         listed
     }
 
-    fn list(&self, definition: &Definition) -> Listed {
+    fn list(&self, definition: &Definition) -> SettingRow {
         let key = definition.name.to_ascii_lowercase();
         let at_start = self.start.get(&key).cloned();
         let source = match (self.current.get(&key), &at_start) {
@@ -39,14 +39,14 @@ impl Settings {
             (None, Some(_)) => "client",
             (None, None) => "default",
         };
-        Listed {
+        SettingRow {
             name: definition.name,
             value: self.raw(&key).to_owned(),
             unit: definition.kind.unit(),
-            about: definition.about,
+            description: definition.about,
             has_effect: INERT.iter().all(|inert| inert.name != definition.name),
             context: match definition.kind {
-                Kind::Fixed => "internal",
+                SettingType::Fixed => "internal",
                 _ if OF_SUPERUSERS.contains(&definition.name) => "superuser",
                 _ => "user",
             },
@@ -54,7 +54,7 @@ impl Settings {
             source,
             limits: definition.kind.limits(),
             words: match definition.kind {
-                Kind::Enum(words) => Some(words),
+                SettingType::Enum(words) => Some(words),
                 _ => None,
             },
             default: BY_NAME.get(&key).map_or("", |definition| definition.default()),
@@ -63,7 +63,7 @@ impl Settings {
     }
 }
 
-impl Kind {
+impl SettingType {
     fn name(self) -> &'static str {
         match self {
             Self::Bool => "bool",
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn a_listed_parameter_says_where_its_value_is_from() {
-        let mut settings = Settings::new("meridian", &[("work_mem".to_owned(), "8MB".to_owned())]).unwrap();
+        let mut settings = SessionSettings::new("meridian", &[("work_mem".to_owned(), "8MB".to_owned())]).unwrap();
         settings.set("statement_timeout", "1min", false).unwrap();
         let find = |name: &str| settings.listed().into_iter().find(|listed| listed.name == name).unwrap();
         let timeout = find("statement_timeout");

@@ -7,12 +7,12 @@ use super::Binder;
 use super::errors::syntax;
 use super::operators::is_summary;
 use crate::Result;
-use crate::overloads::Arguments;
-use crate::registry::{self, Kind, Pattern};
-use crate::tree::{Expr, Node};
+use crate::overloads::OverloadArguments;
+use crate::registry::{self, FunctionKind, TypePattern};
+use crate::tree::{BoundExpr, ExprKind};
 
 impl Binder<'_> {
-    pub(super) fn accessor(&mut self, summary: Expr, written: &ast::Function) -> Result<Expr> {
+    pub(super) fn accessor(&mut self, summary: BoundExpr, written: &ast::Function) -> Result<BoundExpr> {
         let no_accessor = || syntax(format!("{written} is no accessor of a summary"));
         let ast::Function {
             name,
@@ -29,10 +29,10 @@ impl Binder<'_> {
         };
         let own =
             function_name(name).filter(|_| clauses.is_empty() && within_group.is_empty()).ok_or_else(no_accessor)?;
-        let mut arguments: Arguments = self.arguments(args)?;
+        let mut arguments: OverloadArguments = self.arguments(args)?;
         // The functions of percentiles take the summary last.
         let mut parameters = registry::find(&own).iter().flat_map(|function| function.parameters.iter().enumerate());
-        match parameters.find(|(_, parameter)| matches!(&parameter.of, Pattern::Exact(of) if is_summary(of))) {
+        match parameters.find(|(_, parameter)| matches!(&parameter.of, TypePattern::Exact(of) if is_summary(of))) {
             Some((0, _)) => arguments.values.insert(0, summary),
             Some((_, last)) => {
                 arguments.names.extend(last.name.clone().filter(|_| !arguments.names.is_empty()));
@@ -42,7 +42,7 @@ impl Binder<'_> {
         }
         let value = self.call(&ast::ObjectName::from(["pg_catalog", &own].map(ast::Ident::new).to_vec()), arguments)?;
         match &value.node {
-            Node::Call(call) if call.function.kind == Kind::Scalar => self.plain_call(value),
+            ExprKind::Call(call) if call.function.kind == FunctionKind::Scalar => self.plain_call(value),
             _ => Err(no_accessor()),
         }
     }

@@ -5,15 +5,15 @@ use meridian_proto::sqlstate::{GROUPING_ERROR, INVALID_COLUMN_REFERENCE, WRONG_O
 use sqlparser::ast::{self, FunctionArgExpr, FunctionArgumentClause, FunctionArguments};
 
 use super::Binder;
-use super::clause::Clause;
+use super::clause::ClauseKind;
 use super::conditions::tested;
 use super::errors::{foreign_syntax, syntax};
-use super::scope::Within;
+use super::scope::EnclosingCall;
 use crate::Result;
-use crate::overloads::Arguments;
-use crate::registry::{self, Kind, Pattern, Volatility};
-use crate::tree::{Aggregate, Call, Expr, Node, Order, Test};
-use crate::types::Type;
+use crate::overloads::OverloadArguments;
+use crate::registry::{self, FunctionKind, TypePattern, Volatility};
+use crate::tree::{BoundAggregate, BoundExpr, ExprKind, IsTest, OrderKey, ResolvedCall};
+use crate::types::ExprType;
 
 /// The clauses within the parentheses of a call.
 #[derive(Default)]
@@ -26,7 +26,7 @@ struct Clauses<'a> {
 }
 
 impl Binder<'_> {
-    pub(super) fn function(&mut self, written: &ast::Function) -> Result<Expr> {
+    pub(super) fn function(&mut self, written: &ast::Function) -> Result<BoundExpr> {
         if let Some(value) = self.keyword_call(written)? {
             if !self.ignores_aggregate_clauses(written)? {
                 return Err(syntax(format!("syntax error in {written}")));
@@ -44,42 +44,42 @@ impl Binder<'_> {
         }
         let finish = self.split_user_aggregate(&mut aggregate)?;
         let result = finish.map(|call| (call, value.of.clone()));
-        let value = Expr { of: aggregate.result.clone(), ..value };
+        let value = BoundExpr { of: aggregate.result.clone(), ..value };
         let value = match &written.over {
             Some(over) => self.window(aggregate, over, value)?,
             None => self.add_aggregate(aggregate, value)?,
         };
         Ok(match result {
-            Some((call, of)) => Expr::new(Node::Call(Call { arguments: vec![value], ..call }), of),
+            Some((call, of)) => BoundExpr::new(ExprKind::Call(ResolvedCall { arguments: vec![value], ..call }), of),
             None => value,
         })
     }
 
     /// Binds a call. For an aggregate or a window function the expression only has the result's type.
-    fn with_clauses(&mut self, written: &ast::Function) -> Result<(Expr, Option<Aggregate>)> {
+    fn with_clauses(&mut self, written: &ast::Function) -> Result<(BoundExpr, Option<BoundAggregate>)> {
         let clauses = clauses_of(written)?;
         let name = meridian_planner_syntax::calls::function_name(&written.name).unwrap_or_default();
         let overloads = registry::find(&name);
         let outer = self.level().within;
         if written.over.is_some() {
-            self.level().within = Some(Within::Window);
-        } else if !overloads.is_empty() && overloads.iter().all(|function| function.kind != Kind::Scalar) {
-            self.level().within = Some(Within::Aggregate);
+            self.level().within = Some(EnclosingCall::Window);
+        } else if !overloads.is_empty() && overloads.iter().all(|function| function.kind != FunctionKind::Scalar) {
+            self.level().within = Some(EnclosingCall::Aggregate);
         }
         let parts = self.parts_of(written, &clauses);
         self.level().within = outer;
         let (arguments, mut order) = parts?;
         let value = self.call(&written.name, arguments)?;
         // A call such as `float8(x)` is a cast, and may be bound as its argument alone.
-        if !matches!(value.node, Node::Call(_)) && !self.ignores_aggregate_clauses(written)? {
+        if !matches!(value.node, ExprKind::Call(_)) && !self.ignores_aggregate_clauses(written)? {
             return Err(SqlError::new(
                 WRONG_OBJECT_TYPE,
                 format!("{} is not an aggregate or window function", written.name),
             ));
         }
-        let Node::Call(call) = &value.node else { return Ok((value, None)) };
+        let ExprKind::Call(call) = &value.node else { return Ok((value, None)) };
         check_clauses(written, &clauses, call)?;
-        let is_window_function = call.function.kind == Kind::Window && written.over.is_some();
+        let is_window_function = call.function.kind == FunctionKind::Window && written.over.is_some();
         if is_window_function && (clauses.is_distinct || written.filter.is_some()) && !self.may_be_legacy() {
             let message = "DISTINCT and FILTER are not implemented for non-aggregate window functions";
             return Err(SqlError::unsupported(message));
@@ -87,10 +87,10 @@ impl Binder<'_> {
         if !treats_nulls(call, clauses.ignores_nulls) {
             self.ignore_null_treatment(written)?;
         }
-        if matches!(call.function.kind, Kind::Scalar | Kind::Procedure) {
+        if matches!(call.function.kind, FunctionKind::Scalar | FunctionKind::Procedure) {
             return Ok((value, None));
         }
-        if let (Kind::OrderedSet, Some(sorted), Some(converted)) =
+        if let (FunctionKind::OrderedSet, Some(sorted), Some(converted)) =
             (call.function.kind, order.last_mut(), call.arguments.last())
         {
             sorted.by = converted.clone();
@@ -98,27 +98,33 @@ impl Binder<'_> {
         if clauses.is_distinct {
             order_by_arguments(&mut order, call)?;
         }
-        let mut filter = written.filter.as_ref().map(|filter| self.condition(filter, Clause::Filter)).transpose()?;
+        let mut filter =
+            written.filter.as_ref().map(|filter| self.condition(filter, ClauseKind::Filter)).transpose()?;
         let (is_distinct, mut ignores_nulls) = (clauses.is_distinct, clauses.ignores_nulls);
         // Few kernels of aggregates read the clause, but all obey a FILTER.
-        if let (true, Kind::Aggregate, Some(first)) = (ignores_nulls, call.function.kind, call.arguments.first())
+        if let (true, FunctionKind::Aggregate, Some(first)) =
+            (ignores_nulls, call.function.kind, call.arguments.first())
             && first.volatility() < Volatility::Volatile
-            && !matches!(first.of, Type::Record(_) | Type::Unknown)
+            && !matches!(first.of, ExprType::Record(_) | ExprType::Unknown)
         {
-            let is_present = tested(first.clone(), Test::NotNull);
+            let is_present = tested(first.clone(), IsTest::NotNull);
             filter = Some(match filter {
-                Some(written) => Expr::new(Node::And(vec![written, is_present]), Type::Bool),
+                Some(written) => BoundExpr::new(ExprKind::And(vec![written, is_present]), ExprType::Bool),
                 None => is_present,
             });
             ignores_nulls = false;
         }
         let aggregate =
-            Aggregate { call: call.clone(), result: value.of.clone(), is_distinct, ignores_nulls, filter, order };
+            BoundAggregate { call: call.clone(), result: value.of.clone(), is_distinct, ignores_nulls, filter, order };
         Ok((value, Some(aggregate)))
     }
 
     /// The arguments and the order. The values of WITHIN GROUP are also the last arguments.
-    fn parts_of(&mut self, written: &ast::Function, clauses: &Clauses<'_>) -> Result<(Arguments, Vec<Order<Expr>>)> {
+    fn parts_of(
+        &mut self,
+        written: &ast::Function,
+        clauses: &Clauses<'_>,
+    ) -> Result<(OverloadArguments, Vec<OrderKey<BoundExpr>>)> {
         if !written.within_group.is_empty() && !clauses.order.is_empty() {
             return Err(syntax("cannot use multiple ORDER BY clauses with WITHIN GROUP"));
         }
@@ -130,7 +136,7 @@ impl Binder<'_> {
         Ok((arguments, order))
     }
 
-    fn add_aggregate(&mut self, aggregate: Aggregate, value: Expr) -> Result<Expr> {
+    fn add_aggregate(&mut self, aggregate: BoundAggregate, value: BoundExpr) -> Result<BoundExpr> {
         let level = self.level();
         if !level.clause.allows_aggregates() {
             let message = format!("aggregate functions are not allowed in {}", level.clause.name());
@@ -140,11 +146,11 @@ impl Binder<'_> {
             let mut refused = None;
             argument.any(&mut |part, depth| {
                 refused = match part.node {
-                    Node::Aggregate { up, .. } if up == depth => Some("aggregate function calls cannot be nested"),
-                    Node::Grouping(_) if depth > 0 && part.grouping_level() == Some(depth) => {
+                    ExprKind::Aggregate { up, .. } if up == depth => Some("aggregate function calls cannot be nested"),
+                    ExprKind::Grouping(_) if depth > 0 && part.grouping_level() == Some(depth) => {
                         Some("aggregate function calls cannot be nested")
                     }
-                    Node::Window(_) if depth == 0 => {
+                    ExprKind::Window(_) if depth == 0 => {
                         Some("aggregate function calls cannot contain window function calls")
                     }
                     _ => None,
@@ -163,25 +169,25 @@ impl Binder<'_> {
         } else {
             level.aggregate_index.find_or_push(all, aggregate)
         };
-        Ok(Expr { node: Node::Aggregate { up: 0, index }, ..value })
+        Ok(BoundExpr { node: ExprKind::Aggregate { up: 0, index }, ..value })
     }
 
     /// Binds an aggregate again, in the query `up` levels above.
-    fn outer_aggregate(&mut self, written: &ast::Function, up: usize) -> Result<Expr> {
+    fn outer_aggregate(&mut self, written: &ast::Function, up: usize) -> Result<BoundExpr> {
         let inner = self.levels.split_off(self.levels.len() - up);
         let value = self.function(written);
         self.levels.extend(inner);
         let mut value = value?;
-        let state = if let Node::Call(finish) = &mut value.node { &mut finish.arguments[0] } else { &mut value };
-        if let Node::Aggregate { up: level, .. } = &mut state.node {
+        let state = if let ExprKind::Call(finish) = &mut value.node { &mut finish.arguments[0] } else { &mut value };
+        if let ExprKind::Aggregate { up: level, .. } = &mut state.node {
             *level += up;
         }
         Ok(value)
     }
 
-    pub(super) fn grouping(&mut self, arguments: &[&ast::Expr]) -> Result<Expr> {
+    pub(super) fn grouping(&mut self, arguments: &[&ast::Expr]) -> Result<BoundExpr> {
         let keys = arguments.iter().map(|key| self.expr(key).and_then(|key| self.known(key)));
-        let grouping = Expr::new(Node::Grouping(keys.collect::<Result<_>>()?), Type::Int4);
+        let grouping = BoundExpr::new(ExprKind::Grouping(keys.collect::<Result<_>>()?), ExprType::Int4);
         let clause = self.levels[self.levels.len() - 1 - grouping.grouping_level().unwrap_or(0)].clause;
         if !clause.allows_aggregates() {
             return Err(SqlError::new(
@@ -194,21 +200,21 @@ impl Binder<'_> {
 }
 
 /// Whether a function obeys IGNORE NULLS, or else RESPECT NULLS. A window function must return one of its values.
-fn treats_nulls(call: &Call, ignores_nulls: bool) -> bool {
+fn treats_nulls(call: &ResolvedCall, ignores_nulls: bool) -> bool {
     match call.function.kind {
-        Kind::Window => !matches!(call.function.result, Pattern::Exact(_)),
-        Kind::Aggregate => ignores_nulls && !call.arguments.is_empty(),
+        FunctionKind::Window => !matches!(call.function.result, TypePattern::Exact(_)),
+        FunctionKind::Aggregate => ignores_nulls && !call.arguments.is_empty(),
         _ => false,
     }
 }
 
 fn registry_has_ordered_set(name: &ast::ObjectName) -> bool {
     let name = meridian_planner_syntax::calls::function_name(name).unwrap_or_default();
-    registry::find(&name).iter().any(|function| function.kind == Kind::OrderedSet)
+    registry::find(&name).iter().any(|function| function.kind == FunctionKind::OrderedSet)
 }
 
 /// The levels up to the innermost query whose columns an aggregate reads; 0 if it reads none.
-fn level_of(aggregate: &Aggregate) -> usize {
+fn level_of(aggregate: &BoundAggregate) -> usize {
     let mut least = None;
     for argument in aggregate.expressions() {
         argument.any(&mut |part, depth| {
@@ -253,10 +259,10 @@ fn clauses_of(written: &ast::Function) -> Result<Clauses<'_>> {
     Ok(clauses)
 }
 
-fn check_clauses(written: &ast::Function, clauses: &Clauses<'_>, call: &Call) -> Result<()> {
+fn check_clauses(written: &ast::Function, clauses: &Clauses<'_>, call: &ResolvedCall) -> Result<()> {
     let (name, is_within_group) = (&call.function.name, !written.within_group.is_empty());
     let message = match call.function.kind {
-        Kind::Scalar | Kind::Procedure => {
+        FunctionKind::Scalar | FunctionKind::Procedure => {
             let star = format!("{name}(*)");
             let given = [
                 (clauses.is_star, star.as_str()),
@@ -271,17 +277,17 @@ fn check_clauses(written: &ast::Function, clauses: &Clauses<'_>, call: &Call) ->
                 None => format!("OVER specified, but {name} is not a window function nor an aggregate function"),
             }
         }
-        Kind::Window if is_within_group => format!("window function {name} cannot have WITHIN GROUP"),
+        FunctionKind::Window if is_within_group => format!("window function {name} cannot have WITHIN GROUP"),
         // DataFusion's `first_value` and `last_value` are aggregates, too.
-        Kind::Window if written.over.is_none() && !clauses.order.is_empty() => return Ok(()),
-        Kind::Window if written.over.is_none() => format!("window function {name} requires an OVER clause"),
-        Kind::OrderedSet if !is_within_group && !call.function.is_extension => {
+        FunctionKind::Window if written.over.is_none() && !clauses.order.is_empty() => return Ok(()),
+        FunctionKind::Window if written.over.is_none() => format!("window function {name} requires an OVER clause"),
+        FunctionKind::OrderedSet if !is_within_group && !call.function.is_extension => {
             format!("WITHIN GROUP is required for ordered-set aggregate {name}")
         }
-        Kind::OrderedSet if is_within_group && written.over.is_some() => {
+        FunctionKind::OrderedSet if is_within_group && written.over.is_some() => {
             return Err(SqlError::unsupported(format!("OVER is not supported for ordered-set aggregate {name}")));
         }
-        Kind::Aggregate if is_within_group => {
+        FunctionKind::Aggregate if is_within_group => {
             format!("{name} is not an ordered-set aggregate, so it cannot have WITHIN GROUP")
         }
         _ => return Ok(()),
@@ -290,10 +296,10 @@ fn check_clauses(written: &ast::Function, clauses: &Clauses<'_>, call: &Call) ->
 }
 
 /// With DISTINCT, each sort key must be an argument, which it then is with the argument's cast.
-fn order_by_arguments(order: &mut [Order<Expr>], call: &Call) -> Result<()> {
+fn order_by_arguments(order: &mut [OrderKey<BoundExpr>], call: &ResolvedCall) -> Result<()> {
     for sorted in order {
-        let is_it = |argument: &&Expr| {
-            **argument == sorted.by || matches!(&argument.node, Node::Cast(inner, _) if **inner == sorted.by)
+        let is_it = |argument: &&BoundExpr| {
+            **argument == sorted.by || matches!(&argument.node, ExprKind::Cast(inner, _) if **inner == sorted.by)
         };
         let message = "in an aggregate with DISTINCT, ORDER BY expressions must appear in argument list";
         let missing = || SqlError::new(INVALID_COLUMN_REFERENCE, message).at(sorted.by.place);

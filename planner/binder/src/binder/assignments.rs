@@ -11,19 +11,27 @@ use super::containers::{field_at, no_subscripts};
 use super::errors::foreign_syntax;
 use super::literals::{integer, literal};
 use crate::Result;
-use crate::casts::{Context, is_allowed};
-use crate::tree::{Choice, Expr, Node};
-use crate::types::{Field, Type, Typmod};
+use crate::casts::{CastContext, is_allowed};
+use crate::tree::{BoundExpr, ConditionalKind, ExprKind};
+use crate::types::{BoundField, ExprType, Typmod};
 
 impl Binder<'_> {
     /// `whole` with `value` in the place of its part at `path`. `name` is that of the column or field that has `whole`.
-    pub(super) fn assign(&mut self, whole: Expr, name: &str, path: &[AccessExpr], value: Expr) -> Result<Expr> {
+    pub(super) fn assign(
+        &mut self,
+        whole: BoundExpr,
+        name: &str,
+        path: &[AccessExpr],
+        value: BoundExpr,
+    ) -> Result<BoundExpr> {
         match path {
             [] => self.part(&whole.field(name), value),
             [AccessExpr::Dot(ast::Expr::Identifier(field)), rest @ ..] => {
                 self.assign_field(whole, name, &identifier(field), rest, value)
             }
-            [AccessExpr::Subscript(_), ..] if whole.of == Type::Jsonb => self.assign_jsonb(whole, name, path, value),
+            [AccessExpr::Subscript(_), ..] if whole.of == ExprType::Jsonb => {
+                self.assign_jsonb(whole, name, path, value)
+            }
             [AccessExpr::Subscript(_), ..] if whole.of.element().is_none() => Err(no_subscripts(&whole)),
             [AccessExpr::Subscript(_), AccessExpr::Subscript(_), ..] => {
                 Err(SqlError::unsupported("arrays of several dimensions are not supported"))
@@ -31,16 +39,16 @@ impl Binder<'_> {
             [AccessExpr::Subscript(Subscript::Index { index }), rest @ ..] => {
                 let (of, typmod) = (whole.of.element().ok_or_else(|| no_subscripts(&whole))?.clone(), whole.typmod);
                 let index = self.bound(index)?;
-                let old = Expr::new(Node::Subscript(Box::new([whole.clone(), index.clone()])), of);
-                let element = self.assign(Expr { typmod, ..old }, name, rest, value)?;
-                Ok(Expr { typmod, ..self.built_in("_assign_element", vec![whole, element, index])? })
+                let old = BoundExpr::new(ExprKind::Subscript(Box::new([whole.clone(), index.clone()])), of);
+                let element = self.assign(BoundExpr { typmod, ..old }, name, rest, value)?;
+                Ok(BoundExpr { typmod, ..self.built_in("_assign_element", vec![whole, element, index])? })
             }
             [AccessExpr::Subscript(Subscript::Slice { lower_bound, upper_bound, stride: None })] => {
                 let (elements, typmod) = (self.part(&whole.field(name), value)?, whole.typmod);
                 let first = lower_bound.as_ref().map_or_else(|| Ok(integer(1)), |first| self.bound(first))?;
                 let mut arguments = vec![whole, elements, first];
                 arguments.extend(upper_bound.as_ref().map(|last| self.bound(last)).transpose()?);
-                Ok(Expr { typmod, ..self.built_in("_assign_slice", arguments)? })
+                Ok(BoundExpr { typmod, ..self.built_in("_assign_slice", arguments)? })
             }
             [AccessExpr::Subscript(_), ..] => {
                 Err(SqlError::unsupported("an assignment to a field of a slice is not supported"))
@@ -50,7 +58,7 @@ impl Binder<'_> {
     }
 
     /// The new value of a routine's variable, if `chain` stands for an assignment to a part of it.
-    pub(super) fn assigned_variable(&mut self, whole: &Expr, chain: &[AccessExpr]) -> Result<Option<Expr>> {
+    pub(super) fn assigned_variable(&mut self, whole: &BoundExpr, chain: &[AccessExpr]) -> Result<Option<BoundExpr>> {
         match chain {
             [
                 AccessExpr::Dot(ast::Expr::Identifier(marker)),
@@ -64,11 +72,17 @@ impl Binder<'_> {
         }
     }
 
-    fn bound(&mut self, written: &ast::Expr) -> Result<Expr> {
+    fn bound(&mut self, written: &ast::Expr) -> Result<BoundExpr> {
         self.expr(written).and_then(|bound| self.position(bound))
     }
 
-    fn assign_jsonb(&mut self, whole: Expr, name: &str, path: &[AccessExpr], value: Expr) -> Result<Expr> {
+    fn assign_jsonb(
+        &mut self,
+        whole: BoundExpr,
+        name: &str,
+        path: &[AccessExpr],
+        value: BoundExpr,
+    ) -> Result<BoundExpr> {
         let mut steps = Vec::with_capacity(path.len());
         for access in path {
             let AccessExpr::Subscript(Subscript::Index { index }) = access else {
@@ -79,47 +93,47 @@ impl Binder<'_> {
         }
         let value = self.part(&whole.field(name), value)?;
         let is_array = steps.first().is_some_and(|first| first.of.is_integer());
-        let empty = self.implicit(literal(if is_array { "[]" } else { "{}" }), &Type::Jsonb)?;
-        let whole = Expr::new(Node::Choice(Choice::Coalesce, vec![whole, empty]), Type::Jsonb);
-        let texts = steps.into_iter().map(|step| self.convert(step, &Type::Text, None, Context::Explicit));
-        let path = Expr::new(Node::Array(texts.collect::<Result<_>>()?), Type::Text.array());
+        let empty = self.implicit(literal(if is_array { "[]" } else { "{}" }), &ExprType::Jsonb)?;
+        let whole = BoundExpr::new(ExprKind::Choice(ConditionalKind::Coalesce, vec![whole, empty]), ExprType::Jsonb);
+        let texts = steps.into_iter().map(|step| self.convert(step, &ExprType::Text, None, CastContext::Explicit));
+        let path = BoundExpr::new(ExprKind::Array(texts.collect::<Result<_>>()?), ExprType::Text.array());
         self.built_in("_assign_jsonb", vec![whole, path, value])
     }
 
     fn assign_field(
         &mut self,
-        whole: Expr,
+        whole: BoundExpr,
         column: &str,
         name: &str,
         rest: &[AccessExpr],
-        value: Expr,
-    ) -> Result<Expr> {
+        value: BoundExpr,
+    ) -> Result<BoundExpr> {
         let refusal = |sqlstate, reason: String| {
             SqlError::new(
                 sqlstate,
                 format!("cannot assign to field \"{name}\" of column \"{column}\" because {reason}"),
             )
         };
-        let Type::Record(record) = &whole.of else {
+        let ExprType::Record(record) = &whole.of else {
             return Err(refusal(DATATYPE_MISMATCH, format!("its type {} is not a composite type", whole.of)));
         };
         let missing = || refusal(UNDEFINED_COLUMN, format!("there is no such column in data type {}", whole.of));
         let position = record.fields.iter().position(|field| field.name == name).ok_or_else(missing)?;
         let old = record.fields.iter().enumerate().map(|(at, field)| field_at(whole.clone(), at, field));
-        let mut fields: Vec<Expr> = old.collect();
+        let mut fields: Vec<BoundExpr> = old.collect();
         fields[position] = self.assign(fields[position].clone(), name, rest, value)?;
-        Ok(Expr::new(Node::Row { fields, marker: None }, whole.of.clone()))
+        Ok(BoundExpr::new(ExprKind::Row { fields, marker: None }, whole.of.clone()))
     }
 
     /// The new value of a part. Its length is checked with the whole column.
-    fn part(&mut self, part: &Field, value: Expr) -> Result<Expr> {
-        if !is_allowed(&value.of, &part.of, Context::Assignment) {
-            let Field { name, of, .. } = part;
+    fn part(&mut self, part: &BoundField, value: BoundExpr) -> Result<BoundExpr> {
+        if !is_allowed(&value.of, &part.of, CastContext::Assignment) {
+            let BoundField { name, of, .. } = part;
             let message = format!("a part of \"{name}\" is of type {of} but expression is of type {}", value.of);
             let hint = "You will need to rewrite or cast the expression.";
             return Err(SqlError::new(DATATYPE_MISMATCH, message).with_hint(hint).at(value.place));
         }
         let typmod = part.typmod.filter(|typmod| !matches!(typmod, Typmod::Length(_)));
-        self.convert(value, &part.of.without_lengths(), typmod, Context::Assignment)
+        self.convert(value, &part.of.without_lengths(), typmod, CastContext::Assignment)
     }
 }

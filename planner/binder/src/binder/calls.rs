@@ -6,7 +6,7 @@ use datafusion::common::ScalarValue;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::missing::is_missing;
 use meridian_planner_syntax::calls::{function_name, no_such_function};
-use meridian_planner_syntax::name::{Name, identifier, object_name};
+use meridian_planner_syntax::name::{QualifiedName, identifier, object_name};
 use meridian_planner_syntax::output_names::HIDDEN;
 use meridian_planner_syntax::spellings::VARIADIC;
 use meridian_planner_syntax::trees::parse_expression;
@@ -15,18 +15,18 @@ use sqlparser::ast::{self, FunctionArg, FunctionArgExpr};
 
 use super::errors::{foreign_syntax, syntax};
 use super::literals::{literal, null};
-use super::scope::Within;
-use super::{Binder, Parameters};
+use super::scope::EnclosingCall;
+use super::{Binder, QueryParameters};
 use crate::Result;
-use crate::casts::Context;
-use crate::overloads::{Arguments, Candidate, Casts, Choice, Instance, choose};
-use crate::registry::{self, Absent, Function, Implementation, Kind, Pattern, Volatility};
-use crate::tree::{Call, Expr, Node, Query, Source};
-use crate::types::{Field, Type};
+use crate::casts::CastContext;
+use crate::overloads::{CastLeniency, OverloadArguments, OverloadCandidate, OverloadChoice, ResolvedSignature, choose};
+use crate::registry::{self, FunctionImpl, FunctionKind, FunctionOverload, MissingArgument, TypePattern, Volatility};
+use crate::tree::{BoundExpr, BoundQuery, ExprKind, RelationSource, ResolvedCall};
+use crate::types::{BoundField, ExprType};
 
 impl Binder<'_> {
-    pub(super) fn arguments(&mut self, written: &[FunctionArg]) -> Result<Arguments> {
-        let mut arguments = Arguments::default();
+    pub(super) fn arguments(&mut self, written: &[FunctionArg]) -> Result<OverloadArguments> {
+        let mut arguments = OverloadArguments::default();
         self.last_variable = None;
         for argument in written {
             let (name, value) = match named(argument) {
@@ -55,53 +55,61 @@ impl Binder<'_> {
     }
 
     /// A call of a built-in function that the grammar has a form of its own for.
-    pub(super) fn built_in(&mut self, name: &str, values: Vec<Expr>) -> Result<Expr> {
-        let name = Name { schema: Some("pg_catalog".to_owned()), name: name.to_owned() };
-        self.resolve(&name, true, Arguments { values, ..Arguments::default() })
+    pub(super) fn built_in(&mut self, name: &str, values: Vec<BoundExpr>) -> Result<BoundExpr> {
+        let name = QualifiedName { schema: Some("pg_catalog".to_owned()), name: name.to_owned() };
+        self.resolve(&name, true, OverloadArguments { values, ..OverloadArguments::default() })
     }
 
-    pub(super) fn call(&mut self, name: &ast::ObjectName, arguments: Arguments) -> Result<Expr> {
+    pub(super) fn call(&mut self, name: &ast::ObjectName, arguments: OverloadArguments) -> Result<BoundExpr> {
         self.resolve(&object_name(name)?, function_name(name).is_some(), arguments)
     }
 
     /// Built-in functions come first, so that a user's routine cannot shadow them in other users' statements.
-    fn resolve(&mut self, name: &Name, may_be_built_in: bool, arguments: Arguments) -> Result<Expr> {
+    fn resolve(
+        &mut self,
+        name: &QualifiedName,
+        may_be_built_in: bool,
+        arguments: OverloadArguments,
+    ) -> Result<BoundExpr> {
         if let Some(procedure) = name.name.strip_prefix(HIDDEN) {
             return self.procedure(procedure, arguments);
         }
         let all = if may_be_built_in { registry::find(&name.name) } else { &[] };
-        let built_in = choose(all, &arguments, Casts::Strict);
+        let built_in = choose(all, &arguments, CastLeniency::Strict);
         let is_own = name.schema.as_deref().is_none_or(|schema| schema == "pg_catalog");
         let routines = match built_in {
-            Choice::One(..) if is_own && !registry::yields(&name.name) => Vec::new(),
+            OverloadChoice::One(..) if is_own && !registry::yields(&name.name) => Vec::new(),
             _ => self.catalog.routines(name)?,
         };
         let mut is_ambiguous = false;
-        let lenient = [all, routines.as_slice()].into_iter().map(|of| choose(of, &arguments, Casts::Lenient));
-        for choice in [choose(&routines, &arguments, Casts::Strict), built_in].into_iter().chain(lenient) {
+        let lenient = [all, routines.as_slice()].into_iter().map(|of| choose(of, &arguments, CastLeniency::Lenient));
+        for choice in [choose(&routines, &arguments, CastLeniency::Strict), built_in].into_iter().chain(lenient) {
             match choice {
-                Choice::One(candidate, mut instance) => {
-                    if candidate.function.result == Pattern::Derived && !candidate.function.returns_set {
+                OverloadChoice::One(candidate, mut instance) => {
+                    if candidate.function.result == TypePattern::Derived && !candidate.function.returns_set {
                         let Some(result) = self.derived(candidate.function, &arguments.values) else { break };
                         instance.result = result;
                     }
                     return self.apply(&candidate, instance, arguments);
                 }
-                Choice::Several(several) => {
+                OverloadChoice::Several(several) => {
                     if let Some(call) = self.first_readable(several, &arguments) {
                         return Ok(call);
                     }
                     is_ambiguous = true;
                     break;
                 }
-                Choice::None => {}
+                OverloadChoice::None => {}
             }
         }
         if let Some((candidate, instance)) = self.by_kernel(all, &arguments).filter(|_| !is_ambiguous) {
             return self.apply(&candidate, instance, arguments);
         }
         if may_be_built_in
-            && matches!(choose(registry::procedures(&name.name), &arguments, Casts::Lenient), Choice::One(..))
+            && matches!(
+                choose(registry::procedures(&name.name), &arguments, CastLeniency::Lenient),
+                OverloadChoice::One(..)
+            )
         {
             return Err(is_a_procedure(&name.name, &arguments.values));
         }
@@ -120,26 +128,26 @@ impl Binder<'_> {
     /// its literals.
     pub(super) fn first_readable(
         &mut self,
-        several: Vec<(Candidate<'_>, Instance)>,
-        given: &Arguments,
-    ) -> Option<Expr> {
+        several: Vec<(OverloadCandidate<'_>, ResolvedSignature)>,
+        given: &OverloadArguments,
+    ) -> Option<BoundExpr> {
         several.into_iter().filter(|(of, _)| of.function.schema.is_none()).find_map(|(candidate, instance)| {
-            self.apply(&candidate, instance, given.clone()).ok().filter(|call| call.of != Type::Unknown)
+            self.apply(&candidate, instance, given.clone()).ok().filter(|call| call.of != ExprType::Unknown)
         })
     }
 
     /// The built-in procedure of a CALL.
-    fn procedure(&mut self, name: &str, arguments: Arguments) -> Result<Expr> {
+    fn procedure(&mut self, name: &str, arguments: OverloadArguments) -> Result<BoundExpr> {
         let all = registry::procedures(name);
-        let Choice::One(candidate, instance) = choose(all, &arguments, Casts::Lenient) else {
-            return Err(no_procedure(&Name { schema: None, name: name.to_owned() }, &arguments, false));
+        let OverloadChoice::One(candidate, instance) = choose(all, &arguments, CastLeniency::Lenient) else {
+            return Err(no_procedure(&QualifiedName { schema: None, name: name.to_owned() }, &arguments, false));
         };
         self.apply(&candidate, instance, arguments)
     }
 
-    fn derived(&self, function: &Function, values: &[Expr]) -> Option<Type> {
-        let Implementation::Kernel(kernel) = function.implementation else { return None };
-        if values.iter().any(|value| matches!(value.of.innermost(), Type::Packed(_))) {
+    fn derived(&self, function: &FunctionOverload, values: &[BoundExpr]) -> Option<ExprType> {
+        let FunctionImpl::Kernel(kernel) = function.implementation else { return None };
+        if values.iter().any(|value| matches!(value.of.innermost(), ExprType::Packed(_))) {
             return None;
         }
         self.catalog.derive(kernel, function.kind, values)
@@ -147,17 +155,21 @@ impl Binder<'_> {
 
     /// Released versions let each kernel convert its arguments, so such calls still work. Kernels cannot tell the types
     /// apart that are held as text or bytes.
-    fn by_kernel<'f>(&self, all: &'f [Arc<Function>], arguments: &Arguments) -> Option<(Candidate<'f>, Instance)> {
-        let takes_disguised = |function: &Function| {
+    fn by_kernel<'f>(
+        &self,
+        all: &'f [Arc<FunctionOverload>],
+        arguments: &OverloadArguments,
+    ) -> Option<(OverloadCandidate<'f>, ResolvedSignature)> {
+        let takes_disguised = |function: &FunctionOverload| {
             function
                 .parameters
                 .iter()
-                .any(|of| matches!(of.of, Pattern::Exact(Type::Jsonb | Type::Json | Type::Packed(_))))
+                .any(|of| matches!(of.of, TypePattern::Exact(ExprType::Jsonb | ExprType::Json | ExprType::Packed(_))))
         };
-        all.iter().filter(|function| function.result != Pattern::Derived).find_map(|function| {
-            let candidate = Candidate::new(function, arguments)?;
+        all.iter().filter(|function| function.result != TypePattern::Derived).find_map(|function| {
+            let candidate = OverloadCandidate::new(function, arguments)?;
             let result = match (&function.implementation, &function.result) {
-                (Implementation::Kernel(_) | Implementation::Textual(_), Pattern::Exact(result))
+                (FunctionImpl::Kernel(_) | FunctionImpl::Textual(_), TypePattern::Exact(result))
                     if function.volatility == Volatility::Effects =>
                 {
                     result.clone()
@@ -166,12 +178,12 @@ impl Binder<'_> {
                 _ => self.derived(function, &arguments.values)?,
             };
             let given = arguments.values.iter().map(|value| value.of.clone());
-            Some((candidate, Instance { arguments: given.collect(), result }))
+            Some((candidate, ResolvedSignature { arguments: given.collect(), result }))
         })
     }
 
     /// `float8(x)` is `x::float8`.
-    fn cast_by_call(&mut self, name: &Name, arguments: &Arguments) -> Result<Option<Expr>> {
+    fn cast_by_call(&mut self, name: &QualifiedName, arguments: &OverloadArguments) -> Result<Option<BoundExpr>> {
         let ([value], []) = (arguments.values.as_slice(), arguments.names.as_slice()) else { return Ok(None) };
         let parts = name.schema.iter().chain([&name.name]).map(|part| ast::Ident::new(part.as_str()));
         let written = ast::DataType::Custom(parts.collect::<Vec<_>>().into(), Vec::new());
@@ -181,75 +193,83 @@ impl Binder<'_> {
         }
         let to = self.type_name(&written).ok();
         let to = to.filter(|to| {
-            !matches!(to.of, Type::Record(_)) && crate::casts::is_allowed(&value.of, &to.of, Context::Explicit)
+            !matches!(to.of, ExprType::Record(_)) && crate::casts::is_allowed(&value.of, &to.of, CastContext::Explicit)
         });
         to.map(|to| self.cast(value.clone(), &to)).transpose()
     }
 
     /// Builds the call of a chosen overload.
-    pub(super) fn apply(&mut self, candidate: &Candidate<'_>, instance: Instance, given: Arguments) -> Result<Expr> {
+    pub(super) fn apply(
+        &mut self,
+        candidate: &OverloadCandidate<'_>,
+        instance: ResolvedSignature,
+        given: OverloadArguments,
+    ) -> Result<BoundExpr> {
         let function = Arc::clone(candidate.function);
         candidate.check_determined(&given)?;
         let mut placed = Vec::with_capacity(given.values.len());
         for ((value, wanted), place) in given.values.into_iter().zip(&instance.arguments).zip(&candidate.places) {
-            if function.parameters[*place].of == Pattern::Object {
+            if function.parameters[*place].of == TypePattern::Object {
                 self.check_relation_name(&value)?;
             }
             let value = match (&value.node, wanted) {
                 // Digits in quotes are seconds. Digits in a driver's string parameter are a number.
-                (Node::Literal(Some(_)), _)
-                    if function.parameters[*place].of == Pattern::Width && self.has_no_client_parameters() =>
+                (ExprKind::Literal(Some(_)), _)
+                    if function.parameters[*place].of == TypePattern::Width && self.has_no_client_parameters() =>
                 {
-                    self.implicit(value, &Type::Interval)?
+                    self.implicit(value, &ExprType::Interval)?
                 }
-                (Node::Literal(_), Type::Unknown) => value,
-                (_, Type::Record(_)) if value.of == *wanted => self.known(value)?,
-                (_, Type::Unknown) => self.known(value)?,
+                (ExprKind::Literal(_), ExprType::Unknown) => value,
+                (_, ExprType::Record(_)) if value.of == *wanted => self.known(value)?,
+                (_, ExprType::Unknown) => self.known(value)?,
                 _ => self.implicit(value, wanted)?,
             };
             placed.push((*place, value));
         }
         if let Some(place) = function.array_parameter() {
             if !given.is_spread && placed.len() > place && placed[place].0 == place {
-                let elements: Vec<Expr> = placed.drain(place..).map(|(_, element)| element).collect();
+                let elements: Vec<BoundExpr> = placed.drain(place..).map(|(_, element)| element).collect();
                 let array = elements[0].of.clone().array();
-                placed.push((place, Expr::new(Node::Array(elements), array)));
+                placed.push((place, BoundExpr::new(ExprKind::Array(elements), array)));
             }
         } else if given.is_spread
             && let Some((place, array)) = placed.pop()
         {
             placed.extend(elements_of(array)?.into_iter().map(|element| (place, element)));
         }
-        if !matches!(function.implementation, Implementation::Routine(_)) {
+        if !matches!(function.implementation, FunctionImpl::Routine(_)) {
             self.add_defaults(&function, &mut placed)?;
         }
         placed.sort_by_key(|(place, _)| *place);
         let (places, arguments): (Vec<_>, Vec<_>) = placed.into_iter().unzip();
         if let Some(oid) = self.domain_of(&function, &arguments) {
-            return Ok(Expr::new(Node::Constant(oid), instance.result));
+            return Ok(BoundExpr::new(ExprKind::Constant(oid), instance.result));
         }
         // The length of a char(n) tells how far its value is padded, so it must reach the result.
-        let is_padded = |of: &Type| *of.innermost() == Type::Char;
+        let is_padded = |of: &ExprType| *of.innermost() == ExprType::Char;
         let typmod =
             arguments.iter().find(|value| is_padded(&value.of) && is_padded(&instance.result)).and_then(|of| of.typmod);
         let body = self.body_of(&function, &arguments, &instance.result)?;
-        Ok(Expr { typmod, ..Expr::new(Node::Call(Call { function, arguments, places, body }), instance.result) })
+        Ok(BoundExpr {
+            typmod,
+            ..BoundExpr::new(ExprKind::Call(ResolvedCall { function, arguments, places, body }), instance.result)
+        })
     }
 
     fn has_no_client_parameters(&self) -> bool {
         self.parameters.all.is_empty() || self.parameters.variables.is_some()
     }
 
-    fn add_defaults(&mut self, function: &Function, placed: &mut Vec<(usize, Expr)>) -> Result<()> {
+    fn add_defaults(&mut self, function: &FunctionOverload, placed: &mut Vec<(usize, BoundExpr)>) -> Result<()> {
         let last = placed.iter().map(|(place, _)| *place).max();
         for (place, parameter) in function.parameters.iter().enumerate() {
             let value = match parameter.absent {
-                Absent::Default(text) => text.map_or_else(null, literal),
-                Absent::Omitted if last > Some(place) => null(),
+                MissingArgument::Default(text) => text.map_or_else(null, literal),
+                MissingArgument::Omitted if last > Some(place) => null(),
                 _ => continue,
             };
             if placed.iter().all(|(given, _)| *given != place) {
-                let of = if let Pattern::Exact(of) = &parameter.of { of } else { &Type::Unknown };
+                let of = if let TypePattern::Exact(of) = &parameter.of { of } else { &ExprType::Unknown };
                 placed.push((place, self.implicit(value, of)?));
             }
         }
@@ -257,26 +277,32 @@ impl Binder<'_> {
     }
 
     /// Binds the definition of a function in SQL for the types of a call.
-    fn body_of(&mut self, function: &Function, arguments: &[Expr], result: &Type) -> Result<Option<Arc<Query>>> {
-        let Implementation::Sql(text, parsed) = &function.implementation else { return Ok(None) };
+    fn body_of(
+        &mut self,
+        function: &FunctionOverload,
+        arguments: &[BoundExpr],
+        result: &ExprType,
+    ) -> Result<Option<Arc<BoundQuery>>> {
+        let FunctionImpl::Sql(text, parsed) = &function.implementation else { return Ok(None) };
         let tree = match parsed.get() {
             Some(tree) => tree,
             None => parse_expression(text).map(|tree| parsed.get_or_init(|| Box::new(tree)))?,
         };
-        let mut parameters = Parameters::default();
+        let mut parameters = QueryParameters::default();
         let mut inner = Binder { is_in_function: true, ..Binder::new(self.catalog, self.format, &mut parameters) };
         let body = inner.in_level(|binder| {
             let columns = arguments.iter().map(|value| value.field("")).collect();
-            binder.add_relation(String::new(), None, columns, Source::Given)?;
+            binder.add_relation(String::new(), None, columns, RelationSource::Given)?;
             let (parts, types) = match (tree.as_ref(), result) {
-                (ast::Expr::Tuple(parts), Type::Record(record)) => {
+                (ast::Expr::Tuple(parts), ExprType::Record(record)) => {
                     (parts.iter().collect(), record.fields.iter().map(|field| field.of.clone()).collect())
                 }
                 (whole, _) => (vec![whole], vec![result.clone()]),
             };
             for (part, of) in parts.into_iter().zip(types) {
                 let value = binder.expr(part)?;
-                let value = binder.cast(value, &Field::new("", if function.returns_set { of.array() } else { of }))?;
+                let value =
+                    binder.cast(value, &BoundField::new("", if function.returns_set { of.array() } else { of }))?;
                 binder.add_target(String::new(), value);
             }
             Ok(())
@@ -285,9 +311,9 @@ impl Binder<'_> {
     }
 
     /// Finishes the call of a function that is neither an aggregate nor a window function.
-    pub(super) fn plain_call(&mut self, call: Expr) -> Result<Expr> {
-        let Node::Call(Call { function, arguments, .. }) = &call.node else { return Ok(call) };
-        if function.kind == Kind::Procedure && function.schema.is_some() {
+    pub(super) fn plain_call(&mut self, call: BoundExpr) -> Result<BoundExpr> {
+        let ExprKind::Call(ResolvedCall { function, arguments, .. }) = &call.node else { return Ok(call) };
+        if function.kind == FunctionKind::Procedure && function.schema.is_some() {
             return Err(is_a_procedure(&function.name, arguments));
         }
         if !function.returns_set {
@@ -296,8 +322,10 @@ impl Binder<'_> {
         self.check_conditions(function)?;
         let level = self.level();
         let refused = match (&function.implementation, level.within) {
-            (Implementation::Query(_), _) => format!("function {} can only be called in FROM", function.name),
-            (_, Some(Within::Window)) => "window function calls cannot contain set-returning function calls".into(),
+            (FunctionImpl::Query(_), _) => format!("function {} can only be called in FROM", function.name),
+            (_, Some(EnclosingCall::Window)) => {
+                "window function calls cannot contain set-returning function calls".into()
+            }
             // Unlike PostgreSQL, released versions allow a set in an aggregate, and expand it before the groups.
             (_, within) if !level.clause.allows_sets() && within.is_none() => {
                 format!("set-returning functions are not allowed in {}", level.clause.name())
@@ -305,14 +333,14 @@ impl Binder<'_> {
             _ => {
                 let (of, typmod) = (call.of.clone(), call.typmod);
                 let index = level.set_index.find_or_push(&mut level.query.sets, call);
-                return Ok(Expr { typmod, ..Expr::new(Node::Set(index), of) });
+                return Ok(BoundExpr { typmod, ..BoundExpr::new(ExprKind::Set(index), of) });
             }
         };
         Err(SqlError::unsupported(refused))
     }
 
     /// Sets and subqueries are computed before the expression around them, so no condition can keep their effects out.
-    pub(super) fn check_conditions(&self, function: &Function) -> Result<()> {
+    pub(super) fn check_conditions(&self, function: &FunctionOverload) -> Result<()> {
         let around = self.levels.iter().rev().find_map(|level| level.conditional);
         match around.filter(|_| function.volatility == Volatility::Effects && function.schema.is_none()) {
             Some(construct) => {
@@ -345,25 +373,26 @@ pub(super) fn named(argument: &FunctionArg) -> (Option<String>, std::result::Res
 }
 
 /// The arguments that an array after VARIADIC stands for.
-fn elements_of(array: Expr) -> Result<Vec<Expr>> {
+fn elements_of(array: BoundExpr) -> Result<Vec<BoundExpr>> {
     let of = array.of.element().cloned().ok_or_else(|| SqlError::new(INTERNAL_ERROR, "VARIADIC has no array"))?;
     match array.node {
-        Node::Array(elements) => Ok(elements),
-        Node::Constant(ScalarValue::List(list)) if !array.is_null() => {
+        ExprKind::Array(elements) => Ok(elements),
+        ExprKind::Constant(ScalarValue::List(list)) if !array.is_null() => {
             let values = list.value(0);
-            let element = |at| Ok(Expr::new(Node::Constant(ScalarValue::try_from_array(&values, at)?), of.clone()));
+            let element =
+                |at| Ok(BoundExpr::new(ExprKind::Constant(ScalarValue::try_from_array(&values, at)?), of.clone()));
             (0..values.len()).map(element).collect()
         }
         _ => Err(foreign_syntax(&"VARIADIC with an array that is computed").at(array.place)),
     }
 }
 
-fn no_function(name: &Name, arguments: &Arguments, is_ambiguous: bool, is_unknown: bool) -> SqlError {
+fn no_function(name: &QualifiedName, arguments: &OverloadArguments, is_ambiguous: bool, is_unknown: bool) -> SqlError {
     if is_unknown && let Some(missing) = is_missing(&name.name) {
         return missing;
     }
     let positional = arguments.values.len() - arguments.names.len();
-    let shown = |(at, value): (usize, &Expr)| match at.checked_sub(positional) {
+    let shown = |(at, value): (usize, &BoundExpr)| match at.checked_sub(positional) {
         Some(at) => format!("{} => {}", arguments.names[at], value.of),
         None => value.of.to_string(),
     };
@@ -376,14 +405,14 @@ fn no_function(name: &Name, arguments: &Arguments, is_ambiguous: bool, is_unknow
         .with_hint("Could not choose a best candidate function. You might need to add explicit type casts.")
 }
 
-pub(super) fn no_procedure(name: &Name, arguments: &Arguments, is_ambiguous: bool) -> SqlError {
+pub(super) fn no_procedure(name: &QualifiedName, arguments: &OverloadArguments, is_ambiguous: bool) -> SqlError {
     let mut error = no_function(name, arguments, is_ambiguous, false);
     error.message = error.message.replacen("function", "procedure", 1);
     error.hint = error.hint.map(|hint| hint.replacen("function", "procedure", 1));
     error
 }
 
-fn is_a_procedure(name: &str, arguments: &[Expr]) -> SqlError {
+fn is_a_procedure(name: &str, arguments: &[BoundExpr]) -> SqlError {
     let types: Vec<String> = arguments.iter().map(|value| value.of.to_string()).collect();
     let message = format!("{name}({}) is a procedure", types.join(", "));
     SqlError::new(WRONG_OBJECT_TYPE, message).with_hint("To call a procedure, use CALL.")

@@ -7,8 +7,8 @@ use super::errors::syntax;
 use super::operators::{compared_as, may_copy};
 use crate::Result;
 use crate::casts::common_type;
-use crate::tree::{Case, Choice, Expr, Node};
-use crate::types::Type;
+use crate::tree::{BoundCase, BoundExpr, ConditionalKind, ExprKind};
+use crate::types::ExprType;
 
 impl Binder<'_> {
     pub(super) fn case(
@@ -16,33 +16,33 @@ impl Binder<'_> {
         operand: Option<&ast::Expr>,
         branches: &[ast::CaseWhen],
         otherwise: Option<&ast::Expr>,
-    ) -> Result<Expr> {
+    ) -> Result<BoundExpr> {
         let mut case = self.conditionally("CASE", |binder| {
             let operand = operand.map(|operand| binder.expr(operand).and_then(|of| binder.known(of))).transpose()?;
             let branch = |ast::CaseWhen { condition, result }: &ast::CaseWhen| {
                 Ok((binder.expr(condition)?, binder.expr(result)?))
             };
             let branches = branches.iter().map(branch).collect::<Result<_>>()?;
-            Ok(Case { operand, branches, otherwise: otherwise.map(|value| binder.expr(value)).transpose()? })
+            Ok(BoundCase { operand, branches, otherwise: otherwise.map(|value| binder.expr(value)).transpose()? })
         })?;
         self.conditions_of(&mut case)?;
         // PostgreSQL looks at ELSE first.
         let results = case.otherwise.iter_mut().chain(case.branches.iter_mut().map(|(_, result)| result));
-        let common = self.unify_with_texts(&mut results.collect::<Vec<_>>(), "CASE", true)?;
-        Ok(Expr { typmod: common.typmod, ..Expr::new(Node::Case(Box::new(case)), common.of) })
+        let common = self.unify_with_strings(&mut results.collect::<Vec<_>>(), "CASE", true)?;
+        Ok(BoundExpr { typmod: common.typmod, ..BoundExpr::new(ExprKind::Case(Box::new(case)), common.of) })
     }
 
     /// An operand stays if all branches compare it in one type, or if it cannot be copied. Otherwise each branch gets a
     /// comparison of its own.
-    fn conditions_of(&mut self, case: &mut Case) -> Result<()> {
+    fn conditions_of(&mut self, case: &mut BoundCase) -> Result<()> {
         let operand = case.operand.take();
         let mut shared = None;
         if let Some(operand) = &operand {
             let types = case.branches.iter().map(|(value, _)| compared_as("=", operand, value));
             let types = types.collect::<Result<Vec<_>>>()?;
             let are_alike =
-                types.iter().all(|of| *of == types[0]) || types.iter().all(Type::is_integer) || !may_copy(operand);
-            shared = common_type(&types).ok().filter(|of| are_alike && !matches!(of, Type::Record(_)));
+                types.iter().all(|of| *of == types[0]) || types.iter().all(ExprType::is_integer) || !may_copy(operand);
+            shared = common_type(&types).ok().filter(|of| are_alike && !matches!(of, ExprType::Record(_)));
         }
         for (when, _) in &mut case.branches {
             let value = std::mem::replace(when, super::literals::null());
@@ -56,34 +56,37 @@ impl Binder<'_> {
         Ok(())
     }
 
-    pub(super) fn choice(&mut self, choice: Choice, arguments: &[&ast::Expr]) -> Result<Expr> {
+    pub(super) fn choice(&mut self, choice: ConditionalKind, arguments: &[&ast::Expr]) -> Result<BoundExpr> {
         let construct = match choice {
-            Choice::Coalesce => "COALESCE",
-            Choice::Greatest => "GREATEST",
-            Choice::Least => "LEAST",
-            Choice::NullIf => "NULLIF",
+            ConditionalKind::Coalesce => "COALESCE",
+            ConditionalKind::Greatest => "GREATEST",
+            ConditionalKind::Least => "LEAST",
+            ConditionalKind::NullIf => "NULLIF",
         };
-        if arguments.is_empty() || (choice == Choice::NullIf && arguments.len() != 2) {
+        if arguments.is_empty() || (choice == ConditionalKind::NullIf && arguments.len() != 2) {
             return Err(syntax("syntax error at or near \")\""));
         }
         let bind = |binder: &mut Self| arguments.iter().map(|value| binder.expr(value)).collect::<Result<Vec<_>>>();
-        let mut values = if choice == Choice::Coalesce { self.conditionally(construct, bind)? } else { bind(self)? };
-        if choice == Choice::NullIf {
+        let mut values =
+            if choice == ConditionalKind::Coalesce { self.conditionally(construct, bind)? } else { bind(self)? };
+        if choice == ConditionalKind::NullIf {
             return self.null_if(values);
         }
-        let common = self.unify_with_texts(&mut values.iter_mut().collect::<Vec<_>>(), construct, false)?;
-        Ok(Expr { typmod: common.typmod, ..Expr::new(Node::Choice(choice, values), common.of) })
+        let common = self.unify_with_strings(&mut values.iter_mut().collect::<Vec<_>>(), construct, false)?;
+        Ok(BoundExpr { typmod: common.typmod, ..BoundExpr::new(ExprKind::Choice(choice, values), common.of) })
     }
 
     /// The result has the type in which the operator `=` takes the first value.
-    fn null_if(&mut self, mut values: Vec<Expr>) -> Result<Expr> {
+    fn null_if(&mut self, mut values: Vec<BoundExpr>) -> Result<BoundExpr> {
         if compared_as("=", &values[0], &values[1]).is_err() {
             // Without a common type, the operator's error follows.
-            let _ = self.unify_with_texts(&mut values.iter_mut().collect::<Vec<_>>(), "NULLIF", false);
+            let _ = self.unify_with_strings(&mut values.iter_mut().collect::<Vec<_>>(), "NULLIF", false);
         }
-        let Node::Call(call) = self.operator("=", values)?.node else { return Err(syntax("NULLIF needs two values")) };
+        let ExprKind::Call(call) = self.operator("=", values)?.node else {
+            return Err(syntax("NULLIF needs two values"));
+        };
         let (of, typmod) = (call.arguments[0].of.clone(), call.arguments[0].typmod);
-        Ok(Expr { typmod, ..Expr::new(Node::Choice(Choice::NullIf, call.arguments), of) })
+        Ok(BoundExpr { typmod, ..BoundExpr::new(ExprKind::Choice(ConditionalKind::NullIf, call.arguments), of) })
     }
 
     fn conditionally<T>(&mut self, construct: &'static str, bind: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {

@@ -1,7 +1,7 @@
 //! The clauses that can hold an expression, and their restrictions.
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Clause {
+pub enum ClauseKind {
     #[default]
     Select,
     Where,
@@ -32,7 +32,7 @@ pub enum Clause {
     CallArgument,
 }
 
-impl Clause {
+impl ClauseKind {
     /// The clause in PostgreSQL's errors about aggregates, windows and sets.
     pub(super) fn name(self) -> &'static str {
         match self {
@@ -92,7 +92,9 @@ impl Clause {
     }
 
     pub(super) fn allows_subqueries(self) -> bool {
-        use Clause::{Argument, Check, CopyCondition, Default, Generation, IndexExpression, IndexPredicate, Transform};
+        use ClauseKind::{
+            Argument, Check, CopyCondition, Default, Generation, IndexExpression, IndexPredicate, Transform,
+        };
         !matches!(
             self,
             Default | Check | Generation | IndexExpression | IndexPredicate | Transform | CopyCondition | Argument

@@ -7,41 +7,47 @@ use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{CANNOT_COERCE, DATATYPE_MISMATCH};
 
-use super::{Binder, Parameter, Purpose};
+use super::{Binder, QueryParameter, QueryPurpose};
 use crate::Result;
-use crate::casts::{Context, common_type, is_allowed};
-use crate::tree::{Expr, Node, Query, Source};
-use crate::types::{Category, Field, Type, Typmod};
+use crate::casts::{CastContext, common_type, is_allowed};
+use crate::tree::{BoundExpr, BoundQuery, ExprKind, RelationSource};
+use crate::types::{BoundField, ExprType, TypeCategory, Typmod};
 
 impl Binder<'_> {
     /// Converts a value by a cast that is known to exist. A literal is read as the type, a parameter takes it.
-    pub(super) fn convert(&mut self, value: Expr, to: &Type, typmod: Option<Typmod>, context: Context) -> Result<Expr> {
+    pub(super) fn convert(
+        &mut self,
+        value: BoundExpr,
+        to: &ExprType,
+        typmod: Option<Typmod>,
+        context: CastContext,
+    ) -> Result<BoundExpr> {
         let place = value.place;
-        if *to == Type::Catalog(CatalogType::Regclass) {
+        if *to == ExprType::Catalog(CatalogType::Regclass) {
             self.check_relation_name(&value)?;
         }
         let value = match value.node {
-            _ if *to == Type::Unknown => return Ok(value),
-            Node::Literal(text) => self.read_literal(text, to, typmod).map_err(|error| error.at(place))?,
-            Node::Parameter(index) if value.of == Type::Unknown => self.type_parameter(index, to),
-            Node::Row { fields, marker } if matches!(to, Type::Record(_)) && value.of != *to => {
+            _ if *to == ExprType::Unknown => return Ok(value),
+            ExprKind::Literal(text) => self.read_literal(text, to, typmod).map_err(|error| error.at(place))?,
+            ExprKind::Parameter(index) if value.of == ExprType::Unknown => self.type_parameter(index, to),
+            ExprKind::Row { fields, marker } if matches!(to, ExprType::Record(_)) && value.of != *to => {
                 self.convert_row(fields, marker, to, context)?
             }
-            node => Expr { node, ..value },
+            node => BoundExpr { node, ..value },
         };
-        let keeps_typmod = typmod == value.typmod || (typmod.is_none() && context != Context::Explicit);
-        if value.of == *to && (keeps_typmod || (typmod.is_none() && *to.innermost() == Type::Char)) {
-            return Ok(Expr { place, ..value });
+        let keeps_typmod = typmod == value.typmod || (typmod.is_none() && context != CastContext::Explicit);
+        if value.of == *to && (keeps_typmod || (typmod.is_none() && *to.innermost() == ExprType::Char)) {
+            return Ok(BoundExpr { place, ..value });
         }
-        let typmod =
-            typmod.or(value.typmod.filter(|_| (value.of.innermost(), to.innermost()) == (&Type::Char, &Type::Char)));
-        Ok(Expr { node: Node::Cast(Box::new(value), context), of: to.clone(), typmod, place })
+        let typmod = typmod
+            .or(value.typmod.filter(|_| (value.of.innermost(), to.innermost()) == (&ExprType::Char, &ExprType::Char)));
+        Ok(BoundExpr { node: ExprKind::Cast(Box::new(value), context), of: to.clone(), typmod, place })
     }
 
     /// A literal that names a relation needs USAGE on its schema. A stored one was checked when it was written.
-    pub(super) fn check_relation_name(&self, value: &Expr) -> Result<()> {
+    pub(super) fn check_relation_name(&self, value: &BoundExpr) -> Result<()> {
         match &value.node {
-            Node::Literal(Some(name)) | Node::Constant(ScalarValue::Utf8(Some(name)))
+            ExprKind::Literal(Some(name)) | ExprKind::Constant(ScalarValue::Utf8(Some(name)))
                 if value.place.is_some() && !self.is_stored() =>
             {
                 self.catalog.check_relation_name(name).map_err(|error| error.at(value.place))
@@ -50,46 +56,47 @@ impl Binder<'_> {
         }
     }
 
-    pub(super) fn implicit(&mut self, value: Expr, to: &Type) -> Result<Expr> {
-        self.convert(value, to, None, Context::Implicit)
+    pub(super) fn implicit(&mut self, value: BoundExpr, to: &ExprType) -> Result<BoundExpr> {
+        self.convert(value, to, None, CastContext::Implicit)
     }
 
-    fn type_parameter(&mut self, index: usize, to: &Type) -> Expr {
+    fn type_parameter(&mut self, index: usize, to: &ExprType) -> BoundExpr {
         let parameter = &mut self.parameters.all[index];
-        if *parameter == Parameter::Open {
-            *parameter = Parameter::Typed(to.clone());
+        if *parameter == QueryParameter::Open {
+            *parameter = QueryParameter::Typed(to.clone());
         }
-        let of = if let Parameter::Typed(of) = parameter { of.clone() } else { to.clone() };
-        Expr::new(Node::Parameter(index), of)
+        let of = if let QueryParameter::Typed(of) = parameter { of.clone() } else { to.clone() };
+        BoundExpr::new(ExprKind::Parameter(index), of)
     }
 
     fn convert_row(
         &mut self,
-        fields: Vec<Expr>,
-        marker: Option<Box<Expr>>,
-        to: &Type,
-        context: Context,
-    ) -> Result<Expr> {
-        let wanted = if let Type::Record(record) = to { record.fields.as_slice() } else { &[] };
-        let converted = |(value, field): (Expr, &Field)| self.convert(value, &field.of, field.typmod, context);
+        fields: Vec<BoundExpr>,
+        marker: Option<Box<BoundExpr>>,
+        to: &ExprType,
+        context: CastContext,
+    ) -> Result<BoundExpr> {
+        let wanted = if let ExprType::Record(record) = to { record.fields.as_slice() } else { &[] };
+        let converted =
+            |(value, field): (BoundExpr, &BoundField)| self.convert(value, &field.of, field.typmod, context);
         let fields = fields.into_iter().zip(wanted).map(converted).collect::<Result<_>>()?;
-        Ok(Expr::new(Node::Row { fields, marker }, to.clone()))
+        Ok(BoundExpr::new(ExprKind::Row { fields, marker }, to.clone()))
     }
 
-    pub(super) fn cast(&mut self, value: Expr, to: &Field) -> Result<Expr> {
-        if !is_allowed(&value.of, &to.of, Context::Explicit) {
+    pub(super) fn cast(&mut self, value: BoundExpr, to: &BoundField) -> Result<BoundExpr> {
+        if !is_allowed(&value.of, &to.of, CastContext::Explicit) {
             return Err(no_cast(&value, &to.of));
         }
-        self.convert(value, &to.of, to.typmod, Context::Explicit)
+        self.convert(value, &to.of, to.typmod, CastContext::Explicit)
     }
 
     /// Makes a text of a value that is still unknown, also within a row.
-    pub(super) fn known(&mut self, value: Expr) -> Result<Expr> {
+    pub(super) fn known(&mut self, value: BoundExpr) -> Result<BoundExpr> {
         match (&value.of, &value.node) {
-            (Type::Unknown, Node::Literal(None)) => Ok(Expr { of: Type::Text, ..value }),
-            (Type::Unknown, _) => self.implicit(value, &Type::Text),
-            (Type::Record(record), Node::Row { .. }) if has_unknown(&value.of) => {
-                let to = Type::record(record.fields.iter().map(known_field).collect());
+            (ExprType::Unknown, ExprKind::Literal(None)) => Ok(BoundExpr { of: ExprType::Text, ..value }),
+            (ExprType::Unknown, _) => self.implicit(value, &ExprType::Text),
+            (ExprType::Record(record), ExprKind::Row { .. }) if has_unknown(&value.of) => {
+                let to = ExprType::record(record.fields.iter().map(known_field).collect());
                 self.implicit(value, &to)
             }
             _ => Ok(value),
@@ -97,23 +104,23 @@ impl Binder<'_> {
     }
 
     /// The argument of a construct such as WHERE or LIMIT.
-    pub(super) fn argument_of(&mut self, value: Expr, wanted: &Type, construct: &str) -> Result<Expr> {
-        if !is_allowed(&value.of, wanted, Context::Assignment) {
+    pub(super) fn argument_of(&mut self, value: BoundExpr, wanted: &ExprType, construct: &str) -> Result<BoundExpr> {
+        if !is_allowed(&value.of, wanted, CastContext::Assignment) {
             let message = format!("argument of {construct} must be type {wanted}, not type {}", value.of);
             return Err(SqlError::new(DATATYPE_MISMATCH, message).at(value.place));
         }
-        self.convert(value, wanted, None, Context::Assignment)
+        self.convert(value, wanted, None, CastContext::Assignment)
     }
 
-    pub(super) fn boolean(&mut self, value: Expr, construct: &str) -> Result<Expr> {
-        self.argument_of(value, &Type::Bool, construct)
+    pub(super) fn boolean(&mut self, value: BoundExpr, construct: &str) -> Result<BoundExpr> {
+        self.argument_of(value, &ExprType::Bool, construct)
     }
 
     /// Converts values to their common type, and returns that type.
-    pub(super) fn unify(&mut self, values: &mut [&mut Expr], construct: &str) -> Result<Field> {
+    pub(super) fn unify(&mut self, values: &mut [&mut BoundExpr], construct: &str) -> Result<BoundField> {
         let common = common_field(&values.iter().map(|value| &**value).collect::<Vec<_>>(), construct)?;
         for value in values {
-            let taken = std::mem::replace(*value, Expr::new(Node::Literal(None), Type::Unknown));
+            let taken = std::mem::replace(*value, BoundExpr::new(ExprKind::Literal(None), ExprType::Unknown));
             **value = self.implicit(taken, &common.of)?;
         }
         Ok(common)
@@ -121,31 +128,35 @@ impl Binder<'_> {
 
     /// Like [`Self::unify`]. In released versions strings may also meet values of another type, and are read as that.
     /// With `spells_numbers`, numbers become strings instead.
-    pub(super) fn unify_with_texts(
+    pub(super) fn unify_with_strings(
         &mut self,
-        values: &mut [&mut Expr],
+        values: &mut [&mut BoundExpr],
         construct: &str,
         spells_numbers: bool,
-    ) -> Result<Field> {
+    ) -> Result<BoundField> {
         let types = || values.iter().map(|value| &value.of);
         if common_type(types()).is_err()
             && let Ok(other) = common_type(types().filter(|of| !of.is_string()))
-            && !matches!(other.category(), Category::Array | Category::Composite)
+            && !matches!(other.category(), TypeCategory::Array | TypeCategory::Composite)
         {
-            let is_spelled =
-                matches!(other, Type::Jsonb | Type::Json) || (spells_numbers && other.category() == Category::Number);
-            let to = if is_spelled { Type::Text } else { other };
+            let is_spelled = matches!(other, ExprType::Jsonb | ExprType::Json)
+                || (spells_numbers && other.category() == TypeCategory::Number);
+            let to = if is_spelled { ExprType::Text } else { other };
             for value in values.iter_mut() {
-                **value = self.convert(value.clone(), &to, None, Context::Explicit)?;
+                **value = self.convert(value.clone(), &to, None, CastContext::Explicit)?;
             }
         }
         self.unify(values, construct)
     }
 
     /// Gives the unknown columns of a query a type: that of `wanted` at their position, or else text.
-    pub(super) fn settle(&mut self, query: &mut Query, wanted: &dyn Fn(usize) -> Option<Type>) -> Result<()> {
+    pub(super) fn resolve_unknown_columns(
+        &mut self,
+        query: &mut BoundQuery,
+        wanted: &dyn Fn(usize) -> Option<ExprType>,
+    ) -> Result<()> {
         for (position, target) in query.targets.iter_mut().enumerate().filter(|(_, target)| has_unknown(&target.of)) {
-            let value = std::mem::replace(target, Expr::new(Node::Literal(None), Type::Unknown));
+            let value = std::mem::replace(target, BoundExpr::new(ExprKind::Literal(None), ExprType::Unknown));
             *target = match wanted(position) {
                 Some(to) => self.implicit(value, &to)?,
                 None => self.known(value)?,
@@ -155,14 +166,14 @@ impl Binder<'_> {
     }
 
     /// Checks the assignments of a query's columns, and reads its literals as their columns' types.
-    pub(super) fn assigned(&mut self, mut query: Query, purpose: Purpose<'_>) -> Result<Query> {
+    pub(super) fn assigned(&mut self, mut query: BoundQuery, purpose: QueryPurpose<'_>) -> Result<BoundQuery> {
         for (position, column) in (0..query.names.len()).zip(purpose.columns) {
             // Released versions leave a NULL without a type where PostgreSQL makes it a text.
             let is_null =
-                query.targets[position].of == Type::Text && is_always_null(&query.targets[position], &[&query]);
+                query.targets[position].of == ExprType::Text && is_always_null(&query.targets[position], &[&query]);
             let target = &mut query.targets[position];
-            if !is_null && !is_allowed(&target.of, &column.of, Context::Assignment) {
-                if let (Type::Record(_), Some(_)) = (&target.of, column.of.composite())
+            if !is_null && !is_allowed(&target.of, &column.of, CastContext::Assignment) {
+                if let (ExprType::Record(_), Some(_)) = (&target.of, column.of.composite())
                     && target.of.composite().is_none()
                 {
                     return Err(no_cast(target, &column.of));
@@ -172,21 +183,21 @@ impl Binder<'_> {
                 let hint = "You will need to rewrite or cast the expression.";
                 return Err(SqlError::new(DATATYPE_MISMATCH, message).with_hint(hint).at(target.place));
             }
-            if has_unknown(&target.of) && target.of != Type::Unknown && column.of.composite().is_some() {
-                *target = self.convert(target.clone(), &column.of.without_lengths(), None, Context::Assignment)?;
-            } else if target.of == Type::Unknown {
+            if has_unknown(&target.of) && target.of != ExprType::Unknown && column.of.composite().is_some() {
+                *target = self.convert(target.clone(), &column.of.without_lengths(), None, CastContext::Assignment)?;
+            } else if target.of == ExprType::Unknown {
                 // A length is checked when the row is built, which rejects what a cast would cut.
                 let typmod = column.typmod.filter(|typmod| !matches!(typmod, Typmod::Length(_)));
-                *target = self.convert(target.clone(), &column.of, typmod, Context::Assignment)?;
+                *target = self.convert(target.clone(), &column.of, typmod, CastContext::Assignment)?;
             }
         }
-        self.settle(&mut query, &|_| None)?;
+        self.resolve_unknown_columns(&mut query, &|_| None)?;
         Ok(query)
     }
 }
 
 /// The common type of values, with their typmod if all but the NULLs agree on one.
-pub(super) fn common_field(values: &[&Expr], construct: &str) -> Result<Field> {
+pub(super) fn common_field(values: &[&BoundExpr], construct: &str) -> Result<BoundField> {
     let of = common_type(values.iter().map(|value| &value.of)).map_err(|(first, next)| {
         let place = values.iter().find(|value| value.of == next).and_then(|value| value.place);
         SqlError::new(DATATYPE_MISMATCH, format!("{construct} types {first} and {next} cannot be matched")).at(place)
@@ -194,16 +205,16 @@ pub(super) fn common_field(values: &[&Expr], construct: &str) -> Result<Field> {
     let mut typmods =
         values.iter().filter(|value| !value.is_null()).map(|value| value.typmod.filter(|_| value.of == of));
     let typmod = match of {
-        Type::Char => longest(values),
+        ExprType::Char => longest(values),
         _ => typmods.next().flatten().filter(|first| typmods.all(|other| other == Some(*first))),
     };
-    Ok(Field { typmod, ..known_field(&Field::new("", of)) })
+    Ok(BoundField { typmod, ..known_field(&BoundField::new("", of)) })
 }
 
-fn no_cast(value: &Expr, to: &Type) -> SqlError {
+fn no_cast(value: &BoundExpr, to: &ExprType) -> SqlError {
     let error = SqlError::new(CANNOT_COERCE, format!("cannot cast type {} to {to}", value.of)).at(value.place);
     match (&value.of, to) {
-        (Type::Record(from), Type::Record(to)) if from.name.is_none() => {
+        (ExprType::Record(from), ExprType::Record(to)) if from.name.is_none() => {
             match from.fields.len().cmp(&to.fields.len()) {
                 Ordering::Less => error.with_detail("Input has too few columns."),
                 Ordering::Greater => error.with_detail("Input has too many columns."),
@@ -214,40 +225,43 @@ fn no_cast(value: &Expr, to: &Type) -> SqlError {
     }
 }
 
-fn has_unknown(of: &Type) -> bool {
-    *of == Type::Unknown || matches!(of, Type::Record(record) if record.fields.iter().any(|of| has_unknown(&of.of)))
+fn has_unknown(of: &ExprType) -> bool {
+    *of == ExprType::Unknown
+        || matches!(of, ExprType::Record(record) if record.fields.iter().any(|of| has_unknown(&of.of)))
 }
 
-fn known_field(field: &Field) -> Field {
+fn known_field(field: &BoundField) -> BoundField {
     let of = match &field.of {
-        Type::Unknown => Type::Text,
-        Type::Record(record) if has_unknown(&field.of) => Type::record(record.fields.iter().map(known_field).collect()),
+        ExprType::Unknown => ExprType::Text,
+        ExprType::Record(record) if has_unknown(&field.of) => {
+            ExprType::record(record.fields.iter().map(known_field).collect())
+        }
         other => other.clone(),
     };
-    Field { of, ..field.clone() }
+    BoundField { of, ..field.clone() }
 }
 
 /// Values of char(n) are held without their padding, so a choice among them needs a length to be padded to.
-fn longest(values: &[&Expr]) -> Option<Typmod> {
+fn longest(values: &[&BoundExpr]) -> Option<Typmod> {
     values.iter().map(|value| length_of(value)).collect::<Option<Vec<_>>>()?.into_iter().max().map(Typmod::Length)
 }
 
 /// A stored definition spells its literals with their types, so a typed constant counts as its literal does.
-fn length_of(value: &Expr) -> Option<u32> {
+fn length_of(value: &BoundExpr) -> Option<u32> {
     match (&value.node, value.typmod) {
-        (Node::Literal(text), _) | (Node::Constant(ScalarValue::Utf8(text)), None) => {
+        (ExprKind::Literal(text), _) | (ExprKind::Constant(ScalarValue::Utf8(text)), None) => {
             u32::try_from(text.as_ref().map_or(0, |text| text.chars().count())).ok()
         }
         (_, Some(Typmod::Length(length))) => Some(length),
-        (Node::Cast(inner, _), None) if matches!(inner.node, Node::Literal(_)) => length_of(inner),
+        (ExprKind::Cast(inner, _), None) if matches!(inner.node, ExprKind::Literal(_)) => length_of(inner),
         _ => value.is_null().then_some(0),
     }
 }
 
 /// Whether an expression of the last of these nested queries is a bare NULL, also through its relations.
-fn is_always_null(value: &Expr, queries: &[&Query]) -> bool {
-    let (Node::Column(column), Some(query)) = (&value.node, queries.last()) else { return value.is_null() };
-    let of = |inner: &Query, around: &[&Query]| {
+fn is_always_null(value: &BoundExpr, queries: &[&BoundQuery]) -> bool {
+    let (ExprKind::Column(column), Some(query)) = (&value.node, queries.last()) else { return value.is_null() };
+    let of = |inner: &BoundQuery, around: &[&BoundQuery]| {
         is_always_null(&inner.targets[column.position], &[around, &[inner]].concat())
     };
     match &query
@@ -256,10 +270,10 @@ fn is_always_null(value: &Expr, queries: &[&Query]) -> bool {
         .filter(|found| column.up == 0 && column.position < found.columns.len())
         .map(|found| &found.source)
     {
-        Some(Source::Query(inner) | Source::Part { query: Some(inner), .. }) => of(inner, queries),
-        Some(Source::Set(set)) => set.inputs.iter().all(|input| of(input, queries)),
-        Some(Source::Values(rows)) => rows.iter().all(|row| row[column.position].is_null()),
-        Some(Source::Cte { up, index }) => {
+        Some(RelationSource::Query(inner) | RelationSource::Part { query: Some(inner), .. }) => of(inner, queries),
+        Some(RelationSource::Set(set)) => set.inputs.iter().all(|input| of(input, queries)),
+        Some(RelationSource::Values(rows)) => rows.iter().all(|row| row[column.position].is_null()),
+        Some(RelationSource::Cte { up, index }) => {
             let around = &queries[..queries.len().saturating_sub(*up)];
             let cte = around.last().and_then(|owner| owner.ctes.get(*index));
             cte.is_some_and(|cte| cte.step.is_none() && of(&cte.query, around))

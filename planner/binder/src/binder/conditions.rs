@@ -10,8 +10,8 @@ use super::Binder;
 use super::operators::{and, are_rows, compared_as, is_long, not, or};
 use crate::Result;
 use crate::casts::common_type;
-use crate::tree::{Expr, Node, Test};
-use crate::types::Type;
+use crate::tree::{BoundExpr, ExprKind, IsTest};
+use crate::types::ExprType;
 
 /// Most BETWEENs around one that must copy long operands, as that of composite values does.
 const BETWEENS_MAX: usize = 10;
@@ -23,7 +23,7 @@ pub(super) fn too_deep(what: &str, most: usize) -> SqlError {
 
 impl Binder<'_> {
     /// A chain of ANDs, or of ORs.
-    pub(super) fn junction(&mut self, left: &ast::Expr, op: &BinaryOperator, right: &ast::Expr) -> Result<Expr> {
+    pub(super) fn junction(&mut self, left: &ast::Expr, op: &BinaryOperator, right: &ast::Expr) -> Result<BoundExpr> {
         let (keyword, mut terms, mut rest) = (op.to_string(), Vec::new(), vec![right, left]);
         while let Some(term) = rest.pop() {
             match term {
@@ -37,34 +37,42 @@ impl Binder<'_> {
         Ok(if *op == BinaryOperator::And { and(terms) } else { or(terms) })
     }
 
-    pub(super) fn is_null(&mut self, value: &ast::Expr, test: Test) -> Result<Expr> {
+    pub(super) fn is_null(&mut self, value: &ast::Expr, test: IsTest) -> Result<BoundExpr> {
         let value = self.expr(value)?;
         // A parameter may get its type from a later use.
-        let value = if matches!(value.node, Node::Parameter(_)) { value } else { self.known(value)? };
+        let value = if matches!(value.node, ExprKind::Parameter(_)) { value } else { self.known(value)? };
         Ok(tested(value, test))
     }
 
-    pub(super) fn is_truth(&mut self, value: &ast::Expr, test: Test, construct: &str) -> Result<Expr> {
+    pub(super) fn is_truth(&mut self, value: &ast::Expr, test: IsTest, construct: &str) -> Result<BoundExpr> {
         let value = self.expr(value)?;
         Ok(tested(self.boolean(value, construct)?, test))
     }
 
-    pub(super) fn is_distinct(&mut self, left: &ast::Expr, right: &ast::Expr) -> Result<Expr> {
+    pub(super) fn is_distinct(&mut self, left: &ast::Expr, right: &ast::Expr) -> Result<BoundExpr> {
         let (left, right) = (self.expr(left)?, self.expr(right)?);
         self.distinct_values(left, right)
     }
 
-    fn distinct_values(&mut self, left: Expr, right: Expr) -> Result<Expr> {
+    fn distinct_values(&mut self, left: BoundExpr, right: BoundExpr) -> Result<BoundExpr> {
         if are_rows(&left, &right) {
             let terms = self.pairs(left, right)?.into_iter().map(|(left, right)| self.distinct_values(left, right));
             return terms.collect::<Result<_>>().map(or);
         }
         let place = left.place;
-        Ok(Expr { place, ..Expr::new(Node::IsDistinct(Box::new(self.comparable("=", left, right)?)), Type::Bool) })
+        Ok(BoundExpr {
+            place,
+            ..BoundExpr::new(ExprKind::IsDistinct(Box::new(self.comparable("=", left, right)?)), ExprType::Bool)
+        })
     }
 
     /// BETWEEN becomes comparisons, which can prune. They copy its operands, so a long nest keeps its form.
-    pub(super) fn between(&mut self, value: &ast::Expr, bounds: [&ast::Expr; 2], is_negated: bool) -> Result<Expr> {
+    pub(super) fn between(
+        &mut self,
+        value: &ast::Expr,
+        bounds: [&ast::Expr; 2],
+        is_negated: bool,
+    ) -> Result<BoundExpr> {
         let (low, is_symmetric) = match bounds[0] {
             ast::Expr::Prefixed { prefix, value } if prefix.value == SYMMETRIC => (value.as_ref(), true),
             low => (low, false),
@@ -78,8 +86,8 @@ impl Binder<'_> {
         if self.nesting.betweens_begun > number && parts.iter().any(is_long) {
             if is_one_range(&parts) {
                 let place = parts[0].place;
-                let node = Node::Between { parts: Box::new(self.range_operands(parts)?), is_symmetric };
-                let is_within = Expr { place, ..Expr::new(node, Type::Bool) };
+                let node = ExprKind::Between { parts: Box::new(self.range_operands(parts)?), is_symmetric };
+                let is_within = BoundExpr { place, ..BoundExpr::new(node, ExprType::Bool) };
                 return Ok(if is_negated { not(is_within) } else { is_within });
             }
             if self.nesting.betweens >= BETWEENS_MAX {
@@ -92,14 +100,14 @@ impl Binder<'_> {
     }
 
     /// Converts the operands of [`is_one_range`] to their common type, rows field by field.
-    fn range_operands(&mut self, mut parts: [Expr; 3]) -> Result<[Expr; 3]> {
+    fn range_operands(&mut self, mut parts: [BoundExpr; 3]) -> Result<[BoundExpr; 3]> {
         if let Some(common) = type_of_range(parts.each_ref()) {
             let [value, low, high] = parts.map(|part| self.implicit(part, &common));
             return Ok([value?, low?, high?]);
         }
         let types = types_of_fields(&parts).unwrap_or_default();
         for part in &mut parts {
-            if let Node::Row { fields, .. } = &mut part.node {
+            if let ExprKind::Row { fields, .. } = &mut part.node {
                 let fields = std::mem::take(fields).into_iter().zip(&types);
                 let fields = fields.map(|(field, common)| self.implicit(field, common)).collect::<Result<_>>()?;
                 *part = self.row(fields);
@@ -108,7 +116,7 @@ impl Binder<'_> {
         Ok(parts)
     }
 
-    fn in_range(&mut self, [value, low, high]: [Expr; 3], is_negated: bool) -> Result<Expr> {
+    fn in_range(&mut self, [value, low, high]: [BoundExpr; 3], is_negated: bool) -> Result<BoundExpr> {
         let symbols = if is_negated { ["<", ">"] } else { [">=", "<="] };
         let terms = vec![self.operate(symbols[0], value.clone(), low)?, self.operate(symbols[1], value, high)?];
         Ok(if is_negated { or(terms) } else { and(terms) })
@@ -116,7 +124,7 @@ impl Binder<'_> {
 
     /// Two or more items without columns are converted to a common type with the value. Others are compared one by one,
     /// unless the value is too long to be copied.
-    pub(super) fn in_list(&mut self, value: &ast::Expr, list: &[ast::Expr], is_negated: bool) -> Result<Expr> {
+    pub(super) fn in_list(&mut self, value: &ast::Expr, list: &[ast::Expr], is_negated: bool) -> Result<BoundExpr> {
         let (mut value, symbol) = (self.expr(value)?, if is_negated { "<>" } else { "=" });
         let items = list.iter().map(|item| self.expr(item)).collect::<Result<Vec<_>>>()?;
         let is_shared = is_long(&value);
@@ -124,9 +132,10 @@ impl Binder<'_> {
             items.into_iter().partition(|item| is_shared || !item.reads_level(0));
         let common = common_type([&value].into_iter().chain(&fixed).map(|item| &item.of)).ok();
         let mut terms = Vec::new();
-        match common.filter(|of| fixed.len() > 1 && !matches!(of, Type::Record(_))) {
+        match common.filter(|of| fixed.len() > 1 && !matches!(of, ExprType::Record(_))) {
             Some(common) => {
-                let sample = Expr { place: fixed[0].place, ..Expr::new(Node::Literal(None), common.clone()) };
+                let sample =
+                    BoundExpr { place: fixed[0].place, ..BoundExpr::new(ExprKind::Literal(None), common.clone()) };
                 let of = compared_as(symbol, &value, &sample)?;
                 let place = value.place;
                 let subject = if single.is_empty() { std::mem::replace(&mut value, sample) } else { value.clone() };
@@ -136,7 +145,7 @@ impl Binder<'_> {
                     let item = self.implicit(item, &common)?;
                     all.push(self.implicit(item, &of)?);
                 }
-                let found = Expr { place, ..Expr::new(Node::In(all), Type::Bool) };
+                let found = BoundExpr { place, ..BoundExpr::new(ExprKind::In(all), ExprType::Bool) };
                 terms.push(if is_negated { not(found) } else { found });
             }
             None => {
@@ -151,7 +160,7 @@ impl Binder<'_> {
     }
 
     /// LIKE, ILIKE and SIMILAR TO are operators. `escaper` is the function that applies an escape character.
-    pub(super) fn like(&mut self, symbol: &str, like: &Like<'_>, escaper: &str) -> Result<Expr> {
+    pub(super) fn like(&mut self, symbol: &str, like: &LikePredicate<'_>, escaper: &str) -> Result<BoundExpr> {
         let symbol = if like.is_negated { format!("!{symbol}") } else { symbol.to_owned() };
         let value = self.expr(like.value)?;
         if let Some((array, is_all)) = quantifier_of(like) {
@@ -166,7 +175,7 @@ impl Binder<'_> {
     }
 }
 
-pub(super) struct Like<'a> {
+pub(super) struct LikePredicate<'a> {
     pub value: &'a ast::Expr,
     pub pattern: &'a ast::Expr,
     pub escape: Option<&'a ast::Expr>,
@@ -176,7 +185,7 @@ pub(super) struct Like<'a> {
 }
 
 /// The right side of `LIKE ANY (...)` or `LIKE ALL (...)`. sqlparser reads the second as a call.
-fn quantifier_of(like: &Like<'_>) -> Option<(ast::Expr, bool)> {
+fn quantifier_of(like: &LikePredicate<'_>) -> Option<(ast::Expr, bool)> {
     if like.is_any {
         return Some((like.pattern.clone(), false));
     }
@@ -208,13 +217,13 @@ fn quantifier_of(like: &Like<'_>) -> Option<(ast::Expr, bool)> {
     }
 }
 
-fn is_one_range(parts: &[Expr; 3]) -> bool {
+fn is_one_range(parts: &[BoundExpr; 3]) -> bool {
     type_of_range(parts.each_ref()).is_some() || types_of_fields(parts).is_some()
 }
 
 /// [`type_of_range`] for each field, if the value and both bounds are written as rows of one length.
-fn types_of_fields([value, low, high]: &[Expr; 3]) -> Option<Vec<Type>> {
-    let rows = [value, low, high].map(Expr::operands);
+fn types_of_fields([value, low, high]: &[BoundExpr; 3]) -> Option<Vec<ExprType>> {
+    let rows = [value, low, high].map(BoundExpr::operands);
     if !are_rows(value, low) || !are_rows(value, high) || rows.iter().any(|row| row.len() != rows[0].len()) {
         return None;
     }
@@ -222,11 +231,11 @@ fn types_of_fields([value, low, high]: &[Expr; 3]) -> Option<Vec<Type>> {
 }
 
 /// The one type in which a value can be compared with both bounds.
-fn type_of_range([value, low, high]: [&Expr; 3]) -> Option<Type> {
+fn type_of_range([value, low, high]: [&BoundExpr; 3]) -> Option<ExprType> {
     let types = [compared_as(">=", value, low).ok()?, compared_as("<=", value, high).ok()?];
-    common_type(&types).ok().filter(|common| !matches!(common, Type::Record(_)))
+    common_type(&types).ok().filter(|common| !matches!(common, ExprType::Record(_)))
 }
 
-pub(super) fn tested(value: Expr, test: Test) -> Expr {
-    Expr { place: value.place, ..Expr::new(Node::Test(Box::new(value), test), Type::Bool) }
+pub(super) fn tested(value: BoundExpr, test: IsTest) -> BoundExpr {
+    BoundExpr { place: value.place, ..BoundExpr::new(ExprKind::Test(Box::new(value), test), ExprType::Bool) }
 }

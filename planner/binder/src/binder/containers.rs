@@ -11,13 +11,13 @@ use super::Binder;
 use super::errors::{foreign_syntax, place_of};
 use super::literals::integer;
 use crate::Result;
-use crate::casts::{Context, is_allowed};
-use crate::tree::{Expr, Node};
-use crate::types::{Field, NAME, Type};
+use crate::casts::{CastContext, is_allowed};
+use crate::tree::{BoundExpr, ExprKind};
+use crate::types::{BoundField, ExprType, NAME};
 
 impl Binder<'_> {
     /// `ARRAY[...]`. Below a cast, each element is cast to the `element` type.
-    pub(super) fn array(&mut self, elements: &[ast::Expr], element: Option<&Field>) -> Result<Expr> {
+    pub(super) fn array(&mut self, elements: &[ast::Expr], element: Option<&BoundField>) -> Result<BoundExpr> {
         let mut values = Vec::with_capacity(elements.len());
         for written in elements {
             values.push(match (written, element) {
@@ -26,7 +26,7 @@ impl Binder<'_> {
                 (_, Some(element)) => {
                     let value = self.expr(written)?;
                     let of = if value.of.element().is_some() { element.of.clone().array() } else { element.of.clone() };
-                    self.cast(value, &Field { of, ..element.clone() })?
+                    self.cast(value, &BoundField { of, ..element.clone() })?
                 }
             });
         }
@@ -34,21 +34,21 @@ impl Binder<'_> {
             Some(element) if values.is_empty() => element.clone(),
             // PostgreSQL wants a cast here. Released versions take the type from the context.
             None if values.is_empty() => return Ok(super::literals::literal("{}")),
-            _ => self.unify_with_texts(&mut values.iter_mut().collect::<Vec<_>>(), "ARRAY", false)?,
+            _ => self.unify_with_strings(&mut values.iter_mut().collect::<Vec<_>>(), "ARRAY", false)?,
         };
         let typmod = element.map_or(common.typmod, |element| element.typmod);
-        Ok(Expr { typmod, ..Expr::new(Node::Array(values), common.of.array()) })
+        Ok(BoundExpr { typmod, ..BoundExpr::new(ExprKind::Array(values), common.of.array()) })
     }
 
     /// `ROW(...)`. Its literals stay unknown until the row is compared, cast or returned.
-    pub(super) fn row(&mut self, values: Vec<Expr>) -> Expr {
+    pub(super) fn row(&mut self, values: Vec<BoundExpr>) -> BoundExpr {
         let fields = (1..).zip(&values).map(|(number, value)| value.field(format!("f{number}"))).collect();
         let place = values.first().and_then(|first| first.place);
-        Expr { place, ..Expr::new(Node::Row { fields: values, marker: None }, Type::record(fields)) }
+        BoundExpr { place, ..BoundExpr::new(ExprKind::Row { fields: values, marker: None }, ExprType::record(fields)) }
     }
 
     /// The values that an item of a row or a select list stands for. `t.*` has several.
-    pub(super) fn expanded(&mut self, item: &ast::Expr) -> Result<Vec<Expr>> {
+    pub(super) fn expanded(&mut self, item: &ast::Expr) -> Result<Vec<BoundExpr>> {
         match item {
             ast::Expr::QualifiedWildcard(name, _) => self.fields_of_star(name),
             ast::Expr::CompoundFieldAccess { root: _, access_chain } if matches!(access_chain.last(), Some(AccessExpr::Dot(ast::Expr::Identifier(last))) if is_star(last)) =>
@@ -61,17 +61,17 @@ impl Binder<'_> {
     }
 
     /// The values of `t.*` within a row.
-    pub(super) fn fields_of_star(&mut self, name: &ast::ObjectName) -> Result<Vec<Expr>> {
+    pub(super) fn fields_of_star(&mut self, name: &ast::ObjectName) -> Result<Vec<BoundExpr>> {
         Ok(self.wildcard(name)?.into_iter().map(|(_, value)| value).collect())
     }
 
-    pub(super) fn wildcard(&mut self, name: &ast::ObjectName) -> Result<Vec<(String, Expr)>> {
+    pub(super) fn wildcard(&mut self, name: &ast::ObjectName) -> Result<Vec<(String, BoundExpr)>> {
         let place = super::errors::place_of_name(name);
         if let Some(record) = self.starred_variable(name)? {
             return self.fields(&record);
         }
         let found = self.item_named(name)?;
-        Ok(self.columns_of(found).into_iter().map(|(name, value)| (name, Expr { place, ..value })).collect())
+        Ok(self.columns_of(found).into_iter().map(|(name, value)| (name, BoundExpr { place, ..value })).collect())
     }
 
     pub(super) fn item_named(&self, name: &ast::ObjectName) -> Result<super::names::ItemRef> {
@@ -80,8 +80,8 @@ impl Binder<'_> {
     }
 
     /// All fields of a record, as in `(f(x)).*`.
-    pub(super) fn fields(&mut self, record: &Expr) -> Result<Vec<(String, Expr)>> {
-        let Type::Record(of) = &record.of else {
+    pub(super) fn fields(&mut self, record: &BoundExpr) -> Result<Vec<(String, BoundExpr)>> {
+        let ExprType::Record(of) = &record.of else {
             return Err(
                 SqlError::new(WRONG_OBJECT_TYPE, format!("type {} is not composite", record.of)).at(record.place)
             );
@@ -94,8 +94,8 @@ impl Binder<'_> {
             .collect())
     }
 
-    pub(super) fn field(&mut self, record: Expr, name: &str) -> Result<Expr> {
-        let Type::Record(of) = record.of.clone() else {
+    pub(super) fn field(&mut self, record: BoundExpr, name: &str) -> Result<BoundExpr> {
+        let ExprType::Record(of) = record.of.clone() else {
             let message =
                 format!("column notation .{name} applied to type {}, which is not a composite type", record.of);
             return Err(SqlError::new(WRONG_OBJECT_TYPE, message).at(record.place));
@@ -117,7 +117,7 @@ impl Binder<'_> {
     }
 
     /// A value with its subscripts and fields. The first names of `t.a[1]` are those of a column.
-    pub(super) fn access(&mut self, root: &ast::Expr, mut chain: &[AccessExpr]) -> Result<Expr> {
+    pub(super) fn access(&mut self, root: &ast::Expr, mut chain: &[AccessExpr]) -> Result<BoundExpr> {
         self.last_variable = None;
         let mut value = match root {
             ast::Expr::Identifier(first) => {
@@ -127,7 +127,7 @@ impl Binder<'_> {
                     chain = rest;
                 }
                 let place = place_of(first.span);
-                Expr { place, ..self.name(&names).map_err(|error| error.at(place))? }
+                BoundExpr { place, ..self.name(&names).map_err(|error| error.at(place))? }
             }
             other => self.expr(other)?,
         };
@@ -154,30 +154,30 @@ impl Binder<'_> {
         Ok(value)
     }
 
-    fn subscript(&mut self, value: Expr, index: &ast::Expr) -> Result<Expr> {
+    fn subscript(&mut self, value: BoundExpr, index: &ast::Expr) -> Result<BoundExpr> {
         let index = self.expr(index)?;
-        let value = if value.of == Type::Json { self.implicit(value, &Type::Jsonb)? } else { value };
+        let value = if value.of == ExprType::Json { self.implicit(value, &ExprType::Jsonb)? } else { value };
         let (of, index) = match &value.of {
-            Type::Jsonb => (Type::Jsonb, self.json_subscript(index)?),
-            of if *of == NAME => (Type::Catalog(CatalogType::Char), self.position(index)?),
+            ExprType::Jsonb => (ExprType::Jsonb, self.json_subscript(index)?),
+            of if *of == NAME => (ExprType::Catalog(CatalogType::Char), self.position(index)?),
             of => (of.element().ok_or_else(|| no_subscripts(&value))?.clone(), self.position(index)?),
         };
-        Ok(Expr { typmod: value.typmod, ..Expr::new(Node::Subscript(Box::new([value, index])), of) })
+        Ok(BoundExpr { typmod: value.typmod, ..BoundExpr::new(ExprKind::Subscript(Box::new([value, index])), of) })
     }
 
-    pub(super) fn json_subscript(&mut self, index: Expr) -> Result<Expr> {
+    pub(super) fn json_subscript(&mut self, index: BoundExpr) -> Result<BoundExpr> {
         if index.of.is_integer() {
             return Ok(index);
         }
-        if !is_allowed(&index.of, &Type::Text, Context::Implicit) {
+        if !is_allowed(&index.of, &ExprType::Text, CastContext::Implicit) {
             let message = format!("subscript type {} is not supported", index.of);
             return Err(SqlError::new(DATATYPE_MISMATCH, message).at(index.place));
         }
-        self.implicit(index, &Type::Text)
+        self.implicit(index, &ExprType::Text)
     }
 
-    fn slice(&mut self, value: Expr, first: Option<&ast::Expr>, last: Option<&ast::Expr>) -> Result<Expr> {
-        if value.of == Type::Jsonb {
+    fn slice(&mut self, value: BoundExpr, first: Option<&ast::Expr>, last: Option<&ast::Expr>) -> Result<BoundExpr> {
+        if value.of == ExprType::Jsonb {
             return Err(SqlError::new(DATATYPE_MISMATCH, "jsonb subscript does not support slices").at(value.place));
         }
         let of = value.of.element().ok_or_else(|| no_subscripts(&value))?.clone().array();
@@ -186,31 +186,31 @@ impl Binder<'_> {
             None => Ok(integer(open)),
         };
         let (first, last) = (bound(first, 0)?, bound(last, i32::MAX - 1)?);
-        Ok(Expr { typmod: value.typmod, ..Expr::new(Node::Slice(Box::new([value, first, last])), of) })
+        Ok(BoundExpr { typmod: value.typmod, ..BoundExpr::new(ExprKind::Slice(Box::new([value, first, last])), of) })
     }
 
-    pub(super) fn position(&mut self, index: Expr) -> Result<Expr> {
-        if !is_allowed(&index.of, &Type::Int4, Context::Assignment) {
+    pub(super) fn position(&mut self, index: BoundExpr) -> Result<BoundExpr> {
+        if !is_allowed(&index.of, &ExprType::Int4, CastContext::Assignment) {
             return Err(SqlError::new(DATATYPE_MISMATCH, "array subscript must have type integer").at(index.place));
         }
-        self.convert(index, &Type::Int4, None, Context::Assignment)
+        self.convert(index, &ExprType::Int4, None, CastContext::Assignment)
     }
 }
 
-pub(super) fn no_subscripts(value: &Expr) -> SqlError {
+pub(super) fn no_subscripts(value: &BoundExpr) -> SqlError {
     let message = format!("cannot subscript type {} because it does not support subscripting", value.of);
     SqlError::new(DATATYPE_MISMATCH, message).at(value.place)
 }
 
-pub(super) fn field_at(record: Expr, position: usize, field: &Field) -> Expr {
+pub(super) fn field_at(record: BoundExpr, position: usize, field: &BoundField) -> BoundExpr {
     let place = record.place;
     // An aggregate or a set in any field decides how many rows the query has, also when a view is printed.
-    let makes_rows = record.any(&mut |part, _| matches!(part.node, Node::Aggregate { .. } | Node::Set(_)));
+    let makes_rows = record.any(&mut |part, _| matches!(part.node, ExprKind::Aggregate { .. } | ExprKind::Set(_)));
     match record.node {
-        Node::Row { mut fields, .. } if !makes_rows => fields.swap_remove(position),
+        ExprKind::Row { mut fields, .. } if !makes_rows => fields.swap_remove(position),
         node => {
-            let node = Node::Field(Box::new(Expr { node, ..record }), position);
-            Expr { node, of: field.of.clone(), typmod: field.typmod, place }
+            let node = ExprKind::Field(Box::new(BoundExpr { node, ..record }), position);
+            BoundExpr { node, of: field.of.clone(), typmod: field.typmod, place }
         }
     }
 }

@@ -11,13 +11,13 @@ use sqlparser::ast::{self, CteAsMaterialized, SetExpr, SetOperator, SetQuantifie
 
 use super::Binder;
 use super::errors::{place_of, syntax};
-use super::scope::Recursion;
+use super::scope::RecursiveCte;
 use crate::Result;
-use crate::casts::{Context, is_allowed};
+use crate::casts::{CastContext, is_allowed};
 use crate::output::ColumnUse;
 use crate::registry::Volatility;
-use crate::tree::{Cte, Query, Source, Step};
-use crate::types::Field;
+use crate::tree::{BoundCte, BoundQuery, RecursiveTerm, RelationSource};
+use crate::types::BoundField;
 
 impl Binder<'_> {
     pub(super) fn with(&mut self, with: &ast::With) -> Result<()> {
@@ -40,7 +40,7 @@ impl Binder<'_> {
             if sees_later {
                 self.level().later_ctes = unbound.iter().map(|cte| name_of(cte)).collect();
             }
-            self.level().recursion = recursive.then(|| Recursion { name: name_of(written), columns: None, uses: 0 });
+            self.level().recursion = recursive.then(|| RecursiveCte { name: name_of(written), columns: None, uses: 0 });
             let is_source = self.statement.as_mut().is_some_and(|state| std::mem::take(&mut state.binds_insert_source));
             let bound = self.cte(written, are_shared);
             self.statement.iter_mut().for_each(|state| state.binds_insert_source = is_source);
@@ -65,14 +65,14 @@ impl Binder<'_> {
         let (query, step) = self.terms(written)?;
         let columns = columns_of(self, written, &query, step.is_some())?;
         let is_materialized = materialized.map(|word| word == CteAsMaterialized::Materialized);
-        let cte = Cte { name, columns, query: Arc::new(query), step, is_materialized, uses: 0 };
+        let cte = BoundCte { name, columns, query: Arc::new(query), step, is_materialized, uses: 0 };
         if !is_shared || !self.share_cte(&cte) {
             self.level().query.ctes.push(cte);
         }
         Ok(())
     }
 
-    fn terms(&mut self, written: &ast::Cte) -> Result<(Query, Option<Step>)> {
+    fn terms(&mut self, written: &ast::Cte) -> Result<(BoundQuery, Option<RecursiveTerm>)> {
         let whole = without_parentheses(&written.query);
         let SetExpr::SetOperation { left, op: SetOperator::Union, set_quantifier, right } = whole.body.as_ref() else {
             return Ok((self.query(whole)?, None));
@@ -90,16 +90,16 @@ impl Binder<'_> {
             return Err(SqlError::unsupported("BY NAME in a recursive query's UNION is not supported"));
         }
         let mut first = self.open_body(left)?;
-        self.settle(&mut first, &|_| None)?;
+        self.resolve_unknown_columns(&mut first, &|_| None)?;
         let columns = columns_of(self, written, &first, true)?;
-        self.level().recursion = Some(Recursion { name: name.clone(), columns: Some(columns.clone()), uses: 0 });
+        self.level().recursion = Some(RecursiveCte { name: name.clone(), columns: Some(columns.clone()), uses: 0 });
         let mut step = self.open_body(right)?;
         if step.names.len() != columns.len() {
             return Err(syntax("each UNION query must have the same number of columns"));
         }
-        self.settle(&mut step, &|position| columns.get(position).map(|column| column.of.clone()))?;
+        self.resolve_unknown_columns(&mut step, &|position| columns.get(position).map(|column| column.of.clone()))?;
         for (number, (column, value)) in (1..).zip(columns.iter().zip(&step.targets)) {
-            if !is_allowed(&value.of, &column.of, Context::Assignment) {
+            if !is_allowed(&value.of, &column.of, CastContext::Assignment) {
                 let message = format!(
                     "recursive query \"{name}\" column {number} has type {} in non-recursive term but type {} overall",
                     column.of, value.of
@@ -112,11 +112,11 @@ impl Binder<'_> {
             // The name meant another relation.
             return Ok((self.query(whole)?, None));
         }
-        Ok((first, Some(Step { query: Arc::new(step), is_all: *set_quantifier == SetQuantifier::All })))
+        Ok((first, Some(RecursiveTerm { query: Arc::new(step), is_all: *set_quantifier == SetQuantifier::All })))
     }
 
     /// The columns and the source of the innermost CTE with this name.
-    pub(super) fn find_cte(&mut self, name: &str) -> Result<Option<(Vec<Field>, Source)>> {
+    pub(super) fn find_cte(&mut self, name: &str) -> Result<Option<(Vec<BoundField>, RelationSource)>> {
         let mut found = None;
         let mut is_in_recursion = false;
         for (up, level) in self.levels.iter_mut().rev().enumerate() {
@@ -124,7 +124,7 @@ impl Binder<'_> {
             if let Some(recursion) = level.recursion.as_mut().filter(|recursion| recursion.name == name) {
                 recursion.uses += 1;
                 let fault = match (&recursion.columns, recursion.uses) {
-                    (Some(columns), 1) => return Ok(Some((columns.clone(), Source::WorkTable { up, index }))),
+                    (Some(columns), 1) => return Ok(Some((columns.clone(), RelationSource::WorkTable { up, index }))),
                     (Some(_), _) => "must not appear more than once",
                     (None, _) => "must not appear within its non-recursive term",
                 };
@@ -146,7 +146,12 @@ impl Binder<'_> {
                 // A plan may repeat the subquery of an expression.
                 let is_repeated = self.nesting.subqueries > 0 && cte.query.volatility >= Volatility::Volatile;
                 cte.uses += 1 + usize::from(is_in_recursion || is_repeated);
-                found = Some((cte.columns.clone(), Source::Cte { up, index }, cte.query.volatility, cte.may_vary()));
+                found = Some((
+                    cte.columns.clone(),
+                    RelationSource::Cte { up, index },
+                    cte.query.volatility,
+                    cte.may_vary(),
+                ));
                 break;
             }
         }
@@ -193,7 +198,12 @@ fn reads(term: &impl ast::Visit, name: &str) -> bool {
 }
 
 /// Later steps of a recursion may give longer values than the first.
-fn columns_of(binder: &Binder<'_>, written: &ast::Cte, query: &Query, is_recursive: bool) -> Result<Vec<Field>> {
+fn columns_of(
+    binder: &Binder<'_>,
+    written: &ast::Cte,
+    query: &BoundQuery,
+    is_recursive: bool,
+) -> Result<Vec<BoundField>> {
     let (mut columns, names) = (query.columns(), &written.alias.columns);
     if names.len() > columns.len() {
         let (name, available, specified) = (identifier(&written.alias.name), columns.len(), names.len());
@@ -203,7 +213,7 @@ fn columns_of(binder: &Binder<'_>, written: &ast::Cte, query: &Query, is_recursi
     }
     binder.check_alias_types(Some(&written.alias), &columns)?;
     columns.iter_mut().zip(names).for_each(|(column, name)| column.name = identifier(&name.name));
-    let is_padded = |column: &Field| column.of == crate::types::Type::Char;
+    let is_padded = |column: &BoundField| column.of == crate::types::ExprType::Char;
     columns.iter_mut().filter(|column| is_recursive && !is_padded(column)).for_each(|column| column.typmod = None);
     Ok(columns)
 }

@@ -13,21 +13,23 @@ use meridian_proto::object::Domain;
 use meridian_proto::types::ARRAY_OID_BIT;
 use sqlparser::ast;
 
-use super::{Binder, Clause, Given, Parameters, Purpose};
+use super::{Binder, ClauseKind, QueryParameters, QueryPurpose, SuppliedRelation};
 use crate::Result;
-use crate::registry::{Absent, Function, Implementation, Kind, Parameter, Pattern, Special, Volatility};
-use crate::tree::{Call, Expr, Node, Source};
-use crate::types::{DomainType, Field, Part};
+use crate::registry::{
+    FunctionImpl, FunctionKind, FunctionOverload, MissingArgument, OverloadParameter, Special, TypePattern, Volatility,
+};
+use crate::tree::{BoundExpr, ExprKind, RelationSource, ResolvedCall};
+use crate::types::{BoundField, DomainPathStep, DomainType};
 
 impl Binder<'_> {
     /// The domain that a cast names, and its base type.
-    pub(super) fn domain_named(&self, name: &ast::DataType) -> Option<(Arc<DomainType>, Field)> {
+    pub(super) fn domain_named(&self, name: &ast::DataType) -> Option<(Arc<DomainType>, BoundField)> {
         let may_be_one = matches!(name, ast::DataType::Custom(..)) && CatalogType::of_cast(name).is_none();
         self.catalog.domain(&may_be_one.then(|| user_type(name))??)
     }
 
     /// The domain of the elements that a cast to an array names, and its base type.
-    pub(super) fn domain_of_elements(&self, name: &ast::DataType) -> Result<Option<(Arc<DomainType>, Field)>> {
+    pub(super) fn domain_of_elements(&self, name: &ast::DataType) -> Result<Option<(Arc<DomainType>, BoundField)>> {
         let Some(element) = element_type(name) else { return Ok(None) };
         let Some((domain, base)) = self.domain_named(element) else { return Ok(None) };
         if base.of.element().is_some() {
@@ -37,19 +39,24 @@ impl Binder<'_> {
     }
 
     /// The value with the checks of all domains among the attributes of its composite type, which lies at `path`.
-    pub(super) fn with_inner_domains(&mut self, mut value: Expr, of: &SqlType, path: &[Part]) -> Result<Expr> {
+    pub(super) fn with_inner_domains(
+        &mut self,
+        mut value: BoundExpr,
+        of: &SqlType,
+        path: &[DomainPathStep],
+    ) -> Result<BoundExpr> {
         let record = match of {
             SqlType::Array(element) => {
-                return self.with_inner_domains(value, element, &[path, &[Part::Elements]].concat());
+                return self.with_inner_domains(value, element, &[path, &[DomainPathStep::Elements]].concat());
             }
             SqlType::Record(record) if !self.nesting.is_in_domain => record,
             _ => return Ok(value),
         };
         for (position, field) in record.fields.iter().enumerate().filter(|(_, field)| field.path.is_some()) {
-            let mut path = [path, &[Part::Field(position)]].concat();
+            let mut path = [path, &[DomainPathStep::Field(position)]].concat();
             value = self.with_inner_domains(value, &field.sql_type, &path)?;
             if let Some((domain, base)) = self.catalog.domain_by_oid(field.oid & !ARRAY_OID_BIT) {
-                path.extend((field.oid != domain.oid).then_some(Part::Elements));
+                path.extend((field.oid != domain.oid).then_some(DomainPathStep::Elements));
                 value = self.constrained(value, Arc::new(DomainType { path, ..DomainType::clone(&domain) }), base)?;
             }
         }
@@ -57,55 +64,67 @@ impl Binder<'_> {
     }
 
     /// The call that checks a value, or its parts at the domain's path. Its body has a target for each CHECK.
-    pub(super) fn constrained(&mut self, value: Expr, domain: Arc<DomainType>, base: Field) -> Result<Expr> {
+    pub(super) fn constrained(
+        &mut self,
+        value: BoundExpr,
+        domain: Arc<DomainType>,
+        base: BoundField,
+    ) -> Result<BoundExpr> {
         if self.nesting.is_in_domain {
             return Err(SqlError::unsupported("casts to domains are not supported in the constraints of a domain"));
         }
         let conditions = domain.checks.iter().map(|(_, text)| parse_expression(text)).collect::<Result<Vec<_>>>()?;
-        let mut parameters = Parameters::default();
+        let mut parameters = QueryParameters::default();
         let mut inner = Binder::new(self.catalog, self.format, &mut parameters);
         inner.nesting.is_in_domain = true;
-        let rows =
-            [Given { name: String::new(), columns: vec![Field { name: Domain::VALUE.to_owned(), ..base.clone() }] }];
-        let purpose = Purpose { clause: Clause::Check, ..Purpose::default() };
+        let rows = [SuppliedRelation {
+            name: String::new(),
+            columns: vec![BoundField { name: Domain::VALUE.to_owned(), ..base.clone() }],
+        }];
+        let purpose = QueryPurpose { clause: ClauseKind::Check, ..QueryPurpose::default() };
         let body = inner.bind_values(&conditions.iter().collect::<Vec<_>>(), &rows, purpose);
         let body = body.map_err(SqlError::without_place)?;
         let whole = if domain.path.is_empty() { base } else { value.field("") };
-        let of = Pattern::Exact(whole.of.clone());
-        let function = Arc::new(Function {
+        let of = TypePattern::Exact(whole.of.clone());
+        let function = Arc::new(FunctionOverload {
             name: domain.name.clone(),
             schema: Some(domain.namespace.clone()),
-            kind: Kind::Scalar,
-            parameters: vec![Parameter { name: None, of: of.clone(), absent: Absent::Refused, is_variadic: false }],
+            kind: FunctionKind::Scalar,
+            parameters: vec![OverloadParameter {
+                name: None,
+                of: of.clone(),
+                absent: MissingArgument::Rejected,
+                is_variadic: false,
+            }],
             result: of,
             result_name: None,
             returns_set: false,
-            volatility: body.targets.iter().map(Expr::volatility).fold(Volatility::Immutable, Volatility::max),
+            volatility: body.targets.iter().map(BoundExpr::volatility).fold(Volatility::Immutable, Volatility::max),
             is_extension: false,
             is_strict: false,
             transition: None,
-            implementation: Implementation::Domain(domain),
+            implementation: FunctionImpl::Domain(domain),
             description: "",
         });
         let place = value.place;
-        let call = Call { function, arguments: vec![value], places: vec![0], body: Some(Arc::new(body)) };
-        Ok(Expr { node: Node::Call(call), of: whole.of, typmod: whole.typmod, place })
+        let call = ResolvedCall { function, arguments: vec![value], places: vec![0], body: Some(Arc::new(body)) };
+        Ok(BoundExpr { node: ExprKind::Call(call), of: whole.of, typmod: whole.typmod, place })
     }
 
     /// The OID of the domain that `pg_typeof` names: that of a cast, a variable or a table's column.
-    pub(super) fn domain_of(&self, function: &Function, arguments: &[Expr]) -> Option<ScalarValue> {
+    pub(super) fn domain_of(&self, function: &FunctionOverload, arguments: &[BoundExpr]) -> Option<ScalarValue> {
         let oid = match &arguments.first().filter(|_| function.special() == Some(Special::TypeOf))?.node {
             _ if let Some(variable) = self.parameter_of(&arguments[0]) => variable.domain_oid?,
-            Node::Call(call) if let Implementation::Domain(domain) = &call.function.implementation => {
+            ExprKind::Call(call) if let FunctionImpl::Domain(domain) = &call.function.implementation => {
                 match domain.path.as_slice() {
                     [] => domain.oid,
-                    [Part::Elements] => domain.oid | ARRAY_OID_BIT,
+                    [DomainPathStep::Elements] => domain.oid | ARRAY_OID_BIT,
                     _ => return None,
                 }
             }
-            Node::Column(column) => {
+            ExprKind::Column(column) => {
                 let level = self.levels.iter().rev().nth(column.up)?;
-                let Source::Table { table, .. } = &level.query.relations.get(column.relation)?.source else {
+                let RelationSource::Table { table, .. } = &level.query.relations.get(column.relation)?.source else {
                     return None;
                 };
                 (*table.domains.get(column.position)?)?

@@ -1,26 +1,26 @@
 //! Errors in PostgreSQL's words, and the places in the text that they point at.
 
-use meridian_planner_base::error::{Place, SqlError};
+use meridian_planner_base::error::{SourceLocation, SqlError};
 use meridian_planner_base::missing::missing_operator;
 use meridian_proto::sqlstate::{AMBIGUOUS_FUNCTION, SYNTAX_ERROR, UNDEFINED_FUNCTION};
 use sqlparser::ast;
 use sqlparser::tokenizer::Span;
 
-use crate::tree::Expr;
-use crate::types::Type;
+use crate::tree::BoundExpr;
+use crate::types::ExprType;
 
-pub(super) fn place_of(span: Span) -> Option<Place> {
+pub(super) fn place_of(span: Span) -> Option<SourceLocation> {
     let (line, column) = (u32::try_from(span.start.line).ok()?, u32::try_from(span.start.column).ok()?);
-    (line > 0).then_some(Place { line, column, is_before: false })
+    (line > 0).then_some(SourceLocation { line, column, is_before: false })
 }
 
-pub(super) fn place_of_name(name: &ast::ObjectName) -> Option<Place> {
+pub(super) fn place_of_name(name: &ast::ObjectName) -> Option<SourceLocation> {
     place_of(name.0.first()?.as_ident()?.span)
 }
 
 /// The place of the operator before an operand. Syntax trees have none for operators.
-pub(super) fn before(operand: &Expr) -> Option<Place> {
-    operand.place.map(|place| Place { is_before: true, ..place })
+pub(super) fn before(operand: &BoundExpr) -> Option<SourceLocation> {
+    operand.place.map(|place| SourceLocation { is_before: true, ..place })
 }
 
 pub(super) fn syntax(message: impl Into<String>) -> SqlError {
@@ -33,14 +33,14 @@ pub(super) fn foreign_syntax(written: &dyn std::fmt::Display) -> SqlError {
     SqlError::unsupported(format!("{shown} is not supported"))
 }
 
-pub(super) fn no_operator(symbol: &str, operands: &[Expr], is_ambiguous: bool) -> SqlError {
-    let has_texts = operands.iter().all(|value| value.of.is_string() || value.of == Type::Unknown);
+pub(super) fn no_operator(symbol: &str, operands: &[BoundExpr], is_ambiguous: bool) -> SqlError {
+    let has_texts = operands.iter().all(|value| value.of.is_string() || value.of == ExprType::Unknown);
     if let Some(missing) = missing_operator(symbol, has_texts).filter(|_| operands.len() == 2) {
         return missing.at(operands.last().and_then(before));
     }
     let (shown, last) = match operands {
         [left, right] => (format!("{} {symbol} {}", left.of, right.of), Some(right)),
-        _ => (format!("{symbol} {}", operands.first().map_or(&Type::Unknown, |only| &only.of)), operands.first()),
+        _ => (format!("{symbol} {}", operands.first().map_or(&ExprType::Unknown, |only| &only.of)), operands.first()),
     };
     let (types, casts) =
         if operands.len() == 2 { ("types", "explicit type casts") } else { ("type", "an explicit type cast") };

@@ -1,38 +1,38 @@
 //! Sends each form of expression to the module that binds it.
 
-use meridian_pgtypes::Shifting;
-use meridian_planner_base::error::{Place, SqlError};
+use meridian_pgtypes::DynamicAbbreviation;
+use meridian_planner_base::error::{SourceLocation, SqlError};
 use meridian_planner_base::supervision::checkpoint;
 use meridian_planner_syntax::types::is_bytewise;
 use meridian_proto::SqlType;
 use sqlparser::ast::{self, Expr as Syntax};
 
 use super::Binder;
-use super::clause::Clause;
-use super::conditions::Like;
+use super::clause::ClauseKind;
+use super::conditions::LikePredicate;
 use super::errors::{foreign_syntax, place_of, place_of_name, syntax};
 use super::keyword_calls::BARE;
 use super::operators::{not, symbol_of};
-use crate::tree::{Expr, Sublink, Test};
+use crate::tree::{BoundExpr, IsTest, SublinkKind};
 use crate::{Result, deeper};
 
 impl Binder<'_> {
-    pub(super) fn expr(&mut self, written: &Syntax) -> Result<Expr> {
+    pub(super) fn expr(&mut self, written: &Syntax) -> Result<BoundExpr> {
         checkpoint();
         let place = own_place(written);
         if let Some(variable) = self.written_variable(written)? {
-            return Ok(Expr { place, ..variable });
+            return Ok(BoundExpr { place, ..variable });
         }
         let bound = deeper(|| self.value_form(written)).map_err(|error| error.at(place))?;
-        Ok(Expr { place: place.or(bound.place), ..bound })
+        Ok(BoundExpr { place: place.or(bound.place), ..bound })
     }
 
-    pub(super) fn condition(&mut self, written: &Syntax, clause: Clause) -> Result<Expr> {
+    pub(super) fn condition(&mut self, written: &Syntax, clause: ClauseKind) -> Result<BoundExpr> {
         let value = self.in_clause(clause, |binder| binder.expr(written))?;
         self.boolean(value, clause.keyword())
     }
 
-    fn value_form(&mut self, written: &Syntax) -> Result<Expr> {
+    fn value_form(&mut self, written: &Syntax) -> Result<BoundExpr> {
         match written {
             Syntax::Identifier(word) if word.quote_style.is_none() => self.word(word),
             Syntax::Identifier(name) => self.name(std::slice::from_ref(name)),
@@ -57,22 +57,22 @@ impl Binder<'_> {
                 let values = items.iter().map(|item| self.expanded(item)).collect::<Result<Vec<_>>>()?;
                 Ok(self.row(values.concat()))
             }
-            Syntax::Subquery(query) => self.sublink(Sublink::Value, query),
+            Syntax::Subquery(query) => self.sublink(SublinkKind::Value, query),
             Syntax::Collate { expr, collation } => self.collated(expr, collation),
             other => self.condition_form(other),
         }
     }
 
-    fn condition_form(&mut self, written: &Syntax) -> Result<Expr> {
+    fn condition_form(&mut self, written: &Syntax) -> Result<BoundExpr> {
         match written {
-            Syntax::IsNull(value) => self.is_null(value, Test::Null),
-            Syntax::IsNotNull(value) => self.is_null(value, Test::NotNull),
-            Syntax::IsTrue(value) => self.is_truth(value, Test::True, "IS TRUE"),
-            Syntax::IsNotTrue(value) => self.is_truth(value, Test::NotTrue, "IS NOT TRUE"),
-            Syntax::IsFalse(value) => self.is_truth(value, Test::False, "IS FALSE"),
-            Syntax::IsNotFalse(value) => self.is_truth(value, Test::NotFalse, "IS NOT FALSE"),
-            Syntax::IsUnknown(value) => self.is_truth(value, Test::Null, "IS UNKNOWN"),
-            Syntax::IsNotUnknown(value) => self.is_truth(value, Test::NotNull, "IS NOT UNKNOWN"),
+            Syntax::IsNull(value) => self.is_null(value, IsTest::Null),
+            Syntax::IsNotNull(value) => self.is_null(value, IsTest::NotNull),
+            Syntax::IsTrue(value) => self.is_truth(value, IsTest::True, "IS TRUE"),
+            Syntax::IsNotTrue(value) => self.is_truth(value, IsTest::NotTrue, "IS NOT TRUE"),
+            Syntax::IsFalse(value) => self.is_truth(value, IsTest::False, "IS FALSE"),
+            Syntax::IsNotFalse(value) => self.is_truth(value, IsTest::NotFalse, "IS NOT FALSE"),
+            Syntax::IsUnknown(value) => self.is_truth(value, IsTest::Null, "IS UNKNOWN"),
+            Syntax::IsNotUnknown(value) => self.is_truth(value, IsTest::NotNull, "IS NOT UNKNOWN"),
             Syntax::IsDistinctFrom(left, right) => self.is_distinct(left, right),
             Syntax::IsNotDistinctFrom(left, right) => self.is_distinct(left, right).map(not),
             Syntax::Between { expr, negated, low, high } => self.between(expr, [low, high], *negated),
@@ -86,30 +86,29 @@ impl Binder<'_> {
                 self.quantifier(&symbol_of(compare_op), value, right, matches!(written, Syntax::AllOp { .. }))
             }
             Syntax::Exists { subquery, negated } => {
-                self.sublink(Sublink::Exists, subquery).map(|found| if *negated { not(found) } else { found })
+                self.sublink(SublinkKind::Exists, subquery).map(|found| if *negated { not(found) } else { found })
             }
             Syntax::Like { negated, any, expr, pattern, escape_char }
             | Syntax::ILike { negated, any, expr, pattern, escape_char } => {
                 let (escape, is_negated, is_any) = (escape_char.as_deref(), *negated, *any);
-                let like = Like { value: expr, pattern, escape, is_negated, is_any, is_similar: false };
+                let like = LikePredicate { value: expr, pattern, escape, is_negated, is_any, is_similar: false };
                 self.like(if matches!(written, Syntax::Like { .. }) { "~~" } else { "~~*" }, &like, "like_escape")
             }
             Syntax::SimilarTo { negated, expr, pattern, escape_char } => {
                 let (escape, is_negated) = (escape_char.as_deref(), *negated);
-                let like = Like { value: expr, pattern, escape, is_negated, is_any: false, is_similar: true };
+                let like = LikePredicate { value: expr, pattern, escape, is_negated, is_any: false, is_similar: true };
                 self.like("~", &like, "similar_to_escape")
             }
             other => self.call_form(other),
         }
     }
 
-    fn call_form(&mut self, written: &Syntax) -> Result<Expr> {
+    fn call_form(&mut self, written: &Syntax) -> Result<BoundExpr> {
         match written {
             Syntax::AtTimeZone { timestamp, time_zone } => {
                 let zone = self.expr(time_zone)?;
                 let time = self.expr(timestamp)?;
-                let has_history =
-                    matches!(&zone.node, crate::tree::Node::Literal(Some(name)) if Shifting::find(name).is_some());
+                let has_history = matches!(&zone.node, crate::tree::ExprKind::Literal(Some(name)) if DynamicAbbreviation::find(name).is_some());
                 if has_history && !matches!(time.of.sql_type(None), SqlType::Time | SqlType::Packed(_)) {
                     return self.built_in("_at_abbreviation", vec![zone, time]);
                 }
@@ -133,7 +132,7 @@ impl Binder<'_> {
         }
     }
 
-    fn word(&mut self, word: &ast::Ident) -> Result<Expr> {
+    fn word(&mut self, word: &ast::Ident) -> Result<BoundExpr> {
         self.name(std::slice::from_ref(word)).or_else(|error| match word.value.to_ascii_lowercase().as_str() {
             name if BARE.contains(&name) => self.built_in(name, Vec::new()),
             "default" => Err(syntax("DEFAULT is not allowed in this context")),
@@ -141,11 +140,11 @@ impl Binder<'_> {
         })
     }
 
-    fn collated(&mut self, value: &Syntax, collation: &ast::ObjectName) -> Result<Expr> {
+    fn collated(&mut self, value: &Syntax, collation: &ast::ObjectName) -> Result<BoundExpr> {
         let name = collation.0.last().and_then(|part| part.as_ident()).map_or("", |name| name.value.as_str());
         if is_bytewise(collation) {
             let value = self.expr(value)?;
-            let is_string = value.of.innermost().is_string() || value.of == crate::types::Type::Unknown;
+            let is_string = value.of.innermost().is_string() || value.of == crate::types::ExprType::Unknown;
             return self.ignore(!is_string, "COLLATE of a value that is no string").map(|()| value);
         }
         Err(SqlError::unsupported(format!("COLLATE \"{name}\" is not supported"))
@@ -154,7 +153,7 @@ impl Binder<'_> {
 }
 
 /// The place of an expression that begins with a token of its own.
-fn own_place(written: &Syntax) -> Option<Place> {
+fn own_place(written: &Syntax) -> Option<SourceLocation> {
     match written {
         Syntax::Identifier(name) => place_of(name.span),
         Syntax::CompoundIdentifier(parts) => place_of(parts.first()?.span),

@@ -3,20 +3,20 @@
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_syntax::name::{Name, object_name};
+use meridian_planner_syntax::name::{QualifiedName, object_name};
 use meridian_planner_syntax::spellings::is_only;
 use meridian_proto::sqlstate::{INVALID_OBJECT_DEFINITION, WRONG_OBJECT_TYPE};
 use sqlparser::ast::{self, TableFactor};
 
-use super::clause::Clause;
+use super::clause::ClauseKind;
 use super::errors::{foreign_syntax, place_of_name};
-use super::functions_in_from::Suffix;
-use super::scope::{Item, rename};
-use super::{Binder, Parameters};
-use crate::casts::{Context, is_allowed};
-use crate::catalog::{Found, View};
-use crate::tree::{Expr, From, Join, JoinKind, Query, Source};
-use crate::types::{Field, Type};
+use super::functions_in_from::FunctionSuffix;
+use super::scope::{ScopeItem, rename};
+use super::{Binder, QueryParameters};
+use crate::casts::{CastContext, is_allowed};
+use crate::catalog::{ResolvedRelation, ResolvedView};
+use crate::tree::{BoundExpr, BoundJoin, BoundQuery, FromItem, JoinKind, RelationSource};
+use crate::types::{BoundField, ExprType};
 use crate::{Result, deeper};
 
 impl Binder<'_> {
@@ -28,7 +28,9 @@ impl Binder<'_> {
             let right = self.joined(joined)?;
             self.check_names(0, first)?;
             all = Some(match all {
-                Some(left) => From::Join(Box::new(Join { kind: JoinKind::Inner, left, right, condition: None })),
+                Some(left) => {
+                    FromItem::Join(Box::new(BoundJoin { kind: JoinKind::Inner, left, right, condition: None }))
+                }
                 None => right,
             });
         }
@@ -36,8 +38,8 @@ impl Binder<'_> {
         Ok(())
     }
 
-    pub(super) fn factor(&mut self, factor: &TableFactor) -> Result<From> {
-        Ok(From::Relation(match factor {
+    pub(super) fn factor(&mut self, factor: &TableFactor) -> Result<FromItem> {
+        Ok(FromItem::Relation(match factor {
             TableFactor::Table {
                 name,
                 args: Some(ast::TableFunctionArgs { args, settings: _ }),
@@ -50,11 +52,16 @@ impl Binder<'_> {
                 sample: _,
                 index_hints: _,
             }
-            | TableFactor::Function { name, args, alias, with_ordinality, lateral: _ } => {
-                self.function_in_from(name, args, Suffix { alias: alias.as_ref(), with_ordinality: *with_ordinality })?
-            }
+            | TableFactor::Function { name, args, alias, with_ordinality, lateral: _ } => self.function_in_from(
+                name,
+                args,
+                FunctionSuffix { alias: alias.as_ref(), with_ordinality: *with_ordinality },
+            )?,
             TableFactor::UNNEST { alias, array_exprs, with_offset: false, with_ordinality, with_offset_alias: _ } => {
-                self.unnest_in_from(array_exprs, Suffix { alias: alias.as_ref(), with_ordinality: *with_ordinality })?
+                self.unnest_in_from(
+                    array_exprs,
+                    FunctionSuffix { alias: alias.as_ref(), with_ordinality: *with_ordinality },
+                )?
             }
             TableFactor::Table {
                 name,
@@ -75,11 +82,16 @@ impl Binder<'_> {
             TableFactor::Derived { lateral, subquery, alias, sample: None } => {
                 let first = if *lateral { self.level().first_visible } else { usize::MAX };
                 self.level().binds_lateral = *lateral;
-                let query = self.in_clause(Clause::FunctionInFrom, |binder| {
+                let query = self.in_clause(ClauseKind::FunctionInFrom, |binder| {
                     binder.seeing(first, |binder| binder.query(subquery))
                 })?;
                 self.level().binds_lateral = false;
-                self.add_relation(String::new(), alias.as_ref(), query.columns(), Source::Query(Arc::new(query)))?
+                self.add_relation(
+                    String::new(),
+                    alias.as_ref(),
+                    query.columns(),
+                    RelationSource::Query(Arc::new(query)),
+                )?
             }
             TableFactor::NestedJoin { table_with_joins, alias } => {
                 return self.nested_join(table_with_joins, alias.as_ref());
@@ -89,14 +101,14 @@ impl Binder<'_> {
     }
 
     /// An alias hides the relations within a join.
-    fn nested_join(&mut self, joined: &ast::TableWithJoins, alias: Option<&ast::TableAlias>) -> Result<From> {
+    fn nested_join(&mut self, joined: &ast::TableWithJoins, alias: Option<&ast::TableAlias>) -> Result<FromItem> {
         let first = self.level().items.len();
         let from = deeper(|| self.joined(joined))?;
         if alias.is_some() {
             let items = &mut self.level().items;
             let columns =
                 items.drain(first..).filter(|item| item.shows_columns).flat_map(|item| item.columns).collect();
-            let mut item = Item::new(None, columns);
+            let mut item = ScopeItem::new(None, columns);
             rename(&mut item, alias)?;
             let fields: Vec<_> = item.columns.iter().map(|(name, value)| value.field(name)).collect();
             items.push(item);
@@ -107,24 +119,27 @@ impl Binder<'_> {
 
     pub(super) fn named_relation(
         &mut self,
-        name: &Name,
+        name: &QualifiedName,
         is_only: bool,
         sample: Option<&ast::TableSampleKind>,
-    ) -> Result<(Vec<Field>, Source)> {
+    ) -> Result<(Vec<BoundField>, RelationSource)> {
         let cte = if name.schema.is_none() { self.find_cte(&name.name)? } else { None };
         let catalog = self.catalog;
         let is_written = std::mem::take(&mut self.writes_first_relation);
         let found = match cte {
             Some(found) => found,
             None => match if is_written { catalog.definition(name)? } else { catalog.relation(name)? } {
-                Found::View(view) if is_written => self.view_for_write(view)?,
-                Found::View(view) => self.view(view)?,
-                Found::Table(mut table) => {
+                ResolvedRelation::View(view) if is_written => self.view_for_write(view)?,
+                ResolvedRelation::View(view) => self.view(view)?,
+                ResolvedRelation::Table(mut table) => {
                     if !is_written {
                         self.restrict_read(&mut table)?;
                     }
                     let sample = sample.map(|sample| self.sample(sample)).transpose()?;
-                    return Ok((table.columns.clone(), Source::Table { table: Box::new(table), is_only, sample }));
+                    return Ok((
+                        table.columns.clone(),
+                        RelationSource::Table { table: Box::new(table), is_only, sample },
+                    ));
                 }
             },
         };
@@ -133,7 +148,7 @@ impl Binder<'_> {
     }
 
     /// The percentage of TABLESAMPLE. Both methods draw single rows.
-    fn sample(&mut self, sample: &ast::TableSampleKind) -> Result<Expr> {
+    fn sample(&mut self, sample: &ast::TableSampleKind) -> Result<BoundExpr> {
         let (ast::TableSampleKind::BeforeTableAlias(sample) | ast::TableSampleKind::AfterTableAlias(sample)) = sample;
         let ast::TableSample { name, quantity, seed, modifier: _, bucket: _, offset: _ } = sample.as_ref();
         if seed.is_some() {
@@ -143,10 +158,10 @@ impl Binder<'_> {
             return Err(foreign_syntax(sample));
         };
         let percent = self.seeing(usize::MAX, |binder| binder.expr(value))?;
-        self.argument_of(percent, &Type::Float8, "TABLESAMPLE")
+        self.argument_of(percent, &ExprType::Float8, "TABLESAMPLE")
     }
 
-    fn view(&mut self, view: View<'_>) -> Result<(Vec<Field>, Source)> {
+    fn view(&mut self, view: ResolvedView<'_>) -> Result<(Vec<BoundField>, RelationSource)> {
         let query = self.query_of_view(&view)?;
         let level = self.level();
         level.query.volatility = level.query.volatility.max(query.volatility);
@@ -154,14 +169,14 @@ impl Binder<'_> {
         Ok(relation_of_view(&view, query))
     }
 
-    fn query_of_view(&mut self, view: &View<'_>) -> Result<Arc<Query>> {
+    fn query_of_view(&mut self, view: &ResolvedView<'_>) -> Result<Arc<BoundQuery>> {
         let key = (view.name.schema.clone(), view.name.name.clone());
         match self.views.insert(key.clone(), None) {
             Some(Some(query)) => return Ok(self.keep_view(key, query)),
             Some(None) => return Err(endless_view(&view.name)),
             None => {}
         }
-        let mut parameters = Parameters::default();
+        let mut parameters = QueryParameters::default();
         let mut inner = Binder::new(view.catalog.as_ref(), self.format, &mut parameters);
         inner.views = std::mem::take(&mut self.views);
         let query = self.within_view(&mut inner, &view.name, &view.query);
@@ -181,31 +196,33 @@ impl Binder<'_> {
         self.catalog.is_in_view() || self.views.values().any(Option::is_none)
     }
 
-    fn keep_view(&mut self, key: (Option<String>, String), query: Arc<Query>) -> Arc<Query> {
+    fn keep_view(&mut self, key: (Option<String>, String), query: Arc<BoundQuery>) -> Arc<BoundQuery> {
         self.views.insert(key, Some(Arc::clone(&query)));
         query
     }
 }
 
 /// A view's columns keep the types that they had at CREATE.
-pub(super) fn relation_of_view(view: &View<'_>, query: Arc<Query>) -> (Vec<Field>, Source) {
-    let column = |(declared, found): (Field, Field)| {
-        let is_kept = is_allowed(&found.of, &declared.of, Context::Assignment) && !is_held_as(&found, &declared);
-        if is_kept { Field { typmod: None, ..declared } } else { Field { name: declared.name, ..found } }
+pub(super) fn relation_of_view(view: &ResolvedView<'_>, query: Arc<BoundQuery>) -> (Vec<BoundField>, RelationSource) {
+    let column = |(declared, found): (BoundField, BoundField)| {
+        let is_kept = is_allowed(&found.of, &declared.of, CastContext::Assignment) && !is_held_as(&found, &declared);
+        if is_kept { BoundField { typmod: None, ..declared } } else { BoundField { name: declared.name, ..found } }
     };
-    let columns: Vec<Field> = view.columns.iter().cloned().zip(query.columns()).map(column).collect();
+    let columns: Vec<BoundField> = view.columns.iter().cloned().zip(query.columns()).map(column).collect();
     let names = columns.iter().map(|column| column.name.clone()).collect();
-    (columns, Source::View { name: view.name.clone(), names, query, is_barrier: view.is_barrier })
+    (columns, RelationSource::View { name: view.name.clone(), names, query, is_barrier: view.is_barrier })
 }
 
-pub(super) fn endless_view(name: &Name) -> SqlError {
+pub(super) fn endless_view(name: &QualifiedName) -> SqlError {
     let message = format!("infinite recursion detected in rules for relation \"{}\"", name.name);
     SqlError::new(INVALID_OBJECT_DEFINITION, message)
 }
 
 /// Whether the catalog's type for a view's column matches the query's result. The catalog knows only table types.
-fn is_held_as(found: &Field, declared: &Field) -> bool {
-    let is_plain =
-        !matches!(found.of.innermost(), Type::Catalog(_) | Type::Summary(_) | Type::Enum(_) | Type::Record(_));
+fn is_held_as(found: &BoundField, declared: &BoundField) -> bool {
+    let is_plain = !matches!(
+        found.of.innermost(),
+        ExprType::Catalog(_) | ExprType::Summary(_) | ExprType::Enum(_) | ExprType::Record(_)
+    );
     !is_plain || found.of == declared.of || (found.of.is_string() && declared.of.is_string())
 }

@@ -8,17 +8,17 @@ use meridian_planner_syntax::trees::parse_query_text;
 use sqlparser::ast;
 
 use super::Binder;
-use super::clause::Clause;
+use super::clause::ClauseKind;
 use super::errors::{place_of_name, syntax};
 use super::keyword_calls::keyword_of;
 use crate::Result;
-use crate::registry::{Implementation, Kind};
-use crate::tree::{Expr, Node, Source};
-use crate::types::{Field, Type};
+use crate::registry::{FunctionImpl, FunctionKind};
+use crate::tree::{BoundExpr, ExprKind, RelationSource};
+use crate::types::{BoundField, ExprType};
 
 /// The clauses after a function in FROM.
 #[derive(Clone, Copy)]
-pub(super) struct Suffix<'a> {
+pub(super) struct FunctionSuffix<'a> {
     pub alias: Option<&'a ast::TableAlias>,
     pub with_ordinality: bool,
 }
@@ -28,7 +28,7 @@ impl Binder<'_> {
         &mut self,
         name: &ast::ObjectName,
         args: &[ast::FunctionArg],
-        suffix: Suffix<'_>,
+        suffix: FunctionSuffix<'_>,
     ) -> Result<usize> {
         let plain: Option<Vec<_>> = args
             .iter()
@@ -49,7 +49,7 @@ impl Binder<'_> {
             null_treatment: None,
             over: None,
         };
-        let call = self.in_clause(Clause::FunctionInFrom, |binder| match binder.keyword_call(&written)? {
+        let call = self.in_clause(ClauseKind::FunctionInFrom, |binder| match binder.keyword_call(&written)? {
             Some(value) => binder.known(value),
             None => binder.arguments(args).and_then(|arguments| binder.call(name, arguments)),
         });
@@ -58,19 +58,19 @@ impl Binder<'_> {
     }
 
     /// `unnest(a, b)` is one call for each array.
-    pub(super) fn unnest_in_from(&mut self, arrays: &[ast::Expr], suffix: Suffix<'_>) -> Result<usize> {
-        let calls = self.in_clause(Clause::FunctionInFrom, |binder| {
+    pub(super) fn unnest_in_from(&mut self, arrays: &[ast::Expr], suffix: FunctionSuffix<'_>) -> Result<usize> {
+        let calls = self.in_clause(ClauseKind::FunctionInFrom, |binder| {
             arrays.iter().map(|array| binder.of_operands("unnest", &[Some(array)])).collect()
         })?;
         self.add_functions("unnest".to_owned(), calls, suffix)
     }
 
-    fn checked(&mut self, call: Expr) -> Result<Expr> {
+    fn checked(&mut self, call: BoundExpr) -> Result<BoundExpr> {
         match &call.node {
-            Node::Call(of) if of.function.kind == Kind::Scalar && of.function.returns_set => {
+            ExprKind::Call(of) if of.function.kind == FunctionKind::Scalar && of.function.returns_set => {
                 self.check_conditions(&of.function).map(|()| call)
             }
-            Node::Call(of) if !matches!(of.function.kind, Kind::Scalar | Kind::Procedure) => {
+            ExprKind::Call(of) if !matches!(of.function.kind, FunctionKind::Scalar | FunctionKind::Procedure) => {
                 let message = "aggregate functions are not allowed in functions in FROM";
                 Err(SqlError::new(meridian_proto::sqlstate::GROUPING_ERROR, message))
             }
@@ -78,9 +78,9 @@ impl Binder<'_> {
         }
     }
 
-    fn add_functions(&mut self, name: String, mut calls: Vec<Expr>, suffix: Suffix<'_>) -> Result<usize> {
-        if let [Expr { node: Node::Call(call), .. }] = calls.as_slice()
-            && let Implementation::Query(text) = call.function.implementation
+    fn add_functions(&mut self, name: String, mut calls: Vec<BoundExpr>, suffix: FunctionSuffix<'_>) -> Result<usize> {
+        if let [BoundExpr { node: ExprKind::Call(call), .. }] = calls.as_slice()
+            && let FunctionImpl::Query(text) = call.function.implementation
         {
             let text = match suffix.with_ordinality {
                 true => format!("SELECT *, row_number() OVER () AS ordinality FROM ({text}) listed"),
@@ -90,25 +90,27 @@ impl Binder<'_> {
             let query = self
                 .seeing(usize::MAX, |binder| binder.without_variables(|binder| binder.query(&tree)))
                 .map_err(SqlError::without_place)?;
-            return self.add_relation(name, suffix.alias, query.columns(), Source::Query(Arc::new(query)));
+            return self.add_relation(name, suffix.alias, query.columns(), RelationSource::Query(Arc::new(query)));
         }
         if let [call] = calls.as_mut_slice() {
             self.define_columns(call, suffix.alias)?;
         } else {
             self.check_alias_types(suffix.alias, &calls.iter().map(|call| call.field("")).collect::<Vec<_>>())?;
         }
-        let is_scalar = matches!(calls.as_slice(), [call] if !matches!(call.of, Type::Record(_)));
+        let is_scalar = matches!(calls.as_slice(), [call] if !matches!(call.of, ExprType::Record(_)));
         let own_name = suffix.alias.filter(|_| is_scalar).map_or_else(|| name.clone(), |alias| identifier(&alias.name));
         let mut columns = Vec::new();
         for call in &calls {
             match (&call.of, &call.node) {
-                (Type::Record(record), _) => columns.extend(record.fields.iter().cloned()),
-                (_, Node::Call(of)) => columns.push(call.field(of.function.result_name.as_ref().unwrap_or(&own_name))),
+                (ExprType::Record(record), _) => columns.extend(record.fields.iter().cloned()),
+                (_, ExprKind::Call(of)) => {
+                    columns.push(call.field(of.function.result_name.as_ref().unwrap_or(&own_name)))
+                }
                 _ => columns.push(call.field(&own_name)),
             }
         }
-        columns.extend(suffix.with_ordinality.then(|| Field::new("ordinality", Type::Int8)));
-        let source = Source::Functions { calls, with_ordinality: suffix.with_ordinality };
+        columns.extend(suffix.with_ordinality.then(|| BoundField::new("ordinality", ExprType::Int8)));
+        let source = RelationSource::Functions { calls, with_ordinality: suffix.with_ordinality };
         let index = self.add_relation(name, suffix.alias, columns, source)?;
         if let Some(item) = self.level().items.last_mut() {
             item.is_scalar = is_scalar;
@@ -119,22 +121,22 @@ impl Binder<'_> {
     }
 
     /// Gives a function that returns any record the columns of `AS t(a int, b text)`.
-    fn define_columns(&mut self, call: &mut Expr, alias: Option<&ast::TableAlias>) -> Result<()> {
+    fn define_columns(&mut self, call: &mut BoundExpr, alias: Option<&ast::TableAlias>) -> Result<()> {
         let defined =
             alias.iter().flat_map(|alias| &alias.columns).filter_map(|ast::TableAliasColumnDef { name, data_type }| {
                 let of = self.type_name(data_type.as_ref()?);
-                Some(of.map(|of| Field { name: identifier(name), ..of }))
+                Some(of.map(|of| BoundField { name: identifier(name), ..of }))
             });
         let fields = defined.collect::<Result<Vec<_>>>()?;
-        if matches!(&call.of, Type::Record(record) if record.fields.is_empty()) {
+        if matches!(&call.of, ExprType::Record(record) if record.fields.is_empty()) {
             if fields.is_empty() {
                 return Err(syntax("a column definition list is required for functions returning \"record\""));
             }
-            call.of = Type::record(fields);
+            call.of = ExprType::record(fields);
             return Ok(());
         }
         match &call.of {
-            Type::Record(record) => self.check_alias_types(alias, &record.fields),
+            ExprType::Record(record) => self.check_alias_types(alias, &record.fields),
             _ => self.check_alias_types(alias, &[call.field("")]),
         }
     }

@@ -9,11 +9,11 @@ use meridian_proto::sqlstate::{GROUPING_ERROR, PROGRAM_LIMIT_EXCEEDED, STATEMENT
 use sqlparser::ast::{self, GroupByExpr};
 
 use super::Binder;
-use super::clause::Clause;
+use super::clause::ClauseKind;
 use super::errors::{foreign_syntax, syntax};
 use super::keyword_calls::keyword_of;
-use super::scope::Level;
-use crate::tree::{ColumnRef, Expr, Groups, Node, Query, Source};
+use super::scope::QueryLevel;
+use crate::tree::{BoundExpr, BoundGroupBy, BoundQuery, ColumnRef, ExprKind, RelationSource};
 use crate::{Result, deeper};
 
 /// PostgreSQL's limits.
@@ -25,7 +25,7 @@ type Sets = Vec<Vec<usize>>;
 
 impl Binder<'_> {
     pub(super) fn group_by(&mut self, written: &GroupByExpr) -> Result<()> {
-        let (mut groups, mut sets) = (Groups::default(), vec![Vec::new()]);
+        let (mut groups, mut sets) = (BoundGroupBy::default(), vec![Vec::new()]);
         match written {
             GroupByExpr::Expressions(items, modifiers) if modifiers.is_empty() => {
                 if items.is_empty() {
@@ -33,7 +33,7 @@ impl Binder<'_> {
                 }
                 let is_distinct = matches!(&items[0], ast::Expr::Identifier(mark) if mark.value == DISTINCT_SETS);
                 for item in &items[usize::from(is_distinct)..] {
-                    let next = self.in_clause(Clause::GroupBy, |binder| binder.sets_of(item, &mut groups))?;
+                    let next = self.in_clause(ClauseKind::GroupBy, |binder| binder.sets_of(item, &mut groups))?;
                     check_count(sets.len().saturating_mul(next.len()))?;
                     sets = sets.iter().flat_map(|set| next.iter().map(move |more| [&set[..], more].concat())).collect();
                 }
@@ -60,11 +60,11 @@ impl Binder<'_> {
                 }
             });
         }
-        self.level().query.groups = Some(Groups { named: groups.keys.len(), sets, ..groups });
+        self.level().query.groups = Some(BoundGroupBy { named: groups.keys.len(), sets, ..groups });
         Ok(())
     }
 
-    fn sets_of(&mut self, item: &ast::Expr, groups: &mut Groups) -> Result<Sets> {
+    fn sets_of(&mut self, item: &ast::Expr, groups: &mut BoundGroupBy) -> Result<Sets> {
         match item {
             ast::Expr::Rollup(items) => self.lists(items, groups).map(|lists| rollup(&lists)),
             ast::Expr::Cube(items) => cube(&self.lists(items, groups)?),
@@ -100,17 +100,17 @@ impl Binder<'_> {
         }
     }
 
-    fn lists(&mut self, items: &[Vec<ast::Expr>], groups: &mut Groups) -> Result<Sets> {
+    fn lists(&mut self, items: &[Vec<ast::Expr>], groups: &mut BoundGroupBy) -> Result<Sets> {
         items.iter().map(|list| self.keys(list, groups)).collect()
     }
 
     /// `(a, b)` stands for its items.
-    fn keys(&mut self, items: &[ast::Expr], groups: &mut Groups) -> Result<Vec<usize>> {
+    fn keys(&mut self, items: &[ast::Expr], groups: &mut BoundGroupBy) -> Result<Vec<usize>> {
         let mut keys = Vec::new();
         for item in items {
             match item {
                 ast::Expr::Tuple(inner) => keys.extend(self.keys(inner, groups)?),
-                item => keys.push(match self.target_named(item, Clause::GroupBy)? {
+                item => keys.push(match self.target_named(item, ClauseKind::GroupBy)? {
                     Some(target) => self.key_of_target(target, groups)?,
                     None => {
                         let key = self.expr(item).and_then(|key| self.known(key))?;
@@ -123,7 +123,7 @@ impl Binder<'_> {
     }
 
     /// Two targets with one expression are two keys, which grouping sets tell apart.
-    fn key_of_target(&mut self, target: usize, groups: &mut Groups) -> Result<usize> {
+    fn key_of_target(&mut self, target: usize, groups: &mut BoundGroupBy) -> Result<usize> {
         if let Some((_, key)) = groups.targets.iter().find(|(known, _)| *known == target) {
             return Ok(*key);
         }
@@ -139,18 +139,19 @@ impl Binder<'_> {
 
     /// Rejects columns that are neither grouped nor aggregated. Columns determined by a primary key become keys.
     pub(super) fn check_groups(&mut self) -> Result<()> {
-        let Level { query, has_varying_row, .. } = self.level();
+        let QueryLevel { query, has_varying_row, .. } = self.level();
         // The row is compared within aggregates, which see a key's value also in the sets that lack the key.
         if *has_varying_row && query.groups.as_ref().is_some_and(|groups| groups.sets.len() > 1) {
             return Err(SqlError::unsupported("a hypothetical row of columns is not supported with grouping sets"));
         }
-        let is_grouping = |value: &Expr| value.any(&mut |part, depth| part.grouping_level() == Some(depth));
+        let is_grouping = |value: &BoundExpr| value.any(&mut |part, depth| part.grouping_level() == Some(depth));
         let has_grouping = || query.targets.iter().any(is_grouping);
         if query.groups.is_none() && query.aggregates.is_empty() && query.having.is_none() && !has_grouping() {
             return Ok(());
         }
-        let mut groups = query.groups.take().unwrap_or_else(|| Groups { sets: vec![Vec::new()], ..Groups::default() });
-        let mut check = Check { query, groups: &mut groups };
+        let mut groups =
+            query.groups.take().unwrap_or_else(|| BoundGroupBy { sets: vec![Vec::new()], ..BoundGroupBy::default() });
+        let mut check = GroupingCheck { query, groups: &mut groups };
         let query = check.query;
         let later = query.targets.iter().chain(&query.having).chain(&query.qualify);
         later
@@ -161,34 +162,34 @@ impl Binder<'_> {
     }
 }
 
-struct Check<'a> {
-    query: &'a Query,
-    groups: &'a mut Groups,
+struct GroupingCheck<'a> {
+    query: &'a BoundQuery,
+    groups: &'a mut BoundGroupBy,
 }
 
-impl Check<'_> {
-    fn expr(&mut self, value: &Expr) -> Result<()> {
+impl GroupingCheck<'_> {
+    fn expr(&mut self, value: &BoundExpr) -> Result<()> {
         if self.groups.keys.contains(value) {
             return Ok(());
         }
         match &value.node {
-            Node::Column(column) if column.up == 0 => return self.column(value, *column, false),
-            Node::Set(index) => return self.expr(&self.query.sets[*index]),
-            Node::Grouping(keys) if value.grouping_level() == Some(0) => return self.grouping(keys, 0),
-            Node::Subquery(_, query) => self.subquery(query)?,
+            ExprKind::Column(column) if column.up == 0 => return self.column(value, *column, false),
+            ExprKind::Set(index) => return self.expr(&self.query.sets[*index]),
+            ExprKind::Grouping(keys) if value.grouping_level() == Some(0) => return self.grouping(keys, 0),
+            ExprKind::Subquery(_, query) => self.subquery(query)?,
             _ => {}
         }
         deeper(|| value.operands().into_iter().try_for_each(|operand| self.expr(operand)))
     }
 
-    fn subquery(&mut self, query: &Query) -> Result<()> {
+    fn subquery(&mut self, query: &BoundQuery) -> Result<()> {
         let mut checked = Ok(());
         query.any(&mut |part, depth| {
             match &part.node {
-                Node::Grouping(keys) if part.grouping_level() == Some(depth + 1) => {
+                ExprKind::Grouping(keys) if part.grouping_level() == Some(depth + 1) => {
                     checked = self.grouping(keys, depth + 1);
                 }
-                Node::Column(column) if column.up == depth + 1 => {
+                ExprKind::Column(column) if column.up == depth + 1 => {
                     checked = self.column(part, *column, true);
                 }
                 _ => {}
@@ -199,10 +200,10 @@ impl Check<'_> {
     }
 
     /// As in PostgreSQL, a subquery can only name the keys that are columns.
-    fn grouping(&self, keys: &[Expr], depth: usize) -> Result<()> {
+    fn grouping(&self, keys: &[BoundExpr], depth: usize) -> Result<()> {
         let message = "arguments to GROUPING must be grouping expressions of the associated query level";
-        let is_key = |key: &Expr| {
-            (depth == 0 || matches!(key.node, Node::Column(_)))
+        let is_key = |key: &BoundExpr| {
+            (depth == 0 || matches!(key.node, ExprKind::Column(_)))
                 && self.groups.keys[..self.groups.named].contains(&key.lifted(depth))
         };
         keys.iter()
@@ -210,9 +211,9 @@ impl Check<'_> {
             .map_or(Ok(()), |key| Err(SqlError::new(GROUPING_ERROR, message).at(key.place)))
     }
 
-    fn column(&mut self, value: &Expr, column: ColumnRef, is_in_subquery: bool) -> Result<()> {
+    fn column(&mut self, value: &BoundExpr, column: ColumnRef, is_in_subquery: bool) -> Result<()> {
         let key_of = |position: usize| {
-            let node = Node::Column(ColumnRef { up: 0, position, ..column });
+            let node = ExprKind::Column(ColumnRef { up: 0, position, ..column });
             self.groups.keys.iter().position(|key| key.node == node)
         };
         if key_of(column.position).is_some() {
@@ -222,13 +223,15 @@ impl Check<'_> {
         let is_in_all_sets = |position: &usize| {
             key_of(*position).is_some_and(|key| self.groups.sets.iter().all(|set| set.contains(&key)))
         };
-        let is_determined = matches!(&relation.source, Source::Table { table, .. } if !table.key.is_empty() && table.key.iter().all(is_in_all_sets));
+        let is_determined = matches!(&relation.source, RelationSource::Table { table, .. } if !table.key.is_empty() && table.key.iter().all(is_in_all_sets));
         let name = match relation.columns.get(column.position) {
             Some(field) if !is_determined => format!("{}.{}", relation.alias, field.name),
             // The marker of a whole row is determined by the row's columns, which are checked, too.
             _ => {
                 let key = self.groups.keys.len();
-                self.groups.keys.push(Expr { node: Node::Column(ColumnRef { up: 0, ..column }), ..value.clone() });
+                self.groups
+                    .keys
+                    .push(BoundExpr { node: ExprKind::Column(ColumnRef { up: 0, ..column }), ..value.clone() });
                 self.groups.sets.iter_mut().for_each(|set| set.push(key));
                 return Ok(());
             }
@@ -243,7 +246,7 @@ impl Check<'_> {
     }
 }
 
-fn add_key(groups: &mut Groups, key: Expr, may_share: impl Fn(usize) -> bool) -> usize {
+fn add_key(groups: &mut BoundGroupBy, key: BoundExpr, may_share: impl Fn(usize) -> bool) -> usize {
     (0..groups.keys.len()).find(|index| groups.keys[*index] == key && may_share(*index)).unwrap_or_else(|| {
         groups.keys.push(key);
         groups.keys.len() - 1
@@ -251,13 +254,15 @@ fn add_key(groups: &mut Groups, key: Expr, may_share: impl Fn(usize) -> bool) ->
 }
 
 /// The error for a key that has an aggregate or a window function.
-fn late_call_in(key: &Expr) -> Option<SqlError> {
+fn late_call_in(key: &BoundExpr) -> Option<SqlError> {
     let mut error = None;
     key.any(&mut |part, depth| {
         let refused = match part.node {
-            Node::Aggregate { up, .. } if up == depth => Some((GROUPING_ERROR, "aggregate functions")),
-            Node::Grouping(_) if part.grouping_level() == Some(depth) => Some((GROUPING_ERROR, "grouping operations")),
-            Node::Window(_) if depth == 0 => Some((WINDOWING_ERROR, "window functions")),
+            ExprKind::Aggregate { up, .. } if up == depth => Some((GROUPING_ERROR, "aggregate functions")),
+            ExprKind::Grouping(_) if part.grouping_level() == Some(depth) => {
+                Some((GROUPING_ERROR, "grouping operations"))
+            }
+            ExprKind::Window(_) if depth == 0 => Some((WINDOWING_ERROR, "window functions")),
             _ => None,
         };
         error = refused

@@ -14,7 +14,7 @@ use super::calls::named;
 use super::errors::syntax;
 use super::sort_keys::order_of;
 use crate::Result;
-use crate::tree::Expr;
+use crate::tree::BoundExpr;
 
 /// Each function by the rows `before` the further one, its `peers`, and `all` rows that FILTER lets pass.
 const DEFINITIONS: [(&str, &str); 4] = [
@@ -34,7 +34,7 @@ const DEFINITIONS: [(&str, &str); 4] = [
 
 impl Binder<'_> {
     /// `None` for a call of another kind.
-    pub(super) fn hypothetical(&mut self, call: &ast::Function) -> Result<Option<Expr>> {
+    pub(super) fn hypothetical(&mut self, call: &ast::Function) -> Result<Option<BoundExpr>> {
         let (ast::FunctionArguments::List(list), [_, ..]) = (&call.args, call.within_group.as_slice()) else {
             return Ok(None);
         };

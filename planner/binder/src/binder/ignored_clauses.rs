@@ -6,15 +6,15 @@ use meridian_planner_syntax::trees::has_aggregate_clause;
 use sqlparser::ast;
 
 use super::Binder;
-use super::clause::Clause;
+use super::clause::ClauseKind;
 use super::errors::syntax;
 use crate::Result;
-use crate::types::{Field, Type};
+use crate::types::{BoundField, ExprType};
 
 impl Binder<'_> {
     /// Whether the expression at hand comes from the catalog.
     pub(super) fn is_stored(&self) -> bool {
-        use Clause::{Check, Default, Generation, IndexExpression, IndexPredicate};
+        use ClauseKind::{Check, Default, Generation, IndexExpression, IndexPredicate};
         let clause = self.levels.last().map(|level| level.clause);
         let is_of_table = matches!(clause, Some(Check | Default | Generation | IndexExpression | IndexPredicate));
         self.may_be_legacy() || self.nesting.is_in_domain || is_of_table && !self.is_defining
@@ -47,7 +47,7 @@ impl Binder<'_> {
     }
 
     /// The types in a list of column aliases convert nothing, so they may only repeat those of the columns.
-    pub(super) fn check_alias_types(&self, alias: Option<&ast::TableAlias>, columns: &[Field]) -> Result<()> {
+    pub(super) fn check_alias_types(&self, alias: Option<&ast::TableAlias>, columns: &[BoundField]) -> Result<()> {
         let written = alias.iter().flat_map(|alias| &alias.columns);
         for (ast::TableAliasColumnDef { name: _, data_type }, column) in written.zip(columns) {
             let Some(data_type) = data_type.as_ref().filter(|_| !self.is_stored()) else { continue };
@@ -60,11 +60,11 @@ impl Binder<'_> {
     }
 }
 
-fn are_alike(one: &Type, other: &Type) -> bool {
-    let both = |test: fn(&Type) -> bool| test(one) && test(other);
+fn are_alike(one: &ExprType, other: &ExprType) -> bool {
+    let both = |test: fn(&ExprType) -> bool| test(one) && test(other);
     one == other
-        || both(Type::is_string)
-        || both(Type::is_integer)
-        || both(|number| number.is_float() || *number == Type::Numeric)
-        || both(|document| matches!(document, Type::Json | Type::Jsonb))
+        || both(ExprType::is_string)
+        || both(ExprType::is_integer)
+        || both(|number| number.is_float() || *number == ExprType::Numeric)
+        || both(|document| matches!(document, ExprType::Json | ExprType::Jsonb))
 }

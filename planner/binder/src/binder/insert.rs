@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_syntax::statements::insert::{ConflictTarget, Insert, InsertColumns, InsertSource};
+use meridian_planner_syntax::statements::insert::{ConflictTarget, InsertColumns, InsertSource, InsertStatement};
 use meridian_planner_syntax::statements::update_delete::WriteTarget;
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::catalog::Table;
@@ -12,18 +12,18 @@ use meridian_proto::sqlstate::GENERATED_ALWAYS;
 use sqlparser::ast;
 
 use super::Binder;
-use super::clause::Clause;
+use super::clause::ClauseKind;
 use super::errors::syntax;
 use super::ordered_defaults::omitted;
-use super::policies::{JudgedRows, commands_of};
+use super::policies::{PolicyRows, commands_of};
 use super::scope::with_volatility;
 use super::targets::{NewValue, assigned_twice, null};
 use crate::Result;
 use crate::output::{ColumnUse, OutputQuery, TARGET, columns_of, insert_targets, reader_of, references};
 use crate::statement::{BoundConflict, BoundInsert, BoundSource, ConflictKey, ConflictUpdate, WritePolicies};
 use crate::table_columns::{listed_twice, visible_count, why_generated};
-use crate::tree::{Expr, Query, Source};
-use crate::types::{Field, Type};
+use crate::tree::{BoundExpr, BoundQuery, RelationSource};
+use crate::types::{BoundField, ExprType};
 
 /// Indexes of the relations of DO UPDATE after the target: the offered row, and the number of the pair.
 const EXCLUDED: usize = 1;
@@ -33,7 +33,7 @@ const VERB: &str = "insert into";
 
 impl Binder<'_> {
     /// `usage` is that of the columns of RETURNING.
-    pub(super) fn insert(&mut self, insert: &Insert, usage: ColumnUse) -> Result<BoundInsert> {
+    pub(super) fn insert(&mut self, insert: &InsertStatement, usage: ColumnUse) -> Result<BoundInsert> {
         let table = self.find_target(&insert.target.name, VERB)?;
         let (source, given) = match &insert.source {
             InsertSource::Values(values, with) => self.in_scope(|binder| {
@@ -42,7 +42,7 @@ impl Binder<'_> {
             })?,
             InsertSource::Query(query) => {
                 let enclosing = std::mem::replace(&mut self.state().binds_insert_source, true);
-                let query = self.open_query(query, Clause::Select)?;
+                let query = self.open_query(query, ClauseKind::Select)?;
                 self.state().binds_insert_source = enclosing;
                 let (rows, given) = self.inserted_query(&table, &insert.columns, query)?;
                 (BoundSource::Query(rows), given)
@@ -69,12 +69,12 @@ impl Binder<'_> {
         let access = self.target_access();
         let checks = |command, rows| self.policy_checks(&table, &access.views, &commands_of(command, &access), rows);
         let policies =
-            WritePolicies { old_rows: Vec::new(), new_rows: checks(PolicyCommand::Insert, JudgedRows::New)? };
+            WritePolicies { old_rows: Vec::new(), new_rows: checks(PolicyCommand::Insert, PolicyRows::New)? };
         if let Some(update) = conflict.as_mut().and_then(|conflict| conflict.update.as_mut()) {
-            let stored = |command| self.policy_checks(&table, &access.views, &[command], JudgedRows::Stored);
+            let stored = |command| self.policy_checks(&table, &access.views, &[command], PolicyRows::Stored);
             update.visibility.old_rows = stored(PolicyCommand::Select)?;
             update.policies.old_rows = stored(PolicyCommand::Update)?;
-            update.policies.new_rows = checks(PolicyCommand::Update, JudgedRows::New)?;
+            update.policies.new_rows = checks(PolicyCommand::Update, PolicyRows::New)?;
         }
         Ok(BoundInsert { table, access, policies, checks: self.view_checks(), given, source, conflict, returning })
     }
@@ -84,14 +84,14 @@ impl Binder<'_> {
         &mut self,
         table: &Table,
         columns: &InsertColumns,
-        mut query: Query,
+        mut query: BoundQuery,
     ) -> Result<(OutputQuery, Vec<usize>)> {
         let mut given = self.listed_positions(table, columns, query.names.len(), |_| false)?;
         if !columns.are_whole() {
             // These clauses refer to the select list by position.
             if !query.order.is_empty() || query.distinct.is_some() || query.groups.is_some() {
-                self.settle(&mut query, &|_| None)?;
-                query = reader_of(query.columns(), Source::Query(query.into()));
+                self.resolve_unknown_columns(&mut query, &|_| None)?;
+                query = reader_of(query.columns(), RelationSource::Query(query.into()));
             }
             let values = self.inserted_row(table, columns, query.targets.drain(..).map(Some).collect())?;
             (given, query.targets) = values.into_iter().filter_map(|new| Some((new.position, new.value?))).unzip();
@@ -116,7 +116,7 @@ impl Binder<'_> {
         &mut self,
         table: &Table,
         columns: &InsertColumns,
-        cells: Vec<Option<Expr>>,
+        cells: Vec<Option<BoundExpr>>,
     ) -> Result<Vec<NewValue>> {
         let positions = self.listed_positions(table, columns, cells.len(), |index| cells[index].is_none())?;
         let mut values = Vec::with_capacity(cells.len());
@@ -142,10 +142,12 @@ impl Binder<'_> {
             ConflictTarget::Constraint(name) => return Ok(ConflictKey::Constraint(name.clone())),
             ConflictTarget::Parts(parts, condition) => (parts, condition),
         };
-        self.level().clause = Clause::IndexExpression;
+        self.level().clause = ClauseKind::IndexExpression;
         let targets = parts.iter().map(|part| self.expr(&parse_expression(part)?)).collect::<Result<_>>()?;
-        let condition = condition.as_ref().map(|text| self.condition(&parse_expression(text)?, Clause::IndexPredicate));
-        let mut key = Query { names: parts.clone(), targets, condition: condition.transpose()?, ..Query::default() };
+        let condition =
+            condition.as_ref().map(|text| self.condition(&parse_expression(text)?, ClauseKind::IndexPredicate));
+        let mut key =
+            BoundQuery { names: parts.clone(), targets, condition: condition.transpose()?, ..BoundQuery::default() };
         self.expand_target(&mut key);
         Ok(ConflictKey::Inferred(Arc::new(key)))
     }
@@ -160,7 +162,7 @@ impl Binder<'_> {
         self.add_table(&WriteTarget { alias: Some("excluded".to_owned()), ..target.clone() }, table, Arc::new(()))?;
         let mut values = self.set_clause(table, assignments)?;
         self.fill_defaults(table, &mut values)?;
-        let condition = selection.as_ref().map(|written| self.condition(written, Clause::Where)).transpose()?;
+        let condition = selection.as_ref().map(|written| self.condition(written, ClauseKind::Where)).transpose()?;
         let (mut rows, assigned) = self.new_values(table, values, condition)?;
         let query = Arc::make_mut(&mut rows.query);
         self.expand_target(query);
@@ -169,7 +171,11 @@ impl Binder<'_> {
         let mut inputs: Vec<_> = references(TARGET, width).chain(references(EXCLUDED, width)).collect();
         if !rows.is_scalar() {
             inputs.extend(references(PAIR, 1));
-            rows.insert(assigned.len(), columns_of(PAIR, &[Field::new("number", Type::Int8)]), ColumnUse::Internal);
+            rows.insert(
+                assigned.len(),
+                columns_of(PAIR, &[BoundField::new("number", ExprType::Int8)]),
+                ColumnUse::Internal,
+            );
         }
         self.level().items.truncate(EXCLUDED);
         Ok(ConflictUpdate {

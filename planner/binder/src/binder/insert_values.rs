@@ -4,22 +4,22 @@ use std::sync::Arc;
 
 use meridian_planner_syntax::statements::assignments::is_default;
 use meridian_planner_syntax::statements::insert::InsertColumns;
-use meridian_planner_syntax::statements::insert_values::{Cell, Values};
+use meridian_planner_syntax::statements::insert_values::{ValuesCell, ValuesList};
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
-use meridian_proto::modifier::Modifier;
+use meridian_proto::modifier::TypeModifier;
 use meridian_proto::schema::Column;
 use sqlparser::ast;
 
-use super::clause::Clause;
+use super::clause::ClauseKind;
 use super::literals::PARAMETERS_MAX;
 use super::ordered_defaults::omitted;
 use super::targets::NewValue;
-use super::{Binder, Parameter};
+use super::{Binder, QueryParameter};
 use crate::Result;
 use crate::statement::{BoundSource, CellGroup};
-use crate::tree::Expr;
-use crate::types::Type;
+use crate::tree::BoundExpr;
+use crate::types::ExprType;
 use crate::variables::with_variable_cells;
 
 /// Most cells that one plan computes. The optimizer's time grows faster than a select list.
@@ -34,13 +34,13 @@ impl Binder<'_> {
         &mut self,
         table: &Table,
         columns: &InsertColumns,
-        values: &Arc<Values>,
+        values: &Arc<ValuesList>,
     ) -> Result<(BoundSource, Vec<usize>)> {
         if let Some(scope) = self.variable_scope().filter(|_| !values.has_variables()) {
             return self.inserted_values(table, columns, &with_variable_cells(values, scope.as_ref())?.into());
         }
-        self.level().clause = if values.rows == 1 { Clause::SingleRow } else { Clause::Values };
-        let is_default = |index| (0..values.rows).all(|row| matches!(values.cell(row, index), Cell::Default));
+        self.level().clause = if values.rows == 1 { ClauseKind::SingleRow } else { ClauseKind::Values };
+        let is_default = |index| (0..values.rows).all(|row| matches!(values.cell(row, index), ValuesCell::Default));
         let mut given = self.listed_positions(table, columns, values.width, is_default)?;
         let part_count = self.state().parts.len();
         let mut cells = Vec::new();
@@ -88,7 +88,7 @@ impl Binder<'_> {
         &mut self,
         table: &Table,
         columns: &InsertColumns,
-        values: &Values,
+        values: &ValuesList,
         row: usize,
     ) -> Result<Vec<NewValue>> {
         let cells = (0..values.width).map(|index| self.cell(values, row, index)).collect::<Result<_>>()?;
@@ -96,7 +96,7 @@ impl Binder<'_> {
     }
 
     /// The values of a row, with one for each field of `record.*`, and `None` for DEFAULT.
-    pub(super) fn expanded_cells(&mut self, row: &[ast::Expr]) -> Result<Vec<Option<Expr>>> {
+    pub(super) fn expanded_cells(&mut self, row: &[ast::Expr]) -> Result<Vec<Option<BoundExpr>>> {
         let mut cells = Vec::with_capacity(row.len());
         for written in row {
             match is_default(written) {
@@ -108,14 +108,19 @@ impl Binder<'_> {
     }
 
     /// `None` for DEFAULT.
-    fn cell(&mut self, values: &Values, row: usize, index: usize) -> Result<Option<Expr>> {
+    fn cell(&mut self, values: &ValuesList, row: usize, index: usize) -> Result<Option<BoundExpr>> {
         match values.cell(row, index) {
-            Cell::Expression(written) => self.expr(written).map(Some),
+            ValuesCell::Expression(written) => self.expr(written).map(Some),
             _ => values.expression(row, index)?.map(|written| self.expr(&written)).transpose(),
         }
     }
 
-    pub(super) fn computed_cells(&mut self, table: &Table, given: &[usize], values: &Values) -> Result<PlacedValues> {
+    pub(super) fn computed_cells(
+        &mut self,
+        table: &Table,
+        given: &[usize],
+        values: &ValuesList,
+    ) -> Result<PlacedValues> {
         let types: Vec<SqlType> =
             given.iter().map(|position| self.input_type(&table.schema.columns[*position])).collect();
         if self.parameters.may_grow {
@@ -149,21 +154,22 @@ impl Binder<'_> {
 
     /// The type by which a column's values are read from clients. The catalog has strings for a composite type.
     fn input_type(&mut self, column: &Column) -> SqlType {
-        let user_type = column.modifier.and_then(Modifier::type_oid).map(|_| self.state().targets.column(column).of);
+        let user_type =
+            column.modifier.and_then(TypeModifier::type_oid).map(|_| self.state().targets.column(column).of);
         let composite = user_type.filter(|user_type| user_type.composite().is_some());
         composite.map_or_else(|| column.sql_type.clone(), |composite| composite.sql_type(None))
     }
 
     /// A parameter that is a whole cell has its column's type, whatever the expressions of other cells do with it.
-    fn type_cell_parameters(&mut self, values: &Values, types: &[SqlType]) {
+    fn type_cell_parameters(&mut self, values: &ValuesList, types: &[SqlType]) {
         for (index, sql_type) in types.iter().enumerate() {
-            let typed = Parameter::Typed(Type::of_sql(sql_type).0);
+            let typed = QueryParameter::Typed(ExprType::of_sql(sql_type).0);
             for row in (0..values.rows).filter(|row| values.is_plain(*row, index, sql_type)) {
-                let Cell::Parameter(number @ ..=PARAMETERS_MAX) = *values.cell(row, index) else { continue };
+                let ValuesCell::Parameter(number @ ..=PARAMETERS_MAX) = *values.cell(row, index) else { continue };
                 let all = &mut self.parameters.all;
-                all.resize(all.len().max(number), Parameter::Open);
-                if all[number - 1] == Parameter::Open || all[number - 1] == typed {
-                    all[number - 1] = Parameter::declared(sql_type);
+                all.resize(all.len().max(number), QueryParameter::Open);
+                if all[number - 1] == QueryParameter::Open || all[number - 1] == typed {
+                    all[number - 1] = QueryParameter::declared(sql_type);
                     self.state().cell_parameters.push((number - 1, sql_type.clone()));
                 }
             }

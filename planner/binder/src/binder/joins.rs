@@ -7,17 +7,17 @@ use meridian_proto::sqlstate::{AMBIGUOUS_COLUMN, DUPLICATE_COLUMN, UNDEFINED_COL
 use sqlparser::ast::{self, JoinConstraint, JoinOperator};
 
 use super::Binder;
-use super::clause::Clause;
+use super::clause::ClauseKind;
 use super::errors::foreign_syntax;
 use super::operators::and;
-use super::scope::Item;
+use super::scope::ScopeItem;
 use crate::Result;
-use crate::tree::{Choice, Expr, From, Join, JoinKind, Node};
+use crate::tree::{BoundExpr, BoundJoin, ConditionalKind, ExprKind, FromItem, JoinKind};
 
-type Columns = Vec<(String, Expr)>;
+type Columns = Vec<(String, BoundExpr)>;
 
 impl Binder<'_> {
-    pub(super) fn joined(&mut self, joined: &ast::TableWithJoins) -> Result<From> {
+    pub(super) fn joined(&mut self, joined: &ast::TableWithJoins) -> Result<FromItem> {
         let ast::TableWithJoins { relation, joins } = joined;
         let first = self.level().items.len();
         let mut left = self.factor(relation)?;
@@ -28,7 +28,7 @@ impl Binder<'_> {
     }
 
     /// `first` is the first item of the left side.
-    fn join(&mut self, left: From, first: usize, join: &ast::Join) -> Result<From> {
+    fn join(&mut self, left: FromItem, first: usize, join: &ast::Join) -> Result<FromItem> {
         let ast::Join { relation, join_operator, global: _ } = join;
         let (mut kind, constraint) = kind_of(join)?;
         let middle = self.level().items.len();
@@ -39,7 +39,7 @@ impl Binder<'_> {
         let right = self.factor(relation)?;
         forbid(self, false);
         self.check_names(first, middle)?;
-        let mut on = |written| self.seeing(first, |binder| binder.condition(written, Clause::JoinCondition));
+        let mut on = |written| self.seeing(first, |binder| binder.condition(written, ClauseKind::JoinCondition));
         if let JoinOperator::AsOf { match_condition, constraint: _ } = join_operator {
             kind = JoinKind::AsOf(on(match_condition)?);
         }
@@ -54,7 +54,7 @@ impl Binder<'_> {
             JoinKind::RightSemi | JoinKind::RightAnti => self.keep_side(middle..usize::MAX, first),
             _ => {}
         }
-        Ok(From::Join(Box::new(Join { kind, left, right, condition })))
+        Ok(FromItem::Join(Box::new(BoundJoin { kind, left, right, condition })))
     }
 
     /// A semi or anti join shows the relations of one side only.
@@ -69,7 +69,7 @@ impl Binder<'_> {
         kind: &JoinKind,
         [first, middle]: [usize; 2],
         names: Option<&Vec<ast::ObjectName>>,
-    ) -> Result<Option<Expr>> {
+    ) -> Result<Option<BoundExpr>> {
         let items = &self.level().items;
         let (mut left, mut right) = (shown(&items[first..middle]), shown(&items[middle..]));
         let (names, alias) = match names {
@@ -83,8 +83,8 @@ impl Binder<'_> {
         for name in names {
             let (mut of_left, mut of_right) = (take(&mut left, &name, "left")?, take(&mut right, &name, "right")?);
             terms.push(self.operator("=", vec![of_left.clone(), of_right.clone()])?);
-            let is_left_exact = |common: &crate::types::Field, left: &Expr| {
-                left.of == common.of && !matches!(left.node, Node::Cast(..))
+            let is_left_exact = |common: &crate::types::BoundField, left: &BoundExpr| {
+                left.of == common.of && !matches!(left.node, ExprKind::Cast(..))
             };
             let common = self.unify(&mut [&mut of_left, &mut of_right], "JOIN/USING")?;
             merged.push((
@@ -95,8 +95,8 @@ impl Binder<'_> {
                     }
                     JoinKind::Right => of_right,
                     JoinKind::Full => {
-                        let either = Node::Choice(Choice::Coalesce, vec![of_left, of_right]);
-                        Expr { typmod: common.typmod, ..Expr::new(either, common.of) }
+                        let either = ExprKind::Choice(ConditionalKind::Coalesce, vec![of_left, of_right]);
+                        BoundExpr { typmod: common.typmod, ..BoundExpr::new(either, common.of) }
                     }
                     _ => of_left,
                 },
@@ -105,8 +105,10 @@ impl Binder<'_> {
         if !matches!(kind, JoinKind::LeftSemi | JoinKind::LeftAnti | JoinKind::RightSemi | JoinKind::RightAnti) {
             let items = &mut self.level().items;
             items[first..].iter_mut().for_each(|item| item.shows_columns = false);
-            items.extend(alias.map(|alias| Item { shows_columns: false, ..Item::new(Some(alias), merged.clone()) }));
-            items.push(Item::new(None, [merged, left, right].concat()));
+            items.extend(
+                alias.map(|alias| ScopeItem { shows_columns: false, ..ScopeItem::new(Some(alias), merged.clone()) }),
+            );
+            items.push(ScopeItem::new(None, [merged, left, right].concat()));
         }
         Ok((!terms.is_empty()).then(|| and(terms)))
     }
@@ -128,7 +130,7 @@ fn kind_of(join: &ast::Join) -> Result<(JoinKind, &JoinConstraint)> {
     })
 }
 
-fn shown(items: &[Item]) -> Columns {
+fn shown(items: &[ScopeItem]) -> Columns {
     items.iter().filter(|item| item.shows_columns).flat_map(|item| item.columns.iter().cloned()).collect()
 }
 
@@ -150,7 +152,7 @@ fn listed(written: &[ast::ObjectName]) -> Result<(Vec<String>, Option<String>)> 
     Ok((names, alias))
 }
 
-fn take(columns: &mut Columns, name: &str, side: &str) -> Result<Expr> {
+fn take(columns: &mut Columns, name: &str, side: &str) -> Result<BoundExpr> {
     let mut found = (0..columns.len()).filter(|at| columns[*at].0 == name);
     match (found.next(), found.next()) {
         (Some(at), None) => Ok(columns.remove(at).1),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::typed_values::needs_type;
 use meridian_planner_syntax::types::kept_digits;
-use meridian_proto::modifier::Modifier;
+use meridian_proto::modifier::TypeModifier;
 use sqlparser::ast::{self, FunctionArgExpr, FunctionArguments, TrimWhereField};
 
 use super::Binder;
@@ -13,9 +13,9 @@ use super::calls::named;
 use super::errors::syntax;
 use super::literals::{integer, literal};
 use crate::Result;
-use crate::tree::{Choice, Expr, Node, Sublink};
-use crate::types::{DomainType, Part};
-use crate::types::{Field, Type, Typmod};
+use crate::tree::{BoundExpr, ConditionalKind, ExprKind, SublinkKind};
+use crate::types::{BoundField, ExprType, Typmod};
+use crate::types::{DomainPathStep, DomainType};
 
 /// Functions that are called without parentheses, and that sqlparser takes for columns.
 pub(super) const BARE: [&str; 2] = ["current_role", "current_schema"];
@@ -28,12 +28,12 @@ pub(super) fn keyword_of(name: &ast::ObjectName) -> Option<String> {
 
 impl Binder<'_> {
     /// `None` if the call is one of an ordinary function.
-    pub(super) fn keyword_call(&mut self, call: &ast::Function) -> Result<Option<Expr>> {
+    pub(super) fn keyword_call(&mut self, call: &ast::Function) -> Result<Option<BoundExpr>> {
         // Released versions also take these words with the schema `pg_catalog`.
         let Some(word) = meridian_planner_syntax::calls::function_name(&call.name) else { return Ok(None) };
         let list = match &call.args {
             FunctionArguments::Subquery(query) if word == "array" => {
-                return self.sublink(Sublink::Array, query).map(Some);
+                return self.sublink(SublinkKind::Array, query).map(Some);
             }
             FunctionArguments::List(list) => list.args.as_slice(),
             _ => return Ok(None),
@@ -43,10 +43,10 @@ impl Binder<'_> {
             list.iter().map(value).collect::<Option<Vec<_>>>().ok_or_else(|| syntax(format!("syntax error in {call}")))
         };
         Ok(Some(match word.as_str() {
-            "coalesce" => self.choice(Choice::Coalesce, &plain()?)?,
-            "greatest" => self.choice(Choice::Greatest, &plain()?)?,
-            "least" => self.choice(Choice::Least, &plain()?)?,
-            "nullif" => self.choice(Choice::NullIf, &plain()?)?,
+            "coalesce" => self.choice(ConditionalKind::Coalesce, &plain()?)?,
+            "greatest" => self.choice(ConditionalKind::Greatest, &plain()?)?,
+            "least" => self.choice(ConditionalKind::Least, &plain()?)?,
+            "nullif" => self.choice(ConditionalKind::NullIf, &plain()?)?,
             "grouping" => self.grouping(&plain()?)?,
             "row" if keyword_of(&call.name).is_some() => self.row_of_arguments(list)?,
             "current_timestamp" | "current_time" | "localtimestamp" | "localtime" if list.len() == 1 => {
@@ -56,7 +56,7 @@ impl Binder<'_> {
         }))
     }
 
-    fn row_of_arguments(&mut self, list: &[ast::FunctionArg]) -> Result<Expr> {
+    fn row_of_arguments(&mut self, list: &[ast::FunctionArg]) -> Result<BoundExpr> {
         let mut values = Vec::new();
         for argument in list {
             match named(argument) {
@@ -71,22 +71,22 @@ impl Binder<'_> {
     }
 
     /// `current_timestamp(3)`
-    fn rounded_clock(&mut self, name: &str, digits: &ast::Expr) -> Result<Expr> {
+    fn rounded_clock(&mut self, name: &str, digits: &ast::Expr) -> Result<BoundExpr> {
         let count = digits.to_string().parse().map_err(|_| syntax(format!("syntax error at or near \"{digits}\"")))?;
         let clock = self.built_in(name, Vec::new())?;
-        let typmod = Some(Typmod::Modifier(Modifier::Digits(kept_digits(count))));
-        let to = Field { typmod, ..clock.field("") };
+        let typmod = Some(Typmod::Modifier(TypeModifier::Digits(kept_digits(count))));
+        let to = BoundField { typmod, ..clock.field("") };
         self.cast(clock, &to)
     }
 
     /// A built-in function of the operands that are there.
-    pub(super) fn of_operands(&mut self, name: &str, operands: &[Option<&ast::Expr>]) -> Result<Expr> {
+    pub(super) fn of_operands(&mut self, name: &str, operands: &[Option<&ast::Expr>]) -> Result<BoundExpr> {
         let values = operands.iter().flatten().map(|value| self.expr(value)).collect::<Result<Vec<_>>>()?;
         let place = values.first().and_then(|first| first.place);
-        Ok(Expr { place, ..self.built_in(name, values).map_err(|error| error.at(place))? })
+        Ok(BoundExpr { place, ..self.built_in(name, values).map_err(|error| error.at(place))? })
     }
 
-    pub(super) fn extract(&mut self, field: &ast::DateTimeField, value: &ast::Expr) -> Result<Expr> {
+    pub(super) fn extract(&mut self, field: &ast::DateTimeField, value: &ast::Expr) -> Result<BoundExpr> {
         let unit = match field {
             ast::DateTimeField::Custom(name) => name.value.to_lowercase(),
             other => other.to_string().to_lowercase(),
@@ -101,14 +101,14 @@ impl Binder<'_> {
         text: &ast::Expr,
         from: Option<&ast::Expr>,
         count: Option<&ast::Expr>,
-    ) -> Result<Expr> {
+    ) -> Result<BoundExpr> {
         let (None, Some(count)) = (from, count) else { return self.of_operands(name, &[Some(text), from, count]) };
         let (text, count) = (self.expr(text)?, self.expr(count)?);
         let count = self.cast(count, &integer(0).field(""))?;
         self.built_in(name, vec![text, integer(1), count])
     }
 
-    pub(super) fn trim(&mut self, side: Option<&TrimWhereField>, operands: &[Option<&ast::Expr>]) -> Result<Expr> {
+    pub(super) fn trim(&mut self, side: Option<&TrimWhereField>, operands: &[Option<&ast::Expr>]) -> Result<BoundExpr> {
         let name = match side {
             Some(TrimWhereField::Leading) => "ltrim",
             Some(TrimWhereField::Trailing) => "rtrim",
@@ -122,16 +122,17 @@ impl Binder<'_> {
         kind: &ast::CastKind,
         value: &ast::Expr,
         name: &ast::DataType,
-    ) -> Result<Expr> {
+    ) -> Result<BoundExpr> {
         let domain = match self.domain_of_elements(name)? {
-            Some((domain, base)) => {
-                Some((Arc::new(DomainType { path: vec![Part::Elements], ..DomainType::clone(&domain) }), base))
-            }
+            Some((domain, base)) => Some((
+                Arc::new(DomainType { path: vec![DomainPathStep::Elements], ..DomainType::clone(&domain) }),
+                base,
+            )),
             None => self.domain_named(name),
         };
         let to = match &domain {
             Some((domain, base)) if domain.path.is_empty() => base.clone(),
-            Some((_, base)) => Field { of: base.of.clone().array(), ..base.clone() },
+            Some((_, base)) => BoundField { of: base.of.clone().array(), ..base.clone() },
             None => self.type_name(name)?,
         };
         let value = self.cast_to(kind, value, &to)?;
@@ -142,24 +143,25 @@ impl Binder<'_> {
         }
     }
 
-    fn cast_to(&mut self, kind: &ast::CastKind, value: &ast::Expr, to: &Field) -> Result<Expr> {
+    fn cast_to(&mut self, kind: &ast::CastKind, value: &ast::Expr, to: &BoundField) -> Result<BoundExpr> {
         let value = match (value, &to.of) {
-            (ast::Expr::Array(array), Type::Array(element)) => {
-                return self.array(&array.elem, Some(&Field { of: element.as_ref().clone(), ..to.clone() }));
+            (ast::Expr::Array(array), ExprType::Array(element)) => {
+                return self.array(&array.elem, Some(&BoundField { of: element.as_ref().clone(), ..to.clone() }));
             }
             _ => self.expr(value)?,
         };
         match (kind, &to.of, &value.of) {
-            (_, Type::Record(any), Type::Record(_)) if any.fields.is_empty() && any.name.is_none() => Ok(value),
+            (_, ExprType::Record(any), ExprType::Record(_)) if any.fields.is_empty() && any.name.is_none() => Ok(value),
             // Arrow's cast would take the bytes of a value as they are.
             (ast::CastKind::TryCast | ast::CastKind::SafeCast, ..)
                 if [&to.of, &value.of].iter().any(|of| needs_type(&of.sql_type(None))) =>
             {
                 Err(SqlError::unsupported(format!("TRY_CAST from {} to {} is not supported", value.of, to.of)))
             }
-            (ast::CastKind::TryCast | ast::CastKind::SafeCast, ..) => {
-                Ok(Expr { typmod: to.typmod, ..Expr::new(Node::TryCast(Box::new(self.known(value)?)), to.of.clone()) })
-            }
+            (ast::CastKind::TryCast | ast::CastKind::SafeCast, ..) => Ok(BoundExpr {
+                typmod: to.typmod,
+                ..BoundExpr::new(ExprKind::TryCast(Box::new(self.known(value)?)), to.of.clone())
+            }),
             _ => self.cast(value, to),
         }
     }

@@ -5,7 +5,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use datafusion::common::ScalarValue;
 
-use crate::tree::{Aggregate, Expr, Node, Window};
+use crate::tree::{BoundAggregate, BoundExpr, BoundWindow, ExprKind};
 
 /// Most items of a list that is searched from its start. A hash costs as much as several comparisons.
 const SEARCHED_ITEMS_MAX: usize = 32;
@@ -17,20 +17,20 @@ pub(super) struct ListIndex {
     indexed_count: usize,
 }
 
-pub(super) trait Listed: PartialEq {
-    fn roots(&self) -> impl Iterator<Item = &Expr>;
+pub(super) trait IndexableItem: PartialEq {
+    fn roots(&self) -> impl Iterator<Item = &BoundExpr>;
 }
 
 impl ListIndex {
     /// The position of the first item of `list` that equals `item`. Without one, `item` is appended.
-    pub(super) fn find_or_push<T: Listed>(&mut self, list: &mut Vec<T>, item: T) -> usize {
+    pub(super) fn find_or_push<T: IndexableItem>(&mut self, list: &mut Vec<T>, item: T) -> usize {
         self.find(list, &item).unwrap_or_else(|| {
             list.push(item);
             list.len() - 1
         })
     }
 
-    fn find<T: Listed>(&mut self, list: &[T], item: &T) -> Option<usize> {
+    fn find<T: IndexableItem>(&mut self, list: &[T], item: &T) -> Option<usize> {
         if list.len() < self.indexed_count {
             *self = Self::default();
         }
@@ -45,33 +45,36 @@ impl ListIndex {
     }
 }
 
-impl Listed for Expr {
-    fn roots(&self) -> impl Iterator<Item = &Expr> {
+impl IndexableItem for BoundExpr {
+    fn roots(&self) -> impl Iterator<Item = &BoundExpr> {
         std::iter::once(self)
     }
 }
 
-impl Listed for Aggregate {
-    fn roots(&self) -> impl Iterator<Item = &Expr> {
+impl IndexableItem for BoundAggregate {
+    fn roots(&self) -> impl Iterator<Item = &BoundExpr> {
         self.expressions()
     }
 }
 
-impl Listed for Window {
-    fn roots(&self) -> impl Iterator<Item = &Expr> {
+impl IndexableItem for BoundWindow {
+    fn roots(&self) -> impl Iterator<Item = &BoundExpr> {
         self.expressions()
     }
 }
 
-fn hash_of(item: &impl Listed) -> u64 {
+fn hash_of(item: &impl IndexableItem) -> u64 {
     let mut hasher = DefaultHasher::new();
-    for part in item.roots().flat_map(Expr::own_parts) {
+    for part in item.roots().flat_map(BoundExpr::own_parts) {
         match &part.node {
-            Node::Column(column) => column.hash(&mut hasher),
+            ExprKind::Column(column) => column.hash(&mut hasher),
             // A literal keeps its hash when a sort makes a text of it.
-            Node::Literal(text) | Node::Constant(ScalarValue::Utf8(text)) => text.hash(&mut hasher),
-            Node::Constant(value) => value.hash(&mut hasher),
-            Node::Parameter(index) | Node::Aggregate { index, .. } | Node::Window(index) | Node::Set(index) => {
+            ExprKind::Literal(text) | ExprKind::Constant(ScalarValue::Utf8(text)) => text.hash(&mut hasher),
+            ExprKind::Constant(value) => value.hash(&mut hasher),
+            ExprKind::Parameter(index)
+            | ExprKind::Aggregate { index, .. }
+            | ExprKind::Window(index)
+            | ExprKind::Set(index) => {
                 index.hash(&mut hasher);
             }
             _ => {}

@@ -13,8 +13,8 @@ use crate::output::{ColumnUse, OutputQuery, is_uncorrelated, reader_of, visit_so
 use crate::registry::Volatility;
 use crate::rewrite::{children, operands};
 use crate::statement::{BoundLock, BoundOperation, StatementPart};
-use crate::tree::{Choice, Expr, LockPace, Node, Query, RowWait, Source, Sublink};
-use crate::types::Type;
+use crate::tree::{BoundExpr, BoundQuery, ConditionalKind, ExprKind, LockPace, RelationSource, RowWait, SublinkKind};
+use crate::types::ExprType;
 use crate::{Result, deeper};
 
 /// How a consumer pulls the rows of a query.
@@ -34,8 +34,8 @@ enum ReadExtent {
     #[default]
     All,
     First {
-        offset: Option<Box<Expr>>,
-        limit: Box<Expr>,
+        offset: Option<Box<BoundExpr>>,
+        limit: Box<BoundExpr>,
     },
     /// The reader may stop after any row.
     Unknown,
@@ -74,9 +74,10 @@ impl Binder<'_> {
     }
 
     /// The number of rows up to the end of a limit. The sum cannot overflow, and NULL gives more than any table has.
-    fn row_count(&mut self, offset: Option<Expr>, limit: Expr) -> Result<Expr> {
+    fn row_count(&mut self, offset: Option<BoundExpr>, limit: BoundExpr) -> Result<BoundExpr> {
         let Some(offset) = offset else { return Ok(limit) };
-        let offset = Expr::new(Node::Choice(Choice::Greatest, vec![offset, bigint(0)]), Type::Int8);
+        let offset =
+            BoundExpr::new(ExprKind::Choice(ConditionalKind::Greatest, vec![offset, bigint(0)]), ExprType::Int8);
         self.operator("+", [offset, limit].map(|count| least(count, bigint(i64::MAX / 2))).into())
     }
 }
@@ -102,7 +103,7 @@ impl<'a> LockPlacement<'a> {
             if self.is_visited[index] {
                 continue;
             }
-            let vacant = BoundOperation::Query(OutputQuery::new(Query::default(), ColumnUse::Internal));
+            let vacant = BoundOperation::Query(OutputQuery::new(BoundQuery::default(), ColumnUse::Internal));
             let mut operation = std::mem::replace(&mut self.parts[index].operation, vacant);
             let inlined_before = self.inlined_count;
             self.visit_operation(&mut operation);
@@ -121,13 +122,13 @@ impl<'a> LockPlacement<'a> {
     }
 
     /// Leaves other queries shared, by which the lowering knows the fields of one subquery's row.
-    fn visit_shared(&mut self, query: &mut Arc<Query>, demand: RowDemand) {
+    fn visit_shared(&mut self, query: &mut Arc<BoundQuery>, demand: RowDemand) {
         if reads_any(query, &self.is_placed) {
             self.visit(Arc::make_mut(query), demand);
         }
     }
 
-    fn visit(&mut self, query: &mut Query, mut demand: RowDemand) {
+    fn visit(&mut self, query: &mut BoundQuery, mut demand: RowDemand) {
         let inlined_before = self.inlined_count;
         demand.may_inline &= is_uncorrelated(query);
         demand.extent = demand.extent.within(query);
@@ -150,45 +151,46 @@ impl<'a> LockPlacement<'a> {
         }
     }
 
-    fn visit_value(&mut self, value: &mut Expr, is_deferred: bool, may_inline: bool) {
-        if let Node::Subquery(sublink, query) = &mut value.node {
+    fn visit_value(&mut self, value: &mut BoundExpr, is_deferred: bool, may_inline: bool) {
+        if let ExprKind::Subquery(sublink, query) = &mut value.node {
             let first = ReadExtent::First { offset: None, limit: bigint(1).into() };
-            let extent = if *sublink == Sublink::Exists { first } else { ReadExtent::All };
+            let extent = if *sublink == SublinkKind::Exists { first } else { ReadExtent::All };
             deeper(|| {
                 self.visit_shared(query, RowDemand { extent, is_deferred, may_inline, has_computed_term: false })
             });
         }
-        let has_branches = matches!(value.node, Node::Case(_) | Node::Choice(Choice::Coalesce, _) | Node::Or(_));
+        let has_branches =
+            matches!(value.node, ExprKind::Case(_) | ExprKind::Choice(ConditionalKind::Coalesce, _) | ExprKind::Or(_));
         for (position, operand) in operands(&mut value.node).into_iter().enumerate() {
             deeper(|| self.visit_value(operand, is_deferred || has_branches && position > 0, may_inline));
         }
     }
 
-    fn visit_relation(&mut self, reader: &mut Query, relation: usize, demand: RowDemand) {
-        let mut source = std::mem::replace(&mut reader.relations[relation].source, Source::Given);
+    fn visit_relation(&mut self, reader: &mut BoundQuery, relation: usize, demand: RowDemand) {
+        let mut source = std::mem::replace(&mut reader.relations[relation].source, RelationSource::Given);
         let movable = match &source {
-            Source::View { is_barrier: true, .. } => MovableTerms::None,
-            Source::View { .. } => MovableTerms::WithoutLookups,
+            RelationSource::View { is_barrier: true, .. } => MovableTerms::None,
+            RelationSource::View { .. } => MovableTerms::WithoutLookups,
             _ => MovableTerms::All,
         };
         match &mut source {
-            Source::Query(query) | Source::View { query, .. } if reads_any(query, &self.is_placed) => {
+            RelationSource::Query(query) | RelationSource::View { query, .. } if reads_any(query, &self.is_placed) => {
                 let inner = Arc::make_mut(query);
                 let demand = demand.passed_down(reader, relation, inner, movable);
                 self.visit(inner, demand);
             }
-            Source::Set(set) => {
+            RelationSource::Set(set) => {
                 let demand = RowDemand { extent: ReadExtent::All, ..demand };
                 set.inputs.iter_mut().for_each(|input| self.visit(input, demand.clone()));
             }
-            Source::Part { index, query: Some(query) } if self.is_placed[*index] => {
+            RelationSource::Part { index, query: Some(query) } if self.is_placed[*index] => {
                 // PostgreSQL moves no condition into a CTE that locks rows.
                 let demand = demand.passed_down(reader, relation, Arc::make_mut(query), MovableTerms::None);
                 self.visit_cte(*index, query, demand);
             }
-            Source::Part { index, query: None } if self.is_placed[*index] => {
+            RelationSource::Part { index, query: None } if self.is_placed[*index] => {
                 if let Some(query) = self.place_lock(*index, reader, relation, demand) {
-                    source = Source::Query(query.into());
+                    source = RelationSource::Query(query.into());
                 }
             }
             _ => {}
@@ -196,7 +198,7 @@ impl<'a> LockPlacement<'a> {
         reader.relations[relation].source = source;
     }
 
-    fn visit_cte(&mut self, index: usize, query: &mut Arc<Query>, demand: RowDemand) {
+    fn visit_cte(&mut self, index: usize, query: &mut Arc<BoundQuery>, demand: RowDemand) {
         let inlined_before = self.inlined_count;
         let is_on_demand = demand.needs_inlining();
         self.visit_shared(query, demand);
@@ -210,10 +212,10 @@ impl<'a> LockPlacement<'a> {
     fn place_lock(
         &mut self,
         index: usize,
-        reader: &mut Query,
+        reader: &mut BoundQuery,
         relation: usize,
         mut demand: RowDemand,
-    ) -> Option<Query> {
+    ) -> Option<BoundQuery> {
         let BoundOperation::Lock(lock) = &mut self.parts[index].operation else { return None };
         demand.may_inline &= can_inline(lock);
         let movable = if lock.window.is_some() { MovableTerms::None } else { MovableTerms::All };
@@ -227,18 +229,24 @@ impl<'a> LockPlacement<'a> {
         self.volatility = self.volatility.max(query.volatility);
         self.visit(&mut query, demand);
         // No rule moves the reader's other conditions below a limit.
-        Some(Query {
+        Some(BoundQuery {
             limit: Some(bigint(i64::MAX)),
             volatility: query.volatility,
             may_vary: true,
-            ..reader_of(query.columns(), Source::Query(query.into()))
+            ..reader_of(query.columns(), RelationSource::Query(query.into()))
         })
     }
 }
 
 impl RowDemand {
     /// Moves the reader's terms into the query of its relation, and returns the demand on that query.
-    fn passed_down(self, reader: &mut Query, relation: usize, inner: &mut Query, movable: MovableTerms) -> Self {
+    fn passed_down(
+        self,
+        reader: &mut BoundQuery,
+        relation: usize,
+        inner: &mut BoundQuery,
+        movable: MovableTerms,
+    ) -> Self {
         let movable =
             if self.may_inline || movable == MovableTerms::None { movable } else { MovableTerms::Comparisons };
         let moved = move_terms(reader, relation, inner, movable);
@@ -256,7 +264,7 @@ impl RowDemand {
 
 impl ReadExtent {
     /// The rows that a query needs after its WHERE, to return these.
-    fn within(self, query: &Query) -> Self {
+    fn within(self, query: &BoundQuery) -> Self {
         let counts = || query.offset.iter().chain(&query.limit);
         match (self, &query.limit) {
             _ if !streams_one_relation(query) => Self::All,
@@ -273,24 +281,24 @@ impl ReadExtent {
 }
 
 /// Whether a query reads one of the marked parts.
-fn reads_any(query: &Query, is_marked: &[bool]) -> bool {
+fn reads_any(query: &BoundQuery, is_marked: &[bool]) -> bool {
     let mut reads = false;
     visit_sources(query, 0, &mut |source, _| {
-        reads |= matches!(source, Source::Part { index, .. } if is_marked.get(*index) == Some(&true));
+        reads |= matches!(source, RelationSource::Part { index, .. } if is_marked.get(*index) == Some(&true));
     });
     reads
 }
 
 /// Whether a locking part can compute a LIMIT or an OFFSET of its reader.
-fn is_known_early(count: &Expr) -> bool {
+fn is_known_early(count: &BoundExpr) -> bool {
     is_comparison(count)
         || count.volatility() == Volatility::Immutable
             && may_run_twice(count)
             && count.own_parts().all(|part| part.level().is_none())
 }
 
-fn has_subquery(value: &Expr) -> bool {
-    value.own_parts().any(|part| matches!(part.node, Node::Subquery(..)))
+fn has_subquery(value: &BoundExpr) -> bool {
+    value.own_parts().any(|part| matches!(part.node, ExprKind::Subquery(..)))
 }
 
 /// A limit that is not a constant would apply only after all rows are locked.
@@ -304,7 +312,7 @@ fn can_inline(lock: &BoundLock) -> bool {
 }
 
 /// Takes the query out of a locking part.
-fn inlined(lock: &mut BoundLock, index: usize, extent: &ReadExtent) -> Query {
+fn inlined(lock: &mut BoundLock, index: usize, extent: &ReadExtent) -> BoundQuery {
     let query = Arc::make_mut(&mut lock.rows.query);
     query.targets.extend_from_within(lock.width..query.names.len());
     query.names.truncate(lock.width);
@@ -317,10 +325,10 @@ fn inlined(lock: &mut BoundLock, index: usize, extent: &ReadExtent) -> Query {
 }
 
 /// Whether each row of a query stems from the next fitting row of its only relation.
-fn streams_one_relation(query: &Query) -> bool {
-    let is_join = |part: &Expr| matches!(&part.node, Node::Subquery(_, inner) if !is_uncorrelated(inner));
+fn streams_one_relation(query: &BoundQuery) -> bool {
+    let is_join = |part: &BoundExpr| matches!(&part.node, ExprKind::Subquery(_, inner) if !is_uncorrelated(inner));
     query.relations.len() == 1
-        && !query.condition.iter().flat_map(Expr::own_parts).any(is_join)
+        && !query.condition.iter().flat_map(BoundExpr::own_parts).any(is_join)
         && query.groups.is_none()
         && query.windows.is_empty()
         && query.sets.is_empty()
@@ -329,7 +337,7 @@ fn streams_one_relation(query: &Query) -> bool {
         && query.qualify.is_none()
 }
 
-fn limit_lock(lock: &mut BoundLock, count: Expr) {
+fn limit_lock(lock: &mut BoundLock, count: BoundExpr) {
     if lock.wait == RowWait::Skip {
         let window = Arc::make_mut(&mut lock.window.get_or_insert_with(|| window_of(None, None)).query);
         window.targets[1] = least(window.targets[1].clone(), count);
@@ -339,10 +347,10 @@ fn limit_lock(lock: &mut BoundLock, count: Expr) {
     }
 }
 
-fn least(one: Expr, other: Expr) -> Expr {
-    Expr::new(Node::Choice(Choice::Least, vec![one, other]), Type::Int8)
+fn least(one: BoundExpr, other: BoundExpr) -> BoundExpr {
+    BoundExpr::new(ExprKind::Choice(ConditionalKind::Least, vec![one, other]), ExprType::Int8)
 }
 
-fn bigint(value: i64) -> Expr {
-    Expr::new(Node::Constant(ScalarValue::Int64(Some(value))), Type::Int8)
+fn bigint(value: i64) -> BoundExpr {
+    BoundExpr::new(ExprKind::Constant(ScalarValue::Int64(Some(value))), ExprType::Int8)
 }

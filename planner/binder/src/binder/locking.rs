@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use datafusion::common::ScalarValue;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_syntax::name::{Name, object_name};
+use meridian_planner_syntax::name::{QualifiedName, object_name};
 use meridian_proto::row_security::PolicyCommand;
 use meridian_proto::sqlstate::UNDEFINED_TABLE;
 use sqlparser::ast;
@@ -15,23 +15,26 @@ use crate::output::{ColumnUse, OutputQuery, columns_of, insert_targets, is_uncor
 use crate::registry::Volatility;
 use crate::rewrite::rewrite_expr;
 use crate::statement::{BoundLock, BoundOperation, TableAccess};
-use crate::tree::{Expr, From, InlineLock, JoinKind, LockPace, Node, Query, Relation, RowLock, RowWait, Source};
-use crate::types::Type;
+use crate::tree::{
+    BoundExpr, BoundQuery, BoundRelation, ExprKind, FromItem, InlineLock, JoinKind, LockPace, RelationSource, RowLock,
+    RowWait,
+};
+use crate::types::ExprType;
 use crate::{Result, deeper};
 
 /// The values of a locking query that its reader computes.
 struct LateCalls {
     /// Number of the query's own columns. The inputs of the values follow them.
     width: usize,
-    values: Vec<(usize, Expr)>,
+    values: Vec<(usize, BoundExpr)>,
     volatility: Volatility,
 }
 
 impl Binder<'_> {
     /// Returns the query that reads the result. Outside of a bound statement, the locks are only noted.
-    pub(super) fn locked(&mut self, query: Query, clauses: &[ast::LockClause]) -> Result<Query> {
+    pub(super) fn locked(&mut self, query: BoundQuery, clauses: &[ast::LockClause]) -> Result<BoundQuery> {
         // Releases have stored views with locks that cannot be taken.
-        let unlocked = self.is_in_view().then(|| Query { locks: Vec::new(), ..query.clone() });
+        let unlocked = self.is_in_view().then(|| BoundQuery { locks: Vec::new(), ..query.clone() });
         let locked = with_locks(query, clauses, self.statement.is_some()).and_then(|query| {
             self.locks_rows = true;
             if self.statement.is_some() { self.lock_part(query) } else { Ok(query) }
@@ -39,7 +42,7 @@ impl Binder<'_> {
         locked.or_else(|error| unlocked.ok_or(error))
     }
 
-    fn lock_part(&mut self, mut query: Query) -> Result<Query> {
+    fn lock_part(&mut self, mut query: BoundQuery) -> Result<BoundQuery> {
         let is_correlated = !is_uncorrelated(&query);
         if is_correlated && self.levels.last().is_some_and(|outer| outer.takes_locks && outer.binds_lateral) {
             return check_lateral(&query).map(|()| query);
@@ -49,7 +52,7 @@ impl Binder<'_> {
         }
         let is_source = self.state().binds_insert_source && self.nesting.subqueries == 0;
         let literals = if is_source { take_untyped_values(&mut query) } else { Vec::new() };
-        self.settle(&mut query, &|_| None)?;
+        self.resolve_unknown_columns(&mut query, &|_| None)?;
         let locks = std::mem::take(&mut query.locks);
         let wait = locks.iter().map(|lock| lock.wait).max().unwrap_or(RowWait::Wait);
         let has_outer_join = query.from.as_ref().is_some_and(has_outer_join);
@@ -91,7 +94,7 @@ impl Binder<'_> {
             return Ok(query);
         }
         let index = self.add_part(BoundOperation::Lock(Box::new(lock)), true);
-        let mut reader = reader_of(columns, Source::Part { index, query: None });
+        let mut reader = reader_of(columns, RelationSource::Part { index, query: None });
         if let Some(LateCalls { width, values, volatility }) = calls {
             reader.names.truncate(width);
             reader.targets.truncate(width);
@@ -106,13 +109,13 @@ impl Binder<'_> {
     fn stored_columns(
         &mut self,
         index: usize,
-        relation: &mut Relation,
-        views: &[Name],
+        relation: &mut BoundRelation,
+        views: &[QualifiedName],
         lock: &mut BoundLock,
-    ) -> Result<Vec<(String, Expr)>> {
+    ) -> Result<Vec<(String, BoundExpr)>> {
         let mut views = views.to_vec();
         let query = match &mut relation.source {
-            Source::Table { table, .. } => {
+            RelationSource::Table { table, .. } => {
                 let table = self.state().targets.target(&table.name)?;
                 self.restrict_target(&mut relation.source, &views, &[PolicyCommand::Update, PolicyCommand::Select])?;
                 let access = TableAccess { within: self.state().enclosing_view.clone(), views, is_read: false };
@@ -124,16 +127,16 @@ impl Binder<'_> {
                 lock.locked.push(table);
                 return Ok(columns_of(index, &relation.columns));
             }
-            Source::View { name, query, .. } => {
+            RelationSource::View { name, query, .. } => {
                 views.push(name.clone());
                 Arc::make_mut(query)
             }
-            Source::Query(query) => Arc::make_mut(query),
+            RelationSource::Query(query) => Arc::make_mut(query),
             _ => return Ok(Vec::new()),
         };
         check_lockable(query)?;
         // The marker of the whole row keeps its position.
-        let mut added = vec![("row".to_owned(), Expr::new(Node::Constant(true.into()), Type::Bool))];
+        let mut added = vec![("row".to_owned(), BoundExpr::new(ExprKind::Constant(true.into()), ExprType::Bool))];
         let chosen = std::mem::take(&mut query.locks);
         for (index, inner) in query.relations.iter_mut().enumerate() {
             if chosen.is_empty() || chosen.iter().any(|lock| lock.relation == index) {
@@ -149,13 +152,13 @@ impl Binder<'_> {
 }
 
 /// Returns the query of a lock, which takes its row locks itself in each run. The part keeps no rows to lock.
-pub(super) fn take_inline_query(lock: &mut BoundLock, part: usize, pace: LockPace) -> Query {
-    let targets = vec![Expr::new(Node::Constant(true.into()), Type::Bool)];
-    let constant = Query { targets, names: vec!["row".to_owned()], ..Query::default() };
+pub(super) fn take_inline_query(lock: &mut BoundLock, part: usize, pace: LockPace) -> BoundQuery {
+    let targets = vec![BoundExpr::new(ExprKind::Constant(true.into()), ExprType::Bool)];
+    let constant = BoundQuery { targets, names: vec!["row".to_owned()], ..BoundQuery::default() };
     let rows = std::mem::replace(&mut lock.rows, OutputQuery::new(constant, ColumnUse::Internal));
     let tables = std::mem::take(&mut lock.locked);
     lock.width = 1;
-    Query {
+    BoundQuery {
         inline_lock: Some(Arc::new(InlineLock { part, tables, is_shared: lock.is_shared, wait: lock.wait, pace })),
         volatility: rows.query.volatility.max(Volatility::Volatile),
         may_vary: true,
@@ -164,7 +167,7 @@ pub(super) fn take_inline_query(lock: &mut BoundLock, part: usize, pace: LockPac
 }
 
 /// A correlated subquery cannot run by itself. So the query around it locks the rows that it has got from there.
-pub(super) fn take_lateral_locks(query: &mut Query) {
+pub(super) fn take_lateral_locks(query: &mut BoundQuery) {
     for (relation, inner) in query.relations.iter().map(lateral_locks).enumerate() {
         if let Some(wait) = inner.iter().map(|lock| lock.wait).max() {
             query.locks.push(RowLock { relation, is_shared: inner.iter().all(|lock| lock.is_shared), wait });
@@ -173,17 +176,17 @@ pub(super) fn take_lateral_locks(query: &mut Query) {
 }
 
 /// Takes out the literals and parameters that get their types from the columns of an INSERT.
-fn take_untyped_values(query: &mut Query) -> Vec<(usize, Expr)> {
+fn take_untyped_values(query: &mut BoundQuery) -> Vec<(usize, BoundExpr)> {
     let untyped = query.targets.iter_mut().enumerate().filter(|(_, target)| {
-        target.of == Type::Unknown && matches!(target.node, Node::Literal(_) | Node::Parameter(_))
+        target.of == ExprType::Unknown && matches!(target.node, ExprKind::Literal(_) | ExprKind::Parameter(_))
     });
-    let constant = || Expr::new(Node::Constant(true.into()), Type::Bool);
+    let constant = || BoundExpr::new(ExprKind::Constant(true.into()), ExprType::Bool);
     untyped.map(|(position, target)| (position, std::mem::replace(target, constant()))).collect()
 }
 
 /// A lock reads all its rows at once. The routines of its select list must see the rows that an INSERT has stored so
 /// far, and so move to the reader. They run for the rows before an OFFSET too, which the reader does not get.
-fn take_routine_calls(query: &mut Query) -> Option<LateCalls> {
+fn take_routine_calls(query: &mut BoundQuery) -> Option<LateCalls> {
     let mut routines = Vec::new();
     query.targets.iter().for_each(|target| add_volatile_routines(target, &mut routines));
     if routines.is_empty() || query.offset.is_some() {
@@ -196,19 +199,19 @@ fn take_routine_calls(query: &mut Query) -> Option<LateCalls> {
     let mut values = Arc::unwrap_or_clone(values.query).targets;
     for value in &mut values {
         rewrite_expr(value, 0, &mut |part, depth| match &mut part.node {
-            Node::Column(input) if input.up == depth => input.position += width,
+            ExprKind::Column(input) if input.up == depth => input.position += width,
             _ => {}
         });
     }
     Some(LateCalls { width, values: positions.into_iter().zip(values).collect(), volatility })
 }
 
-fn lateral_locks(relation: &Relation) -> &[RowLock] {
-    if let Source::Query(query) = &relation.source { &query.locks } else { &[] }
+fn lateral_locks(relation: &BoundRelation) -> &[RowLock] {
+    if let RelationSource::Query(query) = &relation.source { &query.locks } else { &[] }
 }
 
 /// Rows are skipped after the join, where no other row could take their place within a limit.
-fn check_lateral(query: &Query) -> Result<()> {
+fn check_lateral(query: &BoundQuery) -> Result<()> {
     let is_limited = query.limit.is_some() || query.offset.is_some();
     if is_limited && query.locks.iter().any(|lock| lock.wait == RowWait::Skip) {
         return Err(not_allowed("SKIP LOCKED and LIMIT in a LATERAL subquery"));
@@ -216,13 +219,13 @@ fn check_lateral(query: &Query) -> Result<()> {
     Ok(())
 }
 
-fn has_outer_join(from: &From) -> bool {
-    let From::Join(join) = from else { return false };
+fn has_outer_join(from: &FromItem) -> bool {
+    let FromItem::Join(join) = from else { return false };
     join.kind != JoinKind::Inner || deeper(|| has_outer_join(&join.left) || has_outer_join(&join.right))
 }
 
 /// A relation that several clauses cover gets the strongest lock and the least patience.
-fn with_locks(mut query: Query, clauses: &[ast::LockClause], is_final: bool) -> Result<Query> {
+fn with_locks(mut query: BoundQuery, clauses: &[ast::LockClause], is_final: bool) -> Result<BoundQuery> {
     check_lockable(&query)?;
     for ast::LockClause { lock_type, of, nonblock } in clauses {
         let alias = of.as_ref().map(object_name).transpose()?.map(|name| name.name);
@@ -239,13 +242,13 @@ fn with_locks(mut query: Query, clauses: &[ast::LockClause], is_final: bool) -> 
         for (index, relation) in query.relations.iter().enumerate() {
             match relation.source {
                 _ if alias.as_ref().is_some_and(|alias| *alias != relation.alias) => continue,
-                Source::Table { .. } | Source::View { .. } | Source::Query(_) => {}
-                Source::Functions { .. } if alias.is_some() => return Err(not_allowed("a function")),
-                Source::Values(_) => return Err(not_allowed("VALUES")),
+                RelationSource::Table { .. } | RelationSource::View { .. } | RelationSource::Query(_) => {}
+                RelationSource::Functions { .. } if alias.is_some() => return Err(not_allowed("a function")),
+                RelationSource::Values(_) => return Err(not_allowed("VALUES")),
                 _ => continue,
             }
             if is_final
-                && matches!(&relation.source, Source::Query(inner) if (1..inner.relations.len()).contains(&inner.locks.len()))
+                && matches!(&relation.source, RelationSource::Query(inner) if (1..inner.relations.len()).contains(&inner.locks.len()))
             {
                 return Err(not_allowed("a LATERAL subquery that locks only some of its tables"));
             }
@@ -260,9 +263,12 @@ fn with_locks(mut query: Query, clauses: &[ast::LockClause], is_final: bool) -> 
     Ok(query)
 }
 
-fn check_lockable(query: &Query) -> Result<()> {
+fn check_lockable(query: &BoundQuery) -> Result<()> {
     let obstacles = [
-        (query.relations.iter().any(|relation| matches!(relation.source, Source::Set(_))), "UNION/INTERSECT/EXCEPT"),
+        (
+            query.relations.iter().any(|relation| matches!(relation.source, RelationSource::Set(_))),
+            "UNION/INTERSECT/EXCEPT",
+        ),
         (query.distinct.is_some(), "DISTINCT clause"),
         (query.groups.as_ref().is_some_and(|groups| !groups.keys.is_empty()), "GROUP BY clause"),
         (query.groups.is_some(), "aggregate functions"),
@@ -274,15 +280,15 @@ fn not_allowed(obstacle: &str) -> SqlError {
     SqlError::unsupported(format!("FOR UPDATE is not allowed with {obstacle}"))
 }
 
-fn take_window(query: &mut Query) -> Option<OutputQuery> {
+fn take_window(query: &mut BoundQuery) -> Option<OutputQuery> {
     query.offset.as_ref().or(query.limit.as_ref())?;
     Some(window_of(query.offset.take(), query.limit.take()))
 }
 
 /// See [`BoundLock::window`].
-pub(super) fn window_of(offset: Option<Expr>, limit: Option<Expr>) -> OutputQuery {
-    let null = || Expr::new(Node::Constant(ScalarValue::Int64(None)), Type::Int8);
+pub(super) fn window_of(offset: Option<BoundExpr>, limit: Option<BoundExpr>) -> OutputQuery {
+    let null = || BoundExpr::new(ExprKind::Constant(ScalarValue::Int64(None)), ExprType::Int8);
     let targets = [offset, limit].map(|count| count.unwrap_or_else(null)).into();
     let names = ["offset", "limit"].map(str::to_owned).into();
-    OutputQuery::new(Query { targets, names, ..Query::default() }, ColumnUse::External)
+    OutputQuery::new(BoundQuery { targets, names, ..BoundQuery::default() }, ColumnUse::External)
 }

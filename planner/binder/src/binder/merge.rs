@@ -11,19 +11,19 @@ use meridian_proto::row_security::PolicyCommand;
 use sqlparser::ast::{self, MergeAction, MergeClauseKind};
 
 use super::Binder;
-use super::clause::Clause;
+use super::clause::ClauseKind;
 use super::errors::syntax;
 use super::literals::integer;
 use super::operators::and;
-use super::policies::JudgedRows;
+use super::policies::PolicyRows;
 use super::scope::with_volatility;
 use crate::Result;
-use crate::catalog::Found;
+use crate::catalog::ResolvedRelation;
 use crate::output::{ColumnUse, OutputQuery, TARGET, references};
-use crate::registry::{Implementation, Volatility};
+use crate::registry::{FunctionImpl, Volatility};
 use crate::statement::{BoundChange, BoundInsert, BoundMerge, BoundSource, NO_ACTION, TableAccess, WritePolicies};
-use crate::tree::{Case, ColumnRef, Expr, From, Join, JoinKind, Node, Source, Test};
-use crate::types::Type;
+use crate::tree::{BoundCase, BoundExpr, BoundJoin, ColumnRef, ExprKind, FromItem, IsTest, JoinKind, RelationSource};
+use crate::types::ExprType;
 
 /// The columns that the join adds to those of its relations.
 const ACTION: ColumnRef = ColumnRef { up: 0, relation: usize::MAX, position: 0 };
@@ -42,8 +42,8 @@ struct WhenClauses {
 /// The conditions for matched rows or for the others, with the numbers of their actions.
 #[derive(Default)]
 struct ActionChoice {
-    branches: Vec<(Expr, Expr)>,
-    otherwise: Option<Expr>,
+    branches: Vec<(BoundExpr, BoundExpr)>,
+    otherwise: Option<BoundExpr>,
 }
 
 impl Binder<'_> {
@@ -51,14 +51,14 @@ impl Binder<'_> {
         let ast::Merge { table, source, on, clauses: written, merge_token: _, optimizer_hints: _, into: _, output: _ } =
             merge;
         let target = WriteTarget::of_factor(table)?;
-        if matches!(self.catalog.definition(&target.name), Ok(Found::View(_))) {
+        if matches!(self.catalog.definition(&target.name), Ok(ResolvedRelation::View(_))) {
             let message = format!("cannot execute MERGE on relation \"{}\"", target.name.name);
             return Err(SqlError::unsupported(message).with_detail("MERGE takes no view as its target."));
         }
         let table = self.scan_target(&target, "merge into")?;
         let source = self.seeing(TARGET + 1, |binder| binder.factor(source))?;
         self.check_names(TARGET, TARGET + 1)?;
-        let mut on = self.condition(on, Clause::JoinCondition)?;
+        let mut on = self.condition(on, ClauseKind::JoinCondition)?;
         let mut clauses = WhenClauses::default();
         for (number, clause) in (0..).zip(written) {
             let first_visible = if clause.clause_kind == MergeClauseKind::Matched { TARGET } else { TARGET + 1 };
@@ -73,9 +73,9 @@ impl Binder<'_> {
         }
         let mut action = matched.into_number();
         let is_volatile = on.volatility().max(action.volatility()) >= Volatility::Volatile
-            || matches!(&self.level().query.relations[TARGET].source, Source::Table { table, .. }
+            || matches!(&self.level().query.relations[TARGET].source, RelationSource::Table { table, .. }
                 if table.policy.as_ref().is_some_and(|policy| policy.volatility() >= Volatility::Volatile));
-        let mut is_matched = Expr::new(Node::Constant(true.into()), Type::Bool);
+        let mut is_matched = BoundExpr::new(ExprKind::Constant(true.into()), ExprType::Bool);
         if !inserts.is_empty() {
             is_matched = self.is_matched(&table);
             let branches = vec![(is_matched.clone(), action)];
@@ -91,7 +91,7 @@ impl Binder<'_> {
         if changes.iter().any(BoundChange::needs_numbers) {
             join.number_target_rows(Some(&on));
             inputs.insert(width, ROW_NUMBER);
-            let number = ("number".to_owned(), Expr::new(Node::Column(ROW_NUMBER), Type::Int8));
+            let number = ("number".to_owned(), BoundExpr::new(ExprKind::Column(ROW_NUMBER), ExprType::Int8));
             changes.iter_mut().for_each(|change| change.rows.insert(width, vec![number.clone()], ColumnUse::Internal));
         }
         inputs.push(ACTION);
@@ -117,48 +117,48 @@ impl Binder<'_> {
     /// Only the policies of SELECT hide rows from the join. Returns the policies of the INSERTs.
     fn merge_policies(&mut self, table: &Table, changes: &mut [BoundChange], inserts: bool) -> Result<WritePolicies> {
         use PolicyCommand::{Insert, Select, Update};
-        let mut target = std::mem::replace(&mut self.level().query.relations[TARGET].source, Source::Given);
+        let mut target = std::mem::replace(&mut self.level().query.relations[TARGET].source, RelationSource::Given);
         self.restrict_target(&mut target, &[], &[Select])?;
         self.level().query.relations[TARGET].source = target;
         for change in changes {
-            change.policies.old_rows = self.policy_checks(table, &[], &[change.command()], JudgedRows::Matched)?;
+            change.policies.old_rows = self.policy_checks(table, &[], &[change.command()], PolicyRows::Matched)?;
             if change.command() == Update {
-                change.policies.new_rows = self.policy_checks(table, &[], &[Update, Select], JudgedRows::New)?;
+                change.policies.new_rows = self.policy_checks(table, &[], &[Update, Select], PolicyRows::New)?;
             }
         }
-        let new_rows = self.policy_checks(table, &[], inserts.then_some(Insert).as_slice(), JudgedRows::New)?;
+        let new_rows = self.policy_checks(table, &[], inserts.then_some(Insert).as_slice(), PolicyRows::New)?;
         Ok(WritePolicies { old_rows: Vec::new(), new_rows })
     }
 
     fn merge_join(
         &mut self,
-        source: From,
-        on: Expr,
+        source: FromItem,
+        on: BoundExpr,
         keeps_unmatched: bool,
         inputs: &[ColumnRef],
-        action: Expr,
+        action: BoundExpr,
     ) -> OutputQuery {
         let columns = self.supplied(inputs).into_iter().chain([("action".to_owned(), action)]);
         let mut query = std::mem::take(&mut self.level().query);
         (query.names, query.targets) = columns.unzip();
-        let target = From::Relation(TARGET);
+        let target = FromItem::Relation(TARGET);
         let join = if keeps_unmatched {
-            Join { kind: JoinKind::Left, left: source, right: target, condition: Some(on) }
+            BoundJoin { kind: JoinKind::Left, left: source, right: target, condition: Some(on) }
         } else {
             query.condition = Some(on);
-            Join { kind: JoinKind::Inner, left: target, right: source, condition: None }
+            BoundJoin { kind: JoinKind::Inner, left: target, right: source, condition: None }
         };
-        query.from = Some(From::Join(Box::new(join)));
+        query.from = Some(FromItem::Join(Box::new(join)));
         OutputQuery::new(with_volatility(query), ColumnUse::Internal)
     }
 
     /// Whether the outer join has found a row of the target. A column without NULLs spares the scan a marker.
-    fn is_matched(&mut self, table: &Table) -> Expr {
+    fn is_matched(&mut self, table: &Table) -> BoundExpr {
         let required = table.schema.columns.iter().position(|column| column.not_null && column.modifier.is_none());
         self.level().query.relations[TARGET].has_marker |= required.is_none();
         let position = required.unwrap_or(table.schema.columns.len());
         let (_, witness) = self.supplied(&[ColumnRef { up: 0, relation: TARGET, position }]).remove(0);
-        Expr::new(Node::Test(Box::new(witness), Test::NotNull), Type::Bool)
+        BoundExpr::new(ExprKind::Test(Box::new(witness), IsTest::NotNull), ExprType::Bool)
     }
 
     fn when_clause(
@@ -180,10 +180,11 @@ impl Binder<'_> {
         let chosen = if matches!(action, MergeAction::DoNothing { .. }) { NO_ACTION } else { number };
         let chosen = integer(chosen);
         match predicate {
-            Some(written) => choice.branches.push((self.condition(written, Clause::MergeCondition)?, chosen)),
+            Some(written) => choice.branches.push((self.condition(written, ClauseKind::MergeCondition)?, chosen)),
             None => choice.otherwise = Some(chosen),
         }
-        let is_chosen = Some(self.operator("=", vec![Expr::new(Node::Column(ACTION), Type::Int4), integer(number)])?);
+        let is_chosen =
+            Some(self.operator("=", vec![BoundExpr::new(ExprKind::Column(ACTION), ExprType::Int4), integer(number)])?);
         match action {
             MergeAction::DoNothing { .. } => {}
             MergeAction::Insert(_) => clauses.numbers.push(number),
@@ -205,7 +206,7 @@ impl Binder<'_> {
                 insert_token: _,
                 kind_token: _,
             }) if values.rows.len() == 1 => {
-                self.level().clause = Clause::SingleRow;
+                self.level().clause = ClauseKind::SingleRow;
                 let cells = self.expanded_cells(&values.rows[0].content)?;
                 let mut row = self.inserted_row(table, &InsertColumns::try_new(columns)?, cells)?;
                 self.order_calls(table, &mut row, true)?;
@@ -218,23 +219,26 @@ impl Binder<'_> {
 }
 
 impl ActionChoice {
-    fn into_number(self) -> Expr {
+    fn into_number(self) -> BoundExpr {
         let Self { branches, otherwise } = self;
         let otherwise = otherwise.unwrap_or_else(|| integer(NO_ACTION));
         if branches.is_empty() {
             return otherwise;
         }
-        Expr::new(Node::Case(Box::new(Case { operand: None, branches, otherwise: Some(otherwise) })), Type::Int4)
+        BoundExpr::new(
+            ExprKind::Case(Box::new(BoundCase { operand: None, branches, otherwise: Some(otherwise) })),
+            ExprType::Int4,
+        )
     }
 }
 
 /// Whether a term only compares columns and fixed values, so that it may also see rows that have no match.
-fn is_bound(term: &Expr) -> bool {
-    let Node::Call(call) = &term.node else { return false };
-    let is_fixed = |value: &Expr| {
+fn is_bound(term: &BoundExpr) -> bool {
+    let ExprKind::Call(call) = &term.node else { return false };
+    let is_fixed = |value: &BoundExpr| {
         value.volatility() < Volatility::Volatile
-            && !value.any(&mut |part, _| matches!(part.node, Node::Column(_) | Node::Subquery(..)))
+            && !value.any(&mut |part, _| matches!(part.node, ExprKind::Column(_) | ExprKind::Subquery(..)))
     };
-    matches!(call.function.implementation, Implementation::Compare(_))
-        && call.arguments.iter().all(|value| matches!(value.node, Node::Column(_)) || is_fixed(value))
+    matches!(call.function.implementation, FunctionImpl::Compare(_))
+        && call.arguments.iter().all(|value| matches!(value.node, ExprKind::Column(_)) || is_fixed(value))
 }

@@ -7,20 +7,20 @@ use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_syntax::name::{TEMPORARY, identifier};
+use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::sqlstate::{
     AMBIGUOUS_ALIAS, AMBIGUOUS_COLUMN, INVALID_COLUMN_REFERENCE, UNDEFINED_COLUMN, UNDEFINED_TABLE,
 };
-use meridian_proto::workspace::workspace_of;
 use sqlparser::ast::Ident;
 
 use super::Binder;
-use super::clause::Clause;
+use super::clause::ClauseKind;
 use super::errors::syntax;
 use super::literals::literal;
-use super::scope::Item;
+use super::scope::ScopeItem;
 use crate::Result;
-use crate::tree::{ColumnRef, Expr, Node, Source};
-use crate::types::{Field, OID, Record, Type};
+use crate::tree::{BoundExpr, ColumnRef, ExprKind, RelationSource};
+use crate::types::{BoundField, BoundRecord, ExprType, OID};
 
 const TABLE_OID: &str = "tableoid";
 
@@ -28,7 +28,7 @@ const TABLE_OID: &str = "tableoid";
 pub(super) type ItemRef = (usize, usize);
 
 impl Binder<'_> {
-    pub(super) fn name(&mut self, parts: &[Ident]) -> Result<Expr> {
+    pub(super) fn name(&mut self, parts: &[Ident]) -> Result<BoundExpr> {
         let names: Vec<String> = parts.iter().map(identifier).collect();
         if let Some(variable) = self.variable(&names, None)? {
             return Ok(variable);
@@ -42,7 +42,7 @@ impl Binder<'_> {
             // DataFusion reads `column.field` without parentheses.
             Err(error) => {
                 let record = self.name(&parts[..parts.len() - 1]).map_err(|_| error.clone())?;
-                return if matches!(record.of, Type::Record(_)) { self.field(record, column) } else { Err(error) };
+                return if matches!(record.of, ExprType::Record(_)) { self.field(record, column) } else { Err(error) };
             }
         };
         if let Some(value) = column_of(std::slice::from_ref(self.item(found)), column, false)? {
@@ -62,7 +62,7 @@ impl Binder<'_> {
         Err(self.with_similar_columns(error, Some(table), column))
     }
 
-    fn bare_name(&mut self, name: &str) -> Result<Expr> {
+    fn bare_name(&mut self, name: &str) -> Result<BoundExpr> {
         for (up, level) in self.levels.iter().rev().enumerate() {
             if let Some(value) = column_of(level.visible(), name, true)? {
                 return Ok(lifted(value.clone(), up));
@@ -84,18 +84,22 @@ impl Binder<'_> {
     }
 
     /// Released versions know the names of the select list within the expressions of the clauses after it.
-    fn alias(&mut self, name: &str) -> Option<Expr> {
+    fn alias(&mut self, name: &str) -> Option<BoundExpr> {
         let level = self.level();
-        let sees_names = matches!(level.clause, Clause::GroupBy | Clause::Having | Clause::Qualify | Clause::OrderBy);
+        let sees_names = matches!(
+            level.clause,
+            ClauseKind::GroupBy | ClauseKind::Having | ClauseKind::Qualify | ClauseKind::OrderBy
+        );
         let position = level.query.names.iter().position(|known| known == name).filter(|_| sees_names)?;
         let target = &level.query.targets[position];
-        let is_late = |part: &Expr, _| matches!(part.node, Node::Window(_) | Node::Aggregate { .. });
-        let is_refused = (level.within.is_some() || level.clause == Clause::GroupBy) && target.any(&mut { is_late });
+        let is_late = |part: &BoundExpr, _| matches!(part.node, ExprKind::Window(_) | ExprKind::Aggregate { .. });
+        let is_refused =
+            (level.within.is_some() || level.clause == ClauseKind::GroupBy) && target.any(&mut { is_late });
         (!is_refused).then(|| target.clone())
     }
 
     fn no_column(&self, name: &str) -> SqlError {
-        if self.levels.last().is_some_and(|level| level.clause == Clause::Default) {
+        if self.levels.last().is_some_and(|level| level.clause == ClauseKind::Default) {
             return SqlError::unsupported("cannot use column reference in DEFAULT expression");
         }
         let error = SqlError::new(UNDEFINED_COLUMN, format!("column \"{name}\" does not exist"));
@@ -114,7 +118,7 @@ impl Binder<'_> {
         Ok(column_of(self.level().visible(), name, true)?.is_some())
     }
 
-    pub(super) fn item(&self, (up, index): ItemRef) -> &Item {
+    pub(super) fn item(&self, (up, index): ItemRef) -> &ScopeItem {
         &self.levels[self.levels.len() - 1 - up].items[index]
     }
 
@@ -125,10 +129,13 @@ impl Binder<'_> {
             [schema, name] | [_, schema, name] => (Some(schema), name),
             _ => return Err(syntax(format!("improper qualified name (too many dotted names): {}", names.join(".")))),
         };
-        let is_in = |item: &Item, schema: &String| {
-            item.schema.as_ref().is_some_and(|own| own == schema || schema == TEMPORARY && workspace_of(own).is_some())
+        let is_in = |item: &ScopeItem, schema: &String| {
+            item.schema
+                .as_ref()
+                .is_some_and(|own| own == schema || schema == TEMPORARY && pending_ddl_of(own).is_some())
         };
-        let is_it = |item: &Item| item.name.as_ref() == Some(name) && schema.is_none_or(|schema| is_in(item, schema));
+        let is_it =
+            |item: &ScopeItem| item.name.as_ref() == Some(name) && schema.is_none_or(|schema| is_in(item, schema));
         for (up, level) in self.levels.iter().rev().enumerate() {
             let mut found = level.items.iter().enumerate().skip(level.first_visible).filter(|(_, item)| is_it(item));
             match (found.next(), found.next()) {
@@ -151,7 +158,7 @@ impl Binder<'_> {
                     "There is an entry for table \"{name}\", but it cannot be referenced from this part of the query."
                 ));
             }
-            if matches!(&relation.source, Source::Table { table, .. } if table.name.name == name) {
+            if matches!(&relation.source, RelationSource::Table { table, .. } if table.name.name == name) {
                 let hint = format!("Perhaps you meant to reference the table alias \"{}\".", relation.alias);
                 return SqlError::new(UNDEFINED_TABLE, invalid).with_hint(hint);
             }
@@ -160,11 +167,11 @@ impl Binder<'_> {
     }
 
     /// The columns of `t.*`.
-    pub(super) fn columns_of(&self, found: ItemRef) -> Vec<(String, Expr)> {
+    pub(super) fn columns_of(&self, found: ItemRef) -> Vec<(String, BoundExpr)> {
         self.item(found).columns.iter().map(|(name, value)| (name.clone(), lifted(value.clone(), found.0))).collect()
     }
 
-    pub(super) fn whole_row(&mut self, found: ItemRef) -> Expr {
+    pub(super) fn whole_row(&mut self, found: ItemRef) -> BoundExpr {
         let (mut columns, item) = (self.columns_of(found), self.item(found));
         if item.is_scalar && columns.len() == 1 {
             return columns.remove(0).1;
@@ -175,21 +182,22 @@ impl Binder<'_> {
             let of = &mut self.levels[at].query.relations[relation];
             of.has_marker = true;
             let column = ColumnRef { up: found.0, relation, position: of.columns.len() };
-            marker = Some(Box::new(Expr::new(Node::Column(column), Type::Bool)));
+            marker = Some(Box::new(BoundExpr::new(ExprKind::Column(column), ExprType::Bool)));
             name = match &of.source {
-                Source::Table { table, .. } => Some(table.name.clone()),
-                Source::View { name, .. } => Some(name.clone()),
+                RelationSource::Table { table, .. } => Some(table.name.clone()),
+                RelationSource::View { name, .. } => Some(name.clone()),
                 _ => None,
             };
         }
         let fields = columns.iter().map(|(name, value)| value.field(name)).collect();
-        let node = Node::Row { fields: columns.into_iter().map(|(_, value)| value).collect(), marker };
-        Expr::new(node, Type::Record(Arc::new(Record { name, fields, composite: None })))
+        let node = ExprKind::Row { fields: columns.into_iter().map(|(_, value)| value).collect(), marker };
+        BoundExpr::new(node, ExprType::Record(Arc::new(BoundRecord { name, fields, composite: None })))
     }
 
-    fn table_oid(&mut self, found: ItemRef) -> Result<Option<Expr>> {
+    fn table_oid(&mut self, found: ItemRef) -> Result<Option<BoundExpr>> {
         let relations = &self.levels[self.levels.len() - 1 - found.0].query.relations;
-        let Some(Source::Table { table, .. }) = self.item(found).relation.map(|index| &relations[index].source) else {
+        let Some(RelationSource::Table { table, .. }) = self.item(found).relation.map(|index| &relations[index].source)
+        else {
             return Ok(None);
         };
         // The rows of a hypertable would have the OIDs of their chunks.
@@ -198,13 +206,14 @@ impl Binder<'_> {
         }
         let parts: Vec<_> =
             table.name.schema.iter().chain([&table.name.name]).map(|part| quote_identifier(part)).collect();
-        let class = self.cast(literal(parts.join(".")), &Field::new("", Type::Catalog(CatalogType::Regclass)))?;
-        self.cast(class, &Field::new("", OID)).map(Some)
+        let class =
+            self.cast(literal(parts.join(".")), &BoundField::new("", ExprType::Catalog(CatalogType::Regclass)))?;
+        self.cast(class, &BoundField::new("", OID)).map(Some)
     }
 }
 
 /// The column of this name among items. A bare name finds only the columns that are shown.
-pub(super) fn column_of<'a>(items: &'a [Item], name: &str, is_bare: bool) -> Result<Option<&'a Expr>> {
+pub(super) fn column_of<'a>(items: &'a [ScopeItem], name: &str, is_bare: bool) -> Result<Option<&'a BoundExpr>> {
     let mut found = None;
     for item in items.iter().filter(|item| item.shows_columns || !is_bare) {
         for (_, value) in item.columns.iter().filter(|(known, _)| known == name) {
@@ -219,19 +228,19 @@ pub(super) fn column_of<'a>(items: &'a [Item], name: &str, is_bare: bool) -> Res
     Ok(found)
 }
 
-fn forbidden(item: &Item) -> SqlError {
+fn forbidden(item: &ScopeItem) -> SqlError {
     let name = item.name.as_deref().unwrap_or("unnamed_join");
     SqlError::new(INVALID_COLUMN_REFERENCE, format!("invalid reference to FROM-clause entry for table \"{name}\""))
         .with_detail("The combining JOIN type must be INNER or LEFT for a LATERAL reference.")
 }
 
 /// An item's column as a level `up` below it sees it. The merged column of a join may have casts and a COALESCE.
-fn lifted(mut value: Expr, up: usize) -> Expr {
-    fn lift(value: &mut Expr, up: usize) {
+fn lifted(mut value: BoundExpr, up: usize) -> BoundExpr {
+    fn lift(value: &mut BoundExpr, up: usize) {
         match &mut value.node {
-            Node::Column(column) => column.up += up,
-            Node::Cast(inner, _) => lift(inner, up),
-            Node::Choice(_, sides) => sides.iter_mut().for_each(|side| lift(side, up)),
+            ExprKind::Column(column) => column.up += up,
+            ExprKind::Cast(inner, _) => lift(inner, up),
+            ExprKind::Choice(_, sides) => sides.iter_mut().for_each(|side| lift(side, up)),
             _ => {}
         }
     }

@@ -8,7 +8,7 @@ use super::targets::NewValue;
 use crate::Result;
 use crate::side_effects::StateAccess;
 use crate::table_columns::visible_count;
-use crate::tree::Expr;
+use crate::tree::BoundExpr;
 
 impl Binder<'_> {
     /// The defaults with side effects among the columns at `positions`; `None` unless the order of calls matters.
@@ -16,7 +16,7 @@ impl Binder<'_> {
         &mut self,
         table: &Table,
         positions: impl Iterator<Item = usize>,
-        values: impl Iterator<Item = &'e Expr>,
+        values: impl Iterator<Item = &'e BoundExpr>,
     ) -> Result<Option<Vec<NewValue>>> {
         let mut accesses = Vec::new();
         for access in values.flat_map(StateAccess::within) {

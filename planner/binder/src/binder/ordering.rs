@@ -6,22 +6,22 @@ use meridian_proto::sqlstate::{AMBIGUOUS_COLUMN, INVALID_COLUMN_REFERENCE};
 use sqlparser::ast::{self, LimitClause, OrderByKind};
 
 use super::Binder;
-use super::clause::Clause;
+use super::clause::ClauseKind;
 use super::errors::{foreign_syntax, place_of, syntax};
 use super::literals::integer;
 use super::sort_keys::order_of;
 use crate::Result;
-use crate::tree::{Distinct, Expr, Order};
-use crate::types::Type;
+use crate::tree::{BoundDistinct, BoundExpr, OrderKey};
+use crate::types::ExprType;
 
 impl Binder<'_> {
     /// The target that a bare name or a number means. In GROUP BY a column of FROM comes before a target.
-    pub(super) fn target_named(&mut self, item: &ast::Expr, clause: Clause) -> Result<Option<usize>> {
+    pub(super) fn target_named(&mut self, item: &ast::Expr, clause: ClauseKind) -> Result<Option<usize>> {
         match item {
             ast::Expr::Nested(inner) => self.target_named(inner, clause),
             ast::Expr::Identifier(written) => {
                 let (name, place) = (identifier(written), place_of(written.span));
-                if clause == Clause::GroupBy && self.has_column(&name).map_err(|error| error.at(place))? {
+                if clause == ClauseKind::GroupBy && self.has_column(&name).map_err(|error| error.at(place))? {
                     return Ok(None);
                 }
                 let query = &self.level().query;
@@ -45,7 +45,7 @@ impl Binder<'_> {
     }
 
     /// A target that is sorted or grouped cannot wait for a type.
-    pub(super) fn known_target(&mut self, target: usize) -> Result<Expr> {
+    pub(super) fn known_target(&mut self, target: usize) -> Result<BoundExpr> {
         let value = self.level().query.targets[target].clone();
         if value.is_null() {
             return self.known(value);
@@ -57,10 +57,10 @@ impl Binder<'_> {
 
     /// The target for a key of ORDER BY or DISTINCT ON. An expression that is not selected becomes a hidden target.
     fn sort_target(&mut self, item: &ast::Expr) -> Result<usize> {
-        if let Some(target) = self.target_named(item, Clause::OrderBy)? {
+        if let Some(target) = self.target_named(item, ClauseKind::OrderBy)? {
             return self.known_target(target).map(|_| target);
         }
-        let value = self.in_clause(Clause::OrderBy, |binder| binder.expr(item))?;
+        let value = self.in_clause(ClauseKind::OrderBy, |binder| binder.expr(item))?;
         let value = self.known(value)?;
         let level = self.level();
         Ok(level.target_index.find_or_push(&mut level.query.targets, value))
@@ -81,13 +81,14 @@ impl Binder<'_> {
     }
 
     /// The order within an aggregate or a window, where names and numbers never mean targets.
-    pub(super) fn orders(&mut self, items: &[ast::OrderByExpr]) -> Result<Vec<Order<Expr>>> {
+    pub(super) fn orders(&mut self, items: &[ast::OrderByExpr]) -> Result<Vec<OrderKey<BoundExpr>>> {
         items.iter().map(|item| order_of(self.expr(&item.expr).and_then(|key| self.known(key))?, item)).collect()
     }
 
     /// Must follow [`Self::order_by`], whose first keys must be those of DISTINCT ON.
     pub(super) fn distinct(&mut self, written: Option<&ast::Distinct>) -> Result<()> {
-        let refused = |message: &str, key: &Expr| Err(SqlError::new(INVALID_COLUMN_REFERENCE, message).at(key.place));
+        let refused =
+            |message: &str, key: &BoundExpr| Err(SqlError::new(INVALID_COLUMN_REFERENCE, message).at(key.place));
         let distinct = match written {
             None | Some(ast::Distinct::All) => return Ok(()),
             Some(ast::Distinct::Distinct) => {
@@ -95,13 +96,13 @@ impl Binder<'_> {
                 if let Some(hidden) = query.targets.get(query.names.len()) {
                     return refused("for SELECT DISTINCT, ORDER BY expressions must appear in select list", hidden);
                 }
-                Distinct::All
+                BoundDistinct::All
             }
             Some(ast::Distinct::On(items)) => {
                 let mut keys = items.iter().map(|item| self.sort_target(item)).collect::<Result<Vec<_>>>()?;
                 let query = &self.level().query;
                 let is_same = |key: usize, other: usize| query.targets[key] == query.targets[other];
-                let is_key = |order: &&Order<usize>| keys.iter().any(|key| is_same(*key, order.by));
+                let is_key = |order: &&OrderKey<usize>| keys.iter().any(|key| is_same(*key, order.by));
                 let mut sorted: Vec<usize> = query.order.iter().take_while(is_key).map(|order| order.by).collect();
                 keys.retain(|key| !sorted.iter().any(|known| is_same(*known, *key)));
                 if let Some(key) = keys.first().filter(|_| sorted.len() < query.order.len()) {
@@ -111,7 +112,7 @@ impl Binder<'_> {
                 for key in keys {
                     sorted.extend((!sorted.contains(&key)).then_some(key));
                 }
-                Distinct::On(sorted)
+                BoundDistinct::On(sorted)
             }
         };
         self.level().query.distinct = Some(distinct);
@@ -129,12 +130,14 @@ impl Binder<'_> {
         let limit = match fetch {
             Some(fetch) if fetch.percent => return Err(foreign_syntax(fetch)),
             Some(ast::Fetch { quantity: None, with_ties: _, percent: _ }) => {
-                Some(self.implicit(integer(1), &Type::Int8)?)
+                Some(self.implicit(integer(1), &ExprType::Int8)?)
             }
-            Some(ast::Fetch { quantity, with_ties: _, percent: _ }) => self.count(quantity.as_ref(), Clause::Limit)?,
-            None => self.count(limit, Clause::Limit)?,
+            Some(ast::Fetch { quantity, with_ties: _, percent: _ }) => {
+                self.count(quantity.as_ref(), ClauseKind::Limit)?
+            }
+            None => self.count(limit, ClauseKind::Limit)?,
         };
-        let offset = self.count(offset, Clause::Offset)?;
+        let offset = self.count(offset, ClauseKind::Offset)?;
         let query = &mut self.level().query;
         (query.limit, query.offset, query.with_ties) = (limit, offset, fetch.is_some_and(|fetch| fetch.with_ties));
         if query.with_ties && query.order.is_empty() {
@@ -143,13 +146,13 @@ impl Binder<'_> {
         Ok(())
     }
 
-    fn count(&mut self, written: Option<&ast::Expr>, clause: Clause) -> Result<Option<Expr>> {
+    fn count(&mut self, written: Option<&ast::Expr>, clause: ClauseKind) -> Result<Option<BoundExpr>> {
         let Some(written) = written else { return Ok(None) };
         let count = self.in_clause(clause, |binder| binder.expr(written))?;
         if count.reads_level(0) {
             let message = format!("argument of {} must not contain variables", clause.name());
             return Err(SqlError::new(INVALID_COLUMN_REFERENCE, message).at(count.place));
         }
-        self.argument_of(count, &Type::Int8, clause.name()).map(Some)
+        self.argument_of(count, &ExprType::Int8, clause.name()).map(Some)
     }
 }

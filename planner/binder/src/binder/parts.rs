@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::statements::writes::writes_or_locks;
 use meridian_proto::SqlType;
 use sqlparser::ast;
@@ -14,7 +14,7 @@ use crate::early_settings::check_statement;
 use crate::output::{ColumnUse, OutputQuery, is_uncorrelated, reader_of};
 use crate::registry::Volatility;
 use crate::statement::{BoundOperation, BoundStatement, StatementPart};
-use crate::tree::{COPIED_RELATIONS_MAX, Cte, Query, Source};
+use crate::tree::{BoundCte, BoundQuery, COPIED_RELATIONS_MAX, RelationSource};
 use crate::{Result, deeper};
 
 pub(super) struct StatementState<'a> {
@@ -24,7 +24,7 @@ pub(super) struct StatementState<'a> {
     pub parts: Vec<StatementPart>,
     pub cell_parameters: Vec<(usize, SqlType)>,
     /// The view whose query is being bound.
-    pub enclosing_view: Option<Name>,
+    pub enclosing_view: Option<QualifiedName>,
     /// The target of the write at hand, if that is a view.
     pub written_view: Option<Arc<UpdatableView>>,
     /// Whether the write at hand reads a column of its target.
@@ -55,7 +55,12 @@ impl<'a> Binder<'a> {
     }
 
     /// Binds the query of a view with its own binder. Its row locks become parts of this statement.
-    pub(super) fn within_view<'v>(&mut self, inner: &mut Binder<'v>, name: &Name, tree: &ast::Query) -> Result<Query>
+    pub(super) fn within_view<'v>(
+        &mut self,
+        inner: &mut Binder<'v>,
+        name: &QualifiedName,
+        tree: &ast::Query,
+    ) -> Result<BoundQuery>
     where
         'a: 'v,
     {
@@ -68,7 +73,7 @@ impl<'a> Binder<'a> {
         if let Some(statement) = &mut self.statement {
             statement.parts = std::mem::take(&mut inner.state().parts);
         }
-        Ok(Query { locks_rows: inner.locks_rows, ..query? })
+        Ok(BoundQuery { locks_rows: inner.locks_rows, ..query? })
     }
 
     pub(super) fn finish_statement(mut self, mut main: BoundOperation) -> Result<BoundStatement> {
@@ -92,16 +97,16 @@ impl<'a> Binder<'a> {
     }
 
     /// Makes a part of the level's next CTE. Returns false if the CTE is correlated.
-    pub(super) fn share_cte(&mut self, cte: &Cte) -> bool {
+    pub(super) fn share_cte(&mut self, cte: &BoundCte) -> bool {
         let query = match &cte.step {
             None => Arc::clone(&cte.query),
             Some(step) => {
                 // The recursive term finds its work table by the CTE's position.
                 let mut ctes = self.level().query.ctes.clone();
-                let reader = reader_of(cte.columns.clone(), Source::Cte { up: 0, index: ctes.len() });
-                ctes.push(Cte { uses: 1, is_materialized: None, ..cte.clone() });
+                let reader = reader_of(cte.columns.clone(), RelationSource::Cte { up: 0, index: ctes.len() });
+                ctes.push(BoundCte { uses: 1, is_materialized: None, ..cte.clone() });
                 let volatility = cte.query.volatility.max(step.query.volatility);
-                Arc::new(Query { ctes, volatility, may_vary: cte.may_vary(), ..reader })
+                Arc::new(BoundQuery { ctes, volatility, may_vary: cte.may_vary(), ..reader })
             }
         };
         if !is_uncorrelated(&query) {
@@ -114,22 +119,22 @@ impl<'a> Binder<'a> {
         true
     }
 
-    pub(super) fn read_part(&mut self, index: usize) -> Source {
+    pub(super) fn read_part(&mut self, index: usize) -> RelationSource {
         let BoundOperation::Query(rows) = &self.state().parts[index].operation else {
-            return Source::Part { index, query: None };
+            return RelationSource::Part { index, query: None };
         };
         let query = Arc::clone(&rows.query);
         let reader = &mut self.level().query;
         reader.volatility = reader.volatility.max(query.volatility);
         reader.may_vary |= query.may_vary;
-        Source::Part { index, query: Some(query) }
+        RelationSource::Part { index, query: Some(query) }
     }
 }
 
 fn parts_read_by(operation: &BoundOperation) -> Vec<usize> {
     let mut read = Vec::new();
     operation.visit_sources(&mut |source| {
-        if let Source::Part { index, .. } = source {
+        if let RelationSource::Part { index, .. } = source {
             read.push(*index);
         }
     });
@@ -197,7 +202,7 @@ fn choose_stored(parts: &mut [StatementPart], reader_counts: &[usize]) {
         if let BoundOperation::Query(rows) = &part.operation {
             if *readers > 0 {
                 part.operation.visit_sources(&mut |source| {
-                    size += 1 + if let Source::Part { index, .. } = source { sizes[*index] } else { 0 };
+                    size += 1 + if let RelationSource::Part { index, .. } = source { sizes[*index] } else { 0 };
                 });
             }
             let is_shared = *readers > 1 && (rows.query.may_vary || size * (readers - 1) > COPIED_RELATIONS_MAX);

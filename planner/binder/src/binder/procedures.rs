@@ -3,22 +3,22 @@
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_syntax::routines::statement::Call as CallSyntax;
+use meridian_planner_syntax::routines::statement::CallStatement as CallSyntax;
 use meridian_proto::sqlstate::{INTERNAL_ERROR, WRONG_OBJECT_TYPE};
 
 use super::Binder;
 use super::calls::no_procedure;
-use super::clause::Clause;
+use super::clause::ClauseKind;
 use crate::Result;
 use crate::output::{ColumnUse, OutputQuery};
-use crate::overloads::{Casts, Choice, choose};
-use crate::registry::{self, Function, Kind};
-use crate::tree::{Call, Node};
-use crate::types::{Category, Type};
+use crate::overloads::{CastLeniency, OverloadChoice, choose};
+use crate::registry::{self, FunctionKind, FunctionOverload};
+use crate::tree::{ExprKind, ResolvedCall};
+use crate::types::{ExprType, TypeCategory};
 
 #[derive(Debug)]
 pub struct BoundCall {
-    pub call: Call,
+    pub call: ResolvedCall,
     /// The query of the call's arguments.
     pub arguments: OutputQuery,
     /// The parameter of each argument, in the order of the text.
@@ -27,10 +27,10 @@ pub struct BoundCall {
 
 impl Binder<'_> {
     /// `routines` are those with the called name.
-    pub fn bind_call(mut self, written: &CallSyntax, routines: &[Arc<Function>]) -> Result<BoundCall> {
+    pub fn bind_call(mut self, written: &CallSyntax, routines: &[Arc<FunctionOverload>]) -> Result<BoundCall> {
         let mut chosen = None;
         let query = self.in_level(|binder| {
-            binder.level().clause = Clause::CallArgument;
+            binder.level().clause = ClauseKind::CallArgument;
             let (call, _) = chosen.insert(binder.choose_procedure(written, routines)?);
             call.arguments.iter().for_each(|value| binder.add_target("argument".to_owned(), value.clone()));
             Ok(())
@@ -39,32 +39,39 @@ impl Binder<'_> {
         Ok(BoundCall { call, arguments: OutputQuery::new(query, ColumnUse::External), written_places })
     }
 
-    fn choose_procedure(&mut self, written: &CallSyntax, routines: &[Arc<Function>]) -> Result<(Call, Vec<usize>)> {
+    fn choose_procedure(
+        &mut self,
+        written: &CallSyntax,
+        routines: &[Arc<FunctionOverload>],
+    ) -> Result<(ResolvedCall, Vec<usize>)> {
         let arguments = self.arguments(&written.arguments)?;
         // Released versions let a string fit any parameter, as a literal does. A built-in procedure takes any number.
         let is_built_in = routines.iter().all(|routine| routine.schema.is_none());
         let mut untyped = arguments.clone();
-        for value in untyped
-            .values
-            .iter_mut()
-            .filter(|value| value.of.innermost().is_string() || is_built_in && value.of.category() == Category::Number)
-        {
-            value.of = Type::Unknown;
+        for value in untyped.values.iter_mut().filter(|value| {
+            value.of.innermost().is_string() || is_built_in && value.of.category() == TypeCategory::Number
+        }) {
+            value.of = ExprType::Unknown;
         }
-        let procedures: Vec<_> = routines.iter().filter(|routine| routine.kind == Kind::Procedure).cloned().collect();
-        for (given, casts) in [(&arguments, Casts::Strict), (&arguments, Casts::Lenient), (&untyped, Casts::Lenient)] {
+        let procedures: Vec<_> =
+            routines.iter().filter(|routine| routine.kind == FunctionKind::Procedure).cloned().collect();
+        for (given, casts) in
+            [(&arguments, CastLeniency::Strict), (&arguments, CastLeniency::Lenient), (&untyped, CastLeniency::Lenient)]
+        {
             match choose(&procedures, given, casts) {
-                Choice::One(candidate, instance) => {
-                    let Node::Call(call) = self.apply(&candidate, instance, arguments.clone())?.node else {
+                OverloadChoice::One(candidate, instance) => {
+                    let ExprKind::Call(call) = self.apply(&candidate, instance, arguments.clone())?.node else {
                         return Err(lost_call());
                     };
                     return Ok((call, candidate.places));
                 }
-                Choice::Several(_) => return Err(no_procedure(&written.name, &arguments, true)),
-                Choice::None => {}
+                OverloadChoice::Several(_) => return Err(no_procedure(&written.name, &arguments, true)),
+                OverloadChoice::None => {}
             }
         }
-        let fits = |functions: &[Arc<Function>]| !matches!(choose(functions, &arguments, Casts::Lenient), Choice::None);
+        let fits = |functions: &[Arc<FunctionOverload>]| {
+            !matches!(choose(functions, &arguments, CastLeniency::Lenient), OverloadChoice::None)
+        };
         if fits(routines) || routines.is_empty() && !registry::find(&written.name.name).is_empty() {
             let types: Vec<_> = arguments.values.iter().map(|value| value.of.to_string()).collect();
             let message = format!("{}({}) is not a procedure", written.name.name, types.join(", "));

@@ -6,12 +6,12 @@ use meridian_planner_base::error::SqlError;
 use sqlparser::ast::{self, SetExpr};
 
 use super::Binder;
-use super::clause::Clause;
+use super::clause::ClauseKind;
 use super::errors::foreign_syntax;
 use super::locking::take_lateral_locks;
 use crate::Result;
 use crate::registry::Volatility;
-use crate::tree::{Expr, Node, Query, Source};
+use crate::tree::{BoundExpr, BoundQuery, ExprKind, RelationSource};
 
 /// The clauses around a body, also where parentheses stand between them.
 #[derive(Clone, Copy, Default)]
@@ -24,22 +24,22 @@ struct Clauses<'a> {
 }
 
 impl Binder<'_> {
-    pub(super) fn query(&mut self, written: &ast::Query) -> Result<Query> {
-        let mut query = self.open_query(written, Clause::Select)?;
-        self.settle(&mut query, &|_| None)?;
+    pub(super) fn query(&mut self, written: &ast::Query) -> Result<BoundQuery> {
+        let mut query = self.open_query(written, ClauseKind::Select)?;
+        self.resolve_unknown_columns(&mut query, &|_| None)?;
         Ok(query)
     }
 
     /// Binds a query whose literals may still get their types from its reader.
-    pub(super) fn open_query(&mut self, written: &ast::Query, clause: Clause) -> Result<Query> {
+    pub(super) fn open_query(&mut self, written: &ast::Query, clause: ClauseKind) -> Result<BoundQuery> {
         self.body(&written.body, Clauses::of(written), clause)
     }
 
-    pub(super) fn open_body(&mut self, body: &SetExpr) -> Result<Query> {
-        self.body(body, Clauses::default(), Clause::Select)
+    pub(super) fn open_body(&mut self, body: &SetExpr) -> Result<BoundQuery> {
+        self.body(body, Clauses::default(), ClauseKind::Select)
     }
 
-    fn body<'q>(&mut self, mut body: &'q SetExpr, mut clauses: Clauses<'q>, clause: Clause) -> Result<Query> {
+    fn body<'q>(&mut self, mut body: &'q SetExpr, mut clauses: Clauses<'q>, clause: ClauseKind) -> Result<BoundQuery> {
         while let SetExpr::Query(inner) = body
             && let Some(both) = clauses.around(Clauses::of(inner))
         {
@@ -56,7 +56,7 @@ impl Binder<'_> {
                 }
                 SetExpr::Query(inner) => {
                     let inner = binder.query(inner)?;
-                    binder.select_all("", inner.columns(), Source::Query(Arc::new(inner)))?;
+                    binder.select_all("", inner.columns(), RelationSource::Query(Arc::new(inner)))?;
                 }
                 SetExpr::Table(_) => return Err(foreign_syntax(body)),
                 _ => {
@@ -122,9 +122,9 @@ impl<'a> Clauses<'a> {
 }
 
 /// Sets are computed for whole batches of rows, so a LIMIT would not limit the effects of one such as `drop_chunks`.
-fn check_effects(query: &Query) -> Result<()> {
-    let with_effects = |set: &Expr| match &set.node {
-        Node::Call(call) if call.function.volatility == Volatility::Effects && call.function.schema.is_none() => {
+fn check_effects(query: &BoundQuery) -> Result<()> {
+    let with_effects = |set: &BoundExpr| match &set.node {
+        ExprKind::Call(call) if call.function.volatility == Volatility::Effects && call.function.schema.is_none() => {
             Some(call.function.name.clone())
         }
         _ => None,

@@ -7,29 +7,29 @@ use meridian_proto::sqlstate::{DUPLICATE_ALIAS, INVALID_COLUMN_REFERENCE};
 use sqlparser::ast;
 
 use super::Binder;
-use super::clause::Clause;
+use super::clause::ClauseKind;
 use super::errors::place_of;
 use super::list_index::ListIndex;
 use crate::registry::Volatility;
 use crate::repeatable::may_vary;
-use crate::tree::{Expr, Node, Query, Relation, Source};
-use crate::types::{Field, Type};
+use crate::tree::{BoundExpr, BoundQuery, BoundRelation, ExprKind, RelationSource};
+use crate::types::{BoundField, ExprType};
 use crate::{Result, deeper};
 
 /// A query while it is bound.
 #[derive(Default)]
-pub(super) struct Level {
-    pub query: Query,
+pub(super) struct QueryLevel {
+    pub query: BoundQuery,
     pub target_index: ListIndex,
     pub aggregate_index: ListIndex,
     pub window_index: ListIndex,
     pub set_index: ListIndex,
-    pub items: Vec<Item>,
+    pub items: Vec<ScopeItem>,
     /// The first item that expressions may name. A join's condition sees its own sides only, a subquery none.
     pub first_visible: usize,
-    pub clause: Clause,
+    pub clause: ClauseKind,
     /// Whether the expression at hand is an argument of an aggregate or a window function.
-    pub within: Option<Within>,
+    pub within: Option<EnclosingCall>,
     /// The conditional expression, such as CASE, around the expression at hand.
     pub conditional: Option<&'static str>,
     /// Whether a hypothetical row, as in `rank(x) WITHIN GROUP`, reads columns of this query.
@@ -38,9 +38,9 @@ pub(super) struct Level {
     /// The windows that no call and no other window has named so far.
     pub unused_windows: Vec<String>,
     /// The CTE whose terms are being bound.
-    pub recursion: Option<Recursion>,
+    pub recursion: Option<RecursiveCte>,
     /// The CTEs that are parts of the statement, with their columns; `None` for a write without RETURNING.
-    pub parts: Vec<(String, usize, Option<Vec<Field>>)>,
+    pub parts: Vec<(String, usize, Option<Vec<BoundField>>)>,
     /// The CTEs of WITH RECURSIVE that are not bound yet.
     pub later_ctes: Vec<String>,
     /// Whether the level is a SELECT, which can take the row locks of its LATERAL subqueries.
@@ -50,24 +50,24 @@ pub(super) struct Level {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Within {
+pub(super) enum EnclosingCall {
     Aggregate,
     Window,
 }
 
-pub(super) struct Recursion {
+pub(super) struct RecursiveCte {
     pub name: String,
     /// The columns of the first term; `None` while that term is bound.
-    pub columns: Option<Vec<Field>>,
+    pub columns: Option<Vec<BoundField>>,
     pub uses: usize,
 }
 
 /// A relation or a join, as expressions see it.
-pub(super) struct Item {
+pub(super) struct ScopeItem {
     pub name: Option<String>,
     /// The schema of a table without an alias.
     pub schema: Option<String>,
-    pub columns: Vec<(String, Expr)>,
+    pub columns: Vec<(String, BoundExpr)>,
     /// Whether the columns can be named without the relation. A join with USING shows them in its place.
     pub shows_columns: bool,
     pub relation: Option<usize>,
@@ -79,8 +79,8 @@ pub(super) struct Item {
     pub unlisted_count: usize,
 }
 
-impl Item {
-    pub(super) fn new(name: Option<String>, columns: Vec<(String, Expr)>) -> Self {
+impl ScopeItem {
+    pub(super) fn new(name: Option<String>, columns: Vec<(String, BoundExpr)>) -> Self {
         Self {
             name,
             schema: None,
@@ -94,28 +94,28 @@ impl Item {
     }
 }
 
-impl Level {
-    pub(super) fn visible(&self) -> &[Item] {
+impl QueryLevel {
+    pub(super) fn visible(&self) -> &[ScopeItem] {
         &self.items[self.first_visible.min(self.items.len())..]
     }
 }
 
 impl Binder<'_> {
-    pub(super) fn level(&mut self) -> &mut Level {
+    pub(super) fn level(&mut self) -> &mut QueryLevel {
         self.levels.last_mut().expect("expressions are bound within a query")
     }
 
     /// Builds a query one level below the one at hand.
-    pub(super) fn in_level(&mut self, build: impl FnOnce(&mut Self) -> Result<()>) -> Result<Query> {
+    pub(super) fn in_level(&mut self, build: impl FnOnce(&mut Self) -> Result<()>) -> Result<BoundQuery> {
         checkpoint();
-        self.levels.push(Level::default());
+        self.levels.push(QueryLevel::default());
         let built = deeper(|| build(self));
         let query = self.levels.pop().map(|level| level.query).unwrap_or_default();
         built?;
         Ok(with_volatility(query))
     }
 
-    pub(super) fn in_clause<T>(&mut self, clause: Clause, bind: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+    pub(super) fn in_clause<T>(&mut self, clause: ClauseKind, bind: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
         let outer = std::mem::replace(&mut self.level().clause, clause);
         let bound = bind(self);
         self.level().clause = outer;
@@ -135,32 +135,33 @@ impl Binder<'_> {
         &mut self,
         name: String,
         alias: Option<&ast::TableAlias>,
-        columns: Vec<Field>,
-        source: Source,
+        columns: Vec<BoundField>,
+        source: RelationSource,
     ) -> Result<usize> {
-        if !matches!(source, Source::Functions { .. }) {
+        if !matches!(source, RelationSource::Functions { .. }) {
             self.check_alias_types(alias, &columns)?;
         }
         let index = self.level().query.relations.len();
-        let shown = |(position, field): (usize, &Field)| {
-            let is_null = is_always_null(&source, position) && field.of == Type::Text;
+        let shown = |(position, field): (usize, &BoundField)| {
+            let is_null = is_always_null(&source, position) && field.of == ExprType::Text;
             let value = match is_null {
                 // Released versions give such a column no type, so it still takes that of its context.
-                true => Expr::new(Node::Literal(None), Type::Unknown),
-                false => Expr::column(index, position, field),
+                true => BoundExpr::new(ExprKind::Literal(None), ExprType::Unknown),
+                false => BoundExpr::column(index, position, field),
             };
             (field.name.clone(), value)
         };
-        let mut item = Item::new(Some(name), columns.iter().enumerate().map(shown).collect());
+        let mut item = ScopeItem::new(Some(name), columns.iter().enumerate().map(shown).collect());
         item.relation = Some(index);
         match (alias, &source) {
-            (None, Source::Table { table, .. }) => item.schema.clone_from(&table.name.schema),
-            (None, Source::View { name, .. }) => item.schema.clone_from(&name.schema),
+            (None, RelationSource::Table { table, .. }) => item.schema.clone_from(&table.name.schema),
+            (None, RelationSource::View { name, .. }) => item.schema.clone_from(&name.schema),
             _ => {}
         }
         rename(&mut item, alias)?;
-        let named = item.columns.iter().zip(columns).map(|((name, _), field)| Field { name: name.clone(), ..field });
-        let relation = Relation {
+        let named =
+            item.columns.iter().zip(columns).map(|((name, _), field)| BoundField { name: name.clone(), ..field });
+        let relation = BoundRelation {
             alias: item.name.clone().unwrap_or_default(),
             columns: named.collect(),
             source,
@@ -176,7 +177,7 @@ impl Binder<'_> {
         let (earlier, later) = self.level().items[first..].split_at(middle - first);
         for item in later.iter().filter(|item| item.name.as_ref().is_some_and(|name| !name.is_empty())) {
             let are_apart =
-                |other: &Item| item.schema.is_some() && other.schema.is_some() && item.schema != other.schema;
+                |other: &ScopeItem| item.schema.is_some() && other.schema.is_some() && item.schema != other.schema;
             if let Some(name) = &item.name
                 && earlier.iter().any(|other| other.name == item.name && !are_apart(other))
             {
@@ -186,7 +187,7 @@ impl Binder<'_> {
         Ok(())
     }
 
-    pub(super) fn add_target(&mut self, name: String, value: Expr) {
+    pub(super) fn add_target(&mut self, name: String, value: BoundExpr) {
         let query = &mut self.level().query;
         query.names.push(name);
         query.targets.push(value);
@@ -194,8 +195,8 @@ impl Binder<'_> {
 }
 
 /// Completes a query by the properties that follow from its expressions and relations.
-pub(super) fn with_volatility(mut query: Query) -> Query {
-    let of_expressions = query.expressions().into_iter().map(Expr::volatility);
+pub(super) fn with_volatility(mut query: BoundQuery) -> BoundQuery {
+    let of_expressions = query.expressions().into_iter().map(BoundExpr::volatility);
     let of_queries = query.inner().into_iter().map(|inner| inner.volatility);
     let of_calls = query.aggregates.iter().map(|aggregate| aggregate.call.function.volatility);
     query.volatility = of_expressions.chain(of_queries).chain(of_calls).fold(query.volatility, Volatility::max);
@@ -204,7 +205,7 @@ pub(super) fn with_volatility(mut query: Query) -> Query {
 }
 
 /// Gives an item and its first columns the names of an alias.
-pub(super) fn rename(item: &mut Item, alias: Option<&ast::TableAlias>) -> Result<()> {
+pub(super) fn rename(item: &mut ScopeItem, alias: Option<&ast::TableAlias>) -> Result<()> {
     let Some(ast::TableAlias { name: alias, columns, explicit: _, at: _ }) = alias else { return Ok(()) };
     let name = identifier(alias);
     let (available, specified) = (item.columns.len(), columns.len());
@@ -219,11 +220,12 @@ pub(super) fn rename(item: &mut Item, alias: Option<&ast::TableAlias>) -> Result
     Ok(())
 }
 
-fn is_always_null(source: &Source, position: usize) -> bool {
-    let is_bare = |value: &Expr| value.is_null() && value.typmod.is_none() && matches!(value.node, Node::Literal(_));
+fn is_always_null(source: &RelationSource, position: usize) -> bool {
+    let is_bare =
+        |value: &BoundExpr| value.is_null() && value.typmod.is_none() && matches!(value.node, ExprKind::Literal(_));
     match source {
-        Source::Query(query) => is_bare(&query.targets[position]),
-        Source::Values(rows) => rows.iter().all(|row| is_bare(&row[position])),
+        RelationSource::Query(query) => is_bare(&query.targets[position]),
+        RelationSource::Values(rows) => rows.iter().all(|row| is_bare(&row[position])),
         _ => false,
     }
 }

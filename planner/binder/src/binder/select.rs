@@ -7,15 +7,15 @@ use meridian_planner_syntax::output_names::column_name;
 use sqlparser::ast::{self, SelectItem, SelectItemQualifiedWildcardKind as Qualified};
 
 use super::Binder;
-use super::clause::Clause;
+use super::clause::ClauseKind;
 use super::errors::{foreign_syntax, place_of, syntax};
 use crate::Result;
-use crate::tree::{Expr, From, Node, Source};
-use crate::types::Field;
+use crate::tree::{BoundExpr, ExprKind, FromItem, RelationSource};
+use crate::types::BoundField;
 
 impl Binder<'_> {
     /// `clause` is the one that the select list stands for.
-    pub(super) fn select(&mut self, select: &ast::Select, clause: Clause) -> Result<()> {
+    pub(super) fn select(&mut self, select: &ast::Select, clause: ClauseKind) -> Result<()> {
         let ast::Select {
             projection,
             into,
@@ -55,19 +55,19 @@ impl Binder<'_> {
         }
         let mut condition =
             |written: &Option<ast::Expr>, clause| written.as_ref().map(|of| self.condition(of, clause)).transpose();
-        let (rows, having) = (condition(selection, Clause::Where)?, condition(having, Clause::Having)?);
-        let qualify = condition(qualify, Clause::Qualify)?;
+        let (rows, having) = (condition(selection, ClauseKind::Where)?, condition(having, ClauseKind::Having)?);
+        let qualify = condition(qualify, ClauseKind::Qualify)?;
         let query = &mut self.level().query;
         (query.condition, query.having, query.qualify) = (rows, having, qualify);
         self.group_by(group_by)
     }
 
-    pub(super) fn select_item(&mut self, item: &SelectItem) -> Result<Vec<(String, Expr)>> {
+    pub(super) fn select_item(&mut self, item: &SelectItem) -> Result<Vec<(String, BoundExpr)>> {
         match item {
             SelectItem::UnnamedExpr(written) => {
                 let value = self.expr(written)?;
                 let name = match (written, &value.node) {
-                    (ast::Expr::Subquery(_), Node::Subquery(_, query)) => query.names[0].clone(),
+                    (ast::Expr::Subquery(_), ExprKind::Subquery(_, query)) => query.names[0].clone(),
                     _ => column_name(written),
                 };
                 Ok(vec![(name, value)])
@@ -83,16 +83,16 @@ impl Binder<'_> {
                     return Err(syntax("SELECT * with no tables specified is not valid").at(place));
                 }
                 let columns = items.iter().filter(|item| item.shows_columns).flat_map(|item| &item.columns);
-                Ok(columns.map(|(name, value)| (name.clone(), Expr { place, ..value.clone() })).collect())
+                Ok(columns.map(|(name, value)| (name.clone(), BoundExpr { place, ..value.clone() })).collect())
             }
             other @ SelectItem::ExprWithAliases { .. } => Err(foreign_syntax(other)),
         }
     }
 
     pub(super) fn values(&mut self, values: &ast::Values) -> Result<()> {
-        self.level().clause = Clause::Values;
+        self.level().clause = ClauseKind::Values;
         let ast::Values { rows: written, explicit_row: _, value_keyword: _ } = values;
-        let mut rows: Vec<Vec<Expr>> = Vec::with_capacity(written.len());
+        let mut rows: Vec<Vec<BoundExpr>> = Vec::with_capacity(written.len());
         for row in written {
             let row = row.content.iter().map(|cell| self.expanded(cell)).collect::<Result<Vec<_>>>()?.concat();
             if rows.first().is_some_and(|first| first.len() != row.len()) {
@@ -106,19 +106,19 @@ impl Binder<'_> {
         for position in 0..rows.first().map_or(0, Vec::len) {
             checkpoint();
             let mut cells: Vec<_> = rows.iter_mut().map(|row| &mut row[position]).collect();
-            let common = match cells.iter().all(|cell| matches!(cell.node, Node::Literal(None))) {
-                true => Field::new("", crate::types::Type::Text),
+            let common = match cells.iter().all(|cell| matches!(cell.node, ExprKind::Literal(None))) {
+                true => BoundField::new("", crate::types::ExprType::Text),
                 false => self.unify(&mut cells, "VALUES")?,
             };
-            columns.push(Field { name: format!("column{}", position + 1), ..common });
+            columns.push(BoundField { name: format!("column{}", position + 1), ..common });
         }
-        self.select_all("*VALUES*", columns, Source::Values(rows))
+        self.select_all("*VALUES*", columns, RelationSource::Values(rows))
     }
 
     /// Makes the query one that returns a single relation as it is.
-    pub(super) fn select_all(&mut self, name: &str, columns: Vec<Field>, source: Source) -> Result<()> {
+    pub(super) fn select_all(&mut self, name: &str, columns: Vec<BoundField>, source: RelationSource) -> Result<()> {
         let relation = self.add_relation(name.to_owned(), None, columns, source)?;
-        self.level().query.from = Some(From::Relation(relation));
+        self.level().query.from = Some(FromItem::Relation(relation));
         self.columns_of((0, 0)).into_iter().for_each(|(name, value)| self.add_target(name, value));
         Ok(())
     }

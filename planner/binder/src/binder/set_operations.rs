@@ -7,8 +7,8 @@ use super::coerce::common_field;
 use super::errors::syntax;
 use super::literals::null;
 use crate::Result;
-use crate::tree::{Query, SetKind, SetOperation, Source};
-use crate::types::Field;
+use crate::tree::{BoundQuery, RelationSource, SetKind, SetOperation};
+use crate::types::BoundField;
 
 impl Binder<'_> {
     pub(super) fn set_operation(&mut self, whole: &SetExpr, op: SetOperator, quantifier: SetQuantifier) -> Result<()> {
@@ -31,11 +31,11 @@ impl Binder<'_> {
         };
         let columns = self.common_columns(&mut inputs, word)?;
         let is_all = matches!(quantifier, SetQuantifier::All | SetQuantifier::AllByName);
-        self.select_all("", columns, Source::Set(SetOperation { kind, is_all, inputs }))
+        self.select_all("", columns, RelationSource::Set(SetOperation { kind, is_all, inputs }))
     }
 
     /// The columns have the names of the first input, and the common types of all.
-    fn common_columns(&mut self, inputs: &mut [Query], word: &str) -> Result<Vec<Field>> {
+    fn common_columns(&mut self, inputs: &mut [BoundQuery], word: &str) -> Result<Vec<BoundField>> {
         let names = inputs[0].names.clone();
         if let Some(other) = inputs.iter().find(|input| input.names.len() != names.len()) {
             let message = format!("each {word} query must have the same number of columns");
@@ -43,18 +43,18 @@ impl Binder<'_> {
         }
         let column = |(position, name): (usize, String)| {
             let values: Vec<_> = inputs.iter().map(|input| &input.targets[position]).collect();
-            Ok(Field { name, ..common_field(&values, word)? })
+            Ok(BoundField { name, ..common_field(&values, word)? })
         };
         let columns = names.into_iter().enumerate().map(column).collect::<Result<Vec<_>>>()?;
         for input in inputs {
-            self.settle(input, &|position| columns.get(position).map(|column| column.of.clone()))?;
+            self.resolve_unknown_columns(input, &|position| columns.get(position).map(|column| column.of.clone()))?;
         }
         Ok(columns)
     }
 }
 
 /// UNION BY NAME gives each input the columns of all, with NULL for those that it lacks.
-fn align_by_name(inputs: &mut [Query]) -> Result<()> {
+fn align_by_name(inputs: &mut [BoundQuery]) -> Result<()> {
     let mut names: Vec<String> = Vec::new();
     for name in inputs.iter().flat_map(|input| &input.names) {
         names.extend((!names.contains(name)).then(|| name.clone()));
@@ -67,7 +67,7 @@ fn align_by_name(inputs: &mut [Query]) -> Result<()> {
         // The old targets stay after the new ones for the clauses that refer to them.
         input.order.iter_mut().for_each(|order| order.by += shift);
         input.groups.iter_mut().flat_map(|groups| &mut groups.targets).for_each(|(target, _)| *target += shift);
-        if let Some(crate::tree::Distinct::On(keys)) = &mut input.distinct {
+        if let Some(crate::tree::BoundDistinct::On(keys)) = &mut input.distinct {
             keys.iter_mut().for_each(|key| *key += shift);
         }
         input.targets.splice(..0, aligned);

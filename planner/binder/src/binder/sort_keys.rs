@@ -5,9 +5,9 @@ use meridian_proto::sqlstate::WRONG_OBJECT_TYPE;
 use sqlparser::ast::{self, OrderBySort};
 
 use crate::Result;
-use crate::tree::Order;
+use crate::tree::OrderKey;
 
-pub(super) fn order_of<T>(by: T, item: &ast::OrderByExpr) -> Result<Order<T>> {
+pub(super) fn order_of<T>(by: T, item: &ast::OrderByExpr) -> Result<OrderKey<T>> {
     let ast::OrderByExpr { expr: _, options: ast::OrderByOptions { sort, nulls_first }, with_fill: _ } = item;
     let is_descending = match sort {
         None | Some(OrderBySort::Asc) => false,
@@ -21,5 +21,5 @@ pub(super) fn order_of<T>(by: T, item: &ast::OrderByExpr) -> Result<Order<T>> {
             }
         },
     };
-    Ok(Order { by, is_descending, nulls_first: nulls_first.unwrap_or(is_descending) })
+    Ok(OrderKey { by, is_descending, nulls_first: nulls_first.unwrap_or(is_descending) })
 }

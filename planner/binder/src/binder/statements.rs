@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use meridian_planner_syntax::statements::insert::{Insert, InsertColumns};
-use meridian_planner_syntax::statements::insert_values::Values;
+use meridian_planner_syntax::statements::insert::{InsertColumns, InsertStatement};
+use meridian_planner_syntax::statements::insert_values::ValuesList;
 use meridian_planner_syntax::statements::update_delete::ChangeClauses;
 use meridian_planner_syntax::statements::writes::{write_of, writes_or_locks};
 use meridian_proto::catalog::Table;
 use sqlparser::ast;
 
 use super::Binder;
-use super::clause::Clause;
+use super::clause::ClauseKind;
 use crate::Result;
 use crate::catalog::TargetCatalog;
 use crate::output::{ColumnUse, OutputQuery};
@@ -37,22 +37,22 @@ impl<'a> Binder<'a> {
     }
 
     /// Binds an INSERT that has no other write and no row lock within it.
-    pub fn bind_insert(mut self, targets: &'a dyn TargetCatalog, insert: &Insert) -> Result<BoundStatement> {
+    pub fn bind_insert(mut self, targets: &'a dyn TargetCatalog, insert: &InsertStatement) -> Result<BoundStatement> {
         self.begin_statement(targets, false);
         let bound = self.after_with(insert.with.as_ref(), |binder| binder.insert(insert, ColumnUse::External))?;
         self.finish_statement(BoundOperation::Insert(bound.into()))
     }
 
-    /// Binds the cells of an INSERT for another execution. They must be its [`Insert::simple_values`].
+    /// Binds the cells of an INSERT for another execution. They must be its [`InsertStatement::simple_values`].
     pub fn bind_cells(
         mut self,
         targets: &'a dyn TargetCatalog,
         insert: &BoundInsert,
-        values: &Values,
+        values: &ValuesList,
     ) -> Result<Vec<CellGroup>> {
         self.begin_statement(targets, false);
         self.in_scope(|binder| {
-            binder.level().clause = Clause::Values;
+            binder.level().clause = ClauseKind::Values;
             let mut cells = binder.computed_cells(&insert.table, &insert.given, values)?;
             binder.order_cells(&insert.table, &mut insert.given.clone(), &mut cells, values.rows)?;
             binder.cell_groups(&insert.table, cells)
@@ -67,7 +67,7 @@ impl<'a> Binder<'a> {
         query: &ast::Query,
     ) -> Result<BoundStatement> {
         self.begin_statement(targets, writes_or_locks(query));
-        let query = self.open_query(query, Clause::Select)?;
+        let query = self.open_query(query, ClauseKind::Select)?;
         let (rows, given) = self.inserted_query(table, &InsertColumns::default(), query)?;
         let insert = BoundInsert {
             table: Arc::clone(table),
@@ -91,9 +91,9 @@ impl<'a> Binder<'a> {
     ) -> Result<BoundOperation> {
         self.after_with(with, |binder| {
             Ok(match write {
-                ast::Statement::Insert(insert) => {
-                    BoundOperation::Insert(binder.insert(&Insert::try_new(insert.clone(), None)?, usage)?.into())
-                }
+                ast::Statement::Insert(insert) => BoundOperation::Insert(
+                    binder.insert(&InsertStatement::try_new(insert.clone(), None)?, usage)?.into(),
+                ),
                 ast::Statement::Merge(merge) => BoundOperation::Merge(binder.merge_statement(merge)?.into()),
                 other => BoundOperation::Change(binder.change(&ChangeClauses::try_new(other)?, usage)?.into()),
             })

@@ -4,12 +4,12 @@
 use meridian_planner_base::error::SqlError;
 
 use super::Binder;
-use super::clause::Clause;
+use super::clause::ClauseKind;
 use super::names::ItemRef;
 use crate::Result;
 use crate::output::TARGET;
-use crate::tree::{ColumnRef, Expr, Node, Source};
-use crate::types::Type;
+use crate::tree::{BoundExpr, ColumnRef, ExprKind, RelationSource};
+use crate::types::ExprType;
 
 /// The input of an INSERT's RETURNING that tells whether ON CONFLICT has updated the row. Its relation follows the
 /// target and `excluded`.
@@ -17,9 +17,9 @@ pub(super) const IS_UPDATED: ColumnRef = ColumnRef { up: 0, relation: TARGET + 2
 
 impl Binder<'_> {
     /// `None` for other columns and other relations.
-    pub(super) fn system_column(&mut self, found: ItemRef, name: &str) -> Result<Option<Expr>> {
+    pub(super) fn system_column(&mut self, found: ItemRef, name: &str) -> Result<Option<BoundExpr>> {
         if name == "xmax" && self.is_returned_by_insert(found) {
-            let is_updated = Expr::new(Node::Column(ColumnRef { up: found.0, ..IS_UPDATED }), Type::Bool);
+            let is_updated = BoundExpr::new(ExprKind::Column(ColumnRef { up: found.0, ..IS_UPDATED }), ExprType::Bool);
             return self.built_in("_upsert_xmax", vec![is_updated]).map(Some);
         }
         self.catalog_column(found, name)
@@ -29,7 +29,7 @@ impl Binder<'_> {
     pub(super) fn check_no_ctid(&self, found: Option<ItemRef>, name: &str) -> Result<()> {
         let is_table = |up: usize, relation: Option<usize>| {
             let relations = &self.levels[self.levels.len() - 1 - up].query.relations;
-            matches!(relation.map(|index| &relations[index].source), Some(Source::Table { .. }))
+            matches!(relation.map(|index| &relations[index].source), Some(RelationSource::Table { .. }))
         };
         let mut levels = self.levels.iter().rev().enumerate();
         let has_table = match found {
@@ -48,15 +48,14 @@ impl Binder<'_> {
 
     fn is_returned_by_insert(&self, found: ItemRef) -> bool {
         self.statement.as_ref().is_some_and(|state| state.binds_insert_returning && state.written_view.is_none())
-            && self.levels[self.levels.len() - 1 - found.0].clause == Clause::Returning
+            && self.levels[self.levels.len() - 1 - found.0].clause == ClauseKind::Returning
             && self.item(found).relation == Some(TARGET)
     }
 
-    fn catalog_column(&mut self, found: ItemRef, name: &str) -> Result<Option<Expr>> {
+    fn catalog_column(&mut self, found: ItemRef, name: &str) -> Result<Option<BoundExpr>> {
         let relations = &self.levels[self.levels.len() - 1 - found.0].query.relations;
         let source = self.item(found).relation.map(|index| &relations[index].source);
-        let is_catalog =
-            matches!(source, Some(Source::Table { table, .. }) if table.name.schema.as_deref() == Some("pg_catalog"));
+        let is_catalog = matches!(source, Some(RelationSource::Table { table, .. }) if table.name.schema.as_deref() == Some("pg_catalog"));
         if !is_catalog || !["xmin", "xmax", "cmin", "cmax"].contains(&name) {
             return Ok(None);
         }

@@ -2,43 +2,43 @@
 
 use std::sync::Arc;
 
-use meridian_planner_base::error::{Place, SqlError};
-use meridian_planner_syntax::name::Name;
+use meridian_planner_base::error::{SourceLocation, SqlError};
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::statements::assignments::{
     AssignedColumn, SetItem, is_default, set_items, wrong_value_count,
 };
 use meridian_planner_syntax::statements::update_delete::WriteTarget;
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::catalog::Table;
-use meridian_proto::modifier::Modifier;
+use meridian_proto::modifier::TypeModifier;
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::GENERATED_ALWAYS;
 use sqlparser::ast;
 
-use super::clause::Clause;
+use super::clause::ClauseKind;
 use super::errors::syntax;
 use super::literals::integer;
-use super::scope::{Level, with_volatility};
+use super::scope::{QueryLevel, with_volatility};
 use super::subqueries::linked;
 use super::system_columns::IS_UPDATED;
-use super::{Binder, Purpose};
+use super::{Binder, QueryPurpose};
 use crate::Result;
 use crate::output::{ColumnUse, OutputQuery, TARGET, columns_of, references};
-use crate::registry::Handle;
+use crate::registry::OpaqueHandle;
 use crate::statement::{BoundReturning, TableAccess, ViewCheck};
 use crate::table_columns::{position_of, visible_count, why_generated};
-use crate::tree::{self, ColumnRef, Expr, Node, Query, Source, Sublink};
-use crate::types::{Field, Type};
+use crate::tree::{self, BoundExpr, BoundQuery, ColumnRef, ExprKind, RelationSource, SublinkKind};
+use crate::types::{BoundField, ExprType};
 
 /// The place of a column's old value in an assignment to a part of it. No text has it, and it needs no privilege.
-const UNWRITTEN: Option<Place> = Some(Place { line: 0, column: 0, is_before: false });
+const UNWRITTEN: Option<SourceLocation> = Some(SourceLocation { line: 0, column: 0, is_before: false });
 
 /// The new value of a column.
 #[derive(Clone)]
 pub(super) struct NewValue {
     pub position: usize,
     /// `None` for DEFAULT.
-    pub value: Option<Expr>,
+    pub value: Option<BoundExpr>,
     /// Whether only fields or elements are assigned, so that further ones may follow.
     is_partial: bool,
 }
@@ -46,14 +46,14 @@ pub(super) struct NewValue {
 impl Binder<'_> {
     /// Binds within a new level, whose query is not needed afterwards.
     pub(super) fn in_scope<T>(&mut self, bind: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
-        self.levels.push(Level::default());
+        self.levels.push(QueryLevel::default());
         let bound = bind(self);
         self.levels.pop();
         bound
     }
 
     /// Begins a write, and finds its table. No CTE hides it. `verb` words the error for a view that takes no writes.
-    pub(super) fn find_target(&mut self, name: &Name, verb: &str) -> Result<Arc<Table>> {
+    pub(super) fn find_target(&mut self, name: &QualifiedName, verb: &str) -> Result<Arc<Table>> {
         let targets = self.state().targets;
         self.state().written_view = None;
         self.state().reads_target = false;
@@ -72,10 +72,10 @@ impl Binder<'_> {
     }
 
     /// The relation has all stored columns, since a tombstone names its row by them. Dropped ones are out of scope.
-    pub(super) fn add_table(&mut self, target: &WriteTarget, table: &Table, handle: Handle) -> Result<()> {
+    pub(super) fn add_table(&mut self, target: &WriteTarget, table: &Table, handle: OpaqueHandle) -> Result<()> {
         let mut columns = self.fields_at(table, 0..table.schema.columns.len());
-        let bound = tree::Table {
-            name: Name { schema: Some(table.namespace.clone()), name: table.name.clone() },
+        let bound = tree::BoundTable {
+            name: QualifiedName { schema: Some(table.namespace.clone()), name: table.name.clone() },
             columns: columns.clone(),
             domains: table.schema.columns.iter().map(Column::domain_oid).collect(),
             key: Vec::new(),
@@ -85,7 +85,7 @@ impl Binder<'_> {
         };
         let view = self.state().written_view.clone();
         let is_only = view.as_ref().map_or(target.is_only, |view| view.is_only);
-        let mut source = Source::Table { table: Box::new(bound), is_only, sample: None };
+        let mut source = RelationSource::Table { table: Box::new(bound), is_only, sample: None };
         let mut shown = 0..visible_count(table);
         if let Some(view) = view {
             source = view.filtered(&columns, source);
@@ -101,11 +101,11 @@ impl Binder<'_> {
     }
 
     /// Completes a query with the statement's own expressions, so that it reads only stored columns of the target.
-    pub(super) fn expand_target(&mut self, query: &mut Query) {
+    pub(super) fn expand_target(&mut self, query: &mut BoundQuery) {
         let state = self.state();
         state.reads_target |= query.any(&mut |part, depth| {
             part.place != UNWRITTEN
-                && matches!(part.node, Node::Column(ColumnRef { up, relation: TARGET, .. }) if up == depth)
+                && matches!(part.node, ExprKind::Column(ColumnRef { up, relation: TARGET, .. }) if up == depth)
         });
         state.written_view.iter().for_each(|view| view.expand(query, TARGET));
     }
@@ -126,17 +126,17 @@ impl Binder<'_> {
         self.state().written_view.as_ref().map_or_else(|| position_of(table, name), |view| view.position_of(name, verb))
     }
 
-    pub(super) fn fields_at(&mut self, table: &Table, positions: impl Iterator<Item = usize>) -> Vec<Field> {
+    pub(super) fn fields_at(&mut self, table: &Table, positions: impl Iterator<Item = usize>) -> Vec<BoundField> {
         let targets = self.state().targets;
         positions.map(|position| targets.column(&table.schema.columns[position])).collect()
     }
 
-    pub(super) fn target_columns(&mut self, table: &Table) -> Vec<(String, Expr)> {
+    pub(super) fn target_columns(&mut self, table: &Table) -> Vec<(String, BoundExpr)> {
         columns_of(TARGET, &self.level().query.relations[TARGET].columns[..table.schema.columns.len()])
     }
 
     pub(super) fn set_clause(&mut self, table: &Table, assignments: &[ast::Assignment]) -> Result<Vec<NewValue>> {
-        self.level().clause = Clause::Update;
+        self.level().clause = ClauseKind::Update;
         let mut all = Vec::new();
         for item in set_items(assignments)? {
             let pairs = match item {
@@ -157,8 +157,8 @@ impl Binder<'_> {
                     let message = format!("column \"{}\" can only be updated to DEFAULT", column.name);
                     return Err(SqlError::new(GENERATED_ALWAYS, message).with_detail(detail));
                 }
-                let old = Expr::column(TARGET, position, &self.level().query.relations[TARGET].columns[position]);
-                self.add_value(&mut all, position, &column, Expr { place: UNWRITTEN, ..old }, value).map_err(
+                let old = BoundExpr::column(TARGET, position, &self.level().query.relations[TARGET].columns[position]);
+                self.add_value(&mut all, position, &column, BoundExpr { place: UNWRITTEN, ..old }, value).map_err(
                     |error| if error.place.as_deref() == UNWRITTEN.as_ref() { error.without_place() } else { error },
                 )?;
             }
@@ -167,7 +167,7 @@ impl Binder<'_> {
         Ok(all)
     }
 
-    pub(super) fn value_or_default(&mut self, written: &ast::Expr) -> Result<Option<Expr>> {
+    pub(super) fn value_or_default(&mut self, written: &ast::Expr) -> Result<Option<BoundExpr>> {
         (!is_default(written)).then(|| self.expr(written)).transpose()
     }
 
@@ -177,8 +177,8 @@ impl Binder<'_> {
         all: &mut Vec<NewValue>,
         position: usize,
         column: &AssignedColumn,
-        old: Expr,
-        mut value: Option<Expr>,
+        old: BoundExpr,
+        mut value: Option<BoundExpr>,
     ) -> Result<()> {
         let is_partial = !column.path.is_empty();
         let earlier = all.iter().position(|known| known.position == position).map(|index| all.remove(index));
@@ -196,15 +196,16 @@ impl Binder<'_> {
     }
 
     /// The values of `SET (a, b) = row`. A subquery becomes a set of one record, since a set is computed once.
-    fn values_of_row(&mut self, row: &ast::Expr, count: usize) -> Result<Vec<Expr>> {
+    fn values_of_row(&mut self, row: &ast::Expr, count: usize) -> Result<Vec<BoundExpr>> {
         let fields = if let ast::Expr::Subquery(query) = row {
             let index = self.level().query.sets.len();
             // A last field keeps the optimizer from taking two equal volatile subqueries for one.
-            let record = linked(Sublink::Value, self.subquery_of_rows(query, Some(integer(index as i32)))?);
+            let record = linked(SublinkKind::Value, self.subquery_of_rows(query, Some(integer(index as i32)))?);
             let row_type = record.of.clone();
-            let set = self.built_in("unnest", vec![Expr::new(Node::Array(vec![record]), row_type.clone().array())])?;
+            let set =
+                self.built_in("unnest", vec![BoundExpr::new(ExprKind::Array(vec![record]), row_type.clone().array())])?;
             self.level().query.sets.push(set);
-            let mut fields = self.fields(&Expr::new(Node::Set(index), row_type))?;
+            let mut fields = self.fields(&BoundExpr::new(ExprKind::Set(index), row_type))?;
             fields.pop();
             fields
         } else {
@@ -217,11 +218,11 @@ impl Binder<'_> {
     }
 
     /// The DEFAULT of a column, or of its domain.
-    pub(super) fn default_of(&mut self, column: &Column) -> Result<Option<Expr>> {
+    pub(super) fn default_of(&mut self, column: &Column) -> Result<Option<BoundExpr>> {
         let of_domain = || self.catalog.domain_by_oid(column.domain_oid()?)?.0.value.default.clone();
         let Some(text) = column.default.clone().or_else(of_domain) else { return Ok(None) };
         let value = self.seeing(usize::MAX, |binder| binder.expr(&parse_expression(&text)?));
-        Ok(Some(Expr { place: None, ..value.map_err(SqlError::without_place)? }))
+        Ok(Some(BoundExpr { place: None, ..value.map_err(SqlError::without_place)? }))
     }
 
     /// Replaces each DEFAULT by its value.
@@ -237,7 +238,7 @@ impl Binder<'_> {
         &mut self,
         table: &Table,
         values: Vec<NewValue>,
-        condition: Option<Expr>,
+        condition: Option<BoundExpr>,
     ) -> Result<(OutputQuery, Vec<usize>)> {
         let (positions, targets): (Vec<_>, Vec<_>) =
             values.into_iter().filter_map(|new| Some((new.position, new.value?))).unzip();
@@ -246,15 +247,21 @@ impl Binder<'_> {
         // The relations tell which of their columns are bare NULLs.
         let scope = &mut self.level().query;
         let relations = std::mem::take(&mut scope.relations);
-        let query =
-            Query { relations, sets: std::mem::take(&mut scope.sets), targets, names, condition, ..Query::default() };
+        let query = BoundQuery {
+            relations,
+            sets: std::mem::take(&mut scope.sets),
+            targets,
+            names,
+            condition,
+            ..BoundQuery::default()
+        };
         let mut rows = self.assigned_to(with_volatility(query), columns)?;
         self.level().query.relations = std::mem::take(&mut Arc::make_mut(&mut rows.query).relations);
         Ok((rows, positions))
     }
 
-    pub(super) fn assigned_to(&mut self, query: Query, columns: Vec<Field>) -> Result<OutputQuery> {
-        let query = self.assigned(query, Purpose { columns: &columns, ..Purpose::default() })?;
+    pub(super) fn assigned_to(&mut self, query: BoundQuery, columns: Vec<BoundField>) -> Result<OutputQuery> {
+        let query = self.assigned(query, QueryPurpose { columns: &columns, ..QueryPurpose::default() })?;
         Ok(OutputQuery {
             query: query.into(),
             uses: columns.into_iter().map(ColumnUse::Assigned).collect(),
@@ -269,16 +276,16 @@ impl Binder<'_> {
         items: &[ast::SelectItem],
         usage: ColumnUse,
     ) -> Result<BoundReturning> {
-        self.level().clause = Clause::Returning;
+        self.level().clause = ClauseKind::Returning;
         let columns = items.iter().map(|item| self.select_item(item)).collect::<Result<Vec<_>>>()?;
         let (names, targets) = columns.into_iter().flatten().unzip();
-        let mut query = with_volatility(Query { names, targets, ..Query::default() });
-        self.settle(&mut query, &|_| None)?;
+        let mut query = with_volatility(BoundQuery { names, targets, ..BoundQuery::default() });
+        self.resolve_unknown_columns(&mut query, &|_| None)?;
         self.expand_target(&mut query);
         let mut inputs = references(TARGET, table.schema.columns.len()).collect();
         self.add_joined_inputs(&query, &mut inputs);
         let reads_xmax = self.state().binds_insert_returning
-            && query.any(&mut |part, up| part.node == Node::Column(ColumnRef { up, ..IS_UPDATED }));
+            && query.any(&mut |part, up| part.node == ExprKind::Column(ColumnRef { up, ..IS_UPDATED }));
         inputs.extend(reads_xmax.then_some(IS_UPDATED));
         let positions = plain_positions(table, &query);
         let rows = OutputQuery { inputs: Some(inputs), ..OutputQuery::new(query, usage) };
@@ -286,10 +293,10 @@ impl Binder<'_> {
     }
 
     /// Adds the columns that a query reads of the level's relations other than the target.
-    pub(super) fn add_joined_inputs(&mut self, query: &Query, inputs: &mut Vec<ColumnRef>) {
+    pub(super) fn add_joined_inputs(&mut self, query: &BoundQuery, inputs: &mut Vec<ColumnRef>) {
         let joined = TARGET + 1..self.level().query.relations.len();
         query.any(&mut |part, depth| {
-            if let Node::Column(column) = part.node
+            if let ExprKind::Column(column) = part.node
                 && column.up == depth
                 && joined.contains(&column.relation)
             {
@@ -301,19 +308,19 @@ impl Binder<'_> {
     }
 
     /// The columns of the level by which its plan supplies the inputs of a later one.
-    pub(super) fn supplied(&mut self, inputs: &[ColumnRef]) -> Vec<(String, Expr)> {
+    pub(super) fn supplied(&mut self, inputs: &[ColumnRef]) -> Vec<(String, BoundExpr)> {
         let relations = &self.level().query.relations;
-        let marker = Field::new("row", Type::Bool);
+        let marker = BoundField::new("row", ExprType::Bool);
         let column = |input: &ColumnRef| {
             let field = relations[input.relation].columns.get(input.position).unwrap_or(&marker);
-            (field.name.clone(), Expr::column(input.relation, input.position, field))
+            (field.name.clone(), BoundExpr::column(input.relation, input.position, field))
         };
         inputs.iter().map(column).collect()
     }
 }
 
 impl NewValue {
-    pub(super) fn whole(position: usize, value: Option<Expr>) -> Self {
+    pub(super) fn whole(position: usize, value: Option<BoundExpr>) -> Self {
         Self { position, value, is_partial: false }
     }
 }
@@ -322,17 +329,17 @@ pub(super) fn assigned_twice(name: &str) -> SqlError {
     syntax(format!("multiple assignments to same column \"{name}\""))
 }
 
-pub(super) fn null() -> Expr {
-    Expr::new(Node::Literal(None), Type::Unknown)
+pub(super) fn null() -> BoundExpr {
+    BoundExpr::new(ExprKind::Literal(None), ExprType::Unknown)
 }
 
-fn plain_positions(table: &Table, query: &Query) -> Option<Vec<usize>> {
+fn plain_positions(table: &Table, query: &BoundQuery) -> Option<Vec<usize>> {
     let mut positions = Vec::with_capacity(query.names.len());
     for (name, value) in query.names.iter().zip(&query.targets) {
-        let Node::Column(ColumnRef { relation: TARGET, position, .. }) = value.node else { return None };
+        let ExprKind::Column(ColumnRef { relation: TARGET, position, .. }) = value.node else { return None };
         let column = table.schema.columns.get(position)?;
         // Only a plan describes a composite type.
-        let has_user_type = column.modifier.and_then(Modifier::type_oid).is_some();
+        let has_user_type = column.modifier.and_then(TypeModifier::type_oid).is_some();
         if column.name != *name || has_user_type || positions.contains(&position) {
             return None;
         }

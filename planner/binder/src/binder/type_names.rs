@@ -11,37 +11,37 @@ use sqlparser::ast::DataType;
 use super::Binder;
 use super::errors::place_of_name;
 use crate::Result;
-use crate::types::{Field, Type, Typmod};
+use crate::types::{BoundField, ExprType, Typmod};
 
 impl Binder<'_> {
-    pub(super) fn type_name(&self, name: &DataType) -> Result<Field> {
+    pub(super) fn type_name(&self, name: &DataType) -> Result<BoundField> {
         if let Some(of) = CatalogType::of_cast(name) {
-            return Ok(Field::new("", Type::of_catalog(of)));
+            return Ok(BoundField::new("", ExprType::of_catalog(of)));
         }
         if let Some(element) = element_type(name) {
             // The number of dimensions is no part of a type.
             let element = self.type_name(element)?;
-            return Ok(Field { of: element.of.innermost().clone().array(), ..element });
+            return Ok(BoundField { of: element.of.innermost().clone().array(), ..element });
         }
         if self.domain_named(name).is_some() {
             return Err(SqlError::unsupported(format!("domain {name} is not supported in the columns of functions")));
         }
         let built_in = sql_type(name).and_then(|of| {
-            let (of, typmod) = Type::of_sql(&of);
-            Ok(Field { typmod: modifier(name)?.map(Typmod::Modifier).or(typmod), ..Field::new("", of) })
+            let (of, typmod) = ExprType::of_sql(&of);
+            Ok(BoundField { typmod: modifier(name)?.map(Typmod::Modifier).or(typmod), ..BoundField::new("", of) })
         });
         let DataType::Custom(written, arguments) = name else { return built_in };
         let name = object_name(written)?;
         let is_built_in = arguments.is_empty() && name.schema.as_deref().is_none_or(|schema| schema == "pg_catalog");
         match name.name.as_str() {
-            "bpchar" if is_built_in => Ok(Field::new("", Type::Char)),
-            "unknown" if is_built_in => Ok(Field::new("", Type::Unknown)),
-            "record" if is_built_in => Ok(Field::new("", Type::record(Vec::new()))),
+            "bpchar" if is_built_in => Ok(BoundField::new("", ExprType::Char)),
+            "unknown" if is_built_in => Ok(BoundField::new("", ExprType::Unknown)),
+            "record" if is_built_in => Ok(BoundField::new("", ExprType::record(Vec::new()))),
             _ => built_in.or_else(|error| {
                 self.catalog
                     .user_type(&name)
-                    .or_else(|| SummaryType::find(name.schema.as_deref(), &name.name).map(Type::Summary))
-                    .map(|of| Field::new("", of))
+                    .or_else(|| SummaryType::find(name.schema.as_deref(), &name.name).map(ExprType::Summary))
+                    .map(|of| BoundField::new("", of))
                     .ok_or_else(|| missing_type(&written.to_string()).unwrap_or(error).at(place_of_name(written)))
             }),
         }

@@ -5,22 +5,22 @@
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::{OBJECT_NOT_IN_PREREQUISITE_STATE, UNDEFINED_COLUMN};
 
 use super::from::{endless_view, relation_of_view};
 use super::scope::with_volatility;
-use super::{Binder, Parameters};
+use super::{Binder, QueryParameters};
 use crate::Result;
-use crate::casts::Context;
-use crate::catalog::{CheckOption, Found, TargetCatalog, View};
+use crate::casts::CastContext;
+use crate::catalog::{CheckOption, ResolvedRelation, ResolvedView, TargetCatalog};
 use crate::output::{ColumnUse, OutputQuery, TARGET, columns_of, reader_of, references};
 use crate::rewrite::{rewrite_expr, rewrite_query};
 use crate::statement::ViewCheck;
 use crate::table_columns::visible_count;
-use crate::tree::{ColumnRef, Expr, Node, Query, Relation, Source, Test};
-use crate::types::{Field, Type};
+use crate::tree::{BoundExpr, BoundQuery, BoundRelation, ColumnRef, ExprKind, IsTest, RelationSource};
+use crate::types::{BoundField, ExprType};
 
 const NO_SINGLE_TABLE: &str = "The view does not read exactly one table or view.";
 
@@ -34,22 +34,22 @@ pub(super) struct UpdatableView {
 }
 
 pub(super) struct ViewColumn {
-    pub field: Field,
-    value: Expr,
+    pub field: BoundField,
+    value: BoundExpr,
     /// The position in the table; `None` for a computed column.
     position: Option<usize>,
 }
 
 struct ViewLayer {
-    name: Name,
-    condition: Option<Expr>,
+    name: QualifiedName,
+    condition: Option<BoundExpr>,
     is_barrier: bool,
     is_checked: bool,
 }
 
 impl Binder<'_> {
     /// For each column of a view, whether it can be assigned. `None` if the view takes no writes at all.
-    pub fn bind_updatable_columns(mut self, targets: &dyn TargetCatalog, name: &Name) -> Option<Vec<bool>> {
+    pub fn bind_updatable_columns(mut self, targets: &dyn TargetCatalog, name: &QualifiedName) -> Option<Vec<bool>> {
         let view = self.updatable_view(targets, name, "update").ok()??;
         Some(view.columns.iter().map(|column| column.position.is_some()).collect())
     }
@@ -58,10 +58,11 @@ impl Binder<'_> {
     pub(super) fn updatable_view(
         &mut self,
         targets: &dyn TargetCatalog,
-        name: &Name,
+        name: &QualifiedName,
         verb: &str,
     ) -> Result<Option<UpdatableView>> {
-        let Ok(Found::View(view @ View { is_plain: true, .. })) = self.catalog.definition(name) else {
+        let Ok(ResolvedRelation::View(view @ ResolvedView { is_plain: true, .. })) = self.catalog.definition(name)
+        else {
             return Ok(None);
         };
         let (columns, source) = self.view_for_write(view)?;
@@ -69,8 +70,8 @@ impl Binder<'_> {
     }
 
     /// Binds a view whose owner need not be allowed to read the relation below it. No reader may share the result.
-    pub(super) fn view_for_write(&mut self, view: View<'_>) -> Result<(Vec<Field>, Source)> {
-        let mut parameters = Parameters::default();
+    pub(super) fn view_for_write(&mut self, view: ResolvedView<'_>) -> Result<(Vec<BoundField>, RelationSource)> {
+        let mut parameters = QueryParameters::default();
         let mut inner = Binder::new(view.catalog.as_ref(), self.format, &mut parameters);
         inner.views =
             self.views.iter().filter(|(_, query)| query.is_none()).map(|(key, _)| (key.clone(), None)).collect();
@@ -86,21 +87,23 @@ impl Binder<'_> {
     fn flattened(
         &mut self,
         targets: &dyn TargetCatalog,
-        fields: &[Field],
-        source: &Source,
+        fields: &[BoundField],
+        source: &RelationSource,
         verb: &str,
     ) -> Result<Option<UpdatableView>> {
         let (name, query) = match source {
-            Source::Table { table, is_only, .. } => {
+            RelationSource::Table { table, is_only, .. } => {
                 return Ok(targets
                     .target(&table.name)
                     .ok()
                     .map(|table| UpdatableView::of_table(table, *is_only, targets)));
             }
-            Source::View { name, query, .. } => (name, query),
+            RelationSource::View { name, query, .. } => (name, query),
             _ => return Ok(None),
         };
-        let Found::View(View { is_plain: true, is_barrier, check_option, .. }) = self.catalog.definition(name)? else {
+        let ResolvedRelation::View(ResolvedView { is_plain: true, is_barrier, check_option, .. }) =
+            self.catalog.definition(name)?
+        else {
             return Ok(None);
         };
         let reject = |reason| {
@@ -112,10 +115,10 @@ impl Binder<'_> {
         let mut view = below.ok_or_else(|| reject(NO_SINGLE_TABLE))?;
         let columns = fields.iter().zip(&query.targets).map(|(field, value)| {
             let position =
-                if let Node::Column(column) = value.node { view.columns[column.position].position } else { None };
+                if let ExprKind::Column(column) = value.node { view.columns[column.position].position } else { None };
             let mut value = view.over_table(value);
             if value.of != field.of {
-                value = self.convert(value, &field.of, field.typmod, Context::Assignment)?;
+                value = self.convert(value, &field.of, field.typmod, CastContext::Assignment)?;
             }
             Ok(ViewColumn { field: field.clone(), value, position })
         });
@@ -136,17 +139,17 @@ impl UpdatableView {
     fn of_table(table: Arc<Table>, is_only: bool, targets: &dyn TargetCatalog) -> Self {
         let columns = (0..visible_count(&table)).map(|position| {
             let field = targets.column(&table.schema.columns[position]);
-            ViewColumn { value: Expr::column(TARGET, position, &field), field, position: Some(position) }
+            ViewColumn { value: BoundExpr::column(TARGET, position, &field), field, position: Some(position) }
         });
         Self { columns: columns.collect(), table, is_only, layers: Vec::new() }
     }
 
-    pub(super) fn name(&self) -> &Name {
+    pub(super) fn name(&self) -> &QualifiedName {
         &self.layers[self.layers.len() - 1].name
     }
 
     /// The views from the statement's target downwards.
-    pub(super) fn path(&self) -> Vec<Name> {
+    pub(super) fn path(&self) -> Vec<QualifiedName> {
         self.layers.iter().rev().map(|layer| layer.name.clone()).collect()
     }
 
@@ -168,24 +171,26 @@ impl UpdatableView {
     }
 
     /// The rows of the table that the views show, with all their stored columns.
-    pub(super) fn filtered(&self, stored: &[Field], table: Source) -> Source {
+    pub(super) fn filtered(&self, stored: &[BoundField], table: RelationSource) -> RelationSource {
         self.layers.iter().fold(table, |below, layer| {
             let volatility =
-                if let Source::View { query, .. } = &below { query.volatility } else { Default::default() };
+                if let RelationSource::View { query, .. } = &below { query.volatility } else { Default::default() };
             let mut query =
-                Query { condition: layer.condition.clone(), volatility, ..reader_of(stored.to_vec(), below) };
+                BoundQuery { condition: layer.condition.clone(), volatility, ..reader_of(stored.to_vec(), below) };
             query.relations[TARGET].alias.clone_from(&self.table.name);
             let names = query.names.clone();
             let query = Arc::new(with_volatility(query));
-            Source::View { name: layer.name.clone(), names, query, is_barrier: layer.is_barrier }
+            RelationSource::View { name: layer.name.clone(), names, query, is_barrier: layer.is_barrier }
         })
     }
 
-    pub(super) fn checks(&self, stored: &[Field]) -> Vec<ViewCheck> {
+    pub(super) fn checks(&self, stored: &[BoundField]) -> Vec<ViewCheck> {
         let check = |layer: &ViewLayer| {
-            let is_hidden = Expr::new(Node::Test(Box::new(layer.condition.clone()?), Test::NotTrue), Type::Bool);
+            let is_hidden =
+                BoundExpr::new(ExprKind::Test(Box::new(layer.condition.clone()?), IsTest::NotTrue), ExprType::Bool);
             let (names, targets) = columns_of(TARGET, stored).into_iter().unzip();
-            let query = with_volatility(Query { names, targets, condition: Some(is_hidden), ..Query::default() });
+            let query =
+                with_volatility(BoundQuery { names, targets, condition: Some(is_hidden), ..BoundQuery::default() });
             let inputs = Some(references(TARGET, stored.len()).collect());
             let violations = OutputQuery { inputs, ..OutputQuery::new(query, ColumnUse::External) };
             Some(ViewCheck { view: layer.name.name.clone(), violations })
@@ -194,7 +199,7 @@ impl UpdatableView {
     }
 
     /// Replaces the view's columns of a relation, which follow the stored ones.
-    pub(super) fn expand(&self, query: &mut Query, relation: usize) {
+    pub(super) fn expand(&self, query: &mut BoundQuery, relation: usize) {
         let width = self.table.schema.columns.len();
         rewrite_query(query, 0, &mut |part, depth| {
             self.replace(part, ColumnRef { up: depth, relation, position: width })
@@ -202,7 +207,7 @@ impl UpdatableView {
     }
 
     /// An expression of the view above this one.
-    fn over_table(&self, value: &Expr) -> Expr {
+    fn over_table(&self, value: &BoundExpr) -> BoundExpr {
         let mut value = value.clone();
         rewrite_expr(&mut value, 0, &mut |part, depth| {
             part.place = None;
@@ -212,16 +217,16 @@ impl UpdatableView {
     }
 
     /// `first` is the reference to the view's first column.
-    fn replace(&self, part: &mut Expr, first: ColumnRef) {
-        let Node::Column(column) = part.node else { return };
+    fn replace(&self, part: &mut BoundExpr, first: ColumnRef) {
+        let ExprKind::Column(column) = part.node else { return };
         if (column.up, column.relation) != (first.up, first.relation) || column.position < first.position {
             return;
         }
         // The marker of the whole row follows the last column.
-        let marker = || Expr::new(Node::Constant(true.into()), Type::Bool);
+        let marker = || BoundExpr::new(ExprKind::Constant(true.into()), ExprType::Bool);
         *part = self.columns.get(column.position - first.position).map_or_else(marker, |column| column.value.clone());
         rewrite_expr(part, 0, &mut |inner, depth| match &mut inner.node {
-            Node::Column(stored) if stored.up == depth => {
+            ExprKind::Column(stored) if stored.up == depth => {
                 *stored = ColumnRef { up: depth + first.up, relation: first.relation, ..*stored };
             }
             _ => {}
@@ -230,15 +235,15 @@ impl UpdatableView {
 }
 
 /// Rejects CHECK OPTION for a view with this query, if no row can be written through it.
-pub fn check_takes_check_option(query: &Query) -> Result<()> {
-    let has_column = query.targets[..query.names.len()].iter().any(|value| matches!(value.node, Node::Column(_)));
+pub fn check_takes_check_option(query: &BoundQuery) -> Result<()> {
+    let has_column = query.targets[..query.names.len()].iter().any(|value| matches!(value.node, ExprKind::Column(_)));
     let reason = written_relation(query).err().or((!has_column).then_some("All columns of the view are computed."));
     let message = "WITH CHECK OPTION is supported only on automatically updatable views";
     reason.map_or(Ok(()), |reason| Err(SqlError::unsupported(message).with_detail(reason)))
 }
 
 /// The relation whose rows are those of a view, or the reason why there is none.
-fn written_relation(query: &Query) -> std::result::Result<&Relation, &'static str> {
+fn written_relation(query: &BoundQuery) -> std::result::Result<&BoundRelation, &'static str> {
     let obstacles = [
         (query.distinct.is_some(), "The view has DISTINCT."),
         (query.groups.is_some() || query.having.is_some(), "The view has groups or aggregates."),
@@ -249,7 +254,15 @@ fn written_relation(query: &Query) -> std::result::Result<&Relation, &'static st
     ];
     match (obstacles.into_iter().find(|(applies, _)| *applies), query.relations.as_slice()) {
         (Some((_, reason)), _) => Err(reason),
-        (_, [only @ Relation { source: Source::Table { sample: None, .. } | Source::View { .. }, .. }]) => Ok(only),
+        (
+            _,
+            [
+                only @ BoundRelation {
+                    source: RelationSource::Table { sample: None, .. } | RelationSource::View { .. },
+                    ..
+                },
+            ],
+        ) => Ok(only),
         _ => Err(NO_SINGLE_TABLE),
     }
 }

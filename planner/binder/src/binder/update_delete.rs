@@ -8,15 +8,15 @@ use meridian_proto::row_security::PolicyCommand;
 use sqlparser::ast;
 
 use super::Binder;
-use super::clause::Clause;
-use super::policies::{JudgedRows, commands_of};
-use super::scope::Item;
+use super::clause::ClauseKind;
+use super::policies::{PolicyRows, commands_of};
+use super::scope::ScopeItem;
 use crate::Result;
 use crate::output::{ColumnUse, TARGET};
 use crate::registry::Volatility;
 use crate::statement::{BoundChange, WritePolicies};
 use crate::table_columns::visible_count;
-use crate::tree::{Expr, From};
+use crate::tree::{BoundExpr, FromItem};
 
 impl Binder<'_> {
     /// `usage` is that of the columns of RETURNING.
@@ -24,16 +24,16 @@ impl Binder<'_> {
         let verb = if clauses.assignments.is_some() { "update" } else { "delete from" };
         let table = self.scan_target(&clauses.target, verb)?;
         let width = table.schema.columns.len();
-        self.level().query.from = Some(From::Relation(TARGET));
+        self.level().query.from = Some(FromItem::Relation(TARGET));
         self.from(clauses.from)?;
         let cursor = clauses.cursor().map(|name| self.cursor_name(name)).transpose()?;
         let condition = clauses.condition.filter(|_| cursor.is_none());
-        let condition = condition.map(|written| self.condition(written, Clause::Where)).transpose()?;
+        let condition = condition.map(|written| self.condition(written, ClauseKind::Where)).transpose()?;
         let returning = clauses.returning.map(|items| self.returning(&table, items, usage)).transpose()?;
         // ALTER COLUMN computes a new column from the dropped one.
         if visible_count(&table) < width && self.state().written_view.is_none() {
             let dropped = self.target_columns(&table).split_off(visible_count(&table));
-            self.level().items.insert(0, Item::new(None, dropped));
+            self.level().items.insert(0, ScopeItem::new(None, dropped));
         }
         let mut change = self.changed_rows(&table, clauses.assignments, condition)?;
         if let Some(inputs) = returning.as_ref().and_then(|returning| returning.rows.inputs.as_ref()) {
@@ -47,7 +47,7 @@ impl Binder<'_> {
         let commands = commands_of(change.command(), &access);
         self.restrict_target(&mut scope.relations[TARGET].source, &access.views, &commands)?;
         if change.command() == PolicyCommand::Update {
-            change.policies.new_rows = self.policy_checks(&table, &access.views, &commands, JudgedRows::New)?;
+            change.policies.new_rows = self.policy_checks(&table, &access.views, &commands, PolicyRows::New)?;
         }
         let query = Arc::make_mut(&mut change.rows.query);
         query.relations = scope.relations;
@@ -64,7 +64,7 @@ impl Binder<'_> {
         &mut self,
         table: &Arc<Table>,
         assignments: Option<&[ast::Assignment]>,
-        condition: Option<Expr>,
+        condition: Option<BoundExpr>,
     ) -> Result<BoundChange> {
         let values = self.set_clause(table, assignments.unwrap_or_default())?;
         let assigned = assignments.map(|_| values.iter().map(|new| new.position).collect());

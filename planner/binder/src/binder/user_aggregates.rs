@@ -1,40 +1,41 @@
-//! Aggregates of CREATE AGGREGATE. The [`Aggregate`] computes the state. It stands within a call of the same routine,
-//! which turns the state into the result. So all that looks for the calls of routines finds this one, too.
+//! Aggregates of CREATE AGGREGATE. The [`BoundAggregate`] computes the state. It stands within a call of the same
+//! routine, which turns the state into the result. So all that looks for the calls of routines finds this one, too.
 
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 
 use super::literals::{literal, null};
-use super::{Binder, Parameters};
+use super::{Binder, QueryParameters};
 use crate::Result;
-use crate::overloads::Arguments;
+use crate::overloads::OverloadArguments;
 use crate::registry::AggregateTransition;
-use crate::tree::{Aggregate, Call, Expr, Node, Query, Source};
-use crate::types::{Field, Type};
+use crate::tree::{BoundAggregate, BoundExpr, BoundQuery, ExprKind, RelationSource, ResolvedCall};
+use crate::types::{BoundField, ExprType};
 
 impl Binder<'_> {
     /// Makes a user's aggregate give its state, and returns the call that takes that state as its only argument.
     ///
     /// The aggregate's body reads the state and the arguments. Its targets are the first state and the next one. For a
     /// strict step, a third is the state after the first row without NULLs, if there was none before.
-    pub(super) fn split_user_aggregate(&mut self, aggregate: &mut Aggregate) -> Result<Option<Call>> {
+    pub(super) fn split_user_aggregate(&mut self, aggregate: &mut BoundAggregate) -> Result<Option<ResolvedCall>> {
         let function = Arc::clone(&aggregate.call.function);
         let Some(transition) = &function.transition else { return Ok(None) };
-        let state = Field::new("", state_type(transition, &aggregate.call)?);
-        let given = aggregate.call.arguments.iter().map(|value| Field::new("", value.of.clone()));
-        let columns: Vec<Field> = [state.clone()].into_iter().chain(given).collect();
-        let values: Vec<Expr> = columns.iter().enumerate().map(|(at, field)| Expr::column(0, at, field)).collect();
+        let state = BoundField::new("", state_type(transition, &aggregate.call)?);
+        let given = aggregate.call.arguments.iter().map(|value| BoundField::new("", value.of.clone()));
+        let columns: Vec<BoundField> = [state.clone()].into_iter().chain(given).collect();
+        let values: Vec<BoundExpr> =
+            columns.iter().enumerate().map(|(at, field)| BoundExpr::column(0, at, field)).collect();
         let steps = self.definition(columns.clone(), |binder| {
             let initial = binder.cast(transition.initial.as_ref().map_or_else(null, literal), &state)?;
             let step = binder.support_call(&transition.step, values.clone())?;
-            let is_strict = matches!(&step.node, Node::Call(call) if call.function.skips_nulls());
-            let seed = values.get(1).filter(|_| transition.initial.is_none()).map_or_else(null, Expr::clone);
+            let is_strict = matches!(&step.node, ExprKind::Call(call) if call.function.skips_nulls());
+            let seed = values.get(1).filter(|_| transition.initial.is_none()).map_or_else(null, BoundExpr::clone);
             let rest = [step].into_iter().chain(is_strict.then_some(seed)).map(|value| binder.cast(value, &state));
             [Ok(initial)].into_iter().chain(rest).collect()
         })?;
-        let result = Field::new("", std::mem::replace(&mut aggregate.result, state.of.clone()));
+        let result = BoundField::new("", std::mem::replace(&mut aggregate.result, state.of.clone()));
         let finish = self.definition(vec![state], |binder| {
             let mut arguments = vec![values[0].clone()];
             let Some(name) = &transition.finish else { return Ok(arguments) };
@@ -45,22 +46,27 @@ impl Binder<'_> {
             Ok(vec![binder.cast(value, &result)?])
         })?;
         aggregate.call.body = Some(steps);
-        Ok(Some(Call { function: Arc::clone(&function), arguments: Vec::new(), places: vec![0], body: Some(finish) }))
+        Ok(Some(ResolvedCall {
+            function: Arc::clone(&function),
+            arguments: Vec::new(),
+            places: vec![0],
+            body: Some(finish),
+        }))
     }
 
-    fn support_call(&mut self, name: &Name, values: Vec<Expr>) -> Result<Expr> {
-        self.call(&name.to_tree(), Arguments { values, ..Arguments::default() })
+    fn support_call(&mut self, name: &QualifiedName, values: Vec<BoundExpr>) -> Result<BoundExpr> {
+        self.call(&name.to_tree(), OverloadArguments { values, ..OverloadArguments::default() })
     }
 
     fn definition(
         &mut self,
-        columns: Vec<Field>,
-        targets: impl FnOnce(&mut Binder<'_>) -> Result<Vec<Expr>>,
-    ) -> Result<Arc<Query>> {
-        let mut parameters = Parameters::default();
+        columns: Vec<BoundField>,
+        targets: impl FnOnce(&mut Binder<'_>) -> Result<Vec<BoundExpr>>,
+    ) -> Result<Arc<BoundQuery>> {
+        let mut parameters = QueryParameters::default();
         let mut inner = Binder { is_in_function: true, ..Binder::new(self.catalog, self.format, &mut parameters) };
         let body = inner.in_level(|binder| {
-            binder.add_relation(String::new(), None, columns, Source::Given)?;
+            binder.add_relation(String::new(), None, columns, RelationSource::Given)?;
             for value in targets(binder)? {
                 binder.add_target(String::new(), value);
             }
@@ -70,9 +76,9 @@ impl Binder<'_> {
     }
 }
 
-fn state_type(transition: &AggregateTransition, call: &Call) -> Result<Type> {
+fn state_type(transition: &AggregateTransition, call: &ResolvedCall) -> Result<ExprType> {
     let state = &transition.state;
-    if let crate::registry::Pattern::Exact(of) = state {
+    if let crate::registry::TypePattern::Exact(of) = state {
         return Ok(of.clone());
     }
     let element = call.places.iter().zip(&call.arguments).find_map(|(place, argument)| {

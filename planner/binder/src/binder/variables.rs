@@ -13,32 +13,32 @@ use meridian_proto::sqlstate::{AMBIGUOUS_COLUMN, INTERNAL_ERROR, UNDEFINED_OBJEC
 use sqlparser::ast;
 use sqlparser::tokenizer::Location;
 
-use super::clause::Clause;
+use super::clause::ClauseKind;
 use super::literals::{integer, null};
 use super::names::column_of;
-use super::scope::Item;
-use super::{Binder, Parameter};
+use super::scope::ScopeItem;
+use super::{Binder, QueryParameter};
 use crate::Result;
-use crate::casts::Context;
+use crate::casts::CastContext;
 use crate::output::{ColumnUse, OutputQuery, references};
-use crate::overloads::Arguments;
-use crate::tree::{ColumnRef, Expr, Node, Source};
-use crate::types::{Field, Type};
+use crate::overloads::OverloadArguments;
+use crate::tree::{BoundExpr, ColumnRef, ExprKind, RelationSource};
+use crate::types::{BoundField, ExprType};
 use crate::variables::{ScopedVariable, VariableParameter, VariableScope};
 
 impl Binder<'_> {
     /// Binds `SELECT expression` over an input with a column for each parameter; `None` for any other query. Returns
     /// the value as routines hold it, and its type.
-    pub fn bind_over_variables(mut self, query: &ast::Query) -> Result<Option<(OutputQuery, Field)>> {
+    pub fn bind_over_variables(mut self, query: &ast::Query) -> Result<Option<(OutputQuery, BoundField)>> {
         let (Some(written), Some(variables)) = (lone_expression(query), &mut self.parameters.variables) else {
             return Ok(None);
         };
         variables.are_columns = true;
         let inputs = Some(references(0, variables.count).collect());
-        let mut result = Field::new("", Type::Unknown);
+        let mut result = BoundField::new("", ExprType::Unknown);
         let query = self.in_level(|binder| {
-            binder.add_relation(String::new(), None, Vec::new(), Source::Given)?;
-            binder.level().clause = Clause::Argument;
+            binder.add_relation(String::new(), None, Vec::new(), RelationSource::Given)?;
+            binder.level().clause = ClauseKind::Argument;
             let value = binder.expr(written).and_then(|value| binder.known(value))?;
             result = value.field("");
             let value = binder.implicit(value, &result.of.held_by_routines())?;
@@ -61,7 +61,7 @@ impl Binder<'_> {
     }
 
     /// The variable that a whole expression names.
-    pub(super) fn written_variable(&mut self, written: &ast::Expr) -> Result<Option<Expr>> {
+    pub(super) fn written_variable(&mut self, written: &ast::Expr) -> Result<Option<BoundExpr>> {
         let Some(count) = self.parameters.variables.as_ref().map(|variables| variables.count) else { return Ok(None) };
         let Some(WrittenName { parts, place, is_enclosed }) = written_name(written) else { return Ok(None) };
         // The record of `(record).field` is a name by itself, with its own conflicts.
@@ -79,7 +79,7 @@ impl Binder<'_> {
     }
 
     /// `None` if the name means a column, or nothing.
-    pub(super) fn variable(&mut self, name: &[String], place: Option<Location>) -> Result<Option<Expr>> {
+    pub(super) fn variable(&mut self, name: &[String], place: Option<Location>) -> Result<Option<BoundExpr>> {
         let Some(scope) = self.variable_scope() else { return Ok(None) };
         let Some(found) = scope.find(name) else { return Ok(None) };
         let is_column = (found.is_err() || scope.on_conflict() != OnConflict::Variable) && self.names_column(name)?;
@@ -96,20 +96,20 @@ impl Binder<'_> {
         let scope = self.variable_scope();
         let value = match scope.as_ref().and_then(|scope| scope.find(std::slice::from_ref(&name))) {
             Some(Ok(ScopedVariable::Value(variable)))
-                if variable.declared.of == Type::Catalog(CatalogType::Refcursor) =>
+                if variable.declared.of == ExprType::Catalog(CatalogType::Refcursor) =>
             {
                 self.parameters.all.get(variable.index)
             }
             _ => return Ok(name),
         };
         match value {
-            Some(Parameter::Value(value)) if !value.is_null() => Ok(value.to_string()),
+            Some(QueryParameter::Value(value)) if !value.is_null() => Ok(value.to_string()),
             _ => Err(SqlError::new(UNDEFINED_OBJECT, format!("cursor variable \"{name}\" is null"))),
         }
     }
 
     /// The record of `name.*`; `None` if the name means a relation, or nothing.
-    pub(super) fn starred_variable(&mut self, name: &ast::ObjectName) -> Result<Option<Expr>> {
+    pub(super) fn starred_variable(&mut self, name: &ast::ObjectName) -> Result<Option<BoundExpr>> {
         let Some(scope) = self.variable_scope() else { return Ok(None) };
         let parts: Vec<_> = name.0.iter().filter_map(|part| part.as_ident().map(identifier)).collect();
         let Some(Ok(record @ ScopedVariable::Record { .. })) = scope.find(&parts) else { return Ok(None) };
@@ -121,7 +121,7 @@ impl Binder<'_> {
     }
 
     /// `name.*` as one value.
-    pub(super) fn starred_row(&mut self, name: &ast::ObjectName) -> Result<Expr> {
+    pub(super) fn starred_row(&mut self, name: &ast::ObjectName) -> Result<BoundExpr> {
         self.starred_variable(name)?.map_or_else(|| self.item_named(name).map(|found| self.whole_row(found)), Ok)
     }
 
@@ -134,7 +134,7 @@ impl Binder<'_> {
         }
         // In a legacy routine, a variable hides the columns of a function that the statement does not list.
         let lists_column =
-            |item: &Item| item.columns.iter().rev().skip(item.unlisted_count).any(|(own, _)| own == column);
+            |item: &ScopeItem| item.columns.iter().rev().skip(item.unlisted_count).any(|(own, _)| own == column);
         for level in self.levels.iter().rev() {
             if self.is_in_legacy_routine() && !level.visible().iter().any(lists_column) {
                 continue;
@@ -146,7 +146,7 @@ impl Binder<'_> {
         Ok(self.find_item(name).is_ok())
     }
 
-    fn read_variable(&mut self, variable: &ScopedVariable, place: Option<Location>) -> Result<Expr> {
+    fn read_variable(&mut self, variable: &ScopedVariable, place: Option<Location>) -> Result<BoundExpr> {
         match variable {
             ScopedVariable::Value(parameter) => {
                 let value = self.read_parameter(parameter, place)?;
@@ -159,44 +159,44 @@ impl Binder<'_> {
             ScopedVariable::Record { of, fields, marker } => {
                 let fields = fields.iter().map(|field| self.read_parameter(field, None)).collect::<Result<_>>()?;
                 let marker = Some(Box::new(self.read_parameter(marker, None)?));
-                Ok(Expr::new(Node::Row { fields, marker }, of.clone()))
+                Ok(BoundExpr::new(ExprKind::Row { fields, marker }, of.clone()))
             }
         }
     }
 
-    fn read_parameter(&mut self, parameter: &VariableParameter, place: Option<Location>) -> Result<Expr> {
+    fn read_parameter(&mut self, parameter: &VariableParameter, place: Option<Location>) -> Result<BoundExpr> {
         let VariableParameter { index, declared, held, .. } = parameter;
         let node = match (&mut self.parameters.variables, self.parameters.all.get(*index)) {
             (Some(variables), _) if variables.are_columns => {
-                Node::Column(ColumnRef { up: self.levels.len() - 1, relation: 0, position: *index })
+                ExprKind::Column(ColumnRef { up: self.levels.len() - 1, relation: 0, position: *index })
             }
             (Some(variables), _)
                 if place.is_some_and(|place| variables.generic_places.contains(&place))
                     && variables.generic_parameters.contains(index) =>
             {
-                Node::Parameter(*index)
+                ExprKind::Parameter(*index)
             }
-            (Some(variables), Some(Parameter::Value(value))) => {
+            (Some(variables), Some(QueryParameter::Value(value))) => {
                 variables.inlined.insert(*index);
-                let decimal = (*held == Type::Numeric && declared.typmod.is_none()).then(|| narrowed(value));
-                Node::Constant(decimal.flatten().unwrap_or_else(|| value.clone()))
+                let decimal = (*held == ExprType::Numeric && declared.typmod.is_none()).then(|| narrowed(value));
+                ExprKind::Constant(decimal.flatten().unwrap_or_else(|| value.clone()))
             }
             _ => return Err(SqlError::new(INTERNAL_ERROR, "a variable has no value")),
         };
-        let value = Expr { typmod: declared.typmod, ..Expr::new(node, held.clone()) };
-        self.convert(value, &declared.of, declared.typmod, Context::Explicit)
+        let value = BoundExpr { typmod: declared.typmod, ..BoundExpr::new(node, held.clone()) };
+        self.convert(value, &declared.of, declared.typmod, CastContext::Explicit)
     }
 
     /// The parameter of a value that has just been bound, if it has a domain or counts from 0.
-    pub(super) fn parameter_of(&self, value: &Expr) -> Option<&VariableParameter> {
+    pub(super) fn parameter_of(&self, value: &BoundExpr) -> Option<&VariableParameter> {
         self.last_variable.as_deref().filter(|(last, _)| last == value).map(|(_, parameter)| parameter)
     }
 
     /// Adds 1 to the subscripts of an element or a slice.
-    pub(super) fn counted_from_zero(&mut self, mut access: Expr) -> Result<Expr> {
+    pub(super) fn counted_from_zero(&mut self, mut access: BoundExpr) -> Result<BoundExpr> {
         let subscripts = match &mut access.node {
-            Node::Subscript(parts) => &mut parts[1..],
-            Node::Slice(parts) => &mut parts[1..],
+            ExprKind::Subscript(parts) => &mut parts[1..],
+            ExprKind::Slice(parts) => &mut parts[1..],
             _ => return Ok(access),
         };
         for subscript in subscripts {
@@ -206,8 +206,8 @@ impl Binder<'_> {
     }
 
     /// Subtracts 1 from a call that returns a bound of an array which counts from 0.
-    pub(super) fn bound_from_zero(&mut self, value: Expr) -> Result<Expr> {
-        let Node::Call(call) = &value.node else { return Ok(value) };
+    pub(super) fn bound_from_zero(&mut self, value: BoundExpr) -> Result<BoundExpr> {
+        let ExprKind::Call(call) = &value.node else { return Ok(value) };
         let array = call.arguments.first().and_then(|array| self.parameter_of(array));
         let is_shifted = array.is_some_and(|array| array.is_zero_based)
             && call.function.schema.is_none()
@@ -217,14 +217,14 @@ impl Binder<'_> {
 
     /// Released versions pass the records of a routine to functions of strings, as in `md5(NEW)`. `None` if there is
     /// no such record.
-    pub(super) fn with_records_as_text(&mut self, arguments: &Arguments) -> Result<Option<Arguments>> {
-        let is_record = |value: &Expr| matches!(value.node, Node::Row { marker: Some(_), .. });
+    pub(super) fn with_records_as_text(&mut self, arguments: &OverloadArguments) -> Result<Option<OverloadArguments>> {
+        let is_record = |value: &BoundExpr| matches!(value.node, ExprKind::Row { marker: Some(_), .. });
         if self.parameters.variables.is_none() || !arguments.values.iter().any(is_record) {
             return Ok(None);
         }
         let mut arguments = arguments.clone();
         for value in arguments.values.iter_mut().filter(|value| is_record(value)) {
-            *value = self.implicit(value.clone(), &Type::Text)?;
+            *value = self.implicit(value.clone(), &ExprType::Text)?;
         }
         Ok(Some(arguments))
     }

@@ -6,22 +6,24 @@ use meridian_proto::sqlstate::{INVALID_COLUMN_REFERENCE, UNDEFINED_OBJECT, WINDO
 use sqlparser::ast::{self, NamedWindowExpr, WindowFrameBound, WindowFrameUnits, WindowSpec};
 
 use super::Binder;
-use super::clause::Clause;
+use super::clause::ClauseKind;
 use super::errors::place_of;
-use super::scope::Within;
+use super::scope::EnclosingCall;
 use crate::Result;
 use crate::casts::is_implicit;
-use crate::tree::{Aggregate, Exclusion, Expr, Frame, FrameBound, FrameUnits, Node, Order, Query, Window};
-use crate::types::Type;
+use crate::tree::{
+    BoundAggregate, BoundExpr, BoundFrame, BoundQuery, BoundWindow, ExprKind, FrameBound, FrameExclusion, FrameUnits,
+    OrderKey,
+};
+use crate::types::ExprType;
 
 impl Binder<'_> {
     /// Notes the definitions of the WINDOW clause. They are bound where they are used.
     pub(super) fn name_windows(&mut self, definitions: &[ast::NamedWindowDefinition]) -> Result<()> {
         for ast::NamedWindowDefinition(name, definition) in definitions {
             if self.named_window(name).is_ok() {
-                return Err(
-                    refused(format!("window \"{}\" is already defined", identifier(name))).at(place_of(name.span))
-                );
+                return Err(windowing_error(format!("window \"{}\" is already defined", identifier(name)))
+                    .at(place_of(name.span)));
             }
             let spec = match definition {
                 NamedWindowExpr::NamedWindow(other) => self.named_window(other)?,
@@ -43,11 +45,11 @@ impl Binder<'_> {
             let window = self.named_window(&ident(&name))?;
             for key in window.partition_by.iter().chain(window.order_by.iter().map(|key| &key.expr)) {
                 // Released versions accept any names here.
-                let _ = self.in_clause(Clause::WindowDefinition, |binder| binder.expr(key));
+                let _ = self.in_clause(ClauseKind::WindowDefinition, |binder| binder.expr(key));
             }
         }
         let is_grouped =
-            |query: &Query| query.groups.is_some() || query.having.is_some() || !query.aggregates.is_empty();
+            |query: &BoundQuery| query.groups.is_some() || query.having.is_some() || !query.aggregates.is_empty();
         let query = &mut self.level().query;
         if is_grouped(query) != is_grouped(&before) || query.sets.len() > before.sets.len() {
             return Err(SqlError::unsupported("an unused window that changes the number of rows is not supported"));
@@ -69,14 +71,14 @@ impl Binder<'_> {
         let Some(name) = &spec.window_name else { return Ok(spec.clone()) };
         let (base, name) = (self.named_window(name)?, identifier(name));
         if !spec.partition_by.is_empty() {
-            return Err(refused(format!("cannot override PARTITION BY clause of window \"{name}\"")));
+            return Err(windowing_error(format!("cannot override PARTITION BY clause of window \"{name}\"")));
         }
-        let has_order = |spec: &WindowSpec| !Exclusion::split(&spec.order_by).0.is_empty();
+        let has_order = |spec: &WindowSpec| !FrameExclusion::split(&spec.order_by).0.is_empty();
         if has_order(spec) && has_order(&base) {
-            return Err(refused(format!("cannot override ORDER BY clause of window \"{name}\"")));
+            return Err(windowing_error(format!("cannot override ORDER BY clause of window \"{name}\"")));
         }
         if base.window_frame.is_some() && spec.window_frame.is_some() {
-            return Err(refused(format!("cannot copy window \"{name}\" because it has a frame clause")));
+            return Err(windowing_error(format!("cannot copy window \"{name}\" because it has a frame clause")));
         }
         // An exclusion stays after the keys.
         let [first, second] = if has_order(spec) { [spec, &base] } else { [&base, spec] };
@@ -84,13 +86,18 @@ impl Binder<'_> {
         Ok(WindowSpec { order_by, window_frame: spec.window_frame.clone().or(base.window_frame), ..base })
     }
 
-    pub(super) fn window(&mut self, function: Aggregate, over: &ast::WindowType, value: Expr) -> Result<Expr> {
+    pub(super) fn window(
+        &mut self,
+        function: BoundAggregate,
+        over: &ast::WindowType,
+        value: BoundExpr,
+    ) -> Result<BoundExpr> {
         let level = self.level();
-        if level.within == Some(Within::Window) {
-            return Err(refused("window function calls cannot be nested"));
+        if level.within == Some(EnclosingCall::Window) {
+            return Err(windowing_error("window function calls cannot be nested"));
         }
         if !level.clause.allows_windows() {
-            return Err(refused(format!("window functions are not allowed in {}", level.clause.name())));
+            return Err(windowing_error(format!("window functions are not allowed in {}", level.clause.name())));
         }
         if !function.order.is_empty() {
             return Err(SqlError::unsupported("aggregate ORDER BY is not implemented for window functions"));
@@ -99,27 +106,27 @@ impl Binder<'_> {
             ast::WindowType::NamedWindow(name) => self.named_window(name)?,
             ast::WindowType::WindowSpec(spec) => self.completed(spec)?,
         };
-        let window = self.in_clause(Clause::WindowDefinition, |binder| {
+        let window = self.in_clause(ClauseKind::WindowDefinition, |binder| {
             let key = |key| binder.expr(key).and_then(|key| binder.known(key));
             let partition = partition_by.iter().map(key).collect::<Result<_>>()?;
-            let (keys, exclusion) = Exclusion::split(&order_by);
+            let (keys, exclusion) = FrameExclusion::split(&order_by);
             let order = binder.orders(keys)?;
             let frame = window_frame.as_ref().map(|frame| binder.frame(frame, &order)).transpose()?;
-            Ok(Window { function, partition, order, frame: frame.map(|frame| Frame { exclusion, ..frame }) })
+            Ok(BoundWindow { function, partition, order, frame: frame.map(|frame| BoundFrame { exclusion, ..frame }) })
         })?;
         let level = self.level();
         let index = level.window_index.find_or_push(&mut level.query.windows, window);
-        Ok(Expr { node: Node::Window(index), ..value })
+        Ok(BoundExpr { node: ExprKind::Window(index), ..value })
     }
 
-    fn frame(&mut self, frame: &ast::WindowFrame, order: &[Order<Expr>]) -> Result<Frame> {
+    fn frame(&mut self, frame: &ast::WindowFrame, order: &[OrderKey<BoundExpr>]) -> Result<BoundFrame> {
         use FrameBound::{CurrentRow, Following, Preceding};
         let ast::WindowFrame { units: written_units, start_bound, end_bound } = frame;
         let units = match written_units {
             WindowFrameUnits::Rows => FrameUnits::Rows,
             WindowFrameUnits::Range => FrameUnits::Range,
             WindowFrameUnits::Groups if order.is_empty() => {
-                return Err(refused("GROUPS mode requires an ORDER BY clause"));
+                return Err(windowing_error("GROUPS mode requires an ORDER BY clause"));
             }
             WindowFrameUnits::Groups => FrameUnits::Groups,
         };
@@ -134,7 +141,7 @@ impl Binder<'_> {
             })
         };
         let (start, end) = (bound(start_bound)?, end_bound.as_ref().map_or(Ok(CurrentRow), bound)?);
-        Err(refused(match (&start, &end) {
+        Err(windowing_error(match (&start, &end) {
             (Following(None), _) => "frame start cannot be UNBOUNDED FOLLOWING",
             (_, Preceding(None)) => "frame end cannot be UNBOUNDED PRECEDING",
             (CurrentRow, Preceding(_)) => "frame starting from current row cannot have preceding rows",
@@ -142,11 +149,16 @@ impl Binder<'_> {
                 "frame starting from following row cannot end with current row"
             }
             (Following(_), Preceding(_) | CurrentRow) => "frame starting from following row cannot have preceding rows",
-            _ => return Ok(Frame { units, start, end, exclusion: None }),
+            _ => return Ok(BoundFrame { units, start, end, exclusion: None }),
         }))
     }
 
-    fn frame_offset(&mut self, written: &ast::Expr, units: WindowFrameUnits, order: &[Order<Expr>]) -> Result<Expr> {
+    fn frame_offset(
+        &mut self,
+        written: &ast::Expr,
+        units: WindowFrameUnits,
+        order: &[OrderKey<BoundExpr>],
+    ) -> Result<BoundExpr> {
         // sqlparser takes a quoted offset for an interval, whatever the sort key is.
         let offset = match written {
             ast::Expr::Interval(interval) if interval.leading_field.is_none() => self.expr(&interval.value)?,
@@ -157,17 +169,19 @@ impl Binder<'_> {
             return Err(SqlError::new(INVALID_COLUMN_REFERENCE, message).at(offset.place));
         }
         if units != WindowFrameUnits::Range {
-            return self.argument_of(offset, &Type::Int8, &units.to_string());
+            return self.argument_of(offset, &ExprType::Int8, &units.to_string());
         }
-        let [Order { by: key, .. }] = order else {
-            return Err(refused("RANGE with offset PRECEDING/FOLLOWING requires exactly one ORDER BY column"));
+        let [OrderKey { by: key, .. }] = order else {
+            return Err(windowing_error("RANGE with offset PRECEDING/FOLLOWING requires exactly one ORDER BY column"));
         };
         let unsupported = format!("RANGE with offset PRECEDING/FOLLOWING is not supported for column type {}", key.of);
         let wanted = match &key.of {
-            of if of.is_integer() => Type::Int8,
-            of if of.is_float() => Type::Float8,
-            Type::Numeric => Type::Numeric,
-            Type::Timestamptz | Type::Timestamp | Type::Date | Type::Time | Type::Interval => Type::Interval,
+            of if of.is_integer() => ExprType::Int8,
+            of if of.is_float() => ExprType::Float8,
+            ExprType::Numeric => ExprType::Numeric,
+            ExprType::Timestamptz | ExprType::Timestamp | ExprType::Date | ExprType::Time | ExprType::Interval => {
+                ExprType::Interval
+            }
             _ => return Err(SqlError::unsupported(unsupported).at(offset.place)),
         };
         if !is_implicit(&offset.of, &wanted) {
@@ -179,6 +193,6 @@ impl Binder<'_> {
     }
 }
 
-fn refused(message: impl Into<String>) -> SqlError {
+fn windowing_error(message: impl Into<String>) -> SqlError {
     SqlError::new(WINDOWING_ERROR, message)
 }

@@ -3,10 +3,10 @@
 use meridian_hyperfunctions::quote_identifier;
 
 use super::{Printer, direction, path};
-use crate::registry::Implementation;
-use crate::registry::{Function, Kind};
-use crate::tree::{Aggregate, Call, Expr, FrameBound, FrameUnits, Order, Window};
-use crate::types::Part;
+use crate::registry::FunctionImpl;
+use crate::registry::{FunctionKind, FunctionOverload};
+use crate::tree::{BoundAggregate, BoundExpr, BoundWindow, FrameBound, FrameUnits, OrderKey, ResolvedCall};
+use crate::types::DomainPathStep;
 
 /// Functions that are called without parentheses.
 pub(super) const BARE: &str = "current_catalog current_date current_role current_schema current_time \
@@ -16,13 +16,15 @@ pub(super) const BARE: &str = "current_catalog current_date current_role current
 pub(super) const KEYWORDS: [&str; 5] = ["extract", "overlaps", "overlay", "position", "substring"];
 
 impl<'a> Printer<'a> {
-    pub(super) fn call(&mut self, call: &'a Call) -> String {
-        let Function { name, schema, .. } = call.function.as_ref();
+    pub(super) fn call(&mut self, call: &'a ResolvedCall) -> String {
+        let FunctionOverload { name, schema, .. } = call.function.as_ref();
         match call.arguments.as_slice() {
-            [only] if let Implementation::Domain(domain) = &call.function.implementation => {
+            [only] if let FunctionImpl::Domain(domain) = &call.function.implementation => {
                 match domain.path.as_slice() {
                     [] => format!("({})::{}", self.expr(only), super::path(schema.as_deref(), name)),
-                    [Part::Elements] => format!("({})::{}[]", self.expr(only), super::path(schema.as_deref(), name)),
+                    [DomainPathStep::Elements] => {
+                        format!("({})::{}[]", self.expr(only), super::path(schema.as_deref(), name))
+                    }
                     // The cast to the composite type brings the check back.
                     _ => self.expr(only),
                 }
@@ -36,8 +38,8 @@ impl<'a> Printer<'a> {
     }
 
     /// Arguments after a skipped parameter have names.
-    fn arguments(&mut self, call: &Call, values: &'a [Expr]) -> String {
-        let argument = |(index, (value, place)): (usize, (&'a Expr, &usize))| {
+    fn arguments(&mut self, call: &ResolvedCall, values: &'a [BoundExpr]) -> String {
+        let argument = |(index, (value, place)): (usize, (&'a BoundExpr, &usize))| {
             if call.function.array_parameter() == Some(*place) {
                 return format!("VARIADIC {}", self.expr(value));
             }
@@ -54,26 +56,26 @@ impl<'a> Printer<'a> {
         text
     }
 
-    fn aggregate(&mut self, aggregate: &'a Aggregate) -> String {
+    fn aggregate(&mut self, aggregate: &'a BoundAggregate) -> String {
         let (call, order) = (&aggregate.call, self.order_by(&aggregate.order));
         let (name, distinct) = (name_of(&call.function), if aggregate.is_distinct { "DISTINCT " } else { "" });
         let mut text = match (call.function.kind, call.arguments.as_slice()) {
-            (Kind::OrderedSet, [direct @ .., _]) => {
+            (FunctionKind::OrderedSet, [direct @ .., _]) => {
                 format!("{name}({}) WITHIN GROUP ({})", self.arguments(call, direct), order.trim_start())
             }
-            (Kind::Aggregate, []) => format!("{name}(*)"),
+            (FunctionKind::Aggregate, []) => format!("{name}(*)"),
             (_, all) => format!("{name}({distinct}{}{order})", self.arguments(call, all)),
         };
         text.extend(aggregate.filter.as_ref().map(|filter| format!(" FILTER (WHERE {})", self.expr(filter))));
         text + if aggregate.ignores_nulls { " IGNORE NULLS" } else { "" }
     }
 
-    fn order_by(&mut self, order: &'a [Order<Expr>]) -> String {
+    fn order_by(&mut self, order: &'a [OrderKey<BoundExpr>]) -> String {
         let keys: Vec<_> = order.iter().map(|key| self.expr(&key.by) + direction(key)).collect();
         if keys.is_empty() { String::new() } else { format!(" ORDER BY {}", keys.join(", ")) }
     }
 
-    pub(super) fn window(&mut self, window: &'a Window) -> String {
+    pub(super) fn window(&mut self, window: &'a BoundWindow) -> String {
         let mut over = self.list(&window.partition);
         if !over.is_empty() {
             over.insert_str(0, "PARTITION BY ");
@@ -101,7 +103,7 @@ impl<'a> Printer<'a> {
     }
 }
 
-fn name_of(function: &Function) -> String {
+fn name_of(function: &FunctionOverload) -> String {
     match function.schema.as_deref() {
         None if KEYWORDS.contains(&function.name.as_str()) => format!("\"{}\"", function.name),
         schema => path(schema, &function.name),

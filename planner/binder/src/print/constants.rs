@@ -2,33 +2,34 @@
 
 use arrow::datatypes::DataType;
 use datafusion::common::ScalarValue;
-use meridian_pgtypes::{Format, to_text};
+use meridian_pgtypes::{FormatSettings, to_text};
 use meridian_planner_base::catalog_types::CatalogType;
-use meridian_planner_base::error::Place;
+use meridian_planner_base::error::SourceLocation;
 
-use super::{Style, UNPRINTABLE, path};
-use crate::tree::{Expr, Node, Query};
-use crate::types::{Type, Typmod};
+use super::{PrintStyle, UNPRINTABLE, path};
+use crate::tree::{BoundExpr, BoundQuery, ExprKind};
+use crate::types::{ExprType, Typmod};
 
 /// The places of the literals that were read as times, dates or composites, each with a text that depends on no
 /// setting.
 #[must_use]
-pub fn time_constants(query: &Query) -> Vec<(Place, String)> {
+pub fn time_constants(query: &BoundQuery) -> Vec<(SourceLocation, String)> {
     let mut found = Vec::new();
     query.any(&mut |part, _| {
         // The cast to a typmod has the place of its literal.
-        let constant = if let Node::Cast(inner, _) = &part.node { inner.as_ref() } else { part };
-        if let Node::Constant(value) = &constant.node
+        let constant = if let ExprKind::Cast(inner, _) = &part.node { inner.as_ref() } else { part };
+        if let ExprKind::Constant(value) = &constant.node
             && let of = constant.of.innermost()
-            && (matches!(of, Type::Timestamptz | Type::Timestamp | Type::Date | Type::Time) || of.has_times())
+            && (matches!(of, ExprType::Timestamptz | ExprType::Timestamp | ExprType::Date | ExprType::Time)
+                || of.has_times())
         {
             found.extend(constant.place.or(part.place).zip(text_of(value, constant)));
-        } else if let Node::Constant(value) = &constant.node
-            && *constant.of.innermost() == Type::Interval
+        } else if let ExprKind::Constant(value) = &constant.node
+            && *constant.of.innermost() == ExprType::Interval
         {
             // IntervalStyle decides only how far a minus reaches.
             found.extend(constant.place.or(part.place).zip(text_of(value, constant).filter(|text| text.contains('-'))));
-        } else if let Node::Constant(ScalarValue::Utf8(text)) = &constant.node
+        } else if let ExprKind::Constant(ScalarValue::Utf8(text)) = &constant.node
             && part.of.composite().is_some()
             && constant.place.is_none()
         {
@@ -41,21 +42,21 @@ pub fn time_constants(query: &Query) -> Vec<(Place, String)> {
 
 /// The positions and values of the literals that name a relation. Only the plan looks these names up.
 #[must_use]
-pub fn relation_constants(query: &Query) -> Vec<(Place, String)> {
+pub fn relation_constants(query: &BoundQuery) -> Vec<(SourceLocation, String)> {
     let mut found = Vec::new();
     query.any(&mut |part, _| {
         let named = match &part.node {
             // A text with a place of its own is a written `::text`, which asks for a late lookup.
-            Node::Cast(text, _) if part.of == Type::Catalog(CatalogType::Regclass) && text.place.is_none() => {
+            ExprKind::Cast(text, _) if part.of == ExprType::Catalog(CatalogType::Regclass) && text.place.is_none() => {
                 part.place.map(|place| (place, text.as_ref()))
             }
-            Node::Call(call) if matches!(call.function.name.as_str(), "nextval" | "currval" | "setval") => {
+            ExprKind::Call(call) if matches!(call.function.name.as_str(), "nextval" | "currval" | "setval") => {
                 let text = call.arguments.first().filter(|_| call.function.schema.is_none());
                 text.and_then(|text| Some((text.place?, text)))
             }
             _ => None,
         };
-        if let Some((place, Expr { node: Node::Constant(ScalarValue::Utf8(Some(text))), .. })) = named {
+        if let Some((place, BoundExpr { node: ExprKind::Constant(ScalarValue::Utf8(Some(text))), .. })) = named {
             found.push((place, text.clone()));
         }
         false
@@ -65,53 +66,53 @@ pub fn relation_constants(query: &Query) -> Vec<(Place, String)> {
 
 /// The types of a query's columns, by names that depend on no search path.
 #[must_use]
-pub fn column_types(query: &Query) -> Vec<String> {
+pub fn column_types(query: &BoundQuery) -> Vec<String> {
     query.columns().iter().map(|column| name_of(&column.of, None)).collect()
 }
 
-pub(super) fn constant(value: &ScalarValue, expr: &Expr, style: Style) -> String {
+pub(super) fn constant(value: &ScalarValue, expr: &BoundExpr, style: PrintStyle) -> String {
     if value.is_null() {
         return format!("NULL::{}", type_name(expr));
     }
     let Some(text) = text_of(value, expr) else { return UNPRINTABLE.to_owned() };
     let is_digits = text.bytes().all(|letter| letter.is_ascii_digit() || letter == b'.');
     match (&expr.of, value) {
-        (Type::Bool, ScalarValue::Boolean(Some(flag))) => flag.to_string(),
-        (Type::Int4, _) if is_digits => text,
-        (Type::Numeric, _) if is_digits && text.contains('.') && expr.typmod.is_none() => text,
+        (ExprType::Bool, ScalarValue::Boolean(Some(flag))) => flag.to_string(),
+        (ExprType::Int4, _) if is_digits => text,
+        (ExprType::Numeric, _) if is_digits && text.contains('.') && expr.typmod.is_none() => text,
         // Without its name, the type can be renamed.
-        (Type::Enum(_), _) if style == Style::Terse => quoted(&text),
+        (ExprType::Enum(_), _) if style == PrintStyle::Terse => quoted(&text),
         _ => format!("{}::{}", quoted(&text), type_name(expr)),
     }
 }
 
-pub(super) fn text_of(value: &ScalarValue, expr: &Expr) -> Option<String> {
+pub(super) fn text_of(value: &ScalarValue, expr: &BoundExpr) -> Option<String> {
     let typmod = match value {
-        ScalarValue::Utf8(text) if expr.of != Type::Numeric => return text.clone(),
+        ScalarValue::Utf8(text) if expr.of != ExprType::Numeric => return text.clone(),
         ScalarValue::UInt32(oid) => return oid.map(|oid| oid.to_string()),
         _ => match value.data_type() {
             DataType::Decimal128(all, scale) => Some(Typmod::Digits(all, scale)),
             _ => expr.typmod,
         },
     };
-    to_text(&expr.of.sql_type(typmod), &value.to_array().ok()?, 0, &Format::default())
+    to_text(&expr.of.sql_type(typmod), &value.to_array().ok()?, 0, &FormatSettings::default())
 }
 
 pub(super) fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
 }
 
-pub(super) fn type_name(expr: &Expr) -> String {
+pub(super) fn type_name(expr: &BoundExpr) -> String {
     name_of(&expr.of, expr.typmod)
 }
 
-pub(super) fn name_of(of: &Type, typmod: Option<Typmod>) -> String {
+pub(super) fn name_of(of: &ExprType, typmod: Option<Typmod>) -> String {
     match of {
-        Type::Array(element) => format!("{}[]", name_of(element, typmod).trim_end_matches("[]")),
-        Type::Char if typmod.is_none() => "bpchar".to_owned(),
-        Type::Summary(of) => of.path(),
-        Type::Enum(of) => path(Some(&of.namespace), &of.name),
-        Type::Record(record) if let Some(name) = &record.name => path(name.schema.as_deref(), &name.name),
+        ExprType::Array(element) => format!("{}[]", name_of(element, typmod).trim_end_matches("[]")),
+        ExprType::Char if typmod.is_none() => "bpchar".to_owned(),
+        ExprType::Summary(of) => of.path(),
+        ExprType::Enum(of) => path(Some(&of.namespace), &of.name),
+        ExprType::Record(record) if let Some(name) = &record.name => path(name.schema.as_deref(), &name.name),
         other => other.shown(typmod),
     }
 }

@@ -8,105 +8,109 @@ use super::calls::{BARE, KEYWORDS};
 use super::constants::{quoted, relation_constants, text_of};
 use super::expressions::{name_of, words_of, written};
 use super::path;
-use crate::casts::Context;
+use crate::casts::CastContext;
 use crate::deeper;
-use crate::registry::Implementation;
-use crate::tree::{Call, Case, Expr, Node, Query};
-use crate::types::{Category, Type};
+use crate::registry::FunctionImpl;
+use crate::tree::{BoundCase, BoundExpr, BoundQuery, ExprKind, ResolvedCall};
+use crate::types::{ExprType, TypeCategory};
 
-pub struct Describer<'a> {
+pub struct ExprDeparser<'a> {
     /// A query of `bind_values` with one target, over at most one given row.
-    pub query: &'a Query,
+    pub query: &'a BoundQuery,
     /// Whether parentheses are left out where precedence makes them needless.
     pub is_pretty: bool,
     /// Whether the routines of a schema are found without its name.
     pub is_searched: &'a dyn Fn(&str) -> bool,
 }
 
-impl Describer<'_> {
+impl ExprDeparser<'_> {
     /// `None` if a part of the expression has no such form here.
     #[must_use]
     pub fn describe(&self) -> Option<String> {
         self.expr(written(self.query.targets.first()?))
     }
 
-    fn expr(&self, value: &Expr) -> Option<String> {
+    fn expr(&self, value: &BoundExpr) -> Option<String> {
         let text = deeper(|| self.form(value))?;
         Some(if has_operator(value) && !self.is_pretty { format!("({text})") } else { text })
     }
 
-    fn form(&self, value: &Expr) -> Option<String> {
+    fn form(&self, value: &BoundExpr) -> Option<String> {
         Some(match &value.node {
-            Node::Column(column) => quote_identifier(&self.query.relations.first()?.columns.get(column.position)?.name),
-            Node::Literal(None) => format!("NULL::{}", type_name(value)?),
+            ExprKind::Column(column) => {
+                quote_identifier(&self.query.relations.first()?.columns.get(column.position)?.name)
+            }
+            ExprKind::Literal(None) => format!("NULL::{}", type_name(value)?),
             // The name in `nextval('s')` is a text in the tree, and a written `::text` would ask for a late lookup.
-            Node::Constant(ScalarValue::Utf8(Some(name))) if self.names_relation(value) => {
+            ExprKind::Constant(ScalarValue::Utf8(Some(name))) if self.names_relation(value) => {
                 format!("{}::regclass", quoted(name))
             }
-            Node::Constant(scalar) => constant(scalar, value)?,
-            Node::Cast(inner, _) => self.cast(inner, value)?,
-            Node::Call(call) => self.call(call, value)?,
-            Node::And(terms) => self.joined(terms, " AND ", value)?,
-            Node::Or(terms) => self.joined(terms, " OR ", value)?,
-            Node::Not(inner) => match &inner.node {
-                Node::In(all) => self.listed(all, "<> ALL", value)?,
+            ExprKind::Constant(scalar) => constant(scalar, value)?,
+            ExprKind::Cast(inner, _) => self.cast(inner, value)?,
+            ExprKind::Call(call) => self.call(call, value)?,
+            ExprKind::And(terms) => self.joined(terms, " AND ", value)?,
+            ExprKind::Or(terms) => self.joined(terms, " OR ", value)?,
+            ExprKind::Not(inner) => match &inner.node {
+                ExprKind::In(all) => self.listed(all, "<> ALL", value)?,
                 _ => format!("NOT {}", self.operand(inner, value)?),
             },
-            Node::Test(inner, test) => format!("{} IS {}", self.operand(inner, value)?, words_of(*test)),
-            Node::IsDistinct(pair) => self.joined(pair.as_slice(), " IS DISTINCT FROM ", value)?,
-            Node::In(all) => self.listed(all, "= ANY", value)?,
-            Node::Quantified { call, is_all } => {
+            ExprKind::Test(inner, test) => format!("{} IS {}", self.operand(inner, value)?, words_of(*test)),
+            ExprKind::IsDistinct(pair) => self.joined(pair.as_slice(), " IS DISTINCT FROM ", value)?,
+            ExprKind::In(all) => self.listed(all, "= ANY", value)?,
+            ExprKind::Quantified { call, is_all } => {
                 let [left, array] = call.arguments.as_slice() else { return None };
                 let word = if *is_all { "ALL" } else { "ANY" };
                 format!("{} {} {word} ({})", self.operand(left, value)?, call.function.name, self.expr(array)?)
             }
-            Node::Case(case) => self.case(case)?,
-            Node::Choice(choice, values) => format!("{}({})", name_of(*choice), self.list(values)?),
-            Node::Array(values) if values.is_empty() => format!("ARRAY[]::{}", type_name(value)?),
-            Node::Array(values) => format!("ARRAY[{}]", self.list(values)?),
-            Node::Subscript(pair) if matches!(pair[0].node, Node::Column(_)) => {
+            ExprKind::Case(case) => self.case(case)?,
+            ExprKind::Choice(choice, values) => format!("{}({})", name_of(*choice), self.list(values)?),
+            ExprKind::Array(values) if values.is_empty() => format!("ARRAY[]::{}", type_name(value)?),
+            ExprKind::Array(values) => format!("ARRAY[{}]", self.list(values)?),
+            ExprKind::Subscript(pair) if matches!(pair[0].node, ExprKind::Column(_)) => {
                 format!("{}[{}]", self.expr(&pair[0])?, self.expr(written(&pair[1]))?)
             }
             _ => return None,
         })
     }
 
-    fn names_relation(&self, constant: &Expr) -> bool {
+    fn names_relation(&self, constant: &BoundExpr) -> bool {
         relation_constants(self.query).iter().any(|(place, _)| Some(*place) == constant.place)
     }
 
-    fn list(&self, values: &[Expr]) -> Option<String> {
+    fn list(&self, values: &[BoundExpr]) -> Option<String> {
         Some(values.iter().map(|value| self.expr(value)).collect::<Option<Vec<_>>>()?.join(", "))
     }
 
-    fn joined(&self, operands: &[Expr], operator: &str, parent: &Expr) -> Option<String> {
+    fn joined(&self, operands: &[BoundExpr], operator: &str, parent: &BoundExpr) -> Option<String> {
         Some(operands.iter().map(|value| self.operand(value, parent)).collect::<Option<Vec<_>>>()?.join(operator))
     }
 
-    fn operand(&self, value: &Expr, parent: &Expr) -> Option<String> {
+    fn operand(&self, value: &BoundExpr, parent: &BoundExpr) -> Option<String> {
         let text = self.expr(value)?;
         Some(if self.is_pretty && !binds_tighter(value, parent) { format!("({text})") } else { text })
     }
 
-    fn cast(&self, inner: &Expr, cast: &Expr) -> Option<String> {
+    fn cast(&self, inner: &BoundExpr, cast: &BoundExpr) -> Option<String> {
         match &inner.node {
             // The binder reads a literal before it applies a typmod, and leaves some literals as strings for the plan.
-            Node::Constant(scalar) if inner.of == cast.of || (inner.of == Type::Text && inner.place.is_none()) => {
+            ExprKind::Constant(scalar)
+                if inner.of == cast.of || (inner.of == ExprType::Text && inner.place.is_none()) =>
+            {
                 let text = if scalar.is_null() { "NULL".to_owned() } else { quoted(&text_of(scalar, inner)?) };
                 Some(format!("{text}::{}", type_name(cast)?))
             }
-            Node::Array(values) if values.is_empty() => Some(format!("ARRAY[]::{}", type_name(cast)?)),
+            ExprKind::Array(values) if values.is_empty() => Some(format!("ARRAY[]::{}", type_name(cast)?)),
             _ if self.is_pretty => Some(format!("{}::{}", self.operand(inner, cast)?, type_name(cast)?)),
             _ => Some(format!("({})::{}", self.expr(inner)?, type_name(cast)?)),
         }
     }
 
-    fn call(&self, call: &Call, value: &Expr) -> Option<String> {
+    fn call(&self, call: &ResolvedCall, value: &BoundExpr) -> Option<String> {
         let (name, schema) = (call.function.name.as_str(), call.function.schema.as_deref());
         let skips = call.places.iter().enumerate().any(|(index, place)| *place > index);
         Some(match call.arguments.as_slice() {
             _ if call.function.array_parameter().is_some() => return None,
-            _ if skips || matches!(call.function.implementation, Implementation::Domain(_)) => return None,
+            _ if skips || matches!(call.function.implementation, FunctionImpl::Domain(_)) => return None,
             [only] if call.function.is_operator() => format!("{name} {}", self.operand(only, value)?),
             [left, right] if call.function.is_operator() => {
                 let (left, right) = (unwidened(left), unwidened(right));
@@ -119,10 +123,12 @@ impl Describer<'_> {
     }
 
     /// IN is a comparison with an array, which is converted as a whole.
-    fn listed(&self, all: &[Expr], comparison: &str, parent: &Expr) -> Option<String> {
+    fn listed(&self, all: &[BoundExpr], comparison: &str, parent: &BoundExpr) -> Option<String> {
         let (value, items) = all.split_first()?;
-        let as_varchar = |item: &Expr| match &item.node {
-            Node::Cast(inner, Context::Implicit) if inner.of == Type::Varchar => Some(Expr::clone(inner)),
+        let as_varchar = |item: &BoundExpr| match &item.node {
+            ExprKind::Cast(inner, CastContext::Implicit) if inner.of == ExprType::Varchar => {
+                Some(BoundExpr::clone(inner))
+            }
             _ => None,
         };
         let array = match items.iter().map(as_varchar).collect::<Option<Vec<_>>>() {
@@ -133,7 +139,7 @@ impl Describer<'_> {
         Some(format!("{} {comparison} ({array})", self.operand(value, parent)?))
     }
 
-    fn case(&self, case: &Case) -> Option<String> {
+    fn case(&self, case: &BoundCase) -> Option<String> {
         let mut text = "\nCASE".to_owned();
         if let Some(operand) = &case.operand {
             text += &format!(" {}", self.expr(operand)?);
@@ -149,33 +155,34 @@ impl Describer<'_> {
     }
 }
 
-fn constant(scalar: &ScalarValue, value: &Expr) -> Option<String> {
+fn constant(scalar: &ScalarValue, value: &BoundExpr) -> Option<String> {
     if scalar.is_null() {
         return Some(format!("NULL::{}", type_name(value)?));
     }
     let text = text_of(scalar, value)?;
     let is_digits = text.bytes().all(|letter| letter.is_ascii_digit() || letter == b'.');
     Some(match (&value.of, scalar) {
-        (Type::Bool, ScalarValue::Boolean(Some(flag))) => flag.to_string(),
-        (Type::Int4, _) if is_digits => text,
-        (Type::Numeric, _) if is_digits && text.contains('.') && value.typmod.is_none() => text,
+        (ExprType::Bool, ScalarValue::Boolean(Some(flag))) => flag.to_string(),
+        (ExprType::Int4, _) if is_digits => text,
+        (ExprType::Numeric, _) if is_digits && text.contains('.') && value.typmod.is_none() => text,
         _ => format!("{}::{}", quoted(&text), type_name(value)?),
     })
 }
 
-fn type_name(value: &Expr) -> Option<String> {
+fn type_name(value: &BoundExpr) -> Option<String> {
     match value.of.innermost() {
-        Type::Unknown | Type::Record(_) | Type::Foreign(_) => None,
-        Type::Char if value.typmod.is_none() => Some(value.of.to_string().replace("character", "bpchar")),
+        ExprType::Unknown | ExprType::Record(_) | ExprType::Foreign(_) => None,
+        ExprType::Char if value.typmod.is_none() => Some(value.of.to_string().replace("character", "bpchar")),
         _ => Some(value.of.shown(value.typmod)),
     }
 }
 
 /// PostgreSQL has operators between integers of different widths, and likewise for floats and times.
-fn unwidened(value: &Expr) -> &Expr {
-    let Node::Cast(inner, Context::Implicit) = &value.node else { return value };
+fn unwidened(value: &BoundExpr) -> &BoundExpr {
+    let ExprKind::Cast(inner, CastContext::Implicit) = &value.node else { return value };
     let (from, to) = (&inner.of, &value.of);
-    let are_times = [from, to].iter().all(|of| matches!(of, Type::Date | Type::Timestamp | Type::Timestamptz));
+    let are_times =
+        [from, to].iter().all(|of| matches!(of, ExprType::Date | ExprType::Timestamp | ExprType::Timestamptz));
     if (from.is_integer() && to.is_integer()) || (from.is_float() && to.is_float()) || are_times {
         inner
     } else {
@@ -183,29 +190,34 @@ fn unwidened(value: &Expr) -> &Expr {
     }
 }
 
-fn has_operator(value: &Expr) -> bool {
+fn has_operator(value: &BoundExpr) -> bool {
     match &value.node {
-        Node::Call(call) => call.function.is_operator(),
-        Node::And(_) | Node::Or(_) | Node::Not(_) | Node::Test(..) | Node::IsDistinct(_) | Node::In(_) => true,
-        Node::Quantified { .. } => true,
+        ExprKind::Call(call) => call.function.is_operator(),
+        ExprKind::And(_)
+        | ExprKind::Or(_)
+        | ExprKind::Not(_)
+        | ExprKind::Test(..)
+        | ExprKind::IsDistinct(_)
+        | ExprKind::In(_) => true,
+        ExprKind::Quantified { .. } => true,
         _ => false,
     }
 }
 
 /// Whether the pretty form of an operand needs no parentheses.
-fn binds_tighter(value: &Expr, parent: &Expr) -> bool {
-    let is_listed = |of: &Expr| matches!(&of.node, Node::Not(inner) if matches!(inner.node, Node::In(_)));
-    let is_logical = matches!(parent.node, Node::And(_) | Node::Or(_) | Node::Not(_)) && !is_listed(parent);
+fn binds_tighter(value: &BoundExpr, parent: &BoundExpr) -> bool {
+    let is_listed = |of: &BoundExpr| matches!(&of.node, ExprKind::Not(inner) if matches!(inner.node, ExprKind::In(_)));
+    let is_logical = matches!(parent.node, ExprKind::And(_) | ExprKind::Or(_) | ExprKind::Not(_)) && !is_listed(parent);
     match &value.node {
         // A conversion through text is not a call, and counts as its operand.
-        Node::Cast(inner, _) if [inner.of.category(), value.of.category()].contains(&Category::String) => {
+        ExprKind::Cast(inner, _) if [inner.of.category(), value.of.category()].contains(&TypeCategory::String) => {
             !has_operator(inner)
         }
         _ if !has_operator(value) => true,
         _ if is_listed(value) => false,
-        Node::In(_) | Node::Quantified { .. } => false,
-        Node::Or(_) => matches!(parent.node, Node::Or(_)),
-        Node::And(_) | Node::Not(_) => matches!(parent.node, Node::And(_) | Node::Or(_)),
+        ExprKind::In(_) | ExprKind::Quantified { .. } => false,
+        ExprKind::Or(_) => matches!(parent.node, ExprKind::Or(_)),
+        ExprKind::And(_) | ExprKind::Not(_) => matches!(parent.node, ExprKind::And(_) | ExprKind::Or(_)),
         _ => match (rank(value), rank(parent)) {
             (Some((own, _)), Some((outer, left))) => own > outer || (own == outer && std::ptr::eq(left, value)),
             _ => is_logical,
@@ -214,8 +226,8 @@ fn binds_tighter(value: &Expr, parent: &Expr) -> bool {
 }
 
 /// The precedence of an arithmetic operator, and its left operand.
-fn rank(value: &Expr) -> Option<(u8, &Expr)> {
-    let Node::Call(call) = &value.node else { return None };
+fn rank(value: &BoundExpr) -> Option<(u8, &BoundExpr)> {
+    let ExprKind::Call(call) = &value.node else { return None };
     match (call.function.name.as_str(), call.arguments.as_slice()) {
         ("+" | "-", [left, _]) => Some((1, unwidened(left))),
         ("*" | "/" | "%", [left, _]) => Some((2, unwidened(left))),

@@ -3,17 +3,20 @@
 use std::collections::HashSet;
 
 use meridian_hyperfunctions::quote_identifier;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 
 use super::constants::name_of;
 use super::{Level, Printer, UNPRINTABLE, name_list, path};
 use crate::deeper;
-use crate::registry::Pattern;
-use crate::tree::{ColumnRef, Expr, From, Join, JoinKind, Node, Query, Relation, RowLock, RowWait, Source};
-use crate::types::{Record, Type};
+use crate::registry::TypePattern;
+use crate::tree::{
+    BoundExpr, BoundJoin, BoundQuery, BoundRelation, ColumnRef, ExprKind, FromItem, JoinKind, RelationSource, RowLock,
+    RowWait,
+};
+use crate::types::{BoundRecord, ExprType};
 
 /// The names of a relation in the text.
-pub(super) struct Shown {
+pub(super) struct PrintedNames {
     pub alias: String,
     columns: Vec<String>,
     /// The number of columns that the alias must list.
@@ -21,7 +24,7 @@ pub(super) struct Shown {
 }
 
 impl<'a> Printer<'a> {
-    pub(super) fn enter(&mut self, query: &'a Query) {
+    pub(super) fn enter(&mut self, query: &'a BoundQuery) {
         let depth = self.levels.len();
         self.levels.push(Level { query, relations: Vec::new() });
         for relation in &query.relations {
@@ -30,7 +33,7 @@ impl<'a> Printer<'a> {
         }
     }
 
-    fn shown(&self, relation: &Relation) -> Shown {
+    fn shown(&self, relation: &BoundRelation) -> PrintedNames {
         let others = self.levels.iter().flat_map(|level| &level.relations);
         let others: HashSet<&str> = others.map(|other| other.alias.as_str()).collect();
         let is_taken =
@@ -38,7 +41,7 @@ impl<'a> Printer<'a> {
         let alias = unique(if relation.alias.is_empty() { "unnamed" } else { &relation.alias }, is_taken);
         let (before, own) = (self.own_names(&relation.source), self.new_names(&relation.source));
         // A table's columns have aliases only for a whole row, since a list of aliases depends on their positions.
-        let keeps_aliases = relation.has_marker || !matches!(relation.source, Source::Table { .. });
+        let keeps_aliases = relation.has_marker || !matches!(relation.source, RelationSource::Table { .. });
         let mut columns: Vec<String> = Vec::new();
         for (position, column) in relation.columns.iter().enumerate() {
             let is_alias = keeps_aliases && before.get(position) != Some(&column.name);
@@ -46,16 +49,18 @@ impl<'a> Printer<'a> {
             columns.push(unique(name, |name| columns.iter().any(|earlier| earlier == name)));
         }
         let listed = (0..columns.len()).rfind(|at| own.get(*at) != Some(&columns[*at])).map_or(0, |last| last + 1);
-        Shown { alias, columns, listed }
+        PrintedNames { alias, columns, listed }
     }
 
     /// The names that the columns have without an alias; none for functions, unless they return a relation's rows.
-    fn own_names(&self, source: &Source) -> Vec<String> {
+    fn own_names(&self, source: &RelationSource) -> Vec<String> {
         let fields = match source {
-            Source::Table { table, .. } => &table.columns,
-            Source::Cte { up, index } | Source::WorkTable { up, index } => &self.level(*up).query.ctes[*index].columns,
-            Source::View { names, .. } => return names.clone(),
-            Source::Query(query) => return query.names.clone(),
+            RelationSource::Table { table, .. } => &table.columns,
+            RelationSource::Cte { up, index } | RelationSource::WorkTable { up, index } => {
+                &self.level(*up).query.ctes[*index].columns
+            }
+            RelationSource::View { names, .. } => return names.clone(),
+            RelationSource::Query(query) => return query.names.clone(),
             _ => match row_type(source) {
                 Some(record) => &record.fields,
                 None => return Vec::new(),
@@ -65,7 +70,7 @@ impl<'a> Printer<'a> {
     }
 
     /// Like [`Self::own_names`], after a column is renamed.
-    fn new_names(&self, source: &Source) -> Vec<String> {
+    fn new_names(&self, source: &RelationSource) -> Vec<String> {
         let naming = self.naming.filter(|naming| stored_name(source) == Some(naming.relation));
         let renamed = |name: String| naming.filter(|of| of.from == Some(&name)).map_or(name, |of| of.to.to_owned());
         self.own_names(source).into_iter().map(renamed).collect()
@@ -77,21 +82,21 @@ impl<'a> Printer<'a> {
             let column = self.own_names(source).into_iter().nth(position);
             self.used.extend(column.map(|column| (name.clone(), column)));
         }
-        let Shown { alias, columns, .. } = &self.level(up).relations[relation];
-        let is_bare = matches!(source, Source::Given) && self.level(up).relations.len() == 1;
+        let PrintedNames { alias, columns, .. } = &self.level(up).relations[relation];
+        let is_bare = matches!(source, RelationSource::Given) && self.level(up).relations.len() == 1;
         let alias = (!is_bare).then_some(alias.as_str());
         columns.get(position).map_or_else(|| UNPRINTABLE.to_owned(), |name| path(alias, name))
     }
 
     /// The name of a record's field. For a relation's row, the column's name.
-    pub(super) fn field(&mut self, record: &Record, position: usize) -> String {
+    pub(super) fn field(&mut self, record: &BoundRecord, position: usize) -> String {
         let name = &record.fields[position].name;
         self.used.extend(record.name.clone().map(|relation| (relation, name.clone())));
         let naming = self.naming.filter(|of| record.name.as_ref() == Some(of.relation) && of.from == Some(name));
         naming.map_or(name.as_str(), |of| of.to).to_owned()
     }
 
-    pub(super) fn locks(&self, query: &Query) -> String {
+    pub(super) fn locks(&self, query: &BoundQuery) -> String {
         let clause = |lock: &RowLock| {
             let strength = if lock.is_shared { "SHARE" } else { "UPDATE" };
             let wait = match lock.wait {
@@ -104,16 +109,16 @@ impl<'a> Printer<'a> {
         query.locks.iter().map(clause).collect()
     }
 
-    pub(super) fn from(&mut self, from: &'a From) -> String {
+    pub(super) fn from(&mut self, from: &'a FromItem) -> String {
         match from {
-            From::Relation(index) => self.relation(*index),
-            From::Join(join) => deeper(|| self.join(join)),
+            FromItem::Relation(index) => self.relation(*index),
+            FromItem::Join(join) => deeper(|| self.join(join)),
         }
     }
 
-    fn join(&mut self, join: &'a Join) -> String {
+    fn join(&mut self, join: &'a BoundJoin) -> String {
         let (left, mut right) = (self.from(&join.left), self.from(&join.right));
-        if matches!(join.right, From::Join(_)) {
+        if matches!(join.right, FromItem::Join(_)) {
             right = format!("({right})");
         }
         let kind = match &join.kind {
@@ -137,7 +142,7 @@ impl<'a> Printer<'a> {
 
     fn relation(&mut self, index: usize) -> String {
         let relation = &self.level(0).query.relations[index];
-        let Shown { alias, columns, listed } = &self.level(0).relations[index];
+        let PrintedNames { alias, columns, listed } = &self.level(0).relations[index];
         let list = definitions(relation, columns).or_else(|| (*listed > 0).then(|| name_list(&columns[..*listed])));
         let listed = *listed;
         let (own, alias) = (alias.clone(), format!(" AS {}{}", quote_identifier(alias), list.as_deref().unwrap_or("")));
@@ -145,61 +150,67 @@ impl<'a> Printer<'a> {
             path(schema, name) + if name == own && list.is_none() { "" } else { &alias }
         };
         match &relation.source {
-            Source::Table { table, is_only, sample } => {
+            RelationSource::Table { table, is_only, sample } => {
                 let sample = sample.as_ref().map(|percent| format!(" TABLESAMPLE BERNOULLI ({})", self.expr(percent)));
                 let (only, name) = (if *is_only { "ONLY " } else { "" }, &table.name);
                 format!("{only}{}{}", named(name.schema.as_deref(), &name.name), sample.unwrap_or_default())
             }
-            Source::View { name, .. } => named(name.schema.as_deref(), &name.name),
-            Source::Cte { up, index } | Source::WorkTable { up, index } => {
+            RelationSource::View { name, .. } => named(name.schema.as_deref(), &name.name),
+            RelationSource::Cte { up, index } | RelationSource::WorkTable { up, index } => {
                 named(None, &self.level(*up).query.ctes[*index].name)
             }
-            Source::Query(query) => {
+            RelationSource::Query(query) => {
                 let is_lateral = query.any(&mut |part, depth| part.level() == Some(depth + 1));
                 format!("{}({}){alias}", if is_lateral { "LATERAL " } else { "" }, self.query(query))
             }
-            Source::Functions { calls, with_ordinality } => {
+            RelationSource::Functions { calls, with_ordinality } => {
                 // Aliases go by position, so none of their columns may be dropped.
                 if let Some(record) = row_type(&relation.source) {
                     (0..listed.min(record.fields.len())).for_each(|position| drop(self.field(record, position)));
                 }
                 format!("{}{}{alias}", self.functions(calls), if *with_ordinality { " WITH ORDINALITY" } else { "" })
             }
-            Source::Values(_) | Source::Set(_) | Source::Part { .. } | Source::Given => UNPRINTABLE.to_owned(),
+            RelationSource::Values(_)
+            | RelationSource::Set(_)
+            | RelationSource::Part { .. }
+            | RelationSource::Given => UNPRINTABLE.to_owned(),
         }
     }
 
     /// Only `unnest` stands for several calls.
-    fn functions(&mut self, calls: &'a [Expr]) -> String {
+    fn functions(&mut self, calls: &'a [BoundExpr]) -> String {
         if let [only] = calls {
             return self.expr(only);
         }
-        let arrays: Vec<_> = calls.iter().flat_map(Expr::operands).map(|array| self.expr(array)).collect();
+        let arrays: Vec<_> = calls.iter().flat_map(BoundExpr::operands).map(|array| self.expr(array)).collect();
         format!("unnest({})", arrays.join(", "))
     }
 }
 
-fn stored_name(source: &Source) -> Option<&Name> {
+fn stored_name(source: &RelationSource) -> Option<&QualifiedName> {
     match source {
-        Source::Table { table, .. } => Some(&table.name),
-        Source::View { name, .. } => Some(name),
+        RelationSource::Table { table, .. } => Some(&table.name),
+        RelationSource::View { name, .. } => Some(name),
         _ => row_type(source)?.name.as_ref(),
     }
 }
 
 /// The type of a function in FROM that returns the rows of a relation, or values of a composite type.
-fn row_type(source: &Source) -> Option<&Record> {
-    let Source::Functions { calls, .. } = source else { return None };
-    let [Expr { of: Type::Record(record), .. }] = calls.as_slice() else { return None };
+fn row_type(source: &RelationSource) -> Option<&BoundRecord> {
+    let RelationSource::Functions { calls, .. } = source else { return None };
+    let [BoundExpr { of: ExprType::Record(record), .. }] = calls.as_slice() else { return None };
     record.name.is_some().then_some(record)
 }
 
 /// The columns with their types, for a function that returns any record.
-fn definitions(relation: &Relation, names: &[String]) -> Option<String> {
-    let Source::Functions { calls, .. } = &relation.source else { return None };
-    let [Expr { node: Node::Call(call), of: Type::Record(record), .. }] = calls.as_slice() else { return None };
+fn definitions(relation: &BoundRelation, names: &[String]) -> Option<String> {
+    let RelationSource::Functions { calls, .. } = &relation.source else { return None };
+    let [BoundExpr { node: ExprKind::Call(call), of: ExprType::Record(record), .. }] = calls.as_slice() else {
+        return None;
+    };
     if record.name.is_some()
-        || call.function.result != Pattern::Record && call.function.result != Pattern::Exact(Type::record(Vec::new()))
+        || call.function.result != TypePattern::Record
+            && call.function.result != TypePattern::Exact(ExprType::record(Vec::new()))
     {
         return None;
     }

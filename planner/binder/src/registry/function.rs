@@ -6,23 +6,23 @@ use std::sync::{Arc, OnceLock};
 
 use sqlparser::ast;
 
-use meridian_planner_syntax::name::Name;
-use meridian_proto::packed::Packed;
+use meridian_planner_syntax::name::QualifiedName;
+use meridian_proto::packed::PackedType;
 
 use crate::types::DomainType;
-use crate::types::Type;
+use crate::types::ExprType;
 
 /// An object of the catalog that the binder only passes on to the planner.
-pub type Handle = Arc<dyn Any + Send + Sync>;
+pub type OpaqueHandle = Arc<dyn Any + Send + Sync>;
 
 #[derive(Clone, Debug)]
-pub struct Function {
+pub struct FunctionOverload {
     pub name: String,
     /// The schema of a user's routine.
     pub schema: Option<String>,
-    pub kind: Kind,
-    pub parameters: Vec<Parameter>,
-    pub result: Pattern,
+    pub kind: FunctionKind,
+    pub parameters: Vec<OverloadParameter>,
+    pub result: TypePattern,
     /// The name of the result's column in FROM, if it is not the alias.
     pub result_name: Option<String>,
     pub returns_set: bool,
@@ -31,7 +31,7 @@ pub struct Function {
     pub is_extension: bool,
     /// Whether this is a user's routine that is declared STRICT.
     pub is_strict: bool,
-    pub implementation: Implementation,
+    pub implementation: FunctionImpl,
     /// Only a user's aggregate has one.
     pub transition: Option<Box<AggregateTransition>>,
     pub description: &'static str,
@@ -40,16 +40,16 @@ pub struct Function {
 /// How a user's aggregate goes from row to row.
 #[derive(Clone, Debug)]
 pub struct AggregateTransition {
-    pub state: Pattern,
+    pub state: TypePattern,
     pub initial: Option<String>,
-    pub step: Name,
-    pub finish: Option<Name>,
+    pub step: QualifiedName,
+    pub finish: Option<QualifiedName>,
     /// Whether `finish` gets a NULL of each argument's type after the state.
     pub finish_takes_arguments: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum FunctionKind {
     Scalar,
     Aggregate,
     /// An aggregate with WITHIN GROUP. Its last parameter is the sorted value.
@@ -70,18 +70,18 @@ pub enum Volatility {
 }
 
 #[derive(Clone, Debug)]
-pub struct Parameter {
+pub struct OverloadParameter {
     pub name: Option<String>,
-    pub of: Pattern,
-    pub absent: Absent,
+    pub of: TypePattern,
+    pub absent: MissingArgument,
     /// Whether the parameter takes all remaining arguments.
     pub is_variadic: bool,
 }
 
 /// The meaning of a call without an argument for a parameter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Absent {
-    Refused,
+pub enum MissingArgument {
+    Rejected,
     /// The implementation gets no argument, or NULL if a later one follows.
     Omitted,
     /// The implementation gets this literal; `None` is NULL.
@@ -90,8 +90,8 @@ pub enum Absent {
 
 /// The types that a parameter takes, or how the type of a result follows from them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Pattern {
-    Exact(Type),
+pub enum TypePattern {
+    Exact(ExprType),
     /// A value of any type, unconverted.
     Any,
     Element,
@@ -106,7 +106,7 @@ pub enum Pattern {
     CompatibleRange,
     CompatibleMultirange,
     /// A result of named fields, some of which are polymorphic.
-    Row(Vec<(String, Pattern)>),
+    Row(Vec<(String, TypePattern)>),
     Record,
     /// An object of the catalog, by its name or its OID.
     Object,
@@ -125,7 +125,7 @@ pub enum Pattern {
 }
 
 #[derive(Clone)]
-pub enum Implementation {
+pub enum FunctionImpl {
     /// A function of the executor, by its name.
     Kernel(&'static str),
     /// A kernel that takes the session's time zone after the arguments, unless that is UTC.
@@ -139,15 +139,15 @@ pub enum Implementation {
     Sql(&'static str, OnceLock<Box<ast::Expr>>),
     /// A query over `$1`, `$2` and so on.
     Query(&'static str),
-    Compare(Comparison),
+    Compare(ComparisonOp),
     Special(Special),
-    Routine(Handle),
+    Routine(OpaqueHandle),
     /// The check of a value that is cast to a domain.
     Domain(Arc<DomainType>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Comparison {
+pub enum ComparisonOp {
     Eq,
     NotEq,
     Lt,
@@ -186,7 +186,7 @@ specials! {
     VarPop VarSamp StddevPop StddevSamp Lag Lead NthValue
 }
 
-impl Pattern {
+impl TypePattern {
     /// The pattern of a polymorphic type's name.
     #[must_use]
     pub fn polymorphic(name: &str) -> Option<Self> {
@@ -225,7 +225,7 @@ impl Pattern {
 
     /// The element type that an argument gives the family of this polymorphic type; `None` if it does not fit.
     #[must_use]
-    pub fn element_of(&self, given: &Type) -> Option<Type> {
+    pub fn element_of(&self, given: &ExprType) -> Option<ExprType> {
         match self {
             Self::Array | Self::CompatibleArray => given.element().cloned(),
             _ if self.is_range() => {
@@ -237,12 +237,12 @@ impl Pattern {
 
     /// The type that this polymorphic one stands for; `None` if the element type has no ranges.
     #[must_use]
-    pub fn instance(&self, element: &Type) -> Option<Type> {
+    pub fn instance(&self, element: &ExprType) -> Option<ExprType> {
         let multirange = || range_types().find(|(bound, _)| bound == element).map(|(_, multirange)| multirange);
         match self {
             Self::Array | Self::CompatibleArray => Some(element.clone().array()),
-            Self::Range | Self::CompatibleRange => multirange()?.range().map(Type::Packed),
-            Self::Multirange | Self::CompatibleMultirange => multirange().map(Type::Packed),
+            Self::Range | Self::CompatibleRange => multirange()?.range().map(ExprType::Packed),
+            Self::Multirange | Self::CompatibleMultirange => multirange().map(ExprType::Packed),
             _ => Some(element.clone()),
         }
     }
@@ -258,18 +258,19 @@ impl Pattern {
     }
 }
 
-impl Function {
+impl FunctionOverload {
     /// Whether this is a built-in function that only a session can run.
     #[must_use]
     pub fn runs_in_session(&self) -> bool {
-        self.schema.is_none() && matches!(self.implementation, Implementation::Routine(_))
+        self.schema.is_none() && matches!(self.implementation, FunctionImpl::Routine(_))
     }
 
     /// Whether an aggregate skips this step for rows with a NULL. Built-in functions see NULLs if they build arrays or
     /// take any type.
     #[must_use]
     pub fn skips_nulls(&self) -> bool {
-        let sees_nulls = |parameter: &Parameter| matches!(parameter.of, Pattern::CompatibleArray | Pattern::Any);
+        let sees_nulls =
+            |parameter: &OverloadParameter| matches!(parameter.of, TypePattern::CompatibleArray | TypePattern::Any);
         if self.schema.is_some() { self.is_strict } else { !self.parameters.iter().any(sees_nulls) }
     }
 
@@ -287,12 +288,12 @@ impl Function {
 
     #[must_use]
     pub fn special(&self) -> Option<Special> {
-        if let Implementation::Special(special) = self.implementation { Some(special) } else { None }
+        if let FunctionImpl::Special(special) = self.implementation { Some(special) } else { None }
     }
 }
 
 /// A routine is described again for each call, so functions are equal by their signatures.
-impl PartialEq for Function {
+impl PartialEq for FunctionOverload {
     fn eq(&self, other: &Self) -> bool {
         let patterns = |function: &Self| {
             function
@@ -306,7 +307,7 @@ impl PartialEq for Function {
     }
 }
 
-impl fmt::Debug for Implementation {
+impl fmt::Debug for FunctionImpl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Kernel(text)
@@ -323,7 +324,7 @@ impl fmt::Debug for Implementation {
     }
 }
 
-impl Comparison {
+impl ComparisonOp {
     #[must_use]
     pub fn symbol(self) -> &'static str {
         match self {
@@ -361,14 +362,14 @@ impl Comparison {
 }
 
 /// Each type that has ranges, with its multirange.
-fn range_types() -> impl Iterator<Item = (Type, Packed)> {
+fn range_types() -> impl Iterator<Item = (ExprType, PackedType)> {
     [
-        (Type::Int4, Packed::Int4Multirange),
-        (Type::Int8, Packed::Int8Multirange),
-        (Type::Numeric, Packed::NumMultirange),
-        (Type::Timestamp, Packed::TsMultirange),
-        (Type::Timestamptz, Packed::TstzMultirange),
-        (Type::Date, Packed::DateMultirange),
+        (ExprType::Int4, PackedType::Int4Multirange),
+        (ExprType::Int8, PackedType::Int8Multirange),
+        (ExprType::Numeric, PackedType::NumMultirange),
+        (ExprType::Timestamp, PackedType::TsMultirange),
+        (ExprType::Timestamptz, PackedType::TstzMultirange),
+        (ExprType::Date, PackedType::DateMultirange),
     ]
     .into_iter()
 }

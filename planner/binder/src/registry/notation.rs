@@ -24,10 +24,13 @@ use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::summary_types::SummaryType;
 use meridian_proto::SqlType;
 
-use super::function::{Absent, Comparison, Function, Implementation, Kind, Parameter, Pattern, Special, Volatility};
-use crate::types::{Field, Type};
+use super::function::{
+    ComparisonOp, FunctionImpl, FunctionKind, FunctionOverload, MissingArgument, OverloadParameter, Special,
+    TypePattern, Volatility,
+};
+use crate::types::{BoundField, ExprType};
 
-pub(super) fn parse(table: &'static str) -> Vec<Function> {
+pub(super) fn parse(table: &'static str) -> Vec<FunctionOverload> {
     let (mut functions, mut names, mut description) = (Vec::new(), Vec::<&str>::new(), "");
     for line in table.lines().filter(|line| !line.is_empty() && !line.starts_with("# ")) {
         if line.starts_with(' ') {
@@ -73,14 +76,19 @@ impl Overload {
         Some(Self { parameters, result: &rest[..end], returns_set, flags, bindings, implementation })
     }
 
-    fn functions(&self, name: &'static str, first: &'static str, description: &'static str) -> Option<Vec<Function>> {
+    fn functions(
+        &self,
+        name: &'static str,
+        first: &'static str,
+        description: &'static str,
+    ) -> Option<Vec<FunctionOverload>> {
         let function = |binding: &Vec<(&str, &str)>| {
             let parameters = self.parameters.split(", ").filter(|text| !text.is_empty());
             let (result_name, result) = self.result.split_once(':').map_or((None, self.result), |(a, b)| (Some(a), b));
-            let mut function = Function {
+            let mut function = FunctionOverload {
                 name: name.to_owned(),
                 schema: None,
-                kind: Kind::Scalar,
+                kind: FunctionKind::Scalar,
                 parameters: parameters.map(|text| parameter(text, binding)).collect::<Option<_>>()?,
                 result: pattern(result, binding)?,
                 result_name: result_name.map(str::to_owned),
@@ -99,82 +107,83 @@ impl Overload {
     }
 }
 
-fn set_flag(function: &mut Function, flag: &str) -> Option<()> {
+fn set_flag(function: &mut FunctionOverload, flag: &str) -> Option<()> {
     match flag {
         "stable" => function.volatility = Volatility::Stable,
         "volatile" => function.volatility = Volatility::Volatile,
         "effects" => function.volatility = Volatility::Effects,
-        "aggregate" => function.kind = Kind::Aggregate,
-        "ordered" => function.kind = Kind::OrderedSet,
-        "window" => function.kind = Kind::Window,
-        "procedure" => function.kind = Kind::Procedure,
+        "aggregate" => function.kind = FunctionKind::Aggregate,
+        "ordered" => function.kind = FunctionKind::OrderedSet,
+        "window" => function.kind = FunctionKind::Window,
+        "procedure" => function.kind = FunctionKind::Procedure,
         "extension" => function.is_extension = true,
         _ => return None,
     }
     Some(())
 }
 
-fn implementation(text: &'static str, name: &'static str) -> Option<Implementation> {
+fn implementation(text: &'static str, name: &'static str) -> Option<FunctionImpl> {
     let named = |kernel: &'static str| if kernel == "*" { name } else { kernel };
     Some(match text.split_once(' ') {
-        Some(("zoned", kernel)) => Implementation::Zoned(named(kernel)),
-        Some(("keyed", kernel)) => Implementation::Keyed(named(kernel)),
-        Some(("textual", kernel)) => Implementation::Textual(named(kernel)),
-        Some(("sql", sql)) => Implementation::Sql(sql, OnceLock::new()),
-        Some(("query", sql)) => Implementation::Query(sql),
+        Some(("zoned", kernel)) => FunctionImpl::Zoned(named(kernel)),
+        Some(("keyed", kernel)) => FunctionImpl::Keyed(named(kernel)),
+        Some(("textual", kernel)) => FunctionImpl::Textual(named(kernel)),
+        Some(("sql", sql)) => FunctionImpl::Sql(sql, OnceLock::new()),
+        Some(("query", sql)) => FunctionImpl::Query(sql),
         Some(_) => return None,
-        None if text == "session" => Implementation::Routine(Arc::new(())),
-        None if text == "compare" => Implementation::Compare(Comparison::parse(name)?),
+        None if text == "session" => FunctionImpl::Routine(Arc::new(())),
+        None if text == "compare" => FunctionImpl::Compare(ComparisonOp::parse(name)?),
         None => match text.strip_prefix('@') {
-            Some(special) => Implementation::Special(Special::parse(special)?),
-            None => Implementation::Kernel(named(text)),
+            Some(special) => FunctionImpl::Special(Special::parse(special)?),
+            None => FunctionImpl::Kernel(named(text)),
         },
     })
 }
 
-fn parameter(text: &'static str, binding: &[(&str, &str)]) -> Option<Parameter> {
+fn parameter(text: &'static str, binding: &[(&str, &str)]) -> Option<OverloadParameter> {
     let (is_variadic, text) = text.strip_prefix("variadic ").map_or((false, text), |rest| (true, rest));
     let (text, absent) = match (text.split_once(":="), text.strip_suffix('?')) {
-        (Some((text, value)), _) => (text, Absent::Default((value != "NULL").then_some(value))),
-        (_, Some(text)) => (text, Absent::Omitted),
-        _ => (text, Absent::Refused),
+        (Some((text, value)), _) => (text, MissingArgument::Default((value != "NULL").then_some(value))),
+        (_, Some(text)) => (text, MissingArgument::Omitted),
+        _ => (text, MissingArgument::Rejected),
     };
     let (name, of) = text.split_once(' ').map_or((None, text), |(name, of)| (Some(name.to_owned()), of));
-    Some(Parameter { name, of: pattern(of, binding)?, absent, is_variadic })
+    Some(OverloadParameter { name, of: pattern(of, binding)?, absent, is_variadic })
 }
 
-fn pattern(text: &str, binding: &[(&str, &str)]) -> Option<Pattern> {
+fn pattern(text: &str, binding: &[(&str, &str)]) -> Option<TypePattern> {
     let text = binding.iter().find(|(variable, _)| *variable == text).map_or(text, |(_, of)| of);
     Some(match text {
-        "any" => Pattern::Any,
-        _ if let Some(polymorphic) = Pattern::polymorphic(text) => polymorphic,
-        "record" => Pattern::Record,
-        "object" => Pattern::Object,
-        "width" => Pattern::Width,
-        "zone" => Pattern::Zone,
-        "widest" => Pattern::Widest,
-        "innermost" => Pattern::Innermost,
-        "numbered" => Pattern::Numbered,
-        "derived" => Pattern::Derived,
+        "any" => TypePattern::Any,
+        _ if let Some(polymorphic) = TypePattern::polymorphic(text) => polymorphic,
+        "record" => TypePattern::Record,
+        "object" => TypePattern::Object,
+        "width" => TypePattern::Width,
+        "zone" => TypePattern::Zone,
+        "widest" => TypePattern::Widest,
+        "innermost" => TypePattern::Innermost,
+        "numbered" => TypePattern::Numbered,
+        "derived" => TypePattern::Derived,
         _ if let Some(fields) = text.strip_prefix('(').filter(|fields| fields.contains("anyelement")) => {
             let field =
                 |text: &str| text.split_once(' ').and_then(|(name, of)| Some((name.to_owned(), pattern(of, binding)?)));
-            Pattern::Row(fields.strip_suffix(')')?.split(", ").map(field).collect::<Option<_>>()?)
+            TypePattern::Row(fields.strip_suffix(')')?.split(", ").map(field).collect::<Option<_>>()?)
         }
-        text => Pattern::Exact(exact(text, binding)?),
+        text => TypePattern::Exact(exact(text, binding)?),
     })
 }
 
-fn exact(text: &str, binding: &[(&str, &str)]) -> Option<Type> {
+fn exact(text: &str, binding: &[(&str, &str)]) -> Option<ExprType> {
     if let Some(fields) = text.strip_prefix('(') {
         let field =
-            |text: &str| text.split_once(' ').and_then(|(name, of)| Some(Field::new(name, exact(of, binding)?)));
-        return fields.strip_suffix(')')?.split(", ").map(field).collect::<Option<_>>().map(Type::record);
+            |text: &str| text.split_once(' ').and_then(|(name, of)| Some(BoundField::new(name, exact(of, binding)?)));
+        return fields.strip_suffix(')')?.split(", ").map(field).collect::<Option<_>>().map(ExprType::record);
     }
     if let Some(element) = text.strip_suffix("[]") {
-        return exact(element, binding).map(Type::array);
+        return exact(element, binding).map(ExprType::array);
     }
     let text = binding.iter().find(|(variable, _)| *variable == text).map_or(text, |(_, of)| of);
-    let named = CatalogType::parse(text).map(Type::Catalog).or_else(|| SummaryType::parse(text).map(Type::Summary));
-    named.or_else(|| SqlType::parse(text).map(|of| Type::of_sql(&of).0))
+    let named =
+        CatalogType::parse(text).map(ExprType::Catalog).or_else(|| SummaryType::parse(text).map(ExprType::Summary));
+    named.or_else(|| SqlType::parse(text).map(|of| ExprType::of_sql(&of).0))
 }

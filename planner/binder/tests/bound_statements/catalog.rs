@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::catalog::TablePolicies;
-use meridian_planner_binder::catalog::{Catalog, Found, TargetCatalog};
-use meridian_planner_binder::registry::{Function, Handle, Kind};
-use meridian_planner_binder::tree::{self, Expr};
-use meridian_planner_binder::types::{DomainType, Field, Type};
-use meridian_planner_syntax::name::Name;
+use meridian_planner_binder::catalog::{BinderCatalog, ResolvedRelation, TargetCatalog};
+use meridian_planner_binder::registry::{FunctionKind, FunctionOverload, OpaqueHandle};
+use meridian_planner_binder::tree::{self, BoundExpr};
+use meridian_planner_binder::types::{BoundField, DomainType, ExprType};
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_proto::catalog::{Table, TableKind};
 use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::{CatalogVersion, ColumnId, DatabaseId, GroupId, SchemaVersion, SqlType, TableId};
@@ -52,7 +52,7 @@ impl MemoryCatalog {
 }
 
 impl TargetCatalog for MemoryCatalog {
-    fn target(&self, name: &Name) -> Result<Arc<Table>, SqlError> {
+    fn target(&self, name: &QualifiedName) -> Result<Arc<Table>, SqlError> {
         let schema = name.schema.as_deref().unwrap_or("public");
         self.0
             .iter()
@@ -61,20 +61,20 @@ impl TargetCatalog for MemoryCatalog {
             .ok_or_else(|| name.not_found())
     }
 
-    fn scan(&self, _name: &Name, table: &Arc<Table>) -> Result<Handle, SqlError> {
+    fn scan(&self, _name: &QualifiedName, table: &Arc<Table>) -> Result<OpaqueHandle, SqlError> {
         Ok(Arc::new(table.id))
     }
 
-    fn column(&self, column: &Column) -> Field {
-        Field::of_arrow(&column.field(), |_| None)
+    fn column(&self, column: &Column) -> BoundField {
+        BoundField::of_arrow(&column.field(), |_| None)
     }
 }
 
-impl Catalog for MemoryCatalog {
-    fn relation(&self, name: &Name) -> Result<Found<'_>, SqlError> {
+impl BinderCatalog for MemoryCatalog {
+    fn relation(&self, name: &QualifiedName) -> Result<ResolvedRelation<'_>, SqlError> {
         let table = self.target(name)?;
-        Ok(Found::Table(tree::Table {
-            name: Name { schema: Some(table.namespace.clone()), name: table.name.clone() },
+        Ok(ResolvedRelation::Table(tree::BoundTable {
+            name: QualifiedName { schema: Some(table.namespace.clone()), name: table.name.clone() },
             columns: table.schema.columns.iter().map(|column| self.column(column)).collect(),
             domains: Vec::new(),
             key: Vec::new(),
@@ -84,27 +84,27 @@ impl Catalog for MemoryCatalog {
         }))
     }
 
-    fn policies(&self, _table: &Name) -> Result<Option<TablePolicies<'_>>, SqlError> {
+    fn policies(&self, _table: &QualifiedName) -> Result<Option<TablePolicies<'_>>, SqlError> {
         Ok(None)
     }
 
-    fn user_type(&self, _name: &Name) -> Option<Type> {
+    fn user_type(&self, _name: &QualifiedName) -> Option<ExprType> {
         None
     }
 
-    fn domain(&self, _name: &Name) -> Option<(Arc<DomainType>, Field)> {
+    fn domain(&self, _name: &QualifiedName) -> Option<(Arc<DomainType>, BoundField)> {
         None
     }
 
-    fn domain_by_oid(&self, _oid: u32) -> Option<(Arc<DomainType>, Field)> {
+    fn domain_by_oid(&self, _oid: u32) -> Option<(Arc<DomainType>, BoundField)> {
         None
     }
 
-    fn routines(&self, _name: &Name) -> Result<Vec<Arc<Function>>, SqlError> {
+    fn routines(&self, _name: &QualifiedName) -> Result<Vec<Arc<FunctionOverload>>, SqlError> {
         Ok(Vec::new())
     }
 
-    fn derive(&self, _kernel: &str, _kind: Kind, _arguments: &[Expr]) -> Option<Type> {
+    fn derive(&self, _kernel: &str, _kind: FunctionKind, _arguments: &[BoundExpr]) -> Option<ExprType> {
         None
     }
 }

@@ -4,8 +4,8 @@
 mod catalog;
 mod outline;
 
-use meridian_pgtypes::Format;
-use meridian_planner_binder::binder::{Binder, Parameters};
+use meridian_pgtypes::FormatSettings;
+use meridian_planner_binder::binder::{Binder, QueryParameters};
 use meridian_planner_syntax::trees::parse_client_statement;
 
 use self::catalog::MemoryCatalog;
@@ -40,8 +40,8 @@ fn bound(sql: &str) -> Vec<String> {
         ("public", "u", ["id", "x"]),
         ("archive", "t", ["id", "v"]),
     ]);
-    let format = Format::default();
-    let mut parameters = Parameters { may_grow: true, ..Parameters::default() };
+    let format = FormatSettings::default();
+    let mut parameters = QueryParameters { may_grow: true, ..QueryParameters::default() };
     match Binder::new(&catalog, &format, &mut parameters)
         .bind_statement(&catalog, &parse_client_statement(sql).unwrap())
     {

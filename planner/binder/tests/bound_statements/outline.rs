@@ -2,7 +2,7 @@
 
 use meridian_planner_binder::output::OutputQuery;
 use meridian_planner_binder::statement::{BoundChange, BoundInsert, BoundOperation, BoundReturning, BoundStatement};
-use meridian_planner_binder::tree::{ColumnRef, Expr, From, Node, Query, Source};
+use meridian_planner_binder::tree::{BoundExpr, BoundQuery, ColumnRef, ExprKind, FromItem, RelationSource};
 
 pub fn outline(statement: &BoundStatement) -> Vec<String> {
     let mut lines = Vec::new();
@@ -58,37 +58,39 @@ fn output(rows: &OutputQuery) -> String {
     query(&rows.query) + &inputs.unwrap_or_default()
 }
 
-fn query(query: &Query) -> String {
+fn query(query: &BoundQuery) -> String {
     let from = query.from.as_ref().map(|from| format!(" from {}", joined(query, from))).unwrap_or_default();
     let condition =
         query.condition.as_ref().map(|condition| format!(" where {}", value(condition))).unwrap_or_default();
     format!("select {}{from}{condition}", list(&query.targets, value))
 }
 
-fn joined(owner: &Query, from: &From) -> String {
+fn joined(owner: &BoundQuery, from: &FromItem) -> String {
     match from {
-        From::Join(join) => {
+        FromItem::Join(join) => {
             let on = join.condition.as_ref().map(|on| format!(" on {}", value(on))).unwrap_or_default();
             format!("{} {:?} {}{on}", joined(owner, &join.left), join.kind, joined(owner, &join.right))
         }
-        From::Relation(index) => match &owner.relations[*index].source {
-            Source::Table { table, .. } => format!("{}.{}", table.name.schema.as_ref().unwrap(), table.name.name),
-            Source::Query(inner) => format!("({})", query(inner)),
-            Source::Part { index, .. } => format!("part{index}"),
+        FromItem::Relation(index) => match &owner.relations[*index].source {
+            RelationSource::Table { table, .. } => {
+                format!("{}.{}", table.name.schema.as_ref().unwrap(), table.name.name)
+            }
+            RelationSource::Query(inner) => format!("({})", query(inner)),
+            RelationSource::Part { index, .. } => format!("part{index}"),
             other => format!("{other:?}"),
         },
     }
 }
 
-fn value(expr: &Expr) -> String {
+fn value(expr: &BoundExpr) -> String {
     let name = match &expr.node {
-        Node::Column(reference) => return column(reference),
-        Node::Constant(constant) => return constant.to_string(),
-        Node::Parameter(index) => return format!("${}::{}", index + 1, expr.of),
-        Node::Subquery(_, inner) => return format!("({})", query(inner)),
-        Node::Call(call) => call.function.name.clone(),
-        Node::Cast(..) => expr.of.to_string(),
-        Node::Test(_, test) => format!("{test:?}"),
+        ExprKind::Column(reference) => return column(reference),
+        ExprKind::Constant(constant) => return constant.to_string(),
+        ExprKind::Parameter(index) => return format!("${}::{}", index + 1, expr.of),
+        ExprKind::Subquery(_, inner) => return format!("({})", query(inner)),
+        ExprKind::Call(call) => call.function.name.clone(),
+        ExprKind::Cast(..) => expr.of.to_string(),
+        ExprKind::Test(_, test) => format!("{test:?}"),
         other => format!("{other:?}").chars().take_while(char::is_ascii_alphabetic).collect(),
     };
     format!("{name}({})", list(expr.operands(), value))

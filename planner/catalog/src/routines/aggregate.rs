@@ -4,18 +4,18 @@ use std::sync::Arc;
 
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::registry::{self, Function, Implementation, Pattern};
+use meridian_planner_binder::registry::{self, FunctionImpl, FunctionOverload, TypePattern};
 use meridian_planner_binder::{overload_for, types};
-use meridian_planner_logical::relations::Relations;
+use meridian_planner_logical::relations::RelationProvider;
 use meridian_planner_syntax::calls::no_such_function;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::routines::aggregate::AggregateOptions;
-use meridian_planner_syntax::routines::routine::Routine;
-use meridian_proto::object::{Object, ObjectKind};
+use meridian_planner_syntax::routines::routine::RoutineDefinition;
+use meridian_proto::object::{ObjectKind, SchemaObject};
 use meridian_proto::sqlstate::{DATATYPE_MISMATCH, INVALID_FUNCTION_DEFINITION};
 
-use super::callee::Callee;
-use super::datum::Type;
+use super::callee::ResolvedRoutine;
+use super::datum::DatumType;
 use super::function::described;
 use super::lookup::definition_of;
 use crate::statement_catalog::StatementCatalog;
@@ -25,11 +25,11 @@ const PLACEHOLDERS: [(&str, &str, CatalogType); 2] =
     [("anyelement", "anyarray", CatalogType::Cid), ("anycompatible", "anycompatiblearray", CatalogType::Xid)];
 
 /// A function of an aggregate, with the type that it returns there.
-type SupportFunction = (Arc<Function>, types::Type);
+type SupportFunction = (Arc<FunctionOverload>, types::ExprType);
 
 impl StatementCatalog {
     /// Checks a new aggregate whose types have their stored names. Adds its result type and its functions' schemas.
-    pub fn complete_aggregate(&self, routine: &mut Routine) -> Result<(), SqlError> {
+    pub fn complete_aggregate(&self, routine: &mut RoutineDefinition) -> Result<(), SqlError> {
         let Some(options) = routine.aggregate.as_deref() else { return Ok(()) };
         let (functions, inputs) = (self.support_functions(routine, options)?, self.inputs(routine, options)?);
         let (step, next_state) = &functions[0];
@@ -54,23 +54,24 @@ impl StatementCatalog {
     }
 
     /// The OIDs of an aggregate's step and of its final function; `None` for a built-in one.
-    pub fn support_oids(&self, routine: &Routine) -> Vec<Option<u32>> {
+    pub fn support_oids(&self, routine: &RoutineDefinition) -> Vec<Option<u32>> {
         let functions = routine.aggregate.as_deref().and_then(|options| self.support_functions(routine, options).ok());
         functions.iter().flatten().map(|(function, _)| callee_of(function).map(|callee| callee.oid)).collect()
     }
 
     /// The aggregates that call a routine.
-    pub fn aggregates_calling(&self, oid: u32) -> Vec<Arc<Object>> {
+    pub fn aggregates_calling(&self, oid: u32) -> Vec<Arc<SchemaObject>> {
         let mut objects = self.objects();
-        objects
-            .retain(|of| matches!(&of.kind, ObjectKind::Routine(stored) if Routine::is_aggregate(&stored.definition)));
+        objects.retain(
+            |of| matches!(&of.kind, ObjectKind::Routine(stored) if RoutineDefinition::is_aggregate(&stored.definition)),
+        );
         objects.retain(|of| definition_of(of).is_ok_and(|routine| self.support_oids(&routine).contains(&Some(oid))));
         objects
     }
 
     fn support_functions(
         &self,
-        routine: &Routine,
+        routine: &RoutineDefinition,
         options: &AggregateOptions,
     ) -> Result<Vec<SupportFunction>, SqlError> {
         let inputs = self.inputs(routine, options)?;
@@ -82,7 +83,7 @@ impl StatementCatalog {
             .collect()
     }
 
-    fn support_function(&self, name: &Name, given: &[types::Type]) -> Result<SupportFunction, SqlError> {
+    fn support_function(&self, name: &QualifiedName, given: &[types::ExprType]) -> Result<SupportFunction, SqlError> {
         let enums = self.enums();
         let own: Vec<_> = self.callees(name, false)?.into_iter().map(|of| Arc::new(described(of, &enums))).collect();
         let may_be_built_in = name.schema.as_deref().is_none_or(|schema| schema == "pg_catalog");
@@ -95,26 +96,31 @@ impl StatementCatalog {
     }
 
     /// The types of the state and of the arguments.
-    fn inputs(&self, routine: &Routine, options: &AggregateOptions) -> Result<Vec<types::Type>, SqlError> {
+    fn inputs(
+        &self,
+        routine: &RoutineDefinition,
+        options: &AggregateOptions,
+    ) -> Result<Vec<types::ExprType>, SqlError> {
         let (enums, parameters) = (self.enums(), routine.parameters.iter().map(|parameter| &parameter.type_name));
         let bound = |name: &String| {
             let declared = self.parameter_type(name)?;
             let Some(pattern) = declared.polymorphic() else { return Ok(declared.bound("", &enums).of) };
-            let (.., placeholder) = PLACEHOLDERS[usize::from(pattern.family() == Some(Pattern::Compatible))];
-            let instance = pattern.instance(&types::Type::Catalog(placeholder)).filter(|_| pattern != Pattern::Enum);
+            let (.., placeholder) = PLACEHOLDERS[usize::from(pattern.family() == Some(TypePattern::Compatible))];
+            let instance =
+                pattern.instance(&types::ExprType::Catalog(placeholder)).filter(|_| pattern != TypePattern::Enum);
             instance.ok_or_else(|| SqlError::unsupported(format!("type {name} is not supported in aggregates")))
         };
         [&options.state_type].into_iter().chain(parameters).map(bound).collect()
     }
 }
 
-fn callee_of(function: &Function) -> Option<&Callee> {
-    if let Implementation::Routine(routine) = &function.implementation { routine.downcast_ref() } else { None }
+fn callee_of(function: &FunctionOverload) -> Option<&ResolvedRoutine> {
+    if let FunctionImpl::Routine(routine) = &function.implementation { routine.downcast_ref() } else { None }
 }
 
-fn name_of(bound: &types::Type) -> String {
-    match PLACEHOLDERS.iter().find(|(.., placeholder)| *bound.innermost() == types::Type::Catalog(*placeholder)) {
+fn name_of(bound: &types::ExprType) -> String {
+    match PLACEHOLDERS.iter().find(|(.., placeholder)| *bound.innermost() == types::ExprType::Catalog(*placeholder)) {
         Some((element, array, _)) => (*if bound.element().is_some() { array } else { element }).to_owned(),
-        None => Type::of_argument(bound).shown(),
+        None => DatumType::of_argument(bound).shown(),
     }
 }

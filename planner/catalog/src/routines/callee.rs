@@ -3,36 +3,36 @@
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::registry::{Implementation, Pattern};
-use meridian_planner_binder::tree::{Call, Expr};
-use meridian_planner_syntax::name::Name;
-use meridian_planner_syntax::routines::routine::{Mode, Parameter, Routine};
+use meridian_planner_binder::registry::{FunctionImpl, TypePattern};
+use meridian_planner_binder::tree::{BoundExpr, ResolvedCall};
+use meridian_planner_syntax::name::QualifiedName;
+use meridian_planner_syntax::routines::routine::{ParameterMode, RoutineDefinition, RoutineParameter};
 use meridian_proto::sqlstate::{INTERNAL_ERROR, UNDEFINED_OBJECT};
 use meridian_proto::{RoleId, SqlType};
 
-use super::datum::{Fields, Type};
+use super::datum::{DatumFields, DatumType};
 
 /// Language of the routines that the gateway implements itself.
 pub const INTERNAL: &str = "internal";
 
 #[derive(Debug)]
-pub struct Callee {
+pub struct ResolvedRoutine {
     /// 0 for a built-in routine.
     pub oid: u32,
     pub owner: RoleId,
-    pub routine: Routine,
+    pub routine: RoutineDefinition,
     /// Types of all parameters.
-    pub types: Vec<Type>,
-    pub result: Declared,
+    pub types: Vec<DatumType>,
+    pub result: DeclarationType,
     /// Type of an aggregate's state.
-    pub state: Option<Type>,
+    pub state: Option<DatumType>,
 }
 
 /// The meaning of a type's name in a declaration.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Declared {
-    Value(Type),
-    Row(Fields),
+pub enum DeclarationType {
+    Value(DatumType),
+    Row(DatumFields),
     /// A row of any fields.
     Record,
     Void,
@@ -41,15 +41,15 @@ pub enum Declared {
 
 /// A routine that has a parameter for each argument of a call.
 #[derive(Clone, Debug)]
-pub struct Candidate {
-    pub callee: Arc<Callee>,
+pub struct RoutineCandidate {
+    pub callee: Arc<ResolvedRoutine>,
     /// Position of each argument's parameter.
     pub places: Vec<usize>,
 }
 
-impl Callee {
+impl ResolvedRoutine {
     /// The parameters that a call has arguments for, with their positions. CALL lists the outputs, too.
-    pub(crate) fn passed(&self) -> impl Iterator<Item = (usize, &Parameter)> {
+    pub(crate) fn passed(&self) -> impl Iterator<Item = (usize, &RoutineParameter)> {
         self.routine.parameters.iter().enumerate().filter(|(_, of)| of.is_input() || self.routine.is_procedure)
     }
 
@@ -62,26 +62,28 @@ impl Callee {
     }
 
     /// Names and types of the result's columns.
-    pub fn columns(&self) -> Vec<(Option<String>, Type)> {
+    pub fn columns(&self) -> Vec<(Option<String>, DatumType)> {
         match &self.result {
-            Declared::Row(fields) => fields.iter().map(|(name, of)| (Some(name.clone()), of.clone())).collect(),
-            Declared::Value(of) => {
+            DeclarationType::Row(fields) => fields.iter().map(|(name, of)| (Some(name.clone()), of.clone())).collect(),
+            DeclarationType::Value(of) => {
                 vec![(self.outputs().next().and_then(|place| self.routine.parameters[place].name.clone()), of.clone())]
             }
-            Declared::Record | Declared::Void | Declared::Trigger => vec![(None, SqlType::Text.into())],
+            DeclarationType::Record | DeclarationType::Void | DeclarationType::Trigger => {
+                vec![(None, SqlType::Text.into())]
+            }
         }
     }
 }
 
-impl Candidate {
+impl RoutineCandidate {
     /// The routine of a bound call, with the call's types in place of its polymorphic ones.
-    pub fn of_call(call: &Call) -> Result<Self, SqlError> {
+    pub fn of_call(call: &ResolvedCall) -> Result<Self, SqlError> {
         if call.function.runs_in_session() {
             return Ok(Self { callee: Arc::new(built_in(call)), places: call.places.clone() });
         }
         let lost = || SqlError::new(INTERNAL_ERROR, "a call has lost its routine");
-        let Implementation::Routine(routine) = &call.function.implementation else { return Err(lost()) };
-        let mut callee: Arc<Callee> = Arc::clone(routine).downcast().map_err(|_| lost())?;
+        let FunctionImpl::Routine(routine) = &call.function.implementation else { return Err(lost()) };
+        let mut callee: Arc<ResolvedRoutine> = Arc::clone(routine).downcast().map_err(|_| lost())?;
         let passed: Vec<usize> = callee.passed().map(|(place, _)| place).collect();
         let places: Vec<usize> = call.places.iter().map(|place| passed[*place]).collect();
         if callee.is_polymorphic() {
@@ -90,45 +92,52 @@ impl Candidate {
         Ok(Self { callee, places })
     }
 
-    pub fn types(&self) -> impl Iterator<Item = &Type> {
+    pub fn types(&self) -> impl Iterator<Item = &DatumType> {
         self.places.iter().map(|place| &self.callee.types[*place])
     }
 }
 
 /// A function of the registry, whose parameters take the arguments as they are.
-fn built_in(call: &Call) -> Callee {
+fn built_in(call: &ResolvedCall) -> ResolvedRoutine {
     let function = &call.function;
-    let mut types = vec![Type::from(SqlType::Text); function.parameters.len()];
+    let mut types = vec![DatumType::from(SqlType::Text); function.parameters.len()];
     for (place, argument) in call.places.iter().zip(&call.arguments) {
-        types[*place] = Type::of_bound(&argument.of, None);
+        types[*place] = DatumType::of_bound(&argument.of, None);
     }
-    let parameters = function.parameters.iter().zip(&types).map(|(parameter, given)| Parameter {
-        mode: Mode::In,
+    let parameters = function.parameters.iter().zip(&types).map(|(parameter, given)| RoutineParameter {
+        mode: ParameterMode::In,
         name: parameter.name.clone(),
         type_name: given.shown(),
         default: None,
     });
-    let routine = Routine {
-        name: Name { schema: None, name: function.name.clone() },
+    let routine = RoutineDefinition {
+        name: QualifiedName { schema: None, name: function.name.clone() },
         parameters: parameters.collect(),
         returns_set: function.returns_set,
         language: INTERNAL.to_owned(),
-        ..Routine::default()
+        ..RoutineDefinition::default()
     };
-    let fields =
-        if let Pattern::Exact(result) = &function.result { Type::of_bound(result, None).fields() } else { None };
-    Callee {
+    let fields = if let TypePattern::Exact(result) = &function.result {
+        DatumType::of_bound(result, None).fields()
+    } else {
+        None
+    };
+    ResolvedRoutine {
         oid: 0,
         owner: RoleId(0),
         routine,
         types,
         state: None,
-        result: fields.map_or(Declared::Void, Declared::Row),
+        result: fields.map_or(DeclarationType::Void, DeclarationType::Row),
     }
 }
 
-fn instantiate(callee: &Callee, places: &[usize], arguments: &[Expr]) -> Result<Callee, SqlError> {
-    let actual = |declared: &Type| {
+fn instantiate(
+    callee: &ResolvedRoutine,
+    places: &[usize],
+    arguments: &[BoundExpr],
+) -> Result<ResolvedRoutine, SqlError> {
+    let actual = |declared: &DatumType| {
         let Some(pattern) = declared.polymorphic() else { return Ok(declared.clone()) };
         let element = places.iter().zip(arguments).find_map(|(place, argument)| {
             let other = callee.types[*place].polymorphic().filter(|other| other.family() == pattern.family())?;
@@ -140,17 +149,17 @@ fn instantiate(callee: &Callee, places: &[usize], arguments: &[Expr]) -> Result<
             Some(inner) => {
                 Err(SqlError::new(UNDEFINED_OBJECT, format!("could not find array type for data type {inner}")))
             }
-            None => Ok(Type::of_argument(&actual)),
+            None => Ok(DatumType::of_argument(&actual)),
         }
     };
     let result = match &callee.result {
-        Declared::Value(declared) => Declared::Value(actual(declared)?),
-        Declared::Row(fields) => {
+        DeclarationType::Value(declared) => DeclarationType::Value(actual(declared)?),
+        DeclarationType::Row(fields) => {
             let fields = fields.iter().map(|(name, declared)| Ok((name.clone(), actual(declared)?)));
-            Declared::Row(fields.collect::<Result<_, SqlError>>()?)
+            DeclarationType::Row(fields.collect::<Result<_, SqlError>>()?)
         }
         other => other.clone(),
     };
     let types = callee.types.iter().map(actual).collect::<Result<_, _>>()?;
-    Ok(Callee { routine: callee.routine.clone(), types, result, state: callee.state.clone(), ..*callee })
+    Ok(ResolvedRoutine { routine: callee.routine.clone(), types, result, state: callee.state.clone(), ..*callee })
 }

@@ -8,38 +8,38 @@ use arrow::compute::cast;
 use arrow::datatypes::{Field, Int32Type};
 use meridian_pgtypes::builder;
 use meridian_pgtypes::records::{pack, unpack};
-use meridian_pgtypes::{ColumnBuilder, Format, to_text};
+use meridian_pgtypes::{ColumnBuilder, FormatSettings, to_text};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::summary_types::SummaryType;
-use meridian_planner_binder::casts::{Context, context_of};
-use meridian_planner_binder::registry::Pattern;
-use meridian_planner_binder::types::{self, EnumType, Enums, Typmod, anonymous_record};
+use meridian_planner_binder::casts::{CastContext, context_of};
+use meridian_planner_binder::registry::TypePattern;
+use meridian_planner_binder::types::{self, EnumType, EnumTypes, Typmod, anonymous_record};
 use meridian_planner_syntax::routines::qualified;
 use meridian_proto::SqlType;
 use meridian_proto::modifier::ARRAY_OID_BIT;
-use meridian_proto::modifier::Modifier;
-use meridian_proto::packed::Packed;
+use meridian_proto::modifier::TypeModifier;
+use meridian_proto::packed::PackedType;
 use meridian_proto::types::RecordField;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Type {
+pub struct DatumType {
     pub sql: SqlType,
     /// Name of a type whose values are held as those of `sql`: an enum, a domain, `oid`, `regclass` and the like.
     pub name: Option<Arc<str>>,
 }
 
 /// Names and types of the fields of a record.
-pub type Fields = Arc<[(String, Type)]>;
+pub type DatumFields = Arc<[(String, DatumType)]>;
 
 /// Values of one type. A variable has exactly one.
 #[derive(Clone, Debug)]
 pub struct Datum {
     pub values: ArrayRef,
-    pub of: Type,
+    pub of: DatumType,
 }
 
-impl From<SqlType> for Type {
+impl From<SqlType> for DatumType {
     fn from(sql: SqlType) -> Self {
         let brackets = if matches!(sql, SqlType::Array(_)) { "[]" } else { "" };
         let named = sql.record().filter(|record| !record.name.is_empty());
@@ -47,12 +47,12 @@ impl From<SqlType> for Type {
     }
 }
 
-impl Type {
+impl DatumType {
     pub fn named(name: &str) -> Self {
         Self { sql: SqlType::Text, name: Some(name.into()) }
     }
 
-    pub fn of_bound(bound: &types::Type, typmod: Option<Typmod>) -> Self {
+    pub fn of_bound(bound: &types::ExprType, typmod: Option<Typmod>) -> Self {
         match bound.in_routines(typmod) {
             (sql, None) => sql.into(),
             (sql, name) => Self { sql, name: name.map(Arc::from) },
@@ -60,10 +60,10 @@ impl Type {
     }
 
     /// Like [`Self::of_bound`]. The row of a relation keeps its name, from which polymorphic routines build statements.
-    pub(crate) fn of_argument(bound: &types::Type) -> Self {
+    pub(crate) fn of_argument(bound: &types::ExprType) -> Self {
         let mut held = Self::of_bound(bound, None);
         if held.is_anonymous()
-            && let (types::Type::Record(row), SqlType::Record(record)) = (bound, &mut held.sql)
+            && let (types::ExprType::Record(row), SqlType::Record(record)) = (bound, &mut held.sql)
             && let Some(name) = &row.name
             && let Some(namespace) = &name.schema
         {
@@ -77,7 +77,7 @@ impl Type {
     }
 
     /// The type of records that belong to no composite type.
-    pub fn of_record(fields: &Fields) -> Self {
+    pub fn of_record(fields: &DatumFields) -> Self {
         let field =
             |(name, own): &(String, Self)| (name.clone(), (own.sql.clone(), own.name.as_deref().map(str::to_owned)));
         anonymous_record(fields.iter().map(field)).into()
@@ -89,28 +89,28 @@ impl Type {
     }
 
     /// The pattern of a type such as `anyelement`, which each call replaces.
-    pub fn polymorphic(&self) -> Option<Pattern> {
-        Pattern::polymorphic(self.name.as_deref()?)
+    pub fn polymorphic(&self) -> Option<TypePattern> {
+        TypePattern::polymorphic(self.name.as_deref()?)
     }
 
     /// The type as the binder knows it. A domain is its base type there.
-    pub fn bound(&self, name: &str, enums: &Enums) -> types::Field {
-        let (plain, typmod) = types::Type::of_sql(&self.sql);
+    pub fn bound(&self, name: &str, enums: &EnumTypes) -> types::BoundField {
+        let (plain, typmod) = types::ExprType::of_sql(&self.sql);
         let of = match (&self.sql, self.name.as_deref()) {
             _ if let Some(element) = self.element() => element.bound("", enums).of.array(),
             _ if let Some(fields) = self.is_anonymous().then(|| self.fields()).flatten() => {
-                types::Type::record(fields.iter().map(|(name, field)| field.bound(name, enums)).collect())
+                types::ExprType::record(fields.iter().map(|(name, field)| field.bound(name, enums)).collect())
             }
-            (SqlType::Record(record), _) => types::Type::of_composite(record, enums),
+            (SqlType::Record(record), _) => types::ExprType::of_composite(record, enums),
             (_, Some(own)) => {
                 let as_enum = enums.0.iter().find(|known| qualified(&known.namespace, &known.name) == own);
-                let as_enum = as_enum.cloned().map(types::Type::Enum);
-                let as_summary = SummaryType::of_path(own).map(types::Type::Summary);
-                CatalogType::parse(own).map(types::Type::of_catalog).or(as_enum).or(as_summary).unwrap_or(plain)
+                let as_enum = as_enum.cloned().map(types::ExprType::Enum);
+                let as_summary = SummaryType::of_path(own).map(types::ExprType::Summary);
+                CatalogType::parse(own).map(types::ExprType::of_catalog).or(as_enum).or(as_summary).unwrap_or(plain)
             }
             (_, None) => plain,
         };
-        types::Field { name: name.to_owned(), of, typmod }
+        types::BoundField { name: name.to_owned(), of, typmod }
     }
 
     fn element(&self) -> Option<Self> {
@@ -126,14 +126,14 @@ impl Type {
         Self { sql: SqlType::Array(Box::new(SqlType::Text)), name: Some(name.into()) }
     }
 
-    pub fn of_field(field: &Field, enums: &Enums) -> Result<Self, SqlError> {
+    pub fn of_field(field: &Field, enums: &EnumTypes) -> Result<Self, SqlError> {
         if let Some(of) = CatalogType::of_field(field).filter(|of| of.is_named() || *of == CatalogType::Oid) {
             return Ok(Self::named(of.name()));
         }
         if let Some(of) = SummaryType::of_field(field) {
-            return Ok(Self::of_bound(&types::Type::Summary(of), None));
+            return Ok(Self::of_bound(&types::ExprType::Summary(of), None));
         }
-        if let Some(oid) = Modifier::of_field(field).and_then(Modifier::type_oid)
+        if let Some(oid) = TypeModifier::of_field(field).and_then(TypeModifier::type_oid)
             && let Some(of) = enums.by_oid(oid & !ARRAY_OID_BIT)
         {
             return Ok(if oid == of.oid {
@@ -147,7 +147,7 @@ impl Type {
     }
 
     /// The fields of a composite type; `None` for any other.
-    pub fn fields(&self) -> Option<Fields> {
+    pub fn fields(&self) -> Option<DatumFields> {
         let SqlType::Record(of) = &self.sql else { return None };
         let field = |field: &RecordField| {
             let plain = Self::from(field.sql_type.clone());
@@ -166,23 +166,23 @@ impl Type {
 
     /// Whether an assignment to a type needs SQL's cast, since the value's text would give another result.
     pub fn is_assigned_by_cast(&self, to: &Self) -> bool {
-        let [from, wanted] = [self, to].map(|of| types::Type::of_sql(&of.sql).0);
+        let [from, wanted] = [self, to].map(|of| types::ExprType::of_sql(&of.sql).0);
         // A cast would truncate a string that an assignment must reject.
-        let is_cast = |of: &types::Type| !of.innermost().is_string() && of.innermost().composite().is_none();
-        let has_cast = context_of(&from, &wanted).is_some_and(|first| first <= Context::Assignment);
+        let is_cast = |of: &types::ExprType| !of.innermost().is_string() && of.innermost().composite().is_none();
+        let has_cast = context_of(&from, &wanted).is_some_and(|first| first <= CastContext::Assignment);
         let has_cast = has_cast && to.sql.record().is_none();
         (has_cast && is_cast(&from) && is_cast(&wanted)) || (to.sql == SqlType::Text && self.is_respelled())
     }
 
     /// Whether the cast to a text differs from the type's text form.
     pub fn is_respelled(&self) -> bool {
-        matches!(self.sql, SqlType::Bool | SqlType::Char(_) | SqlType::Packed(Packed::Inet))
+        matches!(self.sql, SqlType::Bool | SqlType::Char(_) | SqlType::Packed(PackedType::Inet))
     }
 }
 
 impl Datum {
     /// Brings values into the Arrow type that columns of their SQL type have.
-    pub fn new(values: &ArrayRef, of: Type) -> Result<Self, SqlError> {
+    pub fn new(values: &ArrayRef, of: DatumType) -> Result<Self, SqlError> {
         let (values, wanted) = (&pack(&of.sql, values), of.sql.arrow());
         let is_unlimited = |of: &SqlType| matches!(of, SqlType::Numeric(None));
         let values = match (SqlType::of_arrow(values.data_type()), &of.sql) {
@@ -191,7 +191,7 @@ impl Datum {
             (Some(held), sql)
                 if is_unlimited(sql) || matches!(sql, SqlType::Array(element) if is_unlimited(element)) =>
             {
-                let (format, mut builder) = (Format::default(), ColumnBuilder::new(sql, values.len()));
+                let (format, mut builder) = (FormatSettings::default(), ColumnBuilder::new(sql, values.len()));
                 for row in 0..values.len() {
                     match to_text(&held, values, row, &format) {
                         Some(text) => builder.push_text(text.as_bytes(), &format)?,
@@ -206,7 +206,7 @@ impl Datum {
     }
 
     /// Values of a composite type with these fields.
-    pub fn of_fields(fields: &[Self], count: usize, of: &Type) -> Result<Self, SqlError> {
+    pub fn of_fields(fields: &[Self], count: usize, of: &DatumType) -> Result<Self, SqlError> {
         let columns = fields.iter().map(|field| unpack(&field.of.sql, &field.values)).collect::<Result<Vec<_>, _>>()?;
         let names = builder::record_fields(columns.iter().map(|column| column.data_type().clone()));
         let records: ArrayRef = Arc::new(StructArray::try_new_with_length(names, columns, None, count)?);
@@ -214,14 +214,14 @@ impl Datum {
     }
 
     /// The reverse of [`Self::of_fields`]; `None` for other types.
-    pub fn fields(&self) -> Option<(Fields, Vec<Self>)> {
+    pub fn fields(&self) -> Option<(DatumFields, Vec<Self>)> {
         let (fields, records) = (self.of.fields()?, unpack(&self.of.sql, &self.values).ok()?);
         let columns = fields.iter().zip(records.as_struct_opt()?.columns());
         let values = columns.map(|((_, of), values)| Self { values: pack(&of.sql, values), of: of.clone() }).collect();
         Some((fields, values))
     }
 
-    pub fn null(of: &Type) -> Self {
+    pub fn null(of: &DatumType) -> Self {
         Self { values: new_null_array(&of.sql.arrow(), 1), of: of.clone() }
     }
 
@@ -253,7 +253,7 @@ impl Datum {
         self.values.as_primitive_opt::<Int32Type>()?.iter().next()?
     }
 
-    pub fn shown(&self, format: &Format) -> Option<String> {
+    pub fn shown(&self, format: &FormatSettings) -> Option<String> {
         to_text(&self.of.sql, &self.values, 0, format)
     }
 

@@ -13,53 +13,54 @@ use datafusion::logical_expr::{
 };
 use meridian_pgtypes::records::{unpack, unpacked_type};
 use meridian_planner_base::catalog_types::CatalogType;
-use meridian_planner_base::environment::Environment;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
 use meridian_planner_binder::registry::{
-    self, Absent, AggregateTransition, Function, Implementation, Kind, Parameter, Pattern,
+    self, AggregateTransition, FunctionImpl, FunctionKind, FunctionOverload, MissingArgument, OverloadParameter,
+    TypePattern,
 };
-use meridian_planner_binder::tree::Call;
-use meridian_planner_binder::types::{self, Enums, Field, Record, record_of};
-use meridian_planner_logical::plan::Planning;
-use meridian_planner_logical::relations::Relations;
+use meridian_planner_binder::tree::ResolvedCall;
+use meridian_planner_binder::types::{self, BoundField, BoundRecord, EnumTypes, record_of};
+use meridian_planner_logical::plan::StatementPlanner;
+use meridian_planner_logical::relations::RelationProvider;
 use meridian_planner_logical::subplan::SubplanRunner;
-use meridian_planner_syntax::name::Name;
-use meridian_planner_syntax::routines::routine::Mode;
-use meridian_planner_syntax::routines::statement::Call as CallSyntax;
+use meridian_planner_syntax::name::QualifiedName;
+use meridian_planner_syntax::routines::routine::ParameterMode;
+use meridian_planner_syntax::routines::statement::CallStatement as CallSyntax;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, NULL_VALUE_NOT_ALLOWED};
 
-use super::callee::{Callee, Candidate, Declared};
-use super::datum::{Datum, Type};
+use super::callee::{DeclarationType, ResolvedRoutine, RoutineCandidate};
+use super::datum::{Datum, DatumType};
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
 
 /// Runs routines for the plans of one session.
-pub trait Host: SubplanRunner {
+pub trait FunctionHost: SubplanRunner {
     /// Notes that the statement's plan has a function that may write.
     fn expect_writes(&self);
 
-    /// See [`Relations::has_visible_effects`].
+    /// See [`RelationProvider::has_visible_effects`].
     fn has_visible_effects(&self, routine: &str, catalog: &StatementCatalog) -> bool;
 
     /// Makes the calls in their order, and blocks the thread meanwhile.
     fn call(
         &self,
-        calls: Calls<'_>,
+        calls: RoutineCallBatch<'_>,
         catalog: &StatementCatalog,
-        environment: &Environment,
-    ) -> Result<Results, SqlError>;
+        environment: &StatementEnvironment,
+    ) -> Result<RoutineResults, SqlError>;
 }
 
 /// Calls of one routine, with a row of arguments for each.
-pub struct Calls<'a> {
-    pub candidate: &'a Candidate,
+pub struct RoutineCallBatch<'a> {
+    pub candidate: &'a RoutineCandidate,
     pub arguments: Vec<Datum>,
     pub count: usize,
 }
 
 /// The rows of all calls, and their number for each call.
-pub struct Results {
+pub struct RoutineResults {
     pub columns: Vec<Datum>,
     pub counts: Vec<usize>,
 }
@@ -68,13 +69,13 @@ impl StatementCatalog {
     /// Calls a routine for a built-in function. The routine cannot write.
     pub(crate) fn call_once(
         &self,
-        callee: Arc<Callee>,
+        callee: Arc<ResolvedRoutine>,
         arguments: Vec<Datum>,
-        environment: &Environment,
-    ) -> Result<Results, SqlError> {
+        environment: &StatementEnvironment,
+    ) -> Result<RoutineResults, SqlError> {
         self.check_execute(&callee, &environment.user)?;
-        let candidate = Candidate { callee, places: (0..arguments.len()).collect() };
-        self.host()?.call(Calls { candidate: &candidate, arguments, count: 1 }, self, environment)
+        let candidate = RoutineCandidate { callee, places: (0..arguments.len()).collect() };
+        self.host()?.call(RoutineCallBatch { candidate: &candidate, arguments, count: 1 }, self, environment)
     }
 
     /// Checks the function that tells the current time of an integer dimension. Returns its name with its schema.
@@ -85,14 +86,14 @@ impl StatementCatalog {
         if !callee.types.is_empty() || callee.routine.stability.is_none() {
             return invalid("A custom time function must take no arguments and be STABLE.");
         }
-        if callee.result != Declared::Value(time.clone().into()) || callee.routine.returns_set {
+        if callee.result != DeclarationType::Value(time.clone().into()) || callee.routine.returns_set {
             return invalid("The function must return the type of the hypertable's time column.");
         }
         self.check_execute(&callee, &self.actor.name).map(|()| callee.routine.path())
     }
 
     /// The current time by a function of [`Self::integer_now_function`].
-    pub(crate) fn integer_now(&self, name: &str, environment: &Environment) -> Result<i64, SqlError> {
+    pub(crate) fn integer_now(&self, name: &str, environment: &StatementEnvironment) -> Result<i64, SqlError> {
         let results = self.call_once(self.routine_of_text(&format!("{name}()"))?, Vec::new(), environment)?;
         let value =
             results.columns.first().filter(|_| results.counts == [1]).and_then(|now| now.shown(&environment.format));
@@ -102,18 +103,18 @@ impl StatementCatalog {
     }
 
     /// The routines that a CALL may mean.
-    pub fn called_routines(&self, name: &Name) -> Result<Vec<Arc<Function>>, SqlError> {
+    pub fn called_routines(&self, name: &QualifiedName) -> Result<Vec<Arc<FunctionOverload>>, SqlError> {
         let enums = self.enums();
         Ok(self.callees(name, true)?.into_iter().map(|callee| Arc::new(described(callee, &enums))).collect())
     }
 
     /// Whether a user's procedure takes the arguments of a CALL, and so comes before a built-in one of its name.
-    pub fn has_procedure_for(&self, call: &CallSyntax, planning: &Planning<'_>) -> bool {
+    pub fn has_procedure_for(&self, call: &CallSyntax, planning: &StatementPlanner<'_>) -> bool {
         let routines = self.called_routines(&call.name).unwrap_or_default();
         !routines.is_empty() && planning.bind_call(call, &routines).is_ok()
     }
 
-    pub(crate) fn host(&self) -> Result<&Arc<dyn Host>, SqlError> {
+    pub(crate) fn host(&self) -> Result<&Arc<dyn FunctionHost>, SqlError> {
         self.overlay
             .host
             .as_ref()
@@ -123,27 +124,28 @@ impl StatementCatalog {
 }
 
 /// A routine as the binder sees it.
-pub(crate) fn described(callee: Arc<Callee>, enums: &Enums) -> Function {
-    let parameters = callee.passed().map(|(place, parameter)| Parameter {
+pub(crate) fn described(callee: Arc<ResolvedRoutine>, enums: &EnumTypes) -> FunctionOverload {
+    let parameters = callee.passed().map(|(place, parameter)| OverloadParameter {
         name: parameter.name.clone(),
-        of: pattern_of(&callee.types[place], parameter.mode, enums).unwrap_or(Pattern::Any),
-        absent: if parameter.default.is_some() { Absent::Omitted } else { Absent::Refused },
-        is_variadic: parameter.mode == Mode::Variadic,
+        of: pattern_of(&callee.types[place], parameter.mode, enums).unwrap_or(TypePattern::Any),
+        absent: if parameter.default.is_some() { MissingArgument::Omitted } else { MissingArgument::Rejected },
+        is_variadic: parameter.mode == ParameterMode::Variadic,
     });
     let (routine, columns) = (&callee.routine, callee.columns());
-    let pattern =
-        |declared: &Type| declared.polymorphic().unwrap_or_else(|| Pattern::Exact(result_type(declared, enums)));
+    let pattern = |declared: &DatumType| {
+        declared.polymorphic().unwrap_or_else(|| TypePattern::Exact(result_type(declared, enums)))
+    };
     let result = match &callee.result {
-        Declared::Void => Pattern::Exact(types::Type::Catalog(CatalogType::Void)),
-        Declared::Row(fields) if fields.iter().any(|(_, field)| field.polymorphic().is_some()) => {
-            Pattern::Row(fields.iter().map(|(name, field)| (name.clone(), pattern(field))).collect())
+        DeclarationType::Void => TypePattern::Exact(types::ExprType::Catalog(CatalogType::Void)),
+        DeclarationType::Row(fields) if fields.iter().any(|(_, field)| field.polymorphic().is_some()) => {
+            TypePattern::Row(fields.iter().map(|(name, field)| (name.clone(), pattern(field))).collect())
         }
-        Declared::Row(fields) => {
-            let fields = fields.iter().map(|(name, of)| Field::new(name, result_type(of, enums))).collect();
+        DeclarationType::Row(fields) => {
+            let fields = fields.iter().map(|(name, of)| BoundField::new(name, result_type(of, enums))).collect();
             // Without OUT parameters, the row is that of a relation. Views of it must follow that relation's columns.
             let relation = routine.returns.as_deref().filter(|_| callee.outputs().next().is_none());
-            let name = relation.and_then(|name| Name::parse(name).ok());
-            Pattern::Exact(types::Type::Record(Arc::new(Record { name, fields, composite: None })))
+            let name = relation.and_then(|name| QualifiedName::parse(name).ok());
+            TypePattern::Exact(types::ExprType::Record(Arc::new(BoundRecord { name, fields, composite: None })))
         }
         _ => pattern(&columns[0].1),
     };
@@ -155,13 +157,13 @@ pub(crate) fn described(callee: Arc<Callee>, enums: &Enums) -> Function {
             finish: options.finish.clone(),
             finish_takes_arguments: options.finish_takes_arguments,
         });
-    Function {
+    FunctionOverload {
         name: routine.name.name.clone(),
         schema: Some(routine.name.schema.clone().unwrap_or_else(|| PUBLIC.to_owned())),
         kind: match (routine.is_procedure, &transition) {
-            (true, _) => Kind::Procedure,
-            (_, Some(_)) => Kind::Aggregate,
-            _ => Kind::Scalar,
+            (true, _) => FunctionKind::Procedure,
+            (_, Some(_)) => FunctionKind::Aggregate,
+            _ => FunctionKind::Scalar,
         },
         parameters: parameters.collect(),
         result_name: columns.into_iter().next().filter(|_| !is_row(&callee)).and_then(|(name, _)| name),
@@ -175,20 +177,20 @@ pub(crate) fn described(callee: Arc<Callee>, enums: &Enums) -> Function {
         is_extension: false,
         is_strict: routine.is_strict,
         transition: transition.map(Box::new),
-        implementation: Implementation::Routine(callee),
+        implementation: FunctionImpl::Routine(callee),
         description: "",
     }
 }
 
 /// The kernel for the call of a routine that was [`described`].
 pub(crate) fn kernel_of(
-    call: &Call,
+    call: &ResolvedCall,
     catalog: &StatementCatalog,
-    environment: &Arc<Environment>,
+    environment: &Arc<StatementEnvironment>,
 ) -> Result<Arc<ScalarUDF>, SqlError> {
-    let candidate = Candidate::of_call(call)?;
+    let candidate = RoutineCandidate::of_call(call)?;
     let callee = &candidate.callee;
-    if callee.result == Declared::Trigger {
+    if callee.result == DeclarationType::Trigger {
         return Err(SqlError::unsupported("trigger functions can only be called as triggers"));
     }
     if callee.state.is_some() {
@@ -216,29 +218,29 @@ pub(crate) fn kernel_of(
 }
 
 /// The arguments that a parameter takes; `None` for a VARIADIC one that is no array.
-pub fn pattern_of(declared: &Type, mode: Mode, enums: &Enums) -> Option<Pattern> {
-    let whole = declared.polymorphic().unwrap_or_else(|| Pattern::Exact(declared.bound("", enums).of));
-    if mode == Mode::Variadic { whole.element() } else { Some(whole) }
+pub fn pattern_of(declared: &DatumType, mode: ParameterMode, enums: &EnumTypes) -> Option<TypePattern> {
+    let whole = declared.polymorphic().unwrap_or_else(|| TypePattern::Exact(declared.bound("", enums).of));
+    if mode == ParameterMode::Variadic { whole.element() } else { Some(whole) }
 }
 
 /// A routine holds an array of OIDs as one text, and returns that text.
-fn result_type(of: &Type, enums: &Enums) -> types::Type {
+fn result_type(of: &DatumType, enums: &EnumTypes) -> types::ExprType {
     match of.bound("", enums).of {
-        types::Type::Array(_) if of.is_text() => types::Type::Text,
+        types::ExprType::Array(_) if of.is_text() => types::ExprType::Text,
         other => other,
     }
 }
 
-fn is_row(callee: &Callee) -> bool {
-    matches!(callee.result, Declared::Row(_))
+fn is_row(callee: &ResolvedRoutine) -> bool {
+    matches!(callee.result, DeclarationType::Row(_))
 }
 
 struct UserFunction {
     /// The name with its schema, so that no rule takes the function for a built-in one.
     name: String,
-    candidate: Candidate,
+    candidate: RoutineCandidate,
     catalog: StatementCatalog,
-    environment: Arc<Environment>,
+    environment: Arc<StatementEnvironment>,
     signature: Signature,
     /// Errors by constant arguments. The optimizer repeats a failed call in every pass.
     failures: Mutex<Vec<(Vec<ScalarValue>, SqlError)>>,
@@ -255,23 +257,30 @@ impl UserFunction {
         for ((values, field), wanted) in args.args.iter().zip(&args.arg_fields).zip(candidate.types()) {
             arguments.push(Datum::new(&values.to_array(count)?, argument_type(field, wanted)?)?);
         }
-        let results =
-            self.catalog.host()?.call(Calls { candidate, arguments, count }, &self.catalog, &self.environment)?;
+        let results = self.catalog.host()?.call(
+            RoutineCallBatch { candidate, arguments, count },
+            &self.catalog,
+            &self.environment,
+        )?;
         array_of(results, args.return_type(), &candidate.callee)
     }
 }
 
 /// The plan has cast an argument to its parameter's type, except for lengths and digits. The session applies those.
-fn argument_type(field: &FieldRef, wanted: &Type) -> Result<Type, SqlError> {
-    let has_limits = |of: &SqlType| types::Type::of_sql(of).1.is_some();
+fn argument_type(field: &FieldRef, wanted: &DatumType) -> Result<DatumType, SqlError> {
+    let has_limits = |of: &SqlType| types::ExprType::of_sql(of).1.is_some();
     if wanted.sql.record().is_some() || (*field.data_type() == wanted.sql.arrow() && !has_limits(&wanted.sql)) {
         return Ok(wanted.clone());
     }
-    Type::of_field(field, &Enums::default())
+    DatumType::of_field(field, &EnumTypes::default())
 }
 
 /// One value for each call. A row whose fields are all NULL is NULL itself.
-fn array_of(Results { columns, counts }: Results, of: &DataType, callee: &Callee) -> Result<ArrayRef, SqlError> {
+fn array_of(
+    RoutineResults { columns, counts }: RoutineResults,
+    of: &DataType,
+    callee: &ResolvedRoutine,
+) -> Result<ArrayRef, SqlError> {
     let mut arrays =
         columns.iter().map(|column| unpack(&column.of.sql, &column.values)).collect::<Result<Vec<_>, _>>()?;
     let item = if let (DataType::List(item), true) = (of, callee.routine.returns_set) { Some(item) } else { None };

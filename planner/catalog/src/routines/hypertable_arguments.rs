@@ -2,15 +2,15 @@
 //! `set_number_partitions`, whose signatures are in the binder's registry.
 
 use arrow::array::Array;
-use meridian_pgtypes::{Format, from_text};
+use meridian_pgtypes::{FormatSettings, from_text};
 use meridian_planner_base::error::SqlError;
-use meridian_planner_syntax::name::Name;
-use meridian_planner_syntax::statement::{HypertableCall, Partitioning, SpaceCall, Statement};
+use meridian_planner_syntax::name::QualifiedName;
+use meridian_planner_syntax::statement::{DimensionMethod, HypertableCall, SpaceCall, Statement};
 use meridian_planner_syntax::statements::hypertable::{FUNCTIONS, chunk_interval, partition_count};
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_PARAMETER_VALUE, UNDEFINED_FUNCTION};
 
-use super::callee::Callee;
+use super::callee::ResolvedRoutine;
 use super::datum::Datum;
 
 struct NamedArguments<'a> {
@@ -22,7 +22,7 @@ struct NamedArguments<'a> {
 }
 
 /// The DDL statement of a call with a value for each parameter.
-pub fn hypertable_statement(callee: &Callee, values: Vec<Datum>) -> Result<Statement, SqlError> {
+pub fn hypertable_statement(callee: &ResolvedRoutine, values: Vec<Datum>) -> Result<Statement, SqlError> {
     let function = FUNCTIONS.into_iter().find(|name| *name == callee.routine.name.name);
     let function = function.ok_or_else(|| SqlError::new(INTERNAL_ERROR, "the session lacks a built-in function"))?;
     let names = callee.routine.parameters.iter().filter_map(|parameter| parameter.name.as_deref());
@@ -41,7 +41,7 @@ pub fn hypertable_statement(callee: &Callee, values: Vec<Datum>) -> Result<State
 
 impl NamedArguments<'_> {
     fn new_hypertable(&mut self) -> Result<HypertableCall, SqlError> {
-        let table = Name::parse(&self.text("relation").ok_or_else(|| invalid("relation cannot be NULL"))?)?;
+        let table = QualifiedName::parse(&self.text("relation").ok_or_else(|| invalid("relation cannot be NULL"))?)?;
         if self.spread_dimension("time_column_name")? {
             return Err(SqlError::unsupported("cannot use hash partitioning as the first dimension").with_hint(
                 "Use by_range for the time column, and a space key by create_hypertable's partitioning_column.",
@@ -77,15 +77,16 @@ impl NamedArguments<'_> {
     }
 
     fn space_change(&mut self, adds: bool) -> Result<SpaceCall, SqlError> {
-        let table = Name::parse(&self.text("hypertable").ok_or_else(|| invalid("hypertable cannot be NULL"))?)?;
+        let table =
+            QualifiedName::parse(&self.text("hypertable").ok_or_else(|| invalid("hypertable cannot be NULL"))?)?;
         self.spread_dimension("column_name")?;
         let added = self.text("column_name");
         if adds && added.is_none() {
             return Err(invalid("column_name cannot be NULL"));
         }
         let partitioning = match (self.integer("number_partitions")?, self.text("chunk_time_interval")) {
-            (Some(count), None) => Partitioning::Hash(partition_count(count)?),
-            (None, Some(interval)) => Partitioning::Range(chunk_interval(&interval)?),
+            (Some(count), None) => DimensionMethod::Hash(partition_count(count)?),
+            (None, Some(interval)) => DimensionMethod::Range(chunk_interval(&interval)?),
             (None, None) => return Err(invalid("cannot omit both the number of partitions and the interval")),
             _ => return Err(invalid("cannot specify both the number of partitions and an interval")),
         };
@@ -127,7 +128,7 @@ impl NamedArguments<'_> {
         let wrong = |_| {
             SqlError::new(UNDEFINED_FUNCTION, format!("argument {name} of {} must be of type {wanted}", self.function))
         };
-        let values = from_text(&wanted, text.as_bytes(), &Format::default()).map_err(wrong)?;
+        let values = from_text(&wanted, text.as_bytes(), &FormatSettings::default()).map_err(wrong)?;
         Ok(Some(Datum { values, of: wanted.into() }))
     }
 
@@ -146,7 +147,7 @@ impl NamedArguments<'_> {
 }
 
 fn shown(value: &Datum) -> Option<String> {
-    value.shown(&Format::default())
+    value.shown(&FormatSettings::default())
 }
 
 fn invalid(message: &str) -> SqlError {

@@ -8,19 +8,19 @@ use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::missing::unknown_type;
 use meridian_planner_base::summary_types::SummaryType;
-use meridian_planner_binder::registry::{self, Pattern};
-use meridian_planner_binder::types::{self, Enums};
-use meridian_planner_logical::relations::Relations;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_binder::registry::{self, TypePattern};
+use meridian_planner_binder::types::{self, EnumTypes};
+use meridian_planner_logical::relations::RelationProvider;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::routines::qualified;
-use meridian_planner_syntax::routines::routine::{Routine, RoutineName};
+use meridian_planner_syntax::routines::routine::{RoutineDefinition, RoutineName};
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_planner_syntax::types::modifier;
 use meridian_planner_syntax::types::sql_type;
 use meridian_proto::ColumnId;
 use meridian_proto::catalog::Table;
-use meridian_proto::modifier::Modifier;
-use meridian_proto::object::{Object, ObjectKind, Trigger};
+use meridian_proto::modifier::TypeModifier;
+use meridian_proto::object::{ObjectKind, SchemaObject, Trigger};
 use meridian_proto::role::{ObjectClass, Privileges};
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{AMBIGUOUS_FUNCTION, SYNTAX_ERROR, UNDEFINED_FUNCTION, WRONG_OBJECT_TYPE};
@@ -28,9 +28,9 @@ use meridian_proto::types::ARRAY_OID_BIT;
 use meridian_proto::{SqlType, TableId};
 use sqlparser::ast;
 
-use super::callee::{Callee, Declared, INTERNAL};
-use super::datum::{Fields, Type};
-use crate::actor::{Actor, denied};
+use super::callee::{DeclarationType, INTERNAL, ResolvedRoutine};
+use super::datum::{DatumFields, DatumType};
+use crate::actor::{EffectiveRole, denied};
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
 
 pub const DISTRIBUTED_EXEC: &str = "distributed_exec";
@@ -48,8 +48,8 @@ impl StatementCatalog {
     }
 
     /// The routines of a name. One in an earlier schema hides those with the same types.
-    pub fn routines(&self, name: &Name) -> Vec<Arc<Object>> {
-        let mut found: Vec<Arc<Object>> = Vec::new();
+    pub fn routines(&self, name: &QualifiedName) -> Vec<Arc<SchemaObject>> {
+        let mut found: Vec<Arc<SchemaObject>> = Vec::new();
         // As in PostgreSQL, a temporary function must be named with its schema.
         let is_searched =
             |namespace: &&str| name.schema.is_some() || self.overlay.temporary.as_deref() != Some(*namespace);
@@ -66,7 +66,7 @@ impl StatementCatalog {
         found
     }
 
-    pub fn find_routine(&self, named: &RoutineName) -> Result<Arc<Object>, SqlError> {
+    pub fn find_routine(&self, named: &RoutineName) -> Result<Arc<SchemaObject>, SqlError> {
         let (mut found, word, mut shown) =
             (self.routines(&named.name), named.word(), format!("\"{}\"", named.name.name));
         if let Some(types) = &named.types {
@@ -93,7 +93,7 @@ impl StatementCatalog {
     }
 
     /// Finds a routine by the text of a `regproc`, which may be an OID.
-    pub(crate) fn routine_of_text(&self, text: &str) -> Result<Arc<Callee>, SqlError> {
+    pub(crate) fn routine_of_text(&self, text: &str) -> Result<Arc<ResolvedRoutine>, SqlError> {
         match text.parse() {
             Ok(oid) => self.callee_by_oid(oid),
             Err(_) => self.callee(&*self.find_routine(&RoutineName::parse(text)?)?),
@@ -101,25 +101,25 @@ impl StatementCatalog {
     }
 
     /// The routine that a user's job calls.
-    pub fn job_routine(&self, path: &str) -> Result<Arc<Callee>, SqlError> {
+    pub fn job_routine(&self, path: &str) -> Result<Arc<ResolvedRoutine>, SqlError> {
         let callee = self.routine_of_text(&format!("{path}(integer, jsonb)"))?;
         self.check_execute(&callee, &self.actor.name).map(|()| callee)
     }
 
-    pub(crate) fn object_by_oid(&self, oid: u32) -> Option<&Arc<Object>> {
+    pub(crate) fn object_by_oid(&self, oid: u32) -> Option<&Arc<SchemaObject>> {
         self.overlay.objects_of(&self.view).find(|object| object.oid == oid)
     }
 
-    pub fn callee_by_oid(&self, oid: u32) -> Result<Arc<Callee>, SqlError> {
+    pub fn callee_by_oid(&self, oid: u32) -> Result<Arc<ResolvedRoutine>, SqlError> {
         let missing = || SqlError::new(UNDEFINED_FUNCTION, format!("function with OID {oid} does not exist"));
         self.callee(self.object_by_oid(oid).ok_or_else(missing)?)
     }
 
-    pub fn callee(&self, object: &Object) -> Result<Arc<Callee>, SqlError> {
+    pub fn callee(&self, object: &SchemaObject) -> Result<Arc<ResolvedRoutine>, SqlError> {
         self.resolve_types(object.oid, definition_of(object)?).map(Arc::new)
     }
 
-    pub fn resolve_types(&self, oid: u32, routine: Routine) -> Result<Callee, SqlError> {
+    pub fn resolve_types(&self, oid: u32, routine: RoutineDefinition) -> Result<ResolvedRoutine, SqlError> {
         let (mut types, mut outputs) = (Vec::new(), Vec::new());
         for parameter in &routine.parameters {
             let of = self.parameter_type(&parameter.type_name)?;
@@ -133,20 +133,20 @@ impl StatementCatalog {
         }
         let result = match outputs.as_slice() {
             [] => self.declared(routine.returns.as_deref().unwrap_or("void"))?,
-            [(_, of)] if !routine.is_procedure => Declared::Value(of.clone()),
-            _ => Declared::Row(outputs.into()),
+            [(_, of)] if !routine.is_procedure => DeclarationType::Value(of.clone()),
+            _ => DeclarationType::Row(outputs.into()),
         };
         let owner = self.view.access(oid).owner;
         let state = routine.aggregate.as_ref().map(|options| self.parameter_type(&options.state_type)).transpose()?;
-        Ok(Callee { oid, owner, routine, types, result, state })
+        Ok(ResolvedRoutine { oid, owner, routine, types, result, state })
     }
 
     /// A row of a table is passed as a value of a composite type with the table's columns.
-    pub(super) fn parameter_type(&self, name: &str) -> Result<Type, SqlError> {
+    pub(super) fn parameter_type(&self, name: &str) -> Result<DatumType, SqlError> {
         let declared = self.declared(name)?;
-        match (declared, Name::parse(name).ok().and_then(|name| self.resolve(&name))) {
-            (Declared::Value(of), _) => Ok(of),
-            (Declared::Row(_), Some(table)) => {
+        match (declared, QualifiedName::parse(name).ok().and_then(|name| self.resolve(&name))) {
+            (DeclarationType::Value(of), _) => Ok(of),
+            (DeclarationType::Row(_), Some(table)) => {
                 Ok(SqlType::Record(self.record_type(0, &table.namespace, &table.name, &table.schema.columns)).into())
             }
             _ => Err(SqlError::unsupported(format!("parameters of type {name} are not supported"))
@@ -155,7 +155,11 @@ impl StatementCatalog {
     }
 
     /// The routines of a name. The built-in `distributed_exec` is a procedure or a function, as the caller needs it.
-    pub(crate) fn callees(&self, name: &Name, is_procedure: bool) -> Result<Vec<Arc<Callee>>, SqlError> {
+    pub(crate) fn callees(
+        &self,
+        name: &QualifiedName,
+        is_procedure: bool,
+    ) -> Result<Vec<Arc<ResolvedRoutine>>, SqlError> {
         if name.name == DISTRIBUTED_EXEC && name.schema.as_deref().is_none_or(|schema| schema == PUBLIC) {
             return Ok(vec![Arc::new(self.resolve_types(0, distributed_exec(is_procedure)?)?)]);
         }
@@ -163,7 +167,7 @@ impl StatementCatalog {
     }
 
     /// Checks that a role may look up a routine and call it.
-    pub fn check_execute(&self, callee: &Callee, role: &str) -> Result<(), SqlError> {
+    pub fn check_execute(&self, callee: &ResolvedRoutine, role: &str) -> Result<(), SqlError> {
         if callee.oid != 0 {
             self.check_schema(callee.routine.name.schema.as_deref().unwrap_or(PUBLIC), Privileges::USAGE)?;
         }
@@ -171,19 +175,19 @@ impl StatementCatalog {
     }
 
     /// Checks a call in a query. Within a view, the reader needs EXECUTE, but no USAGE on the routine's schema.
-    pub(crate) fn check_call(&self, callee: &Callee, role: &str) -> Result<(), SqlError> {
+    pub(crate) fn check_call(&self, callee: &ResolvedRoutine, role: &str) -> Result<(), SqlError> {
         if callee.oid == 0 {
             return Ok(());
         }
-        let Routine { name, .. } = &callee.routine;
+        let RoutineDefinition { name, .. } = &callee.routine;
         self.check_lookup(name.schema.as_deref().unwrap_or(PUBLIC))?;
         self.check_past_routine(callee.oid)?;
-        let actor = Actor::find(&self.view, role).unwrap_or_else(|| Actor::nobody(role));
+        let actor = EffectiveRole::find(&self.view, role).unwrap_or_else(|| EffectiveRole::nobody(role));
         let (held, _) = actor.privileges(&self.view.access(callee.oid), ObjectClass::Routine);
         if held.has(Privileges::EXECUTE) { Ok(()) } else { Err(denied(callee.routine.word(), &name.name)) }
     }
 
-    pub fn triggers(&self) -> impl Iterator<Item = (&Arc<Object>, &Trigger)> {
+    pub fn triggers(&self) -> impl Iterator<Item = (&Arc<SchemaObject>, &Trigger)> {
         self.overlay.objects_of(&self.view).filter_map(|object| match &object.kind {
             ObjectKind::Trigger(trigger) => Some((object, trigger)),
             _ => None,
@@ -195,69 +199,81 @@ impl StatementCatalog {
     }
 
     /// The meaning of a type's name, or of `table%ROWTYPE` or `table.column%TYPE`.
-    pub fn declared(&self, text: &str) -> Result<Declared, SqlError> {
+    pub fn declared(&self, text: &str) -> Result<DeclarationType, SqlError> {
         if let Some((name, kind)) = text.rsplit_once('%').filter(|(_, kind)| !kind.contains('"')) {
             return self.declared_like(name, kind.trim());
         }
         let lower = text.to_lowercase();
         let sql = match lower.strip_prefix("pg_catalog.").unwrap_or(&lower) {
-            "void" => return Ok(Declared::Void),
-            "trigger" => return Ok(Declared::Trigger),
-            "record" => return Ok(Declared::Record),
+            "void" => return Ok(DeclarationType::Void),
+            "trigger" => return Ok(DeclarationType::Trigger),
+            "record" => return Ok(DeclarationType::Record),
             "name" => SqlType::Text,
             "name[]" | "regclass[]" => SqlType::Array(Box::new(SqlType::Text)),
-            name if Pattern::polymorphic(name).is_some() => return Ok(Declared::Value(Type::named(name))),
+            name if TypePattern::polymorphic(name).is_some() => {
+                return Ok(DeclarationType::Value(DatumType::named(name)));
+            }
             name @ ("event_trigger" | "internal" | "cstring") => {
                 return Err(SqlError::unsupported(format!("type {name} is not supported in routines")));
             }
             _ => return self.declared_by_name(text),
         };
-        Ok(Declared::Value(sql.into()))
+        Ok(DeclarationType::Value(sql.into()))
     }
 
-    fn declared_by_name(&self, text: &str) -> Result<Declared, SqlError> {
+    fn declared_by_name(&self, text: &str) -> Result<DeclarationType, SqlError> {
         let built_in = match parse_expression(&format!("CAST(NULL AS {text})")) {
             Ok(ast::Expr::Cast { data_type, kind: _, expr: _, format: _ })
-                if let Some(Modifier::Numeric { .. }) = modifier(&data_type)? =>
+                if let Some(TypeModifier::Numeric { .. }) = modifier(&data_type)? =>
             {
-                Ok(Type { sql: SqlType::Numeric(None), name: Some(data_type.to_string().to_lowercase().into()) })
+                Ok(DatumType { sql: SqlType::Numeric(None), name: Some(data_type.to_string().to_lowercase().into()) })
             }
             Ok(ast::Expr::Cast { data_type, kind: _, expr: _, format: _ }) => match CatalogType::of_cast(&data_type) {
-                Some(of) => Ok(Type::named(of.name())),
-                None => sql_type(&data_type).map(Type::from),
+                Some(of) => Ok(DatumType::named(of.name())),
+                None => sql_type(&data_type).map(DatumType::from),
             },
             _ => Err(unknown_type(text)),
         };
-        built_in.map(Declared::Value).or_else(|error| {
-            let element = text.strip_suffix("[]").and_then(|element| Name::parse(element).ok());
+        built_in.map(DeclarationType::Value).or_else(|error| {
+            let element = text.strip_suffix("[]").and_then(|element| QualifiedName::parse(element).ok());
             if let Some(of) = element.as_ref().and_then(|name| self.enums().by_name(name).cloned()) {
-                return Ok(Declared::Value(Type::of_labels(&of)));
+                return Ok(DeclarationType::Value(DatumType::of_labels(&of)));
             }
-            let named = element.clone().or_else(|| Name::parse(text).ok());
+            let named = element.clone().or_else(|| QualifiedName::parse(text).ok());
             if let Some(name) = named
                 && let Some(object) =
                     self.object(&name).filter(|of| matches!(of.kind, ObjectKind::Domain(_) | ObjectKind::Composite(_)))
             {
-                return self.declared_by_users(&object, &name, element.is_some()).map(Declared::Value);
+                return self.declared_by_users(&object, &name, element.is_some()).map(DeclarationType::Value);
             }
-            let summary = |name: &Name| {
-                let summary = types::Type::Summary(SummaryType::find(name.schema.as_deref(), &name.name)?);
-                Some(Declared::Value(Type::of_bound(&if element.is_some() { summary.array() } else { summary }, None)))
+            let summary = |name: &QualifiedName| {
+                let summary = types::ExprType::Summary(SummaryType::find(name.schema.as_deref(), &name.name)?);
+                Some(DeclarationType::Value(DatumType::of_bound(
+                    &if element.is_some() { summary.array() } else { summary },
+                    None,
+                )))
             };
             if let Some(table) = element.as_ref().and_then(|name| self.resolve(name)) {
                 let row = SqlType::Record(self.record_type(0, &table.namespace, &table.name, &table.schema.columns));
-                return Ok(Declared::Value(SqlType::Array(Box::new(row)).into()));
+                return Ok(DeclarationType::Value(SqlType::Array(Box::new(row)).into()));
             }
-            let Ok(name) = Name::parse(text) else { return element.as_ref().and_then(summary).ok_or(error) };
+            let Ok(name) = QualifiedName::parse(text) else { return element.as_ref().and_then(summary).ok_or(error) };
             match self.enums().by_name(&name) {
-                Some(of) => Ok(Declared::Value(Type::named(&qualified(&of.namespace, &of.name)))),
-                None => self.fields_of_relation(&name).map(Declared::Row).or_else(|_| summary(&name).ok_or(error)),
+                Some(of) => Ok(DeclarationType::Value(DatumType::named(&qualified(&of.namespace, &of.name)))),
+                None => {
+                    self.fields_of_relation(&name).map(DeclarationType::Row).or_else(|_| summary(&name).ok_or(error))
+                }
             }
         })
     }
 
     /// A domain or a composite type, or an array of one.
-    fn declared_by_users(&self, object: &Object, name: &Name, is_array: bool) -> Result<Type, SqlError> {
+    fn declared_by_users(
+        &self,
+        object: &SchemaObject,
+        name: &QualifiedName,
+        is_array: bool,
+    ) -> Result<DatumType, SqlError> {
         let (sql_type, brackets) =
             if is_array { (SqlType::Array(Box::new(SqlType::Text)), "[]") } else { (SqlType::Text, "") };
         let mut column = Column {
@@ -271,81 +287,86 @@ impl StatementCatalog {
         };
         self.resolve_type(&mut column, name)?;
         let sql = self.type_of(&column);
-        if sql.record().is_none() && column.modifier.and_then(Modifier::type_oid).is_some() {
+        if sql.record().is_none() && column.modifier.and_then(TypeModifier::type_oid).is_some() {
             return Err(SqlError::unsupported("a domain over an enum type is not supported in routines"));
         }
-        Ok(Type { sql, name: Some((qualified(&object.namespace, &object.name) + brackets).into()) })
+        Ok(DatumType { sql, name: Some((qualified(&object.namespace, &object.name) + brackets).into()) })
     }
 
-    fn type_of_field(&self, field: &Field, enums: &Enums) -> Result<Type, SqlError> {
-        let held = Type::of_field(field, enums)?;
-        let composite = Modifier::of_field(field).and_then(|of| self.composite(of.type_oid()? & !ARRAY_OID_BIT));
+    fn type_of_field(&self, field: &Field, enums: &EnumTypes) -> Result<DatumType, SqlError> {
+        let held = DatumType::of_field(field, enums)?;
+        let composite = TypeModifier::of_field(field).and_then(|of| self.composite(of.type_oid()? & !ARRAY_OID_BIT));
         Ok(composite.map(|of| held.sql.with_record(of).into()).unwrap_or(held))
     }
 
-    fn declared_like(&self, name: &str, kind: &str) -> Result<Declared, SqlError> {
+    fn declared_like(&self, name: &str, kind: &str) -> Result<DeclarationType, SqlError> {
         if kind.eq_ignore_ascii_case("rowtype") {
-            return self.fields_of_relation(&Name::parse(name)?).map(Declared::Row);
+            return self.fields_of_relation(&QualifiedName::parse(name)?).map(DeclarationType::Row);
         }
         let invalid = || SqlError::new(SYNTAX_ERROR, format!("invalid type name \"{name}%{kind}\""));
         let (table, column) =
             name.rsplit_once('.').filter(|_| kind.eq_ignore_ascii_case("type")).ok_or_else(invalid)?;
-        let (fields, column) = (self.fields_of_relation(&Name::parse(table)?)?, Name::parse(column)?.name);
-        fields.iter().find(|(name, _)| *name == column).map(|(_, of)| Declared::Value(of.clone())).ok_or_else(invalid)
+        let (fields, column) =
+            (self.fields_of_relation(&QualifiedName::parse(table)?)?, QualifiedName::parse(column)?.name);
+        fields
+            .iter()
+            .find(|(name, _)| *name == column)
+            .map(|(_, of)| DeclarationType::Value(of.clone()))
+            .ok_or_else(invalid)
     }
 
     /// The name of a parameter's type in the catalog. It has no limits, and does not depend on the search path.
     pub fn stored_type_name(&self, text: &str) -> Result<String, SqlError> {
         Ok(match self.declared(text)? {
-            Declared::Value(of) => match of.sql {
+            DeclarationType::Value(of) => match of.sql {
                 _ if of.name.as_ref().is_some_and(|name| name.contains('.')) => of.shown(),
                 SqlType::Numeric(_) => "numeric".to_owned(),
                 SqlType::Varchar(_) | SqlType::Char(_) => "character varying".to_owned(),
                 _ => of.shown(),
             },
-            Declared::Row(_) => {
-                let name = Name::parse(text)?;
+            DeclarationType::Row(_) => {
+                let name = QualifiedName::parse(text)?;
                 self.namespace_of(&name).map_or_else(|| text.to_owned(), |namespace| qualified(namespace, &name.name))
             }
-            Declared::Record => "record".to_owned(),
-            Declared::Void => "void".to_owned(),
-            Declared::Trigger => "trigger".to_owned(),
+            DeclarationType::Record => "record".to_owned(),
+            DeclarationType::Void => "void".to_owned(),
+            DeclarationType::Trigger => "trigger".to_owned(),
         })
     }
 
-    pub fn fields_of_relation(&self, name: &Name) -> Result<Fields, SqlError> {
+    pub fn fields_of_relation(&self, name: &QualifiedName) -> Result<DatumFields, SqlError> {
         if let Some(fields) =
-            self.object(name).and_then(|of| Type::from(SqlType::Record(self.composite(of.oid)?)).fields())
+            self.object(name).and_then(|of| DatumType::from(SqlType::Record(self.composite(of.oid)?)).fields())
         {
             return Ok(fields);
         }
-        if let Some((view, _)) = Relations::view(self, name.schema.as_deref(), &name.name)? {
-            return Ok(view.columns.into_iter().zip(view.types.into_iter().map(Type::from)).collect());
+        if let Some((view, _)) = RelationProvider::view(self, name.schema.as_deref(), &name.name)? {
+            return Ok(view.columns.into_iter().zip(view.types.into_iter().map(DatumType::from)).collect());
         }
         let schema = self.find(name.schema.as_deref(), &name.name).ok_or_else(|| name.not_found())?.schema();
         let enums = self.enums();
         schema.fields().iter().map(|field| Ok((field.name().clone(), self.type_of_field(field, &enums)?))).collect()
     }
 
-    pub fn fields_of_table(&self, table: &Table) -> Result<Fields, SqlError> {
+    pub fn fields_of_table(&self, table: &Table) -> Result<DatumFields, SqlError> {
         let (shown, enums) = (table.schema.columns.iter().filter(|column| !column.is_hidden()), self.enums());
         shown.map(|column| Ok((column.name.clone(), self.type_of_field(&column.field(), &enums)?))).collect()
     }
 }
 
-pub fn definition_of(object: &Object) -> Result<Routine, SqlError> {
+pub fn definition_of(object: &SchemaObject) -> Result<RoutineDefinition, SqlError> {
     match &object.kind {
-        ObjectKind::Routine(stored) => Routine::parse(&stored.definition),
+        ObjectKind::Routine(stored) => RoutineDefinition::parse(&stored.definition),
         _ => Err(SqlError::new(WRONG_OBJECT_TYPE, format!("\"{}\" is not a function", object.name))),
     }
 }
 
-fn is_routine(object: &Object, name: &str) -> bool {
+fn is_routine(object: &SchemaObject, name: &str) -> bool {
     matches!(&object.kind, ObjectKind::Routine(routine) if routine.name == name)
 }
 
 /// TimescaleDB's procedure, or the function that returns the results instead of discarding them.
-fn distributed_exec(is_procedure: bool) -> Result<Routine, SqlError> {
+fn distributed_exec(is_procedure: bool) -> Result<RoutineDefinition, SqlError> {
     let head = format!("{DISTRIBUTED_EXEC}(query text, node_list text[] = NULL, transactional boolean = true)");
     let head = match is_procedure {
         true => format!("PROCEDURE {head}"),
@@ -353,5 +374,5 @@ fn distributed_exec(is_procedure: bool) -> Result<Routine, SqlError> {
             "FUNCTION {head} RETURNS TABLE(node_name text, status text, result jsonb, sqlstate text, error text)"
         ),
     };
-    Routine::parse(&format!("{head} LANGUAGE {INTERNAL} AS ''"))
+    RoutineDefinition::parse(&format!("{head} LANGUAGE {INTERNAL} AS ''"))
 }

@@ -7,11 +7,11 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use arrow::array::RecordBatch;
 use datafusion::common::Result;
 use meridian_cluster::CatalogView;
-use meridian_pgtypes::Format;
+use meridian_pgtypes::FormatSettings;
 
-use super::definitions::{Definition, INFORMATION_SCHEMA};
+use super::definitions::{INFORMATION_SCHEMA, SystemRelation};
 use super::relations::{RelationRow, estimate_of, of_statement};
-use crate::actor::Actor;
+use crate::actor::EffectiveRole;
 use crate::statement_catalog::StatementCatalog;
 
 /// Most combinations of role and settings that are cached. The oldest one is evicted.
@@ -43,12 +43,12 @@ struct Entry {
 /// Everything beside the view that the cached rows depend on.
 #[derive(PartialEq)]
 struct Inputs {
-    actor: Arc<Actor>,
+    actor: Arc<EffectiveRole>,
     database: String,
     search_path: Vec<String>,
     temporary: Option<String>,
     is_in_view: bool,
-    format: Format,
+    format: FormatSettings,
     shows_options: bool,
     estimates: Vec<Option<i64>>,
 }
@@ -56,7 +56,7 @@ struct Inputs {
 /// The rows of a system catalog, from the cache or else from `compute`.
 pub(super) fn rows(
     catalog: &StatementCatalog,
-    definition: &Definition,
+    definition: &SystemRelation,
     compute: impl FnOnce() -> Result<RecordBatch>,
 ) -> Result<RecordBatch> {
     let is_cached = definition.schema == INFORMATION_SCHEMA || CACHED.contains(&definition.name);

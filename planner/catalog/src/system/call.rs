@@ -11,26 +11,26 @@ use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
 use meridian_planner_base::catalog_types::CatalogType;
-use meridian_planner_base::environment::Environment;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
-use meridian_planner_logical::functions::identifiers::Objects;
+use meridian_planner_logical::functions::identifiers::ObjectLookup;
 use meridian_planner_syntax::calls::no_such_function;
 use meridian_proto::SqlType;
 
 use super::column_type::ColumnType;
 use super::objects::StatementObjects;
-use super::values::Value;
+use super::values::CatalogValue;
 
 /// The statement's catalog and environment, for all calls of the statement.
 #[derive(Debug)]
-pub(super) struct Context {
+pub(super) struct SystemCallContext {
     pub objects: StatementObjects,
-    pub environment: Arc<Environment>,
+    pub environment: Arc<StatementEnvironment>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Parameter {
+pub(super) enum SystemParameter {
     /// An OID or another whole number.
     Number,
     /// An OID, or a name that could be cast to `regclass` or a similar type.
@@ -40,33 +40,33 @@ pub(super) enum Parameter {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Gives {
+pub(super) enum SystemReturnType {
     Text,
-    Texts,
+    TextArray,
     Flag,
     Integer,
     Time,
     Of(CatalogType),
 }
 
-pub(super) struct Function {
+pub(super) struct SystemFunction {
     pub name: &'static str,
-    pub parameters: &'static [Parameter],
+    pub parameters: &'static [SystemParameter],
     /// Number of required arguments. All others are at the end.
-    pub least: usize,
-    pub gives: Gives,
+    pub required_count: usize,
+    pub returns: SystemReturnType,
     /// Whether the result is NULL if any argument is.
     pub is_strict: bool,
-    pub run: fn(&Context, &Arguments) -> Result<Value, SqlError>,
+    pub run: fn(&SystemCallContext, &RowArguments) -> Result<CatalogValue, SqlError>,
 }
 
 /// The arguments of one row.
-pub(super) struct Arguments<'a> {
+pub(super) struct RowArguments<'a> {
     columns: &'a [ArrayRef],
     row: usize,
 }
 
-impl Arguments<'_> {
+impl RowArguments<'_> {
     pub(super) fn len(&self) -> usize {
         self.columns.len()
     }
@@ -96,7 +96,7 @@ impl Arguments<'_> {
     }
 }
 
-impl Parameter {
+impl SystemParameter {
     /// The type to which an argument of `data_type` is converted; `None` if the parameter does not accept it.
     fn fit(self, data_type: &DataType) -> Option<DataType> {
         let is_text = data_type.is_string() || data_type.is_null();
@@ -110,11 +110,11 @@ impl Parameter {
     }
 }
 
-impl Gives {
+impl SystemReturnType {
     fn column_type(self) -> ColumnType {
         match self {
             Self::Text => ColumnType::Sql(SqlType::Text),
-            Self::Texts => ColumnType::Sql(SqlType::Array(Box::new(SqlType::Text))),
+            Self::TextArray => ColumnType::Sql(SqlType::Array(Box::new(SqlType::Text))),
             Self::Flag => ColumnType::Sql(SqlType::Bool),
             Self::Integer => ColumnType::Sql(SqlType::Int4),
             Self::Time => ColumnType::Sql(SqlType::Timestamptz),
@@ -124,15 +124,15 @@ impl Gives {
 }
 
 /// Creates the function for one statement.
-pub(super) fn of_statement(function: &'static Function, context: Context) -> ScalarUDF {
+pub(super) fn of_statement(function: &'static SystemFunction, context: SystemCallContext) -> ScalarUDF {
     // Immutable, because the catalog does not change while the statement runs.
     let signature = Signature::user_defined(Volatility::Immutable);
     ScalarUDF::from(Call { function, context: Arc::new(context), signature })
 }
 
 struct Call {
-    function: &'static Function,
-    context: Arc<Context>,
+    function: &'static SystemFunction,
+    context: Arc<SystemCallContext>,
     signature: Signature,
 }
 
@@ -166,9 +166,9 @@ impl ScalarUDFImpl for Call {
     }
 
     fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
-        let Function { name, parameters, least, .. } = self.function;
+        let SystemFunction { name, parameters, required_count, .. } = self.function;
         let fitting: Option<Vec<_>> = types.iter().zip(*parameters).map(|(given, wanted)| wanted.fit(given)).collect();
-        match fitting.filter(|_| (*least..=parameters.len()).contains(&types.len())) {
+        match fitting.filter(|_| (*required_count..=parameters.len()).contains(&types.len())) {
             Some(types) => Ok(types),
             None => {
                 let shown = |data_type: &DataType| {
@@ -181,22 +181,22 @@ impl ScalarUDFImpl for Call {
     }
 
     fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
-        Ok(self.function.gives.column_type().arrow())
+        Ok(self.function.returns.column_type().arrow())
     }
 
     fn return_field_from_args(&self, _args: ReturnFieldArgs) -> Result<FieldRef> {
-        Ok(Arc::new(self.function.gives.column_type().field(self.function.name, true)))
+        Ok(Arc::new(self.function.returns.column_type().field(self.function.name, true)))
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let whole = args.args.iter().all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
         let rows = if whole { 1 } else { args.number_rows };
         let columns = args.args.iter().map(|arg| arg.to_array(rows)).collect::<Result<Vec<_>>>()?;
-        let data_type = self.function.gives.column_type().arrow();
+        let data_type = self.function.returns.column_type().arrow();
         let value = |row: usize| -> Result<ScalarValue> {
-            let arguments = Arguments { columns: &columns, row };
+            let arguments = RowArguments { columns: &columns, row };
             let value = if self.function.is_strict && arguments.has_null() {
-                Value::Null
+                CatalogValue::Null
             } else {
                 (self.function.run)(&self.context, &arguments).map_err(external)?
             };
@@ -213,23 +213,23 @@ impl ScalarUDFImpl for Call {
     }
 }
 
-pub(super) type Run = fn(&Context, &Arguments) -> Result<Value, SqlError>;
+pub(super) type SystemFunctionBody = fn(&SystemCallContext, &RowArguments) -> Result<CatalogValue, SqlError>;
 
-/// A function that returns NULL if an argument is NULL. Only the first `least` arguments are required.
+/// A function that returns NULL if an argument is NULL. Only the first `required_count` arguments are required.
 pub(super) const fn strict(
     name: &'static str,
-    parameters: &'static [Parameter],
-    least: usize,
-    gives: Gives,
-    run: Run,
-) -> Function {
-    Function { name, parameters, least, gives, is_strict: true, run }
+    parameters: &'static [SystemParameter],
+    required_count: usize,
+    returns: SystemReturnType,
+    run: SystemFunctionBody,
+) -> SystemFunction {
+    SystemFunction { name, parameters, required_count, returns, is_strict: true, run }
 }
 
 /// The OID of an object that is given as OID or by name.
 pub(super) fn object(
-    context: &Context,
-    arguments: &Arguments,
+    context: &SystemCallContext,
+    arguments: &RowArguments,
     place: usize,
     catalog_type: CatalogType,
 ) -> Result<Option<u32>, SqlError> {

@@ -1,15 +1,15 @@
 //! Rows of `pg_catalog` that depend on the statement: its tables, its user, its database.
 
 use meridian_proto::constraint::GeneratedKind;
+use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::role::ObjectClass;
-use meridian_proto::workspace::workspace_of;
 
-use super::code::PG_PROC;
 use super::constants::{EXTENSION_OID, PG_CLASS, PG_EXTENSION, PG_NAMESPACE};
 use super::fixed::functions;
 use super::relations::{ColumnRow, RelationKind, RelationRow, built_in, of_statement, schema_oid, schemas};
 use super::types::is_array;
-use super::values::Named;
+use super::user_routines::PG_PROC;
+use super::values::NamedRow;
 use super::{comments, constraints, enums, roles, sequences};
 use super::{databases, domains, extensions};
 use crate::actor::access_list;
@@ -26,7 +26,7 @@ const COLUMNS_MAX: u32 = 1600;
 const ROW_ESTIMATE_UNKNOWN: i64 = -1;
 
 /// Rows that describe the catalogs themselves.
-pub(super) fn constant_rows(relation: &str) -> Vec<Named> {
+pub(super) fn constant_rows(relation: &str) -> Vec<NamedRow> {
     match relation {
         "pg_class" => built_in().iter().map(class).collect(),
         "pg_attribute" => built_in().iter().flat_map(|relation| attributes(relation, &[])).collect(),
@@ -34,7 +34,7 @@ pub(super) fn constant_rows(relation: &str) -> Vec<Named> {
     }
 }
 
-pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<Named>> {
+pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<NamedRow>> {
     Some(match relation {
         "pg_class" => of_statement(catalog).iter().map(class).collect(),
         "pg_attribute" => {
@@ -60,7 +60,7 @@ pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<Nam
     })
 }
 
-fn class(relation: &RelationRow) -> Named {
+fn class(relation: &RelationRow) -> NamedRow {
     let (kind, access_method) = match relation.kind {
         RelationKind::Table => ("r", HEAP),
         RelationKind::View => ("v", 0),
@@ -77,7 +77,7 @@ fn class(relation: &RelationRow) -> Named {
         ("relacl", relation.access.clone().into()),
         ("reloptions", relation.options.clone().into()),
         ("reltuples", relation.rows.unwrap_or(ROW_ESTIMATE_UNKNOWN).into()),
-        ("relpersistence", if workspace_of(&relation.schema).is_some() { "t" } else { "p" }.into()),
+        ("relpersistence", if pending_ddl_of(&relation.schema).is_some() { "t" } else { "p" }.into()),
         ("relkind", kind.into()),
         ("relnatts", (relation.columns.len() as i64).into()),
         ("relispopulated", (relation.kind != RelationKind::Materialized { is_populated: false }).into()),
@@ -97,11 +97,11 @@ fn class(relation: &RelationRow) -> Named {
     row
 }
 
-fn attributes(relation: &RelationRow, composites: &[u32]) -> Vec<Named> {
+fn attributes(relation: &RelationRow, composites: &[u32]) -> Vec<NamedRow> {
     relation.columns.iter().map(|column| attribute(relation.oid, column, composites)).collect()
 }
 
-fn attribute(relation: u32, column: &ColumnRow, composites: &[u32]) -> Named {
+fn attribute(relation: u32, column: &ColumnRow, composites: &[u32]) -> NamedRow {
     let identity = match column.generated {
         Some(GeneratedKind::Identity { is_always: true }) => "a",
         Some(GeneratedKind::Identity { is_always: false }) => "d",
@@ -135,7 +135,7 @@ fn attribute(relation: u32, column: &ColumnRow, composites: &[u32]) -> Named {
 
 /// Rows of `pg_attrdef`. Our catalog stores a default with its column. So the OID is computed from table and column,
 /// and is unique within `pg_attrdef`.
-fn defaults(relation: &RelationRow) -> Vec<Named> {
+fn defaults(relation: &RelationRow) -> Vec<NamedRow> {
     let default = |column: &ColumnRow| {
         let text = column.default.clone()?;
         Some(vec![
@@ -152,7 +152,7 @@ pub(super) fn default_oid(relation: &RelationRow, column: &ColumnRow) -> u32 {
     relation.oid.wrapping_mul(COLUMNS_MAX + 1).wrapping_add_signed(column.number.into())
 }
 
-fn namespace(catalog: &StatementCatalog, (oid, name): &(u32, String)) -> Named {
+fn namespace(catalog: &StatementCatalog, (oid, name): &(u32, String)) -> NamedRow {
     vec![
         ("oid", (*oid).into()),
         ("nspname", name.as_str().into()),
@@ -162,7 +162,7 @@ fn namespace(catalog: &StatementCatalog, (oid, name): &(u32, String)) -> Named {
 }
 
 /// Members of the extension. pg_dump does not dump them, but writes CREATE EXTENSION instead.
-fn members(catalog: &StatementCatalog) -> Vec<Named> {
+fn members(catalog: &StatementCatalog) -> Vec<NamedRow> {
     let public = schema_oid(PUBLIC);
     let functions = functions().iter().filter(|function| Some(function.schema) == public);
     let functions = functions.map(|function| (PG_PROC, function.oid));
@@ -190,6 +190,6 @@ fn members(catalog: &StatementCatalog) -> Vec<Named> {
     functions.chain(schemas).chain(views).map(member).collect()
 }
 
-fn comment((extension, about): (u32, &str)) -> Named {
+fn comment((extension, about): (u32, &str)) -> NamedRow {
     vec![("objoid", extension.into()), ("classoid", PG_EXTENSION.into()), ("description", about.into())]
 }

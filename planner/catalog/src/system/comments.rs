@@ -8,17 +8,17 @@ use meridian_proto::role::PUBLIC_SCHEMA_OID;
 use meridian_proto::schema::Column;
 use meridian_proto::{ColumnId, TableId};
 
-use super::code::{PG_PROC, PG_TRIGGER};
 use super::constants::{PG_CLASS, PG_NAMESPACE};
 use super::row_policies::PG_POLICY;
-use super::values::Named;
+use super::user_routines::{PG_PROC, PG_TRIGGER};
+use super::values::NamedRow;
 use crate::statement_catalog::StatementCatalog;
 
 /// OIDs of the catalogs that list the commented objects.
 const PG_TYPE: u32 = 1247;
 const PG_CONSTRAINT: u32 = 2606;
 
-pub(super) fn rows(catalog: &StatementCatalog) -> Vec<Named> {
+pub(super) fn rows(catalog: &StatementCatalog) -> Vec<NamedRow> {
     let classes = classes(catalog);
     let row = |((oid, column), text): ((u32, ColumnId), &str)| {
         let number = match catalog.table(TableId(oid)).filter(|_| column.0 != 0) {

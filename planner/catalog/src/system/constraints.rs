@@ -8,22 +8,22 @@ use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ConstraintKind, ForeignKey, ReferenceAction, Timing};
 use meridian_proto::{ColumnId, TableId};
 
-use super::expressions::Spelling;
-use super::indexes::Index;
+use super::expressions::ExpressionDeparser;
+use super::indexes::IndexDescription;
 use super::relations::{is_index, schemas};
-use super::values::{Named, Value, yes_or_no};
+use super::values::{CatalogValue, NamedRow, yes_or_no};
 use crate::statement_catalog::StatementCatalog;
 
 /// A constraint with its table and catalog.
-struct Held<'a> {
+struct ConstraintInTable<'a> {
     catalog: &'a StatementCatalog,
     tables: &'a [Arc<Table>],
     table: &'a Table,
     constraint: &'a Constraint,
 }
 
-pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<Named>> {
-    let make: fn(&Held, u32) -> Option<Named> = match relation {
+pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<NamedRow>> {
+    let make: fn(&ConstraintInTable, u32) -> Option<NamedRow> = match relation {
         "pg_constraint" => constraint_row,
         "pg_index" => |held, _| Some(held.index(false)?.row()),
         "pg_indexes" => indexes_row,
@@ -40,7 +40,7 @@ pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<Nam
 }
 
 /// Rows of the views in `information_schema`.
-pub(super) fn information(catalog: &StatementCatalog, view: &str) -> Option<Vec<Named>> {
+pub(super) fn information(catalog: &StatementCatalog, view: &str) -> Option<Vec<NamedRow>> {
     let database = catalog.database.as_str();
     Some(match view {
         "table_constraints" => {
@@ -93,24 +93,29 @@ pub(super) fn index_definition(catalog: &StatementCatalog, oid: u32, column: usi
     })
 }
 
-fn found(catalog: &StatementCatalog, oid: u32, tell: impl Fn(&Held) -> Option<String>) -> Option<String> {
+fn found(catalog: &StatementCatalog, oid: u32, tell: impl Fn(&ConstraintInTable) -> Option<String>) -> Option<String> {
     let tables = catalog.tables();
     let all = tables.iter().flat_map(|table| table.constraints.iter().map(move |constraint| (table, constraint)));
     let (table, constraint) = all.into_iter().find(|(_, constraint)| constraint.oid == oid)?;
-    tell(&Held { catalog, tables: &tables, table, constraint })
+    tell(&ConstraintInTable { catalog, tables: &tables, table, constraint })
 }
 
-fn each(catalog: &StatementCatalog, rows: impl Fn(&Held) -> Vec<Named>) -> Vec<Named> {
+fn each(catalog: &StatementCatalog, rows: impl Fn(&ConstraintInTable) -> Vec<NamedRow>) -> Vec<NamedRow> {
     let tables = catalog.tables();
-    let of_table = |table: &Arc<Table>| -> Vec<Named> {
-        let held = table.constraints.iter().map(|constraint| Held { catalog, tables: &tables, table, constraint });
+    let of_table = |table: &Arc<Table>| -> Vec<NamedRow> {
+        let held = table.constraints.iter().map(|constraint| ConstraintInTable {
+            catalog,
+            tables: &tables,
+            table,
+            constraint,
+        });
         held.flat_map(|held| rows(&held)).collect()
     };
     tables.iter().flat_map(of_table).collect()
 }
 
 /// NOT NULL is a condition with a name of its own to the SQL standard.
-fn not_nulls(catalog: &StatementCatalog, row: impl Fn(&Table, String, &str) -> Named) -> Vec<Named> {
+fn not_nulls(catalog: &StatementCatalog, row: impl Fn(&Table, String, &str) -> NamedRow) -> Vec<NamedRow> {
     let schemas = schemas(catalog);
     let mut rows = Vec::new();
     for table in catalog.tables() {
@@ -122,7 +127,7 @@ fn not_nulls(catalog: &StatementCatalog, row: impl Fn(&Table, String, &str) -> N
     rows
 }
 
-impl Held<'_> {
+impl ConstraintInTable<'_> {
     fn other(&self, id: TableId) -> Option<&Table> {
         if id == self.table.id {
             return Some(self.table);
@@ -134,12 +139,12 @@ impl Held<'_> {
         names(self.table, columns).iter().map(|name| quote_identifier(name)).collect()
     }
 
-    fn index(&self, is_pretty: bool) -> Option<Index<'_>> {
-        Index::new(self.catalog, self.table, self.constraint, is_pretty)
+    fn index(&self, is_pretty: bool) -> Option<IndexDescription<'_>> {
+        IndexDescription::new(self.catalog, self.table, self.constraint, is_pretty)
     }
 
     fn condition(&self, text: &str, is_pretty: bool) -> String {
-        Spelling::of_table(self.catalog, self.table, is_pretty).value(text)
+        ExpressionDeparser::of_table(self.catalog, self.table, is_pretty).value(text)
     }
 
     /// The key that a reference points to.
@@ -197,9 +202,9 @@ fn names(table: &Table, columns: &[ColumnId]) -> Vec<String> {
 }
 
 /// Places of columns, counted from 1, as `pg_attribute` has them.
-fn places(table: &Table, columns: &[ColumnId]) -> Value {
+fn places(table: &Table, columns: &[ColumnId]) -> CatalogValue {
     let place = |id: &ColumnId| table.schema.columns.iter().position(|column| column.id == *id);
-    Value::Numbers(columns.iter().filter_map(place).map(|place| place as i64 + 1).collect())
+    CatalogValue::Numbers(columns.iter().filter_map(place).map(|place| place as i64 + 1).collect())
 }
 
 fn set_on_delete(constraint: &Constraint, foreign: &ForeignKey) -> Vec<ColumnId> {
@@ -226,8 +231,8 @@ fn action_letter(action: ReferenceAction) -> &'static str {
     }
 }
 
-fn constraint_row(held: &Held, schema: u32) -> Option<Named> {
-    let Held { table, constraint, .. } = held;
+fn constraint_row(held: &ConstraintInTable, schema: u32) -> Option<NamedRow> {
+    let ConstraintInTable { table, constraint, .. } = held;
     let kind = match &constraint.kind {
         ConstraintKind::Key(key) if key.is_index => return None,
         ConstraintKind::Key(key) if key.is_primary => "p",
@@ -258,8 +263,8 @@ fn constraint_row(held: &Held, schema: u32) -> Option<Named> {
                 ("condeferrable", foreign.timing.is_deferrable.into()),
                 ("condeferred", foreign.timing.is_deferred.into()),
                 ("confmatchtype", if foreign.is_full { "f" } else { "s" }.into()),
-                ("confdelsetcols", if set.is_empty() { Value::Null } else { places(held.table, &set) }),
-                ("confkey", key.map_or(Value::Null, |(other, _)| places(other, &foreign.columns))),
+                ("confdelsetcols", if set.is_empty() { CatalogValue::Null } else { places(held.table, &set) }),
+                ("confkey", key.map_or(CatalogValue::Null, |(other, _)| places(other, &foreign.columns))),
             ]);
         }
         kind => {
@@ -274,7 +279,7 @@ fn constraint_row(held: &Held, schema: u32) -> Option<Named> {
 }
 
 /// A row of a statistics view, which has no figures.
-fn counted_index(Held { table, constraint, .. }: &Held, _schema: u32) -> Option<Named> {
+fn counted_index(ConstraintInTable { table, constraint, .. }: &ConstraintInTable, _schema: u32) -> Option<NamedRow> {
     is_index(constraint).then(|| {
         vec![
             ("relid", table.id.0.into()),
@@ -286,7 +291,7 @@ fn counted_index(Held { table, constraint, .. }: &Held, _schema: u32) -> Option<
     })
 }
 
-fn indexes_row(held: &Held, _schema: u32) -> Option<Named> {
+fn indexes_row(held: &ConstraintInTable, _schema: u32) -> Option<NamedRow> {
     Some(vec![
         ("schemaname", held.table.namespace.as_str().into()),
         ("tablename", held.table.name.as_str().into()),
@@ -296,7 +301,7 @@ fn indexes_row(held: &Held, _schema: u32) -> Option<Named> {
 }
 
 /// The first three columns of every view about constraints.
-fn named(database: &str, table: &Table, name: &str) -> Named {
+fn named(database: &str, table: &Table, name: &str) -> NamedRow {
     vec![
         ("constraint_catalog", database.into()),
         ("constraint_schema", table.namespace.as_str().into()),
@@ -304,7 +309,7 @@ fn named(database: &str, table: &Table, name: &str) -> Named {
     ]
 }
 
-fn of_table(database: &str, table: &Table) -> Named {
+fn of_table(database: &str, table: &Table) -> NamedRow {
     vec![
         ("table_catalog", database.into()),
         ("table_schema", table.namespace.as_str().into()),
@@ -312,7 +317,7 @@ fn of_table(database: &str, table: &Table) -> Named {
     ]
 }
 
-fn constraint_of_table(database: &str, table: &Table, name: &str, kind: &str, timing: Timing) -> Named {
+fn constraint_of_table(database: &str, table: &Table, name: &str, kind: &str, timing: Timing) -> NamedRow {
     let mut row = named(database, table, name);
     row.extend(of_table(database, table));
     row.extend([
@@ -324,7 +329,7 @@ fn constraint_of_table(database: &str, table: &Table, name: &str, kind: &str, ti
     row
 }
 
-fn table_constraint(database: &str, held: &Held) -> Option<Named> {
+fn table_constraint(database: &str, held: &ConstraintInTable) -> Option<NamedRow> {
     let kind = match &held.constraint.kind {
         ConstraintKind::Key(key) if key.is_index => return None,
         ConstraintKind::Key(key) if key.is_primary => "PRIMARY KEY",
@@ -341,7 +346,7 @@ fn table_constraint(database: &str, held: &Held) -> Option<Named> {
     Some(row)
 }
 
-fn key_columns(database: &str, held: &Held) -> Vec<Named> {
+fn key_columns(database: &str, held: &ConstraintInTable) -> Vec<NamedRow> {
     let foreign = held.constraint.foreign();
     if foreign.is_none() && held.constraint.key().is_none_or(|key| key.is_index) {
         return Vec::new();
@@ -359,7 +364,7 @@ fn key_columns(database: &str, held: &Held) -> Vec<Named> {
 }
 
 /// A reference uses the columns that it points to.
-fn used_columns(database: &str, held: &Held) -> Vec<Named> {
+fn used_columns(database: &str, held: &ConstraintInTable) -> Vec<NamedRow> {
     if matches!(held.constraint.kind, ConstraintKind::Index(_)) || held.constraint.key().is_some_and(|key| key.is_index)
     {
         return Vec::new();
@@ -378,7 +383,7 @@ fn used_columns(database: &str, held: &Held) -> Vec<Named> {
     names(table, columns).into_iter().map(row).collect()
 }
 
-fn reference(database: &str, held: &Held) -> Option<Named> {
+fn reference(database: &str, held: &ConstraintInTable) -> Option<NamedRow> {
     let foreign = held.constraint.foreign()?;
     let (other, key) = held.referred_key(foreign)?;
     let mut row = named(database, held.table, &held.constraint.name);

@@ -14,9 +14,9 @@ use meridian_proto::database::Database;
 use meridian_proto::wire::{DatabaseUsage, TableUsage, UsageResponse};
 use tokio::time::{Instant, timeout_at};
 
-use super::definitions::Definition;
+use super::definitions::SystemRelation;
 use super::relations::{RelationKind, built_in, of_statement};
-use super::values::{Named, Value, batch};
+use super::values::{CatalogValue, NamedRow, batch};
 use super::views::counted;
 use crate::statement_catalog::StatementCatalog;
 use crate::usage::tables_of;
@@ -29,7 +29,7 @@ pub(super) const VIEWS: [&str; 4] = [ARCHIVER, DATABASES, ALL_TABLES, "pg_stat_u
 const SIZES_WAIT: Duration = Duration::from_secs(3);
 const TABLES_AT_A_TIME: usize = 32;
 
-pub(super) async fn read(definition: &Definition, catalog: StatementCatalog) -> Result<RecordBatch> {
+pub(super) async fn read(definition: &SystemRelation, catalog: StatementCatalog) -> Result<RecordBatch> {
     if definition.name == ARCHIVER {
         return batch(definition, &[archiver_row(&catalog)]);
     }
@@ -47,7 +47,7 @@ pub(super) async fn read(definition: &Definition, catalog: StatementCatalog) -> 
     batch(definition, &catalog.view.databases().map(|database| row(database)).collect::<Vec<_>>())
 }
 
-fn archiver_row(catalog: &StatementCatalog) -> Named {
+fn archiver_row(catalog: &StatementCatalog) -> NamedRow {
     let head = catalog.view.setting(ARCHIVE_HEAD).and_then(StepName::parse);
     let failures = catalog.view.setting(ARCHIVE_FAILURES).and_then(ArchiveFailures::parse);
     let mut row = numbers([
@@ -57,13 +57,13 @@ fn archiver_row(catalog: &StatementCatalog) -> Named {
     let head = meridian_backup::restorable_head(&catalog.view);
     row.extend([
         ("last_archived_wal", head.map(|head| head.to_string()).into()),
-        ("last_archived_time", head.map(|head| Value::Time(head.time.0)).into()),
-        ("last_failed_time", failures.map(|failures| Value::Time(failures.time.0)).into()),
+        ("last_archived_time", head.map(|head| CatalogValue::Time(head.time.0)).into()),
+        ("last_failed_time", failures.map(|failures| CatalogValue::Time(failures.time.0)).into()),
     ]);
     row
 }
 
-fn database_row(database: &Database, nodes: &[UsageResponse], session_count: usize) -> Named {
+fn database_row(database: &Database, nodes: &[UsageResponse], session_count: usize) -> NamedRow {
     let rows = TableUsage::sum(nodes.iter().flat_map(tables_of).filter(|of| of.database == database.id.0));
     let mut sum = DatabaseUsage::default();
     let counts = nodes.iter().flat_map(|node| &node.gateway).flat_map(|gateway| &gateway.databases);
@@ -83,12 +83,12 @@ fn database_row(database: &Database, nodes: &[UsageResponse], session_count: usi
     row.extend([
         ("datid", database.id.0.into()),
         ("datname", database.name.as_str().into()),
-        ("active_time", Value::Real(sum.active_us as f64 / 1e3)),
+        ("active_time", CatalogValue::Real(sum.active_us as f64 / 1e3)),
     ]);
     row
 }
 
-async fn table_rows(catalog: &StatementCatalog, nodes: &[UsageResponse], has_catalogs: bool) -> Vec<Named> {
+async fn table_rows(catalog: &StatementCatalog, nodes: &[UsageResponse], has_catalogs: bool) -> Vec<NamedRow> {
     let mut sums: BTreeMap<u32, TableUsage> = BTreeMap::new();
     nodes.iter().flat_map(tables_of).for_each(|more| sums.entry(more.table).or_default().add(more));
     let sizes = row_counts(catalog).await;
@@ -124,6 +124,6 @@ async fn row_counts(catalog: &StatementCatalog) -> BTreeMap<TableId, u64> {
     answers.into_iter().flatten().collect()
 }
 
-fn numbers(counts: impl IntoIterator<Item = (&'static str, u64)>) -> Named {
+fn numbers(counts: impl IntoIterator<Item = (&'static str, u64)>) -> NamedRow {
     counts.into_iter().map(|(name, count)| (name, count.cast_signed().into())).collect()
 }

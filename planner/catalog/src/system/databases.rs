@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use meridian_proto::database::Database;
-use meridian_proto::role::{Access, ObjectClass};
+use meridian_proto::role::{ObjectAcl, ObjectClass};
 use meridian_proto::{ColumnId, DatabaseId};
 
-use super::values::Named;
+use super::values::NamedRow;
 use crate::actor::access_items;
 use crate::statement_catalog::StatementCatalog;
 
@@ -15,7 +15,7 @@ const UTF8: i32 = 6;
 const PG_DATABASE: u32 = 1262;
 const DEFAULT_TABLESPACE: u32 = 1663;
 
-pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<Named>> {
+pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<NamedRow>> {
     let databases = catalog.view.databases();
     let described = |id: DatabaseId| {
         let text = comment(catalog, id.0)?;
@@ -34,9 +34,9 @@ pub(super) fn comment(catalog: &StatementCatalog, oid: u32) -> Option<&str> {
     catalog.comments().get(&(oid, ColumnId(0))).copied()
 }
 
-fn database_row(catalog: &StatementCatalog, database: &Database) -> Named {
+fn database_row(catalog: &StatementCatalog, database: &Database) -> NamedRow {
     let access = catalog.view.access(database.id.0);
-    let is_changed = *access != Access::of_database(database.id, access.owner);
+    let is_changed = *access != ObjectAcl::of_database(database.id, access.owner);
     vec![
         ("oid", database.id.0.into()),
         ("datname", database.name.as_str().into()),
@@ -54,7 +54,7 @@ fn database_row(catalog: &StatementCatalog, database: &Database) -> Named {
 }
 
 /// One row for each pair of a database and a role, where 0 stands for all.
-fn setting_rows(catalog: &StatementCatalog) -> Vec<Named> {
+fn setting_rows(catalog: &StatementCatalog) -> Vec<NamedRow> {
     let mut lists = BTreeMap::<(u32, u32), Vec<String>>::new();
     for role in catalog.view.roles() {
         for (name, value) in &role.settings {

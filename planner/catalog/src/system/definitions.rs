@@ -12,7 +12,7 @@ pub(crate) const PG_CATALOG: &str = "pg_catalog";
 pub(super) const INFORMATION_SCHEMA: &str = "information_schema";
 
 #[derive(Debug)]
-pub(super) struct Definition {
+pub(super) struct SystemRelation {
     pub schema: &'static str,
     pub name: &'static str,
     pub oid: u32,
@@ -28,16 +28,16 @@ pub(super) struct ColumnDefinition {
     pub not_null: bool,
 }
 
-static DEFINITIONS: LazyLock<Vec<Definition>> = LazyLock::new(|| parse(include_str!("relations.txt")));
+static DEFINITIONS: LazyLock<Vec<SystemRelation>> = LazyLock::new(|| parse(include_str!("relations.txt")));
 
 /// All relations, sorted by schema and name.
-pub(super) fn definitions() -> &'static [Definition] {
+pub(super) fn definitions() -> &'static [SystemRelation] {
     &DEFINITIONS
 }
 
 /// The relation with this name. Without a schema it is searched in `pg_catalog`, with which every search path begins.
-pub(super) fn find(schema: Option<&str>, name: &str) -> Option<&'static Definition> {
-    static BY_NAME: LazyLock<HashMap<(&str, &str), &Definition>> = LazyLock::new(|| {
+pub(super) fn find(schema: Option<&str>, name: &str) -> Option<&'static SystemRelation> {
+    static BY_NAME: LazyLock<HashMap<(&str, &str), &SystemRelation>> = LazyLock::new(|| {
         DEFINITIONS.iter().map(|definition| ((definition.schema, definition.name), definition)).collect()
     });
     BY_NAME.get(&(schema.unwrap_or(PG_CATALOG), name)).copied()
@@ -45,8 +45,8 @@ pub(super) fn find(schema: Option<&str>, name: &str) -> Option<&'static Definiti
 
 /// Parses the list. A line that begins with a letter names a relation, and the indented lines below it name its
 /// columns.
-pub(super) fn parse(text: &'static str) -> Vec<Definition> {
-    let mut definitions: Vec<Definition> = Vec::new();
+pub(super) fn parse(text: &'static str) -> Vec<SystemRelation> {
+    let mut definitions: Vec<SystemRelation> = Vec::new();
     for line in text.lines().filter(|line| !line.starts_with('#')) {
         if line.starts_with(' ') {
             let columns = line.split_whitespace().filter_map(parse_column);
@@ -62,10 +62,10 @@ pub(super) fn parse(text: &'static str) -> Vec<Definition> {
     definitions
 }
 
-fn parse_head(line: &'static str) -> Option<Definition> {
+fn parse_head(line: &'static str) -> Option<SystemRelation> {
     let [schema, name, oid, kind] = line.split_whitespace().collect::<Vec<_>>().try_into().ok()?;
     let (oid, is_view) = (oid.parse().ok()?, kind == "v");
-    Some(Definition { schema, name, oid, is_view, columns: Vec::new(), arrow: Arc::new(Schema::empty()) })
+    Some(SystemRelation { schema, name, oid, is_view, columns: Vec::new(), arrow: Arc::new(Schema::empty()) })
 }
 
 /// Parses `name:type`, with an exclamation mark if the column is never NULL.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use meridian_planner_base::catalog_types::CatalogType;
-use meridian_planner_logical::functions::identifiers::Objects;
+use meridian_planner_logical::functions::identifiers::ObjectLookup;
 use meridian_planner_syntax::literals::relation_literals;
 use meridian_planner_syntax::policy_texts::relations_of;
 use meridian_planner_syntax::routines::calls::calls_in;
@@ -16,14 +16,14 @@ use meridian_proto::constraint::{Constraint, ConstraintKind};
 use meridian_proto::object::{ObjectKind, View};
 
 use super::catalogs::default_oid;
-use super::code::{PG_PROC, PG_TRIGGER};
 use super::constants::PG_CLASS;
 use super::objects::StatementObjects;
 use super::policy_rules;
-use super::policy_rules::Rule;
+use super::policy_rules::PolicyDumpRule;
 use super::relations::{built_in, of_statement, relation_of};
 use super::row_policies::PG_POLICY;
-use super::values::Named;
+use super::user_routines::{PG_PROC, PG_TRIGGER};
+use super::values::NamedRow;
 use crate::routines::lookup::definition_of;
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
 
@@ -31,7 +31,7 @@ const PG_ATTRDEF: u32 = 2604;
 const PG_CONSTRAINT: u32 = 2606;
 const PG_REWRITE: u32 = 2618;
 
-pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Vec<Named> {
+pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Vec<NamedRow> {
     match relation {
         "pg_rewrite" => {
             let views = catalog.objects().into_iter().filter(|object| matches!(object.kind, ObjectKind::View(_)));
@@ -57,7 +57,7 @@ pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Vec<Named> {
     }
 }
 
-fn rule(view: u32) -> Named {
+fn rule(view: u32) -> NamedRow {
     vec![
         ("oid", view.into()),
         ("rulename", "_RETURN".into()),
@@ -69,7 +69,7 @@ fn rule(view: u32) -> Named {
     ]
 }
 
-fn policy_rule(rule: &Rule) -> Named {
+fn policy_rule(rule: &PolicyDumpRule) -> NamedRow {
     vec![
         ("oid", rule.oid.into()),
         ("rulename", rule.job.as_ref().map_or("integer_now", |job| job.procedure.as_str()).into()),
@@ -81,9 +81,9 @@ fn policy_rule(rule: &Rule) -> Named {
 }
 
 /// A policy is restored after the rows of its tables, and after the function that tells their time.
-fn of_policies(catalog: &StatementCatalog) -> Vec<Named> {
+fn of_policies(catalog: &StatementCatalog) -> Vec<NamedRow> {
     let mut rows = Vec::new();
-    for Rule { oid, table, job } in policy_rules::all(catalog) {
+    for PolicyDumpRule { oid, table, job } in policy_rules::all(catalog) {
         let raw = catalog.raw_table(&table);
         rows.extend(
             BTreeSet::from([table.id.0, raw.id.0]).into_iter().map(|table| dependency(PG_REWRITE, oid, table, "a")),
@@ -95,7 +95,7 @@ fn of_policies(catalog: &StatementCatalog) -> Vec<Named> {
     rows
 }
 
-fn of_views(objects: &StatementObjects) -> Vec<Named> {
+fn of_views(objects: &StatementObjects) -> Vec<NamedRow> {
     let mut rows = Vec::new();
     for object in objects.catalog.objects() {
         let ObjectKind::View(view) = &object.kind else { continue };
@@ -125,7 +125,7 @@ fn named_by(objects: &StatementObjects, text: &str) -> BTreeSet<u32> {
     relation_literals(text).iter().filter_map(find).collect()
 }
 
-fn of_defaults(objects: &StatementObjects) -> Vec<Named> {
+fn of_defaults(objects: &StatementObjects) -> Vec<NamedRow> {
     let mut rows = Vec::new();
     for table in of_statement(&objects.catalog) {
         for column in &table.columns {
@@ -140,7 +140,7 @@ fn of_defaults(objects: &StatementObjects) -> Vec<Named> {
     rows
 }
 
-fn of_row_policies(catalog: &StatementCatalog) -> Vec<Named> {
+fn of_row_policies(catalog: &StatementCatalog) -> Vec<NamedRow> {
     let (mut rows, names) = (Vec::new(), catalog.within_policy());
     for table in catalog.tables() {
         for policy in &table.row_security.policies {
@@ -155,7 +155,7 @@ fn of_row_policies(catalog: &StatementCatalog) -> Vec<Named> {
     rows
 }
 
-fn of_checks(objects: &StatementObjects) -> Vec<Named> {
+fn of_checks(objects: &StatementObjects) -> Vec<NamedRow> {
     let mut rows = Vec::new();
     for constraint in objects.catalog.tables().iter().flat_map(|table| &table.constraints) {
         if let ConstraintKind::Check(text) = &constraint.kind {
@@ -167,7 +167,7 @@ fn of_checks(objects: &StatementObjects) -> Vec<Named> {
 }
 
 /// The routines and relations that views, signatures and the defaults of parameters name.
-fn of_routines(objects: &StatementObjects) -> Vec<Named> {
+fn of_routines(objects: &StatementObjects) -> Vec<NamedRow> {
     let mut rows = Vec::new();
     for object in objects.catalog.objects() {
         if let ObjectKind::View(view) = &object.kind {
@@ -199,7 +199,7 @@ fn of_routines(objects: &StatementObjects) -> Vec<Named> {
 }
 
 /// Without these, `pg_restore --jobs` adds a foreign key before the key and the rows that it refers to.
-fn of_constraints(catalog: &StatementCatalog) -> Vec<Named> {
+fn of_constraints(catalog: &StatementCatalog) -> Vec<NamedRow> {
     let address = |constraint: &Constraint| match &constraint.kind {
         ConstraintKind::Key(key) if key.is_index => (PG_CLASS, constraint.oid),
         ConstraintKind::Index(_) => (PG_CLASS, constraint.oid),
@@ -224,7 +224,7 @@ fn of_constraints(catalog: &StatementCatalog) -> Vec<Named> {
 }
 
 /// Without these, `pg_restore --jobs` may create a trigger before the rows, and fire it for them.
-fn of_triggers(catalog: &StatementCatalog) -> Vec<Named> {
+fn of_triggers(catalog: &StatementCatalog) -> Vec<NamedRow> {
     let mut rows = Vec::new();
     for object in catalog.objects() {
         if let ObjectKind::Trigger(trigger) = &object.kind {
@@ -239,11 +239,11 @@ fn relation_oid(objects: &StatementObjects, name: &str) -> Option<u32> {
     [format!("{PUBLIC}.{name}"), name.to_owned()].iter().find_map(|name| objects.find(CatalogType::Regclass, name).ok())
 }
 
-fn dependency(class: u32, object: u32, relation: u32, kind: &str) -> Named {
+fn dependency(class: u32, object: u32, relation: u32, kind: &str) -> NamedRow {
     between((class, object), (PG_CLASS, relation), kind)
 }
 
-fn between((class, object): (u32, u32), (used_class, used): (u32, u32), kind: &str) -> Named {
+fn between((class, object): (u32, u32), (used_class, used): (u32, u32), kind: &str) -> NamedRow {
     vec![
         ("classid", class.into()),
         ("objid", object.into()),

@@ -6,7 +6,7 @@ use meridian_planner_base::summary_types::SummaryType;
 use meridian_planner_syntax::tokens::{offset_of, tokenize};
 use meridian_proto::SqlType;
 use meridian_proto::constraint::{Constraint, ConstraintKind};
-use meridian_proto::object::{Domain, Object, ObjectKind};
+use meridian_proto::object::{Domain, ObjectKind, SchemaObject};
 use meridian_proto::role::BOOTSTRAP;
 use meridian_proto::schema::Column;
 use meridian_proto::types::ARRAY_OID_BIT;
@@ -14,10 +14,10 @@ use sqlparser::tokenizer::Token;
 
 use super::constants::PG_CATALOG_OID;
 use super::enums::{array_row, composites, layout};
-use super::expressions::Spelling;
+use super::expressions::ExpressionDeparser;
 use super::relations::schemas;
 use super::types::type_row;
-use super::values::Named;
+use super::values::NamedRow;
 use crate::composites::base_type;
 use crate::statement_catalog::StatementCatalog;
 
@@ -25,16 +25,16 @@ const DOMAIN_IN: u32 = 2597;
 const DOMAIN_RECV: u32 = 2598;
 
 /// The rows that `make` gives for each domain with the OID of its schema.
-pub(super) fn each<T>(catalog: &StatementCatalog, make: impl Fn(&Object, &Domain, u32) -> Vec<T>) -> Vec<T> {
+pub(super) fn each<T>(catalog: &StatementCatalog, make: impl Fn(&SchemaObject, &Domain, u32) -> Vec<T>) -> Vec<T> {
     let schemas = schemas(catalog);
-    let rows = |object: &Arc<Object>| {
+    let rows = |object: &Arc<SchemaObject>| {
         let ObjectKind::Domain(domain) = &object.kind else { return Vec::new() };
         make(object, domain, schemas.iter().find(|(_, name)| *name == object.namespace).map_or(0, |(oid, _)| *oid))
     };
     catalog.objects().iter().flat_map(rows).collect()
 }
 
-pub(super) fn types(catalog: &StatementCatalog) -> Vec<Named> {
+pub(super) fn types(catalog: &StatementCatalog) -> Vec<NamedRow> {
     let composites = composites(catalog);
     each(catalog, |object, Domain { value, .. }, schema| {
         let (base, typmod) = base_type(value);
@@ -78,7 +78,7 @@ pub(super) fn types(catalog: &StatementCatalog) -> Vec<Named> {
 }
 
 /// The toolkit's types, as domains over `bytea` in `pg_catalog`.
-pub(super) fn summary_types() -> Vec<Named> {
+pub(super) fn summary_types() -> Vec<NamedRow> {
     let Some(bytea) = type_row(SqlType::Bytea.oid()) else { return Vec::new() };
     let row = |summary: SummaryType| {
         vec![
@@ -104,7 +104,7 @@ pub(super) fn summary_types() -> Vec<Named> {
     SummaryType::all().map(row).collect()
 }
 
-pub(super) fn constraints(catalog: &StatementCatalog) -> Vec<Named> {
+pub(super) fn constraints(catalog: &StatementCatalog) -> Vec<NamedRow> {
     each(catalog, |object, domain, schema| {
         let row = |check: &Constraint| {
             vec![
@@ -142,7 +142,7 @@ pub(super) fn condition(
 ) -> Option<String> {
     let ConstraintKind::Check(text) = &check.kind else { return None };
     let value = Column { name: "value".to_owned(), ..domain.value.clone() };
-    let shown = Spelling::new(catalog, "", &[value], is_pretty).respelled(text, &[]);
+    let shown = ExpressionDeparser::new(catalog, "", &[value], is_pretty).respelled(text, &[]);
     Some(shown.and_then(|shown| with_keyword(&shown)).unwrap_or_else(|| format!("({text})")))
 }
 

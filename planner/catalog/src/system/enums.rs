@@ -4,16 +4,16 @@ use std::sync::Arc;
 
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::summary_types::SummaryType;
-use meridian_planner_logical::relations::Relations;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_logical::relations::RelationProvider;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::routines::qualified;
 use meridian_proto::SqlType;
 use meridian_proto::modifier::ARRAY_OID_BIT;
-use meridian_proto::object::{Object, ObjectKind};
+use meridian_proto::object::{ObjectKind, SchemaObject};
 
 use super::relations::schemas;
 use super::types::type_row;
-use super::values::Named;
+use super::values::NamedRow;
 use crate::statement_catalog::StatementCatalog;
 
 const PG_TYPE: u32 = 1247;
@@ -23,9 +23,9 @@ const ARRAY_SUBSCRIPT_HANDLER: u32 = 6179;
 /// Length, passing by value, alignment, storage and collation.
 type Layout = (i16, bool, &'static str, &'static str, u32);
 
-pub(super) fn types(catalog: &StatementCatalog) -> Vec<Named> {
+pub(super) fn types(catalog: &StatementCatalog) -> Vec<NamedRow> {
     let (schemas, composites) = (schemas(catalog), composites(catalog));
-    let rows = |of: &Arc<Object>| {
+    let rows = |of: &Arc<SchemaObject>| {
         let (kinds, functions, relation) = match of.kind {
             ObjectKind::Enum(_) => (["e", "E"], [3506, 3507, 3532, 3533], 0),
             ObjectKind::Composite(_) => (["c", "C"], [2290, 2291, 2402, 2403], of.oid),
@@ -40,7 +40,7 @@ pub(super) fn types(catalog: &StatementCatalog) -> Vec<Named> {
     catalog.objects().iter().flat_map(rows).collect()
 }
 
-pub(super) fn array_row(catalog: &StatementCatalog, of: &Object, schema: u32, collation: u32) -> Named {
+pub(super) fn array_row(catalog: &StatementCatalog, of: &SchemaObject, schema: u32, collation: u32) -> NamedRow {
     let align = if matches!(of.kind, ObjectKind::Composite(_)) { "d" } else { "i" };
     let mut row = row(catalog, of, schema, ["b", "A"], [750, 751, 2400, 2401], (-1, false, align, "x", collation));
     row.extend([
@@ -55,12 +55,12 @@ pub(super) fn array_row(catalog: &StatementCatalog, of: &Object, schema: u32, co
 /// ADBC chooses its decoder by the `functions` for input, output, receiving and sending.
 fn row(
     catalog: &StatementCatalog,
-    of: &Object,
+    of: &SchemaObject,
     schema: u32,
     kinds: [&str; 2],
     functions: [u32; 4],
     layout: Layout,
-) -> Named {
+) -> NamedRow {
     let (length, by_value, align, storage, collation) = layout;
     vec![
         ("typnamespace", schema.into()),
@@ -98,7 +98,7 @@ pub(super) fn layout(oid: u32, composites: &[u32]) -> Layout {
 }
 
 /// Rows of `pg_enum`. Labels have no OIDs in the catalog, so the rows are numbered.
-pub(super) fn labels(catalog: &StatementCatalog) -> Vec<Named> {
+pub(super) fn labels(catalog: &StatementCatalog) -> Vec<NamedRow> {
     let mut rows = Vec::new();
     for of in &catalog.enums().0 {
         for (place, label) in (1_i64..).zip(&of.labels) {
@@ -115,11 +115,11 @@ pub(super) fn labels(catalog: &StatementCatalog) -> Vec<Named> {
 }
 
 /// Without these, pg_dump may create a type before the types of its parts.
-pub(super) fn dependencies(catalog: &StatementCatalog) -> Vec<Named> {
+pub(super) fn dependencies(catalog: &StatementCatalog) -> Vec<NamedRow> {
     let mut rows = Vec::new();
     for object in catalog.objects() {
         let is_composite = matches!(object.kind, ObjectKind::Composite(_));
-        let row = |number: i32, used: u32, kind: &str| -> Named {
+        let row = |number: i32, used: u32, kind: &str| -> NamedRow {
             vec![
                 ("classid", if is_composite { PG_CLASS } else { PG_TYPE }.into()),
                 ("objid", object.oid.into()),
@@ -136,13 +136,13 @@ pub(super) fn dependencies(catalog: &StatementCatalog) -> Vec<Named> {
 }
 
 /// A user's type by its own OID, or by that of its arrays.
-pub(super) fn user_type(catalog: &StatementCatalog, oid: u32) -> Option<&Arc<Object>> {
+pub(super) fn user_type(catalog: &StatementCatalog, oid: u32) -> Option<&Arc<SchemaObject>> {
     catalog.object_by_oid(oid & !ARRAY_OID_BIT).filter(|object| object.is_type())
 }
 
 pub(super) fn oid_of(catalog: &StatementCatalog, name: &str) -> Option<u32> {
     let (element, bit) = name.strip_suffix("[]").map_or((name, 0), |element| (element, ARRAY_OID_BIT));
-    let name = Name::parse(element).ok()?;
+    let name = QualifiedName::parse(element).ok()?;
     let summary = SummaryType::find(name.schema.as_deref(), &name.name).filter(|_| catalog.resolve(&name).is_none());
     let of_summary =
         summary.map(|summary| if bit == 0 { summary.oid() } else { SqlType::Array(SqlType::Bytea.into()).oid() });
@@ -151,10 +151,11 @@ pub(super) fn oid_of(catalog: &StatementCatalog, name: &str) -> Option<u32> {
 
 pub(super) fn name_of(catalog: &StatementCatalog, oid: u32) -> Option<String> {
     if let Some(summary) = SummaryType::of_oid(oid) {
-        let is_hidden = catalog.namespace_of(&Name { schema: None, name: summary.name().to_owned() }).is_some();
+        let is_hidden =
+            catalog.namespace_of(&QualifiedName { schema: None, name: summary.name().to_owned() }).is_some();
         return Some(if is_hidden { summary.path() } else { summary.name().to_owned() });
     }
-    let Object { namespace, name, .. } = user_type(catalog, oid)?.as_ref();
+    let SchemaObject { namespace, name, .. } = user_type(catalog, oid)?.as_ref();
     let shown = if catalog.finds(namespace, name) { quote_identifier(name) } else { qualified(namespace, name) };
     Some(shown + if oid & ARRAY_OID_BIT == 0 { "" } else { "[]" })
 }

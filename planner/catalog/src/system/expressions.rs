@@ -3,17 +3,17 @@
 
 use std::sync::Arc;
 
-use meridian_pgtypes::{Format, to_text};
+use meridian_pgtypes::{FormatSettings, to_text};
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::binder::{Binder, Clause, Given, Parameters, Purpose};
-use meridian_planner_binder::catalog::{Catalog, Found, TablePolicies};
-use meridian_planner_binder::print::{Describer, relation_constants, time_constants};
-use meridian_planner_binder::registry::{Function, Kind};
-use meridian_planner_binder::tree::{Expr, Node, Query};
-use meridian_planner_binder::types::{DomainType, Enums, Field, Type};
-use meridian_planner_logical::relations::Relations;
+use meridian_planner_binder::binder::{Binder, ClauseKind, QueryParameters, QueryPurpose, SuppliedRelation};
+use meridian_planner_binder::catalog::{BinderCatalog, ResolvedRelation, TablePolicies};
+use meridian_planner_binder::print::{ExprDeparser, relation_constants, time_constants};
+use meridian_planner_binder::registry::{FunctionKind, FunctionOverload};
+use meridian_planner_binder::tree::{BoundExpr, BoundQuery, ExprKind};
+use meridian_planner_binder::types::{BoundField, DomainType, EnumTypes, ExprType};
+use meridian_planner_logical::relations::RelationProvider;
 use meridian_planner_syntax::literals::is_cast_to_text;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::catalog::Table;
 use meridian_proto::schema::Column;
@@ -21,21 +21,22 @@ use meridian_proto::schema::Column;
 use crate::statement_catalog::StatementCatalog;
 
 /// The columns that expressions may name.
-pub struct Spelling<'a> {
+pub struct ExpressionDeparser<'a> {
     catalog: &'a StatementCatalog,
-    enums: Enums,
-    row: Given,
+    enums: EnumTypes,
+    row: SuppliedRelation,
     is_pretty: bool,
 }
 
-impl<'a> Spelling<'a> {
+impl<'a> ExpressionDeparser<'a> {
     pub fn of_table(catalog: &'a StatementCatalog, table: &Table, is_pretty: bool) -> Self {
         Self::new(catalog, &table.name, &table.schema.columns, is_pretty)
     }
 
     pub(super) fn new(catalog: &'a StatementCatalog, name: &str, columns: &[Column], is_pretty: bool) -> Self {
         let enums = catalog.enums();
-        let row = Given { name: name.to_owned(), columns: columns.iter().map(|of| field(of, &enums)).collect() };
+        let row =
+            SuppliedRelation { name: name.to_owned(), columns: columns.iter().map(|of| field(of, &enums)).collect() };
         Self { catalog, enums, row, is_pretty }
     }
 
@@ -48,29 +49,29 @@ impl<'a> Spelling<'a> {
     pub(super) fn assigned(&self, text: &str, column: &Column) -> Option<String> {
         // A literal keeps its digits, but the fields of an interval decide what it means.
         let field = field(column, &self.enums);
-        self.respelled(text, &[Field { typmod: field.typmod.filter(|_| field.of == Type::Interval), ..field }])
+        self.respelled(text, &[BoundField { typmod: field.typmod.filter(|_| field.of == ExprType::Interval), ..field }])
     }
 
-    pub(super) fn type_of(&self, text: &str) -> Option<Type> {
+    pub(super) fn type_of(&self, text: &str) -> Option<ExprType> {
         Some(self.bind(text, &[])?.targets.pop()?.of)
     }
 
     /// The text of an index's expression, and whether that is a call.
     pub(super) fn respelled_part(&self, text: &str) -> Option<(String, bool)> {
         let is_call = match &self.bind(text, &[])?.targets.first()?.node {
-            Node::Call(call) => !call.function.is_operator(),
-            node => matches!(node, Node::Choice(..)),
+            ExprKind::Call(call) => !call.function.is_operator(),
+            node => matches!(node, ExprKind::Choice(..)),
         };
         Some((self.respelled(text, &[])?, is_call))
     }
 
     /// Dumps are made of these texts, so a text must be read back as the expression that it was printed from.
-    pub(super) fn respelled(&self, text: &str, to: &[Field]) -> Option<String> {
-        let describe = |query: &Query, is_pretty| {
-            Describer { query, is_pretty, is_searched: &|schema| self.catalog.searches(schema) }.describe()
+    pub(super) fn respelled(&self, text: &str, to: &[BoundField]) -> Option<String> {
+        let describe = |query: &BoundQuery, is_pretty| {
+            ExprDeparser { query, is_pretty, is_searched: &|schema| self.catalog.searches(schema) }.describe()
         };
         // An older release has kept times as they were written, and each session reads them in its own way.
-        let is_fixed = |query: &Query| time_constants(query).iter().all(|(_, time)| text.contains(time));
+        let is_fixed = |query: &BoundQuery| time_constants(query).iter().all(|(_, time)| text.contains(time));
         let query = self.bind(text, to).filter(is_fixed)?;
         if relation_constants(&query)
             .iter()
@@ -86,9 +87,10 @@ impl<'a> Spelling<'a> {
     }
 
     /// A constant time or interval, in the session's styles. Rails reads such a default as it reads a value.
-    fn of_session(&self, query: &Query) -> Option<String> {
-        let Expr { node: Node::Constant(value), of: of @ (Type::Interval | Type::Timestamptz), .. } =
-            query.targets.first()?
+    fn of_session(&self, query: &BoundQuery) -> Option<String> {
+        let BoundExpr {
+            node: ExprKind::Constant(value), of: of @ (ExprType::Interval | ExprType::Timestamptz), ..
+        } = query.targets.first()?
         else {
             return None;
         };
@@ -96,47 +98,47 @@ impl<'a> Spelling<'a> {
         Some(format!("'{text}'::{of}"))
     }
 
-    fn bind(&self, text: &str, to: &[Field]) -> Option<Query> {
-        let (format, mut parameters) = (Format::default(), Parameters::default());
-        let purpose = Purpose { clause: Clause::Argument, columns: to };
+    fn bind(&self, text: &str, to: &[BoundField]) -> Option<BoundQuery> {
+        let (format, mut parameters) = (FormatSettings::default(), QueryParameters::default());
+        let purpose = QueryPurpose { clause: ClauseKind::Argument, columns: to };
         let binder = Binder::new(self, &format, &mut parameters);
         binder.bind_values(&[&parse_expression(text).ok()?], std::slice::from_ref(&self.row), purpose).ok()
     }
 }
 
 /// An expression that names a relation, a domain or a composite type is not respelled.
-impl Catalog for Spelling<'_> {
-    fn relation(&self, name: &Name) -> Result<Found<'_>, SqlError> {
+impl BinderCatalog for ExpressionDeparser<'_> {
+    fn relation(&self, name: &QualifiedName) -> Result<ResolvedRelation<'_>, SqlError> {
         Err(name.not_found())
     }
 
-    fn policies(&self, _table: &Name) -> Result<Option<TablePolicies<'_>>, SqlError> {
+    fn policies(&self, _table: &QualifiedName) -> Result<Option<TablePolicies<'_>>, SqlError> {
         Ok(None)
     }
 
-    fn user_type(&self, name: &Name) -> Option<Type> {
-        self.enums.by_name(name).cloned().map(Type::Enum)
+    fn user_type(&self, name: &QualifiedName) -> Option<ExprType> {
+        self.enums.by_name(name).cloned().map(ExprType::Enum)
     }
 
-    fn domain(&self, _name: &Name) -> Option<(Arc<DomainType>, Field)> {
+    fn domain(&self, _name: &QualifiedName) -> Option<(Arc<DomainType>, BoundField)> {
         None
     }
 
-    fn domain_by_oid(&self, _oid: u32) -> Option<(Arc<DomainType>, Field)> {
+    fn domain_by_oid(&self, _oid: u32) -> Option<(Arc<DomainType>, BoundField)> {
         None
     }
 
-    fn routines(&self, name: &Name) -> Result<Vec<Arc<Function>>, SqlError> {
+    fn routines(&self, name: &QualifiedName) -> Result<Vec<Arc<FunctionOverload>>, SqlError> {
         self.catalog.user_functions(name)
     }
 
-    fn derive(&self, _kernel: &str, _kind: Kind, _arguments: &[Expr]) -> Option<Type> {
+    fn derive(&self, _kernel: &str, _kind: FunctionKind, _arguments: &[BoundExpr]) -> Option<ExprType> {
         None
     }
 }
 
 /// A composite column gets a type that nothing is converted to or from, so that it is not taken for a text.
-fn field(column: &Column, enums: &Enums) -> Field {
-    let composite = || Type::record(Vec::new());
-    Field::of_arrow(&column.field(), |oid| Some(enums.by_oid(oid).cloned().map_or_else(composite, Type::Enum)))
+fn field(column: &Column, enums: &EnumTypes) -> BoundField {
+    let composite = || ExprType::record(Vec::new());
+    BoundField::of_arrow(&column.field(), |oid| Some(enums.by_oid(oid).cloned().map_or_else(composite, ExprType::Enum)))
 }

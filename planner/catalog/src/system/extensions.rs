@@ -3,7 +3,7 @@
 use meridian_proto::role::{BOOTSTRAP, PUBLIC_SCHEMA_OID};
 
 use super::constants::{EXTENSION, EXTENSION_ABOUT, EXTENSION_OID, EXTENSION_VERSION, PG_CATALOG_OID};
-use super::values::Named;
+use super::values::NamedRow;
 use crate::statement_catalog::StatementCatalog;
 
 struct Extension {
@@ -41,7 +41,7 @@ pub fn is_optional_extension(name: &str) -> bool {
     EXTENSIONS[1..].iter().any(|extension| extension.name == name)
 }
 
-pub(super) fn installed(catalog: &StatementCatalog) -> Vec<Named> {
+pub(super) fn installed(catalog: &StatementCatalog) -> Vec<NamedRow> {
     let row = |extension: &Extension| {
         vec![
             ("oid", extension.oid.into()),
@@ -54,7 +54,7 @@ pub(super) fn installed(catalog: &StatementCatalog) -> Vec<Named> {
     all().filter(|extension| is_installed(catalog, extension)).map(row).collect()
 }
 
-pub(super) fn available(catalog: &StatementCatalog) -> Vec<Named> {
+pub(super) fn available(catalog: &StatementCatalog) -> Vec<NamedRow> {
     let row = |extension: &Extension| {
         vec![
             ("name", extension.name.into()),

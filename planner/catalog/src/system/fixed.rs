@@ -7,15 +7,15 @@ use std::sync::LazyLock;
 use arrow::datatypes::DataType;
 
 use super::definitions;
-use super::values::{Named, Value};
+use super::values::{CatalogValue, NamedRow};
 
 /// A row of the file: its unparsed values with the names of their columns.
-type Texts = Vec<(&'static str, &'static str)>;
+type RawRow = Vec<(&'static str, &'static str)>;
 
-static ROWS: LazyLock<HashMap<&'static str, Vec<Texts>>> = LazyLock::new(|| parse(include_str!("rows.txt")));
+static ROWS: LazyLock<HashMap<&'static str, Vec<RawRow>>> = LazyLock::new(|| parse(include_str!("rows.txt")));
 
 /// The rows of a relation of `pg_catalog`.
-pub(super) fn rows(relation: &str) -> Vec<Named> {
+pub(super) fn rows(relation: &str) -> Vec<NamedRow> {
     let (Some(rows), Some(definition)) = (ROWS.get(relation), definitions::find(None, relation)) else {
         return Vec::new();
     };
@@ -26,19 +26,19 @@ pub(super) fn rows(relation: &str) -> Vec<Named> {
     rows.iter().map(|row| row.iter().filter_map(value).collect()).collect()
 }
 
-fn read(text: &str, data_type: &DataType) -> Value {
+fn read(text: &str, data_type: &DataType) -> CatalogValue {
     let number = |text: &str| text.parse().unwrap_or_default();
     match (text, data_type) {
-        ("NULL", _) => Value::Null,
-        (text, DataType::Boolean) => Value::Flag(text == "t"),
-        ("''", DataType::Utf8) => Value::Text(String::new()),
-        (text, DataType::Utf8) => Value::Text(text.to_owned()),
-        ("''", DataType::List(_)) => Value::Numbers(Vec::new()),
+        ("NULL", _) => CatalogValue::Null,
+        (text, DataType::Boolean) => CatalogValue::Flag(text == "t"),
+        ("''", DataType::Utf8) => CatalogValue::Text(String::new()),
+        (text, DataType::Utf8) => CatalogValue::Text(text.to_owned()),
+        ("''", DataType::List(_)) => CatalogValue::Numbers(Vec::new()),
         (text, DataType::List(item)) if *item.data_type() == DataType::Utf8 => {
-            Value::Texts(text.split(',').map(str::to_owned).collect())
+            CatalogValue::TextArray(text.split(',').map(str::to_owned).collect())
         }
-        (text, DataType::List(_)) => Value::Numbers(text.split(',').map(number).collect()),
-        (text, _) => Value::Number(number(text)),
+        (text, DataType::List(_)) => CatalogValue::Numbers(text.split(',').map(number).collect()),
+        (text, _) => CatalogValue::Number(number(text)),
     }
 }
 
@@ -71,7 +71,7 @@ impl TypeRow {
 /// All built-in types, sorted by OID.
 pub(super) fn types() -> &'static [TypeRow] {
     static TYPES: LazyLock<Vec<TypeRow>> = LazyLock::new(|| {
-        let of = |row: &Texts| TypeRow {
+        let of = |row: &RawRow| TypeRow {
             oid: number(row, "oid"),
             name: text(row, "typname"),
             length: text(row, "typlen").parse().unwrap_or(-1),
@@ -106,7 +106,7 @@ pub(super) struct FunctionRow {
 /// All built-in functions, sorted by OID.
 pub(super) fn functions() -> &'static [FunctionRow] {
     static FUNCTIONS: LazyLock<Vec<FunctionRow>> = LazyLock::new(|| {
-        let of = |row: &Texts| FunctionRow {
+        let of = |row: &RawRow| FunctionRow {
             oid: number(row, "oid"),
             schema: number(row, "pronamespace"),
             name: text(row, "proname"),
@@ -128,7 +128,7 @@ pub(super) fn access_method(name: &str) -> u32 {
 /// The OID of a method's operator class with this name, or else of its default one for a type; 0 if there is none.
 pub(super) fn operator_class(method: &str, name: Option<&str>, type_oid: u32) -> u32 {
     let method = access_method(method);
-    let is_it = |row: &&Texts| match name {
+    let is_it = |row: &&RawRow| match name {
         Some(name) => text(row, "opcname") == name,
         None => text(row, "opcdefault") == "t" && number(row, "opcintype") == type_oid,
     };
@@ -136,19 +136,19 @@ pub(super) fn operator_class(method: &str, name: Option<&str>, type_oid: u32) ->
     classes.find(is_it).map_or(0, |row| number(row, "oid"))
 }
 
-fn text(row: &Texts, name: &str) -> &'static str {
+fn text(row: &RawRow, name: &str) -> &'static str {
     row.iter().find(|(known, _)| *known == name).map_or("", |(_, text)| text)
 }
 
-fn number(row: &Texts, name: &str) -> u32 {
+fn number(row: &RawRow, name: &str) -> u32 {
     text(row, name).parse().unwrap_or_default()
 }
 
 /// Parses the file. A line that begins with a letter names a relation. The sections `with` and `columns` follow, which
 /// may continue in lines of the same indentation. The rows are indented further.
-fn parse(text: &'static str) -> HashMap<&'static str, Vec<Texts>> {
+fn parse(text: &'static str) -> HashMap<&'static str, Vec<RawRow>> {
     let mut relations = HashMap::new();
-    let (mut relation, mut common, mut columns): (_, Texts, Vec<&str>) = ("", Vec::new(), Vec::new());
+    let (mut relation, mut common, mut columns): (_, RawRow, Vec<&str>) = ("", Vec::new(), Vec::new());
     for line in text.lines().filter(|line| !line.starts_with('#')) {
         let words = line.split_whitespace();
         let indent = line.len() - line.trim_start().len();

@@ -4,36 +4,42 @@ use std::sync::Arc;
 
 use datafusion::logical_expr::ScalarUDF;
 use meridian_planner_base::catalog_types::CatalogType;
-use meridian_planner_base::environment::Environment;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_logical::functions::identifiers::Objects;
-use meridian_planner_logical::relations::Relations;
-use meridian_planner_syntax::tokens::{Cursor, tokenize};
+use meridian_planner_logical::functions::identifiers::ObjectLookup;
+use meridian_planner_logical::relations::RelationProvider;
+use meridian_planner_syntax::tokens::{TokenCursor, tokenize};
+use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, INTERNAL_ERROR, INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
-use meridian_proto::workspace::workspace_of;
 use meridian_proto::{RoleId, TableId};
 use sqlparser::tokenizer::Token;
 
-use super::call::Gives::{Flag as GivesFlag, Integer, Of, Text as GivesText, Texts, Time};
-use super::call::Parameter::{Flag, Number, Object, Text};
-use super::call::{Arguments, Context, Function, Parameter, Run, object, of_statement, strict};
+use super::call::SystemParameter::{Flag, Number, Object, Text};
+use super::call::SystemReturnType::{Flag as GivesFlag, Integer, Of, Text as GivesText, TextArray, Time};
+use super::call::{
+    RowArguments, SystemCallContext, SystemFunction, SystemFunctionBody, SystemParameter, object, of_statement, strict,
+};
 use super::constants::{EXTENSION_ABOUT, EXTENSION_OID};
-use super::expressions::Spelling;
+use super::expressions::ExpressionDeparser;
 use super::fixed::FunctionRow;
 use super::objects::{StatementObjects, function_by_oid};
 use super::privileges::PRIVILEGES;
 use super::relations::schemas as all_schemas;
 use super::tool_functions::TOOL_FUNCTIONS;
 use super::types::{type_name, type_row};
-use super::values::Value;
+use super::values::CatalogValue;
 use super::views::{updatable_columns, view_query, view_rule};
-use super::{code, comments, constraints, enums, notifications, roles, sequences, signals, statements};
+use super::{comments, constraints, enums, notifications, roles, sequences, signals, statements, user_routines};
 use crate::actor::role_name;
-use crate::relation::Relation;
+use crate::relation::TableOrChunk;
 use crate::statement_catalog::StatementCatalog;
 
 /// The catalog function of that name for a statement; `None` for other names.
-pub(crate) fn find(name: &str, catalog: &StatementCatalog, environment: &Arc<Environment>) -> Option<Arc<ScalarUDF>> {
+pub(crate) fn find(
+    name: &str,
+    catalog: &StatementCatalog,
+    environment: &Arc<StatementEnvironment>,
+) -> Option<Arc<ScalarUDF>> {
     let of_session =
         signals::find(name, catalog, environment).or_else(|| notifications::find(name, catalog, environment));
     if let Some(function) = of_session.or_else(|| statements::find(name, catalog)) {
@@ -41,30 +47,30 @@ pub(crate) fn find(name: &str, catalog: &StatementCatalog, environment: &Arc<Env
     }
     let function = FUNCTIONS.iter().chain(PRIVILEGES).chain(TOOL_FUNCTIONS).find(|function| function.name == name)?;
     let objects = StatementObjects::new(catalog.clone());
-    Some(Arc::new(of_statement(function, Context { objects, environment: Arc::clone(environment) })))
+    Some(Arc::new(of_statement(function, SystemCallContext { objects, environment: Arc::clone(environment) })))
 }
 
 /// A function about objects that never exist here. Always returns NULL.
-const fn absent(name: &'static str, parameters: &'static [Parameter]) -> Function {
-    strict(name, parameters, 1, GivesText, |_, _| Ok(Value::Null))
+const fn absent(name: &'static str, parameters: &'static [SystemParameter]) -> SystemFunction {
+    strict(name, parameters, 1, GivesText, |_, _| Ok(CatalogValue::Null))
 }
 
-const fn visible(name: &'static str, run: Run) -> Function {
+const fn visible(name: &'static str, run: SystemFunctionBody) -> SystemFunction {
     strict(name, &[Number], 1, GivesFlag, run)
 }
 
 /// [`updatable_columns`] of the relation in the first argument.
-fn updatable(context: &Context, arguments: &Arguments) -> Result<Option<Vec<bool>>, SqlError> {
+fn updatable(context: &SystemCallContext, arguments: &RowArguments) -> Result<Option<Vec<bool>>, SqlError> {
     let relation = object(context, arguments, 0, CatalogType::Regclass)?.and_then(|oid| context.objects.relation(oid));
     Ok(relation.and_then(|relation| updatable_columns(&context.objects.catalog, relation)))
 }
 
-static FUNCTIONS: &[Function] = &[
-    Function {
+static FUNCTIONS: &[SystemFunction] = &[
+    SystemFunction {
         name: "format_type",
         parameters: &[Number, Number],
-        least: 2,
-        gives: GivesText,
+        required_count: 2,
+        returns: GivesText,
         is_strict: false,
         run: format_type,
     },
@@ -89,7 +95,9 @@ static FUNCTIONS: &[Function] = &[
         let (catalog, text) = (&context.objects.catalog, arguments.text(0));
         let table =
             arguments.oid(1).filter(|_| arguments.flag(2) == Some(true)).and_then(|id| catalog.table(TableId(id)));
-        let pretty = table.zip(text).and_then(|(of, text)| Spelling::of_table(catalog, &of, true).respelled(text, &[]));
+        let pretty = table
+            .zip(text)
+            .and_then(|(of, text)| ExpressionDeparser::of_table(catalog, &of, true).respelled(text, &[]));
         Ok(pretty.as_deref().or(text).into())
     }),
     strict("pg_get_constraintdef", &[Number, Flag], 1, GivesText, |context, arguments| {
@@ -123,7 +131,10 @@ static FUNCTIONS: &[Function] = &[
     absent("pg_get_statisticsobjdef_columns", &[Number]),
     strict("pg_get_triggerdef", &[Number, Flag], 1, GivesText, |context, arguments| {
         let is_pretty = arguments.flag(1) == Some(true);
-        Ok(arguments.oid(0).and_then(|oid| code::trigger_definition(&context.objects.catalog, oid, is_pretty)).into())
+        Ok(arguments
+            .oid(0)
+            .and_then(|oid| user_routines::trigger_definition(&context.objects.catalog, oid, is_pretty))
+            .into())
     }),
     strict("pg_trigger_depth", &[], 0, Integer, |context, _| Ok(context.objects.catalog.overlay.trigger_depth.into())),
     strict("pg_get_viewdef", &[Object, Flag], 1, GivesText, |context, arguments| {
@@ -131,7 +142,9 @@ static FUNCTIONS: &[Function] = &[
         Ok(view.and_then(|view| view_query(&context.objects.catalog, view)).into())
     }),
     strict("pg_get_functiondef", &[Number], 1, GivesText, |context, arguments| {
-        Ok(code::routine(&context.objects.catalog, arguments.oid(0)).map(|routine| routine.definition()).into())
+        Ok(user_routines::routine(&context.objects.catalog, arguments.oid(0))
+            .map(|routine| routine.definition())
+            .into())
     }),
     absent("pg_get_function_sqlbody", &[Number]),
     strict("col_description", &[Number, Number], 2, GivesText, |context, arguments| {
@@ -150,7 +163,7 @@ static FUNCTIONS: &[Function] = &[
     strict("pg_get_function_arguments", &[Number], 1, GivesText, function_arguments::<true>),
     strict("pg_get_function_identity_arguments", &[Number], 1, GivesText, function_arguments::<false>),
     strict("pg_get_function_result", &[Number], 1, GivesText, |context, arguments| {
-        if let Some(routine) = code::routine(&context.objects.catalog, arguments.oid(0)) {
+        if let Some(routine) = user_routines::routine(&context.objects.catalog, arguments.oid(0)) {
             return Ok(routine.result().into());
         }
         let result = |function: &FunctionRow| {
@@ -164,7 +177,7 @@ static FUNCTIONS: &[Function] = &[
         let relation = object(context, arguments, 0, CatalogType::Regclass)?
             .and_then(|oid| catalog.relation(&oid.to_string()).ok());
         Ok(relation
-            .is_some_and(|(Relation::Table(table) | Relation::Chunk(table, _))| catalog.hides_rows(&table))
+            .is_some_and(|(TableOrChunk::Table(table) | TableOrChunk::Chunk(table, _))| catalog.hides_rows(&table))
             .into())
     }),
     visible("pg_table_is_visible", |context, arguments| {
@@ -176,7 +189,7 @@ static FUNCTIONS: &[Function] = &[
         Ok(arguments.oid(0).and_then(type_row).map(|_| true).or_else(own).into())
     }),
     visible("pg_function_is_visible", |context, arguments| {
-        let own = || code::is_visible(&context.objects.catalog, arguments.oid(0)?);
+        let own = || user_routines::is_visible(&context.objects.catalog, arguments.oid(0)?);
         Ok(arguments.oid(0).and_then(function_by_oid).map(|_| true).or_else(own).into())
     }),
     // All objects of these kinds are PostgreSQL's own, and always visible.
@@ -211,9 +224,9 @@ static FUNCTIONS: &[Function] = &[
         let denied = || SqlError::new(INSUFFICIENT_PRIVILEGE, "permission denied for function pg_reload_conf");
         context.objects.catalog.actor.is_superuser.then_some(true.into()).ok_or_else(denied)
     }),
-    strict("_listening_channels", &[], 0, Texts, |context, _| {
-        let Environment { notifications, pid, .. } = &*context.environment;
-        Ok(Value::Texts(notifications.iter().flat_map(|session| session.channels(*pid)).collect()))
+    strict("_listening_channels", &[], 0, TextArray, |context, _| {
+        let StatementEnvironment { notifications, pid, .. } = &*context.environment;
+        Ok(CatalogValue::TextArray(notifications.iter().flat_map(|session| session.channels(*pid)).collect()))
     }),
     strict("pg_export_snapshot", &[], 0, GivesText, export_snapshot),
     strict("pg_describe_object", &[Number, Number, Number], 3, GivesText, describe_object),
@@ -230,24 +243,24 @@ static FUNCTIONS: &[Function] = &[
         Ok(client_address(context).map(|address| i32::from(address.port())).into())
     }),
     strict("pg_postmaster_start_time", &[], 0, Time, |context, _| {
-        Ok(Value::Time(context.objects.catalog.activity.started_us))
+        Ok(CatalogValue::Time(context.objects.catalog.activity.started_us))
     }),
-    strict("parse_ident", &[Text, Flag], 1, Texts, |_, arguments| {
+    strict("parse_ident", &[Text, Flag], 1, TextArray, |_, arguments| {
         let text = arguments.text(0).unwrap_or_default();
         let parts = parts_of_name(text, arguments.flag(1).unwrap_or(true));
-        parts.map(Value::Texts).map_err(|_| {
+        parts.map(CatalogValue::TextArray).map_err(|_| {
             SqlError::new(INVALID_PARAMETER_VALUE, format!("string is not a valid identifier: \"{text}\""))
         })
     }),
     // No query scans an index.
     strict("pg_stat_get_numscans", &[Number], 1, Integer, |_, _| Ok(0.into())),
-    strict("_acl_grants", &[Text], 1, Texts, |context, arguments| {
+    strict("_acl_grants", &[Text], 1, TextArray, |context, arguments| {
         let items = arguments.text(0).unwrap_or_default().lines();
         Ok(items.filter_map(|item| roles::explode(&context.objects.catalog, item)).flatten().collect::<Vec<_>>().into())
     }),
-    strict("acldefault", &[Text, Number], 2, Texts, default_privileges),
+    strict("acldefault", &[Text, Number], 2, TextArray, default_privileges),
     strict("pg_my_temp_schema", &[], 0, Of(CatalogType::Oid), |context, _| {
-        Ok(context.objects.catalog.overlay.temporary.as_deref().and_then(workspace_of).unwrap_or(0).into())
+        Ok(context.objects.catalog.overlay.temporary.as_deref().and_then(pending_ddl_of).unwrap_or(0).into())
     }),
     strict("pg_is_other_temp_schema", &[Number], 1, GivesFlag, |_, _| Ok(false.into())),
     // There are only PostgreSQL's built-in tablespaces, which have no location.
@@ -255,7 +268,7 @@ static FUNCTIONS: &[Function] = &[
     strict("current_schema", &[], 0, Of(CatalogType::Name), |context, _| {
         Ok(schemas(context, false).into_iter().next().into())
     }),
-    strict("current_schemas", &[Flag], 1, Texts, |context, arguments| {
+    strict("current_schemas", &[Flag], 1, TextArray, |context, arguments| {
         Ok(schemas(context, arguments.flag(0).unwrap_or(false)).into())
     }),
     strict("to_regclass", &[Text], 1, Of(CatalogType::Regclass), |context, arguments| {
@@ -278,23 +291,23 @@ static FUNCTIONS: &[Function] = &[
     }),
 ];
 
-fn export_snapshot(context: &Context, _: &Arguments) -> Result<Value, SqlError> {
+fn export_snapshot(context: &SystemCallContext, _: &RowArguments) -> Result<CatalogValue, SqlError> {
     let id = context.objects.catalog.activity.note(context.environment.pid, |doing| {
         doing.has_exported = true;
         doing.snapshot.clone()
     });
-    id.flatten().map(Value::Text).ok_or_else(|| {
+    id.flatten().map(CatalogValue::Text).ok_or_else(|| {
         SqlError::unsupported("only a REPEATABLE READ transaction can export its snapshot")
             .with_hint("Begin with BEGIN ISOLATION LEVEL REPEATABLE READ.")
     })
 }
 
-fn describe_object(context: &Context, arguments: &Arguments) -> Result<Value, SqlError> {
+fn describe_object(context: &SystemCallContext, arguments: &RowArguments) -> Result<CatalogValue, SqlError> {
     let (objects, oid) = (&context.objects, arguments.oid(1).unwrap_or_default());
     let class = arguments.oid(0).and_then(|class| objects.relation(class)).map(|class| class.name.as_str());
     let (kind, catalog_type) = match class.filter(|_| arguments.number(2) == Some(0)) {
         Some("pg_class") => {
-            let Some(relation) = objects.relation(oid) else { return Ok(Value::Null) };
+            let Some(relation) = objects.relation(oid) else { return Ok(CatalogValue::Null) };
             (relation.kind.word(), CatalogType::Regclass)
         }
         Some("pg_proc") if let Some(function) = function_by_oid(oid) => {
@@ -312,7 +325,7 @@ fn describe_object(context: &Context, arguments: &Arguments) -> Result<Value, Sq
 
 fn parts_of_name(text: &str, is_strict: bool) -> Result<Vec<String>, SqlError> {
     let tokens = tokenize(text)?;
-    let mut cursor = Cursor::new(text, &tokens);
+    let mut cursor = TokenCursor::new(text, &tokens);
     let mut parts = vec![cursor.identifier()?];
     while cursor.eat(&Token::Period) {
         parts.push(cursor.identifier()?);
@@ -323,7 +336,7 @@ fn parts_of_name(text: &str, is_strict: bool) -> Result<Vec<String>, SqlError> {
     Ok(parts)
 }
 
-fn client_address(context: &Context) -> Option<std::net::SocketAddr> {
+fn client_address(context: &SystemCallContext) -> Option<std::net::SocketAddr> {
     let clients = context.objects.catalog.activity.clients();
     clients.iter().find(|(pid, _)| *pid == context.environment.pid)?.1.address
 }
@@ -337,7 +350,7 @@ fn encoding(number: i64) -> &'static str {
 }
 
 /// The default privileges on a kind of object, for everybody and for its owner.
-fn default_privileges(context: &Context, arguments: &Arguments) -> Result<Value, SqlError> {
+fn default_privileges(context: &SystemCallContext, arguments: &RowArguments) -> Result<CatalogValue, SqlError> {
     let (everybody, owner) = match arguments.text(0).unwrap_or_default() {
         "c" => ("", ""),
         "r" => ("", "arwdDxt"),
@@ -358,8 +371,8 @@ fn default_privileges(context: &Context, arguments: &Arguments) -> Result<Value,
     Ok(items.map(|(to, privileges)| format!("{to}={privileges}/{role}")).collect::<Vec<_>>().into())
 }
 
-fn format_type(context: &Context, arguments: &Arguments) -> Result<Value, SqlError> {
-    let Some(oid) = arguments.number(0) else { return Ok(Value::Null) };
+fn format_type(context: &SystemCallContext, arguments: &RowArguments) -> Result<CatalogValue, SqlError> {
+    let Some(oid) = arguments.number(0) else { return Ok(CatalogValue::Null) };
     if oid == 0 {
         return Ok("-".into());
     }
@@ -372,8 +385,11 @@ fn format_type(context: &Context, arguments: &Arguments) -> Result<Value, SqlErr
     Ok(name.unwrap_or_else(|| "???".to_owned()).into())
 }
 
-fn function_arguments<const WITH_DEFAULTS: bool>(context: &Context, arguments: &Arguments) -> Result<Value, SqlError> {
-    if let Some(routine) = code::routine(&context.objects.catalog, arguments.oid(0)) {
+fn function_arguments<const WITH_DEFAULTS: bool>(
+    context: &SystemCallContext,
+    arguments: &RowArguments,
+) -> Result<CatalogValue, SqlError> {
+    if let Some(routine) = user_routines::routine(&context.objects.catalog, arguments.oid(0)) {
         return Ok(routine.arguments(WITH_DEFAULTS).into());
     }
     let list = |function: &FunctionRow| {
@@ -387,11 +403,15 @@ fn function_arguments<const WITH_DEFAULTS: bool>(context: &Context, arguments: &
 }
 
 /// The OID of the object with this name. Returns NULL where a cast would fail.
-fn found(context: &Context, arguments: &Arguments, catalog_type: CatalogType) -> Result<Value, SqlError> {
+fn found(
+    context: &SystemCallContext,
+    arguments: &RowArguments,
+    catalog_type: CatalogType,
+) -> Result<CatalogValue, SqlError> {
     let name = arguments.text(0).unwrap_or_default();
     // A number is not accepted as a name here.
     if name.trim().parse::<u32>().is_ok() {
-        return Ok(Value::Null);
+        return Ok(CatalogValue::Null);
     }
     if catalog_type == CatalogType::Regclass {
         context.objects.catalog.check_relation_name(name)?;
@@ -399,12 +419,12 @@ fn found(context: &Context, arguments: &Arguments, catalog_type: CatalogType) ->
     match context.objects.find(catalog_type, name) {
         Ok(oid) => Ok(oid.into()),
         Err(error) if error.sqlstate == SYNTAX_ERROR => Err(error),
-        Err(_) => Ok(Value::Null),
+        Err(_) => Ok(CatalogValue::Null),
     }
 }
 
 /// The schemas in which names without a schema are searched. Schemas that do not exist are left out.
-fn schemas(context: &Context, with_implicit: bool) -> Vec<String> {
+fn schemas(context: &SystemCallContext, with_implicit: bool) -> Vec<String> {
     let path = context.environment.settings().text("search_path").to_owned();
     let named = path.split(',').map(|schema| schema.trim().trim_matches('"').to_owned());
     let named = named.map(|schema| if schema == "$user" { context.environment.user.clone() } else { schema });

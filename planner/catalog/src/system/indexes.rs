@@ -1,7 +1,7 @@
 //! Indexes, also those of keys, as `pg_index` and `pg_get_indexdef` show them.
 
 use meridian_hyperfunctions::quote_identifier;
-use meridian_planner_binder::types::{Category, Type};
+use meridian_planner_binder::types::{ExprType, TypeCategory};
 use meridian_planner_syntax::output_names::column_name;
 use meridian_planner_syntax::statements::indexes::{IndexPart, IndexShape};
 use meridian_planner_syntax::trees::parse_expression;
@@ -9,10 +9,10 @@ use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ConstraintKind};
 use meridian_proto::schema::Column;
 
-use super::expressions::Spelling;
+use super::expressions::ExpressionDeparser;
 use super::fixed::{access_method, operator_class};
 use super::types::type_row;
-use super::values::{Named, Value};
+use super::values::{CatalogValue, NamedRow};
 use crate::statement_catalog::StatementCatalog;
 
 /// OIDs of the types for which operator classes stand in.
@@ -23,14 +23,14 @@ const INET: u32 = 869;
 const RECORD: u32 = 2249;
 const TEXT: u32 = 25;
 
-pub(super) struct Index<'a> {
+pub(super) struct IndexDescription<'a> {
     table: &'a Table,
     constraint: &'a Constraint,
     shape: IndexShape,
-    spelling: Spelling<'a>,
+    spelling: ExpressionDeparser<'a>,
 }
 
-impl<'a> Index<'a> {
+impl<'a> IndexDescription<'a> {
     /// `None` for a constraint without an index.
     pub(super) fn new(
         catalog: &'a StatementCatalog,
@@ -39,7 +39,7 @@ impl<'a> Index<'a> {
         is_pretty: bool,
     ) -> Option<Self> {
         let shape = shape_of(table, constraint)?;
-        Some(Self { table, constraint, shape, spelling: Spelling::of_table(catalog, table, is_pretty) })
+        Some(Self { table, constraint, shape, spelling: ExpressionDeparser::of_table(catalog, table, is_pretty) })
     }
 
     /// The column or the expression at a place, counted from 0.
@@ -59,15 +59,16 @@ impl<'a> Index<'a> {
         format!("CREATE {unique}INDEX {name} ON {table} USING {text}")
     }
 
-    pub(super) fn row(&self) -> Named {
+    pub(super) fn row(&self) -> NamedRow {
         let (key, IndexShape { method, parts, included, .. }) = (self.constraint.key(), &self.shape);
         // An expression has the place 0.
         let place =
             |name: Option<&String>| name.and_then(|name| self.table.schema.position(name)).map_or(0, |at| at + 1);
         let places = parts.iter().map(|part| part.column.as_ref()).chain(included.iter().map(Some)).map(place);
-        let types: Vec<Type> = parts.iter().map(|of| self.spelling.type_of(&of.value).unwrap_or(Type::Text)).collect();
-        let class = |(part, of): (&IndexPart, &Type)| operator_class(method, part.class.as_deref(), class_type(of));
-        let collation = |of: &Type| type_row(of.sql_type(None).oid()).filter(|_| of.enum_oid().is_none());
+        let types: Vec<ExprType> =
+            parts.iter().map(|of| self.spelling.type_of(&of.value).unwrap_or(ExprType::Text)).collect();
+        let class = |(part, of): (&IndexPart, &ExprType)| operator_class(method, part.class.as_deref(), class_type(of));
+        let collation = |of: &ExprType| type_row(of.sql_type(None).oid()).filter(|_| of.enum_oid().is_none());
         let option = |part: &IndexPart| i64::from(part.is_descending) + 2 * i64::from(part.nulls_first);
         let computed = parts.iter().filter(|part| part.column.is_none());
         let computed: Vec<_> = computed.map(|part| self.spelling.value(&part.value)).collect();
@@ -83,15 +84,17 @@ impl<'a> Index<'a> {
             ("indisvalid", true.into()),
             ("indisready", true.into()),
             ("indislive", true.into()),
-            ("indkey", Value::Numbers(places.map(|place| place as i64).collect())),
+            ("indkey", CatalogValue::Numbers(places.map(|place| place as i64).collect())),
             ("indexprs", (!computed.is_empty()).then(|| computed.join(", ")).into()),
             ("indpred", self.condition().into()),
             (
                 "indcollation",
-                Value::Numbers(types.iter().map(|of| collation(of).map_or(0, |row| row.collation.into())).collect()),
+                CatalogValue::Numbers(
+                    types.iter().map(|of| collation(of).map_or(0, |row| row.collation.into())).collect(),
+                ),
             ),
-            ("indclass", Value::Numbers(parts.iter().zip(&types).map(class).map(i64::from).collect())),
-            ("indoption", Value::Numbers(parts.iter().map(option).collect())),
+            ("indclass", CatalogValue::Numbers(parts.iter().zip(&types).map(class).map(i64::from).collect())),
+            ("indoption", CatalogValue::Numbers(parts.iter().map(option).collect())),
         ]
     }
 
@@ -117,7 +120,7 @@ pub(super) fn attributes(catalog: &StatementCatalog, table: &Table, constraint: 
         ConstraintKind::Index(text) => text.matches('(').count() == 1,
         _ => constraint.key().is_none_or(|key| key.parts.is_empty()),
     };
-    let Some(index) = (!is_plain).then(|| Index::new(catalog, table, constraint, false)).flatten() else {
+    let Some(index) = (!is_plain).then(|| IndexDescription::new(catalog, table, constraint, false)).flatten() else {
         return constraint.columns.iter().filter_map(|id| table.schema.column(*id)).cloned().collect();
     };
     let named = |name: &String| table.schema.columns.iter().find(|column| column.name == *name).cloned();
@@ -125,7 +128,7 @@ pub(super) fn attributes(catalog: &StatementCatalog, table: &Table, constraint: 
         part.column.as_ref().and_then(named).or_else(|| {
             let name = parse_expression(&part.value).ok().map(|value| column_name(&value));
             let name = name.filter(|name| name != "?column?").unwrap_or_else(|| "expr".to_owned());
-            let sql_type = index.spelling.type_of(&part.value).unwrap_or(Type::Text).sql_type(None);
+            let sql_type = index.spelling.type_of(&part.value).unwrap_or(ExprType::Text).sql_type(None);
             Some(Column { name, sql_type, modifier: None, ..table.schema.columns.first()?.clone() })
         })
     };
@@ -156,15 +159,15 @@ fn shape_of(table: &Table, constraint: &Constraint) -> Option<IndexShape> {
 }
 
 /// The type whose default operator class serves this type.
-fn class_type(of: &Type) -> u32 {
+fn class_type(of: &ExprType) -> u32 {
     match of.category() {
-        Category::Array => ANY_ARRAY,
-        Category::Enum => ANY_ENUM,
-        Category::Range => ANY_RANGE,
-        Category::Network => INET,
-        Category::Composite => RECORD,
-        _ if *of == Type::Varchar => TEXT,
-        _ if *of == Type::Char => meridian_proto::SqlType::Char(1).oid(),
+        TypeCategory::Array => ANY_ARRAY,
+        TypeCategory::Enum => ANY_ENUM,
+        TypeCategory::Range => ANY_RANGE,
+        TypeCategory::Network => INET,
+        TypeCategory::Composite => RECORD,
+        _ if *of == ExprType::Varchar => TEXT,
+        _ if *of == ExprType::Char => meridian_proto::SqlType::Char(1).oid(),
         _ => of.sql_type(None).oid(),
     }
 }

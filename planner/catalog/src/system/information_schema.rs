@@ -10,15 +10,15 @@ use meridian_proto::FIRST_OID;
 use meridian_proto::constraint::Constraint;
 use meridian_proto::constraint::GeneratedKind;
 use meridian_proto::modifier::{ARRAY_OID_BIT, numeric_limits};
-use meridian_proto::object::Object;
+use meridian_proto::object::SchemaObject;
+use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::role::{ObjectClass, Privileges};
-use meridian_proto::workspace::workspace_of;
 
 use super::domains;
 use super::enums::user_type;
 use super::relations::{ColumnRow, RelationRow, built_in, of_statement, schemas};
 use super::types::{type_name, type_row};
-use super::values::{Named, Value, yes_or_no};
+use super::values::{CatalogValue, NamedRow, yes_or_no};
 use super::views::{updatable_columns, view_query};
 use super::{cached, constraints, roles, sequences};
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
@@ -37,7 +37,7 @@ const ALL_DIGITS: i32 = 0xffff;
 /// Table privileges that also exist for single columns.
 const COLUMN_PRIVILEGES: [&str; 4] = ["INSERT", "SELECT", "UPDATE", "REFERENCES"];
 
-pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<Named>> {
+pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<NamedRow>> {
     let database = catalog.database.as_str();
     let all = || built_in().iter().cloned().chain(of_statement(catalog)).filter(|of| roles::may_see(catalog, of));
     let relations = || of_statement(catalog).into_iter().filter(RelationRow::has_rows);
@@ -107,7 +107,7 @@ pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<Named>>
 }
 
 /// Removes the rows about relations on which the role has no privilege.
-pub(super) fn keep_visible(catalog: &StatementCatalog, rows: &mut Vec<Named>) {
+pub(super) fn keep_visible(catalog: &StatementCatalog, rows: &mut Vec<NamedRow>) {
     if catalog.actor.is_superuser {
         return;
     }
@@ -116,7 +116,7 @@ pub(super) fn keep_visible(catalog: &StatementCatalog, rows: &mut Vec<Named>) {
     let hidden: HashSet<_> = hidden.map(|relation| [relation.schema.as_str(), relation.name.as_str()]).collect();
     rows.retain(|row| {
         let text = |column: &str| match row.iter().find(|(name, _)| *name == column) {
-            Some((_, Value::Text(text))) => text.as_str(),
+            Some((_, CatalogValue::Text(text))) => text.as_str(),
             _ => "",
         };
         !hidden.contains(&[text("table_schema"), text("table_name")])
@@ -128,7 +128,7 @@ fn may_use(catalog: &StatementCatalog, oid: u32, name: &str) -> bool {
     is_open || [Privileges::USAGE, Privileges::CREATE].iter().any(|wanted| catalog.check_schema(name, *wanted).is_ok())
 }
 
-fn schema(catalog: &StatementCatalog, oid: u32, name: &str) -> Named {
+fn schema(catalog: &StatementCatalog, oid: u32, name: &str) -> NamedRow {
     vec![
         ("catalog_name", catalog.database.as_str().into()),
         ("schema_name", name.into()),
@@ -136,7 +136,7 @@ fn schema(catalog: &StatementCatalog, oid: u32, name: &str) -> Named {
     ]
 }
 
-pub(super) fn named(database: &str, relation: &RelationRow) -> Named {
+pub(super) fn named(database: &str, relation: &RelationRow) -> NamedRow {
     vec![
         ("table_catalog", database.into()),
         ("table_schema", relation.schema.as_str().into()),
@@ -148,8 +148,8 @@ fn takes_rows(catalog: &StatementCatalog, relation: &RelationRow) -> bool {
     relation.is_table() || updatable_columns(catalog, relation).is_some_and(|columns| columns.contains(&true))
 }
 
-fn table(catalog: &StatementCatalog, relation: &RelationRow) -> Named {
-    let table_type = match workspace_of(&relation.schema) {
+fn table(catalog: &StatementCatalog, relation: &RelationRow) -> NamedRow {
+    let table_type = match pending_ddl_of(&relation.schema) {
         Some(_) => "LOCAL TEMPORARY",
         None if relation.is_view() => "VIEW",
         None => "BASE TABLE",
@@ -163,7 +163,7 @@ fn table(catalog: &StatementCatalog, relation: &RelationRow) -> Named {
     row
 }
 
-fn view(catalog: &StatementCatalog, relation: &RelationRow) -> Named {
+fn view(catalog: &StatementCatalog, relation: &RelationRow) -> NamedRow {
     let mut row = named(&catalog.database, relation);
     let check_option = check_option(relation.options.as_deref().unwrap_or_default());
     row.extend([
@@ -178,9 +178,9 @@ fn view(catalog: &StatementCatalog, relation: &RelationRow) -> Named {
 }
 
 pub(super) fn granted(
-    mut row: Named,
+    mut row: NamedRow,
     (grantor, grantee, privilege, is_grantable): (String, String, &str, bool),
-) -> Named {
+) -> NamedRow {
     row.extend([
         ("grantor", grantor.into()),
         ("grantee", grantee.into()),
@@ -190,7 +190,7 @@ pub(super) fn granted(
     row
 }
 
-fn table_privileges(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<Named> {
+fn table_privileges(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<NamedRow> {
     let row = |grant: (String, String, &'static str, bool)| {
         let is_select = grant.2 == "SELECT";
         let mut row = granted(named(&catalog.database, relation), grant);
@@ -200,7 +200,7 @@ fn table_privileges(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<N
     roles::grants(catalog, relation.oid, ObjectClass::Relation).into_iter().map(row).collect()
 }
 
-fn column_privileges(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<Named> {
+fn column_privileges(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<NamedRow> {
     let grants: Vec<_> = roles::grants(catalog, relation.oid, ObjectClass::Relation)
         .into_iter()
         .filter(|grant| COLUMN_PRIVILEGES.contains(&grant.2))
@@ -213,7 +213,7 @@ fn column_privileges(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<
     relation.columns.iter().flat_map(of_column).collect()
 }
 
-fn columns(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<Named> {
+fn columns(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<NamedRow> {
     let database = catalog.database.as_str();
     let domains = catalog.domains();
     let updatable = updatable_columns(catalog, relation).unwrap_or_default();
@@ -251,9 +251,9 @@ fn columns(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<Named> {
 }
 
 /// The facts about the type of a column or a domain. A domain over another one, `below`, is described by that.
-pub(super) fn described(catalog: &StatementCatalog, column: &ColumnRow, below: Option<&Arc<DomainType>>) -> Named {
+pub(super) fn described(catalog: &StatementCatalog, column: &ColumnRow, below: Option<&Arc<DomainType>>) -> NamedRow {
     let database = catalog.database.as_str();
-    let named = |data_type: String, schema: &str, name: String| -> Named {
+    let named = |data_type: String, schema: &str, name: String| -> NamedRow {
         vec![
             ("data_type", data_type.into()),
             ("udt_catalog", database.into()),
@@ -283,11 +283,11 @@ pub(super) fn described(catalog: &StatementCatalog, column: &ColumnRow, below: O
     [named(data_type, schema, name), limits].concat()
 }
 
-fn domain_named(database: &str, schema: &str, name: &str) -> Named {
+fn domain_named(database: &str, schema: &str, name: &str) -> NamedRow {
     vec![("domain_catalog", database.into()), ("domain_schema", schema.into()), ("domain_name", name.into())]
 }
 
-fn constraint_named(database: &str, domain: &Object, check: &Constraint) -> Named {
+fn constraint_named(database: &str, domain: &SchemaObject, check: &Constraint) -> NamedRow {
     vec![
         ("constraint_catalog", database.into()),
         ("constraint_schema", domain.namespace.as_str().into()),
@@ -358,16 +358,16 @@ fn interval_fields(column: &ColumnRow) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use meridian_proto::SqlType;
-    use meridian_proto::modifier::{Fields, Modifier};
+    use meridian_proto::modifier::{IntervalFieldSet, TypeModifier};
 
     use super::*;
 
-    fn column(sql_type: &SqlType, modifier: Option<Modifier>) -> ColumnRow {
+    fn column(sql_type: &SqlType, modifier: Option<TypeModifier>) -> ColumnRow {
         ColumnRow {
             number: 1,
             name: "c".to_owned(),
             type_oid: sql_type.oid(),
-            typmod: modifier.map_or_else(|| sql_type.typmod(), Modifier::typmod),
+            typmod: modifier.map_or_else(|| sql_type.typmod(), TypeModifier::typmod),
             not_null: false,
             default: None,
             generated: None,
@@ -387,8 +387,8 @@ mod tests {
         assert_eq!(octets(&column(&SqlType::Text, None)), Some(TEXT_BYTES));
         assert_eq!(numeric(&column(&SqlType::Numeric(Some((10, 2))), None)), (Some(10), Some(10), Some(2)));
         assert_eq!(second_digits(&column(&SqlType::Timestamptz, None)), Some(6));
-        assert_eq!(second_digits(&column(&SqlType::Timestamp, Some(Modifier::Digits(3)))), Some(3));
-        let modifier = Modifier::Interval { fields: Some(Fields::DayToSecond), digits: Some(2) };
+        assert_eq!(second_digits(&column(&SqlType::Timestamp, Some(TypeModifier::Digits(3)))), Some(3));
+        let modifier = TypeModifier::Interval { fields: Some(IntervalFieldSet::DayToSecond), digits: Some(2) };
         let interval = column(&SqlType::Interval, Some(modifier));
         assert_eq!(
             (second_digits(&interval), interval_fields(&interval)),

@@ -8,7 +8,7 @@ use futures::FutureExt;
 use meridian_planner_syntax::types::row_schema;
 use meridian_proto::SqlType;
 
-use crate::virtual_table::{Row, VirtualTable, text};
+use crate::virtual_table::{VirtualRow, VirtualTable, text};
 
 /// The table in `pg_catalog` that the function reads. `pg_class` does not list it.
 pub(super) const TABLE: &str = "meridian.keywords";
@@ -24,13 +24,13 @@ pub(super) fn table() -> Arc<dyn TableProvider> {
     VirtualTable::provider(row_schema(&columns), |_| async { Ok(rows()) }.boxed())
 }
 
-fn rows() -> Vec<Row> {
+fn rows() -> Vec<VirtualRow> {
     let lines = include_str!("keywords.txt").lines().filter(|line| !line.starts_with('#'));
     lines.flat_map(str::split_whitespace).filter_map(row).collect()
 }
 
 /// Parses `word:category`, with an exclamation mark if the word cannot be a column label without AS.
-fn row(entry: &str) -> Option<Row> {
+fn row(entry: &str) -> Option<VirtualRow> {
     let (word, category) = entry.split_once(':')?;
     let is_label = !category.ends_with('!');
     let category = category.trim_end_matches('!');

@@ -10,7 +10,7 @@ use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
 use meridian_planner_base::catalog_types::CatalogType;
-use meridian_planner_base::environment::Environment;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::errors::external;
 use meridian_planner_base::notifications::SessionNotifications;
 use meridian_proto::SqlType;
@@ -20,7 +20,11 @@ use crate::statement_catalog::StatementCatalog;
 const NOTIFY: &str = "pg_notify";
 const QUEUE_USAGE: &str = "pg_notification_queue_usage";
 
-pub(super) fn find(name: &str, catalog: &StatementCatalog, environment: &Environment) -> Option<Arc<ScalarUDF>> {
+pub(super) fn find(
+    name: &str,
+    catalog: &StatementCatalog,
+    environment: &StatementEnvironment,
+) -> Option<Arc<ScalarUDF>> {
     let (name, signature) = match name {
         NOTIFY => (NOTIFY, Signature::any(2, Volatility::Volatile)),
         QUEUE_USAGE => (QUEUE_USAGE, Signature::nullary(Volatility::Volatile)),

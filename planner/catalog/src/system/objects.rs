@@ -5,10 +5,10 @@ use std::sync::OnceLock;
 
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::types::Domains;
-use meridian_planner_logical::functions::identifiers::Objects;
-use meridian_planner_logical::relations::Relations;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_binder::types::DomainTypes;
+use meridian_planner_logical::functions::identifiers::ObjectLookup;
+use meridian_planner_logical::relations::RelationProvider;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_proto::RoleId;
 use meridian_proto::modifier::ARRAY_OID_BIT;
 use meridian_proto::sqlstate::{AMBIGUOUS_FUNCTION, INVALID_SCHEMA_NAME, UNDEFINED_FUNCTION};
@@ -18,9 +18,9 @@ use super::definitions::PG_CATALOG;
 use super::fixed::{FunctionRow, functions};
 use super::relations::{RelationRow, SCHEMAS, built_in, schemas};
 use super::types::{type_by_name, type_name};
-use super::{cached, code, enums};
+use super::{cached, enums, user_routines};
 use crate::actor::{role_id, role_name};
-use crate::relation::{Relation, qualified_chunk_name};
+use crate::relation::{TableOrChunk, qualified_chunk_name};
 use crate::statement_catalog::StatementCatalog;
 
 /// All objects of a statement. They are collected only once, since lookups happen for every row.
@@ -55,7 +55,7 @@ impl StatementObjects {
     }
 
     fn relation_oid(&self, text: &str) -> Result<u32, SqlError> {
-        let name = Name::parse_in(&self.catalog.database, text)?;
+        let name = QualifiedName::parse_in(&self.catalog.database, text)?;
         let is_in = |relation: &RelationRow| match &name.schema {
             Some(schema) => relation.schema == *schema,
             None => {
@@ -71,15 +71,15 @@ impl StatementObjects {
             return Ok(relation.oid);
         }
         Ok(match self.catalog.relation(text)? {
-            Relation::Table(table) => table.id.0,
-            Relation::Chunk(_, chunk) => chunk.oid,
+            TableOrChunk::Table(table) => table.id.0,
+            TableOrChunk::Chunk(_, chunk) => chunk.oid,
         })
     }
 
     /// The relation's name, with its schema unless the name alone finds it.
     fn relation_name(&self, oid: u32) -> Option<String> {
         let Some(relation) = self.relation(oid) else {
-            let Ok(Relation::Chunk(table, chunk)) = self.catalog.relation(&oid.to_string()) else { return None };
+            let Ok(TableOrChunk::Chunk(table, chunk)) = self.catalog.relation(&oid.to_string()) else { return None };
             return table.hypertable().map(|hypertable| qualified_chunk_name(hypertable, chunk.id));
         };
         let name = quoted(&relation.name);
@@ -98,8 +98,8 @@ impl StatementObjects {
     }
 }
 
-impl Objects for StatementObjects {
-    fn domains(&self) -> Domains {
+impl ObjectLookup for StatementObjects {
+    fn domains(&self) -> DomainTypes {
         self.catalog.domains()
     }
 
@@ -107,7 +107,7 @@ impl Objects for StatementObjects {
         self.catalog.composite(oid)
     }
 
-    fn composite_named(&self, name: &Name) -> Option<Arc<RecordType>> {
+    fn composite_named(&self, name: &QualifiedName) -> Option<Arc<RecordType>> {
         self.catalog.composite(self.catalog.object(name)?.oid)
     }
 
@@ -135,11 +135,11 @@ impl Objects for StatementObjects {
             }
             CatalogType::Regnamespace => {
                 let missing = || SqlError::new(INVALID_SCHEMA_NAME, format!("schema \"{name}\" does not exist"));
-                let name = Name::parse(name)?.name;
+                let name = QualifiedName::parse(name)?.name;
                 let all = schemas(&self.catalog);
                 all.into_iter().find(|(_, known)| *known == name).map(|(oid, _)| oid).ok_or_else(missing)
             }
-            CatalogType::Regrole => role_id(&self.catalog.view, &Name::parse(name)?.name).map(|role| role.0),
+            CatalogType::Regrole => role_id(&self.catalog.view, &QualifiedName::parse(name)?.name).map(|role| role.0),
             other => Err(SqlError::unsupported(format!("names of type {} are not supported", other.name()))),
         }
     }
@@ -152,7 +152,7 @@ impl Objects for StatementObjects {
             }
             CatalogType::Regproc | CatalogType::Regprocedure => function_by_oid(oid)
                 .map(shown_function)
-                .or_else(|| code::routine_name(&self.catalog, oid, catalog_type == CatalogType::Regprocedure)),
+                .or_else(|| user_routines::routine_name(&self.catalog, oid, catalog_type == CatalogType::Regprocedure)),
             CatalogType::Regnamespace => {
                 schemas(&self.catalog).into_iter().find(|(known, _)| *known == oid).map(|(_, name)| quoted(&name))
             }
@@ -170,7 +170,7 @@ fn quoted(name: &str) -> String {
 /// The OID of the function with this name, or with this name and these types of arguments; fails if there are several.
 fn function_oid(text: &str) -> Result<u32, SqlError> {
     let (name, list) = text.strip_suffix(')').and_then(|head| head.split_once('(')).unzip();
-    let name = Name::parse(name.unwrap_or(text).trim_end())?.name;
+    let name = QualifiedName::parse(name.unwrap_or(text).trim_end())?.name;
     let types = |list: &str| -> Result<Vec<u32>, SqlError> {
         list.split(',').filter(|of| !of.trim().is_empty()).map(type_by_name).collect()
     };

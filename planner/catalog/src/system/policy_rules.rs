@@ -18,27 +18,28 @@ use crate::statement_catalog::StatementCatalog;
 /// A policy's rule has this OID plus the job's id. The catalog's own OIDs stay far below.
 const POLICY_OIDS: u32 = 0x7000_0000;
 
-pub(super) struct Rule {
+pub(super) struct PolicyDumpRule {
     pub oid: u32,
     pub table: Arc<Table>,
     /// `None` for the `integer_now` function, whose rule has the table's OID.
     pub job: Option<Arc<Job>>,
 }
 
-pub(super) fn all(catalog: &StatementCatalog) -> Vec<Rule> {
+pub(super) fn all(catalog: &StatementCatalog) -> Vec<PolicyDumpRule> {
     if !catalog.settings().is_on("meridian.show_table_options") {
         return Vec::new();
     }
-    let of_job =
-        |job: Arc<Job>| Some(Rule { oid: POLICY_OIDS + job.id.0, table: catalog.table(job.table)?, job: Some(job) });
+    let of_job = |job: Arc<Job>| {
+        Some(PolicyDumpRule { oid: POLICY_OIDS + job.id.0, table: catalog.table(job.table)?, job: Some(job) })
+    };
     let with_clock = catalog.tables().into_iter().filter(|table| catalog.integer_now_of(table).is_some());
-    let clocks = with_clock.map(|table| Rule { oid: table.id.0, table, job: None });
+    let clocks = with_clock.map(|table| PolicyDumpRule { oid: table.id.0, table, job: None });
     clocks.chain(catalog.jobs().into_iter().filter_map(of_job)).collect()
 }
 
 /// The statement that restores the rule with this OID.
 pub(super) fn definition(catalog: &StatementCatalog, oid: Option<u32>) -> Result<Option<String>, SqlError> {
-    let Some(Rule { table, job, .. }) = all(catalog).into_iter().find(|rule| Some(rule.oid) == oid) else {
+    let Some(PolicyDumpRule { table, job, .. }) = all(catalog).into_iter().find(|rule| Some(rule.oid) == oid) else {
         return Ok(None);
     };
     let path = quoted(&format!("{}.{}", quote_identifier(&table.namespace), quote_identifier(&table.name)));

@@ -2,29 +2,29 @@
 
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_logical::functions::identifiers::Objects;
+use meridian_planner_logical::functions::identifiers::ObjectLookup;
 use meridian_proto::object::ObjectKind;
 use meridian_proto::role::{ObjectClass, Privileges};
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, UNDEFINED_COLUMN, UNDEFINED_OBJECT};
 use meridian_proto::{DatabaseId, RoleId};
 
-use super::call::Gives::Flag;
-use super::call::Parameter::{Object, Text};
-use super::call::{Arguments, Context, Function, Parameter, object, strict};
-use super::values::Value;
-use crate::actor::Actor;
+use super::call::SystemParameter::{Object, Text};
+use super::call::SystemReturnType::Flag;
+use super::call::{RowArguments, SystemCallContext, SystemFunction, SystemParameter, object, strict};
+use super::values::CatalogValue;
+use crate::actor::EffectiveRole;
 
 /// Parameters of functions about one object. The role may be omitted.
-const OF_OBJECT: &[Parameter] = &[Object, Object, Text];
-const OF_COLUMN: &[Parameter] = &[Object, Object, Object, Text];
+const OF_OBJECT: &[SystemParameter] = &[Object, Object, Text];
+const OF_COLUMN: &[SystemParameter] = &[Object, Object, Object, Text];
 
-type Check = fn(&Context, &Arguments) -> Result<Value, SqlError>;
+type Check = fn(&SystemCallContext, &RowArguments) -> Result<CatalogValue, SqlError>;
 
-const fn privilege(name: &'static str, run: Check) -> Function {
+const fn privilege(name: &'static str, run: Check) -> SystemFunction {
     strict(name, OF_OBJECT, 2, Flag, run)
 }
 
-pub(super) static PRIVILEGES: &[Function] = &[
+pub(super) static PRIVILEGES: &[SystemFunction] = &[
     privilege("has_table_privilege", |context, arguments| on_relation(context, arguments, TABLE)),
     privilege("has_any_column_privilege", |context, arguments| on_relation(context, arguments, COLUMN)),
     privilege("has_sequence_privilege", |context, arguments| {
@@ -37,7 +37,7 @@ pub(super) static PRIVILEGES: &[Function] = &[
     privilege("has_language_privilege", |_, arguments| always(arguments, &["USAGE"])),
     privilege("has_tablespace_privilege", |_, arguments| always(arguments, &["CREATE"])),
     privilege("has_type_privilege", |context, arguments| {
-        asked(arguments, &["USAGE"])?;
+        requested_privileges(arguments, &["USAGE"])?;
         let found = object(context, arguments, object_place(arguments), CatalogType::Regtype)?;
         let name = found.map(|oid| context.objects.name(CatalogType::Regtype, oid)).transpose()?;
         Ok(name.flatten().map(|_| true).into())
@@ -49,7 +49,7 @@ const TABLE: &[&str] = &["SELECT", "INSERT", "UPDATE", "DELETE", "TRUNCATE", "RE
 const COLUMN: &[&str] = &["SELECT", "INSERT", "UPDATE", "REFERENCES"];
 
 /// The last argument lists privileges, any of which is enough, each with or without the right to grant it.
-fn asked(arguments: &Arguments, known: &[&str]) -> Result<Vec<(String, bool)>, SqlError> {
+fn requested_privileges(arguments: &RowArguments, known: &[&str]) -> Result<Vec<(String, bool)>, SqlError> {
     let asked = arguments.text(arguments.len() - 1).unwrap_or_default();
     let one = |privilege: &str| {
         let upper = privilege.trim().to_ascii_uppercase();
@@ -63,27 +63,33 @@ fn asked(arguments: &Arguments, known: &[&str]) -> Result<Vec<(String, bool)>, S
 }
 
 /// Index of the object's argument, which follows the optional role.
-fn object_place(arguments: &Arguments) -> usize {
+fn object_place(arguments: &RowArguments) -> usize {
     arguments.len() - 2
 }
 
 /// The role that is asked about: the first of `count` arguments, or the current one.
-fn actor(context: &Context, arguments: &Arguments, count: usize) -> Result<Actor, SqlError> {
+fn actor(context: &SystemCallContext, arguments: &RowArguments, count: usize) -> Result<EffectiveRole, SqlError> {
     let catalog = &context.objects.catalog;
     if arguments.len() < count {
-        return Ok(Actor::clone(&catalog.actor));
+        return Ok(EffectiveRole::clone(&catalog.actor));
     }
     let oid = object(context, arguments, 0, CatalogType::Regrole)?.unwrap_or_default();
     let role = catalog.view.roles().find(|role| role.id == RoleId(oid));
     let missing = || SqlError::new(UNDEFINED_OBJECT, format!("role with OID {oid} does not exist"));
-    role.map(|role| Actor::of_role(&catalog.view, &role)).ok_or_else(missing)
+    role.map(|role| EffectiveRole::of_role(&catalog.view, &role)).ok_or_else(missing)
 }
 
-fn always(arguments: &Arguments, known: &[&str]) -> Result<Value, SqlError> {
-    asked(arguments, known).map(|_| true.into())
+fn always(arguments: &RowArguments, known: &[&str]) -> Result<CatalogValue, SqlError> {
+    requested_privileges(arguments, known).map(|_| true.into())
 }
 
-fn holds(context: &Context, actor: &Actor, oid: u32, class: ObjectClass, asked: &[(String, bool)]) -> bool {
+fn holds(
+    context: &SystemCallContext,
+    actor: &EffectiveRole,
+    oid: u32,
+    class: ObjectClass,
+    asked: &[(String, bool)],
+) -> bool {
     let (held, grantable) = actor.privileges(&context.objects.catalog.view.access(oid), class);
     asked.iter().any(|(name, is_grant)| {
         let wanted = Privileges::named(name).unwrap_or_default();
@@ -91,24 +97,28 @@ fn holds(context: &Context, actor: &Actor, oid: u32, class: ObjectClass, asked: 
     })
 }
 
-fn on_function(context: &Context, arguments: &Arguments) -> Result<Value, SqlError> {
-    let (asked, actor) = (asked(arguments, &["EXECUTE"])?, actor(context, arguments, 3)?);
+fn on_function(context: &SystemCallContext, arguments: &RowArguments) -> Result<CatalogValue, SqlError> {
+    let (asked, actor) = (requested_privileges(arguments, &["EXECUTE"])?, actor(context, arguments, 3)?);
     // Everybody may call the built-in functions.
     let found = object(context, arguments, object_place(arguments), CatalogType::Regprocedure).ok().flatten();
     let own = found.filter(|oid| context.objects.catalog.view.objects().any(|object| object.oid == *oid));
     Ok(own.is_none_or(|oid| holds(context, &actor, oid, ObjectClass::Routine, &asked)).into())
 }
 
-fn on_relation(context: &Context, arguments: &Arguments, known: &[&str]) -> Result<Value, SqlError> {
-    let asked = asked(arguments, known)?;
+fn on_relation(
+    context: &SystemCallContext,
+    arguments: &RowArguments,
+    known: &[&str],
+) -> Result<CatalogValue, SqlError> {
+    let asked = requested_privileges(arguments, known)?;
     let actor = actor(context, arguments, 3)?;
     let found = object(context, arguments, object_place(arguments), CatalogType::Regclass)?;
     // NULL for an OID without an object.
-    let Some(oid) = found.filter(|oid| context.objects.relation(*oid).is_some()) else { return Ok(Value::Null) };
+    let Some(oid) = found.filter(|oid| context.objects.relation(*oid).is_some()) else { return Ok(CatalogValue::Null) };
     Ok(on_object(context, &actor, oid, &asked).into())
 }
 
-fn on_object(context: &Context, actor: &Actor, oid: u32, asked: &[(String, bool)]) -> bool {
+fn on_object(context: &SystemCallContext, actor: &EffectiveRole, oid: u32, asked: &[(String, bool)]) -> bool {
     let catalog = &context.objects.catalog;
     // Everybody may read the catalogs.
     if oid < meridian_proto::FIRST_OID {
@@ -119,12 +129,12 @@ fn on_object(context: &Context, actor: &Actor, oid: u32, asked: &[(String, bool)
     holds(context, actor, oid, if is_sequence { ObjectClass::Sequence } else { ObjectClass::Relation }, asked)
 }
 
-fn on_column(context: &Context, arguments: &Arguments) -> Result<Value, SqlError> {
-    let asked = asked(arguments, COLUMN)?;
+fn on_column(context: &SystemCallContext, arguments: &RowArguments) -> Result<CatalogValue, SqlError> {
+    let asked = requested_privileges(arguments, COLUMN)?;
     let actor = actor(context, arguments, 4)?;
     let place = arguments.len() - 3;
     let oid = object(context, arguments, place, CatalogType::Regclass)?;
-    let Some(relation) = oid.and_then(|oid| context.objects.relation(oid)) else { return Ok(Value::Null) };
+    let Some(relation) = oid.and_then(|oid| context.objects.relation(oid)) else { return Ok(CatalogValue::Null) };
     let is_there = match (arguments.text(place + 1), arguments.number(place + 1)) {
         (Some(name), _) if relation.columns.iter().any(|column| column.name == name) => true,
         (Some(name), _) => {
@@ -136,19 +146,19 @@ fn on_column(context: &Context, arguments: &Arguments) -> Result<Value, SqlError
     Ok(is_there.then(|| on_object(context, &actor, relation.oid, &asked)).into())
 }
 
-fn on_schema(context: &Context, arguments: &Arguments) -> Result<Value, SqlError> {
-    let asked = asked(arguments, &["CREATE", "USAGE"])?;
+fn on_schema(context: &SystemCallContext, arguments: &RowArguments) -> Result<CatalogValue, SqlError> {
+    let asked = requested_privileges(arguments, &["CREATE", "USAGE"])?;
     let actor = actor(context, arguments, 3)?;
     let found = object(context, arguments, object_place(arguments), CatalogType::Regnamespace)?;
     let name = found.map(|oid| context.objects.name(CatalogType::Regnamespace, oid)).transpose()?;
-    let Some(oid) = found.filter(|_| name.flatten().is_some()) else { return Ok(Value::Null) };
+    let Some(oid) = found.filter(|_| name.flatten().is_some()) else { return Ok(CatalogValue::Null) };
     let is_catalog = oid < meridian_proto::FIRST_OID && oid != meridian_proto::role::PUBLIC_SCHEMA_OID;
     let reads = is_catalog && asked.iter().any(|(name, is_grant)| name == "USAGE" && !is_grant);
     Ok((reads || holds(context, &actor, oid, ObjectClass::Schema, &asked)).into())
 }
 
-fn on_database(context: &Context, arguments: &Arguments) -> Result<Value, SqlError> {
-    let asked = asked(arguments, &["CREATE", "CONNECT", "TEMPORARY", "TEMP"])?;
+fn on_database(context: &SystemCallContext, arguments: &RowArguments) -> Result<CatalogValue, SqlError> {
+    let asked = requested_privileges(arguments, &["CREATE", "CONNECT", "TEMPORARY", "TEMP"])?;
     let actor = actor(context, arguments, 3)?;
     let (view, place) = (&context.objects.catalog.view, object_place(arguments));
     let database = match arguments.text(place) {
@@ -158,11 +168,11 @@ fn on_database(context: &Context, arguments: &Arguments) -> Result<Value, SqlErr
     Ok(database.map(|database| holds(context, &actor, database.id.0, ObjectClass::Database, &asked)).into())
 }
 
-fn has_role(context: &Context, arguments: &Arguments) -> Result<Value, SqlError> {
-    let asked = asked(arguments, &["MEMBER", "USAGE"])?;
+fn has_role(context: &SystemCallContext, arguments: &RowArguments) -> Result<CatalogValue, SqlError> {
+    let asked = requested_privileges(arguments, &["MEMBER", "USAGE"])?;
     let actor = actor(context, arguments, 3)?;
     let Some(role) = object(context, arguments, object_place(arguments), CatalogType::Regrole)? else {
-        return Ok(Value::Null);
+        return Ok(CatalogValue::Null);
     };
     let role = RoleId(role);
     let has = |(name, _): &(String, bool)| if name == "USAGE" { actor.acts_as(role) } else { actor.is_member(role) };

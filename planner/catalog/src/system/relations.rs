@@ -8,20 +8,20 @@ use std::sync::{Arc, LazyLock};
 use arrow::datatypes::Field;
 
 use meridian_hyperfunctions::quote_identifier;
-use meridian_planner_logical::relations::Relations;
+use meridian_planner_logical::relations::RelationProvider;
 use meridian_planner_syntax::literals::map_relation_literals;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::statements::table_options;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ConstraintKind, GeneratedKind};
-use meridian_proto::object::{Object, ObjectKind, View};
+use meridian_proto::object::{ObjectKind, SchemaObject, View};
+use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::role::{BOOTSTRAP, BOOTSTRAP_NAME, ObjectClass};
 use meridian_proto::schema::Column;
-use meridian_proto::workspace::workspace_of;
 use meridian_proto::{RoleId, SqlType, TableId};
 
-use super::definitions::{Definition, INFORMATION_SCHEMA, PG_CATALOG, definitions};
-use super::expressions::Spelling;
+use super::definitions::{INFORMATION_SCHEMA, PG_CATALOG, SystemRelation, definitions};
+use super::expressions::ExpressionDeparser;
 use super::indexes::{attributes, method_of};
 use crate::actor::{access_list, role_name};
 use crate::composites::base_type;
@@ -177,7 +177,7 @@ pub(super) fn schemas(catalog: &StatementCatalog) -> Vec<(u32, String)> {
     let of_timescaledb = has_catalog_views(catalog).then_some((CATALOG_SCHEMA_OID, TIMESCALEDB_CATALOG));
     let built_in = SCHEMAS.into_iter().filter(|(_, name)| *name != PUBLIC || catalog.has_schema(PUBLIC));
     let built_in = built_in.chain(of_timescaledb).map(|(oid, name)| (oid, name.to_owned()));
-    let temporary = catalog.overlay.temporary.iter().filter_map(|name| Some((workspace_of(name)?, name.clone())));
+    let temporary = catalog.overlay.temporary.iter().filter_map(|name| Some((pending_ddl_of(name)?, name.clone())));
     built_in.chain(temporary).chain(own.map(|schema| (schema.oid, schema.name.clone()))).collect()
 }
 
@@ -243,11 +243,11 @@ pub(super) fn of_statement(catalog: &StatementCatalog) -> Vec<RelationRow> {
 
 /// The estimated rows of a table; `None` before it is first analyzed.
 pub(super) fn estimate_of(catalog: &StatementCatalog, table: &Table) -> Option<i64> {
-    catalog.surveyor.statistics.of(table).map(|known| known.rows.round() as i64)
+    catalog.statistics_collector.statistics.of(table).map(|known| known.rows.round() as i64)
 }
 
 /// The OID by which clients know a view. A materialized view has the OID of its table.
-pub(super) fn relation_of(view: &Object) -> u32 {
+pub(super) fn relation_of(view: &SchemaObject) -> u32 {
     view.materialized().map_or(view.oid, |of| of.table.0)
 }
 
@@ -276,7 +276,7 @@ impl RelationRow {
     pub(super) fn respelled(mut self, catalog: &StatementCatalog) -> Self {
         let has_defaults = self.is_table() && self.columns.iter().any(|column| column.default.is_some());
         let Some(table) = has_defaults.then(|| catalog.table(TableId(self.oid))).flatten() else { return self };
-        let spelling = Spelling::of_table(catalog, &table, false);
+        let spelling = ExpressionDeparser::of_table(catalog, &table, false);
         for (row, column) in self.columns.iter_mut().zip(&table.schema.columns) {
             if let Some(shown) = row.default.as_deref().and_then(|text| spelling.assigned(text, column)) {
                 row.default = Some(shown);
@@ -308,7 +308,7 @@ impl RelationRow {
     }
 
     /// `None` for an object that is no relation.
-    fn of_object(object: &Object, schema: (u32, &str)) -> Option<Self> {
+    fn of_object(object: &SchemaObject, schema: (u32, &str)) -> Option<Self> {
         let (kind, columns) = match &object.kind {
             ObjectKind::View(view) if view.materialized.is_none() => {
                 (RelationKind::View, numbered(ColumnRow::of_view(view)))
@@ -327,7 +327,7 @@ impl RelationRow {
         Some(Self::new(object.oid, schema, &object.name, kind, columns))
     }
 
-    fn of_definition(definition: &Definition) -> Self {
+    fn of_definition(definition: &SystemRelation) -> Self {
         let column = |column: &super::definitions::ColumnDefinition| ColumnRow {
             number: 0,
             name: column.name.to_owned(),
@@ -347,9 +347,9 @@ impl RelationRow {
 
 /// An expression without the schemas of the relations that the search path finds.
 fn with_short_relation_names(text: &str, catalog: &StatementCatalog) -> String {
-    let shorten = |name: &Name| {
+    let shorten = |name: &QualifiedName| {
         let schema = name.schema.as_deref().filter(|schema| catalog.searches(schema))?;
-        let bare = Name { schema: None, name: name.name.clone() };
+        let bare = QualifiedName { schema: None, name: name.name.clone() };
         (catalog.namespace_of(&bare) == Some(schema)).then(|| quote_identifier(&name.name))
     };
     map_relation_literals(text, &shorten).unwrap_or_else(|_| text.to_owned())

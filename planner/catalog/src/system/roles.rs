@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use meridian_proto::role::{Access, EVERYBODY, Membership, ObjectClass, PREDEFINED, Privileges, Role};
+use meridian_proto::role::{EVERYBODY, ObjectAcl, ObjectClass, PREDEFINED, Privileges, Role, RoleMembership};
 use meridian_proto::{RoleId, TimeUs};
 
 use super::relations::{RelationRow, schemas};
-use super::values::{Named, Value, yes_or_no};
+use super::values::{CatalogValue, NamedRow, yes_or_no};
 use crate::actor::{role_id, role_name};
 use crate::statement_catalog::StatementCatalog;
 
@@ -22,7 +22,7 @@ fn all(catalog: &StatementCatalog) -> Vec<Arc<Role>> {
     catalog.view.roles().chain(predefined).collect()
 }
 
-pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<Named>> {
+pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<NamedRow>> {
     let roles = all(catalog);
     Some(match relation {
         "pg_authid" | "pg_roles" => roles.iter().map(|role| role_row(role, relation == "pg_roles")).collect(),
@@ -40,7 +40,7 @@ pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<Nam
 }
 
 /// The default privileges of a role: one row for each schema and kind of object.
-fn default_rows(catalog: &StatementCatalog, role: &Role) -> Vec<Named> {
+fn default_rows(catalog: &StatementCatalog, role: &Role) -> Vec<NamedRow> {
     let (schemas, owner) = (schemas(catalog), &role.name);
     let mut lists = BTreeMap::new();
     for default in role.defaults.iter().filter(|default| default.database == catalog.view.current_database()) {
@@ -87,7 +87,7 @@ pub(super) fn may_see(catalog: &StatementCatalog, relation: &RelationRow) -> boo
     !held.is_empty() || catalog.check_read(Some(&relation.schema), &relation.name).is_ok()
 }
 
-fn role_row(role: &Role, is_public: bool) -> Named {
+fn role_row(role: &Role, is_public: bool) -> NamedRow {
     let limit = role.connections_max.map_or(-1, i64::from);
     let mut row = vec![
         ("oid", role.id.0.into()),
@@ -109,7 +109,7 @@ fn role_row(role: &Role, is_public: bool) -> Named {
     row
 }
 
-fn user_row(role: &Role, is_public: bool) -> Named {
+fn user_row(role: &Role, is_public: bool) -> NamedRow {
     vec![
         ("usename", role.name.as_str().into()),
         ("usesysid", role.id.0.into()),
@@ -123,26 +123,30 @@ fn user_row(role: &Role, is_public: bool) -> Named {
     ]
 }
 
-fn password(role: &Role, is_public: bool) -> Value {
+fn password(role: &Role, is_public: bool) -> CatalogValue {
     if is_public { HIDDEN.into() } else { role.verifier.clone().into() }
 }
 
-fn until(role: &Role) -> Value {
-    role.valid_until.map_or(Value::Null, |TimeUs(us)| Value::Time(us))
+fn until(role: &Role) -> CatalogValue {
+    role.valid_until.map_or(CatalogValue::Null, |TimeUs(us)| CatalogValue::Time(us))
 }
 
-fn settings(role: &Role) -> Value {
+fn settings(role: &Role) -> CatalogValue {
     let texts: Vec<String> = role.settings.iter().map(|(name, value)| format!("{name}={value}")).collect();
-    if texts.is_empty() { Value::Null } else { texts.into() }
+    if texts.is_empty() { CatalogValue::Null } else { texts.into() }
 }
 
-fn group_row(group: &Role, roles: &[Arc<Role>]) -> Named {
+fn group_row(group: &Role, roles: &[Arc<Role>]) -> NamedRow {
     let is_member = |role: &&Arc<Role>| role.member_of.iter().any(|of| of.role == group.id);
     let members = roles.iter().filter(is_member).map(|role| i64::from(role.id.0)).collect();
-    vec![("groname", group.name.as_str().into()), ("grosysid", group.id.0.into()), ("grolist", Value::Numbers(members))]
+    vec![
+        ("groname", group.name.as_str().into()),
+        ("grosysid", group.id.0.into()),
+        ("grolist", CatalogValue::Numbers(members)),
+    ]
 }
 
-fn member_row(role: &Role, of: &Membership) -> Named {
+fn member_row(role: &Role, of: &RoleMembership) -> NamedRow {
     vec![
         ("roleid", of.role.0.into()),
         ("member", role.id.0.into()),
@@ -152,14 +156,14 @@ fn member_row(role: &Role, of: &Membership) -> Named {
 }
 
 /// Rows of the views about roles in `information_schema`: the roles that the current one acts as.
-pub(super) fn information(catalog: &StatementCatalog, view: &str) -> Option<Vec<Named>> {
+pub(super) fn information(catalog: &StatementCatalog, view: &str) -> Option<Vec<NamedRow>> {
     let roles = all(catalog);
     let acting = roles.iter().filter(|role| catalog.actor.acts_as(role.id));
     Some(match view {
         "enabled_roles" => acting.map(|role| vec![("role_name", role.name.as_str().into())]).collect(),
         "applicable_roles" | "administrable_role_authorizations" => {
-            let is_listed = |of: &&Membership| view == "applicable_roles" || of.is_admin;
-            let row = |role: &Role, of: &Membership| {
+            let is_listed = |of: &&RoleMembership| view == "applicable_roles" || of.is_admin;
+            let row = |role: &Role, of: &RoleMembership| {
                 vec![
                     ("grantee", role.name.as_str().into()),
                     ("role_name", role_name(&catalog.view, of.role).into()),
@@ -200,6 +204,6 @@ pub(super) fn grants(
 
 /// Name of the role that owns an object.
 pub(super) fn owner_name(catalog: &StatementCatalog, object: u32) -> String {
-    let access: Arc<Access> = catalog.view.access(object);
+    let access: Arc<ObjectAcl> = catalog.view.access(object);
     role_name(&catalog.view, access.owner).unwrap_or_default()
 }

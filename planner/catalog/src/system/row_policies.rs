@@ -1,18 +1,18 @@
 //! `pg_policy` and `pg_policies`, from which psql and pg_dump read the policies of row-level security.
 
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::policy_texts::with_relations;
 use meridian_proto::catalog::Table;
 use meridian_proto::row_security::Policy;
 
-use super::expressions::Spelling;
-use super::values::{Named, Value};
+use super::expressions::ExpressionDeparser;
+use super::values::{CatalogValue, NamedRow};
 use crate::actor::role_name;
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
 
 pub(super) const PG_POLICY: u32 = 3256;
 
-pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Vec<Named> {
+pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Vec<NamedRow> {
     let row = match relation {
         "pg_policy" => catalog_row,
         "pg_policies" => view_row,
@@ -25,20 +25,20 @@ pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Vec<Named> {
     rows
 }
 
-fn catalog_row(catalog: &StatementCatalog, table: &Table, policy: &Policy) -> Named {
+fn catalog_row(catalog: &StatementCatalog, table: &Table, policy: &Policy) -> NamedRow {
     vec![
         ("oid", policy.oid.into()),
         ("polname", policy.name.as_str().into()),
         ("polrelid", table.id.0.into()),
         ("polcmd", char::from(policy.command as u8).to_string().into()),
         ("polpermissive", policy.is_permissive.into()),
-        ("polroles", Value::Numbers(policy.roles.iter().map(|role| role.0.into()).collect())),
+        ("polroles", CatalogValue::Numbers(policy.roles.iter().map(|role| role.0.into()).collect())),
         ("polqual", shown(catalog, table, policy.using.as_deref())),
         ("polwithcheck", shown(catalog, table, policy.check.as_deref())),
     ]
 }
 
-fn view_row(catalog: &StatementCatalog, table: &Table, policy: &Policy) -> Named {
+fn view_row(catalog: &StatementCatalog, table: &Table, policy: &Policy) -> NamedRow {
     let names = policy.roles.iter().map(|role| role_name(&catalog.view, *role).unwrap_or_else(|| "public".to_owned()));
     let mut roles: Vec<String> = names.collect();
     roles.sort();
@@ -56,10 +56,12 @@ fn view_row(catalog: &StatementCatalog, table: &Table, policy: &Policy) -> Named
 }
 
 /// A condition that was stored as it was written leaves out `public`, which a dump needs.
-fn shown(catalog: &StatementCatalog, table: &Table, condition: Option<&str>) -> Value {
-    let mut qualify = |name: &Name| {
+fn shown(catalog: &StatementCatalog, table: &Table, condition: Option<&str>) -> CatalogValue {
+    let mut qualify = |name: &QualifiedName| {
         let is_public = name.schema.is_none() && !(catalog.is_system_name)(&name.name);
-        is_public.then(|| Name { schema: Some(PUBLIC.to_owned()), name: name.name.clone() })
+        is_public.then(|| QualifiedName { schema: Some(PUBLIC.to_owned()), name: name.name.clone() })
     };
-    condition.map(|text| Spelling::of_table(catalog, table, false).value(&with_relations(text, &mut qualify))).into()
+    condition
+        .map(|text| ExpressionDeparser::of_table(catalog, table, false).value(&with_relations(text, &mut qualify)))
+        .into()
 }

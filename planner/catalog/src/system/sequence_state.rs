@@ -11,28 +11,28 @@ use futures::FutureExt;
 use futures::future::join_all;
 use meridian_cluster::MetaClient;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::types::row_schema;
 use meridian_proto::SqlType;
-use meridian_proto::command::{Command, Reply};
-use meridian_proto::object::{Object, ObjectKind, Sequence};
+use meridian_proto::command::{CommandReply, MetaCommand};
+use meridian_proto::object::{ObjectKind, SchemaObject, Sequence};
 use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
 use tokio::time::Instant;
 
-use super::definitions::Definition;
+use super::definitions::SystemRelation;
 use super::sequences::sequences_row;
-use super::values::{Named, batch};
+use super::values::{NamedRow, batch};
 use crate::statement_catalog::StatementCatalog;
-use crate::virtual_table::{Row, VirtualTable};
+use crate::virtual_table::{VirtualRow, VirtualTable};
 
 pub(super) const VIEW: &str = "pg_sequences";
 /// Sequences whose positions are asked for at a time.
-const ASKED_MAX: usize = 64;
+const CONCURRENT_READS_MAX: usize = 64;
 /// Longest wait for the meta group, which alone knows the position of a sequence.
 const META_TIMEOUT: Duration = Duration::from_secs(15);
 
-pub(crate) fn sequence_table(catalog: &StatementCatalog, name: &Name) -> Option<Arc<dyn TableProvider>> {
+pub(crate) fn sequence_table(catalog: &StatementCatalog, name: &QualifiedName) -> Option<Arc<dyn TableProvider>> {
     let object = catalog.object(name)?;
     let ObjectKind::Sequence(sequence) = object.kind.clone() else { return None };
     let (meta, oid) = (catalog.activity.peers.as_ref()?.cluster.meta.clone(), object.oid);
@@ -41,11 +41,11 @@ pub(crate) fn sequence_table(catalog: &StatementCatalog, name: &Name) -> Option<
 }
 
 pub(super) async fn read_all(
-    definition: &Definition,
+    definition: &SystemRelation,
     catalog: StatementCatalog,
 ) -> datafusion::common::Result<RecordBatch> {
     let (objects, mut rows) = (catalog.objects(), Vec::new());
-    for some in objects.chunks(ASKED_MAX) {
+    for some in objects.chunks(CONCURRENT_READS_MAX) {
         let listed: Vec<_> = some.iter().map(|object| listed(&catalog, object)).collect();
         rows.extend(join_all(listed).await.into_iter().flatten());
     }
@@ -53,7 +53,7 @@ pub(super) async fn read_all(
 }
 
 /// The row in `pg_sequences`; `None` for another kind of object.
-async fn listed(catalog: &StatementCatalog, object: &Object) -> Option<Named> {
+async fn listed(catalog: &StatementCatalog, object: &SchemaObject) -> Option<NamedRow> {
     let ObjectKind::Sequence(sequence) = &object.kind else { return None };
     let mut row = sequences_row(catalog, object, sequence);
     let may_read = catalog.check_sequence(object, Privileges::USAGE.with(Privileges::SELECT)).is_ok();
@@ -65,15 +65,16 @@ async fn listed(catalog: &StatementCatalog, object: &Object) -> Option<Named> {
     Some(row)
 }
 
-async fn read(meta: MetaClient, oid: u32, sequence: Sequence) -> Result<Vec<Row>, SqlError> {
+async fn read(meta: MetaClient, oid: u32, sequence: Sequence) -> Result<Vec<VirtualRow>, SqlError> {
     let (last, is_called) = position(&meta, oid, &sequence).await?;
     Ok(vec![vec![ScalarValue::from(last), ScalarValue::from(0_i64), ScalarValue::from(is_called)]])
 }
 
 /// The last value, and whether it was given out.
 async fn position(meta: &MetaClient, oid: u32, sequence: &Sequence) -> Result<(i64, bool), SqlError> {
-    let (reply, _) = meta.propose(Command::AdvanceSequence { oid, count: 0 }, Instant::now() + META_TIMEOUT).await?;
-    let Reply::Sequence(next) = reply else {
+    let (reply, _) =
+        meta.propose(MetaCommand::AdvanceSequence { oid, count: 0 }, Instant::now() + META_TIMEOUT).await?;
+    let CommandReply::Sequence(next) = reply else {
         return Err(SqlError::new(INTERNAL_ERROR, "the catalog returned no sequence position"));
     };
     let Sequence { start, increment, min, max, .. } = *sequence;

@@ -6,12 +6,12 @@ use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::TableId;
 use meridian_proto::constraint::GeneratedKind;
-use meridian_proto::object::{Object, ObjectKind, Sequence};
+use meridian_proto::object::{ObjectKind, SchemaObject, Sequence};
 use meridian_proto::sqlstate::UNDEFINED_COLUMN;
 
 use super::constants::PG_CLASS;
 use super::roles;
-use super::values::{Named, yes_or_no};
+use super::values::{NamedRow, yes_or_no};
 use crate::statement_catalog::StatementCatalog;
 
 /// The OID, the name and the bits of a sequence's type. The catalog keeps only the limits that the type has set.
@@ -28,19 +28,19 @@ fn type_of(sequence: &Sequence) -> (u32, &'static str, i32) {
     }
 }
 
-pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<Named>> {
+pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<NamedRow>> {
     (relation == "pg_sequence").then(|| each(catalog, sequence_row))
 }
 
-fn each(catalog: &StatementCatalog, row: impl Fn(&Object, &Sequence) -> Named) -> Vec<Named> {
-    let of_object = |object: &Arc<Object>| match &object.kind {
+fn each(catalog: &StatementCatalog, row: impl Fn(&SchemaObject, &Sequence) -> NamedRow) -> Vec<NamedRow> {
+    let of_object = |object: &Arc<SchemaObject>| match &object.kind {
         ObjectKind::Sequence(sequence) => Some(row(object, sequence)),
         _ => None,
     };
     catalog.objects().iter().filter_map(of_object).collect()
 }
 
-fn sequence_row(object: &Object, sequence: &Sequence) -> Named {
+fn sequence_row(object: &SchemaObject, sequence: &Sequence) -> NamedRow {
     vec![
         ("seqrelid", object.oid.into()),
         ("seqtypid", type_of(sequence).0.into()),
@@ -54,7 +54,7 @@ fn sequence_row(object: &Object, sequence: &Sequence) -> Named {
 }
 
 /// A row of `pg_sequences` without its last value.
-pub(super) fn sequences_row(catalog: &StatementCatalog, object: &Object, sequence: &Sequence) -> Named {
+pub(super) fn sequences_row(catalog: &StatementCatalog, object: &SchemaObject, sequence: &Sequence) -> NamedRow {
     vec![
         ("schemaname", object.namespace.as_str().into()),
         ("sequencename", object.name.as_str().into()),
@@ -70,11 +70,11 @@ pub(super) fn sequences_row(catalog: &StatementCatalog, object: &Object, sequenc
 }
 
 /// `information_schema.sequences`, which leaves out those of identity columns.
-pub(super) fn information(catalog: &StatementCatalog) -> Vec<Named> {
+pub(super) fn information(catalog: &StatementCatalog) -> Vec<NamedRow> {
     let database = catalog.database.as_str();
     let identities: Vec<_> =
         owned(catalog).into_iter().filter(|owned| owned.is_identity).map(|owned| owned.oid).collect();
-    let row = |object: &Object, sequence: &Sequence| {
+    let row = |object: &SchemaObject, sequence: &Sequence| {
         vec![
             ("sequence_catalog", database.into()),
             ("sequence_schema", object.namespace.as_str().into()),
@@ -90,7 +90,7 @@ pub(super) fn information(catalog: &StatementCatalog) -> Vec<Named> {
             ("cycle_option", yes_or_no(sequence.cycles).into()),
         ]
     };
-    let is_listed = |object: &Arc<Object>| !identities.contains(&object.oid);
+    let is_listed = |object: &Arc<SchemaObject>| !identities.contains(&object.oid);
     let objects = catalog.objects().into_iter().filter(is_listed);
     objects
         .filter_map(|object| match &object.kind {
@@ -101,7 +101,7 @@ pub(super) fn information(catalog: &StatementCatalog) -> Vec<Named> {
 }
 
 /// The columns of `information_schema.columns` about the sequence of an identity column.
-pub(super) fn of_identity(catalog: &StatementCatalog, table: u32, column: &str) -> Named {
+pub(super) fn of_identity(catalog: &StatementCatalog, table: u32, column: &str) -> NamedRow {
     let id = catalog
         .tables()
         .iter()
@@ -123,7 +123,7 @@ pub(super) fn of_identity(catalog: &StatementCatalog, table: u32, column: &str) 
 }
 
 /// A sequence that goes with a column.
-struct Owned {
+struct OwnedSequence {
     oid: u32,
     /// As `pg_get_serial_sequence` names it.
     name: String,
@@ -134,13 +134,13 @@ struct Owned {
     is_identity: bool,
 }
 
-fn owned(catalog: &StatementCatalog) -> Vec<Owned> {
+fn owned(catalog: &StatementCatalog) -> Vec<OwnedSequence> {
     let tables = catalog.tables();
-    let of_object = |object: &Arc<Object>| {
+    let of_object = |object: &Arc<SchemaObject>| {
         let ObjectKind::Sequence(Sequence { owner: Some((table, column)), .. }) = &object.kind else { return None };
         let table = tables.iter().find(|known| known.id == *table)?;
         let place = table.schema.columns.iter().position(|known| known.id == *column)?;
-        Some(Owned {
+        Some(OwnedSequence {
             oid: object.oid,
             name: format!("{}.{}", quote_identifier(&object.namespace), quote_identifier(&object.name)),
             table: table.id,
@@ -153,8 +153,8 @@ fn owned(catalog: &StatementCatalog) -> Vec<Owned> {
 }
 
 /// Rows of `pg_depend`: which column a sequence goes with.
-pub(super) fn owners(catalog: &StatementCatalog) -> Vec<Named> {
-    let row = |owned: Owned| {
+pub(super) fn owners(catalog: &StatementCatalog) -> Vec<NamedRow> {
+    let row = |owned: OwnedSequence| {
         vec![
             ("classid", PG_CLASS.into()),
             ("objid", owned.oid.into()),
@@ -175,6 +175,6 @@ pub(super) fn of_column(catalog: &StatementCatalog, table: u32, column: &str) ->
         let message = format!("column \"{column}\" of relation \"{}\" does not exist", table.name);
         return Err(SqlError::new(UNDEFINED_COLUMN, message));
     }
-    let is_its = |owned: &Owned| owned.table.0 == table && owned.column == column;
+    let is_its = |owned: &OwnedSequence| owned.table.0 == table && owned.column == column;
     Ok(owned(catalog).into_iter().find(is_its).map(|owned| owned.name))
 }

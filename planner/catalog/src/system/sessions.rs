@@ -13,17 +13,17 @@ use meridian_proto::role::MONITOR;
 use meridian_proto::table_lock::TableLock;
 use meridian_proto::wire::{AdvisoryLock, AdvisoryState, ListedTableLock, SessionActivity};
 
-use super::definitions::Definition;
-use super::values::{Named, Value, batch};
+use super::definitions::SystemRelation;
+use super::values::{CatalogValue, NamedRow, batch};
 use crate::statement_catalog::StatementCatalog;
 
 pub(super) const VIEWS: [&str; 3] = ["pg_locks", "pg_stat_activity", "pg_stat_ssl"];
 
-pub(super) async fn read(definition: &Definition, catalog: StatementCatalog) -> Result<RecordBatch> {
+pub(super) async fn read(definition: &SystemRelation, catalog: StatementCatalog) -> Result<RecordBatch> {
     batch(definition, &rows(&catalog, definition.name).await.map_err(external)?)
 }
 
-async fn rows(catalog: &StatementCatalog, view: &str) -> Result<Vec<Named>, SqlError> {
+async fn rows(catalog: &StatementCatalog, view: &str) -> Result<Vec<NamedRow>, SqlError> {
     let Some(peers) = &catalog.activity.peers else { return Ok(Vec::new()) };
     if view == "pg_locks" {
         let mut locks = peers.locks(peers.live(), None).await?;
@@ -55,7 +55,7 @@ fn is_visible(catalog: &StatementCatalog, session: &SessionActivity) -> bool {
     catalog.actor.acts_as(MONITOR) || role.is_some_and(|role| catalog.actor.acts_as(role.id))
 }
 
-fn activity_row(catalog: &StatementCatalog, lock: Option<&str>, session: SessionActivity) -> Named {
+fn activity_row(catalog: &StatementCatalog, lock: Option<&str>, session: SessionActivity) -> NamedRow {
     let database = DatabaseId::of_wire(session.database);
     let mut row = vec![
         ("datid", database.0.into()),
@@ -78,10 +78,10 @@ fn activity_row(catalog: &StatementCatalog, lock: Option<&str>, session: Session
         ("wait_event", wait.map(|(_, event)| event).into()),
         ("client_addr", session.client_address.into()),
         ("client_port", session.client_port.into()),
-        ("backend_start", Value::Time(session.connected_us)),
-        ("xact_start", session.transaction_us.map(Value::Time).into()),
-        ("query_start", session.query_us.map(Value::Time).into()),
-        ("state_change", session.changed_us.map(Value::Time).into()),
+        ("backend_start", CatalogValue::Time(session.connected_us)),
+        ("xact_start", session.transaction_us.map(CatalogValue::Time).into()),
+        ("query_start", session.query_us.map(CatalogValue::Time).into()),
+        ("state_change", session.changed_us.map(CatalogValue::Time).into()),
         ("state", session.state.into()),
         ("query", session.query.into()),
         ("backend_type", "client backend".into()),
@@ -89,7 +89,7 @@ fn activity_row(catalog: &StatementCatalog, lock: Option<&str>, session: Session
     row
 }
 
-fn encryption_row(session: SessionActivity) -> Named {
+fn encryption_row(session: SessionActivity) -> NamedRow {
     let mut row = vec![("pid", session.pid.into()), ("ssl", session.encryption.is_some().into())];
     if let Some(encryption) = session.encryption {
         row.extend([
@@ -102,7 +102,7 @@ fn encryption_row(session: SessionActivity) -> Named {
     row
 }
 
-fn lock_row(lock: &AdvisoryLock) -> Named {
+fn lock_row(lock: &AdvisoryLock) -> NamedRow {
     let (key, is_granted) = (lock.key.unwrap_or_default(), lock.state() == AdvisoryState::Granted);
     vec![
         ("locktype", "advisory".into()),
@@ -114,14 +114,14 @@ fn lock_row(lock: &AdvisoryLock) -> Named {
         ("mode", if lock.is_shared { "ShareLock" } else { "ExclusiveLock" }.into()),
         ("granted", is_granted.into()),
         ("fastpath", false.into()),
-        ("waitstart", (!is_granted).then_some(Value::Time(lock.asked_us)).into()),
+        ("waitstart", (!is_granted).then_some(CatalogValue::Time(lock.asked_us)).into()),
     ]
 }
 
 /// PostgreSQL shows a wait for a row as one for its holder's transaction. The holder's process number stands for that.
-fn transaction_lock_rows(waits: &[(i32, i32)]) -> Vec<Named> {
+fn transaction_lock_rows(waits: &[(i32, i32)]) -> Vec<NamedRow> {
     let locks: BTreeSet<_> = waits.iter().flat_map(|&(waiter, holder)| [(waiter, holder), (holder, holder)]).collect();
-    let row = |(pid, holder): (i32, i32)| -> Named {
+    let row = |(pid, holder): (i32, i32)| -> NamedRow {
         vec![
             ("locktype", "transactionid".into()),
             ("transactionid", holder.cast_unsigned().into()),
@@ -134,7 +134,7 @@ fn transaction_lock_rows(waits: &[(i32, i32)]) -> Vec<Named> {
     locks.into_iter().map(row).collect()
 }
 
-fn table_lock_row(whole: &CatalogView, listed: &ListedTableLock) -> Option<Named> {
+fn table_lock_row(whole: &CatalogView, listed: &ListedTableLock) -> Option<NamedRow> {
     let lock = TableLock::try_from(listed.lock?).ok()?;
     let mode: String = lock.mode.words().iter().map(|word| word[..1].to_uppercase() + &word[1..]).collect();
     Some(vec![
@@ -145,6 +145,6 @@ fn table_lock_row(whole: &CatalogView, listed: &ListedTableLock) -> Option<Named
         ("mode", (mode + "Lock").into()),
         ("granted", listed.is_granted.into()),
         ("fastpath", (!lock.mode.is_strong()).into()),
-        ("waitstart", (!listed.is_granted).then_some(Value::Time(listed.asked_us)).into()),
+        ("waitstart", (!listed.is_granted).then_some(CatalogValue::Time(listed.asked_us)).into()),
     ])
 }

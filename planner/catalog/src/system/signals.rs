@@ -9,11 +9,11 @@ use async_trait::async_trait;
 use datafusion::common::{Result, internal_err};
 use datafusion::logical_expr::async_udf::{AsyncScalarUDF, AsyncScalarUDFImpl};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
-use meridian_planner_base::environment::Environment;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
-use meridian_planner_base::outcome::{Notice, Notices};
-use meridian_planner_base::peers::Peers;
+use meridian_planner_base::outcome::{SharedNotices, SqlNotice};
+use meridian_planner_base::peers::GatewayPeers;
 use meridian_planner_base::waits::blockers;
 use meridian_proto::sqlstate::{INTERNAL_ERROR, WARNING};
 use meridian_proto::wire::SignalSessionRequest;
@@ -24,7 +24,11 @@ const CANCEL: &str = "pg_cancel_backend";
 const TERMINATE: &str = "pg_terminate_backend";
 const BLOCKING: &str = "pg_blocking_pids";
 
-pub(super) fn find(name: &str, catalog: &StatementCatalog, environment: &Environment) -> Option<Arc<ScalarUDF>> {
+pub(super) fn find(
+    name: &str,
+    catalog: &StatementCatalog,
+    environment: &StatementEnvironment,
+) -> Option<Arc<ScalarUDF>> {
     let function = Signal {
         name: [CANCEL, TERMINATE, BLOCKING].into_iter().find(|known| *known == name)?,
         catalog: catalog.clone(),
@@ -38,7 +42,7 @@ pub(super) fn find(name: &str, catalog: &StatementCatalog, environment: &Environ
 struct Signal {
     name: &'static str,
     catalog: StatementCatalog,
-    notices: Notices,
+    notices: SharedNotices,
     signature: Signature,
 }
 
@@ -52,7 +56,7 @@ impl Signal {
         })
     }
 
-    async fn send(&self, peers: &Peers, pids: Vec<Option<i32>>) -> Result<BooleanArray, SqlError> {
+    async fn send(&self, peers: &GatewayPeers, pids: Vec<Option<i32>>) -> Result<BooleanArray, SqlError> {
         let sessions = peers.sessions().await?;
         let mut answers = Vec::with_capacity(pids.len());
         for pid in pids {
@@ -70,7 +74,7 @@ impl Signal {
 
     fn warn_of_unknown(&self, pid: i32) {
         let message = format!("PID {pid} is not a PostgreSQL backend process");
-        let notice = Notice { severity: "WARNING", sqlstate: WARNING.to_owned(), message, hint: None };
+        let notice = SqlNotice { severity: "WARNING", sqlstate: WARNING.to_owned(), message, hint: None };
         self.notices.lock().unwrap_or_else(PoisonError::into_inner).push(notice);
     }
 }

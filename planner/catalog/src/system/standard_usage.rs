@@ -1,38 +1,38 @@
 //! The views of `information_schema` about routines and types, and about which object uses which.
 
-use meridian_planner_syntax::routines::routine::{Mode, Parameter, Routine};
+use meridian_planner_syntax::routines::routine::{ParameterMode, RoutineDefinition, RoutineParameter};
 use meridian_planner_syntax::statements::constraints::columns_in;
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::constraint::GeneratedKind;
 use meridian_proto::modifier::ARRAY_OID_BIT;
-use meridian_proto::object::{Object, ObjectKind};
+use meridian_proto::object::{ObjectKind, SchemaObject};
 use meridian_proto::role::ObjectClass;
 
-use super::code::{result_type, routines, type_oid};
 use super::dependencies::read_by;
 use super::information_schema::{self, described, granted, named};
 use super::objects::StatementObjects;
 use super::relations::{ColumnRow, RelationKind, RelationRow, of_statement};
 use super::roles::{grants, may_see, owner_name};
 use super::types::type_row;
-use super::values::{Named, Value, yes_or_no};
+use super::user_routines::{result_type, routines, type_oid};
+use super::values::{CatalogValue, NamedRow, yes_or_no};
 use crate::statement_catalog::StatementCatalog;
 
 /// The columns that name an object.
-type Place = [&'static str; 3];
+type NameColumns = [&'static str; 3];
 
-const OBJECT: Place = ["object_catalog", "object_schema", "object_name"];
-const ROUTINE: Place = ["routine_catalog", "routine_schema", "routine_name"];
-const SPECIFIC: Place = ["specific_catalog", "specific_schema", "specific_name"];
-const UDT: Place = ["udt_catalog", "udt_schema", "udt_name"];
+const OBJECT: NameColumns = ["object_catalog", "object_schema", "object_name"];
+const ROUTINE: NameColumns = ["routine_catalog", "routine_schema", "routine_name"];
+const SPECIFIC: NameColumns = ["specific_catalog", "specific_schema", "specific_name"];
+const UDT: NameColumns = ["udt_catalog", "udt_schema", "udt_name"];
 
-pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<Named>> {
+pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<NamedRow>> {
     let relations = || of_statement(catalog).into_iter().filter(|of| may_see(catalog, of));
     let composites = || of_statement(catalog).into_iter().filter(|of| of.kind == RelationKind::Composite);
     let part_of = |view: &str, prefixes: &[&str]| {
-        let is_kept = |(name, _): &(&str, Value)| prefixes.iter().any(|prefix| name.starts_with(prefix));
+        let is_kept = |(name, _): &(&str, CatalogValue)| prefixes.iter().any(|prefix| name.starts_with(prefix));
         let rows = information_schema::rows(catalog, view).unwrap_or_default();
-        rows.into_iter().map(|row| row.into_iter().filter(is_kept).collect()).collect::<Vec<Named>>()
+        rows.into_iter().map(|row| row.into_iter().filter(is_kept).collect()).collect::<Vec<NamedRow>>()
     };
     Some(match view {
         "routines" => routines(catalog).map(|(routine, object)| standard_routine(catalog, &object, &routine)).collect(),
@@ -47,7 +47,7 @@ pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<Named>>
         }
         "element_types" => typed_values(catalog).into_iter().filter_map(|of| element(catalog, of)).collect(),
         "data_type_privileges" => {
-            let row = |(row, column): (Named, ColumnRow)| {
+            let row = |(row, column): (NamedRow, ColumnRow)| {
                 [row, vec![("dtd_identifier", column.number.to_string().into())]].concat()
             };
             typed_values(catalog).into_iter().map(row).collect()
@@ -61,7 +61,7 @@ pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<Named>>
         "column_column_usage" => relations().flat_map(|of| generated_from(catalog, &of)).collect(),
         "view_table_usage" => view_tables(catalog, &relations().filter(RelationRow::has_rows).collect::<Vec<_>>()),
         "routine_privileges" | "role_routine_grants" => {
-            let of_routine = |object: &Object, routine: &Routine| {
+            let of_routine = |object: &SchemaObject, routine: &RoutineDefinition| {
                 let row = [
                     specific(catalog, object, routine),
                     place(catalog, ROUTINE, &object.namespace, &routine.name.name),
@@ -85,29 +85,29 @@ pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<Named>>
     })
 }
 
-fn place(catalog: &StatementCatalog, columns: Place, schema: &str, name: &str) -> Named {
-    columns.into_iter().zip([catalog.database.as_str(), schema, name].map(Value::from)).collect()
+fn place(catalog: &StatementCatalog, columns: NameColumns, schema: &str, name: &str) -> NamedRow {
+    columns.into_iter().zip([catalog.database.as_str(), schema, name].map(CatalogValue::from)).collect()
 }
 
-fn specific_name(object: &Object, routine: &Routine) -> String {
+fn specific_name(object: &SchemaObject, routine: &RoutineDefinition) -> String {
     format!("{}_{}", routine.name.name, object.oid)
 }
 
-fn specific(catalog: &StatementCatalog, object: &Object, routine: &Routine) -> Named {
+fn specific(catalog: &StatementCatalog, object: &SchemaObject, routine: &RoutineDefinition) -> NamedRow {
     place(catalog, SPECIFIC, &object.namespace, &specific_name(object, routine))
 }
 
 /// The kind and the name of a type without its limits. The name gets the columns `udt`.
-fn bare_type(catalog: &StatementCatalog, oid: u32, udt: Place) -> Named {
+fn bare_type(catalog: &StatementCatalog, oid: u32, udt: NameColumns) -> NamedRow {
     let all = described(catalog, &ColumnRow::of_type("", oid), None);
-    let renamed = |(name, value): (&'static str, Value)| match UDT.iter().position(|of| *of == name) {
+    let renamed = |(name, value): (&'static str, CatalogValue)| match UDT.iter().position(|of| *of == name) {
         Some(at) => Some((udt[at], value)),
         None => (name == "data_type").then_some((name, value)),
     };
     all.into_iter().filter_map(renamed).collect()
 }
 
-fn standard_routine(catalog: &StatementCatalog, object: &Object, routine: &Routine) -> Named {
+fn standard_routine(catalog: &StatementCatalog, object: &SchemaObject, routine: &RoutineDefinition) -> NamedRow {
     let mut row =
         [specific(catalog, object, routine), place(catalog, ROUTINE, &object.namespace, &routine.name.name)].concat();
     row.extend([
@@ -132,12 +132,12 @@ fn standard_routine(catalog: &StatementCatalog, object: &Object, routine: &Routi
     row
 }
 
-fn parameters(catalog: &StatementCatalog, object: &Object, routine: &Routine) -> Vec<Named> {
-    let row = |(number, parameter): (i32, &Parameter)| {
+fn parameters(catalog: &StatementCatalog, object: &SchemaObject, routine: &RoutineDefinition) -> Vec<NamedRow> {
+    let row = |(number, parameter): (i32, &RoutineParameter)| {
         let mode = match parameter.mode {
-            Mode::In | Mode::Variadic => "IN",
-            Mode::InOut => "INOUT",
-            Mode::Out | Mode::Table => "OUT",
+            ParameterMode::In | ParameterMode::Variadic => "IN",
+            ParameterMode::InOut => "INOUT",
+            ParameterMode::Out | ParameterMode::Table => "OUT",
         };
         let own = vec![
             ("ordinal_position", number.into()),
@@ -154,7 +154,7 @@ fn parameters(catalog: &StatementCatalog, object: &Object, routine: &Routine) ->
     (1..).zip(&routine.parameters).map(row).collect()
 }
 
-fn attributes(catalog: &StatementCatalog, composite: &RelationRow) -> Vec<Named> {
+fn attributes(catalog: &StatementCatalog, composite: &RelationRow) -> Vec<NamedRow> {
     let row = |column: &ColumnRow| {
         let udt = ["attribute_udt_catalog", "attribute_udt_schema", "attribute_udt_name"];
         let mut row = place(catalog, UDT, &composite.schema, &composite.name);
@@ -173,7 +173,7 @@ fn attributes(catalog: &StatementCatalog, composite: &RelationRow) -> Vec<Named>
 }
 
 /// Everything that has a type, with the object that it is a part of. The result of a routine has the number 0.
-fn typed_values(catalog: &StatementCatalog) -> Vec<(Named, ColumnRow)> {
+fn typed_values(catalog: &StatementCatalog) -> Vec<(NamedRow, ColumnRow)> {
     let mut values = Vec::new();
     let mut add = |schema: &str, name: &str, kind: &str, column: ColumnRow| {
         values.push(([place(catalog, OBJECT, schema, name), vec![("object_type", kind.into())]].concat(), column));
@@ -203,7 +203,7 @@ fn typed_values(catalog: &StatementCatalog) -> Vec<(Named, ColumnRow)> {
     values
 }
 
-fn element(catalog: &StatementCatalog, (mut row, column): (Named, ColumnRow)) -> Option<Named> {
+fn element(catalog: &StatementCatalog, (mut row, column): (NamedRow, ColumnRow)) -> Option<NamedRow> {
     let oid = column.domain.unwrap_or(column.type_oid);
     let built_in = type_row(oid).filter(|of| of.is_array()).map(|of| of.element);
     let element = built_in.or((oid & ARRAY_OID_BIT != 0).then_some(oid & !ARRAY_OID_BIT))?;
@@ -213,7 +213,7 @@ fn element(catalog: &StatementCatalog, (mut row, column): (Named, ColumnRow)) ->
     Some(row)
 }
 
-fn generated_from(catalog: &StatementCatalog, table: &RelationRow) -> Vec<Named> {
+fn generated_from(catalog: &StatementCatalog, table: &RelationRow) -> Vec<NamedRow> {
     let mut rows = Vec::new();
     for column in &table.columns {
         let Some(GeneratedKind::Stored(text)) = &column.generated else { continue };
@@ -225,7 +225,7 @@ fn generated_from(catalog: &StatementCatalog, table: &RelationRow) -> Vec<Named>
     rows
 }
 
-fn view_tables(catalog: &StatementCatalog, relations: &[RelationRow]) -> Vec<Named> {
+fn view_tables(catalog: &StatementCatalog, relations: &[RelationRow]) -> Vec<NamedRow> {
     let (objects, mut rows) = (StatementObjects::new(catalog.clone()), Vec::new());
     for object in catalog.objects().iter().filter(|of| of.materialized().is_none()) {
         let ObjectKind::View(view) = &object.kind else { continue };
@@ -243,7 +243,7 @@ fn type_grants(owner: &str, privilege: &'static str) -> [(String, String, &'stat
         .map(|(grantee, is_grantable)| (owner.to_owned(), grantee.to_owned(), privilege, is_grantable))
 }
 
-fn usage(catalog: &StatementCatalog, object: &Object) -> Vec<Named> {
+fn usage(catalog: &StatementCatalog, object: &SchemaObject) -> Vec<NamedRow> {
     let (kind, grants) = match object.kind {
         ObjectKind::Sequence(_) => ("SEQUENCE", grants(catalog, object.oid, ObjectClass::Sequence)),
         ObjectKind::Domain(_) => ("DOMAIN", type_grants(&owner_name(catalog, object.oid), "USAGE").into()),

@@ -16,11 +16,11 @@ use datafusion::logical_expr::{
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_proto::wire::{ResetStatementsRequest, StatementUsage, UsageRequest};
 
-use super::definitions::{Definition, PG_CATALOG, parse};
-use super::values::{Named, Value, batch};
+use super::definitions::{PG_CATALOG, SystemRelation, parse};
+use super::values::{CatalogValue, NamedRow, batch};
 use crate::actor::denied;
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
 use crate::virtual_table::VirtualTable;
@@ -28,37 +28,40 @@ use crate::virtual_table::VirtualTable;
 const VIEW: &str = "pg_stat_statements";
 const RESET: &str = "pg_stat_statements_reset";
 
-static DEFINITIONS: LazyLock<Vec<Definition>> = LazyLock::new(|| parse(include_str!("statements.txt")));
+static DEFINITIONS: LazyLock<Vec<SystemRelation>> = LazyLock::new(|| parse(include_str!("statements.txt")));
 
-pub(crate) fn statements_view(catalog: &StatementCatalog, name: &Name) -> Option<Arc<dyn TableProvider>> {
+pub(crate) fn statements_view(catalog: &StatementCatalog, name: &QualifiedName) -> Option<Arc<dyn TableProvider>> {
     let is_searched = name.schema.as_deref().is_none_or(|schema| [PUBLIC, PG_CATALOG].contains(&schema));
     let definition = DEFINITIONS.iter().find(|definition| is_searched && definition.name == name.name)?;
     let catalog = catalog.clone();
     Some(VirtualTable::of_future(Arc::clone(&definition.arrow), move || read(definition, catalog.clone())))
 }
 
-async fn read(definition: &Definition, catalog: StatementCatalog) -> Result<RecordBatch> {
+async fn read(definition: &SystemRelation, catalog: StatementCatalog) -> Result<RecordBatch> {
     if definition.name == VIEW {
         return batch(definition, &catalog.statement_usage().await.into_iter().map(row).collect::<Vec<_>>());
     }
     let gateways: Vec<_> = catalog.usage_of_gateways(UsageRequest::default()).await.collect();
     let reset_us = gateways.iter().map(|of| of.reset_us).fold(catalog.activity.started_us, i64::max);
     let evictions: u64 = gateways.iter().map(|of| of.evictions).sum();
-    batch(definition, &[vec![("dealloc", evictions.cast_signed().into()), ("stats_reset", Value::Time(reset_us))]])
+    batch(
+        definition,
+        &[vec![("dealloc", evictions.cast_signed().into()), ("stats_reset", CatalogValue::Time(reset_us))]],
+    )
 }
 
-fn row(statement: StatementUsage) -> Named {
+fn row(statement: StatementUsage) -> NamedRow {
     vec![
         ("userid", statement.role.into()),
         ("dbid", statement.database.into()),
         ("toplevel", true.into()),
         ("queryid", (statement.id != 0).then_some(statement.id.cast_signed()).into()),
         ("calls", statement.calls.cast_signed().into()),
-        ("total_exec_time", Value::Real(statement.total_ms)),
-        ("min_exec_time", Value::Real(statement.min_ms)),
-        ("max_exec_time", Value::Real(statement.max_ms)),
-        ("mean_exec_time", Value::Real(statement.mean_ms())),
-        ("stddev_exec_time", Value::Real(statement.deviation_ms())),
+        ("total_exec_time", CatalogValue::Real(statement.total_ms)),
+        ("min_exec_time", CatalogValue::Real(statement.min_ms)),
+        ("max_exec_time", CatalogValue::Real(statement.max_ms)),
+        ("mean_exec_time", CatalogValue::Real(statement.mean_ms())),
+        ("stddev_exec_time", CatalogValue::Real(statement.deviation_ms())),
         ("rows", statement.rows.cast_signed().into()),
         ("query", statement.text.into()),
     ]

@@ -8,9 +8,9 @@ use meridian_planner_syntax::trees::parse_expression;
 use meridian_planner_syntax::types::sql_type;
 use meridian_proto::SqlType;
 use meridian_proto::modifier::ARRAY_OID_BIT;
-use meridian_proto::modifier::Modifier;
+use meridian_proto::modifier::TypeModifier;
 use meridian_proto::modifier::numeric_limits;
-use meridian_proto::packed::Packed;
+use meridian_proto::packed::PackedType;
 
 use super::fixed::{TypeRow, types};
 
@@ -52,14 +52,14 @@ pub(super) fn type_name(oid: u32, typmod: Option<i32>) -> Option<String> {
             None => return Some("character".to_owned()),
         },
         "time" => SqlType::Time,
-        "timetz" => SqlType::Packed(Packed::Timetz),
+        "timetz" => SqlType::Packed(PackedType::Timetz),
         "timestamp" => SqlType::Timestamp,
         "timestamptz" => SqlType::Timestamptz,
         "interval" => SqlType::Interval,
         "char" => return Some(CatalogType::Char.name().to_owned()),
         name => return Some(quote_identifier(name)),
     };
-    let modifier = limits.and_then(|typmod| Modifier::of_typmod(&base, typmod));
+    let modifier = limits.and_then(|typmod| TypeModifier::of_typmod(&base, typmod));
     Some(modifier.map_or_else(|| base.to_string(), |modifier| modifier.type_name(&base)))
 }
 

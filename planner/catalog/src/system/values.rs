@@ -8,17 +8,17 @@ use arrow::compute::{CastOptions, cast_with_options};
 use arrow::datatypes::DataType;
 use datafusion::common::{Result, ScalarValue};
 
-use super::definitions::{ColumnDefinition, Definition};
+use super::definitions::{ColumnDefinition, SystemRelation};
 
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Value {
+pub(super) enum CatalogValue {
     Null,
     Flag(bool),
     Number(i64),
     Real(f64),
     Text(String),
     Bytes(Vec<u8>),
-    Texts(Vec<String>),
+    TextArray(Vec<String>),
     Numbers(Vec<i64>),
     /// Microseconds since 1970.
     Time(i64),
@@ -27,9 +27,9 @@ pub(super) enum Value {
 }
 
 /// The values of a row, with the names of their columns.
-pub(super) type Named = Vec<(&'static str, Value)>;
+pub(super) type NamedRow = Vec<(&'static str, CatalogValue)>;
 
-impl From<bool> for Value {
+impl From<bool> for CatalogValue {
     fn from(flag: bool) -> Self {
         Self::Flag(flag)
     }
@@ -37,7 +37,7 @@ impl From<bool> for Value {
 
 macro_rules! numbers {
     ($($number:ty),*) => {
-        $(impl From<$number> for Value {
+        $(impl From<$number> for CatalogValue {
             fn from(number: $number) -> Self {
                 Self::Number(number.into())
             }
@@ -46,31 +46,31 @@ macro_rules! numbers {
 }
 numbers!(i16, i32, i64, u32);
 
-impl From<&str> for Value {
+impl From<&str> for CatalogValue {
     fn from(text: &str) -> Self {
         Self::Text(text.to_owned())
     }
 }
 
-impl From<String> for Value {
+impl From<String> for CatalogValue {
     fn from(text: String) -> Self {
         Self::Text(text)
     }
 }
 
-impl From<Vec<String>> for Value {
+impl From<Vec<String>> for CatalogValue {
     fn from(texts: Vec<String>) -> Self {
-        Self::Texts(texts)
+        Self::TextArray(texts)
     }
 }
 
-impl<T: Into<Self>> From<Option<T>> for Value {
+impl<T: Into<Self>> From<Option<T>> for CatalogValue {
     fn from(value: Option<T>) -> Self {
         value.map_or(Self::Null, Into::into)
     }
 }
 
-impl Value {
+impl CatalogValue {
     /// The value as an element of an array of `data_type`.
     pub(super) fn scalar(&self, data_type: &DataType) -> Result<ScalarValue> {
         match (self, data_type) {
@@ -80,7 +80,7 @@ impl Value {
             (Self::Real(number), _) => ScalarValue::Float64(Some(*number)).cast_to(data_type),
             (Self::Text(text), _) => Ok(ScalarValue::Utf8(Some(text.clone()))),
             (Self::Bytes(bytes), _) => ScalarValue::Binary(Some(bytes.clone())).cast_to(data_type),
-            (Self::Texts(texts), _) => {
+            (Self::TextArray(texts), _) => {
                 Ok(list(texts.iter().map(|text| ScalarValue::Utf8(Some(text.clone()))), &DataType::Utf8))
             }
             (Self::Numbers(numbers), DataType::List(item)) => {
@@ -99,20 +99,20 @@ fn list(values: impl Iterator<Item = ScalarValue>, element: &DataType) -> Scalar
 }
 
 /// The value of a column that a row does not name: NULL, or an empty value if the column is NOT NULL.
-fn nothing(column: &ColumnDefinition) -> Value {
+fn nothing(column: &ColumnDefinition) -> CatalogValue {
     if !column.not_null {
-        return Value::Null;
+        return CatalogValue::Null;
     }
     match column.column_type.arrow() {
-        DataType::Boolean => Value::Flag(false),
-        DataType::Utf8 => Value::Text(String::new()),
-        DataType::List(_) => Value::Numbers(Vec::new()),
-        _ => Value::Number(0),
+        DataType::Boolean => CatalogValue::Flag(false),
+        DataType::Utf8 => CatalogValue::Text(String::new()),
+        DataType::List(_) => CatalogValue::Numbers(Vec::new()),
+        _ => CatalogValue::Number(0),
     }
 }
 
 /// Converts rows to a batch with all columns of the relation.
-pub(super) fn batch(definition: &Definition, rows: &[Named]) -> Result<RecordBatch> {
+pub(super) fn batch(definition: &SystemRelation, rows: &[NamedRow]) -> Result<RecordBatch> {
     debug_assert!(rows.iter().flatten().all(|(name, _)| definition.columns.iter().any(|column| column.name == *name)));
     let column = |column: &ColumnDefinition| array(column, rows);
     let columns = definition.columns.iter().map(column).collect::<Result<_>>()?;
@@ -120,21 +120,24 @@ pub(super) fn batch(definition: &Definition, rows: &[Named]) -> Result<RecordBat
 }
 
 /// One column of the rows. Most are all numbers or all strings, and need no `ScalarValue` for each row.
-fn array(column: &ColumnDefinition, rows: &[Named]) -> Result<ArrayRef> {
+fn array(column: &ColumnDefinition, rows: &[NamedRow]) -> Result<ArrayRef> {
     let (data_type, otherwise) = (column.column_type.arrow(), nothing(column));
     let named = rows.iter().map(|row| row.iter().find(|(name, _)| *name == column.name));
     let values: Vec<_> = named.map(|named| named.map_or(&otherwise, |(_, value)| value)).collect();
-    let all = |is_of_kind: fn(&Value) -> bool| values.iter().all(|value| **value == Value::Null || is_of_kind(value));
+    let all = |is_of_kind: fn(&CatalogValue) -> bool| {
+        values.iter().all(|value| **value == CatalogValue::Null || is_of_kind(value))
+    };
     if all(|_| false) {
         return Ok(new_null_array(&data_type, rows.len()));
     }
-    if all(|value| matches!(value, Value::Number(_))) {
-        let numbers = values.iter().map(|value| if let Value::Number(number) = value { Some(*number) } else { None });
+    if all(|value| matches!(value, CatalogValue::Number(_))) {
+        let numbers =
+            values.iter().map(|value| if let CatalogValue::Number(number) = value { Some(*number) } else { None });
         let strict = CastOptions { safe: false, ..CastOptions::default() };
         return Ok(cast_with_options(&numbers.collect::<Int64Array>(), &data_type, &strict)?);
     }
-    if all(|value| matches!(value, Value::Text(_))) {
-        let texts = values.iter().map(|value| if let Value::Text(text) = value { Some(text) } else { None });
+    if all(|value| matches!(value, CatalogValue::Text(_))) {
+        let texts = values.iter().map(|value| if let CatalogValue::Text(text) = value { Some(text) } else { None });
         return Ok(Arc::new(texts.collect::<StringArray>()));
     }
     ScalarValue::iter_to_array(values.iter().map(|value| value.scalar(&data_type)).collect::<Result<Vec<_>>>()?)

@@ -1,28 +1,28 @@
 //! Rows of the views in `pg_catalog`.
 
 use chrono::Utc;
-use meridian_planner_base::activity::{Kept, KeptKind};
-use meridian_planner_base::settings::listing::Listed;
+use meridian_planner_base::activity::{ListedStatement, ListedStatementKind};
+use meridian_planner_base::settings::listing::SettingRow;
 use meridian_planner_base::supervision::uninterrupted;
 use meridian_planner_logical::names;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::relation_names::map_relations;
 use meridian_proto::object::ObjectKind;
-use meridian_proto::zone::{Database, Zone};
+use meridian_proto::zone::{ZoneDatabase, ZoneRules};
 
 use super::extensions;
 use super::relations::{RelationKind, RelationRow, built_in, of_statement, relation_of};
-use super::values::{Named, Value};
+use super::values::{CatalogValue, NamedRow};
 use crate::statement_catalog::NamedTables;
 use crate::statement_catalog::{PUBLIC, StatementCatalog};
 
-pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<Named>> {
+pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<NamedRow>> {
     let all = || built_in().iter().cloned().chain(of_statement(catalog));
     let is_table = |relation: &RelationRow| relation.kind == RelationKind::Table;
     Some(match view {
         "pg_tables" => all().filter(is_table).map(|table| described(&table, "table")).collect(),
         "pg_views" => all().filter(RelationRow::is_view).map(|view| view_row(catalog, &view)).collect(),
-        "pg_timezone_names" => Database::get().zones().map(time_zone).collect(),
+        "pg_timezone_names" => ZoneDatabase::get().zones().map(time_zone).collect(),
         "pg_statio_all_tables" => all().filter(is_table).map(|table| counted(&table)).collect(),
         "pg_statio_user_tables" => {
             of_statement(catalog).iter().filter(|relation| is_table(relation)).map(counted).collect()
@@ -33,22 +33,25 @@ pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<Named>>
             of_statement(catalog).iter().filter(|of| of.kind == RelationKind::Sequence).map(counted).collect()
         }
         "pg_settings" => catalog.settings().listed().into_iter().map(setting).collect(),
-        "pg_prepared_statements" | "pg_cursors" => {
-            catalog.activity.kept_by(&catalog.settings).iter().filter_map(|kept| kept_row(kept, view)).collect()
-        }
+        "pg_prepared_statements" | "pg_cursors" => catalog
+            .activity
+            .statements_of(&catalog.settings)
+            .iter()
+            .filter_map(|kept| listed_statement_row(kept, view))
+            .collect(),
         "pg_available_extensions" => extensions::available(catalog),
         "pg_matviews" => of_statement(catalog).iter().filter_map(|view| materialized_row(catalog, view)).collect(),
         _ => return None,
     })
 }
 
-fn view_row(catalog: &StatementCatalog, view: &RelationRow) -> Named {
+fn view_row(catalog: &StatementCatalog, view: &RelationRow) -> NamedRow {
     let mut row = described(view, "view");
     row.push(("definition", view_query(catalog, view.oid).into()));
     row
 }
 
-fn materialized_row(catalog: &StatementCatalog, view: &RelationRow) -> Option<Named> {
+fn materialized_row(catalog: &StatementCatalog, view: &RelationRow) -> Option<NamedRow> {
     let RelationKind::Materialized { is_populated } = view.kind else { return None };
     Some(vec![
         ("schemaname", view.schema.as_str().into()),
@@ -68,8 +71,8 @@ pub(super) fn view_query(catalog: &StatementCatalog, oid: u32) -> Option<String>
     let objects = catalog.objects();
     let ObjectKind::View(view) = &objects.iter().find(|object| relation_of(object) == oid)?.kind else { return None };
     // The stored text leaves out `public`, which a reader without it on the search path needs.
-    let mut qualify = |name: &Name| {
-        let in_public = Name { schema: Some(PUBLIC.to_owned()), name: name.name.clone() };
+    let mut qualify = |name: &QualifiedName| {
+        let in_public = QualifiedName { schema: Some(PUBLIC.to_owned()), name: name.name.clone() };
         let is_hidden = name.schema.is_none() && !catalog.searches(PUBLIC);
         let is_needed = is_hidden && (catalog.resolve(&in_public).is_some() || catalog.object(&in_public).is_some());
         is_needed.then(|| format!("{PUBLIC}.{}", meridian_hyperfunctions::quote_identifier(&name.name)))
@@ -89,7 +92,7 @@ pub(super) fn updatable_columns(catalog: &StatementCatalog, relation: &RelationR
     if !relation.is_view() {
         return relation.is_table().then(|| vec![true; relation.columns.len()]);
     }
-    let name = Name { schema: Some(relation.schema.clone()), name: relation.name.clone() };
+    let name = QualifiedName { schema: Some(relation.schema.clone()), name: relation.name.clone() };
     catalog.object(&name)?;
     // The statement does not read the view's tables, so their changes must not end its transaction.
     let catalog = StatementCatalog { named: NamedTables::default(), ..catalog.unchecked() };
@@ -97,7 +100,7 @@ pub(super) fn updatable_columns(catalog: &StatementCatalog, relation: &RelationR
 }
 
 /// `kind` begins the names of the columns.
-fn described(relation: &RelationRow, kind: &str) -> Named {
+fn described(relation: &RelationRow, kind: &str) -> NamedRow {
     let [name, owner] = if kind == "table" { ["tablename", "tableowner"] } else { ["viewname", "viewowner"] };
     let mut row = vec![
         ("schemaname", relation.schema.as_str().into()),
@@ -112,7 +115,7 @@ fn described(relation: &RelationRow, kind: &str) -> Named {
 }
 
 /// The columns of a statistics view that name its table.
-pub(super) fn counted(table: &RelationRow) -> Named {
+pub(super) fn counted(table: &RelationRow) -> NamedRow {
     vec![
         ("relid", table.oid.into()),
         ("schemaname", table.schema.as_str().into()),
@@ -120,15 +123,15 @@ pub(super) fn counted(table: &RelationRow) -> Named {
     ]
 }
 
-fn kept_row(kept: &Kept, view: &str) -> Option<Named> {
-    let mut row: Named = match (&kept.kind, view) {
-        (KeptKind::Statement { types, is_from_sql }, "pg_prepared_statements") => vec![
-            ("prepare_time", Value::Time(kept.created_us)),
-            ("parameter_types", Value::Numbers(types.iter().copied().map(i64::from).collect())),
+fn listed_statement_row(kept: &ListedStatement, view: &str) -> Option<NamedRow> {
+    let mut row: NamedRow = match (&kept.kind, view) {
+        (ListedStatementKind::Statement { types, is_from_sql }, "pg_prepared_statements") => vec![
+            ("prepare_time", CatalogValue::Time(kept.created_us)),
+            ("parameter_types", CatalogValue::Numbers(types.iter().copied().map(i64::from).collect())),
             ("from_sql", (*is_from_sql).into()),
         ],
-        (KeptKind::Cursor { holds, scrolls }, "pg_cursors") => vec![
-            ("creation_time", Value::Time(kept.created_us)),
+        (ListedStatementKind::Cursor { holds, scrolls }, "pg_cursors") => vec![
+            ("creation_time", CatalogValue::Time(kept.created_us)),
             ("is_holdable", (*holds).into()),
             ("is_binary", false.into()),
             ("is_scrollable", (*scrolls).into()),
@@ -139,25 +142,25 @@ fn kept_row(kept: &Kept, view: &str) -> Option<Named> {
     Some(row)
 }
 
-fn time_zone((name, zone): (&str, Zone)) -> Named {
+fn time_zone((name, zone): (&str, ZoneRules)) -> NamedRow {
     let now_s = Utc::now().timestamp();
     vec![
         ("name", name.into()),
         ("abbrev", zone.abbreviation_at(now_s).into()),
-        ("utc_offset", Value::Seconds(zone.offset_s_at(now_s))),
+        ("utc_offset", CatalogValue::Seconds(zone.offset_s_at(now_s))),
         ("is_dst", zone.is_summer_time_at(now_s).into()),
     ]
 }
 
-fn setting(setting: Listed) -> Named {
-    let limits = setting.limits.map(|(min, max)| (Value::Text(min), Value::Text(max)));
-    let (min, max) = limits.unwrap_or((Value::Null, Value::Null));
+fn setting(setting: SettingRow) -> NamedRow {
+    let limits = setting.limits.map(|(min, max)| (CatalogValue::Text(min), CatalogValue::Text(max)));
+    let (min, max) = limits.unwrap_or((CatalogValue::Null, CatalogValue::Null));
     vec![
         ("name", setting.name.into()),
         ("setting", setting.value.into()),
         ("unit", setting.unit.into()),
         ("category", "Meridian".into()),
-        ("short_desc", setting.about.into()),
+        ("short_desc", setting.description.into()),
         ("extra_desc", (!setting.has_effect).then_some("Accepted, but has no effect in Meridian.").into()),
         ("context", setting.context.into()),
         ("vartype", setting.kind.into()),

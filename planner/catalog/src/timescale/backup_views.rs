@@ -3,13 +3,13 @@
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType::{self, Bool, Int8, Text, Timestamptz};
 use meridian_proto::TimeUs;
-use meridian_proto::transfer::{Transfer, TransferProgress};
+use meridian_proto::transfer::{BackupTransfer, TransferProgress};
 use meridian_store::Backup;
 
 use super::chunk_rows::node_name;
 use crate::actor::denied;
 use crate::statement_catalog::StatementCatalog;
-use crate::virtual_table::{Row, count, text, time};
+use crate::virtual_table::{VirtualRow, count, text, time};
 
 pub(super) fn backup_columns() -> Vec<(&'static str, SqlType)> {
     vec![
@@ -25,7 +25,7 @@ pub(super) fn backup_columns() -> Vec<(&'static str, SqlType)> {
     ]
 }
 
-pub(super) async fn backup_rows(catalog: StatementCatalog) -> Result<Vec<Row>, SqlError> {
+pub(super) async fn backup_rows(catalog: StatementCatalog) -> Result<Vec<VirtualRow>, SqlError> {
     check_superuser(&catalog, "backups")?;
     let backups = catalog.backups.as_ref();
     let backups = backups.filter(|of| of.runner.locations.backup.is_some() || of.runner.locations.restore.is_some());
@@ -62,13 +62,13 @@ pub(super) fn progress_columns() -> Vec<(&'static str, SqlType)> {
     ]
 }
 
-pub(super) fn progress_rows(catalog: &StatementCatalog) -> Result<Vec<Row>, SqlError> {
+pub(super) fn progress_rows(catalog: &StatementCatalog) -> Result<Vec<VirtualRow>, SqlError> {
     check_superuser(catalog, "backup_progress")?;
-    let rows = catalog.view.workspaces().filter_map(|workspace| {
-        let Transfer { kind, number, name, started, progress, .. } = workspace.transfer.as_ref()?;
+    let rows = catalog.view.pending_ddls().filter_map(|pending_ddl| {
+        let BackupTransfer { kind, number, name, started, progress, .. } = pending_ddl.transfer.as_ref()?;
         let TransferProgress { chunks_done, chunks, bytes_done, bytes } = *progress;
         let name = if name.is_empty() { Backup::default_name(*number) } else { name.clone() };
-        let described = [text(kind.name()), text(name), text(node_name(catalog, workspace.node)), time(*started)];
+        let described = [text(kind.name()), text(name), text(node_name(catalog, pending_ddl.node)), time(*started)];
         Some(described.into_iter().chain([chunks_done, chunks, bytes_done, bytes].map(count)).collect())
     });
     Ok(rows.collect())

@@ -32,29 +32,29 @@ use datafusion::logical_expr::{
 use datafusion::scalar::ScalarValue;
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
-use meridian_pgtypes::{Format, to_text};
+use meridian_pgtypes::{FormatSettings, to_text};
 use meridian_planner_base::catalog_types::CatalogType;
-use meridian_planner_base::environment::Environment;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
 use meridian_planner_base::outcome::record_field;
 use meridian_planner_syntax::calls::hidden_name;
 use meridian_proto::SqlType;
-use meridian_proto::command::{Command, Reply};
+use meridian_proto::command::{CommandReply, MetaCommand};
 
 pub use self::backup_policy::archive_period;
 pub use self::chunk_lists::time_bound;
-use self::policies::Policy;
+use self::policies::JobPolicy;
 pub use self::policies::{batches_of, call_of, default_policy, refresh_of_job};
 pub(crate) use self::views::{JobView, job_errors, job_history, job_stats, jobs_view, policy_columns, policy_rows};
-use super::chunk_rows::Sizes;
+use super::chunk_rows::SizeFunction;
 use crate::statement_catalog::StatementCatalog;
 
 /// One call of a function.
-pub(crate) struct Call {
+pub(crate) struct CatalogCall {
     pub name: &'static str,
     pub catalog: StatementCatalog,
-    pub environment: Arc<Environment>,
+    pub environment: Arc<StatementEnvironment>,
     /// Arguments that were not read yet.
     pub values: std::vec::IntoIter<ScalarValue>,
 }
@@ -65,7 +65,7 @@ struct Function {
     name: &'static str,
     is_procedure: bool,
     returns: Returns,
-    run: fn(Call) -> BoxFuture<'static, Answer>,
+    run: fn(CatalogCall) -> BoxFuture<'static, Answer>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,11 +80,15 @@ enum Returns {
     List,
 }
 
-const fn function(name: &'static str, returns: Returns, run: fn(Call) -> BoxFuture<'static, Answer>) -> Function {
+const fn function(
+    name: &'static str,
+    returns: Returns,
+    run: fn(CatalogCall) -> BoxFuture<'static, Answer>,
+) -> Function {
     Function { name, is_procedure: false, returns, run }
 }
 
-const fn procedure(name: &'static str, run: fn(Call) -> BoxFuture<'static, Answer>) -> Function {
+const fn procedure(name: &'static str, run: fn(CatalogCall) -> BoxFuture<'static, Answer>) -> Function {
     Function { name, is_procedure: true, returns: Returns::Void, run }
 }
 
@@ -101,32 +105,32 @@ const FUNCTIONS: &[Function] = &[
     function("hypertable_index_size", Returns::Int8, |call| dimensions::index_size(call).boxed()),
     function("add_continuous_aggregate_policy", Returns::Int4, |call| policies::add_refresh(call).boxed()),
     function("remove_continuous_aggregate_policy", Returns::Void, |call| {
-        policies::remove(Policy::Refresh, call).boxed()
+        policies::remove(JobPolicy::Refresh, call).boxed()
     }),
     function("add_reorder_policy", Returns::Int4, |call| policies::add_reorder(call).boxed()),
-    function("remove_reorder_policy", Returns::Void, |call| policies::remove(Policy::Reorder, call).boxed()),
-    procedure("policy_reorder", |call| policies::run_call(Policy::Reorder, call).boxed()),
-    function("add_retention_policy", Returns::Int4, |call| policies::add(Policy::Retention, call).boxed()),
-    function("add_compression_policy", Returns::Int4, |call| policies::add(Policy::Compression, call).boxed()),
-    function("remove_retention_policy", Returns::Void, |call| policies::remove(Policy::Retention, call).boxed()),
-    function("remove_compression_policy", Returns::Bool, |call| policies::remove(Policy::Compression, call).boxed()),
+    function("remove_reorder_policy", Returns::Void, |call| policies::remove(JobPolicy::Reorder, call).boxed()),
+    procedure("policy_reorder", |call| policies::run_call(JobPolicy::Reorder, call).boxed()),
+    function("add_retention_policy", Returns::Int4, |call| policies::add(JobPolicy::Retention, call).boxed()),
+    function("add_compression_policy", Returns::Int4, |call| policies::add(JobPolicy::Compression, call).boxed()),
+    function("remove_retention_policy", Returns::Void, |call| policies::remove(JobPolicy::Retention, call).boxed()),
+    function("remove_compression_policy", Returns::Bool, |call| policies::remove(JobPolicy::Compression, call).boxed()),
     procedure("add_columnstore_policy", |call| policies::add_columnstore(call).map_ok(|_| nothing()).boxed()),
     procedure("remove_columnstore_policy", |call| {
-        policies::remove(Policy::Compression, call).map_ok(|_| nothing()).boxed()
+        policies::remove(JobPolicy::Compression, call).map_ok(|_| nothing()).boxed()
     }),
     function("add_compaction_policy", Returns::Int4, |call| policies::add_compaction(call).boxed()),
-    function("remove_compaction_policy", Returns::Void, |call| policies::remove(Policy::Compaction, call).boxed()),
-    procedure("policy_compaction", |call| policies::run_call(Policy::Compaction, call).boxed()),
-    function("add_tiering_policy", Returns::Int4, |call| policies::add(Policy::Tiering, call).boxed()),
-    function("remove_tiering_policy", Returns::Void, |call| policies::remove(Policy::Tiering, call).boxed()),
-    procedure("policy_tiering", |call| policies::run_call(Policy::Tiering, call).boxed()),
+    function("remove_compaction_policy", Returns::Void, |call| policies::remove(JobPolicy::Compaction, call).boxed()),
+    procedure("policy_compaction", |call| policies::run_call(JobPolicy::Compaction, call).boxed()),
+    function("add_tiering_policy", Returns::Int4, |call| policies::add(JobPolicy::Tiering, call).boxed()),
+    function("remove_tiering_policy", Returns::Void, |call| policies::remove(JobPolicy::Tiering, call).boxed()),
+    procedure("policy_tiering", |call| policies::run_call(JobPolicy::Tiering, call).boxed()),
     function("enable_chunk_skipping", Returns::Record, |call| hints::enable_skipping(call).boxed()),
     function("disable_chunk_skipping", Returns::Record, |call| hints::disable_skipping(call).boxed()),
-    procedure("merge_chunks", |call| hints::refuse_new_ranges(call).boxed()),
-    procedure("merge_chunks_concurrently", |call| hints::refuse_new_ranges(call).boxed()),
-    procedure("split_chunk", |call| hints::refuse_new_ranges(call).boxed()),
-    procedure("attach_chunk", |call| hints::refuse_chunk_as_table(call).boxed()),
-    procedure("detach_chunk", |call| hints::refuse_chunk_as_table(call).boxed()),
+    procedure("merge_chunks", |call| hints::reject_new_ranges(call).boxed()),
+    procedure("merge_chunks_concurrently", |call| hints::reject_new_ranges(call).boxed()),
+    procedure("split_chunk", |call| hints::reject_new_ranges(call).boxed()),
+    procedure("attach_chunk", |call| hints::reject_chunk_as_table(call).boxed()),
+    procedure("detach_chunk", |call| hints::reject_chunk_as_table(call).boxed()),
     function("add_policies", Returns::Bool, |call| policy_sets::add(call).boxed()),
     function("alter_policies", Returns::Bool, |call| policy_sets::alter(call).boxed()),
     function("remove_policies", Returns::Bool, |call| policy_sets::remove(call).boxed()),
@@ -135,16 +139,18 @@ const FUNCTIONS: &[Function] = &[
     function("show_chunks", Returns::List, |call| chunk_lists::show(call).boxed()),
     function("drop_chunks", Returns::List, |call| chunk_lists::drop_chosen(call).boxed()),
     function("chunk_compression_stats", Returns::List, |call| {
-        chunk_lists::sizes(Sizes::ChunkCompression, call).boxed()
+        chunk_lists::sizes(SizeFunction::ChunkCompression, call).boxed()
     }),
     function("hypertable_compression_stats", Returns::List, |call| {
-        chunk_lists::sizes(Sizes::HypertableCompression, call).boxed()
+        chunk_lists::sizes(SizeFunction::HypertableCompression, call).boxed()
     }),
-    function("hypertable_detailed_size", Returns::List, |call| chunk_lists::sizes(Sizes::Hypertable, call).boxed()),
+    function("hypertable_detailed_size", Returns::List, |call| {
+        chunk_lists::sizes(SizeFunction::Hypertable, call).boxed()
+    }),
     function("hypertable_approximate_detailed_size", Returns::List, |call| {
-        chunk_lists::sizes(Sizes::Total, call).boxed()
+        chunk_lists::sizes(SizeFunction::Total, call).boxed()
     }),
-    function("chunks_detailed_size", Returns::List, |call| chunk_lists::sizes(Sizes::Chunks, call).boxed()),
+    function("chunks_detailed_size", Returns::List, |call| chunk_lists::sizes(SizeFunction::Chunks, call).boxed()),
     function("add_job", Returns::Int4, |call| jobs::add_job(call).boxed()),
     function("alter_job", Returns::Record, |call| jobs::alter_job(call).boxed()),
     function("timescaledb_pre_restore", Returns::Bool, |call| jobs::set_restoring(true, call).boxed()),
@@ -153,12 +159,12 @@ const FUNCTIONS: &[Function] = &[
     function("start_background_workers", Returns::Bool, |call| jobs::set_restoring(false, call).boxed()),
     function("restart_background_workers", Returns::Bool, |call| jobs::set_restoring(false, call).boxed()),
     function("delete_job", Returns::Void, |call| jobs::delete_job(call).boxed()),
-    procedure("policy_retention", |call| policies::run_call(Policy::Retention, call).boxed()),
-    procedure("policy_compression", |call| policies::run_call(Policy::Compression, call).boxed()),
+    procedure("policy_retention", |call| policies::run_call(JobPolicy::Retention, call).boxed()),
+    procedure("policy_compression", |call| policies::run_call(JobPolicy::Compression, call).boxed()),
     procedure("backup_cluster", |call| backups::take(call).boxed()),
     procedure("drop_backup", |call| backups::remove(call).boxed()),
     procedure("restore_cluster", |call| backups::restore_cluster(call).boxed()),
-    procedure("restore_continuous_aggregate", |call| restored::set_progress(call).boxed()),
+    procedure("restore_continuous_aggregate", |call| restored::set_refresh_state(call).boxed()),
     procedure("restore_database", |call| backups::restore_database(call).boxed()),
     procedure("discard_interrupted_restores", |call| backups::discard_restores(call).boxed()),
     procedure("restore_table", |call| backups::restore_table(call).boxed()),
@@ -173,7 +179,11 @@ const FUNCTIONS: &[Function] = &[
 ];
 
 /// The function of that name for a statement; `None` for other names.
-pub(crate) fn find(name: &str, catalog: &StatementCatalog, environment: &Arc<Environment>) -> Option<Arc<ScalarUDF>> {
+pub(crate) fn find(
+    name: &str,
+    catalog: &StatementCatalog,
+    environment: &Arc<StatementEnvironment>,
+) -> Option<Arc<ScalarUDF>> {
     let is_it = |function: &&Function| {
         if function.is_procedure { name == hidden_name(function.name) } else { name == function.name }
     };
@@ -186,7 +196,7 @@ pub(crate) fn find(name: &str, catalog: &StatementCatalog, environment: &Arc<Env
 struct CatalogFunction {
     function: &'static Function,
     catalog: StatementCatalog,
-    environment: Arc<Environment>,
+    environment: Arc<StatementEnvironment>,
     signature: Signature,
 }
 
@@ -254,7 +264,7 @@ impl AsyncScalarUDFImpl for CatalogFunction {
         let mut answers = Vec::with_capacity(args.number_rows);
         for row in 0..args.number_rows {
             let values = columns.iter().map(|column| ScalarValue::try_from_array(column, row));
-            let call = Call {
+            let call = CatalogCall {
                 name: self.function.name,
                 catalog: self.catalog.clone(),
                 environment: Arc::clone(&self.environment),
@@ -277,7 +287,7 @@ fn record(row: &[ScalarValue]) -> Answer {
 fn record_text(row: &[ScalarValue]) -> Result<String, SqlError> {
     let field = |value: &ScalarValue| -> Result<String, SqlError> {
         let of = SqlType::of_arrow(&value.data_type()).unwrap_or(SqlType::Text);
-        let text = to_text(&of, &value.to_array()?, 0, &Format::default());
+        let text = to_text(&of, &value.to_array()?, 0, &FormatSettings::default());
         Ok(text.as_deref().map(record_field).unwrap_or_default())
     };
     Ok(format!("({})", row.iter().map(field).collect::<Result<Vec<_>, _>>()?.join(",")))
@@ -290,7 +300,7 @@ fn nothing() -> ScalarValue {
 
 impl StatementCatalog {
     /// Changes the catalog: now, or with the commit of the open transaction block.
-    async fn change(&self, command: Command) -> Result<(), SqlError> {
+    async fn change(&self, command: MetaCommand) -> Result<(), SqlError> {
         match &self.deferred {
             Some(deferred) => deferred.push(command),
             None => {
@@ -301,16 +311,16 @@ impl StatementCatalog {
     }
 
     /// Like [`Self::change`], for commands that take effect together.
-    async fn change_all(&self, commands: Vec<Command>) -> Result<(), SqlError> {
+    async fn change_all(&self, commands: Vec<MetaCommand>) -> Result<(), SqlError> {
         match &self.deferred {
             Some(deferred) => commands.into_iter().for_each(|command| deferred.push(command)),
-            None => drop(self.change_now(Command::Batch(commands)).await?),
+            None => drop(self.change_now(MetaCommand::Batch(commands)).await?),
         }
         Ok(())
     }
 
     /// Changes the catalog now, also in a transaction block.
-    pub(crate) async fn change_now(&self, command: Command) -> Result<Reply, SqlError> {
+    pub(crate) async fn change_now(&self, command: MetaCommand) -> Result<CommandReply, SqlError> {
         Ok(self.maintenance.propose(command).await?)
     }
 }

@@ -8,17 +8,17 @@ use datafusion::catalog::TableProvider;
 use datafusion::scalar::ScalarValue;
 use futures::FutureExt;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::types::row_schema;
 use meridian_proto::SqlType::{self, Bool, Int2, Int4, Int8, Text, Timestamptz};
-use meridian_proto::catalog::{Chunk, Dimension, Division, Hypertable, Table};
+use meridian_proto::catalog::{Chunk, Dimension, DimensionDivision, Hypertable, Table};
 use meridian_proto::object::ObjectKind;
 use meridian_proto::{ChunkId, TimeRange};
 
-use crate::continuous::Aggregate;
+use crate::continuous::ResolvedAggregate;
 use crate::relation::{INTERNAL, chunk_name};
 use crate::statement_catalog::StatementCatalog;
-use crate::virtual_table::{Row, VirtualTable, optional_time, text};
+use crate::virtual_table::{VirtualRow, VirtualTable, optional_time, text};
 
 pub(crate) const TIMESCALEDB_CATALOG: &str = "_timescaledb_catalog";
 pub(crate) const CATALOG_SCHEMA_OID: u32 = 15_813;
@@ -47,7 +47,7 @@ pub(crate) fn has_catalog_views(catalog: &StatementCatalog) -> bool {
 }
 
 pub(crate) fn catalog_view(catalog: &StatementCatalog, name: &str) -> Option<Arc<dyn TableProvider>> {
-    let (columns, rows): (Columns, fn(&StatementCatalog) -> Vec<Row>) = match name {
+    let (columns, rows): (Columns, fn(&StatementCatalog) -> Vec<VirtualRow>) = match name {
         "hypertable" => (HYPERTABLE, |catalog| rows_of_hypertables(catalog, hypertable_rows)),
         "dimension" => (DIMENSION, |catalog| rows_of_hypertables(catalog, dimension_rows)),
         "dimension_slice" => (DIMENSION_SLICE, |catalog| rows_of_hypertables(catalog, slice_rows)),
@@ -63,12 +63,12 @@ pub(crate) fn catalog_view(catalog: &StatementCatalog, name: &str) -> Option<Arc
 
 fn rows_of_hypertables(
     catalog: &StatementCatalog,
-    rows: fn(&StatementCatalog, &Table, &Hypertable) -> Vec<Row>,
-) -> Vec<Row> {
+    rows: fn(&StatementCatalog, &Table, &Hypertable) -> Vec<VirtualRow>,
+) -> Vec<VirtualRow> {
     catalog.tables().iter().filter_map(|table| Some(rows(catalog, table, table.hypertable()?))).flatten().collect()
 }
 
-fn rows_of_aggregates(catalog: &StatementCatalog, row: fn(&Aggregate) -> Row) -> Vec<Row> {
+fn rows_of_aggregates(catalog: &StatementCatalog, row: fn(&ResolvedAggregate) -> VirtualRow) -> Vec<VirtualRow> {
     catalog.objects().iter().filter_map(|object| Some(row(&catalog.aggregate_of(object)?))).collect()
 }
 
@@ -88,7 +88,7 @@ const HYPERTABLE: Columns = &[
     ("status", Int4),
 ];
 
-fn hypertable_rows(_: &StatementCatalog, table: &Table, hypertable: &Hypertable) -> Vec<Row> {
+fn hypertable_rows(_: &StatementCatalog, table: &Table, hypertable: &Hypertable) -> Vec<VirtualRow> {
     vec![vec![
         integer(hypertable.id),
         text(&table.namespace),
@@ -121,15 +121,19 @@ const DIMENSION: Columns = &[
     ("integer_now_func", Text),
 ];
 
-fn dimension_rows(catalog: &StatementCatalog, table: &Table, hypertable: &Hypertable) -> Vec<Row> {
-    let time = Dimension { column: hypertable.time_column, division: Division::Interval(hypertable.chunk_interval_us) };
+fn dimension_rows(catalog: &StatementCatalog, table: &Table, hypertable: &Hypertable) -> Vec<VirtualRow> {
+    let time = Dimension {
+        column: hypertable.time_column,
+        division: DimensionDivision::Interval(hypertable.chunk_interval_us),
+    };
     let row = |(number, dimension): (u32, Dimension)| {
         let column = table.schema.column(dimension.column)?;
         let (slices, length) = match dimension.division {
-            Division::Partitions(count) => (i16::try_from(count).ok(), None),
-            Division::Interval(length) => (None, Some(length)),
+            DimensionDivision::Partitions(count) => (i16::try_from(count).ok(), None),
+            DimensionDivision::Interval(length) => (None, Some(length)),
         };
-        let now = catalog.integer_now_of(table).filter(|_| number == 1).and_then(|path| Name::parse(&path).ok());
+        let now =
+            catalog.integer_now_of(table).filter(|_| number == 1).and_then(|path| QualifiedName::parse(&path).ok());
         Some(vec![
             dimension_id(hypertable, number),
             integer(hypertable.id),
@@ -150,7 +154,7 @@ fn dimension_rows(catalog: &StatementCatalog, table: &Table, hypertable: &Hypert
 
 const DIMENSION_SLICE: Columns = &[("id", Int4), ("dimension_id", Int4), ("range_start", Int8), ("range_end", Int8)];
 
-fn slice_rows(catalog: &StatementCatalog, table: &Table, hypertable: &Hypertable) -> Vec<Row> {
+fn slice_rows(catalog: &StatementCatalog, table: &Table, hypertable: &Hypertable) -> Vec<VirtualRow> {
     let row = |(range, id): (TimeRange, ChunkId)| {
         vec![integer(id.0), dimension_id(hypertable, 1), range.start.0.into(), range.end.0.into()]
     };
@@ -164,7 +168,7 @@ const CHUNK_CONSTRAINT: Columns = &[
     ("hypertable_constraint_name", Text),
 ];
 
-fn constraint_rows(catalog: &StatementCatalog, table: &Table, _: &Hypertable) -> Vec<Row> {
+fn constraint_rows(catalog: &StatementCatalog, table: &Table, _: &Hypertable) -> Vec<VirtualRow> {
     let chunks = catalog.chunks_of(table);
     let slices = slice_ids(&chunks);
     let row = |chunk: &Arc<Chunk>| {
@@ -203,7 +207,7 @@ fn chunk_view(catalog: StatementCatalog) -> Arc<dyn TableProvider> {
     })
 }
 
-async fn chunk_rows(catalog: StatementCatalog, asks: bool) -> Result<Vec<Row>, SqlError> {
+async fn chunk_rows(catalog: StatementCatalog, asks: bool) -> Result<Vec<VirtualRow>, SqlError> {
     let mut rows = Vec::new();
     for table in catalog.tables() {
         let Some(hypertable) = table.hypertable() else { continue };
@@ -219,7 +223,7 @@ async fn chunk_rows(catalog: StatementCatalog, asks: bool) -> Result<Vec<Row>, S
 }
 
 /// A compressed chunk names itself as its compressed chunk, since programs test that column for NULL.
-fn chunk_row(hypertable: &Hypertable, chunk: &Chunk, is_compressed: bool) -> Row {
+fn chunk_row(hypertable: &Hypertable, chunk: &Chunk, is_compressed: bool) -> VirtualRow {
     vec![
         integer(chunk.id.0),
         integer(hypertable.id),
@@ -244,8 +248,8 @@ const CONTINUOUS_AGG: Columns = &[
     ("finalized", Bool),
 ];
 
-fn aggregate_row(aggregate: &Aggregate) -> Row {
-    let Aggregate { object, continuous, materialization, source, query: _ } = aggregate;
+fn aggregate_row(aggregate: &ResolvedAggregate) -> VirtualRow {
+    let ResolvedAggregate { object, continuous, materialization, source, query: _ } = aggregate;
     let is_variable = continuous.bucketing.is_monthly || continuous.bucketing.zone.is_some();
     vec![
         hypertable_id(materialization),
@@ -261,8 +265,8 @@ fn aggregate_row(aggregate: &Aggregate) -> Row {
 
 const WATERMARK: Columns = &[("mat_hypertable_id", Int4), ("watermark", Int8)];
 
-fn watermark_row(aggregate: &Aggregate) -> Row {
-    vec![hypertable_id(&aggregate.materialization), aggregate.continuous.progress.watermark.0.into()]
+fn watermark_row(aggregate: &ResolvedAggregate) -> VirtualRow {
+    vec![hypertable_id(&aggregate.materialization), aggregate.continuous.refresh_state.watermark.0.into()]
 }
 
 fn hypertable_id(table: &Table) -> ScalarValue {

@@ -9,17 +9,17 @@ use datafusion::scalar::ScalarValue;
 use meridian_cluster::ChunkSizes;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::{Chunk, Hypertable, Table};
-use meridian_proto::command::{Command, Reply};
+use meridian_proto::command::{CommandReply, MetaCommand};
 use meridian_proto::sqlstate::INTERNAL_ERROR;
 use meridian_proto::{ChunkId, NodeId};
 
-use crate::relation::{INTERNAL, Relation, chunk_name};
+use crate::relation::{INTERNAL, TableOrChunk, chunk_name};
 use crate::statement_catalog::StatementCatalog;
-use crate::virtual_table::{Row, count, text};
+use crate::virtual_table::{VirtualRow, count, text};
 
 /// A function about sizes.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Sizes {
+pub(super) enum SizeFunction {
     ChunkCompression,
     HypertableCompression,
     Hypertable,
@@ -30,16 +30,16 @@ pub(super) enum Sizes {
 
 impl StatementCatalog {
     /// A relation that is not a hypertable has no rows.
-    pub(super) async fn size_rows(&self, sizes: Sizes, relation: &str) -> Result<Vec<Row>, SqlError> {
-        let Relation::Table(table) = self.relation(relation)? else { return Ok(vec![]) };
+    pub(super) async fn size_rows(&self, sizes: SizeFunction, relation: &str) -> Result<Vec<VirtualRow>, SqlError> {
+        let TableOrChunk::Table(table) = self.relation(relation)? else { return Ok(vec![]) };
         let Some(hypertable) = table.hypertable() else { return Ok(vec![]) };
-        let look = Look::take(self, &table, hypertable).await?;
+        let look = SizeSnapshot::take(self, &table, hypertable).await?;
         Ok(match sizes {
-            Sizes::ChunkCompression => look.compression_stats(),
-            Sizes::HypertableCompression => look.compression_sums(),
-            Sizes::Hypertable => look.detailed_size(self),
-            Sizes::Total => vec![parts_of(look.chunks.iter().map(|(.., sizes)| sizes)).into()],
-            Sizes::Chunks => look.chunk_sizes(),
+            SizeFunction::ChunkCompression => look.compression_stats(),
+            SizeFunction::HypertableCompression => look.compression_sums(),
+            SizeFunction::Hypertable => look.detailed_size(self),
+            SizeFunction::Total => vec![parts_of(look.chunks.iter().map(|(.., sizes)| sizes)).into()],
+            SizeFunction::Chunks => look.chunk_sizes(),
         })
     }
 
@@ -50,25 +50,25 @@ impl StatementCatalog {
         }
         let chunks: Vec<ChunkId> = chunks.iter().map(|chunk| chunk.id).collect();
         if let Some(deferred) = &self.deferred {
-            deferred.push(Command::DropChunks { table: table.id, chunks: chunks.clone() });
+            deferred.push(MetaCommand::DropChunks { table: table.id, chunks: chunks.clone() });
             return Ok(chunks);
         }
-        match self.change_now(Command::DropChunks { table: table.id, chunks }).await? {
-            Reply::Chunks(dropped) => Ok(dropped),
+        match self.change_now(MetaCommand::DropChunks { table: table.id, chunks }).await? {
+            CommandReply::Chunks(dropped) => Ok(dropped),
             other => Err(SqlError::new(INTERNAL_ERROR, format!("unexpected drop_chunks result: {other:?}"))),
         }
     }
 }
 
 /// The sizes of a hypertable's chunks at one moment.
-struct Look<'a> {
+struct SizeSnapshot<'a> {
     table: &'a Table,
     hypertable: &'a Hypertable,
     /// The chunks, each with the name of its primary's node and its sizes.
     chunks: Vec<(Arc<Chunk>, String, ChunkSizes)>,
 }
 
-impl<'a> Look<'a> {
+impl<'a> SizeSnapshot<'a> {
     async fn take(catalog: &StatementCatalog, table: &'a Table, hypertable: &'a Hypertable) -> Result<Self, SqlError> {
         let sizes = catalog.sizes_of(table).await?;
         // A chunk without sizes was dropped meanwhile.
@@ -81,7 +81,7 @@ impl<'a> Look<'a> {
         Ok(Self { table, hypertable, chunks })
     }
 
-    fn compression_stats(&self) -> Vec<Row> {
+    fn compression_stats(&self) -> Vec<VirtualRow> {
         if self.hypertable.compression.is_none() {
             return vec![];
         }
@@ -99,7 +99,7 @@ impl<'a> Look<'a> {
     }
 
     /// One row for each node with chunks. The sums cover compressed chunks only, and are NULL without any.
-    fn compression_sums(&self) -> Vec<Row> {
+    fn compression_sums(&self) -> Vec<VirtualRow> {
         #[derive(Default)]
         struct Sums {
             chunks: u64,
@@ -132,19 +132,19 @@ impl<'a> Look<'a> {
     }
 
     /// One row for each data node of the table, and one without a name for the access node, which has no rows.
-    fn detailed_size(&self, catalog: &StatementCatalog) -> Vec<Row> {
+    fn detailed_size(&self, catalog: &StatementCatalog) -> Vec<VirtualRow> {
         let mut nodes = data_nodes_of(catalog, self.table);
         nodes.extend(self.chunks.iter().map(|(_, node, _)| node.clone()));
         let row = |node: Option<String>| {
             let own = self.chunks.iter().filter(|(_, primary, _)| Some(primary) == node.as_ref());
-            let mut row: Row = parts_of(own.map(|(.., sizes)| sizes)).into();
+            let mut row: VirtualRow = parts_of(own.map(|(.., sizes)| sizes)).into();
             row.push(ScalarValue::Utf8(node));
             row
         };
         nodes.into_iter().map(Some).chain([None]).map(row).collect()
     }
 
-    fn chunk_sizes(&self) -> Vec<Row> {
+    fn chunk_sizes(&self) -> Vec<VirtualRow> {
         let row = |(chunk, node, sizes): &(Arc<Chunk>, String, ChunkSizes)| {
             let mut row = vec![text(INTERNAL), text(chunk_name(self.hypertable, chunk.id))];
             row.extend(parts_of([sizes].into_iter()));

@@ -26,7 +26,7 @@ use super::load_views;
 use super::watermarks::{watermark_columns, watermark_rows};
 use crate::relation::{INTERNAL, chunk_name};
 use crate::statement_catalog::StatementCatalog;
-use crate::virtual_table::{ReadRows, Row, VirtualTable, count, optional_time, text, texts};
+use crate::virtual_table::{ReadRows, VirtualRow, VirtualTable, count, optional_time, string_list, text};
 
 pub(crate) const TIMESCALEDB_EXPERIMENTAL: &str = "timescaledb_experimental";
 pub(crate) const MERIDIAN_INFORMATION: &str = "meridian_information";
@@ -184,7 +184,10 @@ pub(crate) fn cluster_view(
     Some(VirtualTable::provider(row_schema(&(view.columns)()), move |_| (view.rows)(catalog.clone())))
 }
 
-fn rows_of_chunks(catalog: &StatementCatalog, row: fn(&StatementCatalog, &Table, &Chunk) -> Option<Row>) -> Vec<Row> {
+fn rows_of_chunks(
+    catalog: &StatementCatalog,
+    row: fn(&StatementCatalog, &Table, &Chunk) -> Option<VirtualRow>,
+) -> Vec<VirtualRow> {
     let mut rows = Vec::new();
     for table in catalog.tables() {
         rows.extend(catalog.chunks_of(&table).iter().filter_map(|chunk| row(catalog, &table, chunk)));
@@ -205,15 +208,15 @@ fn replication_columns() -> Columns {
     ]
 }
 
-fn replication_row(catalog: &StatementCatalog, table: &Table, chunk: &Chunk) -> Option<Row> {
+fn replication_row(catalog: &StatementCatalog, table: &Table, chunk: &Chunk) -> Option<VirtualRow> {
     let mut replicas: Vec<String> =
-        live_copies(catalog, chunk).into_iter().map(|node| node_name(catalog, node)).collect();
+        live_replicas(catalog, chunk).into_iter().map(|node| node_name(catalog, node)).collect();
     replicas.sort();
     let others: Vec<String> =
         data_nodes_of(catalog, table).into_iter().filter(|node| !replicas.contains(node)).collect();
     // TimescaleDB aggregates the names, and so has NULL for none.
     let aggregated = |names: Vec<String>| {
-        if names.is_empty() { ScalarValue::new_null_list(Text.arrow(), true, 1) } else { texts(names) }
+        if names.is_empty() { ScalarValue::new_null_list(Text.arrow(), true, 1) } else { string_list(names) }
     };
     Some(vec![
         text(&table.namespace),
@@ -231,7 +234,7 @@ fn replication_row(catalog: &StatementCatalog, table: &Table, chunk: &Chunk) -> 
 const OF_CHUNK: [(&str, SqlType); 4] =
     [("table_schema", Text), ("table_name", Text), ("chunk_id", Int8), ("chunk_name", Text)];
 
-fn of_chunk(table: &Table, chunk: &Chunk) -> Row {
+fn of_chunk(table: &Table, chunk: &Chunk) -> VirtualRow {
     let name = table.hypertable().map(|hypertable| chunk_name(hypertable, chunk.id));
     vec![text(&table.namespace), text(&table.name), count(chunk.id.0), ScalarValue::Utf8(name)]
 }
@@ -250,16 +253,16 @@ fn placement_columns() -> Columns {
     OF_CHUNK.into_iter().chain(own).collect()
 }
 
-fn placement_row(catalog: &StatementCatalog, table: &Table, chunk: &Chunk) -> Option<Row> {
+fn placement_row(catalog: &StatementCatalog, table: &Table, chunk: &Chunk) -> Option<VirtualRow> {
     let mut row = of_chunk(table, chunk);
     row.extend([
         count(chunk.slot.0.into()),
         count(chunk.epoch.0),
         text(node_name(catalog, chunk.primary)),
         names(catalog, &chunk.in_sync),
-        names(catalog, &chunk.followers),
+        names(catalog, &chunk.lagging),
         names(catalog, &chunk.wanted),
-        count(live_copies(catalog, chunk).len() as u64),
+        count(live_replicas(catalog, chunk).len() as u64),
         count(catalog.view.group(table.group)?.replication_factor.into()),
     ]);
     Some(row)
@@ -270,7 +273,7 @@ fn tiered_columns() -> Columns {
     OF_CHUNK.into_iter().chain(own).collect()
 }
 
-async fn tiered_rows(catalog: StatementCatalog) -> Result<Vec<Row>, SqlError> {
+async fn tiered_rows(catalog: StatementCatalog) -> Result<Vec<VirtualRow>, SqlError> {
     let mut rows = Vec::new();
     for table in catalog.tables().into_iter().filter(|table| table.hypertable().is_some()) {
         for (id, sizes) in catalog.sizes_of(&table).await?.into_iter().filter(|(_, sizes)| sizes.tiered_bytes > 0) {
@@ -286,7 +289,7 @@ fn layout_columns() -> Columns {
     vec![("hypertable_schema", Text), ("hypertable_name", Text), ("series_columns", list()), ("reason", Text)]
 }
 
-fn layout_row(table: &Table) -> Option<Row> {
+fn layout_row(table: &Table) -> Option<VirtualRow> {
     let hypertable = table.hypertable()?;
     let columns = hypertable.series_columns().into_iter().filter_map(|id| table.schema.column(id));
     // Before cluster version 2, a table with a space key has its order without a layout.
@@ -295,7 +298,7 @@ fn layout_row(table: &Table) -> Option<Row> {
     Some(vec![
         text(&table.namespace),
         text(&table.name),
-        texts(columns.map(|column| column.name.clone())),
+        string_list(columns.map(|column| column.name.clone())),
         ScalarValue::Utf8(reason.map(|reason| reason.name().to_owned())),
     ])
 }
@@ -304,7 +307,7 @@ fn advice_columns() -> Columns {
     vec![("hypertable_schema", Text), ("hypertable_name", Text), ("column_name", Text), ("number_partitions", Int8)]
 }
 
-async fn advice_rows(catalog: StatementCatalog) -> Result<Vec<Row>, SqlError> {
+async fn advice_rows(catalog: StatementCatalog) -> Result<Vec<VirtualRow>, SqlError> {
     let (_, placement) = ask_leader(&catalog).await?;
     let database = catalog.view.database(catalog.view.current_database());
     let own = placement.unkeyed_tables.iter().filter(|table| database.is_some_and(|own| own.name == table.database));
@@ -331,7 +334,7 @@ fn node_columns() -> Columns {
     ]
 }
 
-async fn node_rows(catalog: StatementCatalog) -> Result<Vec<Row>, SqlError> {
+async fn node_rows(catalog: StatementCatalog) -> Result<Vec<VirtualRow>, SqlError> {
     let (wire::StatusResponse { nodes, .. }, placement) = ask_leader(&catalog).await?;
     let row = |status: wire::NodeStatus| {
         let node = Node::try_from(status.node?).ok()?;
@@ -342,7 +345,7 @@ async fn node_rows(catalog: StatementCatalog) -> Result<Vec<Row>, SqlError> {
             text(node.role.name()),
             text(node.condition()),
             text(&node.address),
-            ScalarValue::Utf8(Some(node.standing.zone).filter(|zone| !zone.is_empty())),
+            ScalarValue::Utf8(Some(node.flags.zone).filter(|zone| !zone.is_empty())),
             count(node.shards.into()),
             count(status.chunks),
             count(placement.last_copies.get(&node.id.0).copied().unwrap_or(0)),
@@ -366,7 +369,7 @@ fn move_columns() -> Columns {
     OF_CHUNK.into_iter().chain(own).collect()
 }
 
-async fn move_rows(catalog: StatementCatalog) -> Result<Vec<Row>, SqlError> {
+async fn move_rows(catalog: StatementCatalog) -> Result<Vec<VirtualRow>, SqlError> {
     let (_, placement) = ask_leader(&catalog).await?;
     let row = |of: &wire::MoveStatus| {
         let chunk = catalog.view.chunk(ChunkId(of.chunk))?;
@@ -389,7 +392,7 @@ fn damage_columns() -> Columns {
     OF_CHUNK.into_iter().chain([("node_name", Text), ("detail", Text)]).collect()
 }
 
-async fn damage_rows(catalog: StatementCatalog) -> Result<Vec<Row>, SqlError> {
+async fn damage_rows(catalog: StatementCatalog) -> Result<Vec<VirtualRow>, SqlError> {
     let (_, placement) = ask_leader(&catalog).await?;
     let row = |of: &wire::DamagedCopy| {
         let chunk = catalog.view.chunk(ChunkId(of.chunk))?;
@@ -411,7 +414,7 @@ fn archive_columns() -> Columns {
 }
 
 /// Errors name the store, so only superusers see them.
-fn archive_rows(catalog: &StatementCatalog) -> Vec<Row> {
+fn archive_rows(catalog: &StatementCatalog) -> Vec<VirtualRow> {
     let setting = |name: &str| catalog.view.setting(name);
     let archived = meridian_backup::restorable_head(&catalog.view).map(|head| head.time);
     let failure = setting(ARCHIVE_FAILURES).and_then(ArchiveFailures::parse).filter(|last| Some(last.time) > archived);
@@ -440,7 +443,7 @@ fn safety_columns() -> Columns {
     ]
 }
 
-async fn safety_rows(catalog: StatementCatalog) -> Result<Vec<Row>, SqlError> {
+async fn safety_rows(catalog: StatementCatalog) -> Result<Vec<VirtualRow>, SqlError> {
     let (status, placement) = ask_leader(&catalog).await?;
     let ((live, all), damaged) = (status.voters(), placement.damaged.len() as u64);
     let wire::PlacementStatus { chunks, under_replicated, unavailable, move_count, .. } = placement;
@@ -457,13 +460,13 @@ async fn ask_leader(catalog: &StatementCatalog) -> Result<(wire::StatusResponse,
 }
 
 /// The live nodes that surely have all acknowledged rows of a chunk.
-fn live_copies(catalog: &StatementCatalog, chunk: &Chunk) -> Vec<NodeId> {
+fn live_replicas(catalog: &StatementCatalog, chunk: &Chunk) -> Vec<NodeId> {
     let lives = |id: NodeId| catalog.view.node(id).is_some_and(|node| node.state == NodeState::Live);
     chunk.in_sync.iter().copied().filter(|node| lives(*node) && !chunk.suspects.contains(node)).collect()
 }
 
 fn names(catalog: &StatementCatalog, nodes: &[impl Into<NodeId> + Copy]) -> ScalarValue {
-    texts(nodes.iter().map(|node| node_name(catalog, (*node).into())))
+    string_list(nodes.iter().map(|node| node_name(catalog, (*node).into())))
 }
 
 fn list() -> SqlType {

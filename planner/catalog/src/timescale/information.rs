@@ -7,9 +7,9 @@ use datafusion::catalog::TableProvider;
 use datafusion::scalar::ScalarValue;
 use futures::FutureExt;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::types::row_schema;
-use meridian_proto::catalog::{Chunk, Dimension, Division, Hypertable, Table};
+use meridian_proto::catalog::{Chunk, Dimension, DimensionDivision, Hypertable, Table};
 use meridian_proto::compression::Compression;
 use meridian_proto::role::BOOTSTRAP_NAME;
 use meridian_proto::time::US_PER_DAY;
@@ -19,10 +19,10 @@ use super::catalog_functions::{JobView, job_errors, job_history, job_stats, jobs
 use super::chunk_rows::{data_nodes_of, node_name};
 use super::settings_views::{chunk_settings, hypertable_settings};
 use crate::actor::role_name;
-use crate::continuous::Aggregate;
+use crate::continuous::ResolvedAggregate;
 use crate::relation::{INTERNAL, chunk_name};
 use crate::statement_catalog::StatementCatalog;
-use crate::virtual_table::{Row, VirtualTable, count, text, texts};
+use crate::virtual_table::{VirtualRow, VirtualTable, count, string_list, text};
 
 pub(crate) const TIMESCALEDB_INFORMATION: &str = "timescaledb_information";
 /// Names of the views that `information_table` provides. Their OIDs depend on their positions, so new names must be
@@ -45,7 +45,7 @@ pub(crate) const INFORMATION_VIEWS: [&str; 14] = [
 ];
 
 type Columns = &'static [(&'static str, SqlType)];
-type Rows = fn(&StatementCatalog) -> Vec<Row>;
+type Rows = fn(&StatementCatalog) -> Vec<VirtualRow>;
 
 const NULL_TEXT: ScalarValue = ScalarValue::Utf8(None);
 
@@ -135,7 +135,7 @@ fn owner_of(catalog: &StatementCatalog, table: &Table) -> String {
     role_name(&catalog.view, catalog.view.access(table.id.0).owner).unwrap_or_default()
 }
 
-fn hypertables(catalog: &StatementCatalog) -> Vec<Row> {
+fn hypertables(catalog: &StatementCatalog) -> Vec<VirtualRow> {
     let row = |table: &Arc<Table>| {
         let hypertable = table.hypertable().filter(|_| table.namespace != INTERNAL)?;
         Some(vec![
@@ -147,7 +147,7 @@ fn hypertables(catalog: &StatementCatalog) -> Vec<Row> {
             ScalarValue::Boolean(Some(hypertable.compression.is_some())),
             ScalarValue::Boolean(Some(true)),
             small(table.replication_factor.into()),
-            texts(data_nodes_of(catalog, table)),
+            string_list(data_nodes_of(catalog, table)),
             // Tablespaces do not exist.
             ScalarValue::new_null_list(DataType::Utf8, true, 1),
             column_name(table, hypertable.time_column),
@@ -171,8 +171,8 @@ const CONTINUOUS_AGGREGATES: Columns = &[
     ("finalized", SqlType::Bool),
 ];
 
-fn continuous_aggregates(catalog: &StatementCatalog) -> Vec<Row> {
-    let row = |Aggregate { object, query, continuous, materialization, source }| {
+fn continuous_aggregates(catalog: &StatementCatalog) -> Vec<VirtualRow> {
+    let row = |ResolvedAggregate { object, query, continuous, materialization, source }| {
         vec![
             text(&source.namespace),
             text(&source.name),
@@ -203,23 +203,25 @@ const DIMENSIONS: Columns = &[
     ("num_partitions", SqlType::Int2),
 ];
 
-fn dimensions(catalog: &StatementCatalog) -> Vec<Row> {
+fn dimensions(catalog: &StatementCatalog) -> Vec<VirtualRow> {
     let mut rows = Vec::new();
     for table in of_hypertables(catalog) {
         let Some(hypertable) = table.hypertable() else { continue };
-        let first =
-            Dimension { column: hypertable.time_column, division: Division::Interval(hypertable.chunk_interval_us) };
+        let first = Dimension {
+            column: hypertable.time_column,
+            division: DimensionDivision::Interval(hypertable.chunk_interval_us),
+        };
         let all = std::iter::once(first).chain(hypertable.further_dimensions());
         rows.extend((1..).zip(all).map(|(number, dimension)| dimension_row(catalog, &table, number, dimension)));
     }
     rows
 }
 
-fn dimension_row(catalog: &StatementCatalog, table: &Table, number: u64, dimension: Dimension) -> Row {
+fn dimension_row(catalog: &StatementCatalog, table: &Table, number: u64, dimension: Dimension) -> VirtualRow {
     let sql_type = column_type(table, dimension.column);
     let (kind, width, partitions) = match dimension.division {
-        Division::Interval(width) => ("Time", Some(width), ScalarValue::Int16(None)),
-        Division::Partitions(partitions) => ("Space", None, small(partitions as usize)),
+        DimensionDivision::Interval(width) => ("Time", Some(width), ScalarValue::Int16(None)),
+        DimensionDivision::Partitions(partitions) => ("Space", None, small(partitions as usize)),
     };
     let integer_now = catalog.integer_now_of(table).filter(|_| number == 1);
     vec![
@@ -231,7 +233,7 @@ fn dimension_row(catalog: &StatementCatalog, table: &Table, number: u64, dimensi
         text(kind),
         ScalarValue::IntervalMonthDayNano(width.filter(|_| !is_integer(sql_type)).map(interval_of)),
         ScalarValue::Int64(width.filter(|_| is_integer(sql_type))),
-        ScalarValue::Utf8(integer_now.and_then(|name| Some(Name::parse(&name).ok()?.name))),
+        ScalarValue::Utf8(integer_now.and_then(|name| Some(QualifiedName::parse(&name).ok()?.name))),
         partitions,
     ]
 }
@@ -255,7 +257,7 @@ const COMPRESSION_SETTINGS: Columns = &[
     ("orderby_nullsfirst", SqlType::Bool),
 ];
 
-fn compression_settings(catalog: &StatementCatalog) -> Vec<Row> {
+fn compression_settings(catalog: &StatementCatalog) -> Vec<VirtualRow> {
     let settings = |table: &Arc<Table>| {
         let settings = table.hypertable().and_then(|hypertable| hypertable.compression.clone());
         settings.map(|settings| settings_rows(table, &settings))
@@ -263,7 +265,7 @@ fn compression_settings(catalog: &StatementCatalog) -> Vec<Row> {
     of_hypertables(catalog).iter().filter_map(settings).flatten().collect()
 }
 
-fn settings_rows(table: &Table, settings: &Compression) -> Vec<Row> {
+fn settings_rows(table: &Table, settings: &Compression) -> Vec<VirtualRow> {
     let name = |column: ColumnId| vec![text(&table.namespace), text(&table.name), column_name(table, column)];
     let mut rows = Vec::new();
     for (index, column) in settings.segment_by.iter().enumerate() {
@@ -283,17 +285,17 @@ fn settings_rows(table: &Table, settings: &Compression) -> Vec<Row> {
 
 const DATA_NODES: Columns = &[("node_name", SqlType::Text), ("owner", SqlType::Text)];
 
-fn data_nodes(catalog: &StatementCatalog) -> Vec<Row> {
+fn data_nodes(catalog: &StatementCatalog) -> Vec<VirtualRow> {
     let row = |node: &Arc<meridian_proto::catalog::Node>| {
         let (host, port) = node.address.rsplit_once(':').unwrap_or((&node.address, ""));
-        let is_available = node.state != meridian_proto::catalog::NodeState::Dead && !node.standing.is_unavailable;
+        let is_available = node.state != meridian_proto::catalog::NodeState::Dead && !node.flags.is_unavailable;
         let options = [
             format!("host={host}"),
             format!("port={port}"),
             format!("dbname={}", catalog.database),
             format!("available={is_available}"),
         ];
-        vec![text(&node.name), text(BOOTSTRAP_NAME), texts(options)]
+        vec![text(&node.name), text(BOOTSTRAP_NAME), string_list(options)]
     };
     catalog.view.data_nodes().map(row).collect()
 }
@@ -326,7 +328,7 @@ fn chunks(catalog: &StatementCatalog) -> Arc<dyn TableProvider> {
     })
 }
 
-async fn chunk_rows(catalog: StatementCatalog, asks: bool) -> Result<Vec<Row>, SqlError> {
+async fn chunk_rows(catalog: StatementCatalog, asks: bool) -> Result<Vec<VirtualRow>, SqlError> {
     let mut chunks = Vec::new();
     for table in of_hypertables(&catalog) {
         chunks.extend(catalog.chunks_of(&table).into_iter().map(|chunk| (Arc::clone(&table), chunk)));
@@ -355,7 +357,7 @@ fn chunk_row(
     hypertable: &Hypertable,
     chunk: &Chunk,
     is_compressed: Option<bool>,
-) -> Row {
+) -> VirtualRow {
     let time_type = column_type(table, hypertable.time_column);
     let (start, end) = (chunk.range.start.0, chunk.range.end.0);
     let is_integer = is_integer(time_type);
@@ -374,7 +376,7 @@ fn chunk_row(
         integer(end),
         ScalarValue::Boolean(is_compressed),
         NULL_TEXT,
-        texts(chunk.in_sync.iter().map(|node| node_name(catalog, *node))),
+        string_list(chunk.in_sync.iter().map(|node| node_name(catalog, *node))),
         ScalarValue::TimestampMicrosecond(chunk.created.map(|at| at.0), Some(Arc::from("UTC"))),
     ]
 }

@@ -6,14 +6,14 @@ use datafusion::scalar::ScalarValue;
 use meridian_planner_base::usage::INTERVAL_US;
 use meridian_proto::SqlType::{self, Float8, Int8, Text, Timestamptz};
 use meridian_proto::catalog::Node;
-use meridian_proto::durations::Durations;
+use meridian_proto::durations::DurationHistogram;
 use meridian_proto::wire::{StatementUsage, TableUsage, UsageRequest, UsageResponse};
 use meridian_proto::{DatabaseId, RoleId, TableId, TimeUs};
 
 use crate::actor::role_name;
 use crate::statement_catalog::StatementCatalog;
 use crate::usage::tables_of;
-use crate::virtual_table::{Row, count, optional_time, text, time};
+use crate::virtual_table::{VirtualRow, count, optional_time, text, time};
 
 type Columns = Vec<(&'static str, SqlType)>;
 
@@ -36,11 +36,11 @@ pub(super) fn node_load_columns() -> Columns {
     ]
 }
 
-pub(super) async fn node_load_rows(catalog: StatementCatalog) -> Vec<Row> {
+pub(super) async fn node_load_rows(catalog: StatementCatalog) -> Vec<VirtualRow> {
     catalog.usage_of_all().await.iter().filter_map(|(node, usage)| node_load_row(node, usage)).collect()
 }
 
-fn node_load_row(node: &Node, usage: &UsageResponse) -> Option<Row> {
+fn node_load_row(node: &Node, usage: &UsageResponse) -> Option<VirtualRow> {
     let (process, rows) = (usage.process.as_ref()?, TableUsage::sum(tables_of(usage)));
     let known = |value: Option<u64>| value.map_or(ScalarValue::Int64(None), count);
     Some(vec![
@@ -53,7 +53,7 @@ fn node_load_row(node: &Node, usage: &UsageResponse) -> Option<Row> {
         count(process.resident_bytes),
         count(process.disk_free_bytes),
         count(process.disk_bytes),
-        known(usage.gateway.as_ref().map(|gateway| Durations::from(gateway.durations.as_ref()).count())),
+        known(usage.gateway.as_ref().map(|gateway| DurationHistogram::from(gateway.durations.as_ref()).count())),
         known(usage.data.as_ref().map(|_| rows.rows_written)),
         known(usage.data.as_ref().map(|_| rows.rows_read)),
         known(usage.data.as_ref().map(|data| data.lag_records)),
@@ -72,7 +72,7 @@ pub(super) fn table_load_columns() -> Columns {
     ]
 }
 
-pub(super) async fn table_load_rows(catalog: StatementCatalog) -> Vec<Row> {
+pub(super) async fn table_load_rows(catalog: StatementCatalog) -> Vec<VirtualRow> {
     let mut rows = Vec::new();
     for (node, usage) in catalog.usage_of_all().await {
         for counts in usage.data.iter().flat_map(|data| &data.tables) {
@@ -100,16 +100,16 @@ pub(super) fn history_columns() -> Columns {
     ]
 }
 
-pub(super) async fn history_rows(catalog: StatementCatalog) -> Vec<Row> {
+pub(super) async fn history_rows(catalog: StatementCatalog) -> Vec<VirtualRow> {
     let gateways = catalog.usage_of_gateways(UsageRequest { with_history: true, ..UsageRequest::default() }).await;
-    let mut sums: BTreeMap<i64, (u64, u64, Durations)> = BTreeMap::new();
+    let mut sums: BTreeMap<i64, (u64, u64, DurationHistogram)> = BTreeMap::new();
     for interval in gateways.flat_map(|gateway| gateway.history) {
         let (rows, errors, durations) = sums.entry(interval.end_us).or_default();
         *rows += interval.rows_inserted;
         *errors += interval.errors;
         durations.add(&interval.durations.as_ref().into());
     }
-    let row = |(end_us, (rows, errors, durations)): (i64, (u64, u64, Durations))| {
+    let row = |(end_us, (rows, errors, durations)): (i64, (u64, u64, DurationHistogram))| {
         let rates = [rows, durations.count(), errors].map(|count| Some(count as f64 * 1e6 / INTERVAL_US as f64));
         let times = [0.5, 0.95, 0.99].map(|share| durations.quantile_us(share).map(|us| us / 1e3));
         std::iter::once(time(TimeUs(end_us))).chain(rates.into_iter().chain(times).map(ScalarValue::Float64)).collect()
@@ -132,7 +132,7 @@ pub(super) fn statement_columns() -> Columns {
     ]
 }
 
-pub(super) async fn statement_rows(catalog: StatementCatalog) -> Vec<Row> {
+pub(super) async fn statement_rows(catalog: StatementCatalog) -> Vec<VirtualRow> {
     let row = |of: &StatementUsage| {
         vec![
             ScalarValue::Int64((of.id != 0).then_some(of.id.cast_signed())),

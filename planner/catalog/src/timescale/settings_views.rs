@@ -15,7 +15,7 @@ use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 
 use crate::statement_catalog::StatementCatalog;
-use crate::virtual_table::{Row, VirtualTable};
+use crate::virtual_table::{VirtualRow, VirtualTable};
 
 const NULL_TEXT: ScalarValue = ScalarValue::Utf8(None);
 
@@ -38,7 +38,7 @@ pub(super) fn chunk_settings(catalog: &StatementCatalog) -> Arc<dyn TableProvide
     VirtualTable::provider(schema, move |_| chunk_rows(catalog.clone()).boxed())
 }
 
-async fn chunk_rows(catalog: StatementCatalog) -> Result<Vec<Row>, SqlError> {
+async fn chunk_rows(catalog: StatementCatalog) -> Result<Vec<VirtualRow>, SqlError> {
     let mut chunks = Vec::new();
     for table in catalog.tables() {
         if table.hypertable().is_some_and(|hypertable| hypertable.compression.is_some()) {

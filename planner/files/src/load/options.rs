@@ -1,6 +1,6 @@
 //! Options that override the inference.
 
-use meridian_pgtypes::Format;
+use meridian_pgtypes::FormatSettings;
 use meridian_pgtypes::date_style::DateOrder;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
@@ -25,7 +25,7 @@ pub struct LoadOptions {
     pub rows_after_header: usize,
     pub footer_rows: usize,
     /// Has the zone of times that name none.
-    pub format: Format,
+    pub format: FormatSettings,
 }
 
 /// The unit of times that are written as numbers.

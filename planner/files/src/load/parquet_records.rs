@@ -4,7 +4,7 @@ use arrow::array::{Array, AsArray, RecordBatch};
 use meridian_proto::SqlType;
 
 use super::record::{CellKind, TextRecord};
-use crate::import::to_texts;
+use crate::import::to_strings;
 
 /// Visits the rows of a batch until `visit` returns false, and then returns false. `record.line` counts the rows.
 pub(super) fn for_records(
@@ -13,7 +13,7 @@ pub(super) fn for_records(
     record: &mut TextRecord,
     mut visit: impl FnMut(&TextRecord) -> bool,
 ) -> bool {
-    let texts: Vec<_> = batch.columns().iter().zip(types).map(|(array, (_, of))| to_texts(array, of)).collect();
+    let texts: Vec<_> = batch.columns().iter().zip(types).map(|(array, (_, of))| to_strings(array, of)).collect();
     (0..batch.num_rows()).all(|row| {
         record.clear();
         record.line += 1;

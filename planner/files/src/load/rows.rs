@@ -12,7 +12,7 @@ use meridian_pgtypes::date_style::DateOrder;
 use meridian_pgtypes::from_text;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
-use meridian_proto::packed::Packed;
+use meridian_proto::packed::PackedType;
 use meridian_proto::time::US_PER_DAY;
 
 use super::dates::{
@@ -338,7 +338,7 @@ impl ColumnConversion {
             SqlType::Time if has_zone(value) => {
                 return Err(format!("type time would lose the zone of {}", show_value(value)));
             }
-            SqlType::Time | SqlType::Packed(Packed::Timetz) if DateShape::of(value).is_some() => {
+            SqlType::Time | SqlType::Packed(PackedType::Timetz) if DateShape::of(value).is_some() => {
                 return Err(format!("type {} would lose the date of {}", self.target.sql_type, show_value(value)));
             }
             container @ (SqlType::Array(_) | SqlType::Packed(_))

@@ -9,13 +9,13 @@ use arrow::array::{Array, ArrayRef, AsArray, StringArray};
 use arrow::buffer::OffsetBuffer;
 use arrow::compute::cast;
 use arrow::datatypes::{ArrowNativeType, DataType};
-use meridian_pgtypes::Format;
+use meridian_pgtypes::FormatSettings;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
 use serde_json::Value;
 
 use super::values::convert;
-use crate::import::to_texts;
+use crate::import::to_strings;
 
 /// `leaves` has the types of the column's primitive parts, depth first.
 pub(super) fn to_json(name: &str, array: &ArrayRef, leaves: &[SqlType]) -> Result<ArrayRef, SqlError> {
@@ -58,7 +58,7 @@ fn documents(name: &str, array: &ArrayRef, leaves: &mut Iter<SqlType>) -> Result
 }
 
 fn scalars(name: &str, array: &ArrayRef, sql_type: &SqlType) -> Result<Vec<String>, SqlError> {
-    let texts = to_texts(&convert(name, array, sql_type, sql_type, &Format::default())?, sql_type);
+    let texts = to_strings(&convert(name, array, sql_type, sql_type, &FormatSettings::default())?, sql_type);
     let is_number = sql_type.arrow().is_numeric() || matches!(sql_type, SqlType::Numeric(_));
     let spell = |text: &str| match sql_type {
         SqlType::Bool => (text == "t").to_string(),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, RecordBatch, RecordBatchOptions};
 use arrow::datatypes::{DataType, Field, FieldRef, Schema, TimeUnit};
-use meridian_pgtypes::Format;
+use meridian_pgtypes::FormatSettings;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::BAD_COPY_FILE_FORMAT;
@@ -56,7 +56,7 @@ pub struct ParquetRows {
     file: ParquetFile,
     /// Positions of the columns that are read, in ascending order, with their target types.
     targets: Vec<(usize, SqlType)>,
-    format: Format,
+    format: FormatSettings,
     /// Number of row groups that were begun.
     group_count: usize,
     group: Option<(ParquetRecordBatchReader, CheckedPages)>,
@@ -85,7 +85,7 @@ impl ParquetFile {
 
     /// Reads the columns at the ascending positions of `targets`.
     #[must_use]
-    pub fn rows(self, targets: Vec<(usize, SqlType)>, format: Format) -> ParquetRows {
+    pub fn rows(self, targets: Vec<(usize, SqlType)>, format: FormatSettings) -> ParquetRows {
         ParquetRows { file: self, targets, format, group_count: 0, group: None, pending: Vec::new(), row_count: 0 }
     }
 }

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use arrow::array::{Array, ArrayRef, AsArray, IntervalMonthDayNanoArray, ListArray};
 use arrow::compute::{CastOptions, cast, cast_with_options};
 use arrow::datatypes::{DataType, Int64Type, IntervalMonthDayNano, TimeUnit};
-use meridian_pgtypes::Format;
+use meridian_pgtypes::FormatSettings;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::CHARACTER_NOT_IN_REPERTOIRE;
 
-use crate::import::{from_texts, import, lists, to_texts};
+use crate::import::{from_strings, import, lists, to_strings};
 
 /// `own` is the column's type in the file.
 pub(super) fn convert(
@@ -18,12 +18,12 @@ pub(super) fn convert(
     array: &ArrayRef,
     own: &SqlType,
     wanted: &SqlType,
-    format: &Format,
+    format: &FormatSettings,
 ) -> Result<ArrayRef, SqlError> {
     use {DataType as Arrow, SqlType as Sql};
     let again = |array: ArrayRef| convert(name, &array, own, wanted, format);
     let is_string = matches!(wanted, Sql::Text | Sql::Varchar(_) | Sql::Char(_));
-    let through_text = || from_texts(&to_texts(&convert(name, array, own, own, format)?, own), wanted, format);
+    let through_text = || from_strings(&to_strings(&convert(name, array, own, own, format)?, own), wanted, format);
     match (array.data_type(), wanted) {
         (Arrow::Dictionary(_, values), _) => again(cast(array, values)?),
         (Arrow::FixedSizeList(item, _), _) => again(cast(array, &Arrow::List(Arc::clone(item)))?),

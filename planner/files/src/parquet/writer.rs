@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, RecordBatch};
 use arrow::datatypes::{Schema, SchemaRef};
 use bytes::Bytes;
-use meridian_pgtypes::Format;
+use meridian_pgtypes::FormatSettings;
 use meridian_planner_base::copy_file::{ParquetCodec, ParquetOptions};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::OutputColumn;
@@ -21,7 +21,7 @@ use super::pages::MemoryBudget;
 use super::schema::{annotate, map_columns};
 use super::values::with_negative_infinity;
 use crate::export::{export_as, sent_as};
-use crate::import::{from_texts, to_texts};
+use crate::import::{from_strings, to_strings};
 
 /// Memory at which a row group ends. Its encoded copy doubles that for a moment.
 const GROUP_BYTES_MAX: usize = 64 << 20;
@@ -85,7 +85,7 @@ fn check_names(columns: &[OutputColumn]) -> Result<(), SqlError> {
 fn file_values(array: &ArrayRef, sql_type: &SqlType) -> Result<ArrayRef, SqlError> {
     // A stored composite lacks the NULL fields at its end, and could not be read back without them.
     if sql_type.record().is_some() {
-        return from_texts(&to_texts(array, sql_type), &written_as(sql_type), &Format::default());
+        return from_strings(&to_strings(array, sql_type), &written_as(sql_type), &FormatSettings::default());
     }
     with_negative_infinity(&export_as(array, sql_type, &written_as(sql_type))?, true)
 }

@@ -7,10 +7,10 @@ use arrow::datatypes::{DataType, TimestampMicrosecondType};
 use datafusion::common::Result;
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
 use meridian_hyperfunctions::failures::refusal;
-use meridian_pgtypes::Shifting;
+use meridian_pgtypes::DynamicAbbreviation;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{DATETIME_FIELD_OVERFLOW, INVALID_PARAMETER_VALUE};
-use meridian_proto::zone::Zone;
+use meridian_proto::zone::ZoneRules;
 
 pub(super) fn at_abbreviation() -> ScalarUDF {
     ScalarUDF::from(AtAbbreviation(Signature::any(2, Volatility::Immutable)))
@@ -36,10 +36,10 @@ impl ScalarUDFImpl for AtAbbreviation {
         let (names, times) = (args.args[0].to_array(args.number_rows)?, args.args[1].to_array(args.number_rows)?);
         let one = |(name, us): (&str, i64)| {
             let unknown = || refusal(INVALID_PARAMETER_VALUE, format!("time zone \"{name}\" not recognized"));
-            let (zone, second) = (Shifting::find(name).ok_or_else(unknown)?, us.div_euclid(1_000_000));
+            let (zone, second) = (DynamicAbbreviation::find(name).ok_or_else(unknown)?, us.div_euclid(1_000_000));
             let converted = match is_local(times.data_type()) {
-                true => Zone::Fixed(zone.offset_s_at_local(second)).to_utc(us),
-                false => Zone::Fixed(zone.offset_s_at(second)).to_local(us),
+                true => ZoneRules::Fixed(zone.offset_s_at_local(second)).to_utc(us),
+                false => ZoneRules::Fixed(zone.offset_s_at(second)).to_local(us),
             };
             converted.ok_or_else(|| refusal(DATETIME_FIELD_OVERFLOW, "timestamp out of range"))
         };

@@ -13,12 +13,12 @@ use datafusion::logical_expr::async_udf::{AsyncScalarUDF, AsyncScalarUDFImpl};
 use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature, Volatility,
 };
-use meridian_planner_base::advisory::{Key, Mode, Request};
+use meridian_planner_base::advisory::{AdvisoryLockMode, AdvisoryRequest, Key};
 use meridian_planner_base::catalog_types::CatalogType;
-use meridian_planner_base::environment::Environment;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
-use meridian_planner_base::outcome::Notice;
+use meridian_planner_base::outcome::SqlNotice;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{LOCK_NOT_AVAILABLE, NUMERIC_VALUE_OUT_OF_RANGE, WARNING};
 
@@ -26,14 +26,14 @@ use super::session::clock_us;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Action {
-    Lock(Mode),
-    TryLock(Mode),
+    Lock(AdvisoryLockMode),
+    TryLock(AdvisoryLockMode),
     Unlock { is_shared: bool },
     UnlockAll,
 }
 
 /// The advisory lock function of that name for a statement; `None` for other names.
-pub(crate) fn find(name: &str, environment: &Arc<Environment>) -> Option<Arc<ScalarUDF>> {
+pub(crate) fn find(name: &str, environment: &Arc<StatementEnvironment>) -> Option<Arc<ScalarUDF>> {
     let action = Action::parse(name)?;
     let signature = match action {
         Action::UnlockAll => Signature::nullary(Volatility::Volatile),
@@ -50,7 +50,7 @@ impl Action {
             None => (name.strip_prefix("pg_advisory_")?, false),
         };
         let (action, is_shared) = rest.strip_suffix("_shared").map_or((rest, false), |action| (action, true));
-        let mode = Mode { is_shared, of_transaction: action == "xact_lock" };
+        let mode = AdvisoryLockMode { is_shared, of_transaction: action == "xact_lock" };
         match action {
             "lock" | "xact_lock" => Some(if tries { Self::TryLock(mode) } else { Self::Lock(mode) }),
             "unlock" if !tries => Some(Self::Unlock { is_shared }),
@@ -68,7 +68,7 @@ impl Action {
 struct AdvisoryFunction {
     name: String,
     action: Action,
-    environment: Arc<Environment>,
+    environment: Arc<StatementEnvironment>,
     signature: Signature,
 }
 
@@ -161,7 +161,7 @@ impl AdvisoryFunction {
     async fn run(&self, key: Key) -> Result<bool, SqlError> {
         let (locks, holder) = (&self.environment.locks, self.environment.pid);
         let key = Key { database: self.environment.database_id.wire(), ..key };
-        let request = |mode| Request { pid: holder, key, mode, asked_us: clock_us() };
+        let request = |mode| AdvisoryRequest { pid: holder, key, mode, requested_us: clock_us() };
         match self.action {
             Action::TryLock(mode) => locks.lock(request(mode), false).await,
             Action::Lock(mode) => {
@@ -187,7 +187,7 @@ impl AdvisoryFunction {
 
     fn warn(&self, lock: &str) {
         let message = format!("you don't own a lock of type {lock}");
-        let notice = Notice { severity: "WARNING", sqlstate: WARNING.to_owned(), message, hint: None };
+        let notice = SqlNotice { severity: "WARNING", sqlstate: WARNING.to_owned(), message, hint: None };
         self.environment.notices.lock().unwrap_or_else(PoisonError::into_inner).push(notice);
     }
 }
@@ -198,7 +198,7 @@ mod tests {
 
     #[test]
     fn function_names_determine_the_action() {
-        let mode = |is_shared, of_transaction| Mode { is_shared, of_transaction };
+        let mode = |is_shared, of_transaction| AdvisoryLockMode { is_shared, of_transaction };
         assert_eq!(Action::parse("pg_advisory_lock"), Some(Action::Lock(mode(false, false))));
         assert_eq!(Action::parse("pg_advisory_xact_lock_shared"), Some(Action::Lock(mode(true, true))));
         assert_eq!(Action::parse("pg_try_advisory_xact_lock"), Some(Action::TryLock(mode(false, true))));

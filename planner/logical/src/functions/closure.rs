@@ -30,7 +30,7 @@ const SHOWN_BYTES_MAX: usize = 256;
 const INLINED_TERMS_MAX: usize = 32;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Over {
+pub(crate) enum ClosureMode {
     Value,
     /// Like `Value`, but the whole body is evaluated for one row before the next.
     Rows,
@@ -41,8 +41,8 @@ pub(crate) enum Over {
 }
 
 #[derive(Debug)]
-pub(crate) struct Closure {
-    over: Over,
+pub(crate) struct ClosureFunction {
+    over: ClosureMode,
     body: Expr,
     compiled: Arc<dyn PhysicalExpr>,
     inputs: SchemaRef,
@@ -59,9 +59,9 @@ pub(crate) struct Closure {
     pub is_lasting: bool,
 }
 
-impl Closure {
+impl ClosureFunction {
     pub(crate) fn new(
-        over: Over,
+        over: ClosureMode,
         body: Expr,
         compiled: Arc<dyn PhysicalExpr>,
         inputs: SchemaRef,
@@ -73,12 +73,12 @@ impl Closure {
             shown.hash(&mut hasher);
             shown = format!("{:016x}", hasher.finish());
         }
-        let name = format!("{}[{shown}]", if over == Over::Elements { "each" } else { "once" });
-        let is_volatile = over == Over::SingleRows || body.is_volatile();
+        let name = format!("{}[{shown}]", if over == ClosureMode::Elements { "each" } else { "once" });
+        let is_volatile = over == ClosureMode::SingleRows || body.is_volatile();
         let volatility = if is_volatile { Volatility::Volatile } else { Volatility::Immutable };
         Self {
             terms: terms_of(&body),
-            needs_single_rows: over == Over::SingleRows || needs_single_rows(&body),
+            needs_single_rows: over == ClosureMode::SingleRows || needs_single_rows(&body),
             is_partial: true,
             is_lasting: false,
             over,
@@ -141,7 +141,7 @@ impl Closure {
     }
 }
 
-impl PartialEq for Closure {
+impl PartialEq for ClosureFunction {
     fn eq(&self, other: &Self) -> bool {
         std::ptr::eq(self, other)
             || (self.over, &self.name, &self.inputs, &self.body)
@@ -149,15 +149,15 @@ impl PartialEq for Closure {
     }
 }
 
-impl Eq for Closure {}
+impl Eq for ClosureFunction {}
 
-impl Hash for Closure {
+impl Hash for ClosureFunction {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.name.hash(state);
     }
 }
 
-impl ScalarUDFImpl for Closure {
+impl ScalarUDFImpl for ClosureFunction {
     fn name(&self) -> &str {
         &self.name
     }
@@ -168,8 +168,8 @@ impl ScalarUDFImpl for Closure {
 
     fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
         Ok(match self.over {
-            Over::Value | Over::Rows | Over::SingleRows => self.body_type.clone(),
-            Over::Elements => DataType::new_list(self.body_type.clone(), true),
+            ClosureMode::Value | ClosureMode::Rows | ClosureMode::SingleRows => self.body_type.clone(),
+            ClosureMode::Elements => DataType::new_list(self.body_type.clone(), true),
         })
     }
 
@@ -179,11 +179,11 @@ impl ScalarUDFImpl for Closure {
         let rows = if is_constant { 1 } else { args.number_rows };
         let column = |arg: &ColumnarValue| column_of(arg, rows);
         let result = match self.over {
-            Over::Value | Over::SingleRows => {
+            ClosureMode::Value | ClosureMode::SingleRows => {
                 self.evaluate(&args.args.iter().map(column).collect::<Result<Vec<_>>>()?)?
             }
-            Over::Rows => self.row_by_row(&args.args.iter().map(column).collect::<Result<Vec<_>>>()?)?,
-            Over::Elements => self.of_elements(&column(&args.args[0])?, &args.args[1..])?,
+            ClosureMode::Rows => self.row_by_row(&args.args.iter().map(column).collect::<Result<Vec<_>>>()?)?,
+            ClosureMode::Elements => self.of_elements(&column(&args.args[0])?, &args.args[1..])?,
         };
         if is_constant {
             return Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(&result, 0)?));
@@ -192,7 +192,7 @@ impl ScalarUDFImpl for Closure {
     }
 }
 
-impl Properties for Closure {
+impl Properties for ClosureFunction {
     fn is_lasting(&self) -> bool {
         self.is_lasting
     }
@@ -200,9 +200,9 @@ impl Properties for Closure {
 
 /// The body of a short closure over the arguments of its call, with `first` in place of the one that it repeats.
 pub(crate) fn inlined_call(call: &ScalarFunction, first: &Expr) -> Option<Expr> {
-    let closure = call.func.inner().downcast_ref::<Closure>()?;
+    let closure = call.func.inner().downcast_ref::<ClosureFunction>()?;
     let argument = |place: usize| if place == 0 { first } else { &call.args[place] };
-    if closure.over != Over::Value || closure.terms > INLINED_TERMS_MAX {
+    if closure.over != ClosureMode::Value || closure.terms > INLINED_TERMS_MAX {
         return None;
     }
     let inlined = closure.body.clone().transform_up(|part| match part.try_as_col() {
@@ -213,7 +213,8 @@ pub(crate) fn inlined_call(call: &ScalarFunction, first: &Expr) -> Option<Expr> 
 }
 
 pub(crate) fn needs_single_rows(expr: &Expr) -> bool {
-    expr.exists(|part| Ok(Closure::called_by(part).is_some_and(|closure| closure.needs_single_rows))).unwrap_or(false)
+    expr.exists(|part| Ok(ClosureFunction::called_by(part).is_some_and(|closure| closure.needs_single_rows)))
+        .unwrap_or(false)
 }
 
 /// The size of an expression. A closure counts with its body, which each copy of its call would evaluate.
@@ -221,7 +222,7 @@ pub(crate) fn terms_of(expr: &Expr) -> usize {
     let mut terms = 0;
     // The walk never fails.
     let _ = expr.apply(|part| {
-        terms += 1 + Closure::called_by(part).map_or(0, |closure| closure.terms);
+        terms += 1 + ClosureFunction::called_by(part).map_or(0, |closure| closure.terms);
         Ok(TreeNodeRecursion::Continue)
     });
     terms

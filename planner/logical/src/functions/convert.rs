@@ -12,10 +12,10 @@ use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
 use meridian_hyperfunctions::properties::Properties;
-use meridian_pgtypes::{ColumnBuilder, Encoder, Format};
+use meridian_pgtypes::{ColumnBuilder, FormatSettings, ValueEncoder};
 use meridian_planner_base::errors::external;
 use meridian_planner_base::typed_values::{needs_type, without_type};
-use meridian_planner_binder::types::Type;
+use meridian_planner_binder::types::ExprType;
 use meridian_proto::SqlType;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -25,56 +25,56 @@ enum Direction {
 }
 
 #[derive(Debug)]
-pub struct Convert {
+pub struct TextConversion {
     direction: Direction,
     sql_type: SqlType,
-    format: Arc<Format>,
+    format: Arc<FormatSettings>,
     signature: Signature,
 }
 
-impl PartialEq for Convert {
+impl PartialEq for TextConversion {
     fn eq(&self, other: &Self) -> bool {
         self.direction == other.direction && self.sql_type == other.sql_type && self.format == other.format
     }
 }
 
-impl Eq for Convert {}
+impl Eq for TextConversion {}
 
-impl Hash for Convert {
+impl Hash for TextConversion {
     fn hash<H: Hasher>(&self, state: &mut H) {
         (self.direction, &self.sql_type).hash(state);
     }
 }
 
-fn function(direction: Direction, sql_type: SqlType, format: &Arc<Format>, argument: Expr) -> Expr {
+fn function(direction: Direction, sql_type: SqlType, format: &Arc<FormatSettings>, argument: Expr) -> Expr {
     let signature = Signature::any(1, Volatility::Immutable);
-    let convert = Convert { direction, sql_type, format: Arc::clone(format), signature };
+    let convert = TextConversion { direction, sql_type, format: Arc::clone(format), signature };
     ScalarUDF::from(convert).call(vec![argument])
 }
 
 /// `text::type`
-pub fn from_text(argument: Expr, sql_type: SqlType, format: &Arc<Format>) -> Expr {
+pub fn from_text(argument: Expr, sql_type: SqlType, format: &Arc<FormatSettings>) -> Expr {
     function(Direction::FromText, sql_type, format, argument)
 }
 
 /// `value::text` for a value of `sql_type`.
-pub fn to_text(argument: Expr, sql_type: SqlType, format: &Arc<Format>) -> Expr {
+pub fn to_text(argument: Expr, sql_type: SqlType, format: &Arc<FormatSettings>) -> Expr {
     function(Direction::ToText, sql_type, format, argument)
 }
 
 /// Whether a function reads strings as times.
 pub fn reads_times(function: &ScalarUDF) -> bool {
-    function.inner().downcast_ref::<Convert>().is_some_and(|convert| !convert.is_lasting())
+    function.inner().downcast_ref::<TextConversion>().is_some_and(|convert| !convert.is_lasting())
 }
 
 /// Reads the text of a constant as a value of `sql_type`.
-pub fn constant(text: &str, sql_type: &SqlType, format: &Format) -> Result<ScalarValue> {
+pub fn constant(text: &str, sql_type: &SqlType, format: &FormatSettings) -> Result<ScalarValue> {
     let array = meridian_pgtypes::from_text(sql_type, text.as_bytes(), format).map_err(external)?;
     ScalarValue::try_from_array(&array, 0)
 }
 
 /// Casts a value. Strings, numerics and types that Arrow cannot tell apart are cast through text, all others by Arrow.
-pub fn cast_value(value: &ScalarValue, wanted: &SqlType, format: &Format) -> Result<ScalarValue> {
+pub fn cast_value(value: &ScalarValue, wanted: &SqlType, format: &FormatSettings) -> Result<ScalarValue> {
     let (value, given) = match without_type(value) {
         Some((value, given)) if given == *wanted => return Ok(value),
         Some((value, given)) => (value, Some(given)),
@@ -91,7 +91,7 @@ pub fn cast_value(value: &ScalarValue, wanted: &SqlType, format: &Format) -> Res
     }
 }
 
-impl Properties for Convert {
+impl Properties for TextConversion {
     fn is_total(&self) -> bool {
         self.direction == Direction::ToText
     }
@@ -101,7 +101,7 @@ impl Properties for Convert {
     }
 }
 
-impl ScalarUDFImpl for Convert {
+impl ScalarUDFImpl for TextConversion {
     fn name(&self) -> &str {
         match self.direction {
             Direction::FromText => "from_text",
@@ -136,7 +136,7 @@ impl ScalarUDFImpl for Convert {
     }
 }
 
-impl Convert {
+impl TextConversion {
     fn result_type(&self) -> SqlType {
         match self.direction {
             Direction::FromText => self.sql_type.clone(),
@@ -157,7 +157,7 @@ impl Convert {
     }
 
     fn write(&self, values: &ArrayRef) -> ArrayRef {
-        let encoder = Encoder::new(&self.sql_type, values, &self.format);
+        let encoder = ValueEncoder::new(&self.sql_type, values, &self.format);
         let mut builder = StringBuilder::with_capacity(values.len(), values.len() * 8);
         let mut text = BytesMut::new();
         for row in 0..values.len() {
@@ -178,6 +178,6 @@ fn is_time(sql_type: &SqlType) -> bool {
     match sql_type {
         SqlType::Timestamptz | SqlType::Timestamp | SqlType::Date | SqlType::Time => true,
         SqlType::Array(element) => is_time(element),
-        other => Type::of_sql(other).0.has_times(),
+        other => ExprType::of_sql(other).0.has_times(),
     }
 }

@@ -15,9 +15,9 @@ use datafusion::logical_expr::{
 };
 use meridian_hyperfunctions::string_budget::column_of;
 
-use super::closure::Closure;
+use super::closure::ClosureFunction;
 
-/// The steps of a user's aggregate. Each is a [`Closure`] over the state and the arguments.
+/// The steps of a user's aggregate. Each is a [`ClosureFunction`] over the state and the arguments.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) struct FoldSteps {
     pub initial: ScalarUDF,
@@ -51,7 +51,7 @@ struct Fold {
 
 impl FoldSteps {
     fn evaluate(step: &ScalarUDF, columns: &[ArrayRef]) -> Result<ArrayRef> {
-        match step.inner().downcast_ref::<Closure>() {
+        match step.inner().downcast_ref::<ClosureFunction>() {
             Some(closure) => closure.evaluate(columns),
             None => internal_err!("the step of an aggregate is not compiled"),
         }

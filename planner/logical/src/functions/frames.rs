@@ -14,7 +14,7 @@ use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_expr::expressions::{Column, Literal};
 use meridian_hyperfunctions::failures::refusal;
 use meridian_planner_base::errors::external;
-use meridian_planner_binder::tree::Exclusion;
+use meridian_planner_binder::tree::FrameExclusion;
 use meridian_proto::sqlstate::INVALID_ARGUMENT_FOR_NTH_VALUE_FUNCTION;
 
 use super::frame_offsets::ComputedFrame;
@@ -33,7 +33,7 @@ pub(crate) enum OfFrame {
 /// The function takes the arguments of `of`, then whether a row counts, and then the computed offsets.
 pub(crate) fn over_frames(
     of: OfFrame,
-    exclusion: Option<Exclusion>,
+    exclusion: Option<FrameExclusion>,
     computed: Option<ComputedFrame>,
     result: DataType,
 ) -> Arc<WindowUDF> {
@@ -45,26 +45,26 @@ pub(crate) fn over_frames(
     };
     name.extend(exclusion.map(|exclusion| format!(" EXCLUDE {}", exclusion.words())));
     let signature = Signature::variadic_any(Volatility::Immutable);
-    Arc::new(WindowUDF::from(Framed { of, exclusion, computed, result, name, signature }))
+    Arc::new(WindowUDF::from(FrameFunction { of, exclusion, computed, result, name, signature }))
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Framed {
+struct FrameFunction {
     of: OfFrame,
-    exclusion: Option<Exclusion>,
+    exclusion: Option<FrameExclusion>,
     computed: Option<ComputedFrame>,
     result: DataType,
     name: String,
     signature: Signature,
 }
 
-impl Framed {
+impl FrameFunction {
     fn offset_count(&self) -> usize {
         self.computed.as_ref().map_or(0, ComputedFrame::offset_count)
     }
 }
 
-impl WindowUDFImpl for Framed {
+impl WindowUDFImpl for FrameFunction {
     fn name(&self) -> &str {
         &self.name
     }
@@ -82,7 +82,7 @@ impl WindowUDFImpl for Framed {
             false => Arc::new(Column::new(field.name(), at)) as _,
         };
         let arguments = fields.iter().zip(args.input_exprs()).enumerate().map(argument).collect();
-        Ok(Box::new(Frames { function: self.clone(), schema: Schema::new(fields), arguments }))
+        Ok(Box::new(FrameEvaluator { function: self.clone(), schema: Schema::new(fields), arguments }))
     }
 
     fn field(&self, args: WindowUDFFieldArgs) -> Result<FieldRef> {
@@ -91,16 +91,16 @@ impl WindowUDFImpl for Framed {
 }
 
 #[derive(Debug)]
-struct Frames {
-    function: Framed,
+struct FrameEvaluator {
+    function: FrameFunction,
     schema: Schema,
     arguments: Vec<Arc<dyn PhysicalExpr>>,
 }
 
 /// The rows of a frame before the excluded ones, the current row if it stays, and the rows after the excluded ones.
-type Pieces = [Range<usize>; 3];
+type FrameRanges = [Range<usize>; 3];
 
-impl PartitionEvaluator for Frames {
+impl PartitionEvaluator for FrameEvaluator {
     fn uses_window_frame(&self) -> bool {
         true
     }
@@ -115,16 +115,16 @@ impl PartitionEvaluator for Frames {
         let frames = computed.as_deref().unwrap_or(frames);
         let groups = if keys.is_empty() { Vec::from_iter(Some(0..frames.len())) } else { partition(keys)?.ranges() };
         let rows = groups.into_iter().flat_map(|peers| peers.clone().map(move |row| (row, peers.clone())));
-        let pieces = rows.map(|(row, peers)| pieces_of(&frames[row], row, peers, self.function.exclusion));
+        let pieces = rows.map(|(row, peers)| frame_ranges(&frames[row], row, peers, self.function.exclusion));
         let counted =
-            |pieces: Pieces| pieces.into_iter().flatten().filter(|at| counts.is_valid(*at) && counts.value(*at));
+            |pieces: FrameRanges| pieces.into_iter().flatten().filter(|at| counts.is_valid(*at) && counts.value(*at));
         let places: Vec<Option<usize>> = match &self.function.of {
             OfFrame::Aggregate { function, is_distinct } => {
                 return self.aggregates(function, *is_distinct, values, counts, pieces);
             }
             OfFrame::Last => pieces.map(|pieces| counted(pieces).next_back()).collect(),
             OfFrame::Nth => {
-                let nth = |(pieces, position): (Pieces, Option<i64>)| match position {
+                let nth = |(pieces, position): (FrameRanges, Option<i64>)| match position {
                     Some(..1) => Err(refusal(
                         INVALID_ARGUMENT_FOR_NTH_VALUE_FUNCTION,
                         "argument of nth_value must be greater than zero",
@@ -139,14 +139,14 @@ impl PartitionEvaluator for Frames {
     }
 }
 
-impl Frames {
+impl FrameEvaluator {
     fn aggregates(
         &self,
         function: &AggregateUDF,
         is_distinct: bool,
         values: &[ArrayRef],
         counts: &BooleanArray,
-        frames: impl Iterator<Item = Pieces>,
+        frames: impl Iterator<Item = FrameRanges>,
     ) -> Result<ArrayRef> {
         let arguments = AccumulatorArgs {
             return_field: Arc::new(Field::new("result", self.function.result.clone(), true)),
@@ -159,7 +159,7 @@ impl Frames {
             exprs: &self.arguments,
             expr_fields: self.schema.fields(),
         };
-        let aggregate = |pieces: Pieces| {
+        let aggregate = |pieces: FrameRanges| {
             let mut accumulator = function.accumulator(arguments.clone())?;
             for piece in pieces.into_iter().filter(|piece| !piece.is_empty()) {
                 let counts = counts.slice(piece.start, piece.len());
@@ -172,12 +172,17 @@ impl Frames {
     }
 }
 
-fn pieces_of(frame: &Range<usize>, row: usize, peers: Range<usize>, exclusion: Option<Exclusion>) -> Pieces {
+fn frame_ranges(
+    frame: &Range<usize>,
+    row: usize,
+    peers: Range<usize>,
+    exclusion: Option<FrameExclusion>,
+) -> FrameRanges {
     let gap = match exclusion {
         None => 0..0,
-        Some(Exclusion::CurrentRow) => row..row + 1,
-        Some(Exclusion::Group | Exclusion::Ties) => peers,
+        Some(FrameExclusion::CurrentRow) => row..row + 1,
+        Some(FrameExclusion::Group | FrameExclusion::Ties) => peers,
     };
-    let stays = exclusion == Some(Exclusion::Ties) && frame.contains(&row);
+    let stays = exclusion == Some(FrameExclusion::Ties) && frame.contains(&row);
     [frame.start..frame.end.min(gap.start), row..row + usize::from(stays), frame.start.max(gap.end)..frame.end]
 }

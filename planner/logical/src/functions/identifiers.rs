@@ -14,12 +14,12 @@ use datafusion::logical_expr::{
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
-use meridian_planner_binder::types::Domains;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_binder::types::DomainTypes;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_proto::types::RecordType;
 
 /// Looks up catalog objects for a statement.
-pub trait Objects: fmt::Debug + Send + Sync {
+pub trait ObjectLookup: fmt::Debug + Send + Sync {
     /// # Errors
     /// The error of PostgreSQL's input function for the type if there is no such object.
     fn find(&self, catalog_type: CatalogType, name: &str) -> Result<u32, SqlError>;
@@ -33,8 +33,8 @@ pub trait Objects: fmt::Debug + Send + Sync {
     fn name(&self, catalog_type: CatalogType, oid: u32) -> Result<Option<String>, SqlError>;
 
     /// A plan that is to be cached knows no domains, since their constraints may change.
-    fn domains(&self) -> Domains {
-        Domains::default()
+    fn domains(&self) -> DomainTypes {
+        DomainTypes::default()
     }
 
     /// The composite type with this OID. A plan that is to be cached knows none, since their attributes may change.
@@ -42,13 +42,13 @@ pub trait Objects: fmt::Debug + Send + Sync {
         None
     }
 
-    fn composite_named(&self, _name: &Name) -> Option<Arc<RecordType>> {
+    fn composite_named(&self, _name: &QualifiedName) -> Option<Arc<RecordType>> {
         None
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Direction {
+pub(crate) enum OidDirection {
     Read,
     /// Like `Read`, for a computed text. The binder has checked the privileges for a literal.
     CheckedRead,
@@ -56,9 +56,14 @@ pub(crate) enum Direction {
 }
 
 /// The OID for a name, or the text for an OID or a vector.
-pub(crate) fn identify(objects: Arc<dyn Objects>, direction: Direction, catalog_type: CatalogType, of: Expr) -> Expr {
+pub(crate) fn identify(
+    objects: Arc<dyn ObjectLookup>,
+    direction: OidDirection,
+    catalog_type: CatalogType,
+    of: Expr,
+) -> Expr {
     let signature = Signature::any(1, Volatility::Immutable);
-    ScalarUDF::from(Identify { keeps_oids: false, direction, catalog_type, objects, signature }).call(vec![of])
+    ScalarUDF::from(OidConversion { keeps_oids: false, direction, catalog_type, objects, signature }).call(vec![of])
 }
 
 /// Makes a result show numbers instead of names in its `binary` columns. Overloaded functions share a name, from which
@@ -68,42 +73,42 @@ pub fn keep_oids(plan: &mut LogicalPlan, binary: &[bool]) {
     for (item, _) in projection.expr.iter_mut().zip(binary).filter(|(_, is_binary)| **is_binary) {
         if let Expr::Alias(alias) = item
             && let Expr::ScalarFunction(call) = alias.expr.as_mut()
-            && let Some(named) = call.func.inner().downcast_ref::<Identify>()
+            && let Some(named) = call.func.inner().downcast_ref::<OidConversion>()
         {
-            call.func = Arc::new(ScalarUDF::from(Identify { keeps_oids: true, ..named.clone() }));
+            call.func = Arc::new(ScalarUDF::from(OidConversion { keeps_oids: true, ..named.clone() }));
         }
     }
 }
 
 #[derive(Clone, Debug)]
-struct Identify {
+struct OidConversion {
     keeps_oids: bool,
-    direction: Direction,
+    direction: OidDirection,
     catalog_type: CatalogType,
-    objects: Arc<dyn Objects>,
+    objects: Arc<dyn ObjectLookup>,
     signature: Signature,
 }
 
-impl PartialEq for Identify {
+impl PartialEq for OidConversion {
     fn eq(&self, other: &Self) -> bool {
         (self.direction, self.catalog_type, self.keeps_oids) == (other.direction, other.catalog_type, other.keeps_oids)
             && Arc::ptr_eq(&self.objects, &other.objects)
     }
 }
 
-impl Eq for Identify {}
+impl Eq for OidConversion {}
 
-impl Hash for Identify {
+impl Hash for OidConversion {
     fn hash<H: Hasher>(&self, state: &mut H) {
         (self.direction, self.catalog_type).hash(state);
     }
 }
 
-impl ScalarUDFImpl for Identify {
+impl ScalarUDFImpl for OidConversion {
     fn name(&self) -> &'static str {
         match self.direction {
-            Direction::Read | Direction::CheckedRead => "identifier_in",
-            Direction::Write => "identifier_out",
+            OidDirection::Read | OidDirection::CheckedRead => "identifier_in",
+            OidDirection::Write => "identifier_out",
         }
     }
 
@@ -112,7 +117,7 @@ impl ScalarUDFImpl for Identify {
     }
 
     fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
-        Ok(if self.direction == Direction::Write { self.catalog_type.written() } else { self.catalog_type.arrow() })
+        Ok(if self.direction == OidDirection::Write { self.catalog_type.written() } else { self.catalog_type.arrow() })
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
@@ -128,11 +133,11 @@ impl ScalarUDFImpl for Identify {
     }
 }
 
-impl Identify {
+impl OidConversion {
     fn of_values(&self, values: &ArrayRef) -> Result<ArrayRef> {
         match self.direction {
-            Direction::Read | Direction::CheckedRead => self.read(&cast(values, &DataType::Utf8)?),
-            Direction::Write => self.write(values),
+            OidDirection::Read | OidDirection::CheckedRead => self.read(&cast(values, &DataType::Utf8)?),
+            OidDirection::Write => self.write(values),
         }
     }
 
@@ -149,7 +154,7 @@ impl Identify {
 
     fn read(&self, texts: &ArrayRef) -> Result<ArrayRef> {
         let texts = texts.as_string::<i32>();
-        if (self.direction, self.kind_of_object()) == (Direction::CheckedRead, CatalogType::Regclass) {
+        if (self.direction, self.kind_of_object()) == (OidDirection::CheckedRead, CatalogType::Regclass) {
             texts.iter().flatten().try_for_each(|text| self.objects.check_relation_name(text)).map_err(external)?;
         }
         let find = |text: Option<&str>| text.map(|text| self.objects.find(self.kind_of_object(), text)).transpose();

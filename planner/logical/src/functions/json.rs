@@ -13,14 +13,14 @@ use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
 use meridian_hyperfunctions::properties::Properties;
-use meridian_pgtypes::{ColumnBuilder, DateStyle, Encoder, Format};
+use meridian_pgtypes::{ColumnBuilder, DateStyle, FormatSettings, ValueEncoder};
 use meridian_planner_base::errors::external;
 use meridian_proto::SqlType;
 
 /// A value of `sql_type` as a `result`, which is jsonb or json.
-pub(crate) fn to_json(value: Expr, sql_type: SqlType, result: SqlType, format: &Arc<Format>) -> Expr {
+pub(crate) fn to_json(value: Expr, sql_type: SqlType, result: SqlType, format: &Arc<FormatSettings>) -> Expr {
     let signature = Signature::any(1, Volatility::Immutable);
-    let format = Arc::new(Format { date_style: DateStyle::default(), ..Format::clone(format) });
+    let format = Arc::new(FormatSettings { date_style: DateStyle::default(), ..FormatSettings::clone(format) });
     ScalarUDF::from(ToJson { sql_type, result, format, signature }).call(vec![value])
 }
 
@@ -28,7 +28,7 @@ pub(crate) fn to_json(value: Expr, sql_type: SqlType, result: SqlType, format: &
 pub(crate) struct ToJson {
     sql_type: SqlType,
     result: SqlType,
-    format: Arc<Format>,
+    format: Arc<FormatSettings>,
     signature: Signature,
 }
 
@@ -101,20 +101,20 @@ impl ScalarUDFImpl for ToJson {
 /// An array whose values are written as JSON.
 enum Values {
     /// Finite numbers, and JSON.
-    Plain(Encoder),
-    Booleans(Encoder),
-    Strings(Encoder),
-    Times(Encoder),
+    Plain(ValueEncoder),
+    Booleans(ValueEncoder),
+    Strings(ValueEncoder),
+    Times(ValueEncoder),
     Lists(OffsetBuffer<i32>, Box<Values>),
 }
 
 impl Values {
-    fn new(sql_type: &SqlType, array: &ArrayRef, format: &Format) -> Self {
+    fn new(sql_type: &SqlType, array: &ArrayRef, format: &FormatSettings) -> Self {
         use SqlType::{Array, Bool, Float4, Float8, Int2, Int4, Int8, Jsonb, Numeric, Timestamp, Timestamptz};
         if let (Array(element), Some(lists)) = (sql_type, array.as_list_opt::<i32>()) {
             return Self::Lists(lists.offsets().clone(), Box::new(Self::new(element, lists.values(), format)));
         }
-        let encoder = Encoder::new(sql_type, array, format);
+        let encoder = ValueEncoder::new(sql_type, array, format);
         match sql_type {
             Int2 | Int4 | Int8 | Float4 | Float8 | Numeric(_) | Jsonb | SqlType::Json => Self::Plain(encoder),
             Bool => Self::Booleans(encoder),
@@ -159,13 +159,13 @@ fn quoted(text: &str) -> String {
 
 /// Writes a time as in XML Schema: `2024-01-02 03:04:05+01` becomes `2024-01-02T03:04:05+01:00`.
 fn xml_time(text: &str) -> String {
-    let (time, era) = match text.strip_suffix(" BC") {
+    let (time, timeline_segment) = match text.strip_suffix(" BC") {
         Some(time) => (time, " BC"),
         None => (text, ""),
     };
     let Some((date, clock)) = time.split_once(' ') else { return text.to_owned() };
     let has_hours_only = clock.rfind(['+', '-']).is_some_and(|sign| clock.len() - sign == 3);
-    format!("{date}T{clock}{}{era}", if has_hours_only { ":00" } else { "" })
+    format!("{date}T{clock}{}{timeline_segment}", if has_hours_only { ":00" } else { "" })
 }
 
 #[cfg(test)]
@@ -176,7 +176,7 @@ mod tests {
     use super::*;
 
     fn written(sql_type: &SqlType, array: ArrayRef) -> Vec<String> {
-        let values = Values::new(sql_type, &array, &Format::default());
+        let values = Values::new(sql_type, &array, &FormatSettings::default());
         let one = |row| {
             let mut text = String::new();
             values.write(row, &mut text);

@@ -15,33 +15,33 @@ use datafusion::logical_expr::{
 };
 use meridian_hyperfunctions::properties::Properties;
 use meridian_hyperfunctions::string_budget::column_of;
-use meridian_planner_binder::registry::Comparison;
+use meridian_planner_binder::registry::ComparisonOp;
 
-fn holds(comparison: Comparison, order: Ordering) -> bool {
+fn holds(comparison: ComparisonOp, order: Ordering) -> bool {
     match comparison {
-        Comparison::Eq => order.is_eq(),
-        Comparison::NotEq => order.is_ne(),
-        Comparison::Lt => order.is_lt(),
-        Comparison::LtEq => order.is_le(),
-        Comparison::Gt => order.is_gt(),
-        Comparison::GtEq => order.is_ge(),
+        ComparisonOp::Eq => order.is_eq(),
+        ComparisonOp::NotEq => order.is_ne(),
+        ComparisonOp::Lt => order.is_lt(),
+        ComparisonOp::LtEq => order.is_le(),
+        ComparisonOp::Gt => order.is_gt(),
+        ComparisonOp::GtEq => order.is_ge(),
     }
 }
 
 /// `value comparison ANY (array)`, or ALL. The array's elements must have the value's type.
-pub(crate) fn quantified(value: Expr, comparison: Comparison, all: bool, array: Expr) -> Expr {
+pub(crate) fn quantified(value: Expr, comparison: ComparisonOp, all: bool, array: Expr) -> Expr {
     let signature = Signature::any(2, Volatility::Immutable);
-    ScalarUDF::from(Quantified { comparison, all, signature }).call(vec![value, array])
+    ScalarUDF::from(QuantifiedComparison { comparison, all, signature }).call(vec![value, array])
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Quantified {
-    comparison: Comparison,
+pub(crate) struct QuantifiedComparison {
+    comparison: ComparisonOp,
     all: bool,
     signature: Signature,
 }
 
-impl Properties for Quantified {
+impl Properties for QuantifiedComparison {
     fn is_total(&self) -> bool {
         true
     }
@@ -51,7 +51,7 @@ impl Properties for Quantified {
     }
 }
 
-impl ScalarUDFImpl for Quantified {
+impl ScalarUDFImpl for QuantifiedComparison {
     fn name(&self) -> &'static str {
         if self.all { "compare_all" } else { "compare_any" }
     }
@@ -77,8 +77,8 @@ impl ScalarUDFImpl for Quantified {
 
     fn simplify(&self, args: Vec<Expr>, _info: &SimplifyContext) -> Result<ExprSimplifyResult> {
         let negated = match (self.comparison, self.all) {
-            (Comparison::Eq, false) => false,
-            (Comparison::NotEq, true) => true,
+            (ComparisonOp::Eq, false) => false,
+            (ComparisonOp::NotEq, true) => true,
             _ => return Ok(ExprSimplifyResult::Original(args)),
         };
         let [value, Expr::Literal(ScalarValue::List(array), _)] = args.as_slice() else {
@@ -98,7 +98,7 @@ impl ScalarUDFImpl for Quantified {
     }
 }
 
-impl Quantified {
+impl QuantifiedComparison {
     fn compare(&self, values: &ArrayRef, arrays: &ArrayRef) -> Result<BooleanArray> {
         let Some(lists) = arrays.as_list_opt::<i32>() else { return internal_err!("{} needs an array", self.name()) };
         let elements = lists.values();
@@ -129,8 +129,8 @@ mod tests {
     use super::*;
 
     fn check(value: Option<i32>, comparison: &str, all: bool, array: Option<&[Option<i32>]>, expected: Option<bool>) {
-        let comparison = Comparison::parse(comparison).unwrap();
-        let function = Quantified { comparison, all, signature: Signature::any(2, Volatility::Immutable) };
+        let comparison = ComparisonOp::parse(comparison).unwrap();
+        let function = QuantifiedComparison { comparison, all, signature: Signature::any(2, Volatility::Immutable) };
         let arrays = ListArray::from_iter_primitive::<Int32Type, _, _>([array.map(<[Option<i32>]>::to_vec)]);
         let values: ArrayRef = Arc::new(Int32Array::from(vec![value]));
         let result = function.compare(&values, &(Arc::new(arrays) as ArrayRef)).unwrap();

@@ -22,47 +22,47 @@ pub(crate) const ROW_OF: &str = "row_of";
 
 /// `(is_there, fields...)`: the record of this type.
 pub(crate) fn row_of(record: DataType) -> ScalarUDF {
-    function(Kind::Row, record)
+    function(RecordOperation::Row, record)
 }
 
 /// `(record, position)`: the field, which has this type. Positions begin at 0.
 pub(crate) fn field_of(field: DataType) -> ScalarUDF {
-    function(Kind::Field, field)
+    function(RecordOperation::Field, field)
 }
 
 /// `(is_there, texts...)`: the text of a record.
 pub(crate) fn record_out() -> ScalarUDF {
-    function(Kind::Write, DataType::Utf8)
+    function(RecordOperation::Write, DataType::Utf8)
 }
 
 /// `(text, count)`: a record's fields as an array of strings.
 pub(crate) fn record_in() -> ScalarUDF {
-    function(Kind::Read, DataType::new_list(DataType::Utf8, true))
+    function(RecordOperation::Read, DataType::new_list(DataType::Utf8, true))
 }
 
 /// `(is_there, keys...)`: bytes that sort as the keys do, with NULL after all values.
 pub(crate) fn row_key() -> ScalarUDF {
-    function(Kind::Key, DataType::Binary)
+    function(RecordOperation::Key, DataType::Binary)
 }
 
 /// `(records)`: values of a composite type, or arrays of them, as tables and results hold them.
 pub(crate) fn pack(of: SqlType) -> ScalarUDF {
     let result = of.arrow();
-    function(Kind::Pack(of), result)
+    function(RecordOperation::Pack(of), result)
 }
 
 /// `(texts)`: the reverse of [`pack`].
 pub(crate) fn unpack(of: SqlType) -> ScalarUDF {
     let result = packing::unpacked_type(&of);
-    function(Kind::Unpack(of), result)
+    function(RecordOperation::Unpack(of), result)
 }
 
-fn function(kind: Kind, result: DataType) -> ScalarUDF {
-    ScalarUDF::from(Records { kind, result, signature: Signature::variadic_any(Volatility::Immutable) })
+fn function(kind: RecordOperation, result: DataType) -> ScalarUDF {
+    ScalarUDF::from(RecordFunction { kind, result, signature: Signature::variadic_any(Volatility::Immutable) })
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-enum Kind {
+enum RecordOperation {
     Row,
     Field,
     Write,
@@ -73,15 +73,15 @@ enum Kind {
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Records {
-    kind: Kind,
+pub(crate) struct RecordFunction {
+    kind: RecordOperation,
     result: DataType,
     signature: Signature,
 }
 
-impl Properties for Records {
+impl Properties for RecordFunction {
     fn is_total(&self) -> bool {
-        !matches!(self.kind, Kind::Read | Kind::Unpack(_))
+        !matches!(self.kind, RecordOperation::Read | RecordOperation::Unpack(_))
     }
 
     fn is_lasting(&self) -> bool {
@@ -89,16 +89,16 @@ impl Properties for Records {
     }
 }
 
-impl ScalarUDFImpl for Records {
+impl ScalarUDFImpl for RecordFunction {
     fn name(&self) -> &'static str {
         match self.kind {
-            Kind::Row => ROW_OF,
-            Kind::Field => "field_of",
-            Kind::Write => "record_out",
-            Kind::Read => "record_in",
-            Kind::Key => "row_key",
-            Kind::Pack(_) => "record_pack",
-            Kind::Unpack(_) => "record_unpack",
+            RecordOperation::Row => ROW_OF,
+            RecordOperation::Field => "field_of",
+            RecordOperation::Write => "record_out",
+            RecordOperation::Read => "record_in",
+            RecordOperation::Key => "row_key",
+            RecordOperation::Pack(_) => "record_pack",
+            RecordOperation::Unpack(_) => "record_unpack",
         }
     }
 
@@ -116,14 +116,14 @@ impl ScalarUDFImpl for Records {
         let columns = args.args.iter().map(|arg| column_of(arg, rows)).collect::<Result<Vec<_>>>()?;
         let result = match (&self.kind, &self.result) {
             _ if rows == 0 => new_null_array(&self.result, 0),
-            (Kind::Row, DataType::Struct(fields)) => records(fields, &columns)?,
-            (Kind::Row, other) => return internal_err!("{other} is not a record"),
-            (Kind::Field, of) => field(&columns[0], number(&columns[1])?, of)?,
-            (Kind::Write, _) => write(&columns)?,
-            (Kind::Read, _) => read(&columns[0], number(&columns[1])?)?,
-            (Kind::Key, _) => keys(&columns)?,
-            (Kind::Pack(of), held) => cast(&packing::pack(of, &columns[0]), held)?,
-            (Kind::Unpack(of), held) => cast(&packing::unpack(of, &columns[0]).map_err(external)?, held)?,
+            (RecordOperation::Row, DataType::Struct(fields)) => records(fields, &columns)?,
+            (RecordOperation::Row, other) => return internal_err!("{other} is not a record"),
+            (RecordOperation::Field, of) => field(&columns[0], number(&columns[1])?, of)?,
+            (RecordOperation::Write, _) => write(&columns)?,
+            (RecordOperation::Read, _) => read(&columns[0], number(&columns[1])?)?,
+            (RecordOperation::Key, _) => keys(&columns)?,
+            (RecordOperation::Pack(of), held) => cast(&packing::pack(of, &columns[0]), held)?,
+            (RecordOperation::Unpack(of), held) => cast(&packing::unpack(of, &columns[0]).map_err(external)?, held)?,
         };
         if is_constant {
             return Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(&result, 0)?));

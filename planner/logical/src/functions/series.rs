@@ -25,13 +25,13 @@ use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, Par
 use futures::stream;
 use meridian_fragment::operator_methods;
 use meridian_hyperfunctions::add_interval_in;
-use meridian_pgtypes::{Format, TimeZone};
+use meridian_pgtypes::{FormatSettings, TimeZone};
 use meridian_planner_base::at_once::scan_at_once;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, NUMERIC_VALUE_OUT_OF_RANGE};
 use meridian_proto::time::US_PER_DAY;
-use meridian_proto::zone::Zone;
+use meridian_proto::zone::ZoneRules;
 use meridian_proto::{SqlType, TimeUs};
 
 const NAME: &str = "generate_series";
@@ -43,7 +43,7 @@ const DAYS_PER_MONTH: i64 = 30;
 pub(crate) fn series_table(
     bounds: &[ScalarValue],
     is_numbered: bool,
-    format: &Format,
+    format: &FormatSettings,
 ) -> Result<Arc<dyn TableProvider>> {
     let Some(column) = bounds.first().and_then(|start| SqlType::of_arrow(&start.data_type())) else {
         return internal_err!("{NAME} without a start");
@@ -56,8 +56,12 @@ pub(crate) fn series_table(
 }
 
 /// The column's final type, for numerics with precision and scale, and its values.
-pub(super) fn series(column: SqlType, values: &[ScalarValue], format: &Format) -> Result<(SqlType, Series)> {
-    let empty = |column: SqlType| Ok((column, Series { next: None, stop: 0, step: Step::Number(1) }));
+pub(super) fn series(
+    column: SqlType,
+    values: &[ScalarValue],
+    format: &FormatSettings,
+) -> Result<(SqlType, SeriesGenerator)> {
+    let empty = |column: SqlType| Ok((column, SeriesGenerator { next: None, stop: 0, step: Step::Number(1) }));
     if values.iter().any(ScalarValue::is_null) {
         return empty(column);
     }
@@ -77,7 +81,7 @@ pub(super) fn series(column: SqlType, values: &[ScalarValue], format: &Format) -
         return Err(external(SqlError::new(INVALID_PARAMETER_VALUE, "step size cannot equal zero")));
     }
     let column = if matches!(column, SqlType::Numeric(_)) { SqlType::Numeric(Some((38, scale))) } else { column };
-    Ok((column, Series { next: Some(number(0)?), stop: number(1)?, step }))
+    Ok((column, SeriesGenerator { next: Some(number(0)?), stop: number(1)?, step }))
 }
 
 fn scale_of(value: &ScalarValue) -> i8 {
@@ -102,7 +106,7 @@ fn number_of(value: &ScalarValue, scale: i8) -> Result<i128> {
 
 /// The remaining values. Times are in microseconds. Numerics are stored as unscaled whole numbers.
 #[derive(Clone, Debug)]
-pub(super) struct Series {
+pub(super) struct SeriesGenerator {
     /// The next value; `None` at the end.
     next: Option<i128>,
     stop: i128,
@@ -136,13 +140,13 @@ impl Step {
             Self::Number(step) => value.checked_add(*step),
             Self::Interval { interval, zone } => {
                 let us = i64::try_from(value).ok().filter(|us| TimeUs(*us).is_finite())?;
-                add_interval_in(zone.as_ref().map_or(Zone::UTC, TimeZone::rules), us, *interval).map(i128::from)
+                add_interval_in(zone.as_ref().map_or(ZoneRules::UTC, TimeZone::rules), us, *interval).map(i128::from)
             }
         }
     }
 }
 
-impl Iterator for Series {
+impl Iterator for SeriesGenerator {
     type Item = i128;
 
     fn next(&mut self) -> Option<i128> {
@@ -156,7 +160,7 @@ impl Iterator for Series {
 #[derive(Debug)]
 struct SeriesTable {
     schema: SchemaRef,
-    series: Series,
+    series: SeriesGenerator,
 }
 
 impl TableProvider for SeriesTable {
@@ -192,12 +196,12 @@ impl SeriesTable {
 struct SeriesExec {
     column: DataType,
     schema: SchemaRef,
-    series: Series,
+    series: SeriesGenerator,
     properties: Arc<PlanProperties>,
 }
 
 impl SeriesExec {
-    fn new(column: DataType, schema: SchemaRef, series: Series) -> Self {
+    fn new(column: DataType, schema: SchemaRef, series: SeriesGenerator) -> Self {
         let properties = PlanProperties::new(
             EquivalenceProperties::new(Arc::clone(&schema)),
             Partitioning::UnknownPartitioning(1),
@@ -278,7 +282,7 @@ mod tests {
     const US_PER_SECOND: i64 = 1_000_000;
 
     fn numbers(start: i128, stop: i128, step: i128) -> Vec<i128> {
-        Series { next: Some(start), stop, step: Step::Number(step) }.collect()
+        SeriesGenerator { next: Some(start), stop, step: Step::Number(step) }.collect()
     }
 
     #[test]
@@ -297,7 +301,7 @@ mod tests {
         let noon = i128::from(1_711_796_400 * US_PER_SECOND);
         let hours = i128::from(3600 * US_PER_SECOND);
         let step = Step::Interval { interval, zone };
-        let series = Series { next: Some(noon), stop: noon + 48 * hours, step };
+        let series = SeriesGenerator { next: Some(noon), stop: noon + 48 * hours, step };
         assert_eq!(series.collect::<Vec<_>>(), [noon, noon + 23 * hours, noon + 47 * hours]);
     }
 }

@@ -8,7 +8,7 @@ use arrow::buffer::OffsetBuffer;
 use arrow::datatypes::{DataType, Field};
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
-use meridian_pgtypes::Format;
+use meridian_pgtypes::FormatSettings;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
 use meridian_proto::SqlType;
@@ -23,14 +23,14 @@ const SERIES_LIST: &str = "\u{1}series_list";
 const ELEMENTS_MAX: usize = 16 << 20;
 
 /// The bounds have one type, and so has the step of numbers. Days and months are added in the time zone of `format`.
-pub(crate) fn series_list(format: &Arc<Format>) -> ScalarUDF {
+pub(crate) fn series_list(format: &Arc<FormatSettings>) -> ScalarUDF {
     let signature = Signature::variadic_any(Volatility::Immutable);
     ScalarUDF::from(SeriesList { format: Arc::clone(format), signature })
 }
 
 #[derive(Debug, PartialEq)]
 struct SeriesList {
-    format: Arc<Format>,
+    format: Arc<FormatSettings>,
     signature: Signature,
 }
 

@@ -15,10 +15,10 @@ use datafusion::logical_expr::{
     Coercion, ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignatureClass, Volatility,
 };
 use meridian_planner_base::catalog_types::CatalogType;
-use meridian_planner_base::environment::Environment;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::external;
-use meridian_planner_base::random::Random;
+use meridian_planner_base::random::SessionRandom;
 use meridian_planner_base::settings::SERVER_VERSION;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, INVALID_PARAMETER_VALUE, NULL_VALUE_NOT_ALLOWED};
@@ -28,7 +28,7 @@ use super::machine_clock::MachineClock;
 pub use super::machine_clock::clock_us;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Kind {
+enum SessionFunctionKind {
     Version,
     Database,
     User,
@@ -49,11 +49,11 @@ enum Kind {
 }
 
 /// The session function of that name for a statement; `None` for other names.
-pub(crate) fn find(name: &str, environment: &Arc<Environment>) -> Option<Arc<ScalarUDF>> {
+pub(crate) fn find(name: &str, environment: &Arc<StatementEnvironment>) -> Option<Arc<ScalarUDF>> {
     if let Some(clock) = MachineClock::find(name) {
         return Some(Arc::new(clock.into()));
     }
-    let kind = Kind::find(name)?;
+    let kind = SessionFunctionKind::find(name)?;
     let function = SessionFunction {
         kind,
         name: name.to_owned(),
@@ -61,37 +61,37 @@ pub(crate) fn find(name: &str, environment: &Arc<Environment>) -> Option<Arc<Sca
         signature: kind.signature(),
     };
     Some(Arc::new(match kind {
-        Kind::Sleep => AsyncScalarUDF::new(Arc::new(function)).into_scalar_udf(),
+        SessionFunctionKind::Sleep => AsyncScalarUDF::new(Arc::new(function)).into_scalar_udf(),
         _ => ScalarUDF::from(function),
     }))
 }
 
 /// Whether a session function has this name.
 pub fn is_known(name: &str) -> bool {
-    Kind::find(name).is_some() || MachineClock::find(name).is_some()
+    SessionFunctionKind::find(name).is_some() || MachineClock::find(name).is_some()
 }
 
 /// Whether a call is right for all statements that find a cached write. Its key has the current role.
 pub(crate) fn suits_cached_write(name: &str) -> bool {
-    MachineClock::find(name).is_some() || Kind::find(name) == Some(Kind::User)
+    MachineClock::find(name).is_some() || SessionFunctionKind::find(name) == Some(SessionFunctionKind::User)
 }
 
 pub fn changes_settings(name: &str) -> bool {
-    Kind::find(name) == Some(Kind::SetConfig)
+    SessionFunctionKind::find(name) == Some(SessionFunctionKind::SetConfig)
 }
 
 /// Whether a compiled call of a built-in function is wrong for the next statement of its transaction.
 pub(crate) fn is_tied_to_statement(name: &str) -> bool {
-    matches!(Kind::find(name), Some(Kind::StatementTime | Kind::SetConfig))
+    matches!(SessionFunctionKind::find(name), Some(SessionFunctionKind::StatementTime | SessionFunctionKind::SetConfig))
 }
 
 /// A session function that returns the start time of the statement or transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Clock(Kind);
+pub struct ClockFunction(SessionFunctionKind);
 
-impl Clock {
+impl ClockFunction {
     pub(crate) fn find(name: &str) -> Option<Self> {
-        Kind::find(name).filter(|kind| kind.is_clock()).map(Self)
+        SessionFunctionKind::find(name).filter(|kind| kind.is_clock()).map(Self)
     }
 
     pub(crate) fn data_type(self) -> DataType {
@@ -99,7 +99,7 @@ impl Clock {
     }
 
     /// The clock's value in a statement.
-    pub fn value(self, environment: &Environment) -> ScalarValue {
+    pub fn value(self, environment: &StatementEnvironment) -> ScalarValue {
         self.0.time(environment)
     }
 }
@@ -107,7 +107,7 @@ impl Clock {
 /// A call that only reads the session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum SessionInput {
-    Clock(Clock),
+    Clock(ClockFunction),
     User,
     SessionUser,
     Setting { name: String, is_optional: bool },
@@ -116,16 +116,17 @@ pub(crate) enum SessionInput {
 impl SessionInput {
     /// `arguments` has `None` for each one that is no constant.
     pub(crate) fn find(kernel: &str, arguments: &[Option<&ScalarValue>]) -> Option<Self> {
-        Some(match (Kind::find(kernel)?, arguments) {
-            (kind, _) if kind.is_clock() => Self::Clock(Clock(kind)),
-            (Kind::User, _) => Self::User,
-            (Kind::SessionUser, _) => Self::SessionUser,
-            (Kind::Setting, [Some(ScalarValue::Utf8(Some(name)))]) => {
+        Some(match (SessionFunctionKind::find(kernel)?, arguments) {
+            (kind, _) if kind.is_clock() => Self::Clock(ClockFunction(kind)),
+            (SessionFunctionKind::User, _) => Self::User,
+            (SessionFunctionKind::SessionUser, _) => Self::SessionUser,
+            (SessionFunctionKind::Setting, [Some(ScalarValue::Utf8(Some(name)))]) => {
                 Self::Setting { name: name.clone(), is_optional: false }
             }
-            (Kind::Setting, [Some(ScalarValue::Utf8(Some(name))), Some(ScalarValue::Boolean(Some(is_optional)))]) => {
-                Self::Setting { name: name.clone(), is_optional: *is_optional }
-            }
+            (
+                SessionFunctionKind::Setting,
+                [Some(ScalarValue::Utf8(Some(name))), Some(ScalarValue::Boolean(Some(is_optional)))],
+            ) => Self::Setting { name: name.clone(), is_optional: *is_optional },
             _ => return None,
         })
     }
@@ -134,7 +135,7 @@ impl SessionInput {
         if let Self::Clock(clock) = self { clock.data_type() } else { DataType::Utf8 }
     }
 
-    pub(crate) fn value(&self, environment: &Environment) -> std::result::Result<ScalarValue, SqlError> {
+    pub(crate) fn value(&self, environment: &StatementEnvironment) -> std::result::Result<ScalarValue, SqlError> {
         Ok(match self {
             Self::Clock(clock) => clock.value(environment),
             Self::User => environment.user.as_str().into(),
@@ -145,7 +146,7 @@ impl SessionInput {
     }
 }
 
-impl Kind {
+impl SessionFunctionKind {
     fn find(name: &str) -> Option<Self> {
         Some(match name {
             "version" => Self::Version,
@@ -177,7 +178,7 @@ impl Kind {
     }
 
     /// The value of a clock; NULL for other functions.
-    fn time(self, environment: &Environment) -> ScalarValue {
+    fn time(self, environment: &StatementEnvironment) -> ScalarValue {
         let time = |us: i64| ScalarValue::TimestampMicrosecond(Some(us), Some(Arc::from("UTC")));
         let local_us = || environment.format.time_zone.to_local_us(environment.transaction_us);
         match self {
@@ -193,9 +194,9 @@ impl Kind {
 
 #[derive(Debug)]
 struct SessionFunction {
-    kind: Kind,
+    kind: SessionFunctionKind,
     name: String,
-    environment: Arc<Environment>,
+    environment: Arc<StatementEnvironment>,
     signature: Signature,
 }
 
@@ -213,7 +214,7 @@ impl Hash for SessionFunction {
     }
 }
 
-impl Kind {
+impl SessionFunctionKind {
     fn volatility(self) -> Volatility {
         match self {
             Self::SetConfig | Self::Sleep | Self::SetSeed | Self::SeededRandom => Volatility::Volatile,
@@ -291,22 +292,22 @@ impl ScalarUDFImpl for SessionFunction {
         let text = |text: String| ScalarValue::Utf8(Some(text));
         let value = match self.kind {
             kind if kind.is_clock() => kind.time(environment),
-            Kind::Version => text(version()),
-            Kind::Database => text(environment.database.clone()),
-            Kind::User => text(environment.user.clone()),
-            Kind::SessionUser => text(environment.session_user.clone()),
-            Kind::Setting => return self.current_setting(&args),
-            Kind::SetConfig => return self.set_config(&args),
-            Kind::SetSeed => return self.set_seed(&args),
-            Kind::SeededRandom => {
+            SessionFunctionKind::Version => text(version()),
+            SessionFunctionKind::Database => text(environment.database.clone()),
+            SessionFunctionKind::User => text(environment.user.clone()),
+            SessionFunctionKind::SessionUser => text(environment.session_user.clone()),
+            SessionFunctionKind::Setting => return self.current_setting(&args),
+            SessionFunctionKind::SetConfig => return self.set_config(&args),
+            SessionFunctionKind::SetSeed => return self.set_seed(&args),
+            SessionFunctionKind::SeededRandom => {
                 let mut settings = environment.settings();
-                let draw = |_| settings.random.get_or_insert_with(Random::unseeded).draw();
+                let draw = |_| settings.random.get_or_insert_with(SessionRandom::unseeded).draw();
                 return Ok(ColumnarValue::Array(Arc::new(Float64Array::from_iter_values(
                     (0..args.number_rows).map(draw),
                 ))));
             }
-            Kind::BackendPid => ScalarValue::Int32(Some(environment.pid)),
-            Kind::TypeOf => {
+            SessionFunctionKind::BackendPid => ScalarValue::Int32(Some(environment.pid)),
+            SessionFunctionKind::TypeOf => {
                 let field: Option<&Arc<Field>> = args.arg_fields.first();
                 let of_catalogs = field.and_then(|field| CatalogType::of_field(field));
                 if let Some(catalog_type) = of_catalogs {
@@ -321,8 +322,8 @@ impl ScalarUDFImpl for SessionFunction {
                 });
                 ScalarValue::Utf8(Some(name.unwrap_or_else(|| "unknown".to_owned())))
             }
-            Kind::InRecovery => ScalarValue::Boolean(Some(environment.settings().is_standby())),
-            Kind::Sleep => return internal_err!("pg_sleep runs asynchronously"),
+            SessionFunctionKind::InRecovery => ScalarValue::Boolean(Some(environment.settings().is_standby())),
+            SessionFunctionKind::Sleep => return internal_err!("pg_sleep runs asynchronously"),
             _ => return internal_err!("{} has no value", self.name),
         };
         Ok(ColumnarValue::Scalar(value))
@@ -366,7 +367,7 @@ impl SessionFunction {
                 let message = format!("setseed parameter {seed} is out of allowed range [-1,1]");
                 return Err(external(SqlError::new(INVALID_PARAMETER_VALUE, message)));
             }
-            self.environment.settings().random = Some(Random::seeded(seed));
+            self.environment.settings().random = Some(SessionRandom::seeded(seed));
         }
         answer(args, seeds.iter().map(|seed| seed.map(|_| String::new())).collect())
     }

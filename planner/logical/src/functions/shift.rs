@@ -11,16 +11,16 @@ use datafusion::logical_expr::{PartitionEvaluator, Signature, Volatility, Window
 
 /// Takes a value and a bigint. The result is NULL where the partition has no such row.
 pub(crate) fn shift(is_lag: bool) -> Arc<WindowUDF> {
-    Arc::new(WindowUDF::from(Shift { is_lag, signature: Signature::any(2, Volatility::Immutable) }))
+    Arc::new(WindowUDF::from(LagLead { is_lag, signature: Signature::any(2, Volatility::Immutable) }))
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Shift {
+struct LagLead {
     is_lag: bool,
     signature: Signature,
 }
 
-impl WindowUDFImpl for Shift {
+impl WindowUDFImpl for LagLead {
     fn name(&self) -> &'static str {
         if self.is_lag { "lag_by_row" } else { "lead_by_row" }
     }
@@ -30,7 +30,7 @@ impl WindowUDFImpl for Shift {
     }
 
     fn partition_evaluator(&self, args: PartitionEvaluatorArgs) -> Result<Box<dyn PartitionEvaluator>> {
-        Ok(Box::new(Shifting { is_lag: self.is_lag, ignores_nulls: args.ignore_nulls() }))
+        Ok(Box::new(LagLeadEvaluator { is_lag: self.is_lag, ignores_nulls: args.ignore_nulls() }))
     }
 
     fn field(&self, args: WindowUDFFieldArgs) -> Result<FieldRef> {
@@ -40,12 +40,12 @@ impl WindowUDFImpl for Shift {
 }
 
 #[derive(Debug)]
-struct Shifting {
+struct LagLeadEvaluator {
     is_lag: bool,
     ignores_nulls: bool,
 }
 
-impl PartitionEvaluator for Shifting {
+impl PartitionEvaluator for LagLeadEvaluator {
     fn evaluate_all(&mut self, columns: &[ArrayRef], rows: usize) -> Result<ArrayRef> {
         let [values, offsets] = columns else { return internal_err!("a shift takes a value and an offset") };
         let Some(offsets) = offsets.as_primitive_opt::<Int64Type>() else {

@@ -17,7 +17,7 @@ const LONG_BYTES: usize = 64 << 10;
 pub(crate) fn spread(column: Expr) -> Expr {
     match column {
         Expr::Literal(value, metadata) if value.size() >= LONG_BYTES => {
-            let spread = Spread { signature: Signature::any(1, Volatility::Immutable) };
+            let spread = SpreadConstant { signature: Signature::any(1, Volatility::Immutable) };
             ScalarUDF::from(spread).call(vec![Expr::Literal(value, metadata)])
         }
         Expr::Alias(mut alias) => {
@@ -31,21 +31,21 @@ pub(crate) fn spread(column: Expr) -> Expr {
 
 /// Whether a function call was added by [`spread`].
 pub(crate) fn is_spread(function: &ScalarFunction) -> bool {
-    function.func.inner().downcast_ref::<Spread>().is_some()
+    function.func.inner().downcast_ref::<SpreadConstant>().is_some()
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Spread {
+pub(crate) struct SpreadConstant {
     signature: Signature,
 }
 
-impl Properties for Spread {
+impl Properties for SpreadConstant {
     fn is_lasting(&self) -> bool {
         true
     }
 }
 
-impl ScalarUDFImpl for Spread {
+impl ScalarUDFImpl for SpreadConstant {
     fn name(&self) -> &'static str {
         "spread"
     }

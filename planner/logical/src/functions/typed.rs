@@ -25,15 +25,15 @@ pub(crate) fn same_fields(query: RecursiveQuery) -> Result<LogicalPlan> {
 
 /// Returns the value unchanged. Only its field changes: it is nullable, and has nothing but its Arrow type.
 fn typed(value: Expr) -> Expr {
-    ScalarUDF::from(Typed { signature: Signature::any(1, Volatility::Immutable) }).call(vec![value])
+    ScalarUDF::from(StripMetadata { signature: Signature::any(1, Volatility::Immutable) }).call(vec![value])
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Typed {
+pub(crate) struct StripMetadata {
     signature: Signature,
 }
 
-impl Properties for Typed {
+impl Properties for StripMetadata {
     fn is_total(&self) -> bool {
         true
     }
@@ -43,7 +43,7 @@ impl Properties for Typed {
     }
 }
 
-impl ScalarUDFImpl for Typed {
+impl ScalarUDFImpl for StripMetadata {
     fn name(&self) -> &'static str {
         "typed"
     }

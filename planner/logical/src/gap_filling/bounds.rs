@@ -8,7 +8,7 @@ use meridian_fragment::TreeWalk;
 
 /// Values that a column is compared with. The tightest bound applies.
 #[derive(Default)]
-pub(crate) struct Bounds {
+pub(crate) struct GapFillBounds {
     /// Each value with whether the bound is one unit of time after it.
     pub starts: Vec<(Expr, bool)>,
     pub finishes: Vec<(Expr, bool)>,
@@ -16,7 +16,7 @@ pub(crate) struct Bounds {
     zone: String,
 }
 
-impl Bounds {
+impl GapFillBounds {
     /// The bounds of a column of `plan`, from conditions that all its rows fulfil.
     pub(crate) fn find(column: &Column, plan: &LogicalPlan, zone: &str) -> Self {
         let mut bounds = Self { zone: zone.to_owned(), ..Self::default() };

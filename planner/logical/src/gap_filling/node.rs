@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use datafusion::common::{DFSchema, DFSchemaRef, Result, TableReference, internal_err};
 use datafusion::logical_expr::{Expr, LogicalPlan, UserDefinedLogicalNodeCore};
-use meridian_fragment::gap_fill::{Filled, Filling};
+use meridian_fragment::gap_fill::{FillMethod, GapFillSpec};
 
 /// Adds a row for each bucket that a group does not have.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -15,7 +15,7 @@ pub(crate) struct GapFill {
     rows: Arc<LogicalPlan>,
     /// One row with the bounds, and with values that are the same for all groups.
     settings: Arc<LogicalPlan>,
-    pub filling: Arc<Filling>,
+    pub filling: Arc<GapFillSpec>,
     schema: DFSchemaRef,
 }
 
@@ -24,7 +24,7 @@ impl GapFill {
     pub(crate) fn try_new(
         rows: LogicalPlan,
         settings: LogicalPlan,
-        filling: Filling,
+        filling: GapFillSpec,
         names: &[String],
     ) -> Result<Self> {
         let own =
@@ -39,8 +39,8 @@ impl GapFill {
     }
 }
 
-fn schema_of(rows: &DFSchema, filling: &Filling, names: &[(Option<TableReference>, &String)]) -> Result<DFSchema> {
-    let sources = (0..filling.columns).chain(filling.filled.iter().map(Filled::value));
+fn schema_of(rows: &DFSchema, filling: &GapFillSpec, names: &[(Option<TableReference>, &String)]) -> Result<DFSchema> {
+    let sources = (0..filling.columns).chain(filling.filled.iter().map(FillMethod::value));
     let field = |(source, (qualifier, name)): (usize, &(Option<TableReference>, &String))| {
         // Every column but the keys is NULL in some gap. Counts are not null below.
         let field = rows.field(source).as_ref().clone().with_name(*name).with_nullable(true);

@@ -13,16 +13,16 @@ use meridian_fragment::TreeWalk;
 use meridian_hyperfunctions::numerics::UNLIMITED;
 use meridian_hyperfunctions::over_moving_frame;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::registry::{Implementation, Kind, Special};
+use meridian_planner_binder::registry::{FunctionImpl, FunctionKind, Special};
 use meridian_planner_binder::tree;
-use meridian_planner_binder::types::Type;
-use meridian_proto::packed::Packed;
+use meridian_planner_binder::types::ExprType;
+use meridian_proto::packed::PackedType;
 
 use super::calls::pair;
-use super::keys::Use;
-use super::value::{Typed, flat_case};
+use super::keys::KeyPurpose;
+use super::value::{DeclaredType, flat_case};
 use super::verbatim::AGGREGATED;
-use super::{Lowering, Result, Value, lost};
+use super::{LoweredExpr, QueryLowering, Result, lost};
 use crate::functions::distinct_by::distinct_by;
 use crate::functions::frame_offsets::ComputedFrame;
 use crate::functions::frames::{OfFrame, over_frames};
@@ -39,7 +39,7 @@ const REVERSIBLE: [&str; 5] = ["count", "sum", "avg", "min", "max"];
 
 /// The calls of one aggregate or window operator.
 #[derive(Default)]
-pub(super) struct Sink {
+pub(super) struct AggregateCalls {
     /// Volatile filters, and then volatile arguments. They become columns of the input, since kernels repeat them.
     pub volatile: [Vec<Expr>; 2],
     pub calls: Vec<Expr>,
@@ -49,7 +49,7 @@ pub(super) struct Sink {
     pub may_inherit_order: bool,
 }
 
-impl Sink {
+impl AggregateCalls {
     /// The operator's input, with the volatile values that its calls read.
     pub(super) fn complete(&mut self, input: LogicalPlan) -> Result<LogicalPlan> {
         std::mem::take(&mut self.volatile).into_iter().filter(|items| !items.is_empty()).try_fold(
@@ -63,17 +63,17 @@ impl Sink {
 }
 
 #[derive(Clone, Default)]
-pub(super) struct Clauses {
+pub(super) struct AggregateClauses {
     pub is_distinct: bool,
     /// The key of DISTINCT over several arguments.
-    pub distinct_key: Option<Value>,
+    pub distinct_key: Option<LoweredExpr>,
     pub ignores_nulls: bool,
     pub filter: Option<Expr>,
     pub order: Vec<SortExpr>,
-    pub over: Option<Over>,
+    pub over: Option<OverClause>,
 }
 
-impl Clauses {
+impl AggregateClauses {
     /// Keeps an argument or a sort key from the rows that FILTER excludes. Windows and sorts compute it for all rows.
     fn guarded(&self, expr: Expr) -> Expr {
         let may_fail = match self.over {
@@ -88,42 +88,42 @@ impl Clauses {
 }
 
 #[derive(Clone)]
-pub(super) struct Over {
+pub(super) struct OverClause {
     pub partition: Vec<Expr>,
     pub order: Vec<SortExpr>,
     pub frame: WindowFrame,
-    pub exclusion: Option<tree::Exclusion>,
+    pub exclusion: Option<tree::FrameExclusion>,
     /// The frame's offsets, if they are known only when the query runs.
-    pub computed_offsets: Vec<Value>,
+    pub computed_offsets: Vec<LoweredExpr>,
 }
 
-impl Over {
+impl OverClause {
     /// Whether DataFusion cannot find the rows of the frame.
     pub(super) fn has_own_frames(&self) -> bool {
         self.exclusion.is_some() || !self.computed_offsets.is_empty()
     }
 }
 
-impl Lowering<'_> {
+impl QueryLowering<'_> {
     pub(super) fn aggregate(
         &mut self,
-        sink: &mut Sink,
-        aggregate: &tree::Aggregate,
-        over: Option<Over>,
-    ) -> Result<Value> {
+        sink: &mut AggregateCalls,
+        aggregate: &tree::BoundAggregate,
+        over: Option<OverClause>,
+    ) -> Result<LoweredExpr> {
         let call = &aggregate.call;
         let mut values =
             call.arguments.iter().map(|argument| self.ordered_value(argument)).collect::<Result<Vec<_>>>()?;
         self.align_polymorphic(call, &mut values)?;
         let mut clauses = self.clauses(aggregate, over)?;
-        if call.function.kind == Kind::Aggregate {
+        if call.function.kind == FunctionKind::Aggregate {
             self.store_volatile(sink, &mut values, &mut clauses);
         }
         if aggregate.is_distinct && call.function.special() != Some(Special::Count) {
             for (value, argument) in
                 values.iter_mut().zip(&call.arguments).filter(|(_, argument)| argument.of.is_float())
             {
-                let one_zero = self.key(value.clone(), &argument.of, Use::Hash)?;
+                let one_zero = self.key(value.clone(), &argument.of, KeyPurpose::Hash)?;
                 clauses
                     .order
                     .iter_mut()
@@ -132,75 +132,82 @@ impl Lowering<'_> {
                 *value = one_zero;
             }
         }
-        if aggregate.is_distinct && aggregate.result == Type::Interval && clauses.filter.is_none() {
+        if aggregate.is_distinct && aggregate.result == ExprType::Interval && clauses.filter.is_none() {
             // Without a FILTER, DataFusion would group by the bytes first, in which equal intervals may differ.
             clauses.filter =
                 values.first().filter(|value| !value.expr.is_volatile()).map(|value| value.expr.clone().is_not_null());
         }
         let value = match call.function.implementation {
-            Implementation::Routine(_) => self.user_aggregate(sink, aggregate, values, clauses)?,
-            Implementation::Kernel(name) | Implementation::Zoned(name) if aggregate.result.summary_type().is_some() => {
+            FunctionImpl::Routine(_) => self.user_aggregate(sink, aggregate, values, clauses)?,
+            FunctionImpl::Kernel(name) | FunctionImpl::Zoned(name) if aggregate.result.summary_type().is_some() => {
                 self.summary(sink, name, aggregate, values, clauses)?
             }
-            Implementation::Kernel(name) if call.function.kind == Kind::Window && clauses.over.is_some() => {
-                let constants: Vec<Value> = values.into_iter().map(|value| self.folded(value)).collect();
-                if constants.iter().any(Value::is_null) {
-                    return Value::null(&aggregate.result.arrow(None));
+            FunctionImpl::Kernel(name) if call.function.kind == FunctionKind::Window && clauses.over.is_some() => {
+                let constants: Vec<LoweredExpr> = values.into_iter().map(|value| self.folded(value)).collect();
+                if constants.iter().any(LoweredExpr::is_null) {
+                    return LoweredExpr::null(&aggregate.result.arrow(None));
                 }
                 self.emit_window(sink, name, constants, &clauses)?
             }
-            Implementation::Kernel(name) if call.function.kind == Kind::OrderedSet && !clauses.order.is_empty() => {
+            FunctionImpl::Kernel(name)
+                if call.function.kind == FunctionKind::OrderedSet && !clauses.order.is_empty() =>
+            {
                 if values.len() > 1 && matches!(values[0].element(), DataType::List(_)) {
                     return Err(SqlError::unsupported("arrays of several dimensions are not supported"));
                 }
                 // DataFusion wants the sorted value first.
                 values.rotate_right(1);
                 let of = &aggregate.order[0].by.of;
-                if matches!(of.innermost(), Type::Record(_)) {
+                if matches!(of.innermost(), ExprType::Record(_)) {
                     return Err(SqlError::unsupported(format!("{name} of composite values is not supported")));
                 }
                 (values[0], clauses) = self.ranked(values[0].clone(), of, clauses)?;
-                let values: Vec<Value> = values.into_iter().map(|value| self.folded(value)).collect();
-                let name = if *of == Type::Jsonb { format!("jsonb_{name}") } else { name.to_owned() };
+                let values: Vec<LoweredExpr> = values.into_iter().map(|value| self.folded(value)).collect();
+                let name = if *of == ExprType::Jsonb { format!("jsonb_{name}") } else { name.to_owned() };
                 let picked = self.emit(sink, &name, values, &clauses)?;
                 self.labels(picked, &aggregate.result)?
             }
             // Among rows of one time, the first in the given order wins.
-            Implementation::Kernel(name) if ENDS.contains(&name) && !clauses.order.is_empty() => {
+            FunctionImpl::Kernel(name) if ENDS.contains(&name) && !clauses.order.is_empty() => {
                 let [value, time] = pair(values)?;
-                let time = self.key(time, &call.arguments[1].of, Use::Order)?.expr;
+                let time = self.key(time, &call.arguments[1].of, KeyPurpose::Order)?.expr;
                 clauses.filter = clauses.filter.into_iter().chain([time.clone().is_not_null()]).reduce(Expr::and);
                 clauses.order.insert(0, time.sort(name == ENDS[0], false));
-                self.emit(sink, "first_value", vec![value], &Clauses { is_distinct: false, ..clauses })?
+                self.emit(sink, "first_value", vec![value], &AggregateClauses { is_distinct: false, ..clauses })?
             }
-            Implementation::Kernel(name) if ENDS.contains(&name) => {
+            FunctionImpl::Kernel(name) if ENDS.contains(&name) => {
                 let of = &call.arguments[1].of;
-                if matches!(of.innermost(), Type::Enum(_) | Type::Record(_)) || has_keyed_elements(of) {
-                    values[1] = self.key(values[1].clone(), of, Use::Order)?;
+                if matches!(of.innermost(), ExprType::Enum(_) | ExprType::Record(_)) || has_keyed_elements(of) {
+                    values[1] = self.key(values[1].clone(), of, KeyPurpose::Order)?;
                 }
                 self.emit(sink, name, values, &clauses)?
             }
             // The statistics of pairs are DataFusion's, which leaves NaNs as the processor makes them.
-            Implementation::Kernel(name) if values.len() == 2 && aggregate.result == Type::Float8 => {
+            FunctionImpl::Kernel(name) if values.len() == 2 && aggregate.result == ExprType::Float8 => {
                 let mut result = self.emit(sink, name, values.clone(), &clauses)?;
                 if name == "regr_r2" {
                     // A horizontal line fits perfectly. DataFusion has no result for it.
                     let is_flat = self.emit(sink, "regr_syy", values.clone(), &clauses)?.expr.eq(lit(0.0));
                     let is_line = self.emit(sink, "regr_sxx", values, &clauses)?.expr.not_eq(lit(0.0));
-                    result = Value::constant(1.0).when(is_flat.and(is_line), Some(result));
+                    result = LoweredExpr::constant(1.0).when(is_flat.and(is_line), Some(result));
                 }
                 self.kernel("one_nan", vec![result])?
             }
-            Implementation::Kernel(name) => self.emit(sink, name, values, &clauses)?,
-            Implementation::Special(special) => self.special_aggregate(sink, special, aggregate, values, clauses)?,
+            FunctionImpl::Kernel(name) => self.emit(sink, name, values, &clauses)?,
+            FunctionImpl::Special(special) => self.special_aggregate(sink, special, aggregate, values, clauses)?,
             _ => return Err(lost(&call.function.name)),
         };
         self.conform(value, &aggregate.result)
     }
 
-    fn store_volatile(&mut self, sink: &mut Sink, values: &mut [Value], clauses: &mut Clauses) {
+    fn store_volatile(
+        &mut self,
+        sink: &mut AggregateCalls,
+        values: &mut [LoweredExpr],
+        clauses: &mut AggregateClauses,
+    ) {
         if let Some(filter) = clauses.filter.take_if(|filter| filter.is_volatile()) {
-            let (item, column) = self.named("filter", Value::flag(filter));
+            let (item, column) = self.named("filter", LoweredExpr::flag(filter));
             sink.volatile[0].push(item);
             clauses.filter = Some(column.expr);
         }
@@ -217,21 +224,21 @@ impl Lowering<'_> {
         }
     }
 
-    fn clauses(&mut self, aggregate: &tree::Aggregate, over: Option<Over>) -> Result<Clauses> {
+    fn clauses(&mut self, aggregate: &tree::BoundAggregate, over: Option<OverClause>) -> Result<AggregateClauses> {
         // These sort by the values themselves.
-        let is_plain = aggregate.is_distinct || aggregate.call.function.kind == Kind::OrderedSet;
+        let is_plain = aggregate.is_distinct || aggregate.call.function.kind == FunctionKind::OrderedSet;
         let mut order = Vec::with_capacity(aggregate.order.len());
         for sorted in &aggregate.order {
             let value = self.value(&sorted.by)?;
             order.push(self.sort_among(
                 value,
-                if is_plain { &Type::Unknown } else { &sorted.by.of },
+                if is_plain { &ExprType::Unknown } else { &sorted.by.of },
                 sorted,
                 &aggregate.order,
             )?);
         }
         let filter = aggregate.filter.as_ref().map(|filter| self.value(filter)).transpose()?.map(|filter| filter.expr);
-        Ok(Clauses {
+        Ok(AggregateClauses {
             is_distinct: aggregate.is_distinct,
             ignores_nulls: aggregate.ignores_nulls,
             filter,
@@ -243,14 +250,14 @@ impl Lowering<'_> {
 
     fn special_aggregate(
         &mut self,
-        sink: &mut Sink,
+        sink: &mut AggregateCalls,
         special: Special,
-        aggregate: &tree::Aggregate,
-        mut values: Vec<Value>,
-        clauses: Clauses,
-    ) -> Result<Value> {
+        aggregate: &tree::BoundAggregate,
+        mut values: Vec<LoweredExpr>,
+        clauses: AggregateClauses,
+    ) -> Result<LoweredExpr> {
         let arguments = &aggregate.call.arguments;
-        let of = arguments.first().map_or(&Type::Unknown, |first| &first.of);
+        let of = arguments.first().map_or(&ExprType::Unknown, |first| &first.of);
         let gathers_pairs = special == Special::JsonObjectAgg
             || special == Special::StringAgg && self.folded(values[1].clone()).literal().is_none();
         let clauses = if clauses.is_distinct && gathers_pairs {
@@ -259,7 +266,9 @@ impl Lowering<'_> {
             clauses
         };
         match special {
-            Special::Count if values.is_empty() => self.emit(sink, "count", vec![Value::constant(1_i64)], &clauses),
+            Special::Count if values.is_empty() => {
+                self.emit(sink, "count", vec![LoweredExpr::constant(1_i64)], &clauses)
+            }
             Special::Count if clauses.is_distinct => {
                 let keys =
                     values.into_iter().zip(arguments).map(|(value, argument)| self.distinct_key(value, &argument.of));
@@ -268,24 +277,27 @@ impl Lowering<'_> {
             }
             Special::Count => self.emit(sink, "count", values, &clauses),
             // 28 digits leave room for ten more in the sum.
-            Special::Sum if *of == Type::Int8 => {
+            Special::Sum if *of == ExprType::Int8 => {
                 self.emit(sink, "sum", vec![values.remove(0).arrow_cast(&DataType::Decimal128(28, 0))], &clauses)
             }
             Special::Sum => self.emit(sink, "sum", values, &clauses),
             Special::Min | Special::Max => self.extreme(sink, special == Special::Min, values.remove(0), of, clauses),
             Special::ArrayAgg => self.gather_typed(sink, values.remove(0), of, clauses),
             Special::RangeAgg | Special::RangeIntersectAgg => {
-                let ranges =
-                    self.gather(sink, values.remove(0), Clauses { is_distinct: false, order: Vec::new(), ..clauses })?;
+                let ranges = self.gather(
+                    sink,
+                    values.remove(0),
+                    AggregateClauses { is_distinct: false, order: Vec::new(), ..clauses },
+                )?;
                 let whole = self.kernel(&aggregate.call.function.name, vec![ranges])?;
-                let is_range = matches!(aggregate.result, Type::Packed(of) if of.range().is_none());
+                let is_range = matches!(aggregate.result, ExprType::Packed(of) if of.range().is_none());
                 if is_range { self.kernel("multirange_hull", vec![whole]) } else { Ok(whole) }
             }
-            Special::JsonAgg if aggregate.result == Type::Json => {
+            Special::JsonAgg if aggregate.result == ExprType::Json => {
                 let array = self.gather_typed(sink, values.remove(0), of, clauses)?;
                 self.verbatim_list(array, (&arguments[0]).into())
             }
-            Special::JsonObjectAgg if aggregate.result == Type::Json => {
+            Special::JsonObjectAgg if aggregate.result == ExprType::Json => {
                 let [key, value] = pair(values)?;
                 let key = self.verbatim_key(key, (&arguments[0]).into())?;
                 let value = self.verbatim(value, (&arguments[1]).into(), None)?;
@@ -294,7 +306,7 @@ impl Lowering<'_> {
             }
             Special::JsonAgg => {
                 let array = self.gather_typed(sink, values.remove(0), of, clauses)?;
-                self.json_of(array, Typed { of: &of.clone().array(), typmod: arguments[0].typmod })
+                self.json_of(array, DeclaredType { of: &of.clone().array(), typmod: arguments[0].typmod })
             }
             Special::JsonObjectAgg => {
                 let [key, value] = pair(values)?;
@@ -303,13 +315,16 @@ impl Lowering<'_> {
                 let lists = vec![self.gather(sink, key, clauses.clone())?, self.gather(sink, value, clauses)?];
                 self.kernel("jsonb_object_of", lists)
             }
-            Special::StringAgg if *of == Type::Bytea => {
-                let hex = values.into_iter().map(|value| self.kernel("encode", vec![value, Value::constant("hex")]));
+            Special::StringAgg if *of == ExprType::Bytea => {
+                let hex =
+                    values.into_iter().map(|value| self.kernel("encode", vec![value, LoweredExpr::constant("hex")]));
                 let digits = pair(hex.collect::<Result<_>>()?)?;
-                let clauses =
-                    Clauses { order: if clauses.is_distinct { Vec::new() } else { clauses.order.clone() }, ..clauses };
+                let clauses = AggregateClauses {
+                    order: if clauses.is_distinct { Vec::new() } else { clauses.order.clone() },
+                    ..clauses
+                };
                 let joined = self.string_agg(sink, digits, clauses)?;
-                self.kernel("decode", vec![joined, Value::constant("hex")])
+                self.kernel("decode", vec![joined, LoweredExpr::constant("hex")])
             }
             Special::StringAgg => self.string_agg(sink, pair(values)?, clauses),
             Special::Lag | Special::Lead | Special::NthValue => self.other_row(sink, special, values, &clauses),
@@ -318,10 +333,17 @@ impl Lowering<'_> {
         }
     }
 
-    fn extreme(&mut self, sink: &mut Sink, is_min: bool, value: Value, of: &Type, clauses: Clauses) -> Result<Value> {
+    fn extreme(
+        &mut self,
+        sink: &mut AggregateCalls,
+        is_min: bool,
+        value: LoweredExpr,
+        of: &ExprType,
+        clauses: AggregateClauses,
+    ) -> Result<LoweredExpr> {
         if has_keyed_elements(of) {
-            let key = self.key(value.clone(), of, Use::Order)?;
-            let clauses = Clauses { is_distinct: false, order: Vec::new(), ..clauses };
+            let key = self.key(value.clone(), of, KeyPurpose::Order)?;
+            let clauses = AggregateClauses { is_distinct: false, order: Vec::new(), ..clauses };
             return self.emit(sink, ENDS[usize::from(!is_min)], vec![value, key], &clauses);
         }
         let (ranks, clauses) = self.ranked(value, of, clauses)?;
@@ -330,23 +352,36 @@ impl Lowering<'_> {
     }
 
     /// An argument that its aggregate sorts by itself, with enums as their positions. The clauses sort by those, too.
-    fn ranked(&mut self, value: Value, of: &Type, mut clauses: Clauses) -> Result<(Value, Clauses)> {
+    fn ranked(
+        &mut self,
+        value: LoweredExpr,
+        of: &ExprType,
+        mut clauses: AggregateClauses,
+    ) -> Result<(LoweredExpr, AggregateClauses)> {
         let ranks = self.ranks(value.clone(), of)?;
         clauses.order.iter_mut().filter(|sort| sort.expr == value.expr).for_each(|sort| sort.expr = ranks.expr.clone());
         Ok((ranks, clauses))
     }
 
     /// Like [`Self::gather`], for values that may be enums.
-    fn gather_typed(&mut self, sink: &mut Sink, value: Value, of: &Type, clauses: Clauses) -> Result<Value> {
+    fn gather_typed(
+        &mut self,
+        sink: &mut AggregateCalls,
+        value: LoweredExpr,
+        of: &ExprType,
+        clauses: AggregateClauses,
+    ) -> Result<LoweredExpr> {
         if !clauses.is_distinct {
             return self.gather(sink, value, clauses);
         }
-        if matches!(of.innermost(), Type::Interval | Type::Jsonb | Type::Record(_)) || value.data_type == UNLIMITED {
+        if matches!(of.innermost(), ExprType::Interval | ExprType::Jsonb | ExprType::Record(_))
+            || value.data_type == UNLIMITED
+        {
             // The aggregate compares bytes. Its few results are compared and sorted again, by their keys.
             let order = clauses.order.first().map_or([false; 2], |sort| [!sort.asc, sort.nulls_first]);
             let gathered = self.gather(sink, value, clauses)?;
             let keys = self.each(gathered.clone(), |lowering, value| {
-                lowering.key(value, of, Use::Part).and_then(|key| lowering.bytes_of(key))
+                lowering.key(value, of, KeyPurpose::Part).and_then(|key| lowering.bytes_of(key))
             })?;
             let order = SortOptions::new(order[0], order[1]);
             return self.invoke(&distinct_by(Some(order)), vec![gathered, keys]);
@@ -359,27 +394,32 @@ impl Lowering<'_> {
     /// The clauses by which [`Self::gather`] takes each combination of the arguments once, in their order.
     pub(super) fn distinct_rows(
         &mut self,
-        values: &[Value],
-        arguments: &[tree::Expr],
-        mut clauses: Clauses,
-    ) -> Result<Clauses> {
-        let mut parts = vec![Value::constant(true)];
+        values: &[LoweredExpr],
+        arguments: &[tree::BoundExpr],
+        mut clauses: AggregateClauses,
+    ) -> Result<AggregateClauses> {
+        let mut parts = vec![LoweredExpr::constant(true)];
         for (value, argument) in values.iter().zip(arguments) {
-            parts.push(self.key(value.clone(), &argument.of, Use::Part)?);
+            parts.push(self.key(value.clone(), &argument.of, KeyPurpose::Part)?);
         }
         let key = self.invoke(&row_key(), parts)?;
         clauses.order.push(key.expr.clone().sort(true, false));
-        Ok(Clauses { is_distinct: false, distinct_key: Some(key), ..clauses })
+        Ok(AggregateClauses { is_distinct: false, distinct_key: Some(key), ..clauses })
     }
 
     /// An array is stored as bytes, since DataFusion charges each value that it keeps with the whole batch.
-    fn distinct_key(&mut self, value: Value, of: &Type) -> Result<Value> {
-        let key = self.key(value, of, Use::Hash)?;
+    fn distinct_key(&mut self, value: LoweredExpr, of: &ExprType) -> Result<LoweredExpr> {
+        let key = self.key(value, of, KeyPurpose::Hash)?;
         if of.element().is_some() { self.bytes_of(key) } else { Ok(key) }
     }
 
     /// PostgreSQL finds distinct values by sorting them, so its results are in that order.
-    pub(super) fn gather(&mut self, sink: &mut Sink, value: Value, mut clauses: Clauses) -> Result<Value> {
+    pub(super) fn gather(
+        &mut self,
+        sink: &mut AggregateCalls,
+        value: LoweredExpr,
+        mut clauses: AggregateClauses,
+    ) -> Result<LoweredExpr> {
         if clauses.is_distinct && clauses.order.is_empty() && clauses.over.is_none() {
             clauses.order.push(value.expr.clone().sort(true, false));
         }
@@ -389,7 +429,12 @@ impl Lowering<'_> {
         self.invoke(&distinct_by(None), vec![values, keys])
     }
 
-    fn string_agg(&mut self, sink: &mut Sink, [text, delimiter]: [Value; 2], mut clauses: Clauses) -> Result<Value> {
+    fn string_agg(
+        &mut self,
+        sink: &mut AggregateCalls,
+        [text, delimiter]: [LoweredExpr; 2],
+        mut clauses: AggregateClauses,
+    ) -> Result<LoweredExpr> {
         let delimiter = self.folded(delimiter);
         if clauses.is_distinct && clauses.order.is_empty() && clauses.over.is_none() {
             clauses.order.push(text.expr.clone().sort(true, false));
@@ -410,20 +455,20 @@ impl Lowering<'_> {
         let (piece, length) =
             (self.kernel("text_concat", vec![delimiter.clone(), text])?, self.kernel("length", vec![delimiter])?);
         let (pieces, lengths) = (self.gather(sink, piece, clauses.clone())?, self.gather(sink, length, clauses)?);
-        let whole = self.kernel("array_to_string", vec![pieces, Value::constant("")])?;
-        let skipped = self.kernel("array_subscript", vec![lengths, Value::constant(1_i64)])?;
-        self.kernel("substr", vec![whole, skipped.with(Operator::Plus, Value::constant(1))])
+        let whole = self.kernel("array_to_string", vec![pieces, LoweredExpr::constant("")])?;
+        let skipped = self.kernel("array_subscript", vec![lengths, LoweredExpr::constant(1_i64)])?;
+        self.kernel("substr", vec![whole, skipped.with(Operator::Plus, LoweredExpr::constant(1))])
     }
 
     /// Exact numbers have an exact variance, from their count, their sum and the sum of their squares.
     fn deviation(
         &mut self,
-        sink: &mut Sink,
+        sink: &mut AggregateCalls,
         special: Special,
-        value: Value,
-        of: &Type,
-        clauses: &Clauses,
-    ) -> Result<Value> {
+        value: LoweredExpr,
+        of: &ExprType,
+        clauses: &AggregateClauses,
+    ) -> Result<LoweredExpr> {
         let (name, is_sample, is_root) = match special {
             Special::VarPop => ("var_pop", false, false),
             Special::VarSamp => ("var_samp", true, false),
@@ -435,10 +480,12 @@ impl Lowering<'_> {
         }
         if clauses.is_distinct || value.expr.is_volatile() {
             let values = self.gather(sink, value, clauses.clone())?;
-            return self
-                .kernel("numeric_deviation", vec![values, Value::constant(is_sample), Value::constant(is_root)]);
+            return self.kernel(
+                "numeric_deviation",
+                vec![values, LoweredExpr::constant(is_sample), LoweredExpr::constant(is_root)],
+            );
         }
-        let number = self.cast_number(value.clone(), Typed::plain(&Type::Numeric))?;
+        let number = self.cast_number(value.clone(), DeclaredType::plain(&ExprType::Numeric))?;
         // A sum of decimals must fit 38 digits. Squares of more than 19 are wide decimals, whose sum has no such limit.
         let (number, factor) = match number.data_type {
             DataType::Decimal128(digits @ 14..=28, scale) => {
@@ -450,17 +497,23 @@ impl Lowering<'_> {
             }
             _ => (number.clone(), number),
         };
-        let square = self.arithmetic(Operator::Multiply, factor.clone(), factor, &Type::Numeric)?;
+        let square = self.arithmetic(Operator::Multiply, factor.clone(), factor, &ExprType::Numeric)?;
         let mut parts = vec![self.emit(sink, "count", vec![value], clauses)?];
         for summed in [number, square] {
             parts.push(self.emit(sink, "sum", vec![summed], clauses)?);
         }
-        parts.extend([is_sample, is_root].map(Value::constant));
+        parts.extend([is_sample, is_root].map(LoweredExpr::constant));
         self.kernel("numeric_deviation", parts)
     }
 
     /// Adds a call of one of DataFusion's aggregates, and returns the column of its result.
-    pub(super) fn emit(&mut self, sink: &mut Sink, name: &str, values: Vec<Value>, clauses: &Clauses) -> Result<Value> {
+    pub(super) fn emit(
+        &mut self,
+        sink: &mut AggregateCalls,
+        name: &str,
+        values: Vec<LoweredExpr>,
+        clauses: &AggregateClauses,
+    ) -> Result<LoweredExpr> {
         let is_plain = clauses.over.is_none() && !clauses.is_distinct;
         let (name, values) = if is_plain { self.over_wide_decimals(name, values) } else { (name, values) };
         let function = self.find_aggregate(name)?;
@@ -469,18 +522,19 @@ impl Lowering<'_> {
 
     pub(super) fn emit_function(
         &mut self,
-        sink: &mut Sink,
+        sink: &mut AggregateCalls,
         mut function: Arc<AggregateUDF>,
         name: &str,
-        values: Vec<Value>,
-        clauses: &Clauses,
-    ) -> Result<Value> {
+        values: Vec<LoweredExpr>,
+        clauses: &AggregateClauses,
+    ) -> Result<LoweredExpr> {
         let first = values.first().map(|value| value.expr.clone());
         let values = self.fitted(function.as_ref(), values)?;
-        let fields: Vec<FieldRef> = values.iter().map(Value::field).collect();
+        let fields: Vec<FieldRef> = values.iter().map(LoweredExpr::field).collect();
         let data_type = function.return_field(&fields)?.data_type().clone();
         if let Some(over) = &clauses.over {
-            let values = values.into_iter().map(|value| Value { expr: clauses.guarded(value.expr), ..value }).collect();
+            let values =
+                values.into_iter().map(|value| LoweredExpr { expr: clauses.guarded(value.expr), ..value }).collect();
             if over.has_own_frames() {
                 let of = OfFrame::Aggregate { function, is_distinct: clauses.is_distinct };
                 return Ok(self.add_framed(sink, of, values, data_type, clauses));
@@ -515,12 +569,12 @@ impl Lowering<'_> {
         let nulls = clauses.ignores_nulls.then_some(NullTreatment::IgnoreNulls);
         let call =
             AggregateFunction::new_udf(Arc::clone(&function), arguments, clauses.is_distinct, filter, order, nulls);
-        Ok(self.add_call(&mut sink.calls, name, Value::new(Expr::AggregateFunction(call), data_type)))
+        Ok(self.add_call(&mut sink.calls, name, LoweredExpr::new(Expr::AggregateFunction(call), data_type)))
     }
 
     /// Adds an aggregate or a key to an operator. Some rules of DataFusion skip an aggregate with an alias, so an
     /// expression keeps the name that DataFusion derives, unless another column has that.
-    pub(super) fn add_call(&mut self, items: &mut Vec<Expr>, label: &str, value: Value) -> Value {
+    pub(super) fn add_call(&mut self, items: &mut Vec<Expr>, label: &str, value: LoweredExpr) -> LoweredExpr {
         let column = match &value.expr {
             Expr::Column(column) => column.clone(),
             other => Column::new_unqualified(other.schema_name().to_string()),
@@ -530,7 +584,7 @@ impl Lowering<'_> {
         // A new name spares each call of a long list the comparison with all others.
         let is_taken = self.columns.contains_key(&column);
         if is_taken && items.iter().any(is_same) && !value.expr.is_volatile() {
-            return Value::new(Expr::Column(column), value.data_type);
+            return LoweredExpr::new(Expr::Column(column), value.data_type);
         }
         let is_time = |part: &Expr| Ok(part.as_literal().is_some_and(|constant| constant.data_type().is_temporal()));
         let has_twin = value.expr.exists(is_time).unwrap_or(true) && items.contains(&value.expr);
@@ -546,32 +600,32 @@ impl Lowering<'_> {
     /// Adds a call of one of our own functions of frames, which gets FILTER and IGNORE NULLS as its last argument.
     pub(super) fn add_framed(
         &mut self,
-        sink: &mut Sink,
+        sink: &mut AggregateCalls,
         of: OfFrame,
-        mut values: Vec<Value>,
+        mut values: Vec<LoweredExpr>,
         data_type: DataType,
-        clauses: &Clauses,
-    ) -> Value {
+        clauses: &AggregateClauses,
+    ) -> LoweredExpr {
         let is_there = clauses.ignores_nulls.then(|| values[0].expr.clone().is_not_null());
         let counts = clauses.filter.clone().into_iter().chain(is_there).reduce(Expr::and);
-        values.push(counts.map_or_else(|| Value::constant(true), Value::flag));
+        values.push(counts.map_or_else(|| LoweredExpr::constant(true), LoweredExpr::flag));
         let computed = clauses.over.as_ref().filter(|over| !over.computed_offsets.is_empty());
         values.extend(computed.iter().flat_map(|over| over.computed_offsets.clone()));
         let computed = computed.map(|over| ComputedFrame::new(over.frame.clone(), &over.order));
         let function =
             over_frames(of, clauses.over.as_ref().and_then(|over| over.exclusion), computed, data_type.clone());
-        let clauses = Clauses { over: clauses.over.clone(), ..Clauses::default() };
+        let clauses = AggregateClauses { over: clauses.over.clone(), ..AggregateClauses::default() };
         self.add_window(sink, WindowFunctionDefinition::WindowUDF(function), values, data_type, &clauses)
     }
 
     pub(super) fn add_window(
         &mut self,
-        sink: &mut Sink,
+        sink: &mut AggregateCalls,
         fun: WindowFunctionDefinition,
-        values: Vec<Value>,
+        values: Vec<LoweredExpr>,
         data_type: DataType,
-        clauses: &Clauses,
-    ) -> Value {
+        clauses: &AggregateClauses,
+    ) -> LoweredExpr {
         let label = fun.name().to_owned();
         let (partition_by, order_by, window_frame) = match clauses.over.clone() {
             Some(over) => (over.partition, over.order, over.frame),
@@ -586,17 +640,18 @@ impl Lowering<'_> {
             null_treatment: clauses.ignores_nulls.then_some(NullTreatment::IgnoreNulls),
             distinct: clauses.is_distinct,
         };
-        let (item, column) = self.named(&label, Value::new(Expr::from(WindowFunction { fun, params }), data_type));
+        let (item, column) =
+            self.named(&label, LoweredExpr::new(Expr::from(WindowFunction { fun, params }), data_type));
         sink.calls.push(item);
         column
     }
 }
 
 /// Whether the type is that of arrays whose elements sort otherwise than they are held. Enums have their ranks.
-fn has_keyed_elements(of: &Type) -> bool {
-    use Type::{Interval, Json, Jsonb, Record};
+fn has_keyed_elements(of: &ExprType) -> bool {
+    use ExprType::{Interval, Json, Jsonb, Record};
     matches!(
         of.element(),
-        Some(Interval | Json | Jsonb | Record(_) | Type::Packed(Packed::NumRange | Packed::NumMultirange))
+        Some(Interval | Json | Jsonb | Record(_) | ExprType::Packed(PackedType::NumRange | PackedType::NumMultirange))
     )
 }

@@ -6,29 +6,30 @@ use datafusion::logical_expr::expr::Like;
 use datafusion::logical_expr::{Expr, Operator, binary_expr, lit};
 use meridian_hyperfunctions::crate_pattern;
 use meridian_hyperfunctions::numerics::UNLIMITED;
-use meridian_planner_binder::registry::{Absent, Comparison, Implementation, Kind, Pattern, Special, Volatility};
+use meridian_planner_binder::registry::{
+    ComparisonOp, FunctionImpl, FunctionKind, MissingArgument, Special, TypePattern, Volatility,
+};
 use meridian_planner_binder::side_effects::StateAccess;
-use meridian_planner_binder::tree::{self, Call, Node};
-use meridian_planner_binder::types::Type;
+use meridian_planner_binder::tree::{self, ExprKind, ResolvedCall};
+use meridian_planner_binder::types::ExprType;
 use meridian_planner_syntax::calls::hidden_name;
 
-use super::keys::Use;
+use super::keys::KeyPurpose;
 use super::keys::operator_of;
 use super::numbers::merged;
 use super::texts::padded;
-use super::value::Typed;
+use super::value::DeclaredType;
 use super::verbatim::BUILT;
 use super::wire_types::oid_of;
-use super::{Frame, Lowering, Result, Value, lost};
+use super::{Frame, LoweredExpr, QueryLowering, Result, lost};
 
 /// Most digits after the point for which a rounded decimal stays a decimal.
 const SCALE_MAX: i32 = 18;
 
-impl Lowering<'_> {
-    pub(super) fn call(&mut self, call: &Call, result: &Type) -> Result<Value> {
-        if let (Implementation::Compare(comparison), [left, right]) =
-            (&call.function.implementation, &call.arguments[..])
-            && let (Node::Row { fields: left, marker: None }, Node::Row { fields: right, marker: None }) =
+impl QueryLowering<'_> {
+    pub(super) fn call(&mut self, call: &ResolvedCall, result: &ExprType) -> Result<LoweredExpr> {
+        if let (FunctionImpl::Compare(comparison), [left, right]) = (&call.function.implementation, &call.arguments[..])
+            && let (ExprKind::Row { fields: left, marker: None }, ExprKind::Row { fields: right, marker: None }) =
                 (&left.node, &right.node)
             && comparison.orders()
         {
@@ -41,15 +42,20 @@ impl Lowering<'_> {
         self.interleave(call, value)
     }
 
-    fn order_of_rows(&mut self, left: &[tree::Expr], right: &[tree::Expr], comparison: Comparison) -> Result<Value> {
+    fn order_of_rows(
+        &mut self,
+        left: &[tree::BoundExpr],
+        right: &[tree::BoundExpr],
+        comparison: ComparisonOp,
+    ) -> Result<LoweredExpr> {
         let mut keys = Vec::with_capacity(2 * left.len());
         for (left, right) in left.iter().zip(right) {
             let fields = self.values([left, right])?;
-            keys.extend(self.keys(fields, &left.of, Use::Order)?);
+            keys.extend(self.keys(fields, &left.of, KeyPurpose::Order)?);
         }
         // A pair is evaluated only if all earlier ones are equal.
-        let compared = |pair: &[Value]| {
-            Value::flag(binary_expr(pair[0].expr.clone(), operator_of(comparison), pair[1].expr.clone()))
+        let compared = |pair: &[LoweredExpr]| {
+            LoweredExpr::flag(binary_expr(pair[0].expr.clone(), operator_of(comparison), pair[1].expr.clone()))
         };
         let mut pairs = keys.chunks(2).rev();
         let mut rest = pairs.next().map(compared);
@@ -64,10 +70,15 @@ impl Lowering<'_> {
     }
 
     /// The result for these values of a call's arguments. A set of rows may have one array for each column.
-    pub(super) fn apply(&mut self, call: &Call, mut values: Vec<Value>, result: &Type) -> Result<Vec<Value>> {
+    pub(super) fn apply(
+        &mut self,
+        call: &ResolvedCall,
+        mut values: Vec<LoweredExpr>,
+        result: &ExprType,
+    ) -> Result<Vec<LoweredExpr>> {
         let function = &call.function;
         self.has_effects |=
-            function.volatility == Volatility::Effects || matches!(function.implementation, Implementation::Routine(_));
+            function.volatility == Volatility::Effects || matches!(function.implementation, FunctionImpl::Routine(_));
         if StateAccess::is_irreversible(call) {
             self.statement.environment.evaluation.note_irreversible();
         }
@@ -78,19 +89,19 @@ impl Lowering<'_> {
         }
         self.align_polymorphic(call, &mut values)?;
         let value = match &function.implementation {
-            Implementation::Compare(comparison) => {
+            FunctionImpl::Compare(comparison) => {
                 let [left, right] = pair(values)?;
                 self.compare(operator_of(*comparison), left, right, &call.arguments[0].of)?
             }
-            Implementation::Kernel(names) if names.contains(',') => {
+            FunctionImpl::Kernel(names) if names.contains(',') => {
                 return names.split(',').map(|name| self.kernel(name, values.clone())).collect();
             }
-            Implementation::Kernel(name) if function.kind == Kind::Procedure => {
+            FunctionImpl::Kernel(name) if function.kind == FunctionKind::Procedure => {
                 self.kernel(&hidden_name(name), values)?
             }
             // The scale of a numeric result may follow from a constant.
-            Implementation::Kernel(name) if *result == Type::Numeric => {
-                let mut values: Vec<Value> = values.into_iter().map(|value| self.folded(value)).collect();
+            FunctionImpl::Kernel(name) if *result == ExprType::Numeric => {
+                let mut values: Vec<LoweredExpr> = values.into_iter().map(|value| self.folded(value)).collect();
                 if let [number, digits] = values.as_mut_slice()
                     && digits.data_type == DataType::Int32
                     && !matches!(digits.literal(), Some(ScalarValue::Int32(None | Some(..=SCALE_MAX))))
@@ -99,42 +110,42 @@ impl Lowering<'_> {
                 }
                 self.kernel(name, values)?
             }
-            Implementation::Kernel(name) => self.kernel(name, values)?,
-            Implementation::Keyed(name) => {
+            FunctionImpl::Kernel(name) => self.kernel(name, values)?,
+            FunctionImpl::Keyed(name) => {
                 if is_keyed(&call.arguments[0].of) {
                     for at in 0..2 {
-                        values.push(self.key(values[at].clone(), &call.arguments[at].of, Use::Part)?);
+                        values.push(self.key(values[at].clone(), &call.arguments[at].of, KeyPurpose::Part)?);
                     }
                 }
                 self.kernel(name, values)?
             }
-            Implementation::Zoned(name) => {
-                values.extend(self.statement.environment.zone().map(Value::constant));
+            FunctionImpl::Zoned(name) => {
+                values.extend(self.statement.environment.zone().map(LoweredExpr::constant));
                 self.kernel(name, values)?
             }
-            Implementation::Textual(name) => {
-                let (text, texts) = (self.kernel(name, values)?, Type::Text.array());
+            FunctionImpl::Textual(name) => {
+                let (text, texts) = (self.kernel(name, values)?, ExprType::Text.array());
                 self.cast(
                     text,
-                    if function.returns_set { Typed::plain(&texts) } else { Typed::TEXT },
-                    Typed::plain(&whole),
+                    if function.returns_set { DeclaredType::plain(&texts) } else { DeclaredType::TEXT },
+                    DeclaredType::plain(&whole),
                 )?
             }
-            Implementation::Sql(..) => return self.body(call, values),
-            Implementation::Special(Special::Numbered) => {
+            FunctionImpl::Sql(..) => return self.body(call, values),
+            FunctionImpl::Special(Special::Numbered) => {
                 let places = self.kernel("array_places", values.clone())?;
-                values.push(self.represent(places, &Type::Int4.array().arrow(None))?);
+                values.push(self.represent(places, &ExprType::Int4.array().arrow(None))?);
                 return Ok(values);
             }
-            Implementation::Special(special) => self.special(*special, call, values, result)?,
-            Implementation::Routine(_) => self.routine(call, values, &whole)?,
-            Implementation::Domain(domain) => self.constrained(values.remove(0), domain, call)?,
-            Implementation::Query(_) => return Err(lost("a query")),
+            FunctionImpl::Special(special) => self.special(*special, call, values, result)?,
+            FunctionImpl::Routine(_) => self.routine(call, values, &whole)?,
+            FunctionImpl::Domain(domain) => self.constrained(values.remove(0), domain, call)?,
+            FunctionImpl::Query(_) => return Err(lost("a query")),
         };
         Ok(vec![self.conform(value, &whole)?])
     }
 
-    fn body(&mut self, call: &Call, values: Vec<Value>) -> Result<Vec<Value>> {
+    fn body(&mut self, call: &ResolvedCall, values: Vec<LoweredExpr>) -> Result<Vec<LoweredExpr>> {
         let body = call.body.as_ref().ok_or_else(|| lost("a definition"))?;
         let is_in_target = self.frames.last().is_some_and(|frame| frame.is_in_target);
         let frame = Frame { relations: [(0, values)].into(), is_in_target, ..Frame::default() };
@@ -142,10 +153,10 @@ impl Lowering<'_> {
     }
 
     /// Holds all numerics alike that a kernel takes for values of one type.
-    pub(super) fn align_polymorphic(&mut self, call: &Call, values: &mut [Value]) -> Result<()> {
+    pub(super) fn align_polymorphic(&mut self, call: &ResolvedCall, values: &mut [LoweredExpr]) -> Result<()> {
         let depth = |at: usize| match call.function.parameters[call.places[at]].of {
-            Pattern::Element | Pattern::Compatible => Some(false),
-            Pattern::Array | Pattern::CompatibleArray => Some(true),
+            TypePattern::Element | TypePattern::Compatible => Some(false),
+            TypePattern::Array | TypePattern::CompatibleArray => Some(true),
             _ => None,
         };
         let places: Vec<(usize, bool)> = (0..values.len()).filter_map(|at| Some((at, depth(at)?))).collect();
@@ -153,7 +164,7 @@ impl Lowering<'_> {
             if *is_array { values[*at].element() } else { &values[*at].data_type }.clone()
         };
         let Some(common) = places.iter().map(held).reduce(|one, other| merged(&one, &other)) else { return Ok(()) };
-        if matches!(call.function.implementation, Implementation::Compare(_)) || !has_numerics(&common) {
+        if matches!(call.function.implementation, FunctionImpl::Compare(_)) || !has_numerics(&common) {
             return Ok(());
         }
         for (at, is_array) in places {
@@ -164,20 +175,26 @@ impl Lowering<'_> {
     }
 
     /// Routines hold enums and OIDs in text form.
-    fn routine(&mut self, call: &Call, values: Vec<Value>, result: &Type) -> Result<Value> {
-        let held = |(value, argument): (Value, &tree::Expr)| {
+    fn routine(&mut self, call: &ResolvedCall, values: Vec<LoweredExpr>, result: &ExprType) -> Result<LoweredExpr> {
+        let held = |(value, argument): (LoweredExpr, &tree::BoundExpr)| {
             let of = argument.of.held_by_routines();
-            let value = self.cast(value, argument.into(), Typed::plain(&of))?;
+            let value = self.cast(value, argument.into(), DeclaredType::plain(&of))?;
             self.represent(value, &of.arrow(None))
         };
         let values = values.into_iter().zip(&call.arguments).map(held).collect::<Result<_>>()?;
         let kernel = self.catalog().routine(call, self.statement.environment)?;
         let value = self.invoke(&kernel, values)?;
-        self.cast(value, Typed::plain(&result.held_by_routines()), Typed::plain(result))
+        self.cast(value, DeclaredType::plain(&result.held_by_routines()), DeclaredType::plain(result))
     }
 
-    fn special(&mut self, special: Special, call: &Call, mut values: Vec<Value>, result: &Type) -> Result<Value> {
-        let typed = |at: usize| Typed::from(&call.arguments[at]);
+    fn special(
+        &mut self,
+        special: Special,
+        call: &ResolvedCall,
+        mut values: Vec<LoweredExpr>,
+        result: &ExprType,
+    ) -> Result<LoweredExpr> {
+        let typed = |at: usize| DeclaredType::from(&call.arguments[at]);
         if let Some(op) = binary_operator(special) {
             let [left, right] = pair(values)?;
             return match special {
@@ -187,12 +204,12 @@ impl Lowering<'_> {
                 Special::Match | Special::NotMatch | Special::IMatch | Special::NotIMatch => {
                     self.regular(op, padded(left, typed(0)), right)
                 }
-                _ if *result == Type::Bool => Ok(matched(op, padded(left, typed(0)), right)),
+                _ if *result == ExprType::Bool => Ok(matched(op, padded(left, typed(0)), right)),
                 // A smallint is shifted as an integer, and keeps the low bits.
-                Special::ShiftLeft | Special::ShiftRight if *result == Type::Int2 => {
+                Special::ShiftLeft | Special::ShiftRight if *result == ExprType::Int2 => {
                     let shifted = left.arrow_cast(&DataType::Int32).with(op, right);
-                    let high = shifted.with(Operator::BitwiseShiftLeft, Value::constant(16));
-                    Ok(high.with(Operator::BitwiseShiftRight, Value::constant(16)))
+                    let high = shifted.with(Operator::BitwiseShiftLeft, LoweredExpr::constant(16));
+                    Ok(high.with(Operator::BitwiseShiftRight, LoweredExpr::constant(16)))
                 }
                 _ => {
                     let right = right.arrow_cast(&left.data_type);
@@ -210,8 +227,13 @@ impl Lowering<'_> {
                 let texts = values.into_iter().enumerate().map(|(at, value)| self.output(value, typed(at)));
                 let mut texts = texts.collect::<Result<Vec<_>>>()?;
                 // VARIADIC may spread an empty array, and NULLs are skipped.
-                if call.function.parameters.get(texts.len()).is_some_and(|rest| rest.absent == Absent::Refused) {
-                    texts.push(Value::null(&DataType::Utf8)?);
+                if call
+                    .function
+                    .parameters
+                    .get(texts.len())
+                    .is_some_and(|rest| rest.absent == MissingArgument::Rejected)
+                {
+                    texts.push(LoweredExpr::null(&DataType::Utf8)?);
                 }
                 self.kernel(&call.function.name, texts)
             }
@@ -227,21 +249,21 @@ impl Lowering<'_> {
             }
             Special::Flatten => self.flattened(values.remove(0)),
             Special::Labels => {
-                let Type::Enum(of) = typed(0).of else { return Err(lost("an enum type")) };
+                let ExprType::Enum(of) = typed(0).of else { return Err(lost("an enum type")) };
                 let labels: Vec<_> = of.labels.iter().map(|label| ScalarValue::from(label.as_str())).collect();
-                Ok(Value::constant(ScalarValue::List(ScalarValue::new_list(&labels, &DataType::Utf8, true))))
+                Ok(LoweredExpr::constant(ScalarValue::List(ScalarValue::new_list(&labels, &DataType::Utf8, true))))
             }
-            Special::TypeOf if let Type::Summary(of) = typed(0).of => Ok(Value::constant(of.oid())),
+            Special::TypeOf if let ExprType::Summary(of) = typed(0).of => Ok(LoweredExpr::constant(of.oid())),
             Special::TypeOf => {
-                Ok(Value::constant(self.row_type_oid(typed(0).of)?.unwrap_or_else(|| oid_of(typed(0).of))))
+                Ok(LoweredExpr::constant(self.row_type_oid(typed(0).of)?.unwrap_or_else(|| oid_of(typed(0).of))))
             }
             Special::DatePart | Special::Extract => {
                 let [unit, time] = pair(values)?;
                 self.part_of_time(self.folded(unit), time, typed(1).of, special == Special::Extract)
             }
-            Special::ToJson if *result == Type::Json => self.verbatim(values.remove(0), typed(0), values.pop()),
-            Special::JsonArray if *result == Type::Json => self.verbatim_array(values, &call.arguments),
-            Special::JsonObject if *result == Type::Json => self.verbatim_object(values, &call.arguments, BUILT),
+            Special::ToJson if *result == ExprType::Json => self.verbatim(values.remove(0), typed(0), values.pop()),
+            Special::JsonArray if *result == ExprType::Json => self.verbatim_array(values, &call.arguments),
+            Special::JsonObject if *result == ExprType::Json => self.verbatim_object(values, &call.arguments, BUILT),
             Special::ToJson => self.json_of(values.remove(0), typed(0)),
             Special::JsonArray | Special::JsonObject => {
                 self.build_json(values, &call.arguments, special == Special::JsonObject)
@@ -265,20 +287,20 @@ impl Lowering<'_> {
     }
 
     /// DataFusion's operator takes a constant pattern in the syntax of the `regex` crate, and may simplify it.
-    fn regular(&mut self, op: Operator, text: Value, pattern: Value) -> Result<Value> {
+    fn regular(&mut self, op: Operator, text: LoweredExpr, pattern: LoweredExpr) -> Result<LoweredExpr> {
         let (pattern, ignores_case) =
             (self.folded(pattern), matches!(op, Operator::RegexIMatch | Operator::RegexNotIMatch));
         let constant = pattern.literal().and_then(ScalarValue::try_as_str).flatten();
         if let Some(pattern) = constant.and_then(|pattern| crate_pattern(pattern, ignores_case)) {
-            return Ok(Value::flag(binary_expr(text.expr, op, lit(pattern))));
+            return Ok(LoweredExpr::flag(binary_expr(text.expr, op, lit(pattern))));
         }
-        let flags = Value::constant(if ignores_case { "i" } else { "" });
+        let flags = LoweredExpr::constant(if ignores_case { "i" } else { "" });
         let found = self.kernel("regexp_like", vec![text, pattern, flags])?.expr;
-        Ok(Value::flag(if matches!(op, Operator::RegexMatch | Operator::RegexIMatch) { found } else { !found }))
+        Ok(LoweredExpr::flag(if matches!(op, Operator::RegexMatch | Operator::RegexIMatch) { found } else { !found }))
     }
 
     /// The elements of an array of any dimensions, in one.
-    pub(super) fn flattened(&mut self, mut array: Value) -> Result<Value> {
+    pub(super) fn flattened(&mut self, mut array: LoweredExpr) -> Result<LoweredExpr> {
         while matches!(array.element(), DataType::List(_)) {
             array = self.kernel("flatten", vec![array])?;
         }
@@ -286,11 +308,17 @@ impl Lowering<'_> {
     }
 
     /// The fields of a point in time are those of its local time, except for the epoch and the zone's offset.
-    fn part_of_time(&mut self, unit: Value, time: Value, of: &Type, is_numeric: bool) -> Result<Value> {
+    fn part_of_time(
+        &mut self,
+        unit: LoweredExpr,
+        time: LoweredExpr,
+        of: &ExprType,
+        is_numeric: bool,
+    ) -> Result<LoweredExpr> {
         let name = unit.literal().and_then(ScalarValue::try_as_str).flatten().map(str::to_ascii_lowercase);
         let kernel = if is_numeric && name.is_some() { "extract" } else { "date_part" };
         let offset = match name.as_deref() {
-            _ if *of != Type::Timestamptz => None,
+            _ if *of != ExprType::Timestamptz => None,
             Some("timezone") => Some((1, i64::MAX)),
             Some("timezone_hour" | "timezone_h") => Some((3600, i64::MAX)),
             Some("timezone_minute" | "timezone_m") => Some((60, 60)),
@@ -301,12 +329,13 @@ impl Lowering<'_> {
                 let is_finite = lowering.kernel("isfinite", vec![time.clone()])?.expr;
                 let local = lowering.in_zone(time.clone())?.arrow_cast(&DataType::Int64);
                 let east_us = local.with(Operator::Minus, time.arrow_cast(&DataType::Int64));
-                let units = east_us.with(Operator::Divide, Value::constant(seconds * 1_000_000_i64));
-                Ok(units.with(Operator::Modulo, Value::constant(modulus)).when(is_finite, None))
+                let units = east_us.with(Operator::Divide, LoweredExpr::constant(seconds * 1_000_000_i64));
+                Ok(units.with(Operator::Modulo, LoweredExpr::constant(modulus)).when(is_finite, None))
             });
         }
-        let is_local =
-            *of != Type::Timestamptz || self.statement.environment.zone().is_none() || name.as_deref() == Some("epoch");
+        let is_local = *of != ExprType::Timestamptz
+            || self.statement.environment.zone().is_none()
+            || name.as_deref() == Some("epoch");
         if kernel == "extract" && self.may_be_infinite(&time) && self.grows_with_time(&unit)? {
             let time = if is_local { time } else { self.in_zone(time)? };
             return self.unlimited_part(unit, time);
@@ -326,27 +355,32 @@ impl Lowering<'_> {
     }
 }
 
-pub(super) fn pair(values: Vec<Value>) -> Result<[Value; 2]> {
+pub(super) fn pair(values: Vec<LoweredExpr>) -> Result<[LoweredExpr; 2]> {
     values.try_into().map_err(|_| lost("an operand"))
 }
 
-fn is_keyed(array: &Type) -> bool {
+fn is_keyed(array: &ExprType) -> bool {
     matches!(
         array.innermost(),
-        Type::Float4 | Type::Float8 | Type::Interval | Type::Jsonb | Type::Packed(_) | Type::Record(_)
+        ExprType::Float4
+            | ExprType::Float8
+            | ExprType::Interval
+            | ExprType::Jsonb
+            | ExprType::Packed(_)
+            | ExprType::Record(_)
     )
 }
 
 /// Whether the plan of a call mentions an argument several times.
-fn repeats_argument(call: &Call, position: usize) -> bool {
+fn repeats_argument(call: &ResolvedCall, position: usize) -> bool {
     let mut mentions = 0;
-    let mut is_repeated = |part: &tree::Expr, _| {
-        mentions += usize::from(matches!(part.node, Node::Column(column) if column.position == position));
+    let mut is_repeated = |part: &tree::BoundExpr, _| {
+        mentions += usize::from(matches!(part.node, ExprKind::Column(column) if column.position == position));
         mentions > 1
     };
     match &call.body {
         Some(body) => body.any(&mut is_repeated),
-        None => matches!(call.function.implementation, Implementation::Keyed(_)) && is_keyed(&call.arguments[0].of),
+        None => matches!(call.function.implementation, FunctionImpl::Keyed(_)) && is_keyed(&call.arguments[0].of),
     }
 }
 
@@ -375,11 +409,11 @@ fn binary_operator(special: Special) -> Option<Operator> {
     })
 }
 
-fn matched(op: Operator, text: Value, pattern: Value) -> Value {
+fn matched(op: Operator, text: LoweredExpr, pattern: LoweredExpr) -> LoweredExpr {
     use Operator::{ILikeMatch, NotILikeMatch, NotLikeMatch};
     let (negated, ignores_case) =
         (matches!(op, NotLikeMatch | NotILikeMatch), matches!(op, ILikeMatch | NotILikeMatch));
-    Value::flag(Expr::Like(Like::new(negated, Box::new(text.expr), Box::new(pattern.expr), None, ignores_case)))
+    LoweredExpr::flag(Expr::Like(Like::new(negated, Box::new(text.expr), Box::new(pattern.expr), None, ignores_case)))
 }
 
 fn has_numerics(data_type: &DataType) -> bool {
@@ -391,6 +425,6 @@ fn has_numerics(data_type: &DataType) -> bool {
 }
 
 /// The number of arguments of `time_bucket_gapfill` before its bounds.
-pub(super) fn bucket_arguments(call: &Call) -> usize {
-    2 + usize::from(call.function.parameters[2].of == Pattern::Zone)
+pub(super) fn bucket_arguments(call: &ResolvedCall) -> usize {
+    2 + usize::from(call.function.parameters[2].of == TypePattern::Zone)
 }

@@ -1,16 +1,16 @@
 //! CASE, COALESCE, GREATEST, LEAST and NULLIF.
 
 use datafusion::logical_expr::Operator;
-use meridian_planner_binder::tree::{self, Choice, Node};
-use meridian_planner_binder::types::Type;
+use meridian_planner_binder::tree::{self, ConditionalKind, ExprKind};
+use meridian_planner_binder::types::ExprType;
 
 use super::calls::pair;
-use super::keys::Use;
+use super::keys::KeyPurpose;
 use super::value::flat_case;
-use super::{Lowering, Result, Value, lost};
+use super::{LoweredExpr, QueryLowering, Result, lost};
 
-impl Lowering<'_> {
-    pub(super) fn case(&mut self, case: &tree::Case) -> Result<Value> {
+impl QueryLowering<'_> {
+    pub(super) fn case(&mut self, case: &tree::BoundCase) -> Result<LoweredExpr> {
         // Level by level, each CASE of a chain would copy and check all branches below it.
         let (mut branches, mut last) = (case.branches.iter().collect::<Vec<_>>(), case);
         while let Some(inner) = self.case_in_else(last) {
@@ -20,7 +20,7 @@ impl Lowering<'_> {
         let mut whens = self.values(case.operand.iter().chain(branches.iter().map(|(when, _)| when)))?;
         let mut operand = None;
         if let Some(subject) = &case.operand {
-            whens = self.keys(whens, &subject.of, Use::Hash)?;
+            whens = self.keys(whens, &subject.of, KeyPurpose::Hash)?;
             operand = Some(Box::new(whens.remove(0).expr));
         }
         let results = self.values(branches.iter().map(|(_, then)| then).chain(&last.otherwise))?;
@@ -28,35 +28,51 @@ impl Lowering<'_> {
         let otherwise = results.pop_if(|_| last.otherwise.is_some()).map(|value| value.expr);
         let data_type = results[0].data_type.clone();
         let branches = whens.into_iter().zip(results).map(|(when, then)| (Box::new(when.expr), Box::new(then.expr)));
-        Ok(Value::new(flat_case(operand, branches.collect(), otherwise), data_type))
+        Ok(LoweredExpr::new(flat_case(operand, branches.collect(), otherwise), data_type))
     }
 
     /// The CASE in the ELSE of another, if the outer one can take over its branches.
-    fn case_in_else<'e>(&mut self, case: &'e tree::Case) -> Option<&'e tree::Case> {
+    fn case_in_else<'e>(&mut self, case: &'e tree::BoundCase) -> Option<&'e tree::BoundCase> {
         let otherwise = case.otherwise.as_ref().filter(|_| case.operand.is_none())?;
-        let Node::Case(inner) = &otherwise.node else { return None };
+        let ExprKind::Case(inner) = &otherwise.node else { return None };
         let is_computed = self.frame().computed.iter().any(|(known, _)| known == otherwise);
         (inner.operand.is_none() && !is_computed && !self.is_session_value(otherwise)).then_some(inner.as_ref())
     }
 
-    pub(super) fn choice(&mut self, choice: Choice, arguments: &[tree::Expr], of: &Type) -> Result<Value> {
+    pub(super) fn choice(
+        &mut self,
+        choice: ConditionalKind,
+        arguments: &[tree::BoundExpr],
+        of: &ExprType,
+    ) -> Result<LoweredExpr> {
         let values = self.values(arguments)?;
-        if choice == Choice::NullIf {
+        if choice == ConditionalKind::NullIf {
             let [value, other] = pair(values)?;
             return self.once(value, |lowering, value| {
                 let is_equal = lowering.compare(Operator::Eq, value.clone(), other, of)?;
-                Ok(Value::null(&value.data_type)?.when(is_equal.expr, Some(value)))
+                Ok(LoweredExpr::null(&value.data_type)?.when(is_equal.expr, Some(value)))
             });
         }
         let mut values = self.align(values)?;
         // A numeric without limits begins with its key.
-        let is_keyed =
-            matches!(of, Type::Interval | Type::Jsonb | Type::Json | Type::Enum(_) | Type::Array(_) | Type::Record(_));
-        if choice != Choice::Coalesce && !is_keyed {
-            return self.kernel(if choice == Choice::Greatest { "greatest" } else { "least" }, values);
+        let is_keyed = matches!(
+            of,
+            ExprType::Interval
+                | ExprType::Jsonb
+                | ExprType::Json
+                | ExprType::Enum(_)
+                | ExprType::Array(_)
+                | ExprType::Record(_)
+        );
+        if choice != ConditionalKind::Coalesce && !is_keyed {
+            return self.kernel(if choice == ConditionalKind::Greatest { "greatest" } else { "least" }, values);
         }
-        if choice != Choice::Coalesce {
-            return self.outermost(values, if choice == Choice::Greatest { Operator::Gt } else { Operator::Lt }, of);
+        if choice != ConditionalKind::Coalesce {
+            return self.outermost(
+                values,
+                if choice == ConditionalKind::Greatest { Operator::Gt } else { Operator::Lt },
+                of,
+            );
         }
         let mut rest = values.pop().ok_or_else(|| lost("an argument"))?;
         while let Some(value) = values.pop() {
@@ -66,7 +82,7 @@ impl Lowering<'_> {
     }
 
     /// GREATEST or LEAST as a tournament, whose depth grows only with the logarithm of the number of values.
-    fn outermost(&mut self, mut values: Vec<Value>, op: Operator, of: &Type) -> Result<Value> {
+    fn outermost(&mut self, mut values: Vec<LoweredExpr>, op: Operator, of: &ExprType) -> Result<LoweredExpr> {
         if values.len() < 2 {
             return values.pop().ok_or_else(|| lost("an argument"));
         }

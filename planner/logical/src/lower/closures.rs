@@ -10,8 +10,8 @@ use datafusion::logical_expr::{Expr, ExprSchemable};
 use meridian_fragment::TreeWalk;
 use meridian_planner_binder::deeper;
 
-use super::{Lowering, Result, Value};
-use crate::functions::closure::{Closure, Over, capture_inputs, input_schema, terms_of};
+use super::{LoweredExpr, QueryLowering, Result};
+use crate::functions::closure::{ClosureFunction, ClosureMode, capture_inputs, input_schema, terms_of};
 use crate::functions::simplified;
 use crate::rules::decorrelate::{has_deep_subquery, has_guarded_operand, has_subquery};
 use crate::rules::guards::guard;
@@ -27,25 +27,29 @@ const HEIGHT_STEP: usize = 12;
 /// Most casts in a chain of casts and operators. Each doubles the time that DataFusion takes to compile the chain.
 const CASTS_MAX: usize = 8;
 
-type SharedBody<'b, 'a> = &'b mut dyn FnMut(&mut Lowering<'a>, Vec<Value>) -> Result<Value>;
+type SharedBody<'b, 'a> = &'b mut dyn FnMut(&mut QueryLowering<'a>, Vec<LoweredExpr>) -> Result<LoweredExpr>;
 
-impl<'a> Lowering<'a> {
+impl<'a> QueryLowering<'a> {
     /// Builds an expression that may use `value` several times.
-    pub(super) fn once(&mut self, value: Value, body: impl FnOnce(&mut Self, Value) -> Result<Value>) -> Result<Value> {
+    pub(super) fn once(
+        &mut self,
+        value: LoweredExpr,
+        body: impl FnOnce(&mut Self, LoweredExpr) -> Result<LoweredExpr>,
+    ) -> Result<LoweredExpr> {
         if may_copy(&value) {
             return body(self, value);
         }
         let data_type = value.data_type.clone();
-        self.closure(Over::Value, value, data_type, body)
+        self.closure(ClosureMode::Value, value, data_type, body)
     }
 
     /// Like [`Self::once`], for those of several values whose positions pass `is_repeated`.
     pub(super) fn once_each(
         &mut self,
-        mut values: Vec<Value>,
+        mut values: Vec<LoweredExpr>,
         is_repeated: &dyn Fn(usize) -> bool,
         body: SharedBody<'_, 'a>,
-    ) -> Result<Value> {
+    ) -> Result<LoweredExpr> {
         let Some(position) = (0..values.len()).find(|at| is_repeated(*at) && !may_copy(&values[*at])) else {
             return body(self, values);
         };
@@ -56,7 +60,7 @@ impl<'a> Lowering<'a> {
     }
 
     /// Lowers one level of an expression. Compiles the levels so far once they are too many.
-    pub(super) fn bound_height(&mut self, lower: impl FnOnce(&mut Self) -> Result<Value>) -> Result<Value> {
+    pub(super) fn bound_height(&mut self, lower: impl FnOnce(&mut Self) -> Result<LoweredExpr>) -> Result<LoweredExpr> {
         let siblings = std::mem::take(&mut self.height);
         let mut value = deeper(|| lower(self))?;
         let mut height = self.height + 1;
@@ -73,39 +77,43 @@ impl<'a> Lowering<'a> {
     }
 
     /// Compiles a call whose operator is to get one row at a time.
-    pub(super) fn on_single_rows(&mut self, value: Value) -> Result<Value> {
-        self.closure(Over::SingleRows, Value::constant(true), DataType::Boolean, |_, _| Ok(value))
+    pub(super) fn on_single_rows(&mut self, value: LoweredExpr) -> Result<LoweredExpr> {
+        self.closure(ClosureMode::SingleRows, LoweredExpr::constant(true), DataType::Boolean, |_, _| Ok(value))
     }
 
     /// Compiles a deep nest of CASEs, so that the levels around it see only a call.
-    pub(super) fn bound_nesting(&mut self, value: Value) -> Result<Value> {
+    pub(super) fn bound_nesting(&mut self, value: LoweredExpr) -> Result<LoweredExpr> {
         if is_costly_to_type(&value.expr) { self.opaque(value) } else { Ok(value) }
     }
 
     /// Compiles an expression, so that no rule sees its parts.
-    pub(super) fn opaque(&mut self, value: Value) -> Result<Value> {
+    pub(super) fn opaque(&mut self, value: LoweredExpr) -> Result<LoweredExpr> {
         // A closure needs one input to know the number of rows.
-        self.closure(Over::Value, Value::constant(true), DataType::Boolean, |_, _| Ok(value))
+        self.closure(ClosureMode::Value, LoweredExpr::constant(true), DataType::Boolean, |_, _| Ok(value))
     }
 
     /// Compiles an expression so that all its calls for one row come before those for the next.
-    pub(super) fn row_by_row(&mut self, value: Value) -> Result<Value> {
-        self.closure(Over::Rows, Value::constant(true), DataType::Boolean, |_, _| Ok(value))
+    pub(super) fn row_by_row(&mut self, value: LoweredExpr) -> Result<LoweredExpr> {
+        self.closure(ClosureMode::Rows, LoweredExpr::constant(true), DataType::Boolean, |_, _| Ok(value))
     }
 
     /// The array of an expression's values for the elements of `array`.
-    pub(super) fn each(&mut self, array: Value, body: impl FnOnce(&mut Self, Value) -> Result<Value>) -> Result<Value> {
+    pub(super) fn each(
+        &mut self,
+        array: LoweredExpr,
+        body: impl FnOnce(&mut Self, LoweredExpr) -> Result<LoweredExpr>,
+    ) -> Result<LoweredExpr> {
         let data_type = array.element().clone();
-        self.closure(Over::Elements, array, data_type, body)
+        self.closure(ClosureMode::Elements, array, data_type, body)
     }
 
     fn closure(
         &mut self,
-        over: Over,
-        argument: Value,
+        over: ClosureMode,
+        argument: LoweredExpr,
         data_type: DataType,
-        body: impl FnOnce(&mut Self, Value) -> Result<Value>,
-    ) -> Result<Value> {
+        body: impl FnOnce(&mut Self, LoweredExpr) -> Result<LoweredExpr>,
+    ) -> Result<LoweredExpr> {
         let name = self.name("variable");
         let variable = self.column(Column::new_unqualified(name), data_type);
         let result = body(self, variable.clone())?;
@@ -117,13 +125,13 @@ impl<'a> Lowering<'a> {
         let body = capture_inputs(body, &mut inputs, &|column| Ok(self.type_of(column)))?;
         let schema = Arc::new(DFSchema::try_from(input_schema(&inputs))?);
         // Some kernels run only in their simplified form. Beside side effects, a constant must not be read early.
-        let is_pure = over == Over::Value && !body.is_volatile();
+        let is_pure = over == ClosureMode::Value && !body.is_volatile();
         let simple = is_pure.then(|| simplified(self.statement.base, body.clone(), &schema).ok()).flatten();
         let body = guard(simple.unwrap_or(body), &schema)?.data;
         let function = compile_closure(over, body, result.data_type, &inputs, self.statement.base)?;
         let source =
             |input: Expr| guarded.iter().find(|(column, _)| *column == input).map_or(input, |(_, part)| part.clone());
-        let captured = inputs.into_iter().skip(1).map(|(expr, data_type)| Value::new(source(expr), data_type));
+        let captured = inputs.into_iter().skip(1).map(|(expr, data_type)| LoweredExpr::new(source(expr), data_type));
         self.invoke(&function, [argument].into_iter().chain(captured).collect())
     }
 
@@ -165,13 +173,13 @@ fn is_conditional(expr: &Expr) -> bool {
     matches!(expr, Expr::Case(_)) || matches!(expr, Expr::BinaryExpr(binary) if binary.op.is_logic_operator())
 }
 
-fn may_copy(value: &Value) -> bool {
+fn may_copy(value: &LoweredExpr) -> bool {
     terms_of(&value.expr) <= COPIED_TERMS_MAX && !value.expr.is_volatile() && !has_deep_subquery(&value.expr)
 }
 
 /// A closure around a long body counts as high, so that the levels above it are compiled in small steps.
 fn height_of(expr: &Expr) -> usize {
-    let own = if Closure::called_by(expr).is_some_and(|closure| closure.terms > HEIGHT_MAX) {
+    let own = if ClosureFunction::called_by(expr).is_some_and(|closure| closure.terms > HEIGHT_MAX) {
         HEIGHT_MAX - HEIGHT_STEP
     } else {
         0

@@ -13,31 +13,31 @@ use datafusion::logical_expr::{
 use meridian_fragment::TreeWalk;
 use meridian_planner_base::errors::external;
 use meridian_planner_binder::registry::Volatility;
-use meridian_planner_binder::tree::{COPIED_RELATIONS_MAX, Cte, Query, Step};
-use meridian_planner_binder::types::Field;
+use meridian_planner_binder::tree::{BoundCte, BoundQuery, COPIED_RELATIONS_MAX, RecursiveTerm};
+use meridian_planner_binder::types::BoundField;
 
 use super::subqueries::is_correlated;
-use super::value::Typed;
-use super::{Lowering, Result, Rows, lost};
+use super::value::DeclaredType;
+use super::{LoweredQuery, QueryLowering, Result, lost};
 use crate::functions::typed::same_fields;
 use crate::rules::decorrelate::has_subquery;
 use crate::rules::sorted_inputs::ALL_ROWS;
 
 pub(super) enum CteRows {
     Copied {
-        cte: Box<Cte>,
+        cte: Box<BoundCte>,
         /// The plan for the first use, which is made in advance to learn its size.
-        first: Option<Box<Rows>>,
+        first: Option<Box<LoweredQuery>>,
     },
     /// The plan that reads the computed rows.
     Once(Box<LogicalPlan>),
 }
 
 /// A CTE that the plan of its query computes first.
-pub(super) type Materialized = (MaterializedCteId, String, LogicalPlan);
+pub(super) type LoweredCte = (MaterializedCteId, String, LogicalPlan);
 
-impl Lowering<'_> {
-    pub(super) fn ctes(&mut self, query: &Query) -> Result<Vec<Materialized>> {
+impl QueryLowering<'_> {
+    pub(super) fn ctes(&mut self, query: &BoundQuery) -> Result<Vec<LoweredCte>> {
         let mut materialized = Vec::new();
         for (index, cte) in query.ctes.iter().enumerate() {
             let before = self.relations;
@@ -53,7 +53,9 @@ impl Lowering<'_> {
             let should_share = cte.is_materialized.filter(|_| may_buffer).unwrap_or(copies > COPIED_RELATIONS_MAX);
             let rows = match first {
                 // Each reader of a correlated CTE costs a join with the outer rows.
-                Some(Rows { plan, .. }) if must_share || should_share && plan.all_out_ref_exprs().is_empty() => {
+                Some(LoweredQuery { plan, .. })
+                    if must_share || should_share && plan.all_out_ref_exprs().is_empty() =>
+                {
                     CteRows::Once(Box::new(self.materialize(&cte.name, plan, &mut materialized)?))
                 }
                 first => CteRows::Copied { cte: Box::new(cte.clone()), first: first.map(Box::new) },
@@ -64,7 +66,7 @@ impl Lowering<'_> {
     }
 
     /// Returns the reader of a CTE that is computed once.
-    fn materialize(&mut self, name: &str, plan: LogicalPlan, ctes: &mut Vec<Materialized>) -> Result<LogicalPlan> {
+    fn materialize(&mut self, name: &str, plan: LogicalPlan, ctes: &mut Vec<LoweredCte>) -> Result<LogicalPlan> {
         // A subplan can read another subplan, but no buffer of the plan around it.
         let is_lazy = self.is_lazy || self.is_last_attempt() && self.may_fail_early(&plan);
         if (is_lazy || self.has_interleaved_state()) && self.stands_alone(&plan)? {
@@ -78,12 +80,12 @@ impl Lowering<'_> {
         })
     }
 
-    pub(super) fn read_cte(&mut self, up: usize, index: usize) -> Result<Rows> {
+    pub(super) fn read_cte(&mut self, up: usize, index: usize) -> Result<LoweredQuery> {
         let level = self.frames.len() - 1 - up;
         match self.frames[level].ctes.get_mut(index).ok_or_else(|| lost("a CTE"))? {
             CteRows::Once(reader) => {
                 let plan = LogicalPlan::clone(reader);
-                Ok(Rows { columns: self.columns_of(plan.schema()), plan })
+                Ok(LoweredQuery { columns: self.columns_of(plan.schema()), plan })
             }
             CteRows::Copied { cte, first } => {
                 if let Some(rows) = first.take() {
@@ -97,12 +99,15 @@ impl Lowering<'_> {
         }
     }
 
-    fn cte_rows(&mut self, cte: &Cte, index: usize) -> Result<Rows> {
+    fn cte_rows(&mut self, cte: &BoundCte, index: usize) -> Result<LoweredQuery> {
         match &cte.step {
             None if needs_all_calls(&cte.query) => {
                 let rows = self.derived(&cte.query, &cte.columns)?;
                 // No rule moves a condition or an outer row below a limit.
-                Ok(Rows { plan: LogicalPlanBuilder::from(rows.plan).limit(0, Some(ALL_ROWS))?.build()?, ..rows })
+                Ok(LoweredQuery {
+                    plan: LogicalPlanBuilder::from(rows.plan).limit(0, Some(ALL_ROWS))?.build()?,
+                    ..rows
+                })
             }
             None => self.derived(&cte.query, &cte.columns),
             Some(step) => self.recursion(cte, step, index),
@@ -110,7 +115,7 @@ impl Lowering<'_> {
     }
 
     /// The numerics of a recursion have no limits, since each step may need more digits.
-    fn recursion(&mut self, cte: &Cte, step: &Step, index: usize) -> Result<Rows> {
+    fn recursion(&mut self, cte: &BoundCte, step: &RecursiveTerm, index: usize) -> Result<LoweredQuery> {
         let name = self.name(&cte.name);
         let first = self.term(&cte.query, &cte.columns)?;
         let field = |field: &Arc<ArrowField>| ArrowField::new(field.name(), field.data_type().clone(), true);
@@ -123,33 +128,33 @@ impl Lowering<'_> {
         let later = self.term(&step.query, &cte.columns)?;
         self.recursion_depth -= 1;
         let plan = same_fields(RecursiveQuery::try_new(name, Arc::new(first), Arc::new(later), !step.is_all)?)?;
-        Ok(Rows { columns: self.columns_of(&Arc::clone(plan.schema())), plan })
+        Ok(LoweredQuery { columns: self.columns_of(&Arc::clone(plan.schema())), plan })
     }
 
-    fn term(&mut self, query: &Query, columns: &[Field]) -> Result<LogicalPlan> {
+    fn term(&mut self, query: &BoundQuery, columns: &[BoundField]) -> Result<LogicalPlan> {
         let rows = self.derived(query, columns)?;
         let mut items = Vec::with_capacity(columns.len());
         for (value, column) in rows.columns.into_iter().zip(columns) {
-            let value = self.represent(value, &Typed::from(column).arrow())?;
+            let value = self.represent(value, &DeclaredType::from(column).arrow())?;
             items.push(self.named(&column.name, value).0);
         }
         super::projected(rows.plan, items)
     }
 
-    pub(super) fn read_work_table(&mut self, up: usize, index: usize) -> Result<Rows> {
+    pub(super) fn read_work_table(&mut self, up: usize, index: usize) -> Result<LoweredQuery> {
         let plan =
             self.frames[self.frames.len() - 1 - up].work_tables.get(&index).ok_or_else(|| lost("a CTE"))?.clone();
-        Ok(Rows { columns: self.columns_of(&Arc::clone(plan.schema())), plan })
+        Ok(LoweredQuery { columns: self.columns_of(&Arc::clone(plan.schema())), plan })
     }
 }
 
 /// Whether the reader of a CTE would change the results of its calls, if the two were merged.
-fn needs_all_calls(query: &Query) -> bool {
+fn needs_all_calls(query: &BoundQuery) -> bool {
     let least = if query.relations.is_empty() { Volatility::Volatile } else { Volatility::Effects };
     query.volatility >= least && !is_correlated(query)
 }
 
-pub(super) fn with_ctes(plan: LogicalPlan, mut ctes: Vec<Materialized>) -> Result<LogicalPlan> {
+pub(super) fn with_ctes(plan: LogicalPlan, mut ctes: Vec<LoweredCte>) -> Result<LogicalPlan> {
     // DataFusion does not look below a CTE for the order that the client is to get.
     let stays_above = matches!(plan, LogicalPlan::Projection(_) | LogicalPlan::Limit(_) | LogicalPlan::Sort(_));
     if !ctes.is_empty() && stays_above && !plan.expressions().iter().any(has_subquery) {

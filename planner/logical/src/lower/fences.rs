@@ -4,23 +4,23 @@
 use datafusion::logical_expr::{LogicalPlan, Operator};
 use meridian_fragment::TreeWalk;
 use meridian_planner_binder::registry::Volatility;
-use meridian_planner_binder::tree::{self, Node, Query, SetKind, Source};
+use meridian_planner_binder::tree::{self, BoundQuery, ExprKind, RelationSource, SetKind};
 
 use super::ctes::CteRows;
 use super::value::joined;
-use super::{Lowering, Result, filtered};
+use super::{QueryLowering, Result, filtered};
 use crate::rules::barrier::SecurityBarrier;
 use crate::rules::decorrelate::has_subquery;
 use crate::rules::partial_functions::is_partial;
 
-impl Lowering<'_> {
+impl QueryLowering<'_> {
     /// The plan of a relation, behind a barrier if it needs one. `conditions` hold for all rows that the query keeps.
     pub(super) fn fenced(
         &mut self,
         plan: LogicalPlan,
-        query: &Query,
+        query: &BoundQuery,
         index: usize,
-        conditions: &[&tree::Expr],
+        conditions: &[&tree::BoundExpr],
     ) -> Result<LogicalPlan> {
         let is_join = |node: &LogicalPlan| {
             Ok(matches!(node, LogicalPlan::Join(_)) || node.expressions().iter().any(has_subquery))
@@ -33,9 +33,9 @@ impl Lowering<'_> {
         {
             return Ok(plan);
         }
-        let mut is_foreign = |part: &tree::Expr, _| match part.node {
-            Node::Column(column) => column.up > 0 || column.relation != index,
-            _ => matches!(part.node, Node::Subquery(..) | Node::Aggregate { .. }),
+        let mut is_foreign = |part: &tree::BoundExpr, _| match part.node {
+            ExprKind::Column(column) => column.up > 0 || column.relation != index,
+            _ => matches!(part.node, ExprKind::Subquery(..) | ExprKind::Aggregate { .. }),
         };
         let own =
             conditions.iter().filter(|term| term.volatility() < Volatility::Volatile && !term.any(&mut is_foreign));
@@ -48,29 +48,31 @@ impl Lowering<'_> {
         })
     }
 
-    fn is_fence(&self, source: &Source) -> bool {
+    fn is_fence(&self, source: &RelationSource) -> bool {
         match source {
-            Source::Query(query) | Source::View { query, .. } => has_fence(query),
-            Source::Cte { up, index } => match self.frames[self.frames.len() - 1 - up].ctes.get(*index) {
+            RelationSource::Query(query) | RelationSource::View { query, .. } => has_fence(query),
+            RelationSource::Cte { up, index } => match self.frames[self.frames.len() - 1 - up].ctes.get(*index) {
                 Some(CteRows::Copied { cte, .. }) => {
                     cte.is_materialized.unwrap_or(cte.uses > 1) || has_fence(&cte.query)
                 }
                 _ => false,
             },
-            Source::Part { query, .. } => query.is_some(),
+            RelationSource::Part { query, .. } => query.is_some(),
             _ => false,
         }
     }
 }
 
 /// Whether a condition with a subquery could move below a select list with side effects. In PostgreSQL it never does.
-fn keeps_calls(source: &Source, conditions: &[&tree::Expr]) -> bool {
-    let has_subquery = |term: &&tree::Expr| term.own_parts().any(|part| matches!(part.node, Node::Subquery(..)));
-    matches!(source, Source::Query(query) | Source::View { query, .. } if query.volatility == Volatility::Effects)
+fn keeps_calls(source: &RelationSource, conditions: &[&tree::BoundExpr]) -> bool {
+    let has_subquery =
+        |term: &&tree::BoundExpr| term.own_parts().any(|part| matches!(part.node, ExprKind::Subquery(..)));
+    matches!(source, RelationSource::Query(query) | RelationSource::View { query, .. } if query.volatility == Volatility::Effects)
         && conditions.iter().any(has_subquery)
 }
 
-fn has_fence(query: &Query) -> bool {
+fn has_fence(query: &BoundQuery) -> bool {
     let mut sources = query.relations.iter().map(|relation| &relation.source);
-    query.offset.is_some() || sources.any(|source| matches!(source, Source::Set(set) if set.kind == SetKind::Except))
+    query.offset.is_some()
+        || sources.any(|source| matches!(source, RelationSource::Set(set) if set.kind == SetKind::Except))
 }

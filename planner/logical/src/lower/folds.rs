@@ -5,32 +5,32 @@ use std::sync::Arc;
 use datafusion::common::{Column, DFSchema};
 use datafusion::logical_expr::{AggregateUDF, ScalarUDF, lit};
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::registry::{Implementation, Pattern};
-use meridian_planner_binder::tree::{self, Node};
+use meridian_planner_binder::registry::{FunctionImpl, TypePattern};
+use meridian_planner_binder::tree::{self, ExprKind};
 
-use super::aggregates::{Clauses, Sink};
-use super::{Frame, Lowering, Result, Value, lost};
-use crate::functions::closure::{Over, capture_inputs, input_schema};
+use super::aggregates::{AggregateCalls, AggregateClauses};
+use super::{Frame, LoweredExpr, QueryLowering, Result, lost};
+use crate::functions::closure::{ClosureMode, capture_inputs, input_schema};
 use crate::functions::fold::{FoldSteps, fold, over_rows};
 use crate::rules::guards::guard;
 use crate::rules::nested_cases::compile_closure;
 
-impl Lowering<'_> {
+impl QueryLowering<'_> {
     /// The last state of a user's aggregate.
     pub(super) fn user_aggregate(
         &mut self,
-        sink: &mut Sink,
-        aggregate: &tree::Aggregate,
-        values: Vec<Value>,
-        clauses: Clauses,
-    ) -> Result<Value> {
+        sink: &mut AggregateCalls,
+        aggregate: &tree::BoundAggregate,
+        values: Vec<LoweredExpr>,
+        clauses: AggregateClauses,
+    ) -> Result<LoweredExpr> {
         let call = &aggregate.call;
         // This checks the privilege to call the aggregate.
         self.catalog().routine(call, self.statement.environment)?;
-        let held = |(value, argument): (Value, &tree::Expr)| self.represent(value, &argument.of.arrow(None));
-        let mut values: Vec<Value> = values.into_iter().zip(&call.arguments).map(held).collect::<Result<_>>()?;
+        let held = |(value, argument): (LoweredExpr, &tree::BoundExpr)| self.represent(value, &argument.of.arrow(None));
+        let mut values: Vec<LoweredExpr> = values.into_iter().zip(&call.arguments).map(held).collect::<Result<_>>()?;
         let function = fold(&call.function.name, self.steps(aggregate)?);
-        values.extend(values.is_empty().then(|| Value::constant(true)));
+        values.extend(values.is_empty().then(|| LoweredExpr::constant(true)));
         match (&clauses.over, clauses.is_distinct) {
             (Some(_), true) => Err(SqlError::unsupported("DISTINCT is not implemented for window functions")),
             (Some(_), false) => self.emit_function(sink, function, &call.function.name, values, &clauses),
@@ -41,20 +41,20 @@ impl Lowering<'_> {
     /// A summary. Values of any type are stored as text.
     pub(super) fn summary(
         &mut self,
-        sink: &mut Sink,
+        sink: &mut AggregateCalls,
         name: &str,
-        aggregate: &tree::Aggregate,
-        mut values: Vec<Value>,
-        clauses: Clauses,
-    ) -> Result<Value> {
+        aggregate: &tree::BoundAggregate,
+        mut values: Vec<LoweredExpr>,
+        clauses: AggregateClauses,
+    ) -> Result<LoweredExpr> {
         let call = &aggregate.call;
         for (at, place) in call.places.iter().enumerate() {
-            if call.function.parameters[*place].of == Pattern::Element {
+            if call.function.parameters[*place].of == TypePattern::Element {
                 values[at] = self.summary_text(values[at].clone(), (&call.arguments[at]).into())?;
             }
         }
-        if matches!(call.function.implementation, Implementation::Zoned(_)) {
-            values.extend(self.statement.environment.zone().map(Value::constant));
+        if matches!(call.function.implementation, FunctionImpl::Zoned(_)) {
+            values.extend(self.statement.environment.zone().map(LoweredExpr::constant));
         }
         if clauses.over.is_some() || (clauses.order.is_empty() && !clauses.is_distinct) {
             return self.emit(sink, name, values, &clauses);
@@ -66,12 +66,12 @@ impl Lowering<'_> {
 
     fn in_order(
         &mut self,
-        sink: &mut Sink,
+        sink: &mut AggregateCalls,
         function: Arc<AggregateUDF>,
-        aggregate: &tree::Aggregate,
-        values: Vec<Value>,
-        mut clauses: Clauses,
-    ) -> Result<Value> {
+        aggregate: &tree::BoundAggregate,
+        values: Vec<LoweredExpr>,
+        mut clauses: AggregateClauses,
+    ) -> Result<LoweredExpr> {
         if clauses.is_distinct {
             let arguments = self.values(&aggregate.call.arguments)?;
             clauses = self.distinct_rows(&arguments, &aggregate.call.arguments, clauses)?;
@@ -81,7 +81,7 @@ impl Lowering<'_> {
         self.invoke(&over_rows(function, aggregate.result.arrow(None)), vec![rows])
     }
 
-    fn steps(&mut self, aggregate: &tree::Aggregate) -> Result<FoldSteps> {
+    fn steps(&mut self, aggregate: &tree::BoundAggregate) -> Result<FoldSteps> {
         let body = aggregate.call.body.as_ref().ok_or_else(|| lost("the steps of an aggregate"))?;
         let types = [&aggregate.result].into_iter().chain(aggregate.call.arguments.iter().map(|argument| &argument.of));
         let mut variables = Vec::new();
@@ -94,15 +94,15 @@ impl Lowering<'_> {
         let compiled = values.into_iter().map(|value| self.step(value, &variables)).collect::<Result<Vec<_>>>()?;
         let mut compiled = compiled.into_iter();
         let (initial, next) = compiled.next().zip(compiled.next()).ok_or_else(|| lost("a step"))?;
-        let appends = matches!(&body.targets[1].node, Node::Call(step)
-            if matches!(step.function.implementation, Implementation::Kernel("array_append"))
-                && step.arguments.iter().all(|argument| matches!(argument.node, Node::Column(_))));
+        let appends = matches!(&body.targets[1].node, ExprKind::Call(step)
+            if matches!(step.function.implementation, FunctionImpl::Kernel("array_append"))
+                && step.arguments.iter().all(|argument| matches!(argument.node, ExprKind::Column(_))));
         let (state_type, argument_count) = (variables[0].data_type.clone(), variables.len() - 1);
         Ok(FoldSteps { initial, next, seed: compiled.next(), appends, state_type, argument_count })
     }
 
     /// Compiles a new state, which is the first variable.
-    fn step(&mut self, value: Value, variables: &[Value]) -> Result<ScalarUDF> {
+    fn step(&mut self, value: LoweredExpr, variables: &[LoweredExpr]) -> Result<ScalarUDF> {
         let value = self.represent(value, &variables[0].data_type)?;
         let mut inputs = variables.iter().map(|of| (of.expr.clone(), of.data_type.clone())).collect();
         let body = capture_inputs(value.expr, &mut inputs, &|column| Ok(self.type_of(column)))?;
@@ -110,6 +110,6 @@ impl Lowering<'_> {
             return Err(SqlError::unsupported("the step of an aggregate reads more than its arguments"));
         }
         let body = guard(body, &Arc::new(DFSchema::try_from(input_schema(&inputs))?))?.data;
-        Ok(compile_closure(Over::Value, body, value.data_type, &inputs, self.statement.base)?)
+        Ok(compile_closure(ClosureMode::Value, body, value.data_type, &inputs, self.statement.base)?)
     }
 }

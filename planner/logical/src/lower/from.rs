@@ -11,43 +11,46 @@ use datafusion::logical_expr::{
 };
 use meridian_planner_binder::deeper;
 use meridian_planner_binder::registry::Volatility;
-use meridian_planner_binder::tree::{self, From, JoinKind, Node, Query, Relation, Source, Table};
-use meridian_planner_binder::types::Field;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_binder::tree::{
+    self, BoundQuery, BoundRelation, BoundTable, ExprKind, FromItem, JoinKind, RelationSource,
+};
+use meridian_planner_binder::types::BoundField;
+use meridian_planner_syntax::name::QualifiedName;
 
 use super::lazy::{filter_late, take_late_terms};
 use super::positions::{sorted_by_position, with_positions};
 use super::subqueries::subquery;
 use super::value::joined;
-use super::{Lowering, Result, Rows, Value, filtered, lost, one_row};
+use super::{LoweredExpr, LoweredQuery, QueryLowering, Result, filtered, lost, one_row};
 use crate::expansion::check_relations;
 use crate::rules::barrier::SecurityBarrier;
 use crate::rules::effects::reading;
 use crate::rules::sorted_inputs::keep_sort;
 
-impl Lowering<'_> {
+impl QueryLowering<'_> {
     /// `conditions` hold for all rows that the query keeps. Functions with effects run only for rows that pass them.
     pub(super) fn from<'q>(
         &mut self,
-        query: &'q Query,
-        from: &'q From,
-        conditions: &[&'q tree::Expr],
+        query: &'q BoundQuery,
+        from: &'q FromItem,
+        conditions: &[&'q tree::BoundExpr],
     ) -> Result<LogicalPlan> {
         match from {
-            From::Relation(index) => self.relation(query, *index, conditions),
-            From::Join(join) => deeper(|| self.join(query, join, conditions)),
+            FromItem::Relation(index) => self.relation(query, *index, conditions),
+            FromItem::Join(join) => deeper(|| self.join(query, join, conditions)),
         }
     }
 
     fn join<'q>(
         &mut self,
-        query: &'q Query,
-        join: &'q tree::Join,
-        conditions: &[&'q tree::Expr],
+        query: &'q BoundQuery,
+        join: &'q tree::BoundJoin,
+        conditions: &[&'q tree::BoundExpr],
     ) -> Result<LogicalPlan> {
         let mut conditions =
             if matches!(join.kind, JoinKind::Inner | JoinKind::Left) { conditions.to_vec() } else { Vec::new() };
-        conditions.extend(join.condition.iter().filter(|_| join.kind == JoinKind::Inner).flat_map(tree::Expr::terms));
+        conditions
+            .extend(join.condition.iter().filter(|_| join.kind == JoinKind::Inner).flat_map(tree::BoundExpr::terms));
         let mut left = self.from(query, &join.left, &conditions)?;
         if join.right.relations().iter().any(|index| has_effects(&query.relations[*index])) {
             left = self.passing(left, &conditions, &join.left.relations())?;
@@ -91,8 +94,13 @@ impl Lowering<'_> {
     }
 
     /// Filters by the conditions that read only these relations, and that may be checked twice.
-    fn passing(&mut self, plan: LogicalPlan, conditions: &[&tree::Expr], relations: &[usize]) -> Result<LogicalPlan> {
-        let mut is_other = |part: &tree::Expr, depth: usize| matches!(part.node, Node::Column(column) if column.up == depth && !relations.contains(&column.relation));
+    fn passing(
+        &mut self,
+        plan: LogicalPlan,
+        conditions: &[&tree::BoundExpr],
+        relations: &[usize],
+    ) -> Result<LogicalPlan> {
+        let mut is_other = |part: &tree::BoundExpr, depth: usize| matches!(part.node, ExprKind::Column(column) if column.up == depth && !relations.contains(&column.relation));
         let own = conditions
             .iter()
             .filter(|term| is_guard(term) || (term.volatility() < Volatility::Volatile && !term.any(&mut is_other)));
@@ -100,14 +108,16 @@ impl Lowering<'_> {
         if own.is_empty() { Ok(plan) } else { filtered(plan, joined(own, Operator::And)) }
     }
 
-    fn relation(&mut self, query: &Query, index: usize, conditions: &[&tree::Expr]) -> Result<LogicalPlan> {
+    fn relation(&mut self, query: &BoundQuery, index: usize, conditions: &[&tree::BoundExpr]) -> Result<LogicalPlan> {
         let relation = &query.relations[index];
         self.relations += 1;
         check_relations(self.relations)?;
         let columns = &relation.columns;
         let rows = match &relation.source {
-            Source::Table { table, is_only, sample } => self.scan(table, &relation.alias, *is_only, sample.as_ref())?,
-            Source::Given => return self.frame().given.take().ok_or_else(|| lost("a row")),
+            RelationSource::Table { table, is_only, sample } => {
+                self.scan(table, &relation.alias, *is_only, sample.as_ref())?
+            }
+            RelationSource::Given => return self.frame().given.take().ok_or_else(|| lost("a row")),
             source => {
                 // The subqueries of a lazy plan are no joins, and keep the order.
                 let needs_positions = !self.is_lazy && !has_effects(relation);
@@ -124,9 +134,9 @@ impl Lowering<'_> {
                 self.aliased(plan, query, index)?
             }
         };
-        let Rows { mut plan, mut columns } = rows;
+        let LoweredQuery { mut plan, mut columns } = rows;
         if relation.has_marker {
-            let marked = self.extend(plan, "row", vec![Value::constant(true)])?;
+            let marked = self.extend(plan, "row", vec![LoweredExpr::constant(true)])?;
             plan = marked.plan;
             columns.extend(marked.columns);
         }
@@ -134,31 +144,44 @@ impl Lowering<'_> {
         self.fenced(plan, query, index, conditions)
     }
 
-    fn rows_of(&mut self, source: &Source, relation: &Relation, conditions: &[&tree::Expr]) -> Result<Rows> {
+    fn rows_of(
+        &mut self,
+        source: &RelationSource,
+        relation: &BoundRelation,
+        conditions: &[&tree::BoundExpr],
+    ) -> Result<LoweredQuery> {
         let columns = &relation.columns;
         match source {
-            Source::Query(query) => self.derived(query, columns).and_then(|rows| self.lazy_first_rows(rows, query)),
-            Source::View { name, query, is_barrier, .. } => {
+            RelationSource::Query(query) => {
+                self.derived(query, columns).and_then(|rows| self.lazy_first_rows(rows, query))
+            }
+            RelationSource::View { name, query, is_barrier, .. } => {
                 let rows = self.view(name, query, columns)?;
-                Ok(if *is_barrier { Rows { plan: SecurityBarrier::above(rows.plan), ..rows } } else { rows })
+                Ok(if *is_barrier { LoweredQuery { plan: SecurityBarrier::above(rows.plan), ..rows } } else { rows })
             }
-            Source::Cte { up, index } => self.read_cte(*up, *index),
-            Source::WorkTable { up, index } => self.read_work_table(*up, *index),
-            Source::Part { index, query } => self.read_part(*index, query.as_deref(), relation),
-            Source::Set(set) => self.set_operation(set, columns),
-            Source::Values(rows) => self.list_of_values(rows, columns),
-            Source::Functions { calls, with_ordinality } if has_effects(relation) => {
+            RelationSource::Cte { up, index } => self.read_cte(*up, *index),
+            RelationSource::WorkTable { up, index } => self.read_work_table(*up, *index),
+            RelationSource::Part { index, query } => self.read_part(*index, query.as_deref(), relation),
+            RelationSource::Set(set) => self.set_operation(set, columns),
+            RelationSource::Values(rows) => self.list_of_values(rows, columns),
+            RelationSource::Functions { calls, with_ordinality } if has_effects(relation) => {
                 let input = self.passing(one_row(), conditions, &[])?;
-                let Rows { plan, columns } = self.functions(input, calls, *with_ordinality)?;
+                let LoweredQuery { plan, columns } = self.functions(input, calls, *with_ordinality)?;
                 let read = reading(columns.iter().take(1).map(|column| column.expr.clone()));
-                Ok(Rows { plan: read.into_iter().try_fold(plan, filtered)?, columns })
+                Ok(LoweredQuery { plan: read.into_iter().try_fold(plan, filtered)?, columns })
             }
-            Source::Functions { calls, with_ordinality } => self.functions(one_row(), calls, *with_ordinality),
-            Source::Table { .. } | Source::Given => Err(lost("a relation")),
+            RelationSource::Functions { calls, with_ordinality } => self.functions(one_row(), calls, *with_ordinality),
+            RelationSource::Table { .. } | RelationSource::Given => Err(lost("a relation")),
         }
     }
 
-    fn scan(&mut self, table: &Table, alias: &str, is_only: bool, sample: Option<&tree::Expr>) -> Result<Rows> {
+    fn scan(
+        &mut self,
+        table: &BoundTable,
+        alias: &str,
+        is_only: bool,
+        sample: Option<&tree::BoundExpr>,
+    ) -> Result<LoweredQuery> {
         let provider = table.handle.downcast_ref::<Arc<dyn TableProvider>>().ok_or_else(|| lost("a table"))?;
         let mut plan =
             LogicalPlanBuilder::scan(self.qualifier(alias), provider_as_source(Arc::clone(provider)), None)?.build()?;
@@ -171,13 +194,13 @@ impl Lowering<'_> {
             plan = filtered(plan, lit(false))?;
         }
         if let Some(percent) = sample {
-            let drawn = self.kernel("random", Vec::new())?.with(Operator::Multiply, Value::constant(100.0));
+            let drawn = self.kernel("random", Vec::new())?.with(Operator::Multiply, LoweredExpr::constant(100.0));
             plan = filtered(plan, drawn.expr.lt(self.value(percent)?.expr))?;
         }
-        Ok(Rows { columns: self.columns_of(&Arc::clone(plan.schema())), plan })
+        Ok(LoweredQuery { columns: self.columns_of(&Arc::clone(plan.schema())), plan })
     }
 
-    fn view(&mut self, name: &Name, query: &Query, columns: &[Field]) -> Result<Rows> {
+    fn view(&mut self, name: &QualifiedName, query: &BoundQuery, columns: &[BoundField]) -> Result<LoweredQuery> {
         let owner = self.catalog().of_view(name.schema.as_deref(), &name.name);
         let outer = self.owners.len();
         self.owners.extend(owner);
@@ -187,8 +210,8 @@ impl Lowering<'_> {
     }
 
     /// The rows of a query in FROM, with the types of `columns`. Its calls with effects run even if unused.
-    pub(super) fn derived(&mut self, query: &Query, columns: &[Field]) -> Result<Rows> {
-        let Rows { plan, columns: values } = self.apart(|lowering| lowering.query(query))?;
+    pub(super) fn derived(&mut self, query: &BoundQuery, columns: &[BoundField]) -> Result<LoweredQuery> {
+        let LoweredQuery { plan, columns: values } = self.apart(|lowering| lowering.query(query))?;
         let sorts_by_effects =
             query.order.iter().any(|order| query.targets[order.by].volatility() == Volatility::Effects);
         let plan = if sorts_by_effects { keep_sort(plan)? } else { plan };
@@ -198,7 +221,7 @@ impl Lowering<'_> {
         let plan = reading(with_effects.map(|(value, _)| value.expr.clone())).into_iter().try_fold(plan, filtered)?;
         let mut converted = Vec::with_capacity(columns.len());
         for ((value, target), column) in values.into_iter().zip(&query.targets).zip(columns) {
-            let value = if target.is_null() { Value::null(&value.data_type)? } else { value };
+            let value = if target.is_null() { LoweredExpr::null(&value.data_type)? } else { value };
             converted.push((column.name.as_str(), self.cast(value, target.into(), column.into())?));
         }
         self.project(plan, converted)
@@ -206,25 +229,26 @@ impl Lowering<'_> {
 }
 
 /// Whether PostgreSQL checks a condition once, before it reads FROM. A subquery in it may be volatile.
-fn is_guard(term: &tree::Expr) -> bool {
-    let mut is_volatile = |part: &tree::Expr, depth: usize| {
-        depth == 0 && matches!(&part.node, Node::Call(call) if call.function.volatility >= Volatility::Volatile)
+fn is_guard(term: &tree::BoundExpr) -> bool {
+    let mut is_volatile = |part: &tree::BoundExpr, depth: usize| {
+        depth == 0 && matches!(&part.node, ExprKind::Call(call) if call.function.volatility >= Volatility::Volatile)
     };
     !term.reads_level(0) && !term.any(&mut is_volatile)
 }
 
 /// The terms of WHERE that remain after FROM. A function with effects may change the answer to its own guard.
-pub(super) fn after_from<'q>(query: &Query, mut terms: Vec<&'q tree::Expr>) -> Vec<&'q tree::Expr> {
-    if let [only @ Relation { source: Source::Functions { .. }, .. }] = query.relations.as_slice() {
+pub(super) fn after_from<'q>(query: &BoundQuery, mut terms: Vec<&'q tree::BoundExpr>) -> Vec<&'q tree::BoundExpr> {
+    if let [only @ BoundRelation { source: RelationSource::Functions { .. }, .. }] = query.relations.as_slice() {
         terms.retain(|term| !has_effects(only) || !is_guard(term));
     }
     terms
 }
 
-fn has_effects(relation: &Relation) -> bool {
+fn has_effects(relation: &BoundRelation) -> bool {
     let of_queries = relation.source.queries().into_iter().map(|query| query.volatility);
-    let mut all = relation.source.expressions().into_iter().map(tree::Expr::volatility).chain(of_queries);
-    matches!(relation.source, Source::Functions { .. } | Source::Query(_)) && all.any(|of| of == Volatility::Effects)
+    let mut all = relation.source.expressions().into_iter().map(tree::BoundExpr::volatility).chain(of_queries);
+    matches!(relation.source, RelationSource::Functions { .. } | RelationSource::Query(_))
+        && all.any(|of| of == Volatility::Effects)
 }
 
 /// Marks the right side of a join that names columns of the left one.

@@ -18,35 +18,40 @@ use std::sync::Arc;
 use arrow::datatypes::DataType;
 use datafusion::common::{Column, DFSchema, ScalarValue};
 use datafusion::logical_expr::{Expr, ExprSchemable, Extension, LogicalPlan, lit, when};
-use meridian_fragment::gap_fill::{Bound, Filled, Filling, Lookup};
+use meridian_fragment::gap_fill::{FillBound, FillLookup, FillMethod, GapFillSpec};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::registry::Special;
-use meridian_planner_binder::tree::{self, Call, Groups, Node, Query};
-use meridian_planner_binder::types::{Category, Type};
+use meridian_planner_binder::tree::{self, BoundGroupBy, BoundQuery, ExprKind, ResolvedCall};
+use meridian_planner_binder::types::{ExprType, TypeCategory};
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 
 use super::calls::bucket_arguments;
-use super::{Lowering, Result, Value, lost, one_row};
-use crate::gap_filling::bounds::{Bounds, names_columns, without_cast};
+use super::{LoweredExpr, QueryLowering, Result, lost, one_row};
+use crate::gap_filling::bounds::{GapFillBounds, names_columns, without_cast};
 use crate::gap_filling::node::GapFill;
 
 const BOUNDS_HINT: &str = "Specify start and finish as arguments or in the WHERE clause.";
 
 /// A gap filling while its inputs are collected.
-pub(super) struct Gaps {
+pub(super) struct GapFillBuilder {
     /// The key that is the bucket.
     key: usize,
-    settings: Vec<Value>,
+    settings: Vec<LoweredExpr>,
     /// The columns that follow those of the aggregate.
-    values: Vec<Value>,
+    values: Vec<LoweredExpr>,
     /// The names of the filled columns.
     names: Vec<String>,
-    filling: Filling,
+    filling: GapFillSpec,
 }
 
-impl Lowering<'_> {
+impl QueryLowering<'_> {
     /// Finds the width and the bounds, before the rows of `input` are grouped. `None` if the query fills no gaps.
-    pub(super) fn gaps(&mut self, query: &Query, groups: &Groups, input: &LogicalPlan) -> Result<Option<Gaps>> {
+    pub(super) fn gaps(
+        &mut self,
+        query: &BoundQuery,
+        groups: &BoundGroupBy,
+        input: &LogicalPlan,
+    ) -> Result<Option<GapFillBuilder>> {
         let Some((key, call)) = bucket_of(query, groups)? else { return Ok(None) };
         let (mut values, count) = (self.values(&call.arguments)?, bucket_arguments(call));
         let mut given = values.split_off(count).into_iter().map(|bound| Some(bound).filter(|bound| !bound.is_null()));
@@ -55,18 +60,18 @@ impl Lowering<'_> {
             ["bucket_width", "timezone"].into_iter().zip(values).map(simple).collect::<Result<Vec<_>>>()?;
         let zone = self.zone();
         let found = match without_cast(&time.expr, &zone) {
-            _ if start.is_some() && finish.is_some() => Bounds::default(),
-            Expr::Column(column) => Bounds::find(column, input, &zone),
+            _ if start.is_some() && finish.is_some() => GapFillBounds::default(),
+            Expr::Column(column) => GapFillBounds::find(column, input, &zone),
             _ => {
                 let message = "invalid time_bucket_gapfill argument: ts needs to refer to a single column if no start or \
                                finish is supplied";
-                return Err(refused(message).with_hint(BOUNDS_HINT));
+                return Err(invalid_parameter(message).with_hint(BOUNDS_HINT));
             }
         };
         let starts = self.bounds(("start", start), found.starts, &time, &mut settings)?;
         let finishes = self.bounds(("finish", finish), found.finishes, &time, &mut settings)?;
         let (groups, keys, filled) = Default::default();
-        let filling = Filling {
+        let filling = GapFillSpec {
             columns: 0,
             time: 0,
             groups,
@@ -77,19 +82,19 @@ impl Lowering<'_> {
             finishes,
             presence: None,
         };
-        Ok(Some(Gaps { key, settings, values: Vec::new(), names: Vec::new(), filling }))
+        Ok(Some(GapFillBuilder { key, settings, values: Vec::new(), names: Vec::new(), filling }))
     }
 
     /// Adds the argument to the settings, or else the values that the conditions have.
     fn bounds(
         &mut self,
-        (name, argument): (&str, Option<Value>),
+        (name, argument): (&str, Option<LoweredExpr>),
         found: Vec<(Expr, bool)>,
-        time: &Value,
-        settings: &mut Vec<Value>,
-    ) -> Result<Vec<Bound>> {
+        time: &LoweredExpr,
+        settings: &mut Vec<LoweredExpr>,
+    ) -> Result<Vec<FillBound>> {
         let typed = |(expr, is_after): (Expr, bool)| {
-            Ok((Value::new(expr.clone(), expr.get_type(&DFSchema::empty())?), is_after))
+            Ok((LoweredExpr::new(expr.clone(), expr.get_type(&DFSchema::empty())?), is_after))
         };
         let values = match argument {
             Some(argument) => vec![(simple((name, argument))?, false)],
@@ -97,11 +102,11 @@ impl Lowering<'_> {
         };
         if values.is_empty() && !self.statement.is_described {
             let message = format!("missing time_bucket_gapfill argument: could not infer {name} from WHERE clause");
-            return Err(refused(message).with_hint(BOUNDS_HINT));
+            return Err(invalid_parameter(message).with_hint(BOUNDS_HINT));
         }
-        let bound = |(value, is_after): (Value, bool)| {
+        let bound = |(value, is_after): (LoweredExpr, bool)| {
             settings.push(self.represent(value, &time.data_type)?);
-            Ok(Bound { setting: settings.len() - 1, is_after })
+            Ok(FillBound { setting: settings.len() - 1, is_after })
         };
         values.into_iter().map(bound).collect()
     }
@@ -110,16 +115,17 @@ impl Lowering<'_> {
     pub(super) fn fill_gaps(
         &mut self,
         rows: LogicalPlan,
-        mut gaps: Gaps,
-        query: &Query,
-        keys: &[[Value; 2]],
+        mut gaps: GapFillBuilder,
+        query: &BoundQuery,
+        keys: &[[LoweredExpr; 2]],
     ) -> Result<LogicalPlan> {
         if self.statement.generic.is_some() {
             return Err(SqlError::unsupported("a plan that fills gaps is not cached"));
         }
         let schema = Arc::clone(rows.schema());
-        let place = |value: &Value| value.expr.try_as_col().and_then(|column| schema.maybe_index_of_column(column));
-        let place = |value: &Value| place(value).ok_or_else(|| lost("a key"));
+        let place =
+            |value: &LoweredExpr| value.expr.try_as_col().and_then(|column| schema.maybe_index_of_column(column));
+        let place = |value: &LoweredExpr| place(value).ok_or_else(|| lost("a key"));
         (gaps.filling.columns, gaps.filling.time) = (schema.fields().len(), place(&keys[gaps.key][0])?);
         for [key, shown] in keys {
             let (key, shown) = (place(key)?, place(shown)?);
@@ -141,14 +147,14 @@ impl Lowering<'_> {
     }
 
     /// Adds the inputs of a call of `locf` or `interpolate`, and returns its result.
-    fn note_fill(&mut self, expr: &tree::Expr, gaps: &mut Gaps, time: &Type) -> Result<Value> {
-        let Node::Call(call) = &expr.node else { return Err(lost("a call")) };
+    fn note_fill(&mut self, expr: &tree::BoundExpr, gaps: &mut GapFillBuilder, time: &ExprType) -> Result<LoweredExpr> {
+        let ExprKind::Call(call) = &expr.node else { return Err(lost("a call")) };
         let mut values = self.values(&call.arguments)?;
         self.align_polymorphic(call, &mut values)?;
         let (value, data_type) = (gaps.filling.columns + gaps.values.len(), values[0].data_type.clone());
         gaps.values.push(values[0].clone());
         let filled = if call.function.special() == Some(Special::Locf) {
-            let null_is_missing = match values.get(2).map(Value::literal) {
+            let null_is_missing = match values.get(2).map(LoweredExpr::literal) {
                 None => false,
                 Some(Some(ScalarValue::Boolean(flag))) => *flag == Some(true),
                 _ => {
@@ -158,21 +164,21 @@ impl Lowering<'_> {
                 }
             };
             if let Some(lookup) = values.get(1).filter(|lookup| lookup.literal().is_none()) {
-                let last = self.filled(gaps, Filled::Last { value, before: None, null_is_missing }, data_type);
+                let last = self.filled(gaps, FillMethod::Last { value, before: None, null_is_missing }, data_type);
                 return self.or_looked_up(gaps, [&values[0], &last, lookup], null_is_missing);
             }
-            Filled::Last { value, before: gaps.look_up(values.get(1)), null_is_missing }
+            FillMethod::Last { value, before: gaps.look_up(values.get(1)), null_is_missing }
         } else {
             call.arguments[1..]
                 .iter()
                 .filter(|record| !record.is_null())
                 .try_for_each(|record| check_record(&record.of, time, &expr.of))?;
-            Filled::Line { value, before: gaps.look_up(values.get(1)), after: gaps.look_up(values.get(2)) }
+            FillMethod::Line { value, before: gaps.look_up(values.get(1)), after: gaps.look_up(values.get(2)) }
         };
         Ok(self.filled(gaps, filled, data_type))
     }
 
-    fn filled(&mut self, gaps: &mut Gaps, filled: Filled, data_type: DataType) -> Value {
+    fn filled(&mut self, gaps: &mut GapFillBuilder, filled: FillMethod, data_type: DataType) -> LoweredExpr {
         let name = self.name("filled");
         gaps.filling.filled.push(filled);
         gaps.names.push(name.clone());
@@ -181,47 +187,56 @@ impl Lowering<'_> {
 
     /// Computes the lookup of `locf` above the operator, so that it fails only where a gap needs it. A second column
     /// is filled by the same rules to find those gaps.
-    fn or_looked_up(&mut self, gaps: &mut Gaps, values: [&Value; 3], null_is_missing: bool) -> Result<Value> {
+    fn or_looked_up(
+        &mut self,
+        gaps: &mut GapFillBuilder,
+        values: [&LoweredExpr; 3],
+        null_is_missing: bool,
+    ) -> Result<LoweredExpr> {
         let [given, last, lookup] = values;
         let value = gaps.filling.columns + gaps.values.len();
-        gaps.values.push(Value::new(when(given.expr.clone().is_not_null(), lit(false)).end()?, DataType::Boolean));
-        let before = gaps.look_up(Some(&Value::constant(true)));
-        let is_needed = self.filled(gaps, Filled::Last { value, before, null_is_missing }, DataType::Boolean);
+        gaps.values
+            .push(LoweredExpr::new(when(given.expr.clone().is_not_null(), lit(false)).end()?, DataType::Boolean));
+        let before = gaps.look_up(Some(&LoweredExpr::constant(true)));
+        let is_needed = self.filled(gaps, FillMethod::Last { value, before, null_is_missing }, DataType::Boolean);
         let lookup = self.represent(lookup.clone(), &last.data_type)?;
-        Ok(Value::new(when(is_needed.expr, lookup.expr).otherwise(last.expr.clone())?, last.data_type.clone()))
+        Ok(LoweredExpr::new(when(is_needed.expr, lookup.expr).otherwise(last.expr.clone())?, last.data_type.clone()))
     }
 }
 
-impl Gaps {
+impl GapFillBuilder {
     /// Notes a value from outside of the range; `None` for NULL.
-    fn look_up(&mut self, value: Option<&Value>) -> Option<Lookup> {
+    fn look_up(&mut self, value: Option<&LoweredExpr>) -> Option<FillLookup> {
         let value = value.filter(|value| !value.is_null())?.clone();
         Some(if names_columns(&value.expr) {
             self.values.push(value);
-            Lookup::Row(self.filling.columns + self.values.len() - 1)
+            FillLookup::Row(self.filling.columns + self.values.len() - 1)
         } else {
             self.settings.push(value);
-            Lookup::Setting(self.settings.len() - 1)
+            FillLookup::Setting(self.settings.len() - 1)
         })
     }
 }
 
 /// The calls of these functions in an expression, outside of subqueries.
-fn calls_in<'e>(expr: &'e tree::Expr, specials: &[Special], found: &mut Vec<&'e tree::Expr>) {
-    if matches!(&expr.node, Node::Call(call) if call.function.special().is_some_and(|of| specials.contains(&of))) {
+fn calls_in<'e>(expr: &'e tree::BoundExpr, specials: &[Special], found: &mut Vec<&'e tree::BoundExpr>) {
+    if matches!(&expr.node, ExprKind::Call(call) if call.function.special().is_some_and(|of| specials.contains(&of))) {
         found.push(expr);
     }
     expr.operands().into_iter().for_each(|operand| calls_in(operand, specials, found));
 }
 
-fn calls_among<'e>(exprs: impl IntoIterator<Item = &'e tree::Expr>, specials: &[Special]) -> Vec<&'e tree::Expr> {
+fn calls_among<'e>(
+    exprs: impl IntoIterator<Item = &'e tree::BoundExpr>,
+    specials: &[Special],
+) -> Vec<&'e tree::BoundExpr> {
     let mut found = Vec::new();
     exprs.into_iter().for_each(|expr| calls_in(expr, specials, &mut found));
     found
 }
 
 /// The key that is a call of `time_bucket_gapfill`.
-fn bucket_of<'q>(query: &'q Query, groups: &'q Groups) -> Result<Option<(usize, &'q Call)>> {
+fn bucket_of<'q>(query: &'q BoundQuery, groups: &'q BoundGroupBy) -> Result<Option<(usize, &'q ResolvedCall)>> {
     let in_keys = calls_among(&groups.keys, &[Special::GapFill]);
     let selected = calls_among(&query.targets[..query.names.len()], &[Special::GapFill]);
     if in_keys.is_empty() && selected.is_empty() {
@@ -232,28 +247,30 @@ fn bucket_of<'q>(query: &'q Query, groups: &'q Groups) -> Result<Option<(usize, 
     }
     let key = groups.keys.iter().position(|key| in_keys.contains(&key)).filter(|_| groups.sets.len() == 1);
     match key.map(|key| (key, &groups.keys[key].node)) {
-        Some((key, Node::Call(call))) => Ok(Some((key, call))),
-        _ => Err(refused("no top level time_bucket_gapfill in group by clause")),
+        Some((key, ExprKind::Call(call))) => Ok(Some((key, call))),
+        _ => Err(invalid_parameter("no top level time_bucket_gapfill in group by clause")),
     }
 }
 
 /// The distinct calls of `locf` and `interpolate`.
-fn fills_of(query: &Query) -> Result<Vec<&tree::Expr>> {
+fn fills_of(query: &BoundQuery) -> Result<Vec<&tree::BoundExpr>> {
     const FILLS: [Special; 2] = [Special::Locf, Special::Interpolate];
-    let name =
-        |expr: &tree::Expr| if let Node::Call(call) = &expr.node { call.function.name.clone() } else { String::new() };
-    if let Some(fill) = calls_among(query.aggregates.iter().flat_map(tree::Aggregate::expressions), &FILLS).first() {
+    let name = |expr: &tree::BoundExpr| {
+        if let ExprKind::Call(call) = &expr.node { call.function.name.clone() } else { String::new() }
+    };
+    if let Some(fill) = calls_among(query.aggregates.iter().flat_map(tree::BoundAggregate::expressions), &FILLS).first()
+    {
         return Err(SqlError::unsupported(format!("aggregate functions must be below {}", name(fill))));
     }
     let later = query.targets.iter().chain(&query.sets).chain(&query.qualify);
     let mut fills = Vec::new();
-    for fill in calls_among(later.chain(query.windows.iter().flat_map(tree::Window::expressions)), &FILLS) {
+    for fill in calls_among(later.chain(query.windows.iter().flat_map(tree::BoundWindow::expressions)), &FILLS) {
         if !calls_among(fill.operands(), &FILLS).is_empty() {
             return Err(SqlError::unsupported(
                 "multiple interpolate/locf function calls per resultset column not supported",
             ));
         }
-        if fill.any(&mut |part, depth| depth == 0 && matches!(part.node, Node::Window(_) | Node::Set(_))) {
+        if fill.any(&mut |part, depth| depth == 0 && matches!(part.node, ExprKind::Window(_) | ExprKind::Set(_))) {
             return Err(SqlError::unsupported(format!("window functions must not be below {}", name(fill))));
         }
         fills.extend((!fills.contains(&fill)).then_some(fill));
@@ -262,10 +279,10 @@ fn fills_of(query: &Query) -> Result<Vec<&tree::Expr>> {
 }
 
 /// Rejects a record whose types do not fit. Integers and floats may have any width.
-fn check_record(record: &Type, time: &Type, value: &Type) -> Result<()> {
-    let fields = if let Type::Record(record) = record { record.fields.as_slice() } else { &[] };
+fn check_record(record: &ExprType, time: &ExprType, value: &ExprType) -> Result<()> {
+    let fields = if let ExprType::Record(record) = record { record.fields.as_slice() } else { &[] };
     if fields.len() != 2 {
-        return Err(refused("interpolate RECORD arguments must have 2 elements"));
+        return Err(invalid_parameter("interpolate RECORD arguments must have 2 elements"));
     }
     for (field, (place, used, wanted)) in
         fields.iter().zip([("first", "timestamp", time), ("second", "interpolate", value)])
@@ -273,22 +290,21 @@ fn check_record(record: &Type, time: &Type, value: &Type) -> Result<()> {
         let given = &field.of;
         if given != wanted
             && !(given.is_integer() && wanted.is_integer())
-            && !(given.category() == Category::Number && wanted.is_float())
+            && !(given.category() == TypeCategory::Number && wanted.is_float())
         {
             let message = format!("{place} argument of interpolate returned record must match used {used} datatype");
-            return Err(
-                refused(message).with_detail(format!("Returned type {given} does not match expected type {wanted}."))
-            );
+            return Err(invalid_parameter(message)
+                .with_detail(format!("Returned type {given} does not match expected type {wanted}.")));
         }
     }
     Ok(())
 }
 
-fn simple((name, value): (&str, Value)) -> Result<Value> {
+fn simple((name, value): (&str, LoweredExpr)) -> Result<LoweredExpr> {
     let message = || format!("invalid time_bucket_gapfill argument: {name} must be a simple expression");
-    if names_columns(&value.expr) { Err(refused(message())) } else { Ok(value) }
+    if names_columns(&value.expr) { Err(invalid_parameter(message())) } else { Ok(value) }
 }
 
-fn refused(message: impl Into<String>) -> SqlError {
+fn invalid_parameter(message: impl Into<String>) -> SqlError {
     SqlError::new(INVALID_PARAMETER_VALUE, message)
 }

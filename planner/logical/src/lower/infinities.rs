@@ -7,10 +7,10 @@ use arrow::datatypes::DataType;
 use datafusion::common::{Column, DFSchema, ScalarValue};
 use datafusion::logical_expr::Expr;
 use meridian_hyperfunctions::numerics::UNLIMITED;
-use meridian_planner_binder::types::Type;
+use meridian_planner_binder::types::ExprType;
 
-use super::value::Typed;
-use super::{Lowering, Result, Value};
+use super::value::DeclaredType;
+use super::{LoweredExpr, QueryLowering, Result};
 
 /// The sources of infinite times that a statement has read so far.
 #[derive(Default)]
@@ -44,21 +44,22 @@ impl InfiniteTimes {
     }
 }
 
-impl Lowering<'_> {
-    pub(super) fn may_be_infinite(&self, time: &Value) -> bool {
+impl QueryLowering<'_> {
+    pub(super) fn may_be_infinite(&self, time: &LoweredExpr) -> bool {
         has_infinity(&time.data_type)
             && self.infinite_times.may_reach(&time.expr)
             && !self.statement.environment.settings().keeps_decimals
     }
 
     /// `extract` of a unit that grows with the time, and is infinite with it.
-    pub(super) fn unlimited_part(&mut self, unit: Value, time: Value) -> Result<Value> {
+    pub(super) fn unlimited_part(&mut self, unit: LoweredExpr, time: LoweredExpr) -> Result<LoweredExpr> {
         self.once(time, |lowering, time| {
             let finite = lowering.kernel("extract", vec![unit.clone(), time.clone()])?;
             let mut part = lowering.represent(finite, &UNLIMITED)?;
             for end in ["infinity", "-infinity"] {
-                let limit = lowering.input(Value::constant(end), Typed::plain(&Type::of_arrow(&time.data_type)))?;
-                let number = lowering.input(Value::constant(end), Typed::plain(&Type::Numeric))?;
+                let limit = lowering
+                    .input(LoweredExpr::constant(end), DeclaredType::plain(&ExprType::of_arrow(&time.data_type)))?;
+                let number = lowering.input(LoweredExpr::constant(end), DeclaredType::plain(&ExprType::Numeric))?;
                 part = lowering.folded(number).when(time.expr.clone().eq(lowering.folded(limit).expr), Some(part));
             }
             Ok(part)
@@ -66,8 +67,8 @@ impl Lowering<'_> {
     }
 
     /// Whether a unit has a value for an infinite time. The others give NULL.
-    pub(super) fn grows_with_time(&mut self, unit: &Value) -> Result<bool> {
-        let end = Value::constant(ScalarValue::TimestampMicrosecond(Some(i64::MAX), None));
+    pub(super) fn grows_with_time(&mut self, unit: &LoweredExpr) -> Result<bool> {
+        let end = LoweredExpr::constant(ScalarValue::TimestampMicrosecond(Some(i64::MAX), None));
         let part = self.kernel("date_part", vec![unit.clone(), end])?;
         Ok(self.folded(part).literal().is_some_and(|part| !part.is_null()))
     }

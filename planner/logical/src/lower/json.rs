@@ -5,33 +5,34 @@ use datafusion::common::ScalarValue;
 use datafusion::logical_expr::lit;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::tree;
-use meridian_planner_binder::types::{Record, Type};
+use meridian_planner_binder::types::{BoundRecord, ExprType};
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{DATATYPE_MISMATCH, INVALID_PARAMETER_VALUE};
 
-use super::value::Typed;
-use super::{Lowering, Result, Value};
+use super::value::DeclaredType;
+use super::{LoweredExpr, QueryLowering, Result};
 use crate::functions::json::to_json;
 
-impl Lowering<'_> {
-    pub(super) fn json_of(&mut self, value: Value, from: Typed<'_>) -> Result<Value> {
+impl QueryLowering<'_> {
+    pub(super) fn json_of(&mut self, value: LoweredExpr, from: DeclaredType<'_>) -> Result<LoweredExpr> {
         let format = &self.statement.environment.format;
         match (from.of, from.element()) {
-            _ if value.is_null() => Value::null(&DataType::Utf8),
-            (Type::Jsonb, _) => Ok(value),
+            _ if value.is_null() => LoweredExpr::null(&DataType::Utf8),
+            (ExprType::Jsonb, _) => Ok(value),
             _ if from.is_plain() => {
-                Ok(Value::text(to_json(value.expr, from.held_as(&value.data_type), SqlType::Jsonb, format)))
+                Ok(LoweredExpr::text(to_json(value.expr, from.held_as(&value.data_type), SqlType::Jsonb, format)))
             }
-            (Type::Record(record), _) => self.with_fields(value, |lowering, is_there, fields| {
+            (ExprType::Record(record), _) => self.with_fields(value, |lowering, is_there, fields| {
                 let mut members = Vec::with_capacity(2 * fields.len());
                 for (value, field) in fields.into_iter().zip(&record.fields) {
-                    members.extend([Value::constant(field.name.as_str()), lowering.json_of(value, field.into())?]);
+                    members
+                        .extend([LoweredExpr::constant(field.name.as_str()), lowering.json_of(value, field.into())?]);
                 }
                 Ok(lowering.kernel("jsonb_build_object", members)?.when(is_there, None))
             }),
             (_, Some(element)) => {
                 let elements = self.each(value, |lowering, value| lowering.json_of(value, element))?;
-                Ok(Value::text(to_json(
+                Ok(LoweredExpr::text(to_json(
                     elements.expr,
                     SqlType::Array(Box::new(SqlType::Jsonb)),
                     SqlType::Jsonb,
@@ -40,7 +41,7 @@ impl Lowering<'_> {
             }
             _ => {
                 let text = self.output(value, from)?;
-                self.json_of(text, Typed::TEXT)
+                self.json_of(text, DeclaredType::TEXT)
             }
         }
     }
@@ -48,10 +49,10 @@ impl Lowering<'_> {
     /// `jsonb_build_array`, or `jsonb_build_object`, whose keys are strings.
     pub(super) fn build_json(
         &mut self,
-        values: Vec<Value>,
-        arguments: &[tree::Expr],
+        values: Vec<LoweredExpr>,
+        arguments: &[tree::BoundExpr],
         is_object: bool,
-    ) -> Result<Value> {
+    ) -> Result<LoweredExpr> {
         let mut members = Vec::with_capacity(values.len());
         for (place, (value, argument)) in values.into_iter().zip(arguments).enumerate() {
             members.push(match is_object && place % 2 == 0 {
@@ -62,17 +63,22 @@ impl Lowering<'_> {
         self.kernel(if is_object { "jsonb_build_object" } else { "jsonb_build_array" }, members)
     }
 
-    pub(super) fn json_key(&mut self, value: Value, from: Typed<'_>) -> Result<Value> {
-        if matches!(from.of, Type::Array(_) | Type::Record(_)) {
+    pub(super) fn json_key(&mut self, value: LoweredExpr, from: DeclaredType<'_>) -> Result<LoweredExpr> {
+        if matches!(from.of, ExprType::Array(_) | ExprType::Record(_)) {
             let message = "key value must be scalar, not array, composite, or json";
             return Err(SqlError::new(INVALID_PARAMETER_VALUE, message));
         }
-        self.cast(value, from, Typed::TEXT)
+        self.cast(value, from, DeclaredType::TEXT)
     }
 
     /// A record with the fields of a JSON object. `base` has the values of those that the object lacks.
-    pub(super) fn record_of_json(&mut self, json: Value, base: Option<&Value>, of: &Type) -> Result<Value> {
-        let Type::Record(record) = of else {
+    pub(super) fn record_of_json(
+        &mut self,
+        json: LoweredExpr,
+        base: Option<&LoweredExpr>,
+        of: &ExprType,
+    ) -> Result<LoweredExpr> {
+        let ExprType::Record(record) = of else {
             return Err(SqlError::new(DATATYPE_MISMATCH, "the first argument must be a row type"));
         };
         if record.fields.is_empty() {
@@ -81,10 +87,15 @@ impl Lowering<'_> {
         self.once(json, |lowering, json| lowering.populate(&json, base.filter(|base| !base.is_null()), record))
     }
 
-    fn populate(&mut self, json: &Value, base: Option<&Value>, record: &Record) -> Result<Value> {
+    fn populate(
+        &mut self,
+        json: &LoweredExpr,
+        base: Option<&LoweredExpr>,
+        record: &BoundRecord,
+    ) -> Result<LoweredExpr> {
         let mut fields = Vec::with_capacity(record.fields.len());
         for (position, field) in record.fields.iter().enumerate() {
-            let key = Value::constant(field.name.as_str());
+            let key = LoweredExpr::constant(field.name.as_str());
             let member = self.kernel("verbatim_get", vec![json.clone(), key])?;
             let is_given = member.expr.clone().is_not_null();
             let mut value = self.value_of_json(member, field.into())?;
@@ -100,14 +111,14 @@ impl Lowering<'_> {
         self.row(is_there.or(lit(base.is_some())), fields)
     }
 
-    fn value_of_json(&mut self, json: Value, to: Typed<'_>) -> Result<Value> {
+    fn value_of_json(&mut self, json: LoweredExpr, to: DeclaredType<'_>) -> Result<LoweredExpr> {
         let kind = self.kernel("jsonb_typeof", vec![json.clone()])?.expr;
         let is = |name: &str| kind.clone().eq(lit(name));
-        let no_path = Value::constant(ScalarValue::List(ScalarValue::new_list(&[], &DataType::Utf8, true)));
+        let no_path = LoweredExpr::constant(ScalarValue::List(ScalarValue::new_list(&[], &DataType::Utf8, true)));
         let text = self.kernel("verbatim_get_text", vec![json.clone(), no_path])?;
         match (to.of, to.element()) {
-            (Type::Json | Type::Jsonb, _) => self.input(json.when(!is("null"), None), to),
-            (Type::Record(_), _) => self.record_of_json(json.when(!is("null"), None), None, to.of),
+            (ExprType::Json | ExprType::Jsonb, _) => self.input(json.when(!is("null"), None), to),
+            (ExprType::Record(_), _) => self.record_of_json(json.when(!is("null"), None), None, to.of),
             (_, Some(element)) => {
                 let elements = self.kernel("verbatim_elements", vec![json])?;
                 let listed = self.each(elements, |lowering, member| lowering.value_of_json(member, element))?;

@@ -8,17 +8,17 @@ use datafusion::logical_expr::type_coercion::functions::{UDFCoercionExt, fields_
 use datafusion::logical_expr::{AggregateUDF, ReturnFieldArgs, ScalarUDF, Volatility};
 use meridian_hyperfunctions::numerics::UNLIMITED;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::registry::Kind;
-use meridian_planner_binder::tree::{self, Node};
-use meridian_planner_binder::types::Type;
+use meridian_planner_binder::registry::FunctionKind;
+use meridian_planner_binder::tree::{self, ExprKind};
+use meridian_planner_binder::types::ExprType;
 
-use super::{Lowering, Result, Statement, Value, lost};
-use crate::functions::session::{self, Clock};
+use super::{LoweredExpr, LoweringContext, QueryLowering, Result, lost};
+use crate::functions::session::{self, ClockFunction};
 use crate::functions::{advisory, simplified};
 
-impl Lowering<'_> {
+impl QueryLowering<'_> {
     pub(super) fn find_kernel(&mut self, name: &str) -> Result<Arc<ScalarUDF>> {
-        let Statement { base, environment, generic, .. } = self.statement;
+        let LoweringContext { base, environment, generic, .. } = self.statement;
         let shared = base.scalar_functions().get(name).cloned();
         if generic.is_some_and(|generic| !(generic.is_for_write && session::suits_cached_write(name))) {
             // The others know their statement, or may return its start.
@@ -34,12 +34,12 @@ impl Lowering<'_> {
         self.statement.base.aggregate_functions().get(name).cloned().ok_or_else(|| lost(name))
     }
 
-    pub(super) fn kernel(&mut self, name: &str, arguments: Vec<Value>) -> Result<Value> {
+    pub(super) fn kernel(&mut self, name: &str, arguments: Vec<LoweredExpr>) -> Result<LoweredExpr> {
         if let Some(input) = self.session_input(name, &arguments) {
             return Ok(input);
         }
-        if let (Some(generic), Some(clock)) = (self.statement.generic, Clock::find(name)) {
-            return Ok(Value::new(generic.clock(clock), clock.data_type()));
+        if let (Some(generic), Some(clock)) = (self.statement.generic, ClockFunction::find(name)) {
+            return Ok(LoweredExpr::new(generic.clock(clock), clock.data_type()));
         }
         self.has_seed |= name == "setseed";
         // Only the gateway has a session's seed. A cached plan would serve sessions with and without one.
@@ -63,22 +63,29 @@ impl Lowering<'_> {
         if has_twin { self.opaque(value) } else { Ok(value) }
     }
 
-    pub(super) fn invoke(&mut self, kernel: &ScalarUDF, arguments: Vec<Value>) -> Result<Value> {
+    pub(super) fn invoke(&mut self, kernel: &ScalarUDF, arguments: Vec<LoweredExpr>) -> Result<LoweredExpr> {
         self.has_awaited_calls |= kernel.as_async().is_some();
         let arguments = self.fitted(kernel, arguments)?;
-        let fields: Vec<FieldRef> = arguments.iter().map(Value::field).collect();
-        let constants: Vec<Option<&ScalarValue>> = arguments.iter().map(Value::literal).collect();
+        let fields: Vec<FieldRef> = arguments.iter().map(LoweredExpr::field).collect();
+        let constants: Vec<Option<&ScalarValue>> = arguments.iter().map(LoweredExpr::literal).collect();
         let result =
             kernel.return_field_from_args(ReturnFieldArgs { arg_fields: &fields, scalar_arguments: &constants })?;
-        Ok(Value::new(kernel.call(arguments.into_iter().map(|value| value.expr).collect()), result.data_type().clone()))
+        Ok(LoweredExpr::new(
+            kernel.call(arguments.into_iter().map(|value| value.expr).collect()),
+            result.data_type().clone(),
+        ))
     }
 
     /// Converts arguments to the Arrow types that a kernel asks for.
-    pub(super) fn fitted(&mut self, kernel: &impl UDFCoercionExt, arguments: Vec<Value>) -> Result<Vec<Value>> {
+    pub(super) fn fitted(
+        &mut self,
+        kernel: &impl UDFCoercionExt,
+        arguments: Vec<LoweredExpr>,
+    ) -> Result<Vec<LoweredExpr>> {
         if arguments.is_empty() {
             return Ok(arguments);
         }
-        let fields: Vec<FieldRef> = arguments.iter().map(Value::field).collect();
+        let fields: Vec<FieldRef> = arguments.iter().map(LoweredExpr::field).collect();
         let wanted = fields_with_udf(&fields, kernel).or_else(|refused| {
             // DataFusion's own kernels do not know our numerics.
             let as_double = |field: &FieldRef| match *field.data_type() {
@@ -91,13 +98,13 @@ impl Lowering<'_> {
     }
 
     /// A literal, if the value depends neither on rows nor on chance.
-    pub(super) fn folded(&self, value: Value) -> Value {
+    pub(super) fn folded(&self, value: LoweredExpr) -> LoweredExpr {
         if value.literal().is_some() || value.expr.any_column_refs() || value.expr.contains_outer() {
             return value;
         }
         match simplified(self.statement.base, value.expr.clone(), &Arc::new(DFSchema::empty())) {
             Ok(expr) if expr.as_literal().is_some_and(|of| of.data_type() == value.data_type) => {
-                Value { expr, ..value }
+                LoweredExpr { expr, ..value }
             }
             _ => value,
         }
@@ -105,25 +112,33 @@ impl Lowering<'_> {
 }
 
 /// The type that a kernel returns for arguments of the binder; `None` if it rejects them.
-pub(crate) fn derive(statement: Statement<'_>, name: &str, kind: Kind, arguments: &[tree::Expr]) -> Option<Type> {
-    let mut lowering = Lowering::new(statement);
-    let mut sample = |argument: &tree::Expr| match &argument.node {
-        Node::Literal(Some(text)) => Value::constant(text.as_str()),
-        Node::Literal(None) => Value::constant(ScalarValue::Null),
-        Node::Constant(value) => Value::constant(value.clone()),
+pub(crate) fn derive(
+    statement: LoweringContext<'_>,
+    name: &str,
+    kind: FunctionKind,
+    arguments: &[tree::BoundExpr],
+) -> Option<ExprType> {
+    let mut lowering = QueryLowering::new(statement);
+    let mut sample = |argument: &tree::BoundExpr| match &argument.node {
+        ExprKind::Literal(Some(text)) => LoweredExpr::constant(text.as_str()),
+        ExprKind::Literal(None) => LoweredExpr::constant(ScalarValue::Null),
+        ExprKind::Constant(value) => LoweredExpr::constant(value.clone()),
         _ => {
             let data_type = argument.of.arrow(argument.typmod);
-            lowering.named("argument", Value::new(datafusion::logical_expr::lit(0), data_type)).1
+            lowering.named("argument", LoweredExpr::new(datafusion::logical_expr::lit(0), data_type)).1
         }
     };
-    let mut samples: Vec<Value> = arguments.iter().map(&mut sample).collect();
-    if kind == Kind::Scalar {
-        return lowering.kernel(name, samples).ok().map(|result| Type::of_arrow(&result.data_type));
+    let mut samples: Vec<LoweredExpr> = arguments.iter().map(&mut sample).collect();
+    if kind == FunctionKind::Scalar {
+        return lowering.kernel(name, samples).ok().map(|result| ExprType::of_arrow(&result.data_type));
     }
     let function = lowering.find_aggregate(name).ok()?;
-    if kind == Kind::OrderedSet && matches!(arguments.first()?.node, Node::Constant(_) | Node::Parameter(_)) {
+    if kind == FunctionKind::OrderedSet
+        && matches!(arguments.first()?.node, ExprKind::Constant(_) | ExprKind::Parameter(_))
+    {
         samples.rotate_right(1);
     }
-    let fields: Vec<FieldRef> = lowering.fitted(function.as_ref(), samples).ok()?.iter().map(Value::field).collect();
-    function.return_field(&fields).ok().map(|result| Type::of_arrow(result.data_type()))
+    let fields: Vec<FieldRef> =
+        lowering.fitted(function.as_ref(), samples).ok()?.iter().map(LoweredExpr::field).collect();
+    function.return_field(&fields).ok().map(|result| ExprType::of_arrow(result.data_type()))
 }

@@ -7,21 +7,21 @@ use datafusion::common::ScalarValue;
 use datafusion::logical_expr::expr::{Case, InList};
 use datafusion::logical_expr::{Expr, Operator, SortExpr, binary_expr, lit};
 use meridian_hyperfunctions::numerics::UNLIMITED;
-use meridian_planner_binder::registry::Comparison;
-use meridian_planner_binder::tree::Order;
-use meridian_planner_binder::types::{EnumType, Type};
-use meridian_proto::packed::Packed;
+use meridian_planner_binder::registry::ComparisonOp;
+use meridian_planner_binder::tree::OrderKey;
+use meridian_planner_binder::types::{EnumType, ExprType};
+use meridian_proto::packed::PackedType;
 
 use super::numbers::as_decimals;
-use super::value::Typed;
+use super::value::DeclaredType;
 use super::value::{flat_case, joined};
-use super::{Lowering, Result, Value};
+use super::{LoweredExpr, QueryLowering, Result};
 use crate::functions::records::row_key;
 use crate::rules::partial_functions::is_partial;
 
 /// The use of a key.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Use {
+pub(super) enum KeyPurpose {
     /// The comparisons `=` and `<>`, which take both zeros for equal themselves.
     Equality,
     /// Groups, partitions and DISTINCT.
@@ -33,84 +33,94 @@ pub(super) enum Use {
     Part,
 }
 
-impl Use {
+impl KeyPurpose {
     /// Arrow puts NULL elements where it puts NULL arrays. In SQL they are always greater than other elements.
-    pub(super) fn of_sort<T>(order: &Order<T>) -> Self {
+    pub(super) fn of_sort<T>(order: &OrderKey<T>) -> Self {
         if order.nulls_first == order.is_descending { Self::Sort } else { Self::Order }
     }
 }
 
-impl Lowering<'_> {
-    pub(super) fn key(&mut self, value: Value, of: &Type, usage: Use) -> Result<Value> {
+impl QueryLowering<'_> {
+    pub(super) fn key(&mut self, value: LoweredExpr, of: &ExprType, usage: KeyPurpose) -> Result<LoweredExpr> {
         match of {
-            Type::Interval => self.kernel("interval_order", vec![value]),
-            Type::Jsonb => self.kernel("jsonb_order", vec![value]),
+            ExprType::Interval => self.kernel("interval_order", vec![value]),
+            ExprType::Jsonb => self.kernel("jsonb_order", vec![value]),
             // A json has no equality. Released versions compared the results of its functions as jsonb.
-            Type::Json => {
-                self.input(value, Typed::plain(&Type::Jsonb)).and_then(|jsonb| self.key(jsonb, &Type::Jsonb, usage))
-            }
-            Type::Packed(Packed::NumRange | Packed::NumMultirange) => self.kernel("range_key", vec![value]),
-            Type::Numeric if value.data_type == UNLIMITED || usage == Use::Part => {
+            ExprType::Json => self
+                .input(value, DeclaredType::plain(&ExprType::Jsonb))
+                .and_then(|jsonb| self.key(jsonb, &ExprType::Jsonb, usage)),
+            ExprType::Packed(PackedType::NumRange | PackedType::NumMultirange) => self.kernel("range_key", vec![value]),
+            ExprType::Numeric if value.data_type == UNLIMITED || usage == KeyPurpose::Part => {
                 self.kernel("numeric_key", vec![value])
             }
-            Type::Float4 | Type::Float8 if matches!(usage, Use::Hash | Use::Part) => {
+            ExprType::Float4 | ExprType::Float8 if matches!(usage, KeyPurpose::Hash | KeyPurpose::Part) => {
                 // Adding zero turns minus zero into zero.
-                let zero = Value::constant(ScalarValue::new_zero(&value.data_type)?);
+                let zero = LoweredExpr::constant(ScalarValue::new_zero(&value.data_type)?);
                 Ok(value.with(Operator::Plus, zero))
             }
-            Type::Enum(of) if !matches!(usage, Use::Equality | Use::Hash) => Ok(rank(value, of)),
-            Type::Record(record) => self.with_fields(value, |lowering, is_there, fields| {
+            ExprType::Enum(of) if !matches!(usage, KeyPurpose::Equality | KeyPurpose::Hash) => Ok(rank(value, of)),
+            ExprType::Record(record) => self.with_fields(value, |lowering, is_there, fields| {
                 let keys = fields
                     .into_iter()
                     .zip(&record.fields)
-                    .map(|(value, field)| lowering.key(value, &field.of, Use::Part));
+                    .map(|(value, field)| lowering.key(value, &field.of, KeyPurpose::Part));
                 let keys = keys.collect::<Result<Vec<_>>>()?;
-                lowering.invoke(&row_key(), [vec![Value::flag(is_there)], keys].concat())
+                lowering.invoke(&row_key(), [vec![LoweredExpr::flag(is_there)], keys].concat())
             }),
-            Type::Array(element) => {
+            ExprType::Array(element) => {
                 let keys = match element.as_ref() {
-                    Type::Numeric => self.kernel("numeric_keys", vec![value])?,
-                    Type::Enum(_) if matches!(usage, Use::Equality | Use::Hash) => value,
-                    _ => self.each(value, |lowering, value| lowering.key(value, element, Use::Part))?,
+                    ExprType::Numeric => self.kernel("numeric_keys", vec![value])?,
+                    ExprType::Enum(_) if matches!(usage, KeyPurpose::Equality | KeyPurpose::Hash) => value,
+                    _ => self.each(value, |lowering, value| lowering.key(value, element, KeyPurpose::Part))?,
                 };
                 // Arrow's comparisons put a NULL element before the others.
-                if usage == Use::Order { self.bytes_of(keys) } else { Ok(keys) }
+                if usage == KeyPurpose::Order { self.bytes_of(keys) } else { Ok(keys) }
             }
             _ => Ok(value),
         }
     }
 
     /// The value with the position of each enum label in its place, also within arrays.
-    pub(super) fn ranks(&mut self, value: Value, of: &Type) -> Result<Value> {
+    pub(super) fn ranks(&mut self, value: LoweredExpr, of: &ExprType) -> Result<LoweredExpr> {
         self.map_enums(value, of, rank)
     }
 
     /// The reverse of [`Self::ranks`].
-    pub(super) fn labels(&mut self, ranks: Value, of: &Type) -> Result<Value> {
+    pub(super) fn labels(&mut self, ranks: LoweredExpr, of: &ExprType) -> Result<LoweredExpr> {
         self.map_enums(ranks, of, label)
     }
 
-    fn map_enums(&mut self, value: Value, of: &Type, map: fn(Value, &EnumType) -> Value) -> Result<Value> {
+    fn map_enums(
+        &mut self,
+        value: LoweredExpr,
+        of: &ExprType,
+        map: fn(LoweredExpr, &EnumType) -> LoweredExpr,
+    ) -> Result<LoweredExpr> {
         match (of.element(), of.innermost()) {
-            (Some(element), Type::Enum(_)) => {
+            (Some(element), ExprType::Enum(_)) => {
                 self.each(value, |lowering, value| lowering.map_enums(value, element, map))
             }
-            (None, Type::Enum(of)) => Ok(map(value, of)),
+            (None, ExprType::Enum(of)) => Ok(map(value, of)),
             _ => Ok(value),
         }
     }
 
     /// A byte string that sorts as the value does.
-    pub(super) fn bytes_of(&mut self, value: Value) -> Result<Value> {
+    pub(super) fn bytes_of(&mut self, value: LoweredExpr) -> Result<LoweredExpr> {
         self.once(value, |lowering, value| {
-            lowering.invoke(&row_key(), vec![Value::flag(value.expr.clone().is_not_null()), value])
+            lowering.invoke(&row_key(), vec![LoweredExpr::flag(value.expr.clone().is_not_null()), value])
         })
     }
 
     /// The keys of one Arrow type by which values of a type are compared with one another.
-    pub(super) fn keys(&mut self, values: Vec<Value>, of: &Type, usage: Use) -> Result<Vec<Value>> {
-        if *of == Type::Numeric {
-            let key = |value| self.key(value, of, Use::Part);
+    pub(super) fn keys(
+        &mut self,
+        values: Vec<LoweredExpr>,
+        of: &ExprType,
+        usage: KeyPurpose,
+    ) -> Result<Vec<LoweredExpr>> {
+        if *of == ExprType::Numeric {
+            let key = |value| self.key(value, of, KeyPurpose::Part);
             return as_decimals(&values).map_or_else(|| values.into_iter().map(key).collect(), Ok);
         }
         if of.is_integer() || of.is_float() {
@@ -121,25 +131,31 @@ impl Lowering<'_> {
         values.into_iter().map(|value| self.key(value, of, usage)).collect()
     }
 
-    pub(super) fn compare(&mut self, op: Operator, left: Value, right: Value, of: &Type) -> Result<Value> {
+    pub(super) fn compare(
+        &mut self,
+        op: Operator,
+        left: LoweredExpr,
+        right: LoweredExpr,
+        of: &ExprType,
+    ) -> Result<LoweredExpr> {
         let orders = matches!(op, Operator::Lt | Operator::LtEq | Operator::Gt | Operator::GtEq);
-        let keys = self.keys(vec![left, right], of, if orders { Use::Order } else { Use::Equality })?;
-        let [left, right] = <[Value; 2]>::try_from(keys).map_err(|_| super::lost("an operand"))?;
-        Ok(Value::flag(binary_expr(left.expr, op, right.expr)))
+        let keys = self.keys(vec![left, right], of, if orders { KeyPurpose::Order } else { KeyPurpose::Equality })?;
+        let [left, right] = <[LoweredExpr; 2]>::try_from(keys).map_err(|_| super::lost("an operand"))?;
+        Ok(LoweredExpr::flag(binary_expr(left.expr, op, right.expr)))
     }
 
     /// `values[0] IN (values[1], ...)`
-    pub(super) fn is_among(&mut self, values: Vec<Value>, of: &Type, negated: bool) -> Result<Value> {
+    pub(super) fn is_among(&mut self, values: Vec<LoweredExpr>, of: &ExprType, negated: bool) -> Result<LoweredExpr> {
         /// Most values that are compared one by one because any of them may be a zero, or fail.
         const COMPARED_MAX: usize = 64;
-        let mut list = self.keys(values, of, Use::Equality)?;
+        let mut list = self.keys(values, of, KeyPurpose::Equality)?;
         let value = list.remove(0);
-        let is_compared = |item: &Value| item.literal().is_none() && (of.is_float() || is_partial(&item.expr));
+        let is_compared = |item: &LoweredExpr| item.literal().is_none() && (of.is_float() || is_partial(&item.expr));
         if list.len() <= COMPARED_MAX && list.iter().any(is_compared) {
             return self.once(value, |_, value| {
                 let found =
                     joined(list.into_iter().map(|item| value.expr.clone().eq(item.expr)).collect(), Operator::Or);
-                Ok(Value::flag(if negated { !found } else { found }))
+                Ok(LoweredExpr::flag(if negated { !found } else { found }))
             });
         }
         if of.is_float() {
@@ -147,36 +163,36 @@ impl Lowering<'_> {
             let zero = ScalarValue::new_zero(&value.data_type)?;
             let zeros = [zero.arithmetic_negate()?, zero];
             if list.iter().any(|item| item.literal().is_some_and(|item| zeros.contains(item))) {
-                list.extend(zeros.map(Value::constant));
+                list.extend(zeros.map(LoweredExpr::constant));
             }
         }
         let list = list.into_iter().map(|item| item.expr).collect();
-        Ok(Value::flag(Expr::InList(InList::new(Box::new(value.expr), list, negated))))
+        Ok(LoweredExpr::flag(Expr::InList(InList::new(Box::new(value.expr), list, negated))))
     }
 
     /// One key of a list. Both zeros are equal, which shows only where further keys follow.
     pub(super) fn sort_among<T>(
         &mut self,
-        value: Value,
-        of: &Type,
-        order: &Order<T>,
-        all: &[Order<T>],
+        value: LoweredExpr,
+        of: &ExprType,
+        order: &OrderKey<T>,
+        all: &[OrderKey<T>],
     ) -> Result<SortExpr> {
         let is_last = all.last().is_some_and(|last| std::ptr::eq(last, order));
-        let value = if of.is_float() && !is_last { self.key(value, of, Use::Hash)? } else { value };
+        let value = if of.is_float() && !is_last { self.key(value, of, KeyPurpose::Hash)? } else { value };
         self.sort(value, of, order)
     }
 
-    pub(super) fn sort<T>(&mut self, value: Value, of: &Type, order: &Order<T>) -> Result<SortExpr> {
-        Ok(self.key(value, of, Use::of_sort(order))?.expr.sort(!order.is_descending, order.nulls_first))
+    pub(super) fn sort<T>(&mut self, value: LoweredExpr, of: &ExprType, order: &OrderKey<T>) -> Result<SortExpr> {
+        Ok(self.key(value, of, KeyPurpose::of_sort(order))?.expr.sort(!order.is_descending, order.nulls_first))
     }
 }
 
 /// Compares two rows by the keys of their fields. In an order, the first pair that is unequal or has a NULL decides.
-pub(super) fn compare_fields(mut pairs: Vec<(Expr, Expr)>, comparison: Comparison) -> Expr {
+pub(super) fn compare_fields(mut pairs: Vec<(Expr, Expr)>, comparison: ComparisonOp) -> Expr {
     let compared = |(left, right)| binary_expr(left, operator_of(comparison), right);
     if !comparison.orders() || pairs.len() < 2 {
-        let op = if comparison == Comparison::NotEq { Operator::Or } else { Operator::And };
+        let op = if comparison == ComparisonOp::NotEq { Operator::Or } else { Operator::And };
         return joined(pairs.into_iter().map(compared).collect(), op);
     }
     let last = pairs.pop().map(compared);
@@ -185,31 +201,31 @@ pub(super) fn compare_fields(mut pairs: Vec<(Expr, Expr)>, comparison: Compariso
     flat_case(None, pairs.into_iter().map(branch).collect(), last)
 }
 
-pub(super) fn operator_of(comparison: Comparison) -> Operator {
+pub(super) fn operator_of(comparison: ComparisonOp) -> Operator {
     match comparison {
-        Comparison::Eq => Operator::Eq,
-        Comparison::NotEq => Operator::NotEq,
-        Comparison::Lt => Operator::Lt,
-        Comparison::LtEq => Operator::LtEq,
-        Comparison::Gt => Operator::Gt,
-        Comparison::GtEq => Operator::GtEq,
+        ComparisonOp::Eq => Operator::Eq,
+        ComparisonOp::NotEq => Operator::NotEq,
+        ComparisonOp::Lt => Operator::Lt,
+        ComparisonOp::LtEq => Operator::LtEq,
+        ComparisonOp::Gt => Operator::Gt,
+        ComparisonOp::GtEq => Operator::GtEq,
     }
 }
 
 /// The position of an enum's label. Data nodes evaluate it without knowing the type.
-pub(super) fn rank(value: Value, of: &EnumType) -> Value {
+pub(super) fn rank(value: LoweredExpr, of: &EnumType) -> LoweredExpr {
     let arms = (0_i32..).zip(&of.labels).map(|(place, label)| (Box::new(lit(label)), Box::new(lit(place))));
     mapped(value, arms.collect(), DataType::Int32)
 }
 
-pub(super) fn label(place: Value, of: &EnumType) -> Value {
+pub(super) fn label(place: LoweredExpr, of: &EnumType) -> LoweredExpr {
     let arms = (0_i32..).zip(&of.labels).map(|(place, label)| (Box::new(lit(place)), Box::new(lit(label))));
     mapped(place, arms.collect(), DataType::Utf8)
 }
 
-fn mapped(value: Value, arms: Vec<(Box<Expr>, Box<Expr>)>, data_type: DataType) -> Value {
+fn mapped(value: LoweredExpr, arms: Vec<(Box<Expr>, Box<Expr>)>, data_type: DataType) -> LoweredExpr {
     if arms.is_empty() {
         return value.arrow_cast(&data_type);
     }
-    Value::new(Expr::Case(Case::new(Some(Box::new(value.expr)), arms, None)), data_type)
+    LoweredExpr::new(Expr::Case(Case::new(Some(Box::new(value.expr)), arms, None)), data_type)
 }

@@ -12,11 +12,11 @@ use meridian_planner_base::evaluation::PlanHazards;
 use meridian_planner_binder::deeper;
 use meridian_planner_binder::registry::Volatility;
 use meridian_planner_binder::side_effects::StateAccess;
-use meridian_planner_binder::tree::{Node, Query, Source};
+use meridian_planner_binder::tree::{BoundQuery, ExprKind, RelationSource};
 
 use super::subqueries::{is_correlated, scalar};
 use super::value::joined;
-use super::{Lowering, Result, Rows, filtered, one_row};
+use super::{LoweredQuery, QueryLowering, Result, filtered, one_row};
 use crate::rules::barrier::SecurityBarrier;
 use crate::rules::decorrelate::has_subquery;
 use crate::rules::partial_functions::{
@@ -24,7 +24,7 @@ use crate::rules::partial_functions::{
     is_partial_node,
 };
 
-impl Lowering<'_> {
+impl QueryLowering<'_> {
     pub(crate) fn hazards(&self, plan: &LogicalPlan) -> Result<PlanHazards> {
         let (mut may_fail, mut has_join, mut has_limit, mut has_cte, mut may_sort) =
             (false, false, false, false, false);
@@ -61,7 +61,7 @@ impl Lowering<'_> {
     }
 
     /// A cursor cannot make its volatile calls again, and an earlier part may have made one that no rollback undoes.
-    pub(super) fn forbids_second_attempt(&self, statement: &Query) -> bool {
+    pub(super) fn forbids_second_attempt(&self, statement: &BoundQuery) -> bool {
         let evaluation = &self.statement.environment.evaluation;
         statement.volatility == Volatility::Effects && StateAccess::has_irreversible_call(statement)
             || self.is_volatile && evaluation.get().stops_early
@@ -83,7 +83,7 @@ impl Lowering<'_> {
     }
 
     /// Takes out the terms of WHERE that may fail on the rows which PostgreSQL's index scan would never reach.
-    pub(super) fn postpone_terms(&mut self, query: &Query, terms: &mut Vec<Expr>) {
+    pub(super) fn postpone_terms(&mut self, query: &BoundQuery, terms: &mut Vec<Expr>) {
         let becomes_subplan = self.is_lazy
             || self.runs_once
                 && query.volatility < Volatility::Volatile
@@ -100,24 +100,24 @@ impl Lowering<'_> {
     }
 
     /// Whether a query asks for the first rows of one table, by a column of an index or of a hypertable.
-    pub(super) fn follows_index(&self, query: &Query) -> bool {
+    pub(super) fn follows_index(&self, query: &BoundQuery) -> bool {
         query.limit.is_some() && query.order.first().is_some_and(|first| self.is_indexed(query, first.by))
     }
 
     /// Whether a target is such a column, also through the views that PostgreSQL merges into their reader.
-    fn is_indexed(&self, query: &Query, target: usize) -> bool {
-        let ([relation], Some(Node::Column(key))) =
+    fn is_indexed(&self, query: &BoundQuery, target: usize) -> bool {
+        let ([relation], Some(ExprKind::Column(key))) =
             (query.relations.as_slice(), query.targets.get(target).map(|value| &value.node))
         else {
             return false;
         };
         let has_index = match &relation.source {
-            Source::Table { table, .. } => {
+            RelationSource::Table { table, .. } => {
                 table.is_hypertable
                     || table.key.contains(&key.position)
                     || self.catalog().facts(&table.name).indexed.contains(&key.position)
             }
-            Source::Query(inner) | Source::View { query: inner, is_barrier: false, .. } => {
+            RelationSource::Query(inner) | RelationSource::View { query: inner, is_barrier: false, .. } => {
                 inner.limit.is_none()
                     && inner.offset.is_none()
                     && inner.volatility < Volatility::Volatile
@@ -130,7 +130,7 @@ impl Lowering<'_> {
             && query.distinct.is_none()
             && query.windows.is_empty()
             && query.sets.is_empty()
-            && query.order.iter().all(|order| matches!(query.targets[order.by].node, Node::Column(_)))
+            && query.order.iter().all(|order| matches!(query.targets[order.by].node, ExprKind::Column(_)))
     }
 
     /// Keeps the joins of a later branch of a union from running before a limit has asked for their rows.
@@ -142,7 +142,7 @@ impl Lowering<'_> {
     }
 
     /// Evaluates a LATERAL query with a limit as a scalar subquery: for its only row, or for the array of its rows.
-    pub(super) fn lazy_first_rows(&mut self, rows: Rows, query: &Query) -> Result<Rows> {
+    pub(super) fn lazy_first_rows(&mut self, rows: LoweredQuery, query: &BoundQuery) -> Result<LoweredQuery> {
         let Some(limit) = query.limit.as_ref().filter(|limit| self.is_last_attempt() && limit.is_constant()) else {
             return Ok(rows);
         };
@@ -160,13 +160,13 @@ impl Lowering<'_> {
         let records = self.project(rows.plan, vec![("row", record)])?;
         let first = if is_single { scalar(records) } else { self.array_of_rows(records, Vec::new())? };
         let first = self.place_subquery(first, query)?;
-        let Rows { mut plan, mut columns } = self.extend(one_row(), "row", vec![first])?;
+        let LoweredQuery { mut plan, mut columns } = self.extend(one_row(), "row", vec![first])?;
         if let Some(array) = columns[0].expr.try_as_col().filter(|_| !is_single).cloned() {
             plan = LogicalPlanBuilder::from(plan).unnest_column(array.clone())?.build()?;
             columns[0] = self.column(array, columns[0].element().clone());
         }
         let fields = (0..width).map(|position| self.field(columns[0].clone(), position)).collect::<Result<_>>()?;
-        Ok(Rows { plan: filtered(plan, columns[0].expr.clone().is_not_null())?, columns: fields })
+        Ok(LoweredQuery { plan: filtered(plan, columns[0].expr.clone().is_not_null())?, columns: fields })
     }
 }
 

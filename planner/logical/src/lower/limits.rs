@@ -7,23 +7,23 @@ use datafusion::common::ScalarValue;
 use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, Sort, SortExpr, WindowFrame, lit};
 use meridian_fragment::TreeWalk;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::tree::{self, Query};
+use meridian_planner_binder::tree::{self, BoundQuery};
 use meridian_proto::sqlstate::{INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE};
 
-use super::aggregates::{Clauses, Over, Sink};
+use super::aggregates::{AggregateCalls, AggregateClauses, OverClause};
 use super::windows::windowed;
-use super::{Lowering, Result, Value, filtered, projected};
+use super::{LoweredExpr, QueryLowering, Result, filtered, projected};
 use crate::rules::decorrelate::has_subquery;
 use crate::rules::inherited_order::{BranchRows, KeyedRows};
 
-impl Lowering<'_> {
+impl QueryLowering<'_> {
     /// `order` is the one that the rows of `plan` have.
-    pub(super) fn limit(&mut self, plan: LogicalPlan, query: &Query, order: &[SortExpr]) -> Result<LogicalPlan> {
+    pub(super) fn limit(&mut self, plan: LogicalPlan, query: &BoundQuery, order: &[SortExpr]) -> Result<LogicalPlan> {
         self.frame().is_in_limit = true;
         let offset = self.count(query.offset.as_ref(), INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE, "OFFSET")?;
         let limit = self.count(query.limit.as_ref(), INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, "LIMIT")?;
         self.frame().is_in_limit = false;
-        let constant = |count: &Option<Value>| match count.as_ref().map(Value::literal) {
+        let constant = |count: &Option<LoweredExpr>| match count.as_ref().map(LoweredExpr::literal) {
             None => Some(None),
             Some(Some(ScalarValue::Int64(count))) => Some(count.and_then(|count| usize::try_from(count).ok())),
             Some(_) => None,
@@ -40,14 +40,15 @@ impl Lowering<'_> {
             }
             _ => {}
         }
-        let over = Over {
+        let over = OverClause {
             partition: Vec::new(),
             order: order.to_vec(),
             frame: WindowFrame::new(None),
             exclusion: None,
             computed_offsets: Vec::new(),
         };
-        let (mut sink, clauses) = (Sink::default(), Clauses { over: Some(over), ..Clauses::default() });
+        let (mut sink, clauses) =
+            (AggregateCalls::default(), AggregateClauses { over: Some(over), ..AggregateClauses::default() });
         let mut number = |name| {
             Ok::<_, SqlError>(
                 self.emit_window(&mut sink, name, Vec::new(), &clauses)?.arrow_cast(&DataType::Int64).expr,
@@ -56,7 +57,7 @@ impl Lowering<'_> {
         let place = number("row_number")?;
         let rank = if query.with_ties { number("rank")? } else { place.clone() };
         let skipped = offset.map_or(lit(0_i64), |offset| {
-            offset.clone().when(offset.expr.is_not_null(), Some(Value::constant(0_i64))).expr
+            offset.clone().when(offset.expr.is_not_null(), Some(LoweredExpr::constant(0_i64))).expr
         });
         let mut condition = place.gt(skipped.clone());
         if let Some(limit) = limit {
@@ -71,7 +72,7 @@ impl Lowering<'_> {
     }
 
     /// `None` also for NULL, which means that there is no such clause.
-    fn count(&mut self, count: Option<&tree::Expr>, sqlstate: &str, clause: &str) -> Result<Option<Value>> {
+    fn count(&mut self, count: Option<&tree::BoundExpr>, sqlstate: &str, clause: &str) -> Result<Option<LoweredExpr>> {
         let count = count.map(|count| self.value(count)).transpose()?.map(|count| self.folded(count));
         match count.as_ref().map(|count| &count.expr) {
             Some(Expr::Literal(ScalarValue::Int64(Some(..0)), _)) => {

@@ -13,19 +13,25 @@ use meridian_hyperfunctions::SUMMED_DIGITS_MAX;
 use meridian_hyperfunctions::arithmetic::decimal_to_double;
 use meridian_hyperfunctions::decimals::result_type;
 use meridian_hyperfunctions::numerics::{UNLIMITED, narrowed, numeric_function};
-use meridian_pgtypes::Format;
-use meridian_planner_binder::types::{Type, record_of};
+use meridian_pgtypes::FormatSettings;
+use meridian_planner_binder::types::{ExprType, record_of};
 use meridian_proto::SqlType;
 use meridian_proto::types::{NUMERIC_DIGITS_MAX, NUMERIC_UNLIMITED};
 
-use super::value::Typed;
-use super::{Lowering, Result, Value};
+use super::value::DeclaredType;
+use super::{LoweredExpr, QueryLowering, Result};
 use crate::functions::convert::{from_text, to_text};
 
 const DIGITS_MAX: i16 = NUMERIC_DIGITS_MAX as i16;
 
-impl Lowering<'_> {
-    pub(super) fn arithmetic(&mut self, op: Operator, left: Value, right: Value, result: &Type) -> Result<Value> {
+impl QueryLowering<'_> {
+    pub(super) fn arithmetic(
+        &mut self,
+        op: Operator,
+        left: LoweredExpr,
+        right: LoweredExpr,
+        result: &ExprType,
+    ) -> Result<LoweredExpr> {
         let word = match op {
             Operator::Plus => "add",
             Operator::Minus => "subtract",
@@ -33,10 +39,10 @@ impl Lowering<'_> {
             Operator::Divide => "divide",
             _ => "modulo",
         };
-        if *result == Type::Time {
+        if *result == ExprType::Time {
             return Ok(left.with(op, right));
         }
-        if *result == Type::Numeric {
+        if *result == ExprType::Numeric {
             let (wide_left, wide_right) = (self.wide_decimal(&left), self.wide_decimal(&right));
             let (of_left, of_right) = (wide_left.as_ref().unwrap_or(&left), wide_right.as_ref().unwrap_or(&right));
             if let Some(data_type) = result_type(op, &of_left.data_type, &of_right.data_type) {
@@ -50,7 +56,7 @@ impl Lowering<'_> {
             }
             let types = BinaryTypeCoercer::new(&left.data_type, &op, &right.data_type);
             let ((of_left, of_right), data_type) = (types.get_input_types()?, types.get_result_type()?);
-            return Ok(Value::new(
+            return Ok(LoweredExpr::new(
                 binary_expr(left.arrow_cast(&of_left).expr, op, right.arrow_cast(&of_right).expr),
                 data_type,
             ));
@@ -64,7 +70,7 @@ impl Lowering<'_> {
     }
 
     /// The decimal of 256 bits that [`Self::arithmetic`] has turned into this byte string.
-    fn wide_decimal(&self, value: &Value) -> Option<Value> {
+    fn wide_decimal(&self, value: &LoweredExpr) -> Option<LoweredExpr> {
         let Expr::ScalarFunction(call) = &value.expr else { return None };
         let [decimal] = call.args.as_slice() else { return None };
         if call.func != numeric_function("numeric_value") {
@@ -76,12 +82,16 @@ impl Lowering<'_> {
         };
         let fields = decimal.column_refs().into_iter().map(field).collect::<Option<_>>()?;
         let data_type = decimal.get_type(&DFSchema::new_with_metadata(fields, HashMap::new()).ok()?).ok()?;
-        matches!(data_type, DataType::Decimal256(..)).then(|| Value::new(decimal.clone(), data_type))
+        matches!(data_type, DataType::Decimal256(..)).then(|| LoweredExpr::new(decimal.clone(), data_type))
     }
 
     /// The aggregate and its arguments, with wide decimals in place of byte strings where it can add those.
-    pub(super) fn over_wide_decimals<'n>(&self, name: &'n str, values: Vec<Value>) -> (&'n str, Vec<Value>) {
-        let fits = |wide: &Value| matches!(wide.data_type, DataType::Decimal256(..=SUMMED_DIGITS_MAX, _));
+    pub(super) fn over_wide_decimals<'n>(
+        &self,
+        name: &'n str,
+        values: Vec<LoweredExpr>,
+    ) -> (&'n str, Vec<LoweredExpr>) {
+        let fits = |wide: &LoweredExpr| matches!(wide.data_type, DataType::Decimal256(..=SUMMED_DIGITS_MAX, _));
         match (name, values.first().and_then(|value| self.wide_decimal(value)).filter(fits)) {
             ("sum", Some(wide)) => ("decimal_sum", vec![wide]),
             ("avg", Some(wide)) => ("decimal_avg", vec![wide]),
@@ -89,22 +99,23 @@ impl Lowering<'_> {
         }
     }
 
-    pub(super) fn negate(&mut self, value: Value) -> Result<Value> {
+    pub(super) fn negate(&mut self, value: LoweredExpr) -> Result<LoweredExpr> {
         match &value.data_type {
             &UNLIMITED => self.kernel("numeric_negate", vec![value]),
-            DataType::Interval(_) => {
-                self.kernel("interval_subtract", vec![Value::constant(ScalarValue::new_interval_mdn(0, 0, 0)), value])
-            }
+            DataType::Interval(_) => self.kernel(
+                "interval_subtract",
+                vec![LoweredExpr::constant(ScalarValue::new_interval_mdn(0, 0, 0)), value],
+            ),
             of if of.is_integer() => {
-                self.kernel("int_subtract", vec![Value::constant(ScalarValue::new_zero(of)?), value])
+                self.kernel("int_subtract", vec![LoweredExpr::constant(ScalarValue::new_zero(of)?), value])
             }
             of if of.is_floating() => self.kernel("float_negate", vec![value]),
-            _ => Ok(Value { expr: Expr::Negative(Box::new(value.expr)), ..value }),
+            _ => Ok(LoweredExpr { expr: Expr::Negative(Box::new(value.expr)), ..value }),
         }
     }
 
     /// A cast between two types of numbers.
-    pub(super) fn cast_number(&mut self, value: Value, to: Typed<'_>) -> Result<Value> {
+    pub(super) fn cast_number(&mut self, value: LoweredExpr, to: DeclaredType<'_>) -> Result<LoweredExpr> {
         let (wanted, from) = (to.of.sql_type(to.typmod), value.data_type.clone());
         let is_fraction = matches!(from, DataType::Decimal128(_, 1..));
         Ok(match &wanted {
@@ -138,20 +149,20 @@ impl Lowering<'_> {
     }
 
     /// Converts to a numeric by the digits, of a float those that are certainly exact: 15 for a double, 6 for a real.
-    fn by_digits(&self, value: Value, wanted: SqlType) -> Value {
+    fn by_digits(&self, value: LoweredExpr, wanted: SqlType) -> LoweredExpr {
         let format = &self.statement.environment.format;
-        let exact = Arc::new(Format { extra_float_digits: 0, ..Format::clone(format) });
+        let exact = Arc::new(FormatSettings { extra_float_digits: 0, ..FormatSettings::clone(format) });
         let given = SqlType::of_arrow(&value.data_type).unwrap_or(SqlType::Numeric(None));
         let data_type = wanted.arrow();
-        Value::new(from_text(to_text(value.expr, given, &exact), wanted, format), data_type)
+        LoweredExpr::new(from_text(to_text(value.expr, given, &exact), wanted, format), data_type)
     }
 
-    fn exact_to_float(&mut self, value: Value, to: Typed<'_>) -> Result<Value> {
+    fn exact_to_float(&mut self, value: LoweredExpr, to: DeclaredType<'_>) -> Result<LoweredExpr> {
         if let Some(ScalarValue::Decimal128(Some(digits), _, scale)) = value.literal() {
             // A real is read from the digits, so that it is rounded only once.
             match (to.of, format!("{digits}e{}", -i16::from(*scale)).parse::<f32>()) {
-                (Type::Float8, _) => return Ok(Value::constant(decimal_to_double(*digits, *scale))),
-                (_, Ok(real)) if real.is_normal() || *digits == 0 => return Ok(Value::constant(real)),
+                (ExprType::Float8, _) => return Ok(LoweredExpr::constant(decimal_to_double(*digits, *scale))),
+                (_, Ok(real)) if real.is_normal() || *digits == 0 => return Ok(LoweredExpr::constant(real)),
                 _ => {}
             }
         }
@@ -160,14 +171,14 @@ impl Lowering<'_> {
     }
 
     /// Holds values of one SQL type in one Arrow type, without a change of their digits.
-    pub(super) fn align(&mut self, values: Vec<Value>) -> Result<Vec<Value>> {
+    pub(super) fn align(&mut self, values: Vec<LoweredExpr>) -> Result<Vec<LoweredExpr>> {
         let common = common_of(&values.iter().collect::<Vec<_>>());
         values.into_iter().map(|value| self.represent(value, &common)).collect()
     }
 }
 
 /// The Arrow type that holds all these values of one SQL type.
-pub(super) fn common_of(values: &[&Value]) -> DataType {
+pub(super) fn common_of(values: &[&LoweredExpr]) -> DataType {
     let types = values.iter().filter(|value| !value.is_null()).map(|value| value.data_type.clone());
     let first = || values.first().map_or(DataType::Null, |first| first.data_type.clone());
     types.reduce(|one, other| merged(&one, &other)).unwrap_or_else(first)
@@ -188,17 +199,19 @@ pub(super) fn merged(one: &DataType, other: &DataType) -> DataType {
 }
 
 /// Numerics as decimals of one type, in which they are compared; `None` if no decimal holds them all.
-pub(super) fn as_decimals(values: &[Value]) -> Option<Vec<Value>> {
-    let narrow = |value: &Value| value.literal().and_then(narrowed).map_or_else(|| value.clone(), Value::constant);
-    let values: Vec<Value> = values.iter().map(narrow).collect();
+pub(super) fn as_decimals(values: &[LoweredExpr]) -> Option<Vec<LoweredExpr>> {
+    let narrow =
+        |value: &LoweredExpr| value.literal().and_then(narrowed).map_or_else(|| value.clone(), LoweredExpr::constant);
+    let values: Vec<LoweredExpr> = values.iter().map(narrow).collect();
     let types = || values.iter().filter(|value| !value.is_null()).map(|value| &value.data_type);
     let (whole, fraction) = (types().map(whole_digits).max().unwrap_or(1), types().map(scale).max().unwrap_or(0));
     if types().any(|of| !matches!(of, DataType::Decimal128(..))) || whole + fraction > DIGITS_MAX {
         return None;
     }
     let common = DataType::Decimal128((whole + fraction).max(1) as u8, fraction as i8);
-    let widened =
-        |value: Value| if value.is_null() { Value::null(&common).ok() } else { Some(value.arrow_cast(&common)) };
+    let widened = |value: LoweredExpr| {
+        if value.is_null() { LoweredExpr::null(&common).ok() } else { Some(value.arrow_cast(&common)) }
+    };
     values.into_iter().map(widened).collect()
 }
 

@@ -8,9 +8,9 @@ use datafusion::logical_expr::{Expr, LogicalPlan};
 use meridian_fragment::TreeWalk;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::registry::Volatility;
-use meridian_planner_binder::tree::{self, Node, Query};
+use meridian_planner_binder::tree::{self, BoundQuery, ExprKind};
 
-use super::{Frame, Lowering, Result, Value};
+use super::{Frame, LoweredExpr, QueryLowering, Result};
 use crate::functions::convert::reads_times;
 use crate::functions::session::SessionInput;
 use crate::functions::simplified;
@@ -20,12 +20,12 @@ use crate::rules::barrier::SecurityBarrier;
 use crate::rules::guards::guard;
 use crate::session_values::SessionValue;
 
-impl Lowering<'_> {
-    pub(super) fn under_policy(&mut self, scan: LogicalPlan, policy: &tree::Expr) -> Result<LogicalPlan> {
+impl QueryLowering<'_> {
+    pub(super) fn under_policy(&mut self, scan: LogicalPlan, policy: &tree::BoundExpr) -> Result<LogicalPlan> {
         let frame = Frame { relations: [(0, self.columns_of(scan.schema()))].into(), ..Frame::default() };
         let was_in_policy = std::mem::replace(&mut self.is_in_policy, true);
         let visible = self.apart(|lowering| {
-            lowering.in_frame(frame, |lowering| lowering.apply_where(scan, &Query::default(), policy.terms()))
+            lowering.in_frame(frame, |lowering| lowering.apply_where(scan, &BoundQuery::default(), policy.terms()))
         });
         self.is_in_policy = was_in_policy;
         self.has_policies = true;
@@ -33,10 +33,13 @@ impl Lowering<'_> {
     }
 
     /// Whether a part of a policy becomes one plan parameter.
-    pub(super) fn is_session_value(&self, expr: &tree::Expr) -> bool {
-        let needs_rows = |part: &tree::Expr| {
+    pub(super) fn is_session_value(&self, expr: &tree::BoundExpr) -> bool {
+        let needs_rows = |part: &tree::BoundExpr| {
             part.level().is_some()
-                || matches!(part.node, Node::Subquery(..) | Node::Window(_) | Node::Set(_) | Node::Grouping(_))
+                || matches!(
+                    part.node,
+                    ExprKind::Subquery(..) | ExprKind::Window(_) | ExprKind::Set(_) | ExprKind::Grouping(_)
+                )
         };
         self.is_in_policy
             && self.statement.generic.is_some()
@@ -45,7 +48,7 @@ impl Lowering<'_> {
             && expr.volatility() == Volatility::Stable
     }
 
-    pub(super) fn session_value(&mut self, expr: &tree::Expr) -> Result<Value> {
+    pub(super) fn session_value(&mut self, expr: &tree::BoundExpr) -> Result<LoweredExpr> {
         self.session_inputs = Some(Vec::new());
         let lowered = self.value(expr);
         let inputs = self.session_inputs.take().unwrap_or_default();
@@ -65,16 +68,16 @@ impl Lowering<'_> {
         let expr =
             base.create_physical_expr(guard(simplified(base, value.expr, &columns)?, &columns)?.data, &columns)?;
         let parameter = PlanParameter::Session(SessionValue { inputs, schema, expr });
-        Ok(Value::new(
+        Ok(LoweredExpr::new(
             generic.computed(parameter, Field::new("session", value.data_type.clone(), true)),
             value.data_type,
         ))
     }
 
     /// The column that stands for a call within a session value.
-    pub(super) fn session_input(&mut self, kernel: &str, arguments: &[Value]) -> Option<Value> {
+    pub(super) fn session_input(&mut self, kernel: &str, arguments: &[LoweredExpr]) -> Option<LoweredExpr> {
         let inputs = self.session_inputs.as_mut()?;
-        let input = SessionInput::find(kernel, &arguments.iter().map(Value::literal).collect::<Vec<_>>())?;
+        let input = SessionInput::find(kernel, &arguments.iter().map(LoweredExpr::literal).collect::<Vec<_>>())?;
         let (name, data_type) = (input_name(inputs.len()), input.data_type());
         inputs.push(input);
         Some(self.column(Column::new_unqualified(name), data_type))

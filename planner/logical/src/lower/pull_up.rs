@@ -10,9 +10,9 @@ use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::logical_expr::{Expr, LogicalPlan, SubqueryAlias};
 use meridian_fragment::TreeWalk;
 use meridian_planner_binder::deeper;
-use meridian_planner_binder::tree::{self, From, Node, Query, Source};
+use meridian_planner_binder::tree::{self, BoundQuery, ExprKind, FromItem, RelationSource};
 
-use super::{Lowering, Result, Rows, Value};
+use super::{LoweredExpr, LoweredQuery, QueryLowering, Result};
 use crate::functions::closure::terms_of;
 use crate::rules::barrier::SecurityBarrier;
 use crate::rules::decorrelate::has_subquery;
@@ -25,9 +25,9 @@ const LAZY_TERMS_MAX: usize = 1024;
 /// Most computing select lists in a row that the optimizer may merge. Each makes their expressions deeper.
 const MERGED_LISTS_MAX: usize = 32;
 
-impl Lowering<'_> {
+impl QueryLowering<'_> {
     /// Names the rows of a query's relation. The returned values are expressions over the plan's columns.
-    pub(super) fn aliased(&mut self, plan: LogicalPlan, query: &Query, index: usize) -> Result<Rows> {
+    pub(super) fn aliased(&mut self, plan: LogicalPlan, query: &BoundQuery, index: usize) -> Result<LoweredQuery> {
         let relation = &query.relations[index];
         let plan = if stacked_lists(&plan) > MERGED_LISTS_MAX { SecurityBarrier::above(plan) } else { plan };
         let fallible = movable_columns(&plan, is_fallible);
@@ -53,8 +53,8 @@ impl Lowering<'_> {
         // The optimizer drops the columns that are now unused.
         let added = operands.iter().map(|column| (column.name.as_str(), Expr::Column((*column).clone())));
         let mut items = list.expr.clone();
-        for (label, expr) in added.chain([("row", Value::constant(true).expr)]) {
-            items.push(self.named(label, Value::new(expr, DataType::Null)).0);
+        for (label, expr) in added.chain([("row", LoweredExpr::constant(true).expr)]) {
+            items.push(self.named(label, LoweredExpr::new(expr, DataType::Null)).0);
         }
         let plan = super::projected(LogicalPlan::clone(&list.input), items)?;
         let mut rows = self.with_alias(plan, &relation.alias)?;
@@ -65,15 +65,15 @@ impl Lowering<'_> {
                 let operand = part.try_as_col().and_then(|column| renamed.get(column)).cloned();
                 Ok(operand.map_or(Transformed::no(part), |operand| Transformed::yes(operand.expr)))
             });
-            let value = Value::new(expr.data()?, rows.columns[position].data_type.clone());
+            let value = LoweredExpr::new(expr.data()?, rows.columns[position].data_type.clone());
             rows.columns[position] = marker.iter().fold(value, |value, marker| value.when(marker.expr.clone(), None));
         }
         Ok(rows)
     }
 
-    fn with_alias(&mut self, plan: LogicalPlan, alias: &str) -> Result<Rows> {
+    fn with_alias(&mut self, plan: LogicalPlan, alias: &str) -> Result<LoweredQuery> {
         let plan = LogicalPlan::SubqueryAlias(SubqueryAlias::try_new(Arc::new(plan), self.qualifier(alias))?);
-        Ok(Rows { columns: self.columns_of(&Arc::clone(plan.schema())), plan })
+        Ok(LoweredQuery { columns: self.columns_of(&Arc::clone(plan.schema())), plan })
     }
 }
 
@@ -99,7 +99,7 @@ fn movable_columns(plan: &LogicalPlan, may_fail: fn(&Expr) -> bool) -> Vec<usize
 }
 
 /// Keeps the columns whose move does not slow the query.
-fn keep_cheap_columns(positions: &mut Vec<usize>, plan: &LogicalPlan, query: &Query, index: usize) {
+fn keep_cheap_columns(positions: &mut Vec<usize>, plan: &LogicalPlan, query: &BoundQuery, index: usize) {
     match plan {
         LogicalPlan::Projection(list) if !positions.is_empty() && !is_dimension(query, index) => {
             let compared = compared_columns(query, index);
@@ -110,15 +110,15 @@ fn keep_cheap_columns(positions: &mut Vec<usize>, plan: &LogicalPlan, query: &Qu
 }
 
 /// The columns of a relation that conditions and subqueries read. They may be keys, which must stay columns.
-fn compared_columns(query: &Query, index: usize) -> HashSet<usize> {
+fn compared_columns(query: &BoundQuery, index: usize) -> HashSet<usize> {
     let mut found = HashSet::new();
-    let mut note = |part: &tree::Expr, depth: usize| {
-        if let Node::Column(column) = part.node {
+    let mut note = |part: &tree::BoundExpr, depth: usize| {
+        if let ExprKind::Column(column) = part.node {
             found.extend((column.up == depth && column.relation == index).then_some(column.position));
         }
         false
     };
-    for condition in query.from.iter().flat_map(From::conditions).chain(&query.condition) {
+    for condition in query.from.iter().flat_map(FromItem::conditions).chain(&query.condition) {
         condition.any(&mut note);
     }
     query.any(&mut |part, depth| depth > 0 && note(part, depth));
@@ -126,17 +126,17 @@ fn compared_columns(query: &Query, index: usize) -> HashSet<usize> {
 }
 
 /// Whether plain tables are joined to a hypertable. Their columns would be computed again for each of its rows.
-fn is_dimension(query: &Query, index: usize) -> bool {
+fn is_dimension(query: &BoundQuery, index: usize) -> bool {
     let mut others = query.relations.iter().enumerate().filter(|(other, _)| *other != index);
     others.any(|(_, other)| reads_hypertable(&other.source, true))
         && !reads_hypertable(&query.relations[index].source, false)
 }
 
-fn reads_hypertable(source: &Source, counts_ctes: bool) -> bool {
+fn reads_hypertable(source: &RelationSource, counts_ctes: bool) -> bool {
     let queries = match source {
-        Source::Table { table, .. } => return table.is_hypertable,
-        Source::Cte { .. } | Source::Part { .. } => return counts_ctes,
-        Source::View { query, .. } => vec![query.as_ref()],
+        RelationSource::Table { table, .. } => return table.is_hypertable,
+        RelationSource::Cte { .. } | RelationSource::Part { .. } => return counts_ctes,
+        RelationSource::View { query, .. } => vec![query.as_ref()],
         other => other.queries(),
     };
     let mut relations = queries.into_iter().flat_map(|query| &query.relations);

@@ -4,15 +4,15 @@
 use std::sync::Arc;
 
 use datafusion::logical_expr::{LogicalPlan, LogicalPlanBuilder, ScalarUDF};
-use meridian_planner_binder::tree::{LockPace, Query};
+use meridian_planner_binder::tree::{BoundQuery, LockPace};
 
-use super::{Lowering, Result, Value, filtered};
+use super::{LoweredExpr, QueryLowering, Result, filtered};
 use crate::rules::sorted_inputs::ALL_ROWS;
 use crate::subplan::RowLockCall;
 
-impl Lowering<'_> {
+impl QueryLowering<'_> {
     /// `plan` has the query's sorted rows, with all columns of its relations.
-    pub(super) fn lock_rows(&mut self, plan: LogicalPlan, query: &Query) -> Result<LogicalPlan> {
+    pub(super) fn lock_rows(&mut self, plan: LogicalPlan, query: &BoundQuery) -> Result<LogicalPlan> {
         let Some(lock) = query.inline_lock.as_ref().filter(|lock| !lock.tables.is_empty()) else { return Ok(plan) };
         let width: usize = lock.tables.iter().map(|table| table.schema.columns.len()).sum();
         let mut columns = Vec::with_capacity(width);
@@ -27,11 +27,14 @@ impl Lowering<'_> {
         let call = ScalarUDF::from(RowLockCall::new(Arc::clone(lock), runner)).call(columns);
         // No rule moves a condition below a limit.
         let rows = LogicalPlanBuilder::from(plan).limit(0, Some(ALL_ROWS))?.build()?;
-        filtered(rows, if lock.pace == LockPace::Batches { call } else { self.on_single_rows(Value::flag(call))?.expr })
+        filtered(
+            rows,
+            if lock.pace == LockPace::Batches { call } else { self.on_single_rows(LoweredExpr::flag(call))?.expr },
+        )
     }
 
     /// Whether a lowered subquery has a correlated lock at any level.
-    pub(super) fn locks_rows(&self, query: &Query) -> bool {
+    pub(super) fn locks_rows(&self, query: &BoundQuery) -> bool {
         let mut locks = false;
         if self.has_row_locks {
             query.visit(&mut |level| locks |= level.inline_lock.iter().any(|lock| lock.pace == LockPace::Correlated));

@@ -8,19 +8,19 @@ use datafusion::logical_expr::{
     Distinct as DistinctPlan, DistinctOn, Expr, FetchType, Limit, LogicalPlan, LogicalPlanBuilder, SkipType, SortExpr,
 };
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::registry::{Implementation, Volatility};
-use meridian_planner_binder::tree::{self, Distinct, Node, Order, Query};
-use meridian_planner_binder::types::Type;
+use meridian_planner_binder::registry::{FunctionImpl, Volatility};
+use meridian_planner_binder::tree::{self, BoundDistinct, BoundQuery, ExprKind, OrderKey};
+use meridian_planner_binder::types::ExprType;
 
 use super::ctes::with_ctes;
 use super::from::after_from;
-use super::keys::Use;
+use super::keys::KeyPurpose;
 use super::lazy::{filter_late, take_late_terms};
 use super::limits::sorted;
 use super::sets::has_set;
 use super::subqueries::is_correlated;
 use super::value::joined;
-use super::{Frame, Lowering, Result, Rows, Value, filtered, lost, one_row};
+use super::{Frame, LoweredExpr, LoweredQuery, QueryLowering, Result, filtered, lost, one_row};
 use crate::rules::barrier::SecurityBarrier;
 use crate::rules::decorrelate::has_subquery;
 use crate::rules::effects::reading;
@@ -28,17 +28,26 @@ use crate::rules::guards::may_fail;
 use crate::rules::partial_functions::{is_fallible, is_partial};
 use crate::rules::sorted_inputs::{ALL_ROWS, keep_sort, restore_order};
 
-impl Lowering<'_> {
-    pub(super) fn query(&mut self, query: &Query) -> Result<Rows> {
+impl QueryLowering<'_> {
+    pub(super) fn query(&mut self, query: &BoundQuery) -> Result<LoweredQuery> {
         Ok(self.sorted_query(query, false)?.0)
     }
 
     /// With `keeps_keys` the plan also has the columns of the returned order, and may be unsorted.
-    pub(super) fn sorted_query(&mut self, query: &Query, keeps_keys: bool) -> Result<(Rows, Vec<SortExpr>)> {
+    pub(super) fn sorted_query(
+        &mut self,
+        query: &BoundQuery,
+        keeps_keys: bool,
+    ) -> Result<(LoweredQuery, Vec<SortExpr>)> {
         self.query_in(Frame::default(), query, keeps_keys)
     }
 
-    pub(super) fn query_in(&mut self, frame: Frame, query: &Query, keeps_keys: bool) -> Result<(Rows, Vec<SortExpr>)> {
+    pub(super) fn query_in(
+        &mut self,
+        frame: Frame,
+        query: &BoundQuery,
+        keeps_keys: bool,
+    ) -> Result<(LoweredQuery, Vec<SortExpr>)> {
         if self.frames.is_empty() && query.volatility == Volatility::Effects {
             self.find_interleaved_calls(query);
         }
@@ -53,24 +62,24 @@ impl Lowering<'_> {
         let skips_rows = query.offset.is_some();
         self.in_frame(Frame { stops_early, limits_effects, skips_rows, ..frame }, |lowering| {
             let ctes = lowering.ctes(query)?;
-            let Rows { plan, columns: keys } = lowering.before_targets(query)?;
+            let LoweredQuery { plan, columns: keys } = lowering.before_targets(query)?;
             lowering.frame().is_in_target = true;
             let (mut rows, order) = lowering.targets(plan, query, &keys, keeps_keys)?;
             if lowering.frames.len() == 1 && lowering.has_subqueries && query.order.is_empty() {
                 rows.plan = restore_order(rows.plan)?;
             }
-            Ok((Rows { plan: with_ctes(rows.plan, ctes)?, ..rows }, order))
+            Ok((LoweredQuery { plan: with_ctes(rows.plan, ctes)?, ..rows }, order))
         })
     }
 
     /// Everything up to the windows. Returns the keys of the groups.
-    fn before_targets(&mut self, query: &Query) -> Result<Rows> {
-        let terms: Vec<_> = query.condition.iter().flat_map(tree::Expr::terms).collect();
+    fn before_targets(&mut self, query: &BoundQuery) -> Result<LoweredQuery> {
+        let terms: Vec<_> = query.condition.iter().flat_map(tree::BoundExpr::terms).collect();
         let mut plan = query.from.as_ref().map_or_else(|| Ok(one_row()), |from| self.from(query, from, &terms))?;
         plan = self.apply_where(plan, query, after_from(query, terms))?;
         let mut keys = Vec::new();
         if let Some(groups) = &query.groups {
-            Rows { plan, columns: keys } = self.group(plan, query, groups)?;
+            LoweredQuery { plan, columns: keys } = self.group(plan, query, groups)?;
         }
         // The columns that a subquery names differ above the groups.
         self.frame().row_subquery = None;
@@ -78,14 +87,14 @@ impl Lowering<'_> {
         if let Some(qualify) = &query.qualify {
             plan = filtered(plan, self.value(qualify)?.expr)?;
         }
-        Ok(Rows { plan, columns: keys })
+        Ok(LoweredQuery { plan, columns: keys })
     }
 
     pub(super) fn apply_where(
         &mut self,
         mut plan: LogicalPlan,
-        query: &Query,
-        written: Vec<&tree::Expr>,
+        query: &BoundQuery,
+        written: Vec<&tree::BoundExpr>,
     ) -> Result<LogicalPlan> {
         let (mut terms, mut has_gate) = (Vec::with_capacity(written.len()), false);
         let stops_at_limit =
@@ -130,17 +139,17 @@ impl Lowering<'_> {
     fn targets(
         &mut self,
         plan: LogicalPlan,
-        query: &Query,
-        keys: &[Value],
+        query: &BoundQuery,
+        keys: &[LoweredExpr],
         keeps_keys: bool,
-    ) -> Result<(Rows, Vec<SortExpr>)> {
+    ) -> Result<(LoweredQuery, Vec<SortExpr>)> {
         let late_terms = std::mem::take(&mut self.frame().terms_after_sort);
         let is_postponed = postponed(query)
             || !late_terms.is_empty()
             || query.inline_lock.is_some()
             || self.may_fail_beyond_limit(query)?;
         let (mut plan, mut values, order) = match &query.distinct {
-            Some(Distinct::On(on)) if has_late_targets(query, on) => self.distinct_first(plan, query, keys, on)?,
+            Some(BoundDistinct::On(on)) if has_late_targets(query, on) => self.distinct_first(plan, query, keys, on)?,
             _ if is_postponed => self.keys_first(plan, query, keys)?,
             _ => self.targets_first(plan, query, keys, keeps_keys)?,
         };
@@ -159,14 +168,14 @@ impl Lowering<'_> {
         }
         match plan {
             LogicalPlan::Limit(limit) if postponed(query) && calls_for_skipped_rows(query) => {
-                Rows { plan, columns: values } = self.skip_after_calls(limit, query, values)?;
+                LoweredQuery { plan, columns: values } = self.skip_after_calls(limit, query, values)?;
             }
             _ if postponed(query) => plan = self.order_effects(plan, query, &mut values)?,
             _ => {}
         }
-        let mut items: Vec<(&str, Value)> = query.names.iter().map(String::as_str).zip(values).collect();
+        let mut items: Vec<(&str, LoweredExpr)> = query.names.iter().map(String::as_str).zip(values).collect();
         if keeps_keys {
-            let key = |sort: &SortExpr| Value::new(sort.expr.clone(), arrow::datatypes::DataType::Null);
+            let key = |sort: &SortExpr| LoweredExpr::new(sort.expr.clone(), arrow::datatypes::DataType::Null);
             items.extend(order.iter().map(|sort| ("key", key(sort))));
         }
         let mut rows = self.project(plan, items)?;
@@ -175,7 +184,12 @@ impl Lowering<'_> {
     }
 
     /// Splits a limit, so that the select list runs for the skipped rows too, but for none after the last.
-    fn skip_after_calls(&mut self, limit: Limit, query: &Query, mut values: Vec<Value>) -> Result<Rows> {
+    fn skip_after_calls(
+        &mut self,
+        limit: Limit,
+        query: &BoundQuery,
+        mut values: Vec<LoweredExpr>,
+    ) -> Result<LoweredQuery> {
         let (SkipType::Literal(skip), FetchType::Literal(fetch)) = (limit.get_skip_type()?, limit.get_fetch_type()?)
         else {
             return Err(lost("a limit"));
@@ -183,16 +197,17 @@ impl Lowering<'_> {
         let end = fetch.map_or(ALL_ROWS, |fetch| if fetch == 0 { 0 } else { (skip + fetch).min(ALL_ROWS) });
         let plan = LogicalPlanBuilder::from(limit.input).limit(0, Some(end))?.build()?;
         let plan = self.order_effects(plan, query, &mut values)?;
-        let Rows { plan, columns } = self.extend(plan, "column", values)?;
+        let LoweredQuery { plan, columns } = self.extend(plan, "column", values)?;
         let plan = reading(columns.iter().map(|column| column.expr.clone())).into_iter().try_fold(plan, filtered)?;
-        Ok(Rows { plan: LogicalPlanBuilder::from(plan).limit(skip, None)?.build()?, columns })
+        Ok(LoweredQuery { plan: LogicalPlanBuilder::from(plan).limit(skip, None)?.build()?, columns })
     }
 
     /// Whether a partial function of the select list must wait for ORDER BY and LIMIT. PostgreSQL finds such rows by an
     /// index, and never sees the others. Lists with subqueries are left to `rules/decorrelate/early_limits.rs`.
-    fn may_fail_beyond_limit(&mut self, query: &Query) -> Result<bool> {
+    fn may_fail_beyond_limit(&mut self, query: &BoundQuery) -> Result<bool> {
         let is_top_n = query.limit.is_some() && !query.order.is_empty() && query.distinct.is_none();
-        let has_subquery = |target: &tree::Expr| target.any(&mut |part, _| matches!(part.node, Node::Subquery(..)));
+        let has_subquery =
+            |target: &tree::BoundExpr| target.any(&mut |part, _| matches!(part.node, ExprKind::Subquery(..)));
         if !is_top_n
             || query.groups.is_some()
             || !query.sets.is_empty()
@@ -219,22 +234,22 @@ impl Lowering<'_> {
     fn sort_after_subqueries(
         &mut self,
         plan: LogicalPlan,
-        values: &mut [Value],
+        values: &mut [LoweredExpr],
         order: &[SortExpr],
     ) -> Result<LogicalPlan> {
-        let joined: Vec<Value> = values.iter().filter(|value| has_subquery(&value.expr)).cloned().collect();
+        let joined: Vec<LoweredExpr> = values.iter().filter(|value| has_subquery(&value.expr)).cloned().collect();
         if joined.is_empty() {
             return Ok(plan);
         }
         let plan = if joined.iter().any(|value| value.expr.is_volatile()) { keep_sort(plan)? } else { plan };
-        let Rows { plan, columns } = self.extend(plan, "column", joined)?;
+        let LoweredQuery { plan, columns } = self.extend(plan, "column", joined)?;
         for (value, column) in values.iter_mut().filter(|value| has_subquery(&value.expr)).zip(columns) {
             *value = column;
         }
         Ok(sorted(plan, order.to_vec()))
     }
 
-    fn target(&mut self, query: &Query, position: usize, keys: &[Value]) -> Result<Value> {
+    fn target(&mut self, query: &BoundQuery, position: usize, keys: &[LoweredExpr]) -> Result<LoweredExpr> {
         match query.groups.iter().flat_map(|groups| &groups.targets).find(|(target, _)| *target == position) {
             Some((_, key)) => Ok(keys[*key].clone()),
             None => self.value(&query.targets[position]),
@@ -244,42 +259,42 @@ impl Lowering<'_> {
     fn targets_first(
         &mut self,
         plan: LogicalPlan,
-        query: &Query,
-        keys: &[Value],
+        query: &BoundQuery,
+        keys: &[LoweredExpr],
         keeps_keys: bool,
-    ) -> Result<(LogicalPlan, Vec<Value>, Vec<SortExpr>)> {
+    ) -> Result<(LogicalPlan, Vec<LoweredExpr>, Vec<SortExpr>)> {
         let plan = self.expand_sets(plan, query, &query.targets)?;
         let mut values =
             (0..query.targets.len()).map(|position| self.target(query, position, keys)).collect::<Result<Vec<_>>>()?;
         let plan = self.order_effects(plan, query, &mut values)?;
         let labels = query.names.iter().map(String::as_str).chain(std::iter::repeat("key"));
         let rows = match &query.distinct {
-            Some(Distinct::On(on)) => self.distinct_on(plan, values, query, on)?,
+            Some(BoundDistinct::On(on)) => self.distinct_on(plan, values, query, on)?,
             _ => self.project(plan, labels.zip(values).collect())?,
         };
-        let types: Vec<&Type> = query.targets.iter().map(|target| &target.of).collect();
-        let Rows { plan, columns } =
-            if query.distinct == Some(Distinct::All) { self.distinct(rows, &types)? } else { rows };
+        let types: Vec<&ExprType> = query.targets.iter().map(|target| &target.of).collect();
+        let LoweredQuery { plan, columns } =
+            if query.distinct == Some(BoundDistinct::All) { self.distinct(rows, &types)? } else { rows };
         let order = query
             .order
             .iter()
             .map(|order| self.sort_among(columns[order.by].clone(), types[order.by], order, &query.order));
         let order = order.collect::<Result<Vec<_>>>()?;
         let is_limited = query.limit.is_some() || query.offset.is_some();
-        let is_sorted = matches!(query.distinct, Some(Distinct::On(_))) || (keeps_keys && !is_limited);
+        let is_sorted = matches!(query.distinct, Some(BoundDistinct::On(_))) || (keeps_keys && !is_limited);
         Ok((if is_sorted { plan } else { sorted(plan, order.clone()) }, columns, order))
     }
 
     fn keys_first(
         &mut self,
         plan: LogicalPlan,
-        query: &Query,
-        keys: &[Value],
-    ) -> Result<(LogicalPlan, Vec<Value>, Vec<SortExpr>)> {
+        query: &BoundQuery,
+        keys: &[LoweredExpr],
+    ) -> Result<(LogicalPlan, Vec<LoweredExpr>, Vec<SortExpr>)> {
         let sort_keys = query.order.iter().map(|order| self.target(query, order.by, keys)).collect::<Result<_>>()?;
         // The keys get columns that the select list lacks, so no rule can move the list below the sort again.
-        let Rows { plan, columns } = self.extend(plan, "key", sort_keys)?;
-        let sort = |(order, key): (&Order<usize>, &Value)| {
+        let LoweredQuery { plan, columns } = self.extend(plan, "key", sort_keys)?;
+        let sort = |(order, key): (&OrderKey<usize>, &LoweredExpr)| {
             self.sort_among(key.clone(), &query.targets[order.by].of, order, &query.order)
         };
         let order = query.order.iter().zip(&columns).map(sort).collect::<Result<Vec<_>>>()?;
@@ -302,17 +317,18 @@ impl Lowering<'_> {
     fn distinct_first(
         &mut self,
         plan: LogicalPlan,
-        query: &Query,
-        keys: &[Value],
+        query: &BoundQuery,
+        keys: &[LoweredExpr],
         on: &[usize],
-    ) -> Result<(LogicalPlan, Vec<Value>, Vec<SortExpr>)> {
+    ) -> Result<(LogicalPlan, Vec<LoweredExpr>, Vec<SortExpr>)> {
         let inputs = self.columns_of(&Arc::clone(plan.schema()));
         let is_late = |position: &usize| follows_distinct(query, on, *position);
-        let early = |at: usize| if is_late(&at) { Ok(Value::constant(true)) } else { self.target(query, at, keys) };
+        let early =
+            |at: usize| if is_late(&at) { Ok(LoweredExpr::constant(true)) } else { self.target(query, at, keys) };
         let values = (0..query.targets.len()).map(early).collect::<Result<_>>()?;
-        let Rows { plan, columns } = self.extend(plan, "column", values)?;
-        let Rows { plan, mut columns } = self.distinct_on(plan, [columns, inputs].concat(), query, on)?;
-        let sort = |order: &Order<usize>| {
+        let LoweredQuery { plan, columns } = self.extend(plan, "column", values)?;
+        let LoweredQuery { plan, mut columns } = self.distinct_on(plan, [columns, inputs].concat(), query, on)?;
+        let sort = |order: &OrderKey<usize>| {
             self.sort_among(columns[order.by].clone(), &query.targets[order.by].of, order, &query.order)
         };
         let order = query.order.iter().map(sort).collect::<Result<Vec<_>>>()?;
@@ -327,22 +343,24 @@ impl Lowering<'_> {
     fn distinct_on(
         &mut self,
         mut plan: LogicalPlan,
-        mut values: Vec<Value>,
-        query: &Query,
+        mut values: Vec<LoweredExpr>,
+        query: &BoundQuery,
         on: &[usize],
-    ) -> Result<Rows> {
-        let needs_column = |value: &Value| value.expr.is_volatile() || value.literal().is_some();
+    ) -> Result<LoweredQuery> {
+        let needs_column = |value: &LoweredExpr| value.expr.is_volatile() || value.literal().is_some();
         if values.iter().any(needs_column) {
-            Rows { plan, columns: values } = self.extend(plan, "column", values)?;
+            LoweredQuery { plan, columns: values } = self.extend(plan, "column", values)?;
         }
         let mut key = |target: usize| {
             let of = &query.targets[target].of;
-            let usage = query.order.iter().find(|order| order.by == target).map_or(Use::Sort, Use::of_sort);
-            self.key(values[target].clone(), of, if of.is_float() { Use::Hash } else { usage }).map(|key| key.expr)
+            let usage =
+                query.order.iter().find(|order| order.by == target).map_or(KeyPurpose::Sort, KeyPurpose::of_sort);
+            self.key(values[target].clone(), of, if of.is_float() { KeyPurpose::Hash } else { usage })
+                .map(|key| key.expr)
         };
         let keys = on.iter().map(|target| key(*target)).collect::<Result<Vec<Expr>>>()?;
         let unsorted =
-            on.iter().skip(query.order.len()).map(|by| Order { by: *by, is_descending: false, nulls_first: false });
+            on.iter().skip(query.order.len()).map(|by| OrderKey { by: *by, is_descending: false, nulls_first: false });
         let order = query
             .order
             .iter()
@@ -357,19 +375,19 @@ impl Lowering<'_> {
             items.push(item);
             columns.push(column);
         }
-        Ok(Rows {
+        Ok(LoweredQuery {
             plan: LogicalPlan::Distinct(DistinctPlan::On(DistinctOn::try_new(keys, items, order, Arc::new(plan))?)),
             columns,
         })
     }
 }
 
-pub(crate) fn calls_routine(query: &Query) -> bool {
-    query.any(&mut |part, _| matches!(&part.node, Node::Call(call) if matches!(call.function.implementation, Implementation::Routine(_))))
+pub(crate) fn calls_routine(query: &BoundQuery) -> bool {
+    query.any(&mut |part, _| matches!(&part.node, ExprKind::Call(call) if matches!(call.function.implementation, FunctionImpl::Routine(_))))
 }
 
 /// Whether some targets come after DISTINCT ON. That needs a sort whose keys have no set.
-fn has_late_targets(query: &Query, on: &[usize]) -> bool {
+fn has_late_targets(query: &BoundQuery, on: &[usize]) -> bool {
     let mut keys = query.order.iter().map(|order| &order.by).chain(on);
     !query.order.is_empty()
         && (query.volatility >= Volatility::Volatile || !query.sets.is_empty())
@@ -377,7 +395,7 @@ fn has_late_targets(query: &Query, on: &[usize]) -> bool {
         && (0..query.targets.len()).any(|position| follows_distinct(query, on, position))
 }
 
-fn follows_distinct(query: &Query, on: &[usize], position: usize) -> bool {
+fn follows_distinct(query: &BoundQuery, on: &[usize], position: usize) -> bool {
     let target = &query.targets[position];
     (has_set(target) || target.volatility() >= Volatility::Volatile)
         && !on.contains(&position)
@@ -385,27 +403,27 @@ fn follows_distinct(query: &Query, on: &[usize], position: usize) -> bool {
 }
 
 /// Whether the select list must also run for the rows before an OFFSET.
-fn calls_for_skipped_rows(query: &Query) -> bool {
-    let mut parts = query.targets.iter().flat_map(tree::Expr::own_parts);
+fn calls_for_skipped_rows(query: &BoundQuery) -> bool {
+    let mut parts = query.targets.iter().flat_map(tree::BoundExpr::own_parts);
     query.offset.is_some()
         && query.volatility == Volatility::Effects
         && !has_computed_limit(query)
-        && !parts.any(|part| matches!(part.node, Node::Set(_)))
+        && !parts.any(|part| matches!(part.node, ExprKind::Set(_)))
 }
 
 /// Whether rows are limited by their numbers, which does not end the input early.
-fn has_computed_limit(query: &Query) -> bool {
-    let mut parts = query.limit.iter().chain(&query.offset).flat_map(tree::Expr::own_parts);
-    query.with_ties || parts.any(|part| matches!(part.node, Node::Subquery(..) | Node::Column(_)))
+fn has_computed_limit(query: &BoundQuery) -> bool {
+    let mut parts = query.limit.iter().chain(&query.offset).flat_map(tree::BoundExpr::own_parts);
+    query.with_ties || parts.any(|part| matches!(part.node, ExprKind::Subquery(..) | ExprKind::Column(_)))
 }
 
 /// Whether the select list is computed after the sort and the limit.
-fn postponed(query: &Query) -> bool {
-    if let Some(Distinct::On(on)) = &query.distinct {
+fn postponed(query: &BoundQuery) -> bool {
+    if let Some(BoundDistinct::On(on)) = &query.distinct {
         return has_late_targets(query, on);
     }
     let is_key = |position: usize| query.order.iter().any(|order| order.by == position);
-    let is_late = |(position, target): (usize, &tree::Expr)| {
+    let is_late = |(position, target): (usize, &tree::BoundExpr)| {
         !is_key(position) && (has_set(target) || target.volatility() >= Volatility::Volatile)
     };
     let may_be = (!query.order.is_empty()

@@ -9,24 +9,24 @@ use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, Unnest, li
 use meridian_hyperfunctions::numerics::{UNLIMITED, narrowed};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::registry::Special;
-use meridian_planner_binder::tree::{self, Node, Query};
-use meridian_planner_binder::types::Type;
+use meridian_planner_binder::tree::{self, BoundQuery, ExprKind};
+use meridian_planner_binder::types::ExprType;
 use meridian_proto::types::{NUMERIC_DIGITS_MAX, NUMERIC_UNLIMITED};
 
-use super::{Lowering, Result, Rows, Value, lost};
+use super::{LoweredExpr, LoweredQuery, QueryLowering, Result, lost};
 use crate::functions::series::series_table;
 use crate::functions::series_list::series_list;
 
 /// Most steps of nested sets in one plan. The time of planning grows with the square of their number.
 const STEPS_MAX: usize = 16;
 
-impl Lowering<'_> {
+impl QueryLowering<'_> {
     /// Expands the sets that these expressions need. Sets of one step are zipped, after the sets in their arguments.
     pub(super) fn expand_sets<'e>(
         &mut self,
         mut plan: LogicalPlan,
-        query: &'e Query,
-        exprs: impl IntoIterator<Item = &'e tree::Expr>,
+        query: &'e BoundQuery,
+        exprs: impl IntoIterator<Item = &'e tree::BoundExpr>,
     ) -> Result<LogicalPlan> {
         if query.sets.is_empty() {
             return Ok(plan);
@@ -55,7 +55,7 @@ impl Lowering<'_> {
     fn without_consumed_sets(
         &mut self,
         plan: LogicalPlan,
-        calls: &[&tree::Expr],
+        calls: &[&tree::BoundExpr],
         unread: &mut [usize],
     ) -> Result<LogicalPlan> {
         let mut items: Vec<Expr> = plan.schema().columns().into_iter().map(Expr::Column).collect();
@@ -69,12 +69,12 @@ impl Lowering<'_> {
     }
 
     /// Adds the open sets of an expression to their steps, and returns the number of steps that it needs.
-    fn note_sets(&mut self, query: &Query, expr: &tree::Expr, steps: &mut Vec<Vec<usize>>) -> usize {
+    fn note_sets(&mut self, query: &BoundQuery, expr: &tree::BoundExpr, steps: &mut Vec<Vec<usize>>) -> usize {
         let frame = self.frame();
         match expr.node {
             _ if frame.computed.iter().any(|(known, _)| known == expr) => 0,
-            Node::Set(index) if frame.sets.contains_key(&index) => 0,
-            Node::Set(index) => {
+            ExprKind::Set(index) if frame.sets.contains_key(&index) => 0,
+            ExprKind::Set(index) => {
                 let step = self.note_sets(query, &query.sets[index], steps);
                 steps.resize(steps.len().max(step + 1), Vec::new());
                 if !steps[step].contains(&index) {
@@ -90,9 +90,9 @@ impl Lowering<'_> {
     pub(super) fn side_by_side(
         &mut self,
         mut input: LogicalPlan,
-        calls: &[&tree::Expr],
+        calls: &[&tree::BoundExpr],
         is_numbered: bool,
-    ) -> Result<Rows> {
+    ) -> Result<LoweredQuery> {
         if let ([only], LogicalPlan::EmptyRelation(_)) = (calls, &input)
             && let Some(rows) = self.streamed_series(only, is_numbered)?
         {
@@ -100,11 +100,11 @@ impl Lowering<'_> {
         }
         let (mut arrays, mut widths) = (Vec::new(), Vec::new());
         for expr in calls {
-            let Node::Call(call) = &expr.node else { return Err(lost("a call")) };
+            let ExprKind::Call(call) = &expr.node else { return Err(lost("a call")) };
             let mut values = self.values(&call.arguments)?;
             // Each column of a set of records may read the arguments.
             for value in
-                values.iter_mut().filter(|value| matches!(expr.of, Type::Record(_)) && value.expr.is_volatile())
+                values.iter_mut().filter(|value| matches!(expr.of, ExprType::Record(_)) && value.expr.is_volatile())
             {
                 let mut rows = self.extend(input, "argument", vec![value.clone()])?;
                 (input, *value) = (rows.plan, rows.columns.remove(0));
@@ -116,7 +116,7 @@ impl Lowering<'_> {
             }
         }
         let count = arrays.len();
-        let Rows { mut plan, columns: mut arrays } = self.extend(input, "set", arrays)?;
+        let LoweredQuery { mut plan, columns: mut arrays } = self.extend(input, "set", arrays)?;
         if is_numbered {
             let places =
                 arrays.iter().map(|array| self.kernel("array_places", vec![array.clone()])).collect::<Result<_>>()?;
@@ -127,21 +127,21 @@ impl Lowering<'_> {
         let names: Vec<_> = arrays.iter().filter_map(|array| array.expr.try_as_col().cloned()).collect();
         let options = UnnestOptions { null_handling: NullHandling::Drop, recursions: Vec::new() };
         let plan = LogicalPlan::Unnest(Unnest::try_new(Arc::new(plan), names.clone(), options)?);
-        let element = |(name, array): (_, &Value)| self.column(name, array.element().clone());
-        let mut elements: Vec<Value> = names.into_iter().zip(&arrays).map(element).collect();
+        let element = |(name, array): (_, &LoweredExpr)| self.column(name, array.element().clone());
+        let mut elements: Vec<LoweredExpr> = names.into_iter().zip(&arrays).map(element).collect();
         let (places, mut columns) = (elements.split_off(count), Vec::new());
         for width in widths {
-            let mut fields: Vec<Value> = elements.drain(..width).collect();
+            let mut fields: Vec<LoweredExpr> = elements.drain(..width).collect();
             columns.push(if width == 1 { fields.remove(0) } else { self.row(lit(true), fields)? });
         }
         if is_numbered {
             columns.push(self.kernel("greatest", places)?);
         }
-        Ok(Rows { plan, columns })
+        Ok(LoweredQuery { plan, columns })
     }
 
-    fn streamed_series(&mut self, expr: &tree::Expr, is_numbered: bool) -> Result<Option<Rows>> {
-        let Node::Call(call) = &expr.node else { return Ok(None) };
+    fn streamed_series(&mut self, expr: &tree::BoundExpr, is_numbered: bool) -> Result<Option<LoweredQuery>> {
+        let ExprKind::Call(call) = &expr.node else { return Ok(None) };
         if call.function.special() != Some(Special::Series) {
             return Ok(None);
         }
@@ -156,23 +156,23 @@ impl Lowering<'_> {
         };
         let table = series_table(&bounds, is_numbered, &self.statement.environment.format)?;
         let plan = LogicalPlanBuilder::scan(self.qualifier("series"), provider_as_source(table), None)?.build()?;
-        Ok(Some(Rows { columns: self.columns_of(&Arc::clone(plan.schema())), plan }))
+        Ok(Some(LoweredQuery { columns: self.columns_of(&Arc::clone(plan.schema())), plan }))
     }
 
-    pub(super) fn series(&mut self, values: Vec<Value>, of: &Type) -> Result<Value> {
+    pub(super) fn series(&mut self, values: Vec<LoweredExpr>, of: &ExprType) -> Result<LoweredExpr> {
         let bounds = self.bounds_of_series(values, of)?;
         self.invoke(&series_list(&self.statement.environment.format), bounds)
     }
 
     /// The bounds and the step, as literals where they are constant. Numerics become decimals of one scale.
-    fn bounds_of_series(&mut self, values: Vec<Value>, of: &Type) -> Result<Vec<Value>> {
-        let values: Vec<Value> = values.into_iter().map(|value| self.folded(value)).collect();
-        if *of != Type::Numeric {
+    fn bounds_of_series(&mut self, values: Vec<LoweredExpr>, of: &ExprType) -> Result<Vec<LoweredExpr>> {
+        let values: Vec<LoweredExpr> = values.into_iter().map(|value| self.folded(value)).collect();
+        if *of != ExprType::Numeric {
             return Ok(values);
         }
-        let narrow = |value: Value| value.literal().and_then(narrowed).map_or(value, Value::constant);
-        let values: Vec<Value> = values.into_iter().map(narrow).collect();
-        let scale = |value: &Value| match value.data_type {
+        let narrow = |value: LoweredExpr| value.literal().and_then(narrowed).map_or(value, LoweredExpr::constant);
+        let values: Vec<LoweredExpr> = values.into_iter().map(narrow).collect();
+        let scale = |value: &LoweredExpr| match value.data_type {
             DataType::Decimal128(_, scale) => scale,
             UNLIMITED if !value.is_null() => NUMERIC_UNLIMITED.1,
             _ => 0,
@@ -182,13 +182,18 @@ impl Lowering<'_> {
     }
 
     /// The functions of one item of FROM, above the one row of `input`.
-    pub(super) fn functions(&mut self, input: LogicalPlan, calls: &[tree::Expr], is_numbered: bool) -> Result<Rows> {
-        let is_set = |call: &tree::Expr| matches!(&call.node, Node::Call(call) if call.function.returns_set);
-        let Rows { plan, columns: mut results } = match calls {
+    pub(super) fn functions(
+        &mut self,
+        input: LogicalPlan,
+        calls: &[tree::BoundExpr],
+        is_numbered: bool,
+    ) -> Result<LoweredQuery> {
+        let is_set = |call: &tree::BoundExpr| matches!(&call.node, ExprKind::Call(call) if call.function.returns_set);
+        let LoweredQuery { plan, columns: mut results } = match calls {
             [only] if !is_set(only) => {
                 let value = self.value(only)?;
                 let mut rows = self.extend(input, "result", vec![value])?;
-                rows.columns.extend(is_numbered.then(|| Value::constant(1_i64)));
+                rows.columns.extend(is_numbered.then(|| LoweredExpr::constant(1_i64)));
                 rows
             }
             _ => self.side_by_side(input, &calls.iter().collect::<Vec<_>>(), is_numbered)?,
@@ -196,7 +201,7 @@ impl Lowering<'_> {
         let (number, mut columns) = (results.pop_if(|_| is_numbered), Vec::new());
         for (result, call) in results.into_iter().zip(calls) {
             match &call.of {
-                Type::Record(record) => {
+                ExprType::Record(record) => {
                     for position in 0..record.fields.len() {
                         columns.push(self.field(result.clone(), position)?);
                     }
@@ -205,22 +210,22 @@ impl Lowering<'_> {
             }
         }
         columns.extend(number);
-        Ok(Rows { plan, columns })
+        Ok(LoweredQuery { plan, columns })
     }
 }
 
 /// Whether an expression of a query has a set.
-pub(super) fn has_set(expr: &tree::Expr) -> bool {
-    expr.any(&mut |part, depth| depth == 0 && matches!(part.node, Node::Set(_)))
+pub(super) fn has_set(expr: &tree::BoundExpr) -> bool {
+    expr.any(&mut |part, depth| depth == 0 && matches!(part.node, ExprKind::Set(_)))
 }
 
 /// For each set of a query, the number of expressions that read it.
-fn count_readers(query: &Query) -> Vec<usize> {
+fn count_readers(query: &BoundQuery) -> Vec<usize> {
     let mut counts = vec![0; query.sets.len()];
     query.expressions().into_iter().flat_map(sets_in).for_each(|index| counts[index] += 1);
     counts
 }
 
-fn sets_in(expr: &tree::Expr) -> impl Iterator<Item = usize> {
-    expr.own_parts().filter_map(|part| if let Node::Set(index) = part.node { Some(index) } else { None })
+fn sets_in(expr: &tree::BoundExpr) -> impl Iterator<Item = usize> {
+    expr.own_parts().filter_map(|part| if let ExprKind::Set(index) = part.node { Some(index) } else { None })
 }

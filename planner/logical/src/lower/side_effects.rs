@@ -6,14 +6,14 @@ use datafusion::logical_expr::{LogicalPlan, Operator, lit};
 use meridian_planner_binder::late_values::add_volatile_routines;
 use meridian_planner_binder::registry::Volatility;
 use meridian_planner_binder::side_effects::StateAccess;
-use meridian_planner_binder::tree::{self, Call, Node, Query};
+use meridian_planner_binder::tree::{self, BoundQuery, ExprKind, ResolvedCall};
 
 use super::value::joined;
-use super::{Lowering, Result, Value};
+use super::{LoweredExpr, QueryLowering, Result};
 
-impl Lowering<'_> {
+impl QueryLowering<'_> {
     /// Decides which calls of a whole statement get one row at a time.
-    pub(super) fn find_interleaved_calls(&mut self, statement: &Query) {
+    pub(super) fn find_interleaved_calls(&mut self, statement: &BoundQuery) {
         self.interleaved = StateAccess::across_clauses(statement);
         if self.streams_rows {
             self.interleaved.extend(StateAccess::all_within(statement));
@@ -25,12 +25,12 @@ impl Lowering<'_> {
     }
 
     /// Whether the select list itself has a call whose effect shows.
-    pub(super) fn has_acting_target(&self, query: &Query) -> bool {
+    pub(super) fn has_acting_target(&self, query: &BoundQuery) -> bool {
         query.volatility == Volatility::Effects && query.targets.iter().any(|target| self.acts(target))
     }
 
     /// Whether an expression has a call whose effect shows, outside of its subqueries.
-    pub(super) fn acts(&self, expr: &tree::Expr) -> bool {
+    pub(super) fn acts(&self, expr: &tree::BoundExpr) -> bool {
         StateAccess::within(expr).into_iter().any(|access| match access {
             StateAccess::Anything => {
                 let mut routines = Vec::new();
@@ -46,8 +46,8 @@ impl Lowering<'_> {
     pub(super) fn order_effects(
         &mut self,
         plan: LogicalPlan,
-        query: &Query,
-        values: &mut [Value],
+        query: &BoundQuery,
+        values: &mut [LoweredExpr],
     ) -> Result<LogicalPlan> {
         if query.volatility < Volatility::Volatile {
             return Ok(plan);
@@ -71,11 +71,11 @@ impl Lowering<'_> {
     }
 
     /// The accesses of an expression, with those of its subqueries that run in step with it.
-    fn accesses(&self, expr: &tree::Expr) -> Vec<StateAccess> {
+    fn accesses(&self, expr: &tree::BoundExpr) -> Vec<StateAccess> {
         let mut found = StateAccess::within(expr);
         if !self.interleaved.is_empty() {
             for part in expr.own_parts() {
-                if let Node::Subquery(_, query) = &part.node {
+                if let ExprKind::Subquery(_, query) = &part.node {
                     found.extend(self.interleaved_accesses(query));
                 }
             }
@@ -84,11 +84,11 @@ impl Lowering<'_> {
     }
 
     /// The accesses of a subquery that must keep step with other operators.
-    pub(super) fn interleaved_accesses(&self, query: &Query) -> Vec<StateAccess> {
+    pub(super) fn interleaved_accesses(&self, query: &BoundQuery) -> Vec<StateAccess> {
         let mut found = Vec::new();
         if self.has_interleaved_state() {
             query.any(&mut |part, _| {
-                if let Node::Call(call) = &part.node {
+                if let ExprKind::Call(call) = &part.node {
                     found.extend(StateAccess::of_call(call).filter(|access| self.interleaved.contains(access)));
                 }
                 false
@@ -103,23 +103,23 @@ impl Lowering<'_> {
     }
 
     /// Marks the value of a call that must keep step with other operators.
-    pub(super) fn interleave(&mut self, call: &Call, value: Value) -> Result<Value> {
+    pub(super) fn interleave(&mut self, call: &ResolvedCall, value: LoweredExpr) -> Result<LoweredExpr> {
         let is_marked = self.interleaved.iter().any(|access| StateAccess::of_call(call).as_ref() == Some(access));
         if is_marked { self.on_single_rows(value) } else { Ok(value) }
     }
 
     /// Like [`Self::value`], for a condition whose terms the optimizer may part.
-    pub(super) fn ordered_condition(&mut self, condition: &tree::Expr) -> Result<Value> {
+    pub(super) fn ordered_condition(&mut self, condition: &tree::BoundExpr) -> Result<LoweredExpr> {
         let terms = condition.terms();
         if !terms.iter().any(|term| StateAccess::interfere(&self.accesses(term))) {
             return self.value(condition);
         }
         let terms = terms.into_iter().map(|term| Ok(self.ordered_value(term)?.expr));
-        Ok(Value::flag(joined(terms.collect::<Result<_>>()?, Operator::And)))
+        Ok(LoweredExpr::flag(joined(terms.collect::<Result<_>>()?, Operator::And)))
     }
 
     /// Like [`Self::value`], for a term of WHERE or an argument of an aggregate.
-    pub(super) fn ordered_value(&mut self, expr: &tree::Expr) -> Result<Value> {
+    pub(super) fn ordered_value(&mut self, expr: &tree::BoundExpr) -> Result<LoweredExpr> {
         let value = self.value(expr)?;
         if StateAccess::interfere(&self.accesses(expr)) { self.row_by_row(value) } else { Ok(value) }
     }

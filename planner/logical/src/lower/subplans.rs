@@ -29,9 +29,9 @@ use meridian_fragment::PlanWalk;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::deeper;
 use meridian_planner_binder::registry::Volatility;
-use meridian_planner_binder::tree::{self, Node, Query};
+use meridian_planner_binder::tree::{self, BoundQuery, ExprKind};
 
-use super::{Lowering, Result, Value, lost, projected};
+use super::{LoweredExpr, QueryLowering, Result, lost, projected};
 use crate::expansion::{check_size, too_complex};
 use crate::rules::decorrelate::{nests_deeper_than, outer_columns, subquery_of, subquery_plan_mut};
 use crate::rules::effects::is_volatile;
@@ -50,9 +50,9 @@ const GUARDED_JOINS_MAX: usize = 32;
 /// Most levels of a nest that cannot be cut.
 const UNCUT_LEVELS_MAX: usize = 128;
 
-impl Lowering<'_> {
+impl QueryLowering<'_> {
     /// Makes a subplan of the subquery expression for `query`, if it needs one.
-    pub(super) fn place_subquery(&mut self, value: Value, query: &Query) -> Result<Value> {
+    pub(super) fn place_subquery(&mut self, value: LoweredExpr, query: &BoundQuery) -> Result<LoweredExpr> {
         let plan = Arc::clone(&subquery_of(&value.expr).ok_or_else(|| lost("a subquery"))?.subquery);
         let levels_max = JOINED_LEVELS_MAX.saturating_sub(self.subquery_depth).max(SUBPLAN_LEVELS - 1);
         let is_deep = nests_deeper_than(&value.expr, levels_max);
@@ -96,8 +96,9 @@ impl Lowering<'_> {
     }
 
     /// The terms of an OR.
-    pub(super) fn alternatives(&mut self, terms: &[tree::Expr]) -> Result<Vec<Value>> {
-        let has_subquery = |term: &&tree::Expr| term.own_parts().any(|part| matches!(part.node, Node::Subquery(..)));
+    pub(super) fn alternatives(&mut self, terms: &[tree::BoundExpr]) -> Result<Vec<LoweredExpr>> {
+        let has_subquery =
+            |term: &&tree::BoundExpr| term.own_parts().any(|part| matches!(part.node, ExprKind::Subquery(..)));
         let outer = self.frame().is_in_long_or;
         self.frame().is_in_long_or |=
             terms.len() > GUARDED_JOINS_MAX && terms.iter().filter(has_subquery).count() > GUARDED_JOINS_MAX;
@@ -153,7 +154,7 @@ impl Lowering<'_> {
         )
     }
 
-    fn with_stored_rows(&mut self, mut value: Value) -> Result<Value> {
+    fn with_stored_rows(&mut self, mut value: LoweredExpr) -> Result<LoweredExpr> {
         let rows_needed = match value.expr {
             Expr::Exists(_) => Some(1),
             Expr::ScalarSubquery(_) => Some(2),
@@ -166,7 +167,11 @@ impl Lowering<'_> {
         Ok(value)
     }
 
-    fn subplan_call(&mut self, Value { expr: mut body, data_type }: Value, is_lazy: bool) -> Result<Value> {
+    fn subplan_call(
+        &mut self,
+        LoweredExpr { expr: mut body, data_type }: LoweredExpr,
+        is_lazy: bool,
+    ) -> Result<LoweredExpr> {
         let plan = Arc::clone(&subquery_of(&body).ok_or_else(|| lost("a subquery"))?.subquery);
         let (mut inputs, mut arguments) = (Vec::new(), vec![lit(true)]);
         for (column, field) in outer_columns(&plan)? {
@@ -189,7 +194,7 @@ impl Lowering<'_> {
         let options = SubplanCallOptions { is_volatile: is_volatile(&plan), is_lazy, is_foldable };
         let (name, context) = (self.name("subplan"), self.subplan_context(&plan)?);
         let call = SubplanCall::new(name, body, inputs, data_type.clone(), options, context);
-        Ok(Value::new(ScalarUDF::from(call).call(arguments), data_type))
+        Ok(LoweredExpr::new(ScalarUDF::from(call).call(arguments), data_type))
     }
 
     pub(super) fn subplan_context(&mut self, plan: &LogicalPlan) -> Result<SubplanContext> {

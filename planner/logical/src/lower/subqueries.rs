@@ -7,15 +7,15 @@ use datafusion::common::{ScalarValue, Spans};
 use datafusion::functions::core::r#struct;
 use datafusion::logical_expr::expr::{Exists, InSubquery, SetComparison, SetQuantifier};
 use datafusion::logical_expr::{Aggregate, Expr, LogicalPlan, LogicalPlanBuilder, SortExpr, Subquery, lit};
-use meridian_planner_binder::registry::{Comparison, Implementation, Volatility};
-use meridian_planner_binder::tree::{self, Call, Node, Query, Sublink};
-use meridian_planner_binder::types::Type;
+use meridian_planner_binder::registry::{ComparisonOp, FunctionImpl, Volatility};
+use meridian_planner_binder::tree::{self, BoundQuery, ExprKind, ResolvedCall, SublinkKind};
+use meridian_planner_binder::types::ExprType;
 
-use super::aggregates::{Clauses, Sink};
+use super::aggregates::{AggregateCalls, AggregateClauses};
 use super::calls::pair;
-use super::keys::{Use, compare_fields, operator_of};
-use super::value::Typed;
-use super::{Frame, Lowering, Result, Rows, Value};
+use super::keys::{KeyPurpose, compare_fields, operator_of};
+use super::value::DeclaredType;
+use super::{Frame, LoweredExpr, LoweredQuery, QueryLowering, Result};
 use crate::functions::or_empty::or_empty;
 use crate::functions::quantified::quantified;
 use crate::rules::decorrelate::outer_columns;
@@ -26,9 +26,9 @@ use crate::wide_schemas::IndexedSchema;
 /// Most fields of a comparison that DataFusion sees. It rebuilds the comparison for each constant field.
 const VISIBLE_FIELDS_MAX: usize = 16;
 
-impl Lowering<'_> {
-    pub(super) fn sublink(&mut self, sublink: &Sublink, query: &Query) -> Result<Value> {
-        if *sublink == Sublink::Value && is_wrapper(query) {
+impl QueryLowering<'_> {
+    pub(super) fn sublink(&mut self, sublink: &SublinkKind, query: &BoundQuery) -> Result<LoweredExpr> {
+        if *sublink == SublinkKind::Value && is_wrapper(query) {
             return self.in_frame(Frame::default(), |lowering| lowering.value(&query.targets[0]));
         }
         self.has_subqueries = true;
@@ -36,48 +36,53 @@ impl Lowering<'_> {
         let value = self.subquery_expression(sublink, query);
         self.subquery_depth -= 1;
         let value = self.place_subquery(value?, query)?;
-        if *sublink == Sublink::Array { self.invoke(&or_empty(), vec![value]) } else { Ok(value) }
+        if *sublink == SublinkKind::Array { self.invoke(&or_empty(), vec![value]) } else { Ok(value) }
     }
 
-    fn subquery_expression(&mut self, sublink: &Sublink, query: &Query) -> Result<Value> {
+    fn subquery_expression(&mut self, sublink: &SublinkKind, query: &BoundQuery) -> Result<LoweredExpr> {
         match sublink {
-            Sublink::Value => self.apart(|lowering| lowering.query(query)).map(scalar),
-            Sublink::Exists => {
+            SublinkKind::Value => self.apart(|lowering| lowering.query(query)).map(scalar),
+            SublinkKind::Exists => {
                 let mut rows =
                     self.apart(|lowering| lowering.query(without_targets(query).as_ref().unwrap_or(query)))?;
                 if rows.columns.is_empty() {
                     // DataFusion cannot join a subquery without columns.
-                    rows = self.project(rows.plan, vec![("found", Value::constant(true))])?;
+                    rows = self.project(rows.plan, vec![("found", LoweredExpr::constant(true))])?;
                 }
                 if has_partial(&rows.plan) && outer_columns(&rows.plan)?.is_empty() {
                     // No later row may fail or have side effects.
                     rows.plan = LogicalPlanBuilder::from(rows.plan).limit(0, Some(1))?.build()?;
                 }
-                Ok(Value::flag(Expr::Exists(Exists::new(subquery(rows.plan), false))))
+                Ok(LoweredExpr::flag(Expr::Exists(Exists::new(subquery(rows.plan), false))))
             }
-            Sublink::Array => {
+            SublinkKind::Array => {
                 let (rows, order) = self.apart(|lowering| lowering.sorted_query(query, true))?;
                 self.array_of_rows(rows, order)
             }
-            Sublink::Quantified { values, comparison, is_all } => {
+            SublinkKind::Quantified { values, comparison, is_all } => {
                 self.quantified_query(values, *comparison, *is_all, query)
             }
         }
     }
 
     /// A subquery for the array of the rows; NULL if there are none.
-    pub(super) fn array_of_rows(&mut self, rows: Rows, order: Vec<SortExpr>) -> Result<Value> {
-        let mut sink = Sink::default();
-        let array = self.emit(&mut sink, "array_agg", rows.columns, &Clauses { order, ..Clauses::default() })?;
+    pub(super) fn array_of_rows(&mut self, rows: LoweredQuery, order: Vec<SortExpr>) -> Result<LoweredExpr> {
+        let mut sink = AggregateCalls::default();
+        let array = self.emit(
+            &mut sink,
+            "array_agg",
+            rows.columns,
+            &AggregateClauses { order, ..AggregateClauses::default() },
+        )?;
         let plan = LogicalPlan::Aggregate(Aggregate::try_new(Arc::new(rows.plan), Vec::new(), sink.calls)?);
         self.project(keep_order(plan)?, vec![("array", array)]).map(scalar)
     }
 
     /// All fields must come from one run. Equal plans become one join, but each lowering makes up new names.
-    pub(super) fn row_subquery(&mut self, query: &Arc<Query>) -> Result<Value> {
+    pub(super) fn row_subquery(&mut self, query: &Arc<BoundQuery>) -> Result<LoweredExpr> {
         let value = match self.frame().row_subquery.take() {
             Some((known, depth, value)) if Arc::ptr_eq(&known, query) && depth == self.depth => value,
-            _ => self.sublink(&Sublink::Value, query)?,
+            _ => self.sublink(&SublinkKind::Value, query)?,
         };
         self.frame().row_subquery = Some((Arc::clone(query), self.depth, value.clone()));
         Ok(value)
@@ -85,14 +90,14 @@ impl Lowering<'_> {
 
     fn quantified_query(
         &mut self,
-        values: &[tree::Expr],
-        comparison: Comparison,
+        values: &[tree::BoundExpr],
+        comparison: ComparisonOp,
         is_all: bool,
-        query: &Query,
-    ) -> Result<Value> {
-        let Rows { plan, columns } = self.apart(|lowering| lowering.query(query))?;
-        let usage = if comparison.orders() { Use::Order } else { Use::Equality };
-        let is_membership = matches!((comparison, is_all), (Comparison::Eq, false) | (Comparison::NotEq, true));
+        query: &BoundQuery,
+    ) -> Result<LoweredExpr> {
+        let LoweredQuery { plan, columns } = self.apart(|lowering| lowering.query(query))?;
+        let usage = if comparison.orders() { KeyPurpose::Order } else { KeyPurpose::Equality };
+        let is_membership = matches!((comparison, is_all), (ComparisonOp::Eq, false) | (ComparisonOp::NotEq, true));
         // DataFusion would compare rows as structs, in which NULL is a value. So the subquery compares their fields.
         let by_fields = values.len() > 1 && !is_membership;
         let columns =
@@ -100,7 +105,7 @@ impl Lowering<'_> {
         let (mut outer, mut inner) = (Vec::new(), Vec::new());
         for ((value, column), target) in values.iter().zip(columns).zip(&query.targets) {
             let left = if by_fields { self.apart(|lowering| lowering.value(value))? } else { self.value(value)? };
-            let sides = vec![left, self.cast(column, target.into(), Typed::plain(&value.of))?];
+            let sides = vec![left, self.cast(column, target.into(), DeclaredType::plain(&value.of))?];
             let [left, right] = pair(self.keys(sides, &value.of, usage)?)?;
             outer.push(left.expr);
             inner.push(("key", right));
@@ -108,15 +113,18 @@ impl Lowering<'_> {
         if by_fields {
             let holds =
                 compare_fields(outer.into_iter().zip(inner.into_iter().map(|(_, key)| key.expr)).collect(), comparison);
-            let holds =
-                if values.len() > VISIBLE_FIELDS_MAX { self.opaque(Value::flag(holds))? } else { Value::flag(holds) };
+            let holds = if values.len() > VISIBLE_FIELDS_MAX {
+                self.opaque(LoweredExpr::flag(holds))?
+            } else {
+                LoweredExpr::flag(holds)
+            };
             let answers = subquery(self.project(plan, vec![("holds", holds)])?.plan);
-            return Ok(Value::flag(Expr::InSubquery(InSubquery::new(Box::new(lit(!is_all)), answers, is_all))));
+            return Ok(LoweredExpr::flag(Expr::InSubquery(InSubquery::new(Box::new(lit(!is_all)), answers, is_all))));
         }
         let rows = subquery(self.project(plan, inner)?.plan);
         let value = Box::new(if outer.len() == 1 { outer.remove(0) } else { r#struct().call(outer) });
-        Ok(Value::flag(match (comparison, is_all) {
-            (Comparison::Eq, false) | (Comparison::NotEq, true) => {
+        Ok(LoweredExpr::flag(match (comparison, is_all) {
+            (ComparisonOp::Eq, false) | (ComparisonOp::NotEq, true) => {
                 Expr::InSubquery(InSubquery::new(value, rows, is_all))
             }
             _ => {
@@ -127,51 +135,57 @@ impl Lowering<'_> {
     }
 
     /// An operator between a value and each element of an array.
-    pub(super) fn quantified(&mut self, call: &Call, is_all: bool) -> Result<Value> {
+    pub(super) fn quantified(&mut self, call: &ResolvedCall, is_all: bool) -> Result<LoweredExpr> {
         let [value, array] = pair(self.values(&call.arguments)?)?;
         let (array, of) = (self.flattened(array)?, &call.arguments[0].of);
-        let Implementation::Compare(comparison) = call.function.implementation else {
+        let FunctionImpl::Compare(comparison) = call.function.implementation else {
             let answers = self.once(value, |lowering, value| {
                 lowering.each(array, |lowering, element| {
-                    Ok(lowering.apply(call, vec![value, element], &Type::Bool)?.remove(0))
+                    Ok(lowering.apply(call, vec![value, element], &ExprType::Bool)?.remove(0))
                 })
             })?;
-            return Ok(Value::flag(quantified(Value::constant(true).expr, Comparison::Eq, is_all, answers.expr)));
+            return Ok(LoweredExpr::flag(quantified(
+                LoweredExpr::constant(true).expr,
+                ComparisonOp::Eq,
+                is_all,
+                answers.expr,
+            )));
         };
-        let is_membership = matches!((comparison, is_all), (Comparison::Eq, false) | (Comparison::NotEq, true));
+        let is_membership = matches!((comparison, is_all), (ComparisonOp::Eq, false) | (ComparisonOp::NotEq, true));
         let array = self.folded(array);
         if let Some(ScalarValue::List(list)) = array.literal().filter(|list| is_membership && !list.is_null())
             && let elements = list.value(0)
             && !elements.is_empty()
         {
-            let items = (0..elements.len()).map(|at| Ok(Value::constant(ScalarValue::try_from_array(&elements, at)?)));
+            let items =
+                (0..elements.len()).map(|at| Ok(LoweredExpr::constant(ScalarValue::try_from_array(&elements, at)?)));
             return self.is_among([Ok(value)].into_iter().chain(items).collect::<Result<_>>()?, of, is_all);
         }
         let (value, array) = match of {
-            Type::Enum(_) if !comparison.orders() => (value, array),
-            Type::Numeric
+            ExprType::Enum(_) if !comparison.orders() => (value, array),
+            ExprType::Numeric
                 if matches!(value.data_type, DataType::Decimal128(..)) && value.data_type == *array.element() =>
             {
                 (value, array)
             }
-            _ => (self.key(value, of, Use::Part)?, self.key(array, &of.clone().array(), Use::Part)?),
+            _ => (self.key(value, of, KeyPurpose::Part)?, self.key(array, &of.clone().array(), KeyPurpose::Part)?),
         };
-        Ok(Value::flag(quantified(value.expr, comparison, is_all, array.expr)))
+        Ok(LoweredExpr::flag(quantified(value.expr, comparison, is_all, array.expr)))
     }
 }
 
-pub(super) fn is_correlated(query: &Query) -> bool {
+pub(super) fn is_correlated(query: &BoundQuery) -> bool {
     query.any(&mut |part, depth| part.level().is_some_and(|up| up > depth))
 }
 
 /// Replaces the constant columns of a plan by their values. DataFusion would trace each constant through the whole
 /// expression that reads them all.
-fn with_constants(columns: Vec<Value>, plan: &LogicalPlan) -> Vec<Value> {
+fn with_constants(columns: Vec<LoweredExpr>, plan: &LogicalPlan) -> Vec<LoweredExpr> {
     let LogicalPlan::Projection(list) = plan else { return columns };
     let schema = IndexedSchema::new(&list.schema);
-    let constant_of = |column: &Value| match &list.expr[schema.position_of(column.expr.try_as_col()?).ok()?] {
+    let constant_of = |column: &LoweredExpr| match &list.expr[schema.position_of(column.expr.try_as_col()?).ok()?] {
         Expr::Alias(alias) if alias.expr.as_literal().is_some() => {
-            Some(Value::new(Expr::clone(&alias.expr), column.data_type.clone()))
+            Some(LoweredExpr::new(Expr::clone(&alias.expr), column.data_type.clone()))
         }
         _ => None,
     };
@@ -179,21 +193,22 @@ fn with_constants(columns: Vec<Value>, plan: &LogicalPlan) -> Vec<Value> {
 }
 
 /// Whether a query only computes a value from further subqueries, and so needs no join of its own.
-fn is_wrapper(query: &Query) -> bool {
+fn is_wrapper(query: &BoundQuery) -> bool {
     query.volatility == Volatility::Immutable
         && query.relations.is_empty()
         && query.ctes.is_empty()
         && query.groups.is_none()
         && query.windows.is_empty()
         && query.expressions().len() == 1
-        && query.any(&mut |part, _| matches!(part.node, Node::Subquery(..)))
+        && query.any(&mut |part, _| matches!(part.node, ExprKind::Subquery(..)))
 }
 
 /// The query of EXISTS without its computed columns; `None` if it has none, or they may change its number of rows.
-fn without_targets(query: &Query) -> Option<Query> {
+fn without_targets(query: &BoundQuery) -> Option<BoundQuery> {
     let is_simple = query.groups.is_none() && query.sets.is_empty() && query.offset.is_none() && !query.with_ties;
-    let computes = query.targets.iter().any(|target| !matches!(target.node, Node::Column(_) | Node::Constant(_)));
-    (is_simple && computes && query.inline_lock.is_none()).then(|| Query {
+    let computes =
+        query.targets.iter().any(|target| !matches!(target.node, ExprKind::Column(_) | ExprKind::Constant(_)));
+    (is_simple && computes && query.inline_lock.is_none()).then(|| BoundQuery {
         targets: Vec::new(),
         names: Vec::new(),
         order: Vec::new(),
@@ -206,6 +221,6 @@ pub(super) fn subquery(plan: LogicalPlan) -> Subquery {
     Subquery { outer_ref_columns: plan.all_out_ref_exprs(), subquery: Arc::new(plan), spans: Spans::new() }
 }
 
-pub(super) fn scalar(mut rows: Rows) -> Value {
-    Value::new(Expr::ScalarSubquery(subquery(rows.plan)), rows.columns.remove(0).data_type)
+pub(super) fn scalar(mut rows: LoweredQuery) -> LoweredExpr {
+    LoweredExpr::new(Expr::ScalarSubquery(subquery(rows.plan)), rows.columns.remove(0).data_type)
 }

@@ -7,26 +7,26 @@ use datafusion::common::ScalarValue;
 use datafusion::logical_expr::expr::{Case, Cast};
 use datafusion::logical_expr::{Expr, Operator, binary_expr};
 use meridian_planner_binder::tree;
-use meridian_planner_binder::types::{self, Type, Typmod};
+use meridian_planner_binder::types::{self, ExprType, Typmod};
 use meridian_proto::SqlType;
 
 use super::Result;
 pub(super) use crate::rules::long_chains::joined;
 
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Value {
+pub(crate) struct LoweredExpr {
     pub expr: Expr,
     pub data_type: DataType,
 }
 
 /// The SQL type of a value.
 #[derive(Clone, Copy)]
-pub(super) struct Typed<'a> {
-    pub of: &'a Type,
+pub(super) struct DeclaredType<'a> {
+    pub of: &'a ExprType,
     pub typmod: Option<Typmod>,
 }
 
-impl Value {
+impl LoweredExpr {
     pub(super) fn new(expr: Expr, data_type: DataType) -> Self {
         Self { expr, data_type }
     }
@@ -88,10 +88,10 @@ impl Value {
     }
 }
 
-impl<'a> Typed<'a> {
-    pub(super) const TEXT: Self = Self::plain(&Type::Text);
+impl<'a> DeclaredType<'a> {
+    pub(super) const TEXT: Self = Self::plain(&ExprType::Text);
 
-    pub(super) const fn plain(of: &'a Type) -> Self {
+    pub(super) const fn plain(of: &'a ExprType) -> Self {
         Self { of, typmod: None }
     }
 
@@ -105,8 +105,8 @@ impl<'a> Typed<'a> {
 
     /// Whether `pgtypes` reads and writes such values.
     pub(super) fn is_plain(self) -> bool {
-        !matches!(self.of, Type::Catalog(_))
-            && !matches!(self.of.innermost(), Type::Catalog(_) | Type::Record(_) | Type::Foreign(_))
+        !matches!(self.of, ExprType::Catalog(_))
+            && !matches!(self.of.innermost(), ExprType::Catalog(_) | ExprType::Record(_) | ExprType::Foreign(_))
     }
 
     /// The type by which `pgtypes` reads and writes values that are held as `data_type`.
@@ -120,14 +120,14 @@ impl<'a> Typed<'a> {
     }
 }
 
-impl<'a> From<&'a tree::Expr> for Typed<'a> {
-    fn from(expr: &'a tree::Expr) -> Self {
+impl<'a> From<&'a tree::BoundExpr> for DeclaredType<'a> {
+    fn from(expr: &'a tree::BoundExpr) -> Self {
         Self { of: &expr.of, typmod: expr.typmod }
     }
 }
 
-impl<'a> From<&'a types::Field> for Typed<'a> {
-    fn from(field: &'a types::Field) -> Self {
+impl<'a> From<&'a types::BoundField> for DeclaredType<'a> {
+    fn from(field: &'a types::BoundField) -> Self {
         Self { of: &field.of, typmod: field.typmod }
     }
 }
@@ -140,7 +140,7 @@ pub(super) fn flat_case(
 ) -> Expr {
     // DataFusion turns a searched CASE of booleans into AND and OR, which repeat its conditions.
     let is_volatile = || branches.iter().any(|(when, _)| when.is_volatile());
-    let operand = operand.or_else(|| is_volatile().then(|| Box::new(Value::constant(true).expr)));
+    let operand = operand.or_else(|| is_volatile().then(|| Box::new(LoweredExpr::constant(true).expr)));
     let otherwise = match otherwise {
         Some(Expr::Case(Case { expr: None, when_then_expr, else_expr })) if operand.is_none() => {
             branches.extend(when_then_expr);

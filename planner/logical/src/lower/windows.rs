@@ -11,15 +11,15 @@ use datafusion::logical_expr::{
 };
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::registry::Special;
-use meridian_planner_binder::tree::{self, FrameBound, FrameUnits, Query};
-use meridian_planner_binder::types::Type;
+use meridian_planner_binder::tree::{self, BoundQuery, FrameBound, FrameUnits};
+use meridian_planner_binder::types::ExprType;
 use meridian_proto::sqlstate::INVALID_ARGUMENT_FOR_NTH_VALUE_FUNCTION;
 use meridian_proto::types::{NUMERIC_DIGITS_MAX, NUMERIC_UNLIMITED};
 
-use super::aggregates::{Clauses, Over, Sink};
-use super::keys::Use;
+use super::aggregates::{AggregateCalls, AggregateClauses, OverClause};
+use super::keys::KeyPurpose;
 use super::numbers::as_decimals;
-use super::{Lowering, Result, Value, lost};
+use super::{LoweredExpr, QueryLowering, Result, lost};
 use crate::functions::frame_offsets::checked_offset;
 use crate::functions::frames::OfFrame;
 use crate::functions::shift::shift;
@@ -31,13 +31,13 @@ use crate::rules::sorted_inputs::keep_order;
 const OF_FRAMES: [(&str, OfFrame); 3] =
     [("first_value", OfFrame::Nth), ("nth_value", OfFrame::Nth), ("last_value", OfFrame::Last)];
 
-impl Lowering<'_> {
-    pub(super) fn windows(&mut self, plan: LogicalPlan, query: &Query) -> Result<LogicalPlan> {
+impl QueryLowering<'_> {
+    pub(super) fn windows(&mut self, plan: LogicalPlan, query: &BoundQuery) -> Result<LogicalPlan> {
         if query.windows.is_empty() {
             return Ok(plan);
         }
-        let plan = self.expand_sets(plan, query, query.windows.iter().flat_map(tree::Window::expressions))?;
-        let mut sink = Sink::default();
+        let plan = self.expand_sets(plan, query, query.windows.iter().flat_map(tree::BoundWindow::expressions))?;
+        let mut sink = AggregateCalls::default();
         for window in &query.windows {
             let over = self.over(window)?;
             let value = self.aggregate(&mut sink, &window.function, Some(over))?;
@@ -46,8 +46,8 @@ impl Lowering<'_> {
         windowed(sink.complete(plan)?, sink)
     }
 
-    fn over(&mut self, window: &tree::Window) -> Result<Over> {
-        let key = |key: &tree::Expr| self.value(key).and_then(|value| self.key(value, &key.of, Use::Hash));
+    fn over(&mut self, window: &tree::BoundWindow) -> Result<OverClause> {
+        let key = |key: &tree::BoundExpr| self.value(key).and_then(|value| self.key(value, &key.of, KeyPurpose::Hash));
         let partition = window.partition.iter().map(key).map(|key| key.map(|key| key.expr)).collect::<Result<_>>()?;
         let mut keys = self.values(window.order.iter().map(|order| &order.by))?;
         let bounds = window.frame.iter().flat_map(|frame| [&frame.start, &frame.end]);
@@ -62,20 +62,20 @@ impl Lowering<'_> {
         let mut order = Vec::with_capacity(keys.len());
         for (key, sorted) in keys.into_iter().zip(&window.order) {
             let of = &sorted.by.of;
-            let key = if of.is_float() { self.key(key, of, Use::Hash)? } else { key };
+            let key = if of.is_float() { self.key(key, of, KeyPurpose::Hash)? } else { key };
             // An offset is added to the value itself, so that cannot become a key.
-            order.push(self.sort(key, if is_measured { &Type::Unknown } else { of }, sorted)?);
+            order.push(self.sort(key, if is_measured { &ExprType::Unknown } else { of }, sorted)?);
         }
         let computed_offsets = if offsets.iter().any(is_computed) { offsets.clone() } else { Vec::new() };
         for offset in offsets.iter_mut().take(computed_offsets.len()) {
-            *offset = Value::constant(ScalarValue::new_zero(&offset.data_type)?);
+            *offset = LoweredExpr::constant(ScalarValue::new_zero(&offset.data_type)?);
         }
         let frame = match &window.frame {
             // Without an order all rows are peers.
             Some(frame) if frame.units != FrameUnits::Range || !order.is_empty() => self.frame_of(frame, offsets)?,
             _ => WindowFrame::new((!order.is_empty()).then_some(false)),
         };
-        Ok(Over {
+        Ok(OverClause {
             partition,
             order,
             frame,
@@ -85,20 +85,20 @@ impl Lowering<'_> {
     }
 
     /// A sort key and its offsets in the types that DataFusion adds.
-    fn measurable(&mut self, mut values: Vec<Value>, of: &Type) -> Result<Vec<Value>> {
+    fn measurable(&mut self, mut values: Vec<LoweredExpr>, of: &ExprType) -> Result<Vec<LoweredExpr>> {
         let common = match of {
-            Type::Numeric => match as_decimals(&values) {
+            ExprType::Numeric => match as_decimals(&values) {
                 Some(decimals) => return Ok(decimals),
                 None => DataType::Decimal128(NUMERIC_DIGITS_MAX, NUMERIC_UNLIMITED.1),
             },
-            Type::Date | Type::Time => {
+            ExprType::Date | ExprType::Time => {
                 let key = values.remove(0);
-                let key = if *of == Type::Time {
-                    key.arrow_cast(&DataType::Int64).arrow_cast(&Type::Timestamp.arrow(None))
+                let key = if *of == ExprType::Time {
+                    key.arrow_cast(&DataType::Int64).arrow_cast(&ExprType::Timestamp.arrow(None))
                 } else {
                     key
                 };
-                values.insert(0, self.represent(key, &Type::Timestamp.arrow(None))?);
+                values.insert(0, self.represent(key, &ExprType::Timestamp.arrow(None))?);
                 return Ok(values);
             }
             number if number.is_integer() || number.is_float() => values[1].data_type.clone(),
@@ -107,7 +107,7 @@ impl Lowering<'_> {
         values.into_iter().map(|value| self.represent(value, &common)).collect()
     }
 
-    fn frame_of(&mut self, frame: &tree::Frame, offsets: Vec<Value>) -> Result<WindowFrame> {
+    fn frame_of(&mut self, frame: &tree::BoundFrame, offsets: Vec<LoweredExpr>) -> Result<WindowFrame> {
         let units = match frame.units {
             FrameUnits::Rows => WindowFrameUnits::Rows,
             FrameUnits::Range => WindowFrameUnits::Range,
@@ -128,7 +128,7 @@ impl Lowering<'_> {
         Ok(WindowFrame::new_bounds(units, bound(&frame.start, "starting")?, bound(&frame.end, "ending")?))
     }
 
-    fn offset(&mut self, offset: Value, units: WindowFrameUnits, side: &str) -> Result<ScalarValue> {
+    fn offset(&mut self, offset: LoweredExpr, units: WindowFrameUnits, side: &str) -> Result<ScalarValue> {
         let offset = self.folded(offset);
         let value =
             offset.literal().ok_or_else(|| SqlError::unsupported("the offset of a frame must be a constant"))?;
@@ -140,16 +140,17 @@ impl Lowering<'_> {
     /// `lag`, `lead` and `nth_value`. DataFusion takes only constants for their other arguments.
     pub(super) fn other_row(
         &mut self,
-        sink: &mut Sink,
+        sink: &mut AggregateCalls,
         special: Special,
-        mut values: Vec<Value>,
-        clauses: &Clauses,
-    ) -> Result<Value> {
+        mut values: Vec<LoweredExpr>,
+        clauses: &AggregateClauses,
+    ) -> Result<LoweredExpr> {
         let (value, default) = (values.remove(0), values.get(1).cloned());
-        let place = self
-            .folded(values.first().map_or(Value::constant(1_i64), |place| place.clone().arrow_cast(&DataType::Int64)));
+        let place = self.folded(
+            values.first().map_or(LoweredExpr::constant(1_i64), |place| place.clone().arrow_cast(&DataType::Int64)),
+        );
         if place.is_null() {
-            return Value::null(&value.data_type);
+            return LoweredExpr::null(&value.data_type);
         }
         if special == Special::NthValue {
             return match place.literal() {
@@ -164,7 +165,7 @@ impl Lowering<'_> {
                 }
             };
         }
-        let mut shifted = |lowering: &mut Self, value: Value| match place.literal() {
+        let mut shifted = |lowering: &mut Self, value: LoweredExpr| match place.literal() {
             Some(_) => lowering.emit_window(
                 sink,
                 if special == Special::Lag { "lag" } else { "lead" },
@@ -178,26 +179,26 @@ impl Lowering<'_> {
         let exists = if clauses.ignores_nulls {
             found.expr.clone().is_not_null()
         } else {
-            shifted(self, Value::constant(true))?.expr
+            shifted(self, LoweredExpr::constant(true))?.expr
         };
         Ok(found.when(exists.or(place.expr.is_null()), Some(default)))
     }
 
     pub(super) fn emit_window(
         &mut self,
-        sink: &mut Sink,
+        sink: &mut AggregateCalls,
         name: &str,
-        mut values: Vec<Value>,
-        clauses: &Clauses,
-    ) -> Result<Value> {
+        mut values: Vec<LoweredExpr>,
+        clauses: &AggregateClauses,
+    ) -> Result<LoweredExpr> {
         if name == "ntile" && values.iter().any(is_computed) {
             let count = values.remove(0).arrow_cast(&DataType::Int32);
             return self.window_call(sink, computed_ntile(), vec![count], clauses);
         }
-        let has_own_frames = clauses.over.as_ref().is_some_and(Over::has_own_frames);
+        let has_own_frames = clauses.over.as_ref().is_some_and(OverClause::has_own_frames);
         // The other kernels ignore their frames.
         if let Some((_, of)) = OF_FRAMES.into_iter().find(|(kernel, _)| has_own_frames && *kernel == name) {
-            values.resize(2, Value::constant(1_i64));
+            values.resize(2, LoweredExpr::constant(1_i64));
             let data_type = values[0].data_type.clone();
             return Ok(self.add_framed(sink, of, values, data_type, clauses));
         }
@@ -207,21 +208,21 @@ impl Lowering<'_> {
 
     fn window_call(
         &mut self,
-        sink: &mut Sink,
+        sink: &mut AggregateCalls,
         function: Arc<WindowUDF>,
-        values: Vec<Value>,
-        clauses: &Clauses,
-    ) -> Result<Value> {
-        let fields: Vec<FieldRef> = values.iter().map(Value::field).collect();
+        values: Vec<LoweredExpr>,
+        clauses: &AggregateClauses,
+    ) -> Result<LoweredExpr> {
+        let fields: Vec<FieldRef> = values.iter().map(LoweredExpr::field).collect();
         let data_type = function.field(WindowUDFFieldArgs::new(&fields, function.name()))?.data_type().clone();
         Ok(self.add_window(sink, WindowFunctionDefinition::WindowUDF(function), values, data_type, clauses))
     }
 }
 
-pub(super) fn windowed(plan: LogicalPlan, sink: Sink) -> Result<LogicalPlan> {
+pub(super) fn windowed(plan: LogicalPlan, sink: AggregateCalls) -> Result<LogicalPlan> {
     Ok(keep_order(LogicalPlanBuilder::window_plan(plan, sink.calls)?)?)
 }
 
-fn is_computed(value: &Value) -> bool {
+fn is_computed(value: &LoweredExpr) -> bool {
     has_subquery(&value.expr) || value.expr.contains_outer() || value.expr.any_column_refs()
 }

@@ -2,57 +2,58 @@
 
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::wire_type::{RECORD_ARRAY_OID, RECORD_OID, WireLayout, WireType};
-use meridian_planner_binder::types::Type;
+use meridian_planner_binder::types::ExprType;
 use meridian_proto::SqlType;
 
 const UNKNOWN_OID: u32 = 705;
 
 /// `None` if the values that leave the plan have the right binary form already.
-pub(super) fn wire_type(of: &Type) -> Option<WireType> {
+pub(super) fn wire_type(of: &ExprType) -> Option<WireType> {
     let differs = match of {
-        Type::Array(element) => matches!(**element, Type::Catalog(_)) || is_anonymous(element),
-        Type::Catalog(own) => own.is_written_out() || *own == CatalogType::Char,
+        ExprType::Array(element) => matches!(**element, ExprType::Catalog(_)) || is_anonymous(element),
+        ExprType::Catalog(own) => own.is_written_out() || *own == CatalogType::Char,
         other => is_anonymous(other),
     };
     differs.then(|| described(of))
 }
 
-fn described(of: &Type) -> WireType {
-    let array = |oid: u32, element: &Type| WireType { oid, layout: WireLayout::Array(Box::new(described(element))) };
+fn described(of: &ExprType) -> WireType {
+    let array =
+        |oid: u32, element: &ExprType| WireType { oid, layout: WireLayout::Array(Box::new(described(element))) };
     let layout = match of {
-        Type::Array(element) if matches!(**element, Type::Array(_)) => return described(&Type::Text),
-        Type::Array(element) if matches!(**element, Type::Catalog(_)) && of.catalog_type().is_none() => {
-            return described(&Type::Text.array());
+        ExprType::Array(element) if matches!(**element, ExprType::Array(_)) => return described(&ExprType::Text),
+        ExprType::Array(element) if matches!(**element, ExprType::Catalog(_)) && of.catalog_type().is_none() => {
+            return described(&ExprType::Text.array());
         }
-        Type::Array(element) if matches!(**element, Type::Record(_)) => {
+        ExprType::Array(element) if matches!(**element, ExprType::Record(_)) => {
             return array(if is_anonymous(element) { RECORD_ARRAY_OID } else { of.sql_type(None).oid() }, element);
         }
-        Type::Array(element) if **element == Type::Char => return array(oid_of(of), &Type::Text),
-        Type::Array(element) => return array(oid_of(of), element),
-        Type::Record(record) if is_anonymous(of) => {
+        ExprType::Array(element) if **element == ExprType::Char => return array(oid_of(of), &ExprType::Text),
+        ExprType::Array(element) => return array(oid_of(of), element),
+        ExprType::Record(record) if is_anonymous(of) => {
             WireLayout::Record(record.fields.iter().map(|field| described(&field.of)).collect())
         }
         // The rows of a relation have no type that a driver could look up.
-        Type::Record(_) if of.composite().is_none() => return described(&Type::Text),
-        Type::Catalog(own) => WireLayout::Catalog(*own),
+        ExprType::Record(_) if of.composite().is_none() => return described(&ExprType::Text),
+        ExprType::Catalog(own) => WireLayout::Catalog(*own),
         other => WireLayout::Sql(other.sql_type(None)),
     };
     WireType { oid: oid_of(of), layout }
 }
 
-fn is_anonymous(of: &Type) -> bool {
-    matches!(of, Type::Record(record) if record.name.is_none() && record.composite.is_none())
+fn is_anonymous(of: &ExprType) -> bool {
+    matches!(of, ExprType::Record(record) if record.name.is_none() && record.composite.is_none())
 }
 
-pub(super) fn oid_of(of: &Type) -> u32 {
+pub(super) fn oid_of(of: &ExprType) -> u32 {
     match (of, of.catalog_type()) {
         (_, Some(of)) => of.oid(),
-        (Type::Unknown, _) => UNKNOWN_OID,
+        (ExprType::Unknown, _) => UNKNOWN_OID,
         _ if let Some(oid) = of.enum_oid() => oid,
         _ if of.composite().is_some() => of.sql_type(None).oid(),
-        (Type::Record(_), _) => RECORD_OID,
-        (Type::Char, _) => SqlType::Char(1).oid(),
-        (array, _) if matches!(array.innermost(), Type::Record(_)) => RECORD_ARRAY_OID,
+        (ExprType::Record(_), _) => RECORD_OID,
+        (ExprType::Char, _) => SqlType::Char(1).oid(),
+        (array, _) if matches!(array.innermost(), ExprType::Record(_)) => RECORD_ARRAY_OID,
         (array, _) if array.element().is_some() => array.innermost().clone().array().sql_type(None).oid(),
         (other, _) => other.sql_type(None).oid(),
     }

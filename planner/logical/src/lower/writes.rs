@@ -11,18 +11,18 @@ use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder};
 use meridian_planner_base::outcome::OutputColumn;
 use meridian_planner_binder::output::{ColumnUse, OutputQuery};
 use meridian_planner_binder::registry::Volatility;
-use meridian_planner_binder::tree::{ColumnRef, From, Node, Query, Relation, Source};
-use meridian_planner_binder::types::{Field, Type};
+use meridian_planner_binder::tree::{BoundQuery, BoundRelation, ColumnRef, ExprKind, FromItem, RelationSource};
+use meridian_planner_binder::types::{BoundField, ExprType};
 
 use super::casts::{is_constant_number, is_stable_constant};
 use super::outputs::column_of;
-use super::value::Typed;
-use super::{Frame, Lowering, Result, Rows, Value, lost, one_row};
+use super::value::DeclaredType;
+use super::{Frame, LoweredExpr, LoweredQuery, QueryLowering, Result, lost, one_row};
 use crate::spool::in_memory;
 
-impl Lowering<'_> {
+impl QueryLowering<'_> {
     pub(crate) fn output_plan(&mut self, rows: &OutputQuery) -> Result<(LogicalPlan, Vec<OutputColumn>)> {
-        let Rows { plan, columns } = match &rows.inputs {
+        let LoweredQuery { plan, columns } = match &rows.inputs {
             None => self.query(&rows.query)?,
             Some(inputs) => self.over_input(&rows.query, inputs)?,
         };
@@ -42,12 +42,17 @@ impl Lowering<'_> {
         Ok(outputs.chain(condition).map(|value| value.expr).collect())
     }
 
-    pub(super) fn read_part(&mut self, index: usize, query: Option<&Query>, relation: &Relation) -> Result<Rows> {
+    pub(super) fn read_part(
+        &mut self,
+        index: usize,
+        query: Option<&BoundQuery>,
+        relation: &BoundRelation,
+    ) -> Result<LoweredQuery> {
         match (self.stored.parts.get(&index).cloned(), query) {
             (Some(rows), _) => self.scan_stored(rows),
             (None, Some(query)) if !self.statement.is_described => self.derived(query, &relation.columns),
             (None, None) if self.stored.is_explained => {
-                let field = |field: &Field| ArrowField::new(&field.name, Typed::from(field).arrow(), true);
+                let field = |field: &BoundField| ArrowField::new(&field.name, DeclaredType::from(field).arrow(), true);
                 let schema = Schema::new(relation.columns.iter().map(field).collect::<Vec<_>>());
                 self.scan_stored(in_memory(&RecordBatch::new_empty(schema.into()))?)
             }
@@ -55,31 +60,41 @@ impl Lowering<'_> {
         }
     }
 
-    fn over_input(&mut self, query: &Query, inputs: &[ColumnRef]) -> Result<Rows> {
-        let Rows { plan, columns } = match self.stored.input.clone() {
+    fn over_input(&mut self, query: &BoundQuery, inputs: &[ColumnRef]) -> Result<LoweredQuery> {
+        let LoweredQuery { plan, columns } = match self.stored.input.clone() {
             Some(rows) => self.scan_stored(rows)?,
             None => self.described_rows(&input_fields(query, inputs))?,
         };
-        let given = Relation { alias: String::new(), columns: Vec::new(), source: Source::Given, has_marker: false };
-        let query = Query { relations: vec![given], from: Some(From::Relation(0)), ..query.clone() };
+        let given = BoundRelation {
+            alias: String::new(),
+            columns: Vec::new(),
+            source: RelationSource::Given,
+            has_marker: false,
+        };
+        let query = BoundQuery { relations: vec![given], from: Some(FromItem::Relation(0)), ..query.clone() };
         Ok(self.query_in(Frame { given: Some(plan), ..input_frame(inputs, columns) }, &query, false)?.0)
     }
 
-    fn scan_stored(&mut self, rows: Arc<dyn TableProvider>) -> Result<Rows> {
+    fn scan_stored(&mut self, rows: Arc<dyn TableProvider>) -> Result<LoweredQuery> {
         let plan = LogicalPlanBuilder::scan(self.qualifier("stored"), provider_as_source(rows), None)?.build()?;
-        Ok(Rows { columns: self.columns_of(plan.schema()), plan })
+        Ok(LoweredQuery { columns: self.columns_of(plan.schema()), plan })
     }
 
     /// Stands in for stored rows in a plan that only tells its columns.
-    fn described_rows(&mut self, fields: &[Field]) -> Result<Rows> {
+    fn described_rows(&mut self, fields: &[BoundField]) -> Result<LoweredQuery> {
         if !self.statement.is_described {
             return Err(lost("a stored result"));
         }
-        let nulls = fields.iter().map(|field| Value::null(&Typed::from(field).arrow())).collect::<Result<_>>()?;
+        let nulls =
+            fields.iter().map(|field| LoweredExpr::null(&DeclaredType::from(field).arrow())).collect::<Result<_>>()?;
         self.extend(one_row(), "column", nulls)
     }
 
-    fn converted_outputs(&mut self, values: Vec<Value>, rows: &OutputQuery) -> Result<Vec<(Value, OutputColumn)>> {
+    fn converted_outputs(
+        &mut self,
+        values: Vec<LoweredExpr>,
+        rows: &OutputQuery,
+    ) -> Result<Vec<(LoweredExpr, OutputColumn)>> {
         let mut outputs = Vec::with_capacity(values.len());
         for (position, ((value, field), usage)) in
             values.into_iter().zip(rows.query.columns()).zip(&rows.uses).enumerate()
@@ -93,7 +108,7 @@ impl Lowering<'_> {
                 ColumnUse::Assigned(column) => {
                     let value = self.assigned(value, &field, column)?;
                     let waits = self.overflow_needs_row(&rows.query, position, &field, column)?;
-                    (if waits { self.opaque(value)? } else { value }, Field { name: field.name, ..column.clone() })
+                    (if waits { self.opaque(value)? } else { value }, BoundField { name: field.name, ..column.clone() })
                 }
             };
             let column = column_of(&field, &value.data_type);
@@ -104,7 +119,13 @@ impl Lowering<'_> {
 
     /// Whether a constant does not fit its column, and PostgreSQL finds that out only with the first row. It merges
     /// only a simple query into its statement, and folds only immutable calls.
-    fn overflow_needs_row(&mut self, query: &Query, position: usize, from: &Field, column: &Field) -> Result<bool> {
+    fn overflow_needs_row(
+        &mut self,
+        query: &BoundQuery,
+        position: usize,
+        from: &BoundField,
+        column: &BoundField,
+    ) -> Result<bool> {
         let is_merged = query.groups.is_none()
             && query.distinct.is_none()
             && query.limit.is_none()
@@ -126,21 +147,21 @@ impl Lowering<'_> {
 }
 
 /// The marker after the last column of a relation is true, unless the input has it.
-fn input_frame(inputs: &[ColumnRef], values: Vec<Value>) -> Frame {
+fn input_frame(inputs: &[ColumnRef], values: Vec<LoweredExpr>) -> Frame {
     let mut frame = Frame::default();
     for (input, value) in inputs.iter().zip(values) {
         let columns = frame.relations.entry(input.relation).or_default();
-        columns.resize(columns.len().max(input.position + 2), Value::constant(true));
+        columns.resize(columns.len().max(input.position + 2), LoweredExpr::constant(true));
         columns[input.position] = value;
     }
     frame
 }
 
 /// The types of the inputs, as far as the query reads them.
-fn input_fields(query: &Query, inputs: &[ColumnRef]) -> Vec<Field> {
-    let mut fields = vec![Field::new("", Type::Bool); inputs.len()];
+fn input_fields(query: &BoundQuery, inputs: &[ColumnRef]) -> Vec<BoundField> {
+    let mut fields = vec![BoundField::new("", ExprType::Bool); inputs.len()];
     query.any(&mut |part, depth| {
-        if let Node::Column(column) = part.node
+        if let ExprKind::Column(column) = part.node
             && let Some(index) = inputs.iter().position(|input| column == ColumnRef { up: depth, ..*input })
         {
             fields[index] = part.field("");

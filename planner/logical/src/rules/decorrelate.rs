@@ -39,10 +39,10 @@ pub(crate) use self::early_filters::filter_early;
 use self::early_filters::{has_partial_subquery, has_volatile_subquery};
 use self::early_limits::limit_early;
 use self::nearest::{as_columns, beside_columns, join_nearest};
-use self::outer_rows::{Names, OuterRows};
-use self::plain::{Conditions, is_left_to_datafusion, is_plain};
-use self::push::{Domain, named};
-use self::results::Results;
+use self::outer_rows::{NameGenerator, OuterRows};
+use self::plain::{AllowedCorrelation, is_left_to_datafusion, is_plain};
+use self::push::{CorrelationDomain, named};
+use self::results::SubqueryResults;
 use self::scope::{CHAINED_SUBQUERIES_MAX, OuterColumn, as_outer, has_many_subqueries, has_varying_copies};
 pub(crate) use self::scope::{
     has_deep_subquery, has_subquery, nests_deeper_than, outer_columns, subquery_of, subquery_plan_mut,
@@ -53,11 +53,11 @@ use super::partial_functions::{has_partial, is_partial};
 
 /// Runs after all other analyzer rules, so that the types of its joins are final.
 #[derive(Debug)]
-pub(crate) struct Decorrelate {
+pub(crate) struct DecorrelateSubqueries {
     pub has_as_of_joins: bool,
 }
 
-impl AnalyzerRule for Decorrelate {
+impl AnalyzerRule for DecorrelateSubqueries {
     fn name(&self) -> &str {
         "subqueries_as_joins"
     }
@@ -66,7 +66,7 @@ impl AnalyzerRule for Decorrelate {
         if !may_change(&plan)? {
             return Ok(plan);
         }
-        let plan = Walk { names: Names::default(), has_as_of_joins: self.has_as_of_joins }
+        let plan = Walk { names: NameGenerator::default(), has_as_of_joins: self.has_as_of_joins }
             .plan(limit_early(filter_early(plan)?)?)?;
         plan.transform_up_nested(|plan| Transformed::yes(plan).map_data(LogicalPlan::recompute_schema)).data()
     }
@@ -113,7 +113,7 @@ fn may_change(plan: &LogicalPlan) -> Result<bool> {
 }
 
 struct Walk {
-    names: Names,
+    names: NameGenerator,
     has_as_of_joins: bool,
 }
 
@@ -242,7 +242,7 @@ impl Walk {
         let input = filtered(Arc::unwrap_or_clone(filter.input), simple)?;
         let rows = outer_rows_of(input, &ours, &self.names)?;
         let rows = rows.copied_if(ours.iter().any(has_partial_subquery))?;
-        let mut results = Results::new(&rows, self.has_as_of_joins);
+        let mut results = SubqueryResults::new(&rows, self.has_as_of_joins);
         for term in ours {
             others.push(results.condition(term)?);
         }
@@ -260,7 +260,7 @@ impl Walk {
         }
         let rows = outer_rows_of(Arc::unwrap_or_clone(projection.input), &projection.expr, &self.names)?;
         let rows = rows.copied_if(projection.expr.iter().any(has_partial_subquery))?;
-        let mut results = Results::new(&rows, self.has_as_of_joins);
+        let mut results = SubqueryResults::new(&rows, self.has_as_of_joins);
         let exprs = projection.expr.into_iter().map(|expr| results.value(expr)).collect::<Result<Vec<_>>>()?;
         let columns = named(exprs, &projection.schema).collect::<Vec<_>>();
         let plan = LogicalPlanBuilder::from(results.finish()).project(columns)?.build()?;
@@ -276,7 +276,7 @@ impl Walk {
             return Ok(LogicalPlan::Join(join));
         }
         let is_volatile = is_volatile(&join.right);
-        if !is_volatile && is_plain(&join.right, Conditions::Any)? {
+        if !is_volatile && is_plain(&join.right, AllowedCorrelation::Any)? {
             return Ok(self.select_after_join(&join)?.unwrap_or(LogicalPlan::Join(join)));
         }
         if let Some(plan) = self.as_of_join(&join)? {
@@ -286,7 +286,7 @@ impl Walk {
         let schema = Arc::clone(&join.schema);
         let rows = OuterRows::new(Arc::unwrap_or_clone(join.left), &columns, is_volatile, &self.names)?;
         let rows = rows.copied_if(has_partial(&join.right))?;
-        let domain = Domain::new(&rows, &join.right)?;
+        let domain = CorrelationDomain::new(&rows, &join.right)?;
         let pushed = domain.push(&join.right)?;
         let equal = join.on.into_iter().map(|(left, right)| left.eq(right));
         let conditions = domain.matches_rows(&domain.outer_keys(), &pushed).into_iter().chain(equal).chain(join.filter);
@@ -469,7 +469,7 @@ fn is_ours(expr: &Expr) -> Result<bool> {
     expr.exists(|expr| Ok(!is_left_to_datafusion(expr)?))
 }
 
-fn outer_rows_of<'n>(input: LogicalPlan, exprs: &[Expr], names: &'n Names) -> Result<OuterRows<'n>> {
+fn outer_rows_of<'n>(input: LogicalPlan, exprs: &[Expr], names: &'n NameGenerator) -> Result<OuterRows<'n>> {
     let columns = columns_of_all(exprs, input.schema())?;
     OuterRows::new(input, &columns, !columns.is_empty() && exprs.iter().any(has_volatile_subquery), names)
 }

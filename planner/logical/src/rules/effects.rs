@@ -78,7 +78,7 @@ fn block(expr: Expr) -> Result<Transformed<Expr>> {
         Expr::ScalarFunction(mut call) if call.func.as_async().is_some() => {
             let signature =
                 Signature::one_of(vec![TypeSignature::Nullary, TypeSignature::VariadicAny], Volatility::Volatile);
-            call.func = Arc::new(Blocking { action: call.func, signature }.into());
+            call.func = Arc::new(BlockingFunction { action: call.func, signature }.into());
             Ok(Transformed::yes(Expr::ScalarFunction(call)))
         }
         other => Ok(Transformed::no(other)),
@@ -87,12 +87,12 @@ fn block(expr: Expr) -> Result<Transformed<Expr>> {
 
 /// An asynchronous function that blocks its thread, as a user's function does.
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Blocking {
+struct BlockingFunction {
     action: Arc<ScalarUDF>,
     signature: Signature,
 }
 
-impl ScalarUDFImpl for Blocking {
+impl ScalarUDFImpl for BlockingFunction {
     fn name(&self) -> &str {
         self.action.name()
     }

@@ -13,7 +13,7 @@ use datafusion::physical_plan::filter::FilterExec;
 use datafusion::physical_plan::joins::NestedLoopJoinExec;
 use datafusion::physical_plan::projection::ProjectionExec;
 use meridian_fragment::TreeWalk;
-use meridian_fragment::join::Plan;
+use meridian_fragment::join::ExecPlanRef;
 
 /// Puts a filter between the two, which passes all rows and no empty batch.
 #[derive(Debug)]
@@ -28,10 +28,12 @@ impl PhysicalOptimizerRule for SkipEmptyBatches {
         false
     }
 
-    fn optimize(&self, plan: Plan, _config: &ConfigOptions) -> Result<Plan> {
+    fn optimize(&self, plan: ExecPlanRef, _config: &ConfigOptions) -> Result<ExecPlanRef> {
         let filtered = plan.transform_up(|node| match node.downcast_ref::<ProjectionExec>() {
             Some(list) if list.input().is::<NestedLoopJoinExec>() && has_constant_call(list)? => {
-                node.map_children(|join| Ok(Transformed::yes(Arc::new(FilterExec::try_new(lit(true), join)?) as Plan)))
+                node.map_children(|join| {
+                    Ok(Transformed::yes(Arc::new(FilterExec::try_new(lit(true), join)?) as ExecPlanRef))
+                })
             }
             _ => Ok(Transformed::no(node)),
         });

@@ -12,7 +12,7 @@ use datafusion::physical_plan::execution_plan::replace_children_if_necessary;
 use datafusion::physical_plan::repartition::RepartitionExec;
 use datafusion::physical_plan::{ExecutionPlanProperties, Partitioning};
 use meridian_fragment::TreeWalk;
-use meridian_fragment::join::Plan;
+use meridian_fragment::join::ExecPlanRef;
 
 #[derive(Debug)]
 pub(super) struct LocalGroups;
@@ -26,7 +26,7 @@ impl PhysicalOptimizerRule for LocalGroups {
         false
     }
 
-    fn optimize(&self, plan: Plan, _config: &ConfigOptions) -> Result<Plan> {
+    fn optimize(&self, plan: ExecPlanRef, _config: &ConfigOptions) -> Result<ExecPlanRef> {
         let mended = plan.transform_up(|node| {
             let is_partitioned = |aggregate: &&AggregateExec| {
                 *aggregate.mode() == AggregateMode::SinglePartitioned

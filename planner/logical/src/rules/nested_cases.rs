@@ -17,7 +17,7 @@ use meridian_planner_binder::deeper;
 
 use super::effects::blocking;
 use super::partial_functions::is_partial;
-use crate::functions::closure::{Closure, ClosureInput, Over, capture_inputs, input_schema};
+use crate::functions::closure::{ClosureFunction, ClosureInput, ClosureMode, capture_inputs, input_schema};
 use crate::functions::is_lasting;
 
 /// Most CASEs that are built for one CASE, along one path into it. Nine levels with a column each reach this number,
@@ -68,7 +68,7 @@ pub(crate) fn split_cases(expr: Expr, schema: &DFSchema, state: &SessionState) -
 
 /// Compiles a result of [`capture_inputs`] into a function.
 pub(crate) fn compile_closure(
-    over: Over,
+    over: ClosureMode,
     body: Expr,
     body_type: DataType,
     inputs: &[ClosureInput],
@@ -84,9 +84,11 @@ pub(crate) fn compile_closure(
     let is_fleeting = |part: &Expr| matches!(part, Expr::ScalarFunction(call) if !is_known_scalar(&call.func) && !is_lasting(&call.func));
     // A plan parameter would reach the body as a column, where a kernel may need a constant.
     let has_parameters = inputs.iter().any(|(input, _)| matches!(input, Expr::Placeholder(_)));
-    let facts =
-        (is_partial(&body), over == Over::Value && !has_parameters && !body.exists(|part| Ok(is_fleeting(part)))?);
-    let mut closure = Closure::new(over, body, compiled, input_schema(inputs), body_type);
+    let facts = (
+        is_partial(&body),
+        over == ClosureMode::Value && !has_parameters && !body.exists(|part| Ok(is_fleeting(part)))?,
+    );
+    let mut closure = ClosureFunction::new(over, body, compiled, input_schema(inputs), body_type);
     (closure.is_partial, closure.is_lasting) = facts;
     Ok(closure.into())
 }
@@ -153,6 +155,6 @@ impl CaseCost {
 fn as_call(expr: Expr, schema: &DFSchema, state: &SessionState) -> Result<Expr> {
     let (data_type, mut inputs) = (expr.get_type(schema)?, Vec::new());
     let body = capture_inputs(expr, &mut inputs, &|column: &Column| Expr::Column(column.clone()).get_type(schema))?;
-    let function = compile_closure(Over::Value, body, data_type, &inputs, state)?;
+    let function = compile_closure(ClosureMode::Value, body, data_type, &inputs, state)?;
     Ok(function.call(inputs.into_iter().map(|(input, _)| input).collect()))
 }

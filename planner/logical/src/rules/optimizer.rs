@@ -37,7 +37,7 @@ use super::long_lists::ShowLists;
 use super::null_keys::StrictKeys;
 use super::row_by_row::UnbufferedFilters;
 use super::sorted_inputs::SpillingSorts;
-use super::twin_timestamps::UnlessTwins;
+use super::timestamp_collisions::TimestampCollisionGuard;
 use crate::expansion::{multiplies_conditions, multiplies_sort_keys};
 
 /// Largest limit for which an aggregate keeps only its best groups. DataFusion allocates ten entries for each of them
@@ -51,8 +51,8 @@ pub type PhysicalRule = Arc<dyn PhysicalOptimizerRule + Send + Sync>;
 pub(crate) fn optimizer_rules() -> Vec<Rule> {
     let ours: [Rule; 7] = [
         Arc::new(SimplifyBalanced::default()),
-        Arc::new(UnlessTwins(Arc::new(CommonSubexprEliminate::new()))),
-        Arc::new(UnlessTwins(Arc::new(EliminateDuplicatedExpr::new()))),
+        Arc::new(TimestampCollisionGuard(Arc::new(CommonSubexprEliminate::new()))),
+        Arc::new(TimestampCollisionGuard(Arc::new(EliminateDuplicatedExpr::new()))),
         Arc::new(JoinElimination::default()),
         Arc::new(LimitPushDown::default()),
         Arc::new(FilterPushDown::default()),
@@ -67,7 +67,7 @@ pub(crate) fn optimizer_rules() -> Vec<Rule> {
         rules.extend(pushes_filters.then(|| Arc::new(BareColumns) as Rule));
     }
     rules.push(Arc::new(UnreadOuterColumns));
-    rules.into_iter().map(|rule| Arc::new(Checked(rule)) as Rule).collect()
+    rules.into_iter().map(|rule| Arc::new(CheckedRule(rule)) as Rule).collect()
 }
 
 pub(crate) fn physical_rules(joins: PhysicalRule) -> Vec<PhysicalRule> {
@@ -80,7 +80,7 @@ pub(crate) fn physical_rules(joins: PhysicalRule) -> Vec<PhysicalRule> {
     rules.push(Arc::new(UnbufferedFilters));
     rules.push(Arc::new(SpillingSorts));
     rules.push(Arc::new(ShowLists));
-    rules.into_iter().map(|rule| Arc::new(Checked(rule)) as PhysicalRule).collect()
+    rules.into_iter().map(|rule| Arc::new(CheckedRule(rule)) as PhysicalRule).collect()
 }
 
 /// DataFusion's rule, once no LATERAL subquery is left. It does not see the columns that such a subquery reads, and
@@ -121,9 +121,9 @@ impl OptimizerRule for LimitPushDown {
 }
 
 #[derive(Debug)]
-struct Checked<R>(R);
+struct CheckedRule<R>(R);
 
-impl OptimizerRule for Checked<Rule> {
+impl OptimizerRule for CheckedRule<Rule> {
     fn name(&self) -> &str {
         self.0.name()
     }
@@ -138,7 +138,7 @@ impl OptimizerRule for Checked<Rule> {
     }
 }
 
-impl Checked<PhysicalRule> {
+impl CheckedRule<PhysicalRule> {
     fn run(&self, plan: Plan, optimize: impl FnOnce(Plan) -> Result<Plan>) -> Result<Plan> {
         interruptible(|| Ok(())).map_err(external)?;
         let rule: &dyn std::any::Any = self.0.as_ref();
@@ -158,7 +158,7 @@ impl Checked<PhysicalRule> {
     }
 }
 
-impl PhysicalOptimizerRule for Checked<PhysicalRule> {
+impl PhysicalOptimizerRule for CheckedRule<PhysicalRule> {
     fn name(&self) -> &str {
         self.0.name()
     }

@@ -10,8 +10,8 @@ use meridian_fragment::TreeWalk;
 
 use super::effects::is_volatile;
 use super::guards::fails_itself;
-use crate::functions::closure::Closure;
-use crate::functions::convert::Convert;
+use crate::functions::closure::ClosureFunction;
+use crate::functions::convert::TextConversion;
 use crate::functions::is_total;
 
 /// Kernels that reject a zero as their second argument.
@@ -92,9 +92,9 @@ fn checked_arguments(call: &ScalarFunction) -> &[Expr] {
     let is_among = |kernels: &str| kernels.split(' ').any(|kernel| kernel == call.name());
     let kernel = call.func.inner();
     // A cast between numbers through their digits reads no user's text.
-    let is_renumbering = kernel.is::<Convert>() && call.args.iter().any(is_conversion);
+    let is_renumbering = kernel.is::<TextConversion>() && call.args.iter().any(is_conversion);
     match call.args.as_slice() {
-        _ if kernel.downcast_ref::<Closure>().is_some_and(|closure| !closure.is_partial) => &[],
+        _ if kernel.downcast_ref::<ClosureFunction>().is_some_and(|closure| !closure.is_partial) => &[],
         _ if is_renumbering || is_total(&call.func) || is_among(NEARLY_TOTAL) => &[],
         [_, divisor @ ..] if is_among(DIVISIONS) => divisor,
         [unit, ..] if is_among(BY_UNIT) => std::slice::from_ref(unit),
@@ -103,5 +103,5 @@ fn checked_arguments(call: &ScalarFunction) -> &[Expr] {
 }
 
 fn is_conversion(expr: &Expr) -> bool {
-    matches!(expr, Expr::ScalarFunction(call) if call.func.inner().is::<Convert>())
+    matches!(expr, Expr::ScalarFunction(call) if call.func.inner().is::<TextConversion>())
 }

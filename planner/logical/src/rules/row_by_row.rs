@@ -11,14 +11,14 @@ use datafusion::logical_expr::{Filter, LogicalPlan};
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_plan::filter::FilterExec;
 use meridian_fragment::TreeWalk;
-use meridian_fragment::join::Plan;
+use meridian_fragment::join::ExecPlanRef;
 
 use super::barrier::SecurityBarrier;
 use super::guards::may_fail;
 use super::partial_functions::is_partial;
 use super::sorted_inputs::with_deferred_errors;
 use crate::functions::closure::needs_single_rows;
-use crate::serial::{Batching, Serial, SerialExec};
+use crate::serial::{SerialBatching, SerialExec, SerialNode};
 
 pub(crate) fn split_batches(plan: LogicalPlan, returns_single_rows: bool) -> Result<LogicalPlan> {
     let split = plan.transform_up(|node| match node {
@@ -28,7 +28,9 @@ pub(crate) fn split_batches(plan: LogicalPlan, returns_single_rows: bool) -> Res
         LogicalPlan::Projection(ref list) if list.expr.iter().any(needs_single_rows) => {
             node.map_children(|input| Ok(Transformed::yes(single_rows(input))))
         }
-        node if batching_of(&node) == Some(Batching::Unchanged) && node.inputs().into_iter().any(has_single_rows) => {
+        node if batching_of(&node) == Some(SerialBatching::Unchanged)
+            && node.inputs().into_iter().any(has_single_rows) =>
+        {
             Ok(Transformed::yes(single_rows(node)))
         }
         LogicalPlan::Unnest(ref sets) if returns_single_rows && has_single_rows(&sets.input) => {
@@ -57,24 +59,24 @@ fn split_filter(filter: Filter) -> Result<LogicalPlan> {
 }
 
 fn single_rows(plan: LogicalPlan) -> LogicalPlan {
-    if has_single_rows(&plan) { plan } else { Serial::rebatch(plan, Batching::SingleRows) }
+    if has_single_rows(&plan) { plan } else { SerialNode::rebatch(plan, SerialBatching::SingleRows) }
 }
 
 /// An operator that buffers rows would be charged a whole batch for each slice of it.
 fn gathered(plan: LogicalPlan) -> LogicalPlan {
-    if has_single_rows(&plan) { Serial::rebatch(plan, Batching::Gathered) } else { plan }
+    if has_single_rows(&plan) { SerialNode::rebatch(plan, SerialBatching::Gathered) } else { plan }
 }
 
 fn has_single_rows(mut plan: &LogicalPlan) -> bool {
     while is_streaming(plan) {
         plan = plan.inputs()[0];
     }
-    batching_of(plan) == Some(Batching::SingleRows)
+    batching_of(plan) == Some(SerialBatching::SingleRows)
 }
 
-fn batching_of(plan: &LogicalPlan) -> Option<Batching> {
+fn batching_of(plan: &LogicalPlan) -> Option<SerialBatching> {
     let LogicalPlan::Extension(extension) = plan else { return None };
-    extension.node.as_any().downcast_ref::<Serial>().map(|serial| serial.batching)
+    extension.node.as_any().downcast_ref::<SerialNode>().map(|serial| serial.batching)
 }
 
 fn is_streaming(plan: &LogicalPlan) -> bool {
@@ -95,15 +97,15 @@ impl PhysicalOptimizerRule for UnbufferedFilters {
         false
     }
 
-    fn optimize(&self, plan: Plan, _config: &ConfigOptions) -> Result<Plan> {
+    fn optimize(&self, plan: ExecPlanRef, _config: &ConfigOptions) -> Result<ExecPlanRef> {
         // The operators between a split and its gathering have one input each, so the walk meets them in a row.
         let mut has_single_rows = false;
         let unbuffered = plan.transform_up(|node| {
             if let Some(serial) = node.downcast_ref::<SerialExec>() {
-                has_single_rows = serial.batching == Batching::SingleRows;
+                has_single_rows = serial.batching == SerialBatching::SingleRows;
             }
             Ok(match node.downcast_ref::<FilterExec>().filter(|_| has_single_rows) {
-                Some(filter) => Transformed::yes(Arc::new(filter.with_batch_size(1)?) as Plan),
+                Some(filter) => Transformed::yes(Arc::new(filter.with_batch_size(1)?) as ExecPlanRef),
                 None => Transformed::no(node),
             })
         });

@@ -11,7 +11,7 @@ use meridian_fragment::TreeWalk;
 use super::effects::has_effects;
 use super::inherited_order::is_union;
 use super::sorted_inputs::keep_sort;
-use crate::serial::Serial;
+use crate::serial::SerialNode;
 
 /// Runs after conditions and limits have moved into the branches.
 pub(crate) fn order_unions(plan: LogicalPlan) -> Result<LogicalPlan> {
@@ -36,7 +36,7 @@ fn in_order(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     match plan {
         LogicalPlan::Union(union) => {
             let branches = union.inputs.into_iter().map(|input| keep_sort(in_order(Arc::unwrap_or_clone(input))?.data));
-            Ok(Transformed::yes(Serial::append(branches.collect::<Result<_>>()?, union.schema)))
+            Ok(Transformed::yes(SerialNode::append(branches.collect::<Result<_>>()?, union.schema)))
         }
         plan if is_union(&plan) => plan.map_children(in_order),
         plan => Ok(Transformed::no(plan)),

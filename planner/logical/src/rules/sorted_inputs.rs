@@ -15,7 +15,7 @@ use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_plan::limit::LocalLimitExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
 use meridian_fragment::TreeWalk;
-use meridian_fragment::join::Plan;
+use meridian_fragment::join::ExecPlanRef;
 
 use super::barrier::SecurityBarrier;
 use super::decorrelate::{outer_columns, subquery_of};
@@ -179,14 +179,14 @@ impl PhysicalOptimizerRule for SpillingSorts {
         false
     }
 
-    fn optimize(&self, plan: Plan, _config: &ConfigOptions) -> Result<Plan> {
+    fn optimize(&self, plan: ExecPlanRef, _config: &ConfigOptions) -> Result<ExecPlanRef> {
         let spilling = plan.transform_up(|node| {
             let Some(heap) = node.downcast_ref::<SortExec>().filter(|sort| sort.fetch() >= Some(ALL_ROWS)) else {
                 return Ok(Transformed::no(node));
             };
             let sort = SortExec::new(heap.expr().clone(), Arc::clone(heap.input()))
                 .with_preserve_partitioning(heap.preserve_partitioning());
-            Ok(Transformed::yes(Arc::new(LocalLimitExec::new(Arc::new(sort), ALL_ROWS)) as Plan))
+            Ok(Transformed::yes(Arc::new(LocalLimitExec::new(Arc::new(sort), ALL_ROWS)) as ExecPlanRef))
         });
         spilling.data()
     }

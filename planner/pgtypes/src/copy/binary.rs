@@ -5,7 +5,7 @@
 use meridian_proto::sqlstate::{BAD_COPY_FILE_FORMAT, PROGRAM_LIMIT_EXCEEDED};
 
 use super::error::CopyError;
-use super::rows::{ROW_BYTES_MAX, ROW_MIB_MAX, Rows};
+use super::rows::{CopyBatchBuilder, ROW_BYTES_MAX, ROW_MIB_MAX};
 use crate::error::ValueError;
 
 pub(super) const SIGNATURE: &[u8; 11] = b"PGCOPY\n\xff\r\n\0";
@@ -39,7 +39,7 @@ impl BinaryReader {
 
     /// Reads one complete part (header or row) at the start of `data`, and returns its length. `None` if the part is
     /// incomplete.
-    pub(super) fn step(&mut self, data: &[u8], rows: &mut Rows) -> Result<Option<usize>, CopyError> {
+    pub(super) fn step(&mut self, data: &[u8], rows: &mut CopyBatchBuilder) -> Result<Option<usize>, CopyError> {
         match self.state {
             State::Header => self.header(data),
             State::Rows => self.row(data, rows),
@@ -52,7 +52,7 @@ impl BinaryReader {
     }
 
     /// Checks the rest at the end of the data. A missing end marker is accepted, as in PostgreSQL.
-    pub(super) fn finish(&mut self, rest: &[u8], rows: &Rows) -> Result<(), CopyError> {
+    pub(super) fn finish(&mut self, rest: &[u8], rows: &CopyBatchBuilder) -> Result<(), CopyError> {
         match self.state {
             State::Header if rest.len() < SIGNATURE.len() => Err(self.bad("COPY file signature not recognized")),
             State::Header if rest.len() < 15 => Err(self.bad("invalid COPY file header (missing flags)")),
@@ -96,7 +96,7 @@ impl BinaryReader {
         Ok(Some(19 + length))
     }
 
-    fn row(&mut self, data: &[u8], rows: &mut Rows) -> Result<Option<usize>, CopyError> {
+    fn row(&mut self, data: &[u8], rows: &mut CopyBatchBuilder) -> Result<Option<usize>, CopyError> {
         let Some(count) = data.first_chunk::<2>().map(|bytes| i16::from_be_bytes(*bytes)) else { return MORE };
         if count == -1 {
             self.state = State::Ended;
@@ -126,7 +126,7 @@ impl BinaryReader {
     }
 
     /// The end of the row; `None` if the row is incomplete.
-    fn row_end(&mut self, data: &[u8], rows: &Rows) -> Result<Option<usize>, CopyError> {
+    fn row_end(&mut self, data: &[u8], rows: &CopyBatchBuilder) -> Result<Option<usize>, CopyError> {
         let mut end = 2_usize;
         for column in &rows.columns {
             let Some(length) = int32(data, end) else { return MORE };
@@ -157,7 +157,7 @@ pub(super) fn row_too_long() -> ValueError {
 }
 
 /// The column whose field is cut off by the end of the data.
-fn cut_column<'a>(rest: &[u8], rows: &'a Rows) -> &'a str {
+fn cut_column<'a>(rest: &[u8], rows: &'a CopyBatchBuilder) -> &'a str {
     let mut end = 2_usize;
     for column in &rows.columns {
         match int32(rest, end) {

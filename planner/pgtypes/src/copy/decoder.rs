@@ -2,20 +2,20 @@
 
 use arrow::array::RecordBatch;
 use meridian_proto::SqlType;
-use meridian_proto::modifier::Modifier;
+use meridian_proto::modifier::TypeModifier;
 use meridian_proto::sqlstate::BAD_COPY_FILE_FORMAT;
 
 use super::binary::{BinaryReader, row_too_long};
 use super::error::CopyError;
-use super::fields::{Fields, is_null};
+use super::fields::{CopyFields, is_null};
 use super::hints;
 use super::hints::{MAGIC_BYTES, of_magic};
-use super::lines::{Found, LineScanner};
+use super::lines::{LineScan, LineScanner};
 use super::options::{CopyFormat, CopyHeader, CopyOptions};
-use super::rows::{ROW_BYTES_MAX, Rows};
-use crate::encoding::Encoding;
+use super::rows::{CopyBatchBuilder, ROW_BYTES_MAX};
+use crate::encoding::TextEncoding;
 use crate::error::ValueError;
-use crate::format::Format;
+use crate::format::FormatSettings;
 use crate::types::string;
 
 /// Capacity that is kept for incomplete rows. It usually suffices for a slice with the start of a row before it.
@@ -24,10 +24,10 @@ const REST_BYTES: usize = 1 << 20;
 /// Reads COPY data that arrives in arbitrary slices. Each row is converted as soon as it is complete.
 pub struct CopyDecoder {
     reader: Reader,
-    rows: Rows,
+    rows: CopyBatchBuilder,
     /// Data of the incomplete row, as UTF-8.
     rest: Vec<u8>,
-    encoding: Encoding,
+    encoding: TextEncoding,
     failed: Option<CopyError>,
     /// The first bytes of the data, which tell other file formats.
     head: Vec<u8>,
@@ -40,8 +40,8 @@ enum Reader {
 
 impl CopyDecoder {
     #[must_use]
-    pub fn new(options: CopyOptions, columns: &[(String, SqlType)], format: Format) -> Self {
-        let rows = Rows::new(columns, &options, format);
+    pub fn new(options: CopyOptions, columns: &[(String, SqlType)], format: FormatSettings) -> Self {
+        let rows = CopyBatchBuilder::new(columns, &options, format);
         let encoding = options.encoding.unwrap_or_default();
         let reader = match options.format {
             CopyFormat::Binary => Reader::Binary(BinaryReader::new()),
@@ -52,7 +52,7 @@ impl CopyDecoder {
 
     /// Sets the type modifiers of the columns.
     #[must_use]
-    pub fn with_modifiers(mut self, modifiers: &[Option<Modifier>]) -> Self {
+    pub fn with_modifiers(mut self, modifiers: &[Option<TypeModifier>]) -> Self {
         self.rows.set_modifiers(modifiers);
         self
     }
@@ -156,7 +156,7 @@ impl CopyDecoder {
 struct LineReader {
     options: CopyOptions,
     scanner: LineScanner,
-    fields: Fields,
+    fields: CopyFields,
     /// Number of the last line that was read.
     line: u64,
     has_header: bool,
@@ -168,12 +168,12 @@ impl LineReader {
     fn new(options: CopyOptions) -> Self {
         let has_header = options.header != CopyHeader::None;
         let scanner = LineScanner::new(&options);
-        Self { options, scanner, fields: Fields::default(), line: 0, has_header, has_ended: false }
+        Self { options, scanner, fields: CopyFields::default(), line: 0, has_header, has_ended: false }
     }
 
     /// Reads the row at the start of `data` and returns its length. `None` if there is no complete row.
     #[inline]
-    fn step(&mut self, data: &[u8], is_last: bool, rows: &mut Rows) -> Result<Option<usize>, CopyError> {
+    fn step(&mut self, data: &[u8], is_last: bool, rows: &mut CopyBatchBuilder) -> Result<Option<usize>, CopyError> {
         if data.is_empty() {
             return Ok(None);
         }
@@ -184,21 +184,21 @@ impl LineReader {
         let found = self.scanner.find(data, is_last);
         let found = found.map_err(|error| CopyError::at_line(error, line + self.scanner.inner_lines()))?;
         let (end, next, has_special) = match found {
-            Found::Row { end, next, has_special } => (end, next, has_special),
-            Found::Marker { end, has_special } => {
+            LineScan::Row { end, next, has_special } => (end, next, has_special),
+            LineScan::Marker { end, has_special } => {
                 self.has_ended = true;
                 if end == 0 {
                     return Ok(Some(data.len()));
                 }
                 (end, data.len(), has_special)
             }
-            Found::More if is_last => (data.len(), data.len(), true),
-            Found::More if data.len() > ROW_BYTES_MAX => {
+            LineScan::More if is_last => (data.len(), data.len(), true),
+            LineScan::More if data.len() > ROW_BYTES_MAX => {
                 let mut error = CopyError::at_line(row_too_long(), line);
                 error.hint = hints::of_endless_row(self.scanner.is_in_quotes(), line);
                 return Err(error);
             }
-            Found::More => return Ok(None),
+            LineScan::More => return Ok(None),
         };
         self.line = line + self.scanner.inner_lines();
         self.scanner.start_row();
@@ -212,7 +212,13 @@ impl LineReader {
     }
 
     #[inline]
-    fn row(&mut self, line: &[u8], end: usize, has_special: bool, rows: &mut Rows) -> Result<(), CopyError> {
+    fn row(
+        &mut self,
+        line: &[u8],
+        end: usize,
+        has_special: bool,
+        rows: &mut CopyBatchBuilder,
+    ) -> Result<(), CopyError> {
         let text = string::check_within(line, end).map_err(|error| CopyError::at_line(error, self.line))?;
         if self.has_header {
             self.has_header = false;
@@ -233,7 +239,7 @@ impl LineReader {
     }
 
     /// Checks at the end of the data that a required header was there.
-    fn finish(&mut self, rows: &Rows) -> Result<(), CopyError> {
+    fn finish(&mut self, rows: &CopyBatchBuilder) -> Result<(), CopyError> {
         if self.has_header && self.options.header == CopyHeader::Match && !self.has_ended {
             self.line += 1;
             return self.header("", false, rows).map_err(|error| self.in_line(error, ""));
@@ -242,7 +248,7 @@ impl LineReader {
     }
 
     /// Converts the fields of a row without quotes and escapes, as most rows are.
-    fn convert_plain(&self, ends: &[u32], row: &str, rows: &mut Rows) -> Result<(), CopyError> {
+    fn convert_plain(&self, ends: &[u32], row: &str, rows: &mut CopyBatchBuilder) -> Result<(), CopyError> {
         let (null, mut start) = (self.options.null.as_str(), 0);
         for (column, end) in rows.columns.iter_mut().zip(ends) {
             // Delimiters are ASCII, so every end is a character boundary.
@@ -258,7 +264,7 @@ impl LineReader {
     }
 
     /// Converts a field and appends it to its column.
-    fn convert(&self, place: usize, row: &str, rows: &mut Rows) -> Result<(), CopyError> {
+    fn convert(&self, place: usize, row: &str, rows: &mut CopyBatchBuilder) -> Result<(), CopyError> {
         let null = self.options.null.as_str();
         let column = &mut rows.columns[place];
         let field = match self.fields.get(place, row, null) {
@@ -283,7 +289,7 @@ impl LineReader {
     /// The error for a wrong number of fields. As in PostgreSQL, extra fields are reported before any field is
     /// converted, but a missing field only after the fields before it.
     #[cold]
-    fn wrong_count(&self, row: &str, rows: &mut Rows) -> Result<(), CopyError> {
+    fn wrong_count(&self, row: &str, rows: &mut CopyBatchBuilder) -> Result<(), CopyError> {
         let count = self.fields.len();
         let Some(missing) = rows.columns.get(count).map(|column| column.name.clone()) else {
             return Err(
@@ -304,7 +310,7 @@ impl LineReader {
     }
 
     /// Skips the header, or checks that it names the columns.
-    fn header(&mut self, row: &str, has_special: bool, rows: &Rows) -> Result<(), ValueError> {
+    fn header(&mut self, row: &str, has_special: bool, rows: &CopyBatchBuilder) -> Result<(), ValueError> {
         if self.options.header != CopyHeader::Match {
             return Ok(());
         }

@@ -6,14 +6,14 @@ use meridian_proto::SqlType;
 
 use super::binary::SIGNATURE;
 use super::options::{CopyFormat, CopyHeader, CopyOptions};
-use crate::encoder::Encoder;
-use crate::format::Format;
+use crate::encoder::ValueEncoder;
+use crate::format::FormatSettings;
 
 /// Encodes COPY data, with one message per row as clients expect it.
 pub struct CopyEncoder {
     options: CopyOptions,
     columns: Vec<(String, SqlType)>,
-    format: Format,
+    format: FormatSettings,
     /// Whether each column's values are always quoted.
     force_quote: Vec<bool>,
     /// Whether each byte requires quotes (csv) or a backslash (text).
@@ -25,7 +25,7 @@ pub struct CopyEncoder {
 
 impl CopyEncoder {
     #[must_use]
-    pub fn new(options: CopyOptions, columns: &[(String, SqlType)], format: Format) -> Self {
+    pub fn new(options: CopyOptions, columns: &[(String, SqlType)], format: FormatSettings) -> Self {
         let mut is_special = [false; 256];
         let special: &[u8] = match options.format {
             CopyFormat::Csv => &[options.delimiter, options.quote, b'\n', b'\r'],
@@ -47,11 +47,11 @@ impl CopyEncoder {
 
     /// Appends the payloads of the CopyData messages for a batch. The header comes before the first one.
     pub fn encode(&mut self, batch: &RecordBatch, messages: &mut Vec<Bytes>) {
-        let encoders: Vec<Encoder> = self
+        let encoders: Vec<ValueEncoder> = self
             .columns
             .iter()
             .zip(batch.columns())
-            .map(|((_, sql_type), array)| Encoder::new(sql_type, array, &self.format))
+            .map(|((_, sql_type), array)| ValueEncoder::new(sql_type, array, &self.format))
             .collect();
         let mut out = BytesMut::with_capacity(self.message_bytes * batch.num_rows().min(1024));
         for row in 0..batch.num_rows() {
@@ -101,7 +101,7 @@ impl CopyEncoder {
         messages.push(out.split().freeze());
     }
 
-    fn write_line(&self, encoders: &[Encoder], row: usize, out: &mut BytesMut) {
+    fn write_line(&self, encoders: &[ValueEncoder], row: usize, out: &mut BytesMut) {
         for (place, encoder) in encoders.iter().enumerate() {
             if place > 0 {
                 out.put_u8(self.options.delimiter);
@@ -168,7 +168,7 @@ impl CopyEncoder {
     }
 }
 
-fn write_binary_row(encoders: &[Encoder], row: usize, out: &mut BytesMut) {
+fn write_binary_row(encoders: &[ValueEncoder], row: usize, out: &mut BytesMut) {
     // A query has far fewer columns than an i16 can count.
     out.put_i16(i16::try_from(encoders.len()).unwrap_or(i16::MAX));
     for encoder in encoders {

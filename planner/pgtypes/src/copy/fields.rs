@@ -9,17 +9,17 @@ use crate::types::uuid::digit;
 
 /// The fields of one row. The buffers are reused for the next row.
 #[derive(Debug, Default)]
-pub(super) struct Fields {
+pub(super) struct CopyFields {
     /// End of each field within the row. Used for rows without quotes and escapes.
     ends: Vec<u32>,
     /// The fields without quotes and escapes. Used for all other rows.
-    texts: String,
+    strings: String,
     /// End of each field in `texts`, and whether it is NULL.
     text_ends: Vec<(usize, bool)>,
     is_plain: bool,
 }
 
-impl Fields {
+impl CopyFields {
     /// Splits a row into fields. `has_special`: the row has quotes or backslashes.
     #[inline]
     pub(super) fn split(&mut self, row: &str, has_special: bool, options: &CopyOptions) -> Result<(), ValueError> {
@@ -28,7 +28,7 @@ impl Fields {
             split_plain(row.as_bytes(), options.delimiter, &mut self.ends);
             return Ok(());
         }
-        self.texts.clear();
+        self.strings.clear();
         self.text_ends.clear();
         match options.format {
             CopyFormat::Csv => self.split_csv(row, options),
@@ -57,11 +57,11 @@ impl Fields {
         }
         let start = if place == 0 { 0 } else { self.text_ends[place - 1].0 };
         let (end, is_null) = self.text_ends[place];
-        if is_null { None } else { self.texts.get(start..end) }
+        if is_null { None } else { self.strings.get(start..end) }
     }
 
     fn finish_field(&mut self, is_null: bool) {
-        self.text_ends.push((self.texts.len(), is_null));
+        self.text_ends.push((self.strings.len(), is_null));
     }
 
     /// Splits a csv row. Quotes may begin and end anywhere in a field. Within quotes, the escape character precedes a
@@ -73,7 +73,7 @@ impl Fields {
         loop {
             let rest = &bytes[place..];
             let offset = memchr::memchr2(*delimiter, *quote, rest).unwrap_or(rest.len());
-            self.texts.push_str(&row[place..place + offset]);
+            self.strings.push_str(&row[place..place + offset]);
             place += offset;
             if bytes.get(place) == Some(quote) {
                 has_quote = true;
@@ -98,18 +98,18 @@ impl Fields {
             let Some(offset) = memchr::memchr2(quote, escape, &bytes[place..]) else {
                 return Err(ValueError::new(BAD_COPY_FILE_FORMAT, "unterminated CSV quoted field"));
             };
-            self.texts.push_str(&row[place..place + offset]);
+            self.strings.push_str(&row[place..place + offset]);
             place += offset;
             let byte = bytes[place];
             if byte == escape
                 && let Some(next) = bytes.get(place + 1).filter(|next| **next == quote || **next == escape)
             {
-                self.texts.push(char::from(*next));
+                self.strings.push(char::from(*next));
                 place += 2;
             } else if byte == quote {
                 return Ok(place + 1);
             } else {
-                self.texts.push(char::from(byte));
+                self.strings.push(char::from(byte));
                 place += 1;
             }
         }
@@ -125,24 +125,24 @@ impl Fields {
             let offset = memchr::memchr2(options.delimiter, b'\\', rest).unwrap_or(rest.len());
             match &mut unescaped {
                 Some(buffer) => buffer.extend_from_slice(&rest[..offset]),
-                None => self.texts.push_str(&row[place..place + offset]),
+                None => self.strings.push_str(&row[place..place + offset]),
             }
             place += offset;
             if bytes.get(place) == Some(&b'\\') {
-                let buffer = unescaped.get_or_insert_with(|| self.texts.split_off(text_start).into_bytes());
+                let buffer = unescaped.get_or_insert_with(|| self.strings.split_off(text_start).into_bytes());
                 place = take_escape(bytes, place + 1, buffer);
                 continue;
             }
             let is_null = row[field_start..place] == *options.null;
             if let Some(buffer) = unescaped.take() {
-                self.texts.push_str(if is_null { "" } else { string::check(&buffer)? });
+                self.strings.push_str(if is_null { "" } else { string::check(&buffer)? });
             }
             self.finish_field(is_null);
             if place >= bytes.len() {
                 return Ok(());
             }
             place += 1;
-            (field_start, text_start) = (place, self.texts.len());
+            (field_start, text_start) = (place, self.strings.len());
         }
     }
 }

@@ -5,7 +5,7 @@ use meridian_proto::sqlstate::CHARACTER_NOT_IN_REPERTOIRE;
 
 use super::error::CopyError;
 use super::options::{CopyFormat, CopyHeader, CopyOptions};
-use super::rows::Rows;
+use super::rows::CopyBatchBuilder;
 use crate::encoding::UTF16_HINT;
 
 pub(super) const MAGIC_BYTES: usize = 5;
@@ -15,7 +15,7 @@ const SEPARATORS: [(char, &str); 4] = [(';', "';'"), ('\t', "E'\\t'"), ('|', "'|
 
 /// Adds a hint to an error without one. `line`: the rejected line without its newline.
 #[cold]
-pub(super) fn explain(error: &mut CopyError, line: &[u8], options: &CopyOptions, rows: &Rows) {
+pub(super) fn explain(error: &mut CopyError, line: &[u8], options: &CopyOptions, rows: &CopyBatchBuilder) {
     if error.hint.is_some() {
         return;
     }
@@ -56,7 +56,7 @@ fn of_bytes(line: &[u8]) -> Option<&'static str> {
     (zeros == 0).then_some(hint)
 }
 
-fn of_text(error: &CopyError, line: &str, options: &CopyOptions, rows: &Rows) -> Option<String> {
+fn of_text(error: &CopyError, line: &str, options: &CopyOptions, rows: &CopyBatchBuilder) -> Option<String> {
     let unmarked = line.strip_prefix(BYTE_ORDER_MARK).filter(|_| error.line == 1);
     let text = unmarked.unwrap_or(line);
     if text.trim_end_matches('\r').is_empty() {
@@ -78,17 +78,17 @@ fn of_text(error: &CopyError, line: &str, options: &CopyOptions, rows: &Rows) ->
             1 if options.header == CopyHeader::None => {
                 "The first line names the columns. Add the option HEADER.".to_owned()
             }
-            1 => return of_mark(unmarked),
+            1 => return of_byte_order_mark(unmarked),
             line => format!("Line {line} names the columns. Remove it and the lines above it."),
         });
     }
     if let (Some(column), Some("")) = (&error.column, error.value.as_deref()) {
         return Some(format!("An empty value in quotes is not NULL. Add the option FORCE_NULL (\"{column}\")."));
     }
-    of_mark(unmarked)
+    of_byte_order_mark(unmarked)
 }
 
-fn of_mark(unmarked: Option<&str>) -> Option<String> {
+fn of_byte_order_mark(unmarked: Option<&str>) -> Option<String> {
     unmarked.map(|_| "The data begins with a byte-order mark, which is read as text. Save it without one.".to_owned())
 }
 
@@ -118,7 +118,7 @@ fn of_separator(line: &str, wanted: usize, options: &CopyOptions) -> Option<Stri
 }
 
 /// Whether any field of the line is the name of its column, so that the line is probably a header.
-fn names_columns(line: &str, options: &CopyOptions, rows: &Rows) -> bool {
+fn names_columns(line: &str, options: &CopyOptions, rows: &CopyBatchBuilder) -> bool {
     let plain = |name: &str| -> String {
         name.chars().filter(|character| character.is_alphanumeric()).flat_map(char::to_lowercase).collect()
     };

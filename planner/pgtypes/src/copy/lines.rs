@@ -8,7 +8,7 @@ use crate::error::ValueError;
 
 /// The result of a search at the start of the data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Found {
+pub(super) enum LineScan {
     /// A complete row.
     Row {
         /// Position after the row's last byte, without the newline.
@@ -75,9 +75,9 @@ impl LineScanner {
 
     /// Looks for the end of the row at the start of `data`. `is_last`: no more data will follow.
     #[inline]
-    pub(super) fn find(&mut self, data: &[u8], is_last: bool) -> Result<Found, ValueError> {
+    pub(super) fn find(&mut self, data: &[u8], is_last: bool) -> Result<LineScan, ValueError> {
         let found = if self.is_csv { self.find_csv(data, is_last)? } else { self.find_text(data, is_last)? };
-        if found != Found::More {
+        if found != LineScan::More {
             self.scanned = 0;
             self.is_in_quotes = false;
             self.has_special = false;
@@ -92,7 +92,7 @@ impl LineScanner {
     }
 
     #[inline]
-    fn find_csv(&mut self, data: &[u8], is_last: bool) -> Result<Found, ValueError> {
+    fn find_csv(&mut self, data: &[u8], is_last: bool) -> Result<LineScan, ValueError> {
         if self.scanned == 0 && data.first() == Some(&b'\\') {
             match self.csv_marker(data, is_last)? {
                 Some(found) => return Ok(found),
@@ -101,11 +101,11 @@ impl LineScanner {
         }
         loop {
             if self.is_in_quotes && !self.skip_quoted(data, is_last) {
-                return Ok(Found::More);
+                return Ok(LineScan::More);
             }
             let Some(offset) = memchr3(self.quote, b'\n', b'\r', &data[self.scanned..]) else {
                 self.scanned = data.len();
-                return Ok(Found::More);
+                return Ok(LineScan::More);
             };
             let place = self.scanned + offset;
             // With a newline character as the quote, no row would ever end. This is allowed, but useless.
@@ -153,11 +153,11 @@ impl LineScanner {
         }
     }
 
-    fn find_text(&mut self, data: &[u8], is_last: bool) -> Result<Found, ValueError> {
+    fn find_text(&mut self, data: &[u8], is_last: bool) -> Result<LineScan, ValueError> {
         loop {
             let Some(offset) = memchr3(b'\\', b'\n', b'\r', &data[self.scanned..]) else {
                 self.scanned = data.len();
-                return Ok(Found::More);
+                return Ok(LineScan::More);
             };
             let place = self.scanned + offset;
             if data[place] != b'\\' {
@@ -170,7 +170,7 @@ impl LineScanner {
                 None => {
                     self.scanned = if is_last { data.len() } else { place };
                     self.has_special |= is_last;
-                    return Ok(Found::More);
+                    return Ok(LineScan::More);
                 }
             }
             self.has_special = true;
@@ -179,30 +179,30 @@ impl LineScanner {
 
     /// Ends the row at the newline at `place`.
     #[inline]
-    fn newline(&mut self, data: &[u8], place: usize, is_last: bool) -> Result<Found, ValueError> {
+    fn newline(&mut self, data: &[u8], place: usize, is_last: bool) -> Result<LineScan, ValueError> {
         let has_special = self.has_special;
         if data[place] == b'\n' {
             if matches!(self.newline, Newline::Cr | Newline::CrLf) {
                 return Err(self.stray("newline", "\\n"));
             }
             self.newline = Newline::Lf;
-            return Ok(Found::Row { end: place, next: place + 1, has_special });
+            return Ok(LineScan::Row { end: place, next: place + 1, has_special });
         }
         match (self.newline, data.get(place + 1)) {
             (Newline::Lf, _) => Err(self.stray("carriage return", "\\r")),
-            (Newline::Cr, _) => Ok(Found::Row { end: place, next: place + 1, has_special }),
+            (Newline::Cr, _) => Ok(LineScan::Row { end: place, next: place + 1, has_special }),
             (_, None) if !is_last => {
                 self.scanned = place;
-                Ok(Found::More)
+                Ok(LineScan::More)
             }
             (_, Some(b'\n')) => {
                 self.newline = Newline::CrLf;
-                Ok(Found::Row { end: place, next: place + 2, has_special })
+                Ok(LineScan::Row { end: place, next: place + 2, has_special })
             }
             (Newline::CrLf, _) => Err(self.stray("carriage return", "\\r")),
             (Newline::Unknown, _) => {
                 self.newline = Newline::Cr;
-                Ok(Found::Row { end: place, next: place + 1, has_special })
+                Ok(LineScan::Row { end: place, next: place + 1, has_special })
             }
         }
     }
@@ -238,28 +238,28 @@ impl LineScanner {
         }
     }
 
-    fn text_marker(&mut self, data: &[u8], place: usize, is_last: bool) -> Result<Found, ValueError> {
+    fn text_marker(&mut self, data: &[u8], place: usize, is_last: bool) -> Result<LineScan, ValueError> {
         match self.marker_end(&data[place + 2..], is_last) {
-            Ok(Some(())) => Ok(Found::Marker { end: place, has_special: self.has_special }),
+            Ok(Some(())) => Ok(LineScan::Marker { end: place, has_special: self.has_special }),
             Ok(None) => {
                 self.scanned = place;
-                Ok(Found::More)
+                Ok(LineScan::More)
             }
             Err(fault) => Err(fault.into_error()),
         }
     }
 
     /// Looks for a marker. In csv it must be alone on its line; otherwise the line is data, and the result is `None`.
-    fn csv_marker(&mut self, data: &[u8], is_last: bool) -> Result<Option<Found>, ValueError> {
+    fn csv_marker(&mut self, data: &[u8], is_last: bool) -> Result<Option<LineScan>, ValueError> {
         match data.get(1) {
-            None if !is_last => return Ok(Some(Found::More)),
+            None if !is_last => return Ok(Some(LineScan::More)),
             Some(b'.') => {}
             _ => return Ok(None),
         }
         let has_style = self.newline != Newline::CrLf;
         match self.marker_end(&data[2..], is_last) {
-            Ok(Some(())) => Ok(Some(Found::Marker { end: 0, has_special: false })),
-            Ok(None) => Ok(Some(Found::More)),
+            Ok(Some(())) => Ok(Some(LineScan::Marker { end: 0, has_special: false })),
+            Ok(None) => Ok(Some(LineScan::More)),
             Err(MarkerFault::OtherNewline) if has_style => Err(MarkerFault::OtherNewline.into_error()),
             Err(_) => Ok(None),
         }

@@ -4,7 +4,7 @@ use meridian_proto::sqlstate::{
     FEATURE_NOT_SUPPORTED, INVALID_COLUMN_REFERENCE, INVALID_PARAMETER_VALUE, SYNTAX_ERROR, UNDEFINED_COLUMN,
 };
 
-use crate::encoding::Encoding;
+use crate::encoding::TextEncoding;
 use crate::error::ValueError;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -87,7 +87,7 @@ pub struct CopyOptions {
     pub force_not_null: CopyColumns,
     pub force_null: CopyColumns,
     /// Encoding of the data; `None` for the client's encoding.
-    pub encoding: Option<Encoding>,
+    pub encoding: Option<TextEncoding>,
 }
 
 impl Default for CopyOptions {
@@ -125,7 +125,7 @@ impl CopyOptions {
 
     /// Reads the options after WITH, whose names are in lower case. Rejects options that contradict each other.
     pub fn try_new(list: &[(String, CopyOptionValue)], direction: CopyDirection) -> Result<Self, ValueError> {
-        let given = Given::read(list)?;
+        let given = RawCopyOptions::read(list)?;
         let mut options = Self::of_format(given.format.unwrap_or_default());
         let is_binary = options.format == CopyFormat::Binary;
         if is_binary && given.delimiter.is_some() {
@@ -241,7 +241,7 @@ impl CopyOptions {
 
 /// The options as given. Each may occur only once.
 #[derive(Default)]
-struct Given {
+struct RawCopyOptions {
     format: Option<CopyFormat>,
     delimiter: Option<String>,
     null: Option<String>,
@@ -251,10 +251,10 @@ struct Given {
     force_quote: Option<CopyColumns>,
     force_not_null: Option<CopyColumns>,
     force_null: Option<CopyColumns>,
-    encoding: Option<Encoding>,
+    encoding: Option<TextEncoding>,
 }
 
-impl Given {
+impl RawCopyOptions {
     fn read(list: &[(String, CopyOptionValue)]) -> Result<Self, ValueError> {
         let mut given = Self::default();
         let mut names: Vec<&str> = Vec::new();
@@ -337,8 +337,8 @@ fn columns(name: &str, value: &CopyOptionValue, allows_star: bool) -> Result<Cop
 }
 
 /// The encoding with this name, for COPY's option.
-pub fn encoding(name: &str) -> Result<Encoding, ValueError> {
-    Encoding::parse(name, || "argument to option \"encoding\" must be a valid encoding name".to_owned())
+pub fn encoding(name: &str) -> Result<TextEncoding, ValueError> {
+    TextEncoding::parse(name, || "argument to option \"encoding\" must be a valid encoding name".to_owned())
 }
 
 fn one_byte(text: &str, message: &str) -> Result<u8, ValueError> {

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow::datatypes::{Schema, SchemaRef};
 use meridian_proto::SqlType;
-use meridian_proto::modifier::Modifier;
+use meridian_proto::modifier::TypeModifier;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
 
 use super::options::CopyOptions;
 use crate::builder::ColumnBuilder;
 use crate::error::ValueError;
-use crate::format::Format;
+use crate::format::FormatSettings;
 
 /// Most rows in a batch. Batches with long rows are limited by [`BATCH_BYTES_MAX`].
 pub(super) const BATCH_ROWS_MAX: usize = 65_536;
@@ -26,9 +26,9 @@ pub(super) const ROW_MIB_MAX: usize = 64;
 const FIRST_CAPACITY: usize = 1024;
 
 /// Collects rows, column by column, into batches.
-pub(super) struct Rows {
-    pub columns: Vec<Column>,
-    pub format: Format,
+pub(super) struct CopyBatchBuilder {
+    pub columns: Vec<CopyColumnBuilder>,
+    pub format: FormatSettings,
     schema: SchemaRef,
     rows_max: usize,
     /// Rows and bytes in the unfinished batch.
@@ -39,19 +39,19 @@ pub(super) struct Rows {
     finished: VecDeque<RecordBatch>,
 }
 
-pub(super) struct Column {
+pub(super) struct CopyColumnBuilder {
     pub name: String,
     pub builder: ColumnBuilder,
     sql_type: SqlType,
-    modifier: Option<Modifier>,
+    modifier: Option<TypeModifier>,
     pub force_null: bool,
     pub force_not_null: bool,
 }
 
-impl Rows {
-    pub(super) fn new(columns: &[(String, SqlType)], options: &CopyOptions, format: Format) -> Self {
+impl CopyBatchBuilder {
+    pub(super) fn new(columns: &[(String, SqlType)], options: &CopyOptions, format: FormatSettings) -> Self {
         let fields: Vec<_> = columns.iter().map(|(name, sql_type)| sql_type.field(name, true)).collect();
-        let column = |(name, sql_type): &(String, SqlType)| Column {
+        let column = |(name, sql_type): &(String, SqlType)| CopyColumnBuilder {
             name: name.clone(),
             builder: ColumnBuilder::new(sql_type, FIRST_CAPACITY),
             sql_type: sql_type.clone(),
@@ -71,7 +71,7 @@ impl Rows {
         }
     }
 
-    pub(super) fn set_modifiers(&mut self, modifiers: &[Option<Modifier>]) {
+    pub(super) fn set_modifiers(&mut self, modifiers: &[Option<TypeModifier>]) {
         for (column, modifier) in self.columns.iter_mut().zip(modifiers) {
             column.modifier = *modifier;
             column.builder = ColumnBuilder::new(&column.sql_type, FIRST_CAPACITY).with_modifier(*modifier);

@@ -2,7 +2,7 @@
 //! parser.
 
 use meridian_proto::time::US_PER_DAY;
-use meridian_proto::zone::{TimeZone, Zone};
+use meridian_proto::zone::{TimeZone, ZoneRules};
 
 use crate::calendar::{self, SECONDS_PER_DAY, US_PER_HOUR, US_PER_MINUTE, US_PER_SECOND};
 
@@ -13,12 +13,12 @@ pub(crate) struct DayCache {
     text: [u8; 10],
     days: i64,
     /// Zone, local day and offset of the last day without a clock change close to it.
-    offset: Option<(Zone, i64, i32)>,
+    offset: Option<(ZoneRules, i64, i32)>,
 }
 
 /// A local time, and the seconds east of UTC if the text has them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Iso {
+pub(super) struct IsoTimestamp {
     pub local_us: i64,
     pub east_s: Option<i32>,
 }
@@ -100,11 +100,11 @@ pub(super) fn read_time(input: &[u8]) -> Option<i64> {
 
 /// `YYYY-MM-DD[( |T)hh:mm:ss[.ffffff][Z|(+|-)hh[[:]mm]]]`
 #[inline]
-pub(super) fn read(input: &[u8], cache: &mut DayCache) -> Option<Iso> {
+pub(super) fn read(input: &[u8], cache: &mut DayCache) -> Option<IsoTimestamp> {
     let (date, rest) = input.split_first_chunk::<10>()?;
     let midnight_us = cache.days(date)? * US_PER_DAY;
     let rest = match rest {
-        [] => return Some(Iso { local_us: midnight_us, east_s: None }),
+        [] => return Some(IsoTimestamp { local_us: midnight_us, east_s: None }),
         [b' ' | b'T', rest @ ..] => rest,
         _ => return None,
     };
@@ -118,7 +118,7 @@ pub(super) fn read(input: &[u8], cache: &mut DayCache) -> Option<Iso> {
         }
         _ => return None,
     };
-    Some(Iso { local_us: midnight_us + us, east_s })
+    Some(IsoTimestamp { local_us: midnight_us + us, east_s })
 }
 
 #[inline]

@@ -6,18 +6,18 @@
 
 use meridian_proto::zone::TimeZone;
 
-use super::Fault;
-use super::tokens::{Kind, Token};
-use super::words::{self, Label, Word};
-use crate::abbreviations::Shifting;
+use super::DateTimeError;
+use super::tokens::{DateToken, DateTokenKind};
+use super::words::{self, DateKeyword, FieldLabel};
+use crate::abbreviations::DynamicAbbreviation;
 use crate::calendar::{self, SECONDS_PER_DAY, US_PER_HOUR, US_PER_MINUTE, US_PER_SECOND};
 use crate::date_style::DateOrder;
-use crate::format::Format;
+use crate::format::FormatSettings;
 use meridian_proto::time::US_PER_DAY;
 
 /// The parts that a literal contains.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Fields {
+pub(super) struct DateTimeFields {
     pub year: i64,
     pub month: i64,
     pub day: i64,
@@ -25,20 +25,20 @@ pub(super) struct Fields {
     pub minute: i64,
     pub second: i64,
     pub us: i64,
-    pub zone: Option<Zone>,
-    pub special: Option<Special>,
+    pub zone: Option<ParsedZone>,
+    pub special: Option<SpecialTime>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Zone {
+pub(super) enum ParsedZone {
     /// Seconds east of UTC.
     Offset(i32),
     Named(TimeZone),
-    Shifting(Shifting),
+    Shifting(DynamicAbbreviation),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Special {
+pub(super) enum SpecialTime {
     Epoch,
     Infinity,
     NegInfinity,
@@ -66,7 +66,7 @@ mod part {
 const ZONE_HOURS_MAX: i64 = 15;
 
 /// Reads a date, with or without a time.
-pub(super) fn decode(tokens: &[Token], format: &Format) -> Result<Fields, Fault> {
+pub(super) fn decode(tokens: &[DateToken], format: &FormatSettings) -> Result<DateTimeFields, DateTimeError> {
     let decoder = run(tokens, format, false)?;
     if decoder.fields.special.is_some() {
         return Ok(decoder.fields);
@@ -76,17 +76,17 @@ pub(super) fn decode(tokens: &[Token], format: &Format) -> Result<Fields, Fault>
 }
 
 /// Reads a time of day. A date before it is checked and ignored.
-pub(super) fn decode_time(tokens: &[Token], format: &Format) -> Result<Fields, Fault> {
+pub(super) fn decode_time(tokens: &[DateToken], format: &FormatSettings) -> Result<DateTimeFields, DateTimeError> {
     let decoder = run(tokens, format, true)?;
     decoder.finish_time()
 }
 
-fn run<'a>(tokens: &'a [Token], format: &'a Format, is_time: bool) -> Result<Decoder<'a>, Fault> {
+fn run<'a>(tokens: &'a [DateToken], format: &'a FormatSettings, is_time: bool) -> Result<Decoder<'a>, DateTimeError> {
     let mut decoder = Decoder {
         tokens,
         format,
         is_time,
-        fields: Fields::default(),
+        fields: DateTimeFields::default(),
         seen: 0,
         label: None,
         has_text_month: false,
@@ -99,7 +99,7 @@ fn run<'a>(tokens: &'a [Token], format: &'a Format, is_time: bool) -> Result<Dec
     for place in 0..tokens.len() {
         let found = decoder.token(place)?;
         if found & decoder.seen != 0 {
-            return Err(Fault::Syntax);
+            return Err(DateTimeError::Syntax);
         }
         decoder.seen |= found;
     }
@@ -107,20 +107,20 @@ fn run<'a>(tokens: &'a [Token], format: &'a Format, is_time: bool) -> Result<Dec
 }
 
 struct Decoder<'a> {
-    tokens: &'a [Token],
-    format: &'a Format,
+    tokens: &'a [DateToken],
+    format: &'a FormatSettings,
     is_time: bool,
-    fields: Fields,
+    fields: DateTimeFields,
     seen: u32,
     /// The meaning of the next number, if a label has named it.
-    label: Option<Label>,
+    label: Option<FieldLabel>,
     has_text_month: bool,
     is_julian: bool,
     has_short_year: bool,
     day_of_year: i64,
     is_bc: bool,
     /// am or pm.
-    half: Option<Word>,
+    half: Option<DateKeyword>,
 }
 
 impl Decoder<'_> {
@@ -129,32 +129,32 @@ impl Decoder<'_> {
     }
 
     /// Reads one token and returns the parts that it contains.
-    fn token(&mut self, place: usize) -> Result<u32, Fault> {
+    fn token(&mut self, place: usize) -> Result<u32, DateTimeError> {
         let text = self.tokens[place].text.as_str();
         match self.tokens[place].kind {
-            Kind::Date if self.is_time => self.date_in_time(place, text),
-            Kind::Date => self.date_token(text),
-            Kind::Time => self.clock(text),
-            Kind::Signed => {
-                self.fields.zone = Some(Zone::Offset(displacement(text)?));
+            DateTokenKind::Date if self.is_time => self.date_in_time(place, text),
+            DateTokenKind::Date => self.date_token(text),
+            DateTokenKind::Time => self.clock(text),
+            DateTokenKind::Signed => {
+                self.fields.zone = Some(ParsedZone::Offset(displacement(text)?));
                 Ok(part::ZONE)
             }
-            Kind::Number => match self.label.take() {
+            DateTokenKind::Number => match self.label.take() {
                 Some(label) => self.labelled(label, text),
                 None if self.is_time => self.number_in_time(place, text),
                 None => self.number_token(text),
             },
-            Kind::Word | Kind::Special => self.word(place, text),
+            DateTokenKind::Word | DateTokenKind::Special => self.word(place, text),
         }
     }
 
-    fn date_token(&mut self, text: &str) -> Result<u32, Fault> {
+    fn date_token(&mut self, text: &str) -> Result<u32, DateTimeError> {
         match self.label {
-            Some(Label::Julian) => {
-                let mark = text.find('-').ok_or(Fault::Syntax)?;
+            Some(FieldLabel::Julian) => {
+                let mark = text.find('-').ok_or(DateTimeError::Syntax)?;
                 self.label = None;
                 self.julian(&text[..mark])?;
-                self.fields.zone = Some(Zone::Offset(displacement(&text[mark..])?));
+                self.fields.zone = Some(ParsedZone::Offset(displacement(&text[mark..])?));
                 return Ok(part::DATE | part::TIME | part::ZONE);
             }
             None if !self.has(part::MONTH | part::DAY) => return self.date(text),
@@ -162,18 +162,21 @@ impl Decoder<'_> {
         }
         // The date is already known, so this is a zone's name, or a time with an offset as in `040506-08`.
         if text.starts_with(|c: char| c.is_ascii_digit()) || self.label.is_some() {
-            if self.label.take().is_some_and(|label| label != Label::Time) {
-                return Err(Fault::Syntax);
+            if self.label.take().is_some_and(|label| label != FieldLabel::Time) {
+                return Err(DateTimeError::Syntax);
             }
             return self.time_with_offset(text, self.seen);
         }
         self.named_zone(text)
     }
 
-    fn date_in_time(&mut self, place: usize, text: &str) -> Result<u32, Fault> {
+    fn date_in_time(&mut self, place: usize, text: &str) -> Result<u32, DateTimeError> {
         let last = self.tokens.last().map(|token| token.kind);
         let follows = self.tokens.get(1).map(|token| token.kind);
-        if place == 0 && self.tokens.len() >= 2 && (last == Some(Kind::Date) || follows == Some(Kind::Time)) {
+        if place == 0
+            && self.tokens.len() >= 2
+            && (last == Some(DateTokenKind::Date) || follows == Some(DateTokenKind::Time))
+        {
             return self.date(text);
         }
         if text.starts_with(|c: char| c.is_ascii_digit()) {
@@ -182,23 +185,23 @@ impl Decoder<'_> {
         self.named_zone(text)
     }
 
-    fn time_with_offset(&mut self, text: &str, seen: u32) -> Result<u32, Fault> {
+    fn time_with_offset(&mut self, text: &str, seen: u32) -> Result<u32, DateTimeError> {
         if self.has(part::TIME) {
-            return Err(Fault::Syntax);
+            return Err(DateTimeError::Syntax);
         }
-        let mark = text.find('-').ok_or(Fault::Syntax)?;
-        self.fields.zone = Some(Zone::Offset(displacement(&text[mark..])?));
+        let mark = text.find('-').ok_or(DateTimeError::Syntax)?;
+        self.fields.zone = Some(ParsedZone::Offset(displacement(&text[mark..])?));
         Ok(self.run_together(&text[..mark], seen)? | part::ZONE)
     }
 
-    fn named_zone(&mut self, text: &str) -> Result<u32, Fault> {
-        let zone = crate::abbreviations::zone_in_literal(text).ok_or_else(|| Fault::Zone(text.to_owned()))?;
-        self.fields.zone = Some(Zone::Named(zone));
+    fn named_zone(&mut self, text: &str) -> Result<u32, DateTimeError> {
+        let zone = crate::abbreviations::zone_in_literal(text).ok_or_else(|| DateTimeError::Zone(text.to_owned()))?;
+        self.fields.zone = Some(ParsedZone::Named(zone));
         Ok(part::ZONE)
     }
 
     /// `2024-01-02`, `1/2/2024`, `2-jan-2024`: letters are the month, numbers the other parts.
-    fn date(&mut self, text: &str) -> Result<u32, Fault> {
+    fn date(&mut self, text: &str) -> Result<u32, DateTimeError> {
         let mut parts = date_parts(text)?;
         let mut found = 0;
         for part_text in &mut parts {
@@ -206,14 +209,14 @@ impl Decoder<'_> {
                 continue;
             }
             match words::date_word(part_text) {
-                Some(Word::Ignored) => continue,
-                Some(Word::Month(month)) if (self.seen | found) & part::MONTH == 0 => {
+                Some(DateKeyword::Ignored) => continue,
+                Some(DateKeyword::Month(month)) if (self.seen | found) & part::MONTH == 0 => {
                     self.fields.month = month;
                     self.has_text_month = true;
                     found |= part::MONTH;
                     *part_text = "";
                 }
-                _ => return Err(Fault::Syntax),
+                _ => return Err(DateTimeError::Syntax),
             }
         }
         for part_text in parts {
@@ -222,80 +225,80 @@ impl Decoder<'_> {
             }
             let part_found = self.number(part_text, self.seen | found)?;
             if part_found & (self.seen | found) != 0 {
-                return Err(Fault::Syntax);
+                return Err(DateTimeError::Syntax);
             }
             found |= part_found;
         }
         let complete = (self.seen | found) & !(part::DAY_OF_YEAR | part::ZONE);
-        if complete == part::DATE { Ok(found) } else { Err(Fault::Syntax) }
+        if complete == part::DATE { Ok(found) } else { Err(DateTimeError::Syntax) }
     }
 
     /// `04:05`, `04:05:06.789`.
-    fn clock(&mut self, text: &str) -> Result<u32, Fault> {
-        if self.label.take().is_some_and(|label| label != Label::Time) {
-            return Err(Fault::Syntax);
+    fn clock(&mut self, text: &str) -> Result<u32, DateTimeError> {
+        if self.label.take().is_some_and(|label| label != FieldLabel::Time) {
+            return Err(DateTimeError::Syntax);
         }
-        let clock = Clock::parse(text)?;
+        let clock = ClockTime::parse(text)?;
         self.fields.hour = clock.hour;
         self.fields.minute = clock.minute;
         self.fields.second = clock.second;
         self.fields.us = clock.us;
         if self.fields.time_us() > US_PER_DAY {
-            return Err(Fault::Overflow);
+            return Err(DateTimeError::Overflow);
         }
         Ok(part::TIME)
     }
 
-    fn labelled(&mut self, label: Label, text: &str) -> Result<u32, Fault> {
+    fn labelled(&mut self, label: FieldLabel, text: &str) -> Result<u32, DateTimeError> {
         let whole = text.split('.').next().unwrap_or_default();
         let has_point = whole.len() < text.len();
-        if has_point && !matches!(label, Label::Julian | Label::Time | Label::Second) {
-            return Err(Fault::Syntax);
+        if has_point && !matches!(label, FieldLabel::Julian | FieldLabel::Time | FieldLabel::Second) {
+            return Err(DateTimeError::Syntax);
         }
         let value = || integer(whole);
         Ok(match label {
-            Label::Year => {
+            FieldLabel::Year => {
                 self.fields.year = value()?;
                 part::YEAR
             }
-            Label::Month if self.has(part::MONTH) && self.has(part::HOUR) => {
+            FieldLabel::Month if self.has(part::MONTH) && self.has(part::HOUR) => {
                 self.fields.minute = value()?;
                 part::MINUTE
             }
-            Label::Month => {
+            FieldLabel::Month => {
                 self.fields.month = value()?;
                 part::MONTH
             }
-            Label::Day => {
+            FieldLabel::Day => {
                 self.fields.day = value()?;
                 part::DAY
             }
-            Label::Hour => {
+            FieldLabel::Hour => {
                 self.fields.hour = value()?;
                 part::HOUR
             }
-            Label::Minute => {
+            FieldLabel::Minute => {
                 self.fields.minute = value()?;
                 part::MINUTE
             }
-            Label::Second => {
+            FieldLabel::Second => {
                 self.fields.second = value()?;
                 if has_point {
                     self.fields.us = fraction_us(&text[whole.len()..])?;
                 }
                 part::SECOND
             }
-            Label::Julian => self.julian(text)?,
-            Label::Time => {
+            FieldLabel::Julian => self.julian(text)?,
+            FieldLabel::Time => {
                 let found = self.run_together(text, self.seen | part::DATE)?;
-                if found == part::TIME { found } else { return Err(Fault::Syntax) }
+                if found == part::TIME { found } else { return Err(DateTimeError::Syntax) }
             }
-            Label::Unusable => return Err(Fault::Syntax),
+            FieldLabel::Unusable => return Err(DateTimeError::Syntax),
         })
     }
 
     /// Reads a Julian day. Its fraction is the time of day.
-    fn julian(&mut self, text: &str) -> Result<u32, Fault> {
+    fn julian(&mut self, text: &str) -> Result<u32, DateTimeError> {
         let whole = text.split('.').next().unwrap_or_default();
         let days = integer(whole)? + calendar::DAYS_MIN;
         let (year, month, day) = calendar::date_of(days);
@@ -304,12 +307,12 @@ impl Decoder<'_> {
         if whole.len() == text.len() {
             return Ok(part::DATE);
         }
-        let fraction = text[whole.len()..].parse::<f64>().map_err(|_| Fault::Syntax)?;
+        let fraction = text[whole.len()..].parse::<f64>().map_err(|_| DateTimeError::Syntax)?;
         self.fields.set_time_us((fraction * US_PER_DAY as f64) as i64);
         Ok(part::DATE | part::TIME)
     }
 
-    fn number_token(&mut self, text: &str) -> Result<u32, Fault> {
+    fn number_token(&mut self, text: &str) -> Result<u32, DateTimeError> {
         let whole = text.split('.').next().unwrap_or_default();
         let has_point = whole.len() < text.len();
         if has_point && self.seen & part::DATE == 0 {
@@ -324,22 +327,22 @@ impl Decoder<'_> {
         self.number(text, self.seen)
     }
 
-    fn number_in_time(&mut self, place: usize, text: &str) -> Result<u32, Fault> {
+    fn number_in_time(&mut self, place: usize, text: &str) -> Result<u32, DateTimeError> {
         let whole = text.split('.').next().unwrap_or_default();
         let has_point = whole.len() < text.len();
         let last = self.tokens.last().map(|token| token.kind);
-        if has_point && place == 0 && self.tokens.len() >= 2 && last == Some(Kind::Date) {
+        if has_point && place == 0 && self.tokens.len() >= 2 && last == Some(DateTokenKind::Date) {
             return self.date(text);
         }
         match (has_point, whole.len(), text.len()) {
-            (true, 0..=2, _) => Err(Fault::Syntax),
+            (true, 0..=2, _) => Err(DateTimeError::Syntax),
             (true, ..) | (false, _, 5..) => self.run_together(text, self.seen | part::DATE),
             _ => self.number(text, self.seen | part::DATE),
         }
     }
 
     /// Reads a single number. Its meaning depends on the known parts.
-    fn number(&mut self, text: &str, seen: u32) -> Result<u32, Fault> {
+    fn number(&mut self, text: &str, seen: u32) -> Result<u32, DateTimeError> {
         let whole = text.split('.').next().unwrap_or_default();
         let value = integer(whole)?;
         if whole.len() < text.len() {
@@ -373,7 +376,7 @@ impl Decoder<'_> {
             YEAR_MONTH => part::DAY,
             MONTH_DAY => part::YEAR,
             part::DATE => return self.run_together(text, seen),
-            _ => return Err(Fault::Syntax),
+            _ => return Err(DateTimeError::Syntax),
         };
         match found {
             part::YEAR => {
@@ -387,13 +390,13 @@ impl Decoder<'_> {
     }
 
     /// Reads digits without separators: `20240102`, `040506.789`, `0405`.
-    fn run_together(&mut self, text: &str, seen: u32) -> Result<u32, Fault> {
+    fn run_together(&mut self, text: &str, seen: u32) -> Result<u32, DateTimeError> {
         let whole = text.split('.').next().unwrap_or_default();
         let has_point = whole.len() < text.len();
         if whole.is_empty() || !whole.bytes().all(|b| b.is_ascii_digit()) {
-            return Err(Fault::Syntax);
+            return Err(DateTimeError::Syntax);
         }
-        let two = |end: usize| whole[end - 2..end].parse::<i64>().map_err(|_| Fault::Syntax);
+        let two = |end: usize| whole[end - 2..end].parse::<i64>().map_err(|_| DateTimeError::Syntax);
         if has_point {
             self.fields.us = fraction_us(&text[whole.len()..])?;
         } else if seen & part::DATE != part::DATE && whole.len() >= 6 {
@@ -410,56 +413,60 @@ impl Decoder<'_> {
             self.fields.second = if whole.len() == 6 { two(6)? } else { 0 };
             return Ok(part::TIME);
         }
-        Err(Fault::Syntax)
+        Err(DateTimeError::Syntax)
     }
 
-    fn word(&mut self, place: usize, text: &str) -> Result<u32, Fault> {
+    fn word(&mut self, place: usize, text: &str) -> Result<u32, DateTimeError> {
         if let Some(east_s) = crate::abbreviations::offset_of(text) {
-            let shifting = Shifting::find(text).filter(|_| !self.is_time);
-            self.fields.zone = Some(shifting.map_or(Zone::Offset(east_s), Zone::Shifting));
+            let shifting = DynamicAbbreviation::find(text).filter(|_| !self.is_time);
+            self.fields.zone = Some(shifting.map_or(ParsedZone::Offset(east_s), ParsedZone::Shifting));
             return Ok(part::ZONE);
         }
         let Some(word) = words::date_word(text) else {
-            let zone = crate::abbreviations::zone_in_literal(text).ok_or(Fault::Syntax)?;
-            self.fields.zone = Some(Zone::Named(zone));
+            let zone = crate::abbreviations::zone_in_literal(text).ok_or(DateTimeError::Syntax)?;
+            self.fields.zone = Some(ParsedZone::Named(zone));
             return Ok(part::ZONE);
         };
         Ok(match word {
-            Word::Ignored => 0,
-            Word::Now | Word::Today | Word::Tomorrow | Word::Yesterday => self.relative(word)?,
-            Word::Epoch => self.special(Special::Epoch)?,
-            Word::Infinity => self.special(Special::Infinity)?,
-            Word::NegInfinity => self.special(Special::NegInfinity)?,
-            Word::AllBalls => {
+            DateKeyword::Ignored => 0,
+            DateKeyword::Now | DateKeyword::Today | DateKeyword::Tomorrow | DateKeyword::Yesterday => {
+                self.relative(word)?
+            }
+            DateKeyword::Epoch => self.special(SpecialTime::Epoch)?,
+            DateKeyword::Infinity => self.special(SpecialTime::Infinity)?,
+            DateKeyword::NegInfinity => self.special(SpecialTime::NegInfinity)?,
+            DateKeyword::AllBalls => {
                 self.fields.set_time_us(0);
-                self.fields.zone = Some(Zone::Offset(0));
+                self.fields.zone = Some(ParsedZone::Offset(0));
                 part::TIME | part::ZONE
             }
-            Word::Month(_) if self.is_time => return Err(Fault::Syntax),
-            Word::Month(month) => self.text_month(month),
-            Word::DayOfWeek if self.is_time => return Err(Fault::Syntax),
-            Word::DayOfWeek => part::WEEKDAY,
-            Word::Am | Word::Pm => {
+            DateKeyword::Month(_) if self.is_time => return Err(DateTimeError::Syntax),
+            DateKeyword::Month(month) => self.text_month(month),
+            DateKeyword::DayOfWeek if self.is_time => return Err(DateTimeError::Syntax),
+            DateKeyword::DayOfWeek => part::WEEKDAY,
+            DateKeyword::Am | DateKeyword::Pm => {
                 self.half = Some(word);
                 part::HALF
             }
-            Word::Ad | Word::Bc => {
-                self.is_bc = word == Word::Bc;
+            DateKeyword::Ad | DateKeyword::Bc => {
+                self.is_bc = word == DateKeyword::Bc;
                 part::ERA
             }
-            Word::SummerTime => match &mut self.fields.zone {
-                Some(Zone::Offset(east_s)) => {
+            DateKeyword::SummerTime => match &mut self.fields.zone {
+                Some(ParsedZone::Offset(east_s)) => {
                     *east_s += 3600;
                     part::SUMMER
                 }
-                _ => return Err(Fault::Syntax),
+                _ => return Err(DateTimeError::Syntax),
             },
-            Word::Label(Label::Hour | Label::Minute | Label::Second) if self.is_time => return Err(Fault::Syntax),
-            Word::Label(label) => {
+            DateKeyword::Label(FieldLabel::Hour | FieldLabel::Minute | FieldLabel::Second) if self.is_time => {
+                return Err(DateTimeError::Syntax);
+            }
+            DateKeyword::Label(label) => {
                 self.label = Some(label);
                 0
             }
-            Word::IsoTime => self.iso_time(place)?,
+            DateKeyword::IsoTime => self.iso_time(place)?,
         })
     }
 
@@ -478,38 +485,38 @@ impl Decoder<'_> {
     }
 
     /// Reads the `t` between a date and a time.
-    fn iso_time(&mut self, place: usize) -> Result<u32, Fault> {
+    fn iso_time(&mut self, place: usize) -> Result<u32, DateTimeError> {
         let next = self.tokens.get(place + 1).map(|token| token.kind);
-        let is_sensible = matches!(next, Some(Kind::Number | Kind::Time | Kind::Date));
+        let is_sensible = matches!(next, Some(DateTokenKind::Number | DateTokenKind::Time | DateTokenKind::Date));
         if !is_sensible || (!self.is_time && !self.has(part::DATE)) {
-            return Err(Fault::Syntax);
+            return Err(DateTimeError::Syntax);
         }
-        self.label = Some(Label::Time);
+        self.label = Some(FieldLabel::Time);
         Ok(0)
     }
 
-    fn special(&mut self, special: Special) -> Result<u32, Fault> {
+    fn special(&mut self, special: SpecialTime) -> Result<u32, DateTimeError> {
         if self.is_time {
-            return Err(Fault::Syntax);
+            return Err(DateTimeError::Syntax);
         }
         self.fields.special = Some(special);
         Ok(part::DATE | part::TIME | part::ZONE)
     }
 
     /// Reads `now`, `today`, `tomorrow` or `yesterday`, in the session's zone.
-    fn relative(&mut self, word: Word) -> Result<u32, Fault> {
-        if self.is_time && word != Word::Now {
-            return Err(Fault::Syntax);
+    fn relative(&mut self, word: DateKeyword) -> Result<u32, DateTimeError> {
+        if self.is_time && word != DateKeyword::Now {
+            return Err(DateTimeError::Syntax);
         }
         let now_us = self.format.now_us();
         let local_us = self.format.time_zone.to_local_us(now_us);
         let days = local_us.div_euclid(US_PER_DAY);
         let days = match word {
-            Word::Tomorrow => days + 1,
-            Word::Yesterday => days - 1,
+            DateKeyword::Tomorrow => days + 1,
+            DateKeyword::Yesterday => days - 1,
             _ => days,
         };
-        if word == Word::Now {
+        if word == DateKeyword::Now {
             self.fields.set_time_us(local_us.rem_euclid(US_PER_DAY));
         }
         if self.is_time {
@@ -518,70 +525,70 @@ impl Decoder<'_> {
         let (year, month, day) = calendar::date_of(days);
         (self.fields.year, self.fields.month, self.fields.day) = (year, month.into(), day.into());
         self.is_julian = true;
-        if word != Word::Now {
+        if word != DateKeyword::Now {
             return Ok(part::DATE);
         }
         let east_s = self.format.time_zone.rules().offset_s_at(now_us.div_euclid(US_PER_SECOND));
-        self.fields.zone = Some(Zone::Offset(east_s));
+        self.fields.zone = Some(ParsedZone::Offset(east_s));
         Ok(part::DATE | part::TIME | part::ZONE)
     }
 
-    fn finish(mut self) -> Result<Fields, Fault> {
+    fn finish(mut self) -> Result<DateTimeFields, DateTimeError> {
         self.check_date()?;
         self.apply_half()?;
         if !self.has(part::DATE) {
-            return Err(Fault::Syntax);
+            return Err(DateTimeError::Syntax);
         }
         if self.fields.time_us() > US_PER_DAY {
-            return Err(Fault::Overflow);
+            return Err(DateTimeError::Overflow);
         }
         Ok(self.fields)
     }
 
-    fn finish_time(mut self) -> Result<Fields, Fault> {
+    fn finish_time(mut self) -> Result<DateTimeFields, DateTimeError> {
         self.check_date()?;
         self.apply_half()?;
         let fields = &self.fields;
         let is_in_range = fields.hour <= 24 && fields.minute <= 59 && fields.second <= 60;
         if !is_in_range || fields.time_us() > US_PER_DAY {
-            return Err(Fault::Overflow);
+            return Err(DateTimeError::Overflow);
         }
         if !self.has(part::TIME) {
-            return Err(Fault::Syntax);
+            return Err(DateTimeError::Syntax);
         }
-        if let Some(Zone::Named(zone)) = &fields.zone
+        if let Some(ParsedZone::Named(zone)) = &fields.zone
             && zone.fixed_offset_s().is_none()
             && !self.has(part::DATE)
         {
-            return Err(Fault::Syntax);
+            return Err(DateTimeError::Syntax);
         }
         Ok(self.fields)
     }
 
-    fn apply_half(&mut self) -> Result<(), Fault> {
+    fn apply_half(&mut self) -> Result<(), DateTimeError> {
         let Some(half) = self.half else { return Ok(()) };
         let hour = &mut self.fields.hour;
         if *hour > 12 {
-            return Err(Fault::Overflow);
+            return Err(DateTimeError::Overflow);
         }
         match half {
-            Word::Am if *hour == 12 => *hour = 0,
-            Word::Pm if *hour != 12 => *hour += 12,
+            DateKeyword::Am if *hour == 12 => *hour = 0,
+            DateKeyword::Pm if *hour != 12 => *hour += 12,
             _ => {}
         }
         Ok(())
     }
 
     /// Determines the year's century and era, and checks month and day.
-    fn check_date(&mut self) -> Result<(), Fault> {
+    fn check_date(&mut self) -> Result<(), DateTimeError> {
         let fields = &mut self.fields;
         if self.seen & part::YEAR != 0 && !self.is_julian {
             match (self.is_bc, self.has_short_year) {
-                (true, _) if fields.year <= 0 => return Err(Fault::Overflow),
+                (true, _) if fields.year <= 0 => return Err(DateTimeError::Overflow),
                 (true, _) => fields.year = 1 - fields.year,
                 (false, true) if fields.year < 70 => fields.year += 2000,
                 (false, true) => fields.year += 1900,
-                (false, false) if fields.year <= 0 => return Err(Fault::Overflow),
+                (false, false) if fields.year <= 0 => return Err(DateTimeError::Overflow),
                 (false, false) => {}
             }
         }
@@ -591,20 +598,20 @@ impl Decoder<'_> {
             (fields.year, fields.month, fields.day) = (year, month.into(), day.into());
         }
         if self.seen & part::MONTH != 0 && !(1..=12).contains(&fields.month) {
-            return Err(Fault::MonthOrDay);
+            return Err(DateTimeError::MonthOrDay);
         }
         if self.seen & part::DAY != 0 && !(1..=31).contains(&fields.day) {
-            return Err(Fault::MonthOrDay);
+            return Err(DateTimeError::MonthOrDay);
         }
         let is_complete = self.seen & part::DATE == part::DATE;
         if is_complete && fields.day > calendar::month_days(fields.year, fields.month as u32).into() {
-            return Err(Fault::Overflow);
+            return Err(DateTimeError::Overflow);
         }
         Ok(())
     }
 }
 
-impl Fields {
+impl DateTimeFields {
     pub(super) fn time_us(&self) -> i64 {
         self.hour * US_PER_HOUR + self.minute * US_PER_MINUTE + self.second * US_PER_SECOND + self.us
     }
@@ -623,9 +630,9 @@ impl Fields {
     /// Seconds east of UTC for the literal's zone, or for the session's if the literal has none.
     pub(super) fn offset_s(&self, local_us: i64, session: &TimeZone) -> i32 {
         let zone = match &self.zone {
-            Some(Zone::Offset(east_s)) => return *east_s,
-            Some(Zone::Shifting(zone)) => return zone.offset_s_at_local(local_us.div_euclid(US_PER_SECOND)),
-            Some(Zone::Named(zone)) => zone,
+            Some(ParsedZone::Offset(east_s)) => return *east_s,
+            Some(ParsedZone::Shifting(zone)) => return zone.offset_s_at_local(local_us.div_euclid(US_PER_SECOND)),
+            Some(ParsedZone::Named(zone)) => zone,
             None => session,
         };
         zone.rules().offset_s_at_local(
@@ -637,17 +644,17 @@ impl Fields {
 
 /// A time of the form `h:m`, `h:m:s` or `h:m:s.f`.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Clock {
+pub(super) struct ClockTime {
     pub hour: i64,
     pub minute: i64,
     pub second: i64,
     pub us: i64,
 }
 
-impl Clock {
+impl ClockTime {
     /// Parses a time. Minutes and seconds are checked; the caller must check the hours. `a:b.c` means minutes and
     /// seconds.
-    pub(super) fn parse(text: &str) -> Result<Self, Fault> {
+    pub(super) fn parse(text: &str) -> Result<Self, DateTimeError> {
         let (clock, fraction) = match text.find('.') {
             Some(mark) => (&text[..mark], fraction_us(&text[mark..])?),
             None => (text, 0),
@@ -660,29 +667,30 @@ impl Clock {
             (Some(hour), Some(minute), Some(second)) => Self { hour, minute, second, us: 0 },
             (Some(minute), Some(second), None) if text.contains('.') => Self { hour: 0, minute, second, us: 0 },
             (Some(hour), Some(minute), None) => Self { hour, minute, second: 0, us: 0 },
-            _ => return Err(Fault::Syntax),
+            _ => return Err(DateTimeError::Syntax),
         };
         clock.us = fraction;
         if has_more {
-            return Err(Fault::Syntax);
+            return Err(DateTimeError::Syntax);
         }
         if clock.minute > 59 || clock.second > 60 {
-            return Err(Fault::Overflow);
+            return Err(DateTimeError::Overflow);
         }
         Ok(clock)
     }
 }
 
 /// Seconds east of UTC for `+hh`, `+hh:mm[:ss]` or `+hhmm`.
-pub(super) fn displacement(text: &str) -> Result<i32, Fault> {
+pub(super) fn displacement(text: &str) -> Result<i32, DateTimeError> {
     let (sign, digits) = match text.as_bytes().first() {
         Some(b'-') => (-1, &text[1..]),
         Some(b'+') => (1, &text[1..]),
-        _ => return Err(Fault::Syntax),
+        _ => return Err(DateTimeError::Syntax),
     };
     let length = digits.find(|c: char| !c.is_ascii_digit() && c != ':').unwrap_or(digits.len());
     let mut parts = digits[..length].split(':');
-    let mut number = || parts.next().map(|part| integer_or_none(part).map_err(|_| Fault::Displacement)).transpose();
+    let mut number =
+        || parts.next().map(|part| integer_or_none(part).map_err(|_| DateTimeError::Displacement)).transpose();
     let mut hours = number()?.unwrap_or(0);
     let (mut minutes, seconds) = (number()?, number()?.unwrap_or(0));
     if minutes.is_none() && text.len() > 3 && length == digits.len() {
@@ -691,21 +699,23 @@ pub(super) fn displacement(text: &str) -> Result<i32, Fault> {
     }
     let minutes = minutes.unwrap_or(0);
     if hours > ZONE_HOURS_MAX || minutes > 59 || seconds > 59 {
-        return Err(Fault::Displacement);
+        return Err(DateTimeError::Displacement);
     }
     if parts.next().is_some() || length < digits.len() {
-        return Err(Fault::Syntax);
+        return Err(DateTimeError::Syntax);
     }
-    i32::try_from(hours * 3600 + minutes * 60 + seconds).map(|east_s| sign * east_s).map_err(|_| Fault::Displacement)
+    i32::try_from(hours * 3600 + minutes * 60 + seconds)
+        .map(|east_s| sign * east_s)
+        .map_err(|_| DateTimeError::Displacement)
 }
 
 /// The parts of a date without their separators.
-fn date_parts(text: &str) -> Result<Vec<&str>, Fault> {
+fn date_parts(text: &str) -> Result<Vec<&str>, DateTimeError> {
     let mut parts = Vec::new();
     let mut rest = text;
     while !rest.is_empty() {
         rest = rest.trim_start_matches(|c: char| !c.is_ascii_alphanumeric());
-        let Some(first) = rest.chars().next() else { return Err(Fault::Syntax) };
+        let Some(first) = rest.chars().next() else { return Err(DateTimeError::Syntax) };
         let is_digit = first.is_ascii_digit();
         let inside = |c: char| if is_digit { c.is_ascii_digit() } else { c.is_ascii_alphabetic() };
         let length = rest.find(|c| !inside(c)).unwrap_or(rest.len());
@@ -717,23 +727,23 @@ fn date_parts(text: &str) -> Result<Vec<&str>, Fault> {
 }
 
 /// Parses a number without a sign that fits an `i32`.
-pub(super) fn integer(text: &str) -> Result<i64, Fault> {
+pub(super) fn integer(text: &str) -> Result<i64, DateTimeError> {
     if text.is_empty() || !text.bytes().all(|b| b.is_ascii_digit()) {
-        return Err(Fault::Syntax);
+        return Err(DateTimeError::Syntax);
     }
-    text.parse::<i32>().map(i64::from).map_err(|_| Fault::Overflow)
+    text.parse::<i32>().map(i64::from).map_err(|_| DateTimeError::Overflow)
 }
 
 /// Like [`integer`], but an empty text is 0, as in C.
-fn integer_or_none(text: &str) -> Result<i64, Fault> {
+fn integer_or_none(text: &str) -> Result<i64, DateTimeError> {
     if text.is_empty() { Ok(0) } else { integer(text) }
 }
 
 /// The microseconds in a fraction `.fff`, rounded.
-pub(super) fn fraction_us(text: &str) -> Result<i64, Fault> {
+pub(super) fn fraction_us(text: &str) -> Result<i64, DateTimeError> {
     if text == "." {
         return Ok(0);
     }
-    let fraction = text.parse::<f64>().map_err(|_| Fault::Syntax)?;
+    let fraction = text.parse::<f64>().map_err(|_| DateTimeError::Syntax)?;
     Ok((fraction * US_PER_SECOND as f64).round_ties_even() as i64)
 }

@@ -3,8 +3,8 @@
 use arrow::datatypes::IntervalMonthDayNano;
 use meridian_proto::time::US_PER_DAY;
 
-use super::Fault;
-use super::words::Unit;
+use super::DateTimeError;
+use super::words::IntervalLiteralUnit;
 use crate::calendar::{US_PER_HOUR, US_PER_MINUTE, US_PER_SECOND, interval_of};
 
 /// Length of a month for fractions of months.
@@ -12,41 +12,41 @@ const DAYS_PER_MONTH: f64 = 30.0;
 
 /// The parts of an interval while it is read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Parts {
+pub(super) struct IntervalParts {
     years: i32,
     months: i32,
     days: i32,
     pub(super) us: i64,
 }
 
-impl Parts {
+impl IntervalParts {
     pub(super) fn finish(self) -> Option<IntervalMonthDayNano> {
         let months = self.years.checked_mul(12)?.checked_add(self.months)?;
         interval_of(months, self.days, self.us)
     }
 
     /// Adds a number of units, given as a whole part and a fraction.
-    pub(super) fn add(&mut self, whole: i64, fraction: f64, unit: Unit) -> Result<(), Fault> {
-        self.try_add(whole, fraction, unit).ok_or(Fault::Overflow)
+    pub(super) fn add(&mut self, whole: i64, fraction: f64, unit: IntervalLiteralUnit) -> Result<(), DateTimeError> {
+        self.try_add(whole, fraction, unit).ok_or(DateTimeError::Overflow)
     }
 
-    fn try_add(&mut self, whole: i64, fraction: f64, unit: Unit) -> Option<()> {
+    fn try_add(&mut self, whole: i64, fraction: f64, unit: IntervalLiteralUnit) -> Option<()> {
         match unit {
-            Unit::Microsecond => self.add_us(whole, fraction, 1),
-            Unit::Millisecond => self.add_us(whole, fraction, 1000),
-            Unit::Second => self.add_us(whole, fraction, US_PER_SECOND),
-            Unit::Minute => self.add_us(whole, fraction, US_PER_MINUTE),
-            Unit::Hour => self.add_us(whole, fraction, US_PER_HOUR),
-            Unit::Day => self.add_days(whole, fraction, 1.0),
-            Unit::Week => self.add_days(whole.checked_mul(7)?, fraction, 7.0),
-            Unit::Month => {
+            IntervalLiteralUnit::Microsecond => self.add_us(whole, fraction, 1),
+            IntervalLiteralUnit::Millisecond => self.add_us(whole, fraction, 1000),
+            IntervalLiteralUnit::Second => self.add_us(whole, fraction, US_PER_SECOND),
+            IntervalLiteralUnit::Minute => self.add_us(whole, fraction, US_PER_MINUTE),
+            IntervalLiteralUnit::Hour => self.add_us(whole, fraction, US_PER_HOUR),
+            IntervalLiteralUnit::Day => self.add_days(whole, fraction, 1.0),
+            IntervalLiteralUnit::Week => self.add_days(whole.checked_mul(7)?, fraction, 7.0),
+            IntervalLiteralUnit::Month => {
                 self.months = self.months.checked_add(i32::try_from(whole).ok()?)?;
                 self.add_days(0, fraction, DAYS_PER_MONTH)
             }
-            Unit::Year => self.add_years(whole, fraction, 1),
-            Unit::Decade => self.add_years(whole, fraction, 10),
-            Unit::Century => self.add_years(whole, fraction, 100),
-            Unit::Millennium => self.add_years(whole, fraction, 1000),
+            IntervalLiteralUnit::Year => self.add_years(whole, fraction, 1),
+            IntervalLiteralUnit::Decade => self.add_years(whole, fraction, 10),
+            IntervalLiteralUnit::Century => self.add_years(whole, fraction, 100),
+            IntervalLiteralUnit::Millennium => self.add_years(whole, fraction, 1000),
         }
     }
 

@@ -34,7 +34,7 @@ use crate::error::{ValueError, lossy};
 
 /// Why a literal is rejected. With the type and the literal it becomes a [`ValueError`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Fault {
+pub(crate) enum DateTimeError {
     Syntax,
     Overflow,
     /// Month or day out of range. They may be in another order than DateStyle says.
@@ -44,7 +44,7 @@ pub(crate) enum Fault {
     Zone(String),
 }
 
-impl Fault {
+impl DateTimeError {
     pub(crate) fn into_error(self, type_name: &str, input: &[u8]) -> ValueError {
         let input = lossy(input);
         let overflow = |code| ValueError::new(code, format!("date/time field value out of range: \"{input}\""));

@@ -1,21 +1,25 @@
 //! Parses literals of date, time, timestamp and timestamptz.
 
 use super::fast::{self, DayCache};
-use super::fields::{self, Fields, Special};
-use super::{Fault, tokens};
+use super::fields::{self, DateTimeFields, SpecialTime};
+use super::{DateTimeError, tokens};
 use crate::calendar::{
     DATE_DAYS_MAX, DATE_INFINITY, DATE_NEG_INFINITY, DAYS_MIN, TIMESTAMP_INFINITY, TIMESTAMP_MAX_US, TIMESTAMP_MIN_US,
     TIMESTAMP_NEG_INFINITY, US_PER_SECOND,
 };
 use crate::error::{ValueError, lossy};
-use crate::format::Format;
+use crate::format::FormatSettings;
 use meridian_proto::packed::zoned_time::ZonedTime;
 use meridian_proto::sqlstate::DATETIME_FIELD_OVERFLOW;
 use meridian_proto::time::US_PER_DAY;
 
 /// Parses a timestamptz, in microseconds since 1970 in UTC.
 #[inline]
-pub(crate) fn parse_timestamptz(input: &[u8], format: &Format, cache: &mut DayCache) -> Result<i64, ValueError> {
+pub(crate) fn parse_timestamptz(
+    input: &[u8],
+    format: &FormatSettings,
+    cache: &mut DayCache,
+) -> Result<i64, ValueError> {
     match fast::read(input, cache) {
         Some(iso) => {
             let east_s = iso.east_s.unwrap_or_else(|| cache.offset_s(iso.local_us, &format.time_zone));
@@ -27,7 +31,7 @@ pub(crate) fn parse_timestamptz(input: &[u8], format: &Format, cache: &mut DayCa
 
 /// Parses a timestamp, in microseconds since 1970 in local time. A zone in the literal is ignored.
 #[inline]
-pub(crate) fn parse_timestamp(input: &[u8], format: &Format, cache: &mut DayCache) -> Result<i64, ValueError> {
+pub(crate) fn parse_timestamp(input: &[u8], format: &FormatSettings, cache: &mut DayCache) -> Result<i64, ValueError> {
     match fast::read(input, cache) {
         Some(iso) => Ok(iso.local_us),
         None => timestamp_slow(input, format),
@@ -35,7 +39,7 @@ pub(crate) fn parse_timestamp(input: &[u8], format: &Format, cache: &mut DayCach
 }
 
 #[cold]
-fn timestamptz_slow(input: &[u8], format: &Format) -> Result<i64, ValueError> {
+fn timestamptz_slow(input: &[u8], format: &FormatSettings) -> Result<i64, ValueError> {
     const TYPE: &str = "timestamp with time zone";
     let fields = read(input, format).map_err(|fault| fault.into_error(TYPE, input))?;
     if let Some(special) = fields.special {
@@ -47,7 +51,7 @@ fn timestamptz_slow(input: &[u8], format: &Format) -> Result<i64, ValueError> {
 }
 
 #[cold]
-fn timestamp_slow(input: &[u8], format: &Format) -> Result<i64, ValueError> {
+fn timestamp_slow(input: &[u8], format: &FormatSettings) -> Result<i64, ValueError> {
     let fields = read(input, format).map_err(|fault| fault.into_error("timestamp", input))?;
     match fields.special {
         Some(special) => Ok(special_us(special)),
@@ -55,19 +59,19 @@ fn timestamp_slow(input: &[u8], format: &Format) -> Result<i64, ValueError> {
     }
 }
 
-fn read(input: &[u8], format: &Format) -> Result<Fields, Fault> {
+fn read(input: &[u8], format: &FormatSettings) -> Result<DateTimeFields, DateTimeError> {
     fields::decode(&tokens::split(input)?, format)
 }
 
-fn special_us(special: Special) -> i64 {
+fn special_us(special: SpecialTime) -> i64 {
     match special {
-        Special::Epoch => 0,
-        Special::Infinity => TIMESTAMP_INFINITY,
-        Special::NegInfinity => TIMESTAMP_NEG_INFINITY,
+        SpecialTime::Epoch => 0,
+        SpecialTime::Infinity => TIMESTAMP_INFINITY,
+        SpecialTime::NegInfinity => TIMESTAMP_NEG_INFINITY,
     }
 }
 
-fn local_us(fields: &Fields, input: &[u8]) -> Result<i64, ValueError> {
+fn local_us(fields: &DateTimeFields, input: &[u8]) -> Result<i64, ValueError> {
     let us = fields.days().checked_mul(US_PER_DAY).and_then(|us| us.checked_add(fields.time_us()));
     in_range(us, input)
 }
@@ -79,15 +83,15 @@ fn in_range(us: Option<i64>, input: &[u8]) -> Result<i64, ValueError> {
 }
 
 /// Parses a date, in days since 1970. A time in the literal is ignored.
-pub(crate) fn parse_date(input: &[u8], format: &Format, cache: &mut DayCache) -> Result<i32, ValueError> {
+pub(crate) fn parse_date(input: &[u8], format: &FormatSettings, cache: &mut DayCache) -> Result<i32, ValueError> {
     if let Some(days) = fast::read_date(input, cache) {
         return Ok(days);
     }
     let fields = read(input, format).map_err(|fault| fault.into_error("date", input))?;
     match fields.special {
-        Some(Special::Epoch) => return Ok(0),
-        Some(Special::Infinity) => return Ok(DATE_INFINITY),
-        Some(Special::NegInfinity) => return Ok(DATE_NEG_INFINITY),
+        Some(SpecialTime::Epoch) => return Ok(0),
+        Some(SpecialTime::Infinity) => return Ok(DATE_INFINITY),
+        Some(SpecialTime::NegInfinity) => return Ok(DATE_NEG_INFINITY),
         None => {}
     }
     let days = fields.days();
@@ -96,7 +100,7 @@ pub(crate) fn parse_date(input: &[u8], format: &Format, cache: &mut DayCache) ->
 }
 
 /// Parses a time, in microseconds since midnight, up to and including 24:00. A zone in the literal is ignored.
-pub(crate) fn parse_time(input: &[u8], format: &Format) -> Result<i64, ValueError> {
+pub(crate) fn parse_time(input: &[u8], format: &FormatSettings) -> Result<i64, ValueError> {
     if let Some(us) = fast::read_time(input) {
         return Ok(us);
     }
@@ -105,13 +109,13 @@ pub(crate) fn parse_time(input: &[u8], format: &Format) -> Result<i64, ValueErro
 }
 
 /// Parses a time with a zone. Without a date, the session's zone has the offset of today at that time.
-pub(crate) fn parse_timetz(input: &[u8], format: &Format) -> Result<ZonedTime, ValueError> {
-    let refused = |fault: Fault| fault.into_error("time with time zone", input);
+pub(crate) fn parse_timetz(input: &[u8], format: &FormatSettings) -> Result<ZonedTime, ValueError> {
+    let refused = |fault: DateTimeError| fault.into_error("time with time zone", input);
     let fields = tokens::split(input).and_then(|tokens| fields::decode_time(&tokens, format)).map_err(refused)?;
     let today = || format.time_zone.to_local_us(format.now_us()).div_euclid(US_PER_DAY);
     let (days, local_us) = (if fields.month == 0 { today() } else { fields.days() }, fields.time_us());
     let east_s = fields.offset_s(days.saturating_mul(US_PER_DAY).saturating_add(local_us), &format.time_zone);
     Some(ZonedTime { local_us, east_s })
         .filter(|time| time.has_valid_zone())
-        .ok_or_else(|| refused(Fault::Displacement))
+        .ok_or_else(|| refused(DateTimeError::Displacement))
 }

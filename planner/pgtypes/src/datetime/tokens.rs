@@ -1,6 +1,6 @@
 //! Splits a date, time or interval literal into tokens, in lower case.
 
-use super::Fault;
+use super::DateTimeError;
 use super::words;
 use crate::types::is_space;
 
@@ -10,7 +10,7 @@ const TOKENS_MAX: usize = 25;
 const BYTES_MAX: usize = 128;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum DateTokenKind {
     /// Digits, perhaps with a point.
     Number,
     /// Digits with colons.
@@ -25,12 +25,12 @@ pub(super) enum Kind {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Token {
-    pub kind: Kind,
+pub(super) struct DateToken {
+    pub kind: DateTokenKind,
     pub text: String,
 }
 
-pub(super) fn split(input: &[u8]) -> Result<Vec<Token>, Fault> {
+pub(super) fn split(input: &[u8]) -> Result<Vec<DateToken>, DateTimeError> {
     let mut reader = Reader { input, place: 0, text: String::new() };
     let mut tokens = Vec::new();
     let mut bytes = 0;
@@ -44,7 +44,7 @@ pub(super) fn split(input: &[u8]) -> Result<Vec<Token>, Fault> {
             b'.' => {
                 reader.take();
                 reader.take_while(|b| b.is_ascii_digit());
-                Kind::Number
+                DateTokenKind::Number
             }
             b'a'..=b'z' | b'A'..=b'Z' => reader.letters_first(),
             b'+' | b'-' => reader.sign_first()?,
@@ -52,14 +52,14 @@ pub(super) fn split(input: &[u8]) -> Result<Vec<Token>, Fault> {
                 reader.place += 1;
                 continue;
             }
-            _ => return Err(Fault::Syntax),
+            _ => return Err(DateTimeError::Syntax),
         };
         let text = std::mem::take(&mut reader.text);
         bytes += text.len() + 1;
         if tokens.len() >= TOKENS_MAX || bytes > BYTES_MAX + TOKENS_MAX {
-            return Err(Fault::Syntax);
+            return Err(DateTimeError::Syntax);
         }
-        tokens.push(Token { kind, text });
+        tokens.push(DateToken { kind, text });
     }
     Ok(tokens)
 }
@@ -92,32 +92,32 @@ impl Reader<'_> {
         }
     }
 
-    fn digits_first(&mut self) -> Kind {
+    fn digits_first(&mut self) -> DateTokenKind {
         self.take_while(|b| b.is_ascii_digit());
         match self.peek() {
             Some(b':') => {
                 self.take_while(|b| b.is_ascii_digit() || b == b':' || b == b'.');
-                Kind::Time
+                DateTokenKind::Time
             }
             Some(mark @ (b'-' | b'/' | b'.')) => {
                 self.take();
                 if !self.next_is(|b| b.is_ascii_digit()) {
                     self.take_while(|b| b.is_ascii_alphanumeric() || b == mark);
-                    return Kind::Date;
+                    return DateTokenKind::Date;
                 }
                 self.take_while(|b| b.is_ascii_digit());
                 if self.peek() == Some(mark) {
                     self.take_while(|b| b.is_ascii_digit() || b == mark);
-                    return Kind::Date;
+                    return DateTokenKind::Date;
                 }
                 // `12.34` counts as a number until further parts show that it is a date.
-                if mark == b'.' { Kind::Number } else { Kind::Date }
+                if mark == b'.' { DateTokenKind::Number } else { DateTokenKind::Date }
             }
-            _ => Kind::Number,
+            _ => DateTokenKind::Number,
         }
     }
 
-    fn letters_first(&mut self) -> Kind {
+    fn letters_first(&mut self) -> DateTokenKind {
         self.take_while(|b| b.is_ascii_alphabetic());
         let goes_on = match self.peek() {
             Some(b'-' | b'/' | b'.') => true,
@@ -125,13 +125,13 @@ impl Reader<'_> {
             _ => false,
         };
         if !goes_on {
-            return Kind::Word;
+            return DateTokenKind::Word;
         }
         self.take_while(|b| b.is_ascii_alphanumeric() || matches!(b, b'+' | b'-' | b'/' | b'_' | b'.' | b':'));
-        Kind::Date
+        DateTokenKind::Date
     }
 
-    fn sign_first(&mut self) -> Result<Kind, Fault> {
+    fn sign_first(&mut self) -> Result<DateTokenKind, DateTimeError> {
         self.take();
         while self.next_is(is_space) {
             self.place += 1;
@@ -139,13 +139,13 @@ impl Reader<'_> {
         match self.peek() {
             Some(b'0'..=b'9') => {
                 self.take_while(|b| b.is_ascii_digit() || matches!(b, b':' | b'.' | b'-'));
-                Ok(Kind::Signed)
+                Ok(DateTokenKind::Signed)
             }
             Some(byte) if byte.is_ascii_alphabetic() => {
                 self.take_while(|b| b.is_ascii_alphabetic());
-                Ok(Kind::Special)
+                Ok(DateTokenKind::Special)
             }
-            _ => Err(Fault::Syntax),
+            _ => Err(DateTimeError::Syntax),
         }
     }
 }

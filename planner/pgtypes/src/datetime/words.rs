@@ -1,7 +1,7 @@
 //! The words of date and interval literals. Only their first ten letters count.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Word {
+pub(super) enum DateKeyword {
     /// `at` and `on`, which are ignored.
     Ignored,
     Now,
@@ -22,13 +22,13 @@ pub(super) enum Word {
     /// `dst` after a zone, which moves it one hour further east.
     SummerTime,
     /// The meaning of the next number, as in `y2001m02d04`.
-    Label(Label),
+    Label(FieldLabel),
     /// `t` before a time.
     IsoTime,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Label {
+pub(super) enum FieldLabel {
     Year,
     Month,
     Day,
@@ -48,45 +48,45 @@ fn shortened(word: &str) -> &str {
     word.get(..LETTERS).unwrap_or(word)
 }
 
-pub(super) fn date_word(word: &str) -> Option<Word> {
+pub(super) fn date_word(word: &str) -> Option<DateKeyword> {
     Some(match shortened(word) {
-        "at" | "on" => Word::Ignored,
-        "now" => Word::Now,
-        "today" => Word::Today,
-        "tomorrow" => Word::Tomorrow,
-        "yesterday" => Word::Yesterday,
-        "epoch" => Word::Epoch,
-        "infinity" => Word::Infinity,
-        "-infinity" => Word::NegInfinity,
-        "allballs" => Word::AllBalls,
-        "jan" | "january" => Word::Month(1),
-        "feb" | "february" => Word::Month(2),
-        "mar" | "march" => Word::Month(3),
-        "apr" | "april" => Word::Month(4),
-        "may" => Word::Month(5),
-        "jun" | "june" => Word::Month(6),
-        "jul" | "july" => Word::Month(7),
-        "aug" | "august" => Word::Month(8),
-        "sep" | "sept" | "september" => Word::Month(9),
-        "oct" | "october" => Word::Month(10),
-        "nov" | "november" => Word::Month(11),
-        "dec" | "december" => Word::Month(12),
+        "at" | "on" => DateKeyword::Ignored,
+        "now" => DateKeyword::Now,
+        "today" => DateKeyword::Today,
+        "tomorrow" => DateKeyword::Tomorrow,
+        "yesterday" => DateKeyword::Yesterday,
+        "epoch" => DateKeyword::Epoch,
+        "infinity" => DateKeyword::Infinity,
+        "-infinity" => DateKeyword::NegInfinity,
+        "allballs" => DateKeyword::AllBalls,
+        "jan" | "january" => DateKeyword::Month(1),
+        "feb" | "february" => DateKeyword::Month(2),
+        "mar" | "march" => DateKeyword::Month(3),
+        "apr" | "april" => DateKeyword::Month(4),
+        "may" => DateKeyword::Month(5),
+        "jun" | "june" => DateKeyword::Month(6),
+        "jul" | "july" => DateKeyword::Month(7),
+        "aug" | "august" => DateKeyword::Month(8),
+        "sep" | "sept" | "september" => DateKeyword::Month(9),
+        "oct" | "october" => DateKeyword::Month(10),
+        "nov" | "november" => DateKeyword::Month(11),
+        "dec" | "december" => DateKeyword::Month(12),
         "sun" | "sunday" | "mon" | "monday" | "tue" | "tues" | "tuesday" | "wed" | "weds" | "wednesday" | "thu"
-        | "thur" | "thurs" | "thursday" | "fri" | "friday" | "sat" | "saturday" => Word::DayOfWeek,
-        "am" => Word::Am,
-        "pm" => Word::Pm,
-        "ad" => Word::Ad,
-        "bc" => Word::Bc,
-        "dst" => Word::SummerTime,
-        "y" => Word::Label(Label::Year),
-        "m" => Word::Label(Label::Month),
-        "d" => Word::Label(Label::Day),
-        "h" => Word::Label(Label::Hour),
-        "mm" => Word::Label(Label::Minute),
-        "s" => Word::Label(Label::Second),
-        "j" | "jd" | "julian" => Word::Label(Label::Julian),
-        "dow" | "doy" | "isodow" | "isoyear" => Word::Label(Label::Unusable),
-        "t" => Word::IsoTime,
+        | "thur" | "thurs" | "thursday" | "fri" | "friday" | "sat" | "saturday" => DateKeyword::DayOfWeek,
+        "am" => DateKeyword::Am,
+        "pm" => DateKeyword::Pm,
+        "ad" => DateKeyword::Ad,
+        "bc" => DateKeyword::Bc,
+        "dst" => DateKeyword::SummerTime,
+        "y" => DateKeyword::Label(FieldLabel::Year),
+        "m" => DateKeyword::Label(FieldLabel::Month),
+        "d" => DateKeyword::Label(FieldLabel::Day),
+        "h" => DateKeyword::Label(FieldLabel::Hour),
+        "mm" => DateKeyword::Label(FieldLabel::Minute),
+        "s" => DateKeyword::Label(FieldLabel::Second),
+        "j" | "jd" | "julian" => DateKeyword::Label(FieldLabel::Julian),
+        "dow" | "doy" | "isodow" | "isoyear" => DateKeyword::Label(FieldLabel::Unusable),
+        "t" => DateKeyword::IsoTime,
         _ => return None,
     })
 }
@@ -96,7 +96,7 @@ pub(super) fn is_date_word(word: &str) -> bool {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Unit {
+pub(super) enum IntervalLiteralUnit {
     Microsecond,
     Millisecond,
     Second,
@@ -111,20 +111,20 @@ pub(super) enum Unit {
     Millennium,
 }
 
-pub(super) fn interval_unit(word: &str) -> Option<Unit> {
+pub(super) fn interval_unit(word: &str) -> Option<IntervalLiteralUnit> {
     Some(match shortened(word) {
-        "us" | "usec" | "usecs" | "usecond" | "useconds" | "microsecon" => Unit::Microsecond,
-        "ms" | "msec" | "msecs" | "msecond" | "mseconds" | "millisecon" => Unit::Millisecond,
-        "s" | "sec" | "secs" | "second" | "seconds" => Unit::Second,
-        "m" | "min" | "mins" | "minute" | "minutes" => Unit::Minute,
-        "h" | "hr" | "hrs" | "hour" | "hours" => Unit::Hour,
-        "d" | "day" | "days" => Unit::Day,
-        "w" | "week" | "weeks" => Unit::Week,
-        "mon" | "mons" | "month" | "months" => Unit::Month,
-        "y" | "yr" | "yrs" | "year" | "years" => Unit::Year,
-        "dec" | "decs" | "decade" | "decades" => Unit::Decade,
-        "c" | "cent" | "century" | "centuries" => Unit::Century,
-        "mil" | "mils" | "millennium" | "millennia" => Unit::Millennium,
+        "us" | "usec" | "usecs" | "usecond" | "useconds" | "microsecon" => IntervalLiteralUnit::Microsecond,
+        "ms" | "msec" | "msecs" | "msecond" | "mseconds" | "millisecon" => IntervalLiteralUnit::Millisecond,
+        "s" | "sec" | "secs" | "second" | "seconds" => IntervalLiteralUnit::Second,
+        "m" | "min" | "mins" | "minute" | "minutes" => IntervalLiteralUnit::Minute,
+        "h" | "hr" | "hrs" | "hour" | "hours" => IntervalLiteralUnit::Hour,
+        "d" | "day" | "days" => IntervalLiteralUnit::Day,
+        "w" | "week" | "weeks" => IntervalLiteralUnit::Week,
+        "mon" | "mons" | "month" | "months" => IntervalLiteralUnit::Month,
+        "y" | "yr" | "yrs" | "year" | "years" => IntervalLiteralUnit::Year,
+        "dec" | "decs" | "decade" | "decades" => IntervalLiteralUnit::Decade,
+        "c" | "cent" | "century" | "centuries" => IntervalLiteralUnit::Century,
+        "mil" | "mils" | "millennium" | "millennia" => IntervalLiteralUnit::Millennium,
         _ => return None,
     })
 }

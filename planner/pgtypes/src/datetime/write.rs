@@ -99,7 +99,7 @@ impl RecentHour {
                 write_within_hour(us_of_day % US_PER_HOUR, out);
                 false
             }
-            _ => self.write_anew(hour, days, us_of_day, out),
+            _ => self.write_uncached(hour, days, us_of_day, out),
         }
     }
 
@@ -146,7 +146,7 @@ impl RecentHour {
         }
     }
 
-    fn write_anew(&self, hour: i64, days: i64, us_of_day: i64, out: &mut impl BufMut) -> bool {
+    fn write_uncached(&self, hour: i64, days: i64, us_of_day: i64, out: &mut impl BufMut) -> bool {
         let mut text = [0; TIMESTAMP_BYTES_MAX];
         let mut rest = &mut text[..];
         let is_bc = write_ymd(days, &mut rest);

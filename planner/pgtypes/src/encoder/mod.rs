@@ -1,6 +1,6 @@
 //! Writes the values of an Arrow array in text or binary form.
 
-mod kindred;
+mod normalize;
 mod short;
 
 use std::sync::Arc;
@@ -15,8 +15,8 @@ use arrow::buffer::{NullBuffer, OffsetBuffer};
 use arrow::datatypes::Field;
 use bytes::{BufMut, BytesMut};
 use meridian_proto::SqlType;
-use meridian_proto::packed::network::Network;
-use meridian_proto::packed::range::Range;
+use meridian_proto::packed::network::NetworkAddress;
+use meridian_proto::packed::range::RangeValue;
 use meridian_proto::packed::zoned_time::ZonedTime;
 use meridian_proto::time::{POSTGRES_EPOCH_DAYS, POSTGRES_EPOCH_US};
 use meridian_proto::zone::TimeZone;
@@ -24,7 +24,7 @@ use meridian_proto::zone::TimeZone;
 use crate::calendar::{DATE_INFINITY, DATE_NEG_INFINITY, TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY};
 use crate::date_style::DateStyle;
 use crate::datetime::{self, RecentHour};
-use crate::format::{ByteaOutput, Format};
+use crate::format::{ByteaOutput, FormatSettings};
 use crate::interval_style::IntervalStyle;
 use crate::types::{array, bytea, float, integer, numeric, string, uuid};
 use crate::types::{network, range as ranges, record};
@@ -32,14 +32,14 @@ use crate::types::{network, range as ranges, record};
 pub(crate) use short::SHORT_BYTES;
 
 /// Writes the values of one array. The array's type is examined once here, not for each value.
-pub struct Encoder {
-    column: Column,
+pub struct ValueEncoder {
+    column: EncoderColumn,
     nulls: Option<NullBuffer>,
     extra_float_digits: i32,
 }
 
 /// An array in the form from which its SQL type is written.
-pub(crate) enum Column {
+pub(crate) enum EncoderColumn {
     /// All values are NULL.
     Null,
     Bool(BooleanArray),
@@ -74,30 +74,30 @@ pub(crate) enum Column {
     Uuid(FixedSizeBinaryArray),
     Bytea(BinaryArray, ByteaOutput),
     /// inet, or with the flag cidr.
-    Network(Vec<Option<Network>>, bool),
+    Network(Vec<Option<NetworkAddress>>, bool),
     Timetz(Vec<Option<ZonedTime>>),
     /// Ranges, with their lower and their upper bounds.
-    Range(Vec<Range>, Box<[Encoder; 2]>),
+    Range(Vec<RangeValue>, Box<[ValueEncoder; 2]>),
     /// The ranges of all multiranges, and where those of each row begin.
-    Multirange(OffsetBuffer<i32>, Box<Encoder>),
+    Multirange(OffsetBuffer<i32>, Box<ValueEncoder>),
     Array {
         offsets: OffsetBuffer<i32>,
-        elements: Box<Encoder>,
+        elements: Box<ValueEncoder>,
         element_oid: u32,
     },
     /// The fields of records, each with the OID of its type.
     Record {
-        fields: Vec<(Encoder, u32)>,
+        fields: Vec<(ValueEncoder, u32)>,
         /// Whether the text form omits trailing NULLs.
         is_short: bool,
     },
 }
 
-impl Encoder {
+impl ValueEncoder {
     /// Like [`Self::new`], for values whose records are structs.
-    pub(crate) fn of_unpacked(sql_type: &SqlType, array: &ArrayRef, format: &Format) -> Self {
+    pub(crate) fn of_unpacked(sql_type: &SqlType, array: &ArrayRef, format: &FormatSettings) -> Self {
         Self {
-            column: kindred::column_of(sql_type, array, format),
+            column: normalize::column_of(sql_type, array, format),
             nulls: array.logical_nulls(),
             extra_float_digits: format.extra_float_digits,
         }
@@ -106,7 +106,7 @@ impl Encoder {
     /// Names another type as that of an array's elements. Enums and names are held as text.
     #[must_use]
     pub fn with_element_oid(mut self, oid: Option<u32>) -> Self {
-        if let (Column::Array { element_oid, .. }, Some(oid)) = (&mut self.column, oid) {
+        if let (EncoderColumn::Array { element_oid, .. }, Some(oid)) = (&mut self.column, oid) {
             *element_oid = oid;
         }
         self
@@ -116,7 +116,7 @@ impl Encoder {
     #[must_use]
     #[inline]
     pub fn is_null(&self, row: usize) -> bool {
-        self.nulls.as_ref().is_some_and(|nulls| nulls.is_null(row)) || matches!(self.column, Column::Null)
+        self.nulls.as_ref().is_some_and(|nulls| nulls.is_null(row)) || matches!(self.column, EncoderColumn::Null)
     }
 
     /// Appends the text form. Appends nothing for NULL.
@@ -125,47 +125,47 @@ impl Encoder {
             return;
         }
         match &self.column {
-            Column::Null => {}
-            Column::Bool(values) => out.put_u8(if values.value(row) { b't' } else { b'f' }),
-            Column::Int2(values) => integer::write(values.value(row).into(), out),
-            Column::Int4(values) => integer::write(values.value(row).into(), out),
-            Column::Int8(values) => integer::write(values.value(row), out),
-            Column::Oid(values) => integer::write(values.value(row).into(), out),
-            Column::Float4(values) => float::write_f32(values.value(row), self.extra_float_digits, out),
-            Column::Float8(values) => float::write_f64(values.value(row), self.extra_float_digits, out),
-            Column::Numeric { values, scale, is_trimmed } => {
+            EncoderColumn::Null => {}
+            EncoderColumn::Bool(values) => out.put_u8(if values.value(row) { b't' } else { b'f' }),
+            EncoderColumn::Int2(values) => integer::write(values.value(row).into(), out),
+            EncoderColumn::Int4(values) => integer::write(values.value(row).into(), out),
+            EncoderColumn::Int8(values) => integer::write(values.value(row), out),
+            EncoderColumn::Oid(values) => integer::write(values.value(row).into(), out),
+            EncoderColumn::Float4(values) => float::write_f32(values.value(row), self.extra_float_digits, out),
+            EncoderColumn::Float8(values) => float::write_f64(values.value(row), self.extra_float_digits, out),
+            EncoderColumn::Numeric { values, scale, is_trimmed } => {
                 numeric::write(values.value(row), *scale, *is_trimmed, out);
             }
-            Column::Unlimited(values) => numeric::write_unlimited(values.value(row), out),
-            Column::Text(values) | Column::WideNumeric(values) | Column::Jsonb(values) => {
+            EncoderColumn::Unlimited(values) => numeric::write_unlimited(values.value(row), out),
+            EncoderColumn::Text(values) | EncoderColumn::WideNumeric(values) | EncoderColumn::Jsonb(values) => {
                 out.put_slice(values.value(row).as_bytes());
             }
-            Column::LargeText(values) => out.put_slice(values.value(row).as_bytes()),
-            Column::TextView(values) => out.put_slice(values.value(row).as_bytes()),
-            Column::Char(values, length) => string::write_char(values.value(row), *length, out),
-            Column::Timestamptz(values, zone, recent) => {
+            EncoderColumn::LargeText(values) => out.put_slice(values.value(row).as_bytes()),
+            EncoderColumn::TextView(values) => out.put_slice(values.value(row).as_bytes()),
+            EncoderColumn::Char(values, length) => string::write_char(values.value(row), *length, out),
+            EncoderColumn::Timestamptz(values, zone, recent) => {
                 datetime::write_timestamptz(values.value(row), zone, recent, out);
             }
-            Column::Timestamp(values, recent) => datetime::write_timestamp(values.value(row), recent, out),
-            Column::Date(values, style) => datetime::write_date(values.value(row), *style, out),
-            Column::Time(values) => datetime::write_time(values.value(row), out),
-            Column::Interval(values, style) => match style.text(values.value(row)) {
+            EncoderColumn::Timestamp(values, recent) => datetime::write_timestamp(values.value(row), recent, out),
+            EncoderColumn::Date(values, style) => datetime::write_date(values.value(row), *style, out),
+            EncoderColumn::Time(values) => datetime::write_time(values.value(row), out),
+            EncoderColumn::Interval(values, style) => match style.text(values.value(row)) {
                 Some(text) => out.put_slice(text.as_bytes()),
                 None => datetime::write_interval(values.value(row), out),
             },
-            Column::Uuid(values) => uuid::write(values.value(row), out),
-            Column::Bytea(values, output) => bytea::write(values.value(row), *output, out),
-            Column::Network(values, is_cidr) => {
+            EncoderColumn::Uuid(values) => uuid::write(values.value(row), out),
+            EncoderColumn::Bytea(values, output) => bytea::write(values.value(row), *output, out),
+            EncoderColumn::Network(values, is_cidr) => {
                 out.put_slice(values[row].map(|of| of.text(*is_cidr)).unwrap_or_default().as_bytes())
             }
-            Column::Timetz(values) => {
+            EncoderColumn::Timetz(values) => {
                 if let Some(time) = values[row] {
                     datetime::write_time(time.local_us, out);
                     datetime::write_offset(time.east_s, out);
                 }
             }
-            Column::Range(values, ends) => ranges::write(&values[row], |end, out| ends[end].text(row, out), out),
-            Column::Multirange(offsets, ranges) => {
+            EncoderColumn::Range(values, ends) => ranges::write(&values[row], |end, out| ends[end].text(row, out), out),
+            EncoderColumn::Multirange(offsets, ranges) => {
                 out.put_u8(b'{');
                 for (position, member) in range(offsets, row).enumerate() {
                     out.extend((position > 0).then_some(b','));
@@ -173,8 +173,8 @@ impl Encoder {
                 }
                 out.put_u8(b'}');
             }
-            Column::Array { offsets, elements, .. } => elements.array_text(range(offsets, row), out),
-            Column::Record { fields, is_short } => {
+            EncoderColumn::Array { offsets, elements, .. } => elements.array_text(range(offsets, row), out),
+            EncoderColumn::Record { fields, is_short } => {
                 let nulls = fields.iter().rev().take_while(|(values, _)| *is_short && values.is_null(row)).count();
                 record_text(&fields[..fields.len() - nulls], row, out);
             }
@@ -187,69 +187,72 @@ impl Encoder {
             return;
         }
         match &self.column {
-            Column::Null => {}
-            Column::Bool(values) => out.put_u8(u8::from(values.value(row))),
-            Column::Int2(values) => out.put_i16(values.value(row)),
-            Column::Int4(values) => out.put_i32(values.value(row)),
-            Column::Int8(values) => out.put_i64(values.value(row)),
-            Column::Oid(values) => out.put_u32(values.value(row)),
-            Column::Float4(values) => out.put_f32(values.value(row)),
-            Column::Float8(values) => out.put_f64(values.value(row)),
-            Column::Numeric { values, scale, is_trimmed } => {
+            EncoderColumn::Null => {}
+            EncoderColumn::Bool(values) => out.put_u8(u8::from(values.value(row))),
+            EncoderColumn::Int2(values) => out.put_i16(values.value(row)),
+            EncoderColumn::Int4(values) => out.put_i32(values.value(row)),
+            EncoderColumn::Int8(values) => out.put_i64(values.value(row)),
+            EncoderColumn::Oid(values) => out.put_u32(values.value(row)),
+            EncoderColumn::Float4(values) => out.put_f32(values.value(row)),
+            EncoderColumn::Float8(values) => out.put_f64(values.value(row)),
+            EncoderColumn::Numeric { values, scale, is_trimmed } => {
                 numeric::write_binary(values.value(row), *scale, *is_trimmed, out);
             }
-            Column::Unlimited(values) => numeric::write_unlimited_binary(values.value(row), out),
-            Column::WideNumeric(values) => numeric::write_binary_text(values.value(row).as_bytes(), out),
-            Column::Jsonb(values) => {
+            EncoderColumn::Unlimited(values) => numeric::write_unlimited_binary(values.value(row), out),
+            EncoderColumn::WideNumeric(values) => numeric::write_binary_text(values.value(row).as_bytes(), out),
+            EncoderColumn::Jsonb(values) => {
                 out.put_u8(1);
                 out.put_slice(values.value(row).as_bytes());
             }
-            Column::Timestamptz(values, ..) | Column::Timestamp(values, _) => {
+            EncoderColumn::Timestamptz(values, ..) | EncoderColumn::Timestamp(values, _) => {
                 out.put_i64(match values.value(row) {
                     infinity @ (TIMESTAMP_INFINITY | TIMESTAMP_NEG_INFINITY) => infinity,
                     us => us.saturating_sub(POSTGRES_EPOCH_US),
                 });
             }
-            Column::Date(values, _) => out.put_i32(match values.value(row) {
+            EncoderColumn::Date(values, _) => out.put_i32(match values.value(row) {
                 infinity @ (DATE_INFINITY | DATE_NEG_INFINITY) => infinity,
                 days => days.saturating_sub(POSTGRES_EPOCH_DAYS),
             }),
-            Column::Time(values) => out.put_i64(values.value(row)),
-            Column::Interval(values, _) => {
+            EncoderColumn::Time(values) => out.put_i64(values.value(row)),
+            EncoderColumn::Interval(values, _) => {
                 let value = values.value(row);
                 out.put_i64(datetime::interval_us(value));
                 out.put_i32(value.days);
                 out.put_i32(value.months);
             }
-            Column::Uuid(values) => out.put_slice(values.value(row)),
-            Column::Bytea(values, _) => out.put_slice(values.value(row)),
-            Column::Network(values, is_cidr) => {
+            EncoderColumn::Uuid(values) => out.put_slice(values.value(row)),
+            EncoderColumn::Bytea(values, _) => out.put_slice(values.value(row)),
+            EncoderColumn::Network(values, is_cidr) => {
                 values[row].into_iter().for_each(|of| network::write_binary(of, *is_cidr, out))
             }
-            Column::Timetz(values) => {
+            EncoderColumn::Timetz(values) => {
                 if let Some(time) = values[row] {
                     out.put_i64(time.local_us);
                     out.put_i32(-time.east_s);
                 }
             }
-            Column::Range(values, ends) => {
+            EncoderColumn::Range(values, ends) => {
                 ranges::write_binary(&values[row], |end, out| ends[end].binary_field(row, out), out)
             }
-            Column::Multirange(offsets, ranges) => {
+            EncoderColumn::Multirange(offsets, ranges) => {
                 out.put_i32(offsets[row + 1] - offsets[row]);
                 range(offsets, row).for_each(|member| ranges.binary_field(member, out));
             }
-            Column::Array { offsets, elements, element_oid } => {
+            EncoderColumn::Array { offsets, elements, element_oid } => {
                 elements.array_binary(range(offsets, row), *element_oid, out);
             }
-            Column::Record { fields, .. } => {
+            EncoderColumn::Record { fields, .. } => {
                 out.put_i32(i32::try_from(fields.len()).unwrap_or(i32::MAX));
                 for (values, oid) in fields {
                     out.put_u32(*oid);
                     values.binary_field(row, out);
                 }
             }
-            Column::Text(_) | Column::LargeText(_) | Column::TextView(_) | Column::Char(..) => self.text(row, out),
+            EncoderColumn::Text(_)
+            | EncoderColumn::LargeText(_)
+            | EncoderColumn::TextView(_)
+            | EncoderColumn::Char(..) => self.text(row, out),
         }
     }
 
@@ -277,8 +280,8 @@ impl Encoder {
     /// Leaves out the NULLs at the end of all records.
     fn shorten(&mut self) {
         match &mut self.column {
-            Column::Array { elements, .. } => elements.shorten(),
-            Column::Record { fields, is_short } => {
+            EncoderColumn::Array { elements, .. } => elements.shorten(),
+            EncoderColumn::Record { fields, is_short } => {
                 *is_short = true;
                 fields.iter_mut().for_each(|(values, _)| values.shorten());
             }
@@ -298,7 +301,10 @@ impl Encoder {
                 continue;
             }
             match &self.column {
-                Column::Int2(_) | Column::Int4(_) | Column::Int8(_) | Column::Array { .. } => self.text(row, out),
+                EncoderColumn::Int2(_)
+                | EncoderColumn::Int4(_)
+                | EncoderColumn::Int8(_)
+                | EncoderColumn::Array { .. } => self.text(row, out),
                 _ => {
                     element.clear();
                     self.text(row, &mut element);
@@ -325,7 +331,7 @@ impl Encoder {
     }
 }
 
-fn record_text(fields: &[(Encoder, u32)], row: usize, out: &mut BytesMut) {
+fn record_text(fields: &[(ValueEncoder, u32)], row: usize, out: &mut BytesMut) {
     out.put_u8(b'(');
     let mut text = BytesMut::new();
     for (position, (values, _)) in fields.iter().enumerate() {
@@ -352,7 +358,8 @@ pub fn pack(sql_type: &SqlType, values: &ArrayRef) -> ArrayRef {
             with_elements(lists, pack(element, lists.values()))
         }
         (SqlType::Record(of), _) if values.as_struct_opt().is_some() => {
-            let (mut encoder, mut out) = (Encoder::of_unpacked(sql_type, values, &Format::default()), BytesMut::new());
+            let (mut encoder, mut out) =
+                (ValueEncoder::of_unpacked(sql_type, values, &FormatSettings::default()), BytesMut::new());
             // Routines cast the text of a relation's row, so it must be complete.
             if of.oid != 0 {
                 encoder.shorten();

@@ -3,7 +3,7 @@
 
 use bytes::BufMut;
 
-use super::{Column, Encoder};
+use super::{EncoderColumn, ValueEncoder};
 use crate::datetime::{self, RecentHour};
 use crate::types::{float, integer};
 
@@ -43,14 +43,14 @@ const fn fields() -> [[u8; 8]; READY] {
     fields
 }
 
-impl Encoder {
+impl ValueEncoder {
     pub(crate) fn is_text_without_nulls(&self) -> bool {
-        matches!(self.column, Column::Text(_)) && self.nulls.as_ref().is_none_or(|nulls| nulls.null_count() == 0)
+        matches!(self.column, EncoderColumn::Text(_)) && self.nulls.as_ref().is_none_or(|nulls| nulls.null_count() == 0)
     }
 
     /// Number of rows from `row` on with the same text, at most `rows_max`.
-    pub(crate) fn same_texts(&self, row: usize, rows_max: usize) -> usize {
-        let Column::Text(values) = &self.column else { return 1 };
+    pub(crate) fn string_run_length(&self, row: usize, rows_max: usize) -> usize {
+        let EncoderColumn::Text(values) = &self.column else { return 1 };
         let (offsets, bytes) = (&values.value_offsets()[row..], values.value_data());
         let length = offsets[1] - offsets[0];
         let is_as_long = |pair: &&[i32]| pair[1] - pair[0] == length;
@@ -81,17 +81,19 @@ impl Encoder {
             return Some(4);
         }
         Some(match &self.column {
-            Column::Int2(values) => number(values.value(row).into(), field),
-            Column::Int4(values) => number(values.value(row).into(), field),
-            Column::Int8(values) => number(values.value(row), field),
-            Column::Float8(values) if self.extra_float_digits > 0 => double(values.value(row), field)?,
-            Column::Text(values) => {
+            EncoderColumn::Int2(values) => number(values.value(row).into(), field),
+            EncoderColumn::Int4(values) => number(values.value(row).into(), field),
+            EncoderColumn::Int8(values) => number(values.value(row), field),
+            EncoderColumn::Float8(values) if self.extra_float_digits > 0 => double(values.value(row), field)?,
+            EncoderColumn::Text(values) => {
                 let (from, to) = (values.value_offsets()[row] as usize, values.value_offsets()[row + 1] as usize);
                 text(values.value_data(), from, to, field)?
             }
-            Column::Bool(values) => sized(field, |out| out.put_u8(if values.value(row) { b't' } else { b'f' })),
-            Column::Date(values, style) => sized(field, |out| datetime::write_date(values.value(row), *style, out)),
-            Column::Timestamptz(values, zone, recent) => {
+            EncoderColumn::Bool(values) => sized(field, |out| out.put_u8(if values.value(row) { b't' } else { b'f' })),
+            EncoderColumn::Date(values, style) => {
+                sized(field, |out| datetime::write_date(values.value(row), *style, out))
+            }
+            EncoderColumn::Timestamptz(values, zone, recent) => {
                 let us = values.value(row);
                 time(
                     us,
@@ -101,7 +103,7 @@ impl Encoder {
                     |out| datetime::write_timestamptz(us, zone, recent, out),
                 )
             }
-            Column::Timestamp(values, recent) => {
+            EncoderColumn::Timestamp(values, recent) => {
                 let us = values.value(row);
                 time(us, recent, |_| 0, field, |out| datetime::write_timestamp(us, recent, out))
             }
@@ -187,7 +189,7 @@ mod tests {
     use rand::{Rng, SeedableRng};
 
     use super::*;
-    use crate::Format;
+    use crate::FormatSettings;
     use crate::TimeZone;
 
     #[test]
@@ -196,7 +198,8 @@ mod tests {
         let texts = wholes.into_iter().flat_map(|whole| (0..10_000).map(move |part| format!("{whole}.{part:04}")));
         let values: Vec<f64> = texts.map(|text| text.parse().unwrap()).collect();
         let array: ArrayRef = Arc::new(Float64Array::from(values.clone()));
-        let (encoder, mut short) = (Encoder::new(&SqlType::Float8, &array, &Format::default()), [0; SHORT_BYTES]);
+        let (encoder, mut short) =
+            (ValueEncoder::new(&SqlType::Float8, &array, &FormatSettings::default()), [0; SHORT_BYTES]);
         for (row, value) in values.iter().enumerate() {
             let (length, text) = (encoder.short_text_field(row, &mut short).unwrap(), value.to_string());
             assert_eq!(short[..length], [&(text.len() as u32).to_be_bytes(), text.as_bytes()].concat(), "{text}");
@@ -208,7 +211,7 @@ mod tests {
         let mut random = rand::rngs::StdRng::seed_from_u64(1);
         // Lord Howe changes its clocks by half an hour. Monrovia was 44:30 minutes behind UTC.
         for name in ["UTC", "America/St_Johns", "Australia/Lord_Howe", "Africa/Monrovia", "Europe/Amsterdam"] {
-            let format = Format { time_zone: TimeZone::parse(name).unwrap(), ..Format::default() };
+            let format = FormatSettings { time_zone: TimeZone::parse(name).unwrap(), ..FormatSettings::default() };
             let mut us = 0i64;
             let times: Vec<i64> = (0..60_000)
                 .map(|_| {
@@ -229,7 +232,7 @@ mod tests {
                     SqlType::Timestamptz => Arc::new(array.with_timezone("UTC")),
                     _ => Arc::new(array),
                 };
-                let encoder = Encoder::new(&sql_type, &array, &format);
+                let encoder = ValueEncoder::new(&sql_type, &array, &format);
                 let mut short = [0; SHORT_BYTES];
                 for (row, us) in times.iter().enumerate() {
                     let mut field = BytesMut::new();

@@ -1,7 +1,7 @@
 //! Arrays of one dimension: `{1,2,NULL,"a b"}`.
 
 use bytes::{BufMut, BytesMut};
-use meridian_proto::packed::Packed;
+use meridian_proto::packed::PackedType;
 use meridian_proto::sqlstate::{
     ARRAY_SUBSCRIPT_ERROR, DATATYPE_MISMATCH, FEATURE_NOT_SUPPORTED, INVALID_BINARY_REPRESENTATION,
     INVALID_TEXT_REPRESENTATION, PROGRAM_LIMIT_EXCEEDED, PROTOCOL_VIOLATION,
@@ -12,10 +12,10 @@ use crate::error::{ValueError, lossy};
 use crate::types::is_space;
 
 /// An element of an array literal, without quotes and escapes; `None` for NULL.
-pub(crate) type Element = Option<Vec<u8>>;
+pub(crate) type LiteralElement = Option<Vec<u8>>;
 
 /// Splits an array literal into its elements.
-pub fn parse(input: &[u8]) -> Result<Vec<Element>, ValueError> {
+pub fn parse(input: &[u8]) -> Result<Vec<LiteralElement>, ValueError> {
     let mut reader = Reader { input, place: 0 };
     reader.skip_spaces();
     let dimension = reader.dimension()?;
@@ -91,7 +91,7 @@ impl Reader<'_> {
         Ok(Some((low, high - low + 1)))
     }
 
-    fn elements(&mut self) -> Result<Vec<Element>, ValueError> {
+    fn elements(&mut self) -> Result<Vec<LiteralElement>, ValueError> {
         let mut elements = Vec::new();
         self.skip_spaces();
         if self.peek() == Some(b'}') {
@@ -115,7 +115,7 @@ impl Reader<'_> {
         }
     }
 
-    fn element(&mut self) -> Result<Element, ValueError> {
+    fn element(&mut self) -> Result<LiteralElement, ValueError> {
         match self.peek() {
             Some(b'"') => self.quoted().map(Some),
             Some(b'{') => Err(several_dimensions()),
@@ -151,7 +151,7 @@ impl Reader<'_> {
     }
 
     /// Reads an element without quotes, up to a comma or brace. Spaces at its end are dropped unless escaped.
-    fn unquoted(&mut self) -> Result<Element, ValueError> {
+    fn unquoted(&mut self) -> Result<LiteralElement, ValueError> {
         let (mut value, mut kept, mut has_escape) = (Vec::new(), 0, false);
         loop {
             match self.peek() {
@@ -295,7 +295,7 @@ pub(super) fn type_name(oid: u32) -> &'static str {
         1700 => "numeric",
         2950 => "uuid",
         3802 => "jsonb",
-        _ => Packed::all().find(|packed| packed.oid() == oid).map_or("???", Packed::name),
+        _ => PackedType::all().find(|packed| packed.oid() == oid).map_or("???", PackedType::name),
     }
 }
 

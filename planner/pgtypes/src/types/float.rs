@@ -4,7 +4,7 @@
 use std::io::Write as _;
 
 use bytes::{BufMut, BytesMut};
-use meridian_proto::nan::OneNan;
+use meridian_proto::nan::CanonicalNan;
 use meridian_proto::sqlstate::NUMERIC_VALUE_OUT_OF_RANGE;
 
 use crate::error::{ValueError, lossy};
@@ -204,7 +204,7 @@ pub(crate) fn write_f32(value: f32, extra_float_digits: i32, out: &mut BytesMut)
 
 /// Decimals below this limit, counted in units of their last digit, are all different as doubles.
 const DECIMALS_MAX: f64 = 1e15;
-/// Number of digits after the point in a [`Decimal`].
+/// Number of digits after the point in a [`FloatDecimal`].
 const FRACTION_DIGITS: usize = 4;
 const FRACTION: i64 = 10_i64.pow(FRACTION_DIGITS as u32);
 
@@ -227,7 +227,7 @@ fn nearest(value: f64) -> (i64, f64) {
 
 /// A decimal with a few digits after the point, of which at least one is not 0.
 #[derive(Clone, Copy)]
-pub(crate) struct Decimal {
+pub(crate) struct FloatDecimal {
     pub is_negative: bool,
     /// The size of the part before the point.
     pub whole: i64,
@@ -238,14 +238,18 @@ pub(crate) struct Decimal {
 /// The decimal that is read back as this double, if there is one with at most 15 digits, [`FRACTION_DIGITS`] of them
 /// after the point. No two such decimals give the same double, so it is also the shortest.
 #[inline]
-pub(crate) fn as_decimal(value: f64) -> Option<Decimal> {
+pub(crate) fn as_decimal(value: f64) -> Option<FloatDecimal> {
     let scaled = value.abs() * FRACTION as f64;
     let (size, rounded) = nearest(scaled);
     let is_exact = scaled < DECIMALS_MAX && size % FRACTION != 0 && rounded / FRACTION as f64 == value.abs();
-    is_exact.then_some(Decimal { is_negative: value < 0.0, whole: size / FRACTION, fraction: (size % FRACTION) as u16 })
+    is_exact.then_some(FloatDecimal {
+        is_negative: value < 0.0,
+        whole: size / FRACTION,
+        fraction: (size % FRACTION) as u16,
+    })
 }
 
-impl Decimal {
+impl FloatDecimal {
     /// The digits after the point, and their number without the zeros at the end.
     #[inline]
     pub(crate) fn fraction_digits(self) -> ([u8; FRACTION_DIGITS], usize) {
@@ -259,7 +263,7 @@ impl Decimal {
 }
 
 #[inline]
-pub(crate) fn write_decimal(decimal: Decimal, out: &mut impl BufMut) {
+pub(crate) fn write_decimal(decimal: FloatDecimal, out: &mut impl BufMut) {
     if decimal.is_negative {
         out.put_u8(b'-');
     }

@@ -56,7 +56,7 @@ pub(crate) fn parse_binary(bytes: &[u8]) -> Result<String, ValueError> {
 enum Token {
     End,
     /// One of `{}[]:,`.
-    Mark(u8),
+    Punctuation(u8),
     String,
     Number,
     /// true, false or null.
@@ -77,8 +77,8 @@ struct Reader<'a> {
 impl<'a> Reader<'a> {
     fn value(&mut self, depth: usize) -> Result<(), ValueError> {
         match self.token {
-            Token::Mark(b'{') => self.object(depth + 1),
-            Token::Mark(b'[') => self.array(depth + 1),
+            Token::Punctuation(b'{') => self.object(depth + 1),
+            Token::Punctuation(b'[') => self.array(depth + 1),
             Token::String => {
                 let value = self.string()?;
                 write_string(&value, &mut self.out);
@@ -95,7 +95,7 @@ impl<'a> Reader<'a> {
                 self.out.push_str(word);
                 self.advance()
             }
-            Token::Mark(_) | Token::End => Err(self.unexpected("JSON value")),
+            Token::Punctuation(_) | Token::End => Err(self.unexpected("JSON value")),
         }
     }
 
@@ -103,15 +103,15 @@ impl<'a> Reader<'a> {
         check_depth(depth)?;
         self.out.push('[');
         self.advance()?;
-        if self.token != Token::Mark(b']') {
+        if self.token != Token::Punctuation(b']') {
             self.value(depth)?;
-            while self.token == Token::Mark(b',') {
+            while self.token == Token::Punctuation(b',') {
                 self.out.push_str(", ");
                 self.advance()?;
                 self.value(depth)?;
             }
         }
-        if self.token != Token::Mark(b']') {
+        if self.token != Token::Punctuation(b']') {
             return Err(self.unexpected("\",\" or \"]\""));
         }
         self.out.push(']');
@@ -124,14 +124,14 @@ impl<'a> Reader<'a> {
         // Members are written in the order of the input first, then sorted by their keys.
         let mut members: Vec<(String, std::ops::Range<usize>)> = Vec::new();
         self.advance()?;
-        while self.token != Token::Mark(b'}') || !members.is_empty() {
+        while self.token != Token::Punctuation(b'}') || !members.is_empty() {
             if self.token != Token::String {
                 let wanted = if members.is_empty() { "string or \"}\"" } else { "string" };
                 return Err(self.unexpected(wanted));
             }
             let key = self.string()?;
             self.advance()?;
-            if self.token != Token::Mark(b':') {
+            if self.token != Token::Punctuation(b':') {
                 return Err(self.unexpected("\":\""));
             }
             self.advance()?;
@@ -139,8 +139,8 @@ impl<'a> Reader<'a> {
             self.value(depth)?;
             members.push((key, value_start..self.out.len()));
             match self.token {
-                Token::Mark(b',') => self.advance()?,
-                Token::Mark(b'}') => break,
+                Token::Punctuation(b',') => self.advance()?,
+                Token::Punctuation(b'}') => break,
                 _ => return Err(self.unexpected("\",\" or \"}\"")),
             }
         }
@@ -183,7 +183,7 @@ impl<'a> Reader<'a> {
             None => Token::End,
             Some(mark @ (b'{' | b'}' | b'[' | b']' | b':' | b',')) => {
                 self.place += 1;
-                Token::Mark(*mark)
+                Token::Punctuation(*mark)
             }
             Some(b'"') => {
                 self.skip_string()?;

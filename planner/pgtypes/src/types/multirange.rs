@@ -1,7 +1,7 @@
 //! Multiranges: `{[1,3), [5,7)}`. The caller reads the ranges.
 
 use meridian_proto::packed::multirange::Multirange;
-use meridian_proto::packed::range::Range;
+use meridian_proto::packed::range::RangeValue;
 use meridian_proto::sqlstate::INVALID_TEXT_REPRESENTATION;
 
 use super::range::bound;
@@ -14,7 +14,7 @@ pub(crate) fn of_ranges(
     read: impl Fn(&[u8]) -> Result<Vec<u8>, ValueError>,
 ) -> Result<Vec<u8>, ValueError> {
     let ranges = ranges.into_iter().map(read).collect::<Result<Vec<_>, _>>()?;
-    Ok(ranges.iter().filter_map(|range| Range::decode(range)).collect::<Multirange>().encode())
+    Ok(ranges.iter().filter_map(|range| RangeValue::decode(range)).collect::<Multirange>().encode())
 }
 
 pub(crate) fn parse(input: &[u8]) -> Result<Vec<&[u8]>, ValueError> {

@@ -3,8 +3,8 @@
 use std::net::Ipv6Addr;
 
 use bytes::{BufMut, BytesMut};
-use meridian_proto::packed::Packed;
-use meridian_proto::packed::network::Network;
+use meridian_proto::packed::PackedType;
+use meridian_proto::packed::network::NetworkAddress;
 use meridian_proto::sqlstate::{INVALID_BINARY_REPRESENTATION, INVALID_TEXT_REPRESENTATION};
 
 use crate::error::{ValueError, lossy};
@@ -14,23 +14,23 @@ const V4: u8 = 2;
 const V6: u8 = 3;
 const HOST_BITS: &str = "Value has bits set to right of mask.";
 
-pub(crate) fn parse(input: &[u8], of: Packed) -> Result<Network, ValueError> {
-    let network = str::from_utf8(input).ok().and_then(|text| read(text, of == Packed::Cidr));
+pub(crate) fn parse(input: &[u8], of: PackedType) -> Result<NetworkAddress, ValueError> {
+    let network = str::from_utf8(input).ok().and_then(|text| read(text, of == PackedType::Cidr));
     let network = network.ok_or_else(|| ValueError::syntax(of.name(), input))?;
-    if of == Packed::Cidr && network != network.masked() {
+    if of == PackedType::Cidr && network != network.masked() {
         let message = format!("invalid cidr value: \"{}\"", lossy(input));
         return Err(ValueError::new(INVALID_TEXT_REPRESENTATION, message).with_detail(HOST_BITS));
     }
     Ok(network)
 }
 
-fn read(text: &str, is_cidr: bool) -> Option<Network> {
+fn read(text: &str, is_cidr: bool) -> Option<NetworkAddress> {
     let (address, bits) = match text.split_once('/') {
         Some((address, bits)) => (address, Some(byte(bits)?)),
         None => (text, None),
     };
     if address.contains(':') {
-        return Network::of_octets(&address.parse::<Ipv6Addr>().ok()?.octets(), bits.unwrap_or(128));
+        return NetworkAddress::of_octets(&address.parse::<Ipv6Addr>().ok()?.octets(), bits.unwrap_or(128));
     }
     let mut octets = address.split('.').map(byte).collect::<Option<Vec<u8>>>().filter(|octets| octets.len() <= 4)?;
     let written = 8 * octets.len() as u8;
@@ -41,7 +41,7 @@ fn read(text: &str, is_cidr: bool) -> Option<Network> {
         None => Some(32).filter(|bits| *bits == written)?,
     };
     octets.resize(4, 0);
-    Network::of_octets(&octets, bits)
+    NetworkAddress::of_octets(&octets, bits)
 }
 
 fn byte(digits: &str) -> Option<u8> {
@@ -60,7 +60,7 @@ fn class_bits(first: u8, written: u8) -> u8 {
 }
 
 /// Layout: the family, the length of the mask, whether it is a cidr, the length of the address, and the address.
-pub(crate) fn parse_binary(bytes: &[u8], of: Packed) -> Result<Network, ValueError> {
+pub(crate) fn parse_binary(bytes: &[u8], of: PackedType) -> Result<NetworkAddress, ValueError> {
     let invalid = |what: &str| {
         ValueError::new(INVALID_BINARY_REPRESENTATION, format!("invalid {what} in external \"{}\" value", of.name()))
     };
@@ -71,15 +71,15 @@ pub(crate) fn parse_binary(bytes: &[u8], of: Packed) -> Result<Network, ValueErr
         (V4 | V6, _) => return Err(invalid("length")),
         _ => return Err(invalid("address family")),
     }
-    let network = Network::of_octets(octets, *bits).ok_or_else(|| invalid("bits"))?;
-    if of == Packed::Cidr && network != network.masked() {
+    let network = NetworkAddress::of_octets(octets, *bits).ok_or_else(|| invalid("bits"))?;
+    if of == PackedType::Cidr && network != network.masked() {
         let error = ValueError::new(INVALID_BINARY_REPRESENTATION, "invalid external \"cidr\" value");
         return Err(error.with_detail(HOST_BITS));
     }
     Ok(network)
 }
 
-pub(crate) fn write_binary(network: Network, is_cidr: bool, out: &mut BytesMut) {
+pub(crate) fn write_binary(network: NetworkAddress, is_cidr: bool, out: &mut BytesMut) {
     out.put_slice(&[if network.is_v6 { V6 } else { V4 }, network.bits, is_cidr.into(), network.width() / 8]);
     out.put_slice(&network.octets());
 }

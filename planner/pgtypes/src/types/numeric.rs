@@ -20,7 +20,7 @@ const DIGITS_SAFE: usize = 18;
 const EXPONENT_MAX: i64 = 200_000;
 
 /// Precision and scale of a type.
-pub(crate) type Limits = (u8, i8);
+pub(crate) type PrecisionScale = (u8, i8);
 
 /// A decimal number of any length: 0.`digits` x 10^`point`. Digits are values from 0 to 9, the first one not 0.
 struct Decimal {
@@ -32,7 +32,7 @@ struct Decimal {
 }
 
 #[inline]
-pub(crate) fn parse(input: &[u8], limits: Limits) -> Result<i128, ValueError> {
+pub(crate) fn parse(input: &[u8], limits: PrecisionScale) -> Result<i128, ValueError> {
     match parse_short(input, limits) {
         Some(value) => Ok(value),
         None => fit(&read(input)?, limits),
@@ -41,7 +41,7 @@ pub(crate) fn parse(input: &[u8], limits: Limits) -> Result<i128, ValueError> {
 
 /// Parses `-?[0-9]+(\.[0-9]+)?` with at most 18 digits, if it fits without rounding.
 #[inline]
-fn parse_short(input: &[u8], limits: Limits) -> Option<i128> {
+fn parse_short(input: &[u8], limits: PrecisionScale) -> Option<i128> {
     let (precision, scale) = limits;
     let (is_negative, digits) = match input {
         [b'-', rest @ ..] => (true, rest),
@@ -159,7 +159,7 @@ fn encode_decimal(decimal: Decimal, out: &mut Vec<u8>) -> Result<(), ValueError>
 }
 
 /// Rounds to the scale and checks the precision.
-fn fit(decimal: &Decimal, limits: Limits) -> Result<i128, ValueError> {
+fn fit(decimal: &Decimal, limits: PrecisionScale) -> Result<i128, ValueError> {
     let ((precision, scale), keeps_all) = (limits, limits == NUMERIC_UNLIMITED);
     // Number of digits that are kept: those before the point and `scale` after it.
     let kept = decimal.point + i64::from(scale);
@@ -203,7 +203,7 @@ fn unlimited_overflow() -> ValueError {
 }
 
 /// Converts a value from one scale to that of a type, with PostgreSQL's rounding.
-pub fn rescale(value: i128, scale: i8, limits: Limits) -> Result<i128, ValueError> {
+pub fn rescale(value: i128, scale: i8, limits: PrecisionScale) -> Result<i128, ValueError> {
     let digits: Vec<u8> = value.unsigned_abs().to_string().bytes().map(|b| b - b'0').collect();
     let point = digits.len() as i64 - i64::from(scale);
     fit(&Decimal { is_negative: value < 0, digits, point, scale: 0 }, limits)
@@ -314,7 +314,7 @@ fn read_binary(bytes: &[u8]) -> Result<Binary, ValueError> {
     Ok(Binary::Finite(Decimal { is_negative: sign == SIGN_NEGATIVE, digits, point, scale }))
 }
 
-pub(crate) fn parse_binary(bytes: &[u8], limits: Limits) -> Result<i128, ValueError> {
+pub(crate) fn parse_binary(bytes: &[u8], limits: PrecisionScale) -> Result<i128, ValueError> {
     match read_binary(bytes)? {
         Binary::Finite(decimal) => fit(&decimal, limits),
         Binary::Special(Numeric::NaN) => Err(no_such_value(b"nan")),

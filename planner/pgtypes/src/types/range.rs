@@ -3,7 +3,7 @@
 use arrow::array::ArrayRef;
 use bytes::{BufMut, BytesMut};
 use meridian_proto::SqlType;
-use meridian_proto::packed::range::{Bound, Discrete, Point, Range};
+use meridian_proto::packed::range::{DiscreteSubtype, RangeBound, RangePoint, RangeValue};
 use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_TEXT_REPRESENTATION};
 
 use super::{is_space, trim};
@@ -22,15 +22,15 @@ pub(crate) fn of_ends(
     ends: Ends,
     subtype: &SqlType,
     read: impl Fn(&[u8]) -> Result<ArrayRef, ValueError>,
-) -> Result<Range, ValueError> {
-    let Some([lower, upper]) = ends else { return Ok(Range(None)) };
+) -> Result<RangeValue, ValueError> {
+    let Some([lower, upper]) = ends else { return Ok(RangeValue(None)) };
     let point = |(bytes, is_included): (Option<Vec<u8>>, bool)| {
         let Some(bytes) = bytes else { return Ok((None, false)) };
-        let points = Point::of_array(&read(&bytes)?);
+        let points = RangePoint::of_array(&read(&bytes)?);
         let mut points = points.map_err(|error| ValueError::new(INTERNAL_ERROR, error.to_string()))?;
         Ok::<_, ValueError>((points.pop().flatten(), is_included))
     };
-    Range::try_new(point(lower)?, point(upper)?, Discrete::of(&subtype.arrow()))
+    RangeValue::try_new(point(lower)?, point(upper)?, DiscreteSubtype::of(&subtype.arrow()))
         .map_err(|(sqlstate, message)| ValueError::new(sqlstate, message))
 }
 
@@ -90,7 +90,7 @@ pub(crate) fn parse_binary(bytes: &[u8]) -> Result<Ends, ValueError> {
 }
 
 /// `point` appends the text of the lower bound for 0, and of the upper one for 1.
-pub(crate) fn write(range: &Range, point: impl Fn(usize, &mut BytesMut), out: &mut BytesMut) {
+pub(crate) fn write(range: &RangeValue, point: impl Fn(usize, &mut BytesMut), out: &mut BytesMut) {
     let Some((lower, upper)) = &range.0 else { return out.put_slice(b"empty") };
     let marks = [if lower.is_included() { b'[' } else { b'(' }, b','];
     for (end, mark) in marks.into_iter().enumerate() {
@@ -104,9 +104,9 @@ pub(crate) fn write(range: &Range, point: impl Fn(usize, &mut BytesMut), out: &m
 }
 
 /// `point` appends a bound's length and binary form.
-pub(crate) fn write_binary(range: &Range, point: impl Fn(usize, &mut BytesMut), out: &mut BytesMut) {
+pub(crate) fn write_binary(range: &RangeValue, point: impl Fn(usize, &mut BytesMut), out: &mut BytesMut) {
     let Some((lower, upper)) = &range.0 else { return out.put_u8(EMPTY) };
-    let flags = |bound: &Bound| bound.point().map_or(INFINITE, |_| INCLUDED * u8::from(bound.is_included()));
+    let flags = |bound: &RangeBound| bound.point().map_or(INFINITE, |_| INCLUDED * u8::from(bound.is_included()));
     out.put_u8(flags(lower) | flags(upper) << 1);
     for (end, _) in [lower, upper].into_iter().enumerate().filter(|(_, bound)| bound.point().is_some()) {
         point(end, out);

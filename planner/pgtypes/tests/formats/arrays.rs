@@ -4,17 +4,17 @@ use std::sync::Arc;
 
 use arrow::array::*;
 use arrow::datatypes::*;
-use meridian_pgtypes::{Encoder, Format, TimeZone, to_text};
+use meridian_pgtypes::{FormatSettings, TimeZone, ValueEncoder, to_text};
 use meridian_proto::SqlType;
 
 fn check(sql_type: &SqlType, array: impl Array + 'static, expected: &[Option<&str>]) {
     let array: ArrayRef = Arc::new(array);
     let given: Vec<Option<String>> =
-        (0..array.len()).map(|row| to_text(sql_type, &array, row, &Format::default())).collect();
+        (0..array.len()).map(|row| to_text(sql_type, &array, row, &FormatSettings::default())).collect();
     let expected: Vec<Option<String>> = expected.iter().map(|value| value.map(str::to_owned)).collect();
     assert_eq!(given, expected, "{sql_type} of {}", array.data_type());
     // Encoding a whole array gives the same as encoding single rows, and both forms agree on NULLs.
-    let encoder = Encoder::new(sql_type, &array, &Format::default());
+    let encoder = ValueEncoder::new(sql_type, &array, &FormatSettings::default());
     for (row, expected) in expected.iter().enumerate() {
         let mut text = bytes::BytesMut::new();
         encoder.text_field(row, &mut text);
@@ -120,7 +120,8 @@ fn lists_of_every_layout_are_shown() {
 #[test]
 fn a_session_sees_its_own_zone() {
     let array: ArrayRef = Arc::new(TimestampMicrosecondArray::from(vec![0]).with_timezone("UTC"));
-    let format = Format { time_zone: TimeZone::parse("Asia/Kolkata").expect("zone"), ..Format::default() };
+    let format =
+        FormatSettings { time_zone: TimeZone::parse("Asia/Kolkata").expect("zone"), ..FormatSettings::default() };
     assert_eq!(to_text(&SqlType::Timestamptz, &array, 0, &format).as_deref(), Some("1970-01-01 05:30:00+05:30"));
     assert_eq!(to_text(&SqlType::Timestamp, &array, 0, &format).as_deref(), Some("1970-01-01 00:00:00"));
 }

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use meridian_pgtypes::copy::{
     CopyColumns, CopyDecoder, CopyDirection, CopyEncoder, CopyError, CopyFormat, CopyOptionValue, CopyOptions,
 };
-use meridian_pgtypes::{Encoding, Format, ValueError};
+use meridian_pgtypes::{FormatSettings, TextEncoding, ValueError};
 use meridian_proto::SqlType;
 
 use crate::{cases, text, unescape};
@@ -80,7 +80,7 @@ fn decode(
     cuts: &[usize],
     batch_rows: usize,
 ) -> Result<Vec<RecordBatch>, CopyError> {
-    let mut decoder = CopyDecoder::new(options.clone(), columns, Format::default()).with_batch_rows(batch_rows);
+    let mut decoder = CopyDecoder::new(options.clone(), columns, FormatSettings::default()).with_batch_rows(batch_rows);
     let mut batches = Vec::new();
     let mut start = 0;
     for end in cuts.iter().copied().chain([data.len()]) {
@@ -97,7 +97,7 @@ fn decode(
 }
 
 fn encode(options: &CopyOptions, columns: &Columns, batches: &[RecordBatch]) -> Vec<Bytes> {
-    let mut encoder = CopyEncoder::new(options.clone(), columns, Format::default());
+    let mut encoder = CopyEncoder::new(options.clone(), columns, FormatSettings::default());
     let mut messages = Vec::new();
     for batch in batches {
         encoder.encode(batch, &mut messages);
@@ -229,14 +229,14 @@ fn conflicting_options_are_rejected() {
     assert_eq!(chosen.check_columns(&["a", "b"]).expect_err("z").sqlstate, "42P10");
     assert_eq!(
         options("format csv, header off, freeze on, encoding 'UTF-8'", In),
-        Ok(CopyOptions { encoding: Some(Encoding::Utf8), ..CopyOptions::of_format(CopyFormat::Csv) })
+        Ok(CopyOptions { encoding: Some(TextEncoding::Utf8), ..CopyOptions::of_format(CopyFormat::Csv) })
     );
 }
 
 #[test]
 fn decoder_errors_are_sticky() {
     let columns = columns("a integer");
-    let mut decoder = CopyDecoder::new(CopyOptions::default(), &columns, Format::default());
+    let mut decoder = CopyDecoder::new(CopyOptions::default(), &columns, FormatSettings::default());
     decoder.push(b"1\n2\n").expect("numbers");
     let error = decoder.push(b"x\n").expect_err("no number");
     assert_eq!((error.line, error.column.as_deref(), error.value.as_deref()), (3, Some("a"), Some("x")));
@@ -247,7 +247,7 @@ fn decoder_errors_are_sticky() {
 #[test]
 fn batches_stay_small_where_rows_are_long() {
     let columns = columns("a text");
-    let mut decoder = CopyDecoder::new(CopyOptions::of_format(CopyFormat::Csv), &columns, Format::default());
+    let mut decoder = CopyDecoder::new(CopyOptions::of_format(CopyFormat::Csv), &columns, FormatSettings::default());
     let row = format!("{}\n", "x".repeat(1 << 20));
     for _ in 0..40 {
         decoder.push(row.as_bytes()).expect("text");

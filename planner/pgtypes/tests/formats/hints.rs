@@ -1,14 +1,14 @@
 //! Files that COPY rejects, and the hints that their users get.
 
 use meridian_pgtypes::copy::{CopyDecoder, CopyFormat, CopyHeader, CopyOptions};
-use meridian_pgtypes::{Encoding, Format};
+use meridian_pgtypes::{FormatSettings, TextEncoding};
 use meridian_proto::SqlType;
 
 const LINE_BYTES: usize = 1 << 20;
 
 fn hint_with(options: CopyOptions, data: &[u8]) -> String {
     let columns = [("id", SqlType::Int4), ("name", SqlType::Text)].map(|(name, of)| (name.to_owned(), of));
-    let mut decoder = CopyDecoder::new(options, &columns, Format::default());
+    let mut decoder = CopyDecoder::new(options, &columns, FormatSettings::default());
     let refused = match decoder.push(data) {
         Ok(()) => decoder.finish().err(),
         Err(error) => Some(error),
@@ -50,13 +50,13 @@ fn invalid_bytes_get_an_encoding_hint() {
 fn data_in_a_code_page_is_read() {
     let columns = [("name".to_owned(), SqlType::Text)];
     let options = |encoding| CopyOptions { encoding: Some(encoding), ..CopyOptions::of_format(CopyFormat::Csv) };
-    let mut decoder = CopyDecoder::new(options(Encoding::Win1252), &columns, Format::default());
+    let mut decoder = CopyDecoder::new(options(TextEncoding::Win1252), &columns, FormatSettings::default());
     decoder.push(b"5 \x80\nZ\xfc").expect("first slice");
     decoder.push(b"rich\n").expect("second slice");
     let batch = decoder.finish().expect("good data").expect("two rows");
-    let text = |row| meridian_pgtypes::to_text(&SqlType::Text, batch.column(0), row, &Format::default());
+    let text = |row| meridian_pgtypes::to_text(&SqlType::Text, batch.column(0), row, &FormatSettings::default());
     assert_eq!((text(0).as_deref(), text(1).as_deref()), (Some("5 €"), Some("Zürich")));
-    let mut decoder = CopyDecoder::new(options(Encoding::Win1252), &columns, Format::default());
+    let mut decoder = CopyDecoder::new(options(TextEncoding::Win1252), &columns, FormatSettings::default());
     let refused = decoder.push(b"a\nb\x81\n").expect_err("no such character");
     assert_eq!((refused.sqlstate, refused.line), ("22P05", 2));
 }
@@ -64,7 +64,7 @@ fn data_in_a_code_page_is_read() {
 #[test]
 fn a_row_without_end_is_rejected_at_its_limit() {
     let columns = [("name".to_owned(), SqlType::Text)];
-    let mut decoder = CopyDecoder::new(CopyOptions::of_format(CopyFormat::Csv), &columns, Format::default());
+    let mut decoder = CopyDecoder::new(CopyOptions::of_format(CopyFormat::Csv), &columns, FormatSettings::default());
     decoder.push(b"a\n\"").expect("a quote");
     let line = [b'x'; LINE_BYTES];
     let refused = (0..70).find_map(|_| decoder.push(&line).err()).expect("a refusal within 70 MiB");

@@ -12,19 +12,19 @@ use arrow::array::{
 use arrow::datatypes::{Float64Type, IntervalMonthDayNano};
 use bytes::BytesMut;
 use meridian_pgtypes::copy::{CopyDecoder, CopyFormat, CopyHeader, CopyOptions};
-use meridian_pgtypes::{ColumnBuilder, ColumnWriter, DataRowWriter, Encoder, Format, TimeZone};
+use meridian_pgtypes::{ColumnBuilder, ColumnWriter, DataRowWriter, FormatSettings, TimeZone, ValueEncoder};
 use meridian_proto::SqlType;
-use meridian_proto::numeric::{Decimal, Natural, Numeric, encode};
-use meridian_proto::packed::Packed;
+use meridian_proto::numeric::{BigNatural, Decimal, Numeric, encode};
+use meridian_proto::packed::PackedType;
 use meridian_proto::types::NUMERIC_UNLIMITED;
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
 
 const ROWS: usize = 2000;
 
-fn check_round_trip(sql_type: &SqlType, array: &ArrayRef, format: &Format) {
+fn check_round_trip(sql_type: &SqlType, array: &ArrayRef, format: &FormatSettings) {
     assert_eq!(array.data_type(), &sql_type.arrow());
-    let encoder = Encoder::new(sql_type, array, format);
+    let encoder = ValueEncoder::new(sql_type, array, format);
     check_data_rows(sql_type, array, format);
     let mut texts = ColumnBuilder::new(sql_type, 0);
     let mut binaries = ColumnBuilder::new(sql_type, 0);
@@ -48,9 +48,9 @@ fn check_round_trip(sql_type: &SqlType, array: &ArrayRef, format: &Format) {
 }
 
 /// Checks that DataRow messages have the same fields as the encoder writes one by one, even with many columns.
-fn check_data_rows(sql_type: &SqlType, array: &ArrayRef, format: &Format) {
+fn check_data_rows(sql_type: &SqlType, array: &ArrayRef, format: &FormatSettings) {
     const COLUMNS: usize = 60;
-    let encoder = || Encoder::new(sql_type, array, format);
+    let encoder = || ValueEncoder::new(sql_type, array, format);
     let column = |at: usize| ColumnWriter { values: encoder(), is_binary: at % 3 == 2 };
     let mut writer = DataRowWriter::new((0..COLUMNS).map(column).collect());
     let values = encoder();
@@ -85,7 +85,7 @@ fn random_text(random: &mut StdRng) -> String {
 #[test]
 fn random_values_survive_text_and_binary() {
     let random = &mut StdRng::seed_from_u64(7);
-    let utc = Format::default();
+    let utc = FormatSettings::default();
     let int8 = make(random, |r| r.random::<i64>() >> r.random_range(0..64));
     check_round_trip(&SqlType::Int8, &(Arc::new(Int64Array::from(int8)) as ArrayRef), &utc);
     let finite = |value: f64| if value.is_nan() { f64::NAN } else { value };
@@ -110,7 +110,7 @@ fn random_values_survive_text_and_binary() {
     let unlimited = make(random, |r| {
         let digits: Vec<u8> = (0..r.random_range(0..80)).map(|_| r.random_range(0..10)).collect();
         let mut bytes = Vec::new();
-        let value = Decimal::new(r.random(), Natural::of_digits(&digits), r.random_range(0..90));
+        let value = Decimal::new(r.random(), BigNatural::of_digits(&digits), r.random_range(0..90));
         encode(&Numeric::Finite(value), &mut bytes);
         bytes
     });
@@ -142,7 +142,7 @@ fn decimals_are_written_with_the_digits_that_they_were_read_from() {
         }
         let array: ArrayRef = Arc::new(Float64Array::from(vec![value]));
         let mut out = BytesMut::new();
-        Encoder::new(&SqlType::Float8, &array, &Format::default()).text(0, &mut out);
+        ValueEncoder::new(&SqlType::Float8, &array, &FormatSettings::default()).text(0, &mut out);
         // Rust writes the shortest digits, and never an exponent.
         assert_eq!(out, format!("{value}"), "{number}e-{scale}");
     }
@@ -152,11 +152,15 @@ fn decimals_are_written_with_the_digits_that_they_were_read_from() {
 fn random_times_survive_text_and_binary_in_every_zone() {
     let random = &mut StdRng::seed_from_u64(8);
     let dates: Vec<Option<i32>> = make(random, |r| r.random_range(-2_440_588..100_000_000));
-    check_round_trip(&SqlType::Date, &(Arc::new(Date32Array::from(dates)) as ArrayRef), &Format::default());
+    check_round_trip(&SqlType::Date, &(Arc::new(Date32Array::from(dates)) as ArrayRef), &FormatSettings::default());
     let times: Vec<Option<i64>> = make(random, |r| r.random_range(0..=86_400_000_000));
-    check_round_trip(&SqlType::Time, &(Arc::new(Time64MicrosecondArray::from(times)) as ArrayRef), &Format::default());
+    check_round_trip(
+        &SqlType::Time,
+        &(Arc::new(Time64MicrosecondArray::from(times)) as ArrayRef),
+        &FormatSettings::default(),
+    );
     for zone in ["UTC", "America/New_York", "Australia/Lord_Howe", "Asia/Kolkata", "Europe/Dublin", "<-03:30>+03:30"] {
-        let format = Format { time_zone: TimeZone::parse(zone).expect("zone"), ..Format::default() };
+        let format = FormatSettings { time_zone: TimeZone::parse(zone).expect("zone"), ..FormatSettings::default() };
         for range in [-60_000_000_000_000_000..9_000_000_000_000_000_000, 0_i64..4_000_000_000_000_000] {
             let times = make(random, |r| r.random_range(range.clone()));
             let array = TimestampMicrosecondArray::from(times);
@@ -170,7 +174,7 @@ fn random_times_survive_text_and_binary_in_every_zone() {
         IntervalMonthDayNano::new(small(r), small(r), us * 1000)
     });
     let intervals = IntervalMonthDayNanoArray::from(intervals);
-    check_round_trip(&SqlType::Interval, &(Arc::new(intervals) as ArrayRef), &Format::default());
+    check_round_trip(&SqlType::Interval, &(Arc::new(intervals) as ArrayRef), &FormatSettings::default());
 }
 
 fn all_types() -> Vec<SqlType> {
@@ -197,7 +201,7 @@ fn all_types() -> Vec<SqlType> {
         SqlType::Jsonb,
         SqlType::Json,
     ];
-    let scalars: Vec<_> = scalars.into_iter().chain(Packed::all().map(SqlType::Packed)).collect();
+    let scalars: Vec<_> = scalars.into_iter().chain(PackedType::all().map(SqlType::Packed)).collect();
     let arrays = scalars.clone().into_iter().map(|element| SqlType::Array(Box::new(element)));
     scalars.iter().cloned().chain(arrays).collect()
 }
@@ -257,7 +261,7 @@ fn almost_a_value(random: &mut StdRng) -> Vec<u8> {
 fn random_bytes_are_values_or_errors() {
     let random = &mut StdRng::seed_from_u64(9);
     let zone = TimeZone::parse("Europe/Berlin").expect("zone");
-    let format = Format { time_zone: zone, ..Format::default() };
+    let format = FormatSettings { time_zone: zone, ..FormatSettings::default() };
     for sql_type in all_types() {
         for _ in 0..1500 {
             let mut bytes = almost_a_value(random);
@@ -278,8 +282,8 @@ fn random_bytes_are_values_or_errors() {
 }
 
 /// Checks that an accepted value can be written and read again.
-fn check_round_trip_of_any(sql_type: &SqlType, array: &ArrayRef, format: &Format) {
-    let encoder = Encoder::new(sql_type, array, format);
+fn check_round_trip_of_any(sql_type: &SqlType, array: &ArrayRef, format: &FormatSettings) {
+    let encoder = ValueEncoder::new(sql_type, array, format);
     let mut out = BytesMut::new();
     encoder.text(0, &mut out);
     let mut builder = ColumnBuilder::new(sql_type, 0);
@@ -333,7 +337,7 @@ fn random_copy_data_is_rows_or_an_error() {
         }
         let cut = random.random_range(0..=data.len());
         let outcome = |pieces: &[&[u8]]| {
-            let mut decoder = CopyDecoder::new(options.clone(), &columns, Format::default());
+            let mut decoder = CopyDecoder::new(options.clone(), &columns, FormatSettings::default());
             for piece in pieces {
                 decoder.push(piece)?;
             }

@@ -3,7 +3,7 @@
 use arrow::array::Array;
 use bytes::BytesMut;
 use meridian_pgtypes::{
-    ByteaOutput, DateStyle, Encoder, Format, TimeZone, ValueError, from_binary, from_text, to_text,
+    ByteaOutput, DateStyle, FormatSettings, TimeZone, ValueEncoder, ValueError, from_binary, from_text, to_text,
 };
 use meridian_proto::SqlType;
 use meridian_proto::types::NUMERIC_UNLIMITED;
@@ -27,7 +27,7 @@ fn is_known_difference(sql_type: &str, literal: &str) -> Option<&'static str> {
 
 fn check(sql_type: &str, zone: &str, literal: &[u8]) -> Vec<String> {
     let sql_type = SqlType::parse(sql_type).expect("type");
-    let format = Format { time_zone: TimeZone::parse(zone).expect("zone"), ..Format::default() };
+    let format = FormatSettings { time_zone: TimeZone::parse(zone).expect("zone"), ..FormatSettings::default() };
     let array = match from_text(&sql_type, literal, &format) {
         Ok(array) => array,
         Err(ValueError { sqlstate, message, detail, hint, .. }) => {
@@ -36,7 +36,7 @@ fn check(sql_type: &str, zone: &str, literal: &[u8]) -> Vec<String> {
     };
     let printed = to_text(&sql_type, &array, 0, &format).expect("not null");
     let mut binary = BytesMut::new();
-    Encoder::new(&sql_type, &array, &format).binary(0, &mut binary);
+    ValueEncoder::new(&sql_type, &array, &format).binary(0, &mut binary);
     let again = from_text(&sql_type, printed.as_bytes(), &format).expect("our own text is read");
     assert_eq!(again.to_data(), array.to_data(), "text {printed} of {sql_type}");
     let again = from_binary(&sql_type, &binary).expect("our own binary form is read");
@@ -64,23 +64,23 @@ fn values_are_read_and_printed_as_postgresql_does() {
 #[test]
 fn an_array_that_does_not_start_at_1_is_rejected() {
     let integers = SqlType::parse("integer[]").expect("type");
-    let refused = from_text(&integers, b"[2:3]={1,2}", &Format::default()).expect_err("text");
+    let refused = from_text(&integers, b"[2:3]={1,2}", &FormatSettings::default()).expect_err("text");
     assert_eq!(refused.sqlstate, "0A000");
-    assert_eq!(printed(&integers, "[1:2]={1,2}", &Format::default()), "{1,2}");
+    assert_eq!(printed(&integers, "[1:2]={1,2}", &FormatSettings::default()), "{1,2}");
     // One dimension, no NULL, OID of integer; length, first index; the element with its length.
     let binary = |first: i32| [1, 0, 23, 1, first, 4, 7].map(i32::to_be_bytes).concat();
     assert_eq!(from_binary(&integers, &binary(2)).expect_err("binary").sqlstate, "0A000");
     assert!(from_binary(&integers, &binary(1)).is_ok());
 }
 
-fn printed(sql_type: &SqlType, literal: &str, format: &Format) -> String {
+fn printed(sql_type: &SqlType, literal: &str, format: &FormatSettings) -> String {
     let array = from_text(sql_type, literal.as_bytes(), format).expect("literal");
     to_text(sql_type, &array, 0, format).expect("not null")
 }
 
 #[test]
 fn legacy_numeric_trims_zeros_and_rejects_excess_digits() {
-    let (format, older) = (Format::default(), SqlType::Numeric(Some(NUMERIC_UNLIMITED)));
+    let (format, older) = (FormatSettings::default(), SqlType::Numeric(Some(NUMERIC_UNLIMITED)));
     for (literal, expected) in [
         ("1.50", "1.5"),
         ("1.00", "1"),
@@ -105,7 +105,7 @@ fn legacy_numeric_trims_zeros_and_rejects_excess_digits() {
 
 #[test]
 fn unconstrained_numeric_keeps_all_digits() {
-    let format = Format::default();
+    let format = FormatSettings::default();
     for (literal, expected) in [
         ("1.50", "1.50"),
         ("-0.0", "0.0"),
@@ -118,7 +118,7 @@ fn unconstrained_numeric_keeps_all_digits() {
         let read = from_text(&SqlType::Numeric(None), literal.as_bytes(), &format).expect(literal);
         assert_eq!(to_text(&SqlType::Numeric(None), &read, 0, &format).as_deref(), Some(expected));
         let mut binary = BytesMut::new();
-        Encoder::new(&SqlType::Numeric(None), &read, &format).binary(0, &mut binary);
+        ValueEncoder::new(&SqlType::Numeric(None), &read, &format).binary(0, &mut binary);
         assert_eq!(
             from_binary(&SqlType::Numeric(None), &binary).expect(literal).to_data(),
             read.to_data(),
@@ -133,7 +133,7 @@ fn unconstrained_numeric_keeps_all_digits() {
 
 #[test]
 fn fewer_float_digits_round() {
-    let format = Format { extra_float_digits: 0, ..Format::default() };
+    let format = FormatSettings { extra_float_digits: 0, ..FormatSettings::default() };
     for (literal, expected) in [
         ("0.30000000000000004", "0.3"),
         ("1e20", "1e+20"),
@@ -143,13 +143,13 @@ fn fewer_float_digits_round() {
         assert_eq!(printed(&SqlType::Float8, literal, &format), expected);
     }
     assert_eq!(printed(&SqlType::Float4, "3.14159274", &format), "3.14159");
-    let format = Format { extra_float_digits: -13, ..Format::default() };
+    let format = FormatSettings { extra_float_digits: -13, ..FormatSettings::default() };
     assert_eq!(printed(&SqlType::Float8, "123.456", &format), "1.2e+02");
 }
 
 #[test]
 fn bytea_is_also_printed_in_escapes() {
-    let format = Format { bytea_output: ByteaOutput::Escape, ..Format::default() };
+    let format = FormatSettings { bytea_output: ByteaOutput::Escape, ..FormatSettings::default() };
     assert_eq!(printed(&SqlType::Bytea, "\\x005c61ff", &format), "\\000\\\\a\\377");
 }
 
@@ -157,7 +157,7 @@ fn bytea_is_also_printed_in_escapes() {
 fn relative_times_use_the_transaction_start() {
     let time_zone = TimeZone::parse("Asia/Tokyo").expect("zone");
     // 2024-05-01 20:00:00.5 UTC, already the next day in Tokyo.
-    let format = Format { time_zone, now_us: Some(1_714_593_600_500_000), ..Format::default() };
+    let format = FormatSettings { time_zone, now_us: Some(1_714_593_600_500_000), ..FormatSettings::default() };
     for (literal, expected) in [
         ("now", "2024-05-02 05:00:00.5+09"),
         ("today", "2024-05-02 00:00:00+09"),
@@ -175,7 +175,7 @@ fn relative_times_use_the_transaction_start() {
 
 #[test]
 fn timestamps_end_where_a_number_of_64_bits_ends() {
-    let format = Format::default();
+    let format = FormatSettings::default();
     assert_eq!(
         printed(&SqlType::Timestamptz, "294247-01-10 04:00:54.775806", &format),
         "294247-01-10 04:00:54.775806+00"
@@ -188,7 +188,7 @@ fn timestamps_end_where_a_number_of_64_bits_ends() {
 
 #[test]
 fn invalid_text_bytes_are_rejected() {
-    let format = Format::default();
+    let format = FormatSettings::default();
     for (bytes, shown) in
         [(&b"a\xff"[..], "0xff"), (b"\xc3(", "0xc3 0x28"), (b"\xe2\x82", "0xe2 0x82"), (b"a\0b", "0x00")]
     {
@@ -202,17 +202,18 @@ fn invalid_text_bytes_are_rejected() {
 #[test]
 fn deep_json_is_rejected() {
     let deep = "[".repeat(100_000);
-    let error = from_text(&SqlType::Jsonb, deep.as_bytes(), &Format::default()).expect_err("too deep");
+    let error = from_text(&SqlType::Jsonb, deep.as_bytes(), &FormatSettings::default()).expect_err("too deep");
     assert_eq!(error.sqlstate, "54001");
     let fair = format!("{}1{}", "[".repeat(400), "]".repeat(400));
-    assert_eq!(printed(&SqlType::Jsonb, &fair, &Format::default()), fair);
+    assert_eq!(printed(&SqlType::Jsonb, &fair, &FormatSettings::default()), fair);
 }
 
 #[test]
 fn dates_have_the_form_and_order_of_the_datestyle() {
     let check = |style: &str, zone: &str, expected: [&str; 3]| {
         let date_style = DateStyle::parse(style, DateStyle::default(), DateStyle::default()).expect("style");
-        let format = Format { date_style, time_zone: TimeZone::parse(zone).expect("zone"), ..Format::default() };
+        let format =
+            FormatSettings { date_style, time_zone: TimeZone::parse(zone).expect("zone"), ..FormatSettings::default() };
         let given = [
             printed(&SqlType::Timestamptz, "2024-12-31 23:59:00.5+00", &format),
             printed(&SqlType::Timestamp, "0044-03-15 00:00 BC", &format),
@@ -240,8 +241,9 @@ fn dates_have_the_form_and_order_of_the_datestyle() {
 fn numbers_of_a_date_are_read_in_the_order_of_the_datestyle() {
     let read = |order: &str, literal: &str| {
         let date_style = DateStyle::parse(order, DateStyle::default(), DateStyle::default()).expect("order");
-        let read = from_text(&SqlType::Date, literal.as_bytes(), &Format { date_style, ..Format::default() });
-        read.map(|array| to_text(&SqlType::Date, &array, 0, &Format::default())).map_err(|error| error.hint)
+        let read =
+            from_text(&SqlType::Date, literal.as_bytes(), &FormatSettings { date_style, ..FormatSettings::default() });
+        read.map(|array| to_text(&SqlType::Date, &array, 0, &FormatSettings::default())).map_err(|error| error.hint)
     };
     let hint = Err(Some("Perhaps you need a different \"datestyle\" setting.".to_owned()));
     for (order, literal, expected) in [

@@ -11,7 +11,7 @@ use datafusion::physical_plan::limit::{GlobalLimitExec, LocalLimitExec};
 use datafusion::physical_plan::sorts::sort::SortExec;
 use meridian_fragment::BroadcastHashJoinExec;
 
-use super::node::{Estimate, Node};
+use super::node::{CostEstimate, ExplainNode};
 use crate::remote_scan::RemoteScanExec;
 
 /// The costs of a row that is read, hashed or written, and of one comparison. PostgreSQL's defaults are the same.
@@ -25,10 +25,10 @@ const CALL_COST: f64 = 4.0;
 const VARYING_BYTES: usize = 32;
 
 /// `inputs` are the nodes of the operator's children, in DataFusion's order.
-pub(super) fn estimate(plan: &Arc<dyn ExecutionPlan>, rows: f64, inputs: &[Node]) -> Estimate {
-    let inputs: Vec<Estimate> = inputs.iter().filter_map(|input| input.estimate).collect();
+pub(super) fn estimate(plan: &Arc<dyn ExecutionPlan>, rows: f64, inputs: &[ExplainNode]) -> CostEstimate {
+    let inputs: Vec<CostEstimate> = inputs.iter().filter_map(|input| input.estimate).collect();
     let row_bytes = row_bytes(&plan.schema());
-    let sum = |part: fn(&Estimate) -> f64| inputs.iter().map(part).fold(0.0, |sum, part| sum + part);
+    let sum = |part: fn(&CostEstimate) -> f64| inputs.iter().map(part).fold(0.0, |sum, part| sum + part);
     let (rows_in, startup, below) = (sum(|of| of.rows), sum(|of| of.startup_cost), sum(|of| of.total_cost));
     let moved = rows * (ROW_COST + row_bytes as f64 * BYTE_COST);
     let at_once = |cost: f64| (below + cost, below + cost + rows * OPERATOR_COST);
@@ -58,21 +58,21 @@ pub(super) fn estimate(plan: &Arc<dyn ExecutionPlan>, rows: f64, inputs: &[Node]
         }
         _ => (startup, below + rows_in.max(rows) * OPERATOR_COST),
     };
-    Estimate { startup_cost, total_cost, rows, row_bytes }
+    CostEstimate { startup_cost, total_cost, rows, row_bytes }
 }
 
-pub(super) fn of_constants(rows: usize) -> Estimate {
-    Estimate { total_cost: rows as f64 * ROW_COST, rows: rows as f64, ..Estimate::default() }
+pub(super) fn of_constants(rows: usize) -> CostEstimate {
+    CostEstimate { total_cost: rows as f64 * ROW_COST, rows: rows as f64, ..CostEstimate::default() }
 }
 
 /// Rows that are broadcast count for the cost, but are not written.
-pub(super) fn of_write(sources: &[Node]) -> Estimate {
+pub(super) fn of_write(sources: &[ExplainNode]) -> CostEstimate {
     let estimates = || sources.iter().filter_map(|source| source.estimate);
     let written = sources.iter().filter(|source| source.title != "Broadcast").filter_map(|source| source.estimate);
     let rows = written.fold(0.0, |rows, of| rows + of.rows);
     let startup_cost = estimates().next().map_or(0.0, |first| first.startup_cost);
     let total_cost = estimates().fold(rows * ROW_COST, |cost, of| cost + of.total_cost);
-    Estimate { startup_cost, total_cost, rows, row_bytes: 0 }
+    CostEstimate { startup_cost, total_cost, rows, row_bytes: 0 }
 }
 
 fn row_bytes(schema: &Schema) -> usize {

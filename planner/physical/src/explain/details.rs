@@ -24,10 +24,10 @@ use datafusion::physical_plan::{DisplayFormatType, ExecutionPlan, WindowExpr};
 use meridian_fragment::BroadcastHashJoinExec;
 use meridian_fragment::gap_fill::GapFillExec;
 use meridian_fragment::{FirstRowsExec, FirstRowsMode, KeySort};
-use meridian_fragment::{Partners, SeriesJoinExec};
+use meridian_fragment::{PartnerChoice, SeriesJoinExec};
 
-use super::node::{Label, Node};
-use super::sql::{Sql, name_of, shortened, sorted};
+use super::node::{ColumnLabel, ExplainNode};
+use super::sql::{ExprPrinter, name_of, shortened, sorted};
 use crate::operators::facts_of;
 
 type Plan = Arc<dyn ExecutionPlan>;
@@ -37,15 +37,15 @@ type Expr = Arc<dyn PhysicalExpr>;
 const LABEL_CHARS_MAX: usize = 512;
 
 /// The node of an operator, without its children.
-pub(super) fn describe(plan: &Plan, sql: &Sql<'_>) -> Node {
+pub(super) fn describe(plan: &Plan, sql: &ExprPrinter<'_>) -> ExplainNode {
     let facts = facts_of(plan.as_ref());
-    let mut node = Node::new(facts.title.unwrap_or(plan.name().trim_end_matches("Exec")));
+    let mut node = ExplainNode::new(facts.title.unwrap_or(plan.name().trim_end_matches("Exec")));
     let mut columns = None;
     if let Some(projection) = plan.downcast_ref::<ProjectionExec>() {
         columns = Some(sql.list(projection.expr().iter().map(|item| &item.expr)));
     } else if let Some(filter) = plan.downcast_ref::<FilterExec>() {
         node.add("Filter", sql.expr(filter.predicate()));
-        columns = Some(picked(texts(sql.inputs[0]), filter.projection().as_deref()));
+        columns = Some(picked(label_strings(sql.inputs[0]), filter.projection().as_deref()));
     } else if let Some(sort) = plan.downcast_ref::<SortExec>() {
         node.add("Sort Key", sql.order(sort.expr().iter()));
         node.add("Top", sort.fetch());
@@ -67,18 +67,18 @@ pub(super) fn describe(plan: &Plan, sql: &Sql<'_>) -> Node {
         (node, columns) = (own, Some(named));
     } else if let Some(functions) = window_functions(plan) {
         let functions: Vec<String> = functions.iter().map(|function| window(function.as_ref(), sql)).collect();
-        columns = Some([texts(sql.inputs[0]), functions.clone()].concat());
+        columns = Some([label_strings(sql.inputs[0]), functions.clone()].concat());
         node.add("Functions", functions);
     } else if !facts.is_silent && !sql.hides_constants() {
         displayed(plan, sql).into_iter().for_each(|(name, value)| node.add(&name, value));
     }
-    Node { output: labels(plan, columns, sql.inputs), ..node }
+    ExplainNode { output: labels(plan, columns, sql.inputs), ..node }
 }
 
 /// Without `known` texts, a column stands for the same SQL as the column of its name among the inputs.
-fn labels(plan: &Plan, known: Option<Vec<String>>, inputs: &[&[Label]]) -> Vec<Label> {
+fn labels(plan: &Plan, known: Option<Vec<String>>, inputs: &[&[ColumnLabel]]) -> Vec<ColumnLabel> {
     let schema = plan.schema();
-    let mut unused: Vec<&Label> = inputs.iter().copied().flatten().collect();
+    let mut unused: Vec<&ColumnLabel> = inputs.iter().copied().flatten().collect();
     let mut inherited = |name: &String| {
         let at = unused.iter().position(|label| label.field.name() == name)?;
         Some(unused.remove(at).sql.clone())
@@ -87,12 +87,12 @@ fn labels(plan: &Plan, known: Option<Vec<String>>, inputs: &[&[Label]]) -> Vec<L
     let label = |field: &FieldRef| {
         let sql = known.as_mut().map_or_else(|| inherited(field.name()), Iterator::next);
         let sql = sql.unwrap_or_else(|| name_of(field.name()));
-        Label { field: Arc::clone(field), sql: shortened(sql, LABEL_CHARS_MAX) }
+        ColumnLabel { field: Arc::clone(field), sql: shortened(sql, LABEL_CHARS_MAX) }
     };
     schema.fields().iter().map(label).collect()
 }
 
-fn texts(labels: &[Label]) -> Vec<String> {
+fn label_strings(labels: &[ColumnLabel]) -> Vec<String> {
     labels.iter().map(|label| label.sql.clone()).collect()
 }
 
@@ -101,8 +101,8 @@ fn picked(columns: Vec<String>, projection: Option<&[usize]>) -> Vec<String> {
     projection.iter().filter_map(|column| columns.get(*column).cloned()).collect()
 }
 
-fn first_rows(first: &FirstRowsExec, sql: &Sql<'_>) -> Node {
-    let mut node = Node::new("First Rows");
+fn first_rows(first: &FirstRowsExec, sql: &ExprPrinter<'_>) -> ExplainNode {
+    let mut node = ExplainNode::new("First Rows");
     if first.mode() == FirstRowsMode::Part {
         node.title.insert_str(0, "Partial ");
         node = node.with_key("Partial Mode", "Partial");
@@ -115,7 +115,7 @@ fn first_rows(first: &FirstRowsExec, sql: &Sql<'_>) -> Node {
 }
 
 /// The columns of a function's state all stand for the function, so that the aggregate above can name it.
-fn aggregate(plan: &Plan, sql: &Sql<'_>) -> Option<(Node, Vec<String>)> {
+fn aggregate(plan: &Plan, sql: &ExprPrinter<'_>) -> Option<(ExplainNode, Vec<String>)> {
     let aggregate = plan.downcast_ref::<AggregateExec>()?;
     let keys = sql.list(aggregate.group_expr().expr().iter().map(|(key, _)| key));
     let (strategy, kind) = match aggregate.group_clustering_mode() {
@@ -142,7 +142,7 @@ fn aggregate(plan: &Plan, sql: &Sql<'_>) -> Option<(Node, Vec<String>)> {
         functions.push(text);
         state += width;
     }
-    let mut node = Node::new("Aggregate").with_key("Strategy", strategy).with_key("Partial Mode", mode);
+    let mut node = ExplainNode::new("Aggregate").with_key("Strategy", strategy).with_key("Partial Mode", mode);
     node.title = if takes_states || gives_states { format!("{mode} {kind}") } else { kind.to_owned() };
     node.add("Group Key", keys.clone());
     if aggregate.group_expr().has_grouping_set() {
@@ -199,7 +199,7 @@ impl<'a> Join<'a> {
     }
 }
 
-fn join(plan: &Plan, sql: &Sql<'_>) -> Option<(Node, Vec<String>)> {
+fn join(plan: &Plan, sql: &ExprPrinter<'_>) -> Option<(ExplainNode, Vec<String>)> {
     let (join, &[left, right]) = (Join::of(plan)?, sql.inputs) else { return None };
     // The side that a join keeps in memory is shown last, so its left side becomes the right one.
     let is_swapped = !plan.is::<SortMergeJoinExec>();
@@ -215,7 +215,7 @@ fn join(plan: &Plan, sql: &Sql<'_>) -> Option<(Node, Vec<String>)> {
         JoinType::LeftMark => "Mark",
         JoinType::RightMark => "Right Mark",
     };
-    let (mut node, method) = (Node::new(join.node_type), join.node_type.trim_end_matches(" Join"));
+    let (mut node, method) = (ExplainNode::new(join.node_type), join.node_type.trim_end_matches(" Join"));
     if join.join_type != JoinType::Inner {
         node.title = format!("{method} {word} Join");
     }
@@ -233,15 +233,17 @@ fn join(plan: &Plan, sql: &Sql<'_>) -> Option<(Node, Vec<String>)> {
     };
     if let Some(filter) = join.filter {
         let fields = filter.schema().fields().iter().zip(filter.column_indices());
-        let columns: Vec<_> = fields.map(|(field, of)| Label { field: Arc::clone(field), sql: text(of) }).collect();
+        let columns: Vec<_> =
+            fields.map(|(field, of)| ColumnLabel { field: Arc::clone(field), sql: text(of) }).collect();
         node.add("Join Filter", sql.over(&columns, filter.expression()));
     }
-    let schema = |side: &[Label]| Schema::new(side.iter().map(|label| Arc::clone(&label.field)).collect::<Vec<_>>());
+    let schema =
+        |side: &[ColumnLabel]| Schema::new(side.iter().map(|label| Arc::clone(&label.field)).collect::<Vec<_>>());
     let (_, columns) = build_join_schema(&schema(left), &schema(right), &join.join_type);
     Some((node.with_key("Join Type", word), picked(columns.iter().map(text).collect(), join.projection)))
 }
 
-fn series_join(plan: &Plan, sql: &Sql<'_>) -> Option<(Node, Vec<String>)> {
+fn series_join(plan: &Plan, sql: &ExprPrinter<'_>) -> Option<(ExplainNode, Vec<String>)> {
     let (on, &[outer, inner]) = (plan.downcast_ref::<SeriesJoinExec>()?.condition(), sql.inputs) else { return None };
     let compared = |of_inner, sign: &str, of_outer| {
         format!("({} {sign} {})", sql.over(inner, of_inner), sql.over(outer, of_outer))
@@ -253,7 +255,7 @@ fn series_join(plan: &Plan, sql: &Sql<'_>) -> Option<(Node, Vec<String>)> {
         terms.extend(on.from.iter().map(|from| compared(time, if from.is_included { ">=" } else { ">" }, &from.time)));
         terms.extend(on.to.iter().map(|to| compared(time, if to.is_included { "<=" } else { "<" }, &to.time)));
     }
-    let (mut node, all) = (Node::new(facts_of(plan.as_ref()).title?), [outer, inner].concat());
+    let (mut node, all) = (ExplainNode::new(facts_of(plan.as_ref()).title?), [outer, inner].concat());
     node.add("Join Type", on.kind.to_string().replace("LeftSemi", "Semi").replace("LeftAnti", "Anti"));
     node.add("Series Cond", terms.join(" AND "));
     let read: Vec<_> = on.filter_columns.iter().map(|at| all[*at].clone()).collect();
@@ -261,12 +263,12 @@ fn series_join(plan: &Plan, sql: &Sql<'_>) -> Option<(Node, Vec<String>)> {
     node.add(
         "Partner",
         match on.partners {
-            Partners::All => "",
-            Partners::Earliest => "earliest",
-            Partners::Latest => "latest",
+            PartnerChoice::All => "",
+            PartnerChoice::Earliest => "earliest",
+            PartnerChoice::Latest => "latest",
         },
     );
-    Some((node, picked(texts(&all), Some(&on.output))))
+    Some((node, picked(label_strings(&all), Some(&on.output))))
 }
 
 fn window_functions(plan: &Plan) -> Option<&[Arc<dyn WindowExpr>]> {
@@ -274,7 +276,7 @@ fn window_functions(plan: &Plan) -> Option<&[Arc<dyn WindowExpr>]> {
     whole.or_else(|| plan.downcast_ref::<BoundedWindowAggExec>().map(BoundedWindowAggExec::window_expr))
 }
 
-fn window(function: &dyn WindowExpr, sql: &Sql<'_>) -> String {
+fn window(function: &dyn WindowExpr, sql: &ExprPrinter<'_>) -> String {
     let any = function.as_any();
     let plain = any.downcast_ref::<PlainAggregateWindowExpr>().map(PlainAggregateWindowExpr::get_aggregate_expr);
     let sliding = any.downcast_ref::<SlidingAggregateWindowExpr>().map(SlidingAggregateWindowExpr::get_aggregate_expr);
@@ -295,7 +297,7 @@ fn window(function: &dyn WindowExpr, sql: &Sql<'_>) -> String {
 }
 
 /// The frame clause; `None` for SQL's default.
-fn frame(frame: &WindowFrame, is_ordered: bool, sql: &Sql<'_>) -> Option<String> {
+fn frame(frame: &WindowFrame, is_ordered: bool, sql: &ExprPrinter<'_>) -> Option<String> {
     let is_default_end = match is_ordered {
         true => frame.units == WindowFrameUnits::Range && frame.end_bound == WindowFrameBound::CurrentRow,
         false => frame.end_bound.is_unbounded(),
@@ -310,7 +312,7 @@ fn frame(frame: &WindowFrame, is_ordered: bool, sql: &Sql<'_>) -> Option<String>
 }
 
 /// The lines of an operator in its own words: `on=[a@0, b@1]` becomes `On: a, b`.
-fn displayed(plan: &Plan, sql: &Sql<'_>) -> Vec<(String, String)> {
+fn displayed(plan: &Plan, sql: &ExprPrinter<'_>) -> Vec<(String, String)> {
     let text = fmt::from_fn(|f| plan.fmt_as(DisplayFormatType::Default, f)).to_string();
     let Some((_, text)) = text.split_once(": ") else { return Vec::new() };
     let mut exprs = Vec::new();

@@ -5,26 +5,26 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 
-use super::node::Node;
-use crate::timing::Actual;
+use super::node::ExplainNode;
+use crate::timing::OperatorActuals;
 
 /// The answer of an EXPLAIN.
 #[derive(Default)]
-pub struct Document {
-    pub root: Node,
+pub struct ExplainDocument {
+    pub root: ExplainNode,
     /// Whether nodes show their columns, and the times that were measured.
     pub has_outputs: bool,
     pub has_times: bool,
     /// Parameters that differ from their defaults, with their values.
     pub settings: Vec<(String, String)>,
     /// Whether the plan came from the plan cache.
-    pub was_kept: bool,
+    pub was_cached: bool,
     pub bytes_received: Option<u64>,
     pub planning: Option<Duration>,
     pub execution: Option<Duration>,
 }
 
-impl Document {
+impl ExplainDocument {
     /// One line for each row of the result.
     pub fn text(&self) -> Vec<String> {
         let mut lines = Vec::new();
@@ -56,7 +56,7 @@ impl Document {
     }
 
     fn hit_or_miss(&self) -> &'static str {
-        if self.was_kept { "hit" } else { "miss" }
+        if self.was_cached { "hit" } else { "miss" }
     }
 
     fn times(&self) -> impl Iterator<Item = (&'static str, Duration)> {
@@ -64,12 +64,12 @@ impl Document {
         times.into_iter().filter_map(|(name, time)| Some((name, time?)))
     }
 
-    fn output_of(&self, node: &Node) -> Option<(String, Value)> {
+    fn output_of(&self, node: &ExplainNode) -> Option<(String, Value)> {
         let columns = node.output.iter().map(|label| label.sql.as_str());
         (self.has_outputs && !node.output.is_empty()).then(|| ("Output".to_owned(), columns.collect()))
     }
 
-    fn write_text(&self, node: &Node, depth: usize, lines: &mut Vec<String>) {
+    fn write_text(&self, node: &ExplainNode, depth: usize, lines: &mut Vec<String>) {
         let mut line = if depth == 0 { String::new() } else { format!("{}->  ", " ".repeat(depth * 6 - 4)) };
         line.push_str(&node.title);
         // Writing to a String cannot fail.
@@ -79,8 +79,8 @@ impl Document {
         }
         let _ = match node.actual {
             None => Ok(()),
-            Some(Actual { loops: 0, .. }) => write!(line, " (never executed)"),
-            Some(Actual { rows, loops, times }) => {
+            Some(OperatorActuals { loops: 0, .. }) => write!(line, " (never executed)"),
+            Some(OperatorActuals { rows, loops, times }) => {
                 let span = |(first, last)| {
                     format!("time={:.3}..{:.3} ", milliseconds(first, loops), milliseconds(last, loops))
                 };
@@ -111,7 +111,7 @@ impl Document {
         Value::Object(top)
     }
 
-    fn tree_of(&self, node: &Node, relationship: Option<&str>) -> Value {
+    fn tree_of(&self, node: &ExplainNode, relationship: Option<&str>) -> Value {
         let mut pairs = node.keys.clone();
         pairs.extend(relationship.map(|relationship| ("Parent Relationship", json!(relationship))));
         pairs.extend([("Parallel Aware", json!(false)), ("Async Capable", json!(false))]);
@@ -120,7 +120,7 @@ impl Document {
             pairs.extend([("Startup Cost", cost(of.startup_cost)), ("Total Cost", cost(of.total_cost))]);
             pairs.extend([("Plan Rows", json!(of.rows.round() as u64)), ("Plan Width", json!(of.row_bytes))]);
         }
-        if let Some(Actual { rows, loops, times }) = node.actual {
+        if let Some(OperatorActuals { rows, loops, times }) = node.actual {
             if let Some((first, last)) = times.filter(|_| self.has_times) {
                 pairs.push(("Actual Startup Time", json!(milliseconds(first, loops))));
                 pairs.push(("Actual Total Time", json!(milliseconds(last, loops))));

@@ -3,31 +3,31 @@
 use arrow::datatypes::FieldRef;
 use serde_json::{Value, json};
 
-use crate::timing::Actual;
+use crate::timing::OperatorActuals;
 
 #[derive(Default)]
-pub struct Node {
+pub struct ExplainNode {
     /// The node's name in the text form, such as `Hash Left Join`.
     pub(super) title: String,
     /// The parts of the title under PostgreSQL's keys, for the other forms.
     pub(super) keys: Vec<(&'static str, Value)>,
     /// Lines below the title, such as `Filter: ...`.
     pub(super) details: Vec<(String, Value)>,
-    pub(super) estimate: Option<Estimate>,
-    pub(super) actual: Option<Actual>,
-    pub(super) output: Vec<Label>,
-    pub(super) children: Vec<Node>,
+    pub(super) estimate: Option<CostEstimate>,
+    pub(super) actual: Option<OperatorActuals>,
+    pub(super) output: Vec<ColumnLabel>,
+    pub(super) children: Vec<ExplainNode>,
 }
 
 /// A column of an operator's rows, and the SQL that it stands for.
 #[derive(Clone)]
-pub(super) struct Label {
+pub(super) struct ColumnLabel {
     pub field: FieldRef,
     pub sql: String,
 }
 
 #[derive(Clone, Copy, Default)]
-pub(super) struct Estimate {
+pub(super) struct CostEstimate {
     /// The cost until the first row.
     pub startup_cost: f64,
     pub total_cost: f64,
@@ -35,7 +35,7 @@ pub(super) struct Estimate {
     pub row_bytes: usize,
 }
 
-impl Node {
+impl ExplainNode {
     pub(super) fn new(node_type: &str) -> Self {
         Self { title: node_type.to_owned(), ..Self::default() }.with_key("Node Type", node_type)
     }

@@ -10,17 +10,17 @@ use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
 use meridian_cluster::CatalogView;
 use meridian_fragment::BroadcastHashJoinExec;
-use meridian_fragment::{Bound, ChunkScanExec, Measured, SortColumn, Want};
+use meridian_fragment::{ChunkScanExec, OperatorTiming, ScanBound, ScanStrategy, SortColumn};
 use serde_json::{Value, json};
 
-use super::node::{Label, Node, identifier};
-use super::sql::Sql;
+use super::node::{ColumnLabel, ExplainNode, identifier};
+use super::sql::ExprPrinter;
 use crate::joins::StagedExec;
 use crate::operators::facts_of;
 use crate::remote_scan::RemoteScanExec;
 use crate::side::SideExec;
-use crate::source::Traffic;
-use crate::timing::Actual;
+use crate::source::PartitionTraffic;
+use crate::timing::OperatorActuals;
 
 type Plan = Arc<dyn ExecutionPlan>;
 
@@ -50,18 +50,18 @@ pub(super) fn leaves_of(plan: &Plan) -> Vec<&ChunkScanExec> {
     operators_of(plan).into_iter().filter_map(|operator| operator.downcast_ref()).collect()
 }
 
-pub(super) fn scan_node(scan: &RemoteScanExec, view: &CatalogView, has_run: bool, shows_reads: bool) -> Node {
-    let (mut node, targets) = (Node::new("Remote Scan").on_table(&scan.table().name), scan.targets());
+pub(super) fn scan_node(scan: &RemoteScanExec, view: &CatalogView, has_run: bool, shows_reads: bool) -> ExplainNode {
+    let (mut node, targets) = (ExplainNode::new("Remote Scan").on_table(&scan.table().name), scan.targets());
     node.add("Pushed", pushed(scan.fragment()).join(", "));
     node.add("Chunks", json!({ "scanned": targets.chunk_count(), "pruned": targets.chunks_pruned }));
-    let mut nodes: BTreeMap<String, (usize, Vec<&Traffic>)> = BTreeMap::new();
+    let mut nodes: BTreeMap<String, (usize, Vec<&PartitionTraffic>)> = BTreeMap::new();
     for (target, traffic) in targets.targets.iter().zip(scan.traffic()) {
         let name = view.node(target.node).map_or_else(|| target.node.to_string(), |node| node.name.clone());
         let (chunks, shards) = nodes.entry(name).or_default();
         *chunks += target.chunks.len();
         shards.push(traffic);
     }
-    let line = |(name, (chunks, shards)): (String, (usize, Vec<&Traffic>))| {
+    let line = |(name, (chunks, shards)): (String, (usize, Vec<&PartitionTraffic>))| {
         let mut counts = vec![("Node", json!(name)), ("shards", json!(shards.len())), ("chunks", json!(chunks))];
         if has_run {
             counts.extend(measured(&shards, shows_reads));
@@ -96,8 +96,8 @@ fn count(counter: &AtomicU64) -> u64 {
 }
 
 /// The counts of one data node's shards together.
-fn measured(shards: &[&Traffic], shows_reads: bool) -> Vec<(&'static str, Value)> {
-    let sum = |of: fn(&Traffic) -> u64| shards.iter().map(|shard| of(shard)).sum::<u64>();
+fn measured(shards: &[&PartitionTraffic], shows_reads: bool) -> Vec<(&'static str, Value)> {
+    let sum = |of: fn(&PartitionTraffic) -> u64| shards.iter().map(|shard| of(shard)).sum::<u64>();
     let mut counts = vec![
         ("rows scanned", sum(|shard| shard.remote().rows_scanned)),
         ("segments scanned", sum(|shard| shard.remote().segments_scanned)),
@@ -128,46 +128,46 @@ pub(super) fn bytes_received(scan: &RemoteScanExec) -> u64 {
 }
 
 /// The rows of all shards, and the time of the slowest. A shard that is stopped early, as by a LIMIT, reports no time.
-pub(super) fn actual_of_fragment(scan: &RemoteScanExec) -> Actual {
+pub(super) fn actual_of_fragment(scan: &RemoteScanExec) -> OperatorActuals {
     let rows = scan.traffic().iter().map(|shard| count(&shard.rows)).sum();
     let slowest_us = scan.traffic().iter().map(|shard| shard.remote().elapsed_us).max().filter(|us| *us > 0);
-    slowest_us.map_or(Actual::untimed(rows), |us| Actual::within(rows, Duration::from_micros(us)))
+    slowest_us.map_or(OperatorActuals::untimed(rows), |us| OperatorActuals::within(rows, Duration::from_micros(us)))
 }
 
 /// The measurements of an operator within a fragment. A leaf that has none shows the rows that it scanned.
-pub(super) fn actual_on_shards(plan: &Plan, scan: &RemoteScanExec) -> Option<Actual> {
+pub(super) fn actual_on_shards(plan: &Plan, scan: &RemoteScanExec) -> Option<OperatorActuals> {
     measured_on_shards(plan, scan).or_else(|| {
         let rows = scan.traffic().iter().map(|shard| shard.remote().rows_scanned).sum();
         let is_only_leaf = plan.is::<ChunkScanExec>() && meridian_fragment::leaves_of(scan.fragment()).len() == 1;
-        is_only_leaf.then(|| Actual::untimed(rows))
+        is_only_leaf.then(|| OperatorActuals::untimed(rows))
     })
 }
 
 /// `None` unless each shard has run the whole fragment to its end.
-fn measured_on_shards(plan: &Plan, scan: &RemoteScanExec) -> Option<Actual> {
+fn measured_on_shards(plan: &Plan, scan: &RemoteScanExec) -> Option<OperatorActuals> {
     let (mut operators, mut rest) = (Vec::new(), vec![scan.fragment()]);
     while let Some(operator) = rest.pop() {
         operators.push(operator);
         rest.extend(operator.children().into_iter().rev());
     }
     let place = operators.iter().position(|operator| Arc::ptr_eq(operator, plan))?;
-    let of_shard = |shard: &Arc<Traffic>| {
+    let of_shard = |shard: &Arc<PartitionTraffic>| {
         let own = Some(shard.remote().operators).filter(|all| all.len() == operators.len())?[place];
         let (first, total) = (Duration::from_micros(own.first_us), Duration::from_micros(own.total_us));
         // The runs for the slots of a shard are parts of one loop.
-        Some(Measured { loops: own.runs.min(1), rows: own.rows, first, total })
+        Some(OperatorTiming { loops: own.runs.min(1), rows: own.rows, first, total })
     };
     let shards = scan.traffic().iter().map(of_shard).collect::<Option<Vec<_>>>()?;
-    Some(Measured::together(shards.into_iter())).filter(|all| all.loops > 0).map(Actual::from)
+    Some(OperatorTiming::together(shards.into_iter())).filter(|all| all.loops > 0).map(OperatorActuals::from)
 }
 
-pub(super) fn leaf_node(leaf: &ChunkScanExec, sql: &Sql<'_>) -> Node {
-    let mut node = Node::new(facts_of(leaf).title.unwrap_or(leaf.name()));
+pub(super) fn leaf_node(leaf: &ChunkScanExec, sql: &ExprPrinter<'_>) -> ExplainNode {
+    let mut node = ExplainNode::new(facts_of(leaf).title.unwrap_or(leaf.name()));
     let name = |column: &usize| identifier(leaf.table_schema().field(*column).name());
     let names = |columns: &[usize]| columns.iter().map(name).collect::<Vec<_>>();
     match leaf.want() {
-        Want::Series(series) => node.add("Series Key", names(&series.key)),
-        Want::Sorted(order) => {
+        ScanStrategy::Series(series) => node.add("Series Key", names(&series.key)),
+        ScanStrategy::Sorted(order) => {
             let key = |by: &SortColumn| {
                 let (way, nulls) =
                     (if by.descending { "DESC" } else { "ASC" }, if by.nulls_first { "FIRST" } else { "LAST" });
@@ -179,7 +179,7 @@ pub(super) fn leaf_node(leaf: &ChunkScanExec, sql: &Sql<'_>) -> Node {
     }
     let columns = names(leaf.projection());
     node.add("Columns", columns.clone());
-    let conditions = |Bound { column, min, max }: &Bound| {
+    let conditions = |ScanBound { column, min, max }: &ScanBound| {
         let sql = sql.beside_field(leaf.table_schema().field(*column));
         let is_point = min.is_some() && min == max;
         let ends = [(if is_point { Operator::Eq } else { Operator::GtEq }, min), (Operator::LtEq, max)];
@@ -188,6 +188,6 @@ pub(super) fn leaf_node(leaf: &ChunkScanExec, sql: &Sql<'_>) -> Node {
     };
     node.add("Bounds", leaf.bounds().iter().flat_map(conditions).collect::<Vec<_>>().join(" AND "));
     let schema = leaf.schema();
-    let output = schema.fields().iter().zip(columns).map(|(field, sql)| Label { field: Arc::clone(field), sql });
-    Node { output: output.collect(), ..node }
+    let output = schema.fields().iter().zip(columns).map(|(field, sql)| ColumnLabel { field: Arc::clone(field), sql });
+    ExplainNode { output: output.collect(), ..node }
 }

@@ -16,10 +16,10 @@ use datafusion::scalar::ScalarValue;
 use meridian_fragment::KeyFilter;
 use meridian_fragment::neighbour;
 use meridian_proto::SqlType;
-use meridian_proto::packed::Packed;
+use meridian_proto::packed::PackedType;
 use meridian_proto::time::US_PER_DAY;
 
-use super::node::{Label, identifier};
+use super::node::{ColumnLabel, identifier};
 
 type Expr = Arc<dyn PhysicalExpr>;
 
@@ -38,16 +38,16 @@ const HIDDEN: char = '\u{1}';
 
 /// Writes expressions over the rows of an operator's inputs.
 #[derive(Clone, Copy)]
-pub(super) struct Sql<'a> {
-    pub inputs: &'a [&'a [Label]],
+pub(super) struct ExprPrinter<'a> {
+    pub inputs: &'a [&'a [ColumnLabel]],
     /// `None` if constants are hidden.
     text_of: Option<TextOf<'a>>,
     /// The type of constants that are held as bytes. Only the operand beside them tells it.
-    packed: Option<Packed>,
+    packed: Option<PackedType>,
 }
 
-impl<'a> Sql<'a> {
-    pub fn new(inputs: &'a [&'a [Label]], text_of: Option<TextOf<'a>>) -> Self {
+impl<'a> ExprPrinter<'a> {
+    pub fn new(inputs: &'a [&'a [ColumnLabel]], text_of: Option<TextOf<'a>>) -> Self {
         Self { inputs, text_of, packed: None }
     }
 
@@ -59,7 +59,7 @@ impl<'a> Sql<'a> {
     pub fn beside_field(&self, field: &Field) -> Self {
         let packed = if let Some(SqlType::Packed(packed)) = SqlType::of_field(field) { Some(packed) } else { None };
         // An address may be compared with a network.
-        Self { packed: packed.map(|of| if of == Packed::Cidr { Packed::Inet } else { of }), ..*self }
+        Self { packed: packed.map(|of| if of == PackedType::Cidr { PackedType::Inet } else { of }), ..*self }
     }
 
     /// For the constants among these operands.
@@ -75,8 +75,8 @@ impl<'a> Sql<'a> {
     }
 
     /// Writes an expression over other columns.
-    pub fn over(&self, columns: &[Label], expr: &Expr) -> String {
-        Sql::new(&[columns], self.text_of).expr(expr)
+    pub fn over(&self, columns: &[ColumnLabel], expr: &Expr) -> String {
+        ExprPrinter::new(&[columns], self.text_of).expr(expr)
     }
 
     pub fn expr(&self, expr: &Expr) -> String {
@@ -117,8 +117,8 @@ impl<'a> Sql<'a> {
     }
 
     /// An operator of two inputs does not tell which one a column belongs to. Its place and its name do.
-    fn label_of(&self, column: &Column) -> Option<&'a Label> {
-        let has_name = |label: &&Label| label.field.name() == column.name();
+    fn label_of(&self, column: &Column) -> Option<&'a ColumnLabel> {
+        let has_name = |label: &&ColumnLabel| label.field.name() == column.name();
         let in_place = || self.inputs.iter().filter_map(|input| input.get(column.index()));
         let together = || self.inputs.iter().copied().flatten();
         let by_name = || together().nth(column.index()).filter(has_name).or_else(|| together().find(has_name));

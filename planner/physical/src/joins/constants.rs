@@ -14,7 +14,7 @@ use datafusion::physical_plan::filter::FilterExec;
 use datafusion::physical_plan::joins::utils::ColumnIndex;
 use datafusion::physical_plan::projection::ProjectionExec;
 use meridian_fragment::KeyFilter;
-use meridian_fragment::join::{Expression, Join, Plan, column, position_of, substituted};
+use meridian_fragment::join::{ExecPlanRef, InMemoryJoin, JoinExprRef, column, position_of, substituted};
 use meridian_proto::rows::batch_bytes;
 
 use super::restrict::filtered;
@@ -24,17 +24,17 @@ const ROW_BYTES_MAX: usize = 4096;
 
 /// Values over a plan, each a column or a constant. They are computed as late as possible.
 pub(super) struct WithConstants {
-    input: Plan,
-    values: Vec<Expression>,
+    input: ExecPlanRef,
+    values: Vec<JoinExprRef>,
 }
 
 impl WithConstants {
     /// The join of `left` with `right`; `None` unless `left` is one row and no right row must stay without it.
-    pub(super) fn of(join: &Join, left: &RecordBatch, right: &Plan) -> Result<Option<Self>> {
+    pub(super) fn of(join: &InMemoryJoin, left: &RecordBatch, right: &ExecPlanRef) -> Result<Option<Self>> {
         let schema = right.schema();
         let is_unconditional = join.on.is_empty() && join.filter.is_none();
         let selects = matches!(join.kind, JoinType::Inner | JoinType::RightSemi) && !join.nulls_equal;
-        let is_exact = |(_, key): &(_, Expression)| key.data_type(&schema).is_ok_and(|of| KeyFilter::takes(&of));
+        let is_exact = |(_, key): &(_, JoinExprRef)| key.data_type(&schema).is_ok_and(|of| KeyFilter::takes(&of));
         let is_row = left.num_rows() == 1 && batch_bytes(left) <= ROW_BYTES_MAX;
         if !(is_row && (selects || (join.kind == JoinType::Right && is_unconditional)) && join.on.iter().all(is_exact))
         {
@@ -47,7 +47,7 @@ impl WithConstants {
             JoinSide::Left => Arc::clone(&constants[of.index]),
             JoinSide::Right | JoinSide::None => column(&schema, of.index),
         };
-        let mut conditions: Vec<Expression> = Vec::new();
+        let mut conditions: Vec<JoinExprRef> = Vec::new();
         for (known, key) in &join.on {
             let known = substituted(known, &|at| Arc::clone(&constants[at]))?;
             conditions.push(Arc::new(BinaryExpr::new(Arc::clone(key), Operator::Eq, known)));
@@ -61,7 +61,7 @@ impl WithConstants {
     }
 
     /// Puts `plan`, the operator directly above, on top. `Err`: the constants can rise no further.
-    pub(super) fn below(self, plan: &Plan) -> Result<std::result::Result<Self, Plan>> {
+    pub(super) fn below(self, plan: &ExecPlanRef) -> Result<std::result::Result<Self, ExecPlanRef>> {
         if let Some(filter) = plan.downcast_ref::<FilterExec>().filter(|_| plan.fetch().is_none()) {
             let condition = self.inlined(filter.predicate())?;
             let kept = |projection: &[usize]| projection.iter().map(|at| Arc::clone(&self.values[*at])).collect();
@@ -79,26 +79,26 @@ impl WithConstants {
     }
 
     /// The values as a plan with the names of `model`.
-    pub(super) fn like(self, model: &Plan) -> Result<Plan> {
+    pub(super) fn like(self, model: &ExecPlanRef) -> Result<ExecPlanRef> {
         let names: Vec<_> = model.schema().fields().iter().map(|field| field.name().clone()).collect();
         Ok(Arc::new(ProjectionExec::try_new(self.values.into_iter().zip(names), self.input)?))
     }
 
-    fn filtered(self, condition: Expression) -> Result<Self> {
+    fn filtered(self, condition: JoinExprRef) -> Result<Self> {
         let condition = self.simplified(condition)?;
         Ok(Self { input: filtered(self.input, condition)?, values: self.values })
     }
 
-    fn inlined(&self, expr: &Expression) -> Result<Expression> {
+    fn inlined(&self, expr: &JoinExprRef) -> Result<JoinExprRef> {
         substituted(expr, &|at| Arc::clone(&self.values[at]))
     }
 
-    fn simplified(&self, expr: Expression) -> Result<Expression> {
+    fn simplified(&self, expr: JoinExprRef) -> Result<JoinExprRef> {
         PhysicalExprSimplifier::new(&self.input.schema()).simplify(expr)
     }
 }
 
-fn constant(row: &RecordBatch, position: usize) -> Result<Expression> {
+fn constant(row: &RecordBatch, position: usize) -> Result<JoinExprRef> {
     let field = row.schema_ref().field(position);
     let metadata = (!field.metadata().is_empty()).then(|| FieldMetadata::from(field));
     Ok(Arc::new(Literal::new_with_metadata(ScalarValue::try_from_array(row.column(position), 0)?, metadata)))

@@ -16,10 +16,10 @@ use datafusion::physical_plan::joins::{HashJoinExec, NestedLoopJoinExec, Partiti
 use datafusion::physical_plan::projection::ProjectionExec;
 use meridian_fragment::TreeWalk;
 use meridian_fragment::join::{
-    Expression, Join, Plan, column, columns_read, is_volatile, join_filter, position_of, substituted,
+    ExecPlanRef, InMemoryJoin, JoinExprRef, column, columns_read, is_volatile, join_filter, position_of, substituted,
 };
 
-use crate::estimate::{Estimate, Estimator, OtherScans, inner_rows, matched_share};
+use crate::estimate::{CardinalityEstimate, CardinalityEstimator, OtherScans, inner_rows, matched_share};
 
 /// Relations that are ordered together. The search is cubic, and a set of them is one word.
 const RELATIONS_MAX: usize = 32;
@@ -42,16 +42,17 @@ impl PhysicalOptimizerRule for OrderJoins {
         false
     }
 
-    fn optimize(&self, plan: Plan, _config: &ConfigOptions) -> Result<Plan> {
-        ordered(plan, Estimator::with(self.0)).data()
+    fn optimize(&self, plan: ExecPlanRef, _config: &ConfigOptions) -> Result<ExecPlanRef> {
+        ordered(plan, CardinalityEstimator::with(self.0)).data()
     }
 }
 
-fn ordered(plan: Plan, estimator: Estimator<'_>) -> Result<Transformed<Plan>> {
-    if Join::of(&plan).is_none() {
+fn ordered(plan: ExecPlanRef, estimator: CardinalityEstimator<'_>) -> Result<Transformed<ExecPlanRef>> {
+    if InMemoryJoin::of(&plan).is_none() {
         return plan.map_children(|child| ordered(child, estimator));
     }
-    let mut region = Region { estimator, joins: 0, relations: Vec::new(), owners: Vec::new(), conditions: Vec::new() };
+    let mut region =
+        JoinGraph { estimator, joins: 0, relations: Vec::new(), owners: Vec::new(), conditions: Vec::new() };
     if estimator.reads_table(&plan) && is_taken_apart(&plan, estimator) {
         let outputs = region.add(&plan)?;
         return region.joined(&outputs, &plan.schema()).map(Transformed::yes);
@@ -59,8 +60,8 @@ fn ordered(plan: Plan, estimator: Estimator<'_>) -> Result<Transformed<Plan>> {
     with_smaller_left(plan.map_children(|child| ordered(child, estimator))?.data, estimator).map(Transformed::yes)
 }
 
-fn with_smaller_left(plan: Plan, estimator: Estimator<'_>) -> Result<Plan> {
-    let (Some(join), [left, right]) = (Join::of(&plan), &plan.children()[..]) else { return Ok(plan) };
+fn with_smaller_left(plan: ExecPlanRef, estimator: CardinalityEstimator<'_>) -> Result<ExecPlanRef> {
+    let (Some(join), [left, right]) = (InMemoryJoin::of(&plan), &plan.children()[..]) else { return Ok(plan) };
     let (left_rows, right_rows) = (estimator.of(left).rows, estimator.of(right).rows);
     // DataFusion can hash the subquery of NOT IN only in its simplest form.
     let is_simple = join.kind == JoinType::LeftAnti && join.on.len() == 1 && join.filter.is_none();
@@ -74,18 +75,18 @@ fn with_smaller_left(plan: Plan, estimator: Estimator<'_>) -> Result<Plan> {
     }
 }
 
-fn mode_for(join: &Join, left_rows: f64) -> PartitionMode {
+fn mode_for(join: &InMemoryJoin, left_rows: f64) -> PartitionMode {
     let is_large = left_rows >= PARTITIONED_ROWS_MIN && join.null_aware_keys.is_none();
     if is_large { PartitionMode::Partitioned } else { PartitionMode::CollectLeft }
 }
 
 /// Whether an operator belongs to a region, and is not one of its relations.
-fn is_taken_apart(plan: &Plan, estimator: Estimator<'_>) -> bool {
+fn is_taken_apart(plan: &ExecPlanRef, estimator: CardinalityEstimator<'_>) -> bool {
     if let Some(projection) = plan.downcast_ref::<ProjectionExec>() {
         return projection.expr().iter().all(|of| position_of(&of.expr).is_some())
             && is_taken_apart(projection.input(), estimator);
     }
-    let (Some(join), [left, right]) = (Join::of(plan), &plan.children()[..]) else { return false };
+    let (Some(join), [left, right]) = (InMemoryJoin::of(plan), &plan.children()[..]) else { return false };
     if join.nulls_equal || join.null_aware_keys.is_some() || join.expressions().any(is_volatile) {
         return false;
     }
@@ -101,46 +102,46 @@ fn is_taken_apart(plan: &Plan, estimator: Estimator<'_>) -> bool {
 }
 
 /// Inner joins as a list of relations and conditions. The columns of all relations are numbered through.
-struct Region<'a> {
-    estimator: Estimator<'a>,
+struct JoinGraph<'a> {
+    estimator: CardinalityEstimator<'a>,
     joins: usize,
-    relations: Vec<Part>,
+    relations: Vec<JoinSubtree>,
     /// The relation of each numbered column.
     owners: Vec<usize>,
     conditions: Vec<Condition>,
 }
 
 enum Condition {
-    Equal(Expression, Expression),
-    Other(Expression),
+    Equal(JoinExprRef, JoinExprRef),
+    Other(JoinExprRef),
 }
 
 /// Some of the relations, joined.
-struct Part {
-    plan: Plan,
+struct JoinSubtree {
+    plan: ExecPlanRef,
     relations: u64,
     /// The number of each column.
     columns: Vec<usize>,
-    estimate: Estimate,
+    estimate: CardinalityEstimate,
 }
 
 /// The conditions between two parts.
 #[derive(Default)]
-struct Between {
-    keys: Vec<(Expression, Expression)>,
-    filters: Vec<Expression>,
+struct JoinEdge {
+    keys: Vec<(JoinExprRef, JoinExprRef)>,
+    filters: Vec<JoinExprRef>,
 }
 
-impl Region<'_> {
+impl JoinGraph<'_> {
     /// Adds a plan, and returns the numbers of its columns.
-    fn add(&mut self, plan: &Plan) -> Result<Vec<usize>> {
+    fn add(&mut self, plan: &ExecPlanRef) -> Result<Vec<usize>> {
         if self.joins + 1 >= RELATIONS_MAX || !is_taken_apart(plan, self.estimator) {
             return self.add_relation(plan);
         }
         let children = plan.children();
         self.joins += children.len() - 1;
         let left = self.add(children[0])?;
-        let Some(join) = Join::of(plan) else {
+        let Some(join) = InMemoryJoin::of(plan) else {
             let values = plan.downcast_ref::<ProjectionExec>().into_iter().flat_map(ProjectionExec::expr);
             return Ok(values.filter_map(|of| position_of(&of.expr)).map(|at| left[at]).collect());
         };
@@ -161,17 +162,17 @@ impl Region<'_> {
         Ok(outputs)
     }
 
-    fn add_relation(&mut self, plan: &Plan) -> Result<Vec<usize>> {
+    fn add_relation(&mut self, plan: &ExecPlanRef) -> Result<Vec<usize>> {
         let (plan, first) = (ordered(Arc::clone(plan), self.estimator)?.data, self.owners.len());
         let columns: Vec<_> = (first..first + plan.schema().fields().len()).collect();
         self.owners.resize(first + columns.len(), self.relations.len());
         let (relations, estimate) = (1 << self.relations.len(), self.estimator.of(&plan));
-        self.relations.push(Part { plan, relations, columns: columns.clone(), estimate });
+        self.relations.push(JoinSubtree { plan, relations, columns: columns.clone(), estimate });
         Ok(columns)
     }
 
     /// Filters the one relation that the key of a semi join reads.
-    fn add_semi(&mut self, mut join: Join, left: &[usize], subquery: &Plan) -> Result<()> {
+    fn add_semi(&mut self, mut join: InMemoryJoin, left: &[usize], subquery: &ExecPlanRef) -> Result<()> {
         let key = substituted(&join.on[0].0, &|at| numbered(left[at]))?;
         let owner = self.relations_of(&key).trailing_zeros() as usize;
         let (part, subquery) = (&mut self.relations[owner], ordered(Arc::clone(subquery), self.estimator)?.data);
@@ -182,7 +183,7 @@ impl Region<'_> {
         Ok(())
     }
 
-    fn joined(mut self, outputs: &[usize], schema: &Schema) -> Result<Plan> {
+    fn joined(mut self, outputs: &[usize], schema: &Schema) -> Result<ExecPlanRef> {
         let (mut parts, classes) = (std::mem::take(&mut self.relations), self.classes());
         while parts.len() > 1 {
             let pairs = (0..parts.len()).flat_map(|one| (0..one).map(move |other| (other, one)));
@@ -203,8 +204,8 @@ impl Region<'_> {
     }
 
     /// Sets of values that are all equal. Equalities between other values than those of two relations stay filters.
-    fn classes(&mut self) -> Vec<Vec<Expression>> {
-        let mut classes: Vec<Vec<Expression>> = Vec::new();
+    fn classes(&mut self) -> Vec<Vec<JoinExprRef>> {
+        let mut classes: Vec<Vec<JoinExprRef>> = Vec::new();
         let mut others = Vec::new();
         for condition in std::mem::take(&mut self.conditions) {
             let Condition::Equal(one, other) = &condition else {
@@ -231,14 +232,14 @@ impl Region<'_> {
         classes
     }
 
-    fn between(&self, left: &Part, right: &Part, classes: &[Vec<Expression>]) -> Between {
-        let is_in = |expr: &Expression, relations: u64| self.relations_of(expr) & !relations == 0;
-        let value_in = |class: &[Expression], part: &Part| {
+    fn between(&self, left: &JoinSubtree, right: &JoinSubtree, classes: &[Vec<JoinExprRef>]) -> JoinEdge {
+        let is_in = |expr: &JoinExprRef, relations: u64| self.relations_of(expr) & !relations == 0;
+        let value_in = |class: &[JoinExprRef], part: &JoinSubtree| {
             let values = class.iter().filter(|of| is_in(of, part.relations));
             values.min_by(|one, other| part.distinct(one).total_cmp(&part.distinct(other))).cloned()
         };
         // A part has dropped the values of a class that lies wholly within it.
-        let is_shared = |class: &&Vec<Expression>| {
+        let is_shared = |class: &&Vec<JoinExprRef>| {
             [left, right].iter().all(|part| class.iter().any(|of| is_in(of, part.relations)))
         };
         let keys = classes
@@ -246,7 +247,7 @@ impl Region<'_> {
             .filter(is_shared)
             .filter_map(|class| value_in(class, left).zip(value_in(class, right)))
             .collect();
-        let mut between = Between { keys, filters: Vec::new() };
+        let mut between = JoinEdge { keys, filters: Vec::new() };
         for condition in self.conditions.iter().filter(|of| self.is_due(of, left.relations | right.relations)) {
             match condition {
                 Condition::Equal(one, other) if is_in(one, left.relations) && is_in(other, right.relations) => {
@@ -265,7 +266,13 @@ impl Region<'_> {
     }
 
     /// Joins two parts, and drops the conditions that this decides and the columns that nothing reads any more.
-    fn pair(&mut self, left: Part, right: Part, classes: &[Vec<Expression>], outputs: &[usize]) -> Result<Part> {
+    fn pair(
+        &mut self,
+        left: JoinSubtree,
+        right: JoinSubtree,
+        classes: &[Vec<JoinExprRef>],
+        outputs: &[usize],
+    ) -> Result<JoinSubtree> {
         let (between, relations) = (self.between(&left, &right, classes), left.relations | right.relations);
         let conditions = std::mem::take(&mut self.conditions);
         self.conditions = conditions.into_iter().filter(|of| !self.is_due(of, relations)).collect();
@@ -281,7 +288,7 @@ impl Region<'_> {
         };
         let schemas = (left.plan.schema(), right.plan.schema());
         let filter = conjunction_opt(between.filters.iter().cloned());
-        let join = Join {
+        let join = InMemoryJoin {
             on: between
                 .keys
                 .iter()
@@ -289,19 +296,19 @@ impl Region<'_> {
                 .collect::<Result<_>>()?,
             filter: filter.map(|filter| join_filter(&filter, (&schemas.0, &schemas.1), &source)).transpose()?,
             projection: Some(kept.clone()),
-            ..Join::CROSS
+            ..InMemoryJoin::CROSS
         };
         let distinct = [left.estimate.distinct.as_slice(), right.estimate.distinct.as_slice()].concat();
-        let estimate = Estimate::new(between.rank(&left, &right).1, kept.iter().map(|at| distinct[*at]));
+        let estimate = CardinalityEstimate::new(between.rank(&left, &right).1, kept.iter().map(|at| distinct[*at]));
         let plan = join.over(left.plan, right.plan, mode_for(&join, left.estimate.rows))?;
-        Ok(Part { plan, relations, columns: kept.iter().map(|at| all[*at]).collect(), estimate })
+        Ok(JoinSubtree { plan, relations, columns: kept.iter().map(|at| all[*at]).collect(), estimate })
     }
 
     fn is_due(&self, condition: &Condition, relations: u64) -> bool {
         condition.values().all(|of| self.relations_of(of) & !relations == 0)
     }
 
-    fn relations_of(&self, expr: &Expression) -> u64 {
+    fn relations_of(&self, expr: &JoinExprRef) -> u64 {
         match position_of(expr) {
             Some(number) => 1 << self.owners[number],
             None => columns_read(expr).iter().fold(0, |all, number| all | 1 << self.owners[*number]),
@@ -310,7 +317,7 @@ impl Region<'_> {
 }
 
 impl Condition {
-    fn values(&self) -> impl Iterator<Item = &Expression> {
+    fn values(&self) -> impl Iterator<Item = &JoinExprRef> {
         match self {
             Self::Equal(one, other) => [Some(one), Some(other)],
             Self::Other(filter) => [Some(filter), None],
@@ -320,9 +327,9 @@ impl Condition {
     }
 }
 
-impl Between {
+impl JoinEdge {
     /// Lower is better: whether the join must try all pairs of rows, then its rows.
-    fn rank(&self, left: &Part, right: &Part) -> (bool, f64) {
+    fn rank(&self, left: &JoinSubtree, right: &JoinSubtree) -> (bool, f64) {
         let keys: Vec<_> = self.keys.iter().map(|(one, other)| (left.distinct(one), right.distinct(other))).collect();
         let (left, right) = (left.estimate.rows, right.estimate.rows);
         let is_constant = left.min(right) <= 1.0 && !self.filters.is_empty();
@@ -330,22 +337,22 @@ impl Between {
     }
 }
 
-impl Part {
+impl JoinSubtree {
     fn place(&self, number: usize) -> usize {
         self.columns.iter().take_while(|of| **of != number).count()
     }
 
-    fn local(&self, expr: &Expression) -> Result<Expression> {
+    fn local(&self, expr: &JoinExprRef) -> Result<JoinExprRef> {
         let schema = self.plan.schema();
         substituted(expr, &|number| column(&schema, self.place(number)))
     }
 
-    fn distinct(&self, expr: &Expression) -> f64 {
+    fn distinct(&self, expr: &JoinExprRef) -> f64 {
         let values = columns_read(expr).into_iter().map(|number| self.estimate.distinct[self.place(number)]);
         values.product::<f64>().min(self.estimate.rows)
     }
 }
 
-fn numbered(number: usize) -> Expression {
+fn numbered(number: usize) -> JoinExprRef {
     Arc::new(Column::new("", number))
 }

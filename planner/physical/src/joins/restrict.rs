@@ -24,7 +24,7 @@ use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::union::UnionExec;
 use datafusion::physical_plan::windows::{BoundedWindowAggExec, WindowAggExec};
 use meridian_fragment::join::substituted;
-use meridian_fragment::join::{Expression, Join, Plan, column, position_of};
+use meridian_fragment::join::{ExecPlanRef, InMemoryJoin, JoinExprRef, column, position_of};
 use meridian_fragment::{BarrierExec, ChunkScanExec, FirstRowsExec, KeyFilter};
 
 use super::over;
@@ -38,12 +38,12 @@ const LISTED_MAX: usize = 128;
 const TESTED_SHARE_MAX: f64 = 0.5;
 
 /// The values of a column that matter. NULL is never among them.
-pub(super) enum Values {
+pub(super) enum ColumnRestriction {
     Compared(Operator, ScalarValue),
-    Keys(Keys),
+    Keys(JoinKeySet),
 }
 
-pub(super) struct Keys {
+pub(super) struct JoinKeySet {
     ends: [ScalarValue; 2],
     listed: Option<Vec<ScalarValue>>,
     count: usize,
@@ -51,7 +51,7 @@ pub(super) struct Keys {
 }
 
 /// Restricts a plan to the rows whose `key` may be one of `values`.
-pub(super) fn to_keys(plan: &Plan, key: &Expression, values: &ArrayRef) -> Result<Plan> {
+pub(super) fn to_keys(plan: &ExecPlanRef, key: &JoinExprRef, values: &ArrayRef) -> Result<ExecPlanRef> {
     let schema = plan.schema();
     let is_wider = |of: &&CastExpr| of.cast_type().is_integer();
     let narrow = key.downcast_ref::<CastExpr>().filter(is_wider).and_then(|of| position_of(of.expr()));
@@ -67,24 +67,24 @@ pub(super) fn to_keys(plan: &Plan, key: &Expression, values: &ArrayRef) -> Resul
         return restrict(
             plan,
             position,
-            &Values::Compared(Operator::Eq, ScalarValue::try_from(values.data_type())?),
+            &ColumnRestriction::Compared(Operator::Eq, ScalarValue::try_from(values.data_type())?),
             false,
         );
     }
-    restrict(plan, position, &Values::Keys(Keys::of(&values)?), false)
+    restrict(plan, position, &ColumnRestriction::Keys(JoinKeySet::of(&values)?), false)
 }
 
 /// Restricts the right side of a join to the rows that pass its inequalities with at least one of the `left` rows.
-pub(super) fn to_ends(mut right: Plan, join: &Join, left: &RecordBatch) -> Result<Plan> {
+pub(super) fn to_ends(mut right: ExecPlanRef, join: &InMemoryJoin, left: &RecordBatch) -> Result<ExecPlanRef> {
     let (schema, width) = (right.schema(), left.num_columns());
     let numbered = |of: &ColumnIndex| {
-        Arc::new(Column::new("", of.index + if of.side == JoinSide::Left { 0 } else { width })) as Expression
+        Arc::new(Column::new("", of.index + if of.side == JoinSide::Left { 0 } else { width })) as JoinExprRef
     };
     let Some(filter) = join.filter_over(numbered)? else { return Ok(right) };
     for term in split_conjunction(&filter).into_iter().filter_map(|of| of.downcast_ref::<BinaryExpr>()) {
         let sides =
             [Some((term.left(), *term.op(), term.right())), term.op().swap().map(|op| (term.right(), op, term.left()))];
-        let is_between = |(own, _, other): &(&Expression, Operator, &Expression)| {
+        let is_between = |(own, _, other): &(&JoinExprRef, Operator, &JoinExprRef)| {
             bare(own).is_some_and(|at| at >= width) && bare(other).is_some_and(|at| at < width)
         };
         let Some((own, operator, other)) = sides.into_iter().flatten().find(is_between) else { continue };
@@ -104,7 +104,7 @@ pub(super) fn to_ends(mut right: Plan, join: &Join, left: &RecordBatch) -> Resul
 }
 
 /// The column of an expression that is only that, or a float whose minus zero is made zero. Neither can fail.
-fn bare(expr: &Expression) -> Option<usize> {
+fn bare(expr: &JoinExprRef) -> Option<usize> {
     let is_zero =
         |of: &Literal| matches!(of.value(), ScalarValue::Float64(Some(0.0)) | ScalarValue::Float32(Some(0.0)));
     let sum = expr.downcast_ref::<BinaryExpr>().filter(|of| *of.op() == Operator::Plus);
@@ -125,26 +125,26 @@ fn end_of(values: &ArrayRef, descending: bool) -> Result<ScalarValue> {
 }
 
 /// A filter whose comparisons with constants restrict its input.
-pub(super) fn filtered(input: Plan, condition: Expression) -> Result<Plan> {
+pub(super) fn filtered(input: ExecPlanRef, condition: JoinExprRef) -> Result<ExecPlanRef> {
     let mut input = input;
     for comparison in split_conjunction(&condition).into_iter().filter_map(|of| of.downcast_ref::<BinaryExpr>()) {
         let (left, right, operator) = (comparison.left(), comparison.right(), *comparison.op());
         let sides = [Some((left, operator, right)), operator.swap().map(|swapped| (right, swapped, left))];
-        let bare = |(one, operator, other): (&Expression, Operator, &Expression)| {
+        let bare = |(one, operator, other): (&JoinExprRef, Operator, &JoinExprRef)| {
             Some((position_of(one)?, operator, other.downcast_ref::<Literal>()?.value().clone()))
         };
         if let Some((position, operator, value)) = sides.into_iter().flatten().find_map(bare)
             && matches!(operator, Operator::Eq | Operator::Lt | Operator::LtEq | Operator::Gt | Operator::GtEq)
             && KeyFilter::takes(&value.data_type())
         {
-            input = restrict(&input, position, &Values::Compared(operator, value), true)?;
+            input = restrict(&input, position, &ColumnRestriction::Compared(operator, value), true)?;
         }
     }
     filter_for_shards(FilterExecBuilder::new(condition, input))
 }
 
 /// `is_tested`: the operators directly above test the values, and will join the scan's fragment.
-fn restrict(plan: &Plan, position: usize, values: &Values, is_tested: bool) -> Result<Plan> {
+fn restrict(plan: &ExecPlanRef, position: usize, values: &ColumnRestriction, is_tested: bool) -> Result<ExecPlanRef> {
     if plan.fetch().is_some() {
         return Ok(Arc::clone(plan));
     }
@@ -153,7 +153,7 @@ fn restrict(plan: &Plan, position: usize, values: &Values, is_tested: bool) -> R
     }
     let is_tested = is_tested && (plan.is::<FilterExec>() || plan.is::<ProjectionExec>());
     let sources = sources_of(plan, position);
-    let restricted = |(at, input): (usize, &Plan)| match sources.get(at).copied().flatten() {
+    let restricted = |(at, input): (usize, &ExecPlanRef)| match sources.get(at).copied().flatten() {
         Some(position) => restrict(input, position, values, is_tested),
         None => Ok(Arc::clone(input)),
     };
@@ -161,12 +161,12 @@ fn restrict(plan: &Plan, position: usize, values: &Values, is_tested: bool) -> R
 }
 
 /// For each input, the column whose other values lead only to rows with other values at `position`.
-fn sources_of(plan: &Plan, position: usize) -> Vec<Option<usize>> {
+fn sources_of(plan: &ExecPlanRef, position: usize) -> Vec<Option<usize>> {
     let inputs = plan.children();
-    if let Some(join) = Join::of(plan) {
+    if let Some(join) = InMemoryJoin::of(plan) {
         return sources_in_join(&join, &inputs[0].schema(), &inputs[1].schema(), position);
     }
-    let is_key = |keys: &[Expression]| keys.iter().any(|key| position_of(key) == Some(position));
+    let is_key = |keys: &[JoinExprRef]| keys.iter().any(|key| position_of(key) == Some(position));
     let in_partitions = |windows: &[Arc<dyn WindowExpr>]| windows.iter().all(|of| is_key(of.partition_by()));
     let source = if let Some(filter) = plan.downcast_ref::<FilterExec>() {
         Some(filter.projection().as_ref().map_or(position, |projection| projection[position]))
@@ -190,7 +190,7 @@ fn sources_of(plan: &Plan, position: usize) -> Vec<Option<usize>> {
 }
 
 /// No restriction may make a row lose its partner and stay: the operators above might fail on a row that never existed.
-fn sources_in_join(join: &Join, left: &Schema, right: &Schema, position: usize) -> Vec<Option<usize>> {
+fn sources_in_join(join: &InMemoryJoin, left: &Schema, right: &Schema, position: usize) -> Vec<Option<usize>> {
     let source = &join.columns(left, right)[position];
     let kind = match source.side {
         JoinSide::Left => join.kind,
@@ -210,17 +210,17 @@ fn sources_in_join(join: &Join, left: &Schema, right: &Schema, position: usize) 
 }
 
 fn restricted_scan(
-    plan: &Plan,
+    plan: &ExecPlanRef,
     scan: &RemoteScanExec,
     position: usize,
-    values: &Values,
+    values: &ColumnRestriction,
     is_tested: bool,
-) -> Result<Plan> {
+) -> Result<ExecPlanRef> {
     let Some(leaf) = scan.fragment().downcast_ref::<ChunkScanExec>() else { return Ok(Arc::clone(plan)) };
     let (table, of_table) = (leaf.table_schema(), leaf.projection()[position]);
     let distinct = scan.estimate(leaf).map_or(f64::INFINITY, |estimate| estimate.distinct[of_table]);
     let predicates = values.ends(table, of_table).into_iter().chain(values.test(table, of_table, distinct)?);
-    let is_none = matches!(values, Values::Compared(_, value) if value.is_null());
+    let is_none = matches!(values, ColumnRestriction::Compared(_, value) if value.is_null());
     let Some(scan) = scan.restricted(predicates.collect())?.filter(|_| !is_none) else {
         return Ok(Arc::new(EmptyExec::new(plan.schema())));
     };
@@ -230,20 +230,20 @@ fn restricted_scan(
     }
 }
 
-impl Values {
+impl ColumnRestriction {
     /// Bounds that prune, although no row is tested for them.
-    fn ends(&self, schema: &Schema, position: usize) -> Vec<Expression> {
-        let Self::Keys(Keys { ends: [min, max], .. }) = self else { return Vec::new() };
+    fn ends(&self, schema: &Schema, position: usize) -> Vec<JoinExprRef> {
+        let Self::Keys(JoinKeySet { ends: [min, max], .. }) = self else { return Vec::new() };
         vec![compared(schema, position, Operator::GtEq, min), compared(schema, position, Operator::LtEq, max)]
     }
 
     /// The test of each row; `None` if it would drop too few of a column with so many `distinct` values.
-    fn test(&self, schema: &Schema, position: usize, distinct: f64) -> Result<Option<Expression>> {
+    fn test(&self, schema: &Schema, position: usize, distinct: f64) -> Result<Option<JoinExprRef>> {
         Ok(Some(match self {
             Self::Compared(operator, value) => compared(schema, position, *operator, value),
-            Self::Keys(Keys { count: 1, ends: [key, _], .. }) => compared(schema, position, Operator::Eq, key),
+            Self::Keys(JoinKeySet { count: 1, ends: [key, _], .. }) => compared(schema, position, Operator::Eq, key),
             Self::Keys(keys) if keys.count as f64 > distinct * TESTED_SHARE_MAX => return Ok(None),
-            Self::Keys(Keys { listed: Some(listed), .. }) => {
+            Self::Keys(JoinKeySet { listed: Some(listed), .. }) => {
                 in_list(column(schema, position), listed.iter().cloned().map(lit).collect(), &false, schema)?
             }
             Self::Keys(keys) => keys.filter.condition(schema, position),
@@ -251,7 +251,7 @@ impl Values {
     }
 }
 
-impl Keys {
+impl JoinKeySet {
     /// `values` has no NULL, and is not empty.
     fn of(values: &ArrayRef) -> Result<Self> {
         let mut listed: Vec<ScalarValue> = Vec::new();
@@ -276,6 +276,6 @@ pub(super) fn partners_max(keys: &[ArrayRef], rows: usize) -> Result<usize> {
     Ok(hashes.chunk_by(|one, other| one == other).map(<[u64]>::len).max().unwrap_or(0))
 }
 
-fn compared(schema: &Schema, position: usize, operator: Operator, value: &ScalarValue) -> Expression {
+fn compared(schema: &Schema, position: usize, operator: Operator, value: &ScalarValue) -> JoinExprRef {
     Arc::new(BinaryExpr::new(column(schema, position), operator, lit(value.clone())))
 }

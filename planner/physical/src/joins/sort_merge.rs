@@ -11,10 +11,10 @@ use datafusion::physical_plan::joins::SortMergeJoinExec;
 use datafusion::physical_plan::repartition::RepartitionExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::{ExecutionPlanProperties, Partitioning};
-use meridian_fragment::join::{Expression, Join, Plan};
+use meridian_fragment::join::{ExecPlanRef, InMemoryJoin, JoinExprRef};
 
 /// The join in one partition; `None` if it has no keys to sort by, or is NOT IN.
-pub(super) fn sort_merge(join: &Join, left: &Plan, right: &Plan) -> Result<Option<Plan>> {
+pub(super) fn sort_merge(join: &InMemoryJoin, left: &ExecPlanRef, right: &ExecPlanRef) -> Result<Option<ExecPlanRef>> {
     let (left_keys, right_keys): (Vec<_>, Vec<_>) = join.on.iter().cloned().unzip();
     let (Some(left), Some(right), None) = (sorted(left, left_keys), sorted(right, right_keys), join.null_aware_keys)
     else {
@@ -26,13 +26,13 @@ pub(super) fn sort_merge(join: &Join, left: &Plan, right: &Plan) -> Result<Optio
     Ok(Some(Arc::new(merged.with_projection(join.projection.clone())?)))
 }
 
-fn sorted(plan: &Plan, keys: Vec<Expression>) -> Option<Plan> {
+fn sorted(plan: &ExecPlanRef, keys: Vec<JoinExprRef>) -> Option<ExecPlanRef> {
     let order = LexOrdering::new(keys.into_iter().map(PhysicalSortExpr::new_default))?;
     Some(Arc::new(SortExec::new(order, Arc::new(CoalescePartitionsExec::new(Arc::clone(plan))))))
 }
 
 /// The rows of `plan` in the partitions and the order of `model`, on which the operators above may rely.
-pub(super) fn arranged_like(model: &Plan, mut plan: Plan) -> Result<Plan> {
+pub(super) fn arranged_like(model: &ExecPlanRef, mut plan: ExecPlanRef) -> Result<ExecPlanRef> {
     if let hashed @ Partitioning::Hash(keys, _) = model.output_partitioning()
         && !keys.iter().any(|key| key.is::<UnKnownColumn>())
     {

@@ -26,8 +26,8 @@ use datafusion::physical_plan::materialized_cte::MaterializedCteExec;
 use datafusion::physical_plan::repartition::RepartitionExec;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use meridian_fragment::join::{Expression, Join, Plan, column, is_volatile};
-use meridian_fragment::{Broadcast, BroadcastHashJoinExec};
+use meridian_fragment::join::{ExecPlanRef, InMemoryJoin, JoinExprRef, column, is_volatile};
+use meridian_fragment::{BroadcastHashJoinExec, BroadcastInput};
 use meridian_proto::rows::batch_bytes;
 use tokio_util::sync::CancellationToken;
 
@@ -36,7 +36,7 @@ use super::restrict::to_ends;
 use super::restrict::{partners_max, to_keys};
 use super::sort_merge::{arranged_like, sort_merge};
 use super::{has_joins, over};
-use crate::estimate::Estimator;
+use crate::estimate::CardinalityEstimator;
 use crate::heavy::stoppable;
 use crate::remote_scan::RemoteScanExec;
 use crate::rules::cte_inputs::for_buffer;
@@ -60,16 +60,16 @@ const ONE_THREAD_ROWS_MAX: f64 = 10_000.0;
 const REPEATS_MIN: f64 = 4.0;
 
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct JoinStageOptions {
     /// `meridian.enable_leaves`.
-    pub leaves: bool,
+    pub uses_scan_strategies: bool,
     /// `meridian.enable_join_pushdown`.
     pub pushes_joins: bool,
     pub cancel: CancellationToken,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(super) enum JoinStageMode {
     Run,
     /// EXPLAIN ANALYZE: the plans of all sides are kept.
     Record,
@@ -77,37 +77,37 @@ pub(super) enum Purpose {
     Describe,
 }
 
-pub(super) struct Stager {
-    pub options: Options,
-    pub purpose: Purpose,
+pub(super) struct JoinStager {
+    pub options: JoinStageOptions,
+    pub purpose: JoinStageMode,
     pub context: Arc<TaskContext>,
     /// Plans of the sides that have left the plan, as constants or because they were empty.
-    pub folded: Mutex<Vec<Plan>>,
+    pub folded: Mutex<Vec<ExecPlanRef>>,
 }
 
-enum Folded {
-    Plan(Plan),
+enum FoldedInput {
+    Plan(ExecPlanRef),
     Constants(WithConstants),
 }
 
-impl Stager {
+impl JoinStager {
     /// The plan that remains to be run, with its fragments.
-    pub(super) fn finished(&self, plan: Plan) -> BoxFuture<'_, Result<Plan>> {
+    pub(super) fn finished(&self, plan: ExecPlanRef) -> BoxFuture<'_, Result<ExecPlanRef>> {
         async move {
             let plan = self.with_ctes(plan).await?;
             let plan = self.folded(&plan).await?.like(&plan)?;
             let plan = self.staged(plan).await?;
-            let plan = distribute(on_one_thread(&plan)?.unwrap_or(plan), self.options.leaves)?;
+            let plan = distribute(on_one_thread(&plan)?.unwrap_or(plan), self.options.uses_scan_strategies)?;
             let plan = stoppable(plan, &self.options.cancel)?;
-            if self.purpose == Purpose::Record { timed(&plan) } else { Ok(plan) }
+            if self.purpose == JoinStageMode::Record { timed(&plan) } else { Ok(plan) }
         }
         .boxed()
     }
 
     /// Finishes the bodies of CTEs that are computed once. The first side that reads one runs it.
-    fn with_ctes(&self, plan: Plan) -> BoxFuture<'_, Result<Plan>> {
+    fn with_ctes(&self, plan: ExecPlanRef) -> BoxFuture<'_, Result<ExecPlanRef>> {
         async move {
-            let mut inputs: Vec<Plan> = plan.children().into_iter().cloned().collect();
+            let mut inputs: Vec<ExecPlanRef> = plan.children().into_iter().cloned().collect();
             if !has_joins(&plan) {
                 return Ok(plan);
             }
@@ -126,42 +126,44 @@ impl Stager {
     }
 
     /// Runs the sides of joins without keys, such as scalar subqueries. Their constants may restrict any scan below.
-    fn folded<'a>(&'a self, plan: &'a Plan) -> BoxFuture<'a, Result<Folded>> {
+    fn folded<'a>(&'a self, plan: &'a ExecPlanRef) -> BoxFuture<'a, Result<FoldedInput>> {
         async move {
             let inputs = plan.children();
             if !has_joins(plan) || !self.options.pushes_joins {
-                return Ok(Folded::Plan(Arc::clone(plan)));
+                return Ok(FoldedInput::Plan(Arc::clone(plan)));
             }
             if let [input] = inputs[..] {
                 return Ok(match self.folded(input).await? {
-                    Folded::Constants(constants) => constants.below(plan)?.map_or_else(Folded::Plan, Folded::Constants),
-                    Folded::Plan(input) => Folded::Plan(over(plan, vec![input])?),
+                    FoldedInput::Constants(constants) => {
+                        constants.below(plan)?.map_or_else(FoldedInput::Plan, FoldedInput::Constants)
+                    }
+                    FoldedInput::Plan(input) => FoldedInput::Plan(over(plan, vec![input])?),
                 });
             }
             let mut done = Vec::with_capacity(inputs.len());
-            let join = Join::of(plan).filter(|join| join.on.is_empty() && plan.fetch().is_none());
+            let join = InMemoryJoin::of(plan).filter(|join| join.on.is_empty() && plan.fetch().is_none());
             for (at, input) in inputs.into_iter().enumerate() {
-                let is_side = at == 0 && Join::of(plan).is_some();
+                let is_side = at == 0 && InMemoryJoin::of(plan).is_some();
                 done.push(if is_side { Arc::clone(input) } else { self.folded(input).await?.like(input)? });
             }
-            if let Some(join) = join.filter(|_| Estimator::default().of(&done[0]).rows <= 1.0) {
+            if let Some(join) = join.filter(|_| CardinalityEstimator::default().of(&done[0]).rows <= 1.0) {
                 let side = self.run(&done[0]).await?;
                 if let Some(constants) = self.constants(&join, &side, &done[1])? {
-                    return Ok(Folded::Constants(constants));
+                    return Ok(FoldedInput::Constants(constants));
                 }
                 done[0] = side.because("");
             }
-            over(plan, done).map(Folded::Plan)
+            over(plan, done).map(FoldedInput::Plan)
         }
         .boxed()
     }
 
-    fn staged(&self, plan: Plan) -> BoxFuture<'_, Result<Plan>> {
+    fn staged(&self, plan: ExecPlanRef) -> BoxFuture<'_, Result<ExecPlanRef>> {
         async move {
             if !has_joins(&plan) {
                 return Ok(plan);
             }
-            if let Some(join) = Join::of(&plan) {
+            if let Some(join) = InMemoryJoin::of(&plan) {
                 if self.options.pushes_joins
                     && let Some(joined) = as_series_join(&plan)?
                 {
@@ -181,7 +183,7 @@ impl Stager {
         .boxed()
     }
 
-    async fn joined(&self, plan: &Plan, mut join: Join) -> Result<Plan> {
+    async fn joined(&self, plan: &ExecPlanRef, mut join: InMemoryJoin) -> Result<ExecPlanRef> {
         let is_partitioned =
             plan.downcast_ref::<HashJoinExec>().is_some_and(|of| of.mode == PartitionMode::Partitioned);
         let (left, mut right) = (plan.children()[0], Arc::clone(plan.children()[1]));
@@ -197,7 +199,7 @@ impl Stager {
         };
         let keys: Vec<_> =
             join.on.iter().map(|(key, _)| key.evaluate(&rows)?.into_array(rows.num_rows())).collect::<Result<_>>()?;
-        if may_push && self.purpose != Purpose::Describe && join.drops_unmatched(JoinSide::Right) {
+        if may_push && self.purpose != JoinStageMode::Describe && join.drops_unmatched(JoinSide::Right) {
             if rows.num_rows() == 0 {
                 self.note_folded(&side);
                 return arranged_like(plan, Arc::new(EmptyExec::new(plan.schema())));
@@ -230,19 +232,19 @@ impl Stager {
         join.over(side.because(reason), right, PartitionMode::CollectLeft)
     }
 
-    async fn run(&self, side: &Plan) -> Result<SideExec> {
+    async fn run(&self, side: &ExecPlanRef) -> Result<SideExec> {
         if let Some(ran) = side.downcast_ref::<SideExec>() {
             return Ok(ran.clone());
         }
         let plan = self.finished(Arc::clone(side)).await?;
         match self.purpose {
-            Purpose::Run => Ok(SideExec::run(plan, &self.context).await?.without_plan()),
-            Purpose::Record => SideExec::run(plan, &self.context).await,
-            Purpose::Describe => Ok(SideExec::not_run(plan, &self.context)),
+            JoinStageMode::Run => Ok(SideExec::run(plan, &self.context).await?.without_plan()),
+            JoinStageMode::Record => SideExec::run(plan, &self.context).await,
+            JoinStageMode::Describe => Ok(SideExec::not_run(plan, &self.context)),
         }
     }
 
-    fn constants(&self, join: &Join, side: &SideExec, right: &Plan) -> Result<Option<WithConstants>> {
+    fn constants(&self, join: &InMemoryJoin, side: &SideExec, right: &ExecPlanRef) -> Result<Option<WithConstants>> {
         let constants = side.whole().map(|row| WithConstants::of(join, row, right)).transpose()?.flatten();
         Ok(constants.inspect(|_| self.note_folded(side)))
     }
@@ -254,13 +256,15 @@ impl Stager {
     /// The scan of the right side with the join in its fragment, or the reason against that.
     fn broadcast(
         &self,
-        join: &Join,
+        join: &InMemoryJoin,
         side: &SideExec,
         (rows, keys): (RecordBatch, &[ArrayRef]),
-        right: &Plan,
-    ) -> Result<std::result::Result<Plan, &'static str>> {
-        let guessed =
-            side.plan().filter(|_| self.purpose == Purpose::Describe).map(|plan| Estimator::default().of(plan));
+        right: &ExecPlanRef,
+    ) -> Result<std::result::Result<ExecPlanRef, &'static str>> {
+        let guessed = side
+            .plan()
+            .filter(|_| self.purpose == JoinStageMode::Describe)
+            .map(|plan| CardinalityEstimator::default().of(plan));
         let count = guessed.as_ref().map_or(rows.num_rows(), |estimate| estimate.rows as usize);
         if !self.options.pushes_joins {
             return Ok(Err("meridian.enable_join_pushdown is off"));
@@ -274,7 +278,7 @@ impl Stager {
             return Ok(Err("the larger side is computed on the access node"));
         };
         let sent = count * scan.targets().targets.len();
-        if count > FEW_ROWS && sent as f64 > Estimator::default().of(&pushed).rows {
+        if count > FEW_ROWS && sent as f64 > CardinalityEstimator::default().of(&pushed).rows {
             return Ok(Err("a broadcast would send more rows than it saves"));
         }
         let partners_max = match guessed {
@@ -284,14 +288,14 @@ impl Stager {
         if partners_max.saturating_mul(partners_in(scan.fragment())) > PARTNERS_MAX {
             return Ok(Err("a row may have too many partners"));
         }
-        let side = Broadcast { rows, partners_max, plan: side.plan().cloned() };
-        let node: Plan = Arc::new(BroadcastHashJoinExec::try_new(side, join.clone(), Arc::clone(&pushed))?);
+        let side = BroadcastInput { rows, partners_max, plan: side.plan().cloned() };
+        let node: ExecPlanRef = Arc::new(BroadcastHashJoinExec::try_new(side, join.clone(), Arc::clone(&pushed))?);
         Ok(absorbed(&node, scan, ChildrenPropertiesMode::Recompute)?.ok_or("it computes something that shards cannot"))
     }
 }
 
-impl Folded {
-    fn like(self, model: &Plan) -> Result<Plan> {
+impl FoldedInput {
+    fn like(self, model: &ExecPlanRef) -> Result<ExecPlanRef> {
         match self {
             Self::Plan(plan) => Ok(plan),
             Self::Constants(constants) => constants.like(model),
@@ -301,16 +305,16 @@ impl Folded {
 
 /// For the subquery of a semi or anti join whose keys repeat: a plan of the distinct keys, which `join` then reads.
 /// Keys of series are found without a look at their rows.
-fn distinct_keys(join: &mut Join, side: JoinSide, plan: &Plan) -> Result<Option<Plan>> {
+fn distinct_keys(join: &mut InMemoryJoin, side: JoinSide, plan: &ExecPlanRef) -> Result<Option<ExecPlanRef>> {
     let kind = if side == JoinSide::Right { join.kind } else { join.kind.swap() };
     let is_subquery = matches!(kind, JoinType::LeftSemi | JoinType::LeftAnti | JoinType::LeftMark);
-    let mut keys: Vec<&mut Expression> =
+    let mut keys: Vec<&mut JoinExprRef> =
         join.on.iter_mut().map(|(left, right)| if side == JoinSide::Left { left } else { right }).collect();
     if !is_subquery || join.filter.is_some() || keys.is_empty() || keys.iter().any(|key| is_volatile(key)) {
         return Ok(None);
     }
     let (plan, schema) = (without_exchanges(plan), plan.schema());
-    let estimate = Estimator::default().of(plan);
+    let estimate = CardinalityEstimator::default().of(plan);
     if keys.iter().map(|key| estimate.distinct_of(key)).product::<f64>() * REPEATS_MIN > estimate.rows {
         return Ok(None);
     }
@@ -318,7 +322,7 @@ fn distinct_keys(join: &mut Join, side: JoinSide, plan: &Plan) -> Result<Option<
     let groups = PhysicalGroupBy::new_single(named.collect());
     let step = |mode, groups, input| AggregateExec::try_new(mode, groups, vec![], vec![], input, Arc::clone(&schema));
     let parts = Arc::new(step(AggregateMode::Partial, groups.clone(), Arc::clone(plan))?);
-    let distinct: Plan =
+    let distinct: ExecPlanRef =
         Arc::new(step(AggregateMode::Final, groups.as_final(), Arc::new(CoalescePartitionsExec::new(parts)))?);
     for (at, key) in keys.iter_mut().enumerate() {
         **key = column(&distinct.schema(), at);
@@ -327,7 +331,7 @@ fn distinct_keys(join: &mut Join, side: JoinSide, plan: &Plan) -> Result<Option<
 }
 
 /// The plan without the operators at its top that only spread its rows over partitions, or gather them.
-fn without_exchanges(plan: &Plan) -> &Plan {
+fn without_exchanges(plan: &ExecPlanRef) -> &ExecPlanRef {
     match plan.children()[..] {
         [input] if (plan.is::<RepartitionExec>() || plan.is::<CoalescePartitionsExec>()) && plan.fetch().is_none() => {
             without_exchanges(input)
@@ -337,11 +341,12 @@ fn without_exchanges(plan: &Plan) -> &Plan {
 }
 
 /// The plan without its exchanges; `None` unless it reads few rows from one shard, and nothing else.
-fn on_one_thread(plan: &Plan) -> Result<Option<Plan>> {
+fn on_one_thread(plan: &ExecPlanRef) -> Result<Option<ExecPlanRef>> {
     match plan.children()[..] {
         [] => {
             let is_alone = plan.is::<RemoteScanExec>() && plan.output_partitioning().partition_count() == 1;
-            Ok((is_alone && Estimator::default().of(plan).rows <= ONE_THREAD_ROWS_MAX).then(|| Arc::clone(plan)))
+            Ok((is_alone && CardinalityEstimator::default().of(plan).rows <= ONE_THREAD_ROWS_MAX)
+                .then(|| Arc::clone(plan)))
         }
         [input] if plan.is::<RepartitionExec>() => on_one_thread(input),
         [input] => on_one_thread(input)?.map(|input| over(plan, vec![input])).transpose(),
@@ -350,7 +355,7 @@ fn on_one_thread(plan: &Plan) -> Result<Option<Plan>> {
 }
 
 /// Most rows that the joins of a fragment make of one row.
-fn partners_in(fragment: &Plan) -> usize {
+fn partners_in(fragment: &ExecPlanRef) -> usize {
     let own = fragment.downcast_ref::<BroadcastHashJoinExec>().map_or(1, |join| join.side().partners_max.max(1));
     fragment.children().into_iter().map(partners_in).fold(own, usize::saturating_mul)
 }

@@ -13,12 +13,12 @@ use datafusion::physical_plan::{
 };
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_cluster::scan::with_schema;
-use meridian_fragment::join::Plan;
+use meridian_fragment::join::ExecPlanRef;
 use meridian_fragment::operator_methods;
 use meridian_planner_base::errors::external;
 
 use super::has_joins;
-use super::stage::{Options, Purpose, Stager};
+use super::stage::{JoinStageMode, JoinStageOptions, JoinStager};
 use crate::heavy::stoppable;
 use crate::rules::distribute;
 use crate::timing::timed;
@@ -26,26 +26,26 @@ use crate::timing::timed;
 /// No rule looks below this operator.
 #[derive(Debug)]
 pub struct StagedExec {
-    plan: Plan,
-    options: Options,
+    plan: ExecPlanRef,
+    options: JoinStageOptions,
     /// Whether the operators measure themselves, and the stages are noted.
     is_timed: bool,
-    recording: Arc<OnceLock<Recording>>,
+    recording: Arc<OnceLock<RecordedPlan>>,
     properties: Arc<PlanProperties>,
 }
 
 /// A plan after its stages.
 #[derive(Clone, Debug)]
-pub(crate) struct Recording {
-    pub plan: Plan,
+pub(crate) struct RecordedPlan {
+    pub plan: ExecPlanRef,
     /// The plans of sides that became constants, or had no rows.
-    pub folded: Vec<Plan>,
+    pub folded: Vec<ExecPlanRef>,
 }
 
 /// Makes a plan of DataFusion ready to run.
-pub fn prepare(plan: Plan, options: Options) -> Result<Plan> {
+pub fn prepare(plan: ExecPlanRef, options: JoinStageOptions) -> Result<ExecPlanRef> {
     if !has_joins(&plan) {
-        return stoppable(distribute(plan, options.leaves)?, &options.cancel);
+        return stoppable(distribute(plan, options.uses_scan_strategies)?, &options.cancel);
     }
     let properties = PlanProperties::new(
         EquivalenceProperties::new(plan.schema()),
@@ -65,7 +65,7 @@ pub fn prepare(plan: Plan, options: Options) -> Result<Plan> {
 impl StagedExec {
     /// The plan before its stages.
     #[must_use]
-    pub fn plan(&self) -> &Plan {
+    pub fn plan(&self) -> &ExecPlanRef {
         &self.plan
     }
 
@@ -74,27 +74,32 @@ impl StagedExec {
         if self.recording.get().is_none() {
             _ = self
                 .recording
-                .set(staged(Arc::clone(&self.plan), self.options.clone(), Purpose::Describe, context).await?);
+                .set(staged(Arc::clone(&self.plan), self.options.clone(), JoinStageMode::Describe, context).await?);
         }
         Ok(())
     }
 
-    pub(crate) fn recording(&self) -> Option<&Recording> {
+    pub(crate) fn recording(&self) -> Option<&RecordedPlan> {
         self.recording.get()
     }
 }
 
 /// The plan for EXPLAIN ANALYZE, in which each operator of the gateway measures itself.
-pub fn measured(plan: &Plan) -> Result<Plan> {
+pub fn measured(plan: &ExecPlanRef) -> Result<ExecPlanRef> {
     let Some(StagedExec { plan, options, properties, .. }) = plan.downcast_ref() else { return timed(plan) };
     let (plan, options, properties) = (Arc::clone(plan), options.clone(), Arc::clone(properties));
     Ok(Arc::new(StagedExec { plan, options, is_timed: true, recording: Arc::default(), properties }))
 }
 
-async fn staged(plan: Plan, options: Options, purpose: Purpose, context: Arc<TaskContext>) -> Result<Recording> {
-    let stager = Stager { options, purpose, context, folded: Mutex::default() };
+async fn staged(
+    plan: ExecPlanRef,
+    options: JoinStageOptions,
+    purpose: JoinStageMode,
+    context: Arc<TaskContext>,
+) -> Result<RecordedPlan> {
+    let stager = JoinStager { options, purpose, context, folded: Mutex::default() };
     let plan = stager.finished(plan).await?;
-    Ok(Recording { plan, folded: stager.folded.into_inner().unwrap_or_else(PoisonError::into_inner) })
+    Ok(RecordedPlan { plan, folded: stager.folded.into_inner().unwrap_or_else(PoisonError::into_inner) })
 }
 
 impl DisplayAs for StagedExec {
@@ -118,7 +123,7 @@ impl ExecutionPlan for StagedExec {
         let (plan, options, recording) =
             (Arc::clone(&self.plan), self.options.clone(), self.is_timed.then(|| Arc::clone(&self.recording)));
         let rows = stream::once(async move {
-            let purpose = if recording.is_some() { Purpose::Record } else { Purpose::Run };
+            let purpose = if recording.is_some() { JoinStageMode::Record } else { JoinStageMode::Run };
             let stages = staged(plan, options, purpose, Arc::clone(&context)).await?;
             let plan = Arc::clone(&stages.plan);
             _ = recording.map(|recording| recording.set(stages));

@@ -13,18 +13,18 @@ use datafusion::physical_plan::materialized_cte::MaterializedCteExec;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, ReplaceChildrenOptions};
 use futures::StreamExt;
-use meridian_fragment::join::Plan;
+use meridian_fragment::join::ExecPlanRef;
 use meridian_fragment::{TreeWalk, operator_methods};
 
 use crate::side::SideExec;
 
 /// The same rows, fit to be buffered.
-pub fn for_buffer(rows: Plan) -> Plan {
+pub fn for_buffer(rows: ExecPlanRef) -> ExecPlanRef {
     Arc::new(CteInputExec(rows))
 }
 
 /// Prepares the bodies of all CTEs. A body that is a side of a join was prepared when it became one.
-pub(super) fn prepare_bodies(plan: Plan) -> Result<Plan> {
+pub(super) fn prepare_bodies(plan: ExecPlanRef) -> Result<ExecPlanRef> {
     let prepared = plan.transform_up(|plan| {
         let is_bare = |cte: &&MaterializedCteExec| !cte.body().is::<SideExec>() && !cte.body().is::<CteInputExec>();
         let Some(cte) = plan.downcast_ref::<MaterializedCteExec>().filter(is_bare) else {
@@ -32,13 +32,13 @@ pub(super) fn prepare_bodies(plan: Plan) -> Result<Plan> {
         };
         let body = for_buffer(Arc::clone(cte.body()));
         let cte = MaterializedCteExec::new(body, Arc::clone(cte.children()[1]), Arc::clone(cte.buffer()));
-        Ok(Transformed::yes(Arc::new(cte) as Plan))
+        Ok(Transformed::yes(Arc::new(cte) as ExecPlanRef))
     });
     prepared.data()
 }
 
 #[derive(Debug)]
-struct CteInputExec(Plan);
+struct CteInputExec(ExecPlanRef);
 
 impl DisplayAs for CteInputExec {
     fn fmt_as(&self, _format: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -57,7 +57,7 @@ impl ExecutionPlan for CteInputExec {
         self.0.properties()
     }
 
-    fn children(&self) -> Vec<&Plan> {
+    fn children(&self) -> Vec<&ExecPlanRef> {
         vec![&self.0]
     }
 
@@ -65,18 +65,22 @@ impl ExecutionPlan for CteInputExec {
         vec![true]
     }
 
-    fn replace_children(self: Arc<Self>, children: Vec<Plan>, _options: ReplaceChildrenOptions) -> Result<Plan> {
+    fn replace_children(
+        self: Arc<Self>,
+        children: Vec<ExecPlanRef>,
+        _options: ReplaceChildrenOptions,
+    ) -> Result<ExecPlanRef> {
         let [input] = children.as_slice() else { return internal_err!("a CTE has one body") };
         Ok(for_buffer(Arc::clone(input)))
     }
 
     fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
-        let batches = self.0.execute(partition, context)?.map(|batch| with_copied_texts(&batch?));
+        let batches = self.0.execute(partition, context)?.map(|batch| with_copied_strings(&batch?));
         Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), batches)))
     }
 }
 
-fn with_copied_texts(batch: &RecordBatch) -> Result<RecordBatch> {
+fn with_copied_strings(batch: &RecordBatch) -> Result<RecordBatch> {
     let copy = |column: &ArrayRef| match column.data_type().is_primitive() {
         true => Arc::clone(column),
         false => make_array(copy_array_data(&column.to_data())),

@@ -33,14 +33,14 @@ pub fn first_rows(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>
 }
 
 /// The parts of an aggregate that takes one row of each group.
-struct Asked {
+struct FirstRowAggregate {
     keys: Vec<Arc<dyn PhysicalExpr>>,
     order: Vec<PhysicalSortExpr>,
     /// Expressions over the chosen row.
     values: Vec<Arc<dyn PhysicalExpr>>,
 }
 
-impl Asked {
+impl FirstRowAggregate {
     fn first_rows(&self, mode: FirstRowsMode, input: Arc<dyn ExecutionPlan>) -> Option<Arc<dyn ExecutionPlan>> {
         let first = FirstRowsExec::try_new(mode, self.keys.clone(), self.order.clone(), input);
         first.ok().map(|first| Arc::new(first) as _)
@@ -50,7 +50,7 @@ impl Asked {
 fn replaced(aggregate: &AggregateExec) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     use AggregateMode::{Final, FinalPartitioned, Single, SinglePartitioned};
     let whole = match aggregate.mode() {
-        Single | SinglePartitioned => asked_of(aggregate).and_then(|asked| {
+        Single | SinglePartitioned => first_row_aggregate(aggregate).and_then(|asked| {
             let whole = asked.first_rows(FirstRowsMode::Whole, Arc::clone(aggregate.input()))?;
             Some((whole, asked))
         }),
@@ -79,7 +79,7 @@ fn spread_as_before(rows: Arc<dyn ExecutionPlan>, groups: &Arc<dyn ExecutionPlan
     }
 }
 
-fn asked_of(aggregate: &AggregateExec) -> Option<Asked> {
+fn first_row_aggregate(aggregate: &AggregateExec) -> Option<FirstRowAggregate> {
     let group = aggregate.group_expr();
     let is_plain = !group.has_grouping_set()
         && aggregate.filter_expr().iter().all(Option::is_none)
@@ -97,7 +97,7 @@ fn asked_of(aggregate: &AggregateExec) -> Option<Asked> {
         }
     };
     let values = aggregate.aggr_expr().iter().map(value).collect::<Option<_>>()?;
-    is_plain.then(|| Asked { keys: group.input_exprs(), order: order.to_vec(), values })
+    is_plain.then(|| FirstRowAggregate { keys: group.input_exprs(), order: order.to_vec(), values })
 }
 
 fn is_volatile(expr: &Arc<dyn PhysicalExpr>) -> bool {
@@ -105,9 +105,9 @@ fn is_volatile(expr: &Arc<dyn PhysicalExpr>) -> bool {
 }
 
 /// Replaces the partial aggregate below the operators that merge its partitions.
-fn first_of_parts(plan: &Arc<dyn ExecutionPlan>) -> Result<Option<(Arc<dyn ExecutionPlan>, Asked)>> {
+fn first_of_parts(plan: &Arc<dyn ExecutionPlan>) -> Result<Option<(Arc<dyn ExecutionPlan>, FirstRowAggregate)>> {
     if let Some(aggregate) = plan.downcast_ref::<AggregateExec>() {
-        let asked = asked_of(aggregate).filter(|_| *aggregate.mode() == AggregateMode::Partial);
+        let asked = first_row_aggregate(aggregate).filter(|_| *aggregate.mode() == AggregateMode::Partial);
         return Ok(asked.and_then(|asked| {
             let part = asked.first_rows(FirstRowsMode::Part, Arc::clone(aggregate.input()))?;
             Some((part, asked))

@@ -16,7 +16,7 @@ use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::sorts::sort_preserving_merge::SortPreservingMergeExec;
 use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties, ReplaceChildrenOptions};
 
-use super::choose_leaf::order_of;
+use super::scan_strategy::order_of;
 use crate::aggregates::rebuilt;
 use crate::remote_scan::RemoteScanExec;
 
@@ -34,7 +34,7 @@ fn sorted_scan(
     sorts: &[PhysicalSortExpr],
     fetch: Option<usize>,
 ) -> Result<Option<Arc<dyn ExecutionPlan>>> {
-    if !scan.leaves() {
+    if !scan.uses_scan_strategies() {
         return Ok(None);
     }
     let Some(sorted) = meridian_fragment::sorted_rows(scan.fragment(), sorts, &order_of(scan.table(), scan.targets()))?
@@ -128,7 +128,7 @@ fn first_groups(
 /// overall is among the first `count` of every shard that has rows of it. So each shard returns only `count` groups.
 fn with_first_groups(aggregate: &AggregateExec, count: usize) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     let scan = scan_below(aggregate.input()).and_then(|scan| scan.downcast_ref::<RemoteScanExec>());
-    let Some(scan) = scan.filter(|scan| scan.leaves() && is_last(aggregate)) else { return Ok(None) };
+    let Some(scan) = scan.filter(|scan| scan.uses_scan_strategies() && is_last(aggregate)) else { return Ok(None) };
     let Some(first) = scan.fragment().downcast_ref::<AggregateExec>() else { return Ok(None) };
     let Some(sorted) = meridian_fragment::sorted_groups(first, &order_of(scan.table(), scan.targets()))? else {
         return Ok(None);

@@ -18,7 +18,7 @@ use meridian_fragment::TreeWalk;
 type Plan = Arc<dyn ExecutionPlan>;
 
 #[derive(Clone, Copy)]
-pub(super) struct Needs {
+pub(super) struct InputRequirements {
     /// Whether an operator may rely on the order of the rows.
     pub order: bool,
     /// Whether an operator may rely on the number of partitions, and on the keys that each has.
@@ -27,7 +27,7 @@ pub(super) struct Needs {
     pub first_rows: bool,
 }
 
-impl Needs {
+impl InputRequirements {
     /// The needs of unknown operators.
     pub(super) const ALL: Self = Self { order: true, partitions: true, first_rows: false };
 

@@ -13,8 +13,8 @@ use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::{ExecutionPlan, ReplaceChildrenOptions};
 use meridian_fragment::{BarrierExec, TreeWalk, check_allowed, is_pushable};
 
-use super::choose_leaf::choose_leaf;
 use super::merge_sorted::sorted_parts;
+use super::scan_strategy::choose_scan_strategy;
 use crate::remote_scan::RemoteScanExec;
 
 /// Number of rows that a filter collects before it emits a batch. An input batch with more than half as many rows
@@ -76,7 +76,7 @@ pub fn absorbed(
     if !is_wanted(plan.as_ref()) || !is_pushable(plan.as_ref()) {
         return Ok(None);
     }
-    if let Some(better) = choose_leaf(plan, scan, mode)? {
+    if let Some(better) = choose_scan_strategy(plan, scan, mode)? {
         return Ok(Some(better));
     }
     let options = ReplaceChildrenOptions::new(mode);

@@ -13,15 +13,15 @@ use datafusion::physical_plan::joins::HashJoinExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::sorts::sort_preserving_merge::SortPreservingMergeExec;
 use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties};
-use meridian_fragment::{ChunkScanExec, EachSlotExec, SeriesCondition, SeriesJoinExec, TreeWalk, Want};
+use meridian_fragment::{ChunkScanExec, EachSlotExec, ScanStrategy, SeriesCondition, SeriesJoinExec, TreeWalk};
 use meridian_fragment::{SeriesOrder, check_allowed, encode, sorted_rows, with_condition};
 use meridian_proto::SqlType;
 use meridian_proto::catalog::SpaceDimension;
 
 use self::conditions::condition_of;
-use super::choose_leaf::order_of;
-use super::needs::Needs;
+use super::needs::InputRequirements;
 use super::push_down::for_shards;
+use super::scan_strategy::order_of;
 use super::series_length::prefers_hash_join;
 use super::slot_keys::{dimension_of, in_order, over, read_in_order, source_of, space_of};
 use crate::remote_scan::RemoteScanExec;
@@ -31,7 +31,7 @@ type Plan = Arc<dyn ExecutionPlan>;
 /// Moves as-of joins to the shards where that is possible. Filters and projections may stand above their scans or
 /// within the fragments.
 pub fn place_as_of_joins(plan: Plan) -> Result<Plan> {
-    let needs = Needs::of_result(&plan);
+    let needs = InputRequirements::of_result(&plan);
     rewrite(plan, needs, false).data()
 }
 
@@ -42,10 +42,10 @@ pub(crate) fn as_series_join(plan: &Plan) -> Result<Option<Plan>> {
     if plan.children().into_iter().filter(|side| has_only_hypertables(side)).count() < if has_filter { 1 } else { 2 } {
         return Ok(None);
     }
-    let needs = Needs::ALL.below(plan);
+    let needs = InputRequirements::ALL.below(plan);
     let inputs = Arc::clone(plan).map_children(|child| rewrite(child, needs, true))?.data;
     let joined = inputs.downcast_ref::<HashJoinExec>().map(of_hash_join).transpose()?.flatten();
-    joined.map(|joined| Needs::ALL.restore(plan, joined)).transpose()
+    joined.map(|joined| InputRequirements::ALL.restore(plan, joined)).transpose()
 }
 
 fn has_only_hypertables(plan: &Plan) -> bool {
@@ -55,7 +55,7 @@ fn has_only_hypertables(plan: &Plan) -> bool {
     }
 }
 
-fn rewrite(plan: Plan, needs: Needs, takes_hash_joins: bool) -> Result<Transformed<Plan>> {
+fn rewrite(plan: Plan, needs: InputRequirements, takes_hash_joins: bool) -> Result<Transformed<Plan>> {
     let below = needs.below(&plan);
     let plan = plan.map_children(|child| rewrite(child, below, takes_hash_joins))?;
     let joined = match (plan.data.downcast_ref::<HashJoinExec>(), plan.data.downcast_ref::<SeriesJoinExec>()) {
@@ -78,7 +78,7 @@ struct Side<'a> {
 /// The side, without its exchanges and sorts. It may select and project the rows of a table, or of a join of series.
 fn side_of(plan: &Plan) -> Result<Option<Side<'_>>> {
     if let Some(scan) = plan.downcast_ref::<RemoteScanExec>() {
-        let rows = if scan.leaves() { rows_of(scan.fragment())? } else { None };
+        let rows = if scan.uses_scan_strategies() { rows_of(scan.fragment())? } else { None };
         return Ok(rows.map(|rows| Side { scan, rows }));
     }
     let ([input], None) = (&plan.children()[..], plan.fetch()) else { return Ok(None) };
@@ -95,7 +95,7 @@ fn side_of(plan: &Plan) -> Result<Option<Side<'_>>> {
 
 fn rows_of(fragment: &Plan) -> Result<Option<Plan>> {
     if let Some(leaf) = fragment.downcast_ref::<ChunkScanExec>() {
-        let has_all_rows = matches!(leaf.want(), Want::Rows | Want::Sorted(_));
+        let has_all_rows = matches!(leaf.want(), ScanStrategy::Rows | ScanStrategy::Sorted(_));
         return Ok(has_all_rows.then_some(Arc::new(leaf.unsorted()?)));
     }
     if let Some(each) = fragment.downcast_ref::<EachSlotExec>() {

@@ -4,11 +4,11 @@
 use datafusion::common::JoinType;
 use datafusion::physical_plan::aggregates::AggregateExec;
 use datafusion::physical_plan::joins::HashJoinExec;
-use meridian_fragment::join::Plan;
+use meridian_fragment::join::ExecPlanRef;
 use meridian_fragment::{SeriesCondition, SeriesOrder};
 use meridian_proto::catalog::Table;
 
-use crate::estimate::Estimator;
+use crate::estimate::CardinalityEstimator;
 use crate::remote_scan::RemoteScanExec;
 use crate::statistics::{LARGE_TABLE_ROWS_MIN, TableStatistics};
 
@@ -20,12 +20,12 @@ const SMALL_SIDE_ROWS_MAX: f64 = 50_000.0;
 const SIDES_RATIO_MIN: f64 = 50.0;
 
 /// The order by which a leaf for `plan` is chosen. It has no series if they are short.
-pub(super) fn useful_order(mut order: SeriesOrder, plan: &Plan, scan: &RemoteScanExec) -> SeriesOrder {
+pub(super) fn useful_order(mut order: SeriesOrder, plan: &ExecPlanRef, scan: &RemoteScanExec) -> SeriesOrder {
     let has_groups = plan.downcast_ref::<AggregateExec>().is_none_or(|aggregate| !aggregate.group_expr().is_empty());
     if has_groups && !order.segment_by.is_empty() {
-        scan.request_survey();
+        scan.request_analyze();
         if scan
-            .surveyed_tables()
+            .analyzed_tables()
             .any(|(table, known)| table.id == scan.table().id && are_short(&known, &order.segment_by))
         {
             order.segment_by.clear();
@@ -40,7 +40,7 @@ pub(super) fn prefers_hash_join(join: &HashJoinExec, on: &SeriesCondition, scans
     if (on.from.is_some() || on.to.is_some()) && on.equal_time().is_none() {
         return false;
     }
-    let tables = scans.into_iter().flat_map(RemoteScanExec::surveyed_tables);
+    let tables = scans.into_iter().flat_map(RemoteScanExec::analyzed_tables);
     let largest = tables.max_by(|(_, one), (_, other)| one.rows.total_cmp(&other.rows));
     largest.is_some_and(|(table, known)| are_short(&known, &space_keys(table)))
         || (on.from.is_none() && on.to.is_none() && has_small_side(join))
@@ -54,7 +54,7 @@ fn are_short(known: &TableStatistics, key: &[usize]) -> bool {
 
 /// Whether the left side can be broadcast, and has few partners for each row of a far larger right side.
 fn has_small_side(join: &HashJoinExec) -> bool {
-    let [left, right] = [join.left(), join.right()].map(|side| Estimator::default().of(side));
+    let [left, right] = [join.left(), join.right()].map(|side| CardinalityEstimator::default().of(side));
     matches!(join.join_type(), JoinType::Inner | JoinType::Right)
         && left.rows <= SMALL_SIDE_ROWS_MAX
         && right.rows >= LARGE_TABLE_ROWS_MIN.max(left.rows * SIDES_RATIO_MIN)

@@ -18,7 +18,7 @@ use meridian_fragment::gap_fill::GapFillExec;
 use meridian_fragment::{BucketAggregateExec, ChunkScanExec, SeriesJoinExec, is_window, leaf_of, sorted_rows};
 use meridian_proto::catalog::{SpaceDimension, Table};
 
-use super::choose_leaf::order_of;
+use super::scan_strategy::order_of;
 use crate::remote_scan::RemoteScanExec;
 
 type Plan = Arc<dyn ExecutionPlan>;
@@ -95,7 +95,7 @@ pub(super) fn read_in_order(scan: &RemoteScanExec, fragment: &Plan, order: &LexO
     if fragment.equivalence_properties().ordering_satisfy(order.iter().cloned())? {
         return Ok(Some(Arc::clone(fragment)));
     }
-    match leaf_of(fragment).and_then(|leaf| scan.table_of(leaf)).filter(|_| scan.leaves()) {
+    match leaf_of(fragment).and_then(|leaf| scan.table_of(leaf)).filter(|_| scan.uses_scan_strategies()) {
         Some(table) => sorted_rows(fragment, order, &order_of(table, scan.targets())),
         None => Ok(None),
     }

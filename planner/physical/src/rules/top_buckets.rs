@@ -14,7 +14,7 @@ use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::repartition::RepartitionExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::{ExecutionPlan, ReplaceChildrenOptions};
-use meridian_fragment::{BucketAggregateExec, Top, TreeWalk};
+use meridian_fragment::{BucketAggregateExec, BucketLimit, TreeWalk};
 
 use crate::remote_scan::RemoteScanExec;
 
@@ -38,10 +38,10 @@ fn tell_leaf(plan: Arc<dyn ExecutionPlan>) -> Result<Transformed<Arc<dyn Executi
 }
 
 /// The first sort column, with the limit and the direction.
-fn top_of(sort: &SortExec) -> Option<(usize, Top)> {
+fn top_of(sort: &SortExec) -> Option<(usize, BucketLimit)> {
     let count = sort.fetch().filter(|count| (1..=BUCKETS_MAX).contains(count))?;
     let first = sort.expr().first();
-    Some((column_of(&first.expr)?, Top { count, newest: first.options.descending }))
+    Some((column_of(&first.expr)?, BucketLimit { count, newest: first.options.descending }))
 }
 
 fn column_of(expr: &Arc<dyn PhysicalExpr>) -> Option<usize> {
@@ -50,7 +50,7 @@ fn column_of(expr: &Arc<dyn PhysicalExpr>) -> Option<usize> {
 
 /// Passes `top` to the leaf if `column` of the plan's output is a time bucket. All operators between must preserve the
 /// groups: none may drop rows or change that column.
-fn within(plan: &Arc<dyn ExecutionPlan>, column: usize, top: Top) -> Result<Option<Arc<dyn ExecutionPlan>>> {
+fn within(plan: &Arc<dyn ExecutionPlan>, column: usize, top: BucketLimit) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     if let Some(scan) = plan.downcast_ref::<RemoteScanExec>() {
         let buckets = scan.fragment().downcast_ref::<BucketAggregateExec>();
         let Some(buckets) = buckets.filter(|buckets| buckets.is_bucket(column)) else { return Ok(None) };

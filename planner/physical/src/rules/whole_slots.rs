@@ -19,7 +19,7 @@ use meridian_fragment::{check_allowed, decode, encode, is_window};
 use tracing::debug;
 
 use super::hidden_order::{hides_order, with_separate_projection};
-use super::needs::{Needs, ignores_order};
+use super::needs::{InputRequirements, ignores_order};
 use super::push_down::{TOP_ROWS_MAX, for_shards};
 use super::slot_keys::{has_space_keys, in_order, over, space_of};
 use crate::aggregates::rebuilt;
@@ -29,11 +29,11 @@ type Plan = Arc<dyn ExecutionPlan>;
 
 /// Must run after the rules that let shards stop early, whose plans it leaves alone.
 pub(super) fn finish_on_shards(plan: Plan, has_hidden_order: bool) -> Result<Plan> {
-    let needs = Needs::of_result(&plan);
+    let needs = InputRequirements::of_result(&plan);
     rewrite(plan, needs, has_hidden_order).data()
 }
 
-fn rewrite(plan: Plan, needs: Needs, has_hidden_order: bool) -> Result<Transformed<Plan>> {
+fn rewrite(plan: Plan, needs: InputRequirements, has_hidden_order: bool) -> Result<Transformed<Plan>> {
     if !(has_hidden_order && needs.order && hides_order(&plan)) {
         match on_shards(&plan, needs) {
             Ok(Some(moved)) => return needs.restore(&plan, moved).map(Transformed::yes),
@@ -49,7 +49,7 @@ fn rewrite(plan: Plan, needs: Needs, has_hidden_order: bool) -> Result<Transform
 }
 
 /// A part of a plan as a fragment that is right for each slot by itself.
-struct Slot<'a> {
+struct SlotFragment<'a> {
     scan: &'a RemoteScanExec,
     rows: Plan,
     /// Whether an operator of the gateway is among those of the fragment.
@@ -68,11 +68,11 @@ struct Slot<'a> {
 }
 
 /// The plan with all its work on the shards, except for the final step of an aggregate over all slots.
-fn on_shards(plan: &Plan, needs: Needs) -> Result<Option<Plan>> {
+fn on_shards(plan: &Plan, needs: InputRequirements) -> Result<Option<Plan>> {
     let [input] = plan.children()[..] else { return Ok(None) };
     if let Some(sort) = plan.downcast_ref::<SortExec>() {
         let Some(rows) = sort.fetch().filter(|rows| *rows <= TOP_ROWS_MAX) else { return Ok(None) };
-        let Some(slot) = within_slot(input)?.filter(Slot::may_be_reduced) else { return Ok(None) };
+        let Some(slot) = within_slot(input)?.filter(SlotFragment::may_be_reduced) else { return Ok(None) };
         let top = SortExec::new(sort.expr().clone(), slot.each()).with_fetch(Some(rows));
         return slot.scan_of(Arc::new(top)).map(Some);
     }
@@ -95,7 +95,7 @@ fn on_shards(plan: &Plan, needs: Needs) -> Result<Option<Plan>> {
 }
 
 /// Moves the first step of an aggregate whose groups span slots.
-fn over_all_slots(plan: &Plan, input: &Plan, needs: Needs) -> Result<Option<Plan>> {
+fn over_all_slots(plan: &Plan, input: &Plan, needs: InputRequirements) -> Result<Option<Plan>> {
     use AggregateMode::{Final, Partial, Single, SinglePartitioned};
     let Some(aggregate) = plan.downcast_ref::<AggregateExec>() else { return Ok(None) };
     let is_unordered = aggregate.aggr_expr().iter().all(|function| function.order_bys().is_empty())
@@ -105,7 +105,7 @@ fn over_all_slots(plan: &Plan, input: &Plan, needs: Needs) -> Result<Option<Plan
     if !is_first_step || !is_unordered || stops_early || aggregate.limit_options().is_some() {
         return Ok(None);
     }
-    let Some(slot) = within_slot(input)?.filter(Slot::may_be_reduced) else { return Ok(None) };
+    let Some(slot) = within_slot(input)?.filter(SlotFragment::may_be_reduced) else { return Ok(None) };
     let states = slot.scan_of(rebuilt(aggregate, Partial, slot.each())?)?;
     if *aggregate.mode() == Partial {
         return Ok(Some(states));
@@ -119,7 +119,7 @@ fn is_exchange(plan: &Plan) -> bool {
     matches!(plan.name(), "RepartitionExec" | "CoalescePartitionsExec" | "CooperativeExec" | "SortPreservingMergeExec")
 }
 
-fn within_slot(plan: &Plan) -> Result<Option<Slot<'_>>> {
+fn within_slot(plan: &Plan) -> Result<Option<SlotFragment<'_>>> {
     if let Some(scan) = plan.downcast_ref::<RemoteScanExec>() {
         let has_slots = scan.targets().has_whole_keys && !space_of(scan.table()).is_empty();
         return if has_slots { of_fragment(scan, scan.fragment()) } else { Ok(None) };
@@ -127,16 +127,16 @@ fn within_slot(plan: &Plan) -> Result<Option<Slot<'_>>> {
     let ([input], None) = (&plan.children()[..], plan.fetch()) else { return Ok(None) };
     match within_slot(input)? {
         Some(slot) if is_exchange(plan) => Ok(Some(slot)),
-        Some(slot) => Ok(slot.below(plan)?.map(|slot| Slot { has_moved: true, ..slot })),
+        Some(slot) => Ok(slot.below(plan)?.map(|slot| SlotFragment { has_moved: true, ..slot })),
         None => Ok(None),
     }
 }
 
 /// The operators that a scan has already.
-fn of_fragment<'a>(scan: &'a RemoteScanExec, plan: &Plan) -> Result<Option<Slot<'a>>> {
+fn of_fragment<'a>(scan: &'a RemoteScanExec, plan: &Plan) -> Result<Option<SlotFragment<'a>>> {
     let each = plan.downcast_ref::<EachSlotExec>().map(EachSlotExec::input);
     if each.is_some() || plan.is::<ChunkScanExec>() || plan.is::<BucketAggregateExec>() || plan.is::<SeriesJoinExec>() {
-        return Ok(Some(Slot {
+        return Ok(Some(SlotFragment {
             scan,
             rows: Arc::clone(each.unwrap_or(plan)),
             has_moved: false,
@@ -152,7 +152,7 @@ fn of_fragment<'a>(scan: &'a RemoteScanExec, plan: &Plan) -> Result<Option<Slot<
     of_fragment(scan, input)?.map_or(Ok(None), |slot| slot.below(plan))
 }
 
-impl Slot<'_> {
+impl SlotFragment<'_> {
     /// The fragment with one more operator; `None` if that needs rows of other slots.
     fn below(self, plan: &Plan) -> Result<Option<Self>> {
         if let Some(aggregate) = plan.downcast_ref::<AggregateExec>() {
@@ -229,7 +229,7 @@ impl Slot<'_> {
     }
 
     fn may_move(&self) -> bool {
-        !self.ends_sorted && (self.scan.leaves() || self.fills_gaps)
+        !self.ends_sorted && (self.scan.uses_scan_strategies() || self.fills_gaps)
     }
 
     fn each(&self) -> Plan {

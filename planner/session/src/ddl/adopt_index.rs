@@ -42,7 +42,7 @@ impl DdlExecutor<'_> {
             table = with_constraint_renamed(table, index, name)?;
         }
         let id = table.id;
-        self.session.keep_table(table)?;
+        self.session.queue_table(table)?;
         for column in &required {
             self.set_not_null(id, column, true, cancel).await?;
         }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::definition_printer::DefinitionPrinter;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::statement::ObjectChange;
 use meridian_planner_syntax::statements::alter_table::IdentityChange;
 use meridian_planner_syntax::statements::backfill::backfill_update;
@@ -17,9 +17,9 @@ use meridian_planner_syntax::statements::indexes::IndexShape;
 use meridian_planner_syntax::statements::sequences::SequenceChange;
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::catalog::Table;
-use meridian_proto::command::Command;
+use meridian_proto::command::MetaCommand;
 use meridian_proto::constraint::{Constraint, ConstraintKind, Generated, GeneratedKind};
-use meridian_proto::object::Object;
+use meridian_proto::object::SchemaObject;
 use meridian_proto::role::AccessChange;
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{INVALID_TABLE_DEFINITION, OBJECT_NOT_IN_PREREQUISITE_STATE, SYNTAX_ERROR};
@@ -55,7 +55,7 @@ impl DdlExecutor<'_> {
         }
         if let Some(sequence) = &new.sequence {
             let object = sequence_for(&table, &mut column, sequence, new.sequence_name.clone(), catalog);
-            self.keep_column_sequence(object, table.id, catalog).await?;
+            self.queue_column_sequence(object, table.id, catalog).await?;
         }
         table.generated.extend(new.generated.iter().map(|kind| Generated { column: column.id, kind: kind.clone() }));
         table.schema.columns.push(column);
@@ -98,7 +98,7 @@ impl DdlExecutor<'_> {
         }
         for trigger in self.triggers_of_column(&table, name, "")? {
             self.cascade_to(cascade, &what, &format!("trigger {}", trigger.name))?;
-            self.session.keep(Command::DropObject { oid: trigger.oid })?;
+            self.session.queue_ddl(MetaCommand::DropObject { oid: trigger.oid })?;
         }
         for computed in computed_from(&table, name) {
             self.cascade_to(cascade, &what, &format!("column {computed} of table {}", table.name))?;
@@ -116,7 +116,7 @@ impl DdlExecutor<'_> {
                 &[Arc::new(table.clone())],
             ))
             .await?;
-            self.session.keep(Command::DropObject { oid: object.oid })?;
+            self.session.queue_ddl(MetaCommand::DropObject { oid: object.oid })?;
         }
         let (mut table, catalog) = self.session.definition(id).await?;
         table.schema.columns.retain(|of| of.id != column);
@@ -137,9 +137,9 @@ impl DdlExecutor<'_> {
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
         let mut table = before.clone();
-        rename_in_texts(&mut table, named_column(&before, from)?.id, from, to)?;
+        rename_in_expressions(&mut table, named_column(&before, from)?.id, from, to)?;
         check_column_name(&table, to)?;
-        self.triggers_of_column(&before, from, to)?.into_iter().try_for_each(|trigger| self.keep_altered(trigger))?;
+        self.triggers_of_column(&before, from, to)?.into_iter().try_for_each(|trigger| self.queue_altered(trigger))?;
         to.clone_into(&mut column_mut(&mut table, from)?.name);
         self.keep_columns(table, (Some(from), Some(to)), catalog).await?;
         Box::pin(self.follow_field(&before.name, (from, to), catalog)).await
@@ -158,7 +158,7 @@ impl DdlExecutor<'_> {
             return Ok(());
         }
         if not_null {
-            Box::pin(self.prove_not_null(&table, name, cancel)).await?;
+            Box::pin(self.validate_not_null(&table, name, cancel)).await?;
             (table, _) = self.session.definition(id).await?;
         } else if table.hypertable().is_some_and(|hypertable| hypertable.time_column == column.id) {
             return Err(SqlError::unsupported(format!(
@@ -168,7 +168,7 @@ impl DdlExecutor<'_> {
             return Err(SqlError::new(INVALID_TABLE_DEFINITION, format!("column \"{name}\" is in a primary key")));
         }
         column_mut(&mut table, name)?.not_null = not_null;
-        self.session.keep_table(table)
+        self.session.queue_table(table)
     }
 
     pub(super) async fn set_default(
@@ -187,7 +187,7 @@ impl DdlExecutor<'_> {
         }
         self.replace_default(&mut table, name, default, &catalog)?;
         self.check_expressions(&table, &catalog)?;
-        self.session.keep_table(table)
+        self.session.queue_table(table)
     }
 
     pub(super) fn replace_default(
@@ -219,22 +219,24 @@ impl DdlExecutor<'_> {
         }
         let (id, sequence) = (column.id, options.create(&column.sql_type)?);
         let object = sequence_for(&before, column, &sequence, options.name.clone(), catalog);
-        self.keep_column_sequence(object, before.id, catalog).await?;
+        self.queue_column_sequence(object, before.id, catalog).await?;
         table.generated.push(Generated { column: id, kind: GeneratedKind::Identity { is_always } });
-        self.session.keep_table(table)
+        self.session.queue_table(table)
     }
 
     /// Creates the sequence of a column. It belongs to the table's owner, whoever alters the table.
-    async fn keep_column_sequence(
+    async fn queue_column_sequence(
         &mut self,
-        sequence: Object,
+        sequence: SchemaObject,
         table: TableId,
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
         let object = relation_name(&sequence.namespace, &sequence.name);
-        self.keep_new_object(sequence, catalog).await?;
-        self.session
-            .keep(Command::ChangeAccess { object, change: AccessChange::Own(catalog.view.access(table.0).owner) })
+        self.queue_new_object(sequence, catalog).await?;
+        self.session.queue_ddl(MetaCommand::ChangeAccess {
+            object,
+            change: AccessChange::Own(catalog.view.access(table.0).owner),
+        })
     }
 
     pub(super) async fn alter_identity(
@@ -265,12 +267,12 @@ impl DdlExecutor<'_> {
                 table.generated[place].kind = GeneratedKind::Identity { is_always: *is_always }
             }
             IdentityChange::Drop { .. } => {
-                self.session.keep(Command::DropObject { oid: sequence.oid })?;
+                self.session.queue_ddl(MetaCommand::DropObject { oid: sequence.oid })?;
                 table.generated.remove(place);
                 column_mut(&mut table, name)?.default = None;
             }
         }
-        self.session.keep_table(table)
+        self.session.queue_table(table)
     }
 
     /// Gives new columns their values in all rows. `values` are as for [`backfill_update`].
@@ -281,8 +283,10 @@ impl DdlExecutor<'_> {
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
         self.session.store_columns(table.id, cancel).await?;
-        let update =
-            backfill_update(&Name { schema: Some(table.namespace.clone()), name: table.name.clone() }, values)?;
+        let update = backfill_update(
+            &QualifiedName { schema: Some(table.namespace.clone()), name: table.name.clone() },
+            values,
+        )?;
         Box::pin(self.session.dml().rewrite(table, &update, cancel)).await
     }
 }
@@ -333,7 +337,7 @@ pub(crate) fn check_no_dimension(table: &Table, id: ColumnId, name: &str, what: 
 }
 
 /// Renames a column in the SQL of conditions, which refer to columns by name.
-fn rename_in_texts(table: &mut Table, id: ColumnId, from: &str, to: &str) -> Result<(), SqlError> {
+fn rename_in_expressions(table: &mut Table, id: ColumnId, from: &str, to: &str) -> Result<(), SqlError> {
     let renamed = |text: &str| meridian_planner_syntax::statements::constraints::renamed(text, from, to);
     for constraint in table.constraints.iter_mut().filter(|constraint| depends_on(constraint, id, from)) {
         match &mut constraint.kind {

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::binder::Clause;
+use meridian_planner_binder::binder::ClauseKind;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_logical::plan::Assignment;
+use meridian_planner_logical::plan::AssignmentContext;
 use meridian_planner_logical::row_expressions::loose_columns;
 use meridian_planner_syntax::name::ident;
 use meridian_planner_syntax::statements::alter_table::{NewType, TableAction};
@@ -28,7 +28,7 @@ use crate::dml::table_keys::keys_of;
 const RETYPED: &str = "meridian.retyped";
 
 /// A column whose type changes.
-struct Retyped {
+struct RetypedColumn {
     old: Column,
     /// The column with its new type. It has another id if its values are computed.
     new: Column,
@@ -62,13 +62,13 @@ impl DdlExecutor<'_> {
         id: TableId,
         types: &[&NewType],
         cancel: &CancellationToken,
-    ) -> Result<Vec<Retyped>, SqlError> {
+    ) -> Result<Vec<RetypedColumn>, SqlError> {
         if types.is_empty() {
             return Ok(Vec::new());
         }
         let (mut table, catalog) = self.session.definition(id).await?;
         let (mut retyped, mut values) = (columns_to_change(&table, types, &catalog)?, Vec::new());
-        for Retyped { old, new, value } in &mut retyped {
+        for RetypedColumn { old, new, value } in &mut retyped {
             let Some(value) = value else { continue };
             check_no_dimension(&table, old.id, &old.name, "alter the type of")?;
             self.check_assignable(&table, new, value, &catalog)?;
@@ -79,7 +79,7 @@ impl DdlExecutor<'_> {
             values.push((name, Some(value.clone())));
         }
         if !values.is_empty() {
-            self.session.keep_table(table.clone())?;
+            self.session.queue_table(table.clone())?;
             self.fill(&table, values, cancel).await?;
         }
         Ok(retyped)
@@ -95,7 +95,8 @@ impl DdlExecutor<'_> {
     ) -> Result<(), SqlError> {
         let (planning, (columns, _)) = (self.session.planning(catalog), loose_columns(table)?);
 
-        let planned = |to: &[&Column]| planning.value(value, &columns, Assignment::to(Clause::Transform, to));
+        let planned =
+            |to: &[&Column]| planning.value(value, &columns, AssignmentContext::to(ClauseKind::Transform, to));
         let Column { name, sql_type, .. } = column;
         match planned(&[]).map_or(Ok(()), |_| planned(&[column]).map(drop)) {
             Err(error) if error.sqlstate == DATATYPE_MISMATCH => {
@@ -108,10 +109,10 @@ impl DdlExecutor<'_> {
     }
 
     /// Checks that whatever names the columns accepts their new types.
-    async fn check_dependents(&mut self, id: TableId, retyped: &[Retyped]) -> Result<(), SqlError> {
+    async fn check_dependents(&mut self, id: TableId, retyped: &[RetypedColumn]) -> Result<(), SqlError> {
         let (table, catalog) = self.session.definition(id).await?;
         let mut after = table.clone();
-        for Retyped { old, new, .. } in retyped {
+        for RetypedColumn { old, new, .. } in retyped {
             let column = column_mut(&mut after, &old.name)?;
             (column.sql_type, column.modifier) = (new.sql_type.clone(), new.modifier);
             if !self.views_of_column(&table, &old.name, &catalog).is_empty() {
@@ -134,15 +135,15 @@ impl DdlExecutor<'_> {
     async fn replace_columns(
         &mut self,
         id: TableId,
-        retyped: &[Retyped],
+        retyped: &[RetypedColumn],
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        let filled: Vec<&Retyped> = retyped.iter().filter(|of| of.value.is_some()).collect();
+        let filled: Vec<&RetypedColumn> = retyped.iter().filter(|of| of.value.is_some()).collect();
         let renumber = |id: &mut ColumnId| *id = filled.iter().find(|of| of.old.id == *id).map_or(*id, |of| of.new.id);
         let references = self.forget_references(id, &filled).await?;
         let ((mut table, _), mut required) = (self.session.definition(id).await?, Vec::new());
         table.schema.columns.retain(|column| filled.iter().all(|of| of.new.id != column.id));
-        for Retyped { old, new, value } in retyped {
+        for RetypedColumn { old, new, value } in retyped {
             // The statement may have dropped the column's default or NOT NULL meanwhile.
             let column = column_mut(&mut table, &old.name)?;
             (column.id, column.sql_type, column.modifier) = (new.id, new.sql_type.clone(), new.modifier);
@@ -153,13 +154,13 @@ impl DdlExecutor<'_> {
         }
         table.generated.iter_mut().map(|generated| &mut generated.column).for_each(renumber);
         table.constraints.iter_mut().flat_map(|constraint| &mut constraint.columns).for_each(renumber);
-        self.session.keep_table(table.clone())?;
+        self.session.queue_table(table.clone())?;
         for name in required {
             self.set_not_null(id, name, true, cancel).await?;
         }
         for constraint in &table.constraints {
             if filled.iter().any(|of| depends_on(constraint, of.new.id, &of.new.name)) {
-                Box::pin(self.prove(&table, constraint, cancel)).await?;
+                Box::pin(self.validate_rows(&table, constraint, cancel)).await?;
             }
         }
         for (other, mut constraint) in references {
@@ -167,20 +168,20 @@ impl DdlExecutor<'_> {
                 foreign.columns.iter_mut().for_each(renumber);
             }
             constraint.columns.iter_mut().filter(|_| other == id).for_each(renumber);
-            self.add_proved(other, constraint, cancel).await?;
+            self.add_validated(other, constraint, cancel).await?;
         }
         let catalog = self.session.describing_catalog(false).await?;
-        filled.iter().try_for_each(|of| self.move_belongings(id, of.old.id, of.new.id, &catalog))
+        filled.iter().try_for_each(|of| self.move_sequences_and_comment(id, of.old.id, of.new.id, &catalog))
     }
 
     /// Removes the foreign keys that refer to these columns, and returns them with their tables.
     async fn forget_references(
         &mut self,
         id: TableId,
-        filled: &[&Retyped],
+        filled: &[&RetypedColumn],
     ) -> Result<Vec<(TableId, Constraint)>, SqlError> {
         let mut references = Vec::new();
-        for Retyped { old, .. } in filled {
+        for RetypedColumn { old, .. } in filled {
             let catalog = self.session.describing_catalog(false).await?;
             for (other, constraint) in referring_to_column(&catalog, id, old.id) {
                 self.forget_constraint(other.id, &constraint.name).await?;
@@ -191,7 +192,7 @@ impl DdlExecutor<'_> {
     }
 
     /// Gives a column's sequences and comment to the column that replaces it.
-    fn move_belongings(
+    fn move_sequences_and_comment(
         &mut self,
         id: TableId,
         old: ColumnId,
@@ -203,15 +204,19 @@ impl DdlExecutor<'_> {
                 && sequence.owner == Some((id, old))
             {
                 sequence.owner = Some((id, new));
-                self.keep_altered(object)?;
+                self.queue_altered(object)?;
             }
         }
         self.copy_comment((id.0, old), (id.0, new), catalog)
     }
 }
 
-fn columns_to_change(table: &Table, types: &[&NewType], catalog: &StatementCatalog) -> Result<Vec<Retyped>, SqlError> {
-    let mut retyped: Vec<Retyped> = Vec::new();
+fn columns_to_change(
+    table: &Table,
+    types: &[&NewType],
+    catalog: &StatementCatalog,
+) -> Result<Vec<RetypedColumn>, SqlError> {
+    let mut retyped: Vec<RetypedColumn> = Vec::new();
     for change in types {
         let old = named_column(table, &change.column)?.clone();
         // As in PostgreSQL, an action that has kept the type gives way to a later one.
@@ -228,7 +233,7 @@ fn columns_to_change(table: &Table, types: &[&NewType], catalog: &StatementCatal
         let are_kept = is_wider(&old.sql_type, &new.sql_type) && (is_looser || new.modifier == old.modifier);
         let value =
             change.using.as_deref().cloned().or_else(|| (!are_kept).then(|| ast::Expr::Identifier(ident(&old.name))));
-        retyped.push(Retyped { old, new, value });
+        retyped.push(RetypedColumn { old, new, value });
     }
     Ok(retyped)
 }

@@ -4,18 +4,18 @@ use std::sync::Arc;
 
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_syntax::name::Name;
-use meridian_planner_syntax::statement::{AlterObject, Dropped, ObjectChange};
+use meridian_planner_syntax::name::QualifiedName;
+use meridian_planner_syntax::statement::{AlterObject, ObjectChange, SchemaObjectKind};
 use meridian_planner_syntax::statements::roles::RoleSpec;
 use meridian_planner_syntax::statements::views::changed_options;
 use meridian_proto::ColumnId;
-use meridian_proto::command::Command;
-use meridian_proto::object::{Comment, NEXT_UNCHANGED, Object, ObjectKind, Sequence, View};
+use meridian_proto::command::MetaCommand;
+use meridian_proto::object::{NEXT_UNCHANGED, ObjectComment, ObjectKind, SchemaObject, Sequence, View};
+use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::role::{AccessChange, ObjectName};
 use meridian_proto::sqlstate::{DUPLICATE_OBJECT, INSUFFICIENT_PRIVILEGE, INVALID_PARAMETER_VALUE, WRONG_OBJECT_TYPE};
-use meridian_proto::workspace::workspace_of;
 use tokio_util::sync::CancellationToken;
 
 use super::alter_table::with_constraint_renamed;
@@ -29,17 +29,17 @@ impl DdlExecutor<'_> {
         &mut self,
         alter: &AlterObject,
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         let tag = format!("ALTER {}", alter.kind.word().to_uppercase());
         self.session.check_may_write(&tag)?;
         let catalog = self.session.catalog_now(cancel).await?;
-        if let (Dropped::Schema, ObjectChange::Rename(to)) = (alter.kind, &alter.change) {
+        if let (SchemaObjectKind::Schema, ObjectChange::Rename(to)) = (alter.kind, &alter.change) {
             Box::pin(self.rename_schema(&alter.name.name, to, &catalog, cancel)).await?;
-        } else if let (Dropped::Index, ObjectChange::Rename(to), Some((table, _))) =
+        } else if let (SchemaObjectKind::Index, ObjectChange::Rename(to), Some((table, _))) =
             (alter.kind, &alter.change, find_index(&catalog, &alter.name))
         {
             catalog.check_table_owner(&table)?;
-            self.session.keep_table(with_constraint_renamed(Arc::unwrap_or_clone(table), &alter.name.name, to)?)?;
+            self.session.queue_table(with_constraint_renamed(Arc::unwrap_or_clone(table), &alter.name.name, to)?)?;
         } else if let (ObjectChange::Tune, Some((table, _))) = (&alter.change, find_index(&catalog, &alter.name)) {
             catalog.check_table_owner(&table)?;
         } else if let Some(object) = owned_object(&catalog, alter.kind, &alter.name)? {
@@ -60,7 +60,7 @@ impl DdlExecutor<'_> {
 
     pub(super) async fn change_object(
         &mut self,
-        object: &Object,
+        object: &SchemaObject,
         change: &ObjectChange,
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
@@ -70,9 +70,9 @@ impl DdlExecutor<'_> {
                 Err(SqlError::unsupported("cannot move an owned sequence into another schema"))
             }
             (ObjectChange::Move(schema), _) => {
-                let namespace =
-                    catalog.namespace_for_new(&Name { schema: Some(schema.clone()), name: object.name.clone() })?;
-                if workspace_of(&namespace) != workspace_of(&object.namespace) {
+                let namespace = catalog
+                    .namespace_for_new(&QualifiedName { schema: Some(schema.clone()), name: object.name.clone() })?;
+                if pending_ddl_of(&namespace) != pending_ddl_of(&object.namespace) {
                     Err(SqlError::unsupported("cannot move objects into or out of temporary schemas"))
                 } else if namespace == object.namespace {
                     Ok(())
@@ -91,7 +91,7 @@ impl DdlExecutor<'_> {
                 let options = storable_options(changed_options(&view.options, changes), catalog)?;
                 let view = View { options, ..view.clone() };
                 self.check_view_clauses(&view, catalog)?;
-                self.keep_altered(Object { kind: ObjectKind::View(view), ..object.clone() })
+                self.queue_altered(SchemaObject { kind: ObjectKind::View(view), ..object.clone() })
             }
             (ObjectChange::Sequence(change), ObjectKind::Sequence(was)) => {
                 let mut sequence = change.alter(was)?;
@@ -101,7 +101,7 @@ impl DdlExecutor<'_> {
                 if change.restart.is_some() {
                     return self.restart_sequence(object, sequence, catalog).await;
                 }
-                self.keep_altered(Object { kind: ObjectKind::Sequence(sequence), ..object.clone() })
+                self.queue_altered(SchemaObject { kind: ObjectKind::Sequence(sequence), ..object.clone() })
             }
             (ObjectChange::AddLabel { label, if_not_exists, .. }, ObjectKind::Enum(labels))
                 if labels.contains(label) =>
@@ -114,25 +114,25 @@ impl DdlExecutor<'_> {
             (ObjectChange::AddLabel { label, beside, .. }, ObjectKind::Enum(labels)) => {
                 let mut labels = labels.clone();
                 labels.insert(place_of_label(&labels, beside.as_ref())?, label.clone());
-                self.keep_altered(Object { kind: ObjectKind::Enum(labels), ..object.clone() })
+                self.queue_altered(SchemaObject { kind: ObjectKind::Enum(labels), ..object.clone() })
             }
             _ => Err(SqlError::new(WRONG_OBJECT_TYPE, format!("\"{}\" is another kind of object", object.name))),
         }
     }
 
     /// Keeps an object's new definition for the commit. A sequence goes on from where it is.
-    pub(super) fn keep_altered(&mut self, mut object: Object) -> Result<(), SqlError> {
+    pub(super) fn queue_altered(&mut self, mut object: SchemaObject) -> Result<(), SqlError> {
         if let ObjectKind::Sequence(sequence) = &mut object.kind {
             self.session.gateway.sequences.alter(object.oid, sequence);
             sequence.next = Some(NEXT_UNCHANGED);
         }
-        self.session.keep(Command::AlterObject(object))
+        self.session.queue_ddl(MetaCommand::AlterObject(object))
     }
 
     /// Gives an object another name. Views and defaults that name it follow.
     pub(super) async fn move_object(
         &mut self,
-        object: &Object,
+        object: &SchemaObject,
         namespace: &str,
         name: &str,
         catalog: &StatementCatalog,
@@ -141,15 +141,15 @@ impl DdlExecutor<'_> {
             true => SqlError::new(DUPLICATE_OBJECT, format!("type \"{name}\" already exists")),
             false => taken,
         })?;
-        let moved = Object { namespace: namespace.to_owned(), name: name.to_owned(), ..object.clone() };
+        let moved = SchemaObject { namespace: namespace.to_owned(), name: name.to_owned(), ..object.clone() };
         let from = (object.namespace.as_str(), object.name.as_str());
         let text = format!("{}.{}", quote_identifier(namespace), quote_identifier(name));
         if object.is_type() {
             self.follow_type(from, &text, catalog).await?;
-            return self.keep_altered(moved);
+            return self.queue_altered(moved);
         }
         self.redirect_views(catalog, from, &text)?;
-        self.keep_altered(moved)?;
+        self.queue_altered(moved)?;
         if matches!(object.kind, ObjectKind::View(_)) {
             self.follow_type(from, &text, &self.session.current_catalog()).await?;
         }
@@ -159,19 +159,21 @@ impl DdlExecutor<'_> {
     /// Replaces a sequence by a new one. So a rollback undoes the restart, and no gateway goes on with reserved values.
     pub(super) async fn restart_sequence(
         &mut self,
-        object: &Object,
+        object: &SchemaObject,
         sequence: Sequence,
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
-        self.session.keep(Command::DropObject { oid: object.oid })?;
-        let oid =
-            self.keep_new_object(Object { kind: ObjectKind::Sequence(sequence), ..object.clone() }, catalog).await?;
+        self.session.queue_ddl(MetaCommand::DropObject { oid: object.oid })?;
+        let oid = self
+            .queue_new_object(SchemaObject { kind: ObjectKind::Sequence(sequence), ..object.clone() }, catalog)
+            .await?;
         self.copy_comment((object.oid, ColumnId(0)), (oid, ColumnId(0)), catalog)?;
         let access = catalog.view.access(object.oid);
         let mut changes = std::iter::once(AccessChange::Own(access.owner))
             .chain(access.grants.iter().copied().map(AccessChange::Grant));
         changes.try_for_each(|change| {
-            self.session.keep(Command::ChangeAccess { object: relation_name(&object.namespace, &object.name), change })
+            self.session
+                .queue_ddl(MetaCommand::ChangeAccess { object: relation_name(&object.namespace, &object.name), change })
         })
     }
 
@@ -182,7 +184,7 @@ impl DdlExecutor<'_> {
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
         let Some(text) = catalog.comments().get(&from).map(|text| (*text).to_owned()) else { return Ok(()) };
-        self.session.keep(Command::SetComment(Comment { object, column, text }))
+        self.session.queue_ddl(MetaCommand::SetComment(ObjectComment { object, column, text }))
     }
 
     pub(super) fn give_to(
@@ -195,9 +197,9 @@ impl DdlExecutor<'_> {
         if !catalog.actor.is_member(owner) {
             return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, "must be member of the new owner"));
         }
-        let command = Command::ChangeAccess { object, change: AccessChange::Own(owner) };
+        let command = MetaCommand::ChangeAccess { object, change: AccessChange::Own(owner) };
         Self::check_new_owners(std::slice::from_ref(&command), catalog)?;
-        self.session.keep(command)
+        self.session.queue_ddl(command)
     }
 }
 

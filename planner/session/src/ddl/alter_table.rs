@@ -2,10 +2,10 @@
 //! rows in line with it. Other sessions see the result at the commit, all at once.
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_catalog::definition_printer::DefinitionPrinter;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::own_columns::{rename_whole_row, unqualify_columns};
 use meridian_planner_syntax::policy_texts::rename_row;
 use meridian_planner_syntax::statement::ObjectChange;
@@ -15,11 +15,11 @@ use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::Constraint;
 use meridian_proto::object::ObjectKind;
+use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::sqlstate::{
     DUPLICATE_TABLE, INTERNAL_ERROR, INVALID_PARAMETER_VALUE, SYNTAX_ERROR, WRONG_OBJECT_TYPE,
 };
 use meridian_proto::table_lock::LockMode;
-use meridian_proto::workspace::workspace_of;
 use tokio_util::sync::CancellationToken;
 
 use super::constraints::{add_constraints, check_constraint_name};
@@ -37,7 +37,7 @@ impl DdlExecutor<'_> {
         &mut self,
         change: &TableChange,
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         self.session.check_may_write(change.tag)?;
         let catalog = self.session.catalog_now(cancel).await?;
         check_rename_schema(change, &catalog)?;
@@ -106,11 +106,11 @@ impl DdlExecutor<'_> {
             TableAction::Policy { name, change } => Box::pin(self.change_policy(table, name, change, &catalog)).await,
             TableAction::EnableRowSecurity(is_enabled) => {
                 table.row_security.is_enabled = *is_enabled;
-                self.keep_row_security(table, &catalog)
+                self.queue_row_security(table, &catalog)
             }
             TableAction::ForceRowSecurity(is_forced) => {
                 table.row_security.is_forced = *is_forced;
-                self.keep_row_security(table, &catalog)
+                self.queue_row_security(table, &catalog)
             }
             TableAction::AddColumn(new) => Box::pin(self.add_column(table, new, &catalog, cancel)).await,
             TableAction::DropColumn { name, if_exists, cascade } => match named_column(&table, name) {
@@ -137,16 +137,17 @@ impl DdlExecutor<'_> {
                 self.move_table(&table, Table { name: to.clone(), ..table.clone() }, &catalog).await
             }
             TableAction::SetSchema { to } => {
-                let namespace = catalog.namespace_for_new(&Name { schema: Some(to.clone()), name: String::new() })?;
+                let namespace =
+                    catalog.namespace_for_new(&QualifiedName { schema: Some(to.clone()), name: String::new() })?;
                 self.move_table(&table, Table { namespace, ..table.clone() }, &catalog).await
             }
             TableAction::RenameConstraint { from, to } => {
-                self.session.keep_table(with_constraint_renamed(table, from, to)?)
+                self.session.queue_table(with_constraint_renamed(table, from, to)?)
             }
             TableAction::Own { owner } => {
                 self.give_to(owner, relation_name(&table.namespace, &table.name), &catalog)?;
                 let sequences = own_sequences(id, self.role_of(owner, &catalog)?, &catalog);
-                sequences.into_iter().try_for_each(|command| self.session.keep(command))
+                sequences.into_iter().try_for_each(|command| self.session.queue_ddl(command))
             }
             TableAction::AddConstraint(constraint) => self.add_written_constraint(id, constraint, cancel).await,
             TableAction::AdoptIndex { name, index, is_primary } => {
@@ -190,7 +191,8 @@ impl DdlExecutor<'_> {
         let is_primary = table.primary_key().is_some_and(|key| key.name == name);
         let readers = if is_primary { self.readers(&name_of(&table), &catalog) } else { Vec::new() };
         self.forget_constraint(id, name).await?;
-        let (what, cancel) = (format!("constraint {name} on table {}", table.name), self.session.code.cancel());
+        let (what, cancel) =
+            (format!("constraint {name} on table {}", table.name), self.session.routine_state.cancel());
         self.remove_views(self.broken(readers), &what, cascade, &cancel).await
     }
 
@@ -200,7 +202,7 @@ impl DdlExecutor<'_> {
         mut moved: Table,
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
-        if workspace_of(&table.namespace) != workspace_of(&moved.namespace) {
+        if pending_ddl_of(&table.namespace) != pending_ddl_of(&moved.namespace) {
             return Err(SqlError::unsupported("cannot move objects into or out of temporary schemas"));
         }
         catalog.check_free(&moved.namespace, &moved.name)?;
@@ -208,7 +210,7 @@ impl DdlExecutor<'_> {
         unqualify_columns(&mut moved);
         rename_whole_row(&mut moved, &table.name)?;
         rename_row(&mut moved, &table.name)?;
-        self.session.keep_table(moved.clone())?;
+        self.session.queue_table(moved.clone())?;
         self.follow_relation((&table.namespace, &table.name), &path(&moved), catalog).await?;
         self.follow_type((&table.namespace, &table.name), &path(&moved), &self.session.current_catalog()).await?;
         for object in self.session.current_catalog().objects() {
@@ -242,7 +244,7 @@ impl DdlExecutor<'_> {
         let Some(mut constraint) = table.constraints.pop() else { return Ok(()) };
         constraint.oid = self.session.allocate_oids(1).await?;
         let is_primary = constraint.key().is_some_and(|key| key.is_primary);
-        self.add_proved(id, constraint, cancel).await?;
+        self.add_validated(id, constraint, cancel).await?;
         if is_primary {
             for column in &spec.columns {
                 self.set_not_null(id, column, true, cancel).await?;
@@ -252,7 +254,7 @@ impl DdlExecutor<'_> {
     }
 
     /// Adds a constraint that the existing rows must satisfy.
-    pub(super) async fn add_proved(
+    pub(super) async fn add_validated(
         &mut self,
         id: TableId,
         constraint: Constraint,
@@ -260,8 +262,8 @@ impl DdlExecutor<'_> {
     ) -> Result<(), SqlError> {
         let (mut table, _) = self.session.definition(id).await?;
         table.constraints.push(constraint.clone());
-        self.session.keep_table(table.clone())?;
-        Box::pin(self.prove(&table, &constraint, cancel)).await
+        self.session.queue_table(table.clone())?;
+        Box::pin(self.validate_rows(&table, &constraint, cancel)).await
     }
 }
 

@@ -6,16 +6,16 @@ use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::routines::qualified;
 use meridian_planner_syntax::statement::CreateTable;
 use meridian_planner_syntax::statements::alter_table::TableAction;
 use meridian_planner_syntax::type_names::{field_renamings, with_type_renamed};
 use meridian_proto::ColumnId;
 use meridian_proto::catalog::Table;
-use meridian_proto::command::Command;
+use meridian_proto::command::MetaCommand;
 use meridian_proto::key_hash::has_one_spelling;
-use meridian_proto::object::{Comment, Object, ObjectKind, View};
+use meridian_proto::object::{ObjectComment, ObjectKind, SchemaObject, View};
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{DUPLICATE_COLUMN, INVALID_TABLE_DEFINITION, TOO_MANY_COLUMNS, UNDEFINED_COLUMN};
 use tokio_util::sync::CancellationToken;
@@ -25,7 +25,7 @@ use super::create_table::defined;
 use super::definitions::height;
 use super::domains::{casts_to, used_by, views_casting};
 use super::expression_dependents::named_by;
-use super::table_texts::all_texts;
+use super::table_expressions::all_expressions;
 
 /// Most fields of a value, with those of the composite types within it. Each statement resolves them all, and their
 /// number could double with each level.
@@ -39,7 +39,7 @@ pub(crate) fn new_attributes(attributes: &CreateTable, catalog: &StatementCatalo
 impl DdlExecutor<'_> {
     pub(super) async fn alter_attributes(
         &mut self,
-        object: &Object,
+        object: &SchemaObject,
         actions: &[TableAction],
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
@@ -53,7 +53,7 @@ impl DdlExecutor<'_> {
 
     async fn alter_attribute(
         &mut self,
-        object: &Object,
+        object: &SchemaObject,
         action: &TableAction,
         catalog: &StatementCatalog,
         cancel: &CancellationToken,
@@ -80,7 +80,11 @@ impl DdlExecutor<'_> {
                 check_unused(object, catalog, |_, _| true)?;
                 check_unbuilt(object, catalog)?;
                 let column = attributes.remove(place).id;
-                self.session.keep(Command::SetComment(Comment { object: object.oid, column, text: String::new() }))?;
+                self.session.queue_ddl(MetaCommand::SetComment(ObjectComment {
+                    object: object.oid,
+                    column,
+                    text: String::new(),
+                }))?;
                 cascades = *cascade;
             }
             TableAction::SetType(new) => {
@@ -99,7 +103,7 @@ impl DdlExecutor<'_> {
             }
             _ => {}
         }
-        self.keep_altered(Object { kind: ObjectKind::Composite(attributes), ..object.clone() })?;
+        self.queue_altered(SchemaObject { kind: ObjectKind::Composite(attributes), ..object.clone() })?;
         if let Some(names) = renamed {
             self.follow_field(&object.name, names, catalog).await?;
         }
@@ -112,13 +116,13 @@ impl DdlExecutor<'_> {
     /// Checks that the views and tables that were valid in `before` still are, if need be with a field's new name.
     async fn follow_attributes(
         &mut self,
-        object: &Object,
+        object: &SchemaObject,
         renamed: Option<(&str, &str)>,
         cascades: bool,
         before: &StatementCatalog,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        let bound = |of: Arc<Object>| match of.kind.clone() {
+        let bound = |of: Arc<SchemaObject>| match of.kind.clone() {
             ObjectKind::View(view) => Some((height(&self.bound_view(&view.query, before)?), of, view)),
             _ => None,
         };
@@ -133,9 +137,10 @@ impl DdlExecutor<'_> {
             let is_valid = |text: &String| self.bound_view(text, &after).is_some();
             let followed = renamed.and_then(|(from, to)| field_renamings(&view.query, from, to).find(is_valid));
             match (followed, renamed) {
-                (Some(query), _) => {
-                    self.keep_altered(Object { kind: ObjectKind::View(View { query, ..view }), ..Object::clone(&of) })?
-                }
+                (Some(query), _) => self.queue_altered(SchemaObject {
+                    kind: ObjectKind::View(View { query, ..view }),
+                    ..SchemaObject::clone(&of)
+                })?,
                 (None, Some(_)) => return Err(named_by(&object.name, &format!("view {}", of.name))),
                 (None, None) => {
                     self.remove_views(vec![of], &format!("an attribute of type {}", object.name), cascades, cancel)
@@ -151,14 +156,15 @@ impl DdlExecutor<'_> {
             }
         }
         let what = format!("an attribute of type {}", object.name);
-        self.detach_code(&|ddl, code| ddl.has_broken_code(code, before), &what, cascades).await
+        self.detach_routine_expressions(&|ddl, code| ddl.has_broken_routine_expression(code, before), &what, cascades)
+            .await
     }
 
     /// Drops the attributes that have a type, or fails. The types among `dropped` are dropped anyway.
     pub(super) async fn detach_attributes(
         &mut self,
-        object: &Object,
-        dropped: &[Arc<Object>],
+        object: &SchemaObject,
+        dropped: &[Arc<SchemaObject>],
         what: &str,
         cascade: bool,
         cancel: &CancellationToken,
@@ -184,7 +190,7 @@ impl DdlExecutor<'_> {
         to: &str,
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
-        let is_it = |name: &Name| {
+        let is_it = |name: &QualifiedName| {
             let found = name.schema.as_deref().or_else(|| catalog.namespace_of(name));
             name.name == own && found.unwrap_or(PUBLIC) == namespace
         };
@@ -193,13 +199,13 @@ impl DdlExecutor<'_> {
             if let ObjectKind::View(view) = &mut other.kind {
                 let query = follow(&view.query);
                 if std::mem::replace(&mut view.query, query) != view.query {
-                    self.keep_altered(other)?;
+                    self.queue_altered(other)?;
                 }
             }
         }
         self.rewrite_expressions(&|_, text, _| Ok(follow(text))).await?;
-        for expression in self.code_expressions() {
-            self.replace_code(&expression, follow(&expression.text))?;
+        for expression in self.routine_expressions() {
+            self.replace_routine_expression(&expression, follow(&expression.text))?;
         }
         self.rename_type_in_routines(&qualified(namespace, own), to)
     }
@@ -208,8 +214,8 @@ impl DdlExecutor<'_> {
 /// An attribute of `object` with the user's type that it names.
 fn typed(
     mut attribute: Column,
-    name: Option<&Name>,
-    object: &Object,
+    name: Option<&QualifiedName>,
+    object: &SchemaObject,
     catalog: &StatementCatalog,
 ) -> Result<Column, SqlError> {
     name.into_iter().try_for_each(|name| catalog.resolve_type(&mut attribute, name))?;
@@ -220,7 +226,7 @@ fn typed(
     Ok(attribute)
 }
 
-fn has(column: &Column, object: &Object, catalog: &StatementCatalog) -> bool {
+fn has(column: &Column, object: &SchemaObject, catalog: &StatementCatalog) -> bool {
     catalog.types_within(column).iter().any(|of| of.oid == object.oid)
 }
 
@@ -234,7 +240,7 @@ fn check_size(attributes: &[Column], catalog: &StatementCatalog) -> Result<(), S
 
 /// Rejects a change if a column that passes the test has the type within its values.
 fn check_unused(
-    object: &Object,
+    object: &SchemaObject,
     catalog: &StatementCatalog,
     matters: impl Fn(&Table, &Column) -> bool,
 ) -> Result<(), SqlError> {
@@ -247,14 +253,14 @@ fn check_unused(
 }
 
 /// Rejects another number of attributes if stored SQL builds a value of the type, field by field.
-fn check_unbuilt(object: &Object, catalog: &StatementCatalog) -> Result<(), SqlError> {
+fn check_unbuilt(object: &SchemaObject, catalog: &StatementCatalog) -> Result<(), SqlError> {
     let has_default = |column: &Column| column.default.is_some() && has(column, object, catalog);
     let mut types = catalog.objects();
     types.retain(|of| of.oid == object.oid || of.parts().iter().any(|part| has(part, object, catalog)));
     for of in &types {
         let is_builder = |table: &Arc<Table>| {
             table.schema.columns.iter().any(has_default)
-                || all_texts(table).iter().any(|text| casts_to(text, of, catalog))
+                || all_expressions(table).iter().any(|text| casts_to(text, of, catalog))
         };
         let table = catalog.tables().into_iter().find(is_builder).map(|table| format!("table {}", table.name));
         let view = || views_casting(of, catalog).first().map(|view| format!("view {}", view.name));
@@ -266,12 +272,12 @@ fn check_unbuilt(object: &Object, catalog: &StatementCatalog) -> Result<(), SqlE
     Ok(())
 }
 
-fn place_of(object: &Object, name: &str) -> Result<usize, SqlError> {
+fn place_of(object: &SchemaObject, name: &str) -> Result<usize, SqlError> {
     let message = || format!("column \"{name}\" of relation \"{}\" does not exist", object.name);
     object.parts().iter().position(|of| of.name == name).ok_or_else(|| SqlError::new(UNDEFINED_COLUMN, message()))
 }
 
-fn check_free(object: &Object, name: &str) -> Result<(), SqlError> {
+fn check_free(object: &SchemaObject, name: &str) -> Result<(), SqlError> {
     let message = || format!("column \"{name}\" of relation \"{}\" already exists", object.name);
     place_of(object, name).map_or(Ok(()), |_| Err(SqlError::new(DUPLICATE_COLUMN, message())))
 }

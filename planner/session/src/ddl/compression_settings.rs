@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_catalog::continuous::time_column;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::statement::{AlterCompression, CompressionOptions};
 use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind};
 use meridian_proto::SqlType;
 use meridian_proto::catalog::{Hypertable, Table, TableKind};
-use meridian_proto::command::{ChangeDimensions, Command, DimensionChange, SetCompression};
+use meridian_proto::command::{ChangeDimensions, DimensionChange, MetaCommand, SetCompression};
 use meridian_proto::compression::{Compression, CompressionChange, OrderBy, OrderByName};
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SUCCESSFUL_COMPLETION};
@@ -30,7 +30,7 @@ impl DdlExecutor<'_> {
         &mut self,
         alter: &AlterCompression,
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         self.session.check_may_write("ALTER TABLE")?;
         let catalog = self.session.catalog_now(cancel).await?;
         let Some(table) = catalog.resolve(&alter.table) else {
@@ -56,7 +56,7 @@ impl DdlExecutor<'_> {
         if let Some(interval) = options.chunk_interval {
             let change = DimensionChange::ChunkInterval(interval_of(interval, &time_column(&table)?.sql_type)?);
             let (namespace, table) = (table.namespace.clone(), table.name.clone());
-            self.session.keep(Command::ChangeDimensions(ChangeDimensions {
+            self.session.queue_ddl(MetaCommand::ChangeDimensions(ChangeDimensions {
                 namespace,
                 table,
                 change,
@@ -96,11 +96,11 @@ impl DdlExecutor<'_> {
                 }
                 let (message, hint) =
                     ("compressed chunks keep their order", "Use compress_chunk(chunk, recompress => true).");
-                self.session.environment().tell("NOTICE", message.to_owned(), Some(hint));
+                self.session.environment().send_notice("NOTICE", message.to_owned(), Some(hint));
             }
         }
         if let Some(id) = catalog.default_policy_of(table.id).filter(|_| compression.is_none()) {
-            self.session.open_mut()?.deferred().push(Command::DropJob { id });
+            self.session.open_mut()?.deferred().push(MetaCommand::DropJob { id });
         }
         // RESET also empties the list, but leaves the series columns to the data nodes.
         let is_stated = if options.segment_by.is_some() { !options.is_reset } else { hypertable.is_by_time_alone() };
@@ -111,7 +111,7 @@ impl DdlExecutor<'_> {
         if wants_time_alone && !is_by_time_alone {
             let message = "an empty segmentby is not stored before the upgrade is finalized";
             let hint = "Set it again afterwards, or series columns may be chosen automatically.";
-            self.session.environment().tell("NOTICE", message.to_owned(), Some(hint));
+            self.session.environment().send_notice("NOTICE", message.to_owned(), Some(hint));
         }
         let command =
             SetCompression { namespace: table.namespace.clone(), table: table.name.clone(), change, is_by_time_alone };
@@ -120,7 +120,7 @@ impl DdlExecutor<'_> {
         let kind = TableKind::Hypertable(shown);
         self.session
             .open_mut()?
-            .alter_at_commit(Command::SetCompression(command), Arc::new(Table { kind, ..table.clone() }));
+            .alter_at_commit(MetaCommand::SetCompression(command), Arc::new(Table { kind, ..table.clone() }));
         Ok(())
     }
 

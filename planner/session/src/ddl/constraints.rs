@@ -7,17 +7,17 @@ use std::sync::Arc;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::new_objects::relation_exists;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind};
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ConstraintKind, ForeignKey, Key};
+use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::{
     DATATYPE_MISMATCH, DUPLICATE_COLUMN, DUPLICATE_OBJECT, INVALID_COLUMN_REFERENCE, INVALID_FOREIGN_KEY,
     INVALID_TABLE_DEFINITION, UNDEFINED_COLUMN, UNDEFINED_OBJECT,
 };
-use meridian_proto::workspace::workspace_of;
 use meridian_proto::{ColumnId, TableId};
 
 use crate::dml::table_keys::check_one_spelling;
@@ -146,7 +146,7 @@ pub(crate) fn has_index(constraint: &Constraint) -> bool {
 }
 
 /// The table that has an index of this name, and the index's position among its constraints.
-pub(crate) fn find_index(catalog: &StatementCatalog, name: &Name) -> Option<(Arc<Table>, usize)> {
+pub(crate) fn find_index(catalog: &StatementCatalog, name: &QualifiedName) -> Option<(Arc<Table>, usize)> {
     let tables = catalog.tables();
     let mut searched =
         catalog.namespaces(name).flat_map(|schema| tables.iter().filter(move |table| table.namespace == schema));
@@ -203,7 +203,7 @@ pub(crate) fn ids(table: &Table, names: &[String]) -> Result<Vec<ColumnId>, SqlE
 /// The table and key that a REFERENCES clause refers to. A table that the catalog has yet to create has the id 0.
 fn referred(
     own: &Table,
-    name: &Name,
+    name: &QualifiedName,
     columns: &[String],
     catalog: &StatementCatalog,
 ) -> Result<(TableId, Vec<ColumnId>), SqlError> {
@@ -216,8 +216,8 @@ fn referred(
     if other.hypertable().is_some() {
         return Err(foreign_to_hypertable(other));
     }
-    if workspace_of(&own.namespace) != workspace_of(&other.namespace) {
-        let kind = if workspace_of(&own.namespace).is_some() { "temporary" } else { "permanent" };
+    if pending_ddl_of(&own.namespace) != pending_ddl_of(&other.namespace) {
+        let kind = if pending_ddl_of(&own.namespace).is_some() { "temporary" } else { "permanent" };
         return Err(SqlError::new(
             INVALID_TABLE_DEFINITION,
             format!("constraints on {kind} tables may reference only {kind} tables"),

@@ -11,10 +11,10 @@ mod alter;
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::Outcome;
-use meridian_planner_catalog::continuous::Aggregate;
+use meridian_planner_base::outcome::StatementOutcome;
+use meridian_planner_catalog::continuous::ResolvedAggregate;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::statements::alter_table::TableChange;
 use meridian_planner_syntax::statements::continuous::{AggregateChange, ContinuousStatement};
 use meridian_proto::sqlstate::{ACTIVE_SQL_TRANSACTION, UNDEFINED_TABLE, WRONG_OBJECT_TYPE};
@@ -29,7 +29,7 @@ impl DdlExecutor<'_> {
         &mut self,
         statement: &ContinuousStatement,
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         let tag = match statement {
             ContinuousStatement::Create(_) => "CREATE MATERIALIZED VIEW",
             ContinuousStatement::Alter { .. } => "ALTER MATERIALIZED VIEW",
@@ -76,10 +76,10 @@ impl DdlExecutor<'_> {
 
     fn owned_aggregate(
         &mut self,
-        name: &Name,
+        name: &QualifiedName,
         if_exists: bool,
         catalog: &StatementCatalog,
-    ) -> Result<Option<Aggregate>, SqlError> {
+    ) -> Result<Option<ResolvedAggregate>, SqlError> {
         if let Some(aggregate) = catalog.aggregate(name) {
             return catalog.check_owner(aggregate.object.oid, "view", &name.name).map(|()| Some(aggregate));
         }

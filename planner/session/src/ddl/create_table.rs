@@ -7,24 +7,24 @@ use datafusion::scalar::ScalarValue;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::{Outcome, OutputColumn};
+use meridian_planner_base::outcome::{OutputColumn, StatementOutcome};
 use meridian_planner_catalog::definition_printer::DefinitionPrinter;
 use meridian_planner_catalog::statement_catalog::{StatementCatalog, without_hidden};
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::own_columns::unqualify_columns;
-use meridian_planner_syntax::statement::{CreateTable, CreateTableAs, Like, OnCommit, Query};
+use meridian_planner_syntax::statement::{CreateTable, CreateTableAs, LikeClause, OnCommit, QueryStatement};
 use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind};
 use meridian_planner_syntax::statements::sequences::of_type;
 use meridian_planner_syntax::statements::writes::has_write;
 use meridian_proto::catalog::{Table, TableKind, table_of_batch};
-use meridian_proto::command::{Command, CreateTable as CreateTableCommand};
+use meridian_proto::command::{CreateTable as CreateTableCommand, MetaCommand};
 use meridian_proto::constraint::{Constraint, ConstraintKind, Generated, GeneratedKind};
-use meridian_proto::modifier::Modifier;
-use meridian_proto::object::{Object, ObjectKind, Sequence};
+use meridian_proto::modifier::TypeModifier;
+use meridian_proto::object::{ObjectKind, SchemaObject, Sequence};
+use meridian_proto::pending_ddl::private_namespace;
 use meridian_proto::role::{ObjectClass, ObjectName, Privileges};
 use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::sqlstate::{DUPLICATE_TABLE, SYNTAX_ERROR};
-use meridian_proto::workspace::private_namespace;
 use meridian_proto::{CatalogVersion, ColumnId, GroupId, Refusal, SchemaVersion, SqlType, TableId};
 use tokio_util::sync::CancellationToken;
 
@@ -39,7 +39,7 @@ impl DdlExecutor<'_> {
         &mut self,
         create: &CreateTable,
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         let is_all = self.session.is_alone() && create.on_commit == OnCommit::PreserveRows && create.options.is_empty();
         if let Some(name) = self.new_table(create, is_all, cancel).await?.filter(|_| !create.options.is_empty()) {
             if create.options.contains_key("hypertable") {
@@ -56,10 +56,10 @@ impl DdlExecutor<'_> {
         create: &CreateTableAs,
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         // The query keeps this catalog, in which the new table shadows no name.
         let catalog = self.session.catalog_now(cancel).await?;
-        let query = Query::of_tree(create.query.clone());
+        let query = QueryStatement::of_tree(create.query.clone());
         let columns = columns_for(self.session.dml().columns_to_fill(&query, parameters, &catalog)?, &create.columns)?;
         let table = CreateTable {
             table: create.table.clone(),
@@ -78,9 +78,9 @@ impl DdlExecutor<'_> {
             return Box::pin(self.session.dml().fill_table_with_writes(&table, &query, parameters, cancel)).await;
         }
         let mut writer = TableWriter::new(with_table.target_of_rows(&table)?, snapshot, None, &catalog, cancel);
-        self.session.check_unclaimed(&writer.snapshot.view)?;
+        self.session.check_unfenced(&writer.snapshot.view)?;
         self.session.dml().fill_table(&mut writer, &query, parameters).await?;
-        Ok(Outcome::Done { tag: format!("SELECT {}", self.session.dml().finish(writer).await?) })
+        Ok(StatementOutcome::Done { tag: format!("SELECT {}", self.session.dml().finish(writer).await?) })
     }
 
     /// Returns the table's full name; `None` if it existed. `is_all`: the transaction does nothing else.
@@ -89,7 +89,7 @@ impl DdlExecutor<'_> {
         create: &CreateTable,
         is_all: bool,
         cancel: &CancellationToken,
-    ) -> Result<Option<Name>, SqlError> {
+    ) -> Result<Option<QualifiedName>, SqlError> {
         self.session.check_may_write("CREATE TABLE")?;
         let catalog = self.session.catalog_for_new(&create.table, cancel).await?;
         let namespace = catalog.namespace_for_new(&create.table)?;
@@ -97,9 +97,9 @@ impl DdlExecutor<'_> {
             return self.session.skip_if(create.if_not_exists, taken).map(|()| None);
         }
         let (table, sequences) = self.whole_definition(create, namespace, &catalog)?;
-        let name = Name { schema: Some(table.namespace.clone()), name: table.name.clone() };
+        let name = QualifiedName { schema: Some(table.namespace.clone()), name: table.name.clone() };
         if is_all {
-            match self.propose(Command::Batch(commands_of(table, sequences, &catalog)), cancel).await {
+            match self.propose(MetaCommand::Batch(commands_of(table, sequences, &catalog)), cancel).await {
                 Err(taken) if taken.sqlstate == DUPLICATE_TABLE => self.session.skip_if(create.if_not_exists, taken)?,
                 proposed => drop(proposed?),
             }
@@ -108,12 +108,12 @@ impl DdlExecutor<'_> {
         let referenced: Vec<TableId> =
             table.constraints.iter().filter_map(Constraint::foreign).map(|of| of.table).collect();
         for other in referenced.into_iter().filter(|other| *other != table.id) {
-            self.hold_referenced(other, cancel).await?;
+            self.fence_referenced(other, cancel).await?;
         }
         let id = self.create_private(table, &catalog).await?;
         self.session.note_on_commit(id, create.on_commit);
         for sequence in sequences {
-            self.keep_new_object(owned_by(sequence, id), &catalog).await?;
+            self.queue_new_object(owned_by(sequence, id), &catalog).await?;
         }
         Ok(Some(name))
     }
@@ -124,7 +124,7 @@ impl DdlExecutor<'_> {
         create: &CreateTable,
         namespace: String,
         catalog: &StatementCatalog,
-    ) -> Result<(Table, Vec<Object>), SqlError> {
+    ) -> Result<(Table, Vec<SchemaObject>), SqlError> {
         let (mut table, sequences, copied) = defined(create, namespace, catalog)?;
         let planning = self.session.planning(catalog);
         let printer = DefinitionPrinter::new(&planning, catalog);
@@ -143,7 +143,7 @@ impl DdlExecutor<'_> {
         mut table: Table,
         catalog: &StatementCatalog,
     ) -> Result<TableId, SqlError> {
-        let namespace = private_namespace(self.session.workspace().await?);
+        let namespace = private_namespace(self.session.pending_ddl().await?);
         let name = free_name(&table.name, |name| catalog.view.table_by_name(&namespace, name).is_none());
         let create = CreateTableCommand {
             namespace: namespace.clone(),
@@ -151,7 +151,7 @@ impl DdlExecutor<'_> {
             columns: table.schema.columns.clone(),
             ..CreateTableCommand::default()
         };
-        let (_, view) = self.session.propose_private(Command::CreateTable(create)).await?;
+        let (_, view) = self.session.propose_private(MetaCommand::CreateTable(create)).await?;
         let stored = view
             .table_by_name(&namespace, &name)
             .ok_or_else(|| Refusal::Aborted("its pending DDL was discarded".to_owned()))?;
@@ -168,8 +168,8 @@ impl DdlExecutor<'_> {
         }
         let access = Self::ownership(catalog, &relation_name(&table.namespace, &table.name), ObjectClass::Relation);
         self.session.open_mut()?.overlay_mut().created.push(stored.id);
-        self.session.keep_table(table)?;
-        access.into_iter().try_for_each(|command| self.session.keep(command))?;
+        self.session.queue_table(table)?;
+        access.into_iter().try_for_each(|command| self.session.queue_ddl(command))?;
         Ok(stored.id)
     }
 }
@@ -179,7 +179,7 @@ pub(crate) fn defined(
     create: &CreateTable,
     namespace: String,
     catalog: &StatementCatalog,
-) -> Result<(Table, Vec<Object>, Vec<ConstraintSpec>), SqlError> {
+) -> Result<(Table, Vec<SchemaObject>, Vec<ConstraintSpec>), SqlError> {
     let mut table = Table {
         id: TableId(0),
         database: catalog.view.current_database(),
@@ -220,9 +220,9 @@ pub(crate) fn defined(
 }
 
 fn copy_like(
-    like: &Like,
+    like: &LikeClause,
     table: &mut Table,
-    sequences: &mut Vec<Object>,
+    sequences: &mut Vec<SchemaObject>,
     specs: &mut Vec<ConstraintSpec>,
     catalog: &StatementCatalog,
 ) -> Result<(), SqlError> {
@@ -270,7 +270,7 @@ pub(crate) fn columns_for(found: Vec<OutputColumn>, names: &[String]) -> Result<
             found.catalog_type,
             Some(CatalogType::Name | CatalogType::NameArray)
         )
-        .then_some(Modifier::Name)),
+        .then_some(TypeModifier::Name)),
         name: names.get(index).cloned().unwrap_or(found.name),
         // The digits of a computed numeric are no limit for later rows.
         sql_type: if matches!(found.sql_type, SqlType::Numeric(_)) && found.typmod < 0 {
@@ -285,10 +285,10 @@ pub(crate) fn columns_for(found: Vec<OutputColumn>, names: &[String]) -> Result<
     Ok(found.into_iter().enumerate().map(column).collect())
 }
 
-fn commands_of(table: Table, sequences: Vec<Object>, catalog: &StatementCatalog) -> Vec<Command> {
+fn commands_of(table: Table, sequences: Vec<SchemaObject>, catalog: &StatementCatalog) -> Vec<MetaCommand> {
     let Table { namespace, name, schema, constraints, generated, .. } = table;
     let mut access = DdlExecutor::ownership(catalog, &relation_name(&namespace, &name), ObjectClass::Relation);
-    let mut commands = vec![Command::CreateTable(CreateTableCommand {
+    let mut commands = vec![MetaCommand::CreateTable(CreateTableCommand {
         namespace,
         name,
         columns: schema.columns,
@@ -302,7 +302,7 @@ fn commands_of(table: Table, sequences: Vec<Object>, catalog: &StatementCatalog)
             &relation_name(&sequence.namespace, &sequence.name),
             ObjectClass::Sequence,
         ));
-        commands.push(Command::CreateObject {
+        commands.push(MetaCommand::CreateObject {
             object: owned_by(sequence, table_of_batch(0)),
             replaces: false,
             if_not_exists: false,
@@ -318,21 +318,21 @@ pub(crate) fn sequence_for(
     sequence: &Sequence,
     name: Option<String>,
     catalog: &StatementCatalog,
-) -> Object {
+) -> SchemaObject {
     let is_free = |name: &str| catalog.check_free(&table.namespace, name).is_ok();
     let name = name.unwrap_or_else(|| free_name(&format!("{}_{}_seq", table.name, column.name), is_free));
     let kind = ObjectKind::Sequence(Sequence { owner: Some((table.id, column.id)), ..sequence.clone() });
-    let object = Object::new(table.namespace.clone(), name, kind);
+    let object = SchemaObject::new(table.namespace.clone(), name, kind);
     column.default = Some(next_value_of(&object));
     object
 }
 
-fn next_value_of(sequence: &Object) -> String {
+fn next_value_of(sequence: &SchemaObject) -> String {
     let path = format!("{}.{}", quote_identifier(&sequence.namespace), quote_identifier(&sequence.name));
     format!("nextval('{}')", path.replace('\'', "''"))
 }
 
-fn owned_by(mut object: Object, table: TableId) -> Object {
+fn owned_by(mut object: SchemaObject, table: TableId) -> SchemaObject {
     if let ObjectKind::Sequence(Sequence { owner: Some((owner, _)), .. }) = &mut object.kind {
         *owner = table;
     }

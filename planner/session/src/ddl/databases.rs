@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_pgtypes::Encoding;
+use meridian_pgtypes::TextEncoding;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::Outcome;
-use meridian_planner_base::peers::Peers;
+use meridian_planner_base::outcome::StatementOutcome;
+use meridian_planner_base::peers::GatewayPeers;
 use meridian_planner_catalog::actor::role_id;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::statements::databases::{DatabaseAction, DatabaseOptions, DatabaseStatement};
-use meridian_proto::command::{Command, Reply};
+use meridian_proto::command::{CommandReply, MetaCommand};
 use meridian_proto::database::Database;
 use meridian_proto::sqlstate::{
     ACTIVE_SQL_TRANSACTION, DUPLICATE_DATABASE, INSUFFICIENT_PRIVILEGE, INTERNAL_ERROR, INVALID_CATALOG_NAME,
@@ -21,26 +21,26 @@ use meridian_proto::{CommandId, DatabaseId, RoleId};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::roles::{TRIES_MAX, refused};
+use super::roles::{TRIES_MAX, permission_denied};
 use super::{DdlExecutor, done};
 use crate::statement_snapshot::{StatementSnapshot, meta_deadline};
 use crate::stream::check;
 
 /// Longest wait for the other sessions of a database to end, as in PostgreSQL. A client may have just closed one.
 const LEAVE_WAIT: Duration = Duration::from_secs(5);
-const LOOK_PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl DdlExecutor<'_> {
     pub(super) async fn change_databases(
         &mut self,
         statement: &DatabaseStatement,
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         let (name, tag) = (statement.name.as_str(), statement.tag());
         self.session.check_may_write(tag)?;
         if matches!(statement.action, DatabaseAction::Create(_) | DatabaseAction::Drop { .. }) {
             self.check_outside_block(tag)?;
-            if self.session.code.is_nested() {
+            if self.session.routine_state.is_nested() {
                 return Err(SqlError::new(ACTIVE_SQL_TRANSACTION, format!("{tag} cannot be executed from a function")));
             }
         }
@@ -88,12 +88,12 @@ impl DdlExecutor<'_> {
             let message = format!("strings are ordered bytewise, as with locale \"C\", and not by \"{locale}\"");
             self.session.notice("WARNING", WARNING, message);
         }
-        let workspace = self.session.gateway.transactions.open_workspace(self.session.gateway.node).await?;
-        let mut database = Database { builder: Some(workspace.oid()), ..Database::new(DatabaseId::default(), name) };
+        let pending_ddl = self.session.gateway.transactions.open_pending_ddl(self.session.gateway.node).await?;
+        let mut database = Database { builder: Some(pending_ddl.oid()), ..Database::new(DatabaseId::default(), name) };
         set_options(&mut database, options);
         let built = self.build_database(database, owner, template.id, cancel).await;
         // An unfinished database is dropped with the pending DDL, which frees its name.
-        workspace.close().await;
+        pending_ddl.close().await;
         built
     }
 
@@ -107,8 +107,8 @@ impl DdlExecutor<'_> {
         let (ts, version, view) = self.session.gateway.transactions.snapshot(meta_deadline()).await?;
         let (view, command) = (view.of_database(template), CommandId(0));
         let snapshot = StatementSnapshot { ts, version, view, command, unseen: command };
-        let create = Command::CreateDatabase { database: Box::new(database), owner, template };
-        let (Reply::Oid(oid), view) = self.session.propose_private(create).await? else {
+        let create = MetaCommand::CreateDatabase { database: Box::new(database), owner, template };
+        let (CommandReply::Oid(oid), view) = self.session.propose_private(create).await? else {
             return Err(SqlError::new(INTERNAL_ERROR, "the catalog returned no OID"));
         };
         self.copy_rows(&snapshot, &view.of_database(DatabaseId(oid)), cancel).await?;
@@ -148,12 +148,12 @@ impl DdlExecutor<'_> {
         self.wait_until_alone(database, is_forced, catalog, cancel).await?;
         let deadline = Instant::now() + LEAVE_WAIT;
         loop {
-            match self.propose(Command::DropDatabase(database.id), cancel).await {
+            match self.propose(MetaCommand::DropDatabase(database.id), cancel).await {
                 // A job, or a session that has just ended, may still fence a table.
                 Err(busy) if busy.sqlstate == SERIALIZATION_FAILURE && Instant::now() < deadline => {}
                 dropped => return dropped.map(drop),
             }
-            tokio::time::sleep(LOOK_PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -170,7 +170,7 @@ impl DdlExecutor<'_> {
             let dropped = || SqlError::new(INVALID_CATALOG_NAME, "the database was dropped");
             let mut database = Database::clone(view.database(id).ok_or_else(dropped)?);
             change(&mut database);
-            match self.propose(Command::AlterDatabase(Box::new(database)), cancel).await {
+            match self.propose(MetaCommand::AlterDatabase(Box::new(database)), cancel).await {
                 Err(error) if error.sqlstate == SERIALIZATION_FAILURE && tries < TRIES_MAX => tries += 1,
                 result => return result.map(drop),
             }
@@ -185,7 +185,7 @@ impl DdlExecutor<'_> {
         catalog: &StatementCatalog,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        let peers = Peers { cluster: self.session.gateway.cluster.clone(), node: self.session.gateway.node };
+        let peers = GatewayPeers { cluster: self.session.gateway.cluster.clone(), node: self.session.gateway.node };
         let deadline = Instant::now() + LEAVE_WAIT;
         loop {
             let mut others = peers.sessions().await?;
@@ -203,7 +203,7 @@ impl DdlExecutor<'_> {
                 }
             }
             check(cancel)?;
-            tokio::time::sleep(LOOK_PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
@@ -218,7 +218,7 @@ fn template(name: &str, catalog: &StatementCatalog) -> Result<Arc<Database>, Sql
     let missing = |_| SqlError::new(INVALID_CATALOG_NAME, format!("template database \"{name}\" does not exist"));
     let template = catalog.view.database_by_name(name).map_err(missing)?;
     if !template.is_template && owned_database(name, catalog).is_err() {
-        return Err(refused(&format!("copy database \"{name}\"")));
+        return Err(permission_denied(&format!("copy database \"{name}\"")));
     }
     Ok(Arc::clone(template))
 }
@@ -230,7 +230,7 @@ fn set_options(database: &mut Database, options: &DatabaseOptions) {
 }
 
 fn check_creates(catalog: &StatementCatalog, what: &str) -> Result<(), SqlError> {
-    if catalog.actor.creates_databases || catalog.actor.is_superuser { Ok(()) } else { Err(refused(what)) }
+    if catalog.actor.creates_databases || catalog.actor.is_superuser { Ok(()) } else { Err(permission_denied(what)) }
 }
 
 fn check_free(name: &str, catalog: &StatementCatalog) -> Result<(), SqlError> {
@@ -242,7 +242,7 @@ fn check_free(name: &str, catalog: &StatementCatalog) -> Result<(), SqlError> {
 
 /// PostgreSQL also takes the number of an encoding, and that of UTF8 is 6.
 fn check_encoding(name: &str) -> Result<(), SqlError> {
-    match Encoding::parse(name, String::new) {
+    match TextEncoding::parse(name, String::new) {
         Ok(encoding) if encoding.name() == "UTF8" => Ok(()),
         _ if name == "6" => Ok(()),
         Err(error) if error.sqlstate == INVALID_PARAMETER_VALUE => {

@@ -6,29 +6,29 @@ use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::uninterrupted;
 use meridian_planner_binder::binder::check_takes_check_option;
-use meridian_planner_binder::print::{Naming, relation_constants, used_columns};
-use meridian_planner_binder::tree::{Node, Query, Source};
-use meridian_planner_binder::types::Type;
+use meridian_planner_binder::print::{ColumnNaming, relation_constants, used_columns};
+use meridian_planner_binder::tree::{BoundQuery, ExprKind, RelationSource};
+use meridian_planner_binder::types::ExprType;
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
 use meridian_planner_syntax::literals::replace_literals;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::relation_names::map_relations;
 use meridian_planner_syntax::statements::views::has_check_option;
 use meridian_planner_syntax::statements::writes::WriteStatement;
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_planner_syntax::type_names::types_in;
 use meridian_proto::catalog::Table;
-use meridian_proto::command::Command;
-use meridian_proto::object::{Object, ObjectKind, View};
+use meridian_proto::command::MetaCommand;
+use meridian_proto::object::{ObjectKind, SchemaObject, View};
 
 use super::DdlExecutor;
 use super::dependents::{is_relation, views_of};
 
 /// A view with its bound query.
-pub(crate) struct Reader {
-    object: Arc<Object>,
+pub(crate) struct DependentView {
+    object: Arc<SchemaObject>,
     view: View,
-    query: Query,
+    query: BoundQuery,
 }
 
 impl DdlExecutor<'_> {
@@ -44,12 +44,13 @@ impl DdlExecutor<'_> {
             return Ok(text.to_owned());
         }
         let mut constants = self.bound_view(text, catalog).as_ref().map(relation_constants).unwrap_or_default();
-        constants.retain(|(_, text)| Name::parse(text).is_ok_and(|named| is_relation(&named, namespace, name)));
+        constants
+            .retain(|(_, text)| QualifiedName::parse(text).is_ok_and(|named| is_relation(&named, namespace, name)));
         replace_literals(text, &constants.into_iter().map(|(place, _)| (place, to.to_owned())).collect::<Vec<_>>())
     }
 
     /// `None` if the text of a view is not valid in this catalog.
-    pub(super) fn bound_view(&self, text: &str, catalog: &StatementCatalog) -> Option<Query> {
+    pub(super) fn bound_view(&self, text: &str, catalog: &StatementCatalog) -> Option<BoundQuery> {
         let tree = parse_query_text(text).ok()?;
         uninterrupted(|| self.session.planning(&within_view(catalog)).bind(&tree).ok())
     }
@@ -67,7 +68,12 @@ impl DdlExecutor<'_> {
     }
 
     /// The views that name a column.
-    pub(super) fn views_of_column(&self, table: &Table, column: &str, catalog: &StatementCatalog) -> Vec<Arc<Object>> {
+    pub(super) fn views_of_column(
+        &self,
+        table: &Table,
+        column: &str,
+        catalog: &StatementCatalog,
+    ) -> Vec<Arc<SchemaObject>> {
         let column = (name_of(table), column.to_owned());
         let readers = self.readers(&column.0, catalog).into_iter();
         readers.filter(|reader| used_columns(&reader.query).contains(&column)).map(|reader| reader.object).collect()
@@ -82,12 +88,13 @@ impl DdlExecutor<'_> {
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
         let name = name_of(&table);
-        let (readers, naming) = (self.readers(&name, catalog), to.map(|to| Naming { relation: &name, from, to }));
+        let (readers, naming) = (self.readers(&name, catalog), to.map(|to| ColumnNaming { relation: &name, from, to }));
         // The text of a row gives its values by position.
-        let is_row = |of: &Type| matches!(of.innermost(), Type::Record(of) if of.name.as_ref() == Some(&name));
-        let has_text_of_row = |reader: &&Reader| {
+        let is_row = |of: &ExprType| matches!(of.innermost(), ExprType::Record(of) if of.name.as_ref() == Some(&name));
+        let has_text_of_row = |reader: &&DependentView| {
             reader.query.any(&mut |part, _| {
-                is_row(&part.of) && matches!(&part.node, Node::Cast(text, _) if matches!(text.node, Node::Constant(_)))
+                is_row(&part.of)
+                    && matches!(&part.node, ExprKind::Cast(text, _) if matches!(text.node, ExprKind::Constant(_)))
             })
         };
         if let Some(reader) = readers.iter().find(has_text_of_row).filter(|_| from.is_none() || to.is_none()) {
@@ -96,7 +103,7 @@ impl DdlExecutor<'_> {
         }
         let columns: Vec<_> = table.schema.columns.iter().map(|column| column.name.clone()).collect();
         let policies = self.policy_readers(&name, catalog);
-        self.session.keep_table(table)?;
+        self.session.queue_table(table)?;
         self.keep_meanings(readers, &name, &columns, naming).await?;
         let Some(naming) = naming else { return Ok(()) };
         self.follow_column(policies, naming).await
@@ -105,10 +112,10 @@ impl DdlExecutor<'_> {
     /// Gives a new text to each view whose text means something else now that a relation has these columns.
     pub(super) async fn keep_meanings(
         &mut self,
-        mut readers: Vec<Reader>,
-        relation: &Name,
+        mut readers: Vec<DependentView>,
+        relation: &QualifiedName,
         columns: &[String],
-        naming: Option<Naming<'_>>,
+        naming: Option<ColumnNaming<'_>>,
     ) -> Result<(), SqlError> {
         // A view can only be bound once the views below it have their new SQL.
         readers.sort_by_cached_key(|reader| height(&reader.query));
@@ -125,23 +132,25 @@ impl DdlExecutor<'_> {
                 return Err(SqlError::unsupported(message).with_hint("Drop the view, and create it again afterwards."));
             }
             let kind = ObjectKind::View(View { query, ..reader.view });
-            self.session.keep(Command::AlterObject(Object { kind, ..Object::clone(&reader.object) }))?;
+            self.session
+                .queue_ddl(MetaCommand::AlterObject(SchemaObject { kind, ..SchemaObject::clone(&reader.object) }))?;
         }
         Ok(())
     }
 
     /// The views of a relation or of its row type, without those that cannot be read anyway.
-    pub(super) fn readers(&self, relation: &Name, catalog: &StatementCatalog) -> Vec<Reader> {
-        let reader = |object: Arc<Object>| {
+    pub(super) fn readers(&self, relation: &QualifiedName, catalog: &StatementCatalog) -> Vec<DependentView> {
+        let reader = |object: Arc<SchemaObject>| {
             let ObjectKind::View(view) = object.kind.clone() else { return None };
-            Some(Reader { object, query: self.bound_view(&view.query, catalog)?, view })
+            Some(DependentView { object, query: self.bound_view(&view.query, catalog)?, view })
         };
         let namespace = relation.schema.as_deref().unwrap_or(PUBLIC);
         let mut readers: Vec<_> = views_of(catalog, namespace, &relation.name).into_iter().filter_map(reader).collect();
-        let is_row = |of: &Type| matches!(of.innermost(), Type::Record(of) if of.name.as_ref() == Some(relation));
-        let has_rows = |reader: &Reader| reader.query.any(&mut |part, _| is_row(&part.of));
+        let is_row =
+            |of: &ExprType| matches!(of.innermost(), ExprType::Record(of) if of.name.as_ref() == Some(relation));
+        let has_rows = |reader: &DependentView| reader.query.any(&mut |part, _| is_row(&part.of));
         let stored = path(namespace, &relation.name);
-        let names_type = |object: &Arc<Object>| match &object.kind {
+        let names_type = |object: &Arc<SchemaObject>| match &object.kind {
             ObjectKind::Routine(routine) => routine.definition.contains(&stored),
             ObjectKind::View(view) => types_in(&view.query).iter().any(|of| is_relation(of, namespace, &relation.name)),
             _ => false,
@@ -156,9 +165,9 @@ impl DdlExecutor<'_> {
     }
 
     /// The views that could be read before, and cannot be any more.
-    pub(super) fn broken(&self, readers: Vec<Reader>) -> Vec<Arc<Object>> {
+    pub(super) fn broken(&self, readers: Vec<DependentView>) -> Vec<Arc<SchemaObject>> {
         let catalog = self.session.current_catalog();
-        let is_broken = |reader: &Reader| self.bound_view(&reader.view.query, &catalog).is_none();
+        let is_broken = |reader: &DependentView| self.bound_view(&reader.view.query, &catalog).is_none();
         readers.into_iter().filter(is_broken).map(|reader| reader.object).collect()
     }
 }
@@ -168,16 +177,16 @@ pub(crate) fn within_view(catalog: &StatementCatalog) -> StatementCatalog {
     StatementCatalog { search_path: vec![PUBLIC.to_owned()], is_in_view: true, ..catalog.unchecked() }
 }
 
-pub(super) fn name_of(table: &Table) -> Name {
-    Name { schema: Some(table.namespace.clone()), name: table.name.clone() }
+pub(super) fn name_of(table: &Table) -> QualifiedName {
+    QualifiedName { schema: Some(table.namespace.clone()), name: table.name.clone() }
 }
 
 /// The number of views in the longest chain below a query.
-pub(crate) fn height(query: &Query) -> usize {
+pub(crate) fn height(query: &BoundQuery) -> usize {
     let mut most = 0;
     query.visit(&mut |level| {
         for relation in &level.relations {
-            if let Source::View { query, .. } = &relation.source {
+            if let RelationSource::View { query, .. } = &relation.source {
                 most = most.max(1 + height(query));
             }
         }
@@ -187,7 +196,12 @@ pub(crate) fn height(query: &Query) -> usize {
 
 /// For a query that cannot be printed: its text with a subquery in place of the relation, which has the used columns
 /// under their former names.
-fn shielded(reader: &Reader, name: &Name, columns: &[String], naming: Option<Naming<'_>>) -> Result<String, SqlError> {
+fn shielded(
+    reader: &DependentView,
+    name: &QualifiedName,
+    columns: &[String],
+    naming: Option<ColumnNaming<'_>>,
+) -> Result<String, SqlError> {
     let (used, mut items) = (used_columns(&reader.query), Vec::new());
     for column in columns {
         let old = naming.filter(|of| of.to == column).map_or(Some(column.as_str()), |of| of.from);

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::relation_names::{map_relations, relations_in};
 use meridian_proto::catalog::Table;
-use meridian_proto::command::Command;
-use meridian_proto::object::{Object, ObjectKind, View};
+use meridian_proto::command::MetaCommand;
+use meridian_proto::object::{ObjectKind, SchemaObject, View};
 use meridian_proto::sqlstate::{DEPENDENT_OBJECTS_STILL_EXIST, INVALID_OBJECT_DEFINITION, SUCCESSFUL_COMPLETION};
 use meridian_proto::table_lock::LockMode;
 use meridian_proto::{RoleId, TableId};
@@ -57,8 +57,9 @@ impl DdlExecutor<'_> {
                 }
             }
             let mut views = views_of(&catalog, &table.namespace, &table.name);
-            let is_named =
-                |view: &Object| view.materialized().is_some_and(|of| tables.iter().any(|table| table.id == of.table));
+            let is_named = |view: &SchemaObject| {
+                view.materialized().is_some_and(|of| tables.iter().any(|table| table.id == of.table))
+            };
             views.retain(|view| !is_named(view));
             self.remove_views(views, &what, cascade, cancel).await?;
             self.remove_routines_of_type((&table.namespace, &table.name), &what, cascade, cancel).await?;
@@ -68,7 +69,7 @@ impl DdlExecutor<'_> {
                     Box::pin(self.detach_relation((&owned.namespace, &owned.name), &what, cascade, tables)).await?;
                 }
             }
-            self.session.keep(Command::DropTable {
+            self.session.queue_ddl(MetaCommand::DropTable {
                 namespace: table.namespace.clone(),
                 name: table.name.clone(),
                 if_exists: true,
@@ -79,7 +80,7 @@ impl DdlExecutor<'_> {
 
     pub(super) async fn remove_views(
         &mut self,
-        views: Vec<Arc<Object>>,
+        views: Vec<Arc<SchemaObject>>,
         of: &str,
         cascade: bool,
         cancel: &CancellationToken,
@@ -96,7 +97,7 @@ impl DdlExecutor<'_> {
 
     pub(crate) fn remove_objects<'a>(
         &'a mut self,
-        objects: &'a [Arc<Object>],
+        objects: &'a [Arc<SchemaObject>],
         cascade: bool,
         cancel: &'a CancellationToken,
     ) -> BoxFuture<'a, Result<(), SqlError>> {
@@ -135,7 +136,7 @@ impl DdlExecutor<'_> {
                         Box::pin(self.detach_relation((&object.namespace, &object.name), &what, cascade, &[])).await?
                     }
                 }
-                self.session.keep(Command::DropObject { oid: object.oid })?;
+                self.session.queue_ddl(MetaCommand::DropObject { oid: object.oid })?;
                 if let Some(table) = object.continuous().and_then(|of| catalog.table(of.materialization)) {
                     self.remove_tables(&[table], cascade, cancel).await?;
                 }
@@ -156,10 +157,11 @@ impl DdlExecutor<'_> {
         let mut all =
             tables.chain(others.iter().map(|of| format!("{} {}.{}", kind_of(of).word(), of.namespace, of.name)));
         all.try_for_each(|member| self.cascade_to(cascade, &format!("schema {schema}"), &member))?;
-        let is_member = |procedure: &str| Name::parse(procedure).is_ok_and(|of| of.schema.as_deref() == Some(schema));
+        let is_member =
+            |procedure: &str| QualifiedName::parse(procedure).is_ok_and(|of| of.schema.as_deref() == Some(schema));
         for job in self.session.current_catalog().jobs() {
             if job.action.is_some() && is_member(&job.procedure) {
-                self.session.open_mut()?.deferred().push(Command::DropJob { id: job.id });
+                self.session.open_mut()?.deferred().push(MetaCommand::DropJob { id: job.id });
             }
         }
         self.empty_schema(schema, cancel).await
@@ -181,7 +183,7 @@ impl DdlExecutor<'_> {
     ) -> Result<(), SqlError> {
         let is_owned = |oid: u32| roles.contains(&catalog.view.access(oid).owner);
         // A part of a table or of a continuous aggregate goes with the whole.
-        let is_part = |object: &Object| {
+        let is_part = |object: &SchemaObject| {
             matches!(object.kind, ObjectKind::Trigger(_))
                 || object.materialized().is_some()
                 || sequence_owner(object).is_some()
@@ -196,15 +198,15 @@ impl DdlExecutor<'_> {
     }
 
     /// The dependents that need CASCADE, since the statement does not drop them anyway.
-    pub(super) fn unlisted<'o>(&self, dependents: &'o [Arc<Object>]) -> Vec<&'o Arc<Object>> {
-        let oid = |object: &Object| object.materialized().map_or(object.oid, |stored| stored.table.0);
+    pub(super) fn unlisted<'o>(&self, dependents: &'o [Arc<SchemaObject>]) -> Vec<&'o Arc<SchemaObject>> {
+        let oid = |object: &SchemaObject| object.materialized().map_or(object.oid, |stored| stored.table.0);
         dependents.iter().filter(|object| !self.dropped_oids.contains(&oid(object))).collect()
     }
 
     /// Drops the columns of a type.
     pub(super) async fn detach_columns(
         &mut self,
-        object: &Object,
+        object: &SchemaObject,
         what: &str,
         cascade: bool,
         cancel: &CancellationToken,
@@ -226,7 +228,7 @@ impl DdlExecutor<'_> {
     pub(super) async fn forget_constraint(&mut self, id: TableId, name: &str) -> Result<(), SqlError> {
         let (mut table, _) = self.session.definition(id).await?;
         table.constraints.retain(|constraint| constraint.name != name);
-        self.session.keep_table(table)
+        self.session.queue_table(table)
     }
 
     /// Makes views read and name a relation by its new name, which is `text`.
@@ -244,9 +246,9 @@ impl DdlExecutor<'_> {
             } else if query == view.query {
                 continue;
             }
-            self.session.keep(Command::AlterObject(Object {
+            self.session.queue_ddl(MetaCommand::AlterObject(SchemaObject {
                 kind: ObjectKind::View(View { query, ..view.clone() }),
-                ..Object::clone(&object)
+                ..SchemaObject::clone(&object)
             }))?;
         }
         Ok(())
@@ -267,7 +269,7 @@ impl DdlExecutor<'_> {
 }
 
 /// Rejects a new definition with which a view would read itself.
-pub(crate) fn check_no_cycle(view: &Object, catalog: &StatementCatalog) -> Result<(), SqlError> {
+pub(crate) fn check_no_cycle(view: &SchemaObject, catalog: &StatementCatalog) -> Result<(), SqlError> {
     let mut readers = vec![Arc::new(view.clone())];
     while let Some(reader) = readers.pop() {
         if reads(view, &reader.namespace, &reader.name) {
@@ -281,22 +283,22 @@ pub(crate) fn check_no_cycle(view: &Object, catalog: &StatementCatalog) -> Resul
     Ok(())
 }
 
-fn members(catalog: &StatementCatalog, namespace: &str) -> (Vec<Arc<Table>>, Vec<Arc<Object>>) {
+fn members(catalog: &StatementCatalog, namespace: &str) -> (Vec<Arc<Table>>, Vec<Arc<SchemaObject>>) {
     let (mut tables, mut objects) = (catalog.tables(), catalog.objects());
     tables.retain(|table| table.namespace == namespace);
     objects.retain(|of| of.namespace == namespace && of.kind != ObjectKind::Schema && of.materialized().is_none());
     (tables, objects)
 }
 
-pub(crate) fn views_of(catalog: &StatementCatalog, namespace: &str, name: &str) -> Vec<Arc<Object>> {
+pub(crate) fn views_of(catalog: &StatementCatalog, namespace: &str, name: &str) -> Vec<Arc<SchemaObject>> {
     catalog.objects().into_iter().filter(|object| reads(object, namespace, name)).collect()
 }
 
-fn reads(object: &Object, namespace: &str, name: &str) -> bool {
+fn reads(object: &SchemaObject, namespace: &str, name: &str) -> bool {
     let ObjectKind::View(view) = &object.kind else { return false };
     relations_in(&view.query).is_ok_and(|names| names.iter().any(|read| is_relation(read, namespace, name)))
 }
 
-pub(crate) fn is_relation(read: &Name, namespace: &str, name: &str) -> bool {
+pub(crate) fn is_relation(read: &QualifiedName, namespace: &str, name: &str) -> bool {
     read.name == name && read.schema.as_deref().unwrap_or(PUBLIC) == namespace
 }

@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_catalog::routines::datum::Datum;
-use meridian_planner_syntax::statement::{Partitioning, SpaceCall};
+use meridian_planner_syntax::statement::{DimensionMethod, SpaceCall};
 use meridian_planner_syntax::statements::alter_table::{TableAction, TableChange};
-use meridian_proto::catalog::{Dimension, Division, Hypertable, SpaceDimension, Table, TableKind};
-use meridian_proto::command::{ChangeDimensions, Command, DimensionChange};
+use meridian_proto::catalog::{Dimension, DimensionDivision, Hypertable, SpaceDimension, Table, TableKind};
+use meridian_proto::command::{ChangeDimensions, DimensionChange, MetaCommand};
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::sqlstate::{
     DIMENSION_NOT_EXIST, DUPLICATE_DIMENSION, HYPERTABLE_NOT_EXIST, INVALID_PARAMETER_VALUE, SUCCESSFUL_COMPLETION,
@@ -24,14 +24,14 @@ use super::{DdlExecutor, named_column};
 use crate::query::columns::{creation_row, single_row};
 use crate::statement_snapshot::StatementSnapshot;
 use crate::transaction::pending_ddl::path;
-use crate::transaction::seals::Seals;
+use crate::transaction::seals::SealedChunks;
 
 impl DdlExecutor<'_> {
     pub(super) async fn change_space(
         &mut self,
         call: &SpaceCall,
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         self.session.check_may_write(call.function)?;
         let snapshot = self.session.statement_snapshot(cancel).await?;
         let catalog = self.session.statement_catalog(&snapshot);
@@ -53,10 +53,10 @@ impl DdlExecutor<'_> {
         changed.declared = hypertable.further_dimensions();
         changed.declare(&[dimension]);
         match (dimension.division, self.has_rows(&table, &snapshot, cancel).await?) {
-            (Division::Interval(_), true) => {
+            (DimensionDivision::Interval(_), true) => {
                 return Err(not_empty(&table).with_detail("Only a hypertable without rows can get a range dimension."));
             }
-            (Division::Partitions(cells), true) => {
+            (DimensionDivision::Partitions(cells), true) => {
                 if call.added.is_some() {
                     snapshot
                         .view
@@ -68,8 +68,10 @@ impl DdlExecutor<'_> {
                 self.session.lock_definition(&table, LockMode::ShareRowExclusive, &catalog, cancel).await?;
                 self.change_later_slots(&table, &changed.declared)?;
             }
-            (Division::Partitions(_), false) => self.change_slots(&table, &changed.declared, &snapshot, cancel).await?,
-            (Division::Interval(_), false) => self.add_range(&table, dimension.column, cancel).await?,
+            (DimensionDivision::Partitions(_), false) => {
+                self.change_slots(&table, &changed.declared, &snapshot, cancel).await?
+            }
+            (DimensionDivision::Interval(_), false) => self.add_range(&table, dimension.column, cancel).await?,
         }
         changed.declared.retain(|dimension| !hypertable.declared.contains(dimension));
         self.declare_dimensions(&table, changed.declared)?;
@@ -88,8 +90,8 @@ impl DdlExecutor<'_> {
         let change = DimensionChange::Space(hashed(table, dimensions));
         if !self.session.open_mut()?.overlay().created.contains(&table.id) || self.session.has_written_to(table.id) {
             let filled = || Refusal::Conflict(format!("rows have come into table \"{}\"", table.name));
-            let sealed = Box::pin(self.session.claim_empty(table.id, cancel)).await?.ok_or_else(filled)?;
-            return self.session.keep(command(table, change, sealed));
+            let sealed = Box::pin(self.session.fence_empty(table.id, cancel)).await?.ok_or_else(filled)?;
+            return self.session.queue_ddl(command(table, change, sealed));
         }
         let sealed = |stored: &Table, sealed| command(stored, change.clone(), sealed);
         self.propose_sealed(table, sealed, || not_empty(table), snapshot.version, cancel).await.map(drop)
@@ -106,7 +108,7 @@ impl DdlExecutor<'_> {
             );
             self.session.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
         }
-        self.session.keep(command(table, DimensionChange::Slots(space), vec![]))
+        self.session.queue_ddl(command(table, DimensionChange::Slots(space), vec![]))
     }
 
     /// Forbids NULL in the column of a new range dimension, as TimescaleDB does.
@@ -126,7 +128,7 @@ impl DdlExecutor<'_> {
         if let TableKind::Hypertable(hypertable) = &mut Arc::make_mut(shown).kind {
             hypertable.declare(&dimensions);
         }
-        self.session.keep(command(table, DimensionChange::Declare(dimensions), vec![]))
+        self.session.queue_ddl(command(table, DimensionChange::Declare(dimensions), vec![]))
     }
 
     /// Whether a table has a row that the statement sees.
@@ -143,16 +145,16 @@ impl DdlExecutor<'_> {
     }
 }
 
-fn command(table: &Table, change: DimensionChange, sealed: Seals) -> Command {
+fn command(table: &Table, change: DimensionChange, sealed: SealedChunks) -> MetaCommand {
     let (namespace, table) = (table.namespace.clone(), table.name.clone());
-    Command::ChangeDimensions(ChangeDimensions { namespace, table, change, sealed })
+    MetaCommand::ChangeDimensions(ChangeDimensions { namespace, table, change, sealed })
 }
 
 /// The hash dimensions by name, with their numbers of partitions.
 fn hashed(table: &Table, dimensions: &[Dimension]) -> Vec<(String, Option<u32>)> {
     let named = |of: &Dimension| match of.division {
-        Division::Partitions(count) => Some((column_name(table, of.column), Some(count))),
-        Division::Interval(_) => None,
+        DimensionDivision::Partitions(count) => Some((column_name(table, of.column), Some(count))),
+        DimensionDivision::Interval(_) => None,
     };
     dimensions.iter().filter_map(named).collect()
 }
@@ -182,10 +184,10 @@ fn dimension_of(call: &SpaceCall, table: &Table, hypertable: &Hypertable) -> Res
     let name = call.added.clone().map_or_else(|| hashed_column(call, table, hypertable), Ok)?;
     let column = named_column(table, &name)?;
     let division = match call.partitioning {
-        Partitioning::Hash(count) => Division::Partitions(count),
-        Partitioning::Range(interval) => {
+        DimensionMethod::Hash(count) => DimensionDivision::Partitions(count),
+        DimensionMethod::Range(interval) => {
             check_range_type(column)?;
-            Division::Interval(interval_of(interval, &column.sql_type)?)
+            DimensionDivision::Interval(interval_of(interval, &column.sql_type)?)
         }
     };
     Ok(Dimension { column: column.id, division })
@@ -193,8 +195,10 @@ fn dimension_of(call: &SpaceCall, table: &Table, hypertable: &Hypertable) -> Res
 
 /// The column whose number of partitions a call sets.
 fn hashed_column(call: &SpaceCall, table: &Table, hypertable: &Hypertable) -> Result<String, SqlError> {
-    let hashed =
-        hypertable.further_dimensions().into_iter().filter(|of| matches!(of.division, Division::Partitions(_)));
+    let hashed = hypertable
+        .further_dimensions()
+        .into_iter()
+        .filter(|of| matches!(of.division, DimensionDivision::Partitions(_)));
     let is_meant = |name: &String| call.dimension.as_ref().is_none_or(|dimension| dimension == name);
     let mut names = hashed.map(|of| column_name(table, of.column)).filter(is_meant);
     match (names.next(), names.next()) {
@@ -212,7 +216,12 @@ fn hashed_column(call: &SpaceCall, table: &Table, hypertable: &Hypertable) -> Re
 }
 
 /// The row that TimescaleDB's function returns. A dimension's id is its number within the table.
-fn answer(call: &SpaceCall, table: &Table, hypertable: &Hypertable, created: bool) -> Result<Outcome, SqlError> {
+fn answer(
+    call: &SpaceCall,
+    table: &Table,
+    hypertable: &Hypertable,
+    created: bool,
+) -> Result<StatementOutcome, SqlError> {
     let Some(column) = &call.added else { return single_row(vec![Datum::text(Some(""))]) };
     let id = 1 + position_of(table, hypertable, column).unwrap_or(1 + hypertable.further_dimensions().len()) as i32;
     let names = [table.namespace.as_str(), &table.name, column];

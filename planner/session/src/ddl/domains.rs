@@ -6,7 +6,7 @@ use std::sync::Arc;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::definition_printer::DefinitionPrinter;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::routines::calls::calls_in;
 
 use meridian_planner_syntax::statement::CreateTable;
@@ -15,7 +15,7 @@ use meridian_planner_syntax::statements::constraints::{SpecKind, WrittenConstrai
 use meridian_planner_syntax::type_names::types_in;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ConstraintKind};
-use meridian_proto::object::{Domain, Object, ObjectKind};
+use meridian_proto::object::{Domain, ObjectKind, SchemaObject};
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{CHECK_VIOLATION, DUPLICATE_OBJECT, NOT_NULL_VIOLATION, UNDEFINED_OBJECT};
 use meridian_proto::table_lock::LockMode;
@@ -24,12 +24,12 @@ use tokio_util::sync::CancellationToken;
 use super::DdlExecutor;
 use super::constraints::default_name;
 use super::create_table::defined;
-use super::table_texts::all_texts;
+use super::table_expressions::all_expressions;
 
 impl DdlExecutor<'_> {
     pub(super) async fn new_domain(
         &mut self,
-        name: &Name,
+        name: &QualifiedName,
         column: &CreateTable,
         catalog: &StatementCatalog,
     ) -> Result<Domain, SqlError> {
@@ -43,7 +43,7 @@ impl DdlExecutor<'_> {
 
     pub(super) async fn alter_domain(
         &mut self,
-        object: &Object,
+        object: &SchemaObject,
         actions: &[TableAction],
         catalog: &StatementCatalog,
         cancel: &CancellationToken,
@@ -73,9 +73,9 @@ impl DdlExecutor<'_> {
         let after = self.domain_of(table, catalog)?;
         if after.checks.len() > before.checks.len() || (after.value.not_null && !before.value.not_null) {
             let check = after.checks.get(before.checks.len());
-            Box::pin(self.prove_for_columns(object.oid, check, catalog, cancel)).await?;
+            Box::pin(self.validate_for_columns(object.oid, check, catalog, cancel)).await?;
         }
-        self.keep_altered(Object { kind: ObjectKind::Domain(Box::new(after)), ..object.clone() })
+        self.queue_altered(SchemaObject { kind: ObjectKind::Domain(Box::new(after)), ..object.clone() })
     }
 
     async fn add_check(
@@ -98,7 +98,7 @@ impl DdlExecutor<'_> {
     fn domain_of(&self, mut table: Table, catalog: &StatementCatalog) -> Result<Domain, SqlError> {
         self.check_expressions(&table, catalog)?;
         let domains = catalog.domains();
-        for text in &all_texts(&table) {
+        for text in &all_expressions(&table) {
             // Routines check their variables without a plan, which could not call a routine.
             if calls_in(text).iter().any(|(_, name)| !catalog.routines(name).is_empty()) {
                 return Err(SqlError::unsupported("a domain cannot call the functions of users"));
@@ -111,7 +111,7 @@ impl DdlExecutor<'_> {
     }
 
     /// Proves a new CHECK, or else NOT NULL, for all columns of a domain and of the domains over it.
-    async fn prove_for_columns(
+    async fn validate_for_columns(
         &mut self,
         oid: u32,
         check: Option<&Constraint>,
@@ -131,14 +131,14 @@ impl DdlExecutor<'_> {
                 self.session.lock_definition(&stored, LockMode::AccessExclusive, catalog, cancel).await?;
                 self.session.lock_table(stored.id, None, cancel).await?;
                 let (table, _) = self.session.definition(stored.id).await?;
-                self.session.keep_table(table.clone())?;
+                self.session.queue_table(table.clone())?;
                 let (proof, found) = match check {
                     Some(check @ Constraint { kind: ConstraintKind::Check(text), .. }) => {
                         let kind = ConstraintKind::Check(renamed(text, Domain::VALUE, &column.name)?);
-                        let proof = self.prove(&table, &Constraint { kind, ..check.clone() }, cancel).await;
+                        let proof = self.validate_rows(&table, &Constraint { kind, ..check.clone() }, cancel).await;
                         (proof, "values that violate the new constraint")
                     }
-                    _ => (self.prove_not_null(&table, &column.name, cancel).await, "null values"),
+                    _ => (self.validate_not_null(&table, &column.name, cancel).await, "null values"),
                 };
                 proof.map_err(|error| {
                     if ![CHECK_VIOLATION, NOT_NULL_VIOLATION].contains(&error.sqlstate.as_str()) {
@@ -155,7 +155,7 @@ impl DdlExecutor<'_> {
     /// Drops the domains and columns of a type, and the definitions that cast to it, or fails.
     pub(super) async fn detach_type(
         &mut self,
-        object: &Object,
+        object: &SchemaObject,
         what: &str,
         cascade: bool,
         cancel: &CancellationToken,
@@ -171,27 +171,32 @@ impl DdlExecutor<'_> {
         self.remove_objects(&domains, cascade, cancel).await?;
         self.remove_views(views_casting(object, &catalog), what, cascade, cancel).await?;
         let casts = |text: &str| casts_to(text, object, &catalog);
-        self.detach_code(&|_, expression| casts(&expression.text), what, cascade).await?;
+        self.detach_routine_expressions(&|_, expression| casts(&expression.text), what, cascade).await?;
         self.detach_columns(object, what, cascade, cancel).await?;
         self.detach_expressions(&|_, text, _| casts(text), what, cascade).await
     }
 }
 
 /// The table with one column that stands for a domain.
-pub(super) fn table_of_domain(object: &Object, domain: &Domain, catalog: &StatementCatalog) -> Result<Table, SqlError> {
-    let empty = CreateTable { table: Name { schema: None, name: object.name.clone() }, ..CreateTable::default() };
+pub(super) fn table_of_domain(
+    object: &SchemaObject,
+    domain: &Domain,
+    catalog: &StatementCatalog,
+) -> Result<Table, SqlError> {
+    let empty =
+        CreateTable { table: QualifiedName { schema: None, name: object.name.clone() }, ..CreateTable::default() };
     let (mut table, ..) = defined(&empty, object.namespace.clone(), catalog)?;
     (table.schema.columns, table.constraints) = (vec![domain.value.clone()], domain.checks.clone());
     Ok(table)
 }
 
-pub(crate) fn views_casting(object: &Object, catalog: &StatementCatalog) -> Vec<Arc<Object>> {
+pub(crate) fn views_casting(object: &SchemaObject, catalog: &StatementCatalog) -> Vec<Arc<SchemaObject>> {
     let mut views = catalog.objects();
     views.retain(|of| matches!(&of.kind, ObjectKind::View(view) if casts_to(&view.query, object, catalog)));
     views
 }
 
-pub(crate) fn casts_to(text: &str, object: &Object, catalog: &StatementCatalog) -> bool {
+pub(crate) fn casts_to(text: &str, object: &SchemaObject, catalog: &StatementCatalog) -> bool {
     types_in(text)
         .iter()
         .any(|name| name.name == object.name && catalog.object(name).is_some_and(|of| of.oid == object.oid))

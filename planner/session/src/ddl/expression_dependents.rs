@@ -9,13 +9,13 @@ use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::type_names::{field_renamings, types_in, with_rows_widened};
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::GeneratedKind;
-use meridian_proto::object::{Domain, Object, ObjectKind};
+use meridian_proto::object::{Domain, ObjectKind, SchemaObject};
 
 use super::DdlExecutor;
-use super::code_expressions::CodeExpression;
 use super::definitions::name_of;
 use super::domains::table_of_domain;
-use super::table_texts::{constraint_texts, may_name, with_texts};
+use super::routine_expressions::RoutineExpression;
+use super::table_expressions::{constraint_expressions, may_name, with_expressions};
 
 /// A function of an expression's text and its table.
 type ExpressionVisitor<'a, T> = &'a (dyn Fn(&DdlExecutor<'_>, &str, &Table) -> T + Sync);
@@ -30,17 +30,17 @@ impl DdlExecutor<'_> {
         for object in catalog.objects() {
             let ObjectKind::Domain(domain) = &object.kind else { continue };
             let table = table_of_domain(&object, domain, &catalog)?;
-            if let Some(new) = with_texts(&table, &|text| rewrite(self, text, &table))? {
-                self.keep_domain(&object, new)?;
+            if let Some(new) = with_expressions(&table, &|text| rewrite(self, text, &table))? {
+                self.queue_domain(&object, new)?;
             }
         }
         for stored in catalog.tables() {
-            if with_texts(&stored, &|text| rewrite(self, text, &stored))?.is_none() {
+            if with_expressions(&stored, &|text| rewrite(self, text, &stored))?.is_none() {
                 continue;
             }
             let (table, _) = self.session.definition(stored.id).await?;
-            let new = with_texts(&table, &|text| rewrite(self, text, &table))?;
-            self.session.keep_table(new.unwrap_or(table))?;
+            let new = with_expressions(&table, &|text| rewrite(self, text, &table))?;
+            self.session.queue_table(new.unwrap_or(table))?;
         }
         Ok(())
     }
@@ -74,7 +74,7 @@ impl DdlExecutor<'_> {
     /// As in PostgreSQL, a check goes alone, but a default takes its domain along.
     async fn detach_domain(
         &mut self,
-        object: Arc<Object>,
+        object: Arc<SchemaObject>,
         table: Table,
         uses: ExpressionVisitor<'_, bool>,
         what: &str,
@@ -82,16 +82,16 @@ impl DdlExecutor<'_> {
     ) -> Result<(), SqlError> {
         if table.schema.columns[0].default.as_ref().is_some_and(|text| uses(self, text, &table)) {
             self.cascade_to(cascade, what, &format!("type {}", object.name))?;
-            let cancel = self.session.code.cancel();
+            let cancel = self.session.routine_state.cancel();
             return self.remove_objects(&[object], true, &cancel).await;
         }
         let (dropped, constraints): (Vec<_>, Vec<_>) = table
             .constraints
             .iter()
             .cloned()
-            .partition(|check| constraint_texts(check).iter().any(|text| uses(self, text, &table)));
+            .partition(|check| constraint_expressions(check).iter().any(|text| uses(self, text, &table)));
         dropped.iter().try_for_each(|check| self.cascade_to(cascade, what, &format!("constraint {}", check.name)))?;
-        if dropped.is_empty() { Ok(()) } else { self.keep_domain(&object, Table { constraints, ..table }) }
+        if dropped.is_empty() { Ok(()) } else { self.queue_domain(&object, Table { constraints, ..table }) }
     }
 
     async fn detach_table(
@@ -107,7 +107,7 @@ impl DdlExecutor<'_> {
             }
         }
         for constraint in &table.constraints {
-            if constraint_texts(constraint).iter().any(|text| uses(self, text, table)) {
+            if constraint_expressions(constraint).iter().any(|text| uses(self, text, table)) {
                 self.cascade_to(cascade, what, &format!("constraint {} on table {}", constraint.name, table.name))?;
                 self.forget_constraint(table.id, &constraint.name).await?;
             }
@@ -116,7 +116,7 @@ impl DdlExecutor<'_> {
             let user = || format!("column {} of table {}", column.name, table.name);
             if matches!(table.generated(column.id), Some(GeneratedKind::Stored(text)) if uses(self, text, table)) {
                 self.cascade_to(cascade, what, &user())?;
-                let cancel = self.session.code.cancel();
+                let cancel = self.session.routine_state.cancel();
                 self.drop_column(table.id, &column.name, true, &cancel).await?;
                 self.session.store_columns(table.id, &cancel).await?;
             } else if column.default.as_ref().is_some_and(|text| uses(self, text, table)) {
@@ -127,9 +127,9 @@ impl DdlExecutor<'_> {
         Ok(())
     }
 
-    fn keep_domain(&mut self, object: &Object, mut table: Table) -> Result<(), SqlError> {
+    fn queue_domain(&mut self, object: &SchemaObject, mut table: Table) -> Result<(), SqlError> {
         let domain = Domain { value: table.schema.columns.remove(0), checks: table.constraints };
-        self.keep_altered(Object { kind: ObjectKind::Domain(Box::new(domain)), ..object.clone() })
+        self.queue_altered(SchemaObject { kind: ObjectKind::Domain(Box::new(domain)), ..object.clone() })
     }
 
     /// Follows the rename of a field of the composite type or table `owner`. `before` has the old name.
@@ -151,11 +151,11 @@ impl DdlExecutor<'_> {
         };
         self.rewrite_expressions(&follow).await?;
         let after = self.session.current_catalog();
-        for code in self.code_expressions() {
+        for code in self.routine_expressions() {
             let mut renamings = field_renamings(&code.text, from, to).peekable();
-            if renamings.peek().is_some() && self.has_broken_code(&code, before) {
-                let renamed = renamings.find(|text| self.bound_code(text, &code.scope, &after).is_some());
-                self.replace_code(&code, renamed.ok_or_else(|| named_by(owner, &code.owner_name()))?)?;
+            if renamings.peek().is_some() && self.has_broken_routine_expression(&code, before) {
+                let renamed = renamings.find(|text| self.bound_routine_expression(text, &code.scope, &after).is_some());
+                self.replace_routine_expression(&code, renamed.ok_or_else(|| named_by(owner, &code.owner_name()))?)?;
             }
         }
         Ok(())
@@ -171,7 +171,9 @@ impl DdlExecutor<'_> {
                 .unwrap_or_else(|| text.to_owned())
         };
         self.rewrite_expressions(&|_, text, _| Ok(widened(text))).await?;
-        self.code_expressions().iter().try_for_each(|code| self.replace_code(code, widened(&code.text)))
+        self.routine_expressions()
+            .iter()
+            .try_for_each(|code| self.replace_routine_expression(code, widened(&code.text)))
     }
 
     /// Drops the definitions that have lost the field `name` of a row type, or rejects the change.
@@ -189,7 +191,12 @@ impl DdlExecutor<'_> {
             cascade,
         )
         .await?;
-        self.detach_code(&|ddl, code| may_use(&code.text) && ddl.has_broken_code(code, before), what, cascade).await
+        self.detach_routine_expressions(
+            &|ddl, code| may_use(&code.text) && ddl.has_broken_routine_expression(code, before),
+            what,
+            cascade,
+        )
+        .await
     }
 
     /// Whether an expression was valid in `before`, and is not now.
@@ -198,9 +205,9 @@ impl DdlExecutor<'_> {
             && self.bound_value(text, table, before).is_some()
     }
 
-    pub(super) fn has_broken_code(&self, code: &CodeExpression, before: &StatementCatalog) -> bool {
-        self.bound_code(&code.text, &code.scope, &self.session.current_catalog()).is_none()
-            && self.bound_code(&code.text, &code.scope, before).is_some()
+    pub(super) fn has_broken_routine_expression(&self, code: &RoutineExpression, before: &StatementCatalog) -> bool {
+        self.bound_routine_expression(&code.text, &code.scope, &self.session.current_catalog()).is_none()
+            && self.bound_routine_expression(&code.text, &code.scope, before).is_some()
     }
 }
 

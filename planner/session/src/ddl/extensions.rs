@@ -2,10 +2,10 @@
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::missing::missing_extension;
-use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
 use meridian_planner_catalog::system::{EXTENSION, is_optional_extension};
-use meridian_proto::command::Command;
+use meridian_proto::command::MetaCommand;
 use meridian_proto::database::DatabaseChange;
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::role::Privileges;
@@ -24,7 +24,7 @@ impl DdlExecutor<'_> {
         if_not_exists: bool,
         schema: Option<&str>,
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         let tag = "CREATE EXTENSION";
         let exists = SqlError::new(DUPLICATE_OBJECT, format!("extension \"{name}\" already exists"));
         // Scripts for a new database leave out IF NOT EXISTS.
@@ -51,7 +51,7 @@ impl DdlExecutor<'_> {
         names: &[String],
         if_exists: bool,
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         let tag = "DROP EXTENSION";
         self.session.check_may_write(tag)?;
         let (catalog, mut dropped) = (self.session.catalog_now(cancel).await?, Vec::new());
@@ -82,7 +82,7 @@ impl DdlExecutor<'_> {
     ) -> Result<(), SqlError> {
         if self.session.current_catalog().view.cluster_version() >= ClusterVersion::SECOND {
             let change = if is_listed { DatabaseChange::CreateExtension } else { DatabaseChange::DropExtension };
-            return self.session.keep(Command::ChangeDatabase(change(name.to_owned())));
+            return self.session.queue_ddl(MetaCommand::ChangeDatabase(change(name.to_owned())));
         }
         // Until an upgrade is finalized, the change is no part of the transaction.
         self.alter_database(self.session.database_id(), cancel, |database| {

@@ -2,25 +2,25 @@
 
 use std::sync::Arc;
 
-use meridian_cluster::{CatalogView, Sealed};
+use meridian_cluster::{CatalogView, SealOutcome};
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_catalog::timescale::catalog_functions::default_policy;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::statement::{ChunkInterval, HypertableCall};
 use meridian_planner_syntax::statements::table_options::{
-    Options, hypertable_statements, partition_column, takes_defaults,
+    TableOptionMap, hypertable_statements, partition_column, takes_defaults,
 };
 use meridian_proto::catalog::{Hypertable, SpaceDimension, Table, TableKind};
-use meridian_proto::command::{Command, CreateHypertable, Reply};
+use meridian_proto::command::{CommandReply, CreateHypertable, MetaCommand};
+use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{
     DATATYPE_MISMATCH, HYPERTABLE_EXISTS, INVALID_PARAMETER_VALUE, OBJECT_IN_USE, SERIALIZATION_FAILURE,
     SUCCESSFUL_COMPLETION, UNDEFINED_COLUMN,
 };
 use meridian_proto::time::US_PER_DAY;
-use meridian_proto::workspace::workspace_of;
 use meridian_proto::{CatalogVersion, Refusal, SqlType};
 use tokio_util::sync::CancellationToken;
 
@@ -30,7 +30,7 @@ use crate::dml::table_keys::referring;
 use crate::query::columns::creation_row;
 use crate::statement_snapshot::meta_deadline;
 use crate::stream::check;
-use crate::transaction::seals::Seals;
+use crate::transaction::seals::SealedChunks;
 
 /// Maximum number of attempts to seal the chunks of a table that is being written to.
 const SEAL_TRIES_MAX: u32 = 5;
@@ -40,7 +40,7 @@ impl DdlExecutor<'_> {
         &mut self,
         call: &HypertableCall,
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         self.session.check_may_write(call.function)?;
         let snapshot = self.session.statement_snapshot(cancel).await?;
         let catalog = self.session.statement_catalog(&snapshot);
@@ -76,11 +76,11 @@ impl DdlExecutor<'_> {
             let indexes = self.default_indexes(call, &table, &catalog).await?;
             partitioned.constraints.extend_from_slice(&indexes);
             let sealed =
-                Box::pin(self.session.claim_empty(table.id, cancel)).await?.ok_or_else(|| not_empty(&table.name))?;
+                Box::pin(self.session.fence_empty(table.id, cancel)).await?.ok_or_else(|| not_empty(&table.name))?;
             if let Some(claimed) = self.session.open_mut()?.overlay().altered.get(&table.id) {
                 partitioned.schema = claimed.schema.clone();
             }
-            self.session.keep(Command::CreateHypertable(CreateHypertable { indexes, sealed, ..command }))?;
+            self.session.queue_ddl(MetaCommand::CreateHypertable(CreateHypertable { indexes, sealed, ..command }))?;
             self.session.open_mut()?.overlay_mut().altered.insert(table.id, Arc::new(partitioned));
             // The catalog numbers hypertables in order. So the id can be predicted before the commit.
             let highest = snapshot
@@ -89,12 +89,17 @@ impl DdlExecutor<'_> {
                 .tables()
                 .filter_map(|table| table.hypertable().map(|hypertable| hypertable.id))
                 .max();
-            let kept =
-                self.session.open_mut()?.ddl().iter().filter(|of| matches!(of, Command::CreateHypertable(_))).count();
+            let kept = self
+                .session
+                .open_mut()?
+                .ddl()
+                .iter()
+                .filter(|of| matches!(of, MetaCommand::CreateHypertable(_)))
+                .count();
             return answer(call, &table, highest.unwrap_or(0) + kept as u32, true);
         }
         match self.partition(call, cancel).await? {
-            Reply::Hypertable { id, created, .. } => answer(call, &table, id, created),
+            CommandReply::Hypertable { id, created, .. } => answer(call, &table, id, created),
             _ => answer(call, &table, 0, false),
         }
     }
@@ -102,12 +107,12 @@ impl DdlExecutor<'_> {
     /// Turns the table that CREATE TABLE has just made into the hypertable of its options.
     pub(super) async fn apply_options(
         &mut self,
-        options: &Options,
-        name: &Name,
+        options: &TableOptionMap,
+        name: &QualifiedName,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
         let (options, table) =
-            (self.fit_copies(options, name), self.session.describing_catalog(false).await?.target(name)?);
+            (self.cap_replication_factor(options, name), self.session.describing_catalog(false).await?.target(name)?);
         if !options.contains_key("partition_column") {
             let message = format!("using column \"{}\" as partitioning column", partition_column(&options, &table)?);
             self.session.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
@@ -124,9 +129,9 @@ impl DdlExecutor<'_> {
     }
 
     /// The options of CREATE TABLE with no more replicas than data nodes, so that a dump fits any cluster.
-    fn fit_copies(&mut self, options: &Options, table: &Name) -> Options {
+    fn cap_replication_factor(&mut self, options: &TableOptionMap, table: &QualifiedName) -> TableOptionMap {
         let nodes =
-            self.session.gateway.cluster.catalog.current().data_nodes().filter(|of| !of.standing.is_draining).count();
+            self.session.gateway.cluster.catalog.current().data_nodes().filter(|of| !of.flags.is_draining).count();
         let mut options = options.clone();
         if let Some(factor) = options.get_mut("replication_factor")
             && factor.parse::<i16>().is_ok_and(|factor| nodes > 0 && usize::try_from(factor).is_ok_and(|of| of > nodes))
@@ -136,7 +141,7 @@ impl DdlExecutor<'_> {
                 table.name
             );
             // A dump sets `client_min_messages` to hide a NOTICE.
-            self.session.environment().tell(
+            self.session.environment().send_notice(
                 "WARNING",
                 message,
                 Some("Add data nodes, and call set_replication_factor."),
@@ -151,7 +156,7 @@ impl DdlExecutor<'_> {
         &mut self,
         call: &HypertableCall,
         cancel: &CancellationToken,
-    ) -> Result<Reply, SqlError> {
+    ) -> Result<CommandReply, SqlError> {
         let catalog = self.session.describing_catalog(false).await?;
         let mut table = Arc::unwrap_or_clone(catalog.target(&call.table)?);
         catalog.check_table_owner(&table)?;
@@ -160,10 +165,10 @@ impl DdlExecutor<'_> {
         // A table in the pending DDL gets all its constraints with the commit.
         if self.session.transaction.is_some() && !command.indexes.is_empty() {
             table.constraints.append(&mut command.indexes);
-            self.session.keep_table(table.clone())?;
+            self.session.queue_table(table.clone())?;
         }
         let sealed = |stored: &Table, sealed| {
-            Command::CreateHypertable(CreateHypertable {
+            MetaCommand::CreateHypertable(CreateHypertable {
                 namespace: stored.namespace.clone(),
                 table: stored.name.clone(),
                 sealed,
@@ -179,11 +184,11 @@ impl DdlExecutor<'_> {
     pub(super) async fn propose_sealed(
         &mut self,
         table: &Table,
-        command: impl Fn(&Table, Seals) -> Command,
+        command: impl Fn(&Table, SealedChunks) -> MetaCommand,
         not_empty: impl Fn() -> SqlError,
         mut version: CatalogVersion,
         cancel: &CancellationToken,
-    ) -> Result<Reply, SqlError> {
+    ) -> Result<CommandReply, SqlError> {
         let gateway = Arc::clone(&self.session.gateway);
         let cluster = &gateway.cluster;
         // A table of the open transaction has its name in the pending DDL.
@@ -191,9 +196,9 @@ impl DdlExecutor<'_> {
         for _ in 0..SEAL_TRIES_MAX {
             check(cancel)?;
             let sealed = match cluster.seal_table(table.id, version, meta_deadline()).await? {
-                Sealed::Empty(sealed) => sealed,
-                Sealed::Rows => return Err(not_empty()),
-                Sealed::Undecided => {
+                SealOutcome::Empty(sealed) => sealed,
+                SealOutcome::Rows => return Err(not_empty()),
+                SealOutcome::Undecided => {
                     let message = format!("table \"{}\" has rows of transactions that are not over", table.name);
                     return Err(SqlError::new(OBJECT_IN_USE, message));
                 }
@@ -203,7 +208,7 @@ impl DdlExecutor<'_> {
                 .propose(command(stored.as_deref().unwrap_or(table), sealed.clone()), meta_deadline())
                 .await;
             // Chunks that still exist are opened again. If the outcome is unknown, their nodes do that.
-            let is_applied = matches!(proposed, Ok((Reply::Hypertable { .. } | Reply::Done, _)));
+            let is_applied = matches!(proposed, Ok((CommandReply::Hypertable { .. } | CommandReply::Done, _)));
             if !is_applied && !matches!(proposed, Err(Refusal::OutcomeUnknown(_))) {
                 cluster.reopen(sealed);
             }
@@ -212,7 +217,7 @@ impl DdlExecutor<'_> {
                     if self.session.transaction.is_some() {
                         self.adopt_dimensions(table, &*cluster.catalog.wait_for(version, meta_deadline()).await?)?;
                     }
-                    self.tell_skipped(&reply);
+                    self.report_skipped(&reply);
                     return Ok(reply);
                 }
                 // Since the seal, a chunk was created or its node was restarted.
@@ -245,7 +250,7 @@ impl DdlExecutor<'_> {
 
 /// The table with these dimensions, if it can have them. The catalog repeats the checks at the commit.
 fn partitioned(table: &Table, command: &CreateHypertable, catalog: &StatementCatalog) -> Result<Table, SqlError> {
-    if workspace_of(&table.namespace).is_some() {
+    if pending_ddl_of(&table.namespace).is_some() {
         return Err(SqlError::unsupported(format!("table \"{}\" has to be logged", table.name))
             .with_detail("A temporary table cannot be a hypertable."));
     }
@@ -341,7 +346,7 @@ pub(crate) fn interval_of(interval: ChunkInterval, time: &SqlType) -> Result<i64
 }
 
 /// The row that TimescaleDB's function returns.
-fn answer(call: &HypertableCall, table: &Table, id: u32, created: bool) -> Result<Outcome, SqlError> {
+fn answer(call: &HypertableCall, table: &Table, id: u32, created: bool) -> Result<StatementOutcome, SqlError> {
     let names = [table.namespace.as_str(), &table.name];
     creation_row(i32::try_from(id).unwrap_or(i32::MAX), if call.generalized { &[] } else { &names }, created)
 }

@@ -2,9 +2,9 @@
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::statements::in_sync_min::parse;
-use meridian_planner_syntax::statements::table_options::Options;
+use meridian_planner_syntax::statements::table_options::TableOptionMap;
 use meridian_proto::catalog::{IN_SYNC_MIN_OPTION, Table};
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
@@ -29,11 +29,15 @@ impl DdlExecutor<'_> {
                 format!("{IN_SYNC_MIN_OPTION} ({in_sync_min}) must not exceed the number of data nodes ({nodes})");
             return Err(SqlError::new(INVALID_PARAMETER_VALUE, message));
         }
-        self.session.keep_table(table)
+        self.session.queue_table(table)
     }
 
     /// Applies the option of CREATE TABLE. Like the replication factor it is lowered, so that a dump fits any cluster.
-    pub(super) async fn apply_in_sync_min(&mut self, options: &Options, name: &Name) -> Result<(), SqlError> {
+    pub(super) async fn apply_in_sync_min(
+        &mut self,
+        options: &TableOptionMap,
+        name: &QualifiedName,
+    ) -> Result<(), SqlError> {
         let Some(wanted) = options.get(IN_SYNC_MIN_OPTION).map(|value| parse(value)).transpose()? else {
             return Ok(());
         };
@@ -47,13 +51,17 @@ impl DdlExecutor<'_> {
                 "table \"{}\" gets {IN_SYNC_MIN_OPTION} {fitted} instead of {wanted}, for want of data nodes",
                 table.name
             );
-            self.session.environment().tell("WARNING", message, Some("Add data nodes, and set the option again."));
+            self.session.environment().send_notice(
+                "WARNING",
+                message,
+                Some("Add data nodes, and set the option again."),
+            );
         }
         self.set_in_sync_min(table, fitted, &catalog)
     }
 }
 
 fn data_node_count(catalog: &StatementCatalog) -> u16 {
-    let count = catalog.view.data_nodes().filter(|node| !node.standing.is_draining).count();
+    let count = catalog.view.data_nodes().filter(|node| !node.flags.is_draining).count();
     u16::try_from(count).unwrap_or(u16::MAX).max(1)
 }

@@ -4,20 +4,20 @@
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_catalog::actor::role_name;
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::relation_names::with_column_names;
-use meridian_planner_syntax::statement::Query;
+use meridian_planner_syntax::statement::QueryStatement;
 use meridian_planner_syntax::statement::{CreateObject, CreateTableAs, NewObject};
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::catalog::Table;
-use meridian_proto::command::Command;
-use meridian_proto::object::{Materialized, Object, ObjectKind, View, ViewOptions};
+use meridian_proto::command::MetaCommand;
+use meridian_proto::object::{MaterializedStorage, ObjectKind, SchemaObject, View, ViewOptions};
+use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
 use meridian_proto::table_lock::LockMode;
-use meridian_proto::workspace::workspace_of;
 use tokio_util::sync::CancellationToken;
 
 use super::{DdlExecutor, done};
@@ -32,7 +32,7 @@ impl DdlExecutor<'_> {
         &mut self,
         create: &CreateTableAs,
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         self.session.check_may_write(CREATE)?;
         let catalog = self.session.catalog_now(cancel).await?;
         let namespace = catalog.namespace_for_new(&create.table)?;
@@ -47,24 +47,24 @@ impl DdlExecutor<'_> {
         let kind = NewObject::View { query, columns: Vec::new(), options: ViewOptions::default() };
         let view = CreateObject { name: create.table.clone(), kind, replaces: false, if_not_exists: false };
         let mut query = self.new_object(&view, &catalog).await?;
-        if workspace_of(&query.namespace).is_some() {
+        if pending_ddl_of(&query.namespace).is_some() {
             return Err(SqlError::unsupported("materialized views must not use temporary tables or views"));
         }
         let filled = self.create_table_as(create, &[], cancel).await?;
-        let name = Name { schema: Some(namespace), name: create.table.name.clone() };
+        let name = QualifiedName { schema: Some(namespace), name: create.table.name.clone() };
         let table = self.session.describing_catalog(false).await?.target(&name)?.id;
-        let materialized = Materialized { table, is_populated: create.has_rows };
+        let materialized = MaterializedStorage { table, is_populated: create.has_rows };
         (view_in(&mut query)?.materialized, query.name) = (Some(materialized), materialized.object_name());
-        self.keep_new_object(query, &catalog).await?;
+        self.queue_new_object(query, &catalog).await?;
         Ok(if create.has_rows { filled } else { done(CREATE) })
     }
 
     pub(super) async fn refresh_materialized(
         &mut self,
-        name: &Name,
+        name: &QualifiedName,
         has_rows: bool,
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         self.session.check_may_write(REFRESH)?;
         let catalog = self.session.catalog_now(cancel).await?;
         let table = plain_materialized(name, &catalog)?.ok_or_else(|| cannot_refresh(name, &catalog))?;
@@ -74,7 +74,7 @@ impl DdlExecutor<'_> {
             self.session.check_no_newer_rows(&path(&table), cancel).await?;
         }
         self.empty_tables(std::slice::from_ref(&table), cancel).await?;
-        let mut query = Object::clone(catalog.query_of(table.id).ok_or_else(|| name.not_found())?);
+        let mut query = SchemaObject::clone(catalog.query_of(table.id).ok_or_else(|| name.not_found())?);
         if has_rows {
             // The query may call its owner's routines, which must not get the privileges of a superuser who refreshes.
             let owner = role_name(&catalog.view, catalog.view.access(query.oid).owner);
@@ -84,11 +84,11 @@ impl DdlExecutor<'_> {
             filled?;
         }
         if catalog.is_populated(table.id) != has_rows {
-            view_in(&mut query)?.materialized = Some(Materialized { table: table.id, is_populated: has_rows });
-            self.session.keep(Command::AlterObject(query))?;
+            view_in(&mut query)?.materialized = Some(MaterializedStorage { table: table.id, is_populated: has_rows });
+            self.session.queue_ddl(MetaCommand::AlterObject(query))?;
             // A new version of the table ends the plans that are cached for it.
             let (table, _) = self.session.definition(table.id).await?;
-            self.session.keep_table(table)?;
+            self.session.queue_table(table)?;
         }
         Ok(done(REFRESH))
     }
@@ -103,25 +103,28 @@ impl DdlExecutor<'_> {
         let catalog = self.session.statement_catalog(&snapshot);
         let catalog = StatementCatalog { search_path: vec![PUBLIC.to_owned()], is_in_view: true, ..catalog };
         let mut writer = TableWriter::new(Arc::clone(table), snapshot, None, &catalog, cancel);
-        self.session.dml().fill_table(&mut writer, &Query::of_tree(query), &[]).await?;
+        self.session.dml().fill_table(&mut writer, &QueryStatement::of_tree(query), &[]).await?;
         self.session.dml().finish(writer).await.map(drop)
     }
 }
 
 /// The plain materialized view of this name, which the statement's role must own; `None` for all other names.
-pub(super) fn plain_materialized(name: &Name, catalog: &StatementCatalog) -> Result<Option<Arc<Table>>, SqlError> {
+pub(super) fn plain_materialized(
+    name: &QualifiedName,
+    catalog: &StatementCatalog,
+) -> Result<Option<Arc<Table>>, SqlError> {
     let table = catalog.resolve(name).filter(|table| catalog.query_of(table.id).is_some());
     table.map(|table| catalog.check_table_owner(&table).map(|()| table)).transpose()
 }
 
-fn view_in(object: &mut Object) -> Result<&mut View, SqlError> {
+fn view_in(object: &mut SchemaObject) -> Result<&mut View, SqlError> {
     match &mut object.kind {
         ObjectKind::View(view) => Ok(view),
         _ => Err(SqlError::new(INTERNAL_ERROR, "a materialized view has no query")),
     }
 }
 
-fn cannot_refresh(name: &Name, catalog: &StatementCatalog) -> SqlError {
+fn cannot_refresh(name: &QualifiedName, catalog: &StatementCatalog) -> SqlError {
     if catalog.aggregate(name).is_some() {
         return SqlError::unsupported("operation not supported on continuous aggregate")
             .with_hint("Use CALL refresh_continuous_aggregate(...), or a refresh policy.");

@@ -5,16 +5,16 @@ use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::statement::{CreateTable, HypertableCall, Statement};
-use meridian_planner_syntax::statements::insert::Insert;
+use meridian_planner_syntax::statements::insert::InsertStatement;
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::ColumnId;
 use meridian_proto::catalog::Table;
-use meridian_proto::command::Command;
+use meridian_proto::command::MetaCommand;
 use meridian_proto::continuous::INTERNAL;
 use meridian_proto::database::bucket_setting;
-use meridian_proto::object::{Object, ObjectKind, Sequence};
+use meridian_proto::object::{ObjectKind, SchemaObject, Sequence};
 use meridian_proto::role::{AccessChange, Grant, ObjectClass};
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::SUCCESSFUL_COMPLETION;
@@ -42,13 +42,13 @@ impl DdlExecutor<'_> {
         let (mut old, catalog) = self.session.definition(old.id).await?;
         let indexes = self.default_indexes(call, &old, &catalog).await?;
         old.constraints.extend(indexes);
-        let table = Name { schema: Some(INTERNAL.to_owned()), name: old.name.clone() };
+        let table = QualifiedName { schema: Some(INTERNAL.to_owned()), name: old.name.clone() };
         let create =
             CreateTable { table: table.clone(), columns: old.schema.columns.clone(), ..CreateTable::default() };
         let id = self.create_private(defined(&create, INTERNAL.to_owned(), &catalog)?.0, &catalog).await?;
         self.partition(&HypertableCall { table: table.clone(), create_default_indexes: false, ..call.clone() }, cancel)
             .await?;
-        let copy = Insert::of_query(table, parse_query_text(&format!("SELECT * FROM {}", path(&old)))?);
+        let copy = InsertStatement::of_query(table, parse_query_text(&format!("SELECT * FROM {}", path(&old)))?);
         Box::pin(self.session.dml().rewrite(&old, &Statement::Insert(Arc::new(copy)), cancel)).await?;
         let (new, _) = self.session.definition(id).await?;
         let number = new.hypertable().map_or(0, |hypertable| hypertable.id);
@@ -60,7 +60,7 @@ impl DdlExecutor<'_> {
         // Dropped columns have left gaps in the old ids.
         let renumbered = |id: ColumnId| old.schema.position_of(id).map_or(id, |at| new.schema.columns[at].id);
         for object in catalog.objects() {
-            let mut object = Object::clone(&object);
+            let mut object = SchemaObject::clone(&object);
             match &mut object.kind {
                 ObjectKind::Sequence(Sequence { owner: Some(owner), .. }) if owner.0 == old.id => {
                     *owner = (new.id, renumbered(owner.1));
@@ -71,20 +71,26 @@ impl DdlExecutor<'_> {
                 }
                 _ => continue,
             }
-            self.keep_altered(object)?;
+            self.queue_altered(object)?;
         }
         for column in old.schema.columns.iter().map(|Column { id, .. }| *id).chain([ColumnId(0)]) {
             self.copy_comment((old.id.0, column), (new.id.0, renumbered(column)), catalog)?;
         }
         if let Some(bucket) = catalog.view.setting(&bucket_setting(old.id.0)) {
-            self.session
-                .keep(Command::SetSetting { name: bucket_setting(new.id.0), value: Some(bucket.to_owned()) })?;
+            self.session.queue_ddl(MetaCommand::SetSetting {
+                name: bucket_setting(new.id.0),
+                value: Some(bucket.to_owned()),
+            })?;
         }
         let Table { namespace, name, mut constraints, mut generated, row_security, .. } = old.clone();
         constraints.iter_mut().flat_map(|of| &mut of.columns).for_each(|id| *id = renumbered(*id));
         generated.iter_mut().for_each(|of| of.column = renumbered(of.column));
-        self.session.keep(Command::DropTable { namespace: namespace.clone(), name: name.clone(), if_exists: false })?;
-        self.session.keep_table(Table {
+        self.session.queue_ddl(MetaCommand::DropTable {
+            namespace: namespace.clone(),
+            name: name.clone(),
+            if_exists: false,
+        })?;
+        self.session.queue_table(Table {
             namespace,
             name,
             constraints,
@@ -99,8 +105,8 @@ impl DdlExecutor<'_> {
     /// Takes back the default privileges of a new table, and repeats the old table's, with the transaction's changes.
     fn copy_access(&mut self, old: &Table, catalog: &StatementCatalog) -> Result<(), SqlError> {
         let (object, access) = (relation_name(&old.namespace, &old.name), catalog.view.access(old.id.0));
-        let change_of = |command: &Command| match command {
-            Command::ChangeAccess { object: named, change } if *named == object => Some(*change),
+        let change_of = |command: &MetaCommand| match command {
+            MetaCommand::ChangeAccess { object: named, change } if *named == object => Some(*change),
             _ => None,
         };
         let revoke = |grant: Grant| AccessChange::Revoke { grant, options_only: false };
@@ -114,6 +120,6 @@ impl DdlExecutor<'_> {
         changes.extend(self.session.open_mut()?.ddl().iter().filter_map(change_of));
         changes
             .into_iter()
-            .try_for_each(|change| self.session.keep(Command::ChangeAccess { object: object.clone(), change }))
+            .try_for_each(|change| self.session.queue_ddl(MetaCommand::ChangeAccess { object: object.clone(), change }))
     }
 }

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use arrow::array::Array;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::binder::Clause;
-use meridian_planner_binder::registry::{Function, Implementation, Volatility};
-use meridian_planner_binder::tree::Node;
+use meridian_planner_binder::binder::ClauseKind;
+use meridian_planner_binder::registry::{FunctionImpl, FunctionOverload, Volatility};
+use meridian_planner_binder::tree::ExprKind;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_logical::plan::Assignment;
+use meridian_planner_logical::plan::AssignmentContext;
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::catalog::Table;
 use meridian_proto::missing::MissingValue;
@@ -38,7 +38,7 @@ impl DdlExecutor<'_> {
         catalog: &StatementCatalog,
         cancel: &CancellationToken,
     ) -> Result<InitialValue, SqlError> {
-        let is_volatile = |function: &Function| function.volatility >= Volatility::Volatile;
+        let is_volatile = |function: &FunctionOverload| function.volatility >= Volatility::Volatile;
         if table.generated(column.id).is_some() || self.default_calls(table, column, catalog, &is_volatile)? {
             return Ok(InitialValue::Backfill);
         }
@@ -46,7 +46,7 @@ impl DdlExecutor<'_> {
             return Ok(InitialValue::Null);
         }
         // A routine may read the table, to which an earlier action of the statement may have added a column.
-        let is_routine = |function: &Function| matches!(function.implementation, Implementation::Routine(_));
+        let is_routine = |function: &FunctionOverload| matches!(function.implementation, FunctionImpl::Routine(_));
         if self.default_calls(table, column, catalog, &is_routine)? {
             self.session.store_columns(table.id, cancel).await?;
         }
@@ -74,15 +74,18 @@ impl DdlExecutor<'_> {
         table: &Table,
         column: &Column,
         catalog: &StatementCatalog,
-        test: &dyn Fn(&Function) -> bool,
+        test: &dyn Fn(&FunctionOverload) -> bool,
     ) -> Result<bool, SqlError> {
         let planning = self.session.planning(catalog);
         let inherited = || planning.domains().by_oid(column.domain_oid()?)?.value.default.clone();
         let Some(text) = column.default.clone().or_else(inherited) else { return Ok(false) };
-        let bound =
-            planning.bind_value(&parse_expression(&text)?, table, Assignment::to(Clause::Default, &[column]))?;
+        let bound = planning.bind_value(
+            &parse_expression(&text)?,
+            table,
+            AssignmentContext::to(ClauseKind::Default, &[column]),
+        )?;
         Ok(bound.any(&mut |part, _| {
-            matches!(&part.node, Node::Call(call) | Node::Quantified { call, .. } if test(&call.function))
+            matches!(&part.node, ExprKind::Call(call) | ExprKind::Quantified { call, .. } if test(&call.function))
         }))
     }
 }

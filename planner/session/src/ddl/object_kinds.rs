@@ -1,16 +1,16 @@
 //! The kind by which statements and messages name an object of the catalog.
 
-use meridian_planner_syntax::statement::Dropped;
-use meridian_proto::object::{Object, ObjectKind};
+use meridian_planner_syntax::statement::SchemaObjectKind;
+use meridian_proto::object::{ObjectKind, SchemaObject};
 
-pub(crate) fn kind_of(object: &Object) -> Dropped {
+pub(crate) fn kind_of(object: &SchemaObject) -> SchemaObjectKind {
     match object.kind {
-        ObjectKind::View(_) => Dropped::View,
-        ObjectKind::Sequence(_) => Dropped::Sequence,
-        ObjectKind::Schema => Dropped::Schema,
-        ObjectKind::Enum(_) | ObjectKind::Composite(_) => Dropped::Type,
-        ObjectKind::Domain(_) => Dropped::Domain,
-        ObjectKind::Routine(_) => Dropped::Function,
-        ObjectKind::Trigger(_) => Dropped::Trigger,
+        ObjectKind::View(_) => SchemaObjectKind::View,
+        ObjectKind::Sequence(_) => SchemaObjectKind::Sequence,
+        ObjectKind::Schema => SchemaObjectKind::Schema,
+        ObjectKind::Enum(_) | ObjectKind::Composite(_) => SchemaObjectKind::Type,
+        ObjectKind::Domain(_) => SchemaObjectKind::Domain,
+        ObjectKind::Routine(_) => SchemaObjectKind::Function,
+        ObjectKind::Trigger(_) => SchemaObjectKind::Trigger,
     }
 }

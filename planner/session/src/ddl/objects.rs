@@ -3,27 +3,27 @@
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_catalog::definition_printer::DefinitionPrinter;
-use meridian_planner_catalog::relation::Relation;
+use meridian_planner_catalog::relation::TableOrChunk;
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
-use meridian_planner_syntax::name::{Name, TEMPORARY};
+use meridian_planner_syntax::name::{QualifiedName, TEMPORARY};
 use meridian_planner_syntax::relation_names::visit_named_relations;
-use meridian_planner_syntax::statement::{CreateObject, DropObjects, Dropped, NewObject};
+use meridian_planner_syntax::statement::{CreateObject, DropObjects, NewObject, SchemaObjectKind};
 use meridian_planner_syntax::statements::views::has_check_option;
 use meridian_proto::catalog::Table;
-use meridian_proto::command::Command;
+use meridian_proto::command::MetaCommand;
 use meridian_proto::constraint::Constraint;
-use meridian_proto::object::{Object, ObjectKind, Sequence, View, ViewOptions};
+use meridian_proto::object::{ObjectKind, SchemaObject, Sequence, View, ViewOptions};
+use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::release::ClusterVersion;
-use meridian_proto::role::{Access, AccessChange, ObjectClass, ObjectName, PUBLIC_SCHEMA_OID, Privileges};
+use meridian_proto::role::{AccessChange, ObjectAcl, ObjectClass, ObjectName, PUBLIC_SCHEMA_OID, Privileges};
 use meridian_proto::sqlstate::{
     DEPENDENT_OBJECTS_STILL_EXIST, DUPLICATE_COLUMN, DUPLICATE_OBJECT, DUPLICATE_SCHEMA, INVALID_SCHEMA_NAME,
     INVALID_TABLE_DEFINITION, RESERVED_NAME, SYNTAX_ERROR, UNDEFINED_FUNCTION, UNDEFINED_OBJECT, UNDEFINED_PARAMETER,
     UNDEFINED_TABLE, WRONG_OBJECT_TYPE,
 };
 use meridian_proto::table_lock::LockMode;
-use meridian_proto::workspace::workspace_of;
 use meridian_proto::{ColumnId, TableId};
 use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
@@ -41,7 +41,7 @@ impl DdlExecutor<'_> {
         &mut self,
         create: &CreateObject,
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         let tag = match &create.kind {
             NewObject::View { .. } => "CREATE VIEW",
             NewObject::Sequence { .. } => "CREATE SEQUENCE",
@@ -52,21 +52,22 @@ impl DdlExecutor<'_> {
         self.session.check_may_write(tag)?;
         let catalog = self.session.catalog_for_new(&create.name, cancel).await?;
         let object = self.new_object(create, &catalog).await?;
-        let holder = catalog.object(&Name { schema: Some(object.namespace.clone()), name: object.name.clone() });
+        let holder =
+            catalog.object(&QualifiedName { schema: Some(object.namespace.clone()), name: object.name.clone() });
         if let Some(replaced) = holder.filter(|holder| create.replaces && matches!(holder.kind, ObjectKind::View(_))) {
             catalog.check_owner(replaced.oid, "view", &replaced.name)?;
             check_plain_view(&replaced)?;
             check_no_cycle(&object, &catalog)?;
             check_replaceable(&replaced, &object)?;
-            self.session.keep(Command::AlterObject(Object { oid: replaced.oid, ..object }))?;
+            self.session.queue_ddl(MetaCommand::AlterObject(SchemaObject { oid: replaced.oid, ..object }))?;
         } else if let Err(taken) = check_name(&object, &catalog) {
             self.session.skip_if(create.if_not_exists, taken)?;
         } else {
             if object.kind == ObjectKind::Schema && object.name == PUBLIC {
-                let access = Access { object: PUBLIC_SCHEMA_OID, owner: catalog.actor.role, grants: Vec::new() };
+                let access = ObjectAcl { object: PUBLIC_SCHEMA_OID, owner: catalog.actor.role, grants: Vec::new() };
                 self.create_public_schema(&access, &catalog)?;
             } else {
-                self.keep_new_object(object, &catalog).await?;
+                self.queue_new_object(object, &catalog).await?;
             }
             if let NewObject::Schema { owner: Some(owner) } = &create.kind {
                 self.give_to(owner, ObjectName::Schema(create.name.name.clone()), &catalog)?;
@@ -79,19 +80,19 @@ impl DdlExecutor<'_> {
         &mut self,
         create: &CreateObject,
         catalog: &StatementCatalog,
-    ) -> Result<Object, SqlError> {
+    ) -> Result<SchemaObject, SqlError> {
         let mut name = create.name.clone();
         let kind = match &create.kind {
             NewObject::Schema { .. } => {
                 check_schema_name(&name.name)?;
                 catalog.check_database(Privileges::CREATE)?;
-                return Ok(Object::new(name.name.clone(), name.name, ObjectKind::Schema));
+                return Ok(SchemaObject::new(name.name.clone(), name.name, ObjectKind::Schema));
             }
             NewObject::View { query, columns, options } => {
                 let view = self.view(query, columns, storable_options(options.clone(), catalog)?, catalog).await?;
                 // A view of a temporary table ends with it.
                 visit_named_relations(&mut ast::Query::clone(query), &mut |read, _| {
-                    if catalog.namespace_of(read).and_then(workspace_of).is_some() {
+                    if catalog.namespace_of(read).and_then(pending_ddl_of).is_some() {
                         name.schema = Some(TEMPORARY.to_owned());
                     }
                     Ok(())
@@ -106,13 +107,13 @@ impl DdlExecutor<'_> {
             NewObject::Composite(attributes) => ObjectKind::Composite(new_attributes(attributes, catalog)?),
             NewObject::Domain(column) => ObjectKind::Domain(Box::new(self.new_domain(&name, column, catalog).await?)),
         };
-        Ok(Object::new(catalog.namespace_for_new(&name)?, name.name, kind))
+        Ok(SchemaObject::new(catalog.namespace_for_new(&name)?, name.name, kind))
     }
 
     /// Adds an object of the statement's role to the transaction. Returns its OID.
-    pub(crate) async fn keep_new_object(
+    pub(crate) async fn queue_new_object(
         &mut self,
-        mut object: Object,
+        mut object: SchemaObject,
         catalog: &StatementCatalog,
     ) -> Result<u32, SqlError> {
         let oid = self.session.allocate_oids(1).await?;
@@ -124,7 +125,7 @@ impl DdlExecutor<'_> {
             }
             // The query of a materialized view gets no default privileges, which would show rows before their refresh.
             ObjectKind::View(view) if view.materialized.is_some() => {
-                vec![Command::ChangeAccess { object: relation, change: AccessChange::Own(catalog.actor.role) }]
+                vec![MetaCommand::ChangeAccess { object: relation, change: AccessChange::Own(catalog.actor.role) }]
             }
             ObjectKind::View(_) | ObjectKind::Enum(_) | ObjectKind::Domain(_) | ObjectKind::Composite(_) => {
                 Self::ownership(catalog, &relation, ObjectClass::Relation)
@@ -136,8 +137,8 @@ impl DdlExecutor<'_> {
                 Self::ownership(catalog, &relation, ObjectClass::Sequence)
             }
         };
-        self.session.keep(Command::CreateObject { object, replaces: false, if_not_exists: false })?;
-        access.into_iter().try_for_each(|command| self.session.keep(command))?;
+        self.session.queue_ddl(MetaCommand::CreateObject { object, replaces: false, if_not_exists: false })?;
+        access.into_iter().try_for_each(|command| self.session.queue_ddl(command))?;
         Ok(oid)
     }
 
@@ -171,16 +172,16 @@ impl DdlExecutor<'_> {
 
     pub(super) async fn drop_tables(
         &mut self,
-        names: &[Name],
+        names: &[QualifiedName],
         if_exists: bool,
         cascade: bool,
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         self.session.check_may_write("DROP TABLE")?;
         let catalog = self.session.catalog_now(cancel).await?;
         let (mut tables, mut chunks) = (Vec::new(), Vec::new());
         for name in names {
-            if let Some(Relation::Chunk(table, chunk)) = catalog.named_chunk(name) {
+            if let Some(TableOrChunk::Chunk(table, chunk)) = catalog.named_chunk(name) {
                 catalog.check_table_owner(&table)?;
                 chunks.push((table, chunk));
                 continue;
@@ -205,19 +206,19 @@ impl DdlExecutor<'_> {
         &mut self,
         drop: &DropObjects,
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         let tag = format!("DROP {}", drop.kind.word().to_uppercase());
         self.session.check_may_write(&tag)?;
         let mut objects = Vec::new();
         for name in &drop.names {
             let catalog = self.session.catalog_now(cancel).await?;
-            if let Some((table, place)) = find_index(&catalog, name).filter(|_| drop.kind == Dropped::Index) {
+            if let Some((table, place)) = find_index(&catalog, name).filter(|_| drop.kind == SchemaObjectKind::Index) {
                 catalog.check_table_owner(&table)?;
                 check_plain_index(&table, &table.constraints[place])?;
                 self.session.lock_definition(&table, LockMode::AccessExclusive, &catalog, cancel).await?;
                 self.session.lock_table(table.id, None, cancel).await?;
                 self.remove_constraint(table.id, &name.name, drop.cascade).await?;
-            } else if drop.kind == Dropped::Schema && name.name == PUBLIC && catalog.has_schema(PUBLIC) {
+            } else if drop.kind == SchemaObjectKind::Schema && name.name == PUBLIC && catalog.has_schema(PUBLIC) {
                 Box::pin(self.drop_public_schema(drop.cascade, &catalog, cancel)).await?;
             } else if let Some(object) = owned_object(&catalog, drop.kind, name)? {
                 check_plain_view(&object)?;
@@ -234,25 +235,30 @@ impl DdlExecutor<'_> {
 /// Finds an object that the statement's role must own.
 pub(crate) fn owned_object(
     catalog: &StatementCatalog,
-    kind: Dropped,
-    name: &Name,
-) -> Result<Option<Arc<Object>>, SqlError> {
-    let found = if kind == Dropped::Schema { catalog.schema(&name.name) } else { catalog.object(name) };
+    kind: SchemaObjectKind,
+    name: &QualifiedName,
+) -> Result<Option<Arc<SchemaObject>>, SqlError> {
+    let found = if kind == SchemaObjectKind::Schema { catalog.schema(&name.name) } else { catalog.object(name) };
     match found {
-        Some(object) if kind_of(&object) == kind || (kind_of(&object), kind) == (Dropped::Domain, Dropped::Type) => {
+        Some(object)
+            if kind_of(&object) == kind
+                || (kind_of(&object), kind) == (SchemaObjectKind::Domain, SchemaObjectKind::Type) =>
+        {
             catalog.check_owner(object.oid, kind.word(), &object.name).map(|()| Some(object))
         }
-        None if kind == Dropped::Schema || catalog.resolve(name).is_none() => Ok(None),
+        None if kind == SchemaObjectKind::Schema || catalog.resolve(name).is_none() => Ok(None),
         _ => Err(SqlError::new(WRONG_OBJECT_TYPE, format!("\"{}\" is not a {}", name.name, kind.word()))),
     }
 }
 
-pub(crate) fn no_object(kind: Dropped, name: &Name) -> SqlError {
+pub(crate) fn no_object(kind: SchemaObjectKind, name: &QualifiedName) -> SqlError {
     let sqlstate = match kind {
-        Dropped::Schema => INVALID_SCHEMA_NAME,
-        Dropped::Index | Dropped::Type | Dropped::Domain | Dropped::Trigger => UNDEFINED_OBJECT,
-        Dropped::Function => UNDEFINED_FUNCTION,
-        Dropped::View | Dropped::Sequence => UNDEFINED_TABLE,
+        SchemaObjectKind::Schema => INVALID_SCHEMA_NAME,
+        SchemaObjectKind::Index | SchemaObjectKind::Type | SchemaObjectKind::Domain | SchemaObjectKind::Trigger => {
+            UNDEFINED_OBJECT
+        }
+        SchemaObjectKind::Function => UNDEFINED_FUNCTION,
+        SchemaObjectKind::View | SchemaObjectKind::Sequence => UNDEFINED_TABLE,
     };
     SqlError::new(sqlstate, format!("{} \"{}\" does not exist", kind.word(), name.name))
 }
@@ -272,7 +278,7 @@ pub(crate) fn storable_options(options: ViewOptions, catalog: &StatementCatalog)
 
 /// Resolves OWNED BY of a sequence.
 pub(crate) fn owning_column(
-    owner: Option<&(Name, String)>,
+    owner: Option<&(QualifiedName, String)>,
     catalog: &StatementCatalog,
 ) -> Result<Option<(TableId, ColumnId)>, SqlError> {
     let Some((table, column)) = owner else { return Ok(None) };
@@ -280,8 +286,8 @@ pub(crate) fn owning_column(
     Ok(Some((table.id, named_column(&table, column)?.id)))
 }
 
-fn check_name(object: &Object, catalog: &StatementCatalog) -> Result<(), SqlError> {
-    let Object { namespace, name, kind, .. } = object;
+fn check_name(object: &SchemaObject, catalog: &StatementCatalog) -> Result<(), SqlError> {
+    let SchemaObject { namespace, name, kind, .. } = object;
     match kind {
         ObjectKind::Schema if catalog.has_schema(name) => Err(schema_exists(name)),
         ObjectKind::Schema => Ok(()),
@@ -293,7 +299,7 @@ fn check_name(object: &Object, catalog: &StatementCatalog) -> Result<(), SqlErro
 }
 
 /// A view may only gain columns at its end, because other views read the existing ones.
-fn check_replaceable(old: &Object, new: &Object) -> Result<(), SqlError> {
+fn check_replaceable(old: &SchemaObject, new: &SchemaObject) -> Result<(), SqlError> {
     let (ObjectKind::View(old), ObjectKind::View(new)) = (&old.kind, &new.kind) else { return Ok(()) };
     let message = match old.columns.iter().zip(&new.columns).find(|(from, to)| from != to) {
         _ if new.columns.len() < old.columns.len() => "cannot drop columns from view".to_owned(),
@@ -303,7 +309,7 @@ fn check_replaceable(old: &Object, new: &Object) -> Result<(), SqlError> {
     Err(SqlError::new(INVALID_TABLE_DEFINITION, message))
 }
 
-fn check_plain_view(object: &Object) -> Result<(), SqlError> {
+fn check_plain_view(object: &SchemaObject) -> Result<(), SqlError> {
     if object.continuous().is_none() {
         return Ok(());
     }

@@ -3,22 +3,22 @@
 
 use std::sync::Arc;
 
-use meridian_planner_base::error::{Place, SqlError};
+use meridian_planner_base::error::{SourceLocation, SqlError};
 use meridian_planner_base::supervision::uninterrupted;
-use meridian_planner_binder::binder::Clause;
+use meridian_planner_binder::binder::ClauseKind;
 use meridian_planner_binder::print::print_value;
-use meridian_planner_binder::registry::{Function, Implementation};
-use meridian_planner_binder::tree::{Node, Query};
-use meridian_planner_catalog::routines::callee::Callee;
+use meridian_planner_binder::registry::{FunctionImpl, FunctionOverload};
+use meridian_planner_binder::tree::{BoundQuery, ExprKind};
+use meridian_planner_catalog::routines::callee::ResolvedRoutine;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_logical::plan::Assignment;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_logical::plan::AssignmentContext;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::routines::calls::calls_in;
 use meridian_planner_syntax::routines::expressions::with_calls_renamed;
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::catalog::Table;
-use meridian_proto::command::Command;
-use meridian_proto::object::{Object, ObjectKind, View};
+use meridian_proto::command::MetaCommand;
+use meridian_proto::object::{ObjectKind, SchemaObject, View};
 
 use super::DdlExecutor;
 use super::definitions::{height, within_view};
@@ -26,8 +26,8 @@ use super::definitions::{height, within_view};
 #[derive(Clone, Copy)]
 pub(crate) struct RoutineRename<'a> {
     pub oid: u32,
-    pub from: &'a Name,
-    pub to: &'a Name,
+    pub from: &'a QualifiedName,
+    pub to: &'a QualifiedName,
 }
 
 impl RoutineRename<'_> {
@@ -52,10 +52,12 @@ impl DdlExecutor<'_> {
         let calls = |text: &str| may_call(text, name) || rename.is_some_and(|rename| may_call(text, &rename.from.name));
         self.keep_calls_of_views(name, rename, &calls, before)?;
         let after = self.session.current_catalog();
-        for code in self.code_expressions().iter().filter(|code| calls(&code.text)) {
-            let Some(meant) = self.bound_code(&code.text, &code.scope, before) else { continue };
-            let text = spelling_of(meant, &code.text, rename, &|text| self.bound_code(text, &code.scope, &after));
-            self.replace_code(code, text.ok_or_else(|| would_change(name, &code.owner_name()))?)?;
+        for code in self.routine_expressions().iter().filter(|code| calls(&code.text)) {
+            let Some(meant) = self.bound_routine_expression(&code.text, &code.scope, before) else { continue };
+            let text = spelling_of(meant, &code.text, rename, &|text| {
+                self.bound_routine_expression(text, &code.scope, &after)
+            });
+            self.replace_routine_expression(code, text.ok_or_else(|| would_change(name, &code.owner_name()))?)?;
         }
         let keep = |ddl: &DdlExecutor<'_>, text: &str, table: &Table| {
             let kept = match calls(text).then(|| ddl.bound_value(text, table, before)) {
@@ -75,7 +77,7 @@ impl DdlExecutor<'_> {
         calls: &dyn Fn(&str) -> bool,
         before: &StatementCatalog,
     ) -> Result<(), SqlError> {
-        let bound = |object: Arc<Object>| match object.kind.clone() {
+        let bound = |object: Arc<SchemaObject>| match object.kind.clone() {
             ObjectKind::View(view) if calls(&view.query) => Some((self.bound_view(&view.query, before)?, view, object)),
             _ => None,
         };
@@ -99,14 +101,14 @@ impl DdlExecutor<'_> {
             });
             let query = printed.ok_or_else(|| would_change(name, &format!("view {}", object.name)))?;
             let kind = ObjectKind::View(View { query, ..view });
-            self.session.keep(Command::AlterObject(Object { kind, ..Object::clone(&object) }))?;
+            self.session.queue_ddl(MetaCommand::AlterObject(SchemaObject { kind, ..SchemaObject::clone(&object) }))?;
         }
         Ok(())
     }
 
     /// `None` if an expression of a table is not valid in this catalog.
-    pub(super) fn bound_value(&self, text: &str, table: &Table, catalog: &StatementCatalog) -> Option<Query> {
-        let to = Assignment::to(Clause::Where, &[]);
+    pub(super) fn bound_value(&self, text: &str, table: &Table, catalog: &StatementCatalog) -> Option<BoundQuery> {
+        let to = AssignmentContext::to(ClauseKind::Where, &[]);
         uninterrupted(|| {
             self.session.planning(&within_view(catalog)).bind_value(&parse_expression(text).ok()?, table, to).ok()
         })
@@ -115,10 +117,10 @@ impl DdlExecutor<'_> {
 
 /// A text that `bind` reads as the value of `meant`, as close to the written one as possible.
 fn spelling_of(
-    mut meant: Query,
+    mut meant: BoundQuery,
     written: &str,
     rename: Option<RoutineRename<'_>>,
-    bind: &dyn Fn(&str) -> Option<Query>,
+    bind: &dyn Fn(&str) -> Option<BoundQuery>,
 ) -> Option<String> {
     let mut texts = vec![written.to_owned()];
     if let Some(rename) = rename {
@@ -133,22 +135,22 @@ fn spelling_of(
 }
 
 /// The default of a parameter gets one more cast to its type each time that it is bound.
-fn is_spelled(mut found: Query, typed: &str) -> bool {
+fn is_spelled(mut found: BoundQuery, typed: &str) -> bool {
     if print_value(&found) == typed {
         return true;
     }
     match found.targets.pop().map(|value| (value.node, value.of)) {
-        Some((Node::Cast(value, _), of)) if value.of == of => found.targets.push(*value),
+        Some((ExprKind::Cast(value, _), of)) if value.of == of => found.targets.push(*value),
         _ => return false,
     }
     print_value(&found) == typed
 }
 
 /// The places of a routine's calls, where they are known.
-pub(super) fn call_places(query: Option<Query>, oid: u32) -> Vec<Option<Place>> {
+pub(super) fn call_places(query: Option<BoundQuery>, oid: u32) -> Vec<Option<SourceLocation>> {
     let mut places = Vec::new();
     query.unwrap_or_default().any(&mut |part, _| {
-        if let Node::Call(call) = &part.node
+        if let ExprKind::Call(call) = &part.node
             && is_routine(&call.function, oid)
         {
             places.push(part.place);
@@ -158,9 +160,9 @@ pub(super) fn call_places(query: Option<Query>, oid: u32) -> Vec<Option<Place>> 
     places
 }
 
-fn is_routine(function: &Function, oid: u32) -> bool {
-    let Implementation::Routine(routine) = &function.implementation else { return false };
-    routine.downcast_ref::<Callee>().is_some_and(|callee| callee.oid == oid)
+fn is_routine(function: &FunctionOverload, oid: u32) -> bool {
+    let FunctionImpl::Routine(routine) = &function.implementation else { return false };
+    routine.downcast_ref::<ResolvedRoutine>().is_some_and(|callee| callee.oid == oid)
 }
 
 /// Looking for the letters first saves splitting every stored text into tokens.

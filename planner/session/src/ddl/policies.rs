@@ -4,18 +4,18 @@ use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::supervision::uninterrupted;
-use meridian_planner_binder::print::{Naming, used_columns};
-use meridian_planner_binder::tree::Query;
+use meridian_planner_binder::print::{ColumnNaming, used_columns};
+use meridian_planner_binder::tree::BoundQuery;
 use meridian_planner_catalog::definition_printer::DefinitionPrinter;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::policy_texts::{as_query, condition_of};
 use meridian_planner_syntax::printing::sql_text;
 use meridian_planner_syntax::statements::alter_table::{PolicyChange, PolicyClauses};
 use meridian_planner_syntax::trees::parse_expression;
 use meridian_proto::RoleId;
 use meridian_proto::catalog::Table;
-use meridian_proto::command::Command;
+use meridian_proto::command::MetaCommand;
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::role::{AccessChange, EVERYBODY};
 use meridian_proto::row_security::{Policy, PolicyCommand};
@@ -24,14 +24,14 @@ use sqlparser::ast;
 
 use super::DdlExecutor;
 use super::definitions::{name_of, within_view};
-use super::table_texts::may_name;
+use super::table_expressions::may_name;
 
 /// A condition of a policy, bound as a query over its table.
 pub(super) struct BoundCondition {
     table: Arc<Table>,
     policy: String,
     text: String,
-    query: Query,
+    query: BoundQuery,
 }
 
 impl DdlExecutor<'_> {
@@ -72,15 +72,15 @@ impl DdlExecutor<'_> {
         policies.retain(|known| known.name != name);
         policies.extend(policy);
         policies.sort_by(|one, other| one.name.cmp(&other.name));
-        self.keep_row_security(table, catalog)
+        self.queue_row_security(table, catalog)
     }
 
     /// `before` has the table as it was.
-    pub(super) fn keep_row_security(&mut self, table: Table, before: &StatementCatalog) -> Result<(), SqlError> {
+    pub(super) fn queue_row_security(&mut self, table: Table, before: &StatementCatalog) -> Result<(), SqlError> {
         if table.row_security.is_used() {
             before.view.cluster_version().require(ClusterVersion::SECOND, "row-level security")?;
         }
-        self.session.keep_table(table)?;
+        self.session.queue_table(table)?;
         self.session.current_catalog().check_aggregate_owners(before)
     }
 
@@ -141,7 +141,7 @@ impl DdlExecutor<'_> {
         self.cascade_to(cascade, what, &format!("policy {name} on table {}", table.name))?;
         let (mut table, _) = self.session.definition(table.id).await?;
         table.row_security.policies.retain(|policy| policy.name != name);
-        self.session.keep_table(table)
+        self.session.queue_table(table)
     }
 
     /// The part of DROP OWNED that takes roles out of policies.
@@ -155,7 +155,7 @@ impl DdlExecutor<'_> {
                     catalog.check_table_owner(&table)?;
                 }
                 table.row_security.map_roles(|role| (!roles.contains(&role)).then_some(role));
-                self.session.keep_table(table)?;
+                self.session.queue_table(table)?;
             }
         }
         Ok(())
@@ -176,7 +176,7 @@ impl DdlExecutor<'_> {
     }
 
     /// The conditions that may read a relation, without those that cannot be bound anyway.
-    pub(super) fn policy_readers(&self, relation: &Name, catalog: &StatementCatalog) -> Vec<BoundCondition> {
+    pub(super) fn policy_readers(&self, relation: &QualifiedName, catalog: &StatementCatalog) -> Vec<BoundCondition> {
         let mut readers = Vec::new();
         for table in catalog.tables() {
             for policy in &table.row_security.policies {
@@ -200,7 +200,7 @@ impl DdlExecutor<'_> {
     pub(super) async fn follow_column(
         &mut self,
         readers: Vec<BoundCondition>,
-        naming: Naming<'_>,
+        naming: ColumnNaming<'_>,
     ) -> Result<(), SqlError> {
         for reader in readers {
             let (mut table, catalog) = self.session.definition(reader.table.id).await?;
@@ -224,18 +224,18 @@ impl DdlExecutor<'_> {
                 .conditions_mut()
                 .filter(|text| **text == reader.text)
                 .for_each(|text| text.clone_from(&printed));
-            self.session.keep_table(table)?;
+            self.session.queue_table(table)?;
         }
         Ok(())
     }
 
     /// Rejects new owners with which a continuous aggregate would read the protected table of another role.
-    pub(super) fn check_new_owners(commands: &[Command], before: &StatementCatalog) -> Result<(), SqlError> {
+    pub(super) fn check_new_owners(commands: &[MetaCommand], before: &StatementCatalog) -> Result<(), SqlError> {
         let mut after = before.clone();
         let overlay = Arc::make_mut(&mut after.overlay);
         overlay.access.clear();
         for command in commands {
-            if let Command::ChangeAccess { object, change: change @ AccessChange::Own(_) } = command {
+            if let MetaCommand::ChangeAccess { object, change: change @ AccessChange::Own(_) } = command {
                 overlay.note_access(&before.view, object, *change);
             }
         }

@@ -5,24 +5,24 @@ use std::sync::Arc;
 
 use datafusion::scalar::ScalarValue;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_base::password::verifier_of;
 use meridian_planner_catalog::actor::role_id;
 use meridian_planner_catalog::routines::lookup::definition_of;
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
-use meridian_planner_logical::plan::{Planning, is_built_in};
+use meridian_planner_logical::plan::{StatementPlanner, is_built_in};
 use meridian_planner_logical::row_expressions::constant_of;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::statements::roles::{
-    MemberChange, PrivilegeChange, RoleOptions, RoleSpec, RoleStatement, Target, Targets,
+    GrantTarget, GrantTargets, MemberChange, PrivilegeChange, RoleOptions, RoleSpec, RoleStatement,
 };
-use meridian_proto::command::Command;
+use meridian_proto::command::MetaCommand;
 use meridian_proto::database::{Database, no_database};
 use meridian_proto::object::ObjectKind;
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::role::{
-    AccessChange, BOOTSTRAP, DATABASE_OWNER, DefaultGrant, EVERYBODY, Grant, Membership, ObjectClass, ObjectName,
-    PUBLIC_SCHEMA_OID, Privileges, Role,
+    AccessChange, BOOTSTRAP, DATABASE_OWNER, DefaultGrant, EVERYBODY, Grant, ObjectClass, ObjectName,
+    PUBLIC_SCHEMA_OID, Privileges, Role, RoleMembership,
 };
 use meridian_proto::sqlstate::{
     DEPENDENT_OBJECTS_STILL_EXIST, INSUFFICIENT_PRIVILEGE, INVALID_DATETIME_FORMAT, INVALID_SCHEMA_NAME, OBJECT_IN_USE,
@@ -45,15 +45,15 @@ struct Object {
     shown: String,
 }
 
-pub(super) fn refused(what: &str) -> SqlError {
+pub(super) fn permission_denied(what: &str) -> SqlError {
     SqlError::new(INSUFFICIENT_PRIVILEGE, format!("permission denied to {what}"))
 }
 
 impl DdlExecutor<'_> {
     /// Commands that give a new object its owner, and the default privileges of that owner.
-    pub(super) fn ownership(catalog: &StatementCatalog, name: &ObjectName, class: ObjectClass) -> Vec<Command> {
+    pub(super) fn ownership(catalog: &StatementCatalog, name: &ObjectName, class: ObjectClass) -> Vec<MetaCommand> {
         let actor = &catalog.actor;
-        let change = |change| Command::ChangeAccess { object: name.clone(), change };
+        let change = |change| MetaCommand::ChangeAccess { object: name.clone(), change };
         let mut commands = Vec::new();
         if actor.role != BOOTSTRAP {
             commands.push(change(AccessChange::Own(actor.role)));
@@ -86,7 +86,7 @@ impl DdlExecutor<'_> {
         &mut self,
         statement: &RoleStatement,
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         self.session.check_may_write(statement.tag())?;
         let snapshot = self.session.statement_snapshot(cancel).await?;
         let catalog = self.session.statement_catalog(&snapshot);
@@ -115,7 +115,7 @@ impl DdlExecutor<'_> {
             RoleStatement::Members(change) => self.change_members(change, &catalog, cancel).await?,
             RoleStatement::Privileges(change) => {
                 let commands = self.privilege_commands(change, &catalog)?;
-                self.propose_or_keep(commands, &catalog, cancel).await?;
+                self.propose_or_queue(commands, &catalog, cancel).await?;
             }
             RoleStatement::Defaults { creators, schemas, change } => {
                 self.change_defaults(creators, schemas, change, &catalog, cancel).await?;
@@ -128,9 +128,9 @@ impl DdlExecutor<'_> {
                 if object.class == ObjectClass::Database
                     && !(catalog.actor.creates_databases || catalog.actor.is_superuser)
                 {
-                    return Err(refused("change owner of database"));
+                    return Err(permission_denied("change owner of database"));
                 }
-                self.propose_or_keep(commands, &catalog, cancel).await?;
+                self.propose_or_queue(commands, &catalog, cancel).await?;
             }
             RoleStatement::ReassignOwned { from, to } => {
                 let to = self.role_of(to, &catalog)?;
@@ -142,7 +142,7 @@ impl DdlExecutor<'_> {
                     }
                 }
                 commands.extend(catalog.reassign_jobs(&from, to)?);
-                self.propose_or_keep(commands, &catalog, cancel).await?;
+                self.propose_or_queue(commands, &catalog, cancel).await?;
             }
             RoleStatement::DropOwned { roles, cascade } => {
                 let roles = self.roles_of(roles, &catalog)?;
@@ -152,7 +152,7 @@ impl DdlExecutor<'_> {
                     self.session.notice("NOTICE", SUCCESSFUL_COMPLETION, message.to_owned());
                     commands.push(release);
                 }
-                self.propose_or_keep(commands, &catalog, cancel).await?;
+                self.propose_or_queue(commands, &catalog, cancel).await?;
                 Box::pin(self.remove_owned(&roles, *cascade, &catalog, cancel)).await?;
                 Box::pin(self.release_policies(&roles)).await?;
             }
@@ -174,9 +174,9 @@ impl DdlExecutor<'_> {
     }
 
     /// Proposes the commands, or keeps them for the commit of the open transaction.
-    async fn propose_or_keep(
+    async fn propose_or_queue(
         &mut self,
-        commands: Vec<Command>,
+        commands: Vec<MetaCommand>,
         catalog: &StatementCatalog,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
@@ -187,7 +187,7 @@ impl DdlExecutor<'_> {
         match &mut self.session.transaction {
             Some(open) => commands.into_iter().for_each(|command| open.push(&catalog.view, command)),
             None => {
-                self.propose(Command::Batch(commands), cancel).await?;
+                self.propose(MetaCommand::Batch(commands), cancel).await?;
             }
         }
         Ok(())
@@ -201,7 +201,7 @@ impl DdlExecutor<'_> {
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
         if !catalog.actor.creates_roles && !catalog.actor.is_superuser {
-            return Err(refused("create role"));
+            return Err(permission_denied("create role"));
         }
         if options.is_superuser == Some(true) && !catalog.actor.is_superuser {
             return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, "must be superuser to create superusers"));
@@ -214,10 +214,10 @@ impl DdlExecutor<'_> {
             .map(|(member, is_admin)| Ok((self.role_of(member, catalog)?, *is_admin)))
             .collect::<Result<_, SqlError>>()?;
         let read = self.read_options(options, catalog)?;
-        let member_of = groups.into_iter().map(|role| Membership { role, is_admin: false }).collect();
+        let member_of = groups.into_iter().map(|role| RoleMembership { role, is_admin: false }).collect();
         let mut role = Role { name: name.to_owned(), inherits: true, member_of, ..Role::default() };
         read.apply(&mut role);
-        self.propose(Command::CreateRole(Box::new(role)), cancel).await?;
+        self.propose(MetaCommand::CreateRole(Box::new(role)), cancel).await?;
         if members.is_empty() {
             return Ok(());
         }
@@ -243,7 +243,7 @@ impl DdlExecutor<'_> {
             let role = role.ok_or_else(|| SqlError::unsupported("predefined roles cannot be changed"))?;
             let mut role = Role::clone(&role);
             change(&mut role);
-            match self.propose(Command::AlterRole(Box::new(role)), cancel).await {
+            match self.propose(MetaCommand::AlterRole(Box::new(role)), cancel).await {
                 Err(error) if error.sqlstate == SERIALIZATION_FAILURE && tries < TRIES_MAX => tries += 1,
                 result => return result.map(|_| ()),
             }
@@ -265,7 +265,7 @@ impl DdlExecutor<'_> {
                 }
                 Ok(id) => {
                     check_manages(catalog, id, &RoleOptions::default())?;
-                    commands.push(Command::DropRole { role: id });
+                    commands.push(MetaCommand::DropRole { role: id });
                 }
                 Err(error) if if_exists && error.sqlstate == UNDEFINED_OBJECT => {
                     self.session.notice("NOTICE", SUCCESSFUL_COMPLETION, format!("{}, skipping", error.message));
@@ -277,7 +277,7 @@ impl DdlExecutor<'_> {
             return Ok(());
         }
         let holdings = holdings(&commands, catalog);
-        self.propose(Command::Batch(commands), cancel).await.map(drop).map_err(|error| match holdings {
+        self.propose(MetaCommand::Batch(commands), cancel).await.map(drop).map_err(|error| match holdings {
             Some(detail) if error.sqlstate == DEPENDENT_OBJECTS_STILL_EXIST => error.with_detail(detail),
             _ => error,
         })
@@ -313,11 +313,11 @@ impl DdlExecutor<'_> {
         &mut self,
         change: &PrivilegeChange,
         catalog: &StatementCatalog,
-    ) -> Result<Vec<Command>, SqlError> {
+    ) -> Result<Vec<MetaCommand>, SqlError> {
         let grantees = self.grantees(&change.roles, catalog)?;
         let objects = match &change.targets {
-            Targets::Open => return Ok(Vec::new()),
-            Targets::RoutinesIn(is_procedure, schemas) => {
+            GrantTargets::Open => return Ok(Vec::new()),
+            GrantTargets::RoutinesIn(is_procedure, schemas) => {
                 let mut all = catalog.objects();
                 all.retain(|of| {
                     schemas.contains(&of.namespace)
@@ -325,18 +325,18 @@ impl DdlExecutor<'_> {
                 });
                 all.iter().map(|routine| routine_object(routine)).collect()
             }
-            Targets::Objects(targets) => {
+            GrantTargets::Objects(targets) => {
                 // Everybody may call the built-in functions.
-                let is_own = |target: &Target| matches!(target, Target::Routine(of) if catalog.routines(&of.name).is_empty() && is_built_in(&of.name.name));
+                let is_own = |target: &GrantTarget| matches!(target, GrantTarget::Routine(of) if catalog.routines(&of.name).is_empty() && is_built_in(&of.name.name));
                 targets
                     .iter()
                     .filter(|target| !is_own(target))
                     .map(|target| find_object(target, catalog))
                     .collect::<Result<Vec<_>, _>>()?
             }
-            Targets::AllIn(class, schemas) => {
+            GrantTargets::AllIn(class, schemas) => {
                 for schema in schemas {
-                    catalog.namespace_for_new(&Name { schema: Some(schema.clone()), name: String::new() })?;
+                    catalog.namespace_for_new(&QualifiedName { schema: Some(schema.clone()), name: String::new() })?;
                 }
                 let is_in = |object: &Object| {
                     object.class == *class
@@ -363,7 +363,7 @@ impl DdlExecutor<'_> {
                 } else {
                     AccessChange::Revoke { grant, options_only: change.option }
                 };
-                commands.push(Command::ChangeAccess { object: object.name.clone(), change });
+                commands.push(MetaCommand::ChangeAccess { object: object.name.clone(), change });
             }
         }
         Ok(commands)
@@ -384,7 +384,7 @@ impl DdlExecutor<'_> {
             return Ok(asked);
         }
         if held.is_empty() {
-            return Err(refused_object(object));
+            return Err(permission_denied_for(object));
         }
         let (sqlstate, what) = if is_grant {
             (PRIVILEGE_NOT_GRANTED, "were granted")
@@ -410,10 +410,10 @@ impl DdlExecutor<'_> {
         catalog: &StatementCatalog,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        let Targets::AllIn(class, _) = change.targets else { return Ok(()) };
+        let GrantTargets::AllIn(class, _) = change.targets else { return Ok(()) };
         let creators = if creators.is_empty() { vec![catalog.actor.role] } else { self.roles_of(creators, catalog)? };
         if let Some(other) = creators.iter().find(|role| !catalog.actor.is_member(**role)) {
-            return Err(refused(&format!("change default privileges of role {other}")));
+            return Err(permission_denied(&format!("change default privileges of role {other}")));
         }
         let grantees = self.grantees(&change.roles, catalog)?;
         let namespaces: Vec<Option<String>> =
@@ -462,7 +462,7 @@ impl DdlExecutor<'_> {
             None => None,
             Some(text) if text == "infinity" => Some(None),
             Some(text) => {
-                let planning = Planning::new(&self.session.gateway.base, self.session.environment(), catalog);
+                let planning = StatementPlanner::new(&self.session.gateway.base, self.session.environment(), catalog);
                 let literal = ast::Expr::Value(ast::Value::SingleQuotedString(text.clone()).into());
                 match constant_of(&planning, &literal, &SqlType::Timestamptz)? {
                     ScalarValue::TimestampMicrosecond(us, _) => Some(us.map(TimeUs)),
@@ -506,7 +506,7 @@ impl ReadOptions {
 fn join(role: &mut Role, group: RoleId, is_admin: bool) {
     match role.member_of.iter_mut().find(|of| of.role == group) {
         Some(of) => of.is_admin |= is_admin,
-        None => role.member_of.push(Membership { role: group, is_admin }),
+        None => role.member_of.push(RoleMembership { role: group, is_admin }),
     }
 }
 
@@ -568,8 +568,8 @@ pub(super) fn check_manages(catalog: &StatementCatalog, role: RoleId, options: &
 }
 
 /// Names the databases in which the roles of these DROP ROLE commands own something or have privileges.
-fn holdings(commands: &[Command], catalog: &StatementCatalog) -> Option<String> {
-    let is_dropped = |role: RoleId| commands.contains(&Command::DropRole { role });
+fn holdings(commands: &[MetaCommand], catalog: &StatementCatalog) -> Option<String> {
+    let is_dropped = |role: RoleId| commands.contains(&MetaCommand::DropRole { role });
     let holds = |database: &&Arc<Database>| {
         let view = catalog.view.of_database(database.id);
         let oids = view.tables().map(|table| table.id.0).chain(view.objects().map(|object| object.oid));
@@ -583,7 +583,7 @@ fn holdings(commands: &[Command], catalog: &StatementCatalog) -> Option<String> 
     lines.reduce(|all, line| format!("{all}\n{line}"))
 }
 
-fn refused_object(object: &Object) -> SqlError {
+fn permission_denied_for(object: &Object) -> SqlError {
     let kind = match object.class {
         ObjectClass::Relation => "table",
         ObjectClass::Sequence => "sequence",
@@ -596,41 +596,41 @@ fn refused_object(object: &Object) -> SqlError {
 
 /// The command that gives an object to another role. A role can only give away what it owns, to a role that it is a
 /// member of.
-fn own(object: &Object, owner: RoleId, catalog: &StatementCatalog) -> Result<Command, SqlError> {
+fn own(object: &Object, owner: RoleId, catalog: &StatementCatalog) -> Result<MetaCommand, SqlError> {
     let kind = if object.class == ObjectClass::Database { "database" } else { "relation" };
     catalog.check_owner(object.oid, kind, &object.shown)?;
     if !catalog.actor.is_member(owner) {
         return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, "must be member of the new owner"));
     }
-    Ok(Command::ChangeAccess { object: object.name.clone(), change: AccessChange::Own(owner) })
+    Ok(MetaCommand::ChangeAccess { object: object.name.clone(), change: AccessChange::Own(owner) })
 }
 
 /// The commands that give the sequences of a table's columns to its new owner.
-pub(super) fn own_sequences(table: TableId, owner: RoleId, catalog: &StatementCatalog) -> Vec<Command> {
+pub(super) fn own_sequences(table: TableId, owner: RoleId, catalog: &StatementCatalog) -> Vec<MetaCommand> {
     let owned = catalog.overlay.objects_of(&catalog.view).filter(|object| object.owning_table() == Some(table));
     owned
         .filter(|object| matches!(object.kind, ObjectKind::Sequence(_)))
         .map(|sequence| ObjectName::Relation { namespace: sequence.namespace.clone(), name: sequence.name.clone() })
-        .map(|object| Command::ChangeAccess { object, change: AccessChange::Own(owner) })
+        .map(|object| MetaCommand::ChangeAccess { object, change: AccessChange::Own(owner) })
         .collect()
 }
 
-fn routine_object(routine: &meridian_proto::object::Object) -> Object {
+fn routine_object(routine: &meridian_proto::object::SchemaObject) -> Object {
     let name = ObjectName::Relation { namespace: routine.namespace.clone(), name: routine.name.clone() };
     Object { name, class: ObjectClass::Routine, oid: routine.oid, shown: routine.name.clone() }
 }
 
-fn find_object(target: &Target, catalog: &StatementCatalog) -> Result<Object, SqlError> {
+fn find_object(target: &GrantTarget, catalog: &StatementCatalog) -> Result<Object, SqlError> {
     match target {
-        Target::Routine(name) => Ok(routine_object(&*catalog.find_routine(name)?)),
-        Target::Database(name) => {
+        GrantTarget::Routine(name) => Ok(routine_object(&*catalog.find_routine(name)?)),
+        GrantTarget::Database(name) => {
             all_databases(catalog).find(|of| of.shown == *name).ok_or_else(|| no_database(name).into())
         }
-        Target::Schema(name) => {
+        GrantTarget::Schema(name) => {
             let found = all_objects(catalog).into_iter().find(|object| object.name == ObjectName::Schema(name.clone()));
             found.ok_or_else(|| SqlError::new(INVALID_SCHEMA_NAME, format!("schema \"{name}\" does not exist")))
         }
-        Target::Relation(_, name) => {
+        GrantTarget::Relation(_, name) => {
             let relation = |namespace: &String, name: &String, class, oid| Object {
                 name: ObjectName::Relation { namespace: namespace.clone(), name: name.clone() },
                 class,
@@ -715,9 +715,9 @@ fn check_not_passed_on(
 }
 
 /// The part of DROP OWNED that drops no object.
-fn release_grants_and_jobs(roles: &[RoleId], catalog: &StatementCatalog) -> Result<Vec<Command>, SqlError> {
+fn release_grants_and_jobs(roles: &[RoleId], catalog: &StatementCatalog) -> Result<Vec<MetaCommand>, SqlError> {
     if roles.iter().any(|role| !catalog.actor.is_member(*role)) {
-        return Err(refused("drop objects"));
+        return Err(permission_denied("drop objects"));
     }
     let mut commands = Vec::new();
     for object in all_objects(catalog).into_iter().chain(all_databases(catalog)) {
@@ -725,11 +725,11 @@ fn release_grants_and_jobs(roles: &[RoleId], catalog: &StatementCatalog) -> Resu
         for grant in access.grants.iter().filter(|grant| roles.contains(&grant.grantee)) {
             let grant = Grant { privileges: object.class.all(), ..*grant };
             let change = AccessChange::Revoke { grant, options_only: false };
-            commands.push(Command::ChangeAccess { object: object.name.clone(), change });
+            commands.push(MetaCommand::ChangeAccess { object: object.name.clone(), change });
         }
     }
     let jobs =
         catalog.view.jobs().filter(|job| job.action.as_ref().is_some_and(|action| roles.contains(&action.owner)));
-    commands.extend(jobs.filter(|job| !job.is_backup_policy()).map(|job| Command::DropJob { id: job.id }));
+    commands.extend(jobs.filter(|job| !job.is_backup_policy()).map(|job| MetaCommand::DropJob { id: job.id }));
     Ok(commands)
 }

@@ -4,28 +4,28 @@
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::tree::Query;
+use meridian_planner_binder::tree::BoundQuery;
 use meridian_planner_catalog::routines::lookup::definition_of;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::routines::calls::calls_in;
 use meridian_planner_syntax::routines::expressions::with_column_renamed;
 use meridian_planner_syntax::routines::qualified;
 use meridian_proto::catalog::Table;
-use meridian_proto::command::Command;
+use meridian_proto::command::MetaCommand;
 use meridian_proto::object::StoredRoutine;
-use meridian_proto::object::{Object, ObjectKind};
+use meridian_proto::object::{ObjectKind, SchemaObject};
 use tokio_util::sync::CancellationToken;
 
 use super::DdlExecutor;
-use super::code_expressions::CodeExpression;
 use super::overloads::{RoutineRename, call_places, would_change};
+use super::routine_expressions::RoutineExpression;
 
 impl DdlExecutor<'_> {
     /// Drops the objects that call a routine, or fails.
     pub(super) async fn detach_routine(
         &mut self,
-        object: &Object,
+        object: &SchemaObject,
         what: &str,
         cascade: bool,
         cancel: &CancellationToken,
@@ -42,11 +42,11 @@ impl DdlExecutor<'_> {
         self.remove_objects(&aggregates, cascade, cancel).await?;
         // Only a bound text tells which overload it calls.
         let is_alone = catalog.routines(&name).len() == 1;
-        let is_called = |bound: Option<Query>| is_alone || !call_places(bound, object.oid).is_empty();
-        let uses = |ddl: &DdlExecutor<'_>, code: &CodeExpression| {
-            calls(&code.text, &name) && is_called(ddl.bound_code(&code.text, &code.scope, &catalog))
+        let is_called = |bound: Option<BoundQuery>| is_alone || !call_places(bound, object.oid).is_empty();
+        let uses = |ddl: &DdlExecutor<'_>, code: &RoutineExpression| {
+            calls(&code.text, &name) && is_called(ddl.bound_routine_expression(&code.text, &code.scope, &catalog))
         };
-        self.detach_code(&uses, what, cascade).await?;
+        self.detach_routine_expressions(&uses, what, cascade).await?;
         let mut views = views_calling(&catalog, &name);
         views.retain(
             |of| matches!(&of.kind, ObjectKind::View(view) if is_called(self.bound_view(&view.query, &catalog))),
@@ -81,7 +81,7 @@ impl DdlExecutor<'_> {
                 return Err(would_change(&rename.to.name, &format!("aggregate {}", object.name)));
             }
             let kind = ObjectKind::Routine(StoredRoutine { definition: routine.stored(), name: routine.name.name });
-            self.keep_altered(Object { kind, ..Object::clone(&object) })?;
+            self.queue_altered(SchemaObject { kind, ..SchemaObject::clone(&object) })?;
         }
         Ok(())
     }
@@ -100,10 +100,10 @@ impl DdlExecutor<'_> {
                 }
             }
             let kind = ObjectKind::Routine(StoredRoutine { definition: routine.stored(), ..stored.clone() });
-            self.session.keep(Command::AlterObject(Object {
+            self.session.queue_ddl(MetaCommand::AlterObject(SchemaObject {
                 name: routine.signature(),
                 kind,
-                ..Object::clone(&object)
+                ..SchemaObject::clone(&object)
             }))?;
         }
         Ok(())
@@ -129,7 +129,12 @@ impl DdlExecutor<'_> {
     }
 
     /// The triggers that name a column, each as it would be if the column were called `to`.
-    pub(super) fn triggers_of_column(&mut self, table: &Table, from: &str, to: &str) -> Result<Vec<Object>, SqlError> {
+    pub(super) fn triggers_of_column(
+        &mut self,
+        table: &Table,
+        from: &str,
+        to: &str,
+    ) -> Result<Vec<SchemaObject>, SqlError> {
         let (catalog, mut found) = (self.session.current_catalog(), Vec::new());
         for (object, old) in catalog.triggers().filter(|(_, trigger)| trigger.table == table.id) {
             let mut trigger = old.clone();
@@ -138,7 +143,7 @@ impl DdlExecutor<'_> {
                 *condition = with_column_renamed(condition, from, to).unwrap_or_else(|_| condition.clone());
             }
             if trigger != *old {
-                found.push(Object { kind: ObjectKind::Trigger(trigger), ..Object::clone(object) });
+                found.push(SchemaObject { kind: ObjectKind::Trigger(trigger), ..SchemaObject::clone(object) });
             }
         }
         Ok(found)
@@ -146,16 +151,16 @@ impl DdlExecutor<'_> {
 }
 
 /// Whether a job would lose the routine if it got another name.
-pub(crate) fn is_called_by_job(catalog: &StatementCatalog, name: &Name) -> bool {
-    catalog.view.jobs().any(|job| Name::parse(&job.procedure).is_ok_and(|called| called == *name))
+pub(crate) fn is_called_by_job(catalog: &StatementCatalog, name: &QualifiedName) -> bool {
+    catalog.view.jobs().any(|job| QualifiedName::parse(&job.procedure).is_ok_and(|called| called == *name))
 }
 
-fn views_calling(catalog: &StatementCatalog, name: &Name) -> Vec<Arc<Object>> {
+fn views_calling(catalog: &StatementCatalog, name: &QualifiedName) -> Vec<Arc<SchemaObject>> {
     let mut views = catalog.objects();
     views.retain(|object| matches!(&object.kind, ObjectKind::View(view) if calls(&view.query, name)));
     views
 }
 
-fn calls(text: &str, name: &Name) -> bool {
+fn calls(text: &str, name: &QualifiedName) -> bool {
     calls_in(text).iter().any(|(_, called)| called == name)
 }

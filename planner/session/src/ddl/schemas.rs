@@ -7,17 +7,17 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::routines::lookup::definition_of;
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
 use meridian_planner_catalog::system::is_built_in_schema;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::routines::calls::calls_in;
 use meridian_planner_syntax::routines::qualified;
-use meridian_planner_syntax::statement::Dropped;
+use meridian_planner_syntax::statement::SchemaObjectKind;
 use meridian_proto::ColumnId;
 use meridian_proto::catalog::Table;
-use meridian_proto::command::Command;
+use meridian_proto::command::MetaCommand;
 use meridian_proto::database::{DatabaseChange, SchemaRename};
-use meridian_proto::object::{Comment, Object, ObjectKind, StoredRoutine, View};
+use meridian_proto::object::{ObjectComment, ObjectKind, SchemaObject, StoredRoutine, View};
 use meridian_proto::release::ClusterVersion;
-use meridian_proto::role::{Access, AccessChange, ObjectName, PUBLIC_SCHEMA_OID, Privileges};
+use meridian_proto::role::{AccessChange, ObjectAcl, ObjectName, PUBLIC_SCHEMA_OID, Privileges};
 use meridian_proto::table_lock::LockMode;
 use tokio_util::sync::CancellationToken;
 
@@ -26,10 +26,14 @@ use super::objects::{check_schema_name, no_object, owned_object, schema_exists};
 
 impl DdlExecutor<'_> {
     /// Creates the schema with this owner and these grants.
-    pub(super) fn create_public_schema(&mut self, access: &Access, catalog: &StatementCatalog) -> Result<(), SqlError> {
-        self.session.keep(Command::ChangeDatabase(DatabaseChange::CreatePublicSchema))?;
+    pub(super) fn create_public_schema(
+        &mut self,
+        access: &ObjectAcl,
+        catalog: &StatementCatalog,
+    ) -> Result<(), SqlError> {
+        self.session.queue_ddl(MetaCommand::ChangeDatabase(DatabaseChange::CreatePublicSchema))?;
         // Until the commit, the grants of a schema that the transaction has dropped still show.
-        let (initial, shown) = (Access::initial(PUBLIC_SCHEMA_OID), catalog.view.access(PUBLIC_SCHEMA_OID));
+        let (initial, shown) = (ObjectAcl::initial(PUBLIC_SCHEMA_OID), catalog.view.access(PUBLIC_SCHEMA_OID));
         for grant in initial.grants.iter().chain(&shown.grants) {
             self.change_schema_access(PUBLIC, AccessChange::Revoke { grant: *grant, options_only: false })?;
         }
@@ -47,10 +51,10 @@ impl DdlExecutor<'_> {
         catalog.view.cluster_version().require(ClusterVersion::SECOND, "DROP SCHEMA public")?;
         for name in catalog.database_now().extensions {
             self.cascade_to(cascade, "schema public", &format!("extension {name}"))?;
-            self.session.keep(Command::ChangeDatabase(DatabaseChange::DropExtension(name)))?;
+            self.session.queue_ddl(MetaCommand::ChangeDatabase(DatabaseChange::DropExtension(name)))?;
         }
         self.drop_members(PUBLIC, cascade, cancel).await?;
-        self.session.keep(Command::ChangeDatabase(DatabaseChange::DropPublicSchema))
+        self.session.queue_ddl(MetaCommand::ChangeDatabase(DatabaseChange::DropPublicSchema))
     }
 
     /// The catalog names a member's schema by text, so each member moves, and all stored definitions follow.
@@ -64,8 +68,11 @@ impl DdlExecutor<'_> {
         let old = if from == PUBLIC && catalog.has_schema(PUBLIC) {
             catalog.check_owner(PUBLIC_SCHEMA_OID, "schema", PUBLIC).map(|()| None)?
         } else {
-            let name = Name { schema: None, name: from.to_owned() };
-            Some(owned_object(catalog, Dropped::Schema, &name)?.ok_or_else(|| no_object(Dropped::Schema, &name))?)
+            let name = QualifiedName { schema: None, name: from.to_owned() };
+            Some(
+                owned_object(catalog, SchemaObjectKind::Schema, &name)?
+                    .ok_or_else(|| no_object(SchemaObjectKind::Schema, &name))?,
+            )
         };
         check_schema_name(to)?;
         if catalog.has_schema(to) || (to != PUBLIC && is_built_in_schema(to)) {
@@ -84,54 +91,56 @@ impl DdlExecutor<'_> {
         self.move_members(from, to, cancel).await?;
         let (quoted_from, quoted_to) = (quote_identifier(from), quote_identifier(to));
         let rename = SchemaRename { from: from.to_owned(), to: to.to_owned(), quoted_from, quoted_to };
-        self.session.keep(Command::FinishSchemaRename(rename))?;
-        self.session.keep(match left_behind {
-            Some(oid) => Command::DropObject { oid },
-            None => Command::ChangeDatabase(DatabaseChange::DropPublicSchema),
+        self.session.queue_ddl(MetaCommand::FinishSchemaRename(rename))?;
+        self.session.queue_ddl(match left_behind {
+            Some(oid) => MetaCommand::DropObject { oid },
+            None => MetaCommand::ChangeDatabase(DatabaseChange::DropPublicSchema),
         })
     }
 
-    async fn create_schema(&mut self, name: &str, access: &Access) -> Result<u32, SqlError> {
+    async fn create_schema(&mut self, name: &str, access: &ObjectAcl) -> Result<u32, SqlError> {
         let oid = self.session.allocate_oids(1).await?;
-        let object = Object { oid, ..Object::new(name.to_owned(), name.to_owned(), ObjectKind::Schema) };
-        self.session.keep(Command::CreateObject { object, replaces: false, if_not_exists: false })?;
+        let object = SchemaObject { oid, ..SchemaObject::new(name.to_owned(), name.to_owned(), ObjectKind::Schema) };
+        self.session.queue_ddl(MetaCommand::CreateObject { object, replaces: false, if_not_exists: false })?;
         self.give_schema_access(name, access).map(|()| oid)
     }
 
     /// The schema under its new name, with its owner, its grants and its comment. `old` is `None` for `public`.
     async fn create_renamed(
         &mut self,
-        old: Option<&Object>,
+        old: Option<&SchemaObject>,
         to: &str,
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
-        let renamed = Object::new(to.to_owned(), to.to_owned(), ObjectKind::Schema);
+        let renamed = SchemaObject::new(to.to_owned(), to.to_owned(), ObjectKind::Schema);
         let old_oid = old.map_or(PUBLIC_SCHEMA_OID, |old| old.oid);
         let (access, key) = (catalog.view.access(old_oid), |oid| catalog.view.current_database().key_of(oid));
         let oid = match old {
             Some(_) if to == PUBLIC => self.create_public_schema(&access, catalog).map(|()| PUBLIC_SCHEMA_OID)?,
-            Some(old) => return self.session.keep(Command::AlterObject(Object { oid: old.oid, ..renamed })),
+            Some(old) => {
+                return self.session.queue_ddl(MetaCommand::AlterObject(SchemaObject { oid: old.oid, ..renamed }));
+            }
             None => self.create_schema(to, &access).await?,
         };
         let comments = catalog.comments();
         let text = [old_oid, key(old_oid)].iter().find_map(|oid| comments.get(&(*oid, ColumnId(0)))).copied();
         text.map(str::to_owned).map_or(Ok(()), |text| {
-            self.session.keep(Command::SetComment(Comment { object: oid, column: ColumnId(0), text }))
+            self.session.queue_ddl(MetaCommand::SetComment(ObjectComment { object: oid, column: ColumnId(0), text }))
         })
     }
 
-    fn give_schema_access(&mut self, schema: &str, access: &Access) -> Result<(), SqlError> {
+    fn give_schema_access(&mut self, schema: &str, access: &ObjectAcl) -> Result<(), SqlError> {
         self.change_schema_access(schema, AccessChange::Own(access.owner))?;
         access.grants.iter().try_for_each(|grant| self.change_schema_access(schema, AccessChange::Grant(*grant)))
     }
 
     fn change_schema_access(&mut self, schema: &str, change: AccessChange) -> Result<(), SqlError> {
-        self.session.keep(Command::ChangeAccess { object: ObjectName::Schema(schema.to_owned()), change })
+        self.session.queue_ddl(MetaCommand::ChangeAccess { object: ObjectName::Schema(schema.to_owned()), change })
     }
 
     /// All overloads move together, so a call needs no binding to follow them.
     async fn move_routines(&mut self, from: &str, to: &str, catalog: &StatementCatalog) -> Result<(), SqlError> {
-        let moves = |name: &Name| name.schema.as_deref() == Some(from) && !catalog.routines(name).is_empty();
+        let moves = |name: &QualifiedName| name.schema.as_deref() == Some(from) && !catalog.routines(name).is_empty();
         let followed = |text: &str| {
             let mut followed = text.to_owned();
             for (range, name) in calls_in(text).into_iter().rev().filter(|(_, name)| moves(name)) {
@@ -140,7 +149,7 @@ impl DdlExecutor<'_> {
             followed
         };
         for object in catalog.objects() {
-            let mut changed = Object::clone(&object);
+            let mut changed = SchemaObject::clone(&object);
             match &object.kind {
                 ObjectKind::View(view) => {
                     changed.kind = ObjectKind::View(View { query: followed(&view.query), ..view.clone() })
@@ -160,11 +169,13 @@ impl DdlExecutor<'_> {
                 _ => {}
             }
             if changed != *object {
-                self.keep_altered(changed)?;
+                self.queue_altered(changed)?;
             }
         }
         self.rewrite_expressions(&|_, text, _| Ok(followed(text))).await?;
-        self.code_expressions().iter().try_for_each(|code| self.replace_code(code, followed(&code.text)))
+        self.routine_expressions()
+            .iter()
+            .try_for_each(|code| self.replace_routine_expression(code, followed(&code.text)))
     }
 
     async fn move_members(&mut self, from: &str, to: &str, cancel: &CancellationToken) -> Result<(), SqlError> {
@@ -178,7 +189,7 @@ impl DdlExecutor<'_> {
         // Each move may rewrite the members that are left.
         loop {
             let catalog = self.session.describing_catalog(false).await?;
-            let is_left = |object: &Arc<Object>| object.namespace == from && object.kind != ObjectKind::Schema;
+            let is_left = |object: &Arc<SchemaObject>| object.namespace == from && object.kind != ObjectKind::Schema;
             let Some(object) = catalog.objects().into_iter().find(is_left) else { return Ok(()) };
             Box::pin(self.move_object(&object, to, &object.name, &catalog)).await?;
         }

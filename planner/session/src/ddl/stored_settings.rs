@@ -1,7 +1,7 @@
 //! The parameters that sessions begin with: ALTER ROLE ... SET and ALTER DATABASE ... SET.
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::settings::{OF_SUPERUSERS, ROLE_MEMORY, Settings};
+use meridian_planner_base::settings::{OF_SUPERUSERS, ROLE_MEMORY, SessionSettings};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::statement::SetValue;
 use meridian_planner_syntax::statements::roles::{RoleOptions, SettingChange};
@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::DdlExecutor;
 use super::databases::owned_database;
-use super::roles::{check_manages, refused};
+use super::roles::{check_manages, permission_denied};
 use crate::settings::apply;
 
 impl DdlExecutor<'_> {
@@ -32,9 +32,9 @@ impl DdlExecutor<'_> {
         };
         let is_protected =
             |name: &str| !catalog.actor.is_superuser && (name == ROLE_MEMORY || OF_SUPERUSERS.contains(&name));
-        let parameter = change.parameter.as_deref().map(Settings::display_name);
+        let parameter = change.parameter.as_deref().map(SessionSettings::display_name);
         let new = match &parameter {
-            Some(name) if is_protected(name) => return Err(refused(&format!("set parameter \"{name}\""))),
+            Some(name) if is_protected(name) => return Err(permission_denied(&format!("set parameter \"{name}\""))),
             Some(name) if name == ROLE_MEMORY && database.is_some() => {
                 return Err(SqlError::unsupported(format!("{name} limits a role in all databases together")));
             }
@@ -42,7 +42,7 @@ impl DdlExecutor<'_> {
             None => None,
         };
         let stays = |known: &str| {
-            let known = Settings::display_name(known);
+            let known = SessionSettings::display_name(known);
             is_protected(&known) || parameter.as_ref().is_some_and(|name| *name != known)
         };
         match (database, role) {
@@ -74,7 +74,9 @@ impl DdlExecutor<'_> {
             None => SetValue::Value(scratch.get(name)?),
         };
         match value {
-            SetValue::Value(value) if name == ROLE_MEMORY => scratch = Settings::new("", &[(name.to_owned(), value)])?,
+            SetValue::Value(value) if name == ROLE_MEMORY => {
+                scratch = SessionSettings::new("", &[(name.to_owned(), value)])?
+            }
             value => apply(&mut scratch, name, &value, false)?,
         }
         scratch.get(name).map(Some)

@@ -10,9 +10,9 @@ use meridian_cluster::transaction::StatementStamp;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_physical::look_up::rows_like;
 use meridian_proto::catalog::Table;
+use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::OBJECT_IN_USE;
-use meridian_proto::workspace::workspace_of;
 use meridian_proto::{CommandId, Refusal};
 use tokio_util::sync::CancellationToken;
 
@@ -71,7 +71,7 @@ fn pairs(template: &CatalogView, copy: &CatalogView) -> Result<Vec<Pair>, SqlErr
         is_alike.then(|| (Arc::clone(source), Arc::clone(target)))
     };
     let pairs: Option<Vec<_>> =
-        template.tables().filter(|of| workspace_of(&of.namespace).is_none()).map(pair).collect();
+        template.tables().filter(|of| pending_ddl_of(&of.namespace).is_none()).map(pair).collect();
     let changed = || SqlError::new(OBJECT_IN_USE, "the source database was changed while it was copied");
     pairs.filter(|pairs| pairs.len() == copy.tables().count()).ok_or_else(changed)
 }

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::{ObjectKind, Sequence};
 use meridian_proto::role::Privileges;
@@ -20,12 +20,12 @@ use crate::transaction::pending_ddl::path;
 impl DdlExecutor<'_> {
     pub(super) async fn truncate(
         &mut self,
-        names: &[Name],
-        only: &[Name],
+        names: &[QualifiedName],
+        only: &[QualifiedName],
         cascade: bool,
         restarts: bool,
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         self.session.check_may_write("TRUNCATE TABLE")?;
         let catalog = self.session.catalog_now(cancel).await?;
         let tables = self.with_referring(names, cascade, &catalog)?;
@@ -81,7 +81,7 @@ impl DdlExecutor<'_> {
     /// The named tables, and with CASCADE all that refer to them.
     fn with_referring(
         &mut self,
-        names: &[Name],
+        names: &[QualifiedName],
         cascade: bool,
         catalog: &StatementCatalog,
     ) -> Result<Vec<Arc<Table>>, SqlError> {

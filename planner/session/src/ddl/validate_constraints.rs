@@ -14,21 +14,21 @@ use crate::dml::table_keys::MIXED_NULLS;
 use crate::transaction::pending_ddl::path;
 
 impl DdlExecutor<'_> {
-    pub(super) async fn prove_not_null(
+    pub(super) async fn validate_not_null(
         &mut self,
         table: &Table,
         column: &str,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
         let query = format!("SELECT 1 FROM {} WHERE {} IS NULL", path(table), quote_identifier(column));
-        if self.counterexample(table, &query, cancel).await?.is_none() {
+        if self.first_violating_row(table, &query, cancel).await?.is_none() {
             return Ok(());
         }
         let message = format!("column \"{column}\" of relation \"{}\" contains null values", table.name);
         Err(SqlError::new(NOT_NULL_VIOLATION, message).about_column(table, column))
     }
 
-    pub(super) async fn prove(
+    pub(super) async fn validate_rows(
         &mut self,
         table: &Table,
         constraint: &Constraint,
@@ -45,7 +45,7 @@ impl DdlExecutor<'_> {
                 let parts = if key.parts.is_empty() { &columns } else { &key.parts };
                 let (list, query) = (parts.join(", "), duplicates(&rows, key, parts));
                 let error = SqlError::new(UNIQUE_VIOLATION, format!("could not create unique index \"{name}\""));
-                self.counterexample(table, &query, cancel)
+                self.first_violating_row(table, &query, cancel)
                     .await?
                     .map(|key| error.with_detail(format!("Key ({list})=({key}) is duplicated.")))
             }
@@ -53,10 +53,10 @@ impl DdlExecutor<'_> {
                 let message =
                     format!("check constraint \"{name}\" of relation \"{}\" is violated by some row", table.name);
                 let query = format!("SELECT 1 FROM {rows} WHERE NOT ({condition})");
-                self.counterexample(table, &query, cancel).await?.map(|_| SqlError::new(CHECK_VIOLATION, message))
+                self.first_violating_row(table, &query, cancel).await?.map(|_| SqlError::new(CHECK_VIOLATION, message))
             }
             ConstraintKind::Foreign(foreign) => {
-                self.hold_referenced(foreign.table, cancel).await?;
+                self.fence_referenced(foreign.table, cancel).await?;
                 let (other, _) = self.session.definition(foreign.table).await?;
                 let pairs = columns
                     .iter()
@@ -69,13 +69,13 @@ impl DdlExecutor<'_> {
                     format!("insert or update on table \"{}\" violates foreign key constraint \"{name}\"", table.name);
                 if foreign.is_full {
                     let mixed = format!("SELECT 1 FROM {rows} a WHERE num_nonnulls({list}) > 0 AND NOT ({present})");
-                    if self.counterexample(table, &mixed, cancel).await?.is_some() {
+                    if self.first_violating_row(table, &mixed, cancel).await?.is_some() {
                         let error = SqlError::new(FOREIGN_KEY_VIOLATION, message).with_detail(MIXED_NULLS);
                         return Err(error.about(table, Some(name)));
                     }
                 }
                 let detail = |key| format!("Key ({list})=({key}) is not present in table \"{}\".", other.name);
-                self.counterexample(table, &query, cancel)
+                self.first_violating_row(table, &query, cancel)
                     .await?
                     .map(|key| SqlError::new(FOREIGN_KEY_VIOLATION, message).with_detail(detail(key)))
             }
@@ -85,13 +85,17 @@ impl DdlExecutor<'_> {
 
     /// Fences the table that a new foreign key refers to. Others do not know the key yet, and would delete referenced
     /// rows.
-    pub(super) async fn hold_referenced(&mut self, table: TableId, cancel: &CancellationToken) -> Result<(), SqlError> {
+    pub(super) async fn fence_referenced(
+        &mut self,
+        table: TableId,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
         self.session.lock_table(table, None, cancel).await?;
         self.session.store_columns(table, cancel).await
     }
 
     /// The values of the first row of a query over a table, as a list.
-    async fn counterexample(
+    async fn first_violating_row(
         &mut self,
         table: &Table,
         query: &str,

@@ -14,7 +14,7 @@ use meridian_proto::object::{Trigger, TriggerEvent};
 pub(super) enum AfterEvent {
     /// Rows of a referenced table, with the memory that they take while other parts of the statement run.
     Actions(ChangedRows, Option<Arc<MemoryReservation>>),
-    References(Dangling),
+    References(DanglingKeys),
     RowTriggers(ChangedRows, Arc<[Trigger]>),
     StatementTriggers(Arc<Table>, TriggerEvent, Vec<Trigger>),
 }
@@ -23,13 +23,13 @@ pub(super) enum AfterEvent {
 #[derive(Clone)]
 pub(super) struct ChangedRows {
     pub table: Arc<Table>,
-    pub gone: RecordBatch,
-    pub come: RecordBatch,
+    pub deleted: RecordBatch,
+    pub inserted: RecordBatch,
 }
 
 /// Keys that rows refer to, and that the referenced table may lack.
 #[derive(Clone)]
-pub(super) struct Dangling {
+pub(super) struct DanglingKeys {
     /// The referring table, and the OID of its foreign key.
     pub table: TableId,
     pub constraint: u32,
@@ -43,7 +43,7 @@ pub(super) struct Dangling {
 impl ChangedRows {
     pub fn row(&self, index: usize) -> Self {
         let one = |rows: &RecordBatch| if rows.num_rows() == 0 { rows.clone() } else { rows.slice(index, 1) };
-        Self { table: Arc::clone(&self.table), gone: one(&self.gone), come: one(&self.come) }
+        Self { table: Arc::clone(&self.table), deleted: one(&self.deleted), inserted: one(&self.inserted) }
     }
 }
 
@@ -62,8 +62,8 @@ pub(super) fn precedes_foreign_keys(trigger: &Trigger) -> bool {
     trigger.name.as_str() < "RI_ConstraintTrigger"
 }
 
-pub(super) fn event_of(gone: &RecordBatch, come: &RecordBatch) -> TriggerEvent {
-    match (gone.num_rows(), come.num_rows()) {
+pub(super) fn event_of(deleted: &RecordBatch, inserted: &RecordBatch) -> TriggerEvent {
+    match (deleted.num_rows(), inserted.num_rows()) {
         (0, _) => TriggerEvent::Insert,
         (_, 0) => TriggerEvent::Delete,
         _ => TriggerEvent::Update,

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use datafusion::scalar::ScalarValue;
 use meridian_fragment::thread_bytes;
-use meridian_planner_base::environment::Environment;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::statement::{BoundOperation, BoundStatement};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_generic::key::{push_settings, push_text};
 use meridian_planner_logical::generic_plan::GenericPlanBuilder;
-use meridian_planner_logical::plan::Planning;
+use meridian_planner_logical::plan::StatementPlanner;
 use meridian_planner_syntax::statement::Statement;
 use meridian_planner_syntax::statements::writes::WriteSyntax;
 use meridian_proto::SqlType;
@@ -56,7 +56,7 @@ impl Session {
         syntax: WriteSyntax<'_>,
         parameters: &[ScalarValue],
         catalog: &StatementCatalog,
-        environment: &Arc<Environment>,
+        environment: &Arc<StatementEnvironment>,
     ) -> Result<WriteBinding, SqlError> {
         let cache = &self.gateway.writes;
         let key = self.write_key(EntryKind::Binding, syntax, catalog, environment);
@@ -71,7 +71,7 @@ impl Session {
             }
             return Ok(WriteBinding { bound, generic: Some(Arc::clone(generic)) });
         }
-        let planning = Planning::new(&self.gateway.base, Arc::clone(environment), catalog);
+        let planning = StatementPlanner::new(&self.gateway.base, Arc::clone(environment), catalog);
         let bound = planning.with_parameters(parameters).bind_write(syntax)?;
         match (key, cached.as_deref()) {
             (Some(key), None) => cache.insert(&catalog.view, key, Arc::new(CachedShape::Seen), 0),
@@ -93,14 +93,14 @@ impl Session {
         syntax: WriteSyntax<'_>,
         bound: &BoundStatement,
         catalog: &StatementCatalog,
-        environment: &Arc<Environment>,
+        environment: &Arc<StatementEnvironment>,
     ) -> Option<Arc<GenericWrite>> {
         // A trigger may change the settings in the middle of its statement.
         let is_direct =
             bound.table_uses().all(|used| used.access.views.is_empty() && !catalog.has_triggers(used.table.id));
         let generic = GenericPlanBuilder::for_write();
         let planning =
-            Planning::new(&self.gateway.base, Arc::clone(environment), catalog).with_plan_parameters(&generic);
+            StatementPlanner::new(&self.gateway.base, Arc::clone(environment), catalog).with_plan_parameters(&generic);
         let write = match (syntax, &bound.main) {
             _ if !is_direct || !bound.parts.is_empty() => None,
             (WriteSyntax::Insert(insert), _) => {
@@ -139,7 +139,7 @@ impl Session {
         syntax: WriteSyntax<'_>,
         declared: &[Option<SqlType>],
         catalog: &StatementCatalog,
-        environment: &Environment,
+        environment: &StatementEnvironment,
     ) -> Option<Vec<u8>> {
         let mut key = self.write_key(EntryKind::Description, syntax, catalog, environment)?;
         match syntax {
@@ -156,13 +156,13 @@ impl Session {
         kind: EntryKind,
         syntax: WriteSyntax<'_>,
         catalog: &StatementCatalog,
-        environment: &Environment,
+        environment: &StatementEnvironment,
     ) -> Option<Vec<u8>> {
         let shape = syntax.shape()?;
         if !catalog.overlay.is_empty()
             || environment.variables.is_some()
-            || self.watched.is_explained
-            || !self.keeps_plans()
+            || self.observed_plans.is_explained
+            || !self.caches_plans()
         {
             return None;
         }

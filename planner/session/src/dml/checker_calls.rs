@@ -10,7 +10,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::constraint::ReferenceAction::{Cascade, SetDefault, SetNull};
 
 use super::executor::WriteExecutor;
-use super::routine_host::{CodeEffects, RoutineHost, RowCode};
+use super::routine_host::{RoutineEffects, RoutineHost, RowRoutine};
 use super::table_keys::{keys_of, referring};
 
 impl WriteExecutor<'_> {
@@ -19,8 +19,9 @@ impl WriteExecutor<'_> {
         let writes = match operation {
             BoundOperation::Query(_) | BoundOperation::Lock(_) => false,
             BoundOperation::Insert(insert) => insert.update().is_some_and(|update| {
-                let writes =
-                    |name: &String| self.session.effects_of(RowCode::Routine(name), catalog) == CodeEffects::Writes;
+                let writes = |name: &String| {
+                    self.session.effects_of(RowRoutine::Routine(name), catalog) == RoutineEffects::Writes
+                };
                 catalog.has_any_routine()
                     && (update.rows.query.all_volatile_routines().iter().any(writes)
                         || self.checks_write(&insert.table, catalog)

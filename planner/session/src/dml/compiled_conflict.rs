@@ -5,12 +5,12 @@ use std::sync::Arc;
 use arrow::datatypes::SchemaRef;
 use datafusion::common::DFSchema;
 use datafusion::physical_expr::PhysicalExpr;
-use meridian_planner_base::environment::Environment;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::output::OutputQuery;
 use meridian_planner_binder::statement::BoundConflict;
 use meridian_planner_generic::clocks::ClockParameters;
-use meridian_planner_logical::plan::Planning;
+use meridian_planner_logical::plan::StatementPlanner;
 use meridian_planner_logical::spool::numbered_fields;
 use meridian_proto::catalog::Table;
 
@@ -33,7 +33,11 @@ pub(super) struct ConflictValues {
 }
 
 impl CompiledConflict {
-    pub fn try_new(conflict: &BoundConflict, table: &Arc<Table>, planning: &Planning) -> Result<Self, SqlError> {
+    pub fn try_new(
+        conflict: &BoundConflict,
+        table: &Arc<Table>,
+        planning: &StatementPlanner,
+    ) -> Result<Self, SqlError> {
         let arbiters = planning.arbiters(table, &conflict.key)?;
         let Some(update) = &conflict.update else { return Ok(Self { arbiters, values: None, maker: None }) };
         let values =
@@ -42,7 +46,11 @@ impl CompiledConflict {
         Ok(Self { arbiters, values, maker: Some(maker) })
     }
 
-    pub fn for_statement(&self, clocks: &ClockParameters, environment: &Environment) -> Result<Self, SqlError> {
+    pub fn for_statement(
+        &self,
+        clocks: &ClockParameters,
+        environment: &StatementEnvironment,
+    ) -> Result<Self, SqlError> {
         Ok(Self {
             arbiters: self.arbiters.clone(),
             values: self.values.as_ref().map(|values| values.for_statement(clocks, environment)).transpose()?,
@@ -52,7 +60,7 @@ impl CompiledConflict {
 }
 
 impl ConflictValues {
-    fn try_new(rows: &OutputQuery, table: &Table, planning: &Planning) -> Result<Self, SqlError> {
+    fn try_new(rows: &OutputQuery, table: &Table, planning: &StatementPlanner) -> Result<Self, SqlError> {
         let schema = numbered_fields(&[&table.schema.arrow().fields()[..]; 2].concat());
         let columns = Arc::new(DFSchema::try_from(Arc::clone(&schema))?);
         let values = planning.output_expressions(rows, &columns)?.into_iter();
@@ -61,7 +69,7 @@ impl ConflictValues {
         Ok(Self { values, condition, schema })
     }
 
-    fn for_statement(&self, clocks: &ClockParameters, environment: &Environment) -> Result<Self, SqlError> {
+    fn for_statement(&self, clocks: &ClockParameters, environment: &StatementEnvironment) -> Result<Self, SqlError> {
         let bind = |value| clocks.bind(value, &self.schema, environment);
         Ok(Self {
             values: self.values.iter().map(bind).collect::<Result<_, _>>()?,

@@ -20,8 +20,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, RecordBatch};
-use meridian_cluster::{Lock, LockWait, Transaction, rows_to_lock};
-use meridian_planner_base::environment::Environment;
+use meridian_cluster::{ChunkLockSet, LockWait, Transaction, rows_to_lock};
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::RowStream;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
@@ -33,15 +33,15 @@ use meridian_proto::{CommandId, Ts};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::change_sequence::ChangeSequence;
-pub(crate) use self::deferral::{Deferral, Modes};
+pub(crate) use self::deferral::{ConstraintModes, DeferredConstraints};
 pub(crate) use self::foreign::has_references;
-pub(crate) use self::keys::{Admitted, Watch};
-pub(crate) use self::points::Merging;
-pub(crate) use self::replaced::{Replaced, ReplacedFilter};
+pub(crate) use self::keys::{AdmittedRows, KeyTracker};
+pub(crate) use self::points::PointMerge;
+pub(crate) use self::replaced::{ReplacedFilter, ReplacedRows};
 pub(crate) use self::row_triggers::{PassedRows, all_passed};
-pub(crate) use self::tombstones::{may_have_twins, splits_twins};
-pub(crate) use self::unique::Hashes;
-pub(crate) use self::upsert::Upsert;
+pub(crate) use self::tombstones::{may_have_duplicates, splits_duplicates};
+pub(crate) use self::unique::KeyHashSet;
+pub(crate) use self::upsert::CompiledUpsert;
 use super::after_events::{AfterEvent, enqueue};
 use super::executor::WriteExecutor;
 use super::routine_host::{PendingRows, RoutineHost};
@@ -59,25 +59,25 @@ pub(crate) struct ConstraintChecker {
     pub command: CommandId,
     pub wait: LockWait,
     /// The statement's place among the writers of a row; 0 if it is not run again after a conflict.
-    pub ticket: u64,
+    pub priority: u64,
     /// Whether a change may be answered before it is stored. A routine could not catch its error then.
     may_write_late: bool,
     /// Whether other transactions may lock the same rows in shared mode, too.
     pub is_shared: bool,
     pub cancel: CancellationToken,
-    pub environment: Arc<Environment>,
+    pub environment: Arc<StatementEnvironment>,
     /// Snapshot of a REPEATABLE READ transaction.
-    kept_snapshot: Option<Ts>,
+    transaction_snapshot: Option<Ts>,
     /// The snapshot of a statement that has just begun, which saves the first search for keys a round to the oracle.
     pub recent_snapshot: Option<StatementSnapshot>,
     /// Whether a search has found a stored row with a new row's key.
     pub has_conflicts: bool,
     /// Referenced keys that were found, and are locked.
-    pub referenced: Hashes,
+    pub referenced: KeyHashSet,
     /// Deferred foreign keys of the open transaction; `None` without one.
-    pub deferral: Option<Deferral>,
+    pub deferral: Option<DeferredConstraints>,
     /// `None` unless the statement has several parts.
-    pub replaced: Option<Replaced>,
+    pub replaced: Option<ReplacedRows>,
     /// The events of the checker's writes, which go to the statement's queue.
     events: VecDeque<AfterEvent>,
     /// These two are the statement's, as in [`super::write_state::WriteState`].
@@ -90,14 +90,14 @@ pub(crate) struct ConstraintChecker {
 }
 
 /// A snapshot taken after locks were acquired, with its catalog.
-pub(crate) struct Now {
+pub(crate) struct LatestSnapshot {
     pub snapshot: StatementSnapshot,
     pub catalog: StatementCatalog,
 }
 
 impl WriteExecutor<'_> {
     /// Creates a checker with the writes of the open transaction, or with `own`. The caller must pass it to
-    /// [`Self::give_back`].
+    /// [`Self::return_writes`].
     pub(crate) fn checker(
         &mut self,
         own: Option<Transaction>,
@@ -116,15 +116,15 @@ impl WriteExecutor<'_> {
             catalog: catalog.unchecked(),
             command,
             wait,
-            ticket: if self.session.keeps_snapshot() { 0 } else { self.session.ticket },
+            priority: if self.session.keeps_snapshot() { 0 } else { self.session.priority },
             may_write_late: self.session.transaction.is_some() && !self.session.code_context().is_nested,
             is_shared: false,
             cancel: cancel.clone(),
             environment: self.session.environment(),
-            kept_snapshot: self.session.transaction.as_ref().and_then(|open| open.kept_snapshot()),
+            transaction_snapshot: self.session.transaction.as_ref().and_then(|open| open.transaction_snapshot()),
             recent_snapshot: None,
             has_conflicts: false,
-            referenced: Hashes::default(),
+            referenced: KeyHashSet::default(),
             replaced: self.session.transaction.as_mut().and_then(|open| open.replaced_mut().take()),
             deferral: self.session.transaction.as_mut().map(|open| std::mem::take(open.deferral_mut())),
             events: VecDeque::new(),
@@ -151,7 +151,7 @@ impl WriteExecutor<'_> {
     }
 
     /// Returns the writes to the open transaction. Without one they are returned to the caller.
-    pub(crate) fn give_back(&mut self, checker: ConstraintChecker) -> Option<Transaction> {
+    pub(crate) fn return_writes(&mut self, checker: ConstraintChecker) -> Option<Transaction> {
         if let Some(mut host) = checker.host {
             if let Some(triggers) = host.write_state_mut().triggers.take() {
                 self.session.write_state_mut().triggers = Some(triggers);
@@ -169,7 +169,7 @@ impl WriteExecutor<'_> {
 }
 
 impl ConstraintChecker {
-    pub(crate) async fn now(&self) -> Result<Now, SqlError> {
+    pub(crate) async fn now(&self) -> Result<LatestSnapshot, SqlError> {
         Ok(self.at(self.new_snapshot().await?))
     }
 
@@ -180,21 +180,21 @@ impl ConstraintChecker {
         Ok(StatementSnapshot { ts: snapshot, version, view, command: self.command, unseen: self.command })
     }
 
-    fn at(&self, snapshot: StatementSnapshot) -> Now {
+    fn at(&self, snapshot: StatementSnapshot) -> LatestSnapshot {
         let (cluster, ts, version) = (&self.gateway.cluster, snapshot.ts, snapshot.version);
         let own = Some((self.writes.id(), snapshot.unseen));
         let stamp = ReadStamp { snapshot: ts, version, own, query: self.gateway.next_query() };
         let source = Arc::new(ClusterSource { cluster: cluster.clone(), stamp });
         let view = self.catalog.overlay.apply_access(Arc::clone(&snapshot.view));
         let catalog = StatementCatalog { view, source, ..self.catalog.clone() };
-        Now { snapshot, catalog }
+        LatestSnapshot { snapshot, catalog }
     }
 
     /// Rows of a table that may have these values in the columns at `positions`. Without values, all rows. `is_narrow`:
     /// only those columns are read.
     fn search(
         &self,
-        now: &Now,
+        now: &LatestSnapshot,
         table: &Arc<Table>,
         positions: &[usize],
         values: &[ArrayRef],
@@ -230,8 +230,8 @@ impl ConstraintChecker {
         }
         let mut locks = Vec::new();
         for (chunk, part) in cancellable(&self.cancel, self.writes.by_chunk(table, rows, snapshot.version)).await? {
-            let ticket = if self.wait == LockWait::No { 0 } else { self.ticket };
-            let mut lock = Lock { ticket, ..rows_to_lock(table, &part)? };
+            let priority = if self.wait == LockWait::No { 0 } else { self.priority };
+            let mut lock = ChunkLockSet { priority, ..rows_to_lock(table, &part)? };
             if self.is_shared {
                 lock.shared = std::mem::take(&mut lock.exclusive);
             }

@@ -7,11 +7,11 @@ use datafusion::scalar::ScalarValue;
 use futures::future::BoxFuture;
 use meridian_pgtypes::copy::{CopyFormat, CopyOptions};
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::{CopyIn, Outcome};
+use meridian_planner_base::outcome::{CopyIn, StatementOutcome};
 use meridian_planner_binder::table_columns::{positions, why_generated};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_logical::plan::Planning;
-use meridian_planner_syntax::statement::Query;
+use meridian_planner_logical::plan::StatementPlanner;
+use meridian_planner_syntax::statement::QueryStatement;
 use meridian_planner_syntax::statement::{CopyFrom, CopySource, CopyTo};
 use meridian_proto::catalog::Table;
 use meridian_proto::object::TriggerEvent;
@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 use super::copy_condition::CopyCondition;
 use super::executor::WriteExecutor;
 use super::policy_checker::PolicyChecker;
-use super::routine_host::{RoutineHost, RowCode};
+use super::routine_host::{RoutineHost, RowRoutine};
 use super::rows::RowMaker;
 use super::table_keys::refers_to_itself;
 use super::table_writer::TableWriter;
@@ -46,7 +46,7 @@ impl WriteExecutor<'_> {
         let options = self.copy_options(&copy.options)?;
         let (snapshot, catalog) = self.session.snapshot_to_write(&copy.table, cancel).await?;
         let table = catalog.target_of_rows(&copy.table)?;
-        self.session.check_unclaimed(&snapshot.view)?;
+        self.session.check_unfenced(&snapshot.view)?;
         catalog.check_table(&table, Privileges::INSERT)?;
         let mut given = positions(&table, &copy.columns)?;
         given.retain(|position| why_generated(&table, &table.schema.columns[*position], true).is_none());
@@ -103,12 +103,12 @@ impl WriteExecutor<'_> {
         given: Vec<usize>,
         catalog: &StatementCatalog,
     ) -> Result<(RowMaker, bool), SqlError> {
-        let planning = Planning::new(&self.session.gateway.base, self.session.environment(), catalog);
+        let planning = StatementPlanner::new(&self.session.gateway.base, self.session.environment(), catalog);
         let condition = CopyCondition::try_new(copy, table, &planning)?;
         let condition_reads = condition
             .iter()
             .flat_map(|condition| &condition.called)
-            .any(|name| self.session.reads_table(RowCode::Routine(name), table, catalog));
+            .any(|name| self.session.reads_table(RowRoutine::Routine(name), table, catalog));
         let maker = RowMaker::new(Arc::clone(table), given, &planning)?.with_condition(condition);
         let reads_table = condition_reads || self.defaults_read(&maker, catalog) || self.maker_writes(&maker, catalog);
         Ok((maker, reads_table))
@@ -194,17 +194,17 @@ impl WriteExecutor<'_> {
         &mut self,
         copy: &CopyTo,
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         let options = self.copy_options(&copy.options)?;
         let none: &[ScalarValue] = &[];
         let outcome = match &copy.source {
             CopySource::Write(write) => Box::pin(self.session.run_statement(write, none, cancel)).await?,
             CopySource::Query(query) => {
-                Box::pin(self.session.select_for_copy(&Query::of_tree(Arc::clone(query)), cancel)).await?
+                Box::pin(self.session.select_for_copy(&QueryStatement::of_tree(Arc::clone(query)), cancel)).await?
             }
         };
-        let Outcome::Rows { columns, rows, .. } = outcome else { return Ok(outcome) };
-        Ok(Outcome::CopyOut { options, parquet: copy.file.parquet, columns, rows })
+        let StatementOutcome::Rows { columns, rows, .. } = outcome else { return Ok(outcome) };
+        Ok(StatementOutcome::CopyOut { options, parquet: copy.file.parquet, columns, rows })
     }
 }
 

@@ -7,9 +7,9 @@ use arrow::compute::filter_record_batch;
 use arrow::datatypes::SchemaRef;
 use datafusion::physical_expr::PhysicalExpr;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::binder::Clause;
+use meridian_planner_binder::binder::ClauseKind;
 use meridian_planner_binder::late_values::add_volatile_routines;
-use meridian_planner_logical::plan::{Assignment, Planning};
+use meridian_planner_logical::plan::{AssignmentContext, StatementPlanner};
 use meridian_planner_logical::row_expressions::loose_columns;
 use meridian_planner_syntax::statement::CopyFrom;
 use meridian_proto::catalog::Table;
@@ -23,10 +23,14 @@ pub(crate) struct CopyCondition {
 }
 
 impl CopyCondition {
-    pub(crate) fn try_new(copy: &CopyFrom, table: &Table, planning: &Planning) -> Result<Option<Self>, SqlError> {
+    pub(crate) fn try_new(
+        copy: &CopyFrom,
+        table: &Table,
+        planning: &StatementPlanner,
+    ) -> Result<Option<Self>, SqlError> {
         let Some(condition) = &copy.condition else { return Ok(None) };
         let (columns, schema) = loose_columns(table)?;
-        let (to, mut called) = (Assignment::to(Clause::CopyCondition, &[]), Vec::new());
+        let (to, mut called) = (AssignmentContext::to(ClauseKind::CopyCondition, &[]), Vec::new());
         planning
             .bind_value(condition, table, to)?
             .targets

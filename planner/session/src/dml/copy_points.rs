@@ -11,24 +11,24 @@ use meridian_proto::role::Privileges;
 use meridian_proto::row_security::PolicyCommand::{Select, Update};
 use meridian_proto::sqlstate::RAISE_EXCEPTION;
 
-use super::constraint_checker::Merging;
+use super::constraint_checker::PointMerge;
 use super::copy::{CopyState, no_copy};
 use super::executor::WriteExecutor;
 use crate::dml::table_keys::keys_of;
 
 /// A skipped row, by its position in the batch.
-pub type Rejected = (usize, SqlError);
+pub type RejectedPoint = (usize, SqlError);
 
 /// Gives a client's rows the types of the COPY's columns.
-pub type Conversion<'a> = &'a (dyn Fn(&RecordBatch) -> Result<Vec<ArrayRef>, SqlError> + Sync);
+pub type PointConversion<'a> = &'a (dyn Fn(&RecordBatch) -> Result<Vec<ArrayRef>, SqlError> + Sync);
 
 /// The whole rows that could be made of a batch.
 #[derive(Default)]
-struct Sifted {
+struct CompletedPoints {
     parts: Vec<RecordBatch>,
     /// The position of each in the batch.
     positions: Vec<usize>,
-    rejected: Vec<Rejected>,
+    rejected: Vec<RejectedPoint>,
 }
 
 impl WriteExecutor<'_> {
@@ -38,19 +38,19 @@ impl WriteExecutor<'_> {
         &'a mut self,
         rows: &'a RecordBatch,
         identity_count: usize,
-        convert: Conversion<'a>,
-    ) -> BoxFuture<'a, Result<Vec<Rejected>, SqlError>> {
+        convert: PointConversion<'a>,
+    ) -> BoxFuture<'a, Result<Vec<RejectedPoint>, SqlError>> {
         Box::pin(async move {
             let mut copy = self.session.copy.take().ok_or_else(no_copy)?;
             let open = self.session.open_mut()?;
-            let start = open.mark();
+            let start = open.rollback_point();
             copy.writer.snapshot.command = open.next_command();
             let written = self.write_points(&mut copy, rows, identity_count, convert).await;
             match &written {
                 Ok(_) => self.session.copy = Some(copy),
                 Err(_) if self.is_firing() => self.undo_firing().await?,
                 // A changed row is sent before its foreign keys are checked.
-                Err(error) if is_about_row(error) => Box::pin(self.session.go_back(start)).await?,
+                Err(error) if is_about_row(error) => Box::pin(self.session.undo_to(start)).await?,
                 Err(_) => {}
             }
             written
@@ -70,7 +70,7 @@ impl WriteExecutor<'_> {
         &'a mut self,
         table: &'a Table,
         rows: &'a RecordBatch,
-        convert: Conversion<'a>,
+        convert: PointConversion<'a>,
     ) -> BoxFuture<'a, Result<bool, SqlError>> {
         Box::pin(async move {
             let mut copy = self.session.copy.take().ok_or_else(no_copy)?;
@@ -111,7 +111,7 @@ impl WriteExecutor<'_> {
             let rows = RecordBatch::try_from_iter(columns)?;
             let mut checker = self.checker(None, &writer.catalog, writer.snapshot.command, &writer.cancel);
             let locked = checker.lock_ahead(&writer.table, &rows).await;
-            self.give_back(checker);
+            self.return_writes(checker);
             self.session.copy = Some(copy);
             // The write reports a bad row, and skips it.
             locked.or_else(|error| if is_about_row(&error) { Ok(()) } else { Err(error) })
@@ -123,9 +123,9 @@ impl WriteExecutor<'_> {
         copy: &mut CopyState,
         rows: &RecordBatch,
         identity_count: usize,
-        convert: Conversion<'_>,
-    ) -> Result<Vec<Rejected>, SqlError> {
-        let Sifted { parts, positions, mut rejected } =
+        convert: PointConversion<'_>,
+    ) -> Result<Vec<RejectedPoint>, SqlError> {
+        let CompletedPoints { parts, positions, mut rejected } =
             sift(rows, |part| copy.maker.complete(&convert(part)?, part.num_rows()))?;
         let whole = match parts.as_slice() {
             [] => return Ok(rejected),
@@ -144,7 +144,7 @@ impl WriteExecutor<'_> {
             copy.writer.merging = Some(merging);
         }
         self.send(&mut copy.writer, whole).await?;
-        let refused = copy.writer.merging.take().into_iter().flat_map(|merging| merging.refused);
+        let refused = copy.writer.merging.take().into_iter().flat_map(|merging| merging.rejected);
         rejected.extend(refused.map(|(row, error)| (positions[row], error)));
         Ok(rejected)
     }
@@ -157,7 +157,7 @@ pub fn is_about_row(error: &SqlError) -> bool {
 }
 
 /// `None` for a table without a key. A field that is part of a key tells points apart, like a tag.
-fn merging(copy: &CopyState, identity_count: usize) -> Option<Merging> {
+fn merging(copy: &CopyState, identity_count: usize) -> Option<PointMerge> {
     let (table, given) = (&copy.writer.table, &copy.maker.given);
     keys_of(table).next()?;
     let is_in_key =
@@ -165,15 +165,15 @@ fn merging(copy: &CopyState, identity_count: usize) -> Option<Merging> {
     let (identity, fields) =
         given.iter().partition(|position| given[..identity_count].contains(position) || is_in_key(**position));
     let may_update = copy.writer.catalog.check_table(table, Privileges::UPDATE).is_ok();
-    Some(Merging { identity, fields, may_update, ..Merging::default() })
+    Some(PointMerge { identity, fields, may_update, ..PointMerge::default() })
 }
 
 /// Applies `complete` to the rows. A part that fails is halved until the bad row stands alone.
 fn sift(
     rows: &RecordBatch,
     complete: impl Fn(&RecordBatch) -> Result<RecordBatch, SqlError>,
-) -> Result<Sifted, SqlError> {
-    let (mut sifted, mut parts) = (Sifted::default(), vec![(0, rows.num_rows())]);
+) -> Result<CompletedPoints, SqlError> {
+    let (mut sifted, mut parts) = (CompletedPoints::default(), vec![(0, rows.num_rows())]);
     while let Some((start, length)) = parts.pop() {
         match complete(&rows.slice(start, length)) {
             Ok(whole) => {

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use datafusion::execution::memory_pool::MemoryConsumer;
 use futures::TryStreamExt;
-use meridian_pgtypes::Encoding;
+use meridian_pgtypes::TextEncoding;
 use meridian_pgtypes::copy::{CopyDecoder, CopyEncoder, CopyFormat};
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::{CopyIn, Outcome};
+use meridian_planner_base::outcome::{CopyIn, StatementOutcome};
 use meridian_planner_syntax::statement::{CopyFrom, CopyTo};
 use meridian_proto::role::{READ_SERVER_FILES, WRITE_SERVER_FILES};
 use meridian_store::{FileReader, FileWriter};
@@ -17,8 +17,14 @@ use super::executor::WriteExecutor;
 use crate::stream::cancellable;
 
 impl WriteExecutor<'_> {
-    pub(crate) async fn copy_from(&mut self, copy: &CopyFrom, cancel: &CancellationToken) -> Result<Outcome, SqlError> {
-        let Some(url) = &copy.file.url else { return self.start_copy(copy, cancel).await.map(Outcome::CopyIn) };
+    pub(crate) async fn copy_from(
+        &mut self,
+        copy: &CopyFrom,
+        cancel: &CancellationToken,
+    ) -> Result<StatementOutcome, SqlError> {
+        let Some(url) = &copy.file.url else {
+            return self.start_copy(copy, cancel).await.map(StatementOutcome::CopyIn);
+        };
         self.session.current_catalog().check_file_role(READ_SERVER_FILES)?;
         let files = cancellable(cancel, Box::pin(self.session.gateway.backups.locations.read_files(url))).await?;
         let input = Box::pin(self.start_copy(copy, cancel)).await?;
@@ -31,10 +37,14 @@ impl WriteExecutor<'_> {
             copied.inspect_err(|_| self.session.copy = None)?;
         }
         self.copy_flush().await?;
-        Ok(Outcome::Done { tag: format!("COPY {}", Box::pin(self.finish_copy_writes()).await?) })
+        Ok(StatementOutcome::Done { tag: format!("COPY {}", Box::pin(self.finish_copy_writes()).await?) })
     }
 
-    pub(crate) async fn copy_to(&mut self, copy: &CopyTo, cancel: &CancellationToken) -> Result<Outcome, SqlError> {
+    pub(crate) async fn copy_to(
+        &mut self,
+        copy: &CopyTo,
+        cancel: &CancellationToken,
+    ) -> Result<StatementOutcome, SqlError> {
         let Some(url) = &copy.file.url else { return self.start_copy_out(copy, cancel).await };
         self.session.current_catalog().check_file_role(WRITE_SERVER_FILES)?;
         if [".gz", ".zst"].iter().any(|suffix| url.ends_with(suffix)) {
@@ -79,8 +89,12 @@ impl WriteExecutor<'_> {
         Ok(())
     }
 
-    async fn write_rows(&mut self, outcome: Outcome, mut file: FileWriter) -> Result<Outcome, SqlError> {
-        let Outcome::CopyOut { options, parquet, mut columns, mut rows } = outcome else { return Ok(outcome) };
+    async fn write_rows(
+        &mut self,
+        outcome: StatementOutcome,
+        mut file: FileWriter,
+    ) -> Result<StatementOutcome, SqlError> {
+        let StatementOutcome::CopyOut { options, parquet, mut columns, mut rows } = outcome else { return Ok(outcome) };
         let mut row_count = 0;
         if let Some(parquet) = parquet {
             let mut encoder = self.parquet_encoder(&columns, parquet)?;
@@ -106,11 +120,11 @@ impl WriteExecutor<'_> {
             write_lines(&mut file, &mut lines, encoding).await?;
         }
         file.finish().await?;
-        Ok(Outcome::Done { tag: format!("COPY {row_count}") })
+        Ok(StatementOutcome::Done { tag: format!("COPY {row_count}") })
     }
 }
 
-async fn write_lines(file: &mut FileWriter, lines: &mut Vec<Bytes>, encoding: Encoding) -> Result<(), SqlError> {
+async fn write_lines(file: &mut FileWriter, lines: &mut Vec<Bytes>, encoding: TextEncoding) -> Result<(), SqlError> {
     for line in lines.drain(..) {
         match encoding.is_utf8() {
             true => file.write(&line).await?,

@@ -9,7 +9,7 @@ use futures::TryStreamExt;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::output::TARGET;
 use meridian_planner_binder::statement::BoundChange;
-use meridian_planner_binder::tree::Source;
+use meridian_planner_binder::tree::RelationSource;
 use meridian_planner_physical::look_up::rows_like;
 use meridian_proto::catalog::Table;
 
@@ -28,7 +28,8 @@ impl WriteExecutor<'_> {
         context: &WriteContext<'_>,
     ) -> Result<BoundChange, SqlError> {
         let mut change = change.clone();
-        let Source::Table { table, .. } = &mut Arc::make_mut(&mut change.rows.query).relations[TARGET].source else {
+        let RelationSource::Table { table, .. } = &mut Arc::make_mut(&mut change.rows.query).relations[TARGET].source
+        else {
             return Err(SqlError::unsupported("WHERE CURRENT OF on a view is not supported"));
         };
         let row = self.session.cursors.current_row(cursor, &change.table).await?;

@@ -30,7 +30,7 @@ impl WriteExecutor<'_> {
 
     /// Gives a statement a new number after its routines have run, so that its checks see their rows.
     pub(super) fn renew(&mut self, snapshot: &mut StatementSnapshot) {
-        if self.session.code_context().has_run_code
+        if self.session.code_context().has_run_routine
             && let Some(open) = &mut self.session.transaction
         {
             open.continue_after(snapshot.command);

@@ -7,15 +7,15 @@ use arrow::array::ArrayRef;
 use arrow::datatypes::SchemaRef;
 use datafusion::common::DFSchema;
 use datafusion::physical_expr::PhysicalExpr;
-use meridian_planner_base::environment::Environment;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::output::OutputQuery;
 use meridian_planner_binder::statement::{BoundChange, BoundInsert, BoundOperation, BoundSource, BoundStatement};
 use meridian_planner_generic::clocks::ClockParameters;
 use meridian_planner_logical::generic_plan::GenericPlanBuilder;
-use meridian_planner_logical::plan::Planning;
-use meridian_planner_syntax::statements::insert::{Insert, InsertSource};
-use meridian_planner_syntax::statements::insert_values::{Cell, Values};
+use meridian_planner_logical::plan::StatementPlanner;
+use meridian_planner_syntax::statements::insert::{InsertSource, InsertStatement};
+use meridian_planner_syntax::statements::insert_values::{ValuesCell, ValuesList};
 use meridian_planner_syntax::statements::writes::WriteSyntax;
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
@@ -45,7 +45,11 @@ enum ValuesColumn {
 
 impl GenericWrite {
     /// `model` is the statement without its constants. `planning` must put its plan parameters into `generic`.
-    pub fn for_insert(model: &Insert, planning: &Planning, generic: &GenericPlanBuilder<'_>) -> Option<Self> {
+    pub fn for_insert(
+        model: &InsertStatement,
+        planning: &StatementPlanner,
+        generic: &GenericPlanBuilder<'_>,
+    ) -> Option<Self> {
         let values = model.simple_values()?;
         let BoundOperation::Insert(insert) = planning.bind_insert(model).ok()?.main else { return None };
         let is_self_contained = insert.queries().all(|rows| rows.is_scalar() && !rows.calls_routine())
@@ -67,7 +71,11 @@ impl GenericWrite {
     }
 
     /// Only the query of a change depends on its constants, as long as RETURNING has just columns.
-    pub fn for_change(change: &BoundChange, planning: &Planning, generic: &GenericPlanBuilder<'_>) -> Option<Self> {
+    pub fn for_change(
+        change: &BoundChange,
+        planning: &StatementPlanner,
+        generic: &GenericPlanBuilder<'_>,
+    ) -> Option<Self> {
         if change.rows.calls_routine()
             || !change.policies.is_self_contained()
             || change.returning.as_ref().is_some_and(|returning| returning.positions.is_none())
@@ -111,7 +119,7 @@ impl GenericWrite {
         Some(BoundStatement { parts: Vec::new(), main, after_main: Vec::new(), cell_parameters: Vec::new() })
     }
 
-    fn takes(&self, values: &Values) -> bool {
+    fn takes(&self, values: &ValuesList) -> bool {
         self.columns.iter().enumerate().all(|(index, column)| {
             (0..values.rows).all(|row| match column {
                 ValuesColumn::Plain(sql_type) => values.is_plain(row, index, sql_type),
@@ -121,24 +129,33 @@ impl GenericWrite {
     }
 
     /// The values of a column of VALUES; `None` if they are read from its cells.
-    pub fn column(&self, index: usize, rows: usize, environment: &Environment) -> Option<Result<ArrayRef, SqlError>> {
+    pub fn column(
+        &self,
+        index: usize,
+        rows: usize,
+        environment: &StatementEnvironment,
+    ) -> Option<Result<ArrayRef, SqlError>> {
         let ValuesColumn::Repeated(Some(value)) = &self.columns[index] else { return None };
         let value = self.clocks.bind(value, &self.schema, environment);
         Some(value.map_err(SqlError::from).and_then(|value| evaluate(&value, rows)))
     }
 
-    pub fn maker(&self, environment: &Environment) -> Option<RowMaker> {
+    pub fn maker(&self, environment: &StatementEnvironment) -> Option<RowMaker> {
         self.maker.as_ref()?.for_statement(&self.clocks, environment).ok()
     }
 
-    pub(super) fn conflict(&self, environment: &Environment) -> Option<CompiledConflict> {
+    pub(super) fn conflict(&self, environment: &StatementEnvironment) -> Option<CompiledConflict> {
         self.conflict.as_ref()?.for_statement(&self.clocks, environment).ok()
     }
 }
 
-fn compile_columns(insert: &BoundInsert, values: &Values, planning: &Planning) -> Result<Vec<ValuesColumn>, SqlError> {
+fn compile_columns(
+    insert: &BoundInsert,
+    values: &ValuesList,
+    planning: &StatementPlanner,
+) -> Result<Vec<ValuesColumn>, SqlError> {
     let column = |(index, position): (usize, &usize)| match values.cell(0, index) {
-        Cell::Default => ValuesColumn::Repeated(None),
+        ValuesCell::Default => ValuesColumn::Repeated(None),
         _ => ValuesColumn::Plain(planning.type_of(&insert.table.schema.columns[*position])),
     };
     let mut columns: Vec<_> = insert.given.iter().enumerate().map(column).collect();

@@ -13,14 +13,14 @@ use arrow::compute::concat_batches;
 use datafusion::scalar::ScalarValue;
 use futures::TryStreamExt;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_binder::statement::{BoundInsert, BoundOperation, BoundSource};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_syntax::statement::Query;
-use meridian_planner_syntax::statements::insert::Insert;
+use meridian_planner_syntax::statement::QueryStatement;
+use meridian_planner_syntax::statements::insert::InsertStatement;
 use meridian_proto::object::TriggerEvent;
 
-use super::constraint_checker::Upsert;
+use super::constraint_checker::CompiledUpsert;
 use super::executor::WriteExecutor;
 use super::returning::with_update_field;
 use super::routine_host::RoutineHost;
@@ -39,10 +39,10 @@ impl WriteExecutor<'_> {
     pub(super) async fn insert(
         &mut self,
         insert: &Arc<BoundInsert>,
-        statement: Option<&Arc<Insert>>,
+        statement: Option<&Arc<InsertStatement>>,
         context: &WriteContext<'_>,
         snapshot: StatementSnapshot,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         let mut writer = self.writer_for(insert, context, snapshot)?;
         if needs_all_rows(insert, context.catalog) {
             self.queue_foreign_keys();
@@ -82,12 +82,12 @@ impl WriteExecutor<'_> {
         writer: &mut TableWriter,
         insert: &BoundInsert,
         context: &WriteContext<'_>,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         if insert.returning.is_none() {
             self.take_written(writer, insert, context).await?;
             check(context.cancel)?;
             // The last write may find conflicts, which change the count.
-            return Ok(Outcome::Done { tag: format!("INSERT 0 {}", self.finish_in_place(writer).await?) });
+            return Ok(StatementOutcome::Done { tag: format!("INSERT 0 {}", self.finish_in_place(writer).await?) });
         }
         let outcome = self.inserted(writer, insert, context).await?;
         check(context.cancel)?;
@@ -102,7 +102,8 @@ impl WriteExecutor<'_> {
         context: &WriteContext<'_>,
         snapshot: StatementSnapshot,
     ) -> Result<TableWriter, SqlError> {
-        let upsert = insert.conflict.as_ref().map(|conflict| Upsert::new(conflict, &insert.table, self, context));
+        let upsert =
+            insert.conflict.as_ref().map(|conflict| CompiledUpsert::new(conflict, &insert.table, self, context));
         let mut writer =
             TableWriter::new(Arc::clone(&insert.table), snapshot, upsert.transpose()?, context.catalog, context.cancel);
         if let Some(open) = &mut self.session.transaction {
@@ -135,11 +136,11 @@ impl WriteExecutor<'_> {
         writer: &mut TableWriter,
         insert: &BoundInsert,
         context: &WriteContext<'_>,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         let count = std::mem::take(&mut writer.rows);
         match (self.take_written(writer, insert, context).await?, &insert.returning) {
             (Some(rows), Some(returning)) => Box::pin(self.returned(returning, &rows, "INSERT 0", context)).await,
-            _ => Ok(Outcome::Done { tag: format!("INSERT 0 {count}") }),
+            _ => Ok(StatementOutcome::Done { tag: format!("INSERT 0 {count}") }),
         }
     }
 
@@ -171,7 +172,7 @@ impl WriteExecutor<'_> {
             return Box::pin(self.insert_query_singly(writer, maker, rows, insert, context)).await;
         }
         let plan = self.plan_source(rows, context).await?;
-        let plan = self.session.watched.note(plan)?;
+        let plan = self.session.observed_plans.note(plan)?;
         let mut rows = self.session.run_plan(plan, None, context.cancel).await?;
         while let Some(batch) = rows.try_next().await? {
             self.send_buffered(writer, maker.complete(batch.columns(), batch.num_rows())?).await?;
@@ -186,7 +187,7 @@ impl WriteExecutor<'_> {
     pub(crate) async fn fill_table(
         &mut self,
         writer: &mut TableWriter,
-        query: &Query,
+        query: &QueryStatement,
         parameters: &[ScalarValue],
     ) -> Result<(), SqlError> {
         let bind = |catalog: &StatementCatalog| {

@@ -8,7 +8,7 @@ use arrow::compute::{concat_batches, take_arrays, take_record_batch};
 use arrow::datatypes::Int64Type;
 use meridian_cluster::LockWait;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_binder::statement::{BoundLock, BoundOperation};
 use meridian_planner_binder::tree::{InlineLock, RowWait};
 use meridian_planner_logical::plan::with_limit;
@@ -60,7 +60,7 @@ impl WriteExecutor<'_> {
         query: &BoundLock,
         context: &WriteContext<'_>,
         snapshot: StatementSnapshot,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         let cancel = context.cancel;
         let width = query.width;
         let PlannedQuery { mut columns, plan, .. } = self.plan_output(&query.rows, context).await?;
@@ -75,7 +75,7 @@ impl WriteExecutor<'_> {
             let rows = Box::pin(self.lock_singly(query, feed, &mut candidates, window, context)).await?;
             (kept, memory) = collect(ready(concat_batches(&schema, &rows)?), &schema, &self.session.gateway).await?;
         } else {
-            let plan = self.session.watched.note(plan)?;
+            let plan = self.session.observed_plans.note(plan)?;
             let rows = self.session.run_plan(plan, None, cancel).await?;
             (candidates.rows, memory) = collect(rows, &schema, &self.session.gateway).await?;
             kept = self.lock_candidates(&candidates, query.is_shared, query.wait, window, context).await?;
@@ -88,7 +88,7 @@ impl WriteExecutor<'_> {
         }
         let rows = kept.project(&(0..width).collect::<Vec<_>>())?;
         columns.truncate(width);
-        Ok(Outcome::Rows { columns, schema: rows.schema(), rows: ready_within(rows, memory), tag: "SELECT" })
+        Ok(StatementOutcome::Rows { columns, schema: rows.schema(), rows: ready_within(rows, memory), tag: "SELECT" })
     }
 
     /// SKIP LOCKED with side effects, which must end with the last row that the limit keeps.
@@ -144,7 +144,7 @@ impl WriteExecutor<'_> {
             RowWait::Skip => candidates.lock_free(&mut checker, offset, limit, skips_changed).await,
             RowWait::Wait | RowWait::Fail => candidates.lock_all(&mut checker).await,
         };
-        commit_own(self.give_back(checker)).await?;
+        commit_own(self.return_writes(checker)).await?;
         kept
     }
 

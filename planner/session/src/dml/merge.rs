@@ -10,14 +10,14 @@ use arrow::compute::kernels::cmp::neq;
 use arrow::compute::{concat_batches, filter_record_batch};
 use futures::StreamExt;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_binder::statement::{BoundInsert, BoundMerge, NO_ACTION};
 use meridian_planner_logical::spool::SpooledRows;
-use meridian_planner_physical::operators::Texts;
+use meridian_planner_physical::operators::StringLength;
 use meridian_planner_physical::rules::cte_inputs::for_buffer;
 use meridian_proto::sqlstate::CARDINALITY_VIOLATION;
 
-use super::constraint_checker::may_have_twins;
+use super::constraint_checker::may_have_duplicates;
 use super::executor::WriteExecutor;
 use super::pending_rows::PendingSet;
 use super::routine_host::RoutineHost;
@@ -32,7 +32,7 @@ impl WriteExecutor<'_> {
         merge: &BoundMerge,
         context: &WriteContext<'_>,
         mut snapshot: StatementSnapshot,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         let acts = merge.matched.iter().any(|change| change.assigned.is_some())
             && self.constraints_write(&merge.table, context.catalog);
         if acts
@@ -40,14 +40,14 @@ impl WriteExecutor<'_> {
             || merge.matched.iter().any(|change| self.sees_earlier_changes(change, context))
         {
             let count = Box::pin(self.merge_singly(merge, acts, context, snapshot)).await?;
-            return Ok(Outcome::Done { tag: format!("MERGE {count}") });
+            return Ok(StatementOutcome::Done { tag: format!("MERGE {count}") });
         }
         let context = &context.with_input(Arc::new(self.spool_join(merge, context).await?));
         let mut count = self.merge_matched(merge, context, &mut snapshot).await?;
         for insert in &merge.unmatched {
             count += self.merge_unmatched(insert, context).await?;
         }
-        Ok(Outcome::Done { tag: format!("MERGE {count}") })
+        Ok(StatementOutcome::Done { tag: format!("MERGE {count}") })
     }
 
     async fn merge_unmatched(&mut self, insert: &BoundInsert, context: &WriteContext<'_>) -> Result<u64, SqlError> {
@@ -61,7 +61,7 @@ impl WriteExecutor<'_> {
     /// Stores the rows of the join that have an action. A filter in the plan could evaluate the conditions twice.
     async fn spool_join(&mut self, merge: &BoundMerge, context: &WriteContext<'_>) -> Result<SpooledRows, SqlError> {
         let plan = self.plan_output(&merge.join, context).await?.plan;
-        let plan = for_buffer(self.session.watched.note(plan)?);
+        let plan = for_buffer(self.session.observed_plans.note(plan)?);
         let schema = plan.schema();
         let changed = (!merge.matched.is_empty()).then_some(merge.table.id);
         let rows = self.session.run_plan(plan, changed, context.cancel).await?.map(|batch| {
@@ -69,7 +69,7 @@ impl WriteExecutor<'_> {
             let has_action = neq(batch.column(batch.num_columns() - 1), &Int32Array::new_scalar(NO_ACTION))?;
             Ok(filter_record_batch(&batch, &has_action)?)
         });
-        let tasks = self.session.gateway.tasks_for(Texts::None);
+        let tasks = self.session.gateway.tasks_for(StringLength::None);
         cancellable(context.cancel, SpooledRows::store(rows.boxed(), &schema, tasks)).await
     }
 
@@ -92,7 +92,7 @@ impl WriteExecutor<'_> {
                 return Err(matched_twice());
             }
             seen = search.seen;
-            affected.extend(hashes_of_rows(table, &changed.gone)?);
+            affected.extend(hashes_of_rows(table, &changed.deleted)?);
             found.push(changed);
         }
         let (mut deleted, mut updated) = (Vec::new(), Vec::new());
@@ -106,26 +106,26 @@ impl WriteExecutor<'_> {
         self.note_all_rows(None);
         let (schema, mut command, mut count) = (table.schema.arrow(), snapshot.command, 0);
         for parts in [deleted, updated] {
-            let gone = concat_batches(&schema, parts.iter().map(|part| &part.gone))?;
-            let come = concat_batches(&schema, parts.iter().map(|part| &part.come))?;
+            let gone = concat_batches(&schema, parts.iter().map(|part| &part.deleted))?;
+            let inserted = concat_batches(&schema, parts.iter().map(|part| &part.inserted))?;
             if self.is_firing() {
                 pending.check_unchanged(table, &hashes_of_rows(table, &gone)?)?;
             }
             count += gone.num_rows() as u64;
-            let spares_twins = merge.is_volatile && may_have_twins(table)
-                || parts.iter().any(|part| part.splits_twins)
+            let spares_twins = merge.is_volatile && may_have_duplicates(table)
+                || parts.iter().any(|part| part.splits_duplicates)
                 || self.session.open_mut()?.replaced().is_some_and(|replaced| replaced.has_spared(table));
             let mut checker = self.checker(None, catalog, command, cancel);
             let applied = async {
                 let snapshot = match spares_twins {
-                    true => Box::pin(checker.spare_twins_of(table, &gone, snapshot)).await?,
+                    true => Box::pin(checker.spare_duplicates_of(table, &gone, snapshot)).await?,
                     false => snapshot.clone(),
                 };
-                checker.apply(table, gone, come, &snapshot).await
+                checker.apply(table, gone, inserted, &snapshot).await
             };
             let applied = applied.await;
             command = checker.command;
-            self.give_back(checker);
+            self.return_writes(checker);
             applied?;
         }
         Ok(count)

@@ -7,15 +7,15 @@ use arrow::buffer::BooleanBuffer;
 use arrow::datatypes::{DataType, Field, Int64Type, Schema};
 use datafusion::physical_expr::PhysicalExpr;
 use futures::TryStreamExt;
-use meridian_planner_base::environment::Environment;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::output::OutputQuery;
 use meridian_planner_binder::statement::{PolicyCheck, WritePolicies};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_logical::plan::Planning;
+use meridian_planner_logical::plan::StatementPlanner;
 use meridian_planner_logical::row_expressions::loose_columns;
 use meridian_planner_logical::spool::{StoredRows, in_memory};
-use meridian_planner_physical::joins::{Options, prepare};
+use meridian_planner_physical::joins::{JoinStageOptions, prepare};
 use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::INSUFFICIENT_PRIVILEGE;
 use tokio_util::sync::CancellationToken;
@@ -50,8 +50,8 @@ struct PolicyQuery {
     passing: OutputQuery,
     gateway: Arc<GatewayContext>,
     catalog: StatementCatalog,
-    environment: Arc<Environment>,
-    options: Options,
+    environment: Arc<StatementEnvironment>,
+    options: JoinStageOptions,
 }
 
 impl WriteExecutor<'_> {
@@ -59,7 +59,7 @@ impl WriteExecutor<'_> {
         &self,
         policies: &WritePolicies,
         table: &Table,
-        planning: &Planning,
+        planning: &StatementPlanner,
         catalog: &StatementCatalog,
         cancel: &CancellationToken,
     ) -> Result<PolicyChecker, SqlError> {
@@ -144,7 +144,7 @@ impl PolicyQuery {
         let (base, cancel) = (&self.gateway.base, &self.options.cancel);
         let stored = StoredRows::default().with_input(in_memory(&numbered(rows)?)?);
         let plan = {
-            let planning = Planning::new(base, Arc::clone(&self.environment), &self.catalog);
+            let planning = StatementPlanner::new(base, Arc::clone(&self.environment), &self.catalog);
             planning.optimize(planning.output(&self.passing, &stored)?)?
         };
         let plan = cancellable(cancel, base.query_planner().create_physical_plan(&plan, &**base)).await?;

@@ -6,7 +6,7 @@ use arrow::array::{ArrayRef, BooleanArray, RecordBatch};
 use arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::{Outcome, OutputColumn};
+use meridian_planner_base::outcome::{OutputColumn, StatementOutcome};
 use meridian_planner_binder::statement::BoundReturning;
 use meridian_planner_logical::spool::in_memory;
 
@@ -23,22 +23,22 @@ impl WriteExecutor<'_> {
         written: &RecordBatch,
         tag: &'static str,
         context: &WriteContext<'_>,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         if let Some(positions) = &returning.positions {
             return returned_columns(written.project(positions)?, tag);
         }
         let planned = self.plan_output(&returning.rows, &context.with_input(in_memory(written)?)).await?;
         let rows = self.session.all_rows(planned.plan, context.cancel).await?;
-        Ok(Outcome::Rows { columns: planned.columns, schema: rows.schema(), rows: ready(rows), tag })
+        Ok(StatementOutcome::Rows { columns: planned.columns, schema: rows.schema(), rows: ready(rows), tag })
     }
 }
 
 /// The result of a RETURNING that only names columns.
-pub(crate) fn returned_columns(rows: RecordBatch, tag: &'static str) -> Result<Outcome, SqlError> {
+pub(crate) fn returned_columns(rows: RecordBatch, tag: &'static str) -> Result<StatementOutcome, SqlError> {
     let column =
         |field: &FieldRef| Ok(OutputColumn { catalog_type: CatalogType::of_field(field), ..stored_column(field)? });
     let columns = rows.schema_ref().fields().iter().map(column).collect::<Result<_, SqlError>>()?;
-    Ok(Outcome::Rows { columns, schema: rows.schema(), rows: ready(rows), tag })
+    Ok(StatementOutcome::Rows { columns, schema: rows.schema(), rows: ready(rows), tag })
 }
 
 /// Appends the flag from which RETURNING computes `xmax`. It is true at the positions in `updated`.

@@ -24,7 +24,7 @@ pub(crate) trait RoutineHost {
 
     fn write_state_mut(&mut self) -> &mut WriteState;
 
-    fn code_context(&self) -> CodeContext<'_>;
+    fn code_context(&self) -> RoutineContext<'_>;
 
     /// Opens a transaction that ends with the statement, unless one is open. The statement's routines may use it too.
     fn open_shared_transaction(&mut self);
@@ -60,14 +60,14 @@ pub(crate) trait RoutineHost {
     fn may_reach(&self, trigger: &Trigger, table: &Table, catalog: &StatementCatalog) -> bool;
 
     /// Whether a volatile routine names a table, also through other routines, views and triggers, or has dynamic SQL.
-    fn reads_table(&self, code: RowCode<'_>, table: &Table, catalog: &StatementCatalog) -> bool;
+    fn reads_table(&self, code: RowRoutine<'_>, table: &Table, catalog: &StatementCatalog) -> bool;
 
-    fn effects_of(&self, code: RowCode<'_>, catalog: &StatementCatalog) -> CodeEffects;
+    fn effects_of(&self, code: RowRoutine<'_>, catalog: &StatementCatalog) -> RoutineEffects;
 }
 
 /// The side effects that a volatile routine may have.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum CodeEffects {
+pub(crate) enum RoutineEffects {
     None,
     /// Notices, or calls of built-in functions such as `nextval`.
     Other,
@@ -76,7 +76,7 @@ pub(crate) enum CodeEffects {
 
 /// A trigger, routine or expression that runs for each row of a write.
 #[derive(Clone, Copy)]
-pub(crate) enum RowCode<'a> {
+pub(crate) enum RowRoutine<'a> {
     Trigger(&'a Trigger),
     /// The routines of this name.
     Routine(&'a str),
@@ -88,10 +88,10 @@ pub(crate) enum RowCode<'a> {
 pub(crate) type PendingRows = (TableId, Option<Arc<PendingSet>>);
 
 /// The routines around the running statement, and within it.
-pub(crate) struct CodeContext<'a> {
+pub(crate) struct RoutineContext<'a> {
     /// Whether the statement fires triggers. The rewrite of a table by ALTER TABLE does not.
     pub may_fire: bool,
-    pub has_run_code: bool,
+    pub has_run_routine: bool,
     /// Whether the statement's last plan calls a volatile function.
     pub expects_writes: bool,
     /// Whether the statement is one of a routine or a DO block.

@@ -15,7 +15,7 @@ use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
 
 use super::executor::WriteExecutor;
-use super::routine_host::{RoutineHost, RowCode};
+use super::routine_host::{RoutineHost, RowRoutine};
 use super::write_context::WriteContext;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::{check, collect};
@@ -51,7 +51,7 @@ impl WriteContext<'_> {
 impl WriteExecutor<'_> {
     /// Whether the select list or WHERE calls a volatile function that reads a table.
     pub(super) fn values_read(&self, rows: &OutputQuery, table: &Table, context: &WriteContext<'_>) -> bool {
-        let reads = |name: &String| self.session.reads_table(RowCode::Routine(name), table, context.catalog);
+        let reads = |name: &String| self.session.reads_table(RowRoutine::Routine(name), table, context.catalog);
         rows.volatile_routines().iter().any(reads)
     }
 
@@ -98,7 +98,7 @@ impl WriteExecutor<'_> {
         self.begin_single_rows();
         let plan = Box::pin(self.plan_source(late.as_ref().map_or(query, |late| &late.source), context)).await?;
         let schema = plan.schema();
-        let plan = self.session.watched.note(plan)?;
+        let plan = self.session.observed_plans.note(plan)?;
         let rows = self.session.run_plan(plan, changed, context.cancel).await?;
         let (rows, _memory) = collect(rows, &schema, &self.session.gateway).await?;
         Ok(RowFeed { rows, next: 0, width: query.uses.len(), late, changed, _memory })

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_binder::output::OutputQuery;
 use meridian_planner_binder::registry::Volatility;
 use meridian_planner_binder::side_effects::StateAccess;
@@ -14,7 +14,7 @@ use meridian_planner_binder::statement::{BoundChange, BoundInsert, BoundReturnin
 use meridian_proto::catalog::Table;
 
 use super::executor::WriteExecutor;
-use super::routine_host::{CodeEffects, RoutineHost, RowCode};
+use super::routine_host::{RoutineEffects, RoutineHost, RowRoutine};
 use super::write_context::WriteContext;
 use crate::stream::ready;
 
@@ -87,19 +87,19 @@ impl WriteExecutor<'_> {
 
     /// Whether a result clause writes, or its calls and those that compute the rows can observe one another.
     fn must_keep_step(&self, result: &OutputQuery, clauses: ResultClauses<'_>, context: &WriteContext<'_>) -> bool {
-        let effects = |rows: &OutputQuery| -> Vec<CodeEffects> {
-            let of_routine = |name: &String| self.session.effects_of(RowCode::Routine(name), context.catalog);
+        let effects = |rows: &OutputQuery| -> Vec<RoutineEffects> {
+            let of_routine = |name: &String| self.session.effects_of(RowRoutine::Routine(name), context.catalog);
             rows.query.all_volatile_routines().iter().map(of_routine).collect()
         };
         // Routines are volatile by default, so only those count that are known to act.
         let accesses = |rows: &OutputQuery| {
-            let acts = effects(rows).iter().any(|effects| *effects != CodeEffects::None);
+            let acts = effects(rows).iter().any(|effects| *effects != RoutineEffects::None);
             StateAccess::all_within(&rows.query)
                 .into_iter()
                 .filter(move |access| acts || *access != StateAccess::Anything)
         };
         let earlier: Vec<_> = clauses.sources().flat_map(accesses).chain(clauses.defaults.iter().cloned()).collect();
-        effects(result).contains(&CodeEffects::Writes)
+        effects(result).contains(&RoutineEffects::Writes)
             || StateAccess::interfere_with(&accesses(result).collect::<Vec<_>>(), &earlier)
     }
 
@@ -126,9 +126,9 @@ impl WriteExecutor<'_> {
     }
 
     /// Puts the rows of [`Self::evaluate_results`], if there are any, into the empty result of RETURNING.
-    pub(super) fn with_row_results(&mut self, mut outcome: Outcome) -> Result<Outcome, SqlError> {
+    pub(super) fn with_row_results(&mut self, mut outcome: StatementOutcome) -> Result<StatementOutcome, SqlError> {
         let results = std::mem::take(&mut self.session.write_state_mut().row_results);
-        if let (Outcome::Rows { schema, rows, .. }, Some(first)) = (&mut outcome, results.first()) {
+        if let (StatementOutcome::Rows { schema, rows, .. }, Some(first)) = (&mut outcome, results.first()) {
             *schema = first.schema();
             *rows = ready(concat_batches(schema, &results)?);
         }

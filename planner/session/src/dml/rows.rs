@@ -12,25 +12,25 @@ use arrow::datatypes::{Schema, SchemaRef};
 use datafusion::physical_expr::PhysicalExpr;
 use meridian_hyperfunctions::modifiers::round_array;
 use meridian_pgtypes::records::{pack, unpack, with_elements};
-use meridian_pgtypes::{Format, fit_length, to_text};
-use meridian_planner_base::environment::Environment;
+use meridian_pgtypes::{FormatSettings, fit_length, to_text};
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::output::OutputQuery;
 use meridian_planner_binder::side_effects::StateAccess;
 use meridian_planner_binder::statement::BoundSource;
 use meridian_planner_binder::statement::{BoundChange, BoundInsert, WritePolicies};
 use meridian_planner_binder::types::EnumType;
-use meridian_planner_binder::types::Enums;
+use meridian_planner_binder::types::EnumTypes;
 use meridian_planner_generic::clocks::ClockParameters;
 use meridian_planner_logical::checks::RowCheck;
 use meridian_planner_logical::functions::session;
-use meridian_planner_logical::plan::Planning;
+use meridian_planner_logical::plan::StatementPlanner;
 use meridian_planner_logical::row_expressions::{compile_default, compile_generated, loose_columns};
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::GeneratedKind;
 use meridian_proto::modifier::ARRAY_OID_BIT;
-use meridian_proto::modifier::Modifier;
+use meridian_proto::modifier::TypeModifier;
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{CHECK_VIOLATION, NOT_NULL_VIOLATION};
 use meridian_proto::types::RecordField;
@@ -54,9 +54,9 @@ pub(crate) struct RowMaker {
     /// The type of each column, with composite types resolved.
     pub types: Vec<SqlType>,
     /// All enum types, if a column has a composite type.
-    inner_enums: Enums,
+    inner_enums: EnumTypes,
     schema: SchemaRef,
-    format: Arc<Format>,
+    format: Arc<FormatSettings>,
     /// Whether rows get only their defaults, since triggers come before all checks.
     is_draft: bool,
     /// Whether a default can observe the side effects of another, so that they are evaluated row by row.
@@ -78,7 +78,7 @@ enum Source {
 
 impl RowMaker {
     /// `given` are the positions of the columns that the statement provides.
-    pub(crate) fn new(table: Arc<Table>, given: Vec<usize>, planning: &Planning) -> Result<Self, SqlError> {
+    pub(crate) fn new(table: Arc<Table>, given: Vec<usize>, planning: &StatementPlanner) -> Result<Self, SqlError> {
         let mut sources = Vec::with_capacity(table.schema.columns.len());
         let mut accesses = Vec::new();
         let columns = &with_domain_defaults(&table, planning).schema.columns;
@@ -96,12 +96,12 @@ impl RowMaker {
         let checks = RowCheck::all(&table, planning)?;
         let mut enums = Vec::new();
         for (position, column) in table.schema.columns.iter().enumerate() {
-            let oid = column.modifier.and_then(Modifier::type_oid).map(|oid| oid & !ARRAY_OID_BIT);
+            let oid = column.modifier.and_then(TypeModifier::type_oid).map(|oid| oid & !ARRAY_OID_BIT);
             enums.extend(oid.and_then(|oid| Some((position, Arc::clone(planning.enums().by_oid(oid)?)))));
         }
         let types: Vec<_> = table.schema.columns.iter().map(|column| planning.type_of(column)).collect();
         let inner_enums =
-            if types.iter().any(|of| of.record().is_some()) { planning.enums() } else { Enums::default() };
+            if types.iter().any(|of| of.record().is_some()) { planning.enums() } else { EnumTypes::default() };
         Ok(Self {
             schema: table.schema.arrow(),
             types,
@@ -122,7 +122,7 @@ impl RowMaker {
     }
 
     /// The maker of an UPDATE's new rows; `None` for DELETE.
-    pub(super) fn for_change(change: &BoundChange, planning: &Planning) -> Result<Option<Self>, SqlError> {
+    pub(super) fn for_change(change: &BoundChange, planning: &StatementPlanner) -> Result<Option<Self>, SqlError> {
         let Some(assigned) = &change.assigned else { return Ok(None) };
         let all = 0..change.table.schema.columns.len();
         let given = all.filter(|position| !assigned.contains(position) || change.computed.contains(position));
@@ -130,7 +130,11 @@ impl RowMaker {
     }
 
     /// A copy of a cached maker, with the times of one statement.
-    pub(super) fn for_statement(&self, clocks: &ClockParameters, environment: &Environment) -> Result<Self, SqlError> {
+    pub(super) fn for_statement(
+        &self,
+        clocks: &ClockParameters,
+        environment: &StatementEnvironment,
+    ) -> Result<Self, SqlError> {
         let (mut sources, mut checks) = (self.sources.clone(), self.checks.clone());
         let values = sources.iter_mut().filter_map(|source| match source {
             Source::Default(value) | Source::Stored(value) => Some(value),
@@ -173,7 +177,7 @@ impl RowMaker {
     }
 
     /// Whether a provided NULL is the only reason for which a row can be rejected.
-    pub(crate) fn refuses_only_nulls(&self) -> bool {
+    pub(crate) fn rejects_only_nulls(&self) -> bool {
         let is_free = |(source, column): (&Source, &Column)| match source {
             Source::Given(_) => {
                 column.modifier.is_none() && !matches!(column.sql_type, SqlType::Varchar(Some(_)) | SqlType::Char(_))
@@ -296,9 +300,9 @@ impl RowMaker {
         let (Some(records), Some(of)) = (values.as_struct_opt(), of.record()) else { return Ok(Arc::clone(values)) };
         let fitted = |(values, field): (&ArrayRef, &RecordField)| match field
             .typmod
-            .and_then(|typmod| Modifier::of_typmod(&field.sql_type, typmod))
+            .and_then(|typmod| TypeModifier::of_typmod(&field.sql_type, typmod))
         {
-            Some(Modifier::UserType(oid)) => match self.inner_enums.by_oid(oid & !ARRAY_OID_BIT) {
+            Some(TypeModifier::UserType(oid)) => match self.inner_enums.by_oid(oid & !ARRAY_OID_BIT) {
                 Some(labels) => labels.check(values).map(|()| Arc::clone(values)),
                 None => self.fit_fields(values, &field.sql_type),
             },
@@ -382,7 +386,7 @@ fn cut(text: &str) -> String {
 /// Checks the lengths of varchar(n) and char(n), and rounds types such as timestamp(p).
 fn fit(array: ArrayRef, column: &Column) -> Result<ArrayRef, SqlError> {
     match column.base_modifier() {
-        Some(Modifier::UserType(_)) => Ok(array),
+        Some(TypeModifier::UserType(_)) => Ok(array),
         Some(modifier) => Ok(round_array(&array, modifier)?),
         None => fit_text(array, &column.sql_type),
     }
@@ -408,7 +412,7 @@ pub(super) fn evaluate(expr: &Arc<dyn PhysicalExpr>, rows: usize) -> Result<Arra
 }
 
 /// The table with the default of its domain for each column that has none of its own.
-fn with_domain_defaults<'a>(table: &'a Table, planning: &Planning) -> Cow<'a, Table> {
+fn with_domain_defaults<'a>(table: &'a Table, planning: &StatementPlanner) -> Cow<'a, Table> {
     let inherits = |column: &Column| column.default.is_none() && column.domain_oid().is_some();
     if !table.schema.columns.iter().any(inherits) {
         return Cow::Borrowed(table);

@@ -12,7 +12,7 @@ use datafusion::physical_expr::{PhysicalExpr, ScalarFunctionExpr};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::projection::ProjectionExec;
 use meridian_fragment::{FIT_NUMERIC, TreeWalk};
-use meridian_planner_logical::functions::convert::Convert;
+use meridian_planner_logical::functions::convert::TextConversion;
 use meridian_proto::types::NUMERIC_UNLIMITED;
 
 type Expression = Arc<dyn PhysicalExpr>;
@@ -40,7 +40,7 @@ fn replacement(call: &ScalarFunctionExpr, schema: &Schema) -> Option<Expression>
 
 /// The argument of a conversion to or from text.
 fn converted(call: &ScalarFunctionExpr) -> Option<&Expression> {
-    call.fun().inner().downcast_ref::<Convert>().and(call.args().first())
+    call.fun().inner().downcast_ref::<TextConversion>().and(call.args().first())
 }
 
 pub(super) fn column(plan: &Arc<dyn ExecutionPlan>, position: usize) -> Expression {

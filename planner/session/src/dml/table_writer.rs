@@ -13,7 +13,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::release::ClusterVersion;
 use tokio_util::sync::CancellationToken;
 
-use super::constraint_checker::{Admitted, ConstraintChecker, Hashes, Merging, Upsert, Watch};
+use super::constraint_checker::{AdmittedRows, CompiledUpsert, ConstraintChecker, KeyHashSet, KeyTracker, PointMerge};
 use super::executor::WriteExecutor;
 use super::policy_checker::PolicyChecks;
 use super::returning::with_update_flags;
@@ -51,27 +51,27 @@ pub(crate) struct TableWriter {
     /// For each row of the last guarded batch, whether it was inserted or has updated a row.
     pub is_written: Vec<bool>,
     /// The table's keys, from the first rows on.
-    watch: Option<Watch>,
-    pub upsert: Option<Upsert>,
+    key_tracker: Option<KeyTracker>,
+    pub upsert: Option<CompiledUpsert>,
     pub(super) policies: PolicyChecks,
     /// `None` unless the rows are points, which are merged into known ones.
-    pub merging: Option<Merging>,
+    pub merging: Option<PointMerge>,
     /// Referenced keys that exist; `None` for a table without foreign keys.
-    referenced: Option<Hashes>,
+    referenced: Option<KeyHashSet>,
 }
 
 impl TableWriter {
     pub(crate) fn new(
         table: Arc<Table>,
         snapshot: StatementSnapshot,
-        upsert: Option<Upsert>,
+        upsert: Option<CompiledUpsert>,
         catalog: &StatementCatalog,
         cancel: &CancellationToken,
     ) -> Self {
         let referenced =
-            table.constraints.iter().any(|constraint| constraint.foreign().is_some()).then(Hashes::default);
+            table.constraints.iter().any(|constraint| constraint.foreign().is_some()).then(KeyHashSet::default);
         Self {
-            watch: None,
+            key_tracker: None,
             is_written: Vec::new(),
             table,
             snapshot,
@@ -113,7 +113,7 @@ impl TableWriter {
 
     /// Whether the next check must find the earlier rows on their data nodes.
     pub(crate) fn needs_own_rows(&self) -> bool {
-        refers_to_itself(&self.table) || self.watch.as_ref().is_some_and(Watch::is_full)
+        refers_to_itself(&self.table) || self.key_tracker.as_ref().is_some_and(KeyTracker::is_full)
     }
 
     async fn admit(
@@ -124,14 +124,14 @@ impl TableWriter {
         if let Some(referenced) = &mut self.referenced {
             checker.referenced = std::mem::take(referenced);
         }
-        if self.watch.is_none() {
-            self.watch = checker.watch(&self.table)?;
+        if self.key_tracker.is_none() {
+            self.key_tracker = checker.watch(&self.table)?;
             checker.recent_snapshot = Some(self.snapshot.clone());
         }
-        let Admitted { new, written, is_written, updated } = match (&mut self.watch, &mut self.merging) {
+        let AdmittedRows { new, written, is_written, updated } = match (&mut self.key_tracker, &mut self.merging) {
             (Some(watch), Some(merging)) => Box::pin(checker.admit_points(watch, &self.table, &batch, merging)).await?,
             (Some(watch), None) => checker.admit(watch, &self.table, &batch, self.upsert.as_ref()).await?,
-            (None, _) => Admitted::inserted(batch.clone(), vec![true; batch.num_rows()]),
+            (None, _) => AdmittedRows::inserted(batch.clone(), vec![true; batch.num_rows()]),
         };
         self.is_written = is_written;
         self.updated = updated;
@@ -232,15 +232,15 @@ impl WriteExecutor<'_> {
     ) -> Result<(RecordBatch, RecordBatch), SqlError> {
         if writer.needs_own_rows() {
             self.send_held(writer, false).await?;
-            self.writes(&mut writer.own).settle().await?;
+            self.writes(&mut writer.own).wait_durable().await?;
             writer.snapshot.command.0 += 1;
-            writer.watch.iter_mut().filter(|watch| watch.is_full()).for_each(Watch::forget);
+            writer.key_tracker.iter_mut().filter(|watch| watch.is_full()).for_each(KeyTracker::forget);
         }
         let is_firing = self.is_firing();
         let may_have_lost_keys = is_firing || self.session.write_state().checker_calls_write;
         let mut checker = self.checker(writer.own.take(), &writer.catalog, writer.snapshot.command, &writer.cancel);
         let admitted = async {
-            if let Some(watch) = writer.watch.as_mut().filter(|_| may_have_lost_keys) {
+            if let Some(watch) = writer.key_tracker.as_mut().filter(|_| may_have_lost_keys) {
                 checker.forget_deleted(watch, &writer.table, &batch).await?;
             }
             writer.admit(&mut checker, batch).await
@@ -250,9 +250,9 @@ impl WriteExecutor<'_> {
             self.session.has_free_upsert_keys = !checker.has_conflicts;
         }
         writer.snapshot.command = checker.command;
-        writer.own = self.give_back(checker);
+        writer.own = self.return_writes(checker);
         // Triggers drop rows and split batches, so the position of a rejected row is unknown.
-        let refused = writer.merging.as_mut().filter(|_| is_firing).and_then(|merging| merging.refused.pop());
+        let refused = writer.merging.as_mut().filter(|_| is_firing).and_then(|merging| merging.rejected.pop());
         admitted.and_then(|admitted| refused.map_or(Ok(admitted), |(_, error)| Err(error)))
     }
 
@@ -290,7 +290,7 @@ impl WriteExecutor<'_> {
         }
         Box::pin(self.send_held(writer, self.session.transaction.is_none())).await?;
         if let Some(writes) = self.session.transaction.as_mut().and_then(|open| open.writes_mut().as_mut()) {
-            writes.settle().await?;
+            writes.wait_durable().await?;
         }
         commit_own(writer.own.take()).await?;
         Ok(writer.rows)

@@ -17,14 +17,14 @@ use meridian_proto::sqlstate::INTERNAL_ERROR;
 use tokio_util::sync::CancellationToken;
 
 use super::after_events::{AfterEvent, ChangedRows, enqueue, event_of, precedes_foreign_keys};
-use super::constraint_checker::{PassedRows, all_passed, splits_twins};
+use super::constraint_checker::{PassedRows, all_passed, splits_duplicates};
 use super::executor::WriteExecutor;
 use super::pending_rows::PendingSet;
-use super::routine_host::{PendingRows, RoutineHost, RowCode, TriggerCall, TriggerRows};
+use super::routine_host::{PendingRows, RoutineHost, RowRoutine, TriggerCall, TriggerRows};
 use super::row_identity::hashes_of_rows;
 use super::rows::RowMaker;
 use super::table_writer::TableWriter;
-use super::update_delete::Changed;
+use super::update_delete::RowChanges;
 use super::write_context::WriteContext;
 use super::write_state::{ActiveTriggers, TriggerTiming, WriteState};
 use crate::statement_snapshot::StatementSnapshot;
@@ -105,7 +105,7 @@ impl WriteExecutor<'_> {
         }
         self.session.open_shared_transaction();
         if !self.is_firing() {
-            let triggers = ActiveTriggers::new(catalog.clone(), self.session.open_mut()?.mark());
+            let triggers = ActiveTriggers::new(catalog.clone(), self.session.open_mut()?.rollback_point());
             self.session.write_state_mut().triggers = Some(Box::new(triggers));
         }
         for event in events {
@@ -187,11 +187,11 @@ impl WriteExecutor<'_> {
     pub(super) fn triggers_read(&self, table: &Table, event: TriggerEvent, catalog: &StatementCatalog) -> bool {
         self.before_row(table, event)
             .iter()
-            .any(|trigger| self.session.reads_table(RowCode::Trigger(trigger), table, catalog))
+            .any(|trigger| self.session.reads_table(RowRoutine::Trigger(trigger), table, catalog))
     }
 
     /// Whether a BEFORE trigger may read its own table. It must then see the statement's earlier rows.
-    fn looks_back(&self, table: &Table) -> Result<bool, SqlError> {
+    fn trigger_reads_own_table(&self, table: &Table) -> Result<bool, SqlError> {
         let active = self.triggers()?;
         let events = active.begun.iter().filter(|(id, _)| *id == table.id);
         let mut triggers = events.flat_map(|(_, event)| self.before_row(table, *event));
@@ -203,7 +203,7 @@ impl WriteExecutor<'_> {
         let table = Arc::clone(&writer.table);
         let none = batch.slice(0, 0);
         let after = self.triggers()?.select(&table, TriggerEvent::Insert, TriggerTiming::AfterRow);
-        let length = if batch.num_rows() < 2 || self.looks_back(&table)? { 1 } else { batch.num_rows() };
+        let length = if batch.num_rows() < 2 || self.trigger_reads_own_table(&table)? { 1 } else { batch.num_rows() };
         for start in (0..batch.num_rows()).step_by(length) {
             let (.., rows) = self.fire_before(&table, none.clone(), batch.slice(start, length)).await?;
             if rows.num_rows() == 0 {
@@ -220,14 +220,15 @@ impl WriteExecutor<'_> {
             for new in &writer.held {
                 for (triggers, place) in [(late, state.queue.len()), (early, before_checks)] {
                     if !triggers.is_empty() {
-                        let rows = ChangedRows { table: Arc::clone(&table), gone: none.clone(), come: new.clone() };
+                        let rows =
+                            ChangedRows { table: Arc::clone(&table), deleted: none.clone(), inserted: new.clone() };
                         state.queue.insert(place, AfterEvent::RowTriggers(rows, triggers.into()));
                     }
                 }
             }
             for event in state.queue.range(before_checks..) {
                 if let AfterEvent::RowTriggers(rows, _) = event {
-                    state.queued_bytes += batch_bytes(&rows.gone) + batch_bytes(&rows.come);
+                    state.queued_bytes += batch_bytes(&rows.deleted) + batch_bytes(&rows.inserted);
                 }
             }
             self.send_held(writer, false).await?;
@@ -257,7 +258,7 @@ impl WriteExecutor<'_> {
     /// Undoes the work of the triggers of a COPY that has failed. A loader may go on without the bad rows.
     pub(super) async fn undo_firing(&mut self) -> Result<(), SqlError> {
         match std::mem::take(self.session.write_state_mut()).triggers {
-            Some(triggers) => Box::pin(self.session.go_back(triggers.start)).await,
+            Some(triggers) => Box::pin(self.session.undo_to(triggers.start)).await,
             None => Ok(()),
         }
     }
@@ -266,35 +267,37 @@ impl WriteExecutor<'_> {
     pub(super) async fn before_change(
         &mut self,
         table: &Arc<Table>,
-        changed: Changed,
+        changed: RowChanges,
         snapshot: &mut StatementSnapshot,
         context: &WriteContext<'_>,
-    ) -> Result<Changed, SqlError> {
-        changed.policies.old_rows.check(&changed.gone).await?;
+    ) -> Result<RowChanges, SqlError> {
+        changed.policies.old_rows.check(&changed.deleted).await?;
         self.renew(snapshot);
-        if changed.gone.num_rows() == 0 || self.before_row(table, event_of(&changed.gone, &changed.come)).is_empty() {
-            changed.policies.new_rows.check(&changed.come).await?;
+        if changed.deleted.num_rows() == 0
+            || self.before_row(table, event_of(&changed.deleted, &changed.inserted)).is_empty()
+        {
+            changed.policies.new_rows.check(&changed.inserted).await?;
             return Ok(changed);
         }
         let mut checker = self.checker(None, context.catalog, snapshot.command, context.cancel);
-        let passed = checker.fire_before(table, changed.gone.clone(), changed.come, snapshot).await;
-        self.give_back(checker);
+        let passed = checker.fire_before(table, changed.deleted.clone(), changed.inserted, snapshot).await;
+        self.return_writes(checker);
         self.renew(snapshot);
-        let (kept, gone, come) = passed?;
-        changed.policies.new_rows.check(&come).await?;
-        let mut written = changed.written;
-        if written.num_rows() > 0 {
-            written = filter_record_batch(&written, &kept)?;
+        let (kept, deleted, inserted) = passed?;
+        changed.policies.new_rows.check(&inserted).await?;
+        let mut returning = changed.returning;
+        if returning.num_rows() > 0 {
+            returning = filter_record_batch(&returning, &kept)?;
         }
-        if come.num_rows() > 0 {
-            let columns = [come.columns(), &written.columns()[come.num_columns()..]].concat();
-            written = RecordBatch::try_new(written.schema(), columns)?;
+        if inserted.num_rows() > 0 {
+            let columns = [inserted.columns(), &returning.columns()[inserted.num_columns()..]].concat();
+            returning = RecordBatch::try_new(returning.schema(), columns)?;
         }
-        Ok(Changed {
-            gone,
-            come,
-            written,
-            splits_twins: splits_twins(table, &changed.gone, &kept)?,
+        Ok(RowChanges {
+            deleted,
+            inserted,
+            returning,
+            splits_duplicates: splits_duplicates(table, &changed.deleted, &kept)?,
             policies: changed.policies,
         })
     }
@@ -303,33 +306,33 @@ impl WriteExecutor<'_> {
     pub(super) async fn fire_before(
         &mut self,
         table: &Arc<Table>,
-        gone: RecordBatch,
-        come: RecordBatch,
+        deleted: RecordBatch,
+        inserted: RecordBatch,
     ) -> Result<PassedRows, SqlError> {
-        let event = event_of(&gone, &come);
+        let event = event_of(&deleted, &inserted);
         let triggers = self.before_row(table, event);
         if triggers.is_empty() {
-            return Ok(all_passed(gone, come));
+            return Ok(all_passed(deleted, inserted));
         }
         let pending = match self.triggers()?.all_rows.clone() {
             Some(all) => all,
-            None => Arc::new(PendingSet::new(hashes_of_rows(table, &gone)?)),
+            None => Arc::new(PendingSet::new(hashes_of_rows(table, &deleted)?)),
         };
         let (kept, columns) = self
-            .fire(table, event, &triggers, Some((&gone, &come)), Some((table.id, Some(Arc::clone(&pending)))))
+            .fire(table, event, &triggers, Some((&deleted, &inserted)), Some((table.id, Some(Arc::clone(&pending)))))
             .await?;
-        let gone = if event == TriggerEvent::Insert { gone } else { filter_record_batch(&gone, &kept)? };
-        pending.check_unchanged(table, &hashes_of_rows(table, &gone)?)?;
+        let deleted = if event == TriggerEvent::Insert { deleted } else { filter_record_batch(&deleted, &kept)? };
+        pending.check_unchanged(table, &hashes_of_rows(table, &deleted)?)?;
         if event == TriggerEvent::Delete {
-            return Ok((kept, gone, come));
+            return Ok((kept, deleted, inserted));
         }
         let catalog = self.triggers()?.catalog.clone();
         let writes = self.constraints_write(table, &catalog);
         let planning = self.session.planning(&catalog);
         let maker = RowMaker::new(Arc::clone(table), (0..columns.len()).collect(), &planning)?;
         let complete = |_: &Self| maker.complete(&columns, kept.true_count());
-        let come = if writes { self.with_writes(complete).await? } else { complete(self)? };
-        Ok((kept, gone, come))
+        let inserted = if writes { self.with_writes(complete).await? } else { complete(self)? };
+        Ok((kept, deleted, inserted))
     }
 
     /// Runs the queue of a statement that has succeeded so far, and forgets the statement's state.
@@ -357,9 +360,10 @@ impl WriteExecutor<'_> {
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
         match event {
-            AfterEvent::RowTriggers(ChangedRows { table, gone, come }, triggers) => {
-                self.fire(&table, event_of(&gone, &come), &triggers, Some((&gone, &come)), None).await.map(drop)
-            }
+            AfterEvent::RowTriggers(ChangedRows { table, deleted, inserted }, triggers) => self
+                .fire(&table, event_of(&deleted, &inserted), &triggers, Some((&deleted, &inserted)), None)
+                .await
+                .map(drop),
             AfterEvent::StatementTriggers(table, event, triggers) => {
                 self.fire(&table, event, &triggers, None, None).await.map(drop)
             }
@@ -367,7 +371,7 @@ impl WriteExecutor<'_> {
                 let command = self.session.open_mut()?.next_command();
                 let mut checker = self.checker(None, catalog, command, cancel);
                 let result = checker.run_foreign_keys(event).await;
-                self.give_back(checker);
+                self.return_writes(checker);
                 result.map(drop)
             }
         }

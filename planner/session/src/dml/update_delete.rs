@@ -17,12 +17,12 @@ use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::physical_plan::ExecutionPlan;
 use futures::{StreamExt, TryStreamExt, stream};
-use meridian_cluster::twins::Twins;
+use meridian_cluster::duplicates::DuplicateRows;
 use meridian_fragment::TreeWalk;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::{Outcome, RowStream};
+use meridian_planner_base::outcome::{RowStream, StatementOutcome};
 use meridian_planner_binder::statement::BoundChange;
-use meridian_planner_logical::plan::Planning;
+use meridian_planner_logical::plan::StatementPlanner;
 use meridian_planner_logical::row_expressions::{loose_columns, reads_column};
 use meridian_planner_logical::spool::numbered_fields;
 use meridian_planner_physical::keyed::KeyedExec;
@@ -33,8 +33,8 @@ use meridian_proto::object::TriggerEvent;
 use meridian_proto::rows::batch_bytes;
 use tokio_util::sync::CancellationToken;
 
-use self::pushed::Way;
-use super::constraint_checker::{ReplacedFilter, has_references, may_have_twins};
+use self::pushed::PushdownDecision;
+use super::constraint_checker::{ReplacedFilter, has_references, may_have_duplicates};
 use super::executor::WriteExecutor;
 use super::policy_checker::PolicyChecker;
 use super::routine_host::RoutineHost;
@@ -67,13 +67,13 @@ struct SearchPlan {
     written: SchemaRef,
     has_returning: bool,
     /// Whether the query may return only some of several equal rows.
-    spares_twins: bool,
+    spares_duplicates: bool,
     /// Whether the query came from the plan cache.
-    was_kept: bool,
+    was_cached: bool,
 }
 
 /// The running query of an UPDATE or DELETE.
-pub(crate) struct Search {
+pub(crate) struct TargetRowQuery {
     pub table: Arc<Table>,
     rows: RowStream,
     plan: SearchPlan,
@@ -89,12 +89,12 @@ pub(crate) struct Search {
 }
 
 /// The rows that a statement deletes and inserts, and those for its RETURNING.
-pub(crate) struct Changed {
-    pub gone: RecordBatch,
-    pub come: RecordBatch,
-    pub written: RecordBatch,
+pub(crate) struct RowChanges {
+    pub deleted: RecordBatch,
+    pub inserted: RecordBatch,
+    pub returning: RecordBatch,
     /// Whether BEFORE triggers have skipped a row that equals a deleted one.
-    pub splits_twins: bool,
+    pub splits_duplicates: bool,
     pub(super) policies: PolicyChecker,
 }
 
@@ -104,10 +104,10 @@ impl WriteExecutor<'_> {
         change: &BoundChange,
         context: &WriteContext<'_>,
         snapshot: StatementSnapshot,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         let cancel = context.cancel;
         let (mut found, mut way) = Box::pin(self.plan_change(change, context)).await?;
-        self.session.watched.note_planned();
+        self.session.observed_plans.note_planned();
         if let Ok(pushed) = &mut way
             && let Some(detour) = Box::pin(self.broadcast(pushed, cancel)).await?
         {
@@ -129,20 +129,20 @@ impl WriteExecutor<'_> {
             Err(_) if self.needs_single_rows(change, &found, context) => {
                 Box::pin(self.change_singly(change, context, found, snapshot)).await?
             }
-            Err(_) => Box::pin(self.change_here(change, context, found, snapshot)).await?,
+            Err(_) => Box::pin(self.change_at_gateway(change, context, found, snapshot)).await?,
         };
-        self.session.watched.note_change(plan);
-        Ok(returned.unwrap_or_else(|| Outcome::Done { tag: format!("{} {row_count}", change.tag()) }))
+        self.session.observed_plans.note_change(plan);
+        Ok(returned.unwrap_or_else(|| StatementOutcome::Done { tag: format!("{} {row_count}", change.tag()) }))
     }
 
     /// Changes rows that pass through the gateway. Returns their number, and the result of RETURNING.
-    async fn change_here(
+    async fn change_at_gateway(
         &mut self,
         change: &BoundChange,
         context: &WriteContext<'_>,
         mut found: SearchPlan,
         mut snapshot: StatementSnapshot,
-    ) -> Result<(u64, Option<Outcome>), SqlError> {
+    ) -> Result<(u64, Option<StatementOutcome>), SqlError> {
         let WriteContext { catalog, cancel, .. } = *context;
         let table = &change.table;
         let is_single = found.query.is::<KeyedExec>() && !self.is_firing();
@@ -152,7 +152,7 @@ impl WriteExecutor<'_> {
             Box::pin(self.read_and_lock(&mut found, &snapshot, cancel)).await?;
         }
         let mut search = self.start_search(change, context, found).await?;
-        let mut twins = self.twins_to_count(&search, &mut snapshot);
+        let mut twins = self.duplicates_to_count(&search, &mut snapshot);
         let twins_memory = search.memory.new_empty();
         let follows = touches_keys && has_references(table, catalog);
         // Keys may be swapped between rows, and rows may refer to one another. Such rows are judged together.
@@ -162,38 +162,40 @@ impl WriteExecutor<'_> {
         let (mut own, mut count, mut outcome) = (None, 0, None);
         while !search.is_done {
             let changed = search.next_portion(if is_whole { usize::MAX } else { PORTION_BYTES }).await?;
-            let Changed { gone, come, written, splits_twins, .. } =
+            let RowChanges { deleted, inserted, returning: written, splits_duplicates, .. } =
                 self.before_change(table, changed, &mut snapshot, context).await?;
-            self.check_views(&change.checks, table, &come, context).await?;
-            if let Some(cursor) = change.cursor.as_ref().filter(|_| gone.num_rows() > 0) {
-                self.session.cursors.note_change(cursor, table, come.clone()).await?;
+            self.check_views(&change.checks, table, &inserted, context).await?;
+            if let Some(cursor) = change.cursor.as_ref().filter(|_| deleted.num_rows() > 0) {
+                self.session.cursors.note_change(cursor, table, inserted.clone()).await?;
             }
             if let Some(returning) = &change.returning {
                 outcome = Some(self.returned(returning, &written, change.tag(), context).await?);
             }
-            count += gone.num_rows() as u64;
+            count += deleted.num_rows() as u64;
             // Unless duplicates are counted from the start, triggers get all rows in one portion.
-            twins = twins.or_else(|| splits_twins.then(Twins::default));
+            twins = twins.or_else(|| splits_duplicates.then(DuplicateRows::default));
             if let Some(twins) = &mut twins {
-                twins.note_picked(&hashes_of_rows(table, &gone)?);
+                twins.note_picked(&hashes_of_rows(table, &deleted)?);
                 twins_memory.try_resize(twins.memory_bytes())?;
             }
             // Duplicates are written before the last tombstones, so that the actions of foreign keys find them.
             if let Some(twins) = twins.take_if(|_| search.is_done) {
-                let picked = (count == gone.num_rows() as u64).then_some(&gone);
+                let picked = (count == deleted.num_rows() as u64).then_some(&deleted);
                 let mut checker = self.checker(own.take(), catalog, snapshot.command, cancel);
-                let spared = Box::pin(checker.spare_twins(table, twins, picked, &snapshot)).await;
-                own = self.give_back(checker);
+                let spared = Box::pin(checker.spare_duplicates(table, twins, picked, &snapshot)).await;
+                own = self.return_writes(checker);
                 spared?;
             }
             let is_all = search.is_done && self.session.transaction.is_none();
             let mut checker = self.checker(own.take(), catalog, snapshot.command, cancel);
             let applied = match follows && is_whole {
-                true => Box::pin(checker.apply(table, gone, come, &snapshot)).await,
-                false if is_single => Box::pin(checker.replace_single(table, &gone, &come, &snapshot, is_all)).await,
-                false => Box::pin(checker.replace(table, &gone, &come, &snapshot, is_all)).await,
+                true => Box::pin(checker.apply(table, deleted, inserted, &snapshot)).await,
+                false if is_single => {
+                    Box::pin(checker.replace_single(table, &deleted, &inserted, &snapshot, is_all)).await
+                }
+                false => Box::pin(checker.replace(table, &deleted, &inserted, &snapshot, is_all)).await,
             };
-            own = self.give_back(checker);
+            own = self.return_writes(checker);
             applied?;
         }
         commit_own(own).await?;
@@ -202,13 +204,13 @@ impl WriteExecutor<'_> {
 
     /// Begins a count of the picked rows, if their tombstones may hide duplicates (R19). The snapshot then gets the
     /// rows that earlier parts of the statement have written, since the duplicates that they spared are among these.
-    fn twins_to_count(&self, search: &Search, snapshot: &mut StatementSnapshot) -> Option<Twins> {
+    fn duplicates_to_count(&self, search: &TargetRowQuery, snapshot: &mut StatementSnapshot) -> Option<DuplicateRows> {
         let follows_spared = search.replaced.as_ref().is_some_and(|replaced| replaced.has_spared);
         // The run for one node can be rolled back alone, so its tombstones need its own command.
-        let counts = search.plan.spares_twins || follows_spared || self.session.code_context().is_by_node;
-        (counts && may_have_twins(&search.table)).then(|| {
+        let counts = search.plan.spares_duplicates || follows_spared || self.session.code_context().is_by_node;
+        (counts && may_have_duplicates(&search.table)).then(|| {
             snapshot.unseen = snapshot.command;
-            Twins::default()
+            DuplicateRows::default()
         })
     }
 
@@ -217,7 +219,7 @@ impl WriteExecutor<'_> {
         &mut self,
         change: &BoundChange,
         context: &WriteContext<'_>,
-    ) -> Result<Search, SqlError> {
+    ) -> Result<TargetRowQuery, SqlError> {
         let mut found = self.plan_search(change, context, change.needs_numbers()).await?;
         self.make_ready(&mut found, context.cancel)?;
         self.start_search(change, context, found).await
@@ -243,18 +245,19 @@ impl WriteExecutor<'_> {
         let planning = self.planning_in(context);
         let lookup = Box::pin(self.cached_plan(&change.rows, context)).await?;
         let is_ready = matches!(lookup, CacheLookup::Found(_));
-        let (query, spares_twins, was_kept) = if let CacheLookup::Found(planned) = lookup {
-            (planned.plan, false, planned.was_kept)
+        let (query, spares_duplicates, was_cached) = if let CacheLookup::Found(planned) = lookup {
+            (planned.plan, false, planned.was_cached)
         } else {
             let numbered = is_numbered.then(|| change.numbered_rows());
             let plan =
                 planning.optimize(planning.output(numbered.as_ref().unwrap_or(&change.rows), &context.stored)?)?;
-            let spares_twins = may_have_twins(table) && (change.cursor.is_some() || picks_by_chance(&plan)?);
+            let spares_duplicates =
+                may_have_duplicates(table) && (change.cursor.is_some() || has_volatile_selection(&plan)?);
             let query = self.session.uncut_plan(&plan, context.cancel).await?;
             if let (CacheLookup::Failed, Some((fingerprint, _))) = (&lookup, context.cacheable) {
                 self.session.gateway.plans.note_failure(fingerprint);
             }
-            (query, spares_twins, false)
+            (query, spares_duplicates, false)
         };
         let width = table.schema.columns.len();
         let first_carried = width + usize::from(is_numbered);
@@ -284,8 +287,8 @@ impl WriteExecutor<'_> {
             stored,
             written,
             has_returning,
-            spares_twins,
-            was_kept,
+            spares_duplicates,
+            was_cached,
         })
     }
 
@@ -293,17 +296,25 @@ impl WriteExecutor<'_> {
     fn shown_plan(
         &self,
         found: &mut SearchPlan,
-        way: &Way,
+        way: &PushdownDecision,
         cancel: &CancellationToken,
     ) -> Result<ChangePlan, SqlError> {
-        let was_kept = found.was_kept;
+        let was_cached = found.was_cached;
         Ok(match way {
-            Ok(pushed) => {
-                ChangePlan { rows: Arc::clone(&pushed.scan) as _, sides: pushed.sides.clone(), detour: None, was_kept }
-            }
+            Ok(pushed) => ChangePlan {
+                rows: Arc::clone(&pushed.scan) as _,
+                sides: pushed.sides.clone(),
+                pushdown_blocker: None,
+                was_cached,
+            },
             Err(detour) => {
                 self.make_ready(found, cancel)?;
-                ChangePlan { rows: Arc::clone(&found.query), sides: Vec::new(), detour: Some(detour), was_kept }
+                ChangePlan {
+                    rows: Arc::clone(&found.query),
+                    sides: Vec::new(),
+                    pushdown_blocker: Some(detour),
+                    was_cached,
+                }
             }
         })
     }
@@ -320,18 +331,18 @@ impl WriteExecutor<'_> {
         change: &BoundChange,
         context: &WriteContext<'_>,
         found: SearchPlan,
-    ) -> Result<Search, SqlError> {
+    ) -> Result<TargetRowQuery, SqlError> {
         if let Some(rows) = found.query.downcast_ref().and_then(KeyedExec::finished_rows) {
             return Ok(self.search_of(change, found, stream::iter(rows?).map(Ok).boxed()));
         }
-        let query = self.session.watched.note(Arc::clone(&found.query))?;
+        let query = self.session.observed_plans.note(Arc::clone(&found.query))?;
         let rows = self.session.run_plan(query, Some(change.table.id), context.cancel).await?;
         Ok(self.search_of(change, found, rows))
     }
 
-    fn search_of(&self, change: &BoundChange, found: SearchPlan, rows: RowStream) -> Search {
+    fn search_of(&self, change: &BoundChange, found: SearchPlan, rows: RowStream) -> TargetRowQuery {
         let memory = MemoryConsumer::new(change.tag()).register(&self.session.gateway.runtime.memory_pool);
-        Search {
+        TargetRowQuery {
             table: Arc::clone(&change.table),
             rows,
             plan: found,
@@ -351,10 +362,10 @@ impl WriteExecutor<'_> {
     }
 }
 
-impl Search {
+impl TargetRowQuery {
     /// Reads rows until they have this size, the memory is used up, or the query ends. `usize::MAX` asks for all.
-    pub(crate) async fn next_portion(&mut self, bytes_max: usize) -> Result<Changed, SqlError> {
-        let (mut gone, mut written) = (Vec::new(), Vec::new());
+    pub(crate) async fn next_portion(&mut self, bytes_max: usize) -> Result<RowChanges, SqlError> {
+        let (mut deleted, mut returning) = (Vec::new(), Vec::new());
         let width = self.table.schema.columns.len();
         self.memory.free();
         let mut has_room = true;
@@ -377,17 +388,18 @@ impl Search {
             }
             let options = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
             let old = batch.columns()[..width].to_vec();
-            gone.push(RecordBatch::try_new_with_options(Arc::clone(&self.plan.stored), old, &options)?);
-            written.push(self.written_rows(&batch)?);
+            deleted.push(RecordBatch::try_new_with_options(Arc::clone(&self.plan.stored), old, &options)?);
+            returning.push(self.written_rows(&batch)?);
         }
-        written.retain(|_| self.plan.maker.is_some() || self.plan.has_returning);
-        let (gone, written) = (concatenated(&self.plan.stored, gone)?, concatenated(&self.plan.written, written)?);
-        let come = match self.plan.maker {
-            None => gone.slice(0, 0),
-            Some(_) if self.plan.carried.is_empty() => written.clone(),
-            Some(_) => written.project(&(0..width).collect::<Vec<_>>())?,
+        returning.retain(|_| self.plan.maker.is_some() || self.plan.has_returning);
+        let (deleted, returning) =
+            (concatenated(&self.plan.stored, deleted)?, concatenated(&self.plan.written, returning)?);
+        let inserted = match self.plan.maker {
+            None => deleted.slice(0, 0),
+            Some(_) if self.plan.carried.is_empty() => returning.clone(),
+            Some(_) => returning.project(&(0..width).collect::<Vec<_>>())?,
         };
-        Ok(Changed { gone, come, written, splits_twins: false, policies: self.plan.policies.clone() })
+        Ok(RowChanges { deleted, inserted, returning, splits_duplicates: false, policies: self.plan.policies.clone() })
     }
 
     fn written_rows(&self, batch: &RecordBatch) -> Result<RecordBatch, SqlError> {
@@ -424,15 +436,15 @@ fn concatenated(schema: &SchemaRef, batches: Vec<RecordBatch>) -> Result<RecordB
 }
 
 /// Whether a volatile function may have a say in which rows the query returns.
-fn picks_by_chance(plan: &LogicalPlan) -> Result<bool, SqlError> {
+fn has_volatile_selection(plan: &LogicalPlan) -> Result<bool, SqlError> {
     match plan {
-        LogicalPlan::Projection(values) => picks_by_chance(&values.input),
+        LogicalPlan::Projection(values) => has_volatile_selection(&values.input),
         _ => Ok(plan.exists(|node| Ok(node.expressions().iter().any(Expr::is_volatile)))?),
     }
 }
 
 /// Whether the change may affect a key or a foreign key.
-pub(super) fn touches_keys(change: &BoundChange, planning: &Planning) -> bool {
+pub(super) fn touches_keys(change: &BoundChange, planning: &StatementPlanner) -> bool {
     let table = &change.table;
     let is_changed = |position: usize| may_change(change, table, table.schema.columns[position].id);
     let reads_changed =

@@ -7,16 +7,16 @@ use std::sync::Arc;
 use datafusion::catalog::TableProvider;
 use datafusion::execution::memory_pool::MemoryReservation;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_binder::output::OutputQuery;
 use meridian_planner_binder::statement::{BoundOperation, BoundStatement};
 use meridian_planner_logical::spool::{SpooledRows, in_memory};
-use meridian_planner_physical::operators::Texts;
+use meridian_planner_physical::operators::StringLength;
 use meridian_planner_physical::rules::cte_inputs::for_buffer;
 use meridian_proto::TableId;
 
 use super::after_events::enqueue;
-use super::constraint_checker::Replaced;
+use super::constraint_checker::ReplacedRows;
 use super::executor::WriteExecutor;
 use super::routine_host::RoutineHost;
 use super::write_context::WriteContext;
@@ -30,10 +30,10 @@ impl WriteExecutor<'_> {
         statement: &BoundStatement,
         context: &mut WriteContext<'_>,
         snapshot: StatementSnapshot,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         self.queue_foreign_keys();
         // A nested statement has its own snapshot, in which a row with the values of a replaced one is another row.
-        let mut enclosing = self.session.open_mut()?.replaced_mut().replace(Replaced::default());
+        let mut enclosing = self.session.open_mut()?.replaced_mut().replace(ReplacedRows::default());
         let outcome = if statement.has_steps() {
             let pinned = self.session.open_mut()?.pin(Some(snapshot));
             let outcome = self.run_scheduled(statement, context).await;
@@ -54,7 +54,7 @@ impl WriteExecutor<'_> {
         &mut self,
         statement: &BoundStatement,
         context: &mut WriteContext<'_>,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         self.session.write_state_mut().has_changing_parts =
             statement.operations().any(|operation| operation.changed_table().is_some());
         // The main operation begins before it reads any part.
@@ -74,7 +74,7 @@ impl WriteExecutor<'_> {
             }
         }
         let outcome = self.run_main(&statement.main, context).await?;
-        self.session.watched.note_main();
+        self.session.observed_plans.note_main();
         for index in &statement.after_main {
             match postponed.remove(index) {
                 Some(events) => enqueue(&mut self.session.write_state_mut().queue, events),
@@ -97,7 +97,7 @@ impl WriteExecutor<'_> {
                 context.catalog.check_use(&used)?;
                 let checker = self.checker(None, context.catalog, snapshot.command, context.cancel);
                 let locked = checker.lock_related(used.table, false).await;
-                self.give_back(checker);
+                self.return_writes(checker);
                 locked?;
             }
             let pinned = self.session.open_mut()?.pin(Some(snapshot.clone()));
@@ -126,19 +126,23 @@ impl WriteExecutor<'_> {
         }
         let snapshot = self.session.statement_snapshot(context.cancel).await?;
         let outcome = self.run_operation(operation, None, context, snapshot).await?;
-        let Outcome::Rows { schema, rows, .. } = outcome else { return Ok(None) };
+        let StatementOutcome::Rows { schema, rows, .. } = outcome else { return Ok(None) };
         let (rows, memory) = collect(rows, &schema, &self.session.gateway).await?;
         context.stored.parts.insert(index, in_memory(&rows)?);
         Ok(Some(memory))
     }
 
-    async fn run_main(&mut self, main: &BoundOperation, context: &WriteContext<'_>) -> Result<Outcome, SqlError> {
+    async fn run_main(
+        &mut self,
+        main: &BoundOperation,
+        context: &WriteContext<'_>,
+    ) -> Result<StatementOutcome, SqlError> {
         let snapshot = self.session.statement_snapshot(context.cancel).await?;
         match self.run_operation(main, None, context, snapshot).await? {
             // The rows are read before the commit, so that their errors undo the parts.
-            Outcome::Rows { columns, schema, rows, tag } => {
+            StatementOutcome::Rows { columns, schema, rows, tag } => {
                 let (rows, memory) = collect(rows, &schema, &self.session.gateway).await?;
-                Ok(Outcome::Rows { columns, schema, rows: ready_within(rows, memory), tag })
+                Ok(StatementOutcome::Rows { columns, schema, rows: ready_within(rows, memory), tag })
             }
             outcome => Ok(outcome),
         }
@@ -155,7 +159,7 @@ impl WriteExecutor<'_> {
         let plan = for_buffer(self.session.physical(&plan, context.cancel).await?);
         let schema = plan.schema();
         let rows = self.session.run_plan(plan, changed, context.cancel).await?;
-        let tasks = self.session.gateway.tasks_for(Texts::None);
+        let tasks = self.session.gateway.tasks_for(StringLength::None);
         Ok(Arc::new(cancellable(context.cancel, SpooledRows::store(rows, &schema, tasks)).await?))
     }
 }

@@ -6,14 +6,14 @@ use arrow::datatypes::SchemaRef;
 use datafusion::catalog::TableProvider;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::scalar::ScalarValue;
-use meridian_planner_base::environment::Environment;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::output::{ColumnUse, OutputQuery};
 use meridian_planner_binder::statement::{BoundStatement, WritePolicies};
-use meridian_planner_binder::types::Type;
+use meridian_planner_binder::types::ExprType;
 use meridian_planner_catalog::origins::traced_columns;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_logical::plan::Planning;
+use meridian_planner_logical::plan::StatementPlanner;
 use meridian_planner_logical::spool::StoredRows;
 use meridian_planner_syntax::fingerprint::Fingerprint;
 use meridian_proto::catalog::Table;
@@ -24,7 +24,7 @@ use super::executor::WriteExecutor;
 use super::generic_write::GenericWrite;
 use super::policy_checker::PolicyChecker;
 use super::routine_host::RoutineHost;
-use crate::plan_cache::Asked;
+use crate::plan_cache::PlanRequest;
 use crate::query::PlannedQuery;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::check;
@@ -36,7 +36,7 @@ pub(crate) struct WriteContext<'a> {
     pub stored: StoredRows,
     /// The statement's text, and the query whose plan it finds in the cache.
     pub cacheable: Option<(&'a Fingerprint, &'a OutputQuery)>,
-    pub(super) environment: OnceLock<Arc<Environment>>,
+    pub(super) environment: OnceLock<Arc<StatementEnvironment>>,
     /// The cached write from which the statement was bound.
     pub(super) generic: Option<&'a GenericWrite>,
     /// The plan cache's answer for the cacheable query, if it was asked before the statement began.
@@ -49,7 +49,7 @@ pub(crate) struct LockedWrite {
     pub generic: Option<Arc<GenericWrite>>,
     pub snapshot: StatementSnapshot,
     pub catalog: StatementCatalog,
-    pub environment: Arc<Environment>,
+    pub environment: Arc<StatementEnvironment>,
 }
 
 pub(super) enum CacheLookup {
@@ -94,8 +94,8 @@ impl<'a> WriteContext<'a> {
 }
 
 impl WriteExecutor<'_> {
-    pub(crate) fn planning_in<'a>(&'a self, context: &WriteContext<'a>) -> Planning<'a> {
-        Planning::new(&self.session.gateway.base, self.environment_in(context), context.catalog)
+    pub(crate) fn planning_in<'a>(&'a self, context: &WriteContext<'a>) -> StatementPlanner<'a> {
+        StatementPlanner::new(&self.session.gateway.base, self.environment_in(context), context.catalog)
     }
 
     pub(super) fn policies_in(
@@ -111,13 +111,13 @@ impl WriteExecutor<'_> {
     }
 
     /// All plans get the same clocks. A trigger may have opened a transaction or changed settings, though.
-    pub(super) fn environment_in(&self, context: &WriteContext<'_>) -> Arc<Environment> {
+    pub(super) fn environment_in(&self, context: &WriteContext<'_>) -> Arc<StatementEnvironment> {
         let first = context.environment.get_or_init(|| self.session.environment());
-        if !self.session.code_context().has_run_code {
+        if !self.session.code_context().has_run_routine {
             return Arc::clone(first);
         }
         let now = Arc::unwrap_or_clone(self.session.environment());
-        Arc::new(Environment { statement_us: first.statement_us.max(now.transaction_us), ..now })
+        Arc::new(StatementEnvironment { statement_us: first.statement_us.max(now.transaction_us), ..now })
     }
 
     pub(crate) async fn plan_output(
@@ -134,7 +134,7 @@ impl WriteExecutor<'_> {
         Ok(PlannedQuery {
             columns,
             plan: self.session.physical(&plan, context.cancel).await?,
-            was_kept: false,
+            was_cached: false,
             locks_rows: false,
         })
     }
@@ -164,22 +164,22 @@ impl WriteExecutor<'_> {
         let WriteContext { catalog, parameters, cancel, .. } = *context;
         // A cached plan must not depend on a user's type, or on tables that only this transaction has changed.
         let may_be_cached =
-            self.session.keeps_plans() && catalog.overlay.is_empty() && !rows.uses.iter().any(has_user_type);
+            self.session.caches_plans() && catalog.overlay.is_empty() && !rows.uses.iter().any(has_user_type);
         let cacheable = context.cacheable.filter(|(_, query)| may_be_cached && std::ptr::eq(*query, rows));
         let Some((fingerprint, _)) = cacheable else { return Ok(CacheLookup::Missing) };
         if let Some(lookup) = context.early_lookup.lock().unwrap_or_else(PoisonError::into_inner).take() {
             return Ok(lookup);
         }
-        let asked = Asked {
+        let asked = PlanRequest {
             fingerprint,
             parameters,
             environment: &self.environment_in(context),
             catalog,
             base: &self.session.gateway.base,
             change: Some(rows),
-            takes_short_way: self.session.takes_short_way(catalog),
+            takes_fast_path: self.session.takes_fast_path(catalog),
         };
-        match self.session.plan_kept(&asked, cancel).await {
+        match self.session.plan_cached(&asked, cancel).await {
             Ok(planned) => Ok(planned.map_or(CacheLookup::Missing, CacheLookup::Found)),
             Err(error) => {
                 debug!(%error, "the cached plan of a write was not used");
@@ -190,5 +190,5 @@ impl WriteExecutor<'_> {
 }
 
 fn has_user_type(usage: &ColumnUse) -> bool {
-    matches!(usage, ColumnUse::Assigned(column) if matches!(column.of.innermost(), Type::Enum(_) | Type::Record(_)))
+    matches!(usage, ColumnUse::Assigned(column) if matches!(column.of.innermost(), ExprType::Enum(_) | ExprType::Record(_)))
 }

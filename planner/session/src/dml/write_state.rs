@@ -11,7 +11,7 @@ use meridian_proto::object::{Trigger, TriggerEvent};
 
 use super::after_events::AfterEvent;
 use super::pending_rows::PendingSet;
-use crate::transaction::saved_state::Mark;
+use crate::transaction::saved_state::RollbackPoint;
 
 #[derive(Default)]
 pub(crate) struct WriteState {
@@ -38,7 +38,7 @@ pub(crate) struct WriteState {
 
 pub(super) struct ActiveTriggers {
     pub catalog: StatementCatalog,
-    pub start: Mark,
+    pub start: RollbackPoint,
     /// The tables and events whose BEFORE STATEMENT triggers have fired.
     pub begun: Vec<(TableId, TriggerEvent)>,
     /// The AFTER STATEMENT triggers of the running operation, the first one last.
@@ -59,7 +59,7 @@ pub(super) enum TriggerTiming {
 }
 
 impl ActiveTriggers {
-    pub fn new(catalog: StatementCatalog, start: Mark) -> Self {
+    pub fn new(catalog: StatementCatalog, start: RollbackPoint) -> Self {
         Self {
             catalog,
             start,

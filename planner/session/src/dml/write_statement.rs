@@ -4,15 +4,15 @@
 use std::sync::Arc;
 
 use datafusion::scalar::ScalarValue;
-use meridian_planner_base::environment::Environment;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::{Outcome, OutputColumn};
+use meridian_planner_base::outcome::{OutputColumn, StatementOutcome};
 use meridian_planner_binder::statement::{BoundOperation, BoundStatement, TableUse};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::spool::StoredRows;
-use meridian_planner_syntax::name::Name;
-use meridian_planner_syntax::statement::{Query, Statement};
-use meridian_planner_syntax::statements::insert::Insert;
+use meridian_planner_syntax::name::QualifiedName;
+use meridian_planner_syntax::statement::{QueryStatement, Statement};
+use meridian_planner_syntax::statements::insert::InsertStatement;
 use meridian_planner_syntax::statements::update_delete::foreign_form;
 use meridian_planner_syntax::statements::writes::{WriteStatement, WriteSyntax, has_write};
 use meridian_proto::catalog::Table;
@@ -31,7 +31,7 @@ use crate::statement_snapshot::StatementSnapshot;
 
 /// Binds a statement against a catalog. The statement's plans get the same environment.
 type Binding<'a> =
-    &'a (dyn Fn(&Session, &StatementCatalog) -> (Result<WriteBinding, SqlError>, Arc<Environment>) + Sync);
+    &'a (dyn Fn(&Session, &StatementCatalog) -> (Result<WriteBinding, SqlError>, Arc<StatementEnvironment>) + Sync);
 
 impl WriteExecutor<'_> {
     pub(crate) async fn write(
@@ -39,7 +39,7 @@ impl WriteExecutor<'_> {
         statement: &Statement,
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         self.run(syntax_of(statement)?, parameters, cancel).await
     }
 
@@ -59,10 +59,10 @@ impl WriteExecutor<'_> {
     /// Runs a query in which the binder has found row locks.
     pub(crate) async fn run_query(
         &mut self,
-        query: &Query,
+        query: &QueryStatement,
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         let statement = WriteStatement::of_query(&*query.tree()?);
         self.run(WriteSyntax::Other(&statement), parameters, cancel).await
     }
@@ -72,7 +72,7 @@ impl WriteExecutor<'_> {
         syntax: WriteSyntax<'_>,
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         let bind = |session: &Session, catalog: &StatementCatalog| {
             let environment = session.environment();
             (session.bind_cached(syntax, parameters, catalog, &environment), environment)
@@ -92,7 +92,7 @@ impl WriteExecutor<'_> {
             _ if bound.has_steps() || matches!(bound.main, BoundOperation::Merge(_)) => {
                 Box::pin(self.run_steps(&bound, &mut context, snapshot)).await
             }
-            WriteSyntax::Insert(insert) if !self.session.watched.is_explained => {
+            WriteSyntax::Insert(insert) if !self.session.observed_plans.is_explained => {
                 self.run_single(&bound, Some(insert), &mut context, snapshot).await
             }
             _ => self.run_single(&bound, None, &mut context, snapshot).await,
@@ -123,7 +123,7 @@ impl WriteExecutor<'_> {
     /// The columns of the query of a CREATE TABLE AS.
     pub(crate) fn columns_to_fill(
         &self,
-        query: &Query,
+        query: &QueryStatement,
         parameters: &[ScalarValue],
         catalog: &StatementCatalog,
     ) -> Result<Vec<OutputColumn>, SqlError> {
@@ -143,10 +143,10 @@ impl WriteExecutor<'_> {
     pub(crate) async fn fill_table_with_writes(
         &mut self,
         table: &Arc<Table>,
-        query: &Query,
+        query: &QueryStatement,
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         let query = query.tree()?;
         let bind = |session: &Session, catalog: &StatementCatalog| {
             // The new table shadows no name.
@@ -161,7 +161,9 @@ impl WriteExecutor<'_> {
         context.environment = environment.into();
         let outcome = Box::pin(self.run_steps(&bound, &mut context, snapshot)).await;
         match self.end_writes(outcome, &catalog, cancel).await {
-            Ok(Outcome::Done { tag }) => Ok(Outcome::Done { tag: tag.replacen("INSERT 0", "SELECT", 1) }),
+            Ok(StatementOutcome::Done { tag }) => {
+                Ok(StatementOutcome::Done { tag: tag.replacen("INSERT 0", "SELECT", 1) })
+            }
             other => other.map_err(|error| without_hidden_values(error, &bound, &catalog)),
         }
     }
@@ -209,7 +211,7 @@ impl WriteExecutor<'_> {
     ) -> Result<BoundStatement, SqlError> {
         // The schema change that a write waits for may mend its error. FOR UPDATE does not wait.
         if !bound.as_ref().is_ok_and(|bound| matches!(bound.main, BoundOperation::Lock(_)) && bound.parts.is_empty()) {
-            self.session.check_unclaimed(&catalog.view)?;
+            self.session.check_unfenced(&catalog.view)?;
         }
         let bound = bound?;
         for used in bound.table_uses() {
@@ -228,10 +230,10 @@ impl WriteExecutor<'_> {
     pub(super) async fn run_single(
         &mut self,
         statement: &BoundStatement,
-        syntax: Option<&Arc<Insert>>,
+        syntax: Option<&Arc<InsertStatement>>,
         context: &mut WriteContext<'_>,
         snapshot: StatementSnapshot,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         for index in statement.first_parts() {
             Box::pin(self.run_part(statement, index, context)).await?;
         }
@@ -241,19 +243,19 @@ impl WriteExecutor<'_> {
     pub(super) async fn run_operation(
         &mut self,
         operation: &BoundOperation,
-        syntax: Option<&Arc<Insert>>,
+        syntax: Option<&Arc<InsertStatement>>,
         context: &WriteContext<'_>,
         snapshot: StatementSnapshot,
-    ) -> Result<Outcome, SqlError> {
-        let started = self.session.watched.start_operation();
+    ) -> Result<StatementOutcome, SqlError> {
+        let started = self.session.observed_plans.start_operation();
         self.begin_operation(operation, context.catalog).await?;
         let outcome = match operation {
             BoundOperation::Query(rows) => {
                 let planned = Box::pin(self.plan_output(rows, context)).await?;
                 let schema = planned.plan.schema();
-                let plan = self.session.watched.note(planned.plan)?;
+                let plan = self.session.observed_plans.note(planned.plan)?;
                 let rows = self.session.run_plan(plan, None, context.cancel).await?;
-                Outcome::Rows { columns: planned.columns, schema, rows, tag: "SELECT" }
+                StatementOutcome::Rows { columns: planned.columns, schema, rows, tag: "SELECT" }
             }
             BoundOperation::Lock(lock) => Box::pin(self.select_locked(lock, context, snapshot)).await?,
             BoundOperation::Insert(insert) => Box::pin(self.insert(insert, syntax, context, snapshot)).await?,
@@ -284,8 +286,10 @@ fn without_hidden_values(mut error: SqlError, statement: &BoundStatement, catalo
             || !has_only_given_values && catalog.check_table(used.table, Privileges::SELECT).is_err()
     };
     // The action of a foreign key may fail on a row of another table.
-    let about =
-        error.about.as_ref().map(|about| Name { schema: Some(about.schema.clone()), name: about.table.clone() });
+    let about = error
+        .about
+        .as_ref()
+        .map(|about| QualifiedName { schema: Some(about.schema.clone()), name: about.table.clone() });
     let is_protected = about.and_then(|name| catalog.resolve(&name)).is_some_and(|table| catalog.hides_rows(&table));
     let is_violation = error.about.is_some() || error.sqlstate == WITH_CHECK_OPTION_VIOLATION;
     error.detail.take_if(|_| is_protected || is_violation && statement.table_uses().any(is_hidden));

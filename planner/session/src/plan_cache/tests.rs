@@ -8,8 +8,8 @@ use meridian_cluster::CatalogView;
 use meridian_fragment::TreeWalk;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::fixtures::environment;
-use meridian_planner_logical::generic_plan::Number;
-use meridian_planner_physical::joins::{Options, has_joins, prepare};
+use meridian_planner_logical::generic_plan::NumberLiteralType;
+use meridian_planner_physical::joins::{JoinStageOptions, has_joins, prepare};
 use meridian_planner_physical::remote_scan::RemoteScanExec;
 use meridian_proto::catalog::{CatalogDelta, CatalogObject, CatalogObjectKey, Table};
 use meridian_proto::schema::Column;
@@ -17,66 +17,70 @@ use meridian_proto::{CatalogVersion, ColumnId, SqlType};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::tests::{Answer, Bench};
+use crate::tests::{QueryHarness, TextResult};
 
 /// The origin of a statement's plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Way {
+enum PlanOrigin {
     New,
     Made,
-    Kept,
+    Cached,
     Failed,
 }
 
-fn asked<'a>(bench: &'a Bench, fingerprint: &'a Fingerprint, parameters: &'a [ScalarValue]) -> Asked<'a> {
-    Asked {
+fn plan_request<'a>(
+    bench: &'a QueryHarness,
+    fingerprint: &'a Fingerprint,
+    parameters: &'a [ScalarValue],
+) -> PlanRequest<'a> {
+    PlanRequest {
         fingerprint,
         parameters,
         environment: &bench.environment,
         catalog: &bench.catalog,
         base: &bench.base,
         change: None,
-        takes_short_way: true,
+        takes_fast_path: true,
     }
 }
 
 /// Runs a statement with the plan cache, as a session does. `None` if the statement must be planned without it.
-fn try_kept(bench: &Bench, plans: &PlanCache, sql: &str) -> (Way, Option<Result<Answer, SqlError>>) {
-    let Some(fingerprint) = Fingerprint::of(sql) else { return (Way::New, None) };
-    let asked = asked(bench, &fingerprint, &[]);
+fn try_kept(bench: &QueryHarness, plans: &PlanCache, sql: &str) -> (PlanOrigin, Option<Result<TextResult, SqlError>>) {
+    let Some(fingerprint) = Fingerprint::of(sql) else { return (PlanOrigin::New, None) };
+    let asked = plan_request(bench, &fingerprint, &[]);
     let (way, template, shape) = match plans.find(&asked) {
-        Lookup::New => return (Way::New, None),
-        Lookup::Kept(template) => (Way::Kept, template, None),
-        Lookup::Worth => match Template::make(&asked) {
-            Ok((shape, template)) => (Way::Made, Arc::new(template), Some(shape)),
+        PlanLookup::New => return (PlanOrigin::New, None),
+        PlanLookup::Hit(template) => (PlanOrigin::Cached, template, None),
+        PlanLookup::Recurring => match PlanTemplate::make(&asked) {
+            Ok((shape, template)) => (PlanOrigin::Made, Arc::new(template), Some(shape)),
             Err(error) => {
                 println!("not kept: {sql}: {}", error.message);
-                return (Way::Failed, None);
+                return (PlanOrigin::Failed, None);
             }
         },
     };
     match block_on(template.plan(&asked)) {
         Ok(plan) => {
             if let Some(shape) = shape {
-                plans.keep(&asked, shape, &template);
+                plans.insert_plan(&asked, shape, &template);
             }
             (way, Some(bench.run(template.columns().to_vec(), staged(bench, plan))))
         }
         Err(error) => {
             println!("not filled: {sql}: {}", error.message);
-            (Way::Failed, None)
+            (PlanOrigin::Failed, None)
         }
     }
 }
 
 /// Checks that a plan that was cached for other constants returns the expected result. Every query of the bench is
 /// checked like this.
-pub(crate) fn check_kept(bench: &Bench, sql: &str, expected: &Result<Answer, SqlError>) {
+pub(crate) fn check_cached(bench: &QueryHarness, sql: &str, expected: &Result<TextResult, SqlError>) {
     let Some(fingerprint) = Fingerprint::of(sql) else { return };
-    let asked = asked(bench, &fingerprint, &[]);
-    let Ok((shape, _)) = Template::make(&asked) else { return };
+    let asked = plan_request(bench, &fingerprint, &[]);
+    let Ok((shape, _)) = PlanTemplate::make(&asked) else { return };
     let other = with_other_constants(&fingerprint, &shape);
-    let made = Template::make(&Asked { fingerprint: &Fingerprint::of(&other).unwrap(), ..asked });
+    let made = PlanTemplate::make(&PlanRequest { fingerprint: &Fingerprint::of(&other).unwrap(), ..asked });
     let (other_shape, template) = made.unwrap_or_else(|error| panic!("{other}: {error:?}"));
     assert_eq!(other_shape, shape, "{sql}");
     let Ok(plan) = block_on(template.plan(&asked)) else { return };
@@ -90,17 +94,21 @@ pub(crate) fn check_kept(bench: &Bench, sql: &str, expected: &Result<Answer, Sql
 }
 
 /// Runs a query by a cached plan for parameters of these types.
-pub(crate) fn rows_by_kept_plan(bench: &Bench, sql: &str, parameters: &[ScalarValue]) -> Answer {
+pub(crate) fn rows_by_kept_plan(bench: &QueryHarness, sql: &str, parameters: &[ScalarValue]) -> TextResult {
     let fingerprint = Fingerprint::of(sql).unwrap();
-    let asked = asked(bench, &fingerprint, parameters);
-    let (_, template) = Template::make(&asked).unwrap();
+    let asked = plan_request(bench, &fingerprint, parameters);
+    let (_, template) = PlanTemplate::make(&asked).unwrap();
     let plan = block_on(template.plan(&asked)).unwrap();
     bench.run(template.columns().to_vec(), staged(bench, plan)).unwrap()
 }
 
 /// The joins of a cached plan run in stages, whereas the bench runs those of a new plan at the gateway.
-fn staged(bench: &Bench, plan: Arc<dyn ExecutionPlan>) -> Arc<dyn ExecutionPlan> {
-    let options = Options { leaves: bench.catalog.leaves, pushes_joins: true, cancel: CancellationToken::new() };
+fn staged(bench: &QueryHarness, plan: Arc<dyn ExecutionPlan>) -> Arc<dyn ExecutionPlan> {
+    let options = JoinStageOptions {
+        uses_scan_strategies: bench.catalog.uses_scan_strategies,
+        pushes_joins: true,
+        cancel: CancellationToken::new(),
+    };
     if has_joins(&plan) { prepare(plan, options).unwrap() } else { plan }
 }
 
@@ -109,15 +117,15 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
 }
 
 /// Replaces the constants that are plan parameters by others.
-fn with_other_constants(fingerprint: &Fingerprint, shape: &Shape) -> String {
+fn with_other_constants(fingerprint: &Fingerprint, shape: &QueryShape) -> String {
     let mut text = fingerprint.text().to_owned();
     for (index, constant) in
         fingerprint.constants().iter().enumerate().rev().filter(|(index, _)| shape.is_generic_constant(*index))
     {
-        let other = match Number::of(fingerprint.written(index)) {
+        let other = match NumberLiteralType::of(fingerprint.written(index)) {
             _ if constant.is_text => "'other'".to_owned(),
-            Some(Number::Int8) => "8888888888".to_owned(),
-            Some(Number::Numeric(..)) => {
+            Some(NumberLiteralType::Int8) => "8888888888".to_owned(),
+            Some(NumberLiteralType::Numeric(..)) => {
                 fingerprint.written(index).replace(|c: char| c.is_ascii_digit() && c != '0', "8")
             }
             _ => "8".to_owned(),
@@ -149,7 +157,7 @@ fn scans_of(plan: &Arc<dyn ExecutionPlan>) -> Vec<(Vec<String>, usize, usize)> {
 }
 
 /// Sorts the rows of a query without ORDER BY, whose order is arbitrary.
-fn in_order(sql: &str, answer: Result<Answer, SqlError>) -> Result<Answer, SqlError> {
+fn in_order(sql: &str, answer: Result<TextResult, SqlError>) -> Result<TextResult, SqlError> {
     let (columns, mut rows) = answer?;
     if !sql.to_ascii_lowercase().contains("order by") {
         rows.sort();
@@ -158,12 +166,12 @@ fn in_order(sql: &str, answer: Result<Answer, SqlError>) -> Result<Answer, SqlEr
 }
 
 /// Runs a query with and without the plan cache, and compares the results.
-fn compare(bench: &Bench, plans: &PlanCache, sql: &str) -> Way {
+fn compare(bench: &QueryHarness, plans: &PlanCache, sql: &str) -> PlanOrigin {
     let expected = bench.rows_by_new_plan(sql);
     let (way, kept) = try_kept(bench, plans, sql);
     if let Some(kept) = kept {
         assert_eq!(kept, expected, "{way:?}: {sql}");
-    } else if way == Way::Failed && expected.is_ok() {
+    } else if way == PlanOrigin::Failed && expected.is_ok() {
         let fingerprint = Fingerprint::of(sql).unwrap();
         plans.note_failure(&fingerprint);
     }
@@ -171,9 +179,9 @@ fn compare(bench: &Bench, plans: &PlanCache, sql: &str) -> Way {
 }
 
 /// Runs a query twice with each of the constants in place of `{}`.
-fn check_all(pattern: &str, constants: &[&str], expected: Way) {
-    let (bench, plans) = (Bench::new(), PlanCache::default());
-    let mut last = Way::New;
+fn check_all(pattern: &str, constants: &[&str], expected: PlanOrigin) {
+    let (bench, plans) = (QueryHarness::new(), PlanCache::default());
+    let mut last = PlanOrigin::New;
     for constant in constants.iter().chain(constants) {
         last = compare(&bench, &plans, &pattern.replace("{}", constant));
     }
@@ -208,7 +216,7 @@ fn times_and_hosts_differ_from_one_statement_to_the_next() {
         "SELECT count(*) FROM metrics WHERE time = {}",
         "SELECT count(*) FROM metrics WHERE time IN ({}, '1970-01-01')",
     ] {
-        check_all(pattern, TIMES, Way::Kept);
+        check_all(pattern, TIMES, PlanOrigin::Cached);
     }
     for pattern in [
         "SELECT count(*), sum(v) FROM metrics WHERE host = {}",
@@ -233,7 +241,7 @@ fn times_and_hosts_differ_from_one_statement_to_the_next() {
         "SELECT host, count(*) FROM metrics WHERE host <> {} GROUP BY 1 HAVING count(*) > 3 ORDER BY 1",
         "SELECT count(*) FROM metrics WHERE host = {} OR host = 'host_2' AND NOT host = {}",
     ] {
-        check_all(pattern, HOSTS, Way::Kept);
+        check_all(pattern, HOSTS, PlanOrigin::Cached);
     }
 }
 
@@ -246,22 +254,22 @@ fn numbers_have_the_type_of_their_digits() {
         "SELECT count(*) FROM hosts WHERE rack IN (1, {})",
         "SELECT count(*) FROM hosts WHERE rack BETWEEN 0 AND {}",
     ] {
-        check_all(pattern, NUMBERS, Way::Kept);
-        check_all(pattern, &["1.5", "70.0", "0.25", "70.00", "1.5"], Way::Kept);
+        check_all(pattern, NUMBERS, PlanOrigin::Cached);
+        check_all(pattern, &["1.5", "70.0", "0.25", "70.00", "1.5"], PlanOrigin::Cached);
     }
     check_all(
         "SELECT count(*) FROM metrics WHERE v >= {}",
         &["'5'", "'70.5'", "' 7'", "'x'", "'Infinity'", "'NaN'", "'1e1'"],
-        Way::Kept,
+        PlanOrigin::Cached,
     );
     check_all(
         "SELECT count(*) FROM hosts WHERE rack = {}",
         &["'1'", "'x'", "'99999999999999999999'", "' 1 '", "'1.0'", "'0'"],
-        Way::Kept,
+        PlanOrigin::Cached,
     );
     // Numbers with an exponent are part of the plan.
-    check_all("SELECT count(*) FROM metrics WHERE v < {}", &["1e1", "1e2", "5e0"], Way::New);
-    let (bench, plans) = (Bench::new(), PlanCache::default());
+    check_all("SELECT count(*) FROM metrics WHERE v < {}", &["1e1", "1e2", "5e0"], PlanOrigin::New);
+    let (bench, plans) = (QueryHarness::new(), PlanCache::default());
     for number in ["5", "5", "5.5", "5.5", "3000000000", "3000000000", "5", "'5'", "'5'", "5.55", "1e1", "5"] {
         compare(&bench, &plans, &format!("SELECT count(*) FROM metrics WHERE v > {number} AND host > 'host_2'"));
     }
@@ -274,19 +282,19 @@ fn strings_cast_to_times_are_plan_parameters() {
         "SELECT count(*) FROM metrics WHERE time > timestamp {}",
         "SELECT count(*) FROM metrics WHERE time > CAST({} AS date)",
     ] {
-        check_all(pattern, TIMES, Way::Kept);
+        check_all(pattern, TIMES, PlanOrigin::Cached);
     }
 }
 
 #[test]
 fn the_clock_is_that_of_the_statement() {
     let plans = PlanCache::default();
-    let mut bench = Bench::new();
+    let mut bench = QueryHarness::new();
     let day = 86_400_000_000;
     for us in [day, 2 * day, 3 * day, 3 * day + day / 2, 400 * day] {
         let mut environment = (*environment("Europe/Berlin")).clone();
         (environment.transaction_us, environment.statement_us) = (us, us + 5);
-        let format = meridian_pgtypes::Format { now_us: Some(us), ..(*environment.format).clone() };
+        let format = meridian_pgtypes::FormatSettings { now_us: Some(us), ..(*environment.format).clone() };
         environment.format = Arc::new(format);
         bench.environment = Arc::new(environment);
         for sql in [
@@ -297,7 +305,7 @@ fn the_clock_is_that_of_the_statement() {
             "SELECT count(*) FROM metrics WHERE time > now() - interval '1 day' AND host = 'host_2' GROUP BY host",
         ] {
             let way = compare(&bench, &plans, sql);
-            assert!(us < 3 * day || way == Way::Kept, "{way:?} {sql}");
+            assert!(us < 3 * day || way == PlanOrigin::Cached, "{way:?} {sql}");
         }
     }
 }
@@ -316,10 +324,10 @@ fn statement_specific_plans_are_not_cached() {
         "SELECT c FROM show_chunks('metrics') c WHERE c = 'x'",
         "SELECT max(now() - time) FROM metrics WHERE host = 'a'",
     ] {
-        let (bench, plans) = (Bench::new(), PlanCache::default());
+        let (bench, plans) = (QueryHarness::new(), PlanCache::default());
         for _ in 0..5 {
             let way = compare(&bench, &plans, sql);
-            assert!(matches!(way, Way::New | Way::Failed), "{way:?} {sql}");
+            assert!(matches!(way, PlanOrigin::New | PlanOrigin::Failed), "{way:?} {sql}");
         }
         assert_eq!(plans.figures().templates, 0, "{sql}");
     }
@@ -327,7 +335,7 @@ fn statement_specific_plans_are_not_cached() {
 
 #[test]
 fn constants_that_are_no_plan_parameters_are_part_of_the_plan() {
-    let (bench, plans) = (Bench::new(), PlanCache::default());
+    let (bench, plans) = (QueryHarness::new(), PlanCache::default());
     for round in 0..5 {
         for (width, limit) in [("1 day", 2), ("6 hours", 3), ("1 day", 3)] {
             let sql = format!(
@@ -335,7 +343,7 @@ fn constants_that_are_no_plan_parameters_are_part_of_the_plan() {
                  GROUP BY t ORDER BY t LIMIT {limit}"
             );
             let way = compare(&bench, &plans, &sql);
-            assert!(round < 3 || way == Way::Kept, "{way:?} {sql}");
+            assert!(round < 3 || way == PlanOrigin::Cached, "{way:?} {sql}");
         }
     }
     assert_eq!(plans.figures().templates, 3);
@@ -349,18 +357,18 @@ fn settings_of_the_session_are_part_of_the_plan() {
             "SELECT date_trunc('day', time)::text AS d, count(*) FROM metrics WHERE time >= '1970-01-0{day}' GROUP BY 1 ORDER BY 1"
         )
     };
-    let mut bench = Bench::new();
+    let mut bench = QueryHarness::new();
     for round in 0..5 {
         for zone in ["UTC", "Europe/Berlin", "America/New_York"] {
             bench.environment = environment(zone);
             let way = compare(&bench, &plans, &sql(1 + round % 3));
-            assert!(round < 3 || way == Way::Kept, "{way:?} {zone}");
+            assert!(round < 3 || way == PlanOrigin::Cached, "{way:?} {zone}");
         }
     }
-    bench.catalog.leaves = false;
-    assert_ne!(compare(&bench, &plans, &sql(2)), Way::Kept);
+    bench.catalog.uses_scan_strategies = false;
+    assert_ne!(compare(&bench, &plans, &sql(2)), PlanOrigin::Cached);
     bench.catalog.search_path.clear();
-    assert_ne!(compare(&bench, &plans, &sql(2)), Way::Kept);
+    assert_ne!(compare(&bench, &plans, &sql(2)), PlanOrigin::Cached);
 }
 
 /// The catalog after a change of its tables.
@@ -376,16 +384,16 @@ fn table(view: &CatalogView, name: &str) -> Table {
 
 #[test]
 fn table_changes_invalidate_plans() {
-    let (mut bench, plans) = (Bench::new(), PlanCache::default());
+    let (mut bench, plans) = (QueryHarness::new(), PlanCache::default());
     let sql = "SELECT count(*) FROM hosts WHERE rack = 1";
     let ways: Vec<_> = (0..3).map(|_| compare(&bench, &plans, sql)).collect();
-    assert_eq!(ways, [Way::New, Way::Made, Way::Kept]);
+    assert_eq!(ways, [PlanOrigin::New, PlanOrigin::Made, PlanOrigin::Cached]);
 
     // New and dropped chunks do not invalidate a plan.
     let view = Arc::clone(&bench.catalog.view);
     let chunk = (**view.chunks().last().unwrap()).clone();
     bench.catalog.view = after(&view, vec![CatalogObject::Chunk(chunk)], vec![]);
-    assert_eq!(compare(&bench, &plans, sql), Way::Kept);
+    assert_eq!(compare(&bench, &plans, sql), PlanOrigin::Cached);
 
     // A new column invalidates the plan.
     let mut changed = table(&view, "hosts");
@@ -402,7 +410,7 @@ fn table_changes_invalidate_plans() {
     });
     bench.catalog.view = after(&bench.catalog.view, vec![CatalogObject::Table(changed)], vec![]);
     let fingerprint = Fingerprint::of(sql).unwrap();
-    assert!(matches!(plans.find(&asked(&bench, &fingerprint, &[])), Lookup::Worth));
+    assert!(matches!(plans.find(&plan_request(&bench, &fingerprint, &[])), PlanLookup::Recurring));
 
     // So does another table of the same name. Its column has another type, for which the constant has another meaning.
     let mut changed = table(&view, "hosts");
@@ -410,19 +418,19 @@ fn table_changes_invalidate_plans() {
     changed.schema.columns[1].sql_type = SqlType::Text;
     let dropped = CatalogObjectKey::Table(table(&view, "hosts").id);
     bench.catalog.view = after(&bench.catalog.view, vec![CatalogObject::Table(changed)], vec![dropped]);
-    assert!(matches!(plans.find(&asked(&bench, &fingerprint, &[])), Lookup::Worth));
+    assert!(matches!(plans.find(&plan_request(&bench, &fingerprint, &[])), PlanLookup::Recurring));
     assert_eq!(bench.rows(sql).unwrap_err().sqlstate, "42883");
 
     let dropped = CatalogObjectKey::Table(table(&bench.catalog.view, "hosts").id);
     bench.catalog.view = after(&bench.catalog.view, vec![], vec![dropped]);
-    assert!(matches!(plans.find(&asked(&bench, &fingerprint, &[])), Lookup::Worth));
+    assert!(matches!(plans.find(&plan_request(&bench, &fingerprint, &[])), PlanLookup::Recurring));
     bench.catalog.view = view;
-    assert_eq!(compare(&bench, &plans, sql), Way::Kept);
+    assert_eq!(compare(&bench, &plans, sql), PlanOrigin::Cached);
 }
 
 #[test]
 fn parameters_of_prepared_statements_are_plan_parameters() {
-    let (bench, plans) = (Bench::new(), PlanCache::default());
+    let (bench, plans) = (QueryHarness::new(), PlanCache::default());
     let sql = "SELECT count(*) FROM metrics WHERE host = $1 AND v > $2 AND v < $3 + 0 LIMIT $4";
     let run = |host: &str, least: f64, most: i32| {
         let parameters = [
@@ -432,14 +440,14 @@ fn parameters_of_prepared_statements_are_plan_parameters() {
             ScalarValue::Int64(Some(10)),
         ];
         let fingerprint = Fingerprint::of(sql).unwrap();
-        let asked = asked(&bench, &fingerprint, &parameters);
+        let asked = plan_request(&bench, &fingerprint, &parameters);
         let kept = match plans.find(&asked) {
-            Lookup::New => return None,
-            Lookup::Kept(template) => template,
-            Lookup::Worth => {
-                let (shape, template) = Template::make(&asked).unwrap();
+            PlanLookup::New => return None,
+            PlanLookup::Hit(template) => template,
+            PlanLookup::Recurring => {
+                let (shape, template) = PlanTemplate::make(&asked).unwrap();
                 let template = Arc::new(template);
-                plans.keep(&asked, shape, &template);
+                plans.insert_plan(&asked, shape, &template);
                 template
             }
         };
@@ -456,14 +464,14 @@ fn parameters_of_prepared_statements_are_plan_parameters() {
 
 #[test]
 fn cache_entries_are_bounded() {
-    let (bench, plans) = (Bench::new(), PlanCache::default());
+    let (bench, plans) = (QueryHarness::new(), PlanCache::default());
     for shape in 0..SHAPES_MAX + 10 {
         let sql = format!("SELECT v AS c{shape} FROM metrics WHERE host = 'a'");
         let fingerprint = Fingerprint::of(&sql).unwrap();
-        let asked = asked(&bench, &fingerprint, &[]);
+        let asked = plan_request(&bench, &fingerprint, &[]);
         if shape < 3 {
-            let (shape, template) = Template::make(&asked).unwrap();
-            plans.keep(&asked, shape, &Arc::new(template));
+            let (shape, template) = PlanTemplate::make(&asked).unwrap();
+            plans.insert_plan(&asked, shape, &Arc::new(template));
         } else {
             plans.note_failure(asked.fingerprint);
         }
@@ -474,7 +482,7 @@ fn cache_entries_are_bounded() {
     assert!(figures.bytes < 1 << 20, "{figures:?}");
     for number in 0..SEEN_MAX + 10 {
         let sql = format!("SELECT {number} AS once{number}");
-        assert!(matches!(plans.find(&asked(&bench, &Fingerprint::of(&sql).unwrap(), &[])), Lookup::New));
+        assert!(matches!(plans.find(&plan_request(&bench, &Fingerprint::of(&sql).unwrap(), &[])), PlanLookup::New));
     }
     let state = plans.read();
     assert_eq!((state.seen.set.len(), state.seen.order.len()), (SEEN_MAX, SEEN_MAX));
@@ -482,23 +490,23 @@ fn cache_entries_are_bounded() {
 
 #[test]
 fn the_memory_of_plans_is_bounded() {
-    let (bench, plans) = (Bench::new(), PlanCache::default());
+    let (bench, plans) = (QueryHarness::new(), PlanCache::default());
     let part = "SELECT v FROM metrics WHERE host = 'a'";
     let sql = |number: usize| format!("{} LIMIT {number}", [part; 40].join(" UNION ALL "));
     let cuts: Vec<_> = (0..90)
         .map(|number| Fingerprint::of(&sql(1 + number % 10).replacen('v', &format!("v AS v{number}"), 1)).unwrap())
         .collect();
-    let (shape, template) = Template::make(&asked(&bench, &cuts[0], &[])).unwrap();
+    let (shape, template) = PlanTemplate::make(&plan_request(&bench, &cuts[0], &[])).unwrap();
     let template = Arc::new(template);
     for fingerprint in &cuts {
-        plans.keep(&asked(&bench, fingerprint, &[]), shape.clone(), &template);
+        plans.insert_plan(&plan_request(&bench, fingerprint, &[]), shape.clone(), &template);
         let figures = plans.figures();
         assert!(figures.bytes <= BYTES_MAX as u64, "{figures:?}");
     }
     let figures = plans.figures();
     assert!(figures.templates > 1 && figures.templates < 90, "{figures:?} of {} each", template.size_bytes());
-    assert!(matches!(plans.find(&asked(&bench, &cuts[89], &[])), Lookup::Kept(_)));
-    assert!(matches!(plans.find(&asked(&bench, &cuts[0], &[])), Lookup::New));
+    assert!(matches!(plans.find(&plan_request(&bench, &cuts[89], &[])), PlanLookup::Hit(_)));
+    assert!(matches!(plans.find(&plan_request(&bench, &cuts[0], &[])), PlanLookup::New));
 }
 
 #[test]
@@ -559,7 +567,7 @@ fn constants_that_decide_a_plan_are_never_exchanged() {
         ("SELECT count(*) FROM hosts WHERE rack = {}", &["1", "'1'", "1.0", "1.5", "9999999999", "true", "'x'"]),
         ("SELECT count(*) FROM hosts WHERE rack BETWEEN {} AND 1", &["0", "'0'", "NULL", "1", "0.5"]),
     ];
-    let (bench, plans) = (Bench::new(), PlanCache::default());
+    let (bench, plans) = (QueryHarness::new(), PlanCache::default());
     for round in 0..4 {
         for (pattern, constants) in families {
             for constant in *constants {
@@ -572,7 +580,7 @@ fn constants_that_decide_a_plan_are_never_exchanged() {
 
 #[test]
 fn statements_share_a_cached_plan_concurrently() {
-    let bench = Bench::new();
+    let bench = QueryHarness::new();
     for pattern in [
         "SELECT host, max(v) FROM metrics WHERE host <> {} GROUP BY host ORDER BY 2 DESC, 1 LIMIT 3",
         "SELECT m.host, rack, count(*) FROM metrics m JOIN hosts h ON m.host = h.host AND h.host > {} GROUP BY 1, 2 ORDER BY 1",
@@ -584,9 +592,10 @@ fn statements_share_a_cached_plan_concurrently() {
     ] {
         let texts = ["'host_1'", "'host_3'", "'host_6'"].map(|host| pattern.replace("{}", host));
         let cuts = texts.each_ref().map(|text| Fingerprint::of(text).unwrap());
-        let (_, template) = Template::make(&asked(&bench, &cuts[0], &[])).unwrap();
-        let plans =
-            cuts.each_ref().map(|fingerprint| block_on(template.plan(&asked(&bench, fingerprint, &[]))).unwrap());
+        let (_, template) = PlanTemplate::make(&plan_request(&bench, &cuts[0], &[])).unwrap();
+        let plans = cuts
+            .each_ref()
+            .map(|fingerprint| block_on(template.plan(&plan_request(&bench, fingerprint, &[]))).unwrap());
         let answers = std::thread::scope(|scope| {
             let run = |plan| scope.spawn(|| bench.run(template.columns().to_vec(), staged(&bench, plan)));
             plans.map(run).map(|thread| thread.join().unwrap())
@@ -599,7 +608,7 @@ fn statements_share_a_cached_plan_concurrently() {
 
 #[test]
 fn parameters_of_other_types_have_other_plans() {
-    let (bench, plans) = (Bench::new(), PlanCache::default());
+    let (bench, plans) = (QueryHarness::new(), PlanCache::default());
     let text = |value: &str| ScalarValue::Utf8(Some(value.to_owned()));
     let texts = |values: &[Option<&str>]| {
         let values: Vec<_> = values.iter().map(|value| ScalarValue::Utf8(value.map(str::to_owned))).collect();
@@ -636,14 +645,14 @@ fn parameters_of_other_types_have_other_plans() {
                 let parameters = [value.clone()];
                 let expected = bench.plan_with(sql, &parameters).and_then(|(columns, plan)| bench.run(columns, plan));
                 let fingerprint = Fingerprint::of(sql).unwrap();
-                let asked = asked(&bench, &fingerprint, &parameters);
+                let asked = plan_request(&bench, &fingerprint, &parameters);
                 let template = match plans.find(&asked) {
-                    Lookup::New => continue,
-                    Lookup::Kept(template) => template,
-                    Lookup::Worth => {
-                        let Ok((shape, template)) = Template::make(&asked) else { continue };
+                    PlanLookup::New => continue,
+                    PlanLookup::Hit(template) => template,
+                    PlanLookup::Recurring => {
+                        let Ok((shape, template)) = PlanTemplate::make(&asked) else { continue };
                         let template = Arc::new(template);
-                        plans.keep(&asked, shape, &template);
+                        plans.insert_plan(&asked, shape, &template);
                         template
                     }
                 };
@@ -657,9 +666,9 @@ fn parameters_of_other_types_have_other_plans() {
 
 #[test]
 fn first_occurrence_is_not_cached() {
-    let (bench, plans) = (Bench::new(), PlanCache::default());
+    let (bench, plans) = (QueryHarness::new(), PlanCache::default());
     let sql = "SELECT count(*) FROM metrics WHERE v > 5";
-    assert_eq!(compare(&bench, &plans, sql), Way::New);
+    assert_eq!(compare(&bench, &plans, sql), PlanOrigin::New);
     assert!(!plans.has_plans_of(&Fingerprint::of(sql).unwrap()));
     assert_eq!(plans.figures(), PlanCacheFigures { misses: 1, ..PlanCacheFigures::default() });
     compare(&bench, &plans, sql);

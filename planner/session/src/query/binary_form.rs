@@ -5,20 +5,20 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, BinaryBuilder, RecordBatch};
 use bytes::{BufMut, BytesMut};
 use futures::StreamExt;
-use meridian_pgtypes::{Encoder, Format, from_text, split_array, split_record, to_text};
+use meridian_pgtypes::{FormatSettings, ValueEncoder, from_text, split_array, split_record, to_text};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{OutputColumn, RowStream};
 use meridian_planner_base::wire_type::{WireLayout, WireType};
-use meridian_planner_logical::functions::identifiers::Objects;
-use meridian_planner_logical::relations::Relations;
+use meridian_planner_logical::functions::identifiers::ObjectLookup;
+use meridian_planner_logical::relations::RelationProvider;
 use meridian_proto::SqlType;
 
 use crate::session::Session;
 
 struct BinaryWriter {
-    objects: Arc<dyn Objects>,
-    format: Format,
+    objects: Arc<dyn ObjectLookup>,
+    format: FormatSettings,
 }
 
 impl Session {
@@ -42,7 +42,8 @@ impl Session {
         if converted.is_empty() {
             return rows;
         }
-        let writer = BinaryWriter { objects: Relations::objects(&self.current_catalog()), format: self.format() };
+        let writer =
+            BinaryWriter { objects: RelationProvider::objects(&self.current_catalog()), format: self.format() };
         let convert = move |batch: Result<RecordBatch, SqlError>| -> Result<RecordBatch, SqlError> {
             let mut arrays = batch?.columns().to_vec();
             for (position, held, wire_type) in &converted {
@@ -68,7 +69,7 @@ impl BinaryWriter {
     fn value(&self, text: &[u8], of: &WireType, out: &mut BytesMut) -> Result<(), SqlError> {
         match &of.layout {
             WireLayout::Sql(own) => {
-                Encoder::new(own, &from_text(own, text, &self.format)?, &self.format).binary(0, out)
+                ValueEncoder::new(own, &from_text(own, text, &self.format)?, &self.format).binary(0, out)
             }
             WireLayout::Catalog(CatalogType::Int2Vector) => {
                 self.vector(text, &WireType { oid: SqlType::Int2.oid(), layout: WireLayout::Sql(SqlType::Int2) }, out)?;

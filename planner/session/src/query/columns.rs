@@ -3,11 +3,11 @@
 use arrow::array::RecordBatch;
 use arrow::datatypes::{DataType, Field, Schema};
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::{Outcome, OutputColumn};
+use meridian_planner_base::outcome::{OutputColumn, StatementOutcome};
 use meridian_planner_base::summary_types::SummaryType;
 use meridian_planner_catalog::routines::datum::Datum;
 use meridian_proto::SqlType;
-use meridian_proto::modifier::Modifier;
+use meridian_proto::modifier::TypeModifier;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
 
 use crate::stream::ready;
@@ -36,21 +36,21 @@ pub(crate) fn text_column(name: &str) -> OutputColumn {
 pub(crate) fn stored_column(field: &Field) -> Result<OutputColumn, SqlError> {
     let untyped = || SqlError::new(INTERNAL_ERROR, format!("column \"{}\" has no type", field.name()));
     let plain = column(field.name(), SqlType::of_field(field).ok_or_else(untyped)?);
-    Ok(match Modifier::of_field(field) {
-        Some(Modifier::UserType(oid)) => OutputColumn { enum_oid: Some(oid), ..plain },
+    Ok(match TypeModifier::of_field(field) {
+        Some(TypeModifier::UserType(oid)) => OutputColumn { enum_oid: Some(oid), ..plain },
         Some(modifier) => OutputColumn { typmod: modifier.typmod(), ..plain },
         None => OutputColumn { summary_type: SummaryType::of_field(field), ..plain },
     })
 }
 
-pub(crate) fn modifier_of(column: &OutputColumn) -> Option<Modifier> {
+pub(crate) fn modifier_of(column: &OutputColumn) -> Option<TypeModifier> {
     let composite = column.sql_type.record().filter(|of| of.oid != 0).map(|_| column.sql_type.oid());
     column
         .enum_oid
         .or(composite)
-        .map(Modifier::UserType)
+        .map(TypeModifier::UserType)
         .or(column.summary_type.map(SummaryType::modifier))
-        .or_else(|| Modifier::of_typmod(&column.sql_type, column.typmod))
+        .or_else(|| TypeModifier::of_typmod(&column.sql_type, column.typmod))
 }
 
 /// The field by which a later query reads a result's column, whose values are held as `data_type`.
@@ -74,13 +74,13 @@ pub(crate) fn schema_of(columns: &[OutputColumn]) -> Schema {
 
 /// The row that `create_hypertable` or its kin return: an id, names, and whether the object is new. The registry names
 /// the columns.
-pub(crate) fn creation_row(id: i32, names: &[&str], created: bool) -> Result<Outcome, SqlError> {
+pub(crate) fn creation_row(id: i32, names: &[&str], created: bool) -> Result<StatementOutcome, SqlError> {
     let names = names.iter().map(|name| Datum::text(Some(name)));
     single_row([Datum::integer(id)].into_iter().chain(names).chain([Datum::flag(created)]).collect())
 }
 
-pub(crate) fn single_row(values: Vec<Datum>) -> Result<Outcome, SqlError> {
+pub(crate) fn single_row(values: Vec<Datum>) -> Result<StatementOutcome, SqlError> {
     let columns = values.iter().map(|value| column("", value.of.sql.clone())).collect();
     let row = RecordBatch::try_from_iter(values.into_iter().map(|value| ("", value.values)))?;
-    Ok(Outcome::Rows { columns, schema: row.schema(), rows: ready(row), tag: "SELECT" })
+    Ok(StatementOutcome::Rows { columns, schema: row.schema(), rows: ready(row), tag: "SELECT" })
 }

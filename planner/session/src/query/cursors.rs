@@ -13,10 +13,10 @@ use arrow::datatypes::SchemaRef;
 use datafusion::execution::memory_pool::MemoryPool;
 use datafusion::scalar::ScalarValue;
 use futures::stream;
-use meridian_planner_base::activity::{Kept, KeptKind};
+use meridian_planner_base::activity::{ListedStatement, ListedStatementKind};
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::{Outcome, OutputColumn, RowStream};
-use meridian_planner_syntax::statement::{Declare, Direction};
+use meridian_planner_base::outcome::{OutputColumn, RowStream, StatementOutcome};
+use meridian_planner_syntax::statement::{CursorDirection, DeclareCursor};
 use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::{
     DUPLICATE_CURSOR, INVALID_CURSOR_NAME, INVALID_CURSOR_STATE, NO_ACTIVE_SQL_TRANSACTION,
@@ -34,7 +34,7 @@ use crate::stream::{cancellable, forwarding, start};
 
 /// The cursors of a session. A clone has the same ones.
 #[derive(Clone, Default)]
-pub(crate) struct Cursors(Arc<CursorTable>);
+pub(crate) struct SessionCursors(Arc<CursorTable>);
 
 /// A reference for plans, which a cursor may own.
 #[derive(Default)]
@@ -47,7 +47,7 @@ struct CursorTable {
     declared: Arc<AtomicU64>,
     unnamed_count: Arc<AtomicU64>,
     /// The caller's cursors, in a session that only reads for a function.
-    outer: Option<Cursors>,
+    outer: Option<SessionCursors>,
 }
 
 #[derive(Clone)]
@@ -67,23 +67,23 @@ struct SqlCursor {
     locked: Option<Arc<LockedRows>>,
     /// The changes of the row that was changed last.
     versions: Vec<RowVersion>,
-    _listed: Option<Arc<Kept>>,
+    _listed: Option<Arc<ListedStatement>>,
 }
 
 impl WeakCursors {
     /// The cursors for a function that only reads. Several of its calls may use one name at once.
-    pub(crate) fn nested(&self) -> Cursors {
-        let Some(outer) = self.0.upgrade() else { return Cursors::default() };
-        Cursors(Arc::new(CursorTable {
+    pub(crate) fn nested(&self) -> SessionCursors {
+        let Some(outer) = self.0.upgrade() else { return SessionCursors::default() };
+        SessionCursors(Arc::new(CursorTable {
             by_name: Default::default(),
             declared: Arc::clone(&outer.declared),
             unnamed_count: Arc::clone(&outer.unnamed_count),
-            outer: Some(Cursors(outer)),
+            outer: Some(SessionCursors(outer)),
         }))
     }
 }
 
-impl Cursors {
+impl SessionCursors {
     fn by_name(&self) -> MutexGuard<'_, HashMap<String, SqlCursor>> {
         self.0.by_name.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -173,7 +173,7 @@ impl Cursors {
     }
 
     /// Gives a new cursor its row in `pg_cursors`, and the rows that its query has locked.
-    pub(crate) fn attach(&self, name: &str, listed: Option<Arc<Kept>>, locks: CursorLocks) {
+    pub(crate) fn attach(&self, name: &str, listed: Option<Arc<ListedStatement>>, locks: CursorLocks) {
         if let Some(cursor) = self.by_name().get_mut(name) {
             *cursor = SqlCursor { _listed: listed, locked: locks.rows, ..cursor.clone() };
         }
@@ -236,15 +236,15 @@ impl Cursors {
         self.find(name).map(|cursor| cursor.columns)
     }
 
-    pub(crate) fn close(&self, name: Option<&str>) -> Result<Outcome, SqlError> {
+    pub(crate) fn close(&self, name: Option<&str>) -> Result<StatementOutcome, SqlError> {
         let Some(name) = name else {
             self.by_name().clear();
-            return Ok(Outcome::Done { tag: "CLOSE CURSOR ALL".to_owned() });
+            return Ok(StatementOutcome::Done { tag: "CLOSE CURSOR ALL".to_owned() });
         };
         if self.by_name().remove(name).is_none() {
             return self.0.outer.as_ref().ok_or_else(|| missing(name))?.close(Some(name));
         }
-        Ok(Outcome::Done { tag: "CLOSE CURSOR".to_owned() })
+        Ok(StatementOutcome::Done { tag: "CLOSE CURSOR".to_owned() })
     }
 }
 
@@ -260,11 +260,11 @@ impl Session {
 
     pub(crate) async fn declare(
         &mut self,
-        declare: &Declare,
+        declare: &DeclareCursor,
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
-        let Declare { name, scrolls, holds, query } = declare;
+    ) -> Result<StatementOutcome, SqlError> {
+        let DeclareCursor { name, scrolls, holds, query } = declare;
         if !holds && self.transaction.is_none() {
             return Err(SqlError::new(
                 NO_ACTIVE_SQL_TRANSACTION,
@@ -276,27 +276,27 @@ impl Session {
         }
         // The query runs longer than this statement, so it needs a cancellation token of its own.
         let stop = CancellationToken::new();
-        self.code.detach_host(&stop);
-        let mut planned = forwarding(cancel, &stop, self.plan_or_fill(query, parameters, cancel)).await;
+        self.routine_state.detach_host(&stop);
+        let mut planned = forwarding(cancel, &stop, self.plan_or_reuse(query, parameters, cancel)).await;
         if planned.as_ref().is_ok_and(|planned| !planned.locks_rows) && self.turns_to_cursor_plan() {
-            planned = forwarding(cancel, &stop, self.plan_or_fill(query, parameters, cancel)).await;
+            planned = forwarding(cancel, &stop, self.plan_or_reuse(query, parameters, cancel)).await;
         }
         let hazards =
             planned.as_ref().ok().filter(|planned| !planned.locks_rows).and_then(|_| self.turns_to_reserve_plan());
         let mut reserve = None;
         if let Some(hazards) = hazards {
             // A query that only the ordinary plan can express does without a reserve.
-            let lazy = forwarding(cancel, &stop, self.plan_or_fill(query, parameters, cancel)).await;
+            let lazy = forwarding(cancel, &stop, self.plan_or_reuse(query, parameters, cancel)).await;
             reserve = lazy.ok().map(|lazy| (hazards, lazy.plan));
         }
-        self.code.attach_host();
+        self.routine_state.attach_host();
         let PlannedQuery { columns, plan, locks_rows, .. } = planned?;
         let (columns, schema, source, locked) = if locks_rows {
             self.cursor_locks = CursorLocks::wanted_if(!query.tree()?.locks.is_empty());
             let outcome = Box::pin(self.dml().run_query(query, parameters, cancel)).await;
             let locked = std::mem::take(&mut self.cursor_locks).rows;
             match outcome? {
-                Outcome::Rows { columns, schema, rows, .. } => (columns, schema, rows, locked),
+                StatementOutcome::Rows { columns, schema, rows, .. } => (columns, schema, rows, locked),
                 other => return Ok(other),
             }
         } else {
@@ -313,8 +313,8 @@ impl Session {
         if is_committed {
             cancellable(cancel, rows.hold()).await?;
         }
-        let kind = KeptKind::Cursor { holds: *holds, scrolls: *scrolls };
-        let _listed = self.present.as_ref().map(|present| present.list(name, kind));
+        let kind = ListedStatementKind::Cursor { holds: *holds, scrolls: *scrolls };
+        let _listed = self.registration.as_ref().map(|present| present.list(name, kind));
         let cursor = SqlCursor {
             holds: *holds,
             is_committed,
@@ -323,28 +323,28 @@ impl Session {
             ..self.cursors.new_cursor(columns, schema, rows)
         };
         self.cursors.by_name().insert(name.clone(), cursor);
-        Ok(Outcome::Done { tag: "DECLARE CURSOR".to_owned() })
+        Ok(StatementOutcome::Done { tag: "DECLARE CURSOR".to_owned() })
     }
 
     pub(crate) async fn fetch(
         &mut self,
         name: &str,
-        direction: Direction,
+        direction: CursorDirection,
         moves: bool,
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         let SqlCursor { columns, schema, rows, moved, .. } = self.cursors.find(name)?;
         moved.store(self.cursors.0.declared.fetch_add(1, Ordering::Relaxed) + 1, Ordering::Relaxed);
         if moves {
             let passed = cancellable(cancel, pass(rows, direction)).await?;
-            return Ok(Outcome::Done { tag: format!("MOVE {passed}") });
+            return Ok(StatementOutcome::Done { tag: format!("MOVE {passed}") });
         }
-        Ok(Outcome::Rows { columns, schema, rows: fetched(rows, direction), tag: "FETCH" })
+        Ok(StatementOutcome::Rows { columns, schema, rows: fetched(rows, direction), tag: "FETCH" })
     }
 }
 
 /// Moves a cursor, and counts the rows that FETCH would have returned.
-async fn pass(rows: Arc<Mutex<CursorRows>>, direction: Direction) -> Result<u64, SqlError> {
+async fn pass(rows: Arc<Mutex<CursorRows>>, direction: CursorDirection) -> Result<u64, SqlError> {
     let mut rows = rows.lock().await;
     let mut passed = 0;
     let mut way = rows.begin(direction).await?;
@@ -354,7 +354,7 @@ async fn pass(rows: Arc<Mutex<CursorRows>>, direction: Direction) -> Result<u64,
     Ok(passed)
 }
 
-fn fetched(rows: Arc<Mutex<CursorRows>>, direction: Direction) -> RowStream {
+fn fetched(rows: Arc<Mutex<CursorRows>>, direction: CursorDirection) -> RowStream {
     Box::pin(stream::unfold(Some((rows, None)), move |state| async move {
         let (rows, way) = state?;
         match next(&rows, way, direction).await {
@@ -367,9 +367,9 @@ fn fetched(rows: Arc<Mutex<CursorRows>>, direction: Direction) -> RowStream {
 
 async fn next(
     rows: &Mutex<CursorRows>,
-    way: Option<Way>,
-    direction: Direction,
-) -> Result<Option<(RecordBatch, Way)>, SqlError> {
+    way: Option<FetchRows>,
+    direction: CursorDirection,
+) -> Result<Option<(RecordBatch, FetchRows)>, SqlError> {
     let mut rows = rows.lock().await;
     let mut way = match way {
         Some(way) => way,
@@ -379,7 +379,7 @@ async fn next(
 }
 
 /// The remaining rows of a FETCH.
-enum Way {
+enum FetchRows {
     /// Number of rows to read from the cursor's position on.
     Forward(i64),
     /// Rows that were read already.

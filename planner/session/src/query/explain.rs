@@ -8,16 +8,18 @@ use std::time::Duration;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::scalar::ScalarValue;
 use futures::TryStreamExt;
-use meridian_pgtypes::Format;
+use meridian_pgtypes::FormatSettings;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::{Outcome, OutputColumn};
+use meridian_planner_base::outcome::{OutputColumn, StatementOutcome};
 use meridian_planner_binder::statement::{
     BoundChange, BoundInsert, BoundMerge, BoundOperation, BoundSource, ConflictKey,
 };
-use meridian_planner_physical::explain::{Actual, Document, Drawing, Node, Shown, tables_of};
+use meridian_planner_physical::explain::{
+    ExplainBuilder, ExplainDocument, ExplainNode, ExplainSections, OperatorActuals, tables_of,
+};
 use meridian_planner_physical::joins::{StagedExec, measured};
-use meridian_planner_physical::operators::Texts;
-use meridian_planner_syntax::statement::{Query, Statement};
+use meridian_planner_physical::operators::StringLength;
+use meridian_planner_syntax::statement::{QueryStatement, Statement};
 use meridian_planner_syntax::statements::explain::{ExplainFormat, ExplainOptions};
 use meridian_planner_syntax::statements::writes::{WriteStatement, WriteSyntax};
 use meridian_proto::SqlType;
@@ -29,23 +31,23 @@ use super::PlannedQuery;
 use super::columns::column;
 use crate::dml::write_context::WriteContext;
 use crate::session::Session;
-use crate::settings::texts;
+use crate::settings::text_result;
 use crate::stream::{collect, ready_within};
 
 type Plan = Arc<dyn ExecutionPlan>;
 
 /// The plans of a statement, and what was measured if it has run.
-struct Explained {
-    part: Part,
+struct ExplainedStatement {
+    part: ExplainedPart,
     /// Whether the plan came from the plan cache.
-    was_kept: bool,
+    was_cached: bool,
     /// `None` for VALUES that were inserted, which have no plan.
     planning: Option<Duration>,
     execution: Option<Duration>,
 }
 
 /// A statement, or one of its parts.
-enum Part {
+enum ExplainedPart {
     Query(Plan),
     /// A query whose rows are sent to all shards.
     Broadcast(Plan),
@@ -55,15 +57,15 @@ enum Part {
     Values(usize),
     Write(Write),
     /// The main operation, and the parts that write or lock rows.
-    Steps(Box<Part>, Vec<Part>),
+    Steps(Box<ExplainedPart>, Vec<ExplainedPart>),
 }
 
 struct Write {
     operation: &'static str,
     table: String,
     details: Vec<(&'static str, String)>,
-    sources: Vec<Part>,
-    actual: Option<Actual>,
+    sources: Vec<ExplainedPart>,
+    actual: Option<OperatorActuals>,
 }
 
 /// The plan of an UPDATE or DELETE.
@@ -73,26 +75,26 @@ pub(crate) struct ChangePlan {
     /// The queries whose rows are broadcast.
     pub sides: Vec<Plan>,
     /// Why the rows pass through the gateway; `None` if they stay on their data nodes.
-    pub detour: Option<&'static str>,
+    pub pushdown_blocker: Option<&'static str>,
     /// Whether the plan came from the plan cache.
-    pub was_kept: bool,
+    pub was_cached: bool,
 }
 
 /// The queries that a statement under EXPLAIN ANALYZE has started, in their order.
 #[derive(Default)]
-pub(crate) struct Watched {
+pub(crate) struct ObservedPlans {
     /// `None` for any other statement.
     plans: Option<Vec<Plan>>,
     first_started: Option<Instant>,
     /// The plan of the running UPDATE or DELETE.
     change: Option<ChangePlan>,
     /// The finished operations, the main one first.
-    operations: Vec<(Part, bool)>,
+    operations: Vec<(ExplainedPart, bool)>,
     /// Whether the statement is under EXPLAIN, with or without ANALYZE.
     pub is_explained: bool,
 }
 
-impl Watched {
+impl ObservedPlans {
     /// `None` unless the operation is measured.
     pub(crate) fn start_operation(&self) -> Option<Instant> {
         self.plans.as_ref().map(|_| Instant::now())
@@ -130,7 +132,7 @@ impl Session {
         statement: &Statement,
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         let privileged_reads = self.privileged_reads.load(Ordering::Relaxed);
         let explained = match statement {
             Statement::Execute { name, arguments } => {
@@ -141,7 +143,7 @@ impl Session {
                 return Box::pin(self.run_statement(&explain, &parameters, cancel)).await;
             }
             Statement::Query(query) => self.explain_query(options, query, parameters, cancel).await?,
-            Statement::Refused(error) => return Err(error.clone()),
+            Statement::Rejected(error) => return Err(error.clone()),
             _ => {
                 let syntax = statement.as_write().ok_or_else(not_explained)?;
                 Box::pin(self.explain_write(options, syntax, parameters, cancel)).await?
@@ -150,10 +152,10 @@ impl Session {
         for plan in explained.part.plans() {
             if options.costs {
                 // Only joins wait for statistics when they are planned.
-                self.catalog_now(cancel).await?.surveyor.refresh(&tables_of(plan)).await;
+                self.catalog_now(cancel).await?.statistics_collector.refresh(&tables_of(plan)).await;
             }
             if let Some(staged) = plan.downcast_ref::<StagedExec>() {
-                staged.describe(self.gateway.tasks_for(Texts::None)).await?;
+                staged.describe(self.gateway.tasks_for(StringLength::None)).await?;
             }
         }
         let hides_constants = options.analyze
@@ -167,21 +169,21 @@ impl Session {
             ExplainFormat::Yaml => vec![document.yaml()],
             ExplainFormat::Xml => vec![document.xml()],
         };
-        texts(vec![plan_column(options)], lines.into_iter().map(|line| vec![line]).collect(), "EXPLAIN")
+        text_result(vec![plan_column(options)], lines.into_iter().map(|line| vec![line]).collect(), "EXPLAIN")
     }
 
     async fn explain_query(
         &mut self,
         options: ExplainOptions,
-        query: &Query,
+        query: &QueryStatement,
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
-    ) -> Result<Explained, SqlError> {
+    ) -> Result<ExplainedStatement, SqlError> {
         let started = Instant::now();
-        self.watched.is_explained = true;
-        let planned = self.plan_or_fill(query, parameters, cancel).await;
-        self.watched.is_explained = false;
-        let PlannedQuery { mut plan, was_kept, locks_rows, .. } = planned?;
+        self.observed_plans.is_explained = true;
+        let planned = self.plan_or_reuse(query, parameters, cancel).await;
+        self.observed_plans.is_explained = false;
+        let PlannedQuery { mut plan, was_cached, locks_rows, .. } = planned?;
         if locks_rows {
             let statement = WriteStatement::of_query(&*query.tree()?);
             return Box::pin(self.explain_write(options, WriteSyntax::Other(&statement), parameters, cancel)).await;
@@ -193,7 +195,7 @@ impl Session {
             while rows.try_next().await?.is_some() {}
             execution = Some(started.elapsed() - planning);
         }
-        Ok(Explained { part: Part::Query(plan), was_kept, planning: Some(planning), execution })
+        Ok(ExplainedStatement { part: ExplainedPart::Query(plan), was_cached, planning: Some(planning), execution })
     }
 
     async fn explain_write(
@@ -202,22 +204,23 @@ impl Session {
         syntax: WriteSyntax<'_>,
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
-    ) -> Result<Explained, SqlError> {
+    ) -> Result<ExplainedStatement, SqlError> {
         let started = Instant::now();
-        self.watched = Watched { plans: options.analyze.then(Vec::new), is_explained: true, ..Watched::default() };
+        self.observed_plans =
+            ObservedPlans { plans: options.analyze.then(Vec::new), is_explained: true, ..ObservedPlans::default() };
         let result = match options.analyze {
             true => self.dml().run(syntax, parameters, cancel).await.map(drop),
             false => self.plan_write(syntax, parameters, cancel).await,
         };
-        let Watched { first_started, operations, .. } = std::mem::take(&mut self.watched);
+        let ObservedPlans { first_started, operations, .. } = std::mem::take(&mut self.observed_plans);
         result?;
         let mut operations = operations.into_iter();
-        let (main, was_kept) = operations.next().ok_or_else(not_explained)?;
-        let part = Part::Steps(Box::new(main), operations.map(|(part, _)| part).collect());
+        let (main, was_cached) = operations.next().ok_or_else(not_explained)?;
+        let part = ExplainedPart::Steps(Box::new(main), operations.map(|(part, _)| part).collect());
         let planning =
             if options.analyze { first_started.map(|first| first - started) } else { Some(started.elapsed()) };
         let execution = options.analyze.then(|| started.elapsed() - planning.unwrap_or_default());
-        Ok(Explained { part, was_kept, planning, execution })
+        Ok(ExplainedStatement { part, was_cached, planning, execution })
     }
 
     async fn plan_write(
@@ -239,9 +242,9 @@ impl Session {
         let shown: Vec<_> = bound.operations().filter(is_shown).collect();
         for operation in shown {
             let planned = self.plan_operation(operation, &context).await?;
-            self.watched.operations.push(planned);
+            self.observed_plans.operations.push(planned);
         }
-        self.watched.note_main();
+        self.observed_plans.note_main();
         Ok(())
     }
 
@@ -249,32 +252,35 @@ impl Session {
     pub(crate) async fn note_operation(
         &mut self,
         operation: &BoundOperation,
-        outcome: Outcome,
+        outcome: StatementOutcome,
         started: Instant,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         let (count, outcome) = match outcome {
-            Outcome::Rows { columns, schema, rows, tag } => {
+            StatementOutcome::Rows { columns, schema, rows, tag } => {
                 let (rows, memory) = collect(rows, &schema, &self.gateway).await?;
-                (rows.num_rows() as u64, Outcome::Rows { columns, schema, rows: ready_within(rows, memory), tag })
+                (
+                    rows.num_rows() as u64,
+                    StatementOutcome::Rows { columns, schema, rows: ready_within(rows, memory), tag },
+                )
             }
-            Outcome::Done { ref tag } => {
+            StatementOutcome::Done { ref tag } => {
                 (tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0), outcome)
             }
             other => (0, other),
         };
-        let first = self.watched.plans.replace(Vec::new()).into_iter().flatten().next();
-        let (was_kept, mut part) = match (operation, self.watched.change.take()) {
+        let first = self.observed_plans.plans.replace(Vec::new()).into_iter().flatten().next();
+        let (was_kept, mut part) = match (operation, self.observed_plans.change.take()) {
             (BoundOperation::Change(change), Some(mut plan)) => {
                 plan.rows = first.unwrap_or(plan.rows);
-                (plan.was_kept, Part::Write(Write::of_change(change, plan)))
+                (plan.was_cached, ExplainedPart::Write(Write::of_change(change, plan)))
             }
-            _ => (false, Part::of_operation(operation, first)?),
+            _ => (false, ExplainedPart::of_operation(operation, first)?),
         };
-        if let Part::Write(write) = &mut part {
-            let started = self.watched.first_started.map_or(started, |first| first.max(started));
-            write.actual = Some(Actual::within(count, started.elapsed()));
+        if let ExplainedPart::Write(write) = &mut part {
+            let started = self.observed_plans.first_started.map_or(started, |first| first.max(started));
+            write.actual = Some(OperatorActuals::within(count, started.elapsed()));
         }
-        self.watched.operations.push((part, was_kept));
+        self.observed_plans.operations.push((part, was_kept));
         Ok(outcome)
     }
 
@@ -283,12 +289,12 @@ impl Session {
         &mut self,
         operation: &BoundOperation,
         context: &WriteContext<'_>,
-    ) -> Result<(Part, bool), SqlError> {
+    ) -> Result<(ExplainedPart, bool), SqlError> {
         let rows = match operation {
             BoundOperation::Change(change) => {
                 let plan = self.dml().plan_of_change(change, context).await?;
-                let was_kept = plan.was_kept;
-                return Ok((Part::Write(Write::of_change(change, plan)), was_kept));
+                let was_kept = plan.was_cached;
+                return Ok((ExplainedPart::Write(Write::of_change(change, plan)), was_kept));
             }
             BoundOperation::Query(rows) => Some(rows),
             BoundOperation::Lock(lock) => Some(&lock.rows),
@@ -304,18 +310,23 @@ impl Session {
             Some(rows) => Some(self.dml().plan_output(rows, context).await?.plan),
             None => None,
         };
-        Ok((Part::of_operation(operation, plan)?, false))
+        Ok((ExplainedPart::of_operation(operation, plan)?, false))
     }
 
     /// Whether the role may read all scanned tables. It may change a table without that.
-    fn may_read_tables(&self, part: &Part) -> bool {
+    fn may_read_tables(&self, part: &ExplainedPart) -> bool {
         let catalog = self.current_catalog();
         let mut tables = part.plans().into_iter().flat_map(tables_of);
         tables.all(|table| catalog.check_table(&table, Privileges::SELECT).is_ok())
     }
 
-    fn document(&self, options: ExplainOptions, explained: Explained, hides_constants: bool) -> Document {
-        let Explained { part, was_kept, planning, execution } = explained;
+    fn document(
+        &self,
+        options: ExplainOptions,
+        explained: ExplainedStatement,
+        hides_constants: bool,
+    ) -> ExplainDocument {
+        let ExplainedStatement { part, was_cached, planning, execution } = explained;
         // Counts and the keys of joins would tell about the rows that policies hide.
         let catalog = self.current_catalog();
         let hides_rows =
@@ -325,23 +336,23 @@ impl Session {
             ExplainOptions { analyze: options.analyze && !hides_rows, costs: options.costs && !hides_rows, ..options };
         let (view, format) = (self.gateway.cluster.catalog.current(), self.format());
         let text_of = |value: &ScalarValue, of: &SqlType| text_of(value, of, &format);
-        let shown = Shown {
+        let shown = ExplainSections {
             costs: options.costs,
             actuals: options.analyze,
             reads: options.buffers,
             outputs: options.verbose,
             hides_constants,
         };
-        let mut drawing = Drawing::new(&view, shown, &text_of, &part.plans());
+        let mut drawing = ExplainBuilder::new(&view, shown, &text_of, &part.plans());
         let root = part.draw(&mut drawing);
         let listed = if options.settings { self.settings().listed() } else { Vec::new() };
         let changed = listed.into_iter().filter(|of| of.value != of.default && shapes_plans(of.name));
-        Document {
+        ExplainDocument {
             root,
             has_outputs: options.verbose,
             has_times: options.timing,
             settings: changed.map(|of| (of.name.to_owned(), of.value)).collect(),
-            was_kept,
+            was_cached,
             bytes_received: (options.analyze && options.summary).then(|| drawing.bytes_received()),
             planning: planning.filter(|_| options.summary),
             execution: execution.filter(|_| options.summary),
@@ -349,7 +360,7 @@ impl Session {
     }
 }
 
-impl Part {
+impl ExplainedPart {
     /// `plan` is that of the operation's first query.
     fn of_operation(operation: &BoundOperation, plan: Option<Plan>) -> Result<Self, SqlError> {
         match (operation, plan) {
@@ -375,7 +386,7 @@ impl Part {
         }
     }
 
-    fn draw(&self, drawing: &mut Drawing<'_>) -> Node {
+    fn draw(&self, drawing: &mut ExplainBuilder<'_>) -> ExplainNode {
         match self {
             Self::Query(plan) => drawing.query(plan),
             Self::Broadcast(plan) => drawing.query(plan).below("Broadcast"),
@@ -395,25 +406,27 @@ impl Part {
 }
 
 impl Write {
-    fn new(operation: &'static str, table: &str, sources: Vec<Part>) -> Self {
+    fn new(operation: &'static str, table: &str, sources: Vec<ExplainedPart>) -> Self {
         Self { operation, table: table.to_owned(), details: Vec::new(), sources, actual: None }
     }
 
-    fn of_rows(change: &BoundChange, sources: Vec<Part>) -> Self {
+    fn of_rows(change: &BoundChange, sources: Vec<ExplainedPart>) -> Self {
         Self::new(if change.assigned.is_some() { "Update" } else { "Delete" }, &change.table.name, sources)
     }
 
     fn of_change(change: &BoundChange, plan: ChangePlan) -> Self {
-        let sources = plan.sides.into_iter().map(Part::Broadcast).chain([Part::Query(plan.rows)]).collect();
-        let place = if plan.detour.is_some() { "access node" } else { "data nodes" };
-        let details = vec![("Changed On", place.to_owned()), ("Reason", plan.detour.unwrap_or_default().to_owned())];
+        let sources =
+            plan.sides.into_iter().map(ExplainedPart::Broadcast).chain([ExplainedPart::Query(plan.rows)]).collect();
+        let place = if plan.pushdown_blocker.is_some() { "access node" } else { "data nodes" };
+        let details =
+            vec![("Changed On", place.to_owned()), ("Reason", plan.pushdown_blocker.unwrap_or_default().to_owned())];
         Self { details, ..Self::of_rows(change, sources) }
     }
 
     fn of_insert(insert: &BoundInsert, query: Option<Plan>) -> Self {
         let source = match &insert.source {
-            BoundSource::Values(values, _) => Some(Part::Values(values.rows)),
-            BoundSource::Query(_) => query.map(Part::Query),
+            BoundSource::Values(values, _) => Some(ExplainedPart::Values(values.rows)),
+            BoundSource::Query(_) => query.map(ExplainedPart::Query),
         };
         let mut write = Self::new("Insert", &insert.table.name, source.into_iter().collect());
         if let Some(conflict) = &insert.conflict {
@@ -434,7 +447,7 @@ impl Write {
         Self::new(
             "Merge",
             &merge.table.name,
-            std::iter::once(Part::Query(join)).chain(actions.map(Part::Write)).collect(),
+            std::iter::once(ExplainedPart::Query(join)).chain(actions.map(ExplainedPart::Write)).collect(),
         )
     }
 }
@@ -444,7 +457,7 @@ pub(crate) fn plan_column(options: ExplainOptions) -> OutputColumn {
     column("QUERY PLAN", if options.format == ExplainFormat::Json { SqlType::Json } else { SqlType::Text })
 }
 
-pub(crate) fn text_of(value: &ScalarValue, sql_type: &SqlType, format: &Format) -> Option<String> {
+pub(crate) fn text_of(value: &ScalarValue, sql_type: &SqlType, format: &FormatSettings) -> Option<String> {
     meridian_pgtypes::to_text(sql_type, &value.cast_to(&sql_type.arrow()).ok()?.to_array().ok()?, 0, format)
 }
 

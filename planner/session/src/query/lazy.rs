@@ -29,15 +29,15 @@ const OVERFLOWS: [&str; 4] =
 pub(super) type LazyStart = BoxFuture<'static, Result<RowStream, SqlError>>;
 
 /// The state before a statement, as far as no rollback restores it.
-pub(crate) struct EffectMark {
+pub(crate) struct EffectMarker {
     notices: (usize, usize),
     pub cursors: u64,
 }
 
 impl Session {
-    pub(crate) fn mark_effects(&self) -> EffectMark {
+    pub(crate) fn mark_effects(&self) -> EffectMarker {
         let notices = self.notices.lock().unwrap_or_else(PoisonError::into_inner).mark();
-        EffectMark { notices, cursors: self.cursors.mark() }
+        EffectMarker { notices, cursors: self.cursors.mark() }
     }
 
     /// Waits for the first rows of a query. Fails if the query is to run again.
@@ -49,7 +49,7 @@ impl Session {
         let EvaluationState { is_lazy, hazards, rows_max, .. } = self.evaluation.get();
         let may_turn_lazy = is_speculative(hazards) && !is_lazy;
         // A loop may end early, and must then have made no calls for many later rows.
-        let holds_rows = may_turn_lazy && !(hazards.has_effects && self.code.is_nested());
+        let holds_rows = may_turn_lazy && !(hazards.has_effects && self.routine_state.is_nested());
         // A chunk was dropped or a table altered under the query, or an excluded row has failed.
         let is_retried = |error: &SqlError| error.sqlstate == SERIALIZATION_FAILURE || self.may_avoid(error, true);
         let runtime = &self.gateway.runtime;
@@ -68,7 +68,7 @@ impl Session {
     }
 
     /// Makes the statement's next attempt lazy, if that could avoid the error. The caller undoes its writes.
-    pub(crate) fn turns_lazy(&self, statement: &Statement, error: &SqlError, mark: &EffectMark) -> bool {
+    pub(crate) fn turns_lazy(&self, statement: &Statement, error: &SqlError, mark: &EffectMarker) -> bool {
         let (is_query, state) = (matches!(statement, Statement::Query(_)), self.evaluation.get());
         if !self.may_avoid(error, is_query) || self.cursors.have_moved_since(mark.cursors) {
             return false;
@@ -78,7 +78,7 @@ impl Session {
             self.evaluation.note_irreversible();
         }
         self.notices.lock().unwrap_or_else(PoisonError::into_inner).roll_back_to(mark.notices);
-        let stops_early = is_query && self.code.is_nested();
+        let stops_early = is_query && self.routine_state.is_nested();
         self.evaluation.set(EvaluationState { is_lazy: true, stops_early, hazards: PlanHazards::default(), ..state });
         true
     }
@@ -101,7 +101,8 @@ impl Session {
     /// A routine may take only the first rows of a query, by INTO or a cursor.
     fn may_avoid(&self, error: &SqlError, is_query: bool) -> bool {
         let EvaluationState { is_lazy, hazards, .. } = self.evaluation.get();
-        let has_unread_rows = hazards.fails_in_batches && !hazards.has_effects && is_query && self.code.is_nested();
+        let has_unread_rows =
+            hazards.fails_in_batches && !hazards.has_effects && is_query && self.routine_state.is_nested();
         (may_be_excluded(error, hazards) || has_unread_rows && is_data_exception(&error.sqlstate))
             && !is_lazy
             && self.evaluation.is_reversible()

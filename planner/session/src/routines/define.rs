@@ -5,11 +5,11 @@ use std::sync::Arc;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::summary_types::SummaryType;
-use meridian_planner_binder::registry::Pattern;
+use meridian_planner_binder::registry::TypePattern;
 use meridian_planner_binder::registry::yields;
-use meridian_planner_binder::types::{Enums, Field, Type};
+use meridian_planner_binder::types::{BoundField, EnumTypes, ExprType};
 use meridian_planner_catalog::definition_printer::DefinitionPrinter;
-use meridian_planner_catalog::routines::callee::{Callee, Declared};
+use meridian_planner_catalog::routines::callee::{DeclarationType, ResolvedRoutine};
 use meridian_planner_catalog::routines::datum::{self, Datum};
 use meridian_planner_catalog::routines::function::pattern_of;
 use meridian_planner_catalog::routines::lookup::definition_of;
@@ -18,13 +18,13 @@ use meridian_planner_logical::plan::is_built_in;
 use meridian_planner_logical::stored::ExpressionScope;
 use meridian_planner_plpgsql::cache::RoutineBody;
 use meridian_planner_plpgsql::frame::CallFrame;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::routines::literal;
-use meridian_planner_syntax::routines::routine::{Mode, Parameter, Routine, RoutineName};
-use meridian_planner_syntax::routines::statement::{Definition, RoutineChange};
+use meridian_planner_syntax::routines::routine::{ParameterMode, RoutineDefinition, RoutineName, RoutineParameter};
+use meridian_planner_syntax::routines::statement::{RoutineChange, RoutineDdl};
 use meridian_planner_syntax::trees::parse_query_text;
-use meridian_proto::command::Command;
-use meridian_proto::object::{Comment, Object, ObjectKind, StoredRoutine};
+use meridian_proto::command::MetaCommand;
+use meridian_proto::object::{ObjectComment, ObjectKind, SchemaObject, StoredRoutine};
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::sqlstate::{
     DUPLICATE_FUNCTION, INVALID_FUNCTION_DEFINITION, UNDEFINED_COLUMN, UNDEFINED_FUNCTION, UNDEFINED_OBJECT,
@@ -38,19 +38,19 @@ use crate::ddl::routine_dependents::is_called_by_job;
 use crate::session::Session;
 
 impl Session {
-    pub(super) async fn define(&mut self, tag: &str, change: &Definition) -> Result<(), SqlError> {
+    pub(super) async fn define(&mut self, tag: &str, change: &RoutineDdl) -> Result<(), SqlError> {
         self.check_may_write(tag)?;
-        let cancel = self.code.cancel();
+        let cancel = self.routine_state.cancel();
         let catalog = match change {
-            Definition::CreateRoutine { routine, .. } => self.catalog_for_new(&routine.name, &cancel).await?,
+            RoutineDdl::CreateRoutine { routine, .. } => self.catalog_for_new(&routine.name, &cancel).await?,
             _ => self.catalog_now(&cancel).await?,
         };
         match change {
-            Definition::CreateRoutine { routine, replaces } => self.create_routine(routine, *replaces, &catalog).await,
-            Definition::AlterRoutine(name, change) => {
+            RoutineDdl::CreateRoutine { routine, replaces } => self.create_routine(routine, *replaces, &catalog).await,
+            RoutineDdl::AlterRoutine(name, change) => {
                 self.alter_routine(&*owned_routine(&catalog, name)?, change, &catalog).await
             }
-            Definition::DropRoutines { names, if_exists, cascade } => {
+            RoutineDdl::DropRoutines { names, if_exists, cascade } => {
                 let mut objects = Vec::new();
                 for name in names {
                     match owned_routine(&catalog, name) {
@@ -62,8 +62,8 @@ impl Session {
                 }
                 self.ddl().remove_objects(&objects, *cascade, &cancel).await
             }
-            Definition::CreateTrigger(create) => self.create_trigger(create, &catalog).await,
-            Definition::AlterTriggers { table, name, change } => {
+            RoutineDdl::CreateTrigger(create) => self.create_trigger(create, &catalog).await,
+            RoutineDdl::AlterTriggers { table, name, change } => {
                 self.alter_triggers(table, name.as_deref(), change, &catalog).await
             }
         }
@@ -71,7 +71,7 @@ impl Session {
 
     async fn create_routine(
         &mut self,
-        routine: &Routine,
+        routine: &RoutineDefinition,
         replaces: bool,
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
@@ -79,15 +79,15 @@ impl Session {
         self.define_defaults(&mut callee.routine, catalog)?;
         let callee = Arc::new(callee);
         let (routine, object) = (&callee.routine, self.stored_routine(&callee.routine)?);
-        match holder(&object, routine, catalog) {
+        match conflicting_routine(&object, routine, catalog) {
             Some(old) if replaces => {
                 catalog.check_owner(old.oid, routine.word(), &routine.name.name)?;
                 check_replacement(&*catalog.callee(&old)?, &callee)?;
-                self.keep(Command::AlterObject(Object { oid: old.oid, ..object }))?;
+                self.queue_ddl(MetaCommand::AlterObject(SchemaObject { oid: old.oid, ..object }))?;
             }
             Some(_) => return Err(exists(routine)),
             None => {
-                self.ddl().keep_new_object(object, catalog).await?;
+                self.ddl().queue_new_object(object, catalog).await?;
                 self.ddl().keep_calls(&routine.name.name, None, catalog).await?;
             }
         }
@@ -102,7 +102,7 @@ impl Session {
     }
 
     /// Checks the syntax of a body, and the last query of one in SQL.
-    fn check_body(&mut self, callee: &Arc<Callee>) -> Result<(), SqlError> {
+    fn check_body(&mut self, callee: &Arc<ResolvedRoutine>) -> Result<(), SqlError> {
         let RoutineBody::Sql(statements) = RoutineBody::parse(&callee.routine)? else { return Ok(()) };
         let mut interpreter = interpreter(self);
         statements.iter().try_for_each(|sql| interpreter.parsed(sql).map(drop)).map_err(SqlError::without_place)?;
@@ -112,16 +112,16 @@ impl Session {
             return Ok(());
         };
         match interpreter.describe(&CallFrame::of_call(callee, callee.types.iter().map(Datum::null).collect()), query) {
-            Ok(Some(columns)) if matches!(columns.as_slice(), [Field { of: Type::Record(row), .. }] if row.fields.len() == callee.columns().len()) => {
+            Ok(Some(columns)) if matches!(columns.as_slice(), [BoundField { of: ExprType::Record(row), .. }] if row.fields.len() == callee.columns().len()) => {
                 Ok(())
             }
             Ok(Some(columns))
-                if let Declared::Value(of) = &callee.result
+                if let DeclarationType::Value(of) = &callee.result
                     && of.fields().is_some_and(|all| all.len() == columns.len()) =>
             {
                 Ok(())
             }
-            Ok(Some(columns)) if callee.result != Declared::Void && columns.len() != callee.columns().len() => {
+            Ok(Some(columns)) if callee.result != DeclarationType::Void && columns.len() != callee.columns().len() => {
                 Err(invalid("return type mismatch: the function's query has another number of columns"))
             }
             Err(error) if [UNDEFINED_TABLE, UNDEFINED_COLUMN].contains(&error.sqlstate.as_str()) => {
@@ -134,7 +134,7 @@ impl Session {
 
     async fn alter_routine(
         &mut self,
-        old: &Object,
+        old: &SchemaObject,
         change: &RoutineChange,
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
@@ -146,17 +146,17 @@ impl Session {
             RoutineChange::Rename(name) => routine.name.name.clone_from(name),
             RoutineChange::Move(schema) => routine.name.schema = Some(schema.clone()),
         }
-        let object = Object { oid: old.oid, ..self.stored_routine(&routine)? };
+        let object = SchemaObject { oid: old.oid, ..self.stored_routine(&routine)? };
         if routine.name != before {
             catalog.namespace_for_new(&routine.name)?;
-            if holder(&object, &routine, catalog).is_some() {
+            if conflicting_routine(&object, &routine, catalog).is_some() {
                 return Err(exists(&routine));
             }
             if is_called_by_job(catalog, &before) {
                 return Err(SqlError::unsupported("cannot rename or move a routine that a job calls"));
             }
         }
-        self.keep(Command::AlterObject(object))?;
+        self.queue_ddl(MetaCommand::AlterObject(object))?;
         if routine.name == before {
             return Ok(());
         }
@@ -164,39 +164,40 @@ impl Session {
     }
 
     /// Gives the defaults of parameters the functions, types and times that they mean in this session.
-    fn define_defaults(&self, routine: &mut Routine, catalog: &StatementCatalog) -> Result<(), SqlError> {
-        if let Some(options) = routine.aggregate.as_ref().filter(|of| Pattern::polymorphic(&of.state_type).is_none())
+    fn define_defaults(&self, routine: &mut RoutineDefinition, catalog: &StatementCatalog) -> Result<(), SqlError> {
+        if let Some(options) =
+            routine.aggregate.as_ref().filter(|of| TypePattern::polymorphic(&of.state_type).is_none())
             && let Some(initial) = &options.initial
         {
             let query = parse_query_text(&format!("SELECT CAST({} AS {})", literal(initial), options.state_type))?;
             self.planning(catalog).bind(&query).map_err(SqlError::without_place)?;
         }
-        for Parameter { default, type_name, .. } in &mut routine.parameters {
+        for RoutineParameter { default, type_name, .. } in &mut routine.parameters {
             let Some(text) = default else { continue };
             let scope = ExpressionScope::Parameter(type_name.clone());
-            *text = DefinitionPrinter::new(&self.planning(catalog), catalog).code_expression(text, &scope)?;
+            *text = DefinitionPrinter::new(&self.planning(catalog), catalog).routine_expression(text, &scope)?;
         }
         Ok(())
     }
 
     pub(super) fn keep_comment(&mut self, object: u32, text: &str) -> Result<(), SqlError> {
-        self.keep(Command::SetComment(Comment { object, column: ColumnId(0), text: text.to_owned() }))
+        self.queue_ddl(MetaCommand::SetComment(ObjectComment { object, column: ColumnId(0), text: text.to_owned() }))
     }
 
     /// The catalog's entry for a routine. Fails for an invalid setting.
-    fn stored_routine(&self, routine: &Routine) -> Result<Object, SqlError> {
+    fn stored_routine(&self, routine: &RoutineDefinition) -> Result<SchemaObject, SqlError> {
         let mut settings = self.settings().clone();
         routine.settings.iter().try_for_each(|(name, value)| settings.set(name, value, true).map(drop))?;
-        let (Name { schema, name }, definition) = (routine.name.clone(), routine.stored());
+        let (QualifiedName { schema, name }, definition) = (routine.name.clone(), routine.stored());
         // A text that cannot be read back could not even be dropped.
-        Routine::parse(&definition)?;
+        RoutineDefinition::parse(&definition)?;
         let kind = ObjectKind::Routine(StoredRoutine { name, definition });
-        Ok(Object::new(schema.unwrap_or_default(), routine.signature(), kind))
+        Ok(SchemaObject::new(schema.unwrap_or_default(), routine.signature(), kind))
     }
 }
 
 /// Checks a new routine, and gives it the names of its schema and types that the catalog stores.
-fn resolved(mut routine: Routine, catalog: &StatementCatalog) -> Result<Callee, SqlError> {
+fn resolved(mut routine: RoutineDefinition, catalog: &StatementCatalog) -> Result<ResolvedRoutine, SqlError> {
     routine.language.make_ascii_lowercase();
     match routine.language.as_str() {
         "sql" | "plpgsql" => {}
@@ -231,24 +232,25 @@ fn resolved(mut routine: Routine, catalog: &StatementCatalog) -> Result<Callee, 
     let callee = catalog.resolve_types(0, routine)?;
     check_pseudo_types(&callee, catalog)?;
     match callee.result {
-        Declared::Record => {
+        DeclarationType::Record => {
             Err(SqlError::unsupported("RETURNS record needs OUT parameters").with_hint("Use RETURNS TABLE."))
         }
-        Declared::Trigger if callee.routine.language == "sql" => {
+        DeclarationType::Trigger if callee.routine.language == "sql" => {
             Err(invalid("SQL functions cannot return type trigger"))
         }
-        Declared::Trigger if !callee.types.is_empty() || callee.routine.returns_set => {
+        DeclarationType::Trigger if !callee.types.is_empty() || callee.routine.returns_set => {
             Err(invalid("trigger functions cannot have declared arguments or return sets"))
         }
         _ => Ok(callee),
     }
 }
 
-fn check_parameters(parameters: &[Parameter]) -> Result<(), SqlError> {
+fn check_parameters(parameters: &[RoutineParameter]) -> Result<(), SqlError> {
     for (place, parameter) in parameters.iter().enumerate() {
         let earlier = &parameters[..place];
-        let is_alike =
-            |other: &Parameter| other.is_input() == parameter.is_input() || other.is_output() == parameter.is_output();
+        let is_alike = |other: &RoutineParameter| {
+            other.is_input() == parameter.is_input() || other.is_output() == parameter.is_output()
+        };
         if let Some(name) = &parameter.name
             && earlier.iter().any(|other| other.name == parameter.name && is_alike(other))
         {
@@ -261,29 +263,29 @@ fn check_parameters(parameters: &[Parameter]) -> Result<(), SqlError> {
     Ok(())
 }
 
-fn check_pseudo_types(callee: &Callee, catalog: &StatementCatalog) -> Result<(), SqlError> {
+fn check_pseudo_types(callee: &ResolvedRoutine, catalog: &StatementCatalog) -> Result<(), SqlError> {
     let mut inputs = Vec::new();
     let mut has_variadic = false;
     let all = callee.routine.parameters.iter().zip(&callee.types);
     for (parameter, declared) in all.filter(|(parameter, _)| parameter.is_input() || callee.routine.is_procedure) {
-        if std::mem::replace(&mut has_variadic, parameter.mode == Mode::Variadic) {
+        if std::mem::replace(&mut has_variadic, parameter.mode == ParameterMode::Variadic) {
             return Err(invalid("VARIADIC parameter must be the last input parameter"));
         }
-        let pattern = pattern_of(declared, parameter.mode, &Enums::default());
+        let pattern = pattern_of(declared, parameter.mode, &EnumTypes::default());
         let pattern = pattern.ok_or_else(|| invalid("VARIADIC parameter must be an array"))?;
         inputs.extend(parameter.is_input().then_some(pattern));
     }
     let results = callee.columns().into_iter().map(|(_, result)| result).collect::<Vec<_>>();
-    let is_determined = |result: Pattern| {
+    let is_determined = |result: TypePattern| {
         inputs.iter().any(|input| input.family() == result.family() && input.is_range() >= result.is_range())
     };
-    if !results.iter().chain(&callee.state).filter_map(datum::Type::polymorphic).all(is_determined) {
+    if !results.iter().chain(&callee.state).filter_map(datum::DatumType::polymorphic).all(is_determined) {
         return Err(invalid("cannot determine result data type").with_detail(
             "A polymorphic result needs a polymorphic input of the same family, and a range needs a range.",
         ));
     }
     // The last release cannot resolve these signatures (R43).
-    let is_new = |declared: &datum::Type| {
+    let is_new = |declared: &datum::DatumType| {
         declared.polymorphic().is_some()
             || declared.name.as_deref().and_then(|name| SummaryType::of_path(name.trim_end_matches("[]"))).is_some()
             || declared.name.as_deref() == Some(CatalogType::Refcursor.name())
@@ -295,7 +297,7 @@ fn check_pseudo_types(callee: &Callee, catalog: &StatementCatalog) -> Result<(),
     Ok(())
 }
 
-fn check_replacement(old: &Callee, new: &Callee) -> Result<(), SqlError> {
+fn check_replacement(old: &ResolvedRoutine, new: &ResolvedRoutine) -> Result<(), SqlError> {
     if old.routine.word() != new.routine.word() {
         return Err(SqlError::new(WRONG_OBJECT_TYPE, "cannot change routine kind"));
     }
@@ -305,11 +307,15 @@ fn check_replacement(old: &Callee, new: &Callee) -> Result<(), SqlError> {
     Ok(())
 }
 
-fn holder(object: &Object, routine: &Routine, catalog: &StatementCatalog) -> Option<Arc<Object>> {
+fn conflicting_routine(
+    object: &SchemaObject,
+    routine: &RoutineDefinition,
+    catalog: &StatementCatalog,
+) -> Option<Arc<SchemaObject>> {
     catalog.routines(&routine.name).into_iter().find(|other| other.name == object.name)
 }
 
-fn owned_routine(catalog: &StatementCatalog, name: &RoutineName) -> Result<Arc<Object>, SqlError> {
+fn owned_routine(catalog: &StatementCatalog, name: &RoutineName) -> Result<Arc<SchemaObject>, SqlError> {
     let object = catalog.find_routine(name)?;
     if name.is_procedure.is_some() && !name.is_aggregate && definition_of(&object)?.aggregate.is_some() {
         return Err(SqlError::new(WRONG_OBJECT_TYPE, format!("\"{}\" is an aggregate function", name.name.name))
@@ -318,7 +324,7 @@ fn owned_routine(catalog: &StatementCatalog, name: &RoutineName) -> Result<Arc<O
     catalog.check_owner(object.oid, name.word(), &name.name.name).map(|()| object)
 }
 
-fn exists(routine: &Routine) -> SqlError {
+fn exists(routine: &RoutineDefinition) -> SqlError {
     SqlError::new(
         DUPLICATE_FUNCTION,
         format!("function \"{}\" already exists with same argument types", routine.name.name),

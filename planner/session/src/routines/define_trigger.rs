@@ -3,20 +3,20 @@
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::types::Type;
+use meridian_planner_binder::types::ExprType;
 use meridian_planner_catalog::definition_printer::DefinitionPrinter;
-use meridian_planner_catalog::routines::callee::Declared;
+use meridian_planner_catalog::routines::callee::DeclarationType;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::stored::ExpressionScope;
 use meridian_planner_plpgsql::frame::{CallFrame, FrameVariable};
-use meridian_planner_syntax::name::Name;
-use meridian_planner_syntax::routines::program::Sql;
+use meridian_planner_syntax::name::QualifiedName;
+use meridian_planner_syntax::routines::program::EmbeddedSql;
 use meridian_planner_syntax::routines::routine::RoutineName;
 use meridian_planner_syntax::routines::statement::TriggerChange;
 use meridian_planner_syntax::routines::trigger::CreateTrigger;
 use meridian_proto::catalog::Table;
-use meridian_proto::command::Command;
-use meridian_proto::object::{Object, ObjectKind, Trigger, TriggerEvent};
+use meridian_proto::command::MetaCommand;
+use meridian_proto::object::{ObjectKind, SchemaObject, Trigger, TriggerEvent};
 use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::{
     DATATYPE_MISMATCH, DUPLICATE_OBJECT, INSUFFICIENT_PRIVILEGE, INVALID_OBJECT_DEFINITION, UNDEFINED_OBJECT,
@@ -52,7 +52,7 @@ impl Session {
         };
         let callee = catalog.callee(&*catalog.find_routine(&function)?)?;
         catalog.check_execute(&callee, &self.role_name())?;
-        if callee.result != Declared::Trigger {
+        if callee.result != DeclarationType::Trigger {
             return Err(SqlError::new(
                 INVALID_OBJECT_DEFINITION,
                 format!("function {} must return type trigger", create.function.name),
@@ -67,14 +67,14 @@ impl Session {
         trigger.columns.iter().try_for_each(|name| named_column(&table, name).map(drop))?;
         if let Some(text) = &mut trigger.condition {
             let scope = ExpressionScope::Trigger(Arc::clone(&table));
-            *text = DefinitionPrinter::new(&self.planning(catalog), catalog).code_expression(text, &scope)?;
+            *text = DefinitionPrinter::new(&self.planning(catalog), catalog).routine_expression(text, &scope)?;
         }
         self.check_condition(&trigger, &table, catalog)?;
-        self.lock_definition(&table, LockMode::ShareRowExclusive, catalog, &self.code.cancel()).await?;
+        self.lock_definition(&table, LockMode::ShareRowExclusive, catalog, &self.routine_state.cancel()).await?;
         match find(catalog, &table, &trigger.name) {
-            Some(oid) if create.replaces => self.keep(Command::AlterObject(stored(oid, trigger, &table))),
+            Some(oid) if create.replaces => self.queue_ddl(MetaCommand::AlterObject(stored(oid, trigger, &table))),
             Some(_) => Err(exists(&trigger.name, &table)),
-            None => self.ddl().keep_new_object(stored(0, trigger, &table), catalog).await.map(drop),
+            None => self.ddl().queue_new_object(stored(0, trigger, &table), catalog).await.map(drop),
         }
     }
 
@@ -84,7 +84,7 @@ impl Session {
         table: &Table,
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
-        let Some(condition) = trigger.condition.as_deref().map(Sql::expression) else { return Ok(()) };
+        let Some(condition) = trigger.condition.as_deref().map(EmbeddedSql::expression) else { return Ok(()) };
         let frame = rows_frame(table, catalog)?;
         let mut interpreter = interpreter(self);
         let names = &interpreter.parsed(&condition)?.names;
@@ -98,14 +98,14 @@ impl Session {
             }
         }
         match interpreter.describe(&frame, &condition).map_err(SqlError::without_place)?.as_deref() {
-            Some([column]) if column.of == Type::Bool => Ok(()),
+            Some([column]) if column.of == ExprType::Bool => Ok(()),
             _ => Err(SqlError::new(DATATYPE_MISMATCH, "argument of WHEN must be type boolean")),
         }
     }
 
     pub(super) async fn alter_triggers(
         &mut self,
-        table: &Name,
+        table: &QualifiedName,
         name: Option<&str>,
         change: &TriggerChange,
         catalog: &StatementCatalog,
@@ -126,7 +126,7 @@ impl Session {
             TriggerChange::Drop { .. } | TriggerChange::Rename(_) => Some(LockMode::AccessExclusive),
         };
         if let Some(mode) = mode {
-            self.lock_definition(&table, mode, catalog, &self.code.cancel()).await?;
+            self.lock_definition(&table, mode, catalog, &self.routine_state.cancel()).await?;
         }
         if let TriggerChange::Enable { is_on, is_all: true } = change {
             self.switch_foreign_keys(&table, *is_on, catalog).await?;
@@ -134,15 +134,17 @@ impl Session {
         for (object, trigger) in
             catalog.triggers().filter(|(_, of)| of.table == table.id && name.is_none_or(|name| name == of.name))
         {
-            let altered = |trigger| Command::AlterObject(stored(object.oid, trigger, &table));
+            let altered = |trigger| MetaCommand::AlterObject(stored(object.oid, trigger, &table));
             match change {
-                TriggerChange::Drop { .. } => self.keep(Command::DropObject { oid: object.oid }),
+                TriggerChange::Drop { .. } => self.queue_ddl(MetaCommand::DropObject { oid: object.oid }),
                 TriggerChange::Comment(text) => self.keep_comment(object.oid, text),
                 TriggerChange::Enable { is_on: is_enabled, .. } => {
-                    self.keep(altered(Trigger { is_enabled: *is_enabled, ..trigger.clone() }))
+                    self.queue_ddl(altered(Trigger { is_enabled: *is_enabled, ..trigger.clone() }))
                 }
                 TriggerChange::Rename(name) if find(catalog, &table, name).is_some() => Err(exists(name, &table)),
-                TriggerChange::Rename(name) => self.keep(altered(Trigger { name: name.clone(), ..trigger.clone() })),
+                TriggerChange::Rename(name) => {
+                    self.queue_ddl(altered(Trigger { name: name.clone(), ..trigger.clone() }))
+                }
             }?;
         }
         Ok(())
@@ -165,13 +167,13 @@ impl Session {
             return Ok(());
         }
         let (table, _) = self.definition(table.id).await?;
-        self.keep_table(Table { skips_foreign_keys, ..table })
+        self.queue_table(Table { skips_foreign_keys, ..table })
     }
 }
 
 fn rows_frame(table: &Table, catalog: &StatementCatalog) -> Result<CallFrame, SqlError> {
     let fields = catalog.fields_of_table(table)?;
-    let variables = ["old", "new"].map(|name| FrameVariable::new(name, Declared::Row(Arc::clone(&fields))));
+    let variables = ["old", "new"].map(|name| FrameVariable::new(name, DeclarationType::Row(Arc::clone(&fields))));
     Ok(CallFrame { variables: variables.into(), ..CallFrame::default() })
 }
 
@@ -182,9 +184,9 @@ fn find(catalog: &StatementCatalog, table: &Table, name: &str) -> Option<u32> {
         .map(|(object, _)| object.oid)
 }
 
-fn stored(oid: u32, trigger: Trigger, table: &Table) -> Object {
+fn stored(oid: u32, trigger: Trigger, table: &Table) -> SchemaObject {
     let name = trigger.object_name();
-    Object {
+    SchemaObject {
         oid,
         database: table.database,
         namespace: table.namespace.clone(),

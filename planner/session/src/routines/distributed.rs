@@ -2,14 +2,14 @@
 //! hypertable, runs once for each node over the chunks whose primary is there. Any other statement runs once.
 
 use arrow::array::Array;
-use meridian_pgtypes::Format;
+use meridian_pgtypes::FormatSettings;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::statement_text::split;
 use meridian_planner_binder::session_calls::LoneCall;
 use meridian_planner_catalog::routines::datum::Datum;
 use meridian_planner_plpgsql::executor::{NestedStatement, VariableValues};
 use meridian_planner_plpgsql::frame::{CallFrame, ResultRows, VariableValue};
-use meridian_planner_syntax::routines::program::Sql;
+use meridian_planner_syntax::routines::program::EmbeddedSql;
 use meridian_planner_syntax::statement::Statement;
 use meridian_proto::NodeId;
 use meridian_proto::catalog::NodeRole;
@@ -32,7 +32,7 @@ impl RoutineExecutor<'_> {
     ) -> Result<Vec<Vec<Datum>>, SqlError> {
         let [query, names, transactional] = [0, 1, 2].map(|place| &arguments[place]);
         let mut returned = Vec::new();
-        let script = query.shown(&Format::default()).unwrap_or_default();
+        let script = query.shown(&FormatSettings::default()).unwrap_or_default();
         let statements = self.session.parse(&script)?;
         if statements.is_empty() {
             return Err(SqlError::new(INVALID_PARAMETER_VALUE, "empty command string"));
@@ -54,16 +54,16 @@ impl RoutineExecutor<'_> {
             let targets = if self.runs_by_node(statement) { nodes.iter().map(Some).collect() } else { vec![None] };
             // One snapshot, so that a row that an UPDATE moves to another node is not changed again there.
             let snapshot = if targets.len() > 1 {
-                Some(self.session.statement_snapshot(&self.session.code.cancel()).await?)
+                Some(self.session.statement_snapshot(&self.session.routine_state.cancel()).await?)
             } else {
                 None
             };
             for target in targets {
                 self.session.dml().end_run(false).await?;
                 let open = self.session.open_mut()?;
-                let (mark, before) = (open.mark(), open.pinned().cloned());
+                let (mark, before) = (open.rollback_point(), open.pinned().cloned());
                 open.pin(snapshot.clone().or(before.clone()));
-                self.session.code.level.node = target.map(|(id, _)| *id);
+                self.session.routine_state.level.node = target.map(|(id, _)| *id);
                 let result = match self
                     .run_nested(NestedStatement { statement, text, variables: &VariableValues::default() })
                     .await
@@ -72,13 +72,13 @@ impl RoutineExecutor<'_> {
                     Err(error) => Err(error),
                 };
                 self.session.open_mut()?.pin(before);
-                self.session.code.level.node = None;
+                self.session.routine_state.level.node = None;
                 if result.is_err() {
-                    self.session.go_back(mark).await?;
+                    self.session.undo_to(mark).await?;
                 }
                 let node = target.map(|(_, name)| name.as_str());
                 if is_procedure {
-                    self.tell_result(node, result)?
+                    self.report_result(node, result)?
                 } else {
                     returned.extend(self.result_rows(node, result).await?)
                 }
@@ -97,7 +97,7 @@ impl RoutineExecutor<'_> {
         nodes.sort_by(|one, other| one.1.cmp(&other.1));
         let Some(names) = names.elements().filter(|_| !names.is_null()) else { return Ok(nodes) };
         let names: Option<Vec<String>> =
-            (0..names.values.len()).map(|row| names.row(row).shown(&Format::default())).collect();
+            (0..names.values.len()).map(|row| names.row(row).shown(&FormatSettings::default())).collect();
         let invalid = || {
             SqlError::new(INVALID_PARAMETER_VALUE, "invalid data nodes list")
                 .with_detail("The list must not be empty or contain NULL.")
@@ -123,7 +123,7 @@ impl RoutineExecutor<'_> {
         }
     }
 
-    fn tell_result(&mut self, node: Option<&str>, result: Result<ResultRows, SqlError>) -> Result<(), SqlError> {
+    fn report_result(&mut self, node: Option<&str>, result: Result<ResultRows, SqlError>) -> Result<(), SqlError> {
         match (node, result) {
             (Some(node), Ok(rows)) => {
                 self.session.notice("NOTICE", SUCCESSFUL_COMPLETION, format!("[{node}]: {}", rows.tag))
@@ -155,7 +155,8 @@ impl RoutineExecutor<'_> {
                 ]);
             }
         };
-        let (to_json, count) = (Sql::expression("to_jsonb(r)"), if rows.columns.is_empty() { 0 } else { rows.count });
+        let (to_json, count) =
+            (EmbeddedSql::expression("to_jsonb(r)"), if rows.columns.is_empty() { 0 } else { rows.count });
         let mut returned = Vec::new();
         for row in 0..count.max(1) {
             let mut values = CallFrame::default();

@@ -4,19 +4,19 @@ use std::any::Any;
 use std::sync::{Arc, PoisonError};
 
 use datafusion::execution::memory_pool::MemoryReservation;
-use meridian_pgtypes::Format;
-use meridian_planner_base::activity::{Doing, Kept, KeptKind};
+use meridian_pgtypes::FormatSettings;
+use meridian_planner_base::activity::{ClientActivity, ListedStatement, ListedStatementKind};
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::{Notice, Outcome};
-use meridian_planner_base::settings::Settings;
+use meridian_planner_base::outcome::{SqlNotice, StatementOutcome};
+use meridian_planner_base::settings::SessionSettings;
 use meridian_planner_base::statement_text::mentions_password;
 use meridian_planner_catalog::actor::role_name;
-use meridian_planner_catalog::routines::callee::Callee;
+use meridian_planner_catalog::routines::callee::ResolvedRoutine;
 use meridian_planner_catalog::routines::datum::Datum;
 use meridian_planner_catalog::routines::lookup::DISTRIBUTED_EXEC;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::functions::session::clock_us;
-use meridian_planner_logical::plan::Planning;
+use meridian_planner_logical::plan::StatementPlanner;
 use meridian_planner_plpgsql::cache::RoutineCache;
 use meridian_planner_plpgsql::executor::{
     BlockEnd, BlockKind, CursorOptions, NestedStatement, ProcedureOutput, RoutineInterpreter, SqlFuture,
@@ -26,7 +26,7 @@ use meridian_planner_syntax::calls::{REFRESH, REFRESH_POLICY, called_procedure};
 use meridian_planner_syntax::current_database::within_database;
 use meridian_planner_syntax::grammar::SqlGrammar;
 use meridian_planner_syntax::parse::parse;
-use meridian_planner_syntax::routines::statement::Call;
+use meridian_planner_syntax::routines::statement::CallStatement;
 use meridian_planner_syntax::statement::Statement;
 use meridian_proto::sqlstate::{
     ACTIVE_SQL_TRANSACTION, INVALID_CURSOR_DEFINITION, INVALID_TRANSACTION_TERMINATION, UNDEFINED_OBJECT,
@@ -34,23 +34,23 @@ use meridian_proto::sqlstate::{
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
-use super::state::{Level, changes_rows};
+use super::state::{NestingLevel, changes_rows};
 use crate::query::cursors::CursorLocks;
 use crate::session::Session;
 use crate::stream::{cancellable, check, forwarding, with_cancel};
-use crate::transaction::open::Extent;
-use crate::transaction::saved_state::Mark;
+use crate::transaction::open::TransactionExtent;
+use crate::transaction::saved_state::RollbackPoint;
 
 pub(crate) struct RoutineExecutor<'s> {
     pub(super) session: &'s mut Session,
     /// The blocks that have been entered, each with the level around it.
-    blocks: Vec<(Level, EnteredBlock)>,
+    blocks: Vec<(NestingLevel, EnteredBlock)>,
 }
 
 enum EnteredBlock {
     Subtransaction {
-        mark: Box<Mark>,
-        settings: Box<Settings>,
+        mark: Box<RollbackPoint>,
+        settings: Box<SessionSettings>,
         cursor_mark: u64,
     },
     /// The former values of the settings that a routine has changed.
@@ -64,7 +64,7 @@ pub(super) fn interpreter(session: &mut Session) -> RoutineInterpreter<'_> {
 impl StatementExecutor for RoutineExecutor<'_> {
     fn cache(&mut self) -> &mut RoutineCache {
         let set_config_count = self.session.settings().set_config_count;
-        let code = &mut self.session.code;
+        let code = &mut self.session.routine_state;
         if std::mem::replace(&mut code.cache.set_config_count, set_config_count) != set_config_count {
             code.cache.invalidate();
         }
@@ -75,27 +75,27 @@ impl StatementExecutor for RoutineExecutor<'_> {
         self.session.current_catalog()
     }
 
-    fn planning<'a>(&'a self, catalog: &'a StatementCatalog) -> Planning<'a> {
+    fn planning<'a>(&'a self, catalog: &'a StatementCatalog) -> StatementPlanner<'a> {
         self.session.planning(catalog)
     }
 
-    fn format(&self) -> Format {
+    fn format(&self) -> FormatSettings {
         self.session.format()
     }
 
     fn memory(&self) -> MemoryReservation {
-        self.session.code_memory()
+        self.session.routine_memory()
     }
 
     fn check_canceled(&self) -> Result<(), SqlError> {
-        check(&self.session.code.cancel())
+        check(&self.session.routine_state.cancel())
     }
 
-    fn notify(&self, notice: Notice) -> Result<(), SqlError> {
+    fn notify(&self, notice: SqlNotice) -> Result<(), SqlError> {
         if notice.severity == "LOG" {
             info!(user = self.session.user, text = notice.message, "RAISE LOG");
         }
-        if !self.session.settings().tells(notice.severity) {
+        if !self.session.settings().sends_severity(notice.severity) {
             return Ok(());
         }
         self.session.notices.lock().unwrap_or_else(PoisonError::into_inner).raise(notice, &self.session.memory_pool())
@@ -109,9 +109,9 @@ impl StatementExecutor for RoutineExecutor<'_> {
         }
     }
 
-    fn execute<'a>(&'a mut self, nested: NestedStatement<'a>) -> SqlFuture<'a, Outcome> {
+    fn execute<'a>(&'a mut self, nested: NestedStatement<'a>) -> SqlFuture<'a, StatementOutcome> {
         Box::pin(async move {
-            let cancel = self.session.code.cancel();
+            let cancel = self.session.routine_state.cancel();
             match nested.statement {
                 // A cursor has its snapshot, so these need not end a run of INSERTs.
                 Statement::Fetch { name, direction, moves } => self
@@ -121,7 +121,7 @@ impl StatementExecutor for RoutineExecutor<'_> {
                     .map(|fetched| until_canceled(fetched, cancel.clone())),
                 Statement::CloseCursor { name } => self.session.cursors.close(name.as_deref()),
                 Statement::Call(call, written)
-                    if self.session.code.is_nested()
+                    if self.session.routine_state.is_nested()
                         && called_procedure(call, &[REFRESH, REFRESH_POLICY]).is_some()
                         && !interpreter(self.session).has_procedure_for(written, nested.variables) =>
                 {
@@ -132,7 +132,7 @@ impl StatementExecutor for RoutineExecutor<'_> {
         })
     }
 
-    fn execute_first<'a>(&'a mut self, query: NestedStatement<'a>, count: usize) -> SqlFuture<'a, Outcome> {
+    fn execute_first<'a>(&'a mut self, query: NestedStatement<'a>, count: usize) -> SqlFuture<'a, StatementOutcome> {
         Box::pin(async move {
             self.session.rows_wanted = Some(count);
             let outcome = self.run_nested(query).await;
@@ -144,39 +144,48 @@ impl StatementExecutor for RoutineExecutor<'_> {
     fn open_cursor<'a>(&'a mut self, query: NestedStatement<'a>, options: CursorOptions) -> SqlFuture<'a, String> {
         Box::pin(async move {
             let name = self.session.cursors.free_name(options.name)?;
-            let cancel = self.session.code.cancel();
+            let cancel = self.session.routine_state.cancel();
             let stop = CancellationToken::new();
-            self.session.code.detach_host(&stop);
+            self.session.routine_state.detach_host(&stop);
             self.session.cursor_locks = CursorLocks::wanted_if(matches!(query.statement, Statement::LockingQuery(_)));
             let outcome = forwarding(&cancel, &stop, self.run_nested(query)).await;
             let locks = std::mem::take(&mut self.session.cursor_locks);
-            self.session.code.attach_host();
-            let Outcome::Rows { columns, schema, rows, .. } = outcome? else {
+            self.session.routine_state.attach_host();
+            let StatementOutcome::Rows { columns, schema, rows, .. } = outcome? else {
                 return Err(SqlError::new(INVALID_CURSOR_DEFINITION, "cannot open a statement without rows as cursor"));
             };
             let cursors = &self.session.cursors;
             cursors.open(&name, (columns, schema, rows), stop, options.scrolls, &self.session.memory_pool());
-            let kind = KeptKind::Cursor { holds: false, scrolls: options.scrolls };
-            let row = Kept { name: name.clone(), query: query.text.to_owned(), created_us: clock_us(), kind };
+            let kind = ListedStatementKind::Cursor { holds: false, scrolls: options.scrolls };
+            let row =
+                ListedStatement { name: name.clone(), query: query.text.to_owned(), created_us: clock_us(), kind };
             cursors.attach(&name, self.session.gateway.activity.list(self.session.pid, row), locks);
-            if options.is_pinned && self.session.code.level.may_commit {
+            if options.is_pinned && self.session.routine_state.level.may_commit {
                 cancellable(&cancel, cursors.pin(&name)).await?;
             }
             Ok(name)
         })
     }
 
-    fn call<'a>(&'a mut self, call: &'a Call, variables: &'a VariableValues) -> SqlFuture<'a, Vec<ProcedureOutput>> {
+    fn call<'a>(
+        &'a mut self,
+        call: &'a CallStatement,
+        variables: &'a VariableValues,
+    ) -> SqlFuture<'a, Vec<ProcedureOutput>> {
         Box::pin(async move {
-            self.session.code.running = Default::default();
+            self.session.routine_state.running = Default::default();
             let outer = self.enter_scope(variables);
             let called = self.call_procedure(call, &variables.parameters).await;
-            self.session.code.level.variables = outer;
+            self.session.routine_state.level.variables = outer;
             Ok(called?.1)
         })
     }
 
-    fn call_internal<'a>(&'a mut self, callee: &'a Callee, arguments: Vec<Datum>) -> SqlFuture<'a, Vec<Vec<Datum>>> {
+    fn call_internal<'a>(
+        &'a mut self,
+        callee: &'a ResolvedRoutine,
+        arguments: Vec<Datum>,
+    ) -> SqlFuture<'a, Vec<Vec<Datum>>> {
         Box::pin(async move {
             match callee.routine.name.name.as_str() {
                 DISTRIBUTED_EXEC => self.distributed_exec(&arguments, callee.routine.is_procedure).await,
@@ -189,16 +198,16 @@ impl StatementExecutor for RoutineExecutor<'_> {
         Box::pin(async move {
             // INSERTs must not share a run with those of another subtransaction, role or search path.
             self.session.dml().end_run(false).await?;
-            let outer = self.session.code.level.clone();
+            let outer = self.session.routine_state.level.clone();
             let entered = match block {
                 BlockKind::Routine(callee) => self.enter_routine(callee)?,
                 BlockKind::Subtransaction => {
-                    let mark = Box::new(self.session.open_mut()?.mark());
+                    let mark = Box::new(self.session.open_mut()?.rollback_point());
                     let settings = Box::new(self.session.settings().clone());
                     EnteredBlock::Subtransaction { mark, settings, cursor_mark: self.session.cursors.mark() }
                 }
             };
-            self.session.code.level.may_commit = false;
+            self.session.routine_state.level.may_commit = false;
             self.blocks.push((outer, entered));
             Ok(())
         })
@@ -207,7 +216,7 @@ impl StatementExecutor for RoutineExecutor<'_> {
     fn leave(&mut self, end: BlockEnd) -> SqlFuture<'_, ()> {
         Box::pin(async move {
             let Some((outer, entered)) = self.blocks.pop() else { return Ok(()) };
-            self.session.code.level = outer;
+            self.session.routine_state.level = outer;
             match entered {
                 EnteredBlock::Routine(former) => {
                     let sent =
@@ -220,10 +229,10 @@ impl StatementExecutor for RoutineExecutor<'_> {
                     if self.session.is_reader() {
                         self.session.notifications.roll_back_to(mark.number);
                     } else {
-                        self.session.go_back(*mark).await?;
+                        self.session.undo_to(*mark).await?;
                     }
-                    self.session.settings().go_back_to(*settings);
-                    self.session.code.cache.invalidate();
+                    self.session.settings().roll_back_to(*settings);
+                    self.session.routine_state.cache.invalidate();
                 }
                 EnteredBlock::Subtransaction { .. } => {}
             }
@@ -234,13 +243,13 @@ impl StatementExecutor for RoutineExecutor<'_> {
     fn end_transaction(&mut self, commits: bool) -> SqlFuture<'_, ()> {
         let session = &mut *self.session;
         Box::pin(async move {
-            if !session.code.level.may_commit {
+            if !session.routine_state.level.may_commit {
                 return Err(SqlError::new(INVALID_TRANSACTION_TERMINATION, "invalid transaction termination"));
             }
             let ended = session.end_implicit(commits).await;
             session.gateway.locks.end(session.pid, true);
-            session.open(Extent::Message);
-            session.code.cache.invalidate();
+            session.open(TransactionExtent::Message);
+            session.routine_state.cache.invalidate();
             ended
         })
     }
@@ -251,28 +260,28 @@ impl<'s> RoutineExecutor<'s> {
         Self { session, blocks: Vec::new() }
     }
 
-    pub(super) async fn run_nested(&mut self, nested: NestedStatement<'_>) -> Result<Outcome, SqlError> {
+    pub(super) async fn run_nested(&mut self, nested: NestedStatement<'_>) -> Result<StatementOutcome, SqlError> {
         let NestedStatement { statement, text, variables } = nested;
         let session = &mut *self.session;
-        debug!(depth = session.code.level.depth, "a routine runs a statement");
+        debug!(depth = session.routine_state.level.depth, "a routine runs a statement");
         if matches!(statement, Statement::Role(_)) && mentions_password(text) {
-            session.gateway.activity.note(session.pid, Doing::hide_strings);
+            session.gateway.activity.note(session.pid, ClientActivity::hide_strings);
         }
         check_nested(statement, session.is_reader())?;
         if !changes_rows(statement) && !matches!(statement, Statement::Query(_) | Statement::LockingQuery(_)) {
-            session.code.cache.invalidate();
+            session.routine_state.cache.invalidate();
             session.evaluation.note_irreversible();
         }
         // A trigger's statements must see the rows that the firing statement has sent.
         let without_run = session.transaction.as_mut().filter(|open| open.inserts().run.is_none());
         if let Some(writes) = without_run.and_then(|open| open.writes_mut().as_mut()) {
-            writes.settle().await?;
+            writes.wait_durable().await?;
         }
-        let cancel = session.code.cancel();
+        let cancel = session.routine_state.cancel();
         let variables = if statement.takes_variables() { variables } else { &VariableValues::default() };
         let outer = self.enter_scope(variables);
         let outcome = self.session.run_statement(statement, &variables.parameters, &cancel).await;
-        self.session.code.level.variables = outer;
+        self.session.routine_state.level.variables = outer;
         self.session.audit(statement, Some(text), &outcome);
         outcome
     }
@@ -280,13 +289,13 @@ impl<'s> RoutineExecutor<'s> {
     /// Shows variables to the binder, and returns those of the enclosing statement.
     fn enter_scope(&mut self, variables: &VariableValues) -> Option<Arc<dyn Any + Send + Sync>> {
         let scope = variables.scope.clone().map(|scope| Arc::new(scope) as Arc<dyn Any + Send + Sync>);
-        std::mem::replace(&mut self.session.code.level.variables, scope)
+        std::mem::replace(&mut self.session.routine_state.level.variables, scope)
     }
 
     /// Refreshes a continuous aggregate in a transaction of its own. The refresh must see the caller's rows, and must
     /// be durable before the caller drops their chunks.
-    async fn run_refresh(&mut self, call: NestedStatement<'_>) -> Result<Outcome, SqlError> {
-        if !self.session.code.level.may_commit {
+    async fn run_refresh(&mut self, call: NestedStatement<'_>) -> Result<StatementOutcome, SqlError> {
+        if !self.session.routine_state.level.may_commit {
             let message = "refresh_continuous_aggregate() cannot run inside a transaction block";
             return Err(SqlError::new(ACTIVE_SQL_TRANSACTION, message));
         }
@@ -295,7 +304,7 @@ impl<'s> RoutineExecutor<'s> {
         self.end_transaction(true).await.map(|()| outcome)
     }
 
-    fn enter_routine(&mut self, callee: &Callee) -> Result<EnteredBlock, SqlError> {
+    fn enter_routine(&mut self, callee: &ResolvedRoutine) -> Result<EnteredBlock, SqlError> {
         let mut former = Vec::new();
         if callee.routine.is_definer {
             let owner = role_name(&self.session.gateway.cluster.catalog.current(), callee.owner);
@@ -313,7 +322,7 @@ impl<'s> RoutineExecutor<'s> {
             self.restore_settings(former);
             return Err(error);
         }
-        self.session.code.level.enter_scope(callee.oid, callee.routine.is_definer);
+        self.session.routine_state.level.enter_scope(callee.oid, callee.routine.is_definer);
         Ok(EnteredBlock::Routine(former))
     }
 
@@ -323,15 +332,15 @@ impl<'s> RoutineExecutor<'s> {
 }
 
 /// The query of a cursor has a token of its own, which canceling a FETCH does not reach.
-fn until_canceled(fetched: Outcome, cancel: CancellationToken) -> Outcome {
-    let Outcome::Rows { columns, schema, rows, tag } = fetched else { return fetched };
-    Outcome::Rows { columns, schema, rows: with_cancel(rows, cancel), tag }
+fn until_canceled(fetched: StatementOutcome, cancel: CancellationToken) -> StatementOutcome {
+    let StatementOutcome::Rows { columns, schema, rows, tag } = fetched else { return fetched };
+    StatementOutcome::Rows { columns, schema, rows: with_cancel(rows, cancel), tag }
 }
 
 pub(super) fn check_nested(statement: &Statement, is_reader: bool) -> Result<(), SqlError> {
     use Statement::{Begin, Commit, CopyFrom, CopyTo, Declare, DiscardAll, Release, Rollback, RollbackTo, Savepoint};
     match statement {
-        Statement::Query(_) | Statement::Show { .. } | Statement::Refused(_) => Ok(()),
+        Statement::Query(_) | Statement::Show { .. } | Statement::Rejected(_) => Ok(()),
         Begin { .. } | Commit { .. } | Rollback { .. } | Savepoint { .. } | RollbackTo { .. } | Release { .. } => {
             Err(SqlError::unsupported("this transaction command is not supported in routines"))
         }

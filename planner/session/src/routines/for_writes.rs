@@ -14,28 +14,28 @@ use meridian_proto::catalog::Table;
 use meridian_proto::object::Trigger;
 use tokio_util::sync::CancellationToken;
 
-use super::host::Loan;
+use super::host::TransactionLoan;
 use super::reach::{effects_of, may_reach, reads_table};
-use crate::dml::routine_host::{CodeContext, CodeEffects, RoutineHost, RowCode, TriggerCall, TriggerRows};
+use crate::dml::routine_host::{RoutineContext, RoutineEffects, RoutineHost, RowRoutine, TriggerCall, TriggerRows};
 use crate::dml::write_state::WriteState;
 use crate::session::Session;
 
 impl RoutineHost for Session {
-    type Loan = Loan;
+    type Loan = TransactionLoan;
 
     fn write_state(&self) -> &WriteState {
-        &self.code.running.writes
+        &self.routine_state.running.writes
     }
 
     fn write_state_mut(&mut self) -> &mut WriteState {
-        &mut self.code.running.writes
+        &mut self.routine_state.running.writes
     }
 
-    fn code_context(&self) -> CodeContext<'_> {
-        let code = &self.code;
-        CodeContext {
+    fn code_context(&self) -> RoutineContext<'_> {
+        let code = &self.routine_state;
+        RoutineContext {
             may_fire: code.running.may_fire,
-            has_run_code: code.running.has_run_code,
+            has_run_routine: code.running.has_run_routine,
             expects_writes: code.host.expects_writes.load(Ordering::Relaxed),
             is_nested: code.is_nested(),
             is_by_node: code.level.node.is_some(),
@@ -64,18 +64,18 @@ impl RoutineHost for Session {
         Box::pin(self.next_lent(rows))
     }
 
-    fn lend_transaction(&mut self) -> Option<Loan> {
+    fn lend_transaction(&mut self) -> Option<TransactionLoan> {
         self.lend(None)
     }
 
-    fn reclaim_transaction(&mut self, loan: Loan) -> BoxFuture<'_, ()> {
+    fn reclaim_transaction(&mut self, loan: TransactionLoan) -> BoxFuture<'_, ()> {
         Box::pin(self.take_back(Some(loan)))
     }
 
     fn fork(&mut self) -> Self {
         let mut forked = self.split();
-        forked.code.running.may_fire = self.code.running.may_fire;
-        forked.code.running.forked_from = Some(Arc::clone(&self.code.host));
+        forked.routine_state.running.may_fire = self.routine_state.running.may_fire;
+        forked.routine_state.running.forked_from = Some(Arc::clone(&self.routine_state.host));
         forked
     }
 
@@ -91,15 +91,17 @@ impl RoutineHost for Session {
         may_reach(trigger, table, catalog)
     }
 
-    fn reads_table(&self, code: RowCode<'_>, table: &Table, catalog: &StatementCatalog) -> bool {
+    fn reads_table(&self, code: RowRoutine<'_>, table: &Table, catalog: &StatementCatalog) -> bool {
         // The rewrite of a table by DDL has no earlier rows to show.
-        self.code.running.may_fire && self.code.level.node.is_none() && reads_table(code, table, catalog)
+        self.routine_state.running.may_fire
+            && self.routine_state.level.node.is_none()
+            && reads_table(code, table, catalog)
     }
 
-    fn effects_of(&self, code: RowCode<'_>, catalog: &StatementCatalog) -> CodeEffects {
-        let running = &self.code.running;
+    fn effects_of(&self, code: RowRoutine<'_>, catalog: &StatementCatalog) -> RoutineEffects {
+        let running = &self.routine_state.running;
         let has_own_transaction =
-            (running.may_fire || running.writes.rewritten.is_some()) && self.code.level.node.is_none();
-        if has_own_transaction { effects_of(code, catalog) } else { CodeEffects::None }
+            (running.may_fire || running.writes.rewritten.is_some()) && self.routine_state.level.node.is_none();
+        if has_own_transaction { effects_of(code, catalog) } else { RoutineEffects::None }
     }
 }

@@ -13,13 +13,13 @@ use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
 use datafusion::physical_plan::ExecutionPlan;
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_fragment::inherit_account;
-use meridian_planner_base::environment::Environment;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::canceled;
 use meridian_planner_base::outcome::RowStream;
-use meridian_planner_base::supervision::Limits;
-use meridian_planner_catalog::routines::function::{Calls, Host, Results};
-use meridian_planner_catalog::statement_catalog::{Overlay, PolicySubject, StatementCatalog};
+use meridian_planner_base::supervision::PlanningLimits;
+use meridian_planner_catalog::routines::function::{FunctionHost, RoutineCallBatch, RoutineResults};
+use meridian_planner_catalog::statement_catalog::{CatalogOverlay, PolicySubject, StatementCatalog};
 use meridian_proto::rows::batch_bytes;
 use meridian_proto::sqlstate::{INSUFFICIENT_RESOURCES, INTERNAL_ERROR};
 use meridian_proto::{CommandId, TableId, Ts};
@@ -30,9 +30,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::executor::RoutineExecutor;
 use super::reach::effects_of;
-use super::state::{Borrower, Caller, Code, SessionHost};
-use crate::dml::routine_host::{CodeEffects, RowCode};
-use crate::query::cursors::Cursors;
+use super::state::{BorrowingSession, RoutineCaller, RoutineState, SessionHost};
+use crate::dml::routine_host::{RoutineEffects, RowRoutine};
+use crate::query::cursors::SessionCursors;
 use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::start;
@@ -42,7 +42,7 @@ use crate::transaction::open::OpenTransaction;
 pub(super) static BLOCKING_CALLS: Semaphore = Semaphore::const_new(400);
 
 /// A transaction that is lent to the functions of a plan. Dropping the loan aborts the transaction.
-pub(crate) struct Loan(Arc<Borrower>);
+pub(crate) struct TransactionLoan(Arc<BorrowingSession>);
 
 impl fmt::Debug for SessionHost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -50,21 +50,21 @@ impl fmt::Debug for SessionHost {
     }
 }
 
-impl Host for SessionHost {
+impl FunctionHost for SessionHost {
     fn expect_writes(&self) {
         self.expects_writes.store(true, Ordering::Relaxed);
     }
 
     fn has_visible_effects(&self, routine: &str, catalog: &StatementCatalog) -> bool {
-        effects_of(RowCode::Routine(routine), catalog) != CodeEffects::None
+        effects_of(RowRoutine::Routine(routine), catalog) != RoutineEffects::None
     }
 
     fn call(
         &self,
-        calls: Calls<'_>,
+        calls: RoutineCallBatch<'_>,
         catalog: &StatementCatalog,
-        environment: &Environment,
-    ) -> Result<Results, SqlError> {
+        environment: &StatementEnvironment,
+    ) -> Result<RoutineResults, SqlError> {
         let crowded = |_| SqlError::new(INSUFFICIENT_RESOURCES, "too many functions are running at once");
         let _permit = BLOCKING_CALLS.try_acquire().map_err(crowded)?;
         let (caller, timeout) = (self.caller().clone(), environment.settings().statement_timeout());
@@ -79,7 +79,7 @@ impl Host for SessionHost {
         }
         let borrower = caller.borrower.upgrade().filter(|_| calls.candidate.callee.routine.stability.is_none());
         let pool = Arc::clone(&self.gateway.runtime.memory_pool);
-        let limits = Limits { cancel: caller.cancel.clone(), deadline: None, pool };
+        let limits = PlanningLimits { cancel: caller.cancel.clone(), deadline: None, pool };
         let work = async {
             match borrower {
                 Some(borrower) => {
@@ -101,7 +101,7 @@ impl Host for SessionHost {
 }
 
 impl SessionHost {
-    fn reader(&self, caller: Caller, catalog: &StatementCatalog, environment: &Environment) -> Session {
+    fn reader(&self, caller: RoutineCaller, catalog: &StatementCatalog, environment: &StatementEnvironment) -> Session {
         // A copy, since several readers may run at once with different roles.
         let mut settings = environment.settings().clone();
         settings.assign("role", Some(environment.user.clone()), true);
@@ -109,41 +109,41 @@ impl SessionHost {
         let mut session = self.session(
             caller,
             self.cursors.nested(),
-            &Environment { settings: Arc::new(Mutex::new(settings)), ..environment.clone() },
+            &StatementEnvironment { settings: Arc::new(Mutex::new(settings)), ..environment.clone() },
         );
         let (view, command) = (Arc::clone(&catalog.view), CommandId(0));
         // The source has the snapshot and the transaction's own rows.
         let snapshot = StatementSnapshot { ts: Ts(0), version: view.version(), view, command, unseen: command };
         let has_writing_caller = catalog.overlay.has_writing_caller || !environment.read_only;
-        let overlay = Overlay { has_writing_caller, ..Overlay::clone(&catalog.overlay) };
+        let overlay = CatalogOverlay { has_writing_caller, ..CatalogOverlay::clone(&catalog.overlay) };
         session.transaction = Some(OpenTransaction::of_reader(environment.transaction_us, overlay, snapshot));
-        session.code.source = Some(Arc::clone(&catalog.source));
+        session.routine_state.source = Some(Arc::clone(&catalog.source));
         session
     }
 
-    fn session(&self, caller: Caller, cursors: Cursors, environment: &Environment) -> Session {
+    fn session(&self, caller: RoutineCaller, cursors: SessionCursors, environment: &StatementEnvironment) -> Session {
         let (user, database) = (environment.session_user.clone(), environment.database.clone());
         let mut session =
             Session::with_settings(Arc::clone(&self.gateway), user, database, Arc::clone(&environment.settings));
-        session.code = Code::new(&self.gateway, &cursors);
+        session.routine_state = RoutineState::new(&self.gateway, &cursors);
         (session.cursors, session.evaluation) = (cursors, environment.evaluation.nested());
-        (session.pid, session.notices, session.code.level) =
+        (session.pid, session.notices, session.routine_state.level) =
             (environment.pid, Arc::clone(&environment.notices), caller.level);
-        session.code.host.caller().cancel = caller.cancel;
+        session.routine_state.host.caller().cancel = caller.cancel;
         session
     }
 }
 
 impl Session {
     /// Adds the needs and restrictions of running routines to a statement's catalog.
-    pub(crate) fn with_code(&self, mut catalog: StatementCatalog) -> StatementCatalog {
-        if let Some(table) = self.code.running.writes.rewritten {
+    pub(crate) fn with_routine_state(&self, mut catalog: StatementCatalog) -> StatementCatalog {
+        if let Some(table) = self.routine_state.running.writes.rewritten {
             catalog.policy_subject = PolicySubject::ExemptOn(table);
         }
         let overlay = Arc::make_mut(&mut catalog.overlay);
-        overlay.host = Some(Arc::new(Arc::clone(&self.code.host) as Arc<dyn Host>));
-        (overlay.trigger_depth, overlay.node) = (self.code.level.trigger_depth, self.code.level.node);
-        if let (Some(source), Some(open)) = (&self.code.source, &self.transaction) {
+        overlay.host = Some(Arc::new(Arc::clone(&self.routine_state.host) as Arc<dyn FunctionHost>));
+        (overlay.trigger_depth, overlay.node) = (self.routine_state.level.trigger_depth, self.routine_state.level.node);
+        if let (Some(source), Some(open)) = (&self.routine_state.source, &self.transaction) {
             overlay.temporary.clone_from(&open.overlay().temporary);
             catalog.source = Arc::clone(source);
         }
@@ -152,7 +152,7 @@ impl Session {
 
     /// Whether the session only reads for a function. The calling statement has passed all fences then.
     pub(crate) fn is_reader(&self) -> bool {
-        self.code.source.is_some()
+        self.routine_state.source.is_some()
     }
 
     /// Starts a plan. One with volatile functions runs to its end at once, since they need the transaction.
@@ -164,7 +164,7 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<RowStream, SqlError> {
         let Some(loan) = self.lend_if_needed(changed) else { return start(plan, &self.gateway, cancel) };
-        let (gateway, cancel, memory) = (Arc::clone(&self.gateway), cancel.clone(), self.code_memory());
+        let (gateway, cancel, memory) = (Arc::clone(&self.gateway), cancel.clone(), self.routine_memory());
         // A task of its own, so that this one still notices a client that leaves.
         let mut task = JoinSet::new();
         task.spawn(inherit_account(async move {
@@ -192,28 +192,28 @@ impl Session {
         next.ok_or_else(task_ended)?
     }
 
-    fn lend_if_needed(&mut self, changed: Option<TableId>) -> Option<Loan> {
-        if self.code.host.expects_writes.swap(false, Ordering::Relaxed) { self.lend(changed) } else { None }
+    fn lend_if_needed(&mut self, changed: Option<TableId>) -> Option<TransactionLoan> {
+        if self.routine_state.host.expects_writes.swap(false, Ordering::Relaxed) { self.lend(changed) } else { None }
     }
 
     /// Lends the transaction to the statement's functions, until [`Self::take_back`].
-    pub(crate) fn lend(&mut self, changed: Option<TableId>) -> Option<Loan> {
+    pub(crate) fn lend(&mut self, changed: Option<TableId>) -> Option<TransactionLoan> {
         if self.is_reader() {
             return None;
         }
         let mut session = self.split();
-        let known = self.code.running.writes.pending.clone().map(|(table, rows)| (table, Some(rows)));
-        session.code.level.pending.extend(known.or(changed.map(|table| (table, None))));
-        session.code.level.targets.extend(self.code.running.writes.target);
-        let borrower = Arc::new(Borrower::new(Some(session)));
-        for host in self.code.running.forked_from.iter().chain([&self.code.host]) {
+        let known = self.routine_state.running.writes.pending.clone().map(|(table, rows)| (table, Some(rows)));
+        session.routine_state.level.pending.extend(known.or(changed.map(|table| (table, None))));
+        session.routine_state.level.targets.extend(self.routine_state.running.writes.target);
+        let borrower = Arc::new(BorrowingSession::new(Some(session)));
+        for host in self.routine_state.running.forked_from.iter().chain([&self.routine_state.host]) {
             host.caller().borrower = Arc::downgrade(&borrower);
         }
-        Some(Loan(borrower))
+        Some(TransactionLoan(borrower))
     }
 
-    pub(crate) async fn take_back(&mut self, loan: Option<Loan>) {
-        let Some(Loan(borrower)) = loan else { return };
+    pub(crate) async fn take_back(&mut self, loan: Option<TransactionLoan>) {
+        let Some(TransactionLoan(borrower)) = loan else { return };
         if let Some(session) = borrower.lock().await.take() {
             self.join(session);
         }
@@ -222,22 +222,27 @@ impl Session {
     /// Moves the transaction to a new session.
     pub(super) fn split(&mut self) -> Session {
         self.share_transaction();
-        let caller = Caller { cancel: self.code.cancel(), level: self.code.level.clone(), ..Caller::default() };
-        let mut other = self.code.host.session(caller, self.cursors.clone(), &self.environment());
-        other.transaction = self.transaction.as_ref().map(OpenTransaction::stand_in);
+        let caller = RoutineCaller {
+            cancel: self.routine_state.cancel(),
+            level: self.routine_state.level.clone(),
+            ..RoutineCaller::default()
+        };
+        let mut other = self.routine_state.host.session(caller, self.cursors.clone(), &self.environment());
+        other.transaction = self.transaction.as_ref().map(OpenTransaction::placeholder);
         std::mem::swap(&mut self.transaction, &mut other.transaction);
         (other.temporary, other.named) = (self.temporary.clone(), self.named.clone());
         other.notifications = Arc::clone(&self.notifications);
-        other.code.cache = std::mem::take(&mut self.code.cache);
+        other.routine_state.cache = std::mem::take(&mut self.routine_state.cache);
         other
     }
 
     pub(super) fn join(&mut self, other: Session) {
         self.is_abandoned |= other.is_abandoned;
-        (self.transaction, self.temporary, self.code.cache) = (other.transaction, other.temporary, other.code.cache);
+        (self.transaction, self.temporary, self.routine_state.cache) =
+            (other.transaction, other.temporary, other.routine_state.cache);
     }
 
-    pub(super) fn code_memory(&self) -> MemoryReservation {
+    pub(super) fn routine_memory(&self) -> MemoryReservation {
         MemoryConsumer::new("rows of a routine").register(&self.gateway.runtime.memory_pool)
     }
 }

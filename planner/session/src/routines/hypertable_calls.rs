@@ -5,19 +5,19 @@ use datafusion::scalar::ScalarValue;
 use futures::stream;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_binder::session_calls::LoneCall;
-use meridian_planner_catalog::routines::callee::{Callee, Candidate};
-use meridian_planner_catalog::routines::datum::{Datum, Type};
+use meridian_planner_catalog::routines::callee::{ResolvedRoutine, RoutineCandidate};
+use meridian_planner_catalog::routines::datum::{Datum, DatumType};
 use meridian_planner_catalog::routines::hypertable_arguments::hypertable_statement;
 use meridian_planner_logical::spool::{StoredRows, in_memory};
 use meridian_planner_plpgsql::call::joined;
 use meridian_planner_plpgsql::executor::{NestedStatement, VariableValues};
-use meridian_planner_syntax::statement::{Query, Statement};
+use meridian_planner_syntax::statement::{QueryStatement, Statement};
 use meridian_proto::SqlType;
 
 use super::executor::{RoutineExecutor, check_nested, interpreter};
-use crate::dispatch::{Described, or_texts};
+use crate::dispatch::{StatementDescription, default_to_text};
 use crate::query::learn_of;
 use crate::stream::{collect, ready_within};
 
@@ -25,10 +25,10 @@ impl RoutineExecutor<'_> {
     /// Runs a query that may consist of one such call.
     pub(crate) async fn hypertable_query(
         &mut self,
-        query: &Query,
+        query: &QueryStatement,
         parameters: &[ScalarValue],
-    ) -> Result<Outcome, SqlError> {
-        let cancel = self.session.code.cancel();
+    ) -> Result<StatementOutcome, SqlError> {
+        let cancel = self.session.routine_state.cancel();
         let catalog = self.session.catalog_now(&cancel).await?;
         let bound = self.session.planning(&catalog).with_parameters(parameters).bind_lone_call(query)?;
         if bound.as_ref().is_some_and(LoneCall::needs_transaction) {
@@ -37,14 +37,14 @@ impl RoutineExecutor<'_> {
         let Some(LoneCall { call, arguments, result }) = bound else {
             return self.session.select(query, parameters, &cancel).await;
         };
-        let Candidate { callee, places } = Candidate::of_call(&call)?;
+        let RoutineCandidate { callee, places } = RoutineCandidate::of_call(&call)?;
         let arguments = self.start_query(&arguments, &catalog, &StoredRows::default(), &cancel).await?;
         let arguments = interpreter(self.session).collect(arguments).await?;
         let mut returned = Vec::new();
         for row in 0..arguments.count {
             let mut values: Vec<_> = callee.types.iter().map(Datum::null).collect();
             places.iter().zip(arguments.record(row).values).for_each(|(place, value)| values[*place] = value);
-            let nested = self.session.code.is_nested().then(|| self.call_text(&callee, &values));
+            let nested = self.session.routine_state.is_nested().then(|| self.call_text(&callee, &values));
             let statement = self.statement_of_call(&callee, values)?;
             check_nested(&statement, self.session.is_reader())?;
             // The query itself counts as no DDL.
@@ -52,10 +52,10 @@ impl RoutineExecutor<'_> {
                 self.session.log_statement(&statement);
             }
             // An argument may have opened a transaction, which ends with the query.
-            let running = std::mem::take(&mut self.session.code.running);
+            let running = std::mem::take(&mut self.session.routine_state.running);
             let outcome = Box::pin(self.session.run_statement(&statement, &[], &cancel)).await;
-            self.session.code.running = running;
-            self.session.code.cache.invalidate();
+            self.session.routine_state.running = running;
+            self.session.routine_state.cache.invalidate();
             if outcome.is_ok() {
                 self.session.audit(&statement, nested.as_deref(), &outcome);
             }
@@ -69,7 +69,7 @@ impl RoutineExecutor<'_> {
         let stored = StoredRows::default().with_input(in_memory(&rows)?);
         let mut outcome = self.start_query(&result, &catalog, &stored, &cancel).await?;
         // An error in the result must come before the commit, so that it undoes the calls.
-        if let Outcome::Rows { schema, rows, .. } = &mut outcome {
+        if let StatementOutcome::Rows { schema, rows, .. } = &mut outcome {
             let (all, memory) =
                 collect(std::mem::replace(rows, Box::pin(stream::empty())), schema, &self.session.gateway).await?;
             *rows = ready_within(all, memory);
@@ -79,9 +79,9 @@ impl RoutineExecutor<'_> {
 
     pub(crate) async fn describe_hypertable_query(
         &mut self,
-        query: &Query,
+        query: &QueryStatement,
         known: &[Option<SqlType>],
-    ) -> Result<Described, SqlError> {
+    ) -> Result<StatementDescription, SqlError> {
         let described = self.session.describing(|session, catalog| {
             let planning = session.planning(catalog).with_types(known);
             let planned = match planning.bind_lone_call(query)? {
@@ -90,7 +90,7 @@ impl RoutineExecutor<'_> {
             };
             let mut known = known.to_vec();
             learn_of(&planning, &mut known);
-            Ok((or_texts(known), Some(planned.columns)))
+            Ok((default_to_text(known), Some(planned.columns)))
         });
         described.await
     }
@@ -98,7 +98,7 @@ impl RoutineExecutor<'_> {
     /// Makes a call for a plan.
     pub(super) async fn hypertable_call(
         &mut self,
-        callee: &Callee,
+        callee: &ResolvedRoutine,
         values: Vec<Datum>,
     ) -> Result<Vec<Datum>, SqlError> {
         let text = &self.call_text(callee, &values);
@@ -109,15 +109,15 @@ impl RoutineExecutor<'_> {
     }
 
     /// A call as the audit log shows it.
-    fn call_text(&self, callee: &Callee, values: &[Datum]) -> String {
+    fn call_text(&self, callee: &ResolvedRoutine, values: &[Datum]) -> String {
         format!("{}({})", callee.routine.name.name, values[0].shown(&self.session.format()).unwrap_or_default())
     }
 
-    fn statement_of_call(&mut self, callee: &Callee, mut values: Vec<Datum>) -> Result<Statement, SqlError> {
-        let regclass = Type::named(CatalogType::Regclass.name());
+    fn statement_of_call(&mut self, callee: &ResolvedRoutine, mut values: Vec<Datum>) -> Result<Statement, SqlError> {
+        let regclass = DatumType::named(CatalogType::Regclass.name());
         if values[0].of != regclass && (values[0].of.name.is_some() || values[0].of.sql != SqlType::Text) {
             values[0] = interpreter(self.session).convert(values[0].clone(), &regclass)?;
-            self.session.code.cache.invalidate();
+            self.session.routine_state.cache.invalidate();
         }
         hypertable_statement(callee, values)
     }

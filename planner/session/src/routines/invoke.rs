@@ -6,24 +6,24 @@ use arrow::array::RecordBatch;
 use datafusion::scalar::ScalarValue;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::{Outcome, OutputColumn};
+use meridian_planner_base::outcome::{OutputColumn, StatementOutcome};
 use meridian_planner_binder::binder::BoundCall;
 use meridian_planner_binder::output::OutputQuery;
 use meridian_planner_binder::registry;
-use meridian_planner_catalog::routines::callee::{Callee, Candidate, Declared};
-use meridian_planner_catalog::routines::datum::{Datum, Type};
-use meridian_planner_catalog::routines::function::{Calls, Results};
+use meridian_planner_catalog::routines::callee::{DeclarationType, ResolvedRoutine, RoutineCandidate};
+use meridian_planner_catalog::routines::datum::{Datum, DatumType};
+use meridian_planner_catalog::routines::function::{RoutineCallBatch, RoutineResults};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_catalog::timescale::catalog_functions::call_of;
 use meridian_planner_logical::spool::StoredRows;
 use meridian_planner_plpgsql::executor::{ProcedureOutput, SqlFuture};
-use meridian_planner_syntax::routines::statement::{Call, CodeStatement};
+use meridian_planner_syntax::routines::statement::{CallStatement, RoutineStatement};
 use meridian_proto::SqlType;
 use tokio_util::sync::CancellationToken;
 
 use super::executor::{RoutineExecutor, interpreter};
 use crate::ddl::done;
-use crate::dispatch::{Described, or_texts};
+use crate::dispatch::{StatementDescription, default_to_text};
 use crate::query::columns::{column, schema_of};
 use crate::query::learn_of;
 use crate::session::Session;
@@ -32,18 +32,18 @@ use crate::stream::ready;
 impl RoutineExecutor<'_> {
     pub(crate) fn run<'a>(
         &'a mut self,
-        code: &'a CodeStatement,
+        code: &'a RoutineStatement,
         parameters: &'a [ScalarValue],
-    ) -> SqlFuture<'a, Outcome> {
+    ) -> SqlFuture<'a, StatementOutcome> {
         Box::pin(async move {
             match code {
-                CodeStatement::Define { tag, change } => {
+                RoutineStatement::Define { tag, change } => {
                     Box::pin(self.session.define(tag, change)).await.map(|()| done(tag))
                 }
-                CodeStatement::RunJob(call) if !self.has_procedure_for(call, parameters).await? => {
+                RoutineStatement::RunJob(call) if !self.has_procedure_for(call, parameters).await? => {
                     self.run_job(call, parameters).await.map(|()| done("CALL"))
                 }
-                CodeStatement::Do(program) => {
+                RoutineStatement::Do(program) => {
                     let may_commit = self.may_commit();
                     // Declarations are resolved in the current catalog, which must not lag.
                     self.session.describing_catalog(true).await?;
@@ -51,26 +51,30 @@ impl RoutineExecutor<'_> {
                     let result = interpreter(self.session).run_anonymous(program).await;
                     self.session.resume(suspended, result.map(|()| done("DO"))).await
                 }
-                CodeStatement::Call(call) | CodeStatement::RunJob(call) => self.run_call(call, parameters).await,
+                RoutineStatement::Call(call) | RoutineStatement::RunJob(call) => self.run_call(call, parameters).await,
             }
         })
     }
 
     /// CALL of a user's procedure.
-    pub(crate) fn run_call<'a>(&'a mut self, call: &'a Call, parameters: &'a [ScalarValue]) -> SqlFuture<'a, Outcome> {
+    pub(crate) fn run_call<'a>(
+        &'a mut self,
+        call: &'a CallStatement,
+        parameters: &'a [ScalarValue],
+    ) -> SqlFuture<'a, StatementOutcome> {
         Box::pin(async move {
             let (callee, outputs) = self.call_procedure(call, parameters).await?;
             let Some(columns) = output_columns(&callee) else { return Ok(done("CALL")) };
             let schema = Arc::new(schema_of(&columns));
             let values = outputs.into_iter().map(|output| output.value.values).collect();
             let row = RecordBatch::try_new(Arc::clone(&schema), values)?;
-            Ok(Outcome::Rows { columns, schema, rows: ready(row), tag: "CALL" })
+            Ok(StatementOutcome::Rows { columns, schema, rows: ready(row), tag: "CALL" })
         })
     }
 
     pub(crate) async fn has_procedure_for(
         &mut self,
-        call: &Call,
+        call: &CallStatement,
         parameters: &[ScalarValue],
     ) -> Result<bool, SqlError> {
         let catalog = self.session.describing_catalog(true).await?;
@@ -79,17 +83,17 @@ impl RoutineExecutor<'_> {
 
     /// Whether a procedure that is called now may end transactions. The caller's must have nothing to lose.
     fn may_commit(&self) -> bool {
-        match self.session.code.level.depth {
+        match self.session.routine_state.level.depth {
             0 => self.session.transaction.as_ref().is_none_or(|open| !open.is_block() && !open.has_run()),
-            _ => self.session.code.level.may_commit,
+            _ => self.session.routine_state.level.may_commit,
         }
     }
 
     pub(super) async fn call_procedure(
         &mut self,
-        call: &Call,
+        call: &CallStatement,
         parameters: &[ScalarValue],
-    ) -> Result<(Arc<Callee>, Vec<ProcedureOutput>), SqlError> {
+    ) -> Result<(Arc<ResolvedRoutine>, Vec<ProcedureOutput>), SqlError> {
         let may_commit = self.may_commit();
         let catalog = self.catalog_for_call().await?;
         let bound = self
@@ -97,10 +101,11 @@ impl RoutineExecutor<'_> {
             .planning(&catalog)
             .with_parameters(parameters)
             .bind_call(call, &catalog.called_routines(&call.name)?)?;
-        let candidate = Candidate::of_call(&bound.call)?;
+        let candidate = RoutineCandidate::of_call(&bound.call)?;
         catalog.check_execute(&candidate.callee, &self.session.role_name())?;
         let arguments = self.arguments_of(&bound, &catalog).await?;
-        let results = self.call_all(Calls { candidate: &candidate, arguments, count: 1 }, may_commit).await?;
+        let results =
+            self.call_all(RoutineCallBatch { candidate: &candidate, arguments, count: 1 }, may_commit).await?;
         let outputs = candidate.callee.outputs().zip(results.columns).map(|(parameter, value)| ProcedureOutput {
             argument: bound.written_places.iter().position(|place| *place == parameter),
             value,
@@ -110,14 +115,14 @@ impl RoutineExecutor<'_> {
 
     async fn catalog_for_call(&mut self) -> Result<StatementCatalog, SqlError> {
         self.session.dml().end_run(false).await?;
-        self.session.catalog_now(&self.session.code.cancel()).await
+        self.session.catalog_now(&self.session.routine_state.cancel()).await
     }
 
     async fn arguments_of(&mut self, bound: &BoundCall, catalog: &StatementCatalog) -> Result<Vec<Datum>, SqlError> {
         if bound.call.arguments.is_empty() {
             return Ok(Vec::new());
         }
-        let cancel = self.session.code.cancel();
+        let cancel = self.session.routine_state.cancel();
         let row = self.start_query(&bound.arguments, catalog, &StoredRows::default(), &cancel).await?;
         Ok(interpreter(self.session).collect(row).await?.record(0).values)
     }
@@ -128,7 +133,7 @@ impl RoutineExecutor<'_> {
         catalog: &StatementCatalog,
         stored: &StoredRows,
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         let (columns, plan) = {
             let planning = self.session.planning(catalog);
             let planned = planning.output(query, stored)?;
@@ -136,11 +141,16 @@ impl RoutineExecutor<'_> {
         };
         let plan = self.session.physical(&plan, cancel).await?;
         let schema = plan.schema();
-        Ok(Outcome::Rows { columns, schema, rows: self.session.start_plan(plan, None, cancel).await?, tag: "SELECT" })
+        Ok(StatementOutcome::Rows {
+            columns,
+            schema,
+            rows: self.session.start_plan(plan, None, cancel).await?,
+            tag: "SELECT",
+        })
     }
 
     /// Runs a job now, in this session. As in TimescaleDB, its statistics do not count this.
-    async fn run_job(&mut self, call: &Call, parameters: &[ScalarValue]) -> Result<(), SqlError> {
+    async fn run_job(&mut self, call: &CallStatement, parameters: &[ScalarValue]) -> Result<(), SqlError> {
         self.session.check_may_write("run_job()")?;
         let may_commit = self.may_commit();
         let catalog = self.catalog_for_call().await?;
@@ -155,53 +165,57 @@ impl RoutineExecutor<'_> {
         let job = catalog.own_job(id.as_integer(), "run")?;
         if job.action.is_none() || job.is_backup_policy() {
             // A policy gets no transaction around it, but the argument may have opened one.
-            let running = std::mem::take(&mut self.session.code.running);
+            let running = std::mem::take(&mut self.session.routine_state.running);
             let result = interpreter(self.session).run_text(call_of(&job, &catalog.view).0).await;
-            self.session.code.running = running;
+            self.session.routine_state.running = running;
             return result.map(drop);
         }
-        let candidate = Candidate { callee: catalog.job_routine(&job.procedure)?, places: vec![0, 1] };
+        let candidate = RoutineCandidate { callee: catalog.job_routine(&job.procedure)?, places: vec![0, 1] };
         let config = Datum::text(Some(job.config.as_str()).filter(|config| !config.is_empty()));
         let may_commit = may_commit && candidate.callee.routine.is_procedure;
-        self.call_all(Calls { candidate: &candidate, arguments: vec![id, config], count: 1 }, may_commit)
+        self.call_all(RoutineCallBatch { candidate: &candidate, arguments: vec![id, config], count: 1 }, may_commit)
             .await
             .map(drop)
     }
 
-    pub(super) async fn call_all(&mut self, calls: Calls<'_>, may_commit: bool) -> Result<Results, SqlError> {
+    pub(super) async fn call_all(
+        &mut self,
+        calls: RoutineCallBatch<'_>,
+        may_commit: bool,
+    ) -> Result<RoutineResults, SqlError> {
         let suspended = self.session.suspend(may_commit && calls.candidate.callee.routine.language == "plpgsql")?;
         let result = interpreter(self.session).call(calls).await;
         self.session.resume(suspended, result).await
     }
 }
 
-pub(crate) fn describe_code(
+pub(crate) fn describe_routine_statement(
     session: &Session,
     catalog: &StatementCatalog,
-    code: &CodeStatement,
+    code: &RoutineStatement,
     known: &[Option<SqlType>],
-) -> Result<Described, SqlError> {
+) -> Result<StatementDescription, SqlError> {
     let planning = session.planning(catalog).with_types(known);
     let columns = match code {
-        CodeStatement::RunJob(call)
+        RoutineStatement::RunJob(call)
             if !catalog.has_procedure_for(call, &session.planning(catalog).with_types(known)) =>
         {
             planning.bind_call(call, registry::procedures(&call.name.name)).map(|_| None)?
         }
-        CodeStatement::Call(call) | CodeStatement::RunJob(call) => {
+        RoutineStatement::Call(call) | RoutineStatement::RunJob(call) => {
             let bound = planning.bind_call(call, &catalog.called_routines(&call.name)?)?;
-            output_columns(&Candidate::of_call(&bound.call)?.callee)
+            output_columns(&RoutineCandidate::of_call(&bound.call)?.callee)
         }
-        CodeStatement::Do(_) | CodeStatement::Define { .. } => None,
+        RoutineStatement::Do(_) | RoutineStatement::Define { .. } => None,
     };
     let mut known = known.to_vec();
     learn_of(&planning, &mut known);
-    Ok((or_texts(known), columns))
+    Ok((default_to_text(known), columns))
 }
 
-fn output_columns(callee: &Callee) -> Option<Vec<OutputColumn>> {
-    let Declared::Row(fields) = &callee.result else { return None };
-    let output = |(name, field): &(String, Type)| OutputColumn {
+fn output_columns(callee: &ResolvedRoutine) -> Option<Vec<OutputColumn>> {
+    let DeclarationType::Row(fields) = &callee.result else { return None };
+    let output = |(name, field): &(String, DatumType)| OutputColumn {
         // Drivers fetch from a cursor that they get as one.
         catalog_type: Some(CatalogType::Refcursor).filter(|cursor| field.name.as_deref() == Some(cursor.name())),
         ..column(name, if field.is_anonymous() { field.sql.stored() } else { field.sql.clone() })

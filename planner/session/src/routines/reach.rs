@@ -7,13 +7,13 @@ use std::collections::HashSet;
 use meridian_planner_binder::registry::{self, Volatility};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_plpgsql::cache::RoutineBody;
-use meridian_planner_syntax::routines::program::Sql;
-use meridian_planner_syntax::routines::reach::{Reach, raises_notices, statements_of};
+use meridian_planner_syntax::routines::program::EmbeddedSql;
+use meridian_planner_syntax::routines::reach::{ReferencedRelations, raises_notices, statements_of};
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{ConstraintKind, GeneratedKind};
 use meridian_proto::object::{ObjectKind, Trigger};
 
-use crate::dml::routine_host::{CodeEffects, RowCode};
+use crate::dml::routine_host::{RoutineEffects, RowRoutine};
 use crate::dml::table_keys::referring;
 
 /// Whether a trigger or its condition may read or write a table.
@@ -21,7 +21,7 @@ pub(super) fn may_reach(trigger: &Trigger, table: &Table, catalog: &StatementCat
     let body = catalog.callee_by_oid(trigger.function).and_then(|callee| RoutineBody::parse(&callee.routine));
     let Ok(RoutineBody::Program(program)) = body else { return true };
     let Some(statements) = statements_of(&program.block) else { return true };
-    let condition = trigger.condition.as_deref().map(Sql::expression);
+    let condition = trigger.condition.as_deref().map(EmbeddedSql::expression);
     statements.into_iter().chain(&condition).any(|sql| {
         reach_of(sql, catalog)
             .is_none_or(|reach| reach.names.iter().any(|name| may_lead_to(name, reach.writes, table, catalog)))
@@ -29,7 +29,7 @@ pub(super) fn may_reach(trigger: &Trigger, table: &Table, catalog: &StatementCat
 }
 
 /// Unlike [`may_reach`], this follows calls and views, and does not count the checks and actions of foreign keys.
-pub(super) fn reads_table(code: RowCode<'_>, table: &Table, catalog: &StatementCatalog) -> bool {
+pub(super) fn reads_table(code: RowRoutine<'_>, table: &Table, catalog: &StatementCatalog) -> bool {
     let mut open = volatile_routines(code, catalog);
     let mut seen: HashSet<u32> = open.iter().copied().collect();
     while let Some(oid) = open.pop() {
@@ -43,7 +43,7 @@ pub(super) fn reads_table(code: RowCode<'_>, table: &Table, catalog: &StatementC
 }
 
 /// The strongest effect that a volatile routine may have, also through other routines and views.
-pub(super) fn effects_of(code: RowCode<'_>, catalog: &StatementCatalog) -> CodeEffects {
+pub(super) fn effects_of(code: RowRoutine<'_>, catalog: &StatementCatalog) -> RoutineEffects {
     let open = RefCell::new(volatile_routines(code, catalog));
     let (mut seen, has_others) = (HashSet::new(), Cell::new(false));
     let note_call = |name: &str| {
@@ -56,10 +56,10 @@ pub(super) fn effects_of(code: RowCode<'_>, catalog: &StatementCatalog) -> CodeE
         if !seen.insert(oid) {
             continue;
         }
-        let Some(texts) = statements_in(oid, catalog) else { return CodeEffects::Writes };
+        let Some(texts) = statements_in(oid, catalog) else { return RoutineEffects::Writes };
         for text in texts {
-            let Some(reach) = Reach::of(&text, &note_call).filter(|reach| !reach.writes) else {
-                return CodeEffects::Writes;
+            let Some(reach) = ReferencedRelations::of(&text, &note_call).filter(|reach| !reach.writes) else {
+                return RoutineEffects::Writes;
             };
             open.borrow_mut().extend(views_of(&reach, catalog));
         }
@@ -68,16 +68,16 @@ pub(super) fn effects_of(code: RowCode<'_>, catalog: &StatementCatalog) -> CodeE
             has_others.get() || matches!(body, Ok(RoutineBody::Program(program)) if raises_notices(&program.block)),
         );
     }
-    if has_others.get() { CodeEffects::Other } else { CodeEffects::None }
+    if has_others.get() { RoutineEffects::Other } else { RoutineEffects::None }
 }
 
 /// The OIDs of the volatile routines that are called directly.
-fn volatile_routines(code: RowCode<'_>, catalog: &StatementCatalog) -> Vec<u32> {
+fn volatile_routines(code: RowRoutine<'_>, catalog: &StatementCatalog) -> Vec<u32> {
     let mut called = match code {
-        RowCode::Trigger(trigger) => vec![trigger.function],
-        RowCode::Routine(name) => routines_named(name, catalog),
-        RowCode::Expression(text) => {
-            with_calls(&Sql::expression(text).text, catalog).map(|(_, called)| called).unwrap_or_default()
+        RowRoutine::Trigger(trigger) => vec![trigger.function],
+        RowRoutine::Routine(name) => routines_named(name, catalog),
+        RowRoutine::Expression(text) => {
+            with_calls(&EmbeddedSql::expression(text).text, catalog).map(|(_, called)| called).unwrap_or_default()
         }
     };
     called.retain(|oid| catalog.callee_by_oid(*oid).is_ok_and(|callee| callee.routine.stability.is_none()));
@@ -108,16 +108,16 @@ fn objects_of(text: &str, table: &Table, catalog: &StatementCatalog) -> Option<V
 }
 
 /// The relations of a statement, and the OIDs of the routines that it calls.
-fn with_calls(text: &str, catalog: &StatementCatalog) -> Option<(Reach, Vec<u32>)> {
+fn with_calls(text: &str, catalog: &StatementCatalog) -> Option<(ReferencedRelations, Vec<u32>)> {
     let called = RefCell::new(Vec::new());
     let note_call = |name: &str| {
         called.borrow_mut().extend(routines_named(name, catalog));
         false
     };
-    Some((Reach::of(text, &note_call)?, called.take()))
+    Some((ReferencedRelations::of(text, &note_call)?, called.take()))
 }
 
-fn views_of(reach: &Reach, catalog: &StatementCatalog) -> Vec<u32> {
+fn views_of(reach: &ReferencedRelations, catalog: &StatementCatalog) -> Vec<u32> {
     let objects = catalog.overlay.objects_of(&catalog.view);
     let views =
         objects.filter(|object| matches!(object.kind, ObjectKind::View(_)) && reach.names.contains(&object.name));
@@ -130,8 +130,8 @@ fn routines_named(name: &str, catalog: &StatementCatalog) -> Vec<u32> {
     named.map(|object| object.oid).collect()
 }
 
-fn reach_of(sql: &Sql, catalog: &StatementCatalog) -> Option<Reach> {
-    Reach::of(&sql.text, &|name| catalog.has_routine(name))
+fn reach_of(sql: &EmbeddedSql, catalog: &StatementCatalog) -> Option<ReferencedRelations> {
+    ReferencedRelations::of(&sql.text, &|name| catalog.has_routine(name))
 }
 
 /// Whether a statement that names a relation may reach `table` by it. All schemas count, since a routine can change
@@ -158,5 +158,8 @@ fn has_effects(written: &Table, table: &Table, catalog: &StatementCatalog) -> bo
     catalog.has_triggers(written.id)
         || !referring(catalog, written.id).is_empty()
         || referring(catalog, table.id).iter().any(|(other, _)| other.id == written.id)
-        || defaults.chain(generated).chain(checks).any(|text| reach_of(&Sql::expression(text), catalog).is_none())
+        || defaults
+            .chain(generated)
+            .chain(checks)
+            .any(|text| reach_of(&EmbeddedSql::expression(text), catalog).is_none())
 }

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use datafusion::scalar::ScalarValue;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_catalog::statement_catalog::NamedTables;
 use meridian_planner_physical::source::FragmentSource;
 use meridian_planner_plpgsql::cache::RoutineCache;
@@ -20,21 +20,21 @@ use tokio_util::sync::CancellationToken;
 use crate::context::GatewayContext;
 use crate::dml::routine_host::PendingRows;
 use crate::dml::write_state::WriteState;
-use crate::query::cursors::{Cursors, WeakCursors};
-use crate::query::explain::Watched;
+use crate::query::cursors::{SessionCursors, WeakCursors};
+use crate::query::explain::ObservedPlans;
 use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
-use crate::transaction::open::{Extent, OpenTransaction};
+use crate::transaction::open::{OpenTransaction, TransactionExtent};
 
 /// Deepest nesting of calls and triggers. Each level holds a plan and its stack.
 const DEPTH_MAX: usize = 50;
 
-pub(crate) struct Code {
+pub(crate) struct RoutineState {
     pub(super) host: Arc<SessionHost>,
     /// The hosts that wait while the queries of cursors start.
     detached_hosts: Vec<Arc<SessionHost>>,
-    pub(super) level: Level,
-    pub(super) running: Running,
+    pub(super) level: NestingLevel,
+    pub(super) running: InnermostStatement,
     pub(super) cache: RoutineCaches,
     /// Source of the calling statement, in a session that only reads for a function.
     pub(super) source: Option<Arc<dyn FragmentSource>>,
@@ -42,7 +42,7 @@ pub(crate) struct Code {
 
 /// The rules for the running routine, which nested routines inherit.
 #[derive(Clone, Default)]
-pub(super) struct Level {
+pub(super) struct NestingLevel {
     pub depth: usize,
     pub trigger_depth: i32,
     /// Whether COMMIT and ROLLBACK are allowed.
@@ -63,12 +63,12 @@ pub(super) struct Level {
 
 /// State of the innermost running statement.
 #[derive(Default)]
-pub(super) struct Running {
+pub(super) struct InnermostStatement {
     /// Whether the statement fires triggers. The rewrite of a table by ALTER TABLE does not.
     pub may_fire: bool,
     /// Whether the transaction was opened for the statement's routines, and ends with the statement.
     pub owns_transaction: bool,
-    pub has_run_code: bool,
+    pub has_run_routine: bool,
     pub writes: WriteState,
     /// For the host of a constraint checker: the host of the functions that its statement has compiled.
     pub forked_from: Option<Arc<SessionHost>>,
@@ -76,39 +76,39 @@ pub(super) struct Running {
 
 #[derive(Default)]
 pub(super) struct RoutineCaches {
-    /// The cache of each [`Level::scope`].
+    /// The cache of each [`NestingLevel::scope`].
     pub by_scope: BTreeMap<Arc<[u32]>, RoutineCache>,
     pub set_config_count: u64,
 }
 
 /// A session that holds the transaction of another one, while that one waits for a plan.
-pub(super) type Borrower = tokio::sync::Mutex<Option<Session>>;
+pub(super) type BorrowingSession = tokio::sync::Mutex<Option<Session>>;
 
 /// The part of a session that the functions in its plans can reach.
 pub(super) struct SessionHost {
     pub gateway: Arc<GatewayContext>,
     pub expects_writes: AtomicBool,
     pub cursors: WeakCursors,
-    caller: Mutex<Caller>,
+    caller: Mutex<RoutineCaller>,
 }
 
 #[derive(Clone, Default)]
-pub(super) struct Caller {
+pub(super) struct RoutineCaller {
     pub cancel: CancellationToken,
-    pub level: Level,
-    pub borrower: Weak<Borrower>,
+    pub level: NestingLevel,
+    pub borrower: Weak<BorrowingSession>,
 }
 
 /// The state of a statement that waits for a routine.
-pub(super) struct Suspended {
-    level: Level,
-    running: Running,
+pub(super) struct SuspendedStatement {
+    level: NestingLevel,
+    running: InnermostStatement,
     named: NamedTables,
     pinned: Option<StatementSnapshot>,
-    watched: Watched,
+    observed_plans: ObservedPlans,
 }
 
-impl Level {
+impl NestingLevel {
     /// A routine inherits the role and settings that it does not set, so its compiled form depends on its callers.
     pub fn enter_scope(&mut self, oid: u32, is_definer: bool) {
         self.scope = self.scope.iter().copied().filter(|outer| *outer != oid).chain([oid]).collect();
@@ -127,18 +127,18 @@ impl RoutineCaches {
 }
 
 impl SessionHost {
-    pub fn caller(&self) -> MutexGuard<'_, Caller> {
+    pub fn caller(&self) -> MutexGuard<'_, RoutineCaller> {
         self.caller.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Code {
+impl RoutineState {
     /// Whether an enclosing statement is about to write rows of a table.
     pub(crate) fn is_changing(&self, table: TableId) -> bool {
         self.level.targets.contains(&table) || self.level.pending.iter().any(|(changed, _)| *changed == table)
     }
 
-    pub(crate) fn new(gateway: &Arc<GatewayContext>, cursors: &Cursors) -> Self {
+    pub(crate) fn new(gateway: &Arc<GatewayContext>, cursors: &SessionCursors) -> Self {
         let host = SessionHost {
             gateway: Arc::clone(gateway),
             expects_writes: false.into(),
@@ -148,8 +148,8 @@ impl Code {
         Self {
             host: Arc::new(host),
             detached_hosts: Vec::new(),
-            level: Level::default(),
-            running: Running::default(),
+            level: NestingLevel::default(),
+            running: InnermostStatement::default(),
             cache: RoutineCaches::default(),
             source: None,
         }
@@ -165,7 +165,7 @@ impl Code {
         (self.level, self.running, self.cache) = Default::default();
         self.detached_hosts.truncate(1);
         self.attach_host();
-        *self.host.caller() = Caller::default();
+        *self.host.caller() = RoutineCaller::default();
     }
 
     /// Whether the running statement is one of a routine or a DO block.
@@ -198,7 +198,11 @@ impl Code {
             gateway: Arc::clone(&self.host.gateway),
             expects_writes: false.into(),
             cursors: WeakCursors::default(),
-            caller: Mutex::new(Caller { cancel: stop.clone(), level: self.level.clone(), ..Caller::default() }),
+            caller: Mutex::new(RoutineCaller {
+                cancel: stop.clone(),
+                level: self.level.clone(),
+                ..RoutineCaller::default()
+            }),
         };
         self.detached_hosts.push(std::mem::replace(&mut self.host, Arc::new(host)));
     }
@@ -222,19 +226,19 @@ impl Session {
         statement: &Statement,
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         if self.hides_chunks() {
             Box::pin(self.empty_dropped_chunks(statement, cancel)).await?;
         }
         let may_fire = changes_rows(statement)
             || matches!(statement, Statement::CopyFrom(_) | Statement::Truncate { .. })
             || matches!(statement, Statement::CreateTableAs(create) if has_write(&create.query));
-        self.code.running = Running { may_fire, ..Running::default() };
-        self.code.host.expects_writes.store(false, Ordering::Relaxed);
-        self.code.host.caller().cancel = cancel.clone();
-        self.code.publish();
+        self.routine_state.running = InnermostStatement { may_fire, ..InnermostStatement::default() };
+        self.routine_state.host.expects_writes.store(false, Ordering::Relaxed);
+        self.routine_state.host.caller().cancel = cancel.clone();
+        self.routine_state.publish();
         match self.dispatch(statement, parameters, cancel).await {
-            copy @ Ok(Outcome::CopyIn(_)) => copy,
+            copy @ Ok(StatementOutcome::CopyIn(_)) => copy,
             result => self.end_statement(result).await,
         }
     }
@@ -244,17 +248,17 @@ impl Session {
         if self.transaction.is_none() {
             self.gateway.table_locks.end(self.pid);
             // The rows of a query are still to come, and may fail.
-            if result.is_err() || self.code.running.may_fire {
+            if result.is_err() || self.routine_state.running.may_fire {
                 self.notifications.finish(result.as_ref().err());
             }
         }
-        if !self.code.running.has_run_code {
+        if !self.routine_state.running.has_run_routine {
             return result;
         }
-        if self.code.level.depth == 0 {
-            self.code.cache.end_statement();
+        if self.routine_state.level.depth == 0 {
+            self.routine_state.cache.end_statement();
         }
-        if std::mem::take(&mut self.code.running).owns_transaction {
+        if std::mem::take(&mut self.routine_state.running).owns_transaction {
             self.end_implicit(result.is_ok()).await?;
         }
         result
@@ -262,46 +266,47 @@ impl Session {
 
     /// Gives the running statement a transaction, which its routines share.
     pub(super) fn share_transaction(&mut self) {
-        self.code.running.has_run_code = true;
+        self.routine_state.running.has_run_routine = true;
         self.evaluation.make_cautious();
         if self.transaction.is_none() {
             let named = self.named.clone();
-            self.open(Extent::Message);
+            self.open(TransactionExtent::Message);
             self.named = named;
-            self.code.running.owns_transaction = true;
+            self.routine_state.running.owns_transaction = true;
         }
         self.transaction.iter_mut().for_each(OpenTransaction::share);
     }
 
     /// Sets the running statement aside. The caller must pass the state to [`Self::resume`].
-    pub(super) fn suspend(&mut self, may_commit: bool) -> Result<Suspended, SqlError> {
-        if self.code.level.depth >= DEPTH_MAX {
+    pub(super) fn suspend(&mut self, may_commit: bool) -> Result<SuspendedStatement, SqlError> {
+        if self.routine_state.level.depth >= DEPTH_MAX {
             return Err(SqlError::new(STATEMENT_TOO_COMPLEX, "stack depth limit exceeded")
                 .with_hint(format!("Functions, procedures and triggers may nest at most {DEPTH_MAX} levels deep.")));
         }
         self.share_transaction();
-        let level = self.code.level.clone();
-        self.code.level = Level { depth: level.depth + 1, may_commit, ..level.clone() };
-        self.code.level.targets.extend(self.code.running.writes.target);
-        let pinned = self.transaction.as_mut().filter(|_| self.code.source.is_none()).and_then(|open| open.pin(None));
-        let running = std::mem::take(&mut self.code.running);
-        let watched = std::mem::take(&mut self.watched);
-        Ok(Suspended { level, running, named: self.named.clone(), pinned, watched })
+        let level = self.routine_state.level.clone();
+        self.routine_state.level = NestingLevel { depth: level.depth + 1, may_commit, ..level.clone() };
+        self.routine_state.level.targets.extend(self.routine_state.running.writes.target);
+        let pinned =
+            self.transaction.as_mut().filter(|_| self.routine_state.source.is_none()).and_then(|open| open.pin(None));
+        let running = std::mem::take(&mut self.routine_state.running);
+        let observed_plans = std::mem::take(&mut self.observed_plans);
+        Ok(SuspendedStatement { level, running, named: self.named.clone(), pinned, observed_plans })
     }
 
     pub(super) async fn resume<T>(
         &mut self,
-        suspended: Suspended,
+        suspended: SuspendedStatement,
         mut result: Result<T, SqlError>,
     ) -> Result<T, SqlError> {
         if result.is_ok() {
             result = Box::pin(self.dml().end_run(false)).await.and(result);
         }
-        self.transaction.iter_mut().for_each(OpenTransaction::settle);
-        let Suspended { level, running, named, pinned, watched } = suspended;
-        self.watched = watched;
-        (self.code.level, self.code.running, self.named) = (level, running, named);
-        self.code.publish();
+        self.transaction.iter_mut().for_each(OpenTransaction::absorb_deferred);
+        let SuspendedStatement { level, running, named, pinned, observed_plans } = suspended;
+        self.observed_plans = observed_plans;
+        (self.routine_state.level, self.routine_state.running, self.named) = (level, running, named);
+        self.routine_state.publish();
         if let Some(open) = self.transaction.as_mut().filter(|_| pinned.is_some()) {
             open.pin(pinned);
         }

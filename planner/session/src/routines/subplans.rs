@@ -11,16 +11,16 @@ use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::execute_stream;
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
-use meridian_planner_base::environment::Environment;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::canceled;
 use meridian_planner_base::outcome::RowStream;
-use meridian_planner_base::supervision::{Limits, block_on};
+use meridian_planner_base::supervision::{PlanningLimits, block_on};
 use meridian_planner_binder::tree::InlineLock;
 use meridian_planner_logical::subplan::SubplanRunner;
-use meridian_planner_physical::joins::{Options, prepare};
-use meridian_planner_physical::table::survey_tables;
-use meridian_planner_physical::texts::texts_of;
+use meridian_planner_physical::joins::{JoinStageOptions, prepare};
+use meridian_planner_physical::strings::stored_strings;
+use meridian_planner_physical::table::analyze_tables;
 use meridian_planner_plpgsql::executor::with_stack;
 use meridian_proto::sqlstate::INSUFFICIENT_RESOURCES;
 use tokio::sync::SemaphorePermit;
@@ -47,11 +47,11 @@ impl SubplanRunner for SessionHost {
     fn start<'a>(
         &'a self,
         plan: &'a LogicalPlan,
-        environment: &'a Environment,
+        environment: &'a StatementEnvironment,
     ) -> BoxFuture<'a, Result<RowStream, SqlError>> {
         let is_on = |name| environment.settings().is_on(name);
-        let options = Options {
-            leaves: is_on("meridian.enable_leaves"),
+        let options = JoinStageOptions {
+            uses_scan_strategies: is_on("meridian.enable_leaves"),
             pushes_joins: is_on("meridian.enable_join_pushdown"),
             cancel: self.caller().cancel.clone(),
         };
@@ -60,10 +60,10 @@ impl SubplanRunner for SessionHost {
         state.config_mut().options_mut().execution.target_partitions = 1;
         Box::pin(async move {
             if has_join(plan)? {
-                survey_tables(plan).await?;
+                analyze_tables(plan).await?;
             }
             let plan = prepare(state.query_planner().create_physical_plan(plan, &state).await?, options)?;
-            let tasks = self.gateway.tasks_for(texts_of(plan.as_ref()));
+            let tasks = self.gateway.tasks_for(stored_strings(plan.as_ref()));
             Ok(execute_stream(plan, tasks)?.map_err(SqlError::from).boxed())
         })
     }
@@ -88,7 +88,7 @@ impl SubplanRunner for SessionHost {
     fn block_on(&self, work: BoxFuture<'_, Result<(), SqlError>>) -> Result<(), SqlError> {
         let _blocked = (!IS_BLOCKED.get()).then(BlockedThread::try_new).transpose()?;
         let (cancel, pool) = (self.caller().cancel.clone(), Arc::clone(&self.gateway.runtime.memory_pool));
-        let limits = Limits { cancel: cancel.clone(), deadline: None, pool };
+        let limits = PlanningLimits { cancel: cancel.clone(), deadline: None, pool };
         block_on(limits.run(pin!(cancellable(&cancel, with_stack(work)))))?
     }
 }

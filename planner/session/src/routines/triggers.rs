@@ -6,12 +6,12 @@ use arrow::array::{ArrayRef, BooleanArray, RecordBatch, StringArray, new_null_ar
 use datafusion::common::utils::SingleRowListArrayBuilder;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::actor::role_name;
-use meridian_planner_catalog::routines::callee::{Callee, Declared};
-use meridian_planner_catalog::routines::datum::{Datum, Fields, Type};
+use meridian_planner_catalog::routines::callee::{DeclarationType, ResolvedRoutine};
+use meridian_planner_catalog::routines::datum::{Datum, DatumFields, DatumType};
 use meridian_planner_plpgsql::call::joined;
 use meridian_planner_plpgsql::frame::{CallFrame, FrameVariable, RecordValue, VariableValue};
 use meridian_planner_syntax::routines::expressions::TRIGGER_GRAMMAR;
-use meridian_planner_syntax::routines::program::Sql;
+use meridian_planner_syntax::routines::program::EmbeddedSql;
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::{Trigger, TriggerEvent};
@@ -22,9 +22,9 @@ use crate::dml::routine_host::{TriggerCall, TriggerRows};
 use crate::session::Session;
 
 /// A trigger that is ready to be called.
-struct Armed {
-    callee: Arc<Callee>,
-    condition: Option<Sql>,
+struct PreparedTrigger {
+    callee: Arc<ResolvedRoutine>,
+    condition: Option<EmbeddedSql>,
     /// OLD, NEW and the variables that describe the trigger.
     variables: Vec<FrameVariable>,
 }
@@ -36,8 +36,8 @@ impl Session {
         let decides = rows.is_some() && triggers.iter().all(|trigger| trigger.is_before);
         let armed = |trigger: &Trigger| {
             let callee = catalog.callee_by_oid(trigger.function)?;
-            let condition = TRIGGER_GRAMMAR.apply(|| trigger.condition.as_deref().map(Sql::expression));
-            Ok(Armed { callee, condition, variables: variables_of(trigger, table, event, &fields) })
+            let condition = TRIGGER_GRAMMAR.apply(|| trigger.condition.as_deref().map(EmbeddedSql::expression));
+            Ok(PreparedTrigger { callee, condition, variables: variables_of(trigger, table, event, &fields) })
         };
         let triggers = triggers.iter().map(armed).collect::<Result<Vec<_>, SqlError>>()?;
         // The action of a foreign key runs as the owner of its table, on which the caller needs no privilege.
@@ -47,18 +47,19 @@ impl Session {
             .transpose()?;
         let suspended = self.suspend(false)?;
         let caller = owner.map(|owner| {
-            self.code.level.enter_scope(table.id.0, true);
+            self.routine_state.level.enter_scope(table.id.0, true);
             self.switch_role(owner)
         });
-        self.code.level.node = None;
-        self.code.level.pending.extend(pending);
-        self.code.level.trigger_depth += i32::from(is_within_action);
-        let (gone, come) = rows.unzip();
+        self.routine_state.level.node = None;
+        self.routine_state.level.pending.extend(pending);
+        self.routine_state.level.trigger_depth += i32::from(is_within_action);
+        let (deleted, inserted) = rows.unzip();
         let fired = async {
             let mut results = Vec::new();
-            for row in 0..rows.map_or(1, |(gone, come)| gone.num_rows().max(come.num_rows())) {
-                let passed =
-                    self.fire_row(&triggers, record(&fields, gone, row), record(&fields, come, row), decides).await?;
+            for row in 0..rows.map_or(1, |(deleted, inserted)| deleted.num_rows().max(inserted.num_rows())) {
+                let passed = self
+                    .fire_row(&triggers, record(&fields, deleted, row), record(&fields, inserted, row), decides)
+                    .await?;
                 results.extend(decides.then_some(passed));
             }
             Ok(results)
@@ -79,12 +80,12 @@ impl Session {
     /// `decides`: each trigger returns the row for the next one, or NULL to skip it.
     async fn fire_row(
         &mut self,
-        triggers: &[Armed],
+        triggers: &[PreparedTrigger],
         old: RecordValue,
         mut new: RecordValue,
         decides: bool,
     ) -> Result<Option<Vec<Datum>>, SqlError> {
-        for Armed { callee, condition, variables } in triggers {
+        for PreparedTrigger { callee, condition, variables } in triggers {
             let mut frame =
                 CallFrame { callee: Some(Arc::clone(callee)), variables: variables.clone(), ..CallFrame::default() };
             (frame.variables[0].value, frame.variables[1].value) =
@@ -92,9 +93,9 @@ impl Session {
             if !interpreter(self).holds_if_any(&frame, condition.as_ref()).await? {
                 continue;
             }
-            self.code.level.trigger_depth += 1;
+            self.routine_state.level.trigger_depth += 1;
             interpreter(self).run_routine(callee, &mut frame).await?;
-            self.code.level.trigger_depth -= 1;
+            self.routine_state.level.trigger_depth -= 1;
             match frame.rows.pop() {
                 None if decides => return Ok(None),
                 Some(row) if decides && !new.is_null => {
@@ -115,7 +116,7 @@ fn stored_columns(table: &Table, rows: &[Vec<Datum>]) -> Result<Vec<ArrayRef>, S
     columns.collect()
 }
 
-fn record(fields: &Fields, rows: Option<&RecordBatch>, row: usize) -> RecordValue {
+fn record(fields: &DatumFields, rows: Option<&RecordBatch>, row: usize) -> RecordValue {
     let Some(rows) = rows.filter(|rows| row < rows.num_rows()) else { return RecordValue::null(fields) };
     let values = fields
         .iter()
@@ -124,13 +125,13 @@ fn record(fields: &Fields, rows: Option<&RecordBatch>, row: usize) -> RecordValu
     RecordValue { fields: Arc::clone(fields), values: values.collect(), is_null: false, of: None }
 }
 
-fn variables_of(trigger: &Trigger, table: &Table, event: TriggerEvent, fields: &Fields) -> Vec<FrameVariable> {
+fn variables_of(trigger: &Trigger, table: &Table, event: TriggerEvent, fields: &DatumFields) -> Vec<FrameVariable> {
     let text = |name, text: &str| FrameVariable::scalar(name, Datum::text(Some(text)));
     let arguments =
         SingleRowListArrayBuilder::new(Arc::new(StringArray::from(trigger.arguments.clone()))).build_list_array();
     vec![
-        FrameVariable::new("old", Declared::Row(Arc::clone(fields))),
-        FrameVariable::new("new", Declared::Row(Arc::clone(fields))),
+        FrameVariable::new("old", DeclarationType::Row(Arc::clone(fields))),
+        FrameVariable::new("new", DeclarationType::Row(Arc::clone(fields))),
         text("tg_name", &trigger.name),
         text("tg_when", trigger.timing()),
         text("tg_level", trigger.level()),
@@ -140,7 +141,7 @@ fn variables_of(trigger: &Trigger, table: &Table, event: TriggerEvent, fields: &
         text("tg_table_schema", &table.namespace),
         FrameVariable::scalar(
             "tg_relid",
-            Datum { of: Type::named("oid"), ..Datum::text(Some(&table.id.0.to_string())) },
+            Datum { of: DatumType::named("oid"), ..Datum::text(Some(&table.id.0.to_string())) },
         ),
         FrameVariable::scalar("tg_nargs", Datum::integer(trigger.arguments.len() as i32)),
         FrameVariable {

@@ -1,9 +1,9 @@
 //! Tests the system catalogs with queries that clients send.
 
-use super::Bench;
+use super::QueryHarness;
 
 fn rows(sql: &str) -> Vec<String> {
-    Bench::new().texts(sql)
+    QueryHarness::new().strings(sql)
 }
 
 /// Checks a query that returns one row with these columns.
@@ -12,7 +12,7 @@ fn check(columns: &str, expected: &str) {
 }
 
 fn fails(columns: &str, sqlstate: &str, message: &str) {
-    let error = Bench::new().error(&format!("SELECT {columns}"));
+    let error = QueryHarness::new().error(&format!("SELECT {columns}"));
     assert_eq!((error.sqlstate.as_str(), error.message.as_str()), (sqlstate, message), "{columns}");
 }
 
@@ -53,8 +53,9 @@ fn objects_are_read_and_written_by_their_names() {
 
 #[test]
 fn catalog_types_are_reported_to_clients() {
-    let (columns, _) =
-        Bench::new().rows("SELECT oid, relname, relkind, relowner::regrole, relacl, 1 FROM pg_class LIMIT 1").unwrap();
+    let (columns, _) = QueryHarness::new()
+        .rows("SELECT oid, relname, relkind, relowner::regrole, relacl, 1 FROM pg_class LIMIT 1")
+        .unwrap();
     let types: Vec<_> = columns.iter().map(|column| column.type_oid()).collect();
     assert_eq!(types, [26, 19, 18, 4096, 1009, 23]);
 }

@@ -9,33 +9,33 @@ use super::*;
 const FIRST: &str = "_timescaledb_internal._dist_hyper_1_100_chunk";
 
 /// A bench in which `metrics` has compression enabled, segmented by `host`.
-pub(super) fn compressing() -> Bench {
-    let mut bench = Bench::new();
+pub(super) fn compressing() -> QueryHarness {
+    let mut bench = QueryHarness::new();
     let table = Arc::clone(bench.catalog.view.table_by_name("public", "metrics").unwrap());
     let compression = Compression { segment_by: vec![ColumnId(2)], order_by: vec![OrderBy::newest_first(ColumnId(1))] };
     let hypertable = Hypertable { compression: Some(compression), ..table.hypertable().unwrap().clone() };
     let table = Table { kind: TableKind::Hypertable(hypertable), ..Table::clone(&table) };
     let altered = BTreeMap::from([(table.id, Arc::new(table))]);
-    bench.catalog.overlay = Arc::new(Overlay { altered, ..Overlay::default() });
+    bench.catalog.overlay = Arc::new(CatalogOverlay { altered, ..CatalogOverlay::default() });
     bench
 }
 
-pub(super) fn notices(bench: &Bench) -> Vec<String> {
+pub(super) fn notices(bench: &QueryHarness) -> Vec<String> {
     bench.environment.notices.lock().unwrap().take().into_iter().map(|notice| notice.message).collect()
 }
 
 #[track_caller]
-pub(super) fn refused(bench: &Bench, sql: &str, sqlstate: &str, message: &str) {
+pub(super) fn assert_rejected(bench: &QueryHarness, sql: &str, sqlstate: &str, message: &str) {
     let error = bench.error(sql);
     assert_eq!((error.sqlstate.as_str(), error.message.as_str()), (sqlstate, message), "{sql}");
 }
 
 #[test]
 fn chunks_are_shown_within_bounds_of_time() {
-    let bench = Bench::new();
-    let all = bench.texts("SELECT * FROM show_chunks('metrics')");
+    let bench = QueryHarness::new();
+    let all = bench.strings("SELECT * FROM show_chunks('metrics')");
     assert_eq!((all.len(), all[0].as_str()), (12, FIRST));
-    let count = |arguments: &str| bench.texts(&format!("SELECT count(*) FROM show_chunks({arguments})")).remove(0);
+    let count = |arguments: &str| bench.strings(&format!("SELECT count(*) FROM show_chunks({arguments})")).remove(0);
     for all in
         ["'public.metrics'", "'\"metrics\"'", "'METRICS'", "'metrics'::regclass", "20000", "relation => 'metrics'"]
     {
@@ -50,14 +50,14 @@ fn chunks_are_shown_within_bounds_of_time() {
     assert_eq!(count("'metrics', older_than => INTERVAL '1 day'"), "12");
     assert_eq!(count("'metrics', older_than => now() - INTERVAL '1 day'"), "12");
     assert_eq!(count("'metrics', newer_than => INTERVAL '1 month'"), "0");
-    assert_eq!(bench.texts("SELECT show_chunks('metrics', older_than => '1970-01-02') LIMIT 1"), [FIRST]);
-    assert_eq!(bench.texts("SELECT c FROM show_chunks('metrics') AS c WHERE c::text LIKE '%_100_%'"), [FIRST]);
+    assert_eq!(bench.strings("SELECT show_chunks('metrics', older_than => '1970-01-02') LIMIT 1"), [FIRST]);
+    assert_eq!(bench.strings("SELECT c FROM show_chunks('metrics') AS c WHERE c::text LIKE '%_100_%'"), [FIRST]);
 }
 
 #[test]
 fn show_chunks_errors_match_timescaledb() {
-    let bench = Bench::new();
-    let check = |sql: &str, sqlstate: &str, message: &str| refused(&bench, sql, sqlstate, message);
+    let bench = QueryHarness::new();
+    let check = |sql: &str, sqlstate: &str, message: &str| assert_rejected(&bench, sql, sqlstate, message);
     check("SELECT show_chunks('nowhere')", "42P01", "relation \"nowhere\" does not exist");
     check("SELECT show_chunks('a b')", "42602", "invalid name syntax: \"a b\"");
     check("SELECT show_chunks(NULL)", "42P01", "invalid hypertable or continuous aggregate");
@@ -76,43 +76,43 @@ fn show_chunks_errors_match_timescaledb() {
 #[test]
 fn chunks_are_compressed_and_decompressed_once() {
     let bench = compressing();
-    assert_eq!(bench.texts(&format!("SELECT compress_chunk('{FIRST}')")), [FIRST]);
-    refused(
+    assert_eq!(bench.strings(&format!("SELECT compress_chunk('{FIRST}')")), [FIRST]);
+    assert_rejected(
         &bench,
         &format!("SELECT compress_chunk('{FIRST}', false)"),
         "42710",
         "chunk \"_dist_hyper_1_100_chunk\" is already compressed",
     );
     let all = "SELECT compress_chunk(c, if_not_compressed => true) FROM show_chunks('metrics') c";
-    assert_eq!(bench.texts(all), bench.texts("SELECT show_chunks('metrics')"));
+    assert_eq!(bench.strings(all), bench.strings("SELECT show_chunks('metrics')"));
     assert_eq!(notices(&bench), ["chunk \"_dist_hyper_1_100_chunk\" is already compressed"]);
     assert_eq!(bench.source.compressed.lock().unwrap().len(), 12);
 
     let one = format!("SELECT decompress_chunk('{FIRST}', false)");
-    assert_eq!(bench.texts(&one), [FIRST]);
-    refused(&bench, &one, "55000", "chunk \"_dist_hyper_1_100_chunk\" is not compressed");
-    assert_eq!(bench.texts(&format!("SELECT decompress_chunk('{FIRST}', true)")), ["NULL"]);
+    assert_eq!(bench.strings(&one), [FIRST]);
+    assert_rejected(&bench, &one, "55000", "chunk \"_dist_hyper_1_100_chunk\" is not compressed");
+    assert_eq!(bench.strings(&format!("SELECT decompress_chunk('{FIRST}', true)")), ["NULL"]);
     assert_eq!(notices(&bench), ["chunk \"_dist_hyper_1_100_chunk\" is not compressed"]);
-    assert_eq!(bench.texts("SELECT count(decompress_chunk(c, true)) FROM show_chunks('metrics') c"), ["11"]);
-    assert_eq!(bench.texts("SELECT count(compress_chunk(show_chunks('metrics')))"), ["12"]);
-    assert_eq!(bench.texts("SELECT compress_chunk(NULL)"), ["NULL"]);
+    assert_eq!(bench.strings("SELECT count(decompress_chunk(c, true)) FROM show_chunks('metrics') c"), ["11"]);
+    assert_eq!(bench.strings("SELECT count(compress_chunk(show_chunks('metrics')))"), ["12"]);
+    assert_eq!(bench.strings("SELECT compress_chunk(NULL)"), ["NULL"]);
 }
 
 #[test]
 fn recompression_is_called_and_says_when_there_is_nothing_to_do() {
     let bench = compressing();
     let call = format!("CALL recompress_chunk('{FIRST}')");
-    refused(&bench, &call, "P0001", "call compress_chunk instead of recompress_chunk");
-    bench.texts(&format!("SELECT compress_chunk('{FIRST}')"));
-    refused(&bench, &call, "P0001", "nothing to recompress in chunk \"_dist_hyper_1_100_chunk\"");
-    bench.texts(&format!("CALL recompress_chunk('{FIRST}', if_not_compressed => true)"));
+    assert_rejected(&bench, &call, "P0001", "call compress_chunk instead of recompress_chunk");
+    bench.strings(&format!("SELECT compress_chunk('{FIRST}')"));
+    assert_rejected(&bench, &call, "P0001", "nothing to recompress in chunk \"_dist_hyper_1_100_chunk\"");
+    bench.strings(&format!("CALL recompress_chunk('{FIRST}', if_not_compressed => true)"));
     assert_eq!(notices(&bench), ["nothing to recompress in chunk \"_dist_hyper_1_100_chunk\""]);
 }
 
 #[test]
 fn only_chunks_of_tables_with_compression_are_compressed() {
-    let bench = Bench::new();
-    let check = |sql: &str, sqlstate: &str, message: &str| refused(&bench, sql, sqlstate, message);
+    let bench = QueryHarness::new();
+    let check = |sql: &str, sqlstate: &str, message: &str| assert_rejected(&bench, sql, sqlstate, message);
     check(&format!("SELECT compress_chunk('{FIRST}')"), "0A000", "compression not enabled on \"metrics\"");
     check("SELECT compress_chunk('metrics')", "42704", "chunk not found");
     let nowhere = "_timescaledb_internal._dist_hyper_1_999_chunk";
@@ -129,51 +129,51 @@ fn statistics_show_what_compression_saved() {
     let bench = compressing();
     let stats = "SELECT chunk_name, compression_status, before_compression_total_bytes, after_compression_total_bytes \
                  FROM chunk_compression_stats('metrics') ORDER BY chunk_name LIMIT 1";
-    assert_eq!(bench.texts(stats), ["_dist_hyper_1_100_chunk|Uncompressed|NULL|NULL"]);
-    bench.texts(&format!("SELECT compress_chunk('{FIRST}')"));
-    assert_eq!(bench.texts(stats), ["_dist_hyper_1_100_chunk|Compressed|1000|250"]);
+    assert_eq!(bench.strings(stats), ["_dist_hyper_1_100_chunk|Uncompressed|NULL|NULL"]);
+    bench.strings(&format!("SELECT compress_chunk('{FIRST}')"));
+    assert_eq!(bench.strings(stats), ["_dist_hyper_1_100_chunk|Compressed|1000|250"]);
     assert_eq!(
-        bench.texts("SELECT * FROM hypertable_compression_stats('metrics') ORDER BY node_name"),
+        bench.strings("SELECT * FROM hypertable_compression_stats('metrics') ORDER BY node_name"),
         ["6|1|1000|0|0|1000|250|0|0|250|dn2", "6|0|NULL|NULL|NULL|NULL|NULL|NULL|NULL|NULL|dn3"]
     );
-    assert_eq!(bench.texts("SELECT hypertable_size('metrics')"), ["11250"]);
-    assert_eq!(bench.texts("SELECT hypertable_size('hosts')"), ["NULL"]);
-    assert_eq!(bench.texts("SELECT approximate_row_count('metrics')"), ["480"]);
+    assert_eq!(bench.strings("SELECT hypertable_size('metrics')"), ["11250"]);
+    assert_eq!(bench.strings("SELECT hypertable_size('hosts')"), ["NULL"]);
+    assert_eq!(bench.strings("SELECT approximate_row_count('metrics')"), ["480"]);
     assert_eq!(
-        bench.texts("SELECT total_bytes, node_name FROM hypertable_detailed_size('metrics') ORDER BY node_name"),
+        bench.strings("SELECT total_bytes, node_name FROM hypertable_detailed_size('metrics') ORDER BY node_name"),
         ["5250|dn2", "6000|dn3", "0|NULL"]
     );
-    assert_eq!(bench.texts("SELECT sum(total_bytes), count(*) FROM chunks_detailed_size('metrics')"), ["11250|12"]);
-    assert_eq!(bench.texts("SELECT count(*) FROM chunks_detailed_size('hosts')"), ["0"]);
-    let off = Bench::new();
-    assert_eq!(off.texts("SELECT count(*) FROM chunk_compression_stats('metrics')"), ["0"]);
-    assert_eq!(off.texts("SELECT count(*) FROM hypertable_compression_stats('metrics')"), ["0"]);
+    assert_eq!(bench.strings("SELECT sum(total_bytes), count(*) FROM chunks_detailed_size('metrics')"), ["11250|12"]);
+    assert_eq!(bench.strings("SELECT count(*) FROM chunks_detailed_size('hosts')"), ["0"]);
+    let off = QueryHarness::new();
+    assert_eq!(off.strings("SELECT count(*) FROM chunk_compression_stats('metrics')"), ["0"]);
+    assert_eq!(off.strings("SELECT count(*) FROM hypertable_compression_stats('metrics')"), ["0"]);
 }
 
 #[test]
 fn views_show_hypertables_chunks_and_settings() {
     let bench = compressing();
-    bench.texts(&format!("SELECT compress_chunk('{FIRST}')"));
+    bench.strings(&format!("SELECT compress_chunk('{FIRST}')"));
     let hypertables = "SELECT hypertable_schema, hypertable_name, num_dimensions, num_chunks, compression_enabled, \
                        is_distributed, replication_factor FROM timescaledb_information.hypertables";
-    assert_eq!(bench.texts(hypertables), ["public|metrics|2|12|t|t|1"]);
+    assert_eq!(bench.strings(hypertables), ["public|metrics|2|12|t|t|1"]);
     let chunks = "SELECT chunk_schema || '.' || chunk_name, primary_dimension, primary_dimension_type, range_start, \
                   range_end, range_start_integer, data_nodes FROM timescaledb_information.chunks WHERE is_compressed";
     assert_eq!(
-        bench.texts(chunks),
+        bench.strings(chunks),
         [format!("{FIRST}|time|timestamp with time zone|1970-01-01 00:00:00+00|1970-01-02 00:00:00+00|NULL|{{dn2}}")]
     );
-    assert_eq!(bench.texts("SELECT count(*) FROM timescaledb_information.chunks WHERE NOT is_compressed"), ["11"]);
+    assert_eq!(bench.strings("SELECT count(*) FROM timescaledb_information.chunks WHERE NOT is_compressed"), ["11"]);
     let settings = "SELECT attname, segmentby_column_index, orderby_column_index, orderby_asc, orderby_nullsfirst \
                     FROM timescaledb_information.compression_settings";
-    assert_eq!(bench.texts(settings), ["host|1|NULL|NULL|NULL", "time|NULL|1|f|t"]);
+    assert_eq!(bench.strings(settings), ["host|1|NULL|NULL|NULL", "time|NULL|1|f|t"]);
     let dimensions = "SELECT dimension_number, column_name, column_type, dimension_type, time_interval, num_partitions \
                       FROM timescaledb_information.dimensions ORDER BY 1";
     assert_eq!(
-        bench.texts(dimensions),
+        bench.strings(dimensions),
         ["1|time|timestamp with time zone|Time|1 day|NULL", "2|host|text|Space|NULL|4"]
     );
-    assert_eq!(bench.texts("SELECT count(*) FROM timescaledb_information.data_nodes"), ["2"]);
+    assert_eq!(bench.strings("SELECT count(*) FROM timescaledb_information.data_nodes"), ["2"]);
     let error = bench.error("SELECT * FROM timescaledb_information.nothing");
     assert_eq!(error.message, "relation \"timescaledb_information.nothing\" does not exist");
 }

@@ -7,17 +7,17 @@ fn check(sql: &str, expected: &str) {
 }
 
 fn check_in(zone: &str, sql: &str, expected: &str) {
-    let bench = Bench::in_zone(zone);
-    assert_eq!(bench.texts(&format!("SELECT {sql}")), [expected], "{sql}");
+    let bench = QueryHarness::in_zone(zone);
+    assert_eq!(bench.strings(&format!("SELECT {sql}")), [expected], "{sql}");
 }
 
 fn fails(sql: &str, sqlstate: &str, message: &str) {
-    let error = Bench::new().error(&format!("SELECT {sql}"));
+    let error = QueryHarness::new().error(&format!("SELECT {sql}"));
     assert_eq!((error.sqlstate.as_str(), error.message.as_str()), (sqlstate, message), "{sql}");
 }
 
 fn type_of(sql: &str) -> String {
-    let (columns, _) = Bench::new().plan(&format!("SELECT {sql}")).unwrap();
+    let (columns, _) = QueryHarness::new().plan(&format!("SELECT {sql}")).unwrap();
     columns[0].sql_type.to_string()
 }
 
@@ -120,7 +120,7 @@ fn patterns_are_sqls() {
 #[test]
 fn errors_are_postgresqls() {
     let error = |sql: &str| {
-        let error = Bench::new().error(sql);
+        let error = QueryHarness::new().error(sql);
         (error.sqlstate, error.message)
     };
     let check =
@@ -150,7 +150,7 @@ fn errors_are_postgresqls() {
 #[test]
 fn columns_are_named_as_postgresql_names_them() {
     let names = |sql: &str| -> Vec<String> {
-        let (columns, _) = Bench::new().plan(sql).unwrap();
+        let (columns, _) = QueryHarness::new().plan(sql).unwrap();
         columns.into_iter().map(|column| column.name).collect()
     };
     assert_eq!(
@@ -183,7 +183,7 @@ fn session_functions_describe_the_session() {
 #[test]
 fn lists_of_tables_are_in_the_information_schema() {
     let sql = "SELECT table_schema, table_name FROM information_schema.tables WHERE table_schema = 'public' ORDER BY 2";
-    assert_eq!(Bench::new().texts(sql), ["public|hosts", "public|metrics"]);
+    assert_eq!(QueryHarness::new().strings(sql), ["public|hosts", "public|metrics"]);
 }
 
 #[test]
@@ -239,13 +239,13 @@ fn strings_compare_only_with_strings() {
 
 #[test]
 fn values_rows_get_a_common_type() {
-    let rows = |sql: &str| Bench::new().texts(sql);
+    let rows = |sql: &str| QueryHarness::new().strings(sql);
     assert_eq!(rows("VALUES (1.0::float8), (2.0), (3.5)"), ["1", "2", "3.5"]);
     assert_eq!(rows("VALUES (1), (2.5), (NULL)"), ["1", "2.5", "NULL"]);
     assert_eq!(rows("VALUES ('a'::varchar(3)), ('bcde')"), ["a", "bcde"]);
     assert_eq!(rows("SELECT x FROM (VALUES ('2024-01-01'::date), ('2024-01-02')) t(x)"), ["2024-01-01", "2024-01-02"]);
     assert_eq!(type_of("x FROM (VALUES (1.0::float8), (2.0)) t(x)"), "double precision");
-    let error = Bench::new().error("VALUES (1), (true)");
+    let error = QueryHarness::new().error("VALUES (1), (true)");
     assert_eq!(
         (error.sqlstate.as_str(), error.message.as_str()),
         ("42804", "VALUES types integer and boolean cannot be matched")
@@ -255,26 +255,26 @@ fn values_rows_get_a_common_type() {
 #[test]
 fn recursion_counts() {
     let sql = "WITH RECURSIVE r AS (SELECT 1 AS n UNION ALL SELECT n + 1 FROM r WHERE n < 4) SELECT n FROM r";
-    assert_eq!(Bench::new().texts(sql), ["1", "2", "3", "4"]);
+    assert_eq!(QueryHarness::new().strings(sql), ["1", "2", "3", "4"]);
     let sql =
         "WITH RECURSIVE r(t) AS (SELECT 'a' UNION ALL SELECT t || 'b' FROM r WHERE length(t) < 3) SELECT t FROM r";
-    assert_eq!(Bench::new().texts(sql), ["a", "ab", "abb"]);
+    assert_eq!(QueryHarness::new().strings(sql), ["a", "ab", "abb"]);
 }
 
 #[test]
 fn recursion_starts_from_each_outer_row() {
     let counted = "SELECT v.a, (WITH RECURSIVE r(n) AS (SELECT v.a UNION ALL SELECT n + 1 FROM r WHERE n < 3) \
                    SELECT sum(n) FROM r) FROM (VALUES (1), (2), (5)) v(a) ORDER BY 1";
-    assert_eq!(Bench::new().texts(counted), ["1|6", "2|5", "5|5"]);
+    assert_eq!(QueryHarness::new().strings(counted), ["1|6", "2|5", "5|5"]);
     let last = "SELECT v.a, (WITH RECURSIVE r(n, depth) AS (SELECT v.a, 0 UNION ALL \
                 SELECT s.x, depth + 1 FROM generate_series(1, 4) s(x), r WHERE s.x = r.n + v.b) \
                 SELECT n FROM r ORDER BY depth DESC LIMIT 1) FROM (VALUES (1, 1), (1, 2), (9, 1)) v(a, b) ORDER BY 1, v.b";
-    assert_eq!(Bench::new().texts(last), ["1|4", "1|3", "9|9"]);
+    assert_eq!(QueryHarness::new().strings(last), ["1|4", "1|3", "9|9"]);
 }
 
 #[test]
 fn series_are_tables_of_one_column() {
-    let rows = |sql: &str| Bench::in_zone("Europe/Berlin").texts(sql);
+    let rows = |sql: &str| QueryHarness::in_zone("Europe/Berlin").strings(sql);
     assert_eq!(rows("SELECT g FROM generate_series(1, 3) g"), ["1", "2", "3"]);
     assert_eq!(rows("SELECT x FROM generate_series(3, 1, -2) AS g(x)"), ["3", "1"]);
     assert_eq!(rows("SELECT generate_series(1, 2)"), ["1", "2"]);

@@ -5,7 +5,7 @@ use datafusion::physical_plan::displayable;
 
 use super::*;
 
-fn tree(bench: &Bench, sql: &str) -> String {
+fn tree(bench: &QueryHarness, sql: &str) -> String {
     let (_, plan) = bench.plan(sql).unwrap();
     displayable(plan.as_ref()).indent(false).to_string()
 }
@@ -53,45 +53,45 @@ const BY_FIRST_ROWS: &[&str] = &[
 
 #[test]
 fn distinct_on_gives_the_rows_of_the_aggregate() {
-    let (bench, mut plain) = (Bench::new(), Bench::new());
-    plain.catalog.leaves = false;
+    let (bench, mut plain) = (QueryHarness::new(), QueryHarness::new());
+    plain.catalog.uses_scan_strategies = false;
     for sql in BY_FIRST_ROWS {
         let (by_rows, by_aggregate) = (tree(&bench, sql), tree(&plain, sql));
         let reads_nothing = !by_rows.contains("RemoteScan");
         assert!(by_rows.contains("FirstRows") || reads_nothing, "{sql}\n{by_rows}");
         assert!(!by_aggregate.contains("FirstRows"), "{sql}\n{by_aggregate}");
-        assert_eq!(bench.texts(sql), plain.texts(sql), "{sql}\n{by_rows}");
+        assert_eq!(bench.strings(sql), plain.strings(sql), "{sql}\n{by_rows}");
     }
 }
 
 #[test]
 fn distinct_on_without_order_returns_any_row() {
-    let bench = Bench::new();
+    let bench = QueryHarness::new();
     let sql = "SELECT DISTINCT ON (host) host, time, v FROM metrics";
     assert!(tree(&bench, sql).contains("FirstRows"), "{}", tree(&bench, sql));
-    let rows = bench.texts(&format!("SELECT host, v FROM ({sql}) AS some ORDER BY host"));
+    let rows = bench.strings(&format!("SELECT host, v FROM ({sql}) AS some ORDER BY host"));
     assert_eq!(rows.len(), 8);
     assert_eq!(rows[7], "host_7|NULL");
 }
 
 #[test]
 fn order_by_must_begin_with_distinct_on_keys() {
-    let error = Bench::new().error("SELECT DISTINCT ON (host) host, v FROM metrics ORDER BY v, host");
+    let error = QueryHarness::new().error("SELECT DISTINCT ON (host) host, v FROM metrics ORDER BY v, host");
     let words = "SELECT DISTINCT ON expressions must match initial ORDER BY expressions";
     assert_eq!((error.sqlstate.as_ref(), error.message.as_str()), ("42P10", words));
 }
 
 #[test]
 fn shards_send_one_row_per_key() {
-    let bench = Bench::new();
-    assert_eq!(bench.texts(BY_FIRST_ROWS[0]).len(), 8);
+    let bench = QueryHarness::new();
+    assert_eq!(bench.strings(BY_FIRST_ROWS[0]).len(), 8);
     let sent = bench.source.returned.lock().unwrap().clone();
     assert!(sent.iter().sum::<usize>() <= 2 * 8, "by a new plan and by a cached one: {sent:?}");
 }
 
 #[test]
 fn rows_come_out_sorted_without_a_sort() {
-    let bench = Bench::new();
+    let bench = QueryHarness::new();
     let is_sorted_by_itself = |sql: &str| {
         let tree = tree(&bench, sql);
         assert!(tree.contains("FirstRows"), "{tree}");
@@ -106,7 +106,7 @@ fn rows_come_out_sorted_without_a_sort() {
 
 #[test]
 fn multi_row_aggregates_are_not_rewritten() {
-    let bench = Bench::new();
+    let bench = QueryHarness::new();
     for sql in [
         "SELECT DISTINCT host FROM metrics",
         "SELECT host, last(v, time) FROM metrics GROUP BY host",
@@ -122,7 +122,7 @@ fn multi_row_aggregates_are_not_rewritten() {
 
 #[test]
 fn explain_names_first_rows_on_both_sides() {
-    let bench = Bench::new();
+    let bench = QueryHarness::new();
     let lines = bench.explain(BY_FIRST_ROWS[0]).text().join("\n");
     for part in [
         "First Rows\n  Key: host\n",
@@ -139,7 +139,7 @@ fn explain_names_first_rows_on_both_sides() {
 
 #[test]
 fn parameters_of_a_cached_plan_change_the_rows() {
-    let bench = Bench::new();
+    let bench = QueryHarness::new();
     let sql = "SELECT DISTINCT ON (host) host, v FROM metrics WHERE time < $1 AND host <> $2 ORDER BY host, time DESC";
     let time = |us| ScalarValue::TimestampMicrosecond(Some(us), Some("UTC".into()));
     for (day, host, expected) in [(1, "host_1", 7), (2, "none", 8), (0, "host_1", 0)] {

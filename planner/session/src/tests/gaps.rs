@@ -6,12 +6,12 @@ use super::*;
 
 #[track_caller]
 fn check(sql: &str, expected: &[&str]) {
-    assert_eq!(Bench::new().texts(sql), expected, "{sql}");
+    assert_eq!(QueryHarness::new().strings(sql), expected, "{sql}");
 }
 
 #[track_caller]
-fn refused(sql: &str, sqlstate: &str, message: &str) {
-    let error = Bench::new().error(sql);
+fn assert_rejected(sql: &str, sqlstate: &str, message: &str) {
+    let error = QueryHarness::new().error(sql);
     assert_eq!((error.sqlstate.as_str(), error.message.as_str()), (sqlstate, message), "{sql}");
 }
 
@@ -96,7 +96,7 @@ fn bounds_are_found_in_conditions() {
 
 #[test]
 fn parameters_are_bounds() {
-    let bench = Bench::new();
+    let bench = QueryHarness::new();
     let sql = "SELECT time_bucket_gapfill('1 hour', time, $1, $2), avg(v) FROM metrics WHERE host = $3 GROUP BY 1";
     let time = |hours: i64| ScalarValue::TimestampMicrosecond(Some(hours * US_PER_DAY / 24), Some("UTC".into()));
     let (columns, plan) = bench.plan_with(sql, &[time(70), time(74), "host_1".into()]).unwrap();
@@ -245,7 +245,7 @@ fn interpolate_draws_a_line_between_rows() {
 fn queries_that_cannot_be_filled_get_timescaledbs_errors() {
     let from = "FROM (VALUES (1, 2), (3, 4)) m (t, v)";
     let refused = |select: &str, rest: &str, sqlstate: &str, message: &str| {
-        refused(&format!("SELECT {select} {from} {rest}"), sqlstate, message);
+        assert_rejected(&format!("SELECT {select} {from} {rest}"), sqlstate, message);
     };
     let invalid = |what: &str| format!("invalid time_bucket_gapfill argument: {what}");
     refused("time_bucket_gapfill(1, t)", "GROUP BY 1", "22023", START);
@@ -298,14 +298,14 @@ fn queries_that_cannot_be_filled_get_timescaledbs_errors() {
 
 #[test]
 fn the_order_of_filled_groups_needs_no_further_sort() {
-    let bench = Bench::new();
+    let bench = QueryHarness::new();
     let sql = "SELECT time_bucket_gapfill('1 day', time) AS day, host, avg(v) FROM metrics \
                WHERE time >= '1970-01-01' AND time < '1970-01-08' GROUP BY day, host ORDER BY host, day";
     let (_, plan) = bench.plan(sql).unwrap();
     let tree = displayable(plan.as_ref()).indent(false).to_string();
     assert!(tree.contains("GapFillExec") && tree.contains("RemoteScan"), "{tree}");
     assert_eq!(tree.split("GapFillExec").next().map(|above| above.contains("SortExec")), Some(false), "{tree}");
-    assert_eq!(bench.texts(sql).len(), 8 * 7);
+    assert_eq!(bench.strings(sql).len(), 8 * 7);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use datafusion::physical_plan::displayable;
 
 use super::*;
 
-fn tree(bench: &Bench, sql: &str) -> String {
+fn tree(bench: &QueryHarness, sql: &str) -> String {
     let (_, plan) = bench.plan(sql).unwrap();
     displayable(plan.as_ref()).indent(false).to_string()
 }
@@ -43,13 +43,13 @@ const MERGED: &[&str] = &[
 
 #[test]
 fn merge_and_sort_return_the_same_rows() {
-    let (bench, mut plain) = (Bench::new(), Bench::new());
-    plain.catalog.leaves = false;
+    let (bench, mut plain) = (QueryHarness::new(), QueryHarness::new());
+    plain.catalog.uses_scan_strategies = false;
     let mut others = Vec::new();
     for sql in MERGED {
         let (merged, sorted) = (tree(&bench, sql), tree(&plain, sql));
         assert!(!sorted.contains("MergeScan"), "{sql}\n{sorted}");
-        assert_eq!(bench.texts(sql), plain.texts(sql), "{sql}\n{merged}");
+        assert_eq!(bench.strings(sql), plain.strings(sql), "{sql}\n{merged}");
         // Below a join, partitions are not merged, since their number must stay.
         if !merged.contains("MergeScan") && !sql.contains("JOIN") {
             others.push(format!("{sql}\n{merged}"));
@@ -60,7 +60,7 @@ fn merge_and_sort_return_the_same_rows() {
 
 #[test]
 fn sorted_input_is_not_sorted_again() {
-    let bench = Bench::new();
+    let bench = QueryHarness::new();
     for sql in [
         "SELECT * FROM metrics ORDER BY host, time",
         "SELECT time, v FROM metrics WHERE host = 'host_1' ORDER BY time DESC LIMIT 10",
@@ -74,7 +74,7 @@ fn sorted_input_is_not_sorted_again() {
 
 #[test]
 fn other_orders_are_not_promised() {
-    let bench = Bench::new();
+    let bench = QueryHarness::new();
     for sql in [
         "SELECT * FROM metrics ORDER BY time DESC LIMIT 10",
         "SELECT * FROM metrics ORDER BY time, host LIMIT 10",
@@ -96,20 +96,20 @@ fn other_orders_are_not_promised() {
 
 #[test]
 fn a_limit_ends_each_shard() {
-    let bench = Bench::new();
-    let rows = bench.texts("SELECT host, time FROM metrics ORDER BY host, time LIMIT 3");
+    let bench = QueryHarness::new();
+    let rows = bench.strings("SELECT host, time FROM metrics ORDER BY host, time LIMIT 3");
     assert_eq!(
         rows,
         ["host_0|1970-01-01 00:00:00+00", "host_0|1970-01-01 01:00:00+00", "host_0|1970-01-01 02:00:00+00"]
     );
-    bench.texts("SELECT host, stddev(v) FROM metrics GROUP BY host ORDER BY host LIMIT 3");
+    bench.strings("SELECT host, stddev(v) FROM metrics GROUP BY host ORDER BY host LIMIT 3");
     let returned = bench.source.returned.lock().unwrap();
     assert!(returned.len() > 3 && returned.iter().all(|rows| *rows <= 3), "{returned:?}");
 }
 
 #[test]
 fn explain_shows_order_and_streaming_groups() {
-    let bench = Bench::new();
+    let bench = QueryHarness::new();
     let explained = |sql: &str| bench.explain(sql).text().join("\n");
     let rows = explained("SELECT v FROM metrics WHERE host = 'host_1' ORDER BY time DESC LIMIT 10");
     assert!(rows.contains("Merge Scan on metrics") && rows.contains("Merge Order: time DESC NULLS FIRST"), "{rows}");

@@ -4,7 +4,7 @@ use super::*;
 
 #[track_caller]
 fn check(sql: &str, expected: &[&str]) {
-    assert_eq!(Bench::new().texts(sql), expected, "{sql}");
+    assert_eq!(QueryHarness::new().strings(sql), expected, "{sql}");
 }
 
 #[test]
@@ -46,7 +46,7 @@ fn percentiles_are_near() {
          WHERE host = 'host_0' GROUP BY host",
         &["t|host_0"],
     );
-    let error = Bench::new().error("SELECT approx_percentile(1.5, percentile_agg(v)) FROM metrics");
+    let error = QueryHarness::new().error("SELECT approx_percentile(1.5, percentile_agg(v)) FROM metrics");
     assert_eq!(error.sqlstate, "22003");
-    assert_eq!(Bench::new().error("SELECT rate(v) FROM metrics").sqlstate, "42883");
+    assert_eq!(QueryHarness::new().error("SELECT rate(v) FROM metrics").sqlstate, "42883");
 }

@@ -5,19 +5,19 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::Refusal;
 use meridian_proto::sqlstate::{ADMIN_SHUTDOWN, DATABASE_DROPPED, TRANSACTION_RESOLUTION_UNKNOWN};
 
-use super::open::Extent;
-use super::temporary::Temporary;
+use super::open::TransactionExtent;
+use super::temporary::TemporaryTables;
 use crate::session::Session;
 
 impl Session {
     /// Fails if pending DDL was aborted. A view that was obtained before a successful check has all of it.
-    pub(crate) fn check_workspaces(&mut self) -> Result<(), SqlError> {
+    pub(crate) fn check_pending_ddl(&mut self) -> Result<(), SqlError> {
         let open = self.transaction.as_ref();
-        let has_lost_transaction = open.and_then(|open| open.workspace.as_ref()).is_some_and(|own| own.is_taken());
-        let is_alone = open.is_some_and(|open| open.extent == Extent::Statement);
+        let has_lost_transaction = open.and_then(|open| open.pending_ddl.as_ref()).is_some_and(|own| own.is_taken());
+        let is_alone = open.is_some_and(|open| open.extent == TransactionExtent::Statement);
         // The loss is remembered, since a rollback forgets the transaction's pending DDL.
         self.is_abandoned |=
-            self.temporary.as_ref().is_some_and(Temporary::is_taken) || (has_lost_transaction && !is_alone);
+            self.temporary.as_ref().is_some_and(TemporaryTables::is_taken) || (has_lost_transaction && !is_alone);
         if let Some(error) = self.reason_to_end() {
             return Err(error);
         }
@@ -28,19 +28,23 @@ impl Session {
         Ok(())
     }
 
-    /// Like [`Self::check_workspaces`]. A transaction with DDL asks the cluster, since this node's view may lag.
-    pub(crate) async fn check_workspaces_at_commit(&mut self) -> Result<(), SqlError> {
-        if self.transaction.as_ref().is_some_and(|open| open.workspace.is_some() && open.extent != Extent::Statement) {
+    /// Like [`Self::check_pending_ddl`]. A transaction with DDL asks the cluster, since this node's view may lag.
+    pub(crate) async fn check_pending_ddl_at_commit(&mut self) -> Result<(), SqlError> {
+        if self
+            .transaction
+            .as_ref()
+            .is_some_and(|open| open.pending_ddl.is_some() && open.extent != TransactionExtent::Statement)
+        {
             Box::pin(self.describing_catalog(true)).await?;
         }
-        self.check_workspaces()
+        self.check_pending_ddl()
     }
 
     /// The error with which the connection ends after a failed request, if it must end. The outcome of a commit that is
     /// unknown must be reported first, so the session ends with the next request then.
     pub fn fatal_after(&mut self, error: &SqlError) -> Option<SqlError> {
         let is_known = error.sqlstate != TRANSACTION_RESOLUTION_UNKNOWN;
-        self.check_workspaces().err().and(self.reason_to_end()).filter(|_| is_known)
+        self.check_pending_ddl().err().and(self.reason_to_end()).filter(|_| is_known)
     }
 
     fn reason_to_end(&self) -> Option<SqlError> {

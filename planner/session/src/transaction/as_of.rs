@@ -5,16 +5,16 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, AsArray, TimestampMicrosecondArray};
 use arrow::datatypes::TimestampMicrosecondType;
 use meridian_hyperfunctions::add_interval_in;
-use meridian_pgtypes::{Format, from_text, parse_interval, to_text};
+use meridian_pgtypes::{FormatSettings, from_text, parse_interval, to_text};
 use meridian_planner_base::error::SqlError;
-use meridian_planner_catalog::statement_catalog::Past;
+use meridian_planner_catalog::statement_catalog::AsOfState;
 use meridian_planner_logical::functions::session::clock_us;
-use meridian_planner_syntax::statement::{Isolation, TransactionModes};
+use meridian_planner_syntax::statement::{SqlIsolation, TransactionModes};
 use meridian_proto::sqlstate::{
     ACTIVE_SQL_TRANSACTION, DATETIME_FIELD_OVERFLOW, INVALID_PARAMETER_VALUE, NO_ACTIVE_SQL_TRANSACTION,
     SNAPSHOT_TOO_OLD,
 };
-use meridian_proto::time_mark::{NoMark, RESTORE_POINT_PREFIX, TimeMark};
+use meridian_proto::time_index::{RESTORE_POINT_PREFIX, TimeIndexEntry, TimeIndexGap};
 use meridian_proto::{SqlType, TimeUs};
 use tokio_util::sync::CancellationToken;
 
@@ -44,11 +44,11 @@ impl Session {
             Some(time) => TimeUs(time),
             None => self.past_time(text, now, &format)?,
         };
-        let found = cancellable(cancel, self.gateway.cluster.meta.mark_at(time, meta_deadline())).await?;
+        let found = cancellable(cancel, self.gateway.cluster.meta.time_entry_at(time, meta_deadline())).await?;
         self.read_at(found.map_err(|none| unknown_state(time, none, &format))?)
     }
 
-    fn past_time(&self, text: &str, now: i64, format: &Format) -> Result<TimeUs, SqlError> {
+    fn past_time(&self, text: &str, now: i64, format: &FormatSettings) -> Result<TimeUs, SqlError> {
         let time = match (from_text(&SqlType::Timestamptz, text.as_bytes(), format), parse_interval(text)) {
             (Ok(times), _) => times.as_primitive::<TimestampMicrosecondType>().value(0),
             (_, Ok(interval)) => add_interval_in(self.settings().time_zone().rules(), now, interval)
@@ -66,12 +66,12 @@ impl Session {
         Ok(TimeUs(time))
     }
 
-    /// Makes `mark` the snapshot of the open transaction.
-    pub(super) fn read_at(&mut self, mark: TimeMark) -> Result<(), SqlError> {
+    /// Makes `time_entry` the snapshot of the open transaction.
+    pub(super) fn read_at(&mut self, time_entry: TimeIndexEntry) -> Result<(), SqlError> {
         let role = self.role_name();
         let open = self.open_mut()?;
-        open.snapshot = Some((mark.snapshot, mark.version));
-        open.past = Some(Past { mark, unaltered: None, began_as: role.clone(), runs_as: role });
+        open.snapshot = Some((time_entry.snapshot, time_entry.version));
+        open.past = Some(AsOfState { time_entry, unaltered: None, began_as: role.clone(), runs_as: role });
         self.show_past_modes();
         Ok(())
     }
@@ -79,17 +79,17 @@ impl Session {
     /// The past snapshot with today's catalog, which has the routes and the privileges.
     pub(super) async fn past_snapshot(
         &mut self,
-        mut past: Past,
+        mut past: AsOfState,
         cancel: &CancellationToken,
     ) -> Result<StatementSnapshot, SqlError> {
         let (_, version, view) = cancellable(cancel, self.gateway.transactions.snapshot(meta_deadline())).await?;
         // The leader is asked after the view was taken, so its answer covers every change in the view.
         if past.unaltered.as_ref().is_none_or(|(known, _)| *known != view.version()) {
-            let asked = self.gateway.cluster.meta.unaltered_since(past.mark.version, meta_deadline());
+            let asked = self.gateway.cluster.meta.unaltered_since(past.time_entry.version, meta_deadline());
             past.unaltered = Some((view.version(), cancellable(cancel, asked).await?.into()));
         }
-        self.check_workspaces()?;
-        let (ts, open) = (past.mark.snapshot, self.open_mut()?);
+        self.check_pending_ddl()?;
+        let (ts, open) = (past.time_entry.snapshot, self.open_mut()?);
         open.past = Some(past);
         let command = open.next_command();
         self.note_snapshot();
@@ -100,11 +100,11 @@ impl Session {
     /// Makes the settings tell the modes. They decide nothing here, so `set_config` cannot lift the modes.
     fn show_past_modes(&self) {
         let mut settings = self.settings();
-        settings.assign(ISOLATION, Some(Isolation::RepeatableRead.name().to_owned()), true);
+        settings.assign(ISOLATION, Some(SqlIsolation::RepeatableRead.name().to_owned()), true);
         settings.assign(READ_ONLY, Some("on".to_owned()), true);
     }
 
-    pub(crate) fn past(&self) -> Option<&Past> {
+    pub(crate) fn past(&self) -> Option<&AsOfState> {
         self.transaction.as_ref().and_then(OpenTransaction::past)
     }
 
@@ -125,7 +125,7 @@ fn fixed_modes() -> SqlError {
     SqlError::new(ACTIVE_SQL_TRANSACTION, "a transaction AS OF SYSTEM TIME is always REPEATABLE READ and READ ONLY")
 }
 
-fn unknown_state(time: TimeUs, NoMark { earlier, later }: NoMark, format: &Format) -> SqlError {
+fn unknown_state(time: TimeUs, TimeIndexGap { earlier, later }: TimeIndexGap, format: &FormatSettings) -> SqlError {
     let detail = match (earlier.map(|at| shown(at, format)), later.map(|at| shown(at, format))) {
         (Some(earlier), Some(later)) => format!(
             "The nearest known times are {earlier} and {later}. Between them the meta group's leader changed, its disk \
@@ -138,7 +138,7 @@ fn unknown_state(time: TimeUs, NoMark { earlier, later }: NoMark, format: &Forma
         .with_hint("Choose another time, or get the table from a backup with restore_table().")
 }
 
-fn shown(time: TimeUs, format: &Format) -> String {
+fn shown(time: TimeUs, format: &FormatSettings) -> String {
     let times: ArrayRef =
         Arc::new(TimestampMicrosecondArray::from(vec![time.0]).with_data_type(SqlType::Timestamptz.arrow()));
     to_text(&SqlType::Timestamptz, &times, 0, format).unwrap_or_default()

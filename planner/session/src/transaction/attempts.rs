@@ -8,10 +8,10 @@ use datafusion::scalar::ScalarValue;
 use meridian_cluster::LockWait;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::evaluation::EvaluationState;
-use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_catalog::statement_catalog::NamedTables;
 use meridian_planner_logical::functions::session::clock_us;
-use meridian_planner_syntax::routines::statement::CodeStatement;
+use meridian_planner_syntax::routines::statement::RoutineStatement;
 use meridian_planner_syntax::statement::Statement;
 use meridian_planner_syntax::statements::roles::RoleStatement;
 use meridian_proto::CatalogVersion;
@@ -21,15 +21,15 @@ use meridian_proto::sqlstate::{
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::open::{Extent, OpenTransaction};
-use crate::query::lazy::EffectMark;
+use super::open::{OpenTransaction, TransactionExtent};
+use crate::query::lazy::EffectMarker;
 use crate::session::Session;
 use crate::stream::cancellable;
 
 /// Most attempts of a statement. Each writer of a contended row may win before this one does.
 const ATTEMPTS_MAX: u32 = 500;
 /// Attempts after which the commit record's chunk is asked for the transaction's status. Most conflicts end sooner.
-const ATTEMPTS_PER_QUESTION: u32 = 4;
+const ATTEMPTS_PER_STATUS_CHECK: u32 = 4;
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 /// Longest wait for a fence by a transaction that others may wait for, where no lock shows the wait to the search for
 /// deadlocks.
@@ -51,13 +51,13 @@ impl Session {
         statement: &Statement,
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         let rows_max = self.rows_wanted.take();
-        self.check_workspaces()?;
+        self.check_pending_ddl()?;
         if let Some(outcome) = self.dml().continue_run(statement, parameters, cancel).await? {
             return Ok(outcome);
         }
-        let ticket = clock_us().unsigned_abs();
+        let priority = clock_us().unsigned_abs();
         let outer_evaluation = self.evaluation.get();
         let effects = self.mark_effects();
         let earlier_irreversible_count = self.evaluation.irreversible_count();
@@ -65,10 +65,10 @@ impl Session {
         let outcome = match self.retry_policy(statement) {
             RetryPolicy::Once => Box::pin(self.attempt(statement, parameters, cancel)).await,
             policy => {
-                let outer = std::mem::replace(&mut self.ticket, ticket);
+                let outer = std::mem::replace(&mut self.priority, priority);
                 let outcome = Box::pin(self.repeat(policy, statement, parameters, &effects, cancel)).await;
-                self.gateway.transactions.end_turns(ticket);
-                self.ticket = outer;
+                self.gateway.transactions.leave_lock_queues(priority);
+                self.priority = outer;
                 outcome
             }
         };
@@ -121,12 +121,12 @@ impl Session {
             | Statement::Notify { .. }
             | Statement::DiscardTemporary => RetryPolicy::InTransaction,
             Statement::Role(role) if matches!(**role, RoleStatement::DropOwned { .. }) => RetryPolicy::InTransaction,
-            Statement::Code(code) if matches!(**code, CodeStatement::Define { .. }) => RetryPolicy::InTransaction,
+            Statement::Routine(code) if matches!(**code, RoutineStatement::Define { .. }) => RetryPolicy::InTransaction,
             Statement::CreateHypertable(call) if call.migrate_data => RetryPolicy::InTransaction,
             Statement::Begin { .. }
             | Statement::Call(..)
             | Statement::CloseCursor { .. }
-            | Statement::Code(_)
+            | Statement::Routine(_)
             | Statement::Commit { .. }
             | Statement::CreateHypertable(_)
             | Statement::Database(_)
@@ -139,7 +139,7 @@ impl Session {
             | Statement::Nothing { .. }
             | Statement::AlterWrapper
             | Statement::Prepare { .. }
-            | Statement::Refused(_)
+            | Statement::Rejected(_)
             | Statement::Release { .. }
             | Statement::Reset { .. }
             | Statement::Role(_)
@@ -160,9 +160,9 @@ impl Session {
         policy: RetryPolicy,
         statement: &Statement,
         parameters: &[ScalarValue],
-        effects: &EffectMark,
+        effects: &EffectMarker,
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         // A statement at a snapshot that others have chosen would meet the same conflict again.
         if self.keeps_snapshot() || self.transaction.as_ref().is_some_and(|open| open.pinned().is_some()) {
             return Box::pin(self.attempt_at_fixed_snapshot(statement, parameters, effects, cancel)).await;
@@ -171,7 +171,7 @@ impl Session {
         loop {
             attempts += 1;
             self.named = NamedTables::default();
-            let mark = self.transaction.as_mut().map(OpenTransaction::mark);
+            let mark = self.transaction.as_mut().map(OpenTransaction::rollback_point);
             let result = match (policy, &mark) {
                 (RetryPolicy::InTransaction, None) => Box::pin(self.run_alone(statement, parameters, cancel)).await,
                 _ => Box::pin(self.attempt(statement, parameters, cancel)).await,
@@ -184,9 +184,9 @@ impl Session {
             }
             self.cursors.end_since(effects.cursors);
             if let Some(mark) = mark {
-                Box::pin(self.go_back(mark)).await?;
+                Box::pin(self.undo_to(mark)).await?;
             }
-            cancellable(cancel, Box::pin(self.wait_for_turn(attempts))).await?;
+            cancellable(cancel, Box::pin(self.wait_for_fences(attempts))).await?;
         }
     }
 
@@ -195,12 +195,15 @@ impl Session {
         &mut self,
         statement: &Statement,
         parameters: &[ScalarValue],
-        effects: &EffectMark,
+        effects: &EffectMarker,
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         let is_reader = self.is_reader();
-        let mark =
-            self.transaction.as_mut().filter(|open| !is_reader && open.pinned().is_none()).map(OpenTransaction::mark);
+        let mark = self
+            .transaction
+            .as_mut()
+            .filter(|open| !is_reader && open.pinned().is_none())
+            .map(OpenTransaction::rollback_point);
         let result = Box::pin(self.attempt(statement, parameters, cancel)).await;
         let has_only_read =
             matches!(statement, Statement::Query(_)) && (is_reader || !self.evaluation.get().is_cautious);
@@ -210,7 +213,7 @@ impl Session {
         }
         self.cursors.end_since(effects.cursors);
         if let Some(mark) = mark {
-            self.go_back(mark).await?;
+            self.undo_to(mark).await?;
         }
         Box::pin(self.attempt(statement, parameters, cancel)).await
     }
@@ -220,17 +223,17 @@ impl Session {
         statement: &Statement,
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
-        self.open(Extent::Statement);
+    ) -> Result<StatementOutcome, SqlError> {
+        self.open(TransactionExtent::Statement);
         let result = self.attempt(statement, parameters, cancel).await;
         self.end_implicit(result.is_ok()).await?;
         result
     }
 
     /// Waits until no table of the statement is fenced by another transaction.
-    async fn wait_for_turn(&mut self, attempts: u32) -> Result<(), SqlError> {
+    async fn wait_for_fences(&mut self, attempts: u32) -> Result<(), SqlError> {
         // A transaction that was aborted meets its conflict in every attempt.
-        if attempts.is_multiple_of(ATTEMPTS_PER_QUESTION)
+        if attempts.is_multiple_of(ATTEMPTS_PER_STATUS_CHECK)
             && let Some(writes) = self.transaction.as_mut().and_then(|open| open.writes_mut().as_mut())
         {
             writes.check_not_aborted().await?;
@@ -241,13 +244,13 @@ impl Session {
         }
         let (gateway, wait, started) = (Arc::clone(&self.gateway), self.lock_wait(), Instant::now());
         let mut view = gateway.cluster.catalog.current();
-        while let Some(table) = self.claimed_by_other(&view) {
+        while let Some(table) = self.fenced_by_other(&view) {
             if let Some(writes) = self.transaction.as_mut().and_then(|open| open.writes_mut().as_mut()) {
                 if view.chunks_of(table).any(|chunk| writes.has_used(chunk.id))
-                    && view.claimant(table).is_some_and(|of| of.stages.is_none())
+                    && view.fence_owner(table).is_some_and(|of| of.intents.is_none())
                 {
                     // The transaction came just before the fence, so the fence's owner waits for it (R17).
-                    return self.check_unclaimed(&view);
+                    return self.check_unfenced(&view);
                 }
                 // The fence's owner has locked every chunk. Waiting for one of them lets a deadlock be found.
                 let chunk = view.chunks_of(table).map(|chunk| chunk.id).min();
@@ -261,7 +264,7 @@ impl Session {
                     ));
                 }
             }
-            self.wait_for_claimant(&view, table).await?;
+            self.wait_for_fence_owner(&view, table).await?;
             if matches!(wait, LockWait::AtMost(most) if started.elapsed() >= most) {
                 return Err(SqlError::new(LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout"));
             }

@@ -9,7 +9,7 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::DroppedChunk;
 use meridian_planner_syntax::statement::Statement;
 use meridian_planner_syntax::statements::writes::has_write;
-use meridian_proto::command::Command;
+use meridian_proto::command::MetaCommand;
 use meridian_proto::{ChunkId, TableId};
 use tokio_util::sync::CancellationToken;
 
@@ -61,15 +61,16 @@ impl Session {
         let OpenTransaction { writes, overlay, .. } = self.open_mut()?;
         let writes = writes.get_or_insert_with(|| gateway.begin(pid));
         writes.empty_chunks(&table, &chunks, stamp).await?;
-        let emptied =
-            |chunk| (chunk, DroppedChunk { table: table.id, is_hidden: false, pieces: writes.pieces_of(chunk) });
+        let emptied = |chunk| {
+            (chunk, DroppedChunk { table: table.id, is_hidden: false, write_batch_count: writes.batches_of(chunk) })
+        };
         Arc::make_mut(&mut overlay.dropped_chunks).extend(chunks.into_iter().map(emptied));
         Ok(())
     }
 
     pub(crate) fn hides_chunks(&mut self) -> bool {
         self.transaction.as_mut().is_some_and(|open| {
-            open.settle();
+            open.absorb_deferred();
             open.overlay.dropped_chunks.values().any(|of| of.is_hidden)
         })
     }
@@ -78,7 +79,7 @@ impl Session {
 impl OpenTransaction {
     pub(crate) fn hide_chunks(&mut self, table: TableId, chunks: Vec<ChunkId>) {
         for chunk in chunks {
-            let hidden = DroppedChunk { table, is_hidden: true, pieces: self.pieces_of(chunk) };
+            let hidden = DroppedChunk { table, is_hidden: true, write_batch_count: self.write_batch_count(chunk) };
             Arc::make_mut(&mut self.overlay.dropped_chunks).insert(chunk, hidden);
         }
     }
@@ -92,18 +93,23 @@ impl OpenTransaction {
 
     /// Adds the drops to the DDL of the commit. All rows must have been sent.
     pub(crate) fn drop_chunks_at_commit(&mut self) -> Result<(), SqlError> {
-        if self.overlay.dropped_chunks.iter().any(|(chunk, of)| of.is_hidden && of.pieces != self.pieces_of(*chunk)) {
+        if self
+            .overlay
+            .dropped_chunks
+            .iter()
+            .any(|(chunk, of)| of.is_hidden && of.write_batch_count != self.write_batch_count(*chunk))
+        {
             return Err(SqlError::unsupported(
                 "a statement cannot write into a chunk that its own trigger or function has dropped",
             ));
         }
-        let unused = self.dropped_by_table(|chunk, of| of.pieces == self.pieces_of(chunk));
-        self.ddl.extend(unused.into_iter().map(|(table, chunks)| Command::DropChunks { table, chunks }));
+        let unused = self.dropped_by_table(|chunk, of| of.write_batch_count == self.write_batch_count(chunk));
+        self.ddl.extend(unused.into_iter().map(|(table, chunks)| MetaCommand::DropChunks { table, chunks }));
         Ok(())
     }
 
-    fn pieces_of(&self, chunk: ChunkId) -> u32 {
-        self.writes.as_ref().map_or(0, |writes| writes.pieces_of(chunk))
+    fn write_batch_count(&self, chunk: ChunkId) -> u32 {
+        self.writes.as_ref().map_or(0, |writes| writes.batches_of(chunk))
     }
 
     fn dropped_by_table(&self, is_wanted: impl Fn(ChunkId, &DroppedChunk) -> bool) -> BTreeMap<TableId, Vec<ChunkId>> {

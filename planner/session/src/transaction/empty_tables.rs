@@ -13,7 +13,7 @@ use crate::stream::start;
 impl Session {
     /// Keeps rows out of a table until the commit. Returns its chunks with their epochs, or `None` if it has rows.
     /// A table without chunks is not fenced: the commit seals the chunks that it has got by then.
-    pub(crate) async fn claim_empty(
+    pub(crate) async fn fence_empty(
         &mut self,
         table: TableId,
         cancel: &CancellationToken,
@@ -34,7 +34,7 @@ impl Session {
     pub(crate) fn has_written_to(&self, table: TableId) -> bool {
         let writes = self.transaction.as_ref().and_then(|open| open.writes.as_ref());
         let view = self.gateway.cluster.catalog.current();
-        writes.is_some_and(|writes| view.chunks_of(table).any(|chunk| writes.pieces_of(chunk.id) > 0))
+        writes.is_some_and(|writes| view.chunks_of(table).any(|chunk| writes.batches_of(chunk.id) > 0))
     }
 
     /// Fails if the commit would drop rows. Later statements cannot add any, but one that was already running can.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::notifications::{ListenChange, SessionNotifications};
-use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::outcome::StatementOutcome;
 use meridian_proto::release::ClusterVersion;
 
 use crate::session::Session;
@@ -18,7 +18,7 @@ impl Session {
         Arc::clone(&self.notifications)
     }
 
-    pub(crate) async fn listen(&mut self, change: &ListenChange) -> Result<Outcome, SqlError> {
+    pub(crate) async fn listen(&mut self, change: &ListenChange) -> Result<StatementOutcome, SqlError> {
         let listens = matches!(change, ListenChange::Listen(_));
         if listens {
             // An older access node has no log of notifications to follow.
@@ -26,11 +26,11 @@ impl Session {
             view.cluster_version().require(ClusterVersion::SECOND, "LISTEN")?;
         }
         self.notifications.change(change.clone())?;
-        Ok(Outcome::Done { tag: if listens { "LISTEN" } else { "UNLISTEN" }.to_owned() })
+        Ok(StatementOutcome::Done { tag: if listens { "LISTEN" } else { "UNLISTEN" }.to_owned() })
     }
 
-    pub(crate) fn notify(&self, channel: &str, payload: &str) -> Result<Outcome, SqlError> {
+    pub(crate) fn notify(&self, channel: &str, payload: &str) -> Result<StatementOutcome, SqlError> {
         self.notifications.notify(self.pid, channel, payload)?;
-        Ok(Outcome::Done { tag: "NOTIFY".to_owned() })
+        Ok(StatementOutcome::Done { tag: "NOTIFY".to_owned() })
     }
 }

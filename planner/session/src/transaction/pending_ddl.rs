@@ -3,16 +3,16 @@
 
 use std::sync::Arc;
 
-use meridian_cluster::{CatalogView, OwnWorkspace};
+use meridian_cluster::{CatalogView, PendingDdlGuard};
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::{StatementCatalog, without_hidden};
 use meridian_proto::catalog::Table;
-use meridian_proto::command::{Command, Reply};
-use meridian_proto::object::{Object, ObjectKind};
+use meridian_proto::command::{CommandReply, MetaCommand};
+use meridian_proto::object::{ObjectKind, SchemaObject};
+use meridian_proto::pending_ddl::{PendingDdlStep, TableFence};
 use meridian_proto::schema::{Column, HIDDEN_PREFIX, TableSchema};
 use meridian_proto::sqlstate::INTERNAL_ERROR;
-use meridian_proto::workspace::{Claim, WorkspaceStep};
 use meridian_proto::{ChunkId, ColumnId, Refusal, SchemaVersion, TableId, Ts};
 use tokio_util::sync::CancellationToken;
 
@@ -24,11 +24,11 @@ use crate::stream::cancellable;
 
 impl OpenTransaction {
     /// Adds a command to those that are proposed at the commit, and shows its effect to later statements.
-    pub(crate) fn push(&mut self, view: &CatalogView, mut command: Command) {
+    pub(crate) fn push(&mut self, view: &CatalogView, mut command: MetaCommand) {
         let overlay = &mut self.overlay;
         match &mut command {
-            Command::AlterTable { table, from } => {
-                if overlay.created.contains(&table.id) || self.claimed.contains(&table.id) {
+            MetaCommand::AlterTable { table, from } => {
+                if overlay.created.contains(&table.id) || self.fenced.contains(&table.id) {
                     *from = SchemaVersion(0);
                 }
                 table.schema.columns.retain(|column| !column.is_hidden());
@@ -37,7 +37,7 @@ impl OpenTransaction {
                 shown.schema.columns.extend(before.filter(|column| column.is_hidden()).cloned());
                 overlay.altered.insert(table.id, Arc::new(shown));
             }
-            Command::DropTable { namespace, name, .. } => {
+            MetaCommand::DropTable { namespace, name, .. } => {
                 if let Some(table) = overlay.find(view, namespace, name) {
                     let owned = overlay.objects_of(view).filter(|object| object.owning_table() == Some(table.id));
                     let owned: Vec<u32> = owned.map(|object| object.oid).collect();
@@ -45,15 +45,15 @@ impl OpenTransaction {
                     overlay.dropped.push(table.id);
                 }
             }
-            Command::CreateObject { object, .. } | Command::AlterObject(object) => {
+            MetaCommand::CreateObject { object, .. } | MetaCommand::AlterObject(object) => {
                 overlay.objects.retain(|other| other.oid != object.oid);
                 overlay.objects.push(Arc::new(object.clone()));
             }
-            Command::DropObject { oid } => overlay.dropped_objects.push(*oid),
-            Command::SetProgress { view, progress, .. } => drop(overlay.refreshed.insert(*view, progress.clone())),
-            Command::SetComment(comment) => overlay.comments.push(comment.clone()),
-            Command::ChangeDatabase(change) => overlay.database_changes.push(change.clone()),
-            Command::ChangeAccess { object, change } => overlay.note_access(view, object, *change),
+            MetaCommand::DropObject { oid } => overlay.dropped_objects.push(*oid),
+            MetaCommand::SetProgress { view, progress, .. } => drop(overlay.refreshed.insert(*view, progress.clone())),
+            MetaCommand::SetComment(comment) => overlay.comments.push(comment.clone()),
+            MetaCommand::ChangeDatabase(change) => overlay.database_changes.push(change.clone()),
+            MetaCommand::ChangeAccess { object, change } => overlay.note_access(view, object, *change),
             _ => {}
         }
         self.ddl.push(command);
@@ -62,7 +62,7 @@ impl OpenTransaction {
 
 impl Session {
     /// Keeps a command for the commit.
-    pub(crate) fn keep(&mut self, command: Command) -> Result<(), SqlError> {
+    pub(crate) fn queue_ddl(&mut self, command: MetaCommand) -> Result<(), SqlError> {
         let view = self.gateway.cluster.catalog.current();
         self.open_mut()?.overlay.temporary = self.temporary.as_ref().map(|temporary| temporary.namespace());
         self.open_mut()?.push(&view, command);
@@ -70,21 +70,24 @@ impl Session {
     }
 
     /// Keeps a table's new definition for the commit. Changed columns must be [stored](Self::store_columns) next.
-    pub(crate) fn keep_table(&mut self, table: Table) -> Result<(), SqlError> {
-        self.keep(Command::AlterTable { from: table.schema.version, table: Box::new(table) })
+    pub(crate) fn queue_table(&mut self, table: Table) -> Result<(), SqlError> {
+        self.queue_ddl(MetaCommand::AlterTable { from: table.schema.version, table: Box::new(table) })
     }
 
     /// OID of the transaction's pending DDL, which is opened at its first use.
-    pub(crate) async fn workspace(&mut self) -> Result<u32, SqlError> {
-        if let Some(workspace) = &self.open_mut()?.workspace {
-            return Ok(workspace.oid());
+    pub(crate) async fn pending_ddl(&mut self) -> Result<u32, SqlError> {
+        if let Some(pending_ddl) = &self.open_mut()?.pending_ddl {
+            return Ok(pending_ddl.oid());
         }
-        let workspace = self.gateway.transactions.open_workspace(self.gateway.node).await?;
-        Ok(self.open_mut()?.workspace.insert(workspace).oid())
+        let pending_ddl = self.gateway.transactions.open_pending_ddl(self.gateway.node).await?;
+        Ok(self.open_mut()?.pending_ddl.insert(pending_ddl).oid())
     }
 
     /// Applies a command that changes only the transaction's own part of the catalog. Returns the view after it.
-    pub(crate) async fn propose_private(&mut self, command: Command) -> Result<(Reply, Arc<CatalogView>), SqlError> {
+    pub(crate) async fn propose_private(
+        &mut self,
+        command: MetaCommand,
+    ) -> Result<(CommandReply, Arc<CatalogView>), SqlError> {
         let cluster = &self.gateway.cluster;
         let (reply, version) = cluster.meta.propose(command, meta_deadline()).await.map_err(Refusal::not_applied)?;
         Ok((reply, cluster.catalog.wait_for(version, meta_deadline()).await?))
@@ -92,8 +95,8 @@ impl Session {
 
     /// The first of `count` new OIDs.
     pub(crate) async fn allocate_oids(&mut self, count: usize) -> Result<u32, SqlError> {
-        match self.propose_private(Command::AllocateOids { count: count as u32 }).await? {
-            (Reply::Oid(first), _) => Ok(first),
+        match self.propose_private(MetaCommand::AllocateOids { count: count as u32 }).await? {
+            (CommandReply::Oid(first), _) => Ok(first),
             _ => Err(SqlError::new(INTERNAL_ERROR, "the catalog returned no OID")),
         }
     }
@@ -109,7 +112,7 @@ impl Session {
         self.keep_writers_out(table, cancel).await?;
         let (gateway, wait) = (Arc::clone(&self.gateway), self.lock_wait());
         let view = gateway.cluster.catalog.current();
-        self.check_unclaimed(&view)?;
+        self.check_unfenced(&view)?;
         let mut chunks: Vec<ChunkId> = view.chunks_of(table).map(|chunk| chunk.id).collect();
         chunks.sort_unstable();
         let pid = self.pid;
@@ -128,14 +131,14 @@ impl Session {
         let dropped = || Refusal::Conflict(format!("table {id} was dropped"));
         let stored = view.stored_table(id).ok_or_else(dropped)?;
         let open = self.open_mut()?;
-        let is_own = open.overlay.created.contains(&id) || open.claimed.contains(&id);
+        let is_own = open.overlay.created.contains(&id) || open.fenced.contains(&id);
         let table = open.overlay.altered.get(&id).or(view.table(id)).cloned().ok_or_else(dropped)?;
         let (mut table, columns) = fitted(table, &stored);
         if !is_own || columns != fitted(Arc::clone(&stored), &stored).1 {
             let version = if is_own { stored.schema.version } else { table.schema.version };
-            let step = WorkspaceStep::Claim(Claim { table: id, schema: TableSchema { version, columns } });
-            let oid = self.workspace().await?;
-            (_, view) = self.propose_private(Command::Workspace { oid, step }).await?;
+            let step = PendingDdlStep::Fence(TableFence { table: id, schema: TableSchema { version, columns } });
+            let oid = self.pending_ddl().await?;
+            (_, view) = self.propose_private(MetaCommand::PendingDdl { oid, step }).await?;
         }
         table.schema.version = view.stored_table(id).ok_or_else(dropped)?.schema.version;
         let name = path(&table);
@@ -144,7 +147,7 @@ impl Session {
         if is_own {
             return Ok(());
         }
-        open.claimed.push(id);
+        open.fenced.push(id);
         let kept = open.snapshot.map(|(snapshot, _)| snapshot);
         self.lock_table(id, kept, cancel).await?;
         if kept.is_some() {
@@ -174,21 +177,21 @@ impl Session {
     /// Brings the stored columns back in line after the transaction was partly rolled back.
     pub(crate) async fn restore_stored_columns(&mut self) -> Result<(), SqlError> {
         let view = self.gateway.cluster.catalog.current();
-        let OpenTransaction { overlay, claimed, .. } = self.open_mut()?;
+        let OpenTransaction { overlay, fenced, .. } = self.open_mut()?;
         let dimensions = |table: Option<&Arc<Table>>| Some(table?.hypertable()?.space.clone());
         if overlay.created.iter().any(|id| dimensions(overlay.altered.get(id)) != dimensions(view.table(*id))) {
             return Err(SqlError::unsupported(
                 "cannot roll back to a savepoint between CREATE TABLE and the table's dimensions",
             ));
         }
-        for id in [&overlay.created[..], claimed].concat() {
+        for id in [&overlay.created[..], fenced].concat() {
             self.store_columns(id, &CancellationToken::new()).await?;
         }
         Ok(())
     }
 
     /// Gives a transaction with DDL and written or locked rows the pending DDL entry that joins them in one commit.
-    pub(crate) async fn prepare_workspace(&mut self) -> Result<(), SqlError> {
+    pub(crate) async fn prepare_pending_ddl(&mut self) -> Result<(), SqlError> {
         let view = self.gateway.cluster.catalog.current();
         let open = self.open_mut()?;
         if open.ddl.is_empty()
@@ -202,23 +205,23 @@ impl Session {
         for id in sealed {
             self.store_columns(id, &CancellationToken::new()).await?;
         }
-        self.workspace().await.map(drop)
+        self.pending_ddl().await.map(drop)
     }
 
     /// A table of the statement that another transaction has fenced.
-    pub(crate) fn claimed_by_other(&self, view: &CatalogView) -> Option<TableId> {
-        view.workspaces().find(|workspace| !workspace.claims.is_empty()).filter(|_| !self.is_reader())?;
-        let own = self.transaction.as_ref().and_then(|open| open.workspace.as_ref()).map(OwnWorkspace::oid);
+    pub(crate) fn fenced_by_other(&self, view: &CatalogView) -> Option<TableId> {
+        view.pending_ddls().find(|pending_ddl| !pending_ddl.fences.is_empty()).filter(|_| !self.is_reader())?;
+        let own = self.transaction.as_ref().and_then(|open| open.pending_ddl.as_ref()).map(PendingDdlGuard::oid);
         self.named
             .ids()
             .into_iter()
-            .find(|table| view.claimant(*table).is_some_and(|workspace| Some(workspace.oid) != own))
+            .find(|table| view.fence_owner(*table).is_some_and(|pending_ddl| Some(pending_ddl.oid) != own))
     }
 
     /// Fails with 40001 if the statement must wait for a schema change.
-    pub(crate) fn check_unclaimed(&self, view: &CatalogView) -> Result<(), SqlError> {
+    pub(crate) fn check_unfenced(&self, view: &CatalogView) -> Result<(), SqlError> {
         self.check_replayed(view)?;
-        let Some(table) = self.claimed_by_other(view).and_then(|id| view.table(id)) else { return Ok(()) };
+        let Some(table) = self.fenced_by_other(view).and_then(|id| view.table(id)) else { return Ok(()) };
         Err(Refusal::Conflict(format!("table \"{}\" is changed by another transaction", table.name)).into())
     }
 
@@ -257,7 +260,7 @@ fn fitted(table: Arc<Table>, stored: &Table) -> (Table, Vec<Column>) {
 }
 
 /// The table and column that own a sequence.
-pub(crate) fn sequence_owner(object: &Object) -> Option<(TableId, ColumnId)> {
+pub(crate) fn sequence_owner(object: &SchemaObject) -> Option<(TableId, ColumnId)> {
     match &object.kind {
         ObjectKind::Sequence(sequence) => sequence.owner,
         _ => None,

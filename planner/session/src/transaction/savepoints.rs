@@ -2,15 +2,15 @@
 //! the rows that they received since the savepoint.
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_base::table_locks::next_number;
 use meridian_proto::sqlstate::{INVALID_SAVEPOINT_SPECIFICATION, NO_ACTIVE_SQL_TRANSACTION};
 use meridian_proto::{CommandId, Refusal};
 
-use super::open::{Health, OpenTransaction, end_pending};
-use crate::dml::constraint_checker::Replaced;
+use super::open::{OpenTransaction, TransactionHealth, end_pending};
+use crate::dml::constraint_checker::ReplacedRows;
 use crate::session::Session;
-use crate::transaction::saved_state::{Mark, Savepoint};
+use crate::transaction::saved_state::{RollbackPoint, Savepoint};
 
 fn outside(what: &str) -> SqlError {
     SqlError::new(NO_ACTIVE_SQL_TRANSACTION, format!("{what} can only be used in transaction blocks"))
@@ -21,38 +21,39 @@ impl Session {
         self.transaction.as_mut().filter(|open| open.is_block()).ok_or_else(|| outside(what))
     }
 
-    pub(crate) fn savepoint(&mut self, name: &str) -> Result<Outcome, SqlError> {
+    pub(crate) fn savepoint(&mut self, name: &str) -> Result<StatementOutcome, SqlError> {
         let (settings, cursors) = (self.settings().clone(), self.cursors.mark());
         let open = self.block("SAVEPOINT")?;
-        let savepoint = Savepoint { name: name.to_owned(), mark: open.mark(), settings, cursors };
+        let savepoint = Savepoint { name: name.to_owned(), rollback_point: open.rollback_point(), settings, cursors };
         open.savepoints.push(savepoint);
-        Ok(Outcome::Done { tag: "SAVEPOINT".to_owned() })
+        Ok(StatementOutcome::Done { tag: "SAVEPOINT".to_owned() })
     }
 
     /// Removes the savepoint and all later ones. The changes since then are kept.
-    pub(crate) fn release(&mut self, name: &str) -> Result<Outcome, SqlError> {
+    pub(crate) fn release(&mut self, name: &str) -> Result<StatementOutcome, SqlError> {
         let open = self.block("RELEASE SAVEPOINT")?;
         let place = open.savepoint(name)?;
         open.savepoints.truncate(place);
-        Ok(Outcome::Done { tag: "RELEASE".to_owned() })
+        Ok(StatementOutcome::Done { tag: "RELEASE".to_owned() })
     }
 
     /// Undoes all changes since the savepoint. The savepoint itself is kept, and can be used again.
-    pub(crate) async fn rollback_to(&mut self, name: &str) -> Result<Outcome, SqlError> {
+    pub(crate) async fn rollback_to(&mut self, name: &str) -> Result<StatementOutcome, SqlError> {
         let open = self.block("ROLLBACK TO SAVEPOINT")?;
         let place = open.savepoint(name)?;
         let savepoint = &open.savepoints[place];
-        let (mark, settings, cursors) = (savepoint.mark.clone(), savepoint.settings.clone(), savepoint.cursors);
+        let (mark, settings, cursors) =
+            (savepoint.rollback_point.clone(), savepoint.settings.clone(), savepoint.cursors);
         open.savepoints.truncate(place + 1);
-        self.go_back(mark).await?;
-        self.open_mut()?.health = Health::Sound;
-        self.settings().go_back_to(settings);
+        self.undo_to(mark).await?;
+        self.open_mut()?.health = TransactionHealth::Active;
+        self.settings().roll_back_to(settings);
         self.cursors.end_since(cursors);
-        Ok(Outcome::Done { tag: "ROLLBACK".to_owned() })
+        Ok(StatementOutcome::Done { tag: "ROLLBACK".to_owned() })
     }
 
     /// Undoes the rows and the DDL since a rollback point.
-    pub(crate) async fn go_back(&mut self, mark: Mark) -> Result<(), SqlError> {
+    pub(crate) async fn undo_to(&mut self, mark: RollbackPoint) -> Result<(), SqlError> {
         let Some(open) = &mut self.transaction else { return Ok(()) };
         // A COPY that is dropped while it checks keys takes the transaction's writes with it.
         if mark.had_writes && open.writes.is_none() {
@@ -65,7 +66,7 @@ impl Session {
         open.overlay = mark.overlay;
         open.deferral.modes = mark.constraints;
         open.replaced_mut().iter_mut().for_each(|replaced| replaced.roll_back_to(mark.replaced_count));
-        if let Some(writes) = open.writes.take_if(|_| !mark.had_writes && open.claimed.is_empty()) {
+        if let Some(writes) = open.writes.take_if(|_| !mark.had_writes && open.fenced.is_empty()) {
             writes.abort().await;
         }
         if let Some(writes) = &mut open.writes {
@@ -78,7 +79,7 @@ impl Session {
 
     /// Releases the table locks since a failed transaction's last savepoint. Without one, all its locks end.
     pub(crate) async fn unlock_after_error(&mut self) {
-        match self.transaction.as_ref().and_then(|open| open.savepoints.last()).map(|last| last.mark.number) {
+        match self.transaction.as_ref().and_then(|open| open.savepoints.last()).map(|last| last.rollback_point.number) {
             // ROLLBACK TO tries again.
             Some(mark) => drop(self.unlock_tables_since(mark).await),
             None => {
@@ -90,13 +91,13 @@ impl Session {
 }
 
 impl OpenTransaction {
-    pub(crate) fn mark(&mut self) -> Mark {
-        self.settle();
-        Mark {
+    pub(crate) fn rollback_point(&mut self) -> RollbackPoint {
+        self.absorb_deferred();
+        RollbackPoint {
             ddl_count: self.ddl.len(),
             overlay: self.overlay.clone(),
             constraints: self.deferral.modes.clone(),
-            replaced_count: self.replaced().map_or(0, Replaced::batch_count),
+            replaced_count: self.replaced().map_or(0, ReplacedRows::batch_count),
             had_writes: self.writes.is_some(),
             command: self.command,
             number: next_number(),

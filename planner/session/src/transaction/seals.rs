@@ -2,23 +2,26 @@
 
 use std::sync::Arc;
 
-use meridian_cluster::{CatalogView, Sealed};
+use meridian_cluster::{CatalogView, SealOutcome};
 use meridian_proto::catalog::Table;
-use meridian_proto::command::{Command, DimensionChange};
+use meridian_proto::command::{DimensionChange, MetaCommand};
 use meridian_proto::{ChunkId, Epoch, Refusal};
 
 use crate::session::Session;
 use crate::statement_snapshot::meta_deadline;
 
 /// Sealed chunks with their epochs.
-pub(crate) type Seals = Vec<(ChunkId, Epoch)>;
+pub(crate) type SealedChunks = Vec<(ChunkId, Epoch)>;
 
 impl Session {
     /// Seals the chunks of tables whose dimensions a transaction's DDL changes, before the DDL is proposed (R17).
     /// Returns the chunks to reopen if the proposal is rejected.
-    pub(crate) async fn seal_for(&self, ddl: &mut [Command]) -> Result<Vec<(ChunkId, Epoch)>, Refusal> {
+    pub(crate) async fn seal_for(&self, ddl: &mut [MetaCommand]) -> Result<Vec<(ChunkId, Epoch)>, Refusal> {
         let mut all = Vec::new();
-        if !ddl.iter().any(|command| matches!(command, Command::CreateHypertable(_) | Command::ChangeDimensions(_))) {
+        if !ddl
+            .iter()
+            .any(|command| matches!(command, MetaCommand::CreateHypertable(_) | MetaCommand::ChangeDimensions(_)))
+        {
             return Ok(all);
         }
         let cluster = &self.gateway.cluster;
@@ -26,7 +29,7 @@ impl Session {
         let view = cluster.catalog.wait_for(version, meta_deadline()).await?;
         for (table, seals) in ddl.iter_mut().filter_map(|command| seals_of(command, &view)) {
             match cluster.seal_table(table.id, version, meta_deadline()).await {
-                Ok(Sealed::Empty(sealed)) => {
+                Ok(SealOutcome::Empty(sealed)) => {
                     all.extend_from_slice(&sealed);
                     *seals = sealed;
                 }
@@ -44,10 +47,13 @@ impl Session {
 
 /// The table whose chunks a command drops, and the command's list of their seals. `None` if a fence has filled
 /// the list already.
-pub(crate) fn seals_of<'a>(command: &'a mut Command, view: &'a CatalogView) -> Option<(&'a Arc<Table>, &'a mut Seals)> {
+pub(crate) fn seals_of<'a>(
+    command: &'a mut MetaCommand,
+    view: &'a CatalogView,
+) -> Option<(&'a Arc<Table>, &'a mut SealedChunks)> {
     let (namespace, name, seals, is_new) = match command {
-        Command::CreateHypertable(create) => (&create.namespace, &create.table, &mut create.sealed, true),
-        Command::ChangeDimensions(change) if matches!(change.change, DimensionChange::Space(_)) => {
+        MetaCommand::CreateHypertable(create) => (&create.namespace, &create.table, &mut create.sealed, true),
+        MetaCommand::ChangeDimensions(change) if matches!(change.change, DimensionChange::Space(_)) => {
             (&change.namespace, &change.table, &mut change.sealed, false)
         }
         _ => return None,

@@ -3,9 +3,9 @@
 //! SYSTEM TIME it also holds the past time, and puts its importer under the same rules.
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::outcome::StatementOutcome;
 use meridian_proto::sqlstate::{ACTIVE_SQL_TRANSACTION, INVALID_PARAMETER_VALUE};
-use meridian_proto::time_mark::TimeMark;
+use meridian_proto::time_index::TimeIndexEntry;
 use meridian_proto::{CatalogVersion, TimeUs, Ts};
 
 use crate::ddl::done;
@@ -14,15 +14,15 @@ use crate::session::Session;
 impl Session {
     /// Notes the snapshot of the open transaction, or its end, for `pg_export_snapshot`.
     pub(crate) fn note_snapshot(&self) {
-        if let Some(present) = &self.present {
+        if let Some(present) = &self.registration {
             let kept = self.transaction.as_ref().and_then(|open| open.snapshot);
-            let time = self.past().map(|past| format!("-{:X}", past.mark.time.0)).unwrap_or_default();
+            let time = self.past().map(|past| format!("-{:X}", past.time_entry.time.0)).unwrap_or_default();
             present
                 .note_snapshot(kept.map(|(snapshot, version)| format!("{:016X}-{:08X}{time}", snapshot.0, version.0)));
         }
     }
 
-    pub(crate) async fn import_snapshot(&mut self, id: &str) -> Result<Outcome, SqlError> {
+    pub(crate) async fn import_snapshot(&mut self, id: &str) -> Result<StatementOutcome, SqlError> {
         if self.transaction.as_ref().is_some_and(|open| open.command > 0 || open.snapshot.is_some()) {
             return Err(SqlError::new(
                 ACTIVE_SQL_TRANSACTION,
@@ -42,7 +42,7 @@ impl Session {
         }
         let (snapshot, version, time) = parse(id).filter(|_| exporter.is_some()).ok_or_else(invalid)?;
         if let Some(time) = time {
-            self.read_at(TimeMark { time, snapshot, version })?;
+            self.read_at(TimeIndexEntry { time, snapshot, version })?;
         }
         let open = self.open_mut()?;
         open.snapshot = Some((snapshot, version));

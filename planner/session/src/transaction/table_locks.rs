@@ -3,26 +3,26 @@
 
 use std::sync::Arc;
 
-use meridian_cluster::{CatalogView, LockWait, OwnWorkspace};
+use meridian_cluster::{CatalogView, LockWait, PendingDdlGuard};
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::Outcome;
-use meridian_planner_base::table_locks::{Turn, next_number};
-use meridian_planner_catalog::relation::Relation;
+use meridian_planner_base::outcome::StatementOutcome;
+use meridian_planner_base::table_locks::{LockWaitOutcome, next_number};
+use meridian_planner_catalog::relation::TableOrChunk;
 use meridian_planner_catalog::statement_catalog::{NamedTables, StatementCatalog};
-use meridian_planner_syntax::name::{Name, TEMPORARY};
+use meridian_planner_syntax::name::{QualifiedName, TEMPORARY};
 use meridian_planner_syntax::relation_names::map_relations;
 use meridian_planner_syntax::statement::LockTables;
 use meridian_proto::catalog::Table;
-use meridian_proto::command::Command;
+use meridian_proto::command::MetaCommand;
 use meridian_proto::continuous::INTERNAL;
-use meridian_proto::object::{Object, ObjectKind};
+use meridian_proto::object::{ObjectKind, SchemaObject};
+use meridian_proto::pending_ddl::{PendingDdlStep, pending_ddl_of};
 use meridian_proto::role::{ObjectClass, Privileges};
 use meridian_proto::sqlstate::{
     CANNOT_CONNECT_NOW, INSUFFICIENT_PRIVILEGE, INVALID_SCHEMA_NAME, LOCK_NOT_AVAILABLE, NO_ACTIVE_SQL_TRANSACTION,
     OBJECT_IN_USE, WRONG_OBJECT_TYPE,
 };
 use meridian_proto::table_lock::{LockMode, TableLock};
-use meridian_proto::workspace::{WorkspaceStep, workspace_of};
 use meridian_proto::{Refusal, TableId};
 use tokio_util::sync::CancellationToken;
 
@@ -35,7 +35,7 @@ impl Session {
     /// The snapshot and catalog of a statement that writes to a table.
     pub(crate) async fn snapshot_to_write(
         &mut self,
-        name: &Name,
+        name: &QualifiedName,
         cancel: &CancellationToken,
     ) -> Result<(StatementSnapshot, StatementCatalog), SqlError> {
         let resolve = |_: &Self, catalog: &StatementCatalog| {
@@ -68,8 +68,9 @@ impl Session {
                 if locks.holds(self.pid, table, mode) {
                     continue;
                 }
-                if snapshot.view.claimant(table).is_some() && self.keeps_snapshot() && catalog.table(table).is_some() {
-                    self.check_unclaimed(&snapshot.view)?;
+                if snapshot.view.fence_owner(table).is_some() && self.keeps_snapshot() && catalog.table(table).is_some()
+                {
+                    self.check_unfenced(&snapshot.view)?;
                 }
                 cancellable(cancel, locks.take(self.pid, table, mode, self.lock_wait())).await?;
                 taken.push((table, mode));
@@ -109,7 +110,7 @@ impl Session {
         let catalog = self.current_catalog();
         for id in Box::pin(self.lock_unchanged(tables, LockMode::AccessExclusive, &catalog, cancel)).await? {
             match Box::pin(self.fence(id, cancel)).await {
-                Err(error) if error.sqlstate == CANNOT_CONNECT_NOW && self.open_mut()?.claimed.contains(&id) => {}
+                Err(error) if error.sqlstate == CANNOT_CONNECT_NOW && self.open_mut()?.fenced.contains(&id) => {}
                 fenced => fenced?,
             }
         }
@@ -129,7 +130,7 @@ impl Session {
 
     /// An enclosing statement would write rows that it has read or checked before the DDL.
     pub(super) fn check_not_written(&self, table: &Table) -> Result<(), SqlError> {
-        if !self.code.is_changing(table.id) {
+        if !self.routine_state.is_changing(table.id) {
             return Ok(());
         }
         let name = &table.name;
@@ -152,13 +153,14 @@ impl Session {
         let (ids, mut unconfirmed) = (self.not_locked(tables.iter().map(|table| table.id), mode), Vec::new());
         // A free set of tables takes one entry in the catalog. Waiting for a whole set would hold up the very writers
         // that are waited for, when they go on from one of its tables to the next.
-        match if ids.len() > 1 { self.acquire(&ids, mode, LockWait::No, cancel).await? } else { Turn::Busy } {
-            Turn::Granted => {}
-            Turn::Unconfirmed => unconfirmed = ids,
-            Turn::Busy => {
+        match if ids.len() > 1 { self.acquire(&ids, mode, LockWait::No, cancel).await? } else { LockWaitOutcome::Busy }
+        {
+            LockWaitOutcome::Granted => {}
+            LockWaitOutcome::Unconfirmed => unconfirmed = ids,
+            LockWaitOutcome::Busy => {
                 for id in ids {
                     let turn = self.acquire(&[id], mode, self.lock_wait(), cancel).await?;
-                    unconfirmed.extend((turn == Turn::Unconfirmed).then_some(id));
+                    unconfirmed.extend((turn == LockWaitOutcome::Unconfirmed).then_some(id));
                 }
             }
         }
@@ -198,22 +200,22 @@ impl Session {
         mode: LockMode,
         wait: LockWait,
         cancel: &CancellationToken,
-    ) -> Result<Turn, SqlError> {
+    ) -> Result<LockWaitOutcome, SqlError> {
         if tables.is_empty() {
-            return Ok(Turn::Granted);
+            return Ok(LockWaitOutcome::Granted);
         }
-        let (locks, oid, mark) = (Arc::clone(&self.gateway.table_locks), self.workspace().await?, next_number());
-        let step = WorkspaceStep::Lock(tables.iter().map(|table| locks.enter(self.pid, *table, mode)).collect());
+        let (locks, oid, mark) = (Arc::clone(&self.gateway.table_locks), self.pending_ddl().await?, next_number());
+        let step = PendingDdlStep::Lock(tables.iter().map(|table| locks.enter(self.pid, *table, mode)).collect());
         let turn = async {
-            let (_, view) = self.propose_private(Command::Workspace { oid, step }).await?;
+            let (_, view) = self.propose_private(MetaCommand::PendingDdl { oid, step }).await?;
             let lost = || Refusal::Aborted("its access node was taken for dead".to_owned());
-            let listed = view.workspace(oid).ok_or_else(lost)?.locks.iter();
+            let listed = view.pending_ddl(oid).ok_or_else(lost)?.locks.iter();
             let queued: Vec<TableLock> = listed.filter(|lock| lock.number > mark).copied().collect();
             cancellable(cancel, locks.wait(&queued, wait)).await
         };
         let turn = turn.await;
         match turn {
-            Ok(Turn::Granted | Turn::Unconfirmed) => turn,
+            Ok(LockWaitOutcome::Granted | LockWaitOutcome::Unconfirmed) => turn,
             _ => {
                 let withdrawn = self.unlock_tables_since(mark).await;
                 turn.and_then(|turn| withdrawn.map(|()| turn))
@@ -225,20 +227,21 @@ impl Session {
     /// locks on its table.
     pub(crate) async fn unlock_tables_since(&mut self, mark: u64) -> Result<(), SqlError> {
         let open = self.open_mut()?;
-        let (claimed, workspace) = (open.claimed.clone(), open.workspace.as_ref().map(OwnWorkspace::oid));
+        let (claimed, pending_ddl) = (open.fenced.clone(), open.pending_ddl.as_ref().map(PendingDdlGuard::oid));
         let is_due =
             |lock: &TableLock, is_granted| lock.number > mark && !(is_granted && claimed.contains(&lock.table));
         let numbers = self.gateway.table_locks.strong_numbers(self.pid, is_due);
-        if let Some(oid) = workspace.filter(|_| !numbers.is_empty()) {
-            Box::pin(self.propose_private(Command::Workspace { oid, step: WorkspaceStep::Unlock(numbers) })).await?;
+        if let Some(oid) = pending_ddl.filter(|_| !numbers.is_empty()) {
+            Box::pin(self.propose_private(MetaCommand::PendingDdl { oid, step: PendingDdlStep::Unlock(numbers) }))
+                .await?;
         }
         self.gateway.table_locks.release(self.pid, is_due);
         Ok(())
     }
 
     /// Waits for the lock of the transaction that has fenced a table, where the search for deadlocks sees the wait.
-    pub(crate) async fn wait_for_claimant(&self, view: &CatalogView, table: TableId) -> Result<(), SqlError> {
-        let locks = view.claimant(table).into_iter().flat_map(|claimant| &claimant.locks);
+    pub(crate) async fn wait_for_fence_owner(&self, view: &CatalogView, table: TableId) -> Result<(), SqlError> {
+        let locks = view.fence_owner(table).into_iter().flat_map(|claimant| &claimant.locks);
         let keeps_out = |lock: &&TableLock| lock.table == table && lock.mode.conflicts(LockMode::RowExclusive);
         let Some(place) = locks.filter(keeps_out).map(|lock| lock.place).min() else { return Ok(()) };
         self.gateway.table_locks.wait_behind(self.pid, table, place, self.lock_wait()).await
@@ -249,7 +252,7 @@ impl Session {
         &mut self,
         lock: &LockTables,
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         if self.is_alone() {
             return Err(SqlError::new(NO_ACTIVE_SQL_TRANSACTION, "LOCK TABLE can only be used in transaction blocks"));
         }
@@ -275,13 +278,13 @@ impl Session {
                 locked = Some(tables);
             }
         }
-        Ok(Outcome::Done { tag: "LOCK TABLE".to_owned() })
+        Ok(StatementOutcome::Done { tag: "LOCK TABLE".to_owned() })
     }
 
     async fn lock_one(
         &mut self,
         table: TableId,
-        name: &Name,
+        name: &QualifiedName,
         lock: &LockTables,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
@@ -289,16 +292,16 @@ impl Session {
         // R32: only pending DDL shows the session that its node was declared dead and lost its locks. A dump
         // must work without a change of the catalog, and its snapshot protects it.
         if lock.mode != LockMode::AccessShare {
-            self.workspace().await?;
+            self.pending_ddl().await?;
         }
         let turn = match lock.mode.is_strong() {
             true => self.acquire(&[table], lock.mode, wait, cancel).await?,
             false => cancellable(cancel, self.gateway.table_locks.take(self.pid, table, lock.mode, wait)).await?,
         };
         match turn {
-            Turn::Granted => Ok(()),
-            Turn::Unconfirmed => Box::pin(self.fence(table, cancel)).await,
-            Turn::Busy => {
+            LockWaitOutcome::Granted => Ok(()),
+            LockWaitOutcome::Unconfirmed => Box::pin(self.fence(table, cancel)).await,
+            LockWaitOutcome::Busy => {
                 Err(SqlError::new(LOCK_NOT_AVAILABLE, format!("could not obtain lock on relation \"{}\"", name.name)))
             }
         }
@@ -326,12 +329,12 @@ impl ConstraintChecker {
 
 /// Whether other sessions can see a table. Temporary tables and those of open transactions need no locks.
 fn is_shared(view: &CatalogView, table: TableId) -> bool {
-    view.table(table).is_some_and(|stored| workspace_of(&stored.namespace).is_none())
+    view.table(table).is_some_and(|stored| pending_ddl_of(&stored.namespace).is_none())
 }
 
 /// Whether two views have a table with the same definition and triggers.
 fn is_defined_alike(one: &CatalogView, other: &CatalogView, table: TableId) -> bool {
-    let is_trigger = |object: &&Arc<Object>| matches!(&object.kind, ObjectKind::Trigger(of) if of.table == table);
+    let is_trigger = |object: &&Arc<SchemaObject>| matches!(&object.kind, ObjectKind::Trigger(of) if of.table == table);
     let definition = |view: &CatalogView| view.table(table).map(|table| table.definition());
     one.has_definitions_of(other)
         || definition(one) == definition(other)
@@ -345,13 +348,13 @@ fn changed(table: &Table) -> SqlError {
 /// Adds the tables that LOCK TABLE locks for a name: the table itself, a chunk's hypertable, or all tables of a view.
 fn add_lockable(
     statement: &StatementCatalog,
-    name: &Name,
+    name: &QualifiedName,
     mode: LockMode,
     tables: &mut Vec<TableId>,
 ) -> Result<(), SqlError> {
     let catalog = &*statement.for_relation_checks();
     let table = match catalog.named_chunk(name) {
-        Some(Relation::Chunk(table, _)) => Some(table),
+        Some(TableOrChunk::Chunk(table, _)) => Some(table),
         _ => catalog.resolve(name),
     };
     if let Some(table) = table {
@@ -380,7 +383,7 @@ fn add_lockable(
     names.iter().try_for_each(|read| add_lockable(&inner, read, mode, tables))
 }
 
-fn missing(catalog: &StatementCatalog, name: &Name) -> SqlError {
+fn missing(catalog: &StatementCatalog, name: &QualifiedName) -> SqlError {
     let is_there = |schema: &&String| [INTERNAL, TEMPORARY].contains(&schema.as_str()) || catalog.has_schema(schema);
     match name.schema.as_ref().filter(|schema| !is_there(schema) && *schema != "pg_catalog") {
         Some(schema) => SqlError::new(INVALID_SCHEMA_NAME, format!("schema \"{schema}\" does not exist")),

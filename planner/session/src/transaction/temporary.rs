@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use meridian_cluster::OwnWorkspace;
+use meridian_cluster::PendingDdlGuard;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_syntax::name::{Name, TEMPORARY};
+use meridian_planner_syntax::name::{QualifiedName, TEMPORARY};
 use meridian_planner_syntax::statement::OnCommit;
 use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
+use meridian_proto::pending_ddl::private_namespace;
 use meridian_proto::role::Privileges;
-use meridian_proto::workspace::private_namespace;
 use tokio_util::sync::CancellationToken;
 
 use crate::ddl::done;
@@ -19,19 +19,19 @@ use crate::session::Session;
 
 /// The pending DDL is shared with the sessions that run routines, so it outlasts an aborted routine.
 #[derive(Clone)]
-pub(crate) struct Temporary {
-    workspace: Arc<OwnWorkspace>,
+pub(crate) struct TemporaryTables {
+    pending_ddl: Arc<PendingDdlGuard>,
     /// Tables that are emptied or dropped at a commit.
     on_commit: Vec<(TableId, OnCommit)>,
 }
 
-impl Temporary {
+impl TemporaryTables {
     pub(crate) fn namespace(&self) -> String {
-        private_namespace(self.workspace.oid())
+        private_namespace(self.pending_ddl.oid())
     }
 
     pub(crate) fn is_taken(&self) -> bool {
-        self.workspace.is_taken()
+        self.pending_ddl.is_taken()
     }
 }
 
@@ -39,7 +39,7 @@ impl Session {
     /// The catalog for the creation of a relation. The first temporary one creates their schema.
     pub(crate) async fn catalog_for_new(
         &mut self,
-        name: &Name,
+        name: &QualifiedName,
         cancel: &CancellationToken,
     ) -> Result<StatementCatalog, SqlError> {
         let catalog = self.catalog_now(cancel).await?;
@@ -48,12 +48,12 @@ impl Session {
         }
         catalog.check_database(Privileges::TEMPORARY)?;
         match &self.temporary {
-            Some(own) if catalog.view.workspace(own.workspace.oid()).is_some() => return Ok(catalog),
+            Some(own) if catalog.view.pending_ddl(own.pending_ddl.oid()).is_some() => return Ok(catalog),
             // The statement reads at a snapshot before the pending DDL was opened.
             Some(_) => {}
             None => {
-                let workspace = Arc::new(self.gateway.transactions.open_workspace(self.gateway.node).await?);
-                self.temporary = Some(Temporary { workspace, on_commit: Vec::new() });
+                let pending_ddl = Arc::new(self.gateway.transactions.open_pending_ddl(self.gateway.node).await?);
+                self.temporary = Some(TemporaryTables { pending_ddl, on_commit: Vec::new() });
             }
         }
         self.describing_catalog(true).await
@@ -89,8 +89,8 @@ impl Session {
         self.ddl().remove_tables(&dropped, true, &cancel).await
     }
 
-    pub(crate) async fn discard_temporary(&mut self, cancel: &CancellationToken) -> Result<Outcome, SqlError> {
-        if let Some(namespace) = self.temporary.as_ref().map(Temporary::namespace) {
+    pub(crate) async fn discard_temporary(&mut self, cancel: &CancellationToken) -> Result<StatementOutcome, SqlError> {
+        if let Some(namespace) = self.temporary.as_ref().map(TemporaryTables::namespace) {
             self.ddl().empty_schema(&namespace, cancel).await?;
         }
         Ok(done("DISCARD TEMP"))

@@ -3,17 +3,17 @@
 use arrow::array::{ArrayRef, AsArray, RecordBatch};
 use arrow::datatypes::{ArrowNativeType, Field, Schema};
 use meridian_hyperfunctions::quote_identifier;
-use meridian_pgtypes::Format;
+use meridian_pgtypes::FormatSettings;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::Outcome;
-use meridian_planner_session::session::{Rejected, is_about_row};
+use meridian_planner_base::outcome::StatementOutcome;
+use meridian_planner_session::session::{RejectedPoint, is_about_row};
 use meridian_planner_session::stream::cancellable;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_NAME, INVALID_PARAMETER_VALUE};
 
-use super::Call;
+use super::CallSession;
 use super::statements::only;
 use crate::gateway::recording::finish_text;
 use meridian_planner_files::import::{column_type, import};
@@ -21,23 +21,27 @@ use meridian_planner_files::import::{column_type, import};
 /// Bad rows that one batch may have. Finding each takes several statements, and more of them mean a wrong program.
 const REJECTED_MAX: usize = 1000;
 /// Rows that are completed and sent at once. Omitted columns can make them far larger than their message.
-const PIECE_ROWS: usize = 65_536;
+const WRITE_BATCH_ROWS: usize = 65_536;
 /// PostgreSQL's limit. SQL would cut a longer name, and two names could become one.
 pub const NAME_BYTES_MAX: usize = 63;
 
 /// Names and types of the columns of a COPY that has begun.
-pub struct Target(Vec<(String, SqlType)>);
+pub struct LoadColumns(Vec<(String, SqlType)>);
 
-impl Call {
+impl CallSession {
     /// Inserts all rows or none.
-    pub async fn load(&mut self, table: &Name, rows: &RecordBatch) -> Result<u64, SqlError> {
+    pub async fn load(&mut self, table: &QualifiedName, rows: &RecordBatch) -> Result<u64, SqlError> {
         let target = self.start_load(table, rows.schema_ref()).await?;
         self.load_at_once(&target, rows).await?;
         self.finish_load().await
     }
 
     /// Inserts the good rows in the open transaction, and returns the others in order.
-    pub async fn load_skipping(&mut self, table: &Name, rows: &RecordBatch) -> Result<Vec<Rejected>, SqlError> {
+    pub async fn load_skipping(
+        &mut self,
+        table: &QualifiedName,
+        rows: &RecordBatch,
+    ) -> Result<Vec<RejectedPoint>, SqlError> {
         self.load_halving(table, rows, None).await
     }
 
@@ -45,17 +49,22 @@ impl Call {
     /// no order. The first `identity_count` columns tell points apart. Fields of type jsonb must have its normal form.
     pub async fn load_points(
         &mut self,
-        table: &Name,
+        table: &QualifiedName,
         rows: &RecordBatch,
         identity_count: usize,
-    ) -> Result<Vec<Rejected>, SqlError> {
+    ) -> Result<Vec<RejectedPoint>, SqlError> {
         self.load_halving(table, rows, Some(identity_count)).await
     }
 
     /// Commits points as a transaction of their own. Returns false, with nothing written, if they need
     /// [`Self::load_points`]: to merge a known point, or to report an error.
-    pub async fn load_new_points(&mut self, name: &Name, table: &Table, rows: &RecordBatch) -> Result<bool, SqlError> {
-        if rows.num_rows() > PIECE_ROWS || !self.session.dml().may_commit_new_points(table) {
+    pub async fn load_new_points(
+        &mut self,
+        name: &QualifiedName,
+        table: &Table,
+        rows: &RecordBatch,
+    ) -> Result<bool, SqlError> {
+        if rows.num_rows() > WRITE_BATCH_ROWS || !self.session.dml().may_commit_new_points(table) {
             return Ok(false);
         }
         let committed = async {
@@ -74,7 +83,7 @@ impl Call {
     }
 
     /// Locks the keys of points before they are loaded in several parts. `keys` has the columns of a key.
-    pub async fn lock_points(&mut self, table: &Name, keys: &RecordBatch) -> Result<(), SqlError> {
+    pub async fn lock_points(&mut self, table: &QualifiedName, keys: &RecordBatch) -> Result<(), SqlError> {
         let target = self.start_load(table, keys.schema_ref()).await?;
         // The load finds a bad value again, and skips its row.
         if let Ok(keys) = target.import(keys, &self.session.format()) {
@@ -86,13 +95,13 @@ impl Call {
     /// A batch that fails is halved until the bad row is isolated. Its failure leaves nothing behind.
     async fn load_halving(
         &mut self,
-        table: &Name,
+        table: &QualifiedName,
         rows: &RecordBatch,
         identity_count: Option<usize>,
-    ) -> Result<Vec<Rejected>, SqlError> {
+    ) -> Result<Vec<RejectedPoint>, SqlError> {
         let count = rows.num_rows();
-        let starts = (0..count.max(1)).step_by(PIECE_ROWS).rev();
-        let mut pieces: Vec<_> = starts.map(|start| (start, PIECE_ROWS.min(count - start))).collect();
+        let starts = (0..count.max(1)).step_by(WRITE_BATCH_ROWS).rev();
+        let mut pieces: Vec<_> = starts.map(|start| (start, WRITE_BATCH_ROWS.min(count - start))).collect();
         let (mut rejected, mut isolated_count) = (Vec::new(), 0);
         while let Some((start, length)) = pieces.pop() {
             let (target, piece) = (self.start_load(table, rows.schema_ref()).await?, rows.slice(start, length));
@@ -120,23 +129,23 @@ impl Call {
         Ok(rejected)
     }
 
-    async fn load_at_once(&mut self, target: &Target, rows: &RecordBatch) -> Result<(), SqlError> {
+    async fn load_at_once(&mut self, target: &LoadColumns, rows: &RecordBatch) -> Result<(), SqlError> {
         self.load_batch(target, rows).await?;
         cancellable(&self.cancel, self.session.dml().copy_flush()).await
     }
 
     async fn load_point_batch(
         &mut self,
-        target: &Target,
+        target: &LoadColumns,
         rows: &RecordBatch,
         identity_count: usize,
-    ) -> Result<Vec<Rejected>, SqlError> {
+    ) -> Result<Vec<RejectedPoint>, SqlError> {
         let format = self.session.format();
         let convert = |rows: &RecordBatch| target.import_points(rows, &format);
         cancellable(&self.cancel, self.session.dml().copy_points(rows, identity_count, &convert)).await
     }
 
-    pub async fn start_load(&mut self, table: &Name, schema: &Schema) -> Result<Target, SqlError> {
+    pub async fn start_load(&mut self, table: &QualifiedName, schema: &Schema) -> Result<LoadColumns, SqlError> {
         let columns = schema.fields().iter().map(|field| identifier(field.name())).collect::<Result<Vec<_>, _>>()?;
         if columns.is_empty() {
             return Err(SqlError::new(INVALID_PARAMETER_VALUE, "rows need at least one column"));
@@ -146,16 +155,16 @@ impl Call {
         self.recorder.start();
         self.copy = sql;
         match self.session.run(only(self.session.parse(&self.copy)?)?, self.cancel.clone()).await? {
-            Outcome::CopyIn(copy) => Ok(Target(copy.columns)),
+            StatementOutcome::CopyIn(copy) => Ok(LoadColumns(copy.columns)),
             _ => Err(SqlError::new(INTERNAL_ERROR, "COPY did not ask for rows")),
         }
     }
 
-    pub async fn load_batch(&mut self, target: &Target, rows: &RecordBatch) -> Result<(), SqlError> {
+    pub async fn load_batch(&mut self, target: &LoadColumns, rows: &RecordBatch) -> Result<(), SqlError> {
         let format = self.session.format();
         // An empty batch still has its types checked.
-        for start in (0..rows.num_rows().max(1)).step_by(PIECE_ROWS) {
-            let piece = rows.slice(start, PIECE_ROWS.min(rows.num_rows() - start));
+        for start in (0..rows.num_rows().max(1)).step_by(WRITE_BATCH_ROWS) {
+            let piece = rows.slice(start, WRITE_BATCH_ROWS.min(rows.num_rows() - start));
             let columns = target.0.iter().map(|(name, _)| name).zip(target.import(&piece, &format)?);
             cancellable(&self.cancel, self.session.dml().copy_batch(RecordBatch::try_from_iter(columns)?)).await?;
         }
@@ -164,20 +173,20 @@ impl Call {
 
     pub async fn finish_load(&mut self) -> Result<u64, SqlError> {
         let rows = self.session.dml().copy_finish().await?;
-        self.door.counters.rows_copied.add(rows);
+        self.front_end.counters.rows_copied.add(rows);
         self.recorder.note_changed(rows);
         finish_text(&mut self.recorder, &self.session, &self.copy);
         Ok(rows)
     }
 }
 
-impl Target {
-    fn import(&self, rows: &RecordBatch, format: &Format) -> Result<Vec<ArrayRef>, SqlError> {
+impl LoadColumns {
+    fn import(&self, rows: &RecordBatch, format: &FormatSettings) -> Result<Vec<ArrayRef>, SqlError> {
         self.0.iter().zip(rows.columns()).map(|((name, wanted), array)| import(name, array, wanted, format)).collect()
     }
 
     /// Like [`Self::import`], without parsing the jsonb that a protocol front end has written.
-    fn import_points(&self, rows: &RecordBatch, format: &Format) -> Result<Vec<ArrayRef>, SqlError> {
+    fn import_points(&self, rows: &RecordBatch, format: &FormatSettings) -> Result<Vec<ArrayRef>, SqlError> {
         let columns = self.0.iter().zip(rows.schema_ref().fields()).zip(rows.columns());
         let imported = columns.map(|(((name, wanted), field), array)| {
             let is_normal = *wanted == SqlType::Jsonb && SqlType::of_field(field) == Some(SqlType::Jsonb);
@@ -205,7 +214,7 @@ pub fn column_definition(field: &Field) -> Result<String, SqlError> {
 }
 
 /// A table's name as SQL text.
-pub fn qualified(table: &Name) -> Result<String, SqlError> {
+pub fn qualified(table: &QualifiedName) -> Result<String, SqlError> {
     let parts = table.schema.iter().chain([&table.name]).map(|part| identifier(part));
     Ok(parts.collect::<Result<Vec<_>, _>>()?.join("."))
 }

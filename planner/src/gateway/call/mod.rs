@@ -19,50 +19,52 @@ use meridian_cluster::CatalogView;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::canceled;
 use meridian_planner_base::panics::caught;
-use meridian_planner_base::usage::Recorder;
+use meridian_planner_base::usage::UsageRecorder;
 use meridian_planner_session::Session;
 use meridian_proto::sqlstate::TRANSACTION_RESOLUTION_UNKNOWN;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::pg::{Door, Ended, Failure, Held, Peer, Permit, Running};
+use super::pg::{
+    ClientPeer, ConnectionEnd, FrontEndState, MessageReservation, RequestFailure, SessionPermit, StatementGuard,
+};
 use super::recording;
 
 /// Size of the secret for cancel requests on the SQL port. No client learns it, and none must guess it.
 const SECRET_BYTES: usize = 32;
 
 /// An authenticated request.
-pub struct Caller {
-    pub door: Arc<Door>,
-    pub permit: Permit,
-    pub peer: Arc<Peer>,
+pub struct AuthenticatedCaller {
+    pub front_end: Arc<FrontEndState>,
+    pub permit: SessionPermit,
+    pub peer: Arc<ClientPeer>,
     pub cancel: Arc<CancellationToken>,
     /// The request's share of the memory for messages.
-    pub memory: Mutex<Held>,
+    pub memory: Mutex<MessageReservation>,
     /// The request's place among the running calls.
-    pub _turn: OwnedSemaphorePermit,
+    pub _call_slot: OwnedSemaphorePermit,
 }
 
 /// The session of a running call.
-pub struct Call {
-    pub door: Arc<Door>,
-    pub permit: Permit,
+pub struct CallSession {
+    pub front_end: Arc<FrontEndState>,
+    pub permit: SessionPermit,
     pub session: Session,
-    pub recorder: Recorder,
+    pub recorder: UsageRecorder,
     /// The text of the running COPY.
     copy: String,
     pub cancel: CancellationToken,
 }
 
-type Work = Box<dyn FnOnce(&mut Call) -> BoxFuture<'_, Result<(), SqlError>> + Send>;
+type Work = Box<dyn FnOnce(&mut CallSession) -> BoxFuture<'_, Result<(), SqlError>> + Send>;
 
-impl Caller {
+impl AuthenticatedCaller {
     /// Starts `work` in a new session. Dropping the future cancels the work. The work has a task of its own, so that a
     /// client's departure interrupts no commit, and the session is always closed.
     pub fn run<T, W>(self: Arc<Self>, work: W) -> BoxFuture<'static, Result<T, SqlError>>
     where
         T: Send + 'static,
-        W: for<'a> FnOnce(&'a mut Call) -> BoxFuture<'a, Result<T, SqlError>> + Send + 'static,
+        W: for<'a> FnOnce(&'a mut CallSession) -> BoxFuture<'a, Result<T, SqlError>> + Send + 'static,
     {
         let (sender, result) = oneshot::channel();
         let done = self.spawn(Box::new(|call| work(call).map_ok(|value| drop(sender.send(value))).boxed()));
@@ -73,19 +75,23 @@ impl Caller {
         let cancel = self.cancel.child_token();
         let guard = cancel.clone().drop_guard();
         let task = tokio::spawn(async move {
-            let registered = self.door.registry.register(SECRET_BYTES);
-            let mut call = Call::open(&self.door, self.permit.clone(), cancel.clone())?;
+            let registered = self.front_end.registry.register(SECRET_BYTES);
+            let mut call = CallSession::open(&self.front_end, self.permit.clone(), cancel.clone())?;
             call.session.identify(registered.pid, self.peer.address);
             call.session.attach_link(registered.link(self.peer.encryption.clone()));
-            let running =
-                Running::start(&registered.slot, cancel, call.session.statement_timeout(), call.session.memory_pool());
+            let running = StatementGuard::start(
+                &registered.slot,
+                cancel,
+                call.session.statement_timeout(),
+                call.session.memory_pool(),
+            );
             let result = watch(&running, caught(work(&mut call))).await;
             match &result {
-                Ok(()) => call.recorder.settle(call.session.is_in_transaction()),
+                Ok(()) => call.recorder.count_implicit_commit(call.session.is_in_transaction()),
                 Err(error) => call.recorder.fail(error, false),
             }
             call.session.close().await;
-            result.inspect_err(|error| self.door.counters.note_error(error))
+            result.inspect_err(|error| self.front_end.counters.note_error(error))
         });
         Box::pin(async move {
             let _guard = guard;
@@ -96,27 +102,31 @@ impl Caller {
     }
 }
 
-impl Call {
-    fn open(door: &Arc<Door>, permit: Permit, cancel: CancellationToken) -> Result<Self, SqlError> {
-        let session = permit.open(&door.context, Vec::new())?;
+impl CallSession {
+    fn open(
+        front_end: &Arc<FrontEndState>,
+        permit: SessionPermit,
+        cancel: CancellationToken,
+    ) -> Result<Self, SqlError> {
+        let session = permit.open(&front_end.context, Vec::new())?;
         session.keep_decimals();
-        let recorder = recording::recorder(&door.context, &session);
-        Ok(Self { door: Arc::clone(door), permit, session, recorder, copy: String::new(), cancel })
+        let recorder = recording::recorder(&front_end.context, &session);
+        Ok(Self { front_end: Arc::clone(front_end), permit, session, recorder, copy: String::new(), cancel })
     }
 
     /// This node's newest catalog of the call's database.
     pub fn catalog(&self) -> Arc<CatalogView> {
-        self.door.context.cluster.catalog.current().of_database(self.permit.database.id)
+        self.front_end.context.cluster.catalog.current().of_database(self.permit.database.id)
     }
 
     /// The catalog of the call's database with all changes that any access node has acknowledged.
     pub async fn newest_catalog(&mut self) -> Result<Arc<CatalogView>, SqlError> {
-        Ok(self.door.newest_catalog().await?.of_database(self.permit.database.id))
+        Ok(self.front_end.newest_catalog().await?.of_database(self.permit.database.id))
     }
 }
 
 /// Awaits `work`, and cancels it when `statement_timeout` has passed.
-async fn watch<T>(running: &Running, work: impl Future<Output = Result<T, SqlError>>) -> Result<T, SqlError> {
+async fn watch<T>(running: &StatementGuard, work: impl Future<Output = Result<T, SqlError>>) -> Result<T, SqlError> {
     let work = pin!(work);
     let mut work = pin!(running.supervise(work));
     let result = tokio::select! {
@@ -125,7 +135,7 @@ async fn watch<T>(running: &Running, work: impl Future<Output = Result<T, SqlErr
         result = &mut work => result,
     };
     result.map_err(|error| match running.explain(error) {
-        Failure::Error(error) | Failure::Ended(Ended::Fatal(error)) => error,
-        Failure::Ended(_) => canceled(),
+        RequestFailure::Error(error) | RequestFailure::Ended(ConnectionEnd::Fatal(error)) => error,
+        RequestFailure::Ended(_) => canceled(),
     })
 }

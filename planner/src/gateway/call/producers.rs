@@ -24,8 +24,8 @@ use prost::Message;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use super::Call;
-use crate::gateway::pg::{Door, Permit};
+use super::CallSession;
+use crate::gateway::pg::{FrontEndState, SessionPermit};
 
 const SCHEMA: &str = "_meridian";
 const TABLE: &str = "producers";
@@ -47,7 +47,7 @@ const EXPIRE: &str = "DELETE FROM _meridian.producers p \
 const EXPIRE_EVERY: Duration = Duration::from_secs(300);
 const PRODUCER_BYTES_MAX: usize = 128;
 
-impl Call {
+impl CallSession {
     /// Records a batch with its expected response in the open transaction. Returns the stored response instead if the
     /// batch was applied before.
     pub async fn claim(&mut self, id: &BatchId, expected: &IngestResponse) -> Result<Option<IngestResponse>, SqlError> {
@@ -94,7 +94,7 @@ impl Call {
 
     /// Callers have no privileges on the table, so that none can read or reset the producers of another role.
     async fn fetch_as_owner(&mut self, sql: &str, parameters: Vec<ScalarValue>) -> Result<RecordBatch, SqlError> {
-        let before = self.session.switch_role(owner(&self.door)?.name.clone());
+        let before = self.session.switch_role(owner(&self.front_end)?.name.clone());
         let rows = self.fetch(sql, parameters).await;
         self.session.switch_role(before);
         rows
@@ -105,7 +105,7 @@ impl Call {
             return Ok(());
         }
         for statement in CREATE {
-            match maintain(&self.door, &self.permit.database, statement, &self.cancel).await {
+            match maintain(&self.front_end, &self.permit.database, statement, &self.cancel).await {
                 // IF NOT EXISTS does not cover a creation at the same moment.
                 Err(error) if matches!(error.sqlstate.as_str(), DUPLICATE_SCHEMA | DUPLICATE_TABLE) => {}
                 created => created?,
@@ -119,13 +119,13 @@ impl Call {
 }
 
 /// Deletes superseded records and those of idle producers, until the gateway closes.
-pub async fn expire(door: Arc<Door>) {
+pub async fn expire(front_end: Arc<FrontEndState>) {
     let mut ticks = tokio::time::interval(EXPIRE_EVERY);
-    while door.closing.run_until_cancelled(ticks.tick()).await.is_some() {
-        let Ok(view) = door.newest_catalog().await else { continue };
+    while front_end.closing.run_until_cancelled(ticks.tick()).await.is_some() {
+        let Ok(view) = front_end.newest_catalog().await else { continue };
         for database in view.databases() {
             if has_producers(&view.of_database(database.id)) == Ok(true)
-                && let Err(error) = maintain(&door, database, EXPIRE, &door.closing).await
+                && let Err(error) = maintain(&front_end, database, EXPIRE, &front_end.closing).await
             {
                 warn!(%error, database = database.name, "could not delete expired producer records");
             }
@@ -149,24 +149,24 @@ fn has_producers(view: &CatalogView) -> Result<bool, SqlError> {
 /// Runs a statement as the table's owner, outside of the caller's transaction.
 /// The settings of the database are left out, since its owner could make that superuser run other code by them.
 async fn maintain(
-    door: &Arc<Door>,
+    front_end: &Arc<FrontEndState>,
     database: &Database,
     sql: &str,
     cancel: &CancellationToken,
 ) -> Result<(), SqlError> {
-    let permit = Permit {
-        role: owner(door)?,
+    let permit = SessionPermit {
+        role: owner(front_end)?,
         database: Arc::new(Database::new(database.id, &database.name)),
         has_password: false,
     };
-    let mut call = Call::open(door, permit, cancel.child_token())?;
+    let mut call = CallSession::open(front_end, permit, cancel.child_token())?;
     let done = call.execute(sql, Vec::new()).await;
     call.session.close().await;
     done.map(drop)
 }
 
-fn owner(door: &Door) -> Result<Arc<Role>, SqlError> {
-    let role = door.context.cluster.catalog.current().roles().find(|role| role.id == BOOTSTRAP);
+fn owner(front_end: &FrontEndState) -> Result<Arc<Role>, SqlError> {
+    let role = front_end.context.cluster.catalog.current().roles().find(|role| role.id == BOOTSTRAP);
     role.ok_or_else(|| SqlError::new(INTERNAL_ERROR, "the bootstrap role does not exist"))
 }
 

@@ -11,8 +11,8 @@ use futures::{StreamExt, TryFutureExt, TryStreamExt};
 use meridian_client::v1::{size_bytes, slices};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::canceled;
-use meridian_planner_base::outcome::Outcome;
-use meridian_planner_base::statement_text::{KeptText, split};
+use meridian_planner_base::outcome::StatementOutcome;
+use meridian_planner_base::statement_text::{RecordedText, split};
 use meridian_planner_base::typed_values::with_type;
 use meridian_planner_session::stream::{cancellable, check};
 use meridian_planner_syntax::statement::Statement;
@@ -23,7 +23,7 @@ use meridian_proto::sqlstate::{
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{Call, Caller};
+use super::{AuthenticatedCaller, CallSession};
 use crate::gateway::recording::{example_values, finish_prepared, finish_text};
 use meridian_planner_files::export;
 use meridian_planner_files::import::{import, natural_type};
@@ -34,20 +34,20 @@ const BATCH_BYTES_MAX: usize = 2 << 20;
 /// and may cancel the rest.
 const WITHHELD_BYTES_MAX: usize = 16 << 20;
 
-pub struct Script {
+pub struct CallScript {
     pub sql: String,
     pub parameters: Option<RecordBatch>,
 }
 
 /// A result is at least one batch, then the number of rows that were returned or changed.
-pub enum Part {
+pub enum ResultPart {
     Rows(RecordBatch),
     RowCount(u64),
 }
 
 /// The way of rows to the client. The default discards them.
 #[derive(Default)]
-pub struct Output {
+pub struct ResultSink {
     sender: Option<mpsc::Sender<RecordBatch>>,
     schema: Option<SchemaRef>,
     withheld: Vec<RecordBatch>,
@@ -56,22 +56,22 @@ pub struct Output {
     has_rows: bool,
 }
 
-impl Caller {
+impl AuthenticatedCaller {
     /// Starts a script. Dropping the stream cancels it.
-    pub fn stream(self: Arc<Self>, script: Script) -> BoxStream<'static, Result<Part, SqlError>> {
+    pub fn stream(self: Arc<Self>, script: CallScript) -> BoxStream<'static, Result<ResultPart, SqlError>> {
         let (sender, batches) = mpsc::channel(2);
-        let output = Output { sender: Some(sender), ..Output::default() };
+        let output = ResultSink { sender: Some(sender), ..ResultSink::default() };
         let count = self.run(|call| Box::pin(call.run_script(script, output)));
         ReceiverStream::new(batches)
-            .map(|batch| Ok(Part::Rows(batch)))
-            .chain(stream::once(count.map_ok(Part::RowCount)))
+            .map(|batch| Ok(ResultPart::Rows(batch)))
+            .chain(stream::once(count.map_ok(ResultPart::RowCount)))
             .boxed()
     }
 }
 
-impl Call {
+impl CallSession {
     /// Returns the row count of the last statement.
-    pub async fn run_script(&mut self, script: Script, mut output: Output) -> Result<u64, SqlError> {
+    pub async fn run_script(&mut self, script: CallScript, mut output: ResultSink) -> Result<u64, SqlError> {
         self.session.begin_statement(Some(&script.sql));
         let statements = self.parse(&script.sql)?;
         let parameters = script.parameters.filter(|parameters| parameters.num_columns() > 0);
@@ -105,12 +105,12 @@ impl Call {
     /// Runs a statement of the gateway's own. Returns its row count.
     pub async fn execute(&mut self, sql: &str, parameters: Vec<ScalarValue>) -> Result<u64, SqlError> {
         let outcome = self.start(sql, parameters).await?;
-        self.deliver(outcome, &mut Output::default()).await
+        self.deliver(outcome, &mut ResultSink::default()).await
     }
 
     /// Runs a query of the gateway's own.
     pub async fn fetch(&mut self, sql: &str, parameters: Vec<ScalarValue>) -> Result<RecordBatch, SqlError> {
-        let Outcome::Rows { columns, rows, .. } = self.start(sql, parameters).await? else {
+        let StatementOutcome::Rows { columns, rows, .. } = self.start(sql, parameters).await? else {
             return Err(SqlError::new(INTERNAL_ERROR, "a query returned no result"));
         };
         let schema = export::schema(&columns);
@@ -119,7 +119,7 @@ impl Call {
     }
 
     /// Starts one statement with parameters.
-    pub async fn start(&mut self, sql: &str, values: Vec<ScalarValue>) -> Result<Outcome, SqlError> {
+    pub async fn start(&mut self, sql: &str, values: Vec<ScalarValue>) -> Result<StatementOutcome, SqlError> {
         let types: Vec<_> = values.iter().map(|value| SqlType::of_arrow(&value.data_type())).collect();
         let prepared = self.session.prepare(only(self.session.parse(sql)?)?, &types).await?;
         self.session.execute(&prepared, values, self.cancel.clone()).await
@@ -145,12 +145,17 @@ impl Call {
         Ok(statements)
     }
 
-    async fn run_each(&mut self, sql: &str, statements: Vec<Statement>, output: &mut Output) -> Result<u64, SqlError> {
-        let (mut count, mut discarded) = (0, Output::default());
+    async fn run_each(
+        &mut self,
+        sql: &str,
+        statements: Vec<Statement>,
+        output: &mut ResultSink,
+    ) -> Result<u64, SqlError> {
+        let (mut count, mut discarded) = (0, ResultSink::default());
         let mut statements = split(sql, statements.len()).into_iter().zip(statements);
         while let Some((text, statement)) = statements.next() {
             self.recorder.start();
-            self.door.counters.statements.add(1);
+            self.front_end.counters.statements.add(1);
             self.session.note_statement(text);
             let outcome = self.session.run(statement, self.cancel.clone()).await?;
             count = self.deliver(outcome, if statements.len() == 0 { output } else { &mut discarded }).await?;
@@ -165,7 +170,7 @@ impl Call {
         sql: &str,
         statement: Statement,
         rows: &RecordBatch,
-        output: &mut Output,
+        output: &mut ResultSink,
     ) -> Result<u64, SqlError> {
         let fields = rows.schema_ref().fields();
         let given = fields.iter().map(|field| natural_type(field)).collect::<Result<Vec<_>, _>>()?;
@@ -178,10 +183,10 @@ impl Call {
         let columns = columns.map(|((field, array), wanted)| import(field.name(), array, wanted, &format));
         let columns = columns.collect::<Result<Vec<_>, _>>()?;
         output.schema = prepared.columns.as_deref().map(export::schema);
-        let (mut count, text) = (0, KeptText::new(sql));
+        let (mut count, text) = (0, RecordedText::new(sql));
         for row in 0..rows.num_rows() {
             check(&self.cancel)?;
-            self.door.counters.statements.add(1);
+            self.front_end.counters.statements.add(1);
             self.recorder.start();
             let values: Vec<_> = columns
                 .iter()
@@ -199,14 +204,16 @@ impl Call {
     }
 
     /// Passes a statement's rows on. Returns its row count.
-    async fn deliver(&mut self, outcome: Outcome, output: &mut Output) -> Result<u64, SqlError> {
+    async fn deliver(&mut self, outcome: StatementOutcome, output: &mut ResultSink) -> Result<u64, SqlError> {
         let (columns, mut rows) = match outcome {
-            Outcome::Rows { columns, rows, .. } | Outcome::CopyOut { columns, rows, .. } => (columns, rows),
-            Outcome::Done { tag } => {
+            StatementOutcome::Rows { columns, rows, .. } | StatementOutcome::CopyOut { columns, rows, .. } => {
+                (columns, rows)
+            }
+            StatementOutcome::Done { tag } => {
                 return Ok(tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0));
             }
-            Outcome::Empty => return Ok(0),
-            Outcome::CopyIn(_) => {
+            StatementOutcome::Empty => return Ok(0),
+            StatementOutcome::CopyIn(_) => {
                 return Err(SqlError::unsupported("COPY FROM STDIN needs the SQL port").with_hint("Use a writer."));
             }
         };
@@ -229,10 +236,10 @@ impl Call {
         Ok(count)
     }
 
-    async fn release(&mut self, output: &mut Output) -> Result<(), SqlError> {
+    async fn release(&mut self, output: &mut ResultSink) -> Result<(), SqlError> {
         let Some(sender) = &output.sender else { return Ok(()) };
         for batch in std::mem::take(&mut output.withheld) {
-            self.door.counters.rows_sent.add(batch.num_rows() as u64);
+            self.front_end.counters.rows_sent.add(batch.num_rows() as u64);
             cancellable(&self.cancel, sender.send(batch).map_err(|_| canceled())).await?;
         }
         Ok(())

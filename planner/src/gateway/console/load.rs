@@ -7,12 +7,12 @@ use datafusion::execution::memory_pool::MemoryConsumer;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::errors::canceled;
-use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_files::load::{InputFile, LoadFile, TARGET_COLUMNS, TablePlan, TargetColumn};
 use meridian_planner_files::parquet::MemoryBudget;
 use meridian_planner_session::session::is_about_row;
 use meridian_planner_session::stream::cancellable;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
 use serde_json::{Value, json};
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
@@ -20,15 +20,15 @@ use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use super::load_request::LoadRequest;
 use super::preview::first_rows;
 use super::results::run_one;
-use super::upload::{Upload, open_parquet, start_blocking};
-use crate::gateway::call::Call;
+use super::upload::{UploadedFile, open_parquet, start_blocking};
+use crate::gateway::call::CallSession;
 use crate::gateway::call::load::qualified;
 use crate::gateway::call::statements::only;
 use crate::gateway::pg::store_blocks;
 use crate::gateway::recording::finish_text;
 
 /// Files that a process reads at once. Each takes a thread, and memory for its longest row outside of all budgets.
-static TURNS: Semaphore = Semaphore::const_new(2);
+static LOAD_PERMITS: Semaphore = Semaphore::const_new(2);
 /// Blocks that wait for the COPY: 4 x 256 KiB.
 const BLOCKS_MAX: usize = 4;
 
@@ -40,23 +40,23 @@ struct PlannedLoad {
     request: LoadRequest,
     plan: TablePlan,
     first_rows: Vec<Value>,
-    _turn: SemaphorePermit<'static>,
+    _permit: SemaphorePermit<'static>,
 }
 
-pub async fn run(call: &mut Call, request: LoadRequest, upload: Upload) -> Result<Value, SqlError> {
+pub async fn run(call: &mut CallSession, request: LoadRequest, upload: UploadedFile) -> Result<Value, SqlError> {
     let table = sql_name(&request.table())?;
     let existing = existing_columns(call, &table).await?;
     let (is_new, path) = (existing.is_none(), upload.path()?.to_owned());
-    let memory = MemoryConsumer::new("Parquet file").register(&call.door.context.runtime.memory_pool);
+    let memory = MemoryConsumer::new("Parquet file").register(&call.front_end.context.runtime.memory_pool);
     let budget: MemoryBudget = Arc::new(move |bytes: usize| Ok(memory.try_resize(bytes)?));
-    let turn = cancellable(&call.cancel, async { TURNS.acquire().await.map_err(|_| canceled()) }).await?;
+    let turn = cancellable(&call.cancel, async { LOAD_PERMITS.acquire().await.map_err(|_| canceled()) }).await?;
     let planned = start_blocking(move || {
         let (name, options) = (&request.file_name, &request.options);
         let parquet = open_parquet(&path, name)?;
         let file = LoadFile::read(InputFile::open(&path, name.clone(), Arc::default())?, options, Arc::clone(&budget))?;
         let plan = TablePlan::try_new(vec![file], &[], existing, options)?;
         let first_rows = first_rows(&plan.copies[0], parquet, options, budget)?;
-        Ok(Arc::new(PlannedLoad { request, plan, first_rows, _turn: turn }))
+        Ok(Arc::new(PlannedLoad { request, plan, first_rows, _permit: turn }))
     });
     let load = cancellable(&call.cancel, planned).await?;
     let create = is_new.then(|| load.plan.create_table(&table));
@@ -85,7 +85,12 @@ impl PlannedLoad {
 }
 
 /// Returns the number of written rows.
-async fn write(call: &mut Call, load: &Arc<PlannedLoad>, table: &str, create: Option<&str>) -> Result<u64, SqlError> {
+async fn write(
+    call: &mut CallSession,
+    load: &Arc<PlannedLoad>,
+    table: &str,
+    create: Option<&str>,
+) -> Result<u64, SqlError> {
     call.execute(SETTINGS, vec![load.request.options.format.time_zone.name().into()]).await?;
     call.session.begin_implicit().await;
     if let Some(create) = create {
@@ -105,12 +110,12 @@ async fn write(call: &mut Call, load: &Arc<PlannedLoad>, table: &str, create: Op
     call.recorder.note_changed(row_count);
     finish_text(&mut call.recorder, &call.session, &statement);
     call.session.end_implicit(true).await?;
-    call.door.counters.rows_copied.add(row_count);
+    call.front_end.counters.rows_copied.add(row_count);
     Ok(row_count)
 }
 
-async fn copy(call: &mut Call, load: &Arc<PlannedLoad>, statement: &str) -> Result<u64, SqlError> {
-    let Outcome::CopyIn(input) = start_statement(call, statement).await? else {
+async fn copy(call: &mut CallSession, load: &Arc<PlannedLoad>, statement: &str) -> Result<u64, SqlError> {
+    let StatementOutcome::CopyIn(input) = start_statement(call, statement).await? else {
         return Err(SqlError::new(INTERNAL_ERROR, "COPY did not ask for rows"));
     };
     call.session.dml().check_copy_as_whole();
@@ -118,29 +123,30 @@ async fn copy(call: &mut Call, load: &Arc<PlannedLoad>, statement: &str) -> Resu
     let converted = start_blocking(move || {
         load.plan.copies[0].write(&load.request.options, |block| sender.blocking_send(block).is_ok())
     });
-    cancellable(&call.cancel, store_blocks(&mut call.session, input, Arc::clone(&call.door.budget), blocks)).await?;
+    cancellable(&call.cancel, store_blocks(&mut call.session, input, Arc::clone(&call.front_end.budget), blocks))
+        .await?;
     // A failed conversion has ended the blocks early.
     converted.await?;
     call.session.dml().copy_finish().await
 }
 
-async fn start_statement(call: &mut Call, sql: &str) -> Result<Outcome, SqlError> {
+async fn start_statement(call: &mut CallSession, sql: &str) -> Result<StatementOutcome, SqlError> {
     call.session.begin_statement(Some(sql));
-    call.door.counters.statements.add(1);
+    call.front_end.counters.statements.add(1);
     call.recorder.start();
     let statement = only(call.parse(sql)?)?;
     call.session.run(statement, call.cancel.clone()).await
 }
 
 /// `None` if there is no such table.
-async fn existing_columns(call: &mut Call, table: &str) -> Result<Option<Vec<TargetColumn>>, SqlError> {
+async fn existing_columns(call: &mut CallSession, table: &str) -> Result<Option<Vec<TargetColumn>>, SqlError> {
     let rows = run_one(call, TARGET_COLUMNS, vec![table.into()]).await?.rows;
     let column = |row: &Value| TargetColumn::of_catalog(std::array::from_fn(|at| row[at].as_str().unwrap_or_default()));
     Ok((!rows.is_empty()).then(|| rows.iter().map(column).collect()))
 }
 
 /// The name with quotes only where SQL needs them, since the page shows it.
-fn sql_name(table: &Name) -> Result<String, SqlError> {
+fn sql_name(table: &QualifiedName) -> Result<String, SqlError> {
     qualified(table)?;
     let parts: Vec<_> = table.schema.iter().chain([&table.name]).map(|part| quote_identifier(part)).collect();
     Ok(parts.join("."))

@@ -4,7 +4,7 @@ use meridian_pgtypes::TimeZone;
 use meridian_pgtypes::date_style::DateOrder;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_files::load::{EpochUnit, LoadOptions, table_name};
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 
@@ -23,7 +23,7 @@ const UNITS: [(&str, EpochUnit); 5] = [
 pub struct LoadRequest {
     /// The file's name on the user's machine. It is never used as a path.
     pub file_name: String,
-    table: Option<Name>,
+    table: Option<QualifiedName>,
     /// Whether to write the rows, instead of a preview.
     pub writes: bool,
     pub options: LoadOptions,
@@ -39,8 +39,8 @@ impl LoadRequest {
         Ok(request)
     }
 
-    pub fn table(&self) -> Name {
-        self.table.clone().unwrap_or_else(|| Name { schema: None, name: table_name(&self.file_name) })
+    pub fn table(&self) -> QualifiedName {
+        self.table.clone().unwrap_or_else(|| QualifiedName { schema: None, name: table_name(&self.file_name) })
     }
 
     fn set(&mut self, key: &str, value: &str) -> Option<()> {
@@ -49,7 +49,7 @@ impl LoadRequest {
             // The port has read it.
             "database" => {}
             "file" => value.clone_into(&mut self.file_name),
-            "table" => self.table = Some(Name::parse(value).ok()?),
+            "table" => self.table = Some(QualifiedName::parse(value).ok()?),
             "write" => self.writes = one_of(&ANSWERS, value)?,
             "time" => options.time_column = Some(value.to_owned()),
             "plain" => options.is_plain = one_of(&ANSWERS, value)?,

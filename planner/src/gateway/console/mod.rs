@@ -28,9 +28,9 @@ use tracing::info;
 pub use self::files::file;
 use self::load_request::LoadRequest;
 pub use self::origin::{check_host, check_origin, redirect_to_tls};
-use self::results::Work;
-use self::upload::Upload;
-use super::call::Caller;
+use self::results::ConsoleQuery;
+use self::upload::UploadedFile;
+use super::call::AuthenticatedCaller;
 use super::http::probes::json_response;
 use super::http::read_body;
 
@@ -53,23 +53,23 @@ const HEADERS: [(HeaderName, &str); 6] = [
 
 /// Runs a request: `{"view": name, "parameters": [...]}`, `{"sql": script}`, `{"explain": statement, "role": name}`, or
 /// `{"explainable": [statement, ...]}`.
-pub async fn run(mut caller: Caller, request: Request) -> Result<Value, SqlError> {
+pub async fn run(mut caller: AuthenticatedCaller, request: Request) -> Result<Value, SqlError> {
     let invalid = || SqlError::new(PROTOCOL_VIOLATION, "the request is none of the console's");
     let body: Value = serde_json::from_slice(&read_body(&caller, request).await?).map_err(|_| invalid())?;
     let work = match ["view", "sql", "explain", "role"].map(|key| body[key].as_str()) {
         [Some(name), None, None, None] => {
             let parameters = body["parameters"].as_array().into_iter().flatten();
             let parameters = parameters.map(|value| value.as_str().into()).collect();
-            Work::View(files::query(name).ok_or_else(invalid)?, parameters)
+            ConsoleQuery::View(files::query(name).ok_or_else(invalid)?, parameters)
         }
-        [None, Some(sql), None, None] => Work::Script(sql.to_owned()),
+        [None, Some(sql), None, None] => ConsoleQuery::Script(sql.to_owned()),
         [None, None, Some(sql), Some(role)] => {
             become_role(&mut caller, role)?;
-            Work::Plan(format!("EXPLAIN (COSTS) {sql}"))
+            ConsoleQuery::Plan(format!("EXPLAIN (COSTS) {sql}"))
         }
         [None, None, None, None] => {
             let statements = body["explainable"].as_array().ok_or_else(invalid)?.iter();
-            Work::Explainable(statements.map(|sql| sql.as_str().unwrap_or_default().to_owned()).collect())
+            ConsoleQuery::Explainable(statements.map(|sql| sql.as_str().unwrap_or_default().to_owned()).collect())
         }
         _ => return Err(invalid()),
     };
@@ -77,15 +77,15 @@ pub async fn run(mut caller: Caller, request: Request) -> Result<Value, SqlError
 }
 
 /// Previews or loads the file in the body. The body is read first, since a browser reads no answer before its end.
-pub async fn load(caller: Caller, uri: &Uri, body: Body) -> Result<Value, SqlError> {
-    let upload = Upload::receive(&caller, body).await?;
+pub async fn load(caller: AuthenticatedCaller, uri: &Uri, body: Body) -> Result<Value, SqlError> {
+    let upload = UploadedFile::receive(&caller, body).await?;
     let request = LoadRequest::parse(uri.query().unwrap_or_default())?;
     Arc::new(caller).run(|call| Box::pin(load::run(call, request, upload))).await
 }
 
 /// A statement is planned as the role that wrote it. Planning may call that role's functions, which must not get the
 /// privileges of a superuser who only looks at the plan.
-fn become_role(caller: &mut Caller, name: &str) -> Result<(), SqlError> {
+fn become_role(caller: &mut AuthenticatedCaller, name: &str) -> Result<(), SqlError> {
     let own = &caller.permit.role;
     if own.name == name {
         return Ok(());
@@ -93,7 +93,7 @@ fn become_role(caller: &mut Caller, name: &str) -> Result<(), SqlError> {
     if !own.is_superuser {
         return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, "must be a superuser to see the plans of another role"));
     }
-    let role = caller.door.context.cluster.catalog.current().role_by_name(name);
+    let role = caller.front_end.context.cluster.catalog.current().role_by_name(name);
     let role = role.ok_or_else(|| SqlError::new(UNDEFINED_OBJECT, format!("role \"{name}\" does not exist")))?;
     info!(target: "audit", user = own.name, role = name, "plan as another role");
     caller.permit.role = role;

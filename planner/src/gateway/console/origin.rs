@@ -11,7 +11,7 @@ use axum::response::{IntoResponse, Redirect, Response};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::INSUFFICIENT_PRIVILEGE;
 
-use crate::gateway::call::Caller;
+use crate::gateway::call::AuthenticatedCaller;
 
 /// Accepts only a POST from a page of the host and port that the request is for, and returns those.
 pub fn check_origin(head: &Parts, is_encrypted: bool) -> Result<Authority, SqlError> {
@@ -30,7 +30,7 @@ pub fn check_origin(head: &Parts, is_encrypted: bool) -> Result<Authority, SqlEr
 
 /// Rejects a trusted login under a name that a stranger may own. The owner of a name can point it at this node after
 /// its page has loaded, and that page then has this node's origin. With TLS, the browser has verified the name.
-pub fn check_host(target: &Authority, caller: &Caller) -> Result<(), SqlError> {
+pub fn check_host(target: &Authority, caller: &AuthenticatedCaller) -> Result<(), SqlError> {
     let host = target.host().trim_matches(['[', ']']);
     let is_fixed = host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok();
     if is_fixed || caller.permit.has_password || caller.peer.encryption.is_some() {

@@ -4,15 +4,15 @@ use arrow::array::RecordBatch;
 use bytes::BytesMut;
 use datafusion::scalar::ScalarValue;
 use futures::TryStreamExt;
-use meridian_pgtypes::{Encoder, Format};
+use meridian_pgtypes::{FormatSettings, ValueEncoder};
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::{Outcome, OutputColumn};
+use meridian_planner_base::outcome::{OutputColumn, StatementOutcome};
 use meridian_planner_base::statement_text::split;
 use meridian_planner_syntax::positions::locate;
 use meridian_planner_syntax::statement::Statement;
 use serde_json::{Value, json};
 
-use crate::gateway::call::Call;
+use crate::gateway::call::CallSession;
 use crate::gateway::recording::finish_text;
 
 /// Most rows of a result. A browser gets slow with more.
@@ -23,7 +23,7 @@ const NOTICES_MAX: usize = 100;
 /// Ends a query whose only value is the query to run, as in psql. A table's name cannot be a parameter.
 const GENERATES: &str = "\\gexec";
 
-pub enum Work {
+pub enum ConsoleQuery {
     /// A query of the page. It is left out of the statistics, which it would fill.
     View(&'static str, Vec<ScalarValue>),
     /// One EXPLAIN, which the statistics leave out as well.
@@ -44,8 +44,8 @@ pub(super) struct ResultTable {
     tag: Option<String>,
 }
 
-impl Work {
-    pub async fn run(self, call: &mut Call) -> Result<Value, SqlError> {
+impl ConsoleQuery {
+    pub async fn run(self, call: &mut CallSession) -> Result<Value, SqlError> {
         let table = match self {
             Self::View(sql, parameters) => run_view(call, sql, parameters).await?,
             Self::Explainable(statements) => explainable(call, &statements),
@@ -62,7 +62,7 @@ impl Work {
     }
 }
 
-async fn run_view(call: &mut Call, sql: &str, parameters: Vec<ScalarValue>) -> Result<ResultTable, SqlError> {
+async fn run_view(call: &mut CallSession, sql: &str, parameters: Vec<ScalarValue>) -> Result<ResultTable, SqlError> {
     let Some(generator) = sql.strip_suffix(GENERATES) else { return run_one(call, sql, parameters).await };
     let generated = run_one(call, generator, parameters).await?;
     match generated.rows.first().and_then(|row| row[0].as_str()) {
@@ -71,7 +71,7 @@ async fn run_view(call: &mut Call, sql: &str, parameters: Vec<ScalarValue>) -> R
     }
 }
 
-fn explainable(call: &Call, statements: &[String]) -> ResultTable {
+fn explainable(call: &CallSession, statements: &[String]) -> ResultTable {
     let has_plan = |sql: &str| {
         use Statement::{Change, Insert, LockingQuery, Merge, Query, Steps};
         matches!(
@@ -83,14 +83,18 @@ fn explainable(call: &Call, statements: &[String]) -> ResultTable {
     ResultTable { rows: rows.collect(), ..ResultTable::default() }
 }
 
-pub(super) async fn run_one(call: &mut Call, sql: &str, parameters: Vec<ScalarValue>) -> Result<ResultTable, SqlError> {
+pub(super) async fn run_one(
+    call: &mut CallSession,
+    sql: &str,
+    parameters: Vec<ScalarValue>,
+) -> Result<ResultTable, SqlError> {
     call.session.begin_statement(Some(sql));
     let outcome = call.start(sql, parameters).await?;
     // The page reads the times in a result, so the role's styles must not apply.
-    collect(outcome, Format::default(), true).await
+    collect(outcome, FormatSettings::default(), true).await
 }
 
-async fn run_script(call: &mut Call, sql: &str) -> Result<ResultTable, SqlError> {
+async fn run_script(call: &mut CallSession, sql: &str) -> Result<ResultTable, SqlError> {
     call.session.begin_statement(Some(sql));
     let statements = call.parse(sql)?;
     let (count, mut table) = (statements.len(), ResultTable::default());
@@ -98,7 +102,7 @@ async fn run_script(call: &mut Call, sql: &str) -> Result<ResultTable, SqlError>
         call.session.begin_implicit().await;
     }
     for (index, (statement, text)) in statements.into_iter().zip(split(sql, count)).enumerate() {
-        call.door.counters.statements.add(1);
+        call.front_end.counters.statements.add(1);
         call.recorder.start();
         call.session.note_statement(text);
         let outcome = call.session.run(statement, call.cancel.clone()).await?;
@@ -112,12 +116,14 @@ async fn run_script(call: &mut Call, sql: &str) -> Result<ResultTable, SqlError>
 }
 
 /// A result that is shown ends where it is cut. Others run to their end, since their functions may have effects.
-async fn collect(outcome: Outcome, format: Format, is_shown: bool) -> Result<ResultTable, SqlError> {
+async fn collect(outcome: StatementOutcome, format: FormatSettings, is_shown: bool) -> Result<ResultTable, SqlError> {
     let (columns, mut rows) = match outcome {
-        Outcome::Rows { columns, rows, .. } | Outcome::CopyOut { columns, rows, .. } => (columns, rows),
-        Outcome::Done { tag } => return Ok(ResultTable { tag: Some(tag), ..ResultTable::default() }),
-        Outcome::Empty => return Ok(ResultTable::default()),
-        Outcome::CopyIn(_) => return Err(SqlError::unsupported("COPY FROM STDIN needs the SQL port")),
+        StatementOutcome::Rows { columns, rows, .. } | StatementOutcome::CopyOut { columns, rows, .. } => {
+            (columns, rows)
+        }
+        StatementOutcome::Done { tag } => return Ok(ResultTable { tag: Some(tag), ..ResultTable::default() }),
+        StatementOutcome::Empty => return Ok(ResultTable::default()),
+        StatementOutcome::CopyIn(_) => return Err(SqlError::unsupported("COPY FROM STDIN needs the SQL port")),
     };
     let mut table = ResultTable { columns, ..ResultTable::default() };
     while !table.is_cut
@@ -131,10 +137,10 @@ async fn collect(outcome: Outcome, format: Format, is_shown: bool) -> Result<Res
 }
 
 impl ResultTable {
-    fn add(&mut self, batch: &RecordBatch, format: &Format) {
+    fn add(&mut self, batch: &RecordBatch, format: &FormatSettings) {
         let columns = self.columns.iter().zip(batch.columns());
         let encoders: Vec<_> = columns
-            .map(|(of, array)| Encoder::new(&of.sql_type, array, format).with_element_oid(of.element_oid()))
+            .map(|(of, array)| ValueEncoder::new(&of.sql_type, array, format).with_element_oid(of.element_oid()))
             .collect();
         let mut text = BytesMut::new();
         for row in 0..batch.num_rows() {

@@ -12,17 +12,17 @@ use flate2::read::MultiGzDecoder;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{BAD_COPY_FILE_FORMAT, INTERNAL_ERROR};
 
-use crate::gateway::call::Caller;
+use crate::gateway::call::AuthenticatedCaller;
 use crate::gateway::http::discard;
 
 /// A file within `sql.temporary_files`. Dropping it deletes the file.
-pub struct Upload {
+pub struct UploadedFile {
     file: Arc<dyn SpillFile>,
 }
 
-impl Upload {
-    pub async fn receive(caller: &Caller, body: Body) -> Result<Self, SqlError> {
-        let file = caller.door.context.runtime.disk_manager.create_tmp_file("upload")?;
+impl UploadedFile {
+    pub async fn receive(caller: &AuthenticatedCaller, body: Body) -> Result<Self, SqlError> {
+        let file = caller.front_end.context.runtime.disk_manager.create_tmp_file("upload")?;
         let (mut writer, mut pieces) = (file.open_writer()?, body.into_data_stream());
         while let Some(piece) = caller.receive(&mut pieces).await? {
             match start_blocking(move || writer.write_all(&piece).map(|()| writer).map_err(io_error)).await {

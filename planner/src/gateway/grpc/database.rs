@@ -9,19 +9,19 @@ use meridian_client::v1::{
     encode_batch, pack_runs, query_response,
 };
 use meridian_planner_base::error::SqlError;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use tonic::{Request, Response, Status};
 
 use super::status::{report_of, status_of};
-use super::{Pending, open};
-use crate::gateway::call::Call;
-use crate::gateway::call::statements::{Part, Script};
+use super::{GrpcFuture, open};
+use crate::gateway::call::CallSession;
+use crate::gateway::call::statements::{CallScript, ResultPart};
 use crate::gateway::ipc::{decode_stream, malformed};
 
-pub struct Service;
+pub struct SdkService;
 
 #[tonic::async_trait]
-impl Database for Service {
+impl Database for SdkService {
     type QueryStream = BoxStream<'static, Result<QueryResponse, Status>>;
 
     async fn query(&self, request: Request<QueryRequest>) -> Result<Response<Self::QueryStream>, Status> {
@@ -37,17 +37,17 @@ impl Database for Service {
     }
 }
 
-fn query(request: Request<QueryRequest>) -> Pending<BoxStream<'static, Result<QueryResponse, Status>>> {
+fn query(request: Request<QueryRequest>) -> GrpcFuture<BoxStream<'static, Result<QueryResponse, Status>>> {
     Box::pin(async move {
         let (caller, QueryRequest { sql, parameters, accepts_runs }) = open(request)?;
-        let parts = caller.stream(Script { sql, parameters: decode_stream(parameters)? });
+        let parts = caller.stream(CallScript { sql, parameters: decode_stream(parameters)? });
         Ok(Response::new(
             parts.map(move |part| part.and_then(|part| encode_part(part, accepts_runs)).map_err(status_of)).boxed(),
         ))
     })
 }
 
-fn describe(request: Request<DescribeRequest>) -> Pending<DescribeResponse> {
+fn describe(request: Request<DescribeRequest>) -> GrpcFuture<DescribeResponse> {
     Box::pin(async move {
         let (caller, DescribeRequest { sql }) = open(request)?;
         let (parameters, columns) = caller.run(|call| Box::pin(call.describe(sql))).await?;
@@ -56,15 +56,15 @@ fn describe(request: Request<DescribeRequest>) -> Pending<DescribeResponse> {
     })
 }
 
-fn ingest(request: Request<IngestRequest>) -> Pending<IngestResponse> {
+fn ingest(request: Request<IngestRequest>) -> GrpcFuture<IngestResponse> {
     Box::pin(async move {
         let (caller, request) = open(request)?;
         Ok(Response::new(caller.run(|call| Box::pin(apply(call, request))).await?))
     })
 }
 
-async fn apply(call: &mut Call, request: IngestRequest) -> Result<IngestResponse, SqlError> {
-    let table = Name::parse_in(call.session.database(), &request.table)?;
+async fn apply(call: &mut CallSession, request: IngestRequest) -> Result<IngestResponse, SqlError> {
+    let table = QualifiedName::parse_in(call.session.database(), &request.table)?;
     let rows = decode_stream(request.rows)?.ok_or_else(|| malformed("the request has no rows"))?;
     let mut response = IngestResponse { rows_written: rows.num_rows() as u64, ..IngestResponse::default() };
     call.session.begin_implicit().await;
@@ -88,11 +88,11 @@ async fn apply(call: &mut Call, request: IngestRequest) -> Result<IngestResponse
     Ok(response)
 }
 
-fn encode_part(part: Part, accepts_runs: bool) -> Result<QueryResponse, SqlError> {
+fn encode_part(part: ResultPart, accepts_runs: bool) -> Result<QueryResponse, SqlError> {
     let part = match part {
-        Part::Rows(batch) if accepts_runs => query_response::Part::Rows(encode_batch(&pack_runs(&batch)?)?),
-        Part::Rows(batch) => query_response::Part::Rows(encode_batch(&batch)?),
-        Part::RowCount(count) => query_response::Part::RowCount(count),
+        ResultPart::Rows(batch) if accepts_runs => query_response::Part::Rows(encode_batch(&pack_runs(&batch)?)?),
+        ResultPart::Rows(batch) => query_response::Part::Rows(encode_batch(&batch)?),
+        ResultPart::RowCount(count) => query_response::Part::RowCount(count),
     };
     Ok(QueryResponse { part: Some(part) })
 }

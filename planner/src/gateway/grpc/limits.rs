@@ -7,14 +7,14 @@ use futures::stream;
 use tonic::Status;
 
 use super::status::status_of;
-use crate::gateway::call::Caller;
+use crate::gateway::call::AuthenticatedCaller;
 
 /// A flag for compression and a big-endian length precede each message.
 const PREFIX_BYTES: usize = 5;
 
 /// The body of a request within the caller's limits. A cancelled request ends with an error here. tonic would report
 /// a normal end, and half of a bulk ingest would be committed.
-pub fn limited(body: Body, caller: Arc<Caller>) -> Body {
+pub fn limited(body: Body, caller: Arc<AuthenticatedCaller>) -> Body {
     let start = (body.into_data_stream(), Framing::default(), caller);
     Body::from_stream(stream::try_unfold(start, |(mut body, mut framing, caller)| async move {
         let Some(bytes) = caller.receive(&mut body).await.map_err(status_of)? else { return Ok::<_, Status>(None) };

@@ -5,22 +5,22 @@ use std::time::Duration;
 
 use meridian_cluster::CatalogView;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_catalog::actor::Actor;
+use meridian_planner_catalog::actor::EffectiveRole;
 use meridian_proto::Refusal;
 use meridian_proto::catalog::Table;
-use meridian_proto::command::{Command, Reply};
+use meridian_proto::command::{CommandReply, MetaCommand};
 use meridian_proto::database::{Database, no_database};
 use meridian_proto::job::{Job, JobHistory};
-use meridian_proto::object::{Object, ObjectKind};
+use meridian_proto::object::{ObjectKind, SchemaObject};
 use meridian_proto::role::{ObjectClass, ObjectName, PUBLIC_SCHEMA_OID, Privileges, Role};
 use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, INTERNAL_ERROR, SERIALIZATION_FAILURE};
 use serde_json::{Map, Value};
 use tokio::time::Instant;
 use tracing::warn;
 
-use super::buckets::{Bucket, bucket_key_of, is_overflow, schemas};
+use super::buckets::{InfluxBucket, bucket_key_of, is_overflow, schemas};
 use super::table_copy::{copy_access, copy_table};
-use crate::gateway::call::Call;
+use crate::gateway::call::CallSession;
 
 /// Longest wait for the meta group. It is longer than an election.
 const META_WAIT: Duration = Duration::from_secs(15);
@@ -29,7 +29,11 @@ const OVERFLOW_SCHEMAS_MAX: usize = 1000;
 const COMPRESSION_POLICY: &str = "policy_compression";
 
 /// Gives a bucket those of the tables that belong to none. Fails with 40001 if another bucket was faster.
-pub async fn assign_tables(call: &mut Call, bucket: &Bucket, tables: &[Arc<Table>]) -> Result<(), SqlError> {
+pub async fn assign_tables(
+    call: &mut CallSession,
+    bucket: &InfluxBucket,
+    tables: &[Arc<Table>],
+) -> Result<(), SqlError> {
     let assign = |view: &CatalogView| {
         if let Some(table) = tables.iter().find(|table| bucket.is_foreign(view, table)) {
             return Err(SqlError::new(SERIALIZATION_FAILURE, format!("another bucket took table \"{}\"", table.name)));
@@ -41,7 +45,7 @@ pub async fn assign_tables(call: &mut Call, bucket: &Bucket, tables: &[Arc<Table
 }
 
 /// Creates a table like `source` in the bucket's overflow schema, unless it exists. Returns that schema's name.
-pub async fn create_copy(call: &mut Call, bucket: &Bucket, source: &Table) -> Result<String, SqlError> {
+pub async fn create_copy(call: &mut CallSession, bucket: &InfluxBucket, source: &Table) -> Result<String, SqlError> {
     let schema = create_schema(call, bucket, &source.namespace).await?;
     let create = |view: &CatalogView| match view.table_by_name(&schema, &source.name) {
         Some(_) => Ok(Vec::new()),
@@ -64,13 +68,13 @@ pub async fn create_copy(call: &mut Call, bucket: &Bucket, source: &Table) -> Re
     Ok(schema)
 }
 
-async fn create_schema(call: &mut Call, bucket: &Bucket, home: &str) -> Result<String, SqlError> {
-    let find = |call: &Call| bucket.overflow_schema(&call.catalog(), home).map(|schema| schema.name.clone());
+async fn create_schema(call: &mut CallSession, bucket: &InfluxBucket, home: &str) -> Result<String, SqlError> {
+    let find = |call: &CallSession| bucket.overflow_schema(&call.catalog(), home).map(|schema| schema.name.clone());
     if let Some(name) = find(call) {
         return Ok(name);
     }
     check_schema_count(&call.catalog(), &call.permit.role)?;
-    let Reply::Oid(oid) = propose(call, Command::AllocateOids { count: 1 }).await? else {
+    let CommandReply::Oid(oid) = propose(call, MetaCommand::AllocateOids { count: 1 }).await? else {
         return Err(SqlError::new(INTERNAL_ERROR, "the catalog returned no schema OID"));
     };
     let create = |view: &CatalogView| {
@@ -78,9 +82,9 @@ async fn create_schema(call: &mut Call, bucket: &Bucket, home: &str) -> Result<S
             return Ok(Vec::new());
         }
         let name = bucket.free_schema_name(view);
-        let object = Object { oid, ..Object::new(name.clone(), name.clone(), ObjectKind::Schema) };
+        let object = SchemaObject { oid, ..SchemaObject::new(name.clone(), name.clone(), ObjectKind::Schema) };
         let home_oid = schemas(view).find(|schema| schema.name == home).map_or(PUBLIC_SCHEMA_OID, |schema| schema.oid);
-        let mut commands = vec![Command::CreateObject { object, replaces: false, if_not_exists: false }];
+        let mut commands = vec![MetaCommand::CreateObject { object, replaces: false, if_not_exists: false }];
         commands.extend(copy_access(&view.access(home_oid), &ObjectName::Schema(name)));
         commands.push(bucket.assign_schema(oid, home));
         Ok(commands)
@@ -91,7 +95,7 @@ async fn create_schema(call: &mut Call, bucket: &Bucket, home: &str) -> Result<S
 
 fn check_schema_count(view: &CatalogView, sender: &Role) -> Result<(), SqlError> {
     let database = view.access(view.current_database().0);
-    let (held, _) = Actor::of_role(view, sender).privileges(&database, ObjectClass::Database);
+    let (held, _) = EffectiveRole::of_role(view, sender).privileges(&database, ObjectClass::Database);
     let count = schemas(view).filter(|schema| is_overflow(view, schema)).count();
     if count >= OVERFLOW_SCHEMAS_MAX && !held.has(Privileges::CREATE) {
         let message = format!("permission denied to create schemas for more than {OVERFLOW_SCHEMAS_MAX} buckets");
@@ -101,11 +105,11 @@ fn check_schema_count(view: &CatalogView, sender: &Role) -> Result<(), SqlError>
 }
 
 /// Other policies stay behind: the retention of one bucket must not drop the points of another.
-async fn copy_compression_policy(call: &mut Call, source: &Table, schema: &str) -> Result<(), SqlError> {
+async fn copy_compression_policy(call: &mut CallSession, source: &Table, schema: &str) -> Result<(), SqlError> {
     let view = call.catalog();
     let policy = view.jobs().find(|job| job.table == source.id && job.procedure == COMPRESSION_POLICY);
     let Some((policy, copy)) = policy.zip(view.table_by_name(schema, &source.name)) else { return Ok(()) };
-    let Reply::Job(id) = propose(call, Command::AllocateJob).await? else {
+    let CommandReply::Job(id) = propose(call, MetaCommand::AllocateJob).await? else {
         return Err(SqlError::new(INTERNAL_ERROR, "the catalog returned no job id"));
     };
     let mut config: Map<String, Value> = serde_json::from_str(&policy.config).unwrap_or_default();
@@ -113,7 +117,7 @@ async fn copy_compression_policy(call: &mut Call, source: &Table, schema: &str) 
     let history = JobHistory { next_start: policy.history.next_start, ..JobHistory::default() };
     let config = Value::Object(config).to_string();
     let job = Job { id, table: copy.id, config, history, name: None, ..Job::clone(policy) };
-    propose(call, Command::CreateJob(Box::new(job))).await?;
+    propose(call, MetaCommand::CreateJob(Box::new(job))).await?;
     Ok(())
 }
 
@@ -121,8 +125,8 @@ async fn copy_compression_policy(call: &mut Call, source: &Table, schema: &str) 
 /// The database's revision is the guard, since catalogs of every cluster version compare it (R43). Returns whether
 /// there were commands.
 async fn compare_and_swap(
-    call: &mut Call,
-    decide: &(impl Fn(&CatalogView) -> Result<Vec<Command>, SqlError> + Sync),
+    call: &mut CallSession,
+    decide: &(impl Fn(&CatalogView) -> Result<Vec<MetaCommand>, SqlError> + Sync),
 ) -> Result<bool, SqlError> {
     let mut view = call.catalog();
     loop {
@@ -132,8 +136,8 @@ async fn compare_and_swap(
         }
         let database = view.database(view.current_database()).cloned();
         let database = database.ok_or_else(|| no_database(&call.permit.database.name))?;
-        commands.insert(0, Command::AlterDatabase(Box::new(Database::clone(&database))));
-        let outcome = propose(call, Command::Batch(commands)).await;
+        commands.insert(0, MetaCommand::AlterDatabase(Box::new(Database::clone(&database))));
+        let outcome = propose(call, MetaCommand::Batch(commands)).await;
         view = call.newest_catalog().await?;
         match outcome {
             Ok(_) => return Ok(true),
@@ -143,7 +147,7 @@ async fn compare_and_swap(
     }
 }
 
-fn propose(call: &Call, command: Command) -> impl Future<Output = Result<Reply, Refusal>> + use<> {
-    let meta = call.door.context.cluster.meta.of_database(call.permit.database.id);
+fn propose(call: &CallSession, command: MetaCommand) -> impl Future<Output = Result<CommandReply, Refusal>> + use<> {
+    let meta = call.front_end.context.cluster.meta.of_database(call.permit.database.id);
     async move { Ok(meta.propose(command, Instant::now() + META_WAIT).await?.0) }
 }

@@ -7,24 +7,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use meridian_cluster::CatalogView;
-use meridian_planner_catalog::actor::Actor;
+use meridian_planner_catalog::actor::EffectiveRole;
 use meridian_planner_catalog::statement_catalog::PUBLIC;
 use meridian_planner_catalog::system::is_built_in_schema;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_proto::catalog::Table;
-use meridian_proto::command::Command;
+use meridian_proto::command::MetaCommand;
 use meridian_proto::database::{MAIN_NAME, bucket_setting};
-use meridian_proto::object::{Object, ObjectKind};
+use meridian_proto::object::{ObjectKind, SchemaObject};
 use meridian_proto::role::{ObjectClass, Role};
 use serde_json::json;
 
-use super::layout::{Layout, shortened};
-use super::points::{Points, Protocol};
+use super::layout::{PointTableLayout, shortened};
+use super::points::{DecodedPoints, IngestProtocol};
 
 /// The retention policy of a request that names none.
 const DEFAULT_POLICY: &str = "autogen";
 
-pub struct Bucket {
+pub struct InfluxBucket {
     /// `database`, or `database/policy` unless that is the default policy.
     pub name: String,
     /// The name without that of the call's SQL database, which can be renamed.
@@ -39,16 +39,16 @@ pub struct Bucket {
 
 /// The destination of one measurement.
 pub struct TableRoute {
-    pub name: Name,
+    pub name: QualifiedName,
     /// The table of that name, if it is another bucket's and must be copied first.
     pub taken: Option<Arc<Table>>,
     /// Whether the table is another bucket's and takes the points all the same, as series of their own.
     pub is_shared: bool,
 }
 
-impl Bucket {
+impl InfluxBucket {
     /// `parameter` looks up the request's parameters.
-    pub fn new(protocol: Protocol, sql_database: &str, parameter: impl Fn(&str) -> Option<String>) -> Self {
+    pub fn new(protocol: IngestProtocol, sql_database: &str, parameter: impl Fn(&str) -> Option<String>) -> Self {
         let given = |name| parameter(name).filter(|value| !value.is_empty());
         let (schema, database) = (parameter("schema"), given("db").or_else(|| given("bucket")));
         let policy = given("rp").filter(|policy| policy != DEFAULT_POLICY);
@@ -57,7 +57,7 @@ impl Bucket {
             base.rsplit_once('/').filter(|(_, end)| ["", DEFAULT_POLICY].contains(end)).map_or(base, |(db, _)| db);
         let name = policy.as_ref().map_or_else(|| base.to_owned(), |policy| format!("{base}/{policy}"));
         let rest = name.strip_prefix(sql_database).filter(|rest| rest.is_empty() || rest.starts_with('/'));
-        let names_schema = protocol == Protocol::Lines && (rest.is_none() || sql_database == MAIN_NAME);
+        let names_schema = protocol == IngestProtocol::Lines && (rest.is_none() || sql_database == MAIN_NAME);
         Self {
             key: rest.map_or_else(|| format!("={name}"), str::to_owned),
             is_named: database.is_some() || policy.is_some(),
@@ -73,7 +73,12 @@ impl Bucket {
     }
 
     /// The destination of each measurement.
-    pub fn route<'a>(&self, view: &CatalogView, sender: &Role, points: &'a Points) -> BTreeMap<&'a str, TableRoute> {
+    pub fn route<'a>(
+        &self,
+        view: &CatalogView,
+        sender: &Role,
+        points: &'a DecodedPoints,
+    ) -> BTreeMap<&'a str, TableRoute> {
         let measurements: BTreeSet<&str> = points.groups.iter().map(|group| group.table.as_str()).collect();
         self.route_measurements(view, sender, points.protocol, measurements)
     }
@@ -82,7 +87,7 @@ impl Bucket {
         &self,
         view: &CatalogView,
         sender: &Role,
-        protocol: Protocol,
+        protocol: IngestProtocol,
         measurements: BTreeSet<&'a str>,
     ) -> BTreeMap<&'a str, TableRoute> {
         let named = self.schema_hint.as_deref().and_then(|hint| named_schema(view, &self.name).or(home_of(hint, view)));
@@ -91,7 +96,7 @@ impl Bucket {
             |schema, name: &str| view.table_by_name(schema, name).filter(|table| !self.is_foreign(view, table));
         let only_in_public = |name: &str| view.table_by_name(PUBLIC, name).filter(|_| usable(home, name).is_none());
         // 0.1.0 ignored the bucket and made no `_series`. Its senders must go on writing to their tables in `public`.
-        let is_older = |table: &Arc<Table>| !Layout::of(protocol, Some(table)).has_series;
+        let is_older = |table: &Arc<Table>| !PointTableLayout::of(protocol, Some(table)).has_series;
         let bypassed =
             named.filter(|_| measurements.iter().any(|name| only_in_public(&shortened(name)).is_some_and(is_older)));
         let is_closed = bypassed.is_some_and(|schema| !may_create(view, sender, schema));
@@ -110,7 +115,7 @@ impl Bucket {
         let foreign = view.table_by_name(schema, &name).filter(|table| self.is_foreign(view, table));
         let taken = foreign.filter(|_| self.is_named && copy.is_none()).cloned();
         let is_shared = foreign.is_some() && taken.is_none();
-        TableRoute { name: Name { schema: Some(schema.to_owned()), name }, taken, is_shared }
+        TableRoute { name: QualifiedName { schema: Some(schema.to_owned()), name }, taken, is_shared }
     }
 
     /// Whether the table belongs to another bucket.
@@ -119,17 +124,17 @@ impl Bucket {
     }
 
     /// The command that gives a table to this bucket.
-    pub fn assign_table(&self, table: &Table) -> Command {
+    pub fn assign_table(&self, table: &Table) -> MetaCommand {
         let value = json!([table.namespace, table.name, self.key]).to_string();
-        Command::SetSetting { name: bucket_setting(table.id.0), value: Some(value) }
+        MetaCommand::SetSetting { name: bucket_setting(table.id.0), value: Some(value) }
     }
 
     /// The command that makes a new schema this bucket's overflow schema for a home.
-    pub fn assign_schema(&self, oid: u32, home: &str) -> Command {
-        Command::SetSetting { name: bucket_setting(oid), value: Some(self.schema_setting(home)) }
+    pub fn assign_schema(&self, oid: u32, home: &str) -> MetaCommand {
+        MetaCommand::SetSetting { name: bucket_setting(oid), value: Some(self.schema_setting(home)) }
     }
 
-    pub fn overflow_schema<'a>(&self, view: &'a CatalogView, home: &str) -> Option<&'a Object> {
+    pub fn overflow_schema<'a>(&self, view: &'a CatalogView, home: &str) -> Option<&'a SchemaObject> {
         let own = self.schema_setting(home);
         schemas(view).find(|schema| view.setting(&bucket_setting(schema.oid)) == Some(own.as_str()))
     }
@@ -165,24 +170,24 @@ pub fn bucket_key_of(view: &CatalogView, table: &Table) -> Option<String> {
 }
 
 /// The user's schema with the name of a bucket, or of its database.
-pub fn home_of<'a>(bucket: &str, view: &'a CatalogView) -> Option<&'a Object> {
+pub fn home_of<'a>(bucket: &str, view: &'a CatalogView) -> Option<&'a SchemaObject> {
     named_schema(view, bucket).or_else(|| named_schema(view, bucket.split_once('/')?.0))
 }
 
-pub fn schemas(view: &CatalogView) -> impl Iterator<Item = &Object> {
+pub fn schemas(view: &CatalogView) -> impl Iterator<Item = &SchemaObject> {
     view.objects().map(AsRef::as_ref).filter(|object| matches!(object.kind, ObjectKind::Schema))
 }
 
-pub fn is_overflow(view: &CatalogView, schema: &Object) -> bool {
+pub fn is_overflow(view: &CatalogView, schema: &SchemaObject) -> bool {
     view.setting(&bucket_setting(schema.oid)).is_some()
 }
 
 /// An overflow schema is no home, or its creation would take the bucket away from its other tables.
-fn named_schema<'a>(view: &'a CatalogView, name: &str) -> Option<&'a Object> {
+fn named_schema<'a>(view: &'a CatalogView, name: &str) -> Option<&'a SchemaObject> {
     schemas(view).find(|schema| schema.name == name && !is_overflow(view, schema))
 }
 
-fn may_create(view: &CatalogView, sender: &Role, schema: &Object) -> bool {
-    let (held, _) = Actor::of_role(view, sender).privileges(&view.access(schema.oid), ObjectClass::Schema);
+fn may_create(view: &CatalogView, sender: &Role, schema: &SchemaObject) -> bool {
+    let (held, _) = EffectiveRole::of_role(view, sender).privileges(&view.access(schema.oid), ObjectClass::Schema);
     held.has(ObjectClass::Schema.all())
 }

@@ -10,14 +10,14 @@ use arrow::array::{ArrayRef, FixedSizeBinaryArray, Int16Array, RecordBatch};
 use arrow::datatypes::{Field, Schema};
 use meridian_cluster::CatalogView;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::ConstraintKind;
 use meridian_proto::schema::Column;
 use ring::digest::{SHA256, digest};
 
-use super::points::{Group, Protocol, TIME};
+use super::points::{IngestProtocol, PointGroup, TIME};
 use super::remote_write::{LABELS, with_labels_as_sent};
 use crate::gateway::call::load::{NAME_BYTES_MAX, column_definition, identifier, qualified};
 use meridian_planner_files::import::column_type;
@@ -34,16 +34,16 @@ const COMPRESS_AFTER: &str = "7 days";
 const NAME_HASH_BYTES: usize = 4;
 
 /// The columns that the points of a protocol find.
-pub struct Layout<'a> {
-    protocol: Protocol,
+pub struct PointTableLayout<'a> {
+    protocol: IngestProtocol,
     table: Option<&'a Table>,
     pub has_series: bool,
     has_nanos: bool,
 }
 
-impl<'a> Layout<'a> {
+impl<'a> PointTableLayout<'a> {
     /// The layout of an existing relation. `table` is `None` if that is no table.
-    pub fn of(protocol: Protocol, table: Option<&'a Table>) -> Self {
+    pub fn of(protocol: IngestProtocol, table: Option<&'a Table>) -> Self {
         let is_in_key = |name: &str, sql_type: SqlType| {
             let mut keys = table.iter().flat_map(|table| &table.constraints).filter(|of| of.key().is_some());
             column(table, name)
@@ -58,8 +58,8 @@ impl<'a> Layout<'a> {
     }
 
     /// The group with the table's names for its columns, and with the columns that the table's key needs.
-    pub fn fit(&self, group: &Group) -> Result<Group, SqlError> {
-        if self.protocol == Protocol::RemoteWrite {
+    pub fn fit(&self, group: &PointGroup) -> Result<PointGroup, SqlError> {
+        if self.protocol == IngestProtocol::RemoteWrite {
             let is_jsonb = column(self.table, LABELS).is_none_or(|labels| labels.sql_type == SqlType::Jsonb);
             return if is_jsonb { Ok(group.clone()) } else { with_labels_as_sent(group) };
         }
@@ -75,14 +75,14 @@ impl<'a> Layout<'a> {
         let identity_count = group.identity_count + own.len();
         columns.splice(group.identity_count..group.identity_count, own);
         let (fields, columns): (Vec<_>, _) = columns.into_iter().unzip();
-        Ok(Group {
+        Ok(PointGroup {
             rows: RecordBatch::try_new(Arc::new(Schema::new(fields)), columns)?,
             identity_count,
             ..group.clone()
         })
     }
 
-    fn own_columns(&self, group: &Group) -> Result<Vec<(Field, ArrayRef)>, SqlError> {
+    fn own_columns(&self, group: &PointGroup) -> Result<Vec<(Field, ArrayRef)>, SqlError> {
         let mut columns = Vec::<(Field, ArrayRef)>::new();
         if self.has_series {
             let hashes: Vec<[u8; 16]> = group.ids.iter().map(|id| id.series).collect();
@@ -117,13 +117,18 @@ impl<'a> Layout<'a> {
 }
 
 /// The script that creates the hypertable for a group, which is not fitted yet.
-pub fn create_table(protocol: Protocol, table: &Name, group: &Group, view: &CatalogView) -> Result<String, SqlError> {
-    let fitted = Layout { protocol, table: None, has_series: true, has_nanos: true }.fit(group)?;
+pub fn create_table(
+    protocol: IngestProtocol,
+    table: &QualifiedName,
+    group: &PointGroup,
+    view: &CatalogView,
+) -> Result<String, SqlError> {
+    let fitted = PointTableLayout { protocol, table: None, has_series: true, has_nanos: true }.fit(group)?;
     let (identity, _) = fitted.names();
     let (key, space, series) = match protocol {
         // Rows that SQL inserts have no hash, and the key lets them pass.
-        Protocol::Lines => (format!("({SERIES}, {TIME}, {NANOS})"), SERIES, &identity[1..identity.len() - 1]),
-        Protocol::RemoteWrite => {
+        IngestProtocol::Lines => (format!("({SERIES}, {TIME}, {NANOS})"), SERIES, &identity[1..identity.len() - 1]),
+        IngestProtocol::RemoteWrite => {
             (format!("NULLS NOT DISTINCT ({}, {TIME})", identity[1..].join(", ")), identity[1], &identity[1..])
         }
     };
@@ -143,9 +148,9 @@ pub fn create_table(protocol: Protocol, table: &Name, group: &Group, view: &Cata
 
 /// The definition for another bucket's copy of a table. Buckets may disagree about the type of a field, so a column
 /// that ingest has made takes the group's type if it could not hold the group's values.
-pub fn with_field_types(protocol: Protocol, table: &Table, group: &Group) -> Result<Table, SqlError> {
+pub fn with_field_types(protocol: IngestProtocol, table: &Table, group: &PointGroup) -> Result<Table, SqlError> {
     use SqlType::{Bool, Float8, Int8, Numeric, Text};
-    let (layout, mut copy) = (Layout::of(protocol, Some(table)), table.clone());
+    let (layout, mut copy) = (PointTableLayout::of(protocol, Some(table)), table.clone());
     let has_expressions = !table.generated.is_empty()
         || table.constraints.iter().any(|constraint| matches!(constraint.kind, ConstraintKind::Check(_)));
     if !layout.has_series || has_expressions {
@@ -168,7 +173,7 @@ pub fn with_field_types(protocol: Protocol, table: &Table, group: &Group) -> Res
 }
 
 /// Gives a group's points other series, so that they replace no point of the bucket that the table belongs to.
-pub fn with_salted_series(group: &Group, salt: &str) -> Group {
+pub fn with_salted_series(group: &PointGroup, salt: &str) -> PointGroup {
     let (mask, mut group) = (digest(&SHA256, salt.as_bytes()), group.clone());
     for id in &mut group.ids {
         id.series.iter_mut().zip(mask.as_ref()).for_each(|(byte, mask)| *byte ^= mask);
@@ -177,7 +182,7 @@ pub fn with_salted_series(group: &Group, salt: &str) -> Group {
 }
 
 /// The statement that adds the columns of a fitted group.
-pub fn add_columns(table: &Name, group: &Group) -> Result<String, SqlError> {
+pub fn add_columns(table: &QualifiedName, group: &PointGroup) -> Result<String, SqlError> {
     let fields = group.rows.schema_ref().fields().iter().filter(|field| field.name() != TIME);
     let actions = fields.map(|field| Ok(format!("ADD COLUMN IF NOT EXISTS {}", column_definition(field)?)));
     Ok(format!("ALTER TABLE {} {}", qualified(table)?, actions.collect::<Result<Vec<_>, SqlError>>()?.join(", ")))

@@ -12,8 +12,8 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{BAD_COPY_FILE_FORMAT, DATETIME_FIELD_OVERFLOW, INVALID_PARAMETER_VALUE};
 use meridian_proto::types::UTC;
 
-use super::lines::{FieldValue, Line, Lines};
-use super::points::{Group, PointId, Points, Protocol, Skipped, TIME, check_column_count};
+use super::lines::{FieldValue, LineParser, ParsedLine};
+use super::points::{DecodedPoints, IngestProtocol, PointGroup, PointId, SkippedPoints, TIME, check_column_count};
 use super::series_cache::SeriesCache;
 
 /// The least timestamp that `auto` does not read as seconds, as in InfluxDB 3. It lies in the year 2128.
@@ -49,10 +49,10 @@ struct Shapes {
 }
 
 /// Lines without a timestamp get `now_us`.
-pub fn decode(body: &[u8], precision: &str, now_us: i64, cache: &SeriesCache) -> Result<Points, SqlError> {
+pub fn decode(body: &[u8], precision: &str, now_us: i64, cache: &SeriesCache) -> Result<DecodedPoints, SqlError> {
     let unit_ns = unit_ns(precision)?;
-    let (mut shapes, mut skipped) = (Shapes::default(), Skipped::default());
-    let (mut lines, mut line) = (Lines::new(body, cache), Line::default());
+    let (mut shapes, mut skipped) = (Shapes::default(), SkippedPoints::default());
+    let (mut lines, mut line) = (LineParser::new(body, cache), ParsedLine::default());
     while let Some((number, outcome)) = lines.read_next(&mut line) {
         match outcome.and_then(|()| take_time(&mut line, unit_ns, now_us)) {
             Ok(time_ns) => shapes.of_line(&line)?.push(number, time_ns, &line),
@@ -60,11 +60,11 @@ pub fn decode(body: &[u8], precision: &str, now_us: i64, cache: &SeriesCache) ->
         }
     }
     let groups = shapes.all.into_iter().map(Shape::finish).collect::<Result<_, _>>()?;
-    Ok(Points { protocol: Protocol::Lines, groups, skipped })
+    Ok(DecodedPoints { protocol: IngestProtocol::Lines, groups, skipped })
 }
 
 impl Shapes {
-    fn of_line(&mut self, line: &Line) -> Result<&mut Shape, SqlError> {
+    fn of_line(&mut self, line: &ParsedLine) -> Result<&mut Shape, SqlError> {
         line.series.joined_names().clone_into(&mut self.key);
         for (name, value) in &line.fields {
             self.key.push(separator(value));
@@ -84,7 +84,7 @@ impl Shapes {
 }
 
 impl Shape {
-    fn new(key: Vec<u8>, line: &Line) -> Self {
+    fn new(key: Vec<u8>, line: &ParsedLine) -> Self {
         let mut names = line.series.names();
         Self {
             key,
@@ -96,7 +96,7 @@ impl Shape {
         }
     }
 
-    fn push(&mut self, number: usize, time_ns: i64, line: &Line) {
+    fn push(&mut self, number: usize, time_ns: i64, line: &ParsedLine) {
         self.numbers.push(number);
         self.ids.push(PointId { series: line.series.hash(), time_ns });
         for ((_, column), value) in self.tags.iter_mut().zip(line.series.tag_values()) {
@@ -107,7 +107,7 @@ impl Shape {
         }
     }
 
-    fn finish(self) -> Result<Group, SqlError> {
+    fn finish(self) -> Result<PointGroup, SqlError> {
         let times = TimestampMicrosecondArray::from_iter_values(self.ids.iter().map(|id| id.time_ns.div_euclid(1000)));
         let mut columns = vec![(TIME.to_owned(), Arc::new(times.with_timezone(UTC)) as ArrayRef, false)];
         let identity_count = 1 + self.tags.len();
@@ -116,7 +116,7 @@ impl Shape {
             columns.push((name, column.finish()?, true));
         }
         let rows = RecordBatch::try_from_iter_with_nullable(columns)?;
-        Ok(Group {
+        Ok(PointGroup {
             table: self.table,
             rows,
             identity_count,
@@ -162,7 +162,7 @@ impl FieldColumn {
 
 /// Returns the line's time in nanoseconds, and drops a field of that name, as InfluxDB does. A time must fit
 /// 64 bits, so a wrong precision creates no chunks in far years.
-fn take_time(line: &mut Line, unit_ns: Option<i64>, now_us: i64) -> Result<i64, SqlError> {
+fn take_time(line: &mut ParsedLine, unit_ns: Option<i64>, now_us: i64) -> Result<i64, SqlError> {
     line.fields.retain(|(key, _)| key != TIME);
     if line.fields.is_empty() {
         return Err(SqlError::new(BAD_COPY_FILE_FORMAT, format!("expected a field other than \"{TIME}\"")));

@@ -9,7 +9,7 @@ const HASH_BYTES: usize = 16;
 /// Precedes each tag's key in the names. UTF-8 never has this byte.
 const TAG_SEPARATOR: u8 = 0xff;
 
-pub type Tag<'a> = (Cow<'a, str>, Cow<'a, str>);
+pub type LineTag<'a> = (Cow<'a, str>, Cow<'a, str>);
 
 #[derive(Default)]
 pub struct LineSeries {
@@ -18,7 +18,7 @@ pub struct LineSeries {
 
 impl LineSeries {
     /// `tags` are in the order of their keys.
-    pub fn set(&mut self, measurement: &str, tags: &[Tag]) {
+    pub fn set(&mut self, measurement: &str, tags: &[LineTag]) {
         self.bytes.clear();
         for text in tags.iter().flat_map(|(key, value)| [key, value]) {
             self.bytes.extend_from_slice(text.as_bytes());

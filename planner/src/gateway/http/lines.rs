@@ -6,8 +6,8 @@ use std::borrow::Cow;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{BAD_COPY_FILE_FORMAT, CHARACTER_NOT_IN_REPERTOIRE, NUMERIC_VALUE_OUT_OF_RANGE};
 
-use super::line_series::{LineSeries, Tag};
-use super::points::Protocol;
+use super::line_series::{LineSeries, LineTag};
+use super::points::IngestProtocol;
 use super::series_cache::{SeriesCache, SeriesCursor};
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
@@ -25,10 +25,10 @@ static SPECIAL_BYTES: [bool; 256] = {
 
 /// The line that was read last. All lines of a body use the same buffers.
 #[derive(Default)]
-pub struct Line<'a> {
+pub struct ParsedLine<'a> {
     pub series: LineSeries,
     /// The tags of a series that is not cached.
-    tags: Vec<Tag<'a>>,
+    tags: Vec<LineTag<'a>>,
     /// Fields in the order of their keys. A repeated key has its last value.
     pub fields: Vec<(Cow<'a, str>, FieldValue<'a>)>,
     pub timestamp: Option<i64>,
@@ -44,7 +44,7 @@ pub enum FieldValue<'a> {
 }
 
 /// The lines of a body with their numbers, from 1. Comments and empty lines are left out.
-pub struct Lines<'a> {
+pub struct LineParser<'a> {
     rest: &'a [u8],
     /// The whole body, or nothing if it is no valid UTF-8. One check costs less than one for each name and number.
     valid: &'a str,
@@ -67,21 +67,21 @@ struct Scanner<'a> {
 }
 
 /// The part that a line lacks.
-type Expected = &'static str;
+type ExpectedToken = &'static str;
 
-impl<'a> Lines<'a> {
+impl<'a> LineParser<'a> {
     pub fn new(body: &'a [u8], cache: &'a SeriesCache) -> Self {
         Self {
             rest: body.strip_prefix(BYTE_ORDER_MARK).unwrap_or(body),
             valid: str::from_utf8(body).unwrap_or_default(),
-            cache: cache.cursor(Protocol::Lines),
+            cache: cache.cursor(IngestProtocol::Lines),
             number: 1,
             reread_bytes: body.len() * REREADS_MAX,
         }
     }
 
     /// Reads the next line into `line`. Returns its number, and the error of a bad line.
-    pub fn read_next(&mut self, line: &mut Line<'a>) -> Option<(usize, Result<(), SqlError>)> {
+    pub fn read_next(&mut self, line: &mut ParsedLine<'a>) -> Option<(usize, Result<(), SqlError>)> {
         loop {
             match *self.rest.first()? {
                 b'#' => self.skip(end_of_line(self.rest, 0)),
@@ -98,7 +98,7 @@ impl<'a> Lines<'a> {
     }
 
     /// Reads the line at the start of the rest. Also returns its length, which may include line breaks in strings.
-    fn read(&mut self, line: &mut Line<'a>) -> (Result<(), SqlError>, usize) {
+    fn read(&mut self, line: &mut ParsedLine<'a>) -> (Result<(), SqlError>, usize) {
         let valid = self.valid.get(self.valid.len().saturating_sub(self.rest.len())..).unwrap_or_default();
         let mut scanner = Scanner { text: self.rest, valid, at: 0, pairs_backslashes: false, fault: None };
         let Err(expected) = scanner.cached_series(line, &mut self.cache).and_then(|()| scanner.fields_and_time(line))
@@ -123,7 +123,7 @@ impl<'a> Lines<'a> {
 }
 
 impl<'a> Scanner<'a> {
-    fn cached_series(&mut self, line: &mut Line<'a>, cache: &mut SeriesCursor) -> Result<(), Expected> {
+    fn cached_series(&mut self, line: &mut ParsedLine<'a>, cache: &mut SeriesCursor) -> Result<(), ExpectedToken> {
         let key = series_key(self.text);
         if cache.get(key, &mut line.series.bytes) {
             self.at = key.len();
@@ -136,7 +136,7 @@ impl<'a> Scanner<'a> {
         Ok(())
     }
 
-    fn series(&mut self, line: &mut Line<'a>) -> Result<(), Expected> {
+    fn series(&mut self, line: &mut ParsedLine<'a>) -> Result<(), ExpectedToken> {
         let measurement = self.name(false, b", ").ok_or("a measurement")?;
         line.tags.clear();
         while self.take(b',') {
@@ -153,7 +153,7 @@ impl<'a> Scanner<'a> {
         Ok(())
     }
 
-    fn fields_and_time(&mut self, line: &mut Line<'a>) -> Result<(), Expected> {
+    fn fields_and_time(&mut self, line: &mut ParsedLine<'a>) -> Result<(), ExpectedToken> {
         line.fields.clear();
         line.timestamp = None;
         self.skip_all(b" ");
@@ -201,7 +201,7 @@ impl<'a> Scanner<'a> {
         Some(text)
     }
 
-    fn value(&mut self) -> Result<FieldValue<'a>, Expected> {
+    fn value(&mut self) -> Result<FieldValue<'a>, ExpectedToken> {
         if self.take(b'"') {
             let text = self.unescaped(|byte| byte == b'"', |byte| matches!(byte, b'"' | b'\\'));
             return if self.take(b'"') { Ok(FieldValue::Text(self.decoded(text))) } else { Err("a closing quote") };
@@ -307,7 +307,7 @@ mod tests {
 
     use super::*;
 
-    fn shown(Line { series, fields, timestamp, .. }: &Line) -> String {
+    fn shown(ParsedLine { series, fields, timestamp, .. }: &ParsedLine) -> String {
         let tags = series.names().skip(1).zip(series.tag_values());
         let tags = tags.map(|(key, value)| format!("|{key}:{}", str::from_utf8(value).unwrap()));
         let fields = fields.iter().map(|(key, value)| match value {
@@ -318,7 +318,7 @@ mod tests {
     }
 
     fn read_all(body: &[u8], cache: &SeriesCache) -> Vec<(usize, String)> {
-        let (mut lines, mut line, mut all) = (Lines::new(body, cache), Line::default(), Vec::new());
+        let (mut lines, mut line, mut all) = (LineParser::new(body, cache), ParsedLine::default(), Vec::new());
         while let Some((number, outcome)) = lines.read_next(&mut line) {
             all.push((number, outcome.map_or_else(|error| error.sqlstate, |()| shown(&line))));
         }
@@ -338,8 +338,8 @@ mod tests {
     fn a_cached_series_is_not_parsed_again() {
         let (cache, mut parsed) = (SeriesCache::new(1 << 20), Vec::new());
         read_all(br"m,a=b\ c v=t", &cache);
-        assert!(cache.cursor(Protocol::Lines).get(br"m,a=b\ c", &mut parsed));
-        cache.cursor(Protocol::Lines).insert(b"other", &parsed);
+        assert!(cache.cursor(IngestProtocol::Lines).get(br"m,a=b\ c", &mut parsed));
+        cache.cursor(IngestProtocol::Lines).insert(b"other", &parsed);
         assert_eq!(read_all(b"other v=t", &cache)[0].1, "m|a:b c|v=Boolean(true)");
     }
 

@@ -11,26 +11,29 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::ColumnId;
 use meridian_proto::catalog::Table;
 
-use super::points::{Group, PointId, check_column_count};
+use super::points::{PointGroup, PointId, check_column_count};
 
 /// A line by its group and its row there.
-pub type Place = (usize, u32);
+pub type LinePosition = (usize, u32);
 
 /// Points of several lines each.
-pub struct United {
-    pub group: Group,
+pub struct MergedPoints {
+    pub group: PointGroup,
     /// The lines of each row, in the order of the request.
-    pub lines: Vec<Vec<Place>>,
+    pub lines: Vec<Vec<LinePosition>>,
 }
 
 /// Divides the fitted groups of a table into the lines that stay alone and the united ones.
-pub fn unite(groups: &[Group], table: Option<&Table>) -> Result<(Vec<Group>, Vec<United>), SqlError> {
+pub fn merge_lines(
+    groups: &[PointGroup],
+    table: Option<&Table>,
+) -> Result<(Vec<PointGroup>, Vec<MergedPoints>), SqlError> {
     let points = table.filter(|_| groups.len() > 1).map(|table| split_points(groups, table)).unwrap_or_default();
     if points.is_empty() {
         return Ok((groups.to_vec(), Vec::new()));
     }
     let mut is_alone: Vec<_> = groups.iter().map(|group| vec![true; group.origins.len()]).collect();
-    let mut by_groups = BTreeMap::<Vec<usize>, Vec<Vec<Place>>>::new();
+    let mut by_groups = BTreeMap::<Vec<usize>, Vec<Vec<LinePosition>>>::new();
     for lines in points {
         lines.iter().for_each(|(group, row)| is_alone[*group][*row as usize] = false);
         by_groups.entry(deciding(&lines).iter().map(|(group, _)| *group).collect()).or_default().push(lines);
@@ -41,9 +44,9 @@ pub fn unite(groups: &[Group], table: Option<&Table>) -> Result<(Vec<Group>, Vec
         .enumerate()
         .flat_map(|(group, rows)| (0..).zip(rows).filter(|(_, is_alone)| **is_alone).map(move |(row, _)| (group, row)));
     // Each group costs a statement, and different lines often add up to the same columns.
-    let mut by_columns = BTreeMap::<_, Vec<United>>::new();
+    let mut by_columns = BTreeMap::<_, Vec<MergedPoints>>::new();
     for lines in by_groups.into_values() {
-        let part = united(groups, lines)?;
+        let part = merged_points(groups, lines)?;
         by_columns
             .entry((part.group.identity_count, part.group.rows.schema_ref().fields().clone()))
             .or_default()
@@ -54,25 +57,26 @@ pub fn unite(groups: &[Group], table: Option<&Table>) -> Result<(Vec<Group>, Vec
 }
 
 /// The groups of these lines, in the order of their first lines.
-pub fn select(groups: &[Group], mut lines: Vec<Place>) -> Result<Vec<Group>, SqlError> {
+pub fn select(groups: &[PointGroup], mut lines: Vec<LinePosition>) -> Result<Vec<PointGroup>, SqlError> {
     lines.sort_unstable();
-    let group = |lines: &[Place]| groups[lines[0].0].select(&lines.iter().map(|(_, row)| *row).collect::<Vec<_>>());
+    let group =
+        |lines: &[LinePosition]| groups[lines[0].0].select(&lines.iter().map(|(_, row)| *row).collect::<Vec<_>>());
     let mut selected = lines.chunk_by(|left, right| left.0 == right.0).map(group).collect::<Result<Vec<_>, _>>()?;
     selected.sort_by_key(|group| group.origins[0]);
     Ok(selected)
 }
 
 /// The lines of each point that has some in several groups. Points and lines are in the order of the request.
-fn split_points(groups: &[Group], table: &Table) -> Vec<Vec<Place>> {
+fn split_points(groups: &[PointGroup], table: &Table) -> Vec<Vec<LinePosition>> {
     let fields = ids_of(table, groups.iter().flat_map(|group| group.names().1));
-    let mut lines = Vec::<(PointId, Place)>::new();
+    let mut lines = Vec::<(PointId, LinePosition)>::new();
     for (number, group) in groups.iter().enumerate().filter(|(_, group)| is_keyed(group, table, &fields)) {
         lines.extend((0..).zip(&group.ids).map(|(row, id)| (*id, (number, row))));
     }
     lines.sort_unstable_by_key(|(id, _)| (u128::from_le_bytes(id.series), id.time_ns));
-    let origin = |(group, row): &Place| groups[*group].origins[*row as usize];
+    let origin = |(group, row): &LinePosition| groups[*group].origins[*row as usize];
     let points = lines.chunk_by(|left, right| left.0 == right.0).map(|point| point.iter().map(|(_, place)| *place));
-    let mut split: Vec<Vec<Place>> = points
+    let mut split: Vec<Vec<LinePosition>> = points
         .filter(|places| !places.clone().is_sorted_by(|left, right| left.0 == right.0))
         .map(Iterator::collect)
         .collect();
@@ -82,7 +86,7 @@ fn split_points(groups: &[Group], table: &Table) -> Vec<Vec<Place>> {
 }
 
 /// Whether a key of the table allows only one row for each point of the group.
-fn is_keyed(group: &Group, table: &Table, fields: &[ColumnId]) -> bool {
+fn is_keyed(group: &PointGroup, table: &Table, fields: &[ColumnId]) -> bool {
     let identity = ids_of(table, group.names().0);
     let stays_null = |id: &ColumnId| {
         let has_default = table.schema.column(*id).is_some_and(|of| of.default.is_some() || of.domain_oid().is_some());
@@ -100,13 +104,13 @@ fn ids_of<'a>(table: &Table, names: impl IntoIterator<Item = &'a str>) -> Vec<Co
 }
 
 /// The last line of each group, the latest first. The other lines of a point have no field that lasts.
-fn deciding(lines: &[Place]) -> Vec<Place> {
+fn deciding(lines: &[LinePosition]) -> Vec<LinePosition> {
     let mut seen = HashSet::new();
     lines.iter().rev().filter(|(group, _)| seen.insert(*group)).copied().collect()
 }
 
 /// Merges points whose deciding lines lie in the same groups, in the same order.
-fn united(groups: &[Group], lines: Vec<Vec<Place>>) -> Result<United, SqlError> {
+fn merged_points(groups: &[PointGroup], lines: Vec<Vec<LinePosition>>) -> Result<MergedPoints, SqlError> {
     let lasts: Vec<_> = lines.iter().map(|lines| deciding(lines)).collect();
     let rows_of = |turn: usize| lasts.iter().map(|lasts| lasts[turn].1).collect::<Vec<_>>();
     let latest = groups[lasts[0][0].0].select(&rows_of(0))?;
@@ -123,13 +127,13 @@ fn united(groups: &[Group], lines: Vec<Vec<Place>>) -> Result<United, SqlError> 
     columns[latest.identity_count..].sort_by(|left, right| left.0.name().cmp(right.0.name()));
     let (fields, columns): (Vec<_>, _) = columns.into_iter().unzip();
     let rows = RecordBatch::try_new(Arc::new(Schema::new(fields)), columns)?;
-    Ok(United { group: Group { rows, ..latest }, lines })
+    Ok(MergedPoints { group: PointGroup { rows, ..latest }, lines })
 }
 
 /// Puts parts with the same columns one after the other.
-fn joined(parts: Vec<United>) -> Result<United, SqlError> {
+fn joined(parts: Vec<MergedPoints>) -> Result<MergedPoints, SqlError> {
     let (first, groups) = (&parts[0].group, parts.iter().map(|part| &part.group));
-    let group = Group {
+    let group = PointGroup {
         table: first.table.clone(),
         rows: concat_batches(first.rows.schema_ref(), groups.clone().map(|group| &group.rows))?,
         identity_count: first.identity_count,
@@ -137,5 +141,5 @@ fn joined(parts: Vec<United>) -> Result<United, SqlError> {
         origins: groups.flat_map(|group| &group.origins).copied().collect(),
         request: first.request.clone(),
     };
-    Ok(United { group, lines: parts.into_iter().flat_map(|part| part.lines).collect() })
+    Ok(MergedPoints { group, lines: parts.into_iter().flat_map(|part| part.lines).collect() })
 }

@@ -43,12 +43,12 @@ use serde_json::json;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use self::buckets::Bucket;
-use self::points::{Points, Protocol};
+use self::buckets::InfluxBucket;
+use self::points::{DecodedPoints, IngestProtocol};
 use self::probes::json_response;
 use self::series_cache::SeriesCache;
-use self::write::Wishes;
-use super::call::Caller;
+use self::write::PointWriteOptions;
+use super::call::AuthenticatedCaller;
 
 /// The table for Prometheus's samples, unless the URL names another.
 const SAMPLES_TABLE: &str = "prometheus";
@@ -79,15 +79,15 @@ pub fn is_write(path: &str) -> bool {
 /// `usual` is the route's precision for a request that names none.
 async fn write_lines(
     cache: Arc<SeriesCache>,
-    caller: Arc<Caller>,
+    caller: Arc<AuthenticatedCaller>,
     request: Request,
     usual: &str,
 ) -> Result<StatusCode, Response> {
     let uri = request.uri().clone();
     let given = |name| parameter(&uri, name).filter(|value| !value.is_empty());
     let precision = given("precision").unwrap_or_else(|| usual.to_owned());
-    let wishes = Wishes {
-        bucket: Bucket::new(Protocol::Lines, &caller.permit.database.name, |name| parameter(&uri, name)),
+    let wishes = PointWriteOptions {
+        bucket: InfluxBucket::new(IngestProtocol::Lines, &caller.permit.database.name, |name| parameter(&uri, name)),
         accepts_partial: given("accept_partial").is_none_or(|value| !value.eq_ignore_ascii_case("false")),
     };
     let decode = move |body: Vec<u8>| line_protocol::decode(&body, &precision, clock_us(), &cache);
@@ -96,7 +96,7 @@ async fn write_lines(
 
 async fn write_samples(
     State(cache): State<Arc<SeriesCache>>,
-    Extension(caller): Extension<Arc<Caller>>,
+    Extension(caller): Extension<Arc<AuthenticatedCaller>>,
     request: Request,
 ) -> Result<StatusCode, Response> {
     // Version 2.0 uses other field numbers, and would be read as a request without samples.
@@ -105,36 +105,41 @@ async fn write_samples(
         return Err(response_of(SqlError::unsupported("only version 1.0 of remote write is supported")));
     }
     let table = parameter(request.uri(), "table").unwrap_or_else(|| SAMPLES_TABLE.to_owned());
-    let bucket =
-        Bucket::new(Protocol::RemoteWrite, &caller.permit.database.name, |name| parameter(request.uri(), name));
-    let wishes = Wishes { bucket, accepts_partial: true };
+    let bucket = InfluxBucket::new(IngestProtocol::RemoteWrite, &caller.permit.database.name, |name| {
+        parameter(request.uri(), name)
+    });
+    let wishes = PointWriteOptions { bucket, accepts_partial: true };
     write(caller, request, wishes, move |body| remote_write::decode(body.into(), table, &cache))
         .await
         .map_err(response_of)
 }
 
-async fn read_samples(Extension(caller): Extension<Arc<Caller>>, request: Request) -> Result<Response, Response> {
+async fn read_samples(
+    Extension(caller): Extension<Arc<AuthenticatedCaller>>,
+    request: Request,
+) -> Result<Response, Response> {
     let table = parameter(request.uri(), "table").unwrap_or_else(|| SAMPLES_TABLE.to_owned());
-    let bucket =
-        Bucket::new(Protocol::RemoteWrite, &caller.permit.database.name, |name| parameter(request.uri(), name));
+    let bucket = InfluxBucket::new(IngestProtocol::RemoteWrite, &caller.permit.database.name, |name| {
+        parameter(request.uri(), name)
+    });
     let body = read_body(&caller, request).await.map_err(response_of)?;
     let answer = remote_read::answer(caller, bucket, table, &body).await.map_err(response_of)?;
     Ok(([(CONTENT_TYPE, "application/x-protobuf"), (CONTENT_ENCODING, "snappy")], answer).into_response())
 }
 
 /// The statement is in the URL or in a form.
-async fn query(Extension(caller): Extension<Arc<Caller>>, request: Request) -> Result<Response, Response> {
+async fn query(Extension(caller): Extension<Arc<AuthenticatedCaller>>, request: Request) -> Result<Response, Response> {
     let in_url = parameter(request.uri(), "q");
     let form = read_body(&caller, request).await.map_err(response_of)?;
     let text = in_url.or_else(|| form_value(&form, "q")).unwrap_or_default();
-    probes::create_database(&caller.door, &text).await.map_err(response_of)
+    probes::create_database(&caller.front_end, &text).await.map_err(response_of)
 }
 
 async fn write(
-    caller: Arc<Caller>,
+    caller: Arc<AuthenticatedCaller>,
     request: Request,
-    wishes: Wishes,
-    decode: impl FnOnce(Vec<u8>) -> Result<Points, SqlError> + Send + 'static,
+    wishes: PointWriteOptions,
+    decode: impl FnOnce(Vec<u8>) -> Result<DecodedPoints, SqlError> + Send + 'static,
 ) -> Result<StatusCode, SqlError> {
     let body = read_body(&caller, request).await?;
     let points = spawn_blocking(|| decode(body)).await.map_err(invalid_body)??;
@@ -142,7 +147,7 @@ async fn write(
     Ok(StatusCode::NO_CONTENT)
 }
 
-pub async fn read_body(caller: &Caller, request: Request) -> Result<Vec<u8>, SqlError> {
+pub async fn read_body(caller: &AuthenticatedCaller, request: Request) -> Result<Vec<u8>, SqlError> {
     let (head, body) = request.into_parts();
     let announced_bytes = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
     if let Err(error) = caller.reserve(announced_bytes).await {
@@ -170,7 +175,7 @@ pub async fn discard(body: Body) {
     let _ = timeout(DISCARD_MAX, body.into_data_stream().try_for_each(|_| ready(Ok(())))).await;
 }
 
-async fn inflate(caller: &Caller, compressed: &[u8]) -> Result<Vec<u8>, SqlError> {
+async fn inflate(caller: &AuthenticatedCaller, compressed: &[u8]) -> Result<Vec<u8>, SqlError> {
     let (mut decoder, mut body) = (MultiGzDecoder::new(compressed), Vec::new());
     while decoder.by_ref().take(INFLATE_STEP_BYTES).read_to_end(&mut body).map_err(invalid_body)? > 0 {
         caller.reserve(body.len()).await?;

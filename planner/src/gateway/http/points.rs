@@ -11,22 +11,22 @@ pub const TIME: &str = "time";
 /// Columns of all groups of a request together. Each takes some 300 bytes, however short its line is.
 const COLUMNS_MAX: usize = 100_000;
 
-pub struct Points {
-    pub protocol: Protocol,
+pub struct DecodedPoints {
+    pub protocol: IngestProtocol,
     /// Groups in the order of their first lines.
-    pub groups: Vec<Group>,
-    pub skipped: Skipped,
+    pub groups: Vec<PointGroup>,
+    pub skipped: SkippedPoints,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Protocol {
+pub enum IngestProtocol {
     Lines,
     RemoteWrite,
 }
 
 /// Points of one table that have the same columns.
 #[derive(Clone)]
-pub struct Group {
+pub struct PointGroup {
     pub table: String,
     /// The time, the tags, then the fields.
     pub rows: RecordBatch,
@@ -50,12 +50,12 @@ pub struct PointId {
 
 /// The number of skipped points, and the origin and error of the first.
 #[derive(Clone, Default)]
-pub struct Skipped {
+pub struct SkippedPoints {
     pub count: usize,
     pub first: Option<(usize, SqlError)>,
 }
 
-impl Protocol {
+impl IngestProtocol {
     /// The protocol's word for the origin of a point.
     pub fn unit(self) -> &'static str {
         match self {
@@ -65,7 +65,7 @@ impl Protocol {
     }
 }
 
-impl Group {
+impl PointGroup {
     /// The group of the rows at these positions.
     pub fn select(&self, rows: &[u32]) -> Result<Self, SqlError> {
         Ok(Self {
@@ -86,7 +86,7 @@ impl Group {
     }
 }
 
-impl Skipped {
+impl SkippedPoints {
     pub fn add(&mut self, origin: usize, count: usize, error: SqlError) {
         self.count += count;
         if self.first.as_ref().is_none_or(|(first, _)| origin < *first) {

@@ -13,14 +13,14 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::buckets::home_of;
-use crate::gateway::pg::{Destination, Door};
+use crate::gateway::pg::{FrontEndState, RequestedDatabase};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The wait for the meta group, after which the node counts as unable to write. Clients give up after 5 to 10 s.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(3);
 
 /// The answer for a path that needs no credentials; `None` for other paths.
-pub async fn answer(door: &Door, path: &str) -> Option<Response> {
+pub async fn answer(front_end: &FrontEndState, path: &str) -> Option<Response> {
     let (good, bad) = match path {
         "/ping" => {
             let headers = [("x-influxdb-version", VERSION), ("x-influxdb-build", "Meridian")];
@@ -30,7 +30,7 @@ pub async fn answer(door: &Door, path: &str) -> Option<Response> {
         "/ready" => ("ready", "unavailable"),
         _ => return None,
     };
-    let (code, status, message) = match timeout(CONFIRMATION_MAX, door.newest_catalog()).await {
+    let (code, status, message) = match timeout(CONFIRMATION_MAX, front_end.newest_catalog()).await {
         Ok(Ok(_)) => (StatusCode::OK, good, "ready for writes"),
         _ => (StatusCode::SERVICE_UNAVAILABLE, bad, "the meta group does not answer"),
     };
@@ -40,10 +40,10 @@ pub async fn answer(door: &Door, path: &str) -> Option<Response> {
 
 /// Answers InfluxQL's CREATE DATABASE. It creates nothing: Telegraf sends it at every start, and its points would
 /// leave the tables that they have in `public`.
-pub async fn create_database(door: &Door, query: &str) -> Result<Response, SqlError> {
+pub async fn create_database(front_end: &FrontEndState, query: &str) -> Result<Response, SqlError> {
     let message = "/query takes only CREATE DATABASE: read points with SQL";
     let database = created_database(query).ok_or_else(|| SqlError::new(SYNTAX_ERROR, message))?;
-    let (view, bucket) = (door.newest_catalog().await?, Destination::Bucket(database.to_owned()));
+    let (view, bucket) = (front_end.newest_catalog().await?, RequestedDatabase::Bucket(database.to_owned()));
     let text = match view.database_by_name(bucket.name(&view))? {
         main if main.name == MAIN_NAME => format!(
             "points of database \"{database}\" go to schema \"{}\", unless another database has their table",

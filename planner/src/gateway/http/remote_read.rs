@@ -9,7 +9,7 @@ use arrow::datatypes::{DataType, Float64Type, TimestampMicrosecondType};
 use datafusion::scalar::ScalarValue;
 use futures::TryStreamExt;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_files::export;
 use meridian_proto::sqlstate::{
     INTERNAL_ERROR, INVALID_BINARY_REPRESENTATION, INVALID_REGULAR_EXPRESSION, PROGRAM_LIMIT_EXCEEDED, UNDEFINED_TABLE,
@@ -20,11 +20,11 @@ use regex::Regex;
 use serde_json::{Map, Value};
 use tokio::task::spawn_blocking;
 
-use super::buckets::Bucket;
-use super::points::Protocol;
+use super::buckets::InfluxBucket;
+use super::points::IngestProtocol;
 use super::remote_write::{NAME_LABEL, STALE_BITS};
 use crate::gateway::call::load::qualified;
-use crate::gateway::call::{Call, Caller};
+use crate::gateway::call::{AuthenticatedCaller, CallSession};
 
 /// Memory of a sample until the answer is sent: 16 bytes as a value, 18 encoded, and at most as many compressed.
 const SAMPLE_BYTES: usize = 52;
@@ -122,14 +122,19 @@ struct SeriesCollector {
 
 /// One request with the memory that its answer needs so far.
 struct SampleReader<'a> {
-    call: &'a mut Call,
-    caller: &'a Caller,
+    call: &'a mut CallSession,
+    caller: &'a AuthenticatedCaller,
     table: String,
     held_bytes: usize,
 }
 
 /// The compressed answer to a request. A table that remote write has not created yet has no series.
-pub async fn answer(caller: Arc<Caller>, bucket: Bucket, table: String, body: &[u8]) -> Result<Vec<u8>, SqlError> {
+pub async fn answer(
+    caller: Arc<AuthenticatedCaller>,
+    bucket: InfluxBucket,
+    table: String,
+    body: &[u8],
+) -> Result<Vec<u8>, SqlError> {
     let ReadRequest { queries, accepted_types } = ReadRequest::decode(body).map_err(invalid_request)?;
     if !accepted_types.is_empty() && !accepted_types.contains(&SAMPLES) {
         return Err(SqlError::unsupported("remote read answers only with samples, not with streamed chunks"));
@@ -143,14 +148,14 @@ pub async fn answer(caller: Arc<Caller>, bucket: Bucket, table: String, body: &[
 }
 
 async fn read_all(
-    call: &mut Call,
-    caller: &Caller,
-    bucket: &Bucket,
+    call: &mut CallSession,
+    caller: &AuthenticatedCaller,
+    bucket: &InfluxBucket,
     table: &str,
     selectors: &[Selector],
 ) -> Result<ReadResponse, SqlError> {
     let view = call.newest_catalog().await?;
-    let routes = bucket.route_measurements(&view, &call.permit.role, Protocol::RemoteWrite, [table].into());
+    let routes = bucket.route_measurements(&view, &call.permit.role, IngestProtocol::RemoteWrite, [table].into());
     let route = &routes[table];
     let mut reader = SampleReader { call, caller, table: qualified(&route.name)?, held_bytes: 0 };
     let mut results = Vec::new();
@@ -172,7 +177,7 @@ impl SampleReader<'_> {
             self.table,
             conditions.join(" AND ")
         );
-        let Outcome::Rows { columns, mut rows, .. } = self.call.start(&sql, parameters).await? else {
+        let StatementOutcome::Rows { columns, mut rows, .. } = self.call.start(&sql, parameters).await? else {
             return Err(internal("a query returned no result"));
         };
         let (schema, mut collector) = (export::schema(&columns), SeriesCollector::default());

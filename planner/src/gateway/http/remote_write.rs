@@ -10,14 +10,14 @@ use bytes::Bytes;
 use meridian_pgtypes::write_json_string;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
-use meridian_proto::nan::OneNan;
+use meridian_proto::nan::CanonicalNan;
 use meridian_proto::sqlstate::{
     CHARACTER_NOT_IN_REPERTOIRE, DUPLICATE_JSON_OBJECT_KEY_VALUE, INVALID_BINARY_REPRESENTATION, PROGRAM_LIMIT_EXCEEDED,
 };
 use meridian_proto::types::UTC;
 use serde_json::{Map, Value};
 
-use super::points::{Group, Points, Protocol, Skipped, TIME};
+use super::points::{DecodedPoints, IngestProtocol, PointGroup, SkippedPoints, TIME};
 use super::protobuf::{FieldReader, MalformedMessage, WireValue};
 use super::series_cache::SeriesCache;
 
@@ -69,9 +69,9 @@ struct Samples {
     bytes: usize,
 }
 
-pub fn decode(body: Bytes, table: String, cache: &SeriesCache) -> Result<Points, SqlError> {
-    let mut cache = cache.cursor(Protocol::RemoteWrite);
-    let (mut samples, mut skipped) = (Samples::default(), Skipped::default());
+pub fn decode(body: Bytes, table: String, cache: &SeriesCache) -> Result<DecodedPoints, SqlError> {
+    let mut cache = cache.cursor(IngestProtocol::RemoteWrite);
+    let (mut samples, mut skipped) = (Samples::default(), SkippedPoints::default());
     let (mut request, mut series, mut number) = (FieldReader(&body), Series::default(), 0);
     while let Some(message) = request.next_message(REQUEST_SERIES)? {
         number += 1;
@@ -93,12 +93,12 @@ pub fn decode(body: Bytes, table: String, cache: &SeriesCache) -> Result<Points,
         samples.push(number, &series)?;
     }
     let groups = if samples.origins.is_empty() { Vec::new() } else { vec![samples.finish(table, body)?] };
-    Ok(Points { protocol: Protocol::RemoteWrite, groups, skipped })
+    Ok(DecodedPoints { protocol: IngestProtocol::RemoteWrite, groups, skipped })
 }
 
 /// The group for a table whose labels are text or json. There the spelling identifies a series, so it must never
 /// change: no spaces, and the sender's order with the last label in the place of the metric's name.
-pub fn with_labels_as_sent(group: &Group) -> Result<Group, SqlError> {
+pub fn with_labels_as_sent(group: &PointGroup) -> Result<PointGroup, SqlError> {
     let (mut request, mut labels, mut number) = (FieldReader(&group.request), Vec::new(), 0);
     let (mut spelled, mut origins) = (StringBuilder::new(), group.origins.iter().peekable());
     while let Some(message) = request.next_message(REQUEST_SERIES)? {
@@ -116,7 +116,7 @@ pub fn with_labels_as_sent(group: &Group) -> Result<Group, SqlError> {
     }
     let mut columns = group.rows.columns().to_vec();
     columns[group.rows.schema_ref().index_of(LABELS)?] = Arc::new(spelled.finish());
-    Ok(Group { rows: batch_of(columns, &SqlType::Json)?, ..group.clone() })
+    Ok(PointGroup { rows: batch_of(columns, &SqlType::Json)?, ..group.clone() })
 }
 
 impl<'a> Series<'a> {
@@ -194,7 +194,7 @@ impl Samples {
         Ok(())
     }
 
-    fn finish(mut self, table: String, request: Bytes) -> Result<Group, SqlError> {
+    fn finish(mut self, table: String, request: Bytes) -> Result<PointGroup, SqlError> {
         let columns: Vec<ArrayRef> = vec![
             Arc::new(self.times.finish().with_timezone(UTC)),
             Arc::new(StringArray::try_from_binary(self.names.finish())?),
@@ -202,7 +202,7 @@ impl Samples {
             Arc::new(self.values.finish()),
         ];
         let rows = batch_of(columns, &SqlType::Jsonb)?;
-        Ok(Group {
+        Ok(PointGroup {
             table,
             identity_count: rows.num_columns() - 1,
             rows,
@@ -272,13 +272,13 @@ fn utf8(bytes: &[u8]) -> Result<&str, SqlError> {
 mod tests {
     use arrow::array::AsArray;
     use arrow::datatypes::TimestampMillisecondType;
-    use meridian_pgtypes::Format;
+    use meridian_pgtypes::FormatSettings;
     use prost::encoding::{bytes, double, int64};
     use rand::rngs::StdRng;
     use rand::{Rng, SeedableRng};
 
     use super::*;
-    use meridian_planner_files::import::from_texts;
+    use meridian_planner_files::import::from_strings;
 
     fn field(number: u32, contents: impl Into<Vec<u8>>) -> Vec<u8> {
         let mut encoded = Vec::new();
@@ -307,7 +307,10 @@ mod tests {
         assert_eq!(group.rows[TIME].as_primitive::<TimestampMillisecondType>().values(), &[-5, 0, 1 << 40]);
         assert_eq!(Vec::from_iter(group.rows["name"].as_string::<i32>()), [Some("up"), None, Some("up")]);
         assert_eq!(as_sent[LABELS].as_string::<i32>().value(2), r#"{"c":"2","aa":"\"\\\n\u0001é","b":"1"}"#);
-        assert_eq!(&from_texts(&as_sent[LABELS], &SqlType::Jsonb, &Format::default()).unwrap(), &group.rows[LABELS]);
+        assert_eq!(
+            &from_strings(&as_sent[LABELS], &SqlType::Jsonb, &FormatSettings::default()).unwrap(),
+            &group.rows[LABELS]
+        );
     }
 
     #[test]

@@ -8,10 +8,10 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use meridian_proto::key_hash::Prehashed;
+use meridian_proto::key_hash::PrehashedState;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::points::Protocol;
+use super::points::IngestProtocol;
 
 /// Partitions of the index, each with its own lock. Many more than cores, so that decoding threads seldom meet.
 const PARTITION_COUNT: usize = 256;
@@ -25,7 +25,7 @@ const HEADER_BYTES: usize = 5;
 const MISSES_PER_ENTRY: usize = 8;
 
 pub struct SeriesCache {
-    index: Vec<Mutex<HashMap<u64, Position, Prehashed>>>,
+    index: Vec<Mutex<HashMap<u64, Position, PrehashedState>>>,
     usage: Mutex<Usage>,
     bytes_max: usize,
     /// A random seed, so that no sender can choose series that collide.
@@ -48,11 +48,11 @@ struct Position {
 /// One request's use of the cache. Other requests get its new series page by page, the last ones when it is dropped.
 pub struct SeriesCursor<'a> {
     cache: &'a SeriesCache,
-    protocol: Protocol,
+    protocol: IngestProtocol,
     /// The entry behind the last hit.
     next: Position,
     new_page: Vec<u8>,
-    new_starts: HashMap<u64, usize, Prehashed>,
+    new_starts: HashMap<u64, usize, PrehashedState>,
 }
 
 impl SeriesCache {
@@ -61,13 +61,13 @@ impl SeriesCache {
         Self { index, usage: Mutex::default(), bytes_max, seed: rand::random() }
     }
 
-    pub fn cursor(&self, protocol: Protocol) -> SeriesCursor<'_> {
+    pub fn cursor(&self, protocol: IngestProtocol) -> SeriesCursor<'_> {
         let (next, new_page, new_starts) = Default::default();
         SeriesCursor { cache: self, protocol, next, new_page, new_starts }
     }
 
     /// The hash tables use the lowest and the highest bits of the hash.
-    fn partition_of(&self, hash: u64) -> MutexGuard<'_, HashMap<u64, Position, Prehashed>> {
+    fn partition_of(&self, hash: u64) -> MutexGuard<'_, HashMap<u64, Position, PrehashedState>> {
         lock(&self.index[(hash >> 32) as usize % PARTITION_COUNT])
     }
 
@@ -170,7 +170,7 @@ mod tests {
 
     /// Sends the series in a cycle, and returns the hits of an average round.
     fn hits(cache: &SeriesCache, series: Range<u64>, rounds: usize) -> usize {
-        let (mut cursor, mut parsed, mut count) = (cache.cursor(Protocol::Lines), Vec::new(), 0);
+        let (mut cursor, mut parsed, mut count) = (cache.cursor(IngestProtocol::Lines), Vec::new(), 0);
         for number in (0..rounds).flat_map(|_| series.clone()) {
             if cursor.get(&number.to_le_bytes(), &mut parsed) {
                 assert_eq!(parsed, number.to_be_bytes());
@@ -201,8 +201,8 @@ mod tests {
     #[test]
     fn protocols_share_no_entry() {
         let cache = SeriesCache::new(BYTES_MAX);
-        cache.cursor(Protocol::Lines).insert(b"m", b"parsed");
+        cache.cursor(IngestProtocol::Lines).insert(b"m", b"parsed");
         let is_cached = |protocol| cache.cursor(protocol).get(b"m", &mut Vec::new());
-        assert_eq!([Protocol::Lines, Protocol::RemoteWrite].map(is_cached), [true, false]);
+        assert_eq!([IngestProtocol::Lines, IngestProtocol::RemoteWrite].map(is_cached), [true, false]);
     }
 }

@@ -5,14 +5,14 @@ use meridian_cluster::CatalogView;
 use meridian_planner_catalog::copied_sequences::redirect_sequences;
 use meridian_proto::ColumnId;
 use meridian_proto::catalog::{Table, table_of_batch};
-use meridian_proto::command::{Command, CreateHypertable, CreateTable, SetCompression};
+use meridian_proto::command::{CreateHypertable, CreateTable, MetaCommand, SetCompression};
 use meridian_proto::compression::{CompressionChange, OrderBy, OrderByName};
-use meridian_proto::object::{Object, ObjectKind, Sequence};
-use meridian_proto::role::{Access, AccessChange, ObjectName};
+use meridian_proto::object::{ObjectKind, SchemaObject, Sequence};
+use meridian_proto::role::{AccessChange, ObjectAcl, ObjectName};
 use meridian_proto::schema::Column;
 
 /// The copy must be the first table of its batch. It has no foreign keys, triggers or jobs.
-pub fn copy_table(view: &CatalogView, source: &Table, schema: &str) -> Vec<Command> {
+pub fn copy_table(view: &CatalogView, source: &Table, schema: &str) -> Vec<MetaCommand> {
     let relation = |name: &str| ObjectName::Relation { namespace: schema.to_owned(), name: name.to_owned() };
     let copy_of = |object| Some((object, copy_sequence(object, source, schema)?));
     let sequences: Vec<_> = view.objects().map(AsRef::as_ref).filter_map(copy_of).collect();
@@ -22,28 +22,28 @@ pub fn copy_table(view: &CatalogView, source: &Table, schema: &str) -> Vec<Comma
     commands.extend(create_hypertable(view, &table).into_iter().chain(set_compression(&table)));
     commands.extend(copy_access(&view.access(source.id.0), &relation(&table.name)));
     for (old, object) in sequences {
-        commands.push(Command::CreateObject { object, replaces: false, if_not_exists: false });
+        commands.push(MetaCommand::CreateObject { object, replaces: false, if_not_exists: false });
         commands.extend(copy_access(&view.access(old.oid), &relation(&old.name)));
     }
     commands
 }
 
-pub fn copy_access(access: &Access, object: &ObjectName) -> Vec<Command> {
+pub fn copy_access(access: &ObjectAcl, object: &ObjectName) -> Vec<MetaCommand> {
     let grants = access.grants.iter().copied().map(AccessChange::Grant);
     let changes = [AccessChange::Own(access.owner)].into_iter().chain(grants);
-    changes.map(|change| Command::ChangeAccess { object: object.clone(), change }).collect()
+    changes.map(|change| MetaCommand::ChangeAccess { object: object.clone(), change }).collect()
 }
 
 /// `None` unless the object is a sequence of the table.
-fn copy_sequence(object: &Object, table: &Table, schema: &str) -> Option<Object> {
+fn copy_sequence(object: &SchemaObject, table: &Table, schema: &str) -> Option<SchemaObject> {
     let ObjectKind::Sequence(sequence) = &object.kind else { return None };
     let (_, column) = sequence.owner.filter(|(owner, _)| *owner == table.id)?;
     let owner = Some((table_of_batch(0), new_id(table, column)));
     let kind = ObjectKind::Sequence(Sequence { next: Some(sequence.start), owner, ..sequence.clone() });
-    Some(Object::new(schema.to_owned(), object.name.clone(), kind))
+    Some(SchemaObject::new(schema.to_owned(), object.name.clone(), kind))
 }
 
-fn create_table(table: &Table) -> Command {
+fn create_table(table: &Table) -> MetaCommand {
     let Table { namespace, name, schema, mut constraints, mut generated, .. } = table.clone();
     constraints.retain(|constraint| constraint.foreign().is_none());
     for constraint in &mut constraints {
@@ -52,13 +52,13 @@ fn create_table(table: &Table) -> Command {
     }
     generated.iter_mut().for_each(|generated| generated.column = new_id(table, generated.column));
     let columns = schema.columns.into_iter().map(|column| Column { missing: None, ..column }).collect();
-    Command::CreateTable(CreateTable { namespace, name, columns, if_not_exists: false, constraints, generated })
+    MetaCommand::CreateTable(CreateTable { namespace, name, columns, if_not_exists: false, constraints, generated })
 }
 
-fn create_hypertable(view: &CatalogView, table: &Table) -> Option<Command> {
+fn create_hypertable(view: &CatalogView, table: &Table) -> Option<MetaCommand> {
     let hypertable = table.hypertable()?;
     let nodes = u16::try_from(view.data_nodes().count()).unwrap_or(u16::MAX);
-    Some(Command::CreateHypertable(CreateHypertable {
+    Some(MetaCommand::CreateHypertable(CreateHypertable {
         namespace: table.namespace.clone(),
         table: table.name.clone(),
         time_column: name_of(table, hypertable.time_column),
@@ -72,7 +72,7 @@ fn create_hypertable(view: &CatalogView, table: &Table) -> Option<Command> {
     }))
 }
 
-fn set_compression(table: &Table) -> Option<Command> {
+fn set_compression(table: &Table) -> Option<MetaCommand> {
     let compression = table.hypertable()?.compression.as_ref()?;
     let by_name = |&OrderBy { column, descending, nulls_first }: &OrderBy| OrderByName {
         column: name_of(table, column),
@@ -83,7 +83,7 @@ fn set_compression(table: &Table) -> Option<Command> {
         segment_by: Some(compression.segment_by.iter().map(|id| name_of(table, *id)).collect()),
         order_by: Some(compression.order_by.iter().map(by_name).collect()),
     });
-    Some(Command::SetCompression(SetCompression {
+    Some(MetaCommand::SetCompression(SetCompression {
         namespace: table.namespace.clone(),
         table: table.name.clone(),
         change,

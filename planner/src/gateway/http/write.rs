@@ -7,7 +7,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_proto::ColumnId;
 use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::{
@@ -16,32 +16,32 @@ use meridian_proto::sqlstate::{
 };
 
 use super::assignments::{assign_tables, create_copy};
-use super::buckets::{Bucket, TableRoute};
-use super::layout::{Layout, add_columns, create_table, with_field_types, with_salted_series};
-use super::merge::{United, select, unite};
-use super::points::{Group, Points, Protocol, Skipped, TIME};
-use crate::gateway::call::Call;
-use crate::gateway::call::statements::{Output, Script};
+use super::buckets::{InfluxBucket, TableRoute};
+use super::layout::{PointTableLayout, add_columns, create_table, with_field_types, with_salted_series};
+use super::merge::{MergedPoints, merge_lines, select};
+use super::points::{DecodedPoints, IngestProtocol, PointGroup, SkippedPoints, TIME};
+use crate::gateway::call::CallSession;
+use crate::gateway::call::statements::{CallScript, ResultSink};
 
 /// Attempts of a step that meets another request's change of the same table or points.
 const ATTEMPTS: usize = 8;
 
 /// The parameters of a request that concern all its points.
-pub struct Wishes {
-    pub bucket: Bucket,
+pub struct PointWriteOptions {
+    pub bucket: InfluxBucket,
     /// Whether the good points are kept if there are bad ones.
     pub accepts_partial: bool,
 }
 
 /// A table that has all columns of its groups.
-struct Prepared {
-    name: Name,
+struct PreparedTable {
+    name: QualifiedName,
     /// The definition that the groups are fitted to.
     table: Option<Arc<Table>>,
-    groups: Vec<Group>,
+    groups: Vec<PointGroup>,
 }
 
-pub async fn write(call: &mut Call, wishes: Wishes, points: Points) -> Result<(), SqlError> {
+pub async fn write(call: &mut CallSession, wishes: PointWriteOptions, points: DecodedPoints) -> Result<(), SqlError> {
     for _ in 1..ATTEMPTS {
         match attempt(call, &wishes.bucket, &points, wishes.accepts_partial).await {
             Err(error) if error.sqlstate.starts_with("40") => call.session.on_error().await,
@@ -51,11 +51,16 @@ pub async fn write(call: &mut Call, wishes: Wishes, points: Points) -> Result<()
     attempt(call, &wishes.bucket, &points, wishes.accepts_partial).await
 }
 
-async fn attempt(call: &mut Call, bucket: &Bucket, points: &Points, accepts_partial: bool) -> Result<(), SqlError> {
+async fn attempt(
+    call: &mut CallSession,
+    bucket: &InfluxBucket,
+    points: &DecodedPoints,
+    accepts_partial: bool,
+) -> Result<(), SqlError> {
     let mut skipped = points.skipped.clone();
     let tables = prepare_tables(call, bucket, points, &mut skipped).await?;
     if skipped.count == 0
-        && let [Prepared { name, table: Some(table), groups }] = tables.as_slice()
+        && let [PreparedTable { name, table: Some(table), groups }] = tables.as_slice()
         && let [group] = groups.as_slice()
         && call.load_new_points(name, table, &group.rows).await?
     {
@@ -72,20 +77,20 @@ async fn attempt(call: &mut Call, bucket: &Bucket, points: &Points, accepts_part
         inserted?;
     }
     call.session.end_implicit(accepts_partial || skipped.count == 0).await?;
-    let Skipped { count, first: Some((origin, error)) } = skipped else { return Ok(()) };
+    let SkippedPoints { count, first: Some((origin, error)) } = skipped else { return Ok(()) };
     let (start, unit) = (if accepts_partial { "partial write" } else { "nothing was written" }, points.protocol.unit());
     Err(SqlError::new(DATA_EXCEPTION, format!("{start}: {count} skipped, the first in {unit} {origin}: {error}")))
 }
 
 /// Returns the tables by name. Requests that lock them in the same order seldom deadlock.
 async fn prepare_tables(
-    call: &mut Call,
-    bucket: &Bucket,
-    points: &Points,
-    skipped: &mut Skipped,
-) -> Result<Vec<Prepared>, SqlError> {
+    call: &mut CallSession,
+    bucket: &InfluxBucket,
+    points: &DecodedPoints,
+    skipped: &mut SkippedPoints,
+) -> Result<Vec<PreparedTable>, SqlError> {
     let mut routes = routes_of(call, bucket, points).await?;
-    let mut ready = BTreeMap::<&str, Vec<&Group>>::new();
+    let mut ready = BTreeMap::<&str, Vec<&PointGroup>>::new();
     for group in &points.groups {
         let Some(route) = routes.get_mut(group.table.as_str()) else { continue };
         match prepare_route(call, bucket, points.protocol, route, group).await {
@@ -98,14 +103,14 @@ async fn prepare_tables(
     for (measurement, TableRoute { name, is_shared, .. }) in routes {
         let Some(groups) = ready.remove(measurement) else { continue };
         let table = table_now(call, &name);
-        let layout = Layout::of(points.protocol, table.as_deref());
-        let fit = |group: &Group| match is_shared {
+        let layout = PointTableLayout::of(points.protocol, table.as_deref());
+        let fit = |group: &PointGroup| match is_shared {
             true => layout.fit(&with_salted_series(group, bucket.salt())),
             false => layout.fit(group),
         };
         let groups = groups.into_iter().map(fit).collect::<Result<_, _>>()?;
         own.extend(table.clone().filter(|_| !is_shared));
-        tables.push(Prepared { name, table, groups });
+        tables.push(PreparedTable { name, table, groups });
     }
     assign_tables(call, bucket, &own).await?;
     Ok(tables)
@@ -113,9 +118,9 @@ async fn prepare_tables(
 
 /// This node's catalog suffices for tables that are the bucket's or nobody's, since `assign_tables` checks them again.
 async fn routes_of<'a>(
-    call: &mut Call,
-    bucket: &Bucket,
-    points: &'a Points,
+    call: &mut CallSession,
+    bucket: &InfluxBucket,
+    points: &'a DecodedPoints,
 ) -> Result<BTreeMap<&'a str, TableRoute>, SqlError> {
     if !bucket.follows_schemas() {
         let routes = bucket.route(&call.catalog(), &call.permit.role, points);
@@ -129,11 +134,11 @@ async fn routes_of<'a>(
 
 /// Leads the route to a copy if its table is another bucket's, and makes the table fit a group.
 async fn prepare_route(
-    call: &mut Call,
-    bucket: &Bucket,
-    protocol: Protocol,
+    call: &mut CallSession,
+    bucket: &InfluxBucket,
+    protocol: IngestProtocol,
     route: &mut TableRoute,
-    group: &Group,
+    group: &PointGroup,
 ) -> Result<(), SqlError> {
     if let Some(taken) = &route.taken {
         // Only a sender that may write to the table gets a copy of it.
@@ -149,8 +154,13 @@ async fn prepare_route(
 }
 
 /// Makes the table fit a group. A load of no rows tells what is missing.
-async fn prepare(call: &mut Call, protocol: Protocol, name: &Name, group: &Group) -> Result<(), SqlError> {
-    let fit = |call: &Call| Layout::of(protocol, table_now(call, name).as_deref()).fit(group);
+async fn prepare(
+    call: &mut CallSession,
+    protocol: IngestProtocol,
+    name: &QualifiedName,
+    group: &PointGroup,
+) -> Result<(), SqlError> {
+    let fit = |call: &CallSession| PointTableLayout::of(protocol, table_now(call, name).as_deref()).fit(group);
     for _ in 0..ATTEMPTS {
         let (before, fitted) = (table_now(call, name), fit(call)?);
         let loaded = call.load(name, &fitted.rows.slice(0, 0)).await;
@@ -168,7 +178,7 @@ async fn prepare(call: &mut Call, protocol: Protocol, name: &Name, group: &Group
             Err(error) if error.sqlstate == UNDEFINED_COLUMN => add_columns(name, &fitted)?,
             result => return result.map(drop),
         };
-        if let Err(error) = call.run_script(Script { sql, parameters: None }, Output::default()).await {
+        if let Err(error) = call.run_script(CallScript { sql, parameters: None }, ResultSink::default()).await {
             call.session.on_error().await;
             if !matches!(error.sqlstate.as_str(), DUPLICATE_TABLE | SERIALIZATION_FAILURE) {
                 return Err(error);
@@ -181,14 +191,14 @@ async fn prepare(call: &mut Call, protocol: Protocol, name: &Name, group: &Group
     }
 }
 
-async fn insert(call: &mut Call, prepared: &Prepared, skipped: &mut Skipped) -> Result<(), SqlError> {
+async fn insert(call: &mut CallSession, prepared: &PreparedTable, skipped: &mut SkippedPoints) -> Result<(), SqlError> {
     // Senders whose groups share points would otherwise lock them in different orders, and deadlock.
     if let Some(keys) = keys_of_groups(prepared) {
         call.lock_points(&prepared.name, &keys).await?;
     }
-    let (mut alone, united) = unite(&prepared.groups, prepared.table.as_deref())?;
+    let (mut alone, united) = merge_lines(&prepared.groups, prepared.table.as_deref())?;
     let mut suspects = Vec::new();
-    for United { group, lines } in united {
+    for MergedPoints { group, lines } in united {
         let rejected = call.load_points(&prepared.name, &group.rows, group.identity_count).await?;
         suspects.extend(rejected.into_iter().flat_map(|(row, _)| &lines[row]).copied());
     }
@@ -203,10 +213,10 @@ async fn insert(call: &mut Call, prepared: &Prepared, skipped: &mut Skipped) -> 
 }
 
 /// The keys of all points of a table; `None` unless there are several groups, and all have the columns of one key.
-fn keys_of_groups(prepared: &Prepared) -> Option<RecordBatch> {
+fn keys_of_groups(prepared: &PreparedTable) -> Option<RecordBatch> {
     let table = prepared.table.as_ref().filter(|_| prepared.groups.len() > 1)?;
     table.constraints.iter().filter(|of| of.key().is_some_and(|key| key.is_plain())).find_map(|key| {
-        let keys_of = |group: &Group| {
+        let keys_of = |group: &PointGroup| {
             let place = |id: &ColumnId| group.rows.schema_ref().index_of(&table.schema.column(*id)?.name).ok();
             group.rows.project(&key.columns.iter().map(place).collect::<Option<Vec<_>>>()?).ok()
         };
@@ -215,15 +225,15 @@ fn keys_of_groups(prepared: &Prepared) -> Option<RecordBatch> {
     })
 }
 
-fn table_now(call: &Call, name: &Name) -> Option<Arc<Table>> {
+fn table_now(call: &CallSession, name: &QualifiedName) -> Option<Arc<Table>> {
     call.catalog().table_by_name(name.schema.as_deref()?, &name.name).cloned()
 }
 
-fn lacks_time(call: &Call, name: &Name) -> bool {
+fn lacks_time(call: &CallSession, name: &QualifiedName) -> bool {
     table_now(call, name).is_some_and(|table| table.schema.position(TIME).is_none())
 }
 
-fn changed(table: &Name) -> SqlError {
+fn changed(table: &QualifiedName) -> SqlError {
     SqlError::new(SERIALIZATION_FAILURE, format!("table \"{}\" was changed", table.name))
 }
 

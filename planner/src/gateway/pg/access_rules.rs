@@ -8,12 +8,12 @@ mod network;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use meridian_cluster::reloaded::Reloaded;
+use meridian_cluster::reloaded::ReloadableValue;
 use tracing::warn;
 
-use self::fields::{Field, Line, Token};
+use self::fields::{HbaField, HbaLine, HbaToken};
 pub use self::hosts::HostName;
-use self::network::Network;
+use self::network::HbaAddress;
 
 /// Without a file: everybody on the same machine is trusted, all others need a password.
 const DEFAULT: &str = "\
@@ -35,7 +35,7 @@ pub enum DefaultRules {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Method {
+pub enum AuthMethod {
     Trust,
     Password,
     Reject,
@@ -60,8 +60,8 @@ struct Rule {
     tls: Option<bool>,
     databases: Vec<Databases>,
     users: Vec<Users>,
-    network: Network,
-    method: Method,
+    network: HbaAddress,
+    method: AuthMethod,
     certificate: Certificate,
 }
 
@@ -84,7 +84,7 @@ enum Users {
 
 /// A connection that asks to come in.
 #[derive(Clone, Copy, Debug)]
-pub struct Visitor<'a> {
+pub struct ConnectionAttempt<'a> {
     pub address: IpAddr,
     pub host_name: &'a HostName,
     pub is_encrypted: bool,
@@ -96,7 +96,7 @@ pub struct Visitor<'a> {
 
 /// Rules from a file that may be edited while the server runs, or the default ones.
 #[derive(Debug)]
-pub struct AccessRules(Reloaded<Vec<Rule>>);
+pub struct AccessRules(ReloadableValue<Vec<Rule>>);
 
 impl AccessRules {
     /// `default` chooses the rules if there is no file.
@@ -109,7 +109,7 @@ impl AccessRules {
             DefaultRules::Passwords => PASSWORDS,
             DefaultRules::Tls => SECURE,
         };
-        let rules = Reloaded::watching(move |watched| match &file {
+        let rules = ReloadableValue::watching(move |watched| match &file {
             Some(file) => {
                 rules(&fields::read(file, watched, 0)?).map_err(|error| format!("{}: {error}", file.display()))
             }
@@ -119,7 +119,11 @@ impl AccessRules {
     }
 
     /// `None`: no rule fits. `is_member` tells whether the user belongs to a group.
-    pub async fn method(&self, visitor: Visitor<'_>, is_member: &(dyn Fn(&str) -> bool + Sync)) -> Option<Method> {
+    pub async fn method(
+        &self,
+        visitor: ConnectionAttempt<'_>,
+        is_member: &(dyn Fn(&str) -> bool + Sync),
+    ) -> Option<AuthMethod> {
         for rule in self.0.current().iter() {
             if !rule.fits_login(visitor, is_member) {
                 continue;
@@ -131,8 +135,8 @@ impl AccessRules {
                 Err(error) => {
                     warn!(address = %visitor.address, %error, "cannot tell whether an access rule applies");
                     // A later rule may ask for less, unless this one asks for nothing.
-                    if method != Method::Trust {
-                        return Some(Method::Reject);
+                    if method != AuthMethod::Trust {
+                        return Some(AuthMethod::Reject);
                     }
                 }
             }
@@ -146,7 +150,7 @@ impl AccessRules {
             let needs_tls =
                 rule.tls == Some(true) || matches!(rule.certificate, Certificate::OfUser | Certificate::OfAnybody);
             if !needs_tls
-                && rule.method != Method::Reject
+                && rule.method != AuthMethod::Reject
                 && rule.network.contains(address, host_name).await.unwrap_or(false)
             {
                 return true;
@@ -160,13 +164,13 @@ fn parse(text: &str) -> Result<Vec<Rule>, String> {
     rules(&fields::split(text)?)
 }
 
-fn rules(lines: &[Line]) -> Result<Vec<Rule>, String> {
-    let of_line = |line: &Line| rule(&line.fields).map_err(|error| format!("line {}: {error}", line.number));
+fn rules(lines: &[HbaLine]) -> Result<Vec<Rule>, String> {
+    let of_line = |line: &HbaLine| rule(&line.fields).map_err(|error| format!("line {}: {error}", line.number));
     lines.iter().map(of_line).filter_map(Result::transpose).collect()
 }
 
 /// `None` for a connection type that does not exist here.
-fn rule(fields: &[Field]) -> Result<Option<Rule>, String> {
+fn rule(fields: &[HbaField]) -> Result<Option<Rule>, String> {
     let tls = match single(fields.first(), "connection type")?.text.as_str() {
         "host" | "hostnogssenc" => None,
         "hostssl" => Some(true),
@@ -181,18 +185,18 @@ fn rule(fields: &[Field]) -> Result<Option<Rule>, String> {
     let databases = databases.iter().map(Databases::parse).collect::<Result<_, _>>()?;
     let users = users.iter().map(Users::parse).collect::<Result<_, _>>()?;
     let mut rest = rest.iter();
-    let network = Network::parse(single(rest.next(), "address")?, || single(rest.next(), "mask").ok())?;
+    let network = HbaAddress::parse(single(rest.next(), "address")?, || single(rest.next(), "mask").ok())?;
     let method = single(rest.next(), "method")?;
     let options: Vec<&str> = rest.flatten().map(|option| option.text.as_str()).collect();
     let (method, certificate) = proof(&method.text, &options)?;
     // A list that was emptied by mistake must lift no restriction. One that was emptied to end trust takes effect.
-    if is_for_nobody && (method, certificate) != (Method::Trust, Certificate::Ignored) {
+    if is_for_nobody && (method, certificate) != (AuthMethod::Trust, Certificate::Ignored) {
         return Err("an included file of databases or users is empty; remove the rule".to_owned());
     }
     Ok(Some(Rule { tls, databases, users, network, method, certificate }))
 }
 
-fn single<'a>(field: Option<&'a Field>, what: &str) -> Result<&'a Token, String> {
+fn single<'a>(field: Option<&'a HbaField>, what: &str) -> Result<&'a HbaToken, String> {
     match field.map(Vec::as_slice) {
         Some([token]) => Ok(token),
         None | Some([]) => Err(format!("the {what} is missing")),
@@ -201,13 +205,13 @@ fn single<'a>(field: Option<&'a Field>, what: &str) -> Result<&'a Token, String>
 }
 
 /// Reads the method and its options. An unknown option is an error, since it may have been meant as a restriction.
-fn proof(method: &str, options: &[&str]) -> Result<(Method, Certificate), String> {
+fn proof(method: &str, options: &[&str]) -> Result<(AuthMethod, Certificate), String> {
     let (method, certificate) = match method {
-        "trust" => (Method::Trust, Certificate::Ignored),
-        "scram-sha-256" | "md5" | "password" => (Method::Password, Certificate::Ignored),
-        "cert" => (Method::Trust, Certificate::OfUser),
-        "cert-or-password" => (Method::Password, Certificate::Suffices),
-        "reject" => (Method::Reject, Certificate::Ignored),
+        "trust" => (AuthMethod::Trust, Certificate::Ignored),
+        "scram-sha-256" | "md5" | "password" => (AuthMethod::Password, Certificate::Ignored),
+        "cert" => (AuthMethod::Trust, Certificate::OfUser),
+        "cert-or-password" => (AuthMethod::Password, Certificate::Suffices),
+        "reject" => (AuthMethod::Reject, Certificate::Ignored),
         other => {
             let known = "trust, scram-sha-256, cert, cert-or-password and reject";
             return Err(format!("method \"{other}\" is not supported; {known} are"));
@@ -222,7 +226,7 @@ fn proof(method: &str, options: &[&str]) -> Result<(Method, Certificate), String
 }
 
 impl Databases {
-    fn parse(token: &Token) -> Result<Self, String> {
+    fn parse(token: &HbaToken) -> Result<Self, String> {
         Ok(match token.keyword() {
             Some("all") => Self::All,
             Some("sameuser") => Self::SameUser,
@@ -234,7 +238,7 @@ impl Databases {
 }
 
 impl Users {
-    fn parse(token: &Token) -> Result<Self, String> {
+    fn parse(token: &HbaToken) -> Result<Self, String> {
         Ok(match token.keyword() {
             Some("all") => Self::All,
             Some(word) if let Some(group) = word.strip_prefix('+') => Self::MembersOf(group.to_owned()),
@@ -244,7 +248,7 @@ impl Users {
 }
 
 /// A slash starts a regular expression from PostgreSQL 16 on. Taken for a name, it would reject nobody.
-fn name(token: &Token) -> Result<String, String> {
+fn name(token: &HbaToken) -> Result<String, String> {
     if token.text.starts_with('/') {
         return Err(format!("the regular expression \"{}\" is not supported; list the names", token.text));
     }
@@ -252,18 +256,18 @@ fn name(token: &Token) -> Result<String, String> {
 }
 
 impl Rule {
-    fn method_for(&self, visitor: Visitor) -> Method {
+    fn method_for(&self, visitor: ConnectionAttempt) -> AuthMethod {
         let is_users = visitor.certified == Some(visitor.user);
         match self.certificate {
-            Certificate::Suffices if is_users => Method::Trust,
-            Certificate::OfUser if !is_users => Method::Uncertified,
-            Certificate::OfAnybody if visitor.certified.is_none() => Method::Uncertified,
+            Certificate::Suffices if is_users => AuthMethod::Trust,
+            Certificate::OfUser if !is_users => AuthMethod::Uncertified,
+            Certificate::OfAnybody if visitor.certified.is_none() => AuthMethod::Uncertified,
             _ => self.method,
         }
     }
 
     /// Checks all but the address, which may need a lookup.
-    fn fits_login(&self, visitor: Visitor, is_member: &dyn Fn(&str) -> bool) -> bool {
+    fn fits_login(&self, visitor: ConnectionAttempt, is_member: &dyn Fn(&str) -> bool) -> bool {
         let is_database = |databases: &Databases| match databases {
             Databases::All => true,
             Databases::SameUser => visitor.user == visitor.database,
@@ -288,10 +292,10 @@ mod tests {
 
     use super::*;
 
-    fn method(rules: &'static str, address: &str, user: &str, is_encrypted: bool) -> Option<Method> {
-        let rules = AccessRules(Reloaded::open(Vec::new(), move || parse(rules)).unwrap());
+    fn method(rules: &'static str, address: &str, user: &str, is_encrypted: bool) -> Option<AuthMethod> {
+        let rules = AccessRules(ReloadableValue::open(Vec::new(), move || parse(rules)).unwrap());
         let host_name = &HostName::default();
-        let visitor = Visitor {
+        let visitor = ConnectionAttempt {
             address: address.parse().unwrap(),
             host_name,
             is_encrypted,
@@ -305,17 +309,17 @@ mod tests {
     #[test]
     fn only_this_machine_is_trusted_by_default() {
         let of = |address| method(DEFAULT, address, "meridian", false);
-        assert_eq!((of("127.0.0.1"), of("::1")), (Some(Method::Trust), Some(Method::Trust)));
-        assert_eq!((of("10.1.2.3"), of("2001:db8::1")), (Some(Method::Password), Some(Method::Password)));
+        assert_eq!((of("127.0.0.1"), of("::1")), (Some(AuthMethod::Trust), Some(AuthMethod::Trust)));
+        assert_eq!((of("10.1.2.3"), of("2001:db8::1")), (Some(AuthMethod::Password), Some(AuthMethod::Password)));
     }
 
     #[test]
     fn the_first_rule_that_fits_decides() {
         let rules = "# comment\nhostssl all +staff 10.0.0.0/8 trust\nhost all bob 10.0.0.0 255.0.0.0 reject\n\
                      hostnossl meridian,x all 0.0.0.0/0 scram-sha-256 # end\nlocal all all peer\n";
-        assert_eq!(method(rules, "10.9.9.9", "ann", true), Some(Method::Trust));
-        assert_eq!(method(rules, "10.9.9.9", "ann", false), Some(Method::Password));
-        assert_eq!(method(rules, "10.9.9.9", "bob", true), Some(Method::Reject));
+        assert_eq!(method(rules, "10.9.9.9", "ann", true), Some(AuthMethod::Trust));
+        assert_eq!(method(rules, "10.9.9.9", "ann", false), Some(AuthMethod::Password));
+        assert_eq!(method(rules, "10.9.9.9", "bob", true), Some(AuthMethod::Reject));
         assert_eq!(method(rules, "11.9.9.9", "bob", true), None);
     }
 

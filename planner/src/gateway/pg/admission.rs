@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use meridian_cluster::{CatalogView, Cluster};
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::password::Verifier;
-use meridian_planner_catalog::actor::{Actor, role_id};
+use meridian_planner_base::password::ScramVerifier;
+use meridian_planner_catalog::actor::{EffectiveRole, role_id};
 use meridian_planner_logical::functions::session::clock_us;
 use meridian_planner_session::context::GatewayContext;
 use meridian_planner_session::session::Session;
@@ -21,26 +21,26 @@ use meridian_proto::sqlstate::{
 use tokio::time::Instant;
 use tracing::{debug, info};
 
-use super::access_rules::{AccessRules, DefaultRules, HostName, Method, Visitor};
-use super::failure::Ended;
-use super::throttle::Throttle;
-use super::tls::{Identity, Tls};
-use super::wire::Wire;
-use super::{Door, sasl};
+use super::access_rules::{AccessRules, AuthMethod, ConnectionAttempt, DefaultRules, HostName};
+use super::failure::ConnectionEnd;
+use super::throttle::LoginThrottle;
+use super::tls::{ServerCertificate, TlsSession};
+use super::wire::ClientSocket;
+use super::{FrontEndState, sasl};
 
 /// Longest wait for the newest roles and databases. It outlasts an election, so that only a lost quorum fails logins.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A role that may open sessions in a database.
 #[derive(Clone)]
-pub struct Permit {
+pub struct SessionPermit {
     pub role: Arc<Role>,
     pub database: Arc<Database>,
     /// Whether the client has given the password, and was not trusted for its address or its certificate.
     pub has_password: bool,
 }
 
-impl Permit {
+impl SessionPermit {
     /// Opens a session. `settings` are the client's, which override those of its role and its database.
     pub fn open(&self, context: &Arc<GatewayContext>, settings: Vec<(String, String)>) -> Result<Session, SqlError> {
         let (role, stored) = (&self.role, self.database.settings_of(&self.role));
@@ -83,29 +83,29 @@ impl Default for AdmissionOptions {
 
 /// The checks of a gateway before it lets a client in.
 #[derive(Debug)]
-pub struct Admission {
+pub struct LoginChecks {
     /// `None`: TLS is not offered.
-    pub(super) identity: Option<Identity>,
+    pub(super) identity: Option<ServerCertificate>,
     pub(crate) login_timeout: Duration,
-    pub(super) throttle: Throttle,
+    pub(super) throttle: LoginThrottle,
     pub(super) rules: AccessRules,
     /// Source of salts for roles that do not exist.
     secret: [u8; 32],
 }
 
-impl Admission {
+impl LoginChecks {
     /// # Errors
     /// What is wrong with one of the files.
     pub fn load(options: AdmissionOptions) -> Result<Self, String> {
         let identity = match (options.certificate, options.key, options.client_authority) {
-            (Some(certificate), Some(key), authority) => Some(Identity::load(certificate, key, authority)?),
+            (Some(certificate), Some(key), authority) => Some(ServerCertificate::load(certificate, key, authority)?),
             (None, None, None) => None,
             _ => return Err("TLS needs both `sql.certificate` and `sql.key`".to_owned()),
         };
         Ok(Self {
             identity,
             login_timeout: options.login_timeout,
-            throttle: Throttle::new(options.logins_per_address),
+            throttle: LoginThrottle::new(options.logins_per_address),
             rules: AccessRules::load(options.rules, options.default_rules)?,
             secret: rand::random(),
         })
@@ -114,15 +114,15 @@ impl Admission {
 
 /// Checks a client's rule, password, role and database.
 pub async fn authorize(
-    door: &Arc<Door>,
-    wire: &mut Wire,
+    front_end: &Arc<FrontEndState>,
+    wire: &mut ClientSocket,
     peer: SocketAddr,
     user: &str,
     database: &str,
-) -> Result<Permit, Ended> {
-    let (address, certified) = (peer.ip().to_canonical(), wire.tls().and_then(Tls::certified_role));
+) -> Result<SessionPermit, ConnectionEnd> {
+    let (address, certified) = (peer.ip().to_canonical(), wire.tls().and_then(TlsSession::certified_role));
     let host_name = &HostName::default();
-    let visitor = Visitor {
+    let visitor = ConnectionAttempt {
         address,
         host_name,
         is_encrypted: wire.tls().is_some(),
@@ -130,55 +130,55 @@ pub async fn authorize(
         database,
         user,
     };
-    let view = newest(&door.context.cluster).await.map_err(Ended::Fatal)?;
-    let login = Login::begin(&door.admission, &door.context, view, visitor).await;
+    let view = newest(&front_end.context.cluster).await.map_err(ConnectionEnd::Fatal)?;
+    let login = LoginAttempt::begin(&front_end.admission, &front_end.context, view, visitor).await;
     let is_proven = match login.verifier() {
-        Some(verifier) => sasl::login(wire, verifier, door.admission.throttle.pace(address)).await?,
+        Some(verifier) => sasl::login(wire, verifier, front_end.admission.throttle.pace(address)).await?,
         None => false,
     };
-    login.finish(is_proven).map_err(Ended::Fatal)
+    login.finish(is_proven).map_err(ConnectionEnd::Fatal)
 }
 
 /// A login at any front end, between the choice of its rule and the check of its password.
-pub(crate) struct Login<'a> {
-    admission: &'a Admission,
+pub(crate) struct LoginAttempt<'a> {
+    admission: &'a LoginChecks,
     context: &'a GatewayContext,
-    visitor: Visitor<'a>,
+    connection: ConnectionAttempt<'a>,
     view: Arc<CatalogView>,
     role: Option<Arc<Role>>,
-    method: Option<Method>,
+    method: Option<AuthMethod>,
 }
 
-impl<'a> Login<'a> {
+impl<'a> LoginAttempt<'a> {
     pub(crate) async fn begin(
-        admission: &'a Admission,
+        admission: &'a LoginChecks,
         context: &'a GatewayContext,
         view: Arc<CatalogView>,
-        visitor: Visitor<'a>,
+        connection: ConnectionAttempt<'a>,
     ) -> Self {
-        let role = view.role_by_name(visitor.user);
+        let role = view.role_by_name(connection.user);
         let is_member = |group: &str| {
             let both = role_id(&view, group).ok().zip(role.as_ref());
-            both.is_some_and(|(group, role)| Actor::of_role(&view, role).was_granted(group))
+            both.is_some_and(|(group, role)| EffectiveRole::of_role(&view, role).was_granted(group))
         };
-        let method = admission.rules.method(visitor, &is_member).await;
-        Self { admission, context, visitor, view, role, method }
+        let method = admission.rules.method(connection, &is_member).await;
+        Self { admission, context, connection, view, role, method }
     }
 
     /// The verifier for the client's password; `None` if the rule wants no password.
-    pub(crate) fn verifier(&self) -> Option<Verifier> {
-        (self.method == Some(Method::Password)).then(|| {
+    pub(crate) fn verifier(&self) -> Option<ScramVerifier> {
+        (self.method == Some(AuthMethod::Password)).then(|| {
             // A real salt is the same on every node and after a restart, so a made-up one comes from a lasting secret.
             let lasting = self.view.role_by_name(BOOTSTRAP_NAME).and_then(|role| role.verifier.clone());
             let secret = lasting.as_ref().map_or(&self.admission.secret[..], String::as_bytes);
-            let made_up = Verifier::of_nobody(self.visitor.user, secret);
+            let made_up = ScramVerifier::for_unknown_role(self.connection.user, secret);
             self.role.as_deref().and_then(valid_verifier).unwrap_or(made_up)
         })
     }
 
     /// Decides, and writes the audit log. `is_proven` tells whether the password fits the verifier.
-    pub(crate) fn finish(self, is_proven: bool) -> Result<Permit, SqlError> {
-        let Visitor { address, is_encrypted, certified, user, .. } = self.visitor;
+    pub(crate) fn finish(self, is_proven: bool) -> Result<SessionPermit, SqlError> {
+        let ConnectionAttempt { address, is_encrypted, certified, user, .. } = self.connection;
         let decided = self.check_proof(is_proven).and_then(|()| self.check_role(is_proven));
         match &decided {
             Err(error) => info!(target: "audit", %address, user, reason = error.message, "login refused"),
@@ -192,28 +192,28 @@ impl<'a> Login<'a> {
     }
 
     /// Decides again for a connection that has logged in before. Only a rejection is logged.
-    pub(crate) fn repeat(self, is_proven: bool) -> Result<Permit, SqlError> {
-        let Visitor { address, user, .. } = self.visitor;
+    pub(crate) fn repeat(self, is_proven: bool) -> Result<SessionPermit, SqlError> {
+        let ConnectionAttempt { address, user, .. } = self.connection;
         let decided = self.check_proof(is_proven).and_then(|()| self.check_role(is_proven));
         decided.inspect_err(|error| info!(target: "audit", %address, user, reason = error.message, "login refused"))
     }
 
     fn check_proof(&self, is_proven: bool) -> Result<(), SqlError> {
-        let Visitor { address, is_encrypted, database, user, .. } = self.visitor;
+        let ConnectionAttempt { address, is_encrypted, database, user, .. } = self.connection;
         let why = match self.method {
-            Some(Method::Trust) => return Ok(()),
-            Some(Method::Password) if is_proven && self.role.as_deref().and_then(valid_verifier).is_some() => {
+            Some(AuthMethod::Trust) => return Ok(()),
+            Some(AuthMethod::Password) if is_proven && self.role.as_deref().and_then(valid_verifier).is_some() => {
                 return Ok(());
             }
-            Some(Method::Password) => {
+            Some(AuthMethod::Password) => {
                 self.admission.throttle.note_failure(address, Instant::now());
                 return Err(SqlError::new(
                     INVALID_PASSWORD,
                     format!("password authentication failed for user \"{user}\""),
                 ));
             }
-            Some(Method::Uncertified) => "certificate authentication failed",
-            Some(Method::Reject) => "pg_hba.conf rejects connection",
+            Some(AuthMethod::Uncertified) => "certificate authentication failed",
+            Some(AuthMethod::Reject) => "pg_hba.conf rejects connection",
             None => "no pg_hba.conf entry",
         };
         let encryption = if is_encrypted { "SSL encryption" } else { "no encryption" };
@@ -221,9 +221,9 @@ impl<'a> Login<'a> {
         Err(SqlError::new(INVALID_AUTHORIZATION_SPECIFICATION, message))
     }
 
-    fn check_role(&self, has_password: bool) -> Result<Permit, SqlError> {
+    fn check_role(&self, has_password: bool) -> Result<SessionPermit, SqlError> {
         let missing = || {
-            let message = format!("role \"{}\" does not exist", self.visitor.user);
+            let message = format!("role \"{}\" does not exist", self.connection.user);
             let hint = self
                 .view
                 .role_by_name(BOOTSTRAP_NAME)
@@ -231,8 +231,8 @@ impl<'a> Login<'a> {
             SqlError { hint, ..SqlError::new(INVALID_AUTHORIZATION_SPECIFICATION, message) }
         };
         let role = self.role.clone().ok_or_else(missing)?;
-        let database = check_limits(self.context, &self.view, &role, self.visitor.database)?;
-        Ok(Permit { role, database, has_password })
+        let database = check_limits(self.context, &self.view, &role, self.connection.database)?;
+        Ok(SessionPermit { role, database, has_password })
     }
 }
 
@@ -246,9 +246,9 @@ pub(super) async fn newest(cluster: &Cluster) -> Result<Arc<CatalogView>, SqlErr
     })
 }
 
-fn valid_verifier(role: &Role) -> Option<Verifier> {
+fn valid_verifier(role: &Role) -> Option<ScramVerifier> {
     let is_valid = role.valid_until.is_none_or(|until| until.0 > clock_us());
-    role.verifier.as_deref().filter(|_| is_valid).and_then(Verifier::parse)
+    role.verifier.as_deref().filter(|_| is_valid).and_then(ScramVerifier::parse)
 }
 
 fn check_limits(
@@ -270,7 +270,7 @@ fn check_limits(
         return Err(SqlError::new(OBJECT_NOT_IN_PREREQUISITE_STATE, message));
     }
     let access = view.access(found.id.0);
-    let (held, _) = Actor::of_role(view, role).privileges(&access, meridian_proto::role::ObjectClass::Database);
+    let (held, _) = EffectiveRole::of_role(view, role).privileges(&access, meridian_proto::role::ObjectClass::Database);
     if !held.has(Privileges::CONNECT) {
         let detail = "User does not have CONNECT privilege.";
         return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, format!("permission denied for database \"{database}\""))

@@ -3,7 +3,7 @@
 
 use bytes::{BufMut, BytesMut};
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::{Notice, OutputColumn};
+use meridian_planner_base::outcome::{OutputColumn, SqlNotice};
 use meridian_planner_session::TransactionStatus;
 use pgwire::messages::Message;
 use pgwire::messages::copy::{CopyDone, CopyInResponse, CopyOutResponse};
@@ -17,12 +17,12 @@ use pgwire::messages::startup::{Authentication, BackendKeyData, NegotiateProtoco
 use super::frontend::HEAD_BYTES;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Severity {
+pub enum ErrorSeverity {
     Error,
     Fatal,
 }
 
-impl Severity {
+impl ErrorSeverity {
     fn name(self) -> &'static str {
         match self {
             Self::Error => "ERROR",
@@ -32,7 +32,7 @@ impl Severity {
 }
 
 /// An error response. The fields are those of PostgreSQL's "Error and Notice Message Fields".
-pub fn error(output: &mut BytesMut, severity: Severity, error: &SqlError) {
+pub fn error(output: &mut BytesMut, severity: ErrorSeverity, error: &SqlError) {
     let mut fields = fields(severity.name(), &error.sqlstate, &error.message);
     let optional = [
         (b'D', error.detail.clone()),
@@ -49,7 +49,7 @@ pub fn error(output: &mut BytesMut, severity: Severity, error: &SqlError) {
     put(output, &ErrorResponse::new(fields));
 }
 
-pub fn notice(output: &mut BytesMut, notice: &Notice) {
+pub fn notice(output: &mut BytesMut, notice: &SqlNotice) {
     let mut fields = fields(notice.severity, &notice.sqlstate, &notice.message);
     fields.extend(notice.hint.as_ref().map(|hint| (b'H', without_zero(hint))));
     put(output, &NoticeResponse::new(fields));
@@ -205,7 +205,7 @@ mod tests {
             .with_hint("h")
             .with_position(7)
             .with_context("COPY t, line 3");
-        error(&mut output, Severity::Error, &refused);
+        error(&mut output, ErrorSeverity::Error, &refused);
         let body = b"SERROR\0VERROR\0C22P02\0Mbad value\0Dd\0Hh\0P7\0WCOPY t, line 3\0\0";
         assert_eq!(output[0], b'E');
         assert_eq!(output[1..5], u32::try_from(body.len() + 4).unwrap().to_be_bytes());

@@ -21,7 +21,7 @@ const WAIT_MAX: Duration = Duration::from_secs(10);
 /// their maximum wait.
 pub const STALL_MAX: Duration = Duration::from_secs(3);
 
-pub struct Budget {
+pub struct MessageBudget {
     units: Arc<Semaphore>,
     bytes_max: usize,
     wait_max: Duration,
@@ -30,9 +30,9 @@ pub struct Budget {
 
 /// Memory that a message has taken from the budget. Dropping this returns it.
 #[derive(Debug, Default)]
-pub struct Held(Option<OwnedSemaphorePermit>);
+pub struct MessageReservation(Option<OwnedSemaphorePermit>);
 
-impl Budget {
+impl MessageBudget {
     pub fn new(bytes_max: usize) -> Self {
         let units = Arc::new(Semaphore::new(units_of(bytes_max)));
         Self { units, bytes_max, wait_max: WAIT_MAX, waiting: AtomicUsize::new(0) }
@@ -50,26 +50,26 @@ impl Budget {
     }
 
     /// Takes more memory until `held` has at least `bytes`.
-    pub async fn cover(&self, held: &mut Held, bytes: usize) -> Result<(), SqlError> {
+    pub async fn cover(&self, held: &mut MessageReservation, bytes: usize) -> Result<(), SqlError> {
         let more = units_of(bytes).saturating_sub(held.units());
         if more == 0 {
             return Ok(());
         }
         if bytes > self.bytes_max {
-            return Err(self.used_up());
+            return Err(self.exhausted());
         }
         let more = u32::try_from(more).unwrap_or(u32::MAX);
         if let Ok(permit) = Arc::clone(&self.units).try_acquire_many_owned(more) {
             held.add(permit);
             return Ok(());
         }
-        let _waiting = Waiting::count(&self.waiting);
+        let _waiting = BudgetWaitGuard::count(&self.waiting);
         match timeout(self.wait_max, Arc::clone(&self.units).acquire_many_owned(more)).await {
             Ok(Ok(permit)) => {
                 held.add(permit);
                 Ok(())
             }
-            _ => Err(self.used_up()),
+            _ => Err(self.exhausted()),
         }
     }
 
@@ -78,7 +78,7 @@ impl Budget {
         self.waiting.load(Ordering::Relaxed) > 0
     }
 
-    pub fn used_up(&self) -> SqlError {
+    pub fn exhausted(&self) -> SqlError {
         let detail = format!("Messages of all clients may take {} bytes together.", self.bytes_max);
         SqlError::new(OUT_OF_MEMORY, "out of memory for messages of clients").with_detail(detail).with_hint(HINT)
     }
@@ -86,7 +86,7 @@ impl Budget {
 
 const HINT: &str = "Send less at a time, rows with COPY, or raise \"sql.message_memory\".";
 
-impl Held {
+impl MessageReservation {
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
     }
@@ -108,16 +108,16 @@ fn units_of(bytes: usize) -> usize {
 }
 
 /// Counts a waiting message until it is dropped, which also happens when the wait is cancelled.
-struct Waiting<'a>(&'a AtomicUsize);
+struct BudgetWaitGuard<'a>(&'a AtomicUsize);
 
-impl<'a> Waiting<'a> {
+impl<'a> BudgetWaitGuard<'a> {
     fn count(count: &'a AtomicUsize) -> Self {
         count.fetch_add(1, Ordering::Relaxed);
         Self(count)
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for BudgetWaitGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -129,8 +129,8 @@ mod tests {
 
     #[tokio::test]
     async fn reserved_memory_is_not_reserved_twice() {
-        let budget = Budget::new(3 * UNIT_BYTES);
-        let mut held = Held::default();
+        let budget = MessageBudget::new(3 * UNIT_BYTES);
+        let mut held = MessageReservation::default();
         for (bytes, units) in [(0, 0), (1, 1), (UNIT_BYTES, 1), (2 * UNIT_BYTES, 2), (1, 2)] {
             budget.cover(&mut held, bytes).await.unwrap();
             assert_eq!(held.units(), units, "{bytes} bytes");
@@ -141,24 +141,24 @@ mod tests {
 
     #[test]
     fn oversized_messages_are_rejected_at_once() {
-        let budget = Budget::new(1 << 20);
+        let budget = MessageBudget::new(1 << 20);
         assert_eq!(budget.check(SHARE_BYTES + (1 << 20)), Ok(()));
         assert_eq!(budget.check(SHARE_BYTES + (1 << 20) + 1).unwrap_err().sqlstate, "53200");
     }
 
     #[tokio::test]
     async fn requests_beyond_the_budget_do_not_wait() {
-        let budget = Budget::new(1 << 20);
-        let mut held = Held::default();
+        let budget = MessageBudget::new(1 << 20);
+        let mut held = MessageReservation::default();
         budget.cover(&mut held, 1 << 20).await.unwrap();
         assert_eq!(budget.cover(&mut held, (1 << 20) + 1).await.unwrap_err().sqlstate, "53200");
     }
 
     #[tokio::test]
     async fn waiting_for_memory_times_out() {
-        let mut budget = Budget::new(2 * UNIT_BYTES);
+        let mut budget = MessageBudget::new(2 * UNIT_BYTES);
         let bytes = 2 * UNIT_BYTES;
-        let (mut first, mut second) = (Held::default(), Held::default());
+        let (mut first, mut second) = (MessageReservation::default(), MessageReservation::default());
         budget.cover(&mut first, bytes).await.unwrap();
         budget.wait_max = Duration::from_millis(5);
         assert_eq!(budget.cover(&mut second, bytes).await.unwrap_err().sqlstate, "53200");

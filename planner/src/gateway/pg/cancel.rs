@@ -15,10 +15,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use datafusion::execution::memory_pool::{MemoryPool, MemoryReservation};
-use meridian_planner_base::activity::Link;
+use meridian_planner_base::activity::ConnectionLink;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::peers::{CONNECTION_BITS, pid_bits};
-use meridian_planner_base::supervision::Supervision;
+use meridian_planner_base::supervision::StatementSupervision;
 use meridian_proto::sqlstate::{QUERY_CANCELED, TRANSACTION_RESOLUTION_UNKNOWN};
 use meridian_proto::{NodeId, wire};
 use rand::RngCore;
@@ -26,8 +26,8 @@ use subtle::ConstantTimeEq;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use super::failure::{Ended, Failure, shutting_down};
-use super::wire::Wire;
+use super::failure::{ConnectionEnd, RequestFailure, shutting_down};
+use super::wire::ClientSocket;
 
 const CONNECTION_MASK: u32 = (1 << CONNECTION_BITS) - 1;
 /// Code that identifies a cancel request. It follows the length.
@@ -35,7 +35,7 @@ pub const CANCEL_REQUEST: u32 = 80_877_102;
 
 /// The reason why a statement was cancelled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cause {
+pub enum CancelCause {
     Request,
     Timeout,
     Disconnect,
@@ -43,7 +43,7 @@ pub enum Cause {
 }
 
 /// All connections of this gateway, by the low bits of their process numbers.
-pub struct Registry {
+pub struct ConnectionRegistry {
     node: NodeId,
     connections: Arc<Mutex<Connections>>,
 }
@@ -51,35 +51,35 @@ pub struct Registry {
 #[derive(Default)]
 struct Connections {
     last: u32,
-    by_number: HashMap<u32, Arc<Slot>>,
+    by_number: HashMap<u32, Arc<StatementSlot>>,
 }
 
-/// A connection's entry in the [`Registry`]. Dropping this removes it.
-pub struct Registered {
+/// A connection's entry in the [`ConnectionRegistry`]. Dropping this removes it.
+pub struct RegisteredConnection {
     pub pid: i32,
     pub secret: Vec<u8>,
-    pub slot: Arc<Slot>,
+    pub slot: Arc<StatementSlot>,
     number: u32,
     connections: Arc<Mutex<Connections>>,
 }
 
-impl Registry {
+impl ConnectionRegistry {
     pub fn new(node: NodeId) -> Self {
         Self { node, connections: Arc::default() }
     }
 
-    pub fn register(&self, secret_bytes: usize) -> Registered {
+    pub fn register(&self, secret_bytes: usize) -> RegisteredConnection {
         let mut secret = vec![0; secret_bytes];
         rand::rng().fill_bytes(&mut secret);
-        let slot = Arc::new(Slot::default());
+        let slot = Arc::new(StatementSlot::default());
         let mut connections = lock(&self.connections);
         let number = connections.free_number();
         connections.by_number.insert(number, Arc::clone(&slot));
         let pid = ((pid_bits(self.node) << CONNECTION_BITS) | number).cast_signed();
-        Registered { pid, secret, slot, number, connections: Arc::clone(&self.connections) }
+        RegisteredConnection { pid, secret, slot, number, connections: Arc::clone(&self.connections) }
     }
 
-    pub fn cancel_all(&self, cause: Cause) {
+    pub fn cancel_all(&self, cause: CancelCause) {
         let slots: Vec<_> = lock(&self.connections).by_number.values().cloned().collect();
         for slot in slots {
             slot.cancel(cause);
@@ -89,19 +89,19 @@ impl Registry {
 
 /// The means to signal a connection.
 #[derive(Debug)]
-struct Reachable {
+struct CancelTarget {
     secret: Vec<u8>,
-    slot: Arc<Slot>,
+    slot: Arc<StatementSlot>,
     encryption: Option<wire::SessionEncryption>,
 }
 
-impl Registered {
-    pub(crate) fn link(&self, encryption: Option<wire::SessionEncryption>) -> Box<dyn Link> {
-        Box::new(Reachable { secret: self.secret.clone(), slot: Arc::clone(&self.slot), encryption })
+impl RegisteredConnection {
+    pub(crate) fn link(&self, encryption: Option<wire::SessionEncryption>) -> Box<dyn ConnectionLink> {
+        Box::new(CancelTarget { secret: self.secret.clone(), slot: Arc::clone(&self.slot), encryption })
     }
 }
 
-impl Link for Reachable {
+impl ConnectionLink for CancelTarget {
     fn signal(&self, request: &wire::SignalSessionRequest) -> bool {
         if request.secret.as_ref().is_some_and(|secret| secret.ct_ne(&self.secret).into()) {
             return false;
@@ -109,7 +109,7 @@ impl Link for Reachable {
         if request.terminates {
             self.slot.terminated.cancel();
         }
-        self.slot.cancel(if request.terminates { Cause::Shutdown } else { Cause::Request });
+        self.slot.cancel(if request.terminates { CancelCause::Shutdown } else { CancelCause::Request });
         true
     }
 
@@ -130,7 +130,7 @@ impl Connections {
     }
 }
 
-impl Drop for Registered {
+impl Drop for RegisteredConnection {
     fn drop(&mut self) {
         lock(&self.connections).by_number.remove(&self.number);
     }
@@ -138,56 +138,56 @@ impl Drop for Registered {
 
 /// The running statement of a connection, if any.
 #[derive(Debug, Default)]
-pub struct Slot {
-    running: Mutex<Option<Stop>>,
+pub struct StatementSlot {
+    running: Mutex<Option<CancelSwitch>>,
     /// Cancelled by `pg_terminate_backend`.
     pub terminated: CancellationToken,
 }
 
 /// Cancels a statement, and remembers the reason.
 #[derive(Clone, Debug)]
-struct Stop {
+struct CancelSwitch {
     token: CancellationToken,
-    cause: Arc<Mutex<Option<Cause>>>,
+    cause: Arc<Mutex<Option<CancelCause>>>,
 }
 
-impl Slot {
-    fn cancel(&self, cause: Cause) {
+impl StatementSlot {
+    fn cancel(&self, cause: CancelCause) {
         if let Some(stop) = lock(&self.running).as_ref() {
-            stop.press(cause);
+            stop.trigger(cause);
         }
     }
 }
 
-impl Stop {
+impl CancelSwitch {
     /// Cancels the statement. Only the first reason is kept, so a timeout after a cancel request changes nothing.
-    fn press(&self, cause: Cause) {
+    fn trigger(&self, cause: CancelCause) {
         lock(&self.cause).get_or_insert(cause);
         self.token.cancel();
     }
 }
 
 /// A running statement. Dropping this frees the connection's slot.
-pub struct Running {
-    slot: Arc<Slot>,
-    stop: Stop,
+pub struct StatementGuard {
+    slot: Arc<StatementSlot>,
+    stop: CancelSwitch,
     deadline: Option<Instant>,
-    supervision: Supervision,
+    supervision: StatementSupervision,
 }
 
-impl Running {
+impl StatementGuard {
     /// `token` belongs to the statement. A portal keeps it between two Executes.
     pub fn start(
-        slot: &Arc<Slot>,
+        slot: &Arc<StatementSlot>,
         token: CancellationToken,
         timeout: Option<Duration>,
         pool: Arc<dyn MemoryPool>,
     ) -> Self {
-        let supervision = Supervision::begin(token.clone(), timeout, pool);
-        let stop = Stop { token, cause: Arc::default() };
+        let supervision = StatementSupervision::begin(token.clone(), timeout, pool);
+        let stop = CancelSwitch { token, cause: Arc::default() };
         *lock(&slot.running) = Some(stop.clone());
         if slot.terminated.is_cancelled() {
-            stop.press(Cause::Shutdown);
+            stop.trigger(CancelCause::Shutdown);
         }
         Self { slot: Arc::clone(slot), stop, deadline: timeout.map(|timeout| Instant::now() + timeout), supervision }
     }
@@ -200,7 +200,7 @@ impl Running {
     pub fn parse<T>(
         &self,
         parse: impl FnOnce() -> Result<T, SqlError>,
-    ) -> Result<(T, Option<MemoryReservation>), Failure> {
+    ) -> Result<(T, Option<MemoryReservation>), RequestFailure> {
         self.supervision.parse(parse).map_err(|error| self.explain(error))
     }
 
@@ -211,7 +211,7 @@ impl Running {
 
     /// Awaits `work`. Cancels the statement if the client disconnects or the timeout expires, and then waits until
     /// `work` reacts. [`Self::explain`] translates its error afterwards.
-    pub async fn watch<T>(&self, wire: &mut Wire, work: impl Future<Output = T>) -> T {
+    pub async fn watch<T>(&self, wire: &mut ClientSocket, work: impl Future<Output = T>) -> T {
         let work = pin!(work);
         let mut work = pin!(self.supervise(work));
         // Unconstrained, because `work` is polled first and may use up the task's cooperative budget. The timer would
@@ -222,8 +222,8 @@ impl Running {
             tokio::select! {
                 biased;
                 done = &mut work => return done,
-                () = &mut timeout, if !stopped => { self.stop.press(Cause::Timeout); }
-                () = wire.watch(), if !wire.is_closed() => { self.stop.press(Cause::Disconnect); }
+                () = &mut timeout, if !stopped => { self.stop.trigger(CancelCause::Timeout); }
+                () = wire.watch(), if !wire.is_closed() => { self.stop.trigger(CancelCause::Disconnect); }
             }
         }
     }
@@ -231,12 +231,12 @@ impl Running {
     /// Like [`Self::watch`], for work that does not react to cancellation but can be dropped.
     pub async fn guard<T>(
         &self,
-        wire: &mut Wire,
+        wire: &mut ClientSocket,
         work: impl Future<Output = Result<T, SqlError>>,
-    ) -> Result<T, Failure> {
+    ) -> Result<T, RequestFailure> {
         // Checked here as well: if the stream always has a batch ready, the timer is never polled.
         if self.deadline.is_some_and(|deadline| Instant::now() >= deadline) {
-            self.stop.press(Cause::Timeout);
+            self.stop.trigger(CancelCause::Timeout);
         }
         let token = self.token();
         let droppable = async {
@@ -253,25 +253,25 @@ impl Running {
     pub async fn stopped(&self) {
         tokio::select! {
             () = self.stop.token.cancelled() => {}
-            () = self.timeout() => { self.stop.press(Cause::Timeout); }
+            () = self.timeout() => { self.stop.trigger(CancelCause::Timeout); }
         }
     }
 
     /// Replaces the error of a cancelled statement by the reason for the cancellation. The error for an unknown outcome
     /// is kept, since the client must not assume that the statement did nothing.
-    pub fn explain(&self, error: SqlError) -> Failure {
+    pub fn explain(&self, error: SqlError) -> RequestFailure {
         if error.sqlstate == TRANSACTION_RESOLUTION_UNKNOWN {
-            return Failure::Error(error);
+            return RequestFailure::Error(error);
         }
         if let Some(error) = self.supervision.failure() {
-            return Failure::Error(error);
+            return RequestFailure::Error(error);
         }
         match *lock(&self.stop.cause) {
-            None => Failure::Error(error),
-            Some(Cause::Request) => Failure::Error(canceled("user request")),
-            Some(Cause::Timeout) => Failure::Error(canceled("statement timeout")),
-            Some(Cause::Disconnect) => Failure::Ended(Ended::Closed),
-            Some(Cause::Shutdown) => Failure::Ended(Ended::Fatal(shutting_down())),
+            None => RequestFailure::Error(error),
+            Some(CancelCause::Request) => RequestFailure::Error(canceled("user request")),
+            Some(CancelCause::Timeout) => RequestFailure::Error(canceled("statement timeout")),
+            Some(CancelCause::Disconnect) => RequestFailure::Ended(ConnectionEnd::Closed),
+            Some(CancelCause::Shutdown) => RequestFailure::Ended(ConnectionEnd::Fatal(shutting_down())),
         }
     }
 
@@ -283,7 +283,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for StatementGuard {
     fn drop(&mut self) {
         *lock(&self.slot.running) = None;
     }
@@ -304,31 +304,36 @@ mod tests {
 
     use super::*;
 
-    fn start(registered: &Registered) -> Running {
-        Running::start(&registered.slot, CancellationToken::new(), None, Arc::new(UnboundedMemoryPool::default()))
+    fn start(registered: &RegisteredConnection) -> StatementGuard {
+        StatementGuard::start(
+            &registered.slot,
+            CancellationToken::new(),
+            None,
+            Arc::new(UnboundedMemoryPool::default()),
+        )
     }
 
-    fn explained(running: &Running) -> String {
+    fn explained(running: &StatementGuard) -> String {
         explained_as(running, "XX000")
     }
 
-    fn explained_as(running: &Running, sqlstate: &'static str) -> String {
+    fn explained_as(running: &StatementGuard, sqlstate: &'static str) -> String {
         match running.explain(SqlError::new(sqlstate, "own")) {
-            Failure::Error(error) => error.message,
-            Failure::Ended(Ended::Fatal(error)) => format!("FATAL {}", error.message),
-            Failure::Ended(Ended::Closed) => "closed".to_owned(),
+            RequestFailure::Error(error) => error.message,
+            RequestFailure::Ended(ConnectionEnd::Fatal(error)) => format!("FATAL {}", error.message),
+            RequestFailure::Ended(ConnectionEnd::Closed) => "closed".to_owned(),
         }
     }
 
     #[test]
     fn the_pid_holds_the_node_and_is_positive() {
-        let registry = Registry::new(NodeId(2047));
+        let registry = ConnectionRegistry::new(NodeId(2047));
         let registered = registry.register(4);
         assert_eq!(registered.pid, (2047 << 20) | 1);
-        assert_eq!(Registry::new(NodeId(2048 + 5)).register(4).pid >> 20, 5);
+        assert_eq!(ConnectionRegistry::new(NodeId(2048 + 5)).register(4).pid >> 20, 5);
     }
 
-    fn cancel(registered: &Registered, secret: &[u8]) -> bool {
+    fn cancel(registered: &RegisteredConnection, secret: &[u8]) -> bool {
         registered
             .link(None)
             .signal(&wire::SignalSessionRequest { secret: Some(secret.to_vec()), ..Default::default() })
@@ -336,7 +341,7 @@ mod tests {
 
     #[test]
     fn a_cancel_needs_the_secret_and_a_running_statement() {
-        let registered = Registry::new(NodeId(3)).register(32);
+        let registered = ConnectionRegistry::new(NodeId(3)).register(32);
         cancel(&registered, &registered.secret);
         let running = start(&registered);
         assert!(!cancel(&registered, &registered.secret[..4]), "short secret");
@@ -349,17 +354,17 @@ mod tests {
 
     #[test]
     fn the_first_cause_is_reported() {
-        let registry = Registry::new(NodeId(3));
+        let registry = ConnectionRegistry::new(NodeId(3));
         let registered = registry.register(4);
         let running = start(&registered);
-        registry.cancel_all(Cause::Shutdown);
+        registry.cancel_all(CancelCause::Shutdown);
         cancel(&registered, &registered.secret);
         assert_eq!(explained(&running), "FATAL terminating connection due to administrator command");
     }
 
     #[test]
     fn a_connection_that_ended_leaves_the_registry() {
-        let registry = Registry::new(NodeId(3));
+        let registry = ConnectionRegistry::new(NodeId(3));
         drop(registry.register(4));
         assert!(lock(&registry.connections).by_number.is_empty());
         assert_eq!(registry.register(4).pid & 0xf_ffff, 2, "a number is not given again at once");
@@ -368,7 +373,7 @@ mod tests {
     #[tokio::test]
     async fn a_statement_that_takes_too_long_is_stopped() {
         let slot = Arc::default();
-        let running = Running::start(
+        let running = StatementGuard::start(
             &slot,
             CancellationToken::new(),
             Some(Duration::from_millis(5)),

@@ -4,8 +4,8 @@
 //! socket -> blocks -> | decoder, a task of its own | -> batches -> session
 //! ```
 //!
-//! The first and the last stage share the connection's task. After an error, [`Wire::next_frame`] skips the rest of the
-//! client's data, as it does with any message that is out of place.
+//! The first and the last stage share the connection's task. After an error, [`ClientSocket::next_frame`] skips the
+//! rest of the client's data, as it does with any message that is out of place.
 
 use std::sync::Arc;
 
@@ -19,11 +19,11 @@ use meridian_proto::sqlstate::{INTERNAL_ERROR, QUERY_CANCELED};
 use tokio::sync::mpsc::{self, Receiver, Sender, error::TrySendError};
 
 use super::backend;
-use super::budget::{Budget, Held};
-use super::cancel::Running;
-use super::connection::Connection;
-use super::failure::{Ended, Failure};
-use super::wire::{COPY_READ_BYTES, CopyStep, Wire};
+use super::budget::{MessageBudget, MessageReservation};
+use super::cancel::StatementGuard;
+use super::connection::PgConnection;
+use super::failure::{ConnectionEnd, RequestFailure};
+use super::wire::{COPY_READ_BYTES, ClientSocket, CopyStep};
 
 /// Size of a block for the decoder. 350,000 CSV rows of 200 bytes per second are 270 blocks.
 const BLOCK_BYTES_MAX: usize = 256 << 10;
@@ -39,13 +39,17 @@ const BATCH_ROWS_MIN: usize = 8192;
 const DECODER_SHARE_BYTES: usize = 8 << 20;
 
 /// Receives the data of a COPY, and returns its command tag.
-pub async fn receive(connection: &mut Connection<'_>, running: &Running, copy: CopyIn) -> Result<String, Failure> {
-    let Connection { wire, session, door, .. } = connection;
+pub async fn receive(
+    connection: &mut PgConnection<'_>,
+    running: &StatementGuard,
+    copy: CopyIn,
+) -> Result<String, RequestFailure> {
+    let PgConnection { wire, session, front_end, .. } = connection;
     let is_binary = copy.is_parquet || copy.options.format == CopyFormat::Binary;
     session.dml().check_copy_as_whole();
     backend::copy_in_response(wire.output(), is_binary, copy.columns.len());
     let transferred = match wire.flush().await {
-        Ok(()) => transfer(wire, session, running, copy, Arc::clone(&door.budget)).await,
+        Ok(()) => transfer(wire, session, running, copy, Arc::clone(&front_end.budget)).await,
         Err(error) => Err(error.into()),
     };
     if let Err(failure) = transferred {
@@ -54,24 +58,24 @@ pub async fn receive(connection: &mut Connection<'_>, running: &Running, copy: C
     }
     let finished = running.watch(wire, session.dml().copy_finish()).await;
     let rows = finished.map_err(|error| running.explain(error))?;
-    door.counters.rows_copied.add(rows);
+    front_end.counters.rows_copied.add(rows);
     Ok(format!("COPY {rows}"))
 }
 
-fn reason(failure: &Failure) -> String {
+fn reason(failure: &RequestFailure) -> String {
     match failure {
-        Failure::Error(error) | Failure::Ended(Ended::Fatal(error)) => error.message.clone(),
-        Failure::Ended(Ended::Closed) => "the client went away".to_owned(),
+        RequestFailure::Error(error) | RequestFailure::Ended(ConnectionEnd::Fatal(error)) => error.message.clone(),
+        RequestFailure::Ended(ConnectionEnd::Closed) => "the client went away".to_owned(),
     }
 }
 
 async fn transfer(
-    wire: &mut Wire,
+    wire: &mut ClientSocket,
     session: &mut Session,
-    running: &Running,
+    running: &StatementGuard,
     copy: CopyIn,
-    budget: Arc<Budget>,
-) -> Result<(), Failure> {
+    budget: Arc<MessageBudget>,
+) -> Result<(), RequestFailure> {
     let (block_sender, blocks) = mpsc::channel(BLOCKS_MAX);
     feed_while(wire, running, block_sender, store_blocks(session, copy, budget, blocks)).await
 }
@@ -80,7 +84,7 @@ async fn transfer(
 pub async fn store_blocks(
     session: &mut Session,
     copy: CopyIn,
-    budget: Arc<Budget>,
+    budget: Arc<MessageBudget>,
     mut blocks: Receiver<Bytes>,
 ) -> Result<(), SqlError> {
     if copy.is_parquet {
@@ -98,11 +102,11 @@ pub async fn store_blocks(
 }
 
 async fn feed_while(
-    wire: &mut Wire,
-    running: &Running,
+    wire: &mut ClientSocket,
+    running: &StatementGuard,
     block_sender: Sender<Bytes>,
     stored: impl Future<Output = Result<(), SqlError>> + Send,
-) -> Result<(), Failure> {
+) -> Result<(), RequestFailure> {
     let mut stored = std::pin::pin!(stored);
     tokio::select! {
         biased;
@@ -114,7 +118,7 @@ async fn feed_while(
     running.guard(wire, stored).await
 }
 
-fn ended_early(stored: Result<(), SqlError>, running: &Running) -> Failure {
+fn ended_early(stored: Result<(), SqlError>, running: &StatementGuard) -> RequestFailure {
     running.explain(stored.err().unwrap_or_else(decoder_lost))
 }
 
@@ -123,7 +127,7 @@ fn decoder_lost() -> SqlError {
 }
 
 /// Passes the client's data to the decoder until CopyDone.
-async fn feed(wire: &mut Wire, blocks: Sender<Bytes>) -> Result<(), Failure> {
+async fn feed(wire: &mut ClientSocket, blocks: Sender<Bytes>) -> Result<(), RequestFailure> {
     let mut block = BytesMut::with_capacity(BLOCK_BYTES_MAX);
     loop {
         match wire.take_copy(&mut block, BLOCK_BYTES_MAX)? {
@@ -166,9 +170,9 @@ async fn send(blocks: &Sender<Bytes>, block: Bytes) {
     }
 }
 
-enum Decoded {
+enum DecoderOutput {
     /// A batch, with the memory that it has taken from the budget.
-    Batch(RecordBatch, Held),
+    Batch(RecordBatch, MessageReservation),
     End,
 }
 
@@ -176,11 +180,11 @@ enum Decoded {
 async fn decode(
     mut decoder: CopyDecoder,
     table: String,
-    budget: Arc<Budget>,
+    budget: Arc<MessageBudget>,
     mut blocks: Receiver<Bytes>,
-    batches: Sender<Result<Decoded, SqlError>>,
+    batches: Sender<Result<DecoderOutput, SqlError>>,
 ) {
-    let mut held = Held::default();
+    let mut held = MessageReservation::default();
     while let Some(block) = blocks.recv().await {
         let pushed = match decoder.push(&block) {
             Ok(()) => budget.cover(&mut held, decoder.held_bytes().saturating_sub(DECODER_SHARE_BYTES)).await,
@@ -192,18 +196,18 @@ async fn decode(
             return;
         }
         while let Some(batch) = decoder.take_batch(BATCH_ROWS_MIN) {
-            if batches.send(Ok(Decoded::Batch(batch, std::mem::take(&mut held)))).await.is_err() {
+            if batches.send(Ok(DecoderOutput::Batch(batch, std::mem::take(&mut held)))).await.is_err() {
                 return;
             }
         }
     }
     loop {
         let last = decoder.finish().map(|batch| match batch {
-            Some(batch) => Decoded::Batch(batch, std::mem::take(&mut held)),
-            None => Decoded::End,
+            Some(batch) => DecoderOutput::Batch(batch, std::mem::take(&mut held)),
+            None => DecoderOutput::End,
         });
         let last = last.map_err(|error| SqlError::of_copy(error, &table));
-        let is_end = !matches!(last, Ok(Decoded::Batch(..)));
+        let is_end = !matches!(last, Ok(DecoderOutput::Batch(..)));
         if batches.send(last).await.is_err() || is_end {
             return;
         }
@@ -211,11 +215,11 @@ async fn decode(
 }
 
 /// Writes batches until the decoder has finished.
-async fn store(session: &mut Session, mut batches: Receiver<Result<Decoded, SqlError>>) -> Result<(), SqlError> {
+async fn store(session: &mut Session, mut batches: Receiver<Result<DecoderOutput, SqlError>>) -> Result<(), SqlError> {
     while let Some(decoded) = batches.recv().await {
         match decoded? {
-            Decoded::Batch(batch, _held) => session.dml().copy_batch(batch).await?,
-            Decoded::End => return session.dml().copy_flush().await,
+            DecoderOutput::Batch(batch, _held) => session.dml().copy_batch(batch).await?,
+            DecoderOutput::End => return session.dml().copy_flush().await,
         }
     }
     Err(decoder_lost())
@@ -223,7 +227,7 @@ async fn store(session: &mut Session, mut batches: Receiver<Result<Decoded, SqlE
 
 #[cfg(test)]
 mod tests {
-    use meridian_pgtypes::Format;
+    use meridian_pgtypes::FormatSettings;
     use meridian_pgtypes::copy::CopyOptions;
     use meridian_proto::SqlType;
 
@@ -231,10 +235,10 @@ mod tests {
 
     async fn decoded(data: &'static [u8], slice_bytes: usize) -> Result<usize, SqlError> {
         let columns = [("a".to_owned(), SqlType::Int4), ("b".to_owned(), SqlType::Text)];
-        let decoder = CopyDecoder::new(CopyOptions::of_format(CopyFormat::Csv), &columns, Format::default());
+        let decoder = CopyDecoder::new(CopyOptions::of_format(CopyFormat::Csv), &columns, FormatSettings::default());
         let (block_sender, blocks) = mpsc::channel(BLOCKS_MAX);
         let (batch_sender, mut batches) = mpsc::channel(BATCHES_MAX);
-        let budget = Arc::new(Budget::new(0));
+        let budget = Arc::new(MessageBudget::new(0));
         tokio::spawn(decode(decoder, "t".to_owned(), budget, blocks, batch_sender));
         tokio::spawn(async move {
             for slice in data.chunks(slice_bytes) {
@@ -244,8 +248,8 @@ mod tests {
         let mut rows = 0;
         loop {
             match batches.recv().await.expect("the decoder tells its end")? {
-                Decoded::Batch(batch, _) => rows += batch.num_rows(),
-                Decoded::End => return Ok(rows),
+                DecoderOutput::Batch(batch, _) => rows += batch.num_rows(),
+                DecoderOutput::End => return Ok(rows),
             }
         }
     }

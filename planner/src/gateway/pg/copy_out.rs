@@ -1,7 +1,7 @@
 //! COPY TO STDOUT. Each row is a CopyData message of its own, which clients that parse rows expect.
 
 use bytes::{BufMut, Bytes};
-use meridian_pgtypes::Encoding;
+use meridian_pgtypes::TextEncoding;
 use meridian_pgtypes::copy::{CopyEncoder, CopyFormat, CopyOptions};
 use meridian_planner_base::copy_file::ParquetOptions;
 use meridian_planner_base::error::SqlError;
@@ -9,24 +9,24 @@ use meridian_planner_base::outcome::{OutputColumn, RowStream};
 
 use super::backend;
 use super::backend::{begin_message, end_message};
-use super::cancel::Running;
-use super::connection::Connection;
-use super::failure::Failure;
+use super::cancel::StatementGuard;
+use super::connection::PgConnection;
+use super::failure::RequestFailure;
 use super::rows::next_batch;
-use super::wire::Wire;
+use super::wire::ClientSocket;
 
 /// Size of a message with a part of a Parquet file.
 const PART_BYTES_MAX: usize = 256 << 10;
 
 /// Sends all rows, and returns the command tag.
 pub async fn send(
-    connection: &mut Connection<'_>,
-    running: &Running,
+    connection: &mut PgConnection<'_>,
+    running: &StatementGuard,
     options: &CopyOptions,
     columns: &[OutputColumn],
     rows: RowStream,
-) -> Result<String, Failure> {
-    let Connection { wire, session, door, .. } = connection;
+) -> Result<String, RequestFailure> {
+    let PgConnection { wire, session, front_end, .. } = connection;
     backend::copy_out_response(wire.output(), options.format == CopyFormat::Binary, columns.len());
     let (binary, mut columns) = (vec![options.format == CopyFormat::Binary; columns.len()], columns.to_vec());
     let mut rows = session.in_binary_form(&mut columns, &binary, rows);
@@ -43,18 +43,18 @@ pub async fn send(
     encoder.finish(&mut messages);
     send_messages(wire, &mut messages, encoding).await?;
     backend::copy_done(wire.output());
-    door.counters.rows_sent.add(row_count);
+    front_end.counters.rows_sent.add(row_count);
     Ok(format!("COPY {row_count}"))
 }
 
 pub async fn send_parquet(
-    connection: &mut Connection<'_>,
-    running: &Running,
+    connection: &mut PgConnection<'_>,
+    running: &StatementGuard,
     options: ParquetOptions,
     columns: &[OutputColumn],
     mut rows: RowStream,
-) -> Result<String, Failure> {
-    let Connection { wire, session, door, .. } = connection;
+) -> Result<String, RequestFailure> {
+    let PgConnection { wire, session, front_end, .. } = connection;
     let mut encoder = session.dml().parquet_encoder(columns, options)?;
     backend::copy_out_response(wire.output(), true, columns.len());
     let mut row_count = 0;
@@ -66,16 +66,20 @@ pub async fn send_parquet(
     }
     send_bytes(wire, encoder.finish().await?).await?;
     backend::copy_done(wire.output());
-    door.counters.rows_sent.add(row_count);
+    front_end.counters.rows_sent.add(row_count);
     Ok(format!("COPY {row_count}"))
 }
 
-async fn send_bytes(wire: &mut Wire, bytes: Bytes) -> Result<(), Failure> {
+async fn send_bytes(wire: &mut ClientSocket, bytes: Bytes) -> Result<(), RequestFailure> {
     let mut parts = bytes.chunks(PART_BYTES_MAX).map(|part| bytes.slice_ref(part)).collect();
-    send_messages(wire, &mut parts, Encoding::default()).await
+    send_messages(wire, &mut parts, TextEncoding::default()).await
 }
 
-async fn send_messages(wire: &mut Wire, messages: &mut Vec<Bytes>, encoding: Encoding) -> Result<(), Failure> {
+async fn send_messages(
+    wire: &mut ClientSocket,
+    messages: &mut Vec<Bytes>,
+    encoding: TextEncoding,
+) -> Result<(), RequestFailure> {
     for payload in messages.drain(..) {
         let payload = match encoding.is_utf8() {
             true => payload,

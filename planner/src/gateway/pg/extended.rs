@@ -11,10 +11,10 @@ use datafusion::common::ScalarValue;
 use datafusion::execution::memory_pool::MemoryReservation;
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::{Outcome, OutputColumn};
-use meridian_planner_base::statement_text::KeptText;
+use meridian_planner_base::outcome::{OutputColumn, StatementOutcome};
+use meridian_planner_base::statement_text::RecordedText;
 use meridian_planner_logical::parameters::catalog_parameters;
-use meridian_planner_session::{Prepared, Session, TransactionStatus};
+use meridian_planner_session::{AnalyzedStatement, Session, TransactionStatus};
 use meridian_planner_syntax::statement::Statement;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{
@@ -23,20 +23,26 @@ use meridian_proto::sqlstate::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::budget::Held;
-use super::cancel::Running;
-use super::connection::Connection;
-use super::failure::{Failure, violation};
-use super::frontend::{Bind, Target};
+use super::budget::MessageReservation;
+use super::cancel::StatementGuard;
+use super::connection::PgConnection;
+use super::failure::{RequestFailure, violation};
+use super::frontend::{BindMessage, DescribeTarget};
 use super::parameters::{declared_type, read_parameter};
-use super::portal::{Portal, PortalState, Saved};
+use super::portal::{Portal, PortalState, SavedStatement};
 use super::recode::is_text;
 use super::rows::{RowSource, resolve_formats};
 use super::{backend, copy_in, copy_out};
 use crate::gateway::recording::{example_values, finish_prepared};
 
-impl Connection<'_> {
-    pub(super) async fn parse(&mut self, name: String, sql: &str, oids: Vec<u32>, held: Held) -> Result<(), Failure> {
+impl PgConnection<'_> {
+    pub(super) async fn parse(
+        &mut self,
+        name: String,
+        sql: &str,
+        oids: Vec<u32>,
+        held: MessageReservation,
+    ) -> Result<(), RequestFailure> {
         if name.is_empty() {
             self.unnamed = None;
         } else if self.empty.contains(&name) || self.session.find_prepared(&name).is_ok() {
@@ -62,20 +68,20 @@ impl Connection<'_> {
         };
         let oids = with_catalog_types(oids, prepared.as_ref(), sql, &self.session);
         self.keep(&name, held, tree);
-        self.save(name, Saved { prepared, oids, text: KeptText::new(sql) })?;
+        self.save(name, SavedStatement { prepared, oids, text: RecordedText::new(sql) })?;
         backend::parse_complete(self.wire.output());
         Ok(())
     }
 
-    fn keep(&mut self, name: &str, held: Held, tree: Option<MemoryReservation>) {
+    fn keep(&mut self, name: &str, held: MessageReservation, tree: Option<MemoryReservation>) {
         if held.is_empty() && tree.is_none() {
-            self.kept.remove(name);
+            self.statement_memory.remove(name);
         } else {
-            self.kept.insert(name.to_owned(), (held, tree));
+            self.statement_memory.insert(name.to_owned(), (held, tree));
         }
     }
 
-    fn save(&mut self, name: String, saved: Saved) -> Result<(), SqlError> {
+    fn save(&mut self, name: String, saved: SavedStatement) -> Result<(), SqlError> {
         if name.is_empty() {
             self.unnamed = Some(saved);
             return Ok(());
@@ -92,20 +98,20 @@ impl Connection<'_> {
         Ok(())
     }
 
-    pub(super) fn find(&self, name: &str) -> Result<Saved, SqlError> {
+    pub(super) fn find(&self, name: &str) -> Result<SavedStatement, SqlError> {
         if name.is_empty() {
             let missing = || SqlError::new(INVALID_SQL_STATEMENT_NAME, "unnamed prepared statement does not exist");
             return self.unnamed.clone().ok_or_else(missing);
         }
         if self.empty.contains(name) {
-            return Ok(Saved { prepared: None, oids: Vec::new(), text: KeptText::default() });
+            return Ok(SavedStatement { prepared: None, oids: Vec::new(), text: RecordedText::default() });
         }
         let prepared = self.session.find_prepared(name)?;
         let (oids, text) = self.declared.get(name).cloned().unwrap_or_default();
-        Ok(Saved { prepared: Some(prepared), oids, text })
+        Ok(SavedStatement { prepared: Some(prepared), oids, text })
     }
 
-    pub(super) fn bind(&mut self, bind: Bind, held: Held) -> Result<(), Failure> {
+    pub(super) fn bind(&mut self, bind: BindMessage, held: MessageReservation) -> Result<(), RequestFailure> {
         let saved = self.find(&bind.statement)?;
         if !bind.portal.is_empty() && self.portals.contains_key(&bind.portal) {
             return Err(SqlError::new(DUPLICATE_CURSOR, format!("cursor \"{}\" already exists", bind.portal)).into());
@@ -120,14 +126,18 @@ impl Connection<'_> {
             formats: bind.result_formats,
             token: CancellationToken::new(),
             state: PortalState::Bound(values),
-            _held: held,
+            _reservation: held,
         };
         self.portals.insert(bind.portal, portal);
         backend::bind_complete(self.wire.output());
         Ok(())
     }
 
-    pub(super) fn read_parameters(&self, saved: &Saved, bind: &Bind) -> Result<Vec<ScalarValue>, SqlError> {
+    pub(super) fn read_parameters(
+        &self,
+        saved: &SavedStatement,
+        bind: &BindMessage,
+    ) -> Result<Vec<ScalarValue>, SqlError> {
         let types = saved.prepared.as_ref().map_or(&[][..], |prepared| &prepared.parameters);
         let (given, wanted) = (bind.parameters.len(), types.len().max(saved.oids.len()));
         let binary = resolve_formats(&bind.formats, given)?.ok_or_else(|| {
@@ -157,19 +167,19 @@ impl Connection<'_> {
             .collect()
     }
 
-    pub(super) fn describe(&mut self, target: &Target) -> Result<(), Failure> {
+    pub(super) fn describe(&mut self, target: &DescribeTarget) -> Result<(), RequestFailure> {
         match target {
-            Target::Statement(name) => {
+            DescribeTarget::Statement(name) => {
                 let saved = self.find(name)?;
                 backend::parameter_description(self.wire.output(), saved.parameter_oids());
                 self.describe_rows(saved.columns(), &[])
             }
             // DECLARE creates a portal, too.
-            Target::Portal(name) if !self.portals.contains_key(name) => {
+            DescribeTarget::Portal(name) if !self.portals.contains_key(name) => {
                 let columns = self.session.cursor_columns(name).ok_or_else(|| no_portal(name))?;
                 self.describe_rows(Some(&columns), &[])
             }
-            Target::Portal(name) => {
+            DescribeTarget::Portal(name) => {
                 let portal = self.portals.get(name).ok_or_else(|| no_portal(name))?;
                 let (prepared, formats) = (portal.prepared.clone(), portal.formats.clone());
                 self.describe_rows(prepared.as_ref().and_then(|prepared| prepared.columns.as_deref()), &formats)
@@ -177,7 +187,7 @@ impl Connection<'_> {
         }
     }
 
-    fn describe_rows(&mut self, columns: Option<&[OutputColumn]>, codes: &[i16]) -> Result<(), Failure> {
+    fn describe_rows(&mut self, columns: Option<&[OutputColumn]>, codes: &[i16]) -> Result<(), RequestFailure> {
         match columns {
             Some(columns) => {
                 let binary = result_formats(codes, columns.len())?;
@@ -188,15 +198,15 @@ impl Connection<'_> {
         Ok(())
     }
 
-    pub(super) fn close_target(&mut self, target: &Target) -> Result<(), Failure> {
+    pub(super) fn close_target(&mut self, target: &DescribeTarget) -> Result<(), RequestFailure> {
         match target {
-            Target::Statement(name) if name.is_empty() => self.unnamed = None,
-            Target::Statement(name) => {
+            DescribeTarget::Statement(name) if name.is_empty() => self.unnamed = None,
+            DescribeTarget::Statement(name) => {
                 self.session.drop_prepared(name);
                 self.declared.remove(name);
                 self.empty.remove(name);
             }
-            Target::Portal(name) => {
+            DescribeTarget::Portal(name) => {
                 self.portals.remove(name);
             }
         }
@@ -205,7 +215,7 @@ impl Connection<'_> {
     }
 
     /// Executes a portal. A `rows_max` of 0 or less returns all rows.
-    pub(super) async fn execute(&mut self, name: &str, rows_max: i32) -> Result<(), Failure> {
+    pub(super) async fn execute(&mut self, name: &str, rows_max: i32) -> Result<(), RequestFailure> {
         // Removed while it runs, since an error must drop it like all other portals.
         let mut portal = self.portals.remove(name).ok_or_else(|| no_portal(name))?;
         let rows_max = u64::try_from(rows_max).ok().filter(|max| *max > 0).unwrap_or(u64::MAX);
@@ -260,13 +270,13 @@ impl Connection<'_> {
 
     async fn execute_first(
         &mut self,
-        running: &Running,
-        prepared: &Prepared,
+        running: &StatementGuard,
+        prepared: &AnalyzedStatement,
         values: Vec<ScalarValue>,
         formats: &[i16],
         rows_max: u64,
-    ) -> Result<PortalState, Failure> {
-        self.door.counters.statements.add(1);
+    ) -> Result<PortalState, RequestFailure> {
+        self.front_end.counters.statements.add(1);
         let copies_writes = matches!(&prepared.statement, Statement::CopyTo(copy) if copy.writes());
         if self.implicit || copies_writes || !self.wire.next_is_sync() {
             self.session.begin_implicit().await;
@@ -277,45 +287,45 @@ impl Connection<'_> {
         }
         let outcome = running.watch(self.wire, self.session.execute(prepared, values, running.token())).await;
         let tag = match outcome.map_err(|error| running.explain(error))? {
-            Outcome::Rows { mut columns, rows, tag, .. } => {
+            StatementOutcome::Rows { mut columns, rows, tag, .. } => {
                 check_columns(prepared.columns.as_deref(), &columns)?;
                 let binary = result_formats(formats, columns.len())?;
                 let rows = self.session.in_binary_form(&mut columns, &binary, rows);
                 let source = RowSource::new(columns, rows, tag);
                 return self.send_some(running, source, formats, rows_max).await;
             }
-            Outcome::Done { tag } => tag,
-            Outcome::CopyIn(copy) => copy_in::receive(self, running, copy).await?,
-            Outcome::CopyOut { parquet: Some(options), columns, rows, .. } => {
+            StatementOutcome::Done { tag } => tag,
+            StatementOutcome::CopyIn(copy) => copy_in::receive(self, running, copy).await?,
+            StatementOutcome::CopyOut { parquet: Some(options), columns, rows, .. } => {
                 copy_out::send_parquet(self, running, options, &columns, rows).await?
             }
-            Outcome::CopyOut { options, parquet: None, columns, rows } => {
+            StatementOutcome::CopyOut { options, parquet: None, columns, rows } => {
                 copy_out::send(self, running, &options, &columns, rows).await?
             }
-            Outcome::Empty => {
+            StatementOutcome::Empty => {
                 backend::empty_query(self.wire.output());
                 return Ok(PortalState::Done);
             }
         };
         self.recorder.note_tag(&tag);
-        self.tell_notices();
+        self.send_notices();
         backend::command_complete(self.wire.output(), &tag);
         Ok(PortalState::Done)
     }
 
     async fn send_some(
         &mut self,
-        running: &Running,
+        running: &StatementGuard,
         mut source: RowSource,
         codes: &[i16],
         rows_max: u64,
-    ) -> Result<PortalState, Failure> {
+    ) -> Result<PortalState, RequestFailure> {
         let binary = result_formats(codes, source.column_count())?;
         let format = self.session.format();
         let sent = source.send(self.wire, running, &format, &binary, rows_max).await?;
-        self.door.counters.rows_sent.add(sent.rows);
+        self.front_end.counters.rows_sent.add(sent.rows);
         self.recorder.note_sent(sent.rows);
-        self.tell_notices();
+        self.send_notices();
         if !sent.is_end {
             backend::portal_suspended(self.wire.output());
             return Ok(PortalState::Streaming(source));
@@ -324,7 +334,7 @@ impl Connection<'_> {
         Ok(PortalState::Exhausted(source))
     }
 
-    pub(super) async fn sync(&mut self) -> Result<(), Failure> {
+    pub(super) async fn sync(&mut self) -> Result<(), RequestFailure> {
         self.skip_until_sync = false;
         if self.implicit {
             Box::pin(self.end_implicit()).await?;
@@ -337,7 +347,7 @@ impl Connection<'_> {
     }
 }
 
-impl Saved {
+impl SavedStatement {
     fn columns(&self) -> Option<&[OutputColumn]> {
         self.prepared.as_ref()?.columns.as_deref()
     }
@@ -359,8 +369,13 @@ const TEXT_OID: u32 = 25;
 const UNKNOWN_OID: u32 = 705;
 
 /// Adds types that follow from casts in the statement to the declared ones.
-fn with_catalog_types(mut oids: Vec<u32>, prepared: Option<&Prepared>, sql: &str, session: &Session) -> Vec<u32> {
-    let Some(Prepared { statement: Statement::Query(query), parameters, .. }) = prepared else { return oids };
+fn with_catalog_types(
+    mut oids: Vec<u32>,
+    prepared: Option<&AnalyzedStatement>,
+    sql: &str,
+    session: &Session,
+) -> Vec<u32> {
+    let Some(AnalyzedStatement { statement: Statement::Query(query), parameters, .. }) = prepared else { return oids };
     let mut found = catalog_parameters(query);
     // The search plans the query again, so it is left out where no catalog is named.
     if parameters.contains(&SqlType::Int8) && sql.contains("pg_") {

@@ -7,7 +7,7 @@ use meridian_proto::sqlstate::{ADMIN_SHUTDOWN, PROTOCOL_VIOLATION};
 
 /// The end of a connection.
 #[derive(Debug)]
-pub enum Ended {
+pub enum ConnectionEnd {
     /// The client has disconnected, so no message can be sent.
     Closed,
     /// An error to be sent as FATAL before the socket is closed.
@@ -15,32 +15,32 @@ pub enum Ended {
 }
 
 #[derive(Debug)]
-pub enum Failure {
+pub enum RequestFailure {
     /// An error to be sent as ERROR. The connection continues.
     Error(SqlError),
-    Ended(Ended),
+    Ended(ConnectionEnd),
 }
 
-impl From<SqlError> for Failure {
+impl From<SqlError> for RequestFailure {
     fn from(error: SqlError) -> Self {
         Self::Error(error)
     }
 }
 
-impl From<Ended> for Failure {
-    fn from(ended: Ended) -> Self {
+impl From<ConnectionEnd> for RequestFailure {
+    fn from(ended: ConnectionEnd) -> Self {
         Self::Ended(ended)
     }
 }
 
 /// An error of the socket means that the client has disconnected.
-impl From<io::Error> for Ended {
+impl From<io::Error> for ConnectionEnd {
     fn from(_: io::Error) -> Self {
         Self::Closed
     }
 }
 
-impl From<io::Error> for Failure {
+impl From<io::Error> for RequestFailure {
     fn from(error: io::Error) -> Self {
         Self::Ended(error.into())
     }

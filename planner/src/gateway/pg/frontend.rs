@@ -2,11 +2,11 @@
 //! and panic for a truncated Bind. Here every read is checked, and an invalid message gives 08P01.
 
 use bytes::Bytes;
-use meridian_pgtypes::Encoding;
+use meridian_pgtypes::TextEncoding;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::CHARACTER_NOT_IN_REPERTOIRE;
 
-use super::budget::Held;
+use super::budget::MessageReservation;
 use super::failure::violation;
 
 /// Maximum size of Query, Parse, Bind and CopyData, including the length: PostgreSQL's `PQ_LARGE_MESSAGE_LIMIT`.
@@ -23,12 +23,12 @@ pub const HEAD_BYTES: usize = 5;
 /// | kind | length  | body ...      length: u32 big-endian, counts itself and the body
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Head {
+pub struct PgMessageHeader {
     pub kind: u8,
     pub body_bytes: usize,
 }
 
-impl Head {
+impl PgMessageHeader {
     /// Reads a head; `None` if fewer than [`HEAD_BYTES`] have arrived. After an error, the next message cannot be
     /// found.
     pub fn peek(input: &[u8]) -> Result<Option<Self>, SqlError> {
@@ -54,26 +54,26 @@ impl Head {
 
 /// A message whose body has not been parsed.
 #[derive(Debug)]
-pub struct Frame {
+pub struct MessageFrame {
     pub kind: u8,
     pub body: Bytes,
     /// Error for a message that was too large for the memory. Its body was skipped.
-    pub refusal: Option<SqlError>,
+    pub rejection: Option<SqlError>,
     /// Memory that the message has taken from the budget.
-    pub held: Held,
+    pub reservation: MessageReservation,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub enum Request {
+pub enum FrontendMessage {
     Query(String),
     Parse {
         name: String,
         sql: String,
         oids: Vec<u32>,
     },
-    Bind(Bind),
-    Describe(Target),
-    Close(Target),
+    Bind(BindMessage),
+    Describe(DescribeTarget),
+    Close(DescribeTarget),
     Execute {
         portal: String,
         rows_max: i32,
@@ -87,7 +87,7 @@ pub enum Request {
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Bind {
+pub struct BindMessage {
     pub portal: String,
     pub statement: String,
     /// Format codes of the parameters: none if all are text, one for all, or one for each.
@@ -99,30 +99,30 @@ pub struct Bind {
 
 /// The object of Describe and Close.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Target {
+pub enum DescribeTarget {
     Statement(String),
     Portal(String),
 }
 
-impl Frame {
+impl MessageFrame {
     /// Parses the message. `encoding` is that of the client's strings.
-    pub fn request(&self, encoding: Encoding) -> Result<Request, SqlError> {
-        if let Some(refusal) = &self.refusal {
+    pub fn request(&self, encoding: TextEncoding) -> Result<FrontendMessage, SqlError> {
+        if let Some(refusal) = &self.rejection {
             return Err(refusal.clone());
         }
         let mut body = Body { frame: &self.body, rest: &self.body, encoding };
         let request = match self.kind {
-            b'Q' => Request::Query(body.text()?),
-            b'P' => Request::Parse { name: body.text()?, sql: body.text()?, oids: body.list(Body::u32)? },
-            b'B' => Request::Bind(body.bind()?),
-            b'D' => Request::Describe(body.target("DESCRIBE")?),
-            b'C' => Request::Close(body.target("CLOSE")?),
-            b'E' => Request::Execute { portal: body.text()?, rows_max: body.i32()? },
-            b'H' => Request::Flush,
-            b'S' => Request::Sync,
-            b'X' => Request::Terminate,
-            b'F' => return Ok(Request::FunctionCall),
-            b'c' | b'f' => return Ok(Request::CopyTail),
+            b'Q' => FrontendMessage::Query(body.text()?),
+            b'P' => FrontendMessage::Parse { name: body.text()?, sql: body.text()?, oids: body.list(Body::u32)? },
+            b'B' => FrontendMessage::Bind(body.bind()?),
+            b'D' => FrontendMessage::Describe(body.target("DESCRIBE")?),
+            b'C' => FrontendMessage::Close(body.target("CLOSE")?),
+            b'E' => FrontendMessage::Execute { portal: body.text()?, rows_max: body.i32()? },
+            b'H' => FrontendMessage::Flush,
+            b'S' => FrontendMessage::Sync,
+            b'X' => FrontendMessage::Terminate,
+            b'F' => return Ok(FrontendMessage::FunctionCall),
+            b'c' | b'f' => return Ok(FrontendMessage::CopyTail),
             other => return Err(violation(format!("invalid frontend message type {other}"))),
         };
         if body.rest.is_empty() { Ok(request) } else { Err(violation("invalid message format")) }
@@ -130,7 +130,7 @@ impl Frame {
 
     /// The reason that the client gives in a CopyFail.
     pub fn copy_fail_reason(&self) -> Result<String, SqlError> {
-        Body { frame: &self.body, rest: &self.body, encoding: Encoding::Utf8 }.text()
+        Body { frame: &self.body, rest: &self.body, encoding: TextEncoding::Utf8 }.text()
     }
 }
 
@@ -138,7 +138,7 @@ impl Frame {
 struct Body<'a> {
     frame: &'a Bytes,
     rest: &'a [u8],
-    encoding: Encoding,
+    encoding: TextEncoding,
 }
 
 impl<'a> Body<'a> {
@@ -192,8 +192,8 @@ impl<'a> Body<'a> {
         Ok(list)
     }
 
-    fn bind(&mut self) -> Result<Bind, SqlError> {
-        Ok(Bind {
+    fn bind(&mut self) -> Result<BindMessage, SqlError> {
+        Ok(BindMessage {
             portal: self.text()?,
             statement: self.text()?,
             formats: self.list(Self::i16)?,
@@ -213,12 +213,12 @@ impl<'a> Body<'a> {
         }
     }
 
-    fn target(&mut self, message: &str) -> Result<Target, SqlError> {
+    fn target(&mut self, message: &str) -> Result<DescribeTarget, SqlError> {
         let [kind] = self.array()?;
         let name = self.text()?;
         match kind {
-            b'S' => Ok(Target::Statement(name)),
-            b'P' => Ok(Target::Portal(name)),
+            b'S' => Ok(DescribeTarget::Statement(name)),
+            b'P' => Ok(DescribeTarget::Portal(name)),
             other => Err(violation(format!("invalid {message} message subtype {other}"))),
         }
     }
@@ -238,20 +238,26 @@ pub fn utf8(bytes: &[u8]) -> Result<&str, SqlError> {
 mod tests {
     use super::*;
 
-    fn request(kind: u8, body: &'static [u8]) -> Result<Request, SqlError> {
-        Frame { kind, body: Bytes::from_static(body), refusal: None, held: Held::default() }.request(Encoding::Utf8)
+    fn request(kind: u8, body: &'static [u8]) -> Result<FrontendMessage, SqlError> {
+        MessageFrame {
+            kind,
+            body: Bytes::from_static(body),
+            rejection: None,
+            reservation: MessageReservation::default(),
+        }
+        .request(TextEncoding::Utf8)
     }
 
-    fn refused(kind: u8, body: &'static [u8]) -> (String, String) {
+    fn rejected(kind: u8, body: &'static [u8]) -> (String, String) {
         let error = request(kind, body).unwrap_err();
         (error.sqlstate, error.message)
     }
 
     #[test]
     fn a_head_waits_for_its_five_bytes() {
-        assert_eq!(Head::peek(b""), Ok(None));
-        assert_eq!(Head::peek(b"Q\0\0\0"), Ok(None));
-        assert_eq!(Head::peek(b"Q\0\0\0\x08sel"), Ok(Some(Head { kind: b'Q', body_bytes: 4 })));
+        assert_eq!(PgMessageHeader::peek(b""), Ok(None));
+        assert_eq!(PgMessageHeader::peek(b"Q\0\0\0"), Ok(None));
+        assert_eq!(PgMessageHeader::peek(b"Q\0\0\0\x08sel"), Ok(Some(PgMessageHeader { kind: b'Q', body_bytes: 4 })));
     }
 
     #[test]
@@ -259,20 +265,20 @@ mod tests {
         for bytes in
             [&b"p\0\0\0\x08"[..], b"\x00", b"Q\0\0\0\x03", b"Q\xff\xff\xff\xff", b"S\0\0\x27\x11", b"Q\x40\0\0\0"]
         {
-            assert_eq!(Head::peek(bytes).unwrap_err().sqlstate, "08P01", "{bytes:?}");
+            assert_eq!(PgMessageHeader::peek(bytes).unwrap_err().sqlstate, "08P01", "{bytes:?}");
         }
     }
 
     #[test]
     fn requests_are_read() {
-        assert_eq!(request(b'Q', b"SELECT 1\0"), Ok(Request::Query("SELECT 1".to_owned())));
+        assert_eq!(request(b'Q', b"SELECT 1\0"), Ok(FrontendMessage::Query("SELECT 1".to_owned())));
         assert_eq!(
             request(b'P', b"s\0SELECT $1\0\0\x01\0\0\0\x17"),
-            Ok(Request::Parse { name: "s".to_owned(), sql: "SELECT $1".to_owned(), oids: vec![23] })
+            Ok(FrontendMessage::Parse { name: "s".to_owned(), sql: "SELECT $1".to_owned(), oids: vec![23] })
         );
         assert_eq!(
             request(b'B', b"p\0s\0\0\x01\0\x01\0\x02\0\0\0\x02hi\xff\xff\xff\xff\0\x01\0\x01"),
-            Ok(Request::Bind(Bind {
+            Ok(FrontendMessage::Bind(BindMessage {
                 portal: "p".to_owned(),
                 statement: "s".to_owned(),
                 formats: vec![1],
@@ -280,22 +286,22 @@ mod tests {
                 result_formats: vec![1],
             }))
         );
-        assert_eq!(request(b'E', b"\0\0\0\0\x05"), Ok(Request::Execute { portal: String::new(), rows_max: 5 }));
-        assert_eq!(request(b'D', b"Sx\0"), Ok(Request::Describe(Target::Statement("x".to_owned()))));
-        assert_eq!(request(b'C', b"P\0"), Ok(Request::Close(Target::Portal(String::new()))));
+        assert_eq!(request(b'E', b"\0\0\0\0\x05"), Ok(FrontendMessage::Execute { portal: String::new(), rows_max: 5 }));
+        assert_eq!(request(b'D', b"Sx\0"), Ok(FrontendMessage::Describe(DescribeTarget::Statement("x".to_owned()))));
+        assert_eq!(request(b'C', b"P\0"), Ok(FrontendMessage::Close(DescribeTarget::Portal(String::new()))));
     }
 
     #[test]
     fn malformed_bodies_are_rejected_without_a_panic() {
-        assert_eq!(refused(b'Q', b"SELECT 1").1, "invalid string in message");
-        assert_eq!(refused(b'Q', b"a\0b").1, "invalid message format");
-        assert_eq!(refused(b'B', b"\0\0\0\x09").1, "insufficient data left in message");
-        assert_eq!(refused(b'B', b"\0\0\0\0\0\x01\x7f\xff\xff\xff").1, "insufficient data left in message");
-        assert_eq!(refused(b'B', b"\0\0\0\0\0\x01\xff\xff\xff\xfe").1, "invalid message format");
-        assert_eq!(refused(b'P', b"\0x\0\xff\xff").1, "insufficient data left in message");
-        assert_eq!(refused(b'D', b"Z\0").1, "invalid DESCRIBE message subtype 90");
+        assert_eq!(rejected(b'Q', b"SELECT 1").1, "invalid string in message");
+        assert_eq!(rejected(b'Q', b"a\0b").1, "invalid message format");
+        assert_eq!(rejected(b'B', b"\0\0\0\x09").1, "insufficient data left in message");
+        assert_eq!(rejected(b'B', b"\0\0\0\0\0\x01\x7f\xff\xff\xff").1, "insufficient data left in message");
+        assert_eq!(rejected(b'B', b"\0\0\0\0\0\x01\xff\xff\xff\xfe").1, "invalid message format");
+        assert_eq!(rejected(b'P', b"\0x\0\xff\xff").1, "insufficient data left in message");
+        assert_eq!(rejected(b'D', b"Z\0").1, "invalid DESCRIBE message subtype 90");
         assert_eq!(
-            refused(b'Q', b"\xe2\x82\0"),
+            rejected(b'Q', b"\xe2\x82\0"),
             ("22021".to_owned(), "invalid byte sequence for encoding \"UTF8\": 0xe2 0x82".to_owned())
         );
     }

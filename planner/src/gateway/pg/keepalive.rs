@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 
 /// The session's `tcp_keepalives_*` and `tcp_user_timeout`. Zero stands for the system's value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Wanted {
+struct KeepaliveSettings {
     idle_s: u64,
     interval_s: u64,
     count: u64,
@@ -19,10 +19,10 @@ struct Wanted {
 
 /// Keepalive times of a socket: the system's and the session's.
 #[derive(Clone, Copy, Debug)]
-pub struct Keepalive {
+pub struct SocketKeepalive {
     /// Times that the socket had at the start.
     system: TcpTimes,
-    wanted: Wanted,
+    wanted: KeepaliveSettings,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -32,7 +32,7 @@ struct TcpTimes {
     count: u32,
 }
 
-impl Keepalive {
+impl SocketKeepalive {
     /// Turns keepalive on, with the system's times.
     pub fn begin(stream: &TcpStream) -> io::Result<Self> {
         let socket = SockRef::from(stream);
@@ -42,12 +42,12 @@ impl Keepalive {
             interval: socket.tcp_keepalive_interval()?,
             count: socket.tcp_keepalive_retries()?,
         };
-        Ok(Self { system, wanted: Wanted::default() })
+        Ok(Self { system, wanted: KeepaliveSettings::default() })
     }
 
     /// Applies the session's current settings to the socket.
     pub fn follow(&mut self, session: &Session, stream: &TcpStream) -> io::Result<()> {
-        let wanted = Wanted {
+        let wanted = KeepaliveSettings {
             idle_s: session.number("tcp_keepalives_idle"),
             interval_s: session.number("tcp_keepalives_interval"),
             count: session.number("tcp_keepalives_count"),
@@ -89,14 +89,14 @@ mod tests {
         let (system_idle, system_count) =
             (socket.tcp_keepalive_time().unwrap(), socket.tcp_keepalive_retries().unwrap());
         assert!(!socket.keepalive().unwrap());
-        let mut keepalive = Keepalive::begin(&stream).unwrap();
+        let mut keepalive = SocketKeepalive::begin(&stream).unwrap();
         assert!(socket.keepalive().unwrap());
-        keepalive.wanted = Wanted { idle_s: 33, interval_s: 0, count: 4, user_timeout_ms: 9000 };
+        keepalive.wanted = KeepaliveSettings { idle_s: 33, interval_s: 0, count: 4, user_timeout_ms: 9000 };
         keepalive.apply(&stream).unwrap();
         assert_eq!(socket.tcp_keepalive_time().unwrap(), Duration::from_secs(33));
         assert_eq!(socket.tcp_keepalive_retries().unwrap(), 4);
         assert_eq!(socket.tcp_user_timeout().unwrap(), Some(Duration::from_secs(9)));
-        keepalive.wanted = Wanted::default();
+        keepalive.wanted = KeepaliveSettings::default();
         keepalive.apply(&stream).unwrap();
         assert_eq!(socket.tcp_keepalive_time().unwrap(), system_idle);
         assert_eq!(socket.tcp_keepalive_retries().unwrap(), system_count);

@@ -53,52 +53,52 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
 pub use self::access_rules::DefaultRules;
-pub(super) use self::admission::Permit;
-pub use self::admission::{Admission, AdmissionOptions};
-use self::budget::Budget;
-pub(super) use self::budget::{Held, SHARE_BYTES, STALL_MAX};
-pub(super) use self::cancel::Running;
-use self::cancel::{Cause, Registry};
+pub(super) use self::admission::SessionPermit;
+pub use self::admission::{AdmissionOptions, LoginChecks};
+use self::budget::MessageBudget;
+pub(super) use self::budget::{MessageReservation, SHARE_BYTES, STALL_MAX};
+pub(super) use self::cancel::StatementGuard;
+use self::cancel::{CancelCause, ConnectionRegistry};
 pub(super) use self::copy_in::store_blocks;
-pub(super) use self::failure::{Ended, Failure};
-pub(super) use self::peer::Destination;
-pub(super) use self::peer::Peer;
+pub(super) use self::failure::{ConnectionEnd, RequestFailure};
+pub(super) use self::peer::ClientPeer;
+pub(super) use self::peer::RequestedDatabase;
 pub(super) use self::tls::HANDSHAKE;
 pub use self::waiting_room::WaitingRoom;
-use self::wire::Wire;
-use super::counters::Counters;
+use self::wire::ClientSocket;
+use super::counters::GatewayCounters;
 
 /// Pause after a failed accept. The usual cause is a lack of file descriptors, which an immediate retry would not cure.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Time for statements to react to their cancellation after the drain time.
 const CANCEL_GRACE: Duration = Duration::from_secs(1);
 /// Time for a client to read its last error before the socket is closed.
-const FAREWELL: Duration = Duration::from_millis(500);
+const CLOSE_GRACE: Duration = Duration::from_millis(500);
 
 /// State that all connections share, also those of gRPC and HTTP.
-pub struct Door {
+pub struct FrontEndState {
     pub(super) context: Arc<GatewayContext>,
-    pub(super) counters: Arc<Counters>,
-    pub(super) registry: Registry,
+    pub(super) counters: Arc<GatewayCounters>,
+    pub(super) registry: ConnectionRegistry,
     pub(super) connections_max: usize,
-    pub(super) admission: Admission,
-    pub(super) budget: Arc<Budget>,
+    pub(super) admission: LoginChecks,
+    pub(super) budget: Arc<MessageBudget>,
     pub(super) closing: CancellationToken,
     /// Canceled when the drain time is over. Until then open transactions go on.
     overdue: CancellationToken,
 }
 
-impl Door {
+impl FrontEndState {
     pub fn new(
         context: Arc<GatewayContext>,
-        counters: Arc<Counters>,
+        counters: Arc<GatewayCounters>,
         connections_max: usize,
         message_bytes_max: usize,
-        admission: Admission,
+        admission: LoginChecks,
         closing: CancellationToken,
     ) -> Self {
-        let registry = Registry::new(context.node);
-        let budget = Arc::new(Budget::new(message_bytes_max));
+        let registry = ConnectionRegistry::new(context.node);
+        let budget = Arc::new(MessageBudget::new(message_bytes_max));
         Self {
             context,
             counters,
@@ -113,17 +113,17 @@ impl Door {
 }
 
 /// Accepts clients until the front end closes. Then waits up to `drain` for their connections to end.
-pub async fn accept(door: Arc<Door>, listener: TcpListener, drain: Duration) {
+pub async fn accept(front_end: Arc<FrontEndState>, listener: TcpListener, drain: Duration) {
     let mut tasks = JoinSet::new();
     loop {
         tokio::select! {
-            () = door.closing.cancelled() => break,
+            () = front_end.closing.cancelled() => break,
             accepted = listener.accept() => match accepted {
                 Ok((stream, peer)) => {
                     // Cancel requests and clients in their start-up need tasks beyond the sessions. Above twice the
                     // limit, clients are rejected without reading anything.
-                    let crowded = tasks.len() >= door.connections_max.saturating_mul(2);
-                    tasks.spawn(serve(Arc::clone(&door), stream, peer, crowded));
+                    let crowded = tasks.len() >= front_end.connections_max.saturating_mul(2);
+                    tasks.spawn(serve(Arc::clone(&front_end), stream, peer, crowded));
                 }
                 Err(error) => {
                     warn!(error = %error, "could not accept a client");
@@ -134,14 +134,14 @@ pub async fn accept(door: Arc<Door>, listener: TcpListener, drain: Duration) {
         }
     }
     drop(listener);
-    finish(&door, tasks, drain).await;
+    finish(&front_end, tasks, drain).await;
 }
 
-pub(super) async fn finish(door: &Door, mut tasks: JoinSet<()>, drain: Duration) {
+pub(super) async fn finish(front_end: &FrontEndState, mut tasks: JoinSet<()>, drain: Duration) {
     if !wait_for_all(&mut tasks, Instant::now() + drain).await {
         info!(connections = tasks.len(), "drain timed out; canceling running statements");
-        door.overdue.cancel();
-        door.registry.cancel_all(Cause::Shutdown);
+        front_end.overdue.cancel();
+        front_end.registry.cancel_all(CancelCause::Shutdown);
         wait_for_all(&mut tasks, Instant::now() + CANCEL_GRACE).await;
     }
     tasks.shutdown().await;
@@ -167,34 +167,38 @@ fn log_join(ended: Result<(), tokio::task::JoinError>) {
 }
 
 /// Serves one client for the whole life of its connection.
-async fn serve(door: Arc<Door>, stream: TcpStream, peer: SocketAddr, crowded: bool) {
+async fn serve(front_end: Arc<FrontEndState>, stream: TcpStream, peer: SocketAddr, crowded: bool) {
     if let Err(error) = stream.set_nodelay(true) {
         debug!(%peer, error = %error, "could not set TCP_NODELAY");
     }
-    let mut wire = Wire::new(stream, Arc::clone(&door.counters), Arc::clone(&door.budget));
+    let mut wire = ClientSocket::new(stream, Arc::clone(&front_end.counters), Arc::clone(&front_end.budget));
     let served = AssertUnwindSafe(async {
-        if crowded { Err(Ended::Fatal(startup::too_many())) } else { connection::serve(&door, &mut wire, peer).await }
+        if crowded {
+            Err(ConnectionEnd::Fatal(startup::too_many()))
+        } else {
+            connection::serve(&front_end, &mut wire, peer).await
+        }
     });
     let ended = match served.catch_unwind().await {
         Ok(Ok(())) => return,
         Ok(Err(ended)) => ended,
         Err(_) => {
             error!(%peer, "connection panicked and was closed");
-            Ended::Fatal(SqlError::new(INTERNAL_ERROR, "internal error: the connection's task panicked"))
+            ConnectionEnd::Fatal(SqlError::new(INTERNAL_ERROR, "internal error: the connection's task panicked"))
         }
     };
-    if let Ended::Fatal(error) = ended {
+    if let ConnectionEnd::Fatal(error) = ended {
         debug!(%peer, error = %error, "connection rejected or ended");
-        door.counters.note_error(&error);
-        farewell(&mut wire, &error).await;
+        front_end.counters.note_error(&error);
+        close_with_error(&mut wire, &error).await;
     }
 }
 
 /// Sends the last error, and gives the client time to read it. If the socket were closed at once while it has unread
 /// input, the connection would be reset, and the message lost.
-async fn farewell(wire: &mut Wire, error: &SqlError) {
-    backend::error(wire.output(), backend::Severity::Fatal, error);
-    let deadline = Instant::now() + FAREWELL;
+async fn close_with_error(wire: &mut ClientSocket, error: &SqlError) {
+    backend::error(wire.output(), backend::ErrorSeverity::Fatal, error);
+    let deadline = Instant::now() + CLOSE_GRACE;
     if let Ok(Ok(())) = timeout_at(deadline, wire.flush()).await {
         let _ = timeout_at(deadline, wire.finish()).await;
     }

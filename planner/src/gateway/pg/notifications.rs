@@ -4,15 +4,19 @@ use bytes::BufMut;
 use meridian_planner_base::notifications::SessionNotifications;
 
 use super::backend::{begin_message, end_message};
-use super::failure::Ended;
-use super::frontend::Frame;
-use super::wire::Wire;
+use super::failure::ConnectionEnd;
+use super::frontend::MessageFrame;
+use super::wire::ClientSocket;
 
 /// Size up to which the output is filled. Further notifications stay in the node's queue, which has a limit.
 const OUTPUT_BYTES_MAX: usize = 256 << 10;
 
 /// Waits for the client's next message. Meanwhile a client that `is_idle` gets its notifications.
-pub async fn next_frame(wire: &mut Wire, notifications: &SessionNotifications, is_idle: bool) -> Result<Frame, Ended> {
+pub async fn next_frame(
+    wire: &mut ClientSocket,
+    notifications: &SessionNotifications,
+    is_idle: bool,
+) -> Result<MessageFrame, ConnectionEnd> {
     loop {
         tokio::select! {
             biased;
@@ -25,7 +29,7 @@ pub async fn next_frame(wire: &mut Wire, notifications: &SessionNotifications, i
 }
 
 /// Appends a NotificationResponse for each of the next notifications.
-pub fn append(wire: &mut Wire, notifications: &SessionNotifications) {
+pub fn append(wire: &mut ClientSocket, notifications: &SessionNotifications) {
     let output = wire.output();
     for notification in notifications.take(OUTPUT_BYTES_MAX.saturating_sub(output.len())) {
         let start = begin_message(output, b'A');

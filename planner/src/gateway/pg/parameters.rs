@@ -6,13 +6,13 @@
 use arrow::datatypes::DataType;
 use bytes::Bytes;
 use datafusion::common::ScalarValue;
-use meridian_pgtypes::{Format, from_binary, from_text};
+use meridian_pgtypes::{FormatSettings, from_binary, from_text};
 use meridian_planner_base::catalog_types::CatalogType;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::typed_values::{needs_type, with_type};
 use meridian_planner_logical::functions::convert::cast_value;
 use meridian_proto::SqlType;
-use meridian_proto::packed::Packed;
+use meridian_proto::packed::PackedType;
 use meridian_proto::sqlstate::{DATATYPE_MISMATCH, INTERNAL_ERROR};
 use meridian_proto::time::POSTGRES_EPOCH_US;
 
@@ -45,7 +45,7 @@ pub fn declared_type(oid: u32) -> Option<SqlType> {
         2950 => SqlType::Uuid,
         114 => SqlType::Json,
         3802 => SqlType::Jsonb,
-        _ if let Some(of) = Packed::all().find(|of| of.oid() == oid) => SqlType::Packed(of),
+        _ if let Some(of) = PackedType::all().find(|of| of.oid() == oid) => SqlType::Packed(of),
         _ => SqlType::Array(Box::new(array_element(oid)?)),
     })
 }
@@ -76,7 +76,7 @@ fn array_element(oid: u32) -> Option<SqlType> {
         2951 => SqlType::Uuid,
         3807 => SqlType::Jsonb,
         199 => SqlType::Json,
-        _ => SqlType::Packed(Packed::all().find(|of| of.array_oid() == oid)?),
+        _ => SqlType::Packed(PackedType::all().find(|of| of.array_oid() == oid)?),
     })
 }
 
@@ -87,7 +87,7 @@ pub fn read_parameter(
     declared: u32,
     is_binary: bool,
     bytes: Option<&Bytes>,
-    format: &Format,
+    format: &FormatSettings,
 ) -> Result<ScalarValue, SqlError> {
     let Some(bytes) = bytes else {
         return ScalarValue::try_from(&wanted.arrow())
@@ -166,7 +166,8 @@ mod tests {
 
     fn read(wanted: &SqlType, declared: u32, is_binary: bool, bytes: &'static [u8]) -> Result<ScalarValue, String> {
         let bytes = Bytes::from_static(bytes);
-        read_parameter(wanted, declared, is_binary, Some(&bytes), &Format::default()).map_err(|error| error.sqlstate)
+        read_parameter(wanted, declared, is_binary, Some(&bytes), &FormatSettings::default())
+            .map_err(|error| error.sqlstate)
     }
 
     #[test]
@@ -190,8 +191,8 @@ mod tests {
             SqlType::Bytea,
             SqlType::Jsonb,
             SqlType::Json,
-            SqlType::Packed(Packed::Inet),
-            SqlType::Packed(Packed::TstzRange),
+            SqlType::Packed(PackedType::Inet),
+            SqlType::Packed(PackedType::TstzRange),
         ];
         for scalar in scalars {
             assert_eq!(declared_type(scalar.oid()), Some(scalar.clone()));
@@ -216,7 +217,7 @@ mod tests {
 
     #[test]
     fn null_has_the_wanted_type() {
-        let null = read_parameter(&SqlType::Float8, 0, true, None, &Format::default());
+        let null = read_parameter(&SqlType::Float8, 0, true, None, &FormatSettings::default());
         assert_eq!(null, Ok(ScalarValue::Float64(None)));
     }
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use meridian_cluster::CatalogView;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::password::Verifier;
+use meridian_planner_base::password::ScramVerifier;
 use meridian_planner_session::session::meta_deadline;
 use meridian_proto::FIRST_OID;
 use meridian_proto::database::MAIN_NAME;
@@ -15,30 +15,30 @@ use subtle::ConstantTimeEq;
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
-use super::Door;
-use super::access_rules::{HostName, Visitor};
-use super::admission::{Login, Permit, newest};
-use super::tls::{Identity, encryption};
+use super::FrontEndState;
+use super::access_rules::{ConnectionAttempt, HostName};
+use super::admission::{LoginAttempt, SessionPermit, newest};
+use super::tls::{ServerCertificate, encryption};
 
 /// The other end of a connection.
-pub struct Peer {
+pub struct ClientPeer {
     pub address: SocketAddr,
     pub encryption: Option<SessionEncryption>,
     host_name: HostName,
     /// The last password that matched, with its verifier. Deriving the key again would cost each call milliseconds.
-    proven: Mutex<Option<(Verifier, String)>>,
+    proven: Mutex<Option<(ScramVerifier, String)>>,
     /// The role whose login on this connection is in the audit log.
     audited: OnceLock<String>,
 }
 
 /// The database that a request asks for.
-pub enum Destination {
+pub enum RequestedDatabase {
     Named(String),
     /// InfluxDB's database or bucket. Released versions took any name here, and wrote to the one database they had.
     Bucket(String),
 }
 
-impl Destination {
+impl RequestedDatabase {
     /// A bucket means a database only if a user has created that. It may name a retention policy after a slash.
     pub fn name<'a>(&'a self, view: &CatalogView) -> &'a str {
         let is_created = |name: &&str| view.database_by_name(name).is_ok_and(|database| database.id.0 >= FIRST_OID);
@@ -53,7 +53,7 @@ impl Destination {
     }
 }
 
-impl Peer {
+impl ClientPeer {
     pub fn new(address: SocketAddr, tls: Option<&CommonState>) -> Self {
         Self {
             address,
@@ -65,17 +65,17 @@ impl Peer {
     }
 }
 
-impl Door {
+impl FrontEndState {
     /// Checks one request, so that a changed password or rule also holds for open connections.
     pub async fn authorize_call(
         &self,
-        peer: &Peer,
+        peer: &ClientPeer,
         user: &str,
         password: String,
-        destination: &Destination,
-    ) -> Result<Permit, SqlError> {
+        destination: &RequestedDatabase,
+    ) -> Result<SessionPermit, SqlError> {
         let view = newest(&self.context.cluster).await?;
-        let visitor = Visitor {
+        let visitor = ConnectionAttempt {
             address: peer.address.ip().to_canonical(),
             host_name: &peer.host_name,
             is_encrypted: peer.encryption.is_some(),
@@ -83,7 +83,7 @@ impl Door {
             database: destination.name(&view),
             user,
         };
-        let login = Login::begin(&self.admission, &self.context, view, visitor).await;
+        let login = LoginAttempt::begin(&self.admission, &self.context, view, visitor).await;
         let is_proven = match login.verifier() {
             Some(verifier) => self.prove(peer, verifier, password).await?,
             None => false,
@@ -94,10 +94,11 @@ impl Door {
         login.finish(is_proven).inspect(|permit| drop(peer.audited.set(permit.role.name.clone())))
     }
 
-    async fn prove(&self, peer: &Peer, verifier: Verifier, password: String) -> Result<bool, SqlError> {
+    async fn prove(&self, peer: &ClientPeer, verifier: ScramVerifier, password: String) -> Result<bool, SqlError> {
         let mut proven = peer.proven.lock().await;
-        let is_same =
-            |known: &(Verifier, String)| known.0 == verifier && known.1.as_bytes().ct_eq(password.as_bytes()).into();
+        let is_same = |known: &(ScramVerifier, String)| {
+            known.0 == verifier && known.1.as_bytes().ct_eq(password.as_bytes()).into()
+        };
         if proven.as_ref().is_some_and(is_same) {
             return Ok(true);
         }
@@ -109,7 +110,7 @@ impl Door {
     }
 
     /// Whether this connection lacks TLS, and only one with TLS could log in.
-    pub async fn demands_tls(&self, peer: &Peer) -> bool {
+    pub async fn demands_tls(&self, peer: &ClientPeer) -> bool {
         let address = peer.address.ip().to_canonical();
         peer.encryption.is_none()
             && self.identity().is_some()
@@ -117,7 +118,7 @@ impl Door {
     }
 
     /// The current certificates; `None` if TLS is not offered.
-    pub fn identity(&self) -> Option<&Identity> {
+    pub fn identity(&self) -> Option<&ServerCertificate> {
         self.admission.identity.as_ref()
     }
 

@@ -5,25 +5,25 @@
 use arrow::array::ArrayRef;
 use bytes::Bytes;
 
-use meridian_pgtypes::Encoding;
-use meridian_planner_session::session::{BatchValues, Bound};
+use meridian_pgtypes::TextEncoding;
+use meridian_planner_session::session::{BatchValues, RawParameters};
 use tokio_util::sync::CancellationToken;
 
 use super::backend;
-use super::budget::Held;
-use super::connection::Connection;
+use super::budget::MessageReservation;
+use super::connection::PgConnection;
 use super::extended::in_parameter;
-use super::failure::Failure;
-use super::frontend::{Bind, Frame, HEAD_BYTES, Head, Request, Target};
-use super::portal::Saved;
+use super::failure::RequestFailure;
+use super::frontend::{BindMessage, DescribeTarget, FrontendMessage, HEAD_BYTES, MessageFrame, PgMessageHeader};
+use super::portal::SavedStatement;
 use super::rows::resolve_formats;
 use crate::gateway::recording::finish_prepared;
 
 /// Fewest executions of a batch. A batch waits for a disk, which takes as long as a few lookups.
 const EXECUTIONS_MIN: usize = 4;
 
-pub(super) struct Batch {
-    saved: Saved,
+pub(super) struct PipelinedBatch {
+    saved: SavedStatement,
     values: BatchValues,
     /// For each execution, whether the client has asked for a description of its portal.
     is_described: Vec<bool>,
@@ -32,16 +32,16 @@ pub(super) struct Batch {
 }
 
 /// The requests in received bytes, up to the first one that is incomplete or invalid.
-struct Ahead<'a> {
+struct RequestLookahead<'a> {
     rest: &'a [u8],
-    encoding: Encoding,
+    encoding: TextEncoding,
 }
 
-impl Connection<'_> {
+impl PgConnection<'_> {
     /// Serves a Bind and its Execute at once, if they only add a row to those that the session holds. Returns false if
     /// nothing was done.
-    pub(super) async fn insert_bound(&mut self, bind: &Bind) -> Result<bool, Failure> {
-        let mut ahead = Ahead { rest: self.wire.ahead(), encoding: self.wire.encoding() };
+    pub(super) async fn insert_bound(&mut self, bind: &BindMessage) -> Result<bool, RequestFailure> {
+        let mut ahead = RequestLookahead { rest: self.wire.ahead(), encoding: self.wire.encoding() };
         if !self.session.dml().takes_bound_rows() || !ahead.encoding.is_utf8() {
             return Ok(false);
         }
@@ -56,7 +56,7 @@ impl Connection<'_> {
             return Ok(false);
         };
         let unnamed = self.unnamed.as_ref().and_then(|saved| saved.prepared.as_ref());
-        let bound = Bound { oids, values: &bind.parameters, is_binary: &is_binary };
+        let bound = RawParameters { oids, values: &bind.parameters, is_binary: &is_binary };
         let bytes = self.wire.ahead().len() - ahead.rest.len();
         self.recorder.start();
         if self.session.dml().bound_rows_have_keys() {
@@ -84,21 +84,21 @@ impl Connection<'_> {
     }
 
     /// The batch that begins with this Bind, if there is one.
-    pub(super) fn batch_from(&mut self, first: &Bind) -> Option<Batch> {
+    pub(super) fn batch_from(&mut self, first: &BindMessage) -> Option<PipelinedBatch> {
         if !self.session.dml().takes_batches() {
             return None;
         }
         self.batch_max = self.batch_max.saturating_add(1);
         // A client that awaits each answer sends no batches, and its parameters need not be read twice.
-        let mut next = Ahead { rest: self.wire.ahead(), encoding: self.wire.encoding() };
-        next.execution_of(first).filter(|_| matches!(next.next(), Some(Request::Bind(_))))?;
+        let mut next = RequestLookahead { rest: self.wire.ahead(), encoding: self.wire.encoding() };
+        next.execution_of(first).filter(|_| matches!(next.next(), Some(FrontendMessage::Bind(_))))?;
         let saved = self.find(&first.statement).ok()?;
         saved.prepared.as_ref().filter(|prepared| prepared.is_batchable())?;
-        let mut ahead = Ahead { rest: self.wire.ahead(), encoding: self.wire.encoding() };
+        let mut ahead = RequestLookahead { rest: self.wire.ahead(), encoding: self.wire.encoding() };
         let (mut later, mut is_described) = (Vec::new(), vec![ahead.execution_of(first)?]);
         let mut ends = vec![self.wire.ahead().len() - ahead.rest.len()];
         while is_described.len() < self.batch_max
-            && let Some(Request::Bind(bind)) = ahead.next()
+            && let Some(FrontendMessage::Bind(bind)) = ahead.next()
             && bind.statement == first.statement
             && let Some(has_describe) = ahead.execution_of(&bind)
         {
@@ -106,7 +106,7 @@ impl Connection<'_> {
             is_described.push(has_describe);
             ends.push(self.wire.ahead().len() - ahead.rest.len());
         }
-        let binds: Vec<&Bind> = std::iter::once(first).chain(&later).collect();
+        let binds: Vec<&BindMessage> = std::iter::once(first).chain(&later).collect();
         let values = if let Some(columns) = self.columns_of(&saved, &binds) {
             BatchValues::Columns(columns)
         } else {
@@ -116,24 +116,25 @@ impl Connection<'_> {
             BatchValues::Parameters(read.into_iter().flatten().collect())
         };
         let count = is_described.len();
-        (count >= EXECUTIONS_MIN).then(|| Batch { saved, values, is_described, bytes: ends[count - 1] })
+        (count >= EXECUTIONS_MIN).then(|| PipelinedBatch { saved, values, is_described, bytes: ends[count - 1] })
     }
 
     /// The parameters as columns; `None` if an execution needs the general way.
-    fn columns_of(&mut self, saved: &Saved, binds: &[&Bind]) -> Option<Vec<ArrayRef>> {
+    fn columns_of(&mut self, saved: &SavedStatement, binds: &[&BindMessage]) -> Option<Vec<ArrayRef>> {
         let first = binds
             .first()
             .filter(|first| self.wire.encoding().is_utf8() && saved.oids.len() <= first.parameters.len())?;
         let is_binary = resolve_formats(&first.formats, first.parameters.len()).ok()??;
         let alike = binds.iter().filter(|bind| bind.formats == first.formats);
-        let executions: Vec<_> =
-            alike.map(|bind| Bound { oids: &saved.oids, values: &bind.parameters, is_binary: &is_binary }).collect();
+        let executions: Vec<_> = alike
+            .map(|bind| RawParameters { oids: &saved.oids, values: &bind.parameters, is_binary: &is_binary })
+            .collect();
         let prepared = saved.prepared.as_ref().filter(|_| executions.len() == binds.len())?;
         self.session.dml().columns_of_batch(prepared, &executions)
     }
 
     /// Executes and answers a batch. Returns false if nothing was done.
-    pub(super) async fn execute_batch(&mut self, batch: &Batch) -> Result<bool, Failure> {
+    pub(super) async fn execute_batch(&mut self, batch: &PipelinedBatch) -> Result<bool, RequestFailure> {
         let Some(prepared) = &batch.saved.prepared else { return Ok(false) };
         let running = self.start(CancellationToken::new());
         self.session.begin_statement(Some(&batch.saved.text.logged));
@@ -153,7 +154,7 @@ impl Connection<'_> {
         };
         finish_prepared(&mut self.recorder, &self.session, &batch.saved.text, values, counts.len() as u64);
         self.wire.consume(batch.bytes);
-        self.tell_notices();
+        self.send_notices();
         for (rows, is_described) in counts.into_iter().zip(&batch.is_described) {
             self.answer_execution(*is_described, &format!("INSERT 0 {rows}"));
         }
@@ -163,7 +164,7 @@ impl Connection<'_> {
 
     fn answer_execution(&mut self, is_described: bool, tag: &str) {
         self.portals.remove("");
-        self.door.counters.statements.add(1);
+        self.front_end.counters.statements.add(1);
         backend::bind_complete(self.wire.output());
         if is_described {
             backend::no_data(self.wire.output());
@@ -172,23 +173,25 @@ impl Connection<'_> {
     }
 }
 
-impl Ahead<'_> {
+impl RequestLookahead<'_> {
     /// Reads the Execute behind a Bind of the unnamed portal. Returns whether a Describe stands between them.
-    fn execution_of(&mut self, bind: &Bind) -> Option<bool> {
+    fn execution_of(&mut self, bind: &BindMessage) -> Option<bool> {
         let next = self.next()?;
-        let is_described = next == Request::Describe(Target::Portal(String::new()));
+        let is_described = next == FrontendMessage::Describe(DescribeTarget::Portal(String::new()));
         let next = if is_described { self.next()? } else { next };
-        matches!(next, Request::Execute { portal, .. } if portal.is_empty() && bind.portal.is_empty())
+        matches!(next, FrontendMessage::Execute { portal, .. } if portal.is_empty() && bind.portal.is_empty())
             .then_some(is_described)
     }
 }
 
-impl Iterator for Ahead<'_> {
-    type Item = Request;
+impl Iterator for RequestLookahead<'_> {
+    type Item = FrontendMessage;
 
-    fn next(&mut self) -> Option<Request> {
-        let head = Head::peek(self.rest).ok()??;
+    fn next(&mut self) -> Option<FrontendMessage> {
+        let head = PgMessageHeader::peek(self.rest).ok()??;
         let body = Bytes::copy_from_slice(&self.rest.split_off(..head.message_bytes())?[HEAD_BYTES..]);
-        Frame { kind: head.kind, body, refusal: None, held: Held::default() }.request(self.encoding).ok()
+        MessageFrame { kind: head.kind, body, rejection: None, reservation: MessageReservation::default() }
+            .request(self.encoding)
+            .ok()
     }
 }

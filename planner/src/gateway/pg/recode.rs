@@ -3,7 +3,7 @@
 //! strings.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use meridian_pgtypes::{Encoding, ValueError};
+use meridian_pgtypes::{TextEncoding, ValueError};
 use meridian_proto::SqlType;
 
 use super::backend::{begin_message, end_message};
@@ -13,7 +13,7 @@ use super::frontend::HEAD_BYTES;
 const COLUMN_BYTES: usize = 18;
 
 /// Converts the strings of all messages from `start` on. The output must end with a complete message.
-pub fn recode(output: &mut BytesMut, start: usize, encoding: Encoding) {
+pub fn recode(output: &mut BytesMut, start: usize, encoding: TextEncoding) {
     if encoding.is_utf8() || output[start..].is_ascii() {
         return;
     }
@@ -48,7 +48,7 @@ fn split_message(output: &[u8]) -> Option<(&[u8], &[u8])> {
 }
 
 /// Converts the column names of a RowDescription.
-fn recode_columns(message: &[u8], encoding: Encoding, output: &mut BytesMut) {
+fn recode_columns(message: &[u8], encoding: TextEncoding, output: &mut BytesMut) {
     let place = begin_message(output, b'T');
     let (count, mut rest) = message[HEAD_BYTES..].split_at(2);
     output.put_slice(count);
@@ -68,7 +68,12 @@ pub fn is_text(sql_type: &SqlType, is_binary: bool) -> bool {
 }
 
 /// Converts the DataRow at the end of the output. `texts` tells for each column whether it is a text.
-pub fn recode_row(output: &mut BytesMut, start: usize, texts: &[bool], encoding: Encoding) -> Result<(), ValueError> {
+pub fn recode_row(
+    output: &mut BytesMut,
+    start: usize,
+    texts: &[bool],
+    encoding: TextEncoding,
+) -> Result<(), ValueError> {
     let message = output.split_off(start).freeze();
     let place = begin_message(output, b'D');
     output.put_slice(&message[HEAD_BYTES..HEAD_BYTES + 2]);
@@ -118,10 +123,10 @@ mod tests {
             attnum: 0,
         };
         let mut output = BytesMut::from(&b"before"[..]);
-        backend::error(&mut output, backend::Severity::Error, &refused);
+        backend::error(&mut output, backend::ErrorSeverity::Error, &refused);
         backend::row_description(&mut output, std::slice::from_ref(&column), &[false]);
         backend::command_complete(&mut output, "SELECT 1");
-        recode(&mut output, 6, Encoding::Latin1);
+        recode(&mut output, 6, TextEncoding::Latin1);
         let mut expected = BytesMut::from(&b"before"[..]);
         let body = b"SERROR\0VERROR\0C22P02\0Mf\xfcr ?\0\0";
         let place = begin_message(&mut expected, b'E');
@@ -140,7 +145,7 @@ mod tests {
         let place = begin_message(&mut output, b'D');
         output.put_slice(b"\0\x03\0\0\0\x02\xc3\xbc\xff\xff\xff\xff\0\0\0\x02\xc3\xbc");
         end_message(&mut output, place);
-        recode_row(&mut output, 0, &[true, true, false], Encoding::Win1252).unwrap();
+        recode_row(&mut output, 0, &[true, true, false], TextEncoding::Win1252).unwrap();
         assert_eq!(&output[HEAD_BYTES..], b"\0\x03\0\0\0\x01\xfc\xff\xff\xff\xff\0\0\0\x02\xc3\xbc");
     }
 }

@@ -3,15 +3,15 @@
 use arrow::array::RecordBatch;
 use bytes::BytesMut;
 use futures::StreamExt;
-use meridian_pgtypes::{ColumnWriter, DataRowWriter, Encoder, Encoding, Format};
+use meridian_pgtypes::{ColumnWriter, DataRowWriter, FormatSettings, TextEncoding, ValueEncoder};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{OutputColumn, RowStream};
 use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_PARAMETER_VALUE};
 
-use super::cancel::Running;
-use super::failure::Failure;
+use super::cancel::StatementGuard;
+use super::failure::RequestFailure;
 use super::recode::{is_text, recode_row};
-use super::wire::Wire;
+use super::wire::ClientSocket;
 
 /// A result that is sent in one or more parts, as Execute asks for them.
 pub struct RowSource {
@@ -24,7 +24,7 @@ pub struct RowSource {
 
 /// One part of a result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sent {
+pub struct SendProgress {
     pub rows: u64,
     /// Whether the result has ended. After a part that reached its limit this is false, even if no rows are left.
     pub is_end: bool,
@@ -38,19 +38,19 @@ impl RowSource {
     /// Sends up to `rows_max` rows. `binary` has the format of each column.
     pub async fn send(
         &mut self,
-        wire: &mut Wire,
-        running: &Running,
-        format: &Format,
+        wire: &mut ClientSocket,
+        running: &StatementGuard,
+        format: &FormatSettings,
         binary: &[bool],
         rows_max: u64,
-    ) -> Result<Sent, Failure> {
+    ) -> Result<SendProgress, RequestFailure> {
         let mut sent = 0;
         while sent < rows_max {
             let batch = match self.rest.take() {
                 Some(batch) => batch,
                 None => match next_batch(&mut self.rows, wire, running).await? {
                     Some(batch) => batch,
-                    None => return Ok(Sent { rows: sent, is_end: true }),
+                    None => return Ok(SendProgress { rows: sent, is_end: true }),
                 },
             };
             let count = usize::try_from(rows_max - sent).unwrap_or(usize::MAX).min(batch.num_rows());
@@ -60,7 +60,7 @@ impl RowSource {
             sent += count as u64;
             self.rest = (count < batch.num_rows()).then(|| batch.slice(count, batch.num_rows() - count));
         }
-        Ok(Sent { rows: sent, is_end: false })
+        Ok(SendProgress { rows: sent, is_end: false })
     }
 
     pub fn column_count(&self) -> usize {
@@ -85,9 +85,9 @@ fn complete_tag(tag: &str, rows: u64) -> String {
 /// The next batch with rows; fails if the statement is cancelled first.
 pub async fn next_batch(
     rows: &mut RowStream,
-    wire: &mut Wire,
-    running: &Running,
-) -> Result<Option<RecordBatch>, Failure> {
+    wire: &mut ClientSocket,
+    running: &StatementGuard,
+) -> Result<Option<RecordBatch>, RequestFailure> {
     loop {
         match running.guard(wire, async { rows.next().await.transpose() }).await? {
             Some(batch) if batch.num_rows() == 0 => {}
@@ -100,18 +100,18 @@ pub async fn next_batch(
 struct RowEncoder {
     writer: DataRowWriter,
     row_count: usize,
-    encoding: Encoding,
+    encoding: TextEncoding,
     /// Tells for each column whether it is sent as text.
-    texts: Vec<bool>,
+    is_string: Vec<bool>,
 }
 
 impl RowEncoder {
     fn try_new(
         columns: &[OutputColumn],
         batch: &RecordBatch,
-        format: &Format,
+        format: &FormatSettings,
         binary: &[bool],
-        encoding: Encoding,
+        encoding: TextEncoding,
     ) -> Result<Self, SqlError> {
         if batch.num_columns() != columns.len() || binary.len() != columns.len() {
             let message = format!("internal error: a row of {} columns for {}", batch.num_columns(), columns.len());
@@ -120,14 +120,14 @@ impl RowEncoder {
         let values = columns
             .iter()
             .zip(batch.columns())
-            .map(|(of, array)| Encoder::new(&of.sql_type, array, format).with_element_oid(of.element_oid()));
+            .map(|(of, array)| ValueEncoder::new(&of.sql_type, array, format).with_element_oid(of.element_oid()));
         let writers = values.zip(binary).map(|(values, &is_binary)| ColumnWriter { values, is_binary });
-        let texts = columns.iter().zip(binary).map(|(column, is_binary)| is_text(&column.sql_type, *is_binary));
-        let (writer, texts) = (DataRowWriter::new(writers.collect()), texts.collect());
-        Ok(Self { writer, row_count: batch.num_rows(), encoding, texts })
+        let is_string = columns.iter().zip(binary).map(|(column, is_binary)| is_text(&column.sql_type, *is_binary));
+        let (writer, is_string) = (DataRowWriter::new(writers.collect()), is_string.collect());
+        Ok(Self { writer, row_count: batch.num_rows(), encoding, is_string })
     }
 
-    async fn send(&mut self, wire: &mut Wire) -> Result<(), Failure> {
+    async fn send(&mut self, wire: &mut ClientSocket) -> Result<(), RequestFailure> {
         let mut next = 0;
         while next < self.row_count {
             let room = wire.output_room();
@@ -144,7 +144,7 @@ impl RowEncoder {
             let place = output.len();
             self.writer.write(row, output);
             if !self.encoding.is_utf8()
-                && let Err(error) = recode_row(output, place, &self.texts, self.encoding)
+                && let Err(error) = recode_row(output, place, &self.is_string, self.encoding)
             {
                 // Half a message would corrupt the error that follows.
                 output.truncate(place);

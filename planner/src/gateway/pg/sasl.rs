@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::password::{Exchange, Verifier};
+use meridian_planner_base::password::{ScramExchange, ScramVerifier};
 use pgwire::messages::startup::Authentication;
 
 use super::backend;
-use super::failure::{Ended, violation};
+use super::failure::{ConnectionEnd, violation};
 use super::frontend::utf8;
-use super::wire::Wire;
+use super::wire::ClientSocket;
 
 const PLAIN: &str = "SCRAM-SHA-256";
 /// The same with channel binding, which rules out a man in the middle.
@@ -18,10 +18,10 @@ const MESSAGE_BYTES_MAX: usize = 10_000;
 
 /// Answers whether the client knows the password. The proof is checked when its `turn` has come.
 pub async fn login(
-    wire: &mut Wire,
-    verifier: Verifier,
+    wire: &mut ClientSocket,
+    verifier: ScramVerifier,
     turn: impl Future<Output = Result<(), SqlError>>,
-) -> Result<bool, Ended> {
+) -> Result<bool, ConnectionEnd> {
     let binding = wire.tls().map(|tls| tls.binding().to_vec());
     let mut mechanisms = vec![PLAIN.to_owned()];
     if binding.is_some() {
@@ -29,29 +29,29 @@ pub async fn login(
     }
     backend::authentication(wire.output(), Authentication::SASL(mechanisms));
     let message = answer(wire).await?;
-    let (mechanism, first) = split_first(&message).map_err(Ended::Fatal)?;
+    let (mechanism, first) = split_first(&message).map_err(ConnectionEnd::Fatal)?;
     let chosen = match mechanism {
         PLAIN => None,
         BOUND if binding.is_some() => binding.as_deref(),
-        _ => return Err(Ended::Fatal(violation("client selected an invalid SASL authentication mechanism"))),
+        _ => return Err(ConnectionEnd::Fatal(violation("client selected an invalid SASL authentication mechanism"))),
     };
-    let exchange = Exchange::begin(verifier, first, chosen, binding.is_some()).map_err(Ended::Fatal)?;
+    let exchange = ScramExchange::begin(verifier, first, chosen, binding.is_some()).map_err(ConnectionEnd::Fatal)?;
     let server_first = Bytes::copy_from_slice(exchange.server_first().as_bytes());
     backend::authentication(wire.output(), Authentication::SASLContinue(server_first));
     let message = answer(wire).await?;
-    turn.await.map_err(Ended::Fatal)?;
-    let proof = utf8(&message).map_err(Ended::Fatal)?;
-    let Some(answer) = exchange.finish(proof).map_err(Ended::Fatal)? else { return Ok(false) };
+    turn.await.map_err(ConnectionEnd::Fatal)?;
+    let proof = utf8(&message).map_err(ConnectionEnd::Fatal)?;
+    let Some(answer) = exchange.finish(proof).map_err(ConnectionEnd::Fatal)? else { return Ok(false) };
     backend::authentication(wire.output(), Authentication::SASLFinal(answer.into()));
     Ok(true)
 }
 
 /// Reads the body of a client's SASL message.
-async fn answer(wire: &mut Wire) -> Result<Bytes, Ended> {
+async fn answer(wire: &mut ClientSocket) -> Result<Bytes, ConnectionEnd> {
     let head = wire.take_exact(5).await?;
     let length = head[1..].iter().fold(0, |length, byte| length << 8 | usize::from(*byte));
     if head[0] != b'p' || !(4..=MESSAGE_BYTES_MAX).contains(&length) {
-        return Err(Ended::Fatal(violation("expected SASL response")));
+        return Err(ConnectionEnd::Fatal(violation("expected SASL response")));
     }
     wire.take_exact(length - 4).await
 }

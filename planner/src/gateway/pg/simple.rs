@@ -2,22 +2,22 @@
 //! one starts.
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::{Outcome, OutputColumn, RowStream};
+use meridian_planner_base::outcome::{OutputColumn, RowStream, StatementOutcome};
 use meridian_planner_base::statement_text::split;
 use meridian_planner_syntax::statement::Statement;
 use meridian_planner_syntax::statements::databases::DatabaseAction;
 use meridian_proto::sqlstate::ACTIVE_SQL_TRANSACTION;
 use tokio_util::sync::CancellationToken;
 
-use super::cancel::Running;
-use super::connection::Connection;
-use super::failure::Failure;
+use super::cancel::StatementGuard;
+use super::connection::PgConnection;
+use super::failure::RequestFailure;
 use super::rows::RowSource;
 use super::{backend, copy_in, copy_out};
 use crate::gateway::recording::finish_text;
 
-impl Connection<'_> {
-    pub(super) async fn query(&mut self, sql: &str) -> Result<(), Failure> {
+impl PgConnection<'_> {
+    pub(super) async fn query(&mut self, sql: &str) -> Result<(), RequestFailure> {
         // As in PostgreSQL, a simple query removes the unnamed statement and portal.
         self.unnamed = None;
         self.portals.remove("");
@@ -44,8 +44,8 @@ impl Connection<'_> {
         Ok(())
     }
 
-    async fn query_statement(&mut self, statement: Statement, is_last: bool) -> Result<(), Failure> {
-        self.door.counters.statements.add(1);
+    async fn query_statement(&mut self, statement: Statement, is_last: bool) -> Result<(), RequestFailure> {
+        self.front_end.counters.statements.add(1);
         // Deleted rows that cannot be sent must stay.
         if matches!(&statement, Statement::CopyTo(copy) if copy.writes()) {
             self.session.begin_implicit().await;
@@ -54,23 +54,25 @@ impl Connection<'_> {
         let running = self.start(CancellationToken::new());
         let outcome = running.watch(self.wire, self.session.run(statement, running.token())).await;
         let tag = match outcome.map_err(|error| running.explain(error))? {
-            Outcome::Rows { columns, rows, tag, .. } => Some(self.send_all(&running, columns, rows, tag).await?),
-            Outcome::Done { tag } => Some(tag),
-            Outcome::CopyIn(copy) => Some(copy_in::receive(self, &running, copy).await?),
-            Outcome::CopyOut { parquet: Some(options), columns, rows, .. } => {
+            StatementOutcome::Rows { columns, rows, tag, .. } => {
+                Some(self.send_all(&running, columns, rows, tag).await?)
+            }
+            StatementOutcome::Done { tag } => Some(tag),
+            StatementOutcome::CopyIn(copy) => Some(copy_in::receive(self, &running, copy).await?),
+            StatementOutcome::CopyOut { parquet: Some(options), columns, rows, .. } => {
                 Some(copy_out::send_parquet(self, &running, options, &columns, rows).await?)
             }
-            Outcome::CopyOut { options, parquet: None, columns, rows } => {
+            StatementOutcome::CopyOut { options, parquet: None, columns, rows } => {
                 Some(copy_out::send(self, &running, &options, &columns, rows).await?)
             }
-            Outcome::Empty => None,
+            StatementOutcome::Empty => None,
         };
         if is_last {
             // Committed before the command tag is sent, so that a failed commit does not follow a message of success.
             self.end_implicit().await?;
         }
         self.recorder.note_tag(tag.as_deref().unwrap_or_default());
-        self.tell_notices();
+        self.send_notices();
         match tag {
             Some(tag) => backend::command_complete(self.wire.output(), &tag),
             None => backend::empty_query(self.wire.output()),
@@ -81,23 +83,23 @@ impl Connection<'_> {
     /// Sends all rows as text, and returns the command tag.
     async fn send_all(
         &mut self,
-        running: &Running,
+        running: &StatementGuard,
         columns: Vec<OutputColumn>,
         rows: RowStream,
         tag: &'static str,
-    ) -> Result<String, Failure> {
+    ) -> Result<String, RequestFailure> {
         let binary = vec![false; columns.len()];
         backend::row_description(self.wire.output(), &columns, &binary);
         let mut source = RowSource::new(columns, rows, tag);
         let format = self.session.format();
         let sent = source.send(self.wire, running, &format, &binary, u64::MAX).await?;
-        self.door.counters.rows_sent.add(sent.rows);
+        self.front_end.counters.rows_sent.add(sent.rows);
         self.recorder.note_sent(sent.rows);
         Ok(source.complete_tag(sent.rows))
     }
 
     /// Commits the implicit transaction, if there is one.
-    pub(super) async fn end_implicit(&mut self) -> Result<(), Failure> {
+    pub(super) async fn end_implicit(&mut self) -> Result<(), RequestFailure> {
         if self.implicit {
             self.implicit = false;
             self.session.end_implicit(true).await?;

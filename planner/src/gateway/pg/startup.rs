@@ -12,13 +12,13 @@ use meridian_proto::wire::SignalSessionRequest;
 use tokio::time::timeout;
 use tracing::debug;
 
-use super::admission::{Permit, authorize};
-use super::cancel::{CANCEL_REQUEST, Registered};
-use super::failure::{Ended, violation};
+use super::admission::{SessionPermit, authorize};
+use super::cancel::{CANCEL_REQUEST, RegisteredConnection};
+use super::failure::{ConnectionEnd, violation};
 use super::frontend::utf8;
-use super::tls::{Identity, Tls};
-use super::wire::Wire;
-use super::{Door, backend};
+use super::tls::{ServerCertificate, TlsSession};
+use super::wire::ClientSocket;
+use super::{FrontEndState, backend};
 
 /// Maximum size of a start-up packet: PostgreSQL's `MAX_STARTUP_PACKET_LENGTH`.
 const PACKET_BYTES_MAX: usize = 10_000;
@@ -31,34 +31,42 @@ const SECRET_BYTES_3_0: usize = 4;
 const SECRET_BYTES_3_2: usize = 32;
 
 /// A client that has completed its start-up.
-pub struct Admitted {
+pub struct AdmittedClient {
     pub session: Session,
-    pub registered: Registered,
+    pub registered: RegisteredConnection,
 }
 
 /// Performs the start-up. Returns `None` for a cancel request, which is handled here.
-pub async fn admit(door: &Arc<Door>, wire: &mut Wire, peer: SocketAddr) -> Result<Option<Admitted>, Ended> {
-    let _pending = door.admission.throttle.enter(peer.ip().to_canonical()).map_err(Ended::Fatal)?;
-    let talk = timeout(door.admission.login_timeout, talk(door, wire, peer));
+pub async fn admit(
+    front_end: &Arc<FrontEndState>,
+    wire: &mut ClientSocket,
+    peer: SocketAddr,
+) -> Result<Option<AdmittedClient>, ConnectionEnd> {
+    let _pending = front_end.admission.throttle.enter(peer.ip().to_canonical()).map_err(ConnectionEnd::Fatal)?;
+    let talk = timeout(front_end.admission.login_timeout, run_handshake(front_end, wire, peer));
     let (startup, permit) = tokio::select! {
-        () = door.closing.cancelled() => return Err(Ended::Fatal(going_down())),
-        talked = talk => match talked.map_err(|_| Ended::Closed)?? {
+        () = front_end.closing.cancelled() => return Err(ConnectionEnd::Fatal(shutdown_error())),
+        talked = talk => match talked.map_err(|_| ConnectionEnd::Closed)?? {
             Some(talked) => talked,
             None => return Ok(None),
         },
     };
-    enter(door, wire, peer, startup, &permit).map(Some).map_err(Ended::Fatal)
+    enter(front_end, wire, peer, startup, &permit).map(Some).map_err(ConnectionEnd::Fatal)
 }
 
 /// Everything that waits for the client: encryption, its first packet, its password.
-async fn talk(door: &Arc<Door>, wire: &mut Wire, peer: SocketAddr) -> Result<Option<(Startup, Permit)>, Ended> {
-    match negotiate(wire, door.admission.identity.as_ref()).await? {
-        Opening::Cancel { pid, secret } => {
-            cancel(door, &SignalSessionRequest { pid, terminates: false, secret: Some(secret) }).await;
+async fn run_handshake(
+    front_end: &Arc<FrontEndState>,
+    wire: &mut ClientSocket,
+    peer: SocketAddr,
+) -> Result<Option<(StartupPacket, SessionPermit)>, ConnectionEnd> {
+    match negotiate(wire, front_end.admission.identity.as_ref()).await? {
+        FirstPacket::Cancel { pid, secret } => {
+            cancel(front_end, &SignalSessionRequest { pid, terminates: false, secret: Some(secret) }).await;
             Ok(None)
         }
-        Opening::Startup(startup) => {
-            let permit = authorize(door, wire, peer, &startup.user, &startup.database).await?;
+        FirstPacket::Startup(startup) => {
+            let permit = authorize(front_end, wire, peer, &startup.user, &startup.database).await?;
             Ok(Some((startup, permit)))
         }
     }
@@ -66,23 +74,23 @@ async fn talk(door: &Arc<Door>, wire: &mut Wire, peer: SocketAddr) -> Result<Opt
 
 /// Cancels a statement here or on another access node, since a load balancer may have chosen this one. Returns when
 /// that node has answered: a request that is still on its way could cancel the connection's next statement.
-async fn cancel(door: &Door, request: &SignalSessionRequest) {
-    let activity = &door.context.activity;
+async fn cancel(front_end: &FrontEndState, request: &SignalSessionRequest) {
+    let activity = &front_end.context.activity;
     if activity.signal(request) {
-        door.counters.cancels.add(1);
+        front_end.counters.cancels.add(1);
     } else if let Some(peers) = &activity.peers {
         peers.signal(request).await;
     }
 }
 
 /// The first packet that does not ask for encryption.
-pub enum Opening {
+pub enum FirstPacket {
     Cancel { pid: i32, secret: Vec<u8> },
-    Startup(Startup),
+    Startup(StartupPacket),
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Startup {
+pub struct StartupPacket {
     version: u32,
     user: String,
     database: String,
@@ -93,7 +101,10 @@ pub struct Startup {
 }
 
 /// `identity`: the server's certificate; without one, requests for TLS are rejected.
-pub async fn negotiate(wire: &mut Wire, identity: Option<&Identity>) -> Result<Opening, Ended> {
+pub async fn negotiate(
+    wire: &mut ClientSocket,
+    identity: Option<&ServerCertificate>,
+) -> Result<FirstPacket, ConnectionEnd> {
     if let Some(identity) = identity
         && wire.begins_encrypted().await?
     {
@@ -103,23 +114,23 @@ pub async fn negotiate(wire: &mut Wire, identity: Option<&Identity>) -> Result<O
     let (mut ssl_asked, mut gss_asked) = (false, false);
     loop {
         let length = word(&wire.take_exact(4).await?) as usize;
-        if is_direct && !wire.tls().is_some_and(Tls::has_protocol) {
-            return Err(Ended::Fatal(violation("direct TLS needs the ALPN protocol \"postgresql\"")));
+        if is_direct && !wire.tls().is_some_and(TlsSession::has_protocol) {
+            return Err(ConnectionEnd::Fatal(violation("direct TLS needs the ALPN protocol \"postgresql\"")));
         }
         if !(8..=PACKET_BYTES_MAX).contains(&length) {
-            return Err(Ended::Fatal(violation("invalid length of startup packet")));
+            return Err(ConnectionEnd::Fatal(violation("invalid length of startup packet")));
         }
         let packet = wire.take_exact(length - 4).await?;
         let (code, body) = (word(&packet), &packet[4..]);
         match code {
             SSL_REQUEST if !ssl_asked => ssl_asked = true,
             GSS_REQUEST if !gss_asked => gss_asked = true,
-            CANCEL_REQUEST => return read_cancel(body).map_err(Ended::Fatal),
-            _ => return read_startup(code, body).map(Opening::Startup).map_err(Ended::Fatal),
+            CANCEL_REQUEST => return read_cancel(body).map_err(ConnectionEnd::Fatal),
+            _ => return read_startup(code, body).map(FirstPacket::Startup).map_err(ConnectionEnd::Fatal),
         }
         // Data that arrives before our answer could have been injected by an attacker.
         if wire.has_input() {
-            return Err(Ended::Fatal(violation("received unencrypted data after an encryption request")));
+            return Err(ConnectionEnd::Fatal(violation("received unencrypted data after an encryption request")));
         }
         match identity.filter(|_| code == SSL_REQUEST && wire.tls().is_none()) {
             Some(identity) => {
@@ -137,29 +148,29 @@ fn word(bytes: &[u8]) -> u32 {
     bytes.first_chunk::<4>().map_or(0, |word| u32::from_be_bytes(*word))
 }
 
-fn read_cancel(body: &[u8]) -> Result<Opening, SqlError> {
+fn read_cancel(body: &[u8]) -> Result<FirstPacket, SqlError> {
     match body.split_first_chunk::<4>() {
         Some((pid, secret)) if (4..=256).contains(&secret.len()) => {
-            Ok(Opening::Cancel { pid: i32::from_be_bytes(*pid), secret: secret.to_vec() })
+            Ok(FirstPacket::Cancel { pid: i32::from_be_bytes(*pid), secret: secret.to_vec() })
         }
         _ => Err(violation("invalid length of cancel request packet")),
     }
 }
 
-fn read_startup(version: u32, body: &[u8]) -> Result<Startup, SqlError> {
+fn read_startup(version: u32, body: &[u8]) -> Result<StartupPacket, SqlError> {
     if version >> 16 != 3 {
         let (major, minor) = (version >> 16, version & 0xffff);
         let message = format!("unsupported frontend protocol {major}.{minor}: server supports 3.0 to 3.2");
         return Err(SqlError::unsupported(message));
     }
-    let mut startup = Startup { version, ..Startup::default() };
+    let mut startup = StartupPacket { version, ..StartupPacket::default() };
     for (name, value) in pairs(body)? {
         match name {
             "user" => value.clone_into(&mut startup.user),
             "database" => value.clone_into(&mut startup.database),
             // PostgreSQL applies `options` first, wherever they are in the packet.
             "options" => startup.settings.insert(0, (name.to_owned(), value.to_owned())),
-            "replication" => refuse_replication(value)?,
+            "replication" => reject_replication(value)?,
             _ if name.starts_with("_pq_.") => startup.unknown.push(name.to_owned()),
             _ => startup.settings.push((name.to_owned(), value.to_owned())),
         }
@@ -190,7 +201,7 @@ fn pairs(body: &[u8]) -> Result<Vec<(&str, &str)>, SqlError> {
     }
 }
 
-fn refuse_replication(value: &str) -> Result<(), SqlError> {
+fn reject_replication(value: &str) -> Result<(), SqlError> {
     match value.to_ascii_lowercase().as_str() {
         "false" | "off" | "no" | "0" => Ok(()),
         _ => Err(SqlError::unsupported("replication connections are not supported")),
@@ -199,24 +210,28 @@ fn refuse_replication(value: &str) -> Result<(), SqlError> {
 
 /// Creates the client's session, and sends all messages that precede the first query.
 fn enter(
-    door: &Arc<Door>,
-    wire: &mut Wire,
+    front_end: &Arc<FrontEndState>,
+    wire: &mut ClientSocket,
     peer: SocketAddr,
-    startup: Startup,
-    permit: &Permit,
-) -> Result<Admitted, SqlError> {
-    if door.counters.connections_open.get() >= door.connections_max as u64 {
+    startup: StartupPacket,
+    permit: &SessionPermit,
+) -> Result<AdmittedClient, SqlError> {
+    if front_end.counters.connections_open.get() >= front_end.connections_max as u64 {
         return Err(too_many());
     }
     debug!(%peer, user = startup.user, database = startup.database, "client connected");
-    let Startup { version, settings, unknown, .. } = startup;
-    let mut session = permit.open(&door.context, settings)?;
+    let StartupPacket { version, settings, unknown, .. } = startup;
+    let mut session = permit.open(&front_end.context, settings)?;
     let granted = grant_version(version);
     let secret_bytes = if granted == VERSION_3_0 { SECRET_BYTES_3_0 } else { SECRET_BYTES_3_2 };
-    let registered = door.registry.register(secret_bytes);
+    let registered = front_end.registry.register(secret_bytes);
     session.identify(registered.pid, peer);
-    session.attach_link(registered.link(wire.tls().map(Tls::encryption)));
-    session.describe_server(wire.socket().local_addr().ok(), door.admission.identity.is_some(), door.connections_max);
+    session.attach_link(registered.link(wire.tls().map(TlsSession::encryption)));
+    session.describe_server(
+        wire.socket().local_addr().ok(),
+        front_end.admission.identity.is_some(),
+        front_end.connections_max,
+    );
 
     let output = wire.output();
     if granted != version || !unknown.is_empty() {
@@ -227,7 +242,7 @@ fn enter(
         backend::parameter_status(output, &name, &value);
     }
     backend::backend_key(output, registered.pid, &registered.secret);
-    Ok(Admitted { session, registered })
+    Ok(AdmittedClient { session, registered })
 }
 
 /// The protocol version for a client that asks for `asked` (3.x). Version 3.1 never existed, and there are none after
@@ -240,7 +255,7 @@ pub fn too_many() -> SqlError {
     SqlError::new(TOO_MANY_CONNECTIONS, "sorry, too many clients already")
 }
 
-fn going_down() -> SqlError {
+fn shutdown_error() -> SqlError {
     SqlError::new(CANNOT_CONNECT_NOW, "the database system is shutting down")
 }
 
@@ -248,7 +263,7 @@ fn going_down() -> SqlError {
 mod tests {
     use super::*;
 
-    fn refused(version: u32, body: &[u8]) -> (String, String) {
+    fn rejected(version: u32, body: &[u8]) -> (String, String) {
         let error = read_startup(version, body).unwrap_err();
         (error.sqlstate, error.message)
     }
@@ -272,14 +287,14 @@ mod tests {
 
     #[test]
     fn bad_startup_packets_are_rejected() {
-        assert_eq!(refused(2 << 16, b"\0").0, "0A000");
-        assert_eq!(refused(SSL_REQUEST, b"").1, "unsupported frontend protocol 1234.5679: server supports 3.0 to 3.2");
+        assert_eq!(rejected(2 << 16, b"\0").0, "0A000");
+        assert_eq!(rejected(SSL_REQUEST, b"").1, "unsupported frontend protocol 1234.5679: server supports 3.0 to 3.2");
         for body in [&b""[..], b"user", b"user\0", b"user\0meridian", b"user\0meridian\0", b"\0\0", b"user\0\0\0\0x"] {
-            assert_eq!(refused(VERSION_3_0, body).0, "08P01", "{body:?}");
+            assert_eq!(rejected(VERSION_3_0, body).0, "08P01", "{body:?}");
         }
-        assert_eq!(refused(VERSION_3_0, b"\0").0, "28000");
-        assert_eq!(refused(VERSION_3_0, b"user\0a\0replication\0database\0\0").0, "0A000");
-        assert_eq!(refused(VERSION_3_0, b"user\0\xff\0\0").0, "22021");
+        assert_eq!(rejected(VERSION_3_0, b"\0").0, "28000");
+        assert_eq!(rejected(VERSION_3_0, b"user\0a\0replication\0database\0\0").0, "0A000");
+        assert_eq!(rejected(VERSION_3_0, b"user\0\xff\0\0").0, "22021");
     }
 
     #[test]
@@ -290,7 +305,9 @@ mod tests {
 
     #[test]
     fn a_cancel_request_has_a_pid_and_a_secret() {
-        assert!(matches!(read_cancel(b"\0\0\0\x05abcd"), Ok(Opening::Cancel { pid: 5, secret }) if secret == b"abcd"));
+        assert!(
+            matches!(read_cancel(b"\0\0\0\x05abcd"), Ok(FirstPacket::Cancel { pid: 5, secret }) if secret == b"abcd")
+        );
         assert!(read_cancel(b"\0\0\0\x05abc").is_err());
         assert!(read_cancel(&[0; 261]).is_err());
     }

@@ -21,7 +21,7 @@ const FORGIVEN_AFTER: Duration = Duration::from_secs(60);
 const ADDRESSES_MAX: usize = 10_000;
 
 #[derive(Debug)]
-pub struct Throttle {
+pub struct LoginThrottle {
     pending_max: usize,
     pending: Mutex<HashMap<IpAddr, usize>>,
     failures: Mutex<HashMap<IpAddr, Failures>>,
@@ -31,43 +31,43 @@ pub struct Throttle {
 struct Failures {
     count: u32,
     last: Instant,
-    turn: Instant,
+    attempt_at: Instant,
 }
 
 /// An unfinished login, counted until this is dropped.
-pub struct Pending<'a>(&'a Throttle, IpAddr);
+pub struct PendingLogin<'a>(&'a LoginThrottle, IpAddr);
 
-impl Throttle {
+impl LoginThrottle {
     pub fn new(pending_max: usize) -> Self {
         Self { pending_max, pending: Mutex::default(), failures: Mutex::default() }
     }
 
-    pub fn enter(&self, address: IpAddr) -> Result<Pending<'_>, SqlError> {
+    pub fn enter(&self, address: IpAddr) -> Result<PendingLogin<'_>, SqlError> {
         let mut pending = lock(&self.pending);
         let count = pending.entry(address).or_default();
         if *count >= self.pending_max {
             return Err(too_many(address));
         }
         *count += 1;
-        Ok(Pending(self, address))
+        Ok(PendingLogin(self, address))
     }
 
     /// Waits until the next password of an address may be checked.
     pub async fn pace(&self, address: IpAddr) -> Result<(), SqlError> {
-        if let Some(turn) = self.take_turn(address, Instant::now())? {
+        if let Some(turn) = self.schedule_attempt(address, Instant::now())? {
             tokio::time::sleep_until(turn).await;
         }
         Ok(())
     }
 
-    fn take_turn(&self, address: IpAddr, now: Instant) -> Result<Option<Instant>, SqlError> {
+    fn schedule_attempt(&self, address: IpAddr, now: Instant) -> Result<Option<Instant>, SqlError> {
         let mut all = lock(&self.failures);
         match all.get_mut(&address).filter(|of| of.count >= FAILURES_FREE && now < of.last + FORGIVEN_AFTER) {
             None => Ok(None),
-            Some(failures) if failures.turn >= now + WAIT_MAX => Err(too_many(address)),
+            Some(failures) if failures.attempt_at >= now + WAIT_MAX => Err(too_many(address)),
             Some(failures) => {
-                failures.turn = failures.turn.max(now) + PACE;
-                Ok(Some(failures.turn))
+                failures.attempt_at = failures.attempt_at.max(now) + PACE;
+                Ok(Some(failures.attempt_at))
             }
         }
     }
@@ -76,13 +76,13 @@ impl Throttle {
         let mut all = lock(&self.failures);
         all.retain(|_, failures| now < failures.last + FORGIVEN_AFTER);
         if all.len() < ADDRESSES_MAX || all.contains_key(&address) {
-            let failures = all.entry(address).or_insert(Failures { count: 0, last: now, turn: now });
+            let failures = all.entry(address).or_insert(Failures { count: 0, last: now, attempt_at: now });
             (failures.count, failures.last) = (failures.count.saturating_add(1), now);
         }
     }
 }
 
-impl Drop for Pending<'_> {
+impl Drop for PendingLogin<'_> {
     fn drop(&mut self) {
         let mut pending = lock(&self.0.pending);
         if let Some(count @ 2..) = pending.remove(&self.1) {
@@ -105,17 +105,17 @@ mod tests {
 
     #[test]
     fn wrong_passwords_slow_down_their_address_for_a_while() {
-        let (throttle, now) = (Throttle::new(1), Instant::now());
+        let (throttle, now) = (LoginThrottle::new(1), Instant::now());
         let (guesser, other) = (IpAddr::from([127, 0, 0, 2]), IpAddr::from([127, 0, 0, 3]));
         for _ in 0..FAILURES_FREE {
-            assert_eq!(throttle.take_turn(guesser, now), Ok(None));
+            assert_eq!(throttle.schedule_attempt(guesser, now), Ok(None));
             throttle.note_failure(guesser, now);
         }
         for place in 1..=50 {
-            assert_eq!(throttle.take_turn(guesser, now), Ok(Some(now + PACE * place)));
+            assert_eq!(throttle.schedule_attempt(guesser, now), Ok(Some(now + PACE * place)));
         }
-        assert_eq!(throttle.take_turn(guesser, now).unwrap_err().sqlstate, "53300");
-        assert_eq!(throttle.take_turn(other, now), Ok(None));
-        assert_eq!(throttle.take_turn(guesser, now + FORGIVEN_AFTER), Ok(None));
+        assert_eq!(throttle.schedule_attempt(guesser, now).unwrap_err().sqlstate, "53300");
+        assert_eq!(throttle.schedule_attempt(other, now), Ok(None));
+        assert_eq!(throttle.schedule_attempt(guesser, now + FORGIVEN_AFTER), Ok(None));
     }
 }

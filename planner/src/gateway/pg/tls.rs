@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use bytes::{BufMut, BytesMut};
 use meridian_cluster::credentials::{peer_of, read_authority, read_chain, read_key, revocations_of, unusable};
-use meridian_cluster::reloaded::Reloaded;
-use meridian_cluster::subject::Holder;
-use meridian_cluster::watched::{Verifier, Watch};
+use meridian_cluster::reloaded::ReloadableValue;
+use meridian_cluster::subject::SubjectKind;
+use meridian_cluster::watched::{PeerVerifier, RevocationWatch};
 use meridian_proto::wire::SessionEncryption;
 use ring::digest;
 use rustls::pki_types::CertificateDer;
@@ -26,17 +26,17 @@ pub const HANDSHAKE: u8 = 0x16;
 
 /// Certificate and key of the server.
 #[derive(Clone, Debug)]
-pub struct Identity(Arc<Reloaded<Loaded>>);
+pub struct ServerCertificate(Arc<ReloadableValue<LoadedCertificate>>);
 
 #[derive(Clone, Debug)]
-struct Loaded {
+struct LoadedCertificate {
     config: Arc<ServerConfig>,
-    verifier: Verifier,
+    verifier: PeerVerifier,
     /// Hash of the certificate for channel binding (RFC 5929, `tls-server-end-point`).
     binding: Arc<Vec<u8>>,
 }
 
-impl Identity {
+impl ServerCertificate {
     /// With an `authority`, clients are asked for a certificate from it.
     ///
     /// # Errors
@@ -48,7 +48,7 @@ impl Identity {
             .cloned()
             .chain(authority.as_deref().map(revocations_of))
             .collect();
-        Ok(Self(Arc::new(Reloaded::open(files, move || load(&certificate, &key, authority.as_deref()))?)))
+        Ok(Self(Arc::new(ReloadableValue::open(files, move || load(&certificate, &key, authority.as_deref()))?)))
     }
 
     /// A copy for another port, which sets its own protocols.
@@ -57,17 +57,17 @@ impl Identity {
     }
 
     /// Watches for the revocation of a connected client's certificate.
-    pub fn watch(&self, connection: &CommonState) -> Watch {
+    pub fn watch(&self, connection: &CommonState) -> RevocationWatch {
         let identity = self.clone();
-        Watch::new(connection, move || identity.current().verifier)
+        RevocationWatch::new(connection, move || identity.current().verifier)
     }
 
-    fn current(&self) -> Loaded {
-        Loaded::clone(&self.0.current())
+    fn current(&self) -> LoadedCertificate {
+        LoadedCertificate::clone(&self.0.current())
     }
 }
 
-fn load(certificate: &Path, key: &Path, authority: Option<&Path>) -> Result<Loaded, String> {
+fn load(certificate: &Path, key: &Path, authority: Option<&Path>) -> Result<LoadedCertificate, String> {
     let chain = read_chain(certificate)?;
     let binding = Arc::new(binding(&chain[0]));
     let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -87,12 +87,12 @@ fn load(certificate: &Path, key: &Path, authority: Option<&Path>) -> Result<Load
     config.alpn_protocols = vec![ALPN.to_vec()];
     // A resumed session would outlive the client's certificate.
     config.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
-    Ok(Loaded { config: Arc::new(config), verifier, binding })
+    Ok(LoadedCertificate { config: Arc::new(config), verifier, binding })
 }
 
 /// The role that a client's verified certificate names. The certificate of a node names no role.
 pub fn certified_role(connection: &CommonState) -> Option<String> {
-    peer_of(connection).ok().filter(|subject| subject.holder == Holder::Client).map(|subject| subject.name)
+    peer_of(connection).ok().filter(|subject| subject.kind == SubjectKind::Client).map(|subject| subject.name)
 }
 
 pub fn encryption(connection: &CommonState) -> SessionEncryption {
@@ -117,14 +117,14 @@ fn binding(certificate: &CertificateDer) -> Vec<u8> {
 }
 
 /// The encrypted side of a connection.
-pub struct Tls {
+pub struct TlsSession {
     connection: Box<ServerConnection>,
     binding: Arc<Vec<u8>>,
 }
 
-impl Tls {
-    pub fn new(identity: &Identity) -> io::Result<Self> {
-        let Loaded { config, binding, .. } = identity.current();
+impl TlsSession {
+    pub fn new(identity: &ServerCertificate) -> io::Result<Self> {
+        let LoadedCertificate { config, binding, .. } = identity.current();
         let connection = ServerConnection::new(config).map_err(io::Error::other)?;
         Ok(Self { connection: Box::new(connection), binding })
     }

@@ -12,14 +12,14 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::admission::Admission;
-use super::budget::Budget;
-use super::failure::Ended;
-use super::startup::{Opening, negotiate};
-use super::tls::Identity;
-use super::wire::Wire;
-use super::{ACCEPT_PAUSE, farewell};
-use crate::gateway::counters::Counters;
+use super::admission::LoginChecks;
+use super::budget::MessageBudget;
+use super::failure::ConnectionEnd;
+use super::startup::{FirstPacket, negotiate};
+use super::tls::ServerCertificate;
+use super::wire::ClientSocket;
+use super::{ACCEPT_PAUSE, close_with_error};
+use crate::gateway::counters::GatewayCounters;
 
 /// Number of clients that are answered at the same time. Further ones wait in the kernel.
 const CLIENTS_MAX: usize = 64;
@@ -28,7 +28,7 @@ const CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Answers clients until the gateway takes over the listener.
 pub struct WaitingRoom {
-    admission: Admission,
+    admission: LoginChecks,
     closing: DropGuard,
     answering: JoinHandle<TcpListener>,
 }
@@ -38,7 +38,7 @@ impl WaitingRoom {
     #[must_use]
     pub fn open(
         listener: TcpListener,
-        admission: Admission,
+        admission: LoginChecks,
         reason: impl Fn() -> String + Send + Sync + 'static,
     ) -> Self {
         let closing = CancellationToken::new();
@@ -51,7 +51,7 @@ impl WaitingRoom {
     ///
     /// # Errors
     /// If the task that answered clients has failed.
-    pub async fn close(self) -> io::Result<(TcpListener, Admission)> {
+    pub async fn close(self) -> io::Result<(TcpListener, LoginChecks)> {
         drop(self.closing);
         Ok((self.answering.await.map_err(io::Error::other)?, self.admission))
     }
@@ -59,7 +59,7 @@ impl WaitingRoom {
 
 async fn answer_all<R>(
     listener: TcpListener,
-    identity: Option<Identity>,
+    identity: Option<ServerCertificate>,
     reason: Arc<R>,
     closing: CancellationToken,
 ) -> TcpListener
@@ -86,14 +86,14 @@ where
     listener
 }
 
-async fn answer(client: TcpStream, identity: Option<Identity>, reason: impl Fn() -> String) {
-    let mut wire = Wire::new(client, Arc::new(Counters::default()), Arc::new(Budget::new(0)));
+async fn answer(client: TcpStream, identity: Option<ServerCertificate>, reason: impl Fn() -> String) {
+    let mut wire = ClientSocket::new(client, Arc::new(GatewayCounters::default()), Arc::new(MessageBudget::new(0)));
     let refusal = match timeout(CLIENT_TIMEOUT, negotiate(&mut wire, identity.as_ref())).await {
-        Ok(Ok(Opening::Startup(_))) => starting_up().with_detail(reason()),
-        Ok(Err(Ended::Fatal(error))) => error,
-        Ok(Ok(Opening::Cancel { .. }) | Err(Ended::Closed)) | Err(_) => return,
+        Ok(Ok(FirstPacket::Startup(_))) => starting_up().with_detail(reason()),
+        Ok(Err(ConnectionEnd::Fatal(error))) => error,
+        Ok(Ok(FirstPacket::Cancel { .. }) | Err(ConnectionEnd::Closed)) | Err(_) => return,
     };
-    farewell(&mut wire, &refusal).await;
+    close_with_error(&mut wire, &refusal).await;
 }
 
 fn starting_up() -> SqlError {
@@ -110,7 +110,7 @@ mod tests {
     async fn clients_get_the_wait_reason_until_the_gateway_starts() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let room = WaitingRoom::open(listener, Admission::load(Default::default()).unwrap(), || {
+        let room = WaitingRoom::open(listener, LoginChecks::load(Default::default()).unwrap(), || {
             "waiting for a cluster".to_owned()
         });
         let body = b"\0\x03\0\0user\0meridian\0\0";

@@ -7,19 +7,19 @@ use std::mem;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use meridian_pgtypes::Encoding;
+use meridian_pgtypes::TextEncoding;
 use meridian_planner_base::error::SqlError;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::time::timeout;
 
-use super::budget::{Budget, Held, SHARE_BYTES, STALL_MAX};
-use super::failure::{Ended, violation};
-use super::frontend::{Frame, HEAD_BYTES, Head};
+use super::budget::{MessageBudget, MessageReservation, SHARE_BYTES, STALL_MAX};
+use super::failure::{ConnectionEnd, violation};
+use super::frontend::{HEAD_BYTES, MessageFrame, PgMessageHeader};
 use super::recode::recode;
-use super::tls::{HANDSHAKE, Identity, Tls};
-use crate::gateway::counters::Counters;
+use super::tls::{HANDSHAKE, ServerCertificate, TlsSession};
+use crate::gateway::counters::GatewayCounters;
 
 /// Maximum size of a read.
 const READ_BYTES: usize = 64 << 10;
@@ -35,30 +35,30 @@ const OUTPUT_BYTES_MAX: usize = 1 << 20;
 /// Maximum size of requests that are read while a statement runs. Further ones wait in the kernel.
 const READ_AHEAD_BYTES_MAX: usize = SHARE_BYTES;
 
-pub struct Wire {
+pub struct ClientSocket {
     reader: OwnedReadHalf,
     writer: OwnedWriteHalf,
     /// Set once the client has asked for TLS.
-    tls: Option<Tls>,
+    tls: Option<TlsSession>,
     input: BytesMut,
     output: BytesMut,
     /// Size of the output at which it is sent.
     output_enough: usize,
     /// Encoding of the client. The first `encoded` bytes of the output are already converted to it.
-    encoding: Encoding,
+    encoding: TextEncoding,
     encoded: usize,
     /// Number of bytes of the current message that are still to be consumed piece by piece. This applies to CopyData
     /// and to skipped messages.
     rest: usize,
-    budget: Arc<Budget>,
+    budget: Arc<MessageBudget>,
     /// Memory that the incoming message has taken from the budget.
-    held: Held,
+    reservation: MessageReservation,
     /// Whether the client has closed its side, or the socket has failed.
     closed: bool,
-    counters: Arc<Counters>,
+    counters: Arc<GatewayCounters>,
 }
 
-/// The result of [`Wire::take_copy`].
+/// The result of [`ClientSocket::take_copy`].
 #[derive(Debug, PartialEq, Eq)]
 pub enum CopyStep {
     /// The block is full.
@@ -71,8 +71,8 @@ pub enum CopyStep {
     Failed(String),
 }
 
-impl Wire {
-    pub fn new(stream: TcpStream, counters: Arc<Counters>, budget: Arc<Budget>) -> Self {
+impl ClientSocket {
+    pub fn new(stream: TcpStream, counters: Arc<GatewayCounters>, budget: Arc<MessageBudget>) -> Self {
         let (reader, writer) = stream.into_split();
         Self {
             reader,
@@ -81,11 +81,11 @@ impl Wire {
             input: BytesMut::with_capacity(IDLE_BYTES),
             output: BytesMut::with_capacity(IDLE_BYTES),
             output_enough: OUTPUT_BYTES_MIN,
-            encoding: Encoding::Utf8,
+            encoding: TextEncoding::Utf8,
             encoded: 0,
             rest: 0,
             budget,
-            held: Held::default(),
+            reservation: MessageReservation::default(),
             closed: false,
             counters,
         }
@@ -97,12 +97,12 @@ impl Wire {
     }
 
     /// The character encoding of the client's strings.
-    pub fn encoding(&self) -> Encoding {
+    pub fn encoding(&self) -> TextEncoding {
         self.encoding
     }
 
     /// Changes the encoding for all later messages.
-    pub fn set_encoding(&mut self, encoding: Encoding) {
+    pub fn set_encoding(&mut self, encoding: TextEncoding) {
         self.encode_output();
         self.encoding = encoding;
     }
@@ -122,16 +122,16 @@ impl Wire {
 
     /// The next message. CopyData is skipped, since outside of COPY it belongs to a COPY that failed earlier on our
     /// side. The output is sent before waiting. Fails with `Closed` at the end of the stream.
-    pub async fn next_frame(&mut self) -> Result<Frame, Ended> {
+    pub async fn next_frame(&mut self) -> Result<MessageFrame, ConnectionEnd> {
         loop {
             self.skip_rest();
             // If a part of a message is left to skip, the input is empty here.
-            match Head::peek(&self.input).map_err(Ended::Fatal)? {
-                Some(head) if head.kind == b'd' => self.pass_over(head),
+            match PgMessageHeader::peek(&self.input).map_err(ConnectionEnd::Fatal)? {
+                Some(head) if head.kind == b'd' => self.skip_message(head),
                 Some(head) if self.input.len() >= head.message_bytes() => return Ok(self.cut(head)),
                 Some(head) => {
                     if let Some(refusal) = self.fill_message(head).await? {
-                        return Ok(self.refuse(head, refusal));
+                        return Ok(self.reject(head, refusal));
                     }
                 }
                 None => {
@@ -144,7 +144,7 @@ impl Wire {
     }
 
     /// Reads more of an incomplete message. Returns an error for the client if there is no memory for it.
-    async fn fill_message(&mut self, head: Head) -> Result<Option<SqlError>, Ended> {
+    async fn fill_message(&mut self, head: PgMessageHeader) -> Result<Option<SqlError>, ConnectionEnd> {
         self.flush().await?;
         if let Err(refusal) = self.hold(head).await {
             return Ok(Some(refusal));
@@ -153,7 +153,9 @@ impl Wire {
         loop {
             match timeout(STALL_MAX, self.fill_upto(length_next)).await {
                 Ok(filled) => return filled.map(|()| None),
-                Err(_) if !self.held.is_empty() && self.budget.is_awaited() => return Ok(Some(self.budget.used_up())),
+                Err(_) if !self.reservation.is_empty() && self.budget.is_awaited() => {
+                    return Ok(Some(self.budget.exhausted()));
+                }
                 Err(_) => {}
             }
         }
@@ -162,18 +164,18 @@ impl Wire {
     /// Takes memory for a message when more of it has arrived than the connection's share. An announced length alone
     /// takes nothing. The memory is taken at once for the whole message: messages with a part each could wait for one
     /// another forever.
-    async fn hold(&mut self, head: Head) -> Result<(), SqlError> {
+    async fn hold(&mut self, head: PgMessageHeader) -> Result<(), SqlError> {
         self.budget.check(head.message_bytes())?;
         if self.input.len() < SHARE_BYTES {
             return Ok(());
         }
-        self.budget.cover(&mut self.held, head.message_bytes() - SHARE_BYTES).await?;
+        self.budget.cover(&mut self.reservation, head.message_bytes() - SHARE_BYTES).await?;
         // Reserved at once. Otherwise the buffer would be copied and doubled repeatedly while it grows.
         self.input.reserve(head.message_bytes() - self.input.len() + READ_BYTES);
         Ok(())
     }
 
-    async fn fill_upto(&mut self, length: usize) -> Result<(), Ended> {
+    async fn fill_upto(&mut self, length: usize) -> Result<(), ConnectionEnd> {
         while self.input.len() < length {
             self.fill_or_close(READ_BYTES).await?;
         }
@@ -196,7 +198,7 @@ impl Wire {
     }
 
     /// Reads `count` bytes during the start-up, whose packets have no kind.
-    pub async fn take_exact(&mut self, count: usize) -> Result<Bytes, Ended> {
+    pub async fn take_exact(&mut self, count: usize) -> Result<Bytes, ConnectionEnd> {
         while self.input.len() < count {
             self.flush().await?;
             self.fill_or_close(IDLE_BYTES).await?;
@@ -209,21 +211,31 @@ impl Wire {
         !self.input.is_empty()
     }
 
-    fn cut(&mut self, head: Head) -> Frame {
+    fn cut(&mut self, head: PgMessageHeader) -> MessageFrame {
         let mut message = self.input.split_to(head.message_bytes());
         message.advance(HEAD_BYTES);
-        Frame { kind: head.kind, body: message.freeze(), refusal: None, held: mem::take(&mut self.held) }
+        MessageFrame {
+            kind: head.kind,
+            body: message.freeze(),
+            rejection: None,
+            reservation: mem::take(&mut self.reservation),
+        }
     }
 
     /// Skips a message for which there is no memory. Its remaining bytes are discarded as they arrive.
-    fn refuse(&mut self, head: Head, refusal: SqlError) -> Frame {
-        self.pass_over(head);
+    fn reject(&mut self, head: PgMessageHeader, refusal: SqlError) -> MessageFrame {
+        self.skip_message(head);
         self.skip_rest();
-        self.held = Held::default();
-        Frame { kind: head.kind, body: Bytes::new(), refusal: Some(refusal), held: Held::default() }
+        self.reservation = MessageReservation::default();
+        MessageFrame {
+            kind: head.kind,
+            body: Bytes::new(),
+            rejection: Some(refusal),
+            reservation: MessageReservation::default(),
+        }
     }
 
-    fn pass_over(&mut self, head: Head) {
+    fn skip_message(&mut self, head: PgMessageHeader) {
         self.input.advance(HEAD_BYTES);
         self.rest = head.body_bytes;
     }
@@ -236,7 +248,7 @@ impl Wire {
 
     /// Moves received COPY data to `block`, until that has `block_bytes_max` bytes. Skips other messages that clients
     /// may send during a COPY. Fails for all others.
-    pub fn take_copy(&mut self, block: &mut BytesMut, block_bytes_max: usize) -> Result<CopyStep, Ended> {
+    pub fn take_copy(&mut self, block: &mut BytesMut, block_bytes_max: usize) -> Result<CopyStep, ConnectionEnd> {
         loop {
             let room = block_bytes_max.saturating_sub(block.len());
             let taken = self.rest.min(self.input.len()).min(room);
@@ -248,7 +260,7 @@ impl Wire {
             }
             let Some(head) = self.copy_head()? else { return Ok(CopyStep::Empty) };
             if head.kind == b'd' {
-                self.pass_over(head);
+                self.skip_message(head);
                 continue;
             }
             if self.input.len() < head.message_bytes() {
@@ -257,7 +269,7 @@ impl Wire {
             let frame = self.cut(head);
             match head.kind {
                 b'c' => return Ok(CopyStep::Done),
-                b'f' => return Ok(CopyStep::Failed(frame.copy_fail_reason().map_err(Ended::Fatal)?)),
+                b'f' => return Ok(CopyStep::Failed(frame.copy_fail_reason().map_err(ConnectionEnd::Fatal)?)),
                 // Flush and Sync are ignored: libpq sends its Sync before it knows that the statement is a COPY.
                 _ => {}
             }
@@ -265,21 +277,21 @@ impl Wire {
     }
 
     /// The head of the next message, which must be of a kind that is allowed during a COPY.
-    fn copy_head(&self) -> Result<Option<Head>, Ended> {
+    fn copy_head(&self) -> Result<Option<PgMessageHeader>, ConnectionEnd> {
         if let Some(&kind) = self.input.first()
             && !matches!(kind, b'd' | b'c' | b'f' | b'H' | b'S')
         {
             let message = format!("unexpected message type 0x{kind:02X} during COPY from stdin");
-            return Err(Ended::Fatal(violation(message)));
+            return Err(ConnectionEnd::Fatal(violation(message)));
         }
-        Head::peek(&self.input).map_err(Ended::Fatal)
+        PgMessageHeader::peek(&self.input).map_err(ConnectionEnd::Fatal)
     }
 
     /// Reads the available data, at least one byte. Fails with `Closed` at the end of the stream.
-    pub async fn fill_or_close(&mut self, bytes_max: usize) -> Result<(), Ended> {
+    pub async fn fill_or_close(&mut self, bytes_max: usize) -> Result<(), ConnectionEnd> {
         if self.closed || self.fill(bytes_max).await? == 0 {
             self.closed = true;
-            return Err(Ended::Closed);
+            return Err(ConnectionEnd::Closed);
         }
         Ok(())
     }
@@ -330,18 +342,18 @@ impl Wire {
     }
 
     /// Speaks TLS from the next byte on.
-    pub fn encrypt(&mut self, identity: &Identity) -> io::Result<()> {
-        self.tls = Some(Tls::new(identity)?);
+    pub fn encrypt(&mut self, identity: &ServerCertificate) -> io::Result<()> {
+        self.tls = Some(TlsSession::new(identity)?);
         Ok(())
     }
 
     /// The connection's TLS, if it is encrypted.
-    pub fn tls(&self) -> Option<&Tls> {
+    pub fn tls(&self) -> Option<&TlsSession> {
         self.tls.as_ref()
     }
 
     /// Whether the client begins with TLS itself instead of a request for it.
-    pub async fn begins_encrypted(&mut self) -> Result<bool, Ended> {
+    pub async fn begins_encrypted(&mut self) -> Result<bool, ConnectionEnd> {
         self.reader.readable().await?;
         let mut first = [0];
         Ok(matches!(self.reader.peek(&mut first).await, Ok(1)) && first[0] == HANDSHAKE)
@@ -440,11 +452,11 @@ mod tests {
     use super::*;
 
     /// A wire, and the client's end of its connection.
-    async fn pair() -> (Wire, TcpStream) {
+    async fn pair() -> (ClientSocket, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (server, _) = listener.accept().await.unwrap();
-        (Wire::new(server, Arc::default(), Arc::new(Budget::new(BUDGET_BYTES))), client)
+        (ClientSocket::new(server, Arc::default(), Arc::new(MessageBudget::new(BUDGET_BYTES))), client)
     }
 
     const BUDGET_BYTES: usize = 1 << 20;
@@ -495,7 +507,7 @@ mod tests {
         assert_eq!((first.kind, &first.body[..]), (b'Q', &b"SELECT 1\0"[..]));
         assert_eq!(wire.next_frame().await.unwrap().kind, b'S');
         drop(sender.await.unwrap());
-        assert!(matches!(wire.next_frame().await, Err(Ended::Closed)));
+        assert!(matches!(wire.next_frame().await, Err(ConnectionEnd::Closed)));
     }
 
     #[tokio::test]
@@ -520,7 +532,7 @@ mod tests {
             client
         });
         let refused = wire.next_frame().await.unwrap();
-        assert_eq!((refused.kind, refused.request(Encoding::Utf8).unwrap_err().sqlstate.as_str()), (b'Q', "53200"));
+        assert_eq!((refused.kind, refused.request(TextEncoding::Utf8).unwrap_err().sqlstate.as_str()), (b'Q', "53200"));
         assert_eq!(wire.next_frame().await.unwrap().kind, b'S');
         assert!(wire.input.capacity() < 1 << 20, "{}", wire.input.capacity());
         drop(sender.await.unwrap());
@@ -534,7 +546,7 @@ mod tests {
             client
         });
         let frame = wire.next_frame().await.unwrap();
-        let mut other = Held::default();
+        let mut other = MessageReservation::default();
         assert!(timeout(STALL_MAX / 100, wire.budget.cover(&mut other, BUDGET_BYTES)).await.is_err());
         drop(frame);
         wire.budget.cover(&mut other, BUDGET_BYTES).await.unwrap();
@@ -546,7 +558,7 @@ mod tests {
         let (mut wire, mut client) = pair().await;
         client.write_all(b"Q\0\0\0\x20SELECT").await.unwrap();
         drop(client);
-        assert!(matches!(wire.next_frame().await, Err(Ended::Closed)));
+        assert!(matches!(wire.next_frame().await, Err(ConnectionEnd::Closed)));
     }
 
     #[tokio::test]
@@ -586,7 +598,7 @@ mod tests {
         let (mut wire, mut client) = pair().await;
         client.write_all(&message(b'Q', b"SELECT 1\0")).await.unwrap();
         wire.fill_or_close(16).await.unwrap();
-        let Err(Ended::Fatal(error)) = wire.take_copy(&mut BytesMut::new(), 64) else { panic!("accepted") };
+        let Err(ConnectionEnd::Fatal(error)) = wire.take_copy(&mut BytesMut::new(), 64) else { panic!("accepted") };
         assert_eq!(error.message, "unexpected message type 0x51 during COPY from stdin");
     }
 
@@ -598,6 +610,6 @@ mod tests {
         wire.watch().await;
         assert!(wire.is_closed());
         assert_eq!(wire.next_frame().await.unwrap().kind, b'S');
-        assert!(matches!(wire.next_frame().await, Err(Ended::Closed)));
+        assert!(matches!(wire.next_frame().await, Err(ConnectionEnd::Closed)));
     }
 }

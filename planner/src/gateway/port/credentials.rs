@@ -10,7 +10,7 @@ use meridian_proto::role::BOOTSTRAP_NAME;
 use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, INVALID_AUTHORIZATION_SPECIFICATION, INVALID_CATALOG_NAME};
 
 use crate::gateway::http::parameter;
-use crate::gateway::pg::Destination;
+use crate::gateway::pg::RequestedDatabase;
 
 /// Any web page can make a browser post to its own machine, whose clients are trusted by default.
 pub fn check_not_from_page(head: &Parts) -> Result<(), SqlError> {
@@ -36,7 +36,7 @@ pub fn credentials(head: &Parts) -> Result<(String, String), SqlError> {
 }
 
 /// gRPC allows only ASCII in a header, unless its name ends in `-bin` and its value is in Base64.
-pub fn destination(head: &Parts) -> Result<Destination, SqlError> {
+pub fn destination(head: &Parts) -> Result<RequestedDatabase, SqlError> {
     let bytes = match (head.headers.get("database-bin"), head.headers.get("database")) {
         (Some(encoded), _) => {
             Some(encoded.to_str().ok().and_then(|text| STANDARD_NO_PAD.decode(text.trim_end_matches('=')).ok()))
@@ -48,8 +48,8 @@ pub fn destination(head: &Parts) -> Result<Destination, SqlError> {
         bytes.map(|bytes| bytes.and_then(|bytes| String::from_utf8(bytes).ok()).ok_or_else(invalid)).transpose()?;
     let given = |name| parameter(&head.uri, name).filter(|value| !value.is_empty());
     Ok(match (header.or_else(|| given("database")), given("db").or_else(|| given("bucket"))) {
-        (None, Some(bucket)) => Destination::Bucket(bucket),
-        (name, _) => Destination::Named(name.unwrap_or_else(|| MAIN_NAME.to_owned())),
+        (None, Some(bucket)) => RequestedDatabase::Bucket(bucket),
+        (name, _) => RequestedDatabase::Named(name.unwrap_or_else(|| MAIN_NAME.to_owned())),
     })
 }
 

@@ -7,10 +7,10 @@ use tokio_util::sync::CancellationToken;
 
 /// The open connections of a port.
 #[derive(Default)]
-pub struct Connections(Vec<Weak<Usage>>);
+pub struct PortConnections(Vec<Weak<ConnectionUsage>>);
 
 /// The requests of one connection.
-pub struct Usage {
+pub struct ConnectionUsage {
     /// The signal to take no further requests, and to close after the running ones.
     pub closing: CancellationToken,
     state: Mutex<State>,
@@ -24,14 +24,14 @@ struct State {
 }
 
 /// A request that is not answered yet.
-pub struct Running(Arc<Usage>);
+pub struct InFlightRequest(Arc<ConnectionUsage>);
 
-impl Connections {
-    pub fn add(&mut self, closing: CancellationToken) -> Arc<Usage> {
+impl PortConnections {
+    pub fn add(&mut self, closing: CancellationToken) -> Arc<ConnectionUsage> {
         if self.0.len() == self.0.capacity() {
             self.0.retain(|usage| usage.strong_count() > 0);
         }
-        let usage = Arc::new(Usage { closing, state: Mutex::default() });
+        let usage = Arc::new(ConnectionUsage { closing, state: Mutex::default() });
         self.0.push(Arc::downgrade(&usage));
         usage
     }
@@ -46,10 +46,10 @@ impl Connections {
     }
 }
 
-impl Usage {
-    pub fn start_request(self: &Arc<Self>) -> Running {
+impl ConnectionUsage {
+    pub fn start_request(self: &Arc<Self>) -> InFlightRequest {
         self.state().running_count += 1;
-        Running(Arc::clone(self))
+        InFlightRequest(Arc::clone(self))
     }
 
     fn idle_since(&self) -> Option<Instant> {
@@ -62,7 +62,7 @@ impl Usage {
     }
 }
 
-impl Drop for Running {
+impl Drop for InFlightRequest {
     fn drop(&mut self) {
         let mut state = self.0.state();
         state.running_count -= 1;

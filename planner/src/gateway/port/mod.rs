@@ -32,9 +32,9 @@ use tower::ServiceExt;
 use tracing::debug;
 
 use self::credentials::{check_not_from_page, credentials, destination};
-use self::idle::{Connections, Usage};
-use super::call::{Caller, producers};
-use super::pg::{Door, HANDSHAKE, Peer};
+use self::idle::{ConnectionUsage, PortConnections};
+use super::call::{AuthenticatedCaller, producers};
+use super::pg::{ClientPeer, FrontEndState, HANDSHAKE};
 use super::{console, grpc, http, pg};
 
 /// Idle time of an HTTP/1 connection. It exceeds the intervals of senders, whose requests would race with the close.
@@ -49,11 +49,11 @@ const STREAMS_MAX: u32 = 128;
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 
 struct Port {
-    door: Arc<Door>,
+    front_end: Arc<FrontEndState>,
     grpc: Router,
     http: Router,
     /// Permits for running calls, as many as there may be SQL connections.
-    turns: Arc<Semaphore>,
+    call_slots: Arc<Semaphore>,
 }
 
 trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -62,24 +62,28 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Socket for T {}
 
 /// Serves connections until the gateway closes. Then waits up to `drain` for their calls to end.
 pub async fn serve(
-    door: Arc<Door>,
+    front_end: Arc<FrontEndState>,
     mut connections: mpsc::Receiver<TcpStream>,
     series_cache_bytes: usize,
     drain: Duration,
 ) {
-    let turns = Arc::new(Semaphore::new(door.connections_max));
-    let port =
-        Arc::new(Port { door: Arc::clone(&door), grpc: grpc::routes(), http: http::routes(series_cache_bytes), turns });
-    let expiry = tokio::spawn(producers::expire(Arc::clone(&door)));
-    let (mut tasks, mut open, mut waiting) = (JoinSet::new(), Connections::default(), None);
+    let call_slots = Arc::new(Semaphore::new(front_end.connections_max));
+    let port = Arc::new(Port {
+        front_end: Arc::clone(&front_end),
+        grpc: grpc::routes(),
+        http: http::routes(series_cache_bytes),
+        call_slots,
+    });
+    let expiry = tokio::spawn(producers::expire(Arc::clone(&front_end)));
+    let (mut tasks, mut open, mut waiting) = (JoinSet::new(), PortConnections::default(), None);
     loop {
-        if let Some(stream) = waiting.take_if(|_| tasks.len() < door.connections_max.saturating_mul(2)) {
-            tasks.spawn(Arc::clone(&port).connect(stream, open.add(door.closing.child_token())));
+        if let Some(stream) = waiting.take_if(|_| tasks.len() < front_end.connections_max.saturating_mul(2)) {
+            tasks.spawn(Arc::clone(&port).connect(stream, open.add(front_end.closing.child_token())));
         } else if waiting.is_some() {
             open.close_longest_idle();
         }
         tokio::select! {
-            () = door.closing.cancelled() => break,
+            () = front_end.closing.cancelled() => break,
             Some(stream) = connections.recv(), if waiting.is_none() => waiting = Some(stream),
             () = sleep(ROOM_WAIT), if waiting.is_some() => {}
             Some(_) = tasks.join_next() => {}
@@ -87,26 +91,26 @@ pub async fn serve(
     }
     drop((connections, waiting));
     expiry.abort();
-    pg::finish(&door, tasks, drain).await;
+    pg::finish(&front_end, tasks, drain).await;
 }
 
 impl Port {
-    async fn connect(self: Arc<Self>, stream: TcpStream, usage: Arc<Usage>) {
+    async fn connect(self: Arc<Self>, stream: TcpStream, usage: Arc<ConnectionUsage>) {
         let asked = Arc::new(Notify::new());
-        let first_request = self.door.closing.run_until_cancelled(asked.notified());
+        let first_request = self.front_end.closing.run_until_cancelled(asked.notified());
         tokio::select! {
-            served = Arc::clone(&self).converse(stream, Arc::clone(&asked), usage) => {
+            served = Arc::clone(&self).serve_http(stream, Arc::clone(&asked), usage) => {
                 served.unwrap_or_else(|error| debug!(%error, "a connection ended"));
             }
-            Err(_) | Ok(None) = timeout(self.door.admission.login_timeout, first_request) => debug!("a connection sent no request"),
+            Err(_) | Ok(None) = timeout(self.front_end.admission.login_timeout, first_request) => debug!("a connection sent no request"),
         }
     }
 
-    async fn converse(
+    async fn serve_http(
         self: Arc<Self>,
         stream: TcpStream,
         asked: Arc<Notify>,
-        usage: Arc<Usage>,
+        usage: Arc<ConnectionUsage>,
     ) -> Result<(), BoxError> {
         let (socket, peer) = self.negotiate(stream).await?;
         let (peer, closing) = (Arc::new(peer), usage.closing.clone());
@@ -125,30 +129,30 @@ impl Port {
         connection.await
     }
 
-    async fn negotiate(&self, stream: TcpStream) -> Result<(Box<dyn Socket>, Peer), BoxError> {
+    async fn negotiate(&self, stream: TcpStream) -> Result<(Box<dyn Socket>, ClientPeer), BoxError> {
         stream.set_nodelay(true)?;
         let (address, mut first) = (stream.peer_addr()?, [0]);
         stream.peek(&mut first).await?;
         if first != [HANDSHAKE] {
-            return Ok((Box::new(stream), Peer::new(address, None)));
+            return Ok((Box::new(stream), ClientPeer::new(address, None)));
         }
-        let identity = self.door.identity().ok_or("a client asked for TLS, but `sql.certificate` is not set")?;
+        let identity = self.front_end.identity().ok_or("a client asked for TLS, but `sql.certificate` is not set")?;
         let mut config = identity.config();
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         let stream = TlsAcceptor::from(Arc::new(config)).accept(stream).await?;
-        let peer = Peer::new(address, Some(stream.get_ref().1));
+        let peer = ClientPeer::new(address, Some(stream.get_ref().1));
         Ok((Box::new(identity.watch(stream.get_ref().1).over(stream)?), peer))
     }
 
-    async fn answer(self: Arc<Self>, peer: Arc<Peer>, request: Request) -> Response {
+    async fn answer(self: Arc<Self>, peer: Arc<ClientPeer>, request: Request) -> Response {
         let (head, body) = request.into_parts();
         // InfluxDB's clients look for their server without credentials.
-        if let Some(response) = http::probes::answer(&self.door, head.uri.path()).await {
+        if let Some(response) = http::probes::answer(&self.front_end, head.uri.path()).await {
             return response;
         }
         if let Some(response) = console::file(head.uri.path()) {
             // The login would otherwise be rejected only after its password has travelled in the clear.
-            let redirect = if self.door.demands_tls(&peer).await { console::redirect_to_tls(&head) } else { None };
+            let redirect = if self.front_end.demands_tls(&peer).await { console::redirect_to_tls(&head) } else { None };
             return console::guarded(redirect.unwrap_or(response));
         }
         if [console::SQL_PATH, console::LOAD_PATH].contains(&head.uri.path()) {
@@ -158,7 +162,7 @@ impl Port {
             head.headers.get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
         let is_ingest = !is_grpc && http::is_write(head.uri.path());
         let response = self.answer_call(&peer, head, body, is_grpc).await;
-        let counters = &self.door.counters;
+        let counters = &self.front_end.counters;
         match response.status() {
             _ if !is_ingest => {}
             status if status.is_success() => counters.ingest_accepted.add(1),
@@ -168,12 +172,12 @@ impl Port {
         response
     }
 
-    async fn answer_call(&self, peer: &Arc<Peer>, mut head: Parts, body: Body, is_grpc: bool) -> Response {
+    async fn answer_call(&self, peer: &Arc<ClientPeer>, mut head: Parts, body: Body, is_grpc: bool) -> Response {
         let admitted = match check_not_from_page(&head) {
             Ok(()) => self.admit(peer, &head).await,
             Err(error) => Err(error),
         };
-        let caller = match admitted.inspect_err(|error| self.door.counters.note_error(error)) {
+        let caller = match admitted.inspect_err(|error| self.front_end.counters.note_error(error)) {
             Ok(caller) => Arc::new(caller),
             Err(error) if is_grpc => return grpc::status_of(error).into_http(),
             Err(error) => {
@@ -188,36 +192,36 @@ impl Port {
         response
     }
 
-    async fn answer_console(&self, peer: &Arc<Peer>, head: Parts, body: Body) -> Result<Value, SqlError> {
+    async fn answer_console(&self, peer: &Arc<ClientPeer>, head: Parts, body: Body) -> Result<Value, SqlError> {
         match self.admit_console(peer, &head).await {
             Ok(caller) if head.uri.path() == console::LOAD_PATH => console::load(caller, &head.uri, body).await,
             Ok(caller) => console::run(caller, Request::from_parts(head, body)).await,
             Err(error) => {
-                self.door.counters.note_error(&error);
+                self.front_end.counters.note_error(&error);
                 http::discard(body).await;
                 Err(error)
             }
         }
     }
 
-    async fn admit_console(&self, peer: &Arc<Peer>, head: &Parts) -> Result<Caller, SqlError> {
+    async fn admit_console(&self, peer: &Arc<ClientPeer>, head: &Parts) -> Result<AuthenticatedCaller, SqlError> {
         let target = console::check_origin(head, peer.encryption.is_some())?;
         let caller = self.admit(peer, head).await?;
         console::check_host(&target, &caller).map(|()| caller)
     }
 
-    async fn admit(&self, peer: &Arc<Peer>, head: &Parts) -> Result<Caller, SqlError> {
-        let turn = Arc::clone(&self.turns)
+    async fn admit(&self, peer: &Arc<ClientPeer>, head: &Parts) -> Result<AuthenticatedCaller, SqlError> {
+        let turn = Arc::clone(&self.call_slots)
             .try_acquire_owned()
             .map_err(|_| SqlError::new(TOO_MANY_CONNECTIONS, "too many calls at once"))?;
         let (user, password) = credentials(head)?;
-        Ok(Caller {
-            door: Arc::clone(&self.door),
-            permit: self.door.authorize_call(peer, &user, password, &destination(head)?).await?,
+        Ok(AuthenticatedCaller {
+            front_end: Arc::clone(&self.front_end),
+            permit: self.front_end.authorize_call(peer, &user, password, &destination(head)?).await?,
             peer: Arc::clone(peer),
             cancel: Arc::default(),
             memory: Mutex::default(),
-            _turn: turn,
+            _call_slot: turn,
         })
     }
 }

@@ -6,8 +6,8 @@ use sqlparser::tokenizer::Token;
 
 use super::reading::{list, literal, name, qualified, text_until};
 use crate::ignored_clauses::note_ignored;
-use crate::name::Name;
-use crate::tokens::Cursor;
+use crate::name::QualifiedName;
+use crate::tokens::TokenCursor;
 
 /// Options that only let PostgreSQL find the same result faster.
 const HINTS: &str = "combinefunc deserialfunc finalfunc_modify mfinalfunc mfinalfunc_extra mfinalfunc_modify minitcond \
@@ -16,11 +16,11 @@ const HINTS: &str = "combinefunc deserialfunc finalfunc_modify mfinalfunc mfinal
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AggregateOptions {
     /// SFUNC
-    pub step: Name,
+    pub step: QualifiedName,
     /// STYPE
     pub state_type: String,
     /// FINALFUNC
-    pub finish: Option<Name>,
+    pub finish: Option<QualifiedName>,
     /// FINALFUNC_EXTRA
     pub finish_takes_arguments: bool,
     /// INITCOND
@@ -29,7 +29,7 @@ pub struct AggregateOptions {
 
 impl AggregateOptions {
     /// Reads the list in parentheses. Also returns the BASETYPE of the old syntax.
-    pub(super) fn read(cursor: &mut Cursor) -> Result<(Self, Option<String>), SqlError> {
+    pub(super) fn read(cursor: &mut TokenCursor) -> Result<(Self, Option<String>), SqlError> {
         let (mut options, mut base) = (Self::default(), None);
         cursor.expect(&Token::LParen)?;
         list(cursor, |cursor| {
@@ -63,16 +63,16 @@ impl AggregateOptions {
         }
     }
 
-    pub fn functions(&self) -> impl Iterator<Item = &Name> {
+    pub fn functions(&self) -> impl Iterator<Item = &QualifiedName> {
         [&self.step].into_iter().chain(&self.finish)
     }
 
-    pub fn functions_mut(&mut self) -> impl Iterator<Item = &mut Name> {
+    pub fn functions_mut(&mut self) -> impl Iterator<Item = &mut QualifiedName> {
         [&mut self.step].into_iter().chain(&mut self.finish)
     }
 
     pub(super) fn shown(&self) -> String {
-        let path = |name: &Name| qualified(name.schema.as_deref().unwrap_or("pg_catalog"), &name.name);
+        let path = |name: &QualifiedName| qualified(name.schema.as_deref().unwrap_or("pg_catalog"), &name.name);
         let mut options = vec![format!("SFUNC = {}", path(&self.step)), format!("STYPE = {}", self.state_type)];
         options.extend(self.finish.as_ref().map(|name| format!("FINALFUNC = {}", path(name))));
         options.extend(self.finish_takes_arguments.then(|| "FINALFUNC_EXTRA".to_owned()));
@@ -86,12 +86,12 @@ pub(super) fn no_ordered_sets() -> SqlError {
         .with_hint("Create a plain aggregate, and call it with ORDER BY among its arguments.")
 }
 
-fn function(cursor: &mut Cursor) -> Result<Name, SqlError> {
-    cursor.string().map_or_else(|| name(cursor), |name| Ok(Name { schema: None, name }))
+fn function(cursor: &mut TokenCursor) -> Result<QualifiedName, SqlError> {
+    cursor.string().map_or_else(|| name(cursor), |name| Ok(QualifiedName { schema: None, name }))
 }
 
 /// A string, or else the text of a type or a number.
-fn value(cursor: &mut Cursor) -> Result<String, SqlError> {
+fn value(cursor: &mut TokenCursor) -> Result<String, SqlError> {
     cursor.string().map_or_else(|| text_until(cursor, &[",", ")"]).map(str::to_owned), Ok)
 }
 

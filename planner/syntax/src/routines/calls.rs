@@ -6,9 +6,9 @@ use sqlparser::ast::{self, Expr, ObjectName, TableFactor};
 use sqlparser::tokenizer::Token;
 
 use super::reading::{ahead, name};
-use crate::name::{Name, identifier};
-use crate::tokens::{Cursor, offset_of, tokenize};
-use crate::walk::Walk;
+use crate::name::{QualifiedName, identifier};
+use crate::tokens::{TokenCursor, offset_of, tokenize};
+use crate::walk::AstWalk;
 
 /// Whether a tree calls a function with such a name.
 pub fn calls_any(tree: &impl ast::Visit, is_wanted: &dyn Fn(&str) -> bool) -> bool {
@@ -56,9 +56,9 @@ impl ast::Visitor for Search<'_> {
 }
 
 /// The functions that a stored query or expression calls, with the places of their names.
-pub fn calls_in(text: &str) -> Vec<(Range<usize>, Name)> {
+pub fn calls_in(text: &str) -> Vec<(Range<usize>, QualifiedName)> {
     let tokens = tokenize(text).unwrap_or_default();
-    let (mut cursor, mut calls) = (Cursor::new(text, &tokens), Vec::new());
+    let (mut cursor, mut calls) = (TokenCursor::new(text, &tokens), Vec::new());
     while let Some(first) = cursor.rest().first() {
         let Ok(name) = name(&mut cursor) else {
             cursor.skip(1);

@@ -3,13 +3,13 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use meridian_planner_base::error::{Place, SqlError};
+use meridian_planner_base::error::{SourceLocation, SqlError};
 use sqlparser::ast::{AccessExpr, Expr, Ident};
 
 use super::names::lone_expression;
 use crate::grammar::SqlGrammar;
 use crate::literals::starts_at;
-use crate::name::{Name, ident, identifier};
+use crate::name::{QualifiedName, ident, identifier};
 use crate::printing::sql_text;
 use crate::trees::{parse_client_query, parse_expression};
 use crate::walk::visit_expressions_mut;
@@ -19,14 +19,14 @@ use crate::walk::visit_expressions_mut;
 pub const TRIGGER_GRAMMAR: SqlGrammar = SqlGrammar::Legacy;
 
 /// Released versions accept the clauses of a SELECT after the expression, which make it a subquery.
-pub fn parse_code_expression(text: &str) -> Result<Expr, SqlError> {
+pub fn parse_routine_expression(text: &str) -> Result<Expr, SqlError> {
     let query = parse_client_query(&format!("SELECT {text}")).map_err(SqlError::without_place)?;
     Ok(lone_expression(&query).cloned().unwrap_or_else(|| Expr::Subquery(Arc::unwrap_or_clone(query).into())))
 }
 
 /// The condition of a trigger, with another name for a column of OLD and NEW.
 pub fn with_column_renamed(condition: &str, from: &str, to: &str) -> Result<String, SqlError> {
-    let written = TRIGGER_GRAMMAR.apply(|| parse_code_expression(condition))?;
+    let written = TRIGGER_GRAMMAR.apply(|| parse_routine_expression(condition))?;
     let mut renamed = written.clone();
     let _: ControlFlow<()> = visit_expressions_mut(&mut renamed, |part| {
         if let Some(column) = column_of_row(part).filter(|column| identifier(column) == from) {
@@ -38,7 +38,7 @@ pub fn with_column_renamed(condition: &str, from: &str, to: &str) -> Result<Stri
 }
 
 /// An expression in which the calls at these places name another routine.
-pub fn with_calls_renamed(text: &str, places: &[Place], to: &Name) -> Result<String, SqlError> {
+pub fn with_calls_renamed(text: &str, places: &[SourceLocation], to: &QualifiedName) -> Result<String, SqlError> {
     let mut tree = parse_expression(text)?;
     let _: ControlFlow<()> = visit_expressions_mut(&mut tree, |part| {
         if let Expr::Function(call) = part

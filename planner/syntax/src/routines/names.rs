@@ -7,7 +7,7 @@ use sqlparser::tokenizer::{Location, Token};
 use crate::name::identifier;
 use crate::output_names::HIDDEN;
 use crate::spellings::ALL_FIELDS;
-use crate::tokens::{Cursor, tokenize};
+use crate::tokens::{TokenCursor, tokenize};
 
 /// An expression such as `a`, `a.b`, `$1` or `(a).b`.
 pub struct WrittenName {
@@ -63,7 +63,7 @@ pub fn parameter_name(index: usize) -> String {
 /// The distinct dotted names of a text. `(a).b` and `$1.b` also count as the name of their record.
 pub(super) fn names_in(text: &str) -> Result<Vec<Vec<String>>, SqlError> {
     let tokens = tokenize(text)?;
-    let mut cursor = Cursor::new(text, &tokens);
+    let mut cursor = TokenCursor::new(text, &tokens);
     let mut names = Vec::new();
     while let Some(token) = cursor.peek() {
         let mut parts = match token {
@@ -86,7 +86,7 @@ pub(super) fn names_in(text: &str) -> Result<Vec<Vec<String>>, SqlError> {
     Ok(names)
 }
 
-fn next_field(cursor: &mut Cursor) -> Option<String> {
+fn next_field(cursor: &mut TokenCursor) -> Option<String> {
     cursor.eat(&Token::Period).then(|| cursor.identifier().ok())?
 }
 

@@ -11,12 +11,12 @@ use sqlparser::tokenizer::Token;
 
 use super::conditions::sqlstate_of;
 use super::program::{
-    ASSIGNED, Block, CursorDefinition, Declaration, Destination, Handler, Iteration, Line, OnConflict, Program, Raise,
-    SUBJECT, Source, Sql, Step, Target,
+    ASSIGNED, CursorDefinition, EmbeddedSql, ExceptionHandler, IntoClause, LoopKind, OnConflict, PlBlock,
+    PlDeclaration, PlLine, PlProgram, PlQuery, PlRaise, PlStatement, PlTarget, SUBJECT,
 };
 use super::reading::{ahead, enclosed, list, name, spelling, string, text_of, text_until, until};
 use crate::grammar::is_legacy;
-use crate::tokens::{Cursor, offset_of, split, tokenize};
+use crate::tokens::{TokenCursor, offset_of, split, tokenize};
 
 /// Deepest nesting of statements. The parser and the interpreter recurse on the stack.
 const NESTING_MAX: usize = 40;
@@ -26,12 +26,12 @@ const RANGE: &str = "{}";
 const SEVERITIES: [&str; 6] = ["DEBUG", "LOG", "INFO", "NOTICE", "WARNING", "EXCEPTION"];
 const RAISE_OPTIONS: [&str; 8] = ["message", "detail", "hint", "errcode", "column", "constraint", "table", "schema"];
 
-pub fn parse_program(body: &str) -> Result<Program, SqlError> {
+pub fn parse_program(body: &str) -> Result<PlProgram, SqlError> {
     let parsed = interruptible(|| {
         let text = with_ranges(body)?;
         let tokens = tokenize(&text)?;
         Parser {
-            cursor: Cursor::new(&text, &tokens),
+            cursor: TokenCursor::new(&text, &tokens),
             around: Vec::new(),
             depth: 0,
             declared: Vec::new(),
@@ -50,14 +50,17 @@ pub fn parse_program(body: &str) -> Result<Program, SqlError> {
 }
 
 /// The statements of a body in the language SQL.
-pub fn split_statements(body: &str) -> Result<Vec<Sql>, SqlError> {
-    Ok(split(interruptible(|| tokenize(body))?).iter().map(|tokens| Sql::statement(text_of(body, tokens))).collect())
+pub fn split_statements(body: &str) -> Result<Vec<EmbeddedSql>, SqlError> {
+    Ok(split(interruptible(|| tokenize(body))?)
+        .iter()
+        .map(|tokens| EmbeddedSql::statement(text_of(body, tokens)))
+        .collect())
 }
 
 /// The name in a type such as `name%TYPE`.
-pub fn variable_of_type(type_name: &str) -> Option<Target> {
+pub fn variable_of_type(type_name: &str) -> Option<PlTarget> {
     let (name, _) = type_name.rsplit_once('%').filter(|(_, kind)| kind.trim().eq_ignore_ascii_case("type"))?;
-    target(&mut Cursor::new(name, &tokenize(name).ok()?)).ok()
+    target(&mut TokenCursor::new(name, &tokenize(name).ok()?)).ok()
 }
 
 fn with_ranges(body: &str) -> Result<String, SqlError> {
@@ -75,17 +78,17 @@ fn with_ranges(body: &str) -> Result<String, SqlError> {
 }
 
 struct Parser<'a> {
-    cursor: Cursor<'a>,
+    cursor: TokenCursor<'a>,
     /// Labels of the enclosing blocks and loops, and whether they are loops.
     around: Vec<(Option<String>, bool)>,
     depth: usize,
     /// The variables in scope after the labels of their blocks, and the definitions of the bound cursors among them.
-    declared: Vec<(Target, Option<Arc<CursorDefinition>>)>,
+    declared: Vec<(PlTarget, Option<Arc<CursorDefinition>>)>,
     moves_backward: bool,
 }
 
 impl Parser<'_> {
-    fn program(&mut self) -> Result<Program, SqlError> {
+    fn program(&mut self) -> Result<PlProgram, SqlError> {
         let mut on_conflict = OnConflict::Error;
         if self.cursor.eat(&Token::Sharp) {
             self.cursor.expect_word("variable_conflict")?;
@@ -101,7 +104,7 @@ impl Parser<'_> {
         let block = self.block(label)?;
         let _ = self.cursor.eat(&Token::SemiColon);
         self.cursor.expect_end()?;
-        Ok(Program { on_conflict, block, moves_backward: self.moves_backward })
+        Ok(PlProgram { on_conflict, block, moves_backward: self.moves_backward })
     }
 
     fn label(&mut self) -> Result<Option<String>, SqlError> {
@@ -112,8 +115,8 @@ impl Parser<'_> {
         self.cursor.expect(&Token::ShiftRight).map(|()| Some(label))
     }
 
-    fn block(&mut self, label: Option<String>) -> Result<Block, SqlError> {
-        let mut block = Block { label, ..Block::default() };
+    fn block(&mut self, label: Option<String>) -> Result<PlBlock, SqlError> {
+        let mut block = PlBlock { label, ..PlBlock::default() };
         let outer_count = self.declared.len();
         while self.cursor.eat_word("declare") {
             while !self.cursor.is_word("begin") && !self.cursor.is_word("declare") {
@@ -126,7 +129,9 @@ impl Parser<'_> {
         block.body = self.lines()?;
         if self.cursor.eat_word("exception") {
             while self.cursor.eat_word("when") {
-                block.handlers.push(Handler { conditions: conditions(&mut self.cursor)?, body: self.lines()? });
+                block
+                    .handlers
+                    .push(ExceptionHandler { conditions: conditions(&mut self.cursor)?, body: self.lines()? });
             }
         }
         self.cursor.expect_word("end")?;
@@ -134,12 +139,12 @@ impl Parser<'_> {
         self.end_label().map(|()| block)
     }
 
-    fn declaration(&mut self, label: Option<&String>) -> Result<Declaration, SqlError> {
+    fn declaration(&mut self, label: Option<&String>) -> Result<PlDeclaration, SqlError> {
         let declared = self.cursor_declaration()?.map_or_else(|| declaration(&mut self.cursor), Ok)?;
         let (name, definition) = match &declared {
-            Declaration::Variable { name, .. } => (name, None),
-            Declaration::Alias { name, of } => (name, self.bound_cursor(of)),
-            Declaration::Cursor { name, definition } => (name, Some(Arc::clone(definition))),
+            PlDeclaration::Variable { name, .. } => (name, None),
+            PlDeclaration::Alias { name, of } => (name, self.bound_cursor(of)),
+            PlDeclaration::Cursor { name, definition } => (name, Some(Arc::clone(definition))),
         };
         self.declared.push((label.into_iter().chain([name]).cloned().collect(), definition));
         Ok(declared)
@@ -155,7 +160,7 @@ impl Parser<'_> {
         }
     }
 
-    fn lines(&mut self) -> Result<Vec<Line>, SqlError> {
+    fn lines(&mut self) -> Result<Vec<PlLine>, SqlError> {
         self.depth += 1;
         if self.depth > NESTING_MAX {
             return Err(SqlError::new(
@@ -167,7 +172,7 @@ impl Parser<'_> {
         while !["", "end", "else", "elsif", "elseif", "when", "exception"].contains(&ahead(&self.cursor, 0).as_str()) {
             let number = self.cursor.rest().first().map_or(0, |token| token.span.start.line);
             if !self.cursor.eat_word("null") {
-                lines.push(Line { number, step: self.step()? });
+                lines.push(PlLine { number, step: self.step()? });
             }
             self.cursor.expect(&Token::SemiColon)?;
         }
@@ -175,36 +180,36 @@ impl Parser<'_> {
         Ok(lines)
     }
 
-    fn step(&mut self) -> Result<Step, SqlError> {
+    fn step(&mut self) -> Result<PlStatement, SqlError> {
         let label = self.label()?;
         if [":=", "=", ".", "["].contains(&ahead(&self.cursor, 1).as_str()) {
             return assignment(&mut self.cursor);
         }
         match ahead(&self.cursor, 0).as_str() {
-            "declare" | "begin" => self.block(label).map(Step::Block),
+            "declare" | "begin" => self.block(label).map(PlStatement::Block),
             "loop" | "while" | "for" | "foreach" => self.repetition(label),
             "if" => self.branches(),
             "case" => self.cases(),
             "exit" | "continue" => self.leave(),
             "open" => self.open(),
             "fetch" | "move" => self.fetch(),
-            "close" => self.cursor.expect_word("close").and_then(|()| target(&mut self.cursor)).map(Step::Close),
+            "close" => self.cursor.expect_word("close").and_then(|()| target(&mut self.cursor)).map(PlStatement::Close),
             "call" => call(&mut self.cursor),
             _ => plain_step(&mut self.cursor),
         }
     }
 
-    fn branches(&mut self) -> Result<Step, SqlError> {
+    fn branches(&mut self) -> Result<PlStatement, SqlError> {
         let mut branches = Vec::new();
         while ["if", "elsif", "elseif"].iter().any(|word| self.cursor.eat_word(word)) {
             let condition = expression(&mut self.cursor, &["then"])?;
             self.cursor.expect_word("then")?;
             branches.push((condition, self.lines()?));
         }
-        Ok(Step::Choose { subject: None, branches, otherwise: Some(self.otherwise("if")?.unwrap_or_default()) })
+        Ok(PlStatement::Choose { subject: None, branches, otherwise: Some(self.otherwise("if")?.unwrap_or_default()) })
     }
 
-    fn cases(&mut self) -> Result<Step, SqlError> {
+    fn cases(&mut self) -> Result<PlStatement, SqlError> {
         self.cursor.skip(1);
         let subject = expression(&mut self.cursor, &["when"]).ok();
         let mut branches = Vec::new();
@@ -212,28 +217,28 @@ impl Parser<'_> {
             let text = text_until(&mut self.cursor, &["then"])?;
             let condition = if subject.is_some() { format!("\"{SUBJECT}\" IN ({text})") } else { text.to_owned() };
             self.cursor.expect_word("then")?;
-            branches.push((Sql::expression(&condition), self.lines()?));
+            branches.push((EmbeddedSql::expression(&condition), self.lines()?));
         }
-        Ok(Step::Choose { subject, branches, otherwise: self.otherwise("case")? })
+        Ok(PlStatement::Choose { subject, branches, otherwise: self.otherwise("case")? })
     }
 
-    fn otherwise(&mut self, statement: &str) -> Result<Option<Vec<Line>>, SqlError> {
+    fn otherwise(&mut self, statement: &str) -> Result<Option<Vec<PlLine>>, SqlError> {
         let lines = self.cursor.eat_word("else").then(|| self.lines()).transpose()?;
         self.cursor.expect_word("end")?;
         self.cursor.expect_word(statement).map(|()| lines)
     }
 
-    fn repetition(&mut self, label: Option<String>) -> Result<Step, SqlError> {
+    fn repetition(&mut self, label: Option<String>) -> Result<PlStatement, SqlError> {
         let over = self.cursor_loop()?.map_or_else(|| iteration(&mut self.cursor), Ok)?;
         self.cursor.expect_word("loop")?;
         self.around.push((label.clone(), true));
         let body = self.lines()?;
         self.cursor.expect_word("end")?;
         self.cursor.expect_word("loop")?;
-        self.end_label().map(|()| Step::Loop { label, over, body })
+        self.end_label().map(|()| PlStatement::Loop { label, over, body })
     }
 
-    fn leave(&mut self) -> Result<Step, SqlError> {
+    fn leave(&mut self) -> Result<PlStatement, SqlError> {
         let word = self.cursor.identifier()?.to_uppercase();
         let continues = word == "CONTINUE";
         let label = if self.cursor.is_word("when") { None } else { self.cursor.identifier().ok() };
@@ -245,23 +250,23 @@ impl Parser<'_> {
             let named = label.map(|label| format!(" with label \"{label}\"")).unwrap_or_default();
             return Err(syntax(format!("{word} cannot be used outside a loop{named}")));
         }
-        Ok(Step::Leave { continues, label, condition: clause(&mut self.cursor, "when", &[])? })
+        Ok(PlStatement::Leave { continues, label, condition: clause(&mut self.cursor, "when", &[])? })
     }
 }
 
-fn declaration(cursor: &mut Cursor) -> Result<Declaration, SqlError> {
+fn declaration(cursor: &mut TokenCursor) -> Result<PlDeclaration, SqlError> {
     let name = cursor.identifier()?;
     if cursor.eat_words(&["alias", "for"]) {
-        return Ok(Declaration::Alias { name, of: target(cursor)? });
+        return Ok(PlDeclaration::Alias { name, of: target(cursor)? });
     }
     let is_constant = cursor.eat_word("constant");
     let type_name = text_until(cursor, &["not", "default", ":=", "="])?.to_owned();
     let not_null = cursor.eat_words(&["not", "null"]);
     let value = (cursor.eat_word("default") || becomes(cursor).is_ok()).then(|| expression(cursor, &[])).transpose()?;
-    Ok(Declaration::Variable { name, type_name, is_constant, not_null, value })
+    Ok(PlDeclaration::Variable { name, type_name, is_constant, not_null, value })
 }
 
-fn conditions(cursor: &mut Cursor) -> Result<Vec<Option<String>>, SqlError> {
+fn conditions(cursor: &mut TokenCursor) -> Result<Vec<Option<String>>, SqlError> {
     let mut all = Vec::new();
     while all.is_empty() || cursor.eat_word("or") {
         all.push(if cursor.eat_word("others") { None } else { Some(sqlstate_of(&condition(cursor)?)?) });
@@ -269,44 +274,44 @@ fn conditions(cursor: &mut Cursor) -> Result<Vec<Option<String>>, SqlError> {
     cursor.expect_word("then").map(|()| all)
 }
 
-fn condition(cursor: &mut Cursor) -> Result<String, SqlError> {
+fn condition(cursor: &mut TokenCursor) -> Result<String, SqlError> {
     let condition = if cursor.eat_word("sqlstate") { string(cursor)? } else { cursor.identifier()? };
     sqlstate_of(&condition).map(|_| condition)
 }
 
-fn assignment(cursor: &mut Cursor) -> Result<Step, SqlError> {
+fn assignment(cursor: &mut TokenCursor) -> Result<PlStatement, SqlError> {
     let start = cursor.rest();
     let target = target(cursor)?;
     let name = text_of(cursor.text, &start[..start.len() - cursor.rest().len()]);
     let path = if cursor.peek() == Some(&Token::LBracket) { until(cursor, &[":=", "="]) } else { &[] };
     becomes(cursor)?;
-    let mut row = Cursor::new(cursor.text, cursor.rest());
+    let mut row = TokenCursor::new(cursor.text, cursor.rest());
     let value = text_until(cursor, &[])?;
     let Some((_, inner)) = path.split_first() else {
-        let value = legacy_row(&mut row).unwrap_or_else(|| Sql::expression(value));
-        return Ok(Step::Assign { target, index: None, whole: None, value });
+        let value = legacy_row(&mut row).unwrap_or_else(|| EmbeddedSql::expression(value));
+        return Ok(PlStatement::Assign { target, index: None, whole: None, value });
     };
-    let whole = Sql::expression(&format!("({name}).\"{ASSIGNED}\"[({value})]{}", text_of(cursor.text, path)));
+    let whole = EmbeddedSql::expression(&format!("({name}).\"{ASSIGNED}\"[({value})]{}", text_of(cursor.text, path)));
     // One element of an array is the common case, and needs no further plan.
-    let mut inner = Cursor::new(cursor.text, inner);
+    let mut inner = TokenCursor::new(cursor.text, inner);
     let index = expression(&mut inner, &["]", ":"]).ok().filter(|_| inner.eat(&Token::RBracket) && inner.is_end());
     Ok(match index {
-        Some(_) => Step::Assign { target, index, whole: Some(whole), value: Sql::expression(value) },
-        None => Step::Assign { target, index, whole: None, value: whole },
+        Some(_) => PlStatement::Assign { target, index, whole: Some(whole), value: EmbeddedSql::expression(value) },
+        None => PlStatement::Assign { target, index, whole: None, value: whole },
     })
 }
 
 /// The legacy grammar assigns `ROW(a, b)` and `(a, b)` as a select list, so a record gets the fields `a` and `b`.
-fn legacy_row(cursor: &mut Cursor) -> Option<Sql> {
+fn legacy_row(cursor: &mut TokenCursor) -> Option<EmbeddedSql> {
     cursor.eat_word("row");
     if !is_legacy() || ["select", "with", "values"].contains(&ahead(cursor, 1).as_str()) {
         return None;
     }
     let fields = enclosed(cursor, |field| text_until(field, &[",", ")"])).ok()?;
-    (fields.len() > 1 && ahead(cursor, 0) == ";").then(|| Sql::expression(&fields.join(", ")))
+    (fields.len() > 1 && ahead(cursor, 0) == ";").then(|| EmbeddedSql::expression(&fields.join(", ")))
 }
 
-fn iteration(cursor: &mut Cursor) -> Result<Iteration, SqlError> {
+fn iteration(cursor: &mut TokenCursor) -> Result<LoopKind, SqlError> {
     if cursor.eat_word("foreach") {
         let targets = list(cursor, target)?;
         if cursor.is_word("slice") {
@@ -314,63 +319,63 @@ fn iteration(cursor: &mut Cursor) -> Result<Iteration, SqlError> {
         }
         cursor.expect_word("in")?;
         cursor.expect_word("array")?;
-        return Ok(Iteration::Elements { targets, array: expression(cursor, &["loop"])? });
+        return Ok(LoopKind::Elements { targets, array: expression(cursor, &["loop"])? });
     }
     if !cursor.eat_word("for") {
-        return clause(cursor, "while", &["loop"]).map(Iteration::While);
+        return clause(cursor, "while", &["loop"]).map(LoopKind::While);
     }
     let targets = list(cursor, target)?;
     cursor.expect_word("in")?;
     if cursor.eat_word("execute") {
-        return Ok(Iteration::Rows { targets, source: dynamic(cursor)?.0 });
+        return Ok(LoopKind::Rows { targets, source: dynamic(cursor)?.0 });
     }
     let is_reverse = cursor.eat_word("reverse");
     let first = text_until(cursor, &["loop", "{"])?;
     if !(cursor.eat(&Token::LBrace) && cursor.eat(&Token::RBrace)) {
-        return Ok(Iteration::Rows { targets, source: Source::Static(Sql::statement(first)) });
+        return Ok(LoopKind::Rows { targets, source: PlQuery::Static(EmbeddedSql::statement(first)) });
     }
     let [name] = <[String; 1]>::try_from(targets.concat())
         .map_err(|_| syntax("integer FOR loop must have only one target variable"))?;
-    let (from, to) = (Sql::expression(first), expression(cursor, &["by", "loop"])?);
-    Ok(Iteration::Range { name, is_reverse, from, to, by: clause(cursor, "by", &["loop"])? })
+    let (from, to) = (EmbeddedSql::expression(first), expression(cursor, &["by", "loop"])?);
+    Ok(LoopKind::Range { name, is_reverse, from, to, by: clause(cursor, "by", &["loop"])? })
 }
 
 /// A statement that contains no others.
-fn plain_step(cursor: &mut Cursor) -> Result<Step, SqlError> {
+fn plain_step(cursor: &mut TokenCursor) -> Result<PlStatement, SqlError> {
     let word = ahead(cursor, 0);
     if !["return", "raise", "assert", "perform", "execute", "get", "commit", "rollback"].contains(&word.as_str()) {
         return statement(cursor);
     }
     cursor.skip(1);
     Ok(match word.as_str() {
-        "return" if cursor.eat_word("next") => Step::ReturnNext(expression(cursor, &[]).ok()),
-        "return" if cursor.eat_words(&["query", "execute"]) => Step::ReturnQuery(dynamic(cursor)?.0),
+        "return" if cursor.eat_word("next") => PlStatement::ReturnNext(expression(cursor, &[]).ok()),
+        "return" if cursor.eat_words(&["query", "execute"]) => PlStatement::ReturnQuery(dynamic(cursor)?.0),
         "return" if cursor.eat_word("query") => {
-            Step::ReturnQuery(Source::Static(Sql::statement(text_until(cursor, &[])?)))
+            PlStatement::ReturnQuery(PlQuery::Static(EmbeddedSql::statement(text_until(cursor, &[])?)))
         }
-        "return" => Step::Return(expression(cursor, &[]).ok()),
-        "raise" if cursor.peek() == Some(&Token::SemiColon) => Step::RaiseAgain,
-        "raise" => Step::Raise(raise(cursor)?),
-        "assert" => Step::Assert {
+        "return" => PlStatement::Return(expression(cursor, &[]).ok()),
+        "raise" if cursor.peek() == Some(&Token::SemiColon) => PlStatement::RaiseAgain,
+        "raise" => PlStatement::Raise(raise(cursor)?),
+        "assert" => PlStatement::Assert {
             condition: expression(cursor, &[","])?,
             message: cursor.eat(&Token::Comma).then(|| expression(cursor, &[])).transpose()?,
         },
-        "perform" => Step::Perform(expression(cursor, &[])?),
-        "execute" => dynamic(cursor).map(|(source, into)| Step::Run { source, into })?,
+        "perform" => PlStatement::Perform(expression(cursor, &[])?),
+        "execute" => dynamic(cursor).map(|(source, into)| PlStatement::Run { source, into })?,
         "get" => diagnostics(cursor)?,
         _ if cursor.is_word("and") => return Err(SqlError::unsupported("AND CHAIN is not supported in PL/pgSQL")),
-        _ => Step::EndTransaction { commits: word == "commit" },
+        _ => PlStatement::EndTransaction { commits: word == "commit" },
     })
 }
 
 /// A statement of SQL, from which INTO is taken out.
-fn statement(cursor: &mut Cursor) -> Result<Step, SqlError> {
+fn statement(cursor: &mut TokenCursor) -> Result<PlStatement, SqlError> {
     let (mut text, mut into) = (String::new(), None);
     loop {
         let part = until(cursor, &["into"]);
         text.push_str(text_of(cursor.text, part));
         if !cursor.eat_word("into") {
-            return Ok(Step::Run { source: Source::Static(Sql::statement(text)), into });
+            return Ok(PlStatement::Run { source: PlQuery::Static(EmbeddedSql::statement(text)), into });
         }
         if part.last().is_some_and(|last| ["insert", "merge"].contains(&spelling(&last.token).as_str())) {
             text.push_str(" INTO");
@@ -381,11 +386,11 @@ fn statement(cursor: &mut Cursor) -> Result<Step, SqlError> {
     }
 }
 
-fn destination(cursor: &mut Cursor) -> Result<Destination, SqlError> {
-    Ok(Destination { is_strict: cursor.eat_word("strict"), targets: list(cursor, target)? })
+fn destination(cursor: &mut TokenCursor) -> Result<IntoClause, SqlError> {
+    Ok(IntoClause { is_strict: cursor.eat_word("strict"), targets: list(cursor, target)? })
 }
 
-fn dynamic(cursor: &mut Cursor) -> Result<(Source, Option<Destination>), SqlError> {
+fn dynamic(cursor: &mut TokenCursor) -> Result<(PlQuery, Option<IntoClause>), SqlError> {
     let (text, mut using, mut into) = (expression(cursor, &["into", "using", "loop"])?, Vec::new(), None);
     loop {
         if into.is_none() && cursor.eat_word("into") {
@@ -393,35 +398,36 @@ fn dynamic(cursor: &mut Cursor) -> Result<(Source, Option<Destination>), SqlErro
         } else if using.is_empty() && cursor.eat_word("using") {
             using = list(cursor, |cursor| expression(cursor, &[",", "into", "loop"]))?;
         } else {
-            return Ok((Source::Dynamic { text, using }, into));
+            return Ok((PlQuery::Dynamic { text, using }, into));
         }
     }
 }
 
-fn call(cursor: &mut Cursor) -> Result<Step, SqlError> {
+fn call(cursor: &mut TokenCursor) -> Result<PlStatement, SqlError> {
     let tokens = until(cursor, &[]);
-    let mut inner = Cursor::new(cursor.text, &tokens[1..]);
+    let mut inner = TokenCursor::new(cursor.text, &tokens[1..]);
     name(&mut inner)?;
     let targets = enclosed(&mut inner, |cursor| {
         if ["=>", ":="].contains(&ahead(cursor, 1).as_str()) {
             cursor.skip(2);
         }
-        let mut argument = Cursor::new(cursor.text, until(cursor, &[",", ")"]));
+        let mut argument = TokenCursor::new(cursor.text, until(cursor, &[",", ")"]));
         Ok(target(&mut argument).ok().filter(|_| argument.is_end()))
     })?;
-    Ok(Step::Call { call: Sql::statement(text_of(cursor.text, tokens)), targets })
+    Ok(PlStatement::Call { call: EmbeddedSql::statement(text_of(cursor.text, tokens)), targets })
 }
 
-fn raise(cursor: &mut Cursor) -> Result<Raise, SqlError> {
+fn raise(cursor: &mut TokenCursor) -> Result<PlRaise, SqlError> {
     let severity = SEVERITIES.into_iter().find(|word| cursor.eat_word(word)).unwrap_or("EXCEPTION");
-    let mut raise = Raise { severity, condition: None, pieces: Vec::new(), arguments: Vec::new(), options: Vec::new() };
+    let mut raise =
+        PlRaise { severity, condition: None, message_parts: Vec::new(), arguments: Vec::new(), options: Vec::new() };
     if let Some(format) = cursor.string() {
-        raise.pieces = format.replace("%%", "\0").split('%').map(|piece| piece.replace('\0', "%")).collect();
+        raise.message_parts = format.replace("%%", "\0").split('%').map(|piece| piece.replace('\0', "%")).collect();
         while cursor.eat(&Token::Comma) {
             raise.arguments.push(expression(cursor, &[",", "using"])?);
         }
-        if raise.arguments.len() + 1 != raise.pieces.len() {
-            let amount = if raise.arguments.len() < raise.pieces.len() { "few" } else { "many" };
+        if raise.arguments.len() + 1 != raise.message_parts.len() {
+            let amount = if raise.arguments.len() < raise.message_parts.len() { "few" } else { "many" };
             return Err(syntax(format!("too {amount} parameters specified for RAISE")));
         }
     } else if !cursor.is_word("using") {
@@ -437,7 +443,7 @@ fn raise(cursor: &mut Cursor) -> Result<Raise, SqlError> {
     Ok(raise)
 }
 
-fn diagnostics(cursor: &mut Cursor) -> Result<Step, SqlError> {
+fn diagnostics(cursor: &mut TokenCursor) -> Result<PlStatement, SqlError> {
     let _ = cursor.eat_word("current") || cursor.eat_word("stacked");
     cursor.expect_word("diagnostics")?;
     let items = list(cursor, |cursor| {
@@ -445,10 +451,10 @@ fn diagnostics(cursor: &mut Cursor) -> Result<Step, SqlError> {
         becomes(cursor)?;
         Ok((target, cursor.identifier()?))
     });
-    items.map(Step::Diagnostics)
+    items.map(PlStatement::Diagnostics)
 }
 
-fn target(cursor: &mut Cursor) -> Result<Target, SqlError> {
+fn target(cursor: &mut TokenCursor) -> Result<PlTarget, SqlError> {
     let mut parts = vec![match cursor.peek() {
         Some(Token::Placeholder(name)) => {
             cursor.skip(1);
@@ -462,16 +468,16 @@ fn target(cursor: &mut Cursor) -> Result<Target, SqlError> {
     Ok(parts)
 }
 
-fn becomes(cursor: &mut Cursor) -> Result<(), SqlError> {
+fn becomes(cursor: &mut TokenCursor) -> Result<(), SqlError> {
     if cursor.eat(&Token::Assignment) { Ok(()) } else { cursor.expect(&Token::Eq) }
 }
 
-fn expression(cursor: &mut Cursor, ends: &[&str]) -> Result<Sql, SqlError> {
-    text_until(cursor, ends).map(Sql::expression)
+fn expression(cursor: &mut TokenCursor, ends: &[&str]) -> Result<EmbeddedSql, SqlError> {
+    text_until(cursor, ends).map(EmbeddedSql::expression)
 }
 
 /// The expression after an optional keyword.
-fn clause(cursor: &mut Cursor, word: &str, ends: &[&str]) -> Result<Option<Sql>, SqlError> {
+fn clause(cursor: &mut TokenCursor, word: &str, ends: &[&str]) -> Result<Option<EmbeddedSql>, SqlError> {
     cursor.eat_word(word).then(|| expression(cursor, ends)).transpose()
 }
 

@@ -9,12 +9,12 @@ use meridian_proto::sqlstate::{ASSERT_FAILURE, QUERY_CANCELED};
 
 use super::names::names_in;
 use crate::grammar::SqlGrammar;
-use crate::statement::{Direction, Statement};
+use crate::statement::{CursorDirection, Statement};
 
 #[derive(Debug, Default)]
-pub struct Program {
+pub struct PlProgram {
     pub on_conflict: OnConflict,
-    pub block: Block,
+    pub block: PlBlock,
     /// Whether a FETCH or MOVE may go back. Cursors then keep their rows, unless they are declared NO SCROLL.
     pub moves_backward: bool,
 }
@@ -30,7 +30,7 @@ pub enum OnConflict {
 
 /// A statement of SQL. An expression is the SELECT that computes it.
 #[derive(Debug)]
-pub struct Sql {
+pub struct EmbeddedSql {
     /// Key of the statement in caches.
     pub id: u64,
     pub text: String,
@@ -48,17 +48,17 @@ pub struct ParsedSql {
 }
 
 #[derive(Debug, Default)]
-pub struct Block {
+pub struct PlBlock {
     pub label: Option<String>,
-    pub declarations: Vec<Declaration>,
-    pub body: Vec<Line>,
-    pub handlers: Vec<Handler>,
+    pub declarations: Vec<PlDeclaration>,
+    pub body: Vec<PlLine>,
+    pub handlers: Vec<ExceptionHandler>,
 }
 
 #[derive(Debug)]
-pub enum Declaration {
-    Variable { name: String, type_name: String, is_constant: bool, not_null: bool, value: Option<Sql> },
-    Alias { name: String, of: Target },
+pub enum PlDeclaration {
+    Variable { name: String, type_name: String, is_constant: bool, not_null: bool, value: Option<EmbeddedSql> },
+    Alias { name: String, of: PlTarget },
     Cursor { name: String, definition: Arc<CursorDefinition> },
 }
 
@@ -68,12 +68,12 @@ pub struct CursorDefinition {
     pub scrolls: Option<bool>,
     /// Names and types.
     pub parameters: Vec<(String, String)>,
-    pub query: Sql,
+    pub query: EmbeddedSql,
 }
 
 #[derive(Debug)]
 pub struct OpenCursor {
-    pub variable: Target,
+    pub variable: PlTarget,
     pub scrolls: Option<bool>,
     pub query: CursorQuery,
 }
@@ -81,88 +81,88 @@ pub struct OpenCursor {
 #[derive(Debug)]
 pub enum CursorQuery {
     /// The arguments have the order of the parameters.
-    Bound(Arc<CursorDefinition>, Vec<Sql>),
-    Unbound(Source),
+    Bound(Arc<CursorDefinition>, Vec<EmbeddedSql>),
+    Unbound(PlQuery),
 }
 
 #[derive(Debug)]
 pub enum CursorMotion {
-    Fixed(Direction),
-    Counted(fn(i64) -> Direction, Sql),
+    Fixed(CursorDirection),
+    Counted(fn(i64) -> CursorDirection, EmbeddedSql),
 }
 
 #[derive(Debug)]
-pub struct Handler {
+pub struct ExceptionHandler {
     /// SQLSTATEs and their classes; `None` for OTHERS.
     pub conditions: Vec<Option<String>>,
-    pub body: Vec<Line>,
+    pub body: Vec<PlLine>,
 }
 
 #[derive(Debug)]
-pub struct Line {
+pub struct PlLine {
     pub number: u64,
-    pub step: Step,
+    pub step: PlStatement,
 }
 
 /// The parts of a name such as `label.record.field`.
-pub type Target = Vec<String>;
+pub type PlTarget = Vec<String>;
 
 #[derive(Debug)]
-pub enum Step {
-    Block(Block),
+pub enum PlStatement {
+    Block(PlBlock),
     Assign {
-        target: Target,
-        index: Option<Sql>,
+        target: PlTarget,
+        index: Option<EmbeddedSql>,
         /// With an index: the target's whole new value, for a target that is no array.
-        whole: Option<Sql>,
-        value: Sql,
+        whole: Option<EmbeddedSql>,
+        value: EmbeddedSql,
     },
     /// IF and CASE. Conditions name the subject as [`SUBJECT`]. Without `otherwise`, one of them must hold.
     Choose {
-        subject: Option<Sql>,
-        branches: Vec<(Sql, Vec<Line>)>,
-        otherwise: Option<Vec<Line>>,
+        subject: Option<EmbeddedSql>,
+        branches: Vec<(EmbeddedSql, Vec<PlLine>)>,
+        otherwise: Option<Vec<PlLine>>,
     },
     Loop {
         label: Option<String>,
-        over: Iteration,
-        body: Vec<Line>,
+        over: LoopKind,
+        body: Vec<PlLine>,
     },
     /// EXIT and CONTINUE.
     Leave {
         continues: bool,
         label: Option<String>,
-        condition: Option<Sql>,
+        condition: Option<EmbeddedSql>,
     },
-    Return(Option<Sql>),
-    ReturnNext(Option<Sql>),
-    ReturnQuery(Source),
-    Raise(Raise),
+    Return(Option<EmbeddedSql>),
+    ReturnNext(Option<EmbeddedSql>),
+    ReturnQuery(PlQuery),
+    Raise(PlRaise),
     /// RAISE without arguments.
     RaiseAgain,
     Assert {
-        condition: Sql,
-        message: Option<Sql>,
+        condition: EmbeddedSql,
+        message: Option<EmbeddedSql>,
     },
-    Perform(Sql),
+    Perform(EmbeddedSql),
     Run {
-        source: Source,
-        into: Option<Destination>,
+        source: PlQuery,
+        into: Option<IntoClause>,
     },
     /// `targets` has an entry for each argument, with its name if it is a plain one.
     Call {
-        call: Sql,
-        targets: Vec<Option<Target>>,
+        call: EmbeddedSql,
+        targets: Vec<Option<PlTarget>>,
     },
     Open(OpenCursor),
     /// MOVE has no targets.
     Fetch {
-        variable: Target,
+        variable: PlTarget,
         motion: CursorMotion,
-        targets: Option<Vec<Target>>,
+        targets: Option<Vec<PlTarget>>,
     },
-    Close(Target),
-    Diagnostics(Vec<(Target, String)>),
+    Close(PlTarget),
+    Diagnostics(Vec<(PlTarget, String)>),
     EndTransaction {
         commits: bool,
     },
@@ -172,43 +172,43 @@ pub enum Step {
 pub const SUBJECT: &str = "case subject";
 
 #[derive(Debug)]
-pub enum Iteration {
-    While(Option<Sql>),
-    Range { name: String, is_reverse: bool, from: Sql, to: Sql, by: Option<Sql> },
-    Rows { targets: Vec<Target>, source: Source },
-    Elements { targets: Vec<Target>, array: Sql },
+pub enum LoopKind {
+    While(Option<EmbeddedSql>),
+    Range { name: String, is_reverse: bool, from: EmbeddedSql, to: EmbeddedSql, by: Option<EmbeddedSql> },
+    Rows { targets: Vec<PlTarget>, source: PlQuery },
+    Elements { targets: Vec<PlTarget>, array: EmbeddedSql },
     Cursor { record: String, open: OpenCursor },
 }
 
 #[derive(Debug)]
-pub enum Source {
-    Static(Sql),
+pub enum PlQuery {
+    Static(EmbeddedSql),
     /// EXECUTE
     Dynamic {
-        text: Sql,
-        using: Vec<Sql>,
+        text: EmbeddedSql,
+        using: Vec<EmbeddedSql>,
     },
 }
 
 /// INTO
 #[derive(Debug)]
-pub struct Destination {
+pub struct IntoClause {
     pub is_strict: bool,
-    pub targets: Vec<Target>,
+    pub targets: Vec<PlTarget>,
 }
 
 #[derive(Debug)]
-pub struct Raise {
+pub struct PlRaise {
     pub severity: &'static str,
     /// Name or SQLSTATE of the condition.
     pub condition: Option<String>,
     /// The message, split at the places of the arguments.
-    pub pieces: Vec<String>,
-    pub arguments: Vec<Sql>,
-    pub options: Vec<(String, Sql)>,
+    pub message_parts: Vec<String>,
+    pub arguments: Vec<EmbeddedSql>,
+    pub options: Vec<(String, EmbeddedSql)>,
 }
 
-impl Sql {
+impl EmbeddedSql {
     pub fn statement(text: impl Into<String>) -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         Self {
@@ -235,7 +235,7 @@ impl Sql {
 /// The field in `(target).marker[value][1].a`, which means the target with the value in the place of that part.
 pub const ASSIGNED: &str = "meridian.assigned";
 
-impl Handler {
+impl ExceptionHandler {
     pub fn catches(&self, sqlstate: &str) -> bool {
         self.conditions.iter().any(|condition| match condition {
             // A canceled statement and a failed assertion must be caught by name.
@@ -245,7 +245,7 @@ impl Handler {
     }
 }
 
-impl Step {
+impl PlStatement {
     /// The statement's name in the context of an error.
     pub fn title(&self) -> &'static str {
         match self {
@@ -262,7 +262,7 @@ impl Step {
             Self::Raise(_) | Self::RaiseAgain => "RAISE",
             Self::Assert { .. } => "ASSERT",
             Self::Perform(_) => "PERFORM",
-            Self::Run { source: Source::Static(_), .. } => "SQL statement",
+            Self::Run { source: PlQuery::Static(_), .. } => "SQL statement",
             Self::Run { .. } => "EXECUTE",
             Self::Call { .. } => "CALL",
             Self::Open(_) => "OPEN",

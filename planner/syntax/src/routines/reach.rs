@@ -5,22 +5,22 @@ use std::ops::ControlFlow;
 use sqlparser::ast::{self, ObjectName, Visitor};
 
 use super::calls::calls_any;
-use super::program::{Block, Declaration, Iteration, Line, Source, Sql, Step};
+use super::program::{EmbeddedSql, LoopKind, PlBlock, PlDeclaration, PlLine, PlQuery, PlStatement};
 use crate::name::object_name;
 use crate::tokens::tokenize;
 use crate::trees::parse_sql;
-use crate::walk::Walk;
+use crate::walk::AstWalk;
 
 /// The relations of one statement.
 #[derive(Default)]
-pub struct Reach {
+pub struct ReferencedRelations {
     /// Their names, without schemas.
     pub names: Vec<String>,
     /// Whether the statement may write to them.
     pub writes: bool,
 }
 
-impl Reach {
+impl ReferencedRelations {
     /// `None` if the statement may reach relations that it does not name: it calls a routine, or it is neither a query
     /// nor a change of rows.
     pub fn of(text: &str, is_routine: &dyn Fn(&str) -> bool) -> Option<Self> {
@@ -30,7 +30,7 @@ impl Reach {
     }
 }
 
-impl Visitor for Reach {
+impl Visitor for ReferencedRelations {
     type Break = ();
 
     fn pre_visit_statement(&mut self, statement: &ast::Statement) -> ControlFlow<()> {
@@ -50,76 +50,82 @@ impl Visitor for Reach {
 }
 
 /// All statements and expressions of a block; `None` if it has EXECUTE or a cursor, whose statement may be any.
-pub fn statements_of(block: &Block) -> Option<Vec<&Sql>> {
+pub fn statements_of(block: &PlBlock) -> Option<Vec<&EmbeddedSql>> {
     let mut found = Statements::default();
     found.block(block)?;
     Some(found.0)
 }
 
 /// Whether a block may send a message to the client or the log, and go on.
-pub fn raises_notices(block: &Block) -> bool {
+pub fn raises_notices(block: &PlBlock) -> bool {
     let mut found = Statements::default();
     found.block(block).is_none() || found.1
 }
 
 /// The statements so far, and whether a RAISE among them is no error.
 #[derive(Default)]
-struct Statements<'a>(Vec<&'a Sql>, bool);
+struct Statements<'a>(Vec<&'a EmbeddedSql>, bool);
 
 impl<'a> Statements<'a> {
-    fn block(&mut self, block: &'a Block) -> Option<()> {
+    fn block(&mut self, block: &'a PlBlock) -> Option<()> {
         self.0.extend(block.declarations.iter().filter_map(|declaration| match declaration {
-            Declaration::Variable { value, .. } => value.as_ref(),
-            Declaration::Alias { .. } | Declaration::Cursor { .. } => None,
+            PlDeclaration::Variable { value, .. } => value.as_ref(),
+            PlDeclaration::Alias { .. } | PlDeclaration::Cursor { .. } => None,
         }));
         self.lines(&block.body)?;
         block.handlers.iter().try_for_each(|handler| self.lines(&handler.body))
     }
 
-    fn lines(&mut self, lines: &'a [Line]) -> Option<()> {
+    fn lines(&mut self, lines: &'a [PlLine]) -> Option<()> {
         lines.iter().try_for_each(|line| self.step(&line.step))
     }
 
-    fn step(&mut self, step: &'a Step) -> Option<()> {
+    fn step(&mut self, step: &'a PlStatement) -> Option<()> {
         match step {
-            Step::Block(block) => self.block(block)?,
-            Step::Assign { index: other, value: sql, .. } | Step::Assert { condition: sql, message: other } => {
+            PlStatement::Block(block) => self.block(block)?,
+            PlStatement::Assign { index: other, value: sql, .. }
+            | PlStatement::Assert { condition: sql, message: other } => {
                 self.0.extend(other.iter().chain([sql]));
             }
-            Step::Choose { subject, branches, otherwise } => {
+            PlStatement::Choose { subject, branches, otherwise } => {
                 self.0.extend(subject.iter().chain(branches.iter().map(|(condition, _)| condition)));
                 branches.iter().map(|(_, lines)| lines).chain(otherwise).try_for_each(|lines| self.lines(lines))?;
             }
-            Step::Loop { over, body, .. } => {
+            PlStatement::Loop { over, body, .. } => {
                 self.iteration(over)?;
                 self.lines(body)?;
             }
-            Step::Leave { condition: sql, .. } | Step::Return(sql) | Step::ReturnNext(sql) => self.0.extend(sql),
-            Step::ReturnQuery(source) | Step::Run { source, .. } => self.source(source)?,
-            Step::Raise(raise) => {
+            PlStatement::Leave { condition: sql, .. } | PlStatement::Return(sql) | PlStatement::ReturnNext(sql) => {
+                self.0.extend(sql)
+            }
+            PlStatement::ReturnQuery(source) | PlStatement::Run { source, .. } => self.source(source)?,
+            PlStatement::Raise(raise) => {
                 self.0.extend(raise.arguments.iter().chain(raise.options.iter().map(|(_, sql)| sql)));
                 self.1 |= raise.severity != "EXCEPTION";
             }
-            Step::Perform(sql) | Step::Call { call: sql, .. } => self.0.push(sql),
-            Step::Open(_) | Step::Fetch { .. } => return None,
-            Step::Close(_) | Step::RaiseAgain | Step::Diagnostics(_) | Step::EndTransaction { .. } => {}
+            PlStatement::Perform(sql) | PlStatement::Call { call: sql, .. } => self.0.push(sql),
+            PlStatement::Open(_) | PlStatement::Fetch { .. } => return None,
+            PlStatement::Close(_)
+            | PlStatement::RaiseAgain
+            | PlStatement::Diagnostics(_)
+            | PlStatement::EndTransaction { .. } => {}
         }
         Some(())
     }
 
-    fn iteration(&mut self, over: &'a Iteration) -> Option<()> {
+    fn iteration(&mut self, over: &'a LoopKind) -> Option<()> {
         match over {
-            Iteration::While(condition) => self.0.extend(condition),
-            Iteration::Range { from, to, by, .. } => self.0.extend(by.iter().chain([from, to])),
-            Iteration::Rows { source, .. } => self.source(source)?,
-            Iteration::Elements { array, .. } => self.0.push(array),
-            Iteration::Cursor { .. } => return None,
+            LoopKind::While(condition) => self.0.extend(condition),
+            LoopKind::Range { from, to, by, .. } => self.0.extend(by.iter().chain([from, to])),
+            LoopKind::Rows { source, .. } => self.source(source)?,
+            LoopKind::Elements { array, .. } => self.0.push(array),
+            LoopKind::Cursor { .. } => return None,
         }
         Some(())
     }
 
-    fn source(&mut self, source: &'a Source) -> Option<()> {
-        let Source::Static(sql) = source else { return None };
+    fn source(&mut self, source: &'a PlQuery) -> Option<()> {
+        let PlQuery::Static(sql) = source else { return None };
         self.0.push(sql);
         Some(())
     }

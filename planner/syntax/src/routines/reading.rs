@@ -4,11 +4,11 @@ use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use crate::name::Name;
-use crate::tokens::{Cursor, slice};
+use crate::name::QualifiedName;
+use crate::tokens::{TokenCursor, slice};
 
 /// Reads tokens up to one of `ends`, which are keywords or symbols. Tokens in brackets or CASE do not count.
-pub(crate) fn until<'a>(cursor: &mut Cursor<'a>, ends: &[&str]) -> &'a [TokenWithSpan] {
+pub(crate) fn until<'a>(cursor: &mut TokenCursor<'a>, ends: &[&str]) -> &'a [TokenWithSpan] {
     let (rest, mut depth, mut count) = (cursor.rest(), 0_usize, 0);
     while let Some(token) = rest.get(count) {
         let is_name = count > 0 && matches!(spelling(&rest[count - 1].token).as_str(), "." | "as");
@@ -28,7 +28,7 @@ pub(crate) fn until<'a>(cursor: &mut Cursor<'a>, ends: &[&str]) -> &'a [TokenWit
 }
 
 /// Like [`until`], for a part that must not be empty.
-pub(crate) fn text_until<'a>(cursor: &mut Cursor<'a>, ends: &[&str]) -> Result<&'a str, SqlError> {
+pub(crate) fn text_until<'a>(cursor: &mut TokenCursor<'a>, ends: &[&str]) -> Result<&'a str, SqlError> {
     match until(cursor, ends) {
         [] => Err(cursor.error()),
         tokens => Ok(text_of(cursor.text, tokens)),
@@ -45,21 +45,21 @@ pub(crate) fn spelling(token: &Token) -> String {
 }
 
 /// The spelling of a later token; empty past the end.
-pub(crate) fn ahead(cursor: &Cursor, place: usize) -> String {
+pub(crate) fn ahead(cursor: &TokenCursor, place: usize) -> String {
     cursor.rest().get(place).map(|token| spelling(&token.token)).unwrap_or_default()
 }
 
-pub(crate) fn name(cursor: &mut Cursor) -> Result<Name, SqlError> {
-    cursor.qualified().map(|(schema, name)| Name { schema, name })
+pub(crate) fn name(cursor: &mut TokenCursor) -> Result<QualifiedName, SqlError> {
+    cursor.qualified().map(|(schema, name)| QualifiedName { schema, name })
 }
 
-pub(crate) fn string(cursor: &mut Cursor) -> Result<String, SqlError> {
+pub(crate) fn string(cursor: &mut TokenCursor) -> Result<String, SqlError> {
     cursor.string().ok_or_else(|| cursor.error())
 }
 
 pub(crate) fn list<'a, T>(
-    cursor: &mut Cursor<'a>,
-    mut one: impl FnMut(&mut Cursor<'a>) -> Result<T, SqlError>,
+    cursor: &mut TokenCursor<'a>,
+    mut one: impl FnMut(&mut TokenCursor<'a>) -> Result<T, SqlError>,
 ) -> Result<Vec<T>, SqlError> {
     let mut all = vec![one(cursor)?];
     while cursor.eat(&Token::Comma) {
@@ -70,8 +70,8 @@ pub(crate) fn list<'a, T>(
 
 /// A list in parentheses, which may be empty.
 pub(crate) fn enclosed<'a, T>(
-    cursor: &mut Cursor<'a>,
-    one: impl FnMut(&mut Cursor<'a>) -> Result<T, SqlError>,
+    cursor: &mut TokenCursor<'a>,
+    one: impl FnMut(&mut TokenCursor<'a>) -> Result<T, SqlError>,
 ) -> Result<Vec<T>, SqlError> {
     cursor.expect(&Token::LParen)?;
     let all = if cursor.peek() == Some(&Token::RParen) { Vec::new() } else { list(cursor, one)? };

@@ -10,19 +10,19 @@ use super::aggregate::{AggregateOptions, no_ordered_sets};
 use super::reading::{ahead, enclosed, list, literal, name, qualified, string, text_until, until};
 use crate::grammar::SqlGrammar;
 use crate::ignored_clauses::{ignore, note_ignored};
-use crate::name::Name;
-use crate::tokens::{Cursor, tokenize};
+use crate::name::QualifiedName;
+use crate::tokens::{TokenCursor, tokenize};
 
 /// The last line of a stored definition in the current grammar. To earlier releases it is a comment.
 const GRAMMAR_MARKER: &str = "-- grammar 2";
 const AGGREGATE_START: &str = "CREATE OR REPLACE AGGREGATE";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Routine {
-    pub name: Name,
+pub struct RoutineDefinition {
+    pub name: QualifiedName,
     pub is_procedure: bool,
     pub aggregate: Option<Box<AggregateOptions>>,
-    pub parameters: Vec<Parameter>,
+    pub parameters: Vec<RoutineParameter>,
     /// Name of the result's type; `None` if the parameters determine it.
     pub returns: Option<String>,
     pub returns_set: bool,
@@ -40,15 +40,15 @@ pub struct Routine {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Parameter {
-    pub mode: Mode,
+pub struct RoutineParameter {
+    pub mode: ParameterMode,
     pub name: Option<String>,
     pub type_name: String,
     pub default: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mode {
+pub enum ParameterMode {
     In,
     Out,
     InOut,
@@ -63,7 +63,7 @@ pub struct RoutineName {
     /// `None` for ROUTINE.
     pub is_procedure: Option<bool>,
     pub is_aggregate: bool,
-    pub name: Name,
+    pub name: QualifiedName,
     /// Types of the input parameters; `None` if the name must be unique.
     pub types: Option<Vec<String>>,
 }
@@ -94,36 +94,36 @@ const OPTIONS: [&str; 22] = [
     "window",
 ];
 
-impl Parameter {
+impl RoutineParameter {
     pub fn is_input(&self) -> bool {
-        matches!(self.mode, Mode::In | Mode::InOut | Mode::Variadic)
+        matches!(self.mode, ParameterMode::In | ParameterMode::InOut | ParameterMode::Variadic)
     }
 
     pub fn is_output(&self) -> bool {
-        !matches!(self.mode, Mode::In | Mode::Variadic)
+        !matches!(self.mode, ParameterMode::In | ParameterMode::Variadic)
     }
 
-    fn read(cursor: &mut Cursor) -> Result<Self, SqlError> {
+    fn read(cursor: &mut TokenCursor) -> Result<Self, SqlError> {
         let before = mode(cursor);
         // A second word is the type, unless it continues a type's name or ends the parameter.
         let has_name = matches!(cursor.rest().get(1).map(|token| &token.token), Some(Token::Word(_)))
             && !["precision", "varying", "with", "without", "default", "array"].contains(&ahead(cursor, 1).as_str());
         let name = has_name.then(|| cursor.identifier()).transpose()?;
-        let mode = before.or(mode(cursor)).unwrap_or(Mode::In);
+        let mode = before.or(mode(cursor)).unwrap_or(ParameterMode::In);
         let type_name = text_until(cursor, &[",", ")", "default", "="])?.to_owned();
         let has_default = cursor.eat_word("default") || cursor.eat(&Token::Eq);
         let default = has_default.then(|| text_until(cursor, &[",", ")"]).map(str::to_owned)).transpose()?;
-        ignore(&[(has_default && mode == Mode::Out, "the default of an OUT parameter")]);
+        ignore(&[(has_default && mode == ParameterMode::Out, "the default of an OUT parameter")]);
         Ok(Self { mode, name, type_name, default })
     }
 
     fn shown(&self, of_procedure: bool, with_default: bool) -> String {
         let mode = match self.mode {
-            Mode::In if of_procedure => "IN ",
-            Mode::In | Mode::Table => "",
-            Mode::Out => "OUT ",
-            Mode::InOut => "INOUT ",
-            Mode::Variadic => "VARIADIC ",
+            ParameterMode::In if of_procedure => "IN ",
+            ParameterMode::In | ParameterMode::Table => "",
+            ParameterMode::Out => "OUT ",
+            ParameterMode::InOut => "INOUT ",
+            ParameterMode::Variadic => "VARIADIC ",
         };
         let name = self.name.as_ref().map(|name| quote_identifier(name) + " ").unwrap_or_default();
         let default = self.default.as_ref().filter(|_| with_default).map(|text| format!(" DEFAULT {text}"));
@@ -131,22 +131,22 @@ impl Parameter {
     }
 }
 
-fn mode(cursor: &mut Cursor) -> Option<Mode> {
-    let modes: [(&[&str], Mode); 5] = [
-        (&["in", "out"], Mode::InOut),
-        (&["inout"], Mode::InOut),
-        (&["in"], Mode::In),
-        (&["out"], Mode::Out),
-        (&["variadic"], Mode::Variadic),
+fn mode(cursor: &mut TokenCursor) -> Option<ParameterMode> {
+    let modes: [(&[&str], ParameterMode); 5] = [
+        (&["in", "out"], ParameterMode::InOut),
+        (&["inout"], ParameterMode::InOut),
+        (&["in"], ParameterMode::In),
+        (&["out"], ParameterMode::Out),
+        (&["variadic"], ParameterMode::Variadic),
     ];
     modes.into_iter().find(|(words, _)| cursor.eat_words(words)).map(|(_, mode)| mode)
 }
 
-impl Routine {
+impl RoutineDefinition {
     /// Parses a text of [`Self::stored`].
     pub fn parse(definition: &str) -> Result<Self, SqlError> {
         let tokens = tokenize(definition)?;
-        let mut cursor = Cursor::new(definition, &tokens);
+        let mut cursor = TokenCursor::new(definition, &tokens);
         let _ = cursor.eat_words(&["create", "or", "replace"]);
         let grammar = if definition.ends_with(GRAMMAR_MARKER) { SqlGrammar::Current } else { SqlGrammar::Legacy };
         let mut routine = Self::read(&mut cursor)?;
@@ -170,17 +170,22 @@ impl Routine {
     }
 
     /// Reads a definition from the word FUNCTION, PROCEDURE or AGGREGATE on.
-    pub(crate) fn read(cursor: &mut Cursor) -> Result<Self, SqlError> {
+    pub(crate) fn read(cursor: &mut TokenCursor) -> Result<Self, SqlError> {
         if cursor.eat_word("aggregate") {
             return Self::read_aggregate(cursor);
         }
         let is_procedure = cursor.identifier()? == "procedure";
-        let (name, parameters) = (name(cursor)?, enclosed(cursor, Parameter::read)?);
+        let (name, parameters) = (name(cursor)?, enclosed(cursor, RoutineParameter::read)?);
         let mut routine = Self { name, is_procedure, parameters, ..Self::default() };
         if !is_procedure && cursor.eat_words(&["returns", "table"]) {
-            let columns = enclosed(cursor, Parameter::read)?;
-            ignore(&[(columns.iter().any(|column| column.mode != Mode::In), "the mode of a column of RETURNS TABLE")]);
-            routine.parameters.extend(columns.into_iter().map(|column| Parameter { mode: Mode::Table, ..column }));
+            let columns = enclosed(cursor, RoutineParameter::read)?;
+            ignore(&[(
+                columns.iter().any(|column| column.mode != ParameterMode::In),
+                "the mode of a column of RETURNS TABLE",
+            )]);
+            routine
+                .parameters
+                .extend(columns.into_iter().map(|column| RoutineParameter { mode: ParameterMode::Table, ..column }));
             routine.returns_set = true;
         } else if !is_procedure && !cursor.is_word_at(1, "null") && cursor.eat_word("returns") {
             routine.returns_set = cursor.eat_word("setof");
@@ -204,7 +209,7 @@ impl Routine {
         Ok(routine)
     }
 
-    fn read_aggregate(cursor: &mut Cursor) -> Result<Self, SqlError> {
+    fn read_aggregate(cursor: &mut TokenCursor) -> Result<Self, SqlError> {
         let name = name(cursor)?;
         // The old syntax has only the options, with the argument's type among them.
         let listed = (ahead(cursor, 2) != "=").then(|| aggregate_parameters(cursor)).transpose()?;
@@ -212,7 +217,9 @@ impl Routine {
         let parameters = match (listed, base) {
             (Some(parameters), None) => parameters,
             (None, Some(any)) if any.trim_matches('"').eq_ignore_ascii_case("any") => Vec::new(),
-            (None, Some(type_name)) => vec![Parameter { mode: Mode::In, name: None, type_name, default: None }],
+            (None, Some(type_name)) => {
+                vec![RoutineParameter { mode: ParameterMode::In, name: None, type_name, default: None }]
+            }
             _ => return Err(SqlError::new(INVALID_FUNCTION_DEFINITION, "aggregate input type must be specified once")),
         };
         if parameters.iter().any(|parameter| parameter.is_output() || parameter.default.is_some()) {
@@ -225,14 +232,14 @@ impl Routine {
     /// Applies the options of an ALTER.
     pub fn alter(&mut self, options: &str) -> Result<(), SqlError> {
         let tokens = tokenize(options)?;
-        let mut cursor = Cursor::new(options, &tokens);
+        let mut cursor = TokenCursor::new(options, &tokens);
         while !cursor.is_end() && !cursor.eat_word("restrict") {
             self.read_option(&mut cursor)?;
         }
         cursor.expect_end()
     }
 
-    fn read_option(&mut self, cursor: &mut Cursor) -> Result<(), SqlError> {
+    fn read_option(&mut self, cursor: &mut TokenCursor) -> Result<(), SqlError> {
         let unknown = cursor.error();
         match cursor.identifier()?.as_str() {
             "volatile" => self.stability = None,
@@ -303,13 +310,14 @@ impl Routine {
     }
 
     pub fn arguments(&self, with_defaults: bool) -> String {
-        let listed = self.parameters.iter().filter(|of| of.mode != Mode::Table);
+        let listed = self.parameters.iter().filter(|of| of.mode != ParameterMode::Table);
         listed.map(|of| of.shown(self.is_procedure, with_defaults)).collect::<Vec<_>>().join(", ")
     }
 
     /// The text after RETURNS; `None` for a procedure.
     pub fn result(&self) -> Option<String> {
-        let columns = self.parameters.iter().filter(|of| of.mode == Mode::Table).map(|of| of.shown(false, false));
+        let columns =
+            self.parameters.iter().filter(|of| of.mode == ParameterMode::Table).map(|of| of.shown(false, false));
         match columns.collect::<Vec<_>>().join(", ") {
             _ if self.is_procedure => None,
             columns if !columns.is_empty() => Some(format!("TABLE({columns})")),
@@ -342,20 +350,20 @@ impl Routine {
 }
 
 /// `(*)` stands for no parameters.
-fn aggregate_parameters(cursor: &mut Cursor) -> Result<Vec<Parameter>, SqlError> {
+fn aggregate_parameters(cursor: &mut TokenCursor) -> Result<Vec<RoutineParameter>, SqlError> {
     if ahead(cursor, 1) == "*" {
         return enclosed(cursor, |cursor| cursor.expect(&Token::Mul)).map(|_| Vec::new());
     }
-    let inside = &mut Cursor::new(cursor.text, cursor.rest().get(1..).unwrap_or_default());
+    let inside = &mut TokenCursor::new(cursor.text, cursor.rest().get(1..).unwrap_or_default());
     until(inside, &[")", "order"]);
-    if inside.is_word("order") { Err(no_ordered_sets()) } else { enclosed(cursor, Parameter::read) }
+    if inside.is_word("order") { Err(no_ordered_sets()) } else { enclosed(cursor, RoutineParameter::read) }
 }
 
-pub(crate) fn language(cursor: &mut Cursor) -> Result<String, SqlError> {
+pub(crate) fn language(cursor: &mut TokenCursor) -> Result<String, SqlError> {
     cursor.string().map_or_else(|| cursor.identifier(), Ok)
 }
 
-fn setting(cursor: &mut Cursor) -> Result<String, SqlError> {
+fn setting(cursor: &mut TokenCursor) -> Result<String, SqlError> {
     if cursor.is_word("from") {
         return Err(SqlError::unsupported("SET FROM CURRENT is not supported").with_hint("Name the value."));
     }
@@ -366,7 +374,7 @@ fn setting(cursor: &mut Cursor) -> Result<String, SqlError> {
 }
 
 /// A string, a name or a number, as text.
-pub(crate) fn constant(cursor: &mut Cursor) -> Result<String, SqlError> {
+pub(crate) fn constant(cursor: &mut TokenCursor) -> Result<String, SqlError> {
     let sign = if cursor.eat(&Token::Minus) { "-" } else { "" };
     if let Some(Token::Number(number, _)) = cursor.peek() {
         cursor.skip(1);
@@ -377,21 +385,22 @@ pub(crate) fn constant(cursor: &mut Cursor) -> Result<String, SqlError> {
 
 impl RoutineName {
     /// `word` is `function`, `procedure`, `aggregate` or `routine`.
-    pub(crate) fn read(cursor: &mut Cursor, word: &str) -> Result<Self, SqlError> {
+    pub(crate) fn read(cursor: &mut TokenCursor, word: &str) -> Result<Self, SqlError> {
         let name = name(cursor)?;
         let is_aggregate = word == "aggregate";
-        let read = |cursor: &mut Cursor| {
-            if is_aggregate { aggregate_parameters(cursor) } else { enclosed(cursor, Parameter::read) }
+        let read = |cursor: &mut TokenCursor| {
+            if is_aggregate { aggregate_parameters(cursor) } else { enclosed(cursor, RoutineParameter::read) }
         };
         let parameters = (cursor.peek() == Some(&Token::LParen)).then(|| read(cursor)).transpose()?;
-        let types = parameters.map(|all| all.into_iter().filter(Parameter::is_input).map(|of| of.type_name).collect());
+        let types =
+            parameters.map(|all| all.into_iter().filter(RoutineParameter::is_input).map(|of| of.type_name).collect());
         Ok(Self { is_procedure: (word != "routine").then_some(word == "procedure"), is_aggregate, name, types })
     }
 
     /// Reads a `regproc` or a `regprocedure`.
     pub fn parse(text: &str) -> Result<Self, SqlError> {
         let tokens = tokenize(text)?;
-        let mut cursor = Cursor::new(text, &tokens);
+        let mut cursor = TokenCursor::new(text, &tokens);
         let name = Self::read(&mut cursor, "routine").ok().filter(|_| cursor.is_end());
         name.ok_or_else(|| SqlError::new(INVALID_NAME, format!("invalid name syntax: \"{text}\"")))
     }

@@ -4,30 +4,34 @@ use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
 
-use super::statement::CodeStatement;
+use super::statement::RoutineStatement;
 use crate::statement::Statement;
-use crate::statements::insert::{Insert, InsertSource};
-use crate::statements::insert_values::Values;
+use crate::statements::insert::{InsertSource, InsertStatement};
+use crate::statements::insert_values::ValuesList;
 use crate::statements::writes::WriteStatement;
 
 impl Statement {
     pub fn takes_variables(&self) -> bool {
         match self {
             Self::Explain { statement, .. } => statement.takes_variables(),
-            Self::Code(code) => matches!(**code, CodeStatement::Call(_) | CodeStatement::RunJob(_)),
+            Self::Routine(code) => matches!(**code, RoutineStatement::Call(_) | RoutineStatement::RunJob(_)),
             Self::Query(_) | Self::Call(..) | Self::CreateTableAs(_) => true,
             other => other.as_write().is_some(),
         }
     }
 
     /// The statement for the scope that `key` identifies in the plan cache. `cells` finds the variables in VALUES.
-    pub fn in_scope(&self, key: &str, cells: &dyn Fn(&Values) -> Result<Values, SqlError>) -> Result<Self, SqlError> {
+    pub fn in_scope(
+        &self,
+        key: &str,
+        cells: &dyn Fn(&ValuesList) -> Result<ValuesList, SqlError>,
+    ) -> Result<Self, SqlError> {
         let mut scoped = self.clone();
         match &mut scoped {
             Self::Explain { statement, .. } => **statement = statement.in_scope(key, cells)?,
             Self::Query(query) => *query = query.in_scope(key),
             Self::Insert(insert) => {
-                let Insert { fingerprint, source, shape, .. } = Arc::make_mut(insert);
+                let InsertStatement { fingerprint, source, shape, .. } = Arc::make_mut(insert);
                 *shape = None;
                 *fingerprint = fingerprint.as_ref().map(|fingerprint| fingerprint.in_scope(key).into());
                 if let InsertSource::Values(values, _) = source {

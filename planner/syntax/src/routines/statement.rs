@@ -5,36 +5,36 @@ use sqlparser::ast;
 
 use super::names::lone_expression;
 use super::plpgsql::parse_program;
-use super::program::Program;
+use super::program::PlProgram;
 use super::reading::{ahead, list, name, string, text_until};
-use super::routine::{Routine, RoutineName, language};
+use super::routine::{RoutineDefinition, RoutineName, language};
 use super::trigger::CreateTrigger;
 use crate::ignored_clauses::ignore;
-use crate::name::{Name, object_name};
-use crate::tokens::Cursor;
+use crate::name::{QualifiedName, object_name};
+use crate::tokens::TokenCursor;
 
 #[derive(Debug)]
-pub enum CodeStatement {
-    Do(Program),
-    Call(Call),
+pub enum RoutineStatement {
+    Do(PlProgram),
+    Call(CallStatement),
     /// `CALL run_job(id)`
-    RunJob(Call),
+    RunJob(CallStatement),
     Define {
         tag: String,
-        change: Box<Definition>,
+        change: Box<RoutineDdl>,
     },
 }
 
 #[derive(Clone, Debug)]
-pub struct Call {
-    pub name: Name,
+pub struct CallStatement {
+    pub name: QualifiedName,
     pub arguments: Vec<ast::FunctionArg>,
 }
 
 #[derive(Debug)]
-pub enum Definition {
+pub enum RoutineDdl {
     CreateRoutine {
-        routine: Routine,
+        routine: RoutineDefinition,
         replaces: bool,
     },
     AlterRoutine(RoutineName, RoutineChange),
@@ -46,7 +46,7 @@ pub enum Definition {
     CreateTrigger(CreateTrigger),
     /// `name` is `None` for all triggers of the table.
     AlterTriggers {
-        table: Name,
+        table: QualifiedName,
         name: Option<String>,
         change: TriggerChange,
     },
@@ -76,13 +76,13 @@ pub enum TriggerChange {
 
 pub(crate) const ROUTINE_WORDS: [&str; 4] = ["function", "procedure", "aggregate", "routine"];
 
-impl CodeStatement {
+impl RoutineStatement {
     /// Reads DO or a definition; `None` for other statements. `verb` is the first word.
-    pub(crate) fn read(cursor: &Cursor, verb: &str) -> Result<Option<Self>, SqlError> {
+    pub(crate) fn read(cursor: &TokenCursor, verb: &str) -> Result<Option<Self>, SqlError> {
         if !["do", "create", "alter", "drop", "comment"].contains(&verb) {
             return Ok(None);
         }
-        let cursor = &mut Cursor::new(cursor.text, &cursor.rest()[1..]);
+        let cursor = &mut TokenCursor::new(cursor.text, &cursor.rest()[1..]);
         if verb == "do" {
             return block(cursor).map(|program| Some(Self::Do(program)));
         }
@@ -91,13 +91,13 @@ impl CodeStatement {
         let noun = ahead(cursor, 0);
         let change = match (verb, noun.as_str()) {
             ("create", "function" | "procedure" | "aggregate") => {
-                Some(Definition::CreateRoutine { routine: Routine::read(cursor)?, replaces })
+                Some(RoutineDdl::CreateRoutine { routine: RoutineDefinition::read(cursor)?, replaces })
             }
             ("create", "constraint" | "event") if cursor.is_word_at(1, "trigger") => {
                 return Err(SqlError::unsupported(format!("{noun} triggers are not supported")));
             }
             ("create", _) if cursor.eat_word("trigger") => {
-                Some(Definition::CreateTrigger(CreateTrigger::read(cursor, replaces)?))
+                Some(RoutineDdl::CreateTrigger(CreateTrigger::read(cursor, replaces)?))
             }
             ("create", _) => None,
             ("alter", _) if cursor.eat_word("table") => switch_triggers(cursor)?,
@@ -112,7 +112,7 @@ impl CodeStatement {
     }
 }
 
-impl Call {
+impl CallStatement {
     /// Reads `SELECT procedure(...)`; `None` for any other query.
     pub(crate) fn of_query(query: &ast::Query) -> Option<Self> {
         let expr = lone_expression(query)?;
@@ -136,7 +136,7 @@ impl Call {
     }
 }
 
-fn block(cursor: &mut Cursor) -> Result<Program, SqlError> {
+fn block(cursor: &mut TokenCursor) -> Result<PlProgram, SqlError> {
     let before = cursor.eat_word("language").then(|| language(cursor)).transpose()?;
     let body = string(cursor)?;
     let behind = cursor.eat_word("language").then(|| language(cursor)).transpose()?;
@@ -151,11 +151,11 @@ fn block(cursor: &mut Cursor) -> Result<Program, SqlError> {
 }
 
 /// `None` for OWNER TO, which is a statement about roles.
-fn change_routine(cursor: &mut Cursor, verb: &str, noun: &str) -> Result<Option<Definition>, SqlError> {
+fn change_routine(cursor: &mut TokenCursor, verb: &str, noun: &str) -> Result<Option<RoutineDdl>, SqlError> {
     if verb == "drop" {
         let if_exists = cursor.eat_words(&["if", "exists"]);
         let names = list(cursor, |cursor| RoutineName::read(cursor, noun))?;
-        return Ok(Some(Definition::DropRoutines { names, if_exists, cascade: cascades(cursor) }));
+        return Ok(Some(RoutineDdl::DropRoutines { names, if_exists, cascade: cascades(cursor) }));
     }
     let name = RoutineName::read(cursor, noun)?;
     let change = if verb == "comment" {
@@ -171,13 +171,13 @@ fn change_routine(cursor: &mut Cursor, verb: &str, noun: &str) -> Result<Option<
     } else {
         let options = text_until(cursor, &[])?;
         // Syntax errors and notices belong to the parsing of the statement.
-        Routine::default().alter(options).map_err(SqlError::without_place)?;
+        RoutineDefinition::default().alter(options).map_err(SqlError::without_place)?;
         RoutineChange::Options(options.to_owned())
     };
-    Ok(Some(Definition::AlterRoutine(name, change)))
+    Ok(Some(RoutineDdl::AlterRoutine(name, change)))
 }
 
-fn change_trigger(cursor: &mut Cursor, verb: &str) -> Result<Definition, SqlError> {
+fn change_trigger(cursor: &mut TokenCursor, verb: &str) -> Result<RoutineDdl, SqlError> {
     let if_exists = cursor.eat_words(&["if", "exists"]);
     let trigger = cursor.identifier()?;
     cursor.expect_word("on")?;
@@ -191,11 +191,11 @@ fn change_trigger(cursor: &mut Cursor, verb: &str) -> Result<Definition, SqlErro
             TriggerChange::Drop { if_exists }
         }
     };
-    Ok(Definition::AlterTriggers { table, name: Some(trigger), change })
+    Ok(RoutineDdl::AlterTriggers { table, name: Some(trigger), change })
 }
 
 /// `ALTER TABLE t ENABLE TRIGGER ...`; `None` for other changes of a table.
-fn switch_triggers(cursor: &mut Cursor) -> Result<Option<Definition>, SqlError> {
+fn switch_triggers(cursor: &mut TokenCursor) -> Result<Option<RoutineDdl>, SqlError> {
     let _ = cursor.eat_word("only");
     let table = name(cursor)?;
     let enables = cursor.eat_words(&["enable", "trigger"]);
@@ -204,14 +204,14 @@ fn switch_triggers(cursor: &mut Cursor) -> Result<Option<Definition>, SqlError> 
     }
     let is_all = cursor.eat_word("all");
     let name = if is_all || cursor.eat_word("user") { None } else { Some(cursor.identifier()?) };
-    Ok(Some(Definition::AlterTriggers { table, name, change: TriggerChange::Enable { is_on: enables, is_all } }))
+    Ok(Some(RoutineDdl::AlterTriggers { table, name, change: TriggerChange::Enable { is_on: enables, is_all } }))
 }
 
-fn cascades(cursor: &mut Cursor) -> bool {
+fn cascades(cursor: &mut TokenCursor) -> bool {
     !cursor.eat_word("restrict") && cursor.eat_word("cascade")
 }
 
-fn comment(cursor: &mut Cursor) -> Result<String, SqlError> {
+fn comment(cursor: &mut TokenCursor) -> Result<String, SqlError> {
     cursor.expect_word("is")?;
     if cursor.eat_word("null") { Ok(String::new()) } else { string(cursor) }
 }

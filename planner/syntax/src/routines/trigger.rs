@@ -6,21 +6,21 @@ use sqlparser::tokenizer::Token;
 
 use super::reading::{enclosed, list, name, text_of};
 use super::routine::constant;
-use crate::name::Name;
-use crate::tokens::Cursor;
+use crate::name::QualifiedName;
+use crate::tokens::TokenCursor;
 
 #[derive(Clone, Debug)]
 pub struct CreateTrigger {
     /// The trigger without the ids of the names below.
     pub trigger: Trigger,
-    pub table: Name,
-    pub function: Name,
+    pub table: QualifiedName,
+    pub function: QualifiedName,
     pub replaces: bool,
 }
 
 impl CreateTrigger {
     /// Reads the statement after the word TRIGGER.
-    pub(crate) fn read(cursor: &mut Cursor, replaces: bool) -> Result<Self, SqlError> {
+    pub(crate) fn read(cursor: &mut TokenCursor, replaces: bool) -> Result<Self, SqlError> {
         let mut trigger = Trigger { name: cursor.identifier()?, is_enabled: true, ..Trigger::default() };
         if cursor.is_word("instead") {
             return Err(SqlError::unsupported("INSTEAD OF triggers are not supported"));
@@ -33,7 +33,7 @@ impl CreateTrigger {
             let event = TriggerEvent::ALL.into_iter().find(|event| cursor.eat_word(event.word()));
             trigger.events |= event.ok_or_else(|| cursor.error())? as u32;
             if event == Some(TriggerEvent::Update) && cursor.eat_word("of") {
-                trigger.columns = list(cursor, Cursor::identifier)?;
+                trigger.columns = list(cursor, TokenCursor::identifier)?;
             }
         }
         cursor.expect_word("on")?;
@@ -56,7 +56,7 @@ impl CreateTrigger {
     }
 }
 
-fn is_for_rows(cursor: &mut Cursor) -> Result<bool, SqlError> {
+fn is_for_rows(cursor: &mut TokenCursor) -> Result<bool, SqlError> {
     if cursor.is_word("referencing") {
         return Err(SqlError::unsupported("transition tables are not supported")
             .with_detail("Data nodes change most rows by themselves, and no node holds all rows of a statement.")

@@ -2,7 +2,7 @@
 
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
-use meridian_proto::modifier::Modifier;
+use meridian_proto::modifier::TypeModifier;
 use meridian_proto::row_security::PolicyCommand;
 use sqlparser::ast::{self, AlterColumnOperation, AlterTableOperation};
 use sqlparser::keywords::Keyword;
@@ -14,15 +14,15 @@ use super::constraints::WrittenConstraint;
 use super::indexes::IndexShape;
 use super::roles::RoleSpec;
 use super::sequences::{SequenceChange, sequence_change};
-use crate::name::{Name, identifier, object_name};
+use crate::name::{QualifiedName, identifier, object_name};
 use crate::spellings::keyword;
 use crate::statement::OptionChange;
-use crate::tokens::Cursor;
+use crate::tokens::TokenCursor;
 use crate::types::modifier;
 
 #[derive(Clone, Debug)]
 pub struct TableChange {
-    pub table: Name,
+    pub table: QualifiedName,
     pub if_exists: bool,
     pub actions: Vec<TableAction>,
     /// Command tag that the client gets when the change is done.
@@ -141,8 +141,8 @@ pub enum IdentityChange {
 pub struct NewType {
     pub column: String,
     pub sql_type: SqlType,
-    pub modifier: Option<Modifier>,
-    pub user_type: Option<Name>,
+    pub modifier: Option<TypeModifier>,
+    pub user_type: Option<QualifiedName>,
     pub using: Option<Box<ast::Expr>>,
 }
 
@@ -165,7 +165,7 @@ pub(crate) fn alter_table(alter: ast::AlterTable) -> Result<TableChange, SqlErro
 }
 
 /// Reads the only action of an ALTER TABLE, if it is one that sqlparser does not know in all its forms.
-pub(crate) fn single_action(cursor: &mut Cursor) -> Result<Option<TableAction>, SqlError> {
+pub(crate) fn single_action(cursor: &mut TokenCursor) -> Result<Option<TableAction>, SqlError> {
     if cursor.eat_words(&["set", "schema"]) {
         return Ok(Some(TableAction::SetSchema { to: cursor.identifier()? }));
     }
@@ -188,11 +188,11 @@ pub(crate) fn single_action(cursor: &mut Cursor) -> Result<Option<TableAction>, 
         return Err(cursor.error());
     }
     let options = if cursor.eat(&Token::LParen) { cursor.up_to_close()? } else { &[] };
-    let sequence = sequence_change(&mut Cursor::new(cursor.text, options))?;
+    let sequence = sequence_change(&mut TokenCursor::new(cursor.text, options))?;
     Ok(Some(TableAction::AddIdentity { column, is_always, sequence }))
 }
 
-fn identity_change(cursor: &mut Cursor) -> Result<IdentityChange, SqlError> {
+fn identity_change(cursor: &mut TokenCursor) -> Result<IdentityChange, SqlError> {
     Ok(if cursor.eat_words(&["drop", "identity"]) {
         IdentityChange::Drop { if_exists: cursor.eat_words(&["if", "exists"]) }
     } else if cursor.eat_words(&["set", "generated", "always"]) {
@@ -202,7 +202,7 @@ fn identity_change(cursor: &mut Cursor) -> Result<IdentityChange, SqlError> {
     } else {
         let options: Vec<_> = cursor.rest().iter().filter(|word| keyword(word) != Keyword::SET).cloned().collect();
         cursor.skip(cursor.rest().len());
-        IdentityChange::Options(sequence_change(&mut Cursor::new(cursor.text, &options))?)
+        IdentityChange::Options(sequence_change(&mut TokenCursor::new(cursor.text, &options))?)
     })
 }
 

@@ -5,12 +5,12 @@ use sqlparser::ast::helpers::attached_token::AttachedToken;
 use sqlparser::ast::{self, Expr};
 
 use super::writes::{classify, writes_or_locks};
-use crate::name::{Name, ident};
+use crate::name::{QualifiedName, ident};
 use crate::statement::Statement;
-use crate::tokens::Cursor;
+use crate::tokens::TokenCursor;
 
 /// `values` are the columns with expressions over the old row; `None` stands for DEFAULT.
-pub fn backfill_update(table: &Name, values: Vec<(String, Option<Expr>)>) -> Result<Statement, SqlError> {
+pub fn backfill_update(table: &QualifiedName, values: Vec<(String, Option<Expr>)>) -> Result<Statement, SqlError> {
     let assignment = |(column, value): (String, Option<Expr>)| ast::Assignment {
         target: ast::AssignmentTarget::ColumnName(ident(&column).into()),
         value: value.unwrap_or_else(|| Expr::Identifier("DEFAULT".into())),
@@ -43,5 +43,5 @@ pub fn backfill_update(table: &Name, values: Vec<(String, Option<Expr>)>) -> Res
     if writes_or_locks(&update) {
         return Err(SqlError::unsupported("cannot use subquery in transform expression"));
     }
-    classify(update, &Cursor::new("", &[]))
+    classify(update, &TokenCursor::new("", &[]))
 }

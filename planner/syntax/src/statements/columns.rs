@@ -14,7 +14,7 @@ use super::constraints::WrittenConstraint;
 use super::sequences::{of_type, serial_type, with_options};
 use crate::grammar::is_legacy;
 use crate::ignored_clauses::note_ignored;
-use crate::name::{Name, identifier, object_name};
+use crate::name::{QualifiedName, identifier, object_name};
 use crate::spellings::SEQUENCE_QUOTE;
 use crate::statement::CreateTable;
 use crate::trees::bare;
@@ -32,7 +32,7 @@ pub struct NewColumn {
     /// `None` unless this is an identity column.
     pub generated: Option<GeneratedKind>,
     /// Name of the type, unless it is built in.
-    pub user_type: Option<Name>,
+    pub user_type: Option<QualifiedName>,
     pub if_not_exists: bool,
 }
 
@@ -44,7 +44,7 @@ pub enum ColumnValue {
 }
 
 pub(crate) fn create_table(table: &ast::CreateTable) -> Result<CreateTable, SqlError> {
-    refuse_forms(table)?;
+    reject_unsupported_forms(table)?;
     let (mut specs, mut sequences, mut generated) = (Vec::new(), Vec::new(), Vec::new());
     let mut user_types = Vec::new();
     let mut values = Vec::new();
@@ -82,7 +82,7 @@ pub(crate) fn create_table(table: &ast::CreateTable) -> Result<CreateTable, SqlE
     })
 }
 
-fn refuse_forms(table: &ast::CreateTable) -> Result<(), SqlError> {
+fn reject_unsupported_forms(table: &ast::CreateTable) -> Result<(), SqlError> {
     let refuse = |what: &str| Err(SqlError::unsupported(format!("{what} is not supported")));
 
     if table.like.is_some() || table.clone.is_some() {
@@ -194,7 +194,7 @@ impl NewColumn {
 
 /// The name of a type that is not built in, also of the elements of an array. Only the catalog knows whether it
 /// exists.
-pub fn user_type(data_type: &ast::DataType) -> Option<Name> {
+pub fn user_type(data_type: &ast::DataType) -> Option<QualifiedName> {
     if let Some(element) = element_type(data_type) {
         return user_type(element);
     }

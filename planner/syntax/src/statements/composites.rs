@@ -11,10 +11,10 @@ use super::columns::create_table;
 use super::domains::within;
 use crate::spellings::keyword;
 use crate::statement::{NewObject, ObjectChange};
-use crate::tokens::Cursor;
+use crate::tokens::TokenCursor;
 
 /// The list after `CREATE TYPE name AS`.
-pub(crate) fn attributes(cursor: &Cursor) -> Result<NewObject, SqlError> {
+pub(crate) fn attributes(cursor: &TokenCursor) -> Result<NewObject, SqlError> {
     let ast::Statement::CreateTable(table) = within(cursor, "CREATE TABLE t", "")? else { return Err(cursor.error()) };
     let is_list = table.query.is_none();
     let table = create_table(&table)?;
@@ -24,7 +24,7 @@ pub(crate) fn attributes(cursor: &Cursor) -> Result<NewObject, SqlError> {
 }
 
 /// ADD, DROP, ALTER and RENAME ATTRIBUTE.
-pub(crate) fn attribute_changes(cursor: &mut Cursor) -> Result<ObjectChange, SqlError> {
+pub(crate) fn attribute_changes(cursor: &mut TokenCursor) -> Result<ObjectChange, SqlError> {
     let mut tokens: Vec<TokenWithSpan> = Vec::new();
     let mut begins_action = true;
     while let Some(token) = cursor.rest().first() {
@@ -47,7 +47,8 @@ pub(crate) fn attribute_changes(cursor: &mut Cursor) -> Result<ObjectChange, Sql
         begins_action = token.token == Token::Comma;
         cursor.skip(1);
     }
-    let ast::Statement::AlterTable(alter) = within(&Cursor::new(cursor.text, &tokens), "ALTER TABLE t", "")? else {
+    let ast::Statement::AlterTable(alter) = within(&TokenCursor::new(cursor.text, &tokens), "ALTER TABLE t", "")?
+    else {
         return Err(only_types());
     };
     let actions = alter_table(alter)?.actions;

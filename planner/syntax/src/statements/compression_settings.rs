@@ -13,21 +13,21 @@ use super::hypertable::chunk_interval;
 use super::in_sync_min;
 use super::tuning::{self, tuning_action};
 use crate::ignored_clauses::note_ignored;
-use crate::name::Name;
+use crate::name::QualifiedName;
 use crate::statement::{AlterCompression, CompressionOptions, Statement};
-use crate::tokens::{Cursor, tokenize};
+use crate::tokens::{TokenCursor, tokenize};
 use crate::trees::parse_sql;
 
 const NAMESPACE: &str = "timescaledb";
 
 /// One option of a SET: `namespace.name = value`.
-pub(crate) struct Definition {
+pub(crate) struct StorageParameter {
     pub namespace: Option<String>,
     pub name: String,
     pub value: Option<String>,
 }
 
-impl Definition {
+impl StorageParameter {
     /// Whether the option only tunes PostgreSQL's heap, and so has no effect here.
     pub(crate) fn tunes_heap(&self) -> bool {
         matches!(self.namespace.as_deref(), None | Some("toast"))
@@ -45,14 +45,14 @@ impl Definition {
 }
 
 /// Reads a statement from the word ALTER on.
-pub(crate) fn alter_table(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+pub(crate) fn alter_table(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     let all = cursor.rest();
     cursor.skip(2);
     let if_exists = cursor.eat_words(&["if", "exists"]);
     let _ = cursor.eat_word("only");
     let (schema, name) = cursor.qualified()?;
     let _ = cursor.eat(&Token::Mul);
-    let table = Name { schema, name };
+    let table = QualifiedName { schema, name };
     if let Some(statement) = with_tuning(cursor, all, &table, if_exists)? {
         return Ok(statement);
     }
@@ -86,9 +86,9 @@ pub(crate) fn alter_table(cursor: &mut Cursor) -> Result<Statement, SqlError> {
 }
 
 /// The minimum of in-sync replicas after a SET or RESET; `None` if its options are others.
-fn new_in_sync_min(definitions: &[Definition], is_reset: bool) -> Result<Option<u16>, SqlError> {
+fn new_in_sync_min(definitions: &[StorageParameter], is_reset: bool) -> Result<Option<u16>, SqlError> {
     let found = definitions.iter().find(|option| in_sync_min::is_named(option.namespace.as_deref(), &option.name));
-    let Some(Definition { name, value, .. }) = found else { return Ok(None) };
+    let Some(StorageParameter { name, value, .. }) = found else { return Ok(None) };
     if definitions.len() > 1 {
         return Err(SqlError::unsupported(format!("parameter \"{name}\" must be changed by a statement of its own")));
     }
@@ -102,17 +102,17 @@ fn new_in_sync_min(definitions: &[Definition], is_reset: bool) -> Result<Option<
 /// Reads an ALTER TABLE of which some actions only tune; `None` if none does. `cursor` stands before the actions, and
 /// `all` is the whole statement.
 fn with_tuning(
-    cursor: &Cursor,
+    cursor: &TokenCursor,
     all: &[TokenWithSpan],
-    table: &Name,
+    table: &QualifiedName,
     if_exists: bool,
 ) -> Result<Option<Statement>, SqlError> {
     let head = &all[..all.len() - cursor.rest().len()];
     let (mut others, mut actions, mut tunes) = (Vec::new(), Vec::new(), false);
     for tokens in tuning::actions(cursor.rest()) {
-        match tuning_action(&mut Cursor::new(cursor.text, tokens))? {
+        match tuning_action(&mut TokenCursor::new(cursor.text, tokens))? {
             Some(column) => actions.extend(column.map(|column| TableAction::TuneColumn { column })),
-            None if tunes_heap(&mut Cursor::new(cursor.text, tokens)) => note_ignored("a storage parameter"),
+            None if tunes_heap(&mut TokenCursor::new(cursor.text, tokens)) => note_ignored("a storage parameter"),
             None => {
                 others.push(tokens);
                 continue;
@@ -125,7 +125,7 @@ fn with_tuning(
     }
     if !others.is_empty() {
         let rest = [head, &others.join(&TokenWithSpan::wrap(Token::Comma))].concat();
-        match alter_table(&mut Cursor::new(cursor.text, &rest))? {
+        match alter_table(&mut TokenCursor::new(cursor.text, &rest))? {
             Statement::AlterTable(change) => actions.splice(..0, change.actions.iter().cloned()).for_each(drop),
             other => return Ok(Some(other)),
         }
@@ -135,20 +135,20 @@ fn with_tuning(
 }
 
 /// Whether an action is a SET or RESET of nothing but PostgreSQL's storage parameters.
-fn tunes_heap(cursor: &mut Cursor) -> bool {
+fn tunes_heap(cursor: &mut TokenCursor) -> bool {
     (cursor.eat_word("set") || cursor.eat_word("reset"))
         && cursor.eat(&Token::LParen)
-        && definitions(cursor).is_ok_and(|all| all.iter().all(Definition::tunes_heap))
+        && definitions(cursor).is_ok_and(|all| all.iter().all(StorageParameter::tunes_heap))
         && cursor.is_end()
 }
 
 /// Reads the options up to the closing parenthesis.
-pub(crate) fn definitions(cursor: &mut Cursor) -> Result<Vec<Definition>, SqlError> {
+pub(crate) fn definitions(cursor: &mut TokenCursor) -> Result<Vec<StorageParameter>, SqlError> {
     let mut definitions = Vec::new();
     loop {
         let (namespace, name) = cursor.qualified()?;
         let value = if cursor.eat(&Token::Eq) { Some(value(cursor)?) } else { None };
-        definitions.push(Definition { namespace, name, value });
+        definitions.push(StorageParameter { namespace, name, value });
         if cursor.eat(&Token::RParen) {
             return Ok(definitions);
         }
@@ -157,7 +157,7 @@ pub(crate) fn definitions(cursor: &mut Cursor) -> Result<Vec<Definition>, SqlErr
 }
 
 /// Reads an option's value: a text, a number or a word, as PostgreSQL's `def_arg`.
-pub(crate) fn value(cursor: &mut Cursor) -> Result<String, SqlError> {
+pub(crate) fn value(cursor: &mut TokenCursor) -> Result<String, SqlError> {
     if let Some(text) = cursor.string() {
         return Ok(text);
     }
@@ -183,19 +183,19 @@ pub(crate) fn usual_name(name: &str) -> &str {
 }
 
 pub(crate) fn compression_options(
-    mut definitions: Vec<Definition>,
+    mut definitions: Vec<StorageParameter>,
     is_reset: bool,
 ) -> Result<CompressionOptions, SqlError> {
     definitions.retain(|definition| !definition.tunes_heap());
     match definitions.iter().find(|of| !matches!(of.namespace.as_deref(), Some(NAMESPACE | "tsdb"))) {
-        Some(Definition { namespace: Some(namespace), .. }) => {
+        Some(StorageParameter { namespace: Some(namespace), .. }) => {
             return Err(invalid(format!("unrecognized parameter namespace \"{namespace}\"")));
         }
         Some(_) => return Err(SqlError::unsupported("storage parameters of tables are not supported")),
         None => {}
     }
     let mut options = CompressionOptions { is_reset, ..CompressionOptions::default() };
-    for (place, Definition { name, value, .. }) in definitions.iter().enumerate() {
+    for (place, StorageParameter { name, value, .. }) in definitions.iter().enumerate() {
         if definitions[..place].iter().any(|earlier| usual_name(&earlier.name) == usual_name(name)) {
             return Err(SqlError::new(AMBIGUOUS_FUNCTION, format!("duplicate parameter \"{NAMESPACE}.{name}\"")));
         }
@@ -233,7 +233,7 @@ fn set_option(options: &mut CompressionOptions, name: &str, value: Option<&str>)
 
 /// Reads `bloom(a, b), minmax(c)`.
 fn indexed_columns(text: &str) -> Result<Vec<String>, SqlError> {
-    let index = |cursor: &mut Cursor| {
+    let index = |cursor: &mut TokenCursor| {
         let kind = cursor.identifier()?.replace('_', "");
         if !matches!(kind.trim_start_matches("compress"), "bloom" | "minmax" | "firstlast") {
             return Err(cursor.error());
@@ -299,7 +299,7 @@ fn segment_columns(text: &str) -> Result<Vec<String>, SqlError> {
     })
 }
 
-fn segment_column(cursor: &mut Cursor) -> Result<String, SqlError> {
+fn segment_column(cursor: &mut TokenCursor) -> Result<String, SqlError> {
     cursor.identifier()
 }
 
@@ -312,7 +312,7 @@ fn order_columns(text: &str) -> Result<Vec<OrderByName>, SqlError> {
     })
 }
 
-fn order_column(cursor: &mut Cursor) -> Result<OrderByName, SqlError> {
+fn order_column(cursor: &mut TokenCursor) -> Result<OrderByName, SqlError> {
     let column = cursor.identifier()?;
     let descending = cursor.eat_word("desc");
     let _ = !descending && cursor.eat_word("asc");
@@ -327,9 +327,9 @@ fn order_column(cursor: &mut Cursor) -> Result<OrderByName, SqlError> {
 }
 
 /// Reads a list of columns; `None` if the text is no such list. An empty text is an empty list.
-pub(crate) fn column_list<T>(text: &str, one: impl Fn(&mut Cursor) -> Result<T, SqlError>) -> Option<Vec<T>> {
+pub(crate) fn column_list<T>(text: &str, one: impl Fn(&mut TokenCursor) -> Result<T, SqlError>) -> Option<Vec<T>> {
     let tokens = tokenize(text).ok()?;
-    let mut cursor = Cursor::new(text, &tokens);
+    let mut cursor = TokenCursor::new(text, &tokens);
     let mut columns = Vec::new();
     while !cursor.is_end() {
         columns.push(one(&mut cursor).ok()?);
@@ -366,7 +366,7 @@ mod tests {
             assert_eq!(change(&format!("alter table only t set (timescaledb.compress = {off})")), None);
         }
         let found = alter("ALTER TABLE IF EXISTS public.\"T\" SET (TimescaleDB.Compress)");
-        assert_eq!(found.table, Name { schema: Some("public".to_owned()), name: "T".to_owned() });
+        assert_eq!(found.table, QualifiedName { schema: Some("public".to_owned()), name: "T".to_owned() });
         assert!(found.if_exists && found.options.compress == Some(true));
     }
 
@@ -406,7 +406,7 @@ mod tests {
     fn invalid_options_are_rejected_as_in_timescaledb() {
         let check = |options: &str, sqlstate: &str, message: &str| {
             let sql = format!("ALTER TABLE t SET ({options})");
-            let Statement::Refused(error) = parse(&sql).unwrap().remove(0) else { panic!("{sql}") };
+            let Statement::Rejected(error) = parse(&sql).unwrap().remove(0) else { panic!("{sql}") };
             assert_eq!((error.sqlstate.as_str(), error.message.as_str()), (sqlstate, message), "{sql}");
         };
         check("timescaledb.nothing", "22023", "unrecognized parameter \"timescaledb.nothing\"");

@@ -12,11 +12,11 @@ use sqlparser::tokenizer::Token;
 
 use super::indexes::{IndexShape, plain_column};
 use crate::ignored_clauses::ignore;
-use crate::name::{Name, ident, identifier, object_name};
+use crate::name::{QualifiedName, ident, identifier, object_name};
 use crate::printing::sql_text;
 use crate::spellings::SET_COLUMNS;
 use crate::statement::Statement;
-use crate::tokens::{Cursor, offset_of, slice, tokenize};
+use crate::tokens::{TokenCursor, offset_of, slice, tokenize};
 use crate::trees::{bare, parse_expression};
 use crate::type_names::field_places;
 use crate::walk::{visit_expressions, visit_expressions_mut};
@@ -53,7 +53,7 @@ pub enum SpecKind {
     /// SQL text of the condition.
     Check(String),
     Foreign {
-        table: Name,
+        table: QualifiedName,
         /// Referenced columns; empty for the other table's primary key.
         columns: Vec<String>,
         on_delete: ReferenceAction,
@@ -100,12 +100,12 @@ pub fn is_computed_from(key: &Key, column: &str) -> bool {
 }
 
 /// Reads `CONSTRAINTS {ALL | name, ...} {DEFERRED | IMMEDIATE}` after SET.
-pub(crate) fn set_constraints(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+pub(crate) fn set_constraints(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     cursor.skip(1);
     let (mut names, mut has_more) = (Vec::new(), !cursor.eat_word("all"));
     while has_more {
         let (schema, name) = cursor.qualified()?;
-        names.push(Name { schema, name });
+        names.push(QualifiedName { schema, name });
         has_more = cursor.eat(&Token::Comma);
     }
     let defers = cursor.eat_word("deferred");

@@ -9,36 +9,36 @@ use sqlparser::ast;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::alter_table::TableAction;
-use super::compression_settings::{Definition, alter_table, boolean, compression_options, definitions};
+use super::compression_settings::{StorageParameter, alter_table, boolean, compression_options, definitions};
 use super::create_table::{column_names, without_data};
 use super::definitions::qualified;
 use super::hypertable::chunk_interval;
 use crate::ignored_clauses::{ignore, note_ignored};
-use crate::name::Name;
+use crate::name::QualifiedName;
 use crate::statement::{ChunkInterval, CompressionOptions, CreateTableAs, OnCommit, Statement};
-use crate::tokens::Cursor;
+use crate::tokens::TokenCursor;
 use crate::trees::parse_query;
 
 #[derive(Clone, Debug)]
 pub enum ContinuousStatement {
     Create(NewAggregate),
     Alter {
-        name: Name,
+        name: QualifiedName,
         if_exists: bool,
         change: AggregateChange,
     },
     Drop {
-        names: Vec<Name>,
+        names: Vec<QualifiedName>,
         if_exists: bool,
         cascade: bool,
     },
     /// The work of `refresh_continuous_aggregate` or of a policy, with evaluated arguments.
-    Refresh(Refresh),
+    Refresh(RefreshCall),
 }
 
 #[derive(Clone, Debug)]
 pub struct NewAggregate {
-    pub name: Name,
+    pub name: QualifiedName,
     /// Names of the first columns.
     pub columns: Vec<String>,
     pub query: Arc<ast::Query>,
@@ -57,7 +57,7 @@ pub enum AggregateChange {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Refresh {
+pub struct RefreshCall {
     /// OID of the aggregate.
     pub view: u32,
     /// Whole buckets.
@@ -68,7 +68,7 @@ pub struct Refresh {
 
 /// How a refresh is cut into transactions.
 #[derive(Clone, Copy, Debug)]
-pub struct Batches {
+pub struct RefreshBatching {
     /// Buckets in each batch, at least one.
     pub buckets: u32,
     /// Batches after which the refresh ends, and leaves the other buckets stale.
@@ -77,13 +77,13 @@ pub struct Batches {
 }
 
 /// pg_dump writes an aggregate as CREATE VIEW, and quotes the names of its options.
-pub(crate) fn is_about_aggregate(cursor: &Cursor) -> bool {
+pub(crate) fn is_about_aggregate(cursor: &TokenCursor) -> bool {
     let is_mark = |of: &TokenWithSpan| matches!(&of.token, Token::Word(word) if word.value == "timescaledb.continuous");
     cursor.is_word_at(1, "materialized") || cursor.is_word_at(1, "view") && cursor.rest().iter().any(is_mark)
 }
 
 /// Reads CREATE, ALTER, DROP or REFRESH MATERIALIZED VIEW. `verb` is the first word.
-pub(crate) fn materialized_view(cursor: &mut Cursor, verb: &str) -> Result<Statement, SqlError> {
+pub(crate) fn materialized_view(cursor: &mut TokenCursor, verb: &str) -> Result<Statement, SqlError> {
     cursor.skip(1);
     cursor.eat_word("materialized");
     cursor.expect_word("view")?;
@@ -97,7 +97,7 @@ pub(crate) fn materialized_view(cursor: &mut Cursor, verb: &str) -> Result<State
 }
 
 /// A refresh never keeps readers waiting, so CONCURRENTLY changes nothing.
-fn refresh(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+fn refresh(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     let is_concurrent = cursor.eat_word("concurrently");
     let name = qualified(cursor)?;
     let has_rows = cursor.eat_words(&["with", "data"]) || !cursor.eat_words(&["with", "no", "data"]);
@@ -108,7 +108,7 @@ fn refresh(cursor: &mut Cursor) -> Result<Statement, SqlError> {
 }
 
 /// Reads `[TABLESPACE name] AS query [WITH [NO] DATA]`. Also returns whether the view gets rows.
-fn defining_query(cursor: &mut Cursor) -> Result<(Arc<ast::Query>, bool), SqlError> {
+fn defining_query(cursor: &mut TokenCursor) -> Result<(Arc<ast::Query>, bool), SqlError> {
     if cursor.eat_word("tablespace") {
         note_ignored("TABLESPACE");
         cursor.identifier()?;
@@ -118,11 +118,11 @@ fn defining_query(cursor: &mut Cursor) -> Result<(Arc<ast::Query>, bool), SqlErr
     Ok((parse_query(cursor.text, tokens)?, has_rows))
 }
 
-fn create(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+fn create(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     let if_not_exists = cursor.eat_words(&["if", "not", "exists"]);
     let name = qualified(cursor)?;
     let list = if cursor.eat(&Token::LParen) { cursor.up_to_close()? } else { &[] };
-    let columns = column_names(&mut Cursor::new(cursor.text, list))?;
+    let columns = column_names(&mut TokenCursor::new(cursor.text, list))?;
     let mut options = if cursor.eat_word("with") { options(cursor)? } else { Vec::new() };
     if take_flag(&mut options, "continuous")? != Some(true) {
         if let Some(option) = options.iter().find(|option| !option.tunes_heap()) {
@@ -153,7 +153,7 @@ fn create(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     Ok(Statement::Continuous(ContinuousStatement::Create(new).into()))
 }
 
-fn alter(cursor: &mut Cursor) -> Result<ContinuousStatement, SqlError> {
+fn alter(cursor: &mut TokenCursor) -> Result<ContinuousStatement, SqlError> {
     let from_name = cursor.rest();
     let if_exists = cursor.eat_words(&["if", "exists"]);
     let name = qualified(cursor)?;
@@ -169,7 +169,7 @@ fn alter(cursor: &mut Cursor) -> Result<ContinuousStatement, SqlError> {
     Ok(ContinuousStatement::Alter { name, if_exists, change })
 }
 
-fn changed_options(cursor: &mut Cursor) -> Result<AggregateChange, SqlError> {
+fn changed_options(cursor: &mut TokenCursor) -> Result<AggregateChange, SqlError> {
     let mut options = options(cursor)?;
     cursor.expect_end()?;
     for fixed in ["continuous", "create_group_indexes", "finalized"] {
@@ -185,13 +185,13 @@ fn changed_options(cursor: &mut Cursor) -> Result<AggregateChange, SqlError> {
 /// Reads the actions as those of ALTER TABLE, which have the same syntax.
 fn actions(text: &str, from_name: &[TokenWithSpan]) -> Result<AggregateChange, SqlError> {
     let head = ["ALTER", "TABLE"].map(|word| TokenWithSpan::wrap(Token::make_keyword(word)));
-    match alter_table(&mut Cursor::new(text, &[&head[..], from_name].concat()))? {
+    match alter_table(&mut TokenCursor::new(text, &[&head[..], from_name].concat()))? {
         Statement::AlterTable(change) => Ok(AggregateChange::Actions(change.actions.clone())),
         _ => Err(SqlError::unsupported("this form of ALTER MATERIALIZED VIEW is not supported")),
     }
 }
 
-fn drop_views(cursor: &mut Cursor) -> Result<ContinuousStatement, SqlError> {
+fn drop_views(cursor: &mut TokenCursor) -> Result<ContinuousStatement, SqlError> {
     let if_exists = cursor.eat_words(&["if", "exists"]);
     let mut names = vec![qualified(cursor)?];
     while cursor.eat(&Token::Comma) {
@@ -202,16 +202,16 @@ fn drop_views(cursor: &mut Cursor) -> Result<ContinuousStatement, SqlError> {
     Ok(ContinuousStatement::Drop { names, if_exists, cascade })
 }
 
-fn options(cursor: &mut Cursor) -> Result<Vec<Definition>, SqlError> {
+fn options(cursor: &mut TokenCursor) -> Result<Vec<StorageParameter>, SqlError> {
     cursor.expect(&Token::LParen)?;
     definitions(cursor)
 }
 
-fn take_flag(options: &mut Vec<Definition>, name: &str) -> Result<Option<bool>, SqlError> {
+fn take_flag(options: &mut Vec<StorageParameter>, name: &str) -> Result<Option<bool>, SqlError> {
     take(options, name).map(|option| boolean(name, option.value.as_deref().unwrap_or("true"))).transpose()
 }
 
-fn take(options: &mut Vec<Definition>, name: &str) -> Option<Definition> {
+fn take(options: &mut Vec<StorageParameter>, name: &str) -> Option<StorageParameter> {
     let place = options.iter().position(|of| match of.namespace.as_deref() {
         Some(namespace) => matches!(namespace, "timescaledb" | "tsdb") && of.name == name,
         None => of.name.strip_prefix("timescaledb.") == Some(name),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use meridian_pgtypes::Encoding;
+use meridian_pgtypes::TextEncoding;
 use meridian_pgtypes::copy::{CopyColumns, CopyFormat, CopyHeader, CopyOptions, encoding};
 use meridian_planner_base::copy_file::{CopyFile, ParquetCodec, ParquetOptions};
 use meridian_planner_base::error::SqlError;
@@ -13,15 +13,15 @@ use sqlparser::tokenizer::Token;
 
 use super::writes::{classify, has_write, returns_rows};
 use crate::ignored_clauses::{ignore, note_ignored};
-use crate::name::Name;
+use crate::name::QualifiedName;
 use crate::statement::{CopyFrom, CopySource, CopyTo, Statement};
-use crate::tokens::Cursor;
+use crate::tokens::TokenCursor;
 use crate::trees::{columns_query, parse_sql, parse_within};
 
 /// Reads a statement after the word COPY.
-pub(crate) fn parse_copy(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+pub(crate) fn parse_copy(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     if cursor.eat(&Token::LParen) {
-        let source = parse_source(&Cursor::new(cursor.text, cursor.up_to_close()?))?;
+        let source = parse_source(&TokenCursor::new(cursor.text, cursor.up_to_close()?))?;
         cursor.expect_word("to")?;
         let (file, options) = parse_file(cursor, false)?;
         cursor.expect_end()?;
@@ -37,19 +37,19 @@ pub(crate) fn parse_copy(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     if is_from {
         let condition = parse_condition(cursor)?;
         return Ok(Statement::CopyFrom(
-            CopyFrom { table: Name { schema, name }, columns, options, file, condition }.into(),
+            CopyFrom { table: QualifiedName { schema, name }, columns, options, file, condition }.into(),
         ));
     }
     if cursor.is_word("where") {
         return Err(SqlError::new(SYNTAX_ERROR, "WHERE clause not allowed with COPY TO"));
     }
     cursor.expect_end()?;
-    let source = CopySource::Query(columns_query(&Name { schema, name }, &columns)?);
+    let source = CopySource::Query(columns_query(&QualifiedName { schema, name }, &columns)?);
     Ok(Statement::CopyTo(CopyTo { source, file, options }.into()))
 }
 
 /// Reads where the data is, and its options.
-fn parse_file(cursor: &mut Cursor, is_from: bool) -> Result<(CopyFile, CopyOptions), SqlError> {
+fn parse_file(cursor: &mut TokenCursor, is_from: bool) -> Result<(CopyFile, CopyOptions), SqlError> {
     let url = parse_url(cursor, if is_from { "STDIN" } else { "STDOUT" })?;
     let mut said = parse_options(cursor)?;
     said.is_parquet |=
@@ -81,7 +81,7 @@ fn note_misplaced(options: &CopyOptions, is_from: bool) {
     ]);
 }
 
-fn parse_source(cursor: &Cursor) -> Result<CopySource, SqlError> {
+fn parse_source(cursor: &TokenCursor) -> Result<CopySource, SqlError> {
     let tree = match parse_sql(cursor.text, cursor.rest())? {
         ast::Statement::Query(query) if !has_write(&query) => return Ok(CopySource::Query(query.into())),
         tree => tree,
@@ -92,7 +92,7 @@ fn parse_source(cursor: &Cursor) -> Result<CopySource, SqlError> {
     classify(tree, cursor).map(|write| CopySource::Write(write.into()))
 }
 
-fn parse_url(cursor: &mut Cursor, stream: &str) -> Result<Option<String>, SqlError> {
+fn parse_url(cursor: &mut TokenCursor, stream: &str) -> Result<Option<String>, SqlError> {
     if cursor.eat_word("stdin") || cursor.eat_word("stdout") {
         return Ok(None);
     }
@@ -108,12 +108,12 @@ fn parse_url(cursor: &mut Cursor, stream: &str) -> Result<Option<String>, SqlErr
 }
 
 /// Reads the condition after WHERE, which reaches to the end of the statement.
-fn parse_condition(cursor: &mut Cursor) -> Result<Option<Arc<ast::Expr>>, SqlError> {
+fn parse_condition(cursor: &mut TokenCursor) -> Result<Option<Arc<ast::Expr>>, SqlError> {
     if !cursor.eat_word("where") {
         return cursor.expect_end().map(|()| None);
     }
     // Within parentheses no further clause may follow, unless the condition closes them.
-    if Cursor::new(cursor.text, cursor.rest()).up_to_close().is_err()
+    if TokenCursor::new(cursor.text, cursor.rest()).up_to_close().is_err()
         && let ast::Statement::Query(query) = parse_within(cursor.text, "SELECT 1 WHERE (", cursor.rest(), ")")?
         && let ast::SetExpr::Select(select) = *query.body
     {
@@ -122,7 +122,7 @@ fn parse_condition(cursor: &mut Cursor) -> Result<Option<Arc<ast::Expr>>, SqlErr
     Err(cursor.error())
 }
 
-fn parse_columns(cursor: &mut Cursor) -> Result<Vec<String>, SqlError> {
+fn parse_columns(cursor: &mut TokenCursor) -> Result<Vec<String>, SqlError> {
     let mut columns = Vec::new();
     if cursor.eat(&Token::LParen) {
         loop {
@@ -138,7 +138,7 @@ fn parse_columns(cursor: &mut Cursor) -> Result<Vec<String>, SqlError> {
 
 /// Options as written. `finish` adds the defaults of the format.
 #[derive(Default)]
-struct Said {
+struct CopyClauses {
     names: Vec<String>,
     format: Option<CopyFormat>,
     is_parquet: bool,
@@ -151,11 +151,11 @@ struct Said {
     force_quote: CopyColumns,
     force_not_null: CopyColumns,
     force_null: CopyColumns,
-    encoding: Option<Encoding>,
+    encoding: Option<TextEncoding>,
 }
 
-fn parse_options(cursor: &mut Cursor) -> Result<Said, SqlError> {
-    let mut said = Said::default();
+fn parse_options(cursor: &mut TokenCursor) -> Result<CopyClauses, SqlError> {
+    let mut said = CopyClauses::default();
     let with = cursor.eat_word("with");
     if cursor.eat(&Token::LParen) {
         loop {
@@ -175,7 +175,7 @@ fn parse_options(cursor: &mut Cursor) -> Result<Said, SqlError> {
     Ok(said)
 }
 
-fn parse_option(cursor: &mut Cursor, said: &mut Said) -> Result<(), SqlError> {
+fn parse_option(cursor: &mut TokenCursor, said: &mut CopyClauses) -> Result<(), SqlError> {
     let name = cursor.identifier()?;
     ignore(&[(said.names.contains(&name), "an option before its repetition")]);
     said.names.push(name.clone());
@@ -231,7 +231,7 @@ fn parse_codec(name: &str) -> Result<ParquetCodec, SqlError> {
     }
 }
 
-fn parse_header(cursor: &mut Cursor) -> Result<CopyHeader, SqlError> {
+fn parse_header(cursor: &mut TokenCursor) -> Result<CopyHeader, SqlError> {
     let Some(value) = optional_value(cursor) else { return Ok(CopyHeader::Present) };
     match value.to_ascii_lowercase().as_str() {
         "true" | "on" | "1" => Ok(CopyHeader::Present),
@@ -242,7 +242,7 @@ fn parse_header(cursor: &mut Cursor) -> Result<CopyHeader, SqlError> {
 }
 
 /// Reads an option in the syntax from before PostgreSQL 9.0, which is still in use: `WITH CSV HEADER DELIMITER ';'`.
-fn parse_old_option(cursor: &mut Cursor, said: &mut Said) -> Result<(), SqlError> {
+fn parse_old_option(cursor: &mut TokenCursor, said: &mut CopyClauses) -> Result<(), SqlError> {
     if cursor.eat_word("binary") {
         said.format = Some(CopyFormat::Binary);
     } else if cursor.eat_word("csv") {
@@ -273,11 +273,11 @@ fn parse_old_option(cursor: &mut Cursor, said: &mut Said) -> Result<(), SqlError
     Ok(())
 }
 
-fn value(cursor: &mut Cursor) -> Result<String, SqlError> {
+fn value(cursor: &mut TokenCursor) -> Result<String, SqlError> {
     optional_value(cursor).ok_or_else(|| cursor.error())
 }
 
-fn optional_value(cursor: &mut Cursor) -> Option<String> {
+fn optional_value(cursor: &mut TokenCursor) -> Option<String> {
     if let Some(text) = cursor.string() {
         return Some(text);
     }
@@ -294,19 +294,19 @@ fn optional_value(cursor: &mut Cursor) -> Option<String> {
     }
 }
 
-fn old_value(cursor: &mut Cursor) -> Result<String, SqlError> {
+fn old_value(cursor: &mut TokenCursor) -> Result<String, SqlError> {
     let _ = cursor.eat_word("as");
     cursor.string().ok_or_else(|| cursor.error())
 }
 
-fn parse_choice(cursor: &mut Cursor) -> Result<CopyColumns, SqlError> {
+fn parse_choice(cursor: &mut TokenCursor) -> Result<CopyColumns, SqlError> {
     if cursor.eat(&Token::Mul) {
         return Ok(CopyColumns::All);
     }
     Ok(CopyColumns::Named(parse_columns(cursor)?))
 }
 
-fn parse_old_choice(cursor: &mut Cursor) -> Result<CopyColumns, SqlError> {
+fn parse_old_choice(cursor: &mut TokenCursor) -> Result<CopyColumns, SqlError> {
     if cursor.eat(&Token::Mul) {
         return Ok(CopyColumns::All);
     }
@@ -317,7 +317,7 @@ fn parse_old_choice(cursor: &mut Cursor) -> Result<CopyColumns, SqlError> {
     Ok(CopyColumns::Named(names))
 }
 
-impl Said {
+impl CopyClauses {
     fn finish(self) -> Result<CopyOptions, SqlError> {
         let mut options = CopyOptions::of_format(self.format.unwrap_or_default());
         let refuse = |message: &str| Err(SqlError::unsupported(message));

@@ -9,14 +9,14 @@ use sqlparser::tokenizer::{Token, TokenWithSpan};
 use super::columns::create_table;
 use super::table_options;
 use crate::ignored_clauses::{ignore, note_ignored};
-use crate::name::{Name, TEMPORARY};
-use crate::statement::{CreateTable, CreateTableAs, Like, OnCommit, Statement};
-use crate::tokens::Cursor;
+use crate::name::{QualifiedName, TEMPORARY};
+use crate::statement::{CreateTable, CreateTableAs, LikeClause, OnCommit, Statement};
+use crate::tokens::TokenCursor;
 use crate::trees::{parse_query, parse_sql};
 
-pub(crate) fn parse_create_table(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+pub(crate) fn parse_create_table(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     let (text, (all, has_rows)) = (cursor.text, without_data(cursor.rest()));
-    let mut cursor = Cursor::new(text, &all[1..]);
+    let mut cursor = TokenCursor::new(text, &all[1..]);
     ignore(&[(cursor.is_word("global"), "GLOBAL"), (cursor.is_word("unlogged"), "UNLOGGED")]);
     let _ = cursor.eat_word("global") || cursor.eat_word("local") || cursor.eat_word("unlogged");
     let is_temporary = cursor.eat_word("temporary") || cursor.eat_word("temp");
@@ -24,7 +24,7 @@ pub(crate) fn parse_create_table(cursor: &mut Cursor) -> Result<Statement, SqlEr
     cursor.expect_word("table")?;
     let if_not_exists = cursor.eat_words(&["if", "not", "exists"]);
     let (schema, name) = cursor.qualified()?;
-    let table = placed(Name { schema, name }, is_temporary)?;
+    let table = placed(QualifiedName { schema, name }, is_temporary)?;
     let head = &from_table[..from_table.len() - cursor.rest().len()];
     let from_list = cursor.rest();
     let inside = if cursor.eat(&Token::LParen) { cursor.up_to_close()? } else { &[] };
@@ -33,7 +33,7 @@ pub(crate) fn parse_create_table(cursor: &mut Cursor) -> Result<Statement, SqlEr
     // No table has OIDs.
     cursor.eat_words(&["without", "oids"]);
     let options = table_options::read(&mut cursor)?;
-    let (mut elements, on_commit) = (Cursor::new(text, inside), on_commit(&mut cursor, &table)?);
+    let (mut elements, on_commit) = (TokenCursor::new(text, inside), on_commit(&mut cursor, &table)?);
     // Data nodes place their files themselves.
     if cursor.eat_word("tablespace") {
         note_ignored("TABLESPACE");
@@ -59,17 +59,17 @@ pub(crate) fn parse_create_table(cursor: &mut Cursor) -> Result<Statement, SqlEr
 }
 
 /// The name of a new relation. A temporary one lies in the schema `pg_temp`.
-pub(crate) fn placed(name: Name, is_temporary: bool) -> Result<Name, SqlError> {
+pub(crate) fn placed(name: QualifiedName, is_temporary: bool) -> Result<QualifiedName, SqlError> {
     match name.schema.as_deref() {
         _ if !is_temporary => Ok(name),
-        None | Some(TEMPORARY) => Ok(Name { schema: Some(TEMPORARY.to_owned()), ..name }),
+        None | Some(TEMPORARY) => Ok(QualifiedName { schema: Some(TEMPORARY.to_owned()), ..name }),
         Some(_) => {
             Err(SqlError::new(INVALID_TABLE_DEFINITION, "cannot create temporary relation in non-temporary schema"))
         }
     }
 }
 
-fn on_commit(cursor: &mut Cursor, table: &Name) -> Result<OnCommit, SqlError> {
+fn on_commit(cursor: &mut TokenCursor, table: &QualifiedName) -> Result<OnCommit, SqlError> {
     if !cursor.eat_words(&["on", "commit"]) {
         return Ok(OnCommit::default());
     }
@@ -85,7 +85,7 @@ fn on_commit(cursor: &mut Cursor, table: &Name) -> Result<OnCommit, SqlError> {
     found.map(|(_, action)| action).ok_or_else(|| cursor.error())
 }
 
-pub(crate) fn column_names(cursor: &mut Cursor) -> Result<Vec<String>, SqlError> {
+pub(crate) fn column_names(cursor: &mut TokenCursor) -> Result<Vec<String>, SqlError> {
     let mut names = Vec::new();
     while !cursor.is_end() {
         if !names.is_empty() {
@@ -96,7 +96,7 @@ pub(crate) fn column_names(cursor: &mut Cursor) -> Result<Vec<String>, SqlError>
     Ok(names)
 }
 
-fn like(cursor: &mut Cursor) -> Result<Option<Like>, SqlError> {
+fn like(cursor: &mut TokenCursor) -> Result<Option<LikeClause>, SqlError> {
     const OPTIONS: [&str; 10] = [
         "all",
         "comments",
@@ -121,7 +121,7 @@ fn like(cursor: &mut Cursor) -> Result<Option<Like>, SqlError> {
         }
         options.push((cursor.identifier()?, is_included));
     }
-    Ok(Some(Like { table: Name { schema, name }, options }))
+    Ok(Some(LikeClause { table: QualifiedName { schema, name }, options }))
 }
 
 /// Removes WITH [NO] DATA from the end. Also returns whether the new table gets rows.

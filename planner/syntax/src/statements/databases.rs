@@ -7,10 +7,10 @@ use meridian_planner_base::settings::parse_bool;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
 use sqlparser::tokenizer::Token;
 
-use super::roles::{RoleStatement, Target, configure, role};
+use super::roles::{GrantTarget, RoleStatement, configure, role};
 use crate::ignored_clauses::{ignore, note_ignored};
 use crate::statement::Statement;
-use crate::tokens::Cursor;
+use crate::tokens::TokenCursor;
 
 #[derive(Clone, Debug)]
 pub struct DatabaseStatement {
@@ -52,7 +52,7 @@ impl DatabaseStatement {
 }
 
 /// `verb` is the first word.
-pub(crate) fn database(cursor: &mut Cursor, verb: &str) -> Result<Statement, SqlError> {
+pub(crate) fn database(cursor: &mut TokenCursor, verb: &str) -> Result<Statement, SqlError> {
     cursor.skip(2);
     let if_exists = verb == "drop" && cursor.eat_words(&["if", "exists"]);
     let name = cursor.identifier()?;
@@ -61,7 +61,7 @@ pub(crate) fn database(cursor: &mut Cursor, verb: &str) -> Result<Statement, Sql
         "drop" => DatabaseAction::Drop { if_exists, is_forced: is_forced(cursor)? },
         _ if cursor.eat_words(&["rename", "to"]) => DatabaseAction::Rename(cursor.identifier()?),
         _ if cursor.eat_words(&["owner", "to"]) => {
-            let own = RoleStatement::Own { object: Target::Database(name), owner: role(cursor)? };
+            let own = RoleStatement::Own { object: GrantTarget::Database(name), owner: role(cursor)? };
             return cursor.expect_end().map(|()| Statement::Role(own.into()));
         }
         // Data nodes place their files themselves.
@@ -81,7 +81,7 @@ pub(crate) fn database(cursor: &mut Cursor, verb: &str) -> Result<Statement, Sql
     cursor.expect_end().map(|()| Statement::Database(DatabaseStatement { name, action }.into()))
 }
 
-fn is_forced(cursor: &mut Cursor) -> Result<bool, SqlError> {
+fn is_forced(cursor: &mut TokenCursor) -> Result<bool, SqlError> {
     if cursor.is_end() {
         return Ok(false);
     }
@@ -91,7 +91,7 @@ fn is_forced(cursor: &mut Cursor) -> Result<bool, SqlError> {
     cursor.expect(&Token::RParen).map(|()| true)
 }
 
-fn options(cursor: &mut Cursor, creates: bool) -> Result<DatabaseOptions, SqlError> {
+fn options(cursor: &mut TokenCursor, creates: bool) -> Result<DatabaseOptions, SqlError> {
     let (mut options, mut seen) = (DatabaseOptions::default(), BTreeSet::new());
     cursor.eat_word("with");
     while !cursor.is_end() {
@@ -126,7 +126,7 @@ fn options(cursor: &mut Cursor, creates: bool) -> Result<DatabaseOptions, SqlErr
 }
 
 /// A text, a number or a word; `None` for DEFAULT.
-fn value(cursor: &mut Cursor) -> Result<Option<String>, SqlError> {
+fn value(cursor: &mut TokenCursor) -> Result<Option<String>, SqlError> {
     if cursor.eat_word("default") {
         return Ok(None);
     }

@@ -11,12 +11,14 @@ use super::sequences::sequence_change;
 use super::tuning::{skips_options, tuning_action};
 use super::views::{changes_options, option_changes};
 use crate::ignored_clauses::note_ignored;
-use crate::name::Name;
-use crate::statement::{AlterObject, Commented, CreateObject, Dropped, NewObject, ObjectChange, Statement};
-use crate::tokens::Cursor;
+use crate::name::QualifiedName;
+use crate::statement::{
+    AlterObject, CommentTarget, CreateObject, NewObject, ObjectChange, SchemaObjectKind, Statement,
+};
+use crate::tokens::TokenCursor;
 
 /// `CREATE TYPE name AS ENUM ('label', ...)` and `CREATE TYPE name AS (attribute type, ...)`
-pub(crate) fn create_type(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+pub(crate) fn create_type(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     cursor.skip(2);
     let name = qualified(cursor)?;
     let is_defined = cursor.eat_word("as");
@@ -46,34 +48,34 @@ pub(crate) fn create_type(cursor: &mut Cursor) -> Result<Statement, SqlError> {
 }
 
 /// Whether an ALTER only changes the owner of its object.
-pub(crate) fn changes_owner(cursor: &Cursor) -> bool {
+pub(crate) fn changes_owner(cursor: &TokenCursor) -> bool {
     (3..8).any(|place| cursor.is_word_at(place, "owner") && cursor.is_word_at(place + 1, "to"))
 }
 
-pub(crate) fn alter_object(cursor: &mut Cursor, kind: Dropped) -> Result<Statement, SqlError> {
+pub(crate) fn alter_object(cursor: &mut TokenCursor, kind: SchemaObjectKind) -> Result<Statement, SqlError> {
     cursor.skip(2);
     let if_exists = cursor.eat_words(&["if", "exists"]);
     let name = qualified(cursor)?;
     let change = match kind {
         _ if cursor.eat_words(&["rename", "to"]) => ObjectChange::Rename(cursor.identifier()?),
-        Dropped::Index if skips_options(cursor)? || tuning_action(cursor)?.is_some() => ObjectChange::Tune,
-        Dropped::View if changes_options(cursor) => ObjectChange::ViewOptions(option_changes(cursor)?),
-        Dropped::View if cursor.is_word("alter") => {
+        SchemaObjectKind::Index if skips_options(cursor)? || tuning_action(cursor)?.is_some() => ObjectChange::Tune,
+        SchemaObjectKind::View if changes_options(cursor) => ObjectChange::ViewOptions(option_changes(cursor)?),
+        SchemaObjectKind::View if cursor.is_word("alter") => {
             return Err(SqlError::unsupported("defaults of a view's columns are not supported"));
         }
-        Dropped::Sequence | Dropped::View if cursor.eat_words(&["set", "schema"]) => {
+        SchemaObjectKind::Sequence | SchemaObjectKind::View if cursor.eat_words(&["set", "schema"]) => {
             ObjectChange::Move(cursor.identifier()?)
         }
-        Dropped::Sequence => ObjectChange::Sequence(sequence_change(cursor)?),
-        Dropped::Type | Dropped::Domain if cursor.eat_words(&["owner", "to"]) => {
+        SchemaObjectKind::Sequence => ObjectChange::Sequence(sequence_change(cursor)?),
+        SchemaObjectKind::Type | SchemaObjectKind::Domain if cursor.eat_words(&["owner", "to"]) => {
             ObjectChange::Own(RoleSpec::Name(cursor.identifier()?))
         }
-        Dropped::Type if cursor.eat_words(&["add", "value"]) => add_label(cursor)?,
-        Dropped::Type | Dropped::Domain if cursor.eat_words(&["set", "schema"]) => {
+        SchemaObjectKind::Type if cursor.eat_words(&["add", "value"]) => add_label(cursor)?,
+        SchemaObjectKind::Type | SchemaObjectKind::Domain if cursor.eat_words(&["set", "schema"]) => {
             ObjectChange::Move(cursor.identifier()?)
         }
-        Dropped::Type if cursor.is_word_at(1, "attribute") => attribute_changes(cursor)?,
-        Dropped::Domain => domain_change(cursor)?,
+        SchemaObjectKind::Type if cursor.is_word_at(1, "attribute") => attribute_changes(cursor)?,
+        SchemaObjectKind::Domain => domain_change(cursor)?,
         _ => {
             return Err(SqlError::unsupported(format!(
                 "this form of ALTER {} is not supported",
@@ -85,7 +87,7 @@ pub(crate) fn alter_object(cursor: &mut Cursor, kind: Dropped) -> Result<Stateme
     Ok(Statement::AlterObject(AlterObject { kind, name, if_exists, change }.into()))
 }
 
-fn add_label(cursor: &mut Cursor) -> Result<ObjectChange, SqlError> {
+fn add_label(cursor: &mut TokenCursor) -> Result<ObjectChange, SqlError> {
     let if_not_exists = cursor.eat_words(&["if", "not", "exists"]);
     let new = label(cursor)?;
     let is_after = cursor.eat_word("after");
@@ -94,28 +96,28 @@ fn add_label(cursor: &mut Cursor) -> Result<ObjectChange, SqlError> {
 }
 
 /// `COMMENT ON kind name IS {'text' | NULL}`
-pub(crate) fn comment_on(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+pub(crate) fn comment_on(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     cursor.skip(1);
     cursor.expect_word("on")?;
     let is_materialized = cursor.is_word_at(1, "view") && cursor.eat_word("materialized");
     let on = match cursor.identifier()?.as_str() {
-        "table" => Commented::Table(qualified(cursor)?),
-        "view" if is_materialized => Commented::Materialized(qualified(cursor)?),
-        "database" => Commented::Database(cursor.identifier()?),
+        "table" => CommentTarget::Table(qualified(cursor)?),
+        "view" if is_materialized => CommentTarget::Materialized(qualified(cursor)?),
+        "database" => CommentTarget::Database(cursor.identifier()?),
         "column" => {
             let unqualified = || SqlError::new(SYNTAX_ERROR, "column name must be qualified");
             let (table, column) = super::sequences::owner_of(cursor).ok().flatten().ok_or_else(unqualified)?;
-            Commented::Column(table, column)
+            CommentTarget::Column(table, column)
         }
         "policy" => {
             let name = cursor.identifier()?;
             cursor.expect_word("on")?;
-            Commented::Policy(qualified(cursor)?, name)
+            CommentTarget::Policy(qualified(cursor)?, name)
         }
         "constraint" => {
             let name = cursor.identifier()?;
             cursor.expect_word("on")?;
-            Commented::Constraint(qualified(cursor)?, name)
+            CommentTarget::Constraint(qualified(cursor)?, name)
         }
         // pg_dump repeats the comment that the built-in extension has.
         "extension" => {
@@ -124,7 +126,7 @@ pub(crate) fn comment_on(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         }
         word => {
             let unsupported = || SqlError::unsupported(format!("COMMENT ON {} is not supported", word.to_uppercase()));
-            Commented::Object(Dropped::parse(word).ok_or_else(unsupported)?, qualified(cursor)?)
+            CommentTarget::Object(SchemaObjectKind::parse(word).ok_or_else(unsupported)?, qualified(cursor)?)
         }
     };
     cursor.expect_word("is")?;
@@ -133,11 +135,11 @@ pub(crate) fn comment_on(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     Ok(Statement::Comment { on, text })
 }
 
-pub(crate) fn qualified(cursor: &mut Cursor) -> Result<Name, SqlError> {
-    cursor.qualified().map(|(schema, name)| Name { schema, name })
+pub(crate) fn qualified(cursor: &mut TokenCursor) -> Result<QualifiedName, SqlError> {
+    cursor.qualified().map(|(schema, name)| QualifiedName { schema, name })
 }
 
-fn label(cursor: &mut Cursor) -> Result<String, SqlError> {
+fn label(cursor: &mut TokenCursor) -> Result<String, SqlError> {
     /// PostgreSQL's limit for names.
     const BYTES_MAX: usize = 63;
     let label = cursor.string().ok_or_else(|| cursor.error())?;

@@ -3,10 +3,10 @@
 use meridian_planner_base::error::SqlError;
 
 use crate::statement::Statement;
-use crate::tokens::Cursor;
+use crate::tokens::TokenCursor;
 
 /// `DISCARD {ALL | PLANS | SEQUENCES | TEMP}`
-pub(crate) fn discard(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+pub(crate) fn discard(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     if cursor.eat_word("temporary") || cursor.eat_word("temp") {
         return cursor.expect_end().map(|()| Statement::DiscardTemporary);
     }

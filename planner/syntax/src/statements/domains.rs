@@ -9,13 +9,13 @@ use sqlparser::ast;
 use super::alter_table::{TableAction, alter_table};
 use super::columns::{ColumnValue, create_table};
 use super::constraints::WrittenConstraint;
-use crate::name::Name;
+use crate::name::QualifiedName;
 use crate::statement::{CreateObject, NewObject, ObjectChange, Statement};
-use crate::tokens::Cursor;
+use crate::tokens::TokenCursor;
 use crate::trees::parse_within;
 
 /// `CREATE DOMAIN name [AS] type [DEFAULT value] [NOT NULL] [[CONSTRAINT name] CHECK (condition)]...`
-pub(crate) fn create_domain(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+pub(crate) fn create_domain(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     cursor.skip(2);
     let (schema, name) = cursor.qualified()?;
     let _ = cursor.eat_word("as");
@@ -30,12 +30,12 @@ pub(crate) fn create_domain(cursor: &mut Cursor) -> Result<Statement, SqlError> 
     if table.columns.len() != 1 || !table.sequences.is_empty() || is_generated || !has_only_checks {
         return Err(SqlError::new(SYNTAX_ERROR, "a domain can only have DEFAULT, NOT NULL and CHECK"));
     }
-    let (name, kind) = (Name { schema, name }, NewObject::Domain(Box::new(table)));
+    let (name, kind) = (QualifiedName { schema, name }, NewObject::Domain(Box::new(table)));
     Ok(Statement::CreateObject(CreateObject { name, kind, replaces: false, if_not_exists: false }.into()))
 }
 
 /// The action of ALTER DOMAIN on the default or the constraints.
-pub(crate) fn domain_change(cursor: &mut Cursor) -> Result<ObjectChange, SqlError> {
+pub(crate) fn domain_change(cursor: &mut TokenCursor) -> Result<ObjectChange, SqlError> {
     use TableAction::{AddConstraint, DropConstraint, RenameConstraint, SetDefault, SetNotNull};
     let is_on_value = cursor.is_word_at(1, "default") || cursor.is_word_at(1, "not");
     let head = if is_on_value { format!("ALTER TABLE t ALTER \"{}\"", Domain::VALUE) } else { "ALTER TABLE t".into() };
@@ -54,6 +54,6 @@ pub(crate) fn domain_change(cursor: &mut Cursor) -> Result<ObjectChange, SqlErro
 }
 
 /// Parses the rest of a statement between two strings.
-pub(super) fn within(cursor: &Cursor, before: &str, after: &str) -> Result<ast::Statement, SqlError> {
+pub(super) fn within(cursor: &TokenCursor, before: &str, after: &str) -> Result<ast::Statement, SqlError> {
     parse_within(cursor.text, before, cursor.rest(), after)
 }

@@ -5,10 +5,10 @@ use sqlparser::tokenizer::Token;
 
 use crate::ignored_clauses::note_ignored;
 use crate::statement::Statement;
-use crate::tokens::Cursor;
+use crate::tokens::TokenCursor;
 
 /// `CREATE EXTENSION [IF NOT EXISTS] name [WITH] [SCHEMA s] [VERSION v] [CASCADE]`
-pub(crate) fn create_extension(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+pub(crate) fn create_extension(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     cursor.skip(2);
     let (if_not_exists, mut schema) = (cursor.eat_words(&["if", "not", "exists"]), None);
     let name = cursor.identifier()?;
@@ -29,7 +29,7 @@ pub(crate) fn create_extension(cursor: &mut Cursor) -> Result<Statement, SqlErro
 }
 
 /// `DROP EXTENSION [IF EXISTS] name, ... [CASCADE | RESTRICT]`
-pub(crate) fn drop_extensions(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+pub(crate) fn drop_extensions(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     cursor.skip(2);
     let (if_exists, mut names) = (cursor.eat_words(&["if", "exists"]), Vec::new());
     while names.is_empty() || cursor.eat(&Token::Comma) {

@@ -7,15 +7,15 @@ use meridian_proto::sqlstate::SYNTAX_ERROR;
 use sqlparser::ast;
 
 use super::assignments::AssignedColumn;
-use super::insert_values::Values;
+use super::insert_values::ValuesList;
 use super::update_delete::{WriteTarget, any_expression, foreign_form, has_query, parameter_number};
 use crate::fingerprint::Fingerprint;
-use crate::name::{Name, identifier, object_name};
+use crate::name::{QualifiedName, identifier, object_name};
 use crate::spellings::CONDITION_QUOTE;
 use crate::write_spellings::{NO_COLUMNS, OVERRIDING_SYSTEM, OVERRIDING_USER};
 
 #[derive(Clone, Debug)]
-pub struct Insert {
+pub struct InsertStatement {
     pub with: Option<ast::With>,
     pub target: WriteTarget,
     pub columns: InsertColumns,
@@ -43,7 +43,7 @@ pub struct InsertColumns {
 #[derive(Clone, Debug)]
 pub enum InsertSource {
     /// VALUES with their own WITH clause, or DEFAULT VALUES as one row without cells.
-    Values(Arc<Values>, Option<ast::With>),
+    Values(Arc<ValuesList>, Option<ast::With>),
     Query(Arc<ast::Query>),
 }
 
@@ -64,11 +64,11 @@ pub enum ConflictTarget {
     Constraint(String),
 }
 
-impl Insert {
+impl InsertStatement {
     pub fn try_new(insert: ast::Insert, with: Option<ast::With>) -> Result<Self, SqlError> {
         let target = target_of(&insert)?;
         let source = match insert.source {
-            None => InsertSource::Values(Values::try_new(vec![Vec::new()])?.into(), None),
+            None => InsertSource::Values(ValuesList::try_new(vec![Vec::new()])?.into(), None),
             Some(query) => source_of(*query)?,
         };
         let conflict = match insert.on {
@@ -91,7 +91,7 @@ impl Insert {
     }
 
     /// `INSERT INTO table query`.
-    pub fn of_query(table: Name, query: Arc<ast::Query>) -> Self {
+    pub fn of_query(table: QualifiedName, query: Arc<ast::Query>) -> Self {
         Self {
             with: None,
             target: WriteTarget { name: table, alias: None, is_only: false },
@@ -112,7 +112,7 @@ impl Insert {
     }
 
     /// The rows, if each cell is a whole column and has no subquery. Only such rows can take the fast paths.
-    pub fn simple_values(&self) -> Option<&Values> {
+    pub fn simple_values(&self) -> Option<&ValuesList> {
         let InsertSource::Values(values, None) = &self.source else { return None };
         (self.with.is_none() && !values.has_query && self.columns.are_whole()).then_some(values)
     }
@@ -160,7 +160,7 @@ fn source_of(query: ast::Query) -> Result<InsertSource, SqlError> {
     match *query.body {
         ast::SetExpr::Query(inner) if is_plain && query.with.is_none() => source_of(*inner),
         ast::SetExpr::Values(ast::Values { rows, explicit_row: _, value_keyword: _ }) if is_plain => {
-            let rows = Values::try_new(rows.into_iter().map(|row| row.content).collect())?;
+            let rows = ValuesList::try_new(rows.into_iter().map(|row| row.content).collect())?;
             Ok(InsertSource::Values(rows.into(), query.with))
         }
         _ => Ok(InsertSource::Query(query.into())),

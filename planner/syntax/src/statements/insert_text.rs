@@ -3,8 +3,8 @@
 //! The shape has the text around the rows, and the expressions that all rows repeat. Unlike a fingerprint, it depends
 //! neither on the number of rows nor on the signs and the NULLs among their constants.
 
-use super::insert::{Insert, InsertSource};
-use super::insert_values::{ScannedRows, Values};
+use super::insert::{InsertSource, InsertStatement};
+use super::insert_values::{ScannedRows, ValuesList};
 
 /// Length of the longest shape. A statement with a longer one is parsed and bound each time.
 const SHAPE_BYTES_MAX: usize = 16 << 10;
@@ -26,7 +26,7 @@ impl<'a> InsertText<'a> {
         if !ends_at_top_level(head) {
             return None;
         }
-        let rows = Values::scan(rows)?;
+        let rows = ValuesList::scan(rows)?;
         Some(Self { head, shape: shape_of(head, &rows), rows })
     }
 
@@ -36,10 +36,10 @@ impl<'a> InsertText<'a> {
     }
 
     /// The scanned rows within the clauses of `model`, which the parser has read from a text of the same shape.
-    pub fn within(self, model: &Insert, is_from_cache: bool) -> Option<Insert> {
+    pub fn within(self, model: &InsertStatement, is_from_cache: bool) -> Option<InsertStatement> {
         let InsertSource::Values(parsed, None) = &model.source else { return None };
         let source = InsertSource::Values(self.rows.with_expressions_of(parsed)?.into(), None);
-        Some(Insert { source, shape: self.shape, is_from_cache, ..model.clone() })
+        Some(InsertStatement { source, shape: self.shape, is_from_cache, ..model.clone() })
     }
 
     pub fn row_count(&self) -> usize {

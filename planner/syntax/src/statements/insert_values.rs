@@ -21,13 +21,13 @@ const CAST_BYTES_MAX: usize = 27;
 const CHECKPOINT_CELLS: usize = 1024;
 
 #[derive(Clone, Debug, Default)]
-pub struct Values {
+pub struct ValuesList {
     pub rows: usize,
     pub width: usize,
     /// Whether an expression reads tables.
     pub has_query: bool,
     /// Cells, row by row.
-    cells: Vec<Cell>,
+    cells: Vec<ValuesCell>,
     /// Characters of all strings and numbers, without quotes.
     text: String,
     /// For each column, the type that all its constants and parameters are cast to.
@@ -45,7 +45,7 @@ pub struct VariableCell {
 }
 
 #[derive(Clone, Debug)]
-pub enum Cell {
+pub enum ValuesCell {
     Default,
     Null,
     Bool(bool),
@@ -58,7 +58,7 @@ pub enum Cell {
 
 /// Rows whose expressions are not parsed yet.
 pub(crate) struct ScannedRows<'a> {
-    values: Values,
+    values: ValuesList,
     columns: Vec<ScannedColumn<'a>>,
     /// The text after the rows.
     pub rest: &'a str,
@@ -72,7 +72,7 @@ struct ScannedColumn<'a> {
     expression: Option<&'a str>,
 }
 
-impl Cell {
+impl ValuesCell {
     pub fn is_computed(&self) -> bool {
         matches!(self, Self::Default | Self::Expression(_))
     }
@@ -94,20 +94,20 @@ impl ScannedRows<'_> {
     }
 
     /// The rows with the trees of the first row of `parsed`; `None` if the parser has seen other cells.
-    pub fn with_expressions_of(self, parsed: &Values) -> Option<Values> {
-        let mut values = Values { has_query: parsed.has_query, ..self.values };
+    pub fn with_expressions_of(self, parsed: &ValuesList) -> Option<ValuesList> {
+        let mut values = ValuesList { has_query: parsed.has_query, ..self.values };
         for (index, _) in self.columns.iter().enumerate().filter(|(_, column)| column.expression.is_some()) {
             let tree = parsed
                 .cells
                 .get(index)
-                .filter(|cell| matches!(cell, Cell::Expression(_)) && parsed.width == values.width)?;
+                .filter(|cell| matches!(cell, ValuesCell::Expression(_)) && parsed.width == values.width)?;
             values.cells[index..].iter_mut().step_by(values.width).for_each(|cell| cell.clone_from(tree));
         }
         Some(values)
     }
 }
 
-impl Values {
+impl ValuesList {
     /// Takes over parsed rows.
     pub(crate) fn try_new(rows: Vec<Vec<ast::Expr>>) -> Result<Self, SqlError> {
         let width = common_width(&rows)?;
@@ -115,7 +115,7 @@ impl Values {
         for expr in rows.into_iter().flatten() {
             let cell = values.constant(&expr).unwrap_or_else(|| {
                 values.has_query |= has_query(&expr);
-                Cell::Expression(Arc::new(expr))
+                ValuesCell::Expression(Arc::new(expr))
             });
             values.cells.push(cell);
         }
@@ -160,8 +160,8 @@ impl Values {
             if constant.is_none() && self.rows == 0 {
                 *column = ScannedColumn { cast: None, expression: Some(expression_at(text)?) };
             }
-            let (cell, behind) =
-                constant.or_else(|| Some((Cell::Null, text.strip_prefix(column.expression?)?.trim_ascii_start())))?;
+            let (cell, behind) = constant
+                .or_else(|| Some((ValuesCell::Null, text.strip_prefix(column.expression?)?.trim_ascii_start())))?;
             rest = behind;
             self.cells.push(cell);
             if self.cells.len().is_multiple_of(CHECKPOINT_CELLS) {
@@ -174,59 +174,62 @@ impl Values {
     }
 
     /// Reads a whole cell, which must have the cast of its column.
-    fn scan_constant<'a>(&mut self, text: &'a str, known_cast: &mut Option<&'a str>) -> Option<(Cell, &'a str)> {
+    fn scan_constant<'a>(&mut self, text: &'a str, known_cast: &mut Option<&'a str>) -> Option<(ValuesCell, &'a str)> {
         let (cell, behind) = self.scan_cell(text)?;
         let (mut cast, mut rest) = ("", behind.trim_ascii_start());
         if let Some(name) = rest.strip_prefix("::") {
             let end = name.bytes().take(CAST_BYTES_MAX + 1).position(|byte| matches!(byte, b',' | b')'));
             (cast, rest) = name.split_at(end.filter(|end| *end > 0)?);
         }
-        let expected = if matches!(cell, Cell::Null | Cell::Default) { "" } else { *known_cast.get_or_insert(cast) };
+        let expected =
+            if matches!(cell, ValuesCell::Null | ValuesCell::Default) { "" } else { *known_cast.get_or_insert(cast) };
         (cast == expected && matches!(rest.as_bytes(), [b',' | b')', ..])).then_some((cell, rest))
     }
 
-    fn scan_cell<'a>(&mut self, text: &'a str) -> Option<(Cell, &'a str)> {
+    fn scan_cell<'a>(&mut self, text: &'a str) -> Option<(ValuesCell, &'a str)> {
         if let Some(inside) = text.strip_prefix('\'') {
             return self.scan_text(inside);
         }
         let end = text.bytes().position(|byte| matches!(byte, b',' | b')' | b':') || byte.is_ascii_whitespace())?;
         let (word, rest) = text.split_at(end);
         let cell = match word.as_bytes() {
-            [b'$', b'1'..=b'9', ..] => Cell::Parameter(word[1..].parse::<u16>().ok()?.into()),
+            [b'$', b'1'..=b'9', ..] => ValuesCell::Parameter(word[1..].parse::<u16>().ok()?.into()),
             [b'-', digits @ ..] if is_number(digits) && !rest.trim_ascii_start().starts_with(':') => {
                 self.negative(&word[1..])
             }
-            digits if is_number(digits) => Cell::Number(self.keep(word)),
-            _ if word.eq_ignore_ascii_case("null") => Cell::Null,
-            _ if word.eq_ignore_ascii_case("true") => Cell::Bool(true),
-            _ if word.eq_ignore_ascii_case("false") => Cell::Bool(false),
-            _ if word.eq_ignore_ascii_case("default") => Cell::Default,
+            digits if is_number(digits) => ValuesCell::Number(self.keep(word)),
+            _ if word.eq_ignore_ascii_case("null") => ValuesCell::Null,
+            _ if word.eq_ignore_ascii_case("true") => ValuesCell::Bool(true),
+            _ if word.eq_ignore_ascii_case("false") => ValuesCell::Bool(false),
+            _ if word.eq_ignore_ascii_case("default") => ValuesCell::Default,
             _ => return None,
         };
         Some((cell, rest))
     }
 
-    fn scan_text<'a>(&mut self, mut rest: &'a str) -> Option<(Cell, &'a str)> {
+    fn scan_text<'a>(&mut self, mut rest: &'a str) -> Option<(ValuesCell, &'a str)> {
         let start = self.text.len() as u32;
         loop {
             let quote = rest.bytes().position(|byte| byte == b'\'')?;
             if rest.as_bytes().get(quote + 1) != Some(&b'\'') {
-                return Some((Cell::Text(start..self.keep(&rest[..quote]).end), &rest[quote + 1..]));
+                return Some((ValuesCell::Text(start..self.keep(&rest[..quote]).end), &rest[quote + 1..]));
             }
             self.keep(&rest[..=quote]);
             rest = &rest[quote + 2..];
         }
     }
 
-    fn constant(&mut self, expr: &ast::Expr) -> Option<Cell> {
+    fn constant(&mut self, expr: &ast::Expr) -> Option<ValuesCell> {
         Some(match expr {
             ast::Expr::Value(value) => match &value.value {
-                Value::Null => Cell::Null,
-                Value::SingleQuotedString(text) | Value::EscapedStringLiteral(text) => Cell::Text(self.keep(text)),
-                Value::DollarQuotedString(text) => Cell::Text(self.keep(&text.value)),
-                Value::Number(number, _) if is_number(number.as_bytes()) => Cell::Number(self.keep(number)),
-                Value::Boolean(value) => Cell::Bool(*value),
-                _ => Cell::Parameter(parameter_number(expr)?),
+                Value::Null => ValuesCell::Null,
+                Value::SingleQuotedString(text) | Value::EscapedStringLiteral(text) => {
+                    ValuesCell::Text(self.keep(text))
+                }
+                Value::DollarQuotedString(text) => ValuesCell::Text(self.keep(&text.value)),
+                Value::Number(number, _) if is_number(number.as_bytes()) => ValuesCell::Number(self.keep(number)),
+                Value::Boolean(value) => ValuesCell::Bool(*value),
+                _ => ValuesCell::Parameter(parameter_number(expr)?),
             },
             ast::Expr::UnaryOp { op: UnaryOperator::Minus, expr } => match expr.as_ref() {
                 ast::Expr::Value(ast::ValueWithSpan { value: Value::Number(number, _), span: _ })
@@ -236,15 +239,15 @@ impl Values {
                 }
                 _ => return None,
             },
-            _ => is_default(expr).then_some(Cell::Default)?,
+            _ => is_default(expr).then_some(ValuesCell::Default)?,
         })
     }
 
-    fn negative(&mut self, digits: &str) -> Cell {
+    fn negative(&mut self, digits: &str) -> ValuesCell {
         // A number literal is a numeric, which has no negative zero.
         let is_zero =
             digits.bytes().take_while(|byte| !matches!(byte, b'e' | b'E')).all(|byte| matches!(byte, b'0' | b'.'));
-        Cell::Number(self.keep(if is_zero { "" } else { "-" }).start..self.keep(digits).end)
+        ValuesCell::Number(self.keep(if is_zero { "" } else { "-" }).start..self.keep(digits).end)
     }
 
     fn keep(&mut self, text: &str) -> Range<u32> {
@@ -257,7 +260,7 @@ impl Values {
     pub fn repeated(&self, executions: usize, parameters: usize) -> Self {
         let of_execution = |execution: usize| {
             self.cells.iter().map(move |cell| match cell {
-                Cell::Parameter(number) => Cell::Parameter(number + execution * parameters),
+                ValuesCell::Parameter(number) => ValuesCell::Parameter(number + execution * parameters),
                 other => other.clone(),
             })
         };
@@ -265,8 +268,9 @@ impl Values {
     }
 
     pub(crate) fn without_constants(&self) -> Self {
-        let cells =
-            self.cells[..self.width].iter().map(|cell| if cell.is_computed() { cell.clone() } else { Cell::Null });
+        let cells = self.cells[..self.width]
+            .iter()
+            .map(|cell| if cell.is_computed() { cell.clone() } else { ValuesCell::Null });
         Self { rows: 1, width: self.width, cells: cells.collect(), casts: vec![None; self.width], ..Self::default() }
     }
 
@@ -276,13 +280,13 @@ impl Values {
         key.extend(u16::try_from(self.cells.len()).ok()?.to_le_bytes());
         for cell in &self.cells {
             match cell {
-                Cell::Default => key.push(0),
-                Cell::Null => key.push(1),
-                Cell::Bool(_) => key.push(2),
-                Cell::Text(_) => key.push(3),
-                Cell::Number(_) => key.push(4),
-                Cell::Expression(_) => key.push(5),
-                Cell::Parameter(number) => {
+                ValuesCell::Default => key.push(0),
+                ValuesCell::Null => key.push(1),
+                ValuesCell::Bool(_) => key.push(2),
+                ValuesCell::Text(_) => key.push(3),
+                ValuesCell::Number(_) => key.push(4),
+                ValuesCell::Expression(_) => key.push(5),
+                ValuesCell::Parameter(number) => {
                     key.extend([6].into_iter().chain(u16::try_from(*number).ok()?.to_le_bytes()))
                 }
             }
@@ -308,16 +312,17 @@ impl Values {
         let mut types = Vec::new();
         for (row, column) in (0..self.rows).flat_map(|row| (0..self.width).map(move |column| (row, column))) {
             let cell = self.cell(row, column);
-            let is_constant = !matches!(cell, Cell::Parameter(_) | Cell::Expression(_)) && self.casts[column].is_none();
+            let is_constant =
+                !matches!(cell, ValuesCell::Parameter(_) | ValuesCell::Expression(_)) && self.casts[column].is_none();
             let written = if is_constant { None } else { self.expression(row, column)? };
             let Some(found) = written.as_ref().and_then(variables) else {
-                rows[row].push(written.map_or_else(|| cell.clone(), |written| Cell::Expression(written.into())));
+                rows[row].push(written.map_or_else(|| cell.clone(), |written| ValuesCell::Expression(written.into())));
                 continue;
             };
             for VariableCell { index, sql_type } in found {
                 types.resize(types.len().max(index + 1), None);
                 types[index] = sql_type;
-                rows[row].push(Cell::Parameter(index + 1));
+                rows[row].push(ValuesCell::Parameter(index + 1));
             }
         }
         let width = common_width(&rows)?;
@@ -332,7 +337,7 @@ impl Values {
         })
     }
 
-    pub fn cell(&self, row: usize, column: usize) -> &Cell {
+    pub fn cell(&self, row: usize, column: usize) -> &ValuesCell {
         &self.cells[row * self.width + column]
     }
 
@@ -346,15 +351,15 @@ impl Values {
         let keeps_type =
             self.casts[column].as_ref().is_none_or(|cast| cast == wanted || is_text(cast) && is_text(wanted));
         match (self.cell(row, column), wanted) {
-            (Cell::Null, _) => true,
-            (Cell::Parameter(number), _) if let Some(types) = &self.variable_types => {
+            (ValuesCell::Null, _) => true,
+            (ValuesCell::Parameter(number), _) if let Some(types) = &self.variable_types => {
                 types[number - 1].as_ref().is_some_and(|given| given == wanted || is_text(given) && is_text(wanted))
             }
-            (Cell::Text(_) | Cell::Parameter(_), _)
-            | (Cell::Bool(_), SqlType::Bool)
-            | (Cell::Number(_), SqlType::Float4 | SqlType::Float8 | SqlType::Numeric(_)) => keeps_type,
+            (ValuesCell::Text(_) | ValuesCell::Parameter(_), _)
+            | (ValuesCell::Bool(_), SqlType::Bool)
+            | (ValuesCell::Number(_), SqlType::Float4 | SqlType::Float8 | SqlType::Numeric(_)) => keeps_type,
             // A number such as `1.5` must be rounded by a cast.
-            (Cell::Number(number), SqlType::Int2 | SqlType::Int4 | SqlType::Int8) => {
+            (ValuesCell::Number(number), SqlType::Int2 | SqlType::Int4 | SqlType::Int8) => {
                 keeps_type && self.text(number).bytes().all(|byte| byte.is_ascii_digit() || byte == b'-')
             }
             _ => false,
@@ -364,14 +369,14 @@ impl Values {
     /// A cell as an expression; `None` for DEFAULT.
     pub fn expression(&self, row: usize, column: usize) -> Result<Option<ast::Expr>, SqlError> {
         let value = ast::Expr::value(match self.cell(row, column) {
-            Cell::Default => return Ok(None),
-            Cell::Expression(expr) => return Ok(Some(ast::Expr::clone(expr))),
-            Cell::Null => Value::Null,
-            Cell::Bool(value) => Value::Boolean(*value),
-            Cell::Text(text) => Value::SingleQuotedString(self.text(text).to_owned()),
-            Cell::Number(number) => Value::Number(self.text(number).to_owned(), false),
-            Cell::Parameter(number) if self.has_variables() => Value::Placeholder(parameter_name(number - 1)),
-            Cell::Parameter(number) => Value::Placeholder(format!("${number}")),
+            ValuesCell::Default => return Ok(None),
+            ValuesCell::Expression(expr) => return Ok(Some(ast::Expr::clone(expr))),
+            ValuesCell::Null => Value::Null,
+            ValuesCell::Bool(value) => Value::Boolean(*value),
+            ValuesCell::Text(text) => Value::SingleQuotedString(self.text(text).to_owned()),
+            ValuesCell::Number(number) => Value::Number(self.text(number).to_owned(), false),
+            ValuesCell::Parameter(number) if self.has_variables() => Value::Placeholder(parameter_name(number - 1)),
+            ValuesCell::Parameter(number) => Value::Placeholder(format!("${number}")),
         });
         let Some(sql_type) = &self.casts[column] else { return Ok(Some(value)) };
         let mut cast = parse_expression(&format!("NULL::{sql_type}"))?;
@@ -433,7 +438,7 @@ mod tests {
     #[test]
     fn constants_are_read_as_the_parser_reads_them() {
         let ScannedRows { values, rest, .. } =
-            Values::scan(" ('it''s)', -1.5e-3 ,NULL,$2::int),\n('', -0, true, $3::int) RETURNING a").unwrap();
+            ValuesList::scan(" ('it''s)', -1.5e-3 ,NULL,$2::int),\n('', -0, true, $3::int) RETURNING a").unwrap();
         let shown = |at: usize| values.expression(at / 4, at % 4).unwrap().unwrap().to_string();
         let expected = ["'it''s)'", "-1.5e-3", "NULL", "$2::INTEGER", "''", "0", "true", "$3::INTEGER"];
         assert_eq!((0..8).map(shown).collect::<Vec<_>>(), expected);
@@ -459,12 +464,12 @@ mod tests {
             "(é)",
             "(1),",
         ] {
-            assert!(Values::scan(text).is_none_or(|rows| rows.has_expressions()), "{text}");
+            assert!(ValuesList::scan(text).is_none_or(|rows| rows.has_expressions()), "{text}");
         }
         for text in
             ["(f()),(g())", "(f()),(f()+1)", "(1),(f())", "(f()),(1)", "(f($$)$$))", "(f(E'\\')'))", "(f(/*)*/))"]
         {
-            assert!(Values::scan(text).is_none(), "{text}");
+            assert!(ValuesList::scan(text).is_none(), "{text}");
         }
     }
 }

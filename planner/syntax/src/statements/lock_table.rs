@@ -4,19 +4,19 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::table_lock::LockMode;
 use sqlparser::tokenizer::Token;
 
-use crate::name::Name;
+use crate::name::QualifiedName;
 use crate::statement::{LockTables, Statement};
-use crate::tokens::Cursor;
+use crate::tokens::TokenCursor;
 
 /// `LOCK [TABLE] [ONLY] name [*], ... [IN mode MODE] [NOWAIT]`
-pub(crate) fn lock(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+pub(crate) fn lock(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     cursor.skip(1);
     let _ = cursor.eat_word("table");
     let mut names = Vec::new();
     loop {
         let _ = cursor.eat_word("only");
         let (schema, name) = cursor.qualified()?;
-        names.push(Name { schema, name });
+        names.push(QualifiedName { schema, name });
         let _ = cursor.eat(&Token::Mul);
         if !cursor.eat(&Token::Comma) {
             break;

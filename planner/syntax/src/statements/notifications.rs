@@ -6,24 +6,24 @@ use meridian_proto::sqlstate::SYNTAX_ERROR;
 use sqlparser::tokenizer::Token;
 
 use crate::statement::Statement;
-use crate::tokens::Cursor;
+use crate::tokens::TokenCursor;
 
 /// `LISTEN channel`
-pub(crate) fn listen(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+pub(crate) fn listen(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     cursor.skip(1);
     let channel = channel_name(cursor)?;
     cursor.expect_end().map(|()| Statement::Listen(ListenChange::Listen(channel)))
 }
 
 /// `UNLISTEN {* | channel}`
-pub(crate) fn unlisten(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+pub(crate) fn unlisten(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     cursor.skip(1);
     let channel = if cursor.eat(&Token::Mul) { None } else { Some(channel_name(cursor)?) };
     cursor.expect_end().map(|()| Statement::Listen(ListenChange::Unlisten(channel)))
 }
 
 /// `NOTIFY channel [, 'payload']`
-pub(crate) fn notify(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+pub(crate) fn notify(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     cursor.skip(1);
     let channel = channel_name(cursor)?;
     let payload =
@@ -31,7 +31,7 @@ pub(crate) fn notify(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.expect_end().map(|()| Statement::Notify { channel, payload })
 }
 
-fn channel_name(cursor: &mut Cursor) -> Result<String, SqlError> {
+fn channel_name(cursor: &mut TokenCursor) -> Result<String, SqlError> {
     let name = cursor.identifier()?;
     if name.is_empty() { Err(SqlError::new(SYNTAX_ERROR, "a quoted name cannot be empty")) } else { Ok(name) }
 }

@@ -7,18 +7,18 @@ use sqlparser::tokenizer::Token;
 
 use super::alter_table::{PolicyChange, PolicyClauses, TableAction, TableChange};
 use super::roles::{list, role};
-use crate::name::Name;
+use crate::name::QualifiedName;
 use crate::statement::Statement;
-use crate::tokens::Cursor;
+use crate::tokens::TokenCursor;
 use crate::trees::parse_within;
 
 /// `verb` is the statement's first word.
-pub(crate) fn parse_policy(cursor: &mut Cursor, verb: &str) -> Result<Statement, SqlError> {
+pub(crate) fn parse_policy(cursor: &mut TokenCursor, verb: &str) -> Result<Statement, SqlError> {
     cursor.skip(2);
     let if_exists = verb == "drop" && cursor.eat_words(&["if", "exists"]);
     let name = cursor.identifier()?;
     cursor.expect_word("on")?;
-    let table = cursor.qualified().map(|(schema, name)| Name { schema, name })?;
+    let table = cursor.qualified().map(|(schema, name)| QualifiedName { schema, name })?;
     let (tag, change) = match verb {
         "create" => ("CREATE POLICY", new_policy(cursor)?),
         "alter" if cursor.eat_words(&["rename", "to"]) => ("ALTER POLICY", PolicyChange::Rename(cursor.identifier()?)),
@@ -34,7 +34,7 @@ pub(crate) fn parse_policy(cursor: &mut Cursor, verb: &str) -> Result<Statement,
     Ok(Statement::AlterTable(TableChange { table, if_exists, actions, tag }.into()))
 }
 
-fn new_policy(cursor: &mut Cursor) -> Result<PolicyChange, SqlError> {
+fn new_policy(cursor: &mut TokenCursor) -> Result<PolicyChange, SqlError> {
     let is_permissive = cursor.eat_words(&["as", "permissive"]) || !cursor.eat_words(&["as", "restrictive"]);
     let mut command = PolicyCommand::All;
     if cursor.eat_word("for") {
@@ -44,7 +44,7 @@ fn new_policy(cursor: &mut Cursor) -> Result<PolicyChange, SqlError> {
     Ok(PolicyChange::Create { command, is_permissive, clauses: clauses(cursor)? })
 }
 
-fn clauses(cursor: &mut Cursor) -> Result<PolicyClauses, SqlError> {
+fn clauses(cursor: &mut TokenCursor) -> Result<PolicyClauses, SqlError> {
     Ok(PolicyClauses {
         roles: cursor.eat_word("to").then(|| list(cursor, role)).transpose()?,
         using: cursor.eat_word("using").then(|| condition(cursor)).transpose()?,
@@ -52,7 +52,7 @@ fn clauses(cursor: &mut Cursor) -> Result<PolicyClauses, SqlError> {
     })
 }
 
-fn condition(cursor: &mut Cursor) -> Result<Box<ast::Expr>, SqlError> {
+fn condition(cursor: &mut TokenCursor) -> Result<Box<ast::Expr>, SqlError> {
     cursor.expect(&Token::LParen)?;
     let tokens = cursor.up_to_close()?;
     if let ast::Statement::Query(query) = parse_within(cursor.text, "SELECT 1 WHERE (", tokens, ")")?

@@ -11,9 +11,9 @@ use super::writes::{classify, writes_or_locks};
 use crate::name::ident;
 use crate::output_names::column_name;
 use crate::printing::sql_text;
-use crate::statement::{Query, Statement};
-use crate::tokens::{Cursor, tokenize};
-use crate::walk::WalkMut;
+use crate::statement::{QueryStatement, Statement};
+use crate::tokens::{TokenCursor, tokenize};
+use crate::walk::AstWalkMut;
 
 #[derive(Debug)]
 pub struct PreparedBody {
@@ -31,9 +31,9 @@ impl PreparedBody {
         let _ = tree.walk_mut(&mut ParameterCasts(types));
         let statement = match tree {
             ast::Statement::Query(query) if !writes_or_locks(&query) => {
-                Statement::Query(Query::read(&self.text, query.into()))
+                Statement::Query(QueryStatement::read(&self.text, query.into()))
             }
-            write => classify(write, &Cursor::new(&self.text, &tokenize(&self.text)?))?,
+            write => classify(write, &TokenCursor::new(&self.text, &tokenize(&self.text)?))?,
         };
         let key: Vec<_> = types.iter().map(|declared| declared.as_ref().map(sql_text)).collect();
         statement.in_scope(&format!("{key:?}"), &|values| Ok(values.clone()))

@@ -8,7 +8,7 @@ use super::writes::parse_write;
 use crate::fingerprint::Fingerprint;
 use crate::ignored_clauses::has_ignored;
 use crate::statement::{Statement, TransactionModes};
-use crate::tokens::{Cursor, split, tokenize};
+use crate::tokens::{TokenCursor, split, tokenize};
 
 /// Finds an earlier statement of a shape. That statement proves the syntax of the whole shape valid.
 pub type ShapeLookup<'a> = &'a dyn Fn(&str) -> Option<Arc<Statement>>;
@@ -40,7 +40,7 @@ fn insert(mut text: InsertText<'_>, earlier: ShapeLookup<'_>) -> Option<Statemen
     }
     let short = text.without_rows()?;
     let [tokens] = <[_; 1]>::try_from(split(tokenize(&short).ok()?)).ok()?;
-    let Statement::Insert(model) = parse_write(&mut Cursor::new(&short, &tokens)).ok()? else { return None };
+    let Statement::Insert(model) = parse_write(&mut TokenCursor::new(&short, &tokens)).ok()? else { return None };
     if !matches!(&model.source, InsertSource::Values(parsed, None) if parsed.rows == 1) {
         return None;
     }
@@ -50,7 +50,7 @@ fn insert(mut text: InsertText<'_>, earlier: ShapeLookup<'_>) -> Option<Statemen
 }
 
 /// Gives a parsed INSERT its shape. The cursor stands at its first token.
-pub(crate) fn with_shape(statement: Statement, cursor: &Cursor) -> Statement {
+pub(crate) fn with_shape(statement: Statement, cursor: &TokenCursor) -> Statement {
     if let Statement::Insert(parsed) = &statement
         && let Some(values) = parsed.simple_values().filter(|_| !has_ignored())
         && let Some(text) = InsertText::scan(cursor.rest_text()).filter(|text| text.row_count() == values.rows)

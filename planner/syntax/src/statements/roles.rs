@@ -7,12 +7,12 @@ use sqlparser::tokenizer::Token;
 
 use crate::grammar::is_legacy;
 use crate::ignored_clauses::{ignore, note_ignored};
-use crate::name::Name;
+use crate::name::QualifiedName;
 use crate::routines::routine::RoutineName;
 use crate::routines::statement::ROUTINE_WORDS;
 use crate::statement::{SetValue, Statement};
 use crate::statements::set::{parameter_name, set};
-use crate::tokens::Cursor;
+use crate::tokens::TokenCursor;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RoleStatement {
@@ -42,7 +42,7 @@ pub enum RoleStatement {
     },
     /// ALTER ... OWNER TO, but for tables.
     Own {
-        object: Target,
+        object: GrantTarget,
         owner: RoleSpec,
     },
     ReassignOwned {
@@ -113,7 +113,7 @@ pub struct MemberChange {
 pub struct PrivilegeChange {
     /// `None`: ALL.
     pub privileges: Option<Privileges>,
-    pub targets: Targets,
+    pub targets: GrantTargets,
     pub roles: Vec<RoleSpec>,
     pub is_grant: bool,
     /// WITH GRANT OPTION, GRANT OPTION FOR
@@ -122,8 +122,8 @@ pub struct PrivilegeChange {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Targets {
-    Objects(Vec<Target>),
+pub enum GrantTargets {
+    Objects(Vec<GrantTarget>),
     /// ALL TABLES IN SCHEMA and the like; also of default privileges, with no schema.
     AllIn(ObjectClass, Vec<String>),
     /// ALL FUNCTIONS or, with the flag, ALL PROCEDURES IN SCHEMA.
@@ -133,8 +133,8 @@ pub enum Targets {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Target {
-    Relation(ObjectClass, Name),
+pub enum GrantTarget {
+    Relation(ObjectClass, QualifiedName),
     Schema(String),
     Database(String),
     Routine(RoutineName),
@@ -146,8 +146,8 @@ fn statement(role: RoleStatement) -> Statement {
 
 /// A comma-separated list.
 pub(super) fn list<T>(
-    cursor: &mut Cursor,
-    mut one: impl FnMut(&mut Cursor) -> Result<T, SqlError>,
+    cursor: &mut TokenCursor,
+    mut one: impl FnMut(&mut TokenCursor) -> Result<T, SqlError>,
 ) -> Result<Vec<T>, SqlError> {
     let mut all = vec![one(cursor)?];
     while cursor.eat(&Token::Comma) {
@@ -156,7 +156,7 @@ pub(super) fn list<T>(
     Ok(all)
 }
 
-pub(crate) fn role(cursor: &mut Cursor) -> Result<RoleSpec, SqlError> {
+pub(crate) fn role(cursor: &mut TokenCursor) -> Result<RoleSpec, SqlError> {
     let _ = cursor.is_word("group") && cursor.eat_word("group");
     let is_quoted = matches!(cursor.peek(), Some(Token::Word(word)) if word.quote_style.is_some());
     let name = cursor.identifier()?;
@@ -168,12 +168,12 @@ pub(crate) fn role(cursor: &mut Cursor) -> Result<RoleSpec, SqlError> {
     })
 }
 
-fn name(cursor: &mut Cursor) -> Result<Name, SqlError> {
+fn name(cursor: &mut TokenCursor) -> Result<QualifiedName, SqlError> {
     let (schema, name) = cursor.qualified()?;
-    Ok(Name { schema, name })
+    Ok(QualifiedName { schema, name })
 }
 
-fn integer(cursor: &mut Cursor) -> Result<i64, SqlError> {
+fn integer(cursor: &mut TokenCursor) -> Result<i64, SqlError> {
     let is_negative = cursor.eat(&Token::Minus);
     let Some(Token::Number(number, _)) = cursor.peek() else { return Err(cursor.error()) };
     let number: i64 = number.parse().map_err(|_| cursor.error())?;
@@ -182,7 +182,7 @@ fn integer(cursor: &mut Cursor) -> Result<i64, SqlError> {
 }
 
 /// `CREATE ROLE`, `CREATE USER` and `CREATE GROUP`.
-pub(crate) fn create(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+pub(crate) fn create(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     let can_login = cursor.is_word_at(1, "user");
     cursor.skip(2);
     let name = cursor.identifier()?;
@@ -191,7 +191,7 @@ pub(crate) fn create(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     Ok(statement(RoleStatement::Create { name, options }))
 }
 
-fn options(cursor: &mut Cursor) -> Result<RoleOptions, SqlError> {
+fn options(cursor: &mut TokenCursor) -> Result<RoleOptions, SqlError> {
     let mut options = RoleOptions::default();
     let _ = cursor.eat_word("with");
     while !cursor.is_end() {
@@ -212,7 +212,7 @@ fn options(cursor: &mut Cursor) -> Result<RoleOptions, SqlError> {
     Ok(options)
 }
 
-fn other_option(cursor: &mut Cursor, word: &str, options: &mut RoleOptions) -> Result<(), SqlError> {
+fn other_option(cursor: &mut TokenCursor, word: &str, options: &mut RoleOptions) -> Result<(), SqlError> {
     match word {
         "connection" => {
             cursor.expect_word("limit")?;
@@ -248,7 +248,7 @@ fn other_option(cursor: &mut Cursor, word: &str, options: &mut RoleOptions) -> R
 }
 
 /// `ALTER` of a role, of default privileges, or of the owner of a view, sequence, schema or routine.
-pub(crate) fn alter(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+pub(crate) fn alter(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     cursor.skip(1);
     let kind = cursor.identifier()?;
     match kind.as_str() {
@@ -256,10 +256,10 @@ pub(crate) fn alter(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         "role" | "user" | "group" => alter_role(cursor, kind == "group"),
         _ => {
             let object = match kind.as_str() {
-                "view" => Target::Relation(ObjectClass::Relation, name(cursor)?),
-                "sequence" => Target::Relation(ObjectClass::Sequence, name(cursor)?),
-                "schema" => Target::Schema(cursor.identifier()?),
-                word => Target::Routine(RoutineName::read(cursor, word)?),
+                "view" => GrantTarget::Relation(ObjectClass::Relation, name(cursor)?),
+                "sequence" => GrantTarget::Relation(ObjectClass::Sequence, name(cursor)?),
+                "schema" => GrantTarget::Schema(cursor.identifier()?),
+                word => GrantTarget::Routine(RoutineName::read(cursor, word)?),
             };
             if !cursor.eat_words(&["owner", "to"]) {
                 let kind = kind.to_uppercase();
@@ -272,7 +272,7 @@ pub(crate) fn alter(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     }
 }
 
-fn alter_role(cursor: &mut Cursor, is_group: bool) -> Result<Statement, SqlError> {
+fn alter_role(cursor: &mut TokenCursor, is_group: bool) -> Result<Statement, SqlError> {
     let is_all = cursor.is_word("all");
     let of = role(cursor)?;
     if is_group && (cursor.is_word("add") || cursor.is_word("drop")) {
@@ -299,7 +299,7 @@ fn alter_role(cursor: &mut Cursor, is_group: bool) -> Result<Statement, SqlError
 
 /// Reads from the word SET or RESET on.
 pub(crate) fn configure(
-    cursor: &mut Cursor,
+    cursor: &mut TokenCursor,
     role: Option<RoleSpec>,
     database: Option<String>,
     tag: &'static str,
@@ -325,7 +325,7 @@ pub(crate) fn configure(
 }
 
 /// `DROP ROLE`, `DROP USER`, `DROP GROUP`.
-pub(crate) fn drop_roles(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+pub(crate) fn drop_roles(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     cursor.skip(2);
     let if_exists = cursor.eat_words(&["if", "exists"]);
     let roles = list(cursor, role)?;
@@ -333,7 +333,7 @@ pub(crate) fn drop_roles(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     Ok(statement(RoleStatement::Drop { roles, if_exists }))
 }
 
-pub(crate) fn drop_owned(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+pub(crate) fn drop_owned(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     cursor.skip(2);
     cursor.expect_word("by")?;
     let roles = list(cursor, role)?;
@@ -342,7 +342,7 @@ pub(crate) fn drop_owned(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     Ok(statement(RoleStatement::DropOwned { roles, cascade }))
 }
 
-pub(crate) fn reassign_owned(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+pub(crate) fn reassign_owned(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     cursor.skip(1);
     cursor.expect_word("owned")?;
     cursor.expect_word("by")?;
@@ -354,7 +354,7 @@ pub(crate) fn reassign_owned(cursor: &mut Cursor) -> Result<Statement, SqlError>
 }
 
 /// `GRANT` and `REVOKE`, of privileges on objects as of memberships.
-pub(crate) fn grant(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+pub(crate) fn grant(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     let is_grant = cursor.is_word("grant");
     cursor.skip(1);
     let admin = !is_grant && cursor.eat_words(&["admin", "option", "for"]);
@@ -374,7 +374,7 @@ pub(crate) fn grant(cursor: &mut Cursor) -> Result<Statement, SqlError> {
 }
 
 /// Returns whether the statement ends with CASCADE.
-fn end_of_grant(cursor: &mut Cursor) -> Result<bool, SqlError> {
+fn end_of_grant(cursor: &mut TokenCursor) -> Result<bool, SqlError> {
     if cursor.eat_words(&["granted", "by"]) {
         note_ignored("GRANTED BY");
         role(cursor)?;
@@ -383,7 +383,7 @@ fn end_of_grant(cursor: &mut Cursor) -> Result<bool, SqlError> {
     cursor.expect_end().map(|()| cascade)
 }
 
-fn defaults(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+fn defaults(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     cursor.expect_word("privileges")?;
     let mut creators = Vec::new();
     if cursor.eat_word("for") {
@@ -402,7 +402,7 @@ fn defaults(cursor: &mut Cursor) -> Result<Statement, SqlError> {
 }
 
 /// `SELECT, INSERT ON ... TO ...`
-fn privileges(cursor: &mut Cursor, is_grant: bool, of_default: bool) -> Result<PrivilegeChange, SqlError> {
+fn privileges(cursor: &mut TokenCursor, is_grant: bool, of_default: bool) -> Result<PrivilegeChange, SqlError> {
     let mut option = !is_grant && cursor.eat_words(&["grant", "option", "for"]);
     let privileges = if cursor.eat_word("all") {
         let _ = cursor.eat_word("privileges");
@@ -423,7 +423,7 @@ fn privileges(cursor: &mut Cursor, is_grant: bool, of_default: bool) -> Result<P
     Ok(PrivilegeChange { privileges, targets, roles, is_grant, option, cascade })
 }
 
-fn privilege(cursor: &mut Cursor) -> Result<Privileges, SqlError> {
+fn privilege(cursor: &mut TokenCursor) -> Result<Privileges, SqlError> {
     let word = cursor.identifier()?;
     if cursor.peek() == Some(&Token::LParen) {
         return Err(SqlError::unsupported("privileges on single columns are not supported"));
@@ -432,7 +432,7 @@ fn privilege(cursor: &mut Cursor) -> Result<Privileges, SqlError> {
     Privileges::named(&word.to_uppercase()).ok_or_else(unknown)
 }
 
-fn targets(cursor: &mut Cursor) -> Result<Targets, SqlError> {
+fn targets(cursor: &mut TokenCursor) -> Result<GrantTargets, SqlError> {
     if cursor.eat_word("all") {
         let (of_functions, of_procedures) = (cursor.is_word("functions"), cursor.is_word("procedures"));
         let class = default_class(cursor)?;
@@ -440,8 +440,8 @@ fn targets(cursor: &mut Cursor) -> Result<Targets, SqlError> {
         cursor.expect_word("schema")?;
         let schemas = list(cursor, |cursor| cursor.identifier())?;
         return Ok(match class {
-            _ if of_functions || of_procedures => Targets::RoutinesIn(of_procedures, schemas),
-            Targets::AllIn(class, _) => Targets::AllIn(class, schemas),
+            _ if of_functions || of_procedures => GrantTargets::RoutinesIn(of_procedures, schemas),
+            GrantTargets::AllIn(class, _) => GrantTargets::AllIn(class, schemas),
             other => other,
         });
     }
@@ -450,7 +450,8 @@ fn targets(cursor: &mut Cursor) -> Result<Targets, SqlError> {
         && !cursor.is_word_at(1, "to")
         && !cursor.is_word_at(1, "from");
     if has_kind && let Some(word) = ROUTINE_WORDS.iter().find(|word| cursor.eat_word(word)) {
-        return list(cursor, |cursor| RoutineName::read(cursor, word).map(Target::Routine)).map(Targets::Objects);
+        return list(cursor, |cursor| RoutineName::read(cursor, word).map(GrantTarget::Routine))
+            .map(GrantTargets::Objects);
     }
     for word in ["type", "domain", "language"] {
         if has_kind && cursor.is_word(word) {
@@ -458,45 +459,45 @@ fn targets(cursor: &mut Cursor) -> Result<Targets, SqlError> {
             while !cursor.is_end() && !cursor.is_word("to") && !cursor.is_word("from") {
                 cursor.skip(1);
             }
-            return Ok(Targets::Open);
+            return Ok(GrantTargets::Open);
         }
     }
     if has_kind && cursor.eat_word("schema") {
-        return Ok(Targets::Objects(list(cursor, |cursor| cursor.identifier().map(Target::Schema))?));
+        return Ok(GrantTargets::Objects(list(cursor, |cursor| cursor.identifier().map(GrantTarget::Schema))?));
     }
     if has_kind && cursor.eat_word("database") {
-        return Ok(Targets::Objects(list(cursor, |cursor| cursor.identifier().map(Target::Database))?));
+        return Ok(GrantTargets::Objects(list(cursor, |cursor| cursor.identifier().map(GrantTarget::Database))?));
     }
     let class = if has_kind && cursor.eat_word("sequence") { ObjectClass::Sequence } else { ObjectClass::Relation };
     let _ = class == ObjectClass::Relation && cursor.eat_word("table");
-    Ok(Targets::Objects(list(cursor, |cursor| Ok(Target::Relation(class, name(cursor)?)))?))
+    Ok(GrantTargets::Objects(list(cursor, |cursor| Ok(GrantTarget::Relation(class, name(cursor)?)))?))
 }
 
 /// `TABLES`, `SEQUENCES` and so on.
-fn default_class(cursor: &mut Cursor) -> Result<Targets, SqlError> {
+fn default_class(cursor: &mut TokenCursor) -> Result<GrantTargets, SqlError> {
     let word = cursor.identifier()?;
     Ok(match word.as_str() {
-        "tables" => Targets::AllIn(ObjectClass::Relation, vec![]),
-        "sequences" => Targets::AllIn(ObjectClass::Sequence, vec![]),
-        "schemas" => Targets::AllIn(ObjectClass::Schema, vec![]),
-        "functions" | "procedures" | "routines" => Targets::AllIn(ObjectClass::Routine, vec![]),
-        "types" => Targets::Open,
+        "tables" => GrantTargets::AllIn(ObjectClass::Relation, vec![]),
+        "sequences" => GrantTargets::AllIn(ObjectClass::Sequence, vec![]),
+        "schemas" => GrantTargets::AllIn(ObjectClass::Schema, vec![]),
+        "functions" | "procedures" | "routines" => GrantTargets::AllIn(ObjectClass::Routine, vec![]),
+        "types" => GrantTargets::Open,
         _ => return Err(cursor.error()),
     })
 }
 
 /// A privilege must exist for the kind of object.
-fn check_kind(privileges: Option<Privileges>, targets: &Targets) -> Result<(), SqlError> {
+fn check_kind(privileges: Option<Privileges>, targets: &GrantTargets) -> Result<(), SqlError> {
     let class = match targets {
-        Targets::AllIn(class, _) => *class,
-        Targets::Objects(objects) => match objects.first() {
-            Some(Target::Relation(class, _)) => *class,
-            Some(Target::Schema(_)) => ObjectClass::Schema,
-            Some(Target::Routine(_)) => ObjectClass::Routine,
+        GrantTargets::AllIn(class, _) => *class,
+        GrantTargets::Objects(objects) => match objects.first() {
+            Some(GrantTarget::Relation(class, _)) => *class,
+            Some(GrantTarget::Schema(_)) => ObjectClass::Schema,
+            Some(GrantTarget::Routine(_)) => ObjectClass::Routine,
             _ => ObjectClass::Database,
         },
-        Targets::RoutinesIn(..) => ObjectClass::Routine,
-        Targets::Open => return Ok(()),
+        GrantTargets::RoutinesIn(..) => ObjectClass::Routine,
+        GrantTargets::Open => return Ok(()),
     };
     // GRANT USAGE ON t is right if t turns out to be a sequence.
     let known = if class == ObjectClass::Relation { class.all().with(Privileges::USAGE) } else { class.all() };
@@ -523,12 +524,14 @@ impl RoleStatement {
             Self::Privileges(PrivilegeChange { is_grant: true, .. }) => "GRANT",
             Self::Privileges(_) => "REVOKE",
             Self::Defaults { .. } => "ALTER DEFAULT PRIVILEGES",
-            Self::Own { object: Target::Schema(_), .. } => "ALTER SCHEMA",
-            Self::Own { object: Target::Database(_), .. } => "ALTER DATABASE",
-            Self::Own { object: Target::Relation(ObjectClass::Sequence, _), .. } => "ALTER SEQUENCE",
-            Self::Own { object: Target::Routine(name), .. } if name.is_procedure == Some(true) => "ALTER PROCEDURE",
-            Self::Own { object: Target::Routine(name), .. } if name.is_aggregate => "ALTER AGGREGATE",
-            Self::Own { object: Target::Routine(_), .. } => "ALTER FUNCTION",
+            Self::Own { object: GrantTarget::Schema(_), .. } => "ALTER SCHEMA",
+            Self::Own { object: GrantTarget::Database(_), .. } => "ALTER DATABASE",
+            Self::Own { object: GrantTarget::Relation(ObjectClass::Sequence, _), .. } => "ALTER SEQUENCE",
+            Self::Own { object: GrantTarget::Routine(name), .. } if name.is_procedure == Some(true) => {
+                "ALTER PROCEDURE"
+            }
+            Self::Own { object: GrantTarget::Routine(name), .. } if name.is_aggregate => "ALTER AGGREGATE",
+            Self::Own { object: GrantTarget::Routine(_), .. } => "ALTER FUNCTION",
             Self::Own { .. } => "ALTER VIEW",
             Self::ReassignOwned { .. } => "REASSIGN OWNED",
             Self::DropOwned { .. } => "DROP OWNED",
@@ -548,11 +551,11 @@ mod tests {
         }
     }
 
-    fn refused(sql: &str) -> String {
+    fn rejection_sqlstate(sql: &str) -> String {
         match parse(sql) {
             Err(error) => error.sqlstate,
             Ok(mut statements) => match statements.remove(0) {
-                Statement::Refused(error) => error.sqlstate,
+                Statement::Rejected(error) => error.sqlstate,
                 other => panic!("{sql}: {other:?}"),
             },
         }
@@ -571,7 +574,7 @@ mod tests {
         assert!(
             matches!(one("CREATE ROLE a"), RoleStatement::Create { options, .. } if options.can_login == Some(false))
         );
-        assert_eq!(refused("CREATE ROLE a FLYING"), "42601");
+        assert_eq!(rejection_sqlstate("CREATE ROLE a FLYING"), "42601");
     }
 
     #[test]
@@ -580,20 +583,22 @@ mod tests {
             RoleStatement::Privileges(change) => (change.privileges, change.targets, change.option),
             other => panic!("{other:?}"),
         };
-        let table =
-            Target::Relation(ObjectClass::Relation, Name { schema: Some("s".to_owned()), name: "t".to_owned() });
+        let table = GrantTarget::Relation(
+            ObjectClass::Relation,
+            QualifiedName { schema: Some("s".to_owned()), name: "t".to_owned() },
+        );
         let both = Privileges::SELECT.with(Privileges::INSERT);
         assert_eq!(
             targets("GRANT SELECT, INSERT ON s.t TO a, PUBLIC WITH GRANT OPTION"),
-            (Some(both), Targets::Objects(vec![table]), true)
+            (Some(both), GrantTargets::Objects(vec![table]), true)
         );
-        let all = Targets::AllIn(ObjectClass::Relation, vec!["public".to_owned()]);
+        let all = GrantTargets::AllIn(ObjectClass::Relation, vec!["public".to_owned()]);
         assert_eq!(targets("REVOKE ALL PRIVILEGES ON ALL TABLES IN SCHEMA public FROM a"), (None, all, false));
-        assert_eq!(targets("GRANT USAGE ON TYPE t TO a").1, Targets::Open);
-        let schema = Targets::Objects(vec![Target::Schema("s".to_owned())]);
+        assert_eq!(targets("GRANT USAGE ON TYPE t TO a").1, GrantTargets::Open);
+        let schema = GrantTargets::Objects(vec![GrantTarget::Schema("s".to_owned())]);
         assert_eq!(targets("GRANT USAGE ON SCHEMA s TO a").1, schema);
-        assert_eq!(refused("GRANT CONNECT ON t TO a"), "0LP01");
-        assert_eq!(refused("GRANT SELECT (a) ON t TO a"), "0A000");
+        assert_eq!(rejection_sqlstate("GRANT CONNECT ON t TO a"), "0LP01");
+        assert_eq!(rejection_sqlstate("GRANT SELECT (a) ON t TO a"), "0A000");
     }
 
     #[test]

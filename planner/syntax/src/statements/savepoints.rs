@@ -3,33 +3,33 @@
 use meridian_planner_base::error::SqlError;
 
 use crate::statement::Statement;
-use crate::tokens::Cursor;
+use crate::tokens::TokenCursor;
 
 /// `SAVEPOINT name`
-pub(crate) fn savepoint(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+pub(crate) fn savepoint(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     cursor.skip(1);
     named(cursor, |name| Statement::Savepoint { name })
 }
 
 /// `RELEASE [SAVEPOINT] name`
-pub(crate) fn release(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+pub(crate) fn release(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     cursor.skip(1);
     eat_keyword(cursor);
     named(cursor, |name| Statement::Release { name })
 }
 
 /// Reads a savepoint after `ROLLBACK [WORK | TRANSACTION] TO`: `[SAVEPOINT] name`.
-pub(crate) fn rollback_to(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+pub(crate) fn rollback_to(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     eat_keyword(cursor);
     named(cursor, |name| Statement::RollbackTo { name })
 }
 
 /// Skips the word SAVEPOINT, unless it is the savepoint's name.
-fn eat_keyword(cursor: &mut Cursor) {
+fn eat_keyword(cursor: &mut TokenCursor) {
     let _ = cursor.rest().len() > 1 && cursor.eat_word("savepoint");
 }
 
-fn named(cursor: &mut Cursor, statement: impl FnOnce(String) -> Statement) -> Result<Statement, SqlError> {
+fn named(cursor: &mut TokenCursor, statement: impl FnOnce(String) -> Statement) -> Result<Statement, SqlError> {
     let name = cursor.identifier()?;
     cursor.expect_end()?;
     Ok(statement(name))

@@ -9,9 +9,9 @@ use sqlparser::tokenizer::Token;
 
 use crate::current_database::check_database;
 use crate::ignored_clauses::ignore;
-use crate::name::{Name, identifier};
+use crate::name::{QualifiedName, identifier};
 use crate::statement::{CreateObject, NewObject, Statement};
-use crate::tokens::Cursor;
+use crate::tokens::TokenCursor;
 use crate::trees::parse_expression;
 
 /// The options of a sequence, as written.
@@ -20,7 +20,7 @@ pub struct SequenceChange {
     sql_type: Option<SqlType>,
     options: Vec<SequenceOptions>,
     /// OWNED BY a table's column, or by NONE.
-    pub owner: Option<Option<(Name, String)>>,
+    pub owner: Option<Option<(QualifiedName, String)>>,
     /// RESTART, with or without a value.
     pub restart: Option<Option<i64>>,
     /// SEQUENCE NAME of an identity column.
@@ -57,7 +57,7 @@ impl SequenceChange {
 }
 
 /// Reads options up to the end of the cursor.
-pub(crate) fn sequence_change(cursor: &mut Cursor) -> Result<SequenceChange, SqlError> {
+pub(crate) fn sequence_change(cursor: &mut TokenCursor) -> Result<SequenceChange, SqlError> {
     let mut change = SequenceChange::default();
     while !cursor.is_end() {
         if cursor.eat_word("as") {
@@ -106,19 +106,19 @@ pub fn of_type(sql_type: &SqlType) -> Result<Sequence, SqlError> {
 }
 
 /// `CREATE SEQUENCE [IF NOT EXISTS] name [AS type]`, followed by options in any order.
-pub(crate) fn create_sequence(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+pub(crate) fn create_sequence(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     cursor.skip(2);
     let if_not_exists = cursor.eat_words(&["if", "not", "exists"]);
     let (schema, name) = cursor.qualified()?;
     let change = sequence_change(cursor)?;
     ignore(&[(change.restart.is_some(), "RESTART of a new sequence"), (change.name.is_some(), "SEQUENCE NAME")]);
     let kind = NewObject::Sequence { sequence: change.create(&SqlType::Int8)?, owner: change.owner.flatten() };
-    let create = CreateObject { name: Name { schema, name }, kind, replaces: false, if_not_exists };
+    let create = CreateObject { name: QualifiedName { schema, name }, kind, replaces: false, if_not_exists };
     Ok(Statement::CreateObject(create.into()))
 }
 
 /// Parses the owner of a sequence: `table.column`, with or without a schema, or NONE.
-pub(crate) fn owner_of(cursor: &mut Cursor) -> Result<Option<(Name, String)>, SqlError> {
+pub(crate) fn owner_of(cursor: &mut TokenCursor) -> Result<Option<(QualifiedName, String)>, SqlError> {
     if cursor.rest().get(1).is_none_or(|next| next.token != Token::Period) && cursor.eat_word("none") {
         return Ok(None);
     }
@@ -131,16 +131,16 @@ pub(crate) fn owner_of(cursor: &mut Cursor) -> Result<Option<(Name, String)>, Sq
         check_database(&parts.remove(0))?;
     }
     match <[String; 2]>::try_from(parts) {
-        Ok([schema, name]) => Ok(Some((Name { schema: Some(schema), name }, column))),
+        Ok([schema, name]) => Ok(Some((QualifiedName { schema: Some(schema), name }, column))),
         Err(mut parts) => match parts.pop().filter(|_| parts.is_empty()) {
-            Some(name) => Ok(Some((Name { schema: None, name }, column))),
+            Some(name) => Ok(Some((QualifiedName { schema: None, name }, column))),
             None => Err(SqlError::new(SYNTAX_ERROR, "invalid OWNED BY option")
                 .with_hint("Specify OWNED BY table.column or OWNED BY NONE.")),
         },
     }
 }
 
-fn option(cursor: &mut Cursor) -> Result<SequenceOptions, SqlError> {
+fn option(cursor: &mut TokenCursor) -> Result<SequenceOptions, SqlError> {
     let has_no = cursor.eat_word("no");
 
     if cursor.eat_word("increment") {
@@ -217,7 +217,7 @@ fn number(expr: &ast::Expr) -> Result<i64, SqlError> {
         .map_err(|_| SqlError::new(SYNTAX_ERROR, format!("syntax error at or near \"{text}\"")))
 }
 
-fn value(cursor: &mut Cursor) -> Result<ast::Expr, SqlError> {
+fn value(cursor: &mut TokenCursor) -> Result<ast::Expr, SqlError> {
     let sign = if cursor.eat(&Token::Minus) { "-" } else { "" };
     let Some(Token::Number(number, _)) = cursor.peek().cloned() else { return Err(cursor.error()) };
     cursor.skip(1);

@@ -4,10 +4,10 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::SYNTAX_ERROR;
 use sqlparser::tokenizer::Token;
 
-use crate::statement::{Isolation, SetValue, Statement, TransactionModes};
-use crate::tokens::Cursor;
+use crate::statement::{SetValue, SqlIsolation, Statement, TransactionModes};
+use crate::tokens::TokenCursor;
 
-pub(crate) fn transaction_modes(cursor: &mut Cursor) -> Result<TransactionModes, SqlError> {
+pub(crate) fn transaction_modes(cursor: &mut TokenCursor) -> Result<TransactionModes, SqlError> {
     let mut modes = TransactionModes::default();
     while !cursor.is_end() {
         if cursor.eat_words(&["isolation", "level"]) {
@@ -27,12 +27,12 @@ pub(crate) fn transaction_modes(cursor: &mut Cursor) -> Result<TransactionModes,
     Ok(modes)
 }
 
-fn isolation(cursor: &mut Cursor) -> Result<Isolation, SqlError> {
-    let levels: [(&[&str], Isolation); 4] = [
-        (&["read", "uncommitted"], Isolation::ReadUncommitted),
-        (&["read", "committed"], Isolation::ReadCommitted),
-        (&["repeatable", "read"], Isolation::RepeatableRead),
-        (&["serializable"], Isolation::Serializable),
+fn isolation(cursor: &mut TokenCursor) -> Result<SqlIsolation, SqlError> {
+    let levels: [(&[&str], SqlIsolation); 4] = [
+        (&["read", "uncommitted"], SqlIsolation::ReadUncommitted),
+        (&["read", "committed"], SqlIsolation::ReadCommitted),
+        (&["repeatable", "read"], SqlIsolation::RepeatableRead),
+        (&["serializable"], SqlIsolation::Serializable),
     ];
     let found = levels.iter().find(|(words, _)| cursor.eat_words(words));
     found.map(|(_, level)| *level).ok_or_else(|| cursor.error())
@@ -40,7 +40,7 @@ fn isolation(cursor: &mut Cursor) -> Result<Isolation, SqlError> {
 
 /// A parameter's name in lower case. Names of several words, such as TIME ZONE, are translated to the parameter's real
 /// name.
-pub(crate) fn parameter_name(cursor: &mut Cursor) -> Result<String, SqlError> {
+pub(crate) fn parameter_name(cursor: &mut TokenCursor) -> Result<String, SqlError> {
     if cursor.eat_words(&["time", "zone"]) {
         return Ok("timezone".to_owned());
     }
@@ -57,7 +57,7 @@ pub(crate) fn parameter_name(cursor: &mut Cursor) -> Result<String, SqlError> {
     Ok(name)
 }
 
-pub(crate) fn set(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+pub(crate) fn set(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     if cursor.eat_words(&["session", "characteristics", "as", "transaction"]) {
         let modes = transaction_modes(cursor)?;
         if modes.as_of.is_some() {
@@ -111,14 +111,14 @@ pub(crate) fn set(cursor: &mut Cursor) -> Result<Statement, SqlError> {
 }
 
 /// `TO value` or `= value`.
-fn assigned_value(cursor: &mut Cursor) -> Result<SetValue, SqlError> {
+fn assigned_value(cursor: &mut TokenCursor) -> Result<SetValue, SqlError> {
     if !cursor.eat(&Token::Eq) {
         cursor.expect_word("to")?;
     }
     set_value(cursor)
 }
 
-fn set_time_zone(cursor: &mut Cursor, local: bool) -> Result<Statement, SqlError> {
+fn set_time_zone(cursor: &mut TokenCursor, local: bool) -> Result<Statement, SqlError> {
     let value = if cursor.eat_word("local") || cursor.eat_word("default") {
         SetValue::Default
     } else if cursor.eat_word("interval") {
@@ -147,7 +147,7 @@ fn hours_east(interval: &str) -> Option<f64> {
 }
 
 /// Parses a single value, or a list, which becomes one text with commas as in PostgreSQL.
-fn set_value(cursor: &mut Cursor) -> Result<SetValue, SqlError> {
+fn set_value(cursor: &mut TokenCursor) -> Result<SetValue, SqlError> {
     if cursor.is_word("default") {
         cursor.skip(1);
         return Ok(SetValue::Default);
@@ -161,7 +161,7 @@ fn set_value(cursor: &mut Cursor) -> Result<SetValue, SqlError> {
     }
 }
 
-pub(crate) fn single_value(cursor: &mut Cursor) -> Result<String, SqlError> {
+pub(crate) fn single_value(cursor: &mut TokenCursor) -> Result<String, SqlError> {
     if let Some(text) = cursor.string() {
         return Ok(text);
     }

@@ -6,23 +6,23 @@ use std::collections::BTreeMap;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
-use meridian_proto::catalog::{Dimension, Division, IN_SYNC_MIN_OPTION, Table};
+use meridian_proto::catalog::{Dimension, DimensionDivision, IN_SYNC_MIN_OPTION, Table};
 use meridian_proto::compression::OrderBy;
 use meridian_proto::sqlstate::UNDEFINED_COLUMN;
 use meridian_proto::time::US_PER_DAY;
 use sqlparser::tokenizer::Token;
 
 use super::compression_settings::{
-    Definition, boolean, column_list, compression_options, definitions, invalid, usual_name, value,
+    StorageParameter, boolean, column_list, compression_options, definitions, invalid, usual_name, value,
 };
 use super::hypertable::{chunk_interval, partition_count};
 use super::in_sync_min;
 use crate::ignored_clauses::ignore;
-use crate::name::Name;
+use crate::name::QualifiedName;
 use crate::statement::{
-    AlterCompression, ChunkInterval, CompressionOptions, HypertableCall, Partitioning, SpaceCall, Statement,
+    AlterCompression, ChunkInterval, CompressionOptions, DimensionMethod, HypertableCall, SpaceCall, Statement,
 };
-use crate::tokens::Cursor;
+use crate::tokens::TokenCursor;
 
 const NAMES: [&str; 7] = [
     "hypertable",
@@ -40,18 +40,18 @@ const OF_COMPRESSION: [&str; 5] =
 const DUMPED: &str = "dumped";
 
 /// Values by their names without the namespace.
-pub type Options = BTreeMap<String, String>;
+pub type TableOptionMap = BTreeMap<String, String>;
 
 /// Reads a WITH clause, if there is one. A plain table has at most its minimum of in-sync replicas.
-pub(crate) fn read(cursor: &mut Cursor) -> Result<Options, SqlError> {
-    let mut options = Options::new();
+pub(crate) fn read(cursor: &mut TokenCursor) -> Result<TableOptionMap, SqlError> {
+    let mut options = TableOptionMap::new();
     if !cursor.eat_word("with") {
         return Ok(options);
     }
     cursor.expect(&Token::LParen)?;
     let written = definitions(cursor)?;
-    ignore(&[(written.iter().any(Definition::tunes_heap), "a storage parameter")]);
-    for Definition { namespace, name, value } in written.into_iter().filter(|option| !option.tunes_heap()) {
+    ignore(&[(written.iter().any(StorageParameter::tunes_heap), "a storage parameter")]);
+    for StorageParameter { namespace, name, value } in written.into_iter().filter(|option| !option.tunes_heap()) {
         if in_sync_min::is_named(namespace.as_deref(), &name) {
             if options.insert(name, value.unwrap_or_else(|| "true".to_owned())).is_some() {
                 return Err(invalid(format!("parameter \"{IN_SYNC_MIN_OPTION}\" specified more than once")));
@@ -89,7 +89,7 @@ pub(crate) fn read(cursor: &mut Cursor) -> Result<Options, SqlError> {
 }
 
 /// The column that the options name, or else the table's first timestamp.
-pub fn partition_column<'a>(options: &'a Options, table: &'a Table) -> Result<&'a str, SqlError> {
+pub fn partition_column<'a>(options: &'a TableOptionMap, table: &'a Table) -> Result<&'a str, SqlError> {
     let first = table.schema.columns.iter().find(|of| matches!(of.sql_type, SqlType::Timestamp | SqlType::Timestamptz));
     options.get("partition_column").or(first.map(|column| &column.name)).map(String::as_str).ok_or_else(|| {
         SqlError::new(UNDEFINED_COLUMN, "partition column could not be determined")
@@ -98,13 +98,13 @@ pub fn partition_column<'a>(options: &'a Options, table: &'a Table) -> Result<&'
 }
 
 /// Whether a table with these options gets a compression policy, if it has compression.
-pub fn takes_defaults(options: &Options) -> bool {
+pub fn takes_defaults(options: &TableOptionMap) -> bool {
     !options.contains_key(DUMPED)
 }
 
 /// The statements that turn a new table into the hypertable of its options.
-pub fn hypertable_statements(options: &Options, table: &Table) -> Result<Vec<Statement>, SqlError> {
-    let name = Name { schema: Some(table.namespace.clone()), name: table.name.clone() };
+pub fn hypertable_statements(options: &TableOptionMap, table: &Table) -> Result<Vec<Statement>, SqlError> {
+    let name = QualifiedName { schema: Some(table.namespace.clone()), name: table.name.clone() };
     let time_column = partition_column(options, table)?.to_owned();
     let hashed = partitions(options, "hash_partitions")?.into_iter();
     let hashed = hashed.map(|(column, count)| partition_count(count).map(|count| (column, count)));
@@ -124,9 +124,9 @@ pub fn hypertable_statements(options: &Options, table: &Table) -> Result<Vec<Sta
         create_default_indexes: flag(options, "create_default_indexes")?.unwrap_or(true),
     };
     let mut statements = vec![Statement::CreateHypertable(create.into())];
-    statements.extend(hashed.map(|(column, count)| new_dimension(&name, column, Partitioning::Hash(count))));
+    statements.extend(hashed.map(|(column, count)| new_dimension(&name, column, DimensionMethod::Hash(count))));
     for (column, width) in partitions(options, "range_partitions")? {
-        statements.push(new_dimension(&name, column, Partitioning::Range(ChunkInterval::Integer(width))));
+        statements.push(new_dimension(&name, column, DimensionMethod::Range(ChunkInterval::Integer(width))));
     }
     if let Some(options) = compression(options)? {
         statements
@@ -135,7 +135,7 @@ pub fn hypertable_statements(options: &Options, table: &Table) -> Result<Vec<Sta
     Ok(statements)
 }
 
-fn new_dimension(table: &Name, column: String, partitioning: Partitioning) -> Statement {
+fn new_dimension(table: &QualifiedName, column: String, partitioning: DimensionMethod) -> Statement {
     let call = SpaceCall {
         function: "add_dimension",
         generalized: false,
@@ -162,8 +162,8 @@ fn shown_of_hypertable(table: &Table) -> Option<Vec<String>> {
     let (mut hashed, mut ranges) = (Vec::new(), Vec::new());
     for Dimension { column, division } in hypertable.further_dimensions() {
         match division {
-            Division::Partitions(count) => hashed.push(format!("{} {count}", name(column))),
-            Division::Interval(width) => ranges.push(format!("{} {width}", name(column))),
+            DimensionDivision::Partitions(count) => hashed.push(format!("{} {count}", name(column))),
+            DimensionDivision::Interval(width) => ranges.push(format!("{} {width}", name(column))),
         }
     }
     let mut options = vec![
@@ -188,8 +188,8 @@ fn shown_of_hypertable(table: &Table) -> Option<Vec<String>> {
 }
 
 /// Reads `device 4, site 2`.
-fn partitions(options: &Options, name: &str) -> Result<Vec<(String, i64)>, SqlError> {
-    let dimension = |cursor: &mut Cursor| -> Result<(String, i64), SqlError> {
+fn partitions(options: &TableOptionMap, name: &str) -> Result<Vec<(String, i64)>, SqlError> {
+    let dimension = |cursor: &mut TokenCursor| -> Result<(String, i64), SqlError> {
         let column = cursor.identifier()?;
         let count = value(cursor)?.parse().map_err(|_| cursor.error())?;
         Ok((column, count))
@@ -200,10 +200,10 @@ fn partitions(options: &Options, name: &str) -> Result<Vec<(String, i64)>, SqlEr
     })
 }
 
-fn compression(options: &Options) -> Result<Option<CompressionOptions>, SqlError> {
+fn compression(options: &TableOptionMap) -> Result<Option<CompressionOptions>, SqlError> {
     let setting = |name: &str| {
         let value = Some(options.get(name)?.clone());
-        Some(Definition { namespace: Some("timescaledb".to_owned()), name: name.to_owned(), value })
+        Some(StorageParameter { namespace: Some("timescaledb".to_owned()), name: name.to_owned(), value })
     };
     let settings: Vec<_> = OF_COMPRESSION.into_iter().filter_map(setting).collect();
     let compress = flag(options, "columnstore")?.or((takes_defaults(options) || !settings.is_empty()).then_some(true));
@@ -227,6 +227,6 @@ pub fn direction(by: &OrderBy) -> &'static str {
     }
 }
 
-fn flag(options: &Options, name: &str) -> Result<Option<bool>, SqlError> {
+fn flag(options: &TableOptionMap, name: &str) -> Result<Option<bool>, SqlError> {
     options.get(name).map(|text| boolean(name, text)).transpose()
 }

@@ -7,12 +7,12 @@ use meridian_planner_base::error::SqlError;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use crate::ignored_clauses::note_ignored;
-use crate::tokens::Cursor;
+use crate::tokens::TokenCursor;
 
 const TUNING: &str = "tuning of storage, statistics or replication";
 
 /// The tag of a whole statement that has nothing to do. Every acknowledged write is durable already.
-pub(crate) fn tag_of_idle(cursor: &Cursor) -> Option<&'static str> {
+pub(crate) fn tag_of_idle(cursor: &TokenCursor) -> Option<&'static str> {
     if cursor.is_word("checkpoint") {
         return (cursor.rest().len() == 1).then_some("CHECKPOINT");
     }
@@ -24,7 +24,7 @@ pub(crate) fn tag_of_idle(cursor: &Cursor) -> Option<&'static str> {
 /// The tokens of a statement without `USING INDEX TABLESPACE name`.
 pub(crate) fn without_index_tablespaces(tokens: &[TokenWithSpan]) -> Cow<'_, [TokenWithSpan]> {
     const WORDS: [&str; 3] = ["using", "index", "tablespace"];
-    let mut cursor = Cursor::new("", tokens);
+    let mut cursor = TokenCursor::new("", tokens);
     if !(cursor.is_word("create") || cursor.is_word("alter")) {
         return Cow::Borrowed(tokens);
     }
@@ -54,7 +54,7 @@ pub(crate) fn actions(tokens: &[TokenWithSpan]) -> impl Iterator<Item = &[TokenW
 }
 
 /// Reads an action of ALTER TABLE if it only tunes. Returns the column that it names, if any.
-pub(crate) fn tuning_action(cursor: &mut Cursor) -> Result<Option<Option<String>>, SqlError> {
+pub(crate) fn tuning_action(cursor: &mut TokenCursor) -> Result<Option<Option<String>>, SqlError> {
     let named: [&[&str]; 3] = [&["set", "tablespace"], &["cluster", "on"], &["replica", "identity", "using", "index"]];
     let whole: [&[&str]; 7] = [
         &["replica", "identity", "default"],
@@ -81,7 +81,7 @@ pub(crate) fn tuning_action(cursor: &mut Cursor) -> Result<Option<Option<String>
     cursor.expect_end().map(|()| Some(column))
 }
 
-fn tunes_column(cursor: &mut Cursor) -> Result<bool, SqlError> {
+fn tunes_column(cursor: &mut TokenCursor) -> Result<bool, SqlError> {
     if cursor.eat_words(&["set", "statistics"]) {
         cursor.eat(&Token::Minus);
         let error = cursor.error();
@@ -94,7 +94,7 @@ fn tunes_column(cursor: &mut Cursor) -> Result<bool, SqlError> {
 }
 
 /// Skips `SET (...)` or `RESET (...)`. Returns whether one of them was there.
-pub(crate) fn skips_options(cursor: &mut Cursor) -> Result<bool, SqlError> {
+pub(crate) fn skips_options(cursor: &mut TokenCursor) -> Result<bool, SqlError> {
     let has_list = cursor.rest().get(1).is_some_and(|next| next.token == Token::LParen);
     if !(has_list && (cursor.is_word("set") || cursor.is_word("reset"))) {
         return Ok(false);

@@ -6,10 +6,10 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::SYNTAX_ERROR;
 use sqlparser::ast;
 
-use crate::name::{Name, identifier, object_name};
+use crate::name::{QualifiedName, identifier, object_name};
 use crate::spellings::is_only;
 use crate::statement::Statement;
-use crate::tokens::Cursor;
+use crate::tokens::TokenCursor;
 use crate::trees::parse_sql;
 use crate::walk::{visit_expressions, visit_relations};
 use crate::write_spellings::CURRENT_OF;
@@ -28,7 +28,7 @@ pub struct ChangeClauses<'a> {
 /// The table that a statement writes to.
 #[derive(Clone, Debug, PartialEq)]
 pub struct WriteTarget {
-    pub name: Name,
+    pub name: QualifiedName,
     pub alias: Option<String>,
     /// ONLY, which excludes all rows of a hypertable.
     pub is_only: bool,
@@ -132,7 +132,7 @@ pub fn foreign_form() -> SqlError {
 }
 
 /// Reads TRUNCATE. Each table is emptied as by DELETE.
-pub(crate) fn truncate(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+pub(crate) fn truncate(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     let ast::Statement::Truncate(truncate) = parse_sql(cursor.text, cursor.rest())? else {
         return Err(cursor.error());
     };

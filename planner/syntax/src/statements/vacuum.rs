@@ -9,17 +9,17 @@ use sqlparser::tokenizer::Token;
 
 use super::create_table::column_names;
 use crate::ignored_clauses::ignore;
-use crate::name::Name;
+use crate::name::QualifiedName;
 use crate::statement::Statement;
-use crate::tokens::Cursor;
+use crate::tokens::TokenCursor;
 use crate::trees::columns_query;
 
 /// `{VACUUM | ANALYZE} [(options) | FULL FREEZE VERBOSE ANALYZE] [table [(columns)], ...]`
-pub(crate) fn vacuum(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+pub(crate) fn vacuum(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     let tag = if cursor.is_word("vacuum") { "VACUUM" } else { "ANALYZE" };
     cursor.skip(1);
     if cursor.eat(&Token::LParen) {
-        let mut options = Cursor::new(cursor.text, cursor.up_to_close()?);
+        let mut options = TokenCursor::new(cursor.text, cursor.up_to_close()?);
         options.eat_word("analyze");
         ignore(&[(!options.is_end(), "an option of VACUUM or ANALYZE")]);
     }
@@ -34,7 +34,7 @@ pub(crate) fn vacuum(cursor: &mut Cursor) -> Result<Statement, SqlError> {
 }
 
 /// `CLUSTER [VERBOSE] [table [USING index]]`
-pub(crate) fn cluster(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+pub(crate) fn cluster(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     cursor.skip(1);
     cursor.eat_word("verbose");
     let queries = if cursor.is_end() { Vec::new() } else { vec![query_of_table(cursor)?] };
@@ -45,7 +45,7 @@ pub(crate) fn cluster(cursor: &mut Cursor) -> Result<Statement, SqlError> {
 }
 
 /// `REINDEX [(options)] {TABLE | INDEX | SCHEMA | DATABASE} [CONCURRENTLY] name`
-pub(crate) fn reindex(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+pub(crate) fn reindex(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     cursor.skip(1);
     if cursor.eat(&Token::LParen) {
         cursor.up_to_close()?;
@@ -58,10 +58,10 @@ pub(crate) fn reindex(cursor: &mut Cursor) -> Result<Statement, SqlError> {
 }
 
 /// Reads a table with its columns, and returns a query that names them.
-fn query_of_table(cursor: &mut Cursor) -> Result<(Name, Arc<ast::Query>), SqlError> {
+fn query_of_table(cursor: &mut TokenCursor) -> Result<(QualifiedName, Arc<ast::Query>), SqlError> {
     let (schema, name) = cursor.qualified()?;
-    let table = Name { schema, name };
+    let table = QualifiedName { schema, name };
     let list = if cursor.eat(&Token::LParen) { cursor.up_to_close()? } else { &[] };
-    let query = columns_query(&table, &column_names(&mut Cursor::new(cursor.text, list))?)?;
+    let query = columns_query(&table, &column_names(&mut TokenCursor::new(cursor.text, list))?)?;
     Ok((table, query))
 }

@@ -6,13 +6,13 @@ use meridian_proto::sqlstate::SYNTAX_ERROR;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::alter_table::{TableAction, TableChange};
-use super::compression_settings::{Definition, boolean, definitions, invalid};
+use super::compression_settings::{StorageParameter, boolean, definitions, invalid};
 use super::create_table::{column_names, placed};
 use crate::grammar::is_legacy;
 use crate::ignored_clauses::{ignore, note_ignored};
-use crate::name::Name;
+use crate::name::QualifiedName;
 use crate::statement::{CreateObject, NewObject, OptionChange, Statement};
-use crate::tokens::Cursor;
+use crate::tokens::TokenCursor;
 use crate::trees::parse_query;
 
 const INVOKER: &str = "security_invoker";
@@ -22,13 +22,13 @@ const CHECK_OPTION: &str = "check_option";
 struct ViewModifiers {
     is_temporary: bool,
     /// The options for SECURE and SQL SECURITY INVOKER in an old routine. Ignoring those would expose rows.
-    options: Vec<Definition>,
+    options: Vec<StorageParameter>,
 }
 
 /// `CREATE [OR REPLACE] [TEMPORARY] VIEW name [(columns)] [WITH (options)] AS query [WITH CHECK OPTION]`; `None` for
 /// any other CREATE.
-pub(crate) fn create_view(start: &Cursor) -> Result<Option<Statement>, SqlError> {
-    let cursor = &mut Cursor::new(start.text, start.rest());
+pub(crate) fn create_view(start: &TokenCursor) -> Result<Option<Statement>, SqlError> {
+    let cursor = &mut TokenCursor::new(start.text, start.rest());
     cursor.skip(1);
     let replaces = cursor.eat_words(&["or", "replace"]) || cursor.eat_words(&["or", "alter"]);
     let Some(modifiers) = view_modifiers(cursor) else { return Ok(None) };
@@ -37,7 +37,7 @@ pub(crate) fn create_view(start: &Cursor) -> Result<Option<Statement>, SqlError>
     let if_not_exists = if_not_exists || cursor.eat_words(&["if", "not", "exists"]);
     let copies_grants = cursor.eat_words(&["copy", "grants"]);
     let list = if cursor.eat(&Token::LParen) { cursor.up_to_close()? } else { &[] };
-    let columns = column_names(&mut Cursor::new(cursor.text, list))?;
+    let columns = column_names(&mut TokenCursor::new(cursor.text, list))?;
     // A replaced view always keeps its grants.
     ignore(&[(copies_grants || cursor.eat_words(&["copy", "grants"]), "COPY GRANTS")]);
     let mut written = if cursor.eat_word("with") { option_list(cursor)? } else { Vec::new() };
@@ -54,13 +54,13 @@ pub(crate) fn create_view(start: &Cursor) -> Result<Option<Statement>, SqlError>
     written.extend(check_option);
     let options = changed_options(&ViewOptions::default(), &assignments(written)?);
     let (name, kind) =
-        (placed(Name { schema, name }, modifiers.is_temporary)?, NewObject::View { query, columns, options });
+        (placed(QualifiedName { schema, name }, modifiers.is_temporary)?, NewObject::View { query, columns, options });
     Ok(Some(Statement::CreateObject(CreateObject { name, kind, replaces, if_not_exists }.into())))
 }
 
 /// Reads the words up to and with VIEW; `None` if the statement creates something else.
-fn view_modifiers(cursor: &mut Cursor) -> Option<ViewModifiers> {
-    let enabled = |name: &str| Definition { namespace: None, name: name.to_owned(), value: None };
+fn view_modifiers(cursor: &mut TokenCursor) -> Option<ViewModifiers> {
+    let enabled = |name: &str| StorageParameter { namespace: None, name: name.to_owned(), value: None };
     let (mut options, mut is_temporary) = (Vec::new(), false);
     let (mut has_scope, mut has_algorithm, mut has_security) = (false, false, false);
     while !cursor.eat_word("view") {
@@ -87,36 +87,36 @@ fn view_modifiers(cursor: &mut Cursor) -> Option<ViewModifiers> {
     (is_temporary || !has_scope || is_legacy()).then_some(ViewModifiers { is_temporary, options })
 }
 
-fn is_of_views(option: &Definition) -> bool {
+fn is_of_views(option: &StorageParameter) -> bool {
     [INVOKER, BARRIER, CHECK_OPTION].contains(&option.name.as_str())
 }
 
 /// An ALTER TABLE that sets or resets an option of views; `None` for any other.
-pub(crate) fn alter_as_table(start: &Cursor) -> Result<Option<Statement>, SqlError> {
-    let cursor = &mut Cursor::new(start.text, start.rest());
+pub(crate) fn alter_as_table(start: &TokenCursor) -> Result<Option<Statement>, SqlError> {
+    let cursor = &mut TokenCursor::new(start.text, start.rest());
     cursor.skip(2);
     let if_exists = cursor.eat_words(&["if", "exists"]);
     cursor.eat_word("only");
     let (schema, name) = cursor.qualified()?;
     if !changes_options(cursor)
-        || !option_list(&mut Cursor::new(cursor.text, &cursor.rest()[1..]))?.iter().any(is_of_views)
+        || !option_list(&mut TokenCursor::new(cursor.text, &cursor.rest()[1..]))?.iter().any(is_of_views)
     {
         return Ok(None);
     }
     let actions = vec![TableAction::ViewOptions(option_changes(cursor)?)];
     cursor.expect_end()?;
-    let change = TableChange { table: Name { schema, name }, if_exists, actions, tag: "ALTER TABLE" };
+    let change = TableChange { table: QualifiedName { schema, name }, if_exists, actions, tag: "ALTER TABLE" };
     Ok(Some(Statement::AlterTable(change.into())))
 }
 
 /// Whether `SET (` or `RESET (` comes next.
-pub(crate) fn changes_options(cursor: &Cursor) -> bool {
+pub(crate) fn changes_options(cursor: &TokenCursor) -> bool {
     let has_list = cursor.rest().get(1).is_some_and(|next| next.token == Token::LParen);
     has_list && (cursor.is_word("set") || cursor.is_word("reset"))
 }
 
 /// Reads any number of `SET (...)` and `RESET (...)`, with commas between them.
-pub(crate) fn option_changes(cursor: &mut Cursor) -> Result<Vec<OptionChange>, SqlError> {
+pub(crate) fn option_changes(cursor: &mut TokenCursor) -> Result<Vec<OptionChange>, SqlError> {
     let mut changes = Vec::new();
     loop {
         if cursor.eat_word("reset") {
@@ -155,14 +155,14 @@ fn value_of<'a>(reloptions: &'a [String], name: &str) -> Option<&'a str> {
     reloptions.iter().find_map(|option| option.strip_prefix(name)?.strip_prefix('='))
 }
 
-fn option_list(cursor: &mut Cursor) -> Result<Vec<Definition>, SqlError> {
+fn option_list(cursor: &mut TokenCursor) -> Result<Vec<StorageParameter>, SqlError> {
     cursor.expect(&Token::LParen)?;
     definitions(cursor)
 }
 
-fn assignments(written: Vec<Definition>) -> Result<Vec<OptionChange>, SqlError> {
+fn assignments(written: Vec<StorageParameter>) -> Result<Vec<OptionChange>, SqlError> {
     let mut changes: Vec<OptionChange> = Vec::new();
-    for Definition { namespace, name, value } in written {
+    for StorageParameter { namespace, name, value } in written {
         if let Some(namespace) = namespace {
             return Err(invalid(format!("unrecognized parameter namespace \"{namespace}\"")));
         }
@@ -190,7 +190,7 @@ fn check_value(name: &str, value: &str) -> Result<(), SqlError> {
 }
 
 /// PostgreSQL ignores unknown names in RESET.
-fn resets(written: Vec<Definition>) -> Result<Vec<OptionChange>, SqlError> {
+fn resets(written: Vec<StorageParameter>) -> Result<Vec<OptionChange>, SqlError> {
     if written.iter().any(|option| option.value.is_some()) {
         return Err(SqlError::new(SYNTAX_ERROR, "RESET must not include values for parameters"));
     }
@@ -199,7 +199,7 @@ fn resets(written: Vec<Definition>) -> Result<Vec<OptionChange>, SqlError> {
 }
 
 /// The tokens before a final `WITH [LOCAL | CASCADED] CHECK OPTION`, and that clause as an option.
-fn split_check_option(tokens: &[TokenWithSpan]) -> (&[TokenWithSpan], Option<Definition>) {
+fn split_check_option(tokens: &[TokenWithSpan]) -> (&[TokenWithSpan], Option<StorageParameter>) {
     let clauses: [(&[&str], &str); 3] = [
         (&["with", "check", "option"], "cascaded"),
         (&["with", "cascaded", "check", "option"], "cascaded"),
@@ -207,8 +207,9 @@ fn split_check_option(tokens: &[TokenWithSpan]) -> (&[TokenWithSpan], Option<Def
     ];
     for (words, value) in clauses {
         let (query, end) = tokens.split_at(tokens.len().saturating_sub(words.len()));
-        if Cursor::new("", end).eat_words(words) {
-            let option = Definition { namespace: None, name: CHECK_OPTION.to_owned(), value: Some(value.to_owned()) };
+        if TokenCursor::new("", end).eat_words(words) {
+            let option =
+                StorageParameter { namespace: None, name: CHECK_OPTION.to_owned(), value: Some(value.to_owned()) };
             return (query, Some(option));
         }
     }

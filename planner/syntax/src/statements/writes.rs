@@ -8,14 +8,14 @@ use meridian_planner_base::supervision::interruptible;
 use sqlparser::ast;
 use sqlparser::tokenizer::Token;
 
-use super::insert::{Insert, InsertSource};
+use super::insert::{InsertSource, InsertStatement};
 use super::update_delete::ChangeClauses;
 use crate::fingerprint::Fingerprint;
 use crate::ignored_clauses::has_ignored;
 use crate::statement::Statement;
-use crate::tokens::Cursor;
+use crate::tokens::TokenCursor;
 use crate::trees::{parse_client_statement, parse_sql};
-use crate::walk::Walk;
+use crate::walk::AstWalk;
 
 /// A statement that writes or locks rows, other than a single INSERT.
 #[derive(Clone, Debug)]
@@ -61,7 +61,7 @@ impl WriteStatement {
 /// Any statement that writes or locks rows. A single INSERT has no tree, since its VALUES may never be parsed.
 #[derive(Clone, Copy)]
 pub enum WriteSyntax<'a> {
-    Insert(&'a Arc<Insert>),
+    Insert(&'a Arc<InsertStatement>),
     Other(&'a WriteStatement),
 }
 
@@ -110,7 +110,7 @@ impl Statement {
 }
 
 /// Parses INSERT, UPDATE, DELETE or MERGE.
-pub(crate) fn parse_write(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+pub(crate) fn parse_write(cursor: &mut TokenCursor) -> Result<Statement, SqlError> {
     classify(parse_sql(cursor.text, cursor.rest())?, cursor)
 }
 
@@ -151,7 +151,7 @@ pub fn writes_or_locks(tree: &impl ast::Visit) -> bool {
 }
 
 /// The statement of a tree that writes or locks rows. The cursor stands at its first token.
-pub(crate) fn classify(tree: ast::Statement, cursor: &Cursor) -> Result<Statement, SqlError> {
+pub(crate) fn classify(tree: ast::Statement, cursor: &TokenCursor) -> Result<Statement, SqlError> {
     let mut search = OperationSearch::default();
     tree.walk(&mut search).break_value().map_or(Ok(()), Err)?;
     let OperationSearch { operation_count, has_returning, has_string_as_name } = search;
@@ -183,22 +183,22 @@ pub(crate) fn classify(tree: ast::Statement, cursor: &Cursor) -> Result<Statemen
     }
 }
 
-fn single_insert(insert: ast::Insert, with: Option<ast::With>, cursor: &Cursor) -> Result<Statement, SqlError> {
-    let mut insert = Insert::try_new(insert, with)?;
+fn single_insert(insert: ast::Insert, with: Option<ast::With>, cursor: &TokenCursor) -> Result<Statement, SqlError> {
+    let mut insert = InsertStatement::try_new(insert, with)?;
     if matches!(insert.source, InsertSource::Query(_)) {
         insert.fingerprint = fingerprint_of(cursor, insert.returning.is_some()).map(Arc::new);
     }
     Ok(Statement::Insert(insert.into()))
 }
 
-fn returns_only_names(cursor: &Cursor) -> bool {
+fn returns_only_names(cursor: &TokenCursor) -> bool {
     let tokens = cursor.rest().iter().enumerate();
     let mut list = tokens.skip_while(|(at, _)| !cursor.is_word_at(*at, "returning")).map(|(_, token)| &token.token);
     list.all(|token| matches!(token, Token::Word(_) | Token::Comma | Token::Period | Token::Mul))
 }
 
 /// A cached plan only finds rows, so a RETURNING at the statement's end is no part of its key.
-fn fingerprint_of(cursor: &Cursor, ends_with_returning: bool) -> Option<Fingerprint> {
+fn fingerprint_of(cursor: &TokenCursor, ends_with_returning: bool) -> Option<Fingerprint> {
     // A tree that no client has written has no key.
     let tokens = Some(cursor.rest()).filter(|tokens| !tokens.is_empty())?;
     let mut words = (0..tokens.len()).filter(|at| ends_with_returning && cursor.is_word_at(*at, "returning"));

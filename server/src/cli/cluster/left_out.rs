@@ -4,14 +4,14 @@
 
 use meridian_cluster::CatalogView;
 use meridian_proto::CatalogVersion;
-use meridian_proto::catalog::{CatalogDelta, CatalogObject, Setting};
-use meridian_proto::era::{self, Recovered};
-use meridian_proto::object::{Object, ObjectKind};
+use meridian_proto::catalog::{CatalogDelta, CatalogObject, ClusterSetting};
+use meridian_proto::object::{ObjectKind, SchemaObject};
+use meridian_proto::timeline_segment::{self, MetaRecovery};
 
 /// Whether `missed` continues the view on which the last recovery of `recovered` was founded.
 pub fn continues_base(missed: &CatalogView, recovered: &CatalogView) -> bool {
-    let (recovery, timeline) = (Recovered::of(recovered.setting(era::RECOVERED)), recovered.timeline());
-    let Some(leap) = timeline.eras.iter().find(|first| first.era == recovery.mark) else { return false };
+    let (recovery, timeline) = (MetaRecovery::of(recovered.setting(timeline_segment::RECOVERED)), recovered.timeline());
+    let Some(leap) = timeline.segments.iter().find(|first| first.segment == recovery.nonce) else { return false };
     let (base, missed) = (timeline.point_at(CatalogVersion(leap.version.0 - 1)), missed.timeline());
     missed.contains(base) && !timeline.contains(missed.tip()) && missed.version < recovery.version
 }
@@ -20,12 +20,12 @@ pub fn continues_base(missed: &CatalogView, recovered: &CatalogView) -> bool {
 /// catalog then continues what any data node has seen (R15), and is on one timeline with both views (R44).
 pub fn merge(missed: &CatalogView, recovered: &CatalogView) -> Result<CatalogView, String> {
     check_no_loss(missed, recovered)?;
-    let recovery = Recovered::of(recovered.setting(era::RECOVERED));
-    let later = recovered.timeline().eras.into_iter().filter(|first| first.version > recovery.version);
-    let mut settings = vec![era::setting(recovery.version, recovery.mark)];
-    settings.extend(later.map(|first| era::setting(first.version, first.era)));
-    for name in missed.data_nodes().map(|node| era::given_up(node.id)) {
-        settings.extend(recovered.setting(&name).map(|value| Setting { name, value: value.to_owned() }));
+    let recovery = MetaRecovery::of(recovered.setting(timeline_segment::RECOVERED));
+    let later = recovered.timeline().segments.into_iter().filter(|first| first.version > recovery.version);
+    let mut settings = vec![timeline_segment::setting(recovery.version, recovery.nonce)];
+    settings.extend(later.map(|first| timeline_segment::setting(first.version, first.segment)));
+    for name in missed.data_nodes().map(|node| timeline_segment::given_up(node.id)) {
+        settings.extend(recovered.setting(&name).map(|value| ClusterSetting { name, value: value.to_owned() }));
     }
     let sequences = missed.objects().filter_map(|object| advanced(object, recovered)).map(CatalogObject::Object);
     let changed = settings.into_iter().map(CatalogObject::Setting).chain(sequences).collect();
@@ -53,7 +53,7 @@ fn check_no_loss(missed: &CatalogView, recovered: &CatalogView) -> Result<(), St
 }
 
 /// A sequence at the further of its two positions, since rows may have the values of both.
-fn advanced(object: &Object, recovered: &CatalogView) -> Option<Object> {
+fn advanced(object: &SchemaObject, recovered: &CatalogView) -> Option<SchemaObject> {
     let ObjectKind::Sequence(mut sequence) = object.kind.clone() else { return None };
     let ObjectKind::Sequence(other) = &recovered.objects().find(|other| other.oid == object.oid)?.kind else {
         return None;
@@ -61,5 +61,5 @@ fn advanced(object: &Object, recovered: &CatalogView) -> Option<Object> {
     let further = if sequence.increment > 0 { i64::max } else { i64::min };
     let next = sequence.next.zip(other.next).map(|(own, other)| further(own, other));
     sequence.next = next.filter(|next| (sequence.min..=sequence.max).contains(next));
-    Some(Object { kind: ObjectKind::Sequence(sequence), ..object.clone() })
+    Some(SchemaObject { kind: ObjectKind::Sequence(sequence), ..object.clone() })
 }

@@ -9,14 +9,14 @@ use meridian_proto::{NodeId, wire};
 use serde_json::json;
 
 use super::{ClusterArgs, block_on, find_by_name, names};
-use crate::cli::table::Table;
+use crate::cli::table::TextTable;
 use crate::cli::{print_json, print_line};
-use crate::failure::Failure;
+use crate::failure::CommandFailure;
 
 /// Interval between two polls of the progress.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Polls without progress after which the wait is explained. A dropped chunk alone may take 10 s to leave its node.
-const IDLE_LOOKS: u64 = 24;
+const IDLE_POLLS: u64 = 24;
 
 #[derive(Debug, Args)]
 pub struct DrainArgs {
@@ -49,7 +49,7 @@ pub struct RebalanceArgs {
 }
 
 impl DrainArgs {
-    pub(super) async fn run(&self) -> Result<(), Failure> {
+    pub(super) async fn run(&self) -> Result<(), CommandFailure> {
         let (id, told) = self.find(&self.cluster.status().await?)?;
         let command = PlacementCommand::AlterNode { node: NodeId(id), change: NodeChange::Draining(!self.cancel) };
         self.cluster.place(command, &format!("drain {told}")).await?;
@@ -64,7 +64,8 @@ impl DrainArgs {
         let left = |status: &wire::StatusResponse| {
             let mut nodes = status.nodes.iter().filter_map(|of| Some((of.node.as_ref()?, of.chunks)));
             let found = nodes.find(|(node, _)| node.id == id && node.is_draining);
-            let (node, chunks) = found.ok_or_else(|| Failure::failed(format!("{told} is no longer draining")))?;
+            let (node, chunks) =
+                found.ok_or_else(|| CommandFailure::failed(format!("{told} is no longer draining")))?;
             has_died.set(has_died.get() || node.state() == wire::NodeState::Dead);
             Ok(chunks)
         };
@@ -80,7 +81,7 @@ impl DrainArgs {
         print_line(&format!("{told} is empty; `meridian node remove {id}` takes it out of the cluster"))
     }
 
-    fn find(&self, status: &wire::StatusResponse) -> Result<(u64, String), Failure> {
+    fn find(&self, status: &wire::StatusResponse) -> Result<(u64, String), CommandFailure> {
         if let Ok(id) = self.node.parse() {
             return Ok((id, format!("node {id}")));
         }
@@ -89,11 +90,11 @@ impl DrainArgs {
         if nodes.iter().filter(|node| node.name == self.node).count() > 1 {
             nodes.retain(|node| node.role() == wire::NodeRole::Data);
         }
-        find_by_name(&nodes, &self.node).map_err(Failure::failed)
+        find_by_name(&nodes, &self.node).map_err(CommandFailure::failed)
     }
 }
 
-pub fn run_rebalance(args: &RebalanceArgs) -> Result<(), Failure> {
+pub fn run_rebalance(args: &RebalanceArgs) -> Result<(), CommandFailure> {
     block_on(async {
         if args.plan {
             return print_plan(&args.cluster.placement_status().await?, args.json);
@@ -108,7 +109,7 @@ pub fn run_rebalance(args: &RebalanceArgs) -> Result<(), Failure> {
 }
 
 impl ClusterArgs {
-    async fn place(&self, command: PlacementCommand, what: &str) -> Result<(), Failure> {
+    async fn place(&self, command: PlacementCommand, what: &str) -> Result<(), CommandFailure> {
         let placed = self.client().place(command, self.deadline()).await;
         placed.map(drop).map_err(|refusal| self.failure(what, &refusal))
     }
@@ -116,9 +117,9 @@ impl ClusterArgs {
     /// Prints the number of chunks that are `left` whenever it changes, until it is 0 or only blocked moves are left.
     async fn wait_for_moves(
         &self,
-        left: impl Fn(&wire::StatusResponse) -> Result<u64, Failure>,
+        left: impl Fn(&wire::StatusResponse) -> Result<u64, CommandFailure>,
         is_awaited: impl Fn(&wire::MoveStatus) -> bool,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CommandFailure> {
         let (mut told, mut idle_looks) = (0, 0);
         loop {
             let status = self.placement_status().await?;
@@ -128,33 +129,33 @@ impl ClusterArgs {
             }
             let moves = || status.placement.iter().flat_map(|placement| &placement.moves);
             if moves().filter(|of| is_awaited(of) && of.state() == wire::MoveState::Blocked).count() as u64 >= count {
-                return Err(Failure::failed(format!(
+                return Err(CommandFailure::failed(format!(
                     "damaged chunks cannot move: {count}; see meridian_information.damage"
                 )));
             }
             let is_busy = told != count || moves().any(|of| of.state() == wire::MoveState::Running);
             idle_looks = if is_busy { 0 } else { idle_looks + 1 };
-            if idle_looks == IDLE_LOOKS {
+            if idle_looks == IDLE_POLLS {
                 print_line("waiting: these chunks need a data node that is down, full, unavailable or blocked")?;
             }
             if std::mem::replace(&mut told, count) != count {
                 print_line(&format!("chunks to move: {count}"))?;
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
 
-fn placement(status: &wire::StatusResponse) -> Result<&wire::PlacementStatus, Failure> {
-    status.placement.as_ref().ok_or_else(|| Failure::failed("the meta group has no leader"))
+fn placement(status: &wire::StatusResponse) -> Result<&wire::PlacementStatus, CommandFailure> {
+    status.placement.as_ref().ok_or_else(|| CommandFailure::failed("the meta group has no leader"))
 }
 
-fn running_repairs(status: &wire::StatusResponse) -> Result<u64, Failure> {
+fn running_repairs(status: &wire::StatusResponse) -> Result<u64, CommandFailure> {
     let is_repair = |of: &&wire::MoveStatus| of.reason == "repair" && of.state() == wire::MoveState::Running;
     Ok(placement(status)?.moves.iter().filter(is_repair).count() as u64)
 }
 
-fn print_plan(status: &wire::StatusResponse, as_json: bool) -> Result<(), Failure> {
+fn print_plan(status: &wire::StatusResponse, as_json: bool) -> Result<(), CommandFailure> {
     let wire::PlacementStatus { moves, move_count, is_balancing_paused, .. } = placement(status)?;
     let state = |of: &wire::MoveStatus| of.state().name();
     if as_json {
@@ -171,7 +172,7 @@ fn print_plan(status: &wire::StatusResponse, as_json: bool) -> Result<(), Failur
     if moves.is_empty() {
         return print_line(&format!("nothing to move{paused}"));
     }
-    let mut table = Table::new(&["chunk", "table", "reason", "from", "to", "state"]);
+    let mut table = TextTable::new(&["chunk", "table", "reason", "from", "to", "state"]);
     for of in moves {
         let (from, to) = (names(status, &of.from), names(status, &of.to));
         table.push(vec![of.chunk.to_string(), of.table.clone(), of.reason.clone(), from, to, state(of).to_owned()]);

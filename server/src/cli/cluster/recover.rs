@@ -9,7 +9,7 @@ use std::time::Duration;
 use clap::Args;
 use futures::future::{join_all, try_join_all};
 use meridian_cluster::channel::CATALOG_BYTES_MAX;
-use meridian_cluster::{CatalogView, Channels, MetaClient};
+use meridian_cluster::{CatalogView, ChannelPool, MetaClient};
 use meridian_meta::catalog::Catalog;
 use meridian_proto::catalog::NodeRole;
 use meridian_proto::command::JoinNode;
@@ -18,10 +18,10 @@ use meridian_proto::{CatalogVersion, Refusal, StartMark, WIRE_VERSION, wire};
 use tokio::time::Instant;
 use tonic::transport::Channel;
 
-use super::survey::{ASK_AGAIN, Caller, Survey, once};
+use super::inventory::{RETRY_PAUSE, RecoveryCaller, RecoveryInventory, once};
 use super::{ClusterArgs, parse_address};
 use crate::cli::print_line;
-use crate::failure::Failure;
+use crate::failure::CommandFailure;
 
 pub const EXAMPLES: &str = "\
 --cluster is the new first access node: one started with an empty data directory and without --join, or one of the
@@ -55,23 +55,25 @@ pub struct RecoverArgs {
 /// One run of the command.
 struct Recovery<'a> {
     args: &'a RecoverArgs,
-    caller: Caller<'a>,
+    caller: RecoveryCaller<'a>,
     /// Address of the new group's first access node.
     founder: &'a str,
 }
 
 impl RecoverArgs {
-    pub async fn run(&self) -> Result<(), Failure> {
+    pub async fn run(&self) -> Result<(), CommandFailure> {
         let [founder] = self.cluster.cluster.as_slice() else {
-            return Err(Failure::usage("a meta group is founded on one access node: --cluster takes one address here"));
+            return Err(CommandFailure::usage(
+                "a meta group is founded on one access node: --cluster takes one address here",
+            ));
         };
-        let channels = Channels::with_credentials(self.cluster.certs.clone());
-        Recovery { args: self, caller: Caller { cluster: &self.cluster, channels }, founder }.run().await
+        let channels = ChannelPool::with_credentials(self.cluster.certs.clone());
+        Recovery { args: self, caller: RecoveryCaller { cluster: &self.cluster, channels }, founder }.run().await
     }
 }
 
 impl Recovery<'_> {
-    async fn run(&self) -> Result<(), Failure> {
+    async fn run(&self) -> Result<(), CommandFailure> {
         // A process with both roles may wait for the lost group without an access node. Its data node answers then.
         let has_both_roles = self.has_data_node(self.founder).await;
         let founder = if has_both_roles { self.describe_now().await } else { self.describe().await? };
@@ -79,7 +81,7 @@ impl Recovery<'_> {
             print_line("the meta group of an earlier recovery runs; completing that recovery")?;
             return self.direct(founder, self.args.data_nodes.clone()).await;
         }
-        let survey = Survey::take(&self.caller, &self.args.data_nodes, &self.args.without).await?;
+        let survey = RecoveryInventory::take(&self.caller, &self.args.data_nodes, &self.args.without).await?;
         self.check_group_is_lost(&survey).await?;
         self.check_founder(&survey).await?;
         // The number alone would not tell this run from another one at the same time.
@@ -97,7 +99,7 @@ impl Recovery<'_> {
         FounderClient::new(self.caller.channels.channel(self.founder)).max_encoding_message_size(CATALOG_BYTES_MAX)
     }
 
-    async fn describe(&self) -> Result<wire::FounderState, Failure> {
+    async fn describe(&self) -> Result<wire::FounderState, CommandFailure> {
         let described = self.caller.call(async || self.founder().describe(wire::DescribeFounderRequest {}).await).await;
         described.map_err(|refusal| self.caller.failure("ask the new access node", self.founder, &refusal))
     }
@@ -114,7 +116,7 @@ impl Recovery<'_> {
     }
 
     /// Whether the access node at `address` is of this cluster, and a quorum confirms its leader.
-    async fn has_quorum(&self, address: &str, cluster_id: &str) -> Result<bool, Failure> {
+    async fn has_quorum(&self, address: &str, cluster_id: &str) -> Result<bool, CommandFailure> {
         let meta = MetaClient::new(self.caller.channels.clone(), vec![address.to_owned()]);
         match meta.lineage(CatalogVersion(0), Instant::now() + QUORUM_WAIT).await {
             Ok(answer) => Ok(answer.cluster_id == cluster_id),
@@ -123,7 +125,7 @@ impl Recovery<'_> {
         }
     }
 
-    async fn check_group_is_lost(&self, survey: &Survey) -> Result<(), Failure> {
+    async fn check_group_is_lost(&self, survey: &RecoveryInventory) -> Result<(), CommandFailure> {
         let view = survey.replaced.as_ref().unwrap_or(&survey.view);
         let listed = view.nodes().filter(|node| node.role == NodeRole::Access).map(|node| &node.address);
         let founded = survey.fences().filter_map(|fence| fence.group.as_ref()).map(|group| &group.address);
@@ -133,7 +135,7 @@ impl Recovery<'_> {
         let Some((address, _)) = addresses.iter().zip(quorums).find(|(_, has_quorum)| *has_quorum) else {
             return Ok(());
         };
-        Err(Failure::failed(if survey.fences().any(wire::FenceState::is_waiting) {
+        Err(CommandFailure::failed(if survey.fences().any(wire::FenceState::is_waiting) {
             format!(
                 "a recovery has begun, and the meta group at {address} has a quorum; if the recovery has founded it, \
                  repeat with --cluster {address}, otherwise stop its access nodes and repeat"
@@ -144,7 +146,7 @@ impl Recovery<'_> {
     }
 
     /// Checks that the founder is empty, or will be: the fence empties the access node of a data node's process.
-    async fn check_founder(&self, survey: &Survey) -> Result<(), Failure> {
+    async fn check_founder(&self, survey: &RecoveryInventory) -> Result<(), CommandFailure> {
         let address = self.founder;
         let mut data_node = self.caller.data_node(address);
         let is_fit = match once(self.args.cluster.deadline(), data_node.survey(wire::SurveyRequest {})).await {
@@ -158,22 +160,22 @@ impl Recovery<'_> {
         if is_fit {
             return Ok(());
         }
-        Err(Failure::failed(format!(
+        Err(CommandFailure::failed(format!(
             "the node at {address} cannot found the new meta group; start an access node with an empty directory and \
              without --join, and name it in --cluster; nothing was changed"
         )))
     }
 
     /// Makes the catalog here, so that a view that is of no use is rejected before any node is fenced.
-    fn try_out(&self, survey: &Survey, generation: wire::Generation) -> Result<(), Failure> {
+    fn try_out(&self, survey: &RecoveryInventory, generation: wire::Generation) -> Result<(), CommandFailure> {
         let (name, address) = (String::new(), self.founder.to_owned());
         let founder = JoinNode { role: NodeRole::Access, name, address, sql_address: None, shards: 0 };
         let (view, mark) = (survey.view.delta_since(&CatalogView::default()), StartMark(generation.mark));
         let made = Catalog::recover(view, (generation.number, mark), &survey.given_up, founder);
-        made.map(drop).map_err(|reason| Failure::failed(format!("the catalog cannot be recovered: {reason}")))
+        made.map(drop).map_err(|reason| CommandFailure::failed(format!("the catalog cannot be recovered: {reason}")))
     }
 
-    fn confirm(&self) -> Result<(), Failure> {
+    fn confirm(&self) -> Result<(), CommandFailure> {
         let founder = self.founder;
         print_line(&format!(
             "A new meta group will be founded at {founder}. The former access nodes can never return."
@@ -185,12 +187,18 @@ impl Recovery<'_> {
         let mut answer = String::new();
         match std::io::stdin().read_line(&mut answer) {
             Ok(_) if answer.trim() == "yes" => Ok(()),
-            _ => Err(Failure::failed("the recovery was not confirmed, and nothing was changed; --yes confirms it")),
+            _ => Err(CommandFailure::failed(
+                "the recovery was not confirmed, and nothing was changed; --yes confirms it",
+            )),
         }
     }
 
     /// Stops all data nodes, and asks them again. Only then are their views final.
-    async fn fence(&self, before: &Survey, generation: wire::Generation) -> Result<Survey, Failure> {
+    async fn fence(
+        &self,
+        before: &RecoveryInventory,
+        generation: wire::Generation,
+    ) -> Result<RecoveryInventory, CommandFailure> {
         let caller = &self.caller;
         let fenced = before.witnesses.iter().map(|(node, witness)| async move {
             let (address, cluster_id) = (&witness.address, before.cluster_id.clone());
@@ -207,9 +215,9 @@ impl Recovery<'_> {
             stopped.await.map_err(|refusal| caller.failure("stop the data node", address, &refusal))
         });
         join_all(fenced).await.into_iter().collect::<Result<(), _>>()?;
-        let after = Survey::take(caller, &addresses_of(before), &self.args.without).await?;
+        let after = RecoveryInventory::take(caller, &addresses_of(before), &self.args.without).await?;
         if !after.fences().all(|fence| fence.generation == Some(generation) && fence.is_stopped) {
-            return Err(Failure::failed("the data nodes have changed during the recovery; repeat the command"));
+            return Err(CommandFailure::failed("the data nodes have changed during the recovery; repeat the command"));
         }
         print_line("the data nodes have left the former meta group").map(|()| after)
     }
@@ -218,7 +226,11 @@ impl Recovery<'_> {
         self.caller.call(async || self.caller.data_node(address).read_fence(wire::ReadFenceRequest {}).await).await
     }
 
-    async fn found(&self, survey: &Survey, generation: wire::Generation) -> Result<wire::FounderState, Failure> {
+    async fn found(
+        &self,
+        survey: &RecoveryInventory,
+        generation: wire::Generation,
+    ) -> Result<wire::FounderState, CommandFailure> {
         let request = wire::FoundRequest {
             wire_version: WIRE_VERSION,
             cluster_id: survey.cluster_id.clone(),
@@ -237,7 +249,7 @@ impl Recovery<'_> {
 
     /// Names the founder's group to its data nodes, and waits until they have joined it. `named` are addresses at
     /// which some of them are now.
-    async fn direct(&self, founder: wire::FounderState, named: Vec<String>) -> Result<(), Failure> {
+    async fn direct(&self, founder: wire::FounderState, named: Vec<String>) -> Result<(), CommandFailure> {
         let (caller, group) = (&self.caller, founder.group.unwrap_or_default());
         let found = join_all(named.into_iter().map(|address| async {
             let found = caller.call(async || caller.data_node(&address).survey(wire::SurveyRequest {}).await).await;
@@ -245,7 +257,7 @@ impl Recovery<'_> {
         }));
         let found: Vec<(u64, String)> = found.await.into_iter().flatten().collect();
         if let Some((id, address)) = found.iter().find(|(id, _)| founder.data_nodes.iter().all(|node| node.id != *id)) {
-            return Err(Failure::failed(format!(
+            return Err(CommandFailure::failed(format!(
                 "node {id} at {address} is not part of the recovered cluster; if it was left out by mistake, stop the \
                  access nodes and repeat with an empty one, otherwise leave it out of --data-nodes"
             )));
@@ -286,12 +298,12 @@ impl Recovery<'_> {
             if Instant::now() > deadline {
                 return Err(Refusal::Unavailable("it takes too long; see the nodes' logs, then repeat".to_owned()));
             }
-            tokio::time::sleep(ASK_AGAIN).await;
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
         Ok(())
     }
 }
 
-fn addresses_of(survey: &Survey) -> Vec<String> {
+fn addresses_of(survey: &RecoveryInventory) -> Vec<String> {
     survey.witnesses.values().map(|witness| witness.address.clone()).collect()
 }

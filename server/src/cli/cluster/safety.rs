@@ -18,7 +18,10 @@ pub fn text(status: &wire::StatusResponse) -> String {
         }
         0 => "yes".to_owned(),
         count => {
-            format!("no, the only replica of {count} of the chunks is on {}", names(status, &last_holders(placement)))
+            format!(
+                "no, the only replica of {count} of the chunks is on {}",
+                names(status, &nodes_with_last_replicas(placement))
+            )
         }
     };
     let damage = match placement.damaged.len() {
@@ -55,7 +58,7 @@ pub fn json(status: &wire::StatusResponse) -> Value {
         "tables_with_few_slots": advice_json(&placement.narrow_tables, widening),
         "tables_without_space_key": advice_json(&placement.unkeyed_tables, keying),
         "balancing_paused": placement.is_balancing_paused,
-        "nodes_with_last_copies": last_holders(placement),
+        "nodes_with_last_copies": nodes_with_last_replicas(placement),
         "may_lose_data_node": placement.may_lose_data_node(),
         "may_lose_access_node": status.may_lose_access_node(),
         "may_lose_zone": zones::may_lose_any(status),
@@ -114,7 +117,7 @@ fn keying(table: &wire::NarrowTable) -> String {
     format!("SELECT add_dimension('{name}', by_hash('{column}', {}));", table.partitions)
 }
 
-fn last_holders(placement: &wire::PlacementStatus) -> Vec<u64> {
+fn nodes_with_last_replicas(placement: &wire::PlacementStatus) -> Vec<u64> {
     let mut nodes: Vec<u64> = placement.last_copies.keys().copied().collect();
     nodes.sort_unstable();
     nodes

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
-use meridian_proto::command::Command;
+use meridian_proto::command::MetaCommand;
 use meridian_proto::release::{ClusterVersion, Release};
 use meridian_proto::wire;
 
 use super::ClusterArgs;
 use crate::cli::print_line;
-use crate::failure::Failure;
+use crate::failure::CommandFailure;
 
 pub const EXAMPLES: &str = "\
 Restart one node after another with the new release, then finalize. Until then each node can go back.
@@ -28,16 +28,16 @@ pub struct UpgradeArgs {
 }
 
 impl UpgradeArgs {
-    pub async fn run(self) -> Result<(), Failure> {
+    pub async fn run(self) -> Result<(), CommandFailure> {
         let status = self.cluster.status().await?;
         if status.leader == 0 {
-            return Err(Failure::failed("the meta group has no leader, so the cluster version is not known"));
+            return Err(CommandFailure::failed("the meta group has no leader, so the cluster version is not known"));
         }
         let newest = releases(&status).map(|(_, release)| release.version).max().unwrap_or_default();
         if !self.finalize || newest.0 <= status.cluster_version {
             return print_line(&format!("cluster version {}\n{}", summary(&status), nodes_by_release(&status)));
         }
-        let raised = self.cluster.client().propose(Command::RaiseVersion(newest), self.cluster.deadline()).await;
+        let raised = self.cluster.client().propose(MetaCommand::RaiseVersion(newest), self.cluster.deadline()).await;
         raised.map_err(|refusal| self.cluster.failure("finalize the upgrade", &refusal))?;
         print_line(&format!("the cluster has version {newest} now"))
     }

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 
 use nix::sys::signal::Signal;
 
-use super::{Folder, call, fill, flip_bit, metric};
+use super::{BackupDirectory, call, fill, flip_bit, metric};
 use crate::buckets::post;
-use crate::common::{Cluster, Node, Sql, meridian, repository};
+use crate::common::{ServerCluster, ServerNode, SqlClient, meridian, repository};
 
 /// Steps are written by `pg_switch_wal()` alone.
 const POLICY: &str = "SELECT add_backup_policy('1 day', archive_every => '1 day')";
@@ -45,7 +45,7 @@ const STEPS: &[&[&str]] = &[
     &["TRUNCATE notes; INSERT INTO notes VALUES (2, 'again')", "UPDATE readings SET value = 0 WHERE device = 4"],
 ];
 
-async fn state(sql: &Sql) -> Vec<Vec<String>> {
+async fn state(sql: &SqlClient) -> Vec<Vec<String>> {
     let mut state = Vec::new();
     for query in [
         "SELECT * FROM readings ORDER BY time, device",
@@ -61,43 +61,44 @@ async fn state(sql: &Sql) -> Vec<Vec<String>> {
     state
 }
 
-pub(super) async fn start_archive(sql: &Sql, policy: &str) {
+pub(super) async fn start_archive(sql: &SqlClient, policy: &str) {
     sql.run(policy).await;
     sql.wait_for("SELECT total_successes FROM timescaledb_information.job_stats WHERE hypertable_name IS NULL", &["1"])
         .await;
 }
 
 /// Writes a step, and returns its time.
-pub(super) async fn switch(sql: &Sql) -> String {
+pub(super) async fn switch(sql: &SqlClient) -> String {
     sql.run("SELECT pg_switch_wal()").await;
     sql.one("SELECT last_archived_time FROM pg_stat_archiver").await
 }
 
-async fn wait_for_replay(standby: &Sql, time: &str) {
+async fn wait_for_replay(standby: &SqlClient, time: &str) {
     standby.wait_for(&format!("SELECT pg_last_xact_replay_timestamp() >= '{time}'"), &["t"]).await;
 }
 
-async fn assert_aggregate_is_refreshed(sql: &Sql) {
+async fn assert_aggregate_is_refreshed(sql: &SqlClient) {
     sql.run("CALL refresh_continuous_aggregate('daily', NULL, NULL)").await;
     let computed = "SELECT time_bucket('1 day', time), device, sum(value) FROM readings GROUP BY 1, 2 ORDER BY 1, 2";
     assert_eq!(sql.rows("SELECT * FROM daily ORDER BY 1, 2").await, sql.rows(computed).await);
 }
 
 /// The files of the step with this number below `steps` or `archive`, the largest last.
-fn files_of(folder: &Folder, kind: &str, number: &str) -> Vec<PathBuf> {
+fn files_of(directory: &BackupDirectory, kind: &str, number: &str) -> Vec<PathBuf> {
     let is_meant = |path: &PathBuf| {
         let name = path.file_name().unwrap().to_str().unwrap();
         path.iter().any(|part| part == kind) && name.split(['-', '_']).next() == Some(number)
     };
-    let mut files: Vec<_> = folder.files().into_iter().filter(is_meant).collect();
+    let mut files: Vec<_> = directory.files().into_iter().filter(is_meant).collect();
     files.sort_by_key(|path| path.metadata().unwrap().len());
     files
 }
 
 #[tokio::test]
 async fn each_step_is_restored_and_shown_by_a_standby_across_ddl() {
-    let folder = Folder::new();
-    let (source, mut standby) = (Node::start_with(&folder.flags()), Node::start_with(&folder.flags()));
+    let directory = BackupDirectory::new();
+    let (source, mut standby) =
+        (ServerNode::start_with(&directory.flags()), ServerNode::start_with(&directory.flags()));
     let (sql, mut follower) = (source.connect().await, standby.connect().await);
     fill(&sql).await;
     sql.run("SELECT remove_retention_policy('readings')").await;
@@ -121,7 +122,7 @@ async fn each_step_is_restored_and_shown_by_a_standby_across_ddl() {
     }
     for (number, (time, expected)) in states.iter().enumerate().skip(1) {
         sql.run(&format!("CALL restore_database('meridian', 'd{number}', as_of => '{time}')")).await;
-        let restored = Sql::connect_to(source.sql_port(), &format!("d{number}")).await;
+        let restored = SqlClient::connect_to(source.sql_port(), &format!("d{number}")).await;
         assert_eq!(state(&restored).await, *expected, "step {number}");
         assert_aggregate_is_refreshed(&restored).await;
     }
@@ -133,8 +134,8 @@ async fn each_step_is_restored_and_shown_by_a_standby_across_ddl() {
     assert_eq!(follower.one("INSERT INTO fleet.devices (name) VALUES ('new') RETURNING id > 9, name").await, "t|NEW");
     assert_eq!(follower.fail("INSERT INTO fleet.devices (name) VALUES ('d9')").await.0, "23505");
     assert_aggregate_is_refreshed(&follower).await;
-    assert!(folder.is_sound());
-    [source, standby].iter().for_each(Node::assert_no_panic);
+    assert!(directory.is_sound());
+    [source, standby].iter().for_each(ServerNode::assert_no_panic);
 }
 
 const NOT_NULL_COLUMNS: &str =
@@ -142,8 +143,8 @@ const NOT_NULL_COLUMNS: &str =
 
 #[tokio::test]
 async fn a_standby_rejects_writes_pauses_and_is_promoted() {
-    let folder = Folder::new();
-    let (source, standby) = (Node::start_with(&folder.flags()), Node::start_with(&folder.flags()));
+    let directory = BackupDirectory::new();
+    let (source, standby) = (ServerNode::start_with(&directory.flags()), ServerNode::start_with(&directory.flags()));
     let (sql, follower) = (source.connect().await, standby.connect().await);
     sql.run("CREATE TABLE t (id serial)").await;
     sql.run("CREATE FUNCTION f() RETURNS int8 STABLE LANGUAGE plpgsql AS $$BEGIN RETURN setval('t_id_seq', 9); END$$")
@@ -195,8 +196,9 @@ async fn a_standby_rejects_writes_pauses_and_is_promoted() {
 
 #[tokio::test]
 async fn a_dropped_table_comes_from_its_last_step_and_no_step_is_skipped() {
-    let folder = Folder::new();
-    let (mut source, standby) = (Node::start_with(&folder.flags()), Node::start_with(&folder.flags()));
+    let directory = BackupDirectory::new();
+    let (mut source, standby) =
+        (ServerNode::start_with(&directory.flags()), ServerNode::start_with(&directory.flags()));
     let (sql, follower) = (source.connect().await, standby.connect().await);
     sql.run("CREATE TABLE kept (v float8)").await;
     start_archive(&sql, POLICY).await;
@@ -217,12 +219,13 @@ async fn a_dropped_table_comes_from_its_last_step_and_no_step_is_skipped() {
     switch(&sql).await;
     let number = sql.one("SELECT archived_count FROM pg_stat_archiver").await;
     switch(&sql).await;
-    let (object, marker) = (files_of(&folder, "archive", &number).pop().unwrap(), files_of(&folder, "steps", &number));
+    let (object, marker) =
+        (files_of(&directory, "archive", &number).pop().unwrap(), files_of(&directory, "steps", &number));
     for damage in [&|| flip_bit(&object), &|| std::fs::remove_file(&marker[0]).unwrap()] as [&dyn Fn(); 2] {
         damage();
         let (sqlstate, message) = sql.fail("CALL restore_table('kept', 'copy')").await;
         assert!(sqlstate == "XX001" && message.contains(&good[..19]), "{sqlstate} {message}");
-        assert!(!folder.is_sound());
+        assert!(!directory.is_sound());
     }
     sql.run(&format!("CALL restore_table('t', 'copy', as_of => '{good}')")).await;
     follower.run("SELECT pg_wal_replay_resume()").await;
@@ -233,7 +236,7 @@ async fn a_dropped_table_comes_from_its_last_step_and_no_step_is_skipped() {
 
     // The next backup makes the archive whole again, since the steps before it expire.
     sql.run("CALL policy_backup(1000, '{\"keep_all\": \"0\", \"keep_daily\": \"1 day\"}')").await;
-    assert_eq!(files_of(&folder, "archive", &number), [] as [PathBuf; 0]);
+    assert_eq!(files_of(&directory, "archive", &number), [] as [PathBuf; 0]);
     assert_eq!(sql.fail(&format!("CALL restore_table('t', 'old', as_of => '{}')", times[1])).await.0, "72000");
     // An archive that has lost its backup takes another one.
     let own = format!("{BACKUPS} WHERE is_own");
@@ -244,8 +247,8 @@ async fn a_dropped_table_comes_from_its_last_step_and_no_step_is_skipped() {
 
 #[tokio::test]
 async fn a_new_chain_follows_a_lost_step_and_dropped_tables_come_from_the_old_one() {
-    let folder = Folder::new();
-    let mut source = Node::start_with(&folder.flags());
+    let directory = BackupDirectory::new();
+    let mut source = ServerNode::start_with(&directory.flags());
     let sql = source.connect().await;
     start_archive(&sql, POLICY).await;
     for statement in ["CREATE TABLE t AS SELECT 1 AS a", "INSERT INTO t VALUES (2)", "DROP TABLE t", "SELECT 1"] {
@@ -254,7 +257,7 @@ async fn a_new_chain_follows_a_lost_step_and_dropped_tables_come_from_the_old_on
     }
     let number = sql.one("SELECT archived_count FROM pg_stat_archiver").await;
     source.kill();
-    for file in [files_of(&folder, "archive", &number), files_of(&folder, "steps", &number)].concat() {
+    for file in [files_of(&directory, "archive", &number), files_of(&directory, "steps", &number)].concat() {
         std::fs::remove_file(file).unwrap();
     }
     source.restart();
@@ -267,12 +270,12 @@ async fn a_new_chain_follows_a_lost_step_and_dropped_tables_come_from_the_old_on
 
 #[tokio::test]
 async fn steps_without_their_backup_do_not_count_as_archived() {
-    let folder = Folder::new();
-    let source = Node::start_with(&folder.flags());
+    let directory = BackupDirectory::new();
+    let source = ServerNode::start_with(&directory.flags());
     let sql = source.connect().await;
     sql.run("CREATE TABLE t AS SELECT 1 AS a").await;
     sql.run("CALL backup_cluster()").await;
-    let objects = folder
+    let objects = directory
         .files()
         .iter()
         .find_map(|file| file.ancestors().find(|of| of.ends_with("objects")).map(Path::to_owned))
@@ -289,9 +292,9 @@ async fn steps_without_their_backup_do_not_count_as_archived() {
 
 #[tokio::test]
 async fn a_replay_purges_its_tombstones_and_the_nulls_of_the_backup() {
-    let folder = Folder::new();
-    let source = Node::start_with(&folder.flags());
-    let small = Node::start_with(&[&folder.flags()[..], &["--set", "data.deletion_memory=1MiB"]].concat());
+    let directory = BackupDirectory::new();
+    let source = ServerNode::start_with(&directory.flags());
+    let small = ServerNode::start_with(&[&directory.flags()[..], &["--set", "data.deletion_memory=1MiB"]].concat());
     let (sql, restored) = (source.connect().await, small.connect().await);
     sql.run("CREATE TABLE t AS SELECT n AS id, nullif(n % 2, 0) AS v FROM generate_series(1, 20000) n").await;
     start_archive(&sql, POLICY).await;
@@ -308,8 +311,8 @@ async fn a_replay_purges_its_tombstones_and_the_nulls_of_the_backup() {
 
 #[tokio::test]
 async fn steps_that_outlast_their_period_let_another_node_write_one() {
-    let folder = Folder::new();
-    let cluster = Cluster::start_with(2, 1, &folder.flags());
+    let directory = BackupDirectory::new();
+    let cluster = ServerCluster::start_with(2, 1, &directory.flags());
     let (writer, other) = (cluster.access[0].connect().await, cluster.access[1].connect().await);
     writer.run("CREATE TABLE t (time int NOT NULL, a text)").await;
     writer.run("SELECT create_hypertable('t', 'time', chunk_time_interval => 1)").await;
@@ -337,8 +340,8 @@ async fn steps_that_outlast_their_period_let_another_node_write_one() {
 
 #[tokio::test]
 async fn periodic_steps_go_on_after_the_claim_of_a_hung_node_has_expired() {
-    let folder = Folder::new();
-    let cluster = Cluster::start_with(3, 1, &folder.flags());
+    let directory = BackupDirectory::new();
+    let cluster = ServerCluster::start_with(3, 1, &directory.flags());
     let (writer, other) = (cluster.access[0].connect().await, cluster.access[1].connect().await);
     writer.run("CREATE TABLE t (a int)").await;
     start_archive(&writer, "SELECT add_backup_policy('1 day', archive_every => '100 ms')").await;
@@ -374,9 +377,9 @@ async fn periodic_steps_go_on_after_the_claim_of_a_hung_node_has_expired() {
 
 #[tokio::test]
 async fn a_standby_that_is_stuck_within_a_step_shows_no_rows_and_can_be_promoted() {
-    let folder = Folder::new();
-    let source = Node::start_with(&folder.flags());
-    let small = Node::start_with(&[&folder.flags()[..], &["--set", "data.deletion_memory=1MiB"]].concat());
+    let directory = BackupDirectory::new();
+    let source = ServerNode::start_with(&directory.flags());
+    let small = ServerNode::start_with(&[&directory.flags()[..], &["--set", "data.deletion_memory=1MiB"]].concat());
     let (sql, reader, operator) = (source.connect().await, small.connect().await, small.connect().await);
     sql.run("CREATE TABLE t AS SELECT generate_series(1, 70000) AS id").await;
     start_archive(&sql, POLICY).await;
@@ -388,7 +391,7 @@ async fn a_standby_that_is_stuck_within_a_step_shows_no_rows_and_can_be_promoted
     sql.run("CREATE TABLE u AS SELECT 1 AS a; DELETE FROM t WHERE id % 1000 > 0").await;
     switch(&sql).await;
     crate::common::until("the step does not fit", || small.log().contains("could not replay")).await;
-    std::fs::remove_file(files_of(&folder, "archive", "2").pop().unwrap()).unwrap();
+    std::fs::remove_file(files_of(&directory, "archive", "2").pop().unwrap()).unwrap();
     let promote = async {
         // Both statements wait for the step first. The reader's wait ends earlier.
         tokio::time::sleep(std::time::Duration::from_secs(3)).await;
@@ -409,7 +412,7 @@ async fn an_archive_of_format_1_is_restored() {
     }
     let setting = format!("restore.url=file://{}", fixture.display());
     assert_eq!(meridian(&["backup", "verify", "--full", "--set", &setting]).code, Some(0));
-    let node = Node::start_with(&["--set", &setting]);
+    let node = ServerNode::start_with(&["--set", &setting]);
     let sql = node.connect().await;
     sql.run("CALL restore_cluster()").await;
     assert_eq!(sql.rows("SELECT * FROM t ORDER BY 1").await, ["1|one|7", "3|changed|7", "14|{a}|8"]);
@@ -418,7 +421,7 @@ async fn an_archive_of_format_1_is_restored() {
 async fn write_fixture(directory: &Path) {
     let _ = std::fs::remove_dir_all(directory);
     std::fs::create_dir(directory).unwrap();
-    let node = Node::start_with(&["--set", &format!("backup.url=file://{}", directory.display())]);
+    let node = ServerNode::start_with(&["--set", &format!("backup.url=file://{}", directory.display())]);
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (time int NOT NULL, a text, b int)").await;
     sql.run("SELECT create_hypertable('t', 'time', chunk_time_interval => 10)").await;
@@ -436,11 +439,11 @@ async fn write_fixture(directory: &Path) {
 
 #[tokio::test]
 async fn an_emptied_store_gets_a_new_backup() {
-    let folder = Folder::new();
-    let source = Node::start_with(&folder.flags());
+    let directory = BackupDirectory::new();
+    let source = ServerNode::start_with(&directory.flags());
     let sql = source.connect().await;
     start_archive(&sql, POLICY).await;
-    let root = cluster_directory(&folder);
+    let root = cluster_directory(&directory);
     std::fs::remove_dir_all(&root).unwrap();
     std::fs::create_dir_all(root.join("backups")).unwrap();
     sql.run("CREATE TABLE t AS SELECT 1 AS a").await;
@@ -451,15 +454,15 @@ async fn an_emptied_store_gets_a_new_backup() {
 
 #[tokio::test]
 async fn promotion_waits_for_an_unmounted_share() {
-    let folder = Folder::new();
-    let (source, standby) = (Node::start_with(&folder.flags()), Node::start_with(&folder.flags()));
+    let directory = BackupDirectory::new();
+    let (source, standby) = (ServerNode::start_with(&directory.flags()), ServerNode::start_with(&directory.flags()));
     let (sql, follower) = (source.connect().await, standby.connect().await);
     start_archive(&sql, POLICY).await;
     follower.run("CALL restore_cluster(standby => true)").await;
     follower.run("SELECT pg_wal_replay_pause()").await;
     sql.run("CREATE TABLE t AS SELECT 1 AS a").await;
     switch(&sql).await;
-    let root = cluster_directory(&folder);
+    let root = cluster_directory(&directory);
     std::fs::rename(&root, root.with_file_name("unmounted")).unwrap();
     follower.run("SELECT pg_promote(false)").await;
     follower.wait_for("SELECT replay_error IS NOT NULL FROM meridian_information.archive", &["t"]).await;
@@ -468,6 +471,6 @@ async fn promotion_waits_for_an_unmounted_share() {
     assert_eq!(follower.one("TABLE t").await, "1");
 }
 
-fn cluster_directory(folder: &Folder) -> PathBuf {
-    files_of(folder, "steps", "1")[0].ancestors().nth(3).unwrap().to_owned()
+fn cluster_directory(directory: &BackupDirectory) -> PathBuf {
+    files_of(directory, "steps", "1")[0].ancestors().nth(3).unwrap().to_owned()
 }

@@ -7,8 +7,8 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use super::archive::{start_archive, switch};
-use crate::common::{Cluster, HttpFault, Node, Postgres, S3Server, Sql, sqlstate_of};
-use crate::random_queries::choices::Choices;
+use crate::common::{HttpFault, PostgresServer, S3Server, ServerCluster, ServerNode, SqlClient, sqlstate_of};
+use crate::random_queries::choices::RandomChoices;
 
 const ROUNDS: u64 = 60;
 const SCHEMA: &str = "CREATE TABLE counter (n int); INSERT INTO counter VALUES (0);
@@ -19,7 +19,7 @@ const STATE: &str = "SELECT n, (SELECT md5(string_agg(h::text, '' ORDER BY h::te
     (SELECT md5(string_agg(p::text, '' ORDER BY p::text COLLATE \"C\")) FROM p) FROM counter";
 
 /// A change that both sides take.
-fn statement(choices: &mut Choices) -> String {
+fn statement(choices: &mut RandomChoices) -> String {
     let (table, number) = (["h", "h", "p"][choices.pick(3)], choices.pick(200));
     let (column, some) = (["x", "y"][choices.pick(2)], format!("(time + k) % 5 = {}", number % 5));
     match choices.pick(20) {
@@ -38,7 +38,7 @@ fn statement(choices: &mut Choices) -> String {
 }
 
 /// A change of how Meridian keeps the rows.
-fn maintenance(choices: &mut Choices) -> String {
+fn maintenance(choices: &mut RandomChoices) -> String {
     match choices.pick(6) {
         0 => "CALL backup_cluster()".to_owned(),
         1 => format!("SELECT set_chunk_time_interval('h', {})", 30 + choices.pick(50)),
@@ -49,7 +49,7 @@ fn maintenance(choices: &mut Choices) -> String {
 }
 
 /// Commits a transaction unless PostgreSQL rejects it, and notes the state before Meridian can show it.
-async fn transact(ours: &Sql, postgres: &Sql, choices: &mut Choices, states: &RefCell<Vec<String>>) {
+async fn transact(ours: &SqlClient, postgres: &SqlClient, choices: &mut RandomChoices, states: &RefCell<Vec<String>>) {
     let statements: Vec<_> = (0..=choices.pick(3)).map(|_| statement(choices)).collect();
     let text = format!("BEGIN; UPDATE counter SET n = n + 1; {}; COMMIT", statements.join("; "));
     if postgres.try_rows(&text).await.is_err() {
@@ -75,11 +75,11 @@ fn judge(state: &str, states: &RefCell<Vec<String>>) -> usize {
 async fn restores_and_a_standby_have_postgresqls_rows_after_the_source_is_lost() {
     let number = |name| std::env::var(name).ok().map(|value| value.parse::<u64>().unwrap());
     let (mut choices, rounds) =
-        (Choices::random(number("RANDOM_SEED").unwrap_or(1)), number("RANDOM_ROUNDS").unwrap_or(ROUNDS));
-    let (server, postgres) = (S3Server::start().await, Postgres::start());
+        (RandomChoices::random(number("RANDOM_SEED").unwrap_or(1)), number("RANDOM_ROUNDS").unwrap_or(ROUNDS));
+    let (server, postgres) = (S3Server::start().await, PostgresServer::start());
     let config = server.config_flag();
     let flags = [config.as_str(), "--set=backup.url=s3://bucket/b", "--set=data.history=2s"];
-    let (mut source, standby) = (Cluster::start_with(1, 2, &flags), Node::start_with(&flags));
+    let (mut source, standby) = (ServerCluster::start_with(1, 2, &flags), ServerNode::start_with(&flags));
     let (ours, theirs, follower) = (source.connect().await, postgres.connect().await, standby.connect().await);
     tokio::join!(ours.run(SCHEMA), theirs.run(SCHEMA));
     ours.run(HYPERTABLE).await;
@@ -137,7 +137,7 @@ async fn restores_and_a_standby_have_postgresqls_rows_after_the_source_is_lost()
     for (position, (time, counter)) in times.enumerate() {
         let point = format!("as_of => {time}, cluster => '{cluster}'");
         follower.run(&format!("CALL restore_database('meridian', 'd{position}', {point})")).await;
-        let restored = Sql::connect_to(standby.sql_port(), &format!("d{position}")).await;
+        let restored = SqlClient::connect_to(standby.sql_port(), &format!("d{position}")).await;
         assert_eq!(judge(&restored.one(STATE).await, &states), counter);
     }
     standby.assert_no_panic();

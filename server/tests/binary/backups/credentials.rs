@@ -9,10 +9,10 @@ use std::thread::JoinHandle;
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
-use crate::common::{HttpFault, HttpRequest, Node, Output, S3Server, binary, run};
+use crate::common::{HttpFault, HttpRequest, ProgramOutput, S3Server, ServerNode, binary, run};
 
 /// Runs a command with no other environment than this.
-fn run_with(arguments: &[&str], variables: &[(&str, &str)]) -> Output {
+fn run_with(arguments: &[&str], variables: &[(&str, &str)]) -> ProgramOutput {
     let mut command = binary();
     command.args(arguments).env_clear().envs(variables.iter().copied());
     run(command)
@@ -53,7 +53,7 @@ async fn tokens_and_roles_sign_the_requests_of_their_own_store() {
     let server = S3Server::start().await;
     let (other, agent) = (server.add_proxy(), server.add_proxy());
     other.inject(|_| Some(HttpFault::Answer("<ListBucketResult></ListBucketResult>".to_owned())));
-    let [token, authority] = ["token", "ca.pem"].map(|name| server.folder.path().join(name).display().to_string());
+    let [token, authority] = ["token", "ca.pem"].map(|name| server.directory.path().join(name).display().to_string());
     std::fs::write(&token, "of-the-pod").unwrap();
     let (config, endpoint) = (server.config_flag(), format!("--set=restore.endpoint={}", other.url()));
     let list = ["backup", "list", &config, &endpoint, "--set=backup.url=s3://bucket", "--set=restore.url=s3://bucket"];
@@ -93,11 +93,11 @@ async fn tokens_and_roles_sign_the_requests_of_their_own_store() {
 #[ignore = "second suite: needs an S3 server"]
 async fn a_new_key_needs_no_restart() {
     let server = S3Server::start().await;
-    let (file, agent) = (server.folder.path().join("credentials"), server.add_proxy());
+    let (file, agent) = (server.directory.path().join("credentials"), server.add_proxy());
     let own = format!("--set=backup.credentials_file={}", file.display());
     let config = server.config_flag();
     let flags = [config.as_str(), "--set=backup.url=s3://bucket", &own];
-    let node = Node::start_with(&flags);
+    let node = ServerNode::start_with(&flags);
     let (sql, id, secret) = (node.connect().await, S3Server::KEY_ID, S3Server::SECRET);
     assert!(sql.fail("CALL backup_cluster()").await.1.contains("no credentials from"));
     for (given, works) in [("outdated", false), (secret, true)] {

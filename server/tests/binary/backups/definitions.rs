@@ -1,7 +1,7 @@
 //! Aggregates, types, sequences and the backup policy keep their meaning.
 
-use super::{Folder, moment};
-use crate::common::{Cluster, Node, Sql};
+use super::{BackupDirectory, moment};
+use crate::common::{ServerCluster, ServerNode, SqlClient};
 
 const REFRESH: &str = "CALL refresh_continuous_aggregate('#_days', NULL, NULL)";
 const DAYS: &str = "SELECT time_bucket('1 day', time, 'Asia/Tokyo') AS day, sum(v) FROM # GROUP BY 1";
@@ -15,21 +15,21 @@ const HISTORIES: [(&str, bool, &[&str], &[&str]); 5] = [
     ("reverted", true, &["UPDATE # SET v = -v"], &["UPDATE # SET v = -v", REFRESH]),
 ];
 
-async fn run_for(sql: &Sql, table: &str, statements: &[&str]) {
+async fn run_for(sql: &SqlClient, table: &str, statements: &[&str]) {
     for statement in statements {
         sql.run(&statement.replace('#', table)).await;
     }
 }
 
-async fn shown(sql: &Sql, table: &str) -> Vec<String> {
+async fn shown(sql: &SqlClient, table: &str) -> Vec<String> {
     sql.rows(&format!("SELECT * FROM {table}_days ORDER BY 1")).await
 }
 
 async fn check_aggregates(has_earlier_backup: bool) {
-    let folder = Folder::new();
-    let node = Node::start_with(&folder.flags());
+    let directory = BackupDirectory::new();
+    let node = ServerNode::start_with(&directory.flags());
     node.connect().await.run("CREATE DATABASE shop").await;
-    let sql = Sql::connect_to(node.sql_port(), "shop").await;
+    let sql = SqlClient::connect_to(node.sql_port(), "shop").await;
     for (table, is_only, ..) in HISTORIES {
         let options = format!("timescaledb.continuous, timescaledb.materialized_only = {is_only}");
         let statements = [
@@ -54,9 +54,9 @@ async fn check_aggregates(has_earlier_backup: bool) {
     }
     sql.run("CALL backup_cluster()").await;
 
-    let cluster = Cluster::start_with(1, 2, &folder.flags());
+    let cluster = ServerCluster::start_with(1, 2, &directory.flags());
     cluster.connect().await.run(&format!("CALL restore_cluster(as_of => '{time}')")).await;
-    let sql = Sql::connect_to(cluster.access[0].sql_port(), "shop").await;
+    let sql = SqlClient::connect_to(cluster.access[0].sql_port(), "shop").await;
     for (table, rows) in expected {
         assert_eq!(shown(&sql, table).await, rows, "{table}");
         run_for(&sql, table, &[REFRESH]).await;
@@ -77,8 +77,8 @@ async fn aggregates_are_restored_to_a_time_between_two_backups() {
 
 #[tokio::test]
 async fn fields_are_not_restored_under_other_names() {
-    let folder = Folder::new();
-    let node = Node::start_with(&folder.flags());
+    let directory = BackupDirectory::new();
+    let node = ServerNode::start_with(&directory.flags());
     let sql = node.connect().await;
     sql.run("CREATE TYPE side AS ENUM ('n', 's'); CREATE DOMAIN depth AS int CHECK (VALUE > 0)").await;
     sql.run("CREATE TYPE place AS (lat int, lon int, side side, depth depth)").await;
@@ -97,8 +97,8 @@ async fn fields_are_not_restored_under_other_names() {
 
 #[tokio::test]
 async fn every_expression_of_a_restored_table_uses_the_restored_sequence() {
-    let folder = Folder::new();
-    let node = Node::start_with(&folder.flags());
+    let directory = BackupDirectory::new();
+    let node = ServerNode::start_with(&directory.flags());
     let sql = node.connect().await;
     sql.run(
         "CREATE SEQUENCE no; CREATE SEQUENCE shared START 700; CREATE SEQUENCE unused;
@@ -116,12 +116,12 @@ async fn every_expression_of_a_restored_table_uses_the_restored_sequence() {
 
 #[tokio::test]
 async fn the_backup_policy_outlives_its_owner() {
-    let folder = Folder::new();
-    let node = Node::start_with(&folder.flags());
+    let directory = BackupDirectory::new();
+    let node = ServerNode::start_with(&directory.flags());
     let sql = node.connect().await;
     sql.run("CREATE DATABASE shop").await;
     sql.run("CREATE ROLE clerk").await;
-    let shop = Sql::connect_to(node.sql_port(), "shop").await;
+    let shop = SqlClient::connect_to(node.sql_port(), "shop").await;
     for (session, statement) in
         [(&sql, "DROP OWNED BY admin"), (&shop, "DROP OWNED BY admin"), (&sql, "REASSIGN OWNED BY admin TO clerk")]
     {

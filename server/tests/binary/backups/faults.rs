@@ -1,13 +1,13 @@
 //! A backup or restore that cannot succeed says why, and harms neither the cluster nor an older backup.
 
-use super::Folder;
-use crate::common::{Cluster, Node, NodeSpec, SmallDisk, Sql};
+use super::BackupDirectory;
+use crate::common::{NodeSpec, ServerCluster, ServerNode, SmallDisk, SqlClient};
 
 pub const ROWS: &str = "SELECT count(*), sum(time) FROM t";
 const BACKUPS: &str = "SELECT name FROM meridian_information.backups ORDER BY number";
 const RUNNING: &str = "SELECT count(*) FROM meridian_information.backup_progress";
 
-pub async fn fill(sql: &Sql) -> String {
+pub async fn fill(sql: &SqlClient) -> String {
     sql.run("CREATE TABLE t (time int NOT NULL, v float8)").await;
     sql.run("SELECT create_hypertable('t', 'time', chunk_time_interval => 5000)").await;
     sql.run("INSERT INTO t SELECT n, random() FROM generate_series(1, 19999) n").await;
@@ -16,18 +16,18 @@ pub async fn fill(sql: &Sql) -> String {
 
 #[tokio::test]
 async fn a_damaged_or_missing_object_is_named_and_written_again() {
-    let folder = Folder::new();
-    let node = Node::start_with(&folder.flags());
+    let directory = BackupDirectory::new();
+    let node = ServerNode::start_with(&directory.flags());
     let sql = node.connect().await;
     let expected = fill(&sql).await;
     sql.run("CALL backup_cluster('damaged')").await;
-    let (path, empty) = (folder.largest_file(), Node::start_with(&folder.flags()));
+    let (path, empty) = (directory.largest_file(), ServerNode::start_with(&directory.flags()));
     let (name, other) = (path.file_name().unwrap().to_str().unwrap(), empty.connect().await);
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[5000] ^= 1;
     for damage in [Some(&bytes[..]), Some(&bytes[..8192]), None] {
         damage.map_or_else(|| std::fs::remove_file(&path), |bytes| std::fs::write(&path, bytes)).unwrap();
-        assert!(!folder.is_sound());
+        assert!(!directory.is_sound());
         let (sqlstate, message) = other.fail("CALL restore_cluster()").await;
         assert!(sqlstate == "XX001" && message.contains(name), "{sqlstate} {message}");
         assert_eq!(other.one("SELECT count(*) FROM timescaledb_information.hypertables").await, "0");
@@ -39,13 +39,13 @@ async fn a_damaged_or_missing_object_is_named_and_written_again() {
 
 #[tokio::test]
 async fn corrupt_rows_are_not_backed_up() {
-    let folder = Folder::new();
-    let mut node = Node::start_with(&folder.flags());
+    let directory = BackupDirectory::new();
+    let mut node = ServerNode::start_with(&directory.flags());
     let sql = node.connect().await;
     fill(&sql).await;
     sql.run("CALL backup_cluster('sound')").await;
     node.kill();
-    let files = crate::common::snapshot(node.folder()).into_iter();
+    let files = crate::common::snapshot(node.directory()).into_iter();
     for (path, mut bytes) in files.filter(|(path, _)| path.extension().is_some_and(|of| of == "seg")) {
         bytes[5000] ^= 1;
         std::fs::write(path, bytes).unwrap();
@@ -54,13 +54,13 @@ async fn corrupt_rows_are_not_backed_up() {
     let sql = node.connect().await;
     assert_eq!(sql.fail("CALL backup_cluster(full => true)").await.0, "XX001");
     assert_eq!(sql.rows(BACKUPS).await, ["sound"]);
-    assert!(folder.is_sound());
+    assert!(directory.is_sound());
 }
 
 #[tokio::test]
 async fn a_chunk_without_a_live_replica_fails_the_backup() {
-    let folder = Folder::new();
-    let mut cluster = Cluster::start_with(1, 2, &folder.flags());
+    let directory = BackupDirectory::new();
+    let mut cluster = ServerCluster::start_with(1, 2, &directory.flags());
     let sql = cluster.connect().await;
     fill(&sql).await;
     cluster.data[1].kill();
@@ -73,19 +73,19 @@ async fn a_chunk_without_a_live_replica_fails_the_backup() {
         cluster.data[1].run();
     });
     assert_eq!(sql.rows(BACKUPS).await, ["whole"]);
-    assert!(folder.is_sound());
+    assert!(directory.is_sound());
 }
 
 #[tokio::test]
 async fn unshared_backup_directory_is_detected() {
-    let (folder, own) = (Folder::new(), Folder::new());
-    let mut cluster = Cluster::start_with(1, 1, &folder.flags());
+    let (directory, own) = (BackupDirectory::new(), BackupDirectory::new());
+    let mut cluster = ServerCluster::start_with(1, 1, &directory.flags());
     cluster.add_data("dn2", &own.flags());
     cluster.wait_ready();
     let sql = cluster.connect().await;
     fill(&sql).await;
     assert_eq!(sql.fail("CALL backup_cluster()").await.0, "58030");
-    std::fs::remove_dir_all(own.folder.path()).unwrap();
+    std::fs::remove_dir_all(own.directory.path()).unwrap();
     let (sqlstate, message) = sql.fail("CALL backup_cluster()").await;
     assert!(sqlstate == "58030" && message.contains("dn2") && message.contains("no such directory"), "{message}");
     assert!(sql.rows(BACKUPS).await.is_empty());
@@ -94,10 +94,11 @@ async fn unshared_backup_directory_is_detected() {
 #[tokio::test]
 #[ignore = "second suite: needs a mount namespace"]
 async fn a_full_store_keeps_its_backups() {
-    let (disk, folder) = (SmallDisk::new(16), tempfile::tempdir().unwrap());
+    let (disk, directory) = (SmallDisk::new(16), tempfile::tempdir().unwrap());
     let flags = vec!["--set".to_owned(), format!("backup.url=file://{}", disk.path().display())];
-    let spec = NodeSpec { role: "all", name: "n1".to_owned(), folder: folder.path().join("data"), join: vec![], flags };
-    let mut node = Node::new(spec);
+    let spec =
+        NodeSpec { role: "all", name: "n1".to_owned(), directory: directory.path().join("data"), join: vec![], flags };
+    let mut node = ServerNode::new(spec);
     node.run_command(disk.command(&node.command()));
     node.wait_ready();
     let sql = node.connect().await;
@@ -116,11 +117,12 @@ async fn a_full_store_keeps_its_backups() {
 
 #[tokio::test]
 async fn a_restore_survives_a_data_node_and_is_resumed_when_its_access_node_is_killed() {
-    let folder = Folder::new();
-    let source = Node::start_with(&folder.flags());
+    let directory = BackupDirectory::new();
+    let source = ServerNode::start_with(&directory.flags());
     let expected = fill(&source.connect().await).await;
     source.connect().await.run("CALL backup_cluster()").await;
-    let mut cluster = Cluster::start_with(1, 2, &[&folder.flags()[..], &["--set", "cluster.dead_after=20s"]].concat());
+    let mut cluster =
+        ServerCluster::start_with(1, 2, &[&directory.flags()[..], &["--set", "cluster.dead_after=20s"]].concat());
     let half = "SELECT chunks_done, chunks FROM meridian_information.backup_progress WHERE operation = 'restore'";
     for kills_access_node in [true, false] {
         let (sql, watcher) = (cluster.connect().await, cluster.connect().await);
@@ -145,17 +147,17 @@ async fn a_restore_survives_a_data_node_and_is_resumed_when_its_access_node_is_k
 
 #[tokio::test]
 async fn a_data_node_that_loses_its_disk_during_a_restore_can_come_back() {
-    let folder = Folder::new();
-    let source = Node::start_with(&folder.flags());
+    let directory = BackupDirectory::new();
+    let source = ServerNode::start_with(&directory.flags());
     let expected = fill(&source.connect().await).await;
     source.connect().await.run("CALL backup_cluster()").await;
-    let mut cluster = Cluster::start_with(1, 2, &folder.flags());
+    let mut cluster = ServerCluster::start_with(1, 2, &directory.flags());
     let (sql, watcher) = (cluster.connect().await, cluster.connect().await);
     cluster.data[1].signal(nix::sys::signal::Signal::SIGSTOP);
     let (restored, ()) = tokio::join!(sql.try_rows("CALL restore_cluster()"), async {
         watcher.wait_for("SELECT chunks_done, chunks FROM meridian_information.backup_progress", &["2|4"]).await;
         cluster.data[1].kill();
-        std::fs::remove_dir_all(cluster.data[1].folder()).unwrap();
+        std::fs::remove_dir_all(cluster.data[1].directory()).unwrap();
         cluster.data[1].restart();
     });
     assert!(restored.is_err(), "{restored:?}");
@@ -166,8 +168,8 @@ async fn a_data_node_that_loses_its_disk_during_a_restore_can_come_back() {
 
 #[tokio::test]
 async fn a_backup_of_a_lost_cluster_is_not_mistaken_for_one_with_its_number() {
-    let folder = Folder::new();
-    let (lost, node) = (Node::start_with(&folder.flags()), Node::start_with(&folder.flags()));
+    let directory = BackupDirectory::new();
+    let (lost, node) = (ServerNode::start_with(&directory.flags()), ServerNode::start_with(&directory.flags()));
     lost.connect().await.run("CALL backup_cluster()").await;
     let sql = node.connect().await;
     sql.run("CALL backup_cluster('keep-me')").await;
@@ -177,8 +179,8 @@ async fn a_backup_of_a_lost_cluster_is_not_mistaken_for_one_with_its_number() {
 
 #[tokio::test]
 async fn a_restore_to_a_time_repeats_no_id_of_a_sequence_that_was_set_back() {
-    let folder = Folder::new();
-    let (node, empty) = (Node::start_with(&folder.flags()), Node::start_with(&folder.flags()));
+    let directory = BackupDirectory::new();
+    let (node, empty) = (ServerNode::start_with(&directory.flags()), ServerNode::start_with(&directory.flags()));
     let (sql, other) = (node.connect().await, empty.connect().await);
     sql.run("CREATE TABLE p (id serial PRIMARY KEY, v int)").await;
     sql.run("INSERT INTO p (v) SELECT generate_series(1, 100)").await;
@@ -201,15 +203,15 @@ async fn a_restore_to_a_time_repeats_no_id_of_a_sequence_that_was_set_back() {
 
 #[tokio::test]
 async fn damaged_descriptor_neither_selects_nor_blocks_other_cluster() {
-    let folder = Folder::new();
-    let nodes = [(); 2].map(|()| Node::start_with(&folder.flags()));
+    let directory = BackupDirectory::new();
+    let nodes = [(); 2].map(|()| ServerNode::start_with(&directory.flags()));
     let (damaged, sound) = (nodes[0].connect().await, nodes[1].connect().await);
     let take = "CALL backup_cluster('n')";
     damaged.run("CREATE TABLE t AS SELECT 'damaged' AS v").await;
     damaged.run(take).await;
     let is_descriptor = |path: &std::path::Path| path.parent().is_some_and(|of| of.ends_with("backups"));
     let descriptors: Vec<_> =
-        crate::common::snapshot(folder.folder.path()).into_iter().filter(|(of, _)| is_descriptor(of)).collect();
+        crate::common::snapshot(directory.directory.path()).into_iter().filter(|(of, _)| is_descriptor(of)).collect();
     sound.run("CREATE TABLE t AS SELECT 'sound' AS v").await;
     sound.run(take).await;
     for (path, mut bytes) in descriptors {

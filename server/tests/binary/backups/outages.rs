@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 
 use super::faults::{ROWS, fill};
 use super::{call, metric};
-use crate::common::{HttpFault, HttpRequest, Node, S3Server};
+use crate::common::{HttpFault, HttpRequest, S3Server, ServerNode};
 
 const TIER_ALL: &str = "SELECT count(tier_chunk(chunk)) FROM show_chunks('t') chunk";
 const PROGRESS: &str = "SELECT operation, chunks_done, chunks FROM meridian_information.backup_progress";
 
-fn start_node(server: &S3Server, flags: &[&str]) -> Node {
-    Node::start_with(&[&[server.config_flag().as_str(), "--set=backup.url=s3://bucket/b"], flags].concat())
+fn start_node(server: &S3Server, flags: &[&str]) -> ServerNode {
+    ServerNode::start_with(&[&[server.config_flag().as_str(), "--set=backup.url=s3://bucket/b"], flags].concat())
 }
 
 /// Segments are the only large objects of these tests.

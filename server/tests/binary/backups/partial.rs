@@ -1,16 +1,16 @@
 //! Restores of a part of a backup: one database, or the chunks that are sound. Also damage in the tier.
 
 use super::faults::{self, ROWS};
-use super::{Folder, call, fill, flip_bit, go_on, metric, moment, state};
-use crate::common::{Node, Sql, until};
+use super::{BackupDirectory, call, fill, flip_bit, go_on, metric, moment, state};
+use crate::common::{ServerNode, SqlClient, until};
 use crate::tiering;
 
 const OPERATIONS: &str = "SELECT operation FROM meridian_information.backup_progress";
 
 #[tokio::test]
 async fn a_database_comes_back_beside_the_others() {
-    let folder = Folder::new();
-    let (mut node, other) = (Node::start_with(&folder.flags()), Node::start_with(&folder.flags()));
+    let directory = BackupDirectory::new();
+    let (mut node, other) = (ServerNode::start_with(&directory.flags()), ServerNode::start_with(&directory.flags()));
     let sql = node.connect().await;
     fill(&sql).await;
     sql.run("ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO reader; ALTER FUNCTION shout OWNER TO reader").await;
@@ -30,7 +30,7 @@ async fn a_database_comes_back_beside_the_others() {
     let before = state(&sql).await;
     for node in [&node, &other] {
         node.connect().await.run(&restore).await;
-        let shop = Sql::connect_to(node.sql_port(), "shop").await;
+        let shop = SqlClient::connect_to(node.sql_port(), "shop").await;
         for ((query, restored), expected) in super::STATE.iter().zip(state(&shop).await).zip(&expected) {
             assert!(restored == *expected || query.contains("job_id") || query.contains("pg_authid"), "{query}");
         }
@@ -44,21 +44,24 @@ async fn a_database_comes_back_beside_the_others() {
     }
     assert_eq!(call(&node, &["restore", "--database=shop"]).code, Some(0));
     node.restart();
-    assert_eq!(Sql::connect_to(node.sql_port(), "shop").await.one("SELECT count(*) FROM fleet.devices").await, "9");
+    assert_eq!(
+        SqlClient::connect_to(node.sql_port(), "shop").await.one("SELECT count(*) FROM fleet.devices").await,
+        "9"
+    );
     node.assert_no_panic();
 }
 
 #[tokio::test]
 async fn damaged_chunks_are_skipped_on_request_and_named() {
-    let folder = Folder::new();
-    let (node, empty) = (Node::start_with(&folder.flags()), Node::start_with(&folder.flags()));
+    let directory = BackupDirectory::new();
+    let (node, empty) = (ServerNode::start_with(&directory.flags()), ServerNode::start_with(&directory.flags()));
     let (sql, restored) = (node.connect().await, empty.connect().await);
     faults::fill(&sql).await;
     sql.run("INSERT INTO t SELECT n, random() FROM generate_series(5000, 9999) n").await;
     sql.run("CREATE TABLE plain AS SELECT random() AS v FROM generate_series(1, 30000)").await;
     sql.run("CALL backup_cluster()").await;
-    std::fs::remove_file(folder.largest_file()).unwrap();
-    flip_bit(&folder.largest_file());
+    std::fs::remove_file(directory.largest_file()).unwrap();
+    flip_bit(&directory.largest_file());
     assert!(call(&empty, &["restore"]).stderr.contains("--skip-damaged"));
     let output = call(&empty, &["restore", "--skip-damaged"]);
     for rows in
@@ -80,12 +83,12 @@ async fn damaged_chunks_are_skipped_on_request_and_named() {
 
 #[tokio::test]
 async fn an_interrupted_restore_is_discarded_on_request_or_in_time() {
-    let folder = Folder::new();
-    let mut node = Node::start_with(&folder.flags());
+    let directory = BackupDirectory::new();
+    let mut node = ServerNode::start_with(&directory.flags());
     let sql = node.connect().await;
     faults::fill(&sql).await;
     sql.run("CALL backup_cluster()").await;
-    flip_bit(&folder.largest_file());
+    flip_bit(&directory.largest_file());
     assert_eq!(sql.fail("CALL restore_table('t', 'copy')").await.0, "XX001");
     sql.run("CALL discard_interrupted_restores()").await;
     assert!(sql.rows(OPERATIONS).await.is_empty());
@@ -99,12 +102,12 @@ async fn an_interrupted_restore_is_discarded_on_request_or_in_time() {
 
 #[tokio::test]
 async fn queries_and_the_scrub_find_damage_in_the_tier() {
-    let folder = Folder::new();
-    let mut node = Node::start_with(&["--set", &folder.setting.replace("backup.url", "tier.url")]);
+    let directory = BackupDirectory::new();
+    let mut node = ServerNode::start_with(&["--set", &directory.setting.replace("backup.url", "tier.url")]);
     let (sql, damage) = (node.connect().await, "SELECT count(*) FROM meridian_information.damage");
     tiering::fill(&sql, 1).await;
     sql.run(tiering::TIER_ALL).await;
-    let objects = Vec::from_iter(tiering::segments_in(folder.folder.path()));
+    let objects = Vec::from_iter(tiering::segments_in(directory.directory.path()));
     let lost = std::fs::read(&objects[0]).unwrap();
     std::fs::remove_file(&objects[0]).unwrap();
     assert_eq!(sql.fail(tiering::SUMS).await.0, "XX001");
@@ -124,15 +127,15 @@ async fn queries_and_the_scrub_find_damage_in_the_tier() {
 
 #[tokio::test]
 async fn an_interrupted_restore_does_not_keep_a_dead_node_from_being_drained() {
-    let folder = Folder::new();
-    let mut cluster = crate::common::Cluster::start_with(1, 2, &folder.flags());
+    let directory = BackupDirectory::new();
+    let mut cluster = crate::common::ServerCluster::start_with(1, 2, &directory.flags());
     let sql = cluster.connect().await;
     sql.run("CREATE TABLE t (time int NOT NULL, v float8)").await;
     sql.run("SELECT create_hypertable('t', 'time', chunk_time_interval => 5000, replication_factor => 1)").await;
     sql.run("INSERT INTO t SELECT n, random() FROM generate_series(0, 19999) n").await;
     sql.run("CALL backup_cluster()").await;
     sql.run("DROP TABLE t").await;
-    flip_bit(&folder.largest_file());
+    flip_bit(&directory.largest_file());
     assert_eq!(sql.fail("CALL restore_table('t')").await.0, "XX001");
     cluster.data[1].kill();
     until("the node is dead", || cluster.access[0].log().contains("state=\"dead\"")).await;

@@ -3,13 +3,13 @@
 use nix::sys::signal::Signal;
 
 use super::faults::{ROWS, fill};
-use crate::common::{Node, NodeSpec, S3Server, signal_child};
+use crate::common::{NodeSpec, S3Server, ServerNode, signal_child};
 use crate::tiering;
 
 const KEY_ID: &str = S3Server::KEY_ID;
 const SECRET: &str = S3Server::SECRET;
 
-fn start_node(server: &S3Server, name: &str, secret: &str, timeout: &str) -> Node {
+fn start_node(server: &S3Server, name: &str, secret: &str, timeout: &str) -> ServerNode {
     let settings = [
         "backup.url=s3://bucket/a/prefix".to_owned(),
         format!("backup.timeout={timeout}"),
@@ -18,8 +18,8 @@ fn start_node(server: &S3Server, name: &str, secret: &str, timeout: &str) -> Nod
         format!("s3.endpoint={}", server.proxy.url()),
     ];
     let flags = settings.into_iter().flat_map(|setting| ["--set".to_owned(), setting]).collect();
-    let folder = server.folder.path().join(name);
-    let mut node = Node::new(NodeSpec { role: "all", name: name.to_owned(), folder, join: vec![], flags });
+    let directory = server.directory.path().join(name);
+    let mut node = ServerNode::new(NodeSpec { role: "all", name: name.to_owned(), directory, join: vec![], flags });
     let mut command = node.command();
     command.envs([("MERIDIAN_S3__ACCESS_KEY_ID", KEY_ID), ("MERIDIAN_S3__SECRET_ACCESS_KEY", secret)]);
     node.run_command(command);

@@ -6,15 +6,15 @@ use std::process::{Command, Stdio};
 
 use nix::sys::signal::Signal;
 
-use crate::common::{Node, Port, Postgres, Sql, signal_at_end};
+use crate::common::{PostgresServer, ReservedPort, ServerNode, SqlClient, signal_at_end};
 
 const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/binary/clients/programs");
 const PROGRAMS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/programs");
 
 /// Runs a program on the database `app` in a directory of its own. Only the test runner limits its time.
 fn transcript(mut command: Command, port: u16) -> String {
-    let (folder, free) = (tempfile::tempdir().unwrap(), Port::take());
-    command.current_dir(&folder).env("HOME", folder.path()).stdin(Stdio::null());
+    let (directory, free) = (tempfile::tempdir().unwrap(), ReservedPort::take());
+    command.current_dir(&directory).env("HOME", directory.path()).stdin(Stdio::null());
     command.envs([("PGHOST", "127.0.0.1"), ("PGUSER", "meridian"), ("PGDATABASE", "app"), ("TZ", "UTC")]);
     command.env("PGPORT", port.to_string()).env("FREE_PORT", free.number().to_string());
     command.env("PROGRAMS", PROGRAMS).env("NODE_PATH", format!("{PROGRAMS}/node/node_modules"));
@@ -40,7 +40,7 @@ fn script(name: &str) -> Command {
 }
 
 async fn compare(name: &str) {
-    let (node, postgres) = (Node::start(), Postgres::start());
+    let (node, postgres) = (ServerNode::start(), PostgresServer::start());
     postgres.connect().await.run("CREATE DATABASE app").await;
     node.connect().await.run("CREATE DATABASE app").await;
     let [theirs, ours] = [postgres.port(), node.sql_port()].map(|port| transcript(script(name), port));
@@ -50,7 +50,7 @@ async fn compare(name: &str) {
 }
 
 async fn run_alone(name: &str) {
-    let node = Node::start();
+    let node = ServerNode::start();
     node.connect().await.run("CREATE DATABASE app").await;
     assert_ne!(transcript(script(name), node.sql_port()), "");
     node.assert_no_panic();
@@ -101,19 +101,20 @@ programs! {
 #[tokio::test]
 #[ignore = "slow; .ci/clients runs it"]
 async fn zabbix_gets_its_schema_its_data_and_its_hypertables() {
-    let (node, postgres) = (Node::start(), Postgres::start());
+    let (node, postgres) = (ServerNode::start(), PostgresServer::start());
     postgres.connect().await.run("CREATE DATABASE app").await;
     node.connect().await.run("CREATE DATABASE app").await;
     let load = |files: &str, port| {
         let mut shell = Command::new("bash");
-        let folder = format!("{PROGRAMS}/zabbix/usr/share/zabbix-server-pgsql");
+        let directory = format!("{PROGRAMS}/zabbix/usr/share/zabbix-server-pgsql");
         let line = format!("cd \"$0\" && zcat {files} | psql -Xq -vON_ERROR_STOP=1");
-        shell.args(["-o", "pipefail", "-c", &line, &folder]);
+        shell.args(["-o", "pipefail", "-c", &line, &directory]);
         transcript(shell, port)
     };
     load("schema.sql.gz images.sql.gz data.sql.gz", postgres.port());
     load("schema.sql.gz images.sql.gz data.sql.gz timescaledb.sql.gz", node.sql_port());
-    let (ours, theirs) = (Sql::connect_to(node.sql_port(), "app").await, Sql::connect_to(postgres.port(), "app").await);
+    let (ours, theirs) =
+        (SqlClient::connect_to(node.sql_port(), "app").await, SqlClient::connect_to(postgres.port(), "app").await);
     assert_eq!(ours.one("SELECT count(*) FROM timescaledb_information.hypertables").await, "7");
     for query in [
         "SELECT count(*), md5(string_agg(image, '' ORDER BY imageid)) FROM images",

@@ -2,9 +2,9 @@
 
 use std::process::{Child, Command};
 
-use crate::common::{Node, Port, Postgres, Sql, run, unprivileged};
+use crate::common::{PostgresServer, ReservedPort, ServerNode, SqlClient, run, unprivileged};
 
-const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/binary/clients");
+const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/binary/clients");
 
 /// The output of a program that must succeed.
 #[track_caller]
@@ -26,7 +26,7 @@ fn tool(name: &str, port: u16, arguments: &[&str]) -> String {
 #[tokio::test]
 #[ignore = "second suite: needs psql"]
 async fn pgbench_fills_its_tables_and_keeps_its_balance() {
-    let node = Node::start();
+    let node = ServerNode::start();
     tool("pgbench", node.sql_port(), &["--initialize", "--foreign-keys", "--quiet"]);
     for protocol in ["simple", "extended", "prepared"] {
         let report = tool("pgbench", node.sql_port(), &["--client=2", "--transactions=5", "--protocol", protocol]);
@@ -39,10 +39,10 @@ async fn pgbench_fills_its_tables_and_keeps_its_balance() {
 #[tokio::test]
 #[ignore = "second suite: needs psql"]
 async fn a_dump_is_read_back() {
-    let (source, target, folder) = (Node::start(), Node::start(), tempfile::tempdir().unwrap());
-    let (old, new, path) = (source.connect().await, target.connect().await, folder.path().to_str().unwrap());
+    let (source, target, directory) = (ServerNode::start(), ServerNode::start(), tempfile::tempdir().unwrap());
+    let (old, new, path) = (source.connect().await, target.connect().await, directory.path().to_str().unwrap());
     tokio::join!(old.run("CREATE ROLE reader"), new.run("CREATE ROLE reader"));
-    tool("psql", source.sql_port(), &["-X", "-vON_ERROR_STOP=1", "-f", &format!("{FOLDER}/dumped.sql")]);
+    tool("psql", source.sql_port(), &["-X", "-vON_ERROR_STOP=1", "-f", &format!("{DIRECTORY}/dumped.sql")]);
     tool("pg_dump", source.sql_port(), &["--format=directory", "--jobs=2", "--file", path]);
     tool("pg_restore", target.sql_port(), &["--dbname=meridian", "--jobs=8", path]);
     for view in ["dimensions", "compression_settings"] {
@@ -61,7 +61,7 @@ async fn a_dump_is_read_back() {
     assert_eq!(new.rows("SELECT max FROM daily ORDER BY day").await, ["2.50", "-"]);
     assert_eq!(new.one("INSERT INTO app.sites (name) VALUES ('new') RETURNING id > 2").await, "t");
     // Lines with a backslash hold a random key.
-    let schema = |node: &Node| -> String {
+    let schema = |node: &ServerNode| -> String {
         let dump = tool("pg_dump", node.sql_port(), &["--schema-only"]);
         dump.split_inclusive('\n').filter(|line| !line.starts_with('\\')).collect()
     };
@@ -93,50 +93,50 @@ async fn a_dump_is_read_back() {
 #[tokio::test]
 #[ignore = "second suite: needs psql"]
 async fn databases_are_created_listed_dumped_and_dropped() {
-    let (source, target, file) = (Node::start(), Node::start(), tempfile::NamedTempFile::new().unwrap());
+    let (source, target, file) = (ServerNode::start(), ServerNode::start(), tempfile::NamedTempFile::new().unwrap());
     let (old, new, path) = (source.sql_port(), target.sql_port(), file.path().to_str().unwrap());
     tool("createuser", old, &["reader"]);
     tool("createdb", old, &["--owner=reader", "shop", "for sale"]);
-    tool("psql", old, &["-X", "-vON_ERROR_STOP=1", "-dshop", "-f", &format!("{FOLDER}/dumped.sql")]);
-    let shop = Sql::connect_to(old, "shop").await;
+    tool("psql", old, &["-X", "-vON_ERROR_STOP=1", "-dshop", "-f", &format!("{DIRECTORY}/dumped.sql")]);
+    let shop = SqlClient::connect_to(old, "shop").await;
     shop.run("CREATE EXTENSION pgcrypto; CREATE MATERIALIZED VIEW counted AS SELECT count(*) FROM readings").await;
     shop.run("CREATE UNIQUE INDEX ON counted (count)").await;
     shop.run("ALTER DATABASE shop SET app.x = 'kept'; REVOKE TEMP ON DATABASE shop FROM PUBLIC").await;
     let state = "SELECT count(*), (TABLE counted), current_setting('app.x'), (SELECT count(*) FROM pg_extension),
         (SELECT count(*) FROM timescaledb_information.hypertables) FROM readings";
-    let expected = Sql::connect_to(old, "shop").await.one(state).await;
+    let expected = SqlClient::connect_to(old, "shop").await.one(state).await;
     let list = |port| tool("psql", port, &["-XAt", "-c", "\\l"]);
     assert!(list(old).contains("shop|reader|UTF8|C|"), "{}", list(old));
     assert!(tool("psql", old, &["-XAt", "-c", "\\l+"]).contains("for sale"));
 
     tool("pg_dumpall", old, &["--file", path]);
     tool("psql", new, &["-X", "-f", path]);
-    assert_eq!((list(new), Sql::connect_to(new, "shop").await.one(state).await), (list(old), expected.clone()));
+    assert_eq!((list(new), SqlClient::connect_to(new, "shop").await.one(state).await), (list(old), expected.clone()));
     tool("dropdb", new, &["--force", "shop"]);
     assert!(!list(new).contains("shop"));
     tool("pg_dump", old, &["--create", "--file", path, "shop"]);
     tool("psql", new, &["-X", "-vON_ERROR_STOP=1", "-f", path]);
-    assert_eq!((list(new), Sql::connect_to(new, "shop").await.one(state).await), (list(old), expected));
+    assert_eq!((list(new), SqlClient::connect_to(new, "shop").await.one(state).await), (list(old), expected));
 }
 
 #[test]
 #[ignore = "second suite: needs Node.js"]
 fn node_postgres_reads_and_writes() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let mut command = Command::new("node");
     command.env("NODE_PATH", concat!(env!("CARGO_MANIFEST_DIR"), "/../target/node/node_modules"));
-    command.args([format!("{FOLDER}/node_test.js"), node.sql_port().to_string()]);
+    command.args([format!("{DIRECTORY}/node_test.js"), node.sql_port().to_string()]);
     assert_eq!(printed(command), "ok\n");
 }
 
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL and Java"]
 async fn jdbc_sees_what_it_sees_in_postgresql() {
-    let (node, postgres) = (Node::start(), Postgres::start());
+    let (node, postgres) = (ServerNode::start(), PostgresServer::start());
     postgres.connect().await.run("CREATE DATABASE meridian").await;
     let [ours, theirs] = [node.sql_port(), postgres.port()].map(|port| {
         let mut java = Command::new("java");
-        java.args(["-cp", "/usr/share/java/postgresql.jar", &format!("{FOLDER}/Jdbc.java"), &port.to_string()]);
+        java.args(["-cp", "/usr/share/java/postgresql.jar", &format!("{DIRECTORY}/Jdbc.java"), &port.to_string()]);
         printed(java)
     });
     assert!(ours == theirs, "{ours}\nPostgreSQL:\n{theirs}");
@@ -153,7 +153,7 @@ impl Drop for Pooler {
 #[tokio::test]
 #[ignore = "second suite: needs PgBouncer"]
 async fn pgbouncer_shares_one_session_among_clients() {
-    let (node, port, file) = (Node::start(), Port::take(), tempfile::NamedTempFile::new().unwrap());
+    let (node, port, file) = (ServerNode::start(), ReservedPort::take(), tempfile::NamedTempFile::new().unwrap());
     let settings = format!(
         "[databases]\nmeridian = host=127.0.0.1 port={} user=meridian\n[pgbouncer]\nlisten_addr = 127.0.0.1\n\
          listen_port = {}\nunix_socket_dir =\nauth_type = any\npool_mode = transaction\ndefault_pool_size = 1\n\
@@ -164,7 +164,7 @@ async fn pgbouncer_shares_one_session_among_clients() {
     std::fs::write(&file, settings).unwrap();
     std::fs::set_permissions(&file, std::os::unix::fs::PermissionsExt::from_mode(0o644)).unwrap();
     let _pooler = Pooler(unprivileged("/usr/sbin/pgbouncer", &std::env::temp_dir()).arg(file.path()).spawn().unwrap());
-    let (one, other) = (Sql::connect(port.number()).await, Sql::connect(port.number()).await);
+    let (one, other) = (SqlClient::connect(port.number()).await, SqlClient::connect(port.number()).await);
     one.run("CREATE TABLE t (a int); SET TIME ZONE 'Asia/Tokyo'; SELECT pg_advisory_lock(1)").await;
     one.run("BEGIN; INSERT INTO t VALUES (1)").await;
     let (count, ()) = tokio::join!(other.one("SELECT count(*) FROM t"), one.run("COMMIT"));
@@ -175,7 +175,7 @@ async fn pgbouncer_shares_one_session_among_clients() {
 
 #[tokio::test]
 async fn grafanas_builder_and_panels_are_answered() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE EXTENSION IF NOT EXISTS timescaledb; CREATE TABLE cpu (time timestamptz, idle float8)").await;
     sql.run("SELECT create_hypertable('cpu', 'time')").await;

@@ -2,12 +2,12 @@
 
 use std::process::Command;
 
-use super::{Node, NodeSpec, Output, binary, run};
+use super::{NodeSpec, ProgramOutput, ServerNode, binary, run};
 
 /// An authority in a directory of its own.
-pub struct Certs(tempfile::TempDir);
+pub struct TestCerts(tempfile::TempDir);
 
-impl Certs {
+impl TestCerts {
     /// Runs `meridian cert` with these words in a new directory.
     pub fn new(words: &str) -> Self {
         let certs = Self(tempfile::tempdir().expect("a folder"));
@@ -16,9 +16,9 @@ impl Certs {
     }
 
     /// A ready node `n1` with both roles, and its certificates.
-    pub fn with_node(flags: &[&str]) -> (Self, Node) {
+    pub fn with_node(flags: &[&str]) -> (Self, ServerNode) {
         let certs = Self::new("setup --node n1=127.0.0.1");
-        let node = Node::start_with(&[&["--certs", &certs.path("n1")], flags].concat());
+        let node = ServerNode::start_with(&[&["--certs", &certs.path("n1")], flags].concat());
         (certs, node)
     }
 
@@ -29,7 +29,7 @@ impl Certs {
     }
 
     /// Runs `meridian` beside the directory `certs`.
-    pub fn meridian(&self, words: &str) -> Output {
+    pub fn meridian(&self, words: &str) -> ProgramOutput {
         let mut command = binary();
         command.current_dir(self.0.path()).args(words.split(' '));
         run(command)
@@ -54,19 +54,19 @@ impl Certs {
     }
 
     /// A node with the certificate of its name, not yet started.
-    pub fn node(&self, role: &'static str, name: &str, join: Option<&Node>) -> Node {
-        Node::new(NodeSpec {
+    pub fn node(&self, role: &'static str, name: &str, join: Option<&ServerNode>) -> ServerNode {
+        ServerNode::new(NodeSpec {
             role,
             name: name.to_owned(),
-            folder: self.0.path().join(name),
-            join: join.map(Node::cluster_address).into_iter().collect(),
+            directory: self.0.path().join(name),
+            join: join.map(ServerNode::cluster_address).into_iter().collect(),
             flags: vec!["--shards=1".to_owned(), format!("--certs={}", self.path(name))],
         })
     }
 }
 
 /// Runs a statement by psql with libpq's `options`; as `meridian` unless they name a user.
-pub fn log_in(node: &Node, options: &str, statement: &str) -> Output {
+pub fn log_in(node: &ServerNode, options: &str, statement: &str) -> ProgramOutput {
     let mut psql = Command::new("psql");
     psql.arg(format!("host=127.0.0.1 port={} user=meridian dbname=meridian {options}", node.sql_port()));
     psql.args(["-XAtwq", "-c", statement]);
@@ -74,6 +74,6 @@ pub fn log_in(node: &Node, options: &str, statement: &str) -> Output {
 }
 
 #[track_caller]
-pub fn assert_refused(output: &Output, message: &str) {
+pub fn assert_rejected(output: &ProgramOutput, message: &str) {
     assert!(output.code != Some(0) && output.stderr.contains(message), "not \"{message}\": {output:?}");
 }

@@ -4,25 +4,25 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 
-use super::node::{Node, NodeSpec};
-use super::{PATIENCE, SmallDisk, Sql, meridian};
+use super::node::{NodeSpec, ServerNode};
+use super::{PATIENCE, SmallDisk, SqlClient, meridian};
 
-pub struct Cluster {
-    pub access: Vec<Node>,
-    pub data: Vec<Node>,
+pub struct ServerCluster {
+    pub access: Vec<ServerNode>,
+    pub data: Vec<ServerNode>,
     // Last: the nodes must end before their directories are removed.
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
 }
 
-impl Cluster {
+impl ServerCluster {
     /// All nodes ready.
     pub fn start(access_count: usize, data_count: usize) -> Self {
         Self::start_with(access_count, data_count, &[])
     }
 
     pub fn start_with(access_count: usize, data_count: usize, flags: &[&str]) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
-        let mut cluster = Self { access: Vec::new(), data: Vec::new(), folder };
+        let directory = tempfile::tempdir().expect("a folder");
+        let mut cluster = Self { access: Vec::new(), data: Vec::new(), directory };
         for number in 1..=access_count {
             cluster.add_access(&format!("an{number}"), flags);
             if number == 1 {
@@ -39,16 +39,16 @@ impl Cluster {
 
     /// Starts an access node; the first one waits for `cluster init`.
     pub fn add_access(&mut self, name: &str, flags: &[&str]) {
-        let join = self.access.first().map(Node::cluster_address).into_iter().collect();
-        let mut node = Node::new(self.spec("access", name, join, flags));
+        let join = self.access.first().map(ServerNode::cluster_address).into_iter().collect();
+        let mut node = ServerNode::new(self.spec("access", name, join, flags));
         node.run();
         self.access.push(node);
     }
 
     /// A cluster of one access node and one data node, the access node's directory on a disk of its own.
     pub fn start_first_on(disk: &SmallDisk) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
-        let mut cluster = Self { access: Vec::new(), data: Vec::new(), folder };
+        let directory = tempfile::tempdir().expect("a folder");
+        let mut cluster = Self { access: Vec::new(), data: Vec::new(), directory };
         cluster.add_access_on(disk, "an1");
         let created = meridian(&["cluster", "init", "--cluster", &cluster.access[0].cluster_address()]);
         assert_eq!(created.code, Some(0), "{created:?}");
@@ -59,16 +59,18 @@ impl Cluster {
 
     /// An access node whose directory is on a disk of its own.
     pub fn add_access_on(&mut self, disk: &SmallDisk, name: &str) {
-        let join = self.access.first().map(Node::cluster_address).into_iter().collect();
-        let mut node = Node::new(NodeSpec { folder: disk.path().join(name), ..self.spec("access", name, join, &[]) });
+        let join = self.access.first().map(ServerNode::cluster_address).into_iter().collect();
+        let mut node =
+            ServerNode::new(NodeSpec { directory: disk.path().join(name), ..self.spec("access", name, join, &[]) });
         node.run_command(disk.command(&node.command()));
         self.access.push(node);
     }
 
     /// A data node whose directory is on a disk of its own.
     pub fn add_data_on(&mut self, disk: &SmallDisk, name: &str, flags: &[&str]) {
-        let join = self.access.iter().map(Node::cluster_address).collect();
-        let mut node = Node::new(NodeSpec { folder: disk.path().join(name), ..self.spec("data", name, join, flags) });
+        let join = self.access.iter().map(ServerNode::cluster_address).collect();
+        let mut node =
+            ServerNode::new(NodeSpec { directory: disk.path().join(name), ..self.spec("data", name, join, flags) });
         node.run_command(disk.command(&node.command()));
         self.data.push(node);
     }
@@ -79,25 +81,25 @@ impl Cluster {
     }
 
     pub fn add_data_with_shards(&mut self, name: &str, shards: u16, flags: &[&str]) {
-        let join = self.access.iter().map(Node::cluster_address).collect();
+        let join = self.access.iter().map(ServerNode::cluster_address).collect();
         let (mut flags, shards) = (flags.to_vec(), shards.to_string());
         flags.extend(["--shards", &shards]);
-        let mut node = Node::new(self.spec("data", name, join, &flags));
+        let mut node = ServerNode::new(self.spec("data", name, join, &flags));
         node.run();
         self.data.push(node);
     }
 
     fn spec(&self, role: &'static str, name: &str, join: Vec<String>, flags: &[&str]) -> NodeSpec {
         let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
-        NodeSpec { role, name: name.to_owned(), folder: self.folder.path().join(name), join, flags }
+        NodeSpec { role, name: name.to_owned(), directory: self.directory.path().join(name), join, flags }
     }
 
-    pub fn nodes(&mut self) -> impl Iterator<Item = &mut Node> {
+    pub fn nodes(&mut self) -> impl Iterator<Item = &mut ServerNode> {
         self.access.iter_mut().chain(&mut self.data)
     }
 
     pub fn wait_ready(&mut self) {
-        self.nodes().for_each(Node::wait_ready);
+        self.nodes().for_each(ServerNode::wait_ready);
     }
 
     /// Access nodes vote once they have caught up, which may be after they are ready.
@@ -118,29 +120,29 @@ impl Cluster {
     /// `kill -9` for all, at once as far as one process can.
     pub fn kill_all(&mut self) {
         self.nodes().for_each(|node| node.signal(Signal::SIGKILL));
-        self.nodes().for_each(Node::kill);
+        self.nodes().for_each(ServerNode::kill);
     }
 
     pub fn run_all(&mut self) {
-        self.nodes().for_each(Node::run);
+        self.nodes().for_each(ServerNode::run);
         self.wait_ready();
     }
 
     /// `cluster status` with these flags, asked of any access node.
-    pub fn status(&self, flags: &[&str]) -> super::Output {
-        let addresses: Vec<String> = self.access.iter().map(Node::cluster_address).collect();
+    pub fn status(&self, flags: &[&str]) -> super::ProgramOutput {
+        let addresses: Vec<String> = self.access.iter().map(ServerNode::cluster_address).collect();
         meridian(&[&["cluster", "status", "--cluster", &addresses.join(",")], flags].concat())
     }
 
     /// Position among the access nodes of the meta group's leader.
     pub fn leader(&self) -> usize {
-        let addresses: Vec<String> = self.access.iter().map(Node::cluster_address).collect();
+        let addresses: Vec<String> = self.access.iter().map(ServerNode::cluster_address).collect();
         let status = self.status(&["--json"]).json();
         let leader = status["leader_address"].as_str().expect("a leader");
         addresses.iter().position(|address| address == leader).expect("an access node of ours")
     }
 
-    pub async fn connect(&self) -> Sql {
+    pub async fn connect(&self) -> SqlClient {
         self.access[0].connect().await
     }
 

@@ -10,13 +10,13 @@ use nix::unistd::Pid;
 
 /// A program's output and exit code.
 #[derive(Debug)]
-pub struct Output {
+pub struct ProgramOutput {
     pub code: Option<i32>,
     pub stdout: String,
     pub stderr: String,
 }
 
-impl Output {
+impl ProgramOutput {
     /// The only line on stderr.
     #[track_caller]
     pub fn error_line(&self) -> &str {
@@ -48,7 +48,7 @@ pub fn binary() -> Command {
 
 /// Runs `meridian` with these arguments.
 #[track_caller]
-pub fn meridian(arguments: &[&str]) -> Output {
+pub fn meridian(arguments: &[&str]) -> ProgramOutput {
     let mut command = binary();
     command.args(arguments);
     run(command)
@@ -56,7 +56,7 @@ pub fn meridian(arguments: &[&str]) -> Output {
 
 /// Runs a program to its end; one that does not end in time is killed and fails the test.
 #[track_caller]
-pub fn run(mut command: Command) -> Output {
+pub fn run(mut command: Command) -> ProgramOutput {
     let program = command.get_program().to_string_lossy().into_owned();
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     let child = command.spawn().unwrap_or_else(|error| panic!("could not run {program}: {error}"));
@@ -74,7 +74,7 @@ pub fn run(mut command: Command) -> Output {
     let output = child.wait_with_output().expect("its output");
     drop(sender);
     watch.join().expect("the watch");
-    Output {
+    ProgramOutput {
         code: output.status.code(),
         stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
         stderr: String::from_utf8_lossy(&output.stderr).into_owned(),

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Directories that hold other people's files. Hidden directories are left out too.
-const FOREIGN_FOLDERS: [&str; 2] = ["target", "node_modules"];
+const FOREIGN_DIRECTORIES: [&str; 2] = ["target", "node_modules"];
 
 pub fn repository() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the folder above the package")
@@ -12,15 +12,15 @@ pub fn repository() -> &'static Path {
 
 /// The paths of all Markdown files, relative to the repository, in order.
 pub fn documents() -> Vec<PathBuf> {
-    let (mut found, mut folders) = (Vec::new(), vec![PathBuf::new()]);
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(repository().join(&folder)).expect("a folder").map(Result::unwrap) {
+    let (mut found, mut directories) = (Vec::new(), vec![PathBuf::new()]);
+    while let Some(directory) = directories.pop() {
+        for entry in fs::read_dir(repository().join(&directory)).expect("a folder").map(Result::unwrap) {
             let name = entry.file_name().display().to_string();
-            let is_foreign = name.starts_with('.') || FOREIGN_FOLDERS.contains(&name.as_str());
+            let is_foreign = name.starts_with('.') || FOREIGN_DIRECTORIES.contains(&name.as_str());
             if name.ends_with(".md") {
-                found.push(folder.join(name));
+                found.push(directory.join(name));
             } else if entry.file_type().expect("a type").is_dir() && !is_foreign {
-                folders.push(folder.join(name));
+                directories.push(directory.join(name));
             }
         }
     }

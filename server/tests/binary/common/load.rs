@@ -8,30 +8,30 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use super::sql::{Sql, sqlstate_of};
+use super::sql::{SqlClient, sqlstate_of};
 
 pub const ROWS_PER_STATEMENT: u64 = 40;
 /// The SQLSTATE classes that say that surely nothing was applied.
 const SURELY_NOT: &[&str] = &["40001", "53", "57P0"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum LoadOutcome {
     Acknowledged,
-    Refused,
+    Rejected,
     Unknown,
 }
 
-/// Writes from its creation until [`Loader::stop`], over connections that it opens anew as often as needed.
-pub struct Loader {
+/// Writes from its creation until [`BackgroundLoad::stop`], over connections that it opens anew as often as needed.
+pub struct BackgroundLoad {
     stop: Arc<AtomicBool>,
     acknowledged: Arc<AtomicU64>,
-    tasks: Vec<tokio::task::JoinHandle<Vec<(u64, Outcome, String)>>>,
+    tasks: Vec<tokio::task::JoinHandle<Vec<(u64, LoadOutcome, String)>>>,
 }
 
-impl Loader {
+impl BackgroundLoad {
     /// Creates the table `load` and starts writers; writer n connects to the n-th of `ports`, round and round.
     pub async fn start(ports: &[u16], writers: usize) -> Self {
-        let sql = Sql::connect(ports[0]).await;
+        let sql = SqlClient::connect(ports[0]).await;
         sql.run("CREATE TABLE load (time timestamptz NOT NULL, device text NOT NULL, statement bigint, row bigint)")
             .await;
         sql.run("SELECT create_hypertable('load', 'time', 'device', 4)").await;
@@ -62,7 +62,7 @@ impl Loader {
     }
 
     /// Every statement that was sent, with how it ended.
-    pub async fn stop(self) -> Vec<(u64, Outcome, String)> {
+    pub async fn stop(self) -> Vec<(u64, LoadOutcome, String)> {
         self.stop.store(true, Ordering::Relaxed);
         let mut all = Vec::new();
         for task in self.tasks {
@@ -80,13 +80,13 @@ struct Writer {
 }
 
 impl Writer {
-    async fn run(self) -> Vec<(u64, Outcome, String)> {
+    async fn run(self) -> Vec<(u64, LoadOutcome, String)> {
         let mut outcomes = Vec::new();
         let mut attempt = self.number as usize;
         while !self.stop.load(Ordering::Relaxed) {
             let port = self.ports[attempt % self.ports.len()];
             attempt += 1;
-            let Ok(sql) = Sql::try_connect(port).await else {
+            let Ok(sql) = SqlClient::try_connect(port).await else {
                 tokio::time::sleep(Duration::from_millis(20)).await;
                 continue;
             };
@@ -103,7 +103,7 @@ impl Writer {
     }
 
     /// One statement; also whether the connection is gone.
-    async fn write(&self, sql: &Sql, statement: u64) -> (Outcome, String, bool) {
+    async fn write(&self, sql: &SqlClient, statement: u64) -> (LoadOutcome, String, bool) {
         // INSERT and COPY in turn; every third one is a single row group of one chunk.
         let spread = if statement.is_multiple_of(3) { 1 } else { 4 };
         let rows = (0..ROWS_PER_STATEMENT).map(|row| {
@@ -122,14 +122,14 @@ impl Writer {
         match result {
             Ok(()) => {
                 self.acknowledged.fetch_add(1, Ordering::Relaxed);
-                (Outcome::Acknowledged, String::new(), false)
+                (LoadOutcome::Acknowledged, String::new(), false)
             }
             Err(error) => {
                 let state = sqlstate_of(&error);
                 let surely_not = SURELY_NOT.iter().any(|class| state.starts_with(class));
                 // A server that ends a connection says so by 57P01 and closes it.
                 let broken = sql.client.is_closed() || state.is_empty();
-                (if surely_not { Outcome::Refused } else { Outcome::Unknown }, state, broken)
+                (if surely_not { LoadOutcome::Rejected } else { LoadOutcome::Unknown }, state, broken)
             }
         }
     }
@@ -137,7 +137,7 @@ impl Writer {
 
 /// Every acknowledged statement is there, once and whole; a rejected one is not; an unknown one is whole or not there.
 #[track_caller]
-pub fn check_rows(sql: &Sql, outcomes: &[(u64, Outcome, String)]) -> impl Future<Output = ()> {
+pub fn check_rows(sql: &SqlClient, outcomes: &[(u64, LoadOutcome, String)]) -> impl Future<Output = ()> {
     let place = std::panic::Location::caller();
     async move {
         let mut found: BTreeMap<u64, (u64, u64)> = BTreeMap::new();
@@ -150,9 +150,9 @@ pub fn check_rows(sql: &Sql, outcomes: &[(u64, Outcome, String)]) -> impl Future
         for (statement, outcome, reason) in outcomes {
             let there = found.remove(statement);
             let right = match outcome {
-                Outcome::Acknowledged => there == Some(whole),
-                Outcome::Refused => there.is_none(),
-                Outcome::Unknown => there.is_none_or(|there| there == whole),
+                LoadOutcome::Acknowledged => there == Some(whole),
+                LoadOutcome::Rejected => there.is_none(),
+                LoadOutcome::Unknown => there.is_none_or(|there| there == whole),
             };
             assert!(right, "{place}: statement {statement} ended {outcome:?} ({reason}), found {there:?} of {whole:?}");
         }

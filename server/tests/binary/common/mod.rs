@@ -13,24 +13,24 @@ mod raw_client;
 mod s3;
 mod small_disk;
 mod sql;
-mod twins;
+mod session_pair;
 mod script;
 
-pub use certs::{Certs, assert_refused, log_in};
-pub use cluster::Cluster;
-pub use command::{Output, binary, meridian, run, signal_at_end, signal_child};
+pub use certs::{TestCerts, assert_rejected, log_in};
+pub use cluster::ServerCluster;
+pub use command::{ProgramOutput, binary, meridian, run, signal_at_end, signal_child};
 pub use documents::{assert_generated, documents, read_document, repository};
-pub use load::{Loader, Outcome, check_rows};
-pub use node::{Node, NodeSpec, changes, snapshot};
-pub use ports::Port;
-pub use postgres::{Postgres, postgres_program, unprivileged};
-pub use proxy::Proxy;
-pub use raw_client::{RawClient, Unread};
+pub use load::{BackgroundLoad, LoadOutcome, check_rows};
+pub use node::{NodeSpec, ServerNode, changes, snapshot};
+pub use ports::ReservedPort;
+pub use postgres::{PostgresServer, postgres_program, unprivileged};
+pub use proxy::TcpProxy;
+pub use raw_client::{RawClient, StalledReader};
 pub use s3::{HttpFault, HttpRequest, S3Server};
-pub use script::{Judge, WriteMode, record_script, run_script, run_writes_together};
+pub use script::{AnswerOracle, WriteMode, record_script, run_script, run_writes_together};
+pub use session_pair::{SessionPair, SqlAnswer, answer};
 pub use small_disk::SmallDisk;
-pub use sql::{Sql, error_of, sqlstate_of};
-pub use twins::{Answer, Twins, answer};
+pub use sql::{SqlClient, error_of, sqlstate_of};
 
 use std::time::{Duration, Instant};
 

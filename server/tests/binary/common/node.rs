@@ -11,9 +11,9 @@ use nix::sys::signal::Signal;
 
 use super::command::binary;
 use super::command::{signal_at_end, signal_child};
-use super::ports::Port;
-use super::sql::Sql;
-use super::{Output, PATIENCE};
+use super::ports::ReservedPort;
+use super::sql::SqlClient;
+use super::{PATIENCE, ProgramOutput};
 
 /// The start options of a node.
 #[derive(Clone, Debug)]
@@ -21,39 +21,39 @@ pub struct NodeSpec {
     pub role: &'static str,
     /// Empty for the names that a node gives itself.
     pub name: String,
-    pub folder: PathBuf,
+    pub directory: PathBuf,
     pub join: Vec<String>,
     /// Further flags, such as `--set data.memtable=1MiB`.
     pub flags: Vec<String>,
 }
 
-pub struct Node {
+pub struct ServerNode {
     spec: NodeSpec,
-    ports: [Port; 4],
+    ports: [ReservedPort; 4],
     /// The first line of the latest start.
     announced: serde_json::Value,
     child: Option<Child>,
     log: PathBuf,
     /// Present when the node owns its directory.
-    _folder: Option<tempfile::TempDir>,
+    _directory: Option<tempfile::TempDir>,
 }
 
-impl Node {
+impl ServerNode {
     /// A single node with both roles in a directory of its own, ready.
     pub fn start() -> Self {
         Self::start_with(&[])
     }
 
     pub fn start_with(flags: &[&str]) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a folder");
         let mut node = Self::new(NodeSpec {
             role: "all",
             name: "n1".to_owned(),
-            folder: folder.path().join("data"),
+            directory: directory.path().join("data"),
             join: Vec::new(),
             flags: flags.iter().map(|flag| (*flag).to_owned()).collect(),
         });
-        node._folder = Some(folder);
+        node._directory = Some(directory);
         // Plans and memory budgets follow the number of shards, which would otherwise be the machine's.
         if !flags.iter().any(|flag| flag.contains("shards")) {
             node.spec.flags.extend(["--shards", "2"].map(String::from));
@@ -65,14 +65,14 @@ impl Node {
 
     /// Not yet started.
     pub fn new(spec: NodeSpec) -> Self {
-        let log = spec.folder.with_extension("log");
+        let log = spec.directory.with_extension("log");
         Self {
             spec,
-            ports: std::array::from_fn(|_| Port::take()),
+            ports: std::array::from_fn(|_| ReservedPort::take()),
             announced: serde_json::Value::Null,
             child: None,
             log,
-            _folder: None,
+            _directory: None,
         }
     }
 
@@ -80,8 +80,8 @@ impl Node {
         &mut self.spec
     }
 
-    pub fn folder(&self) -> &Path {
-        &self.spec.folder
+    pub fn directory(&self) -> &Path {
+        &self.spec.directory
     }
 
     pub fn name(&self) -> &str {
@@ -118,7 +118,7 @@ impl Node {
         if !self.spec.name.is_empty() {
             command.args(["--name", &self.spec.name]);
         }
-        command.arg("--data-dir").arg(&self.spec.folder);
+        command.arg("--data-dir").arg(&self.spec.directory);
         command.args(["--sql-listen", &sql.address(), "--cluster-listen", &cluster.address()]);
         command.args(["--admin-listen", &admin.address(), "--log-filter", "info"]);
         command.args(["--grpc-listen", &grpc.address()]);
@@ -161,7 +161,7 @@ impl Node {
 
     /// Runs a start that is expected to fail by itself.
     #[track_caller]
-    pub fn run_to_failure(&self) -> Output {
+    pub fn run_to_failure(&self) -> ProgramOutput {
         super::run(self.command())
     }
 
@@ -192,8 +192,8 @@ impl Node {
         Ok((status, body.to_owned()))
     }
 
-    pub async fn connect(&self) -> Sql {
-        Sql::connect(self.sql_port()).await
+    pub async fn connect(&self) -> SqlClient {
+        SqlClient::connect(self.sql_port()).await
     }
 
     pub fn is_running(&mut self) -> bool {
@@ -271,14 +271,14 @@ impl Node {
 }
 
 /// Names and contents of all files of a directory but the locks, which name the process that looked last.
-pub fn snapshot(folder: &Path) -> Vec<(PathBuf, Vec<u8>)> {
+pub fn snapshot(directory: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let mut files = Vec::new();
-    let mut folders = vec![folder.to_owned()];
-    while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(folder).expect("a folder") {
+    let mut directories = vec![directory.to_owned()];
+    while let Some(directory) = directories.pop() {
+        for entry in std::fs::read_dir(directory).expect("a folder") {
             let path = entry.expect("an entry").path();
             if path.is_dir() {
-                folders.push(path);
+                directories.push(path);
             } else if path.file_name().is_none_or(|name| name != "lock") {
                 files.push((path.clone(), std::fs::read(&path).expect("a file")));
             }
@@ -298,7 +298,7 @@ pub fn changes(before: &[(PathBuf, Vec<u8>)], after: &[(PathBuf, Vec<u8>)]) -> V
     paths
 }
 
-impl Drop for Node {
+impl Drop for ServerNode {
     fn drop(&mut self) {
         self.kill();
         if std::thread::panicking() {

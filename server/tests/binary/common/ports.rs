@@ -14,12 +14,12 @@ const FIRST: u16 = 15_000;
 const COUNT: u16 = 15_000;
 
 /// A loopback port that no other test uses.
-pub struct Port {
+pub struct ReservedPort {
     number: u16,
     _lock: UnixListener,
 }
 
-impl Port {
+impl ReservedPort {
     pub fn take() -> Self {
         // A port is not reused soon: the peers of an ended node may still call it. Processes start apart.
         static TRIED: AtomicU32 = AtomicU32::new(0);

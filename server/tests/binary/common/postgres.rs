@@ -9,39 +9,39 @@ use nix::sys::signal::Signal;
 use nix::unistd::geteuid;
 
 use super::command::{signal_at_end, signal_child};
-use super::ports::Port;
-use super::sql::Sql;
+use super::ports::ReservedPort;
+use super::sql::SqlClient;
 
 /// PostgreSQL refuses to run as root; `nobody` owns its files then.
 const NOBODY: u32 = 65_534;
 
-pub struct Postgres {
-    port: Port,
+pub struct PostgresServer {
+    port: ReservedPort,
     child: Child,
     /// Removed last.
-    _folder: tempfile::TempDir,
+    _directory: tempfile::TempDir,
 }
 
-impl Postgres {
+impl PostgresServer {
     /// Starts a server with a superuser `meridian`, strings ordered by their bytes.
     pub fn start() -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a folder");
         if geteuid().is_root() {
-            chown(folder.path(), Some(NOBODY), Some(NOBODY)).expect("root may give files away");
+            chown(directory.path(), Some(NOBODY), Some(NOBODY)).expect("root may give files away");
         }
-        let data = folder.path().join("data");
-        let mut initdb = program("initdb", folder.path());
+        let data = directory.path().join("data");
+        let mut initdb = program("initdb", directory.path());
         initdb.args(["--username=meridian", "--auth=trust", "--locale=C", "--encoding=UTF8", "--no-sync", "--pgdata"]);
         initdb.arg(&data);
         let output = super::run(initdb);
         assert_eq!(output.code, Some(0), "initdb: {}", output.stderr);
-        let port = Port::take();
-        let mut server = program("postgres", folder.path());
-        server.arg("-D").arg(&data).arg("-k").arg(folder.path());
+        let port = ReservedPort::take();
+        let mut server = program("postgres", directory.path());
+        server.arg("-D").arg(&data).arg("-k").arg(directory.path());
         server.args(["-p", &port.number().to_string(), "-c", "listen_addresses=127.0.0.1", "-c", "fsync=off"]);
         signal_at_end(&mut server, Signal::SIGQUIT);
         let child = server.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("PostgreSQL 15 (.ci/setup)");
-        Self { port, child, _folder: folder }
+        Self { port, child, _directory: directory }
     }
 
     pub fn port(&self) -> u16 {
@@ -49,13 +49,13 @@ impl Postgres {
     }
 
     /// Connects to its database `postgres`, which every new server has.
-    pub async fn connect(&self) -> Sql {
-        Sql::connect_to(self.port.number(), "postgres").await
+    pub async fn connect(&self) -> SqlClient {
+        SqlClient::connect_to(self.port.number(), "postgres").await
     }
 }
 
-fn program(name: &str, folder: &Path) -> Command {
-    unprivileged(&postgres_program(name), folder)
+fn program(name: &str, directory: &Path) -> Command {
+    unprivileged(&postgres_program(name), directory)
 }
 
 /// The path of one of PostgreSQL's programs: in `TEST_POSTGRES_BIN`, or where Debian has them.
@@ -65,16 +65,16 @@ pub fn postgres_program(name: &str) -> String {
 }
 
 /// A command for a program that refuses to run as root.
-pub fn unprivileged(path: &str, folder: &Path) -> Command {
+pub fn unprivileged(path: &str, directory: &Path) -> Command {
     let mut command = Command::new(path);
-    command.stdin(Stdio::null()).current_dir(folder).env_remove("PGDATA").env("TZ", "UTC");
+    command.stdin(Stdio::null()).current_dir(directory).env_remove("PGDATA").env("TZ", "UTC");
     if geteuid().is_root() {
         command.uid(NOBODY).gid(NOBODY);
     }
     command
 }
 
-impl Drop for Postgres {
+impl Drop for PostgresServer {
     fn drop(&mut self) {
         signal_child(self.child.id(), Signal::SIGQUIT);
         let _ = self.child.wait();

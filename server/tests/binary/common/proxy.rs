@@ -8,19 +8,19 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use super::Port;
+use super::ReservedPort;
 
 /// Interval at which a held connection polls whether it may go on.
-const LOOK_AGAIN: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const BUFFER_BYTES: usize = 64 << 10;
 
-pub struct Proxy {
-    port: Port,
-    shared: Arc<Shared>,
+pub struct TcpProxy {
+    port: ReservedPort,
+    shared: Arc<TcpProxyState>,
 }
 
 #[derive(Default)]
-struct Shared {
+struct TcpProxyState {
     /// The target address. Until it is known, connections are closed.
     target: Mutex<Option<String>>,
     connections: Mutex<Vec<Arc<AtomicBool>>>,
@@ -31,12 +31,12 @@ struct Shared {
     bytes: AtomicUsize,
 }
 
-impl Proxy {
+impl TcpProxy {
     /// Listens at once, so that a node can advertise its address.
     pub fn start() -> Self {
-        let port = Port::take();
+        let port = ReservedPort::take();
         let listener = TcpListener::bind(port.address()).expect("a port of ours");
-        let shared = Arc::<Shared>::default();
+        let shared = Arc::<TcpProxyState>::default();
         let accepting = Arc::clone(&shared);
         std::thread::spawn(move || {
             for client in listener.incoming().flatten() {
@@ -82,7 +82,7 @@ impl Proxy {
     }
 }
 
-impl Shared {
+impl TcpProxyState {
     fn serve(self: &Arc<Self>, client: TcpStream) {
         let target = self.target.lock().unwrap().clone();
         let Some(server) = target.and_then(|target| TcpStream::connect(target).ok()) else { return };
@@ -112,7 +112,7 @@ fn pump(mut from: TcpStream, mut to: TcpStream, bytes: &AtomicUsize, is_held: im
         let count = from.read(&mut buffer).unwrap_or(0);
         bytes.fetch_add(count, Ordering::Release);
         while is_held() {
-            std::thread::sleep(LOOK_AGAIN);
+            std::thread::sleep(POLL_INTERVAL);
         }
         if count == 0 || to.write_all(&buffer[..count]).is_err() {
             break;

@@ -75,9 +75,9 @@ fn message(kind: Option<u8>, body: &[u8]) -> Vec<u8> {
 }
 
 /// A client that asks for rows and stops reading when the first ones come, as one behind a full pipe does.
-pub struct Unread(RawClient);
+pub struct StalledReader(RawClient);
 
-impl Unread {
+impl StalledReader {
     /// Returns when rows of the COPY are on their way.
     pub fn begin(port: u16, copy: &str) -> Self {
         let mut client = RawClient::connect(port);

@@ -8,19 +8,19 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 
-use super::{Port, signal_at_end, until};
+use super::{ReservedPort, signal_at_end, until};
 
 /// A server with the bucket `bucket`.
 pub struct S3Server {
     pub process: Child,
     pub proxy: HttpProxy,
-    pub folder: tempfile::TempDir,
-    port: Port,
+    pub directory: tempfile::TempDir,
+    port: ReservedPort,
 }
 
 /// Serves one request on each connection.
 pub struct HttpProxy {
-    port: Port,
+    port: ReservedPort,
     state: Arc<Mutex<ProxyState>>,
 }
 
@@ -59,16 +59,16 @@ impl S3Server {
     pub const SECRET: &str = "secret-of-the-test";
 
     pub async fn start() -> Self {
-        let (folder, port) = (tempfile::tempdir().unwrap(), Port::take());
-        let drive = folder.path().join("drive");
+        let (directory, port) = (tempfile::tempdir().unwrap(), ReservedPort::take());
+        let drive = directory.path().join("drive");
         std::fs::create_dir_all(drive.join("bucket")).unwrap();
         let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../target/s3/bin/minio"));
-        command.args(["server", "--quiet", "--address", &port.address()]).arg(drive).env("HOME", folder.path());
+        command.args(["server", "--quiet", "--address", &port.address()]).arg(drive).env("HOME", directory.path());
         command.envs([("MINIO_ROOT_USER", Self::KEY_ID), ("MINIO_ROOT_PASSWORD", Self::SECRET), ("MINIO_CI_CD", "1")]);
         command.envs(["MINIO_UPDATE", "MINIO_BROWSER", "MINIO_CALLHOME_ENABLE"].map(|name| (name, "off")));
         signal_at_end(command.stdout(Stdio::null()), Signal::SIGKILL);
         let process = command.spawn().expect("the S3 server of .ci/setup");
-        let server = Self { process, proxy: HttpProxy::start(port.address()), folder, port };
+        let server = Self { process, proxy: HttpProxy::start(port.address()), directory, port };
         let health = || exchange(&server.port.address(), "GET /minio/health/cluster HTTP/1.1\r\nhost: s3\r\n", &[]);
         until("the S3 server is ready", || health().is_ok_and(|answer| answer.starts_with(b"HTTP/1.1 200"))).await;
         server
@@ -87,7 +87,7 @@ impl S3Server {
 
     /// The flag that names a configuration file with this text.
     pub fn flag_of(&self, text: &str) -> String {
-        let (mut file, path) = tempfile::NamedTempFile::new_in(self.folder.path()).unwrap().keep().unwrap();
+        let (mut file, path) = tempfile::NamedTempFile::new_in(self.directory.path()).unwrap().keep().unwrap();
         file.write_all(text.as_bytes()).unwrap();
         format!("--config={}", path.display())
     }
@@ -101,7 +101,7 @@ impl Drop for S3Server {
 
 impl HttpProxy {
     fn start(server: String) -> Self {
-        let (port, state) = (Port::take(), Arc::<Mutex<ProxyState>>::default());
+        let (port, state) = (ReservedPort::take(), Arc::<Mutex<ProxyState>>::default());
         let (listener, weak) = (TcpListener::bind(port.address()).expect("a port of ours"), Arc::downgrade(&state));
         std::thread::spawn(move || {
             for client in listener.incoming().flatten() {

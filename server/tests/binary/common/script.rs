@@ -7,21 +7,21 @@
 use futures::future::try_join_all;
 use serde_json::json;
 
-use super::twins::{Answer, answer, compress_all};
-use super::{Sql, Twins, error_of, sqlstate_of};
+use super::session_pair::{SqlAnswer, answer, compress_all};
+use super::{SessionPair, SqlClient, error_of, sqlstate_of};
 
 /// The source of right answers, beside those that the file states.
 #[derive(Clone, Copy)]
-pub enum Judge<'a> {
-    Nobody(&'a Sql),
+pub enum AnswerOracle<'a> {
+    Nobody(&'a SqlClient),
     /// With `compresses`, the hypertable `m` is compressed after each transaction that wrote to it.
     Postgres {
-        twins: &'a Twins,
+        twins: &'a SessionPair,
         compresses: bool,
     },
     /// Like `Postgres`, with the answers that [`record_script`] got from it.
     Recorded {
-        ours: &'a Sql,
+        ours: &'a SqlClient,
         answers: &'a str,
         compresses: bool,
     },
@@ -36,11 +36,11 @@ struct Step {
 }
 
 /// The statements with a wrong answer, each after the number of its line.
-pub async fn run_script(judge: Judge<'_>, text: &str) -> Vec<String> {
+pub async fn run_script(judge: AnswerOracle<'_>, text: &str) -> Vec<String> {
     let (ours, answers, compresses) = match judge {
-        Judge::Nobody(ours) => (ours, "", false),
-        Judge::Postgres { twins, compresses } => (&twins.ours, "", compresses),
-        Judge::Recorded { ours, answers, compresses } => (ours, answers, compresses),
+        AnswerOracle::Nobody(ours) => (ours, "", false),
+        AnswerOracle::Postgres { twins, compresses } => (&twins.ours, "", compresses),
+        AnswerOracle::Recorded { ours, answers, compresses } => (ours, answers, compresses),
     };
     let mut recorded = answers.lines();
     let mut differences = Vec::new();
@@ -49,9 +49,9 @@ pub async fn run_script(judge: Judge<'_>, text: &str) -> Vec<String> {
         let sql = step.sql.as_str();
         let expected = match judge {
             _ if step.is_ours_alone => None,
-            Judge::Nobody(_) => None,
-            Judge::Postgres { twins, .. } => Some(step.record(&answer(&twins.theirs, sql).await)),
-            Judge::Recorded { .. } => Some(recorded.next().unwrap_or("no answer is recorded").to_owned()),
+            AnswerOracle::Nobody(_) => None,
+            AnswerOracle::Postgres { twins, .. } => Some(step.record(&answer(&twins.theirs, sql).await)),
+            AnswerOracle::Recorded { .. } => Some(recorded.next().unwrap_or("no answer is recorded").to_owned()),
         };
         let wrong = match expected {
             None => step.ask(ours).await,
@@ -63,8 +63,8 @@ pub async fn run_script(judge: Judge<'_>, text: &str) -> Vec<String> {
                     compress_all(ours).await;
                 }
                 let is_stated = match &actual {
-                    Answer::Done(_, rows) => step.accepts(Ok(rows)),
-                    Answer::Failed(sqlstate, _) => step.accepts(Err(sqlstate)),
+                    SqlAnswer::Done(_, rows) => step.accepts(Ok(rows)),
+                    SqlAnswer::Failed(sqlstate, _) => step.accepts(Err(sqlstate)),
                 };
                 let actual = step.record(&actual);
                 (actual != expected || !is_stated).then(|| format!("Meridian:   {actual}\n  PostgreSQL: {expected}"))
@@ -87,7 +87,7 @@ pub enum WriteMode {
 
 /// Runs a script with its consecutive writes in one transaction each. They must succeed or fail as recorded, and all
 /// other statements must give their recorded answers. Returns the differences.
-pub async fn run_writes_together(ours: &Sql, mode: WriteMode, text: &str, answers: &str) -> Vec<String> {
+pub async fn run_writes_together(ours: &SqlClient, mode: WriteMode, text: &str, answers: &str) -> Vec<String> {
     let mut recorded = answers.lines();
     let mut steps =
         steps(text).into_iter().map(|step| ((!step.is_ours_alone).then(|| recorded.next()).flatten(), step)).peekable();
@@ -116,7 +116,7 @@ pub async fn run_writes_together(ours: &Sql, mode: WriteMode, text: &str, answer
     differences
 }
 
-async fn send_together(ours: &Sql, mode: WriteMode, writes: &[String]) -> Result<(), tokio_postgres::Error> {
+async fn send_together(ours: &SqlClient, mode: WriteMode, writes: &[String]) -> Result<(), tokio_postgres::Error> {
     let client = &ours.client;
     let prepared = try_join_all(writes.iter().map(|write| client.prepare(write))).await?;
     if mode == WriteMode::Routine {
@@ -136,7 +136,7 @@ async fn send_together(ours: &Sql, mode: WriteMode, writes: &[String]) -> Result
 }
 
 /// PostgreSQL's answers to a script, one line for each statement.
-pub async fn record_script(postgres: &Sql, text: &str) -> String {
+pub async fn record_script(postgres: &SqlClient, text: &str) -> String {
     let mut answers = String::new();
     for step in steps(text).iter().filter(|step| !step.is_ours_alone) {
         answers += &(step.record(&answer(postgres, &step.sql).await) + "\n");
@@ -158,18 +158,20 @@ impl Step {
     }
 
     /// The start of the statement, by which a reader finds it, and its answer.
-    fn record(&self, answer: &Answer) -> String {
+    fn record(&self, answer: &SqlAnswer) -> String {
         let statement = self.sql.lines().next().unwrap_or_default();
         // JSON's escapes, unlike those of `Debug`, do not change with the compiler's version of Unicode.
         match answer {
-            Answer::Done(count, rows) => format!("{statement:.40} => {count} {}", json!(rows)),
-            Answer::Failed(sqlstate, None) => format!("{statement:.40} => error {sqlstate}"),
-            Answer::Failed(sqlstate, Some(detail)) => format!("{statement:.40} => error {sqlstate} {}", json!(detail)),
+            SqlAnswer::Done(count, rows) => format!("{statement:.40} => {count} {}", json!(rows)),
+            SqlAnswer::Failed(sqlstate, None) => format!("{statement:.40} => error {sqlstate}"),
+            SqlAnswer::Failed(sqlstate, Some(detail)) => {
+                format!("{statement:.40} => error {sqlstate} {}", json!(detail))
+            }
         }
     }
 
     /// Meridian's answer, if that is not the stated one.
-    async fn ask(&self, ours: &Sql) -> Option<String> {
+    async fn ask(&self, ours: &SqlClient) -> Option<String> {
         let wrong = match ours.try_rows(&self.sql).await {
             Ok(rows) => (!self.accepts(Ok(&rows))).then(|| rows.join("; ")),
             Err(error) => (!self.accepts(Err(&sqlstate_of(&error)))).then(|| error_of(&error)),

@@ -21,20 +21,20 @@ pub struct SmallDisk {
     holder: Child,
     is_root: bool,
     mount_point: PathBuf,
-    _folder: tempfile::TempDir,
+    _directory: tempfile::TempDir,
 }
 
 /// The shell that keeps a disk frozen.
-pub struct Frozen(Child);
+pub struct FreezeGuard(Child);
 
 impl SmallDisk {
     /// ext4 on a loop device for root; a tmpfs for others, who may mount nothing else.
     pub fn new(mebibytes: u64) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
-        let mount_point = folder.path().join("disk");
+        let directory = tempfile::tempdir().expect("a folder");
+        let mount_point = directory.path().join("disk");
         fs::create_dir(&mount_point).expect("a mount point");
         let is_root = geteuid().is_root();
-        let (image, at) = (folder.path().join("image"), mount_point.display());
+        let (image, at) = (directory.path().join("image"), mount_point.display());
         let mount = if is_root {
             let image = image.display();
             format!("truncate -s {mebibytes}M {image} && mkfs.ext4 -q -m 0 {image} && mount -o loop {image} {at}")
@@ -52,7 +52,7 @@ impl SmallDisk {
         signal_at_end(&mut command, Signal::SIGKILL);
         let mut holder = command.spawn().expect("unshare");
         assert_eq!(first_line(&mut holder), "ready\n", "a small file system could not be mounted");
-        Self { holder, is_root, mount_point, _folder: folder }
+        Self { holder, is_root, mount_point, _directory: directory }
     }
 
     /// The path for processes in the disk's namespace.
@@ -111,7 +111,7 @@ impl SmallDisk {
     }
 
     /// Makes every write to the disk hang until the result is dropped.
-    pub fn freeze(&self) -> Frozen {
+    pub fn freeze(&self) -> FreezeGuard {
         assert!(self.is_root, "only root can freeze a disk");
         // The shell thaws the disk when its input ends, so even a test that is killed leaves nothing frozen.
         let script = r#"PATH=$PATH:/sbin:/usr/sbin; fsfreeze -f "$0" && echo frozen && read _; fsfreeze -u "$0""#;
@@ -120,7 +120,7 @@ impl SmallDisk {
         let mut command = self.command(&shell);
         let mut shell = command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("sh");
         assert_eq!(first_line(&mut shell), "frozen\n");
-        Frozen(shell)
+        FreezeGuard(shell)
     }
 
     fn filler(&self) -> PathBuf {
@@ -136,7 +136,7 @@ impl Drop for SmallDisk {
     }
 }
 
-impl Drop for Frozen {
+impl Drop for FreezeGuard {
     fn drop(&mut self) {
         // The wait closes the shell's input first. An error means that the shell has ended already.
         let _ = self.0.wait();

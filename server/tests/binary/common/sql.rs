@@ -8,12 +8,12 @@ use tokio_postgres::{Client, Config, NoTls, SimpleQueryMessage};
 
 use super::PATIENCE;
 
-pub struct Sql {
+pub struct SqlClient {
     pub client: Client,
     connection: tokio::task::JoinHandle<()>,
 }
 
-impl Sql {
+impl SqlClient {
     /// Connects; tries again while the node is on its way up.
     pub async fn connect(port: u16) -> Self {
         Self::connect_to(port, "meridian").await
@@ -136,7 +136,7 @@ impl Sql {
     }
 }
 
-impl Drop for Sql {
+impl Drop for SqlClient {
     fn drop(&mut self) {
         self.connection.abort();
     }

@@ -2,7 +2,7 @@
 //!
 //! All tables have the columns `k` and `d`. The columns `v0` to `v4` come, go and change.
 
-use crate::random_queries::choices::Choices;
+use crate::random_queries::choices::RandomChoices;
 
 pub const TABLES: [&str; 4] = ["parent", "child", "keyed", "loose"];
 pub const SCHEMA: &str = "
@@ -18,15 +18,15 @@ pub const HYPERTABLES: &str = "
     ALTER TABLE keyed SET (timescaledb.compress, timescaledb.compress_segmentby = 'd');
     ALTER TABLE loose SET (timescaledb.compress)";
 
-pub struct Statements {
-    pub choices: Choices,
+pub struct ChangeGenerator {
+    pub choices: RandomChoices,
     table: &'static str,
     /// The table's columns other than `k` and `d`.
     columns: Vec<String>,
 }
 
-impl Statements {
-    pub fn new(choices: Choices) -> Self {
+impl ChangeGenerator {
+    pub fn new(choices: RandomChoices) -> Self {
         Self { choices, table: TABLES[0], columns: Vec::new() }
     }
 
@@ -66,7 +66,7 @@ impl Statements {
     }
 
     fn insert(&mut self) -> String {
-        let row = |choices: &mut Choices| {
+        let row = |choices: &mut RandomChoices| {
             format!(
                 "({}, {}, {})",
                 choices.pick(12),

@@ -5,14 +5,14 @@ use std::fmt;
 use meridian_proto::sqlstate;
 use tokio_postgres::SimpleQueryMessage;
 
-use super::trial::Trial;
-use crate::common::{Sql, sqlstate_of};
+use super::trial::RandomTrial;
+use crate::common::{SqlClient, sqlstate_of};
 
 /// A difference with more rows than this shows only those that the other answer lacks.
 const SHOWN_ROWS_MAX: usize = 12;
 
 /// Errors that depend on neither the plan nor one of our extensions, so Meridian must reject the statement too.
-const REFUSALS: [&str; 9] = [
+const REJECTIONS: [&str; 9] = [
     sqlstate::INSUFFICIENT_PRIVILEGE,
     sqlstate::AMBIGUOUS_COLUMN,
     sqlstate::UNDEFINED_COLUMN,
@@ -25,7 +25,7 @@ const REFUSALS: [&str; 9] = [
 ];
 
 #[derive(Clone, Debug, PartialEq)]
-pub enum Answer {
+pub enum TrialAnswer {
     /// For each statement its rows, the names of their columns, and its count.
     Lines(Vec<String>),
     Error {
@@ -34,8 +34,8 @@ pub enum Answer {
     },
 }
 
-impl Answer {
-    pub async fn of(sql: &Sql, trial: &Trial) -> Self {
+impl TrialAnswer {
+    pub async fn of(sql: &SqlClient, trial: &RandomTrial) -> Self {
         let mut answer = lines(sql, trial).await.map(Self::Lines);
         if let Some(undo) = &trial.undo
             && let Err(error) = sql.client.batch_execute(undo).await
@@ -57,7 +57,7 @@ impl Answer {
 
     /// Whether this answer of PostgreSQL says what Meridian must answer.
     pub fn is_binding(&self) -> bool {
-        self.state().is_none_or(|state| REFUSALS.contains(&state))
+        self.state().is_none_or(|state| REJECTIONS.contains(&state))
     }
 
     /// Any server error matches a rejection: a statement can have several faults, and either may be found first.
@@ -69,7 +69,7 @@ impl Answer {
     }
 }
 
-async fn lines(sql: &Sql, trial: &Trial) -> Result<Vec<String>, tokio_postgres::Error> {
+async fn lines(sql: &SqlClient, trial: &RandomTrial) -> Result<Vec<String>, tokio_postgres::Error> {
     let mut lines = Vec::new();
     for statement in &trial.statements {
         let (mut rows, mut head) = (Vec::new(), String::new());
@@ -107,29 +107,29 @@ fn comparable(cell: Option<&str>) -> &str {
     }
 }
 
-pub struct Difference {
-    pub trial: Trial,
+pub struct TrialDifference {
+    pub trial: RandomTrial,
     /// The layout, and the setting if only that gives the difference.
     pub place: String,
-    pub expected: Answer,
-    pub seen: Answer,
+    pub expected: TrialAnswer,
+    pub seen: TrialAnswer,
 }
 
-impl Difference {
+impl TrialDifference {
     /// The symptom is shared by differences of one cause: the start of an error, up to the first name or number.
     pub fn symptom(&self) -> String {
         match (&self.expected, &self.seen) {
-            (_, Answer::Error { state, message }) => {
+            (_, TrialAnswer::Error { state, message }) => {
                 let start = message.split(|c: char| c == '"' || c.is_ascii_digit()).next().unwrap_or_default();
                 format!("{state} {start:.80}")
             }
-            (Answer::Error { state, .. }, _) => format!("no error, where PostgreSQL has {state}"),
+            (TrialAnswer::Error { state, .. }, _) => format!("no error, where PostgreSQL has {state}"),
             _ => "other rows".to_owned(),
         }
     }
 }
 
-impl fmt::Display for Difference {
+impl fmt::Display for TrialDifference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}\n  on       {}", self.trial, self.place)?;
         writeln!(f, "  expected {}", shown(&self.expected, &self.seen))?;
@@ -137,10 +137,10 @@ impl fmt::Display for Difference {
     }
 }
 
-fn shown(answer: &Answer, other: &Answer) -> String {
+fn shown(answer: &TrialAnswer, other: &TrialAnswer) -> String {
     match (answer, other) {
-        (Answer::Error { state, message }, _) => format!("{state} {message}"),
-        (Answer::Lines(lines), Answer::Lines(others)) if lines.len() > SHOWN_ROWS_MAX => {
+        (TrialAnswer::Error { state, message }, _) => format!("{state} {message}"),
+        (TrialAnswer::Lines(lines), TrialAnswer::Lines(others)) if lines.len() > SHOWN_ROWS_MAX => {
             let mut own = lines.clone();
             for line in others {
                 if let Some(place) = own.iter().position(|own| own == line) {
@@ -153,7 +153,7 @@ fn shown(answer: &Answer, other: &Answer) -> String {
             }
             format!("{} lines, {} of them only here: {}", lines.len(), own.len(), first_of(&own))
         }
-        (Answer::Lines(lines), _) => first_of(lines),
+        (TrialAnswer::Lines(lines), _) => first_of(lines),
     }
 }
 

@@ -2,14 +2,14 @@
 //! making them fewer and smaller: 0 is always the simplest way on.
 
 #[derive(Clone, Debug)]
-pub struct Choices {
+pub struct RandomChoices {
     made: Vec<u32>,
     next: usize,
     /// State of the generator; `None` once a query is made again: decisions that are missing are 0.
     random: Option<u64>,
 }
 
-impl Choices {
+impl RandomChoices {
     pub fn random(seed: u64) -> Self {
         Self { made: Vec::new(), next: 0, random: Some(seed) }
     }

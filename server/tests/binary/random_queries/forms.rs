@@ -1,11 +1,11 @@
 //! Calls, operators and casts that make a value of one kind from values of others. None of them fails. A volatile call
 //! stands where its result is known as long as the call is neither copied nor merged with another.
 
-use super::kinds::Kind::{self, *};
+use super::kinds::RandomType::{self, *};
 
 /// Texts with `#` for each argument, and the kinds of the arguments.
 #[rustfmt::skip]
-pub fn of(kind: Kind) -> &'static [(&'static str, &'static [Kind])] {
+pub fn of(kind: RandomType) -> &'static [(&'static str, &'static [RandomType])] {
     match kind {
         Int => &[
             ("#::int", &[Numeric]),

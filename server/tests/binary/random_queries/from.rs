@@ -1,8 +1,8 @@
 //! Random FROM clauses, and the names that they make visible: qualified, bare, merged by USING, repeated and hidden.
 
-use super::kinds::Kind;
-use super::select::{Column, Generator, NAMES, Scope};
-use super::tables::{TABLES, Table};
+use super::kinds::RandomType;
+use super::select::{GeneratorScope, NAMES, QueryGenerator, VisibleColumn};
+use super::tables::{TABLES, TableFixture};
 
 /// The joins of one FROM, and the relations of a statement after which no more are joined. Each can multiply the rows
 /// by nine.
@@ -11,20 +11,20 @@ const RELATIONS_MAX: usize = 8;
 
 /// A column of a FROM clause.
 #[derive(Clone, Debug)]
-pub struct Entry {
+pub struct FromColumn {
     /// `None` for a column that USING has merged.
     relation: Option<String>,
     name: String,
-    kind: Kind,
+    kind: RandomType,
     /// Whether `*` and a bare name find the column. USING hides the two columns that it merges.
     is_listed: bool,
     /// The table, if the relation is one.
     table: Option<&'static str>,
 }
 
-fn entries_of<'a>(relation: &str, columns: impl IntoIterator<Item = (&'a str, Kind)>) -> Vec<Entry> {
+fn entries_of<'a>(relation: &str, columns: impl IntoIterator<Item = (&'a str, RandomType)>) -> Vec<FromColumn> {
     let relation = Some(relation.to_owned());
-    let entry = |(name, kind): (&str, Kind)| Entry {
+    let entry = |(name, kind): (&str, RandomType)| FromColumn {
         relation: relation.clone(),
         name: name.to_owned(),
         kind,
@@ -34,34 +34,34 @@ fn entries_of<'a>(relation: &str, columns: impl IntoIterator<Item = (&'a str, Ki
     columns.into_iter().map(entry).collect()
 }
 
-pub fn entries_of_table(relation: &str, (table, columns): Table) -> Vec<Entry> {
+pub fn entries_of_table(relation: &str, (table, columns): TableFixture) -> Vec<FromColumn> {
     let entries = entries_of(relation, columns.iter().copied());
-    entries.into_iter().map(|entry| Entry { table: Some(table), ..entry }).collect()
+    entries.into_iter().map(|entry| FromColumn { table: Some(table), ..entry }).collect()
 }
 
 /// The listed columns under the name of one relation.
-fn renamed(relation: &str, entries: &[Entry]) -> Vec<Entry> {
+fn renamed(relation: &str, entries: &[FromColumn]) -> Vec<FromColumn> {
     entries_of(relation, entries.iter().filter(|entry| entry.is_listed).map(|entry| (entry.name.as_str(), entry.kind)))
 }
 
 /// The column that a bare name means, if it means exactly one.
-fn only_listed<'a>(entries: &'a [Entry], name: &str) -> Option<&'a Entry> {
+fn only_listed<'a>(entries: &'a [FromColumn], name: &str) -> Option<&'a FromColumn> {
     let mut found = entries.iter().filter(|entry| entry.is_listed && entry.name == name);
     found.next().filter(|_| found.next().is_none())
 }
 
 /// The outer columns whose names still mean a column of their kind within a query with these entries.
-fn not_hidden(outer: &[Column], entries: &[Entry]) -> Vec<Column> {
-    let hides = |entry: &Entry, column: &Column| match column.text.split_once('.') {
+fn not_hidden(outer: &[VisibleColumn], entries: &[FromColumn]) -> Vec<VisibleColumn> {
+    let hides = |entry: &FromColumn, column: &VisibleColumn| match column.text.split_once('.') {
         Some((relation, _)) => entry.relation.as_deref() == Some(relation),
         None => entry.name == column.text && entry.kind != column.kind,
     };
     outer.iter().filter(|column| !entries.iter().any(|entry| hides(entry, column))).cloned().collect()
 }
 
-impl Generator {
+impl QueryGenerator {
     /// Joined relations and their columns. `taken` are the columns of relations beside them.
-    pub fn from(&mut self, outer: &[Column], taken: &[Entry]) -> (String, Vec<Entry>) {
+    pub fn from(&mut self, outer: &[VisibleColumn], taken: &[FromColumn]) -> (String, Vec<FromColumn>) {
         let (mut text, mut entries) = self.relation(outer, taken, None);
         for _ in 0..JOINS_MAX {
             if !self.choices.chance(40) || self.relations >= RELATIONS_MAX {
@@ -85,19 +85,19 @@ impl Generator {
         (text, entries)
     }
 
-    pub fn scope(&mut self, entries: &[Entry], outer: &[Column]) -> Scope {
-        Scope { own: self.columns(entries), outer: not_hidden(outer, entries), grouped: None }
+    pub fn scope(&mut self, entries: &[FromColumn], outer: &[VisibleColumn]) -> GeneratorScope {
+        GeneratorScope { own: self.columns(entries), outer: not_hidden(outer, entries), grouped: None }
     }
 
     /// How expressions name the entries. A few names are ambiguous, which both servers must reject.
-    fn columns(&mut self, entries: &[Entry]) -> Vec<Column> {
+    fn columns(&mut self, entries: &[FromColumn]) -> Vec<VisibleColumn> {
         let (prefers_bare, is_careless) = (self.choices.chance(35), self.choices.chance(2));
-        let named = |entry: &Entry, text: String| Column {
+        let named = |entry: &FromColumn, text: String| VisibleColumn {
             text,
             kind: entry.kind,
             stored: entry.relation.clone().zip(entry.table),
         };
-        let column = |entry: &Entry| {
+        let column = |entry: &FromColumn| {
             let is_bare = entry.is_listed && only_listed(entries, &entry.name).is_some();
             let twins = entries.iter().filter(|other| other.relation == entry.relation && other.name == entry.name);
             match &entry.relation {
@@ -115,20 +115,20 @@ impl Generator {
 
     fn join(
         &mut self,
-        (left_text, left): (String, Vec<Entry>),
+        (left_text, left): (String, Vec<FromColumn>),
         join: &str,
-        (right_text, right): (String, Vec<Entry>),
-        outer: &[Column],
-    ) -> (String, Vec<Entry>) {
+        (right_text, right): (String, Vec<FromColumn>),
+        outer: &[VisibleColumn],
+    ) -> (String, Vec<FromColumn>) {
         let mut entries = [left.as_slice(), &right].concat();
         if join == "CROSS JOIN" {
             return (format!("{left_text} {join} {right_text}"), entries);
         }
-        let is_shared = |entry: &&Entry| right.iter().any(|other| other.is_listed && other.name == entry.name);
+        let is_shared = |entry: &&FromColumn| right.iter().any(|other| other.is_listed && other.name == entry.name);
         let shared: Vec<_> = left.iter().filter(|entry| entry.is_listed).filter(is_shared).collect();
-        let merge = |entry: &&Entry| {
+        let merge = |entry: &&FromColumn| {
             let kind = only_listed(&left, &entry.name)?.kind.common(only_listed(&right, &entry.name)?.kind)?;
-            Some(Entry { relation: None, name: entry.name.clone(), kind, is_listed: true, table: None })
+            Some(FromColumn { relation: None, name: entry.name.clone(), kind, is_listed: true, table: None })
         };
         let mut merged: Vec<_> = shared.iter().filter_map(merge).collect();
         if merged.is_empty() || !self.choices.chance(40) {
@@ -158,9 +158,15 @@ impl Generator {
     }
 
     /// A condition over the entries, of which the first `left_count` are the left side's.
-    fn join_condition(&mut self, entries: &[Entry], left_count: usize, is_full: bool, outer: &[Column]) -> String {
+    fn join_condition(
+        &mut self,
+        entries: &[FromColumn],
+        left_count: usize,
+        is_full: bool,
+        outer: &[VisibleColumn],
+    ) -> String {
         let scope = self.scope(entries, outer);
-        let is_left = |column: &Column| {
+        let is_left = |column: &VisibleColumn| {
             entries[..left_count].iter().any(|entry| match column.text.split_once('.') {
                 Some((relation, _)) => entry.relation.as_deref() == Some(relation),
                 None => entry.name == column.text,
@@ -190,7 +196,7 @@ impl Generator {
     }
 
     /// Mostly a new name. Others hide a table, or a relation of a query around.
-    fn relation_name(&mut self, taken: &[Entry]) -> String {
+    fn relation_name(&mut self, taken: &[FromColumn]) -> String {
         let name = match self.choices.pick(10) {
             8 => self.choices.one_of(&TABLES).0.to_owned(),
             9 if self.relations > 0 => format!("r{}", self.choices.pick(self.relations)),
@@ -200,7 +206,12 @@ impl Generator {
     }
 
     /// A table, a WITH query, a subquery, VALUES or a function.
-    fn relation(&mut self, outer: &[Column], taken: &[Entry], lateral: Option<&[Column]>) -> (String, Vec<Entry>) {
+    fn relation(
+        &mut self,
+        outer: &[VisibleColumn],
+        taken: &[FromColumn],
+        lateral: Option<&[VisibleColumn]>,
+    ) -> (String, Vec<FromColumn>) {
         let name = self.relation_name(taken);
         let visible = [lateral.unwrap_or_default(), outer].concat();
         let word = if lateral.is_some() { "LATERAL " } else { "" };
@@ -213,7 +224,7 @@ impl Generator {
                 let (text, entries) = self.star_query(&visible);
                 return (format!("{word}({text}) {name}"), renamed(&name, &entries));
             }
-            let kinds: Vec<_> = (0..2 + self.choices.pick(2)).map(|_| Kind::pick(&mut self.choices)).collect();
+            let kinds: Vec<_> = (0..2 + self.choices.pick(2)).map(|_| RandomType::pick(&mut self.choices)).collect();
             let text = self.query(&kinds, &visible);
             return (format!("{word}({text}) {name}"), entries_of(&name, NAMES.into_iter().zip(kinds)));
         }
@@ -221,7 +232,7 @@ impl Generator {
             let (cte, kinds) = self.choices.one_of(&self.ctes).clone();
             return (format!("{cte} {name}"), entries_of(&name, NAMES.into_iter().zip(kinds)));
         }
-        let has_wanted = |(_, columns): &Table| columns.iter().any(|(_, kind)| Some(*kind) == self.wanted);
+        let has_wanted = |(_, columns): &TableFixture| columns.iter().any(|(_, kind)| Some(*kind) == self.wanted);
         let having: Vec<_> = TABLES.into_iter().filter(has_wanted).collect();
         let tables = if !having.is_empty() && self.choices.chance(70) { having.as_slice() } else { &TABLES };
         let table = *self.choices.one_of(tables);
@@ -235,23 +246,23 @@ impl Generator {
         (if name == table.0 { name } else { format!("{} {name}", table.0) }, entries)
     }
 
-    fn computed_relation(&mut self, name: &str, visible: Vec<Column>) -> (String, Vec<Entry>) {
-        let scope = Scope { own: visible, ..Scope::default() };
+    fn computed_relation(&mut self, name: &str, visible: Vec<VisibleColumn>) -> (String, Vec<FromColumn>) {
+        let scope = GeneratorScope { own: visible, ..GeneratorScope::default() };
         let (text, kind) = match self.choices.pick(3) {
-            0 => (format!("{} WITH ORDINALITY", self.set_function(&scope)), Kind::Big),
-            1 => (format!("unnest({}, ARRAY['a', 'b'])", self.simple(Kind::Ints, &scope)), Kind::Text),
+            0 => (format!("{} WITH ORDINALITY", self.set_function(&scope)), RandomType::Big),
+            1 => (format!("unnest({}, ARRAY['a', 'b'])", self.simple(RandomType::Ints, &scope)), RandomType::Text),
             _ => {
-                let kind = Kind::pick(&mut self.choices);
-                let first = format!("{}, {}", self.simple(Kind::Int, &scope), self.simple(kind, &scope));
-                let second = format!("{}, {}", self.fitting(Kind::Int, &scope), self.fitting(kind, &scope));
+                let kind = RandomType::pick(&mut self.choices);
+                let first = format!("{}, {}", self.simple(RandomType::Int, &scope), self.simple(kind, &scope));
+                let second = format!("{}, {}", self.fitting(RandomType::Int, &scope), self.fitting(kind, &scope));
                 (format!("(VALUES ({first}), ({second}))"), kind)
             }
         };
-        (format!("{text} {name} (k, v)"), entries_of(name, [("k", Kind::Int), ("v", kind)]))
+        (format!("{text} {name} (k, v)"), entries_of(name, [("k", RandomType::Int), ("v", kind)]))
     }
 
     /// `SELECT *` or `SELECT t.*`, perhaps with one more item, whose name may repeat another.
-    pub fn star_query(&mut self, outer: &[Column]) -> (String, Vec<Entry>) {
+    pub fn star_query(&mut self, outer: &[VisibleColumn]) -> (String, Vec<FromColumn>) {
         self.depth += 1;
         let (from, entries) = self.from(outer, &[]);
         let scope = self.scope(&entries, outer);

@@ -1,9 +1,9 @@
 //! Random joins of two to five of the tables of `sides`, with aggregates, windows and top-N above them. The generator
 //! estimates the rows of each step and keeps them few, so that a statement stays cheap.
 
-use super::choices::Choices;
-use super::sides::{DEVICES, SIDES, Side, TEXTS, TIMES, VALUES};
-use super::trial::Trial;
+use super::choices::RandomChoices;
+use super::sides::{DEVICES, JoinFixture, SIDES, TEXTS, TIMES, VALUES};
+use super::trial::RandomTrial;
 
 /// The most rows that a join is estimated to give.
 const ROWS_MAX: usize = 5000;
@@ -24,7 +24,7 @@ struct Source {
 
 /// A query up to its select list.
 #[derive(Default)]
-struct Joined {
+struct JoinedSources {
     from: String,
     names: Vec<String>,
     conditions: Vec<String>,
@@ -34,7 +34,7 @@ struct Joined {
 }
 
 struct Joins {
-    choices: Choices,
+    choices: RandomChoices,
     relations: usize,
     /// The tables that the query reads.
     tables: Vec<&'static str>,
@@ -42,7 +42,7 @@ struct Joins {
     common: Option<Source>,
 }
 
-pub fn trial(choices: Choices) -> (Trial, Vec<u32>) {
+pub fn trial(choices: RandomChoices) -> (RandomTrial, Vec<u32>) {
     let mut joins = Joins { choices, relations: 0, tables: Vec::new(), common: None };
     let mut with = String::new();
     if joins.choices.chance(6) {
@@ -53,7 +53,7 @@ pub fn trial(choices: Choices) -> (Trial, Vec<u32>) {
     let count = *joins.choices.one_of(&[2, 2, 2, 3, 3, 3, 4, 5]);
     let joined = joins.joined(count);
     let (query, is_ordered) = joins.select(&joined);
-    let trial = Trial { is_ordered, is_join: true, ..joins.among_writes(with + &query) };
+    let trial = RandomTrial { is_ordered, is_join: true, ..joins.among_writes(with + &query) };
     (trial, joins.choices.into_made())
 }
 
@@ -68,21 +68,21 @@ fn clause(word: &str, parts: &[String], separator: &str) -> String {
 
 impl Joins {
     /// The query alone, or among writes to its tables. A repeated query meets cached plans and sides.
-    fn among_writes(&mut self, query: String) -> Trial {
+    fn among_writes(&mut self, query: String) -> RandomTrial {
         match self.choices.pick(50) {
-            38..=39 => Trial { statements: vec![query; 3], ..Trial::default() },
+            38..=39 => RandomTrial { statements: vec![query; 3], ..RandomTrial::default() },
             40..=46 => {
                 let writes = (1..=1 + self.choices.pick(2)).map(|number| self.write(number));
-                Trial::rolled_back(writes.chain([query]).collect())
+                RandomTrial::rolled_back(writes.chain([query]).collect())
             }
-            47..=48 => Trial::rolled_back(vec![query.clone(), query.clone(), self.write(1), query]),
+            47..=48 => RandomTrial::rolled_back(vec![query.clone(), query.clone(), self.write(1), query]),
             49 => {
                 let table = *self.choices.one_of(&self.tables);
                 let statements = vec![query.clone(), query.clone(), self.insert(table, 1), query];
                 let undo = Some(format!("DELETE FROM {table} WHERE id >= {FIRST_NEW_ID}"));
-                Trial { statements, undo, ..Trial::default() }
+                RandomTrial { statements, undo, ..RandomTrial::default() }
             }
-            _ => Trial::of(query),
+            _ => RandomTrial::of(query),
         }
     }
 
@@ -112,7 +112,7 @@ impl Joins {
 
     /// One of the tables that fit. Many picks go to the first few, which are joined most in practice, and few to those
     /// with one row or none, which empty most joins.
-    fn table(&mut self, fits: impl Fn(&Side) -> bool) -> Source {
+    fn table(&mut self, fits: impl Fn(&JoinFixture) -> bool) -> Source {
         let rows_min = if self.choices.chance(40) { 0 } else { 2 };
         let fitting: Vec<_> = SIDES.iter().filter(|side| side.rows >= rows_min && fits(side)).collect();
         let count = if self.choices.chance(55) { fitting.len() } else { fitting.len().min(5) };
@@ -174,10 +174,10 @@ impl Joins {
         Source { text: format!("({text})"), rows, keys }
     }
 
-    fn joined(&mut self, count: usize) -> Joined {
+    fn joined(&mut self, count: usize) -> JoinedSources {
         let (first, name) = (self.source(), self.new_name());
         let from = format!("{} {name}", first.text);
-        let mut joined = Joined { from, names: vec![name], rows: first.rows.max(1), ..Joined::default() };
+        let mut joined = JoinedSources { from, names: vec![name], rows: first.rows.max(1), ..JoinedSources::default() };
         let has_commas = self.choices.chance(15);
         for _ in 1..count {
             match self.choices.pick(10) {
@@ -205,11 +205,11 @@ impl Joins {
         joined
     }
 
-    fn one_name(&mut self, joined: &Joined) -> String {
+    fn one_name(&mut self, joined: &JoinedSources) -> String {
         self.choices.one_of(&joined.names).clone()
     }
 
-    fn join(&mut self, joined: &mut Joined, has_commas: bool) {
+    fn join(&mut self, joined: &mut JoinedSources, has_commas: bool) {
         let (source, name) = (self.source(), self.new_name());
         let joins = ["JOIN", "JOIN", "JOIN", "LEFT JOIN", "LEFT JOIN", "RIGHT JOIN", "FULL JOIN"];
         let join = if has_commas { "," } else { *self.choices.one_of(&joins) };
@@ -236,7 +236,13 @@ impl Joins {
     }
 
     /// A condition between `source` and an earlier relation, and the rows that it is estimated to give.
-    fn join_condition(&mut self, joined: &Joined, source: &Source, name: &str, is_full: bool) -> (String, usize) {
+    fn join_condition(
+        &mut self,
+        joined: &JoinedSources,
+        source: &Source,
+        name: &str,
+        is_full: bool,
+    ) -> (String, usize) {
         let keys = source.keys;
         // Each form, with how many pairs there are for one that its equations keep, and for one that all of it keeps.
         let forms = [
@@ -279,10 +285,10 @@ impl Joins {
 
     /// `FROM ... WHERE ...` of a subquery over the rows of `t` that have the key of an outer row, and whether `at` is
     /// unique among them.
-    fn partners(&mut self, joined: &Joined) -> (String, bool) {
+    fn partners(&mut self, joined: &JoinedSources) -> (String, bool) {
         let key = *self.choices.one_of(&["t.k = L.k", "t.k = L.k", "L.k = t.k", "t.k = L.v", "t.s = L.s"]);
         let is_unique = key.contains("t.k");
-        let keys = |side: &Side| if is_unique { side.keys } else { TEXTS };
+        let keys = |side: &JoinFixture| if is_unique { side.keys } else { TEXTS };
         let table = self.table(|side| joined.rows * side.rows / keys(side) <= PAIRS_MAX);
         let time = *self.choices.one_of(&[
             "",
@@ -301,13 +307,13 @@ impl Joins {
     }
 
     /// The newest or oldest rows of an outer row's partners.
-    fn nearest(&mut self, joined: &Joined, columns: &str, rows: usize) -> String {
+    fn nearest(&mut self, joined: &JoinedSources, columns: &str, rows: usize) -> String {
         let (from, is_unique) = self.partners(joined);
         let order = *self.choices.one_of(&["t.at DESC", "t.at DESC", "t.at"]);
         format!("(SELECT {columns} {from} ORDER BY {order}{} LIMIT {rows})", if is_unique { "" } else { ", t.k" })
     }
 
-    fn lateral(&mut self, joined: &mut Joined, has_commas: bool) {
+    fn lateral(&mut self, joined: &mut JoinedSources, has_commas: bool) {
         let subquery = match self.choices.pick(6) {
             4 if joined.rows * 2 < ROWS_MAX => {
                 joined.rows *= 2;
@@ -337,7 +343,7 @@ impl Joins {
     }
 
     /// A subquery with one number.
-    fn scalar_subquery(&mut self, joined: &Joined) -> String {
+    fn scalar_subquery(&mut self, joined: &JoinedSources) -> String {
         let aggregate = *self.choices.one_of(&["max(t.v)", "count(*)", "sum(t.f)", "min(t.k)"]);
         match self.choices.pick(3) {
             0 => format!("(SELECT {aggregate} {})", self.uncorrelated()),
@@ -346,7 +352,7 @@ impl Joins {
         }
     }
 
-    fn subquery_condition(&mut self, joined: &Joined) -> String {
+    fn subquery_condition(&mut self, joined: &JoinedSources) -> String {
         let name = self.one_name(joined);
         let not = if self.choices.chance(40) { "NOT " } else { "" };
         let condition = match self.choices.pick(10) {
@@ -411,16 +417,16 @@ impl Joins {
         format!("{}, {name}.at)", self.choices.one_of(&starts))
     }
 
-    fn column(&mut self, joined: &Joined, columns: &[&str]) -> String {
+    fn column(&mut self, joined: &JoinedSources, columns: &[&str]) -> String {
         format!("{}.{}", self.one_name(joined), self.choices.one_of(columns))
     }
 
     /// Mostly a space key.
-    fn key(&mut self, joined: &Joined) -> String {
+    fn key(&mut self, joined: &JoinedSources) -> String {
         self.column(joined, &["k", "k", "k", "s", "v"])
     }
 
-    fn aggregate(&mut self, joined: &Joined) -> String {
+    fn aggregate(&mut self, joined: &JoinedSources) -> String {
         let number = self.column(joined, &["v", "f", "id", "k"]);
         let any = self.column(joined, &["v", "at", "s", "k"]);
         match self.choices.pick(12) {
@@ -441,7 +447,7 @@ impl Joins {
     }
 
     /// A window function whose value does not depend on the order of equal rows.
-    fn window(&mut self, joined: &Joined) -> String {
+    fn window(&mut self, joined: &JoinedSources) -> String {
         let number = self.column(joined, &["v", "f"]);
         let (sum, max) = (format!("sum({number})"), format!("max({number})"));
         let function = *self.choices.one_of(&["rank()", "dense_rank()", "count(*)", &sum, &max]);
@@ -456,7 +462,7 @@ impl Joins {
     }
 
     /// The whole query, and whether it sorts by all its columns.
-    fn select(&mut self, joined: &Joined) -> (String, bool) {
+    fn select(&mut self, joined: &JoinedSources) -> (String, bool) {
         let from = format!("FROM {}{}", joined.from, clause("WHERE", &joined.conditions, " AND "));
         let (text, count, is_small) = match self.choices.pick(10) {
             0..=4 => self.groups(joined, &from),
@@ -498,7 +504,7 @@ impl Joins {
     }
 
     /// A query of aggregates, the number of its columns, and whether its rows are few.
-    fn groups(&mut self, joined: &Joined, from: &str) -> (String, usize, bool) {
+    fn groups(&mut self, joined: &JoinedSources, from: &str) -> (String, usize, bool) {
         let mut items = Vec::new();
         for _ in 0..*self.choices.one_of(&[0, 1, 1, 1, 2, 2]) {
             let name = self.one_name(joined);

@@ -1,10 +1,10 @@
 //! The types of random expressions. Each has few values, so that they meet. Floats are sums of powers of two, so that
 //! their sums do not depend on the order of the rows.
 
-use super::choices::Choices;
+use super::choices::RandomChoices;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum RandomType {
     Int,
     Text,
     Numeric,
@@ -49,7 +49,7 @@ pub const TYPES: [&str; 3] = [
     "CREATE DOMAIN short_text AS text CHECK (length(VALUE) < 20)",
 ];
 
-impl Kind {
+impl RandomType {
     const COMMON: [Self; 7] = [Self::Int, Self::Text, Self::Numeric, Self::Float, Self::Bool, Self::Date, Self::Time];
     #[rustfmt::skip]
     const RARE: [Self; 26] = [
@@ -71,7 +71,7 @@ impl Kind {
     ];
 
     /// Mostly a kind that several tables have, so that columns meet.
-    pub fn pick(choices: &mut Choices) -> Self {
+    pub fn pick(choices: &mut RandomChoices) -> Self {
         if choices.chance(35) { *choices.one_of(&Self::RARE) } else { *choices.one_of(&Self::COMMON) }
     }
 
@@ -80,12 +80,12 @@ impl Kind {
     }
 
     /// The kind itself, or sometimes another that it compares with.
-    pub fn relative(self, choices: &mut Choices) -> Self {
+    pub fn relative(self, choices: &mut RandomChoices) -> Self {
         if !self.family().is_empty() && choices.chance(30) { *choices.one_of(self.family()) } else { self }
     }
 
     /// The kind itself, or sometimes another that becomes this one without loss.
-    pub fn narrower(self, choices: &mut Choices) -> Self {
+    pub fn narrower(self, choices: &mut RandomChoices) -> Self {
         let kinds: &[Self] = match self {
             Self::Int => &[Self::Small, Self::Natural],
             Self::Big | Self::Numeric | Self::Real => &[Self::Int, Self::Small],
@@ -131,7 +131,7 @@ impl Kind {
     }
 
     /// A value with its type.
-    pub fn literal(self, choices: &mut Choices) -> String {
+    pub fn literal(self, choices: &mut RandomChoices) -> String {
         let (name, texts) = self.name_and_texts();
         let text = *choices.one_of(&texts);
         match self {
@@ -143,7 +143,7 @@ impl Kind {
     }
 
     /// A value in quotes, whose context gives it a type. A time is in the session's zone.
-    pub fn bare_literal(self, choices: &mut Choices) -> String {
+    pub fn bare_literal(self, choices: &mut RandomChoices) -> String {
         format!("'{}'", choices.one_of(&self.name_and_texts().1))
     }
 

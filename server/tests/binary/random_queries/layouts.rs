@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use meridian_proto::sqlstate;
 
-use super::answers::{Answer, Difference};
-use super::choices::Choices;
-use super::tables::Setup;
-use super::trial::Trial;
-use crate::common::{Cluster, Node, Postgres, Sql, error_of};
+use super::answers::{TrialAnswer, TrialDifference};
+use super::choices::RandomChoices;
+use super::tables::SetupStatement;
+use super::trial::RandomTrial;
+use crate::common::{PostgresServer, ServerCluster, ServerNode, SqlClient, error_of};
 
 /// Every join is also answered by a session with this setting.
 const WITHOUT_PUSHDOWN: &str = "SET meridian.enable_join_pushdown = off";
@@ -23,29 +23,29 @@ const ATTEMPTS_MAX: usize = 5;
 /// The time that a chunk stays away from its slot, and the time until the next one leaves.
 const MOVE_PAUSE: Duration = Duration::from_millis(100);
 
-pub struct Layout {
+pub struct TrialLayout {
     pub name: &'static str,
     is_cluster: bool,
     is_compressed: bool,
     pub is_moving: bool,
 }
 
-pub const LAYOUTS: [Layout; 5] = [
-    Layout { name: "one node, fresh", is_cluster: false, is_compressed: false, is_moving: false },
-    Layout { name: "one node, compressed", is_cluster: false, is_compressed: true, is_moving: false },
-    Layout { name: "three nodes, fresh", is_cluster: true, is_compressed: false, is_moving: false },
-    Layout { name: "three nodes, compressed", is_cluster: true, is_compressed: true, is_moving: false },
-    Layout { name: "three nodes, moving", is_cluster: true, is_compressed: true, is_moving: true },
+pub const LAYOUTS: [TrialLayout; 5] = [
+    TrialLayout { name: "one node, fresh", is_cluster: false, is_compressed: false, is_moving: false },
+    TrialLayout { name: "one node, compressed", is_cluster: false, is_compressed: true, is_moving: false },
+    TrialLayout { name: "three nodes, fresh", is_cluster: true, is_compressed: false, is_moving: false },
+    TrialLayout { name: "three nodes, compressed", is_cluster: true, is_compressed: true, is_moving: false },
+    TrialLayout { name: "three nodes, moving", is_cluster: true, is_compressed: true, is_moving: true },
 ];
 
 enum Nodes {
-    One(Box<Node>),
-    Three(Cluster),
+    One(Box<ServerNode>),
+    Three(ServerCluster),
 }
 
 impl Nodes {
     /// The gateway first.
-    fn all(&mut self) -> Vec<&mut Node> {
+    fn all(&mut self) -> Vec<&mut ServerNode> {
         match self {
             Self::One(node) => vec![node],
             Self::Three(cluster) => cluster.nodes().collect(),
@@ -53,34 +53,38 @@ impl Nodes {
     }
 }
 
-pub enum Verdict {
+pub enum TrialVerdict {
     Alike {
         has_rows: bool,
     },
-    RefusedAlike,
+    RejectedAlike,
     /// PostgreSQL has no answer in time, or an error that tells nothing.
     Unjudged {
         state: String,
         message: String,
     },
-    Differs(Box<Difference>),
+    Differs(Box<TrialDifference>),
 }
 
 /// One layout of Meridian beside PostgreSQL.
-pub struct Both {
-    pub layout: &'static Layout,
-    ours: Sql,
-    without_pushdown: Sql,
-    theirs: Sql,
+pub struct ServerPair {
+    pub layout: &'static TrialLayout,
+    ours: SqlClient,
+    without_pushdown: SqlClient,
+    theirs: SqlClient,
     nodes: Nodes,
 }
 
-impl Both {
+impl ServerPair {
     /// Every layout, with the same tables.
-    pub async fn start_all(layouts: &'static [Layout], postgres: &Postgres, setup: &[Setup]) -> Vec<Self> {
+    pub async fn start_all(
+        layouts: &'static [TrialLayout],
+        postgres: &PostgresServer,
+        setup: &[SetupStatement],
+    ) -> Vec<Self> {
         let template = postgres.connect().await;
         for step in setup {
-            if let Setup::All(statement) | Setup::Postgres(statement) = step {
+            if let SetupStatement::All(statement) | SetupStatement::Postgres(statement) = step {
                 template.run(statement).await;
             }
         }
@@ -88,12 +92,12 @@ impl Both {
         let mut all = Vec::new();
         for (number, layout) in layouts.iter().enumerate() {
             template.run(&format!("CREATE DATABASE layout{number} TEMPLATE postgres")).await;
-            let theirs = Sql::connect_to(postgres.port(), &format!("layout{number}")).await;
+            let theirs = SqlClient::connect_to(postgres.port(), &format!("layout{number}")).await;
             theirs.run(&format!("SET timezone = 'UTC'; SET jit = off; SET statement_timeout = '{PATIENCE}'")).await;
             let mut nodes = if layout.is_cluster {
-                Nodes::Three(Cluster::start(1, 3))
+                Nodes::Three(ServerCluster::start(1, 3))
             } else {
-                Nodes::One(Box::new(Node::start()))
+                Nodes::One(Box::new(ServerNode::start()))
             };
             let (ours, without_pushdown) = sessions(nodes.all()[0]).await;
             all.push(Self { layout, ours, without_pushdown, theirs, nodes });
@@ -102,12 +106,12 @@ impl Both {
         all
     }
 
-    async fn fill(&self, setup: &[Setup]) {
+    async fn fill(&self, setup: &[SetupStatement]) {
         for step in setup {
             match step {
-                Setup::All(statement) | Setup::Meridian(statement) => self.ours.run(statement).await,
-                Setup::Compressed(statement) if self.layout.is_compressed => self.ours.run(statement).await,
-                Setup::Compressed(_) | Setup::Postgres(_) => {}
+                SetupStatement::All(statement) | SetupStatement::Meridian(statement) => self.ours.run(statement).await,
+                SetupStatement::Compressed(statement) if self.layout.is_compressed => self.ours.run(statement).await,
+                SetupStatement::Compressed(_) | SetupStatement::Postgres(_) => {}
             }
         }
     }
@@ -116,12 +120,12 @@ impl Both {
         self.nodes.all()[0].sql_port()
     }
 
-    pub async fn judge(&mut self, trial: &Trial) -> Verdict {
-        let expected = Answer::of(&self.theirs, trial).await;
-        if let Answer::Error { state, message } = &expected
+    pub async fn judge(&mut self, trial: &RandomTrial) -> TrialVerdict {
+        let expected = TrialAnswer::of(&self.theirs, trial).await;
+        if let TrialAnswer::Error { state, message } = &expected
             && !expected.is_binding()
         {
-            return Verdict::Unjudged { state: state.clone(), message: message.clone() };
+            return TrialVerdict::Unjudged { state: state.clone(), message: message.clone() };
         }
         let mut place = self.layout.name.to_owned();
         let mut seen = self.answer(&self.ours, trial).await;
@@ -132,34 +136,36 @@ impl Both {
         // PostgreSQL lets the WHERE of DO UPDATE read a hidden row, and skip it.
         let has_upsert_condition =
             |text: &String| text.split_once(" DO UPDATE ").is_some_and(|(_, rest)| rest.contains(" WHERE "));
-        if let Answer::Error { state, message } = &seen
+        if let TrialAnswer::Error { state, message } = &seen
             && expected.state().is_none()
             && message.contains("(USING expression)")
             && trial.statements.iter().any(has_upsert_condition)
         {
-            return Verdict::Unjudged { state: state.clone(), message: message.clone() };
+            return TrialVerdict::Unjudged { state: state.clone(), message: message.clone() };
         }
         if seen.state().is_some() {
             place += &self.revive().await;
         }
         match &expected {
             _ if !expected.is_met_by(&seen) => {
-                Verdict::Differs(Box::new(Difference { trial: trial.clone(), place, expected, seen }))
+                TrialVerdict::Differs(Box::new(TrialDifference { trial: trial.clone(), place, expected, seen }))
             }
-            Answer::Lines(lines) => Verdict::Alike { has_rows: lines.iter().any(|line| !line.ends_with(" rows)")) },
-            Answer::Error { .. } => Verdict::RefusedAlike,
+            TrialAnswer::Lines(lines) => {
+                TrialVerdict::Alike { has_rows: lines.iter().any(|line| !line.ends_with(" rows)")) }
+            }
+            TrialAnswer::Error { .. } => TrialVerdict::RejectedAlike,
         }
     }
 
-    async fn answer(&self, sql: &Sql, trial: &Trial) -> Answer {
+    async fn answer(&self, sql: &SqlClient, trial: &RandomTrial) -> TrialAnswer {
         let may_conflict = self.layout.is_moving && trial.undo.is_some();
         for _ in 1..ATTEMPTS_MAX {
-            let answer = Answer::of(sql, trial).await;
+            let answer = TrialAnswer::of(sql, trial).await;
             if !may_conflict || answer.state() != Some(sqlstate::SERIALIZATION_FAILURE) {
                 return answer;
             }
         }
-        Answer::of(sql, trial).await
+        TrialAnswer::of(sql, trial).await
     }
 
     /// Starts the nodes that have ended and names them, so that a long run outlives a crash.
@@ -184,7 +190,7 @@ impl Both {
     }
 }
 
-async fn sessions(gateway: &Node) -> (Sql, Sql) {
+async fn sessions(gateway: &ServerNode) -> (SqlClient, SqlClient) {
     let (usual, without_pushdown) = (gateway.connect().await, gateway.connect().await);
     let settings = format!("SET timezone = 'UTC'; SET statement_timeout = '{OUR_PATIENCE}'");
     usual.run(&settings).await;
@@ -195,7 +201,7 @@ async fn sessions(gateway: &Node) -> (Sql, Sql) {
 /// Moves one chunk after another to the next data node and back, so that its slot is split at times and whole at
 /// others. Returns the number of moves.
 pub async fn move_chunks(port: u16, is_over: &Cell<bool>) -> usize {
-    let (mut sql, mut choices, mut moves) = (Sql::connect(port).await, Choices::random(3), 0);
+    let (mut sql, mut choices, mut moves) = (SqlClient::connect(port).await, RandomChoices::random(3), 0);
     let of_hypertables = "meridian_information.placement JOIN timescaledb_information.chunks USING (chunk_name)";
     let chunks = sql.rows(&format!("SELECT chunk_name, primary_node FROM {of_hypertables}")).await;
     while !is_over.get() {
@@ -211,7 +217,7 @@ pub async fn move_chunks(port: u16, is_over: &Cell<bool>) -> usize {
             let call = format!("CALL move_chunk('_timescaledb_internal.{chunk}', '{from}', '{to}')");
             match sql.client.batch_execute(&call).await {
                 Ok(()) => moves += 1,
-                Err(_) if sql.client.is_closed() => sql = Sql::connect(port).await,
+                Err(_) if sql.client.is_closed() => sql = SqlClient::connect(port).await,
                 Err(error) => println!("{call}: {}", error_of(&error)),
             }
             tokio::time::sleep(MOVE_PAUSE).await;

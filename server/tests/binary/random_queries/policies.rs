@@ -1,10 +1,10 @@
 //! Random policies on all tables. Each holds for some of the roles, so every role has its own combination.
 
 use super::Generate;
-use super::choices::Choices;
+use super::choices::RandomChoices;
 use super::sides::SIDES;
-use super::tables::{Setup, TABLES};
-use super::trial::Trial;
+use super::tables::{SetupStatement, TABLES};
+use super::trial::RandomTrial;
 
 const ROLE_COUNT: usize = 32;
 const POLICIES_PER_TABLE: usize = 5;
@@ -27,8 +27,8 @@ const CONDITIONS: [&str; 14] = [
     "true",
 ];
 
-pub fn setup(seed: u64) -> Vec<Setup> {
-    let mut choices = Choices::random(seed);
+pub fn setup(seed: u64) -> Vec<SetupStatement> {
+    let mut choices = RandomChoices::random(seed);
     let mut steps: Vec<_> = (0..ROLE_COUNT).map(|role| format!("CREATE ROLE tenant{role}")).collect();
     steps.push(
         "CREATE TABLE shares AS SELECT tenant, k FROM generate_series(0, 3) tenant, generate_series(0, 40) k
@@ -43,11 +43,11 @@ pub fn setup(seed: u64) -> Vec<Setup> {
         let policies: Vec<_> = (0..POLICIES_PER_TABLE).map(|number| policy(table, number, &mut choices)).collect();
         steps.push(format!("ALTER TABLE {table} ENABLE ROW LEVEL SECURITY; {}", policies.join("; ")));
     }
-    steps.into_iter().map(Setup::All).collect()
+    steps.into_iter().map(SetupStatement::All).collect()
 }
 
 /// The trial of another generator, as a random role and tenant.
-pub fn trial(generate: Generate, mut choices: Choices) -> (Trial, Vec<u32>) {
+pub fn trial(generate: Generate, mut choices: RandomChoices) -> (RandomTrial, Vec<u32>) {
     let become_tenant =
         format!("SET LOCAL ROLE tenant{}; SET LOCAL app.tenant = {}", choices.pick(ROLE_COUNT), choices.pick(4));
     let (mut trial, made) = generate(choices);
@@ -59,7 +59,7 @@ pub fn trial(generate: Generate, mut choices: Choices) -> (Trial, Vec<u32>) {
 }
 
 /// Like [`trial`], for a change. Its last statement reads the table, and must also see the hidden rows.
-pub fn change_trial(generate: Generate, choices: Choices) -> (Trial, Vec<u32>) {
+pub fn change_trial(generate: Generate, choices: RandomChoices) -> (RandomTrial, Vec<u32>) {
     let (mut trial, made) = trial(generate, choices);
     let last = trial.statements.len() - 1;
     trial.statements.insert(last, "RESET ROLE".to_owned());
@@ -67,7 +67,7 @@ pub fn change_trial(generate: Generate, choices: Choices) -> (Trial, Vec<u32>) {
 }
 
 /// The first policy gives most roles some rows.
-fn policy(table: &str, number: usize, choices: &mut Choices) -> String {
+fn policy(table: &str, number: usize, choices: &mut RandomChoices) -> String {
     let [using, check] =
         [(); 2].map(|()| choices.one_of(&CONDITIONS).replace('@', table).replace('#', &choices.pick(4).to_string()));
     let command =

@@ -1,10 +1,10 @@
 //! Random queries: grouping, windows, set operations, subqueries. Unspecified results are avoided: rows are compared
 //! without order, and LIMIT stands only behind an order by all columns.
 
-use super::choices::Choices;
-use super::kinds::Kind;
+use super::choices::RandomChoices;
+use super::kinds::RandomType;
 use super::tables::KEYED;
-use super::trial::Trial;
+use super::trial::RandomTrial;
 
 /// How deep queries stand within each other.
 const DEPTH_MAX: usize = 3;
@@ -15,59 +15,59 @@ const ZONES: [&str; 3] = ["America/New_York", "Asia/Kolkata", "Pacific/Auckland"
 
 /// A column that an expression can name.
 #[derive(Clone, Debug)]
-pub struct Column {
+pub struct VisibleColumn {
     /// As it is written.
     pub text: String,
-    pub kind: Kind,
+    pub kind: RandomType,
     /// The relation's name and its table, for a column of a table.
     pub stored: Option<(String, &'static str)>,
 }
 
 /// The columns that a query's expressions can name.
 #[derive(Clone, Debug, Default)]
-pub struct Scope {
-    pub own: Vec<Column>,
+pub struct GeneratorScope {
+    pub own: Vec<VisibleColumn>,
     /// The columns of the enclosing queries.
-    pub outer: Vec<Column>,
+    pub outer: Vec<VisibleColumn>,
     /// Whether the query groups: then its columns are what it groups by, and these are what it aggregates.
-    pub grouped: Option<Vec<Column>>,
+    pub grouped: Option<Vec<VisibleColumn>>,
 }
 
-pub struct Generator {
-    pub choices: Choices,
+pub struct QueryGenerator {
+    pub choices: RandomChoices,
     /// The number of names that relations got.
     pub relations: usize,
     pub depth: usize,
     /// A kind of the select list, which the next table should have.
-    pub wanted: Option<Kind>,
+    pub wanted: Option<RandomType>,
     /// WITH queries and their columns.
-    pub ctes: Vec<(String, Vec<Kind>)>,
+    pub ctes: Vec<(String, Vec<RandomType>)>,
 }
 
 /// A query, sometimes in another zone, or behind a view that is read in another zone than it was created in.
-pub fn trial(choices: Choices) -> (Trial, Vec<u32>) {
-    let mut generator = Generator::new(choices);
+pub fn trial(choices: RandomChoices) -> (RandomTrial, Vec<u32>) {
+    let mut generator = QueryGenerator::new(choices);
     let (zone, is_view) = (generator.zone(), generator.choices.chance(4));
     let query = if !is_view && generator.choices.chance(8) {
         generator.star_query(&[]).0
     } else {
         let count = 1 + generator.choices.pick(4);
-        let kinds: Vec<_> = (0..count).map(|_| Kind::pick(&mut generator.choices)).collect();
+        let kinds: Vec<_> = (0..count).map(|_| RandomType::pick(&mut generator.choices)).collect();
         generator.query(&kinds, &[])
     };
     let trial = match zone {
         _ if is_view => {
             let (create, read) = (format!("CREATE VIEW seen AS {query}"), "SELECT * FROM seen".to_owned());
-            Trial::rolled_back([zone, Some(create), generator.zone(), Some(read)].into_iter().flatten().collect())
+            RandomTrial::rolled_back([zone, Some(create), generator.zone(), Some(read)].into_iter().flatten().collect())
         }
-        Some(zone) => Trial::rolled_back(vec![zone, query]),
-        None => Trial::of(query),
+        Some(zone) => RandomTrial::rolled_back(vec![zone, query]),
+        None => RandomTrial::of(query),
     };
     (trial, generator.choices.into_made())
 }
 
-impl Generator {
-    pub fn new(choices: Choices) -> Self {
+impl QueryGenerator {
+    pub fn new(choices: RandomChoices) -> Self {
         Self { choices, relations: 0, depth: 0, wanted: None, ctes: Vec::new() }
     }
 
@@ -77,7 +77,7 @@ impl Generator {
     }
 
     /// A query with columns of these kinds, called by `NAMES`.
-    pub fn query(&mut self, kinds: &[Kind], outer: &[Column]) -> String {
+    pub fn query(&mut self, kinds: &[RandomType], outer: &[VisibleColumn]) -> String {
         self.depth += 1;
         let known = self.ctes.len();
         let with = if self.depth == 1 && self.choices.chance(10) { self.with() } else { String::new() };
@@ -110,7 +110,7 @@ impl Generator {
     }
 
     pub fn with(&mut self) -> String {
-        let kinds = [Kind::Int, Kind::pick(&mut self.choices)];
+        let kinds = [RandomType::Int, RandomType::pick(&mut self.choices)];
         let body = self.query(&kinds, &[]);
         let name = format!("w{}", self.ctes.len());
         let materialized = ["", "MATERIALIZED ", "NOT MATERIALIZED "][self.choices.pick(3)];
@@ -125,7 +125,7 @@ impl Generator {
         text
     }
 
-    pub fn select(&mut self, kinds: &[Kind], outer: &[Column]) -> String {
+    pub fn select(&mut self, kinds: &[RandomType], outer: &[VisibleColumn]) -> String {
         self.wanted = Some(*self.choices.one_of(kinds));
         let (from, entries) = self.from(outer, &[]);
         let mut scope = self.scope(&entries, outer);
@@ -142,8 +142,8 @@ impl Generator {
         let mut items = Vec::new();
         for (place, kind) in kinds.iter().enumerate() {
             let value = match kind {
-                Kind::Int if window => self.window(&scope),
-                Kind::Int if self.choices.chance(5) => self.set_function(&scope),
+                RandomType::Int if window => self.window(&scope),
+                RandomType::Int if self.choices.chance(5) => self.set_function(&scope),
                 _ => self.value(*kind, &scope),
             };
             items.push(format!("{value} AS {}", NAMES[place % NAMES.len()]));
@@ -151,19 +151,19 @@ impl Generator {
         format!("SELECT {distinct}{} FROM {from}{filter}{group}{having}", items.join(", "))
     }
 
-    pub fn filter(&mut self, scope: &Scope) -> String {
+    pub fn filter(&mut self, scope: &GeneratorScope) -> String {
         if self.choices.chance(60) { format!(" WHERE {}", self.condition(scope)) } else { String::new() }
     }
 
     /// GROUP BY some columns, or none: one row of aggregates.
-    fn group(&mut self, scope: Scope) -> (Scope, String) {
+    fn group(&mut self, scope: GeneratorScope) -> (GeneratorScope, String) {
         let count = self.choices.pick(3).min(scope.own.len());
-        let mut groups: Vec<Column> = Vec::new();
+        let mut groups: Vec<VisibleColumn> = Vec::new();
         for _ in 0..count {
             let mut column = self.choices.one_of(&scope.own).clone();
-            if column.kind != Kind::Document && self.choices.chance(20) {
+            if column.kind != RandomType::Document && self.choices.chance(20) {
                 let text = format!("coalesce({}, {})", column.text, column.kind.literal(&mut self.choices));
-                column = Column { text, stored: None, ..column };
+                column = VisibleColumn { text, stored: None, ..column };
             }
             if !groups.iter().any(|known| known.text == column.text) {
                 groups.push(column);
@@ -176,22 +176,22 @@ impl Generator {
             list => format!(" GROUP BY {list}"),
         };
         // A grouped primary key determines the other columns of its table.
-        let is_key = |column: &&Column| column.text.ends_with("id");
+        let is_key = |column: &&VisibleColumn| column.text.ends_with("id");
         let keyed: Vec<_> = groups.iter().filter(is_key).filter_map(|column| column.stored.clone()).collect();
         let is_determined = |stored: &(String, &str)| stored.1 == KEYED && keyed.contains(stored);
         groups.extend(scope.own.iter().filter(|column| column.stored.as_ref().is_some_and(is_determined)).cloned());
-        (Scope { own: groups, outer: scope.outer, grouped: Some(scope.own) }, text)
+        (GeneratorScope { own: groups, outer: scope.outer, grouped: Some(scope.own) }, text)
     }
 
     /// A window function whose value does not depend on the order of equal rows.
-    fn window(&mut self, scope: &Scope) -> String {
+    fn window(&mut self, scope: &GeneratorScope) -> String {
         let function = match self.choices.pick(4) {
             0 => "count(*)".to_owned(),
             1 => "rank()".to_owned(),
             2 => "dense_rank()".to_owned(),
-            _ => format!("sum({})", self.column_or_literal(Kind::Int, &scope.own)),
+            _ => format!("sum({})", self.column_or_literal(RandomType::Int, &scope.own)),
         };
-        let column = |choices: &mut Choices| choices.one_of(&scope.own).text.clone();
+        let column = |choices: &mut RandomChoices| choices.one_of(&scope.own).text.clone();
         let partition = if self.choices.chance(50) {
             format!("PARTITION BY {} ", column(&mut self.choices))
         } else {
@@ -201,7 +201,7 @@ impl Generator {
         format!("{function} OVER ({partition}ORDER BY {order})::int")
     }
 
-    pub fn column_or_literal(&mut self, kind: Kind, columns: &[Column]) -> String {
+    pub fn column_or_literal(&mut self, kind: RandomType, columns: &[VisibleColumn]) -> String {
         let fitting: Vec<_> = columns.iter().filter(|column| column.kind == kind).collect();
         if fitting.is_empty() { kind.literal(&mut self.choices) } else { self.choices.one_of(&fitting).text.clone() }
     }

@@ -1,11 +1,11 @@
 //! The small tables of random queries and changes: equal names everywhere, few different values, many NULLs.
 
-use super::choices::Choices;
-use super::kinds::Kind::{self, *};
+use super::choices::RandomChoices;
+use super::kinds::RandomType::{self, *};
 use super::kinds::TYPES;
 
 /// A statement that prepares the tables, and the servers that run it.
-pub enum Setup {
+pub enum SetupStatement {
     All(String),
     Meridian(String),
     /// Meridian in the layouts with compressed chunks.
@@ -13,7 +13,7 @@ pub enum Setup {
     Postgres(String),
 }
 
-impl Setup {
+impl SetupStatement {
     pub fn compress(table: &str, segment_by: &str) -> [Self; 2] {
         let options = format!("timescaledb.compress, timescaledb.compress_segmentby = '{segment_by}'");
         [
@@ -23,14 +23,14 @@ impl Setup {
     }
 }
 
-pub type Table = (&'static str, &'static [(&'static str, Kind)]);
+pub type TableFixture = (&'static str, &'static [(&'static str, RandomType)]);
 
 /// The table whose `id` is a primary key.
 pub const KEYED: &str = "g";
 
 /// The columns of each table. A table that begins with `at` becomes a hypertable.
 #[rustfmt::skip]
-pub const TABLES: [Table; 7] = [
+pub const TABLES: [TableFixture; 7] = [
     ("a", &[("id", Int), ("k", Int), ("v", Int), ("s", Text), ("n", Numeric)]),
     ("b", &[("id", Int), ("k", Int), ("v", Int), ("s", Text), ("f", Float)]),
     ("c", &[("k", Int), ("w", Int), ("ok", Bool), ("d", Date), ("n", Numeric)]),
@@ -50,33 +50,33 @@ pub const TABLES: [Table; 7] = [
 const ROWS: usize = 9;
 
 /// Statements that make the tables and fill them.
-pub fn setup() -> Vec<Setup> {
-    let mut choices = Choices::random(15);
-    let mut steps: Vec<_> = TYPES.iter().map(|statement| Setup::All((*statement).to_owned())).collect();
+pub fn setup() -> Vec<SetupStatement> {
+    let mut choices = RandomChoices::random(15);
+    let mut steps: Vec<_> = TYPES.iter().map(|statement| SetupStatement::All((*statement).to_owned())).collect();
     for (table, columns) in TABLES {
-        let declared = |(name, kind): &(&str, Kind)| match (table, *name) {
+        let declared = |(name, kind): &(&str, RandomType)| match (table, *name) {
             (_, "at") => "at timestamptz NOT NULL".to_owned(),
             (KEYED, "id") => "id int PRIMARY KEY".to_owned(),
             (KEYED, "s") => "s text DEFAULT 'ab'".to_owned(),
             _ => format!("{name} {}", kind.name()),
         };
         let declared: Vec<_> = columns.iter().map(declared).collect();
-        steps.push(Setup::All(format!("CREATE TABLE {table} ({})", declared.join(", "))));
+        steps.push(SetupStatement::All(format!("CREATE TABLE {table} ({})", declared.join(", "))));
         let is_hypertable = columns[0].0 == "at";
         if is_hypertable {
-            steps.push(Setup::Meridian(format!("SELECT create_hypertable('{table}', 'at', 'k', 4)")));
+            steps.push(SetupStatement::Meridian(format!("SELECT create_hypertable('{table}', 'at', 'k', 4)")));
         }
         let rows: Vec<_> = (0..ROWS).map(|number| row((table, columns), number, &mut choices)).collect();
-        steps.push(Setup::All(format!("INSERT INTO {table} VALUES {}", rows.join(", "))));
+        steps.push(SetupStatement::All(format!("INSERT INTO {table} VALUES {}", rows.join(", "))));
         if is_hypertable {
-            steps.extend(Setup::compress(table, "k"));
+            steps.extend(SetupStatement::compress(table, "k"));
         }
     }
     steps
 }
 
-fn row((table, columns): Table, number: usize, choices: &mut Choices) -> String {
-    let value = |(name, kind): &(&str, Kind)| match (table, *name) {
+fn row((table, columns): TableFixture, number: usize, choices: &mut RandomChoices) -> String {
+    let value = |(name, kind): &(&str, RandomType)| match (table, *name) {
         (KEYED, "id") => number.to_string(),
         _ if *kind != Time && choices.chance(25) => "NULL".to_owned(),
         _ => kind.literal(choices),

@@ -3,7 +3,7 @@
 use std::fmt;
 
 #[derive(Clone, Debug, Default)]
-pub struct Trial {
+pub struct RandomTrial {
     pub statements: Vec<String>,
     /// Runs last, also after an error.
     pub undo: Option<String>,
@@ -13,7 +13,7 @@ pub struct Trial {
     pub is_join: bool,
 }
 
-impl Trial {
+impl RandomTrial {
     pub fn of(query: String) -> Self {
         Self { statements: vec![query], ..Self::default() }
     }
@@ -24,7 +24,7 @@ impl Trial {
     }
 }
 
-impl fmt::Display for Trial {
+impl fmt::Display for RandomTrial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let statements: Vec<_> = self.statements.iter().chain(&self.undo).map(String::as_str).collect();
         write!(f, "{};", statements.join("; "))

@@ -1,12 +1,12 @@
 //! Two schemas with equal names. Every relation has the integer columns `k`, `d` and `v`.
 
-use crate::random_queries::choices::Choices;
+use crate::random_queries::choices::RandomChoices;
 
 /// The values of `k` and `d` lie below this number.
 pub const KEY_COUNT: usize = 10;
 
 #[derive(Clone, Copy, PartialEq)]
-pub struct Target {
+pub struct RandomWriteTarget {
     pub name: &'static str,
     /// The table below a view, or the table itself.
     pub table: &'static str,
@@ -15,16 +15,16 @@ pub struct Target {
     pub is_related: bool,
 }
 
-pub const TARGETS: [Target; 9] = [
-    Target { name: "a.t", table: "a.t", has_key: true, is_related: true },
-    Target { name: "b.t", table: "b.t", has_key: false, is_related: false },
-    Target { name: "a.c", table: "a.c", has_key: true, is_related: true },
-    Target { name: "b.c", table: "b.c", has_key: false, is_related: true },
-    Target { name: "a.u", table: "a.u", has_key: true, is_related: false },
-    Target { name: "b.u", table: "b.u", has_key: false, is_related: false },
-    Target { name: "a.w", table: "b.t", has_key: false, is_related: false },
-    Target { name: "b.w", table: "b.t", has_key: false, is_related: false },
-    Target { name: "a.x", table: "a.c", has_key: true, is_related: true },
+pub const TARGETS: [RandomWriteTarget; 9] = [
+    RandomWriteTarget { name: "a.t", table: "a.t", has_key: true, is_related: true },
+    RandomWriteTarget { name: "b.t", table: "b.t", has_key: false, is_related: false },
+    RandomWriteTarget { name: "a.c", table: "a.c", has_key: true, is_related: true },
+    RandomWriteTarget { name: "b.c", table: "b.c", has_key: false, is_related: true },
+    RandomWriteTarget { name: "a.u", table: "a.u", has_key: true, is_related: false },
+    RandomWriteTarget { name: "b.u", table: "b.u", has_key: false, is_related: false },
+    RandomWriteTarget { name: "a.w", table: "b.t", has_key: false, is_related: false },
+    RandomWriteTarget { name: "b.w", table: "b.t", has_key: false, is_related: false },
+    RandomWriteTarget { name: "a.x", table: "a.c", has_key: true, is_related: true },
 ];
 
 pub const HYPERTABLES: &str = "
@@ -50,7 +50,7 @@ const FUNCTIONS: &str = "
         INSERT INTO a.log VALUES (concat(TG_TABLE_SCHEMA, TG_TABLE_NAME, TG_NAME, TG_OP), OLD.k + OLD.v, NEW.d + NEW.v);
         RETURN NULL; END $$";
 
-pub fn definitions(choices: &mut Choices, has_foreign_keys: bool) -> String {
+pub fn definitions(choices: &mut RandomChoices, has_foreign_keys: bool) -> String {
     let [to_parent, to_child] = ["a.t", "a.c"].map(|table| {
         let actions = ["CASCADE", "CASCADE", "SET NULL", "SET DEFAULT", "NO ACTION", "RESTRICT"];
         let clause =
@@ -76,7 +76,7 @@ pub fn definitions(choices: &mut Choices, has_foreign_keys: bool) -> String {
     )
 }
 
-pub fn triggers(choices: &mut Choices) -> String {
+pub fn triggers(choices: &mut RandomChoices) -> String {
     let mut all = vec![FUNCTIONS.to_owned()];
     for target in tables() {
         let kinds = [
@@ -99,10 +99,11 @@ pub fn triggers(choices: &mut Choices) -> String {
 
 /// One query for the rows of all tables, and the sums of the triggers' log.
 pub fn contents() -> String {
-    let rows = tables().map(|Target { name, .. }| format!("SELECT '{name}', k, d, v FROM {name} UNION ALL "));
+    let rows =
+        tables().map(|RandomWriteTarget { name, .. }| format!("SELECT '{name}', k, d, v FROM {name} UNION ALL "));
     rows.collect::<Vec<_>>().concat() + "SELECT what, count(*), sum(old), sum(new) FROM a.log GROUP BY what"
 }
 
-fn tables() -> impl Iterator<Item = Target> {
+fn tables() -> impl Iterator<Item = RandomWriteTarget> {
     TARGETS.into_iter().filter(|target| target.name == target.table)
 }

@@ -1,8 +1,8 @@
 //! Random writes whose results depend neither on the order of rows nor on PostgreSQL's plan. They have the integer
 //! parameters `$1` to `$3`, and are meant for the search path `a`.
 
-use super::schema::{KEY_COUNT, TARGETS, Target};
-use crate::random_queries::choices::Choices;
+use super::schema::{KEY_COUNT, RandomWriteTarget, TARGETS};
+use crate::random_queries::choices::RandomChoices;
 
 pub struct RandomWrite {
     pub text: String,
@@ -13,7 +13,7 @@ pub struct RandomWrite {
 }
 
 pub struct WriteGenerator {
-    pub choices: Choices,
+    pub choices: RandomChoices,
     /// The names of the CTEs that may be read. They shadow tables.
     ctes: Vec<&'static str>,
     writes: Vec<PlannedWrite>,
@@ -21,7 +21,7 @@ pub struct WriteGenerator {
 
 #[derive(Clone, Copy)]
 struct PlannedWrite {
-    target: Target,
+    target: RandomWriteTarget,
     inserts: bool,
     /// Whether another part may read the result, which interleaves the two in PostgreSQL.
     is_read: bool,
@@ -29,7 +29,7 @@ struct PlannedWrite {
 
 impl WriteGenerator {
     pub fn new(seed: u64) -> Self {
-        Self { choices: Choices::random(seed), ctes: Vec::new(), writes: Vec::new() }
+        Self { choices: RandomChoices::random(seed), ctes: Vec::new(), writes: Vec::new() }
     }
 
     pub fn statement(&mut self) -> RandomWrite {
@@ -96,12 +96,12 @@ impl WriteGenerator {
     }
 
     /// A target as a statement names it, and the qualifier of its columns.
-    pub fn spelling(&mut self, target: Target) -> (String, &'static str) {
+    pub fn spelling(&mut self, target: RandomWriteTarget) -> (String, &'static str) {
         let name = target.name.strip_prefix("a.").filter(|_| self.choices.chance(60)).unwrap_or(target.name);
         if self.choices.chance(30) { (format!("{name} AS own"), "own") } else { (name.to_owned(), target.name) }
     }
 
-    fn insert(&mut self, target: Target, clause: &str, own: &str) -> String {
+    fn insert(&mut self, target: RandomWriteTarget, clause: &str, own: &str) -> String {
         let rows = match self.choices.pick(4) {
             0 => "VALUES ($1, $2, $3)".to_owned(),
             1 => format!("VALUES ($1, {}, DEFAULT), (($1 + 1) % {KEY_COUNT}, $2, {})", self.number(), self.number()),

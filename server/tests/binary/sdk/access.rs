@@ -4,16 +4,19 @@ use std::time::Duration;
 
 use meridian_client::{Client, Options};
 
-use super::{numbers, texts, url};
-use crate::common::{Certs, Node, NodeSpec, Port};
+use super::{numbers, row_strings, url};
+use crate::common::{NodeSpec, ReservedPort, ServerNode, TestCerts};
 
 /// A node with TLS, at which `app` needs its password and `device` its certificate.
-pub(super) async fn guarded_node() -> (Node, Certs) {
-    let certs = Certs::new("setup --node n1=127.0.0.1");
+pub(super) async fn guarded_node() -> (ServerNode, TestCerts) {
+    let certs = TestCerts::new("setup --node n1=127.0.0.1");
     let rules = "host all meridian 127.0.0.0/8 trust\nhostssl all device all cert\nhost all app all scram-sha-256\n";
     std::fs::write(certs.path("rules"), rules).unwrap();
-    let node =
-        Node::start_with(&["--certs", &certs.path("n1"), &format!("--set=sql.access_rules={}", certs.path("rules"))]);
+    let node = ServerNode::start_with(&[
+        "--certs",
+        &certs.path("n1"),
+        &format!("--set=sql.access_rules={}", certs.path("rules")),
+    ]);
     node.connect().await.run("CREATE USER app PASSWORD 'a:b'; CREATE USER device").await;
     (node, certs)
 }
@@ -22,7 +25,7 @@ pub(super) async fn guarded_node() -> (Node, Certs) {
 async fn logins_follow_the_access_rules() {
     let (node, certs) = guarded_node().await;
     certs.create("create-client device");
-    let (pem, closed) = (|name| std::fs::read(certs.path(name)).unwrap(), Port::take());
+    let (pem, closed) = (|name| std::fs::read(certs.path(name)).unwrap(), ReservedPort::take());
     let unverified = Options::new(format!("https://{}", node.grpc_address()));
     let secure = |user, password| unverified.clone().root_certificates(pem("ca.crt")).credentials(user, password);
     for (options, sqlstate) in [
@@ -36,7 +39,10 @@ async fn logins_follow_the_access_rules() {
         assert_eq!(Client::connect(options).await.unwrap_err().sqlstate, sqlstate);
     }
     let device = secure("device", "").certificate(pem("device/client.crt"), pem("device/client.key"));
-    assert_eq!(texts(Client::connect(device).await.unwrap().query("SELECT current_user", &[]).await).await, ["device"]);
+    assert_eq!(
+        row_strings(Client::connect(device).await.unwrap().query("SELECT current_user", &[]).await).await,
+        ["device"]
+    );
 
     let app = Client::connect(secure("app", "a:b")).await.unwrap();
     app.execute("ALTER ROLE app PASSWORD 'new'", &[]).await.unwrap();
@@ -57,7 +63,7 @@ async fn a_client_works_in_its_database() {
         assert_eq!(writer.close().await.unwrap().into_result(), Ok(1));
     }
     for (client, expected) in [(&main, "meridian|1"), (&other, "büro|2")] {
-        assert_eq!(texts(client.query("SELECT current_database(), n FROM t", &[]).await).await, [expected]);
+        assert_eq!(row_strings(client.query("SELECT current_database(), n FROM t", &[]).await).await, [expected]);
     }
     sql.run("DROP DATABASE \"büro\" WITH (FORCE)").await;
     assert_eq!(other.execute("DELETE FROM t", &[]).await.unwrap_err().sqlstate, "3D000");
@@ -87,25 +93,25 @@ async fn policies_hold_for_queries_and_writers() {
     let app = Client::connect(Options::new(url(&node)).credentials("app", "")).await.unwrap();
     assert_eq!(app.write_once("t", &numbers([1, 11]), "a", 1).await.unwrap_err().sqlstate, "42501");
     assert_eq!(app.write_once("t", &numbers([2]), "a", 1).await, Ok(true));
-    assert_eq!(texts(app.query("TABLE t", &[]).await).await, ["2"]);
+    assert_eq!(row_strings(app.query("TABLE t", &[]).await).await, ["2"]);
 }
 
 #[tokio::test]
 async fn only_a_port_by_default_is_handed_over_to_another_node() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let node = |name: &str, flags| {
-        Node::new(NodeSpec {
+        ServerNode::new(NodeSpec {
             role: "all",
             name: name.to_owned(),
-            folder: folder.path().join(name),
+            directory: directory.path().join(name),
             join: vec![],
             flags,
         })
     };
-    let with_sql_at = |holder: &Node| node("second", vec![format!("--set=sql.listen={}", holder.grpc_address())]);
-    assert!(with_sql_at(&Node::start()).run_to_failure().stderr.contains("is in use"));
+    let with_sql_at = |holder: &ServerNode| node("second", vec![format!("--set=sql.listen={}", holder.grpc_address())]);
+    assert!(with_sql_at(&ServerNode::start()).run_to_failure().stderr.contains("is in use"));
 
-    let first = Node::start_with(&["--set=grpc.listen="]);
+    let first = ServerNode::start_with(&["--set=grpc.listen="]);
     Client::connect(url(&first)).await.unwrap();
     let mut second = with_sql_at(&first);
     second.run();
@@ -116,7 +122,7 @@ async fn only_a_port_by_default_is_handed_over_to_another_node() {
 
 #[tokio::test]
 async fn calls_beyond_the_limits_of_a_node_wait_or_are_rejected() {
-    let node = Node::start_with(&["--set=sql.message_memory=1MiB", "--set=sql.connections=2"]);
+    let node = ServerNode::start_with(&["--set=sql.message_memory=1MiB", "--set=sql.connections=2"]);
     let client = Client::connect(url(&node)).await.unwrap();
     let impatient = Client::connect(Options::new(url(&node)).retry_for(Duration::ZERO)).await.unwrap();
     client.execute("CREATE TABLE t (n bigint)", &[]).await.unwrap();

@@ -4,13 +4,13 @@ use futures::future::try_join_all;
 use meridian_client::{Client, WriterOptions};
 
 use super::{numbers, start, url, wait_for};
-use crate::common::{Cluster, Proxy, Sql};
+use crate::common::{ServerCluster, SqlClient, TcpProxy};
 
 const COUNTS: &str = "SELECT count(*), count(DISTINCT n) FROM t";
 
 /// The table has no key, so nothing but the producer's sequence prevents duplicates.
-async fn cluster() -> (Cluster, Sql) {
-    let cluster = Cluster::start(3, 2);
+async fn cluster() -> (ServerCluster, SqlClient) {
+    let cluster = ServerCluster::start(3, 2);
     cluster.wait_voters(3);
     let sql = cluster.access[2].connect().await;
     sql.run("CREATE TABLE t (time timestamptz NOT NULL DEFAULT now(), n bigint CHECK (n >= 0))").await;
@@ -21,7 +21,7 @@ async fn cluster() -> (Cluster, Sql) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_batch_whose_answer_died_with_its_node_is_not_applied_again() {
     let (mut cluster, sql) = cluster().await;
-    let proxy = Proxy::start();
+    let proxy = TcpProxy::start();
     proxy.lead_to(&cluster.access[0].grpc_address());
     let client = Client::connect(format!("http://{},{}", proxy.address(), url(&cluster.access[1]))).await.unwrap();
     proxy.make_deaf(std::process::id());
@@ -79,7 +79,7 @@ async fn a_sequence_counts_once_at_all_nodes_and_after_a_crash_of_all() {
 async fn a_sequence_counts_once_after_a_restore() {
     let store = tempfile::tempdir().unwrap();
     let flags = ["--set", &format!("backup.url=file://{}", store.path().display())];
-    let [source, target] = [(); 2].map(|()| crate::common::Node::start_with(&flags));
+    let [source, target] = [(); 2].map(|()| crate::common::ServerNode::start_with(&flags));
     source.connect().await.run("CREATE TABLE t (n bigint)").await;
     Client::connect(url(&source)).await.unwrap().write_once("t", &numbers([1]), "log", 1).await.unwrap();
     source.connect().await.run("CALL backup_cluster()").await;

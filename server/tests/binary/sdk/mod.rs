@@ -21,20 +21,20 @@ use meridian_client::arrow::array::{Int64Array, RecordBatch};
 use meridian_client::arrow::util::display::array_value_to_string;
 use meridian_client::{Client, Result, Row, Rows};
 
-use crate::common::{Node, PATIENCE, Sql};
+use crate::common::{PATIENCE, ServerNode, SqlClient};
 
 #[derive(Row)]
 struct Number {
     n: i64,
 }
 
-async fn start() -> (Node, Sql, Client) {
-    let node = Node::start();
+async fn start() -> (ServerNode, SqlClient, Client) {
+    let node = ServerNode::start();
     let (sql, client) = (node.connect().await, Client::connect(url(&node)).await.unwrap());
     (node, sql, client)
 }
 
-fn url(node: &Node) -> String {
+fn url(node: &ServerNode) -> String {
     format!("http://{}", node.grpc_address())
 }
 
@@ -43,13 +43,13 @@ fn numbers(values: impl IntoIterator<Item = i64>) -> RecordBatch {
 }
 
 /// Rows as Arrow prints them, with `|` between columns.
-async fn texts(rows: Result<Rows>) -> Vec<String> {
+async fn row_strings(rows: Result<Rows>) -> Vec<String> {
     let batch = rows.unwrap().into_batch().await.unwrap();
     let cells = |row| batch.columns().iter().map(move |column| array_value_to_string(column, row).unwrap());
     (0..batch.num_rows()).map(|row| cells(row).collect::<Vec<_>>().join("|")).collect()
 }
 
-async fn wait_for(sql: &Sql, query: &str, expected: &str) {
+async fn wait_for(sql: &SqlClient, query: &str, expected: &str) {
     let deadline = Instant::now() + PATIENCE * 2;
     loop {
         let rows = sql.try_rows(query).await;

@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 
 use super::access::guarded_node;
 use super::{start, url, wait_for};
-use crate::common::{PATIENCE, Port, run};
+use crate::common::{PATIENCE, ReservedPort, run};
 
 /// Runs a file of unit tests against a node at which `app` needs its password.
 async fn check(file: &str) {
@@ -55,7 +55,7 @@ async fn repeated_points_are_merged() {
 #[ignore = "second suite: needs Prometheus"]
 async fn prometheus_writes_each_sample_once() {
     let (node, sql, _) = start().await;
-    let (folder, port) = (tempfile::tempdir().unwrap(), Port::take());
+    let (directory, port) = (tempfile::tempdir().unwrap(), ReservedPort::take());
     // Two queues send every sample twice, at about the same time.
     let queue = |name: &str| {
         let url = format!("{}/api/v1/write", url(&node));
@@ -66,8 +66,8 @@ async fn prometheus_writes_each_sample_once() {
         "scrape_configs": [{ "job_name": "node", "static_configs": [{ "targets": [node.admin_address()] }] }],
         "remote_write": [queue("first"), queue("second")],
     });
-    std::fs::write(folder.path().join("prometheus.yml"), configuration.to_string()).unwrap();
-    let _prometheus = spawn_prometheus(folder.path(), &port);
+    std::fs::write(directory.path().join("prometheus.yml"), configuration.to_string()).unwrap();
+    let _prometheus = spawn_prometheus(directory.path(), &port);
     let up = "SELECT labels->>'job', max(value) FROM prometheus \
               WHERE name = 'up' AND time BETWEEN now() - INTERVAL '5 minutes' AND now() GROUP BY 1";
     wait_for(&sql, up, "node|1").await;
@@ -79,7 +79,7 @@ async fn prometheus_writes_each_sample_once() {
 }
 
 /// The series of an instant query at second 100, each as its labels and its samples, or the warning of a failed read.
-async fn ask_prometheus(port: &Port, query: &str) -> Option<String> {
+async fn ask_prometheus(port: &ReservedPort, query: &str) -> Option<String> {
     let query: String = query.bytes().map(|byte| format!("%{byte:02x}")).collect();
     let mut stream = TcpStream::connect(port.address()).await.ok()?;
     stream.write_all(format!("GET /api/v1/query?time=100&query={query} HTTP/1.0\r\n\r\n").as_bytes()).await.ok()?;
@@ -102,13 +102,13 @@ async fn ask_prometheus(port: &Port, query: &str) -> Option<String> {
 #[ignore = "second suite: needs Prometheus"]
 async fn prometheus_reads_the_samples_that_its_matchers_and_policies_select() {
     let (node, sql, _) = start().await;
-    let (folder, port) = (tempfile::tempdir().unwrap(), Port::take());
+    let (directory, port) = (tempfile::tempdir().unwrap(), ReservedPort::take());
     let url = format!("{}/api/v1/read", url(&node));
     let reader = serde_json::json!({ "url": url, "read_recent": true, "basic_auth": { "username": "reader" } });
-    std::fs::write(folder.path().join("prometheus.yml"), serde_json::json!({ "remote_read": [reader] }).to_string())
+    std::fs::write(directory.path().join("prometheus.yml"), serde_json::json!({ "remote_read": [reader] }).to_string())
         .unwrap();
     sql.run("CREATE USER reader").await;
-    let _prometheus = spawn_prometheus(folder.path(), &port);
+    let _prometheus = spawn_prometheus(directory.path(), &port);
     let deadline = Instant::now() + PATIENCE;
     while ask_prometheus(&port, "up").await.is_none() {
         assert!(Instant::now() < deadline, "Prometheus does not answer");
@@ -143,7 +143,7 @@ async fn prometheus_reads_the_samples_that_its_matchers_and_policies_select() {
     node.assert_no_panic();
 }
 
-fn spawn_prometheus(directory: &Path, port: &Port) -> tokio::process::Child {
+fn spawn_prometheus(directory: &Path, port: &ReservedPort) -> tokio::process::Child {
     tokio::process::Command::new("prometheus")
         .args(["--config.file=prometheus.yml", "--storage.tsdb.path=data", "--web.listen-address", &port.address()])
         .arg("--log.level=warn")

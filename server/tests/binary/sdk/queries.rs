@@ -6,7 +6,7 @@ use futures::TryStreamExt;
 use meridian_client::arrow::datatypes::DataType;
 use meridian_client::v1::{encode_batch, pack_runs};
 
-use super::{numbers, start, texts, wait_for};
+use super::{numbers, row_strings, start, wait_for};
 
 const ENDLESS: &str = "SELECT n FROM generate_series(1, 1000000000000) n";
 const RUNNING: &str = "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'SELECT n FROM%'";
@@ -17,7 +17,7 @@ async fn statements_take_parameters_and_each_call_is_one_transaction() {
     client.execute("CREATE TABLE t (n int PRIMARY KEY, at timestamptz, tags jsonb)", &[]).await.unwrap();
     let insert = "INSERT INTO t VALUES ($1, $2, $3) RETURNING *";
     let returned = client.query(insert, &[&1_i64, &"2024-01-01 01:00+01", &None::<&str>]).await;
-    assert_eq!(texts(returned).await, ["1|2024-01-01T00:00:00Z|"]);
+    assert_eq!(row_strings(returned).await, ["1|2024-01-01T00:00:00Z|"]);
 
     let insert = client.prepare("INSERT INTO t (n) VALUES ($1)").await.unwrap();
     assert_eq!(insert.parameters().field(0).data_type(), &DataType::Int32);
@@ -39,11 +39,11 @@ async fn statements_take_parameters_and_each_call_is_one_transaction() {
     assert_eq!(sql.one("SELECT count(*) FROM t").await, "4");
 
     let select = client.prepare("SELECT n FROM t WHERE n = ANY($1::int[]) ORDER BY n").await.unwrap();
-    assert_eq!(texts(select.query(&[&vec![2, 4, 9]]).await).await, ["2", "4"]);
+    assert_eq!(row_strings(select.query(&[&vec![2, 4, 9]]).await).await, ["2", "4"]);
     let mut empty = select.query(&[&vec![9]]).await.unwrap();
     assert_eq!((&empty.schema(), empty.try_next().await), (select.columns(), Ok(None)));
     let computed = "SELECT sum(n::bigint), avg(n), array_agg(n ORDER BY n), NULL, 'a' || 'b', ARRAY[1.50] FROM t";
-    assert_eq!(texts(client.query(computed, &[]).await).await, ["10|2.5000000000000000|[1, 2, 3, 4]||ab|[1.50]"]);
+    assert_eq!(row_strings(client.query(computed, &[]).await).await, ["10|2.5000000000000000|[1, 2, 3, 4]||ab|[1.50]"]);
     for catalog in ["pg_class", "pg_index", "pg_type", "pg_proc", "pg_constraint", "pg_stat_activity"] {
         assert_ne!(client.execute(&format!("SELECT * FROM {catalog}"), &[]).await.unwrap(), 0, "{catalog}");
     }
@@ -80,7 +80,7 @@ async fn repeated_strings_are_sent_once_and_decoded() {
     // The third column has the bytes of one run, but not its widths.
     let query = "SELECT repeat('ü', n / 300), CASE n WHEN 700 THEN 'b' ELSE 'a' END, \
         CASE n WHEN 500 THEN '' WHEN 501 THEN 'aa' ELSE 'a' END, n::text FROM generate_series(1, 1000) n ORDER BY n + 0";
-    assert_eq!(texts(client.query(query, &[]).await).await, sql.rows(query).await);
+    assert_eq!(row_strings(client.query(query, &[]).await).await, sql.rows(query).await);
     let batch = client.query(query, &[]).await.unwrap().into_batch().await.unwrap();
     assert_eq!(&batch.schema(), client.prepare(query).await.unwrap().columns());
     assert!(encode_batch(&pack_runs(&batch).unwrap()).unwrap().len() < encode_batch(&batch).unwrap().len() / 2);

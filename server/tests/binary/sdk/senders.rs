@@ -5,13 +5,13 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::common::{Cluster, Node, PATIENCE};
+use crate::common::{PATIENCE, ServerCluster, ServerNode};
 
 /// A connection that stays open, like an agent's.
 struct Sender(BufReader<TcpStream>);
 
 impl Sender {
-    async fn connect(node: &Node) -> Self {
+    async fn connect(node: &ServerNode) -> Self {
         Self(BufReader::new(TcpStream::connect(node.grpc_address()).await.unwrap()))
     }
 
@@ -26,12 +26,12 @@ impl Sender {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn senders_of_the_same_points_meet_in_one_row_through_any_access_node() {
-    let mut cluster = Cluster::start(3, 2);
+    let mut cluster = ServerCluster::start(3, 2);
     cluster.wait_voters(3);
     let lines = |field: &str, second: usize| -> String {
         (0..50).map(|host| format!("m,host=h{host} same=1i,{field}=1i {second}000000000\n")).collect()
     };
-    let send = async |node: &Node, field: &str| {
+    let send = async |node: &ServerNode, field: &str| {
         let mut sender = Sender::connect(node).await;
         for second in 1..=4 {
             sender.write(&lines(field, second)).await;
@@ -51,7 +51,7 @@ async fn senders_of_the_same_points_meet_in_one_row_through_any_access_node() {
 
 #[tokio::test]
 async fn the_longest_idle_connection_makes_room() {
-    let node = Node::start_with(&["--set=sql.connections=2"]);
+    let node = ServerNode::start_with(&["--set=sql.connections=2"]);
     let mut senders = Vec::new();
     for number in 0..8 {
         let mut sender = Sender::connect(&node).await;
@@ -66,7 +66,7 @@ async fn the_longest_idle_connection_makes_room() {
 
 #[tokio::test]
 async fn known_series_follow_ddl_and_one_repeated_point_doubles_no_other() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let (mut sender, sql) = (Sender::connect(&node).await, node.connect().await);
     let lines = |time: u8| -> String { (0..40).map(|host| format!("m,host=h{host} v=1i {time}000\n")).collect() };
     sender.write(&lines(1)).await;
@@ -82,7 +82,7 @@ async fn known_series_follow_ddl_and_one_repeated_point_doubles_no_other() {
 
 #[tokio::test]
 async fn no_trigger_fires_for_an_attempt_that_is_rolled_back() {
-    let node = Node::start();
+    let node = ServerNode::start();
     let (mut sender, sql) = (Sender::connect(&node).await, node.connect().await);
     sender.write("m v=1 1000").await;
     sql.run(

@@ -11,7 +11,7 @@ use super::tasks::{MAIN, TaskHandle, TaskTable};
 use super::timers::TimerQueue;
 
 thread_local! {
-    static SIMULATION: RefCell<Option<Rc<Simulation>>> = const { RefCell::new(None) };
+    static SIMULATION: RefCell<Option<Rc<SimulatedLoop>>> = const { RefCell::new(None) };
 }
 
 /// Runs a future and all tasks that it starts, in an order that the seed decides: the same seed gives the same run.
@@ -20,7 +20,7 @@ thread_local! {
 /// # Panics
 /// When all tasks wait for one another.
 pub fn simulate<T>(seed: u64, future: impl Future<Output = T>) -> T {
-    let simulation = Rc::new(Simulation {
+    let simulation = Rc::new(SimulatedLoop {
         seed: Cell::new(seed),
         now: Cell::new(Instant::now()),
         tasks: Rc::default(),
@@ -54,16 +54,16 @@ pub async fn pause() {
         _ => 2,
     };
     for _ in 0..rounds {
-        Turn(false).await;
+        YieldOnce(false).await;
     }
 }
 
 /// The simulation that this thread runs.
-pub(super) fn current() -> Option<Rc<Simulation>> {
+pub(super) fn current() -> Option<Rc<SimulatedLoop>> {
     SIMULATION.with_borrow(Clone::clone)
 }
 
-pub(super) struct Simulation {
+pub(super) struct SimulatedLoop {
     seed: Cell<u64>,
     now: Cell<Instant>,
     tasks: Rc<TaskTable>,
@@ -71,7 +71,7 @@ pub(super) struct Simulation {
     timers: TimerQueue,
 }
 
-impl Simulation {
+impl SimulatedLoop {
     pub fn now(&self) -> Instant {
         self.now.get()
     }
@@ -116,10 +116,10 @@ impl Simulation {
 }
 
 /// Sets the thread's simulation while it exists. When dropped, it cancels all remaining tasks where they stand.
-struct Scope(Rc<Simulation>);
+struct Scope(Rc<SimulatedLoop>);
 
 impl Scope {
-    fn enter(simulation: &Rc<Simulation>) -> Self {
+    fn enter(simulation: &Rc<SimulatedLoop>) -> Self {
         let before = SIMULATION.replace(Some(Rc::clone(simulation)));
         assert!(before.is_none(), "a simulation does not run within another one");
         Self(Rc::clone(simulation))
@@ -152,9 +152,9 @@ fn lock(ready: &Mutex<Vec<u64>>) -> std::sync::MutexGuard<'_, Vec<u64>> {
 }
 
 /// A future that is pending once.
-struct Turn(bool);
+struct YieldOnce(bool);
 
-impl Future for Turn {
+impl Future for YieldOnce {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
@@ -170,7 +170,7 @@ impl Future for Turn {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pace::executor::{Queue, now, sleep};
+    use crate::pace::executor::{TaskQueue, now, sleep};
 
     /// Three tasks that note their turns.
     fn turns(seed: u64) -> Vec<(u32, Duration)> {
@@ -179,7 +179,7 @@ mod tests {
             let tasks: Vec<_> = (0..3)
                 .map(|number| {
                     let noted = Rc::clone(&noted);
-                    Queue::Simulated.spawn(async move {
+                    TaskQueue::Simulated.spawn(async move {
                         for round in 0..5 {
                             pause().await;
                             noted.borrow_mut().push((number, now() - start));
@@ -216,7 +216,7 @@ mod tests {
         simulate(1, async {
             let reached = Rc::new(Cell::new(0));
             let counted = Rc::clone(&reached);
-            let task = Queue::Simulated.spawn(async move {
+            let task = TaskQueue::Simulated.spawn(async move {
                 loop {
                     counted.set(counted.get() + 1);
                     sleep(Duration::from_secs(1)).await;

@@ -14,11 +14,11 @@ use meridian_proto::ids::{ChunkId, ClusterId, ColumnId, SchemaVersion, SegmentId
 use meridian_proto::schema::Column;
 use meridian_proto::types::SqlType;
 
-use super::super::footer::{ArchivedFooterPage, ArchivedFooterPlace, Footer};
-use super::super::format::{Header, Trailer};
+use super::super::footer::{ArchivedFooterPage, ArchivedFooterPlace, SegmentFooter};
+use super::super::format::{SegmentHeader, SegmentTrailer};
 use super::super::page::{self, PAGE_CHECKSUM_BYTES};
 use super::super::{SegmentExpectation, SegmentReader, UNFILTERED_VERSION};
-use super::{ROWS_MAX, check_column, check_pieces};
+use super::{ROWS_MAX, check_column, check_series_blocks};
 use crate::disk::SimulatedDisk;
 use crate::disk::simulated::SimulatedFile;
 use crate::error::EngineError;
@@ -52,7 +52,7 @@ pub fn segment_arbitrary(bytes: &[u8]) {
 fn file_of(bytes: &[u8]) -> Option<Vec<u8>> {
     let (length, rest) = bytes.split_first_chunk::<2>()?;
     let (footer, body) = rest.split_at(usize::from(u16::from_le_bytes(*length)).min(rest.len()));
-    let header = Header {
+    let header = SegmentHeader {
         version: UNFILTERED_VERSION,
         cluster: CLUSTER,
         chunk: CHUNK,
@@ -63,11 +63,11 @@ fn file_of(bytes: &[u8]) -> Option<Vec<u8>> {
     let mut file = header.encode();
     file.extend_from_slice(body);
     let footer_offset = file.len() as u64;
-    if let Ok(footer) = Footer::decode(footer, header.version, footer_offset) {
+    if let Ok(footer) = SegmentFooter::decode(footer, header.version, footer_offset) {
         vouch_for_pages(&mut file, &footer);
     }
     file.extend_from_slice(footer);
-    let trailer = Trailer {
+    let trailer = SegmentTrailer {
         footer_offset,
         footer_bytes: footer.len(),
         footer_checksum: page::checksum(CHUNK, SEGMENT, footer_offset, footer),
@@ -78,13 +78,13 @@ fn file_of(bytes: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Writes the checksum behind each page and bundle that the footer names, all of which lie within the file.
-fn vouch_for_pages(file: &mut [u8], footer: &Footer) {
+fn vouch_for_pages(file: &mut [u8], footer: &SegmentFooter) {
     let place = |place: &ArchivedFooterPlace| (place.offset.to_native(), place.bytes.to_native());
     let page = |page: &ArchivedFooterPage| (page.offset.to_native(), page.bytes.to_native());
     for (at, group) in footer.get().row_groups.iter().enumerate().take(ROW_GROUPS_MAX) {
         let commits = group.commits.as_ref().and_then(|commits| commits.page.as_ref());
         let mut places: Vec<(u64, u32)> = group.pages.iter().chain(commits).map(page).collect();
-        if let Some(pieces) = footer.pieces(at) {
+        if let Some(pieces) = footer.series_blocks(at) {
             places.push(place(&pieces.directory));
             places.extend(pieces.columns.iter().map(|column| place(&column.place)));
         }
@@ -132,9 +132,9 @@ async fn read(reader: &SegmentReader<SimulatedFile>, row_group: usize, columns: 
     for column in columns {
         let _ = reader.read_terms(row_group, column, &ranges).await;
     }
-    if let Ok(Some(pieces)) = reader.pieces(row_group).await {
-        check_pieces(&pieces, pieces.len(), rows);
-        for known in reader.piece_columns(row_group, columns).await.into_iter().flatten().flatten() {
+    if let Ok(Some(pieces)) = reader.series_blocks(row_group).await {
+        check_series_blocks(&pieces, pieces.len(), rows);
+        for known in reader.series_block_columns(row_group, columns).await.into_iter().flatten().flatten() {
             check_column(&known, pieces.len());
         }
     }

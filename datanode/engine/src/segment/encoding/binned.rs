@@ -27,10 +27,10 @@
 use std::cell::RefCell;
 
 use super::bitpack::{self, BLOCK, bit_length, packed_bytes, tight_bytes};
-use super::exceptions::Exceptions;
-use super::huffman::{self, Block, Codes, LANES, Symbols};
-use super::selection::{BlockRows, Selection, append};
-use super::{Flaw, Input, check_decoded_bytes, packed};
+use super::exceptions::ExceptionRows;
+use super::huffman::{self, EncodedSymbols, LANES, RecentCodes, SymbolBlock};
+use super::selection::{BlockRows, PageSelection, append};
+use super::{DecodeFailure, DecodeInput, check_decoded_bytes, packed};
 
 const DELTA_BIT: u8 = 0x80;
 const HEADER_BYTES: usize = 32;
@@ -51,7 +51,7 @@ const CODE_BYTES: usize = 64;
 
 /// How the values are split.
 #[derive(Debug)]
-pub struct Plan {
+pub struct BinnedPlan {
     delta: bool,
     low: u32,
     base: i64,
@@ -62,7 +62,7 @@ pub struct Plan {
 
 /// The best split of a sample of offsets or differences, with its bits a value.
 #[derive(Clone, Copy)]
-struct Survey {
+struct SampleSplit {
     low: u32,
     base: i64,
     unit: i64,
@@ -70,25 +70,26 @@ struct Survey {
 }
 
 /// `None` for few values.
-pub fn estimate(values: &[i64]) -> Option<Plan> {
+pub fn estimate(values: &[i64]) -> Option<BinnedPlan> {
     if values.len() < ROWS_MIN {
         return None;
     }
-    let [offsets, deltas] = [false, true].map(|delta| survey(values, delta));
+    let [offsets, deltas] = [false, true].map(|delta| analyze_sample(values, delta));
     let delta = deltas.bits <= offsets.bits;
-    let Survey { low, base, unit, bits } = if delta { deltas } else { in_one_bin(values, offsets).unwrap_or(offsets) };
+    let SampleSplit { low, base, unit, bits } =
+        if delta { deltas } else { in_one_bin(values, offsets).unwrap_or(offsets) };
     // Three bytes for each block: its first value takes one or two, and its stream loses some at its end.
     let blocks = values.len().div_ceil(BLOCK_ROWS) * 3;
     let bytes = HEADER_BYTES + CODE_BYTES + blocks + (bits * values.len() as f64 / 8.0) as usize;
-    Some(Plan { delta, low, base, unit, bytes })
+    Some(BinnedPlan { delta, low, base, unit, bytes })
 }
 
 /// Multiples of a unit in a single bin, if a code would save less than a tenth. Its symbol takes no bits and no time.
-fn in_one_bin(values: &[i64], coded: Survey) -> Option<Survey> {
+fn in_one_bin(values: &[i64], coded: SampleSplit) -> Option<SampleSplit> {
     let unit = Some(coded.unit).filter(|unit| *unit > 1)?;
     let (min, max) = (*values.iter().min()?, *values.iter().max()?);
     let low = bit_length((max.checked_sub(min)? / unit) as u64);
-    (low <= LOW_BITS_MAX && 0.9 * f64::from(low) <= coded.bits).then(|| Survey {
+    (low <= LOW_BITS_MAX && 0.9 * f64::from(low) <= coded.bits).then(|| SampleSplit {
         low,
         base: (min - values[0]) / unit,
         unit,
@@ -96,7 +97,7 @@ fn in_one_bin(values: &[i64], coded: Survey) -> Option<Survey> {
     })
 }
 
-fn survey(values: &[i64], delta: bool) -> Survey {
+fn analyze_sample(values: &[i64], delta: bool) -> SampleSplit {
     let residual = |row: usize| values[row].wrapping_sub(if delta { values[row - 1] } else { values[0] });
     let count = SAMPLE.min(values.len() - 1);
     let mut sample: Vec<i64> = (0..count).map(|i| residual(1 + i * (values.len() - 1) / count)).collect();
@@ -119,9 +120,9 @@ fn survey(values: &[i64], delta: bool) -> Survey {
             None => exceptions += 1,
         }
     }
-    let coded = huffman::Code::of(&counts).map_or(0, |code| code.bits(&counts));
+    let coded = huffman::HuffmanCode::of(&counts).map_or(0, |code| code.bits(&counts));
     let bits = coded as f64 / count as f64 + f64::from(low) + f64::from(exceptions) * EXCEPTION_BITS / count as f64;
-    Survey { low, base, unit, bits }
+    SampleSplit { low, base, unit, bits }
 }
 
 /// The greatest common divisor; `None` for 1, which ends the search.
@@ -151,7 +152,7 @@ fn unit_of_all(values: &[i64], delta: bool, sampled: i64) -> i64 {
 }
 
 /// Appends the values as their plan says.
-pub fn encode(values: &[i64], plan: &Plan, known: &mut Codes, out: &mut Vec<u8>) {
+pub fn encode(values: &[i64], plan: &BinnedPlan, known: &mut RecentCodes, out: &mut Vec<u8>) {
     let numbers = numbers(values, plan);
     let mut symbols = vec![0u8; values.len()];
     let (mut rows, mut wide) = (Vec::new(), Vec::new());
@@ -193,7 +194,7 @@ pub fn encode(values: &[i64], plan: &Plan, known: &mut Codes, out: &mut Vec<u8>)
 }
 
 /// Offsets or differences in units, relative to the base.
-fn numbers(values: &[i64], plan: &Plan) -> Vec<u64> {
+fn numbers(values: &[i64], plan: &BinnedPlan) -> Vec<u64> {
     let in_units = |residual: i64| if plan.unit == 1 { residual } else { residual / plan.unit };
     let number = |residual: i64| in_units(residual).wrapping_sub(plan.base) as u64;
     if !plan.delta {
@@ -219,18 +220,18 @@ struct Body<'a> {
     unit: u64,
     /// First value of each block, if the page has differences.
     firsts: Option<Vec<u64>>,
-    symbols: Symbols<'a>,
+    symbols: EncodedSymbols<'a>,
     lows: &'a [u8],
-    exceptions: Exceptions<'a>,
+    exceptions: ExceptionRows<'a>,
     numbers: &'a [[u8; 8]],
 }
 
 /// Decodes the wanted rows of a page of integers, each passed through `convert`.
 pub fn decode<T: Copy + Default>(
-    input: &mut Input<'_>,
-    selection: &Selection<'_>,
+    input: &mut DecodeInput<'_>,
+    selection: &PageSelection<'_>,
     convert: impl Fn(i64) -> T + Copy,
-) -> Result<Vec<T>, Flaw> {
+) -> Result<Vec<T>, DecodeFailure> {
     check_decoded_bytes(selection.count(), size_of::<T>())?;
     let body = read_body(input, selection)?;
     let mut values = Vec::with_capacity(selection.count());
@@ -252,18 +253,18 @@ thread_local! {
 
 /// Buffers for blocks that are being decoded.
 struct Scratch {
-    lanes: [Block; LANES],
+    lanes: [SymbolBlock; LANES],
     numbers: [u64; BLOCK],
     sums: [u64; BLOCK],
 }
 
 impl Scratch {
     const fn new() -> Self {
-        Self { lanes: [[0; size_of::<Block>()]; LANES], numbers: [0; BLOCK], sums: [0; BLOCK] }
+        Self { lanes: [[0; size_of::<SymbolBlock>()]; LANES], numbers: [0; BLOCK], sums: [0; BLOCK] }
     }
 }
 
-fn read_body<'a>(input: &mut Input<'a>, selection: &Selection<'_>) -> Result<Body<'a>, Flaw> {
+fn read_body<'a>(input: &mut DecodeInput<'a>, selection: &PageSelection<'_>) -> Result<Body<'a>, DecodeFailure> {
     let rows = selection.rows();
     let [head, block, zeros @ ..] = input.array::<4>()?;
     let (low, delta) = (u32::from(head & !DELTA_BIT), head & DELTA_BIT != 0);
@@ -271,16 +272,16 @@ fn read_body<'a>(input: &mut Input<'a>, selection: &Selection<'_>) -> Result<Bod
     let (from, base, unit) = (input.i64()?, input.i64()?, input.i64()?);
     let block_rows = match block {
         6..=10 => 1 << block,
-        _ => return Err(Flaw("a page of binned integers has blocks of an impossible size")),
+        _ => return Err(DecodeFailure("a page of binned integers has blocks of an impossible size")),
     };
     if low > LOW_BITS_MAX || zeros != [0; 2] || count > rows || unit <= 0 || rows == 0 {
-        return Err(Flaw("a page of binned integers has an impossible header"));
+        return Err(DecodeFailure("a page of binned integers has an impossible header"));
     }
     let blocks = rows.div_ceil(block_rows);
     let firsts = if delta { Some(packed::decode_all(input, blocks, |first| first as u64)?) } else { None };
-    let symbols = Symbols::read(input, rows, block_rows, selection.blocks(block_rows).count())?;
+    let symbols = EncodedSymbols::read(input, rows, block_rows, selection.blocks(block_rows).count())?;
     let lows = input.take(rows / BLOCK * tight_bytes(low, BLOCK) + tight_bytes(low, rows % BLOCK))?;
-    let exceptions = Exceptions::read(input, count, rows)?;
+    let exceptions = ExceptionRows::read(input, count, rows)?;
     let numbers = input.take(count * 8)?.as_chunks().0;
     Ok(Body {
         rows,
@@ -302,22 +303,22 @@ fn read_body<'a>(input: &mut Input<'a>, selection: &Selection<'_>) -> Result<Bod
 #[target_feature(enable = "avx2,bmi1,bmi2")]
 fn decode_into_avx2<T: Copy>(
     body: &Body<'_>,
-    selection: &Selection<'_>,
+    selection: &PageSelection<'_>,
     scratch: &mut Scratch,
     values: &mut Vec<T>,
     convert: impl Fn(i64) -> T + Copy,
-) -> Result<(), Flaw> {
+) -> Result<(), DecodeFailure> {
     decode_into(body, selection, scratch, values, convert)
 }
 
 #[inline(always)]
 fn decode_into<T: Copy>(
     body: &Body<'_>,
-    selection: &Selection<'_>,
+    selection: &PageSelection<'_>,
     scratch: &mut Scratch,
     values: &mut Vec<T>,
     convert: impl Fn(i64) -> T + Copy,
-) -> Result<(), Flaw> {
+) -> Result<(), DecodeFailure> {
     let Scratch { lanes, numbers, sums } = scratch;
     let mut blocks = selection.blocks(body.block_rows);
     loop {
@@ -498,15 +499,15 @@ mod tests {
 
     use super::*;
 
-    fn decode_whole(input: &mut Input<'_>, rows: usize) -> Result<Vec<i64>, Flaw> {
-        decode(input, &Selection::new(rows, std::slice::from_ref(&(0..rows))), |value| value)
+    fn decode_whole(input: &mut DecodeInput<'_>, rows: usize) -> Result<Vec<i64>, DecodeFailure> {
+        decode(input, &PageSelection::new(rows, std::slice::from_ref(&(0..rows))), |value| value)
     }
 
     fn check(values: &[i64]) -> Option<usize> {
         let plan = estimate(values)?;
         let mut bytes = Vec::new();
-        encode(values, &plan, &mut Codes::default(), &mut bytes);
-        let mut input = Input::new(&bytes);
+        encode(values, &plan, &mut RecentCodes::default(), &mut bytes);
+        let mut input = DecodeInput::new(&bytes);
         assert!(decode_whole(&mut input, values.len()).unwrap() == values);
         input.finish().unwrap();
         Some(bytes.len())
@@ -572,7 +573,7 @@ mod tests {
         let mut random = ChaCha8Rng::seed_from_u64(4);
         let values: Vec<i64> = (0..1500).map(|_| random.random_range(0..100_000)).collect();
         let mut whole = Vec::new();
-        encode(&values, &estimate(&values).unwrap(), &mut Codes::default(), &mut whole);
+        encode(&values, &estimate(&values).unwrap(), &mut RecentCodes::default(), &mut whole);
         for _ in 0..3000 {
             let mut bytes = whole.clone();
             for _ in 0..random.random_range(1..4) {
@@ -580,7 +581,7 @@ mod tests {
                 bytes[random.random_range(0..end)] = random.random();
             }
             bytes.truncate(random.random_range(bytes.len() / 2..=bytes.len() * 2).min(bytes.len()));
-            let _ = decode_whole(&mut Input::new(&bytes), 1500);
+            let _ = decode_whole(&mut DecodeInput::new(&bytes), 1500);
         }
     }
 }

@@ -2,8 +2,8 @@
 
 use arrow::buffer::BooleanBuffer;
 
-use super::selection::Selection;
-use super::{Flaw, Input};
+use super::selection::PageSelection;
+use super::{DecodeFailure, DecodeInput};
 
 pub fn estimate(rows: usize) -> usize {
     rows.div_ceil(8)
@@ -26,7 +26,7 @@ pub fn encode(bits: &BooleanBuffer, out: &mut Vec<u8>) {
     }
 }
 
-pub fn decode(input: &mut Input<'_>, selection: &Selection<'_>) -> Result<BooleanBuffer, Flaw> {
+pub fn decode(input: &mut DecodeInput<'_>, selection: &PageSelection<'_>) -> Result<BooleanBuffer, DecodeFailure> {
     let bytes = input.take(estimate(selection.rows()))?;
     Ok(selection.pick_bits(BooleanBuffer::new(bytes.to_vec().into(), 0, selection.rows())))
 }

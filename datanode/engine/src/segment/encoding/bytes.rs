@@ -2,20 +2,20 @@
 
 use arrow::buffer::NullBuffer;
 
-use super::selection::Selection;
-use super::{Flaw, Input, check_decoded_bytes, packed};
+use super::selection::PageSelection;
+use super::{DecodeFailure, DecodeInput, check_decoded_bytes, packed};
 
 /// The lengths to pack.
 #[derive(Debug)]
-pub struct Plan {
+pub struct BytesPlan {
     lengths: Vec<i64>,
-    packed: packed::Plan,
+    packed: packed::PackedPlan,
     pub bytes: usize,
 }
 
 /// Offsets and bytes of decoded values, as Arrow holds them.
 #[derive(Debug, Default)]
-pub struct Decoded {
+pub struct DecodedBytes {
     pub offsets: Vec<i32>,
     pub bytes: Vec<u8>,
     /// Whether every value is known to be UTF-8. If not, none was checked.
@@ -23,33 +23,33 @@ pub struct Decoded {
 }
 
 /// `value` gives the bytes of each row; a NULL row is empty.
-pub fn estimate<'a>(rows: usize, value: impl Fn(usize) -> &'a [u8]) -> Plan {
+pub fn estimate<'a>(rows: usize, value: impl Fn(usize) -> &'a [u8]) -> BytesPlan {
     let lengths: Vec<i64> = (0..rows).map(|row| value(row).len() as i64).collect();
     let packed = packed::estimate(&lengths);
     let bytes = packed.bytes + lengths.iter().sum::<i64>() as usize;
-    Plan { lengths, packed, bytes }
+    BytesPlan { lengths, packed, bytes }
 }
 
-pub fn encode<'a>(plan: &Plan, value: impl Fn(usize) -> &'a [u8], out: &mut Vec<u8>) {
+pub fn encode<'a>(plan: &BytesPlan, value: impl Fn(usize) -> &'a [u8], out: &mut Vec<u8>) {
     packed::encode(&plan.lengths, &plan.packed, out);
     for row in 0..plan.lengths.len() {
         out.extend_from_slice(value(row));
     }
 }
 
-pub fn decode(input: &mut Input<'_>, selection: &Selection<'_>) -> Result<Decoded, Flaw> {
+pub fn decode(input: &mut DecodeInput<'_>, selection: &PageSelection<'_>) -> Result<DecodedBytes, DecodeFailure> {
     let offsets = decode_offsets(input, selection.rows())?;
     let total = offsets.last().copied().unwrap_or(0) as usize;
     let bytes = input.take(total)?;
     if selection.is_whole() {
-        return Ok(Decoded { bytes: bytes.to_vec(), offsets, is_text: false });
+        return Ok(DecodedBytes { bytes: bytes.to_vec(), offsets, is_text: false });
     }
     Ok(pick(&offsets, bytes, selection))
 }
 
 /// The wanted values. The offsets come from [`decode_offsets`], and end with the bytes.
-pub fn pick(offsets: &[i32], bytes: &[u8], selection: &Selection<'_>) -> Decoded {
-    let mut picked = Decoded { offsets: Vec::with_capacity(selection.count() + 1), ..Decoded::default() };
+pub fn pick(offsets: &[i32], bytes: &[u8], selection: &PageSelection<'_>) -> DecodedBytes {
+    let mut picked = DecodedBytes { offsets: Vec::with_capacity(selection.count() + 1), ..DecodedBytes::default() };
     picked.offsets.push(0);
     picked.bytes.reserve_exact(
         selection.ranges().iter().map(|range| (offsets[range.end] - offsets[range.start]) as usize).sum(),
@@ -62,12 +62,12 @@ pub fn pick(offsets: &[i32], bytes: &[u8], selection: &Selection<'_>) -> Decoded
     picked
 }
 
-pub fn decode_all(input: &mut Input<'_>, rows: usize) -> Result<Decoded, Flaw> {
-    decode(input, &Selection::new(rows, std::slice::from_ref(&(0..rows))))
+pub fn decode_all(input: &mut DecodeInput<'_>, rows: usize) -> Result<DecodedBytes, DecodeFailure> {
+    decode(input, &PageSelection::new(rows, std::slice::from_ref(&(0..rows))))
 }
 
 /// Decodes `rows` packed lengths and adds them up to `rows + 1` offsets from 0. None exceeds the limit of a page.
-pub fn decode_offsets(input: &mut Input<'_>, rows: usize) -> Result<Vec<i32>, Flaw> {
+pub fn decode_offsets(input: &mut DecodeInput<'_>, rows: usize) -> Result<Vec<i32>, DecodeFailure> {
     check_decoded_bytes(rows + 1, 4)?;
     let lengths = packed::decode_all(input, rows, |length| length)?;
     let mut offsets = Vec::with_capacity(rows + 1);
@@ -82,20 +82,20 @@ pub fn decode_offsets(input: &mut Input<'_>, rows: usize) -> Result<Vec<i32>, Fl
     if sound && end <= super::DECODED_BYTES_MAX as i64 {
         Ok(offsets)
     } else {
-        Err(Flaw("the lengths of values are impossible"))
+        Err(DecodeFailure("the lengths of values are impossible"))
     }
 }
 
 /// `rows` times the same value; NULL rows are empty.
-pub fn decode_constant(value: &[u8], rows: usize, nulls: Option<&NullBuffer>) -> Result<Decoded, Flaw> {
+pub fn decode_constant(value: &[u8], rows: usize, nulls: Option<&NullBuffer>) -> Result<DecodedBytes, DecodeFailure> {
     check_decoded_bytes(rows + 1, value.len().max(4))?;
     let is_text = std::str::from_utf8(value).is_ok();
     if nulls.is_none() {
         let offsets = (0..=rows).map(|row| (row * value.len()) as i32).collect();
-        return Ok(Decoded { offsets, bytes: value.repeat(rows), is_text });
+        return Ok(DecodedBytes { offsets, bytes: value.repeat(rows), is_text });
     }
     let (offsets, bytes) = (Vec::with_capacity(rows + 1), Vec::with_capacity(rows * value.len()));
-    let mut decoded = Decoded { offsets, bytes, is_text };
+    let mut decoded = DecodedBytes { offsets, bytes, is_text };
     decoded.offsets.push(0);
     for row in 0..rows {
         if nulls.is_none_or(|nulls| nulls.is_valid(row)) {

@@ -14,11 +14,11 @@
 //!     ..     n  value * 10^s as integers with the number of their encoding; an exception's row repeats the one before
 //! ```
 
-use super::exceptions::Exceptions;
-use super::huffman::Codes;
-use super::plain::Fixed;
-use super::selection::Selection;
-use super::{Flaw, Input, integers};
+use super::exceptions::ExceptionRows;
+use super::huffman::RecentCodes;
+use super::plain::FixedWidth;
+use super::selection::PageSelection;
+use super::{DecodeFailure, DecodeInput, integers};
 
 /// Divisors by scale, each exact.
 const POWERS: [f64; 18] =
@@ -32,7 +32,7 @@ const EXCEPTIONS_PART: usize = 16;
 const SAMPLE: usize = 256;
 
 /// float4 and float8.
-pub trait Float: Fixed + PartialOrd {
+pub trait ScalableFloat: FixedWidth + PartialOrd {
     const BITS: u32;
 
     fn to_f64(self) -> f64;
@@ -63,7 +63,7 @@ pub trait Float: Fixed + PartialOrd {
     const MAGNITUDE: i64 = (u64::MAX >> (65 - Self::BITS)) as i64;
 }
 
-impl Float for f64 {
+impl ScalableFloat for f64 {
     const BITS: u32 = 64;
 
     #[inline(always)]
@@ -84,7 +84,7 @@ impl Float for f64 {
     }
 }
 
-impl Float for f32 {
+impl ScalableFloat for f32 {
     const BITS: u32 = 32;
 
     #[inline(always)]
@@ -107,17 +107,17 @@ impl Float for f32 {
 
 /// The integers to pack, and the rows that are not decimals.
 #[derive(Debug)]
-pub struct Plan {
+pub struct DecimalPlan {
     scale: usize,
     exceptions: Vec<u32>,
     integers: Vec<i64>,
-    pub plan: integers::Plan,
+    pub plan: integers::IntegerPlan,
     /// Exact size, except when the integers are binned.
     pub bytes: usize,
 }
 
 /// `None` when too many of the values are no decimals.
-pub fn estimate<T: Float>(values: &[T]) -> Option<Plan> {
+pub fn estimate<T: ScalableFloat>(values: &[T]) -> Option<DecimalPlan> {
     let scale = pick_scale(values)?;
     let mut integers = vec![0i64; values.len()];
     let mut exceptions = Vec::new();
@@ -135,11 +135,11 @@ pub fn estimate<T: Float>(values: &[T]) -> Option<Plan> {
     }
     let plan = integers::estimate(&integers);
     let bytes = 9 + exceptions.len() * (4 + T::WIDTH_BYTES) + plan.bytes();
-    Some(Plan { scale, exceptions, integers, plan, bytes })
+    Some(DecimalPlan { scale, exceptions, integers, plan, bytes })
 }
 
 /// The least scale at which nearly all values of a sample are decimals.
-fn pick_scale<T: Float>(values: &[T]) -> Option<usize> {
+fn pick_scale<T: ScalableFloat>(values: &[T]) -> Option<usize> {
     let step = values.len().div_ceil(SAMPLE).max(1);
     let sample: Vec<T> = values.iter().step_by(step).copied().collect();
     let mut integers = vec![0; sample.len()];
@@ -148,7 +148,7 @@ fn pick_scale<T: Float>(values: &[T]) -> Option<usize> {
 }
 
 #[inline(always)]
-fn to_integer<T: Float>(value: T, power: f64) -> (i64, bool) {
+fn to_integer<T: ScalableFloat>(value: T, power: f64) -> (i64, bool) {
     let rounded = (value.to_f64() * power + MAGIC) - MAGIC;
     let fits = T::from_f64(rounded / power).same_bits(value) & (rounded.abs() <= INTEGER_MAX);
     let integer = (rounded + MAGIC).to_bits().wrapping_sub(MAGIC.to_bits()) as i64;
@@ -156,7 +156,7 @@ fn to_integer<T: Float>(value: T, power: f64) -> (i64, bool) {
 }
 
 /// Fills `integers` and returns how many values do not fit.
-pub fn to_integers<T: Float>(values: &[T], power: f64, integers: &mut [i64]) -> usize {
+pub fn to_integers<T: ScalableFloat>(values: &[T], power: f64, integers: &mut [i64]) -> usize {
     let mut misfits = 0u64;
     for (target, value) in integers.iter_mut().zip(values) {
         let (integer, fits) = to_integer(*value, power);
@@ -166,7 +166,13 @@ pub fn to_integers<T: Float>(values: &[T], power: f64, integers: &mut [i64]) -> 
     misfits as usize
 }
 
-fn set_apart<T: Float>(block: &[T], scale: usize, start: usize, targets: &mut [i64], exceptions: &mut Vec<u32>) {
+fn set_apart<T: ScalableFloat>(
+    block: &[T],
+    scale: usize,
+    start: usize,
+    targets: &mut [i64],
+    exceptions: &mut Vec<u32>,
+) {
     for (row, (value, target)) in block.iter().zip(targets).enumerate() {
         if !to_integer(*value, POWERS[scale]).1 {
             exceptions.push((start + row) as u32);
@@ -186,7 +192,7 @@ fn repeat_into_exceptions(integers: &mut [i64], exceptions: &[u32], first: usize
     }
 }
 
-pub fn encode<T: Float>(values: &[T], plan: &Plan, known: &mut Codes, out: &mut Vec<u8>) {
+pub fn encode<T: ScalableFloat>(values: &[T], plan: &DecimalPlan, known: &mut RecentCodes, out: &mut Vec<u8>) {
     out.extend_from_slice(&[plan.scale as u8, 0, 0, 0]);
     out.extend_from_slice(&(plan.exceptions.len() as u32).to_le_bytes());
     for row in &plan.exceptions {
@@ -208,15 +214,18 @@ pub fn to_float(integer: i64) -> f64 {
     f64::from_bits((integer as u64).wrapping_add(MAGIC.to_bits())) - MAGIC
 }
 
-/// Decodes a page that is [`Scaled`](super::Encoding::Scaled).
-pub fn decode<T: Float>(input: &mut Input<'_>, selection: &Selection<'_>) -> Result<Vec<T>, Flaw> {
+/// Decodes a page that is [`Scaled`](super::PageEncoding::Scaled).
+pub fn decode<T: ScalableFloat>(
+    input: &mut DecodeInput<'_>,
+    selection: &PageSelection<'_>,
+) -> Result<Vec<T>, DecodeFailure> {
     let [scale, zeros @ ..] = input.array::<4>()?;
-    let power = *POWERS.get(usize::from(scale)).ok_or(Flaw("a decimal scale is out of range"))?;
+    let power = *POWERS.get(usize::from(scale)).ok_or(DecodeFailure("a decimal scale is out of range"))?;
     let count = input.u32()? as usize;
     if count > selection.rows() || zeros != [0; 3] {
-        return Err(Flaw("a page of decimals has an impossible header"));
+        return Err(DecodeFailure("a page of decimals has an impossible header"));
     }
-    let exceptions = Exceptions::read(input, count, selection.rows())?;
+    let exceptions = ExceptionRows::read(input, count, selection.rows())?;
     let raw = input.take(count * T::WIDTH_BYTES)?;
     let mut values = match scale {
         // Without places there is no division, which takes longer than all the rest.
@@ -237,19 +246,19 @@ pub fn decode<T: Float>(input: &mut Input<'_>, selection: &Selection<'_>) -> Res
 mod tests {
     use rand::{Rng, SeedableRng};
 
-    use super::super::Encoding;
+    use super::super::PageEncoding;
     use super::*;
 
-    fn check<T: Float>(values: &[T]) -> Option<usize> {
+    fn check<T: ScalableFloat>(values: &[T]) -> Option<usize> {
         let plan = estimate(values)?;
         let mut bytes = Vec::new();
-        encode(values, &plan, &mut Codes::default(), &mut bytes);
-        if plan.plan.encoding() != Encoding::Binned {
+        encode(values, &plan, &mut RecentCodes::default(), &mut bytes);
+        if plan.plan.encoding() != PageEncoding::Binned {
             assert_eq!(bytes.len(), plan.bytes, "the estimate is exact");
         }
-        let mut input = Input::new(&bytes);
+        let mut input = DecodeInput::new(&bytes);
         let all = 0..values.len();
-        let selection = Selection::new(values.len(), std::slice::from_ref(&all));
+        let selection = PageSelection::new(values.len(), std::slice::from_ref(&all));
         let back = decode::<T>(&mut input, &selection).unwrap();
         input.finish().unwrap();
         assert!(values.iter().zip(&back).all(|(a, b)| a.same_bits(*b)));

@@ -13,10 +13,13 @@ use std::hash::{BuildHasherDefault, Hasher};
 
 use arrow::buffer::NullBuffer;
 
-use super::bytes::Decoded;
+use super::bytes::DecodedBytes;
 use super::section;
-use super::selection::Selection;
-use super::{Coders, DECODED_BYTES_MAX, Encoding, Flaw, Input, check_decoded_bytes, integers, packed, runs};
+use super::selection::PageSelection;
+use super::{
+    DECODED_BYTES_MAX, DecodeFailure, DecodeInput, EncoderState, PageEncoding, check_decoded_bytes, integers, packed,
+    runs,
+};
 
 /// Most entries of a page's dictionary.
 pub const ENTRIES_MAX: usize = 1 << 16;
@@ -27,11 +30,11 @@ const SHORT_BYTES: usize = 16;
 
 /// Distinct values and the codes of all rows.
 #[derive(Debug)]
-pub struct Plan<'a> {
+pub struct DictionaryPlan<'a> {
     pub entries: Vec<&'a [u8]>,
     codes: Vec<i64>,
-    lengths: packed::Plan,
-    plan: integers::Plan,
+    lengths: packed::PackedPlan,
+    plan: integers::IntegerPlan,
     /// Size before the entries are compressed.
     pub bytes: usize,
 }
@@ -54,7 +57,7 @@ impl Hasher for KeyHasher {
 }
 
 /// `None` when most values differ. `value` gives the bytes of a row, `None` for NULL.
-pub fn estimate<'a>(rows: usize, value: impl Fn(usize) -> Option<&'a [u8]>) -> Option<Plan<'a>> {
+pub fn estimate<'a>(rows: usize, value: impl Fn(usize) -> Option<&'a [u8]>) -> Option<DictionaryPlan<'a>> {
     let mut codes = vec![0i64; rows];
     let mut entries: Vec<&[u8]> = Vec::new();
     let mut known: HashMap<&[u8], i64, BuildHasherDefault<KeyHasher>> = HashMap::default();
@@ -80,14 +83,14 @@ pub fn estimate<'a>(rows: usize, value: impl Fn(usize) -> Option<&'a [u8]>) -> O
     let lengths = packed::estimate(&entry_lengths(&entries));
     let plan = integers::estimate(&codes);
     let bytes = 13 + lengths.bytes + entries.iter().map(|entry| entry.len()).sum::<usize>() + plan.bytes();
-    Some(Plan { entries, codes, lengths, plan, bytes })
+    Some(DictionaryPlan { entries, codes, lengths, plan, bytes })
 }
 
 fn entry_lengths(entries: &[&[u8]]) -> Vec<i64> {
     entries.iter().map(|entry| entry.len() as i64).collect()
 }
 
-pub fn encode(plan: &Plan<'_>, coders: &mut Coders, out: &mut Vec<u8>) {
+pub fn encode(plan: &DictionaryPlan<'_>, coders: &mut EncoderState, out: &mut Vec<u8>) {
     out.extend_from_slice(&(plan.entries.len() as u32).to_le_bytes());
     let mut entries = Vec::new();
     packed::encode(&entry_lengths(&plan.entries), &plan.lengths, &mut entries);
@@ -100,8 +103,8 @@ pub fn encode(plan: &Plan<'_>, coders: &mut Coders, out: &mut Vec<u8>) {
 
 /// Decoded entries and the codes of the wanted rows, before codes are replaced by their entries.
 #[derive(Debug)]
-pub struct Codes {
-    pub entries: Decoded,
+pub struct DictionaryCodes {
+    pub entries: DecodedBytes,
     pub rows: CodeRows,
 }
 
@@ -131,59 +134,62 @@ impl CodeRows {
 }
 
 /// The number of entries and their total size, by the heads of the dictionary and of their section.
-pub fn entry_sizes(values: &[u8]) -> Result<(usize, usize), Flaw> {
-    let mut input = Input::new(values);
+pub fn entry_sizes(values: &[u8]) -> Result<(usize, usize), DecodeFailure> {
+    let mut input = DecodeInput::new(values);
     Ok((input.u32()? as usize, input.u32()? as usize))
 }
 
-/// Decodes a page that is [`Encoding::Terms`].
-pub fn decode_codes(input: &mut Input<'_>, selection: &Selection<'_>) -> Result<Codes, Flaw> {
+/// Decodes a page that is [`PageEncoding::Terms`].
+pub fn decode_codes(
+    input: &mut DecodeInput<'_>,
+    selection: &PageSelection<'_>,
+) -> Result<DictionaryCodes, DecodeFailure> {
     let count = input.u32()? as usize;
     if count == 0 || count > ENTRIES_MAX {
-        return Err(Flaw("a dictionary has an impossible number of entries"));
+        return Err(DecodeFailure("a dictionary has an impossible number of entries"));
     }
     // A code that does not fit into u32 must not turn into a valid one.
     let code = |code| u32::try_from(code).unwrap_or(u32::MAX);
     let stored = section::read(input, DECODED_BYTES_MAX)?;
-    let mut stored = Input::new(&stored);
+    let mut stored = DecodeInput::new(&stored);
     let entries = super::bytes::decode_all(&mut stored, count)?;
     stored.finish()?;
     let rows = decode_rows(input, selection, code)?;
     if rows.max() as usize >= count {
-        return Err(Flaw("a code points outside its dictionary"));
+        return Err(DecodeFailure("a code points outside its dictionary"));
     }
-    Ok(Codes { entries, rows })
+    Ok(DictionaryCodes { entries, rows })
 }
 
 fn decode_rows(
-    input: &mut Input<'_>,
-    selection: &Selection<'_>,
+    input: &mut DecodeInput<'_>,
+    selection: &PageSelection<'_>,
     code: impl Fn(i64) -> u32 + Copy,
-) -> Result<CodeRows, Flaw> {
+) -> Result<CodeRows, DecodeFailure> {
     check_decoded_bytes(selection.count(), size_of::<u32>())?;
     match integers::nested_encoding(input)? {
-        Encoding::Runs => Ok(CodeRows::Runs(runs::decode_parts(input, selection, code)?)),
+        PageEncoding::Runs => Ok(CodeRows::Runs(runs::decode_parts(input, selection, code)?)),
         encoding => Ok(CodeRows::Each(integers::decode(encoding, input, selection, code)?)),
     }
 }
 
 /// Replaces every row's code by its entry; NULL rows are empty.
-pub fn spell(codes: Codes, nulls: Option<&NullBuffer>) -> Result<Decoded, Flaw> {
+pub fn spell(codes: DictionaryCodes, nulls: Option<&NullBuffer>) -> Result<DecodedBytes, DecodeFailure> {
     let spelled = match codes.rows {
         CodeRows::Runs(runs) if nulls.is_none() => spell_runs(&codes.entries, &runs),
         rows => spell_each(&codes.entries, &rows.into_each(), nulls),
     }?;
     // A check of few entries saves a check of many rows.
-    let is_text = codes.entries.offsets.len() <= spelled.offsets.len() && are_texts(&codes.entries);
-    Ok(Decoded { is_text, ..spelled })
+    let is_text = codes.entries.offsets.len() <= spelled.offsets.len() && are_strings(&codes.entries);
+    Ok(DecodedBytes { is_text, ..spelled })
 }
 
-fn are_texts(entries: &Decoded) -> bool {
+fn are_strings(entries: &DecodedBytes) -> bool {
     let entry = |span: &[i32]| std::str::from_utf8(&entries.bytes[span[0] as usize..span[1] as usize]);
     entries.offsets.windows(2).all(|span| entry(span).is_ok())
 }
 
-fn spell_runs(entries: &Decoded, runs: &[(usize, u32)]) -> Result<Decoded, Flaw> {
+fn spell_runs(entries: &DecodedBytes, runs: &[(usize, u32)]) -> Result<DecodedBytes, DecodeFailure> {
     let entry = |code: u32| entries.offsets[code as usize] as usize..entries.offsets[code as usize + 1] as usize;
     let rows: usize = runs.iter().map(|(rows, _)| rows).sum();
     check_decoded_bytes(rows + 1, 4)?;
@@ -206,10 +212,14 @@ fn spell_runs(entries: &Decoded, runs: &[(usize, u32)]) -> Result<Decoded, Flaw>
             bytes.extend_from_within(start..start + more);
         }
     }
-    Ok(Decoded { offsets, bytes, is_text: false })
+    Ok(DecodedBytes { offsets, bytes, is_text: false })
 }
 
-fn spell_each(entries: &Decoded, codes: &[u32], nulls: Option<&NullBuffer>) -> Result<Decoded, Flaw> {
+fn spell_each(
+    entries: &DecodedBytes,
+    codes: &[u32],
+    nulls: Option<&NullBuffer>,
+) -> Result<DecodedBytes, DecodeFailure> {
     let rows = codes.len();
     check_decoded_bytes(rows + 1, 4)?;
     let mut offsets = vec![0i32; rows + 1];
@@ -220,7 +230,7 @@ fn spell_each(entries: &Decoded, codes: &[u32], nulls: Option<&NullBuffer>) -> R
         end += if null { 0 } else { (span[1] - span[0]) as usize };
         // Checked for every row, so that the loop ends before an offset can overflow.
         if end > DECODED_BYTES_MAX {
-            return Err(Flaw("the decoded values would be larger than a page may be"));
+            return Err(DecodeFailure("the decoded values would be larger than a page may be"));
         }
         *offset = end as i32;
     }
@@ -241,11 +251,11 @@ fn spell_each(entries: &Decoded, codes: &[u32], nulls: Option<&NullBuffer>) -> R
         }
     }
     bytes.truncate(end);
-    Ok(Decoded { offsets, bytes, is_text: false })
+    Ok(DecodedBytes { offsets, bytes, is_text: false })
 }
 
 /// All entries padded to one length, if all of them are short.
-fn short_entries(entries: &Decoded) -> Option<Vec<[u8; SHORT_BYTES]>> {
+fn short_entries(entries: &DecodedBytes) -> Option<Vec<[u8; SHORT_BYTES]>> {
     let mut table = Vec::with_capacity(entries.offsets.len() - 1);
     for span in entries.offsets.windows(2) {
         let entry = &entries.bytes[span[0] as usize..span[1] as usize];

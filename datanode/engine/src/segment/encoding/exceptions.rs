@@ -2,23 +2,23 @@
 
 use std::ops::Range;
 
-use super::{Flaw, Input};
+use super::{DecodeFailure, DecodeInput};
 
 /// Validated row numbers.
 #[derive(Clone, Copy, Debug)]
-pub struct Exceptions<'a> {
+pub struct ExceptionRows<'a> {
     rows: &'a [[u8; 4]],
 }
 
-impl<'a> Exceptions<'a> {
+impl<'a> ExceptionRows<'a> {
     /// Reads `count` row numbers of a page with `rows` rows.
-    pub fn read(input: &mut Input<'a>, count: usize, rows: usize) -> Result<Self, Flaw> {
+    pub fn read(input: &mut DecodeInput<'a>, count: usize, rows: usize) -> Result<Self, DecodeFailure> {
         let exceptions = Self { rows: input.take(count * 4)?.as_chunks().0 };
         let is_sorted = exceptions.rows.windows(2).all(|pair| row(&pair[0]) < row(&pair[1]));
         if is_sorted && exceptions.rows.last().is_none_or(|last| row(last) < rows) {
             return Ok(exceptions);
         }
-        Err(Flaw("an exception lies outside its page"))
+        Err(DecodeFailure("an exception lies outside its page"))
     }
 
     /// Exceptions among `rows`: the position in the list, and the row relative to the first of `rows`.

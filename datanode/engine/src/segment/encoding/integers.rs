@@ -1,10 +1,10 @@
 //! Chooses the encoding of integers, in one place for all. Used for columns of integers and within other encodings,
-//! where one byte, the [`Encoding`]'s number, comes first.
+//! where one byte, the [`PageEncoding`]'s number, comes first.
 
-use super::huffman::Codes;
-use super::plain::Fixed;
-use super::selection::Selection;
-use super::{Encoding, Flaw, Input, binned, constant, packed, runs};
+use super::huffman::RecentCodes;
+use super::plain::FixedWidth;
+use super::selection::PageSelection;
+use super::{DecodeFailure, DecodeInput, PageEncoding, binned, constant, packed, runs};
 
 /// Binned integers are read more slowly than packed ones. So they must save 1 / 10 of the bytes, or two bits a value if
 /// that is less.
@@ -16,20 +16,20 @@ const SMALL_PART: usize = 8;
 
 /// The encoding that was chosen.
 #[derive(Debug)]
-pub enum Plan {
+pub enum IntegerPlan {
     Constant,
-    Runs(runs::Plan),
-    Packed(packed::Plan),
-    Binned(binned::Plan),
+    Runs(runs::RunLengthPlan),
+    Packed(packed::PackedPlan),
+    Binned(binned::BinnedPlan),
 }
 
-impl Plan {
-    pub fn encoding(&self) -> Encoding {
+impl IntegerPlan {
+    pub fn encoding(&self) -> PageEncoding {
         match self {
-            Self::Constant => Encoding::Constant,
-            Self::Runs(_) => Encoding::Runs,
-            Self::Packed(_) => Encoding::Packed,
-            Self::Binned(_) => Encoding::Binned,
+            Self::Constant => PageEncoding::Constant,
+            Self::Runs(_) => PageEncoding::Runs,
+            Self::Packed(_) => PageEncoding::Packed,
+            Self::Binned(_) => PageEncoding::Binned,
         }
     }
 
@@ -45,75 +45,75 @@ impl Plan {
 }
 
 /// The smallest encoding, or one that is nearly as small and is read faster.
-pub fn estimate(values: &[i64]) -> Plan {
+pub fn estimate(values: &[i64]) -> IntegerPlan {
     if constant::estimate(values, |a, b| a == b).is_some() {
-        return Plan::Constant;
+        return IntegerPlan::Constant;
     }
     let runs = runs::estimate(values);
     let packed = packed::estimate(values);
     if let Some(runs) = runs
         && runs.bytes < packed.bytes
     {
-        return Plan::Runs(runs);
+        return IntegerPlan::Runs(runs);
     }
     if packed.bytes <= values.len() / SMALL_PART {
-        return Plan::Packed(packed);
+        return IntegerPlan::Packed(packed);
     }
     let binned_max = packed.bytes - (packed.bytes / BINNED_SAVES_PART).min(values.len() / BINNED_SAVES_VALUES);
     match binned::estimate(values) {
-        Some(binned) if binned.bytes < binned_max => Plan::Binned(binned),
-        _ => Plan::Packed(packed),
+        Some(binned) if binned.bytes < binned_max => IntegerPlan::Binned(binned),
+        _ => IntegerPlan::Packed(packed),
     }
 }
 
 /// Appends the values as their plan says.
-pub fn encode(values: &[i64], plan: &Plan, known: &mut Codes, out: &mut Vec<u8>) {
+pub fn encode(values: &[i64], plan: &IntegerPlan, known: &mut RecentCodes, out: &mut Vec<u8>) {
     match plan {
-        Plan::Constant => constant::encode(values[0], out),
-        Plan::Runs(plan) => runs::encode(plan, out),
-        Plan::Packed(plan) => packed::encode(values, plan, out),
-        Plan::Binned(plan) => binned::encode(values, plan, known, out),
+        IntegerPlan::Constant => constant::encode(values[0], out),
+        IntegerPlan::Runs(plan) => runs::encode(plan, out),
+        IntegerPlan::Packed(plan) => packed::encode(values, plan, out),
+        IntegerPlan::Binned(plan) => binned::encode(values, plan, known, out),
     }
 }
 
 /// Decodes the wanted rows of a page of integers, each passed through `convert`.
 pub fn decode<T: Copy + Default>(
-    encoding: Encoding,
-    input: &mut Input<'_>,
-    selection: &Selection<'_>,
+    encoding: PageEncoding,
+    input: &mut DecodeInput<'_>,
+    selection: &PageSelection<'_>,
     convert: impl Fn(i64) -> T + Copy,
-) -> Result<Vec<T>, Flaw> {
+) -> Result<Vec<T>, DecodeFailure> {
     match encoding {
-        Encoding::Constant => {
+        PageEncoding::Constant => {
             super::check_decoded_bytes(selection.count(), size_of::<T>())?;
             Ok(vec![convert(i64::read(input.take(i64::WIDTH_BYTES)?)); selection.count()])
         }
-        Encoding::Runs => runs::decode(input, selection, convert),
-        Encoding::Packed => packed::decode(input, selection, convert),
-        Encoding::Binned => binned::decode(input, selection, convert),
-        _ => Err(Flaw("integers have an encoding of another kind")),
+        PageEncoding::Runs => runs::decode(input, selection, convert),
+        PageEncoding::Packed => packed::decode(input, selection, convert),
+        PageEncoding::Binned => binned::decode(input, selection, convert),
+        _ => Err(DecodeFailure("integers have an encoding of another kind")),
     }
 }
 
 /// Appends the encoding's number, then the values.
-pub fn encode_nested(values: &[i64], plan: &Plan, known: &mut Codes, out: &mut Vec<u8>) {
+pub fn encode_nested(values: &[i64], plan: &IntegerPlan, known: &mut RecentCodes, out: &mut Vec<u8>) {
     out.push(plan.encoding().code());
     encode(values, plan, known, out);
 }
 
 /// Reads the encoding's number, then the values.
 pub fn decode_nested<T: Copy + Default>(
-    input: &mut Input<'_>,
-    selection: &Selection<'_>,
+    input: &mut DecodeInput<'_>,
+    selection: &PageSelection<'_>,
     convert: impl Fn(i64) -> T + Copy,
-) -> Result<Vec<T>, Flaw> {
+) -> Result<Vec<T>, DecodeFailure> {
     let encoding = nested_encoding(input)?;
     decode(encoding, input, selection, convert)
 }
 
 /// Reads the number of the encoding that comes before nested integers.
-pub fn nested_encoding(input: &mut Input<'_>) -> Result<Encoding, Flaw> {
-    Encoding::from_code(input.u8()?).ok_or(Flaw("integers have an unknown encoding"))
+pub fn nested_encoding(input: &mut DecodeInput<'_>) -> Result<PageEncoding, DecodeFailure> {
+    PageEncoding::from_code(input.u8()?).ok_or(DecodeFailure("integers have an unknown encoding"))
 }
 
 #[cfg(test)]
@@ -122,13 +122,13 @@ mod tests {
 
     use super::*;
 
-    fn check(values: &[i64], expected: Encoding) {
+    fn check(values: &[i64], expected: PageEncoding) {
         let plan = estimate(values);
         let mut bytes = Vec::new();
-        encode_nested(values, &plan, &mut Codes::default(), &mut bytes);
-        let mut input = Input::new(&bytes);
+        encode_nested(values, &plan, &mut RecentCodes::default(), &mut bytes);
+        let mut input = DecodeInput::new(&bytes);
         let all = 0..values.len();
-        let selection = Selection::new(values.len(), std::slice::from_ref(&all));
+        let selection = PageSelection::new(values.len(), std::slice::from_ref(&all));
         let back = decode_nested(&mut input, &selection, |v| v).unwrap();
         input.finish().unwrap();
         assert!(back == values);
@@ -138,12 +138,12 @@ mod tests {
     #[test]
     fn each_kind_of_data_meets_its_encoding() {
         let mut random = rand_chacha::ChaCha8Rng::seed_from_u64(6);
-        check(&[7; 100], Encoding::Constant);
-        check(&(0..10_000).map(|row| row / 300 * 7919 % 1000).collect::<Vec<i64>>(), Encoding::Runs);
-        check(&(0..10_000).map(|row| row * 10_000_000).collect::<Vec<i64>>(), Encoding::Packed);
+        check(&[7; 100], PageEncoding::Constant);
+        check(&(0..10_000).map(|row| row / 300 * 7919 % 1000).collect::<Vec<i64>>(), PageEncoding::Runs);
+        check(&(0..10_000).map(|row| row * 10_000_000).collect::<Vec<i64>>(), PageEncoding::Packed);
         let ones = |_| i64::from(random.random::<u16>().count_ones());
-        check(&(0..10_000).map(ones).collect::<Vec<i64>>(), Encoding::Binned);
+        check(&(0..10_000).map(ones).collect::<Vec<i64>>(), PageEncoding::Binned);
         let even = |_| random.random_range(0..1024);
-        check(&(0..10_000).map(even).collect::<Vec<i64>>(), Encoding::Packed);
+        check(&(0..10_000).map(even).collect::<Vec<i64>>(), PageEncoding::Packed);
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! A read names the rows that are wanted ([`selection`]). Encodings in blocks do not decode blocks without such rows.
 //!
-//! Decoders accept any bytes: they return a [`Flaw`] or values, and never panic. No allocation is larger than
+//! Decoders accept any bytes: they return a [`DecodeFailure`] or values, and never panic. No allocation is larger than
 //! [`DECODED_BYTES_MAX`], and at most [`DECODED_PARTS_MAX`] such allocations exist at once.
 
 pub mod bitpack;
@@ -23,7 +23,7 @@ pub mod section;
 pub mod dictionary;
 pub mod split;
 
-use huffman::Codes;
+use huffman::RecentCodes;
 use section::SectionWriter;
 
 /// Most bytes that one decoded page may take. Row groups are cut at far less
@@ -37,7 +37,7 @@ pub const DECODED_PARTS_MAX: usize = 4;
 /// How the values of a page are encoded. The numbers are part of the file format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
-pub enum Encoding {
+pub enum PageEncoding {
     /// Every row is NULL; there is no body.
     Null = 0,
     /// Values of fixed width, one after another, little endian.
@@ -66,7 +66,7 @@ pub enum Encoding {
     Split = 16,
 }
 
-impl Encoding {
+impl PageEncoding {
     /// The encoding that has this number in a file.
     pub fn from_code(code: u8) -> Option<Self> {
         Some(match code {
@@ -94,59 +94,59 @@ impl Encoding {
 }
 
 /// State that a writer shares among all its pages.
-pub struct Coders {
+pub struct EncoderState {
     pub sections: SectionWriter,
-    pub codes: Codes,
+    pub codes: RecentCodes,
 }
 
-impl Coders {
+impl EncoderState {
     pub fn new() -> std::io::Result<Self> {
-        Ok(Self { sections: SectionWriter::new()?, codes: Codes::default() })
+        Ok(Self { sections: SectionWriter::new()?, codes: RecentCodes::default() })
     }
 }
 
 /// Why bytes cannot be decoded. Callers that know the place of the bytes add it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct Flaw(pub &'static str);
+pub struct DecodeFailure(pub &'static str);
 
 /// Bytes to decode, consumed from the front.
 #[derive(Clone, Copy, Debug)]
-pub struct Input<'a> {
+pub struct DecodeInput<'a> {
     bytes: &'a [u8],
 }
 
-impl<'a> Input<'a> {
+impl<'a> DecodeInput<'a> {
     pub fn new(bytes: &'a [u8]) -> Self {
         Self { bytes }
     }
 
     /// The next `count` bytes.
-    pub fn take(&mut self, count: usize) -> Result<&'a [u8], Flaw> {
-        let (head, tail) = self.bytes.split_at_checked(count).ok_or(Flaw("the encoded values end early"))?;
+    pub fn take(&mut self, count: usize) -> Result<&'a [u8], DecodeFailure> {
+        let (head, tail) = self.bytes.split_at_checked(count).ok_or(DecodeFailure("the encoded values end early"))?;
         self.bytes = tail;
         Ok(head)
     }
 
-    pub fn array<const N: usize>(&mut self) -> Result<[u8; N], Flaw> {
-        let (head, tail) = self.bytes.split_first_chunk().ok_or(Flaw("the encoded values end early"))?;
+    pub fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeFailure> {
+        let (head, tail) = self.bytes.split_first_chunk().ok_or(DecodeFailure("the encoded values end early"))?;
         self.bytes = tail;
         Ok(*head)
     }
 
-    pub fn u8(&mut self) -> Result<u8, Flaw> {
+    pub fn u8(&mut self) -> Result<u8, DecodeFailure> {
         Ok(u8::from_le_bytes(self.array()?))
     }
 
-    pub fn u16(&mut self) -> Result<u16, Flaw> {
+    pub fn u16(&mut self) -> Result<u16, DecodeFailure> {
         Ok(u16::from_le_bytes(self.array()?))
     }
 
-    pub fn u32(&mut self) -> Result<u32, Flaw> {
+    pub fn u32(&mut self) -> Result<u32, DecodeFailure> {
         Ok(u32::from_le_bytes(self.array()?))
     }
 
-    pub fn i64(&mut self) -> Result<i64, Flaw> {
+    pub fn i64(&mut self) -> Result<i64, DecodeFailure> {
         Ok(i64::from_le_bytes(self.array()?))
     }
 
@@ -156,15 +156,15 @@ impl<'a> Input<'a> {
     }
 
     /// Refuses bytes after the last value, since no encoder writes any.
-    pub fn finish(self) -> Result<(), Flaw> {
-        if self.bytes.is_empty() { Ok(()) } else { Err(Flaw("bytes are left over after the last value")) }
+    pub fn finish(self) -> Result<(), DecodeFailure> {
+        if self.bytes.is_empty() { Ok(()) } else { Err(DecodeFailure("bytes are left over after the last value")) }
     }
 }
 
 /// Refuses values that would take more memory than a page may.
-pub fn check_decoded_bytes(rows: usize, width_bytes: usize) -> Result<(), Flaw> {
+pub fn check_decoded_bytes(rows: usize, width_bytes: usize) -> Result<(), DecodeFailure> {
     match rows.checked_mul(width_bytes) {
         Some(bytes) if bytes <= DECODED_BYTES_MAX => Ok(()),
-        _ => Err(Flaw("the decoded values would be larger than a page may be")),
+        _ => Err(DecodeFailure("the decoded values would be larger than a page may be")),
     }
 }

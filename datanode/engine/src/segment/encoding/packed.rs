@@ -8,8 +8,8 @@ use std::cell::RefCell;
 use std::ops::Range;
 
 use super::bitpack::{self, BLOCK, bit_length, packed_bytes, tight_bytes};
-use super::selection::{Selection, append};
-use super::{Flaw, Input, check_decoded_bytes};
+use super::selection::{PageSelection, append};
+use super::{DecodeFailure, DecodeInput, check_decoded_bytes};
 
 const DELTA_BIT: u8 = 0x80;
 const TIGHT: u8 = 1;
@@ -21,14 +21,14 @@ const SAMPLE: usize = 64;
 
 /// How each block will be written, and the size of all blocks.
 #[derive(Debug, Default)]
-pub struct Plan {
-    blocks: Vec<Fit>,
+pub struct PackedPlan {
+    blocks: Vec<BlockFit>,
     pub bytes: usize,
 }
 
 /// Base and width of one block.
 #[derive(Clone, Copy, Debug)]
-struct Fit {
+struct BlockFit {
     delta: bool,
     base: i64,
     width: u32,
@@ -36,8 +36,8 @@ struct Fit {
 }
 
 /// Decides how to write every block, from all of its values.
-pub fn estimate(values: &[i64]) -> Plan {
-    let mut plan = Plan { blocks: Vec::with_capacity(values.len().div_ceil(BLOCK)), bytes: 0 };
+pub fn estimate(values: &[i64]) -> PackedPlan {
+    let mut plan = PackedPlan { blocks: Vec::with_capacity(values.len().div_ceil(BLOCK)), bytes: 0 };
     let mut deltas = [0i64; BLOCK];
     for block in values.chunks(BLOCK) {
         let offsets = fit(block, block.len());
@@ -49,7 +49,7 @@ pub fn estimate(values: &[i64]) -> Plan {
         if offsets.width > 0 {
             let fitted = fit(deltas, block.len());
             if fitted.bytes + FIRST_BYTES < offsets.bytes {
-                best = Fit { delta: true, bytes: fitted.bytes + FIRST_BYTES, ..fitted };
+                best = BlockFit { delta: true, bytes: fitted.bytes + FIRST_BYTES, ..fitted };
             }
         }
         plan.bytes += best.bytes;
@@ -59,14 +59,14 @@ pub fn estimate(values: &[i64]) -> Plan {
 }
 
 /// The cheapest base and width for values that are offsets, in a block of `rows` rows.
-fn fit(values: &[i64], rows: usize) -> Fit {
+fn fit(values: &[i64], rows: usize) -> BlockFit {
     let (min, max) = values.iter().fold((i64::MAX, i64::MIN), |(min, max), value| (min.min(*value), max.max(*value)));
     if values.is_empty() || min == max {
         let base = if values.is_empty() { 0 } else { min };
-        return Fit { delta: false, base, width: 0, bytes: HEADER_BYTES };
+        return BlockFit { delta: false, base, width: 0, bytes: HEADER_BYTES };
     }
     let width = bit_length(max.wrapping_sub(min) as u64);
-    let whole = Fit { delta: false, base: min, width, bytes: HEADER_BYTES + tight_bytes(width, rows) };
+    let whole = BlockFit { delta: false, base: min, width, bytes: HEADER_BYTES + tight_bytes(width, rows) };
     let (low, high) = bulk(values, min);
     // Exceptions are tried only if they may save two bits a value, which are 256 bytes of a whole block.
     if bit_length(high.wrapping_sub(low) as u64) + 2 > width {
@@ -90,7 +90,7 @@ fn bulk(values: &[i64], min: i64) -> (i64, i64) {
 }
 
 /// The width at which packed bits and exceptions together take the fewest bytes.
-fn fit_with_exceptions(values: &[i64], base: i64, rows: usize) -> Fit {
+fn fit_with_exceptions(values: &[i64], base: i64, rows: usize) -> BlockFit {
     let mut counts = [0usize; 65];
     for value in values {
         counts[bit_length(value.wrapping_sub(base) as u64) as usize] += 1;
@@ -104,11 +104,11 @@ fn fit_with_exceptions(values: &[i64], base: i64, rows: usize) -> Fit {
         }
         exceptions += counts[width as usize];
     }
-    Fit { delta: false, base, width: best.1, bytes: best.0 }
+    BlockFit { delta: false, base, width: best.1, bytes: best.0 }
 }
 
 /// Appends the values as their plan says.
-pub fn encode(values: &[i64], plan: &Plan, out: &mut Vec<u8>) {
+pub fn encode(values: &[i64], plan: &PackedPlan, out: &mut Vec<u8>) {
     out.reserve(plan.bytes);
     let mut offsets = [0u64; BLOCK];
     for (block, fit) in values.chunks(BLOCK).zip(&plan.blocks) {
@@ -116,7 +116,7 @@ pub fn encode(values: &[i64], plan: &Plan, out: &mut Vec<u8>) {
     }
 }
 
-fn encode_block(block: &[i64], fit: &Fit, offsets: &mut [u64; BLOCK], out: &mut Vec<u8>) {
+fn encode_block(block: &[i64], fit: &BlockFit, offsets: &mut [u64; BLOCK], out: &mut Vec<u8>) {
     let base = fit.base;
     if fit.delta {
         offsets[0] = 0;
@@ -152,10 +152,10 @@ fn encode_block(block: &[i64], fit: &Fit, offsets: &mut [u64; BLOCK], out: &mut 
 
 /// Decodes the wanted rows of a page of integers, each passed through `convert`.
 pub fn decode<T: Copy + Default>(
-    input: &mut Input<'_>,
-    selection: &Selection<'_>,
+    input: &mut DecodeInput<'_>,
+    selection: &PageSelection<'_>,
     convert: impl Fn(i64) -> T + Copy,
-) -> Result<Vec<T>, Flaw> {
+) -> Result<Vec<T>, DecodeFailure> {
     check_decoded_bytes(selection.count(), size_of::<T>())?;
     let mut values = Vec::with_capacity(selection.count());
     SCRATCH.with_borrow_mut(|block| {
@@ -177,34 +177,34 @@ thread_local! {
 
 /// Decodes `rows` integers, each passed through `convert`.
 pub fn decode_all<T: Copy + Default>(
-    input: &mut Input<'_>,
+    input: &mut DecodeInput<'_>,
     rows: usize,
     convert: impl Fn(i64) -> T + Copy,
-) -> Result<Vec<T>, Flaw> {
-    decode(input, &Selection::new(rows, std::slice::from_ref(&(0..rows))), convert)
+) -> Result<Vec<T>, DecodeFailure> {
+    decode(input, &PageSelection::new(rows, std::slice::from_ref(&(0..rows))), convert)
 }
 
 /// The same code as [`decode_into`], compiled for AVX2: twice as fast as with the baseline's SSE2.
 #[cfg(target_arch = "x86_64")]
 #[target_feature(enable = "avx2")]
 fn decode_into_avx2<T: Copy>(
-    input: &mut Input<'_>,
-    selection: &Selection<'_>,
+    input: &mut DecodeInput<'_>,
+    selection: &PageSelection<'_>,
     block: &mut [u64; BLOCK],
     values: &mut Vec<T>,
     convert: impl Fn(i64) -> T + Copy,
-) -> Result<(), Flaw> {
+) -> Result<(), DecodeFailure> {
     decode_into(input, selection, block, values, convert)
 }
 
 #[inline(always)]
 fn decode_into<T: Copy>(
-    input: &mut Input<'_>,
-    selection: &Selection<'_>,
+    input: &mut DecodeInput<'_>,
+    selection: &PageSelection<'_>,
     block: &mut [u64; BLOCK],
     values: &mut Vec<T>,
     convert: impl Fn(i64) -> T + Copy,
-) -> Result<(), Flaw> {
+) -> Result<(), DecodeFailure> {
     let mut next = 0;
     for wanted in selection.blocks(BLOCK) {
         skip_blocks(input, next..wanted.block, selection.rows())?;
@@ -217,7 +217,7 @@ fn decode_into<T: Copy>(
     skip_blocks(input, next..selection.rows().div_ceil(BLOCK), selection.rows())
 }
 
-fn skip_blocks(input: &mut Input<'_>, blocks: Range<usize>, rows: usize) -> Result<(), Flaw> {
+fn skip_blocks(input: &mut DecodeInput<'_>, blocks: Range<usize>, rows: usize) -> Result<(), DecodeFailure> {
     for block in blocks {
         let head = Head::read(input, BLOCK.min(rows - block * BLOCK))?;
         input.take(head.packed_bytes + head.exceptions * EXCEPTION_BYTES)?;
@@ -238,16 +238,16 @@ struct Head {
 
 impl Head {
     #[inline(always)]
-    fn read(input: &mut Input<'_>, rows: usize) -> Result<Self, Flaw> {
+    fn read(input: &mut DecodeInput<'_>, rows: usize) -> Result<Self, DecodeFailure> {
         let [head, tight] = input.array()?;
         let (width, delta) = (u32::from(head & !DELTA_BIT), head & DELTA_BIT != 0);
         let is_tight = rows < BLOCK;
         if width > 64 || tight != u8::from(is_tight) * TIGHT {
-            return Err(Flaw("a block of packed integers has an impossible header"));
+            return Err(DecodeFailure("a block of packed integers has an impossible header"));
         }
         let exceptions = usize::from(input.u16()?);
         if exceptions > BLOCK {
-            return Err(Flaw("a block of packed integers has more exceptions than rows"));
+            return Err(DecodeFailure("a block of packed integers has more exceptions than rows"));
         }
         let base = input.i64()? as u64;
         let first = if delta { Some(input.i64()? as u64) } else { None };
@@ -256,7 +256,7 @@ impl Head {
     }
 
     #[inline(always)]
-    fn decode(&self, input: &mut Input<'_>, rows: usize, block: &mut [u64; BLOCK]) -> Result<(), Flaw> {
+    fn decode(&self, input: &mut DecodeInput<'_>, rows: usize, block: &mut [u64; BLOCK]) -> Result<(), DecodeFailure> {
         let packed = input.take(self.packed_bytes)?;
         if self.is_tight {
             bitpack::unpack_tight(packed, self.width, self.base, block, rows);
@@ -267,7 +267,7 @@ impl Head {
         let wide = input.take(self.exceptions * 8)?;
         for (position, offset) in positions.as_chunks::<2>().0.iter().zip(wide.as_chunks::<8>().0) {
             let slot = block.get_mut(usize::from(u16::from_le_bytes(*position)));
-            let slot = slot.ok_or(Flaw("an exception lies outside its block"))?;
+            let slot = slot.ok_or(DecodeFailure("an exception lies outside its block"))?;
             *slot = u64::from_le_bytes(*offset).wrapping_add(self.base);
         }
         if let Some(first) = self.first {
@@ -298,7 +298,7 @@ mod tests {
         let mut bytes = Vec::new();
         encode(values, &plan, &mut bytes);
         assert_eq!(bytes.len(), plan.bytes, "the estimate is exact");
-        let mut input = Input::new(&bytes);
+        let mut input = DecodeInput::new(&bytes);
         assert_eq!(decode_all(&mut input, values.len(), |v| v).unwrap(), values);
         input.finish().unwrap();
         bytes.len()
@@ -341,7 +341,7 @@ mod tests {
         let mut random = rand_chacha::ChaCha8Rng::seed_from_u64(3);
         for _ in 0..2000 {
             let bytes: Vec<u8> = (0..random.random_range(0..400)).map(|_| random.random::<u8>() & 0x83).collect();
-            let _ = decode_all(&mut Input::new(&bytes), 1500, |v| v);
+            let _ = decode_all(&mut DecodeInput::new(&bytes), 1500, |v| v);
         }
     }
 }

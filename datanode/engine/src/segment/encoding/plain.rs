@@ -1,10 +1,10 @@
 //! Values of fixed width, little endian, one after another. Any other encoding must be smaller than this one.
 
-use super::selection::Selection;
-use super::{Flaw, Input, check_decoded_bytes};
+use super::selection::PageSelection;
+use super::{DecodeFailure, DecodeInput, check_decoded_bytes};
 
 /// A value of fixed width and its bytes.
-pub trait Fixed: Copy + Default {
+pub trait FixedWidth: Copy + Default {
     const WIDTH_BYTES: usize;
 
     fn write(self, out: &mut [u8]);
@@ -13,7 +13,7 @@ pub trait Fixed: Copy + Default {
 
 macro_rules! fixed {
     ($($native:ty),*) => {$(
-        impl Fixed for $native {
+        impl FixedWidth for $native {
             const WIDTH_BYTES: usize = size_of::<$native>();
 
             #[inline(always)]
@@ -33,7 +33,7 @@ macro_rules! fixed {
 
 fixed!(i16, i32, i64, i128, f32, f64);
 
-impl Fixed for [u8; 16] {
+impl FixedWidth for [u8; 16] {
     const WIDTH_BYTES: usize = 16;
 
     #[inline(always)]
@@ -49,11 +49,11 @@ impl Fixed for [u8; 16] {
     }
 }
 
-pub fn estimate<T: Fixed>(rows: usize) -> usize {
+pub fn estimate<T: FixedWidth>(rows: usize) -> usize {
     rows * T::WIDTH_BYTES
 }
 
-pub fn encode<T: Fixed>(values: &[T], out: &mut Vec<u8>) {
+pub fn encode<T: FixedWidth>(values: &[T], out: &mut Vec<u8>) {
     let start = out.len();
     out.resize(start + estimate::<T>(values.len()), 0);
     for (target, value) in out[start..].chunks_exact_mut(T::WIDTH_BYTES).zip(values) {
@@ -61,7 +61,10 @@ pub fn encode<T: Fixed>(values: &[T], out: &mut Vec<u8>) {
     }
 }
 
-pub fn decode<T: Fixed>(input: &mut Input<'_>, selection: &Selection<'_>) -> Result<Vec<T>, Flaw> {
+pub fn decode<T: FixedWidth>(
+    input: &mut DecodeInput<'_>,
+    selection: &PageSelection<'_>,
+) -> Result<Vec<T>, DecodeFailure> {
     check_decoded_bytes(selection.rows(), T::WIDTH_BYTES)?;
     let bytes = input.take(estimate::<T>(selection.rows()))?;
     let mut values = Vec::with_capacity(selection.count());

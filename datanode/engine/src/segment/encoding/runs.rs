@@ -9,23 +9,23 @@
 
 use std::ops::Range;
 
-use super::selection::Selection;
-use super::{Flaw, Input, check_decoded_bytes, packed};
+use super::selection::PageSelection;
+use super::{DecodeFailure, DecodeInput, check_decoded_bytes, packed};
 
 /// Least average length of runs for which this encoding is tried.
 const RUN_ROWS_MIN: usize = 8;
 
 #[derive(Debug)]
-pub struct Plan {
+pub struct RunLengthPlan {
     lengths: Vec<i64>,
     values: Vec<i64>,
-    packed_lengths: packed::Plan,
-    packed_values: packed::Plan,
+    packed_lengths: packed::PackedPlan,
+    packed_values: packed::PackedPlan,
     pub bytes: usize,
 }
 
 /// `None` when runs are short.
-pub fn estimate(values: &[i64]) -> Option<Plan> {
+pub fn estimate(values: &[i64]) -> Option<RunLengthPlan> {
     let borders: usize = values.windows(2).map(|pair| usize::from(pair[0] != pair[1])).sum();
     if values.is_empty() || (borders + 1) * RUN_ROWS_MIN > values.len() {
         return None;
@@ -37,10 +37,10 @@ pub fn estimate(values: &[i64]) -> Option<Plan> {
     }
     let (packed_lengths, packed_values) = (packed::estimate(&lengths), packed::estimate(&heads));
     let bytes = 4 + packed_lengths.bytes + packed_values.bytes;
-    Some(Plan { lengths, values: heads, packed_lengths, packed_values, bytes })
+    Some(RunLengthPlan { lengths, values: heads, packed_lengths, packed_values, bytes })
 }
 
-pub fn encode(plan: &Plan, out: &mut Vec<u8>) {
+pub fn encode(plan: &RunLengthPlan, out: &mut Vec<u8>) {
     out.extend_from_slice(&(plan.lengths.len() as u32).to_le_bytes());
     packed::encode(&plan.lengths, &plan.packed_lengths, out);
     packed::encode(&plan.values, &plan.packed_values, out);
@@ -48,10 +48,10 @@ pub fn encode(plan: &Plan, out: &mut Vec<u8>) {
 
 /// Decodes the wanted rows of a page of integers, each passed through `convert`.
 pub fn decode<T: Copy + Default>(
-    input: &mut Input<'_>,
-    selection: &Selection<'_>,
+    input: &mut DecodeInput<'_>,
+    selection: &PageSelection<'_>,
     convert: impl Fn(i64) -> T + Copy,
-) -> Result<Vec<T>, Flaw> {
+) -> Result<Vec<T>, DecodeFailure> {
     check_decoded_bytes(selection.count(), size_of::<T>())?;
     let mut values = Vec::with_capacity(selection.count());
     for (rows, value) in decode_parts(input, selection, convert)? {
@@ -62,10 +62,10 @@ pub fn decode<T: Copy + Default>(
 
 /// Number of wanted rows and their value, for each run, in order.
 pub fn decode_parts<T: Copy + Default>(
-    input: &mut Input<'_>,
-    selection: &Selection<'_>,
+    input: &mut DecodeInput<'_>,
+    selection: &PageSelection<'_>,
     convert: impl Fn(i64) -> T + Copy,
-) -> Result<Vec<(usize, T)>, Flaw> {
+) -> Result<Vec<(usize, T)>, DecodeFailure> {
     let mut parts = Vec::new();
     let mut wanted = selection.ranges();
     for (rows, value) in decode_runs(input, selection.rows(), convert)? {
@@ -88,25 +88,25 @@ pub fn decode_parts<T: Copy + Default>(
 
 /// The runs of a page with `rows` rows: the range of rows of each run, without gaps, and its value.
 pub fn decode_runs<T: Copy + Default>(
-    input: &mut Input<'_>,
+    input: &mut DecodeInput<'_>,
     rows: usize,
     convert: impl Fn(i64) -> T + Copy,
-) -> Result<Vec<(Range<usize>, T)>, Flaw> {
+) -> Result<Vec<(Range<usize>, T)>, DecodeFailure> {
     let runs = input.u32()? as usize;
     if runs > rows {
-        return Err(Flaw("a page has more runs than rows"));
+        return Err(DecodeFailure("a page has more runs than rows"));
     }
     let lengths = packed::decode_all(input, runs, |length| usize::try_from(length).unwrap_or(0))?;
     let heads = packed::decode_all(input, runs, convert)?;
     let (mut runs, mut end) = (Vec::with_capacity(runs), 0);
     for (length, value) in lengths.into_iter().zip(heads) {
         if length == 0 || length > rows - end {
-            return Err(Flaw("the lengths of runs are impossible"));
+            return Err(DecodeFailure("the lengths of runs are impossible"));
         }
         runs.push((end..end + length, value));
         end += length;
     }
-    if end == rows { Ok(runs) } else { Err(Flaw("the runs have not as many rows as the page")) }
+    if end == rows { Ok(runs) } else { Err(DecodeFailure("the runs have not as many rows as the page")) }
 }
 
 #[cfg(test)]
@@ -120,9 +120,9 @@ mod tests {
         let mut bytes = Vec::new();
         encode(&plan, &mut bytes);
         assert_eq!(bytes.len(), plan.bytes, "the estimate is exact");
-        let mut input = Input::new(&bytes);
+        let mut input = DecodeInput::new(&bytes);
         let all = 0..values.len();
-        assert_eq!(decode(&mut input, &Selection::new(all.end, &[all]), |v| v).unwrap(), values);
+        assert_eq!(decode(&mut input, &PageSelection::new(all.end, &[all]), |v| v).unwrap(), values);
         input.finish().unwrap();
         Some(bytes.len())
     }
@@ -149,7 +149,7 @@ mod tests {
                 let at = random.random_range(0..bytes.len());
                 bytes[at] = random.random();
             }
-            let _ = decode_runs(&mut Input::new(&bytes), 1500, |v| v);
+            let _ = decode_runs(&mut DecodeInput::new(&bytes), 1500, |v| v);
         }
     }
 }

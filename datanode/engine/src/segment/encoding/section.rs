@@ -12,7 +12,7 @@ use std::cell::RefCell;
 
 use zstd::bulk::{Compressor, Decompressor};
 
-use super::{DECODED_BYTES_MAX, Flaw, Input};
+use super::{DECODED_BYTES_MAX, DecodeFailure, DecodeInput};
 
 /// Least size of a section that is compressed: for smaller ones zstd's own header takes what is saved.
 const ZSTD_BYTES_MIN: usize = 48;
@@ -24,17 +24,17 @@ pub const ZSTD_LEVEL: i32 = 1;
 /// Writes sections. Each writer has one, whose context is reused.
 pub struct SectionWriter {
     compressor: Compressor<'static>,
-    squeezed: Vec<u8>,
+    compressed: Vec<u8>,
 }
 
 impl SectionWriter {
     pub fn new() -> std::io::Result<Self> {
-        Ok(Self { compressor: Compressor::new(ZSTD_LEVEL)?, squeezed: Vec::new() })
+        Ok(Self { compressor: Compressor::new(ZSTD_LEVEL)?, compressed: Vec::new() })
     }
 
     /// Appends a section of bytes.
     pub fn write(&mut self, bytes: &[u8], out: &mut Vec<u8>) {
-        let stored = squeeze(&mut self.compressor, &mut self.squeezed, bytes, ZSTD_SAVES_PART);
+        let stored = compress_if_smaller(&mut self.compressor, &mut self.compressed, bytes, ZSTD_SAVES_PART);
         for length in [bytes.len(), stored.len()] {
             out.extend_from_slice(&u32::try_from(length).expect("a page is far below 4 GiB").to_le_bytes());
         }
@@ -43,7 +43,7 @@ impl SectionWriter {
 }
 
 /// The bytes, compressed if that saves at least 1 / `saves_part` of them.
-pub fn squeeze<'a>(
+pub fn compress_if_smaller<'a>(
     compressor: &mut Compressor<'_>,
     buffer: &'a mut Vec<u8>,
     bytes: &'a [u8],
@@ -67,10 +67,10 @@ thread_local! {
 }
 
 /// Reads a section of at most `bytes_max` bytes.
-pub fn read<'a>(input: &mut Input<'a>, bytes_max: usize) -> Result<Cow<'a, [u8]>, Flaw> {
+pub fn read<'a>(input: &mut DecodeInput<'a>, bytes_max: usize) -> Result<Cow<'a, [u8]>, DecodeFailure> {
     let (raw, stored) = (input.u32()? as usize, input.u32()? as usize);
     if raw > bytes_max.min(DECODED_BYTES_MAX) || stored > raw {
-        return Err(Flaw("a section of the page is larger than it can be"));
+        return Err(DecodeFailure("a section of the page is larger than it can be"));
     }
     let stored = input.take(stored)?;
     if stored.len() == raw {
@@ -80,11 +80,11 @@ pub fn read<'a>(input: &mut Input<'a>, bytes_max: usize) -> Result<Cow<'a, [u8]>
 }
 
 /// Decompresses a frame to `raw` bytes, a size that the caller has checked.
-pub fn expand(frame: &[u8], raw: usize) -> Result<Vec<u8>, Flaw> {
+pub fn expand(frame: &[u8], raw: usize) -> Result<Vec<u8>, DecodeFailure> {
     let mut bytes = Vec::with_capacity(raw);
     match DECOMPRESSOR.with_borrow_mut(|decompressor| decompressor.decompress_to_buffer(frame, &mut bytes)) {
         Ok(length) if length == raw => Ok(bytes),
-        _ => Err(Flaw("a part of the page does not decompress")),
+        _ => Err(DecodeFailure("a part of the page does not decompress")),
     }
 }
 
@@ -97,7 +97,7 @@ mod tests {
     fn check(bytes: &[u8]) -> usize {
         let mut out = Vec::new();
         SectionWriter::new().unwrap().write(bytes, &mut out);
-        let mut input = Input::new(&out);
+        let mut input = DecodeInput::new(&out);
         assert_eq!(read(&mut input, bytes.len()).unwrap(), bytes);
         input.finish().unwrap();
         out.len()
@@ -116,6 +116,6 @@ mod tests {
     fn a_section_larger_than_expected_is_refused_before_it_is_expanded() {
         let mut out = Vec::new();
         SectionWriter::new().unwrap().write(&[7; 1000], &mut out);
-        assert!(read(&mut Input::new(&out), 999).is_err());
+        assert!(read(&mut DecodeInput::new(&out), 999).is_err());
     }
 }

@@ -8,7 +8,7 @@ use arrow::buffer::BooleanBuffer;
 
 /// Rows of a page that are wanted.
 #[derive(Clone, Copy, Debug)]
-pub struct Selection<'a> {
+pub struct PageSelection<'a> {
     rows: usize,
     count: usize,
     ranges: &'a [Range<usize>],
@@ -26,7 +26,7 @@ pub struct BlockRows<'a> {
     ranges: &'a [Range<usize>],
 }
 
-impl<'a> Selection<'a> {
+impl<'a> PageSelection<'a> {
     /// Selects rows of a page with `rows` rows. `ranges` must ascend, not overlap and end within the page.
     pub fn new(rows: usize, ranges: &'a [Range<usize>]) -> Self {
         assert!(
@@ -152,7 +152,7 @@ mod tests {
         for _ in 0..2000 {
             let (rows, size) = (random.random_range(0..100), random.random_range(1..20));
             let ranges = random_ranges(&mut random, rows);
-            let selection = Selection::new(rows, &ranges);
+            let selection = PageSelection::new(rows, &ranges);
             let mut found = Vec::new();
             for block in selection.blocks(size) {
                 let before = found.len();

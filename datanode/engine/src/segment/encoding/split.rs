@@ -17,11 +17,11 @@
 //! ```
 
 use super::bitpack::{self, BLOCK, tight_bytes};
-use super::decimal::Float;
-use super::exceptions::Exceptions;
-use super::huffman::{self, Block, Codes, LANES, Symbols};
-use super::selection::{BlockRows, Selection};
-use super::{Flaw, Input, check_decoded_bytes};
+use super::decimal::ScalableFloat;
+use super::exceptions::ExceptionRows;
+use super::huffman::{self, EncodedSymbols, LANES, RecentCodes, SymbolBlock};
+use super::selection::{BlockRows, PageSelection};
+use super::{DecodeFailure, DecodeInput, check_decoded_bytes};
 
 const ENTRIES_MAX: usize = 255;
 const ESCAPE: u8 = 255;
@@ -35,7 +35,7 @@ const CODE_BYTES: usize = 24;
 const EXCEPTION_BITS: f64 = 48.0;
 
 #[derive(Debug)]
-pub struct Plan {
+pub struct SplitFloatPlan {
     high: u32,
     /// High bits of each symbol, the most frequent first.
     entries: Vec<u16>,
@@ -44,17 +44,17 @@ pub struct Plan {
 }
 
 /// `None` for few values.
-pub fn estimate<T: Float>(values: &[T]) -> Option<Plan> {
+pub fn estimate<T: ScalableFloat>(values: &[T]) -> Option<SplitFloatPlan> {
     if values.len() < ROWS_MIN {
         return None;
     }
     let count = SAMPLE.min(values.len());
     let sample: Vec<u64> = (0..count).map(|i| values[i * values.len() / count].to_bits()).collect();
-    let plans = HIGH_BITS.map(|high| survey::<T>(&sample, high, values.len()));
+    let plans = HIGH_BITS.map(|high| analyze_sample::<T>(&sample, high, values.len()));
     plans.into_iter().min_by_key(|plan| plan.bytes)
 }
 
-fn survey<T: Float>(sample: &[u64], high: u32, rows: usize) -> Plan {
+fn analyze_sample<T: ScalableFloat>(sample: &[u64], high: u32, rows: usize) -> SplitFloatPlan {
     let low = T::BITS - high;
     let mut highs: Vec<u16> = sample.iter().map(|bits| (bits >> low) as u16).collect();
     highs.sort_unstable();
@@ -68,16 +68,16 @@ fn survey<T: Float>(sample: &[u64], high: u32, rows: usize) -> Plan {
         *slot = *count as u32;
     }
     counts[usize::from(ESCAPE)] = apart as u32;
-    let coded = huffman::Code::of(&counts).map_or(0, |code| code.bits(&counts)) as f64;
+    let coded = huffman::HuffmanCode::of(&counts).map_or(0, |code| code.bits(&counts)) as f64;
     // Entries seen once in the sample stand for as many that it does not contain (Good, Turing 1953).
     let unseen = entries.iter().filter(|(count, _)| *count == 1).count();
     let bits = (coded + (apart + unseen) as f64 * EXCEPTION_BITS) / total + f64::from(low);
     let code_bytes = entries.len() / 2 + rows.div_ceil(BLOCK) * 2;
     let bytes = HEADER_BYTES + CODE_BYTES + code_bytes + 2 * entries.len() + (bits * rows as f64 / 8.0) as usize;
-    Plan { high, entries: entries.into_iter().map(|(_, entry)| entry).collect(), bytes }
+    SplitFloatPlan { high, entries: entries.into_iter().map(|(_, entry)| entry).collect(), bytes }
 }
 
-pub fn encode<T: Float>(values: &[T], plan: &Plan, known: &mut Codes, out: &mut Vec<u8>) {
+pub fn encode<T: ScalableFloat>(values: &[T], plan: &SplitFloatPlan, known: &mut RecentCodes, out: &mut Vec<u8>) {
     let low = T::BITS - plan.high;
     let mut codes = vec![ESCAPE; 1 << plan.high];
     for (code, entry) in plan.entries.iter().enumerate() {
@@ -116,14 +116,17 @@ struct Body<'a> {
     low: u32,
     /// High bits of each symbol.
     entries: [u64; 256],
-    symbols: Symbols<'a>,
+    symbols: EncodedSymbols<'a>,
     lows: &'a [u8],
-    exceptions: Exceptions<'a>,
+    exceptions: ExceptionRows<'a>,
     highs: &'a [[u8; 2]],
 }
 
 /// Decodes the wanted rows of a page of floats.
-pub fn decode<T: Float>(input: &mut Input<'_>, selection: &Selection<'_>) -> Result<Vec<T>, Flaw> {
+pub fn decode<T: ScalableFloat>(
+    input: &mut DecodeInput<'_>,
+    selection: &PageSelection<'_>,
+) -> Result<Vec<T>, DecodeFailure> {
     check_decoded_bytes(selection.count(), T::WIDTH_BYTES)?;
     let body = read_body::<T>(input, selection)?;
     let mut values = Vec::with_capacity(selection.count());
@@ -137,13 +140,16 @@ pub fn decode<T: Float>(input: &mut Input<'_>, selection: &Selection<'_>) -> Res
     Ok(values)
 }
 
-fn read_body<'a, T: Float>(input: &mut Input<'a>, selection: &Selection<'_>) -> Result<Body<'a>, Flaw> {
+fn read_body<'a, T: ScalableFloat>(
+    input: &mut DecodeInput<'a>,
+    selection: &PageSelection<'_>,
+) -> Result<Body<'a>, DecodeFailure> {
     let rows = selection.rows();
     let [high, last_entry, zeros @ ..] = input.array::<4>()?;
     let (high, entry_count) = (u32::from(high), usize::from(last_entry) + 1);
     let count = input.u32()? as usize;
     if !(1..=16).contains(&high) || entry_count > ENTRIES_MAX || zeros != [0; 2] || count > rows || rows == 0 {
-        return Err(Flaw("a page of split floats has an impossible header"));
+        return Err(DecodeFailure("a page of split floats has an impossible header"));
     }
     let low = T::BITS - high;
     // A symbol without an entry is read as zeros; no encoder writes one.
@@ -151,9 +157,9 @@ fn read_body<'a, T: Float>(input: &mut Input<'a>, selection: &Selection<'_>) -> 
     for (slot, entry) in entries.iter_mut().zip(input.take(entry_count * 2)?.as_chunks::<2>().0) {
         *slot = u64::from(u16::from_le_bytes(*entry)) << low;
     }
-    let symbols = Symbols::read(input, rows, BLOCK, selection.blocks(BLOCK).count())?;
+    let symbols = EncodedSymbols::read(input, rows, BLOCK, selection.blocks(BLOCK).count())?;
     let lows = input.take(rows / BLOCK * tight_bytes(low, BLOCK) + tight_bytes(low, rows % BLOCK))?;
-    let exceptions = Exceptions::read(input, count, rows)?;
+    let exceptions = ExceptionRows::read(input, count, rows)?;
     let highs = input.take(count * 2)?.as_chunks().0;
     Ok(Body { low, entries, symbols, lows, exceptions, highs })
 }
@@ -161,13 +167,21 @@ fn read_body<'a, T: Float>(input: &mut Input<'a>, selection: &Selection<'_>) -> 
 /// The same code as [`decode_into`], compiled for AVX2.
 #[cfg(target_arch = "x86_64")]
 #[target_feature(enable = "avx2,bmi1,bmi2")]
-fn decode_into_avx2<T: Float>(body: &Body<'_>, selection: &Selection<'_>, values: &mut Vec<T>) -> Result<(), Flaw> {
+fn decode_into_avx2<T: ScalableFloat>(
+    body: &Body<'_>,
+    selection: &PageSelection<'_>,
+    values: &mut Vec<T>,
+) -> Result<(), DecodeFailure> {
     decode_into(body, selection, values)
 }
 
 #[inline(always)]
-fn decode_into<T: Float>(body: &Body<'_>, selection: &Selection<'_>, values: &mut Vec<T>) -> Result<(), Flaw> {
-    let mut lanes = [[0; size_of::<Block>()]; LANES];
+fn decode_into<T: ScalableFloat>(
+    body: &Body<'_>,
+    selection: &PageSelection<'_>,
+    values: &mut Vec<T>,
+) -> Result<(), DecodeFailure> {
+    let mut lanes = [[0; size_of::<SymbolBlock>()]; LANES];
     let mut block = [0u64; BLOCK];
     let mut blocks = selection.blocks(BLOCK);
     loop {
@@ -209,15 +223,15 @@ mod tests {
 
     use super::*;
 
-    fn decode_whole<T: Float>(input: &mut Input<'_>, rows: usize) -> Result<Vec<T>, Flaw> {
-        decode(input, &Selection::new(rows, std::slice::from_ref(&(0..rows))))
+    fn decode_whole<T: ScalableFloat>(input: &mut DecodeInput<'_>, rows: usize) -> Result<Vec<T>, DecodeFailure> {
+        decode(input, &PageSelection::new(rows, std::slice::from_ref(&(0..rows))))
     }
 
-    fn check<T: Float>(values: &[T]) -> Option<usize> {
+    fn check<T: ScalableFloat>(values: &[T]) -> Option<usize> {
         let plan = estimate(values)?;
         let mut bytes = Vec::new();
-        encode(values, &plan, &mut Codes::default(), &mut bytes);
-        let mut input = Input::new(&bytes);
+        encode(values, &plan, &mut RecentCodes::default(), &mut bytes);
+        let mut input = DecodeInput::new(&bytes);
         let back = decode_whole::<T>(&mut input, values.len()).unwrap();
         input.finish().unwrap();
         assert!(values.iter().zip(&back).all(|(a, b)| a.same_bits(*b)));
@@ -255,14 +269,14 @@ mod tests {
         let mut random = ChaCha8Rng::seed_from_u64(3);
         let values: Vec<f64> = (0..1500).map(|_| random.random()).collect();
         let mut whole = Vec::new();
-        encode(&values, &estimate(&values).unwrap(), &mut Codes::default(), &mut whole);
+        encode(&values, &estimate(&values).unwrap(), &mut RecentCodes::default(), &mut whole);
         for _ in 0..2000 {
             let mut bytes = whole.clone();
             for _ in 0..random.random_range(1..4) {
                 let end = if random.random() { 100 } else { bytes.len() };
                 bytes[random.random_range(0..end)] = random.random();
             }
-            let _ = decode_whole::<f64>(&mut Input::new(&bytes), 1500);
+            let _ = decode_whole::<f64>(&mut DecodeInput::new(&bytes), 1500);
         }
     }
 }

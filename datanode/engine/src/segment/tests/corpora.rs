@@ -8,10 +8,10 @@ use meridian_proto::types::SqlType;
 
 use super::super::SegmentRows;
 use super::super::arbitrary::{footer_arbitrary, pieces_arbitrary, segment_arbitrary, types};
-use super::super::footer::{ArchivedFooterPlace, Footer};
+use super::super::footer::{ArchivedFooterPlace, SegmentFooter};
 use super::super::format::{HEADER_BYTES, TRAILER_BYTES};
 use super::super::page::PAGE_CHECKSUM_BYTES;
-use super::super::pieces::{PieceColumn, Pieces};
+use super::super::series_blocks::{SeriesBlockColumn, SeriesBlocks};
 use super::{file_path, limits, schema, spec, write_to};
 use crate::disk::SimulatedDisk;
 use crate::scan::SortKey;
@@ -60,11 +60,11 @@ fn bundle(file: &[u8], place: &ArchivedFooterPlace, kind: u8, count: usize, rows
 fn what_fuzzing_of_pieces_begins_with_decodes() {
     let file = file();
     let (start, end) = footer_of(&file);
-    let footer = Footer::decode(&file[start..end], super::super::UNFILTERED_VERSION, start as u64).unwrap();
-    let pieces = footer.pieces(0).expect("rows of every 20 seconds have pieces");
+    let footer = SegmentFooter::decode(&file[start..end], super::super::UNFILTERED_VERSION, start as u64).unwrap();
+    let pieces = footer.series_blocks(0).expect("rows of every 20 seconds have pieces");
     let (rows, count) = (footer.get().row_groups[0].rows.to_native() as usize, pieces.count.to_native() as usize);
     let directory = bundle(&file, &pieces.directory, u8::MAX, count, rows);
-    Pieces::decode(&directory[5..], pieces.width_us.to_native(), count, rows).expect("a directory decodes");
+    SeriesBlocks::decode(&directory[5..], pieces.width_us.to_native(), count, rows).expect("a directory decodes");
     pieces_arbitrary(&directory);
     keep_in_corpus("pieces", "directory", &directory);
     assert_eq!(pieces.columns.len(), 3, "of time, integers and floats");
@@ -72,7 +72,7 @@ fn what_fuzzing_of_pieces_begins_with_decodes() {
         let sql_type = &footer.columns()[usize::from(column.position.to_native())].1;
         let kind = types().iter().position(|of| of == sql_type).unwrap() as u8;
         let statistics = bundle(&file, &column.place, kind, count, 0);
-        PieceColumn::decode(&statistics[5..], sql_type, count).expect("statistics decode");
+        SeriesBlockColumn::decode(&statistics[5..], sql_type, count).expect("statistics decode");
         pieces_arbitrary(&statistics);
         keep_in_corpus("pieces", &format!("statistics-{kind}"), &statistics);
     }
@@ -83,7 +83,7 @@ fn what_fuzzing_of_files_begins_with_is_a_file() {
     let file = file();
     let (start, end) = footer_of(&file);
     let footer = &file[start..end];
-    Footer::decode(footer, super::super::UNFILTERED_VERSION, start as u64).expect("the footer decodes");
+    SegmentFooter::decode(footer, super::super::UNFILTERED_VERSION, start as u64).expect("the footer decodes");
     footer_arbitrary(footer);
     keep_in_corpus("footer", "v5", footer);
     let length = (footer.len() as u16).to_le_bytes();

@@ -9,7 +9,7 @@ use rand_chacha::ChaCha8Rng;
 use super::super::decode;
 use super::super::encode::ColumnEncoder;
 use super::super::{SEGMENT_VERSION, SegmentExpectation, SegmentReader, SegmentRows};
-use super::mutation::unsqueezed;
+use super::mutation::uncompressed_page;
 use super::rows::{self, ALL_SHAPES};
 use super::{CHUNK, CLUSTER, EXPECTED, OneFile, SEGMENT, directory, file_of, limits, read_all, schema};
 use crate::error::EngineError;
@@ -118,7 +118,7 @@ fn arbitrary_pages_decode_or_are_refused() {
             let array = rows::column(&mut random, &sql_type, shape, 10, 300);
             let mut page = Vec::new();
             ColumnEncoder::new().unwrap().encode(&array, &sql_type, &mut page).unwrap();
-            let page = unsqueezed(&page);
+            let page = uncompressed_page(&page);
             for _ in 0..100 {
                 let mut mutated = page.clone();
                 for _ in 0..random.random_range(1..5) {

@@ -7,12 +7,14 @@ use arrow::buffer::NullBuffer;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::super::encoding::decimal::{self, Float};
-use super::super::encoding::huffman::Codes;
-use super::super::encoding::integers::{self, Plan};
-use super::super::encoding::plain::Fixed;
-use super::super::encoding::selection::Selection;
-use super::super::encoding::{Coders, Input, binned, bytes, constant, dictionary, packed, plain, runs, split};
+use super::super::encoding::decimal::{self, ScalableFloat};
+use super::super::encoding::huffman::RecentCodes;
+use super::super::encoding::integers::{self, IntegerPlan};
+use super::super::encoding::plain::FixedWidth;
+use super::super::encoding::selection::PageSelection;
+use super::super::encoding::{
+    DecodeInput, EncoderState, binned, bytes, constant, dictionary, packed, plain, runs, split,
+};
 use super::some_ranges;
 
 /// Lengths below, at and above the sizes of blocks, symbols and tables.
@@ -80,11 +82,11 @@ fn sequences() -> Vec<Vec<u64>> {
 }
 
 /// Every plan by which the integers can be written.
-fn plans(values: &[i64]) -> Vec<Plan> {
-    let mut plans = vec![Plan::Packed(packed::estimate(values))];
-    plans.extend(binned::estimate(values).map(Plan::Binned));
-    plans.extend(runs::estimate(values).map(Plan::Runs));
-    plans.extend(constant::estimate(values, |a, b| a == b).map(|_| Plan::Constant));
+fn plans(values: &[i64]) -> Vec<IntegerPlan> {
+    let mut plans = vec![IntegerPlan::Packed(packed::estimate(values))];
+    plans.extend(binned::estimate(values).map(IntegerPlan::Binned));
+    plans.extend(runs::estimate(values).map(IntegerPlan::Runs));
+    plans.extend(constant::estimate(values, |a, b| a == b).map(|_| IntegerPlan::Constant));
     plans
 }
 
@@ -98,13 +100,13 @@ fn selections(rows: usize) -> [Vec<Range<usize>>; 2] {
 fn check_decoded<T: Copy>(
     bytes: &[u8],
     expected: &[T],
-    decode: impl Fn(&mut Input<'_>, &Selection<'_>) -> Vec<T>,
+    decode: impl Fn(&mut DecodeInput<'_>, &PageSelection<'_>) -> Vec<T>,
     same: impl Fn(&T, &T) -> bool,
     what: &str,
 ) {
     for ranges in selections(expected.len()) {
-        let selection = Selection::new(expected.len(), &ranges);
-        let mut input = Input::new(bytes);
+        let selection = PageSelection::new(expected.len(), &ranges);
+        let mut input = DecodeInput::new(bytes);
         let back = decode(&mut input, &selection);
         input.finish().expect("an encoder leaves nothing over");
         let expected = selection.pick(expected.to_vec());
@@ -119,8 +121,8 @@ fn check_integers<T: Copy + Default + PartialEq>(values: &[i64], convert: impl F
     let plans = plans(values);
     for plan in &plans {
         let mut bytes = Vec::new();
-        integers::encode_nested(values, plan, &mut Codes::default(), &mut bytes);
-        let decode = |input: &mut Input<'_>, selection: &Selection<'_>| {
+        integers::encode_nested(values, plan, &mut RecentCodes::default(), &mut bytes);
+        let decode = |input: &mut DecodeInput<'_>, selection: &PageSelection<'_>| {
             integers::decode_nested(input, selection, convert).unwrap()
         };
         check_decoded(&bytes, &expected, decode, |a, b| a == b, &format!("{:?}", plan.encoding()));
@@ -129,27 +131,28 @@ fn check_integers<T: Copy + Default + PartialEq>(values: &[i64], convert: impl F
 }
 
 /// Encodes the floats in every way.
-fn check_floats<T: Float>(values: &[T]) {
+fn check_floats<T: ScalableFloat>(values: &[T]) {
     let same = |a: &T, b: &T| a.same_bits(*b);
     let mut bytes = Vec::new();
     plain::encode(values, &mut bytes);
     check_decoded(&bytes, values, |input, selection| plain::decode(input, selection).unwrap(), same, "plain");
     if let Some(plan) = decimal::estimate(values) {
         bytes.clear();
-        decimal::encode(values, &plan, &mut Codes::default(), &mut bytes);
-        let decode = |input: &mut Input<'_>, selection: &Selection<'_>| decimal::decode(input, selection).unwrap();
+        decimal::encode(values, &plan, &mut RecentCodes::default(), &mut bytes);
+        let decode =
+            |input: &mut DecodeInput<'_>, selection: &PageSelection<'_>| decimal::decode(input, selection).unwrap();
         check_decoded(&bytes, values, decode, same, "scaled");
     }
     if let Some(plan) = split::estimate(values) {
         bytes.clear();
-        split::encode(values, &plan, &mut Codes::default(), &mut bytes);
+        split::encode(values, &plan, &mut RecentCodes::default(), &mut bytes);
         check_decoded(&bytes, values, |input, selection| split::decode(input, selection).unwrap(), same, "split");
     }
     let ordered: Vec<i64> = values.iter().map(|value| value.to_ordered()).collect();
     for plan in plans(&ordered) {
         bytes.clear();
-        integers::encode_nested(&ordered, &plan, &mut Codes::default(), &mut bytes);
-        let decode = |input: &mut Input<'_>, selection: &Selection<'_>| {
+        integers::encode_nested(&ordered, &plan, &mut RecentCodes::default(), &mut bytes);
+        let decode = |input: &mut DecodeInput<'_>, selection: &PageSelection<'_>| {
             integers::decode_nested(input, selection, T::of_ordered).unwrap()
         };
         check_decoded(&bytes, values, decode, same, "ordered");
@@ -211,7 +214,7 @@ fn check_bytes(values: &[Option<Vec<u8>>]) {
     check_spelled(values, &encoded, |input, selection| bytes::decode(input, selection).unwrap());
     if let Some(plan) = dictionary::estimate(rows, value) {
         encoded.clear();
-        dictionary::encode(&plan, &mut Coders::new().unwrap(), &mut encoded);
+        dictionary::encode(&plan, &mut EncoderState::new().unwrap(), &mut encoded);
         check_spelled(values, &encoded, |input, selection| {
             let codes = dictionary::decode_codes(input, selection).unwrap();
             let nulls = values.iter().map(Option::is_some).collect();
@@ -223,11 +226,11 @@ fn check_bytes(values: &[Option<Vec<u8>>]) {
 fn check_spelled(
     values: &[Option<Vec<u8>>],
     encoded: &[u8],
-    decode: impl Fn(&mut Input<'_>, &Selection<'_>) -> bytes::Decoded,
+    decode: impl Fn(&mut DecodeInput<'_>, &PageSelection<'_>) -> bytes::DecodedBytes,
 ) {
     for ranges in selections(values.len()) {
-        let mut input = Input::new(encoded);
-        let selection = Selection::new(values.len(), &ranges);
+        let mut input = DecodeInput::new(encoded);
+        let selection = PageSelection::new(values.len(), &ranges);
         let decoded = decode(&mut input, &selection);
         input.finish().expect("an encoder leaves nothing over");
         assert_eq!(decoded.offsets.len(), selection.count() + 1);

@@ -11,12 +11,12 @@ use meridian_proto::{ChunkId, Epoch, SqlType, TableId, Ts, numeric};
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 
-use super::super::{Label, Relabel, SegmentExpectation, SegmentReader, SegmentRows, SegmentSpec};
+use super::super::{SegmentExpectation, SegmentLabel, SegmentReader, SegmentRelabeler, SegmentRows, SegmentSpec};
 use super::{CLUSTER, EXPECTED, OneFile, directory, file_path, limits, open, rows, schema, spec, write_to};
 use crate::disk::SimulatedDisk;
 use crate::error::EngineError;
-use crate::index::{Indexes, Sought};
-use crate::scan::{Bound, Scan, SortKey, Value};
+use crate::index::{IndexLookup, IndexedColumns};
+use crate::scan::{ScanSpec, SortKey, ValueBound, ZoneValue};
 
 fn filtered_file(table: &TableSchema, batch: RecordBatch, group_rows: usize) -> Vec<u8> {
     let (disk, filtered) = (SimulatedDisk::new(1), table.columns.iter().map(|column| column.id).collect());
@@ -31,19 +31,19 @@ fn file_of_column(sql_type: SqlType, values: ArrayRef, group_rows: usize) -> (Ta
     (table, bytes)
 }
 
-fn sought(table: &TableSchema, column: usize, min: Value, max: Value) -> Option<Sought> {
-    let scan = Scan {
+fn sought(table: &TableSchema, column: usize, min: ZoneValue, max: ZoneValue) -> Option<IndexLookup> {
+    let scan = ScanSpec {
         chunk: ChunkId(1),
         epoch: Epoch(1),
         snapshot: Ts(1),
         columns: Vec::new(),
-        bounds: vec![Bound { column, min: Some(min), max: Some(max) }],
+        bounds: vec![ValueBound { column, min: Some(min), max: Some(max) }],
         any_of: Vec::new(),
         own: None,
         resolved: Vec::new(),
         batch_rows: 1,
     };
-    Indexes { key: Vec::new(), columns: vec![table.columns[column].id], series: None }.sought(
+    IndexedColumns { key: Vec::new(), columns: vec![table.columns[column].id], series: None }.sought(
         &scan,
         &SortKey::default(),
         table,
@@ -51,17 +51,18 @@ fn sought(table: &TableSchema, column: usize, min: Value, max: Value) -> Option<
 }
 
 /// A value as a bound has it; `None` for NULL and for types without bounds.
-fn value_at(column: &ArrayRef, row: usize) -> Option<Value> {
+fn value_at(column: &ArrayRef, row: usize) -> Option<ZoneValue> {
     let one = Some(column.slice(row, 1)).filter(|one| one.is_valid(0))?;
-    let int = |one: &ArrayRef| Value::Int(cast(one, &DataType::Int64).unwrap().as_primitive::<Int64Type>().value(0));
+    let int =
+        |one: &ArrayRef| ZoneValue::Int(cast(one, &DataType::Int64).unwrap().as_primitive::<Int64Type>().value(0));
     Some(match one.data_type() {
-        DataType::Utf8 => Value::Bytes(one.as_string::<i32>().value(0).into()),
-        DataType::Binary => Value::Bytes(one.as_binary::<i32>().value(0).into()),
-        DataType::LargeBinary => Value::Bytes(one.as_binary::<i64>().value(0).into()),
-        DataType::FixedSizeBinary(_) => Value::Bytes(one.as_fixed_size_binary().value(0).into()),
-        DataType::Decimal128(..) => Value::Decimal(one.as_primitive::<Decimal128Type>().value(0)),
+        DataType::Utf8 => ZoneValue::Bytes(one.as_string::<i32>().value(0).into()),
+        DataType::Binary => ZoneValue::Bytes(one.as_binary::<i32>().value(0).into()),
+        DataType::LargeBinary => ZoneValue::Bytes(one.as_binary::<i64>().value(0).into()),
+        DataType::FixedSizeBinary(_) => ZoneValue::Bytes(one.as_fixed_size_binary().value(0).into()),
+        DataType::Decimal128(..) => ZoneValue::Decimal(one.as_primitive::<Decimal128Type>().value(0)),
         DataType::Float32 | DataType::Float64 => {
-            Value::Float(cast(&one, &DataType::Float64).unwrap().as_primitive::<Float64Type>().value(0))
+            ZoneValue::Float(cast(&one, &DataType::Float64).unwrap().as_primitive::<Float64Type>().value(0))
         }
         DataType::Date32 => int(&cast(&one, &DataType::Int32).unwrap()),
         DataType::Boolean | DataType::Interval(_) | DataType::List(_) => return None,
@@ -101,21 +102,21 @@ fn equal_values_with_other_bytes_pass() {
     };
     for (stored, asked) in [(0.0, -0.0), (-0.0, 0.0)] {
         let file = file_of_column(SqlType::Float8, Arc::new(Float64Array::from(vec![stored])), 10);
-        assert!(passes(file, Value::Float(asked), Value::Float(asked)));
+        assert!(passes(file, ZoneValue::Float(asked), ZoneValue::Float(asked)));
     }
     let (mut short, mut long) = (Vec::new(), Vec::new());
     numeric::encode_digits(false, vec![1, 5], 1, &mut short);
     numeric::encode_digits(false, vec![1, 5, 0, 0], 3, &mut long);
     let file = file_of_column(SqlType::Numeric(None), Arc::new(LargeBinaryArray::from(vec![long.as_slice()])), 10);
-    assert!(passes(file, Value::Bytes(short.clone()), Value::Bytes([&short[..], &[u8::MAX; 3]].concat())));
+    assert!(passes(file, ZoneValue::Bytes(short.clone()), ZoneValue::Bytes([&short[..], &[u8::MAX; 3]].concat())));
 }
 
 #[test]
 fn a_range_a_nan_and_a_value_of_another_type_are_not_sought() {
     let table = schema(&[SqlType::Float8, SqlType::Int8]);
-    assert!(sought(&table, 0, Value::Float(f64::NAN), Value::Float(f64::NAN)).is_none());
-    assert!(sought(&table, 1, Value::Int(1), Value::Int(2)).is_none());
-    assert!(sought(&table, 1, Value::Float(1.0), Value::Float(1.0)).is_none());
+    assert!(sought(&table, 0, ZoneValue::Float(f64::NAN), ZoneValue::Float(f64::NAN)).is_none());
+    assert!(sought(&table, 1, ZoneValue::Int(1), ZoneValue::Int(2)).is_none());
+    assert!(sought(&table, 1, ZoneValue::Float(1.0), ZoneValue::Float(1.0)).is_none());
 }
 
 fn even_numbers(count: i64, group_rows: usize) -> (TableSchema, Vec<u8>) {
@@ -126,7 +127,8 @@ fn even_numbers(count: i64, group_rows: usize) -> (TableSchema, Vec<u8>) {
 fn few_absent_values_pass() {
     let (table, bytes) = even_numbers(20_000, 20_000);
     let reader = open(&OneFile::new(bytes));
-    let odd = (0..20_000).map(|half| sought(&table, 0, Value::Int(2 * half + 1), Value::Int(2 * half + 1)).unwrap());
+    let odd =
+        (0..20_000).map(|half| sought(&table, 0, ZoneValue::Int(2 * half + 1), ZoneValue::Int(2 * half + 1)).unwrap());
     let passed = odd.filter(|sought| block_on(reader.may_have(0, &table, sought)).unwrap().0).count();
     assert!(passed < 40, "{passed} of 20,000");
 }
@@ -136,7 +138,8 @@ fn a_flipped_bit_of_a_filter_is_damage_for_readers_scrubs_and_backups() {
     let (table, mut bytes) = even_numbers(100, 100);
     let offset = open(&OneFile::new(bytes.clone())).footer().filters_of(0).unwrap()[0].offset.to_native();
     bytes[offset as usize + 7] ^= 1;
-    let (reader, sought) = (open(&OneFile::new(bytes.clone())), sought(&table, 0, Value::Int(4), Value::Int(4)));
+    let (reader, sought) =
+        (open(&OneFile::new(bytes.clone())), sought(&table, 0, ZoneValue::Int(4), ZoneValue::Int(4)));
     let error = block_on(reader.may_have(0, &table, &sought.unwrap())).unwrap_err();
     assert!(error.to_string().contains("row group 0, filter of column 1"), "{error}");
     assert!(matches!(block_on(reader.verify_row_group(0)), Err(EngineError::Corruption { .. })));
@@ -146,10 +149,10 @@ fn a_flipped_bit_of_a_filter_is_damage_for_readers_scrubs_and_backups() {
 fn relabeled(bytes: &[u8]) -> Result<Vec<u8>, EngineError> {
     let (length, label) = (
         bytes.len() as u64,
-        Label { cluster: CLUSTER, table: TableId(1), chunk: ChunkId(99), segment: EXPECTED.segment },
+        SegmentLabel { cluster: CLUSTER, table: TableId(1), chunk: ChunkId(99), segment: EXPECTED.segment },
     );
-    let tail = &bytes[Relabel::footer_offset(&file_path(), EXPECTED, (bytes, length))? as usize..];
-    Relabel::try_new(file_path(), EXPECTED, Some(label), (tail, length))?.pass(bytes)
+    let tail = &bytes[SegmentRelabeler::footer_offset(&file_path(), EXPECTED, (bytes, length))? as usize..];
+    SegmentRelabeler::try_new(file_path(), EXPECTED, Some(label), (tail, length))?.pass(bytes)
 }
 
 #[test]
@@ -158,7 +161,8 @@ fn filters_move_to_another_chunk_with_their_file() {
     let (disk, expected) =
         (OneFile::new(relabeled(&bytes).unwrap()), SegmentExpectation { chunk: ChunkId(99), ..EXPECTED });
     let reader = block_on(SegmentReader::open(&disk, &directory(), expected)).unwrap();
-    let has =
-        |value| block_on(reader.may_have(1, &table, &sought(&table, 0, Value::Int(value), Value::Int(value)).unwrap()));
+    let has = |value| {
+        block_on(reader.may_have(1, &table, &sought(&table, 0, ZoneValue::Int(value), ZoneValue::Int(value)).unwrap()))
+    };
     assert_eq!([has(120).unwrap().0, has(121).unwrap().0], [true, false]);
 }

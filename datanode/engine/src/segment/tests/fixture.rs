@@ -17,7 +17,7 @@ use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 
 use super::super::{SEGMENT_VERSION, SegmentRows, SegmentSpec};
-use super::rows::{self, SHAPES, Shape};
+use super::rows::{self, SHAPES, ValuePattern};
 use super::{Contents, OneFile, file_path, limits, no_pause, open, read_all, schema, spec, write_to};
 use crate::disk::SimulatedDisk;
 use crate::scan::SortKey;
@@ -51,7 +51,7 @@ fn file_of(version: u32, table: &TableSchema) -> Vec<u8> {
     let mut random = ChaCha8Rng::seed_from_u64(1);
     let count = table.columns.len();
     let columns = table.columns.iter().enumerate().map(|(at, column)| {
-        let shape = if at * 2 < count { Shape::Walk } else { SHAPES[at % SHAPES.len()] };
+        let shape = if at * 2 < count { ValuePattern::Walk } else { SHAPES[at % SHAPES.len()] };
         rows::column(&mut random, &column.sql_type, shape, if at % 3 == 0 { 20 } else { 0 }, ROWS)
     });
     let mut columns: Vec<ArrayRef> = columns.collect();
@@ -115,14 +115,14 @@ fn text_of(contents: &Contents) -> String {
 }
 
 /// The pieces of the file and their statistics, one line per piece and value.
-fn text_of_pieces(disk: &OneFile, table: &TableSchema) -> String {
+fn text_of_series_blocks(disk: &OneFile, table: &TableSchema) -> String {
     let reader = open(disk);
     let mut text = String::new();
     for number in 0..reader.row_groups().len() {
-        let Some(pieces) = block_on(reader.pieces(number)).unwrap() else { continue };
+        let Some(pieces) = block_on(reader.series_blocks(number)).unwrap() else { continue };
         writeln!(text, "{number} pieces of {} us: {:?} {:?}", pieces.width_us, pieces.starts, pieces.buckets).unwrap();
         for column in &table.columns {
-            let Some(known) = block_on(reader.piece_statistics(number, column)).unwrap() else { continue };
+            let Some(known) = block_on(reader.series_block_statistics(number, column)).unwrap() else { continue };
             let counts: ArrayRef = Arc::new(known.counts.clone());
             let parts = [
                 ("count", Some(&counts)),
@@ -180,7 +180,7 @@ fn some_rows_of_a_file_of_each_version_are_what_the_whole_has_there() {
 fn all_of(bytes: Vec<u8>) -> String {
     let table = table();
     let disk = OneFile::new(bytes);
-    text_of(&read_all(&disk, &table.columns).unwrap()) + &text_of_pieces(&disk, &table)
+    text_of(&read_all(&disk, &table.columns).unwrap()) + &text_of_series_blocks(&disk, &table)
 }
 
 #[test]

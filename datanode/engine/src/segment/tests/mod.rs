@@ -6,7 +6,7 @@ mod every_encoding;
 mod filters;
 mod fixture;
 mod mutation;
-mod pieces;
+mod series_blocks;
 mod pruning;
 mod ranges;
 mod round_trip;
@@ -25,7 +25,7 @@ use meridian_proto::types::SqlType;
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 
-use super::reader::Commits;
+use super::reader::RowGroupCommits;
 use super::{SegmentExpectation, SegmentLimits, SegmentReader, SegmentRows, SegmentSpec, SegmentSummary, write};
 use crate::disk::{AlignedBuffer, Disk, DiskError, DiskFile, ReadBuffer, SimulatedDisk};
 use crate::error::EngineError;
@@ -106,7 +106,7 @@ fn limits(rows: usize) -> SegmentLimits {
 }
 
 /// Contents of a file: one batch and the commit timestamps for each row group.
-type Contents = Vec<(RecordBatch, Option<Commits>)>;
+type Contents = Vec<(RecordBatch, Option<RowGroupCommits>)>;
 
 fn read_all(disk: &OneFile, columns: &[Column]) -> Result<Contents, EngineError> {
     block_on(async {

@@ -17,7 +17,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::super::arbitrary::{decode_arbitrary, types};
 use super::super::encode::ColumnEncoder;
-use super::super::encoding::Encoding;
+use super::super::encoding::PageEncoding;
 use super::super::page::{PAGE_HEADER_BYTES, unframe};
 use crate::testing::{corpus, keep_in_corpus};
 
@@ -79,7 +79,7 @@ pub fn columns(random: &mut ChaCha8Rng) -> Vec<(SqlType, ArrayRef)> {
 }
 
 /// Inputs of [`decode_arbitrary`], each with the encoding of its page.
-fn inputs() -> Vec<(Encoding, Vec<u8>)> {
+fn inputs() -> Vec<(PageEncoding, Vec<u8>)> {
     let mut random = ChaCha8Rng::seed_from_u64(31);
     let mut encoder = ColumnEncoder::new().unwrap();
     let input = |(sql_type, array): (SqlType, ArrayRef)| {
@@ -87,14 +87,14 @@ fn inputs() -> Vec<(Encoding, Vec<u8>)> {
         let facts = encoder.encode(&array, &sql_type, &mut page).unwrap();
         let kind = types().iter().position(|of| *of == sql_type).unwrap() as u8;
         let [low, high] = (ROWS as u16).to_le_bytes();
-        let whole = unsqueezed(&page);
+        let whole = uncompressed_page(&page);
         (facts.encoding, [vec![kind, low, high], whole].concat())
     };
     columns(&mut random).into_iter().map(input).collect()
 }
 
 /// The page with uncompressed values, so that changes reach the decoders behind zstd.
-pub(super) fn unsqueezed(page: &[u8]) -> Vec<u8> {
+pub(super) fn uncompressed_page(page: &[u8]) -> Vec<u8> {
     let rows = u32::from_le_bytes(page[4..8].try_into().unwrap()) as usize;
     let parts = unframe(page, rows, usize::MAX).unwrap();
     let mask = parts.mask.unwrap_or_default();
@@ -110,8 +110,8 @@ pub(super) fn unsqueezed(page: &[u8]) -> Vec<u8> {
 #[test]
 fn every_encoding_that_is_written_is_among_the_pages() {
     let met: BTreeSet<u8> = inputs().iter().map(|(encoding, _)| encoding.code()).collect();
-    let written = (0..=u8::MAX).filter_map(Encoding::from_code);
-    assert_eq!(met, written.map(Encoding::code).collect());
+    let written = (0..=u8::MAX).filter_map(PageEncoding::from_code);
+    assert_eq!(met, written.map(PageEncoding::code).collect());
 }
 
 #[test]

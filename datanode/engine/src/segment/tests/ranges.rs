@@ -12,8 +12,8 @@ use rand_chacha::ChaCha8Rng;
 
 use super::super::decode;
 use super::super::encode::ColumnEncoder;
-use super::super::encoding::selection::Selection;
-use super::super::{Commits, PageCache, SegmentReader, SegmentRows};
+use super::super::encoding::selection::PageSelection;
+use super::super::{PageCache, RowGroupCommits, SegmentReader, SegmentRows};
 use super::mutation::columns;
 use super::rows::{self, SHAPES};
 use super::{EXPECTED, OneFile, directory, file_of, limits, no_pause, schema, some_ranges};
@@ -36,7 +36,7 @@ fn check_page(random: &mut ChaCha8Rng, array: &ArrayRef, sql_type: &SqlType) {
             2 => (0..array.len()).step_by(7).map(single).collect(),
             _ => some_ranges(random, array.len()),
         };
-        let part = decode::decode_rows(&page, sql_type, &Selection::new(array.len(), &ranges)).unwrap();
+        let part = decode::decode_rows(&page, sql_type, &PageSelection::new(array.len(), &ranges)).unwrap();
         part.to_data().validate_full().unwrap();
         let expected = picked(array, &ranges);
         let same = part.to_data() == expected.to_data();
@@ -111,8 +111,8 @@ fn ranges_of_files_hold_what_their_seed_says_from_the_file_and_from_the_cache() 
             }
             let expected: Vec<u64> = ranges.iter().flat_map(|range| &commits[range.clone()]).copied().collect();
             match found.commits.unwrap() {
-                Commits::Each(found) => assert_eq!(found, expected),
-                Commits::All(all) => assert!(expected.iter().all(|commit| *commit == all.0)),
+                RowGroupCommits::Each(found) => assert_eq!(found, expected),
+                RowGroupCommits::All(all) => assert!(expected.iter().all(|commit| *commit == all.0)),
             }
         }
     }

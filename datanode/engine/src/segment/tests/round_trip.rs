@@ -16,10 +16,10 @@ use rand_chacha::ChaCha8Rng;
 
 use super::super::decode;
 use super::super::encode::ColumnEncoder;
-use super::super::encoding::Encoding;
-use super::super::reader::Commits;
+use super::super::encoding::PageEncoding;
+use super::super::reader::RowGroupCommits;
 use super::super::{ROW_GROUP_ROWS_MAX, SegmentRows};
-use super::rows::{self, ALL_SHAPES, Shape};
+use super::rows::{self, ALL_SHAPES, ValuePattern};
 use super::{
     EXPECTED, OneFile, directory, file_of, file_path, limits, no_pause, open, read_all, schema, spec, write_to,
 };
@@ -41,7 +41,7 @@ fn assert_same(left: &dyn Array, right: &dyn Array, what: impl Fn() -> String) {
     assert!(left.to_data() == right.to_data(), "{}: {left:?} is not {right:?}", what());
 }
 
-fn check_page(array: &ArrayRef, sql_type: &SqlType, what: impl Fn() -> String) -> Encoding {
+fn check_page(array: &ArrayRef, sql_type: &SqlType, what: impl Fn() -> String) -> PageEncoding {
     let mut page = Vec::new();
     let facts = ColumnEncoder::new().unwrap().encode(array, sql_type, &mut page).unwrap();
     assert_eq!(facts.null_count, array.null_count());
@@ -52,8 +52,10 @@ fn check_page(array: &ArrayRef, sql_type: &SqlType, what: impl Fn() -> String) -
 }
 
 /// The encodings that columns of the type can take.
-fn encodings_of(sql_type: &SqlType) -> Vec<Encoding> {
-    use Encoding::{Binned, Bitmap, Bytes, Constant, List, Null, Ordered, Packed, Plain, Runs, Scaled, Split, Terms};
+fn encodings_of(sql_type: &SqlType) -> Vec<PageEncoding> {
+    use PageEncoding::{
+        Binned, Bitmap, Bytes, Constant, List, Null, Ordered, Packed, Plain, Runs, Scaled, Split, Terms,
+    };
     match sql_type {
         SqlType::Bool => vec![Null, Constant, Bitmap],
         SqlType::Float4 | SqlType::Float8 => vec![Null, Plain, Constant, Scaled, Ordered, Split],
@@ -77,7 +79,7 @@ fn every_type_comes_back_in_every_shape_with_and_without_nulls() {
         for shape in ALL_SHAPES {
             for null_percent in [0, 5, 100] {
                 // Runs pay only with many rows.
-                let most = if shape == Shape::ShortRuns { 20_000 } else { 2500 };
+                let most = if shape == ValuePattern::ShortRuns { 20_000 } else { 2500 };
                 for row_count in [1, 7, 1024, most] {
                     let array = rows::column(&mut random, &sql_type, shape, null_percent, row_count);
                     let what = || format!("{sql_type} {shape:?} {null_percent} {row_count}");
@@ -89,7 +91,7 @@ fn every_type_comes_back_in_every_shape_with_and_without_nulls() {
                 }
             }
         }
-        let possible: BTreeSet<u8> = encodings_of(&sql_type).into_iter().map(Encoding::code).collect();
+        let possible: BTreeSet<u8> = encodings_of(&sql_type).into_iter().map(PageEncoding::code).collect();
         assert_eq!(met, possible, "{sql_type} has met each of its encodings");
     }
 }
@@ -189,7 +191,7 @@ fn columns_are_found_by_their_id_and_later_ones_read_as_null() {
 
     let disk = OneFile::new(bytes);
     let (first, commits) = read_all(&disk, &columns).unwrap().remove(0);
-    assert_eq!(commits, Some(Commits::All(Ts(9))));
+    assert_eq!(commits, Some(RowGroupCommits::All(Ts(9))));
     assert_eq!(first.schema().field(0).name(), "renamed");
     assert_same(first.column(1), &batch.column(0).slice(0, 64), || "column 1".to_owned());
     assert_eq!((first.column(2).null_count(), first.column(2).data_type()), (64, &columns[2].sql_type.arrow()));
@@ -262,7 +264,7 @@ fn rows_that_do_not_fit_the_table_are_refused_and_leave_no_file() {
 #[test]
 fn a_failing_disk_is_reported_and_leaves_no_file() {
     let table = schema(&[SqlType::Int8]);
-    let batch = rows::column(&mut ChaCha8Rng::seed_from_u64(1), &SqlType::Int8, Shape::Random, 0, 5000);
+    let batch = rows::column(&mut ChaCha8Rng::seed_from_u64(1), &SqlType::Int8, ValuePattern::Random, 0, 5000);
     let batch = RecordBatch::try_new(table.arrow(), vec![batch]).unwrap();
     let rows = || vec![SegmentRows { batch: batch.clone(), commits: None }];
     let spec = spec(&table, SortKey::default());

@@ -47,7 +47,7 @@ pub fn all_types() -> Vec<SqlType> {
 
 /// Pattern of a column's values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Shape {
+pub enum ValuePattern {
     /// All the same.
     Constant,
     /// A few values in long runs.
@@ -67,16 +67,17 @@ pub enum Shape {
 }
 
 /// The shapes that fixtures are made of.
-pub const SHAPES: [Shape; 5] = [Shape::Constant, Shape::Runs, Shape::Few, Shape::Walk, Shape::Random];
-pub const ALL_SHAPES: [Shape; 8] = [
-    Shape::Constant,
-    Shape::Runs,
-    Shape::Few,
-    Shape::Walk,
-    Shape::ShortRuns,
-    Shape::Steps,
-    Shape::Noise,
-    Shape::Random,
+pub const SHAPES: [ValuePattern; 5] =
+    [ValuePattern::Constant, ValuePattern::Runs, ValuePattern::Few, ValuePattern::Walk, ValuePattern::Random];
+pub const ALL_SHAPES: [ValuePattern; 8] = [
+    ValuePattern::Constant,
+    ValuePattern::Runs,
+    ValuePattern::Few,
+    ValuePattern::Walk,
+    ValuePattern::ShortRuns,
+    ValuePattern::Steps,
+    ValuePattern::Noise,
+    ValuePattern::Random,
 ];
 
 /// A random batch of the table's rows.
@@ -91,13 +92,19 @@ pub fn batch(random: &mut ChaCha8Rng, schema: &TableSchema, rows: usize) -> Reco
 }
 
 /// A column in which `null_percent` of a hundred rows are NULL.
-pub fn column(random: &mut ChaCha8Rng, sql_type: &SqlType, shape: Shape, null_percent: u32, rows: usize) -> ArrayRef {
+pub fn column(
+    random: &mut ChaCha8Rng,
+    sql_type: &SqlType,
+    shape: ValuePattern,
+    null_percent: u32,
+    rows: usize,
+) -> ArrayRef {
     let nulls = (null_percent > 0)
         .then(|| (0..rows).map(|_| !random.random_ratio(null_percent, 100)).collect::<Vec<_>>())
         .map(NullBuffer::from);
     let numbers = numbers(random, shape, rows);
     match sql_type {
-        SqlType::Float4 | SqlType::Float8 if shape == Shape::Noise => reals(random, sql_type, rows, nulls),
+        SqlType::Float4 | SqlType::Float8 if shape == ValuePattern::Noise => reals(random, sql_type, rows, nulls),
         SqlType::Array(element) => lists(random, element, shape, &numbers, nulls),
         _ => scalars(sql_type, &numbers, nulls),
     }
@@ -120,7 +127,7 @@ fn reals(random: &mut ChaCha8Rng, sql_type: &SqlType, rows: usize, nulls: Option
 fn lists(
     random: &mut ChaCha8Rng,
     element: &SqlType,
-    shape: Shape,
+    shape: ValuePattern,
     numbers: &[i64],
     nulls: Option<NullBuffer>,
 ) -> ArrayRef {
@@ -131,31 +138,31 @@ fn lists(
 }
 
 /// The numbers from which values are made.
-fn numbers(random: &mut ChaCha8Rng, shape: Shape, rows: usize) -> Vec<i64> {
+fn numbers(random: &mut ChaCha8Rng, shape: ValuePattern, rows: usize) -> Vec<i64> {
     let few: [i64; 5] = std::array::from_fn(|_| extreme_or(random, 1000));
     let mut last = random.random_range(-1000..1000);
     let mut left = 0;
     let mut number = |row: usize| match shape {
-        Shape::Constant => few[0],
-        Shape::Runs => few[row * 7 / rows.max(1) % few.len()],
-        Shape::Few => *few.choose(random).unwrap(),
-        Shape::Walk => {
+        ValuePattern::Constant => few[0],
+        ValuePattern::Runs => few[row * 7 / rows.max(1) % few.len()],
+        ValuePattern::Few => *few.choose(random).unwrap(),
+        ValuePattern::Walk => {
             last += random.random_range(-3..=3);
             last
         }
-        Shape::ShortRuns => {
+        ValuePattern::ShortRuns => {
             if left == 0 {
                 (left, last) = (random.random_range(8..40), random.random_range(0..10_000));
             }
             left -= 1;
             last
         }
-        Shape::Steps => {
+        ValuePattern::Steps => {
             last += 10_000;
             last
         }
-        Shape::Noise => random.random_range(0..1 << 14),
-        Shape::Random => extreme_or(random, i64::MAX),
+        ValuePattern::Noise => random.random_range(0..1 << 14),
+        ValuePattern::Random => extreme_or(random, i64::MAX),
     };
     (0..rows).map(&mut number).collect()
 }

@@ -4,32 +4,32 @@ use arrow::array::RecordBatch;
 use meridian_proto::Refusal;
 
 use super::super::stream::rows as flaw;
-use super::Reading;
-use super::stretch::{Key, Stretch, interleaved};
+use super::SortedContext;
+use super::stretch::{SortKeyBytes, SortedStretch, interleaved};
 use crate::disk::Disk;
 use crate::order::sorted_rows;
 use crate::scan::BATCH_ROWS_MAX;
 
-pub(super) struct Fresh {
+pub(super) struct MemtableSource {
     batches: Vec<RecordBatch>,
     /// Number of the batch and row within it, in order; `None` before the rows are sorted.
     order: Option<Vec<(u32, u32)>>,
     /// Number of rows that were returned.
     at: usize,
-    last: Key,
+    last: SortKeyBytes,
 }
 
-impl Fresh {
+impl MemtableSource {
     pub fn new(batches: Vec<RecordBatch>) -> Self {
-        Self { batches, order: None, at: 0, last: Key::default() }
+        Self { batches, order: None, at: 0, last: SortKeyBytes::default() }
     }
 
-    pub fn bound(&self) -> Option<Key> {
+    pub fn bound(&self) -> Option<SortKeyBytes> {
         let is_at_end = self.order.as_ref().is_some_and(|order| self.at == order.len());
         (!is_at_end).then(|| self.last.clone())
     }
 
-    pub async fn read_on<D: Disk>(&mut self, reading: &Reading<D>) -> Result<Vec<Stretch>, Refusal> {
+    pub async fn read_on<D: Disk>(&mut self, reading: &SortedContext<D>) -> Result<Vec<SortedStretch>, Refusal> {
         let keys = &reading.sorted_by.keys;
         let order = match self.order.take() {
             Some(order) => order,
@@ -52,7 +52,7 @@ impl Fresh {
         let batches: Vec<&RecordBatch> = self.batches.iter().collect();
         let batch = interleaved(&reading.projected, &batches, &rows).map_err(flaw)?;
         let all = 0..batch.num_rows();
-        let stretches = Stretch::of(batch, &[all], keys).map_err(flaw)?;
+        let stretches = SortedStretch::of(batch, &[all], keys).map_err(flaw)?;
         if let Some(last) = stretches.last() {
             self.last = last.last_key().clone();
         }

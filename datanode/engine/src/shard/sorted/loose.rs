@@ -7,35 +7,35 @@ use arrow::array::{RecordBatch, UInt32Array};
 use arrow::compute::take_record_batch;
 use meridian_proto::Refusal;
 
-use super::super::piece::Piece;
+use super::super::open_row_group::OpenRowGroup;
 use super::super::stream::rows as flaw;
-use super::part::Part;
-use super::stretch::{Key, Stretch};
-use super::{LOAD_ROWS_MAX, Reading};
+use super::part::ScannedChunk;
+use super::stretch::{SortKeyBytes, SortedStretch};
+use super::{LOAD_ROWS_MAX, SortedContext};
 use crate::disk::Disk;
 use crate::order::sorted_rows;
 
-pub(super) struct Loose<D: Disk> {
-    part: Rc<Part<D>>,
-    piece: Piece<D>,
+pub(super) struct UnsortedSource<D: Disk> {
+    part: Rc<ScannedChunk<D>>,
+    row_group: OpenRowGroup<D>,
     /// Number of rows that were returned.
     rows: usize,
-    last: Key,
+    last: SortKeyBytes,
     is_at_end: bool,
 }
 
-impl<D: Disk> Loose<D> {
-    pub fn new(part: Rc<Part<D>>, piece: Piece<D>) -> Self {
-        Self { part, piece, rows: 0, last: Key::default(), is_at_end: false }
+impl<D: Disk> UnsortedSource<D> {
+    pub fn new(part: Rc<ScannedChunk<D>>, row_group: OpenRowGroup<D>) -> Self {
+        Self { part, row_group, rows: 0, last: SortKeyBytes::default(), is_at_end: false }
     }
 
-    pub fn bound(&self) -> Option<Key> {
+    pub fn bound(&self) -> Option<SortKeyBytes> {
         (!self.is_at_end).then(|| self.last.clone())
     }
 
-    pub async fn read_on(&mut self, reading: &mut Reading<D>) -> Result<Vec<Stretch>, Refusal> {
+    pub async fn read_on(&mut self, reading: &mut SortedContext<D>) -> Result<Vec<SortedStretch>, Refusal> {
         let rows_wanted = reading.rows_wanted().await?.min(LOAD_ROWS_MAX);
-        let scan = self.part.scan_of(&self.piece, &reading.cache);
+        let scan = self.part.scan_of(&self.row_group, &reading.cache);
         let found = scan.rows(&self.part.columns, &reading.predicates).await?;
         reading.statistics.bytes_read += found.bytes_read;
         reading.statistics.rows_scanned += found.rows as u64;
@@ -52,7 +52,7 @@ impl<D: Disk> Loose<D> {
         let batch = take_record_batch(&batch, &rows).map_err(flaw)?;
         self.rows = end;
         let all = 0..batch.num_rows();
-        let stretches = Stretch::of(batch, &[all], keys).map_err(flaw)?;
+        let stretches = SortedStretch::of(batch, &[all], keys).map_err(flaw)?;
         if let Some(last) = stretches.last() {
             self.last = last.last_key().clone();
         }

@@ -13,51 +13,56 @@ use meridian_proto::uuidv7::Uuid;
 use meridian_proto::{ClusterId, Refusal, TimeUs};
 
 use super::super::Inner;
-use super::super::chunk::Chunk;
-use super::super::hidden::ChunkDeletions;
+use super::super::chunk::ShardChunk;
+use super::super::hidden::ChunkTombstones;
 use super::super::live_segment::LiveSegment;
-use super::super::piece::Piece;
+use super::super::open_row_group::OpenRowGroup;
 use super::super::stream::rows as flaw;
-use super::stretch::Key;
+use super::stretch::SortKeyBytes;
 use crate::disk::Disk;
 use crate::error::EngineError;
-use crate::index::Sought;
-use crate::leaf::{LeafCache, MemoryRequest, RowGroupScan, SortedBy, Want, within};
+use crate::index::IndexLookup;
+use crate::leaf::{MemoryRequest, ReadStrategy, RowGroupScan, ScanCache, SortedBy, within};
 use crate::memtable::{MemoryRows, VisibleRows};
 use crate::pace::breathe;
 use crate::replica::ANY_TIME;
-use crate::scan::{Bound, Scan, ScanStatistics, SortColumn};
+use crate::scan::{ScanSpec, ScanStatistics, SortColumn, ValueBound};
 use crate::segment::SegmentReader;
-use crate::visibility::View;
+use crate::visibility::ReaderView;
 
-pub(in crate::shard) struct Part<D: Disk> {
-    pub chunk: Rc<Chunk<D>>,
+pub(in crate::shard) struct ScannedChunk<D: Disk> {
+    pub chunk: Rc<ShardChunk<D>>,
     pub cluster: ClusterId,
-    pub view: View,
+    pub view: ReaderView,
     pub schema: Arc<TableSchema>,
     /// Columns to read, in the order in which they are returned.
     pub columns: Vec<Column>,
     positions: Vec<usize>,
-    pub bounds: Vec<Bound>,
-    any_of: Vec<Vec<Bound>>,
-    sought: Option<Sought>,
+    pub bounds: Vec<ValueBound>,
+    any_of: Vec<Vec<ValueBound>>,
+    sought: Option<IndexLookup>,
     segments: Vec<Rc<LiveSegment<D::File>>>,
-    deletions: ChunkDeletions,
+    tombstones: ChunkTombstones,
     /// Visible rows in memory, with all columns of the table, before any bound is applied.
     memory: MemoryRows,
     pub rows_in_memory: u64,
 }
 
-impl<D: Disk> Part<D> {
-    pub fn new(inner: &Inner<D>, chunk: Rc<Chunk<D>>, scan: &Scan, want: &Want) -> Result<Self, Refusal> {
-        let view = View::of(scan);
+impl<D: Disk> ScannedChunk<D> {
+    pub fn new(
+        inner: &Inner<D>,
+        chunk: Rc<ShardChunk<D>>,
+        scan: &ScanSpec,
+        want: &ReadStrategy,
+    ) -> Result<Self, Refusal> {
+        let view = ReaderView::of(scan);
         let state = chunk.state.borrow();
         let schema = Arc::clone(&state.schema);
         let column = |position: &usize| schema.columns.get(*position).cloned();
         let columns = scan.columns.iter().map(column).collect::<Option<Vec<_>>>();
         let columns = columns.ok_or_else(|| Refusal::Protocol("a scan of a column that is not there".to_owned()))?;
         let all: Vec<usize> = (0..schema.columns.len()).collect();
-        let (deletions, segments) = (state.chunk_deletions(), state.segments.clone());
+        let (tombstones, segments) = (state.chunk_tombstones(), state.segments.clone());
         let sought = inner.indexes_of(state.table).sought(scan, &state.common_sort(), &schema);
         let series =
             inner.series_for(&state, MemoryRequest { schema: &schema, columns: &all, bounds: &scan.bounds, want });
@@ -76,14 +81,14 @@ impl<D: Disk> Part<D> {
             any_of: scan.any_of.clone(),
             sought,
             segments,
-            deletions,
+            tombstones,
             memory,
             rows_in_memory,
         })
     }
 
     /// Narrows the rows in memory to the wanted series. It must precede [`Self::memory_sources`].
-    pub async fn read_indexes(&mut self, want: &Want) -> Result<(), EngineError> {
+    pub async fn read_indexes(&mut self, want: &ReadStrategy) -> Result<(), EngineError> {
         let all: Vec<usize> = (0..self.schema.columns.len()).collect();
         let request = MemoryRequest { schema: &self.schema, columns: &all, bounds: &self.bounds, want };
         self.rows_in_memory -= Box::pin(self.memory.read_indexes(request)).await?.1 as u64;
@@ -102,7 +107,7 @@ impl<D: Disk> Part<D> {
 
     /// Ranges of the batches in memory, each with a lower bound of its keys. In an order by time each range is twice as
     /// long as the one before, so that the first rows need few batches and all rows few sources.
-    pub fn memory_sources(&self, wanted: &SortedBy) -> Result<Vec<(Key, Range<usize>)>, EngineError> {
+    pub fn memory_sources(&self, wanted: &SortedBy) -> Result<Vec<(SortKeyBytes, Range<usize>)>, EngineError> {
         let (count, by_time) = (self.memory.plain.len(), self.leading_time(wanted));
         let (mut sources, mut taken) = (Vec::new(), 0);
         while taken < count {
@@ -142,45 +147,49 @@ impl<D: Disk> Part<D> {
 
     /// The first column of an order, if that is the time.
     fn leading_time<'a>(&self, wanted: &'a SortedBy) -> Option<&'a SortColumn> {
-        let time = self.schema.position_of(self.deletions.time?)?;
+        let time = self.schema.position_of(self.tombstones.time?)?;
         wanted.columns.first().filter(|by| by.column == time)
     }
 
     /// Lower bound of the sort keys of rows with these times.
-    pub fn least_key(&self, times: Option<(i64, i64)>, wanted: &SortedBy) -> Result<Key, EngineError> {
-        let Some(by) = self.leading_time(wanted) else { return Ok(Key::default()) };
+    pub fn least_key(&self, times: Option<(i64, i64)>, wanted: &SortedBy) -> Result<SortKeyBytes, EngineError> {
+        let Some(by) = self.leading_time(wanted) else { return Ok(SortKeyBytes::default()) };
         let column = &self.schema.columns[by.column];
         let end = times.map(|(min, max)| if by.descending { max } else { min });
         // A NULL might sort below this key.
         let Some(end) =
             end.filter(|_| column.not_null).and_then(|end| end_of(end, &column.sql_type.arrow(), by.descending))
         else {
-            return Ok(Key::default());
+            return Ok(SortKeyBytes::default());
         };
         Ok(wanted.keys.beginnings(&[end]).map_err(flaw)?.bytes(0).into())
     }
 
     /// The row groups of a segment that may have wanted rows, with the hits of tombstones.
-    pub async fn pieces(
+    pub async fn row_groups(
         &self,
         reader: &Rc<SegmentReader<D::File>>,
         segment: &Rc<LiveSegment<D::File>>,
         statistics: &mut ScanStatistics,
-    ) -> Result<Vec<Piece<D>>, EngineError> {
-        let pieces = Piece::all(reader, segment, &self.schema, &self.bounds, &self.any_of, &self.view);
-        let pieces = Piece::filter(pieces, &self.schema, self.sought.as_ref(), statistics).await?;
+    ) -> Result<Vec<OpenRowGroup<D>>, EngineError> {
+        let pieces = OpenRowGroup::all(reader, segment, &self.schema, &self.bounds, &self.any_of, &self.view);
+        let pieces = OpenRowGroup::filter(pieces, &self.schema, self.sought.as_ref(), statistics).await?;
         for piece in &pieces {
-            segment.find_hits_in(reader, piece.row_group, &self.deletions).await?;
+            segment.find_hits_in(reader, piece.row_group, &self.tombstones).await?;
         }
         Ok(pieces)
     }
 
-    pub fn scan_of<'a>(&'a self, piece: &'a Piece<D>, cache: &'a LeafCache<D::File>) -> RowGroupScan<'a, D::File> {
+    pub fn scan_of<'a>(
+        &'a self,
+        piece: &'a OpenRowGroup<D>,
+        cache: &'a ScanCache<D::File>,
+    ) -> RowGroupScan<'a, D::File> {
         piece.scan(&self.schema, &self.bounds, &self.view, cache)
     }
 
     /// Whether times descend within a series of the segment; `None` when they are not sorted.
-    pub fn times_descend(&self, piece: &Piece<D>) -> Option<bool> {
+    pub fn times_descend(&self, piece: &OpenRowGroup<D>) -> Option<bool> {
         let order = piece.segment.stored.order.order();
         let first = order.order_by.first()?;
         (Some(first.column) == piece.reader.time_column()).then_some(first.descending)

@@ -8,7 +8,7 @@ use arrow::compute::{concat_batches, interleave};
 use arrow::datatypes::SchemaRef;
 use arrow::error::ArrowError;
 
-use crate::order::{KeyRows, Keys};
+use crate::order::{KeyRows, SortKeyEncoder};
 
 /// Average length from which on stretches are passed on as slices. Shorter ones are copied together, since a plan works
 /// batch by batch: an aggregate over 4000 short series took three times as long for slices of 1000 rows.
@@ -17,15 +17,15 @@ const SLICE_ROWS: usize = 4096;
 const RUN_ROWS: usize = 8;
 
 /// A row's sort key as bytes, or only its beginning where the rest is unknown.
-pub(super) type Key = Box<[u8]>;
+pub(super) type SortKeyBytes = Box<[u8]>;
 
 /// Sorted rows of one source.
-pub(super) struct Stretch {
+pub(super) struct SortedStretch {
     batch: Rc<RecordBatch>,
     /// Rows that were not taken yet.
     rows: Range<usize>,
-    first: Key,
-    last: Key,
+    first: SortKeyBytes,
+    last: SortKeyBytes,
     /// Keys of the rows from `keys_from` on, once a position among them had to be found.
     keys: Option<KeyRows>,
     keys_from: usize,
@@ -34,14 +34,14 @@ pub(super) struct Stretch {
 }
 
 /// Rows for the next batch.
-pub(super) struct Taken {
+pub(super) struct OutputSlice {
     batch: Rc<RecordBatch>,
     pub rows: Range<usize>,
 }
 
-impl Stretch {
+impl SortedStretch {
     /// One stretch for each of the ranges, none of which may be empty.
-    pub fn of(batch: RecordBatch, ranges: &[Range<usize>], keys: &Keys) -> Result<Vec<Self>, ArrowError> {
+    pub fn of(batch: RecordBatch, ranges: &[Range<usize>], keys: &SortKeyEncoder) -> Result<Vec<Self>, ArrowError> {
         let borders = ranges.iter().flat_map(|rows| [rows.start as u32, rows.end as u32 - 1]);
         let borders = keys.of_rows(&batch, &UInt32Array::from_iter_values(borders))?;
         let bytes = batch.get_array_memory_size() / batch.num_rows().max(1);
@@ -62,12 +62,12 @@ impl Stretch {
         self.rows.is_empty()
     }
 
-    pub fn last_key(&self) -> &Key {
+    pub fn last_key(&self) -> &SortKeyBytes {
         &self.last
     }
 
     /// Least key of the rows that were not taken yet.
-    pub fn least_key(&self) -> Key {
+    pub fn least_key(&self) -> SortKeyBytes {
         match &self.keys {
             Some(keys) => keys.bytes(self.rows.start - self.keys_from).into(),
             None => self.first.clone(),
@@ -75,18 +75,22 @@ impl Stretch {
     }
 
     /// Takes the rows that do not come after `other`. The first row is known not to, so at least one is taken.
-    pub async fn take_upto(&mut self, other: Option<&Key>, keys: &Keys) -> Result<Taken, ArrowError> {
+    pub async fn take_upto(
+        &mut self,
+        other: Option<&SortKeyBytes>,
+        keys: &SortKeyEncoder,
+    ) -> Result<OutputSlice, ArrowError> {
         let end = match other {
             Some(other) if self.last > *other => self.end_upto(other, keys).await?,
             _ => self.rows.end,
         };
         let rows = self.rows.start..end;
         self.rows.start = end;
-        Ok(Taken { batch: Rc::clone(&self.batch), rows })
+        Ok(OutputSlice { batch: Rc::clone(&self.batch), rows })
     }
 
     /// End of the rows that do not come after `other`, found by doubling steps.
-    async fn end_upto(&mut self, other: &Key, keys: &Keys) -> Result<usize, ArrowError> {
+    async fn end_upto(&mut self, other: &SortKeyBytes, keys: &SortKeyEncoder) -> Result<usize, ArrowError> {
         if self.keys.is_none() {
             self.keys_from = self.rows.start;
             let rows = self.batch.slice(self.rows.start, self.rows.len());
@@ -110,17 +114,17 @@ impl Stretch {
 
 /// The rows as batches: slices if stretches are long, otherwise one copy of all rows. All batches have this schema
 /// already.
-pub(super) fn gathered(schema: &SchemaRef, taken: &[Taken]) -> Result<Vec<RecordBatch>, ArrowError> {
+pub(super) fn gathered(schema: &SchemaRef, taken: &[OutputSlice]) -> Result<Vec<RecordBatch>, ArrowError> {
     let count: usize = taken.iter().map(|taken| taken.rows.len()).sum();
     if count >= taken.len() * RUN_ROWS {
-        let slice = |taken: &Taken| taken.batch.slice(taken.rows.start, taken.rows.len());
+        let slice = |taken: &OutputSlice| taken.batch.slice(taken.rows.start, taken.rows.len());
         let slices: Vec<RecordBatch> = taken.iter().map(slice).collect();
         let is_long = count >= taken.len() * SLICE_ROWS;
         return if is_long { Ok(slices) } else { Ok(vec![concat_batches(schema, &slices)?]) };
     }
     let mut batches: Vec<&Rc<RecordBatch>> = Vec::new();
     let mut rows = Vec::with_capacity(count);
-    for Taken { batch, rows: range } in taken {
+    for OutputSlice { batch, rows: range } in taken {
         let place = batches.iter().rposition(|known| Rc::ptr_eq(known, batch)).unwrap_or_else(|| {
             batches.push(batch);
             batches.len() - 1

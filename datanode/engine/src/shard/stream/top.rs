@@ -12,9 +12,9 @@ use meridian_proto::{Refusal, SqlType};
 use super::{ScanStream, rows};
 use crate::disk::Disk;
 use crate::replica::ANY_TIME;
-use crate::scan::{Bound, Value};
+use crate::scan::{ValueBound, ZoneValue};
 use crate::shard::live_segment::LiveSegment;
-use crate::shard::piece::Piece;
+use crate::shard::open_row_group::OpenRowGroup;
 
 /// Rows of a batch in memory that are returned at a time.
 const SLICE_ROWS: usize = 2048;
@@ -31,15 +31,15 @@ pub(super) struct TopScan<D: Disk> {
     /// The sources with their ranges of times, by distance from the wanted end and then by arrival.
     sources: BTreeMap<(i64, usize), (Times, TopSource<D>)>,
     added: usize,
-    cutoff: Option<Bound>,
+    cutoff: Option<ValueBound>,
     has_probed: bool,
 }
 
 enum TopSource<D: Disk> {
     Segment(Rc<LiveSegment<D::File>>),
-    RowGroup(Piece<D>),
+    RowGroup(OpenRowGroup<D>),
     /// Only those rows of a row group that lie in the source's range.
-    Remainder(Piece<D>),
+    Remainder(OpenRowGroup<D>),
     Memory(RecordBatch),
 }
 
@@ -48,7 +48,7 @@ impl<D: Disk> ScanStream<D> {
     #[must_use]
     pub fn for_top(mut self, column: usize, is_descending: bool) -> Self {
         let is_time =
-            |place: &usize| Some(self.columns[*place].id) == self.deletions.time && self.columns[*place].not_null;
+            |place: &usize| Some(self.columns[*place].id) == self.tombstones.time && self.columns[*place].not_null;
         let Some(place) = self.positions.iter().position(|read| *read == column).filter(is_time) else { return self };
         // A bound on uuids cannot be written as numbers.
         let has_probed = self.columns[place].sql_type == SqlType::Uuid;
@@ -73,7 +73,7 @@ impl<D: Disk> ScanStream<D> {
     }
 
     /// Allows a scan for a top-N to skip the rows outside of a bound on the time.
-    pub fn set_cutoff(&mut self, cutoff: Option<Bound>) {
+    pub fn set_cutoff(&mut self, cutoff: Option<ValueBound>) {
         if let Some(top) = &mut self.top {
             top.cutoff = cutoff;
         }
@@ -91,21 +91,21 @@ impl<D: Disk> ScanStream<D> {
         match source {
             TopSource::Segment(segment) => {
                 self.open(segment).await?;
-                for piece in self.pieces.drain(..) {
+                for piece in self.row_groups.drain(..) {
                     top.add(piece.reader.row_group(piece.row_group).time, TopSource::RowGroup(piece));
                 }
             }
             TopSource::RowGroup(piece) => {
                 let probe = top.probe(times, piece.reader.row_group(piece.row_group).rows);
                 self.bounds.extend(probe.map(|[near, _]| top.bound(near)));
-                self.read_piece(&piece).await?;
+                self.read_row_group(&piece).await?;
                 if let Some([_, far]) = probe {
                     top.add(Some(far), TopSource::Remainder(piece));
                 }
             }
             TopSource::Remainder(piece) => {
                 self.bounds.push(top.bound(times));
-                self.read_piece(&piece).await?;
+                self.read_row_group(&piece).await?;
             }
             TopSource::Memory(batch) if batch.num_rows() > SLICE_ROWS => top.add_slices(&batch)?,
             TopSource::Memory(batch) => self.add_from_memory(batch),
@@ -155,7 +155,7 @@ impl<D: Disk> TopScan<D> {
         })
     }
 
-    fn bound(&self, (low, high): Times) -> Bound {
-        Bound { column: self.time.0, min: Some(Value::Int(low)), max: Some(Value::Int(high)) }
+    fn bound(&self, (low, high): Times) -> ValueBound {
+        ValueBound { column: self.time.0, min: Some(ZoneValue::Int(low)), max: Some(ZoneValue::Int(high)) }
     }
 }

@@ -99,7 +99,7 @@ fn older_snapshots_see_what_they_saw_before() {
         let mut seen = Vec::new();
         for n in 0..10_u64 {
             shard
-                .write(Write { snapshot: Ts(100 * n), ..write(n + 1, n as i64 * 100..n as i64 * 100 + 100) })
+                .write(ReplicaWrite { snapshot: Ts(100 * n), ..write(n + 1, n as i64 * 100..n as i64 * 100 + 100) })
                 .await
                 .unwrap();
             shard.flush().await.unwrap();
@@ -124,8 +124,8 @@ fn undecided_rows_stay_apart_until_a_manifest_knows_their_outcome() {
     run(async {
         let disk = SimulatedDisk::new(5);
         let (shard, _) = open(&disk, eager(&simulated())).await.unwrap();
-        shard.write(stage(1, 0, CHUNK, 50_000..50_100)).await.unwrap();
-        shard.write(stage(2, 0, CHUNK, 60_000..60_100)).await.unwrap();
+        shard.write(write_intent(1, 0, CHUNK, 50_000..50_100)).await.unwrap();
+        shard.write(write_intent(2, 0, CHUNK, 60_000..60_100)).await.unwrap();
         let count = fill(&shard, 6).await;
         shard.compact().await.unwrap();
         assert_eq!(values_at(&shard, 99).await, up_to(count));
@@ -160,7 +160,7 @@ fn rows_of_equal_time_stay_in_order_of_arrival() {
                 Arc::new(values.into_iter().collect::<Int64Array>()),
             ];
             let rows = encode_rows(&RecordBatch::try_new(schema().arrow(), columns).unwrap()).unwrap();
-            shard.write(Write { rows, ..write(n + 1, []) }).await.unwrap();
+            shard.write(ReplicaWrite { rows, ..write(n + 1, []) }).await.unwrap();
             shard.flush().await.unwrap();
         }
         shard.compress(CHUNK, EPOCH, CompressionOrder { segment_by: vec![1], order_by: vec![] }).await.unwrap();
@@ -214,9 +214,9 @@ fn a_failed_rewrite_changes_nothing_and_leaves_nothing() {
 #[test]
 fn appends_reads_flushes_and_removal_go_on_beside_a_rewrite() {
     run(async {
-        let folder = tempfile::tempdir().unwrap();
-        let disk = LocalDisk::open(folder.path()).await.unwrap();
-        let (shard, _) = open(&disk, by_hand(folder.path())).await.unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let disk = LocalDisk::open(directory.path()).await.unwrap();
+        let (shard, _) = open(&disk, by_hand(directory.path())).await.unwrap();
         for n in 0..4 {
             shard.write(write(n + 1, n as i64 * 30_000..(n as i64 + 1) * 30_000)).await.unwrap();
             shard.flush().await.unwrap();
@@ -250,7 +250,7 @@ fn appends_reads_flushes_and_removal_go_on_beside_a_rewrite() {
         shard.remove_chunk(CHUNK).await.unwrap();
         assert!(compressing.await.is_err());
         assert_eq!(shard.chunk_sizes(CHUNK), None);
-        assert!(!folder.path().join("chunks/7").exists());
+        assert!(!directory.path().join("chunks/7").exists());
         shard.close().await;
     });
 }
@@ -262,7 +262,7 @@ fn flushes_wait_for_compaction_so_that_overlap_stays_bounded() {
         let (shard, _) = open(&SimulatedDisk::new(5), small).await.unwrap();
         let chunk = shard.inner().chunk(CHUNK).unwrap();
         // While this lock is held, nothing is compacted. Flushes continue, though slowly.
-        let turn = shard.inner().rewrites.turn.lock().await;
+        let turn = shard.inner().rewrites.running.lock().await;
         let mut sequence = 0;
         let mut most = async |shard: &Shard<SimulatedDisk>, writes: u64| {
             let mut most = 0;
@@ -289,20 +289,20 @@ fn a_write_does_not_wait_for_the_compaction_of_one_chunk_after_another() {
         let memory_wait = Duration::from_secs(3);
         let small = ShardOptions { memtable_bytes_max: 64 << 10, memory_wait, ..options(&simulated()) };
         let (shard, _) = open(&SimulatedDisk::new(6), small).await.unwrap();
-        let _turn = shard.inner().rewrites.turn.lock().await;
+        let _turn = shard.inner().rewrites.running.lock().await;
         let mut sequence = 0;
         let mut fill = async |chunk: ChunkId, until: usize| {
             let state = shard.inner().chunk(chunk).unwrap();
             while overlap(&state) < until {
                 sequence += 1;
-                shard.write(Write { chunk, ..write(sequence, 0..200) }).await.unwrap();
+                shard.write(ReplicaWrite { chunk, ..write(sequence, 0..200) }).await.unwrap();
             }
         };
         fill(CHUNK, 10).await;
         fill(OTHER, 10).await;
         // Some rows of each chunk are in memory, and one write needs all of the memory.
         for chunk in [CHUNK, OTHER] {
-            shard.write(Write { chunk, ..write(10_000 + chunk.0, 0..200) }).await.unwrap();
+            shard.write(ReplicaWrite { chunk, ..write(10_000 + chunk.0, 0..200) }).await.unwrap();
         }
         let started = executor::now();
         shard.write(write(20_000, 0..3000)).await.unwrap();

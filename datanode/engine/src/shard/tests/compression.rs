@@ -139,7 +139,7 @@ fn rows_under_an_old_schema_are_compressed_under_the_new_one() {
         newer.schema.columns.insert(0, column(4, "extra", SqlType::Float8));
         shard.create_chunk(newer).await.unwrap();
         shard.compress(CHUNK, EPOCH, CompressionOrder { segment_by: vec![0, 2], order_by: vec![] }).await.unwrap();
-        let values = Scan { columns: vec![3], ..scan_at(99) };
+        let values = ScanSpec { columns: vec![3], ..scan_at(99) };
         assert_eq!(scanned(&shard, values).await.unwrap().0, up_to(5100));
     });
 }
@@ -166,7 +166,7 @@ fn a_damaged_segment_is_reported_and_not_compressed_away() {
         assert!(matches!(shard.compress(CHUNK, EPOCH, by_host()).await, Err(Refusal::Corruption(_))));
         assert!(!shard.chunk_sizes(CHUNK).unwrap().is_compressed);
         assert!(matches!(
-            scanned(&shard, Scan { columns: vec![0, 1, 2], ..scan_at(99) }).await,
+            scanned(&shard, ScanSpec { columns: vec![0, 1, 2], ..scan_at(99) }).await,
             Err(Refusal::Corruption(_))
         ));
     });
@@ -178,7 +178,7 @@ fn removal_before_a_queued_rewrite_is_no_damage() {
         let (_, shard) = open_simulated(1).await;
         shard.write(write(1, 0..10)).await.unwrap();
         shard.flush().await.unwrap();
-        let turn = shard.inner().rewrites.turn.lock().await;
+        let turn = shard.inner().rewrites.running.lock().await;
         let removal = async {
             crate::pace::executor::sleep(Duration::from_secs(1)).await;
             shard.remove_chunk(CHUNK).await.unwrap();

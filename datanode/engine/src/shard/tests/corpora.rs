@@ -17,11 +17,11 @@ type Seeds = Vec<(&'static str, String, Vec<u8>)>;
 async fn lived() -> SimulatedDisk {
     let (disk, shard) = open_simulated(1).await;
     shard.write(write(1, 0..3)).await.unwrap();
-    shard.write(stage(2, 0, CHUNK, 3..5)).await.unwrap();
-    shard.write(stage(3, 0, OTHER, 5..6)).await.unwrap();
+    shard.write(write_intent(2, 0, CHUNK, 3..5)).await.unwrap();
+    shard.write(write_intent(3, 0, OTHER, 5..6)).await.unwrap();
     shard.decide(decide(2, true, 1)).await.unwrap();
     shard.resolve(resolve(3, None)).await.unwrap();
-    shard.write(stage(4, 0, OTHER, 6..8)).await.unwrap();
+    shard.write(write_intent(4, 0, OTHER, 6..8)).await.unwrap();
     shard.flush().await.unwrap();
     shard.compress(CHUNK, EPOCH, CompressionOrder::default()).await.unwrap();
     shard.write(write(5, 8..9)).await.unwrap();

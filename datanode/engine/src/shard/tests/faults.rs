@@ -6,7 +6,7 @@ use crate::pace::executor::{self, simulate};
 use crate::testing::run;
 
 /// Writes as soon as the shard accepts rows again; returns the seconds of waiting.
-async fn write_when_possible(shard: &Shard<SimulatedDisk>, write: Write) -> u64 {
+async fn write_when_possible(shard: &Shard<SimulatedDisk>, write: ReplicaWrite) -> u64 {
     let start = executor::now();
     loop {
         match shard.write(write.clone()).await {
@@ -53,11 +53,11 @@ fn on_a_full_disk_reads_and_decisions_go_on_even_over_a_restart() {
     simulate(2, async {
         let (disk, shard) = open_simulated(2).await;
         shard.write(write(1, 0..100)).await.unwrap();
-        shard.write(stage(2, 0, CHUNK, 100..200)).await.unwrap();
+        shard.write(write_intent(2, 0, CHUNK, 100..200)).await.unwrap();
         disk.limit_space(Some(0));
         assert!(shard.flush().await.unwrap_err().is_disk_full());
         assert!(matches!(shard.write(write(3, 200..201)).await, Err(Refusal::DiskFull(_))));
-        assert!(matches!(shard.write(stage(4, 0, CHUNK, 300..301)).await, Err(Refusal::DiskFull(_))));
+        assert!(matches!(shard.write(write_intent(4, 0, CHUNK, 300..301)).await, Err(Refusal::DiskFull(_))));
         shard.decide(decide(2, true, 1)).await.unwrap();
         assert_eq!(values_at(&shard, 99).await, up_to(200));
         assert!(shard.write(write(1, 0..100)).await.is_ok(), "what was written is still answered");
@@ -121,7 +121,7 @@ fn a_failed_write_in_a_flush_changes_nothing() {
         for nth in 1..4 {
             let (disk, shard) = open_simulated(4).await;
             shard.write(write(1, 0..1000)).await.unwrap();
-            shard.write(stage(2, 0, CHUNK, 1000..1500)).await.unwrap();
+            shard.write(write_intent(2, 0, CHUNK, 1000..1500)).await.unwrap();
             disk.fail_write(nth);
             assert!(shard.flush().await.is_err(), "write {nth}");
             assert_eq!(values_at(&shard, 99).await, up_to(1000));

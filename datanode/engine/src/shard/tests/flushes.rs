@@ -5,7 +5,7 @@ use futures::future::join_all;
 use super::*;
 use crate::disk::LocalDisk;
 use crate::pace::executor;
-use crate::replica::Decision;
+use crate::replica::CommitDecision;
 use crate::testing::spawn;
 use crate::testing::{run, tick};
 
@@ -33,9 +33,9 @@ fn a_flush_keeps_rows_and_releases_the_wal() {
 #[test]
 fn appends_and_reads_go_on_while_a_flush_runs() {
     run(async {
-        let folder = tempfile::tempdir().unwrap();
-        let disk = LocalDisk::open(folder.path()).await.unwrap();
-        let (shard, _) = open(&disk, options(folder.path())).await.unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let disk = LocalDisk::open(directory.path()).await.unwrap();
+        let (shard, _) = open(&disk, options(directory.path())).await.unwrap();
         shard.write(write(1, 0..60_000)).await.unwrap();
         let flusher = shard.clone();
         let flush = spawn(async move { flusher.flush().await.unwrap() });
@@ -75,19 +75,19 @@ fn large_intents_spill_and_are_resolved_later() {
         for commit in [true, false] {
             for restart in [false, true] {
                 let disk = SimulatedDisk::new(3);
-                let small = ShardOptions { staged_bytes_max: 100 << 10, ..options(&simulated()) };
+                let small = ShardOptions { intent_bytes_max: 100 << 10, ..options(&simulated()) };
                 let (mut shard, _) = open(&disk, small.clone()).await.unwrap();
                 for piece in 0..40 {
                     let first = i64::from(piece) * 500;
-                    let staged = stage(1, piece, CHUNK, first..first + 500);
-                    shard.write(Write { command: CommandId(piece / 20), ..staged }).await.unwrap();
+                    let staged = write_intent(1, piece, CHUNK, first..first + 500);
+                    shard.write(ReplicaWrite { command: CommandId(piece / 20), ..staged }).await.unwrap();
                     // This disk never makes a write wait, so all batches could otherwise arrive before the first flush.
-                    while shard.0.inner.memory.staged_bytes.get() > 100 << 10 || is_flushing(&shard) {
+                    while shard.0.inner.memory.intent_bytes.get() > 100 << 10 || is_flushing(&shard) {
                         tick().await;
                     }
                 }
                 assert!(shard.status().segments >= 2, "{:?}", shard.status());
-                let own = Scan { own: Some((id(1), CommandId(1))), ..scan_at(50) };
+                let own = ScanSpec { own: Some((id(1), CommandId(1))), ..scan_at(50) };
                 assert_eq!(scanned(&shard, own).await.unwrap().0, up_to(10_000), "the first command's rows");
                 assert_eq!(values_at(&shard, 50).await, NOTHING);
                 if restart {
@@ -97,7 +97,7 @@ fn large_intents_spill_and_are_resolved_later() {
                 }
                 let decision = shard.decide(decide(1, commit, 40)).await.unwrap();
                 let expected = if commit { up_to(20_000) } else { vec![] };
-                assert_eq!(decision, if commit { Decision::Committed(Ts(51)) } else { Decision::Aborted });
+                assert_eq!(decision, if commit { CommitDecision::Committed(Ts(51)) } else { CommitDecision::Aborted });
                 assert_eq!(values_at(&shard, 50).await, NOTHING);
                 assert_eq!(values_at(&shard, 51).await, expected);
                 // The manifest gets the decision, so that the log is no longer needed for it.
@@ -131,11 +131,11 @@ fn a_commit_during_a_flush_applies_to_frozen_rows() {
 
 /// Whether the decision came before the flush was over. The rows must be right in any case.
 async fn decided_while_flushing(commit: bool) -> bool {
-    let folder = tempfile::tempdir().unwrap();
-    let disk = LocalDisk::open(folder.path()).await.unwrap();
-    let (shard, _) = open(&disk, options(folder.path())).await.unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let disk = LocalDisk::open(directory.path()).await.unwrap();
+    let (shard, _) = open(&disk, options(directory.path())).await.unwrap();
     shard.write(write(1, 0..30_000)).await.unwrap();
-    shard.write(stage(2, 0, CHUNK, 30_000..60_000)).await.unwrap();
+    shard.write(write_intent(2, 0, CHUNK, 30_000..60_000)).await.unwrap();
     let flusher = shard.clone();
     let flush = spawn(async move { flusher.flush().await.unwrap() });
     while !is_flushing(&shard) && shard.status().segments == 0 {
@@ -148,7 +148,7 @@ async fn decided_while_flushing(commit: bool) -> bool {
     flush.await;
     assert_eq!(values_at(&shard, 99).await, expected);
     drop(shard);
-    let (shard, _) = open(&disk, options(folder.path())).await.unwrap();
+    let (shard, _) = open(&disk, options(directory.path())).await.unwrap();
     assert_eq!(values_at(&shard, 99).await, expected);
     met
 }
@@ -177,8 +177,8 @@ fn flushed_intents_are_resolved_without_new_rows() {
         let disk = SimulatedDisk::new(7);
         let (shard, _) =
             open(&disk, ShardOptions { flush_age: Duration::ZERO, ..options(&simulated()) }).await.unwrap();
-        shard.write(stage(1, 0, CHUNK, 0..10)).await.unwrap();
-        shard.write(stage(2, 0, CHUNK, 10..20)).await.unwrap();
+        shard.write(write_intent(1, 0, CHUNK, 0..10)).await.unwrap();
+        shard.write(write_intent(2, 0, CHUNK, 10..20)).await.unwrap();
         shard.flush().await.unwrap();
         let segment_files =
             || disk.files(&simulated()).iter().filter(|path| path.to_string_lossy().ends_with(".seg")).count();
@@ -188,7 +188,7 @@ fn flushed_intents_are_resolved_without_new_rows() {
         let is_settled = || {
             let chunk = Rc::clone(&shard.0.inner.chunks.borrow()[&CHUNK]);
             let state = chunk.state.borrow();
-            state.segments.iter().all(|segment| segment.is_settled.get()) && state.is_at_rest()
+            state.segments.iter().all(|segment| segment.is_resolved.get()) && state.is_at_rest()
         };
         while segment_files() > 1 || !is_settled() {
             tick().await;
@@ -206,7 +206,7 @@ fn small_chunks_are_flushed_several_at_once_and_large_ones_one_by_one() {
             let (shard, _) = open(&SimulatedDisk::new(8), options).await.unwrap();
             shard.write(write(1, 0..500)).await.unwrap();
             tick().await;
-            shard.write(Write { chunk: OTHER, ..write(2, 0..500) }).await.unwrap();
+            shard.write(ReplicaWrite { chunk: OTHER, ..write(2, 0..500) }).await.unwrap();
             let due = shard.0.inner.pick_flushes(executor::now() + old);
             assert_eq!(due.iter().map(|chunk| chunk.id).collect::<Vec<_>>(), expected);
         }

@@ -8,9 +8,9 @@ fn late_rows_invalidate_only_their_times_and_a_crash_misses_none() {
     run(async {
         let (disk, shard) = open_simulated(7).await;
         shard.write(write(1, [900, 1, 901])).await.unwrap();
-        shard.write(stage(2, 0, CHUNK, [1000, 1500])).await.unwrap();
+        shard.write(write_intent(2, 0, CHUNK, [1000, 1500])).await.unwrap();
         shard.flush().await.unwrap();
-        shard.write(stage(2, 1, CHUNK, [1700, 2000])).await.unwrap();
+        shard.write(write_intent(2, 1, CHUNK, [1700, 2000])).await.unwrap();
         shard.decide(decide(2, true, 2)).await.unwrap();
         let exact = [(1, 1), (900, 901), (1000, 1000), (1500, 1500), (1700, 1700), (2000, 2000)];
         let exact = exact.map(|(min, max)| (min * 1000, max * 1000));

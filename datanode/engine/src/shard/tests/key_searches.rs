@@ -5,7 +5,7 @@ use meridian_proto::rows::decode_rows;
 use super::purges::reload;
 use super::*;
 use crate::pace::executor::simulate;
-use crate::visibility::View;
+use crate::visibility::ReaderView;
 
 /// A search for the key (host, time) of these values' rows, in the latest state.
 fn search(values: impl IntoIterator<Item = i64>) -> KeySearch {
@@ -13,7 +13,7 @@ fn search(values: impl IntoIterator<Item = i64>) -> KeySearch {
         chunk: CHUNK,
         epoch: EPOCH,
         schema_version: SchemaVersion(1),
-        view: View { snapshot: Ts(u64::MAX), ..View::default() },
+        view: ReaderView { snapshot: Ts(u64::MAX), ..ReaderView::default() },
         is_fenced: false,
         positions: vec![0, 1],
         values: decode_rows(&rows(values), &schema().arrow()).unwrap().columns()[..2].to_vec(),
@@ -36,7 +36,7 @@ fn only_undecided_writes_of_the_same_key_are_reported() {
         let pending = shard.append(write(1, [10])).await.unwrap();
         assert_eq!([find(&shard, 10).await, find(&shard, 5).await], [(0, true), (0, false)]);
         pending.acknowledged().await.unwrap();
-        shard.write(stage(2, 0, OTHER, [20])).await.unwrap();
+        shard.write(write_intent(2, 0, OTHER, [20])).await.unwrap();
         for _ in 0..2 {
             assert_eq!(
                 [find(&shard, 10).await, find(&shard, 15).await, find(&shard, 20).await],

@@ -2,9 +2,9 @@
 
 use super::purges::reload;
 use super::*;
-use crate::index::Indexes;
+use crate::index::IndexedColumns;
 use crate::pace::executor::{simulate, sleep};
-use crate::scan::{Bound, Value};
+use crate::scan::{ValueBound, ZoneValue};
 use crate::segment::SegmentLimits;
 
 const GROUP_ROWS: usize = 100;
@@ -18,7 +18,7 @@ async fn open_plain(disk: &SimulatedDisk) -> Shard<SimulatedDisk> {
 }
 
 fn set_key(shard: &Shard<SimulatedDisk>) {
-    let indexes = Indexes { key: vec![ColumnId(3)], columns: vec![ColumnId(3)], series: None };
+    let indexes = IndexedColumns { key: vec![ColumnId(3)], columns: vec![ColumnId(3)], series: None };
     shard.set_indexes(&[(TableId(16_400), indexes)].into());
 }
 
@@ -30,8 +30,8 @@ fn scattered() -> impl Iterator<Item = i64> {
 /// The number of rows with a value, and the number of rows that were examined.
 async fn look_up(shard: &Shard<SimulatedDisk>, value: i64, snapshot: u64) -> (usize, u64) {
     shard.begin_read(CHUNK, EPOCH, Ts(snapshot)).await.unwrap();
-    let bounds = vec![Bound { column: 2, min: Some(Value::Int(value)), max: Some(Value::Int(value)) }];
-    let (found, statistics) = scanned(shard, Scan { bounds, ..scan_at(snapshot) }).await.unwrap();
+    let bounds = vec![ValueBound { column: 2, min: Some(ZoneValue::Int(value)), max: Some(ZoneValue::Int(value)) }];
+    let (found, statistics) = scanned(shard, ScanSpec { bounds, ..scan_at(snapshot) }).await.unwrap();
     (found.into_iter().filter(|found| *found == value).count(), statistics.rows_scanned)
 }
 
@@ -100,10 +100,13 @@ fn a_transaction_finds_its_own_keys_without_a_scan_of_its_statements() {
         let shard = open_plain(&SimulatedDisk::new(1)).await;
         set_key(&shard);
         for (command, value) in (0..500).zip(scattered()) {
-            shard.write(Write { command: CommandId(command), ..stage(1, command, OTHER, [value]) }).await.unwrap();
+            shard
+                .write(ReplicaWrite { command: CommandId(command), ..write_intent(1, command, OTHER, [value]) })
+                .await
+                .unwrap();
         }
-        let bounds = vec![Bound { column: 2, min: Some(Value::Int(1554)), max: Some(Value::Int(1554)) }];
-        let own = |command| Scan { bounds: bounds.clone(), own: Some((id(1), CommandId(command))), ..scan_at(20) };
+        let bounds = vec![ValueBound { column: 2, min: Some(ZoneValue::Int(1554)), max: Some(ZoneValue::Int(1554)) }];
+        let own = |command| ScanSpec { bounds: bounds.clone(), own: Some((id(1), CommandId(command))), ..scan_at(20) };
         let (found, statistics) = scanned(&shard, own(500)).await.unwrap();
         assert_eq!((found, statistics.rows_scanned), (vec![1554], 1));
         assert_eq!(scanned(&shard, own(1)).await.unwrap().0, NOTHING);

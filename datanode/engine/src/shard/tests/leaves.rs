@@ -12,13 +12,15 @@ use arrow::datatypes::{DataType, Float64Type};
 use meridian_proto::time::bucket_start;
 
 use super::*;
-use crate::leaf::{BucketSearch, GroupMemory, GroupStates, SeriesPredicate, SeriesSearch, Want};
-use crate::scan::{Bound, Buckets, Ends, Grid, Measure, Series, SortColumn, Top, Value};
-use crate::statistics::{Answered, Fact};
+use crate::leaf::{BucketSearch, GroupMemory, GroupStates, ReadStrategy, SeriesPredicate, SeriesSearch};
+use crate::scan::{
+    BucketLimit, BucketMeasure, BucketQuery, SeriesEndsQuery, SortColumn, TimeGrid, ValueBound, WantedEnds, ZoneValue,
+};
+use crate::statistics::{FactAnswer, SummaryAggregate};
 use crate::testing::run;
 
 /// Columns: time, host, rack, value and a unique id.
-pub(super) type Row = (i64, Option<String>, Option<i64>, Option<i64>, i64);
+pub(super) type ModelRow = (i64, Option<String>, Option<i64>, Option<i64>, i64);
 
 pub(super) const TIME: usize = 0;
 pub(super) const HOST: usize = 1;
@@ -47,7 +49,7 @@ pub(super) fn series_spec() -> ChunkSpec {
 }
 
 /// Half of the value, so that sums are exact; now and then a value that statistics do not cover.
-fn load_of(row: &Row) -> Option<f64> {
+fn load_of(row: &ModelRow) -> Option<f64> {
     let load = row.3? as f64 / 2.0;
     Some(match row.4 % 900 {
         0 => f64::NAN,
@@ -59,12 +61,12 @@ fn load_of(row: &Row) -> Option<f64> {
 
 /// Price made of the value and the id; now and then one so great that the sum of a series block has too many digits for
 /// a bigint.
-fn price_of(row: &Row) -> Option<i128> {
+fn price_of(row: &ModelRow) -> Option<i128> {
     let price = i128::from(row.3?) * 1000 + i128::from(row.4 % 1000);
     Some(if row.4 % 700 == 0 { price + 10i128.pow(25) } else { price })
 }
 
-pub(super) fn encode(rows: &[Row]) -> Bytes {
+pub(super) fn encode(rows: &[ModelRow]) -> Bytes {
     let prices = rows.iter().map(price_of).collect::<Decimal128Array>();
     let columns: Vec<ArrayRef> = vec![
         Arc::new(TimestampMicrosecondArray::from_iter_values(rows.iter().map(|row| row.0)).with_timezone("UTC")),
@@ -78,7 +80,7 @@ pub(super) fn encode(rows: &[Row]) -> Bytes {
     encode_rows(&RecordBatch::try_new(series_schema().arrow(), columns).unwrap()).unwrap()
 }
 
-pub(super) fn decode(batch: &RecordBatch) -> Vec<Row> {
+pub(super) fn decode(batch: &RecordBatch) -> Vec<ModelRow> {
     use arrow::array::Array;
     use arrow::datatypes::TimestampMicrosecondType;
     let int = |column: usize, row: usize| {
@@ -110,8 +112,8 @@ const LARGE: Scale = Scale { rows_max: 3000, hosts: 2, racks: 1, times: 3 * 3_60
 /// One step of a chunk's life.
 #[derive(Clone, Debug)]
 enum Step {
-    Write(Vec<Row>),
-    Stage(Vec<Row>, Option<bool>),
+    Write(Vec<ModelRow>),
+    Intent(Vec<ModelRow>, Option<bool>),
     Delete((i64, i64)),
     Reorder(Vec<u16>),
     Flush,
@@ -120,12 +122,12 @@ enum Step {
 
 /// One read of the chunk.
 #[derive(Clone, Debug)]
-pub(super) struct Look {
+pub(super) struct ModelRead {
     pub(super) snapshot: u64,
-    pub(super) bounds: Vec<Bound>,
-    series: Series,
-    grid: Option<Grid>,
-    top: Option<Top>,
+    pub(super) bounds: Vec<ValueBound>,
+    series: SeriesEndsQuery,
+    grid: Option<TimeGrid>,
+    top: Option<BucketLimit>,
     /// Only rows of this rack, selected by a predicate.
     pub(super) rack: Option<i64>,
     pub(super) order: Vec<SortColumn>,
@@ -137,7 +139,7 @@ fn some_of<T>(random: &mut ChaCha8Rng, part: f64, value: impl FnOnce(&mut ChaCha
     random.random_bool(part).then(|| value(random))
 }
 
-fn random_rows(random: &mut ChaCha8Rng, scale: Scale) -> Vec<Row> {
+fn random_rows(random: &mut ChaCha8Rng, scale: Scale) -> Vec<ModelRow> {
     let count = random.random_range(1..scale.rows_max);
     let row = |_| {
         let host = some_of(random, 0.8, |random| format!("host_{}", random.random_range(0..scale.hosts)));
@@ -150,7 +152,7 @@ fn random_rows(random: &mut ChaCha8Rng, scale: Scale) -> Vec<Row> {
 fn random_step(random: &mut ChaCha8Rng, scale: Scale) -> Step {
     match random.random_range(0..10) {
         0..4 => Step::Write(random_rows(random, scale)),
-        4 => Step::Stage(random_rows(random, scale), some_of(random, 0.7, |random| random.random_bool(0.5))),
+        4 => Step::Intent(random_rows(random, scale), some_of(random, 0.7, |random| random.random_bool(0.5))),
         7 => Step::Compress(sorted::random_compression(random)),
         8 => {
             let first = random.random_range(0..scale.times);
@@ -161,42 +163,45 @@ fn random_step(random: &mut ChaCha8Rng, scale: Scale) -> Step {
     }
 }
 
-fn random_bound(random: &mut ChaCha8Rng, scale: Scale) -> Bound {
-    let mut range = |column, low: i64, high: i64| Bound {
+fn random_bound(random: &mut ChaCha8Rng, scale: Scale) -> ValueBound {
+    let mut range = |column, low: i64, high: i64| ValueBound {
         column,
-        min: some_of(random, 0.5, |random| Value::Int(random.random_range(low..high))),
-        max: some_of(random, 0.5, |random| Value::Int(random.random_range(low..high))),
+        min: some_of(random, 0.5, |random| ZoneValue::Int(random.random_range(low..high))),
+        max: some_of(random, 0.5, |random| ZoneValue::Int(random.random_range(low..high))),
     };
     let (first, last) = (-scale.times / 8, scale.times + scale.times / 8);
     let ranges = [range(TIME, first, last), range(TIME, first, last), range(RACK, 0, 2), range(VALUE, -9, 9)];
-    let host = Some(Value::Bytes(format!("host_{}", random.random_range(0..scale.hosts)).into_bytes()));
+    let host = Some(ZoneValue::Bytes(format!("host_{}", random.random_range(0..scale.hosts)).into_bytes()));
     match random.random_range(0..6) {
-        4.. => Bound { column: HOST, min: host.clone(), max: host },
+        4.. => ValueBound { column: HOST, min: host.clone(), max: host },
         range => ranges[range].clone(),
     }
 }
 
 /// Buckets of a few rows each. They are as wide as any series blocks, narrower or wider, and may begin beside their
 /// borders.
-fn random_grid(random: &mut ChaCha8Rng, scale: Scale) -> Grid {
+fn random_grid(random: &mut ChaCha8Rng, scale: Scale) -> TimeGrid {
     if scale.times == SMALL.times {
-        return Grid { width: random.random_range(1..20), origin: random.random_range(-9..9) };
+        return TimeGrid { width: random.random_range(1..20), origin: random.random_range(-9..9) };
     }
     let minutes = [1, 5, 15, 45, 60, 120, 1440][random.random_range(0..7)];
     let origin = some_of(random, 0.4, |random| random.random_range(-3600..3600) * 1_000_000);
-    Grid { width: minutes * 60_000_000, origin: origin.unwrap_or_default() }
+    TimeGrid { width: minutes * 60_000_000, origin: origin.unwrap_or_default() }
 }
 
-fn random_look(random: &mut ChaCha8Rng, scale: Scale) -> Look {
+fn random_look(random: &mut ChaCha8Rng, scale: Scale) -> ModelRead {
     let keys = [vec![], vec![HOST], vec![RACK], vec![RACK, HOST], vec![VALUE]];
     let bounds = (0..random.random_range(0..3)).map(|_| random_bound(random, scale)).collect();
-    let ends = Ends { first: random.random_bool(0.4), last: random.random_bool(0.6) };
-    Look {
+    let ends = WantedEnds { first: random.random_bool(0.4), last: random.random_bool(0.6) };
+    ModelRead {
         snapshot: random.random_range(8..40),
         bounds,
-        series: Series { key: keys[random.random_range(0..keys.len())].clone(), time: TIME, ends },
+        series: SeriesEndsQuery { key: keys[random.random_range(0..keys.len())].clone(), time: TIME, ends },
         grid: some_of(random, 0.8, |random| random_grid(random, scale)),
-        top: some_of(random, 0.3, |random| Top { count: random.random_range(1..4), newest: random.random_bool(0.7) }),
+        top: some_of(random, 0.3, |random| BucketLimit {
+            count: random.random_range(1..4),
+            newest: random.random_bool(0.7),
+        }),
         rack: some_of(random, 0.3, |random| random.random_range(0..2)),
         order: sorted::random_order(random),
         group_bytes_max: some_of(random, 0.2, |random| random.random_range(0..10_000)).unwrap_or(usize::MAX),
@@ -208,16 +213,16 @@ fn memory(bytes_max: usize) -> GroupMemory {
     Box::new(move |bytes| bytes <= bytes_max)
 }
 
-pub(super) fn is_within(row: &Row, bounds: &[Bound]) -> bool {
+pub(super) fn is_within(row: &ModelRow, bounds: &[ValueBound]) -> bool {
     let value = |column: usize| match column {
-        TIME => Some(Value::Int(row.0)),
-        HOST => row.1.clone().map(|host| Value::Bytes(host.into_bytes())),
-        RACK => row.2.map(Value::Int),
-        _ => row.3.map(Value::Int),
+        TIME => Some(ZoneValue::Int(row.0)),
+        HOST => row.1.clone().map(|host| ZoneValue::Bytes(host.into_bytes())),
+        RACK => row.2.map(ZoneValue::Int),
+        _ => row.3.map(ZoneValue::Int),
     };
-    let order = |a: &Value, b: &Value| match (a, b) {
-        (Value::Int(a), Value::Int(b)) => a.cmp(b),
-        (Value::Bytes(a), Value::Bytes(b)) => a.cmp(b),
+    let order = |a: &ZoneValue, b: &ZoneValue| match (a, b) {
+        (ZoneValue::Int(a), ZoneValue::Int(b)) => a.cmp(b),
+        (ZoneValue::Bytes(a), ZoneValue::Bytes(b)) => a.cmp(b),
         _ => panic!("{a:?} {b:?}"),
     };
     bounds.iter().filter(|bound| bound.min.is_some() || bound.max.is_some()).all(|bound| {
@@ -228,7 +233,7 @@ pub(super) fn is_within(row: &Row, bounds: &[Bound]) -> bool {
     })
 }
 
-fn key_of(row: &Row, key: &[usize]) -> Vec<Option<String>> {
+fn key_of(row: &ModelRow, key: &[usize]) -> Vec<Option<String>> {
     let part = |column: &usize| match *column {
         HOST => row.1.clone(),
         RACK => row.2.map(|rack| rack.to_string()),
@@ -238,8 +243,8 @@ fn key_of(row: &Row, key: &[usize]) -> Vec<Option<String>> {
 }
 
 /// The rows that decide: for each key all rows with the least and the greatest time, or only the keys.
-fn ends_of(rows: &BTreeSet<Row>, series: &Series) -> BTreeMap<Vec<Option<String>>, BTreeSet<Row>> {
-    let mut by_key: BTreeMap<_, BTreeSet<Row>> = BTreeMap::new();
+fn ends_of(rows: &BTreeSet<ModelRow>, series: &SeriesEndsQuery) -> BTreeMap<Vec<Option<String>>, BTreeSet<ModelRow>> {
+    let mut by_key: BTreeMap<_, BTreeSet<ModelRow>> = BTreeMap::new();
     for row in rows {
         by_key.entry(key_of(row, &series.key)).or_default().insert(row.clone());
     }
@@ -253,11 +258,11 @@ fn ends_of(rows: &BTreeSet<Row>, series: &Series) -> BTreeMap<Vec<Option<String>
 
 async fn read(
     shard: &Shard<SimulatedDisk>,
-    look: &Look,
-    bounds: &[Bound],
-    want: Want,
-) -> (Vec<Row>, Option<crate::statistics::Facts>) {
-    let scan = Scan { columns: vec![0, 1, 2, 3, 4], bounds: bounds.to_vec(), ..scan_at(look.snapshot) };
+    look: &ModelRead,
+    bounds: &[ValueBound],
+    want: ReadStrategy,
+) -> (Vec<ModelRow>, Option<crate::statistics::FactAnswers>) {
+    let scan = ScanSpec { columns: vec![0, 1, 2, 3, 4], bounds: bounds.to_vec(), ..scan_at(look.snapshot) };
     let mut stream = shard.scan_for(scan, want).unwrap();
     let mut rows = Vec::new();
     while let Some(batch) = stream.next().await {
@@ -267,9 +272,9 @@ async fn read(
 }
 
 /// The rows as a set; no row may occur twice.
-pub(super) fn once(rows: Vec<Row>) -> BTreeSet<Row> {
+pub(super) fn once(rows: Vec<ModelRow>) -> BTreeSet<ModelRow> {
     let count = rows.len();
-    let set: BTreeSet<Row> = rows.into_iter().collect();
+    let set: BTreeSet<ModelRow> = rows.into_iter().collect();
     assert_eq!(set.len(), count, "a row was returned twice");
     set
 }
@@ -283,24 +288,24 @@ pub(super) fn of_column(column: usize, wanted: i64) -> SeriesPredicate {
     SeriesPredicate::new(vec![column], Box::new(test))
 }
 
-async fn check_look(seed: u64, shard: &Shard<SimulatedDisk>, look: &Look) {
+async fn check_look(seed: u64, shard: &Shard<SimulatedDisk>, look: &ModelRead) {
     shard.begin_read(CHUNK, EPOCH, Ts(look.snapshot)).await.unwrap();
-    let all = once(read(shard, look, &[], Want::default()).await.0);
-    let expected: BTreeSet<Row> = all.iter().filter(|row| is_within(row, &look.bounds)).cloned().collect();
+    let all = once(read(shard, look, &[], ReadStrategy::default()).await.0);
+    let expected: BTreeSet<ModelRow> = all.iter().filter(|row| is_within(row, &look.bounds)).cloned().collect();
     // Does the work of the filter above a leaf.
-    let filtered = |rows: Vec<Row>| -> BTreeSet<Row> {
+    let filtered = |rows: Vec<ModelRow>| -> BTreeSet<ModelRow> {
         let rows = once(rows);
         assert!(rows.is_subset(&all), "a row came from nowhere");
         rows.into_iter().filter(|row| is_within(row, &look.bounds)).collect()
     };
-    let rows = filtered(read(shard, look, &look.bounds, Want::default()).await.0);
+    let rows = filtered(read(shard, look, &look.bounds, ReadStrategy::default()).await.0);
     assert_eq!(rows, expected, "seed {seed}: {look:?}");
     if let Some(rack) = look.rack {
         // The series directory answers the first predicate, and the rows the second one.
         let value = expected.iter().find_map(|row| row.3.filter(|_| row.2 == Some(rack))).unwrap_or(-1);
         let predicates = Rc::new(vec![of_column(RACK, rack), of_column(VALUE, value)]);
-        let rows = filtered(read(shard, look, &look.bounds, Want::Rows(predicates)).await.0);
-        let of_rack = |rows: &BTreeSet<Row>| -> BTreeSet<Row> {
+        let rows = filtered(read(shard, look, &look.bounds, ReadStrategy::Rows(predicates)).await.0);
+        let of_rack = |rows: &BTreeSet<ModelRow>| -> BTreeSet<ModelRow> {
             rows.iter().filter(|row| (row.2, row.3) == (Some(rack), Some(value))).cloned().collect()
         };
         assert_eq!(of_rack(&rows), of_rack(&expected), "seed {seed}: {look:?}");
@@ -309,17 +314,22 @@ async fn check_look(seed: u64, shard: &Shard<SimulatedDisk>, look: &Look) {
     // Twice: from the file, then from the cache.
     for _ in 0..2 {
         let search = SeriesSearch::new(look.series.clone(), Vec::new());
-        let ends = filtered(read(shard, look, &look.bounds, Want::Series(search)).await.0);
+        let ends = filtered(read(shard, look, &look.bounds, ReadStrategy::Series(search)).await.0);
         assert_eq!(ends_of(&ends, &look.series), ends_of(&expected, &look.series), "seed {seed}: {look:?}");
     }
 
-    let extremes = [Fact::Min(VALUE), Fact::Max(TIME), Fact::Max(HOST), Fact::Min(PRICE)];
-    let questions = [Fact::Rows, Fact::Count(VALUE)].into_iter().chain(extremes).collect();
-    let (rows, facts) = read(shard, look, &look.bounds, Want::Facts(questions)).await;
+    let extremes = [
+        SummaryAggregate::Min(VALUE),
+        SummaryAggregate::Max(TIME),
+        SummaryAggregate::Max(HOST),
+        SummaryAggregate::Min(PRICE),
+    ];
+    let questions = [SummaryAggregate::Rows, SummaryAggregate::Count(VALUE)].into_iter().chain(extremes).collect();
+    let (rows, facts) = read(shard, look, &look.bounds, ReadStrategy::Facts(questions)).await;
     check_facts(&filtered(rows), facts.unwrap().answers(), &expected, look);
     check_buckets(seed, shard, look, &filtered, &expected).await;
     sorted::check(seed, shard, look, &expected).await;
-    let top = look.top.unwrap_or(Top { count: 700, newest: true });
+    let top = look.top.unwrap_or(BucketLimit { count: 700, newest: true });
     assert_eq!(
         first_rows(&filtered(read_top(shard, look, top).await), top),
         first_rows(&expected, top),
@@ -327,7 +337,7 @@ async fn check_look(seed: u64, shard: &Shard<SimulatedDisk>, look: &Look) {
     );
 }
 
-fn first_rows(rows: &BTreeSet<Row>, top: Top) -> Vec<Row> {
+fn first_rows(rows: &BTreeSet<ModelRow>, top: BucketLimit) -> Vec<ModelRow> {
     if top.newest {
         rows.iter().rev().take(top.count).cloned().collect()
     } else {
@@ -336,14 +346,14 @@ fn first_rows(rows: &BTreeSet<Row>, top: Top) -> Vec<Row> {
 }
 
 /// Reads as a top-N does, whose cutoff follows the rows so far.
-async fn read_top(shard: &Shard<SimulatedDisk>, look: &Look, top: Top) -> Vec<Row> {
-    let scan = Scan { columns: vec![0, 1, 2, 3, 4], bounds: look.bounds.clone(), ..scan_at(look.snapshot) };
+async fn read_top(shard: &Shard<SimulatedDisk>, look: &ModelRead, top: BucketLimit) -> Vec<ModelRow> {
+    let scan = ScanSpec { columns: vec![0, 1, 2, 3, 4], bounds: look.bounds.clone(), ..scan_at(look.snapshot) };
     let (mut stream, mut rows) = (shard.scan(scan).unwrap().for_top(TIME, top.newest), Vec::new());
     while let Some(batch) = stream.next().await {
         rows.extend(decode(&batch.unwrap()).into_iter().filter(|row| is_within(row, &look.bounds)));
-        let end = first_rows(&once(rows.clone()), top).get(top.count - 1).map(|row| Value::Int(row.0));
+        let end = first_rows(&once(rows.clone()), top).get(top.count - 1).map(|row| ZoneValue::Int(row.0));
         let (min, max) = if top.newest { (end, None) } else { (None, end) };
-        stream.set_cutoff(Some(Bound { column: TIME, min, max }));
+        stream.set_cutoff(Some(ValueBound { column: TIME, min, max }));
     }
     rows
 }
@@ -385,28 +395,28 @@ struct Sums {
     prices: [Option<i128>; 3],
 }
 
-const MEASURES: [Measure; 15] = [
-    Measure::Rows,
-    Measure::Count(VALUE),
-    Measure::Min(VALUE),
-    Measure::Max(VALUE),
-    Measure::FirstTime,
-    Measure::LastTime,
-    Measure::First(ID),
-    Measure::Last(ID),
-    Measure::Sum(LOAD),
-    Measure::Min(LOAD),
-    Measure::Max(LOAD),
-    Measure::Sum(VALUE),
-    Measure::Sum(PRICE),
-    Measure::Min(PRICE),
-    Measure::Max(PRICE),
+const MEASURES: [BucketMeasure; 15] = [
+    BucketMeasure::Rows,
+    BucketMeasure::Count(VALUE),
+    BucketMeasure::Min(VALUE),
+    BucketMeasure::Max(VALUE),
+    BucketMeasure::FirstTime,
+    BucketMeasure::LastTime,
+    BucketMeasure::First(ID),
+    BucketMeasure::Last(ID),
+    BucketMeasure::Sum(LOAD),
+    BucketMeasure::Min(LOAD),
+    BucketMeasure::Max(LOAD),
+    BucketMeasure::Sum(VALUE),
+    BucketMeasure::Sum(PRICE),
+    BucketMeasure::Min(PRICE),
+    BucketMeasure::Max(PRICE),
 ];
 
 type Group = (Vec<Option<String>>, i64);
 
 impl Sums {
-    fn of(row: &Row) -> Self {
+    fn of(row: &ModelRow) -> Self {
         let (time, value, load) = (Some(row.0), row.3, load_of(row).map(Load));
         let values = value.is_some().into();
         let loads = Self { load, load_min: load, load_max: load, ..Self::default() };
@@ -440,17 +450,17 @@ impl Sums {
 async fn check_buckets(
     seed: u64,
     shard: &Shard<SimulatedDisk>,
-    look: &Look,
-    filtered: &impl Fn(Vec<Row>) -> BTreeSet<Row>,
-    expected: &BTreeSet<Row>,
+    look: &ModelRead,
+    filtered: &impl Fn(Vec<ModelRow>) -> BTreeSet<ModelRow>,
+    expected: &BTreeSet<ModelRow>,
 ) {
     let key = look.series.key.clone();
     let top = look.top.filter(|_| look.grid.is_some());
-    let buckets = Buckets { key: key.clone(), time: TIME, grid: look.grid, measures: MEASURES.to_vec(), top };
-    let is_wanted = |row: &&Row| look.rack.is_none_or(|rack| row.2 == Some(rack));
+    let buckets = BucketQuery { key: key.clone(), time: TIME, grid: look.grid, measures: MEASURES.to_vec(), top };
+    let is_wanted = |row: &&ModelRow| look.rack.is_none_or(|rack| row.2 == Some(rack));
     let search = BucketSearch::new(buckets, look.rack.map(|rack| of_column(RACK, rack)), memory(look.group_bytes_max));
-    let rest = filtered(read(shard, look, &look.bounds, Want::Buckets(Rc::clone(&search))).await.0);
-    let group = |row: &Row| {
+    let rest = filtered(read(shard, look, &look.bounds, ReadStrategy::Buckets(Rc::clone(&search))).await.0);
+    let group = |row: &ModelRow| {
         let start = look.grid.map_or(0, |grid| bucket_start(row.0, grid.width, grid.origin).unwrap());
         (key_of(row, &key), start)
     };
@@ -528,7 +538,7 @@ fn groups_of(states: &GroupStates) -> Vec<(Group, Sums)> {
 }
 
 /// The first and the last value come from rows that have the first and the last time.
-fn check_ends(states: &GroupStates, expected: &BTreeSet<Row>) {
+fn check_ends(states: &GroupStates, expected: &BTreeSet<ModelRow>) {
     let time_of = |id: i64| expected.iter().find(|row| row.4 == id).map(|row| row.0);
     let groups = groups_of(states);
     for (row, (_, sums)) in groups.iter().enumerate() {
@@ -537,24 +547,24 @@ fn check_ends(states: &GroupStates, expected: &BTreeSet<Row>) {
     }
 }
 
-fn check_facts(rest: &BTreeSet<Row>, facts: &[Answered], expected: &BTreeSet<Row>, look: &Look) {
-    let count = |answered: &Answered| if let Answered::Count(count) = answered { *count } else { panic!() };
-    let int = |answered: &Answered| match answered {
-        Answered::Value(None) => None,
-        Answered::Value(Some(Value::Int(value))) => Some(*value),
+fn check_facts(rest: &BTreeSet<ModelRow>, facts: &[FactAnswer], expected: &BTreeSet<ModelRow>, look: &ModelRead) {
+    let count = |answered: &FactAnswer| if let FactAnswer::Count(count) = answered { *count } else { panic!() };
+    let int = |answered: &FactAnswer| match answered {
+        FactAnswer::Value(None) => None,
+        FactAnswer::Value(Some(ZoneValue::Int(value))) => Some(*value),
         other => panic!("{other:?}"),
     };
     let host = match &facts[4] {
-        Answered::Value(None) => None,
-        Answered::Value(Some(Value::Bytes(host))) => Some(String::from_utf8(host.clone()).unwrap()),
+        FactAnswer::Value(None) => None,
+        FactAnswer::Value(Some(ZoneValue::Bytes(host))) => Some(String::from_utf8(host.clone()).unwrap()),
         other => panic!("{other:?}"),
     };
     let price = match &facts[5] {
-        Answered::Value(None) => None,
-        Answered::Value(Some(Value::Decimal(price))) => Some(*price),
+        FactAnswer::Value(None) => None,
+        FactAnswer::Value(Some(ZoneValue::Decimal(price))) => Some(*price),
         other => panic!("{other:?}"),
     };
-    let values = |rows: &BTreeSet<Row>| rows.iter().filter_map(|row| row.3).collect::<Vec<_>>();
+    let values = |rows: &BTreeSet<ModelRow>| rows.iter().filter_map(|row| row.3).collect::<Vec<_>>();
     assert_eq!(rest.len() as u64 + count(&facts[0]), expected.len() as u64, "{look:?}");
     assert_eq!(values(rest).len() as u64 + count(&facts[1]), values(expected).len() as u64, "{look:?}");
     let min = values(rest).into_iter().chain(int(&facts[2])).min();
@@ -568,7 +578,7 @@ fn check_facts(rest: &BTreeSet<Row>, facts: &[Answered], expected: &BTreeSet<Row
 }
 
 /// Runs the steps, with one read after each.
-async fn check_life(seed: u64, steps: Vec<Step>, looks: Vec<Look>) {
+async fn check_life(seed: u64, steps: Vec<Step>, looks: Vec<ModelRead>) {
     let disk = SimulatedDisk::new(seed);
     let (shard, _) = Shard::open_on(disk, options(&simulated())).await.unwrap();
     shard.create_chunk(series_spec()).await.unwrap();
@@ -576,7 +586,7 @@ async fn check_life(seed: u64, steps: Vec<Step>, looks: Vec<Look>) {
     let mut looks = looks.iter().cycle();
     for (number, step) in steps.into_iter().enumerate() {
         let sequence = number as u64 + 1;
-        let mut number_rows = |mut rows: Vec<Row>| {
+        let mut number_rows = |mut rows: Vec<ModelRow>| {
             for row in &mut rows {
                 ids += 1;
                 row.4 = ids;
@@ -586,11 +596,11 @@ async fn check_life(seed: u64, steps: Vec<Step>, looks: Vec<Look>) {
         match step {
             Step::Write(rows) => {
                 let rows = number_rows(rows);
-                shard.write(Write { rows, ..write(sequence, []) }).await.unwrap();
+                shard.write(ReplicaWrite { rows, ..write(sequence, []) }).await.unwrap();
             }
-            Step::Stage(rows, outcome) => {
+            Step::Intent(rows, outcome) => {
                 let rows = number_rows(rows);
-                shard.write(Write { rows, ..stage(sequence, 0, CHUNK, []) }).await.unwrap();
+                shard.write(ReplicaWrite { rows, ..write_intent(sequence, 0, CHUNK, []) }).await.unwrap();
                 if number % 2 == 0 {
                     shard.flush().await.unwrap();
                 }
@@ -600,8 +610,8 @@ async fn check_life(seed: u64, steps: Vec<Step>, looks: Vec<Look>) {
             }
             Step::Flush => shard.flush().await.unwrap(),
             Step::Delete(times) => {
-                let deleted = deletions::delete(sequence, 10 + sequence, times);
-                let written = shard.write(Write { rows: encode(&[]), ..deleted }).await;
+                let deleted = tombstones::delete(sequence, 10 + sequence, times);
+                let written = shard.write(ReplicaWrite { rows: encode(&[]), ..deleted }).await;
                 assert!(matches!(written, Ok(_) | Err(Refusal::Conflict(_))), "{written:?}");
             }
             Step::Reorder(columns) => {
@@ -609,7 +619,9 @@ async fn check_life(seed: u64, steps: Vec<Step>, looks: Vec<Look>) {
                     columns: columns.into_iter().map(ColumnId).collect(),
                     since: i64::MAX,
                 });
-                shard.set_indexes(&[(series_spec().table, crate::Indexes { series, ..Default::default() })].into());
+                shard.set_indexes(
+                    &[(series_spec().table, crate::IndexedColumns { series, ..Default::default() })].into(),
+                );
             }
             Step::Compress(order) => drop(shard.compress(CHUNK, EPOCH, order).await.unwrap()),
         }
@@ -645,8 +657,8 @@ async fn two_segments() -> Shard<SimulatedDisk> {
             let time = half * 1000 + n / 4;
             (time, Some(format!("host_{}", n % 4)), Some(0), (n % 3 != 0).then_some(n), half * 1000 + n)
         };
-        let rows: Vec<Row> = (0..400).map(row).collect();
-        shard.write(Write { rows: encode(&rows), ..write(1 + half as u64, []) }).await.unwrap();
+        let rows: Vec<ModelRow> = (0..400).map(row).collect();
+        shard.write(ReplicaWrite { rows: encode(&rows), ..write(1 + half as u64, []) }).await.unwrap();
         shard.flush().await.unwrap();
     }
     shard.begin_read(CHUNK, EPOCH, Ts(99)).await.unwrap();
@@ -658,8 +670,10 @@ fn facts_of_whole_segments_cost_no_reading() {
     run(async {
         let shard = two_segments().await;
         let ask = |bounds| async {
-            let scan = Scan { columns: vec![], bounds, ..scan_at(99) };
-            let mut stream = shard.scan_for(scan, Want::Facts(vec![Fact::Rows, Fact::Max(VALUE)])).unwrap();
+            let scan = ScanSpec { columns: vec![], bounds, ..scan_at(99) };
+            let mut stream = shard
+                .scan_for(scan, ReadStrategy::Facts(vec![SummaryAggregate::Rows, SummaryAggregate::Max(VALUE)]))
+                .unwrap();
             let mut rows = 0;
             while let Some(batch) = stream.next().await {
                 rows += batch.unwrap().num_rows();
@@ -667,11 +681,11 @@ fn facts_of_whole_segments_cost_no_reading() {
             let answers = stream.take_facts().unwrap().answers().to_vec();
             (rows, answers, stream.statistics().bytes_read > 0)
         };
-        let max = || Answered::Value(Some(Value::Int(398)));
-        assert_eq!(ask(vec![]).await, (0, vec![Answered::Count(800), max()], false));
+        let max = || FactAnswer::Value(Some(ZoneValue::Int(398)));
+        assert_eq!(ask(vec![]).await, (0, vec![FactAnswer::Count(800), max()], false));
         // One segment lies within the bound, and so do some rows of the other one.
-        let bound = Bound { column: TIME, min: Some(Value::Int(90)), max: None };
-        assert_eq!(ask(vec![bound]).await, (40, vec![Answered::Count(400), max()], true));
+        let bound = ValueBound { column: TIME, min: Some(ZoneValue::Int(90)), max: None };
+        assert_eq!(ask(vec![bound]).await, (40, vec![FactAnswer::Count(400), max()], true));
     });
 }
 
@@ -680,9 +694,9 @@ fn last_points_come_from_the_newest_rows_and_then_from_the_cache() {
     run(async {
         let shard = two_segments().await;
         let look = |key| async {
-            let series = Series { key, time: TIME, ends: Ends { first: false, last: true } };
-            let scan = Scan { columns: vec![0, 1, 2, 3, 4], ..scan_at(99) };
-            let mut stream = shard.scan_for(scan, Want::Series(SeriesSearch::new(series, Vec::new()))).unwrap();
+            let series = SeriesEndsQuery { key, time: TIME, ends: WantedEnds { first: false, last: true } };
+            let scan = ScanSpec { columns: vec![0, 1, 2, 3, 4], ..scan_at(99) };
+            let mut stream = shard.scan_for(scan, ReadStrategy::Series(SeriesSearch::new(series, Vec::new()))).unwrap();
             let mut rows = Vec::new();
             while let Some(batch) = stream.next().await {
                 rows.extend(decode(&batch.unwrap()));
@@ -702,8 +716,8 @@ fn the_newest_rows_of_all_series_are_right_with_cold_and_warm_caches() {
     run(async {
         let shard = two_segments().await;
         for since in [1095, 1097, 1090] {
-            let bounds = vec![Bound { column: TIME, min: Some(Value::Int(since)), max: None }];
-            let (ids, _) = scanned(&shard, Scan { columns: vec![ID, HOST], bounds, ..scan_at(99) }).await.unwrap();
+            let bounds = vec![ValueBound { column: TIME, min: Some(ZoneValue::Int(since)), max: None }];
+            let (ids, _) = scanned(&shard, ScanSpec { columns: vec![ID, HOST], bounds, ..scan_at(99) }).await.unwrap();
             assert_eq!(ids, (1000 + 4 * (since - 1000)..1400).collect::<Vec<_>>());
         }
     });
@@ -713,10 +727,11 @@ fn the_newest_rows_of_all_series_are_right_with_cold_and_warm_caches() {
 fn distinct_series_are_cached() {
     run(async {
         let shard = two_segments().await;
-        let series = || Series { key: vec![HOST, RACK], time: TIME, ends: Ends::ANY };
+        let series = || SeriesEndsQuery { key: vec![HOST, RACK], time: TIME, ends: WantedEnds::ANY };
         for bytes_are_read in [true, false] {
-            let scan = Scan { columns: vec![HOST], ..scan_at(99) };
-            let mut stream = shard.scan_for(scan, Want::Series(SeriesSearch::new(series(), Vec::new()))).unwrap();
+            let scan = ScanSpec { columns: vec![HOST], ..scan_at(99) };
+            let mut stream =
+                shard.scan_for(scan, ReadStrategy::Series(SeriesSearch::new(series(), Vec::new()))).unwrap();
             let mut rows = 0;
             while let Some(batch) = stream.next().await {
                 rows += batch.unwrap().num_rows();
@@ -731,12 +746,12 @@ fn distinct_series_are_cached() {
 fn a_series_is_read_without_the_others() {
     run(async {
         let shard = two_segments().await;
-        let host = Some(Value::Bytes(b"host_2".to_vec()));
+        let host = Some(ZoneValue::Bytes(b"host_2".to_vec()));
         let bounds = vec![
-            Bound { column: HOST, min: host.clone(), max: host },
-            Bound { column: TIME, min: Some(Value::Int(5)), max: Some(Value::Int(8)) },
+            ValueBound { column: HOST, min: host.clone(), max: host },
+            ValueBound { column: TIME, min: Some(ZoneValue::Int(5)), max: Some(ZoneValue::Int(8)) },
         ];
-        let scan = Scan { columns: vec![HOST, VALUE], bounds, ..scan_at(99) };
+        let scan = ScanSpec { columns: vec![HOST, VALUE], bounds, ..scan_at(99) };
         let mut stream = shard.scan(scan).unwrap();
         let mut rows = 0;
         while let Some(batch) = stream.next().await {
@@ -757,8 +772,8 @@ fn series_that_a_predicate_leaves_out_are_not_read() {
             Some(hosts.iter().map(|host| matches!(host, Some("host_0" | "host_2"))).collect::<Vec<_>>().into())
         };
         let predicates = Rc::new(vec![SeriesPredicate::new(vec![HOST], Box::new(test))]);
-        let scan = Scan { columns: vec![HOST, VALUE], ..scan_at(99) };
-        let mut stream = shard.scan_for(scan, Want::Rows(predicates)).unwrap();
+        let scan = ScanSpec { columns: vec![HOST, VALUE], ..scan_at(99) };
+        let mut stream = shard.scan_for(scan, ReadStrategy::Rows(predicates)).unwrap();
         let mut hosts = BTreeSet::new();
         while let Some(batch) = stream.next().await {
             hosts.extend(batch.unwrap().column(0).as_string::<i32>().iter().map(|host| host.unwrap().to_owned()));
@@ -772,8 +787,8 @@ async fn six_hours() -> Shard<SimulatedDisk> {
     let (shard, _) = Shard::open_on(SimulatedDisk::new(1), options(&simulated())).await.unwrap();
     shard.create_chunk(series_spec()).await.unwrap();
     let row = |n: i64| (n * 10_000_000, Some("host_0".to_owned()), Some(0), Some(n % 7), n / 4 + 1);
-    let rows: Vec<Row> = (0..6 * 360).map(row).collect();
-    shard.write(Write { rows: encode(&rows), ..write(1, []) }).await.unwrap();
+    let rows: Vec<ModelRow> = (0..6 * 360).map(row).collect();
+    shard.write(ReplicaWrite { rows: encode(&rows), ..write(1, []) }).await.unwrap();
     shard.flush().await.unwrap();
     shard.begin_read(CHUNK, EPOCH, Ts(99)).await.unwrap();
     shard
@@ -784,29 +799,33 @@ fn series_block_statistics_avoid_decoding() {
     const HOUR: i64 = 3_600_000_000;
     run(async {
         let shard = six_hours().await;
-        let decoded = async |measure, grid: Grid, first_hour: Option<i64>| {
-            let measures = vec![Measure::Rows, measure];
-            let buckets = Buckets { key: vec![HOST], time: TIME, grid: Some(grid), measures, top: None };
+        let decoded = async |measure, grid: TimeGrid, first_hour: Option<i64>| {
+            let measures = vec![BucketMeasure::Rows, measure];
+            let buckets = BucketQuery { key: vec![HOST], time: TIME, grid: Some(grid), measures, top: None };
             let search = BucketSearch::new(buckets, None, memory(usize::MAX));
-            let first = first_hour.map(|hour| Bound { column: TIME, min: Some(Value::Int(hour)), max: None });
-            let scan = Scan { columns: vec![], bounds: first.into_iter().collect(), ..scan_at(999) };
-            let mut stream = shard.scan_for(scan, Want::Buckets(search)).unwrap();
+            let first = first_hour.map(|hour| ValueBound { column: TIME, min: Some(ZoneValue::Int(hour)), max: None });
+            let scan = ScanSpec { columns: vec![], bounds: first.into_iter().collect(), ..scan_at(999) };
+            let mut stream = shard.scan_for(scan, ReadStrategy::Buckets(search)).unwrap();
             assert!(stream.next().await.is_none());
             stream.statistics().rows_scanned
         };
-        let grid = |width, origin| Grid { width, origin };
-        assert_eq!(decoded(Measure::Sum(LOAD), grid(HOUR, 0), None).await, 360, "the hour with an infinite load");
-        assert_eq!(decoded(Measure::Last(LOAD), grid(2 * HOUR, HOUR), None).await, 0);
-        assert_eq!(decoded(Measure::Sum(PRICE), grid(HOUR, 0), None).await, 0);
-        assert_eq!(decoded(Measure::Last(PRICE), grid(HOUR, 0), None).await, 0);
-        assert_eq!(decoded(Measure::Min(VALUE), grid(HOUR, 0), Some(HOUR / 2)).await, 360, "the hour that is cut");
-        assert_eq!(decoded(Measure::Min(VALUE), grid(HOUR, HOUR / 2), None).await, 6 * 360);
+        let grid = |width, origin| TimeGrid { width, origin };
+        assert_eq!(decoded(BucketMeasure::Sum(LOAD), grid(HOUR, 0), None).await, 360, "the hour with an infinite load");
+        assert_eq!(decoded(BucketMeasure::Last(LOAD), grid(2 * HOUR, HOUR), None).await, 0);
+        assert_eq!(decoded(BucketMeasure::Sum(PRICE), grid(HOUR, 0), None).await, 0);
+        assert_eq!(decoded(BucketMeasure::Last(PRICE), grid(HOUR, 0), None).await, 0);
         assert_eq!(
-            decoded(Measure::Min(VALUE), grid(HOUR / 60, 0), Some(5 * HOUR)).await,
+            decoded(BucketMeasure::Min(VALUE), grid(HOUR, 0), Some(HOUR / 2)).await,
+            360,
+            "the hour that is cut"
+        );
+        assert_eq!(decoded(BucketMeasure::Min(VALUE), grid(HOUR, HOUR / 2), None).await, 6 * 360);
+        assert_eq!(
+            decoded(BucketMeasure::Min(VALUE), grid(HOUR / 60, 0), Some(5 * HOUR)).await,
             360,
             "the other hours lie outside"
         );
-        shard.write(Write { rows: encode(&[]), ..deletions::delete(2, 99, (HOUR, HOUR)) }).await.unwrap();
-        assert_eq!(decoded(Measure::Min(VALUE), grid(HOUR, 0), None).await, 359, "the hour with a deleted row");
+        shard.write(ReplicaWrite { rows: encode(&[]), ..tombstones::delete(2, 99, (HOUR, HOUR)) }).await.unwrap();
+        assert_eq!(decoded(BucketMeasure::Min(VALUE), grid(HOUR, 0), None).await, 359, "the hour with a deleted row");
     });
 }

@@ -1,7 +1,7 @@
 //! Budgets: writes, scans and open files stay within them, and callers that wait too long are rejected.
 
 use super::*;
-use crate::pace::executor::{self, Queue, simulate};
+use crate::pace::executor::{self, TaskQueue, simulate};
 use crate::testing::run;
 
 fn apart(directory: &Path) -> ShardOptions {
@@ -39,13 +39,13 @@ fn scans_wait_for_one_anothers_memory_and_are_refused_after_a_while() {
     simulate(1, async {
         let shard = with_segments(ShardOptions { scan_bytes_max: 1, ..apart(&simulated()) }).await;
         shard.begin_read(CHUNK, EPOCH, Ts(99)).await.unwrap();
-        let mut first = shard.scan(Scan { batch_rows: 10, ..scan_at(99) }).unwrap();
+        let mut first = shard.scan(ScanSpec { batch_rows: 10, ..scan_at(99) }).unwrap();
         assert!(first.next().await.unwrap().is_ok());
         let start = executor::now();
         let refused = scanned(&shard, scan_at(99)).await.unwrap_err();
         assert_eq!((refused.sqlstate(), (executor::now() - start).as_secs()), ("53200", 5));
         let waiting = shard.clone();
-        let second = Queue::Simulated.spawn(async move { scanned(&waiting, scan_at(99)).await });
+        let second = TaskQueue::Simulated.spawn(async move { scanned(&waiting, scan_at(99)).await });
         executor::sleep(Duration::from_secs(1)).await;
         drop(first);
         assert_eq!(second.await.unwrap().0, up_to(600));
@@ -106,8 +106,8 @@ fn batches_of_one_transaction_wait_as_one_writer() {
         let chunk = shard.inner().chunk(CHUNK).unwrap();
         let stuck = chunk.flushing.lock().await;
         let writer = shard.clone();
-        let pieces = Queue::Simulated.spawn(async move {
-            let pieces = (0..600).map(|piece| writer.write(stage(1, piece, CHUNK, 0..200)));
+        let pieces = TaskQueue::Simulated.spawn(async move {
+            let pieces = (0..600).map(|piece| writer.write(write_intent(1, piece, CHUNK, 0..200)));
             futures::future::join_all(pieces).await
         });
         executor::sleep(Duration::from_secs(1)).await;

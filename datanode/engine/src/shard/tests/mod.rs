@@ -3,7 +3,7 @@
 mod compaction;
 mod compression;
 mod corpora;
-mod deletions;
+mod tombstones;
 mod invalidations;
 mod faults;
 mod flushes;
@@ -35,9 +35,9 @@ use meridian_proto::{
 
 use super::*;
 use crate::disk::SimulatedDisk;
-use crate::replica::{Write, WriteMode};
+use crate::replica::{ReplicaWrite, WriteMode};
+use crate::resolved::ResolvedSequences;
 use crate::scan::{ScanStatistics, SortKey};
-use crate::settled::Settled;
 
 const EPOCH: Epoch = Epoch(1);
 const CHUNK: ChunkId = ChunkId(7);
@@ -106,13 +106,13 @@ fn id(sequence: u64) -> TransactionId {
     TransactionId { producer: ProducerId(1), sequence: Sequence(sequence) }
 }
 
-fn write(sequence: u64, values: impl IntoIterator<Item = i64>) -> Write {
-    Write {
+fn write(sequence: u64, values: impl IntoIterator<Item = i64>) -> ReplicaWrite {
+    ReplicaWrite {
         chunk: CHUNK,
         epoch: EPOCH,
         transaction: id(sequence),
-        settled: Settled::default(),
-        piece: 0,
+        resolved: ResolvedSequences::default(),
+        batch_number: 0,
         command: CommandId(0),
         snapshot: Ts(1),
         schema_version: SchemaVersion(1),
@@ -122,21 +122,26 @@ fn write(sequence: u64, values: impl IntoIterator<Item = i64>) -> Write {
     }
 }
 
-fn stage(sequence: u64, piece: u32, holder: ChunkId, values: impl IntoIterator<Item = i64>) -> Write {
-    Write { piece, mode: WriteMode::Stage { holder }, ..write(sequence, values) }
+fn write_intent(
+    sequence: u64,
+    batch_number: u32,
+    record_chunk: ChunkId,
+    values: impl IntoIterator<Item = i64>,
+) -> ReplicaWrite {
+    ReplicaWrite { batch_number, mode: WriteMode::Intent { holder: record_chunk }, ..write(sequence, values) }
 }
 
-fn decide(sequence: u64, commit: bool, pieces: u32) -> Decide {
+fn decide(sequence: u64, commit: bool, batch_count: u32) -> DecideTransaction {
     let (transaction, participants) = (id(sequence), vec![CHUNK, OTHER]);
-    Decide { chunk: CHUNK, epoch: EPOCH, transaction, commit, max_read: Ts(1), participants, pieces }
+    DecideTransaction { chunk: CHUNK, epoch: EPOCH, transaction, commit, max_read: Ts(1), participants, batch_count }
 }
 
-fn resolve(sequence: u64, commit: Option<u64>) -> Resolve {
-    Resolve { chunk: CHUNK, epoch: EPOCH, transaction: id(sequence), commit: commit.map(Ts) }
+fn resolve(sequence: u64, commit: Option<u64>) -> ResolveIntent {
+    ResolveIntent { chunk: CHUNK, epoch: EPOCH, transaction: id(sequence), commit: commit.map(Ts) }
 }
 
-fn scan_at(snapshot: u64) -> Scan {
-    Scan {
+fn scan_at(snapshot: u64) -> ScanSpec {
+    ScanSpec {
         chunk: CHUNK,
         epoch: EPOCH,
         snapshot: Ts(snapshot),
@@ -150,7 +155,7 @@ fn scan_at(snapshot: u64) -> Scan {
 }
 
 /// The values that a scan returns, sorted, and its statistics.
-async fn scanned<D: Disk>(shard: &Shard<D>, scan: Scan) -> Result<(Vec<i64>, ScanStatistics), Refusal> {
+async fn scanned<D: Disk>(shard: &Shard<D>, scan: ScanSpec) -> Result<(Vec<i64>, ScanStatistics), Refusal> {
     let (mut found, batch_rows) = (Vec::new(), scan.batch_rows);
     let mut stream = shard.scan(scan)?;
     while let Some(batch) = stream.next().await {

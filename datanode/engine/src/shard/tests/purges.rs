@@ -6,21 +6,21 @@ use meridian_proto::rows::decode_rows;
 
 use super::*;
 use crate::pace::executor::{simulate, sleep};
-use crate::replica::planted::{Bug, plant};
+use crate::replica::planted::{EngineBug, plant};
 
 const HISTORY: Duration = Duration::from_secs(600);
 
 /// Deletes the rows with these values, as seen at the snapshot, and adds equal ones.
-pub(super) fn reload(sequence: u64, snapshot: u64, values: impl IntoIterator<Item = i64> + Clone) -> Write {
+pub(super) fn reload(sequence: u64, snapshot: u64, values: impl IntoIterator<Item = i64> + Clone) -> ReplicaWrite {
     let batch = decode_rows(&rows(values.clone()), &schema().arrow()).unwrap();
     let mut hashes = row_hashes(&schema().columns, batch.columns(), batch.num_rows()).unwrap();
     hashes.sort_unstable();
     let deleted = Some(Arc::new(DeletedRows { time: None, hashes: Some(hashes), ..Default::default() }));
-    Write { deleted, snapshot: Ts(snapshot), ..write(sequence, values) }
+    ReplicaWrite { deleted, snapshot: Ts(snapshot), ..write(sequence, values) }
 }
 
 /// Leaves the values 0 to 9 right after a purge. A listed tombstone of 5 to 9 has a snapshot below the GC horizon.
-async fn purged_past_a_listed_deletion(seed: u64) -> (SimulatedDisk, Shard<SimulatedDisk>) {
+async fn purged_past_a_listed_tombstone(seed: u64) -> (SimulatedDisk, Shard<SimulatedDisk>) {
     let (disk, shard) = open_simulated(seed).await;
     shard.write(write(1, 0..10)).await.unwrap();
     shard.write(reload(2, 20, 0..5)).await.unwrap();
@@ -34,7 +34,7 @@ async fn purged_past_a_listed_deletion(seed: u64) -> (SimulatedDisk, Shard<Simul
 #[test]
 fn a_tombstone_after_the_purge_marker_spares_reinserted_rows() {
     simulate(1, async {
-        let (_, shard) = purged_past_a_listed_deletion(1).await;
+        let (_, shard) = purged_past_a_listed_tombstone(1).await;
         assert_eq!(values_at(&shard, 99).await, up_to(10));
         sleep(2 * HISTORY).await;
         assert_eq!((values_at(&shard, 99).await, shard.chunk_sizes(CHUNK).unwrap().rows), (up_to(10), 10));
@@ -90,7 +90,7 @@ fn history_counts_from_a_tombstones_commit() {
         let (_, shard) = open_simulated(1).await;
         shard.write(write(1, 0..10)).await.unwrap();
         let deleted = reload(2, 20, 5..10).deleted;
-        shard.write(Write { deleted, snapshot: Ts(20), ..stage(2, 0, CHUNK, []) }).await.unwrap();
+        shard.write(ReplicaWrite { deleted, snapshot: Ts(20), ..write_intent(2, 0, CHUNK, []) }).await.unwrap();
         sleep(2 * HISTORY).await;
         assert_eq!(values_at(&shard, 30).await, up_to(10));
         shard.decide(decide(2, true, 1)).await.unwrap();
@@ -105,8 +105,8 @@ fn history_counts_from_a_tombstones_commit() {
 #[cfg(debug_assertions)]
 fn rows_that_an_older_release_has_hidden_come_back_at_the_start() {
     simulate(1, async {
-        plant(Some(Bug::CommitsErased));
-        let (mut disk, shard) = purged_past_a_listed_deletion(1).await;
+        plant(Some(EngineBug::CommitsErased));
+        let (mut disk, shard) = purged_past_a_listed_tombstone(1).await;
         assert_eq!(values_at(&shard, 99).await, up_to(5));
         drop(shard);
         plant(None);
@@ -132,8 +132,8 @@ fn a_segment_whose_sort_column_was_dropped_is_purged() {
         narrow.schema.columns[1].id = ColumnId(4);
         narrow.sort.segment_by.clear();
         shard.open_chunk(narrow).await.unwrap();
-        let deletion = super::deletions::delete(2, 20, (5000, 9000));
-        shard.write(Write { schema_version: SchemaVersion(2), ..deletion }).await.unwrap();
+        let tombstone = super::tombstones::delete(2, 20, (5000, 9000));
+        shard.write(ReplicaWrite { schema_version: SchemaVersion(2), ..tombstone }).await.unwrap();
         shard.purge(CHUNK).await.unwrap();
         assert_eq!((values_at(&shard, 99).await, shard.chunk_sizes(CHUNK).unwrap().rows), (up_to(5), 5));
     });
@@ -146,7 +146,7 @@ fn a_tombstone_under_a_new_schema_survives_a_running_rewrite() {
             let (disk, shard) = open_simulated(seed).await;
             for piece in 0..4 {
                 let first = i64::from(piece) * 5;
-                shard.write(stage(1, piece, CHUNK, first..first + 5)).await.unwrap();
+                shard.write(write_intent(1, piece, CHUNK, first..first + 5)).await.unwrap();
                 shard.flush().await.unwrap();
             }
             shard.decide(decide(1, true, 4)).await.unwrap();
@@ -163,7 +163,7 @@ fn a_tombstone_under_a_new_schema_survives_a_running_rewrite() {
                 let hashes = row_hashes(&schema().columns[1..], &batch.columns()[1..], 1).ok();
                 let deleted = Some(Arc::new(DeletedRows { time: None, hashes, ..Default::default() }));
                 let schema_version = SchemaVersion(2);
-                shard.write(Write { deleted, schema_version, snapshot: Ts(20), ..write(2, []) }).await.unwrap();
+                shard.write(ReplicaWrite { deleted, schema_version, snapshot: Ts(20), ..write(2, []) }).await.unwrap();
                 for _ in 0..50 {
                     sleep(Duration::from_millis(40)).await;
                     assert_eq!(values_at(&shard, 99).await, up_to(19), "seed {seed}");
@@ -177,7 +177,7 @@ fn a_tombstone_under_a_new_schema_survives_a_running_rewrite() {
 #[test]
 fn deletes_are_rejected_when_tombstone_memory_is_full() {
     simulate(1, async {
-        let limited = ShardOptions { deletion_bytes_max: 10_000, ..options(&simulated()) };
+        let limited = ShardOptions { tombstone_bytes_max: 10_000, ..options(&simulated()) };
         let (shard, _) = open(&SimulatedDisk::new(1), limited).await.unwrap();
         shard.write(write(1, 0..200)).await.unwrap();
         shard.write(reload(2, 20, 0..100)).await.unwrap();

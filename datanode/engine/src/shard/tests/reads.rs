@@ -3,8 +3,8 @@
 use futures::future::join_all;
 
 use super::*;
-use crate::replica::{Answer, Decision, Question};
-use crate::scan::{Bound, Value};
+use crate::replica::{CommitDecision, OutcomeQuery, TransactionOutcome};
+use crate::scan::{ValueBound, ZoneValue};
 use crate::testing::run;
 
 #[test]
@@ -60,13 +60,17 @@ fn a_repeated_write_is_answered_and_not_applied_again() {
 fn intents_are_visible_after_commit_and_to_later_commands() {
     run(async {
         let (_, shard) = open_simulated(1).await;
-        shard.write(stage(1, 0, CHUNK, 0..5)).await.unwrap();
-        shard.write(Write { command: CommandId(1), ..stage(1, 1, CHUNK, 5..8) }).await.unwrap();
+        shard.write(write_intent(1, 0, CHUNK, 0..5)).await.unwrap();
+        shard.write(ReplicaWrite { command: CommandId(1), ..write_intent(1, 1, CHUNK, 5..8) }).await.unwrap();
         assert_eq!(values_at(&shard, 50).await, NOTHING);
-        let own = |command| Scan { own: Some((id(1), CommandId(command))), ..scan_at(50) };
+        let own = |command| ScanSpec { own: Some((id(1), CommandId(command))), ..scan_at(50) };
         assert_eq!(scanned(&shard, own(1)).await.unwrap().0, up_to(5));
         assert_eq!(scanned(&shard, own(2)).await.unwrap().0, up_to(8));
-        assert_eq!(shard.decide(decide(1, true, 2)).await, Ok(Decision::Committed(Ts(51))), "above the read at 50");
+        assert_eq!(
+            shard.decide(decide(1, true, 2)).await,
+            Ok(CommitDecision::Committed(Ts(51))),
+            "above the read at 50"
+        );
         assert_eq!(values_at(&shard, 50).await, NOTHING);
         assert_eq!(values_at(&shard, 51).await, up_to(8));
     });
@@ -76,10 +80,10 @@ fn intents_are_visible_after_commit_and_to_later_commands() {
 fn aborted_intents_are_invisible() {
     run(async {
         let (_, shard) = open_simulated(1).await;
-        shard.write(stage(1, 0, CHUNK, 0..5)).await.unwrap();
-        assert_eq!(shard.decide(decide(1, false, 1)).await, Ok(Decision::Aborted));
+        shard.write(write_intent(1, 0, CHUNK, 0..5)).await.unwrap();
+        assert_eq!(shard.decide(decide(1, false, 1)).await, Ok(CommitDecision::Aborted));
         assert_eq!(values_at(&shard, 99).await, NOTHING);
-        assert!(matches!(shard.write(stage(1, 1, CHUNK, 5..6)).await, Err(Refusal::Aborted(_))));
+        assert!(matches!(shard.write(write_intent(1, 1, CHUNK, 5..6)).await, Err(Refusal::Aborted(_))));
     });
 }
 
@@ -88,8 +92,8 @@ fn an_aborted_transaction_reads_nothing_instead_of_missing_its_writes() {
     run(async {
         let (_, shard) = open_simulated(1).await;
         shard.write(write(1, 0..5)).await.unwrap();
-        shard.write(stage(2, 0, OTHER, 5..8)).await.unwrap();
-        let own = || Scan { own: Some((id(2), CommandId(1))), ..scan_at(50) };
+        shard.write(write_intent(2, 0, OTHER, 5..8)).await.unwrap();
+        let own = || ScanSpec { own: Some((id(2), CommandId(1))), ..scan_at(50) };
         assert_eq!(scanned(&shard, own()).await.unwrap().0, up_to(8));
         let mut begun = shard.scan(own()).unwrap();
         shard.resolve(resolve(2, None)).await.unwrap();
@@ -103,11 +107,11 @@ fn an_aborted_transaction_reads_nothing_instead_of_missing_its_writes() {
 fn readers_use_the_outcomes_of_foreign_intents() {
     run(async {
         let (_, shard) = open_simulated(1).await;
-        shard.write(stage(1, 0, OTHER, 0..5)).await.unwrap();
+        shard.write(write_intent(1, 0, OTHER, 0..5)).await.unwrap();
         assert_eq!(shard.begin_read(CHUNK, EPOCH, Ts(60)).await, Ok(vec![(id(1), OTHER)]));
-        let question = Question { chunk: OTHER, epoch: EPOCH, transaction: id(1), snapshot: Ts(60) };
-        assert_eq!(shard.outcome(question).await, Ok(Answer::Unknown), "its own stage is still on the way");
-        let resolved = |snapshot| Scan { resolved: vec![(id(1), Ts(55))], ..scan_at(snapshot) };
+        let question = OutcomeQuery { chunk: OTHER, epoch: EPOCH, transaction: id(1), snapshot: Ts(60) };
+        assert_eq!(shard.outcome(question).await, Ok(TransactionOutcome::Unknown), "its own stage is still on the way");
+        let resolved = |snapshot| ScanSpec { resolved: vec![(id(1), Ts(55))], ..scan_at(snapshot) };
         assert_eq!(scanned(&shard, resolved(60)).await.unwrap().0, up_to(5));
         assert_eq!(scanned(&shard, resolved(54)).await.unwrap().0, NOTHING);
         shard.resolve(resolve(1, Some(55))).await.unwrap();
@@ -124,8 +128,8 @@ fn bounds_prune_segments() {
             shard.write(write(1 + part, part as i64 * 100..part as i64 * 100 + 100)).await.unwrap();
             shard.flush().await.unwrap();
         }
-        let bound = Bound { column: 2, min: Some(Value::Int(250)), max: Some(Value::Int(260)) };
-        let (found, statistics) = scanned(&shard, Scan { bounds: vec![bound], ..scan_at(99) }).await.unwrap();
+        let bound = ValueBound { column: 2, min: Some(ZoneValue::Int(250)), max: Some(ZoneValue::Int(260)) };
+        let (found, statistics) = scanned(&shard, ScanSpec { bounds: vec![bound], ..scan_at(99) }).await.unwrap();
         assert!((250..=260).all(|value| found.contains(&value)));
         assert_eq!((statistics.segments_scanned, statistics.segments_pruned), (1, 3), "{statistics:?}");
         assert_eq!(values_at(&shard, 99).await, up_to(400));
@@ -139,7 +143,7 @@ fn a_scan_of_no_columns_still_counts_rows() {
         shard.write(write(1, 0..100)).await.unwrap();
         shard.flush().await.unwrap();
         shard.write(write(2, 100..130)).await.unwrap();
-        let mut stream = shard.scan(Scan { columns: vec![], batch_rows: 50, ..scan_at(99) }).unwrap();
+        let mut stream = shard.scan(ScanSpec { columns: vec![], batch_rows: 50, ..scan_at(99) }).unwrap();
         let mut found = 0;
         while let Some(batch) = stream.next().await {
             found += batch.unwrap().num_rows();
@@ -162,7 +166,7 @@ fn rows_under_an_old_schema_are_seen_under_the_new_one() {
         let refused = shard.write(write(3, 8..9)).await;
         let versions = Refusal::SchemaVersion { asked: SchemaVersion(1), current: SchemaVersion(2) };
         assert_eq!(refused, Err(versions));
-        let all = Scan { columns: vec![3], ..scan_at(99) };
+        let all = ScanSpec { columns: vec![3], ..scan_at(99) };
         assert_eq!(scanned(&shard, all.clone()).await.unwrap().0, up_to(8));
         drop(shard);
         let (shard, _) = Shard::open_on(disk, options(&simulated())).await.unwrap();
@@ -194,10 +198,10 @@ fn a_removed_chunk_is_gone_with_its_files_and_stays_gone() {
 fn rows_that_are_not_of_the_schema_are_refused() {
     run(async {
         let (_, shard) = open_simulated(1).await;
-        let garbage = Write { rows: Bytes::from_static(b"no rows at all"), ..write(1, []) };
+        let garbage = ReplicaWrite { rows: Bytes::from_static(b"no rows at all"), ..write(1, []) };
         assert!(matches!(shard.write(garbage).await, Err(Refusal::Protocol(_))));
         let cut = rows(0..100);
-        let cut = Write { rows: cut.slice(..cut.len() / 2), ..write(1, []) };
+        let cut = ReplicaWrite { rows: cut.slice(..cut.len() / 2), ..write(1, []) };
         assert!(matches!(shard.write(cut).await, Err(Refusal::Protocol(_))));
         shard.write(write(1, 0..5)).await.unwrap();
         assert_eq!(values_at(&shard, 99).await, up_to(5));

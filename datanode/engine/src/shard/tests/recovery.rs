@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::disk::{BLOCK_BYTES, LocalDisk};
-use crate::replica::{Answer, Decision, Question};
+use crate::replica::{CommitDecision, OutcomeQuery, TransactionOutcome};
 use crate::testing::run;
 
 /// The next start: a new epoch, as meta gives it.
@@ -87,9 +87,9 @@ fn intents_and_commit_records_survive_in_log_and_manifest() {
     run(async {
         for flush in [false, true] {
             let (disk, shard) = open_simulated(3).await;
-            shard.write(stage(1, 0, CHUNK, 0..5)).await.unwrap();
-            shard.write(stage(2, 0, CHUNK, 5..8)).await.unwrap();
-            shard.write(stage(3, 0, OTHER, 8..9)).await.unwrap();
+            shard.write(write_intent(1, 0, CHUNK, 0..5)).await.unwrap();
+            shard.write(write_intent(2, 0, CHUNK, 5..8)).await.unwrap();
+            shard.write(write_intent(3, 0, OTHER, 8..9)).await.unwrap();
             shard.decide(decide(1, true, 1)).await.unwrap();
             if flush {
                 shard.flush().await.unwrap();
@@ -97,12 +97,12 @@ fn intents_and_commit_records_survive_in_log_and_manifest() {
             drop(shard);
             let shard = reopen(&disk.crash(), &simulated()).await.unwrap();
             let question =
-                |sequence| Question { chunk: CHUNK, epoch: EPOCH, transaction: id(sequence), snapshot: Ts(0) };
-            let committed = Answer::Committed { commit: Ts(11), row_count: 5 };
+                |sequence| OutcomeQuery { chunk: CHUNK, epoch: EPOCH, transaction: id(sequence), snapshot: Ts(0) };
+            let committed = TransactionOutcome::Committed { commit: Ts(11), row_count: 5 };
             assert_eq!(shard.outcome(question(1)).await, Ok(committed));
-            assert_eq!(shard.outcome(question(2)).await, Ok(Answer::Undecided));
+            assert_eq!(shard.outcome(question(2)).await, Ok(TransactionOutcome::Undecided));
             assert_eq!(values_at(&shard, 99).await, up_to(5));
-            assert_eq!(shard.decide(decide(2, true, 1)).await, Ok(Decision::Committed(Ts(100))));
+            assert_eq!(shard.decide(decide(2, true, 1)).await, Ok(CommitDecision::Committed(Ts(100))));
             shard.resolve(resolve(3, Some(100))).await.unwrap();
             assert_eq!(values_at(&shard, 100).await, up_to(9));
         }
@@ -146,7 +146,7 @@ fn a_flipped_bit_in_a_segment_ends_the_scan_with_damage() {
         shard.write(write(1, 0..1000)).await.unwrap();
         shard.flush().await.unwrap();
         disk.flip_bit(&file(&disk, ".seg"), BLOCK_BYTES as u64 + 50, 3);
-        let scan = Scan { columns: vec![0, 1, 2], ..scan_at(99) };
+        let scan = ScanSpec { columns: vec![0, 1, 2], ..scan_at(99) };
         let mut stream = shard.scan(scan).unwrap();
         assert!(matches!(stream.next().await, Some(Err(Refusal::Corruption(_)))));
         assert!(stream.next().await.is_none());
@@ -162,7 +162,7 @@ fn a_missing_segment_manifest_or_log_is_damage() {
             shard.flush().await.unwrap();
             // The log releases the file with the chunk's description.
             for n in 0..40 {
-                let other = Write { chunk: OTHER, ..write(100 + n, 0..1000) };
+                let other = ReplicaWrite { chunk: OTHER, ..write(100 + n, 0..1000) };
                 shard.write(other).await.unwrap();
             }
             shard.flush().await.unwrap();

@@ -4,10 +4,10 @@ use std::pin::pin;
 
 use futures::future::{Either, select};
 
-use super::deletions::delete;
+use super::tombstones::delete;
 use super::*;
 use crate::pace::executor::{simulate, sleep};
-use crate::replica::Outgoing;
+use crate::replica::OutboxEntry;
 
 const A: NodeId = NodeId(0);
 const B: NodeId = NodeId(1);
@@ -33,7 +33,7 @@ impl Node {
     /// The values that the node serves when it is made the only replica.
     async fn values_alone(&self, epoch: u64) -> Vec<i64> {
         self.shard.open_chunk(led(epoch, &[self.id], &[])).await.unwrap();
-        scanned(&self.shard, Scan { epoch: Epoch(epoch), ..scan_at(1000) }).await.unwrap().0
+        scanned(&self.shard, ScanSpec { epoch: Epoch(epoch), ..scan_at(1000) }).await.unwrap().0
     }
 
     async fn receive(&self, epoch: u64, (upto, parts): &(Lsn, Vec<CopyPart>)) -> Result<(), Refusal> {
@@ -52,18 +52,18 @@ impl Node {
 /// The chunk with the first in-sync replica as its primary.
 fn led(epoch: u64, in_sync: &[NodeId], followers: &[NodeId]) -> ChunkSpec {
     let alone = ReplicaSet::alone(in_sync[0], Epoch(epoch));
-    let replicas = ReplicaSet { in_sync: in_sync.into(), followers: followers.into(), wanted: vec![A, B], ..alone };
+    let replicas = ReplicaSet { in_sync: in_sync.into(), lagging: followers.into(), wanted: vec![A, B], ..alone };
     ChunkSpec { replicas, ..spec(CHUNK, EPOCH, 10) }
 }
 
 /// Carries messages and gives ticks for a while; returns the requests for copies and new epochs.
-async fn exchange(a: &Node, b: &Node) -> Vec<Outgoing> {
+async fn exchange(a: &Node, b: &Node) -> Vec<OutboxEntry> {
     let mut requests = Vec::new();
     for (from, to) in [(a, b), (b, a)].repeat(15) {
         from.shard.tick();
         for (chunk, outgoing) in from.shard.outgoing().now_or_never().unwrap_or_default() {
             match outgoing {
-                Outgoing::Message { message, .. } => to.shard.deliver(chunk, from.id, message),
+                OutboxEntry::Message { message, .. } => to.shard.deliver(chunk, from.id, message),
                 request => requests.push(request),
             }
         }
@@ -128,7 +128,7 @@ fn a_tail_that_was_cut_stays_cut_after_flushes_and_crashes() {
             }
             a.shard.open_chunk(led(2, &[B, A], &[])).await.unwrap();
             connected(&b, &a, b.shard.open_chunk(led(2, &[B, A], &[]))).await;
-            connected(&b, &a, b.shard.write(Write { epoch: Epoch(2), ..write(9, 10..20) })).await;
+            connected(&b, &a, b.shard.write(ReplicaWrite { epoch: Epoch(2), ..write(9, 10..20) })).await;
             if seed & 4 == 0 {
                 a.shard.flush().await.unwrap();
                 assert_eq!(a.shard.status().memtable_bytes, 0);
@@ -159,12 +159,12 @@ async fn left_behind(seed: u64) -> (Node, Node) {
     let (a, b) = pair(seed).await;
     b.shard.flush().await.unwrap();
     a.shard.open_chunk(led(2, &[A], &[])).await.unwrap();
-    a.shard.write(Write { epoch: Epoch(2), ..write(2, 10..30) }).await.unwrap();
-    a.shard.write(Write { epoch: Epoch(2), ..delete(3, 50, (25_000, 29_000)) }).await.unwrap();
+    a.shard.write(ReplicaWrite { epoch: Epoch(2), ..write(2, 10..30) }).await.unwrap();
+    a.shard.write(ReplicaWrite { epoch: Epoch(2), ..delete(3, 50, (25_000, 29_000)) }).await.unwrap();
     for node in [&a, &b] {
         node.shard.open_chunk(led(3, &[A], &[B])).await.unwrap();
     }
-    assert_eq!(exchange(&a, &b).await, [Outgoing::Copy { to: B, epoch: Epoch(3) }]);
+    assert_eq!(exchange(&a, &b).await, [OutboxEntry::Copy { to: B, epoch: Epoch(3) }]);
     (a, b)
 }
 
@@ -173,17 +173,17 @@ fn a_lagging_replica_joins_by_copy_and_log() {
     simulate(1, async {
         let (a, b) = left_behind(1).await;
         let copy = a.shard.copy_chunk(CHUNK, Epoch(3)).await.unwrap();
-        a.shard.write(Write { epoch: Epoch(3), snapshot: Ts(60), ..write(4, 25..40) }).await.unwrap();
+        a.shard.write(ReplicaWrite { epoch: Epoch(3), snapshot: Ts(60), ..write(4, 25..40) }).await.unwrap();
         a.shard.compress(CHUNK, Epoch(3), CompressionOrder::default()).await.unwrap();
         let copy = read_all(copy).await;
         b.receive(3, &copy).await.unwrap();
         let requests = exchange(&a, &b).await;
-        assert!(matches!(&requests[0], Outgoing::Proposal(proposal) if proposal.in_sync == [A, B]));
+        assert!(matches!(&requests[0], OutboxEntry::Proposal(proposal) if proposal.in_sync == [A, B]));
         let late = b.receive(3, &copy).await;
         assert!(matches!(late, Err(Refusal::Conflict(_))));
         let b = b.crash().await;
         assert_eq!(b.values_alone(4).await, up_to(40), "the logged removal was that of the former replica");
-        b.shard.write(Write { epoch: Epoch(4), ..write(2, 10..30) }).await.unwrap();
+        b.shard.write(ReplicaWrite { epoch: Epoch(4), ..write(2, 10..30) }).await.unwrap();
         assert_eq!(b.values_alone(4).await, up_to(40), "the dedupe window came with the copy");
     });
 }
@@ -226,7 +226,7 @@ fn a_copy_that_has_lost_the_tail_of_the_log_adds_only_the_new_segments() {
     simulate(1, async {
         let (a, b) = left_behind(1).await;
         let copy = a.shard.copy_chunk(CHUNK, Epoch(3)).await.unwrap();
-        a.shard.write(Write { epoch: Epoch(3), snapshot: Ts(60), ..write(4, 25..40) }).await.unwrap();
+        a.shard.write(ReplicaWrite { epoch: Epoch(3), snapshot: Ts(60), ..write(4, 25..40) }).await.unwrap();
         a.shard.inner().chunk(CHUNK).unwrap().state.borrow_mut().replica.forget_retained();
         let copy = read_all(copy).await;
         assert_eq!(copy.1.len(), 3, "a segment of each round, and the manifest");
@@ -246,12 +246,12 @@ fn a_rotten_replica_is_replaced_although_its_peer_has_other_segments() {
         b.verify().await.unwrap();
         b.disk.flip_bit(&file(&b.disk, ".seg"), 4100, 1);
         assert_eq!(b.verify().await.unwrap_err().sqlstate(), "XX001");
-        assert_eq!(b.shard.doubted_chunks(), [CHUNK]);
+        assert_eq!(b.shard.suspect_chunks(), [CHUNK]);
         b.shard.condemn(CHUNK);
         for node in [&a, &b] {
             node.shard.open_chunk(led(2, &[A], &[B])).await.unwrap();
         }
-        assert_eq!(exchange(&a, &b).await, [Outgoing::Copy { to: B, epoch: Epoch(2) }]);
+        assert_eq!(exchange(&a, &b).await, [OutboxEntry::Copy { to: B, epoch: Epoch(2) }]);
         let good = read_all(a.shard.copy_chunk(CHUNK, Epoch(2)).await.unwrap()).await;
         a.disk.flip_bit(&file(&a.disk, ".seg"), 4100, 1);
         let rotten = read_all(a.shard.copy_chunk(CHUNK, Epoch(2)).await.unwrap()).await;
@@ -270,7 +270,7 @@ fn an_outdated_replica_is_never_promoted() {
         let old = old.crash().await;
         b.shard.open_chunk(led(2, &[A, B], &[])).await.unwrap();
         let (opened, requests) = futures::join!(old.shard.open_chunk(led(2, &[A, B], &[])), exchange(&old, &b));
-        assert!(opened.is_err() && requests.contains(&Outgoing::Outdated));
+        assert!(opened.is_err() && requests.contains(&OutboxEntry::Outdated));
         assert!(old.shard.open_chunk(led(3, &[A], &[B])).await.is_err());
         assert_eq!(b.values_alone(3).await, up_to(20));
     });

@@ -8,9 +8,11 @@ use std::rc::Rc;
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 
-use super::leaves::{HOST, Look, RACK, Row, TIME, VALUE, decode, encode, is_within, of_column, once, series_spec};
+use super::leaves::{
+    HOST, ModelRead, ModelRow, RACK, TIME, VALUE, decode, encode, is_within, of_column, once, series_spec,
+};
 use super::*;
-use crate::scan::{Bound, SortColumn, Value};
+use crate::scan::{SortColumn, ValueBound, ZoneValue};
 use crate::testing::run;
 
 fn by(column: usize) -> SortColumn {
@@ -64,7 +66,7 @@ fn part<T: Ord>(a: Option<&T>, b: Option<&T>, by: &SortColumn) -> Ordering {
     }
 }
 
-fn compare(a: &Row, b: &Row, order: &[SortColumn]) -> Ordering {
+fn compare(a: &ModelRow, b: &ModelRow, order: &[SortColumn]) -> Ordering {
     let column = |by: &SortColumn| match by.column {
         TIME => part(Some(&a.0), Some(&b.0), by),
         HOST => part(a.1.as_ref(), b.1.as_ref(), by),
@@ -74,7 +76,7 @@ fn compare(a: &Row, b: &Row, order: &[SortColumn]) -> Ordering {
     order.iter().map(column).find(|compared| compared.is_ne()).unwrap_or(Ordering::Equal)
 }
 
-async fn read<D: Disk>(shard: &Shard<D>, scan: SortedScan) -> (Vec<Row>, ScanStatistics) {
+async fn read<D: Disk>(shard: &Shard<D>, scan: SortedScan) -> (Vec<ModelRow>, ScanStatistics) {
     let mut stream = shard.scan_sorted(scan).unwrap();
     let mut rows = Vec::new();
     while let Some(batch) = stream.next().await {
@@ -83,31 +85,31 @@ async fn read<D: Disk>(shard: &Shard<D>, scan: SortedScan) -> (Vec<Row>, ScanSta
     (rows, stream.statistics())
 }
 
-fn all_columns(snapshot: u64) -> Scan {
-    Scan { columns: vec![0, 1, 2, 3, 4], ..scan_at(snapshot) }
+fn all_columns(snapshot: u64) -> ScanSpec {
+    ScanSpec { columns: vec![0, 1, 2, 3, 4], ..scan_at(snapshot) }
 }
 
-fn check_order(rows: &[Row], order: &[SortColumn], message: &str) {
+fn check_order(rows: &[ModelRow], order: &[SortColumn], message: &str) {
     let misplaced = rows.windows(2).find(|pair| compare(&pair[0], &pair[1], order).is_gt());
     assert_eq!(misplaced, None, "{message}");
 }
 
 /// Checks that a sorted scan returns the rows of a look in their order.
-pub(super) async fn check(seed: u64, shard: &Shard<SimulatedDisk>, look: &Look, expected: &BTreeSet<Row>) {
+pub(super) async fn check(seed: u64, shard: &Shard<SimulatedDisk>, look: &ModelRead, expected: &BTreeSet<ModelRow>) {
     let message = format!("seed {seed}: {look:?}");
-    let scan = Scan { bounds: look.bounds.clone(), batch_rows: 100, ..all_columns(look.snapshot) };
+    let scan = ScanSpec { bounds: look.bounds.clone(), batch_rows: 100, ..all_columns(look.snapshot) };
     let predicates = Rc::new(look.rack.map(|rack| of_column(RACK, rack)).into_iter().collect());
     let scan = SortedScan { scans: vec![scan], order: look.order.clone(), predicates };
     let rows = read(shard, scan).await.0;
     check_order(&rows, &look.order, &message);
-    let wanted = |row: &Row| is_within(row, &look.bounds) && look.rack.is_none_or(|rack| row.2 == Some(rack));
-    let found: BTreeSet<Row> = once(rows).into_iter().filter(wanted).collect();
-    let expected: BTreeSet<Row> = expected.iter().filter(|row| wanted(row)).cloned().collect();
+    let wanted = |row: &ModelRow| is_within(row, &look.bounds) && look.rack.is_none_or(|rack| row.2 == Some(rack));
+    let found: BTreeSet<ModelRow> = once(rows).into_iter().filter(wanted).collect();
+    let expected: BTreeSet<ModelRow> = expected.iter().filter(|row| wanted(row)).cloned().collect();
     assert_eq!(found, expected, "{message}");
 }
 
 /// Times from `first` on, with two rows of each host at each time.
-fn times(first: i64, count: i64, hosts: i64) -> Vec<Row> {
+fn times(first: i64, count: i64, hosts: i64) -> Vec<ModelRow> {
     let row =
         |n: i64| (first + n / (2 * hosts), Some(format!("host_{}", n % hosts)), Some(0), Some(n % 7), first * 1000 + n);
     (0..count * 2 * hosts).map(row).collect()
@@ -122,7 +124,7 @@ async fn two_chunks() -> Shard<SimulatedDisk> {
         for (at, is_flushed) in [(first, true), (first + 500, true), (first + 900, false)] {
             sequence += 1;
             let rows = encode(&times(at, 1000, 4));
-            shard.write(Write { chunk, rows, ..write(sequence, []) }).await.unwrap();
+            shard.write(ReplicaWrite { chunk, rows, ..write(sequence, []) }).await.unwrap();
             if is_flushed {
                 shard.flush().await.unwrap();
             }
@@ -132,14 +134,14 @@ async fn two_chunks() -> Shard<SimulatedDisk> {
     shard
 }
 
-fn of_both(order: &[SortColumn], bounds: &[Bound]) -> SortedScan {
-    let scan = |chunk| Scan { chunk, bounds: bounds.to_vec(), ..all_columns(99) };
+fn of_both(order: &[SortColumn], bounds: &[ValueBound]) -> SortedScan {
+    let scan = |chunk| ScanSpec { chunk, bounds: bounds.to_vec(), ..all_columns(99) };
     SortedScan { scans: vec![scan(CHUNK), scan(OTHER)], order: order.to_vec(), predicates: Rc::default() }
 }
 
-fn host(name: &str) -> Bound {
-    let value = Some(Value::Bytes(name.as_bytes().to_vec()));
-    Bound { column: HOST, min: value.clone(), max: value }
+fn host(name: &str) -> ValueBound {
+    let value = Some(ZoneValue::Bytes(name.as_bytes().to_vec()));
+    ValueBound { column: HOST, min: value.clone(), max: value }
 }
 
 #[test]
@@ -162,7 +164,7 @@ fn chunks_segments_and_memory_are_merged() {
 fn small_limits_read_few_rows() {
     run(async {
         let shard = two_chunks().await;
-        let first_of = async |order: &[SortColumn], bounds: &[Bound]| {
+        let first_of = async |order: &[SortColumn], bounds: &[ValueBound]| {
             let mut stream = shard.scan_sorted(of_both(order, bounds)).unwrap();
             let rows = decode(&stream.next().await.unwrap().unwrap());
             (rows[0].0, rows[0].1.clone().unwrap(), stream.statistics())
@@ -195,11 +197,11 @@ fn rows_under_an_older_schema_are_sorted_with_the_others() {
         newer.schema.version = SchemaVersion(2);
         shard.create_chunk(newer).await.unwrap();
         let rows = encode(&times(0, 10, 2));
-        shard.write(Write { rows, schema_version: SchemaVersion(2), ..write(2, []) }).await.unwrap();
+        shard.write(ReplicaWrite { rows, schema_version: SchemaVersion(2), ..write(2, []) }).await.unwrap();
         for _ in 0..2 {
             shard.begin_read(CHUNK, EPOCH, Ts(99)).await.unwrap();
             for order in [vec![by(RACK), by(HOST), by(TIME)], vec![by(HOST), by(TIME)], vec![by(RACK)]] {
-                let scan = Scan { columns: vec![TIME, HOST, RACK, VALUE, VALUE], ..scan_at(99) };
+                let scan = ScanSpec { columns: vec![TIME, HOST, RACK, VALUE, VALUE], ..scan_at(99) };
                 let scan = SortedScan { scans: vec![scan], order: order.clone(), predicates: Rc::default() };
                 let rows = read(&shard, scan).await.0;
                 check_order(&rows, &order, "older and newer rows");
@@ -218,7 +220,7 @@ fn a_scan_of_many_rows_holds_few_of_them() {
         shard.create_chunk(series_spec()).await.unwrap();
         for part in 0..20 {
             let rows = encode(&times(part * 1000, 1000, 20));
-            shard.write(Write { rows, ..write(1 + part as u64, []) }).await.unwrap();
+            shard.write(ReplicaWrite { rows, ..write(1 + part as u64, []) }).await.unwrap();
             shard.flush().await.unwrap();
         }
         shard.begin_read(CHUNK, EPOCH, Ts(99)).await.unwrap();
@@ -245,7 +247,7 @@ fn long_sorted_scans_read_ahead() {
         shard.create_chunk(series_spec()).await.unwrap();
         for part in 0..10 {
             let rows = encode(&times(part * 1000, 1000, 20));
-            shard.write(Write { rows, ..write(1 + part as u64, []) }).await.unwrap();
+            shard.write(ReplicaWrite { rows, ..write(1 + part as u64, []) }).await.unwrap();
         }
         shard.flush().await.unwrap();
         shard.begin_read(CHUNK, EPOCH, Ts(99)).await.unwrap();

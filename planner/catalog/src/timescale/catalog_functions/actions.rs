@@ -1,14 +1,14 @@
 //! Jobs that call a user's function or procedure.
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_syntax::name::Name;
-use meridian_proto::command::{AlterJob, Command, Reply};
-use meridian_proto::job::{Action, Job, JobHistory, Schedule};
+use meridian_planner_syntax::name::QualifiedName;
+use meridian_proto::command::{AlterJob, CommandReply, MetaCommand};
+use meridian_proto::job::{Job, JobHistory, JobSchedule, UserAction};
 use meridian_proto::role::BOOTSTRAP;
 use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, INTERNAL_ERROR};
 use meridian_proto::{JobId, RoleId, TableId, TimeUs};
 
-use super::Call;
+use super::CatalogCall;
 use crate::routines::datum::Datum;
 use crate::statement_catalog::StatementCatalog;
 
@@ -19,20 +19,20 @@ pub(super) struct NewAction {
     pub procedure: String,
     pub check: Option<String>,
     pub config: Option<String>,
-    pub schedule: Schedule,
+    pub schedule: JobSchedule,
     pub is_scheduled: bool,
     pub name: Option<String>,
 }
 
-impl Call {
+impl CatalogCall {
     pub(super) async fn add_action(&self, new: NewAction) -> Result<JobId, SqlError> {
         let NewAction { procedure, check, config, schedule, is_scheduled, name } = new;
         let (procedure, config) =
             (self.catalog.routine_of_text(&procedure)?.routine.path(), config.unwrap_or_default());
         self.catalog.job_routine(&procedure)?;
         let action =
-            Some(Action { owner: self.catalog.actor.role, check: self.check_config(check.as_deref(), &config)? });
-        let Reply::Job(id) = self.catalog.change_now(Command::AllocateJob).await? else {
+            Some(UserAction { owner: self.catalog.actor.role, check: self.check_config(check.as_deref(), &config)? });
+        let CommandReply::Job(id) = self.catalog.change_now(MetaCommand::AllocateJob).await? else {
             return Err(SqlError::new(INTERNAL_ERROR, "the catalog returned no job id"));
         };
         let next_start = schedule.initial_start.or(Some(TimeUs(self.environment.statement_us)));
@@ -50,7 +50,7 @@ impl Call {
             name,
             is_further: false,
         };
-        self.catalog.change(Command::CreateJob(Box::new(job))).await.map(|()| id)
+        self.catalog.change(MetaCommand::CreateJob(Box::new(job))).await.map(|()| id)
     }
 
     /// Passes a configuration to the routine that checks it. Returns the routine's name with its schema.
@@ -66,7 +66,7 @@ impl Call {
 
 impl StatementCatalog {
     /// The commands of REASSIGN OWNED for users' jobs.
-    pub fn reassign_jobs(&self, from: &[RoleId], to: RoleId) -> Result<Vec<Command>, SqlError> {
+    pub fn reassign_jobs(&self, from: &[RoleId], to: RoleId) -> Result<Vec<MetaCommand>, SqlError> {
         let mut commands = Vec::new();
         // Only superusers take backups, so the backup policy would fail under any other owner.
         let takes_backups = self.view.roles().any(|role| role.id == to && role.is_superuser);
@@ -75,7 +75,7 @@ impl StatementCatalog {
             if !self.actor.acts_as(action.owner) || !self.actor.is_member(to) {
                 return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, "permission denied to reassign objects"));
             }
-            commands.push(change_owner(job, Action { owner: to, ..action.clone() }));
+            commands.push(change_owner(job, UserAction { owner: to, ..action.clone() }));
         }
         if !takes_backups {
             commands.extend(self.release_backup_policy(from));
@@ -85,23 +85,31 @@ impl StatementCatalog {
 
     /// The command that passes the cluster's backup policy from one of these roles to the bootstrap role. Only a
     /// superuser may have a job run as that role.
-    pub fn release_backup_policy(&self, from: &[RoleId]) -> Option<Command> {
+    pub fn release_backup_policy(&self, from: &[RoleId]) -> Option<MetaCommand> {
         let job = self.jobs().into_iter().find(|job| job.is_backup_policy())?;
         let action = job.action.clone().filter(|action| self.actor.is_superuser && from.contains(&action.owner))?;
-        Some(change_owner(&job, Action { owner: BOOTSTRAP, ..action }))
+        Some(change_owner(&job, UserAction { owner: BOOTSTRAP, ..action }))
     }
 }
 
-fn change_owner(job: &Job, action: Action) -> Command {
+fn change_owner(job: &Job, action: UserAction) -> MetaCommand {
     let Job { id, config, schedule, is_scheduled, .. } = job.clone();
     let action = Some(action);
-    Command::AlterJob(Box::new(AlterJob { id, config, schedule, is_scheduled, next_start: None, action, name: None }))
+    MetaCommand::AlterJob(Box::new(AlterJob {
+        id,
+        config,
+        schedule,
+        is_scheduled,
+        next_start: None,
+        action,
+        name: None,
+    }))
 }
 
 /// The routine that a job calls.
-pub(super) fn procedure_of(job: &Job) -> Name {
-    let name = Name::parse(&job.procedure).unwrap_or_default();
-    Name { schema: name.schema.or_else(|| Some(FUNCTIONS_SCHEMA.to_owned())), ..name }
+pub(super) fn procedure_of(job: &Job) -> QualifiedName {
+    let name = QualifiedName::parse(&job.procedure).unwrap_or_default();
+    QualifiedName { schema: name.schema.or_else(|| Some(FUNCTIONS_SCHEMA.to_owned())), ..name }
 }
 
 /// The routine that checks a job's configuration, with its schema.

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use arrow::datatypes::IntervalMonthDayNano;
 use datafusion::scalar::ScalarValue;
-use meridian_pgtypes::{Format, parse_interval, to_text};
-use meridian_planner_base::environment::Environment;
+use meridian_pgtypes::{FormatSettings, parse_interval, to_text};
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::schedule::{length_us, plus};
 use meridian_proto::catalog::Table;
@@ -18,7 +18,7 @@ use crate::continuous::time_column;
 use crate::statement_catalog::StatementCatalog;
 
 #[derive(Clone, Debug)]
-pub(super) enum Age {
+pub(super) enum PolicyAge {
     /// An interval, and the type of the time that it is taken from.
     Interval(IntervalMonthDayNano, SqlType),
     /// A number, and the function that returns the current time.
@@ -31,7 +31,7 @@ pub(super) fn configured(argument: &ScalarValue, is_integer: bool) -> Result<Val
     Ok(match argument {
         _ if argument.is_null() => Value::Null,
         ScalarValue::IntervalMonthDayNano(_) => {
-            to_text(&SqlType::Interval, &argument.to_array()?, 0, &Format::default()).into()
+            to_text(&SqlType::Interval, &argument.to_array()?, 0, &FormatSettings::default()).into()
         }
         ScalarValue::Utf8(_) if !is_integer => {
             configured(&ScalarValue::IntervalMonthDayNano(Some(interval(&text)?)), false)?
@@ -44,7 +44,7 @@ fn interval(text: &str) -> Result<IntervalMonthDayNano, SqlError> {
     parse_interval(text).map_err(|error| SqlError::new(error.sqlstate, error.message))
 }
 
-impl Age {
+impl PolicyAge {
     /// Reads an age of a table's rows.
     pub(super) fn read(
         key: &str,
@@ -56,7 +56,7 @@ impl Age {
         if !time.arrow().is_integer() {
             return Self::of_time(key, value, time.clone());
         }
-        let age = value.as_i64().ok_or_else(|| misfit(key, "an integer"))?;
+        let age = value.as_i64().ok_or_else(|| wrong_type_error(key, "an integer"))?;
         let function = catalog.integer_now_of(&catalog.raw_table(table));
         let missing = || {
             SqlError::new(INVALID_PARAMETER_VALUE, "integer_now function not set")
@@ -66,7 +66,7 @@ impl Age {
     }
 
     pub(super) fn of_time(key: &str, value: &Value, time: SqlType) -> Result<Self, SqlError> {
-        Ok(Self::Interval(interval(value.as_str().ok_or_else(|| misfit(key, "an interval"))?)?, time))
+        Ok(Self::Interval(interval(value.as_str().ok_or_else(|| wrong_type_error(key, "an interval"))?)?, time))
     }
 
     /// Length in units of the time column, with months of 30 days.
@@ -78,7 +78,11 @@ impl Age {
     }
 
     /// The time that has this age now.
-    pub(super) fn time(&self, catalog: &StatementCatalog, environment: &Arc<Environment>) -> Result<TimeUs, SqlError> {
+    pub(super) fn time(
+        &self,
+        catalog: &StatementCatalog,
+        environment: &Arc<StatementEnvironment>,
+    ) -> Result<TimeUs, SqlError> {
         let (age, time_type) = match self {
             Self::Integer(age, function) => {
                 return Ok(TimeUs(catalog.integer_now(function, environment)?.saturating_sub(*age)));
@@ -96,7 +100,7 @@ impl Age {
     }
 }
 
-fn misfit(key: &str, wanted: &str) -> SqlError {
+fn wrong_type_error(key: &str, wanted: &str) -> SqlError {
     SqlError::new(INVALID_PARAMETER_VALUE, format!("invalid value for parameter {key}"))
         .with_hint(format!("The value must be {wanted}."))
 }

@@ -7,13 +7,13 @@ use meridian_proto::archive::STANDBY_ERROR;
 use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
 
 use super::backups::{invalid, log_position};
-use super::{Answer, Call, nothing};
+use super::{Answer, CatalogCall, nothing};
 
 /// PostgreSQL's default of `wait_seconds`.
 const PROMOTION_WAIT_S: i32 = 60;
 
 /// `pg_switch_wal()`
-pub(super) async fn switch_wal(call: Call) -> Answer {
+pub(super) async fn switch_wal(call: CatalogCall) -> Answer {
     let runner = call.runner_in_any_transaction()?;
     if call.catalog.view.is_standby() {
         return Err(SqlError::new(OBJECT_NOT_IN_PREREQUISITE_STATE, "recovery is in progress"));
@@ -22,13 +22,13 @@ pub(super) async fn switch_wal(call: Call) -> Answer {
 }
 
 /// `pg_wal_replay_pause()` and `pg_wal_replay_resume()`
-pub(super) async fn pause_replay(pauses: bool, call: Call) -> Answer {
+pub(super) async fn pause_replay(pauses: bool, call: CatalogCall) -> Answer {
     call.runner_in_any_transaction()?.pause_replay(pauses).await?;
     Ok(nothing())
 }
 
 /// `pg_promote(wait, wait_seconds)`
-pub(super) async fn promote(mut call: Call) -> Answer {
+pub(super) async fn promote(mut call: CatalogCall) -> Answer {
     let runner = call.runner_in_any_transaction()?;
     let (waits, seconds) = (call.flag()? != Some(false), call.integer()?.unwrap_or(PROMOTION_WAIT_S));
     if seconds <= 0 {
@@ -44,9 +44,13 @@ pub(super) async fn promote(mut call: Call) -> Answer {
         tokio::time::timeout(Duration::from_secs(seconds.unsigned_abs().into()), promoted).await == Ok(true);
     let error = runner.cluster.catalog.current().setting(STANDBY_ERROR).map(str::to_owned);
     if !is_promoted {
-        call.environment.tell("WARNING", format!("server did not promote within {seconds} seconds"), error.as_deref());
+        call.environment.send_notice(
+            "WARNING",
+            format!("server did not promote within {seconds} seconds"),
+            error.as_deref(),
+        );
     } else if let Some(error) = error {
-        call.environment.tell("WARNING", format!("the source's last commits may be missing: {error}"), None);
+        call.environment.send_notice("WARNING", format!("the source's last commits may be missing: {error}"), None);
     }
     Ok(is_promoted.into())
 }

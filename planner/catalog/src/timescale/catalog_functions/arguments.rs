@@ -12,9 +12,9 @@ use meridian_proto::catalog::{Hypertable, Table};
 use meridian_proto::sqlstate::{HYPERTABLE_NOT_EXIST, INVALID_PARAMETER_VALUE};
 use meridian_proto::{SqlType, TimeUs};
 
-use super::Call;
+use super::CatalogCall;
 
-impl Call {
+impl CatalogCall {
     pub(super) fn any(&mut self) -> ScalarValue {
         self.values.next().unwrap_or(ScalarValue::Null)
     }

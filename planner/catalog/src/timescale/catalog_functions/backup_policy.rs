@@ -8,19 +8,19 @@ use arrow::datatypes::IntervalMonthDayNano;
 use datafusion::scalar::ScalarValue;
 use meridian_backup::BackupOptions;
 use meridian_cluster::CatalogView;
-use meridian_pgtypes::{Format, parse_interval, to_text};
+use meridian_pgtypes::{FormatSettings, parse_interval, to_text};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::schedule::length_us;
-use meridian_proto::command::{Command, Reply};
-use meridian_proto::job::{Action, BACKUP_POLICY, Job, JobHistory, Schedule, no_time};
+use meridian_proto::command::{CommandReply, MetaCommand};
+use meridian_proto::job::{BACKUP_POLICY, Job, JobHistory, JobSchedule, UserAction, no_time};
 use meridian_proto::release::ClusterVersion;
 use meridian_proto::sqlstate::{DUPLICATE_OBJECT, INTERNAL_ERROR, UNDEFINED_OBJECT};
 use meridian_proto::{SqlType, TableId, TimeUs};
-use meridian_store::{Retention, Url};
+use meridian_store::{BackupRetention, UrlSetting};
 use serde_json::{Map, Value, json};
 
 use super::backups::invalid;
-use super::{Answer, Call, nothing};
+use super::{Answer, CatalogCall, nothing};
 
 const KEEP_ALL: IntervalMonthDayNano = IntervalMonthDayNano::new(0, 2, 0);
 const KEEP_DAILY: IntervalMonthDayNano = IntervalMonthDayNano::new(0, 30, 0);
@@ -32,7 +32,7 @@ const RETRY: IntervalMonthDayNano = IntervalMonthDayNano::new(0, 0, 300_000_000_
 
 /// `add_backup_policy(every, keep_all, keep_daily, if_not_exists, archive_every)`. Returns -1 if the cluster keeps
 /// its policy.
-pub(super) async fn add(mut call: Call) -> Answer {
+pub(super) async fn add(mut call: CatalogCall) -> Answer {
     let runner = call.runner()?;
     let every = call.interval()?.filter(|every| length_us(*every) > 0);
     let every = every.ok_or_else(|| invalid("every must be a positive interval"))?;
@@ -51,14 +51,14 @@ pub(super) async fn add(mut call: Call) -> Answer {
             return Err(SqlError::new(DUPLICATE_OBJECT, message).with_hint(hint));
         }
         if existing.schedule.interval == every && terms(&existing.config)? == terms(&config)? {
-            call.environment.tell("NOTICE", format!("{message}, skipping"), None);
+            call.environment.send_notice("NOTICE", format!("{message}, skipping"), None);
         } else {
-            call.environment.tell("WARNING", format!("{message} with other arguments"), Some(hint));
+            call.environment.send_notice("WARNING", format!("{message} with other arguments"), Some(hint));
         }
         return Ok(ScalarValue::Int32(Some(-1)));
     }
-    runner.locations.open(Url::Backup).await?;
-    let Reply::Job(id) = call.catalog.change_now(Command::AllocateJob).await? else {
+    runner.locations.open(UrlSetting::Backup).await?;
+    let CommandReply::Job(id) = call.catalog.change_now(MetaCommand::AllocateJob).await? else {
         return Err(SqlError::new(INTERNAL_ERROR, "the catalog returned no job id"));
     };
     let job = Job {
@@ -70,34 +70,36 @@ pub(super) async fn add(mut call: Call) -> Answer {
         schedule: schedule(every),
         is_scheduled: true,
         history: JobHistory { next_start: Some(TimeUs(call.environment.statement_us)), ..JobHistory::default() },
-        action: Some(Action { owner: call.catalog.actor.role, check: None }),
+        action: Some(UserAction { owner: call.catalog.actor.role, check: None }),
         name: None,
         is_further: false,
     };
-    call.catalog.change(Command::CreateJob(Box::new(job))).await?;
+    call.catalog.change(MetaCommand::CreateJob(Box::new(job))).await?;
     Ok(ScalarValue::Int32(i32::try_from(id.0).ok()))
 }
 
 /// `remove_backup_policy(if_exists)`. The backups stay.
-pub(super) async fn remove(mut call: Call) -> Answer {
+pub(super) async fn remove(mut call: CatalogCall) -> Answer {
     call.runner()?;
     match (call.backup_policy(), call.flag()?) {
-        (Some(job), _) => call.catalog.change(Command::DropJob { id: job.id }).await?,
-        (None, Some(true)) => call.environment.tell("NOTICE", "backup policy not found, skipping".to_owned(), None),
+        (Some(job), _) => call.catalog.change(MetaCommand::DropJob { id: job.id }).await?,
+        (None, Some(true)) => {
+            call.environment.send_notice("NOTICE", "backup policy not found, skipping".to_owned(), None)
+        }
         (None, _) => return Err(SqlError::new(UNDEFINED_OBJECT, "backup policy not found")),
     }
     Ok(nothing())
 }
 
 /// `CALL policy_backup(job_id, config)`
-pub(super) async fn run(mut call: Call) -> Answer {
+pub(super) async fn run(mut call: CatalogCall) -> Answer {
     let runner = call.runner()?;
     let (_, config) = (call.integer()?, call.json()?.unwrap_or_default());
     let options = BackupOptions { retention: Some(retention(&config)?), ..BackupOptions::default() };
     call.back_up(&runner, &options).await.map(|_| nothing())
 }
 
-impl Call {
+impl CatalogCall {
     fn backup_policy(&self) -> Option<Arc<Job>> {
         self.catalog.jobs().into_iter().find(|job| job.is_backup_policy())
     }
@@ -129,7 +131,7 @@ fn duration_of(interval: &Value) -> Option<Duration> {
 }
 
 /// Reads a configuration. Both keys are needed, since a default in place of a misspelt key might drop backups.
-fn retention(config: &str) -> Result<Retention, SqlError> {
+fn retention(config: &str) -> Result<BackupRetention, SqlError> {
     let config: Map<String, Value> = serde_json::from_str(config).unwrap_or_default();
     let age = |key: &str| {
         config
@@ -137,11 +139,11 @@ fn retention(config: &str) -> Result<Retention, SqlError> {
             .and_then(duration_of)
             .ok_or_else(|| invalid(&format!("{key} must be an interval that is not negative")))
     };
-    Ok(Retention { keep_all: age("keep_all")?, keep_daily: age("keep_daily")? })
+    Ok(BackupRetention { keep_all: age("keep_all")?, keep_daily: age("keep_daily")? })
 }
 
-fn schedule(every: IntervalMonthDayNano) -> Schedule {
-    Schedule {
+fn schedule(every: IntervalMonthDayNano) -> JobSchedule {
+    JobSchedule {
         interval: every,
         initial_start: None,
         is_fixed: false,
@@ -154,5 +156,5 @@ fn schedule(every: IntervalMonthDayNano) -> Schedule {
 
 fn written(interval: IntervalMonthDayNano) -> Result<Option<String>, SqlError> {
     let array = ScalarValue::IntervalMonthDayNano(Some(interval)).to_array()?;
-    Ok(to_text(&SqlType::Interval, &array, 0, &Format::default()))
+    Ok(to_text(&SqlType::Interval, &array, 0, &FormatSettings::default()))
 }

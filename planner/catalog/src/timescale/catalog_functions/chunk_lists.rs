@@ -4,20 +4,20 @@ use std::sync::Arc;
 
 use datafusion::scalar::ScalarValue;
 use meridian_cluster::split::date_time;
-use meridian_planner_base::environment::Environment;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_logical::functions::convert::constant;
 use meridian_proto::catalog::{Chunk, Table};
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, UNDEFINED_TABLE};
 use meridian_proto::{ChunkId, SqlType, TimeRange, TimeUs};
 
-use super::ages::Age;
-use super::{Answer, Call, record_text};
+use super::ages::PolicyAge;
+use super::{Answer, CatalogCall, record_text};
 use crate::continuous::time_column;
 use crate::relation::qualified_chunk_name;
 use crate::statement_catalog::StatementCatalog;
-use crate::timescale::chunk_rows::Sizes;
-use crate::virtual_table::texts;
+use crate::timescale::chunk_rows::SizeFunction;
+use crate::virtual_table::string_list;
 
 /// The end and the start of a range of chunks.
 type Bounds = (Option<TimeUs>, Option<TimeUs>);
@@ -25,15 +25,15 @@ type Bounds = (Option<TimeUs>, Option<TimeUs>);
 const UNBOUNDED: Bounds = (None, None);
 
 /// `show_chunks(relation, older_than, newer_than, created_before, created_after)`
-pub(super) async fn show(mut call: Call) -> Answer {
+pub(super) async fn show(mut call: CatalogCall) -> Answer {
     let table = call.listed_table()?;
     let (of_rows, of_creation) = (call.bounds(&time_column(&table)?.sql_type)?, call.bounds(&SqlType::Timestamptz)?);
     let chunks = chosen(&call.catalog, &table, of_rows, of_creation)?;
-    Ok(texts(names_of(&table, chunks.iter().map(|chunk| chunk.id))))
+    Ok(string_list(names_of(&table, chunks.iter().map(|chunk| chunk.id))))
 }
 
 /// `drop_chunks(relation, older_than, newer_than, verbose, created_before, created_after)`
-pub(super) async fn drop_chosen(mut call: Call) -> Answer {
+pub(super) async fn drop_chosen(mut call: CatalogCall) -> Answer {
     call.environment.check_may_write(call.name)?;
     let table = call.listed_table()?;
     let (of_rows, is_verbose) = (call.bounds(&time_column(&table)?.sql_type)?, call.flag()? == Some(true));
@@ -46,16 +46,16 @@ pub(super) async fn drop_chosen(mut call: Call) -> Answer {
     call.catalog.check_table_owner(&table)?;
     let names = names_of(&table, call.catalog.drop_chunks(&table, &chunks).await?.into_iter());
     for name in names.iter().filter(|_| is_verbose) {
-        call.environment.tell("INFO", format!("dropping chunk {name}"), None);
+        call.environment.send_notice("INFO", format!("dropping chunk {name}"), None);
     }
-    Ok(texts(names))
+    Ok(string_list(names))
 }
 
 /// The functions are STRICT, so NULL gives no rows.
-pub(super) async fn sizes(sizes: Sizes, mut call: Call) -> Answer {
-    let Some(relation) = call.text()? else { return Ok(texts([])) };
+pub(super) async fn sizes(sizes: SizeFunction, mut call: CatalogCall) -> Answer {
+    let Some(relation) = call.text()? else { return Ok(string_list([])) };
     let rows = call.catalog.size_rows(sizes, &relation).await?;
-    Ok(texts(rows.iter().map(|row| record_text(row)).collect::<Result<Vec<_>, _>>()?))
+    Ok(string_list(rows.iter().map(|row| record_text(row)).collect::<Result<Vec<_>, _>>()?))
 }
 
 /// Reads a bound such as `older_than` in units of a time column of type `time`; `None` for NULL. A text is read as that
@@ -64,7 +64,7 @@ pub fn time_bound(
     value: &ScalarValue,
     time: &SqlType,
     catalog: &StatementCatalog,
-    environment: &Arc<Environment>,
+    environment: &Arc<StatementEnvironment>,
 ) -> Result<Option<TimeUs>, SqlError> {
     let time = time.of_times();
     let value = match value.try_as_str().flatten() {
@@ -81,7 +81,7 @@ pub fn time_bound(
         (ScalarValue::Int32(number), true) => number.map(i64::from).map(TimeUs),
         (ScalarValue::Int64(number), true) => number.map(TimeUs),
         (ScalarValue::IntervalMonthDayNano(Some(age)), false) => {
-            Some(Age::Interval(*age, time.clone()).time(catalog, environment)?)
+            Some(PolicyAge::Interval(*age, time.clone()).time(catalog, environment)?)
         }
         (ScalarValue::Date32(days), false) => days.map(date_time).map(of_local),
         (ScalarValue::TimestampMicrosecond(us, None), false) if *time != SqlType::Date => us.map(TimeUs).map(of_local),
@@ -126,7 +126,7 @@ fn names_of(table: &Table, chunks: impl Iterator<Item = ChunkId>) -> Vec<String>
     chunks.map(|chunk| qualified_chunk_name(hypertable, chunk)).collect()
 }
 
-impl Call {
+impl CatalogCall {
     fn listed_table(&mut self) -> Result<Arc<Table>, SqlError> {
         let missing = || SqlError::new(UNDEFINED_TABLE, "invalid hypertable or continuous aggregate");
         let relation = self.text()?.ok_or_else(missing)?;

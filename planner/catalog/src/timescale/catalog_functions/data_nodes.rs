@@ -11,7 +11,7 @@ use futures::FutureExt;
 use meridian_cluster::{CatalogView, Cluster};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::{Node, NodeRole, NodeState};
-use meridian_proto::command::Command;
+use meridian_proto::command::MetaCommand;
 use meridian_proto::placement::{NodeChange, PlacementCommand};
 use meridian_proto::sqlstate::{
     ACTIVE_SQL_TRANSACTION, DATA_NODE_ASSIGNMENT_ALREADY_EXISTS, DUPLICATE_OBJECT, INSUFFICIENT_PRIVILEGE,
@@ -21,8 +21,8 @@ use meridian_proto::sqlstate::{
 use meridian_proto::wire::newcomer_client::NewcomerClient;
 use meridian_proto::{Refusal, wire};
 
-use super::{Answer, Call, Function, Returns, function, procedure, record};
-use crate::virtual_table::{Row, text};
+use super::{Answer, CatalogCall, Function, Returns, function, procedure, record};
+use crate::virtual_table::{VirtualRow, text};
 
 /// Default port for calls between nodes.
 const PORT: u16 = 5435;
@@ -48,7 +48,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     procedure("cleanup_copy_chunk_operation", |call| moves::clean_up(call).boxed()),
 ];
 
-async fn add(mut call: Call) -> Answer {
+async fn add(mut call: CatalogCall) -> Answer {
     call.check_superuser()?;
     let name = call.node_name()?;
     let (host, port) = call.host_and_port()?;
@@ -103,7 +103,7 @@ async fn invite(cluster: &Cluster, name: &str, address: &str) -> Result<(), SqlE
     }
 }
 
-async fn alter(mut call: Call) -> Answer {
+async fn alter(mut call: CatalogCall) -> Answer {
     call.check_superuser()?;
     let node = call.node()?;
     let ((host, port), available) = (call.host_and_port()?, call.flag()?);
@@ -113,11 +113,11 @@ async fn alter(mut call: Call) -> Answer {
     for change in [moved, available.map(|is| NodeChange::Unavailable(!is))].into_iter().flatten() {
         call.place_now(PlacementCommand::AlterNode { node: node.id, change }).await?;
     }
-    let is_available = node.state == NodeState::Live && available.unwrap_or(!node.standing.is_unavailable);
+    let is_available = node.state == NodeState::Live && available.unwrap_or(!node.flags.is_unavailable);
     call.server_record(&node.name, &address, &[is_available])
 }
 
-async fn delete(mut call: Call) -> Answer {
+async fn delete(mut call: CatalogCall) -> Answer {
     call.check_superuser()?;
     let (name, if_exists, force) = (call.node_name()?, call.is_set()?, call.is_set()?);
     let Ok(node) = call.find_node(&name) else {
@@ -127,13 +127,13 @@ async fn delete(mut call: Call) -> Answer {
     let (_repartition, drops_database) = (call.flag()?, call.is_set()?);
     call.place_now(PlacementCommand::DeleteNode { node: node.id, force }).await?;
     if drops_database {
-        call.environment.tell("WARNING", format!("the data directory of \"{name}\" is not deleted"), None);
+        call.environment.send_notice("WARNING", format!("the data directory of \"{name}\" is not deleted"), None);
     }
     Ok(true.into())
 }
 
 /// Whether a data node answers a call in time.
-async fn ping(mut call: Call) -> Answer {
+async fn ping(mut call: CatalogCall) -> Answer {
     let node = call.node()?;
     let timeout = call.interval()?.filter(|timeout| timeout.months <= 0 && timeout.days <= 0);
     let wait = timeout.map_or(CALL_WAIT, |timeout| Duration::from_nanos(timeout.nanoseconds.try_into().unwrap_or(0)));
@@ -145,7 +145,7 @@ fn split(address: &str) -> (&str, u16) {
     address.rsplit_once(':').map_or((address, PORT), |(host, port)| (host, port.parse().unwrap_or(PORT)))
 }
 
-impl Call {
+impl CatalogCall {
     /// The next argument, a flag that is false by default.
     fn is_set(&mut self) -> Result<bool, SqlError> {
         Ok(self.flag()?.unwrap_or(false))
@@ -185,7 +185,7 @@ impl Call {
     fn server_record(&self, name: &str, address: &str, flags: &[bool]) -> Answer {
         let (host, port) = split(address);
         let server = [text(name), text(host), i32::from(port).into(), text(&self.catalog.database)];
-        record(&server.into_iter().chain(flags.iter().copied().map(ScalarValue::from)).collect::<Row>())
+        record(&server.into_iter().chain(flags.iter().copied().map(ScalarValue::from)).collect::<VirtualRow>())
     }
 
     /// Reports that there is nothing to do, as a notice or as an error.
@@ -193,7 +193,7 @@ impl Call {
         if !is_lenient {
             return Err(SqlError::new(sqlstate, message));
         }
-        self.environment.tell("NOTICE", format!("{message}, skipping"), None);
+        self.environment.send_notice("NOTICE", format!("{message}, skipping"), None);
         Ok(())
     }
 
@@ -218,6 +218,6 @@ impl Call {
 
     async fn place_now(&self, command: PlacementCommand) -> Result<(), SqlError> {
         self.check_no_block()?;
-        self.catalog.change_now(Command::Placement(command)).await.map(drop)
+        self.catalog.change_now(MetaCommand::Placement(command)).await.map(drop)
     }
 }

@@ -3,22 +3,22 @@
 use datafusion::scalar::ScalarValue;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::schedule::length_us;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_proto::SqlType;
-use meridian_proto::catalog::{Dimension, Division, Hypertable, Table};
-use meridian_proto::command::{ChangeDimensions, Command, DimensionChange};
+use meridian_proto::catalog::{Dimension, DimensionDivision, Hypertable, Table};
+use meridian_proto::command::{ChangeDimensions, DimensionChange, MetaCommand};
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{DIMENSION_NOT_EXIST, DUPLICATE_OBJECT, INVALID_PARAMETER_VALUE};
 use meridian_proto::time::US_PER_DAY;
 
-use super::{Answer, Call, nothing};
+use super::{Answer, CatalogCall, nothing};
 use crate::continuous::time_column;
-use crate::relation::Relation;
+use crate::relation::TableOrChunk;
 use crate::statement_catalog::StatementCatalog;
-use crate::virtual_table::texts;
+use crate::virtual_table::string_list;
 
 /// `set_chunk_time_interval(hypertable, interval, dimension_name)`
-pub(super) async fn set_chunk_interval(mut call: Call) -> Answer {
+pub(super) async fn set_chunk_interval(mut call: CatalogCall) -> Answer {
     call.environment.check_may_write(call.name)?;
     let Some(relation) = call.text()? else {
         return Err(SqlError::new(INVALID_PARAMETER_VALUE, "hypertable cannot be NULL"));
@@ -30,17 +30,17 @@ pub(super) async fn set_chunk_interval(mut call: Call) -> Answer {
     let change = if column.id == hypertable.time_column {
         DimensionChange::ChunkInterval(width)
     } else {
-        DimensionChange::Declare(vec![Dimension { column: column.id, division: Division::Interval(width) }])
+        DimensionChange::Declare(vec![Dimension { column: column.id, division: DimensionDivision::Interval(width) }])
     };
     let (namespace, name) = (table.namespace.clone(), table.name.clone());
     let change = ChangeDimensions { namespace, table: name, change, sealed: vec![] };
-    call.catalog.change(Command::ChangeDimensions(change)).await?;
+    call.catalog.change(MetaCommand::ChangeDimensions(change)).await?;
     Ok(nothing())
 }
 
 /// The column of the range dimension with this name, or of the only one.
 fn range_column<'a>(table: &'a Table, hypertable: &Hypertable, name: Option<&str>) -> Result<&'a Column, SqlError> {
-    let further = hypertable.declared.iter().filter(|of| matches!(of.division, Division::Interval(_)));
+    let further = hypertable.declared.iter().filter(|of| matches!(of.division, DimensionDivision::Interval(_)));
     let ids = std::iter::once(hypertable.time_column).chain(further.map(|of| of.column));
     let mut columns = ids.filter_map(|id| table.schema.column(id)).filter(|of| name.is_none_or(|name| name == of.name));
     match (columns.next(), columns.next()) {
@@ -95,7 +95,7 @@ impl StatementCatalog {
     /// The function that tells a table's current integer time, with the changes of the open transaction.
     pub(crate) fn integer_now_of(&self, table: &Table) -> Option<String> {
         let set = self.overlay.jobs.iter().rev().find_map(|command| match command {
-            Command::ChangeDimensions(ChangeDimensions {
+            MetaCommand::ChangeDimensions(ChangeDimensions {
                 namespace,
                 table: name,
                 change: DimensionChange::IntegerNow(function),
@@ -108,7 +108,7 @@ impl StatementCatalog {
 }
 
 /// `set_integer_now_func(hypertable, function, replace_if_exists)`
-pub(super) async fn set_integer_now(mut call: Call) -> Answer {
+pub(super) async fn set_integer_now(mut call: CatalogCall) -> Answer {
     call.environment.check_may_write(call.name)?;
     let (Some(relation), Some(function), replaces) = (call.text()?, call.text()?, call.flag()?) else {
         return Ok(ScalarValue::Utf8(None));
@@ -128,34 +128,36 @@ pub(super) async fn set_integer_now(mut call: Call) -> Answer {
     let change = DimensionChange::IntegerNow(call.catalog.integer_now_function(&function, time)?);
     let change =
         ChangeDimensions { namespace: table.namespace.clone(), table: table.name.clone(), change, sealed: vec![] };
-    call.catalog.change(Command::ChangeDimensions(change)).await?;
+    call.catalog.change(MetaCommand::ChangeDimensions(change)).await?;
     Ok(nothing())
 }
 
 /// `reorder_chunk(chunk, index, verbose)`
-pub(super) async fn reorder_chunk(call: Call) -> Answer {
+pub(super) async fn reorder_chunk(call: CatalogCall) -> Answer {
     leave_chunk(call, "segments are always sorted", None)
 }
 
 /// `move_chunk(chunk, destination_tablespace, ...)`
-pub(super) async fn move_to_tablespace(call: Call) -> Answer {
+pub(super) async fn move_to_tablespace(call: CatalogCall) -> Answer {
     let hint = "To move a chunk between data nodes, use CALL timescaledb_experimental.move_chunk.";
     leave_chunk(call, "there are no tablespaces", Some(hint))
 }
 
-fn leave_chunk(mut call: Call, reason: &str, hint: Option<&str>) -> Answer {
+fn leave_chunk(mut call: CatalogCall, reason: &str, hint: Option<&str>) -> Answer {
     let relation = call.text()?.map(|name| call.catalog.relation(&name)).transpose()?;
-    let Some(Relation::Chunk(table, _)) = relation else {
+    let Some(TableOrChunk::Chunk(table, _)) = relation else {
         return Err(SqlError::new(INVALID_PARAMETER_VALUE, "must provide a valid chunk to cluster"));
     };
     call.catalog.check_table_owner(&table)?;
-    call.environment.tell("NOTICE", format!("{} has nothing to do: {reason}", call.name), hint);
+    call.environment.send_notice("NOTICE", format!("{} has nothing to do: {reason}", call.name), hint);
     Ok(nothing())
 }
 
 /// `hypertable_index_size(index)`
-pub(super) async fn index_size(mut call: Call) -> Answer {
-    let Some(name) = call.text()?.as_deref().map(Name::parse).transpose()? else { return Ok(ScalarValue::Int64(None)) };
+pub(super) async fn index_size(mut call: CatalogCall) -> Answer {
+    let Some(name) = call.text()?.as_deref().map(QualifiedName::parse).transpose()? else {
+        return Ok(ScalarValue::Int64(None));
+    };
     let is_searched = |table: &Table| call.catalog.namespaces(&name).any(|namespace| namespace == table.namespace);
     let mut tables = call.catalog.tables().into_iter().filter(|table| is_searched(table));
     let found =
@@ -168,19 +170,19 @@ pub(super) async fn index_size(mut call: Call) -> Answer {
 }
 
 /// `attach_tablespace(tablespace, hypertable, if_not_attached)`
-pub(super) async fn attach_tablespace(call: Call) -> Answer {
+pub(super) async fn attach_tablespace(call: CatalogCall) -> Answer {
     ignore_tablespace(call).map(|()| nothing())
 }
 
 /// `detach_tablespace(tablespace, hypertable, if_attached)`
-pub(super) async fn detach_tablespace(call: Call) -> Answer {
+pub(super) async fn detach_tablespace(call: CatalogCall) -> Answer {
     ignore_tablespace(call).map(|()| ScalarValue::Int32(Some(0)))
 }
 
-fn ignore_tablespace(mut call: Call) -> Result<(), SqlError> {
+fn ignore_tablespace(mut call: CatalogCall) -> Result<(), SqlError> {
     call.text()?.ok_or_else(|| SqlError::new(INVALID_PARAMETER_VALUE, "invalid tablespace name"))?;
     call.text()?.map(|relation| call.hypertable(&relation)).transpose()?;
-    call.environment.tell(
+    call.environment.send_notice(
         "NOTICE",
         format!("{} has nothing to do: data nodes place their files themselves", call.name),
         None,
@@ -189,14 +191,14 @@ fn ignore_tablespace(mut call: Call) -> Result<(), SqlError> {
 }
 
 /// `detach_tablespaces(hypertable)`
-pub(super) async fn detach_tablespaces(mut call: Call) -> Answer {
+pub(super) async fn detach_tablespaces(mut call: CatalogCall) -> Answer {
     let relation = call.text()?.unwrap_or_default();
     call.hypertable(&relation)?;
     Ok(ScalarValue::Int32(Some(0)))
 }
 
 /// `show_tablespaces(hypertable)`
-pub(super) async fn show_tablespaces(mut call: Call) -> Answer {
+pub(super) async fn show_tablespaces(mut call: CatalogCall) -> Answer {
     call.text()?.map(|relation| call.catalog.hypertable(&relation)).transpose()?;
-    Ok(texts([]))
+    Ok(string_list([]))
 }

@@ -4,12 +4,12 @@ use datafusion::scalar::ScalarValue;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::Table;
-use meridian_proto::command::{Command, Reply};
+use meridian_proto::command::{CommandReply, MetaCommand};
 use meridian_proto::constraint::{Constraint, ConstraintKind};
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_PARAMETER_VALUE, UNDEFINED_COLUMN};
 
-use super::{Answer, Call, record};
+use super::{Answer, CatalogCall, record};
 
 /// The method of the index that stands for chunk skipping. In PostgreSQL it keeps ranges of values, too.
 const METHOD: &str = "brin";
@@ -17,12 +17,16 @@ const METHOD: &str = "brin";
 const NAME_BYTES_MAX: usize = 47;
 
 /// `enable_chunk_skipping(hypertable, column_name, if_not_exists)`
-pub(super) async fn enable_skipping(mut call: Call) -> Answer {
+pub(super) async fn enable_skipping(mut call: CatalogCall) -> Answer {
     let (mut table, column) = skipped_column(&mut call)?;
     if table.constraints.iter().any(|index| index.column_indexed_by(METHOD) == Some(column.id)) {
-        call.environment.tell("NOTICE", format!("already enabled for column \"{}\", skipping", column.name), None);
+        call.environment.send_notice(
+            "NOTICE",
+            format!("already enabled for column \"{}\", skipping", column.name),
+            None,
+        );
     } else {
-        let Reply::Oid(oid) = call.catalog.change_now(Command::AllocateOids { count: 1 }).await? else {
+        let CommandReply::Oid(oid) = call.catalog.change_now(MetaCommand::AllocateOids { count: 1 }).await? else {
             return Err(SqlError::new(INTERNAL_ERROR, "the catalog returned no OID"));
         };
         let name = format!("{}_{}", table.name, column.name);
@@ -30,25 +34,25 @@ pub(super) async fn enable_skipping(mut call: Call) -> Answer {
         let name = format!("{}_skip_{oid}", &name[..name.floor_char_boundary(NAME_BYTES_MAX)]);
         let kind = ConstraintKind::Index(format!("{METHOD} ({})", quote_identifier(&column.name)));
         table.constraints.push(Constraint { oid, name, columns: vec![column.id], kind });
-        call.catalog.change(Command::AlterTable { from: table.schema.version, table: Box::new(table) }).await?;
+        call.catalog.change(MetaCommand::AlterTable { from: table.schema.version, table: Box::new(table) }).await?;
     }
     record(&[i32::from(column.id.0).into(), true.into()])
 }
 
 /// `disable_chunk_skipping(hypertable, column_name, if_not_exists)`
-pub(super) async fn disable_skipping(mut call: Call) -> Answer {
+pub(super) async fn disable_skipping(mut call: CatalogCall) -> Answer {
     let (mut table, column) = skipped_column(&mut call)?;
     let id = table.hypertable().and_then(|hypertable| i32::try_from(hypertable.id).ok());
     if table.constraints.extract_if(.., |index| index.column_indexed_by(METHOD) == Some(column.id)).count() == 0 {
-        call.environment.tell("NOTICE", format!("not enabled for column \"{}\", skipping", column.name), None);
+        call.environment.send_notice("NOTICE", format!("not enabled for column \"{}\", skipping", column.name), None);
     } else {
-        call.catalog.change(Command::AlterTable { from: table.schema.version, table: Box::new(table) }).await?;
+        call.catalog.change(MetaCommand::AlterTable { from: table.schema.version, table: Box::new(table) }).await?;
     }
     record(&[ScalarValue::Int32(id), column.name.into(), false.into()])
 }
 
 /// The hypertable, as earlier calls of the statement have left it, and the column.
-fn skipped_column(call: &mut Call) -> Result<(Table, Column), SqlError> {
+fn skipped_column(call: &mut CatalogCall) -> Result<(Table, Column), SqlError> {
     call.environment.check_may_write(call.name)?;
     let (Some(relation), Some(name)) = (call.text()?, call.text()?) else {
         return Err(SqlError::new(INVALID_PARAMETER_VALUE, "hypertable and column_name cannot be NULL"));
@@ -57,21 +61,21 @@ fn skipped_column(call: &mut Call) -> Result<(Table, Column), SqlError> {
     let column = table.schema.columns.iter().find(|column| column.name == name).cloned();
     let column = column.ok_or_else(|| SqlError::new(UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")))?;
     let altered = call.catalog.deferred.iter().flat_map(|deferred| deferred.commands()).filter_map(|of| match of {
-        Command::AlterTable { table: altered, .. } if altered.id == table.id => Some(*altered),
+        MetaCommand::AlterTable { table: altered, .. } if altered.id == table.id => Some(*altered),
         _ => None,
     });
     Ok((altered.last().unwrap_or_else(|| Table::clone(&table)), column))
 }
 
 /// `merge_chunks`, `merge_chunks_concurrently` and `split_chunk`
-pub(super) async fn refuse_new_ranges(call: Call) -> Answer {
+pub(super) async fn reject_new_ranges(call: CatalogCall) -> Answer {
     Err(SqlError::unsupported(format!("{} is not supported", call.name))
         .with_detail("A chunk keeps its range of time, since it has its own log and its own replicas.")
         .with_hint("Use set_chunk_time_interval for later chunks, or copy the rows into a new hypertable."))
 }
 
 /// `attach_chunk` and `detach_chunk`
-pub(super) async fn refuse_chunk_as_table(call: Call) -> Answer {
+pub(super) async fn reject_chunk_as_table(call: CatalogCall) -> Answer {
     Err(SqlError::unsupported(format!("{} is not supported", call.name))
         .with_detail("A chunk is not a table of its own, but a part of its hypertable on data nodes.")
         .with_hint("Copy the rows with INSERT ... SELECT, and remove them with drop_chunks."))

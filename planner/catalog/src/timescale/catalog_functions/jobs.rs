@@ -10,9 +10,9 @@ use meridian_planner_base::error::SqlError;
 use meridian_planner_base::schedule;
 use meridian_planner_logical::functions::convert::constant;
 use meridian_proto::catalog::Table;
-use meridian_proto::command::{AlterJob, Command};
+use meridian_proto::command::{AlterJob, MetaCommand};
 use meridian_proto::database::restoring_setting;
-use meridian_proto::job::{Action, Job, Schedule, no_time};
+use meridian_proto::job::{Job, JobSchedule, UserAction, no_time};
 use meridian_proto::sqlstate::{
     INSUFFICIENT_PRIVILEGE, INTERNAL_ERROR, INVALID_PARAMETER_VALUE, UNDEFINED_FUNCTION, UNDEFINED_OBJECT,
 };
@@ -21,11 +21,11 @@ use tokio::time::Instant;
 
 use super::actions::{NewAction, check_of};
 use super::backup_policy::check_config;
-use super::policies::{Policy, Task, application_name, check_interval, create, full_config, new_job};
-use super::{Answer, Call, nothing, record};
+use super::policies::{JobPolicy, PolicyTask, application_name, check_interval, create, full_config, new_job};
+use super::{Answer, CatalogCall, nothing, record};
 use crate::actor::role_name;
 use crate::statement_catalog::StatementCatalog;
-use crate::virtual_table::Row;
+use crate::virtual_table::VirtualRow;
 
 /// Seconds after a failure until `add_job`'s jobs run again.
 const RETRY_S: i64 = 300;
@@ -43,15 +43,15 @@ impl StatementCatalog {
         let deferred = self.deferred.as_ref().map(|deferred| deferred.commands()).unwrap_or_default();
         for command in self.overlay.jobs.iter().chain(&deferred) {
             match command {
-                Command::CreateJob(job) => {
+                MetaCommand::CreateJob(job) => {
                     jobs.insert(job.id, Arc::new(Job::clone(job)));
                 }
-                Command::AlterJob(alter) => {
+                MetaCommand::AlterJob(alter) => {
                     if let Some(job) = jobs.get_mut(&alter.id) {
                         *job = Arc::new(altered(job, alter));
                     }
                 }
-                Command::DropJob { id } => {
+                MetaCommand::DropJob { id } => {
                     jobs.remove(id);
                 }
                 _ => {}
@@ -97,7 +97,7 @@ fn altered(job: &Job, alter: &AlterJob) -> Job {
     job
 }
 
-impl Call {
+impl CatalogCall {
     async fn job(&mut self, verb: &str) -> Result<Arc<Job>, SqlError> {
         let id = self.integer()?;
         // An argument such as `add_job(...)` has made the job after the statement has taken its view.
@@ -121,7 +121,7 @@ impl Call {
 
 /// Rejects any check of a policy's configuration but the built-in one, which always runs.
 fn check_built_in(check: Option<&str>) -> Result<(), SqlError> {
-    match check.filter(|name| name.strip_suffix("_check").and_then(Policy::of_procedure).is_none()) {
+    match check.filter(|name| name.strip_suffix("_check").and_then(JobPolicy::of_procedure).is_none()) {
         Some(name) => {
             Err(SqlError::new(UNDEFINED_FUNCTION, format!("function \"{name}\" is not the check of a policy")))
         }
@@ -129,7 +129,7 @@ fn check_built_in(check: Option<&str>) -> Result<(), SqlError> {
     }
 }
 
-pub(super) async fn add_job(mut call: Call) -> Answer {
+pub(super) async fn add_job(mut call: CatalogCall) -> Answer {
     call.environment.check_may_write(call.name)?;
     let procedure =
         call.text()?.ok_or_else(|| SqlError::new(INVALID_PARAMETER_VALUE, "function or procedure cannot be NULL"))?;
@@ -142,7 +142,7 @@ pub(super) async fn add_job(mut call: Call) -> Answer {
     let name = call.job_name()?;
     check_interval(interval, is_fixed)?;
     let now = TimeUs(call.environment.statement_us);
-    let schedule = Schedule {
+    let schedule = JobSchedule {
         interval,
         initial_start: initial_start.or(is_fixed.then_some(now)),
         is_fixed,
@@ -151,12 +151,12 @@ pub(super) async fn add_job(mut call: Call) -> Answer {
         retries_max: -1,
         retry_period: arrow::datatypes::IntervalMonthDayNano { nanoseconds: RETRY_S * 1_000_000_000, ..no_time() },
     };
-    let id = match Policy::of_procedure(&procedure) {
+    let id = match JobPolicy::of_procedure(&procedure) {
         None => call.add_action(NewAction { procedure, check, config, schedule, is_scheduled, name }).await?,
         Some(policy) => {
             check_built_in(check.as_deref())?;
             let config = config.ok_or_else(|| SqlError::new(INTERNAL_ERROR, "config must not be NULL"))?;
-            let task = Task::read(policy, &config, &call.catalog)?;
+            let task = PolicyTask::read(policy, &config, &call.catalog)?;
             task.check_alone(None, &call.catalog)?;
             let job = new_job(&call, policy, &task.table, task.config, schedule).await?;
             create(&call, Job { is_scheduled, name, ..job }).await?
@@ -165,15 +165,15 @@ pub(super) async fn add_job(mut call: Call) -> Answer {
     Ok(ScalarValue::Int32(i32::try_from(id.0).ok()))
 }
 
-pub(super) async fn delete_job(mut call: Call) -> Answer {
+pub(super) async fn delete_job(mut call: CatalogCall) -> Answer {
     call.environment.check_may_write(call.name)?;
     let id = call.job("delete").await?.id;
-    call.catalog.change(Command::DropJob { id }).await?;
+    call.catalog.change(MetaCommand::DropJob { id }).await?;
     Ok(nothing())
 }
 
 /// Changes a job. Answers its new definition; NULL if there is no such job and `if_exists` is set.
-pub(super) async fn alter_job(mut call: Call) -> Answer {
+pub(super) async fn alter_job(mut call: CatalogCall) -> Answer {
     call.environment.check_may_write(call.name)?;
     let found = call.job("alter").await;
     let (interval, runtime_max, retries_max) = (call.interval()?, call.interval()?, call.integer()?);
@@ -185,7 +185,7 @@ pub(super) async fn alter_job(mut call: Call) -> Answer {
     let job = match found {
         Ok(job) => job,
         Err(error) if if_exists && error.sqlstate == UNDEFINED_OBJECT => {
-            call.environment.tell("NOTICE", format!("{}, skipping", error.message), None);
+            call.environment.send_notice("NOTICE", format!("{}, skipping", error.message), None);
             return Ok(ScalarValue::Utf8(None));
         }
         Err(error) => return Err(error),
@@ -199,7 +199,7 @@ pub(super) async fn alter_job(mut call: Call) -> Answer {
     let now = TimeUs(call.environment.statement_us);
     let was = &job.schedule;
     let fixed = is_fixed.unwrap_or(was.is_fixed);
-    let schedule = Schedule {
+    let schedule = JobSchedule {
         interval: interval.unwrap_or(was.interval),
         initial_start: initial_start.or(was.initial_start).or(fixed.then_some(now)),
         is_fixed: fixed,
@@ -220,7 +220,7 @@ pub(super) async fn alter_job(mut call: Call) -> Answer {
         Some(action) if check.is_some() || config.is_some() => {
             let check = call
                 .check_config(check.as_deref().or(action.check.as_deref()), config.as_ref().unwrap_or(&job.config))?;
-            Some(Action { check, ..action.clone() })
+            Some(UserAction { check, ..action.clone() })
         }
         action => check_built_in(check.as_deref()).map(|()| action.clone())?,
     };
@@ -228,9 +228,9 @@ pub(super) async fn alter_job(mut call: Call) -> Answer {
         None => job.config.clone(),
         Some(config) if action.is_some() => config,
         Some(config) => {
-            let policy = Policy::of_procedure(&job.procedure);
+            let policy = JobPolicy::of_procedure(&job.procedure);
             let policy = policy.ok_or_else(|| SqlError::unsupported("the job's procedure is not known here"))?;
-            let task = Task::read(policy, &config, &call.catalog)?;
+            let task = PolicyTask::read(policy, &config, &call.catalog)?;
             if task.table.id != job.table {
                 return Err(SqlError::unsupported("a job cannot move to another hypertable"));
             }
@@ -241,12 +241,12 @@ pub(super) async fn alter_job(mut call: Call) -> Answer {
     let is_scheduled = is_scheduled.unwrap_or(job.is_scheduled);
     let alter = AlterJob { id: job.id, config, schedule, is_scheduled, next_start, action, name };
     let row = job_row(&altered(&job, &alter), &call.catalog);
-    call.catalog.change(Command::AlterJob(Box::new(alter))).await?;
+    call.catalog.change(MetaCommand::AlterJob(Box::new(alter))).await?;
     record(&row)
 }
 
 /// The job's configuration with further keys, which replace those that it has.
-fn merged_config(job: &Job, more: &str, call: &Call) -> Result<String, SqlError> {
+fn merged_config(job: &Job, more: &str, call: &CatalogCall) -> Result<String, SqlError> {
     let members = |text: &str| match text.strip_prefix('{').and_then(|rest| rest.strip_suffix('}')) {
         Some(members) => Ok(members.to_owned()),
         None => Err(SqlError::new(INVALID_PARAMETER_VALUE, "config_merge can only merge JSON objects")),
@@ -259,7 +259,7 @@ fn merged_config(job: &Job, more: &str, call: &Call) -> Result<String, SqlError>
 }
 
 /// Whether the next start is the same by both schedules.
-fn starts_alike(one: &Schedule, other: &Schedule) -> bool {
+fn starts_alike(one: &JobSchedule, other: &JobSchedule) -> bool {
     (one.interval, one.initial_start, one.is_fixed, &one.time_zone)
         == (other.interval, other.initial_start, other.is_fixed, &other.time_zone)
 }
@@ -268,7 +268,7 @@ pub(super) fn time_value(time: Option<TimeUs>) -> ScalarValue {
     ScalarValue::TimestampMicrosecond(time.map(|time| time.0), Some(Arc::from("UTC")))
 }
 
-fn job_row(job: &Job, catalog: &StatementCatalog) -> Row {
+fn job_row(job: &Job, catalog: &StatementCatalog) -> VirtualRow {
     let schedule = &job.schedule;
     vec![
         ScalarValue::Int32(i32::try_from(job.id.0).ok()),
@@ -291,16 +291,16 @@ fn job_row(job: &Job, catalog: &StatementCatalog) -> Row {
 pub(super) fn config_value(job: &Job, catalog: &StatementCatalog) -> ScalarValue {
     let config =
         if job.action.is_some() { job.config.clone() } else { full_config(job, catalog.table_of_job(job).as_deref()) };
-    let format = meridian_pgtypes::Format::default();
+    let format = meridian_pgtypes::FormatSettings::default();
     let read = meridian_pgtypes::from_text(&SqlType::Jsonb, &Bytes::from(config), &format);
     read.ok().and_then(|array| ScalarValue::try_from_array(&array, 0).ok()).unwrap_or(ScalarValue::Utf8(None))
 }
 
 /// `timescaledb_pre_restore()` and `timescaledb_post_restore()`. The database starts no job while the setting exists.
-pub(super) async fn set_restoring(is_on: bool, call: Call) -> Answer {
+pub(super) async fn set_restoring(is_on: bool, call: CatalogCall) -> Answer {
     call.check_superuser()?;
     call.environment.check_may_write(call.name)?;
     let (name, value) = (restoring_setting(call.catalog.view.current_database()), is_on.then(|| "on".to_owned()));
-    call.catalog.change_now(Command::SetSetting { name, value }).await?;
+    call.catalog.change_now(MetaCommand::SetSetting { name, value }).await?;
     Ok(true.into())
 }

@@ -6,17 +6,17 @@ use std::sync::Arc;
 use arrow::datatypes::IntervalMonthDayNano;
 use datafusion::scalar::ScalarValue;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use meridian_cluster::{CatalogView, Maintenance};
+use meridian_cluster::{CatalogView, MaintenanceKind};
 use meridian_hyperfunctions::quote_identifier;
-use meridian_planner_base::environment::Environment;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::schedule::length_us;
 use meridian_planner_syntax::calls::REFRESH_POLICY;
 use meridian_planner_syntax::routines::literal;
-use meridian_planner_syntax::statements::continuous::{Batches, Refresh};
+use meridian_planner_syntax::statements::continuous::{RefreshBatching, RefreshCall};
 use meridian_proto::catalog::{CHUNK_INTERVAL_US_DEFAULT, Chunk, Table};
-use meridian_proto::command::{Command, Reply};
-use meridian_proto::job::{Job, JobHistory, Schedule, no_time};
+use meridian_proto::command::{CommandReply, MetaCommand};
+use meridian_proto::job::{Job, JobHistory, JobSchedule, no_time};
 use meridian_proto::sqlstate::{
     DUPLICATE_OBJECT, INTERNAL_ERROR, INVALID_PARAMETER_VALUE, OBJECT_IN_USE, UNDEFINED_OBJECT,
 };
@@ -24,9 +24,9 @@ use meridian_proto::time::US_PER_DAY;
 use meridian_proto::{JobId, SqlType, TableId, TimeRange, TimeUs};
 use serde_json::{Map, Value, json};
 
-use super::ages::{Age, configured};
+use super::ages::{PolicyAge, configured};
 
-use super::{Answer, Call, nothing};
+use super::{Answer, CatalogCall, nothing};
 use crate::continuous::time_column;
 use crate::statement_catalog::StatementCatalog;
 
@@ -45,7 +45,7 @@ const BATCH_BUCKETS_DEFAULT: u32 = 10;
 const US_PER_HOUR: i64 = 3_600_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Policy {
+pub(crate) enum JobPolicy {
     Retention,
     Compression,
     Tiering,
@@ -56,7 +56,7 @@ pub(crate) enum Policy {
     Compaction,
 }
 
-impl Policy {
+impl JobPolicy {
     /// The policy with this procedure, which may be written with its schema.
     pub(super) fn of_procedure(name: &str) -> Option<Self> {
         let name = name.strip_prefix("_timescaledb_functions.").unwrap_or(name);
@@ -102,7 +102,7 @@ impl Policy {
         }
     }
 
-    pub(super) fn schedule(self, table: &Table) -> Schedule {
+    pub(super) fn schedule(self, table: &Table) -> JobSchedule {
         let hours = |hours: i64| IntervalMonthDayNano { nanoseconds: hours * US_PER_HOUR * 1000, ..no_time() };
         let minutes = |minutes: i64| IntervalMonthDayNano { nanoseconds: minutes * 60_000_000_000, ..no_time() };
         let half_us = table.hypertable().map_or(0, |of| of.chunk_interval_us / 2).max(1);
@@ -124,7 +124,7 @@ impl Policy {
                 hours(1),
             ),
         };
-        Schedule {
+        JobSchedule {
             interval,
             initial_start: None,
             is_fixed: false,
@@ -150,16 +150,16 @@ pub(super) fn check_interval(interval: IntervalMonthDayNano, is_fixed: bool) -> 
 }
 
 /// `add_retention_policy`, `add_compression_policy` and `add_tiering_policy`
-pub(super) async fn add(policy: Policy, call: Call) -> Answer {
+pub(super) async fn add(policy: JobPolicy, call: CatalogCall) -> Answer {
     add_named(policy, None, call).await
 }
 
 /// `add_columnstore_policy`. The libraries that call it find its job by the name that newer TimescaleDBs give it.
-pub(super) async fn add_columnstore(call: Call) -> Answer {
-    add_named(Policy::Compression, Some("Columnstore Policy"), call).await
+pub(super) async fn add_columnstore(call: CatalogCall) -> Answer {
+    add_named(JobPolicy::Compression, Some("Columnstore Policy"), call).await
 }
 
-async fn add_named(policy: Policy, name: Option<&str>, mut call: Call) -> Answer {
+async fn add_named(policy: JobPolicy, name: Option<&str>, mut call: CatalogCall) -> Answer {
     call.environment.check_may_write(call.name)?;
     let Some(relation) = call.text()? else { return Ok(ScalarValue::Int32(None)) };
     let age = call.any();
@@ -178,12 +178,13 @@ async fn add_named(policy: Policy, name: Option<&str>, mut call: Call) -> Answer
         None => json!({ age_key: configured(&age, is_integer(&table))? }),
     };
     let default = policy.schedule(&table);
-    let schedule = Schedule { interval: interval.unwrap_or(default.interval), initial_start, time_zone, ..default };
-    install_named(&call, Task::try_new(policy, table, &config, &call.catalog)?, name, schedule, if_not_exists).await
+    let schedule = JobSchedule { interval: interval.unwrap_or(default.interval), initial_start, time_zone, ..default };
+    install_named(&call, PolicyTask::try_new(policy, table, &config, &call.catalog)?, name, schedule, if_not_exists)
+        .await
 }
 
 /// `add_continuous_aggregate_policy`
-pub(super) async fn add_refresh(mut call: Call) -> Answer {
+pub(super) async fn add_refresh(mut call: CatalogCall) -> Answer {
     call.environment.check_may_write(call.name)?;
     let Some(relation) = call.text()? else { return Ok(ScalarValue::Int32(None)) };
     let table = call.catalog.owned_aggregate(&relation)?.materialization;
@@ -191,8 +192,13 @@ pub(super) async fn add_refresh(mut call: Call) -> Answer {
     let interval =
         call.interval()?.ok_or_else(|| SqlError::new(INVALID_PARAMETER_VALUE, "schedule interval cannot be NULL"))?;
     let (if_not_exists, initial_start, time_zone) = (call.flag()? == Some(true), call.time()?, call.time_zone()?);
-    let schedule =
-        Schedule { interval, retry_period: interval, initial_start, time_zone, ..Policy::Refresh.schedule(&table) };
+    let schedule = JobSchedule {
+        interval,
+        retry_period: interval,
+        initial_start,
+        time_zone,
+        ..JobPolicy::Refresh.schedule(&table)
+    };
     let mut config = json!({ "start_offset": start, "end_offset": end });
     let further: [(&str, Value); 4] = [
         ("include_tiered_data", call.flag()?.into()),
@@ -201,11 +207,12 @@ pub(super) async fn add_refresh(mut call: Call) -> Answer {
         (NEWEST_FIRST, call.flag()?.into()),
     ];
     further.into_iter().filter(|(_, value)| !value.is_null()).for_each(|(key, value)| config[key] = value);
-    install(&call, Task::try_new(Policy::Refresh, table, &config, &call.catalog)?, schedule, if_not_exists).await
+    install(&call, PolicyTask::try_new(JobPolicy::Refresh, table, &config, &call.catalog)?, schedule, if_not_exists)
+        .await
 }
 
 /// `add_reorder_policy`
-pub(super) async fn add_reorder(mut call: Call) -> Answer {
+pub(super) async fn add_reorder(mut call: CatalogCall) -> Answer {
     call.environment.check_may_write(call.name)?;
     let (Some(relation), Some(index)) = (call.text()?, call.text()?) else { return Ok(ScalarValue::Int32(None)) };
     let (if_not_exists, initial_start, time_zone) = (call.flag()? == Some(true), call.time()?, call.time_zone()?);
@@ -214,23 +221,27 @@ pub(super) async fn add_reorder(mut call: Call) -> Answer {
         return Err(SqlError::new(INVALID_PARAMETER_VALUE, "invalid reorder index")
             .with_hint(format!("Name an index of hypertable \"{}\".", table.name)));
     }
-    let schedule = Schedule { initial_start, time_zone, ..Policy::Reorder.schedule(&table) };
-    let task = Task::try_new(Policy::Reorder, table, &json!({ "index_name": index }), &call.catalog)?;
-    call.environment.tell("NOTICE", "a reorder policy has nothing to do: segments are always sorted".to_owned(), None);
+    let schedule = JobSchedule { initial_start, time_zone, ..JobPolicy::Reorder.schedule(&table) };
+    let task = PolicyTask::try_new(JobPolicy::Reorder, table, &json!({ "index_name": index }), &call.catalog)?;
+    call.environment.send_notice(
+        "NOTICE",
+        "a reorder policy has nothing to do: segments are always sorted".to_owned(),
+        None,
+    );
     install(&call, task, schedule, if_not_exists).await
 }
 
 /// `add_compaction_policy`. Its limits are not stored, since the job has nothing to do.
-pub(super) async fn add_compaction(mut call: Call) -> Answer {
+pub(super) async fn add_compaction(mut call: CatalogCall) -> Answer {
     call.environment.check_may_write(call.name)?;
     let Some(relation) = call.text()? else { return Ok(ScalarValue::Int32(None)) };
     let (if_not_exists, interval) = (call.flag()? == Some(true), call.interval()?);
     let (initial_start, time_zone, (table, _)) = (call.time()?, call.time_zone()?, call.hypertable(&relation)?);
-    let default = Policy::Compaction.schedule(&table);
-    let schedule = Schedule { interval: interval.unwrap_or(default.interval), initial_start, time_zone, ..default };
-    let task = Task::try_new(Policy::Compaction, table, &json!({}), &call.catalog)?;
+    let default = JobPolicy::Compaction.schedule(&table);
+    let schedule = JobSchedule { interval: interval.unwrap_or(default.interval), initial_start, time_zone, ..default };
+    let task = PolicyTask::try_new(JobPolicy::Compaction, table, &json!({}), &call.catalog)?;
     let message = "a compaction policy has no effect: data nodes merge segments by themselves";
-    call.environment.tell("NOTICE", message.to_owned(), None);
+    call.environment.send_notice("NOTICE", message.to_owned(), None);
     install(&call, task, schedule, if_not_exists).await
 }
 
@@ -258,20 +269,26 @@ impl StatementCatalog {
     pub fn default_policy_of(&self, table: TableId) -> Option<JobId> {
         let is_default =
             |job: &Arc<Job>| serde_json::from_str::<Value>(&job.config).is_ok_and(|of| of[IS_DEFAULT] == true);
-        Policy::Compression.jobs_on(table, self).into_iter().find(is_default).map(|job| job.id)
+        JobPolicy::Compression.jobs_on(table, self).into_iter().find(is_default).map(|job| job.id)
     }
 }
 
 /// Creates the job of a policy. Returns its id, or -1 if the table keeps the policy that it has.
-async fn install(call: &Call, task: Task, schedule: Schedule, if_not_exists: bool) -> Answer {
+async fn install(call: &CatalogCall, task: PolicyTask, schedule: JobSchedule, if_not_exists: bool) -> Answer {
     install_named(call, task, None, schedule, if_not_exists).await
 }
 
-async fn install_named(call: &Call, task: Task, name: Option<&str>, schedule: Schedule, if_not_exists: bool) -> Answer {
-    let rival = task.rival(None, &call.catalog)?;
-    let Task { policy, table, config, .. } = task;
+async fn install_named(
+    call: &CatalogCall,
+    task: PolicyTask,
+    name: Option<&str>,
+    schedule: JobSchedule,
+    if_not_exists: bool,
+) -> Answer {
+    let rival = task.conflicting_policy(None, &call.catalog)?;
+    let PolicyTask { policy, table, config, .. } = task;
     let Some(existing) = rival else {
-        let schedule = Schedule { is_fixed: schedule.initial_start.is_some(), ..schedule };
+        let schedule = JobSchedule { is_fixed: schedule.initial_start.is_some(), ..schedule };
         check_interval(schedule.interval, schedule.is_fixed)?;
         let job = new_job(call, policy, &table, config, schedule).await?;
         let id = create(call, Job { name: name.map(str::to_owned), ..job }).await?;
@@ -284,36 +301,36 @@ async fn install_named(call: &Call, task: Task, name: Option<&str>, schedule: Sc
         );
     }
     if existing.config == config {
-        call.environment.tell("NOTICE", format!("{message}, skipping"), None);
+        call.environment.send_notice("NOTICE", format!("{message}, skipping"), None);
     } else {
-        call.environment.tell("WARNING", message, Some("Remove the existing policy before adding a new one."));
+        call.environment.send_notice("WARNING", message, Some("Remove the existing policy before adding a new one."));
     }
     Ok(ScalarValue::Int32(Some(-1)))
 }
 
-fn taken(policy: Policy, table: &Table, catalog: &StatementCatalog) -> String {
-    let window = if policy == Policy::Refresh { ", and their windows overlap" } else { "" };
+fn taken(policy: JobPolicy, table: &Table, catalog: &StatementCatalog) -> String {
+    let window = if policy == JobPolicy::Refresh { ", and their windows overlap" } else { "" };
     format!("{} policy already exists for {}{window}", policy.word(), subject(table, catalog))
 }
 
 /// Creates the job of a policy, in place of the table's default policy of that kind. Returns its id.
-pub(super) async fn create(call: &Call, job: Job) -> Result<JobId, SqlError> {
+pub(super) async fn create(call: &CatalogCall, job: Job) -> Result<JobId, SqlError> {
     let replaced =
-        call.catalog.default_policy_of(job.table).filter(|_| job.procedure == Policy::Compression.procedure());
-    let (id, drop) = (job.id, replaced.map(|id| Command::DropJob { id }));
-    let commands = drop.into_iter().chain([Command::CreateJob(Box::new(job))]);
+        call.catalog.default_policy_of(job.table).filter(|_| job.procedure == JobPolicy::Compression.procedure());
+    let (id, drop) = (job.id, replaced.map(|id| MetaCommand::DropJob { id }));
+    let commands = drop.into_iter().chain([MetaCommand::CreateJob(Box::new(job))]);
     call.catalog.change_all(commands.collect()).await.map(|()| id)
 }
 
 /// A scheduled job that has an id, but is not in the catalog yet.
 pub(super) async fn new_job(
-    call: &Call,
-    policy: Policy,
+    call: &CatalogCall,
+    policy: JobPolicy,
     table: &Table,
     config: String,
-    schedule: Schedule,
+    schedule: JobSchedule,
 ) -> Result<Job, SqlError> {
-    let Reply::Job(id) = call.catalog.change_now(Command::AllocateJob).await? else {
+    let CommandReply::Job(id) = call.catalog.change_now(MetaCommand::AllocateJob).await? else {
         return Err(SqlError::new(INTERNAL_ERROR, "the catalog returned no job id"));
     };
     let next_start = schedule.initial_start.unwrap_or(TimeUs(call.environment.statement_us));
@@ -328,7 +345,7 @@ pub(super) async fn new_job(
         history: JobHistory { next_start: Some(next_start), ..JobHistory::default() },
         action: None,
         name: None,
-        is_further: policy == Policy::Refresh && !policy.jobs_on(table.id, &call.catalog).is_empty(),
+        is_further: policy == JobPolicy::Refresh && !policy.jobs_on(table.id, &call.catalog).is_empty(),
     })
 }
 
@@ -348,12 +365,14 @@ fn id_key(procedure: &str) -> &'static str {
 }
 
 /// `remove_retention_policy` and similar functions. The one for aggregates has two flags of the same meaning.
-pub(super) async fn remove(policy: Policy, mut call: Call) -> Answer {
+pub(super) async fn remove(policy: JobPolicy, mut call: CatalogCall) -> Answer {
     call.environment.check_may_write(call.name)?;
     let (relation, if_exists) = (call.text()?, call.flag()?.max(call.flag()?) == Some(true));
     let answer = |removed: bool| match policy {
-        Policy::Retention | Policy::Refresh | Policy::Reorder | Policy::Compaction | Policy::Tiering => nothing(),
-        Policy::Compression => ScalarValue::Boolean(Some(removed)),
+        JobPolicy::Retention | JobPolicy::Refresh | JobPolicy::Reorder | JobPolicy::Compaction | JobPolicy::Tiering => {
+            nothing()
+        }
+        JobPolicy::Compression => ScalarValue::Boolean(Some(removed)),
     };
     let Some(relation) = relation else { return Ok(answer(false)) };
     let (table, _) = call.hypertable(&relation)?;
@@ -363,10 +382,10 @@ pub(super) async fn remove(policy: Policy, mut call: Call) -> Answer {
         if !if_exists {
             return Err(SqlError::new(UNDEFINED_OBJECT, message));
         }
-        call.environment.tell("NOTICE", format!("{message}, skipping"), None);
+        call.environment.send_notice("NOTICE", format!("{message}, skipping"), None);
         return Ok(answer(false));
     }
-    call.catalog.change_all(jobs.iter().map(|job| Command::DropJob { id: job.id }).collect()).await?;
+    call.catalog.change_all(jobs.iter().map(|job| MetaCommand::DropJob { id: job.id }).collect()).await?;
     Ok(answer(true))
 }
 
@@ -394,13 +413,13 @@ pub fn call_of(job: &Job, view: &CatalogView) -> (String, String) {
 }
 
 pub(super) fn application_name(job: &Job) -> String {
-    let title = match Policy::of_procedure(&job.procedure) {
-        Some(Policy::Retention) => "Retention Policy",
-        Some(Policy::Compression) => "Compression Policy",
-        Some(Policy::Tiering) => "Tiering Policy",
-        Some(Policy::Refresh) => "Refresh Continuous Aggregate Policy",
-        Some(Policy::Reorder) => "Reorder Policy",
-        Some(Policy::Compaction) => "Compaction Policy",
+    let title = match JobPolicy::of_procedure(&job.procedure) {
+        Some(JobPolicy::Retention) => "Retention Policy",
+        Some(JobPolicy::Compression) => "Compression Policy",
+        Some(JobPolicy::Tiering) => "Tiering Policy",
+        Some(JobPolicy::Refresh) => "Refresh Continuous Aggregate Policy",
+        Some(JobPolicy::Reorder) => "Reorder Policy",
+        Some(JobPolicy::Compaction) => "Compaction Policy",
         None if job.is_backup_policy() => "Backup Policy",
         None => "User-Defined Action",
     };
@@ -408,8 +427,8 @@ pub(super) fn application_name(job: &Job) -> String {
 }
 
 /// A policy's work, read from its configuration.
-pub(super) struct Task {
-    policy: Policy,
+pub(super) struct PolicyTask {
+    policy: JobPolicy,
     pub table: Arc<Table>,
     work: Work,
     /// The configuration as it is stored, without the hypertable's id.
@@ -419,21 +438,21 @@ pub(super) struct Task {
 enum Work {
     /// Drops or tiers old chunks, or compresses at most `chunks_max` of them.
     OldChunks {
-        age: Age,
+        age: PolicyAge,
         is_by_creation: bool,
         chunks_max: usize,
     },
     /// Refreshes a window. `None` is an open end.
     Window {
-        start: Option<Age>,
-        end: Option<Age>,
-        batches: Option<Batches>,
+        start: Option<PolicyAge>,
+        end: Option<PolicyAge>,
+        batches: Option<RefreshBatching>,
     },
     Nothing,
 }
 
-impl Task {
-    pub(super) fn read(policy: Policy, config: &str, catalog: &StatementCatalog) -> Result<Self, SqlError> {
+impl PolicyTask {
+    pub(super) fn read(policy: JobPolicy, config: &str, catalog: &StatementCatalog) -> Result<Self, SqlError> {
         let Ok(Value::Object(mut config)) = serde_json::from_str(config) else {
             return Err(SqlError::new(INVALID_PARAMETER_VALUE, "config must be a JSON object"));
         };
@@ -453,21 +472,21 @@ impl Task {
     }
 
     pub(super) fn try_new(
-        policy: Policy,
+        policy: JobPolicy,
         table: Arc<Table>,
         config: &Value,
         catalog: &StatementCatalog,
     ) -> Result<Self, SqlError> {
         let work = match policy {
-            Policy::Compression if table.hypertable().is_none_or(|of| of.compression.is_none()) => {
+            JobPolicy::Compression if table.hypertable().is_none_or(|of| of.compression.is_none()) => {
                 return Err(SqlError::unsupported(format!("compression not enabled on {}", subject(&table, catalog)))
                     .with_hint("Enable compression before adding a compression policy."));
             }
-            Policy::Retention | Policy::Compression | Policy::Tiering => {
+            JobPolicy::Retention | JobPolicy::Compression | JobPolicy::Tiering => {
                 Work::of_chunks(policy, &table, config, catalog)?
             }
-            Policy::Refresh => Work::of_window(&table, config, catalog)?,
-            Policy::Reorder | Policy::Compaction => Work::Nothing,
+            JobPolicy::Refresh => Work::of_window(&table, config, catalog)?,
+            JobPolicy::Reorder | JobPolicy::Compaction => Work::Nothing,
         };
         // Stored configurations are compared as strings.
         let mut config = config.clone();
@@ -476,7 +495,7 @@ impl Task {
     }
 
     /// The policy that conflicts with this one, other than the job `own`.
-    fn rival(&self, own: Option<JobId>, catalog: &StatementCatalog) -> Result<Option<Arc<Job>>, SqlError> {
+    fn conflicting_policy(&self, own: Option<JobId>, catalog: &StatementCatalog) -> Result<Option<Arc<Job>>, SqlError> {
         let yielding = [own, catalog.default_policy_of(self.table.id)];
         for job in
             self.policy.jobs_on(self.table.id, catalog).into_iter().filter(|job| !yielding.contains(&Some(job.id)))
@@ -491,13 +510,17 @@ impl Task {
     }
 
     pub(super) fn check_alone(&self, own: Option<JobId>, catalog: &StatementCatalog) -> Result<(), SqlError> {
-        match self.rival(own, catalog)? {
+        match self.conflicting_policy(own, catalog)? {
             Some(_) => Err(SqlError::new(DUPLICATE_OBJECT, taken(self.policy, &self.table, catalog))),
             None => Ok(()),
         }
     }
 
-    pub(super) async fn run(&self, catalog: &StatementCatalog, environment: &Arc<Environment>) -> Result<(), SqlError> {
+    pub(super) async fn run(
+        &self,
+        catalog: &StatementCatalog,
+        environment: &Arc<StatementEnvironment>,
+    ) -> Result<(), SqlError> {
         let (age, is_by_creation, chunks_max) = match &self.work {
             Work::OldChunks { age, is_by_creation, chunks_max } => (age, *is_by_creation, *chunks_max),
             Work::Window { .. } => return Err(SqlError::unsupported("a refresh cannot run within a query")),
@@ -507,8 +530,8 @@ impl Task {
         let end = |chunk: &Chunk| if is_by_creation { chunk.created } else { Some(chunk.range.end) };
         chunks.retain(|chunk| end(chunk).is_some_and(|end| end <= before));
         match self.policy {
-            Policy::Retention => catalog.drop_chunks(&self.table, &chunks).await.map(drop),
-            Policy::Tiering => tier(&chunks, catalog).await,
+            JobPolicy::Retention => catalog.drop_chunks(&self.table, &chunks).await.map(drop),
+            JobPolicy::Tiering => tier(&chunks, catalog).await,
             _ => compress(&chunks, chunks_max, catalog).await,
         }
     }
@@ -516,15 +539,15 @@ impl Task {
 
 impl Work {
     fn of_chunks(
-        policy: Policy,
+        policy: JobPolicy,
         table: &Arc<Table>,
         config: &Value,
         catalog: &StatementCatalog,
     ) -> Result<Self, SqlError> {
         let [age_key, created_key] = policy.age_keys();
         let (age, is_by_creation) = match (config.get(age_key), config.get(created_key)) {
-            (Some(age), _) => (Age::read(age_key, age, table, catalog)?, false),
-            (None, Some(age)) => (Age::of_time(created_key, age, SqlType::Timestamptz)?, true),
+            (Some(age), _) => (PolicyAge::read(age_key, age, table, catalog)?, false),
+            (None, Some(age)) => (PolicyAge::of_time(created_key, age, SqlType::Timestamptz)?, true),
             (None, None) => return Err(missing(age_key)),
         };
         let chunks_max = config.get(CHUNKS_MAX).and_then(Value::as_u64).filter(|max| *max > 0);
@@ -536,7 +559,7 @@ impl Work {
         let bucketing = catalog.owned_aggregate(&table.id.to_string())?.continuous.bucketing;
         let offset = |key: &str| match config.get(key).ok_or_else(|| missing(key))? {
             Value::Null => Ok(None),
-            age => Age::read(key, age, table, catalog).map(Some),
+            age => PolicyAge::read(key, age, table, catalog).map(Some),
         };
         let (start, end) = (offset("start_offset")?, offset("end_offset")?);
         let width = bucketing.width.saturating_mul(if bucketing.is_monthly { 30 * US_PER_DAY } else { 1 });
@@ -554,12 +577,12 @@ impl Work {
     /// The ages of a window's start and end.
     fn ages(&self) -> Option<(i64, i64)> {
         let Self::Window { start, end, .. } = self else { return None };
-        Some((start.as_ref().map_or(i64::MAX, Age::length), end.as_ref().map_or(i64::MIN, Age::length)))
+        Some((start.as_ref().map_or(i64::MAX, PolicyAge::length), end.as_ref().map_or(i64::MIN, PolicyAge::length)))
     }
 }
 
 /// The batches that the argument `options` of a refresh asks for.
-pub fn batches_of(options: &ScalarValue) -> Result<Option<Batches>, SqlError> {
+pub fn batches_of(options: &ScalarValue) -> Result<Option<RefreshBatching>, SqlError> {
     match serde_json::from_str(&options.to_string()) {
         _ if options.is_null() => Ok(None),
         Ok(options @ Value::Object(_)) => batches_in(&options),
@@ -568,7 +591,7 @@ pub fn batches_of(options: &ScalarValue) -> Result<Option<Batches>, SqlError> {
 }
 
 /// `None` for a refresh in one transaction. A zero means no limit.
-fn batches_in(config: &Value) -> Result<Option<Batches>, SqlError> {
+fn batches_in(config: &Value) -> Result<Option<RefreshBatching>, SqlError> {
     let misfit = |key: &str, wanted: &str| SqlError::new(INVALID_PARAMETER_VALUE, format!("{key} must be {wanted}"));
     let given = |key: &str| config.get(key).filter(|value| !value.is_null());
     let count = |key: &str| {
@@ -579,7 +602,7 @@ fn batches_in(config: &Value) -> Result<Option<Batches>, SqlError> {
     let is_newest_first = is_newest_first.ok_or_else(|| misfit(NEWEST_FIRST, "a boolean"))?;
     let count_max = count(BATCHES_MAX)?.filter(|max| *max > 0);
     let buckets = count(BATCH_BUCKETS)?.or(count_max.map(|_| BATCH_BUCKETS_DEFAULT)).filter(|buckets| *buckets > 0);
-    Ok(buckets.map(|buckets| Batches { buckets, count_max: count_max.unwrap_or(u32::MAX), is_newest_first }))
+    Ok(buckets.map(|buckets| RefreshBatching { buckets, count_max: count_max.unwrap_or(u32::MAX), is_newest_first }))
 }
 
 fn missing(key: &str) -> SqlError {
@@ -593,7 +616,7 @@ async fn compress(chunks: &[Arc<Chunk>], chunks_max: usize, catalog: &StatementC
     let rewrites = stream::iter(sizes).take(chunks_max).map(|(chunk, of)| {
         catalog
             .maintenance
-            .maintain(chunk, if of.is_compressed { Maintenance::Recompress } else { Maintenance::Compress })
+            .maintain(chunk, if of.is_compressed { MaintenanceKind::Recompress } else { MaintenanceKind::Compress })
     });
     Ok(rewrites.buffer_unordered(CHUNKS_AT_ONCE).boxed().try_collect::<Vec<_>>().await.map(drop)?)
 }
@@ -604,7 +627,7 @@ async fn tier(chunks: &[Arc<Chunk>], catalog: &StatementCatalog) -> Result<(), S
     sizes.retain(|_, of| of.rows > of.tiered_rows);
     let nodes = catalog.view.data_nodes().count().max(1);
     let rounds = stream::iter(sizes.into_keys()).map(|chunk| {
-        catalog.maintenance.maintain(chunk, Maintenance::Tier).map(|tiered| match tiered {
+        catalog.maintenance.maintain(chunk, MaintenanceKind::Tier).map(|tiered| match tiered {
             Err(refusal) if refusal.sqlstate() != OBJECT_IN_USE => Err(refusal),
             _ => Ok(()),
         })
@@ -616,29 +639,29 @@ async fn tier(chunks: &[Arc<Chunk>], catalog: &StatementCatalog) -> Result<(), S
 pub fn refresh_of_job(
     values: Vec<ScalarValue>,
     catalog: StatementCatalog,
-    environment: Arc<Environment>,
-) -> Result<(Refresh, Option<Batches>), SqlError> {
-    let mut call = Call { name: REFRESH_POLICY, catalog, environment, values: values.into_iter() };
+    environment: Arc<StatementEnvironment>,
+) -> Result<(RefreshCall, Option<RefreshBatching>), SqlError> {
+    let mut call = CatalogCall { name: REFRESH_POLICY, catalog, environment, values: values.into_iter() };
     let (_, config) = (call.integer()?, call.json()?.unwrap_or_default());
-    let Task { table, work: Work::Window { start, end, batches }, .. } =
-        Task::read(Policy::Refresh, &config, &call.catalog)?
+    let PolicyTask { table, work: Work::Window { start, end, batches }, .. } =
+        PolicyTask::read(JobPolicy::Refresh, &config, &call.catalog)?
     else {
         return Err(missing("start_offset"));
     };
-    let time = |age: Option<Age>, open| age.map_or(Ok(open), |age| age.time(&call.catalog, &call.environment));
+    let time = |age: Option<PolicyAge>, open| age.map_or(Ok(open), |age| age.time(&call.catalog, &call.environment));
     let asked = TimeRange { start: time(start, TimeUs::NEG_INFINITY)?, end: time(end, TimeUs::INFINITY)? };
     let aggregate = call.catalog.owned_aggregate(&table.id.to_string())?;
-    Ok((Refresh { view: aggregate.object.oid, window: aggregate.grid()?.inside(asked), is_forced: false }, batches))
+    Ok((RefreshCall { view: aggregate.object.oid, window: aggregate.grid()?.inside(asked), is_forced: false }, batches))
 }
 
 /// `CALL policy_retention(job_id, config)`
-pub(super) async fn run_call(policy: Policy, mut call: Call) -> Answer {
+pub(super) async fn run_call(policy: JobPolicy, mut call: CatalogCall) -> Answer {
     match policy {
-        Policy::Compression | Policy::Tiering => call.environment.check_may_maintain(call.name)?,
+        JobPolicy::Compression | JobPolicy::Tiering => call.environment.check_may_maintain(call.name)?,
         _ => call.environment.check_may_write(call.name)?,
     }
     let (_, config) = (call.integer()?, call.json()?);
     let config = config.ok_or_else(|| SqlError::new(INTERNAL_ERROR, "config must not be NULL"))?;
-    Task::read(policy, &config, &call.catalog)?.run(&call.catalog, &call.environment).await?;
+    PolicyTask::read(policy, &config, &call.catalog)?.run(&call.catalog, &call.environment).await?;
     Ok(nothing())
 }

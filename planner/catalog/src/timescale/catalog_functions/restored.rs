@@ -4,20 +4,20 @@ use std::time::Duration;
 
 use meridian_planner_base::error::SqlError;
 use meridian_proto::Ts;
-use meridian_proto::command::Command;
-use meridian_proto::continuous::{Progress, TimeSet};
+use meridian_proto::command::MetaCommand;
+use meridian_proto::continuous::{RefreshState, TimeSet};
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use meridian_proto::time::{TimeRange, TimeUs};
 use tokio::time::Instant;
 
-use super::{Answer, Call, nothing};
+use super::{Answer, CatalogCall, nothing};
 
 /// Longest wait for the oracle.
 const ORACLE_WAIT: Duration = Duration::from_secs(15);
 
 /// `restore_continuous_aggregate(continuous_aggregate, watermark, stale, is_current)`. Unless the rows are current, all
 /// times at which the source has ever had a row are stale, too.
-pub(super) async fn set_progress(mut call: Call) -> Answer {
+pub(super) async fn set_refresh_state(mut call: CatalogCall) -> Answer {
     call.environment.check_may_write(call.name)?;
     let invalid = |message: &str| SqlError::new(INVALID_PARAMETER_VALUE, message);
     let (Some(name), Some(watermark), Some(stale), Some(is_current)) =
@@ -36,8 +36,10 @@ pub(super) async fn set_progress(mut call: Call) -> Answer {
     };
     // Real time splits the rows at the watermark, so that must not lie within a bucket.
     let watermark = aggregate.grid()?.ceil(watermark);
-    let revision = aggregate.continuous.progress.revision + 1;
-    let progress = Progress { revision, snapshot, watermark, stale: stale.bounded() };
-    call.catalog.change(Command::SetProgress { view: aggregate.object.oid, progress, read_chunks: Vec::new() }).await?;
+    let revision = aggregate.continuous.refresh_state.revision + 1;
+    let progress = RefreshState { revision, snapshot, watermark, stale: stale.bounded() };
+    call.catalog
+        .change(MetaCommand::SetProgress { view: aggregate.object.oid, progress, read_chunks: Vec::new() })
+        .await?;
     Ok(nothing())
 }

@@ -1,15 +1,15 @@
 //! The views about jobs in `timescaledb_information`, with TimescaleDB's columns (`sql/views.sql`).
 
 use datafusion::scalar::ScalarValue;
-use meridian_planner_syntax::name::Name;
-use meridian_proto::job::{Job, JobError, Lease};
+use meridian_planner_syntax::name::QualifiedName;
+use meridian_proto::job::{Job, JobError, JobLease};
 use meridian_proto::{SqlType, TimeUs};
 
 use super::actions::{check_of, procedure_of};
 use super::jobs::{config_value, time_value};
 use super::policies::application_name;
 use crate::statement_catalog::StatementCatalog;
-use crate::virtual_table::{Row, count, text};
+use crate::virtual_table::{VirtualRow, count, text};
 
 type Columns = &'static [(&'static str, SqlType)];
 
@@ -77,7 +77,7 @@ const JOB_HISTORY: Columns = &[
 ];
 
 /// Columns of a view, and the function that computes its rows.
-pub(crate) type JobView = (Columns, fn(&StatementCatalog) -> Vec<Row>);
+pub(crate) type JobView = (Columns, fn(&StatementCatalog) -> Vec<VirtualRow>);
 
 pub(crate) fn jobs_view() -> JobView {
     (JOBS, |catalog| catalog.jobs().iter().map(|job| job_row(job, catalog)).collect())
@@ -115,7 +115,7 @@ pub(crate) fn policy_columns() -> Vec<(&'static str, SqlType)> {
 }
 
 /// The policies of continuous aggregates.
-pub(crate) fn policy_rows(catalog: &StatementCatalog) -> Vec<Row> {
+pub(crate) fn policy_rows(catalog: &StatementCatalog) -> Vec<VirtualRow> {
     let row = |job: std::sync::Arc<Job>| {
         let (view, procedure) = (catalog.aggregate_in(job.table)?.object, procedure_of(&job));
         let [schema, name] = hypertable(&job, catalog);
@@ -142,10 +142,10 @@ fn hypertable(job: &Job, catalog: &StatementCatalog) -> [ScalarValue; 2] {
     catalog.table_of_job(job).map_or([NULL_TEXT, NULL_TEXT], |table| [text(&table.namespace), text(&table.name)])
 }
 
-fn job_row(job: &Job, catalog: &StatementCatalog) -> Row {
+fn job_row(job: &Job, catalog: &StatementCatalog) -> VirtualRow {
     let schedule = &job.schedule;
     let (check_schema, check_name) =
-        check_of(job).and_then(|path| Name::parse(&path).ok()).map(|of| (of.schema, of.name)).unzip();
+        check_of(job).and_then(|path| QualifiedName::parse(&path).ok()).map(|of| (of.schema, of.name)).unzip();
     let [schema, name] = hypertable(job, catalog);
     vec![
         id(job),
@@ -169,9 +169,9 @@ fn job_row(job: &Job, catalog: &StatementCatalog) -> Row {
     ]
 }
 
-fn stats_row(job: &Job, catalog: &StatementCatalog) -> Row {
+fn stats_row(job: &Job, catalog: &StatementCatalog) -> VirtualRow {
     let history = &job.history;
-    let runs = |lease: Lease| lease.holds(catalog.view.node(lease.node).map(AsRef::as_ref));
+    let runs = |lease: JobLease| lease.holds(catalog.view.node(lease.node).map(AsRef::as_ref));
     let status = match history.lease {
         Some(lease) if runs(lease) => "Running",
         _ if !job.is_scheduled => "Paused",
@@ -204,7 +204,7 @@ fn stats_row(job: &Job, catalog: &StatementCatalog) -> Row {
     ]
 }
 
-fn error_rows(job: &Job) -> Vec<Row> {
+fn error_rows(job: &Job) -> Vec<VirtualRow> {
     let row = |error: &JobError| {
         vec![
             id(job),
@@ -222,7 +222,7 @@ fn error_rows(job: &Job) -> Vec<Row> {
 }
 
 /// The runs that the catalog keeps: the last failed ones, and the last one if it has succeeded.
-fn history_rows(job: &Job, catalog: &StatementCatalog) -> Vec<Row> {
+fn history_rows(job: &Job, catalog: &StatementCatalog) -> Vec<VirtualRow> {
     /// A run's id is the millisecond of its start, followed by this many values for the job's id.
     const JOB_IDS: i64 = 1_000_000;
     let row = |start: TimeUs, finish: TimeUs, error: Option<&JobError>| {

@@ -12,7 +12,7 @@ use datafusion::logical_expr::utils::{conjunction, split_conjunction};
 use datafusion::logical_expr::{Expr, Extension, Filter, LogicalPlan, UserDefinedLogicalNodeCore};
 use datafusion::physical_expr::{PhysicalExpr, expressions};
 use datafusion::physical_plan::ExecutionPlan;
-use meridian_fragment::{Edge, Partners, SeriesCondition, SeriesJoinExec};
+use meridian_fragment::{PartnerChoice, SeriesCondition, SeriesJoinExec, TimeEdge};
 
 use super::scope::has_subquery;
 
@@ -34,7 +34,7 @@ pub(crate) struct AsOfCondition {
     /// An outer column, and whether its own time is included.
     pub from: Option<(Column, bool)>,
     pub to: Option<(Column, bool)>,
-    pub partners: Partners,
+    pub partners: PartnerChoice,
 }
 
 impl AsOfCondition {
@@ -70,8 +70,9 @@ impl AsOfJoin {
         };
         let of_outer = |of: &Column| -> Result<_> { column(outer, self.outer.schema(), of) };
         let of_inner = |of: &Column| -> Result<_> { column(inner, self.inner.schema(), of) };
-        let edge =
-            |(time, is_included): &(Column, bool)| of_outer(time).map(|time| Edge { time, is_included: *is_included });
+        let edge = |(time, is_included): &(Column, bool)| {
+            of_outer(time).map(|time| TimeEdge { time, is_included: *is_included })
+        };
         let keys = self.on.keys.iter().map(|(outer, inner)| Ok((of_outer(outer)?, of_inner(inner)?)));
         let on = SeriesCondition {
             kind: self.on.kind,

@@ -11,8 +11,8 @@ use meridian_planner_binder::deeper;
 
 use super::early_filters::{has_partial_subquery, has_volatile_subquery};
 use super::nearest::beside_columns;
-use super::outer_rows::{Names, OuterRows};
-use super::results::Results;
+use super::outer_rows::{NameGenerator, OuterRows};
+use super::results::SubqueryResults;
 use super::scope::{has_subquery, outer_columns, subquery_of, subquery_plan_mut};
 use super::{operand_of, outer_rows_of, select};
 use crate::functions::closure::inlined_call;
@@ -44,7 +44,7 @@ pub(crate) fn has_guarded_operand(expr: &Expr) -> bool {
 pub(super) struct BranchPlanner<'a> {
     /// The operator's input, with the results so far.
     pub input: LogicalPlan,
-    names: &'a Names,
+    names: &'a NameGenerator,
     has_as_of_joins: bool,
     /// Conditions under which the expression at hand is evaluated, the outermost first.
     path: Vec<Expr>,
@@ -53,7 +53,7 @@ pub(super) struct BranchPlanner<'a> {
 }
 
 impl<'a> BranchPlanner<'a> {
-    pub(super) fn new(input: LogicalPlan, names: &'a Names, has_as_of_joins: bool) -> Self {
+    pub(super) fn new(input: LogicalPlan, names: &'a NameGenerator, has_as_of_joins: bool) -> Self {
         Self { input, names, has_as_of_joins, path: Vec::new(), known: Vec::new() }
     }
 
@@ -141,7 +141,7 @@ impl<'a> BranchPlanner<'a> {
     fn guarded(&self, input: LogicalPlan, mut expr: Expr, guard: Expr, name: String) -> Result<LogicalPlan> {
         let mut items: Vec<Expr> = input.schema().columns().into_iter().map(Expr::Column).collect();
         let rows = outer_rows_of(input, std::slice::from_ref(&expr), self.names)?.copied_if(true)?.with_guard(guard);
-        let mut results = Results::new(&rows, self.has_as_of_joins);
+        let mut results = SubqueryResults::new(&rows, self.has_as_of_joins);
         match subquery_plan_mut(&mut expr) {
             Some(plan) if outer_columns(plan)?.is_empty() => *plan = Arc::new(gated(LogicalPlan::clone(plan), &rows)?),
             _ => expr = results.result_of(expr)?,

@@ -14,18 +14,18 @@ use datafusion::logical_expr::utils::{conjunction, split_conjunction};
 use datafusion::logical_expr::{
     BinaryExpr, Expr, ExprSchemable, FetchType, Filter, LogicalPlan, LogicalPlanBuilder, Operator, SkipType, when,
 };
-use meridian_fragment::{Partners, TreeWalk, is_series_key, is_series_time};
+use meridian_fragment::{PartnerChoice, TreeWalk, is_series_key, is_series_time};
 
 use super::as_of::{AsOfCondition, AsOfJoin};
-use super::outer_rows::Names;
+use super::outer_rows::NameGenerator;
 use super::scope::{has_subquery, outer_columns};
 
 /// A subquery of this form, from its top down to some operator. Expressions are over that operator's columns.
-struct Nearest {
+struct NearestRowQuery {
     values: Vec<Expr>,
     has_limit: bool,
     /// The key of ORDER BY, and the row that it picks.
-    order: Option<(Expr, Partners)>,
+    order: Option<(Expr, PartnerChoice)>,
     terms: Vec<Expr>,
 }
 
@@ -42,11 +42,11 @@ pub(super) fn join_nearest(
     outer: &LogicalPlan,
     subquery: &LogicalPlan,
     kind: JoinType,
-    names: &Names,
+    names: &NameGenerator,
 ) -> Result<Option<(LogicalPlan, Vec<Expr>)>> {
     let values = subquery.schema().columns().into_iter().map(Expr::Column).collect();
-    let top = Nearest { values, has_limit: false, order: None, terms: Vec::new() };
-    let Some((Nearest { values, order: Some((time, partners)), terms, .. }, rows)) = top.down(subquery)? else {
+    let top = NearestRowQuery { values, has_limit: false, order: None, terms: Vec::new() };
+    let Some((NearestRowQuery { values, order: Some((time, partners)), terms, .. }, rows)) = top.down(subquery)? else {
         return Ok(None);
     };
     let is_in_reach = outer_columns(subquery)?.iter().all(|(column, _)| outer.schema().has_column(column));
@@ -86,7 +86,7 @@ pub(super) fn join_nearest(
     Ok(Some((join.into_plan(), values)))
 }
 
-impl Nearest {
+impl NearestRowQuery {
     /// Follows the subquery down to the rows that name no outer column.
     fn down(mut self, plan: &LogicalPlan) -> Result<Option<(Self, &LogicalPlan)>> {
         if self.order.is_some() && outer_columns(plan)?.is_empty() {
@@ -101,7 +101,8 @@ impl Nearest {
             }
             LogicalPlan::Sort(sort) if self.has_limit && self.order.is_none() && sort.fetch.is_none() => {
                 let [by] = sort.expr.as_slice() else { return Ok(None) };
-                self.order = Some((by.expr.clone(), if by.asc { Partners::Earliest } else { Partners::Latest }));
+                self.order =
+                    Some((by.expr.clone(), if by.asc { PartnerChoice::Earliest } else { PartnerChoice::Latest }));
                 return if is_pure(&by.expr) { self.down(&sort.input) } else { Ok(None) };
             }
             LogicalPlan::Filter(filter) if self.order.is_some() && is_pure(&filter.predicate) => {

@@ -20,9 +20,9 @@ use super::scope::{OuterColumn, has_subquery};
 
 /// Generates a unique name for each column that the rule adds.
 #[derive(Debug, Default)]
-pub(super) struct Names(Cell<usize>);
+pub(super) struct NameGenerator(Cell<usize>);
 
-impl Names {
+impl NameGenerator {
     pub(super) fn next(&self, what: &str) -> String {
         self.0.set(self.0.get() + 1);
         format!("__{what}_{}", self.0.get())
@@ -30,7 +30,7 @@ impl Names {
 }
 
 pub(super) struct OuterRows<'a> {
-    pub names: &'a Names,
+    pub names: &'a NameGenerator,
     id: MaterializedCteId,
     body: LogicalPlan,
     /// Column with the number of each row. Needed where outer columns have types whose values cannot be grouped.
@@ -47,7 +47,12 @@ pub(super) const NAME: &str = "outer rows";
 
 impl<'a> OuterRows<'a> {
     /// `columns` are all outer columns that the subqueries name. A volatile subquery runs again for equal values.
-    pub(super) fn new(body: LogicalPlan, columns: &[OuterColumn], is_volatile: bool, names: &'a Names) -> Result<Self> {
+    pub(super) fn new(
+        body: LogicalPlan,
+        columns: &[OuterColumn],
+        is_volatile: bool,
+        names: &'a NameGenerator,
+    ) -> Result<Self> {
         if is_volatile || !columns.iter().all(|(_, field)| is_told_apart(SqlType::of_field(field), field.data_type())) {
             return Ok(Self::numbered(body, names)?.0);
         }
@@ -63,7 +68,7 @@ impl<'a> OuterRows<'a> {
     }
 
     /// Numbers the rows, and returns the column with the numbers, too.
-    pub(super) fn numbered(body: LogicalPlan, names: &'a Names) -> Result<(Self, Column)> {
+    pub(super) fn numbered(body: LogicalPlan, names: &'a NameGenerator) -> Result<(Self, Column)> {
         let name = names.next("row");
         let number = row_number().window_frame(WindowFrame::new(None)).build()?;
         let body = LogicalPlanBuilder::from(body).window([number.alias(&name)])?.build()?;

@@ -30,7 +30,7 @@ pub(super) fn is_left_to_datafusion(expr: &Expr) -> Result<bool> {
         // PostgreSQL also makes a join of EXISTS, and checks its conditions for all rows.
         Expr::ScalarSubquery(_) | Expr::InSubquery(_) if needs_outer_keys(&subquery.subquery)? => Ok(false),
         Expr::ScalarSubquery(_) => is_plain_aggregate(&subquery.subquery),
-        Expr::Exists(_) | Expr::InSubquery(_) => is_plain(&subquery.subquery, Conditions::Any),
+        Expr::Exists(_) | Expr::InSubquery(_) => is_plain(&subquery.subquery, AllowedCorrelation::Any),
         _ => Ok(false),
     }
 }
@@ -99,13 +99,13 @@ fn has_constant(expr: &Expr) -> bool {
 
 /// Conditions in which a subquery may name outer columns.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Conditions {
+pub(super) enum AllowedCorrelation {
     Any,
     /// Only `inner = outer`, so that rows can be grouped by the inner side.
     Equalities,
 }
 
-pub(super) fn is_plain(plan: &LogicalPlan, conditions: Conditions) -> Result<bool> {
+pub(super) fn is_plain(plan: &LogicalPlan, conditions: AllowedCorrelation) -> Result<bool> {
     if outer_columns(plan)?.is_empty() {
         return Ok(true);
     }
@@ -116,7 +116,8 @@ pub(super) fn is_plain(plan: &LogicalPlan, conditions: Conditions) -> Result<boo
         LogicalPlan::Filter(filter) => {
             let mut terms = split_conjunction(&filter.predicate).into_iter();
             let fits = |term: &Expr| {
-                !has_subquery(term) && (conditions == Conditions::Any || is_equality(term, filter.input.schema()))
+                !has_subquery(term)
+                    && (conditions == AllowedCorrelation::Any || is_equality(term, filter.input.schema()))
             };
             Ok(terms.all(fits) && is_plain(&filter.input, conditions)?)
         }
@@ -172,7 +173,7 @@ fn is_plain_aggregate(plan: &LogicalPlan) -> Result<bool> {
         LogicalPlan::SubqueryAlias(alias) => is_plain_aggregate(&alias.input),
         LogicalPlan::Aggregate(aggregate) if aggregate.group_expr.is_empty() => {
             let names_outer = aggregate.aggr_expr.iter().any(names_outer);
-            Ok(!names_outer && is_plain(&aggregate.input, Conditions::Equalities)?)
+            Ok(!names_outer && is_plain(&aggregate.input, AllowedCorrelation::Equalities)?)
         }
         _ => Ok(false),
     }

@@ -25,18 +25,18 @@ use meridian_planner_base::errors::external;
 use self::recursive::WorkTable;
 use super::outer_rows::OuterRows;
 use super::plain::{needs_outer_keys, split_partial};
-use super::scope::{OuterColumn, Replacer, has_subquery, outer_columns};
+use super::scope::{OuterColumn, OuterColumnReplacer, has_subquery, outer_columns};
 use crate::rules::barrier::SecurityBarrier;
 use crate::rules::partial_functions::is_partial;
 
 /// A rewritten plan. Its output has the columns of the subquery, followed by the keys.
-pub(super) struct Pushed {
+pub(super) struct DecorrelatedPlan {
     pub plan: LogicalPlan,
     pub keys: Vec<Column>,
 }
 
 /// The sets of values that a subquery's outer columns have.
-pub(super) struct Domain<'a> {
+pub(super) struct CorrelationDomain<'a> {
     rows: &'a OuterRows<'a>,
     columns: Vec<OuterColumn>,
     /// Set within the recursive term of WITH RECURSIVE.
@@ -47,7 +47,7 @@ pub(super) struct Domain<'a> {
     has_inner_keys: Cell<bool>,
 }
 
-impl<'a> Domain<'a> {
+impl<'a> CorrelationDomain<'a> {
     pub(super) fn new(rows: &'a OuterRows<'a>, subquery: &LogicalPlan) -> Result<Self> {
         Ok(Self {
             rows,
@@ -80,7 +80,7 @@ impl<'a> Domain<'a> {
     }
 
     /// Like [`Self::matches`], with plain equations where possible. Only those let a join's keys prune its scans.
-    pub(super) fn matches_rows(&self, outer: &[Column], rows: &Pushed) -> Vec<Expr> {
+    pub(super) fn matches_rows(&self, outer: &[Column], rows: &DecorrelatedPlan) -> Vec<Expr> {
         if self.is_partial && self.rows.number().is_none() && rows.keys.iter().all(|key| is_never_null(key, &rows.plan))
         {
             return key_columns(outer).zip(key_columns(&rows.keys)).map(|(outer, inner)| outer.eq(inner)).collect();
@@ -89,13 +89,13 @@ impl<'a> Domain<'a> {
     }
 
     /// The keys of all outer rows, without duplicates.
-    fn keys(&self) -> Result<Pushed> {
+    fn keys(&self) -> Result<DecorrelatedPlan> {
         let outer = self.outer_keys();
         let keys = self.new_keys();
         let columns = outer.into_iter().zip(&keys).map(|(column, key)| Expr::Column(column).alias(&key.name));
         let plan = LogicalPlanBuilder::from(self.rows.read()).project(columns)?;
         let plan = if self.rows.number().is_some() { plan } else { plan.distinct()? };
-        Ok(Pushed { plan: plan.build()?, keys })
+        Ok(DecorrelatedPlan { plan: plan.build()?, keys })
     }
 
     fn new_keys(&self) -> Vec<Column> {
@@ -120,7 +120,7 @@ impl<'a> Domain<'a> {
 
     /// Replaces outer columns in an expression by the keys. `schema` describes the original input of the expression.
     fn resolved(&self, expr: &Expr, keys: &[Column], schema: &DFSchema) -> Result<Expr> {
-        Replacer::new(&|column| self.key_of(column, keys)).expr(expr.clone(), schema)
+        OuterColumnReplacer::new(&|column| self.key_of(column, keys)).expr(expr.clone(), schema)
     }
 
     fn all_resolved(&self, exprs: &[Expr], keys: &[Column], schema: &DFSchema) -> Result<Vec<Expr>> {
@@ -132,14 +132,14 @@ impl<'a> Domain<'a> {
     }
 
     /// Rewrites `plan` so that it returns its rows for each set of keys.
-    pub(super) fn push(&self, plan: &LogicalPlan) -> Result<Pushed> {
+    pub(super) fn push(&self, plan: &LogicalPlan) -> Result<DecorrelatedPlan> {
         if !self.names_outer(plan)? {
             return self.beside(plan);
         }
         match plan {
             LogicalPlan::Filter(filter) => self.filter(filter),
             LogicalPlan::Projection(projection) => {
-                let Pushed { plan: input, keys } = self.push_for(&projection.input, &projection.expr)?;
+                let DecorrelatedPlan { plan: input, keys } = self.push_for(&projection.input, &projection.expr)?;
                 let exprs = self.all_resolved(&projection.expr, &keys, projection.input.schema())?;
                 select(input, exprs, &projection.schema, keys)
             }
@@ -150,11 +150,11 @@ impl<'a> Domain<'a> {
                 select(input.plan, columns, &alias.schema, input.keys)
             }
             LogicalPlan::Sort(sort) => {
-                let Pushed { plan: input, keys } = self.push(&sort.input)?;
+                let DecorrelatedPlan { plan: input, keys } = self.push(&sort.input)?;
                 let expr = self.sorts_resolved(&sort.expr, &keys, sort.input.schema())?;
                 let plan = LogicalPlan::Sort(Sort { expr, input: Arc::new(input), fetch: None });
                 match sort.fetch {
-                    None => Ok(Pushed { plan, keys }),
+                    None => Ok(DecorrelatedPlan { plan, keys }),
                     Some(_) => Err(unsupported("a sort with a limit")),
                 }
             }
@@ -162,16 +162,16 @@ impl<'a> Domain<'a> {
             LogicalPlan::Aggregate(aggregate) => self.aggregate(aggregate),
             LogicalPlan::Window(window) => self.window(window),
             LogicalPlan::Distinct(Distinct::All(input)) => {
-                let Pushed { plan, keys } = self.push(input)?;
-                Ok(Pushed { plan: LogicalPlan::Distinct(Distinct::All(Arc::new(plan))), keys })
+                let DecorrelatedPlan { plan, keys } = self.push(input)?;
+                Ok(DecorrelatedPlan { plan: LogicalPlan::Distinct(Distinct::All(Arc::new(plan))), keys })
             }
             LogicalPlan::Distinct(Distinct::On(distinct)) => self.distinct_on(distinct),
             LogicalPlan::Join(join) => self.join(join),
             LogicalPlan::Union(union) => self.union(union),
             LogicalPlan::Unnest(unnest) => {
-                let Pushed { plan: input, keys } = self.push(&unnest.input)?;
+                let DecorrelatedPlan { plan: input, keys } = self.push(&unnest.input)?;
                 let plan = Unnest::try_new(Arc::new(input), unnest.exec_columns.clone(), unnest.options.clone())?;
-                Ok(Pushed { plan: LogicalPlan::Unnest(plan), keys })
+                Ok(DecorrelatedPlan { plan: LogicalPlan::Unnest(plan), keys })
             }
             LogicalPlan::MaterializedCte(MaterializedCtePlan::Cte(cte)) => self.cte(cte, &|readers| self.push(readers)),
             LogicalPlan::RecursiveQuery(query) => self.recursive(query),
@@ -183,15 +183,15 @@ impl<'a> Domain<'a> {
                 self.gap_fill(node)
             }
             _ if SecurityBarrier::of(plan).is_some() => {
-                let Pushed { plan, keys } = self.push(plan.inputs()[0])?;
-                Ok(Pushed { plan: SecurityBarrier::above(plan), keys })
+                let DecorrelatedPlan { plan, keys } = self.push(plan.inputs()[0])?;
+                Ok(DecorrelatedPlan { plan: SecurityBarrier::above(plan), keys })
             }
             other => Err(unsupported(&other.display().to_string())),
         }
     }
 
     /// Like [`Self::push`], for the input of an operator with these expressions.
-    fn push_for<'e>(&self, input: &LogicalPlan, exprs: impl IntoIterator<Item = &'e Expr>) -> Result<Pushed> {
+    fn push_for<'e>(&self, input: &LogicalPlan, exprs: impl IntoIterator<Item = &'e Expr>) -> Result<DecorrelatedPlan> {
         let pushed = self.push(input)?;
         match input {
             _ if !exprs.into_iter().any(is_partial) => Ok(pushed),
@@ -203,7 +203,7 @@ impl<'a> Domain<'a> {
     }
 
     /// Keeps the rows whose keys an outer row has. The barrier lets no partial function move below that test.
-    fn requested(&self, mut rows: Pushed) -> Result<Pushed> {
+    fn requested(&self, mut rows: DecorrelatedPlan) -> Result<DecorrelatedPlan> {
         if self.has_inner_keys.get() {
             let outer = self.keys()?;
             let columns = columns_of(rows.plan.schema());
@@ -211,48 +211,49 @@ impl<'a> Domain<'a> {
             let joined = LogicalPlanBuilder::from(outer.plan).join_on(rows.plan, JoinType::Inner, matches)?;
             rows.plan = joined.project(columns)?.build()?;
         }
-        Ok(Pushed { plan: SecurityBarrier::above(rows.plan), ..rows })
+        Ok(DecorrelatedPlan { plan: SecurityBarrier::above(rows.plan), ..rows })
     }
 
     /// Joins all keys to a plan without outer columns, which has the same rows for every set of keys.
-    fn beside(&self, plan: &LogicalPlan) -> Result<Pushed> {
+    fn beside(&self, plan: &LogicalPlan) -> Result<DecorrelatedPlan> {
         if self.columns.is_empty() {
-            return Ok(Pushed { plan: plan.clone(), keys: Vec::new() });
+            return Ok(DecorrelatedPlan { plan: plan.clone(), keys: Vec::new() });
         }
-        let Pushed { plan: rows, keys } = self.keys()?;
+        let DecorrelatedPlan { plan: rows, keys } = self.keys()?;
         if let LogicalPlan::EmptyRelation(empty) = plan
             && empty.produce_one_row
             && empty.schema.fields().is_empty()
         {
-            return Ok(Pushed { plan: rows, keys });
+            return Ok(DecorrelatedPlan { plan: rows, keys });
         }
-        Ok(Pushed { plan: LogicalPlanBuilder::from(plan.clone()).cross_join(rows)?.build()?, keys })
+        Ok(DecorrelatedPlan { plan: LogicalPlanBuilder::from(plan.clone()).cross_join(rows)?.build()?, keys })
     }
 
-    fn filter(&self, filter: &Filter) -> Result<Pushed> {
+    fn filter(&self, filter: &Filter) -> Result<DecorrelatedPlan> {
         let (late, early) = split_partial(filter);
         if let Some(late) = conjunction(late.into_iter().cloned())
             && let Some(early) = conjunction(early.into_iter().cloned())
         {
-            let Pushed { plan, keys } = self.requested(self.filter(&Filter::new(early, Arc::clone(&filter.input)))?)?;
+            let DecorrelatedPlan { plan, keys } =
+                self.requested(self.filter(&Filter::new(early, Arc::clone(&filter.input)))?)?;
             let late = self.resolved(&late, &keys, filter.input.schema())?;
-            return Ok(Pushed { plan: LogicalPlan::Filter(Filter::try_new(late, Arc::new(plan))?), keys });
+            return Ok(DecorrelatedPlan { plan: LogicalPlan::Filter(Filter::try_new(late, Arc::new(plan))?), keys });
         }
         if let Some(pushed) = self.filter_by_equalities(filter)? {
             self.has_inner_keys.set(true);
             return Ok(pushed);
         }
-        let Pushed { plan: input, keys } = if self.names_outer(&filter.input)? {
+        let DecorrelatedPlan { plan: input, keys } = if self.names_outer(&filter.input)? {
             self.push_for(&filter.input, [&filter.predicate])?
         } else {
             self.beside(&filter.input)?
         };
         let predicate = self.resolved(&filter.predicate, &keys, filter.input.schema())?;
-        Ok(Pushed { plan: LogicalPlan::Filter(Filter::try_new(predicate, Arc::new(input))?), keys })
+        Ok(DecorrelatedPlan { plan: LogicalPlan::Filter(Filter::try_new(predicate, Arc::new(input))?), keys })
     }
 
     /// Filters by `inner = outer`. The inner column then contains the key, so the outer rows need not be read.
-    fn filter_by_equalities(&self, filter: &Filter) -> Result<Option<Pushed>> {
+    fn filter_by_equalities(&self, filter: &Filter) -> Result<Option<DecorrelatedPlan>> {
         if self.rows.number().is_some() || self.names_outer(&filter.input)? {
             return Ok(None);
         }
@@ -279,12 +280,12 @@ impl<'a> Domain<'a> {
         let rest = terms.into_iter().map(|term| self.resolved(term, &keys, schema)).collect::<Result<Vec<_>>>()?;
         let input = LogicalPlanBuilder::from(Arc::clone(&filter.input)).project(columns)?.build()?;
         let Some(predicate) = conjunction(filled.into_iter().chain(rest)) else { return Ok(None) };
-        Ok(Some(Pushed { plan: LogicalPlan::Filter(Filter::try_new(predicate, Arc::new(input))?), keys }))
+        Ok(Some(DecorrelatedPlan { plan: LogicalPlan::Filter(Filter::try_new(predicate, Arc::new(input))?), keys }))
     }
 
-    fn distinct_on(&self, distinct: &DistinctOn) -> Result<Pushed> {
+    fn distinct_on(&self, distinct: &DistinctOn) -> Result<DecorrelatedPlan> {
         let schema = distinct.input.schema();
-        let Pushed { plan: input, keys } = self.push_for(&distinct.input, &distinct.select_expr)?;
+        let DecorrelatedPlan { plan: input, keys } = self.push_for(&distinct.input, &distinct.select_expr)?;
         let on = self.all_resolved(&distinct.on_expr, &keys, schema)?;
         let selected = self.all_resolved(&distinct.select_expr, &keys, schema)?;
         let selected = named(selected, &distinct.schema).chain(key_columns(&keys)).collect();
@@ -296,10 +297,10 @@ impl<'a> Domain<'a> {
         // Without ORDER BY the expressions of ON are not sorted either.
         let sorts = distinct.sort_expr.is_some().then_some(sorts);
         let plan = DistinctOn::try_new(on, selected, sorts, Arc::new(input))?;
-        Ok(Pushed { plan: LogicalPlan::Distinct(Distinct::On(plan)), keys })
+        Ok(DecorrelatedPlan { plan: LogicalPlan::Distinct(Distinct::On(plan)), keys })
     }
 
-    fn union(&self, union: &Union) -> Result<Pushed> {
+    fn union(&self, union: &Union) -> Result<DecorrelatedPlan> {
         let mut inputs = Vec::with_capacity(union.inputs.len());
         // DataFusion's rules look for the columns of the first input in the others too.
         let keys = self.new_keys();
@@ -366,9 +367,9 @@ pub(super) fn named(exprs: Vec<Expr>, schema: &DFSchema) -> impl Iterator<Item =
 }
 
 /// Projects to expressions with the names of `schema`, followed by the keys.
-fn select(input: LogicalPlan, exprs: Vec<Expr>, schema: &DFSchema, keys: Vec<Column>) -> Result<Pushed> {
+fn select(input: LogicalPlan, exprs: Vec<Expr>, schema: &DFSchema, keys: Vec<Column>) -> Result<DecorrelatedPlan> {
     let columns = named(exprs, schema).chain(key_columns(&keys)).collect::<Vec<_>>();
-    Ok(Pushed { plan: LogicalPlanBuilder::from(input).project(columns)?.build()?, keys })
+    Ok(DecorrelatedPlan { plan: LogicalPlanBuilder::from(input).project(columns)?.build()?, keys })
 }
 
 fn unsupported(what: &str) -> DataFusionError {

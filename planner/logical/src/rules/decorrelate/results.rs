@@ -13,17 +13,17 @@ use meridian_fragment::TreeWalk;
 use super::nearest::join_nearest;
 use super::outer_rows::OuterRows;
 use super::plain::is_left_to_datafusion;
-use super::push::Domain;
+use super::push::CorrelationDomain;
 use super::scope::as_outer;
 
-pub(super) struct Results<'a> {
+pub(super) struct SubqueryResults<'a> {
     rows: &'a OuterRows<'a>,
     /// The outer rows, joined to the results so far.
     joined: LogicalPlan,
     has_as_of_joins: bool,
 }
 
-impl<'a> Results<'a> {
+impl<'a> SubqueryResults<'a> {
     pub(super) fn new(rows: &'a OuterRows<'a>, has_as_of_joins: bool) -> Self {
         Self { rows, joined: rows.scan(), has_as_of_joins }
     }
@@ -127,7 +127,7 @@ impl<'a> Results<'a> {
 
     /// Joins a subquery that returns at most one row for each outer row. Returns the columns that have its values.
     fn join(&mut self, subquery: &LogicalPlan) -> Result<Vec<Column>> {
-        let domain = Domain::new(self.rows, subquery)?;
+        let domain = CorrelationDomain::new(self.rows, subquery)?;
         let pushed = domain.push(subquery)?;
         let width = subquery.schema().fields().len();
         let values: Vec<_> = (0..width).map(|_| Column::new_unqualified(self.rows.names.next("value"))).collect();

@@ -159,13 +159,13 @@ impl Finder {
 }
 
 /// Replaces columns of the outer query.
-pub(super) struct Replacer<'a> {
+pub(super) struct OuterColumnReplacer<'a> {
     scopes: Vec<DFSchema>,
     /// Returns the new column and its type; `None` keeps the old column.
     replace: &'a dyn Fn(&Column) -> Option<OuterColumn>,
 }
 
-impl<'a> Replacer<'a> {
+impl<'a> OuterColumnReplacer<'a> {
     pub(super) fn new(replace: &'a dyn Fn(&Column) -> Option<OuterColumn>) -> Self {
         Self { scopes: Vec::new(), replace }
     }

@@ -12,7 +12,7 @@ use meridian_fragment::TreeWalk;
 use super::branches::has_guarded_operand;
 use super::early_filters::has_volatile_subquery;
 use super::nearest::beside_columns;
-use super::outer_rows::{Names, OuterRows};
+use super::outer_rows::{NameGenerator, OuterRows};
 use super::scope::{CHAINED_SUBQUERIES_MAX, has_subquery, subquery_of};
 use super::{rejoined, select, with_exprs};
 
@@ -21,7 +21,7 @@ const GROUP_SIZE: usize = 4;
 
 /// The values that are computed below the operator.
 struct LiftedValues<'a> {
-    names: &'a Names,
+    names: &'a NameGenerator,
     /// Expressions with subqueries.
     values: Vec<Expr>,
     /// For each CASE with guarded subqueries, the number of the branch that a row takes.
@@ -29,7 +29,7 @@ struct LiftedValues<'a> {
 }
 
 /// An operator with one input, over the results of its subqueries. `None` unless many are independent of one another.
-pub(super) fn join_in_groups(plan: &LogicalPlan, names: &Names) -> Result<Option<LogicalPlan>> {
+pub(super) fn join_in_groups(plan: &LogicalPlan, names: &NameGenerator) -> Result<Option<LogicalPlan>> {
     let mut lifted = LiftedValues { names, values: Vec::new(), choices: Vec::new() };
     let operator = with_exprs(plan.clone(), &mut |expr| lifted.replace(expr))?;
     let is_volatile = |value: &Expr| value.is_volatile() || has_volatile_subquery(value);
@@ -91,7 +91,7 @@ fn has_deciding_subquery(case: &Case) -> bool {
     case.expr.iter().chain(case.when_then_expr.iter().map(|(when, _)| when)).any(|part| has_subquery(part))
 }
 
-fn add_column(value: Expr, list: &mut Vec<Expr>, names: &Names) -> Expr {
+fn add_column(value: Expr, list: &mut Vec<Expr>, names: &NameGenerator) -> Expr {
     let name = names.next("value");
     list.push(value.alias(&name));
     Expr::Column(Column::new_unqualified(name))

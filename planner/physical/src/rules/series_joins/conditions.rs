@@ -11,7 +11,7 @@ use datafusion::physical_expr::{PhysicalExpr, split_conjunction};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::joins::HashJoinExec;
 use datafusion::physical_plan::joins::utils::{ColumnIndex, JoinFilter, build_join_schema};
-use meridian_fragment::{Edge, Partners, SeriesCondition, TreeWalk, is_series_key, is_series_time};
+use meridian_fragment::{PartnerChoice, SeriesCondition, TimeEdge, TreeWalk, is_series_key, is_series_time};
 
 use crate::rules::slot_keys::place;
 
@@ -43,7 +43,7 @@ pub(super) fn condition_of(
         time: None,
         from: None,
         to: None,
-        partners: Partners::All,
+        partners: PartnerChoice::All,
         filter: None,
         filter_columns: Vec::new(),
         output: join.projection.as_ref().map_or_else(|| all.clone(), |kept| kept.iter().map(|at| all[*at]).collect()),
@@ -55,7 +55,7 @@ pub(super) fn condition_of(
             return Ok(None);
         }
         if time.is_some() && place(&inner) == time && on.from.is_none() {
-            let edge = Edge { time: outer, is_included: true };
+            let edge = TimeEdge { time: outer, is_included: true };
             (on.from, on.to) = (Some(edge.clone()), Some(edge));
         } else {
             on.keys.push((outer, inner));
@@ -107,7 +107,8 @@ fn take_edges(filter: &JoinFilter, outer: JoinSide, time: usize, on: &mut Series
             let Some(column) = part.downcast_ref::<Column>() else { return Ok(Transformed::no(part)) };
             Ok(Transformed::yes(Arc::new(Column::new(column.name(), sources[column.index()].index)) as Expression))
         });
-        *edge = Some(Edge { time: of_outer_row.data()?, is_included: matches!(op, Operator::GtEq | Operator::LtEq) });
+        *edge =
+            Some(TimeEdge { time: of_outer_row.data()?, is_included: matches!(op, Operator::GtEq | Operator::LtEq) });
     }
     Ok(has_all)
 }

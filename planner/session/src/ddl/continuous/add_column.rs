@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::registry::Volatility;
-use meridian_planner_catalog::continuous::Aggregate;
+use meridian_planner_catalog::continuous::ResolvedAggregate;
 use meridian_planner_catalog::definition_printer::DefinitionPrinter;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::bucketed::{BucketedQuery, not_immutable};
@@ -13,8 +13,8 @@ use meridian_planner_syntax::statements::alter_table::TableAction;
 use meridian_planner_syntax::statements::columns::{ColumnValue, NewColumn};
 use meridian_planner_syntax::trees::{generated_expression, parse_query_text};
 use meridian_planner_syntax::walk::visit_expressions_mut;
-use meridian_proto::command::Command;
-use meridian_proto::object::{Object, ObjectKind};
+use meridian_proto::command::MetaCommand;
+use meridian_proto::object::{ObjectKind, SchemaObject};
 use meridian_proto::table_lock::LockMode;
 use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
@@ -24,12 +24,12 @@ use crate::ddl::DdlExecutor;
 impl DdlExecutor<'_> {
     pub(super) async fn add_to_aggregate(
         &mut self,
-        aggregate: &Aggregate,
+        aggregate: &ResolvedAggregate,
         new: &NewColumn,
         catalog: &StatementCatalog,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        let (table, mut object) = (&aggregate.materialization, Object::clone(&aggregate.object));
+        let (table, mut object) = (&aggregate.materialization, SchemaObject::clone(&aggregate.object));
         let ObjectKind::View(view) = &mut object.kind else { return Ok(()) };
         if view.columns.len() != table.schema.columns.len() {
             return Err(SqlError::unsupported("cannot add a column to a continuous aggregate that hides its bucket"));
@@ -44,13 +44,13 @@ impl DdlExecutor<'_> {
         }
         view.columns.push(new.column.name.clone());
         view.types.push(new.column.sql_type.clone());
-        self.session.keep(Command::AlterObject(object))?;
+        self.session.queue_ddl(MetaCommand::AlterObject(object))?;
         self.session.store_columns(table.id, cancel).await
     }
 
     fn extended_query(
         &self,
-        aggregate: &Aggregate,
+        aggregate: &ResolvedAggregate,
         new: &NewColumn,
         catalog: &StatementCatalog,
     ) -> Result<String, SqlError> {

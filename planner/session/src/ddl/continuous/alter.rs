@@ -4,20 +4,20 @@ use std::sync::Arc;
 
 use meridian_hyperfunctions::quote_identifier;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::print::Naming;
-use meridian_planner_catalog::continuous::{Aggregate, time_column};
+use meridian_planner_binder::print::ColumnNaming;
+use meridian_planner_catalog::continuous::{ResolvedAggregate, time_column};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::bucketed::BucketedQuery;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::statement::{AlterCompression, CompressionOptions, ObjectChange};
 use meridian_planner_syntax::statements::alter_table::TableAction;
 use meridian_planner_syntax::statements::constraints::WrittenConstraint;
 use meridian_planner_syntax::statements::continuous::AggregateChange;
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::catalog::Table;
-use meridian_proto::command::Command;
-use meridian_proto::continuous::Progress;
-use meridian_proto::object::{Object, ObjectKind};
+use meridian_proto::command::MetaCommand;
+use meridian_proto::continuous::RefreshState;
+use meridian_proto::object::{ObjectKind, SchemaObject};
 use tokio_util::sync::CancellationToken;
 
 use crate::ddl::{DdlExecutor, no_column};
@@ -25,7 +25,7 @@ use crate::ddl::{DdlExecutor, no_column};
 impl DdlExecutor<'_> {
     pub(super) async fn alter_aggregate(
         &mut self,
-        aggregate: &Aggregate,
+        aggregate: &ResolvedAggregate,
         change: &AggregateChange,
         catalog: &StatementCatalog,
         cancel: &CancellationToken,
@@ -36,14 +36,14 @@ impl DdlExecutor<'_> {
             }
             AggregateChange::Options { is_real_time, compression } => (*is_real_time, compression),
         };
-        let mut object = Object::clone(&aggregate.object);
+        let mut object = SchemaObject::clone(&aggregate.object);
         if let Some((continuous, is_real_time)) = object.continuous_mut().zip(is_real_time) {
             continuous.is_real_time = is_real_time;
-            self.session.keep(Command::AlterObject(object))?;
+            self.session.queue_ddl(MetaCommand::AlterObject(object))?;
         }
         if let Some(options) = compression {
             let Table { namespace, name, .. } = &*aggregate.materialization;
-            let table = Name { schema: Some(namespace.clone()), name: name.clone() };
+            let table = QualifiedName { schema: Some(namespace.clone()), name: name.clone() };
             let options = by_groups(options.clone(), aggregate)?;
             self.set_compression(&AlterCompression { table, if_exists: false, options }, cancel).await?;
         }
@@ -52,7 +52,7 @@ impl DdlExecutor<'_> {
 
     pub(in crate::ddl) async fn change_aggregate(
         &mut self,
-        aggregate: &Aggregate,
+        aggregate: &ResolvedAggregate,
         actions: &[TableAction],
         catalog: &StatementCatalog,
         cancel: &CancellationToken,
@@ -63,7 +63,8 @@ impl DdlExecutor<'_> {
             [] => Ok(()),
             [TableAction::RenameTable { to, .. }] => self.move_object(object, &object.namespace, to, catalog).await,
             [TableAction::SetSchema { to }] if !to.starts_with("pg_") => {
-                let namespace = catalog.namespace_for_new(&Name { schema: Some(to.clone()), name: String::new() })?;
+                let namespace =
+                    catalog.namespace_for_new(&QualifiedName { schema: Some(to.clone()), name: String::new() })?;
                 self.move_object(object, &namespace, &object.name, catalog).await
             }
             [TableAction::Own { owner }] => {
@@ -84,19 +85,19 @@ impl DdlExecutor<'_> {
     /// Renames a column of the view and of its materialization.
     async fn rename_in_aggregate(
         &mut self,
-        aggregate: &Aggregate,
+        aggregate: &ResolvedAggregate,
         from: &str,
         to: &str,
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
-        let mut renamed = Object::clone(&aggregate.object);
-        let name = Name { schema: Some(renamed.namespace.clone()), name: renamed.name.clone() };
+        let mut renamed = SchemaObject::clone(&aggregate.object);
+        let name = QualifiedName { schema: Some(renamed.namespace.clone()), name: renamed.name.clone() };
         let ObjectKind::View(view) = &mut renamed.kind else { return Ok(()) };
         to.clone_into(view.columns.iter_mut().find(|name| *name == from).ok_or_else(|| no_column(from, &name.name))?);
         let (readers, columns) = (self.readers(&name, catalog), view.columns.clone());
         let (policies, naming) =
-            (self.policy_readers(&name, catalog), Naming { relation: &name, from: Some(from), to });
-        self.session.keep(Command::AlterObject(renamed))?;
+            (self.policy_readers(&name, catalog), ColumnNaming { relation: &name, from: Some(from), to });
+        self.session.queue_ddl(MetaCommand::AlterObject(renamed))?;
         self.rename_column(Table::clone(&aggregate.materialization), from, to, catalog).await?;
         self.keep_meanings(readers, &name, &columns, Some(naming)).await?;
         self.follow_column(policies, naming).await
@@ -109,8 +110,9 @@ impl DdlExecutor<'_> {
         catalog: &StatementCatalog,
     ) -> Result<(), SqlError> {
         for aggregate in emptied.iter().filter_map(|table| catalog.aggregate_in(table.id)) {
-            let progress = Progress { revision: aggregate.continuous.progress.revision + 1, ..Progress::default() };
-            self.session.keep(Command::SetProgress {
+            let progress =
+                RefreshState { revision: aggregate.continuous.refresh_state.revision + 1, ..RefreshState::default() };
+            self.session.queue_ddl(MetaCommand::SetProgress {
                 view: aggregate.object.oid,
                 progress,
                 read_chunks: Vec::new(),
@@ -125,7 +127,7 @@ fn is_plain_index(action: &TableAction) -> bool {
 }
 
 /// Without options of its own, an aggregate is segmented by the keys of its groups and ordered by its bucket.
-fn by_groups(options: CompressionOptions, aggregate: &Aggregate) -> Result<CompressionOptions, SqlError> {
+fn by_groups(options: CompressionOptions, aggregate: &ResolvedAggregate) -> Result<CompressionOptions, SqlError> {
     if options.compress != Some(true) || options.segment_by.is_some() || options.order_by.is_some() {
         return Ok(options);
     }

@@ -3,10 +3,10 @@
 
 use meridian_hyperfunctions::{BucketGrid, quote_identifier};
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::Outcome;
-use meridian_planner_catalog::continuous::{Aggregate, range_of, time_column};
+use meridian_planner_base::outcome::StatementOutcome;
+use meridian_planner_catalog::continuous::{ResolvedAggregate, range_of, time_column};
 use meridian_planner_syntax::statement::Statement;
-use meridian_planner_syntax::statements::continuous::{Batches, ContinuousStatement, Refresh};
+use meridian_planner_syntax::statements::continuous::{ContinuousStatement, RefreshBatching, RefreshCall};
 use meridian_proto::row_hash::numbers_of_times;
 use meridian_proto::{SqlType, TimeRange, TimeUs};
 use tokio_util::sync::CancellationToken;
@@ -20,20 +20,22 @@ const US_PER_MONTH: i64 = 2_629_746_000_000;
 impl DdlExecutor<'_> {
     pub(crate) async fn refresh_in_batches(
         &mut self,
-        refresh: Refresh,
-        batches: Option<Batches>,
+        refresh: RefreshCall,
+        batches: Option<RefreshBatching>,
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
-        let part = |window| Statement::Continuous(ContinuousStatement::Refresh(Refresh { window, ..refresh }).into());
+    ) -> Result<StatementOutcome, SqlError> {
+        let part =
+            |window| Statement::Continuous(ContinuousStatement::Refresh(RefreshCall { window, ..refresh }).into());
         let Some(batches) = batches else {
             return Box::pin(self.session.run_statement(&part(refresh.window), &[], cancel)).await;
         };
         let mut rest = refresh.window;
         for number in 0..batches.count_max {
-            let window = match Box::pin(self.next_batch(Refresh { window: rest, ..refresh }, batches, cancel)).await? {
-                None if number > 0 => break,
-                window => window.unwrap_or(rest),
-            };
+            let window =
+                match Box::pin(self.next_batch(RefreshCall { window: rest, ..refresh }, batches, cancel)).await? {
+                    None if number > 0 => break,
+                    window => window.unwrap_or(rest),
+                };
             Box::pin(self.session.run_statement(&part(window), &[], cancel)).await?;
             if window == rest {
                 break;
@@ -51,8 +53,8 @@ impl DdlExecutor<'_> {
     /// has rows, since a limited run would otherwise spend its batches on the empty times before that.
     async fn next_batch(
         &mut self,
-        refresh: Refresh,
-        batches: Batches,
+        refresh: RefreshCall,
+        batches: RefreshBatching,
         cancel: &CancellationToken,
     ) -> Result<Option<TimeRange>, SqlError> {
         let snapshot = self.session.statement_snapshot(cancel).await?;
@@ -75,7 +77,7 @@ impl DdlExecutor<'_> {
     /// The newest or oldest time with a raw or a stored row in a range of buckets.
     async fn first_filled(
         &mut self,
-        aggregate: &Aggregate,
+        aggregate: &ResolvedAggregate,
         buckets: TimeRange,
         is_newest: bool,
         cancel: &CancellationToken,
@@ -100,8 +102,8 @@ impl DdlExecutor<'_> {
 fn batch_from(
     first: TimeUs,
     window: TimeRange,
-    batches: Batches,
-    aggregate: &Aggregate,
+    batches: RefreshBatching,
+    aggregate: &ResolvedAggregate,
     grid: &BucketGrid,
 ) -> TimeRange {
     let bucket_at = |time: i64| grid.around(TimeRange { start: TimeUs(time), end: TimeUs(time.saturating_add(1)) });

@@ -13,19 +13,19 @@ use meridian_planner_binder::registry::Volatility;
 use meridian_planner_catalog::continuous::{literal, time_column};
 use meridian_planner_catalog::definition_printer::DefinitionPrinter;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_logical::bucketed::{BucketedQuery, Joined, invalid, not_immutable};
-use meridian_planner_logical::plan::Planning;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_logical::bucketed::{BucketedQuery, JoinedRelation, invalid, not_immutable};
+use meridian_planner_logical::plan::StatementPlanner;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::statement::{ChunkInterval, CreateTable, HypertableCall};
-use meridian_planner_syntax::statements::continuous::{NewAggregate, Refresh};
+use meridian_planner_syntax::statements::continuous::{NewAggregate, RefreshCall};
 use meridian_planner_syntax::trees::{generated_expression, parse_query_text};
 use meridian_proto::catalog::Table;
-use meridian_proto::continuous::{Bucketing, Continuous, INTERNAL, Progress};
-use meridian_proto::object::{Object, ObjectKind, View, ViewOptions};
+use meridian_proto::continuous::{BucketSpec, ContinuousView, INTERNAL, RefreshState};
+use meridian_proto::object::{ObjectKind, SchemaObject, View, ViewOptions};
+use meridian_proto::pending_ddl::pending_ddl_of;
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, INVALID_TABLE_DEFINITION, SUCCESSFUL_COMPLETION};
 use meridian_proto::time::US_PER_DAY;
-use meridian_proto::workspace::workspace_of;
 use meridian_proto::{SqlType, TableId, TimeRange, TimeUs};
 use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
@@ -38,13 +38,13 @@ use crate::transaction::pending_ddl::path;
 const INTERVAL_FACTOR: i64 = 10;
 
 /// An aggregate that has passed all checks.
-struct Design {
+struct AggregateDesign {
     query: String,
     /// Columns of the materialization. The view's columns come first.
     columns: Vec<Column>,
     shown_count: usize,
     bucket: usize,
-    bucketing: Bucketing,
+    bucketing: BucketSpec,
     /// Positions and cells of the source's space keys. Empty unless the aggregate has all of them.
     space: Vec<(usize, u32)>,
     source: Arc<Table>,
@@ -62,19 +62,20 @@ impl DdlExecutor<'_> {
         if let Err(taken) = catalog.check_free(&namespace, &new.name.name) {
             return self.session.skip_if(new.if_not_exists, taken);
         }
-        if workspace_of(&namespace).is_some() {
+        if pending_ddl_of(&namespace).is_some() {
             return Err(SqlError::unsupported("a continuous aggregate cannot be temporary"));
         }
         if new.has_rows {
             self.check_outside_block("CREATE MATERIALIZED VIEW ... WITH DATA")?;
         }
-        let mut design = Design::try_new(new, catalog, &self.session.planning(&catalog.clone().without_policies()))?;
+        let mut design =
+            AggregateDesign::try_new(new, catalog, &self.session.planning(&catalog.clone().without_policies()))?;
         let materialization = match &new.materialization {
             Some(table) => design.adopt(table, catalog)?,
             None => Box::pin(self.create_materialization(&design, catalog, cancel)).await?,
         };
         let kind = ObjectKind::View(design.into_view(materialization, new.is_real_time));
-        let view = self.keep_new_object(Object::new(namespace, new.name.name.clone(), kind), catalog).await?;
+        let view = self.queue_new_object(SchemaObject::new(namespace, new.name.name.clone(), kind), catalog).await?;
         self.session.current_catalog().check_aggregate_owners(catalog)?;
         if new.has_rows {
             self.session.notice(
@@ -82,7 +83,7 @@ impl DdlExecutor<'_> {
                 SUCCESSFUL_COMPLETION,
                 format!("refreshing continuous aggregate \"{}\"", new.name.name),
             );
-            Box::pin(self.refresh(Refresh { view, window: TimeRange::ALL, is_forced: false }, cancel)).await?;
+            Box::pin(self.refresh(RefreshCall { view, window: TimeRange::ALL, is_forced: false }, cancel)).await?;
         }
         Ok(())
     }
@@ -90,11 +91,11 @@ impl DdlExecutor<'_> {
     /// The table's name contains its id as a hypertable, so it gets that name last.
     async fn create_materialization(
         &mut self,
-        design: &Design,
+        design: &AggregateDesign,
         catalog: &StatementCatalog,
         cancel: &CancellationToken,
     ) -> Result<TableId, SqlError> {
-        let table = Name { schema: Some(INTERNAL.to_owned()), name: "_materialized_hypertable".to_owned() };
+        let table = QualifiedName { schema: Some(INTERNAL.to_owned()), name: "_materialized_hypertable".to_owned() };
         let create = CreateTable { table: table.clone(), columns: design.columns.clone(), ..CreateTable::default() };
         let id = self.create_private(defined(&create, INTERNAL.to_owned(), catalog)?.0, catalog).await?;
         self.partition(&design.dimensions(table, catalog), cancel).await?;
@@ -104,13 +105,13 @@ impl DdlExecutor<'_> {
         while catalog.check_free(INTERNAL, &name).is_err() {
             name.push('_');
         }
-        self.session.keep_table(Table { name, ..table })?;
+        self.session.queue_table(Table { name, ..table })?;
         Ok(id)
     }
 }
 
-impl Design {
-    fn try_new(new: &NewAggregate, catalog: &StatementCatalog, planning: &Planning) -> Result<Self, SqlError> {
+impl AggregateDesign {
+    fn try_new(new: &NewAggregate, catalog: &StatementCatalog, planning: &StatementPlanner) -> Result<Self, SqlError> {
         let mut query = BucketedQuery::try_new(&new.query)?;
         if planning.bind(&new.query)?.volatility >= Volatility::Volatile {
             return Err(not_immutable());
@@ -134,7 +135,7 @@ impl Design {
 
     /// Takes a restored table as the materialization, with the names of its columns.
     fn adopt(&mut self, name: &str, catalog: &StatementCatalog) -> Result<TableId, SqlError> {
-        let table = catalog.target(&Name { schema: Some(INTERNAL.to_owned()), name: name.to_owned() })?;
+        let table = catalog.target(&QualifiedName { schema: Some(INTERNAL.to_owned()), name: name.to_owned() })?;
         catalog.check_table_owner(&table)?;
         let fits = table.schema.columns.iter().map(|of| &of.sql_type).eq(self.columns.iter().map(|of| &of.sql_type))
             && table.schema.position_of(time_column(&table)?.id) == Some(self.bucket);
@@ -149,7 +150,7 @@ impl Design {
     }
 
     /// Equal space keys, replica counts and nodes put the materialization into the placement group of its source.
-    fn dimensions(&self, table: Name, catalog: &StatementCatalog) -> HypertableCall {
+    fn dimensions(&self, table: QualifiedName, catalog: &StatementCatalog) -> HypertableCall {
         let bucket = &self.columns[self.bucket];
         let interval_max = match bucket.sql_type {
             SqlType::Int2 => i16::MAX.into(),
@@ -175,8 +176,8 @@ impl Design {
 
     fn into_view(self, materialization: TableId, is_real_time: bool) -> View {
         let (columns, types) = self.columns.into_iter().take(self.shown_count).map(|of| (of.name, of.sql_type)).unzip();
-        let (source, bucketing, progress) = (self.source.id, self.bucketing, Progress::default());
-        let continuous = Continuous { materialization, source, bucketing, is_real_time, progress };
+        let (source, bucketing, refresh_state) = (self.source.id, self.bucketing, RefreshState::default());
+        let continuous = ContinuousView { materialization, source, bucketing, is_real_time, refresh_state };
         View {
             query: self.query,
             columns,
@@ -189,10 +190,10 @@ impl Design {
 }
 
 /// The only hypertable or aggregate in FROM.
-fn source_of(query: &BucketedQuery, catalog: &StatementCatalog) -> Result<(Joined, Arc<Table>), SqlError> {
+fn source_of(query: &BucketedQuery, catalog: &StatementCatalog) -> Result<(JoinedRelation, Arc<Table>), SqlError> {
     let mut sources = Vec::new();
     for joined in query.relations()? {
-        let table = catalog.storage(&joined.name).filter(|table| workspace_of(&table.namespace).is_none());
+        let table = catalog.storage(&joined.name).filter(|table| pending_ddl_of(&table.namespace).is_none());
         let table = table.ok_or_else(|| invalid("Views, chunks and temporary tables are not supported."))?;
         sources.extend(table.hypertable().is_some().then_some((joined, table)));
     }
@@ -203,7 +204,7 @@ fn source_of(query: &BucketedQuery, catalog: &StatementCatalog) -> Result<(Joine
     }
 }
 
-fn space_of(query: &BucketedQuery, joined: &Joined, source: &Table) -> Option<Vec<(usize, u32)>> {
+fn space_of(query: &BucketedQuery, joined: &JoinedRelation, source: &Table) -> Option<Vec<(usize, u32)>> {
     let space = source.hypertable()?.space.iter();
     space
         .map(|of| Some((query.position_of_column(joined, &source.schema.column(of.column)?.name)?, of.cells)))
@@ -213,9 +214,9 @@ fn space_of(query: &BucketedQuery, joined: &Joined, source: &Table) -> Option<Ve
 /// The arguments of `time_bucket` other than the time, by position and with their types.
 fn constant_arguments(
     call: &ast::Expr,
-    joined: &Joined,
+    joined: &JoinedRelation,
     source: &Table,
-    planning: &Planning,
+    planning: &StatementPlanner,
 ) -> Result<Vec<ScalarValue>, SqlError> {
     let variable = || SqlError::unsupported("only immutable expressions allowed in time bucket function");
     let rows = format!("SELECT * FROM {} {}", path(source), quote_identifier(&joined.alias));
@@ -245,9 +246,9 @@ fn first_call(plan: &LogicalPlan) -> Option<ScalarFunction> {
     }
 }
 
-fn bucketing_of(arguments: &[ScalarValue], time: &SqlType) -> Result<Bucketing, SqlError> {
+fn bucketing_of(arguments: &[ScalarValue], time: &SqlType) -> Result<BucketSpec, SqlError> {
     let refused = |message: &str| Err(SqlError::new(INVALID_PARAMETER_VALUE, message));
-    let mut bucketing = Bucketing::default();
+    let mut bucketing = BucketSpec::default();
     for (place, argument) in arguments.iter().enumerate() {
         let is_integer = argument.data_type().is_integer();
         match (place, if is_integer { argument.cast_to(&SqlType::Int8.arrow())? } else { argument.clone() }) {
@@ -274,14 +275,14 @@ fn bucketing_of(arguments: &[ScalarValue], time: &SqlType) -> Result<Bucketing, 
     Ok(bucketing)
 }
 
-fn spelt_out(arguments: &[ScalarValue], joined: &Joined, time: &Column) -> Result<ast::Expr, SqlError> {
+fn spelt_out(arguments: &[ScalarValue], joined: &JoinedRelation, time: &Column) -> Result<ast::Expr, SqlError> {
     let mut texts = arguments.iter().map(literal).collect::<Result<Vec<_>, _>>()?;
     texts.insert(1, format!("{}.{}", quote_identifier(&joined.alias), quote_identifier(&time.name)));
     generated_expression(&format!("time_bucket({})", texts.join(", ")))
 }
 
 /// Buckets over another aggregate must consist of whole buckets of that one.
-fn check_source(bucketing: &Bucketing, source: &Table, catalog: &StatementCatalog) -> Result<(), SqlError> {
+fn check_source(bucketing: &BucketSpec, source: &Table, catalog: &StatementCatalog) -> Result<(), SqlError> {
     catalog.check_table_owner(source)?;
     let Some(below) = catalog.aggregate_in(source.id) else { return Ok(()) };
     let inner = &below.continuous.bucketing;

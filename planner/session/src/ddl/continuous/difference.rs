@@ -11,10 +11,10 @@ use futures::{StreamExt, TryStreamExt};
 use meridian_cluster::transaction::StatementStamp;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::RowStream;
-use meridian_planner_binder::binder::Clause;
-use meridian_planner_catalog::continuous::Aggregate;
+use meridian_planner_binder::binder::ClauseKind;
+use meridian_planner_catalog::continuous::ResolvedAggregate;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_logical::plan::Assignment;
+use meridian_planner_logical::plan::AssignmentContext;
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::TimeRange;
 use meridian_proto::catalog::Table;
@@ -27,7 +27,7 @@ use crate::stream::start;
 
 /// Numbers of rows.
 #[derive(Default)]
-pub(super) struct Written {
+pub(super) struct RefreshCounts {
     pub computed: usize,
     pub deleted: usize,
     pub inserted: usize,
@@ -35,7 +35,7 @@ pub(super) struct Written {
 
 /// The stored rows with one hash. There are several if the select list leaves out a key.
 #[derive(Default)]
-struct Copies {
+struct DuplicateCounts {
     outdated: u32,
     confirmed: u32,
 }
@@ -43,25 +43,25 @@ struct Copies {
 impl DdlExecutor<'_> {
     pub(super) async fn write_difference(
         &mut self,
-        aggregate: &Aggregate,
+        aggregate: &ResolvedAggregate,
         range: TimeRange,
         catalog: &StatementCatalog,
         stamp: StatementStamp,
         cancel: &CancellationToken,
-    ) -> Result<Written, SqlError> {
+    ) -> Result<RefreshCounts, SqlError> {
         let (table, stored_rows) = (&aggregate.materialization, parse_query_text(&aggregate.stored_rows(range)?)?);
         let memory = MemoryConsumer::new("refresh").register(&self.session.gateway.runtime.memory_pool);
-        let (mut stored, mut written) = (HashMap::<u128, Copies>::new(), Written::default());
+        let (mut stored, mut written) = (HashMap::<u128, DuplicateCounts>::new(), RefreshCounts::default());
         let mut rows = self.rows_for(table, &stored_rows, catalog, cancel).await?;
         while let Some(batch) = rows.try_next().await? {
             hashes_of_rows(table, &batch)?.into_iter().for_each(|hash| stored.entry(hash).or_default().outdated += 1);
-            memory.try_resize(stored.capacity() * size_of::<(u128, Copies)>())?;
+            memory.try_resize(stored.capacity() * size_of::<(u128, DuplicateCounts)>())?;
         }
         let mut rows = self.rows_for(table, &aggregate.computed_rows(range, catalog)?, catalog, cancel).await?;
         while let Some(batch) = rows.try_next().await? {
-            let come = chosen(table, &batch, |hash| !stored.get_mut(&hash).is_some_and(Copies::confirm))?;
+            let inserted = chosen(table, &batch, |hash| !stored.get_mut(&hash).is_some_and(DuplicateCounts::confirm))?;
             written.computed += batch.num_rows();
-            self.write_rows(table, [batch.slice(0, 0), come], stamp, &mut written).await?;
+            self.write_rows(table, [batch.slice(0, 0), inserted], stamp, &mut written).await?;
         }
         stored.retain(|_, copies| copies.outdated > 0);
         if stored.is_empty() {
@@ -69,11 +69,11 @@ impl DdlExecutor<'_> {
         }
         let mut rows = self.rows_for(table, &stored_rows, catalog, cancel).await?;
         while let Some(batch) = rows.try_next().await? {
-            let gone = chosen(table, &batch, |hash| stored.contains_key(&hash))?;
+            let deleted = chosen(table, &batch, |hash| stored.contains_key(&hash))?;
             // A tombstone hides all equal rows (R19), so the confirmed ones are written again.
-            let come =
-                chosen(table, &gone, |hash| stored.get_mut(&hash).is_some_and(|of| take_one(&mut of.confirmed)))?;
-            self.write_rows(table, [gone, come], stamp, &mut written).await?;
+            let inserted =
+                chosen(table, &deleted, |hash| stored.get_mut(&hash).is_some_and(|of| take_one(&mut of.confirmed)))?;
+            self.write_rows(table, [deleted, inserted], stamp, &mut written).await?;
         }
         Ok(written)
     }
@@ -88,7 +88,7 @@ impl DdlExecutor<'_> {
     ) -> Result<RowStream, SqlError> {
         let plan = {
             let (planning, all) = (self.session.planning(catalog), Vec::from_iter(&table.schema.columns));
-            planning.optimize(planning.assigned(query, Assignment::to(Clause::Select, &all))?)?
+            planning.optimize(planning.assigned(query, AssignmentContext::to(ClauseKind::Select, &all))?)?
         };
         let (rows, table) =
             (start(self.session.physical(&plan, cancel).await?, &self.session.gateway, cancel)?, Arc::clone(table));
@@ -98,20 +98,20 @@ impl DdlExecutor<'_> {
     async fn write_rows(
         &mut self,
         table: &Arc<Table>,
-        [gone, come]: [RecordBatch; 2],
+        [deleted, inserted]: [RecordBatch; 2],
         stamp: StatementStamp,
-        written: &mut Written,
+        written: &mut RefreshCounts,
     ) -> Result<(), SqlError> {
-        written.deleted += gone.num_rows();
-        written.inserted += come.num_rows();
-        self.session.gateway.activity.usage.note_rows(table, come.num_rows() as u64, 0, gone.num_rows() as u64);
+        written.deleted += deleted.num_rows();
+        written.inserted += inserted.num_rows();
+        self.session.gateway.activity.usage.note_rows(table, inserted.num_rows() as u64, 0, deleted.num_rows() as u64);
         let transactions = self.session.gateway.transactions.clone();
         let writes = self.session.open_mut()?.writes_mut().get_or_insert_with(|| transactions.begin());
-        Ok(writes.change(table, &gone, &come, stamp, false).await?)
+        Ok(writes.change(table, &deleted, &inserted, stamp, false).await?)
     }
 }
 
-impl Copies {
+impl DuplicateCounts {
     /// Matches a computed row with a stored one, if one is left.
     fn confirm(&mut self) -> bool {
         let is_matched = take_one(&mut self.outdated);

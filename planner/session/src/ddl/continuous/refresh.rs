@@ -7,13 +7,13 @@ use std::sync::Arc;
 use datafusion::scalar::ScalarValue;
 use meridian_hyperfunctions::{BucketGrid, quote_identifier};
 use meridian_planner_base::error::SqlError;
-use meridian_planner_catalog::continuous::{Aggregate, range_of, time_column};
+use meridian_planner_catalog::continuous::{ResolvedAggregate, range_of, time_column};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_catalog::timescale::catalog_functions::{batches_of, refresh_of_job, time_bound};
 use meridian_planner_syntax::calls::{REFRESH, REFRESH_POLICY, called_procedure};
-use meridian_planner_syntax::statements::continuous::{Batches, Refresh};
-use meridian_proto::command::Command;
-use meridian_proto::continuous::{Progress, TimeSet};
+use meridian_planner_syntax::statements::continuous::{RefreshBatching, RefreshCall};
+use meridian_proto::command::MetaCommand;
+use meridian_proto::continuous::{RefreshState, TimeSet};
 use meridian_proto::row_hash::numbers_of_times;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SUCCESSFUL_COMPLETION, UNDEFINED_TABLE};
 use meridian_proto::time_cover::TimeCover;
@@ -21,7 +21,7 @@ use meridian_proto::{Refusal, SqlType, TimeRange, TimeUs, Ts};
 use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
-use super::difference::Written;
+use super::difference::RefreshCounts;
 use crate::ddl::DdlExecutor;
 use crate::stream::cancellable;
 use crate::transaction::pending_ddl::path;
@@ -33,7 +33,7 @@ impl DdlExecutor<'_> {
         call: &ast::Query,
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
-    ) -> Result<Option<(Refresh, Option<Batches>)>, SqlError> {
+    ) -> Result<Option<(RefreshCall, Option<RefreshBatching>)>, SqlError> {
         let Some((name, arguments)) = called_procedure(call, &[REFRESH, REFRESH_POLICY]) else {
             return Ok(None);
         };
@@ -59,7 +59,7 @@ impl DdlExecutor<'_> {
         bounds: [&ScalarValue; 2],
         force: &ScalarValue,
         catalog: &StatementCatalog,
-    ) -> Result<Refresh, SqlError> {
+    ) -> Result<RefreshCall, SqlError> {
         if view.is_null() {
             return Err(SqlError::new(INVALID_PARAMETER_VALUE, "invalid continuous aggregate"));
         }
@@ -77,19 +77,19 @@ impl DdlExecutor<'_> {
                 .with_detail("It must cover a whole bucket."));
         }
         let is_forced = force.cast_to(&SqlType::Bool.arrow())? == ScalarValue::from(true);
-        Ok(Refresh { view: aggregate.object.oid, window: grid.inside(asked), is_forced })
+        Ok(RefreshCall { view: aggregate.object.oid, window: grid.inside(asked), is_forced })
     }
 
-    pub(super) async fn refresh(&mut self, refresh: Refresh, cancel: &CancellationToken) -> Result<(), SqlError> {
+    pub(super) async fn refresh(&mut self, refresh: RefreshCall, cancel: &CancellationToken) -> Result<(), SqlError> {
         self.await_other_refresh(refresh.view, cancel).await?;
         let snapshot = self.session.statement_snapshot(cancel).await?;
         let catalog = self.session.statement_catalog(&snapshot);
         let aggregate = find(&catalog, refresh.view)?;
-        self.session.check_unclaimed(&snapshot.view)?;
+        self.session.check_unfenced(&snapshot.view)?;
         // The owner may have lost a membership or BYPASSRLS.
         catalog.check_aggregate_owner(&aggregate)?;
         let (catalog, grid) = (aggregate.owners_catalog(&catalog), aggregate.grid()?);
-        let (before, live) = (&aggregate.continuous.progress, live_times(&aggregate, &catalog));
+        let (before, live) = (&aggregate.continuous.refresh_state, live_times(&aggregate, &catalog));
         let stale = self.stale_buckets(refresh, &aggregate, &catalog, snapshot.ts, cancel).await?;
         let due = stale.within(refresh.window);
         if due.is_empty() {
@@ -100,14 +100,14 @@ impl DdlExecutor<'_> {
         for range in portions(&due, &aggregate, &grid, &catalog) {
             let written =
                 Box::pin(self.write_difference(&aggregate, range, &catalog, snapshot.stamp(), cancel)).await?;
-            let Written { computed, deleted, inserted } = written;
+            let RefreshCounts { computed, deleted, inserted } = written;
             self.session.notice(
                 "LOG",
                 SUCCESSFUL_COMPLETION,
                 format!("computed {computed}, deleted {deleted}, inserted {inserted} row(s)"),
             );
         }
-        let progress = Progress {
+        let progress = RefreshState {
             revision: before.revision + 1,
             snapshot: snapshot.ts,
             watermark: self.watermark(&aggregate, &grid, cancel).await?,
@@ -116,21 +116,22 @@ impl DdlExecutor<'_> {
         let is_new = catalog.view.objects().all(|object| object.oid != refresh.view);
         let read_chunks =
             catalog.view.chunks_of(aggregate.source.id).take_while(|_| is_new).map(|chunk| chunk.id).collect();
-        self.session.keep(Command::SetProgress { view: refresh.view, progress, read_chunks })
+        self.session.queue_ddl(MetaCommand::SetProgress { view: refresh.view, progress, read_chunks })
     }
 
     /// The buckets that may differ from their source at the snapshot, also outside of the window.
     pub(super) async fn stale_buckets(
         &self,
-        refresh: Refresh,
-        aggregate: &Aggregate,
+        refresh: RefreshCall,
+        aggregate: &ResolvedAggregate,
         catalog: &StatementCatalog,
         snapshot: Ts,
         cancel: &CancellationToken,
     ) -> Result<TimeSet, SqlError> {
         let (changed, grid) =
             (cancellable(cancel, self.changed_times(aggregate, catalog, snapshot)).await?, aggregate.grid()?);
-        let times = aggregate.continuous.progress.stale.with(changed.ranges().chain(live_times(aggregate, catalog)));
+        let times =
+            aggregate.continuous.refresh_state.stale.with(changed.ranges().chain(live_times(aggregate, catalog)));
         Ok(times.ranges().map(|times| grid.around(times)).chain(refresh.is_forced.then_some(refresh.window)).collect())
     }
 
@@ -147,11 +148,11 @@ impl DdlExecutor<'_> {
     /// The times of the source's changes since the last refresh. A change of a joined table concerns all times.
     async fn changed_times(
         &self,
-        aggregate: &Aggregate,
+        aggregate: &ResolvedAggregate,
         catalog: &StatementCatalog,
         snapshot: Ts,
     ) -> Result<TimeSet, SqlError> {
-        let (progress, time) = (&aggregate.continuous.progress, &time_column(&aggregate.source)?.sql_type);
+        let (progress, time) = (&aggregate.continuous.refresh_state, &time_column(&aggregate.source)?.sql_type);
         let mut chunks = Vec::new();
         for table in aggregate.relations()?.iter().filter_map(|name| catalog.storage(name)) {
             let fresh = catalog.view.chunks_of(table.id).filter(|chunk| !progress.stale.covers(chunk.range));
@@ -175,7 +176,7 @@ impl DdlExecutor<'_> {
 
     async fn watermark(
         &mut self,
-        aggregate: &Aggregate,
+        aggregate: &ResolvedAggregate,
         grid: &BucketGrid,
         cancel: &CancellationToken,
     ) -> Result<TimeUs, SqlError> {
@@ -187,11 +188,11 @@ impl DdlExecutor<'_> {
 }
 
 /// The times of a real-time source's computed rows, which change without a write to its materialization.
-fn live_times(aggregate: &Aggregate, catalog: &StatementCatalog) -> Option<TimeRange> {
+fn live_times(aggregate: &ResolvedAggregate, catalog: &StatementCatalog) -> Option<TimeRange> {
     catalog.aggregate_in(aggregate.source.id).and_then(|below| below.live_range())
 }
 
-pub(super) fn find(catalog: &StatementCatalog, view: u32) -> Result<Aggregate, Refusal> {
+pub(super) fn find(catalog: &StatementCatalog, view: u32) -> Result<ResolvedAggregate, Refusal> {
     catalog
         .aggregate_by_oid(view)
         .ok_or_else(|| Refusal::catalog(UNDEFINED_TABLE, "the continuous aggregate was dropped"))
@@ -202,7 +203,12 @@ fn times_of(buckets: &TimeSet, grid: &BucketGrid) -> TimeSet {
 }
 
 /// Cuts ranges where chunks of the materialization begin, since a portion's stored rows take memory.
-fn portions(due: &TimeSet, aggregate: &Aggregate, grid: &BucketGrid, catalog: &StatementCatalog) -> Vec<TimeRange> {
+fn portions(
+    due: &TimeSet,
+    aggregate: &ResolvedAggregate,
+    grid: &BucketGrid,
+    catalog: &StatementCatalog,
+) -> Vec<TimeRange> {
     let chunks = catalog.view.chunks_of(aggregate.materialization.id);
     let cuts: BTreeSet<TimeUs> = chunks.map(|chunk| grid.ceil(chunk.range.start)).collect();
     let mut portions = Vec::new();

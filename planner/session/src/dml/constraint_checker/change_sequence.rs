@@ -11,7 +11,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::UNIQUE_VIOLATION;
 
 use super::ConstraintChecker;
-use super::tombstones::may_have_twins;
+use super::tombstones::may_have_duplicates;
 use crate::dml::after_events::ChangedRows;
 use crate::dml::pending_rows::PendingSet;
 use crate::dml::row_identity::hashes_of_rows;
@@ -46,24 +46,24 @@ impl ConstraintChecker {
     pub(crate) async fn apply_next(
         &mut self,
         sequence: &mut ChangeSequence,
-        gone: &RecordBatch,
-        come: &RecordBatch,
+        deleted: &RecordBatch,
+        inserted: &RecordBatch,
         snapshot: &StatementSnapshot,
     ) -> Result<(), SqlError> {
-        if come.num_rows() > 0
+        if inserted.num_rows() > 0
             && let Some(watch) = self.watch(&sequence.table)?
-            && watch.hashes(gone)? != watch.hashes(come)?
+            && watch.hashes(deleted)? != watch.hashes(inserted)?
         {
-            self.lock_rows(&sequence.table, gone, snapshot).await?;
-            match self.check_keys_of_change(&watch, &sequence.table, gone, come).await {
+            self.lock_rows(&sequence.table, deleted, snapshot).await?;
+            match self.check_keys_of_change(&watch, &sequence.table, deleted, inserted).await {
                 Err(error) if error.sqlstate == UNIQUE_VIOLATION => {
-                    sequence.postponed.push((gone.clone(), come.clone()));
+                    sequence.postponed.push((deleted.clone(), inserted.clone()));
                     return Ok(());
                 }
                 checked => checked?,
             }
         }
-        self.store_changes(sequence, gone.clone(), come.clone(), snapshot).await
+        self.store_changes(sequence, deleted.clone(), inserted.clone(), snapshot).await
     }
 
     pub(crate) async fn apply_postponed(
@@ -72,33 +72,36 @@ impl ConstraintChecker {
         snapshot: &StatementSnapshot,
     ) -> Result<(), SqlError> {
         let schema = sequence.table.schema.arrow();
-        let gone = concat_batches(&schema, sequence.postponed.iter().map(|(gone, _)| gone))?;
-        let come = concat_batches(&schema, sequence.postponed.iter().map(|(_, come)| come))?;
+        let deleted = concat_batches(&schema, sequence.postponed.iter().map(|(deleted, _)| deleted))?;
+        let inserted = concat_batches(&schema, sequence.postponed.iter().map(|(_, inserted)| inserted))?;
         sequence.postponed.clear();
-        self.store_changes(sequence, gone, come, snapshot).await
+        self.store_changes(sequence, deleted, inserted, snapshot).await
     }
 
     async fn store_changes(
         &mut self,
         sequence: &ChangeSequence,
-        gone: RecordBatch,
-        come: RecordBatch,
+        deleted: RecordBatch,
+        inserted: RecordBatch,
         snapshot: &StatementSnapshot,
     ) -> Result<(), SqlError> {
-        if gone.num_rows() == 0 {
+        if deleted.num_rows() == 0 {
             return Ok(());
         }
         let ChangeSequence { table, pending, repeated, .. } = sequence;
-        let hashes = hashes_of_rows(table, &gone)?;
+        let hashes = hashes_of_rows(table, &deleted)?;
         pending.check_unchanged(table, &hashes)?;
         // The next row's routines must find this row's duplicates, so they cannot wait for the last row.
-        let has_twins = may_have_twins(table)
+        let has_twins = may_have_duplicates(table)
             && repeated.as_ref().is_none_or(|repeated| hashes.iter().any(|hash| repeated.contains(hash)));
-        let snapshot =
-            if has_twins { Box::pin(self.spare_twins_of(table, &gone, snapshot)).await? } else { snapshot.clone() };
-        self.write_rows(table, &gone, &come, &snapshot, false).await?;
-        self.writes.settle().await?;
-        self.queue_events(ChangedRows { table: Arc::clone(table), gone, come }).await
+        let snapshot = if has_twins {
+            Box::pin(self.spare_duplicates_of(table, &deleted, snapshot)).await?
+        } else {
+            snapshot.clone()
+        };
+        self.write_rows(table, &deleted, &inserted, &snapshot, false).await?;
+        self.writes.wait_durable().await?;
+        self.queue_events(ChangedRows { table: Arc::clone(table), deleted, inserted }).await
     }
 
     /// The action of a foreign key on a table whose BEFORE triggers read that table.
@@ -108,12 +111,14 @@ impl ConstraintChecker {
         snapshot: &StatementSnapshot,
     ) -> Result<(), SqlError> {
         let table = &rows.table;
-        let mut sequence = ChangeSequence::for_rows(table, &rows.gone)?;
+        let mut sequence = ChangeSequence::for_rows(table, &rows.deleted)?;
         self.host.iter_mut().for_each(|host| host.dml().note_all_rows(Some(Arc::clone(&sequence.pending))));
-        for ChangedRows { gone, come, .. } in (0..rows.gone.num_rows()).map(|index| rows.row(index)) {
-            let (_, gone, come) = self.fire_before(table, gone, come, snapshot).await?;
-            self.apply_next(&mut sequence, &gone, &come, snapshot).await?;
-            self.replaced.iter_mut().try_for_each(|replaced| replaced.note(table, &gone, come.num_rows() > 0))?;
+        for ChangedRows { deleted, inserted, .. } in (0..rows.deleted.num_rows()).map(|index| rows.row(index)) {
+            let (_, deleted, inserted) = self.fire_before(table, deleted, inserted, snapshot).await?;
+            self.apply_next(&mut sequence, &deleted, &inserted, snapshot).await?;
+            self.replaced
+                .iter_mut()
+                .try_for_each(|replaced| replaced.note(table, &deleted, inserted.num_rows() > 0))?;
         }
         self.host.iter_mut().for_each(|host| host.dml().note_all_rows(None));
         self.apply_postponed(&mut sequence, snapshot).await

@@ -8,17 +8,17 @@ use arrow::array::{ArrayRef, AsArray, BooleanArray, NullArray, RecordBatch, UInt
 use arrow::compute::{concat_batches, filter, filter_record_batch, min, take, take_record_batch};
 use arrow::datatypes::{SchemaRef, UInt32Type};
 use futures::TryStreamExt;
-use meridian_cluster::Lock;
+use meridian_cluster::ChunkLockSet;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::Table;
-use meridian_proto::key_hash::Prehashed;
+use meridian_proto::key_hash::PrehashedState;
 use meridian_proto::row_hash::numbers_of_times;
 use meridian_proto::rows::{decode_rows, encode_rows};
 use meridian_proto::schema::nullable_schema;
 use meridian_proto::{ChunkId, Refusal, Ts, wire};
 
 use super::ConstraintChecker;
-use super::unique::{Hashes, RowKeys, UniqueKey};
+use super::unique::{KeyHashSet, RowKeys, UniqueKey};
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::cancellable;
 
@@ -38,7 +38,7 @@ pub(super) struct KeyProbe<'a> {
 pub(super) struct StoredMatches {
     /// The rows, if they were asked for.
     pub rows: RecordBatch,
-    pub by_hash: HashMap<u128, usize, Prehashed>,
+    pub by_hash: HashMap<u128, usize, PrehashedState>,
 }
 
 pub(super) struct KeyConflicts {
@@ -51,9 +51,9 @@ pub(super) struct KeyConflicts {
 struct MatchCollector<'a> {
     probe: KeyProbe<'a>,
     /// The sought hashes without a match so far; `None` before the first candidate.
-    wanted: Option<Hashes>,
+    wanted: Option<KeyHashSet>,
     found: Vec<RecordBatch>,
-    by_hash: HashMap<u128, usize, Prehashed>,
+    by_hash: HashMap<u128, usize, PrehashedState>,
 }
 
 impl ConstraintChecker {
@@ -135,7 +135,7 @@ impl ConstraintChecker {
         hashes: &[&[Option<u128>]],
         parts: &[(ChunkId, UInt32Array)],
     ) -> Result<Option<KeyConflicts>, SqlError> {
-        let snapshot = match self.recent_snapshot.take().filter(|_| self.kept_snapshot.is_none()) {
+        let snapshot = match self.recent_snapshot.take().filter(|_| self.transaction_snapshot.is_none()) {
             _ if !probes[0].needs_rows => None,
             Some(recent) => Some(StatementSnapshot { command: self.command, unseen: self.command, ..recent }),
             None => Some(self.new_snapshot().await?),
@@ -143,7 +143,7 @@ impl ConstraintChecker {
         let mut locks = Vec::with_capacity(parts.len());
         for (chunk, numbers) in parts {
             let search = Some(self.key_search(probes, numbers, snapshot.as_ref())?);
-            locks.push((*chunk, Lock { search, ..key_locks(hashes, numbers) }));
+            locks.push((*chunk, ChunkLockSet { search, ..key_locks(hashes, numbers) }));
         }
         let Some(answers) = conclusive(self.lock_chunks(locks).await?, probes.len()) else { return Ok(None) };
         let mut by_key = Vec::with_capacity(probes.len());
@@ -164,7 +164,7 @@ impl ConstraintChecker {
         parts: &[(ChunkId, UInt32Array)],
     ) -> Result<bool, SqlError> {
         let time = table.hypertable().and_then(|hypertable| table.schema.position_of(hypertable.time_column));
-        let lock = |numbers| Lock { wants_time_max: time.is_some(), ..key_locks(hashes, numbers) };
+        let lock = |numbers| ChunkLockSet { wants_time_max: time.is_some(), ..key_locks(hashes, numbers) };
         let responses =
             self.lock_chunks(parts.iter().map(|(chunk, numbers)| (*chunk, lock(numbers))).collect()).await?;
         let time_min = |numbers| min(&numbers_of_times(&take(rows.column(time?), numbers, None).ok()?).ok()?);
@@ -173,7 +173,7 @@ impl ConstraintChecker {
         Ok(ends.all(|ends| ends.is_some_and(|(new, stored)| new > stored)))
     }
 
-    async fn lock_chunks(&mut self, locks: Vec<(ChunkId, Lock)>) -> Result<Vec<wire::LockResponse>, SqlError> {
+    async fn lock_chunks(&mut self, locks: Vec<(ChunkId, ChunkLockSet)>) -> Result<Vec<wire::LockResponse>, SqlError> {
         let responses = cancellable(&self.cancel, Box::pin(self.writes.lock_many(locks, Ts(0), self.wait))).await?;
         Ok(responses.ok_or_else(|| Refusal::Conflict("a key is locked by another transaction".to_owned()))?)
     }
@@ -325,12 +325,12 @@ fn conclusive(responses: Vec<wire::LockResponse>, key_count: usize) -> Option<Ve
     responses.into_iter().map(|response| response.found.filter(is_whole)).collect()
 }
 
-fn key_locks(hashes: &[&[Option<u128>]], numbers: &UInt32Array) -> Lock {
+fn key_locks(hashes: &[&[Option<u128>]], numbers: &UInt32Array) -> ChunkLockSet {
     let mut exclusive = Vec::with_capacity(hashes.len() * numbers.len());
     for key in hashes {
         exclusive.extend(numbers.values().iter().filter_map(|row| Some(key[*row as usize]? as u64)));
     }
-    Lock { exclusive, ..Lock::default() }
+    ChunkLockSet { exclusive, ..ChunkLockSet::default() }
 }
 
 /// Rows that are cheap to split by chunk: only the columns of the dimensions, and then the rows' numbers.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use arrow::array::{Array, ArrayRef};
 use arrow::compute::kernels::cmp::distinct;
 use arrow::compute::{cast, nullif};
-use meridian_pgtypes::{ColumnBuilder, Format, to_text};
+use meridian_pgtypes::{ColumnBuilder, FormatSettings, to_text};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::SqlType;
 
@@ -20,7 +20,7 @@ pub(super) fn equal_values(values: &ArrayRef, from: &SqlType, to: &SqlType) -> R
         let converted = cast(values, &to.arrow())?;
         return Ok(nullif(&converted, &distinct(&cast(&converted, values.data_type())?, values)?)?);
     }
-    let (format, mut builder) = (Format::default(), ColumnBuilder::new(to, values.len()));
+    let (format, mut builder) = (FormatSettings::default(), ColumnBuilder::new(to, values.len()));
     let digits_max = match to {
         SqlType::Numeric(Some((_, scale))) => i64::from(*scale),
         SqlType::Numeric(None) => i64::MAX,
@@ -40,7 +40,7 @@ pub(super) fn assigned_values(values: &ArrayRef, from: &SqlType, to: &SqlType) -
     if *values.data_type() == to.arrow() {
         return Ok(Arc::clone(values));
     }
-    let (format, mut builder) = (Format::default(), ColumnBuilder::new(to, values.len()));
+    let (format, mut builder) = (FormatSettings::default(), ColumnBuilder::new(to, values.len()));
     // Reading the digits checks the range.
     for row in 0..values.len() {
         match to_text(from, values, row, &format) {

@@ -4,41 +4,41 @@
 use std::collections::BTreeMap;
 
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_proto::sqlstate::{NO_ACTIVE_SQL_TRANSACTION, UNDEFINED_OBJECT, WRONG_OBJECT_TYPE};
 use tokio_util::sync::CancellationToken;
 
-use crate::dml::after_events::Dangling;
+use crate::dml::after_events::DanglingKeys;
 use crate::dml::executor::WriteExecutor;
 
 #[derive(Default)]
-pub(crate) struct Deferral {
-    pub modes: Modes,
-    dangling: Vec<Dangling>,
+pub(crate) struct DeferredConstraints {
+    pub modes: ConstraintModes,
+    dangling: Vec<DanglingKeys>,
 }
 
 /// The effects of SET CONSTRAINTS, which a rollback to a savepoint undoes.
 #[derive(Clone, Default)]
-pub(crate) struct Modes {
+pub(crate) struct ConstraintModes {
     defers_all: Option<bool>,
     by_oid: BTreeMap<u32, bool>,
 }
 
-impl Deferral {
+impl DeferredConstraints {
     pub fn is_empty(&self) -> bool {
         self.dangling.is_empty()
     }
 
     /// Notes keys for a later check. Returns false if their constraint is immediate.
-    pub(super) fn defer(&mut self, keys: &Dangling) -> bool {
+    pub(super) fn defer(&mut self, keys: &DanglingKeys) -> bool {
         let defers = self.defers(keys);
         self.dangling.extend(defers.then(|| keys.clone()));
         defers
     }
 
-    fn defers(&self, keys: &Dangling) -> bool {
+    fn defers(&self, keys: &DanglingKeys) -> bool {
         let chosen = self.modes.by_oid.get(&keys.constraint).copied().or(self.modes.defers_all);
         keys.timing.is_deferrable && chosen.unwrap_or(keys.timing.is_deferred)
     }
@@ -47,10 +47,10 @@ impl Deferral {
 impl WriteExecutor<'_> {
     pub(crate) async fn set_constraints(
         &mut self,
-        names: &[Name],
+        names: &[QualifiedName],
         defers: bool,
         cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         let oids = self
             .session
             .describing(|_, catalog| {
@@ -64,19 +64,19 @@ impl WriteExecutor<'_> {
                 "SET CONSTRAINTS can only be used in transaction blocks",
             ),
             Some(open) if names.is_empty() => {
-                open.deferral_mut().modes = Modes { defers_all: Some(defers), ..Modes::default() }
+                open.deferral_mut().modes = ConstraintModes { defers_all: Some(defers), ..ConstraintModes::default() }
             }
             Some(open) => open.deferral_mut().modes.by_oid.extend(oids.into_iter().flatten().map(|oid| (oid, defers))),
         }
         self.check_deferred(false, cancel).await?;
-        Ok(Outcome::Done { tag: "SET CONSTRAINTS".to_owned() })
+        Ok(StatementOutcome::Done { tag: "SET CONSTRAINTS".to_owned() })
     }
 
     /// Checks the noted keys: all at the commit, otherwise those whose constraints are immediate now. The notes
     /// stay, since a rollback to a savepoint can make their keys dangle again.
     pub(crate) async fn check_deferred(&mut self, commits: bool, cancel: &CancellationToken) -> Result<(), SqlError> {
         let Some(deferral) = self.session.transaction.as_ref().map(|open| open.deferral()) else { return Ok(()) };
-        let due: Vec<Dangling> =
+        let due: Vec<DanglingKeys> =
             deferral.dangling.iter().filter(|keys| commits || !deferral.defers(keys)).cloned().collect();
         if due.is_empty() {
             return Ok(());
@@ -86,7 +86,7 @@ impl WriteExecutor<'_> {
         for keys in &due {
             let mut checker = self.checker(None, &catalog, snapshot.command, cancel);
             let checked = checker.check_dangling(keys).await;
-            self.give_back(checker);
+            self.return_writes(checker);
             checked?;
         }
         Ok(())
@@ -94,7 +94,7 @@ impl WriteExecutor<'_> {
 }
 
 /// The OIDs of the constraints with this name, in the first schema that has any.
-fn named(catalog: &StatementCatalog, name: &Name, defers: bool) -> Result<Vec<u32>, SqlError> {
+fn named(catalog: &StatementCatalog, name: &QualifiedName, defers: bool) -> Result<Vec<u32>, SqlError> {
     let tables = catalog.tables();
     for schema in catalog.namespaces(name) {
         let all = tables.iter().filter(|table| table.namespace == schema).flat_map(|table| &table.constraints);

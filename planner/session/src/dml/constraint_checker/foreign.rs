@@ -8,11 +8,11 @@ use arrow::array::{ArrayRef, BooleanArray, RecordBatch, new_null_array};
 use arrow::compute::{cast, concat_batches, filter, filter_record_batch, take};
 use datafusion::execution::memory_pool::MemoryConsumer;
 use futures::TryStreamExt;
-use meridian_cluster::Lock;
-use meridian_pgtypes::Format;
+use meridian_cluster::ChunkLockSet;
+use meridian_pgtypes::FormatSettings;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_logical::plan::Planning;
+use meridian_planner_logical::plan::StatementPlanner;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ForeignKey, ReferenceAction, Timing};
 use meridian_proto::key_hash::{as_referenced, key_hashes};
@@ -22,10 +22,10 @@ use meridian_proto::sqlstate::{FOREIGN_KEY_VIOLATION, SERIALIZATION_FAILURE};
 use meridian_proto::{SqlType, Ts};
 
 use super::conversion::{assigned_values, equal_values};
-use super::tombstones::splits_twins;
+use super::tombstones::splits_duplicates;
 use super::unique::key_text;
-use super::{ConstraintChecker, Hashes, Now};
-use crate::dml::after_events::{AfterEvent, ChangedRows, Dangling, event_of, precedes_foreign_keys};
+use super::{ConstraintChecker, KeyHashSet, LatestSnapshot};
+use crate::dml::after_events::{AfterEvent, ChangedRows, DanglingKeys, event_of, precedes_foreign_keys};
 use crate::dml::routine_host::RoutineHost;
 use crate::dml::rows::RowMaker;
 use crate::dml::table_keys::{MIXED_NULLS, referring};
@@ -103,15 +103,18 @@ impl Reference {
 
     /// The keys that rows of the referenced table no longer have, each with the number of its row.
     fn lost_keys(&self, rows: &ChangedRows) -> Result<HashMap<u128, usize>, SqlError> {
-        let new = self.hashes_of_keys(&rows.come)?;
-        let changed =
-            self.hashes_of_keys(&rows.gone)?.into_iter().enumerate().filter(|(row, hash)| new.get(*row) != Some(hash));
+        let new = self.hashes_of_keys(&rows.inserted)?;
+        let changed = self
+            .hashes_of_keys(&rows.deleted)?
+            .into_iter()
+            .enumerate()
+            .filter(|(row, hash)| new.get(*row) != Some(hash));
         Ok(changed.filter_map(|(row, hash)| Some((hash?, row))).collect())
     }
 
-    /// The columns that an action sets. `come` has the new rows of the referenced table.
-    fn set_positions(&self, come: &RecordBatch) -> &[usize] {
-        if come.num_rows() == 0 && !self.set_on_delete.is_empty() { &self.set_on_delete } else { &self.positions }
+    /// The columns that an action sets. `inserted` has the new rows of the referenced table.
+    fn set_positions(&self, inserted: &RecordBatch) -> &[usize] {
+        if inserted.num_rows() == 0 && !self.set_on_delete.is_empty() { &self.set_on_delete } else { &self.positions }
     }
 
     /// The keys among `values` whose hashes are wanted.
@@ -121,8 +124,8 @@ impl Reference {
         Ok(values.iter().map(|values| filter(values, &kept)).collect::<Result<_, _>>()?)
     }
 
-    fn dangling(&self, referring: &Table, values: Vec<ArrayRef>, was_deleted: bool) -> Dangling {
-        Dangling { table: referring.id, constraint: self.oid, timing: self.timing, values, was_deleted }
+    fn dangling(&self, referring: &Table, values: Vec<ArrayRef>, was_deleted: bool) -> DanglingKeys {
+        DanglingKeys { table: referring.id, constraint: self.oid, timing: self.timing, values, was_deleted }
     }
 
     /// Rejects a row whose value is out of the key type's range, such as a large bigint that refers to an integer.
@@ -132,7 +135,7 @@ impl Reference {
         referenced: &Table,
         rows: &RecordBatch,
         values: &[ArrayRef],
-        format: &Format,
+        format: &FormatSettings,
     ) -> Result<(), SqlError> {
         let given = || self.positions.iter().map(|position| rows.column(*position));
         if given().zip(values).all(|(given, values)| given.null_count() == values.null_count()) {
@@ -158,7 +161,13 @@ impl Reference {
     }
 
     /// The error for the first of these keys.
-    fn violated(&self, referring: &Table, referenced: &Table, keys: &Dangling, format: &Format) -> SqlError {
+    fn violated(
+        &self,
+        referring: &Table,
+        referenced: &Table,
+        keys: &DanglingKeys,
+        format: &FormatSettings,
+    ) -> SqlError {
         let (table, positions) =
             if keys.was_deleted { (referenced, &self.referred) } else { (referring, &self.positions) };
         let mut parts = Vec::new();
@@ -195,17 +204,17 @@ pub(crate) fn has_references(table: &Table, catalog: &StatementCatalog) -> bool 
 }
 
 impl ConstraintChecker {
-    /// Checks that inserted rows refer to existing rows. `gone` are the rows that they replace, whose references are
+    /// Checks that inserted rows refer to existing rows. `deleted` are the rows that they replace, whose references are
     /// valid already.
     pub(crate) async fn check_references(
         &mut self,
         table: &Arc<Table>,
-        gone: &RecordBatch,
-        come: &RecordBatch,
-        format: &Format,
+        deleted: &RecordBatch,
+        inserted: &RecordBatch,
+        format: &FormatSettings,
     ) -> Result<(), SqlError> {
         for constraint in &table.constraints {
-            let Some(foreign) = constraint.foreign().filter(|_| come.num_rows() > 0 && self.enforces(table)) else {
+            let Some(foreign) = constraint.foreign().filter(|_| inserted.num_rows() > 0 && self.enforces(table)) else {
                 continue;
             };
             let other = self.catalog.table(foreign.table);
@@ -214,14 +223,14 @@ impl ConstraintChecker {
                 let message = format!("the table that \"{}\" points to was changed", constraint.name);
                 return Err(SqlError::new(SERIALIZATION_FAILURE, message));
             };
-            reference.check_match(table, come)?;
-            let values = reference.values(come)?;
-            reference.check_fits(table, &other, come, &values, format)?;
-            let mut known = Hashes::default();
+            reference.check_match(table, inserted)?;
+            let values = reference.values(inserted)?;
+            reference.check_fits(table, &other, inserted, &values, format)?;
+            let mut known = KeyHashSet::default();
             if foreign.table == table.id && !self.has_changing_parts {
-                known.extend(reference.hashes_of_keys(come)?.into_iter().flatten());
+                known.extend(reference.hashes_of_keys(inserted)?.into_iter().flatten());
             }
-            let old = reference.hashes_of_pointing(gone)?;
+            let old = reference.hashes_of_pointing(deleted)?;
             let is_new = |(row, hash): (usize, Option<u128>)| {
                 Some(
                     old.get(row) != Some(&hash)
@@ -238,7 +247,7 @@ impl ConstraintChecker {
                 continue;
             }
             // An action of the same UPDATE may still change the rows.
-            if !self.queues_foreign_keys && gone.num_rows() == 0 {
+            if !self.queues_foreign_keys && deleted.num_rows() == 0 {
                 return Err(reference.violated(table, &other, &keys, format));
             }
             self.events.push_back(AfterEvent::References(keys));
@@ -251,12 +260,12 @@ impl ConstraintChecker {
         !table.skips_foreign_keys && !self.environment.settings().is_replica()
     }
 
-    fn defer(&mut self, keys: &Dangling) -> bool {
+    fn defer(&mut self, keys: &DanglingKeys) -> bool {
         self.deferral.as_mut().is_some_and(|deferral| deferral.defer(keys))
     }
 
     /// Fails if one of the keys is still missing and still referred to.
-    pub(super) async fn check_dangling(&mut self, keys: &Dangling) -> Result<(), SqlError> {
+    pub(super) async fn check_dangling(&mut self, keys: &DanglingKeys) -> Result<(), SqlError> {
         let resolved = self.catalog.table(keys.table).and_then(|table| {
             let constraint = table.constraints.iter().find(|of| of.oid == keys.constraint)?;
             let other = self.catalog.table(constraint.foreign()?.table)?;
@@ -279,7 +288,7 @@ impl ConstraintChecker {
         if pointing.num_rows() == 0 {
             return Ok(());
         }
-        let found: Hashes = reference.hashes_of_pointing(&pointing)?.into_iter().flatten().collect();
+        let found: KeyHashSet = reference.hashes_of_pointing(&pointing)?.into_iter().flatten().collect();
         let left =
             reference.dangling(&table, reference.select(&missing, |hash| found.contains(&hash))?, keys.was_deleted);
         Err(reference.violated(&table, &other, &left, &self.environment.format))
@@ -295,7 +304,7 @@ impl ConstraintChecker {
         if values[0].is_empty() {
             return Ok(values);
         }
-        let mut missing: Hashes = reference.hashes(&values)?.into_iter().flatten().collect();
+        let mut missing: KeyHashSet = reference.hashes(&values)?.into_iter().flatten().collect();
         self.lock_related(table, false).await?;
         self.lock_referred(table, &missing).await?;
         let now = self.now().await?;
@@ -308,11 +317,14 @@ impl ConstraintChecker {
     }
 
     /// Locks referenced keys, so that they exist until the end of the transaction.
-    async fn lock_referred(&mut self, table: &Table, hashes: &Hashes) -> Result<(), SqlError> {
+    async fn lock_referred(&mut self, table: &Table, hashes: &KeyHashSet) -> Result<(), SqlError> {
         // A referenced table has one chunk, or none yet.
         let chunk = self.gateway.cluster.catalog.current().chunks_of(table.id).next().map(|chunk| chunk.id);
         let Some(chunk) = chunk else { return Ok(()) };
-        let lock = Lock { shared: hashes.iter().map(|hash| as_referenced(*hash) as u64).collect(), ..Lock::default() };
+        let lock = ChunkLockSet {
+            shared: hashes.iter().map(|hash| as_referenced(*hash) as u64).collect(),
+            ..ChunkLockSet::default()
+        };
         cancellable(&self.cancel, self.writes.lock(chunk, lock, Ts(0), self.wait)).await.map(drop)
     }
 
@@ -321,12 +333,12 @@ impl ConstraintChecker {
     pub(crate) async fn apply(
         &mut self,
         table: &Arc<Table>,
-        gone: RecordBatch,
-        come: RecordBatch,
+        deleted: RecordBatch,
+        inserted: RecordBatch,
         snapshot: &StatementSnapshot,
     ) -> Result<(), SqlError> {
-        self.write_rows(table, &gone, &come, snapshot, false).await?;
-        self.queue_events(ChangedRows { table: Arc::clone(table), gone, come }).await?;
+        self.write_rows(table, &deleted, &inserted, snapshot, false).await?;
+        self.queue_events(ChangedRows { table: Arc::clone(table), deleted, inserted }).await?;
         if !self.queues_foreign_keys {
             // A queue instead of recursion: a chain of references may be as long as its table.
             let mut of_triggers = VecDeque::new();
@@ -342,7 +354,7 @@ impl ConstraintChecker {
     pub(super) async fn queue_events(&mut self, rows: ChangedRows) -> Result<(), SqlError> {
         self.command.0 += 1;
         self.referenced.clear();
-        if rows.gone.num_rows() == 0 {
+        if rows.deleted.num_rows() == 0 {
             return Ok(());
         }
         let memory = self.has_changing_parts.then(|| {
@@ -351,14 +363,14 @@ impl ConstraintChecker {
         let is_related = has_references(&rows.table, &self.catalog);
         let is_referenced = is_related && !self.references_to(&rows.table).is_empty();
         if let Some(memory) = memory.as_ref().filter(|_| is_referenced) {
-            memory.try_grow(batch_bytes(&rows.gone) + batch_bytes(&rows.come))?;
+            memory.try_grow(batch_bytes(&rows.deleted) + batch_bytes(&rows.inserted))?;
         }
         let mut triggers = self.after_row(&rows);
         let early_count = if is_related { triggers.partition_point(precedes_foreign_keys) } else { 0 };
         if is_referenced && self.observe_actions(&triggers, &rows)? {
             let late = triggers.split_off(early_count).into();
             let early = std::mem::take(&mut triggers).into();
-            for row in (0..rows.gone.num_rows()).map(|index| rows.row(index)) {
+            for row in (0..rows.deleted.num_rows()).map(|index| rows.row(index)) {
                 self.queue_triggers(&row, &early);
                 self.events.push_back(AfterEvent::Actions(row.clone(), memory.clone()));
                 self.queue_triggers(&row, &late);
@@ -368,13 +380,13 @@ impl ConstraintChecker {
             self.events.extend(is_referenced.then(|| AfterEvent::Actions(rows.clone(), memory)));
         }
         let format = Arc::clone(&self.environment.format);
-        self.check_references(&rows.table, &rows.gone, &rows.come, &format).await?;
+        self.check_references(&rows.table, &rows.deleted, &rows.inserted, &format).await?;
         self.queue_triggers(&rows, &triggers.into());
         Ok(())
     }
 
     fn after_row(&self, rows: &ChangedRows) -> Vec<Trigger> {
-        let event = event_of(&rows.gone, &rows.come);
+        let event = event_of(&rows.deleted, &rows.inserted);
         self.triggers().map(|active| active.select(&rows.table, event, TriggerTiming::AfterRow)).unwrap_or_default()
     }
 
@@ -389,7 +401,7 @@ impl ConstraintChecker {
         for (other, reference, foreign) in self.references_to(&rows.table) {
             let lost = reference.lost_keys(rows)?;
             // A key that passes to another row would take its referring rows along twice.
-            if reference.hashes_of_keys(&rows.come)?.iter().flatten().any(|hash| lost.contains_key(hash)) {
+            if reference.hashes_of_keys(&rows.inserted)?.iter().flatten().any(|hash| lost.contains_key(hash)) {
                 return Ok(false);
             }
             let mut before = self.catalog.triggers().filter(|(_, trigger)| trigger.is_before && trigger.is_for_rows);
@@ -420,14 +432,14 @@ impl ConstraintChecker {
     pub(crate) async fn replace(
         &mut self,
         table: &Arc<Table>,
-        gone: &RecordBatch,
-        come: &RecordBatch,
+        deleted: &RecordBatch,
+        inserted: &RecordBatch,
         snapshot: &StatementSnapshot,
         is_all: bool,
     ) -> Result<(), SqlError> {
-        self.write_rows(table, gone, come, snapshot, is_all).await?;
-        if self.host.is_some() && gone.num_rows() > 0 {
-            let rows = ChangedRows { table: Arc::clone(table), gone: gone.clone(), come: come.clone() };
+        self.write_rows(table, deleted, inserted, snapshot, is_all).await?;
+        if self.host.is_some() && deleted.num_rows() > 0 {
+            let rows = ChangedRows { table: Arc::clone(table), deleted: deleted.clone(), inserted: inserted.clone() };
             self.queue_triggers(&rows, &self.after_row(&rows).into());
         }
         Ok(())
@@ -436,19 +448,19 @@ impl ConstraintChecker {
     pub(super) async fn write_rows(
         &mut self,
         table: &Arc<Table>,
-        gone: &RecordBatch,
-        come: &RecordBatch,
+        deleted: &RecordBatch,
+        inserted: &RecordBatch,
         snapshot: &StatementSnapshot,
         is_all: bool,
     ) -> Result<(), SqlError> {
-        self.lock_rows(table, gone, snapshot).await?;
-        self.check_not_pending(table, gone)?;
-        self.replaced.iter_mut().try_for_each(|replaced| replaced.note(table, gone, false))?;
+        self.lock_rows(table, deleted, snapshot).await?;
+        self.check_not_pending(table, deleted)?;
+        self.replaced.iter_mut().try_for_each(|replaced| replaced.note(table, deleted, false))?;
         if let Some(watch) = self.watch(table)? {
-            self.check_keys_of_change(&watch, table, gone, come).await?;
+            self.check_keys_of_change(&watch, table, deleted, inserted).await?;
         }
-        self.gateway.activity.usage.note_change(table, gone.num_rows() as u64, come.num_rows() as u64);
-        self.write_change(table, gone, come, snapshot, is_all).await
+        self.gateway.activity.usage.note_change(table, deleted.num_rows() as u64, inserted.num_rows() as u64);
+        self.write_change(table, deleted, inserted, snapshot, is_all).await
     }
 
     /// The foreign keys that refer to a table, oldest first as PostgreSQL's triggers.
@@ -474,20 +486,20 @@ impl ConstraintChecker {
         let mut lost = reference.lost_keys(rows)?;
         // NO ACTION is content if another row takes over the key.
         if action == ReferenceAction::NoAction {
-            let kept: Hashes = reference.hashes_of_keys(&rows.come)?.into_iter().flatten().collect();
+            let kept: KeyHashSet = reference.hashes_of_keys(&rows.inserted)?.into_iter().flatten().collect();
             lost.retain(|hash, _| !kept.contains(hash));
         }
         if lost.is_empty() {
             return Ok(());
         }
-        let keys = reference.select(&reference.keys(&rows.gone), |hash| lost.contains_key(&hash))?;
+        let keys = reference.select(&reference.keys(&rows.deleted), |hash| lost.contains_key(&hash))?;
         self.lock_related(other, changes_rows(action)).await?;
         if !changes_rows(action) {
             return self.check_unreferenced(action, (&rows.table, other), reference, keys).await;
         }
-        let deletes = action == ReferenceAction::Cascade && rows.come.num_rows() == 0;
+        let deletes = action == ReferenceAction::Cascade && rows.inserted.num_rows() == 0;
         let event = if deletes { TriggerEvent::Delete } else { TriggerEvent::Update };
-        let after = self.begin_action(other, event, reference.set_positions(&rows.come)).await?;
+        let after = self.begin_action(other, event, reference.set_positions(&rows.inserted)).await?;
         let now = self.now().await?;
         let pointing = self.pointing(&now, other, reference, &keys, false).await?;
         if pointing.num_rows() > 0 {
@@ -495,7 +507,7 @@ impl ConstraintChecker {
                 pointing.slice(0, 0)
             } else {
                 let lent = self.lend_to_calls(other, &pointing)?;
-                let repointed = self.repointed(action, other, reference, &pointing, &rows.come, &lost);
+                let repointed = self.repointed(action, other, reference, &pointing, &rows.inserted, &lost);
                 self.reclaim_from_calls(other, lent, Some(&pointing)).await.and(repointed)?
             };
             self.write_action(other, pointing, changed, now.snapshot).await?;
@@ -540,28 +552,28 @@ impl ConstraintChecker {
         if found.num_rows() > 1
             && self.host.as_mut().is_some_and(|host| host.dml().triggers_read(table, event, &self.catalog))
         {
-            let rows = ChangedRows { table: Arc::clone(table), gone: found, come: changed };
+            let rows = ChangedRows { table: Arc::clone(table), deleted: found, inserted: changed };
             return Box::pin(self.write_action_singly(&rows, &snapshot)).await;
         }
-        let (kept, gone, come) = self.fire_before(table, found.clone(), changed, &snapshot).await?;
-        if splits_twins(table, &found, &kept)? {
-            snapshot = Box::pin(self.spare_twins_of(table, &gone, &snapshot)).await?;
+        let (kept, deleted, inserted) = self.fire_before(table, found.clone(), changed, &snapshot).await?;
+        if splits_duplicates(table, &found, &kept)? {
+            snapshot = Box::pin(self.spare_duplicates_of(table, &deleted, &snapshot)).await?;
         }
-        self.write_rows(table, &gone, &come, &snapshot, false).await?;
-        self.replaced.iter_mut().try_for_each(|replaced| replaced.note(table, &gone, come.num_rows() > 0))?;
-        self.queue_events(ChangedRows { table: Arc::clone(table), gone, come }).await
+        self.write_rows(table, &deleted, &inserted, &snapshot, false).await?;
+        self.replaced.iter_mut().try_for_each(|replaced| replaced.note(table, &deleted, inserted.num_rows() > 0))?;
+        self.queue_events(ChangedRows { table: Arc::clone(table), deleted, inserted }).await
     }
 
     /// Rows that refer to these keys. `wants_any`: the search ends with the first rows that it finds.
     async fn pointing(
         &self,
-        now: &Now,
+        now: &LatestSnapshot,
         table: &Arc<Table>,
         reference: &Reference,
         keys: &[ArrayRef],
         wants_any: bool,
     ) -> Result<RecordBatch, SqlError> {
-        let wanted: Hashes = reference.hashes(keys)?.into_iter().flatten().collect();
+        let wanted: KeyHashSet = reference.hashes(keys)?.into_iter().flatten().collect();
         let mut values = Vec::new();
         for (keys, (from, to)) in keys.iter().zip(reference.types.iter().zip(&reference.own_types)) {
             values.push(equal_values(keys, from, to)?);
@@ -586,15 +598,15 @@ impl ConstraintChecker {
         table: &Arc<Table>,
         reference: &Reference,
         pointing: &RecordBatch,
-        come: &RecordBatch,
+        inserted: &RecordBatch,
         lost: &HashMap<u128, usize>,
     ) -> Result<RecordBatch, SqlError> {
         let rows = pointing.num_rows();
-        let set = reference.set_positions(come);
+        let set = reference.set_positions(inserted);
         let given: Vec<usize> = (0..table.schema.columns.len())
             .filter(|position| action != ReferenceAction::SetDefault || !set.contains(position))
             .collect();
-        let planning = Planning::new(&self.gateway.base, Arc::clone(&self.environment), &self.catalog);
+        let planning = StatementPlanner::new(&self.gateway.base, Arc::clone(&self.environment), &self.catalog);
         let maker = RowMaker::new(Arc::clone(table), given.clone(), &planning)?;
         let before = self.triggers().map(|active| active.select(table, TriggerEvent::Update, TriggerTiming::BeforeRow));
         let maker = maker.before_triggers(before.is_some_and(|triggers| !triggers.is_empty()));
@@ -605,7 +617,7 @@ impl ConstraintChecker {
             columns[*position] = match action {
                 ReferenceAction::Cascade => {
                     let places = hashes.iter().map(|hash| hash.and_then(|hash| lost.get(&hash)).map(|row| *row as u32));
-                    let keys = take(come.column(*referred), &places.collect::<arrow::array::UInt32Array>(), None)?;
+                    let keys = take(inserted.column(*referred), &places.collect::<arrow::array::UInt32Array>(), None)?;
                     assigned_values(&keys, &reference.types[part], wanted)?
                 }
                 _ if set.contains(position) => new_null_array(&wanted.arrow(), rows),
@@ -618,7 +630,7 @@ impl ConstraintChecker {
 }
 
 fn action_for(foreign: &ForeignKey, rows: &ChangedRows) -> ReferenceAction {
-    if rows.come.num_rows() > 0 { foreign.on_update } else { foreign.on_delete }
+    if rows.inserted.num_rows() > 0 { foreign.on_update } else { foreign.on_delete }
 }
 
 fn changes_rows(action: ReferenceAction) -> bool {

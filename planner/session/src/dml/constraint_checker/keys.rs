@@ -5,17 +5,17 @@ use std::sync::Arc;
 
 use arrow::array::{BooleanArray, RecordBatch, UInt32Array};
 use arrow::compute::{concat_batches, filter_record_batch, interleave_record_batch, take_record_batch};
-use meridian_pgtypes::Format;
+use meridian_pgtypes::FormatSettings;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_logical::plan::Planning;
+use meridian_planner_logical::plan::StatementPlanner;
 use meridian_proto::catalog::Table;
-use meridian_proto::key_hash::{Prehashed, as_referenced};
+use meridian_proto::key_hash::{PrehashedState, as_referenced};
 use meridian_proto::sqlstate::SERIALIZATION_FAILURE;
 
 use super::conflicts::{KeyConflicts, KeyProbe, StoredMatches};
-use super::unique::{Hashes, RowKeys, UniqueKey};
+use super::unique::{KeyHashSet, RowKeys, UniqueKey};
 use super::upsert::twice;
-use super::{ConstraintChecker, Upsert};
+use super::{CompiledUpsert, ConstraintChecker};
 use crate::dml::table_keys::keys_of;
 use crate::statement_snapshot::StatementSnapshot;
 
@@ -24,7 +24,7 @@ use crate::statement_snapshot::StatementSnapshot;
 const REMEMBERED_MAX: usize = 1 << 20;
 
 /// The result of checking new rows against the keys.
-pub(crate) struct Admitted {
+pub(crate) struct AdmittedRows {
     /// Rows to insert.
     pub new: RecordBatch,
     /// Inserted and updated rows, in the order in which they were offered.
@@ -35,7 +35,7 @@ pub(crate) struct Admitted {
     pub updated: Vec<usize>,
 }
 
-impl Admitted {
+impl AdmittedRows {
     /// The result without any updated row.
     pub(crate) fn inserted(new: RecordBatch, is_written: Vec<bool>) -> Self {
         Self { written: new.clone(), new, is_written, updated: Vec::new() }
@@ -51,23 +51,23 @@ struct Verdict {
     /// For each of those, the key and the row among its holders.
     held: Vec<(usize, usize)>,
     /// For each key, the values of the rows that are inserted.
-    taken: Vec<Hashes>,
+    taken: Vec<KeyHashSet>,
     error: Option<SqlError>,
 }
 
 /// The keys of a table, and the values that the current statement has written.
-pub(crate) struct Watch {
+pub(crate) struct KeyTracker {
     pub(super) keys: Vec<UniqueKey>,
     /// The written values of each key.
-    seen: Vec<Hashes>,
+    seen: Vec<KeyHashSet>,
 }
 
-impl Watch {
+impl KeyTracker {
     /// Starts to watch a table's keys; `None` if it has none.
-    pub(crate) fn new(table: &Table, planning: &Planning) -> Result<Option<Self>, SqlError> {
+    pub(crate) fn new(table: &Table, planning: &StatementPlanner) -> Result<Option<Self>, SqlError> {
         let keys = keys_of(table).map(|(constraint, key)| UniqueKey::try_new(table, constraint, key, planning));
         let keys = keys.collect::<Result<Vec<_>, _>>()?;
-        Ok((!keys.is_empty()).then(|| Self { seen: vec![Hashes::default(); keys.len()], keys }))
+        Ok((!keys.is_empty()).then(|| Self { seen: vec![KeyHashSet::default(); keys.len()], keys }))
     }
 
     /// Whether the statement remembers too many keys, so that its rows must be looked up from now on.
@@ -76,7 +76,7 @@ impl Watch {
     }
 
     pub(crate) fn forget(&mut self) {
-        self.seen.iter_mut().for_each(Hashes::clear);
+        self.seen.iter_mut().for_each(KeyHashSet::clear);
     }
 
     /// Judges new rows in their order. `hashes` has one entry for each key; `holders` too, or none.
@@ -84,12 +84,12 @@ impl Watch {
         &self,
         hashes: &[RowKeys],
         holders: &[StoredMatches],
-        upsert: Option<&Upsert>,
+        upsert: Option<&CompiledUpsert>,
         violated: impl Fn(&UniqueKey, usize) -> SqlError,
     ) -> Verdict {
         let is_arbiter: Vec<bool> =
             self.keys.iter().map(|key| upsert.is_some_and(|of| of.arbiters.contains(&key.name))).collect();
-        let none = Hashes::with_capacity_and_hasher(hashes[0].len(), Prehashed::default());
+        let none = KeyHashSet::with_capacity_and_hasher(hashes[0].len(), PrehashedState::default());
         let mut verdict = Verdict { taken: vec![none; self.keys.len()], ..Verdict::default() };
         for row in 0..hashes[0].len() {
             let conflict = |key: usize| {
@@ -108,7 +108,7 @@ impl Watch {
                 Some((key, _)) if !is_arbiter[key] => {
                     return Verdict { error: Some(violated(&self.keys[key], row)), ..verdict };
                 }
-                Some(_) if !upsert.is_some_and(Upsert::changes_rows) => {}
+                Some(_) if !upsert.is_some_and(CompiledUpsert::changes_rows) => {}
                 Some((_, None)) => return Verdict { error: Some(twice()), ..verdict },
                 Some((key, Some(holder))) => {
                     verdict.offered.push(row as u32);
@@ -125,11 +125,11 @@ impl Watch {
         table: &Table,
         rows: &RecordBatch,
         hashes: &[RowKeys],
-        upsert: Option<&Upsert>,
-        format: &Format,
-    ) -> Result<Admitted, SqlError> {
+        upsert: Option<&CompiledUpsert>,
+        format: &FormatSettings,
+    ) -> Result<AdmittedRows, SqlError> {
         if self.remember_distinct(hashes) {
-            return Ok(Admitted::inserted(rows.clone(), vec![true; rows.num_rows()]));
+            return Ok(AdmittedRows::inserted(rows.clone(), vec![true; rows.num_rows()]));
         }
         let verdict = self.judge(hashes, &[], upsert, |key, row| key.violated(table, rows, row, format));
         verdict.error.map_or(Ok(()), Err)?;
@@ -138,7 +138,7 @@ impl Watch {
             true => filter_record_batch(rows, &BooleanArray::from(verdict.is_new.clone()))?,
             false => rows.clone(),
         };
-        Ok(Admitted::inserted(new, verdict.is_new))
+        Ok(AdmittedRows::inserted(new, verdict.is_new))
     }
 
     /// Notes the hashes if all are new to the statement, with one probe for each. Otherwise it notes none.
@@ -168,7 +168,7 @@ impl Watch {
     }
 
     /// Notes the keys of updated rows, which must differ from those of the statement's other rows.
-    fn remember(&mut self, table: &Table, rows: &RecordBatch, format: &Format) -> Result<(), SqlError> {
+    fn remember(&mut self, table: &Table, rows: &RecordBatch, format: &FormatSettings) -> Result<(), SqlError> {
         for (key, seen) in self.keys.iter().zip(&mut self.seen) {
             let hashes = key.hashes(rows)?;
             if let Some(row) = hashes.into_iter().position(|hash| hash.is_some_and(|hash| !seen.insert(hash))) {
@@ -185,8 +185,8 @@ impl Watch {
 }
 
 impl ConstraintChecker {
-    pub(crate) fn watch(&self, table: &Table) -> Result<Option<Watch>, SqlError> {
-        Watch::new(table, &Planning::new(&self.gateway.base, Arc::clone(&self.environment), &self.catalog))
+    pub(crate) fn watch(&self, table: &Table) -> Result<Option<KeyTracker>, SqlError> {
+        KeyTracker::new(table, &StatementPlanner::new(&self.gateway.base, Arc::clone(&self.environment), &self.catalog))
     }
 
     /// Locks the keys of rows that will be admitted in several parts.
@@ -199,13 +199,13 @@ impl ConstraintChecker {
     /// existing row, depending on ON CONFLICT.
     pub(crate) async fn admit(
         &mut self,
-        watch: &mut Watch,
+        watch: &mut KeyTracker,
         table: &Arc<Table>,
         rows: &RecordBatch,
-        upsert: Option<&Upsert>,
-    ) -> Result<Admitted, SqlError> {
+        upsert: Option<&CompiledUpsert>,
+    ) -> Result<AdmittedRows, SqlError> {
         // Many transactions make sure of the same row of a plain table by DO NOTHING. Locks would queue them all.
-        let looks_first = table.hypertable().is_none() && self.kept_snapshot.is_none();
+        let looks_first = table.hypertable().is_none() && self.transaction_snapshot.is_none();
         let Some(skipping) = upsert.filter(|upsert| looks_first && !upsert.changes_rows()) else {
             return self.admit_locked(watch, table, rows, upsert).await;
         };
@@ -218,17 +218,17 @@ impl ConstraintChecker {
             }
         }
         let absent = filter_record_batch(rows, &BooleanArray::from(is_absent.clone()))?;
-        let Admitted { new, is_written, .. } = self.admit_locked(watch, table, &absent, upsert).await?;
+        let AdmittedRows { new, is_written, .. } = self.admit_locked(watch, table, &absent, upsert).await?;
         let mut of_absent = is_written.into_iter();
         let is_written = is_absent.into_iter().map(|is_absent| is_absent && of_absent.next() == Some(true)).collect();
-        Ok(Admitted::inserted(new, is_written))
+        Ok(AdmittedRows::inserted(new, is_written))
     }
 
     /// Forgets the keys of `rows` that the statement has written, and that a trigger has deleted or changed since. All
     /// earlier rows of the statement must have been sent.
     pub(crate) async fn forget_deleted(
         &mut self,
-        watch: &mut Watch,
+        watch: &mut KeyTracker,
         table: &Arc<Table>,
         rows: &RecordBatch,
     ) -> Result<(), SqlError> {
@@ -238,7 +238,7 @@ impl ConstraintChecker {
             if hashes.iter().all(Option::is_none) {
                 continue;
             }
-            self.writes.settle().await?;
+            self.writes.wait_durable().await?;
             let now = self.new_snapshot().await?;
             let there = self.find_at(&now, KeyProbe { table, key, rows, hashes: &hashes, needs_rows: false }).await?;
             for hash in hashes.iter().flatten().filter(|hash| !there.by_hash.contains_key(*hash)) {
@@ -250,13 +250,13 @@ impl ConstraintChecker {
 
     async fn admit_locked(
         &mut self,
-        watch: &mut Watch,
+        watch: &mut KeyTracker,
         table: &Arc<Table>,
         rows: &RecordBatch,
-        upsert: Option<&Upsert>,
-    ) -> Result<Admitted, SqlError> {
+        upsert: Option<&CompiledUpsert>,
+    ) -> Result<AdmittedRows, SqlError> {
         let hashes = watch.hashes(rows)?;
-        let needs_rows = upsert.is_some_and(|upsert| upsert.changes_rows() || self.kept_snapshot.is_some());
+        let needs_rows = upsert.is_some_and(|upsert| upsert.changes_rows() || self.transaction_snapshot.is_some());
         let mut of_all = Box::pin(self.lock_and_find(&watch.probes(table, rows, &hashes, needs_rows))).await?;
         if of_all.is_none() {
             return watch.admit_free(table, rows, &hashes, upsert, &self.environment.format);
@@ -283,7 +283,7 @@ impl ConstraintChecker {
             updated.extend(part.updated.iter().map(|row| start + row));
             start += part.written.num_rows();
         }
-        Ok(Admitted {
+        Ok(AdmittedRows {
             updated,
             new: concat_batches(rows.schema_ref(), admitted.iter().map(|part| &part.new))?,
             written: concat_batches(rows.schema_ref(), admitted.iter().map(|part| &part.written))?,
@@ -294,13 +294,13 @@ impl ConstraintChecker {
     /// Admits rows by one lookup. `None` if the outcome for a row may depend on the update by an earlier one.
     async fn admit_together(
         &mut self,
-        watch: &mut Watch,
+        watch: &mut KeyTracker,
         table: &Arc<Table>,
         rows: &RecordBatch,
         hashes: &[RowKeys],
         conflicts: KeyConflicts,
-        upsert: Option<&Upsert>,
-    ) -> Result<Option<Admitted>, SqlError> {
+        upsert: Option<&CompiledUpsert>,
+    ) -> Result<Option<AdmittedRows>, SqlError> {
         let (KeyConflicts { by_key: holders, snapshot }, format) = (conflicts, Arc::clone(&self.environment.format));
         let upsert_at = upsert.zip(snapshot.as_ref());
         if let Some((_, snapshot)) = upsert_at {
@@ -332,7 +332,7 @@ impl ConstraintChecker {
         let is_new = BooleanArray::from(verdict.is_new.clone());
         let new = filter_record_batch(rows, &is_new)?;
         let Some((chosen, gone, changed, snapshot)) = updated else {
-            return Ok(Some(Admitted::inserted(new, verdict.is_new)));
+            return Ok(Some(AdmittedRows::inserted(new, verdict.is_new)));
         };
         let (passed, gone, changed) = self.fire_before(table, gone, changed, snapshot).await?;
         if let Some(upsert) = upsert {
@@ -351,7 +351,7 @@ impl ConstraintChecker {
         let is_written = (0..rows.num_rows()).map(|row| order.contains_key(&row)).collect();
         let updated = order.values().enumerate().filter_map(|(at, (source, _))| (*source == 1).then_some(at)).collect();
         let written = interleave_record_batch(&[rows, &changed], &order.into_values().collect::<Vec<_>>())?;
-        Ok(Some(Admitted { new, written, is_written, updated }))
+        Ok(Some(AdmittedRows { new, written, is_written, updated }))
     }
 
     /// Fails with 40001 if ON CONFLICT meets a row that a REPEATABLE READ transaction cannot see.
@@ -361,7 +361,7 @@ impl ConstraintChecker {
         probe: KeyProbe<'_>,
         there: &StoredMatches,
     ) -> Result<(), SqlError> {
-        let Some(ts) = self.kept_snapshot.filter(|_| !there.by_hash.is_empty()) else { return Ok(()) };
+        let Some(ts) = self.transaction_snapshot.filter(|_| !there.by_hash.is_empty()) else { return Ok(()) };
         let then = self.find_at(&StatementSnapshot { ts, ..now.clone() }, probe).await?;
         let row = |stored: &StoredMatches, hash: &u128| stored.by_hash.get(hash).map(|row| stored.rows.slice(*row, 1));
         if there.by_hash.keys().any(|hash| row(there, hash) != row(&then, hash)) {
@@ -374,14 +374,14 @@ impl ConstraintChecker {
     /// or to refer to it, then wait.
     async fn lock_moving_keys(
         &mut self,
-        watch: &Watch,
+        watch: &KeyTracker,
         table: &Arc<Table>,
-        gone: &RecordBatch,
-        come: &RecordBatch,
+        deleted: &RecordBatch,
+        inserted: &RecordBatch,
     ) -> Result<(), SqlError> {
-        let (mut going, mut coming) = (watch.hashes(gone)?, watch.hashes(come)?);
-        let old: Hashes = going.iter().flatten().flatten().copied().collect();
-        let kept: Hashes = coming.iter().flatten().flatten().copied().filter(|hash| old.contains(hash)).collect();
+        let (mut going, mut coming) = (watch.hashes(deleted)?, watch.hashes(inserted)?);
+        let old: KeyHashSet = going.iter().flatten().flatten().copied().collect();
+        let kept: KeyHashSet = coming.iter().flatten().flatten().copied().filter(|hash| old.contains(hash)).collect();
         for hash in going.iter_mut().chain(&mut coming).flatten() {
             hash.take_if(|hash| kept.contains(hash));
         }
@@ -390,29 +390,29 @@ impl ConstraintChecker {
                 going.iter().map(|of| of.iter().map(|hash| hash.map(as_referenced)).collect()).collect();
             going.extend(referenced);
         }
-        self.lock_keys(table, gone, &going).await?;
-        self.lock_keys(table, come, &coming).await
+        self.lock_keys(table, deleted, &going).await?;
+        self.lock_keys(table, inserted, &coming).await
     }
 
     /// Checks the keys of changed rows. Keys that are new to the table must be free once the old rows are deleted.
     pub(crate) async fn check_keys_of_change(
         &mut self,
-        watch: &Watch,
+        watch: &KeyTracker,
         table: &Arc<Table>,
-        gone: &RecordBatch,
-        come: &RecordBatch,
+        deleted: &RecordBatch,
+        inserted: &RecordBatch,
     ) -> Result<(), SqlError> {
         let format = &Arc::clone(&self.environment.format);
-        self.lock_moving_keys(watch, table, gone, come).await?;
+        self.lock_moving_keys(watch, table, deleted, inserted).await?;
         let mut now = None;
         for key in &watch.keys {
-            let freed: Hashes = key.hashes(gone)?.into_iter().flatten().collect();
-            let mut hashes = key.hashes(come)?;
-            let mut own = Hashes::default();
+            let freed: KeyHashSet = key.hashes(deleted)?.into_iter().flatten().collect();
+            let mut hashes = key.hashes(inserted)?;
+            let mut own = KeyHashSet::default();
             for (row, hash) in hashes.iter_mut().enumerate() {
                 let Some(taken) = *hash else { continue };
                 if !own.insert(taken) {
-                    return Err(key.violated(table, come, row, format));
+                    return Err(key.violated(table, inserted, row, format));
                 }
                 if freed.contains(&taken) {
                     *hash = None;
@@ -426,10 +426,10 @@ impl ConstraintChecker {
                 none => none.insert(self.new_snapshot().await?),
             };
             let there =
-                self.find_at(now, KeyProbe { table, key, rows: come, hashes: &hashes, needs_rows: false }).await?;
+                self.find_at(now, KeyProbe { table, key, rows: inserted, hashes: &hashes, needs_rows: false }).await?;
             let is_taken = |hash: &Option<u128>| hash.is_some_and(|hash| there.by_hash.contains_key(&hash));
             if let Some(row) = hashes.iter().position(is_taken) {
-                return Err(key.violated(table, come, row, format));
+                return Err(key.violated(table, inserted, row, format));
             }
         }
         Ok(())

@@ -8,13 +8,13 @@ use arrow::array::{DynComparator, RecordBatch, UInt32Array, make_comparator};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::{SortOptions, concat_batches, take_record_batch};
 use meridian_planner_base::error::SqlError;
-use meridian_planner_logical::plan::Planning;
+use meridian_planner_logical::plan::StatementPlanner;
 use meridian_proto::catalog::Table;
-use meridian_proto::key_hash::Prehashed;
+use meridian_proto::key_hash::PrehashedState;
 use meridian_proto::sqlstate::UNIQUE_VIOLATION;
 
 use super::ConstraintChecker;
-use super::keys::{Admitted, Watch};
+use super::keys::{AdmittedRows, KeyTracker};
 use super::unique::RowKeys;
 use crate::dml::policy_checker::{PolicyChecker, PolicyChecks};
 use crate::dml::rows::RowMaker;
@@ -22,7 +22,7 @@ use crate::statement_snapshot::StatementSnapshot;
 
 /// The rules for merging a statement's rows into stored ones.
 #[derive(Default)]
-pub(crate) struct Merging {
+pub(crate) struct PointMerge {
     /// Positions of the columns in which the rows of one point agree.
     pub identity: Vec<usize>,
     /// Positions of the columns that a later row of a point sets.
@@ -33,7 +33,7 @@ pub(crate) struct Merging {
     pub visible: PolicyChecks,
     pub update_policies: PolicyChecker,
     /// Rows of the last batch that have the key of another point, or would make a change that is not allowed.
-    pub refused: Vec<(usize, SqlError)>,
+    pub rejected: Vec<(usize, SqlError)>,
 }
 
 /// The outcome for a batch. Rows are numbered consecutively: the stored ones, then the offered ones.
@@ -44,23 +44,23 @@ struct Verdict {
     /// Stored rows that change, each with the last row of its point.
     changed: Vec<(u32, u32)>,
     /// Rejected rows, each with the key that it violates.
-    refused: Vec<(usize, usize)>,
+    rejected: Vec<(usize, usize)>,
 }
 
 /// Compares rows of one batch in some columns. NULL equals NULL, and floats are compared by their bits.
-struct Likeness(Vec<DynComparator>);
+struct RowComparator(Vec<DynComparator>);
 
 impl ConstraintChecker {
     /// Changes the stored rows of known points, and returns the rows of new ones.
     pub(crate) async fn admit_points(
         &mut self,
-        watch: &Watch,
+        watch: &KeyTracker,
         table: &Arc<Table>,
         rows: &RecordBatch,
-        merging: &mut Merging,
-    ) -> Result<Admitted, SqlError> {
+        merging: &mut PointMerge,
+    ) -> Result<AdmittedRows, SqlError> {
         // The lookup must find the transaction's earlier rows, which a trigger sends one at a time.
-        self.writes.settle().await?;
+        self.writes.wait_durable().await?;
         let offered_hashes = watch.hashes(rows)?;
         let conflicts = self.lock_and_find(&watch.probes(table, rows, &offered_hashes, true)).await?;
         // A stored row is there once for each of its keys that a new row has.
@@ -74,7 +74,7 @@ impl ConstraintChecker {
         let format = Arc::clone(&self.environment.format);
         let violation =
             |(row, key): &(usize, usize)| (row - stored_count, watch.keys[*key].violated(table, &all, *row, &format));
-        merging.refused = verdict.refused.iter().map(violation).collect();
+        merging.rejected = verdict.rejected.iter().map(violation).collect();
         if let Some(snapshot) =
             conflicts.and_then(|conflicts| conflicts.snapshot).filter(|_| !verdict.changed.is_empty())
         {
@@ -85,43 +85,45 @@ impl ConstraintChecker {
         let mut is_written = vec![false; rows.num_rows()];
         verdict.new.iter().for_each(|row| is_written[*row as usize - stored_count] = true);
         let new = if verdict.new.len() == rows.num_rows() { rows.clone() } else { rows_at(&all, verdict.new)? };
-        Ok(Admitted::inserted(new, is_written))
+        Ok(AdmittedRows::inserted(new, is_written))
     }
 
     async fn set_fields(
         &mut self,
         snapshot: &StatementSnapshot,
-        watch: &Watch,
+        watch: &KeyTracker,
         table: &Arc<Table>,
-        gone: RecordBatch,
+        deleted: RecordBatch,
         offered: &RecordBatch,
-        merging: &Merging,
+        merging: &PointMerge,
     ) -> Result<(), SqlError> {
-        merging.update_policies.old_rows.check(&gone).await?;
-        let mut columns = gone.columns().to_vec();
+        merging.update_policies.old_rows.check(&deleted).await?;
+        let mut columns = deleted.columns().to_vec();
         merging.fields.iter().for_each(|position| columns[*position] = Arc::clone(offered.column(*position)));
-        let come = {
-            let planning = Planning::new(&self.gateway.base, Arc::clone(&self.environment), &self.catalog);
+        let inserted = {
+            let planning = StatementPlanner::new(&self.gateway.base, Arc::clone(&self.environment), &self.catalog);
             let maker = RowMaker::new(Arc::clone(table), (0..columns.len()).collect(), &planning)?;
-            maker.complete(&columns, gone.num_rows())?
+            maker.complete(&columns, deleted.num_rows())?
         };
-        let (_, gone, come) = self.fire_before(table, gone, come, snapshot).await?;
-        merging.update_policies.new_rows.check(&come).await?;
+        let (_, deleted, inserted) = self.fire_before(table, deleted, inserted, snapshot).await?;
+        merging.update_policies.new_rows.check(&inserted).await?;
         // The batch's new rows are not sent yet, so a changed key could not be checked against them.
-        if watch.hashes(&gone)? != watch.hashes(&come)? {
+        if watch.hashes(&deleted)? != watch.hashes(&inserted)? {
             let message = format!("a repeated point would change a unique key of table \"{}\"", table.name);
             return Err(SqlError::new(UNIQUE_VIOLATION, message));
         }
-        Box::pin(self.apply(table, gone, come, snapshot)).await
+        Box::pin(self.apply(table, deleted, inserted, snapshot)).await
     }
 }
 
-impl Merging {
+impl PointMerge {
     /// `hashes` has the hashes of all rows, for each key. `is_visible` has one flag for each stored row.
     fn judge(&self, all: &RecordBatch, is_visible: &BooleanBuffer, hashes: &[RowKeys]) -> Result<Verdict, SqlError> {
         let stored_count = is_visible.len();
-        let (identity, fields) = (Likeness::try_new(all, &self.identity)?, Likeness::try_new(all, &self.fields)?);
-        let mut firsts = vec![HashMap::with_capacity_and_hasher(all.num_rows(), Prehashed::default()); hashes.len()];
+        let (identity, fields) =
+            (RowComparator::try_new(all, &self.identity)?, RowComparator::try_new(all, &self.fields)?);
+        let mut firsts =
+            vec![HashMap::with_capacity_and_hasher(all.num_rows(), PrehashedState::default()); hashes.len()];
         let (mut lasts, mut verdict) = (vec![None; all.num_rows()], Verdict::default());
         for row in 0..all.num_rows() {
             let known = |key: usize| Some((key, *firsts[key].get(&hashes[key][row]?)?));
@@ -141,7 +143,7 @@ impl Merging {
             if is_allowed && identity.are_equal(first, row) {
                 lasts[first] = Some(row);
             } else {
-                verdict.refused.push((row, key));
+                verdict.rejected.push((row, key));
             }
         }
         for (first, last) in lasts.into_iter().enumerate().filter_map(|(first, last)| Some((first, last?))) {
@@ -155,7 +157,7 @@ impl Merging {
     }
 }
 
-impl Likeness {
+impl RowComparator {
     fn try_new(rows: &RecordBatch, positions: &[usize]) -> Result<Self, SqlError> {
         let columns = positions.iter().map(|position| rows.column(*position));
         Ok(Self(columns.map(|of| make_comparator(of, of, SortOptions::default())).collect::<Result<_, _>>()?))

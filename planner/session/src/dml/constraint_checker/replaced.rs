@@ -8,13 +8,13 @@ use arrow::compute::filter_record_batch;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
-use meridian_proto::key_hash::Prehashed;
+use meridian_proto::key_hash::PrehashedState;
 use meridian_proto::sqlstate::TRIGGERED_DATA_CHANGE_VIOLATION;
 
 use crate::dml::row_identity::hashes_of_rows;
 
 #[derive(Default)]
-pub(crate) struct Replaced {
+pub(crate) struct ReplacedRows {
     /// In the order of writing, so that a rollback within the statement takes back the last ones.
     batches: Vec<ReplacedBatch>,
     /// Tables in which duplicates of replaced rows were written again.
@@ -29,18 +29,18 @@ struct ReplacedBatch {
 
 /// The replaced rows of one table, which a search must skip.
 pub(crate) struct ReplacedFilter {
-    rows: HashMap<u128, ReplacedCopies, Prehashed>,
+    rows: HashMap<u128, ReplacedDuplicates, PrehashedState>,
     pub has_spared: bool,
 }
 
 #[derive(Default)]
-struct ReplacedCopies {
+struct ReplacedDuplicates {
     count: u64,
     /// Whether the action of a foreign key has updated the row.
     is_repointed: bool,
 }
 
-impl Replaced {
+impl ReplacedRows {
     pub(super) fn note(&mut self, table: &Table, rows: &RecordBatch, is_repointed: bool) -> Result<(), SqlError> {
         self.batches.push(ReplacedBatch { table: table.id, hashes: hashes_of_rows(table, rows)?, is_repointed });
         Ok(())
@@ -73,7 +73,7 @@ impl Replaced {
         for batch in self.batches.iter().filter(|batch| batch.table == table.id) {
             for hash in &batch.hashes {
                 let copies = filter.rows.entry(*hash).or_default();
-                *copies = ReplacedCopies { count: copies.count + 1, is_repointed: batch.is_repointed };
+                *copies = ReplacedDuplicates { count: copies.count + 1, is_repointed: batch.is_repointed };
             }
         }
         filter

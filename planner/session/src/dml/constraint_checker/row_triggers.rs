@@ -67,18 +67,18 @@ impl ConstraintChecker {
     pub(crate) fn fire_before<'a>(
         &'a mut self,
         table: &'a Arc<Table>,
-        gone: RecordBatch,
-        come: RecordBatch,
+        deleted: RecordBatch,
+        inserted: RecordBatch,
         snapshot: &'a StatementSnapshot,
     ) -> BoxFuture<'a, Result<PassedRows, SqlError>> {
         Box::pin(async move {
-            if self.triggers().is_none() || gone.num_rows() == 0 || !self.catalog.has_triggers(table.id) {
-                return Ok(all_passed(gone, come));
+            if self.triggers().is_none() || deleted.num_rows() == 0 || !self.catalog.has_triggers(table.id) {
+                return Ok(all_passed(deleted, inserted));
             }
             // A conflict repeats the statement, and should do so before a trigger has taken values of a sequence.
-            self.lock_rows(table, &gone, snapshot).await?;
-            let Some(mut executor) = self.lend_writes(table)? else { return Ok(all_passed(gone, come)) };
-            let passed = executor.fire_before(table, gone, come).await;
+            self.lock_rows(table, &deleted, snapshot).await?;
+            let Some(mut executor) = self.lend_writes(table)? else { return Ok(all_passed(deleted, inserted)) };
+            let passed = executor.fire_before(table, deleted, inserted).await;
             self.reclaim_writes().and(passed)
         })
     }
@@ -141,6 +141,6 @@ impl ConstraintChecker {
     }
 }
 
-pub(crate) fn all_passed(gone: RecordBatch, come: RecordBatch) -> PassedRows {
-    (vec![true; gone.num_rows().max(come.num_rows())].into(), gone, come)
+pub(crate) fn all_passed(deleted: RecordBatch, inserted: RecordBatch) -> PassedRows {
+    (vec![true; deleted.num_rows().max(inserted.num_rows())].into(), deleted, inserted)
 }

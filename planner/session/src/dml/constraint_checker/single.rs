@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use meridian_cluster::transaction::StatementStamp;
-use meridian_cluster::{Lock, SingleChange, rows_to_lock};
+use meridian_cluster::{ChunkLockSet, SingleChange, rows_to_lock};
 use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::Table;
 use meridian_proto::key_hash::as_referenced;
@@ -19,48 +19,56 @@ impl ConstraintChecker {
     pub(crate) async fn replace_single(
         &mut self,
         table: &Arc<Table>,
-        gone: &RecordBatch,
-        come: &RecordBatch,
+        deleted: &RecordBatch,
+        inserted: &RecordBatch,
         snapshot: &StatementSnapshot,
         is_all: bool,
     ) -> Result<(), SqlError> {
-        let lock =
-            if gone.num_rows() == 1 && self.replaced.is_none() { self.locks_of(table, gone, come)? } else { None };
-        let Some(lock) = lock else { return Box::pin(self.replace(table, gone, come, snapshot, is_all)).await };
-        self.check_not_pending(table, gone)?;
-        let (chunk, _) = self.writes.by_chunk(table, gone, snapshot.version).await?[0];
+        let lock = if deleted.num_rows() == 1 && self.replaced.is_none() {
+            self.locks_of(table, deleted, inserted)?
+        } else {
+            None
+        };
+        let Some(lock) = lock else { return Box::pin(self.replace(table, deleted, inserted, snapshot, is_all)).await };
+        self.check_not_pending(table, deleted)?;
+        let (chunk, _) = self.writes.by_chunk(table, deleted, snapshot.version).await?[0];
         let stamp = StatementStamp { command: self.command, ..snapshot.stamp() };
-        let change = SingleChange { table, chunk, lock, gone, come, stamp };
+        let change = SingleChange { table, chunk, lock, deleted, inserted, stamp };
         if !(is_all && Box::pin(self.writes.change_at_once(&change)).await?) {
             cancellable(&self.cancel, self.writes.lock_single(&change, self.wait)).await?;
-            match !is_all && self.may_write_late && self.definitions_stand(snapshot).await? {
-                true => self.writes.change_late(change).await?,
-                false => Box::pin(self.writes.change(table, gone, come, stamp, is_all)).await?,
+            match !is_all && self.may_write_late && self.definitions_are_current(snapshot).await? {
+                true => self.writes.buffer_change(change).await?,
+                false => Box::pin(self.writes.change(table, deleted, inserted, stamp, is_all)).await?,
             }
         }
-        self.gateway.activity.usage.note_change(table, 1, come.num_rows() as u64);
+        self.gateway.activity.usage.note_change(table, 1, inserted.num_rows() as u64);
         Ok(())
     }
 
     /// A lock may have waited for a schema change. Only the running statement could still be repeated.
-    async fn definitions_stand(&self, snapshot: &StatementSnapshot) -> Result<bool, SqlError> {
+    async fn definitions_are_current(&self, snapshot: &StatementSnapshot) -> Result<bool, SqlError> {
         let (.., view) = cancellable(&self.cancel, self.gateway.transactions.snapshot(meta_deadline())).await?;
         Ok(view.has_definitions_of(&snapshot.view))
     }
 
     /// The locks for a change of one row; `None` if it changes a key. Each key has all dimensions, so the row then
     /// stays in its chunk.
-    fn locks_of(&self, table: &Table, gone: &RecordBatch, come: &RecordBatch) -> Result<Option<Lock>, SqlError> {
+    fn locks_of(
+        &self,
+        table: &Table,
+        deleted: &RecordBatch,
+        inserted: &RecordBatch,
+    ) -> Result<Option<ChunkLockSet>, SqlError> {
         let Some(watch) = self.watch(table)? else { return Ok(None) };
-        let keys = watch.hashes(gone)?;
-        if come.num_rows() > 0 && watch.hashes(come)? != keys {
+        let keys = watch.hashes(deleted)?;
+        if inserted.num_rows() > 0 && watch.hashes(inserted)? != keys {
             return Ok(None);
         }
         let mut keys = keys.into_iter().flatten().flatten().peekable();
         let row_key = keys.peek().map_or(0, |hash| *hash as u64);
-        let mut lock = Lock { ticket: self.ticket, row_key, ..rows_to_lock(table, gone)? };
+        let mut lock = ChunkLockSet { priority: self.priority, row_key, ..rows_to_lock(table, deleted)? };
         // R21: a transaction that wants to reuse a deleted key, or to refer to it, must wait.
-        for hash in keys.filter(|_| come.num_rows() == 0) {
+        for hash in keys.filter(|_| inserted.num_rows() == 0) {
             lock.exclusive.push(hash as u64);
             lock.exclusive.extend(table.hypertable().is_none().then_some(as_referenced(hash) as u64));
         }

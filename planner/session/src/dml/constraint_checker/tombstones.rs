@@ -7,8 +7,8 @@ use std::sync::Arc;
 use arrow::array::{BooleanArray, RecordBatch};
 use arrow::compute::filter_record_batch;
 use futures::TryStreamExt;
+use meridian_cluster::duplicates::DuplicateRows;
 use meridian_cluster::transaction::StatementStamp;
-use meridian_cluster::twins::Twins;
 use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::Table;
 
@@ -21,22 +21,22 @@ impl ConstraintChecker {
     pub(super) async fn write_change(
         &mut self,
         table: &Arc<Table>,
-        gone: &RecordBatch,
-        come: &RecordBatch,
+        deleted: &RecordBatch,
+        inserted: &RecordBatch,
         snapshot: &StatementSnapshot,
         is_all: bool,
     ) -> Result<(), SqlError> {
         let stamp = StatementStamp { command: self.command, ..snapshot.stamp() };
-        if snapshot.unseen == self.command || !may_have_twins(table) {
-            return Ok(self.writes.change(table, gone, come, stamp, is_all).await?);
+        if snapshot.unseen == self.command || !may_have_duplicates(table) {
+            return Ok(self.writes.change(table, deleted, inserted, stamp, is_all).await?);
         }
         // The new rows keep the later command, or the tombstones of the statement's triggers would hide them.
-        self.writes.send_tombstones(table, gone, StatementStamp { command: snapshot.unseen, ..stamp }).await?;
-        Ok(self.writes.change(table, &gone.slice(0, 0), come, stamp, false).await?)
+        self.writes.send_tombstones(table, deleted, StatementStamp { command: snapshot.unseen, ..stamp }).await?;
+        Ok(self.writes.change(table, &deleted.slice(0, 0), inserted, stamp, false).await?)
     }
 
     /// Prepares the deletion of rows whose duplicates must stay. Returns the snapshot at which to delete them.
-    pub(crate) async fn spare_twins_of(
+    pub(crate) async fn spare_duplicates_of(
         &mut self,
         table: &Arc<Table>,
         gone: &RecordBatch,
@@ -45,25 +45,25 @@ impl ConstraintChecker {
         // Duplicates that the statement has spared before are rows of its own, which its snapshot lacks.
         self.command.0 += 1;
         let snapshot = StatementSnapshot { command: self.command, unseen: self.command, ..snapshot.clone() };
-        let mut twins = Twins::default();
+        let mut twins = DuplicateRows::default();
         twins.note_picked(&hashes_of_rows(table, gone)?);
-        self.spare_twins(table, twins, Some(gone), &snapshot).await?;
+        self.spare_duplicates(table, twins, Some(gone), &snapshot).await?;
         Ok(snapshot)
     }
 
     /// Reads the table as the tombstones at `snapshot` see it, and rewrites the duplicates that were not picked.
     /// `picked`: all picked rows, if they are at hand. Only their times are read then.
-    pub(crate) async fn spare_twins(
+    pub(crate) async fn spare_duplicates(
         &mut self,
         table: &Arc<Table>,
-        mut twins: Twins,
+        mut twins: DuplicateRows,
         picked: Option<&RecordBatch>,
         snapshot: &StatementSnapshot,
     ) -> Result<(), SqlError> {
         if twins.is_empty() {
             return Ok(());
         }
-        self.writes.settle().await?;
+        self.writes.wait_durable().await?;
         let time = table.hypertable().and_then(|hypertable| table.schema.position_of(hypertable.time_column));
         let (positions, times): (Vec<_>, Vec<_>) =
             time.zip(picked).map(|(time, rows)| (time, Arc::clone(rows.column(time)))).into_iter().unzip();
@@ -77,17 +77,17 @@ impl ConstraintChecker {
                 replaced.note_spared(table);
             }
         }
-        Ok(self.writes.settle().await?)
+        Ok(self.writes.wait_durable().await?)
     }
 }
 
-pub(crate) fn may_have_twins(table: &Table) -> bool {
+pub(crate) fn may_have_duplicates(table: &Table) -> bool {
     table.primary_key().is_none()
 }
 
 /// Whether a selection takes a row and leaves an equal one.
-pub(crate) fn splits_twins(table: &Table, rows: &RecordBatch, selection: &BooleanArray) -> Result<bool, SqlError> {
-    if !may_have_twins(table) || selection.false_count() == 0 {
+pub(crate) fn splits_duplicates(table: &Table, rows: &RecordBatch, selection: &BooleanArray) -> Result<bool, SqlError> {
+    if !may_have_duplicates(table) || selection.false_count() == 0 {
         return Ok(false);
     }
     let hashes = hashes_of_rows(table, rows)?;

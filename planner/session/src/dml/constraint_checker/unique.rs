@@ -7,15 +7,15 @@ use arrow::array::{ArrayRef, AsArray, BooleanArray, RecordBatch};
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_expr::expressions::Column;
 use meridian_hyperfunctions::quote_identifier;
-use meridian_pgtypes::{Format, to_text};
+use meridian_pgtypes::{FormatSettings, to_text};
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::binder::Clause;
-use meridian_planner_logical::plan::Planning;
+use meridian_planner_binder::binder::ClauseKind;
+use meridian_planner_logical::plan::StatementPlanner;
 use meridian_planner_logical::row_expressions::compile_key_part;
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, Key};
-use meridian_proto::key_hash::{Prehashed, key_hashes};
+use meridian_proto::key_hash::{PrehashedState, key_hashes};
 use meridian_proto::sqlstate::UNIQUE_VIOLATION;
 
 use crate::dml::table_keys::check_one_spelling;
@@ -24,7 +24,7 @@ use crate::dml::table_keys::check_one_spelling;
 pub(super) type RowKeys = Vec<Option<u128>>;
 
 /// A set of keys by their hashes, which are not hashed again.
-pub(crate) type Hashes = HashSet<u128, Prehashed>;
+pub(crate) type KeyHashSet = HashSet<u128, PrehashedState>;
 
 pub(super) struct UniqueKey {
     pub name: String,
@@ -36,26 +36,33 @@ pub(super) struct UniqueKey {
     /// Whether few rows share the values of those columns, so that a shard can search by them.
     pub is_searchable: bool,
     seed: u64,
-    parts: Vec<Part>,
+    parts: Vec<UniqueKeyPart>,
     condition: Option<Arc<dyn PhysicalExpr>>,
 }
 
-struct Part {
+struct UniqueKeyPart {
     text: String,
     sql_type: SqlType,
     value: Arc<dyn PhysicalExpr>,
 }
 
 impl UniqueKey {
-    pub fn try_new(table: &Table, constraint: &Constraint, key: &Key, planning: &Planning) -> Result<Self, SqlError> {
+    pub fn try_new(
+        table: &Table,
+        constraint: &Constraint,
+        key: &Key,
+        planning: &StatementPlanner,
+    ) -> Result<Self, SqlError> {
         let positions: Vec<usize> = constraint.columns.iter().filter_map(|id| table.schema.position_of(*id)).collect();
-        let compiled = |text: &String| Part::of_expression(table, text, Clause::IndexExpression, planning);
+        let compiled = |text: &String| UniqueKeyPart::of_expression(table, text, ClauseKind::IndexExpression, planning);
         let parts = match key.parts.as_slice() {
-            [] => positions.iter().map(|position| Part::of_column(table, *position, planning)).collect(),
+            [] => positions.iter().map(|position| UniqueKeyPart::of_column(table, *position, planning)).collect(),
             texts => texts.iter().map(compiled).collect::<Result<_, _>>()?,
         };
-        let condition =
-            key.condition.as_ref().map(|text| Part::of_expression(table, text, Clause::IndexPredicate, planning));
+        let condition = key
+            .condition
+            .as_ref()
+            .map(|text| UniqueKeyPart::of_expression(table, text, ClauseKind::IndexPredicate, planning));
         let condition = condition.transpose()?;
         Ok(Self {
             name: constraint.name.clone(),
@@ -85,7 +92,7 @@ impl UniqueKey {
         Ok(key_hashes(&columns, self.nulls_equal, self.seed)?)
     }
 
-    pub fn violated(&self, table: &Table, rows: &RecordBatch, row: usize, format: &Format) -> SqlError {
+    pub fn violated(&self, table: &Table, rows: &RecordBatch, row: usize, format: &FormatSettings) -> SqlError {
         let values = match self.values(&rows.slice(row, 1)) {
             Ok(values) => values,
             Err(error) => return error,
@@ -101,8 +108,8 @@ impl UniqueKey {
     }
 }
 
-impl Part {
-    fn of_column(table: &Table, position: usize, planning: &Planning) -> Self {
+impl UniqueKeyPart {
+    fn of_column(table: &Table, position: usize, planning: &StatementPlanner) -> Self {
         let column = &table.schema.columns[position];
         Self {
             text: quote_identifier(&column.name),
@@ -111,7 +118,12 @@ impl Part {
         }
     }
 
-    fn of_expression(table: &Table, text: &str, clause: Clause, planning: &Planning) -> Result<Self, SqlError> {
+    fn of_expression(
+        table: &Table,
+        text: &str,
+        clause: ClauseKind,
+        planning: &StatementPlanner,
+    ) -> Result<Self, SqlError> {
         let (value, sql_type) = compile_key_part(table, text, clause, planning)?;
         check_one_spelling(&sql_type)?;
         Ok(Self { text: text.to_owned(), sql_type, value })
@@ -122,7 +134,7 @@ impl Part {
 pub(super) fn key_text<'a>(
     parts: impl Iterator<Item = (&'a str, &'a SqlType, &'a ArrayRef)>,
     row: usize,
-    format: &Format,
+    format: &FormatSettings,
 ) -> String {
     let (names, values): (Vec<&str>, Vec<String>) = parts
         .map(|(name, sql_type, values)| {

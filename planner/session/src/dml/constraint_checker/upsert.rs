@@ -6,12 +6,12 @@ use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Int64Array, RecordBat
 use arrow::compute::{concat_batches, filter_record_batch, sort_to_indices, take_record_batch};
 use arrow::datatypes::{DataType, Field, Int64Type, Schema};
 use futures::TryStreamExt;
-use meridian_planner_base::environment::Environment;
+use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::output::OutputQuery;
 use meridian_planner_binder::statement::{BoundConflict, ConflictUpdate};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_logical::plan::Planning;
+use meridian_planner_logical::plan::StatementPlanner;
 use meridian_planner_logical::spool::{StoredRows, in_memory};
 use meridian_planner_physical::rules::distribute;
 use meridian_proto::catalog::Table;
@@ -27,7 +27,7 @@ use crate::dml::write_context::WriteContext;
 use crate::stream::{cancellable, start};
 
 /// A compiled ON CONFLICT clause.
-pub(crate) struct Upsert {
+pub(crate) struct CompiledUpsert {
     /// Names of the keys whose conflicts the clause handles.
     pub arbiters: Vec<String>,
     update: Option<Update>,
@@ -46,21 +46,21 @@ struct Update {
 enum NewValues {
     Compiled(ConflictValues),
     /// For a clause with subqueries.
-    Queried(Box<Queried>),
+    Queried(Box<UpsertQuery>),
 }
 
-struct Queried {
+struct UpsertQuery {
     rows: OutputQuery,
     /// The statement's catalog, with its snapshot and its role.
     catalog: StatementCatalog,
-    environment: Arc<Environment>,
+    environment: Arc<StatementEnvironment>,
     stored: StoredRows,
 }
 
 /// A mask of the rows that satisfy the condition, and their new values.
-type Chosen = (BooleanArray, Vec<ArrayRef>);
+type UpsertValues = (BooleanArray, Vec<ArrayRef>);
 
-impl Upsert {
+impl CompiledUpsert {
     pub(crate) fn new(
         conflict: &BoundConflict,
         table: &Arc<Table>,
@@ -80,7 +80,7 @@ impl Upsert {
         let values = if let Some(compiled) = values {
             NewValues::Compiled(compiled)
         } else {
-            NewValues::Queried(Box::new(Queried {
+            NewValues::Queried(Box::new(UpsertQuery {
                 rows: rows.clone(),
                 catalog: context.catalog.clone(),
                 environment: Arc::clone(planning.environment()),
@@ -132,7 +132,7 @@ impl Upsert {
 }
 
 impl ConflictValues {
-    fn evaluate(&self, old: &RecordBatch, offered: &RecordBatch) -> Result<Chosen, SqlError> {
+    fn evaluate(&self, old: &RecordBatch, offered: &RecordBatch) -> Result<UpsertValues, SqlError> {
         let rows = old.num_rows();
         let options = RecordBatchOptions::new().with_row_count(Some(rows));
         let both: Vec<ArrayRef> = old.columns().iter().chain(offered.columns()).cloned().collect();
@@ -151,24 +151,26 @@ impl ConflictValues {
     }
 }
 
-impl Queried {
+impl UpsertQuery {
     async fn evaluate(
         &self,
         checker: &ConstraintChecker,
         old: &RecordBatch,
         offered: &RecordBatch,
-    ) -> Result<Chosen, SqlError> {
+    ) -> Result<UpsertValues, SqlError> {
         let base = &checker.gateway.base;
         let catalog = &self.catalog;
         let stored = self.stored.with_input(in_memory(&numbered_pairs(old, offered)?)?);
         let plan = {
-            let planning = Planning::new(base, Arc::clone(&self.environment), catalog);
+            let planning = StatementPlanner::new(base, Arc::clone(&self.environment), catalog);
             planning.optimize(planning.output(&self.rows, &stored)?)?
         };
         let plan = cancellable(&checker.cancel, base.query_planner().create_physical_plan(&plan, &**base)).await?;
         let schema = plan.schema();
         let batches: Vec<RecordBatch> =
-            start(distribute(plan, catalog.leaves)?, &checker.gateway, &checker.cancel)?.try_collect().await?;
+            start(distribute(plan, catalog.uses_scan_strategies)?, &checker.gateway, &checker.cancel)?
+                .try_collect()
+                .await?;
         let rows = concat_batches(&schema, &batches)?;
         let number = rows.num_columns() - 1;
         let rows = take_record_batch(&rows, &sort_to_indices(rows.column(number), None, None)?)?;

@@ -13,8 +13,8 @@ use meridian_planner_base::panics::caught;
 use meridian_planner_binder::statement::{BoundInsert, BoundOperation};
 use meridian_planner_catalog::statement_catalog::NamedTables;
 use meridian_planner_syntax::statement::Statement;
-use meridian_planner_syntax::statements::insert::Insert;
-use meridian_planner_syntax::statements::insert_values::Values;
+use meridian_planner_syntax::statements::insert::InsertStatement;
+use meridian_planner_syntax::statements::insert_values::ValuesList;
 use meridian_planner_syntax::statements::writes::WriteSyntax;
 use meridian_proto::sqlstate::{DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE, QUERY_CANCELED};
 use tokio_util::sync::CancellationToken;
@@ -26,7 +26,7 @@ use crate::dml::rows::RowMaker;
 use crate::dml::table_writer::TableWriter;
 use crate::dml::write_context::LockedWrite;
 use crate::dml::write_context::WriteContext;
-use crate::session::Prepared;
+use crate::session::AnalyzedStatement;
 
 /// Errors that end a wait: a deadlock, `lock_timeout`, a cancel request. Another attempt would wait again.
 const AFTER_WAIT: [&str; 3] = [DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE, QUERY_CANCELED];
@@ -48,7 +48,7 @@ impl WriteExecutor<'_> {
     /// `None` if nothing was done.
     pub fn execute_batch<'a>(
         &'a mut self,
-        prepared: &'a Prepared,
+        prepared: &'a AnalyzedStatement,
         given: &'a BatchValues,
         cancel: CancellationToken,
     ) -> BoxFuture<'a, Result<Option<Vec<usize>>, SqlError>> {
@@ -70,10 +70,10 @@ impl WriteExecutor<'_> {
             if !self.session.keeps_snapshot() {
                 self.session.named = NamedTables::default();
             }
-            let mark = self.session.open_mut()?.mark();
+            let mark = self.session.open_mut()?.rollback_point();
             match caught(self.insert_batch(insert, values, parameters, prepared.parameters.len(), &cancel)).await {
                 Err(error) if !AFTER_WAIT.contains(&error.sqlstate.as_str()) => {
-                    self.session.go_back(mark).await.map(|()| None)
+                    self.session.undo_to(mark).await.map(|()| None)
                 }
                 result => result,
             }
@@ -83,8 +83,8 @@ impl WriteExecutor<'_> {
     /// `width` is the number of parameters of one execution.
     async fn insert_batch(
         &mut self,
-        statement: &Arc<Insert>,
-        values: &Values,
+        statement: &Arc<InsertStatement>,
+        values: &ValuesList,
         parameters: &[ScalarValue],
         width: usize,
         cancel: &CancellationToken,
@@ -113,7 +113,7 @@ impl WriteExecutor<'_> {
     async fn add_batch(
         &mut self,
         run: &mut InsertRun,
-        values: &Values,
+        values: &ValuesList,
         given: &BatchValues,
         width: usize,
     ) -> Result<Vec<usize>, SqlError> {
@@ -134,7 +134,7 @@ impl WriteExecutor<'_> {
         insert: &BoundInsert,
         writer: &TableWriter,
         maker: &RowMaker,
-        values: &Values,
+        values: &ValuesList,
         parameters: &[ScalarValue],
         width: usize,
     ) -> Result<RecordBatch, SqlError> {
@@ -155,18 +155,18 @@ impl WriteExecutor<'_> {
 }
 
 /// The number of rows that each execution of the writer's last batch has written.
-fn counts_of(writer: &TableWriter, values: &Values) -> Vec<usize> {
+fn counts_of(writer: &TableWriter, values: &ValuesList) -> Vec<usize> {
     writer.is_written.chunks(values.rows).map(|rows| rows.iter().filter(|is_written| **is_written).count()).collect()
 }
 
-impl Prepared {
+impl AnalyzedStatement {
     pub fn is_batchable(&self) -> bool {
         batchable(self).is_some()
     }
 }
 
 /// An INSERT that reads no table and returns no rows, and whose executions differ only in their VALUES.
-fn batchable(prepared: &Prepared) -> Option<(&Arc<Insert>, &Values)> {
+fn batchable(prepared: &AnalyzedStatement) -> Option<(&Arc<InsertStatement>, &ValuesList)> {
     let Statement::Insert(insert) = &prepared.statement else { return None };
     let values = insert.simple_values()?;
     let is_alike = insert.conflict.as_ref().is_none_or(|conflict| conflict.is_constant());

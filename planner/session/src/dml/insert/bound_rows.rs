@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, NullArray};
 use bytes::Bytes;
-use meridian_pgtypes::{ColumnBuilder, Format, ValueError};
-use meridian_planner_syntax::statements::insert::Insert;
-use meridian_planner_syntax::statements::insert_values::{Cell, Values};
+use meridian_pgtypes::{ColumnBuilder, FormatSettings, ValueError};
+use meridian_planner_syntax::statements::insert::InsertStatement;
+use meridian_planner_syntax::statements::insert_values::{ValuesCell, ValuesList};
 use meridian_proto::SqlType;
 
 use crate::dml::rows::RowMaker;
@@ -16,7 +16,7 @@ use crate::dml::rows::RowMaker;
 const ROWS_EXPECTED: usize = 128;
 
 /// The parameters of one execution, as the client has sent them in UTF-8.
-pub struct Bound<'a> {
+pub struct RawParameters<'a> {
     /// Types that the client declared; 0 or absent where it declared none.
     pub oids: &'a [u32],
     pub values: &'a [Option<Bytes>],
@@ -31,7 +31,7 @@ pub(crate) struct BoundRows {
     /// One builder for each provided column; empty before the first row.
     columns: Vec<ColumnBuilder>,
     /// The statement that `sources` belongs to.
-    statement: Option<Arc<Insert>>,
+    statement: Option<Arc<InsertStatement>>,
     /// For each provided column, its parameter; `None` if the statement needs the general way.
     sources: Option<Vec<Source>>,
 }
@@ -45,14 +45,26 @@ struct Source {
 
 impl BoundRows {
     /// Prepares for an execution of a statement whose parameters have these `types`.
-    pub fn select(&mut self, insert: &Arc<Insert>, values: &Values, types: &[SqlType], oids: &[u32], maker: &RowMaker) {
+    pub fn select(
+        &mut self,
+        insert: &Arc<InsertStatement>,
+        values: &ValuesList,
+        types: &[SqlType],
+        oids: &[u32],
+        maker: &RowMaker,
+    ) {
         if !self.statement.as_ref().is_some_and(|known| Arc::ptr_eq(known, insert)) {
             (self.statement, self.sources) = (Some(Arc::clone(insert)), sources(values, types, oids, maker));
         }
     }
 
     /// Adds a row, or returns false if it needs the general way. After an error the columns are unusable.
-    pub fn push(&mut self, bound: &Bound<'_>, maker: &RowMaker, format: &Format) -> Result<bool, BadParameter> {
+    pub fn push(
+        &mut self,
+        bound: &RawParameters<'_>,
+        maker: &RowMaker,
+        format: &FormatSettings,
+    ) -> Result<bool, BadParameter> {
         let Some(sources) = self.sources.as_ref().filter(|sources| take_all(sources, bound)) else { return Ok(false) };
         if self.columns.is_empty() {
             let builder =
@@ -64,7 +76,13 @@ impl BoundRows {
     }
 
     /// The table's columns for a row that [`Self::push`] would take, with values only at the positions of `keys`.
-    pub fn keys(&self, bound: &Bound<'_>, keys: &[usize], maker: &RowMaker, format: &Format) -> Option<Vec<ArrayRef>> {
+    pub fn keys(
+        &self,
+        bound: &RawParameters<'_>,
+        keys: &[usize],
+        maker: &RowMaker,
+        format: &FormatSettings,
+    ) -> Option<Vec<ArrayRef>> {
         let sources = self.sources.as_ref().filter(|sources| take_all(sources, bound))?;
         let mut columns = vec![Arc::new(NullArray::new(1)) as ArrayRef; maker.types.len()];
         for position in keys {
@@ -83,7 +101,12 @@ impl BoundRows {
 }
 
 impl Source {
-    fn push(&self, bound: &Bound<'_>, column: &mut ColumnBuilder, format: &Format) -> Result<(), BadParameter> {
+    fn push(
+        &self,
+        bound: &RawParameters<'_>,
+        column: &mut ColumnBuilder,
+        format: &FormatSettings,
+    ) -> Result<(), BadParameter> {
         let Some(bytes) = &bound.values[self.parameter] else {
             column.push_null();
             return Ok(());
@@ -106,15 +129,15 @@ impl Source {
     }
 }
 
-fn take_all(sources: &[Source], bound: &Bound<'_>) -> bool {
+fn take_all(sources: &[Source], bound: &RawParameters<'_>) -> bool {
     sources.iter().all(|of| of.takes(bound.values[of.parameter].as_deref(), bound.is_binary[of.parameter]))
 }
 
-fn sources(values: &Values, types: &[SqlType], oids: &[u32], maker: &RowMaker) -> Option<Vec<Source>> {
+fn sources(values: &ValuesList, types: &[SqlType], oids: &[u32], maker: &RowMaker) -> Option<Vec<Source>> {
     use SqlType::{Float8, Int2, Int4, Int8, Text, Varchar};
     let source = |(index, position): (usize, &usize)| {
         let column = &maker.table.schema.columns[*position];
-        let Cell::Parameter(number) = values.cell(0, index) else { return None };
+        let ValuesCell::Parameter(number) = values.cell(0, index) else { return None };
         let sent = types
             .get(number - 1)
             .filter(|sent| oids.get(number - 1).is_none_or(|oid| [0, sent.oid()].contains(oid)))?;

@@ -9,29 +9,29 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, RecordBatch};
 use meridian_planner_binder::statement::{BoundInsert, BoundOperation};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_syntax::statements::insert::Insert;
+use meridian_planner_syntax::statements::insert::InsertStatement;
 
 use datafusion::scalar::ScalarValue;
 use meridian_cluster::CatalogView;
-use meridian_pgtypes::Format;
+use meridian_pgtypes::FormatSettings;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_base::panics::caught;
 use meridian_planner_syntax::statement::Statement;
-use meridian_planner_syntax::statements::insert_values::Values;
+use meridian_planner_syntax::statements::insert_values::ValuesList;
 use meridian_planner_syntax::statements::writes::WriteSyntax;
 use meridian_proto::Refusal;
 use meridian_proto::sqlstate::UNIQUE_VIOLATION;
 use tokio_util::sync::CancellationToken;
 
-use super::bound_rows::{BadParameter, Bound, BoundRows};
+use super::bound_rows::{BadParameter, BoundRows, RawParameters};
 use crate::dml::executor::WriteExecutor;
 use crate::dml::rows::RowMaker;
 use crate::dml::table_writer::TableWriter;
 use crate::dml::write_context::WriteContext;
-use crate::session::Prepared;
+use crate::session::AnalyzedStatement;
 use crate::statement_snapshot::meta_deadline;
-use crate::transaction::open::{Extent, OpenTransaction};
+use crate::transaction::open::{OpenTransaction, TransactionExtent};
 
 /// Memory of held rows at which they are sent. Each session may hold this much.
 const HELD_BYTES_MAX: usize = 2 << 20;
@@ -39,14 +39,14 @@ const HELD_BYTES_MAX: usize = 2 << 20;
 const STATEMENT_ROWS_MAX: usize = 4096;
 
 pub(crate) struct InsertRun {
-    first: Arc<Insert>,
+    first: Arc<InsertStatement>,
     pub(super) first_bound: Arc<BoundInsert>,
     /// Whether the first statement's binding has none of its values, and so serves all statements without expressions.
     is_binding_generic: bool,
     catalog: Arc<StatementCatalog>,
     pub(super) writer: TableWriter,
     pub(super) maker: RowMaker,
-    format: Format,
+    format: FormatSettings,
     /// The newest rows, if they were read straight from their parameters. `None` if rows need further checks.
     bound: Option<BoundRows>,
     /// Positions of the unique columns, which are checked before a row joins the bound ones.
@@ -58,7 +58,7 @@ pub(crate) struct InsertRun {
 
 /// The state of a transaction's latest INSERTs.
 #[derive(Default)]
-pub(crate) struct Inserts {
+pub(crate) struct InsertRunState {
     /// Rows of consecutive INSERTs that are not sent yet.
     pub run: Option<Box<InsertRun>>,
     /// Whether the last statement was an INSERT.
@@ -70,29 +70,30 @@ pub(crate) struct Inserts {
 impl WriteExecutor<'_> {
     /// Whether an INSERT looks like the start of a batch: it has parameters, or follows another one. One that
     /// follows buffered changes waits for the commit with them (R49).
-    pub(crate) fn may_begin_run(&mut self, insert: &Insert, parameters: &[ScalarValue]) -> bool {
-        let is_free = |open: &&mut OpenTransaction| open.extent() != Extent::Statement && open.pinned().is_none();
+    pub(crate) fn may_begin_run(&mut self, insert: &InsertStatement, parameters: &[ScalarValue]) -> bool {
+        let is_free =
+            |open: &&mut OpenTransaction| open.extent() != TransactionExtent::Statement && open.pinned().is_none();
         let Some(open) = self.session.transaction.as_mut().filter(is_free) else {
             return false;
         };
         let follows = std::mem::replace(&mut open.inserts_mut().has_inserted, true);
-        let is_buffering = open.writes_mut().as_ref().is_some_and(|writes| writes.has_late_pieces());
+        let is_buffering = open.writes_mut().as_ref().is_some_and(|writes| writes.has_buffered_changes());
         (follows || is_buffering || !parameters.is_empty()) && values_for_run(insert).is_some()
     }
 
     /// `batch` has the rows of the first statement.
     pub(super) async fn begin_run(
         &mut self,
-        statement: &Arc<Insert>,
+        statement: &Arc<InsertStatement>,
         insert: &Arc<BoundInsert>,
         mut writer: TableWriter,
         maker: RowMaker,
         batch: RecordBatch,
         context: &WriteContext<'_>,
-    ) -> Result<Outcome, SqlError> {
+    ) -> Result<StatementOutcome, SqlError> {
         let mut checker = self.checker(None, &writer.catalog, writer.snapshot.command, &writer.cancel);
         let announced = checker.announce(&writer.table, &batch).await;
-        self.give_back(checker);
+        self.return_writes(checker);
         announced?;
         // The lock may have waited for a schema change. Only this statement could still be repeated.
         let (.., view) = self.session.gateway.transactions.snapshot(meta_deadline()).await?;
@@ -103,7 +104,7 @@ impl WriteExecutor<'_> {
         self.hold(&mut writer, batch).await?;
         let outcome = self.inserted(&mut writer, insert, context).await?;
         let keys = writer.key_positions();
-        let is_free = maker.refuses_only_nulls()
+        let is_free = maker.rejects_only_nulls()
             && keys.is_some()
             && writer.returned.is_none()
             && writer.table.generated.is_empty();
@@ -133,7 +134,7 @@ impl WriteExecutor<'_> {
         statement: &Statement,
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
-    ) -> Result<Option<Outcome>, SqlError> {
+    ) -> Result<Option<StatementOutcome>, SqlError> {
         let Some(open) = &mut self.session.transaction else { return Ok(None) };
         match statement {
             Statement::Commit { .. } | Statement::Rollback { .. } | Statement::Execute { .. } => return Ok(None),
@@ -166,8 +167,8 @@ impl WriteExecutor<'_> {
     /// Stores the buffered changes before a statement that may alter or seal a chunk, which would then reject them.
     pub(crate) async fn flush_changes(&mut self) -> Result<(), SqlError> {
         let writes = self.session.transaction.as_mut().and_then(|open| open.writes_mut().as_mut());
-        if let Some(writes) = writes.filter(|writes| writes.has_late_pieces()) {
-            writes.settle().await?;
+        if let Some(writes) = writes.filter(|writes| writes.has_buffered_changes()) {
+            writes.wait_durable().await?;
         }
         Ok(())
     }
@@ -192,8 +193,8 @@ impl WriteExecutor<'_> {
     pub async fn admit_bound(
         &mut self,
         name: &str,
-        unnamed: Option<&Prepared>,
-        bound: &Bound<'_>,
+        unnamed: Option<&AnalyzedStatement>,
+        bound: &RawParameters<'_>,
         cancel: CancellationToken,
     ) -> Result<bool, SqlError> {
         let Some(run) = self.run_of_bound(name, unnamed, bound) else { return Ok(false) };
@@ -216,8 +217,8 @@ impl WriteExecutor<'_> {
     pub fn insert_bound(
         &mut self,
         name: &str,
-        unnamed: Option<&Prepared>,
-        bound: &Bound<'_>,
+        unnamed: Option<&AnalyzedStatement>,
+        bound: &RawParameters<'_>,
     ) -> Result<bool, BadParameter> {
         let Some(InsertRun { bound: Some(rows), maker, format, held_bytes, .. }) =
             self.run_of_bound(name, unnamed, bound)
@@ -230,7 +231,12 @@ impl WriteExecutor<'_> {
     }
 
     /// The run, ready for an execution of the statement; `None` if the statement does not belong to it.
-    fn run_of_bound(&mut self, name: &str, unnamed: Option<&Prepared>, bound: &Bound<'_>) -> Option<&mut InsertRun> {
+    fn run_of_bound(
+        &mut self,
+        name: &str,
+        unnamed: Option<&AnalyzedStatement>,
+        bound: &RawParameters<'_>,
+    ) -> Option<&mut InsertRun> {
         let run = self.session.transaction.as_mut()?.inserts_mut().run.as_deref_mut()?;
         // The run has noted the row's keys, so the row must join it even if the catalog has changed meanwhile.
         if std::mem::take(&mut run.is_admitted) {
@@ -238,7 +244,7 @@ impl WriteExecutor<'_> {
         }
         let prepared =
             if name.is_empty() { unnamed } else { self.session.prepared.get(name).map(|(prepared, _)| prepared) };
-        let Prepared { statement: Statement::Insert(insert), parameters, .. } = prepared? else { return None };
+        let AnalyzedStatement { statement: Statement::Insert(insert), parameters, .. } = prepared? else { return None };
         let values = values_for_run(insert).filter(|_| parameters.len() == bound.values.len())?;
         let fits = run.fits(insert, values, &self.session.gateway.cluster.catalog.current());
         run.bound.as_mut().filter(|_| fits)?.select(insert, values, parameters, bound.oids, &run.maker);
@@ -249,11 +255,11 @@ impl WriteExecutor<'_> {
     async fn add_to_run(
         &mut self,
         run: &mut InsertRun,
-        statement: &Arc<Insert>,
-        values: &Values,
+        statement: &Arc<InsertStatement>,
+        values: &ValuesList,
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
-    ) -> Result<Option<Outcome>, SqlError> {
+    ) -> Result<Option<StatementOutcome>, SqlError> {
         let catalog = Arc::clone(&run.catalog);
         let binding;
         let mut context = WriteContext::new(&catalog, parameters, cancel);
@@ -295,14 +301,18 @@ impl WriteExecutor<'_> {
     }
 
     /// The provided columns of these executions, if they can join the run straight from their parameters.
-    pub fn columns_of_batch(&self, prepared: &Prepared, executions: &[Bound<'_>]) -> Option<Vec<ArrayRef>> {
+    pub fn columns_of_batch(
+        &self,
+        prepared: &AnalyzedStatement,
+        executions: &[RawParameters<'_>],
+    ) -> Option<Vec<ArrayRef>> {
         let Statement::Insert(insert) = &prepared.statement else { return None };
         let view = self.session.gateway.cluster.catalog.current();
         let run = self.session.transaction.as_ref()?.inserts().run.as_ref()?;
         let values = values_for_run(insert).filter(|_| run.bound.is_some() && run.takes_batch(insert, &view))?;
         let mut rows = BoundRows::default();
         rows.select(insert, values, &prepared.parameters, executions.first()?.oids, &run.maker);
-        let is_taken = |bound: &Bound<'_>| {
+        let is_taken = |bound: &RawParameters<'_>| {
             bound.values.len() == prepared.parameters.len()
                 && rows.push(bound, &run.maker, &run.format).unwrap_or(false)
         };
@@ -310,7 +320,10 @@ impl WriteExecutor<'_> {
     }
 
     /// Takes out the run if many executions of this statement can join it at once. The caller must put it back.
-    pub(super) async fn run_for_batch(&mut self, insert: &Arc<Insert>) -> Result<Option<Box<InsertRun>>, SqlError> {
+    pub(super) async fn run_for_batch(
+        &mut self,
+        insert: &Arc<InsertStatement>,
+    ) -> Result<Option<Box<InsertRun>>, SqlError> {
         let view = self.session.gateway.cluster.catalog.current();
         let takes = |run: &mut Box<InsertRun>| run.takes_batch(insert, &view);
 
@@ -334,9 +347,10 @@ impl WriteExecutor<'_> {
 }
 
 impl InsertRun {
-    fn fits(&self, insert: &Arc<Insert>, values: &Values, view: &CatalogView) -> bool {
-        let shape =
-            |of: &Insert| (of.returning.is_some(), of.conflict.as_ref().map(|conflict| conflict.target.clone()));
+    fn fits(&self, insert: &Arc<InsertStatement>, values: &ValuesList, view: &CatalogView) -> bool {
+        let shape = |of: &InsertStatement| {
+            (of.returning.is_some(), of.conflict.as_ref().map(|conflict| conflict.target.clone()))
+        };
         let is_alike = || {
             insert.target == self.first.target
                 && insert.columns == self.first.columns
@@ -346,7 +360,7 @@ impl InsertRun {
         (Arc::ptr_eq(insert, &self.first) || is_alike()) && view.has_definitions_of(&self.writer.snapshot.view)
     }
 
-    fn takes_batch(&self, insert: &Arc<Insert>, view: &CatalogView) -> bool {
+    fn takes_batch(&self, insert: &Arc<InsertStatement>, view: &CatalogView) -> bool {
         // Only the binder could tell whether the expressions of another statement call a routine.
         let is_known = |values| Arc::ptr_eq(insert, &self.first) || self.maker.reads_directly(values);
         values_for_run(insert).is_some_and(|values| self.fits(insert, values, view) && is_known(values))
@@ -365,7 +379,7 @@ impl InsertRun {
 }
 
 /// The VALUES of an INSERT whose form allows a run. DO UPDATE would miss the held rows.
-fn values_for_run(insert: &Insert) -> Option<&Values> {
+fn values_for_run(insert: &InsertStatement) -> Option<&ValuesList> {
     let updates = insert.conflict.as_ref().is_some_and(|conflict| conflict.update.is_some());
     insert.simple_values().filter(|values| !updates && values.rows <= STATEMENT_ROWS_MAX)
 }

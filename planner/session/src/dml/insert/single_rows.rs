@@ -8,13 +8,13 @@ use meridian_planner_binder::output::OutputQuery;
 use meridian_planner_binder::registry::Volatility;
 use meridian_planner_binder::statement::{BoundInsert, CellGroup};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_syntax::statements::insert_values::Values;
+use meridian_planner_syntax::statements::insert_values::ValuesList;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::ConstraintKind;
 
-use crate::dml::constraint_checker::Upsert;
+use crate::dml::constraint_checker::CompiledUpsert;
 use crate::dml::executor::WriteExecutor;
-use crate::dml::routine_host::{CodeEffects, RoutineHost, RowCode};
+use crate::dml::routine_host::{RoutineEffects, RoutineHost, RowRoutine};
 use crate::dml::row_feed::RowFeed;
 use crate::dml::row_results::ResultClauses;
 use crate::dml::rows::RowMaker;
@@ -35,10 +35,10 @@ impl WriteExecutor<'_> {
         maker: &RowMaker,
         context: &WriteContext<'_>,
     ) -> bool {
-        let reads = |name: &String| self.session.reads_table(RowCode::Routine(name), &insert.table, context.catalog);
+        let reads = |name: &String| self.session.reads_table(RowRoutine::Routine(name), &insert.table, context.catalog);
         insert.source.cells().iter().any(|group| self.values_read(&group.row, &insert.table, context))
             || insert.source.query().is_some_and(|rows| rows.query.streamed_routines().iter().any(reads))
-            || self.compiled_code_reads(insert, maker, context)
+            || self.compiled_routines_read(insert, maker, context)
     }
 
     /// Whether a default, a check, DO UPDATE or a result clause must run after each row, even if there is only one.
@@ -53,7 +53,7 @@ impl WriteExecutor<'_> {
     }
 
     /// Whether a default, a check or a DO UPDATE without subqueries reads its own table.
-    fn compiled_code_reads(&self, insert: &BoundInsert, maker: &RowMaker, context: &WriteContext<'_>) -> bool {
+    fn compiled_routines_read(&self, insert: &BoundInsert, maker: &RowMaker, context: &WriteContext<'_>) -> bool {
         self.maker_reads(maker, context)
             || insert
                 .update()
@@ -62,29 +62,33 @@ impl WriteExecutor<'_> {
 
     /// Whether a default or a check reads its own table.
     pub(in crate::dml) fn maker_reads(&self, maker: &RowMaker, context: &WriteContext<'_>) -> bool {
-        let reads = |text: &String| self.session.reads_table(RowCode::Expression(text), &maker.table, context.catalog);
+        let reads =
+            |text: &String| self.session.reads_table(RowRoutine::Expression(text), &maker.table, context.catalog);
         maker.is_tied_to_statement && defaults_of(maker).chain(checks_of(&maker.table)).any(reads)
     }
 
     pub(in crate::dml) fn defaults_read(&self, maker: &RowMaker, catalog: &StatementCatalog) -> bool {
-        let reads = |text: &String| self.session.reads_table(RowCode::Expression(text), &maker.table, catalog);
+        let reads = |text: &String| self.session.reads_table(RowRoutine::Expression(text), &maker.table, catalog);
         maker.is_tied_to_statement && defaults_of(maker).any(reads)
     }
 
     /// Whether a default or a check may write to any table.
     pub(in crate::dml) fn maker_writes(&self, maker: &RowMaker, catalog: &StatementCatalog) -> bool {
-        let writes = |text: &String| self.session.effects_of(RowCode::Expression(text), catalog) == CodeEffects::Writes;
+        let writes =
+            |text: &String| self.session.effects_of(RowRoutine::Expression(text), catalog) == RoutineEffects::Writes;
         maker.is_tied_to_statement && defaults_of(maker).chain(checks_of(&maker.table)).any(writes)
     }
 
     /// Like [`Self::maker_writes`], for all defaults and checks of a table.
     pub(in crate::dml) fn constraints_write(&self, table: &Table, catalog: &StatementCatalog) -> bool {
-        let writes = |text: &String| self.session.effects_of(RowCode::Expression(text), catalog) == CodeEffects::Writes;
+        let writes =
+            |text: &String| self.session.effects_of(RowRoutine::Expression(text), catalog) == RoutineEffects::Writes;
         table.schema.columns.iter().filter_map(|column| column.default.as_ref()).chain(checks_of(table)).any(writes)
     }
 
     pub(in crate::dml) fn checks_write(&self, table: &Table, catalog: &StatementCatalog) -> bool {
-        checks_of(table).any(|text| self.session.effects_of(RowCode::Expression(text), catalog) == CodeEffects::Writes)
+        checks_of(table)
+            .any(|text| self.session.effects_of(RowRoutine::Expression(text), catalog) == RoutineEffects::Writes)
     }
 
     /// Lends the transaction to the functions that `compute` calls.
@@ -101,12 +105,12 @@ impl WriteExecutor<'_> {
         &mut self,
         writer: &mut TableWriter,
         mut maker: RowMaker,
-        values: &Values,
+        values: &ValuesList,
         insert: &BoundInsert,
         context: &WriteContext<'_>,
     ) -> Result<(), SqlError> {
         self.begin_single_rows();
-        let renews = self.compiled_code_reads(insert, &maker, context);
+        let renews = self.compiled_routines_read(insert, &maker, context);
         let results = self.results_wait(insert, &maker, context).then(|| insert.into());
         for row in 0..values.rows {
             check(context.cancel)?;
@@ -130,7 +134,7 @@ impl WriteExecutor<'_> {
         insert: &BoundInsert,
         context: &WriteContext<'_>,
     ) -> Result<(), SqlError> {
-        let renews = self.compiled_code_reads(insert, &maker, context);
+        let renews = self.compiled_routines_read(insert, &maker, context);
         let results = self.results_wait(insert, &maker, context).then(|| insert.into());
         let mut source = self.start_source(query, context).await?;
         while let Some(rows) = self.next_rows(&mut source, context).await? {
@@ -154,7 +158,7 @@ impl WriteExecutor<'_> {
         self.begin_single_rows();
         let plan = self.planning_in(context).streamed_output(query, &context.stored)?;
         let plan = Box::pin(self.session.physical_without_exchanges(&plan, context.cancel)).await?;
-        let plan = self.session.watched.note(plan)?;
+        let plan = self.session.observed_plans.note(plan)?;
         Ok(RowSource::Streamed(Some(start_on_demand(plan, &self.session.gateway, context.cancel)?)))
     }
 
@@ -206,7 +210,7 @@ impl WriteExecutor<'_> {
     ) -> Result<(), SqlError> {
         self.send(writer, row).await?;
         self.send_held(writer, false).await?;
-        self.writes(&mut None).settle().await?;
+        self.writes(&mut None).wait_durable().await?;
         self.renew(&mut writer.snapshot);
         Ok(())
     }
@@ -223,7 +227,7 @@ impl WriteExecutor<'_> {
         if let Some(conflict) = &insert.conflict
             && insert.update().is_some_and(|update| update.rows.is_scalar())
         {
-            writer.upsert = Some(Upsert::new(conflict, &insert.table, self, context)?);
+            writer.upsert = Some(CompiledUpsert::new(conflict, &insert.table, self, context)?);
         }
         self.maker_for(writer, &insert.given, context)
     }

@@ -10,17 +10,17 @@ use arrow::array::{ArrayRef, RecordBatch};
 use datafusion::common::DFSchema;
 use datafusion::physical_plan::collect;
 use datafusion::scalar::ScalarValue;
-use meridian_pgtypes::{ColumnBuilder, Format, with_fields};
+use meridian_pgtypes::{ColumnBuilder, FormatSettings, with_fields};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::output::OutputQuery;
 use meridian_planner_binder::registry::Volatility;
 use meridian_planner_binder::statement::CellGroup;
 use meridian_planner_logical::assigned::without_cast;
-use meridian_planner_logical::plan::Planning;
-use meridian_planner_physical::texts::texts_of;
-use meridian_planner_syntax::statements::insert_values::{Cell, Values};
+use meridian_planner_logical::plan::StatementPlanner;
+use meridian_planner_physical::strings::stored_strings;
+use meridian_planner_syntax::statements::insert_values::{ValuesCell, ValuesList};
 use meridian_proto::SqlType;
-use meridian_proto::modifier::Modifier;
+use meridian_proto::modifier::TypeModifier;
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{INTERNAL_ERROR, UNDEFINED_PARAMETER};
 
@@ -38,7 +38,7 @@ impl WriteExecutor<'_> {
     pub(super) fn rows_of_values(
         &self,
         maker: &RowMaker,
-        values: &Values,
+        values: &ValuesList,
         rows: Range<usize>,
         computed: &ComputedCells,
         context: &WriteContext<'_>,
@@ -106,7 +106,7 @@ impl WriteExecutor<'_> {
 
     async fn evaluate_row(&self, row: &OutputQuery, context: &WriteContext<'_>) -> Result<Vec<ScalarValue>, SqlError> {
         let plan = self.plan_output(row, context).await?.plan;
-        let tasks = self.session.gateway.tasks_for(texts_of(plan.as_ref()));
+        let tasks = self.session.gateway.tasks_for(stored_strings(plan.as_ref()));
         let batches = cancellable(context.cancel, collect(plan, tasks)).await?;
         let row = batches.into_iter().find(|batch| batch.num_rows() == 1);
         let row = row.ok_or_else(|| SqlError::new(INTERNAL_ERROR, "an expression gave no row"))?;
@@ -116,7 +116,7 @@ impl WriteExecutor<'_> {
 
 impl RowMaker {
     /// Whether all cells are read straight into their columns, so that none needs the binder.
-    pub(super) fn reads_directly(&self, values: &Values) -> bool {
+    pub(super) fn reads_directly(&self, values: &ValuesList) -> bool {
         let is_plain = |(index, position): (usize, &usize)| {
             (0..values.rows).all(|row| values.is_plain(row, index, &self.types[*position]))
         };
@@ -125,11 +125,11 @@ impl RowMaker {
 }
 
 struct Cells<'a> {
-    values: &'a Values,
+    values: &'a ValuesList,
     rows: Range<usize>,
     computed: &'a ComputedCells,
     parameters: &'a [ScalarValue],
-    format: Format,
+    format: FormatSettings,
 }
 
 impl Cells<'_> {
@@ -137,7 +137,7 @@ impl Cells<'_> {
         &self,
         index: usize,
         (column, of): (&Column, &SqlType),
-        planning: impl Fn() -> Planning<'p>,
+        planning: impl Fn() -> StatementPlanner<'p>,
     ) -> Result<ArrayRef, SqlError> {
         // Lengths are checked when the row is built.
         let read_as = match of {
@@ -152,7 +152,7 @@ impl Cells<'_> {
         for (place, row) in self.rows.clone().enumerate() {
             let (part, scalar) = match self.computed.get(&(row, index)).ok_or_else(|| self.values.cell(row, index)) {
                 Ok(value) => (0, value.clone()),
-                Err(Cell::Parameter(number)) => {
+                Err(ValuesCell::Parameter(number)) => {
                     let missing = || SqlError::new(UNDEFINED_PARAMETER, format!("there is no parameter ${number}"));
                     let value = self.parameters.get(number - 1).ok_or_else(missing)?;
                     let is_alike = |part: &usize| parts[*part].0[0].data_type() == value.data_type();
@@ -197,14 +197,19 @@ impl Cells<'_> {
         })
     }
 
-    fn push(&self, cell: &Cell, modifier: Option<Modifier>, builder: &mut ColumnBuilder) -> Result<(), SqlError> {
+    fn push(
+        &self,
+        cell: &ValuesCell,
+        modifier: Option<TypeModifier>,
+        builder: &mut ColumnBuilder,
+    ) -> Result<(), SqlError> {
         match cell {
-            Cell::Text(text) | Cell::Number(text) => {
+            ValuesCell::Text(text) | ValuesCell::Number(text) => {
                 let text = self.values.text(text);
                 let text = modifier.map_or(Cow::Borrowed(text), |modifier| with_fields(text, modifier));
                 builder.push_text(text.as_bytes(), &self.format)?;
             }
-            Cell::Bool(value) => builder.push_text(if *value { b"t" } else { b"f" }, &self.format)?,
+            ValuesCell::Bool(value) => builder.push_text(if *value { b"t" } else { b"f" }, &self.format)?,
             _ => builder.push_null(),
         }
         Ok(())

@@ -13,7 +13,7 @@ use meridian_hyperfunctions::modifiers::round_time;
 use meridian_hyperfunctions::texts::cast_text;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_logical::row_expressions::loose_columns;
-use meridian_proto::modifier::Modifier;
+use meridian_proto::modifier::TypeModifier;
 use meridian_proto::rows::decode_rows;
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::CHECK_VIOLATION;
@@ -78,7 +78,7 @@ impl RowMaker {
     }
 
     /// Fails with the error for an encoded row that a data node has found invalid.
-    pub(crate) fn refuse(&self, row: Vec<u8>) -> Result<(), SqlError> {
+    pub(crate) fn reject(&self, row: Vec<u8>) -> Result<(), SqlError> {
         let row = decode_rows(&row.into(), &loose_columns(&self.table)?.1).map_err(Refusal::from)?;
         let fitted = row.columns().iter().zip(&self.table.schema.columns).map(|(value, of)| fit(Arc::clone(value), of));
         self.policies.check_scalars(&self.checked(fitted.collect::<Result<_, _>>()?, row.num_rows())?)?;
@@ -107,7 +107,7 @@ impl Draft<'_> {
             let column = &self.maker.table.schema.columns[*position];
             let value = ident(&column.name);
             let value = match (column.base_modifier(), self.is_short(column)?) {
-                (Some(Modifier::UserType(_)), _) | (None, None) => continue,
+                (Some(TypeModifier::UserType(_)), _) | (None, None) => continue,
                 (Some(modifier), _) => round_time(value, modifier),
                 (None, Some(is_short)) => {
                     when(is_short, cast_text(value.clone(), &column.sql_type)).otherwise(value)?

@@ -15,7 +15,7 @@ use datafusion::physical_plan::joins::utils::{ColumnIndex, JoinFilter, build_joi
 use datafusion::physical_plan::joins::{CrossJoinExec, HashJoinExec, NestedLoopJoinExec};
 use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::{ExecutionPlan, ReplaceChildrenOptions};
-use meridian_fragment::{BroadcastJoinExec, ChunkScanExec, JoinCondition, TreeWalk, Want};
+use meridian_fragment::{BroadcastJoinExec, ChunkScanExec, JoinCondition, ScanStrategy, TreeWalk};
 use meridian_planner_physical::operators::facts_of;
 use meridian_planner_physical::remote_scan::RemoteScanExec;
 use meridian_planner_physical::rules::push_down::for_shards;
@@ -30,7 +30,7 @@ type Expression = Arc<dyn PhysicalExpr>;
 
 /// The parts of a query that stay at the gateway.
 #[derive(Default)]
-pub(crate) struct Cut<'a> {
+pub(crate) struct BroadcastSplit<'a> {
     /// The scan of the target.
     pub scan: Option<&'a RemoteScanExec>,
     /// The queries of the broadcast rows, the lowest join's first.
@@ -49,7 +49,7 @@ struct Join<'a> {
     is_null_aware: bool,
 }
 
-impl<'a> Cut<'a> {
+impl<'a> BroadcastSplit<'a> {
     /// The fragment for a plan whose columns at `row` are the target's. Its joins have no rows yet. `None` if a row
     /// passes any other operator than filters, projections and joins.
     pub(crate) fn fragment(&mut self, plan: &'a Plan, row: Vec<usize>) -> Option<Plan> {
@@ -63,7 +63,7 @@ impl<'a> Cut<'a> {
         }
         if let Some(leaf) = plan.downcast_ref::<ChunkScanExec>() {
             let is_whole = leaf.projection() == row && row.into_iter().eq(0..leaf.table_schema().fields().len());
-            return (is_whole && matches!(leaf.want(), Want::Rows)).then(|| Arc::clone(plan));
+            return (is_whole && matches!(leaf.want(), ScanStrategy::Rows)).then(|| Arc::clone(plan));
         }
         let input = match plan.children()[..] {
             [input] => input,

@@ -26,9 +26,9 @@ impl WriteExecutor<'_> {
         let Some(keyed) = search.query.downcast_ref::<KeyedExec>().filter(|_| is_open) else { return Ok(()) };
         let source =
             ClusterSource { cluster: self.session.gateway.cluster.clone(), stamp: self.session.read_stamp(snapshot) };
-        let (ticket, mut own) = (if self.session.keeps_snapshot() { 0 } else { self.session.ticket }, None);
+        let (priority, mut own) = (if self.session.keeps_snapshot() { 0 } else { self.session.priority }, None);
         let locked = {
-            let read = pin!(keyed.with_locked_row(&source, self.writes(&mut own), ticket));
+            let read = pin!(keyed.with_locked_row(&source, self.writes(&mut own), priority));
             cancellable(cancel, read.map(Ok::<_, SqlError>)).await?
         };
         if let Some(locked) = locked {

@@ -9,15 +9,15 @@ use arrow::datatypes::SchemaRef;
 use datafusion::execution::memory_pool::MemoryConsumer;
 use datafusion::physical_plan::ExecutionPlan;
 use futures::TryStreamExt;
-use meridian_cluster::Lock;
+use meridian_cluster::ChunkLockSet;
 use meridian_fragment::check_allowed;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_binder::statement::BoundChange;
 use meridian_planner_physical::heavy::stoppable;
 use meridian_planner_physical::keyed::KeyedExec;
 use meridian_planner_physical::remote_scan::RemoteScanExec;
-use meridian_planner_physical::rounds::Rounds;
+use meridian_planner_physical::rounds::ChangeRounds;
 use meridian_planner_physical::rules::distribute;
 use meridian_planner_physical::source::{ClusterSource, ReadStamp};
 use meridian_proto::catalog::Table;
@@ -28,7 +28,7 @@ use meridian_proto::{ChunkId, wire};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use super::broadcast::{Cut, with_sides};
+use super::broadcast::{BroadcastSplit, with_sides};
 use super::{SearchPlan, may_change, touches_keys};
 use crate::dml::constraint_checker::ConstraintChecker;
 use crate::dml::executor::WriteExecutor;
@@ -47,10 +47,10 @@ const BROADCAST_BYTES_MAX: usize = 8 << 20;
 const JOINS_MAX: usize = 4;
 
 /// The reason for which rows pass through the gateway, as EXPLAIN words it.
-pub(super) type Detour = &'static str;
-pub(super) type Way = Result<Pushed, Detour>;
+pub(super) type PushdownBlocker = &'static str;
+pub(super) type PushdownDecision = Result<PushedChangePlan, PushdownBlocker>;
 
-pub(super) struct Pushed {
+pub(super) struct PushedChangePlan {
     pub scan: Arc<RemoteScanExec>,
     /// The queries whose rows are broadcast.
     pub sides: Vec<Arc<dyn ExecutionPlan>>,
@@ -64,9 +64,9 @@ impl WriteExecutor<'_> {
         &self,
         change: &BoundChange,
         context: &WriteContext<'_>,
-    ) -> Result<(SearchPlan, Way), SqlError> {
+    ) -> Result<(SearchPlan, PushdownDecision), SqlError> {
         let is_numbered = change.needs_numbers();
-        if let Some(detour) = self.detour(change, context) {
+        if let Some(detour) = self.pushdown_blocker(change, context) {
             return Ok((self.plan_search(change, context, is_numbered).await?, Err(detour)));
         }
         // A fragment repeats no row, so it needs no numbers.
@@ -78,7 +78,7 @@ impl WriteExecutor<'_> {
     }
 
     /// Why the gateway needs the rows, whatever the query is.
-    fn detour(&self, change: &BoundChange, context: &WriteContext<'_>) -> Option<Detour> {
+    fn pushdown_blocker(&self, change: &BoundChange, context: &WriteContext<'_>) -> Option<PushdownBlocker> {
         let table = &change.table;
         let catalog = context.catalog;
         let is_update = change.assigned.is_some();
@@ -119,7 +119,12 @@ impl WriteExecutor<'_> {
         reasons.into_iter().find_map(|(applies, detour)| applies.then_some(detour))
     }
 
-    fn push(&self, change: &BoundChange, context: &WriteContext<'_>, found: &SearchPlan) -> Result<Way, SqlError> {
+    fn push(
+        &self,
+        change: &BoundChange,
+        context: &WriteContext<'_>,
+        found: &SearchPlan,
+    ) -> Result<PushdownDecision, SqlError> {
         let table = &change.table;
         if found.query.is::<KeyedExec>() {
             return Ok(Err("the row is read by its key"));
@@ -133,13 +138,13 @@ impl WriteExecutor<'_> {
         }
         let (query, leaves) = (Arc::clone(&found.query), self.session.settings().is_on("meridian.enable_leaves"));
         let query = if found.is_ready { query } else { distribute(query, leaves)? };
-        let mut cut = Cut::default();
+        let mut cut = BroadcastSplit::default();
         let fragment = cut.fragment(&query, (0..table.schema.columns.len()).collect());
         let Some((mut fragment, scan)) = fragment.zip(cut.scan).filter(|_| cut.sides.len() <= JOINS_MAX) else {
             return Ok(Err(if cut.is_empty { "no chunk has such rows" } else { "data nodes cannot run the query" }));
         };
         let returning = change.returning.as_ref();
-        let mut change = wire::RowChange { spares_twins: found.spares_twins, ..wire::RowChange::default() };
+        let mut change = wire::RowChange { spares_twins: found.spares_duplicates, ..wire::RowChange::default() };
         match &found.maker {
             Some(maker) => {
                 fragment = maker.ship(&fragment, &found.computed, &self.session.gateway.base, &mut change)?
@@ -154,7 +159,7 @@ impl WriteExecutor<'_> {
         let returned = returning.map_or_else(Vec::new, |returning| returning.positions.clone().unwrap_or_else(all));
         change.returned =
             returned.iter().map(|at| change.new_columns.get(*at).map_or(*at as u32, |new| *new)).collect();
-        Ok(Ok(Pushed {
+        Ok(Ok(PushedChangePlan {
             scan: Arc::new(scan.with_fragment(fragment)?),
             sides: cut.sides.into_iter().map(|side| stoppable(side, context.cancel)).collect::<Result<_, _>>()?,
             change,
@@ -165,9 +170,9 @@ impl WriteExecutor<'_> {
     /// Runs the other sides of the joins, and puts their rows into the fragment.
     pub(super) async fn broadcast(
         &self,
-        pushed: &mut Pushed,
+        pushed: &mut PushedChangePlan,
         cancel: &CancellationToken,
-    ) -> Result<Option<Detour>, SqlError> {
+    ) -> Result<Option<PushdownBlocker>, SqlError> {
         if pushed.sides.is_empty() {
             return Ok(None);
         }
@@ -197,9 +202,9 @@ impl WriteExecutor<'_> {
         change: &BoundChange,
         context: &WriteContext<'_>,
         found: &SearchPlan,
-        pushed: &Pushed,
+        pushed: &PushedChangePlan,
         snapshot: StatementSnapshot,
-    ) -> Result<(u64, Option<Outcome>), SqlError> {
+    ) -> Result<(u64, Option<StatementOutcome>), SqlError> {
         let WriteContext { catalog, cancel, .. } = *context;
         let table = &change.table;
         // R19: the statement keeps its command, so that its tombstones miss the rows of its BEFORE STATEMENT triggers.
@@ -208,11 +213,12 @@ impl WriteExecutor<'_> {
         let stamp = ReadStamp { own: Some((transaction, snapshot.unseen)), ..self.session.read_stamp(&snapshot) };
         let source = ClusterSource { cluster: self.session.gateway.cluster.clone(), stamp };
         let memory = MemoryConsumer::new(change.tag()).register(&self.session.gateway.runtime.memory_pool);
-        let mut rounds = Rounds::new(source, &pushed.scan, pushed.change.clone(), Arc::clone(&pushed.returned), memory);
+        let mut rounds =
+            ChangeRounds::new(source, &pushed.scan, pushed.change.clone(), Arc::clone(&pushed.returned), memory);
         loop {
             let round = cancellable(cancel, rounds.next()).await?;
             if let Some((maker, row)) = found.maker.as_ref().zip(round.violation) {
-                maker.refuse(row)?;
+                maker.reject(row)?;
             }
             row_count += round.row_count;
             // The last write may be the commit, and an error of RETURNING must come before it.
@@ -223,7 +229,7 @@ impl WriteExecutor<'_> {
             let is_all = round.is_last && self.session.transaction.is_none();
             let mut checker = self.checker(own.take(), catalog, snapshot.command, cancel);
             let written = write_portions(&mut checker, table, &round.portions, &snapshot, is_all).await;
-            own = self.give_back(checker);
+            own = self.return_writes(checker);
             written?;
             rounds.written();
             if round.is_last {
@@ -237,7 +243,7 @@ impl WriteExecutor<'_> {
         change: &BoundChange,
         context: &WriteContext<'_>,
         rows: RecordBatch,
-    ) -> Result<Option<Outcome>, SqlError> {
+    ) -> Result<Option<StatementOutcome>, SqlError> {
         let Some(returning) = &change.returning else { return Ok(None) };
         if returning.positions.is_some() {
             return returned_columns(rows, change.tag()).map(Some);
@@ -255,7 +261,7 @@ async fn write_portions(
 ) -> Result<(), SqlError> {
     // All transactions lock chunks in the same order, which avoids most deadlocks.
     for portion in portions {
-        let lock = Lock { portion: Some(portion.id), ticket: checker.ticket, ..Lock::default() };
+        let lock = ChunkLockSet { portion: Some(portion.id), priority: checker.priority, ..ChunkLockSet::default() };
         cancellable(&checker.cancel, checker.writes.lock(ChunkId(portion.chunk), lock, snapshot.ts, checker.wait))
             .await?;
     }

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use arrow::compute::concat_batches;
 use futures::{StreamExt, stream};
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::Outcome;
+use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_binder::statement::BoundChange;
 use meridian_planner_physical::keyed::KeyedExec;
 use meridian_proto::object::TriggerEvent;
 
-use super::{Changed, SearchPlan};
+use super::{RowChanges, SearchPlan};
 use crate::dml::constraint_checker::ChangeSequence;
 use crate::dml::executor::WriteExecutor;
 use crate::dml::routine_host::RoutineHost;
@@ -47,12 +47,12 @@ impl WriteExecutor<'_> {
         context: &WriteContext<'_>,
         found: SearchPlan,
         mut snapshot: StatementSnapshot,
-    ) -> Result<(u64, Option<Outcome>), SqlError> {
+    ) -> Result<(u64, Option<StatementOutcome>), SqlError> {
         let table = &change.table;
         let numbered = change.needs_numbers().then(|| change.numbered_rows());
         let mut feed = self.start_feed(numbered.as_ref().unwrap_or(&change.rows), Some(table.id), context).await?;
         let mut search = self.search_of(change, found, stream::empty().boxed());
-        let mut sequence = match self.twins_to_count(&search, &mut snapshot) {
+        let mut sequence = match self.duplicates_to_count(&search, &mut snapshot) {
             Some(_) => ChangeSequence::for_any_rows(table),
             None => ChangeSequence::for_rows(table, &feed.rows)?,
         };
@@ -78,20 +78,20 @@ impl WriteExecutor<'_> {
             if let Some(loan) = loan {
                 self.session.reclaim_transaction(loan).await;
             }
-            let Some(Changed { come, written, .. }) =
+            let Some(RowChanges { inserted, returning: written, .. }) =
                 self.store_change(&mut sequence, changed?, &mut snapshot, context).await?
             else {
                 continue;
             };
             count += 1;
             if results_read {
-                self.evaluate_results(change.into(), &come, &written, context).await?;
+                self.evaluate_results(change.into(), &inserted, &written, context).await?;
             } else {
-                self.check_views(&change.checks, table, &come, context).await?;
+                self.check_views(&change.checks, table, &inserted, context).await?;
                 returned.extend(change.returning.is_some().then_some(written));
             }
             if let Some(cursor) = &change.cursor {
-                self.session.cursors.note_change(cursor, table, come).await?;
+                self.session.cursors.note_change(cursor, table, inserted).await?;
             }
         }
         self.finish_sequence(&mut sequence, &mut snapshot, context).await?;
@@ -111,18 +111,18 @@ impl WriteExecutor<'_> {
     pub(in crate::dml) async fn store_change(
         &mut self,
         sequence: &mut ChangeSequence,
-        changed: Changed,
+        changed: RowChanges,
         snapshot: &mut StatementSnapshot,
         context: &WriteContext<'_>,
-    ) -> Result<Option<Changed>, SqlError> {
-        sequence.pending.check_unchanged(&sequence.table, &hashes_of_rows(&sequence.table, &changed.gone)?)?;
+    ) -> Result<Option<RowChanges>, SqlError> {
+        sequence.pending.check_unchanged(&sequence.table, &hashes_of_rows(&sequence.table, &changed.deleted)?)?;
         let changed = self.before_change(&sequence.table, changed, snapshot, context).await?;
-        if changed.gone.num_rows() == 0 {
+        if changed.deleted.num_rows() == 0 {
             return Ok(None);
         }
         let mut checker = self.checker(None, context.catalog, snapshot.command, context.cancel);
-        let applied = Box::pin(checker.apply_next(sequence, &changed.gone, &changed.come, snapshot)).await;
-        self.give_back(checker);
+        let applied = Box::pin(checker.apply_next(sequence, &changed.deleted, &changed.inserted, snapshot)).await;
+        self.return_writes(checker);
         applied.map(|()| Some(changed))
     }
 
@@ -137,7 +137,7 @@ impl WriteExecutor<'_> {
         self.renew(snapshot);
         let mut checker = self.checker(None, context.catalog, snapshot.command, context.cancel);
         let applied = Box::pin(checker.apply_postponed(sequence, snapshot)).await;
-        self.give_back(checker);
+        self.return_writes(checker);
         applied
     }
 }

@@ -9,11 +9,11 @@ use datafusion::execution::memory_pool::{MemoryConsumer, MemoryPool, MemoryReser
 use futures::StreamExt;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::RowStream;
-use meridian_planner_syntax::statement::Direction;
+use meridian_planner_syntax::statement::CursorDirection;
 use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::Way;
+use super::FetchRows;
 
 pub(super) struct CursorRows {
     /// Stream of the query's rows; `None` when all are read.
@@ -89,17 +89,17 @@ impl CursorRows {
     }
 
     /// Starts a FETCH.
-    pub(super) async fn begin(&mut self, direction: Direction) -> Result<Way, SqlError> {
+    pub(super) async fn begin(&mut self, direction: CursorDirection) -> Result<FetchRows, SqlError> {
         if self.has_failed {
             return Err(SqlError::new(OBJECT_NOT_IN_PREREQUISITE_STATE, "the query of the cursor has failed"));
         }
         match direction {
-            Direction::Forward(rows) if rows > 0 => Ok(Way::Forward(rows)),
-            Direction::Forward(0) => self.go_to(self.place).await,
-            Direction::Forward(rows) => self.backward(rows.saturating_neg()),
-            Direction::Relative(rows) => self.go_to(self.place.saturating_add(rows).max(0)).await,
-            Direction::Absolute(row) if row >= 0 => self.go_to(row).await,
-            Direction::Absolute(row) => {
+            CursorDirection::Forward(rows) if rows > 0 => Ok(FetchRows::Forward(rows)),
+            CursorDirection::Forward(0) => self.go_to(self.place).await,
+            CursorDirection::Forward(rows) => self.backward(rows.saturating_neg()),
+            CursorDirection::Relative(rows) => self.go_to(self.place.saturating_add(rows).max(0)).await,
+            CursorDirection::Absolute(row) if row >= 0 => self.go_to(row).await,
+            CursorDirection::Absolute(row) => {
                 self.check_scrolls()?;
                 while self.read_batch(false).await? {}
                 self.go_to((self.read + 1 + row).max(0)).await
@@ -108,11 +108,11 @@ impl CursorRows {
     }
 
     /// The next rows of a FETCH; `None` at its end.
-    pub(super) async fn step(&mut self, way: &mut Way) -> Result<Option<RecordBatch>, SqlError> {
+    pub(super) async fn step(&mut self, way: &mut FetchRows) -> Result<Option<RecordBatch>, SqlError> {
         let left = match way {
-            Way::Ready(batches) => return Ok(batches.pop_front()),
-            Way::Forward(0) => return Ok(None),
-            Way::Forward(left) => left,
+            FetchRows::Ready(batches) => return Ok(batches.pop_front()),
+            FetchRows::Forward(0) => return Ok(None),
+            FetchRows::Forward(left) => left,
         };
         if !self.reach(self.place + 1).await? {
             self.place = self.read + 1;
@@ -148,22 +148,22 @@ impl CursorRows {
     }
 
     /// Moves to a row, and returns it.
-    async fn go_to(&mut self, row: i64) -> Result<Way, SqlError> {
+    async fn go_to(&mut self, row: i64) -> Result<FetchRows, SqlError> {
         if row <= self.place && (row > 0 || self.read > 0 && self.rows_from(1, 1).is_none()) {
             self.check_scrolls()?;
         }
         if row > 0 && !self.reach(row).await? {
             self.place = self.read + 1;
-            return Ok(Way::Ready(VecDeque::new()));
+            return Ok(FetchRows::Ready(VecDeque::new()));
         }
         let rows = self.rows_from(row, 1);
         self.place = row;
         self.forget_passed();
-        Ok(Way::Ready(rows.into_iter().collect()))
+        Ok(FetchRows::Ready(rows.into_iter().collect()))
     }
 
     /// The `count` rows before the current one, in reverse order.
-    fn backward(&mut self, count: i64) -> Result<Way, SqlError> {
+    fn backward(&mut self, count: i64) -> Result<FetchRows, SqlError> {
         self.check_scrolls()?;
         let first = self.place.saturating_sub(count).max(1);
         let mut batches = VecDeque::new();
@@ -176,7 +176,7 @@ impl CursorRows {
             }
         }
         self.place = self.place.saturating_sub(count).max(0);
-        Ok(Way::Ready(batches))
+        Ok(FetchRows::Ready(batches))
     }
 
     fn check_scrolls(&self) -> Result<(), SqlError> {
@@ -211,7 +211,7 @@ mod tests {
         CursorRows::new(Box::pin(stream::iter(batches)), CancellationToken::new(), scrolls, &pool)
     }
 
-    async fn fetch(cursor: &mut CursorRows, direction: Direction) -> Result<Vec<i32>, String> {
+    async fn fetch(cursor: &mut CursorRows, direction: CursorDirection) -> Result<Vec<i32>, String> {
         let mut way = cursor.begin(direction).await.map_err(|error| error.sqlstate)?;
         let mut rows = Vec::new();
         while let Some(batch) = cursor.step(&mut way).await.unwrap() {
@@ -223,33 +223,33 @@ mod tests {
     #[tokio::test]
     async fn a_cursor_goes_where_it_is_told() {
         let mut cursor = cursor(true);
-        let mut check = async |direction: Direction, expected: &[i32]| {
+        let mut check = async |direction: CursorDirection, expected: &[i32]| {
             assert_eq!(fetch(&mut cursor, direction).await.unwrap(), expected, "{direction:?}");
         };
-        check(Direction::Forward(3), &[1, 2, 3]).await;
-        check(Direction::Forward(3), &[4, 5, 6]).await;
-        check(Direction::Forward(0), &[6]).await;
-        check(Direction::Forward(-2), &[5, 4]).await;
-        check(Direction::Relative(2), &[6]).await;
-        check(Direction::Absolute(-1), &[10]).await;
-        check(Direction::Forward(1), &[]).await;
-        check(Direction::Forward(-1), &[10]).await;
-        check(Direction::Absolute(9), &[9]).await;
-        check(Direction::Forward(i64::MAX), &[10]).await;
-        check(Direction::Forward(-i64::MAX), &[10, 9, 8, 7, 6, 5, 4, 3, 2, 1]).await;
-        check(Direction::Forward(1), &[1]).await;
+        check(CursorDirection::Forward(3), &[1, 2, 3]).await;
+        check(CursorDirection::Forward(3), &[4, 5, 6]).await;
+        check(CursorDirection::Forward(0), &[6]).await;
+        check(CursorDirection::Forward(-2), &[5, 4]).await;
+        check(CursorDirection::Relative(2), &[6]).await;
+        check(CursorDirection::Absolute(-1), &[10]).await;
+        check(CursorDirection::Forward(1), &[]).await;
+        check(CursorDirection::Forward(-1), &[10]).await;
+        check(CursorDirection::Absolute(9), &[9]).await;
+        check(CursorDirection::Forward(i64::MAX), &[10]).await;
+        check(CursorDirection::Forward(-i64::MAX), &[10, 9, 8, 7, 6, 5, 4, 3, 2, 1]).await;
+        check(CursorDirection::Forward(1), &[1]).await;
     }
 
     #[tokio::test]
     async fn without_scroll_it_goes_forward_only_and_keeps_nothing() {
         let mut cursor = cursor(false);
-        assert_eq!(fetch(&mut cursor, Direction::Forward(5)).await.unwrap(), [1, 2, 3, 4, 5]);
+        assert_eq!(fetch(&mut cursor, CursorDirection::Forward(5)).await.unwrap(), [1, 2, 3, 4, 5]);
         assert_eq!(cursor.kept.len(), 1);
-        assert_eq!(fetch(&mut cursor, Direction::Forward(-1)).await, Err("55000".to_owned()));
-        assert_eq!(fetch(&mut cursor, Direction::Absolute(7)).await.unwrap(), [7]);
+        assert_eq!(fetch(&mut cursor, CursorDirection::Forward(-1)).await, Err("55000".to_owned()));
+        assert_eq!(fetch(&mut cursor, CursorDirection::Absolute(7)).await.unwrap(), [7]);
         cursor.hold().await.unwrap();
         assert!(cursor.source.is_none());
-        assert_eq!(fetch(&mut cursor, Direction::Forward(9)).await.unwrap(), [8, 9, 10]);
+        assert_eq!(fetch(&mut cursor, CursorDirection::Forward(9)).await.unwrap(), [8, 9, 10]);
         assert_eq!((cursor.kept.len(), cursor.memory.size()), (0, 0));
     }
 }

@@ -6,11 +6,11 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::PROTOCOL_VIOLATION;
 use prost::Message;
 
-use crate::gateway::call::statements::Script;
+use crate::gateway::call::statements::CallScript;
 use crate::gateway::ipc::decode_stream;
 
 #[derive(Clone, PartialEq, Message)]
-pub struct Handle {
+pub struct StatementHandle {
     #[prost(string, tag = "1")]
     pub sql: String,
     /// The bound parameters as an Arrow IPC stream.
@@ -21,13 +21,13 @@ pub struct Handle {
     pub query: u64,
 }
 
-impl Handle {
+impl StatementHandle {
     pub fn new(sql: String) -> Self {
         Self { sql, ..Self::default() }
     }
 
-    pub fn into_script(self) -> Result<Script, SqlError> {
-        Ok(Script { sql: self.sql, parameters: decode_stream(self.parameters)? })
+    pub fn into_script(self) -> Result<CallScript, SqlError> {
+        Ok(CallScript { sql: self.sql, parameters: decode_stream(self.parameters)? })
     }
 }
 

@@ -11,7 +11,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{ForeignKey, ReferenceAction};
 
 /// The catalog, schema and name of the table that a request asks for. `None` matches any.
-pub struct Wanted(pub Option<String>, pub Option<String>, pub String);
+pub struct RequestedTable(pub Option<String>, pub Option<String>, pub String);
 
 #[derive(Clone, Copy)]
 struct KeyColumn<'a> {
@@ -25,7 +25,7 @@ struct KeyColumn<'a> {
 /// Name, values and nullability of a result's column.
 type ResultColumn = (String, ArrayRef, bool);
 
-pub fn primary(view: &CatalogView, wanted: &Wanted) -> Result<RecordBatch, SqlError> {
+pub fn primary(view: &CatalogView, wanted: &RequestedTable) -> Result<RecordBatch, SqlError> {
     let mut rows = Vec::new();
     for table in view.tables().filter(|table| wanted.matches(view, table)) {
         for key in table.constraints.iter().filter(|of| of.key().is_some_and(|key| key.is_primary)) {
@@ -37,8 +37,14 @@ pub fn primary(view: &CatalogView, wanted: &Wanted) -> Result<RecordBatch, SqlEr
 }
 
 /// The foreign keys from `child` to `parent`. `None` stands for all tables.
-pub fn foreign(view: &CatalogView, parent: Option<Wanted>, child: Option<Wanted>) -> Result<RecordBatch, SqlError> {
-    let is = |wanted: &Option<Wanted>, table: &Table| wanted.as_ref().is_none_or(|wanted| wanted.matches(view, table));
+pub fn foreign(
+    view: &CatalogView,
+    parent: Option<RequestedTable>,
+    child: Option<RequestedTable>,
+) -> Result<RecordBatch, SqlError> {
+    let is = |wanted: &Option<RequestedTable>, table: &Table| {
+        wanted.as_ref().is_none_or(|wanted| wanted.matches(view, table))
+    };
     let mut rows = Vec::new();
     for table in view.tables().filter(|table| is(&child, table)) {
         for (constraint, foreign) in table.constraints.iter().filter_map(|of| Some((of, of.foreign()?))) {
@@ -68,7 +74,7 @@ pub fn foreign(view: &CatalogView, parent: Option<Wanted>, child: Option<Wanted>
     Ok(RecordBatch::try_from_iter_with_nullable(columns)?)
 }
 
-impl Wanted {
+impl RequestedTable {
     fn matches(&self, view: &CatalogView, table: &Table) -> bool {
         let Self(catalog, schema, name) = self;
         catalog.as_ref().is_none_or(|catalog| catalog == database_name(view))
@@ -86,24 +92,24 @@ fn database_name(view: &CatalogView) -> &str {
 }
 
 fn names<'a>(view: &'a CatalogView, prefix: &str, rows: &[KeyColumn<'a>]) -> [ResultColumn; 4] {
-    let columns = texts(rows, |row| row.table.schema.column(row.column).map_or("", |column| &column.name));
+    let columns = string_column(rows, |row| row.table.schema.column(row.column).map_or("", |column| &column.name));
     [
-        (format!("{prefix}catalog_name"), texts(rows, |_| database_name(view)), true),
-        (format!("{prefix}db_schema_name"), texts(rows, |row| &row.table.namespace), true),
-        (format!("{prefix}table_name"), texts(rows, |row| &row.table.name), false),
+        (format!("{prefix}catalog_name"), string_column(rows, |_| database_name(view)), true),
+        (format!("{prefix}db_schema_name"), string_column(rows, |row| &row.table.namespace), true),
+        (format!("{prefix}table_name"), string_column(rows, |row| &row.table.name), false),
         (format!("{prefix}column_name"), columns, false),
     ]
 }
 
 fn key_names(prefix: &str, rows: &[KeyColumn]) -> ResultColumn {
-    (format!("{prefix}key_name"), texts(rows, |row| row.key), true)
+    (format!("{prefix}key_name"), string_column(rows, |row| row.key), true)
 }
 
 fn numbers(rows: &[KeyColumn]) -> ResultColumn {
     ("key_sequence".to_owned(), Arc::new(Int32Array::from_iter_values(rows.iter().map(|row| row.number))), false)
 }
 
-fn texts<'a>(rows: &[KeyColumn<'a>], text: impl Fn(&KeyColumn<'a>) -> &'a str) -> ArrayRef {
+fn string_column<'a>(rows: &[KeyColumn<'a>], text: impl Fn(&KeyColumn<'a>) -> &'a str) -> ArrayRef {
     Arc::new(StringArray::from_iter_values(rows.iter().map(text)))
 }
 

@@ -12,16 +12,16 @@ use arrow_flight::sql::{
 use meridian_cluster::CatalogView;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::PUBLIC;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use meridian_proto::SqlType;
 use meridian_proto::object::ObjectKind;
-use meridian_proto::packed::Packed;
+use meridian_proto::packed::PackedType;
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
 
 use super::keys;
-use super::keys::Wanted;
-use crate::gateway::call::Call;
+use super::keys::RequestedTable;
+use crate::gateway::call::CallSession;
 use crate::gateway::call::load::qualified;
 use meridian_planner_files::export;
 
@@ -29,7 +29,7 @@ const TABLE: &str = "TABLE";
 const VIEW: &str = "VIEW";
 
 /// The rows that a metadata command asks for.
-pub async fn answer(call: &mut Call, command: Command) -> Result<RecordBatch, SqlError> {
+pub async fn answer(call: &mut CallSession, command: Command) -> Result<RecordBatch, SqlError> {
     let (view, database) = (call.newest_catalog().await?, call.session.database().to_owned());
     Ok(match command {
         Command::CommandGetCatalogs(command) => {
@@ -57,22 +57,28 @@ pub async fn answer(call: &mut Call, command: Command) -> Result<RecordBatch, Sq
         Command::CommandGetXdbcTypeInfo(command) => {
             command.into_builder(&types().map_err(internal)?).build().map_err(internal)?
         }
-        Command::CommandGetPrimaryKeys(of) => keys::primary(&view, &Wanted(of.catalog, of.db_schema, of.table))?,
+        Command::CommandGetPrimaryKeys(of) => {
+            keys::primary(&view, &RequestedTable(of.catalog, of.db_schema, of.table))?
+        }
         Command::CommandGetExportedKeys(of) => {
-            keys::foreign(&view, Some(Wanted(of.catalog, of.db_schema, of.table)), None)?
+            keys::foreign(&view, Some(RequestedTable(of.catalog, of.db_schema, of.table)), None)?
         }
         Command::CommandGetImportedKeys(of) => {
-            keys::foreign(&view, None, Some(Wanted(of.catalog, of.db_schema, of.table)))?
+            keys::foreign(&view, None, Some(RequestedTable(of.catalog, of.db_schema, of.table)))?
         }
         Command::CommandGetCrossReference(of) => {
-            let parent = Wanted(of.pk_catalog, of.pk_db_schema, of.pk_table);
-            keys::foreign(&view, Some(parent), Some(Wanted(of.fk_catalog, of.fk_db_schema, of.fk_table)))?
+            let parent = RequestedTable(of.pk_catalog, of.pk_db_schema, of.pk_table);
+            keys::foreign(&view, Some(parent), Some(RequestedTable(of.fk_catalog, of.fk_db_schema, of.fk_table)))?
         }
         other => return Err(SqlError::unsupported(format!("{} is not supported", other.type_url()))),
     })
 }
 
-async fn tables(call: &mut Call, view: &CatalogView, command: CommandGetTables) -> Result<RecordBatch, SqlError> {
+async fn tables(
+    call: &mut CallSession,
+    view: &CatalogView,
+    command: CommandGetTables,
+) -> Result<RecordBatch, SqlError> {
     let (mut rows, database) = (command.into_builder(), call.session.database().to_owned());
     for table in view.tables() {
         let field = |column: &Column| export::field(&column.name, &column.sql_type).with_nullable(!column.not_null);
@@ -84,7 +90,7 @@ async fn tables(call: &mut Call, view: &CatalogView, command: CommandGetTables) 
         .filter(|object| matches!(&object.kind, ObjectKind::View(view) if view.materialized.is_none()))
         .collect();
     for object in views {
-        let name = qualified(&Name { schema: Some(object.namespace.clone()), name: object.name.clone() })?;
+        let name = qualified(&QualifiedName { schema: Some(object.namespace.clone()), name: object.name.clone() })?;
         let mut schema = export::schema(&[]);
         // A view that the caller may not read is listed without columns.
         if rows.include_schema()
@@ -137,7 +143,7 @@ fn types() -> Result<XdbcTypeInfoData, FlightError> {
         (SqlType::Json, XdbcDataType::XdbcLongvarchar),
     ]
     .into_iter()
-    .chain(Packed::all().map(|of| (SqlType::Packed(of), XdbcDataType::XdbcVarchar)))
+    .chain(PackedType::all().map(|of| (SqlType::Packed(of), XdbcDataType::XdbcVarchar)))
     {
         types.append(XdbcTypeInfo {
             type_name: sql_type.to_string(),

@@ -30,11 +30,11 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::PROTOCOL_VIOLATION;
 use tonic::{Request, Response, Status, Streaming};
 
-use self::handle::{Handle, decode, encode};
-use self::queries::Queries;
-use super::{Pending, open, status_of};
-use crate::gateway::call::Caller;
-use crate::gateway::call::statements::Part;
+use self::handle::{StatementHandle, decode, encode};
+use self::queries::FlightQueries;
+use super::{GrpcFuture, open, status_of};
+use crate::gateway::call::AuthenticatedCaller;
+use crate::gateway::call::statements::ResultPart;
 
 const CANCEL: &str = "CancelFlightInfo";
 const ACTIONS: [(&str, &str); 4] = [
@@ -48,12 +48,12 @@ type Answers<T> = BoxStream<'static, Result<T, Status>>;
 type Reply<T> = Result<Response<T>, Status>;
 
 #[derive(Default)]
-pub struct Service {
-    queries: Arc<Queries>,
+pub struct FlightSqlFrontEnd {
+    queries: Arc<FlightQueries>,
 }
 
 #[tonic::async_trait]
-impl FlightService for Service {
+impl FlightService for FlightSqlFrontEnd {
     type HandshakeStream = Answers<HandshakeResponse>;
     type ListFlightsStream = Answers<FlightInfo>;
     type DoGetStream = Answers<FlightData>;
@@ -109,27 +109,27 @@ impl FlightService for Service {
     }
 }
 
-fn get_flight_info(request: Request<FlightDescriptor>) -> Pending<FlightInfo> {
+fn get_flight_info(request: Request<FlightDescriptor>) -> GrpcFuture<FlightInfo> {
     Box::pin(async move {
         let (caller, descriptor) = open(request)?;
         let command = command(&descriptor.cmd)?;
-        let (schema, ticket) = match statement(&command)? {
+        let (schema, priority) = match statement(&command)? {
             // Without a schema, a driver waits for the first batch. With one, it may return before the statement
             // ran, and cancel it unnoticed.
             Some(handle) => {
-                let statement_handle = encode(&Handle { query: rand::random(), ..handle });
+                let statement_handle = encode(&StatementHandle { query: rand::random(), ..handle });
                 (Bytes::new(), encode(&TicketStatementQuery { statement_handle }.as_any()))
             }
             None => (encode_schema(look_up(caller, command).await?.schema_ref())?, descriptor.cmd.clone()),
         };
-        let endpoint = FlightEndpoint::new().with_ticket(Ticket { ticket });
+        let endpoint = FlightEndpoint::new().with_ticket(Ticket { ticket: priority });
         Ok(Response::new(
             FlightInfo { schema, ..FlightInfo::new() }.with_descriptor(descriptor).with_endpoint(endpoint),
         ))
     })
 }
 
-fn get_schema(request: Request<FlightDescriptor>) -> Pending<SchemaResult> {
+fn get_schema(request: Request<FlightDescriptor>) -> GrpcFuture<SchemaResult> {
     Box::pin(async move {
         let (caller, descriptor) = open(request)?;
         let command = command(&descriptor.cmd)?;
@@ -141,16 +141,16 @@ fn get_schema(request: Request<FlightDescriptor>) -> Pending<SchemaResult> {
     })
 }
 
-fn do_get(queries: Arc<Queries>, request: Request<Ticket>) -> Pending<Answers<FlightData>> {
+fn do_get(queries: Arc<FlightQueries>, request: Request<Ticket>) -> GrpcFuture<Answers<FlightData>> {
     Box::pin(async move {
-        let (caller, Ticket { ticket }) = open(request)?;
-        let command = command(&ticket)?;
+        let (caller, Ticket { ticket: priority }) = open(request)?;
+        let command = command(&priority)?;
         let parts = match statement(&command)? {
             Some(handle) => queries.start(caller, handle)?,
-            None => stream::iter([look_up(caller, command).await.map(Part::Rows)]).boxed(),
+            None => stream::iter([look_up(caller, command).await.map(ResultPart::Rows)]).boxed(),
         };
-        let batches =
-            parts.try_filter_map(|part| async { Ok(if let Part::Rows(batch) = part { Some(batch) } else { None }) });
+        let batches = parts
+            .try_filter_map(|part| async { Ok(if let ResultPart::Rows(batch) = part { Some(batch) } else { None }) });
         // The batches are cut already, and the encoder would measure a slice by the buffers that it shares.
         let encoder = FlightDataEncoderBuilder::new().with_max_flight_data_size(usize::MAX);
         let messages = encoder.build(batches.map_err(|error| FlightError::from(status_of(error))));
@@ -158,7 +158,7 @@ fn do_get(queries: Arc<Queries>, request: Request<Ticket>) -> Pending<Answers<Fl
     })
 }
 
-fn do_put(request: Request<Streaming<FlightData>>) -> Pending<Answers<PutResult>> {
+fn do_put(request: Request<Streaming<FlightData>>) -> GrpcFuture<Answers<PutResult>> {
     Box::pin(async move {
         let (caller, mut messages) = open(request)?;
         let first = messages.message().await?.unwrap_or_default();
@@ -170,14 +170,18 @@ fn do_put(request: Request<Streaming<FlightData>>) -> Pending<Answers<PutResult>
     })
 }
 
-fn do_action(queries: Arc<Queries>, request: Request<Action>) -> Pending<Answers<arrow_flight::Result>> {
+fn do_action(queries: Arc<FlightQueries>, request: Request<Action>) -> GrpcFuture<Answers<arrow_flight::Result>> {
     Box::pin(async move {
         let (caller, action) = open(request)?;
         Ok(answers(act(&queries, caller, action).await?.map(|body| arrow_flight::Result { body })))
     })
 }
 
-async fn act(queries: &Queries, caller: Arc<Caller>, action: Action) -> Result<Option<Bytes>, SqlError> {
+async fn act(
+    queries: &FlightQueries,
+    caller: Arc<AuthenticatedCaller>,
+    action: Action,
+) -> Result<Option<Bytes>, SqlError> {
     if action.r#type == CANCEL {
         let flight = decode::<CancelFlightInfoRequest>(&action.body)?.info.unwrap_or_default();
         return Ok(Some(encode(&CancelFlightInfoResult::new(cancel(queries, &caller, flight)?))));
@@ -193,15 +197,15 @@ async fn act(queries: &Queries, caller: Arc<Caller>, action: Action) -> Result<O
     }
 }
 
-fn cancel(queries: &Queries, caller: &Caller, flight: FlightInfo) -> Result<CancelStatus, SqlError> {
-    let ticket = flight.endpoint.into_iter().find_map(|endpoint| endpoint.ticket).unwrap_or_default();
+fn cancel(queries: &FlightQueries, caller: &AuthenticatedCaller, flight: FlightInfo) -> Result<CancelStatus, SqlError> {
+    let priority = flight.endpoint.into_iter().find_map(|endpoint| endpoint.ticket).unwrap_or_default();
     let is_running =
-        statement(&command(&ticket.ticket)?)?.is_some_and(|handle| queries.cancel(caller.permit.role.id, &handle));
+        statement(&command(&priority.ticket)?)?.is_some_and(|handle| queries.cancel(caller.permit.role.id, &handle));
     Ok(if is_running { CancelStatus::Cancelled } else { CancelStatus::NotCancellable })
 }
 
-async fn prepare(caller: Arc<Caller>, sql: String) -> Result<Bytes, SqlError> {
-    let prepared_statement_handle = encode(&Handle::new(sql.clone()));
+async fn prepare(caller: Arc<AuthenticatedCaller>, sql: String) -> Result<Bytes, SqlError> {
+    let prepared_statement_handle = encode(&StatementHandle::new(sql.clone()));
     let (parameters, columns) = caller.run(|call| Box::pin(call.describe(sql))).await?;
     let (parameter_schema, dataset_schema) = (encode_schema(&parameters)?, encode_schema(&columns)?);
     Ok(encode(
@@ -209,7 +213,7 @@ async fn prepare(caller: Arc<Caller>, sql: String) -> Result<Bytes, SqlError> {
     ))
 }
 
-async fn look_up(caller: Arc<Caller>, command: Command) -> Result<RecordBatch, SqlError> {
+async fn look_up(caller: Arc<AuthenticatedCaller>, command: Command) -> Result<RecordBatch, SqlError> {
     caller.run(|call| Box::pin(metadata::answer(call, command))).await
 }
 
@@ -218,11 +222,11 @@ fn command(bytes: &Bytes) -> Result<Command, SqlError> {
 }
 
 /// The statement of a command; `None` for the commands of metadata.
-fn statement(command: &Command) -> Result<Option<Handle>, SqlError> {
+fn statement(command: &Command) -> Result<Option<StatementHandle>, SqlError> {
     match command {
-        Command::CommandStatementQuery(query) => Ok(Some(Handle::new(query.query.clone()))),
+        Command::CommandStatementQuery(query) => Ok(Some(StatementHandle::new(query.query.clone()))),
         Command::CommandPreparedStatementQuery(query) => decode(&query.prepared_statement_handle).map(Some),
-        Command::TicketStatementQuery(ticket) => decode(&ticket.statement_handle).map(Some),
+        Command::TicketStatementQuery(priority) => decode(&priority.statement_handle).map(Some),
         _ => Ok(None),
     }
 }

@@ -13,39 +13,39 @@ use futures::{TryFutureExt, TryStreamExt};
 use meridian_client::v1::encode_batch;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_session::stream::cancellable;
-use meridian_planner_syntax::name::Name;
+use meridian_planner_syntax::name::QualifiedName;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use super::handle::{Handle, decode, encode};
-use crate::gateway::call::Call;
+use super::handle::{StatementHandle, decode, encode};
+use crate::gateway::call::CallSession;
 use crate::gateway::call::load::{column_definitions, qualified};
-use crate::gateway::call::statements::{Output, Script};
+use crate::gateway::call::statements::{CallScript, ResultSink};
 use crate::gateway::grpc::status::of_request;
-use crate::gateway::ipc::{Decoder, Joined, malformed};
+use crate::gateway::ipc::{BatchConcatenator, IpcDecoder, malformed};
 
 type Messages = BoxStream<'static, Result<FlightData, Status>>;
 
 /// The batches of a request. The first one is empty and gives the schema.
 struct Batches {
     messages: Messages,
-    decoder: Decoder,
+    decoder: IpcDecoder,
     cancel: CancellationToken,
 }
 
 /// Runs a command, and returns its encoded result.
-pub async fn put(call: &mut Call, command: Command, messages: Messages) -> Result<Bytes, SqlError> {
-    let batches = Batches { messages, decoder: Decoder::default(), cancel: call.cancel.clone() };
+pub async fn put(call: &mut CallSession, command: Command, messages: Messages) -> Result<Bytes, SqlError> {
+    let batches = Batches { messages, decoder: IpcDecoder::default(), cancel: call.cancel.clone() };
     let count = match command {
         Command::CommandPreparedStatementQuery(query) => {
             return bind(decode(&query.prepared_statement_handle)?, batches).await;
         }
         Command::CommandStatementUpdate(update) => {
-            call.run_script(Script { sql: update.query, parameters: None }, Output::default()).await?
+            call.run_script(CallScript { sql: update.query, parameters: None }, ResultSink::default()).await?
         }
         Command::CommandPreparedStatementUpdate(update) => {
-            let Handle { sql, .. } = decode(&update.prepared_statement_handle)?;
-            call.run_script(Script { sql, parameters: batches.join().await? }, Output::default()).await?
+            let StatementHandle { sql, .. } = decode(&update.prepared_statement_handle)?;
+            call.run_script(CallScript { sql, parameters: batches.join().await? }, ResultSink::default()).await?
         }
         Command::CommandStatementIngest(command) => ingest(call, command, batches).await?,
         other => return Err(SqlError::unsupported(format!("DoPut of {} is not supported", other.type_url()))),
@@ -53,13 +53,17 @@ pub async fn put(call: &mut Call, command: Command, messages: Messages) -> Resul
     Ok(encode(&DoPutUpdateResult { record_count: count.cast_signed() }))
 }
 
-async fn bind(handle: Handle, batches: Batches) -> Result<Bytes, SqlError> {
+async fn bind(handle: StatementHandle, batches: Batches) -> Result<Bytes, SqlError> {
     let parameters = batches.join().await?.as_ref().map(encode_batch).transpose()?.unwrap_or_default();
-    let prepared_statement_handle = Some(encode(&Handle { parameters, ..handle }));
+    let prepared_statement_handle = Some(encode(&StatementHandle { parameters, ..handle }));
     Ok(encode(&DoPutPreparedStatementResult { prepared_statement_handle }))
 }
 
-async fn ingest(call: &mut Call, command: CommandStatementIngest, mut batches: Batches) -> Result<u64, SqlError> {
+async fn ingest(
+    call: &mut CallSession,
+    command: CommandStatementIngest,
+    mut batches: Batches,
+) -> Result<u64, SqlError> {
     if command.temporary {
         return Err(SqlError::unsupported("a temporary table would end with its call"));
     }
@@ -68,7 +72,7 @@ async fn ingest(call: &mut Call, command: CommandStatementIngest, mut batches: B
         return Err(SqlError::unsupported(format!("cross-database references are not implemented: \"{catalog}\""))
             .with_hint("The header \"database\" chooses the database of a call."));
     }
-    let table = Name { schema: command.schema.filter(|schema| !schema.is_empty()), name: command.table };
+    let table = QualifiedName { schema: command.schema.filter(|schema| !schema.is_empty()), name: command.table };
     let schema = batches.next().await?.ok_or_else(|| malformed("the request has no schema"))?.schema();
     define(call, &table, &schema, command.table_definition_options.unwrap_or_default()).await?;
     let target = call.start_load(&table, &schema).await?;
@@ -82,8 +86,8 @@ async fn ingest(call: &mut Call, command: CommandStatementIngest, mut batches: B
 
 /// Creates or replaces the table as the options ask.
 async fn define(
-    call: &mut Call,
-    table: &Name,
+    call: &mut CallSession,
+    table: &QualifiedName,
     schema: &Schema,
     options: TableDefinitionOptions,
 ) -> Result<(), SqlError> {
@@ -121,7 +125,7 @@ impl Batches {
     }
 
     async fn join(mut self) -> Result<Option<RecordBatch>, SqlError> {
-        let mut joined = Joined::default();
+        let mut joined = BatchConcatenator::default();
         while let Some(batch) = self.next().await? {
             joined.push(batch)?;
         }

@@ -8,29 +8,29 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::RoleId;
 use tokio_util::sync::CancellationToken;
 
-use super::handle::Handle;
-use crate::gateway::call::Caller;
-use crate::gateway::call::statements::Part;
+use super::handle::StatementHandle;
+use crate::gateway::call::AuthenticatedCaller;
+use crate::gateway::call::statements::ResultPart;
 
 /// Calls by role and by the number in their ticket.
 type Calls = HashMap<(RoleId, u64), Weak<CancellationToken>>;
 
 #[derive(Default)]
-pub struct Queries(Mutex<Calls>);
+pub struct FlightQueries(Mutex<Calls>);
 
-impl Queries {
+impl FlightQueries {
     pub fn start(
         &self,
-        caller: Arc<Caller>,
-        ticket: Handle,
-    ) -> Result<BoxStream<'static, Result<Part, SqlError>>, SqlError> {
-        self.running().insert((caller.permit.role.id, ticket.query), Arc::downgrade(&caller.cancel));
-        Ok(caller.stream(ticket.into_script()?))
+        caller: Arc<AuthenticatedCaller>,
+        priority: StatementHandle,
+    ) -> Result<BoxStream<'static, Result<ResultPart, SqlError>>, SqlError> {
+        self.running().insert((caller.permit.role.id, priority.query), Arc::downgrade(&caller.cancel));
+        Ok(caller.stream(priority.into_script()?))
     }
 
     /// Returns whether the role has such a query running here.
-    pub fn cancel(&self, role: RoleId, ticket: &Handle) -> bool {
-        let token = self.running().get(&(role, ticket.query)).and_then(Weak::upgrade);
+    pub fn cancel(&self, role: RoleId, priority: &StatementHandle) -> bool {
+        let token = self.running().get(&(role, priority.query)).and_then(Weak::upgrade);
         token.inspect(|token| token.cancel()).is_some()
     }
 

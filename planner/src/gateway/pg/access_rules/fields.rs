@@ -10,20 +10,20 @@ use meridian_cluster::reloaded::WatchedFiles;
 const INCLUDE_DEPTH_MAX: usize = 10;
 
 /// A line that is not empty, with the lines that continue it.
-pub(super) struct Line {
+pub(super) struct HbaLine {
     pub number: usize,
-    pub fields: Vec<Field>,
+    pub fields: Vec<HbaField>,
 }
 
 /// The members of a list.
-pub(super) type Field = Vec<Token>;
+pub(super) type HbaField = Vec<HbaToken>;
 
-pub(super) struct Token {
+pub(super) struct HbaToken {
     pub text: String,
     is_quoted: bool,
 }
 
-impl Token {
+impl HbaToken {
     /// The text if it may have a special meaning, which a leading quote takes away.
     pub(super) fn keyword(&self) -> Option<&str> {
         (!self.is_quoted).then_some(&self.text)
@@ -31,14 +31,14 @@ impl Token {
 }
 
 /// The lines of a file, with the tokens of each included file in place of its name.
-pub(super) fn read(file: &Path, watched: &mut WatchedFiles, depth: usize) -> Result<Vec<Line>, String> {
+pub(super) fn read(file: &Path, watched: &mut WatchedFiles, depth: usize) -> Result<Vec<HbaLine>, String> {
     if depth > INCLUDE_DEPTH_MAX {
         return Err(format!("files are included more than {INCLUDE_DEPTH_MAX} levels deep"));
     }
     watched.add(file);
     let text = std::fs::read_to_string(file).map_err(|error| format!("cannot read {}: {error}", file.display()))?;
     let mut lines = split(&text).map_err(|error| format!("{}: {error}", file.display()))?;
-    for Line { number, fields } in &mut lines {
+    for HbaLine { number, fields } in &mut lines {
         for field in fields {
             *field = expanded(std::mem::take(field), file, watched, depth)
                 .map_err(|error| format!("{}: line {number}: {error}", file.display()))?;
@@ -47,7 +47,7 @@ pub(super) fn read(file: &Path, watched: &mut WatchedFiles, depth: usize) -> Res
     Ok(lines)
 }
 
-fn expanded(field: Field, file: &Path, watched: &mut WatchedFiles, depth: usize) -> Result<Field, String> {
+fn expanded(field: HbaField, file: &Path, watched: &mut WatchedFiles, depth: usize) -> Result<HbaField, String> {
     let mut tokens = Vec::new();
     for token in field {
         match token.keyword().and_then(|word| word.strip_prefix('@')).filter(|name| !name.is_empty()) {
@@ -61,7 +61,7 @@ fn expanded(field: Field, file: &Path, watched: &mut WatchedFiles, depth: usize)
     Ok(tokens)
 }
 
-pub(super) fn split(text: &str) -> Result<Vec<Line>, String> {
+pub(super) fn split(text: &str) -> Result<Vec<HbaLine>, String> {
     let mut numbered = (1..).zip(text.trim_start_matches('\u{feff}').lines());
     let mut lines = Vec::new();
     while let Some((number, mut last)) = numbered.next() {
@@ -73,15 +73,15 @@ pub(super) fn split(text: &str) -> Result<Vec<Line>, String> {
         }
         let fields = fields_of(&(whole + last)).map_err(|error| format!("line {number}: {error}"))?;
         if !fields.is_empty() {
-            lines.push(Line { number, fields });
+            lines.push(HbaLine { number, fields });
         }
     }
     Ok(lines)
 }
 
 /// Only a comma directly after a token continues its list.
-fn fields_of(line: &str) -> Result<Vec<Field>, String> {
-    let (mut letters, mut fields, mut is_in_list) = (line.chars().peekable(), Vec::<Field>::new(), false);
+fn fields_of(line: &str) -> Result<Vec<HbaField>, String> {
+    let (mut letters, mut fields, mut is_in_list) = (line.chars().peekable(), Vec::<HbaField>::new(), false);
     while let Some(token) = next_token(&mut letters)? {
         match fields.last_mut().filter(|_| is_in_list) {
             Some(list) => list.push(token),
@@ -92,7 +92,7 @@ fn fields_of(line: &str) -> Result<Vec<Field>, String> {
     Ok(fields)
 }
 
-fn next_token(letters: &mut Peekable<Chars<'_>>) -> Result<Option<Token>, String> {
+fn next_token(letters: &mut Peekable<Chars<'_>>) -> Result<Option<HbaToken>, String> {
     let separates = |letter: &char| letter.is_whitespace() || *letter == ',';
     while letters.next_if(separates).is_some() {}
     let Some(&first) = letters.peek().filter(|first| **first != '#') else { return Ok(None) };
@@ -107,5 +107,5 @@ fn next_token(letters: &mut Peekable<Chars<'_>>) -> Result<Option<Token>, String
     if is_in_quotes {
         return Err("a quote is not closed".to_owned());
     }
-    Ok(Some(Token { text, is_quoted: first == '"' }))
+    Ok(Some(HbaToken { text, is_quoted: first == '"' }))
 }

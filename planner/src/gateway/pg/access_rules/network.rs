@@ -3,11 +3,11 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use super::fields::Token;
+use super::fields::HbaToken;
 use super::hosts::{HostName, interfaces};
 
 #[derive(Debug)]
-pub(super) enum Network {
+pub(super) enum HbaAddress {
     All,
     SameHost,
     SameNet,
@@ -20,9 +20,12 @@ pub(super) enum Network {
     Name(String),
 }
 
-impl Network {
+impl HbaAddress {
     /// `next_field` is called for an address whose mask stands apart.
-    pub(super) fn parse<'a>(token: &Token, next_field: impl FnOnce() -> Option<&'a Token>) -> Result<Self, String> {
+    pub(super) fn parse<'a>(
+        token: &HbaToken,
+        next_field: impl FnOnce() -> Option<&'a HbaToken>,
+    ) -> Result<Self, String> {
         let text = token.text.as_str();
         let network = match (token.keyword(), text.parse::<IpAddr>()) {
             (Some("all"), _) => Some(Self::All),
@@ -61,14 +64,14 @@ fn is_host_name(text: &str) -> bool {
         && !is_hexadecimal
 }
 
-fn prefix(text: &str) -> Option<Network> {
+fn prefix(text: &str) -> Option<HbaAddress> {
     let (base, bits) = text.split_once('/')?;
     let (base, bits) = (base.parse().ok()?, bits.parse().ok()?);
     let mask = match base {
         IpAddr::V4(_) => Ipv4Addr::from(u32::MAX.unbounded_shl(u32::BITS.checked_sub(bits)?)).into(),
         IpAddr::V6(_) => Ipv6Addr::from(u128::MAX.unbounded_shl(u128::BITS.checked_sub(bits)?)).into(),
     };
-    Some(Network::Range { base, mask })
+    Some(HbaAddress::Range { base, mask })
 }
 
 fn is_within(address: IpAddr, base: IpAddr, mask: IpAddr) -> bool {

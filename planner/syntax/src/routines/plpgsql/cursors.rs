@@ -7,14 +7,15 @@ use sqlparser::tokenizer::Token;
 
 use super::{Parser, dynamic, expression, syntax, target};
 use crate::routines::program::{
-    CursorDefinition, CursorMotion, CursorQuery, Declaration, Iteration, OpenCursor, Source, Sql, Step, Target,
+    CursorDefinition, CursorMotion, CursorQuery, EmbeddedSql, LoopKind, OpenCursor, PlDeclaration, PlQuery,
+    PlStatement, PlTarget,
 };
 use crate::routines::reading::{ahead, enclosed, list, text_until};
-use crate::statement::Direction;
+use crate::statement::CursorDirection;
 
 impl Parser<'_> {
     /// `name [[NO] SCROLL] CURSOR [(parameter type, ...)] FOR query`; `None` for another declaration.
-    pub(super) fn cursor_declaration(&mut self) -> Result<Option<Declaration>, SqlError> {
+    pub(super) fn cursor_declaration(&mut self) -> Result<Option<PlDeclaration>, SqlError> {
         if !["cursor", "scroll", "no"].iter().any(|word| self.cursor.is_word_at(1, word)) {
             return Ok(None);
         }
@@ -30,52 +31,52 @@ impl Parser<'_> {
         if !self.cursor.eat_word("is") {
             self.cursor.expect_word("for")?;
         }
-        let query = Sql::statement(text_until(&mut self.cursor, &[])?);
-        Ok(Some(Declaration::Cursor { name, definition: Arc::new(CursorDefinition { scrolls, parameters, query }) }))
+        let query = EmbeddedSql::statement(text_until(&mut self.cursor, &[])?);
+        Ok(Some(PlDeclaration::Cursor { name, definition: Arc::new(CursorDefinition { scrolls, parameters, query }) }))
     }
 
-    pub(super) fn open(&mut self) -> Result<Step, SqlError> {
+    pub(super) fn open(&mut self) -> Result<PlStatement, SqlError> {
         self.cursor.skip(1);
         let variable = target(&mut self.cursor)?;
         if let Some(definition) = self.bound_cursor(&variable) {
-            return self.open_bound(variable, definition).map(Step::Open);
+            return self.open_bound(variable, definition).map(PlStatement::Open);
         }
         let scrolls = self.scroll_option();
         self.cursor.expect_word("for")?;
         let source = match self.cursor.eat_word("execute").then(|| dynamic(&mut self.cursor)).transpose()? {
             Some((_, Some(_))) => return Err(syntax("OPEN cannot have INTO")),
             Some((source, None)) => source,
-            None => Source::Static(Sql::statement(text_until(&mut self.cursor, &[])?)),
+            None => PlQuery::Static(EmbeddedSql::statement(text_until(&mut self.cursor, &[])?)),
         };
-        Ok(Step::Open(OpenCursor { variable, scrolls, query: CursorQuery::Unbound(source) }))
+        Ok(PlStatement::Open(OpenCursor { variable, scrolls, query: CursorQuery::Unbound(source) }))
     }
 
     /// `FOR record IN cursor [(arguments)]`; `None` for another loop.
-    pub(super) fn cursor_loop(&mut self) -> Result<Option<Iteration>, SqlError> {
-        let mut head = crate::tokens::Cursor::new(self.cursor.text, self.cursor.rest());
+    pub(super) fn cursor_loop(&mut self) -> Result<Option<LoopKind>, SqlError> {
+        let mut head = crate::tokens::TokenCursor::new(self.cursor.text, self.cursor.rest());
         let record = head.eat_word("for").then(|| head.identifier().ok()).flatten();
         let variable = head.eat_word("in").then(|| target(&mut head).ok()).flatten();
         let (Some(record), Some(variable)) = (record, variable) else { return Ok(None) };
         let Some(definition) = self.bound_cursor(&variable) else { return Ok(None) };
         self.cursor = head;
-        Ok(Some(Iteration::Cursor { record, open: self.open_bound(variable, definition)? }))
+        Ok(Some(LoopKind::Cursor { record, open: self.open_bound(variable, definition)? }))
     }
 
     /// FETCH and MOVE.
-    pub(super) fn fetch(&mut self) -> Result<Step, SqlError> {
+    pub(super) fn fetch(&mut self) -> Result<PlStatement, SqlError> {
         let is_move = self.cursor.identifier()? == "move";
         let (motion, is_single) = self.motion()?;
         let _ = self.cursor.eat_word("from") || self.cursor.eat_word("in");
         let variable = target(&mut self.cursor)?;
-        self.moves_backward |= !matches!(motion, CursorMotion::Fixed(Direction::Forward(1..)));
+        self.moves_backward |= !matches!(motion, CursorMotion::Fixed(CursorDirection::Forward(1..)));
         if is_move {
-            return Ok(Step::Fetch { variable, motion, targets: None });
+            return Ok(PlStatement::Fetch { variable, motion, targets: None });
         }
         if !is_single {
             return Err(SqlError::unsupported("FETCH statement cannot return multiple rows"));
         }
         self.cursor.expect_word("into")?;
-        Ok(Step::Fetch { variable, motion, targets: Some(list(&mut self.cursor, target)?) })
+        Ok(PlStatement::Fetch { variable, motion, targets: Some(list(&mut self.cursor, target)?) })
     }
 
     /// The motion, and whether it passes at most one row.
@@ -83,25 +84,25 @@ impl Parser<'_> {
         let cursor = &mut self.cursor;
         let single = |direction| Ok((CursorMotion::Fixed(direction), true));
         if ["into", ";", "."].contains(&ahead(cursor, 1).as_str()) {
-            return single(Direction::Forward(1));
+            return single(CursorDirection::Forward(1));
         }
         let word = ["next", "prior", "first", "last", "absolute", "relative", "forward", "backward"]
             .into_iter()
             .find(|word| cursor.eat_word(word));
         let sign = if word == Some("backward") { -1 } else { 1 };
-        let direction: fn(i64) -> Direction = match word {
-            Some("next") => return single(Direction::Forward(1)),
-            Some("prior") => return single(Direction::Forward(-1)),
-            Some("first") => return single(Direction::Absolute(1)),
-            Some("last") => return single(Direction::Absolute(-1)),
-            Some("absolute") => Direction::Absolute,
-            Some("relative") => Direction::Relative,
-            _ if cursor.is_word("from") || cursor.is_word("in") => return single(Direction::Forward(sign)),
+        let direction: fn(i64) -> CursorDirection = match word {
+            Some("next") => return single(CursorDirection::Forward(1)),
+            Some("prior") => return single(CursorDirection::Forward(-1)),
+            Some("first") => return single(CursorDirection::Absolute(1)),
+            Some("last") => return single(CursorDirection::Absolute(-1)),
+            Some("absolute") => CursorDirection::Absolute,
+            Some("relative") => CursorDirection::Relative,
+            _ if cursor.is_word("from") || cursor.is_word("in") => return single(CursorDirection::Forward(sign)),
             _ if cursor.eat_word("all") => {
-                return Ok((CursorMotion::Fixed(Direction::Forward(sign * i64::MAX)), false));
+                return Ok((CursorMotion::Fixed(CursorDirection::Forward(sign * i64::MAX)), false));
             }
-            Some("backward") => |count| Direction::Forward(-count),
-            _ => Direction::Forward,
+            Some("backward") => |count| CursorDirection::Forward(-count),
+            _ => CursorDirection::Forward,
         };
         let count = expression(cursor, &["from", "in"])?;
         Ok((CursorMotion::Counted(direction, count), matches!(word, Some("absolute" | "relative"))))
@@ -115,11 +116,11 @@ impl Parser<'_> {
         }
     }
 
-    pub(super) fn bound_cursor(&self, variable: &Target) -> Option<Arc<CursorDefinition>> {
+    pub(super) fn bound_cursor(&self, variable: &PlTarget) -> Option<Arc<CursorDefinition>> {
         self.declared.iter().rev().find(|(path, _)| path.ends_with(variable))?.1.clone()
     }
 
-    fn open_bound(&mut self, variable: Target, definition: Arc<CursorDefinition>) -> Result<OpenCursor, SqlError> {
+    fn open_bound(&mut self, variable: PlTarget, definition: Arc<CursorDefinition>) -> Result<OpenCursor, SqlError> {
         let name = variable.join(".");
         let mut given = Vec::new();
         if self.cursor.peek() == Some(&Token::LParen) {
@@ -129,7 +130,7 @@ impl Parser<'_> {
                 Ok((parameter, expression(cursor, &[",", ")"])?))
             })?;
         }
-        let mut arguments: Vec<Option<Sql>> = definition.parameters.iter().map(|_| None).collect();
+        let mut arguments: Vec<Option<EmbeddedSql>> = definition.parameters.iter().map(|_| None).collect();
         for (mut position, (parameter, value)) in given.into_iter().enumerate() {
             if let Some(parameter) = parameter {
                 let unknown = || syntax(format!("cursor \"{name}\" has no argument named \"{parameter}\""));

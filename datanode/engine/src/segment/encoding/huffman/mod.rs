@@ -18,9 +18,9 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use self::tables::{Narrow, Tables, WIDE_SYMBOLS, Wide};
+use self::tables::{DecodeTables, NarrowDecodeTable, WIDE_SYMBOLS, WideDecodeTable};
 use super::bitpack::BLOCK;
-use super::{Flaw, Input, packed};
+use super::{DecodeFailure, DecodeInput, packed};
 
 mod tables;
 
@@ -40,15 +40,15 @@ const KNOWN_COSTS_PART: u64 = 100;
 const MARGIN: usize = 2;
 
 /// A block of symbols; bytes after the last symbol are undefined.
-pub type Block = [u8; BLOCK + 8];
+pub type SymbolBlock = [u8; BLOCK + 8];
 
 /// A Huffman code: for each symbol the length of its code.
 #[derive(Clone, Debug)]
-pub struct Code {
+pub struct HuffmanCode {
     lengths: [u8; 256],
 }
 
-impl Code {
+impl HuffmanCode {
     /// The shortest code for symbols with these counts; `None` without symbols.
     ///
     /// Package-merge (Larmore, Hirschberg 1990): the cheapest coins of a denomination are paired into coins of the next
@@ -122,24 +122,24 @@ impl Code {
 /// The codes that a writer used last. Pages with similar counts of symbols share a code. So readers, which cache the
 /// tables of some codes, seldom have to make new ones.
 #[derive(Debug, Default)]
-pub struct Codes {
+pub struct RecentCodes {
     /// Remembered codes, the last used one first.
-    known: VecDeque<Code>,
+    known: VecDeque<HuffmanCode>,
 }
 
-impl Codes {
+impl RecentCodes {
     /// A code for symbols with these counts; `None` without symbols.
-    fn choose(&mut self, counts: &[u32; 256]) -> Option<Code> {
-        let shortest = Code::of(counts)?;
+    fn choose(&mut self, counts: &[u32; 256]) -> Option<HuffmanCode> {
+        let shortest = HuffmanCode::of(counts)?;
         let bits = shortest.bits(counts);
         if bits == 0 {
             return Some(shortest);
         }
         let bits_max = bits + bits / KNOWN_COSTS_PART;
-        let fits = |code: &Code| code.has_all(counts) && code.bits(counts) <= bits_max;
+        let fits = |code: &HuffmanCode| code.has_all(counts) && code.bits(counts) <= bits_max;
         let code = match self.known.iter().position(fits) {
             Some(at) => self.known.remove(at)?,
-            None => Code::of(&with_margin(counts)).filter(fits).unwrap_or(shortest),
+            None => HuffmanCode::of(&with_margin(counts)).filter(fits).unwrap_or(shortest),
         };
         self.known.truncate(KNOWN_CODES - 1);
         self.known.push_front(code.clone());
@@ -190,7 +190,7 @@ pub fn counts(symbols: &[u8]) -> [u32; 256] {
 
 /// Estimated bytes of symbols with these counts.
 pub fn estimate(counts: &[u32; 256]) -> usize {
-    let Some(code) = Code::of(counts) else { return 0 };
+    let Some(code) = HuffmanCode::of(counts) else { return 0 };
     let rows: usize = counts.iter().map(|count| *count as usize).sum();
     let (first, last) = code.ends(0);
     // Two bytes for each block: its length takes some 11 bits, and half a byte is lost at its end.
@@ -199,7 +199,7 @@ pub fn estimate(counts: &[u32; 256]) -> usize {
 }
 
 /// Appends the symbols, in blocks of `block_rows`.
-pub fn encode(symbols: &[u8], block_rows: usize, codes: &mut Codes, out: &mut Vec<u8>) {
+pub fn encode(symbols: &[u8], block_rows: usize, codes: &mut RecentCodes, out: &mut Vec<u8>) {
     let Some(code) = codes.choose(&counts(symbols)) else { return };
     let (first, last) = code.ends(symbols[0]);
     out.extend_from_slice(&[first, last]);
@@ -234,21 +234,26 @@ fn write_stream(symbols: &[u8], codes: &[u16; 256], lengths: &[u8; 256], out: &m
 }
 
 /// Symbols of a page that are not decoded yet.
-pub struct Symbols<'a> {
+pub struct EncodedSymbols<'a> {
     rows: usize,
     block_rows: usize,
     /// All streams, and eight bytes of padding.
     streams: &'a [u8],
     /// Start of each block's stream, and the end of the last one.
     starts: Vec<u32>,
-    tables: Rc<Tables>,
+    tables: Rc<DecodeTables>,
 }
 
-impl<'a> Symbols<'a> {
+impl<'a> EncodedSymbols<'a> {
     /// Reads a page of `rows` symbols up to the end of its streams. Blocks have `block_rows` symbols, at most 1024;
     /// `wanted` blocks are going to be decoded.
-    pub fn read(input: &mut Input<'a>, rows: usize, block_rows: usize, wanted: usize) -> Result<Self, Flaw> {
-        let tables = Tables::read(input, wanted.saturating_mul(block_rows))?;
+    pub fn read(
+        input: &mut DecodeInput<'a>,
+        rows: usize,
+        block_rows: usize,
+        wanted: usize,
+    ) -> Result<Self, DecodeFailure> {
+        let tables = DecodeTables::read(input, wanted.saturating_mul(block_rows))?;
         let lengths = packed::decode_all(input, rows.div_ceil(block_rows), |length| length)?;
         let mut starts = Vec::with_capacity(lengths.len() + 1);
         let mut end = 0u32;
@@ -256,7 +261,7 @@ impl<'a> Symbols<'a> {
         for length in lengths {
             // No stream can be longer than the longest code for each of its rows.
             if !(0..=(block_rows * LENGTH_MAX as usize / 8) as i64).contains(&length) {
-                return Err(Flaw("a block of symbols has an impossible length"));
+                return Err(DecodeFailure("a block of symbols has an impossible length"));
             }
             end += length as u32;
             starts.push(end);
@@ -271,7 +276,7 @@ impl<'a> Symbols<'a> {
     /// # Panics
     /// When a block does not exist, or when there are more blocks than lanes.
     #[inline(always)]
-    pub fn decode(&self, blocks: &[(usize, usize)], lanes: &mut [Block; LANES]) -> Result<(), Flaw> {
+    pub fn decode(&self, blocks: &[(usize, usize)], lanes: &mut [SymbolBlock; LANES]) -> Result<(), DecodeFailure> {
         let mut streams = [(0, 0); LANES];
         streams[..blocks.len()].copy_from_slice(blocks);
         // An unused lane only costs a look at the first block.
@@ -282,12 +287,12 @@ impl<'a> Symbols<'a> {
             (3, [a, b, c, _]) => self.decode_streams([a, b, c], lanes),
             (_, all) => self.decode_streams(all, lanes),
         };
-        if is_within { Ok(()) } else { Err(Flaw("a block of symbols ends early")) }
+        if is_within { Ok(()) } else { Err(DecodeFailure("a block of symbols ends early")) }
     }
 
     /// Whether every stream was long enough for its symbols.
     #[inline(always)]
-    fn decode_streams<const N: usize>(&self, mut streams: [Stream<'a>; N], lanes: &mut [Block; LANES]) -> bool {
+    fn decode_streams<const N: usize>(&self, mut streams: [Stream<'a>; N], lanes: &mut [SymbolBlock; LANES]) -> bool {
         let Some(lanes) = lanes.first_chunk_mut() else { return false };
         read(&mut streams, &self.tables, lanes);
         streams.iter().all(Stream::is_within)
@@ -341,7 +346,7 @@ impl Stream<'_> {
 
     /// Decodes up to seven symbols. The stream advances only if `mask` is all ones, and stays if it is zero.
     #[inline(always)]
-    fn next_wide(&mut self, table: &Wide, out: &mut Block, mask: u64) {
+    fn next_wide(&mut self, table: &WideDecodeTable, out: &mut SymbolBlock, mask: u64) {
         let entry = table[self.bits as usize % WINDOW];
         if let Some(slots) = out[self.done..].first_chunk_mut::<8>() {
             *slots = entry.to_le_bytes();
@@ -353,7 +358,7 @@ impl Stream<'_> {
 
     /// Decodes one symbol. The stream advances only if `mask` is all ones, and stays if it is zero.
     #[inline(always)]
-    fn next_narrow(&mut self, table: &Narrow, out: &mut Block, mask: u32) {
+    fn next_narrow(&mut self, table: &NarrowDecodeTable, out: &mut SymbolBlock, mask: u32) {
         let [symbol, bits] = table[self.bits as usize % WINDOW].to_le_bytes();
         out[self.done] = symbol;
         self.skip(u32::from(bits) & mask);
@@ -379,7 +384,7 @@ impl Stream<'_> {
 
 /// Decodes streams side by side, since each waits only for its own loads.
 #[inline(always)]
-fn read<const N: usize>(streams: &mut [Stream<'_>; N], tables: &Tables, lanes: &mut [Block; N]) {
+fn read<const N: usize>(streams: &mut [Stream<'_>; N], tables: &DecodeTables, lanes: &mut [SymbolBlock; N]) {
     match tables.wide() {
         Some(wide) => read_wide(streams, wide, lanes),
         None => read_narrowly(streams, &tables.narrow, lanes),
@@ -387,7 +392,7 @@ fn read<const N: usize>(streams: &mut [Stream<'_>; N], tables: &Tables, lanes: &
 }
 
 #[inline(always)]
-fn read_wide<const N: usize>(streams: &mut [Stream<'_>; N], table: &Wide, lanes: &mut [Block; N]) {
+fn read_wide<const N: usize>(streams: &mut [Stream<'_>; N], table: &WideDecodeTable, lanes: &mut [SymbolBlock; N]) {
     while streams.iter().all(|stream| stream.has_wide(LOOKUPS)) {
         for stream in streams.iter_mut() {
             stream.refill();
@@ -412,7 +417,11 @@ fn read_wide<const N: usize>(streams: &mut [Stream<'_>; N], table: &Wide, lanes:
 }
 
 #[inline(always)]
-fn read_narrowly<const N: usize>(streams: &mut [Stream<'_>; N], table: &Narrow, lanes: &mut [Block; N]) {
+fn read_narrowly<const N: usize>(
+    streams: &mut [Stream<'_>; N],
+    table: &NarrowDecodeTable,
+    lanes: &mut [SymbolBlock; N],
+) {
     while !streams.iter().all(Stream::is_done) {
         for stream in streams.iter_mut() {
             stream.refill();
@@ -432,11 +441,11 @@ mod tests {
 
     use super::*;
 
-    fn decode(bytes: &[u8], rows: usize, block_rows: usize, wanted_blocks: usize) -> Result<Vec<u8>, Flaw> {
-        let mut input = Input::new(bytes);
-        let symbols = Symbols::read(&mut input, rows, block_rows, wanted_blocks)?;
+    fn decode(bytes: &[u8], rows: usize, block_rows: usize, wanted_blocks: usize) -> Result<Vec<u8>, DecodeFailure> {
+        let mut input = DecodeInput::new(bytes);
+        let symbols = EncodedSymbols::read(&mut input, rows, block_rows, wanted_blocks)?;
         input.finish()?;
-        let mut lanes = [[0; size_of::<Block>()]; LANES];
+        let mut lanes = [[0; size_of::<SymbolBlock>()]; LANES];
         let mut decoded = Vec::new();
         let blocks: Vec<usize> = (0..rows.div_ceil(block_rows)).collect();
         for some in blocks.chunks(LANES) {
@@ -450,7 +459,7 @@ mod tests {
 
     fn encoded(symbols: &[u8], block_rows: usize) -> Vec<u8> {
         let mut bytes = Vec::new();
-        encode(symbols, block_rows, &mut Codes::default(), &mut bytes);
+        encode(symbols, block_rows, &mut RecentCodes::default(), &mut bytes);
         bytes
     }
 
@@ -484,11 +493,11 @@ mod tests {
         let symbols: Vec<u8> = (0..5 * BLOCK - 100).map(|_| random.random::<u8>().count_ones() as u8).collect();
         let bytes = encoded(&symbols, BLOCK);
         for round in 0..500 {
-            let read = Symbols::read(&mut Input::new(&bytes), symbols.len(), BLOCK, round).unwrap();
+            let read = EncodedSymbols::read(&mut DecodeInput::new(&bytes), symbols.len(), BLOCK, round).unwrap();
             let count = random.random_range(1..=LANES);
             let wanted: Vec<_> =
                 (0..count).map(|_| (random.random_range(0..5), random.random_range(0..=BLOCK))).collect();
-            let mut lanes = [[0; size_of::<Block>()]; LANES];
+            let mut lanes = [[0; size_of::<SymbolBlock>()]; LANES];
             read.decode(&wanted, &mut lanes).unwrap();
             for ((block, count), lane) in wanted.iter().zip(&lanes) {
                 let of_block = symbols.chunks(BLOCK).nth(*block).unwrap();
@@ -501,7 +510,7 @@ mod tests {
     #[test]
     fn pages_of_like_symbols_share_a_code() {
         let mut random = ChaCha8Rng::seed_from_u64(5);
-        let mut codes = Codes::default();
+        let mut codes = RecentCodes::default();
         let mut page = |highest: u8| {
             let symbols: Vec<u8> =
                 (0..9000).map(|_| (random.random::<u16>().count_ones() as u8).min(highest)).collect();

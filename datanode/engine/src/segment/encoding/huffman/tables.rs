@@ -7,33 +7,33 @@ use std::rc::Rc;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{Code, LENGTH_MAX, WINDOW};
-use crate::segment::encoding::{Flaw, Input};
+use super::{HuffmanCode, LENGTH_MAX, WINDOW};
+use crate::segment::encoding::{DecodeFailure, DecodeInput};
 
 /// Most symbols of one look-up in the wide table.
 pub const WIDE_SYMBOLS: usize = 7;
 /// Making the wide table takes as long as decoding this many symbols without it.
 const WIDE_WANTED_MIN: usize = 6 * 1024;
 /// Most codes whose tables a thread caches; tables take 20 KiB.
-const KEPT: usize = 64;
+const CACHED_CODES_MAX: usize = 64;
 
 /// Maps the next 11 bits of a stream to the symbols that they begin with.
-pub type Narrow = [u16; WINDOW];
-pub type Wide = [u64; WINDOW];
+pub type NarrowDecodeTable = [u16; WINDOW];
+pub type WideDecodeTable = [u64; WINDOW];
 
 /// A code's tables.
-pub struct Tables {
+pub struct DecodeTables {
     /// Symbol (low byte) and length of its code, for each window.
-    pub narrow: Box<Narrow>,
-    wide: OnceCell<Box<Wide>>,
+    pub narrow: Box<NarrowDecodeTable>,
+    wide: OnceCell<Box<WideDecodeTable>>,
     /// Number of symbols that were decoded, or will be, with these tables.
     wanted: Cell<usize>,
 }
 
-impl Tables {
+impl DecodeTables {
     /// Reads a code, and takes its tables from the cache or makes them. `wanted` symbols are going to be decoded with
     /// them.
-    pub fn read(input: &mut Input<'_>, wanted: usize) -> Result<Rc<Self>, Flaw> {
+    pub fn read(input: &mut DecodeInput<'_>, wanted: usize) -> Result<Rc<Self>, DecodeFailure> {
         let description = Description::read(input)?;
         let tables = KEPT_TABLES.with_borrow_mut(|kept| kept.get(description))?;
         tables.wanted.set(tables.wanted.get().saturating_add(wanted));
@@ -42,49 +42,50 @@ impl Tables {
 
     /// The wide table, made only once it pays. An entry has up to seven symbols (low bytes first), the length of their
     /// codes (bits 56..60) and their number (above).
-    pub fn wide(&self) -> Option<&Wide> {
+    pub fn wide(&self) -> Option<&WideDecodeTable> {
         let is_worth_it = self.wide.get().is_some() || self.wanted.get() >= WIDE_WANTED_MIN;
         is_worth_it.then(|| &**self.wide.get_or_init(|| widened(&self.narrow)))
     }
 
-    fn of(description: Description<'_>) -> Result<Self, Flaw> {
+    fn of(description: Description<'_>) -> Result<Self, DecodeFailure> {
         let narrow = narrow(&description.code(), description.first)?;
         Ok(Self { narrow, wide: OnceCell::new(), wanted: Cell::new(0) })
     }
 }
 
 thread_local! {
-    static KEPT_TABLES: RefCell<Kept> = RefCell::default();
+    static KEPT_TABLES: RefCell<DecodeTableCache> = RefCell::default();
 }
 
 /// Cached tables, the last used ones first.
 #[derive(Default)]
-struct Kept(VecDeque<KeptTables>);
+struct DecodeTableCache(VecDeque<CachedTables>);
 
-struct KeptTables {
+struct CachedTables {
     hash: u64,
     first: u8,
     last: u8,
     nibbles: Box<[u8]>,
-    tables: Rc<Tables>,
+    tables: Rc<DecodeTables>,
 }
 
-impl Kept {
-    fn get(&mut self, description: Description<'_>) -> Result<Rc<Tables>, Flaw> {
+impl DecodeTableCache {
+    fn get(&mut self, description: Description<'_>) -> Result<Rc<DecodeTables>, DecodeFailure> {
         let Description { first, last, nibbles } = description;
         let hash = xxh3_64_with_seed(nibbles, u64::from_le_bytes([first, last, 0, 0, 0, 0, 0, 0]));
-        let is_it =
-            |kept: &KeptTables| kept.hash == hash && (kept.first, kept.last, &*kept.nibbles) == (first, last, nibbles);
+        let is_it = |kept: &CachedTables| {
+            kept.hash == hash && (kept.first, kept.last, &*kept.nibbles) == (first, last, nibbles)
+        };
         let known = self.0.iter().position(is_it).and_then(|at| self.0.remove(at));
         let kept = match known {
             Some(kept) => kept,
             None => {
-                let tables = Rc::new(Tables::of(description)?);
-                KeptTables { hash, first, last, nibbles: nibbles.into(), tables }
+                let tables = Rc::new(DecodeTables::of(description)?);
+                CachedTables { hash, first, last, nibbles: nibbles.into(), tables }
             }
         };
         let tables = Rc::clone(&kept.tables);
-        self.0.truncate(KEPT - 1);
+        self.0.truncate(CACHED_CODES_MAX - 1);
         self.0.push_front(kept);
         Ok(tables)
     }
@@ -99,14 +100,14 @@ struct Description<'a> {
 }
 
 impl<'a> Description<'a> {
-    fn read(input: &mut Input<'a>) -> Result<Self, Flaw> {
+    fn read(input: &mut DecodeInput<'a>) -> Result<Self, DecodeFailure> {
         let [first, last] = input.array()?;
-        let count = usize::from(last.checked_sub(first).ok_or(Flaw("a code has no symbols"))?) + 1;
+        let count = usize::from(last.checked_sub(first).ok_or(DecodeFailure("a code has no symbols"))?) + 1;
         Ok(Self { first, last, nibbles: input.take(count.div_ceil(2))? })
     }
 
-    fn code(&self) -> Code {
-        let mut code = Code { lengths: [0; 256] };
+    fn code(&self) -> HuffmanCode {
+        let mut code = HuffmanCode { lengths: [0; 256] };
         for (at, length) in code.lengths[usize::from(self.first)..=usize::from(self.last)].iter_mut().enumerate() {
             *length = self.nibbles[at / 2] >> (at % 2 * 4) & 0xf;
         }
@@ -115,14 +116,14 @@ impl<'a> Description<'a> {
 }
 
 /// The narrow table. `only` is the symbol of a code without bits.
-fn narrow(code: &Code, only: u8) -> Result<Box<Narrow>, Flaw> {
+fn narrow(code: &HuffmanCode, only: u8) -> Result<Box<NarrowDecodeTable>, DecodeFailure> {
     if code.lengths.iter().all(|length| *length == 0) {
         return Ok(Box::new([u16::from(only); WINDOW]));
     }
     let share = |length: &u8| if *length == 0 { 0 } else { WINDOW.checked_shr(u32::from(*length)).unwrap_or(0) };
     let is_too_long = code.lengths.iter().any(|length| u32::from(*length) > LENGTH_MAX);
     if is_too_long || code.lengths.iter().map(share).sum::<usize>() != WINDOW {
-        return Err(Flaw("the lengths of a code do not fit together"));
+        return Err(DecodeFailure("the lengths of a code do not fit together"));
     }
     let codes = code.codes();
     let symbols: Vec<usize> = (0..256).filter(|symbol| code.lengths[*symbol] > 0).collect();
@@ -144,7 +145,7 @@ const ONES: u64 = 0x01_01_01_01_01_01_01_01;
 
 /// The wide table. After a window's first symbol come the symbols of the remaining bits, as far as these are known:
 /// bits beyond the window count as zeros there.
-fn widened(narrow: &Narrow) -> Box<Wide> {
+fn widened(narrow: &NarrowDecodeTable) -> Box<WideDecodeTable> {
     let mut table = Box::new([0u64; WINDOW]);
     // For each window, the bits used by its first symbol, by its first two and so on, one byte each.
     let mut ends = Box::new([0u64; WINDOW]);
@@ -177,8 +178,8 @@ mod tests {
 
     use super::*;
 
-    fn read(description: &[u8], wanted: usize) -> Result<Rc<Tables>, Flaw> {
-        Tables::read(&mut Input::new(description), wanted)
+    fn read(description: &[u8], wanted: usize) -> Result<Rc<DecodeTables>, DecodeFailure> {
+        DecodeTables::read(&mut DecodeInput::new(description), wanted)
     }
 
     #[test]
@@ -203,7 +204,7 @@ mod tests {
             for _ in 0..random.random_range(1..3000) {
                 counts[random.random::<f64>().powf(f64::from(round)).mul_add(255.0, 0.0) as usize] += 1;
             }
-            let code = Code::of(&counts).unwrap();
+            let code = HuffmanCode::of(&counts).unwrap();
             let narrow = narrow(&code, 255).unwrap();
             for (window, entry) in widened(&narrow).into_iter().enumerate() {
                 let [symbols @ .., meta] = entry.to_le_bytes();

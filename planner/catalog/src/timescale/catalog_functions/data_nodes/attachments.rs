@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::{Node, Table};
-use meridian_proto::command::Command;
+use meridian_proto::command::MetaCommand;
 use meridian_proto::placement::{PlacementCommand, TableChange};
 use meridian_proto::sqlstate::{
     DATA_NODE_ALREADY_ATTACHED, DATA_NODE_NOT_ATTACHED, INVALID_PARAMETER_VALUE, OBJECT_NOT_IN_PREREQUISITE_STATE,
 };
 use meridian_proto::{NodeId, TableId};
 
-use crate::timescale::catalog_functions::{Answer, Call, nothing, record};
+use crate::timescale::catalog_functions::{Answer, CatalogCall, nothing, record};
 use crate::virtual_table::text;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -22,7 +22,7 @@ enum Attachment {
     Open,
 }
 
-pub(super) async fn set_replication_factor(mut call: Call) -> Answer {
+pub(super) async fn set_replication_factor(mut call: CatalogCall) -> Answer {
     let table = call.placed_table()?.ok_or_else(no_table)?;
     let factor = call.integer()?.and_then(|factor| u16::try_from(factor).ok()).filter(|factor| *factor > 0);
     let factor = factor.ok_or_else(|| SqlError::new(INVALID_PARAMETER_VALUE, "invalid replication factor"))?;
@@ -30,7 +30,7 @@ pub(super) async fn set_replication_factor(mut call: Call) -> Answer {
     Ok(nothing())
 }
 
-pub(super) async fn attach(mut call: Call) -> Answer {
+pub(super) async fn attach(mut call: CatalogCall) -> Answer {
     let (node, table, if_not_attached) = (call.node()?, call.placed_table()?.ok_or_else(no_table)?, call.is_set()?);
     if call.attachment(&table, node.id) == Attachment::Detached {
         call.alter_tables(vec![table.id], TableChange::Attach(node.id), false).await?;
@@ -42,13 +42,13 @@ pub(super) async fn attach(mut call: Call) -> Answer {
     record(&[id.into(), id.into(), text(&node.name)])
 }
 
-pub(super) async fn detach(mut call: Call) -> Answer {
+pub(super) async fn detach(mut call: CatalogCall) -> Answer {
     let (node, table, if_attached, force) = (call.node()?, call.placed_table()?, call.is_set()?, call.is_set()?);
     let tables = call.attached_tables(&node, table, if_attached)?.iter().map(|table| table.id).collect();
     call.alter_tables(tables, TableChange::Detach(node.id), force).await
 }
 
-pub(super) async fn set_blocked(is_blocked: bool, mut call: Call) -> Answer {
+pub(super) async fn set_blocked(is_blocked: bool, mut call: CatalogCall) -> Answer {
     let (node, table, force) = (call.node()?, call.placed_table()?, call.is_set()?);
     let mut tables = call.attached_tables(&node, table, false)?;
     tables.retain(|table| (call.attachment(table, node.id) == Attachment::Blocked) != is_blocked);
@@ -60,7 +60,7 @@ fn no_table() -> SqlError {
     SqlError::new(INVALID_PARAMETER_VALUE, "hypertable cannot be NULL")
 }
 
-impl Call {
+impl CatalogCall {
     /// The next argument, a hypertable that is committed and so has a placement.
     fn placed_table(&mut self) -> Result<Option<Arc<Table>>, SqlError> {
         let Some(name) = self.text()? else { return Ok(None) };
@@ -101,7 +101,9 @@ impl Call {
     fn attachment(&self, table: &Table, node: NodeId) -> Attachment {
         let deferred = self.catalog.deferred.as_ref().map(|deferred| deferred.commands()).unwrap_or_default();
         let changed = self.catalog.overlay.jobs.iter().chain(&deferred).rev().find_map(|command| {
-            let Command::Placement(PlacementCommand::AlterTables { tables, change, .. }) = command else { return None };
+            let MetaCommand::Placement(PlacementCommand::AlterTables { tables, change, .. }) = command else {
+                return None;
+            };
             let (other, attachment) = match *change {
                 TableChange::Attach(other) | TableChange::Allow(other) => (other, Attachment::Open),
                 TableChange::Block(other) => (other, Attachment::Blocked),
@@ -122,7 +124,7 @@ impl Call {
         self.environment.check_may_maintain(self.name)?;
         let follows = |id: TableId| self.catalog.aggregate_in(id).is_some_and(|of| tables.contains(&of.source.id));
         let count = i32::try_from(tables.iter().filter(|id| !follows(**id)).count()).unwrap_or(i32::MAX);
-        self.catalog.change(Command::Placement(PlacementCommand::AlterTables { tables, change, force })).await?;
+        self.catalog.change(MetaCommand::Placement(PlacementCommand::AlterTables { tables, change, force })).await?;
         Ok(count.into())
     }
 }

@@ -13,15 +13,15 @@ use meridian_proto::{ChunkId, wire};
 use tokio::time::Instant;
 
 use super::{CALL_WAIT, NAME_BYTES_MAX};
-use crate::relation::Relation;
-use crate::timescale::catalog_functions::{Answer, Call, nothing};
+use crate::relation::TableOrChunk;
+use crate::timescale::catalog_functions::{Answer, CatalogCall, nothing};
 
 /// Shortest pause between two checks for damage: one heartbeat.
-const LOOK_PAUSE_MIN: Duration = Duration::from_millis(500);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(500);
 
-pub(super) async fn transfer(keeps_source: bool, mut call: Call) -> Answer {
+pub(super) async fn transfer(keeps_source: bool, mut call: CatalogCall) -> Answer {
     let relation = call.text()?.ok_or_else(|| SqlError::new(INVALID_PARAMETER_VALUE, "invalid chunk"))?;
-    let Relation::Chunk(table, chunk) = call.catalog.relation(&relation)? else {
+    let TableOrChunk::Chunk(table, chunk) = call.catalog.relation(&relation)? else {
         return Err(SqlError::new(INVALID_PARAMETER_VALUE, format!("\"{relation}\" is not a chunk")));
     };
     call.catalog.check_table_owner(&table)?;
@@ -49,7 +49,7 @@ async fn wait_until_blocked(cluster: &Cluster, chunk: ChunkId) {
     let is_blocked = |of: &wire::MoveStatus| of.chunk == chunk.0 && of.state() == wire::MoveState::Blocked;
     let started = Instant::now();
     loop {
-        tokio::time::sleep(LOOK_PAUSE_MIN.max(started.elapsed() / 4)).await;
+        tokio::time::sleep(POLL_INTERVAL_MIN.max(started.elapsed() / 4)).await;
         let status = cluster.meta.placement_status(Instant::now() + CALL_WAIT).await;
         if status.ok().and_then(|status| status.placement).is_some_and(|of| of.moves.iter().any(is_blocked)) {
             return;
@@ -69,7 +69,7 @@ async fn wait_for_arrival(cluster: &Cluster, asked: &MoveChunk) -> Result<(), Sq
     loop {
         let chunk = views.borrow_and_update().chunk(asked.chunk).cloned();
         match chunk.filter(|chunk| chunk.wanted.contains(&asked.destination)) {
-            Some(chunk) if chunk.is_settled() => return Ok(()),
+            Some(chunk) if chunk.is_placed() => return Ok(()),
             Some(_) => views.changed().await.map_err(|_| unknown())?,
             None => {
                 return Err(SqlError::new(
@@ -81,7 +81,7 @@ async fn wait_for_arrival(cluster: &Cluster, asked: &MoveChunk) -> Result<(), Sq
     }
 }
 
-pub(super) async fn clean_up(mut call: Call) -> Answer {
+pub(super) async fn clean_up(mut call: CatalogCall) -> Answer {
     call.check_superuser()?;
     let operation =
         call.text()?.ok_or_else(|| SqlError::new(INVALID_PARAMETER_VALUE, "operation_id cannot be NULL"))?;

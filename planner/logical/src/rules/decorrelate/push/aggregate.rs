@@ -8,27 +8,27 @@ use datafusion::logical_expr::expr::AggregateFunction;
 use datafusion::logical_expr::{Aggregate, Expr, LogicalPlan, LogicalPlanBuilder, Window, lit, when};
 use meridian_fragment::TreeWalk;
 
-use super::{Domain, Pushed, columns_of, key_columns, select, unsupported};
-use crate::rules::decorrelate::plain::{Conditions, is_plain};
+use super::{CorrelationDomain, DecorrelatedPlan, columns_of, key_columns, select, unsupported};
+use crate::rules::decorrelate::plain::{AllowedCorrelation, is_plain};
 
-impl Domain<'_> {
-    pub(super) fn aggregate(&self, aggregate: &Aggregate) -> Result<Pushed> {
+impl CorrelationDomain<'_> {
+    pub(super) fn aggregate(&self, aggregate: &Aggregate) -> Result<DecorrelatedPlan> {
         if aggregate.aggr_expr.iter().any(belongs_to_outer_query) {
             return Err(unsupported("an aggregate of outer columns"));
         }
         if aggregate.group_expr.is_empty() {
-            let groups_first = self.is_partial && is_plain(&aggregate.input, Conditions::Equalities)?;
+            let groups_first = self.is_partial && is_plain(&aggregate.input, AllowedCorrelation::Equalities)?;
             return if groups_first { self.one_group(aggregate) } else { self.one_row(aggregate) };
         }
         self.groups(aggregate)
     }
 
-    fn groups(&self, aggregate: &Aggregate) -> Result<Pushed> {
+    fn groups(&self, aggregate: &Aggregate) -> Result<DecorrelatedPlan> {
         if aggregate.group_expr.iter().any(|expr| matches!(expr, Expr::GroupingSet(_))) {
             return Err(unsupported("grouping sets"));
         }
         let schema = aggregate.input.schema();
-        let Pushed { plan: input, keys } =
+        let DecorrelatedPlan { plan: input, keys } =
             self.push_for(&aggregate.input, aggregate.group_expr.iter().chain(&aggregate.aggr_expr))?;
         let groups = self.all_resolved(&aggregate.group_expr, &keys, schema)?;
         let aggregates = self.all_resolved(&aggregate.aggr_expr, &keys, schema)?;
@@ -40,9 +40,9 @@ impl Domain<'_> {
 
     /// An aggregate without GROUP BY returns a row even for an empty input. So every set of keys is joined to its rows.
     /// Keys without rows get one marked row, which all aggregates ignore.
-    fn one_row(&self, aggregate: &Aggregate) -> Result<Pushed> {
+    fn one_row(&self, aggregate: &Aggregate) -> Result<DecorrelatedPlan> {
         let mark = self.rows.names.next("row");
-        let Pushed { plan: joined, keys } = self.for_all_keys(self.push(&aggregate.input)?, &mark)?;
+        let DecorrelatedPlan { plan: joined, keys } = self.for_all_keys(self.push(&aggregate.input)?, &mark)?;
         let is_row = Expr::Column(Column::new_unqualified(mark)).is_not_null();
         let aggregates = self.all_resolved(&aggregate.aggr_expr, &keys, aggregate.input.schema())?;
         let aggregates = aggregates.into_iter().map(|expr| only_of(expr, &is_row)).collect::<Result<Vec<_>>>()?;
@@ -53,9 +53,9 @@ impl Domain<'_> {
     }
 
     /// Like [`Self::one_row`], but shards can aggregate before the join. Keys without rows get the results for no rows.
-    fn one_group(&self, aggregate: &Aggregate) -> Result<Pushed> {
+    fn one_group(&self, aggregate: &Aggregate) -> Result<DecorrelatedPlan> {
         let mark = self.rows.names.next("row");
-        let Pushed { plan, keys } = self.for_all_keys(self.groups(aggregate)?, &mark)?;
+        let DecorrelatedPlan { plan, keys } = self.for_all_keys(self.groups(aggregate)?, &mark)?;
         let is_empty = Expr::Column(Column::new_unqualified(mark)).is_null();
         let mut columns = columns_of(&aggregate.schema);
         for ((column, call), field) in columns.iter_mut().zip(&aggregate.aggr_expr).zip(aggregate.schema.fields()) {
@@ -70,17 +70,20 @@ impl Domain<'_> {
     }
 
     /// Adds a row for each set of keys that has none. Only in those is the new column `mark` NULL.
-    pub(super) fn for_all_keys(&self, input: Pushed, mark: &str) -> Result<Pushed> {
+    pub(super) fn for_all_keys(&self, input: DecorrelatedPlan, mark: &str) -> Result<DecorrelatedPlan> {
         let columns = columns_of(input.plan.schema()).into_iter().chain([lit(true).alias(mark)]);
-        let Pushed { plan: all, keys } = self.keys()?;
+        let DecorrelatedPlan { plan: all, keys } = self.keys()?;
         let matches = self.matches_rows(&keys, &input);
         let rows = LogicalPlanBuilder::from(input.plan).project(columns)?.build()?;
-        Ok(Pushed { plan: LogicalPlanBuilder::from(all).join_on(rows, JoinType::Left, matches)?.build()?, keys })
+        Ok(DecorrelatedPlan {
+            plan: LogicalPlanBuilder::from(all).join_on(rows, JoinType::Left, matches)?.build()?,
+            keys,
+        })
     }
 
-    pub(super) fn window(&self, window: &Window) -> Result<Pushed> {
+    pub(super) fn window(&self, window: &Window) -> Result<DecorrelatedPlan> {
         let schema = window.input.schema();
-        let Pushed { plan: input, keys } = self.push_for(&window.input, &window.window_expr)?;
+        let DecorrelatedPlan { plan: input, keys } = self.push_for(&window.input, &window.window_expr)?;
         let within_keys = |expr: Expr| {
             expr.transform_up(|expr| match expr {
                 Expr::WindowFunction(mut function) => {

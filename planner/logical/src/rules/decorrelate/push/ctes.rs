@@ -12,19 +12,19 @@ use datafusion::logical_expr::{
 };
 use meridian_fragment::PlanWalk;
 
-use super::{Domain, Pushed, columns_of, named};
+use super::{CorrelationDomain, DecorrelatedPlan, columns_of, named};
 
-impl Domain<'_> {
+impl CorrelationDomain<'_> {
     /// `push_readers` rewrites the query that has the CTE.
     pub(super) fn cte(
         &self,
         cte: &MaterializedCte,
-        push_readers: &dyn Fn(&LogicalPlan) -> Result<Pushed>,
-    ) -> Result<Pushed> {
+        push_readers: &dyn Fn(&LogicalPlan) -> Result<DecorrelatedPlan>,
+    ) -> Result<DecorrelatedPlan> {
         let mut body = LogicalPlan::clone(&cte.cte);
         let mut readers = LogicalPlan::clone(&cte.continuation);
         if self.names_outer(&body)? {
-            let Pushed { plan, keys } = self.push(&body)?;
+            let DecorrelatedPlan { plan, keys } = self.push(&body)?;
             body = super::select(plan, columns_of(cte.cte.schema()), cte.cte.schema(), keys)?.plan;
             let replaced = readers.transform_up_nested(|node| match node {
                 LogicalPlan::MaterializedCte(MaterializedCtePlan::Scan(scan)) if scan.id == cte.id => {
@@ -34,9 +34,9 @@ impl Domain<'_> {
             });
             readers = replaced.data()?;
         }
-        let Pushed { plan, keys } = push_readers(&readers)?;
+        let DecorrelatedPlan { plan, keys } = push_readers(&readers)?;
         let cte = MaterializedCte::try_new(cte.id, cte.name.clone(), Arc::new(body), Arc::new(plan))?;
-        Ok(Pushed { plan: LogicalPlan::MaterializedCte(MaterializedCtePlan::Cte(cte)), keys })
+        Ok(DecorrelatedPlan { plan: LogicalPlan::MaterializedCte(MaterializedCtePlan::Cte(cte)), keys })
     }
 
     /// A correlated scan of the rows that belong to the outer row. `keyed` has the keys after the columns of `shown`.

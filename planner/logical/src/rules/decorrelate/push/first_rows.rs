@@ -9,12 +9,12 @@ use datafusion::logical_expr::{
     MaterializedCtePlan, Projection, SkipType, Sort, SortExpr, lit,
 };
 
-use super::{Domain, Pushed, columns_of, key_columns, select, sort_by_keys, unsupported};
+use super::{CorrelationDomain, DecorrelatedPlan, columns_of, key_columns, select, sort_by_keys, unsupported};
 use crate::rules::decorrelate::nearest::below;
 use crate::rules::partial_functions::{has_partial, is_partial};
 
-impl Domain<'_> {
-    pub(super) fn limit(&self, limit: &Limit) -> Result<Pushed> {
+impl CorrelationDomain<'_> {
+    pub(super) fn limit(&self, limit: &Limit) -> Result<DecorrelatedPlan> {
         let (SkipType::Literal(skip), FetchType::Literal(fetch)) = (limit.get_skip_type()?, limit.get_fetch_type()?)
         else {
             return Err(unsupported("a LIMIT that is not a constant"));
@@ -23,17 +23,17 @@ impl Domain<'_> {
     }
 
     /// A projection or an alias above the sort preserves the rows and their order, so the limit is applied below it.
-    fn first_rows(&self, input: &LogicalPlan, skip: usize, fetch: Option<usize>) -> Result<Pushed> {
+    fn first_rows(&self, input: &LogicalPlan, skip: usize, fetch: Option<usize>) -> Result<DecorrelatedPlan> {
         match input {
             LogicalPlan::Projection(projection) => {
                 let rows = self.first_rows(&projection.input, skip, fetch)?;
-                let Pushed { plan, keys } =
+                let DecorrelatedPlan { plan, keys } =
                     if projection.expr.iter().any(is_partial) { self.requested(rows)? } else { rows };
                 let exprs = self.all_resolved(&projection.expr, &keys, projection.input.schema())?;
                 select(plan, exprs, &projection.schema, keys)
             }
             LogicalPlan::SubqueryAlias(alias) => {
-                let Pushed { plan, keys } = self.first_rows(&alias.input, skip, fetch)?;
+                let DecorrelatedPlan { plan, keys } = self.first_rows(&alias.input, skip, fetch)?;
                 select(plan, columns_of(alias.input.schema()), &alias.schema, keys)
             }
             LogicalPlan::MaterializedCte(MaterializedCtePlan::Cte(cte)) => {
@@ -41,12 +41,12 @@ impl Domain<'_> {
             }
             LogicalPlan::Sort(sort) if let Some(plan) = sorted_first(sort)? => self.first_rows(&plan, skip, fetch),
             LogicalPlan::Sort(sort) if sort.fetch.is_none() => {
-                let Pushed { plan, keys } = self.push(&sort.input)?;
+                let DecorrelatedPlan { plan, keys } = self.push(&sort.input)?;
                 let sorts = self.sorts_resolved(&sort.expr, &keys, sort.input.schema())?;
                 self.first_sorted(plan, keys, sorts, skip, fetch)
             }
             input => {
-                let Pushed { plan, keys } = self.push(input)?;
+                let DecorrelatedPlan { plan, keys } = self.push(input)?;
                 self.first_sorted(plan, keys, Vec::new(), skip, fetch)
             }
         }
@@ -59,12 +59,12 @@ impl Domain<'_> {
         sorts: Vec<SortExpr>,
         skip: usize,
         fetch: Option<usize>,
-    ) -> Result<Pushed> {
+    ) -> Result<DecorrelatedPlan> {
         let columns = columns_of(input.schema());
         if (skip, fetch) == (0, Some(1)) {
             let sorts = (!sorts.is_empty()).then(|| sort_by_keys(&keys, sorts));
             let plan = DistinctOn::try_new(key_columns(&keys).collect(), columns, sorts, Arc::new(input))?;
-            return Ok(Pushed { plan: LogicalPlan::Distinct(Distinct::On(plan)), keys });
+            return Ok(DecorrelatedPlan { plan: LogicalPlan::Distinct(Distinct::On(plan)), keys });
         }
         let name = self.rows.names.next("number");
         let number = row_number().partition_by(key_columns(&keys).collect()).order_by(sorts).build()?;
@@ -75,7 +75,7 @@ impl Domain<'_> {
             wanted = wanted.and(column.lt_eq(count(skip.saturating_add(fetch))));
         }
         let plan = LogicalPlanBuilder::from(input).window([number.alias(name)])?.filter(wanted)?.project(columns)?;
-        Ok(Pushed { plan: plan.build()?, keys })
+        Ok(DecorrelatedPlan { plan: plan.build()?, keys })
     }
 }
 

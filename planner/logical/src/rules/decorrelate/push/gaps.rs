@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use datafusion::common::{Column, Result};
 use datafusion::logical_expr::{Expr, Extension, LogicalPlan, LogicalPlanBuilder, UserDefinedLogicalNodeCore};
-use meridian_fragment::gap_fill::{Filled, Filling, Lookup};
+use meridian_fragment::gap_fill::{FillLookup, FillMethod, GapFillSpec};
 
-use super::{Domain, Pushed, columns_of, key_columns, named, select, unsupported};
+use super::{CorrelationDomain, DecorrelatedPlan, columns_of, key_columns, named, select, unsupported};
 use crate::gap_filling::node::GapFill;
 
-impl Domain<'_> {
-    pub(super) fn gap_fill(&self, node: &GapFill) -> Result<Pushed> {
+impl CorrelationDomain<'_> {
+    pub(super) fn gap_fill(&self, node: &GapFill) -> Result<DecorrelatedPlan> {
         let [rows, settings] = node.inputs()[..] else { return Err(unsupported("gap filling")) };
         if self.names_outer(settings)? {
             return Err(unsupported("gap filling within such columns"));
@@ -25,7 +25,7 @@ impl Domain<'_> {
         if let Some(mark) = &mark {
             pushed = self.for_all_keys(pushed, mark)?;
         }
-        let Pushed { plan, keys } = pushed;
+        let DecorrelatedPlan { plan, keys } = pushed;
         let (width, added) = (node.filling.columns, keys.len());
         let mut exprs: Vec<Expr> = named(self.all_resolved(&exprs, &keys, input.schema())?, rows.schema()).collect();
         exprs.splice(width..width, key_columns(&keys));
@@ -40,19 +40,19 @@ impl Domain<'_> {
 }
 
 /// The filling after `added` columns of groups were put after those of the aggregate.
-fn with_groups(filling: &Filling, added: usize) -> Filling {
+fn with_groups(filling: &GapFillSpec, added: usize) -> GapFillSpec {
     let (mut wider, new) = (filling.clone(), filling.columns..filling.columns + added);
     wider.columns += added;
     wider.keys.splice(..0, new.clone());
     wider.groups.extend(new);
     for filled in &mut wider.filled {
         let (value, lookups) = match filled {
-            Filled::Last { value, before, .. } => (value, [Some(before), None]),
-            Filled::Line { value, before, after } => (value, [Some(before), Some(after)]),
+            FillMethod::Last { value, before, .. } => (value, [Some(before), None]),
+            FillMethod::Line { value, before, after } => (value, [Some(before), Some(after)]),
         };
         *value += added;
         for lookup in lookups.into_iter().flatten() {
-            if let Some(Lookup::Row(column)) = lookup {
+            if let Some(FillLookup::Row(column)) = lookup {
                 *column += added;
             }
         }

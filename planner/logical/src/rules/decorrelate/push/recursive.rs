@@ -9,7 +9,7 @@ use datafusion::datasource::provider_as_source;
 use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, RecursiveQuery, TableScan};
 use meridian_fragment::TreeWalk;
 
-use super::{Domain, Pushed, columns_of, named};
+use super::{CorrelationDomain, DecorrelatedPlan, columns_of, named};
 use crate::functions::typed::same_fields;
 
 /// The work table of a recursive query whose rows have keys.
@@ -33,15 +33,15 @@ impl WorkTable {
     }
 }
 
-impl Domain<'_> {
-    pub(super) fn recursive(&self, query: &RecursiveQuery) -> Result<Pushed> {
+impl CorrelationDomain<'_> {
+    pub(super) fn recursive(&self, query: &RecursiveQuery) -> Result<DecorrelatedPlan> {
         let first = self.push(&query.static_term)?;
         let width = query.schema.fields().len();
         let fields = Arc::new(first.plan.schema().as_arrow().clone());
         let table = provider_as_source(Arc::new(CteWorkTable::new(&query.name, fields)));
         let scan = LogicalPlanBuilder::scan(TableReference::bare(query.name.as_str()), table, None)?.build()?;
         let work_table = WorkTable { name: query.name.clone(), scan, width };
-        let step = Domain {
+        let step = CorrelationDomain {
             columns: self.columns.clone(),
             work_table: Some(work_table),
             has_inner_keys: self.has_inner_keys.clone(),
@@ -54,7 +54,7 @@ impl Domain<'_> {
     }
 
     /// Reads the work table, if `scan` refers to it.
-    pub(super) fn work_rows(&self, scan: &TableScan) -> Result<Option<Pushed>> {
+    pub(super) fn work_rows(&self, scan: &TableScan) -> Result<Option<DecorrelatedPlan>> {
         let Some(work_table) = self.work_table.as_ref().filter(|table| table.is_read_by(scan)) else {
             return Ok(None);
         };
@@ -67,7 +67,7 @@ impl Domain<'_> {
         let found = all[work_table.width..].iter().zip(&keys).map(|(column, key)| column.clone().alias(&key.name));
         let columns = named(wanted, &scan.projected_schema).chain(found).collect::<Vec<_>>();
         let plan = LogicalPlanBuilder::from(work_table.scan.clone()).project(columns)?.build()?;
-        Ok(Some(Pushed { plan, keys }))
+        Ok(Some(DecorrelatedPlan { plan, keys }))
     }
 
     /// A plan that has the keys after `width` other columns, which get the names of `schema`.
@@ -76,11 +76,11 @@ impl Domain<'_> {
         plan: LogicalPlan,
         width: usize,
         schema: &datafusion::common::DFSchema,
-    ) -> Result<Pushed> {
+    ) -> Result<DecorrelatedPlan> {
         let keys: Vec<Column> = self.new_keys();
         let mut columns: Vec<Expr> = columns_of(plan.schema());
         let found = columns.split_off(width).into_iter().zip(&keys).map(|(column, key)| column.alias(&key.name));
         let columns = named(columns, schema).chain(found).collect::<Vec<_>>();
-        Ok(Pushed { plan: LogicalPlanBuilder::from(plan).project(columns)?.build()?, keys })
+        Ok(DecorrelatedPlan { plan: LogicalPlanBuilder::from(plan).project(columns)?.build()?, keys })
     }
 }

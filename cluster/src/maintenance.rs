@@ -1,0 +1,232 @@
+//! Maintenance of whole chunks: rewrites them and asks for their sizes, at the nodes that lead them by the newest view.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use meridian_proto::catalog::{Chunk, ChunkState};
+use meridian_proto::{ChunkId, ColumnId, NodeId, Refusal, Ts, WIRE_VERSION, wire};
+use tokio::time::Instant;
+use tracing::debug;
+
+use super::{CatalogView, Cluster};
+
+/// Longest rewrite of one chunk: 10 TiB at 150 MB/s take 20 hours.
+const MAINTAIN_WAIT: Duration = Duration::from_secs(24 * 3600);
+/// Longest wait for the sizes or changes of one node's chunks.
+const SIZES_WAIT: Duration = Duration::from_secs(10);
+/// Longest time for which a request is retried with newer views before the caller gets an error.
+const ROUTE_TIMEOUT: Duration = Duration::from_secs(15);
+const ROUTE_PAUSE: Duration = Duration::from_millis(50);
+
+/// A maintenance operation on a chunk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MaintenanceKind {
+    Compress,
+    /// Compresses the rows that a compressed chunk has received since.
+    Recompress,
+    Decompress,
+    /// Moves the rows to the tier.
+    Tier,
+}
+
+/// The result of a maintenance operation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MaintenanceOutcome {
+    /// Whether there was anything to do.
+    pub changed: bool,
+    /// For [`MaintenanceKind::Tier`], whether the chunk was tiered.
+    pub was_compressed: bool,
+}
+
+/// Size of a chunk at its primary.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ChunkSizes {
+    /// Rows in segments and in memory.
+    pub rows: u64,
+    /// Bytes on the node, without those in the tier.
+    pub bytes: u64,
+    pub segments: u64,
+    pub is_compressed: bool,
+    /// Whether a compressed chunk has received rows since.
+    pub has_uncompressed_rows: bool,
+    /// Size of the compressed rows before their compression; 0 for a chunk that is not compressed.
+    pub bytes_before: u64,
+    pub bytes_after: u64,
+    /// The part of `bytes` that the filters of each indexed column take.
+    pub filter_bytes: BTreeMap<ColumnId, u64>,
+    /// The part of `rows` that lies in the tier, and its size.
+    pub tiered_rows: u64,
+    pub tiered_bytes: u64,
+}
+
+impl ChunkSizes {
+    #[must_use]
+    pub fn index_bytes(&self) -> u64 {
+        self.filter_bytes.values().sum()
+    }
+}
+
+impl From<MaintenanceKind> for wire::MaintainAction {
+    fn from(maintenance: MaintenanceKind) -> Self {
+        match maintenance {
+            MaintenanceKind::Compress => Self::Compress,
+            MaintenanceKind::Recompress => Self::Recompress,
+            MaintenanceKind::Decompress => Self::Decompress,
+            MaintenanceKind::Tier => Self::Tier,
+        }
+    }
+}
+
+impl From<wire::ChunkSizes> for ChunkSizes {
+    fn from(wire: wire::ChunkSizes) -> Self {
+        Self {
+            rows: wire.rows,
+            bytes: wire.bytes,
+            segments: wire.segments,
+            is_compressed: wire.is_compressed,
+            has_uncompressed_rows: wire.has_uncompressed_rows,
+            bytes_before: wire.bytes_before,
+            bytes_after: wire.bytes_after,
+            tiered_rows: wire.tiered_rows,
+            tiered_bytes: wire.tiered_bytes,
+            filter_bytes: wire.filters.iter().map(|of| (ColumnId(of.column as u16), of.bytes)).collect(),
+        }
+    }
+}
+
+impl Cluster {
+    /// Rewrites a chunk. The rewrite continues if the caller stops waiting.
+    ///
+    /// # Errors
+    /// `Conflict` when the chunk was dropped; else its node's rejection.
+    pub async fn maintain_chunk(
+        &self,
+        chunk: ChunkId,
+        maintenance: MaintenanceKind,
+    ) -> Result<MaintenanceOutcome, Refusal> {
+        let mut routing = RouteRetry::default();
+        // A request whose answer was lost may have been carried out.
+        let mut may_be_done = false;
+        loop {
+            let view = self.catalog.current();
+            let known = view.chunk(chunk).ok_or_else(|| Refusal::Conflict(format!("chunk {chunk} was dropped")))?;
+            let request = wire::MaintainRequest {
+                wire_version: WIRE_VERSION,
+                catalog_version: view.version().0,
+                chunk: Some(reference(known)),
+                action: wire::MaintainAction::from(maintenance).into(),
+            };
+            let call = self.maintain(known.primary, request, Instant::now() + MAINTAIN_WAIT);
+            match self.at_primary(known.primary, chunk, call).await {
+                Ok(response) => {
+                    let found_done =
+                        may_be_done && response.was_compressed == (maintenance != MaintenanceKind::Decompress);
+                    let changed = response.changed || found_done;
+                    return Ok(MaintenanceOutcome { changed, was_compressed: response.was_compressed });
+                }
+                Err(error) => {
+                    may_be_done |= error.sent;
+                    routing.again(error.refusal).await?;
+                }
+            }
+        }
+    }
+
+    /// Sizes of chunks. Dropped chunks are left out.
+    ///
+    /// # Errors
+    /// When a node does not answer: a sum without it would be wrong.
+    pub async fn sizes_of(&self, chunks: &[ChunkId]) -> Result<BTreeMap<ChunkId, ChunkSizes>, Refusal> {
+        let mut routing = RouteRetry::default();
+        loop {
+            let view = self.catalog.current();
+            let asked = by_primary(&view, chunks).into_iter().map(|(node, chunks)| self.ask_sizes(&view, node, chunks));
+            match try_join_all(asked).await {
+                Ok(answers) => return Ok(answers.into_iter().flatten().collect()),
+                Err(refusal) => routing.again(refusal).await?,
+            }
+        }
+    }
+
+    /// The times at which commits above `since` and up to `snapshot` may have changed the chunks. Dropped chunks are
+    /// left out.
+    pub async fn changes_of(
+        &self,
+        chunks: &[ChunkId],
+        since: Ts,
+        snapshot: Ts,
+    ) -> Result<Vec<wire::ChangedTimes>, Refusal> {
+        let mut routing = RouteRetry::default();
+        loop {
+            let view = self.catalog.current();
+            let asked = by_primary(&view, chunks).into_iter().map(|(node, chunks)| {
+                let request = wire::InvalidationsRequest {
+                    wire_version: WIRE_VERSION,
+                    catalog_version: view.version().0,
+                    chunks: chunks.iter().map(|chunk| reference(chunk)).collect(),
+                    since: since.0,
+                    snapshot: snapshot.0,
+                };
+                self.at_primary(node, chunks[0].id, self.invalidations(node, request, Instant::now() + SIZES_WAIT))
+            });
+            match try_join_all(asked).await {
+                Ok(answers) => return Ok(answers.into_iter().flat_map(|answer| answer.changes).collect()),
+                Err(error) => routing.again(error.refusal).await?,
+            }
+        }
+    }
+
+    async fn ask_sizes(
+        &self,
+        view: &CatalogView,
+        node: NodeId,
+        chunks: Vec<Arc<Chunk>>,
+    ) -> Result<Vec<(ChunkId, ChunkSizes)>, Refusal> {
+        let request = wire::ChunkSizesRequest {
+            wire_version: WIRE_VERSION,
+            catalog_version: view.version().0,
+            chunks: chunks.iter().map(|chunk| reference(chunk)).collect(),
+        };
+        let response = self.chunk_sizes(node, request, Instant::now() + SIZES_WAIT);
+        let response = self.at_primary(node, chunks[0].id, response).await.map_err(|error| error.refusal)?;
+        if response.chunks.len() != chunks.len() {
+            let (asked, answered) = (chunks.len(), response.chunks.len());
+            return Err(Refusal::Protocol(format!("sizes of {answered} chunks for {asked}")));
+        }
+        Ok(response.chunks.into_iter().map(|sizes| (ChunkId(sizes.chunk), sizes.into())).collect())
+    }
+}
+
+fn reference(chunk: &Chunk) -> wire::ChunkRef {
+    wire::ChunkRef { chunk: chunk.id.0, epoch: chunk.epoch.0 }
+}
+
+fn by_primary(view: &CatalogView, chunks: &[ChunkId]) -> BTreeMap<NodeId, Vec<Arc<Chunk>>> {
+    let mut nodes: BTreeMap<NodeId, Vec<Arc<Chunk>>> = BTreeMap::new();
+    let known = chunks.iter().filter_map(|chunk| view.chunk(*chunk));
+    for chunk in known.filter(|chunk| chunk.state == ChunkState::Active) {
+        nodes.entry(chunk.primary).or_default().push(Arc::clone(chunk));
+    }
+    nodes
+}
+
+/// Deadline for the retries of a request.
+#[derive(Default)]
+struct RouteRetry {
+    deadline: Option<Instant>,
+}
+
+impl RouteRetry {
+    /// Waits before the next attempt. Returns the rejection if there is to be none.
+    async fn again(&mut self, refusal: Refusal) -> Result<(), Refusal> {
+        let deadline = *self.deadline.get_or_insert_with(|| Instant::now() + ROUTE_TIMEOUT);
+        if !refusal.is_routing() || Instant::now() >= deadline {
+            return Err(refusal);
+        }
+        debug!(error = %refusal, "request is routed again");
+        tokio::time::sleep(ROUTE_PAUSE).await;
+        Ok(())
+    }
+}

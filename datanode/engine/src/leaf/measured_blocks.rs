@@ -1,0 +1,131 @@
+//! Pieces that answer for their rows. A piece can do this if it lies in one bucket and within the bounds on time, and
+//! if its statistics have all measures. The rows of other pieces are read if they may lie within the bounds.
+
+use std::ops::Range;
+use std::rc::Rc;
+
+use arrow::buffer::BooleanBuffer;
+use meridian_proto::time::bucket_start;
+
+use super::measured::{MeasureInput, MeasureValues};
+use super::runs::integers;
+use crate::error::EngineError;
+use crate::scan::{BucketMeasure, TimeGrid};
+use crate::segment::{SeriesBlockColumn, SeriesBlocks};
+
+/// The pieces of a row group.
+pub(super) struct MeasuredBlocks {
+    series_blocks: Rc<SeriesBlocks>,
+    /// First and last time of each piece, without measures.
+    times: MeasureInput,
+    /// Values of the measures, one per piece; `None`: no piece answers for its rows.
+    pub measured: Option<MeasureInput>,
+    /// Pieces whose measures are all known; `None`: every piece.
+    known: Option<BooleanBuffer>,
+}
+
+/// How a piece is used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum BlockUse {
+    /// Skipped, since no row lies within the bounds.
+    Nothing,
+    /// Added as a whole: its statistics answer for all rows.
+    Whole,
+    Rows,
+}
+
+impl MeasuredBlocks {
+    /// `times`: statistics of the time column; those of each measure's column come with it. `None`: they do not fit.
+    pub fn new(
+        series_blocks: Rc<SeriesBlocks>,
+        times: &SeriesBlockColumn,
+        measures: &[(BucketMeasure, Option<Rc<SeriesBlockColumn>>)],
+        deleted: Option<&[u32]>,
+    ) -> Result<Option<Self>, EngineError> {
+        let (Some(firsts), Some(lasts)) = (integers(&times.mins), integers(&times.maxs)) else { return Ok(None) };
+        let mut values = Vec::with_capacity(measures.len());
+        let mut known = deleted.map(|deleted| intact(&series_blocks, deleted));
+        let mut are_measured = true;
+        for (measure, column) in measures {
+            let found = values_of(*measure, column.as_deref(), times)?;
+            are_measured &= found.is_some() || matches!(measure, BucketMeasure::FirstTime | BucketMeasure::LastTime);
+            values.push(found);
+            let is_exact = !matches!(measure, BucketMeasure::Sum(_) | BucketMeasure::Min(_) | BucketMeasure::Max(_));
+            let of_column = column.as_ref().filter(|_| !is_exact).and_then(|column| column.known.as_ref());
+            known = match (known, of_column) {
+                (Some(known), Some(of_column)) => Some(&known & of_column),
+                (known, of_column) => known.or_else(|| of_column.cloned()),
+            };
+        }
+        let measured = are_measured.then(|| MeasureInput::of_times(&firsts, &lasts, values));
+        Ok(Some(Self { series_blocks, times: MeasureInput::of_times(&firsts, &lasts, Vec::new()), measured, known }))
+    }
+
+    /// Splits the rows of a series into pieces that answer for them, and rows that must be read. Both ascend.
+    pub fn split(
+        &self,
+        series: Range<usize>,
+        grid: Option<TimeGrid>,
+        times: (i64, i64),
+        mut whole: impl FnMut(Range<usize>),
+        mut read: impl FnMut(Range<usize>),
+    ) {
+        let place = |row: usize| self.series_blocks.starts.partition_point(|start| (*start as usize) < row);
+        let end = place(series.end);
+        let mut next = place(series.start);
+        while next < end {
+            let what = self.use_of(next, grid, times);
+            let from = next;
+            while next < end && self.use_of(next, grid, times) == what {
+                next += 1;
+            }
+            match what {
+                BlockUse::Nothing => {}
+                BlockUse::Whole => whole(from..next),
+                BlockUse::Rows => {
+                    read(self.series_blocks.rows_of(from).start..self.series_blocks.rows_of(next - 1).end)
+                }
+            }
+        }
+    }
+
+    fn use_of(&self, piece: usize, grid: Option<TimeGrid>, (low, high): (i64, i64)) -> BlockUse {
+        let (first, last) = (self.times.firsts()[piece], self.times.lasts()[piece]);
+        if last < low || first > high {
+            return BlockUse::Nothing;
+        }
+        let is_one_bucket =
+            grid.is_none_or(|grid| bucket_start(last, grid.width, grid.origin).is_some_and(|start| start <= first));
+        let is_known = self.measured.is_some() && self.known.as_ref().is_none_or(|known| known.value(piece));
+        if low <= first && last <= high && is_one_bucket && is_known { BlockUse::Whole } else { BlockUse::Rows }
+    }
+}
+
+/// Values that a measure reads from the pieces; `None`: they are unknown.
+fn values_of(
+    measure: BucketMeasure,
+    column: Option<&SeriesBlockColumn>,
+    times: &SeriesBlockColumn,
+) -> Result<Option<MeasureValues>, EngineError> {
+    let array = match (measure, column) {
+        (BucketMeasure::Rows, _) => return Ok(Some(MeasureValues::Counts(times.counts.clone()))),
+        (BucketMeasure::Count(_), Some(column)) => return Ok(Some(MeasureValues::Counts(column.counts.clone()))),
+        (BucketMeasure::Sum(_), Some(column)) => column.sums.as_ref(),
+        (BucketMeasure::Min(_), Some(column)) => Some(&column.mins),
+        (BucketMeasure::Max(_), Some(column)) => Some(&column.maxs),
+        (BucketMeasure::First(_), Some(column)) => Some(&column.firsts),
+        (BucketMeasure::Last(_), Some(column)) => Some(&column.lasts),
+        _ => None,
+    };
+    array.map(MeasureValues::of).transpose()
+}
+
+/// The pieces without a deleted row (R30).
+fn intact(pieces: &SeriesBlocks, deleted: &[u32]) -> BooleanBuffer {
+    BooleanBuffer::collect_bool(pieces.len(), |piece| {
+        let rows = pieces.rows_of(piece);
+        deleted
+            .get(deleted.partition_point(|row| (*row as usize) < rows.start))
+            .is_none_or(|row| *row as usize >= rows.end)
+    })
+}

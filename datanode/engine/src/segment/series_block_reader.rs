@@ -1,0 +1,92 @@
+//! Reads the pieces of a row group and their statistics, through the page cache.
+
+use std::rc::Rc;
+
+use meridian_proto::schema::Column;
+
+use super::footer::ArchivedFooterPieces;
+use super::page_cache::CachedPage;
+use super::reader::{PageKind, PagePlace, SegmentReader};
+use super::series_blocks::{SeriesBlockColumn, SeriesBlocks};
+use crate::disk::DiskFile;
+use crate::error::EngineError;
+
+impl<F: DiskFile> SegmentReader<F> {
+    /// The pieces of a row group; `None` where the file has none.
+    pub async fn series_blocks(&self, row_group: usize) -> Result<Option<Rc<SeriesBlocks>>, EngineError> {
+        let Some(footer) = self.footer().series_blocks(row_group) else { return Ok(None) };
+        let place = PagePlace::of_bundle(&footer.directory, PageKind::SeriesBlocks { row_group });
+        if let Some(CachedPage::SeriesBlocks(pieces)) = self.held(place) {
+            return Ok(Some(pieces));
+        }
+        let stored = self.load(vec![place], false).await?;
+        let rows = self.row_group(row_group).rows;
+        let pieces = SeriesBlocks::decode(
+            stored.get(place),
+            footer.width_us.to_native(),
+            footer.count.to_native() as usize,
+            rows,
+        );
+        let pieces = Rc::new(pieces.map_err(|flaw| self.damage(place, flaw.0))?);
+        self.hold(place, &CachedPage::SeriesBlocks(Rc::clone(&pieces)));
+        Ok(Some(pieces))
+    }
+
+    /// Statistics of a column in each piece. `None` without pieces, and for all but integers, floats, numerics and the
+    /// time that rows are sorted by.
+    pub async fn series_block_statistics(
+        &self,
+        row_group: usize,
+        column: &Column,
+    ) -> Result<Option<Rc<SeriesBlockColumn>>, EngineError> {
+        Ok(self.series_block_columns(row_group, std::slice::from_ref(column)).await?.pop().flatten())
+    }
+
+    /// Like [`Self::series_block_statistics`], for several columns with few reads.
+    pub async fn series_block_columns(
+        &self,
+        row_group: usize,
+        columns: &[Column],
+    ) -> Result<Vec<Option<Rc<SeriesBlockColumn>>>, EngineError> {
+        let Some(footer) = self.footer().series_blocks(row_group) else { return Ok(vec![None; columns.len()]) };
+        let mut found = Vec::with_capacity(columns.len());
+        let mut missing = Vec::new();
+        for (at, column) in columns.iter().enumerate() {
+            let Some(place) = self.series_block_place(row_group, footer, column) else {
+                found.push(None);
+                continue;
+            };
+            match self.held(place) {
+                Some(CachedPage::SeriesBlockColumn(column)) => found.push(Some(column)),
+                _ => {
+                    found.push(None);
+                    missing.push((at, place));
+                }
+            }
+        }
+        let stored = self.load(missing.iter().map(|(_, place)| *place).collect(), false).await?;
+        for (at, place) in missing {
+            let count = footer.count.to_native() as usize;
+            let column = SeriesBlockColumn::decode(stored.get(place), &columns[at].sql_type, count);
+            let column = Rc::new(column.map_err(|flaw| self.damage(place, flaw.0))?);
+            self.hold(place, &CachedPage::SeriesBlockColumn(Rc::clone(&column)));
+            found[at] = Some(column);
+        }
+        Ok(found)
+    }
+
+    /// Position of a column's statistics; `None` when it has none, or has another type in the file.
+    fn series_block_place(
+        &self,
+        row_group: usize,
+        footer: &ArchivedFooterPieces,
+        column: &Column,
+    ) -> Option<PagePlace> {
+        let position = self.position_of(column.id)?;
+        if self.footer().columns()[position].1 != column.sql_type {
+            return None;
+        }
+        let of = footer.columns.iter().find(|of| usize::from(of.position.to_native()) == position)?;
+        Some(PagePlace::of_bundle(&of.place, PageKind::SeriesBlockColumn { row_group, column: column.id }))
+    }
+}

@@ -1,0 +1,105 @@
+//! A row group of an open segment, as scans use it.
+
+use std::rc::Rc;
+
+use meridian_proto::ColumnId;
+use meridian_proto::schema::TableSchema;
+
+use super::live_segment::LiveSegment;
+use crate::disk::{Disk, DiskFile};
+use crate::error::EngineError;
+use crate::index::IndexLookup;
+use crate::leaf::{RowGroupScan, ScanCache};
+use crate::pace::breathe;
+use crate::scan::{ScanStatistics, ValueBound};
+use crate::segment::SegmentReader;
+use crate::visibility::ReaderView;
+
+pub(super) struct OpenRowGroup<D: Disk> {
+    pub reader: Rc<SegmentReader<D::File>>,
+    pub row_group: usize,
+    /// Keeps the file from being deleted.
+    pub segment: Rc<LiveSegment<D::File>>,
+}
+
+impl<D: Disk> OpenRowGroup<D> {
+    /// The row groups of a segment that may have visible rows within the bounds.
+    pub fn all(
+        reader: &Rc<SegmentReader<D::File>>,
+        segment: &Rc<LiveSegment<D::File>>,
+        schema: &TableSchema,
+        bounds: &[ValueBound],
+        any_of: &[Vec<ValueBound>],
+        view: &ReaderView,
+    ) -> Vec<Self> {
+        let by_key = by_key(reader, segment, schema, bounds, any_of);
+        let mut row_groups = by_key.unwrap_or_else(|| (0..reader.row_groups().len()).collect());
+        row_groups.retain(|at| reader.may_be_within(*at, schema, bounds) && reader.may_hold(*at, schema, any_of));
+        if let Some(upto) = segment.seen_upto(view) {
+            row_groups.retain(|at| reader.row_group(*at).commits.is_none_or(|(min, _)| min <= upto));
+        }
+        let piece = |row_group| Self { reader: Rc::clone(reader), row_group, segment: Rc::clone(segment) };
+        row_groups.into_iter().map(piece).collect()
+    }
+
+    /// Leaves out the row groups whose filters have none of the sought values.
+    pub async fn filter(
+        pieces: Vec<Self>,
+        schema: &TableSchema,
+        sought: Option<&IndexLookup>,
+        statistics: &mut ScanStatistics,
+    ) -> Result<Vec<Self>, EngineError> {
+        let Some(sought) = sought else { return Ok(pieces) };
+        let mut left = Vec::new();
+        for piece in pieces {
+            let (may_have, bytes_read) = piece.reader.may_have(piece.row_group, schema, sought).await?;
+            statistics.bytes_read += bytes_read;
+            statistics.row_groups_filtered += u64::from(!may_have);
+            left.extend(may_have.then_some(piece));
+            breathe().await;
+        }
+        Ok(left)
+    }
+
+    pub fn scan<'a>(
+        &'a self,
+        schema: &'a TableSchema,
+        bounds: &'a [ValueBound],
+        view: &ReaderView,
+        cache: &'a ScanCache<D::File>,
+    ) -> RowGroupScan<'a, D::File> {
+        RowGroupScan {
+            reader: &self.reader,
+            row_group: self.row_group,
+            schema,
+            bounds,
+            seen_upto: self.segment.seen_upto(view),
+            hidden: self.segment.hits.hidden(self.row_group, view),
+            cache,
+        }
+    }
+}
+
+/// The row groups that a binary search leaves; `None` unless the segment is sorted by a restricted column.
+pub(super) fn by_key<F: DiskFile>(
+    reader: &SegmentReader<F>,
+    segment: &LiveSegment<F>,
+    schema: &TableSchema,
+    bounds: &[ValueBound],
+    any_of: &[Vec<ValueBound>],
+) -> Option<Vec<usize>> {
+    let order = &segment.stored.order;
+    let first = order.order_by.first().filter(|by| order.segment_by.is_empty() && !by.descending && by.nulls_first)?;
+    let position = schema.position_of(ColumnId(first.column))?;
+    let mut lists = any_of.iter().map(Vec::as_slice).chain(bounds.iter().map(std::slice::from_ref));
+    let list = lists.find(|list| list.iter().all(|bound| bound.column == position))?;
+    let mut ranges: Vec<_> =
+        list.iter().map(|bound| reader.search(&schema.columns[position], bound)).collect::<Option<_>>()?;
+    ranges.sort_unstable_by_key(|range| range.start);
+    let mut row_groups = Vec::new();
+    for range in ranges {
+        let next = row_groups.last().map_or(0, |last| last + 1);
+        row_groups.extend(range.start.max(next)..range.end);
+    }
+    Some(row_groups)
+}

@@ -1,0 +1,323 @@
+//! Writes backups of the chunks that this node leads into the store (R35). A shard captures all its chunks before it
+//! uploads one, so a slow store blocks no purge.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::{join, try_join_all};
+use futures::{FutureExt, StreamExt, stream};
+use meridian_engine::objects::is_object;
+use meridian_engine::{CaptureFacts, ChunkCapture, ChunkForm, LocalDisk, Shard, TransactionOutcome};
+use meridian_proto::wire::image_report::News;
+use meridian_proto::wire::{ChunkImage, ImageSegment};
+use meridian_proto::{
+    CatalogVersion, ChunkId, ClusterId, ColumnId, Epoch, NodeId, Refusal, SegmentId, ShardId, TransactionId, Ts, wire,
+};
+use meridian_store::BlobStore;
+
+use super::background;
+use super::reports::{CHUNKS_AT_ONCE, ReportSender};
+use crate::bridge::{ShardHandle, ShardLane};
+use crate::request::ChunkRef;
+use crate::service::{DataServiceState, RecordChunkAnswer};
+
+/// Chunks of a node whose reads begin at a time. Each may wait for a group commit.
+pub(super) const READS_AT_ONCE: usize = 32;
+/// Bytes of a chunk that are uploaded between two reports.
+const REPORT_BYTES: u64 = 8 << 20;
+
+/// The facts that hold for all chunks of a call.
+#[derive(Clone)]
+struct Call {
+    store: BlobStore,
+    reports: ReportSender,
+    cluster: ClusterId,
+    node: NodeId,
+    number: u64,
+    snapshot: Ts,
+    columns: Arc<HashMap<u32, wire::CutColumns>>,
+}
+
+/// A chunk whose read has begun.
+struct StartedCapture {
+    request: wire::ChunkToCapture,
+    resolved: Vec<(TransactionId, Ts)>,
+}
+
+enum Need {
+    Nothing(ChunkImage),
+    Capture(ShardHandle<Shard>, StartedCapture),
+}
+
+/// A captured chunk on its way from the shard to the store.
+struct ChunkUpload {
+    /// The chunk backup, without the objects that are still to be written.
+    chunk_backup: ChunkImage,
+    manifest: Bytes,
+    parts: flume::Receiver<Result<CapturedPart, Refusal>>,
+}
+
+enum CapturedPart {
+    Contents(Bytes),
+    /// The end of a segment, with the offset of its footer.
+    End(u64),
+}
+
+pub(super) async fn run(
+    service: Arc<DataServiceState>,
+    store: BlobStore,
+    request: wire::CaptureRequest,
+    reports: ReportSender,
+) -> Result<(), Refusal> {
+    let wire::CaptureRequest { catalog_version, number, snapshot, chunks, columns, .. } = request;
+    let (cluster, node, snapshot) = (service.cluster_id, service.node, Ts(snapshot));
+    service.roles.check_snapshot(snapshot).await?;
+    let call = Call { store, reports, cluster, node, number, snapshot, columns: Arc::new(columns) };
+    let begin = |asked: wire::ChunkToCapture| {
+        let service = Arc::clone(&service);
+        async move { (ChunkId(asked.chunk), service.begin_capture(CatalogVersion(catalog_version), asked, snapshot).await) }
+    };
+    let mut begun = stream::iter(chunks).map(begin).buffer_unordered(READS_AT_ONCE).boxed();
+    let mut by_shard: BTreeMap<ShardId, (ShardHandle<Shard>, Vec<StartedCapture>)> = BTreeMap::new();
+    while let Some((chunk, need)) = begun.next().await {
+        match need {
+            Ok(Need::Capture(shard, begun)) => {
+                by_shard.entry(shard.shard()).or_insert((shard, Vec::new())).1.push(begun)
+            }
+            Ok(Need::Nothing(image)) => call.reports.tell(chunk, News::Captured(image)).await,
+            Err(refusal) => call.reports.finish(chunk, Err(refusal)).await,
+        }
+    }
+    let shards: Vec<_> =
+        by_shard.into_values().map(|(shard, chunks)| call.clone().capture_shard(shard, chunks)).collect();
+    try_join_all(shards).await.map(drop)
+}
+
+impl DataServiceState {
+    /// A capture is a read at the snapshot (R4), and looks up the commit records of intents with that snapshot (R12).
+    async fn begin_capture(
+        &self,
+        version: CatalogVersion,
+        request: wire::ChunkToCapture,
+        snapshot: Ts,
+    ) -> Result<Need, Refusal> {
+        let reference @ ChunkRef { chunk, epoch } =
+            ChunkRef { chunk: ChunkId(request.chunk), epoch: Epoch(request.epoch) };
+        let (shard, is_dropped) = match self.local_chunk(version, reference).await {
+            Err(Refusal::Dropping(_)) => match self.shard_of_dropped(chunk).await? {
+                Some(shard) => (shard, true),
+                None => return Ok(Need::Nothing(ChunkImage { chunk: chunk.0, ..ChunkImage::default() })),
+            },
+            local => (local?.shard, false),
+        };
+        let since = request.earlier.as_ref().map(|image| Ts(image.snapshot));
+        let begin = move |shard: Shard| async move {
+            let intents = shard.begin_read(chunk, epoch, snapshot).await?;
+            Ok((intents, since.map(|since| shard.unchanged_form(chunk, epoch, since)).transpose()?.flatten()))
+        };
+        let (intents, form) = shard.call(ShardLane::Write, begin).await?;
+        if let Some(earlier) = request.earlier.as_ref().filter(|earlier| form == Some(form_of(earlier))) {
+            return Ok(Need::Nothing(earlier.clone()));
+        }
+        let resolved = self.commits_of_intents((&shard, reference), intents, snapshot, is_dropped).await?;
+        Ok(Need::Capture(shard, StartedCapture { request, resolved }))
+    }
+
+    /// Asks the record chunks of write intents for their commits (R12).
+    pub(super) async fn commits_of_intents(
+        &self,
+        (shard, reference): (&ShardHandle<Shard>, ChunkRef),
+        intents: Vec<(TransactionId, ChunkId)>,
+        snapshot: Ts,
+        is_dropped: bool,
+    ) -> Result<Vec<(TransactionId, Ts)>, Refusal> {
+        let mut resolved = Vec::new();
+        for (transaction, record_chunk) in intents {
+            match self.ask_about_intent(shard, &[reference], (transaction, record_chunk), snapshot).await {
+                Ok(RecordChunkAnswer::Outcome(TransactionOutcome::Committed { commit, .. })) => {
+                    resolved.push((transaction, commit))
+                }
+                Ok(RecordChunkAnswer::Outcome(_)) => {}
+                // Nobody tells a dropped chunk an outcome (R14), so the outcome is lost with the commit record.
+                Ok(RecordChunkAnswer::ChunkDropped) | Err(Refusal::OutcomeUnknown(_)) if is_dropped => {
+                    return Err(Refusal::Snapshot { snapshot, reason: "it was dropped during a commit".to_owned() });
+                }
+                Ok(RecordChunkAnswer::ChunkDropped) => {
+                    self.presume_aborted(shard, reference, transaction).await?;
+                    return Err(Refusal::Unavailable(format!(
+                        "the commit record of transaction {transaction} is lost"
+                    )));
+                }
+                Err(refusal) => return Err(refusal.not_applied()),
+            }
+        }
+        Ok(resolved)
+    }
+
+    /// `None` for a chunk that never had a row.
+    async fn shard_of_dropped(&self, chunk: ChunkId) -> Result<Option<ShardHandle<Shard>>, Refusal> {
+        self.roles.take_dropped(chunk).await?;
+        for shard in self.roles.shards() {
+            if shard.call(ShardLane::Write, move |shard: Shard| async move { Ok(shard.role(chunk).is_some()) }).await? {
+                return Ok(Some(shard.clone()));
+            }
+        }
+        // Files are deleted only after the view has lost their chunk (R15).
+        self.roles.take_dropped(chunk).await.map(|()| None)
+    }
+}
+
+impl Call {
+    async fn capture_shard(self, shard: ShardHandle<Shard>, chunks: Vec<StartedCapture>) -> Result<(), Refusal> {
+        let ((sender, outgoing), call) = (flume::bounded(0), self.clone());
+        let read = shard.call(ShardLane::Scan, move |shard: Shard| call.read_on(shard, chunks, sender));
+        let call = &self;
+        let upload =
+            outgoing.into_stream().boxed().for_each_concurrent(CHUNKS_AT_ONCE, |outgoing: ChunkUpload| async move {
+                let chunk = ChunkId(outgoing.chunk_backup.chunk);
+                let uploaded = background::run(call.clone().upload(outgoing)).await;
+                call.reports.finish(chunk, uploaded.map(News::Captured)).await;
+            });
+        join(read.boxed(), upload.boxed()).await.0
+    }
+
+    /// Runs on the shard.
+    async fn read_on(
+        self,
+        shard: Shard,
+        chunks: Vec<StartedCapture>,
+        outgoing: flume::Sender<ChunkUpload>,
+    ) -> Result<(), Refusal> {
+        let (call, shard, outgoing) = (&self, &shard, &outgoing);
+        let wanted = stream::iter(chunks).take_while(|_| std::future::ready(!outgoing.is_disconnected()));
+        let captures = wanted.map(|begun| async move {
+            match call.capture(shard, &begun).await {
+                Ok(captured) => return Some(captured),
+                Err(refusal) => call.reports.finish(ChunkId(begun.request.chunk), Err(refusal)).await,
+            }
+            None
+        });
+        let captures: Vec<_> = captures.buffer_unordered(CHUNKS_AT_ONCE).collect().await;
+        let sends = stream::iter(captures.into_iter().flatten());
+        sends.for_each_concurrent(CHUNKS_AT_ONCE, |(capture, image)| send(capture, image, outgoing)).await;
+        Ok(())
+    }
+
+    async fn capture(
+        &self,
+        shard: &Shard,
+        begun: &StartedCapture,
+    ) -> Result<(ChunkCapture<LocalDisk>, ChunkImage), Refusal> {
+        let (asked, snapshot) = (&begun.request, self.snapshot);
+        let capture = shard.capture(ChunkId(asked.chunk), Epoch(asked.epoch), snapshot, &begun.resolved).await?;
+        let facts = capture.facts();
+        let cut =
+            self.columns.get(&asked.table).ok_or_else(|| Refusal::Protocol("a chunk without columns".to_owned()))?;
+        let is_gone = |id: &u32| !facts.columns.iter().any(|column| u32::from(column.0) == *id);
+        if facts.schema_version.0 > cut.schema_version && cut.ids.iter().any(is_gone) {
+            return Err(Refusal::Snapshot { snapshot, reason: "a column was dropped since".to_owned() });
+        }
+        let image = self.chunk_backup_of(asked, &facts);
+        let unsent = image.segments.iter().zip(&facts.segments).filter(|(segment, _)| segment.object.is_none());
+        self.reports.tell(ChunkId(asked.chunk), News::BytesDue(unsent.map(|(_, (_, bytes))| bytes).sum())).await;
+        Ok((capture, image))
+    }
+
+    /// The chunk backup, with the objects that an earlier one has. Tiered segments are the same on all replicas.
+    fn chunk_backup_of(&self, asked: &wire::ChunkToCapture, facts: &CaptureFacts) -> ChunkImage {
+        let (arrived_file, arrived_offset) = facts.arrived_at;
+        let is_same = |of: &&ChunkImage| {
+            (of.node, of.arrived_file, of.arrived_offset) == (self.node.0, arrived_file, arrived_offset)
+        };
+        let is_same = asked.earlier.iter().any(|earlier| is_same(&earlier));
+        let earlier = asked
+            .earlier
+            .iter()
+            .flat_map(|earlier| &earlier.segments)
+            .filter(|of| is_same || is_object(SegmentId(of.segment)));
+        let earlier: HashMap<_, _> =
+            earlier.map(|of| ((of.segment, of.object.as_ref().map(|of| of.bytes)), of)).collect();
+        let segments = facts.segments.iter().map(|(id, bytes)| match earlier.get(&(id.0, Some(*bytes))) {
+            Some(known) => ImageSegment::clone(known),
+            None => ImageSegment { segment: id.0, ..ImageSegment::default() },
+        });
+        let ChunkForm { is_compressed, has_uncompressed_rows, has_tombstones, is_tiered } = facts.form;
+        ChunkImage {
+            chunk: asked.chunk,
+            node: self.node.0,
+            arrived_file,
+            arrived_offset,
+            snapshot: self.snapshot.0,
+            horizon: facts.gc_horizon.0,
+            manifest: None,
+            segments: segments.collect(),
+            last_column: facts.columns.iter().max().map_or(0, |ColumnId(id)| u32::from(*id)),
+            is_compressed,
+            has_uncompressed_rows,
+            has_deletions: has_tombstones,
+            is_tiered,
+        }
+    }
+
+    async fn upload(
+        self,
+        ChunkUpload { mut chunk_backup, manifest, parts }: ChunkUpload,
+    ) -> Result<ChunkImage, Refusal> {
+        let chunk = ChunkId(chunk_backup.chunk);
+        let stopped = |_| Refusal::Unavailable("the shard has stopped".to_owned());
+        let segments = async {
+            let mut untold = 0;
+            for segment in chunk_backup.segments.iter_mut().filter(|segment| segment.object.is_none()) {
+                let mut upload = self.store.upload(self.cluster, self.number)?;
+                segment.footer_offset = loop {
+                    match parts.recv_async().await.map_err(stopped)?? {
+                        CapturedPart::End(footer_offset) => break footer_offset,
+                        CapturedPart::Contents(bytes) => {
+                            untold += bytes.len() as u64;
+                            upload.write(bytes).await?;
+                            if untold >= REPORT_BYTES {
+                                self.reports.tell(chunk, News::BytesDone(std::mem::take(&mut untold))).await;
+                            }
+                        }
+                    }
+                };
+                segment.object = Some(upload.finish().await?);
+            }
+            self.reports.tell(chunk, News::BytesDone(untold)).await;
+            Ok(())
+        };
+        let ((), manifest) = futures::try_join!(segments, self.store.write(self.cluster, self.number, manifest))?;
+        Ok(ChunkImage { manifest: Some(manifest), ..chunk_backup })
+    }
+}
+
+/// Reads the segments that the store lacks, until nobody takes them. Runs on the shard.
+async fn send(capture: ChunkCapture<LocalDisk>, chunk_backup: ChunkImage, outgoing: &flume::Sender<ChunkUpload>) {
+    /// Reads of 512 KiB that wait while a part is written.
+    const READS_AHEAD: usize = 16;
+    let unsent =
+        chunk_backup.segments.iter().zip(capture.facts().segments).filter(|(segment, _)| segment.object.is_none());
+    let (unsent, (sender, parts)): (Vec<_>, _) = (unsent.map(|(_, file)| file).collect(), flume::bounded(READS_AHEAD));
+    if outgoing.send_async(ChunkUpload { chunk_backup, manifest: capture.manifest(), parts }).await.is_err() {
+        return;
+    }
+    let read = async {
+        for (segment, file_bytes) in unsent {
+            let mut file = capture.open(segment, file_bytes).await?;
+            while let Some(bytes) = file.next().await? {
+                sender.send_async(Ok(CapturedPart::Contents(bytes))).await.map_err(|_| Refusal::Canceled)?;
+            }
+            sender.send_async(Ok(CapturedPart::End(file.footer_offset))).await.map_err(|_| Refusal::Canceled)?;
+        }
+        Ok(())
+    };
+    if let Err(refusal) = read.await {
+        drop(sender.send_async(Err(refusal)).await);
+    }
+}
+
+fn form_of(image: &ChunkImage) -> ChunkForm {
+    let ChunkImage { is_compressed, has_uncompressed_rows, has_deletions: has_tombstones, is_tiered, .. } = *image;
+    ChunkForm { is_compressed, has_uncompressed_rows, has_tombstones, is_tiered }
+}
