@@ -11,7 +11,8 @@ use arrow::buffer::NullBuffer;
 use arrow::compute::{cast, filter, take};
 use arrow::datatypes::{DataType, i256};
 use arrow::error::ArrowError;
-use arrow::row::{RowConverter, SortField};
+use arrow::row::{RowConverter, Rows, SortField};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::hasher::FastMap;
 use super::measured::{MeasureInput, MeasureValues};
@@ -31,8 +32,10 @@ pub(super) const SUM_OF_INTEGERS: DataType = DataType::Decimal128(38, 0);
 
 pub(super) struct BucketGroups {
     measures: Vec<BucketMeasure>,
-    converter: Option<RowConverter>,
-    ids: FastMap<Box<[u8]>, u32>,
+    /// The distinct keys, by their numbers.
+    distinct: Option<(RowConverter, Rows)>,
+    /// The number of each key by its hash, or by the next free one after a collision.
+    ids: FastMap<u64, u32>,
     /// Bytes of all keys.
     key_bytes: usize,
     /// Slots of each key.
@@ -114,7 +117,7 @@ impl BucketGroups {
         };
         Self {
             measures: measures.to_vec(),
-            converter: None,
+            distinct: None,
             ids: FastMap::default(),
             key_bytes: 0,
             places: Vec::new(),
@@ -146,26 +149,30 @@ impl BucketGroups {
             }
             return Ok(vec![0; count]);
         }
-        let converter = match &self.converter {
-            Some(converter) => converter,
+        let (converter, distinct) = match &mut self.distinct {
+            Some(known) => known,
             None => {
                 let fields = columns.iter().map(|column| SortField::new(column.data_type().clone())).collect();
-                self.converter.insert(RowConverter::new(fields)?)
+                let converter = RowConverter::new(fields)?;
+                let rows = converter.empty_rows(count, 0);
+                self.distinct.insert((converter, rows))
             }
         };
         let rows = converter.convert_columns(columns)?;
         let mut ids = Vec::with_capacity(count);
         self.ids.reserve(count.saturating_sub(self.ids.len()));
         for row in &rows {
-            let bytes: &[u8] = row.as_ref();
-            ids.push(match self.ids.get(bytes) {
-                Some(id) => *id,
-                None => {
-                    let id = self.places.len() as u32;
-                    self.ids.insert(bytes.into(), id);
-                    self.key_bytes += bytes.len();
-                    self.places.push(KeySlots::default());
-                    id
+            let (mut hash, next) = (xxh3_64(row.data()), self.places.len() as u32);
+            ids.push(loop {
+                match *self.ids.entry(hash).or_insert(next) {
+                    id if id == next => {
+                        distinct.push(row);
+                        self.key_bytes += row.data().len();
+                        self.places.push(KeySlots::default());
+                        break id;
+                    }
+                    id if distinct.row(id as usize) == row => break id,
+                    _ => hash = hash.wrapping_add(1),
                 }
             });
         }
@@ -240,13 +247,11 @@ impl BucketGroups {
 
     /// Key columns with one row per slot.
     fn key_columns(&self) -> Result<Vec<ArrayRef>, ArrowError> {
-        let Some(converter) = &self.converter else { return Ok(Vec::new()) };
-        let mut by_id: Vec<&[u8]> = vec![&[]; self.ids.len()];
-        for (bytes, id) in &self.ids {
-            by_id[*id as usize] = bytes;
+        let Some((converter, distinct)) = &self.distinct else { return Ok(Vec::new()) };
+        let distinct = converter.convert_rows(distinct)?;
+        if self.keys.iter().copied().eq(0..self.places.len() as u32) {
+            return Ok(distinct);
         }
-        let parser = converter.parser();
-        let distinct = converter.convert_rows(by_id.into_iter().map(|bytes| parser.parse(bytes)))?;
         let keys = UInt32Array::from(self.keys.clone());
         distinct.iter().map(|column| take(column, &keys, None)).collect()
     }

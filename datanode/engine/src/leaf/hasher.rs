@@ -18,6 +18,11 @@ impl Hasher for FastHasher {
     }
 
     #[inline]
+    fn write_u64(&mut self, number: u64) {
+        self.0 = number.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(32);
+    }
+
+    #[inline]
     fn write(&mut self, bytes: &[u8]) {
         self.0 = xxh3_64(bytes);
     }

@@ -6,10 +6,12 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Int64Array, RecordBatch, RecordBatchOptions};
+use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Float64Array, Int64Array, RecordBatch, RecordBatchOptions};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::{filter, interleave};
+use arrow::datatypes::Float64Type;
 use arrow::error::ArrowError;
+use meridian_proto::rows::map_values;
 use meridian_proto::schema::TableSchema;
 
 use super::buckets::BucketSearch;
@@ -338,14 +340,21 @@ impl<'a> IndexedScan<'a> {
         for ((block, selected), keys) in self.series.iter().zip(keys) {
             self.index.borrow().prefetch_newest(selected.set_indices().map(|series| block.ids.start + series));
             let groups = search.key_ids(&keys, selected.count_set_bits())?;
-            let (mut rows, mut runs) = ((Vec::new(), Vec::new()), Vec::new());
+            let (mut row_times, mut places, mut runs) = (Vec::new(), Vec::new(), Vec::new());
             for (run, series) in selected.set_indices().enumerate() {
-                let start = rows.0.len();
-                rows.extend(self.visible(self.index.borrow_mut().rows_of(block.ids.start + series, times).iter()));
-                runs.push((run, start..rows.0.len()));
-                if rows.0.len() >= BATCH_ROWS_MAX || run + 1 == groups.len() {
-                    added += rows.0.len();
-                    let measured = self.measured(search, std::mem::take(&mut rows))?;
+                let start = places.len();
+                self.visible(self.index.borrow_mut().rows_of(block.ids.start + series, times).iter()).for_each(
+                    |(time, place)| {
+                        row_times.push(time);
+                        places.push(place);
+                    },
+                );
+                runs.push((run, start..places.len()));
+                if places.len() >= BATCH_ROWS_MAX || run + 1 == groups.len() {
+                    added += places.len();
+                    let measured = self.measured(search, &row_times, &places)?;
+                    row_times.clear();
+                    places.clear();
                     search.add_rows(&groups, &std::mem::take(&mut runs), (i64::MIN, i64::MAX), &measured).await;
                     breathe().await;
                 }
@@ -354,18 +363,14 @@ impl<'a> IndexedScan<'a> {
         Ok(Some(added))
     }
 
-    fn measured(
-        &self,
-        search: &BucketSearch,
-        (times, places): (Vec<i64>, Vec<RowPlace>),
-    ) -> Result<MeasureInput, EngineError> {
+    fn measured(&self, search: &BucketSearch, times: &[i64], places: &[RowPlace]) -> Result<MeasureInput, EngineError> {
         let mut columns = vec![None; self.request.schema.columns.len()];
         for at in search.buckets.measures.iter().filter_map(|measure| measure.column()) {
             if columns[at].is_none() {
-                columns[at] = Some(self.column(at, &places).map_err(flaw)?);
+                columns[at] = Some(self.column(at, places).map_err(flaw)?);
             }
         }
-        let times: ArrayRef = Arc::new(Int64Array::from(times));
+        let times: ArrayRef = Arc::new(Int64Array::from(times.to_vec()));
         let arrays = search.buckets.measures.iter().map(|measure| columns[measure.column()?].as_ref());
         Ok(MeasureInput::of_rows(&times, arrays)?.expect("a posting has a time"))
     }
@@ -382,7 +387,16 @@ impl<'a> IndexedScan<'a> {
         Ok(gathered)
     }
 
+    /// The values of each batch, if the column has only doubles. A loop over slices has more cache misses in flight.
+    fn doubles(&self, at: usize) -> Option<Vec<&[f64]>> {
+        let columns = self.batches.iter().map(|batch| batch.rows.column(at).as_primitive_opt::<Float64Type>());
+        columns.map(|column| Some(&column.filter(|column| column.null_count() == 0)?.values()[..])).collect()
+    }
+
     fn column(&self, at: usize, places: &[RowPlace]) -> Result<ArrayRef, ArrowError> {
+        if let Some(doubles) = self.doubles(at) {
+            return Ok(Arc::new(Float64Array::from(map_values(places, |(batch, row)| doubles[batch][row]))));
+        }
         let columns: Vec<&dyn Array> = self.batches.iter().map(|batch| batch.rows.column(at).as_ref()).collect();
         interleave(&columns, places)
     }

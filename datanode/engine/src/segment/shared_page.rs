@@ -30,6 +30,8 @@ use crate::error::{EngineError, flaw};
 const SMALL_DICTIONARY_BYTES: usize = 512;
 /// Entries up to this length need not be weighted by their rows.
 const SHORT_ENTRY_BYTES: usize = 64;
+/// Rows for each entry from which the entries alone are much cheaper to decode than their codes.
+const ROWS_PER_ENTRY_MIN: usize = 32;
 /// Factor by which a narrow page may outgrow the stored one. Pages of runs or regular times decode fast as they are.
 const NARROW_GROWTH_MAX: usize = 16;
 
@@ -123,11 +125,23 @@ impl SharedPage {
                 let parts = page::unframe(page, self.row_count, DECODED_BYTES_MAX);
                 match parts.and_then(|parts| entry_sizes(&parts.values)) {
                     Ok((count, bytes)) if bytes <= SMALL_DICTIONARY_BYTES => bytes / count.max(1),
+                    Ok((count, _))
+                        if count * ROWS_PER_ENTRY_MIN <= self.row_count
+                            && let Some(bytes) = self.longest_entry(page) =>
+                    {
+                        bytes
+                    }
                     _ => self.decode_whole(all).ok().flatten().map_or(0, mean_bytes),
                 }
             }
             _ => page::value_bytes(page) / all.iter().map(Range::len).sum::<usize>().max(1),
         }
+    }
+
+    /// The length of the longest string of a dictionary, if that is short. No code is decoded for it.
+    fn longest_entry(&self, page: &[u8]) -> Option<usize> {
+        let terms = decode_terms(page, &self.column.sql_type, &PageSelection::new(self.row_count, &[])).ok()?;
+        (*terms.entries.data_type() == DataType::Utf8).then(|| longest_if_short(&terms.entries))?
     }
 
     /// The rows `all`, if the page cannot be decoded in parts. Each call for this page must name the same rows.

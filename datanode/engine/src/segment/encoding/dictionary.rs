@@ -121,7 +121,11 @@ impl CodeRows {
     pub fn into_each(self) -> Vec<u32> {
         match self {
             Self::Each(codes) => codes,
-            Self::Runs(runs) => runs.into_iter().flat_map(|(rows, code)| std::iter::repeat_n(code, rows)).collect(),
+            Self::Runs(runs) => {
+                let mut codes = Vec::with_capacity(runs.iter().map(|(rows, _)| rows).sum());
+                runs.into_iter().for_each(|(rows, code)| codes.resize(codes.len() + rows, code));
+                codes
+            }
         }
     }
 
