@@ -12,7 +12,7 @@ use crate::archive::{StepReason, has_first_backup, is_backup_running};
 use crate::runner::{BackupRunner, now, set};
 use crate::take::BackupOptions;
 
-/// The least pause after a step is the period divided by this.
+/// The shortest pause after a step is the period divided by this.
 const PAUSE_DIVISOR: u32 = 20;
 /// Time from one failed step to the next attempt, whatever the period. Each failure is a write to the catalog.
 const STEP_RETRY_PERIOD: Duration = Duration::from_secs(2);
@@ -63,7 +63,7 @@ impl BackupRunner {
         }
     }
 
-    /// Whether no backup lies in the archive's chain, and none is on its way.
+    /// Whether the archive's chain has no backup, and none is in progress.
     fn lacks_backup(&self, view: &CatalogView) -> bool {
         let is_policy_running =
             || view.jobs().any(|job| job.is_backup_policy() && (job.history.runs == 0 || job.history.lease.is_some()));

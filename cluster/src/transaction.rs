@@ -268,7 +268,7 @@ impl Transaction {
         Ok(rows)
     }
 
-    /// Sends rows as write intents. This waits only while too many rows are in flight; [`Self::settle`] waits until
+    /// Sends rows as write intents. Waits only while too many rows are in flight; [`Self::wait_durable`] waits until
     /// they are durable.
     pub async fn send(
         &mut self,

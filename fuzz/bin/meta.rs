@@ -1,4 +1,4 @@
-//! Entries, images, catalogs and proposals of the meta group from libFuzzer.
+//! Entries, Raft snapshots, catalogs and proposals of the meta group from libFuzzer.
 
 #![no_main]
 

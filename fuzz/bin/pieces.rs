@@ -1,4 +1,4 @@
-//! Directories and statistics of pieces from libFuzzer, within the memory that is stated for pages.
+//! Directories and statistics of series blocks from libFuzzer, within the memory that is stated for pages.
 
 #![no_main]
 

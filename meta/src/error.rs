@@ -22,8 +22,8 @@ pub enum MetaError {
     #[error("{} is in use by another process", .0.display())]
     InUse(PathBuf),
     /// A file that must exist is missing.
-    #[error("the file \"{name}\" in {} was lost{REMEDY}", folder.display())]
-    Lost { name: &'static str, folder: PathBuf },
+    #[error("the file \"{name}\" in {} was lost{REMEDY}", directory.display())]
+    Lost { name: &'static str, directory: PathBuf },
     /// The directory belongs to another cluster or node.
     #[error("{0}")]
     Identity(String),

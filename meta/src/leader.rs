@@ -273,6 +273,7 @@ async fn reconcile_nodes(group: &RaftGroup, observed: &ObservedNodes, voters_max
         let is_late =
             |id: &NodeId| observed.heartbeat(*id).is_none_or(|heartbeat| heartbeat.at.elapsed() > dead_after / 2);
         let doubtful = nodes.iter().map(|node| node.id).filter(is_late).collect();
+        log_liveness(&nodes, &changes, dead_after);
         record(group, changes, doubtful).await;
         let access: Vec<Node> = nodes.into_iter().filter(|node| node.role == NodeRole::Access).collect();
         let step = next_step(&access, &group.membership(), group.last_index(), voters_max);
@@ -282,11 +283,22 @@ async fn reconcile_nodes(group: &RaftGroup, observed: &ObservedNodes, voters_max
     }
 }
 
+fn log_liveness(nodes: &[Node], changes: &[(NodeId, NodeState)], dead_after: Duration) {
+    for &(id, state) in changes {
+        let Some(node) = nodes.iter().find(|node| node.id == id) else { continue };
+        let role = if node.role == NodeRole::Access { "access" } else { "data" };
+        if state == NodeState::Dead {
+            info!(node = %id, "{role} node {} is down: no heartbeat for {} s", node.name, dead_after.as_secs_f64());
+        } else {
+            info!(node = %id, "{role} node {} is {}", node.name, state.name());
+        }
+    }
+}
+
 /// Records the judged states. All nodes that died make one entry, which also fails over their chunks.
 async fn record(group: &RaftGroup, changes: Vec<(NodeId, NodeState)>, doubtful: Vec<NodeId>) {
     let mut nodes = Vec::new();
     for (node, state) in changes {
-        info!(%node, state = state.name(), "node liveness changed");
         match state {
             NodeState::Dead => nodes.push(node),
             _ => attempt(group, MetaCommand::SetNodeState { node, state }).await,

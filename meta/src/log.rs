@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! meta/vote                          one record, replaced by rename
-//! meta/image                         a record for each piece, replaced by rename
+//! meta/image                         a record for each part, replaced by rename
 //! meta/log/00000000000000000001.log  records: head, entry, entry ...; the name is the index of the first entry
 //! meta/reserve                       zeros: space for entries when the disk is full
 //! ```

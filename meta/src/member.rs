@@ -409,7 +409,7 @@ fn check_whole(directory: &Path, identity: Option<&MemberIdentity>, opened: &Ope
         Some(identity) => (identity.stage == JoinStage::Joined && !has_vote).then_some("vote"),
     };
     match lost {
-        Some(name) => Err(MetaError::Lost { name, folder: directory.to_owned() }),
+        Some(name) => Err(MetaError::Lost { name, directory: directory.to_owned() }),
         None => Ok(()),
     }
 }

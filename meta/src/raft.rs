@@ -494,12 +494,12 @@ impl RaftGroup {
     }
 
     fn led_for(&self) -> Option<Duration> {
-        let mut in_office = self.0.leading_since.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut leading_since = self.0.leading_since.lock().unwrap_or_else(PoisonError::into_inner);
         let leadership = self.leadership();
-        if in_office.map(|(known, _)| known) != leadership {
-            *in_office = leadership.map(|leadership| (leadership, Instant::now()));
+        if leading_since.map(|(known, _)| known) != leadership {
+            *leading_since = leadership.map(|leadership| (leadership, Instant::now()));
         }
-        in_office.map(|(_, since)| since.elapsed())
+        leading_since.map(|(_, since)| since.elapsed())
     }
 
     /// Handles a message of another member.

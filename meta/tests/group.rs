@@ -273,7 +273,7 @@ async fn one_member_alone_serves_at_once_and_again_after_a_restart() {
     eprintln!("ready again after {:?}", begun.elapsed());
     let after = lab.view(0).await;
     assert!(has_table(&after, "cpu"));
-    assert_eq!(after.changed.len(), before.changed.len() + 1, "the new process has begun an era");
+    assert_eq!(after.changed.len(), before.changed.len() + 1, "the new process has begun a timeline segment");
     assert!(lab.client().timestamp(deadline()).await.unwrap().0 > first);
 }
 

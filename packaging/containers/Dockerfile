@@ -8,7 +8,7 @@ FROM debian:bookworm-slim
 # The authorities are those of the S3 servers that take backups.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /meridian /usr/local/bin/meridian
-# A new volume takes the owner of the folder that it is mounted on.
+# A new volume takes the owner of the directory that it is mounted on.
 RUN install --directory --owner=999 --group=999 --mode=0700 /var/lib/meridian /run/certs
 USER 999:999
 ENV MERIDIAN_NODE__DATA_DIR=/var/lib/meridian/node \

@@ -1,4 +1,4 @@
-# Three access nodes and three data nodes with TLS, and two copies of each chunk. See docs/operating/containers.md.
+# Three access nodes and three data nodes with TLS, and two replicas of each chunk. See docs/operating/containers.md.
 name: meridian
 
 x-image: &image

@@ -1,4 +1,4 @@
-# Three access nodes and three data nodes with TLS, and two copies of each chunk, for a namespace of their own.
+# Three access nodes and three data nodes with TLS, and two replicas of each chunk, for a namespace of their own.
 # docs/operating/containers.md has the commands that make the three secrets.
 apiVersion: v1
 kind: ConfigMap

@@ -87,7 +87,7 @@ pub struct ChunkStep {
     pub wanted: Vec<NodeId>,
 }
 
-/// A change of a data node's address or [`PlacementFlags`](crate::catalog::Standing).
+/// A change of a data node's address or [`PlacementFlags`](crate::node::PlacementFlags).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NodeChange {
     Address(String),

@@ -187,7 +187,7 @@ const CIRCLES: &[(&str, &[&str])] = &[
     ("planner/session/src", &["ddl", "dispatch", "dml", "query", "routines", "session", "settings", "transaction"]),
     // Recursive types: DO is a `Statement` with a `Program`, which holds statements. Parsers define its other parts.
     ("planner/syntax/src", &["routines", "statement", "statements"]),
-    // Recursive types: a `Workspace` is a `CatalogObject` that holds commands, and a `Command` can hold such objects.
+    // Recursive types: pending DDL is a `CatalogObject` that holds commands, and a `Command` can hold such objects.
     ("proto/src", &["catalog", "command", "pending_ddl"]),
 ];
 

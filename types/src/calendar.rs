@@ -6,12 +6,12 @@
 pub fn days_of(year: i64, month: u32, day: u32) -> i64 {
     // March starts the year, so that the leap day is its last one.
     let year = if month <= 2 { year - 1 } else { year };
-    let timeline_segment = year.div_euclid(400);
+    let era = year.div_euclid(400);
     let year_of_era = year.rem_euclid(400);
     let shifted_month = i64::from(if month > 2 { month - 3 } else { month + 9 });
     let day_of_year = (153 * shifted_month + 2) / 5 + i64::from(day) - 1;
     let day_of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
-    timeline_segment * 146_097 + day_of_era - 719_468
+    era * 146_097 + day_of_era - 719_468
 }
 
 /// Year, month and day of a day since 1970-01-01.
@@ -19,14 +19,14 @@ pub fn days_of(year: i64, month: u32, day: u32) -> i64 {
 #[inline]
 pub fn date_of(days: i64) -> (i64, u32, u32) {
     let shifted = days + 719_468;
-    let timeline_segment = shifted.div_euclid(146_097);
+    let era = shifted.div_euclid(146_097);
     let day_of_era = shifted.rem_euclid(146_097);
     let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
     let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
     let shifted_month = (5 * day_of_year + 2) / 153;
     let day = day_of_year - (153 * shifted_month + 2) / 5 + 1;
     let month = if shifted_month < 10 { shifted_month + 3 } else { shifted_month - 9 };
-    let year = year_of_era + timeline_segment * 400 + i64::from(month <= 2);
+    let year = year_of_era + era * 400 + i64::from(month <= 2);
     (year, month as u32, day as u32)
 }
 

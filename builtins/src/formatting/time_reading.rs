@@ -209,8 +209,8 @@ impl Reader<'_> {
             }
             TemplatePart::Era { has_points } => {
                 let names: &[&str] = if has_points { &["a.d.", "b.c."] } else { &["ad", "bc"] };
-                let timeline_segment = self.word(field, names, None)?;
-                return set(&mut self.parts.era, timeline_segment, field);
+                let era = self.word(field, names, None)?;
+                return set(&mut self.parts.era, era, field);
             }
             TemplatePart::MonthName | TemplatePart::ShortMonthName => {
                 let letters = (field.part == TemplatePart::ShortMonthName).then_some(SHORT_LETTERS);

@@ -131,8 +131,8 @@ impl BrokenDownTime {
                 in_letters(&pointed([half, "M"], has_points), field.letters)
             }
             TemplatePart::Era { has_points } => {
-                let timeline_segment = if self.year <= 0 { ["B", "C"] } else { ["A", "D"] };
-                in_letters(&pointed(timeline_segment, has_points), field.letters)
+                let era = if self.year <= 0 { ["B", "C"] } else { ["A", "D"] };
+                in_letters(&pointed(era, has_points), field.letters)
             }
             TemplatePart::MonthName => filled(month().unwrap_or_default(), NAME_WIDTH),
             TemplatePart::ShortMonthName => {

@@ -21,8 +21,8 @@ const RECORD_CHUNK_WAIT: Duration = Duration::from_secs(1);
 /// The participants that may survive the loss of the commit record's chunk, because more of their replicas are in sync.
 pub(super) fn safer_than_record_chunk(view: &CatalogView, decide: &DecisionRequest) -> Vec<ChunkId> {
     let replica_count = |id: ChunkId| view.chunk(id).map_or(0, |chunk| chunk.in_sync.len());
-    let of_holder = replica_count(decide.record_chunk);
-    decide.participants.iter().copied().filter(|id| replica_count(*id) > of_holder).collect()
+    let record_replicas = replica_count(decide.record_chunk);
+    decide.participants.iter().copied().filter(|id| replica_count(*id) > record_replicas).collect()
 }
 
 /// Sends the outcome to the participants. The transaction is resolved when all of them have logged it.

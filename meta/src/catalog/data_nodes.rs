@@ -138,8 +138,8 @@ impl Catalog {
         node: &Node,
         mut chunks: impl Iterator<Item = &'a Chunk>,
     ) -> Result<(), Refusal> {
-        let has_twin = |chunk: &Chunk| chunk.in_sync.iter().any(|other| *other != node.id && self.lives(*other));
-        let last = chunks.find(|chunk| chunk.in_sync.contains(&node.id) && !has_twin(chunk));
+        let has_peer = |chunk: &Chunk| chunk.in_sync.iter().any(|other| *other != node.id && self.lives(*other));
+        let last = chunks.find(|chunk| chunk.in_sync.contains(&node.id) && !has_peer(chunk));
         let Some(chunk) = last else { return Ok(()) };
         let (name, table) = (&node.name, &self.tables[&chunk.table].name);
         let message =

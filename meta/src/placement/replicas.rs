@@ -59,8 +59,8 @@ impl PlacementDraft<'_> {
 
     fn pick_other_zone(&self, slot: usize, zones: &BTreeSet<Option<usize>>) -> Option<(usize, usize)> {
         let (nodes, is_open) = (&self.slots[slot], |node: usize| self.candidates[node].is_open);
-        let twins = nodes.iter().copied().filter(|&node| is_open(node) && self.shares_zone(slot, node, node));
-        let source = twins.max_by_key(|&node| self.replicas_beside(slot, node))?;
+        let same_zone = nodes.iter().copied().filter(|&node| is_open(node) && self.shares_zone(slot, node, node));
+        let source = same_zone.max_by_key(|&node| self.replicas_beside(slot, node))?;
         // With more replicas than zones every slot gets here, so it must not cost a search of all nodes.
         zones.iter().find(|zone| zone.is_none() || nodes.iter().all(|node| self.candidates[*node].zone != **zone))?;
         let target = self.pick_node(slot).filter(|&node| is_open(node) && !self.shares_zone(slot, node, node))?;

@@ -94,7 +94,7 @@ struct AppendAnswer {
     /// The last matching entry, for a partial success.
     #[prost(message, optional, tag = "2")]
     matched: Option<IdMessage>,
-    /// The higher vote that made the member refuse.
+    /// The higher vote that made the member reject the request.
     #[prost(message, optional, tag = "3")]
     vote: Option<BallotMessage>,
 }

@@ -32,7 +32,7 @@ async fn the_store_passes_the_openraft_suite() {
     macro_rules! check {
         ($($name:ident),* $(,)?) => {
             $({
-                let (_folder, log, machine) = build();
+                let (_directory, log, machine) = build();
                 Ours::$name(log, machine).await.unwrap();
             })*
         };

@@ -425,7 +425,7 @@ impl Session {
             Ok(Some(planned)) => return Ok(planned),
             Ok(None) => false,
             Err(error) => {
-                debug!(error = %error, "a kept plan was not used");
+                debug!(error = %error, "a cached plan was not used");
                 true
             }
         };
@@ -438,7 +438,7 @@ impl Session {
         Ok(planned)
     }
 
-    /// Whether a kept plan may read a row by its key without DataFusion's operators.
+    /// Whether a cached plan may read a row by its key without DataFusion's operators.
     pub(crate) fn takes_fast_path(&self, catalog: &StatementCatalog) -> bool {
         catalog.uses_scan_strategies && !self.observed_plans.is_explained
     }
@@ -624,7 +624,7 @@ fn analyse_write(
 /// Adds the types that the binder has given to parameters, as clients send them.
 pub(crate) fn learn_of(planning: &StatementPlanner, known: &mut Vec<Option<SqlType>>) {
     let sent_as = |of: Option<ExprType>| match of {
-        // Values of char(n) lose their padding when they are read. No length may refuse one.
+        // Values of char(n) lose their padding when they are read. No length may reject one.
         Some(of) if *of.innermost() == ExprType::Char => of.sql_type(Some(Typmod::Length(VARCHAR_LENGTH_MAX))),
         of => of.map_or(SqlType::Text, |of| of.sql_type(None)),
     };

@@ -113,9 +113,9 @@ impl LockedDataDirectory {
         std::fs::create_dir_all(&path).map_err(failed)?;
         for entry in std::fs::read_dir(&path).map_err(failed)? {
             let entry = entry.map_err(failed)?;
-            let is_folder = entry.file_type().map_err(failed)?.is_dir();
+            let is_directory = entry.file_type().map_err(failed)?.is_dir();
             let left = entry.path();
-            let removed = if is_folder { std::fs::remove_dir_all(left) } else { std::fs::remove_file(left) };
+            let removed = if is_directory { std::fs::remove_dir_all(left) } else { std::fs::remove_file(left) };
             removed.map_err(failed)?;
         }
         let space = DiskSpace::of(&path).map_err(failed)?;

@@ -28,17 +28,17 @@ const COMPARED: &[(&str, &[&str])] = &[
 ];
 
 async fn create(node: &ServerNode, postgres: &PostgresServer) -> SessionPair {
-    let twins = SessionPair { ours: node.connect().await, theirs: postgres.connect().await };
-    same(&twins, "CREATE TABLE m (time timestamptz NOT NULL, device int, local timestamp, day date, n int)").await;
-    twins.ours.run("SELECT create_hypertable('m', 'time', chunk_time_interval => interval '2 days')").await;
-    twins.ours.run("ALTER TABLE m SET (timescaledb.compress, timescaledb.compress_segmentby = 'device')").await;
-    same(&twins, TIMES).await;
-    twins.compress().await;
-    twins
+    let pair = SessionPair { ours: node.connect().await, theirs: postgres.connect().await };
+    same(&pair, "CREATE TABLE m (time timestamptz NOT NULL, device int, local timestamp, day date, n int)").await;
+    pair.ours.run("SELECT create_hypertable('m', 'time', chunk_time_interval => interval '2 days')").await;
+    pair.ours.run("ALTER TABLE m SET (timescaledb.compress, timescaledb.compress_segmentby = 'device')").await;
+    same(&pair, TIMES).await;
+    pair.compress().await;
+    pair
 }
 
-async fn same(twins: &SessionPair, statement: &str) {
-    let (ours, theirs) = twins.ask(statement).await;
+async fn same(pair: &SessionPair, statement: &str) {
+    let (ours, theirs) = pair.ask(statement).await;
     assert_eq!(theirs.sqlstate(), None, "{statement}");
     assert_eq!(ours, theirs, "{statement}");
 }
@@ -51,24 +51,24 @@ async fn plan_of(sql: &SqlClient, query: &str) -> String {
 #[ignore = "second suite: needs PostgreSQL"]
 async fn functions_of_times_select_and_group_postgresqls_rows_in_every_zone() {
     let (node, postgres) = (ServerNode::start(), PostgresServer::start());
-    let twins = create(&node, &postgres).await;
+    let pair = create(&node, &postgres).await;
     for zone in ["UTC", "UTC-05:30", "Europe/Berlin", "America/St_Johns", "Australia/Lord_Howe"] {
-        same(&twins, &format!("SET timezone = '{zone}'")).await;
+        same(&pair, &format!("SET timezone = '{zone}'")).await;
         for (turn, (expr, values)) in COMPARED.iter().enumerate() {
             // Each value meets a lower and an upper bound. The second value of a text finds its plan in the cache.
             for op in if turn % 2 == 0 { ["<", ">=", "="] } else { [">", "<=", "<>"] } {
                 for value in *values {
-                    same(&twins, &format!("SELECT count(*), sum(n) FROM m WHERE {expr} {op} {value}")).await;
+                    same(&pair, &format!("SELECT count(*), sum(n) FROM m WHERE {expr} {op} {value}")).await;
                 }
             }
         }
-        same(&twins, "SELECT count(*) FROM m WHERE time::date IN ('2024-03-31', NULL, '2024-10-27', '1970-01-01')")
+        same(&pair, "SELECT count(*) FROM m WHERE time::date IN ('2024-03-31', NULL, '2024-10-27', '1970-01-01')")
             .await;
         for group in ["date_trunc('hour', time)", "date_trunc('day', time)", "date_trunc('month', time)", "time::date"]
         {
             for since in ["1960", "2000", "2020"] {
                 let rows = format!("FROM m WHERE time > '{since}-01-01'");
-                same(&twins, &format!("SELECT {group}, count(*), avg(n) {rows} GROUP BY 1 ORDER BY 1")).await;
+                same(&pair, &format!("SELECT {group}, count(*), avg(n) {rows} GROUP BY 1 ORDER BY 1")).await;
             }
         }
     }
@@ -131,10 +131,10 @@ async fn functions_of_times_prune_chunks_also_in_cached_plans() {
 #[ignore = "second suite: needs PostgreSQL"]
 async fn long_products_of_numerics_are_exact_beyond_128_bits() {
     let (node, postgres) = (ServerNode::start(), PostgresServer::start());
-    let twins = SessionPair { ours: node.connect().await, theirs: postgres.connect().await };
-    same(&twins, "CREATE TABLE l (kind int, price numeric(15,2), discount numeric(15,2), tax numeric(15,2))").await;
+    let pair = SessionPair { ours: node.connect().await, theirs: postgres.connect().await };
+    same(&pair, "CREATE TABLE l (kind int, price numeric(15,2), discount numeric(15,2), tax numeric(15,2))").await;
     same(
-        &twins,
+        &pair,
         "INSERT INTO l SELECT n % 3, n * 7.31, n % 10 / 100.0, n % 8 / 100.0 FROM generate_series(1, 300) n;
          INSERT INTO l VALUES (3, 9999999999999.99, -9999999999999.99, 9999999999999.99), (3, 9999999999999.98, -5e12, 7e12),
             (4, -9999999999999.99, -9999999999999.99, 9999999999999.99), (5, NULL, 1, 1), (6, 0, 1, -1)",
@@ -147,13 +147,13 @@ async fn long_products_of_numerics_are_exact_beyond_128_bits() {
         "price * price * price * price * price * price",
         "price * discount * tax / 7",
     ] {
-        same(&twins, &format!("SELECT {charge} FROM l WHERE {charge} <> 0 ORDER BY 1")).await;
-        same(&twins, &format!("SELECT sum({charge}), avg({charge}), max({charge}) FROM l")).await;
-        same(&twins, &format!("SELECT sum({charge}), avg({charge}) FROM l WHERE kind > 9")).await;
+        same(&pair, &format!("SELECT {charge} FROM l WHERE {charge} <> 0 ORDER BY 1")).await;
+        same(&pair, &format!("SELECT sum({charge}), avg({charge}), max({charge}) FROM l")).await;
+        same(&pair, &format!("SELECT sum({charge}), avg({charge}) FROM l WHERE kind > 9")).await;
         let some = format!("sum({charge}) FILTER (WHERE tax > 0.03), sum(DISTINCT {charge})");
-        same(&twins, &format!("SELECT kind, sum({charge}), avg({charge}), {some} FROM l GROUP BY 1 ORDER BY 2, 1"))
+        same(&pair, &format!("SELECT kind, sum({charge}), avg({charge}), {some} FROM l GROUP BY 1 ORDER BY 2, 1"))
             .await;
-        same(&twins, &format!("SELECT kind, sum({charge}) OVER (ORDER BY kind) FROM l ORDER BY 1")).await;
+        same(&pair, &format!("SELECT kind, sum({charge}) OVER (ORDER BY kind) FROM l ORDER BY 1")).await;
     }
 }
 
@@ -161,16 +161,16 @@ async fn long_products_of_numerics_are_exact_beyond_128_bits() {
 #[ignore = "second suite: needs PostgreSQL"]
 async fn functions_of_repeated_strings_are_right_for_each_row() {
     let (node, postgres) = (ServerNode::start(), PostgresServer::start());
-    let twins = SessionPair { ours: node.connect().await, theirs: postgres.connect().await };
-    same(&twins, "CREATE TABLE s (n int, labels jsonb)").await;
+    let pair = SessionPair { ours: node.connect().await, theirs: postgres.connect().await };
+    same(&pair, "CREATE TABLE s (n int, labels jsonb)").await;
     let labels =
         "CASE WHEN n % 11 > 0 THEN jsonb_build_object('job', 'j' || n % 7, 'ports', jsonb_build_array(n % 3)) END";
-    same(&twins, &format!("INSERT INTO s SELECT n, {labels} FROM generate_series(1, 3000) n")).await;
+    same(&pair, &format!("INSERT INTO s SELECT n, {labels} FROM generate_series(1, 3000) n")).await;
     for expr in ["labels ->> 'job'", "labels -> 'ports' -> 0", "labels @> '{\"job\": \"j3\"}'", "md5(labels ->> 'job')"]
     {
-        same(&twins, &format!("SELECT {expr}, count(*), sum(n) FROM s GROUP BY 1 ORDER BY 3")).await;
+        same(&pair, &format!("SELECT {expr}, count(*), sum(n) FROM s GROUP BY 1 ORDER BY 3")).await;
     }
-    let (ours, theirs) = twins.ask("SELECT jsonb_array_length(labels) FROM s").await;
+    let (ours, theirs) = pair.ask("SELECT jsonb_array_length(labels) FROM s").await;
     assert_eq!((ours.sqlstate(), theirs.sqlstate()), (Some("22023"), Some("22023")));
 }
 

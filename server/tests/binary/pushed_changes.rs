@@ -20,24 +20,24 @@ const ROWS: &str = "
 #[ignore = "second suite: needs PostgreSQL"]
 async fn dml_runs_on_expected_node_and_matches_postgresql() {
     let (cluster, postgres) = (ServerCluster::start(1, 2), PostgresServer::start());
-    let twins = SessionPair { ours: cluster.connect().await, theirs: postgres.connect().await };
-    tokio::join!(twins.ours.run(SCHEMA), twins.theirs.run(SCHEMA));
-    twins.ours.run("SELECT create_hypertable('m', 'time', 'device', 3, chunk_time_interval => 15)").await;
-    twins.ours.run("ALTER TABLE m SET (timescaledb.compress, timescaledb.compress_segmentby = 'device')").await;
-    tokio::join!(twins.ours.run(ROWS), twins.theirs.run(ROWS));
-    twins.compress().await;
+    let pair = SessionPair { ours: cluster.connect().await, theirs: postgres.connect().await };
+    tokio::join!(pair.ours.run(SCHEMA), pair.theirs.run(SCHEMA));
+    pair.ours.run("SELECT create_hypertable('m', 'time', 'device', 3, chunk_time_interval => 15)").await;
+    pair.ours.run("ALTER TABLE m SET (timescaledb.compress, timescaledb.compress_segmentby = 'device')").await;
+    tokio::join!(pair.ours.run(ROWS), pair.theirs.run(ROWS));
+    pair.compress().await;
     for line in include_str!("pushed_changes.sql").lines().skip(1) {
         if let Some((statement, way)) = line.split_once(" -- ") {
-            let plan = twins.ours.rows(&format!("EXPLAIN {statement}")).await;
+            let plan = pair.ours.rows(&format!("EXPLAIN {statement}")).await;
             assert!(plan[if way == "data nodes" { 1 } else { 2 }].contains(way), "{line}: {plan:#?}");
         }
         for statement in [line, "SELECT * FROM m; SELECT * FROM keyed"] {
-            let (ours, theirs) = twins.ask(statement).await;
+            let (ours, theirs) = pair.ask(statement).await;
             assert_eq!(ours, theirs, "{line}");
         }
     }
-    a_deleted_key_is_locked(&twins.ours, &cluster.connect().await).await;
-    unchosen_duplicates_stay(&twins.ours).await;
+    a_deleted_key_is_locked(&pair.ours, &cluster.connect().await).await;
+    unchosen_duplicates_stay(&pair.ours).await;
 }
 
 async fn a_deleted_key_is_locked(sql: &SqlClient, other: &SqlClient) {

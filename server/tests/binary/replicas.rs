@@ -277,7 +277,7 @@ async fn replicated_table_survives_loss_of_unreplicated_record_chunk() {
     cluster.data[primary].kill();
     let commit = async {
         committed.run("COMMIT").await;
-        assert_eq!(primary_of(&cluster, &reader, "t").await, 1 - primary, "only the holder has the decision");
+        assert_eq!(primary_of(&cluster, &reader, "t").await, 1 - primary, "only one chunk has the commit record");
     };
     tokio::join!(commit, failed.run("ROLLBACK"));
     cluster.data[2].kill();

@@ -26,7 +26,7 @@ async fn only_long_series_are_grouped_and_joined_one_by_one() {
     let plan = async |query: &str| sql.rows(&format!("EXPLAIN (COSTS OFF) {query}")).await.join("\n");
     let deadline = Instant::now() + PATIENCE;
     while plan("SELECT id, sum(v) FROM items GROUP BY 1").await.contains("Bucket Scan") {
-        assert!(Instant::now() < deadline, "a GROUP BY starts a survey");
+        assert!(Instant::now() < deadline, "a GROUP BY collects statistics");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     sql.run("ANALYZE").await;

@@ -39,11 +39,11 @@ const AROUND: &str = "SELECT a.level, sum(r.v) FROM a JOIN r ON r.device = a.dev
                       AND r.time BETWEEN a.time - interval '90 minutes' AND a.time GROUP BY 1";
 
 async fn create(ours: SqlClient, postgres: &PostgresServer) -> SessionPair {
-    let twins = SessionPair { ours, theirs: postgres.connect().await };
-    tokio::join!(twins.ours.run(SCHEMA), twins.theirs.run(SCHEMA));
-    tokio::join!(twins.ours.run(HYPERTABLES), twins.theirs.run(BUCKET));
-    tokio::join!(twins.ours.run(ROWS), twins.theirs.run(ROWS));
-    twins
+    let pair = SessionPair { ours, theirs: postgres.connect().await };
+    tokio::join!(pair.ours.run(SCHEMA), pair.theirs.run(SCHEMA));
+    tokio::join!(pair.ours.run(HYPERTABLES), pair.theirs.run(BUCKET));
+    tokio::join!(pair.ours.run(ROWS), pair.theirs.run(ROWS));
+    pair
 }
 
 async fn plan(sql: &SqlClient, query: &str) -> String {
@@ -51,11 +51,11 @@ async fn plan(sql: &SqlClient, query: &str) -> String {
 }
 
 /// Compares the rows of all queries. With `checks_plans` also their plans, which come from the cache by then.
-async fn check_all(twins: &SessionPair, checks_plans: bool) {
+async fn check_all(pair: &SessionPair, checks_plans: bool) {
     let mut wrong = Vec::new();
     for line in include_str!("whole_slots.sql").lines().filter(|line| !line.starts_with("--")) {
         let (query, words) = line.split_once(" -- ").unwrap_or((line, ""));
-        let (mut ours, mut theirs) = tokio::join!(twins.ours.rows(query), twins.theirs.rows(query));
+        let (mut ours, mut theirs) = tokio::join!(pair.ours.rows(query), pair.theirs.rows(query));
         if !query.rsplit(')').next().is_some_and(|end| end.contains("ORDER BY")) {
             ours.sort();
             theirs.sort();
@@ -63,7 +63,7 @@ async fn check_all(twins: &SessionPair, checks_plans: bool) {
         if ours != theirs {
             wrong.push(format!("{query}\n  Meridian:   {ours:?}\n  PostgreSQL: {theirs:?}"));
         } else if checks_plans && !words.is_empty() {
-            let plan = plan(&twins.ours, query).await;
+            let plan = plan(&pair.ours, query).await;
             let holds = |word: &str| word.strip_prefix('!').map_or(plan.contains(word), |word| !plan.contains(word));
             wrong.extend((!words.split(", ").all(holds)).then(|| format!("{line}\n{plan}")));
         }
@@ -71,34 +71,34 @@ async fn check_all(twins: &SessionPair, checks_plans: bool) {
     assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));
 }
 
-async fn check_fresh_and_compressed(twins: &SessionPair) {
-    twins.ours.run("SET meridian.enable_plan_cache = off").await;
-    check_all(twins, true).await;
-    twins.compress().await;
-    twins.ours.run("SET meridian.enable_plan_cache = on").await;
-    check_all(twins, true).await;
+async fn check_fresh_and_compressed(pair: &SessionPair) {
+    pair.ours.run("SET meridian.enable_plan_cache = off").await;
+    check_all(pair, true).await;
+    pair.compress().await;
+    pair.ours.run("SET meridian.enable_plan_cache = on").await;
+    check_all(pair, true).await;
     // All scan strategies see the transaction's own rows.
-    tokio::join!(twins.ours.run("BEGIN"), twins.theirs.run("BEGIN"));
-    tokio::join!(twins.ours.run(LATE_ROWS), twins.theirs.run(LATE_ROWS));
-    check_all(twins, false).await;
-    tokio::join!(twins.ours.run("COMMIT"), twins.theirs.run("COMMIT"));
+    tokio::join!(pair.ours.run("BEGIN"), pair.theirs.run("BEGIN"));
+    tokio::join!(pair.ours.run(LATE_ROWS), pair.theirs.run(LATE_ROWS));
+    check_all(pair, false).await;
+    tokio::join!(pair.ours.run("COMMIT"), pair.theirs.run("COMMIT"));
 }
 
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
 async fn one_node_finishes_slots_with_postgresqls_rows() {
     let (node, postgres) = (ServerNode::start(), PostgresServer::start());
-    let twins = create(node.connect().await, &postgres).await;
-    check_fresh_and_compressed(&twins).await;
+    let pair = create(node.connect().await, &postgres).await;
+    check_fresh_and_compressed(&pair).await;
 
     // A chunk has the table's columns and slots, but only some of its rows.
-    let chunk = twins.ours.rows("SELECT show_chunks('r')").await.remove(0);
+    let chunk = pair.ours.rows("SELECT show_chunks('r')").await.remove(0);
     let joined = format!("SELECT count(*) FROM {chunk} x JOIN r y ON y.device = x.device AND y.time = x.time");
-    assert_eq!(twins.ours.one(&joined).await, twins.ours.one(&format!("SELECT count(device) FROM {chunk}")).await);
+    assert_eq!(pair.ours.one(&joined).await, pair.ours.one(&format!("SELECT count(device) FROM {chunk}")).await);
 
-    twins.ours.run("SET meridian.enable_leaves = off").await;
+    pair.ours.run("SET meridian.enable_leaves = off").await;
     for line in include_str!("whole_slots.sql").lines().filter(|line| !line.starts_with("--")) {
-        let plan = twins.ours.rows(&format!("EXPLAIN {line}")).await.join("\n");
+        let plan = pair.ours.rows(&format!("EXPLAIN {line}")).await.join("\n");
         assert!(!["whole slots", "As-Of Join", "Series Join"].iter().any(|word| plan.contains(word)), "{line}\n{plan}");
     }
 }
@@ -107,15 +107,15 @@ async fn one_node_finishes_slots_with_postgresqls_rows() {
 #[ignore = "second suite: needs PostgreSQL"]
 async fn three_nodes_finish_slots_and_send_one_row_for_each_group() {
     let (mut cluster, postgres) = (ServerCluster::start(1, 3), PostgresServer::start());
-    let twins = create(cluster.connect().await, &postgres).await;
-    check_fresh_and_compressed(&twins).await;
+    let pair = create(cluster.connect().await, &postgres).await;
+    check_fresh_and_compressed(&pair).await;
     let as_of = "SELECT level, sum((SELECT v FROM r WHERE r.device = a.device AND r.time <= a.time \
                  ORDER BY time DESC LIMIT 1)) FROM a GROUP BY 1";
     let busiest = "SELECT device, time_bucket('2 hours', time), sum(v) FROM r GROUP BY 1, 2 ORDER BY 3 DESC LIMIT 4";
     for query in [AROUND, as_of, busiest] {
-        twins.ours.run(query).await;
-        twins.ours.run(query).await;
-        let plan = plan(&twins.ours, query).await;
+        pair.ours.run(query).await;
+        pair.ours.run(query).await;
+        let plan = plan(&pair.ours, query).await;
         assert!(plan.contains("Plan Cache: hit") && (1..=3 * 4).contains(&total(&plan, "rows returned")), "{plan}");
     }
     cluster.assert_no_panic();
@@ -125,17 +125,17 @@ async fn three_nodes_finish_slots_and_send_one_row_for_each_group() {
 #[ignore = "second suite: needs PostgreSQL"]
 async fn the_gateway_finishes_a_slot_that_is_spread_over_nodes() {
     let (mut cluster, postgres) = (ServerCluster::start(1, 2), PostgresServer::start());
-    let twins = create(cluster.connect().await, &postgres).await;
-    assert!(plan(&twins.ours, AROUND).await.contains("series join"));
+    let pair = create(cluster.connect().await, &postgres).await;
+    assert!(plan(&pair.ours, AROUND).await.contains("series join"));
     let chunk =
         "SELECT chunk_name, data_nodes[1] FROM timescaledb_information.chunks WHERE hypertable_name = 'r' LIMIT 1";
-    let chunk = twins.ours.one(chunk).await;
+    let chunk = pair.ours.one(chunk).await;
     let (chunk, from) = chunk.split_once('|').unwrap();
     let to = if from == "dn1" { "dn2" } else { "dn1" };
-    twins.ours.run(&format!("CALL move_chunk('_timescaledb_internal.{chunk}', '{from}', '{to}')")).await;
-    let plan = plan(&twins.ours, AROUND).await;
+    pair.ours.run(&format!("CALL move_chunk('_timescaledb_internal.{chunk}', '{from}', '{to}')")).await;
+    let plan = plan(&pair.ours, AROUND).await;
     assert!(plan.contains("Series Join") && !plan.contains("series join"), "{plan}");
-    check_all(&twins, false).await;
+    check_all(&pair, false).await;
     cluster.assert_no_panic();
 }
 
@@ -143,22 +143,22 @@ async fn the_gateway_finishes_a_slot_that_is_spread_over_nodes() {
 #[ignore = "second suite: needs PostgreSQL"]
 async fn groups_and_joins_are_right_across_a_change_of_slots() {
     let (mut cluster, postgres) = (ServerCluster::start(1, 2), PostgresServer::start());
-    let twins = create(cluster.connect().await, &postgres).await;
+    let pair = create(cluster.connect().await, &postgres).await;
     let later = "
         INSERT INTO r SELECT time + interval '40 days', device, v, f, state FROM r;
         INSERT INTO a SELECT time + interval '40 days', device, level FROM a;
         INSERT INTO wide SELECT time + interval '40 days', device, v FROM wide;
         INSERT INTO finer SELECT time + interval '40 days', device FROM finer";
     // `finer` gets the slots that `r` had, and `r` those that `finer` had.
-    twins.ours.run("SELECT set_number_partitions('r', 5); SELECT set_number_partitions('a', 5); SELECT set_number_partitions('finer', 4)").await;
-    tokio::join!(twins.ours.run(later), twins.theirs.run(later));
-    tokio::join!(twins.ours.run(LATE_ROWS), twins.theirs.run(LATE_ROWS));
-    check_all(&twins, false).await;
+    pair.ours.run("SELECT set_number_partitions('r', 5); SELECT set_number_partitions('a', 5); SELECT set_number_partitions('finer', 4)").await;
+    tokio::join!(pair.ours.run(later), pair.theirs.run(later));
+    tokio::join!(pair.ours.run(LATE_ROWS), pair.theirs.run(LATE_ROWS));
+    check_all(&pair, false).await;
     for (times, is_pushed) in [("> '2024-02-08'", true), ("< '2024-01-08'", true), ("IS NOT NULL", false)] {
         let query =
             AROUND.replace("GROUP BY 1", &format!("WHERE a.time {times} AND r.time {times} GROUP BY 1 ORDER BY 1"));
-        assert_eq!(twins.ours.rows(&query).await, twins.theirs.rows(&query).await);
-        let plan = plan(&twins.ours, &query).await;
+        assert_eq!(pair.ours.rows(&query).await, pair.theirs.rows(&query).await);
+        let plan = plan(&pair.ours, &query).await;
         assert_eq!(plan.contains("series join"), is_pushed, "{plan}");
     }
     cluster.assert_no_panic();

@@ -32,7 +32,7 @@ fn pattern(length: usize) -> Bytes {
 
 #[tokio::test]
 async fn objects_of_any_size_are_read_back() {
-    let (_folder, store) = in_directory().await;
+    let (_directory, store) = in_directory().await;
     for length in [0, 1, PART, PART + 1, 2 * PART] {
         let (bytes, mut upload) = (pattern(length), store.upload(CLUSTER, 1).unwrap());
         upload.write(bytes.slice(..length / 3)).await.unwrap();
@@ -47,7 +47,7 @@ async fn objects_of_any_size_are_read_back() {
 
 #[tokio::test]
 async fn an_unfinished_object_does_not_exist() {
-    let (_folder, store) = in_directory().await;
+    let (_directory, store) = in_directory().await;
     let mut upload = store.upload(CLUSTER, 1).unwrap();
     upload.write(pattern(PART + 1)).await.unwrap();
     assert!(store.inventory(CLUSTER).await.unwrap().sizes.is_empty());

@@ -159,13 +159,13 @@ fn quoted(text: &str) -> String {
 
 /// Writes a time as in XML Schema: `2024-01-02 03:04:05+01` becomes `2024-01-02T03:04:05+01:00`.
 fn xml_time(text: &str) -> String {
-    let (time, timeline_segment) = match text.strip_suffix(" BC") {
+    let (time, era) = match text.strip_suffix(" BC") {
         Some(time) => (time, " BC"),
         None => (text, ""),
     };
     let Some((date, clock)) = time.split_once(' ') else { return text.to_owned() };
     let has_hours_only = clock.rfind(['+', '-']).is_some_and(|sign| clock.len() - sign == 3);
-    format!("{date}T{clock}{}{timeline_segment}", if has_hours_only { ":00" } else { "" })
+    format!("{date}T{clock}{}{era}", if has_hours_only { ":00" } else { "" })
 }
 
 #[cfg(test)]

@@ -112,12 +112,12 @@ impl WriteExecutor<'_> {
                 pending.check_unchanged(table, &hashes_of_rows(table, &gone)?)?;
             }
             count += gone.num_rows() as u64;
-            let spares_twins = merge.is_volatile && may_have_duplicates(table)
+            let spares_duplicates = merge.is_volatile && may_have_duplicates(table)
                 || parts.iter().any(|part| part.splits_duplicates)
                 || self.session.open_mut()?.replaced().is_some_and(|replaced| replaced.has_spared(table));
             let mut checker = self.checker(None, catalog, command, cancel);
             let applied = async {
-                let snapshot = match spares_twins {
+                let snapshot = match spares_duplicates {
                     true => Box::pin(checker.spare_duplicates_of(table, &gone, snapshot)).await?,
                     false => snapshot.clone(),
                 };

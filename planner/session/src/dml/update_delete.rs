@@ -152,8 +152,8 @@ impl WriteExecutor<'_> {
             Box::pin(self.read_and_lock(&mut found, &snapshot, cancel)).await?;
         }
         let mut search = self.start_search(change, context, found).await?;
-        let mut twins = self.duplicates_to_count(&search, &mut snapshot);
-        let twins_memory = search.memory.new_empty();
+        let mut duplicates = self.duplicates_to_count(&search, &mut snapshot);
+        let duplicates_memory = search.memory.new_empty();
         let follows = touches_keys && has_references(table, catalog);
         // Keys may be swapped between rows, and rows may refer to one another. Such rows are judged together.
         let is_whole = change.returning.is_some()
@@ -173,16 +173,16 @@ impl WriteExecutor<'_> {
             }
             count += deleted.num_rows() as u64;
             // Unless duplicates are counted from the start, triggers get all rows in one portion.
-            twins = twins.or_else(|| splits_duplicates.then(DuplicateRows::default));
-            if let Some(twins) = &mut twins {
-                twins.note_picked(&hashes_of_rows(table, &deleted)?);
-                twins_memory.try_resize(twins.memory_bytes())?;
+            duplicates = duplicates.or_else(|| splits_duplicates.then(DuplicateRows::default));
+            if let Some(duplicates) = &mut duplicates {
+                duplicates.note_picked(&hashes_of_rows(table, &deleted)?);
+                duplicates_memory.try_resize(duplicates.memory_bytes())?;
             }
             // Duplicates are written before the last tombstones, so that the actions of foreign keys find them.
-            if let Some(twins) = twins.take_if(|_| search.is_done) {
+            if let Some(duplicates) = duplicates.take_if(|_| search.is_done) {
                 let picked = (count == deleted.num_rows() as u64).then_some(&deleted);
                 let mut checker = self.checker(own.take(), catalog, snapshot.command, cancel);
-                let spared = Box::pin(checker.spare_duplicates(table, twins, picked, &snapshot)).await;
+                let spared = Box::pin(checker.spare_duplicates(table, duplicates, picked, &snapshot)).await;
                 own = self.return_writes(checker);
                 spared?;
             }

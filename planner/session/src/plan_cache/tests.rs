@@ -94,7 +94,7 @@ pub(crate) fn check_cached(bench: &QueryHarness, sql: &str, expected: &Result<Te
 }
 
 /// Runs a query by a cached plan for parameters of these types.
-pub(crate) fn rows_by_kept_plan(bench: &QueryHarness, sql: &str, parameters: &[ScalarValue]) -> TextResult {
+pub(crate) fn rows_by_cached_plan(bench: &QueryHarness, sql: &str, parameters: &[ScalarValue]) -> TextResult {
     let fingerprint = Fingerprint::of(sql).unwrap();
     let asked = plan_request(bench, &fingerprint, parameters);
     let (_, template) = PlanTemplate::make(&asked).unwrap();

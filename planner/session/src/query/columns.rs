@@ -72,7 +72,7 @@ pub(crate) fn schema_of(columns: &[OutputColumn]) -> Schema {
     Schema::new(columns.iter().map(field).collect::<Vec<Field>>())
 }
 
-/// The row that `create_hypertable` or its kin return: an id, names, and whether the object is new. The registry names
+/// The row that `create_hypertable` and others return: an id, names, and whether the object is new. The registry names
 /// the columns.
 pub(crate) fn creation_row(id: i32, names: &[&str], created: bool) -> Result<StatementOutcome, SqlError> {
     let names = names.iter().map(|name| Datum::text(Some(name)));

@@ -36,7 +36,7 @@ use crate::stream::{collect, ready_within};
 
 type Plan = Arc<dyn ExecutionPlan>;
 
-/// The plans of a statement, and what was measured if it has run.
+/// The plans of a statement, and its metrics if it has run.
 struct ExplainedStatement {
     part: ExplainedPart,
     /// Whether the plan came from the plan cache.

@@ -121,7 +121,7 @@ pub(super) fn or_lazy(rows: RowStream, hazards: PlanHazards, lazy: LazyStart, ru
     stream::once(first).try_flatten().boxed()
 }
 
-/// Goes on with the remaining rows of `lazy` after an error that might be excluded.
+/// Continues with the remaining rows of `lazy` after an error that might be excluded.
 fn resumable(rows: RowStream, hazards: PlanHazards, lazy: LazyStart, runtime: &Arc<RuntimeEnv>) -> RowStream {
     let reserve = Some((SentRows::new(runtime), lazy));
     let batches = stream::try_unfold((rows, reserve), move |(mut rows, mut reserve)| async move {

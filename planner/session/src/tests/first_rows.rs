@@ -148,7 +148,7 @@ fn parameters_of_a_cached_plan_change_the_rows() {
         let (_, rows) = bench.run(columns, plan).unwrap();
         assert_eq!(rows.len(), expected);
         assert!(rows.iter().all(|row| row[0] != host));
-        let (_, kept) = crate::plan_cache::tests::rows_by_kept_plan(&bench, sql, &parameters);
+        let (_, kept) = crate::plan_cache::tests::rows_by_cached_plan(&bench, sql, &parameters);
         assert_eq!(kept, rows);
     }
 }

@@ -107,7 +107,7 @@ impl RecoveryInventory {
         addresses: &[String],
         without: &[String],
     ) -> Result<Self, CommandFailure> {
-        let (mut survey, mut silent) = (Self::default(), BTreeMap::new());
+        let (mut inventory, mut silent) = (Self::default(), BTreeMap::new());
         let mut due: BTreeSet<String> = addresses.iter().cloned().collect();
         let mut asked = BTreeSet::new();
         while !due.is_empty() {
@@ -117,18 +117,18 @@ impl RecoveryInventory {
                 }));
             for (address, answer) in due.iter().cloned().zip(answers.await) {
                 match answer {
-                    Ok(found) => survey.add(InspectedNode { address, found })?,
+                    Ok(found) => inventory.add(InspectedNode { address, found })?,
                     Err(refusal) => drop(silent.insert(address, refusal)),
                 }
             }
-            survey.read_newest(caller).await?;
+            inventory.read_newest(caller).await?;
             asked.append(&mut due);
-            due = survey.missing(without).map(|node| node.address.clone()).filter(|of| !asked.contains(of)).collect();
+            due = inventory.missing(without).map(|node| node.address.clone()).filter(|of| !asked.contains(of)).collect();
         }
-        if let Some((address, refusal)) = silent.iter().next().filter(|_| survey.witnesses.is_empty()) {
+        if let Some((address, refusal)) = silent.iter().next().filter(|_| inventory.witnesses.is_empty()) {
             return Err(caller.failure("ask the data node", address, refusal));
         }
-        if let Some(Node { name, address, .. }) = survey.missing(without).next() {
+        if let Some(Node { name, address, .. }) = inventory.missing(without).next() {
             let reason = silent.get(address).map_or("another node is there".to_owned(), Refusal::to_string);
             return Err(CommandFailure::failed(format!(
                 "data node \"{name}\" does not answer at {address}: {reason}; start it, name its new address in \
@@ -137,13 +137,13 @@ impl RecoveryInventory {
         }
         // The node at such an address may have joined after all views that were read.
         let is_unknown =
-            |address: &String| addresses.contains(address) && survey.view.nodes().all(|node| node.address != *address);
+            |address: &String| addresses.contains(address) && inventory.view.nodes().all(|node| node.address != *address);
         if let Some((address, refusal)) = silent.iter().find(|(address, _)| is_unknown(address)) {
             return Err(caller.failure("ask the data node", address, refusal));
         }
-        survey.check_silence(caller).await?;
-        survey.given_up = survey.absent().map(|node| node.id).collect();
-        survey.check(without).map_err(CommandFailure::failed).map(|()| survey)
+        inventory.check_silence(caller).await?;
+        inventory.given_up = inventory.absent().map(|node| node.id).collect();
+        inventory.check(without).map_err(CommandFailure::failed).map(|()| inventory)
     }
 
     /// Refuses to give up a node that answers. It may have the newest catalog, and it could never return.

@@ -81,18 +81,18 @@ impl Recovery<'_> {
             print_line("the meta group of an earlier recovery runs; completing that recovery")?;
             return self.direct(founder, self.args.data_nodes.clone()).await;
         }
-        let survey = RecoveryInventory::take(&self.caller, &self.args.data_nodes, &self.args.without).await?;
-        self.check_group_is_lost(&survey).await?;
-        self.check_founder(&survey).await?;
+        let inventory = RecoveryInventory::take(&self.caller, &self.args.data_nodes, &self.args.without).await?;
+        self.check_group_is_lost(&inventory).await?;
+        self.check_founder(&inventory).await?;
         // The number alone would not tell this run from another one at the same time.
         let mark = RandomState::new().hash_one(std::process::id()).max(1);
-        let generation = wire::Generation { number: survey.generation() + 1, mark };
-        self.try_out(&survey, generation)?;
-        print_line(&survey.findings())?;
+        let generation = wire::Generation { number: inventory.generation() + 1, mark };
+        self.try_out(&inventory, generation)?;
+        print_line(&inventory.findings())?;
         self.confirm()?;
-        let survey = self.fence(&survey, generation).await?;
-        let founded = self.found(&survey, generation).await?;
-        self.direct(founded, addresses_of(&survey)).await
+        let inventory = self.fence(&inventory, generation).await?;
+        let founded = self.found(&inventory, generation).await?;
+        self.direct(founded, addresses_of(&inventory)).await
     }
 
     fn founder(&self) -> FounderClient<Channel> {
@@ -125,17 +125,17 @@ impl Recovery<'_> {
         }
     }
 
-    async fn check_group_is_lost(&self, survey: &RecoveryInventory) -> Result<(), CommandFailure> {
-        let view = survey.replaced.as_ref().unwrap_or(&survey.view);
+    async fn check_group_is_lost(&self, inventory: &RecoveryInventory) -> Result<(), CommandFailure> {
+        let view = inventory.replaced.as_ref().unwrap_or(&inventory.view);
         let listed = view.nodes().filter(|node| node.role == NodeRole::Access).map(|node| &node.address);
-        let founded = survey.fences().filter_map(|fence| fence.group.as_ref()).map(|group| &group.address);
+        let founded = inventory.fences().filter_map(|fence| fence.group.as_ref()).map(|group| &group.address);
         let addresses: BTreeSet<&String> = listed.chain(founded).collect();
         let quorums =
-            try_join_all(addresses.iter().map(|address| self.has_quorum(address, &survey.cluster_id))).await?;
+            try_join_all(addresses.iter().map(|address| self.has_quorum(address, &inventory.cluster_id))).await?;
         let Some((address, _)) = addresses.iter().zip(quorums).find(|(_, has_quorum)| *has_quorum) else {
             return Ok(());
         };
-        Err(CommandFailure::failed(if survey.fences().any(wire::FenceState::is_waiting) {
+        Err(CommandFailure::failed(if inventory.fences().any(wire::FenceState::is_waiting) {
             format!(
                 "a recovery has begun, and the meta group at {address} has a quorum; if the recovery has founded it, \
                  repeat with --cluster {address}, otherwise stop its access nodes and repeat"
@@ -146,13 +146,13 @@ impl Recovery<'_> {
     }
 
     /// Checks that the founder is empty, or will be: the fence empties the access node of a data node's process.
-    async fn check_founder(&self, survey: &RecoveryInventory) -> Result<(), CommandFailure> {
+    async fn check_founder(&self, inventory: &RecoveryInventory) -> Result<(), CommandFailure> {
         let address = self.founder;
         let mut data_node = self.caller.data_node(address);
         let is_fit = match once(self.args.cluster.deadline(), data_node.survey(wire::SurveyRequest {})).await {
             Ok(found) => {
                 let is_witness =
-                    found.cluster_id == survey.cluster_id && survey.witnesses.contains_key(&found.node.into());
+                    found.cluster_id == inventory.cluster_id && inventory.witnesses.contains_key(&found.node.into());
                 is_witness && found.has_access_role
             }
             Err(_) => self.describe().await?.cluster_id.is_empty(),
@@ -167,11 +167,11 @@ impl Recovery<'_> {
     }
 
     /// Makes the catalog here, so that a view that is of no use is rejected before any node is fenced.
-    fn try_out(&self, survey: &RecoveryInventory, generation: wire::Generation) -> Result<(), CommandFailure> {
+    fn try_out(&self, inventory: &RecoveryInventory, generation: wire::Generation) -> Result<(), CommandFailure> {
         let (name, address) = (String::new(), self.founder.to_owned());
         let founder = JoinNode { role: NodeRole::Access, name, address, sql_address: None, shards: 0 };
-        let (view, mark) = (survey.view.delta_since(&CatalogView::default()), StartMark(generation.mark));
-        let made = Catalog::recover(view, (generation.number, mark), &survey.given_up, founder);
+        let (view, mark) = (inventory.view.delta_since(&CatalogView::default()), StartMark(generation.mark));
+        let made = Catalog::recover(view, (generation.number, mark), &inventory.given_up, founder);
         made.map(drop).map_err(|reason| CommandFailure::failed(format!("the catalog cannot be recovered: {reason}")))
     }
 
@@ -228,15 +228,15 @@ impl Recovery<'_> {
 
     async fn found(
         &self,
-        survey: &RecoveryInventory,
+        inventory: &RecoveryInventory,
         generation: wire::Generation,
     ) -> Result<wire::FounderState, CommandFailure> {
         let request = wire::FoundRequest {
             wire_version: WIRE_VERSION,
-            cluster_id: survey.cluster_id.clone(),
+            cluster_id: inventory.cluster_id.clone(),
             generation: Some(generation),
-            view: Some(survey.view.delta_since(&CatalogView::default()).into()),
-            given_up: survey.given_up.iter().map(|node| node.0).collect(),
+            view: Some(inventory.view.delta_since(&CatalogView::default()).into()),
+            given_up: inventory.given_up.iter().map(|node| node.0).collect(),
         };
         let founded = self.caller.call(async || self.founder().found(request.clone()).await).await;
         founded.map_err(|refusal| self.caller.failure("found the meta group", self.founder, &refusal))?;
@@ -304,6 +304,6 @@ impl Recovery<'_> {
     }
 }
 
-fn addresses_of(survey: &RecoveryInventory) -> Vec<String> {
-    survey.witnesses.values().map(|witness| witness.address.clone()).collect()
+fn addresses_of(inventory: &RecoveryInventory) -> Vec<String> {
+    inventory.witnesses.values().map(|witness| witness.address.clone()).collect()
 }

@@ -92,9 +92,9 @@ impl ConstraintChecker {
         let hashes = hashes_of_rows(table, &deleted)?;
         pending.check_unchanged(table, &hashes)?;
         // The next row's routines must find this row's duplicates, so they cannot wait for the last row.
-        let has_twins = may_have_duplicates(table)
+        let has_duplicates = may_have_duplicates(table)
             && repeated.as_ref().is_none_or(|repeated| hashes.iter().any(|hash| repeated.contains(hash)));
-        let snapshot = if has_twins {
+        let snapshot = if has_duplicates {
             Box::pin(self.spare_duplicates_of(table, &deleted, snapshot)).await?
         } else {
             snapshot.clone()

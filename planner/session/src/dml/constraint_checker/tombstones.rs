@@ -45,9 +45,9 @@ impl ConstraintChecker {
         // Duplicates that the statement has spared before are rows of its own, which its snapshot lacks.
         self.command.0 += 1;
         let snapshot = StatementSnapshot { command: self.command, unseen: self.command, ..snapshot.clone() };
-        let mut twins = DuplicateRows::default();
-        twins.note_picked(&hashes_of_rows(table, gone)?);
-        self.spare_duplicates(table, twins, Some(gone), &snapshot).await?;
+        let mut duplicates = DuplicateRows::default();
+        duplicates.note_picked(&hashes_of_rows(table, gone)?);
+        self.spare_duplicates(table, duplicates, Some(gone), &snapshot).await?;
         Ok(snapshot)
     }
 
@@ -56,11 +56,11 @@ impl ConstraintChecker {
     pub(crate) async fn spare_duplicates(
         &mut self,
         table: &Arc<Table>,
-        mut twins: DuplicateRows,
+        mut duplicates: DuplicateRows,
         picked: Option<&RecordBatch>,
         snapshot: &StatementSnapshot,
     ) -> Result<(), SqlError> {
-        if twins.is_empty() {
+        if duplicates.is_empty() {
             return Ok(());
         }
         self.writes.wait_durable().await?;
@@ -70,7 +70,7 @@ impl ConstraintChecker {
         let mut batches = self.search(&self.at(snapshot.clone()), table, &positions, &times, false)?;
         let stamp = StatementStamp { command: self.command, ..snapshot.stamp() };
         while let Some(rows) = batches.try_next().await? {
-            let spared = filter_record_batch(&rows, &twins.spared(&hashes_of_rows(table, &rows)?))?;
+            let spared = filter_record_batch(&rows, &duplicates.spared(&hashes_of_rows(table, &rows)?))?;
             if self.writes.send(table, spared, stamp).await? > 0
                 && let Some(replaced) = &mut self.replaced
             {

@@ -113,7 +113,7 @@ fn get_flight_info(request: Request<FlightDescriptor>) -> GrpcFuture<FlightInfo>
     Box::pin(async move {
         let (caller, descriptor) = open(request)?;
         let command = command(&descriptor.cmd)?;
-        let (schema, priority) = match statement(&command)? {
+        let (schema, ticket) = match statement(&command)? {
             // Without a schema, a driver waits for the first batch. With one, it may return before the statement
             // ran, and cancel it unnoticed.
             Some(handle) => {
@@ -122,7 +122,7 @@ fn get_flight_info(request: Request<FlightDescriptor>) -> GrpcFuture<FlightInfo>
             }
             None => (encode_schema(look_up(caller, command).await?.schema_ref())?, descriptor.cmd.clone()),
         };
-        let endpoint = FlightEndpoint::new().with_ticket(Ticket { ticket: priority });
+        let endpoint = FlightEndpoint::new().with_ticket(Ticket { ticket });
         Ok(Response::new(
             FlightInfo { schema, ..FlightInfo::new() }.with_descriptor(descriptor).with_endpoint(endpoint),
         ))
@@ -143,8 +143,8 @@ fn get_schema(request: Request<FlightDescriptor>) -> GrpcFuture<SchemaResult> {
 
 fn do_get(queries: Arc<FlightQueries>, request: Request<Ticket>) -> GrpcFuture<Answers<FlightData>> {
     Box::pin(async move {
-        let (caller, Ticket { ticket: priority }) = open(request)?;
-        let command = command(&priority)?;
+        let (caller, Ticket { ticket }) = open(request)?;
+        let command = command(&ticket)?;
         let parts = match statement(&command)? {
             Some(handle) => queries.start(caller, handle)?,
             None => stream::iter([look_up(caller, command).await.map(ResultPart::Rows)]).boxed(),
@@ -198,9 +198,9 @@ async fn act(
 }
 
 fn cancel(queries: &FlightQueries, caller: &AuthenticatedCaller, flight: FlightInfo) -> Result<CancelStatus, SqlError> {
-    let priority = flight.endpoint.into_iter().find_map(|endpoint| endpoint.ticket).unwrap_or_default();
+    let ticket = flight.endpoint.into_iter().find_map(|endpoint| endpoint.ticket).unwrap_or_default();
     let is_running =
-        statement(&command(&priority.ticket)?)?.is_some_and(|handle| queries.cancel(caller.permit.role.id, &handle));
+        statement(&command(&ticket.ticket)?)?.is_some_and(|handle| queries.cancel(caller.permit.role.id, &handle));
     Ok(if is_running { CancelStatus::Cancelled } else { CancelStatus::NotCancellable })
 }
 
@@ -226,7 +226,7 @@ fn statement(command: &Command) -> Result<Option<StatementHandle>, SqlError> {
     match command {
         Command::CommandStatementQuery(query) => Ok(Some(StatementHandle::new(query.query.clone()))),
         Command::CommandPreparedStatementQuery(query) => decode(&query.prepared_statement_handle).map(Some),
-        Command::TicketStatementQuery(priority) => decode(&priority.statement_handle).map(Some),
+        Command::TicketStatementQuery(ticket) => decode(&ticket.statement_handle).map(Some),
         _ => Ok(None),
     }
 }

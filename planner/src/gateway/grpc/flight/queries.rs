@@ -22,15 +22,15 @@ impl FlightQueries {
     pub fn start(
         &self,
         caller: Arc<AuthenticatedCaller>,
-        priority: StatementHandle,
+        ticket: StatementHandle,
     ) -> Result<BoxStream<'static, Result<ResultPart, SqlError>>, SqlError> {
-        self.running().insert((caller.permit.role.id, priority.query), Arc::downgrade(&caller.cancel));
-        Ok(caller.stream(priority.into_script()?))
+        self.running().insert((caller.permit.role.id, ticket.query), Arc::downgrade(&caller.cancel));
+        Ok(caller.stream(ticket.into_script()?))
     }
 
     /// Returns whether the role has such a query running here.
-    pub fn cancel(&self, role: RoleId, priority: &StatementHandle) -> bool {
-        let token = self.running().get(&(role, priority.query)).and_then(Weak::upgrade);
+    pub fn cancel(&self, role: RoleId, ticket: &StatementHandle) -> bool {
+        let token = self.running().get(&(role, ticket.query)).and_then(Weak::upgrade);
         token.inspect(|token| token.cancel()).is_some()
     }
 
