@@ -47,12 +47,12 @@ pub fn run(nodes: u64, chunks: u32) -> Result<Vec<BenchFigure>, BenchError> {
     apply(&mut catalog, MetaCommand::Placement(PlacementCommand::AlterNode { node, change: NodeChange::Lost(true) }))?;
     let health = times.of("plan of the repair", || catalog.plan(&HeartbeatFacts::default(), true)).health;
     let directory = tempfile::tempdir()?;
-    let (file, image) = (SnapshotFile::new(directory.path()), RaftSnapshot { catalog, ..RaftSnapshot::default() });
-    times.of("save a Raft snapshot", || file.save(&image))?;
+    let (file, snapshot) = (SnapshotFile::new(directory.path()), RaftSnapshot { catalog, ..RaftSnapshot::default() });
+    times.of("save a Raft snapshot", || file.save(&snapshot))?;
     times.of("read a Raft snapshot", || file.read())?;
     times.0.extend([
         BenchFigure::new("image", file.path().metadata()?.len() as f64 / 1e6, "MB"),
-        BenchFigure::new("longest piece", image.parts().map(|piece| piece.len()).max().unwrap_or(0) as f64 / 1e3, "kB"),
+        BenchFigure::new("longest piece", snapshot.parts().map(|part| part.len()).max().unwrap_or(0) as f64 / 1e3, "kB"),
         BenchFigure::new("lost a replica", health.under_replicated as f64, "chunks"),
         BenchFigure::new("without a primary after the entry", health.unavailable as f64, "chunks"),
     ]);

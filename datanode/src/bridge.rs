@@ -688,9 +688,9 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_shard_that_cannot_open_says_why() {
-        let open = || async { Err::<(Rc<Cell<u64>>, ()), _>("no such folder".to_owned()) };
+        let open = || async { Err::<(Rc<Cell<u64>>, ()), _>("no such directory".to_owned()) };
         let error = start_shard(ShardThread::for_test(), open).await.err().unwrap();
-        assert_eq!(error, "no such folder");
+        assert_eq!(error, "no such directory");
     }
 
     #[test]

@@ -58,12 +58,12 @@ impl DataServiceState {
                 || self.renewals.is_silent(intent.transaction, since, now)
         };
         let due: Vec<OpenIntent> = intents.into_iter().filter(is_due).collect();
-        let settled = stream::iter(due).for_each_concurrent(AT_ONCE, |intent| async move {
+        let resolutions = stream::iter(due).for_each_concurrent(AT_ONCE, |intent| async move {
             if let Err(error) = self.resolve_abandoned(intent).await {
                 debug!(transaction = %intent.transaction, chunk = %intent.chunk, %error, "could not resolve intent yet");
             }
         });
-        settled.await;
+        resolutions.await;
         for (record_chunk, transaction) in self.renewals.take_unknown(now) {
             if self.is_primary_of(record_chunk)
                 && let Err(error) = self.abort_here(record_chunk, transaction).await

@@ -147,21 +147,21 @@ impl DataServiceState {
         own: TransactionId,
         deadline: Instant,
     ) -> Result<LockAttempt, Refusal> {
-        let staged = || async {
+        let with_intents = || async {
             let intents =
                 local.shard.call(ShardLane::Write, |shard: Shard| async move { Ok(shard.open_intents()) }).await?;
             let others =
                 intents.into_iter().filter(|intent| intent.chunk == local.chunk.id && intent.transaction != own);
             Ok::<Vec<_>, Refusal>(others.map(|intent| intent.transaction).collect())
         };
-        let mut awaited = staged().await?;
+        let mut awaited = with_intents().await?;
         while !awaited.is_empty() {
             if Instant::now() >= deadline {
                 return Ok(LockAttempt::Busy(awaited));
             }
             let _waiting = self.locks.note_wait(own, awaited.clone());
             tokio::time::sleep(INTENTS_PAUSE).await;
-            let left = staged().await?;
+            let left = with_intents().await?;
             awaited.retain(|transaction| left.contains(transaction));
         }
         Ok(LockAttempt::Yes)
@@ -186,9 +186,9 @@ impl DataServiceState {
 
     /// Releases the locks of transactions whose gateway is silent (R13). A transaction with an undecided write intent
     /// keeps its locks: its commit record may be on its way, and its keys would then exist twice (R21).
-    pub(crate) fn unlock_silent(&self, staged: &HashSet<TransactionId>, now: Instant) {
+    pub(crate) fn unlock_silent(&self, with_intents: &HashSet<TransactionId>, now: Instant) {
         let silent = self.locks.holders().into_iter().filter(|(id, since)| self.renewals.is_silent(*id, *since, now));
-        self.unlock(silent.map(|(transaction, _)| transaction).filter(|id| !staged.contains(id)));
+        self.unlock(silent.map(|(transaction, _)| transaction).filter(|id| !with_intents.contains(id)));
     }
 
     pub(crate) fn waits(&self) -> wire::WaitsResponse {

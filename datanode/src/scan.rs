@@ -54,7 +54,7 @@ pub const RESULT_BATCHES_MAX: usize = 4;
 /// Rows per batch below a top-N. It keeps whole batches for the rows that it wants, up to 20 times as many rows as a
 /// batch has. Small batches bound that memory.
 const TOP_BATCH_ROWS: usize = 1024;
-/// Memory that a partial aggregate gets in any case. It suffices for some pieces before the aggregate must emit its
+/// Memory that a partial aggregate gets in any case. It suffices for some batches before the aggregate must emit its
 /// groups early.
 const OPERATOR_BYTES_MIN: usize = 4 * SLICE_BYTES;
 /// Tiered chunks whose ends are fetched while an earlier one is read. A small chunk is two requests and little work.
@@ -64,7 +64,7 @@ const UNREAD: &str = "too many results of a shard wait for clients that do not r
 /// Most rows that are kept back and returned with the answer. A short result then wakes its receiver only once.
 const KEPT_ROWS_MAX: usize = 512;
 
-/// A scan for which the outcomes of all foreign stages are known.
+/// A scan for which the outcomes of all foreign intents are known.
 pub struct ScanWork {
     pub plan: Arc<dyn ExecutionPlan>,
     pub chunks: Vec<ChunkRead>,
@@ -84,7 +84,7 @@ pub struct ChunkRead {
     pub resolved: Vec<(TransactionId, Ts)>,
 }
 
-/// Stages of other transactions in a chunk, whose outcome a reader must ask for: transaction and holder.
+/// Other transactions' intents in a chunk, whose outcome a reader must ask for: transaction and record chunk.
 pub struct UndecidedIntents {
     pub chunk: ChunkRef,
     pub intents: Vec<(TransactionId, ChunkId)>,
@@ -130,7 +130,7 @@ pub struct FinishedScan {
 /// The outcome of a visit to the shard.
 pub enum ScanAttempt {
     Done(FinishedScan),
-    /// Nothing was read: the reader must first ask for the outcomes of these stages.
+    /// Nothing was read: the reader must first ask for the outcomes of these intents.
     Undecided(Vec<UndecidedIntents>),
 }
 
@@ -430,7 +430,7 @@ impl LeafReader<'_> {
         let mut facts =
             if let ReadStrategy::Facts(facts) = &want { Some(FactAnswers::new(facts.clone())) } else { None };
         let (top, mut threads) = (top_rows(&open.part.plan), self.threads.take());
-        let step = open.part.plan.downcast_ref::<StatisticsExec>().map_or(1, |survey| survey.steps().row_groups);
+        let step = open.part.plan.downcast_ref::<StatisticsExec>().map_or(1, |analyze| analyze.steps().row_groups);
         let chunks = self.chunks_for(&open, &want, top.as_ref());
         for (at, chunk) in chunks.iter().copied().enumerate() {
             // A top-N mostly ends within its first chunks.
@@ -676,8 +676,8 @@ impl LeafReader<'_> {
                 return Err(ConsumerClosed);
             }
         };
-        for piece in split_long_rows(batch) {
-            open.rows.send_async(piece.map(RowVector::Decoded)).await.map_err(|_| ConsumerClosed)?;
+        for slice in split_long_rows(batch) {
+            open.rows.send_async(slice.map(RowVector::Decoded)).await.map_err(|_| ConsumerClosed)?;
         }
         Ok(())
     }

@@ -54,8 +54,8 @@ pub async fn seal(gates: Arc<WriteGates>, cluster: Cluster, local: LocalChunk) -
 async fn look_until_decided(cluster: &Cluster, local: &LocalChunk, chunk: ChunkRef) -> Result<SealState, Refusal> {
     let deadline = Instant::now() + UNDECIDED_WAIT;
     // A commit passes no gate, so intents must end before the timestamp. One could commit above it otherwise.
-    let has_stages = move |shard: Shard| async move { Ok(!shard.intents_of(chunk.chunk).is_empty()) };
-    while local.shard.call(ShardLane::Write, has_stages).await? {
+    let has_intents = move |shard: Shard| async move { Ok(!shard.intents_of(chunk.chunk).is_empty()) };
+    while local.shard.call(ShardLane::Write, has_intents).await? {
         if Instant::now() + LOOK_PAUSE >= deadline {
             return Ok(SealState::Undecided);
         }

@@ -117,13 +117,13 @@ fn take_delta(rest: &mut &[u8]) -> Option<CatalogDelta> {
     loop {
         let record = frame::decode(rest).ok().filter(|record| record.kind == RECORD_TYPE)?;
         *rest = &rest[record.frame_bytes()..];
-        let piece = wire::CatalogDelta::decode(record.payload).ok()?;
-        let is_continued = piece.is_continued;
-        let piece = CatalogDelta::try_from(piece).ok()?;
-        changed.extend(piece.changed);
-        removed.extend(piece.removed);
+        let part = wire::CatalogDelta::decode(record.payload).ok()?;
+        let is_continued = part.is_continued;
+        let part = CatalogDelta::try_from(part).ok()?;
+        changed.extend(part.changed);
+        removed.extend(part.removed);
         if !is_continued {
-            return Some(CatalogDelta { from: piece.from, to: piece.to, changed, removed });
+            return Some(CatalogDelta { from: part.from, to: part.to, changed, removed });
         }
     }
 }

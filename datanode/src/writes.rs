@@ -93,7 +93,7 @@ impl DataServiceState {
             }
         }
         let jobs = by_shard.into_iter().map(|(shard, (positions, writes))| {
-            let decide = decide.as_ref().filter(|(holder_shard, _)| *holder_shard == shard && writes.len() == count);
+            let decide = decide.as_ref().filter(|(record_shard, _)| *record_shard == shard && writes.len() == count);
             self.write_together(writes, decide.map(|(_, decide)| decide.clone())).map(|answer| (positions, answer))
         });
         let (together, alone) = join(join_all(jobs), join_all(waiting)).await;

@@ -346,16 +346,16 @@ async fn seals_block_writes_and_need_an_empty_chunk() {
         lab.cluster.seal(&lab.cluster.catalog.current(), &chunk, soon()).await.unwrap()
     };
     // The row of an undecided transaction, then of an aborted one.
-    let staged = write_intent(lab.write_request(id, 1, &batch(&table, 0..1, "a")).await, id.0);
-    lab.write(staged.clone()).await.unwrap();
+    let intent = write_intent(lab.write_request(id, 1, &batch(&table, 0..1, "a")).await, id.0);
+    lab.write(intent.clone()).await.unwrap();
     assert_eq!(seal().await, SealState::Undecided);
     let decide = wire::DecideRequest {
         wire_version: WIRE_VERSION,
-        catalog_version: staged.catalog_version,
-        holder: staged.chunk,
-        transaction: staged.transaction,
+        catalog_version: intent.catalog_version,
+        holder: intent.chunk,
+        transaction: intent.transaction,
         commit: false,
-        max_read: staged.snapshot,
+        max_read: intent.snapshot,
         participants: vec![id.0],
         pieces: 1,
     };

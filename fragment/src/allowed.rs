@@ -1,5 +1,5 @@
 //! The operators that a shard may run. They work on one partition, as streams, without tokio and without spilling. Any
-//! other operator is refused by name, at the gateway and at the data node.
+//! other operator is rejected by name, at the gateway and at the data node.
 
 use std::sync::Arc;
 
@@ -112,7 +112,7 @@ fn check_operator(node: &dyn ExecutionPlan) -> Result<()> {
     }
 }
 
-/// Refuses functions that the shard does not know in the same form. It would fail there, or compute something else.
+/// Rejects functions that the shard does not know in the same form. It would fail there, or compute something else.
 fn check_functions(node: &dyn ExecutionPlan) -> Result<()> {
     if let Some(aggregate) = node.downcast_ref::<AggregateExec>() {
         let unknown = aggregate.aggr_expr().iter().find(|expr| !is_known_aggregate(expr.fun()));

@@ -58,7 +58,7 @@ struct BuildRows {
 }
 
 impl BroadcastJoinExec {
-    /// Refuses keys whose types differ from those of the first columns of `rows`.
+    /// Rejects keys whose types differ from those of the first columns of `rows`.
     pub fn try_new(input: Arc<dyn ExecutionPlan>, rows: RecordBatch, on: JoinCondition) -> Result<Self> {
         for (position, key) in on.keys.iter().enumerate() {
             if rows.schema_ref().fields().get(position).map(|of| of.data_type())

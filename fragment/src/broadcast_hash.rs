@@ -42,7 +42,7 @@ pub struct BroadcastInput {
 }
 
 impl BroadcastHashJoinExec {
-    /// Refuses a join that must see all right rows before it knows its result.
+    /// Rejects a join that must see all right rows before it knows its result.
     pub fn try_new(side: BroadcastInput, join: InMemoryJoin, input: ExecPlanRef) -> Result<Self> {
         if !join.follows_right() {
             return plan_err!("a {} join cannot be broadcast", join.kind);

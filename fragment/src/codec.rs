@@ -56,7 +56,7 @@ use crate::statistics::{SampleSteps, StatisticsExec};
 /// two length-prefixed messages of 2 bytes, a column and an operator's name.
 const SHALLOW_BYTES: usize = 1024;
 
-/// Encodes a fragment. Refuses a plan that [`check_allowed`] refuses, or that is nested too deeply for a decoder.
+/// Encodes a fragment. Rejects a plan that [`check_allowed`] rejects, or that is nested too deeply for a decoder.
 pub fn encode(plan: &Arc<dyn ExecutionPlan>) -> Result<Vec<u8>> {
     check_allowed(plan)?;
     let codec = Codec::default();
@@ -644,9 +644,9 @@ impl PhysicalExtensionCodec for Codec {
         if let Some(node) = node.downcast_ref::<BroadcastHashJoinExec>() {
             return hash_join::encode(node, bytes, self, converter);
         }
-        if let Some(survey) = node.downcast_ref::<StatisticsExec>() {
+        if let Some(statistics) = node.downcast_ref::<StatisticsExec>() {
             bytes.push(STATISTICS);
-            bytes.extend(survey.steps().encode_to_vec());
+            bytes.extend(statistics.steps().encode_to_vec());
             return Ok(());
         }
         if let Some(node) = node.downcast_ref::<BroadcastJoinExec>() {

@@ -64,7 +64,7 @@ pub struct FirstRowsExec {
 }
 
 impl FirstRowsExec {
-    /// Refuses an empty list of keys, and expressions that cannot be compared or are volatile.
+    /// Rejects an empty list of keys, and expressions that cannot be compared or are volatile.
     pub fn try_new(
         mode: FirstRowsMode,
         keys: Vec<Arc<dyn PhysicalExpr>>,

@@ -145,7 +145,7 @@ fn yield_once() -> BoxFuture<'static, Result<()>> {
 }
 
 /// Rows after which a partial aggregate checks whether it combines any. If hardly two rows share a group, it passes the
-/// rest on without grouping. With long texts as keys, DataFusion's default of 100,000 rows took 200 MB for nothing.
+/// rest on without grouping. With long strings as keys, DataFusion's default of 100,000 rows took 200 MB for nothing.
 const PARTIAL_ROWS_MIN: usize = 20_000;
 
 /// The context for executing a decoded fragment.
@@ -199,7 +199,7 @@ pub fn leaf_of(plan: &Arc<dyn ExecutionPlan>) -> Option<&ChunkScanExec> {
 }
 
 impl ChunkScanExec {
-    /// Refuses positions outside the table's schema, and bounds whose type differs from their column's.
+    /// Rejects positions outside the table's schema, and bounds whose type differs from their column's.
     pub fn try_new(
         table: TableId,
         schema_version: SchemaVersion,
@@ -303,7 +303,7 @@ impl ChunkScanExec {
         Self::try_new(self.table, self.schema_version, schema, projection, self.bounds.clone())
     }
 
-    /// The properties of a sorted leaf. Refuses an order by a column that is not in the output, since no operator could
+    /// The properties of a sorted leaf. Rejects an order by a column that is not in the output, since no operator could
     /// use it.
     fn sorted_properties(&self, order: &[SortColumn]) -> Result<PlanProperties> {
         let schema = self.schema();

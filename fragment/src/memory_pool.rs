@@ -1,7 +1,7 @@
 //! The memory pool that the operators of a process share.
 //!
 //! Operators that can spill, or can emit early, are each guaranteed a fair share, so none fails because another one
-//! came first. An operator gets more while a quarter of the pool is free. Otherwise it is refused above its share, and
+//! came first. An operator gets more while a quarter of the pool is free. Otherwise it is rejected above its share, and
 //! spills. The pool is therefore exceeded only slightly and briefly.
 //!
 //! Other operators get the free memory, and a quarter of the pool in any case. Among them are merges of spilled data,
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn who_can_spill_gets_its_share_whatever_the_others_hold() {
+    fn spilling_operators_always_get_their_share() {
         let pool: Arc<dyn MemoryPool> = Arc::new(OperatorPool::new(100, 30));
         let spiller = |name: &str| MemoryConsumer::new(name).with_can_spill(true).register(&pool);
         let (first, second) = (spiller("ExternalSorter[0]"), spiller("ExternalSorter[1]"));

@@ -1,5 +1,5 @@
 //! Keeps a shard responsive while a fragment finishes whole slots. A leaf yields between its batches, but a sort, an
-//! aggregate or gap filling returns many batches without reading any. Their results pass in pieces, with a pause
+//! aggregate or gap filling returns many batches without reading any. Their results pass in slices, with a pause
 //! before each, in which writes go on and a cancel is noticed.
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The operator that returns its input's batches in pieces, with a pause before each.
+//! The operator that returns its input's batches in slices, with a pause before each.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::windows::split_batch;
 
 type Plan = Arc<dyn ExecutionPlan>;
 
-/// An operator, and the most rows of a piece of its result.
+/// An operator, and the most rows of a slice of its result.
 #[derive(Debug)]
 pub(crate) struct PacedExec(pub Plan, pub usize);
 
@@ -48,8 +48,8 @@ impl ExecutionPlan for PacedExec {
 
     fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
         let rows = execute_input(&self.0, partition, Arc::clone(&context))?;
-        let piece_rows = self.1;
-        let rows = rows.map_ok(move |batch| split_batch(batch, piece_rows)).try_flatten().and_then(move |batch| {
+        let slice_rows = self.1;
+        let rows = rows.map_ok(move |batch| split_batch(batch, slice_rows)).try_flatten().and_then(move |batch| {
             let paused = pause(&context);
             async move { paused.await.map(|()| batch) }
         });

@@ -29,7 +29,8 @@ pub(crate) fn is_portable_window(node: &dyn ExecutionPlan) -> bool {
     })
 }
 
-/// Builds the function again from the parts that travel. The other parts are private, so the two are compared as texts.
+/// Builds the function again from the parts that travel. The other parts are private, so the two are compared as
+/// strings.
 fn is_portable(function: &dyn WindowExpr, input: &Schema) -> bool {
     let any = function.as_any();
     if let Some(standard) = any.downcast_ref::<StandardWindowExpr>() {

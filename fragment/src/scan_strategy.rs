@@ -46,7 +46,7 @@ impl SeriesOrder {
 }
 
 impl ScanStrategy {
-    /// Refuses columns that the table does not have.
+    /// Rejects columns that the table does not have.
     pub(crate) fn validate(&self, table_schema: &SchemaRef) -> Result<()> {
         let columns: Vec<usize> = match self {
             Self::Rows => Vec::new(),

@@ -103,7 +103,7 @@ fn pinned(trace: &ScanTrace<'_>) -> Vec<usize> {
 }
 
 /// Whether segments and SQL order the column's values in the same way. They differ for floats (zeros, NaN), numerics
-/// and padded texts.
+/// and padded strings.
 fn is_sorted_as_sql(trace: &ScanTrace<'_>, column: usize) -> bool {
     let field = trace.leaf.table_schema().field(column);
     is_exact(field.data_type()) && !matches!(SqlType::of_field(field), None | Some(SqlType::Char(_)))

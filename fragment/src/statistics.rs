@@ -40,7 +40,7 @@ pub struct StatisticsExec {
     properties: Arc<PlanProperties>,
 }
 
-/// How sparse a survey is.
+/// How sparse the sample for statistics is.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct SampleSteps {
     /// One of so many row groups is read.
@@ -124,7 +124,7 @@ fn count(registers: impl Iterator<Item = u8>) -> f64 {
     if raw <= 2.5 * size && zeros > 0 { size * (size / f64::from(zeros)).ln() } else { raw }
 }
 
-/// A running survey.
+/// A running collection of statistics.
 struct StatisticsStream {
     input: SendableRecordBatchStream,
     schema: SchemaRef,
@@ -189,14 +189,14 @@ impl ExecutionPlan for StatisticsExec {
         children: Vec<ExecPlanRef>,
         _options: ReplaceChildrenOptions,
     ) -> Result<ExecPlanRef> {
-        let [input] = children.as_slice() else { return internal_err!("a survey has one input") };
+        let [input] = children.as_slice() else { return internal_err!("StatisticsExec has one input") };
         Ok(Arc::new(Self::new(Arc::clone(input), self.steps)))
     }
 
     fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
         let (input, sketches) =
             (self.input.execute(partition, context)?, ColumnSketches::new(self.input.schema().fields().len()));
-        let surveying = StatisticsStream {
+        let sampler = StatisticsStream {
             input,
             schema: self.schema(),
             step: self.steps.rows,
@@ -204,11 +204,11 @@ impl ExecutionPlan for StatisticsExec {
             batches: 0,
             room_bytes: SAMPLE_BYTES_MAX,
         };
-        let rows = stream::try_unfold(Some(surveying), |surveying| async move {
-            let Some(mut surveying) = surveying else { return Ok(None) };
-            Ok(Some(match surveying.input.try_next().await? {
-                Some(batch) => (surveying.sample(&batch)?, Some(surveying)),
-                None => (surveying.last_row()?, None),
+        let rows = stream::try_unfold(Some(sampler), |sampler| async move {
+            let Some(mut sampler) = sampler else { return Ok(None) };
+            Ok(Some(match sampler.input.try_next().await? {
+                Some(batch) => (sampler.sample(&batch)?, Some(sampler)),
+                None => (sampler.last_row()?, None),
             }))
         });
         Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), rows)))

@@ -78,14 +78,14 @@ pub(crate) fn batch_of(schema: &SchemaRef, columns: Vec<ArrayRef>, rows: usize) 
     Ok(RecordBatch::try_new_with_options(Arc::clone(schema), columns, &options)?)
 }
 
-/// The batch in pieces of about [`SLICE_BYTES`]. They are copies: an operator counts the whole buffer of a slice.
+/// The batch in parts of about [`SLICE_BYTES`]. They are copies: an operator counts the whole buffer of a slice.
 pub fn split_long_rows(batch: RecordBatch) -> impl Iterator<Item = Result<RecordBatch>> {
-    let (rows, piece_rows) = (batch.num_rows(), rows_per_slice(&batch));
-    (0..rows).step_by(piece_rows).map(move |first| {
-        if piece_rows >= rows {
+    let (rows, slice_rows) = (batch.num_rows(), rows_per_slice(&batch));
+    (0..rows).step_by(slice_rows).map(move |first| {
+        if slice_rows >= rows {
             return Ok(batch.clone());
         }
-        let wanted = UInt32Array::from_iter_values(first as u32..(first + piece_rows).min(rows) as u32);
+        let wanted = UInt32Array::from_iter_values(first as u32..(first + slice_rows).min(rows) as u32);
         Ok(take_record_batch(&batch, &wanted)?)
     })
 }
@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_texts_go_on_in_pieces_and_short_ones_as_they_are() {
+    fn only_batches_of_long_strings_are_split() {
         let batch = |text: &str| {
             let texts: ArrayRef = Arc::new(StringArray::from(vec![text; 8]));
             let numbers: ArrayRef = Arc::new(Int64Array::from_iter_values(0..8));

@@ -179,7 +179,7 @@ fn has_no_frame(function: &Arc<dyn WindowExpr>) -> bool {
     standard.get_standard_func_expr().create_evaluator().is_ok_and(|evaluator| !evaluator.uses_window_frame())
 }
 
-/// Cuts a batch into pieces of at most `rows_max` rows.
+/// Cuts a batch into slices of at most `rows_max` rows.
 pub(crate) fn split_batch(batch: RecordBatch, rows_max: usize) -> impl Stream<Item = Result<RecordBatch>> {
     let count = batch.num_rows();
     stream::iter((0..count).step_by(rows_max).map(move |start| Ok(batch.slice(start, rows_max.min(count - start)))))

@@ -1,5 +1,5 @@
 //! Fragments that are planned, encoded, decoded and run return the same rows as DataFusion alone. Unknown
-//! operators and damaged bytes are refused.
+//! operators and damaged bytes are rejected.
 
 use std::sync::{Arc, LazyLock};
 
@@ -425,7 +425,7 @@ fn arithmetic_fails_on_overflow() {
 }
 
 #[test]
-fn a_foreign_operator_is_refused_by_name() {
+fn a_foreign_operator_is_rejected_by_name() {
     let refused = |plan: &Arc<dyn ExecutionPlan>, name: &str| {
         assert_contains!(check_allowed(plan).unwrap_err().to_string(), name);
         assert_contains!(encode(plan).unwrap_err().to_string(), name);
@@ -448,7 +448,7 @@ fn foreign_bytes_are_refused_by_name() {
 }
 
 #[test]
-fn an_unknown_function_is_refused_by_name() {
+fn an_unknown_function_is_rejected_by_name() {
     use datafusion::logical_expr::{ColumnarValue, Volatility, create_udf};
     let function = create_udf(
         "only_here",
@@ -477,7 +477,7 @@ fn operators_that_need_one_partition_are_pushable_over_one() {
 }
 
 #[test]
-fn deep_nesting_is_refused_where_it_is_made() {
+fn encoding_rejects_deep_nesting() {
     // Unoptimised, DataFusion's recursion over these expressions outgrows the stack of a test's thread.
     std::thread::Builder::new().stack_size(64 << 20).spawn(check_deep_nesting).unwrap().join().unwrap();
 }

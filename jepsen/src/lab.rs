@@ -67,7 +67,7 @@ pub struct LabCluster {
     settings: RunSettings,
     /// Configuration keys for all nodes, as KEY=VALUE.
     keys: Vec<String>,
-    /// The folder of the backups, if the run takes any.
+    /// The directory of the backups, if the run takes any.
     store: Option<PathBuf>,
     /// Whether the store is the tier too. It is in a life, on a release that has a tier.
     has_tier: bool,
@@ -335,7 +335,7 @@ impl LabCluster {
         Ok(())
     }
 
-    /// Waits until all nodes are ready, all access nodes vote, and all chunks have all their copies.
+    /// Waits until all nodes are ready, all access nodes vote, and all chunks have all their replicas.
     pub async fn wait_whole(&mut self) -> Result<(), Error> {
         let ask = async || match self.take_ended() {
             Some(ended) => Ok(Err(ended.into())),
@@ -398,7 +398,7 @@ impl LabCluster {
         let query = format!("SELECT * FROM meridian_information.placement WHERE live_copies < {copies}");
         let lacking = LabSession::open(self.gateways()[0]).await?.strings(&query).await?;
         let Some(first) = lacking.first() else { return Ok(()) };
-        Err(format!("{} chunks lack copies, such as {}", lacking.len(), first.join(" ")).into())
+        Err(format!("{} chunks lack replicas, such as {}", lacking.len(), first.join(" ")).into())
     }
 
     /// Describes a process that has ended by itself, and forgets it.

@@ -54,7 +54,7 @@ pub struct LifeWorkload {
     application: LifeApplication,
     tasks: RefCell<TaskCounter>,
     roster: NodeRoster,
-    /// The folder of the backups. An older release has none.
+    /// The directory of the backups. An older release has none.
     store: Option<PathBuf>,
     /// The gateway of a cluster that follows the archive.
     standby: Option<SocketAddr>,
@@ -166,7 +166,7 @@ impl LifeWorkload {
         Ok(())
     }
 
-    /// Checks everything on each copy, once the last deletions are purged. The clients have stopped.
+    /// Checks everything on each replica, once the last tombstones are purged. The clients have stopped.
     pub async fn check_replicas(&self, lab: &mut LabCluster) -> Result<(), Error> {
         let (application, connection) = (&self.application, &mut FailoverConnection::new(0));
         let purged = Instant::now() + 2 * schema::HISTORY + Duration::from_secs(1);
@@ -181,7 +181,7 @@ impl LifeWorkload {
         let nodes = data_nodes(lab);
         for node in &nodes {
             let check = async || self.check_replicas_on(connection, node, &nodes).await;
-            let copies = eventually(&format!("the copies on {node}"), check).await?;
+            let copies = eventually(&format!("the replicas on {node}"), check).await?;
             application.summary.borrow_mut().copies_read += copies;
         }
         Ok(())
@@ -217,7 +217,7 @@ impl LifeWorkload {
         self.count_led(node).await
     }
 
-    /// The number of a node's copies. Fails unless it leads all of them.
+    /// The number of a node's replicas. Fails unless it leads all of them.
     async fn count_led(&self, node: &str) -> Result<u64, Error> {
         let query = format!("SELECT primary_node FROM meridian_information.placement WHERE '{node}' = ANY (in_sync)");
         let primaries = LabSession::open(self.application.gateways[0]).await?.strings(&query).await?.concat();

@@ -154,7 +154,7 @@ impl FaultInjector<'_> {
         tokio::join!(written, self.wait(if is_brief { BRIEF_MS } else { LONG_MS })).0
     }
 
-    /// Some chunks may lose all their copies for a while, so no writes are expected.
+    /// Some chunks may lose all their replicas for a while, so no writes are expected.
     async fn kill_in_turn(&mut self, groups: impl IntoIterator<Item = &[usize]>) -> Result<(), Error> {
         for group in groups {
             self.lab.heal()?;

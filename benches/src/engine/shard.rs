@@ -128,8 +128,8 @@ async fn measure(
     let mut figures = log_figures(workload)?;
 
     let (mut write_seconds, mut flush_seconds) = (0.0, 0.0);
-    for (producer, pieces) in (0..).zip(encoded_batches(workload)?) {
-        write_seconds += write(&shard, &chunk, BenchProducer::new(producer), pieces).await?;
+    for (producer, batches) in (0..).zip(encoded_batches(workload)?) {
+        write_seconds += write(&shard, &chunk, BenchProducer::new(producer), batches).await?;
         let started = Instant::now();
         shard.flush().await?;
         flush_seconds += started.elapsed().as_secs_f64();
@@ -180,9 +180,9 @@ async fn write(
     shard: &Shard,
     chunk: &TestChunk,
     mut producer: BenchProducer,
-    pieces: Vec<Bytes>,
+    batches: Vec<Bytes>,
 ) -> Result<f64, BenchError> {
-    let writes: Vec<_> = pieces.into_iter().map(|rows| producer.next(chunk, rows)).collect();
+    let writes: Vec<_> = batches.into_iter().map(|rows| producer.next(chunk, rows)).collect();
     let started = Instant::now();
     let mut written = futures::stream::iter(writes).map(|write| shard.write(write)).buffered(WRITES_AT_ONCE);
     while let Some(one) = written.next().await {

@@ -28,22 +28,22 @@ const MEMORY_BYTES: usize = 4 << 30;
 /// Size of the plain file, which is overwritten in a loop. It is as large as a log file.
 const FILE_BYTES: usize = 64 << 20;
 
-/// Measures appends of `batch_rows` rows, for `time` with each number of writers, in a new directory in `folder`.
-pub fn run(folder: &Path, batch_rows: usize, time: Duration) -> Result<Vec<BenchFigure>, BenchError> {
-    let folder = tempfile::tempdir_in(folder)?;
+/// Measures appends of `batch_rows` rows, for `time` with each number of writers, in a new directory in `parent`.
+pub fn run(parent: &Path, batch_rows: usize, time: Duration) -> Result<Vec<BenchFigure>, BenchError> {
+    let parent = tempfile::tempdir_in(parent)?;
     let workload = TsbsWorkload { hosts: batch_rows.max(1) as u32, steps: 1, decimals: 2, seed: 1 };
     let batch = batches(workload, batch_rows).next().ok_or("no rows")?;
     let rows = encode_rows(&batch)?;
     let mut figures = vec![BenchFigure::new("append", rows.len() as f64, "bytes")];
-    let before = sync_loop(folder.path(), rows.len(), time / 2)?;
+    let before = sync_loop(parent.path(), rows.len(), time / 2)?;
     let mut measured = Vec::new();
     for writers in WRITERS {
-        let directory = folder.path().join(format!("shard-{writers}"));
+        let directory = parent.path().join(format!("shard-{writers}"));
         let appends = on_executor(append(&directory, rows.clone(), writers, time))?;
         let plural = if writers == 1 { "" } else { "s" };
         measured.push((format!("{writers} writer{plural}"), appends));
     }
-    let after = sync_loop(folder.path(), rows.len(), time / 2)?;
+    let after = sync_loop(parent.path(), rows.len(), time / 2)?;
     let plain = before.joined(after);
     for (name, appends) in std::iter::once(("plain loop".to_owned(), plain)).chain(measured) {
         figures.extend(appends.figures(&name));

@@ -130,10 +130,10 @@ fn measure_reads(
     let seconds = best(read_all);
     println!("  ten metrics from the cache: {:.1} M values/s", (rows * METRICS) as f64 / seconds / 1e6);
 
-    let pieces = |group: &usize| block_on(reader.series_blocks(*group)).expect("read").map_or(0, |pieces| pieces.len());
+    let blocks = |group: &usize| block_on(reader.series_blocks(*group)).expect("read").map_or(0, |blocks| blocks.len());
     let statistics =
         |group: &usize| black_box(block_on(reader.series_block_columns(*group, metrics)).expect("read")).len();
-    let count: usize = groups.iter().map(pieces).sum();
+    let count: usize = groups.iter().map(blocks).sum();
     black_box(groups.iter().map(statistics).sum::<usize>());
     println!("  {} row groups, {count} pieces, {} KiB in the cache", groups.len(), cache.figures().bytes >> 10);
 

@@ -232,7 +232,7 @@ mod tests {
         let descending = OrderColumn { column: ColumnId(2), descending: true, nulls_first: false };
         let order = RowOrder { segment_by: vec![ColumnId(1)], order_by: vec![descending] };
         assert_eq!(OrderV2::from(&order).order(), order);
-        let staged = SegmentV2 {
+        let intent = SegmentV2 {
             segment: 3,
             rows: 10,
             file_bytes: 8192,
@@ -249,7 +249,7 @@ mod tests {
             epoch: 4,
             arrived_at: (0, 0),
             segment_next: 4,
-            segments: vec![staged],
+            segments: vec![intent],
             bitmaps: Vec::new(),
             compression: Some(CompressionV2 { order: (&order).into(), bytes_before: 5 }),
             state,

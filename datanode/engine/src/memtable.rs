@@ -152,9 +152,9 @@ impl Memtable {
         commit: Ts,
         own: &TombstoneFilter<'_>,
     ) -> Result<(), ArrowError> {
-        for staged in self.contents.take_intent(transaction) {
-            self.intent_bytes -= staged.bytes;
-            let IntentRows { mut batch, command, bytes, .. } = staged;
+        for intent_rows in self.contents.take_intent(transaction) {
+            self.intent_bytes -= intent_rows.bytes;
+            let IntentRows { mut batch, command, bytes, .. } = intent_rows;
             if let Some(left) = own.left(&batch, |_| RowOrigin::Intent(transaction, command, None))? {
                 let before = batch.num_rows();
                 batch = filter_record_batch(&batch, &BooleanArray::new(left, None))?;
@@ -169,23 +169,23 @@ impl Memtable {
     }
 
     pub fn discard(&mut self, transaction: TransactionId) {
-        for staged in self.contents.take_intent(transaction) {
-            self.intent_bytes -= staged.bytes;
-            self.bytes -= staged.bytes;
-            self.rows -= staged.batch.num_rows() as u64;
+        for intent_rows in self.contents.take_intent(transaction) {
+            self.intent_bytes -= intent_rows.bytes;
+            self.bytes -= intent_rows.bytes;
+            self.rows -= intent_rows.batch.num_rows() as u64;
         }
     }
 
     /// Removes the rows of the transaction's write intent from this command on.
     pub fn discard_from(&mut self, transaction: TransactionId, from: CommandId) {
-        for staged in self.contents.take_intent(transaction) {
-            if staged.command < from {
-                self.contents.put_intent_rows(transaction, staged);
+        for intent_rows in self.contents.take_intent(transaction) {
+            if intent_rows.command < from {
+                self.contents.put_intent_rows(transaction, intent_rows);
                 continue;
             }
-            self.intent_bytes -= staged.bytes;
-            self.bytes -= staged.bytes;
-            self.rows -= staged.batch.num_rows() as u64;
+            self.intent_bytes -= intent_rows.bytes;
+            self.bytes -= intent_rows.bytes;
+            self.rows -= intent_rows.batch.num_rows() as u64;
         }
     }
 
@@ -208,7 +208,7 @@ impl Memtable {
         self.rows = frozen.rows + since.rows;
         self.contents.committed = contents.committed;
         self.contents.intents = contents.intents;
-        self.intent_bytes = self.contents.intents.values().flatten().map(|staged| staged.bytes).sum();
+        self.intent_bytes = self.contents.intents.values().flatten().map(|intent_rows| intent_rows.bytes).sum();
         for (transaction, outcome) in frozen.outcomes {
             match outcome {
                 IntentOutcome::Committed(commit) => self.commit(transaction, commit, tombstones)?,
@@ -217,8 +217,8 @@ impl Memtable {
             }
         }
         since.contents.committed.into_iter().for_each(|rows| self.push(rows.batch, rows.commits, rows.bytes));
-        for (transaction, staged) in since.contents.intents {
-            staged.into_iter().for_each(|staged| self.contents.put_intent_rows(transaction, staged));
+        for (transaction, intent_rows) in since.contents.intents {
+            intent_rows.into_iter().for_each(|intent_rows| self.contents.put_intent_rows(transaction, intent_rows));
         }
         self.intent_bytes += since.intent_bytes;
         self.small_tail = 0;
@@ -487,18 +487,18 @@ impl MemtableContents {
                 IntentOutcome::Committed(commit) => Some(commit),
                 IntentOutcome::Undecided | IntentOutcome::Aborted => view.resolved.get(transaction).copied(),
             };
-            let origin = |staged: &IntentRows, _| {
-                let is_seen = view.sees_intent(*transaction, staged.command, outcome);
-                is_seen.then_some(RowOrigin::Intent(*transaction, staged.command, commit))
+            let origin = |intent_rows: &IntentRows, _| {
+                let is_seen = view.sees_intent(*transaction, intent_rows.command, outcome);
+                is_seen.then_some(RowOrigin::Intent(*transaction, intent_rows.command, commit))
             };
             let unsearched = self.look_ups.find((Some(*transaction), intent), reading, origin, &mut found)?;
             visible.extend(found.drain(..).map(at_any_time));
-            for staged in unsearched {
-                let Some(origin) = origin(staged, 0) else { continue };
-                let mut findings = staged.findings.borrow_mut();
-                if findings.may_match(&staged.batch, bounds) {
-                    let left = findings.left(&staged.batch, reading, |_| origin)?;
-                    add(&mut visible, (&staged.batch, &mut findings), None, left)?;
+            for intent_rows in unsearched {
+                let Some(origin) = origin(intent_rows, 0) else { continue };
+                let mut findings = intent_rows.findings.borrow_mut();
+                if findings.may_match(&intent_rows.batch, bounds) {
+                    let left = findings.left(&intent_rows.batch, reading, |_| origin)?;
+                    add(&mut visible, (&intent_rows.batch, &mut findings), None, left)?;
                 }
             }
         }
@@ -520,24 +520,24 @@ impl MemtableContents {
         self.intents.remove(&transaction).unwrap_or_default()
     }
 
-    fn put_intent_rows(&mut self, transaction: TransactionId, staged: IntentRows) {
+    fn put_intent_rows(&mut self, transaction: TransactionId, intent_rows: IntentRows) {
         let intent = self.intents.entry(transaction).or_default();
-        intent.push(IntentRows { first: intent.last().map_or(0, RowNumbering::end), ..staged });
+        intent.push(IntentRows { first: intent.last().map_or(0, RowNumbering::end), ..intent_rows });
     }
 
     fn convert(&mut self, from: &TableSchema, to: &TableSchema) -> Result<(), ArrowError> {
         self.look_ups = HashIndexes::default();
         self.series = SharedIndex::default();
-        let staged = self.intents.values().flatten().map(|rows| rows.batch.num_rows());
-        let rows_max = self.committed.iter().map(|rows| rows.batch.num_rows()).chain(staged).max();
+        let intent_rows = self.intents.values().flatten().map(|rows| rows.batch.num_rows());
+        let rows_max = self.committed.iter().map(|rows| rows.batch.num_rows()).chain(intent_rows).max();
         let conversion = SchemaConversion::try_new(from, to, rows_max.unwrap_or(0))?;
         for rows in &mut self.committed {
             rows.batch = conversion.apply(&rows.batch)?;
             rows.findings.take();
         }
-        for staged in self.intents.values_mut().flatten() {
-            staged.batch = conversion.apply(&staged.batch)?;
-            staged.findings.take();
+        for intent_rows in self.intents.values_mut().flatten() {
+            intent_rows.batch = conversion.apply(&intent_rows.batch)?;
+            intent_rows.findings.take();
         }
         Ok(())
     }

@@ -104,7 +104,7 @@ pub enum CommitState {
     /// Committed in one phase, with this timestamp.
     Committed(Ts),
     /// A write intent, with its commit record's chunk. No chunk has the id 0, which stands for the catalog (R16).
-    Intent { holder: ChunkId },
+    Intent { record_chunk: ChunkId },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -341,8 +341,8 @@ impl<D: Disk> Shard<D> {
         let chunk = self.inner().chunk(chunk)?;
         let state = chunk.state.borrow();
         state.replica.check(epoch)?;
-        let staged = state.replica.state().intents.values().flat_map(|intent| intent.times.ranges());
-        Ok(state.replica.state().invalidations.since(since).chain(staged).collect())
+        let uncommitted = state.replica.state().intents.values().flat_map(|intent| intent.times.ranges());
+        Ok(state.replica.state().invalidations.since(since).chain(uncommitted).collect())
     }
 
     /// A value of the time column that no row of the chunk exceeds, whether committed or not.

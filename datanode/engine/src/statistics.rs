@@ -75,8 +75,8 @@ impl FactAnswers {
     }
 
     /// Adds a row set if all questions can be answered for it. Otherwise it adds nothing, and the rows must be decoded.
-    pub fn add(&mut self, piece: &impl RowSetStatistics, columns: &[Column]) -> bool {
-        let Some(more) = self.questions.iter().map(|fact| answer(*fact, piece, columns)).collect::<Option<Vec<_>>>()
+    pub fn add(&mut self, row_set: &impl RowSetStatistics, columns: &[Column]) -> bool {
+        let Some(more) = self.questions.iter().map(|fact| answer(*fact, row_set, columns)).collect::<Option<Vec<_>>>()
         else {
             return false;
         };
@@ -86,9 +86,9 @@ impl FactAnswers {
 
     /// Adds the answers of another scan to the same questions.
     pub fn add_all(&mut self, other: Self) {
-        let pieces = self.row_sets + other.row_sets;
+        let row_sets = self.row_sets + other.row_sets;
         self.merge(other.answers);
-        self.row_sets = pieces;
+        self.row_sets = row_sets;
     }
 
     fn merge(&mut self, more: Vec<FactAnswer>) {
@@ -111,16 +111,16 @@ impl FactAnswers {
     }
 }
 
-fn answer(fact: SummaryAggregate, piece: &impl RowSetStatistics, columns: &[Column]) -> Option<FactAnswer> {
-    let known = |at: usize| piece.column(columns.get(at)?);
+fn answer(fact: SummaryAggregate, row_set: &impl RowSetStatistics, columns: &[Column]) -> Option<FactAnswer> {
+    let known = |at: usize| row_set.column(columns.get(at)?);
     let value = |known: KnownValue| match known {
         KnownValue::Unknown => None,
         KnownValue::Null => Some(FactAnswer::Value(None)),
         KnownValue::Value(value) => Some(FactAnswer::Value(Some(value))),
     };
     match fact {
-        SummaryAggregate::Rows => Some(FactAnswer::Count(piece.rows())),
-        SummaryAggregate::Count(at) => Some(FactAnswer::Count(piece.rows() - known(at)?.nulls)),
+        SummaryAggregate::Rows => Some(FactAnswer::Count(row_set.rows())),
+        SummaryAggregate::Count(at) => Some(FactAnswer::Count(row_set.rows() - known(at)?.nulls)),
         SummaryAggregate::Min(at) => value(known(at)?.min),
         SummaryAggregate::Max(at) => value(known(at)?.max),
     }

@@ -85,7 +85,7 @@ pub(super) async fn run(
             Ok(Need::Capture(shard, begun)) => {
                 by_shard.entry(shard.shard()).or_insert((shard, Vec::new())).1.push(begun)
             }
-            Ok(Need::Nothing(image)) => call.reports.tell(chunk, News::Captured(image)).await,
+            Ok(Need::Nothing(chunk_backup)) => call.reports.tell(chunk, News::Captured(chunk_backup)).await,
             Err(refusal) => call.reports.finish(chunk, Err(refusal)).await,
         }
     }
@@ -111,7 +111,7 @@ impl DataServiceState {
             },
             local => (local?.shard, false),
         };
-        let since = request.earlier.as_ref().map(|image| Ts(image.snapshot));
+        let since = request.earlier.as_ref().map(|chunk_backup| Ts(chunk_backup.snapshot));
         let begin = move |shard: Shard| async move {
             let intents = shard.begin_read(chunk, epoch, snapshot).await?;
             Ok((intents, since.map(|since| shard.unchanged_form(chunk, epoch, since)).transpose()?.flatten()))
@@ -200,7 +200,7 @@ impl Call {
         });
         let captures: Vec<_> = captures.buffer_unordered(CHUNKS_AT_ONCE).collect().await;
         let sends = stream::iter(captures.into_iter().flatten());
-        sends.for_each_concurrent(CHUNKS_AT_ONCE, |(capture, image)| send(capture, image, outgoing)).await;
+        sends.for_each_concurrent(CHUNKS_AT_ONCE, |(capture, chunk_backup)| send(capture, chunk_backup, outgoing)).await;
         Ok(())
     }
 
@@ -218,10 +218,10 @@ impl Call {
         if facts.schema_version.0 > cut.schema_version && cut.ids.iter().any(is_gone) {
             return Err(Refusal::Snapshot { snapshot, reason: "a column was dropped since".to_owned() });
         }
-        let image = self.chunk_backup_of(asked, &facts);
-        let unsent = image.segments.iter().zip(&facts.segments).filter(|(segment, _)| segment.object.is_none());
+        let chunk_backup = self.chunk_backup_of(asked, &facts);
+        let unsent = chunk_backup.segments.iter().zip(&facts.segments).filter(|(segment, _)| segment.object.is_none());
         self.reports.tell(ChunkId(asked.chunk), News::BytesDue(unsent.map(|(_, (_, bytes))| bytes).sum())).await;
-        Ok((capture, image))
+        Ok((capture, chunk_backup))
     }
 
     /// The chunk backup, with the objects that an earlier one has. Tiered segments are the same on all replicas.
@@ -317,7 +317,7 @@ async fn send(capture: ChunkCapture<LocalDisk>, chunk_backup: ChunkImage, outgoi
     }
 }
 
-fn form_of(image: &ChunkImage) -> ChunkForm {
-    let ChunkImage { is_compressed, has_uncompressed_rows, has_deletions: has_tombstones, is_tiered, .. } = *image;
+fn form_of(chunk_backup: &ChunkImage) -> ChunkForm {
+    let ChunkImage { is_compressed, has_uncompressed_rows, has_deletions: has_tombstones, is_tiered, .. } = *chunk_backup;
     ChunkForm { is_compressed, has_uncompressed_rows, has_tombstones, is_tiered }
 }

@@ -32,7 +32,7 @@ pub(super) struct GapFiller {
 }
 
 impl GapFiller {
-    /// Refuses the settings of a range that cannot be filled.
+    /// Rejects the settings of a range that cannot be filled.
     pub(super) fn try_new(
         settings: RecordBatch,
         input: SendableRecordBatchStream,

@@ -38,7 +38,7 @@ pub struct GapFillExec {
 }
 
 impl GapFillExec {
-    /// Refuses a filling that names columns beyond those of its input.
+    /// Rejects a filling that names columns beyond those of its input.
     pub fn try_new(
         rows: Arc<dyn ExecutionPlan>,
         settings: GapFillSettings,

@@ -44,7 +44,7 @@ fn number_strings(texts: &StringArray, combined: &mut [usize], step: usize) -> O
         }
     }
     let text = |row: usize| &bytes[offsets[row] as usize..offsets[row + 1] as usize];
-    // A word has a text of up to seven bytes whole, below its length. Longer texts give their ends.
+    // A word has a string of up to seven bytes whole, below its length. Longer strings give their ends.
     let word = |row: usize| {
         let (start, length) = (offsets[row] as usize, (offsets[row + 1] - offsets[row]) as usize);
         let eight = |at: usize| bytes.get(at..).and_then(<[u8]>::first_chunk).copied().map(u64::from_le_bytes);
@@ -58,7 +58,7 @@ fn number_strings(texts: &StringArray, combined: &mut [usize], step: usize) -> O
     number(texts, combined, step, word, |word, one, other| word >> 63 == 0 || text(one) == text(other))
 }
 
-/// The length that all texts have, if there are any and none is NULL.
+/// The length that all strings have, if there are any and none is NULL.
 fn common_length(texts: &StringArray) -> Option<usize> {
     let offsets = texts.value_offsets();
     let length = offsets.get(1)? - offsets[0];
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_of_one_length_are_numbered_alike() {
+    fn strings_of_one_length_are_numbered_alike() {
         let column = |text: fn(usize) -> &'static str| -> ArrayRef {
             Arc::new(StringArray::from_iter_values((0..40).map(text)).slice(3, 36))
         };

@@ -32,7 +32,7 @@ const AHEAD_BYTES_MAX: usize = 32 << 20;
 const AHEAD_PART: usize = 8;
 /// Bytes of one inner series after which its rows without a partner are dropped.
 const SERIES_BYTES: usize = 2 << 20;
-/// Approximate size of a batch of pairs, which may repeat long texts.
+/// Approximate size of a batch of pairs, which may repeat long strings.
 const BATCH_BYTES: usize = 2 << 20;
 
 pub(super) struct SeriesJoinStream {

@@ -526,15 +526,15 @@ impl World {
 
     /// Runs a transaction that this chunk decides.
     async fn transact(&self, client: u64, shard: &Shard<SimulatedDisk>, chunk: ChunkId) -> LifeResult {
-        let pieces = 1 + self.random(3) as u32;
-        let piece_rows = 1 + self.random(40) as i64;
+        let batch_count = 1 + self.random(3) as u32;
+        let batch_rows = 1 + self.random(40) as i64;
         let transaction = self.transaction(client);
-        let group = self.ledger.begin(chunk, i64::from(pieces) * piece_rows, LedgerState::Absent);
+        let group = self.ledger.begin(chunk, i64::from(batch_count) * batch_rows, LedgerState::Absent);
         let mut max_read = Ts(0);
-        for piece in 0..pieces {
-            let first = group.first + i64::from(piece) * piece_rows;
+        for batch_number in 0..batch_count {
+            let first = group.first + i64::from(batch_number) * batch_rows;
             let write =
-                self.write_batch(chunk, transaction, piece, WriteMode::Intent { holder: chunk }, first, piece_rows);
+                self.write_batch(chunk, transaction, batch_number, WriteMode::Intent { record_chunk: chunk }, first, batch_rows);
             match shard.write(write).await {
                 Ok(written) => max_read = max_read.max(written.max_read),
                 Err(refusal) => return self.over(&refusal, "stage"),
@@ -549,7 +549,7 @@ impl World {
             group.state.set(LedgerState::InFlight);
             self.open_decisions.borrow_mut().push((chunk, transaction, Rc::clone(&group)));
         }
-        match shard.decide(self.decision(chunk, transaction, commit, pieces, max_read)).await {
+        match shard.decide(self.decision(chunk, transaction, commit, batch_count, max_read)).await {
             Ok(CommitDecision::Committed(_)) if commit => {
                 group.state.set(LedgerState::Acknowledged);
                 self.count(|summary| summary.acknowledged += 1);

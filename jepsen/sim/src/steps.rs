@@ -118,7 +118,7 @@ async fn prepared(act: ShardAction, seed: u64) -> Result<SimulatedDisk, Refusal>
     match act {
         ShardAction::Flush => {
             write(&shard, flushes, WriteMode::OnePhase).await?;
-            write(&shard, flushes + 1, WriteMode::Intent { holder: CHUNK }).await?;
+            write(&shard, flushes + 1, WriteMode::Intent { record_chunk: CHUNK }).await?;
         }
         ShardAction::Recompress => {
             shard.compress(CHUNK, Epoch(1), CompressionOrder::default()).await?;
@@ -234,9 +234,9 @@ async fn found(disk: &SimulatedDisk, act: ShardAction, epoch: Epoch) -> Result<R
 }
 
 fn files(disk: &SimulatedDisk) -> Vec<String> {
-    let folder = directory().join("chunks").join(CHUNK.to_string());
+    let chunk_directory = directory().join("chunks").join(CHUNK.to_string());
     let name = |path: &Path| path.file_name().map(|name| name.to_string_lossy().into_owned());
-    disk.files(&folder).iter().filter_map(|path| name(path)).collect()
+    disk.files(&chunk_directory).iter().filter_map(|path| name(path)).collect()
 }
 
 async fn open(disk: &SimulatedDisk, epoch: Epoch, compacts: bool) -> Result<Shard<SimulatedDisk>, Refusal> {

@@ -24,7 +24,7 @@ impl LabSession {
         Ok(Self { client, _connection: JoinSet::from_iter([connection]) })
     }
 
-    /// The rows of statements as texts. NULL is an empty text.
+    /// The rows of statements as strings. NULL is an empty string.
     pub async fn strings(&self, statements: &str) -> Result<Vec<Vec<String>>, tokio_postgres::Error> {
         let rows = self.client.simple_query(statements).await?.into_iter().filter_map(|message| match message {
             SimpleQueryMessage::Row(row) => {

@@ -1,4 +1,4 @@
-//! What the clients of a life share: the models, the clock and the summary.
+//! State that the clients of a life share: the models, the clock and the summary.
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;

@@ -21,7 +21,7 @@ const LOOK_UPS: f64 = 0.3;
 const TICK: Duration = Duration::from_secs(1);
 /// Pause between two chores. Each change of columns purges its table, so the purge by age needs time between them.
 const CHORE_PAUSE: Duration = Duration::from_secs(2);
-/// Time for which a data node leads no chunk, so that readers see the other copies.
+/// Time for which a data node leads no chunk, so that readers see the other replicas.
 const HANDOVER: Duration = Duration::from_secs(4);
 
 impl LifeApplication {

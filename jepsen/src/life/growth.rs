@@ -59,7 +59,7 @@ impl ResourceSample {
         })
     }
 
-    /// A folder that belongs to no process.
+    /// A directory that belongs to no process.
     pub fn of_directory(seconds: f64, directory: &Path) -> Self {
         Self { seconds, process: 0, used: [0.0, disk_bytes(directory) as f64 / MEBIBYTE, 0.0] }
     }
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sample_measures_a_process_and_its_folder() {
+    fn a_sample_measures_a_process_and_its_directory() {
         let directory = tempfile::tempdir().unwrap();
         fs::create_dir(directory.path().join("inner")).unwrap();
         let mut bytes = vec![0; 2 << 20];

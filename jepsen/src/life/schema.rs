@@ -106,7 +106,7 @@ pub fn note(device: i64) -> String {
 }
 
 /// The statements that create everything but the policies.
-pub fn tables(tenant_count: i64, copies: u8) -> Vec<String> {
+pub fn tables(tenant_count: i64, replicas: u8) -> Vec<String> {
     let columns = "time bigint NOT NULL, value int NOT NULL CHECK (value >= 0), note text";
     let mut statements = vec![
         format!("CREATE TABLE clock AS SELECT {FIRST_TICK}::bigint AS tick"),
@@ -124,18 +124,18 @@ pub fn tables(tenant_count: i64, copies: u8) -> Vec<String> {
         format!("CREATE TABLE events (device int NOT NULL, {columns})"),
         "CREATE TABLE points (time timestamptz, device text, early bigint, late bigint, PRIMARY KEY (device, time))"
             .to_owned(),
-        format!("SELECT create_hypertable('points', 'time', 'device', 2, replication_factor => {copies})"),
+        format!("SELECT create_hypertable('points', 'time', 'device', 2, replication_factor => {replicas})"),
         "CREATE TABLE bursts (device int, time int, number int, PRIMARY KEY (device, time))".to_owned(),
         format!(
             "SELECT create_hypertable('bursts', 'time', 'device', 2,
-             chunk_time_interval => 1000000, replication_factor => {copies})"
+             chunk_time_interval => 1000000, replication_factor => {replicas})"
         ),
     ];
     for (table, slots) in [("readings", 4), ("events", 2), ("samples", 2)] {
         statements.extend([
             format!(
                 "SELECT create_hypertable('{table}', 'time', 'device', {slots},
-                 chunk_time_interval => {BUCKET_TICKS}, replication_factor => {copies})"
+                 chunk_time_interval => {BUCKET_TICKS}, replication_factor => {replicas})"
             ),
             format!("SELECT set_integer_now_func('{table}', 'current_tick')"),
             format!("ALTER TABLE {table} SET (timescaledb.compress, timescaledb.compress_segmentby = 'device')"),

@@ -35,7 +35,7 @@ pub enum ScriptStep {
         statement: String,
         values: Vec<String>,
     },
-    /// A statement that a constraint must refuse with this SQLSTATE.
+    /// A statement that a constraint must reject with this SQLSTATE.
     Rejected {
         statement: String,
         code: &'static str,

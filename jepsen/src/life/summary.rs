@@ -1,4 +1,4 @@
-//! What a life leaves instead of a history: counts, findings and samples. It does not grow with the calls.
+//! The result of a life, in place of a history: counts, findings and samples. It does not grow with the calls.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -33,7 +33,7 @@ pub struct LifeSummary {
     pub findings: BTreeMap<LifeAnomaly, BTreeMap<String, f64>>,
     /// Runs of each background task.
     pub tasks: BTreeMap<String, u64>,
-    /// Copies of chunks that were read at the end.
+    /// Replicas of chunks that were read at the end.
     pub copies_read: u64,
     /// Backups of the policy that were listed once and later no more. `None` in a life without backups.
     pub backups_expired: Option<usize>,

@@ -18,11 +18,11 @@ const APPENDS_PER_INTERVAL: i64 = 300;
 const TIME: &str = "'2000-01-01 00:00:00+00'";
 
 /// The statements that create and fill a workload's tables.
-pub fn setup(workload: Workload, copies: u8) -> Vec<String> {
+pub fn setup(workload: Workload, replicas: u8) -> Vec<String> {
     let hypertable = |name: &str, columns: &str, row_count: i64, value: i64| {
         let mut statements = vec![
             format!("CREATE TABLE {name} (time timestamptz NOT NULL, key bigint NOT NULL, {columns})"),
-            format!("SELECT create_hypertable('{name}', 'time', 'key', {SLOTS}, replication_factor => {copies})"),
+            format!("SELECT create_hypertable('{name}', 'time', 'key', {SLOTS}, replication_factor => {replicas})"),
         ];
         let rows: Vec<_> = (0..row_count).map(|key| format!("({TIME}, {key}, {value})")).collect();
         statements.extend((row_count > 0).then(|| format!("INSERT INTO {name} VALUES {}", rows.join(", "))));

@@ -1,5 +1,5 @@
 //! Takes the statistics of tables from their data nodes, when a statement needs them. The work does not grow with the
-//! table: a survey reads some row groups of some chunks. A survey that fails leaves the old statistics in place.
+//! table: ANALYZE reads some row groups of some chunks. A failure leaves the old statistics in place.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,11 +28,11 @@ use crate::source::FragmentSource;
 use crate::statistics::span_of;
 use crate::statistics::{BackgroundAnalyze, LARGE_TABLE_ROWS_MIN, StatisticsCache, StatisticsEntry, TableStatistics};
 
-/// Tables that one statement surveys at a time.
+/// Tables that one statement analyzes at a time.
 const TABLES_MAX: usize = 16;
 /// Chunks of a table that are counted and read.
 const CHUNKS_MAX: usize = 64;
-/// Values that a survey decodes: 16 row groups of 64 Ki rows with 8 columns, some 50 ms.
+/// Values that ANALYZE decodes: 16 row groups of 64 Ki rows with 8 columns, some 50 ms.
 const VALUES_MAX: u64 = 8 << 20;
 /// Rows that are read however wide the table is, so that several row groups are among them.
 const ROWS_MIN: u64 = 256 << 10;
@@ -55,7 +55,7 @@ pub struct StatisticsCollector {
     pub has_fresh_snapshot: bool,
 }
 
-/// The chunks that a survey would read.
+/// The chunks that ANALYZE would read.
 struct CountedChunks<'a> {
     chosen: Vec<&'a Chunk>,
     /// Rows of the chosen chunks.
@@ -101,10 +101,10 @@ impl StatisticsCollector {
     }
 
     fn start(&self, table: &Arc<Table>, known: Option<Arc<TableStatistics>>, started: Instant) -> StatisticsEntry {
-        let (surveyor, version, table) = (self.clone(), table.schema.version, Arc::clone(table));
+        let (analyzer, version, table) = (self.clone(), table.schema.version, Arc::clone(table));
         // A task of its own, so that it outlives a statement that stops waiting.
         let task = tokio::spawn(async move {
-            if let Ok(Err(error)) = timeout(REFRESH_TIMEOUT, surveyor.take(&table)).await {
+            if let Ok(Err(error)) = timeout(REFRESH_TIMEOUT, analyzer.take(&table)).await {
                 debug!(table = %table.id, %error, "statistics were not taken");
             }
         });
@@ -142,14 +142,14 @@ impl StatisticsCollector {
         let row_groups = counted.div_ceil((VALUES_MAX / width.max(1) as u64).max(ROWS_MIN)).max(1);
         let steps = SampleSteps { row_groups, rows: (counted / row_groups).div_ceil(SAMPLE_ROWS).max(1) };
         let leaf = ChunkScanExec::try_new(table.id, table.schema.version, schema, (0..width).collect(), Vec::new())?;
-        let survey = Arc::new(StatisticsExec::new(Arc::new(leaf), steps));
-        let mut sample = RecordBatch::new_empty(survey.schema()).project(&(0..width).collect::<Vec<_>>())?;
+        let sampling = Arc::new(StatisticsExec::new(Arc::new(leaf), steps));
+        let mut sample = RecordBatch::new_empty(sampling.schema()).project(&(0..width).collect::<Vec<_>>())?;
         let mut sketches = ColumnSketches::new(width);
         let targets = route(&self.view, chosen.iter().copied()).map_err(external)?;
         if counted > 0 {
             let (targets, source) =
                 (Arc::new(ScanTargets { targets, ..ScanTargets::default() }), Arc::clone(&self.source));
-            let scan = RemoteScanExec::try_new(Arc::clone(table), targets, survey, source)?;
+            let scan = RemoteScanExec::try_new(Arc::clone(table), targets, sampling, source)?;
             let (mut batches, mut parts, mut bytes) =
                 (execute_stream(Arc::new(scan), Arc::clone(&self.context))?, vec![], 0);
             while let Some(mut batch) = batches.try_next().await? {
@@ -177,12 +177,12 @@ impl BackgroundAnalyze for StatisticsCollector {
         if !self.has_fresh_snapshot || !self.statistics.admit_request(table.id, Instant::now()) {
             return;
         }
-        let (surveyor, table) = (self.clone(), Arc::clone(table));
+        let (analyzer, table) = (self.clone(), Arc::clone(table));
         runtime.spawn(async move {
-            let counted = timeout(REFRESH_TIMEOUT, surveyor.count(&table)).await;
+            let counted = timeout(REFRESH_TIMEOUT, analyzer.count(&table)).await;
             // Reads from the tier are slow and billed, and a sample without its rows would mislead joins.
             if matches!(counted, Ok(Ok(chunks)) if chunks.rows >= LARGE_TABLE_ROWS_MIN && !chunks.has_tiered_rows) {
-                surveyor.refresh_one(&table).await;
+                analyzer.refresh_one(&table).await;
             }
         });
     }

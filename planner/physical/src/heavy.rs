@@ -233,7 +233,7 @@ impl Drop for Task {
 }
 
 fn ended(error: &JoinError) -> SqlError {
-    // Arrow panics if the texts of a batch exceed 2 GiB. This happens when a join repeats a long value in many rows.
+    // Arrow panics if the strings of a batch exceed 2 GiB. This happens when a join repeats a long value in many rows.
     if error.is_panic() && error.to_string().contains("offset overflow") {
         return SqlError::new(PROGRAM_LIMIT_EXCEEDED, "values of a batch of rows are too long together")
             .with_hint("Join fewer rows, or leave the long values out.");

@@ -15,13 +15,13 @@ pub struct OperatorTraits {
     pub is_exchange: bool,
     /// Whether the operator turns few rows into many, or computes over many rows at once.
     pub is_heavy: bool,
-    /// The texts that the operator stores, if its rows have any.
+    /// The strings that the operator stores, if its rows have any.
     pub strings: StringLength,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StringLength {
-    /// No operator of the plan stores or rebuilds rows with texts.
+    /// No operator of the plan stores or rebuilds rows with strings.
     None,
     /// Texts are few or short: names of series, or the first rows of a sort.
     Short,

@@ -21,7 +21,7 @@ use meridian_proto::rows::batch_bytes;
 
 /// Bytes that a hash table needs for each row, beside the row itself.
 const ENTRY_BYTES: usize = 48;
-/// Bytes of a side up to which its texts surely fit the offsets of one batch.
+/// Bytes of a side up to which its strings surely fit the offsets of one batch.
 const BATCH_BYTES_MAX: usize = i32::MAX as usize;
 
 #[derive(Clone)]

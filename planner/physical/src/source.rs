@@ -200,7 +200,7 @@ impl PartitionTraffic {
     }
 }
 
-/// The data that a statement can read: its snapshot, and rows that its own transaction staged earlier.
+/// The data that a statement can read: its snapshot, and the earlier intents of its own transaction.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadStamp {
     pub snapshot: Ts,

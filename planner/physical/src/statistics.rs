@@ -30,7 +30,7 @@ pub(crate) const UNKNOWN_ROWS: f64 = 1000.0;
 pub(crate) const UNKNOWN_SHARE: f64 = 1.0 / 3.0;
 /// Rows from which the length of a table's series decides between plans. Any plan is quick for fewer.
 pub(crate) const LARGE_TABLE_ROWS_MIN: f64 = 100_000.0;
-/// Least time between two background surveys of a table. Each asks the data nodes for the sizes of chunks.
+/// Least time between two background refreshes of a table. Each asks the data nodes for the sizes of chunks.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(10);
 /// Size of all samples of a gateway: those of some hundred tables.
 const BYTES_MAX: usize = 32 << 20;
@@ -38,9 +38,9 @@ const BYTES_MAX: usize = 32 << 20;
 const ROWS_PER_SECOND: f64 = 100_000.0;
 const COUNT_AGE_MIN: Duration = Duration::from_millis(100);
 const COUNT_AGE_MAX: Duration = Duration::from_secs(60);
-/// Age at which a table is surveyed again although its size stays, since updates may have changed its values.
+/// Age at which a table is analyzed again although its size stays, since updates may have changed its values.
 const STATISTICS_AGE_MAX: Duration = Duration::from_secs(600);
-/// Factor by which a table must grow or shrink to be surveyed again.
+/// Factor by which a table must grow or shrink to be analyzed again.
 const CHANGE_MIN: f64 = 1.25;
 
 #[derive(Debug)]
@@ -66,7 +66,7 @@ pub struct ScanEstimate {
 #[derive(Default)]
 pub struct StatisticsCache {
     tables: Mutex<HashMap<TableId, StatisticsEntry>>,
-    /// The starts of recent background surveys.
+    /// The starts of recent background refreshes.
     requested: Mutex<HashMap<TableId, Instant>>,
 }
 
@@ -119,7 +119,7 @@ impl StatisticsCache {
         }
     }
 
-    /// Whether a background survey may start now. If so, it counts as started.
+    /// Whether a background refresh may start now. If so, it counts as started.
     pub(crate) fn admit_request(&self, table: TableId, now: Instant) -> bool {
         let mut requested = self.requested.lock().unwrap_or_else(PoisonError::into_inner);
         let is_due = requested.get(&table).is_none_or(|started| now - *started >= REQUEST_INTERVAL);

@@ -1,9 +1,9 @@
-//! Plans whose operators store texts, which may have any length. Such plans use smaller batches. Plans with long texts
-//! also take turns.
+//! Plans whose operators store strings, which may have any length. Such plans use smaller batches. Plans with long
+//! strings also take turns.
 //!
-//! Operators measure their buffers in batches, not in bytes. 8192 rows with texts of 2 KB are 16 MiB, and one plan may
-//! have ten such buffers. If many statements run at once, each has less memory. So it spills shorter runs, and merges
-//! them more often. Forty such statements together filled a disk, whereas in turn they needed none.
+//! Operators measure their buffers in batches, not in bytes. 8192 rows with strings of 2 KB are 16 MiB, and one plan
+//! may have ten such buffers. If many statements run at once, each has less memory. So it spills shorter runs, and
+//! merges them more often. Forty such statements together filled a disk, whereas in turn they needed none.
 
 use std::sync::Arc;
 
@@ -19,15 +19,15 @@ use crate::joins::StagedExec;
 use crate::operators::{StringLength, facts_of};
 use crate::remote_scan::RemoteScanExec;
 
-/// Number of rows in a batch of plans that store texts.
+/// Number of rows in a batch of plans that store strings.
 pub const TEXT_BATCH_ROWS: usize = 1024;
-/// Memory per turn: one plan with long texts may run for each 32 MiB of the statements' memory.
+/// Memory per turn: one plan with long strings may run for each 32 MiB of the statements' memory.
 pub const TURN_BYTES: usize = 32 << 20;
 
 /// Maximum LIMIT of a sort that counts as storing few rows.
 const SHORT_ROWS_MAX: usize = 10_000;
 
-/// The kind of texts that the operators of a plan store.
+/// The kind of strings that the operators of a plan store.
 pub fn stored_strings(plan: &dyn ExecutionPlan) -> StringLength {
     if let Some(staged) = plan.downcast_ref::<StagedExec>() {
         return stored_strings(staged.plan().as_ref());
@@ -53,7 +53,7 @@ pub fn stored_strings(plan: &dyn ExecutionPlan) -> StringLength {
     }
 }
 
-/// The kind of texts that an operator stores if its rows have texts.
+/// The kind of strings that an operator stores if its rows have strings.
 fn holds(plan: &dyn ExecutionPlan) -> StringLength {
     let is_short_sort = plan.is::<SortExec>() && plan.fetch().is_some_and(|rows| rows <= SHORT_ROWS_MAX);
     if is_short_sort { StringLength::Short } else { facts_of(plan).strings }
@@ -71,7 +71,7 @@ fn is_text(data_type: &DataType) -> bool {
     }
 }
 
-/// Whether the plan reads texts of a hypertable other than the names of its series.
+/// Whether the plan reads strings of a hypertable other than the names of its series.
 fn reads_long_strings(plan: &dyn ExecutionPlan) -> bool {
     match plan.downcast_ref::<RemoteScanExec>() {
         Some(scan) => has_long_strings(scan.table(), &scan.schema()),
@@ -83,14 +83,14 @@ fn has_long_strings(table: &Table, columns: &Schema) -> bool {
     columns.fields().iter().any(|field| is_text(field.data_type()) && !names_series(table, field.name()))
 }
 
-/// Whether a column has short texts, because it identifies series or belongs to a reference table. Reference tables are
-/// small.
+/// Whether a column has short strings, because it identifies series or belongs to a reference table. Reference tables
+/// are small.
 fn names_series(table: &Table, column: &str) -> bool {
     let TableKind::Hypertable(hypertable) = &table.kind else { return true };
     let is_named = |id: &ColumnId| table.schema.column(*id).is_some_and(|known| known.name == column);
     let of_space = hypertable.space.iter().map(|dimension| &dimension.column);
     let of_segments = hypertable.compression.iter().flat_map(|compression| &compression.segment_by);
-    // A column that was chosen for the space it saves may well have long texts.
+    // A column that was chosen for the space it saves may well have long strings.
     let series = hypertable.series.iter().filter(|series| series.reason != SeriesReason::Size);
     of_space.chain(of_segments).chain(series.flat_map(|series| &series.columns)).any(is_named)
 }
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn operators_that_hold_rows_with_texts_are_found_wherever_they_are() {
+    fn operators_that_store_strings_are_found() {
         let texts = |data_type: DataType| {
             let schema = Arc::new(Schema::new(vec![Field::new("a", data_type, true)]));
             let key: Arc<dyn PhysicalExpr> = col("a", &schema).unwrap();

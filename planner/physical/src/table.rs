@@ -120,7 +120,7 @@ pub async fn analyze_tables(plan: &LogicalPlan) -> Result<()> {
         }
         Ok(TreeNodeRecursion::Continue)
     })?;
-    join_all(tables.iter().map(|(surveyor, table)| surveyor.refresh_one(table))).await;
+    join_all(tables.iter().map(|(analyzer, table)| analyzer.refresh_one(table))).await;
     Ok(())
 }
 

@@ -40,7 +40,7 @@ pub struct BucketSearch {
 /// Cost of the answer for a row group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DecodeCost {
-    /// Rows decoded one by one, because no piece's statistics answer for them.
+    /// Rows decoded one by one, because no series block's statistics answer for them.
     pub rows: usize,
     pub bytes_read: u64,
 }
@@ -102,7 +102,7 @@ impl BucketSearch {
         }
     }
 
-    /// Adds rows or pieces of one series, bucket by bucket. No piece may lie in two buckets.
+    /// Adds rows or series blocks of one series, bucket by bucket. No block may lie in two buckets.
     fn add_run(&self, key: u32, range: Range<usize>, (low, high): (i64, i64), measured: &MeasureInput) {
         let mut groups = self.groups.borrow_mut();
         let times = measured.firsts();
@@ -207,7 +207,7 @@ struct ChosenRuns<'a> {
     ids: &'a [u32],
 }
 
-/// Pieces and rows from which a row group is added up, each with the run that it belongs to.
+/// Series blocks and rows from which a row group is added up, each with the run that it belongs to.
 #[derive(Default)]
 struct AggregationInputs {
     known: Option<MeasureInput>,
@@ -274,15 +274,15 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         }
         let Some(rows) = self.measured_rows(shape, &parts.rows, loaded).await? else { return Ok(None) };
         if let Some(known) = &parts.known {
-            for (run, pieces) in parts.series_blocks {
-                search.add_run(series.ids[run], pieces, times, known);
+            for (run, blocks) in parts.series_blocks {
+                search.add_run(series.ids[run], blocks, times, known);
             }
         }
         search.add_rows(series.ids, &parts.rows, times, &rows).await;
         Ok(Some(rows.len()))
     }
 
-    /// Splits the chosen series into pieces that answer for their rows, and rows that must be read.
+    /// Splits the chosen series into series blocks that answer for their rows, and rows that must be read.
     async fn parts(
         &self,
         shape: &AggregationShape<'_>,
@@ -305,7 +305,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
                 rows,
                 shape.grid,
                 times,
-                |pieces| parts.series_blocks.push((run, pieces)),
+                |blocks| parts.series_blocks.push((run, blocks)),
                 |rows| {
                     parts.rows.push((run, rows));
                 },
@@ -315,16 +315,16 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         Ok(parts)
     }
 
-    /// The pieces of the row group with their values of the measures; `None` if it has no pieces.
+    /// The series blocks of the row group with their values of the measures; `None` if it has no blocks.
     async fn measured_blocks(&self, shape: &AggregationShape<'_>) -> Result<Option<MeasuredBlocks>, EngineError> {
         if self.reader.time_column() != Some(shape.time.id) {
             return Ok(None);
         }
-        let Some(pieces) = self.reader.series_blocks(self.row_group).await? else { return Ok(None) };
+        let Some(blocks) = self.reader.series_blocks(self.row_group).await? else { return Ok(None) };
         let Some(times) = self.reader.series_block_statistics(self.row_group, shape.time).await? else {
             return Ok(None);
         };
-        let is_wide = shape.grid.is_none_or(|grid| grid.width >= pieces.width_us);
+        let is_wide = shape.grid.is_none_or(|grid| grid.width >= blocks.width_us);
         let columns: Vec<Column> = shape.measures.iter().filter_map(|(_, column)| *column).cloned().collect();
         let columns =
             if is_wide { self.reader.series_block_columns(self.row_group, &columns).await? } else { Vec::new() };
@@ -334,7 +334,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
             .iter()
             .map(|(measure, column)| (*measure, column.and_then(|_| columns.next().flatten())))
             .collect();
-        MeasuredBlocks::new(pieces, &times, &measured, self.hidden.as_deref())
+        MeasuredBlocks::new(blocks, &times, &measured, self.hidden.as_deref())
     }
 
     /// Reads the measured columns of the given rows, which must ascend. `None`: a row has no time.

@@ -231,9 +231,9 @@ impl<F: DiskFile> ScanCache<F> {
         self.put(reader, row_group, ScanCacheKind::Ends(ends), ScanCacheValue::Ends(Rc::clone(rows)), bytes);
     }
 
-    fn get(&self, reader: &Rc<SegmentReader<F>>, row_group: usize, piece: ScanCacheKind) -> Option<ScanCacheValue> {
+    fn get(&self, reader: &Rc<SegmentReader<F>>, row_group: usize, kind: ScanCacheKind) -> Option<ScanCacheValue> {
         let mut entries = self.entries.borrow_mut();
-        let entry = entries.get_mut(&key(reader, row_group, piece))?;
+        let entry = entries.get_mut(&key(reader, row_group, kind))?;
         entry.used = self.next_use();
         Some(entry.held.clone())
     }
@@ -242,7 +242,7 @@ impl<F: DiskFile> ScanCache<F> {
         &self,
         reader: &Rc<SegmentReader<F>>,
         row_group: usize,
-        piece: ScanCacheKind,
+        kind: ScanCacheKind,
         held: ScanCacheValue,
         bytes: usize,
     ) {
@@ -252,7 +252,7 @@ impl<F: DiskFile> ScanCache<F> {
             return;
         }
         let entry = Entry { reader: Rc::downgrade(reader), held, bytes, used: self.next_use() };
-        let replaced = self.entries.borrow_mut().insert(key(reader, row_group, piece), entry);
+        let replaced = self.entries.borrow_mut().insert(key(reader, row_group, kind), entry);
         self.bytes.set(self.bytes.get() + bytes - replaced.map_or(0, |entry| entry.bytes));
         if self.bytes.get() > self.bytes_max {
             self.evict();
@@ -275,7 +275,7 @@ impl<F: DiskFile> ScanCache<F> {
             is_live
         });
         let mut by_use: Vec<(u64, Key)> = entries.iter().map(|(key, entry)| (entry.used, *key)).collect();
-        by_use.sort_unstable_by_key(|(used, (.., piece))| (*piece != ScanCacheKind::Tail, *used));
+        by_use.sort_unstable_by_key(|(used, (.., kind))| (*kind != ScanCacheKind::Tail, *used));
         for (_, key) in by_use {
             if bytes <= self.bytes_max / 4 * 3 {
                 break;
@@ -286,8 +286,8 @@ impl<F: DiskFile> ScanCache<F> {
     }
 }
 
-fn key<F: DiskFile>(reader: &Rc<SegmentReader<F>>, row_group: usize, piece: ScanCacheKind) -> Key {
-    (Rc::as_ptr(reader).addr(), row_group, piece)
+fn key<F: DiskFile>(reader: &Rc<SegmentReader<F>>, row_group: usize, kind: ScanCacheKind) -> Key {
+    (Rc::as_ptr(reader).addr(), row_group, kind)
 }
 
 fn cached_column<'a>(columns: &'a [(ColumnId, ArrayRef)], column: &Column) -> Option<&'a ArrayRef> {

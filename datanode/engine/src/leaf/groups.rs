@@ -179,7 +179,7 @@ impl BucketGroups {
         Ok(ids)
     }
 
-    /// Adds rows or pieces that all belong to one group.
+    /// Adds rows or series blocks that all belong to one group.
     pub fn add(&mut self, key: u32, start: i64, rows: Range<usize>, measured: &MeasureInput) {
         let slot = self.slot(key, start);
         for (at, (measure, state)) in self.measures.iter().zip(&mut self.states).enumerate() {

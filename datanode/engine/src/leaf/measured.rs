@@ -1,4 +1,5 @@
-//! Input of the measures: values of rows, or of pieces that stand for their rows. Every array has one entry for each.
+//! Input of the measures: values of rows, or of series blocks that stand for their rows. Every array has one entry for
+//! each.
 
 use arrow::array::{Array, ArrayRef, AsArray, Int64Array};
 use arrow::buffer::NullBuffer;
@@ -9,7 +10,7 @@ use super::runs::integers;
 use crate::error::{EngineError, flaw};
 use crate::scan::BucketMeasure;
 
-/// Rows or pieces, in the order of the row group.
+/// Rows or series blocks, in the order of the row group.
 pub(super) struct MeasureInput {
     /// Time of the first and of the last row; for a single row both are its own time.
     firsts: Int64Array,
@@ -23,7 +24,7 @@ pub(super) enum MeasureValues {
     Int(ArrayRef),
     Float(ArrayRef),
     Decimal(ArrayRef),
-    /// Number of rows, or of values that are not NULL, in each piece.
+    /// Number of rows, or of values that are not NULL, in each series block.
     Counts(Int64Array),
     /// Values of another type, of which only NULLs matter.
     Other(ArrayRef),

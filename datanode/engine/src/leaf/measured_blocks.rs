@@ -1,5 +1,5 @@
-//! Pieces that answer for their rows. A piece can do this if it lies in one bucket and within the bounds on time, and
-//! if its statistics have all measures. The rows of other pieces are read if they may lie within the bounds.
+//! Series blocks that answer for their rows. A block can do this if it lies in one bucket and within the bounds on
+//! time, and if its statistics have all measures. The rows of other blocks are read if they may lie within the bounds.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -13,18 +13,18 @@ use crate::error::EngineError;
 use crate::scan::{BucketMeasure, TimeGrid};
 use crate::segment::{SeriesBlockColumn, SeriesBlocks};
 
-/// The pieces of a row group.
+/// The series blocks of a row group.
 pub(super) struct MeasuredBlocks {
     series_blocks: Rc<SeriesBlocks>,
-    /// First and last time of each piece, without measures.
+    /// First and last time of each series block, without measures.
     times: MeasureInput,
-    /// Values of the measures, one per piece; `None`: no piece answers for its rows.
+    /// Values of the measures, one per series block; `None`: no block answers for its rows.
     pub measured: Option<MeasureInput>,
-    /// Pieces whose measures are all known; `None`: every piece.
+    /// Series blocks whose measures are all known; `None`: every block.
     known: Option<BooleanBuffer>,
 }
 
-/// How a piece is used.
+/// How a series block is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum BlockUse {
     /// Skipped, since no row lies within the bounds.
@@ -61,7 +61,7 @@ impl MeasuredBlocks {
         Ok(Some(Self { series_blocks, times: MeasureInput::of_times(&firsts, &lasts, Vec::new()), measured, known }))
     }
 
-    /// Splits the rows of a series into pieces that answer for them, and rows that must be read. Both ascend.
+    /// Splits the rows of a series into series blocks that answer for them, and rows that must be read. Both ascend.
     pub fn split(
         &self,
         series: Range<usize>,
@@ -89,19 +89,19 @@ impl MeasuredBlocks {
         }
     }
 
-    fn use_of(&self, piece: usize, grid: Option<TimeGrid>, (low, high): (i64, i64)) -> BlockUse {
-        let (first, last) = (self.times.firsts()[piece], self.times.lasts()[piece]);
+    fn use_of(&self, block: usize, grid: Option<TimeGrid>, (low, high): (i64, i64)) -> BlockUse {
+        let (first, last) = (self.times.firsts()[block], self.times.lasts()[block]);
         if last < low || first > high {
             return BlockUse::Nothing;
         }
         let is_one_bucket =
             grid.is_none_or(|grid| bucket_start(last, grid.width, grid.origin).is_some_and(|start| start <= first));
-        let is_known = self.measured.is_some() && self.known.as_ref().is_none_or(|known| known.value(piece));
+        let is_known = self.measured.is_some() && self.known.as_ref().is_none_or(|known| known.value(block));
         if low <= first && last <= high && is_one_bucket && is_known { BlockUse::Whole } else { BlockUse::Rows }
     }
 }
 
-/// Values that a measure reads from the pieces; `None`: they are unknown.
+/// Values that a measure reads from the series blocks; `None`: they are unknown.
 fn values_of(
     measure: BucketMeasure,
     column: Option<&SeriesBlockColumn>,
@@ -120,10 +120,10 @@ fn values_of(
     array.map(MeasureValues::of).transpose()
 }
 
-/// The pieces without a deleted row (R30).
-fn intact(pieces: &SeriesBlocks, deleted: &[u32]) -> BooleanBuffer {
-    BooleanBuffer::collect_bool(pieces.len(), |piece| {
-        let rows = pieces.rows_of(piece);
+/// The series blocks without a deleted row (R30).
+fn intact(blocks: &SeriesBlocks, deleted: &[u32]) -> BooleanBuffer {
+    BooleanBuffer::collect_bool(blocks.len(), |block| {
+        let rows = blocks.rows_of(block);
         deleted
             .get(deleted.partition_point(|row| (*row as usize) < rows.start))
             .is_none_or(|row| *row as usize >= rows.end)

@@ -98,7 +98,7 @@ impl NarrowedRows {
 
 impl<F: DiskFile> RowGroupScan<'_, F> {
     /// Whether all rows are visible and lie within all bounds, so that statistics can answer for the whole row group.
-    /// R30: the greatest commit timestamp is at or below the snapshot, no row is deleted, and stages are in runs of
+    /// R30: the greatest commit timestamp is at or below the snapshot, no row is deleted, and intents are in runs of
     /// their own.
     pub fn is_whole(&self) -> bool {
         self.is_all_seen() && self.open_bounds().is_empty()
@@ -169,7 +169,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         read.await.map(|read| Some(RowGroupRows { bytes_read: read.bytes_read + bytes_read, ..read }))
     }
 
-    /// Those of the rows that bounds and predicates leave, and the series directory if it was needed.
+    /// The rows that bounds and predicates leave, and the series directory if it was needed.
     async fn narrow(
         &self,
         rows: RowRanges,
@@ -282,8 +282,8 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         }
     }
 
-    /// Drops pieces outside of the bounds on time, and the rows outside of them in pieces that a bound cuts. Returns
-    /// the other bounds, or all bounds when there are no pieces.
+    /// Drops series blocks outside of the bounds on time, and the rows outside of them in blocks that a bound cuts.
+    /// Returns the other bounds, or all bounds when there are no blocks.
     async fn narrow_by_time<'b>(
         &self,
         left: &mut NarrowedRows,
@@ -296,14 +296,14 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
             left.rows = rows;
             return Ok(others);
         }
-        let Some(pieces) = self.reader.series_blocks(self.row_group).await? else { return Ok(bounds) };
+        let Some(blocks) = self.reader.series_blocks(self.row_group).await? else { return Ok(bounds) };
         let (mut inside, mut cut) = (RowRanges::default(), RowRanges::default());
-        for (piece, first) in pieces.buckets.iter().enumerate() {
-            let last = first + (pieces.width_us - 1);
+        for (block, first) in blocks.buckets.iter().enumerate() {
+            let last = first + (blocks.width_us - 1);
             if low <= *first && last <= high {
-                inside.push(pieces.rows_of(piece));
+                inside.push(blocks.rows_of(block));
             } else if low <= last && *first <= high {
-                cut.push(pieces.rows_of(piece));
+                cut.push(blocks.rows_of(block));
             }
         }
         let (inside, mut cut) = (left.rows.and(&inside), left.rows.and(&cut));
@@ -323,8 +323,8 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         Ok(others)
     }
 
-    /// Rows that may lie within the bounds on time, judged by pieces without a read of rows. `None`: there are no such
-    /// bounds or no pieces.
+    /// Rows that may lie within the bounds on time, judged by series blocks without a read of rows. `None`: there are
+    /// no such bounds or no blocks.
     pub(super) async fn rows_in_time(&self) -> Result<Option<RowRanges>, EngineError> {
         let open = self.open_bounds();
         let (by_time, _) = self.split_time_bounds(self.split_bounds(&open).1.into_iter());
@@ -336,10 +336,10 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
 
     /// The rows of the series blocks that overlap a range with both ends; `None` without such blocks.
     pub(super) async fn blocks_in_time(&self, (low, high): (i64, i64)) -> Result<Option<RowRanges>, EngineError> {
-        let Some(pieces) = self.reader.series_blocks(self.row_group).await? else { return Ok(None) };
-        let overlaps = |first: i64| low <= first + (pieces.width_us - 1) && first <= high;
-        let rows = (0..pieces.len()).filter(|piece| overlaps(pieces.buckets[*piece]));
-        Ok(Some(rows.map(|piece| pieces.rows_of(piece)).collect()))
+        let Some(blocks) = self.reader.series_blocks(self.row_group).await? else { return Ok(None) };
+        let overlaps = |first: i64| low <= first + (blocks.width_us - 1) && first <= high;
+        let rows = (0..blocks.len()).filter(|block| overlaps(blocks.buckets[*block]));
+        Ok(Some(rows.map(|block| blocks.rows_of(block)).collect()))
     }
 
     /// Splits the bounds into those that are a range of time, and the others.
@@ -588,11 +588,11 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         })
     }
 
-    /// Rows that contain the ends of all series, judged by pieces; `None` when there are none.
+    /// Rows that contain the ends of all series, judged by series blocks; `None` when there are none.
     async fn end_blocks(&self, runs: &SeriesRuns, search: &Search<'_>) -> Result<Option<RowRanges>, EngineError> {
-        let Some(pieces) = self.reader.series_blocks(self.row_group).await? else { return Ok(None) };
+        let Some(blocks) = self.reader.series_blocks(self.row_group).await? else { return Ok(None) };
         let times = self.reader.series_block_statistics(self.row_group, search.time).await?;
-        Ok(times.and_then(|times| runs.end_blocks(&pieces, &times, search.series.ends)))
+        Ok(times.and_then(|times| runs.end_blocks(&blocks, &times, search.series.ends)))
     }
 
     /// Whether later rows of all these series were found already.
@@ -662,8 +662,8 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
             return Ok(runs);
         }
         let columns: Vec<Column> = self.segment_by().unwrap_or_default().into_iter().cloned().collect();
-        // Every series begins with a piece, so the first row of each piece is enough.
-        let heads = self.reader.series_blocks(self.row_group).await?.map(|pieces| pieces.starts.clone());
+        // Every series begins with a series block, so the first row of each block is enough.
+        let heads = self.reader.series_blocks(self.row_group).await?.map(|blocks| blocks.starts.clone());
         let keys = match &heads {
             Some(heads) => {
                 let rows: Vec<Range<usize>> = heads.iter().map(|row| *row as usize..*row as usize + 1).collect();

@@ -125,20 +125,21 @@ impl SeriesRuns {
         Some(found.values().iter().map(|at| rows[*at as usize]).collect::<Vec<_>>().into())
     }
 
-    /// Rows of the pieces with the least and the greatest time of each run. `None`: the pieces do not fit the runs.
+    /// Rows of the series blocks with the least and the greatest time of each run. `None`: the blocks do not fit the
+    /// runs.
     #[must_use]
-    pub fn end_blocks(&self, pieces: &SeriesBlocks, times: &SeriesBlockColumn, ends: WantedEnds) -> Option<RowRanges> {
+    pub fn end_blocks(&self, blocks: &SeriesBlocks, times: &SeriesBlockColumn, ends: WantedEnds) -> Option<RowRanges> {
         let (firsts, lasts) = (integers(&times.mins)?, integers(&times.maxs)?);
         let (firsts, lasts) = (firsts.as_primitive::<Int64Type>().values(), lasts.as_primitive::<Int64Type>().values());
         let mut chosen = RowRanges::default();
         for run in 0..self.len() {
             let rows = self.range(run);
-            let from = pieces.starts.binary_search(&(rows.start as u32)).ok()?;
-            let upto = pieces.starts.partition_point(|start| (*start as usize) < rows.end);
+            let from = blocks.starts.binary_search(&(rows.start as u32)).ok()?;
+            let upto = blocks.starts.partition_point(|start| (*start as usize) < rows.end);
             let first = firsts[from..upto].iter().min().filter(|_| ends.first);
             let last = lasts[from..upto].iter().max().filter(|_| ends.last);
-            let is_end = |piece: &usize| first == Some(&firsts[*piece]) || last == Some(&lasts[*piece]);
-            (from..upto).filter(is_end).for_each(|piece| chosen.push(pieces.rows_of(piece)));
+            let is_end = |block: &usize| first == Some(&firsts[*block]) || last == Some(&lasts[*block]);
+            (from..upto).filter(is_end).for_each(|block| chosen.push(blocks.rows_of(block)));
         }
         Some(chosen)
     }

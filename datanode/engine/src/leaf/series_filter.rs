@@ -64,7 +64,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
     }
 }
 
-/// Those of the selected series whose `keys` pass; `None` if the predicate fails.
+/// The selected series whose `keys` pass; `None` if the predicate fails.
 pub(super) async fn passing(
     predicate: &SeriesPredicate,
     keys: &[ArrayRef],

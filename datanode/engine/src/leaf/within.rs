@@ -68,7 +68,7 @@ fn compare(array: &ArrayRef, sql_type: &SqlType, bound: &ValueBound) -> Option<(
             let binary = array.as_fixed_size_binary_opt()?;
             (bytes(binary.len(), |row| binary.value(row), bound)?, true)
         }
-        // Padded texts, JSON and intervals are sorted in an order of their own.
+        // Padded strings, JSON and intervals are sorted in an order of their own.
         SqlType::Bool
         | SqlType::Char(_)
         | SqlType::Jsonb

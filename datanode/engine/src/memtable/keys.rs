@@ -19,8 +19,8 @@ impl MemtableContents {
     /// A bound of the time column at this position, write intents included.
     pub(crate) fn time_max(&self, position: usize) -> i64 {
         let committed = self.committed.iter().map(|rows| (&rows.batch, &rows.findings));
-        let staged = self.intents.values().flatten().map(|rows| (&rows.batch, &rows.findings));
-        let filled = committed.chain(staged).filter(|(batch, _)| batch.num_rows() > 0);
+        let uncommitted = self.intents.values().flatten().map(|rows| (&rows.batch, &rows.findings));
+        let filled = committed.chain(uncommitted).filter(|(batch, _)| batch.num_rows() > 0);
         let ranges = filled.map(|(batch, findings)| findings.borrow_mut().range(batch, position));
         ranges.map(|range| range.map_or(i64::MAX, |(_, max)| max)).fold(i64::MIN, i64::max)
     }

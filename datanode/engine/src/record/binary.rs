@@ -121,7 +121,7 @@ impl LogRecord {
 fn encode_rows(rows: &RowsBody, bytes: &mut Vec<u8>) {
     let (mode, standing) = match rows.commit_state {
         CommitState::Committed(commit) => (MODE_COMMITTED, commit.0),
-        CommitState::Intent { holder: record_chunk } => (MODE_INTENT, record_chunk.0),
+        CommitState::Intent { record_chunk } => (MODE_INTENT, record_chunk.0),
     };
     put_transaction(bytes, rows.transaction);
     put(bytes, &[rows.resolved.below.0, rows.snapshot.0, standing, rows.added.count]);
@@ -151,7 +151,7 @@ fn decode_rows(cursor: &mut Cursor<'_>, is_v1: bool) -> Option<RowsBody> {
     let commit_state = match mode {
         _ if flags & !(FLAG_DELETES | FLAG_LIGHT) != 0 => return None,
         MODE_COMMITTED => CommitState::Committed(Ts(commit_state)),
-        MODE_INTENT => CommitState::Intent { holder: ChunkId(commit_state) },
+        MODE_INTENT => CommitState::Intent { record_chunk: ChunkId(commit_state) },
         _ => return None,
     };
     let time = if is_v1 { None } else { cursor.time()? };
@@ -324,7 +324,7 @@ mod tests {
         let open = ResolvedSequences { below: Sequence(4), open: vec![Sequence(1), Sequence(3)] };
         let change = RowsBody { resolved: open, deleted: Some(deleted.into()), ..rows.clone() };
         let all = RowsBody { deleted: Some(Arc::default()), ..rows.clone() };
-        let staged = RowsBody { commit_state: CommitState::Intent { holder: ChunkId(12) }, ..rows.clone() };
+        let intent = RowsBody { commit_state: CommitState::Intent { record_chunk: ChunkId(12) }, ..rows.clone() };
         let participants = vec![ChunkId(1), ChunkId(2)];
         let columns = vec![Column {
             id: ColumnId(1),
@@ -339,7 +339,7 @@ mod tests {
         let sort = SortKey { segment_by: vec![ColumnId(2)], time: Some(ColumnId(1)) };
         vec![
             RecordBody::Rows(rows),
-            RecordBody::Rows(staged),
+            RecordBody::Rows(intent),
             RecordBody::Rows(change),
             RecordBody::Rows(all),
             RecordBody::Decision(DecisionBody { transaction, commit: Some(Ts(5)), row_count: 7, participants }),

@@ -42,7 +42,7 @@ pub struct ReplicaWrite {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteMode {
     OnePhase,
-    Intent { holder: ChunkId },
+    Intent { record_chunk: ChunkId },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

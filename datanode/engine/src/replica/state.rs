@@ -34,7 +34,7 @@ pub struct ReplicaState {
     pub commit_records: BTreeMap<TransactionId, CommitRecord>,
     /// Tombstones whose rows are still stored.
     pub tombstones: TombstoneList,
-    /// Memory of `deletions`.
+    /// Memory of `tombstones`.
     pub tombstone_bytes: usize,
     /// Least snapshot that this replica can serve (R24).
     pub gc_horizon: Ts,
@@ -89,7 +89,7 @@ pub struct CompressionRequest {
 impl ReplicaState {
     #[must_use]
     pub fn is_resolved(&self, transaction: TransactionId) -> bool {
-        self.resolved.get(&transaction.producer).is_some_and(|settled| settled.holds(transaction.sequence))
+        self.resolved.get(&transaction.producer).is_some_and(|resolved| resolved.holds(transaction.sequence))
     }
 
     /// The timestamp up to which neither a reader nor a tombstone tells commits apart (R38).
@@ -154,7 +154,7 @@ impl ReplicaState {
                 let batches = vec![(rows.batch_number, rows.added.count)];
                 self.ended.insert(rows.transaction, DedupeEntry { commit: Some(commit), batches });
             }
-            CommitState::Intent { holder: record_chunk } => {
+            CommitState::Intent { record_chunk } => {
                 let empty = WriteIntent { record_chunk, batches: BTreeMap::new(), times: TimeCover::default() };
                 let intent = self.intents.entry(rows.transaction).or_insert(empty);
                 intent
@@ -167,8 +167,8 @@ impl ReplicaState {
 
     fn end_intent(&mut self, transaction: TransactionId, commit: Option<Ts>) {
         let intent = self.intents.remove(&transaction);
-        let pieces = intent.iter().flat_map(|intent| &intent.batches).map(|(number, piece)| (*number, piece.row_count));
-        self.ended.insert(transaction, DedupeEntry { commit, batches: pieces.collect() });
+        let write_batches = intent.iter().flat_map(|intent| &intent.batches).map(|(number, batch)| (*number, batch.row_count));
+        self.ended.insert(transaction, DedupeEntry { commit, batches: write_batches.collect() });
         let Some(commit) = commit else { return self.undo(transaction, CommandId(0)) };
         self.tombstones.commit(transaction, commit);
         for time in intent.iter().flat_map(|intent| intent.times.ranges()) {
@@ -178,8 +178,8 @@ impl ReplicaState {
 
     fn undo(&mut self, transaction: TransactionId, from: CommandId) {
         // The batches still count, without rows: a commit names the number of all batches that were sent.
-        let pieces = self.intents.get_mut(&transaction).into_iter().flat_map(|intent| intent.batches.values_mut());
-        pieces.filter(|piece| piece.command >= from).for_each(|piece| piece.row_count = 0);
+        let write_batches = self.intents.get_mut(&transaction).into_iter().flat_map(|intent| intent.batches.values_mut());
+        write_batches.filter(|batch| batch.command >= from).for_each(|batch| batch.row_count = 0);
         let undone = self.tombstones.undo(transaction, from);
         self.tombstone_bytes -= undone.iter().map(|(_, tombstone)| tombstone.rows.memory_bytes()).sum::<usize>();
     }

@@ -61,8 +61,8 @@ fn below(sequence: u64) -> ResolvedSequences {
     ResolvedSequences { below: Sequence(sequence), open: Vec::new() }
 }
 
-fn write_intent(sequence: u64, piece: u32, record_chunk: ChunkId) -> ReplicaWrite {
-    write(sequence, piece, WriteMode::Intent { holder: record_chunk })
+fn write_intent(sequence: u64, batch_number: u32, record_chunk: ChunkId) -> ReplicaWrite {
+    write(sequence, batch_number, WriteMode::Intent { record_chunk })
 }
 
 fn decide(sequence: u64, commit: bool, batch_count: u32) -> DecideTransaction {
@@ -186,7 +186,7 @@ fn below_the_low_water_mark_the_outcome_is_unknown() {
     sync(&mut replica);
     assert!(matches!(replica.insert(&write(1, 0, WriteMode::OnePhase)), Err(Refusal::OutcomeUnknown(_))));
     assert!(matches!(replica.outcome(&question(1, 0)), Err(Refusal::OutcomeUnknown(_))));
-    assert_eq!(replica.state().ended.len(), 1, "what is settled is forgotten");
+    assert_eq!(replica.state().ended.len(), 1, "resolved transactions are forgotten");
 }
 
 #[test]
@@ -220,10 +220,10 @@ fn commits_lie_above_the_reads_of_all_participants() {
 
 #[test]
 fn a_commit_with_missing_batches_aborts() {
-    for staged in [0, 1] {
+    for batch_count in [0, 1] {
         let mut replica = replica();
-        for piece in 0..staged {
-            appended(replica.insert(&write_intent(1, piece, CHUNK)));
+        for batch_number in 0..batch_count {
+            appended(replica.insert(&write_intent(1, batch_number, CHUNK)));
         }
         sync(&mut replica);
         assert_eq!(appended(replica.decide(&decide(1, true, 2))), CommitDecision::Aborted);

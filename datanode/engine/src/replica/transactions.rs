@@ -20,7 +20,7 @@ use crate::tombstone::{DeletedRows, RowTombstone};
 enum Phase {
     Unknown,
     Intent {
-        holder: ChunkId,
+        record_chunk: ChunkId,
     },
     /// Ended by the record at `lsn`, or at an acknowledged one if that is 0.
     Ended {
@@ -46,8 +46,8 @@ impl Replica {
             }
             (_, Some((lsn, row_count))) => Ok(Some(self.step(lsn, WriteAnswer { commit: None, row_count }))),
             (Phase::Unknown, None) => Ok(self.planted_duplicate(id)),
-            (Phase::Intent { holder: record_chunk }, None)
-                if write.mode == (WriteMode::Intent { holder: record_chunk }) =>
+            (Phase::Intent { record_chunk }, None)
+                if write.mode == (WriteMode::Intent { record_chunk }) =>
             {
                 Ok(None)
             }
@@ -67,9 +67,9 @@ impl Replica {
         }
         let commit_state = match write.mode {
             WriteMode::OnePhase => CommitState::Committed(self.commit_above(write.snapshot)),
-            WriteMode::Intent { holder: record_chunk } => {
+            WriteMode::Intent { record_chunk } => {
                 self.intents.entry(write.transaction).or_insert(IntentBounds { floor: self.max_read, commit: None });
-                CommitState::Intent { holder: record_chunk }
+                CommitState::Intent { record_chunk }
             }
         };
         let answer = WriteAnswer { commit: commit_state.commit(), row_count: added.count };
@@ -130,7 +130,7 @@ impl Replica {
         let is_whole = match self.phase(transaction) {
             Phase::Ended { lsn, commit } => return Ok(self.step(lsn, commit.into())),
             Phase::Resolved => return Err(already_resolved(transaction)),
-            Phase::Intent { holder: record_chunk } if record_chunk != self.chunk => {
+            Phase::Intent { record_chunk } if record_chunk != self.chunk => {
                 return Err(Refusal::Protocol(format!("chunk {record_chunk} decides transaction {transaction}")));
             }
             // Pending batches count: the commit record follows them in the log, and never survives without them.
@@ -164,7 +164,7 @@ impl Replica {
         self.is_retired = true;
         let pending = self.log.pending().filter_map(rows_of).map(|(_, rows)| rows.transaction);
         for transaction in self.state.intents.keys().copied().chain(pending).collect::<Vec<_>>() {
-            if matches!(self.phase(transaction), Phase::Intent { holder: record_chunk } if record_chunk == self.chunk) {
+            if matches!(self.phase(transaction), Phase::Intent { record_chunk } if record_chunk == self.chunk) {
                 self.abandon(transaction)?;
             }
         }
@@ -180,7 +180,7 @@ impl Replica {
             Phase::Ended { lsn, commit: known } if known == commit => Ok(self.step(lsn, ())),
             Phase::Ended { .. } => refused("was resolved differently"),
             Phase::Resolved => Ok(ReplicaReply::Done(())),
-            Phase::Intent { holder: record_chunk } if record_chunk == self.chunk => {
+            Phase::Intent { record_chunk } if record_chunk == self.chunk => {
                 refused("is decided here, not resolved")
             }
             Phase::Unknown if commit.is_some() => refused("has no write intent here"),
@@ -273,9 +273,9 @@ impl Replica {
     #[must_use]
     pub fn time_max(&self) -> i64 {
         let committed = self.state.invalidations.0.iter().map(|range| range.time);
-        let staged = self.state.intents.values().filter_map(|intent| intent.times.hull());
+        let uncommitted = self.state.intents.values().filter_map(|intent| intent.times.hull());
         let pending = self.log.pending().filter_map(rows_of).map(|(_, rows)| rows.added.time.unwrap_or(ANY_TIME));
-        committed.chain(staged).chain(pending).map(|(_, max)| max).fold(i64::MIN, i64::max)
+        committed.chain(uncommitted).chain(pending).map(|(_, max)| max).fold(i64::MIN, i64::max)
     }
 
     /// Write intents whose commit records a reader must look up. An intent that this chunk decides commits above every
@@ -290,15 +290,15 @@ impl Replica {
     }
 
     fn phase(&self, id: TransactionId) -> Phase {
-        let staged = |record_chunk| Phase::Intent { holder: record_chunk };
+        let uncommitted = |record_chunk| Phase::Intent { record_chunk };
         let pending = self.log.pending_of(id).next_back().and_then(|record| match &record.body {
-            RecordBody::Rows(RowsBody { commit_state: CommitState::Intent { holder: record_chunk }, .. }) => {
-                Some(staged(*record_chunk))
+            RecordBody::Rows(RowsBody { commit_state: CommitState::Intent { record_chunk }, .. }) => {
+                Some(uncommitted(*record_chunk))
             }
             body => body.outcome().map(|(_, commit)| Phase::Ended { lsn: record.lsn, commit }),
         });
         pending
-            .or_else(|| self.state.intents.get(&id).map(|intent| staged(intent.record_chunk)))
+            .or_else(|| self.state.intents.get(&id).map(|intent| uncommitted(intent.record_chunk)))
             .or_else(|| self.state.ended.get(&id).map(|ended| Phase::Ended { lsn: Lsn(0), commit: ended.commit }))
             .unwrap_or_else(|| if self.state.is_resolved(id) { Phase::Resolved } else { Phase::Unknown })
     }
@@ -306,9 +306,9 @@ impl Replica {
     /// The LSN to wait for and the row count of a write batch that is in the log.
     fn logged_batch(&self, id: TransactionId, number: u32) -> Option<(Lsn, u64)> {
         let pending = self.log.pending_of(id).filter_map(rows_of).find(|(_, rows)| rows.batch_number == number);
-        let staged = || Some((Lsn(0), self.state.intents.get(&id)?.batches.get(&number)?.row_count));
-        let ended = || Some((Lsn(0), self.state.ended.get(&id)?.batches.iter().find(|piece| piece.0 == number)?.1));
-        pending.map(|(lsn, rows)| (lsn, rows.added.count)).or_else(staged).or_else(ended)
+        let uncommitted = || Some((Lsn(0), self.state.intents.get(&id)?.batches.get(&number)?.row_count));
+        let ended = || Some((Lsn(0), self.state.ended.get(&id)?.batches.iter().find(|batch| batch.0 == number)?.1));
+        pending.map(|(lsn, rows)| (lsn, rows.added.count)).or_else(uncommitted).or_else(ended)
     }
 
     /// Number of the transaction's write batches in the log.
@@ -319,16 +319,16 @@ impl Replica {
 
     /// The greatest number among the write batches of a write intent.
     fn last_batch_number(&self, id: TransactionId) -> Option<u32> {
-        let staged = self.state.intents.get(&id).and_then(|intent| intent.batches.keys().next_back().copied());
-        self.log.pending_of(id).filter_map(rows_of).map(|(_, rows)| rows.batch_number).chain(staged).max()
+        let uncommitted = self.state.intents.get(&id).and_then(|intent| intent.batches.keys().next_back().copied());
+        self.log.pending_of(id).filter_map(rows_of).map(|(_, rows)| rows.batch_number).chain(uncommitted).max()
     }
 
     /// The row count of each write batch of the transaction that is in the log.
     fn row_counts(&self, id: TransactionId) -> impl Iterator<Item = u64> {
-        let staged = self.state.intents.get(&id).into_iter().flat_map(|intent| intent.batches.values());
+        let uncommitted = self.state.intents.get(&id).into_iter().flat_map(|intent| intent.batches.values());
         let ended = self.state.ended.get(&id).into_iter().flat_map(|ended| &ended.batches);
         let pending = self.log.pending_of(id).filter_map(rows_of).map(|(_, rows)| rows.added.count);
-        staged.map(|piece| piece.row_count).chain(ended.map(|piece| piece.1)).chain(pending)
+        uncommitted.map(|batch| batch.row_count).chain(ended.map(|batch| batch.1)).chain(pending)
     }
 
     /// R4: a commit timestamp lies above the transaction's floor and above every snapshot that was read here.

@@ -1,5 +1,5 @@
-//! Entry points for arbitrary bytes as a page, a footer, pieces, a file or the values of a column. Fuzz targets and the
-//! replay of their corpora call them.
+//! Entry points for arbitrary bytes as a page, a footer, series blocks, a file or the values of a column. Fuzz targets
+//! and the replay of their corpora call them.
 
 mod file;
 mod values;
@@ -25,7 +25,7 @@ const ROWS_MAX: u16 = 4096;
 /// Larger columns are not kept for a comparison with a part of them, since the memory of decoding is measured here,
 /// too.
 const COMPARED_BYTES_MAX: usize = 1 << 20;
-/// Width of the pieces' buckets: an hour.
+/// Width of the series blocks' buckets: an hour.
 const SERIES_BLOCK_WIDTH_US: i64 = 3_600_000_000;
 
 /// Decodes the bytes. Byte 0 selects a type of [`types`], or a footer if it is greater. Bytes 1 and 2 are the number of
@@ -110,7 +110,7 @@ pub fn footer_arbitrary(bytes: &[u8]) {
 }
 
 /// Decodes the bytes as a bundle. Byte 0 selects the statistics of a type of [`types`], or a directory if it is
-/// greater. Bytes 1 and 2 are the number of pieces, bytes 3 and 4 the number of rows.
+/// greater. Bytes 1 and 2 are the number of series blocks, bytes 3 and 4 the number of rows.
 #[doc(hidden)]
 pub fn pieces_arbitrary(bytes: &[u8]) {
     let Some(([kind, numbers @ ..], rest)) = bytes.split_first_chunk::<5>() else { return };
@@ -119,8 +119,8 @@ pub fn pieces_arbitrary(bytes: &[u8]) {
         if let Ok(column) = SeriesBlockColumn::decode(rest, sql_type, count) {
             check_column(&column, count);
         }
-    } else if let Ok(pieces) = SeriesBlocks::decode(rest, SERIES_BLOCK_WIDTH_US, count, rows) {
-        check_series_blocks(&pieces, count, rows);
+    } else if let Ok(blocks) = SeriesBlocks::decode(rest, SERIES_BLOCK_WIDTH_US, count, rows) {
+        check_series_blocks(&blocks, count, rows);
     }
 }
 
@@ -128,21 +128,21 @@ fn check_column(column: &SeriesBlockColumn, count: usize) {
     assert_eq!((column.counts.len(), column.counts.null_count()), (count, 0));
     let arrays = [&column.mins, &column.maxs, &column.firsts, &column.lasts];
     for array in arrays.into_iter().chain(&column.sums) {
-        assert_eq!(array.len(), count, "each piece has its statistics");
+        assert_eq!(array.len(), count, "each series block has its statistics");
         array.to_data().validate_full().expect("what decodes is sound");
     }
     assert!(column.known.as_ref().is_none_or(|known| known.len() == count));
 }
 
-fn check_series_blocks(pieces: &SeriesBlocks, count: usize, rows: usize) {
-    assert_eq!((pieces.len(), pieces.buckets.len()), (count, count));
+fn check_series_blocks(blocks: &SeriesBlocks, count: usize, rows: usize) {
+    assert_eq!((blocks.len(), blocks.buckets.len()), (count, count));
     let mut end = 0;
-    for piece in 0..count {
-        let of_piece = pieces.rows_of(piece);
-        assert!(of_piece.start == end && of_piece.end > end, "pieces follow one another");
-        end = of_piece.end;
+    for block in 0..count {
+        let block_rows = blocks.rows_of(block);
+        assert!(block_rows.start == end && block_rows.end > end, "series blocks follow one another");
+        end = block_rows.end;
     }
-    assert_eq!(end, rows, "pieces cover their row group");
+    assert_eq!(end, rows, "series blocks cover their row group");
 }
 
 /// Encodes and decodes a column that the bytes describe, whole and sliced, and compares bit for bit.

@@ -1,5 +1,5 @@
-//! Several small pages under one checksum: the directory of a row group's pieces, or the statistics of one column in
-//! them.
+//! Several small pages under one checksum: the directory of a row group's series blocks, or the statistics of one
+//! column in them.
 //!
 //! ```text
 //! offset  size  field, once per part
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parts_come_back_and_bytes_too_many_or_too_few_are_refused() {
+    fn bundles_round_trip_and_reject_wrong_lengths() {
         let mut bytes = Vec::new();
         for part in [&b"one"[..], b"", b"three"] {
             write_part::<()>(&mut bytes, |out| {

@@ -53,7 +53,7 @@ pub fn decode_rows(page: &[u8], sql_type: &SqlType, selection: &PageSelection<'_
     Ok(array)
 }
 
-/// Decodes the wanted rows of a dictionary page of texts or bytes.
+/// Decodes the wanted rows of a dictionary page of strings or bytes.
 pub fn decode_terms(
     page: &[u8],
     sql_type: &SqlType,

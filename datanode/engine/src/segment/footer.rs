@@ -1,4 +1,4 @@
-//! The footer: columns, sort key, row groups, pages, zone maps, and the pieces of row groups. The
+//! The footer: columns, sort key, row groups, pages, zone maps, and the series blocks of row groups. The
 //! footer is serialised with rkyv, so that it is checked once when a file is opened and then read in place.
 
 use meridian_proto::ids::{ColumnId, SegmentId, Ts};
@@ -24,7 +24,7 @@ pub struct FooterContents {
     pub segment_by: Vec<u16>,
     pub time_column: Option<u16>,
     pub rows: u64,
-    /// Whether rows carry commit timestamps; those of staged runs do not.
+    /// Whether rows carry commit timestamps; those of intent runs do not.
     pub has_commits: bool,
     pub row_groups: Vec<FooterRowGroup>,
 }
@@ -92,11 +92,11 @@ pub struct FooterFilters {
 #[derive(Clone, Debug, Archive, Serialize)]
 pub struct FooterV5 {
     pub contents: FooterContents,
-    /// Pieces of each row group; absent where they would not pay.
+    /// Series blocks of each row group; absent where they would not pay.
     pub pieces: Vec<Option<FooterPieces>>,
 }
 
-/// Pieces of a row group: runs of rows of one series and one bucket of time.
+/// Series blocks of a row group: runs of rows of one series and one bucket of time.
 #[derive(Clone, Debug, Archive, Serialize)]
 pub struct FooterPieces {
     /// Width of a bucket.
@@ -132,7 +132,7 @@ pub struct SegmentSummary {
     pub file_bytes: u64,
     /// Range of the time column, both ends inclusive; `None` without one, or when all times are NULL.
     pub time: Option<(i64, i64)>,
-    /// Range of the commit timestamps, both ends inclusive; `None` for a staged run or without rows.
+    /// Range of the commit timestamps, both ends inclusive; `None` for an intent run or without rows.
     pub commits: Option<(Ts, Ts)>,
 }
 
@@ -177,7 +177,7 @@ impl SegmentFooter {
         &self.archived().contents
     }
 
-    /// The pieces of a row group.
+    /// The series blocks of a row group.
     pub fn series_blocks(&self, row_group: usize) -> Option<&ArchivedFooterPieces> {
         self.archived().pieces[row_group].as_ref()
     }
@@ -249,7 +249,7 @@ fn check_row_groups(footer: &ArchivedFooterContents, pages_end: u64) -> Result<(
 fn check_series_blocks(footer: &ArchivedFooterV5, pages_end: u64) -> Result<(), String> {
     let contents = &footer.contents;
     if footer.pieces.len() != contents.row_groups.len() {
-        return Err("the footer has not one list of pieces for each row group".to_owned());
+        return Err("the footer has not one list of series blocks for each row group".to_owned());
     }
     for (number, (pieces, group)) in footer.pieces.iter().zip(contents.row_groups.iter()).enumerate() {
         let Some(pieces) = pieces.as_ref() else { continue };
@@ -260,10 +260,10 @@ fn check_series_blocks(footer: &ArchivedFooterV5, pages_end: u64) -> Result<(), 
             && columns.iter().all(|column| is_inside(&column.place));
         let count = pieces.count.to_native();
         if pieces.width_us <= 0 || !(1..=group.rows.to_native()).contains(&count) || !is_inside(&pieces.directory) {
-            return Err(format!("row group {number} has impossible pieces"));
+            return Err(format!("row group {number} has impossible series blocks"));
         }
         if !are_columns {
-            return Err(format!("row group {number} has impossible statistics of pieces"));
+            return Err(format!("row group {number} has impossible statistics of series blocks"));
         }
     }
     Ok(())

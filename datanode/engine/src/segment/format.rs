@@ -55,7 +55,7 @@ impl SegmentHeader {
         bytes
     }
 
-    /// Reads the header. A newer version is refused with its number.
+    /// Reads the header. A newer version is rejected with its number.
     pub fn decode(path: &Path, bytes: &[u8]) -> Result<Self, EngineError> {
         let corrupt = |reason: &str| EngineError::corruption(path, 0, reason);
         let fields =

@@ -50,7 +50,7 @@ impl CachedPage {
         match self {
             Self::Stored(page) | Self::Decompressed(page) => page.len(),
             Self::Narrow(page) => page.memory_bytes(),
-            Self::SeriesBlocks(pieces) => pieces.memory_bytes(),
+            Self::SeriesBlocks(blocks) => blocks.memory_bytes(),
             Self::SeriesBlockColumn(column) => column.memory_bytes(),
         }
     }
@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_asked_for_again_stays_while_a_long_scan_goes_by() {
+    fn hot_pages_survive_a_long_scan() {
         let cache = cache_of(100);
         let (hot, long) = (cache.file(), cache.file());
         for _ in 0..2 {

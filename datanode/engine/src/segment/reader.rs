@@ -66,7 +66,7 @@ pub struct RowGroup {
     pub rows: usize,
     /// Range of the time column, both ends inclusive.
     pub time: Option<(i64, i64)>,
-    /// Range of the commit timestamps, both ends inclusive; `None` in a staged run.
+    /// Range of the commit timestamps, both ends inclusive; `None` in an intent run.
     pub commits: Option<(Ts, Ts)>,
     /// Stored bytes of all pages.
     pub page_bytes: u64,
@@ -77,7 +77,7 @@ pub struct RowGroup {
 pub struct RowGroupRows {
     /// The requested columns, in the requested order.
     pub batch: RecordBatch,
-    /// Commit timestamp of each row; `None` in a staged run.
+    /// Commit timestamp of each row; `None` in an intent run.
     pub commits: Option<RowGroupCommits>,
     /// Bytes that were read from the file.
     pub bytes_read: u64,
@@ -134,7 +134,7 @@ impl fmt::Display for PageKind {
             Self::Column { row_group, column } => write!(out, "row group {row_group}, column {column}"),
             Self::Commits { row_group } => write!(out, "row group {row_group}, commit timestamps"),
             Self::Filter { row_group, column } => write!(out, "row group {row_group}, filter of column {column}"),
-            Self::SeriesBlocks { row_group } => write!(out, "row group {row_group}, directory of pieces"),
+            Self::SeriesBlocks { row_group } => write!(out, "row group {row_group}, directory of series blocks"),
             Self::SeriesBlockColumn { row_group, column } => {
                 write!(out, "row group {row_group}, statistics of column {column}")
             }
@@ -189,7 +189,7 @@ impl<F: DiskFile> SegmentReader<F> {
         Ok((header, footer))
     }
 
-    /// Refuses a file that a newer release has written, judged by its first block. Any other fault is reported when the
+    /// Rejects a file that a newer release has written, judged by its first block. Any other fault is reported when the
     /// file is opened.
     pub async fn reject_newer<D: Disk<File = F>>(
         disk: &D,
@@ -473,9 +473,9 @@ impl<F: DiskFile> SegmentReader<F> {
         let mut pages: Vec<PagePlace> = (0..columns.len()).map(of_column).collect();
         let commits = group.commits.as_ref().and_then(|commits| commits.page.as_ref());
         pages.extend(commits.map(|page| PagePlace::of_page(page, PageKind::Commits { row_group })));
-        if let Some(pieces) = self.footer.series_blocks(row_group) {
-            pages.push(PagePlace::of_bundle(&pieces.directory, PageKind::SeriesBlocks { row_group }));
-            for statistics in pieces.columns.iter() {
+        if let Some(blocks) = self.footer.series_blocks(row_group) {
+            pages.push(PagePlace::of_bundle(&blocks.directory, PageKind::SeriesBlocks { row_group }));
+            for statistics in blocks.columns.iter() {
                 let column = columns[usize::from(statistics.position.to_native())].0;
                 pages.push(PagePlace::of_bundle(&statistics.place, PageKind::SeriesBlockColumn { row_group, column }));
             }
@@ -731,7 +731,7 @@ impl StoredPages {
         match self.pages.binary_search_by_key(&page.offset, |(offset, _)| *offset).map(|at| &self.pages[at].1) {
             Ok(StoredPage::Held(bytes)) => bytes,
             Ok(StoredPage::Read(bytes, range)) => &bytes[range.clone()],
-            // A page that was not requested is empty, and every decoder refuses it.
+            // A page that was not requested is empty, and every decoder rejects it.
             Err(_) => &[],
         }
     }

@@ -179,8 +179,8 @@ fn pages_of(footer: &SegmentFooter) -> Vec<Range<u64>> {
     let mut pages = Vec::new();
     for (number, group) in footer.get().row_groups.iter().enumerate() {
         pages.extend(group.pages.iter().chain(group.commits.as_ref().and_then(|of| of.page.as_ref())).map(of_page));
-        if let Some(pieces) = footer.series_blocks(number) {
-            pages.extend(pieces.columns.iter().map(|column| &column.place).chain([&pieces.directory]).map(of_bundle));
+        if let Some(blocks) = footer.series_blocks(number) {
+            pages.extend(blocks.columns.iter().map(|column| &column.place).chain([&blocks.directory]).map(of_bundle));
         }
     }
     pages.extend(footer.filters().iter().flat_map(|filters| filters.places.iter()).map(of_bundle));

@@ -1,4 +1,4 @@
-//! Reads the pieces of a row group and their statistics, through the page cache.
+//! Reads the series blocks of a row group and their statistics, through the page cache.
 
 use std::rc::Rc;
 
@@ -12,28 +12,28 @@ use crate::disk::DiskFile;
 use crate::error::EngineError;
 
 impl<F: DiskFile> SegmentReader<F> {
-    /// The pieces of a row group; `None` where the file has none.
+    /// The series blocks of a row group; `None` where the file has none.
     pub async fn series_blocks(&self, row_group: usize) -> Result<Option<Rc<SeriesBlocks>>, EngineError> {
         let Some(footer) = self.footer().series_blocks(row_group) else { return Ok(None) };
         let place = PagePlace::of_bundle(&footer.directory, PageKind::SeriesBlocks { row_group });
-        if let Some(CachedPage::SeriesBlocks(pieces)) = self.held(place) {
-            return Ok(Some(pieces));
+        if let Some(CachedPage::SeriesBlocks(blocks)) = self.held(place) {
+            return Ok(Some(blocks));
         }
         let stored = self.load(vec![place], false).await?;
         let rows = self.row_group(row_group).rows;
-        let pieces = SeriesBlocks::decode(
+        let blocks = SeriesBlocks::decode(
             stored.get(place),
             footer.width_us.to_native(),
             footer.count.to_native() as usize,
             rows,
         );
-        let pieces = Rc::new(pieces.map_err(|flaw| self.damage(place, flaw.0))?);
-        self.hold(place, &CachedPage::SeriesBlocks(Rc::clone(&pieces)));
-        Ok(Some(pieces))
+        let blocks = Rc::new(blocks.map_err(|flaw| self.damage(place, flaw.0))?);
+        self.hold(place, &CachedPage::SeriesBlocks(Rc::clone(&blocks)));
+        Ok(Some(blocks))
     }
 
-    /// Statistics of a column in each piece. `None` without pieces, and for all but integers, floats, numerics and the
-    /// time that rows are sorted by.
+    /// Statistics of a column in each series block. `None` without blocks, and for all but integers, floats, numerics
+    /// and the time that rows are sorted by.
     pub async fn series_block_statistics(
         &self,
         row_group: usize,

@@ -1,4 +1,4 @@
-//! Finds the pieces of a row group that is being written, and the statistics of its columns in them.
+//! Finds the series blocks of a row group that is being written, and the statistics of its columns in them.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,32 +19,32 @@ use meridian_proto::types::SqlType;
 use super::encoding::decimal::ScalableFloat;
 use super::series_blocks::{SeriesBlockColumn, SeriesBlocks, sum_type};
 
-/// Possible widths of buckets, ascending. Each divides the next, so that pieces of one width make up the buckets of all
-/// wider ones.
+/// Possible widths of buckets, ascending. Each divides the next, so that series blocks of one width make up the buckets
+/// of all wider ones.
 pub const WIDTHS_US: [i64; 6] = [60_000_000, 300_000_000, 900_000_000, 3_600_000_000, 21_600_000_000, 86_400_000_000];
-/// Least number of rows that pieces have on average. A metric's statistics take 6 to 10 bytes a piece, its rows 0.3 to
-/// 1 byte each, so that statistics are about a tenth of the file. With a row every 10 to 30 seconds pieces are an
-/// hour long, although a segment begins and ends within hours.
+/// Least number of rows that series blocks have on average. A metric's statistics take 6 to 10 bytes a block, its rows
+/// 0.3 to 1 byte each, so that statistics are about a tenth of the file. With a row every 10 to 30 seconds blocks are
+/// an hour long, although a segment begins and ends within hours.
 const SERIES_BLOCK_ROWS_MIN: usize = 96;
 
 /// The least number with more digits than a numeric can have.
 const DECIMAL_LIMIT: u128 = 10u128.pow(DECIMAL128_MAX_PRECISION as u32);
 
-/// Pieces, with the rows in which each has its least and its greatest time.
+/// Series blocks, with the rows in which each has its least and its greatest time.
 pub struct SeriesBlockLayout {
     pub series_blocks: SeriesBlocks,
     firsts: UInt32Array,
     lasts: UInt32Array,
 }
 
-/// Cuts rows into pieces of the narrowest width that pays. `series` are the runs of rows of one series each, without
-/// gaps.
+/// Cuts rows into series blocks of the narrowest width that pays. `series` are the runs of rows of one series each,
+/// without gaps.
 pub fn find(series: &[Range<usize>], times: &[i64]) -> Option<SeriesBlockLayout> {
-    let pieces_max = times.len() / SERIES_BLOCK_ROWS_MIN;
-    let series_blocks = WIDTHS_US.iter().find_map(|width| cut(series, times, *width, pieces_max))?;
+    let blocks_max = times.len() / SERIES_BLOCK_ROWS_MIN;
+    let series_blocks = WIDTHS_US.iter().find_map(|width| cut(series, times, *width, blocks_max))?;
     let (mut firsts, mut lasts) = (Vec::with_capacity(series_blocks.len()), Vec::with_capacity(series_blocks.len()));
-    for piece in 0..series_blocks.len() {
-        let rows = series_blocks.rows_of(piece);
+    for block in 0..series_blocks.len() {
+        let rows = series_blocks.rows_of(block);
         let (mut first, mut last) = (rows.start, rows.start);
         for row in rows {
             first = if times[row] < times[first] { row } else { first };
@@ -56,9 +56,9 @@ pub fn find(series: &[Range<usize>], times: &[i64]) -> Option<SeriesBlockLayout>
     Some(SeriesBlockLayout { series_blocks, firsts: firsts.into(), lasts: lasts.into() })
 }
 
-/// `None` when there are too many pieces, or when a time has no bucket.
-fn cut(series: &[Range<usize>], times: &[i64], width_us: i64, pieces_max: usize) -> Option<SeriesBlocks> {
-    let mut pieces = SeriesBlocks { width_us, starts: Vec::new(), buckets: Vec::new(), rows: times.len() };
+/// `None` when there are too many series blocks, or when a time has no bucket.
+fn cut(series: &[Range<usize>], times: &[i64], width_us: i64, blocks_max: usize) -> Option<SeriesBlocks> {
+    let mut blocks = SeriesBlocks { width_us, starts: Vec::new(), buckets: Vec::new(), rows: times.len() };
     for run in series {
         // Empty, so that the first row begins a bucket.
         let mut bucket = 0..0;
@@ -66,15 +66,15 @@ fn cut(series: &[Range<usize>], times: &[i64], width_us: i64, pieces_max: usize)
             if bucket.contains(&times[row]) {
                 continue;
             }
-            if pieces.len() == pieces_max {
+            if blocks.len() == blocks_max {
                 return None;
             }
             bucket = bucket_of(times[row], width_us)?;
-            pieces.starts.push(row as u32);
-            pieces.buckets.push(bucket.start);
+            blocks.starts.push(row as u32);
+            blocks.buckets.push(bucket.start);
         }
     }
-    Some(pieces)
+    Some(blocks)
 }
 
 /// The bucket that a time lies in; `None` for the infinities.
@@ -91,7 +91,7 @@ pub fn series_of(keys: &[ArrayRef], rows: usize) -> Result<Vec<Range<usize>>, Ar
     Ok(arrow::compute::partition(keys)?.ranges())
 }
 
-/// Times of the type that can have pieces; `None` for other types, and when a time is NULL.
+/// Times of the type that can have series blocks; `None` for other types, and when a time is NULL.
 pub fn times_of(array: &ArrayRef) -> Option<&[i64]> {
     let times = array.as_primitive_opt::<TimestampMicrosecondType>()?;
     (times.null_count() == 0 && !times.is_empty()).then(|| times.values().as_ref())
@@ -118,7 +118,7 @@ impl SeriesBlockLayout {
             SqlType::Timestamp | SqlType::Timestamptz if is_time => {
                 let (mins, maxs) = (take(array, &self.firsts, None)?, take(array, &self.lasts, None)?);
                 let (firsts, lasts) = (ArrayRef::clone(&mins), ArrayRef::clone(&maxs));
-                let counts = (0..self.series_blocks.len()).map(|piece| self.series_blocks.rows_of(piece).len() as i64);
+                let counts = (0..self.series_blocks.len()).map(|block| self.series_blocks.rows_of(block).len() as i64);
                 Some(SeriesBlockColumn { counts: counts.collect(), sums: None, mins, maxs, firsts, lasts, known: None })
             }
             _ => None,
@@ -131,9 +131,9 @@ impl SeriesBlockLayout {
     {
         let mut found = BlockExtremes::<T>::new(self.series_blocks.len());
         let mut sums = Vec::with_capacity(self.series_blocks.len());
-        for piece in 0..self.series_blocks.len() {
+        for block in 0..self.series_blocks.len() {
             let (mut sum, mut ends) = (0i128, None);
-            let count = for_each_value(array, self.series_blocks.rows_of(piece), |value: T::Native| {
+            let count = for_each_value(array, self.series_blocks.rows_of(block), |value: T::Native| {
                 sum += i128::from(value.into());
                 ends = Some(
                     ends.map_or((value, value), |(min, max): (T::Native, T::Native)| (min.min(value), max.max(value))),
@@ -154,9 +154,9 @@ impl SeriesBlockLayout {
         let mut found = BlockExtremes::<Decimal128Type>::new(self.series_blocks.len());
         // `None` once a sum does not fit.
         let mut sums = Some(Vec::with_capacity(self.series_blocks.len()));
-        for piece in 0..self.series_blocks.len() {
+        for block in 0..self.series_blocks.len() {
             let (mut sum, mut ends) = (Some(0i128), None);
-            let count = for_each_value(array, self.series_blocks.rows_of(piece), |value: i128| {
+            let count = for_each_value(array, self.series_blocks.rows_of(block), |value: i128| {
                 sum = sum.and_then(|sum| sum.checked_add(value));
                 ends = Some(ends.map_or((value, value), |(min, max): (i128, i128)| (min.min(value), max.max(value))));
             });
@@ -178,9 +178,9 @@ impl SeriesBlockLayout {
         let mut found = BlockExtremes::<T>::new(self.series_blocks.len());
         let (mut sums, mut known) =
             (Vec::with_capacity(self.series_blocks.len()), Vec::with_capacity(self.series_blocks.len()));
-        for piece in 0..self.series_blocks.len() {
+        for block in 0..self.series_blocks.len() {
             let (mut sum, mut is_odd, mut ends) = (0.0, false, None);
-            let count = for_each_value(array, self.series_blocks.rows_of(piece), |value: T::Native| {
+            let count = for_each_value(array, self.series_blocks.rows_of(block), |value: T::Native| {
                 let wide = value.to_f64();
                 sum += wide;
                 is_odd |= !wide.is_finite() | (wide == 0.0 && wide.is_sign_negative());
@@ -220,7 +220,7 @@ fn for_each_value<T: ArrowPrimitiveType>(
     }
 }
 
-/// Counts, least and greatest values of the pieces so far.
+/// Counts, least and greatest values of the series blocks so far.
 struct BlockExtremes<T: ArrowPrimitiveType> {
     counts: Vec<i64>,
     mins: Vec<Option<T::Native>>,
@@ -228,9 +228,9 @@ struct BlockExtremes<T: ArrowPrimitiveType> {
 }
 
 impl<T: ArrowPrimitiveType> BlockExtremes<T> {
-    fn new(pieces: usize) -> Self {
-        let (mins, maxs) = (Vec::with_capacity(pieces), Vec::with_capacity(pieces));
-        Self { counts: Vec::with_capacity(pieces), mins, maxs }
+    fn new(blocks: usize) -> Self {
+        let (mins, maxs) = (Vec::with_capacity(blocks), Vec::with_capacity(blocks));
+        Self { counts: Vec::with_capacity(blocks), mins, maxs }
     }
 
     fn push(&mut self, count: i64, ends: Option<(T::Native, T::Native)>) {

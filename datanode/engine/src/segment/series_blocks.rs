@@ -1,6 +1,6 @@
-//! Pieces of a row group: maximal runs of rows of one series and one aligned bucket of time, with statistics of each
-//! column. Pieces locate a range of time without a read of times, and answer aggregates over buckets without a read of
-//! values. The reader checks whether the rows are visible (R30).
+//! Series blocks of a row group: maximal runs of rows of one series and one aligned bucket of time, with statistics of
+//! each column. Blocks locate a range of time without a read of times, and answer aggregates over buckets without a
+//! read of values. The reader checks whether the rows are visible (R30).
 
 use std::ops::Range;
 
@@ -15,15 +15,15 @@ use super::encode::ColumnEncoder;
 use super::encoding::DecodeFailure;
 use crate::error::EngineError;
 
-/// Directory of a row group's pieces.
+/// Directory of a row group's series blocks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SeriesBlocks {
     /// Width of a bucket in microseconds. Buckets begin at multiples of it since 1970-01-01 00:00 UTC. For the widths
     /// that are written, up to a day, these are also the buckets of `time_bucket` with its default origin.
     pub width_us: i64,
-    /// First row of each piece, ascending from 0. A series begins with a piece.
+    /// First row of each series block, ascending from 0. A series begins with a block.
     pub starts: Vec<u32>,
-    /// Start of each piece's bucket, in microseconds since 1970.
+    /// Start of each series block's bucket, in microseconds since 1970.
     pub buckets: Vec<i64>,
     /// Number of rows in the row group.
     pub rows: usize,
@@ -40,11 +40,11 @@ impl SeriesBlocks {
         self.starts.is_empty()
     }
 
-    /// The rows of a piece.
+    /// The rows of a series block.
     #[must_use]
-    pub fn rows_of(&self, piece: usize) -> Range<usize> {
-        let end = self.starts.get(piece + 1).map_or(self.rows, |start| *start as usize);
-        self.starts[piece] as usize..end
+    pub fn rows_of(&self, block: usize) -> Range<usize> {
+        let end = self.starts.get(block + 1).map_or(self.rows, |start| *start as usize);
+        self.starts[block] as usize..end
     }
 
     #[must_use]
@@ -52,9 +52,9 @@ impl SeriesBlocks {
         size_of::<Self>() + self.starts.len() * 4 + self.buckets.len() * 8
     }
 
-    /// Appends the directory, without a checksum: numbers of rows in the pieces, then numbers of their buckets.
+    /// Appends the directory, without a checksum: numbers of rows in the series blocks, then numbers of their buckets.
     pub(super) fn encode(&self, encoder: &mut ColumnEncoder, out: &mut Vec<u8>) -> Result<(), EngineError> {
-        let lengths: Int64Array = (0..self.len()).map(|piece| Some(self.rows_of(piece).len() as i64)).collect();
+        let lengths: Int64Array = (0..self.len()).map(|block| Some(self.rows_of(block).len() as i64)).collect();
         let numbers: Int64Array = self.buckets.iter().map(|bucket| Some(bucket / self.width_us)).collect();
         for numbers in [lengths, numbers] {
             let array: ArrayRef = std::sync::Arc::new(numbers);
@@ -63,13 +63,13 @@ impl SeriesBlocks {
         Ok(())
     }
 
-    /// Decodes the directory of `count` pieces.
+    /// Decodes the directory of `count` series blocks.
     pub(super) fn decode(bytes: &[u8], width_us: i64, count: usize, rows: usize) -> Result<Self, DecodeFailure> {
         let [lengths, numbers] = bundle::parts(bytes)?;
-        let (lengths, numbers) = lengths.zip(numbers).ok_or(DecodeFailure("a directory of pieces is not complete"))?;
+        let (lengths, numbers) = lengths.zip(numbers).ok_or(DecodeFailure("a directory of series blocks is not complete"))?;
         let lengths = decode::decode_page(lengths, &SqlType::Int8, count)?;
         let numbers = decode::decode_page(numbers, &SqlType::Int8, count)?;
-        let impossible = DecodeFailure("a directory of pieces does not fit its row group");
+        let impossible = DecodeFailure("a directory of series blocks does not fit its row group");
         if lengths.null_count() > 0 || numbers.null_count() > 0 {
             return Err(impossible);
         }
@@ -86,7 +86,7 @@ impl SeriesBlocks {
     }
 }
 
-/// Statistics of a column. Every array has one entry per piece.
+/// Statistics of a column. Every array has one entry per series block.
 #[derive(Clone, Debug)]
 pub struct SeriesBlockColumn {
     /// Number of values that are not NULL.
@@ -101,15 +101,15 @@ pub struct SeriesBlockColumn {
     /// counts.
     pub firsts: ArrayRef,
     pub lasts: ArrayRef,
-    /// Pieces whose sums, least and greatest values equal those of the decoded rows; `None`: all pieces. Not so where a
-    /// float is NaN, infinite or -0.0, or a sum of floats overflows. Counts, firsts and lasts are always exact.
+    /// Series blocks whose sums, least and greatest values equal those of the decoded rows; `None`: all blocks. Not so
+    /// where a float is NaN, infinite or -0.0, or a sum of floats overflows. Counts, firsts and lasts are always exact.
     pub known: Option<BooleanBuffer>,
 }
 
 impl SeriesBlockColumn {
     #[must_use]
-    pub fn is_known(&self, piece: usize) -> bool {
-        self.known.as_ref().is_none_or(|known| known.value(piece))
+    pub fn is_known(&self, block: usize) -> bool {
+        self.known.as_ref().is_none_or(|known| known.value(block))
     }
 
     #[must_use]
@@ -152,13 +152,13 @@ impl SeriesBlockColumn {
         Ok(())
     }
 
-    /// Decodes the statistics of a column of that type in `count` pieces.
+    /// Decodes the statistics of a column of that type in `count` series blocks.
     pub(super) fn decode(bytes: &[u8], sql_type: &SqlType, count: usize) -> Result<Self, DecodeFailure> {
         let [counts, sums, mins, maxs, firsts, lasts, known] = bundle::parts(bytes)?;
         let array = |part: Option<&[u8]>, sql_type: &SqlType| {
             part.map(|part| decode::decode_page(part, sql_type, count)).transpose()
         };
-        let missing = DecodeFailure("statistics of pieces are not complete");
+        let missing = DecodeFailure("statistics of series blocks are not complete");
         let (mins, maxs) = (array(mins, sql_type)?.ok_or(missing)?, array(maxs, sql_type)?.ok_or(missing)?);
         let counts = array(counts, &SqlType::Int8)?.ok_or(missing)?;
         let known = array(known, &SqlType::Bool)?;

@@ -32,7 +32,7 @@ use crate::scan::SortKey;
 const WRITE_BYTES: usize = 1 << 20;
 /// A row group may end early by up to 1 / 4 of its rows, where a series or a bucket of time ends.
 const EARLY_CUT_PART: usize = 4;
-/// One column may have 1 / 8 of a row group's bytes. Long texts are cut at 4 MiB, since readers decode a whole page,
+/// One column may have 1 / 8 of a row group's bytes. Long strings are cut at 4 MiB, since readers decode a whole page,
 /// and many of them at once. Columns of 64 bytes a row and less are never cut for it.
 const COLUMN_PART: usize = 8;
 
@@ -55,7 +55,7 @@ pub struct SegmentSpec {
 #[derive(Clone, Debug)]
 pub struct SegmentRows {
     pub batch: RecordBatch,
-    /// Commit timestamp of each row; `None` for all rows of a staged run.
+    /// Commit timestamp of each row; `None` for all rows of an intent run.
     pub commits: Option<Vec<u64>>,
 }
 
@@ -448,7 +448,7 @@ impl<'a, F: DiskFile> SegmentWriter<'a, F> {
         Ok(())
     }
 
-    /// The pieces of a row group; `None` where they would not pay.
+    /// The series blocks of a row group; `None` where they would not pay.
     fn find_series_blocks(&self, group: &[SegmentRows]) -> Result<Option<SeriesBlockLayout>, EngineError> {
         let Some(time) = self.time_column else { return Ok(None) };
         let times = whole(group, time)?;
@@ -475,7 +475,8 @@ impl<'a, F: DiskFile> SegmentWriter<'a, F> {
         }
     }
 
-    /// Writes the directory and the statistics of the pieces. `parts`: column and end of each part of the statistics.
+    /// Writes the directory and the statistics of the series blocks. `parts`: column and end of each part of the
+    /// statistics.
     fn write_series_blocks(
         &mut self,
         found: &SeriesBlockLayout,
@@ -503,7 +504,7 @@ impl<'a, F: DiskFile> SegmentWriter<'a, F> {
         Ok(self.seal_page(start, facts))
     }
 
-    /// Writes the commit timestamps; `None` for a staged run.
+    /// Writes the commit timestamps; `None` for an intent run.
     fn write_commits(&mut self, group: &[SegmentRows]) -> Option<FooterCommits> {
         let commits: Vec<u64> = group.iter().filter_map(|rows| rows.commits.as_deref()).flatten().copied().collect();
         let (min, max) = (commits.iter().min().copied()?, commits.iter().max().copied()?);

@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn long_texts_keep_a_true_upper_bound() {
+    fn long_strings_keep_a_true_upper_bound() {
         let bytes = |value: &[u8]| Some(ZoneValue::Bytes(value.to_vec()));
         let long = vec![b'x'; 40];
         let zone = || Zone::of_bytes(&long, &long);

@@ -70,9 +70,9 @@ impl<D: Disk> Shard<D> {
         let folded = state.replica.state();
         let has_commit =
             folded.invalidations.since(since).next().is_some() && !is_planted(EngineBug::BackupReusedDespiteCommit);
-        let has_stage = folded.intents.values().any(|of| of.times.hull().is_some())
+        let has_intent = folded.intents.values().any(|of| of.times.hull().is_some())
             && !is_planted(EngineBug::BackupReusedDespiteIntent);
-        let is_unchanged = !has_commit && !has_stage;
+        let is_unchanged = !has_commit && !has_intent;
         Ok(is_unchanged.then(|| ChunkForm {
             is_compressed: state.files.compression.is_some(),
             has_uncompressed_rows: state.segments.iter().any(|segment| !segment.is_compressed.get()),

@@ -170,15 +170,15 @@ impl<D: Disk> DifferenceStream<D> {
         self.chunk.check_not_replaced()?;
         let mut row_groups =
             OpenRowGroup::<D>::all(&reader, segment, &self.chunk_tombstones.schema, &[], &[], &self.view);
-        row_groups.retain(|piece| {
-            let group = reader.row_group(piece.row_group);
+        row_groups.retain(|open_group| {
+            let group = reader.row_group(open_group.row_group);
             self.selection.may_have(commit.or(group.commits.map(|(_, max)| max)), group.time)
         });
         Ok(row_groups)
     }
 
-    async fn read(&self, piece: &OpenRowGroup<D>) -> Result<VersionedRows, EngineError> {
-        let OpenRowGroup { reader, row_group, segment } = piece;
+    async fn read(&self, open_group: &OpenRowGroup<D>) -> Result<VersionedRows, EngineError> {
+        let OpenRowGroup { reader, row_group, segment } = open_group;
         segment.find_hits_in(reader, *row_group, &self.chunk_tombstones).await?;
         let hidden = segment.hits.hidden(*row_group, &self.view).unwrap_or_default();
         let rows = reader.read(*row_group, &self.chunk_tombstones.schema.columns, &breathe).await?;

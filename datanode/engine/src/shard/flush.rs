@@ -214,9 +214,9 @@ impl<D: Disk> Inner<D> {
             let over = since.and_then(|since| (now - since).checked_sub(wait));
             over.map_or(0, |over| over.as_nanos() as u64)
         };
-        let settle_after = RESOLVE_AFTER.min(self.options.flush_age);
+        let resolve_after = RESOLVE_AFTER.min(self.options.flush_age);
         by(&|state| {
-            over(state.timers.oldest_row, self.flush_age_of(state)).max(over(state.timers.decided_since, settle_after))
+            over(state.timers.oldest_row, self.flush_age_of(state)).max(over(state.timers.decided_since, resolve_after))
         })
     }
 
@@ -242,7 +242,7 @@ impl<D: Disk> Inner<D> {
         let _flushing = chunk.flushing.lock().await;
         let Some(mut capture) = self.capture(chunk) else { return Ok(()) };
         let garbage = std::mem::take(&mut capture.garbage);
-        let settled = std::mem::take(&mut capture.resolved);
+        let resolved = std::mem::take(&mut capture.resolved);
         match self.write_capture(chunk, capture).await {
             Ok(fresh) => self.switch(chunk, fresh),
             Err(error) => {
@@ -251,7 +251,7 @@ impl<D: Disk> Inner<D> {
                 return Err(error);
             }
         }
-        settled.iter().for_each(|run| run.is_resolved.set(true));
+        resolved.iter().for_each(|run| run.is_resolved.set(true));
         garbage.iter().for_each(|segment| segment.leave(&chunk.leftovers));
         drop(garbage);
         self.remove_leftovers(chunk).await?;
@@ -509,13 +509,13 @@ fn parts<F: crate::disk::DiskFile>(capture: &FlushInput<F>) -> Vec<FlushPart> {
         parts.push(FlushPart { rows: unsorted(batches, commits), run: None });
     }
     for (transaction, intent) in &capture.contents.intents {
-        let filled = || intent.iter().filter(|staged| staged.batch.num_rows() > 0);
-        let Some(first) = filled().map(|staged| staged.command).min() else { continue };
+        let filled = || intent.iter().filter(|intent_rows| intent_rows.batch.num_rows() > 0);
+        let Some(first) = filled().map(|intent_rows| intent_rows.command).min() else { continue };
         let mut commands = Vec::new();
-        if filled().any(|staged| staged.command != first) {
-            commands.extend(filled().map(|staged| BatchCommits::All(Ts(staged.command.0.into()))));
+        if filled().any(|intent_rows| intent_rows.command != first) {
+            commands.extend(filled().map(|intent_rows| BatchCommits::All(Ts(intent_rows.command.0.into()))));
         }
-        let batches = filled().map(|staged| staged.batch.clone()).collect();
+        let batches = filled().map(|intent_rows| intent_rows.batch.clone()).collect();
         parts.push(FlushPart { rows: unsorted(batches, commands), run: Some((*transaction, first)) });
     }
     parts

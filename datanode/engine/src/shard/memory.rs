@@ -35,7 +35,7 @@ impl<D: Disk> Inner<D> {
     /// Changes a chunk and updates the shard's memory counters.
     pub fn counting<T>(&self, chunk: &ShardChunk<D>, change: impl FnOnce(&mut ChunkState<D>) -> T) -> T {
         let mut state = chunk.state.borrow_mut();
-        let (memory, staged) = (state.memory_bytes(), state.memtable.intent_bytes());
+        let (memory, intent_bytes) = (state.memory_bytes(), state.memtable.intent_bytes());
         let (pending, tombstones) = (state.pending.bytes(), state.replica.state().tombstone_bytes);
         let result = change(&mut state);
         if !chunk.is_removed() {
@@ -43,7 +43,7 @@ impl<D: Disk> Inner<D> {
         }
         self.memory.pending_bytes.set(self.memory.pending_bytes.get() + state.pending.bytes() - pending);
         self.memory.bytes.set(self.memory.bytes.get() + state.memory_bytes() - memory);
-        self.memory.intent_bytes.set(self.memory.intent_bytes.get() + state.memtable.intent_bytes() - staged);
+        self.memory.intent_bytes.set(self.memory.intent_bytes.get() + state.memtable.intent_bytes() - intent_bytes);
         assert!(self.memory.intent_bytes.get() <= self.memory_bytes(), "write intents are part of all rows");
         result
     }

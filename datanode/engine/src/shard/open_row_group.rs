@@ -38,24 +38,24 @@ impl<D: Disk> OpenRowGroup<D> {
         if let Some(upto) = segment.seen_upto(view) {
             row_groups.retain(|at| reader.row_group(*at).commits.is_none_or(|(min, _)| min <= upto));
         }
-        let piece = |row_group| Self { reader: Rc::clone(reader), row_group, segment: Rc::clone(segment) };
-        row_groups.into_iter().map(piece).collect()
+        let group = |row_group| Self { reader: Rc::clone(reader), row_group, segment: Rc::clone(segment) };
+        row_groups.into_iter().map(group).collect()
     }
 
     /// Leaves out the row groups whose filters have none of the sought values.
     pub async fn filter(
-        pieces: Vec<Self>,
+        groups: Vec<Self>,
         schema: &TableSchema,
         sought: Option<&IndexLookup>,
         statistics: &mut ScanStatistics,
     ) -> Result<Vec<Self>, EngineError> {
-        let Some(sought) = sought else { return Ok(pieces) };
+        let Some(sought) = sought else { return Ok(groups) };
         let mut left = Vec::new();
-        for piece in pieces {
-            let (may_have, bytes_read) = piece.reader.may_have(piece.row_group, schema, sought).await?;
+        for group in groups {
+            let (may_have, bytes_read) = group.reader.may_have(group.row_group, schema, sought).await?;
             statistics.bytes_read += bytes_read;
             statistics.row_groups_filtered += u64::from(!may_have);
-            left.extend(may_have.then_some(piece));
+            left.extend(may_have.then_some(group));
             breathe().await;
         }
         Ok(left)

@@ -117,11 +117,11 @@ impl<D: Disk> Inner<D> {
             {
                 next = Some((since, Rc::clone(chunk), which));
             }
-            let has_deletions = !state.replica.state().tombstones.is_empty();
-            if has_deletions {
+            let has_tombstones = !state.replica.state().tombstones.is_empty();
+            if has_tombstones {
                 wait = Some(wait.map_or(left, |wait| wait.min(left)));
             }
-            has_deletions
+            has_tombstones
         });
         next.map(|(_, chunk, which)| (chunk, which)).ok_or(wait)
     }

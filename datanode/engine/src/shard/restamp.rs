@@ -133,13 +133,13 @@ impl UnseenRows {
                 RecordBody::Spec(spec) => drop(self.schemas.insert(spec.schema.version, Arc::new(spec.schema.clone()))),
                 RecordBody::Rows(rows) => open.entry(rows.transaction).or_default().push(rows),
                 RecordBody::Undo { transaction, from } => {
-                    open.entry(*transaction).or_default().retain(|piece| piece.command < *from);
+                    open.entry(*transaction).or_default().retain(|body| body.command < *from);
                 }
                 _ => {}
             }
             let Some((transaction, commit)) = record.body.outcome() else { continue };
-            if let (Some(pieces), Some(commit)) = (open.remove(&transaction), commit) {
-                self.note_commit(&pieces, commit)?;
+            if let (Some(bodies), Some(commit)) = (open.remove(&transaction), commit) {
+                self.note_commit(&bodies, commit)?;
             }
         }
         self.commits.values_mut().for_each(|commits| commits.sort_unstable());
@@ -147,18 +147,18 @@ impl UnseenRows {
     }
 
     /// Notes the rows that a transaction has left, where a tombstone names them that did not see the commit.
-    fn note_commit(&mut self, pieces: &[&RowsBody], commit: Ts) -> Result<(), String> {
+    fn note_commit(&mut self, bodies: &[&RowsBody], commit: Ts) -> Result<(), String> {
         let blind: Vec<_> = self.suspects.iter().filter(|tombstone| tombstone.snapshot < commit).cloned().collect();
-        let own: Vec<_> = pieces.iter().filter_map(|piece| tombstone_of(piece)).map(Rc::new).collect();
-        for piece in pieces.iter().filter(|piece| piece.added.count > 0 && !blind.is_empty()) {
-            let Some(schema) = self.schemas.get(&piece.schema_version) else { continue };
-            let (batch, _) = piece.added.decode(&schema.arrow())?;
+        let own: Vec<_> = bodies.iter().filter_map(|body| tombstone_of(body)).map(Rc::new).collect();
+        for body in bodies.iter().filter(|body| body.added.count > 0 && !blind.is_empty()) {
+            let Some(schema) = self.schemas.get(&body.schema_version) else { continue };
+            let (batch, _) = body.added.decode(&schema.arrow())?;
             let left = |seen: &[Rc<RowTombstone>], origin: RowOrigin| {
                 let tombstones = TombstoneFilter::new(seen.to_vec(), schema, self.time);
                 tombstones.left(&batch, |_| origin).map_err(|error| error.to_string())
             };
             let Some(spared) = left(&blind, RowOrigin::Committed(Ts(0)))? else { continue };
-            let kept = left(&own, RowOrigin::Intent(piece.transaction, piece.command, None))?;
+            let kept = left(&own, RowOrigin::Intent(body.transaction, body.command, None))?;
             let mut candidates = CandidateRows::try_new(&batch, schema, None).map_err(|error| error.to_string())?;
             for (row, hash) in candidates.hashes().map_err(|error| error.to_string())?.iter().enumerate() {
                 if !spared.value(row) && kept.as_ref().is_none_or(|kept| kept.value(row)) {

@@ -57,14 +57,14 @@ impl<D: Disk> Shard<D> {
     pub async fn restore_chunk(
         &self,
         spec: ChunkSpec,
-        image: RestoreInput,
+        input: RestoreInput,
         parts: impl Stream<Item = RestorePart> + Unpin,
     ) -> Result<(), Refusal> {
         let (inner, id, epoch) = (self.inner(), spec.chunk, spec.replicas.epoch);
         inner.check_alive()?;
         let _claim = inner.removals.lock_directory(id)?;
         let old = inner.chunk(id).ok();
-        if self.is_restored(id, image.cut) {
+        if self.is_restored(id, input.cut) {
             return Ok(());
         }
         let is_unused = |old: &Rc<ShardChunk<D>>| {
@@ -85,7 +85,7 @@ impl<D: Disk> Shard<D> {
             None if inner.removals.pins.borrow().contains_key(&id) => inner.delete_directory(id).await?,
             None => {}
         }
-        match inner.fill_from_backup(&spec, image, parts).await {
+        match inner.fill_from_backup(&spec, input, parts).await {
             Ok(state) => inner.admit(id, state),
             Err(refusal) => return inner.delete_directory(id).await.and(Err(refusal)),
         }
@@ -97,14 +97,14 @@ impl<D: Disk> Inner<D> {
     async fn fill_from_backup(
         &self,
         spec: &ChunkSpec,
-        image: RestoreInput,
+        input: RestoreInput,
         mut parts: impl Stream<Item = RestorePart> + Unpin,
     ) -> Result<ChunkState<D>, Refusal> {
         let (id, epoch) = (spec.chunk, spec.replicas.epoch);
-        let name = PathBuf::from(format!("the backup of chunk {}", image.source.chunk));
-        let mut manifest = manifest::decode(&image.manifest, image.source, &name)?;
-        if Ts(manifest.state.horizon) > image.cut {
-            return Err(Refusal::Protocol(format!("{} does not reach back to {}", name.display(), image.cut)));
+        let name = PathBuf::from(format!("the backup of chunk {}", input.source.chunk));
+        let mut manifest = manifest::decode(&input.manifest, input.source, &name)?;
+        if Ts(manifest.state.horizon) > input.cut {
+            return Err(Refusal::Protocol(format!("{} does not reach back to {}", name.display(), input.cut)));
         }
         let (directory, arrived_at) = (layout::chunk_directory(&self.options.directory, id), self.wal.end().into());
         self.log_local(id, epoch, LocalRecord::Receiving).await?;
@@ -112,7 +112,7 @@ impl<D: Disk> Inner<D> {
         self.checked(self.disk.sync_directory(&layout::chunks_directory(&self.options.directory)).await)?;
         for segment in &mut manifest.segments {
             let source =
-                SegmentExpectation { cluster: image.source.cluster, chunk: image.source.chunk, segment: segment.id() };
+                SegmentExpectation { cluster: input.source.cluster, chunk: input.source.chunk, segment: segment.id() };
             if segment.is_object() {
                 // An object comes back as a file, since the tier that had it may be another cluster's (R40).
                 manifest.bitmaps.retain(|bitmaps| bitmaps.segment != segment.segment);
@@ -128,11 +128,11 @@ impl<D: Disk> Inner<D> {
             .await?;
         }
         let received: Vec<SegmentId> = manifest.segments.iter().map(SegmentV2::id).collect();
-        manifest.cut(image.cut);
+        manifest.cut(input.cut);
         manifest.table = spec.table.0;
-        let trimmed = self.trim(spec, &mut manifest, image.cut).await;
+        let trimmed = self.trim(spec, &mut manifest, input.cut).await;
         trimmed.map_err(|error| self.fail_if_unsynced(error))?;
-        let manifest = ManifestV3 { arrived_at, ..adopted(manifest, spec, image.cut) };
+        let manifest = ManifestV3 { arrived_at, ..adopted(manifest, spec, input.cut) };
         for unused in received.into_iter().filter(|id| manifest.segments.iter().all(|kept| kept.id() != *id)) {
             self.disk.remove(&layout::segment_path(&directory, unused)).await?;
         }

@@ -66,8 +66,8 @@ impl<D: Disk> Shard<D> {
         let Some(time) = chunk.state.borrow().sort.time.and_then(|time| schema.position_of(time)) else {
             return Ok(None);
         };
-        let survey = SeriesAnalyzer { inner: self.inner(), chunk: &chunk, schema };
-        let verdict = survey.choose(time, declared).await.map_err(|refusal| chunk.explain(refusal))?;
+        let analyzer = SeriesAnalyzer { inner: self.inner(), chunk: &chunk, schema };
+        let verdict = analyzer.choose(time, declared).await.map_err(|refusal| chunk.explain(refusal))?;
         Ok(if let SeriesVerdict::Chosen(candidate) = verdict { Some(candidate) } else { None })
     }
 }

@@ -301,10 +301,10 @@ impl<D: Disk> SortedStream<D> {
         let is_known = |next: &usize| self.ahead.as_ref().is_some_and(|(source, _)| source == next);
         let next = next.filter(|next| self.reading.load_rows >= AHEAD_ROWS_MIN && !is_known(next));
         let next = next.and_then(|next| match &self.sources[next].rest {
-            UnreadRows::RowGroup(part, piece) => {
-                let scan = part.scan_of(piece, &self.reading.cache);
+            UnreadRows::RowGroup(part, group) => {
+                let scan = part.scan_of(group, &self.reading.cache);
                 let columns = scan.first_read(&part.columns, &self.reading.predicates);
-                Some((next, Rc::clone(&piece.reader), piece.row_group, columns))
+                Some((next, Rc::clone(&group.reader), group.row_group, columns))
             }
             _ => None,
         });
@@ -335,14 +335,14 @@ impl<D: Disk> SortedStream<D> {
         match rest {
             UnreadRows::Nothing => Ok(()),
             UnreadRows::Segment(part, segment) => {
-                for piece in self.reading.open(&part, segment).await? {
-                    let bound = part.scan_of(&piece, &self.reading.cache).least_key(&self.reading.sorted_by)?;
-                    self.add(bound, UnreadRows::RowGroup(Rc::clone(&part), piece));
+                for group in self.reading.open(&part, segment).await? {
+                    let bound = part.scan_of(&group, &self.reading.cache).least_key(&self.reading.sorted_by)?;
+                    self.add(bound, UnreadRows::RowGroup(Rc::clone(&part), group));
                 }
                 Ok(())
             }
-            UnreadRows::RowGroup(part, piece) => {
-                self.sources[at].rest = self.reading.open_row_group(part, piece).await?;
+            UnreadRows::RowGroup(part, group) => {
+                self.sources[at].rest = self.reading.open_row_group(part, group).await?;
                 Ok(())
             }
             UnreadRows::Memory(part, batches) => {
@@ -397,28 +397,28 @@ impl<D: Disk> SortedContext<D> {
     ) -> Result<Vec<OpenRowGroup<D>>, EngineError> {
         let reader = segment.reader(&self.disk, part.chunk.id_and_directory(), part.cluster, &self.opened).await?;
         part.chunk.check_not_replaced()?;
-        let pieces = part.row_groups(&reader, &segment, &mut self.statistics).await?;
-        self.statistics.row_groups_pruned += (reader.row_groups().len() - pieces.len()) as u64;
-        if pieces.is_empty() {
+        let groups = part.row_groups(&reader, &segment, &mut self.statistics).await?;
+        self.statistics.row_groups_pruned += (reader.row_groups().len() - groups.len()) as u64;
+        if groups.is_empty() {
             self.statistics.segments_pruned += 1;
         } else {
             self.statistics.segments_scanned += 1;
             self.statistics.segments_tiered += u64::from(segment.stored.is_object());
         }
-        Ok(pieces)
+        Ok(groups)
     }
 
     async fn open_row_group(
         &mut self,
         part: Rc<ScannedChunk<D>>,
-        piece: OpenRowGroup<D>,
+        group: OpenRowGroup<D>,
     ) -> Result<UnreadRows<D>, EngineError> {
-        let times = part.times_descend(&piece);
-        let scan = part.scan_of(&piece, &self.cache);
+        let times = part.times_descend(&group);
+        let scan = part.scan_of(&group, &self.cache);
         self.statistics.row_groups_scanned += 1;
         Ok(match scan.strips(&self.sorted_by, times, &self.predicates).await? {
-            Some(strips) => UnreadRows::Series(Box::new(SeriesRows::new(part, piece, strips))),
-            None => UnreadRows::Loose(Box::new(UnsortedSource::new(part, piece))),
+            Some(strips) => UnreadRows::Series(Box::new(SeriesRows::new(part, group, strips))),
+            None => UnreadRows::Loose(Box::new(UnsortedSource::new(part, group))),
         })
     }
 

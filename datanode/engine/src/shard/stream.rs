@@ -298,9 +298,9 @@ impl<D: Disk> ScanStream<D> {
         if self.top.is_some() {
             return Box::pin(self.read_top()).await;
         }
-        if let Some(piece) = self.row_groups.pop_front() {
+        if let Some(group) = self.row_groups.pop_front() {
             let ahead = self.read_ahead();
-            let (read, ahead) = join(self.read_row_group(&piece), ahead).await;
+            let (read, ahead) = join(self.read_row_group(&group), ahead).await;
             self.statistics.bytes_read += ahead.as_ref().map_or(0, |(_, bytes)| *bytes);
             self.ahead = ahead.map(|(ahead, _)| ahead);
             read?;
@@ -312,12 +312,12 @@ impl<D: Disk> ScanStream<D> {
             while let Some(segment) = self.segments.pop_front() {
                 self.open(segment).await?;
             }
-            let time = |piece: &OpenRowGroup<D>| piece.reader.row_group(piece.row_group).time;
-            let pieces = self.row_groups.make_contiguous();
+            let time = |group: &OpenRowGroup<D>| group.reader.row_group(group.row_group).time;
+            let groups = self.row_groups.make_contiguous();
             if newest {
-                pieces.sort_by_cached_key(|piece| Reverse(time(piece).map(|(_, max)| max)));
+                groups.sort_by_cached_key(|group| Reverse(time(group).map(|(_, max)| max)));
             } else {
-                pieces.sort_by_cached_key(|piece| time(piece).map(|(min, _)| min));
+                groups.sort_by_cached_key(|group| time(group).map(|(min, _)| min));
             }
             return Ok(true);
         }
@@ -403,70 +403,70 @@ impl<D: Disk> ScanStream<D> {
         let reader = segment.reader(&self.disk, self.chunk.id_and_directory(), self.cluster, &self.opened).await?;
         self.chunk.check_not_replaced()?;
         let all = reader.row_groups().len();
-        let pieces = OpenRowGroup::all(&reader, &segment, &self.schema, &self.bounds, &self.any_of, &self.view);
-        let mut pieces = OpenRowGroup::filter(pieces, &self.schema, self.sought.as_ref(), &mut self.statistics).await?;
-        pieces.retain(|_| self.is_sampled());
+        let groups = OpenRowGroup::all(&reader, &segment, &self.schema, &self.bounds, &self.any_of, &self.view);
+        let mut groups = OpenRowGroup::filter(groups, &self.schema, self.sought.as_ref(), &mut self.statistics).await?;
+        groups.retain(|_| self.is_sampled());
         // Hits that cover a whole segment get into the manifest, and so outlast a restart.
-        if pieces.len() == all && self.sought.is_none() {
+        if groups.len() == all && self.sought.is_none() {
             segment.find_hits(&reader, &self.tombstones).await?;
         }
-        self.statistics.row_groups_pruned += (all - pieces.len()) as u64;
-        if pieces.is_empty() {
+        self.statistics.row_groups_pruned += (all - groups.len()) as u64;
+        if groups.is_empty() {
             self.statistics.segments_pruned += 1;
             return Ok(());
         }
         self.statistics.segments_scanned += 1;
         self.statistics.segments_tiered += u64::from(segment.stored.is_object());
-        self.row_groups.extend(pieces);
+        self.row_groups.extend(groups);
         Ok(())
     }
 
     /// Reads the sought rows of a row group that new tombstones may have hit, if they are few. False: nothing was read.
-    async fn look_up(&mut self, piece: &OpenRowGroup<D>) -> Result<bool, Refusal> {
+    async fn look_up(&mut self, group: &OpenRowGroup<D>) -> Result<bool, Refusal> {
         let Some(sought) = &self.sought else { return Ok(false) };
-        let Some(span) = piece.segment.unmatched(&piece.reader, piece.row_group, &self.tombstones) else {
+        let Some(span) = group.segment.unmatched(&group.reader, group.row_group, &self.tombstones) else {
             return Ok(false);
         };
-        let scan = piece.scan(&self.schema, &self.bounds, &self.view, &self.cache);
+        let scan = group.scan(&self.schema, &self.bounds, &self.view, &self.cache);
         let rows_max = TESTED_ROWS_MAX + 2 * sought.longest().values.len();
         let Some(found) = scan.few_rows(sought, rows_max).await? else { return Ok(false) };
-        let left = piece.segment.left_of(&found, (&self.tombstones, span), &self.view)?;
+        let left = group.segment.left_of(&found, (&self.tombstones, span), &self.view)?;
         let projected = found.batch.project(&self.positions).map_err(rows)?;
         let batch = filter_record_batch(&projected, &left).map_err(rows)?;
         self.ready.push_back(self.put_together(std::slice::from_ref(&batch), batch.num_rows()).map_err(rows)?);
-        self.note_read(found.bytes_read, piece.reader.row_group(piece.row_group).rows);
+        self.note_read(found.bytes_read, group.reader.row_group(group.row_group).rows);
         Ok(true)
     }
 
-    async fn read_row_group(&mut self, piece: &OpenRowGroup<D>) -> Result<(), Refusal> {
+    async fn read_row_group(&mut self, group: &OpenRowGroup<D>) -> Result<(), Refusal> {
         // The old versions of a row that is updated all the time fill whole row groups.
-        let hidden = self.sought.as_ref().and_then(|_| piece.segment.hits.hidden(piece.row_group, &self.view));
-        if hidden.is_some_and(|hidden| hidden.len() == piece.reader.row_group(piece.row_group).rows) {
+        let hidden = self.sought.as_ref().and_then(|_| group.segment.hits.hidden(group.row_group, &self.view));
+        if hidden.is_some_and(|hidden| hidden.len() == group.reader.row_group(group.row_group).rows) {
             self.statistics.row_groups_pruned += 1;
             return Ok(());
         }
-        if self.look_up(piece).await? {
+        if self.look_up(group).await? {
             return Ok(());
         }
-        let matched = piece.segment.find_hits_in(&piece.reader, piece.row_group, &self.tombstones).await?;
+        let matched = group.segment.find_hits_in(&group.reader, group.row_group, &self.tombstones).await?;
         self.statistics.rows_scanned += if self.sought.is_some() { matched as u64 } else { 0 };
-        let scan = piece.scan(&self.schema, &self.bounds, &self.view, &self.cache);
+        let scan = group.scan(&self.schema, &self.bounds, &self.view, &self.cache);
         // R30: a run is answered for as a whole only if this chunk knows its commit, not if only this reader does.
-        let is_settled =
-            piece.segment.run.is_none() || piece.segment.commit.get().is_some_and(|commit| self.view.sees(commit));
+        let is_resolved =
+            group.segment.run.is_none() || group.segment.commit.get().is_some_and(|commit| self.view.sees(commit));
         if let Some(facts) = &mut self.facts
-            && is_settled
+            && is_resolved
             && scan.is_whole()
-            && facts.add(&piece.reader.statistics(piece.row_group), &self.schema.columns)
+            && facts.add(&group.reader.statistics(group.row_group), &self.schema.columns)
         {
             self.statistics.row_groups_pruned += 1;
             return Ok(());
         }
         // Rows from before have been returned, or take little memory.
         self.permit = None;
-        let mut permit = self.held.take(piece.reader.row_group(piece.row_group).rows * self.row_bytes).await?;
+        let mut permit = self.held.take(group.reader.row_group(group.row_group).rows * self.row_bytes).await?;
         if let ReadStrategy::Buckets(search) = &self.want
-            && is_settled
+            && is_resolved
             && let Some(decoded) = scan.buckets(search).await?
         {
             self.note_read(decoded.bytes_read, decoded.rows);
@@ -489,13 +489,13 @@ impl<D: Disk> ScanStream<D> {
             }
         };
         if self.encoded.is_some() {
-            self.note_read(found.bytes_read, piece.reader.row_group(piece.row_group).rows);
+            self.note_read(found.bytes_read, group.reader.row_group(group.row_group).rows);
             self.permit = Some(permit);
             return Ok(());
         }
         // A cache examines no more rows than it returns.
         let is_cached = found.bytes_read == 0 && (found.rows == 0 || matches!(self.want, ReadStrategy::Series(_)));
-        let looked_at = if is_cached { found.rows } else { piece.reader.row_group(piece.row_group).rows };
+        let looked_at = if is_cached { found.rows } else { group.reader.row_group(group.row_group).rows };
         self.note_read(found.bytes_read, looked_at);
         if found.bytes_read == 0 && found.rows == 0 {
             return Ok(());

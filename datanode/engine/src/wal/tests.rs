@@ -76,9 +76,9 @@ fn committed_records_survive_a_crash_in_order_over_several_files() {
 #[test]
 fn on_a_real_disk_records_are_read_back() {
     run(async {
-        let folder = tempfile::tempdir().unwrap();
-        let disk = LocalDisk::open(folder.path()).await.unwrap();
-        let directory = folder.path().join("wal");
+        let root = tempfile::tempdir().unwrap();
+        let disk = LocalDisk::open(root.path()).await.unwrap();
+        let directory = root.path().join("wal");
         let (wal, ..) = open(&disk, &directory).await.unwrap();
         for lsn in 1..=40 {
             wal.commit(&[entry(lsn, 300)]).await.unwrap();

@@ -68,10 +68,10 @@ impl SimGateway {
     }
 
     pub(super) fn next_identity(&self) -> TransactionId {
-        let mut settled = self.resolved.borrow_mut();
-        let sequence = settled.below;
-        settled.below = Sequence(sequence.0 + 1);
-        settled.open.push(sequence);
+        let mut resolved = self.resolved.borrow_mut();
+        let sequence = resolved.below;
+        resolved.below = Sequence(sequence.0 + 1);
+        resolved.open.push(sequence);
         TransactionId { producer: self.producer, sequence }
     }
 

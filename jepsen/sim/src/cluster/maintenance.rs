@@ -95,8 +95,8 @@ impl SimNode {
         if self.member.view().dropped.contains(&id) {
             return self.spawn(async move |node| drop(node.retire(route).await));
         }
-        let stages: Vec<_> = self.chunks.borrow()[&id].replica.undecided_intents().collect();
-        for (transaction, holder) in stages.into_iter().filter(|(transaction, _)| self.is_silent(*transaction)) {
+        let intents: Vec<_> = self.chunks.borrow()[&id].replica.undecided_intents().collect();
+        for (transaction, holder) in intents.into_iter().filter(|(transaction, _)| self.is_silent(*transaction)) {
             self.spawn(async move |node| drop(node.resolve_abandoned(route, transaction, holder).await));
         }
     }

@@ -83,7 +83,7 @@ impl SimNode {
             renewals: RefCell::default(),
         });
         let disk = cluster.disks[&id].borrow();
-        disk.manifests.iter().for_each(|(chunk, image)| node.load(*chunk, image));
+        disk.manifests.iter().for_each(|(chunk, manifest)| node.load(*chunk, manifest));
         for record in &disk.log {
             node.drive(record.chunk, |chunk| chunk.replica.replay(record));
         }
@@ -164,8 +164,8 @@ impl SimNode {
                 self.cluster().network.send(from, META, move || cluster.propose(id, from, &proposal));
             }
             OutboxEntry::Copy { to, .. } => {
-                let image = chunk.manifest();
-                cluster.tell(from, to, async move |node| node.receive(id, image));
+                let manifest = chunk.manifest();
+                cluster.tell(from, to, async move |node| node.receive(id, manifest));
             }
             // No fault of the simulation brings back an old disk.
             OutboxEntry::Outdated => panic!("node {from} was made primary of chunk {id} without acknowledged records"),
@@ -277,27 +277,27 @@ impl SimNode {
         self.drive(id, |chunk| drop(chunk.replica.configure(set, &spec, max_read)));
     }
 
-    fn receive(self: &Rc<Self>, id: ChunkId, image: SimManifest) {
-        let is_follower = |set: &ReplicaSet| set.epoch == image.epoch && set.lagging.contains(&self.id);
-        let accepts = self.drive(id, |chunk| chunk.replica.accepts_copy(image.epoch, Lsn(image.state.lsn)));
+    fn receive(self: &Rc<Self>, id: ChunkId, manifest: SimManifest) {
+        let is_follower = |set: &ReplicaSet| set.epoch == manifest.epoch && set.lagging.contains(&self.id);
+        let accepts = self.drive(id, |chunk| chunk.replica.accepts_copy(manifest.epoch, Lsn(manifest.state.lsn)));
         if self.member.view().chunks.get(&id).is_some_and(is_follower) && accepts != Some(false) {
             self.cluster().count("copies");
-            self.install(id, image);
+            self.install(id, manifest);
             self.follow_view();
         }
     }
 
-    fn install(&self, id: ChunkId, image: SimManifest) {
+    fn install(&self, id: ChunkId, manifest: SimManifest) {
         self.disk().borrow_mut().remove(id);
-        self.load(id, &image);
-        self.disk().borrow_mut().flush(id, image);
+        self.load(id, &manifest);
+        self.disk().borrow_mut().flush(id, manifest);
     }
 
-    fn load(&self, id: ChunkId, image: &SimManifest) {
+    fn load(&self, id: ChunkId, manifest: &SimManifest) {
         let chunk = SimChunk {
             number: self.cluster().serial(),
-            replica: Replica::new(id, self.id, LIMITS, image.epoch, image.state.restore()),
-            rows: image.rows.clone(),
+            replica: Replica::new(id, self.id, LIMITS, manifest.epoch, manifest.state.restore()),
+            rows: manifest.rows.clone(),
             locks: SimLocks::default(),
             opened: Default::default(),
             waiters: Vec::new(),

@@ -92,11 +92,11 @@ impl SimNode {
         let view = self.member.view();
         let checked = self.drive(route.chunk, |SimChunk { replica, locks, .. }| {
             replica.check(route.epoch)?;
-            let stages = || replica.undecided_intents().map(|(transaction, _)| (route.chunk, transaction)).collect();
+            let undecided = || replica.undecided_intents().map(|(transaction, _)| (route.chunk, transaction)).collect();
             if locks.epoch != route.epoch {
                 // The keys of undecided transactions are unknown here, so each of them locks the whole chunk.
                 *locks = SimLocks { epoch: route.epoch, ..SimLocks::default() };
-                locks.table.presume(stages());
+                locks.table.presume(undecided());
             }
             if replica.state().schema_version < view.schema { Err(elsewhere(route.chunk)) } else { Ok(()) }
         });
@@ -204,9 +204,9 @@ impl SimNode {
             cluster.count("reads of deferred outcomes");
             view.resolved.extend([commit]);
         }
-        for (transaction, holder) in intents.in_doubt.into_iter().filter(|_| !cluster.has(Plant::ReaderAsksNobody)) {
+        for (transaction, record_chunk) in intents.in_doubt.into_iter().filter(|_| !cluster.has(Plant::ReaderAsksNobody)) {
             // A dropped commit record's chunk may have resolved the listed intents since, so the read restarts.
-            let answer = self.ask_record_chunk(holder, transaction, snapshot).await.map_err(|_| elsewhere(holder))?;
+            let answer = self.ask_record_chunk(record_chunk, transaction, snapshot).await.map_err(|_| elsewhere(record_chunk))?;
             view.resolved.extend(answer.flatten().map(|commit| (transaction, commit)));
         }
         Ok((view, lsn))
@@ -234,21 +234,21 @@ impl SimNode {
     /// The transaction's outcome; `None` while it is undecided (R12).
     pub async fn ask_record_chunk(
         &self,
-        holder: ChunkId,
+        record_chunk: ChunkId,
         transaction: TransactionId,
         snapshot: Ts,
     ) -> Result<Option<Option<Ts>>, Refusal> {
-        if holder == CATALOG {
+        if record_chunk == CATALOG {
             return self
                 .member
                 .ask_meta(move |cluster| Ok(cluster.meta.borrow().commit_records.get(&transaction).copied()))
                 .await;
         }
         let ask = async move |node: Rc<Self>, route: SimRoute| {
-            let question = OutcomeQuery { chunk: holder, epoch: route.epoch, transaction, snapshot };
+            let question = OutcomeQuery { chunk: record_chunk, epoch: route.epoch, transaction, snapshot };
             node.serve_as_record_chunk(route, |chunk| chunk.replica.outcome(&question)).await
         };
-        Ok(match self.member.ask(holder, ask).await? {
+        Ok(match self.member.ask(record_chunk, ask).await? {
             TransactionOutcome::Committed { commit, .. } => Some(Some(commit)),
             TransactionOutcome::Aborted => Some(None),
             TransactionOutcome::Undecided | TransactionOutcome::Unknown => None,

@@ -23,13 +23,13 @@ impl SimNode {
     pub async fn write_and_decide(
         self: Rc<Self>,
         writes: Vec<(SimRoute, BufferedWrite)>,
-        holder: SimRoute,
+        record_route: SimRoute,
         decide: DecideTransaction,
     ) -> Result<Ts, Refusal> {
-        let (cluster, declined) = (self.cluster(), || elsewhere(holder.chunk));
+        let (cluster, declined) = (self.cluster(), || elsewhere(record_route.chunk));
         let others: Vec<SimRoute> =
-            writes.iter().map(|(route, _)| *route).filter(|route| route.chunk != holder.chunk).collect();
-        for route in others.iter().chain([&holder]) {
+            writes.iter().map(|(route, _)| *route).filter(|route| route.chunk != record_route.chunk).collect();
+        for route in others.iter().chain([&record_route]) {
             self.serve(*route, |_| Ok(ReplicaReply::Done(()))).await?;
         }
         // Nothing yields from here until all records are appended.
@@ -40,8 +40,8 @@ impl SimNode {
             };
             self.drive(route.chunk, append).ok_or_else(declined)??;
         }
-        let mut decide = DecideTransaction { epoch: holder.epoch, ..decide };
-        for route in others.iter().chain([&holder]) {
+        let mut decide = DecideTransaction { epoch: record_route.epoch, ..decide };
+        for route in others.iter().chain([&record_route]) {
             let look = |chunk: &mut SimChunk| (chunk.replica.commits_in_wal_order(), chunk.replica.max_read());
             let (is_ordered, max_read) = self.drive(route.chunk, look).ok_or_else(declined)?;
             if !others.is_empty() && !is_ordered {
@@ -51,7 +51,7 @@ impl SimNode {
                 decide.max_read = decide.max_read.max(max_read);
             }
         }
-        let decided = self.drive(holder.chunk, |chunk| chunk.replica.decide(&decide)).ok_or_else(declined)??;
+        let decided = self.drive(record_route.chunk, |chunk| chunk.replica.decide(&decide)).ok_or_else(declined)??;
         let (ReplicaReply::Done(answer) | ReplicaReply::Wait { answer, .. }) = decided;
         let commit = if let CommitDecision::Committed(commit) = answer { Some(commit) } else { None };
         cluster.count(if others.is_empty() {
@@ -64,7 +64,7 @@ impl SimNode {
                 ResolveIntent { chunk: route.chunk, epoch: route.epoch, transaction: decide.transaction, commit };
             self.step(route.chunk, move |chunk| chunk.replica.log_outcome(&resolve))
         };
-        let (decided, outcomes) = (self.step(holder.chunk, |_| Ok(decided)), join_all(others.iter().map(log_outcome)));
+        let (decided, outcomes) = (self.step(record_route.chunk, |_| Ok(decided)), join_all(others.iter().map(log_outcome)));
         let (decided, outcomes) = match cluster.has(Plant::OutcomesAfterSharedSync) {
             true => (Ok(decided.await?), outcomes.await),
             false => join(decided, outcomes).await,

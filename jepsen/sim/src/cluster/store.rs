@@ -76,10 +76,10 @@ impl SimRow {
 impl SimRows {
     /// Applies the record that the replica has just acknowledged.
     pub fn apply(&mut self, replica: &Replica, record: &LogRecord) {
-        if let Some((lsn, deletion)) = replica.state().tombstones.get(record.lsn).map(|of| (&record.lsn, of)) {
+        if let Some((lsn, tombstone)) = replica.state().tombstones.get(record.lsn).map(|of| (&record.lsn, of)) {
             let is_named =
-                |row: SimRow| deletion.rows.hashes.iter().flatten().any(|hash| *hash == u128::from(row.number));
-            let was_seen = |of: &Version| deletion.saw(RowOrigin::Intent(of.transaction, of.command, of.commit));
+                |row: SimRow| tombstone.rows.hashes.iter().flatten().any(|hash| *hash == u128::from(row.number));
+            let was_seen = |of: &Version| tombstone.saw(RowOrigin::Intent(of.transaction, of.command, of.commit));
             self.0.iter_mut().filter(|of| is_named(of.row) && was_seen(of)).for_each(|of| of.hits.push(*lsn));
         }
         match (&record.body, record.body.outcome()) {
@@ -125,7 +125,7 @@ impl SimRows {
 
 impl SimStorage {
     pub fn holds(&self, chunk: ChunkId, position: LogPosition) -> bool {
-        let is_flushed = self.manifests.get(&chunk).is_some_and(|image| image.state.lsn >= position.lsn.0);
+        let is_flushed = self.manifests.get(&chunk).is_some_and(|manifest| manifest.state.lsn >= position.lsn.0);
         let last = self.log.iter().rfind(|record| {
             let is_cut = matches!(record.body, RecordBody::Local(_));
             record.chunk == chunk && record.lsn.0 + u64::from(is_cut) <= position.lsn.0
@@ -134,10 +134,10 @@ impl SimStorage {
     }
 
     /// Stores a manifest, and truncates the part of the log that manifests cover.
-    pub fn flush(&mut self, chunk: ChunkId, image: SimManifest) {
-        self.manifests.insert(chunk, image);
+    pub fn flush(&mut self, chunk: ChunkId, manifest: SimManifest) {
+        self.manifests.insert(chunk, manifest);
         let is_covered =
-            |of: &&LogRecord| self.manifests.get(&of.chunk).is_some_and(|image| image.state.lsn >= of.lsn.0);
+            |of: &&LogRecord| self.manifests.get(&of.chunk).is_some_and(|manifest| manifest.state.lsn >= of.lsn.0);
         let count = self.log.iter().take_while(is_covered).count();
         self.log.drain(..count);
     }

@@ -205,9 +205,9 @@ impl SimTransaction {
     fn request(&mut self, PlannedChange { snapshot, change, .. }: &PlannedChange) -> ReplicaWrite {
         self.command.0 += 1;
         self.core.note_snapshot(snapshot.timestamp);
-        let piece =
+        let batch =
             if self.only.is_some() { self.core.only_batch(change.chunk) } else { self.core.next_intent(change.chunk) };
-        let holder = self.definition.map(|_| CATALOG).or(piece.record_chunk);
+        let holder = self.definition.map(|_| CATALOG).or(batch.record_chunk);
         let named = |row: SimRow| DeletedRows {
             time: row.added().time,
             hashes: Some(vec![row.number.into()]),
@@ -218,11 +218,11 @@ impl SimTransaction {
             epoch: Epoch(0),
             transaction: self.id,
             resolved: self.gateway.resolved.borrow().clone(),
-            batch_number: piece.number,
+            batch_number: batch.number,
             command: self.command,
             snapshot: snapshot.timestamp,
             schema_version: snapshot.view.schema,
-            mode: holder.map_or(WriteMode::OnePhase, |holder| WriteMode::Intent { holder }),
+            mode: holder.map_or(WriteMode::OnePhase, |record_chunk| WriteMode::Intent { record_chunk }),
             rows: Default::default(),
             deleted: change.deleted.map(named).map(Arc::new),
         }

@@ -169,13 +169,13 @@ impl SimCluster {
     }
 
     /// Decides a transaction after its commit record's chunk fails over. The old primary and a participant miss that.
-    async fn fail_over_record_chunk(&self, gateway: NodeId, holder: ChunkId) {
+    async fn fail_over_record_chunk(&self, gateway: NodeId, record_chunk: ChunkId) {
         let (gateway, participant) = (self.gateway(gateway), self.any_chunk());
-        let [deposed, lagging] = [holder, participant].map(|chunk| self.set_of(chunk).primary);
+        let [deposed, lagging] = [record_chunk, participant].map(|chunk| self.set_of(chunk).primary);
         Rc::clone(&gateway.member.process).spawn(async move {
             let mut transaction = gateway.begin();
             let is_written =
-                transaction.run(holder, Insert).await.is_ok() && transaction.run(participant, Insert).await.is_ok();
+                transaction.run(record_chunk, Insert).await.is_ok() && transaction.run(participant, Insert).await.is_ok();
             pass(500).await;
             // The snapshot brings the new route.
             let _ = transaction.decide(is_written && gateway.snapshot().await.is_ok()).await;

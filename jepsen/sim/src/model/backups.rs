@@ -76,9 +76,9 @@ impl ModelWorld {
     ) -> Result<(), Refusal> {
         let earlier = backups.newest.borrow().get(&chunk).cloned();
         let asked_with = if backups.asks_with_zero { Ts(0) } else { backup.cut };
-        let image = self.chunk_backup_of(primary, chunk, (backup, asked_with), earlier).await?;
-        backups.newest.borrow_mut().insert(chunk, image.clone());
-        backups.running.borrow_mut().as_mut().expect("the backup runs").chunk_backups.insert(chunk, image);
+        let chunk_backup = self.chunk_backup_of(primary, chunk, (backup, asked_with), earlier).await?;
+        backups.newest.borrow_mut().insert(chunk, chunk_backup.clone());
+        backups.running.borrow_mut().as_mut().expect("the backup runs").chunk_backups.insert(chunk, chunk_backup);
         Ok(())
     }
 
@@ -91,14 +91,14 @@ impl ModelWorld {
     ) -> Result<ModelChunkBackup, Refusal> {
         let (snapshot, epoch, node) = (backup.cut, self.epoch(), self.replicas.borrow().primary);
         self.random_pause().await;
-        let stages = primary.begin_read(chunk, epoch, snapshot).await?;
+        let intents = primary.begin_read(chunk, epoch, snapshot).await?;
         if let Some(earlier) = &earlier
             && primary.unchanged_form(chunk, epoch, earlier.snapshot)? == Some(earlier.facts.form)
         {
             self.count(ModelActivity::KeptImage);
             return Ok(earlier.clone());
         }
-        let resolved = self.commits_of(primary, &stages, asked_with).await?;
+        let resolved = self.commits_of(primary, &intents, asked_with).await?;
         resolved.iter().for_each(|_| self.count(ModelActivity::CommitHeard));
         self.random_pause().await;
         let capture = primary.capture(chunk, epoch, snapshot, &resolved).await?;
@@ -110,7 +110,7 @@ impl ModelWorld {
         let mut files = Vec::new();
         self.random_pause().await;
         for (segment, file_bytes) in facts.segments.iter().copied() {
-            let known = of_replica.iter().flat_map(|image| &image.files).find(|file| file.segment == segment);
+            let known = of_replica.iter().flat_map(|chunk_backup| &chunk_backup.files).find(|file| file.segment == segment);
             files.push(match known.inspect(|_| self.count(ModelActivity::SharedFile)) {
                 Some(file) => file.clone(),
                 None => read_file(&capture, segment, file_bytes).await?,

@@ -52,7 +52,7 @@ impl ModelWorld {
         let (id, mut chunk) = (self.new_transaction(), self.pick(chunks));
         let record_chunk = if self.one_in(4) { ELSEWHERE } else { chunk };
         let is_single = record_chunk == chunk && self.one_in(2);
-        let mode = if is_single { WriteMode::OnePhase } else { WriteMode::Intent { holder: record_chunk } };
+        let mode = if is_single { WriteMode::OnePhase } else { WriteMode::Intent { record_chunk } };
         let (definition, command) = (self.definition.get(), CommandId(0));
         let mut transaction = Transaction { id, mode, definition, command, max_read: Ts(0), savepoint: None };
         self.open.borrow_mut().insert(
@@ -92,8 +92,8 @@ impl ModelWorld {
         let insert = |chunk| {
             let change =
                 ModelChange { chunk, removed: Vec::new(), added: vec![self.random_row(transaction.definition)] };
-            let piece = ModelWriteBatch { command: transaction.command, change, deleted: None, spared: Vec::new() };
-            self.request(transaction, snapshot, piece)
+            let batch = ModelWriteBatch { command: transaction.command, change, deleted: None, spared: Vec::new() };
+            self.request(transaction, snapshot, batch)
         };
         let writes = chunks.iter().copied().map(insert).collect::<Result<_, _>>()?;
         self.random_pause().await;
@@ -137,8 +137,8 @@ impl ModelWorld {
         if transaction.mode != WriteMode::OnePhase && !change.removed.is_empty() && self.one_in(3) {
             return self.change_with_trigger(primary, transaction, snapshot, rows, change).await;
         }
-        let piece = ModelWriteBatch { command: transaction.command, change, deleted, spared: Vec::new() };
-        self.send(primary, transaction, snapshot, piece).await.map(drop)
+        let batch = ModelWriteBatch { command: transaction.command, change, deleted, spared: Vec::new() };
+        self.send(primary, transaction, snapshot, batch).await.map(drop)
     }
 
     /// R19: between the read of `seen` and the change, a trigger copies chosen rows, deletes others, and may skip some.
@@ -152,7 +152,7 @@ impl ModelWorld {
     ) -> Result<(), String> {
         let ModelChange { chunk, removed: mut chosen, mut added } = change;
         let (definition, mut read) = (transaction.definition, transaction.command);
-        let piece = |command, removed: Vec<CountedRow>, added| {
+        let batch = |command, removed: Vec<CountedRow>, added| {
             let deleted = (!removed.is_empty()).then(|| definition.tombstone(&removed));
             ModelWriteBatch { command, change: ModelChange { chunk, removed, added }, deleted, spared: Vec::new() }
         };
@@ -160,7 +160,7 @@ impl ModelWorld {
         let other = seen.iter().copied().find(|row| !chosen.contains(row));
         added.extend(other);
         let others = seen.iter().copied().filter(|row| Some(*row) == other).collect();
-        let trigger = piece(CommandId(read.0 + 1), others, vec![self.pick(&chosen)]);
+        let trigger = batch(CommandId(read.0 + 1), others, vec![self.pick(&chosen)]);
         let last = CommandId(read.0 + 2);
         transaction.command = last;
         if !self.send(primary, transaction, snapshot, trigger).await? {
@@ -179,7 +179,7 @@ impl ModelWorld {
         let is_spared = twins.spared(&definition.hashes(&seen));
         let spared = is_spared.values().set_indices().map(|row| seen[row]).collect();
         let (mut tombstone, mut rows) =
-            (piece(read, chosen, Vec::new()), ModelWriteBatch { spared, ..piece(last, Vec::new(), added) });
+            (batch(read, chosen, Vec::new()), ModelWriteBatch { spared, ..batch(last, Vec::new(), added) });
         match self.statement_bug {
             Some(StatementBug::LateTombstone) => tombstone.command = last,
             Some(StatementBug::EarlyRows) => rows.command = read,
@@ -200,9 +200,9 @@ impl ModelWorld {
         primary: &ModelReplica,
         transaction: &mut Transaction,
         snapshot: ModelSnapshot,
-        piece: ModelWriteBatch,
+        batch: ModelWriteBatch,
     ) -> Result<bool, String> {
-        let (write, change) = self.request(transaction, snapshot, piece)?;
+        let (write, change) = self.request(transaction, snapshot, batch)?;
         let (chunk, kept_columns) = (change.chunk, self.kept_columns(&change));
         if primary.lacks_outcomes_for(&write) {
             self.log_outcomes(primary, chunk, snapshot.ts).await.map_err(unexpected_rejection)?;
@@ -233,9 +233,9 @@ impl ModelWorld {
         &self,
         transaction: &Transaction,
         snapshot: ModelSnapshot,
-        piece: ModelWriteBatch,
+        batch: ModelWriteBatch,
     ) -> Result<(ReplicaWrite, ModelChange), String> {
-        let ModelWriteBatch { command, change, deleted, spared } = piece;
+        let ModelWriteBatch { command, change, deleted, spared } = batch;
         let (chunk, rows) = (change.chunk, [&change.added[..], &spared[..]].concat());
         let write = ReplicaWrite {
             chunk,
@@ -299,11 +299,11 @@ impl ModelWorld {
 
     /// R19: the commits that a statement has seen are logged before its tombstone.
     async fn log_outcomes(&self, primary: &ModelReplica, chunk: ChunkId, snapshot: Ts) -> Result<(), Refusal> {
-        let stages = match primary.begin_read(chunk, self.epoch(), snapshot).await {
+        let intents = match primary.begin_read(chunk, self.epoch(), snapshot).await {
             Err(Refusal::Snapshot { .. }) => return Ok(()),
-            stages => stages?,
+            intents => intents?,
         };
-        for (transaction, commit) in self.commits_of(primary, &stages, Ts(0)).await? {
+        for (transaction, commit) in self.commits_of(primary, &intents, Ts(0)).await? {
             if commit <= snapshot {
                 primary
                     .resolve(ResolveIntent { chunk, epoch: self.epoch(), transaction, commit: Some(commit) })
@@ -483,11 +483,11 @@ impl ModelWorld {
     pub async fn commits_of(
         &self,
         primary: &ModelReplica,
-        stages: &[(TransactionId, ChunkId)],
+        intents: &[(TransactionId, ChunkId)],
         snapshot: Ts,
     ) -> Result<Vec<(TransactionId, Ts)>, Refusal> {
         let mut commits = Vec::new();
-        for (transaction, chunk) in stages.iter().copied() {
+        for (transaction, chunk) in intents.iter().copied() {
             let question = OutcomeQuery { chunk, epoch: self.epoch(), transaction, snapshot };
             if chunk == ELSEWHERE {
                 let commit = self.decided_elsewhere.borrow().get(&transaction).copied().flatten();

@@ -99,7 +99,7 @@ impl ModelWorld {
             command: CommandId(1),
             snapshot,
             schema_version: definition.schema().version,
-            mode: WriteMode::Intent { holder: ELSEWHERE },
+            mode: WriteMode::Intent { record_chunk: ELSEWHERE },
             rows: encode_rows(&batch).expect("the model's types can be encoded"),
             deleted,
         });

@@ -56,13 +56,13 @@ impl ModelWorld {
     async fn restore(&self, backup: &ModelBackup, cut: Ts) -> Result<[SimulatedDisk; 2], String> {
         let [mut disk, other] = self.new_disks();
         let mut shard = self.open_shard(&disk, NODES[0]).await?;
-        for (chunk, image) in self.chunks.iter().zip(backup.chunk_backups.values()) {
+        for (chunk, chunk_backup) in self.chunks.iter().zip(backup.chunk_backups.values()) {
             // A request may open a chunk before its backup arrives.
             if self.one_in(4) {
                 shard.create_chunk(self.spec(*chunk)).await.map_err(unexpected_rejection)?;
             }
             if self.one_in(6) {
-                self.offer_flawed(&shard, *chunk, image, cut).await?;
+                self.offer_flawed(&shard, *chunk, chunk_backup, cut).await?;
             }
         }
         while self.one_in(4) {
@@ -85,13 +85,13 @@ impl ModelWorld {
     }
 
     pub async fn load_all(&self, shard: &ModelReplica, backup: &ModelBackup, cut: Ts) -> Result<(), String> {
-        for (chunk, image) in self.chunks.iter().zip(backup.chunk_backups.values()) {
+        for (chunk, chunk_backup) in self.chunks.iter().zip(backup.chunk_backups.values()) {
             if self.one_in(4) {
-                let load = self.load(shard, *chunk, image, cut, self.parts_of(image));
+                let load = self.load(shard, *chunk, chunk_backup, cut, self.parts_of(chunk_backup));
                 within_polls(self.random(OPERATIONS), load).await.transpose().map_err(unexpected_rejection)?;
             }
             for _ in 0..=self.random(2) {
-                self.load(shard, *chunk, image, cut, self.parts_of(image)).await.map_err(unexpected_rejection)?;
+                self.load(shard, *chunk, chunk_backup, cut, self.parts_of(chunk_backup)).await.map_err(unexpected_rejection)?;
             }
         }
         Ok(())
@@ -101,18 +101,18 @@ impl ModelWorld {
         &self,
         shard: &ModelReplica,
         chunk: ChunkId,
-        image: &ModelChunkBackup,
+        chunk_backup: &ModelChunkBackup,
         cut: Ts,
         parts: Vec<RestorePart>,
     ) -> Result<(), Refusal> {
-        let image = RestoreInput { source: image.source, manifest: image.manifest.clone().into(), cut };
-        shard.restore_chunk(self.spec(chunk), image, stream::iter(parts)).await
+        let chunk_backup = RestoreInput { source: chunk_backup.source, manifest: chunk_backup.manifest.clone().into(), cut };
+        shard.restore_chunk(self.spec(chunk), chunk_backup, stream::iter(parts)).await
     }
 
     /// The files in parts of any size.
-    fn parts_of(&self, image: &ModelChunkBackup) -> Vec<RestorePart> {
+    fn parts_of(&self, chunk_backup: &ModelChunkBackup) -> Vec<RestorePart> {
         let mut parts = Vec::new();
-        for file in &image.files {
+        for file in &chunk_backup.files {
             parts.push(RestorePart::Tail(file.bytes[file.footer_offset..].to_vec().into()));
             let contents = file.bytes.chunks(1000 + self.random(10_000) as usize);
             parts.extend(contents.map(|bytes| RestorePart::Contents(bytes.to_vec().into())));
@@ -126,21 +126,21 @@ impl ModelWorld {
         &self,
         shard: &ModelReplica,
         chunk: ChunkId,
-        image: &ModelChunkBackup,
+        chunk_backup: &ModelChunkBackup,
         mut cut: Ts,
     ) -> Result<(), String> {
-        let (mut image, flaw) = (image.clone(), self.random(6));
-        let files = image.files.len() as u64;
+        let (mut chunk_backup, flaw) = (chunk_backup.clone(), self.random(6));
+        let files = chunk_backup.files.len() as u64;
         match flaw {
-            0 if image.facts.gc_horizon > Ts(1) => cut = Ts(image.facts.gc_horizon.0 - 1),
+            0 if chunk_backup.facts.gc_horizon > Ts(1) => cut = Ts(chunk_backup.facts.gc_horizon.0 - 1),
             1 if files > 0 => {}
-            2 if files > 1 => image.files.swap(0, 1),
-            3 | 4 if files > 0 => self.flip_bit(&mut image.files[self.random(files) as usize].bytes),
-            _ => self.flip_bit(&mut image.manifest),
+            2 if files > 1 => chunk_backup.files.swap(0, 1),
+            3 | 4 if files > 0 => self.flip_bit(&mut chunk_backup.files[self.random(files) as usize].bytes),
+            _ => self.flip_bit(&mut chunk_backup.manifest),
         }
-        let mut parts = self.parts_of(&image);
+        let mut parts = self.parts_of(&chunk_backup);
         parts.truncate(parts.len().saturating_sub(usize::from(flaw == 1)));
-        if self.load(shard, chunk, &image, cut, parts).await.is_ok() || shard.role(chunk).is_some() {
+        if self.load(shard, chunk, &chunk_backup, cut, parts).await.is_ok() || shard.role(chunk).is_some() {
             return Err(format!("a backup with flaw {flaw} has left chunk {chunk}"));
         }
         self.count(ModelActivity::RefusedImage);

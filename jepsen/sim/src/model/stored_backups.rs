@@ -56,6 +56,6 @@ impl ModelBackups {
 impl ModelBackup {
     /// The least timestamp at which all chunk backups can be cut.
     pub fn gc_horizon(&self) -> Ts {
-        self.chunk_backups.values().map(|image| image.facts.gc_horizon).max().unwrap_or_default()
+        self.chunk_backups.values().map(|chunk_backup| chunk_backup.facts.gc_horizon).max().unwrap_or_default()
     }
 }

@@ -75,7 +75,7 @@ pub(super) fn describe(plan: &Plan, sql: &ExprPrinter<'_>) -> ExplainNode {
     ExplainNode { output: labels(plan, columns, sql.inputs), ..node }
 }
 
-/// Without `known` texts, a column stands for the same SQL as the column of its name among the inputs.
+/// Without `known` strings, a column stands for the same SQL as the column of its name among the inputs.
 fn labels(plan: &Plan, known: Option<Vec<String>>, inputs: &[&[ColumnLabel]]) -> Vec<ColumnLabel> {
     let schema = plan.schema();
     let mut unused: Vec<&ColumnLabel> = inputs.iter().copied().flatten().collect();

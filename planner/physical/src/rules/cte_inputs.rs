@@ -1,5 +1,5 @@
-//! Copies the texts that enter the buffer of a CTE. A text that a function has built counts against a small budget of
-//! the whole process while it lives. Its copy counts against the memory pool alone, where the buffer can spill.
+//! Copies the strings that enter the buffer of a CTE. A string that a function has built counts against a small budget
+//! of the whole process while it lives. Its copy counts against the memory pool alone, where the buffer can spill.
 
 use std::fmt;
 use std::sync::Arc;

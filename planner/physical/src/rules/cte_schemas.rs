@@ -1,5 +1,5 @@
 //! A scan of a materialized CTE returns batches with the schema of the CTE's body. That schema may differ from the
-//! scan's own in nullability, and a join refuses such batches. A projection above the scan relabels them.
+//! scan's own in nullability, and a join rejects such batches. A projection above the scan relabels them.
 
 use std::sync::Arc;
 

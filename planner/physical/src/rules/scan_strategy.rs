@@ -1,6 +1,6 @@
 //! Chooses the leaf of a fragment when an aggregate or first rows move into it. The leaves are: metadata of whole
-//! pieces, ends of series, one row for each series, groups of series and time buckets, and rows sorted by groups.
-//! `meridian.enable_leaves` turns this off.
+//! series blocks, ends of series, one row for each series, groups of series and time buckets, and rows sorted by
+//! groups. `meridian.enable_leaves` turns this off.
 
 use std::sync::Arc;
 

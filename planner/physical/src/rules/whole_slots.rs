@@ -239,7 +239,7 @@ impl SlotFragment<'_> {
     /// The scan with this fragment. An error means that shards cannot run it.
     fn scan_of(&self, fragment: Plan) -> Result<Plan> {
         check_allowed(&fragment)?;
-        // A decoded window refuses its input unless DataFusion can derive the order again.
+        // A decoded window rejects its input unless DataFusion can derive the order again.
         if self.fills_gaps || fragment.exists(|node| Ok(is_window(node.as_ref())))? {
             decode(&encode(&fragment)?)?;
         }

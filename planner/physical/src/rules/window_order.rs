@@ -1,5 +1,5 @@
 //! DataFusion drops a constant key from the sort below a window. A later rule may forget that the key is constant, and
-//! the window then refuses its input. Such a window gets a sort by all its keys.
+//! the window then rejects its input. Such a window gets a sort by all its keys.
 
 use std::sync::Arc;
 

@@ -84,9 +84,9 @@ fn vouch_for_pages(file: &mut [u8], footer: &SegmentFooter) {
     for (at, group) in footer.get().row_groups.iter().enumerate().take(ROW_GROUPS_MAX) {
         let commits = group.commits.as_ref().and_then(|commits| commits.page.as_ref());
         let mut places: Vec<(u64, u32)> = group.pages.iter().chain(commits).map(page).collect();
-        if let Some(pieces) = footer.series_blocks(at) {
-            places.push(place(&pieces.directory));
-            places.extend(pieces.columns.iter().map(|column| place(&column.place)));
+        if let Some(blocks) = footer.series_blocks(at) {
+            places.push(place(&blocks.directory));
+            places.extend(blocks.columns.iter().map(|column| place(&column.place)));
         }
         for (offset, bytes) in places {
             let (start, end) = (offset as usize, offset as usize + bytes as usize - PAGE_CHECKSUM_BYTES);
@@ -132,10 +132,10 @@ async fn read(reader: &SegmentReader<SimulatedFile>, row_group: usize, columns: 
     for column in columns {
         let _ = reader.read_terms(row_group, column, &ranges).await;
     }
-    if let Ok(Some(pieces)) = reader.series_blocks(row_group).await {
-        check_series_blocks(&pieces, pieces.len(), rows);
+    if let Ok(Some(blocks)) = reader.series_blocks(row_group).await {
+        check_series_blocks(&blocks, blocks.len(), rows);
         for known in reader.series_block_columns(row_group, columns).await.into_iter().flatten().flatten() {
-            check_column(&known, pieces.len());
+            check_column(&known, blocks.len());
         }
     }
 }

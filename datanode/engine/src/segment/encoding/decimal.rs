@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_decimal_is_kept_apart_bit_for_bit() {
+    fn non_decimals_are_stored_exactly() {
         let mut values: Vec<f64> = (0..3000).map(f64::from).collect();
         let odd = [f64::NAN, f64::INFINITY, f64::NEG_INFINITY, -0.0, 0.1 + 0.2, f64::MAX, f64::MIN_POSITIVE, 5e-324];
         for (i, value) in odd.into_iter().enumerate() {

@@ -155,13 +155,13 @@ impl<'a> DecodeInput<'a> {
         std::mem::take(&mut self.bytes)
     }
 
-    /// Refuses bytes after the last value, since no encoder writes any.
+    /// Rejects bytes after the last value, since no encoder writes any.
     pub fn finish(self) -> Result<(), DecodeFailure> {
         if self.bytes.is_empty() { Ok(()) } else { Err(DecodeFailure("bytes are left over after the last value")) }
     }
 }
 
-/// Refuses values that would take more memory than a page may.
+/// Rejects values that would take more memory than a page may.
 pub fn check_decoded_bytes(rows: usize, width_bytes: usize) -> Result<(), DecodeFailure> {
     match rows.checked_mul(width_bytes) {
         Some(bytes) if bytes <= DECODED_BYTES_MAX => Ok(()),

@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_shrink_is_stored_as_it_is() {
+    fn incompressible_bytes_are_stored_raw() {
         let mut random = rand_chacha::ChaCha8Rng::seed_from_u64(2);
         let noise: Vec<u8> = (0..1000).map(|_| random.random()).collect();
         assert_eq!(check(&noise), 1008);

@@ -1,4 +1,4 @@
-//! Seeds for the fuzzing of files and of pieces: a file of each kind and its parts.
+//! Seeds for the fuzzing of files and of series blocks: a file of each kind and its parts.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use crate::testing::keep_in_corpus;
 
 const ROWS: i64 = 480;
 
-/// Two series of an hour and 20 minutes, in two row groups with pieces and commit timestamps of their own.
+/// Two series of an hour and 20 minutes, in two row groups with series blocks and commit timestamps of their own.
 fn file() -> Vec<u8> {
     let table = schema(&[SqlType::Text, SqlType::Timestamptz, SqlType::Int8, SqlType::Float8]);
     let rows = 0..ROWS;
@@ -57,18 +57,18 @@ fn bundle(file: &[u8], place: &ArchivedFooterPlace, kind: u8, count: usize, rows
 }
 
 #[test]
-fn what_fuzzing_of_pieces_begins_with_decodes() {
+fn series_block_fuzz_seeds_decode() {
     let file = file();
     let (start, end) = footer_of(&file);
     let footer = SegmentFooter::decode(&file[start..end], super::super::UNFILTERED_VERSION, start as u64).unwrap();
-    let pieces = footer.series_blocks(0).expect("rows of every 20 seconds have pieces");
-    let (rows, count) = (footer.get().row_groups[0].rows.to_native() as usize, pieces.count.to_native() as usize);
-    let directory = bundle(&file, &pieces.directory, u8::MAX, count, rows);
-    SeriesBlocks::decode(&directory[5..], pieces.width_us.to_native(), count, rows).expect("a directory decodes");
+    let blocks = footer.series_blocks(0).expect("rows of every 20 seconds have series blocks");
+    let (rows, count) = (footer.get().row_groups[0].rows.to_native() as usize, blocks.count.to_native() as usize);
+    let directory = bundle(&file, &blocks.directory, u8::MAX, count, rows);
+    SeriesBlocks::decode(&directory[5..], blocks.width_us.to_native(), count, rows).expect("a directory decodes");
     pieces_arbitrary(&directory);
     keep_in_corpus("pieces", "directory", &directory);
-    assert_eq!(pieces.columns.len(), 3, "of time, integers and floats");
-    for column in pieces.columns.iter() {
+    assert_eq!(blocks.columns.len(), 3, "of time, integers and floats");
+    for column in blocks.columns.iter() {
         let sql_type = &footer.columns()[usize::from(column.position.to_native())].1;
         let kind = types().iter().position(|of| of == sql_type).unwrap() as u8;
         let statistics = bundle(&file, &column.place, kind, count, 0);
@@ -79,7 +79,7 @@ fn what_fuzzing_of_pieces_begins_with_decodes() {
 }
 
 #[test]
-fn what_fuzzing_of_files_begins_with_is_a_file() {
+fn segment_fuzz_seeds_are_valid() {
     let file = file();
     let (start, end) = footer_of(&file);
     let footer = &file[start..end];

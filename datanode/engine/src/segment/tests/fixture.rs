@@ -55,7 +55,7 @@ fn file_of(version: u32, table: &TableSchema) -> Vec<u8> {
         rows::column(&mut random, &column.sql_type, shape, if at % 3 == 0 { 20 } else { 0 }, ROWS)
     });
     let mut columns: Vec<ArrayRef> = columns.collect();
-    // A series every 350 rows, a row every 10 seconds: pieces of an hour.
+    // A series every 350 rows, a row every 10 seconds: series blocks of an hour.
     columns[SERIES] = Arc::new(Int16Array::from_iter_values((0..ROWS as i16).map(|row| row / 350)));
     let times = (0..ROWS as i64).map(|row| 1_700_000_000_000_000 + row % 350 * 10_000_000);
     columns[TIME] = Arc::new(TimestampMicrosecondArray::from_iter_values(times).with_timezone("UTC"));
@@ -114,13 +114,13 @@ fn text_of(contents: &Contents) -> String {
     text
 }
 
-/// The pieces of the file and their statistics, one line per piece and value.
+/// The series blocks of the file and their statistics, one line per block and value.
 fn text_of_series_blocks(disk: &OneFile, table: &TableSchema) -> String {
     let reader = open(disk);
     let mut text = String::new();
     for number in 0..reader.row_groups().len() {
-        let Some(pieces) = block_on(reader.series_blocks(number)).unwrap() else { continue };
-        writeln!(text, "{number} pieces of {} us: {:?} {:?}", pieces.width_us, pieces.starts, pieces.buckets).unwrap();
+        let Some(blocks) = block_on(reader.series_blocks(number)).unwrap() else { continue };
+        writeln!(text, "{number} pieces of {} us: {:?} {:?}", blocks.width_us, blocks.starts, blocks.buckets).unwrap();
         for column in &table.columns {
             let Some(known) = block_on(reader.series_block_statistics(number, column)).unwrap() else { continue };
             let counts: ArrayRef = Arc::new(known.counts.clone());
@@ -134,10 +134,10 @@ fn text_of_series_blocks(disk: &OneFile, table: &TableSchema) -> String {
             ];
             for (name, array) in parts {
                 let Some(array) = array else { continue };
-                let values: Vec<String> = (0..array.len()).map(|piece| text_of_value(array, piece)).collect();
+                let values: Vec<String> = (0..array.len()).map(|block| text_of_value(array, block)).collect();
                 writeln!(text, "{number} {name} {} {values:?}", column.name).unwrap();
             }
-            let known: Vec<bool> = (0..pieces.len()).map(|piece| known.is_known(piece)).collect();
+            let known: Vec<bool> = (0..blocks.len()).map(|block| known.is_known(block)).collect();
             writeln!(text, "{number} known {} {known:?}", column.name).unwrap();
         }
     }
@@ -176,7 +176,7 @@ fn some_rows_of_a_file_of_each_version_are_what_the_whole_has_there() {
     }
 }
 
-/// The rows, and the statistics of their pieces.
+/// The rows, and the statistics of their series blocks.
 fn all_of(bytes: Vec<u8>) -> String {
     let table = table();
     let disk = OneFile::new(bytes);

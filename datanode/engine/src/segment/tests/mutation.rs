@@ -115,7 +115,7 @@ fn every_encoding_that_is_written_is_among_the_pages() {
 }
 
 #[test]
-fn a_changed_byte_decodes_or_is_refused() {
+fn a_changed_byte_decodes_or_is_rejected() {
     for (_, whole) in inputs() {
         // Every byte of the headers, then one in 13 of the values.
         for at in (0..whole.len()).filter(|at| *at < 250 || at % 13 == 0) {

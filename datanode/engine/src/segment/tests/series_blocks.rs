@@ -1,4 +1,4 @@
-//! Pieces cover their row group, and their statistics agree with their rows.
+//! Series blocks cover their row group, and their statistics agree with their rows.
 
 use std::sync::Arc;
 
@@ -85,18 +85,18 @@ fn random_batch(random: &mut ChaCha8Rng, step: i64) -> RecordBatch {
     RecordBatch::try_new(table().arrow(), columns).unwrap()
 }
 
-/// Compares the pieces with their definition.
-fn check_series_blocks(pieces: &SeriesBlocks, hosts: &StringArray, times: &[i64]) {
-    let bucket = |row: usize| times[row].div_euclid(pieces.width_us) * pieces.width_us;
+/// Compares the series blocks with their definition.
+fn check_series_blocks(blocks: &SeriesBlocks, hosts: &StringArray, times: &[i64]) {
+    let bucket = |row: usize| times[row].div_euclid(blocks.width_us) * blocks.width_us;
     let mut expected: Vec<(u32, i64)> = Vec::new();
     for row in 0..times.len() {
         if row == 0 || hosts.value(row) != hosts.value(row - 1) || bucket(row) != bucket(row - 1) {
             expected.push((row as u32, bucket(row)));
         }
     }
-    let found: Vec<(u32, i64)> = pieces.starts.iter().copied().zip(pieces.buckets.iter().copied()).collect();
+    let found: Vec<(u32, i64)> = blocks.starts.iter().copied().zip(blocks.buckets.iter().copied()).collect();
     assert_eq!(found, expected);
-    assert_eq!(pieces.rows, times.len());
+    assert_eq!(blocks.rows, times.len());
 }
 
 fn ints(array: &ArrayRef) -> Vec<Option<i64>> {
@@ -109,33 +109,33 @@ fn floats(array: &ArrayRef) -> Vec<Option<f64>> {
     array.as_primitive::<Float64Type>().iter().collect()
 }
 
-fn check_column(known: &SeriesBlockColumn, pieces: &SeriesBlocks, column: &ArrayRef, times: &[i64], what: &str) {
+fn check_column(known: &SeriesBlockColumn, blocks: &SeriesBlocks, column: &ArrayRef, times: &[i64], what: &str) {
     let is_float = column.data_type().is_floating();
-    for piece in 0..pieces.len() {
-        let rows = pieces.rows_of(piece);
+    for block in 0..blocks.len() {
+        let rows = blocks.rows_of(block);
         let part = column.slice(rows.start, rows.len());
-        assert_eq!(known.counts.value(piece), (part.len() - part.null_count()) as i64);
+        assert_eq!(known.counts.value(block), (part.len() - part.null_count()) as i64);
         let time = |row: &usize| times[rows.start + row];
         let (first, last) =
             ((0..part.len()).min_by_key(time).unwrap(), (0..part.len()).rev().max_by_key(time).unwrap());
-        let same = |all: &ArrayRef, row: usize| all.slice(piece, 1).to_data() == part.slice(row, 1).to_data();
-        assert!(same(&known.firsts, first) && same(&known.lasts, last), "{what}, piece {piece}");
+        let same = |all: &ArrayRef, row: usize| all.slice(block, 1).to_data() == part.slice(row, 1).to_data();
+        assert!(same(&known.firsts, first) && same(&known.lasts, last), "{what}, series block {block}");
         if is_float {
             let values: Vec<f64> = floats(&part).into_iter().flatten().collect();
             let is_plain = |value: &f64| value.is_finite() && !(*value == 0.0 && value.is_sign_negative());
             let sum: f64 = values.iter().fold(0.0, |sum, value| sum + value);
             let is_known = values.iter().all(is_plain) && sum.is_finite();
-            assert_eq!(known.is_known(piece), is_known, "{what}, piece {piece}");
+            assert_eq!(known.is_known(block), is_known, "{what}, series block {block}");
             if is_known {
-                let end = |all: &ArrayRef| floats(&all.slice(piece, 1))[0];
+                let end = |all: &ArrayRef| floats(&all.slice(block, 1))[0];
                 assert_eq!(end(known.sums.as_ref().unwrap()), (!values.is_empty()).then_some(sum));
                 assert_eq!(end(&known.mins), values.iter().copied().reduce(f64::min));
                 assert_eq!(end(&known.maxs), values.iter().copied().reduce(f64::max));
             }
         } else {
             let values: Vec<i64> = ints(&part).into_iter().flatten().collect();
-            assert!(known.is_known(piece));
-            let end = |all: &ArrayRef| ints(&all.slice(piece, 1))[0];
+            assert!(known.is_known(block));
+            let end = |all: &ArrayRef| ints(&all.slice(block, 1))[0];
             assert_eq!(end(&known.mins), values.iter().copied().min());
             assert_eq!(end(&known.maxs), values.iter().copied().max());
             if let Some(sums) = &known.sums {
@@ -147,7 +147,7 @@ fn check_column(known: &SeriesBlockColumn, pieces: &SeriesBlocks, column: &Array
 }
 
 #[test]
-fn random_pieces_say_what_their_rows_do() {
+fn series_block_statistics_match_rows() {
     let (mut groups, mut without_sum) = (0, 0);
     for seed in 0..60 {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
@@ -162,10 +162,10 @@ fn random_pieces_say_what_their_rows_do() {
             let rows = batch.slice(start, reader.row_group(group).rows);
             start += rows.num_rows();
             let times = rows.column(1).as_primitive::<TimestampMicrosecondType>().values();
-            let Some(pieces) = block_on(reader.series_blocks(group)).unwrap() else { continue };
+            let Some(blocks) = block_on(reader.series_blocks(group)).unwrap() else { continue };
             groups += 1;
-            assert!(pieces.len() * 96 <= rows.num_rows(), "too many pieces");
-            check_series_blocks(&pieces, rows.column(0).as_string::<i32>(), times);
+            assert!(blocks.len() * 96 <= rows.num_rows(), "too many series blocks");
+            check_series_blocks(&blocks, rows.column(0).as_string::<i32>(), times);
             let known = block_on(reader.series_block_columns(group, &table.columns)).unwrap();
             let reads = disk.reads.get();
             for (at, column) in table.columns.iter().enumerate() {
@@ -173,13 +173,13 @@ fn random_pieces_say_what_their_rows_do() {
                 assert_eq!((known[at].is_some(), again.is_some()), (!matches!(at, 0 | 6), !matches!(at, 0 | 6)));
                 if let Some(known) = &known[at] {
                     without_sum += usize::from(at == 3 && known.sums.is_none());
-                    check_column(known, &pieces, rows.column(at), times, &format!("seed {seed}, column {at}"));
+                    check_column(known, &blocks, rows.column(at), times, &format!("seed {seed}, column {at}"));
                 }
             }
             assert_eq!(disk.reads.get(), reads, "statistics are decoded once");
         }
     }
-    assert!(groups > 60 && without_sum > 5, "{groups} row groups with pieces, {without_sum} without a sum");
+    assert!(groups > 60 && without_sum > 5, "{groups} row groups with series blocks, {without_sum} without a sum");
 }
 
 /// One host, one row every `step`.
@@ -195,8 +195,8 @@ fn regular(rows: i64, step: i64) -> (TableSchema, RecordBatch) {
 fn the_narrowest_bucket_with_enough_rows_is_taken() {
     let check = |step: i64, expected: Option<i64>| {
         let (table, batch) = regular(5000, step);
-        let pieces = block_on(open(&file(&table, sort(), &batch, 5000)).series_blocks(0)).unwrap();
-        assert_eq!(pieces.map(|pieces| pieces.width_us / SECOND), expected);
+        let blocks = block_on(open(&file(&table, sort(), &batch, 5000)).series_blocks(0)).unwrap();
+        assert_eq!(blocks.map(|blocks| blocks.width_us / SECOND), expected);
     };
     check(SECOND / 10, Some(60));
     check(SECOND, Some(300));
@@ -207,7 +207,7 @@ fn the_narrowest_bucket_with_enough_rows_is_taken() {
 }
 
 #[test]
-fn without_time_or_with_null_or_infinite_times_there_are_no_pieces() {
+fn series_blocks_need_finite_times() {
     let (table, batch) = regular(1000, SECOND);
     let none = |table: &TableSchema, sort: SortKey, batch: &RecordBatch| {
         let reader = open(&file(table, sort, batch, 1000));
@@ -241,7 +241,7 @@ fn a_long_series_is_cut_where_a_bucket_begins() {
 }
 
 #[test]
-fn damage_of_pieces_is_named() {
+fn series_block_damage_is_located() {
     let (table, batch) = regular(5000, SECOND);
     let disk = file(&table, sort(), &batch, 5000);
     let reader = open(&disk);
@@ -252,5 +252,5 @@ fn damage_of_pieces_is_named() {
     let error = block_on(open(&OneFile::new(damaged)).series_blocks(0)).unwrap_err();
     assert!(matches!(error, EngineError::Corruption { .. }));
     let text = error.to_string();
-    assert!(text.contains(&format!("byte {behind}: row group 0, directory of pieces: page checksum")), "{text}");
+    assert!(text.contains(&format!("byte {behind}: row group 0, directory of series blocks: page checksum")), "{text}");
 }

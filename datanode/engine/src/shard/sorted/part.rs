@@ -172,27 +172,27 @@ impl<D: Disk> ScannedChunk<D> {
         segment: &Rc<LiveSegment<D::File>>,
         statistics: &mut ScanStatistics,
     ) -> Result<Vec<OpenRowGroup<D>>, EngineError> {
-        let pieces = OpenRowGroup::all(reader, segment, &self.schema, &self.bounds, &self.any_of, &self.view);
-        let pieces = OpenRowGroup::filter(pieces, &self.schema, self.sought.as_ref(), statistics).await?;
-        for piece in &pieces {
-            segment.find_hits_in(reader, piece.row_group, &self.tombstones).await?;
+        let groups = OpenRowGroup::all(reader, segment, &self.schema, &self.bounds, &self.any_of, &self.view);
+        let groups = OpenRowGroup::filter(groups, &self.schema, self.sought.as_ref(), statistics).await?;
+        for group in &groups {
+            segment.find_hits_in(reader, group.row_group, &self.tombstones).await?;
         }
-        Ok(pieces)
+        Ok(groups)
     }
 
     pub fn scan_of<'a>(
         &'a self,
-        piece: &'a OpenRowGroup<D>,
+        group: &'a OpenRowGroup<D>,
         cache: &'a ScanCache<D::File>,
     ) -> RowGroupScan<'a, D::File> {
-        piece.scan(&self.schema, &self.bounds, &self.view, cache)
+        group.scan(&self.schema, &self.bounds, &self.view, cache)
     }
 
     /// Whether times descend within a series of the segment; `None` when they are not sorted.
-    pub fn times_descend(&self, piece: &OpenRowGroup<D>) -> Option<bool> {
-        let order = piece.segment.stored.order.order();
+    pub fn times_descend(&self, group: &OpenRowGroup<D>) -> Option<bool> {
+        let order = group.segment.stored.order.order();
         let first = order.order_by.first()?;
-        (Some(first.column) == piece.reader.time_column()).then_some(first.descending)
+        (Some(first.column) == group.reader.time_column()).then_some(first.descending)
     }
 }
 

@@ -91,21 +91,21 @@ impl<D: Disk> ScanStream<D> {
         match source {
             TopSource::Segment(segment) => {
                 self.open(segment).await?;
-                for piece in self.row_groups.drain(..) {
-                    top.add(piece.reader.row_group(piece.row_group).time, TopSource::RowGroup(piece));
+                for group in self.row_groups.drain(..) {
+                    top.add(group.reader.row_group(group.row_group).time, TopSource::RowGroup(group));
                 }
             }
-            TopSource::RowGroup(piece) => {
-                let probe = top.probe(times, piece.reader.row_group(piece.row_group).rows);
+            TopSource::RowGroup(group) => {
+                let probe = top.probe(times, group.reader.row_group(group.row_group).rows);
                 self.bounds.extend(probe.map(|[near, _]| top.bound(near)));
-                self.read_row_group(&piece).await?;
+                self.read_row_group(&group).await?;
                 if let Some([_, far]) = probe {
-                    top.add(Some(far), TopSource::Remainder(piece));
+                    top.add(Some(far), TopSource::Remainder(group));
                 }
             }
-            TopSource::Remainder(piece) => {
+            TopSource::Remainder(group) => {
                 self.bounds.push(top.bound(times));
-                self.read_row_group(&piece).await?;
+                self.read_row_group(&group).await?;
             }
             TopSource::Memory(batch) if batch.num_rows() > SLICE_ROWS => top.add_slices(&batch)?,
             TopSource::Memory(batch) => self.add_from_memory(batch),

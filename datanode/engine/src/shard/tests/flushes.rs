@@ -77,10 +77,10 @@ fn large_intents_spill_and_are_resolved_later() {
                 let disk = SimulatedDisk::new(3);
                 let small = ShardOptions { intent_bytes_max: 100 << 10, ..options(&simulated()) };
                 let (mut shard, _) = open(&disk, small.clone()).await.unwrap();
-                for piece in 0..40 {
-                    let first = i64::from(piece) * 500;
-                    let staged = write_intent(1, piece, CHUNK, first..first + 500);
-                    shard.write(ReplicaWrite { command: CommandId(piece / 20), ..staged }).await.unwrap();
+                for batch_number in 0..40 {
+                    let first = i64::from(batch_number) * 500;
+                    let intent = write_intent(1, batch_number, CHUNK, first..first + 500);
+                    shard.write(ReplicaWrite { command: CommandId(batch_number / 20), ..intent }).await.unwrap();
                     // This disk never makes a write wait, so all batches could otherwise arrive before the first flush.
                     while shard.0.inner.memory.intent_bytes.get() > 100 << 10 || is_flushing(&shard) {
                         tick().await;
@@ -185,12 +185,12 @@ fn flushed_intents_are_resolved_without_new_rows() {
         assert_eq!(segment_files(), 2);
         shard.decide(decide(1, true, 1)).await.unwrap();
         shard.decide(decide(2, false, 1)).await.unwrap();
-        let is_settled = || {
+        let is_resolved = || {
             let chunk = Rc::clone(&shard.0.inner.chunks.borrow()[&CHUNK]);
             let state = chunk.state.borrow();
             state.segments.iter().all(|segment| segment.is_resolved.get()) && state.is_at_rest()
         };
-        while segment_files() > 1 || !is_settled() {
+        while segment_files() > 1 || !is_resolved() {
             tick().await;
         }
         assert_eq!(values_at(&shard, 99).await, up_to(10));

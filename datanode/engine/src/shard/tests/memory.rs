@@ -106,15 +106,15 @@ fn batches_of_one_transaction_wait_as_one_writer() {
         let chunk = shard.inner().chunk(CHUNK).unwrap();
         let stuck = chunk.flushing.lock().await;
         let writer = shard.clone();
-        let pieces = TaskQueue::Simulated.spawn(async move {
-            let pieces = (0..600).map(|piece| writer.write(write_intent(1, piece, CHUNK, 0..200)));
-            futures::future::join_all(pieces).await
+        let writes = TaskQueue::Simulated.spawn(async move {
+            let writes = (0..600).map(|batch_number| writer.write(write_intent(1, batch_number, CHUNK, 0..200)));
+            futures::future::join_all(writes).await
         });
         executor::sleep(Duration::from_secs(1)).await;
         let waiting: Vec<usize> = shard.inner().memory.waiting_writers.borrow().values().map(|of| of.count).collect();
         assert!(waiting.len() == 1 && waiting[0] > 256, "{waiting:?}");
         drop(stuck);
-        assert!(pieces.await.iter().all(Result::is_ok));
+        assert!(writes.await.iter().all(Result::is_ok));
         assert!(shard.inner().memory_awaited_since().is_none());
     });
 }

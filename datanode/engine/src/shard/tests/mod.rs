@@ -128,7 +128,7 @@ fn write_intent(
     record_chunk: ChunkId,
     values: impl IntoIterator<Item = i64>,
 ) -> ReplicaWrite {
-    ReplicaWrite { batch_number, mode: WriteMode::Intent { holder: record_chunk }, ..write(sequence, values) }
+    ReplicaWrite { batch_number, mode: WriteMode::Intent { record_chunk }, ..write(sequence, values) }
 }
 
 fn decide(sequence: u64, commit: bool, batch_count: u32) -> DecideTransaction {

@@ -27,7 +27,7 @@ async fn purged_past_a_listed_tombstone(seed: u64) -> (SimulatedDisk, Shard<Simu
     sleep(Duration::from_secs(2)).await;
     shard.write(reload(3, 20, 5..10)).await.unwrap();
     sleep(HISTORY).await;
-    assert_eq!(shard.chunk_sizes(CHUNK).unwrap().rows, 15, "the first deletion is purged");
+    assert_eq!(shard.chunk_sizes(CHUNK).unwrap().rows, 15, "the first tombstone is purged");
     (disk, shard)
 }
 
@@ -144,9 +144,9 @@ fn a_tombstone_under_a_new_schema_survives_a_running_rewrite() {
     for seed in 0..30 {
         simulate(seed, async {
             let (disk, shard) = open_simulated(seed).await;
-            for piece in 0..4 {
-                let first = i64::from(piece) * 5;
-                shard.write(write_intent(1, piece, CHUNK, first..first + 5)).await.unwrap();
+            for batch_number in 0..4 {
+                let first = i64::from(batch_number) * 5;
+                shard.write(write_intent(1, batch_number, CHUNK, first..first + 5)).await.unwrap();
                 shard.flush().await.unwrap();
             }
             shard.decide(decide(1, true, 4)).await.unwrap();

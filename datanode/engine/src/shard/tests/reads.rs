@@ -110,7 +110,7 @@ fn readers_use_the_outcomes_of_foreign_intents() {
         shard.write(write_intent(1, 0, OTHER, 0..5)).await.unwrap();
         assert_eq!(shard.begin_read(CHUNK, EPOCH, Ts(60)).await, Ok(vec![(id(1), OTHER)]));
         let question = OutcomeQuery { chunk: OTHER, epoch: EPOCH, transaction: id(1), snapshot: Ts(60) };
-        assert_eq!(shard.outcome(question).await, Ok(TransactionOutcome::Unknown), "its own stage is still on the way");
+        assert_eq!(shard.outcome(question).await, Ok(TransactionOutcome::Unknown), "its own intent is in flight");
         let resolved = |snapshot| ScanSpec { resolved: vec![(id(1), Ts(55))], ..scan_at(snapshot) };
         assert_eq!(scanned(&shard, resolved(60)).await.unwrap().0, up_to(5));
         assert_eq!(scanned(&shard, resolved(54)).await.unwrap().0, NOTHING);

@@ -13,8 +13,8 @@ async fn reopen<D: Disk>(disk: &D, directory: &Path) -> Result<Shard<D>, EngineE
 #[test]
 fn after_kill_9_every_acknowledged_row_is_there_once() {
     run(async {
-        let folder = tempfile::tempdir().unwrap();
-        let directory = folder.path().join("shard");
+        let root = tempfile::tempdir().unwrap();
+        let directory = root.path().join("shard");
         let disk = LocalDisk::open(&directory).await.unwrap();
         let mut expected = 0;
         for life in 0..4 {

@@ -64,9 +64,9 @@ fn a_transaction_rolls_back_to_a_savepoint() {
 fn the_commands_of_a_transaction_share_a_run_and_stay_apart() {
     run(async {
         let (disk, shard) = open_simulated(9).await;
-        let one = |piece: u32, command, rows| ReplicaWrite {
+        let one = |batch_number: u32, command, rows| ReplicaWrite {
             command: CommandId(command),
-            ..write_intent(1, piece, CHUNK, rows)
+            ..write_intent(1, batch_number, CHUNK, rows)
         };
         for command in 0..100 {
             shard.write(one(command, command, i64::from(command)..i64::from(command) + 1)).await.unwrap();

@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_code_that_is_none_is_refused_each_time() {
+    fn an_invalid_code_is_always_rejected() {
         for description in [&[5, 4, 0][..], &[5], &[5, 6], &[5, 6, 0x12], &[0, 1, 0xcc]] {
             assert!(read(description, 1).is_err() && read(description, 1).is_err());
         }
