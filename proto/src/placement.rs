@@ -87,7 +87,7 @@ pub struct ChunkStep {
     pub wanted: Vec<NodeId>,
 }
 
-/// A change of a data node's address or [`PlacementFlags`](crate::node::PlacementFlags).
+/// A change of a data node's address or [`PlacementFlags`](crate::catalog::PlacementFlags).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NodeChange {
     Address(String),
