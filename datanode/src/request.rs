@@ -133,7 +133,9 @@ impl TryFrom<wire::WriteRequest> for WriteCall {
         check_wire_version(wire.wire_version)?;
         let (mode, floor) = match required(wire.mode, "a write without mode")? {
             wire::write_request::Mode::OnePhase(at_once) => (WriteMode::OnePhase, Some(Ts(at_once.floor))),
-            wire::write_request::Mode::Stage(intent) => (WriteMode::Intent { record_chunk: ChunkId(intent.holder) }, None),
+            wire::write_request::Mode::Stage(intent) => {
+                (WriteMode::Intent { record_chunk: ChunkId(intent.holder) }, None)
+            }
         };
         let ChunkRef { chunk, epoch } = chunk_ref(wire.chunk)?;
         let write = ReplicaWrite {

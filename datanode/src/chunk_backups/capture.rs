@@ -200,7 +200,9 @@ impl Call {
         });
         let captures: Vec<_> = captures.buffer_unordered(CHUNKS_AT_ONCE).collect().await;
         let sends = stream::iter(captures.into_iter().flatten());
-        sends.for_each_concurrent(CHUNKS_AT_ONCE, |(capture, chunk_backup)| send(capture, chunk_backup, outgoing)).await;
+        sends
+            .for_each_concurrent(CHUNKS_AT_ONCE, |(capture, chunk_backup)| send(capture, chunk_backup, outgoing))
+            .await;
         Ok(())
     }
 
@@ -318,6 +320,7 @@ async fn send(capture: ChunkCapture<LocalDisk>, chunk_backup: ChunkImage, outgoi
 }
 
 fn form_of(chunk_backup: &ChunkImage) -> ChunkForm {
-    let ChunkImage { is_compressed, has_uncompressed_rows, has_deletions: has_tombstones, is_tiered, .. } = *chunk_backup;
+    let ChunkImage { is_compressed, has_uncompressed_rows, has_deletions: has_tombstones, is_tiered, .. } =
+        *chunk_backup;
     ChunkForm { is_compressed, has_uncompressed_rows, has_tombstones, is_tiered }
 }

@@ -533,8 +533,14 @@ impl World {
         let mut max_read = Ts(0);
         for batch_number in 0..batch_count {
             let first = group.first + i64::from(batch_number) * batch_rows;
-            let write =
-                self.write_batch(chunk, transaction, batch_number, WriteMode::Intent { record_chunk: chunk }, first, batch_rows);
+            let write = self.write_batch(
+                chunk,
+                transaction,
+                batch_number,
+                WriteMode::Intent { record_chunk: chunk },
+                first,
+                batch_rows,
+            );
             match shard.write(write).await {
                 Ok(written) => max_read = max_read.max(written.max_read),
                 Err(refusal) => return self.over(&refusal, "stage"),

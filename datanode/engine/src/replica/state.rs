@@ -167,7 +167,8 @@ impl ReplicaState {
 
     fn end_intent(&mut self, transaction: TransactionId, commit: Option<Ts>) {
         let intent = self.intents.remove(&transaction);
-        let write_batches = intent.iter().flat_map(|intent| &intent.batches).map(|(number, batch)| (*number, batch.row_count));
+        let write_batches =
+            intent.iter().flat_map(|intent| &intent.batches).map(|(number, batch)| (*number, batch.row_count));
         self.ended.insert(transaction, DedupeEntry { commit, batches: write_batches.collect() });
         let Some(commit) = commit else { return self.undo(transaction, CommandId(0)) };
         self.tombstones.commit(transaction, commit);
@@ -178,7 +179,8 @@ impl ReplicaState {
 
     fn undo(&mut self, transaction: TransactionId, from: CommandId) {
         // The batches still count, without rows: a commit names the number of all batches that were sent.
-        let write_batches = self.intents.get_mut(&transaction).into_iter().flat_map(|intent| intent.batches.values_mut());
+        let write_batches =
+            self.intents.get_mut(&transaction).into_iter().flat_map(|intent| intent.batches.values_mut());
         write_batches.filter(|batch| batch.command >= from).for_each(|batch| batch.row_count = 0);
         let undone = self.tombstones.undo(transaction, from);
         self.tombstone_bytes -= undone.iter().map(|(_, tombstone)| tombstone.rows.memory_bytes()).sum::<usize>();

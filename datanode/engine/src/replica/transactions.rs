@@ -46,11 +46,7 @@ impl Replica {
             }
             (_, Some((lsn, row_count))) => Ok(Some(self.step(lsn, WriteAnswer { commit: None, row_count }))),
             (Phase::Unknown, None) => Ok(self.planted_duplicate(id)),
-            (Phase::Intent { record_chunk }, None)
-                if write.mode == (WriteMode::Intent { record_chunk }) =>
-            {
-                Ok(None)
-            }
+            (Phase::Intent { record_chunk }, None) if write.mode == (WriteMode::Intent { record_chunk }) => Ok(None),
             _ => Err(Refusal::Protocol(format!("batch {} does not fit transaction {id}", write.batch_number))),
         }
     }
@@ -180,9 +176,7 @@ impl Replica {
             Phase::Ended { lsn, commit: known } if known == commit => Ok(self.step(lsn, ())),
             Phase::Ended { .. } => refused("was resolved differently"),
             Phase::Resolved => Ok(ReplicaReply::Done(())),
-            Phase::Intent { record_chunk } if record_chunk == self.chunk => {
-                refused("is decided here, not resolved")
-            }
+            Phase::Intent { record_chunk } if record_chunk == self.chunk => refused("is decided here, not resolved"),
             Phase::Unknown if commit.is_some() => refused("has no write intent here"),
             // An abort is logged even without a write intent, so that a late one is rejected.
             Phase::Intent { .. } | Phase::Unknown => {

@@ -66,7 +66,8 @@ impl SeriesBlocks {
     /// Decodes the directory of `count` series blocks.
     pub(super) fn decode(bytes: &[u8], width_us: i64, count: usize, rows: usize) -> Result<Self, DecodeFailure> {
         let [lengths, numbers] = bundle::parts(bytes)?;
-        let (lengths, numbers) = lengths.zip(numbers).ok_or(DecodeFailure("a directory of series blocks is not complete"))?;
+        let (lengths, numbers) =
+            lengths.zip(numbers).ok_or(DecodeFailure("a directory of series blocks is not complete"))?;
         let lengths = decode::decode_page(lengths, &SqlType::Int8, count)?;
         let numbers = decode::decode_page(numbers, &SqlType::Int8, count)?;
         let impossible = DecodeFailure("a directory of series blocks does not fit its row group");

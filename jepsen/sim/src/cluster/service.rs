@@ -204,9 +204,14 @@ impl SimNode {
             cluster.count("reads of deferred outcomes");
             view.resolved.extend([commit]);
         }
-        for (transaction, record_chunk) in intents.in_doubt.into_iter().filter(|_| !cluster.has(Plant::ReaderAsksNobody)) {
+        for (transaction, record_chunk) in
+            intents.in_doubt.into_iter().filter(|_| !cluster.has(Plant::ReaderAsksNobody))
+        {
             // A dropped commit record's chunk may have resolved the listed intents since, so the read restarts.
-            let answer = self.ask_record_chunk(record_chunk, transaction, snapshot).await.map_err(|_| elsewhere(record_chunk))?;
+            let answer = self
+                .ask_record_chunk(record_chunk, transaction, snapshot)
+                .await
+                .map_err(|_| elsewhere(record_chunk))?;
             view.resolved.extend(answer.flatten().map(|commit| (transaction, commit)));
         }
         Ok((view, lsn))

@@ -64,7 +64,8 @@ impl SimNode {
                 ResolveIntent { chunk: route.chunk, epoch: route.epoch, transaction: decide.transaction, commit };
             self.step(route.chunk, move |chunk| chunk.replica.log_outcome(&resolve))
         };
-        let (decided, outcomes) = (self.step(record_route.chunk, |_| Ok(decided)), join_all(others.iter().map(log_outcome)));
+        let (decided, outcomes) =
+            (self.step(record_route.chunk, |_| Ok(decided)), join_all(others.iter().map(log_outcome)));
         let (decided, outcomes) = match cluster.has(Plant::OutcomesAfterSharedSync) {
             true => (Ok(decided.await?), outcomes.await),
             false => join(decided, outcomes).await,

@@ -174,8 +174,8 @@ impl SimCluster {
         let [deposed, lagging] = [record_chunk, participant].map(|chunk| self.set_of(chunk).primary);
         Rc::clone(&gateway.member.process).spawn(async move {
             let mut transaction = gateway.begin();
-            let is_written =
-                transaction.run(record_chunk, Insert).await.is_ok() && transaction.run(participant, Insert).await.is_ok();
+            let is_written = transaction.run(record_chunk, Insert).await.is_ok()
+                && transaction.run(participant, Insert).await.is_ok();
             pass(500).await;
             // The snapshot brings the new route.
             let _ = transaction.decide(is_written && gateway.snapshot().await.is_ok()).await;

@@ -110,7 +110,8 @@ impl ModelWorld {
         let mut files = Vec::new();
         self.random_pause().await;
         for (segment, file_bytes) in facts.segments.iter().copied() {
-            let known = of_replica.iter().flat_map(|chunk_backup| &chunk_backup.files).find(|file| file.segment == segment);
+            let known =
+                of_replica.iter().flat_map(|chunk_backup| &chunk_backup.files).find(|file| file.segment == segment);
             files.push(match known.inspect(|_| self.count(ModelActivity::SharedFile)) {
                 Some(file) => file.clone(),
                 None => read_file(&capture, segment, file_bytes).await?,

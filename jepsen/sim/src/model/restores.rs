@@ -91,7 +91,9 @@ impl ModelWorld {
                 within_polls(self.random(OPERATIONS), load).await.transpose().map_err(unexpected_rejection)?;
             }
             for _ in 0..=self.random(2) {
-                self.load(shard, *chunk, chunk_backup, cut, self.parts_of(chunk_backup)).await.map_err(unexpected_rejection)?;
+                self.load(shard, *chunk, chunk_backup, cut, self.parts_of(chunk_backup))
+                    .await
+                    .map_err(unexpected_rejection)?;
             }
         }
         Ok(())
@@ -105,7 +107,8 @@ impl ModelWorld {
         cut: Ts,
         parts: Vec<RestorePart>,
     ) -> Result<(), Refusal> {
-        let chunk_backup = RestoreInput { source: chunk_backup.source, manifest: chunk_backup.manifest.clone().into(), cut };
+        let chunk_backup =
+            RestoreInput { source: chunk_backup.source, manifest: chunk_backup.manifest.clone().into(), cut };
         shard.restore_chunk(self.spec(chunk), chunk_backup, stream::iter(parts)).await
     }
 

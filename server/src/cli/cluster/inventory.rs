@@ -123,7 +123,8 @@ impl RecoveryInventory {
             }
             inventory.read_newest(caller).await?;
             asked.append(&mut due);
-            due = inventory.missing(without).map(|node| node.address.clone()).filter(|of| !asked.contains(of)).collect();
+            due =
+                inventory.missing(without).map(|node| node.address.clone()).filter(|of| !asked.contains(of)).collect();
         }
         if let Some((address, refusal)) = silent.iter().next().filter(|_| inventory.witnesses.is_empty()) {
             return Err(caller.failure("ask the data node", address, refusal));
@@ -136,8 +137,9 @@ impl RecoveryInventory {
             )));
         }
         // The node at such an address may have joined after all views that were read.
-        let is_unknown =
-            |address: &String| addresses.contains(address) && inventory.view.nodes().all(|node| node.address != *address);
+        let is_unknown = |address: &String| {
+            addresses.contains(address) && inventory.view.nodes().all(|node| node.address != *address)
+        };
         if let Some((address, refusal)) = silent.iter().find(|(address, _)| is_unknown(address)) {
             return Err(caller.failure("ask the data node", address, refusal));
         }

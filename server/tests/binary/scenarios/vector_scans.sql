@@ -50,3 +50,13 @@ SELECT time, note FROM m ORDER BY k NULLS FIRST, time DESC LIMIT 3;
 TRUNCATE m;
 INSERT INTO m (time, k, note) SELECT i, i, repeat(chr(97 + i % 3), 1000) FROM generate_series(1, 4000) i;
 SELECT time FROM m WHERE octet_length(repeat(note, 40 + k % 2)) = 40000 + time - 2;
+-- A page's second scan reads its narrow form. Sparse keys of a large side are joined by their ranks.
+TRUNCATE m;
+INSERT INTO m (time, k, price, x, tag) SELECT i, nullif(i * 7919 % 9001 * 20, 40), i % 300 - 0.5, i * 31 % 977 / 4.0, nullif(chr(97 + i * i % 23), 'a') FROM generate_series(0, 8999) i;
+SELECT tag, count(k), sum(price), sum(x) FROM m WHERE k > 1000 AND price <= 255.5 GROUP BY 1 ORDER BY 1;
+SELECT tag, count(k), sum(price), sum(x) FROM m WHERE k > 1000 AND price <= 255.5 GROUP BY 1 ORDER BY 1;
+DELETE FROM m WHERE time % 50 = 1;
+SELECT tag, count(k), sum(price), sum(x) FROM m WHERE k > 1000 AND price <= 255.5 GROUP BY 1 ORDER BY 1;
+SELECT count(a.time), count(b.time), sum(a.time - b.time) FROM (SELECT * FROM m WHERE time < 5000) a FULL JOIN (SELECT * FROM m WHERE time > 2000) b USING (k);
+SELECT count(*), sum(time) FROM m a WHERE time < 5000 AND NOT EXISTS (SELECT FROM m b WHERE b.k = a.k AND b.x > a.price);
+SELECT sum(CASE WHEN k > 9000 THEN price * 0.10 WHEN k = 20 THEN 1e30 ELSE 0 END) FROM m;
