@@ -3,7 +3,7 @@
 //!
 //! `identity` is one record of `meridian_proto::frame`, replaced as a whole.
 //!
-//! Layout: "Identity of a data folder" in `docs/internals/format/shard.md`.
+//! Layout: "Identity of a data directory" in `docs/internals/format/shard.md`.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Write};

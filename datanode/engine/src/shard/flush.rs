@@ -52,8 +52,6 @@ const HOT_ROWS_READ_MIN: u64 = 128 << 10;
 const HOT_READS: u64 = 4;
 /// Least size of an early flush: one batch of a scan. A segment with fewer rows is no faster to read.
 const HOT_ROWS_MIN: usize = 8192;
-/// The same without series: a whole row group, which gains dictionaries and can be scanned by other threads.
-const HOT_UNSORTED_ROWS_MIN: usize = 64 << 10;
 /// Least age of the rows in an early flush, which bounds the rate of a chunk's new segments.
 const HOT_AGE: Duration = Duration::from_secs(2);
 
@@ -222,9 +220,9 @@ impl<D: Disk> Inner<D> {
 
     /// Rows that queries keep reading one by one are flushed early: only segments have statistics of their series.
     fn flush_age_of(&self, state: &ChunkState<D>) -> Duration {
-        let rows_min = if self.order_of(state).segment_by.is_empty() { HOT_UNSORTED_ROWS_MIN } else { HOT_ROWS_MIN };
         let is_hot = state.memtable.rows_read() >= HOT_ROWS_READ_MIN.max(HOT_READS * state.memtable.rows())
-            && state.memtable.committed_rows() >= rows_min;
+            && state.memtable.committed_rows() >= HOT_ROWS_MIN
+            && !self.order_of(state).segment_by.is_empty();
         if is_hot { HOT_AGE.min(self.options.flush_age) } else { self.options.flush_age }
     }
 
