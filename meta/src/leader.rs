@@ -288,9 +288,10 @@ fn log_liveness(nodes: &[Node], changes: &[(NodeId, NodeState)], dead_after: Dur
         let Some(node) = nodes.iter().find(|node| node.id == id) else { continue };
         let role = if node.role == NodeRole::Access { "access" } else { "data" };
         if state == NodeState::Dead {
-            info!(node = %id, "{role} node {} is down: no heartbeat for {} s", node.name, dead_after.as_secs_f64());
+            let seconds = dead_after.as_secs_f64();
+            info!(node = %id, state = state.name(), "{role} node {} is down: no heartbeat for {seconds} s", node.name);
         } else {
-            info!(node = %id, "{role} node {} is {}", node.name, state.name());
+            info!(node = %id, state = state.name(), "{role} node {} is {}", node.name, state.name());
         }
     }
 }

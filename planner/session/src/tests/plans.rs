@@ -201,7 +201,7 @@ fn limit_on_newest_buckets_is_pushed_down() {
     let bench = QueryHarness::new();
     let top = |sql: &str| {
         let (_, plan) = bench.plan(sql).unwrap();
-        format!("{plan:?}").contains("top: Some(Top { count: 2, newest: true })")
+        format!("{plan:?}").contains("top: Some(BucketLimit { count: 2, newest: true })")
     };
     let days = "SELECT time_bucket('1 day', time) AS day, max(v) FROM metrics GROUP BY day";
     assert!(top(&format!("{days} ORDER BY day DESC LIMIT 2")));
