@@ -77,7 +77,14 @@ async fn rows_that_queries_keep_reading_are_flushed_in_series_order() {
     load(&sql, "t", "device int8, v int8", &format!("{TICKS}, i % 400, i * i % 1009")).await;
 
     wait_for_layout(&sql, "t", "{device}|repeated times").await;
-    assert_eq!(rows_scanned(&sql, "SELECT sum(v) FROM t WHERE device = 7").await, 260, "the memtable knows its series");
+    // The shard learns of the layout after the gateway. A fourth whole read would flush the memtable.
+    let one_series = "SELECT sum(v) FROM t WHERE device = 7";
+    for _ in 0..2 {
+        if rows_scanned(&sql, one_series).await > 260 {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    }
+    assert_eq!(rows_scanned(&sql, one_series).await, 260, "the memtable knows its series");
     sql.run("CREATE TABLE plain AS SELECT * FROM t").await;
     assert_newest_rows(&sql).await;
 

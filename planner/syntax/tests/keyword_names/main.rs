@@ -36,7 +36,7 @@ fn sweep(words: &[String]) {
             // A name of the same length leaves all positions equal.
             let name = format!("z{}", "q".repeat(word.len() - 1));
             let tree = expected.entry(word.len()).or_insert_with(|| parsed(statement, &name));
-            assert!(tree.starts_with("Ok(") && !tree.contains("Refused("), "{statement}: {tree}");
+            assert!(tree.starts_with("Ok(") && !tree.contains("Rejected("), "{statement}: {tree}");
             parsed(statement, word) != tree.replace(&name, word)
         };
         let misread: Vec<_> =
