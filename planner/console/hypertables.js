@@ -112,7 +112,7 @@ async function chunkMap({ schema, name }) {
   drawing.dataset.source = JSON.stringify([rows, nodes, [...forms]]);
   const kinds = [
     ["primary", "primary"],
-    ["backup", "in-sync replica"],
+    ["in-sync", "in-sync replica"],
     ["primary compressed", "compressed"],
     ["primary tiered", "in the tier"],
     ["lacking", "lacks a replica"],
@@ -155,7 +155,7 @@ function drawMap(width, chunks, nodes, forms, isInteger) {
       const share = LANE_HEIGHT / stack.length;
       for (const [at, { row, inSync, ...range }] of stack.entries()) {
         const isBehind = state === "down" || !inSync.includes(node);
-        const role = row.primary_node === node ? "primary" : "backup";
+        const role = row.primary_node === node ? "primary" : "in-sync";
         const isLacking = Number(row.live_copies) < Number(row.replication_factor);
         const kind = isBehind ? "behind" : isLacking ? "lacking" : `${role} ${forms.get(row.chunk_name) ?? ""}`;
         const period = isInteger ? `${range.start} to ${range.end}` : `${row.range_start} to ${row.range_end}`;
