@@ -82,7 +82,7 @@ SMOKE_SIZES = Sizes(
 
 @dataclass(frozen=True)
 class Run:
-    # The folder of `meridian` and `bench`.
+    # The directory of `meridian` and `bench`.
     binaries: Path
     postgres_binaries: Path
     sizes: Sizes
@@ -99,8 +99,8 @@ class Run:
         """Runs a command of `bench` on a new node. The node ends with it, so its merges slow no later measurement."""
         options = databases.Options(self.binaries / "meridian", [], [], STATEMENT_TIMEOUT_S)
         with (
-            tempfile.TemporaryDirectory() as folder,
-            contextlib.closing(databases.Meridian(Path(folder), options)) as node,
+            tempfile.TemporaryDirectory() as directory,
+            contextlib.closing(databases.Meridian(Path(directory), options)) as node,
         ):
             url = f"http://{node.addresses['grpc']}" if command in ("sdk-write", "points") else node.url
             return self.bench(command, f"--url={url}", *arguments)
@@ -121,19 +121,19 @@ class Run:
 @contextlib.contextmanager
 def postgres(binaries: Path) -> Iterator[str]:
     """The URL of a new server with default settings. It sorts texts by their bytes, as Meridian does."""
-    with tempfile.TemporaryDirectory() as folder:
+    with tempfile.TemporaryDirectory() as directory:
         owner: dict[str, Any] = {}
         if os.geteuid() == 0:
-            os.chown(folder, NOBODY, NOBODY)
+            os.chown(directory, NOBODY, NOBODY)
             owner = {"user": NOBODY, "group": NOBODY, "extra_groups": []}
         initdb = [str(binaries / "initdb"), "--username=meridian", "--auth=trust", "--locale=C", "--encoding=UTF8"]
-        subprocess.run([*initdb, "data"], cwd=folder, check=True, stdout=subprocess.DEVNULL, **owner)
+        subprocess.run([*initdb, "data"], cwd=directory, check=True, stdout=subprocess.DEVNULL, **owner)
         with socket.create_server(("127.0.0.1", 0)) as probe:
             address = ["-h", "127.0.0.1", "-p", str(probe.getsockname()[1])]
-        log = Path(folder) / "log"
+        log = Path(directory) / "log"
         with log.open("w") as errors:
             command = [str(binaries / "postgres"), "-D", "data", "-k", "", *address]
-            server = subprocess.Popen(command, cwd=folder, stderr=errors, **owner)
+            server = subprocess.Popen(command, cwd=directory, stderr=errors, **owner)
         try:
             deadline = time.monotonic() + START_PATIENCE_S
             while "ready to accept connections" not in log.read_text():
@@ -151,7 +151,7 @@ def output(*command: str | Path) -> str:
 
 
 def script(name: str, *arguments: str) -> Any:
-    """Runs a script of this folder, and returns the JSON that it writes. A wrong answer fails the script."""
+    """Runs a script of this directory, and returns the JSON that it writes. A wrong answer fails the script."""
     with tempfile.NamedTemporaryFile("r") as file:
         subprocess.run([sys.executable, BENCHES / name, *arguments, f"--json={file.name}"], check=True)
         return json.load(file)
@@ -187,7 +187,7 @@ def ingest(run: Run) -> Result:
 
 def duckdb_load_seconds(csv: str) -> float:
     engine: Any = engines.DuckDb
-    with tempfile.TemporaryDirectory() as folder, contextlib.closing(engine(folder, None, None)) as database:
+    with tempfile.TemporaryDirectory() as directory, contextlib.closing(engine(directory, None, None)) as database:
         return float(database.load(csv))
 
 
@@ -255,9 +255,14 @@ def parse_arguments() -> argparse.Namespace:
     add = parser.add_argument
     add("--only", metavar="STEP,STEP", help=f"repeat some of {', '.join(STEPS)}; none: only write the page")
     add("--smoke", action="store_true", help="try the steps at tiny sizes, and write into target/smoke, not into docs")
-    add("--binaries", type=Path, default=environment.RELEASE, help="the folder of meridian and bench")
+    add("--binaries", type=Path, default=environment.RELEASE, help="the directory of meridian and bench")
     add("--commit", default="HEAD", help="the commit that they were built from")
-    add("--postgres", type=Path, default=Path("/usr/lib/postgresql/15/bin"), help="the folder of PostgreSQL's programs")
+    add(
+        "--postgres",
+        type=Path,
+        default=Path("/usr/lib/postgresql/15/bin"),
+        help="the directory of PostgreSQL's programs",
+    )
     arguments = parser.parse_args()
     arguments.steps = [] if arguments.only == "none" else arguments.only.split(",") if arguments.only else list(STEPS)
     if unknown := set(arguments.steps) - STEPS.keys():
@@ -300,15 +305,15 @@ def measure_steps(arguments: argparse.Namespace, kept: page.Kept, store: Path) -
 def main() -> None:
     arguments = parse_arguments()
     environment.enter()  # type: ignore[no-untyped-call]
-    folder = SMOKE if arguments.smoke else DOCS
+    directory = SMOKE if arguments.smoke else DOCS
     if arguments.smoke:
         SMOKE.mkdir(exist_ok=True)
         shutil.copy(DOCS / "performance.md", SMOKE)
-    store = folder / "performance.json"
+    store = directory / "performance.json"
     kept: page.Kept = json.loads(store.read_text()) if store.exists() else {"machine": "", "peers": {}, "steps": {}}
     failed = measure_steps(arguments, kept, store) if arguments.steps else []
-    page.write(folder, kept)
-    print(f"wrote {folder / 'performance.md'}")
+    page.write(directory, kept)
+    print(f"wrote {directory / 'performance.md'}")
     if failed:
         sys.exit(f"failed: {', '.join(failed)}. Repeat with --only {','.join(failed)}")
 

@@ -53,18 +53,18 @@ def wait_until(condition: Callable[[], bool]) -> None:
 
 
 class Cluster:
-    def __init__(self, binary: Path, folder: Path) -> None:
-        self.binary, self.folder = binary, folder
+    def __init__(self, binary: Path, directory: Path) -> None:
+        self.binary, self.directory = binary, directory
         self.ports = {name: free_ports(3) for name in ("an1", "an2", "an3", "dn1", "dn2", "dn3")}
         self.addresses = [f"127.0.0.1:{ports[1]}" for ports in list(self.ports.values())[:3]]
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
 
     def start(self, name: str) -> None:
-        doors = zip(("sql", "cluster", "admin"), self.ports[name], strict=True)
-        flags = [f"--{door}-listen=127.0.0.1:{port}" for door, port in doors]
+        listeners = zip(("sql", "cluster", "admin"), self.ports[name], strict=True)
+        flags = [f"--{service}-listen=127.0.0.1:{port}" for service, port in listeners]
         flags += [f"--role={'access' if name.startswith('an') else 'data'}", f"--join={','.join(self.addresses)}"]
-        flags += [f"--name={name}", f"--data-dir={self.folder / name}", "--grpc-listen=127.0.0.1:0", "--shards=1"]
-        with (self.folder / f"{name}.log").open("ab") as log:
+        flags += [f"--name={name}", f"--data-dir={self.directory / name}", "--grpc-listen=127.0.0.1:0", "--shards=1"]
+        with (self.directory / f"{name}.log").open("ab") as log:
             self.processes[name] = subprocess.Popen([self.binary, "start", *flags], stdout=log, stderr=log)
 
     def run(self, *words: str) -> bytes:
@@ -186,8 +186,8 @@ def main() -> None:
     parser.add_argument("--signal", choices=["TERM", "KILL"], default="TERM")
     parser.add_argument("--json", type=Path, help="write the figures to this file, too")
     arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory() as folder:
-        cluster = Cluster(arguments.binary.resolve(), Path(folder))
+    with tempfile.TemporaryDirectory() as directory:
+        cluster = Cluster(arguments.binary.resolve(), Path(directory))
         try:
             figures = measure(cluster, signal.Signals[f"SIG{arguments.signal}"])
         finally:

@@ -1,4 +1,4 @@
-"""The databases that answer the suites of joins.py. Each keeps its data in a folder, and is called as in engines.py."""
+"""The databases that answer the suites of joins.py. Each has a data directory, and is called as in engines.py."""
 
 # The environment of the linter lacks the peers.
 # mypy: disable-error-code="import-not-found, import-untyped"
@@ -42,7 +42,7 @@ class Options:
 
 class Database(abc.ABC):
     @abc.abstractmethod
-    def __init__(self, folder: pathlib.Path, options: Options) -> None: ...
+    def __init__(self, directory: pathlib.Path, options: Options) -> None: ...
 
     @abc.abstractmethod
     def load(self, suite: Suite) -> None: ...
@@ -59,10 +59,12 @@ class Database(abc.ABC):
 
 
 class Meridian(Database):
-    def __init__(self, folder: pathlib.Path, options: Options) -> None:
-        doors = [part for door in ("sql", "cluster", "admin", "grpc") for part in (f"--{door}-listen", "127.0.0.1:0")]
-        command = [str(options.binary), "start", "--json", *doors, "--data-dir", str(folder / "node")]
-        self.log, self.indexes = folder / "log", options.indexes
+    def __init__(self, directory: pathlib.Path, options: Options) -> None:
+        listeners = [
+            part for service in ("sql", "cluster", "admin", "grpc") for part in (f"--{service}-listen", "127.0.0.1:0")
+        ]
+        command = [str(options.binary), "start", "--json", *listeners, "--data-dir", str(directory / "node")]
+        self.log, self.indexes = directory / "log", options.indexes
         with self.log.open("w") as log:
             self.node = subprocess.Popen([*command, *options.node_options], stdout=subprocess.PIPE, stderr=log)
         try:
@@ -135,10 +137,10 @@ class Meridian(Database):
 
 
 class DuckDb(Database):
-    def __init__(self, folder: pathlib.Path, options: Options) -> None:
+    def __init__(self, directory: pathlib.Path, options: Options) -> None:
         import duckdb
 
-        self.connection = duckdb.connect(str(folder / "data.duckdb"))
+        self.connection = duckdb.connect(str(directory / "data.duckdb"))
         self.connection.execute("SET enable_progress_bar = false")
         # The first answer imports pyarrow, which is no part of a query's time.
         self.query("SELECT 1")
@@ -172,10 +174,10 @@ class ClickHouse(Database):
         "session_timezone = 'UTC'",
     ]
 
-    def __init__(self, folder: pathlib.Path, options: Options) -> None:
+    def __init__(self, directory: pathlib.Path, options: Options) -> None:
         from chdb.session import Session
 
-        self.session: Any = Session(str(folder / "chdb"))
+        self.session: Any = Session(str(directory / "chdb"))
         for setting in [*self.SETTINGS, f"max_execution_time = {options.timeout_s}"]:
             self.session.query(f"SET {setting}")
 

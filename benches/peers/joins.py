@@ -83,7 +83,13 @@ def parse_arguments() -> argparse.Namespace:
     add("--scale", type=float, default=1, help="1: 5.8 M readings, 1 M logs, or 6 M line items")
     add("--queries", help="names with commas between them (all)")
     add("--peers", default="duckdb,clickhouse", help="names with commas between them, or none")
-    add("--folder", type=pathlib.Path, default=environment.ROOT / "target" / "joins", help="keeps the loaded data")
+    add(
+        "--folder",
+        dest="directory",
+        type=pathlib.Path,
+        default=environment.ROOT / "target" / "joins",
+        help="keeps the loaded data",
+    )
     add("--reload", action="store_true", help="load Meridian's tables anew")
     add("--runs", type=int, default=4, help="a time is the best of at least so many runs")
     add("--timeout", type=int, default=120, help="seconds for one run in Meridian or ClickHouse")
@@ -101,14 +107,14 @@ def parse_arguments() -> argparse.Namespace:
 
 
 def chosen_suite(arguments: argparse.Namespace) -> Suite:
-    folder = arguments.folder.resolve() / f"{arguments.suite}-{arguments.scale:g}"
-    folder.mkdir(parents=True, exist_ok=True)
+    directory = arguments.directory.resolve() / f"{arguments.suite}-{arguments.scale:g}"
+    directory.mkdir(parents=True, exist_ok=True)
     if arguments.suite == "fleet":
-        suite = suites.fleet(arguments.scale, folder)
+        suite = suites.fleet(arguments.scale, directory)
     elif arguments.suite == "logs":
-        suite = suites.logs(arguments.scale, folder)
+        suite = suites.logs(arguments.scale, directory)
     else:
-        suite = suites.tpch(arguments.scale, folder, arguments.bench)
+        suite = suites.tpch(arguments.scale, directory, arguments.bench)
     if arguments.space_key:
         suite.layout = "keyed.sql"
     if arguments.queries:
@@ -123,23 +129,23 @@ def chosen_suite(arguments: argparse.Namespace) -> Suite:
 def ask_all(name: str, suite: Suite, arguments: argparse.Namespace) -> dict[str, Outcome]:
     node_options, indexes = shlex.split(arguments.node_options), arguments.index if name == "meridian" else []
     options = Options(arguments.binary.resolve(), node_options, arguments.set, arguments.timeout, indexes)
-    # Indexed tables have a folder of their own: the filters of a dropped index would stay in the files.
+    # Indexed tables have a directory of their own: the filters of a dropped index would stay in the files.
     layout = ["keyed"] if arguments.space_key and name == "meridian" else []
-    folder = suite.folder / "-".join([name, *layout, *re.findall(r"\w+", " ".join(indexes))])
-    if not (folder / "loaded").exists() or (arguments.reload and name == "meridian"):
-        load(name, suite, folder, options)
+    directory = suite.directory / "-".join([name, *layout, *re.findall(r"\w+", " ".join(indexes))])
+    if not (directory / "loaded").exists() or (arguments.reload and name == "meridian"):
+        load(name, suite, directory, options)
     # The database is opened anew after a load, so that the first run measures what the later ones do.
-    with contextlib.closing(DATABASES[name](folder, options)) as database:
+    with contextlib.closing(DATABASES[name](directory, options)) as database:
         return {query: ask(database, suite.query(query, name), arguments) for query in suite.queries}
 
 
-def load(name: str, suite: Suite, folder: pathlib.Path, options: Options) -> None:
+def load(name: str, suite: Suite, directory: pathlib.Path, options: Options) -> None:
     started = time.monotonic()
-    shutil.rmtree(folder, ignore_errors=True)
-    folder.mkdir()
-    with contextlib.closing(DATABASES[name](folder, options)) as database:
+    shutil.rmtree(directory, ignore_errors=True)
+    directory.mkdir()
+    with contextlib.closing(DATABASES[name](directory, options)) as database:
         database.load(suite)
-    (folder / "loaded").touch()
+    (directory / "loaded").touch()
     print(f"{name}: loaded in {time.monotonic() - started:.1f} s", file=sys.stderr, flush=True)
 
 

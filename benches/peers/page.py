@@ -109,7 +109,7 @@ OWN_RATIOS = [
 ]
 
 
-def write(folder: Path, kept: Kept) -> None:
+def write(directory: Path, kept: Kept) -> None:
     """Steps without a result are left out."""
     results = {name: step["result"] for name, step in kept["steps"].items()}
     blocks = {
@@ -119,7 +119,7 @@ def write(folder: Path, kept: Kept) -> None:
         "restarts": restarts(results),
         "machine": machine(kept),
     }
-    path = folder / "performance.md"
+    path = directory / "performance.md"
     text = path.read_text()
     for name, block in blocks.items():
         before, start, rest = text.partition(f"<!-- {name} -->\n")
@@ -128,7 +128,7 @@ def write(folder: Path, kept: Kept) -> None:
             raise SystemExit(f"{path} has no marks for {name}")
         text = f"{before}{start}\n{block}\n\n{end}{after}"
     path.write_text(text)
-    draw(folder / "performance.svg", results)
+    draw(directory / "performance.svg", results)
 
 
 def number(value: float) -> str:

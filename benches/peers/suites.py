@@ -44,11 +44,11 @@ TPCH_LIMITS = {2: 100, 3: 10, 10: 20, 18: 100, 21: 100}
 
 @dataclasses.dataclass
 class Suite:
-    # The folder beside this file, with schema.sql and hypertables.sql.
+    # The directory beside this file, with schema.sql and hypertables.sql.
     name: str
     scale: float
-    # The folder that keeps the CSV files and the databases.
-    folder: pathlib.Path
+    # The directory that keeps the CSV files and the databases.
+    directory: pathlib.Path
     # Hypertables, each with the columns that the peers sort it by.
     orders: dict[str, str]
     queries: dict[str, str]
@@ -70,23 +70,23 @@ class Suite:
 
     def csv(self, table: str) -> pathlib.Path:
         """The table's rows below a line of names. All files are written when the first is asked for."""
-        folder = self.folder / "csv"
-        if not folder.exists():
-            unfinished = self.folder / "csv.unfinished"
+        directory = self.directory / "csv"
+        if not directory.exists():
+            unfinished = self.directory / "csv.unfinished"
             unfinished.mkdir(exist_ok=True)
             (write_tpch if self.name == "tpch" else write_views)(self, unfinished)
-            unfinished.rename(folder)
-        return folder / f"{table}.csv"
+            unfinished.rename(directory)
+        return directory / f"{table}.csv"
 
 
-def fleet(scale: float, folder: pathlib.Path) -> Suite:
+def fleet(scale: float, directory: pathlib.Path) -> Suite:
     orders = {"readings": "device, time", "alarms": "device, time", "samples": "name, time"}
     variants = {peer: named_queries(f"fleet/{peer}.sql") for peer in ("duckdb", "clickhouse")}
-    return Suite("fleet", scale, folder, orders, named_queries("fleet/queries.sql"), variants)
+    return Suite("fleet", scale, directory, orders, named_queries("fleet/queries.sql"), variants)
 
 
-def logs(scale: float, folder: pathlib.Path) -> Suite:
-    return Suite("logs", scale, folder, {"logs": "time"}, named_queries("logs/queries.sql"), {})
+def logs(scale: float, directory: pathlib.Path) -> Suite:
+    return Suite("logs", scale, directory, {"logs": "time"}, named_queries("logs/queries.sql"), {})
 
 
 def named_queries(file: str) -> dict[str, str]:
@@ -94,7 +94,7 @@ def named_queries(file: str) -> dict[str, str]:
     return {name: sql.strip().rstrip(";") for name, _, sql in (part.partition("\n") for part in parts)}
 
 
-def write_views(suite: Suite, folder: pathlib.Path) -> None:
+def write_views(suite: Suite, directory: pathlib.Path) -> None:
     import duckdb
 
     with duckdb.connect() as connection:
@@ -102,11 +102,11 @@ def write_views(suite: Suite, folder: pathlib.Path) -> None:
         for statement in suite.statements("data.sql"):
             connection.execute(statement)
         for table in suite.tables():
-            connection.execute(f"COPY {table} TO '{folder / table}.csv' (HEADER)")
+            connection.execute(f"COPY {table} TO '{directory / table}.csv' (HEADER)")
 
 
-def tpch(scale: float, folder: pathlib.Path, bench: pathlib.Path) -> Suite:
-    kept = folder.parent / "tpch-queries.json"
+def tpch(scale: float, directory: pathlib.Path, bench: pathlib.Path) -> Suite:
+    kept = directory.parent / "tpch-queries.json"
     if not kept.exists():
         if not bench.exists():
             sys.exit(f"the queries come from {bench}, which is missing: build it, or name another with --bench")
@@ -115,7 +115,7 @@ def tpch(scale: float, folder: pathlib.Path, bench: pathlib.Path) -> Suite:
     queries = {f"q{number}": tpch_query(number, template, scale) for number, template in templates}
     # ClickHouse reads 0.06 and 0.01 as floats, and their sum is below 0.07.
     variants = {"clickhouse": {"q6": re.sub(r"0\.0\d", r"toDecimal64('\g<0>', 2)", queries["q6"])}}
-    return Suite("tpch", scale, folder, {"orders": "o_orderdate", "lineitem": "l_shipdate"}, queries, variants)
+    return Suite("tpch", scale, directory, {"orders": "o_orderdate", "lineitem": "l_shipdate"}, queries, variants)
 
 
 def tpch_query(number: int, template: str, scale: float) -> str:
@@ -128,7 +128,7 @@ def tpch_query(number: int, template: str, scale: float) -> str:
     return f"{sql} limit {TPCH_LIMITS[number]}" if number in TPCH_LIMITS else sql
 
 
-def write_tpch(suite: Suite, folder: pathlib.Path) -> None:
+def write_tpch(suite: Suite, directory: pathlib.Path) -> None:
     generator = pathlib.Path(sys.executable).with_name("tpchgen-cli")
-    options = ["--scale-factor", str(suite.scale), "--output-dir", str(folder), "--overwrite", "--quiet"]
+    options = ["--scale-factor", str(suite.scale), "--output-dir", str(directory), "--overwrite", "--quiet"]
     subprocess.run([str(generator), "csv", *options], check=True)

@@ -68,7 +68,7 @@ def add_host(name):
 
 
 def volume(name):
-    """A volume as Docker makes it: with the owner of the image's folder."""
+    """A volume as Docker makes it: with the owner of the image's directory."""
     (WORK / name).mkdir(exist_ok=True)
     os.chown(WORK / name, int(USER), int(GROUP))
     return WORK / name
@@ -146,11 +146,11 @@ def test_compose():
 
 
 def check_monitoring(sql, victim):
-    folder = shutil.copytree(MONITORING, WORK / "monitoring")
-    (folder / "prometheus.yml").write_text((folder / "prometheus.yml").read_text().replace("15s", "2s"))
+    directory = shutil.copytree(MONITORING, WORK / "monitoring")
+    (directory / "prometheus.yml").write_text((directory / "prometheus.yml").read_text().replace("15s", "2s"))
     with open(WORK / "prometheus.log", "w") as log:
         flags = ["--config.file=prometheus.yml", "--storage.tsdb.path=data", "--web.listen-address=127.0.0.1:9090"]
-        prometheus = subprocess.Popen(["prometheus", *flags], cwd=folder, stderr=log)
+        prometheus = subprocess.Popen(["prometheus", *flags], cwd=directory, stderr=log)
 
     def query(expression):
         expression = expression.replace("$job", "meridian").replace("$__rate_interval", "1m")
