@@ -117,12 +117,12 @@ impl BackupRunner {
                     return Err(error);
                 }
                 Err(error) if may_pass(&error) && (attempts < ATTEMPTS_MIN || Instant::now() < until) => {
-                    debug!(%error, "the archive takes a new cut");
+                    debug!(%error, "retrying archive step at a new cut");
                     if reason != StepReason::Period && matches!(error, Refusal::Conflict(_)) {
                         let wait = (started.elapsed() + RETRY_PAUSE) * CLAIM_FACTOR;
                         let claim = format!("{} {}", step_nonce()?, wait.as_micros());
                         self.change_catalog(vec![set(ARCHIVE_CLAIM, claim)]).await?;
-                        info!(?wait, "holds back the archive's periodic steps for a requested one");
+                        info!(?wait, "pausing periodic archive steps for a requested one");
                     }
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
@@ -148,7 +148,7 @@ impl BackupRunner {
             let mut views = self.cluster.catalog.subscribe();
             let has_ended = async { views.wait_for(|view| view.setting(ARCHIVE_CLAIM) != Some(claim)).await.is_ok() };
             if tokio::time::timeout(Duration::from_micros(wait), has_ended).await.is_err() {
-                info!("a requested step has not come, so the archive's periodic steps go on");
+                info!("requested archive step timed out; resuming periodic steps");
             }
             expired = Some(claim.to_owned());
             view = self.cluster.confirmed_view(deadline()).await?;

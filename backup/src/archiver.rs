@@ -82,7 +82,7 @@ impl BackupRunner {
             error: error.to_string(),
         };
         if let Err(error) = self.change_catalog(vec![set(ARCHIVE_FAILURES, failures)]).await {
-            debug!(%error, "a failure of the archive is not noted");
+            debug!(%error, "could not record archive failure");
         }
     }
 }

@@ -18,10 +18,10 @@ pub(crate) const UPLOAD_RATIO: u64 = 10;
 
 impl StoreWriter<'_> {
     /// Saves the chunk backups that no complete backup has. Returns the checkpoint's size.
-    pub async fn write_checkpoint(&self, mut images: Vec<ChunkImage>, is_full: bool) -> Result<u64, Refusal> {
+    pub async fn write_checkpoint(&self, mut chunk_backups: Vec<ChunkImage>, is_full: bool) -> Result<u64, Refusal> {
         let complete = self.listing.last_number();
-        images.retain(|image| objects_of(image).any(|object| object.number > complete));
-        let contents = BackupContents { images, ..BackupContents::default() };
+        chunk_backups.retain(|chunk_backup| objects_of(chunk_backup).any(|object| object.number > complete));
+        let contents = BackupContents { images: chunk_backups, ..BackupContents::default() };
         let object = self.store.write(self.cluster, self.lease.number, contents.encode_to_vec().into()).await?;
         let value = Some(format!("{is_full} {}", BASE64_STANDARD.encode(object.encode_to_vec())));
         self.runner
@@ -40,9 +40,10 @@ impl StoreWriter<'_> {
             warn!(%error, "the interrupted backup is not resumed");
             Vec::new()
         });
-        let mut images = BackupContents::decode(bytes.as_slice()).unwrap_or_default().images;
-        images.retain(|image| objects_of(image).all(|object| self.ownership.is_exclusive(object.number)));
-        images
+        let mut chunk_backups = BackupContents::decode(bytes.as_slice()).unwrap_or_default().images;
+        chunk_backups
+            .retain(|chunk_backup| objects_of(chunk_backup).all(|object| self.ownership.is_exclusive(object.number)));
+        chunk_backups
     }
 
     /// A full backup resumes only a full one, since any other shares objects with earlier backups.

@@ -219,7 +219,7 @@ impl RestoreSource {
         let (older, newer) = self.contents.marks.split_at(self.contents.marks.partition_point(|of| of.time <= time.0));
         let is_unsure = newer.first().is_some_and(|next| self.contents.gaps.contains(&next.snapshot));
         let Some(mark) = older.last().filter(|_| !is_unsure).map(|mark| TimeIndexEntry::from(*mark)) else {
-            return Err(self.out_of_reach(time, "no backup knows the state at that time"));
+            return Err(self.out_of_reach(time, "no backup covers the state at that time"));
         };
         // Two clocks may differ.
         if mark.snapshot >= cut.snapshot {
@@ -230,8 +230,8 @@ impl RestoreSource {
         if altered.is_none_or(|altered| altered > mark.version.0) {
             return Err(self.out_of_reach(time, "DDL or a dropped chunk lies between then and the next backup"));
         }
-        let mut images = self.chunks().filter(|(chunk, _)| table.is_none_or(|table| table == chunk.table));
-        if images.any(|(_, image)| Ts(image.horizon) > mark.snapshot) {
+        let mut chunk_backups = self.chunks().filter(|(chunk, _)| table.is_none_or(|table| table == chunk.table));
+        if chunk_backups.any(|(_, chunk_backup)| Ts(chunk_backup.horizon) > mark.snapshot) {
             return Err(self.out_of_reach(time, "rows that were deleted since were purged before the next backup"));
         }
         Ok(mark)

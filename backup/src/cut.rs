@@ -79,11 +79,11 @@ impl BackupCut {
     }
 
     /// The backup's contents, given the backup of each chunk.
-    pub fn contents(&self, images: Vec<wire::ChunkImage>) -> Result<wire::BackupContents, Refusal> {
+    pub fn contents(&self, chunk_backups: Vec<wire::ChunkImage>) -> Result<wire::BackupContents, Refusal> {
         let wire::CutFacts { marks, alterations, gaps, .. } = self.facts.clone();
         let catalog =
             self.catalog(self.chunks().map(|chunk| Chunk::clone(chunk)))?.into_iter().map(Into::into).collect();
-        Ok(wire::BackupContents { catalog, images, marks, alterations, gaps })
+        Ok(wire::BackupContents { catalog, images: chunk_backups, marks, alterations, gaps })
     }
 
     pub fn catalog(&self, chunks: impl IntoIterator<Item = Chunk>) -> Result<Vec<CatalogObject>, Refusal> {

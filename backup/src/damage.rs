@@ -15,11 +15,12 @@ pub(crate) type DamagedChunks<'a> = std::collections::BTreeMap<ChunkId, (&'a Chu
 impl RestoreSource {
     /// Finds missing objects before hours are spent on the others.
     pub async fn listed_flaws<'a>(&self, chunks: &[(&'a Chunk, &ChunkImage)]) -> Result<DamagedChunks<'a>, Refusal> {
-        let objects: Vec<&StoredObject> = chunks.iter().flat_map(|(_, image)| objects_of(image)).collect();
+        let objects: Vec<&StoredObject> =
+            chunks.iter().flat_map(|(_, chunk_backup)| objects_of(chunk_backup)).collect();
         let inventory = self.store.inventory_of(self.backup.cluster, &objects).await?;
-        let flaws = chunks.iter().filter_map(|(chunk, image)| {
-            let flaw = match chunk.id.0 == image.chunk {
-                true => objects_of(image).find_map(|object| inventory.flaw(object))?,
+        let flaws = chunks.iter().filter_map(|(chunk, chunk_backup)| {
+            let flaw = match chunk.id.0 == chunk_backup.chunk {
+                true => objects_of(chunk_backup).find_map(|object| inventory.flaw(object))?,
                 false => format!("chunk {} has no chunk backup", chunk.id),
             };
             Some((chunk.id, (*chunk, flaw)))
@@ -28,10 +29,10 @@ impl RestoreSource {
     }
 
     /// Reads a chunk backup on which a data node has failed. Neither an outage nor one node's configuration is damage.
-    pub async fn confirm_flaw(&self, image: &ChunkImage) -> Result<Option<String>, Refusal> {
+    pub async fn confirm_flaw(&self, chunk_backup: &ChunkImage) -> Result<Option<String>, Refusal> {
         let (cluster, contents) = (self.backup.cluster, self.backup.descriptor.contents.clone().unwrap_or_default());
         self.store.probe(cluster, &contents).await?;
-        let objects: Vec<&StoredObject> = objects_of(image).collect();
+        let objects: Vec<&StoredObject> = objects_of(chunk_backup).collect();
         for object in objects {
             let Err(refusal) = self.store.download(cluster, object).verify().await else { continue };
             let is_flaw = match refusal.sqlstate() {

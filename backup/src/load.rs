@@ -179,8 +179,8 @@ impl BackupRunner {
 
     fn fit_tables(&self, plan: &mut RestorePlan, chunks: &[(&Chunk, &ChunkImage)]) {
         // A file may have a column that was added after the cut. Its id must not be given to another column.
-        for (chunk, image) in chunks {
-            let last = ColumnId(u16::try_from(image.last_column).unwrap_or(u16::MAX));
+        for (chunk, chunk_backup) in chunks {
+            let last = ColumnId(u16::try_from(chunk_backup.last_column).unwrap_or(u16::MAX));
             plan.tables.entry(chunk.table).and_modify(|table| table.last_column = table.last_column.max(last));
         }
         let nodes = u16::try_from(self.cluster.catalog.current().data_nodes().count()).unwrap_or(u16::MAX).max(1);
@@ -227,7 +227,7 @@ async fn add_chunks<'a>(
         let cell = |of: &Chunk| ChunkCell { table: plan.tables[&of.table].id, slot: of.slot, start: of.range.start };
         let cells = chunks.iter().map(|(chunk, _)| (cell(chunk), chunk.created)).collect();
         let CommandReply::Chunks(added) = lease.step(TransferStep::AddChunks(cells)).await? else {
-            return Err(Refusal::Protocol("the catalog gave no chunks".to_owned()));
+            return Err(Refusal::Protocol("the catalog returned no chunks".to_owned()));
         };
         by_new_id.extend(added.into_iter().zip(chunks.iter().copied()));
     }
@@ -267,19 +267,22 @@ impl ChunkLoads<'_> {
     /// The new chunks that have rows and no known flaw.
     fn sound(&self) -> impl Iterator<Item = (ChunkId, &ChunkImage)> {
         let sound = self.chunks.iter().filter(|(_, (chunk, _))| !self.flaws.contains_key(&chunk.id));
-        sound.map(|(id, (_, image))| (*id, *image)).filter(|(_, image)| image.manifest.is_some())
+        sound
+            .map(|(id, (_, chunk_backup))| (*id, *chunk_backup))
+            .filter(|(_, chunk_backup)| chunk_backup.manifest.is_some())
     }
 
     fn sound_bytes(&self) -> u64 {
-        self.sound().flat_map(|(_, image)| objects_of(image)).map(|object| object.bytes).sum()
+        self.sound().flat_map(|(_, chunk_backup)| objects_of(chunk_backup)).map(|object| object.bytes).sum()
     }
 }
 
 #[async_trait]
 impl ChunkWork for ChunkLoads<'_> {
     fn request(&self, view: &CatalogView, chunks: &[Arc<Chunk>]) -> ChunkWorkRequest {
-        let image = |chunk: &Chunk| self.chunks.get(&chunk.id).map(|(_, image)| (*image).clone());
-        let chunks = chunks.iter().map(|of| wire::ChunkToLoad { chunk: of.id.0, epoch: of.epoch.0, image: image(of) });
+        let chunk_backup = |chunk: &Chunk| self.chunks.get(&chunk.id).map(|(_, chunk_backup)| (*chunk_backup).clone());
+        let chunks =
+            chunks.iter().map(|of| wire::ChunkToLoad { chunk: of.id.0, epoch: of.epoch.0, image: chunk_backup(of) });
         ChunkWorkRequest::Load(wire::LoadRequest {
             wire_version: WIRE_VERSION,
             catalog_version: view.version().0,
@@ -290,17 +293,17 @@ impl ChunkWork for ChunkLoads<'_> {
         })
     }
 
-    fn note_image(&mut self, _: ChunkImage) {}
+    fn note_chunk_backup(&mut self, _: ChunkImage) {}
 
     fn describe(&self, chunk: ChunkId) -> Option<String> {
         self.chunks.get(&chunk).map(|(chunk, _)| self.source.describe(chunk))
     }
 
     async fn try_skip(&mut self, id: ChunkId) -> Result<bool, Refusal> {
-        let Some((chunk, image)) = self.chunks.get(&id).copied().filter(|_| self.skips_damaged) else {
+        let Some((chunk, chunk_backup)) = self.chunks.get(&id).copied().filter(|_| self.skips_damaged) else {
             return Ok(false);
         };
-        let Some(flaw) = self.source.confirm_flaw(image).await? else { return Ok(false) };
+        let Some(flaw) = self.source.confirm_flaw(chunk_backup).await? else { return Ok(false) };
         self.flaws.insert(chunk.id, (chunk, flaw));
         Ok(true)
     }

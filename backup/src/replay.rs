@@ -57,7 +57,7 @@ impl BackupRunner {
         let reads: Vec<_> =
             objects.into_iter().map(|object| Arc::clone(&decoder).read(files.clone(), object).boxed()).collect();
         let mut reads = stream::iter(reads).buffered(OBJECTS_AHEAD);
-        let staged = async {
+        let written = async {
             while let Some(records) = reads.try_next().await? {
                 for (target, tombstone, rows) in records {
                     transaction.send_replayed((&target.table, target.chunk), tombstone, rows, stamp).await?;
@@ -65,7 +65,7 @@ impl BackupRunner {
             }
             transaction.wait_durable().await
         };
-        match staged.await {
+        match written.await {
             Ok(()) => Ok(transaction),
             Err(refusal) => {
                 transaction.abort().await;

@@ -332,18 +332,18 @@ impl<'a> TableRemap<'a> {
     /// The routines and sequences that the table's expressions name, and that this cluster lacks.
     fn missing_objects(&self) -> BTreeSet<String> {
         let table = &self.table;
-        let mut texts: Vec<&String> = table.schema.columns.iter().flat_map(|column| &column.default).collect();
-        texts.extend(table.hypertable().and_then(|hypertable| hypertable.integer_now.as_ref()));
-        texts.extend(table.row_security.policies.iter().flat_map(|policy| policy.conditions()));
+        let mut expressions: Vec<&String> = table.schema.columns.iter().flat_map(|column| &column.default).collect();
+        expressions.extend(table.hypertable().and_then(|hypertable| hypertable.integer_now.as_ref()));
+        expressions.extend(table.row_security.policies.iter().flat_map(|policy| policy.conditions()));
         for generated in &table.generated {
             if let GeneratedKind::Stored(text) = &generated.kind {
-                texts.push(text);
+                expressions.push(text);
             }
         }
         for constraint in &table.constraints {
             match &constraint.kind {
-                ConstraintKind::Check(text) | ConstraintKind::Index(text) => texts.push(text),
-                ConstraintKind::Key(key) => texts.extend(key.parts.iter().chain(&key.condition)),
+                ConstraintKind::Check(text) | ConstraintKind::Index(text) => expressions.push(text),
+                ConstraintKind::Key(key) => expressions.extend(key.parts.iter().chain(&key.condition)),
                 ConstraintKind::Foreign(_) => {}
             }
         }
@@ -353,7 +353,7 @@ impl<'a> TableRemap<'a> {
                 ObjectKind::Sequence(_) if object.owning_table() != Some(self.old.id) => &object.name,
                 _ => return false,
             };
-            texts.iter().any(|text| mentions(text, name))
+            expressions.iter().any(|text| mentions(text, name))
         };
         let missing = self.objects().filter(is_named).filter(|object| namesake(self.view, object).is_none());
         missing.map(|object| format!("{}.{}", object.namespace, object.name)).collect()

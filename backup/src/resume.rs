@@ -47,7 +47,7 @@ impl BackupRunner {
         }
         match self.cluster.meta.propose(MetaCommand::AllocateOids { count: oid_count }, deadline()).await? {
             (CommandReply::Oid(first_oid), _) => Ok(ResumeKey { key, first_oid }),
-            _ => Err(Refusal::Protocol("the catalog gave no OIDs".to_owned())),
+            _ => Err(Refusal::Protocol("the catalog returned no OIDs".to_owned())),
         }
     }
 

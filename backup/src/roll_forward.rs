@@ -124,8 +124,10 @@ impl RollForward {
         loop {
             match runner.write_step_intents(&self.files, step, targets.clone()).await {
                 Err(Refusal::Memory(_)) if attempts < ATTEMPTS_WITHOUT_MEMORY_MAX => {}
-                Err(error) if may_pass(&error) && attempts < ATTEMPTS_MAX => debug!(%error, "a step is replayed again"),
-                staged => return staged?.commit_everywhere().await,
+                Err(error) if may_pass(&error) && attempts < ATTEMPTS_MAX => {
+                    debug!(%error, "retrying replay of archive step")
+                }
+                written => return written?.commit_everywhere().await,
             }
             attempts += 1;
             tokio::time::sleep(RETRY_PAUSE).await;

@@ -155,12 +155,13 @@ impl RestoreSource {
             return Ok(());
         }
         let stored = self.store.contents(&self.backup).await?.images;
-        let mut stored: HashMap<u64, ChunkImage> = stored.into_iter().map(|image| (image.chunk, image)).collect();
-        let images = self.catalog.iter().filter_map(|object| {
+        let mut stored: HashMap<u64, ChunkImage> =
+            stored.into_iter().map(|chunk_backup| (chunk_backup.chunk, chunk_backup)).collect();
+        let chunk_backups = self.catalog.iter().filter_map(|object| {
             let CatalogObject::Chunk(chunk) = object else { return None };
             Some(stored.remove(&chunk.id.0).unwrap_or(ChunkImage { chunk: chunk.id.0, ..ChunkImage::default() }))
         });
-        self.contents.images = images.collect();
+        self.contents.images = chunk_backups.collect();
         Ok(())
     }
 }

@@ -41,7 +41,7 @@ pub(crate) enum ChunkWorkRequest {
 pub(crate) trait ChunkWork: Send {
     fn request(&self, view: &CatalogView, chunks: &[Arc<Chunk>]) -> ChunkWorkRequest;
 
-    fn note_image(&mut self, image: wire::ChunkImage);
+    fn note_chunk_backup(&mut self, chunk_backup: wire::ChunkImage);
 
     /// The rows of a chunk in a user's words, for an error.
     fn describe(&self, _: ChunkId) -> Option<String> {
@@ -174,8 +174,8 @@ impl<'a> ChunkDispatcher<'a> {
             News::BytesDone(bytes) => {
                 self.progress.bytes_done = self.progress.bytes.min(self.progress.bytes_done + bytes)
             }
-            News::Captured(image) => {
-                work.note_image(image);
+            News::Captured(chunk_backup) => {
+                work.note_chunk_backup(chunk_backup);
                 self.progress.chunks_done += u64::from(self.left.remove(&chunk));
             }
             News::Loaded(_) => self.progress.chunks_done += u64::from(self.left.remove(&chunk)),

@@ -52,7 +52,7 @@ impl BackupRunner {
             match follower.advance().await {
                 Ok(true) => continue,
                 Ok(false) => {}
-                Err(error) => debug!(%error, "the standby's replay is tried again"),
+                Err(error) => debug!(%error, "retrying standby replay"),
             }
             let is_promoting = |view: &Arc<CatalogView>| !was_promoting && view.setting(STANDBY_PROMOTION).is_some();
             // The timeout is the usual end of the pause.

@@ -130,14 +130,15 @@ impl RunningBackup<'_> {
             Err(refusal) => Some(refusal.to_string()),
         };
         let name = earlier.name();
-        self.warnings.extend(flaw.map(|flaw| format!("backup \"{name}\" is not whole, unlike the new one: {flaw}")));
+        self.warnings.extend(flaw.map(|flaw| format!("backup \"{name}\" is damaged, unlike the new one: {flaw}")));
         Ok(())
     }
 
     /// Returns the flaw of a chunk backup that cannot be shared.
-    async fn share(&mut self, mut images: Vec<ChunkImage>) -> Result<Option<String>, Refusal> {
-        let flaw = self.writer.keep_shareable(&mut images).await?;
-        self.chunk_backups.extend(images.into_iter().map(|image| (ChunkId(image.chunk), image)));
+    async fn share(&mut self, mut chunk_backups: Vec<ChunkImage>) -> Result<Option<String>, Refusal> {
+        let flaw = self.writer.keep_shareable(&mut chunk_backups).await?;
+        self.chunk_backups
+            .extend(chunk_backups.into_iter().map(|chunk_backup| (ChunkId(chunk_backup.chunk), chunk_backup)));
         Ok(flaw)
     }
 
@@ -166,7 +167,7 @@ impl RunningBackup<'_> {
                 let _ = tokio::time::timeout(LAST_CHECKPOINT_WAIT, captures.save(0)).await;
             }
             match captured {
-                Err(Refusal::Conflict(reason)) if cuts < CUTS_MAX => info!(reason, "the backup takes a new cut"),
+                Err(Refusal::Conflict(reason)) if cuts < CUTS_MAX => info!(reason, "retrying backup at a new cut"),
                 captured => return captured.map(|()| cut),
             }
         }
@@ -189,8 +190,8 @@ impl RunningBackup<'_> {
     async fn describe(&mut self, cut: &BackupCut, name: String) -> Result<Backup, Refusal> {
         let number = self.writer.lease.number;
         let lacks = |chunk: &Chunk| Refusal::Protocol(format!("chunk {} has no chunk backup", chunk.id));
-        let images = cut.chunks().map(|chunk| self.chunk_backups.remove(&chunk.id).ok_or_else(|| lacks(chunk)));
-        let contents = cut.contents(images.collect::<Result<_, _>>()?)?;
+        let chunk_backups = cut.chunks().map(|chunk| self.chunk_backups.remove(&chunk.id).ok_or_else(|| lacks(chunk)));
+        let contents = cut.contents(chunk_backups.collect::<Result<_, _>>()?)?;
         let stored = self.writer.store.write(self.writer.cluster, number, contents.encode_to_vec().into()).await?;
         self.writer.store.read(self.writer.cluster, &stored).await?;
         let objects = || contents.images.iter().flat_map(objects_of).chain([&stored]);
@@ -245,8 +246,8 @@ impl ChunkCaptures<'_> {
     /// Writes a checkpoint if more than so many bytes would otherwise be lost.
     async fn save(&mut self, unsaved_bytes_max: u64) -> Result<(), Refusal> {
         if self.unsaved_bytes > unsaved_bytes_max {
-            let images = self.chunk_backups.values().cloned().collect();
-            self.checkpoint_bytes = self.writer.write_checkpoint(images, self.is_full).await?;
+            let chunk_backups = self.chunk_backups.values().cloned().collect();
+            self.checkpoint_bytes = self.writer.write_checkpoint(chunk_backups, self.is_full).await?;
             self.unsaved_bytes = 0;
         }
         Ok(())
@@ -278,10 +279,10 @@ impl ChunkWork for ChunkCaptures<'_> {
         })
     }
 
-    fn note_image(&mut self, image: ChunkImage) {
-        let uploaded = objects_of(&image).filter(|object| object.number == self.writer.lease.number);
+    fn note_chunk_backup(&mut self, chunk_backup: ChunkImage) {
+        let uploaded = objects_of(&chunk_backup).filter(|object| object.number == self.writer.lease.number);
         self.unsaved_bytes += uploaded.map(|object| object.bytes).sum::<u64>();
-        self.chunk_backups.insert(ChunkId(image.chunk), image);
+        self.chunk_backups.insert(ChunkId(chunk_backup.chunk), chunk_backup);
     }
 
     fn describe(&self, chunk: ChunkId) -> Option<String> {

@@ -67,7 +67,7 @@ impl BackupRunner {
             return;
         }
         while let Err(error) = self.try_announce().await {
-            debug!(%error, "the timeline is not announced in the store of backups yet");
+            debug!(%error, "could not announce the timeline in the backup store yet");
             tokio::time::sleep(ANNOUNCE_AGAIN).await;
         }
     }

@@ -131,7 +131,7 @@ enum Command {
         /// Connections that scan.
         #[arg(long, default_value_t = 1)]
         scanners: usize,
-        /// Of each phase.
+        /// Duration of each phase.
         #[arg(long, default_value_t = 20)]
         seconds: u64,
         /// Compress the loaded rows first.
@@ -252,7 +252,7 @@ enum Command {
         /// Compress the loaded rows first.
         #[arg(long)]
         compress: bool,
-        /// Of the INSERTs alone, and of those during backups.
+        /// Duration of the INSERTs alone, and of those during backups.
         #[arg(long, default_value_t = 10)]
         seconds: u64,
     },

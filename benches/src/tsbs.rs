@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rows_of_a_host_are_those_of_the_generator() {
+    fn host_rows_match_the_generator() {
         for decimals in [0, 2] {
             let workload = TsbsWorkload { decimals, steps: 200, ..SMALL };
             let mut csv = String::new();
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_those_of_the_calendar() {
+    fn times_match_the_calendar() {
         assert_eq!(time_text(0), "2016-01-01 00:00:00+00");
         assert_eq!(time_text(6 * 60 * 24 * 59 + 1), "2016-02-29 00:00:10+00");
         assert_eq!(time_text(6 * 60 * 24 * 366), "2017-01-01 00:00:00+00");

@@ -132,7 +132,7 @@ fn a_small_statement_is_taken_apart() {
 
 #[cfg(feature = "engine")]
 #[test]
-fn codecs_give_back_what_they_took_and_are_smaller_than_plain() {
+fn codecs_round_trip_and_compress() {
     let codecs = figures(&["codecs", "--hosts", "5", "--hours", "5", "--rounds", "1"]);
     let size = |codec: &str| value(&codecs, &format!("{codec}, size"));
     assert_eq!(size("metric, whole numbers: plain"), 8.0);
@@ -155,7 +155,7 @@ fn appends_are_measured_beside_the_disk() {
 
 #[cfg(feature = "engine")]
 #[test]
-fn a_shard_is_measured_and_gives_back_what_was_written() {
+fn shard_benchmark_reads_back_its_rows() {
     let shard = figures(&["shard", "--hosts", "10", "--hours", "4"]);
     for step in ["write, durable", "flush", "compress"] {
         assert!(value(&shard, step) > 0.0, "{step}");

@@ -44,7 +44,7 @@ struct CachedCall {
 
 struct DistinctStrings {
     strings: StringArray,
-    /// Positions in `texts`, by the hash of the text.
+    /// Positions in `strings`, by the hash of the string.
     places: HashMap<u64, u32>,
     /// For each text, the one that followed it last. Runs and series that take turns need no hash with this guess.
     followers: Vec<u32>,

@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_form_that_fits_is_taken() {
+    fn first_matching_signature_is_chosen() {
         static FORMS: &[FunctionForm] = &[
             FunctionForm::new(&[FormType::Timestamptz, FormType::Text], FormType::Text, nothing),
             FunctionForm::new(&[FormType::Integer, FormType::Text], FormType::Integer, nothing),

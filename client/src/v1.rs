@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_service_only_grows() {
+    fn service_stays_backward_compatible() {
         let (stable, now) =
             (include_str!("../proto/stable.txt"), include_str!(concat!(env!("OUT_DIR"), "/listing.txt")));
         let only_in = |one: &'static str, other: &str| -> Vec<&str> {

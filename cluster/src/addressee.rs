@@ -91,7 +91,7 @@ impl ExpectedNode {
         let (node, address) = (self.node, self.address.as_str());
         match (self.is_misdirected.swap(is_misdirected, Ordering::Relaxed), is_misdirected) {
             (false, true) => warn!(%node, address, "{MISDIRECTED}"),
-            (true, false) => info!(%node, address, "the address leads to its node again"),
+            (true, false) => info!(%node, address, "the expected node answers at its address again"),
             _ => {}
         }
     }

@@ -143,7 +143,7 @@ impl BufferedChanges {
 
     /// Sends all buffered changes of a transaction now.
     pub fn hurry(&self, id: TransactionId) {
-        self.of(id).iter().for_each(|piece| piece.due.notify_one());
+        self.of(id).iter().for_each(|change| change.due.notify_one());
     }
 
     /// Waits until a transaction's changes in some chunks are stored.
@@ -161,11 +161,11 @@ impl BufferedChanges {
     }
 
     async fn wait_for(&self, id: TransactionId, needed: Vec<Arc<BufferedChange>>) -> Result<(), Refusal> {
-        for piece in needed {
-            if piece.is_stored.borrow().is_none() {
+        for change in needed {
+            if change.is_stored.borrow().is_none() {
                 self.hurry(id);
             }
-            if !piece.is_stored.subscribe().wait_for(Option::is_some).await.is_ok_and(|is| *is == Some(true)) {
+            if !change.is_stored.subscribe().wait_for(Option::is_some).await.is_ok_and(|is| *is == Some(true)) {
                 return Err(lost());
             }
         }
@@ -173,7 +173,7 @@ impl BufferedChanges {
     }
 
     pub fn has_lost(&self, id: TransactionId) -> bool {
-        self.of(id).iter().any(|piece| *piece.is_stored.borrow() == Some(false))
+        self.of(id).iter().any(|change| *change.is_stored.borrow() == Some(false))
     }
 
     /// Takes back the changes that are not on their way.
@@ -267,7 +267,7 @@ mod tests {
         let [kept, lost] = [1, 2].map(|chunk| add(&late, chunk));
         let read = |chunk| late.wait(ID, move |of| of == ChunkId(chunk)).now_or_never().map(|read| read.is_ok());
         assert_eq!([read(1), read(2), read(3)], [None, None, Some(true)]);
-        assert!(kept.due().now_or_never().is_some(), "a read makes the pieces due");
+        assert!(kept.due().now_or_never().is_some(), "a read makes the changes due");
         kept.note_stored();
         drop(kept);
         assert!(!late.has_lost(ID));

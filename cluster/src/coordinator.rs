@@ -66,9 +66,9 @@ impl CommitCoordinator {
     pub fn next_intent(&mut self, chunk: ChunkId) -> BatchHeader {
         assert!(self.one_phase.is_none(), "no write follows a one-phase commit");
         let record_chunk = *self.record_chunk.get_or_insert(chunk);
-        let pieces = self.batches.entry(chunk).or_default();
-        let number = *pieces;
-        *pieces += 1;
+        let batch_count = self.batches.entry(chunk).or_default();
+        let number = *batch_count;
+        *batch_count += 1;
         self.unacknowledged += 1;
         BatchHeader { chunk, number, record_chunk: Some(record_chunk) }
     }

@@ -225,7 +225,7 @@ impl RouteRetry {
         if !refusal.is_routing() || Instant::now() >= deadline {
             return Err(refusal);
         }
-        debug!(error = %refusal, "request is routed again");
+        debug!(error = %refusal, "rerouting maintenance request");
         tokio::time::sleep(ROUTE_PAUSE).await;
         Ok(())
     }

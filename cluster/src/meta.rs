@@ -167,7 +167,7 @@ impl MetaClient {
                 Some(wire::propose_response::Outcome::Refusal(refusal)) => {
                     Err(Refusal::try_from(refusal).unwrap_or_else(|error| Refusal::Protocol(error.to_string())))
                 }
-                _ => Err(Refusal::Protocol("an answer without outcome".to_owned())),
+                _ => Err(Refusal::Protocol("the response has no outcome".to_owned())),
             }
         })
     }

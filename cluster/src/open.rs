@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_idle_transaction_holds_back_nothing_but_itself() {
+    fn idle_transaction_does_not_hold_back_others() {
         let (open, now) = (OpenTransactions::default(), Instant::now());
         let idle = open.begin(now);
         let done = open.begin(now);
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_transactions_are_named_than_fit() {
+    fn open_transaction_list_is_bounded() {
         let (open, now) = (OpenTransactions::default(), Instant::now());
         (0..NAMED_MAX + 2).for_each(|_| assert!(open.begin(now) > 0));
         let marks = open.open_sequences(now + NAMED_AFTER);

@@ -60,7 +60,7 @@ impl<T> ReloadableValue<T> {
             *watched = WatchedFiles::default();
             match (self.read)(watched) {
                 Ok(new) => {
-                    info!(files = ?watched, "read changed files");
+                    info!(files = ?watched, "reloaded changed files");
                     *value = Arc::new(new);
                 }
                 Err(error) => warn!(%error, "could not reload a changed file"),

@@ -378,9 +378,10 @@ impl Transaction {
         self.failed.clone().map_or(Ok(()), Err)
     }
 
-    fn note_batch(&mut self, piece: BatchHeader, stamp: StatementStamp) {
+    fn note_batch(&mut self, header: BatchHeader, stamp: StatementStamp) {
         self.last_command = self.last_command.max(Some(stamp.command));
-        if let Some(record_chunk) = piece.record_chunk.filter(|record_chunk| self.record_chunk != Some(*record_chunk)) {
+        if let Some(record_chunk) = header.record_chunk.filter(|record_chunk| self.record_chunk != Some(*record_chunk))
+        {
             self.record_chunk = Some(record_chunk);
             self.inner.open.note_record_chunk(self.id.sequence.0, record_chunk);
         }
@@ -493,25 +494,25 @@ impl Inner {
     fn batch_request(
         &self,
         id: TransactionId,
-        piece: BatchHeader,
+        header: BatchHeader,
         rows: &RecordBatch,
         schema_version: SchemaVersion,
         stamp: StatementStamp,
     ) -> Result<wire::WriteRequest, Refusal> {
         Ok(wire::WriteRequest {
             rows: encode_rows(rows)?,
-            ..self.request_without_rows(id, piece, schema_version, stamp)
+            ..self.request_without_rows(id, header, schema_version, stamp)
         })
     }
 
     fn request_without_rows(
         &self,
         id: TransactionId,
-        piece: BatchHeader,
+        header: BatchHeader,
         schema_version: SchemaVersion,
         stamp: StatementStamp,
     ) -> wire::WriteRequest {
-        let mode = match piece.record_chunk {
+        let mode = match header.record_chunk {
             None => wire::write_request::Mode::OnePhase(wire::OnePhase::default()),
             Some(record_chunk) => wire::write_request::Mode::Stage(wire::Stage { holder: record_chunk.0 }),
         };
@@ -523,7 +524,7 @@ impl Inner {
             transaction: Some(wire_transaction(id)),
             low_water: marks.low_water,
             open: marks.open,
-            piece: piece.number,
+            piece: header.number,
             command: stamp.command.0,
             snapshot: stamp.snapshot.0,
             schema_version: schema_version.0,
@@ -535,16 +536,16 @@ impl Inner {
     /// Sends a write batch until it is applied. All attempts carry the same identity, so it is applied once (R10).
     async fn send_batch(
         &self,
-        piece: BatchHeader,
+        header: BatchHeader,
         request: wire::WriteRequest,
     ) -> Result<wire::WriteResponse, Refusal> {
-        self.send_batch_with(RetryBudget::statement(), piece, request).await
+        self.send_batch_with(RetryBudget::statement(), header, request).await
     }
 
     async fn send_batch_with(
         &self,
         patience: RetryBudget,
-        piece: BatchHeader,
+        header: BatchHeader,
         request: wire::WriteRequest,
     ) -> Result<wire::WriteResponse, Refusal> {
         let attempt = |route: Route, deadline| {
@@ -553,8 +554,8 @@ impl Inner {
             request.catalog_version = request.catalog_version.max(route.version.0);
             async move { self.cluster.write(route.node, request, deadline).await }
         };
-        let result = self.retry_at_primary(piece.chunk, patience, attempt).await;
-        result.map_err(|error| match piece.record_chunk {
+        let result = self.retry_at_primary(header.chunk, patience, attempt).await;
+        result.map_err(|error| match header.record_chunk {
             // R25: a one-phase commit may have been applied.
             None if error.sent => Refusal::OutcomeUnknown(error.refusal.to_string()),
             // A write intent without a decision is never applied.
@@ -590,7 +591,13 @@ impl Inner {
         self.retry_at_primary(chunk, RetryBudget::background(), attempt).await.map(|_| ())
     }
 
-    async fn undo(&self, id: TransactionId, chunk: ChunkId, from: CommandId, pieces: u32) -> Result<(), SendError> {
+    async fn undo(
+        &self,
+        id: TransactionId,
+        chunk: ChunkId,
+        from: CommandId,
+        batch_count: u32,
+    ) -> Result<(), SendError> {
         let attempt = |route: Route, deadline| {
             let request = wire::UndoRequest {
                 wire_version: WIRE_VERSION,
@@ -598,7 +605,7 @@ impl Inner {
                 chunk: Some(route.chunk),
                 transaction: Some(wire_transaction(id)),
                 from: from.0,
-                pieces,
+                pieces: batch_count,
             };
             async move { self.cluster.undo(route.node, request, deadline).await }
         };

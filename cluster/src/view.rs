@@ -638,7 +638,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_chunk_is_asked_for_decisions_only() {
+    fn dropped_chunk_serves_only_commit_records() {
         let CatalogObject::Chunk(active) = chunk(1, 7, 0, 0) else { unreachable!() };
         let dropping = CatalogObject::Chunk(Chunk { state: ChunkState::Dropping, ..active.clone() });
         let view = CatalogView::default().apply(&delta(0, 5, vec![CatalogObject::Chunk(active)], vec![])).unwrap();
@@ -650,7 +650,7 @@ mod tests {
     }
 
     #[test]
-    fn the_delta_between_two_views_has_their_differences_and_no_more() {
+    fn delta_between_views_is_minimal() {
         let made = |id: u64| chunk(id, 7, 0, id as i64 * 10);
         let mut view = CatalogView::default().apply(&delta(0, 1, (1..3000).map(made).collect(), vec![])).unwrap();
         let mut copy = CatalogView::default().apply(&view.delta_since(&CatalogView::default())).unwrap();
@@ -674,7 +674,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_is_rejected_and_a_whole_catalog_is_not() {
+    fn version_gap_needs_a_full_catalog() {
         let setting = CatalogObject::Setting(ClusterSetting { name: "a".to_owned(), value: "1".to_owned() });
         let view = CatalogView::default().apply(&delta(0, 5, vec![setting], vec![])).unwrap();
         assert!(view.apply(&delta(4, 6, vec![], vec![])).is_err());

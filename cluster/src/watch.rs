@@ -70,7 +70,7 @@ impl CatalogWatch {
         let newer = receiver.wait_for(|view| view.version() >= version);
         match tokio::time::timeout_at(deadline, newer).await {
             Ok(Ok(view)) => Ok(self.narrowed(&view)),
-            Ok(Err(_)) => Err(Refusal::Unavailable("the catalog is no longer followed".to_owned())),
+            Ok(Err(_)) => Err(Refusal::Unavailable("the catalog watch has ended".to_owned())),
             Err(_) => Err(Refusal::Unavailable(format!(
                 "catalog version {version} has not arrived, have {}",
                 self.current().version()
@@ -102,22 +102,22 @@ async fn follow_member(meta: &MetaClient, address: &str, sender: &watch::Sender<
     let mut stream = match meta.client(address).watch(request).await {
         Ok(response) => response.into_inner(),
         Err(status) => {
-            debug!(address, error = %status.message(), "cannot follow the catalog here");
+            debug!(address, error = %status.message(), "could not watch the catalog");
             return;
         }
     };
-    let mut pieces = wire::CatalogDelta::default();
+    let mut received = wire::CatalogDelta::default();
     loop {
         match stream.message().await {
-            Ok(Some(piece)) => {
-                pieces.changed.extend(piece.changed);
-                pieces.removed.extend(piece.removed);
-                if piece.is_continued {
+            Ok(Some(part)) => {
+                received.changed.extend(part.changed);
+                received.removed.extend(part.removed);
+                if part.is_continued {
                     continue;
                 }
-                let delta = wire::CatalogDelta { from: piece.from, to: piece.to, ..std::mem::take(&mut pieces) };
+                let delta = wire::CatalogDelta { from: part.from, to: part.to, ..std::mem::take(&mut received) };
                 if let Err(error) = apply(delta, meta, sender) {
-                    warn!(address, %error, "catalog change not usable, asking again");
+                    warn!(address, %error, "could not apply catalog change; restarting the watch");
                     return;
                 }
             }

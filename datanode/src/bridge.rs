@@ -694,7 +694,7 @@ mod tests {
     }
 
     #[test]
-    fn shards_are_pinned_only_with_a_whole_core_for_each_and_none_to_spare() {
+    fn shards_are_pinned_only_with_exactly_one_core_each() {
         let core = |shard_count, granted| pick_core(ShardId(1), shard_count, &[4, 6, 7], granted);
         assert_eq!([core(3, 3), core(2, 3), core(4, 3), core(3, 2)], [Some(6), None, None, None]);
     }

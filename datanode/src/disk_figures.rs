@@ -35,6 +35,6 @@ mod tests {
     fn disk_figures_are_read() {
         let figures = disk_figures(Path::new("/")).unwrap();
         assert!(figures.used_bytes > 0);
-        assert!(disk_figures(Path::new("/no/such/folder")).is_err());
+        assert!(disk_figures(Path::new("/no/such/directory")).is_err());
     }
 }

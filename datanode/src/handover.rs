@@ -129,7 +129,7 @@ impl PrimaryHandover {
         let overlaps = count < chunks.len() && locks.holders().iter().all(|(_, since)| *since > rounds.began);
         rounds.closed = if overlaps { (rounds.closed * 2).min(CLOSED_MAX) } else { CLOSED_MIN };
         if count < chunks.len() {
-            info!(chunks = chunks.len() - count, "chunks with locks stay until a later round");
+            info!(chunks = chunks.len() - count, "postponed handover of locked chunks");
         }
         let handed = if count == 0 { Ok(()) } else { self.propose(rounds.occasion, unlocked, peers).await };
         locks.close_to_newcomers(&[]);

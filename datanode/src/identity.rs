@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_format_is_refused_by_name() {
+    fn a_newer_format_is_rejected_by_name() {
         let directory = tempfile::tempdir().unwrap();
         let held = DataDirectory::lock(directory.path()).unwrap();
         let mut bytes = Vec::new();

@@ -116,7 +116,7 @@ async fn relay(
         }
         accepted.send_replace(view);
     }
-    "the catalog is no longer followed".to_owned()
+    "the catalog watch has ended".to_owned()
 }
 
 fn seen_in(view: &CatalogView) -> SeenCatalog {
@@ -242,12 +242,12 @@ mod tests {
     use crate::seen;
 
     /// A view of `version` with timelines of (first version, nonce).
-    fn view(version: u64, eras: &[(u64, u64)]) -> Arc<CatalogView> {
+    fn view(version: u64, segments: &[(u64, u64)]) -> Arc<CatalogView> {
         let timeline_segment = |(first, mark): &(u64, u64)| {
             CatalogObject::Setting(timeline_segment::setting(CatalogVersion(*first), StartMark(*mark)))
         };
         let (from, to, changed) =
-            (CatalogVersion(0), CatalogVersion(version), eras.iter().map(timeline_segment).collect());
+            (CatalogVersion(0), CatalogVersion(version), segments.iter().map(timeline_segment).collect());
         Arc::new(CatalogView::default().apply(&CatalogDelta { from, to, changed, removed: Vec::new() }).unwrap())
     }
 

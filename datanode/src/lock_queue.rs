@@ -97,13 +97,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_reservation_ends_by_release_or_expiry() {
-        let turns = LockQueue::default();
-        turns.keep(queue_entry(7, 5));
-        turns.give_up(queue_entry(7, 5));
-        assert!(turns.wait_for(queue_entry(7, 6), Instant::now() + 9 * RESERVATION_MAX).now_or_never().is_some());
+        let queue = LockQueue::default();
+        queue.keep(queue_entry(7, 5));
+        queue.give_up(queue_entry(7, 5));
+        assert!(queue.wait_for(queue_entry(7, 6), Instant::now() + 9 * RESERVATION_MAX).now_or_never().is_some());
         let started = Instant::now();
-        turns.keep(queue_entry(7, 5));
-        turns.wait_for(queue_entry(7, 6), Instant::now() + 9 * RESERVATION_MAX).await;
+        queue.keep(queue_entry(7, 5));
+        queue.wait_for(queue_entry(7, 6), Instant::now() + 9 * RESERVATION_MAX).await;
         assert!(started.elapsed() >= RESERVATION_MAX);
     }
 }

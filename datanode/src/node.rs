@@ -402,7 +402,7 @@ async fn watch_catalog(cluster: Cluster, node: NodeId, incarnation: Incarnation,
             }
             Some(_) => match views.changed().await {
                 Ok(()) => continue,
-                Err(_) => "the catalog is no longer followed".to_owned(),
+                Err(_) => "the catalog watch has ended".to_owned(),
             },
         };
         failures.send_replace(Some(reason));

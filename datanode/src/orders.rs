@@ -145,7 +145,7 @@ impl HeartbeatLoop {
                 () = self.send_for_ever() => {}
                 () = self.until_silence_helps(true) => {}
             }
-            warn!("no heartbeats are sent, so that other data nodes take over");
+            warn!("suspending heartbeats, so that other data nodes take over");
             self.until_silence_helps(false).await;
         }
     }

@@ -232,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_follows_one_attempt_of_each_number_and_never_an_earlier_one() {
+    fn stale_and_competing_recoveries_are_rejected() {
         let own = DataNodeIdentity { cluster: ClusterId(5), node: NodeId(2), incarnation: Incarnation(1), shards: 1 };
         let attempt = |number, mark| Some(wire::Generation { number, mark });
         let fence = |of: &wire::FenceState, node, generation| {

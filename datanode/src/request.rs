@@ -331,8 +331,11 @@ impl TryFrom<wire::ScanRequest> for ScanCall {
 impl ScanCall {
     /// Parses a request whose plan is passed as an object.
     pub fn of_object(wire: wire::ScanRequest, plan: &PlanObject) -> Result<Self, Refusal> {
-        let plan = plan.downcast_ref::<SharedFragment>().map(|shared| Arc::clone(shared.plan()));
-        Self::new(wire, plan.ok_or_else(|| Refusal::Protocol("a plan of another kind".to_owned())))
+        let plan = match plan.downcast_ref::<SharedFragment>() {
+            Some(shared) => shared.instantiate().map_err(|error| error.strip_backtrace()),
+            None => Err("the plan has an unexpected type".to_owned()),
+        };
+        Self::new(wire, plan.map_err(Refusal::Protocol))
     }
 
     fn new(wire: wire::ScanRequest, plan: Result<Arc<dyn ExecutionPlan>, Refusal>) -> Result<Self, Refusal> {
@@ -369,7 +372,7 @@ impl ScanCall {
 pub fn deleted_rows(wire: wire::DeletedRows) -> Result<Arc<DeletedRows>, Refusal> {
     let (hashes, rest) = wire.hashes.as_chunks::<16>();
     if !rest.is_empty() {
-        return protocol("a part of a row's hash");
+        return protocol("a row hash is truncated");
     }
     let mut hashes: Vec<u128> = hashes.iter().map(|hash| u128::from_le_bytes(*hash)).collect();
     hashes.sort_unstable();
@@ -382,7 +385,7 @@ pub fn deleted_rows(wire: wire::DeletedRows) -> Result<Arc<DeletedRows>, Refusal
 fn hashes(bytes: &[u8]) -> Result<Vec<u64>, Refusal> {
     let (hashes, rest) = bytes.as_chunks::<8>();
     if !rest.is_empty() {
-        return protocol("a part of a hash to be locked");
+        return protocol("a lock hash is truncated");
     }
     Ok(hashes.iter().map(|hash| u64::from_le_bytes(*hash)).collect())
 }
@@ -435,14 +438,14 @@ mod tests {
     }
 
     #[test]
-    fn other_versions_are_refused_by_name() {
+    fn other_versions_are_rejected_by_name() {
         check(wire::ScanRequest { wire_version: 9, ..scan() }, "wire version 9");
         let other = ScanCall::try_from(wire::ScanRequest { fragment_version: 99, ..scan() });
         assert!(other.is_err_and(|refusal| refusal.is_routing()));
     }
 
     #[test]
-    fn incomplete_requests_are_refused() {
+    fn incomplete_requests_are_rejected() {
         check(wire::ScanRequest { chunks: Vec::new(), ..scan() }, "no chunks");
         check(wire::ScanRequest { shard: 70_000, ..scan() }, "shard 70000");
         check(wire::ScanRequest { plan: vec![1, 2, 3], ..scan() }, "bad request");

@@ -748,7 +748,9 @@ fn answers(facts: &FactAnswers, open: &RowsRequest) -> DataFusionResult<Vec<Scal
         (Some(column), FactAnswer::Value(value)) => {
             plan_value(value.as_ref(), open.table_schema.field(column).data_type())
         }
-        (None, FactAnswer::Value(_)) => Err(DataFusionError::Internal("a value for a count of rows".to_owned())),
+        (None, FactAnswer::Value(_)) => {
+            Err(DataFusionError::Internal("expected a row count, found a value".to_owned()))
+        }
     };
     wanted.iter().zip(facts.answers()).map(answer).collect()
 }

@@ -73,7 +73,7 @@ fn newest(path: &Path) -> Result<Option<(usize, SeenCatalog)>, IdentityError> {
     };
     let records = bytes.chunks(BLOCK_BYTES).take(2).enumerate();
     let records = records.filter_map(|(block, bytes)| Some((block, decode(bytes)?)));
-    let damaged = || IdentityError::Damaged { path: path.to_owned(), reason: "no record is whole".to_owned() };
+    let damaged = || IdentityError::Damaged { path: path.to_owned(), reason: "it has no intact record".to_owned() };
     records.max_by_key(|(_, seen)| seen.version).map(Some).ok_or_else(damaged)
 }
 

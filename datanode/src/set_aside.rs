@@ -57,7 +57,7 @@ impl DataServiceState {
         let CommandReply::Producer(producer) =
             self.cluster.meta.propose(MetaCommand::AllocateProducer, deadline).await?.0
         else {
-            return Err(Refusal::Protocol("no producer number".to_owned()));
+            return Err(Refusal::Protocol("the catalog returned no producer number".to_owned()));
         };
         let (snapshot, version) = self.cluster.meta.timestamp(deadline).await?;
         let stamp = StatementStamp { snapshot, version, command: CommandId(0) };

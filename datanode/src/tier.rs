@@ -135,7 +135,7 @@ impl CachedTier {
         drop(RUNTIME.spawn_blocking(move || shared.cache.clear()).await);
     }
 
-    /// Refuses with 57P03 while a directory's share is not mounted.
+    /// Fails with 57P03 while a directory's share is not mounted.
     pub async fn check_mounted(&self) -> Result<(), Refusal> {
         let (cluster, seen) = (self.0.cluster, self.0.seen.clone());
         let is_new = self.attached()?.0.catalog.current().setting(TIER_ANNOUNCEMENT).is_none();
@@ -367,7 +367,7 @@ impl fmt::Debug for CachedTier {
     }
 }
 
-/// Refuses unless a data node finds these objects of a chunk in its tier.
+/// Fails unless a data node finds these objects of a chunk in its tier.
 pub async fn find_on(
     cluster: &Cluster,
     node: NodeId,

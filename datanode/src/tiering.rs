@@ -127,7 +127,7 @@ impl DataServiceState {
         loop {
             let announced = self.announce(tier).await;
             if !has_failed && let Err(error) = &announced {
-                warn!(%error, "the timeline is not announced in the tier");
+                warn!(%error, "could not announce the timeline in the tier");
             }
             has_failed = announced.is_err();
             // The collector or a round may find the share gone meanwhile.
@@ -231,7 +231,7 @@ async fn keep_exclusive(tier: &CachedTier, mut garbage: Vec<ListedObject>) -> Re
     Ok(garbage)
 }
 
-/// Refuses unless the other replicas find the objects. A directory that only this node has would hold the only copy. A
+/// Fails unless the other replicas find the objects. A directory that only this node has would hold the only copy. A
 /// chunk without other replicas asks any live node, since it may be moved there.
 async fn confirm(cluster: Cluster, chunk: Arc<Chunk>, objects: Vec<TieredSegment>) -> Result<(), Refusal> {
     let ask = |node| find_on(&cluster, node, chunk.id, &objects);

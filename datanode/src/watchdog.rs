@@ -217,7 +217,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_disk_error_is_no_hang() {
-        let watchdog = Watchdog::<()>::new(Vec::new(), "/no/such/folder".into(), PATIENCE);
+        let watchdog = Watchdog::<()>::new(Vec::new(), "/no/such/directory".into(), PATIENCE);
         assert_eq!(watchdog.check().await, Ok(()));
     }
 }

@@ -189,7 +189,7 @@ async fn own_intents_are_visible_to_later_commands() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bad_requests_are_refused_by_name() {
+async fn bad_requests_are_rejected_by_name() {
     let lab = DataNodeLab::start(2).await;
     let table = lab.create_table("t").await;
     let chunk = lab.allocate(&table, 0).await.id;
@@ -251,7 +251,7 @@ async fn an_error_of_a_row_is_the_statements_error() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_in_the_same_process_is_called_without_messages_while_it_lives() {
+async fn local_node_is_called_directly_while_alive() {
     let mut lab = DataNodeLab::start(1).await;
     let table = lab.create_table("t").await;
     let chunk = lab.allocate(&table, 0).await.id;
@@ -283,11 +283,11 @@ async fn a_node_in_the_same_process_is_called_without_messages_while_it_lives() 
     let snapshot = lab.snapshot().await;
     let local = channels.data_node(&address).unwrap();
     let request = wire::ScanRequest { plan: Vec::new(), ..lab.scan_request(&[chunk], snapshot, &lab.leaf(&table)) };
-    let shared: PlanObject = Arc::new(SharedFragment::of(&lab.leaf(&table)).unwrap());
+    let shared: PlanObject = Arc::new(SharedFragment::of(&lab.leaf(&table)));
     let parts: Vec<_> = local.scan(request.clone(), Some(shared)).await.unwrap().try_collect().await.unwrap();
     assert!(parts.iter().any(|part| matches!(part, ScanPart::Statistics(of) if of.rows_returned == 10_000)));
     let refusal = local.scan(request, Some(Arc::new("a plan"))).await.err().unwrap();
-    assert!(refusal.to_string().contains("another kind"), "{refusal}");
+    assert!(refusal.to_string().contains("unexpected type"), "{refusal}");
     drop(local);
 
     lab.stop_data_node().await;
@@ -377,7 +377,7 @@ async fn seals_block_writes_and_need_an_empty_chunk() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_was_started_elsewhere_or_removed_cannot_go_on() {
+async fn superseded_or_removed_node_stops() {
     let mut lab = DataNodeLab::start(1).await;
     let failed = lab.data_node().failed();
     let start = MetaCommand::StartNode {
@@ -416,7 +416,7 @@ async fn a_locked_or_foreign_directory_is_rejected() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn changes_that_are_repeated_at_a_new_primary_do_not_wait_for_each_other() {
+async fn retries_at_a_new_primary_do_not_block_each_other() {
     let mut lab = DataNodeLab::start(1).await;
     let table = lab.create_table("t").await;
     let id = lab.allocate(&table, 0).await.id;
@@ -439,7 +439,7 @@ async fn changes_that_are_repeated_at_a_new_primary_do_not_wait_for_each_other()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_write_that_loses_its_key_locks_before_its_append_is_refused() {
+async fn write_is_rejected_after_losing_its_key_locks() {
     let lab = DataNodeLab::start(1).await;
     let table = lab.create_table("t").await;
     let chunk = lab.allocate(&table, 0).await.id;

@@ -523,7 +523,7 @@ fn store_key(purpose: &str, store: &Path) -> String {
     format!("{purpose}.url=file://{}", store.display())
 }
 
-/// Leaves out the pairs that the binary refuses, so that an older release can be tested too.
+/// Leaves out the pairs that the binary rejects, so that an older release can be tested too.
 fn known_keys(binary: &Path, pairs: Vec<String>) -> Result<Vec<String>, Error> {
     let mut known = Vec::new();
     for pair in pairs {

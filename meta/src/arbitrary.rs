@@ -16,10 +16,10 @@ pub fn meta_arbitrary(bytes: &[u8]) {
         }
         1 => {
             let mut decoder = SnapshotDecoder::default();
-            if let Ok(Some(image)) = RaftSnapshot::decode_v1(rest).map(Some).or_else(|_| decoder.add(rest)) {
-                let again = image.parts().try_fold(None, |_, piece| decoder.add(&piece));
+            if let Ok(Some(snapshot)) = RaftSnapshot::decode_v1(rest).map(Some).or_else(|_| decoder.add(rest)) {
+                let again = snapshot.parts().try_fold(None, |_, part| decoder.add(&part));
                 let again = again.ok().flatten().expect("what was written is read");
-                assert!(again.parts().eq(image.parts()), "a Raft snapshot is read as it was written");
+                assert!(again.parts().eq(snapshot.parts()), "a Raft snapshot is read as it was written");
             }
         }
         2 => {

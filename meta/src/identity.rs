@@ -87,8 +87,11 @@ impl IdentityFile {
     /// When the file is damaged or of a newer format.
     pub fn read(&self) -> Result<Option<MemberIdentity>, MetaError> {
         let Some((kind, payload)) = read_whole(&self.path)? else { return Ok(None) };
-        let damaged =
-            || LogError::Damaged { path: self.path.clone(), position: 0, what: "it is no identity".to_owned() };
+        let damaged = || LogError::Damaged {
+            path: self.path.clone(),
+            position: 0,
+            what: "it is not an identity file".to_owned(),
+        };
         let message = IdentityMessage::decode(payload.as_slice()).map_err(|_| damaged())?;
         if message.version > FORMAT_VERSION {
             let newer = LogError::Newer { path: self.path.clone(), found: message.version, known: FORMAT_VERSION };
@@ -216,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn starts_are_remembered_until_the_cluster_has_heard_of_one() {
+    fn starts_are_kept_until_one_is_acknowledged() {
         let mut identity = MemberIdentity::new(ClusterId(77), NodeId(3), JoinStage::Joined);
         let past = |incarnation, mark| PastStart { incarnation: Incarnation(incarnation), nonce: StartMark(mark) };
         identity.count_start(StartMark(10));

@@ -399,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_access_node_learns_first_and_votes_when_it_has_caught_up() {
+    fn learner_becomes_voter_after_catching_up() {
         let access = live(&[1, 2]);
         let step = |membership: &RaftMembership| next_step(&access, membership, 500, 3);
         assert_eq!(step(&members(&[1], &[], 500)), Some(MembershipStep::AddLearner(NodeId(2), "a:2".into())));

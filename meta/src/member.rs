@@ -260,7 +260,10 @@ impl MetaMember {
         let (node, incarnation) = (group.node(), group.own_start().incarnation);
         let stop = HandOver { node, incarnation, peers: Vec::new(), chunks: Vec::new(), occasion };
         let noted = meta.place(PlacementCommand::HandOver(stop), Instant::now() + STOP_TIMEOUT).await;
-        noted.inspect_err(|error| tracing::info!(%error, "the meta group has not noted this stop")).ok().map(|_| group)
+        noted
+            .inspect_err(|error| tracing::info!(%error, "could not announce the stop to the meta group"))
+            .ok()
+            .map(|_| group)
     }
 
     /// Stops the member and closes its directory. If it leads, its followers elect another leader.

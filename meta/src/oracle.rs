@@ -125,7 +125,7 @@ impl TimestampOracle {
         let (sender, receiver) = oneshot::channel();
         let overloaded = |_| RaftFailure::Unavailable("too many statements wait for a timestamp".to_owned());
         self.waiting.try_send(sender).map_err(overloaded)?;
-        receiver.await.unwrap_or_else(|_| Err(RaftFailure::Unavailable("the meta group stops".to_owned())))
+        receiver.await.unwrap_or_else(|_| Err(RaftFailure::Unavailable("the meta group is stopping".to_owned())))
     }
 
     /// Like [`Self::next`], in the caller's task. `None` unless this member is the whole group and need not wait.
@@ -258,7 +258,7 @@ impl Runner {
         let upto = Ts(self.group.read(|state| state.catalog.oracle_upto()).0 + WINDOW);
         let proposal = CommandProposal::once(MetaCommand::ExtendOracle { upto });
         let proposed = tokio::time::timeout(EXTEND_TIMEOUT, self.group.propose(&proposal)).await;
-        let late = |_| RaftFailure::Unavailable("no quorum takes the next window of timestamps".to_owned());
+        let late = |_| RaftFailure::Unavailable("no quorum accepted the next window of timestamps".to_owned());
         let (answer, leadership) = proposed.map_err(late)??;
         // The command was rejected because another window was applied in the meantime. The caller tries again.
         if answer.outcome.is_ok() {
@@ -320,7 +320,7 @@ mod tests {
 
     /// Leaders change at random. Each one extends the window from the applied state, which is the same for all.
     #[test]
-    fn no_timestamp_is_given_twice_or_goes_back_under_any_seed() {
+    fn timestamps_strictly_increase_under_any_seed() {
         for seed in 0..300 {
             let mut random = ChaCha8Rng::seed_from_u64(seed);
             let mut oracles = vec![OracleCore::default(); 3];

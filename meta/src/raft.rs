@@ -290,7 +290,7 @@ impl RaftGroup {
             Ok(response) => {
                 let leadership = leadership_of(&response.log_id);
                 let answer = response.data.answer.map(|answer| (answer, leadership));
-                answer.ok_or_else(|| RaftFailure::Unavailable("an entry without answer".to_owned()))
+                answer.ok_or_else(|| RaftFailure::Unavailable("the applied entry has no result".to_owned()))
             }
             // This also covers an entry that the next leader's log has overwritten here. Another member may still have
             // it, and bring it back as a later leader.
@@ -320,7 +320,7 @@ impl RaftGroup {
     pub async fn wait_applied(&self, index: u64) -> Result<(), RaftFailure> {
         let mut progress = self.progress();
         let applied = progress.wait_for(|progress| progress.applied >= index).await;
-        applied.map(|_| ()).map_err(|_| RaftFailure::Unavailable("the meta group stops".to_owned()))
+        applied.map(|_| ()).map_err(|_| RaftFailure::Unavailable("the meta group is stopping".to_owned()))
     }
 
     fn not_leader(&self) -> RaftFailure {
@@ -505,7 +505,7 @@ impl RaftGroup {
     /// Handles a message of another member.
     pub async fn handle(&self, request: wire::RaftRequest) -> Result<wire::RaftResponse, Refusal> {
         if request.wire_version != WIRE_VERSION {
-            let message = format!("wire version {} is spoken here, not {}", WIRE_VERSION, request.wire_version);
+            let message = format!("this node speaks wire version {}, not {}", WIRE_VERSION, request.wire_version);
             return Err(Refusal::Protocol(message));
         }
         if request.cluster_id != self.0.cluster.to_string() {

@@ -193,7 +193,7 @@ impl Meta for MetaService {
     ) -> HandlerResult<wire::InitClusterResponse> {
         let (answer, answered) = oneshot::channel();
         let request = InitRequest { replication_factor: request.into_inner().replication_factor, answer };
-        let stopping = || Refusal::Unavailable("this access node stops".to_owned());
+        let stopping = || Refusal::Unavailable("this access node is stopping".to_owned());
         self.init.send(request).await.map_err(|_| stopping())?;
         let (cluster, node) = answered.await.map_err(|_| stopping())??;
         Ok(Response::new(wire::InitClusterResponse { cluster_id: cluster.to_string(), node: node.0 }))
@@ -205,7 +205,7 @@ impl Meta for MetaService {
         }
         let request = request.into_inner();
         if request.wire_version != WIRE_VERSION {
-            let message = format!("wire version {WIRE_VERSION} is spoken here, not {}", request.wire_version);
+            let message = format!("this node speaks wire version {WIRE_VERSION}, not {}", request.wire_version);
             return Err(Refusal::Protocol(message).into());
         }
         let Some(running) = self.running() else {
@@ -293,7 +293,7 @@ impl RunningMember {
             Ok(Err(RaftFailure::NotLeader(leader))) => Ok(propose_elsewhere(leader)),
             // R25: the log may have the proposal. The proposer repeats it under the same identity.
             Ok(Err(RaftFailure::Unavailable(reason))) => Err(Refusal::OutcomeUnknown(reason)),
-            Err(_) => Err(Refusal::OutcomeUnknown("no quorum took the proposal in time".to_owned())),
+            Err(_) => Err(Refusal::OutcomeUnknown("no quorum accepted the proposal in time".to_owned())),
         }
     }
 
@@ -346,7 +346,7 @@ impl RunningMember {
             Ok(Ok((answer, _))) => answer.outcome.map(Ok),
             Ok(Err(RaftFailure::NotLeader(leader))) => Ok(Err(leader)),
             Ok(Err(RaftFailure::Unavailable(reason))) => Err(Refusal::Unavailable(reason)),
-            Err(_) => Err(Refusal::Unavailable("no quorum took the proposal in time".to_owned())),
+            Err(_) => Err(Refusal::Unavailable("no quorum accepted the proposal in time".to_owned())),
         }
     }
 

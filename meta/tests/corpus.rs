@@ -98,8 +98,8 @@ fn seeds() -> Vec<(String, Vec<u8>)> {
     let entry =
         MetaLogEntry { id: EntryId { term: 1, node: 1, index: 9 }, payload: RaftPayload::Members(members.clone()) };
     seeds.push(("entry-members".to_owned(), [vec![0], encode_entry(&entry)].concat()));
-    let image = RaftSnapshot { last: Some(entry.id), members_set_by: None, members, catalog: catalog.clone() };
-    seeds.push(("image-piece".to_owned(), [vec![1], image.parts().next().unwrap()].concat()));
+    let snapshot = RaftSnapshot { last: Some(entry.id), members_set_by: None, members, catalog: catalog.clone() };
+    seeds.push(("image-piece".to_owned(), [vec![1], snapshot.parts().next().unwrap()].concat()));
     seeds.push(("catalog".to_owned(), [vec![2], catalog.encode()].concat()));
     seeds.push(("proposals".to_owned(), all));
     seeds

@@ -278,7 +278,7 @@ async fn one_member_alone_serves_at_once_and_again_after_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_members_agree_whoever_is_asked() {
+async fn three_members_give_consistent_answers() {
     let lab = Lab::new(3).await;
     for (number, address) in lab.addresses().into_iter().enumerate() {
         let client = MetaClient::new(ChannelPool::new(), vec![address]);
@@ -349,7 +349,7 @@ impl TimestampWatch {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn when_the_leader_stops_another_goes_on_and_timestamps_never_go_back() {
+async fn timestamps_increase_across_leader_failover() {
     let mut lab = Lab::new(3).await;
     let client = lab.client();
     client.propose(create_table("before"), deadline()).await.unwrap();
@@ -423,7 +423,7 @@ async fn a_restart_of_all_members_keeps_everything_even_at_other_addresses() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_fourth_member_learns_and_votes_when_a_voter_has_left() {
+async fn learner_replaces_a_departed_voter() {
     let mut lab = Lab::new(3).await;
     let mut fourth = AccessNode::new(BootstrapMode::Wait).await;
     fourth.peers = lab.addresses();
@@ -475,8 +475,8 @@ async fn a_new_member_gets_a_snapshot_after_a_purge() {
     for number in 0..100 {
         client.propose(create_table(&format!("t{number}")), deadline()).await.unwrap();
     }
-    let image = lab.nodes[0].directory.path().join("meta/image");
-    until("an image", || async { image.exists() }).await;
+    let snapshot = lab.nodes[0].directory.path().join("meta/image");
+    until("a Raft snapshot", || async { snapshot.exists() }).await;
 
     let mut second = AccessNode::new(BootstrapMode::Wait).await;
     second.peers = lab.addresses();
@@ -514,7 +514,7 @@ async fn a_repeated_proposal_is_applied_once_across_leaders() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn followers_of_the_catalog_see_every_change_through_a_leader_change() {
+async fn catalog_watches_survive_a_leader_change() {
     let mut lab = Lab::new(3).await;
     let client = lab.client();
     let watch = CatalogWatch::start(lab.client());
@@ -532,7 +532,7 @@ async fn followers_of_the_catalog_see_every_change_through_a_leader_change() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_silent_data_node_is_dead_and_alive_again_with_its_heartbeats() {
+async fn data_node_liveness_follows_heartbeats() {
     let mut node = AccessNode::new(BootstrapMode::Init { replication_factor: 1 }).await;
     node.start().await;
     node.ready().await;
@@ -671,7 +671,7 @@ async fn a_damaged_directory_is_reported_and_left_unchanged() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_torn_end_of_the_log_is_cut_and_the_member_goes_on() {
+async fn member_recovers_from_a_torn_log() {
     let mut node = stopped_member().await;
     let path = node.directory.path().join("meta/log/00000000000000000000.log");
     let mut bytes = std::fs::read(&path).unwrap();
@@ -712,7 +712,7 @@ async fn locked_and_foreign_directories_are_rejected() {
     let stray = &mut lab.nodes[1];
     stray.peers = vec![node.address.clone()];
     let identity = std::fs::read(stray.directory.path().join("meta/identity")).unwrap();
-    let error = MetaMember::start(stray.options()).await.err().expect("another cluster's folder");
+    let error = MetaMember::start(stray.options()).await.err().expect("another cluster's directory");
     assert!(error.to_string().contains("of cluster"), "{error}");
     assert_eq!(std::fs::read(stray.directory.path().join("meta/identity")).unwrap(), identity, "no start is counted");
 

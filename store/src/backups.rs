@@ -254,8 +254,8 @@ impl BlobStore {
 }
 
 /// All objects of a chunk backup.
-pub fn objects_of(image: &ChunkImage) -> impl Iterator<Item = &StoredObject> {
-    image.manifest.iter().chain(image.segments.iter().filter_map(|segment| segment.object.as_ref()))
+pub fn objects_of(chunk_backup: &ChunkImage) -> impl Iterator<Item = &StoredObject> {
+    chunk_backup.manifest.iter().chain(chunk_backup.segments.iter().filter_map(|segment| segment.object.as_ref()))
 }
 
 pub(crate) fn path_in(cluster: ClusterId, directory: &str, number: u64) -> Path {

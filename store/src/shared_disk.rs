@@ -159,5 +159,5 @@ impl MultipartUpload for StagedFile {
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> object_store::Result<T> {
     let done = tokio::task::spawn_blocking(work).await?;
-    done.map_err(|error| object_store::Error::Generic { store: "folder", source: Box::new(error) })
+    done.map_err(|error| object_store::Error::Generic { store: "directory", source: Box::new(error) })
 }

@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nans_within_arrays_get_the_same_bits_and_zeros_keep_theirs() {
+    fn arrays_normalize_nans_but_not_zeros() {
         let values = [-f64::NAN, f64::from_bits(f64::NAN.to_bits() + 1), -0.0].map(Some);
         let lists: ArrayRef = Arc::new(ListArray::from_iter_primitive::<Float64Type, _, _>([Some(values)]));
         let elements = lists.with_one_nan().as_list::<i32>().value(0);

@@ -175,13 +175,13 @@ impl TimeZone {
         offsets.iter().all(|offset| *offset == offsets[0]).then_some(offsets[0])
     }
 
-    /// As [`ZoneRules::to_local`], but a time that is out of range becomes infinite.
+    /// Converts UTC to this zone's local time. A result that is out of range becomes infinite.
     #[must_use]
     pub fn to_local_us(&self, utc_us: i64) -> i64 {
         self.rules.to_local(utc_us).unwrap_or(if utc_us < 0 { i64::MIN } else { i64::MAX })
     }
 
-    /// As [`ZoneRules::to_utc`], but a time that is out of range becomes infinite.
+    /// Converts this zone's local time to UTC by [`ZoneRules::to_utc`]. A result that is out of range becomes infinite.
     #[must_use]
     pub fn to_utc_us(&self, local_us: i64) -> i64 {
         self.rules.to_utc(local_us).unwrap_or(if local_us < 0 { i64::MIN } else { i64::MAX })
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn skipped_times_count_as_before_and_double_ones_as_after() {
+    fn gaps_use_the_old_offset_and_overlaps_the_new() {
         let york = TimeZone::parse("America/New_York").expect("zone");
         let local = |month, day, us_of_day: i64| calendar::days_of(2024, month, day) * 86_400_000_000 + us_of_day;
         let half_past = |hour: i64| (hour * 60 + 30) * 60 * US_PER_SECOND;

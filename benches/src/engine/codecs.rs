@@ -393,7 +393,7 @@ fn integers_of(values: &SampleValues) -> &[i64] {
 fn strings_of(values: &SampleValues) -> &SampleStrings {
     match values {
         SampleValues::Strings(texts) => texts,
-        _ => panic!("no texts"),
+        _ => panic!("no strings"),
     }
 }
 

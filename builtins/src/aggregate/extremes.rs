@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nan_is_the_greatest_of_a_group_wherever_it_comes() {
+    fn nan_is_the_maximum_in_any_position() {
         let check = |values: &[f64], greatest: f64, least: f64| {
             let groups = vec![0; values.len()];
             for (accumulator, expected) in

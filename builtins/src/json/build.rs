@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn objects_have_their_keys_in_order_and_once() {
+    fn object_keys_are_sorted_and_unique() {
         let columns = ["bb", "1", "a", "2", "bb", "3"].map(|text| column(Some(text)));
         assert_eq!(objects(&columns).unwrap().as_string::<i32>().value(0), r#"{"a": 2, "bb": 3}"#);
         assert!(objects(&columns[..3]).is_err() && objects(&[column(None), column(None)]).is_err());

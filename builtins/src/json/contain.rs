@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn arrays_and_objects_contain_parts_of_them() {
+    fn containment_matches_subsets() {
         let check = |whole: &str, part: &str, expected: bool| {
             let columns = [whole, part].map(|text| Arc::new(StringArray::from(vec![text])) as ArrayRef);
             assert_eq!(contain(&columns).unwrap().as_boolean().value(0), expected, "{whole} @> {part}");
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_those_of_the_outermost_level() {
+    fn key_tests_see_only_the_top_level() {
         let value = parse(r#"{"a": {"b": 1}, "c\"": 2}"#).unwrap();
         assert_eq!([has(&value, "a"), has(&value, "b"), has(&value, "c\"")], [true, false, true]);
         assert!(has(&parse("[\"a\", 1]").unwrap(), "a") && !has(&parse("[\"a\", 1]").unwrap(), "1"));

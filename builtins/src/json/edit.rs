@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn members_and_strings_are_taken_out() {
+    fn keys_and_string_elements_are_deleted() {
         let keys = ["a", "c"].map(QuotedString::new);
         assert_eq!(shown(&without(parse(r#"{"a": 1, "b": 2}"#).unwrap(), &keys).unwrap()), r#"{"b": 2}"#);
         assert_eq!(shown(&without(parse(r#"["a", 1, "c"]"#).unwrap(), &keys).unwrap()), "[1]");

@@ -259,7 +259,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tree_is_written_as_it_was_read() {
+    fn json_tree_round_trips() {
         for text in [
             r#"{"a": [1, -2.50, {"b": "x, \"}"}, null], "é": {"": true}, "long": []}"#,
             "{}",

@@ -436,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn halves_go_to_the_even_number() {
+    fn ties_round_to_even() {
         let float = |value: f64| ScalarValue::Float64(Some(value));
         for (value, rounded) in [(0.5, 0.0), (1.5, 2.0), (-2.5, -2.0), (2.6, 3.0)] {
             assert_eq!(call(&round_half_even(), vec![float(value)]).unwrap(), float(rounded));

@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn types_have_the_digits_that_are_asked_for() {
+    fn result_types_have_the_requested_scale() {
         assert_eq!(decimal_type(4, 3, Some(Some(2))), DataType::Decimal128(4, 2));
         assert_eq!(decimal_type(2, 1, None), DataType::Decimal128(2, 0));
         assert_eq!(decimal_type(38, 16, Some(Some(1))), DataType::Decimal128(24, 1));

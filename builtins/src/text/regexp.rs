@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_with_another_answer_in_the_crate_are_searched() {
+    fn patterns_that_differ_in_the_regex_crate_use_search() {
         for pattern in ["a|ab", "a?(ab)?", "((a)|b)+", "(a*)+", "(a|b)c*?", ".*(abc|b)", "(a|ab)(.*)", r"\w?(éa)?"] {
             assert!(!is_proved(pattern), "{pattern}");
         }

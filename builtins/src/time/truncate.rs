@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_cut_at_the_start_of_their_unit() {
+    fn times_truncate_to_their_unit() {
         let us = |year, month, day| days_of(year, month, day) * US_PER_DAY;
         let time = us(2024, 8, 15) + 45_296_789_012;
         let check = |unit, expected| assert_eq!(truncate(unit, time), Some(expected), "{unit:?}");
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn intervals_are_cut_towards_zero() {
+    fn intervals_truncate_towards_zero() {
         let interval = IntervalMonthDayNano::new(-14, 3, 3_661_000_000_000);
         assert_eq!(truncate_interval(SqlTimeUnit::Year, interval), IntervalMonthDayNano::new(-12, 0, 0));
         assert_eq!(

@@ -65,7 +65,7 @@ fn are_equal(texts: &StringArray, rows: Range<usize>) -> bool {
 
 fn strings_of(runs: &RunArray<Int32Type>) -> Result<ArrayRef, ArrowError> {
     let values = runs.values().as_string_opt::<i32>().filter(|values| values.null_count() == 0);
-    let values = values.ok_or_else(|| ArrowError::IpcError("runs must hold texts".to_owned()))?;
+    let values = values.ok_or_else(|| ArrowError::IpcError("run-end encoded values must be strings".to_owned()))?;
     let (mut parts, mut start) = (Vec::new(), 0);
     for (value, end) in values.iter().flatten().zip(runs.run_ends().values()) {
         parts.push(StringArray::try_new_repeated(value, (end - start).as_usize())?);

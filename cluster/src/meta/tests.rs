@@ -131,7 +131,7 @@ const SHORT: Duration = Duration::from_millis(300);
 const LONG: Duration = Duration::from_secs(20);
 
 #[tokio::test]
-async fn a_proposal_whose_answers_are_swallowed_has_an_unknown_outcome() {
+async fn lost_responses_leave_the_outcome_unknown() {
     let (proposed, taken) = propose(SHORT, |_| Treatment::Swallow).await;
     assert!(matches!(proposed, Err(Refusal::OutcomeUnknown(_))), "{proposed:?}");
     assert_eq!(proposed.unwrap_err().sqlstate(), "08007");
@@ -153,7 +153,7 @@ async fn a_sent_proposal_stays_unknown_without_a_leader() {
 }
 
 #[tokio::test]
-async fn a_proposal_that_nobody_took_is_surely_not_applied() {
+async fn unaccepted_proposal_is_not_applied() {
     let treats: [Treat; 2] = [|_| Treatment::NotLeader, |_| Treatment::Unavailable];
     for treat in treats {
         let (proposed, taken) = propose(SHORT, treat).await;
@@ -169,7 +169,7 @@ async fn a_proposal_that_nobody_took_is_surely_not_applied() {
 }
 
 #[tokio::test]
-async fn a_lost_answer_is_asked_for_again_under_the_same_identity() {
+async fn retry_reuses_the_proposal_id() {
     let treat = |number| match number {
         0 | 1 => Treatment::Unknown,
         2 => Treatment::NotLeader,
@@ -189,7 +189,7 @@ async fn a_rejection_is_final_despite_lost_answers() {
 }
 
 #[tokio::test]
-async fn a_leader_that_is_elected_again_ends_the_watch_at_another_member() {
+async fn reelection_ends_the_watch_at_another_member() {
     let meta = MetaClient::new(ChannelPool::default(), Vec::new());
     meta.confirm("first".to_owned());
     let mut found = Box::pin(meta.wait_for_other_leader("second"));

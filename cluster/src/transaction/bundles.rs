@@ -89,10 +89,10 @@ impl Transaction {
     ) -> Result<(), Refusal> {
         let permit = self.room_for(bundle.bytes).await?;
         let (inner, first) = (Arc::clone(&self.inner), bundle.writes[0].chunk);
-        let staged = self.register_intents(bundle.writes, schema_version, stamp);
+        let intents = self.register_intents(bundle.writes, schema_version, stamp);
         self.batches.spawn(async move {
             let _permit = permit;
-            match encode_writes(staged) {
+            match encode_writes(intents) {
                 Ok(writes) => inner.send_bundle(writes).await,
                 Err(refusal) => vec![(first, Err(refusal))],
             }
@@ -108,12 +108,12 @@ impl Transaction {
         stamp: StatementStamp,
     ) -> Vec<(EncodedWrite, RecordBatch)> {
         let intent = |ChunkWrite { chunk, rows, deleted }| {
-            let piece = self.core.next_intent(chunk);
-            self.note_batch(piece, stamp);
-            let mut request = self.inner.request_without_rows(self.id, piece, schema_version, stamp);
+            let header = self.core.next_intent(chunk);
+            self.note_batch(header, stamp);
+            let mut request = self.inner.request_without_rows(self.id, header, schema_version, stamp);
             (request.has_locks, request.unique_keys) = (self.has_locks_in(chunk), self.keys_to_check(chunk, true));
             add_tombstones(&mut request, deleted);
-            ((piece, request), rows)
+            ((header, request), rows)
         };
         writes.into_iter().map(intent).collect()
     }
@@ -121,8 +121,8 @@ impl Transaction {
     /// Sends small write batches, with one call to each node.
     pub(super) fn start_encoded(&mut self, writes: Vec<EncodedWrite>) {
         let (view, mut by_node) = (self.inner.cluster.catalog.current(), BTreeMap::<_, Vec<_>>::new());
-        for (piece, request) in writes {
-            by_node.entry(route(&view, piece.chunk).ok().map(|to| to.node)).or_default().push((piece, request));
+        for (header, request) in writes {
+            by_node.entry(route(&view, header.chunk).ok().map(|to| to.node)).or_default().push((header, request));
         }
         for writes in by_node.into_values() {
             let inner = Arc::clone(&self.inner);
@@ -132,12 +132,12 @@ impl Transaction {
 }
 
 /// After an error no batch is sent, so the commit would not find them. The rejection allows only an abort.
-pub(super) fn encode_writes(staged: Vec<(EncodedWrite, RecordBatch)>) -> Result<Vec<EncodedWrite>, Refusal> {
-    let encode = |((piece, request), rows): (EncodedWrite, RecordBatch)| match encode_rows(&rows) {
-        Ok(rows) => Ok((piece, wire::WriteRequest { rows, ..request })),
+pub(super) fn encode_writes(intents: Vec<(EncodedWrite, RecordBatch)>) -> Result<Vec<EncodedWrite>, Refusal> {
+    let encode = |((header, request), rows): (EncodedWrite, RecordBatch)| match encode_rows(&rows) {
+        Ok(rows) => Ok((header, wire::WriteRequest { rows, ..request })),
         Err(error) => Err(Refusal::Aborted(error.to_string())),
     };
-    staged.into_iter().map(encode).collect()
+    intents.into_iter().map(encode).collect()
 }
 
 impl Inner {
@@ -157,8 +157,8 @@ impl Inner {
         let (view, first) = (self.cluster.catalog.current(), writes[0].0.chunk);
         let route_to = |chunk| route(&view, chunk).map_err(|refusal| SendError { refusal, sent: false });
         let mut request = wire::WriteManyRequest { writes: Vec::with_capacity(writes.len()), decide };
-        for (piece, write) in writes {
-            let to = route_to(piece.chunk)?;
+        for (header, write) in writes {
+            let to = route_to(header.chunk)?;
             let catalog_version = write.catalog_version.max(to.version.0);
             request.writes.push(wire::WriteRequest { chunk: Some(to.chunk), catalog_version, ..write.clone() });
         }
@@ -174,14 +174,14 @@ impl Inner {
         patience: RetryBudget,
     ) -> Vec<IntentResult> {
         let (mut ends, mut again) = (Vec::with_capacity(writes.len()), Vec::new());
-        for (position, (piece, request)) in (0..).zip(writes) {
+        for (position, (header, request)) in (0..).zip(writes) {
             let told = answer.as_mut().map(|answer| (answer.refusals.remove(&position), Ts(answer.max_read)));
             match told.map(|(refusal, max_read)| (refusal.map(Refusal::try_from), max_read)) {
-                Some((None, max_read)) => ends.push((piece.chunk, Ok(max_read))),
-                Some((Some(Ok(refusal)), _)) if is_final(&refusal) => ends.push((piece.chunk, Err(refusal))),
+                Some((None, max_read)) => ends.push((header.chunk, Ok(max_read))),
+                Some((Some(Ok(refusal)), _)) if is_final(&refusal) => ends.push((header.chunk, Err(refusal))),
                 _ => again.push(async move {
-                    let sent = self.send_batch_with(patience, piece, request).await;
-                    (piece.chunk, sent.map(|response| Ts(response.max_read)))
+                    let sent = self.send_batch_with(patience, header, request).await;
+                    (header.chunk, sent.map(|response| Ts(response.max_read)))
                 }),
             }
         }

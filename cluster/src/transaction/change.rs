@@ -171,8 +171,8 @@ impl Transaction {
             }
             if is_only_chunk && writes.is_empty() && !self.core.has_writes() && self.relies_only_on(chunk) {
                 self.confirm_old_locks().await?;
-                let piece = self.core.only_batch(chunk);
-                let mut request = self.inner.batch_request(self.id, piece, &rows, table.schema.version, stamp)?;
+                let header = self.core.only_batch(chunk);
+                let mut request = self.inner.batch_request(self.id, header, &rows, table.schema.version, stamp)?;
                 request.has_locks = self.has_locks_in(chunk);
                 add_tombstones(&mut request, part.deleted);
                 return self.send_in_one_phase(chunk, request).await;

@@ -106,7 +106,8 @@ impl Transaction {
             return self.send_in_one_phase(record_chunk, request).await.map(|()| Vec::new());
         }
         let view = self.inner.cluster.catalog.current();
-        let (last, earlier) = unsent.into_iter().partition(|(piece, _)| shares_sync(&view, piece.chunk, record_chunk));
+        let (last, earlier) =
+            unsent.into_iter().partition(|(header, _)| shares_sync(&view, header.chunk, record_chunk));
         self.start_encoded(earlier);
         self.start_traces().await?;
         self.wait_durable().await?;
@@ -129,9 +130,9 @@ impl Transaction {
         self.may_be_committed = true;
         let answer = self.inner.try_bundle(&writes, request, patience).await;
         if let Some(decided) = answer.as_ref().ok().and_then(|answer| answer.decided) {
-            decide
-                .participants
-                .retain(|chunk| *chunk == decide.record_chunk || writes.iter().all(|(piece, _)| piece.chunk != *chunk));
+            decide.participants.retain(|chunk| {
+                *chunk == decide.record_chunk || writes.iter().all(|(header, _)| header.chunk != *chunk)
+            });
             return Some((decide, Ts(decided.commit)));
         }
         self.may_be_committed = answer.as_ref().map_or_else(|error| error.sent, |answer| answer.is_in_doubt);

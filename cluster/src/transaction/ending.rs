@@ -57,10 +57,10 @@ async fn resolve_deferred(
     let bundles = inner.by_node(decide.participants.iter().copied().filter(|chunk| *chunk != decide.record_chunk));
     let nodes = bundles.iter().filter_map(|chunks| Some(view.chunk(chunks[0])?.primary)).collect();
     let told = join_all(bundles.into_iter().map(|chunks| inner.try_resolve_bundle(id, chunks, commit, true)));
-    let (untold, ()) =
+    let (failures, ()) =
         join(tokio::time::timeout(UNLOCK_AFTER, told), locks::unlock_now(inner, id, held.outside_of(&nodes, &view)))
             .await;
-    untold.is_ok_and(|untold| untold.iter().all(Vec::is_empty))
+    failures.is_ok_and(|failures| failures.iter().all(Vec::is_empty))
 }
 
 /// Returns whether all participants have logged the outcome. The locks are released then, so that waiting transactions
@@ -78,7 +78,7 @@ async fn resolve_participants(
         let inner = Arc::clone(inner);
         tasks.spawn(async move { inner.resolve_bundle(id, chunks, commit).await });
     }
-    let mut settled = true;
+    let mut is_resolved = true;
     let late = Instant::now() + UNLOCK_AFTER;
     loop {
         let joined = tokio::select! {
@@ -90,20 +90,20 @@ async fn resolve_participants(
         };
         let Some(joined) = joined else { break };
         match joined {
-            Ok(untold) => {
-                for (chunk, error) in untold.into_iter().filter(|(_, error)| !is_dropped(&error.refusal)) {
+            Ok(failures) => {
+                for (chunk, error) in failures.into_iter().filter(|(_, error)| !is_dropped(&error.refusal)) {
                     warn!(transaction = %id, %chunk, error = %error.refusal, "could not resolve write intents");
-                    settled = false;
+                    is_resolved = false;
                 }
             }
             Err(error) => {
                 warn!(transaction = %id, %error, "could not resolve write intents");
-                settled = false;
+                is_resolved = false;
             }
         }
     }
     locks::unlock(inner, id, held);
-    settled
+    is_resolved
 }
 
 /// Asks the commit record's chunk to abort, and resolves the intents by its answer, which may be an earlier commit.

@@ -101,9 +101,9 @@ impl Transaction {
         self.check_failed()?;
         self.inner.cluster.buffered_changes.wait_for_row(self.id, chunk, lock.row_key).await?;
         self.core.note_snapshot(stamp.snapshot);
-        let (piece, row) = (self.core.next_intent(chunk), ChangedRow::new(table, lock.row_key, deleted, inserted));
-        self.note_batch(piece, stamp);
-        let request = self.inner.batch_request(self.id, piece, inserted, table.schema.version, stamp)?;
+        let (header, row) = (self.core.next_intent(chunk), ChangedRow::new(table, lock.row_key, deleted, inserted));
+        self.note_batch(header, stamp);
+        let request = self.inner.batch_request(self.id, header, inserted, table.schema.version, stamp)?;
         let request = wire::WriteRequest {
             deleted: lock.unchanged,
             has_locks: true,
@@ -111,11 +111,11 @@ impl Transaction {
             ..request
         };
         let (inner, sending) =
-            (Arc::clone(&self.inner), self.inner.cluster.buffered_changes.add(self.id, piece, row, request));
+            (Arc::clone(&self.inner), self.inner.cluster.buffered_changes.add(self.id, header, row, request));
         self.has_buffered = true;
         self.batches.spawn(async move {
             let Some(request) = sending.due().await else { return Vec::new() };
-            let response = Box::pin(inner.send_batch(piece, request)).await;
+            let response = Box::pin(inner.send_batch(header, request)).await;
             vec![(chunk, response.inspect(|_| sending.note_stored()).map(|response| Ts(response.max_read)))]
         });
         if self.inner.cluster.buffered_changes.is_full(self.id) {

@@ -71,7 +71,7 @@ fn measure(name: &str, hosts: usize, rows_per_host: usize, metrics: Metrics) {
     let expected = SegmentExpectation { cluster: spec.cluster, chunk: spec.chunk, segment: spec.segment };
     let disk = SimulatedDisk::new(1);
     let directory = Path::new(DIRECTORY);
-    block_on(disk.create_directory(directory)).expect("a folder");
+    block_on(disk.create_directory(directory)).expect("a directory");
 
     let (file_bytes, encode_seconds) = written(&disk, &spec, &batches);
     let reader = block_on(SegmentReader::open(&disk, directory, expected)).expect("opened");
@@ -104,7 +104,7 @@ fn measure(name: &str, hosts: usize, rows_per_host: usize, metrics: Metrics) {
             arrow_bytes as f64 / seconds / 1e9,
         );
     }
-    println!("  {:.3} bytes/row of the file, its footer and pieces included", file_bytes as f64 / rows as f64);
+    println!("  {:.3} bytes/row of the file, its footer and series blocks included", file_bytes as f64 / rows as f64);
     measure_reads(&schema, reader, rows, hosts);
 }
 
@@ -135,7 +135,7 @@ fn measure_reads(
         |group: &usize| black_box(block_on(reader.series_block_columns(*group, metrics)).expect("read")).len();
     let count: usize = groups.iter().map(blocks).sum();
     black_box(groups.iter().map(statistics).sum::<usize>());
-    println!("  {} row groups, {count} pieces, {} KiB in the cache", groups.len(), cache.figures().bytes >> 10);
+    println!("  {} row groups, {count} series blocks, {} KiB in the cache", groups.len(), cache.figures().bytes >> 10);
 
     let leaf_cache = ScanCache::new(LEAF_CACHE_BYTES_MAX);
     let columns = [schema.columns[0].clone(), schema.columns[TAGS + 1].clone()];

@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn long_work_of_several_tasks_lets_timers_of_others_run() {
+    fn long_tasks_do_not_starve_timers() {
         testing::run(async {
             let fired = Rc::new(Cell::new(false));
             let tasks: Vec<_> = (0..3)
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn an_executor_with_ready_tasks_does_not_park_when_its_thread_was_descheduled() {
+    fn descheduled_executor_does_not_park_with_ready_tasks() {
         // A busy machine blocks the thread between two polls, too.
         testing::run(async {
             for _ in 0..50 {

@@ -213,7 +213,7 @@ impl Replica {
         self.described = (self.append(RecordBody::Spec(Arc::clone(spec))), spec.schema.version);
     }
 
-    /// Notes that the oldest record of an [`ReplicaEffect::ChunkLog`] is durable.
+    /// Notes that the oldest record of a [`ReplicaEffect::ChunkLog`] is durable.
     pub fn synced(&mut self) {
         self.log.finish_write();
         if self.role.leads() { self.confirm_held() } else { self.report_durable() }

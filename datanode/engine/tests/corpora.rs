@@ -21,17 +21,17 @@ fn replay(target: &str, run: fn(&[u8])) {
 }
 
 #[test]
-fn pages_decode_or_are_refused() {
+fn pages_decode_or_are_rejected() {
     replay("decode", decode_arbitrary);
 }
 
 #[test]
-fn columns_come_back_bit_for_bit() {
+fn columns_round_trip_bit_for_bit() {
     replay("round_trip", round_trip_arbitrary);
 }
 
 #[test]
-fn footers_decode_or_are_refused() {
+fn footers_decode_or_are_rejected() {
     replay("footer", footer_arbitrary);
 }
 
@@ -41,7 +41,7 @@ fn series_blocks_decode_or_are_rejected() {
 }
 
 #[test]
-fn files_are_read_or_refused() {
+fn files_are_read_or_rejected() {
     replay("segment", segment_arbitrary);
 }
 
@@ -56,6 +56,6 @@ fn shards_open_with_any_manifest_or_say_why_not() {
 }
 
 #[test]
-fn rows_decode_or_are_refused() {
+fn rows_decode_or_are_rejected() {
     replay("rows", rows_arbitrary);
 }

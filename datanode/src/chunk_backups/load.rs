@@ -40,20 +40,22 @@ pub(super) async fn run(
     service.admit()?;
     let view = service.roles.view(CatalogVersion(request.catalog_version)).await?;
     let mut by_shard: BTreeMap<ShardId, Vec<(LocalChunk, ChunkImage)>> = BTreeMap::new();
-    for wire::ChunkToLoad { chunk, epoch, image } in request.chunks {
+    for wire::ChunkToLoad { chunk, epoch, image: chunk_backup } in request.chunks {
         let local = service.roles.locate(&view, ChunkRef { chunk: ChunkId(chunk), epoch: Epoch(epoch) }).await?;
         let pending_ddl = pending_ddl_of(&local.table.namespace).and_then(|oid| view.pending_ddl(oid));
-        let image = image.filter(|_| pending_ddl.is_some_and(|pending_ddl| pending_ddl.transfer.is_some()));
-        let image = image.ok_or_else(|| Refusal::Conflict(format!("chunk {chunk} is not being restored")))?;
-        by_shard.entry(local.shard.shard()).or_default().push((local, image));
+        let chunk_backup =
+            chunk_backup.filter(|_| pending_ddl.is_some_and(|pending_ddl| pending_ddl.transfer.is_some()));
+        let chunk_backup =
+            chunk_backup.ok_or_else(|| Refusal::Conflict(format!("chunk {chunk} is not being restored")))?;
+        by_shard.entry(local.shard.shard()).or_default().push((local, chunk_backup));
     }
     let call =
         Arc::new(Call { service, store, reports, cluster: request.cluster_id.parse()?, cut: Ts(request.snapshot) });
-    let load = |(local, image): (LocalChunk, ChunkImage)| {
+    let load = |(local, chunk_backup): (LocalChunk, ChunkImage)| {
         let call = Arc::clone(&call);
         async move {
-            let loaded = call.load(&local, &image).await;
-            if loaded.is_ok() && image.is_tiered {
+            let loaded = call.load(&local, &chunk_backup).await;
+            if loaded.is_ok() && chunk_backup.is_tiered {
                 call.tier_again(&local).await;
             }
             call.reports.finish(local.chunk.id, loaded.map(|()| News::Loaded(wire::Done {}))).await;
@@ -68,17 +70,21 @@ pub(super) async fn run(
 }
 
 impl Call {
-    async fn load(self: &Arc<Self>, local: &LocalChunk, image: &ChunkImage) -> Result<(), Refusal> {
+    async fn load(self: &Arc<Self>, local: &LocalChunk, chunk_backup: &ChunkImage) -> Result<(), Refusal> {
         let (id, cut) = (local.chunk.id, self.cut);
         if local.shard.call(ShardLane::Write, move |shard: Shard| async move { Ok(shard.is_restored(id, cut)) }).await?
         {
-            let bytes = objects_of(image).map(|object| object.bytes).sum();
+            let bytes = objects_of(chunk_backup).map(|object| object.bytes).sum();
             self.reports.tell(id, News::BytesDone(bytes)).await;
             return Ok(());
         }
-        let manifest = self.store.read(self.cluster, &image.manifest.clone().unwrap_or_default()).await?;
+        let manifest = self.store.read(self.cluster, &chunk_backup.manifest.clone().unwrap_or_default()).await?;
         self.reports.tell(local.chunk.id, News::BytesDone(manifest.len() as u64)).await;
-        let source = ManifestOwner { cluster: self.cluster, node: NodeId(image.node), chunk: ChunkId(image.chunk) };
+        let source = ManifestOwner {
+            cluster: self.cluster,
+            node: NodeId(chunk_backup.node),
+            chunk: ChunkId(chunk_backup.chunk),
+        };
         let (spec, head) = (local.spec(Ts(0)), RestoreInput { source, manifest: manifest.into(), cut: self.cut });
         let ((sender, parts), roles) = (flume::bounded::<RestorePart>(1), Arc::clone(&self.service.roles));
         let write = move |shard: Shard| async move {
@@ -88,7 +94,7 @@ impl Call {
         };
         let (written, read) = join(
             local.shard.call(ShardLane::Scan, write),
-            background::run(Arc::clone(self).download(local.chunk.id, image.clone(), sender)),
+            background::run(Arc::clone(self).download(local.chunk.id, chunk_backup.clone(), sender)),
         )
         .await;
         read.and(written).map_err(|refusal| match refusal {
@@ -119,10 +125,10 @@ impl Call {
     async fn download(
         self: Arc<Self>,
         chunk: ChunkId,
-        image: ChunkImage,
+        chunk_backup: ChunkImage,
         parts: flume::Sender<RestorePart>,
     ) -> Result<(), Refusal> {
-        for segment in &image.segments {
+        for segment in &chunk_backup.segments {
             let object = segment.object.clone().unwrap_or_default();
             let mut download = self.store.download(self.cluster, &object);
             let mut contents = download.next().await?;

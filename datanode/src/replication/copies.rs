@@ -178,7 +178,7 @@ impl CopyScheduler {
         let Some(Part::Start(start)) =
             parts.message().await.map_err(Refusal::from_status)?.and_then(|first| first.part)
         else {
-            return Err(Refusal::Protocol("a copy without a start".to_owned()));
+            return Err(Refusal::Protocol("a chunk copy has no start message".to_owned()));
         };
         let ((from, version), chunk) = (self.peers.check(start.envelope)?, chunk_ref(start.chunk)?);
         let view = self.peers.roles.view(version).await?;

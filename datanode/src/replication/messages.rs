@@ -77,7 +77,7 @@ pub fn decode_part(part: wire::CopyPart) -> Result<CopyPart, Refusal> {
             Ok(CopyPart::Segment { segment: SegmentId(segment), contents, is_last })
         }
         Some(Part::Manifest(framed)) => Ok(CopyPart::Manifest(Bytes::copy_from_slice(unframe(&framed)?.payload))),
-        Some(Part::Start(_)) | None => Err(Refusal::Protocol("a part of a copy without contents".to_owned())),
+        Some(Part::Start(_)) | None => Err(Refusal::Protocol("a part of a chunk copy has no contents".to_owned())),
     }
 }
 
@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_arrives_unchanged_or_is_refused() {
+    fn a_record_arrives_unchanged_or_is_rejected() {
         let body = meridian_engine::record::RecordBody::Compression(None);
         let record = LogRecord { chunk: ChunkId(7), epoch: Epoch(2), lsn: Lsn(4), acknowledged: Lsn(3), body };
         let bytes = encode_record(&record);

@@ -58,7 +58,7 @@ impl InSyncProposals {
         self.watchdog.check().await?;
         let deadline = Instant::now() + PROPOSE_WAIT;
         peers.cluster.meta.timestamp(deadline).await?;
-        info!(chunks = waiting.len(), "proposing other in-sync sets");
+        info!(chunks = waiting.len(), "proposing changes to in-sync sets");
         debug!(proposals = ?waiting);
         let version = peers.cluster.meta.propose_replicas(peers.node, waiting.into_iter().collect(), deadline).await?;
         peers.cluster.catalog.wait_for(version, deadline).await.map(drop)

@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn the_files_stay_within_the_limit_and_the_used_blocks_stay() {
+    fn eviction_keeps_the_limit_and_spares_used_blocks() {
         let directory = tempfile::tempdir().unwrap();
         let cache = BlockCache::new(directory.path().to_owned(), 2 * FILE_BYTES_MIN);
         for number in [0, 10, 20] {

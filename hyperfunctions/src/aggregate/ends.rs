@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn the_value_at_the_greatest_time_is_last_even_if_it_is_null() {
+    fn last_can_return_null() {
         let rows = [(Some("a"), Some(5)), (Some("b"), None), (None, Some(9)), (Some("c"), Some(9))];
         let mut last = groups(End::Last);
         last.update_batch(&columns(&rows), &[0, 0, 0, 0], None, 1).unwrap();
@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_that_a_filter_leaves_out_do_not_count() {
+    fn filtered_rows_are_ignored() {
         let filter = BooleanArray::from(vec![Some(true), Some(false), None]);
         let rows = columns(&[(Some("a"), Some(1)), (Some("b"), Some(2)), (Some("c"), Some(3))]);
         let mut last = groups(End::Last);

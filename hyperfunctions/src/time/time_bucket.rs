@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn days_weeks_and_months_start_where_timescaledb_has_them() {
+    fn bucket_origins_match_timescaledb() {
         let time = || timestamp("2013-01-02 15:47");
         check(vec![interval(0, 0, 5), time()], "2013-01-02 15:45");
         check(vec![interval(0, 7, 0), time()], "2012-12-31 00:00");
@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn constant_arguments_give_the_buckets_of_arguments_in_columns() {
+    fn constant_and_column_arguments_agree() {
         let first = us("2024-03-28 00:00");
         let times =
             (0..300).chain((0..300).rev()).flat_map(|step| [-1, 0, 0].map(|us| first + step * 1_200_000_000 + us));

@@ -543,7 +543,7 @@ impl World {
             );
             match shard.write(write).await {
                 Ok(written) => max_read = max_read.max(written.max_read),
-                Err(refusal) => return self.over(&refusal, "stage"),
+                Err(refusal) => return self.over(&refusal, "intent"),
             }
         }
         if self.random(6) == 0 {

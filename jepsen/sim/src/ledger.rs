@@ -42,9 +42,9 @@ pub type ScannedRowNumbers = Vec<i64>;
 
 impl RowLedger {
     /// Reserves numbers for new rows.
-    pub fn begin(&self, chunk: ChunkId, count: i64, standing: LedgerState) -> Rc<LedgerGroup> {
+    pub fn begin(&self, chunk: ChunkId, count: i64, state: LedgerState) -> Rc<LedgerGroup> {
         let first = self.row_next.replace(self.row_next.get() + count);
-        let group = Rc::new(LedgerGroup { chunk, first, count, state: Cell::new(standing) });
+        let group = Rc::new(LedgerGroup { chunk, first, count, state: Cell::new(state) });
         self.groups.borrow_mut().insert(first, Rc::clone(&group));
         group
     }

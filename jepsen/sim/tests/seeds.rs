@@ -11,7 +11,7 @@ const SEEDS_MOST: u64 = 1000;
 const PLANT_SEEDS: u64 = 2000;
 /// Events that must happen in every fifth run on average, or the runs prove too little.
 const EVENTS: [&str; 20] = [
-    "abandoned stages",
+    "abandoned intents",
     "aborts",
     "commits",
     "commits of several chunks in one sync",

@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_backup_that_was_not_acknowledged_may_be_missing_and_none_may_be_broken() {
+    fn acknowledged_backups_must_exist_and_all_be_intact() {
         let with = |outcome, stored| [BackupOperation { stored, ..backup(outcome, vec![]) }];
         check(&with(UNKNOWN, None), "");
         check(&with(DONE, None), "Lost: backup b1");

@@ -95,7 +95,7 @@ async fn drop_everything(gateway: SocketAddr) -> Result<(), Error> {
     }
     run("CALL backup_cluster()").await?;
     for name in run("SELECT name FROM meridian_information.backups").await?.concat() {
-        // All but the copy's own backups are refused.
+        // All but the copy's own backups are rejected.
         _ = LabSession::open(gateway).await?.strings(&format!("CALL drop_backup('{name}')")).await;
     }
     sleep(COLLECTION).await;

@@ -135,9 +135,10 @@ impl Catalog {
         let open = self.chunks_of(table.id).find(|chunk| !sealed.contains(&(chunk.id, chunk.epoch)));
         match open {
             // R17: a chunk is new or its epoch has changed, so the caller must check for rows again.
-            Some(chunk) => {
-                Err(Refusal::Conflict(format!("rows may have come into chunk {} of \"{}\"", chunk.id, table.name)))
-            }
+            Some(chunk) => Err(Refusal::Conflict(format!(
+                "rows may have been written to chunk {} of \"{}\"",
+                chunk.id, table.name
+            ))),
             None => Ok(()),
         }
     }

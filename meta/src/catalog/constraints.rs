@@ -103,7 +103,7 @@ impl Catalog {
         Err(Refusal::Catalog { sqlstate: DEPENDENT_OBJECTS_STILL_EXIST.to_owned(), message, hint })
     }
 
-    /// Rejects to turn a referenced table into a hypertable. Its keys would be spread over chunks, so no single chunk
+    /// Rejects turning a referenced table into a hypertable. Its keys would be spread over chunks, so no single chunk
     /// could answer whether a key exists.
     pub(super) fn check_no_reference_to(&self, table: &Table) -> Result<(), Refusal> {
         let own = table.constraints.iter().filter_map(Constraint::foreign).any(|foreign| foreign.table == table.id);

@@ -139,7 +139,7 @@ mod tests {
         lab.ok(space(8));
         assert_eq!((lab.table("cpu").space_cells(), lab.group("cpu").slots.len()), (vec![8], 8));
         let chunk = lab.allocate(&[("cpu", 7, 0)])[0];
-        let message = format!("could not serialize access: rows may have come into chunk {chunk} of \"cpu\"");
+        let message = format!("could not serialize access: rows may have been written to chunk {chunk} of \"cpu\"");
         lab.rejected(space(4), "40001", &message);
     }
 }

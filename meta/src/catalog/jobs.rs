@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_is_due_at_its_time_and_at_once_when_its_process_is_gone() {
+    fn job_is_due_on_schedule_or_when_its_runner_dies() {
         let mut lab = lab();
         let picked = |lab: &TestCatalog, now| lab.catalog.pick_runs(&[NodeId(1), NodeId(2)], TimeUs(now));
         assert!(picked(&lab, 0).is_empty());

@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sequence_goes_on_beyond_every_value_that_it_gave() {
+    fn recovered_sequence_repeats_no_value() {
         let wide = Sequence::default();
         let small = Sequence { max: 32_767, ..wide.clone() };
         let falling = Sequence { next: Some(-1), increment: -7, min: -1_000_000, max: -1, ..wide.clone() };

@@ -45,7 +45,7 @@ impl Catalog {
         Ok(CommandReply::Done)
     }
 
-    /// Refuses while the role owns something or has a privilege, as PostgreSQL does.
+    /// Fails while the role owns something or has a privilege, as PostgreSQL does.
     pub(super) fn drop_role(&mut self, id: RoleId) -> CommandOutcome {
         let Some(role) = self.roles.get(&id).cloned() else {
             return Err(Refusal::catalog(UNDEFINED_OBJECT, format!("role {id} does not exist")));

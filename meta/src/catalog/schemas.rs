@@ -32,7 +32,7 @@ impl Catalog {
 
     pub(super) fn finish_schema_rename(&mut self, rename: &SchemaRename) -> CommandOutcome {
         if self.check_schema_empty(&rename.from).is_err() {
-            return Err(Refusal::Conflict(format!("schema \"{}\" has got a new member", rename.from)));
+            return Err(Refusal::Conflict(format!("schema \"{}\" has a new object", rename.from)));
         }
         let schemas = self.objects_in(self.scope).filter(|object| object.kind == ObjectKind::Schema);
         if schemas.filter(|schema| schema.name == rename.to).count() > 1 {

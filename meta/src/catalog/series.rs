@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_series_column_with_a_hash_is_advised_as_the_space_key_of_a_large_chunk() {
+    fn last_hashable_series_column_is_advised_as_space_key() {
         let mut lab = lab(ClusterVersion::SECOND, &[], 0);
         let large = lab.allocate(&[("cpu", 0, 0), ("cpu", 0, WEEK)]);
         choose(&mut lab, &[HOST, RACK, ColumnId(5)]).unwrap();

@@ -312,7 +312,7 @@ fn decode_producer(message: ProducerMessage) -> Result<(ProducerId, ProducerResu
             (None, Some(refusal)) => {
                 Err(Refusal::try_from(refusal).map_err(|error| CatalogDecodeError(error.to_string()))?)
             }
-            _ => return Err(CatalogDecodeError(format!("answer {} is no answer", answer.sequence))),
+            _ => return Err(CatalogDecodeError(format!("stored answer {} is invalid", answer.sequence))),
         };
         answers.insert(Sequence(answer.sequence), (outcome, CatalogVersion(answer.version)));
     }

@@ -183,14 +183,14 @@ fn dropped_chunks_make_room_for_new_ones_and_the_others_stay() {
 }
 
 #[test]
-fn only_a_table_whose_chunks_are_sealed_in_their_epochs_becomes_a_hypertable() {
+fn hypertable_conversion_needs_sealed_chunks() {
     let mut lab = TestCatalog::new(1);
     lab.ok(create_table("cpu"));
     let chunk = lab.allocate(&[("cpu", 0, TimeUs::NEG_INFINITY.0)])[0];
     let epoch = |lab: &TestCatalog| lab.catalog.chunks[&chunk].epoch;
     let with =
         |sealed: Vec<(ChunkId, Epoch)>| MetaCommand::CreateHypertable(CreateHypertable { sealed, ..hyper("cpu", &[]) });
-    let message = format!("could not serialize access: rows may have come into chunk {chunk} of \"cpu\"");
+    let message = format!("could not serialize access: rows may have been written to chunk {chunk} of \"cpu\"");
     lab.rejected(with(vec![]), "40001", &message);
     lab.rejected(with(vec![(chunk, Epoch(2)), (ChunkId(99), Epoch(1))]), "40001", &message);
 
@@ -345,7 +345,7 @@ fn invalid_hypertables_are_rejected_as_in_timescaledb() {
 }
 
 #[test]
-fn compression_settings_are_those_of_the_last_change_and_checked_as_timescaledb_does() {
+fn compression_settings_are_replaced_and_validated() {
     let mut lab = TestCatalog::new(1);
     lab.ok(create_table("cpu"));
     lab.rejected(compress("mem", &[]), "42P01", "relation \"mem\" does not exist");
@@ -408,7 +408,7 @@ fn a_hypertable_has_no_more_replicas_than_nodes() {
 }
 
 #[test]
-fn chunks_are_allocated_once_however_often_they_are_asked_for() {
+fn chunk_allocation_is_idempotent() {
     let mut lab = TestCatalog::new(2);
     lab.ok(create_table("cpu"));
     lab.ok(create_hypertable("cpu", &[("host", Some(4))]));
@@ -438,7 +438,7 @@ fn an_invalid_cell_rejects_the_whole_allocation() {
 }
 
 #[test]
-fn intervals_without_space_dimension_start_on_the_nodes_in_turn() {
+fn time_only_chunks_rotate_over_nodes() {
     let mut lab = TestCatalog::new(3);
     lab.ok(create_table("cpu"));
     lab.ok(create_hypertable("cpu", &[]));
@@ -453,7 +453,7 @@ fn intervals_without_space_dimension_start_on_the_nodes_in_turn() {
 }
 
 #[test]
-fn intervals_without_space_dimension_start_on_the_shards_of_each_node_in_turn() {
+fn time_only_chunks_rotate_over_shards() {
     let mut lab = TestCatalog::new(2);
     lab.ok(create_table("events"));
     lab.ok(create_hypertable("events", &[]));
@@ -521,7 +521,7 @@ fn a_start_raises_the_epochs_of_the_nodes_chunks() {
     assert_eq!(lab.catalog.take_changed(), []);
     let copy = "node 1 was started elsewhere, for start 2; this is start 1";
     lab.rejected(start(NodeId(1), 1, "d:1"), "55000", copy);
-    lab.rejected(start(NodeId(1), 2, "x:1"), "55000", "start 2 of node 1 is known from another process");
+    lab.rejected(start(NodeId(1), 2, "x:1"), "55000", "start 2 of node 1 was registered by another process");
     lab.rejected(start(NodeId(9), 1, "x:1"), "42704", "node 9 does not exist");
 }
 
@@ -581,7 +581,7 @@ fn a_node_leaves_only_without_chunks() {
 }
 
 #[test]
-fn a_removed_node_takes_the_dropped_chunks_along_that_a_backup_keeps() {
+fn node_removal_frees_dropped_chunks_kept_for_backups() {
     let mut lab = TestCatalog::new(2);
     lab.ok(create_table("cpu"));
     lab.ok(create_hypertable("cpu", &[]));
@@ -650,7 +650,7 @@ fn groups_without_chunks_spread_over_a_new_node_and_others_stay() {
 }
 
 #[test]
-fn tables_made_before_the_first_data_node_are_placed_when_it_comes() {
+fn first_data_node_gets_existing_tables() {
     let mut lab = TestCatalog::new(0);
     lab.ok(create_table("cpu"));
     assert_eq!(lab.group("cpu").slots, vec![Vec::<NodeId>::new()]);
@@ -659,7 +659,7 @@ fn tables_made_before_the_first_data_node_are_placed_when_it_comes() {
 }
 
 #[test]
-fn a_batch_is_one_version_or_nothing() {
+fn batch_is_applied_atomically() {
     let mut lab = TestCatalog::new(1);
     let both = vec![create_table("cpu"), create_hypertable("cpu", &[("host", None)])];
     let CommandReply::Batch(replies) = lab.ok(MetaCommand::Batch(both.clone())) else { panic!() };

@@ -78,7 +78,9 @@ impl Catalog {
         let Some(table) = self.tables.get(&chunk.table) else {
             return Err(format!("chunk {id} belongs to table {}, which is not there", chunk.table));
         };
-        check(table.chunk_range(chunk.range.start) == chunk.range, || format!("chunk {id} has a range of its own"))?;
+        check(table.chunk_range(chunk.range.start) == chunk.range, || {
+            format!("chunk {id} has a range that does not match its table's chunk interval")
+        })?;
         let slots = self.groups.get(&table.group_at(chunk.range.start)).map_or(0, |group| group.slots.len());
         check((chunk.slot.0 as usize) < slots, || format!("chunk {id} is in slot {} of {slots}", chunk.slot))?;
         check(chunk.epoch.0 > 0, || format!("chunk {id} has no epoch"))?;
@@ -87,7 +89,7 @@ impl Catalog {
         let unique: BTreeSet<_> = replicas.iter().collect();
         check(unique.len() == replicas.len(), || format!("chunk {id} is on one node twice"))?;
         let is_followed = !chunk.wanted.is_empty() && chunk.wanted.iter().all(|node| chunk.lists(*node));
-        check(is_followed, || format!("chunk {id} is wanted nowhere, or on a node without a replica"))?;
+        check(is_followed, || format!("chunk {id} has no target node, or one without a replica"))?;
         let is_data = |id| self.nodes.get(id).is_some_and(|node| node.role == NodeRole::Data);
         check(replicas.iter().all(|id| is_data(*id)), || format!("chunk {id} is on no data node"))
     }
@@ -114,15 +116,15 @@ impl Catalog {
         let table_oids = self.tables.keys().map(|id| id.0);
         let mut oids = BTreeSet::new();
         for oid in table_oids.chain(self.chunks.values().map(|chunk| chunk.oid)) {
-            check((FIRST_OID..=counters.oid).contains(&oid), || format!("oid {oid} was never given"))?;
-            check(oids.insert(oid), || format!("oid {oid} was given twice"))?;
+            check((FIRST_OID..=counters.oid).contains(&oid), || format!("oid {oid} was never allocated"))?;
+            check(oids.insert(oid), || format!("oid {oid} was allocated twice"))?;
         }
         let last_chunk = self.chunks.keys().next_back().map_or(0, |id| id.0);
         let last_node = self.nodes.keys().next_back().map_or(0, |id| id.0);
         let last_group = self.groups.keys().next_back().map_or(0, |id| id.0);
-        check(last_chunk <= counters.chunk, || format!("chunk {last_chunk} was never given"))?;
-        check(last_node <= counters.node, || format!("node {last_node} was never given"))?;
-        check(last_group <= counters.group, || format!("group {last_group} was never given"))
+        check(last_chunk <= counters.chunk, || format!("chunk {last_chunk} was never allocated"))?;
+        check(last_node <= counters.node, || format!("node {last_node} was never allocated"))?;
+        check(last_group <= counters.group, || format!("group {last_group} was never allocated"))
     }
 }
 

@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_without_quorum_stops_its_heartbeats_and_tries_again_later() {
+    fn leader_without_quorum_pauses_heartbeats() {
         let start = Instant::now();
         let second = Duration::from_secs(1);
         let mut lease = Lease::new(second, start);

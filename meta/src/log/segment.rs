@@ -306,9 +306,9 @@ fn read_entry(path: &Path, bytes: &[u8], position: usize, index: u64) -> Result<
     let damaged = |what: String| LogError::damaged(path, position as u64, what);
     let record = frame::decode(&bytes[position..]).map_err(|error| damaged(error.to_string()))?;
     let entry = decode_entry(record.payload).filter(|_| record.kind == ENTRY_KIND);
-    let entry = entry.ok_or_else(|| damaged("the record is no log entry".to_owned()))?;
+    let entry = entry.ok_or_else(|| damaged("the record is not a log entry".to_owned()))?;
     if entry.id.index != index {
-        return Err(damaged(format!("entry {} stands where {index} should", entry.id.index)));
+        return Err(damaged(format!("found entry {}, expected {index}", entry.id.index)));
     }
     Ok((entry, record.frame_bytes()))
 }
@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_are_there_after_a_restart_and_more_can_follow() {
+    fn log_survives_restart_and_accepts_appends() {
         let directory = tempfile::tempdir().unwrap();
         for start in [0, 10, 20] {
             let (mut log, recovered) = LogFiles::open_with(directory.path(), 300).unwrap();
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn every_truncation_of_the_last_file_leaves_the_whole_entries_before() {
+    fn torn_last_file_keeps_complete_entries() {
         let directory = tempfile::tempdir().unwrap();
         let (mut log, _) = LogFiles::open(directory.path()).unwrap();
         log.append(&entries(0..6)).unwrap();
@@ -425,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_bit_is_damage_with_file_and_position_and_never_a_shorter_log() {
+    fn bit_flips_are_reported_and_never_truncate_the_log() {
         let directory = tempfile::tempdir().unwrap();
         small_log(directory.path());
         for (_, path) in list_files(directory.path()).unwrap() {

@@ -102,8 +102,8 @@ impl RaftSnapshot {
                 return None;
             }
             let catalog = pending.split_to(pending.len().min(bytes_max)).freeze();
-            let piece = SnapshotPart { head: head.take(), checksum_before, catalog, is_last: pending.is_empty() };
-            let bytes = piece.encode_to_vec();
+            let part = SnapshotPart { head: head.take(), checksum_before, catalog, is_last: pending.is_empty() };
+            let bytes = part.encode_to_vec();
             checksum_before = crc32c::crc32c_append(checksum_before, &bytes);
             Some(bytes)
         })
@@ -113,13 +113,13 @@ impl RaftSnapshot {
     pub fn decode_v1(bytes: &[u8]) -> Result<Self, String> {
         let mut aligned: AlignedVec = AlignedVec::with_capacity(bytes.len());
         aligned.extend_from_slice(bytes);
-        let image = rkyv::from_bytes::<ImageV1, rancor::Error>(&aligned).map_err(|error| error.to_string())?;
+        let snapshot = rkyv::from_bytes::<ImageV1, rancor::Error>(&aligned).map_err(|error| error.to_string())?;
         let entry_id = |(term, node, index)| EntryId { term, node, index };
         Ok(Self {
-            last: image.has_last.then(|| entry_id(image.last)),
-            members_set_by: image.has_members.then(|| entry_id(image.members_set_by)),
-            members: decode_members(&image.members).ok_or("the members are unreadable")?,
-            catalog: Catalog::decode(&image.catalog).map_err(|error| error.to_string())?,
+            last: snapshot.has_last.then(|| entry_id(snapshot.last)),
+            members_set_by: snapshot.has_members.then(|| entry_id(snapshot.members_set_by)),
+            members: decode_members(&snapshot.members).ok_or("the members are unreadable")?,
+            catalog: Catalog::decode(&snapshot.catalog).map_err(|error| error.to_string())?,
         })
     }
 }
@@ -128,16 +128,16 @@ impl SnapshotDecoder {
     /// Adds a part, and returns the snapshot after its last one.
     pub fn add(&mut self, bytes: &[u8]) -> Result<Option<RaftSnapshot>, String> {
         let earlier = self.0.take();
-        let piece = SnapshotPart::decode(bytes).map_err(|error| error.to_string())?;
-        let image = piece.head.map(|head| PartialSnapshot { head, ..PartialSnapshot::default() }).or(earlier);
-        let image = image.filter(|image| image.checksum == piece.checksum_before);
-        let mut image = image.ok_or("a part of the Raft snapshot is missing, or belongs to another one")?;
-        image.checksum = crc32c::crc32c_append(image.checksum, bytes);
-        image.add_messages(&piece.catalog)?;
-        if piece.is_last {
-            return image.finish().map(Some);
+        let part = SnapshotPart::decode(bytes).map_err(|error| error.to_string())?;
+        let snapshot = part.head.map(|head| PartialSnapshot { head, ..PartialSnapshot::default() }).or(earlier);
+        let snapshot = snapshot.filter(|snapshot| snapshot.checksum == part.checksum_before);
+        let mut snapshot = snapshot.ok_or("a part of the Raft snapshot is missing, or belongs to another one")?;
+        snapshot.checksum = crc32c::crc32c_append(snapshot.checksum, bytes);
+        snapshot.add_messages(&part.catalog)?;
+        if part.is_last {
+            return snapshot.finish().map(Some);
         }
-        self.0 = Some(image);
+        self.0 = Some(snapshot);
         Ok(None)
     }
 }
@@ -174,7 +174,7 @@ pub(super) mod tests {
     use super::*;
 
     /// A Raft snapshot whose catalog has one setting with this value.
-    pub fn image(value: &str) -> RaftSnapshot {
+    pub fn snapshot(value: &str) -> RaftSnapshot {
         let (id, mut catalog) = (EntryId { term: 3, node: 1, index: 900 }, Catalog::default());
         catalog.apply(1, MetaCommand::SetSetting { name: "a".into(), value: Some(value.into()) }).unwrap();
         catalog.take_changed();
@@ -183,25 +183,25 @@ pub(super) mod tests {
         RaftSnapshot { last: Some(id), members_set_by: Some(EntryId { index: 5, ..id }), members, catalog }
     }
 
-    fn decode(pieces: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Result<Option<RaftSnapshot>, String> {
+    fn decode(parts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Result<Option<RaftSnapshot>, String> {
         let mut decoder = SnapshotDecoder::default();
-        pieces.into_iter().try_fold(None, |_, piece| decoder.add(piece.as_ref()))
+        parts.into_iter().try_fold(None, |_, part| decoder.add(part.as_ref()))
     }
 
     #[test]
     fn parts_may_end_at_any_byte() {
-        for image in [image("value"), RaftSnapshot::default()] {
+        for snapshot in [snapshot("value"), RaftSnapshot::default()] {
             for bytes_max in 1..60 {
-                assert_eq!(decode(image.parts_of(bytes_max)), Ok(Some(image.clone())), "{bytes_max}");
+                assert_eq!(decode(snapshot.parts_of(bytes_max)), Ok(Some(snapshot.clone())), "{bytes_max}");
             }
         }
     }
 
     #[test]
     fn a_snapshot_arrives_whole_or_not_at_all() {
-        let long = |letter: &str| image(&letter.repeat(2 * PART_BYTES_MAX));
+        let long = |letter: &str| snapshot(&letter.repeat(2 * PART_BYTES_MAX));
         let [a, b] = ["a", "b"].map(|letter| long(letter).parts().collect::<Vec<_>>());
-        assert!(a.iter().all(|piece| piece.len() < PART_BYTES_MAX + 100), "a long object is cut too");
+        assert!(a.iter().all(|part| part.len() < PART_BYTES_MAX + 100), "a long object is cut too");
         assert!(decode([&a[1], &a[2]]).is_err());
         assert!(decode([&a[0], &a[2]]).is_err());
         assert!(decode([&a[0], &a[1], &a[1], &a[2]]).is_err());

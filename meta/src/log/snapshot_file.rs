@@ -38,21 +38,21 @@ impl SnapshotFile {
                     return Err(LogError::Newer { path: self.path.clone(), found: kind.into(), known: PART.into() });
                 }
             };
-            if let Some(image) = decoded.map_err(|what| LogError::damaged(&self.path, position, what))? {
-                return records.finish().map(|()| Some(image));
+            if let Some(snapshot) = decoded.map_err(|what| LogError::damaged(&self.path, position, what))? {
+                return records.finish().map(|()| Some(snapshot));
             }
         }
     }
 
     /// Writes the snapshot, one part at a time. Returns once it is durable.
-    pub fn save(&self, image: &RaftSnapshot) -> Result<(), LogError> {
-        write_records(&self.path, PART, image.parts())
+    pub fn save(&self, snapshot: &RaftSnapshot) -> Result<(), LogError> {
+        write_records(&self.path, PART, snapshot.parts())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::snapshot::tests::image;
+    use super::super::snapshot::tests::snapshot;
     use super::*;
 
     #[test]
@@ -60,9 +60,9 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let file = SnapshotFile::new(directory.path());
         assert_eq!(file.read().unwrap(), None);
-        for image in [image(&"long".repeat(200_000)), RaftSnapshot::default()] {
-            file.save(&image).unwrap();
-            assert!(file.read().unwrap() == Some(image));
+        for snapshot in [snapshot(&"long".repeat(200_000)), RaftSnapshot::default()] {
+            file.save(&snapshot).unwrap();
+            assert!(file.read().unwrap() == Some(snapshot));
         }
     }
 
@@ -70,8 +70,8 @@ mod tests {
     fn every_cut_and_every_flipped_bit_is_noticed() {
         let directory = tempfile::tempdir().unwrap();
         let file = SnapshotFile::new(directory.path());
-        write_records(file.path(), PART, image("value").parts_of(12)).unwrap();
-        assert_eq!(file.read().unwrap(), Some(image("value")));
+        write_records(file.path(), PART, snapshot("value").parts_of(12)).unwrap();
+        assert_eq!(file.read().unwrap(), Some(snapshot("value")));
         let bytes = std::fs::read(file.path()).unwrap();
         let is_damage = |bytes: &[u8]| {
             std::fs::write(file.path(), bytes).unwrap();
@@ -99,10 +99,10 @@ mod tests {
     #[test]
     fn the_released_format_is_read_and_saved_again() {
         let released = SnapshotFile::new(&Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/0.1.0"));
-        let image = released.read().unwrap().unwrap();
-        assert_eq!(image.last.map(|last| last.index), Some(9999));
-        assert_eq!(image.members.voters, [[1].into()]);
-        let chunks = image
+        let snapshot = released.read().unwrap().unwrap();
+        assert_eq!(snapshot.last.map(|last| last.index), Some(9999));
+        assert_eq!(snapshot.members.voters, [[1].into()]);
+        let chunks = snapshot
             .catalog
             .catalog_objects()
             .filter(|catalog_object| matches!(catalog_object, meridian_proto::catalog::CatalogObject::Chunk(_)));
@@ -110,7 +110,7 @@ mod tests {
 
         let directory = tempfile::tempdir().unwrap();
         let file = SnapshotFile::new(directory.path());
-        file.save(&image).unwrap();
-        assert_eq!(file.read().unwrap(), Some(image));
+        file.save(&snapshot).unwrap();
+        assert_eq!(file.read().unwrap(), Some(snapshot));
     }
 }

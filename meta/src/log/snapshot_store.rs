@@ -29,15 +29,15 @@ impl SnapshotStore {
     }
 
     /// Saves the snapshot. Returns once it, or a newer one, is durable.
-    pub fn save(&self, image: &RaftSnapshot) -> Result<(), LogError> {
-        let index = index_of(Some(image));
+    pub fn save(&self, snapshot: &RaftSnapshot) -> Result<(), LogError> {
+        let index = index_of(Some(snapshot));
         let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let before = self.saved();
         if index < index_of(before.as_deref()) {
             return Ok(());
         }
-        self.file.save(image)?;
-        *self.saved.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(image.clone()));
+        self.file.save(snapshot)?;
+        *self.saved.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(snapshot.clone()));
         if let Some(index) = index {
             self.store.note_snapshot(index);
         }
@@ -51,8 +51,8 @@ impl SnapshotStore {
     }
 }
 
-fn index_of(image: Option<&RaftSnapshot>) -> Option<u64> {
-    image.and_then(|image| image.last).map(|last| last.index)
+fn index_of(snapshot: Option<&RaftSnapshot>) -> Option<u64> {
+    snapshot.and_then(|snapshot| snapshot.last).map(|last| last.index)
 }
 
 #[cfg(test)]
@@ -64,20 +64,20 @@ mod tests {
     async fn an_older_snapshot_does_not_replace_a_newer_one() {
         let directory = tempfile::tempdir().unwrap();
         let opened = LogStore::open(directory.path()).unwrap();
-        let image = |index| {
+        let snapshot = |index| {
             let last = Some(EntryId { term: 1, node: 1, index });
             RaftSnapshot { last, ..RaftSnapshot::default() }
         };
-        opened.snapshots.save(&image(20)).unwrap();
-        opened.snapshots.clone().save(&image(10)).unwrap();
-        assert_eq!(opened.snapshots.file.read().unwrap(), Some(image(20)));
-        assert_eq!(opened.snapshots.saved().as_deref(), Some(&image(20)));
-        opened.snapshots.save(&image(30)).unwrap();
+        opened.snapshots.save(&snapshot(20)).unwrap();
+        opened.snapshots.clone().save(&snapshot(10)).unwrap();
+        assert_eq!(opened.snapshots.file.read().unwrap(), Some(snapshot(20)));
+        assert_eq!(opened.snapshots.saved().as_deref(), Some(&snapshot(20)));
+        opened.snapshots.save(&snapshot(30)).unwrap();
         opened.store.close().await;
         let opened = LogStore::open(directory.path()).unwrap();
-        opened.snapshots.save(&image(25)).unwrap();
-        assert_eq!(opened.snapshots.file.read().unwrap(), Some(image(30)));
-        assert_eq!(opened.snapshots.saved().as_deref(), Some(&image(30)));
+        opened.snapshots.save(&snapshot(25)).unwrap();
+        assert_eq!(opened.snapshots.file.read().unwrap(), Some(snapshot(30)));
+        assert_eq!(opened.snapshots.saved().as_deref(), Some(&snapshot(30)));
         opened.store.close().await;
     }
 }

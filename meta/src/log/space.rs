@@ -47,6 +47,6 @@ mod tests {
         let space = DiskSpace::of(directory.path()).unwrap();
         assert!(space.free_bytes > 0 && space.free_bytes + space.used_bytes > 0);
         assert!(space.available_bytes <= space.free_bytes);
-        assert!(DiskSpace::of(&directory.path().join("no such folder")).is_err());
+        assert!(DiskSpace::of(&directory.path().join("no such directory")).is_err());
     }
 }

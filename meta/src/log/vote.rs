@@ -33,7 +33,7 @@ impl VoteFile {
         let Some((kind, payload)) = read_whole(&self.path)? else { return Ok(None) };
         let message = VoteMessage::decode(payload.as_slice());
         let (VOTE_KIND, Ok(message)) = (kind, message) else {
-            return Err(LogError::damaged(&self.path, 0, "the record is no vote"));
+            return Err(LogError::damaged(&self.path, 0, "the record is not a vote"));
         };
         if message.version > VOTE_VERSION {
             return Err(LogError::Newer { path: self.path.clone(), found: message.version, known: VOTE_VERSION });
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn every_damage_of_the_vote_is_an_error_and_never_another_vote() {
+    fn corrupt_vote_is_always_detected() {
         let directory = tempfile::tempdir().unwrap();
         let file = VoteFile::new(directory.path());
         file.save(StoredVote { term: 300, node: 2, committed: true }).unwrap();

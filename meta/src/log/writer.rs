@@ -91,16 +91,16 @@ impl LogStore {
     /// When a file is damaged, or the files do not belong together.
     pub fn open(directory: &Path) -> Result<OpenedLog, LogError> {
         let vote_file = VoteFile::new(directory);
-        let image_file = SnapshotFile::new(directory);
+        let snapshot_file = SnapshotFile::new(directory);
         // The vote and snapshot files are read before the log is opened. Opening the log cuts off a torn end, and a
         // directory with a file of a newer format must stay unchanged.
-        let (vote, image) = (vote_file.read()?, image_file.read()?);
+        let (vote, snapshot) = (vote_file.read()?, snapshot_file.read()?);
         let (files, recovered) = LogFiles::open(&directory.join("log"))?;
         let has_log = !recovered.entries.is_empty() || recovered.previous.is_some();
         if vote.is_none() && has_log && !is_founded_only(&recovered) {
             return Err(LogError::damaged(vote_file.path(), 0, "it is missing, but there is a log"));
         }
-        check_covered(&image_file, image.as_ref(), recovered.previous)?;
+        check_covered(&snapshot_file, snapshot.as_ref(), recovered.previous)?;
 
         let torn_bytes = recovered.torn_bytes;
         let memory = Memory { entries: recovered.entries, purged: recovered.previous, vote };
@@ -111,7 +111,7 @@ impl LogStore {
             vote_file,
             reserve: LogReserve::open(directory),
             space: Arc::clone(&space),
-            purge: LogPurge::new(image.as_ref().and_then(|image| image.last).map(|last| last.index)),
+            purge: LogPurge::new(snapshot.as_ref().and_then(|snapshot| snapshot.last).map(|last| last.index)),
             held: Vec::new(),
             looked: Instant::now(),
             is_used: false,
@@ -123,7 +123,7 @@ impl LogStore {
             .map_err(LogError::io("start the writer of", directory))?;
         let (directory, memory, operations) = (directory.to_owned(), Mutex::new(memory), Mutex::new(sender));
         let store = Self(Arc::new(Inner { directory, memory, operations, space }));
-        let snapshots = SnapshotStore::new(image_file, store.clone(), image);
+        let snapshots = SnapshotStore::new(snapshot_file, store.clone(), snapshot);
         Ok(OpenedLog { store, snapshots, torn_bytes })
     }
 
@@ -251,11 +251,11 @@ fn is_founded_only(recovered: &RecoveredEntries) -> bool {
 /// Checks that the snapshot reaches at least to the beginning of the log, so that no entry is missing between them.
 fn check_covered(
     file: &SnapshotFile,
-    image: Option<&RaftSnapshot>,
+    snapshot: Option<&RaftSnapshot>,
     before_log: Option<EntryId>,
 ) -> Result<(), LogError> {
     let Some(before) = before_log else { return Ok(()) };
-    let covered = image.and_then(|image| image.last);
+    let covered = snapshot.and_then(|snapshot| snapshot.last);
     if covered.is_none_or(|covered| covered.index < before.index) {
         let what = format!("it is missing or old: the log begins after entry {}", before.index);
         return Err(LogError::damaged(file.path(), 0, what));
@@ -520,7 +520,7 @@ mod tests {
         assert_eq!(opened.store.entries(3..8, 200).len(), 1, "at least one, however long");
     }
 
-    fn image(last: u64) -> RaftSnapshot {
+    fn snapshot(last: u64) -> RaftSnapshot {
         RaftSnapshot { last: Some(entry(last).id), ..RaftSnapshot::default() }
     }
 
@@ -530,14 +530,14 @@ mod tests {
         let OpenedLog { store, snapshots, .. } = LogStore::open(directory.path()).unwrap();
         store.save_vote(vote()).await.unwrap();
         append(&store, (0..10).map(entry).collect()).await.unwrap();
-        snapshots.save(&image(20)).unwrap();
+        snapshots.save(&snapshot(20)).unwrap();
         store.purge(entry(20).id).await.unwrap();
         assert_eq!(store.bounds(), (Some(entry(20).id), Some(entry(20).id)));
         store.close().await;
         std::fs::remove_file(snapshots.path()).unwrap();
         let error = LogStore::open(directory.path()).err().unwrap().to_string();
         assert!(error.contains("image is damaged"), "{error}");
-        SnapshotFile::new(directory.path()).save(&image(20)).unwrap();
+        SnapshotFile::new(directory.path()).save(&snapshot(20)).unwrap();
         assert!(LogStore::open(directory.path()).is_ok());
     }
 
@@ -553,13 +553,13 @@ mod tests {
         store.append(vec![entry(21)], Box::new(|result| drop(sender.send(result))));
         // A vote does not wait for the snapshot.
         store.save_vote(StoredVote { term: 2, ..vote() }).await.unwrap();
-        assert!(appended.try_recv().is_err(), "not durable before the image is");
+        assert!(appended.try_recv().is_err(), "not durable before the snapshot is");
         let copy = tempfile::tempdir().unwrap();
         copy_all(directory.path(), copy.path());
         let killed = LogStore::open(copy.path()).unwrap();
         assert_eq!(killed.store.bounds(), (None, Some(entry(9).id)));
 
-        snapshots.save(&image(20)).unwrap();
+        snapshots.save(&snapshot(20)).unwrap();
         appended.await.unwrap().unwrap();
         store.close().await;
         let opened = LogStore::open(directory.path()).unwrap();

@@ -149,7 +149,7 @@ fn check_replication_factor(asked: u32) -> Result<u16, Refusal> {
 fn identity_of(response: &wire::JoinResponse) -> Result<MemberIdentity, MetaError> {
     let cluster = response.cluster_id.parse().map_err(|error| MetaError::Rejected(Refusal::from(error)))?;
     if response.node == 0 {
-        return Err(MetaError::Rejected(Refusal::Protocol("the cluster gave no node id".to_owned())));
+        return Err(MetaError::Rejected(Refusal::Protocol("the cluster returned no node id".to_owned())));
     }
     Ok(MemberIdentity::new(cluster, NodeId(response.node), JoinStage::Joining))
 }

@@ -50,7 +50,9 @@ impl Founder for FounderService {
 
     async fn found(&self, request: Request<wire::FoundRequest>) -> Result<Response<wire::Done>, Status> {
         let (answer, answered) = oneshot::channel();
-        let taken = || Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, "this access node does not wait any more");
+        let taken = || {
+            Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, "this access node is no longer waiting for a cluster")
+        };
         self.found.send(FoundRequest { request: request.into_inner(), answer }).await.map_err(|_| taken())?;
         answered.await.map_err(|_| taken())??;
         Ok(Response::new(wire::Done {}))
@@ -91,7 +93,7 @@ impl Shared {
     fn recover(&self, request: wire::FoundRequest) -> Result<(ClusterId, Catalog, NodeId), Refusal> {
         let wire::FoundRequest { wire_version, cluster_id, generation, view, given_up } = request;
         if wire_version != WIRE_VERSION {
-            return Err(Refusal::Protocol(format!("wire version {WIRE_VERSION} is spoken here, not {wire_version}")));
+            return Err(Refusal::Protocol(format!("this node speaks wire version {WIRE_VERSION}, not {wire_version}")));
         }
         let wire::Generation { number, mark } = generation.unwrap_or_default();
         let view = CatalogDelta::try_from(view.unwrap_or_default())?;

@@ -107,9 +107,9 @@ fn other_name(known: Option<&str>, name: &str) -> Option<String> {
 
 /// The catalog from the directory's Raft snapshot and log. All commands count, since the ids of nodes depend on chunks.
 fn access_catalog(opened: &OpenedLog) -> Catalog {
-    let image = opened.snapshots.saved().unwrap_or_default();
-    let mut catalog = image.catalog.clone();
-    let after = image.last.map_or(0, |last| last.index + 1);
+    let snapshot = opened.snapshots.saved().unwrap_or_default();
+    let mut catalog = snapshot.catalog.clone();
+    let after = snapshot.last.map_or(0, |last| last.index + 1);
     for entry in opened.store.entries(after.., usize::MAX) {
         if let RaftPayload::Command(bytes) = &entry.payload
             && let Some(proposal) = CommandProposal::decode(bytes)

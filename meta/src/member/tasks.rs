@@ -87,7 +87,7 @@ impl Shared {
     async fn announce_to_leader(&self, group: &RaftGroup, start: &MetaCommand) -> Result<(), Refusal> {
         let leader = group.leader_address();
         if leader.is_empty() || !group.is_current(LEADER_SILENCE) {
-            return Err(Refusal::Unavailable("no leader was heard".to_owned()));
+            return Err(Refusal::Unavailable("no contact with a meta leader".to_owned()));
         }
         let meta = MetaClient::new(self.options.channels.clone(), vec![leader]);
         let proposed = meta.propose(start.clone(), Instant::now() + ANNOUNCE_TIMEOUT).await;

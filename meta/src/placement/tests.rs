@@ -208,7 +208,7 @@ fn a_node_with_more_shards_gets_more_slots() {
 }
 
 #[test]
-fn slots_with_data_stay_when_a_node_comes() {
+fn slots_with_data_stay_when_a_node_joins() {
     let before = place(&problem(&[(4, 1), (5, 1)], 16, 1), &vec![]);
     let more = PlacementProblem { may_move: false, ..problem(&[(4, 1), (5, 1), (6, 1)], 16, 1) };
     assert_eq!(place(&more, &before), before);
@@ -230,7 +230,7 @@ fn without_nodes_every_slot_is_empty() {
 }
 
 #[test]
-fn a_single_slot_goes_to_the_node_with_the_least_of_other_groups() {
+fn single_slot_goes_to_the_least_loaded_node() {
     let mut problem = problem(&[(4, 1), (5, 1)], 1, 1);
     problem.candidates[0].load = 3;
     assert_eq!(place(&problem, &vec![]), vec![vec![NodeId(5)]]);

@@ -96,12 +96,12 @@ impl CatalogStateMachine {
     }
 
     /// Saves a snapshot. Waits while the disk is full; the log is kept meanwhile.
-    async fn save(&self, image: &Arc<RaftSnapshot>) -> Result<()> {
+    async fn save(&self, snapshot: &Arc<RaftSnapshot>) -> Result<()> {
         let failed = |error: AnyError| StorageError::from(StorageIOError::write_snapshot(None, error));
         let mut is_waiting = false;
         loop {
-            let (images, content) = (self.snapshots.clone(), Arc::clone(image));
-            let saved = tokio::task::spawn_blocking(move || images.save(&content)).await;
+            let (snapshots, content) = (self.snapshots.clone(), Arc::clone(snapshot));
+            let saved = tokio::task::spawn_blocking(move || snapshots.save(&content)).await;
             match saved.map_err(|error| failed(AnyError::new(&error)))? {
                 Ok(()) => return Ok(()),
                 Err(error) if error.is_disk_full() => {
@@ -117,13 +117,13 @@ impl CatalogStateMachine {
 }
 
 impl AppliedState {
-    fn from_snapshot(image: &RaftSnapshot) -> Self {
+    fn from_snapshot(snapshot: &RaftSnapshot) -> Self {
         Self {
-            history: CatalogHistory::starting_at(image.catalog.version()),
-            catalog: image.catalog.clone(),
-            applied: image.last,
-            members_set_by: image.members_set_by,
-            members: image.members.clone(),
+            history: CatalogHistory::starting_at(snapshot.catalog.version()),
+            catalog: snapshot.catalog.clone(),
+            applied: snapshot.last,
+            members_set_by: snapshot.members_set_by,
+            members: snapshot.members.clone(),
         }
     }
 
@@ -205,23 +205,23 @@ fn learn_all(catalog: &Catalog, book: &AddressBook) {
 }
 
 /// A Raft snapshot in openraft's form.
-pub(super) fn to_snapshot(image: Arc<RaftSnapshot>) -> Snapshot<TypeConfig> {
-    let last = image.last.unwrap_or_default();
-    let membership = to_raft_membership(image.members.clone());
+pub(super) fn to_snapshot(snapshot: Arc<RaftSnapshot>) -> Snapshot<TypeConfig> {
+    let last = snapshot.last.unwrap_or_default();
+    let membership = to_raft_membership(snapshot.members.clone());
     let meta = SnapshotMeta {
-        last_log_id: image.last.map(to_raft_id),
-        last_membership: StoredMembership::new(image.members_set_by.map(to_raft_id), membership),
+        last_log_id: snapshot.last.map(to_raft_id),
+        last_membership: StoredMembership::new(snapshot.members_set_by.map(to_raft_id), membership),
         snapshot_id: format!("{}-{}-{}", last.term, last.node, last.index),
     };
-    Snapshot { meta, snapshot: Box::new(image) }
+    Snapshot { meta, snapshot: Box::new(snapshot) }
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for CatalogStateMachine {
     async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>> {
-        let image = Arc::new(self.published.read(AppliedState::snapshot));
-        self.save(&image).await?;
-        info!(task = "catalog image", version = %image.catalog.version(), "saved a Raft snapshot");
-        Ok(to_snapshot(image))
+        let snapshot = Arc::new(self.published.read(AppliedState::snapshot));
+        self.save(&snapshot).await?;
+        info!(task = "catalog image", version = %snapshot.catalog.version(), "saved a Raft snapshot");
+        Ok(to_snapshot(snapshot))
     }
 }
 
@@ -256,11 +256,11 @@ impl RaftStateMachine<TypeConfig> for CatalogStateMachine {
     async fn install_snapshot(
         &mut self,
         _: &SnapshotMeta<u64, BasicNode>,
-        image: Box<Arc<RaftSnapshot>>,
+        snapshot: Box<Arc<RaftSnapshot>>,
     ) -> Result<()> {
-        self.save(&image).await?;
-        learn_all(&image.catalog, &self.book);
-        let state = AppliedState::from_snapshot(&image);
+        self.save(&snapshot).await?;
+        learn_all(&snapshot.catalog, &self.book);
+        let state = AppliedState::from_snapshot(&snapshot);
         let before = self.published.change(|current| std::mem::replace(current, state));
         // Freeing a million chunks would hold up the heartbeats on this thread.
         tokio::task::spawn_blocking(move || drop(before));

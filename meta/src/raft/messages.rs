@@ -364,10 +364,10 @@ async fn handle_snapshot(
     let Ok(mut message) = SnapshotMessage::decode(body) else { return malformed() };
     let Some(vote) = ballot(message.vote.take()) else { return malformed() };
     let sender = sender(message.envelope.take());
-    let Some(image) = arriving.add(message).await? else {
+    let Some(snapshot) = arriving.add(message).await? else {
         return Ok(DispatchResult { body: Vec::new(), sender, heard_leader: false });
     };
-    let response = raft.install_full_snapshot(vote, to_snapshot(Arc::new(image))).await.map_err(stopped)?;
+    let response = raft.install_full_snapshot(vote, to_snapshot(Arc::new(snapshot))).await.map_err(stopped)?;
     let answer = SnapshotAnswer { vote: Some(ballot_message(&response.vote)) };
     Ok(DispatchResult { body: answer.encode_to_vec(), sender, heard_leader: response.vote == vote })
 }

@@ -140,7 +140,7 @@ impl RaftPeer {
             Some(status) if unreachable.insert(node) => {
                 warn!(node, address, error = status.message(), "an access node is unreachable")
             }
-            None if unreachable.remove(&node) => info!(node, address, "an access node is reached again"),
+            None if unreachable.remove(&node) => info!(node, address, "an access node is reachable again"),
             _ => {}
         }
     }

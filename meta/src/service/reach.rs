@@ -45,7 +45,7 @@ impl RunningMember {
                     warn!(%node, address, "a data node takes no connections at its address; its heartbeats do not count");
                 }
                 Reachability::Fine if !is_reached.swap(true, Ordering::Relaxed) => {
-                    info!(%node, "a data node is reached again")
+                    info!(%node, "a data node is reachable again")
                 }
                 _ => {}
             }

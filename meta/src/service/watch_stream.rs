@@ -68,7 +68,7 @@ async fn follow(
             () = tokio::time::sleep(LOOK) => !group.is_current(STALE_AFTER),
         };
         if ended {
-            let refusal = Refusal::Unavailable("this access node does not hear the meta leader".to_owned());
+            let refusal = Refusal::Unavailable("this access node has no contact with the meta leader".to_owned());
             // Sending fails if the follower is gone.
             let _ = sender.try_send(Err(refusal.into()));
             return;

@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn our_own_errors_come_through() {
+    fn own_errors_are_preserved() {
         let own = SqlError::new("42P01", "relation \"t\" does not exist");
         check(external(own).context("while planning"), "42P01", "relation \"t\" does not exist");
         check(external(Refusal::Canceled), "57014", "canceling statement due to user request");

@@ -217,7 +217,7 @@ pub struct SessionSettings {
     /// The parsed form of the current values. Each change of those resets it.
     format: OnceLock<FormatSettings>,
     last_reported: BTreeMap<&'static str, String>,
-    /// The current values when `told` was last brought up to date.
+    /// The current values when `last_reported` was last brought up to date.
     last_reported_for: Option<Values>,
     /// The state of `random()` after `setseed`, which no rollback undoes.
     pub random: Option<SessionRandom>,

@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn privileges_come_from_everybody_groups_and_ownership() {
+    fn privileges_come_from_public_groups_and_ownership() {
         let view = view(vec![role(1, &[2], true), role(2, &[3], true), role(3, &[], true), role(4, &[2], false)]);
         let grant = |grantee, privileges| Grant { grantee: RoleId(grantee), privileges, grantable: Privileges::NONE };
         let grants = vec![grant(0, Privileges::SELECT), grant(3, Privileges::INSERT)];

@@ -653,7 +653,7 @@ mod tests {
     }
 
     #[test]
-    fn parameters_are_plan_parameters_where_they_stand_beside_columns_only() {
+    fn only_parameters_beside_columns_stay_generic() {
         assert_eq!(lifted("SELECT 1 FROM t WHERE a = $1 AND b IN ($1, 5)").1, [0]);
         assert_eq!(lifted("SELECT $1 FROM t WHERE a = $1").1, [0_usize; 0]);
         // The second parameter is NULL, which is never a plan parameter.

@@ -22,7 +22,7 @@ pub enum ProcessPhase {
 
 impl Default for ProcessHealth {
     fn default() -> Self {
-        let phase = Arc::new(Mutex::new(ProcessPhase::Starting("the process starts".to_owned())));
+        let phase = Arc::new(Mutex::new(ProcessPhase::Starting("the process is starting".to_owned())));
         Self { phase, data_trouble: Arc::default() }
     }
 }

@@ -46,7 +46,7 @@ pub enum BackupVerb {
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Check that the store has every file of a backup, in its size; needs no cluster
+    /// Check that the store has every file of a backup, with the right size; needs no cluster
     #[command(after_help = "Example: meridian backup verify before-migration --full --config an1.toml")]
     Verify {
         /// The backup; without it, all backups and the archive
@@ -124,9 +124,11 @@ async fn verify(config: &ConfigArgs, name: Option<&str>, depth: VerifyDepth) -> 
     match (found.backups.len(), name) {
         (0, Some(name)) => Err(CommandFailure::failed(format!("backup \"{name}\" does not exist"))),
         (0, None) => Err(CommandFailure::failed("there is no backup")),
-        (all, _) if flawed > 0 => Err(CommandFailure::failed(format!("backups that are not whole: {flawed} of {all}"))),
+        (all, _) if flawed > 0 => {
+            Err(CommandFailure::failed(format!("backups that failed verification: {flawed} of {all}")))
+        }
         _ if flawed_archives > 0 => {
-            Err(CommandFailure::failed(format!("archives that are not whole: {flawed_archives}")))
+            Err(CommandFailure::failed(format!("archives that failed verification: {flawed_archives}")))
         }
         _ => Ok(()),
     }

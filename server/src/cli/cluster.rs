@@ -95,7 +95,7 @@ pub enum ClusterVerb {
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Found a new meta group from the data nodes, after most or all access nodes were lost for good
+    /// Rebuild the meta group from the data nodes, after most or all access nodes were lost for good
     #[command(after_help = recover::EXAMPLES)]
     Recover(recover::RecoverArgs),
     /// Show which release each node runs, or finalize an upgrade

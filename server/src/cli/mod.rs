@@ -38,7 +38,7 @@ enum Command {
     /// Run a node; without arguments a whole database in one process
     #[command(after_help = start::EXAMPLES)]
     Start(Box<start::StartArgs>),
-    /// Create a cluster, look at it
+    /// Create, inspect, recover and upgrade a cluster
     #[command(after_help = "\
 Examples:
   meridian cluster init --cluster 10.0.0.1:5435

@@ -44,7 +44,7 @@ pub struct ConfigArgs {
     grpc_listen: Option<String>,
     #[arg(long, value_name = "ADDRESS", help = with_default("Address for other nodes", "cluster.listen"))]
     cluster_listen: Option<String>,
-    /// Address that other nodes are told
+    /// Address advertised to other nodes
     #[arg(long, value_name = "ADDRESS")]
     cluster_advertise: Option<String>,
     #[arg(long, value_name = "ADDRESS", help = with_default("Address for health and metrics", "admin.listen"))]

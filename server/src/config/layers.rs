@@ -133,7 +133,7 @@ impl LayeredConfig {
                 let meant = keys::nearest(&name.replace('_', ".")).or_else(|| keys::nearest(&name));
                 let hint = meant.and_then(keys::find).map(|key| format!("; did you mean {}?", key.variable()));
                 let hint = hint.unwrap_or_default();
-                return Err(CommandFailure::usage(format!("environment variable {variable} is no key{hint}")));
+                return Err(CommandFailure::usage(format!("environment variable {variable} matches no key{hint}")));
             };
             self.add_text(key.name, text, ConfigOrigin::Variable(variable.clone()))?;
         }
@@ -472,11 +472,11 @@ mod tests {
         let mut add = |name: &str| settings.add_variables(&[(name.to_owned(), "127.0.0.1:1".to_owned())]);
         assert_eq!(
             add("MERIDIAN_SQL__LISEN").unwrap_err().to_string(),
-            "environment variable MERIDIAN_SQL__LISEN is no key; did you mean MERIDIAN_SQL__LISTEN?"
+            "environment variable MERIDIAN_SQL__LISEN matches no key; did you mean MERIDIAN_SQL__LISTEN?"
         );
         assert_eq!(
             add("MERIDIAN_SQL_LISTEN").unwrap_err().to_string(),
-            "environment variable MERIDIAN_SQL_LISTEN is no key; did you mean MERIDIAN_SQL__LISTEN?"
+            "environment variable MERIDIAN_SQL_LISTEN matches no key; did you mean MERIDIAN_SQL__LISTEN?"
         );
         assert!(add("MERIDIAN_DATA_DIR").is_err());
         assert!(add("MERIDIAN_SQL_LISTN").is_err());

@@ -119,7 +119,7 @@ fn key_ring(settings: &LayeredConfig, key: &str) -> Result<Option<KeyRing>, Comm
 
 fn read_private(path: &str) -> io::Result<String> {
     match std::fs::metadata(path)? {
-        file if !file.is_file() => Err(io::Error::other("it is no file")),
+        file if !file.is_file() => Err(io::Error::other("it is not a file")),
         file if file.mode() & libc::S_IRWXO != 0 => Err(io::Error::other("every user has access; run chmod o= on it")),
         _ => std::fs::read_to_string(path),
     }

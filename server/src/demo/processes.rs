@@ -138,7 +138,7 @@ impl DemoCluster {
 
     async fn create_cluster(&self, address: &str) -> Result<(), CommandFailure> {
         let output = own_binary()
-            .map_err(|error| CommandFailure::failed(format!("could not find the own binary: {error}")))?
+            .map_err(|error| CommandFailure::failed(format!("could not find the current executable: {error}")))?
             .args(["cluster", "init", "--replication-factor", "2", "--cluster", address])
             .kill_on_drop(true)
             .output()

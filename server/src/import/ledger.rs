@@ -88,8 +88,8 @@ impl ImportLedger {
     /// The import ranges of a table, with their fingerprints.
     pub fn ranges(&self, table: &ImportTable) -> impl Iterator<Item = (&str, &str)> {
         let start = format!("{} WHERE ", table.name);
-        let pieces = self.0.iter().filter_map(|(key, value)| Some((key.strip_prefix("piece ")?, value.as_str())));
-        pieces.filter(move |(rows, _)| rows.starts_with(&start))
+        let ranges = self.0.iter().filter_map(|(key, value)| Some((key.strip_prefix("piece ")?, value.as_str())));
+        ranges.filter(move |(rows, _)| rows.starts_with(&start))
     }
 
     pub async fn close(&self, target: &Client) -> Result<(), CommandFailure> {

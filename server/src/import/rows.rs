@@ -64,30 +64,30 @@ async fn copy_and_check(
 ) -> Result<String, CommandFailure> {
     let parts: Vec<_> =
         tables.iter().flat_map(|table| table.conditions.iter().map(move |condition| (table, condition))).collect();
-    let surveyed = async |lane: &CopyLane, index: usize| measure_range(lane, parts[index].0, parts[index].1).await;
-    let reading = async |bar: &ProgressBar| in_parallel(lanes, parts.len(), bar, surveyed).await;
-    let pieces = shown("reading", parts.len() as u64, "ranges", reading).await?;
-    remove_outdated(&lanes[0].target, ledger, tables, &pieces).await?;
+    let measured = async |lane: &CopyLane, index: usize| measure_range(lane, parts[index].0, parts[index].1).await;
+    let reading = async |bar: &ProgressBar| in_parallel(lanes, parts.len(), bar, measured).await;
+    let ranges = shown("reading", parts.len() as u64, "ranges", reading).await?;
+    remove_outdated(&lanes[0].target, ledger, tables, &ranges).await?;
 
     let due: Vec<&ImportRange> =
-        pieces.iter().filter(|piece| ledger.value(&piece.entry()) != Some(piece.fingerprint.as_str())).collect();
+        ranges.iter().filter(|range| ledger.value(&range.entry()) != Some(range.fingerprint.as_str())).collect();
     let copying = async |bar: &ProgressBar| {
         let copied = async |lane: &CopyLane, index: usize| {
             copy(lane, due[index], bar).await.tried(&format!("copy {}", due[index].target_rows))
         };
         in_parallel(lanes, due.len(), &ProgressBar::hidden(), copied).await
     };
-    shown("copying", due.iter().map(|piece| piece.row_count).sum(), "rows", copying).await?;
+    shown("copying", due.iter().map(|range| range.row_count).sum(), "rows", copying).await?;
 
-    let checked = async |lane: &CopyLane, index: usize| check(lane, &pieces[index]).await;
-    let checking = async |bar: &ProgressBar| in_parallel(lanes, pieces.len(), bar, checked).await;
-    let differences = shown("checking", pieces.len() as u64, "ranges", checking).await?;
+    let checked = async |lane: &CopyLane, index: usize| check(lane, &ranges[index]).await;
+    let checking = async |bar: &ProgressBar| in_parallel(lanes, ranges.len(), bar, checked).await;
+    let differences = shown("checking", ranges.len() as u64, "ranges", checking).await?;
     if let Some(difference) = differences.iter().flatten().next() {
         return Err(CommandFailure::failed(format!(
             "the check failed: {difference}; another run copies such ranges again"
         )));
     }
-    Ok(format!("{}\nCounts and sums agree.", summary(tables, &pieces, &due)))
+    Ok(format!("{}\nCounts and sums agree.", summary(tables, &ranges, &due)))
 }
 
 /// Streams the result of a query of the source into `table (columns)` of the target, and returns the number of rows.
@@ -138,34 +138,34 @@ async fn remove_outdated(
     target: &Client,
     ledger: &ImportLedger,
     tables: &[ImportTable],
-    pieces: &[ImportRange<'_>],
+    ranges: &[ImportRange<'_>],
 ) -> Result<(), CommandFailure> {
     let current: BTreeSet<_> =
-        pieces.iter().map(|piece| (piece.target_rows.as_str(), piece.fingerprint.as_str())).collect();
-    for (rows, _) in tables.iter().flat_map(|table| ledger.ranges(table)).filter(|piece| !current.contains(piece)) {
+        ranges.iter().map(|range| (range.target_rows.as_str(), range.fingerprint.as_str())).collect();
+    for (rows, _) in tables.iter().flat_map(|table| ledger.ranges(table)).filter(|range| !current.contains(range)) {
         let statements = format!("DELETE FROM {rows}; {}", LedgerKey::Range(rows.to_owned()).delete());
         target.batch_execute(&statements).await.tried(&format!("delete the outdated rows of {rows}"))?;
     }
     Ok(())
 }
 
-async fn copy(lane: &CopyLane, piece: &ImportRange<'_>, progress: &ProgressBar) -> Result<(), Error> {
-    let columns = piece.table.columns.iter().map(|column| column.name.as_str()).collect::<Vec<_>>().join(", ");
+async fn copy(lane: &CopyLane, range: &ImportRange<'_>, progress: &ProgressBar) -> Result<(), Error> {
+    let columns = range.table.columns.iter().map(|column| column.name.as_str()).collect::<Vec<_>>().join(", ");
     lane.target.batch_execute("BEGIN").await?;
-    let query = format!("SELECT {columns} FROM {}", piece.source_rows);
-    pipe(lane, &query, &format!("{} ({columns})", piece.table.name), progress).await?;
+    let query = format!("SELECT {columns} FROM {}", range.source_rows);
+    pipe(lane, &query, &format!("{} ({columns})", range.table.name), progress).await?;
     // The ledger's key rejects a second copy, should a killed run's commit have arrived late.
-    lane.target.batch_execute(&format!("{}; COMMIT", piece.entry().insert(&piece.fingerprint))).await
+    lane.target.batch_execute(&format!("{}; COMMIT", range.entry().insert(&range.fingerprint))).await
 }
 
 /// Returns the first difference between source and target, and marks a range that has one as outdated.
-async fn check(lane: &CopyLane, piece: &ImportRange<'_>) -> Result<Option<String>, CommandFailure> {
-    let (measures, rows) = (measures(&piece.table.columns), &piece.target_rows);
+async fn check(lane: &CopyLane, range: &ImportRange<'_>) -> Result<Option<String>, CommandFailure> {
+    let (measures, rows) = (measures(&range.table.columns), &range.target_rows);
     let expressions: Vec<_> = measures.iter().map(|measure| measure.expression.as_str()).collect();
     let sums = evaluate(&lane.target, &expressions, rows).await.tried(&format!("check {rows}"))?;
-    for ((measure, source), target) in measures.iter().zip(&piece.sums).zip(&sums) {
+    for ((measure, source), target) in measures.iter().zip(&range.sums).zip(&sums) {
         if !measure.agrees(source, target) {
-            let mark = format!("{}; {}", piece.entry().delete(), piece.entry().insert("differs"));
+            let mark = format!("{}; {}", range.entry().delete(), range.entry().insert("differs"));
             lane.target.batch_execute(&mark).await.tried("record the progress")?;
             let expression = &measure.expression;
             return Ok(Some(format!("{expression} of {rows} is {source} in the source and {target} in the target")));
@@ -194,11 +194,11 @@ async fn in_parallel<T>(
     Ok(try_join_all(results).await?.into_iter().flatten().collect())
 }
 
-fn summary(tables: &[ImportTable], pieces: &[ImportRange], copied: &[&ImportRange]) -> table::TextTable {
+fn summary(tables: &[ImportTable], ranges: &[ImportRange], copied: &[&ImportRange]) -> table::TextTable {
     let mut summary = table::TextTable::new(&["table", "ranges", "rows", "copied now"]);
     for ImportTable { name, title, conditions, .. } in tables {
-        let own_rows = |piece: &ImportRange| if piece.table.name == *name { piece.row_count } else { 0 };
-        let rows: u64 = pieces.iter().map(own_rows).sum();
+        let own_rows = |range: &ImportRange| if range.table.name == *name { range.row_count } else { 0 };
+        let rows: u64 = ranges.iter().map(own_rows).sum();
         let copied: u64 = copied.iter().copied().map(own_rows).sum();
         summary.push(vec![title.clone(), conditions.len().to_string(), rows.to_string(), copied.to_string()]);
     }

@@ -39,7 +39,7 @@ pub struct LoadArgs {
     /// Print the CREATE TABLE, without connecting
     #[arg(long)]
     pub(super) dry_run: bool,
-    /// Also load files that the table has got before
+    /// Also load files that were already loaded into the table
     #[arg(long)]
     pub(super) again: bool,
     /// The time column of a new hypertable [default: the first with a time in every row]

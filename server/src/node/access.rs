@@ -81,8 +81,12 @@ impl AccessRole {
             let asked = cluster.meta.propose(MetaCommand::AllocateProducer, Instant::now() + PRODUCER_TIMEOUT).await;
             match asked {
                 Ok((CommandReply::Producer(producer), _)) => break producer,
-                Ok((reply, _)) => return Err(CommandFailure::failed(format!("no producer number but {reply:?}"))),
-                Err(refusal) => tracing::warn!(error = %refusal, "no producer number yet"),
+                Ok((reply, _)) => {
+                    return Err(CommandFailure::failed(format!(
+                        "unexpected reply to a request for a producer number: {reply:?}"
+                    )));
+                }
+                Err(refusal) => tracing::warn!(error = %refusal, "could not get a producer number yet"),
             }
         };
         tokio::spawn(super::zone::announce(cluster.clone(), self.node, config.zone.clone()));

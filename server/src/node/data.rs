@@ -109,6 +109,6 @@ async fn objection_to(known: &DataNodeIdentity, cluster: &Cluster) -> Option<Str
 }
 
 fn parse_cluster_id(text: &str) -> Result<ClusterId, CommandFailure> {
-    let unreadable = |_| CommandFailure::failed(format!("the cluster calls itself \"{text}\", which is no cluster id"));
+    let unreadable = |_| CommandFailure::failed(format!("the cluster sent an invalid cluster id \"{text}\""));
     text.parse().map_err(unreadable)
 }

@@ -320,7 +320,7 @@ impl Node {
         let data = self.data.read().await.as_ref().map(DataNode::failed);
         let data = async {
             match data {
-                Some(data) => CommandFailure::failed(format!("the data node cannot go on: {}", data.await)),
+                Some(data) => CommandFailure::failed(format!("the data node cannot continue: {}", data.await)),
                 None => std::future::pending().await,
             }
         };

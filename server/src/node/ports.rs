@@ -31,7 +31,9 @@ impl NodeListeners {
 
 /// The address of a bound listener.
 pub fn local_address(listener: &TcpListener) -> Result<SocketAddr, CommandFailure> {
-    listener.local_addr().map_err(|error| CommandFailure::failed(format!("could not read an own address: {error}")))
+    listener
+        .local_addr()
+        .map_err(|error| CommandFailure::failed(format!("could not read a listener's address: {error}")))
 }
 
 fn bind(key: &str, address: &str) -> Result<TcpListener, CommandFailure> {

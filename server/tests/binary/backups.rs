@@ -201,7 +201,7 @@ async fn backups_share_unchanged_files_and_drop_independently() {
 }
 
 #[tokio::test]
-async fn a_table_comes_back_under_its_own_name_or_another() {
+async fn table_is_restored_under_its_own_or_a_new_name() {
     let directory = BackupDirectory::new();
     let node = ServerNode::start_with(&directory.flags());
     let sql = node.connect().await;
@@ -257,7 +257,7 @@ async fn any_moment_between_two_backups_is_restored() {
 }
 
 #[tokio::test]
-async fn a_backup_is_one_snapshot_whatever_happens_meanwhile() {
+async fn backup_is_consistent_under_concurrent_changes() {
     let directory = BackupDirectory::new();
     let mut cluster =
         ServerCluster::start_with(1, 2, &[&directory.flags()[..], &["--set", "data.history=2s"]].concat());

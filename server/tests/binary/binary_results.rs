@@ -57,7 +57,7 @@ async fn every_catalog_column_has_the_layout_of_its_type() {
 
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
-async fn types_and_bytes_are_those_of_postgresql() {
+async fn types_and_bytes_match_postgresql() {
     let (node, postgres) = (ServerNode::start(), PostgresServer::start());
     let (ours, theirs) = (with_schema(node.connect().await).await, with_schema(postgres.connect().await).await);
     for query in read_document("server/tests/binary/binary_results/queries.sql").lines() {

@@ -63,7 +63,7 @@ async fn a_table_belongs_to_its_first_bucket_also_after_a_restart_and_a_restore(
 }
 
 #[tokio::test]
-async fn an_older_table_in_public_draws_no_other_points_there() {
+async fn older_public_table_does_not_affect_other_points() {
     let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE SCHEMA a; CREATE SCHEMA b; CREATE TABLE own (time timestamptz, v float8)").await;

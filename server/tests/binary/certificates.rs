@@ -178,7 +178,7 @@ async fn a_revoked_certificate_is_rejected_and_loses_its_connection() {
 }
 
 #[test]
-fn useless_certificates_are_rejected_before_anything_is_written() {
+fn invalid_certificates_are_rejected_before_any_write() {
     let certs = TestCerts::new("create-ca");
     let key = std::fs::read(certs.path("ca.key")).unwrap();
     for (words, message) in [

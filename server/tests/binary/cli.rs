@@ -75,7 +75,7 @@ fn a_wrong_replication_factor_creates_no_cluster() {
 }
 
 #[test]
-fn a_cluster_that_does_not_answer_is_a_failure_of_one_line() {
+fn unreachable_cluster_gives_a_one_line_error() {
     let port = ReservedPort::take();
     let output = meridian(&["node", "list", "--timeout", "1", "--cluster", &port.address()]);
     assert_eq!(output.code, Some(1));

@@ -173,7 +173,7 @@ async fn a_node_that_missed_the_last_changes_does_not_hide_them() {
 }
 
 #[tokio::test]
-async fn a_returning_majority_ends_and_harms_nothing() {
+async fn former_majority_exits_after_recovery() {
     let mut cluster = ServerCluster::start(3, 2);
     cluster.wait_voters(3);
     let loader = BackgroundLoad::start(&[cluster.access[0].sql_port()], 2).await;
@@ -271,7 +271,7 @@ async fn ddl_and_rows_in_doubt_end_alike() {
     .await;
     cluster.data[0].signal(Signal::SIGSTOP);
     let commit = tokio::spawn(async move { sql.client.batch_execute("COMMIT").await });
-    stored_view(&cluster.data[1], |view| view.pending_ddls().any(|workspace| workspace.in_doubt().is_some())).await;
+    stored_view(&cluster.data[1], |view| view.pending_ddls().any(|ddl| ddl.in_doubt().is_some())).await;
     let mut founder = lose_access_nodes(&mut cluster);
     assert!(commit.await.unwrap().is_err());
     cluster.data[0].signal(Signal::SIGCONT);

@@ -32,7 +32,7 @@ fn count_of(node: &ServerNode, histogram: &str) -> u64 {
 }
 
 #[tokio::test]
-async fn a_transaction_over_the_tables_of_one_shard_takes_one_sync_and_survives_a_crash() {
+async fn single_shard_commit_is_durable_with_one_sync() {
     let mut node = ServerNode::start_with(&["--shards", "1"]);
     let sql = node.connect().await;
     accounts(&sql).await;

@@ -208,7 +208,7 @@ async fn volatile_expression_is_evaluated_once() {
 }
 
 #[tokio::test]
-async fn long_lists_have_their_rows_wherever_the_optimizer_moves_them() {
+async fn long_lists_survive_optimizer_rewrites() {
     let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE l AS SELECT nullif(n, 9) AS k, n::text AS s FROM generate_series(1, 10) n").await;

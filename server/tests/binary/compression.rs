@@ -163,7 +163,7 @@ async fn compression_outlives_restarts_and_kills() {
 }
 
 #[tokio::test]
-async fn a_kill_while_chunks_are_rewritten_leaves_every_row_once() {
+async fn crash_during_rewrite_keeps_each_row_once() {
     let mut node = ServerNode::start_with(&["--set", "data.memtable=1MiB"]);
     let sql = node.connect().await;
     create(&sql).await;
@@ -279,7 +279,7 @@ async fn settings_are_checked_as_timescaledb_does() {
 }
 
 #[tokio::test]
-async fn settings_of_a_transaction_come_with_its_commit() {
+async fn settings_take_effect_at_commit() {
     let node = ServerNode::start();
     let sql = node.connect().await;
     let enabled = "SELECT hypertable_name, compression_enabled FROM timescaledb_information.hypertables ORDER BY 1";

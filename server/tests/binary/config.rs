@@ -3,7 +3,7 @@
 use crate::common::{ServerNode, binary, meridian, run};
 
 #[test]
-fn a_flag_wins_over_the_environment_over_the_file_over_the_default() {
+fn precedence_is_flag_environment_file_default() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("m.toml");
     std::fs::write(&file, "[sql]\nlisten = \"127.0.0.1:1001\"\n[admin]\nlisten = \"127.0.0.1:1002\"\n").unwrap();

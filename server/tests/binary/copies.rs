@@ -146,7 +146,7 @@ async fn older_incarnation_ends_when_newer_is_detected() {
 }
 
 #[tokio::test]
-async fn a_former_leader_that_returns_at_another_address_is_found_by_its_successor() {
+async fn former_leader_rejoins_at_a_new_address() {
     let mut cluster = ServerCluster::start(3, 1);
     cluster.wait_voters(3);
     let leader = cluster.leader();

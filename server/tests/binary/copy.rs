@@ -23,7 +23,7 @@ async fn text_and_csv_are_read_as_postgresql_reads_them() {
 }
 
 #[tokio::test]
-async fn a_bad_line_is_named_and_nothing_of_the_statement_is_visible() {
+async fn bad_line_is_reported_and_rolls_back_copy() {
     let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE t (time timestamptz NOT NULL, id int, name text)").await;
@@ -52,7 +52,7 @@ async fn a_bad_line_is_named_and_nothing_of_the_statement_is_visible() {
 }
 
 #[tokio::test]
-async fn a_client_that_goes_away_in_the_middle_leaves_nothing() {
+async fn disconnect_rolls_back_copy() {
     use futures::SinkExt;
     let node = ServerNode::start();
     let sql = node.connect().await;

@@ -146,7 +146,7 @@ async fn a_transaction_whose_gateway_dies_is_not_visible() {
 }
 
 #[tokio::test]
-async fn only_ddl_that_was_never_proposed_is_said_to_be_surely_missing() {
+async fn only_unproposed_ddl_reports_definite_failure() {
     let mut cluster = ServerCluster::start(3, 1);
     cluster.wait_voters(3);
     let leader = cluster.leader();

@@ -138,7 +138,7 @@ fn start_or_fail(node: &mut ServerNode) -> Option<String> {
 }
 
 #[tokio::test]
-async fn a_flipped_bit_in_the_wal_ends_the_start_with_file_and_position() {
+async fn corrupt_wal_fails_startup() {
     let mut node = ServerNode::start_with(&["--shards", "1"]);
     write_rows(&node, 5).await;
     node.kill();
@@ -151,7 +151,7 @@ async fn a_flipped_bit_in_the_wal_ends_the_start_with_file_and_position() {
 }
 
 #[tokio::test]
-async fn a_flipped_bit_in_an_identity_or_a_manifest_ends_the_start_with_its_file() {
+async fn corrupt_identity_or_manifest_fails_startup() {
     let mut node = ServerNode::start_with(&["--shards", "1", "--set", "data.memtable=1MiB"]);
     write_rows(&node, 30).await;
     assert_eq!(node.stop(), Some(0), "{}", node.log());
@@ -197,7 +197,7 @@ async fn a_torn_tail_of_the_wal_is_cut() {
 }
 
 #[tokio::test]
-async fn a_flipped_bit_in_the_meta_groups_files_ends_the_start_with_file_and_position() {
+async fn corrupt_meta_files_fail_startup() {
     let mut node = ServerNode::start_with(&["--shards", "1"]);
     let sql = node.connect().await;
     for number in 0..20 {

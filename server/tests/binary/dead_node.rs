@@ -40,7 +40,7 @@ fn assert_names_dead_node(error: &tokio_postgres::Error, node: &str) {
 }
 
 #[tokio::test]
-async fn statements_that_need_a_dead_node_fail_and_the_others_do_not_notice() {
+async fn only_statements_that_need_a_dead_node_fail() {
     let (mut cluster, sql) = three_nodes().await;
     cluster.data[1].kill();
 
@@ -88,7 +88,7 @@ async fn statements_that_need_a_dead_node_fail_and_the_others_do_not_notice() {
 }
 
 #[tokio::test]
-async fn a_node_that_hangs_is_given_up_and_comes_back() {
+async fn hung_node_times_out_and_rejoins() {
     let (mut cluster, sql) = three_nodes().await;
     cluster.data[2].signal(Signal::SIGSTOP);
     for statement in ["SELECT count(*) FROM on3", "SELECT count(*) FROM spread"] {

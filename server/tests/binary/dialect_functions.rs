@@ -120,7 +120,7 @@ async fn intervals_are_added_up_and_ordered() {
 }
 
 #[tokio::test]
-async fn jsonb_functions_give_what_postgresql_gives() {
+async fn jsonb_functions_match_postgresql() {
     let node = ServerNode::start();
     let sql = connect(&node).await;
     check(&sql, &[

@@ -50,7 +50,7 @@ async fn char_ignores_the_spaces_at_its_end() {
 }
 
 #[tokio::test]
-async fn numbers_round_divide_and_overflow_as_postgresql_has_it() {
+async fn rounding_division_and_overflow_match_postgresql() {
     let node = ServerNode::start();
     let sql = node.connect().await;
     check(
@@ -147,7 +147,7 @@ async fn infinite_times_stay_infinite() {
 }
 
 #[tokio::test]
-async fn days_of_an_interval_are_counted_on_the_sessions_clocks() {
+async fn interval_days_follow_the_session_time_zone() {
     let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("SET timezone = 'Europe/Berlin'").await;

@@ -395,7 +395,7 @@ async fn a_leader_on_a_full_disk_hands_over_to_a_member_with_space() {
         rows += 1;
         sql.run(&format!("INSERT INTO t VALUES ({rows})")).await;
         assert_eq!(sql.one("SELECT count(*) FROM t").await, rows.to_string());
-        assert!(Instant::now() < deadline, "it keeps its office:\n{}", cluster.access[0].log());
+        assert!(Instant::now() < deadline, "it is still the leader:\n{}", cluster.access[0].log());
     }
     // Through the member whose disk is full, too.
     for number in 0..3 {
@@ -426,7 +426,7 @@ async fn a_follower_whose_disk_is_full_waits_and_catches_up_with_space() {
     cluster.wait_voters(3);
     let sql = cluster.connect().await;
     disk.fill();
-    // More than its reserve.
+    // These tables need more space in the meta log than the follower has reserved.
     for number in 0..80 {
         sql.run(&wide_table(number)).await;
     }

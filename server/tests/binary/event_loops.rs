@@ -21,7 +21,7 @@ const FORBIDDEN_BY_DOCKER: [libc::c_long; 6] = [
 ];
 
 #[tokio::test]
-async fn a_node_under_a_seccomp_filter_keeps_its_rows_and_says_how_to_get_io_uring() {
+async fn seccomp_filter_causes_fallback_with_a_hint() {
     let (_directory, mut node) = new_node("auto");
     let line = check_portable(&mut node, forbid_like_docker).await;
     assert!(line.contains("seccomp") || line.contains("io_uring_disabled"), "{line}");
@@ -72,7 +72,7 @@ async fn little_lockable_memory_does_not_stop_a_start() {
 
 #[tokio::test]
 #[ignore = "second suite: needs unshare and mount"]
-async fn a_file_system_without_direct_io_and_without_a_size_does_not_stop_a_start() {
+async fn node_starts_without_direct_io_or_disk_size() {
     let (directory, mut node) = new_node("auto");
     let mount = format!("mount -t ramfs none {}", directory.path().display());
     let line = check_portable(&mut node, |command| in_namespace(&command, &mount)).await;
@@ -91,7 +91,7 @@ async fn a_partition_as_device_zero_does_not_stop_a_start() {
 
 #[tokio::test]
 #[ignore = "second suite: needs unshare and mount"]
-async fn a_new_directory_gets_shards_by_the_cpu_quota_and_a_used_one_keeps_its_own() {
+async fn cpu_quota_sets_shard_count_only_at_first_start() {
     // The files of a quota of one core, in both versions of cgroups.
     let imitate = "mount -t tmpfs none /sys/fs/cgroup && cd /sys/fs/cgroup && mkdir cpu && \
         echo cpu > cgroup.controllers && echo 100000 100000 > cpu.max && echo 100000 > cpu/cpu.cfs_quota_us && \
@@ -138,10 +138,10 @@ fn new_node(event_loop: &str) -> (TempDir, ServerNode) {
     let flags = ["--shards=2", "--set=data.wal_file=1MiB", &format!("--set=data.event_loop={event_loop}")]
         .map(str::to_owned)
         .to_vec();
-    let folder = directory.path().join("data");
+    let data_dir = directory.path().join("data");
     (
         directory,
-        ServerNode::new(NodeSpec { role: "all", name: "n1".to_owned(), directory: folder, join: Vec::new(), flags }),
+        ServerNode::new(NodeSpec { role: "all", name: "n1".to_owned(), directory: data_dir, join: Vec::new(), flags }),
     )
 }
 

@@ -185,7 +185,7 @@ async fn excluded_rows_raise_no_errors() {
 }
 
 #[tokio::test]
-async fn functions_that_only_plans_call_do_not_exist_for_statements() {
+async fn internal_functions_are_hidden_from_sql() {
     let node = ServerNode::start();
     let sql = node.connect().await;
     for call in [

@@ -150,7 +150,7 @@ async fn sources_that_would_hide_rows_are_rejected() {
 
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
-async fn an_import_gives_way_and_notices_rows_that_have_moved() {
+async fn import_yields_its_locks_and_detects_moved_rows() {
     let (postgres, node) = (PostgresServer::start(), ServerNode::start());
     let (watch, target) = (postgres.connect().await, node.connect().await);
     watch.run("CREATE DATABASE old ENCODING SQL_ASCII TEMPLATE template0").await;

@@ -72,7 +72,7 @@ async fn a_key_that_is_added_later_sorts_the_segments() {
 }
 
 #[tokio::test]
-async fn an_index_chunk_skipping_and_a_sparse_index_skip_row_groups_of_existing_chunks() {
+async fn every_kind_of_index_prunes_existing_row_groups() {
     let node = start("200ms");
     let sql = node.connect().await;
     sql.run("CREATE TABLE m (time int NOT NULL, a text, b text, c text)").await;

@@ -34,7 +34,7 @@ pub fn total(plan: &str, word: &str) -> u64 {
 }
 
 #[tokio::test]
-async fn small_sides_restrict_scans_and_travel_to_the_shards() {
+async fn small_sides_prune_scans_and_are_broadcast() {
     let mut cluster = ServerCluster::start(1, 3);
     let sql = cluster.connect().await;
     create_fleet(&sql).await;
@@ -106,7 +106,7 @@ async fn a_join_that_does_not_fit_spills() {
 
 #[tokio::test]
 #[ignore = "second suite: a long run"]
-async fn very_many_groups_are_the_same_in_memory_and_from_files() {
+async fn spilled_aggregation_matches_in_memory() {
     for (memory, spills) in [("sql.memory=1GiB", false), ("sql.memory=32MiB", true)] {
         let node = ServerNode::start_with(&["--set", memory]);
         let sql = node.connect().await;

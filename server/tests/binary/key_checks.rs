@@ -19,7 +19,7 @@ async fn compress(sql: &SqlClient, table: &str, segment_by: &str) {
 }
 
 #[tokio::test]
-async fn a_row_that_is_the_newest_of_its_series_reads_nothing() {
+async fn in_order_insert_needs_no_key_read() {
     let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE m (time int, device int, PRIMARY KEY (device, time))").await;
@@ -102,7 +102,7 @@ async fn equal_values_of_another_spelling_are_found_in_memory_and_in_segments() 
 }
 
 #[tokio::test]
-async fn a_write_that_meets_a_key_leaves_nothing_and_starts_over() {
+async fn key_conflict_rolls_back_and_retries_the_write() {
     let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE m (time int, device int, PRIMARY KEY (device, time))").await;

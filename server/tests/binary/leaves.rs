@@ -380,7 +380,7 @@ async fn scan_strategies_work_on_several_data_nodes() {
 
 /// Sums whose intermediate values overflow a numeric, and averages whose sums do.
 #[tokio::test]
-async fn sums_of_great_numerics_are_those_of_the_plain_scan() {
+async fn large_numeric_sums_match_the_plain_scan() {
     let node = ServerNode::start_with(&["--shards", "2"]);
     let sql = node.connect().await;
     sql.run("CREATE TABLE great (time timestamptz NOT NULL, device text, v numeric(38,0), w numeric)").await;

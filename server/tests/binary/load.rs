@@ -19,7 +19,7 @@ struct LoadSite {
 }
 
 #[tokio::test]
-async fn files_as_people_save_them_give_the_rows_of_a_clean_one() {
+async fn messy_files_load_like_clean_ones() {
     let site = LoadSite::start().await;
     let mut gzip = GzEncoder::new(Vec::new(), flate2::Compression::fast());
     gzip.write_all(CLEAN.as_bytes()).unwrap();
@@ -139,7 +139,7 @@ async fn late_digits_clock_changes_and_containers_change_nothing_silently() {
 }
 
 #[tokio::test]
-async fn times_and_numbers_mean_what_their_writers_meant() {
+async fn time_and_number_formats_are_inferred() {
     let site = LoadSite::start().await;
     let cases = [
         ("time\tn\n2024-01-01 10:00:00 UTC+2\t1\n", "", "2024-01-01 08:00:00+00|1"),
@@ -265,7 +265,7 @@ async fn a_row_that_violates_a_constraint_is_reported_with_its_line() {
 }
 
 #[tokio::test]
-async fn the_last_row_of_a_large_file_decides_like_the_first() {
+async fn inference_reads_the_whole_file() {
     let site = LoadSite::start().await;
     let rows: String = (1..=2200).map(|id| format!("{id},{id},{}\n", "x".repeat(2000))).collect();
     // COPY would take each of these rows into the table that the earlier ones suggest, or reject it.

@@ -110,11 +110,11 @@ async fn admission_lasts_while_rows_are_read() {
 
 /// A statement whose client does not read on holds up nobody.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn admission_ends_when_nobody_reads() {
+async fn suspended_queries_release_their_admission() {
     let node = node(&[]);
     let sql = node.connect().await;
     fill(&sql).await;
-    // More than are admitted at once.
+    // Four queries are more than the node admits at once.
     let mut readers = Vec::new();
     for _ in 0..4 {
         readers.push(node.connect().await);

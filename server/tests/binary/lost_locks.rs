@@ -88,7 +88,7 @@ async fn locks_survive_failover_until_commit() {
 }
 
 #[tokio::test]
-async fn a_transaction_that_was_aborted_for_its_silence_never_misses_its_own_rows() {
+async fn expired_transaction_never_misses_its_own_rows() {
     let mut cluster = ServerCluster::start(3, 1);
     cluster.wait_voters(3);
     let paused = &cluster.access[(cluster.leader() + 1) % 3];

@@ -51,7 +51,7 @@ fn assert_ends_as_removed(node: &mut ServerNode) {
 }
 
 #[tokio::test]
-async fn an_access_node_that_was_removed_ends_and_the_rest_goes_on() {
+async fn removed_access_node_exits_and_cluster_continues() {
     let mut cluster = ServerCluster::start(3, 1);
     cluster.add_access("an4", &[]);
     cluster.wait_ready();
@@ -99,7 +99,7 @@ async fn access_node_learns_of_missed_removal_from_any_peer() {
 }
 
 #[test]
-fn an_access_node_that_was_removed_while_it_was_down_does_not_start_again() {
+fn access_node_removed_while_down_cannot_restart() {
     let mut cluster = ServerCluster::start(3, 0);
     cluster.wait_voters(3);
     cluster.access[2].kill();
@@ -191,7 +191,7 @@ async fn a_data_node_is_removed_only_when_it_is_empty() {
 }
 
 #[tokio::test]
-async fn a_dead_data_node_is_shown_dead_and_live_again_when_it_is_back() {
+async fn status_follows_data_node_liveness() {
     let mut cluster = ServerCluster::start(1, 2);
     let wait_for = |cluster: &ServerCluster, state: &str| {
         let deadline = Instant::now() + PATIENCE;

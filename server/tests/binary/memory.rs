@@ -272,7 +272,7 @@ const OVERCOMMITTED: [&str; 6] =
 const ENDED: &str = "ended the largest statement";
 
 #[tokio::test]
-async fn a_node_at_its_limit_ends_its_largest_statement_and_no_other() {
+async fn memory_limit_cancels_only_the_largest_statement() {
     let node = ServerNode::start_with(&OVERCOMMITTED);
     assert!(node.log().contains("MiB of 256 MiB (node.memory)") && node.log().contains("budgets exceed the limit"));
     let (large, small) = (node.connect().await, node.connect().await);

@@ -129,7 +129,7 @@ async fn a_listener_outlasts_an_orderly_restart_of_another_node_but_no_crash() {
 }
 
 #[tokio::test]
-async fn a_commit_with_an_unknown_outcome_disconnects_the_listeners_of_its_channel() {
+async fn unknown_commit_outcome_disconnects_listeners() {
     let cluster = ServerCluster::start(2, 1);
     let sender = cluster.connect().await;
     let [listener, mut other] = [1, 1].map(|node| Listener::start(cluster.access[node].sql_port()));

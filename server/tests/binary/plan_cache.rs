@@ -260,7 +260,7 @@ async fn tables_that_changed_are_planned_anew() {
 }
 
 #[tokio::test]
-async fn a_change_of_a_table_is_never_answered_by_an_old_plan() {
+async fn ddl_invalidates_cached_plans() {
     let cluster = ServerCluster::start(2, 1);
     let changer = cluster.connect().await;
     changer.run("CREATE TABLE g (k text, generation int)").await;

@@ -72,7 +72,7 @@ async fn queries_are_right_wherever_they_run() {
 }
 
 #[tokio::test]
-async fn explain_says_what_runs_where() {
+async fn explain_shows_where_operators_run() {
     let cluster = ServerCluster::start(1, 2);
     let sql = cluster.connect().await;
     fill(&sql).await;

@@ -51,10 +51,10 @@ fn finalize(node: &ServerNode) {
 fn check(release: &str) {
     let release = releases().join(release);
     let expected = std::fs::read_to_string(release.join("expected.txt")).unwrap();
-    let (_folder, node) = open(&release.join("data.tar.zst"));
+    let (_directory, node) = open(&release.join("data.tar.zst"));
     assert_eq!(read(&node, &release.join("read.sql")), expected);
 
-    let (_folder, mut node) = open(&release.join("data.tar.zst"));
+    let (_directory, mut node) = open(&release.join("data.tar.zst"));
     finalize(&node);
     assert_eq!(read(&node, &release.join("rewrite.sql")), "");
     node.restart();
@@ -81,7 +81,7 @@ fn release_3af33f2a_answers_as_it_did_also_after_a_write_and_a_crash() {
 
 #[tokio::test]
 async fn the_tier_the_backup_and_the_points_of_3af33f2a_serve_in_both_cluster_versions() {
-    let (_folder, mut node) = open(&releases().join("3af33f2a/data.tar.zst"));
+    let (_directory, mut node) = open(&releases().join("3af33f2a/data.tar.zst"));
     for version in [1, 2] {
         let sql = SqlClient::connect_to(node.sql_port(), "grid").await;
         sql.run("CALL restore_table('power', new_name => 'restored', backup => 'released')").await;
@@ -118,7 +118,7 @@ fn an_empty_segmentby_gives_a_notice_until_the_upgrade_is_finalized() {
 /// `routines.sql` beside the archive has the definitions.
 #[tokio::test]
 async fn routines_and_triggers_keep_their_grammar_until_they_are_replaced() {
-    let (_folder, node) = open(&releases().join("3af33f2a/routines.tar.zst"));
+    let (_directory, node) = open(&releases().join("3af33f2a/routines.tar.zst"));
     let sql = node.connect().await;
     let join = "SELECT id FROM t ANTI JOIN (SELECT 1 AS id) u USING (id)";
     // The routines must not share cached plans with a client's equal texts.
@@ -182,8 +182,8 @@ async fn tables_that_a_drop_left_unreadable_are_repaired() {
 
 /// `hidden.sql` beside the archive has the statements.
 #[tokio::test]
-async fn rows_that_a_purge_has_hidden_come_back() {
-    let (_folder, mut node) = open(&releases().join("56241bd/hidden.tar.zst"));
+async fn rows_hidden_by_an_old_purge_are_restored() {
+    let (_directory, mut node) = open(&releases().join("56241bd/hidden.tar.zst"));
     assert_eq!(node.log().matches("restored rows that an older release had hidden").count(), 2);
     for _ in 0..2 {
         let sql = node.connect().await;

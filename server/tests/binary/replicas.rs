@@ -243,7 +243,7 @@ async fn a_data_node_follows_access_nodes_that_joined_after_it() {
 }
 
 #[tokio::test]
-async fn a_leader_that_stood_still_counts_only_dead_nodes_as_dead() {
+async fn paused_leader_marks_no_live_node_dead() {
     let mut cluster = ServerCluster::start_with(1, 2, &FLAGS);
     let sql = cluster.connect().await;
     create_on(&sql, "t", &["dn1", "dn2"]).await;

@@ -107,7 +107,7 @@ async fn answer(sql: &SqlClient, statement: &str) -> String {
 
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL"]
-async fn privileges_are_those_of_postgresql() {
+async fn privileges_match_postgresql() {
     let (node, postgres) = (ServerNode::start(), PostgresServer::start());
     let (ours, theirs) = (SqlClient::connect(node.sql_port()).await, postgres.connect().await);
     let mut differences = Vec::new();

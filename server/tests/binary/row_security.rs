@@ -66,7 +66,7 @@ async fn no_expression_of_a_tenant_meets_a_hidden_row() {
 }
 
 #[tokio::test]
-async fn no_expression_meets_a_hidden_row_in_compressed_chunks_of_three_nodes() {
+async fn expressions_never_see_hidden_rows() {
     let cluster = ServerCluster::start(1, 3);
     let sql = cluster.connect().await;
     load(&sql).await;
@@ -189,7 +189,7 @@ async fn policies_hold_for_aggregates_chunks_the_tier_and_restored_tables() {
 }
 
 #[tokio::test]
-async fn a_statement_that_chooses_its_tenant_gets_no_rows_of_the_previous_one() {
+async fn switching_tenants_leaks_no_rows() {
     let (_node, _, app) = readings().await;
     app.run("SET app.tenant = 1").await;
     let choice = "set_config('App.Tenant', '2', true)";

@@ -63,7 +63,7 @@ fn an_unknown_role_is_answered_like_a_known_one() {
 
 #[test]
 #[ignore = "second suite: needs psql"]
-fn damaged_logins_let_nobody_in() {
+fn malformed_logins_are_rejected() {
     let (certs, _rules, node) = with_passwords();
     let mut random = ChaCha8Rng::seed_from_u64(1);
     for _ in 0..500 {

@@ -117,7 +117,7 @@ async fn assert_newest_rows(sql: &SqlClient) {
 }
 
 #[tokio::test]
-async fn the_label_index_finds_what_a_scan_finds() {
+async fn label_index_matches_a_scan() {
     let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run(

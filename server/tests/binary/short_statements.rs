@@ -89,7 +89,7 @@ async fn a_transaction_that_changes_one_row_writes_the_log_once() {
 }
 
 #[tokio::test]
-async fn a_change_is_whole_or_missing_when_its_node_restarts_before_the_commit() {
+async fn change_is_atomic_across_a_restart() {
     let mut cluster = ServerCluster::start(1, 1);
     let sql = cluster.connect().await;
     counters(&sql).await;

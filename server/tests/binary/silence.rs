@@ -29,7 +29,7 @@ fn leader_by(node: &ServerNode) -> (u64, u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_hears_nobody_is_replaced_while_statements_run() {
+async fn leader_without_inbound_traffic_is_replaced() {
     let (mut cluster, proxies) = behind_proxies();
     assert_eq!(leader_by(&cluster.access[1]).0, 1);
     cluster.connect().await.run("CREATE TABLE t (v int)").await;

@@ -25,7 +25,7 @@ fn status(cluster: &ServerCluster) -> String {
 }
 
 #[tokio::test]
-async fn the_status_names_a_statement_that_gives_new_times_more_slots() {
+async fn status_suggests_a_statement_for_more_slots() {
     let mut cluster = ServerCluster::start(1, 3);
     let sql = cluster.connect().await;
     sql.run(CREATE).await;
@@ -84,7 +84,7 @@ async fn a_change_takes_effect_at_its_commit_and_comes_back_with_a_backup() {
 }
 
 #[tokio::test]
-async fn a_statement_over_many_slots_is_applied_whole_or_not_at_all() {
+async fn statement_over_many_slots_is_atomic() {
     let mut cluster = ServerCluster::start(1, 2);
     let sql = cluster.connect().await;
     sql.run("CREATE TABLE m (time int NOT NULL, device int, v int)").await;

@@ -54,7 +54,7 @@ async fn an_unread_result_holds_up_neither_reads_nor_writes_of_its_gateway() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_large_order_by_over_many_shards_comes_to_its_end() {
+async fn large_sort_over_many_shards_completes() {
     let (mut cluster, sql) = eight_shards(&[]).await;
     sql.run("SET statement_timeout = '60s'").await;
     let rows = sql.rows("SELECT v, x FROM t ORDER BY time").await;
@@ -124,7 +124,7 @@ fn scan_bytes(node: &ServerNode) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_burst_of_canceled_statements_breaks_nobody_elses() {
+async fn burst_of_cancels_spares_other_statements() {
     let (mut cluster, sql) = eight_shards(&[]).await;
     let port = cluster.access[0].sql_port();
     let until = Instant::now() + Duration::from_secs(10);

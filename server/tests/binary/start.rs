@@ -16,7 +16,7 @@ fn psql(port: u16, sql: &str) -> crate::common::ProgramOutput {
 
 #[test]
 #[ignore = "second suite: needs psql"]
-fn the_embedded_default_says_what_it_started_and_psql_connects() {
+fn default_start_prints_banner_and_accepts_psql() {
     let directory = tempfile::tempdir().unwrap();
     let (sql, cluster, admin) = (ReservedPort::take(), ReservedPort::take(), ReservedPort::take());
     let mut command = binary();
@@ -139,7 +139,7 @@ async fn every_access_node_serves_the_same_database() {
 }
 
 #[tokio::test]
-async fn the_first_row_waits_for_a_data_node_that_is_on_its_way_up() {
+async fn first_insert_waits_for_a_starting_data_node() {
     let mut cluster = ServerCluster::start(1, 0);
     let sql = cluster.connect().await;
     sql.run("CREATE TABLE t (v int)").await;

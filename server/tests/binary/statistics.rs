@@ -28,7 +28,7 @@ async fn statements_are_added_up_over_all_access_nodes() {
 }
 
 #[tokio::test]
-async fn a_role_sees_only_its_own_texts_and_nobody_a_password() {
+async fn statement_text_is_private_and_hides_passwords() {
     let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("CREATE ROLE app LOGIN PASSWORD 'hunter2'").await;
@@ -95,7 +95,7 @@ async fn rows_and_transactions_are_counted_for_tables_nodes_and_databases() {
 }
 
 #[tokio::test]
-async fn slow_statements_and_those_of_a_kind_are_logged() {
+async fn statements_are_logged_by_duration_and_kind() {
     let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run("SET log_min_duration_statement = '300ms'; SET log_statement = 'ddl'").await;

@@ -106,7 +106,8 @@ async fn until_primary(cluster: &ServerCluster, position: usize) {
 #[tokio::test]
 async fn a_chunk_returns_to_its_node_when_it_has_no_locks() {
     let (cluster, sql, primary) = lock_before_return().await;
-    until("the chunk is kept", || cluster.data[1 - primary].log().contains("chunks with locks stay")).await;
+    until("the chunk is kept", || cluster.data[1 - primary].log().contains("postponed handover of locked chunks"))
+        .await;
     sql.run("UPDATE accounts SET balance = 5 WHERE id = 1; COMMIT").await;
     until_primary(&cluster, primary).await;
     assert_eq!(sql.one("SELECT sum(balance) FROM accounts").await, "5");

@@ -233,7 +233,7 @@ async fn racing_sessions_never_write_beside_a_lock() {
 }
 
 #[tokio::test]
-async fn a_silent_access_node_neither_keeps_its_locks_nor_writes_past_those_of_others() {
+async fn silent_access_node_loses_its_locks_and_is_fenced() {
     let cluster = ServerCluster::start(3, 1);
     cluster.wait_voters(3);
     let (silent, sql) = (&cluster.access[(cluster.leader() + 1) % 3], cluster.access[cluster.leader()].connect().await);

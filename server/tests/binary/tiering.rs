@@ -130,7 +130,7 @@ async fn a_column_with_a_constant_default_is_added_without_the_store_and_survive
 }
 
 #[tokio::test]
-async fn a_store_that_is_down_or_damaged_fails_only_the_queries_that_need_it() {
+async fn store_failure_affects_only_tiered_reads() {
     let tier = Tier::new(&["data.scrub_pause=1s"]);
     let mut node = ServerNode::start_with(&tier.flags());
     let sql = node.connect().await;

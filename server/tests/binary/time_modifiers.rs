@@ -83,7 +83,7 @@ async fn casts_and_literals_round_and_cut() {
 }
 
 #[tokio::test]
-async fn clients_are_told_of_modifiers() {
+async fn clients_receive_type_modifiers() {
     let node = ServerNode::start();
     let sql = node.connect().await;
     sql.run(TABLE).await;

@@ -129,9 +129,9 @@ async fn aggregates_equal_their_queries_while_clocks_change() {
 #[tokio::test]
 async fn rules_come_from_the_system_and_nodes_that_differ_are_named() {
     // A system on which Berlin has the rules of Tokyo, and no other zone is installed.
-    let directory = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let (system, empty) = (directory.path().join("system"), directory.path().join("none"));
-    std::fs::create_dir_all(system.join("Europe")).expect("a folder");
+    std::fs::create_dir_all(system.join("Europe")).expect("a directory");
     std::fs::copy("/usr/share/zoneinfo/Asia/Tokyo", system.join("Europe/Berlin")).expect("tzdata");
     std::fs::write(system.join("Europe/Paris"), "TZif2 cut off").expect("a file");
     std::fs::write(system.join("tzdata.zi"), "# version 1999z\n").expect("a file");

@@ -39,9 +39,9 @@ impl Site {
     }
 
     fn run(&self, role: &'static str, directory: &str) -> ServerNode {
-        let (folder, flags) = (self.path(directory), self.flags.clone());
+        let (data_dir, flags) = (self.path(directory), self.flags.clone());
         let mut node =
-            ServerNode::new(NodeSpec { role, name: "n1".to_owned(), directory: folder, join: Vec::new(), flags });
+            ServerNode::new(NodeSpec { role, name: "n1".to_owned(), directory: data_dir, join: Vec::new(), flags });
         node.run();
         node
     }
@@ -221,7 +221,7 @@ async fn no_backup_goes_into_the_mount_point_of_a_missing_share() {
 }
 
 #[tokio::test]
-async fn a_share_that_goes_while_a_node_waits_for_the_meta_group_is_not_written() {
+async fn share_unmounted_during_a_wait_is_not_written() {
     let site = Site::new("tier");
     let cluster = ServerCluster::start_with(1, 1, &site.flags());
     let sql = cluster.connect().await;
@@ -232,7 +232,7 @@ async fn a_share_that_goes_while_a_node_waits_for_the_meta_group_is_not_written(
     fs::rename(site.path("store"), site.path("away")).unwrap();
     fs::create_dir(site.path("store")).unwrap();
     cluster.access[0].signal(Signal::SIGCONT);
-    until("an announcement fails", || cluster.data[0].log().contains("the timeline is not announced")).await;
+    until("an announcement fails", || cluster.data[0].log().contains("could not announce the timeline in")).await;
     assert_eq!(fs::read_dir(site.path("store")).unwrap().count(), 0);
 }
 

@@ -121,7 +121,7 @@ async fn insert_until(stop: Arc<AtomicBool>, port: u16, table: String, writer: u
 }
 
 #[tokio::test]
-async fn rows_that_come_while_a_table_becomes_a_hypertable_are_not_lost() {
+async fn hypertable_conversion_keeps_concurrent_inserts() {
     let cluster = ServerCluster::start(2, 2);
     let sql = cluster.connect().await;
     let (mut made, mut refused) = (0, 0);

@@ -77,7 +77,7 @@ async fn two_releases_give_the_same_answers_and_can_go_back() {
 }
 
 #[tokio::test]
-async fn an_upgrade_is_finalized_only_with_all_nodes_and_shuts_the_old_release_out() {
+async fn finalize_needs_all_nodes_and_blocks_downgrade() {
     let mut cluster = ServerCluster::start(2, 2);
     cluster.wait_voters(2);
     let (current, next) = (ClusterVersion::CURRENT, ClusterVersion::NEXT);
@@ -122,7 +122,7 @@ async fn an_upgrade_is_finalized_only_with_all_nodes_and_shuts_the_old_release_o
     }
     for node in [&mut cluster.data[0], &mut cluster.access[1]] {
         let file = node.directory().join("cluster-version");
-        until("the folder has the version", || {
+        until("the directory has the version", || {
             std::fs::read_to_string(&file).is_ok_and(|text| text == format!("{next}\n"))
         })
         .await;

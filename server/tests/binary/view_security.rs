@@ -142,7 +142,7 @@ async fn explain_analyze_shows_no_value_that_the_role_cannot_read() {
 }
 
 #[tokio::test]
-async fn only_a_backup_with_view_options_has_the_format_that_older_releases_reject() {
+async fn only_view_options_raise_the_backup_format() {
     let store = tempfile::tempdir().unwrap();
     let node = ServerNode::start_with(&[&format!("--set=backup.url=file://{}", store.path().display())]);
     node.connect().await.run("CREATE DATABASE other").await;

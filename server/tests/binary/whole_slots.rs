@@ -172,7 +172,7 @@ async fn create_long(sql: &SqlClient, slots: u32, values: &str, count: u32) {
 }
 
 #[tokio::test]
-async fn a_shard_needs_the_memory_of_one_slot_and_else_leaves_the_work_to_the_gateway() {
+async fn slot_beyond_shard_memory_falls_back_to_the_gateway() {
     let cluster = ServerCluster::start_with(1, 2, &["--set", "data.scan_memory=8MiB"]);
     let sql = cluster.connect().await;
     create_long(&sql, 64, "n, n % 500, repeat('x', 1000) || n", 20_000).await;
@@ -288,7 +288,7 @@ async fn a_runaway_join_lets_writes_pass_and_ends_with_its_statement() {
 }
 
 #[tokio::test]
-async fn an_aggregate_whose_rows_never_pause_ends_with_its_statement() {
+async fn busy_aggregate_stops_with_its_statement() {
     let cluster = ServerCluster::start(1, 1);
     let sql = cluster.connect().await;
     create_long(&sql, 8, "n, n % 16, NULL", 100_000).await;

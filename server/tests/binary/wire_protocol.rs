@@ -506,7 +506,7 @@ fn long_messages_wait_for_one_another() {
 }
 
 #[test]
-fn a_message_longer_than_all_memory_for_messages_is_rejected_at_its_head() {
+fn oversized_message_is_rejected_at_its_header() {
     let node = frugal_node();
     let address = address_of(&node);
     for (kind, answers) in [(b'Q', "EZ"), (b'P', "E"), (b'B', "E")] {

@@ -100,9 +100,9 @@ fn recent_daily_named_and_newest_backups_do_not_expire() {
 #[tokio::test]
 async fn a_listing_shows_missing_objects_and_a_full_check_wrong_bytes() {
     let (store, mut backup) = (FaultyBackend::default().store(), backup_at(1, 0));
-    let image = write_chunk_backup(&store, 1, Vec::new()).await.unwrap();
-    backup.descriptor.contents = Some(write_contents(&store, 1, std::slice::from_ref(&image)).await.unwrap());
-    let path = path_of(CLUSTER, image.manifest.as_ref().unwrap());
+    let chunk_backup = write_chunk_backup(&store, 1, Vec::new()).await.unwrap();
+    backup.descriptor.contents = Some(write_contents(&store, 1, std::slice::from_ref(&chunk_backup)).await.unwrap());
+    let path = path_of(CLUSTER, chunk_backup.manifest.as_ref().unwrap());
     let flaws = async |depth: VerifyDepth| store.verify(&backup, depth, &|_| ()).await.unwrap();
     assert!(flaws(VerifyDepth::Full).await.is_empty());
     store.objects.put(&path, "A MANIFEST".into()).await.unwrap();

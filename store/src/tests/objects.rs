@@ -54,7 +54,7 @@ async fn an_unfinished_object_does_not_exist() {
 }
 
 #[tokio::test]
-async fn the_last_part_of_a_damaged_object_never_comes() {
+async fn damaged_object_fails_before_its_last_part() {
     let (directory, store) = in_directory().await;
     let object = store.write(CLUSTER, 1, pattern(PART + 1)).await.unwrap();
     let mut damaged = pattern(PART + 1).to_vec();
@@ -96,7 +96,7 @@ async fn failures_have_their_codes_and_no_secrets() {
 }
 
 #[tokio::test]
-async fn objects_on_a_shared_disk_are_whole_or_absent_whenever_commits_come() {
+async fn shared_disk_writes_are_atomic_beside_commits() {
     use std::sync::atomic::{AtomicUsize, Ordering};
     let (directory, store) = in_directory().await;
     let asked = std::sync::Arc::new(AtomicUsize::new(0));

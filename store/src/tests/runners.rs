@@ -79,11 +79,13 @@ impl World {
             None => Vec::new(),
         };
         self.confirm(number).await?;
-        let (images, mut backup) = (self.capture(number, inherited).await?, backup_at(number, number as i64));
-        let contents = write_contents(&store, number, &images).await?;
+        let (chunk_backups, mut backup) = (self.capture(number, inherited).await?, backup_at(number, number as i64));
+        let contents = write_contents(&store, number, &chunk_backups).await?;
         store.read(CLUSTER, &contents).await?;
         let inventory = store.inventory(CLUSTER).await?;
-        if let Some(flaw) = images.iter().flat_map(objects_of).chain([&contents]).find_map(|of| inventory.flaw(of)) {
+        if let Some(flaw) =
+            chunk_backups.iter().flat_map(objects_of).chain([&contents]).find_map(|of| inventory.flaw(of))
+        {
             return Err(Refusal::Unavailable(flaw));
         }
         backup.descriptor.contents = Some(contents);
@@ -98,22 +100,22 @@ impl World {
     async fn inherit(&self, earlier: &Backup) -> Result<Vec<ChunkImage>, Refusal> {
         let store = self.faulty.store();
         let inventory = store.inventory(CLUSTER).await?;
-        let mut images = store.contents(earlier).await.unwrap_or_default().images;
-        images.retain(|image| objects_of(image).all(|object| inventory.has(object)));
-        Ok(images)
+        let mut chunk_backups = store.contents(earlier).await.unwrap_or_default().images;
+        chunk_backups.retain(|chunk_backup| objects_of(chunk_backup).all(|object| inventory.has(object)));
+        Ok(chunk_backups)
     }
 
     /// A chunk is unchanged, has a further segment, or was rewritten.
     async fn capture(&self, number: u64, mut inherited: Vec<ChunkImage>) -> Result<Vec<ChunkImage>, Refusal> {
-        let (store, mut images) = (self.faulty.store(), Vec::new());
+        let (store, mut chunk_backups) = (self.faulty.store(), Vec::new());
         for _ in 0..CHUNKS {
-            images.push(match (inherited.pop(), self.faulty.random(3)) {
+            chunk_backups.push(match (inherited.pop(), self.faulty.random(3)) {
                 (Some(earlier), 0) => earlier,
                 (Some(earlier), 1) => write_chunk_backup(&store, number, earlier.segments).await?,
                 _ => write_chunk_backup(&store, number, Vec::new()).await?,
             });
         }
-        Ok(images)
+        Ok(chunk_backups)
     }
 
     async fn publish(&self, backup: &Backup) -> Result<(), Refusal> {
@@ -235,8 +237,8 @@ impl World {
         self.check().await?;
         let (listing, mut named) = (store.backups(CLUSTER).await.unwrap(), HashSet::new());
         for backup in &listing.backups {
-            let images = store.contents(backup).await.unwrap().images;
-            let objects = images.iter().flat_map(objects_of).chain(&backup.descriptor.contents);
+            let chunk_backups = store.contents(backup).await.unwrap().images;
+            let objects = chunk_backups.iter().flat_map(objects_of).chain(&backup.descriptor.contents);
             named.extend(objects.map(|object| path_of(CLUSTER, object)));
         }
         let left = store.inventory(CLUSTER).await.unwrap().sizes.len() - named.len() + listing.late.len();

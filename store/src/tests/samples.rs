@@ -28,7 +28,11 @@ pub async fn write_chunk_backup(
     Ok(ChunkImage { manifest: Some(manifest), segments, ..Default::default() })
 }
 
-pub async fn write_contents(store: &BlobStore, number: u64, images: &[ChunkImage]) -> Result<StoredObject, Refusal> {
-    let contents = BackupContents { images: images.to_vec(), ..Default::default() };
+pub async fn write_contents(
+    store: &BlobStore,
+    number: u64,
+    chunk_backups: &[ChunkImage],
+) -> Result<StoredObject, Refusal> {
+    let contents = BackupContents { images: chunk_backups.to_vec(), ..Default::default() };
     store.write(CLUSTER, number, contents.encode_to_vec().into()).await
 }

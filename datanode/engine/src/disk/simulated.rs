@@ -31,7 +31,7 @@ pub enum SkippedCheck {
     LaterBatches,
 }
 
-/// Plants an [`SkippedCheck`] bug in all shards of this thread; only in builds with debug assertions.
+/// Plants a [`SkippedCheck`] bug in all shards of this thread; only in builds with debug assertions.
 pub fn overlook(what: Option<SkippedCheck>) {
     OVERLOOKED.set(what);
 }

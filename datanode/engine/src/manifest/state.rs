@@ -122,21 +122,21 @@ impl StateV3 {
 
 impl IntentV3 {
     fn of((id, intent): (&TransactionId, &WriteIntent)) -> Self {
-        let pieces = intent.batches.iter().map(|(number, piece)| (*number, piece.command.0, piece.row_count)).collect();
+        let pieces = intent.batches.iter().map(|(number, batch)| (*number, batch.command.0, batch.row_count)).collect();
         Self { transaction: stored(*id), holder: intent.record_chunk.0, pieces, time: intent.times.hull() }
     }
 
     fn restore(&self) -> (TransactionId, WriteIntent) {
-        let piece = |(number, command, row_count)| (number, IntentBatch { row_count, command: CommandId(command) });
-        let batches = self.pieces.iter().copied().map(piece).collect();
+        let batch = |(number, command, row_count)| (number, IntentBatch { row_count, command: CommandId(command) });
+        let batches = self.pieces.iter().copied().map(batch).collect();
         let times = self.time.into_iter().collect();
         (restored(self.transaction), WriteIntent { record_chunk: ChunkId(self.holder), batches, times })
     }
 }
 
 impl ResolvedSequencesV3 {
-    fn of((producer, settled): (&ProducerId, &ResolvedSequences)) -> Self {
-        Self { producer: producer.0, below: settled.below.0, open: settled.open.iter().map(|open| open.0).collect() }
+    fn of((producer, resolved): (&ProducerId, &ResolvedSequences)) -> Self {
+        Self { producer: producer.0, below: resolved.below.0, open: resolved.open.iter().map(|open| open.0).collect() }
     }
 
     fn restore(&self) -> (ProducerId, ResolvedSequences) {

@@ -79,13 +79,13 @@ impl TransactionV1 {
         let transaction = (self.producer, self.sequence);
         let commit = match self.phase {
             PhaseV1::Staged { holder: record_chunk } => {
-                let pieces = self.pieces.iter().map(|piece| (piece.piece, piece.command, piece.row_count)).collect();
+                let pieces = self.pieces.iter().map(|batch| (batch.piece, batch.command, batch.row_count)).collect();
                 return state.stages.push(IntentV3 { transaction, holder: record_chunk, pieces, time: Some(ANY_TIME) });
             }
             PhaseV1::Committed { commit } => Some(commit),
             PhaseV1::Aborted => None,
         };
-        let pieces = self.pieces.iter().map(|piece| (piece.piece, piece.row_count)).collect();
+        let pieces = self.pieces.iter().map(|batch| (batch.piece, batch.row_count)).collect();
         state.ended.push(EndedV3 { transaction, commit, pieces });
         if !self.participants.is_empty() {
             let participants = self.participants.into_iter().filter(|other| *other != chunk.0).collect();

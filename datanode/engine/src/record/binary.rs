@@ -119,12 +119,12 @@ impl LogRecord {
 }
 
 fn encode_rows(rows: &RowsBody, bytes: &mut Vec<u8>) {
-    let (mode, standing) = match rows.commit_state {
+    let (mode, commit_state) = match rows.commit_state {
         CommitState::Committed(commit) => (MODE_COMMITTED, commit.0),
         CommitState::Intent { record_chunk } => (MODE_INTENT, record_chunk.0),
     };
     put_transaction(bytes, rows.transaction);
-    put(bytes, &[rows.resolved.below.0, rows.snapshot.0, standing, rows.added.count]);
+    put(bytes, &[rows.resolved.below.0, rows.snapshot.0, commit_state, rows.added.count]);
     for half in [rows.batch_number, rows.command.0, rows.schema_version.0] {
         bytes.extend_from_slice(&half.to_le_bytes());
     }

@@ -386,7 +386,7 @@ mod tests {
         let mut draw = |_| (!random.random_bool(nulls)).then(|| random.random::<i64>() >> shift);
         let numbers: Vec<Option<i64>> = (0..rows).map(&mut draw).collect();
         let floats = |of: fn(i64) -> f64| Arc::new(numbers.iter().map(|n| n.map(of)).collect::<Float64Array>());
-        let texts = |of: fn(i64) -> String| Arc::new(numbers.iter().map(|n| n.map(of)).collect::<StringArray>());
+        let strings = |of: fn(i64) -> String| Arc::new(numbers.iter().map(|n| n.map(of)).collect::<StringArray>());
         let columns: [ArrayRef; 9] = [
             Arc::new(Int64Array::from(numbers.clone())),
             Arc::new(numbers.iter().map(|n| n.map(|n| n > 0)).collect::<BooleanArray>()),
@@ -394,9 +394,9 @@ mod tests {
             floats(|n| n as f64 / 100.0),
             floats(|n| f64::from_bits(n as u64)),
             floats(|n| [-0.0, f64::NAN, f64::INFINITY].get(n as usize % 200).copied().unwrap_or(1.0)),
-            texts(|n| format!("höst_{n}")),
-            texts(|n| "\0".repeat(n as usize % 20)),
-            texts(|n| format!("{:020}", n % 300)),
+            strings(|n| format!("höst_{n}")),
+            strings(|n| "\0".repeat(n as usize % 20)),
+            strings(|n| format!("{:020}", n % 300)),
         ];
         RecordBatch::try_from_iter(columns.map(|column| ("column", column))).unwrap()
     }

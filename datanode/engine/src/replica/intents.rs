@@ -1,5 +1,5 @@
 //! A primary's knowledge of write intents beyond its acknowledged log, which spares readers waits and questions (R48).
-//! None of it is stored: without it, a reader waits for pending records and looks up commit records.
+//! This state is kept only in memory. Once it is lost, readers wait for pending records and look up commit records.
 
 use meridian_proto::{ChunkId, Epoch, Lsn, Refusal, TransactionId, Ts};
 

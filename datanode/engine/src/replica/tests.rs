@@ -123,7 +123,7 @@ fn a_reader_waits_for_the_last_pending_record_at_or_below_its_snapshot() {
 }
 
 #[test]
-fn requests_of_another_epoch_are_refused() {
+fn requests_of_another_epoch_are_rejected() {
     let mut replica = replica();
     let stale = ReplicaWrite { epoch: Epoch(2), ..write(1, 0, WriteMode::OnePhase) };
     let refusal = Refusal::StaleEpoch { chunk: CHUNK, asked: Epoch(2), current: EPOCH };
@@ -266,7 +266,7 @@ fn unknown_transactions_commit_above_the_readers_snapshot() {
 }
 
 #[test]
-fn the_outcome_of_a_one_phase_write_is_told_once_it_is_synced() {
+fn one_phase_outcome_is_reported_after_sync() {
     let mut replica = replica();
     appended(replica.insert(&write(1, 0, WriteMode::OnePhase)));
     let answer = TransactionOutcome::Committed { commit: Ts(11), row_count: 4 };

@@ -57,7 +57,7 @@ fn decode_page(page: &[u8], sql_type: &SqlType, rows: usize) {
     let slices = ranges.clone().map(|range| whole.slice(range.start, range.len()));
     let slices = concat(&[&slices[0], &slices[1]]).expect("slices of one column fit together");
     let part = part.expect("a part decodes where the whole does").expect("a part is no larger than the whole");
-    assert!(part.to_data() == slices.to_data(), "a part is not as the whole has it");
+    assert!(part.to_data() == slices.to_data(), "partial decoding differs from full decoding");
     decode_apart(page, sql_type, &selection, Some(&slices));
 }
 

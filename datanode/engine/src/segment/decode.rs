@@ -116,7 +116,7 @@ fn values_bytes_max(sql_type: &SqlType, rows: usize) -> usize {
     }
 }
 
-/// Texts or binary values as an Arrow array.
+/// Strings or binary values as an Arrow array.
 pub(super) fn bytes_array(
     decoded: DecodedBytes,
     sql_type: &SqlType,
@@ -303,7 +303,7 @@ impl Page<'_> {
         Ok(Arc::new(BooleanArray::new(bits, self.nulls.take())))
     }
 
-    /// Texts and binary values.
+    /// Strings and binary values.
     fn bytes(&mut self) -> Result<DecodedBytes, DecodeFailure> {
         let nulls = self.nulls.as_ref().filter(|nulls| nulls.null_count() > 0);
         match self.encoding {

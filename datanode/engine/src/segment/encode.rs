@@ -344,7 +344,7 @@ fn sixteen_bytes(values: &[[u8; 16]], coders: &mut EncoderState, out: &mut Vec<u
     (PageEncoding::Plain, ZstdMode::Blocks)
 }
 
-/// Texts and binary values.
+/// Strings and binary values.
 fn strings(
     offsets: &[i32],
     data: &[u8],

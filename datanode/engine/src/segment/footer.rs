@@ -251,15 +251,15 @@ fn check_series_blocks(footer: &ArchivedFooterV5, pages_end: u64) -> Result<(), 
     if footer.pieces.len() != contents.row_groups.len() {
         return Err("the footer has not one list of series blocks for each row group".to_owned());
     }
-    for (number, (pieces, group)) in footer.pieces.iter().zip(contents.row_groups.iter()).enumerate() {
-        let Some(pieces) = pieces.as_ref() else { continue };
+    for (number, (blocks, group)) in footer.pieces.iter().zip(contents.row_groups.iter()).enumerate() {
+        let Some(blocks) = blocks.as_ref() else { continue };
         let is_inside = |place: &ArchivedFooterPlace| is_between(place.offset.into(), place.bytes.into(), pages_end);
-        let columns = pieces.columns.as_slice();
+        let columns = blocks.columns.as_slice();
         let are_columns = columns.windows(2).all(|pair| pair[0].position < pair[1].position)
             && columns.last().is_none_or(|last| usize::from(last.position.to_native()) < contents.columns.len())
             && columns.iter().all(|column| is_inside(&column.place));
-        let count = pieces.count.to_native();
-        if pieces.width_us <= 0 || !(1..=group.rows.to_native()).contains(&count) || !is_inside(&pieces.directory) {
+        let count = blocks.count.to_native();
+        if blocks.width_us <= 0 || !(1..=group.rows.to_native()).contains(&count) || !is_inside(&blocks.directory) {
             return Err(format!("row group {number} has impossible series blocks"));
         }
         if !are_columns {

@@ -398,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn decompressed_pages_give_way_however_often_they_are_read() {
+    fn decompressed_pages_are_evicted_even_if_hot() {
         let cache = cache_of(100);
         let (spare, other) = (cache.file(), cache.file());
         for number in (0..).take_while(|_| spare.has_spare_room(PAGE_BYTES)) {
@@ -456,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_read_ahead_are_there_until_they_are_asked_for_or_given_up() {
+    fn prefetched_pages_stay_until_read_or_released() {
         // The cache itself has no room.
         let file = cache_of(0).file();
         let page: Arc<[u8]> = vec![7; PAGE_BYTES].into();
@@ -471,7 +471,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_that_is_too_large_stays_outside_and_the_same_one_is_held_once() {
+    fn oversized_and_duplicate_pages_are_not_cached() {
         let cache = cache_of(16);
         let file = cache.file();
         file.put(1, &CachedPage::Stored(vec![0; 4 * PAGE_BYTES].into()));

@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn extremes_are_told_only_where_they_are_values() {
+    fn min_and_max_are_reported_only_if_exact() {
         let check = |zone: &Zone, sql_type: &SqlType, expected: (KnownValue, KnownValue)| {
             assert_eq!(with_zone(zone, |zone| extremes(zone, sql_type)), expected, "{zone:?}");
         };

@@ -430,11 +430,11 @@ impl<'a, F: DiskFile> SegmentWriter<'a, F> {
         }
         let commits = self.write_commits(&group);
         self.row_groups.push(FooterRowGroup { rows: rows as u32, time, commits, pages });
-        let pieces = match found {
+        let series_blocks = match found {
             Some(found) => Some(self.write_series_blocks(&found, &statistics, &parts)?),
             None => None,
         };
-        self.series_blocks.push(pieces);
+        self.series_blocks.push(series_blocks);
         for number in 0..self.filters.len() {
             let start = self.buffer.len();
             filter::encode(&whole(&group, self.filters[number].position.into())?, &mut self.buffer);

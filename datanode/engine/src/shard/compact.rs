@@ -172,7 +172,7 @@ impl<D: Disk> Inner<D> {
 
     async fn compact_noted(self: &Rc<Self>, chunk: &Rc<ShardChunk<D>>) {
         let compacted = self.compact_chunk(chunk).await;
-        self.note_rewrite(chunk, compacted, "a compaction failed and will be tried again");
+        self.note_rewrite(chunk, compacted, "could not compact chunk; will retry");
     }
 
     /// Reports a failed rewrite, and sets the time of the chunk's next one.

@@ -139,7 +139,7 @@ impl<D: Disk> Inner<D> {
         match flushed {
             Ok(()) => true,
             Err(error) => {
-                self.note_background(error, "a flush failed and will be tried again");
+                self.note_background(error, "could not flush chunk; will retry");
                 false
             }
         }

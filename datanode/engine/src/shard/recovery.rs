@@ -98,7 +98,7 @@ pub(super) async fn recover<D: Disk>(
     if let Some((chunk, position)) = recovery.unknown.first_key_value() {
         // Row D.
         let path = wal_options.directory.join(layout::wal_name(*position));
-        return Err(EngineError::corruption(&path, 0, format!("records of chunk {chunk}, which nothing describes")));
+        return Err(EngineError::corruption(&path, 0, format!("records of unknown chunk {chunk}")));
     }
     for chunk in recovery.chunks.values() {
         // Row L.

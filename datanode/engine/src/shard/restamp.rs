@@ -1,9 +1,9 @@
 //! Restores the commit timestamps that the purge of an older release has erased.
 //!
-//! That purge stored 0 for all commits up to the horizon. A listed tombstone with a snapshot below the horizon then
-//! hides equal rows that its statement never saw. The log tells which rows were committed when, for as long as it has
-//! their records. Equal rows are interchangeable, so any of them may take such a timestamp. No row is added, and a
-//! second run finds nothing to do.
+//! The older release set the commit timestamp to 0 for all rows committed up to the GC horizon. A listed tombstone with
+//! a snapshot below the GC horizon then hides equal rows that its statement never saw. The log tells which rows were
+//! committed when, for as long as it has their records. Equal rows are interchangeable, so any of them may take such a
+//! timestamp. No row is added, and a second run finds nothing to do.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

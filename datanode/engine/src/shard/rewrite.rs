@@ -208,7 +208,7 @@ impl<D: Disk> Inner<D> {
             return Err(EngineError::Interrupted("the chunk is removed"));
         }
         if !self.life.is_running() {
-            return Err(EngineError::Interrupted("the shard closes"));
+            return Err(EngineError::Interrupted("the shard is closing"));
         }
         if chunk.state.borrow().replica.has_replicated_tier_record() {
             return Err(EngineError::Interrupted("the chunk is tiered"));

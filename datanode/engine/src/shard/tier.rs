@@ -63,7 +63,7 @@ struct Round {
 
 impl<D: Disk> Shard<D> {
     /// Runs a round. Without an `order` the rows keep the one that they have. `confirm` gets the new objects, and
-    /// refuses unless the other replicas find them. The work finishes even when the caller is gone.
+    /// fails unless the other replicas find them. The work finishes even when the caller is gone.
     ///
     /// # Errors
     /// 55006 for a chunk that is being written, 57P03 for a store that does not answer.

@@ -97,7 +97,7 @@ pub fn record_at(file: &[u8], sequence: u64, position: usize) -> Result<WalRecor
     let bytes = bytes.ok_or_else(|| unreadable("the file ends".to_owned()))?;
     let frame = frame::decode(bytes).map_err(|error| unreadable(error.to_string()))?;
     let Some(prefix) = frame.payload.first_chunk::<PREFIX_BYTES>() else {
-        return Err(unreadable("record without its place".to_owned()));
+        return Err(unreadable("record without its log position".to_owned()));
     };
     let half = |at: usize| u32::from_le_bytes([prefix[at], prefix[at + 1], prefix[at + 2], prefix[at + 3]]) as usize;
     let found_sequence = prefix.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));

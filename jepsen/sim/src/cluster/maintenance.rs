@@ -96,8 +96,8 @@ impl SimNode {
             return self.spawn(async move |node| drop(node.retire(route).await));
         }
         let intents: Vec<_> = self.chunks.borrow()[&id].replica.undecided_intents().collect();
-        for (transaction, holder) in intents.into_iter().filter(|(transaction, _)| self.is_silent(*transaction)) {
-            self.spawn(async move |node| drop(node.resolve_abandoned(route, transaction, holder).await));
+        for (transaction, record_chunk) in intents.into_iter().filter(|(transaction, _)| self.is_silent(*transaction)) {
+            self.spawn(async move |node| drop(node.resolve_abandoned(route, transaction, record_chunk).await));
         }
     }
 
@@ -106,25 +106,25 @@ impl SimNode {
         self: Rc<Self>,
         route: SimRoute,
         transaction: TransactionId,
-        holder: ChunkId,
+        record_chunk: ChunkId,
     ) -> Result<(), Refusal> {
         let abandon = async move |node: Rc<Self>, route| match node.is_silent(transaction) {
             true => node.serve_as_record_chunk(route, |chunk| chunk.replica.abandon(transaction)).await.map(drop),
             false => Ok(()),
         };
-        let abandoned = match holder {
+        let abandoned = match record_chunk {
             CATALOG => {
                 self.member.ask_meta(move |cluster| cluster.decide_in_catalog(transaction, None).map(drop)).await
             }
-            _ => self.member.ask(holder, abandon).await,
+            _ => self.member.ask(record_chunk, abandon).await,
         };
         let outcome = match abandoned {
             // R14: a commit record's chunk leaves the catalog only when all participants have logged its commits.
             Err(Refusal::Dropping(_)) => Some(None),
-            _ => self.ask_record_chunk(holder, transaction, Ts(0)).await?,
+            _ => self.ask_record_chunk(record_chunk, transaction, Ts(0)).await?,
         };
         let Some(commit) = outcome else { return Ok(()) };
-        self.cluster().count("abandoned stages");
+        self.cluster().count("abandoned intents");
         self.resolve(route, transaction, commit).await
     }
 

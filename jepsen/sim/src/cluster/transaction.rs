@@ -164,8 +164,8 @@ impl SimTransaction {
     pub async fn commit_buffered(mut self, planned: Vec<PlannedChange>) -> Result<bool, Refusal> {
         let (gateway, transaction) = (Rc::clone(&self.gateway), self.id);
         let buffered: Vec<_> = planned.into_iter().map(|planned| self.buffer(planned)).collect();
-        let Some(holder) = self.core.abort().map(|decide| decide.record_chunk) else { return Ok(false) };
-        let (node, holder) = gateway.member.route(holder)?;
+        let Some(record_chunk) = self.core.abort().map(|decide| decide.record_chunk) else { return Ok(false) };
+        let (node, record_chunk) = gateway.member.route(record_chunk)?;
         let mut last = Vec::new();
         for write in buffered {
             match gateway.member.route(write.write.chunk)? {
@@ -174,7 +174,7 @@ impl SimTransaction {
             }
         }
         let CommitAction::Decide(at) = self.core.end_with(last.len()) else { return Ok(false) };
-        let (SimRoute { chunk, epoch, .. }, participants, writes) = (holder, at.participants, last.clone());
+        let (SimRoute { chunk, epoch, .. }, participants, writes) = (record_chunk, at.participants, last.clone());
         let decide = DecideTransaction {
             chunk,
             epoch,
@@ -184,7 +184,7 @@ impl SimTransaction {
             participants,
             batch_count: at.batches,
         };
-        let call = async move |node: Rc<SimNode>| node.write_and_decide(writes, holder, decide).await;
+        let call = async move |node: Rc<SimNode>| node.write_and_decide(writes, record_chunk, decide).await;
         if let Ok(commit) = gateway.member.ask_node(node, call).await {
             gateway.cluster().history.borrow_mut().tell(transaction, Some(commit));
             let is_told = |id: &ChunkId| *id == chunk || last.iter().any(|(route, _)| route.chunk == *id);
@@ -207,7 +207,7 @@ impl SimTransaction {
         self.core.note_snapshot(snapshot.timestamp);
         let batch =
             if self.only.is_some() { self.core.only_batch(change.chunk) } else { self.core.next_intent(change.chunk) };
-        let holder = self.definition.map(|_| CATALOG).or(batch.record_chunk);
+        let record_chunk = self.definition.map(|_| CATALOG).or(batch.record_chunk);
         let named = |row: SimRow| DeletedRows {
             time: row.added().time,
             hashes: Some(vec![row.number.into()]),
@@ -222,7 +222,7 @@ impl SimTransaction {
             command: self.command,
             snapshot: snapshot.timestamp,
             schema_version: snapshot.view.schema,
-            mode: holder.map_or(WriteMode::OnePhase, |record_chunk| WriteMode::Intent { record_chunk }),
+            mode: record_chunk.map_or(WriteMode::OnePhase, |record_chunk| WriteMode::Intent { record_chunk }),
             rows: Default::default(),
             deleted: change.deleted.map(named).map(Arc::new),
         }

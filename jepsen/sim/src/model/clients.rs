@@ -320,23 +320,30 @@ impl ModelWorld {
         transaction: TransactionId,
         above: Option<Ts>,
     ) -> Result<(), Refusal> {
-        let (holder, batch_count) =
+        let (record_chunk, batch_count) =
             (self.with_open(transaction, |open| open.record_chunk), self.batch_counts_of(transaction));
         let epoch = self.epoch();
-        let commit = if holder == ELSEWHERE {
+        let commit = if record_chunk == ELSEWHERE {
             *self.decided_elsewhere.borrow_mut().entry(transaction).or_insert_with(|| above.map(|_| self.timestamp()))
         } else {
             let (commit, max_read, participants) = (above.is_some(), above.unwrap_or_default(), self.chunks.clone());
-            let batch_count = batch_count.get(&holder).copied().unwrap_or(0);
-            let decide =
-                DecideTransaction { chunk: holder, epoch, transaction, commit, max_read, participants, batch_count };
+            let batch_count = batch_count.get(&record_chunk).copied().unwrap_or(0);
+            let decide = DecideTransaction {
+                chunk: record_chunk,
+                epoch,
+                transaction,
+                commit,
+                max_read,
+                participants,
+                batch_count,
+            };
             match primary.decide(decide).await? {
                 CommitDecision::Committed(commit) => Some(commit),
                 CommitDecision::Aborted => None,
             }
         };
         // An aborted transaction may have a write intent whose acknowledgement was lost.
-        let is_told = |chunk: &ChunkId| *chunk != holder && (commit.is_none() || batch_count.contains_key(chunk));
+        let is_told = |chunk: &ChunkId| *chunk != record_chunk && (commit.is_none() || batch_count.contains_key(chunk));
         for chunk in self.chunks.iter().copied().filter(is_told) {
             self.random_pause().await;
             primary.start_resolve(ResolveIntent { chunk, epoch, transaction, commit }, commit.is_some())?.await?;

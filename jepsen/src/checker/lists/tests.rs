@@ -138,7 +138,7 @@ fn a_read_of_all_lists_shows_each_once() {
 }
 
 #[test]
-fn a_long_history_of_a_model_passes_unless_the_model_lets_both_writers_win() {
+fn model_history_fails_only_with_lost_updates() {
     check(&model_history(20_000, true), "");
     assert!(lines(&model_history(500, false)).iter().any(|line| line.starts_with("GSingle")));
 }

@@ -50,7 +50,7 @@ fn an_entry_holds_until_the_next_unless_there_is_a_gap() {
 }
 
 #[test]
-fn a_clock_that_is_set_back_puts_no_commit_under_an_earlier_time() {
+fn clock_regression_backdates_no_commit() {
     let mut lab = TestCatalog::new(1);
     note(&mut lab, &[mark(SECOND, 10), mark(500 * SECOND, 20)], true);
     for step in 0..100 {
@@ -79,7 +79,7 @@ fn thinning_keeps_a_day_with_the_last_hour_and_restore_points_exact() {
 }
 
 #[test]
-fn definitions_and_dropped_chunks_are_alterations_but_new_chunks_and_placement_are_not() {
+fn only_ddl_and_dropped_chunks_count_as_alterations() {
     let mut lab = TestCatalog::new(2);
     assert!(alters(&mut lab, create_table("other")));
     let (other, created) = (lab.table("other").id, lab.catalog.version());

@@ -13,7 +13,7 @@ use crate::tree::{BoundExpr, ExprKind};
 
 impl Binder<'_> {
     pub(super) fn accessor(&mut self, summary: BoundExpr, written: &ast::Function) -> Result<BoundExpr> {
-        let no_accessor = || syntax(format!("{written} is no accessor of a summary"));
+        let no_accessor = || syntax(format!("{written} is not an accessor of a summary"));
         let ast::Function {
             name,
             args: FunctionArguments::List(ast::FunctionArgumentList { duplicate_treatment: None, args, clauses }),

@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn types_and_functions_are_those_of_postgresql() {
+    fn types_and_functions_match_postgresql() {
         let text = types().iter().find(|row| row.oid == 25).unwrap();
         assert_eq!((text.name, text.align, text.collation), ("text", "i", 100));
         let array_in = functions().iter().find(|row| row.name == "array_in").unwrap();

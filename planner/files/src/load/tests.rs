@@ -59,7 +59,7 @@ const ODD: &[&str] = &[
 ];
 
 #[test]
-fn batches_give_the_profiles_and_the_data_of_single_rows() {
+fn batches_match_row_by_row_loading() {
     let directory = tempfile::tempdir().unwrap();
     let mut converted_count = 0;
     for seed in 0..150 {

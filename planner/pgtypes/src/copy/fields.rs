@@ -14,7 +14,7 @@ pub(super) struct CopyFields {
     ends: Vec<u32>,
     /// The fields without quotes and escapes. Used for all other rows.
     strings: String,
-    /// End of each field in `texts`, and whether it is NULL.
+    /// End of each field in `strings`, and whether it is NULL.
     text_ends: Vec<(usize, bool)>,
     is_plain: bool,
 }

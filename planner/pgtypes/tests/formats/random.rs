@@ -130,7 +130,7 @@ fn random_values_survive_text_and_binary() {
 }
 
 #[test]
-fn decimals_are_written_with_the_digits_that_they_were_read_from() {
+fn decimal_digits_round_trip() {
     let random = &mut StdRng::seed_from_u64(12);
     for _ in 0..100_000 {
         let (digits, scale) = (random.random_range(1..=15), random.random_range(0..=6));

@@ -45,7 +45,7 @@ impl AuthenticatedCaller {
                     return Ok(bytes);
                 }
                 Ok(Err(error)) => {
-                    return Err(SqlError::new(CONNECTION_FAILURE, format!("the request broke off: {error}")));
+                    return Err(SqlError::new(CONNECTION_FAILURE, format!("the request was interrupted: {error}")));
                 }
                 Err(_) if self.front_end.budget.is_awaited() && !self.memory.lock().await.is_empty() => {
                     return Err(self.front_end.budget.exhausted());

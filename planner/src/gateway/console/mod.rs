@@ -54,7 +54,7 @@ const HEADERS: [(HeaderName, &str); 6] = [
 /// Runs a request: `{"view": name, "parameters": [...]}`, `{"sql": script}`, `{"explain": statement, "role": name}`, or
 /// `{"explainable": [statement, ...]}`.
 pub async fn run(mut caller: AuthenticatedCaller, request: Request) -> Result<Value, SqlError> {
-    let invalid = || SqlError::new(PROTOCOL_VIOLATION, "the request is none of the console's");
+    let invalid = || SqlError::new(PROTOCOL_VIOLATION, "invalid console request");
     let body: Value = serde_json::from_slice(&read_body(&caller, request).await?).map_err(|_| invalid())?;
     let work = match ["view", "sql", "explain", "role"].map(|key| body[key].as_str()) {
         [Some(name), None, None, None] => {

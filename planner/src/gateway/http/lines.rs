@@ -368,7 +368,7 @@ mod tests {
     }
 
     #[test]
-    fn any_bytes_are_read_to_their_end_and_alike_with_and_without_the_cache() {
+    fn arbitrary_input_parses_alike_with_and_without_cache() {
         let (mut random, caches) = (StdRng::seed_from_u64(1), [0, 1 << 20].map(SeriesCache::new));
         let parts: Vec<&[u8]> =
             b"m1i,= \"\\\n#\xb0".chunks(1).chain([&b"\nm"[..], b",a=b", b" v=1", b" v=1\nm"]).collect();

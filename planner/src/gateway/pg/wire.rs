@@ -554,7 +554,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_message_cut_off_by_the_end_of_the_stream_is_a_closed_client() {
+    async fn truncated_message_counts_as_disconnect() {
         let (mut wire, mut client) = pair().await;
         client.write_all(b"Q\0\0\0\x20SELECT").await.unwrap();
         drop(client);
@@ -603,7 +603,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_watch_ends_with_the_client_and_keeps_what_it_read() {
+    async fn watch_detects_disconnect_and_keeps_its_input() {
         let (mut wire, mut client) = pair().await;
         client.write_all(&message(b'S', b"")).await.unwrap();
         drop(client);

@@ -272,7 +272,7 @@ impl Recovery<'_> {
                 }
                 Ok(())
             };
-            directed.await.map_err(|refusal| caller.failure("direct the data node", address, &refusal))
+            directed.await.map_err(|refusal| caller.failure("redirect the data node", address, &refusal))
         });
         join_all(directed).await.into_iter().collect::<Result<(), _>>()?;
         let joined = self.until(async || self.have_joined(&founder.data_nodes).await).await;

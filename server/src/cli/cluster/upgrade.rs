@@ -20,7 +20,7 @@ Examples:
 
 #[derive(Debug, Args)]
 pub struct UpgradeArgs {
-    /// Raise the cluster version. The release before cannot run in this cluster afterwards
+    /// Raise the cluster version. The previous release cannot run in this cluster afterwards
     #[arg(long)]
     finalize: bool,
     #[command(flatten)]

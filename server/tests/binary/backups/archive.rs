@@ -345,7 +345,7 @@ async fn periodic_steps_go_on_after_the_claim_of_a_hung_node_has_expired() {
     let (writer, other) = (cluster.access[0].connect().await, cluster.access[1].connect().await);
     writer.run("CREATE TABLE t (a int)").await;
     start_archive(&writer, "SELECT add_backup_policy('1 day', archive_every => '100 ms')").await;
-    let claim_count = || cluster.access[1].log().matches("holds back the archive's periodic steps").count();
+    let claim_count = || cluster.access[1].log().matches("pausing periodic archive steps").count();
     let step_count = async || writer.one("SELECT archived_count FROM pg_stat_archiver").await.parse::<u32>().unwrap();
     let load = async {
         loop {
@@ -359,7 +359,7 @@ async fn periodic_steps_go_on_after_the_claim_of_a_hung_node_has_expired() {
     };
     // The claimant may write its step before the signal reaches it.
     let hangs = async {
-        while !cluster.access[0].log().contains("a requested step has not come") {
+        while !cluster.access[0].log().contains("requested archive step timed out") {
             let known = claim_count();
             crate::common::until("the other node claims a step", || claim_count() > known).await;
             cluster.access[1].signal(Signal::SIGSTOP);

@@ -116,7 +116,7 @@ async fn a_full_store_keeps_its_backups() {
 }
 
 #[tokio::test]
-async fn a_restore_survives_a_data_node_and_is_resumed_when_its_access_node_is_killed() {
+async fn restore_survives_data_and_access_node_failures() {
     let directory = BackupDirectory::new();
     let source = ServerNode::start_with(&directory.flags());
     let expected = fill(&source.connect().await).await;
@@ -167,7 +167,7 @@ async fn a_data_node_that_loses_its_disk_during_a_restore_can_come_back() {
 }
 
 #[tokio::test]
-async fn a_backup_of_a_lost_cluster_is_not_mistaken_for_one_with_its_number() {
+async fn backups_with_equal_numbers_are_not_confused() {
     let directory = BackupDirectory::new();
     let (lost, node) = (ServerNode::start_with(&directory.flags()), ServerNode::start_with(&directory.flags()));
     lost.connect().await.run("CALL backup_cluster()").await;

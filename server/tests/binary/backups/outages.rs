@@ -98,7 +98,7 @@ async fn requests_that_hang_or_lose_their_answers_are_repeated() {
 
 #[tokio::test]
 #[ignore = "second suite: needs an S3 server"]
-async fn an_interrupted_backup_or_restore_moves_only_the_rest() {
+async fn interrupted_backup_and_restore_resume() {
     let server = S3Server::start().await;
     let (mut source, mut target) = (start_node(&server, &[]), start_node(&server, &[]));
     let expected = fill(&source.connect().await).await;
@@ -196,7 +196,7 @@ async fn archived_objects_are_skipped_and_not_shared_but_an_outage_skips_nothing
     });
     let restored = call(&node, &["restore", "--database=meridian", "--new-name=rest", "--skip-damaged"]);
     assert_eq!((restored.code, restored.stderr.matches("InvalidObjectState").count()), (Some(0), 4), "{restored:?}");
-    assert!(call(&node, &["backup", "take"]).stderr.contains("is not whole, unlike the new one"));
+    assert!(call(&node, &["backup", "take"]).stderr.contains("is damaged, unlike the new one"));
     sql.run("CALL restore_table('t', 'copy')").await;
     assert_eq!(sql.one("SELECT count(*), sum(time) FROM copy").await, expected);
 }

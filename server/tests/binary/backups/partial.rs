@@ -8,7 +8,7 @@ use crate::tiering;
 const OPERATIONS: &str = "SELECT operation FROM meridian_information.backup_progress";
 
 #[tokio::test]
-async fn a_database_comes_back_beside_the_others() {
+async fn database_is_restored_beside_the_others() {
     let directory = BackupDirectory::new();
     let (mut node, other) = (ServerNode::start_with(&directory.flags()), ServerNode::start_with(&directory.flags()));
     let sql = node.connect().await;
@@ -126,7 +126,7 @@ async fn queries_and_the_scrub_find_damage_in_the_tier() {
 }
 
 #[tokio::test]
-async fn an_interrupted_restore_does_not_keep_a_dead_node_from_being_drained() {
+async fn interrupted_restore_does_not_block_draining() {
     let directory = BackupDirectory::new();
     let mut cluster = crate::common::ServerCluster::start_with(1, 2, &directory.flags());
     let sql = cluster.connect().await;

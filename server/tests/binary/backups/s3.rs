@@ -69,7 +69,7 @@ async fn failing_s3_server_fails_only_backup() {
 
 #[tokio::test]
 #[ignore = "second suite: needs an S3 server"]
-async fn tiered_chunks_lie_on_s3_and_a_server_that_hangs_holds_back_no_other_query() {
+async fn hung_s3_blocks_only_queries_of_tiered_chunks() {
     let server = S3Server::start().await;
     let mut node = start_node(&server, "node", SECRET, "3s");
     let sql = node.connect().await;

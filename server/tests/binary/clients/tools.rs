@@ -131,7 +131,7 @@ fn node_postgres_reads_and_writes() {
 
 #[tokio::test]
 #[ignore = "second suite: needs PostgreSQL and Java"]
-async fn jdbc_sees_what_it_sees_in_postgresql() {
+async fn jdbc_results_match_postgresql() {
     let (node, postgres) = (ServerNode::start(), PostgresServer::start());
     postgres.connect().await.run("CREATE DATABASE meridian").await;
     let [ours, theirs] = [node.sql_port(), postgres.port()].map(|port| {

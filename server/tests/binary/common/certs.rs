@@ -10,7 +10,7 @@ pub struct TestCerts(tempfile::TempDir);
 impl TestCerts {
     /// Runs `meridian cert` with these words in a new directory.
     pub fn new(words: &str) -> Self {
-        let certs = Self(tempfile::tempdir().expect("a folder"));
+        let certs = Self(tempfile::tempdir().expect("a directory"));
         certs.create(words);
         certs
     }

@@ -21,7 +21,7 @@ impl ServerCluster {
     }
 
     pub fn start_with(access_count: usize, data_count: usize, flags: &[&str]) -> Self {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let mut cluster = Self { access: Vec::new(), data: Vec::new(), directory };
         for number in 1..=access_count {
             cluster.add_access(&format!("an{number}"), flags);
@@ -47,7 +47,7 @@ impl ServerCluster {
 
     /// A cluster of one access node and one data node, the access node's directory on a disk of its own.
     pub fn start_first_on(disk: &SmallDisk) -> Self {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let mut cluster = Self { access: Vec::new(), data: Vec::new(), directory };
         cluster.add_access_on(disk, "an1");
         let created = meridian(&["cluster", "init", "--cluster", &cluster.access[0].cluster_address()]);

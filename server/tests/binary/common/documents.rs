@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 const FOREIGN_DIRECTORIES: [&str; 2] = ["target", "node_modules"];
 
 pub fn repository() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the folder above the package")
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the directory above the package")
 }
 
 /// The paths of all Markdown files, relative to the repository, in order.
 pub fn documents() -> Vec<PathBuf> {
     let (mut found, mut directories) = (Vec::new(), vec![PathBuf::new()]);
     while let Some(directory) = directories.pop() {
-        for entry in fs::read_dir(repository().join(&directory)).expect("a folder").map(Result::unwrap) {
+        for entry in fs::read_dir(repository().join(&directory)).expect("a directory").map(Result::unwrap) {
             let name = entry.file_name().display().to_string();
             let is_foreign = name.starts_with('.') || FOREIGN_DIRECTORIES.contains(&name.as_str());
             if name.ends_with(".md") {

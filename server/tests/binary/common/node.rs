@@ -45,7 +45,7 @@ impl ServerNode {
     }
 
     pub fn start_with(flags: &[&str]) -> Self {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let mut node = Self::new(NodeSpec {
             role: "all",
             name: "n1".to_owned(),
@@ -275,7 +275,7 @@ pub fn snapshot(directory: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     let mut files = Vec::new();
     let mut directories = vec![directory.to_owned()];
     while let Some(directory) = directories.pop() {
-        for entry in std::fs::read_dir(directory).expect("a folder") {
+        for entry in std::fs::read_dir(directory).expect("a directory") {
             let path = entry.expect("an entry").path();
             if path.is_dir() {
                 directories.push(path);

@@ -25,7 +25,7 @@ pub struct PostgresServer {
 impl PostgresServer {
     /// Starts a server with a superuser `meridian`, strings ordered by their bytes.
     pub fn start() -> Self {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         if geteuid().is_root() {
             chown(directory.path(), Some(NOBODY), Some(NOBODY)).expect("root may give files away");
         }

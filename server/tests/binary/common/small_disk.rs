@@ -30,7 +30,7 @@ pub struct FreezeGuard(Child);
 impl SmallDisk {
     /// ext4 on a loop device for root; a tmpfs for others, who may mount nothing else.
     pub fn new(mebibytes: u64) -> Self {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let mount_point = directory.path().join("disk");
         fs::create_dir(&mount_point).expect("a mount point");
         let is_root = geteuid().is_root();

@@ -97,7 +97,7 @@ async fn policies_hold_for_queries_and_writers() {
 }
 
 #[tokio::test]
-async fn only_a_port_by_default_is_handed_over_to_another_node() {
+async fn only_a_default_port_is_handed_over() {
     let directory = tempfile::tempdir().unwrap();
     let node = |name: &str, flags| {
         ServerNode::new(NodeSpec {

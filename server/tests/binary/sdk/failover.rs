@@ -19,7 +19,7 @@ async fn cluster() -> (ServerCluster, SqlClient) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_batch_whose_answer_died_with_its_node_is_not_applied_again() {
+async fn retried_batch_is_applied_once_after_failover() {
     let (mut cluster, sql) = cluster().await;
     let proxy = TcpProxy::start();
     proxy.lead_to(&cluster.access[0].grpc_address());
@@ -56,7 +56,7 @@ async fn a_writer_outlives_access_nodes_and_data_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_sequence_counts_once_at_all_nodes_and_after_a_crash_of_all() {
+async fn deduplication_spans_nodes_and_crashes() {
     let (mut cluster, _) = cluster().await;
     let clients = try_join_all(cluster.access.iter().map(|node| Client::connect(url(node)))).await.unwrap();
     let rows = numbers(0..10);
@@ -76,7 +76,7 @@ async fn a_sequence_counts_once_at_all_nodes_and_after_a_crash_of_all() {
 }
 
 #[tokio::test]
-async fn a_sequence_counts_once_after_a_restore() {
+async fn deduplication_survives_a_restore() {
     let store = tempfile::tempdir().unwrap();
     let flags = ["--set", &format!("backup.url=file://{}", store.path().display())];
     let [source, target] = [(); 2].map(|()| crate::common::ServerNode::start_with(&flags));

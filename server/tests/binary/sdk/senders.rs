@@ -25,7 +25,7 @@ impl Sender {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn senders_of_the_same_points_meet_in_one_row_through_any_access_node() {
+async fn duplicate_points_merge_across_access_nodes() {
     let mut cluster = ServerCluster::start(3, 2);
     cluster.wait_voters(3);
     let lines = |field: &str, second: usize| -> String {

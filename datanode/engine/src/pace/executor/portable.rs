@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn queues_divide_the_time_by_their_shares_and_save_none_up() {
+    fn queues_share_time_without_idle_credit() {
         let mut scheduler = Scheduler::default();
         add_busy_queue(&mut scheduler, 1000);
         add_busy_queue(&mut scheduler, 200);
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_ends_with_its_handle_or_if_detached_with_its_loop() {
+    fn only_detached_tasks_outlive_their_handles() {
         let owners = Rc::new(());
         let hold = |owner: Rc<()>| async move {
             sleep(Duration::from_secs(3600)).await;

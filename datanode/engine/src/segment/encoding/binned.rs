@@ -528,7 +528,7 @@ mod tests {
     }
 
     #[test]
-    fn milliseconds_in_microseconds_cost_what_milliseconds_do() {
+    fn common_factor_costs_no_space() {
         let mut random = ChaCha8Rng::seed_from_u64(2);
         let jitter: Vec<i64> = (0..20_000).map(|row| row * 10_000 + random.random_range(-2000..2000)).collect();
         let micros: Vec<i64> = jitter.iter().map(|millis| millis * 1000).collect();
@@ -541,7 +541,7 @@ mod tests {
     }
 
     #[test]
-    fn extreme_and_random_values_come_back() {
+    fn extreme_and_random_values_round_trip() {
         let mut random = ChaCha8Rng::seed_from_u64(3);
         let extremes = [i64::MIN, i64::MAX, 0, -1, 1, i64::MIN + 1];
         for round in 0..150i64 {
@@ -569,7 +569,7 @@ mod tests {
     }
 
     #[test]
-    fn any_bytes_decode_or_are_refused() {
+    fn any_bytes_decode_or_are_rejected() {
         let mut random = ChaCha8Rng::seed_from_u64(4);
         let values: Vec<i64> = (0..1500).map(|_| random.random_range(0..100_000)).collect();
         let mut whole = Vec::new();

@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_width_gives_back_what_it_packed() {
+    fn every_width_round_trips() {
         let mut random = rand_chacha::ChaCha8Rng::seed_from_u64(1);
         for width in 0..=64 {
             let values: [u64; BLOCK] = std::array::from_fn(|_| random.random::<u64>() & mask(width));
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_is_what_the_whole_has_there() {
+    fn partial_unpack_matches_full_unpack() {
         let mut random = rand_chacha::ChaCha8Rng::seed_from_u64(3);
         for width in 0..=64 {
             for count in [16, 300, BLOCK - 1, BLOCK] {

@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn many_places_and_trailing_zeros_come_back() {
+    fn many_places_and_trailing_zeros_round_trip() {
         let nanos: Vec<f64> = (1..3000).map(|i| f64::from(i * 37 % 2900) / 1e9).collect();
         assert!(check(&nanos).is_some_and(|bytes| bytes < 3000 * 2));
         let billions: Vec<f64> = (1..3000).map(|i| f64::from(i * 37 % 2900) * 1e9).collect();

@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn extreme_and_random_values_come_back() {
+    fn extreme_and_random_values_round_trip() {
         check(&[]);
         check(&[i64::MIN]);
         check(&[i64::MIN, i64::MAX, 0, -1, 1, i64::MAX, i64::MIN]);
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn any_bytes_decode_or_are_refused() {
+    fn any_bytes_decode_or_are_rejected() {
         let mut random = rand_chacha::ChaCha8Rng::seed_from_u64(3);
         for _ in 0..2000 {
             let bytes: Vec<u8> = (0..random.random_range(0..400)).map(|_| random.random::<u8>() & 0x83).collect();

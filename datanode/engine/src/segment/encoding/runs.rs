@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn long_runs_come_back_and_short_ones_do_not_apply() {
+    fn long_runs_round_trip_and_short_ones_are_declined() {
         assert_eq!(check(&[]), None);
         assert!(check(&[i64::MIN; 8]).is_some());
         let values: Vec<i64> = (0..65_536).map(|row| [3, 70, -7, 0][row / 1000 % 4]).collect();
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn any_bytes_decode_or_are_refused() {
+    fn any_bytes_decode_or_are_rejected() {
         let mut random = rand_chacha::ChaCha8Rng::seed_from_u64(5);
         let values: Vec<i64> = (0..1500).map(|row| row / 100).collect();
         let mut whole = Vec::new();

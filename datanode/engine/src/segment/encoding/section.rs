@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_section_larger_than_expected_is_refused_before_it_is_expanded() {
+    fn oversized_section_is_rejected_before_decompression() {
         let mut out = Vec::new();
         SectionWriter::new().unwrap().write(&[7; 1000], &mut out);
         assert!(read(&mut DecodeInput::new(&out), 999).is_err());

@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_hold_each_wanted_row_once_and_no_block_comes_in_vain() {
+    fn blocks_cover_exactly_the_selected_rows() {
         let mut random = rand_chacha::ChaCha8Rng::seed_from_u64(1);
         for _ in 0..2000 {
             let (rows, size) = (random.random_range(0..100), random.random_range(1..20));

@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn any_bit_pattern_comes_back() {
+    fn any_bit_pattern_round_trips() {
         let mut random = ChaCha8Rng::seed_from_u64(2);
         for round in 0..60 {
             let rows = random.random_range(ROWS_MIN..3000);
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn any_bytes_decode_or_are_refused() {
+    fn any_bytes_decode_or_are_rejected() {
         let mut random = ChaCha8Rng::seed_from_u64(3);
         let values: Vec<f64> = (0..1500).map(|_| random.random()).collect();
         let mut whole = Vec::new();

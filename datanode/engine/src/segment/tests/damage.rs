@@ -87,7 +87,7 @@ fn a_page_that_belongs_elsewhere_is_damage() {
 }
 
 #[test]
-fn a_newer_version_is_refused_by_name() {
+fn a_newer_version_is_rejected_by_name() {
     let (table, mut bytes) = small_file();
     bytes[8..12].copy_from_slice(&(SEGMENT_VERSION + 1).to_le_bytes());
     let checksum = crc32c::crc32c(&bytes[..60]).to_le_bytes();
@@ -111,7 +111,7 @@ fn a_file_of_another_cluster_chunk_or_number_is_foreign() {
 
 /// Checks, without a checksum in the way, what a decoder does with bytes that no encoder wrote.
 #[test]
-fn arbitrary_pages_decode_or_are_refused() {
+fn arbitrary_pages_decode_or_are_rejected() {
     let mut random = ChaCha8Rng::seed_from_u64(22);
     for sql_type in rows::all_types() {
         for shape in ALL_SHAPES {

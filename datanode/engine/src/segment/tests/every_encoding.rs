@@ -160,7 +160,7 @@ fn check_floats<T: ScalableFloat>(values: &[T]) {
 }
 
 #[test]
-fn integers_come_back_from_every_encoding() {
+fn integers_round_trip_in_every_encoding() {
     let mut ways = 0;
     for bits in sequences() {
         let wide: Vec<i64> = bits.iter().map(|bits| *bits as i64).collect();
@@ -175,7 +175,7 @@ fn integers_come_back_from_every_encoding() {
 }
 
 #[test]
-fn floats_come_back_from_every_encoding() {
+fn floats_round_trip_in_every_encoding() {
     for bits in sequences() {
         check_floats(&bits.iter().map(|bits| f64::from_bits(*bits)).collect::<Vec<_>>());
         check_floats(&bits.iter().map(|bits| f32::from_bits(*bits as u32)).collect::<Vec<_>>());
@@ -185,7 +185,7 @@ fn floats_come_back_from_every_encoding() {
 }
 
 #[test]
-fn sixteen_bytes_come_back_from_every_encoding() {
+fn sixteen_byte_values_round_trip_in_every_encoding() {
     for bits in sequences() {
         let values: Vec<[u8; 16]> =
             bits.iter().map(|bits| (u128::from(*bits) << 64 | u128::from(bits.reverse_bits())).to_le_bytes()).collect();
@@ -242,7 +242,7 @@ fn check_spelled(
 }
 
 #[test]
-fn texts_come_back_from_every_encoding() {
+fn strings_round_trip_in_every_encoding() {
     let odd: [&[u8]; 9] =
         [b"", b"\0", b"\0\0", b"a", &[0xff; 15], &[0xff; 16], &[0x7f; 17], "\u{10ffff}ß".as_bytes(), &[b'x'; 3000]];
     let mut random = ChaCha8Rng::seed_from_u64(52);

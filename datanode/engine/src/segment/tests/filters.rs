@@ -86,7 +86,7 @@ pub(super) fn assert_all_pass(disk: &OneFile, table: &TableSchema) -> usize {
 }
 
 #[test]
-fn every_value_of_every_type_passes_the_filter_of_its_row_group() {
+fn filters_have_no_false_negatives() {
     let table = schema(&rows::all_types());
     for seed in 0..4 {
         let batch = rows::batch(&mut ChaCha8Rng::seed_from_u64(seed), &table, 300);
@@ -112,7 +112,7 @@ fn equal_values_with_other_bytes_pass() {
 }
 
 #[test]
-fn a_range_a_nan_and_a_value_of_another_type_are_not_sought() {
+fn ranges_nans_and_other_types_bypass_filters() {
     let table = schema(&[SqlType::Float8, SqlType::Int8]);
     assert!(sought(&table, 0, ZoneValue::Float(f64::NAN), ZoneValue::Float(f64::NAN)).is_none());
     assert!(sought(&table, 1, ZoneValue::Int(1), ZoneValue::Int(2)).is_none());
@@ -134,7 +134,7 @@ fn few_absent_values_pass() {
 }
 
 #[test]
-fn a_flipped_bit_of_a_filter_is_damage_for_readers_scrubs_and_backups() {
+fn reads_scrubs_and_backups_detect_a_corrupt_filter() {
     let (table, mut bytes) = even_numbers(100, 100);
     let offset = open(&OneFile::new(bytes.clone())).footer().filters_of(0).unwrap()[0].offset.to_native();
     bytes[offset as usize + 7] ^= 1;

@@ -85,8 +85,8 @@ fn text_of_value(column: &dyn Array, row: usize) -> String {
         DataType::FixedSizeBinary(_) => hex(column.as_fixed_size_binary().value(row)),
         DataType::List(_) => {
             let items = column.as_list::<i32>().value(row);
-            let texts: Vec<String> = (0..items.len()).map(|item| text_of_value(&items, item)).collect();
-            format!("[{}]", texts.join(", "))
+            let strings: Vec<String> = (0..items.len()).map(|item| text_of_value(&items, item)).collect();
+            format!("[{}]", strings.join(", "))
         }
         number => {
             let (data, width) = (column.to_data(), number.primitive_width().unwrap());
@@ -158,7 +158,7 @@ fn assert_as_released(version: u32, now: &str) {
 }
 
 #[test]
-fn some_rows_of_a_file_of_each_version_are_what_the_whole_has_there() {
+fn partial_reads_match_full_reads_in_every_version() {
     let columns = table().columns;
     for version in 5..=SEGMENT_VERSION {
         let disk = OneFile::new(stored(&format!("segment-v{version}.seg.zst")));
@@ -191,7 +191,7 @@ fn a_file_of_version_5_is_read_as_it_was_written() {
 }
 
 #[test]
-fn a_file_of_version_6_is_read_as_it_was_written_and_its_filters_have_its_values() {
+fn version_6_fixture_keeps_its_rows_and_filters() {
     let (file, text) = ("segment-v6.seg.zst", "segment-v6.txt.zst");
     if std::env::var_os("MERIDIAN_WRITE_FIXTURES").is_some() {
         let bytes = file_of(6, &table());

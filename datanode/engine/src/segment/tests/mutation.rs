@@ -43,7 +43,7 @@ pub fn columns(random: &mut ChaCha8Rng) -> Vec<(SqlType, ArrayRef)> {
         .collect();
     let lists = (0..ROWS as i32).map(|row| (row % 7 > 0).then(|| (0..row % 5).map(Some).collect::<Vec<_>>()));
     let holes = |row: usize, value: i64| (!row.is_multiple_of(9)).then_some(value);
-    let texts = |row: usize| format!("host_{}", row / 3 % 40 * 7);
+    let strings = |row: usize| format!("host_{}", row / 3 % 40 * 7);
     vec![
         (SqlType::Int8, Arc::new(Int64Array::from(vec![None; ROWS]))),
         (SqlType::Int8, Arc::new(Int64Array::from_iter_values((0..ROWS).map(|_| random.random::<i64>())))),
@@ -67,7 +67,7 @@ pub fn columns(random: &mut ChaCha8Rng) -> Vec<(SqlType, ArrayRef)> {
                     .with_data_type(SqlType::Numeric(Some((12, 2))).arrow()),
             ),
         ),
-        (SqlType::Text, Arc::new(StringArray::from_iter_values((0..ROWS).map(texts)))),
+        (SqlType::Text, Arc::new(StringArray::from_iter_values((0..ROWS).map(strings)))),
         (SqlType::Text, Arc::new(StringArray::from_iter_values((0..ROWS).map(|row| format!("{:x}", row * 7919))))),
         (
             SqlType::Uuid,
@@ -129,7 +129,7 @@ fn a_changed_byte_decodes_or_is_rejected() {
 }
 
 #[test]
-fn changed_pages_decode_or_are_refused() {
+fn changed_pages_decode_or_are_rejected() {
     let mut random = ChaCha8Rng::seed_from_u64(32);
     for (_, whole) in inputs() {
         for _ in 0..ROUNDS {

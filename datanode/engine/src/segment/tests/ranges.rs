@@ -87,7 +87,7 @@ fn many_blocks_are_decoded_as_few_are() {
 }
 
 #[test]
-fn ranges_of_files_hold_what_their_seed_says_from_the_file_and_from_the_cache() {
+fn random_ranges_round_trip_with_and_without_cache() {
     for seed in 0..40 {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let types = rows::all_types();

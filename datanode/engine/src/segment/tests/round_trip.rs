@@ -72,7 +72,7 @@ fn encodings_of(sql_type: &SqlType) -> Vec<PageEncoding> {
 }
 
 #[test]
-fn every_type_comes_back_in_every_shape_with_and_without_nulls() {
+fn every_type_and_shape_round_trips() {
     let mut random = ChaCha8Rng::seed_from_u64(11);
     for sql_type in rows::all_types() {
         let mut met = BTreeSet::new();
@@ -97,9 +97,9 @@ fn every_type_comes_back_in_every_shape_with_and_without_nulls() {
 }
 
 #[test]
-fn texts_of_high_cardinality_and_one_long_text_come_back() {
-    let texts: Vec<String> = (0..20_000).map(|i| format!("{:x}", i * 7_919_999_983_u64)).collect();
-    let array: ArrayRef = Arc::new(StringArray::from_iter_values(texts));
+fn high_cardinality_and_long_strings_round_trip() {
+    let strings: Vec<String> = (0..20_000).map(|i| format!("{:x}", i * 7_919_999_983_u64)).collect();
+    let array: ArrayRef = Arc::new(StringArray::from_iter_values(strings));
     check_page(&array, &SqlType::Text, || "hexadecimal".to_owned());
     let array: ArrayRef = Arc::new(StringArray::from(vec!["a".repeat(3 << 20).as_str(), "", "b"]));
     check_page(&array, &SqlType::Text, || "3 MiB".to_owned());
@@ -125,7 +125,7 @@ fn random_schema(random: &mut ChaCha8Rng) -> TableSchema {
 }
 
 #[test]
-fn random_files_hold_what_their_seed_says() {
+fn random_files_round_trip() {
     for seed in 0..60 {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
         let schema = random_schema(&mut random);
@@ -156,12 +156,12 @@ fn random_files_hold_what_their_seed_says() {
 }
 
 #[test]
-fn a_summary_tells_rows_times_and_commits() {
+fn summary_reports_rows_times_and_commits() {
     let schema = schema(&[SqlType::Int8, SqlType::Text]);
     let sort = SortKey { segment_by: vec![ColumnId(2)], time: Some(ColumnId(1)) };
     let times: ArrayRef = Arc::new(Int64Array::from(vec![Some(5), None, Some(-3), Some(9)]));
-    let texts: ArrayRef = Arc::new(StringArray::from(vec!["a", "a", "b", "b"]));
-    let batch = RecordBatch::try_new(schema.arrow(), vec![times, texts]).unwrap();
+    let strings: ArrayRef = Arc::new(StringArray::from(vec!["a", "a", "b", "b"]));
+    let batch = RecordBatch::try_new(schema.arrow(), vec![times, strings]).unwrap();
     let disk = SimulatedDisk::new(1);
     let rows = SegmentRows { batch, commits: Some(vec![30, 10, 20, 20]) };
     let summary = write_to(&disk, &spec(&schema, sort), vec![rows], SegmentLimits::default()).unwrap();
@@ -245,7 +245,7 @@ fn a_row_group_ends_with_its_series_and_at_its_bytes() {
 }
 
 #[test]
-fn rows_that_do_not_fit_the_table_are_refused_and_leave_no_file() {
+fn schema_mismatch_is_rejected_and_leaves_no_file() {
     let table = schema(&[SqlType::Int8]);
     let array: ArrayRef = Arc::new(Float64Array::from(vec![1.0]));
     let wrong = RecordBatch::try_from_iter([("c1", array)]).unwrap();
@@ -281,7 +281,7 @@ fn a_failing_disk_is_reported_and_leaves_no_file() {
 }
 
 #[test]
-fn a_writer_pauses_between_columns_and_passes_errors_of_its_source_on() {
+fn writer_yields_and_propagates_source_errors() {
     let table = schema(&[SqlType::Int8, SqlType::Text, SqlType::Date]);
     let batch = rows::batch(&mut ChaCha8Rng::seed_from_u64(1), &table, 100);
     let disk = SimulatedDisk::new(1);

@@ -196,8 +196,8 @@ fn scalars(sql_type: &SqlType, numbers: &[i64], nulls: Option<NullBuffer>) -> Ar
         | SqlType::Jsonb
         | SqlType::Json
         | SqlType::Record(_) => {
-            let texts: Vec<String> = numbers.iter().map(|n| text(*n)).collect();
-            let array = StringArray::from_iter_values(texts);
+            let strings: Vec<String> = numbers.iter().map(|n| text(*n)).collect();
+            let array = StringArray::from_iter_values(strings);
             Arc::new(StringArray::new(array.offsets().clone(), array.values().clone(), nulls))
         }
         SqlType::Bytea | SqlType::Packed(_) => {

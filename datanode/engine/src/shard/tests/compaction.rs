@@ -33,7 +33,7 @@ async fn reopened(disk: &SimulatedDisk, options: ShardOptions) -> Shard<Simulate
 }
 
 #[test]
-fn overlapping_segments_become_one_and_their_files_go() {
+fn overlapping_segments_are_merged_and_deleted() {
     run(async {
         let disk = SimulatedDisk::new(1);
         let (shard, _) = open(&disk, by_hand(&simulated())).await.unwrap();
@@ -70,7 +70,7 @@ fn the_shard_compacts_by_itself() {
 }
 
 #[test]
-fn a_scan_that_began_before_reads_its_segments_to_the_end() {
+fn running_scan_survives_compaction() {
     run(async {
         let disk = SimulatedDisk::new(3);
         let (shard, _) = open(&disk, eager(&simulated())).await.unwrap();
@@ -92,7 +92,7 @@ fn a_scan_that_began_before_reads_its_segments_to_the_end() {
 }
 
 #[test]
-fn older_snapshots_see_what_they_saw_before() {
+fn compaction_preserves_older_snapshots() {
     run(async {
         let disk = SimulatedDisk::new(4);
         let (shard, _) = open(&disk, eager(&simulated())).await.unwrap();

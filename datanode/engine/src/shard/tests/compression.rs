@@ -34,7 +34,7 @@ async fn filled(seed: u64) -> (SimulatedDisk, Shard<SimulatedDisk>) {
 }
 
 #[test]
-fn a_compressed_chunk_is_one_sorted_segment_and_says_so() {
+fn compression_produces_one_sorted_segment() {
     run(async {
         let (disk, shard) = filled(1).await;
         let before = shard.chunk_sizes(CHUNK).unwrap();
@@ -58,7 +58,7 @@ fn a_compressed_chunk_is_one_sorted_segment_and_says_so() {
 }
 
 #[test]
-fn compressing_again_does_nothing_until_rows_came() {
+fn recompression_needs_new_rows() {
     run(async {
         let (_, shard) = filled(2).await;
         shard.compress(CHUNK, EPOCH, by_host()).await.unwrap();

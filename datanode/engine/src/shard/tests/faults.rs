@@ -18,7 +18,7 @@ async fn write_when_possible(shard: &Shard<SimulatedDisk>, write: ReplicaWrite) 
 }
 
 #[test]
-fn a_full_disk_refuses_writes_until_there_is_space_again() {
+fn full_disk_rejects_writes_until_space_is_freed() {
     simulate(1, async {
         let (disk, shard) = open_simulated(1).await;
         disk.limit_space(Some(0));
@@ -71,7 +71,7 @@ fn on_a_full_disk_reads_and_decisions_go_on_even_over_a_restart() {
 }
 
 #[test]
-fn a_rewrite_that_finds_no_space_leaves_everything_as_it_was() {
+fn rewrite_on_full_disk_changes_nothing() {
     simulate(3, async {
         let (disk, shard) = open_simulated(3).await;
         for n in 0..5 {
@@ -92,7 +92,7 @@ fn a_rewrite_that_finds_no_space_leaves_everything_as_it_was() {
 }
 
 #[test]
-fn after_a_failed_sync_the_shard_ends_and_tells_its_owner() {
+fn failed_sync_stops_the_shard() {
     run(async {
         let (disk, shard) = open_simulated(2).await;
         shard.write(write(1, 0..10)).await.unwrap();

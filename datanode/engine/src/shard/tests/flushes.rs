@@ -54,7 +54,7 @@ fn appends_and_reads_go_on_while_a_flush_runs() {
 }
 
 #[test]
-fn memory_over_half_of_the_limit_is_flushed_and_writers_wait_at_the_limit() {
+fn flush_starts_at_half_and_writers_block_at_the_limit() {
     run(async {
         let disk = SimulatedDisk::new(2);
         let small = ShardOptions { memtable_bytes_max: 400 << 10, ..options(&simulated()) };
@@ -198,7 +198,7 @@ fn flushed_intents_are_resolved_without_new_rows() {
 }
 
 #[test]
-fn small_chunks_are_flushed_several_at_once_and_large_ones_one_by_one() {
+fn only_small_chunks_flush_concurrently() {
     run(async {
         for (memtable_bytes_max, expected) in [(64 << 20, vec![CHUNK, OTHER]), (64 << 10, vec![CHUNK])] {
             let options = ShardOptions { memtable_bytes_max, ..options(&simulated()) };

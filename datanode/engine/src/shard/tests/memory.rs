@@ -35,7 +35,7 @@ fn few_segments_stay_open_and_all_are_read() {
 }
 
 #[test]
-fn scans_wait_for_one_anothers_memory_and_are_refused_after_a_while() {
+fn scans_time_out_waiting_for_memory() {
     simulate(1, async {
         let shard = with_segments(ShardOptions { scan_bytes_max: 1, ..apart(&simulated()) }).await;
         shard.begin_read(CHUNK, EPOCH, Ts(99)).await.unwrap();
@@ -53,7 +53,7 @@ fn scans_wait_for_one_anothers_memory_and_are_refused_after_a_while() {
 }
 
 #[test]
-fn writes_wait_for_memory_and_are_refused_after_a_while() {
+fn writes_time_out_waiting_for_memory() {
     simulate(2, async {
         let disk = SimulatedDisk::new(2);
         let small = ShardOptions { memtable_bytes_max: 64 << 10, ..apart(&simulated()) };
@@ -79,7 +79,7 @@ fn writes_wait_for_memory_and_are_refused_after_a_while() {
 }
 
 #[test]
-fn a_write_that_needs_more_than_is_free_has_the_rest_flushed() {
+fn write_beyond_free_memory_forces_a_flush() {
     simulate(3, async {
         let disk = SimulatedDisk::new(3);
         let small = ShardOptions { memtable_bytes_max: 64 << 10, ..apart(&simulated()) };

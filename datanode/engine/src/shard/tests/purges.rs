@@ -103,7 +103,7 @@ fn history_counts_from_a_tombstones_commit() {
 
 #[test]
 #[cfg(debug_assertions)]
-fn rows_that_an_older_release_has_hidden_come_back_at_the_start() {
+fn startup_restores_rows_hidden_by_an_older_release() {
     simulate(1, async {
         plant(Some(EngineBug::CommitsErased));
         let (mut disk, shard) = purged_past_a_listed_tombstone(1).await;

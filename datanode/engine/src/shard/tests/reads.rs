@@ -31,7 +31,7 @@ fn many_writers_share_the_log_and_lose_nothing() {
 }
 
 #[test]
-fn a_read_waits_for_what_commits_at_or_below_its_snapshot() {
+fn read_waits_for_commits_up_to_its_snapshot() {
     run(async {
         let (_, shard) = open_simulated(1).await;
         let written = shard.write(write(1, 0..5));
@@ -176,7 +176,7 @@ fn rows_under_an_old_schema_are_seen_under_the_new_one() {
 }
 
 #[test]
-fn a_removed_chunk_is_gone_with_its_files_and_stays_gone() {
+fn chunk_removal_is_durable_and_deletes_files() {
     run(async {
         let (disk, shard) = open_simulated(1).await;
         shard.write(write(1, 0..50)).await.unwrap();
@@ -195,7 +195,7 @@ fn a_removed_chunk_is_gone_with_its_files_and_stays_gone() {
 }
 
 #[test]
-fn rows_that_are_not_of_the_schema_are_refused() {
+fn rows_that_are_not_of_the_schema_are_rejected() {
     run(async {
         let (_, shard) = open_simulated(1).await;
         let garbage = ReplicaWrite { rows: Bytes::from_static(b"no rows at all"), ..write(1, []) };

@@ -110,7 +110,7 @@ fn intents_and_commit_records_survive_in_log_and_manifest() {
 }
 
 #[test]
-fn a_flipped_bit_in_the_middle_of_the_log_is_reported_with_file_and_position() {
+fn log_corruption_reports_file_and_position() {
     run(async {
         let (disk, shard) = open_simulated(4).await;
         for n in 0..6 {

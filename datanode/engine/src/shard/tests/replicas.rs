@@ -50,9 +50,9 @@ impl Node {
 }
 
 /// The chunk with the first in-sync replica as its primary.
-fn led(epoch: u64, in_sync: &[NodeId], followers: &[NodeId]) -> ChunkSpec {
+fn led(epoch: u64, in_sync: &[NodeId], lagging: &[NodeId]) -> ChunkSpec {
     let alone = ReplicaSet::alone(in_sync[0], Epoch(epoch));
-    let replicas = ReplicaSet { in_sync: in_sync.into(), lagging: followers.into(), wanted: vec![A, B], ..alone };
+    let replicas = ReplicaSet { in_sync: in_sync.into(), lagging: lagging.into(), wanted: vec![A, B], ..alone };
     ChunkSpec { replicas, ..spec(CHUNK, EPOCH, 10) }
 }
 
@@ -111,7 +111,7 @@ fn unreplicated_records_are_not_acknowledged_read_or_flushed() {
 }
 
 #[test]
-fn a_tail_that_was_cut_stays_cut_after_flushes_and_crashes() {
+fn log_truncation_survives_flushes_and_crashes() {
     for seed in 0..8 {
         simulate(seed, async {
             let (mut a, b) = pair(seed).await;
@@ -189,7 +189,7 @@ fn a_lagging_replica_joins_by_copy_and_log() {
 }
 
 #[test]
-fn a_power_cut_during_an_arrival_leaves_the_old_replica_none_or_the_copy() {
+fn power_cut_during_a_copy_leaves_no_partial_replica() {
     // The first operation writes the removal, which a power cut may keep or lose.
     let found = (0..).zip([1; 12].into_iter().chain(2..60)).map(|(seed, cut)| {
         simulate(seed, async {
@@ -238,7 +238,7 @@ fn a_copy_that_has_lost_the_tail_of_the_log_adds_only_the_new_segments() {
 }
 
 #[test]
-fn a_rotten_replica_is_replaced_although_its_peer_has_other_segments() {
+fn corrupt_replica_is_repaired_from_different_segments() {
     simulate(1, async {
         let (a, b) = pair(1).await;
         b.shard.flush().await.unwrap();

@@ -479,7 +479,7 @@ mod tests {
     }
 
     #[test]
-    fn symbols_come_near_their_entropy() {
+    fn encoded_size_is_near_the_entropy() {
         let mut random = ChaCha8Rng::seed_from_u64(1);
         // Eight fair bits, one symbol per number of ones: 2.54 bits of entropy.
         let symbols: Vec<u8> = (0..65_536).map(|_| random.random::<u8>().count_ones() as u8).collect();
@@ -488,7 +488,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_symbols_of_a_block_come_without_the_others() {
+    fn block_prefix_decodes_alone() {
         let mut random = ChaCha8Rng::seed_from_u64(4);
         let symbols: Vec<u8> = (0..5 * BLOCK - 100).map(|_| random.random::<u8>().count_ones() as u8).collect();
         let bytes = encoded(&symbols, BLOCK);
@@ -527,7 +527,7 @@ mod tests {
     }
 
     #[test]
-    fn any_alphabet_comes_back() {
+    fn any_alphabet_round_trips() {
         let mut random = ChaCha8Rng::seed_from_u64(2);
         for round in 0..200 {
             let rows = random.random_range(1..9000);
@@ -553,7 +553,7 @@ mod tests {
     }
 
     #[test]
-    fn any_bytes_decode_or_are_refused() {
+    fn any_bytes_decode_or_are_rejected() {
         let mut random = ChaCha8Rng::seed_from_u64(3);
         let symbols: Vec<u8> = (0..3000).map(|_| random.random::<u8>().count_ones() as u8).collect();
         let whole = encoded(&symbols, BLOCK);

@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn one_look_up_says_what_many_say() {
+    fn table_lookup_matches_stepwise_decoding() {
         let mut random = ChaCha8Rng::seed_from_u64(1);
         for round in 0..100 {
             let mut counts = [0u32; 256];

@@ -74,7 +74,7 @@ async fn wait_for_arrival(cluster: &Cluster, asked: &MoveChunk) -> Result<(), Sq
             None => {
                 return Err(SqlError::new(
                     OBJECT_NOT_IN_PREREQUISITE_STATE,
-                    format!("operation \"{}\" was called off", asked.operation),
+                    format!("operation \"{}\" was canceled", asked.operation),
                 ));
             }
         }
