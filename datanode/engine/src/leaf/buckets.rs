@@ -89,9 +89,17 @@ impl BucketSearch {
         times: (i64, i64),
         read: &MeasureInput,
     ) {
+        let is_outside = |time: &i64| *time < times.0 || *time > times.1;
         let (mut from, mut added) = (0, 0);
         for (run, rows) in rows {
-            let range = within_times(read.firsts(), from..from + rows.len(), times);
+            let mut range = from..from + rows.len();
+            // `add_run` skips rows outside of the times itself, but one by one.
+            if [range.start, range.end.wrapping_sub(1)]
+                .iter()
+                .any(|row| read.firsts().get(*row).is_some_and(is_outside))
+            {
+                range = within_times(read.firsts(), range, times);
+            }
             from += rows.len();
             added += range.len();
             self.add_run(ids[*run], range, times, read);
@@ -107,7 +115,7 @@ impl BucketSearch {
         let mut groups = self.groups.borrow_mut();
         let times = measured.firsts();
         let mut next = range.start;
-        let mut guess = 1;
+        let mut guess = range.len();
         while next < range.end {
             let time = times[next];
             if time < low || time > high {
@@ -351,10 +359,25 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
             }
         }
         let ranges: RowRanges = rows.iter().map(|(_, rows)| rows.clone()).collect();
-        let read = self.read_rows(&columns, &ranges, loaded).await?;
+        let read = match ranges.as_slice() {
+            [all] if all.len() == self.row_count() => self.read_whole(&columns, loaded).await?,
+            _ => self.read_rows(&columns, &ranges, loaded).await?,
+        };
         let place = |column: &Column| columns.iter().position(|known| known.id == column.id);
         let arrays = shape.measures.iter().map(|(_, column)| read.get(place((*column)?)?));
         MeasureInput::of_rows(&read[0], arrays)
+    }
+
+    /// All rows of some columns, from their narrow pages where the cache has or takes them.
+    async fn read_whole(&self, columns: &[Column], loaded: &mut LoadedColumns) -> Result<Vec<ArrayRef>, EngineError> {
+        let (pages, bytes_read) = self.reader.share_pages(self.row_group, columns, &breathe).await?;
+        loaded.bytes_read += bytes_read;
+        let mut arrays = Vec::with_capacity(pages.len());
+        for page in pages {
+            arrays.push(page.decode_all()?);
+            breathe().await;
+        }
+        Ok(arrays)
     }
 
     /// How the search aggregates this row group. `None`: some commits are not visible, the bounds select other rows
@@ -401,12 +424,20 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
     }
 }
 
-/// The parts of some runs' rows that lie within `wanted`.
+/// The parts of some runs' rows that lie within `wanted`. The rows must ascend.
 fn runs_within(
     runs: impl IntoIterator<Item = (usize, Range<usize>)>,
     wanted: &RowRanges,
 ) -> Vec<(usize, Range<usize>)> {
-    runs.into_iter().flat_map(|(run, rows)| wanted.within(rows).map(move |rows| (run, rows))).collect()
+    let mut rest = wanted.as_slice();
+    let mut parts = Vec::with_capacity(rest.len());
+    for (run, rows) in runs {
+        rest = &rest[rest.iter().take_while(|range| range.end <= rows.start).count()..];
+        for range in rest.iter().take_while(|range| range.start < rows.end) {
+            parts.push((run, range.start.max(rows.start)..range.end.min(rows.end)));
+        }
+    }
+    parts
 }
 
 /// Whether the grid has a bucket for every time from the least to the greatest. Infinite times have buckets of their
@@ -440,6 +471,11 @@ fn end_of(times: &[i64], from: usize, end: usize, guess: usize, (first, last): (
         && are_all_within(candidates, first, last)
     {
         return from + guess;
+    }
+    // Times are mostly sorted. An end that comes too early would only split the bucket's rows.
+    let count = within.partition_point(is_in);
+    if count > 0 && are_all_within(&within[..count], first, last) {
+        return from + count;
     }
     from + within.iter().position(|time| !is_in(time)).unwrap_or(within.len())
 }

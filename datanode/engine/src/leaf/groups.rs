@@ -11,10 +11,9 @@ use arrow::buffer::NullBuffer;
 use arrow::compute::{cast, filter, take};
 use arrow::datatypes::{DataType, i256};
 use arrow::error::ArrowError;
-use arrow::row::{RowConverter, Rows, SortField};
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::hasher::FastMap;
+use super::key_numbers::KeyNumbers;
 use super::measured::{MeasureInput, MeasureValues};
 use crate::scan::{BucketLimit, BucketMeasure};
 
@@ -32,12 +31,8 @@ pub(super) const SUM_OF_INTEGERS: DataType = DataType::Decimal128(38, 0);
 
 pub(super) struct BucketGroups {
     measures: Vec<BucketMeasure>,
-    /// The distinct keys, by their numbers.
-    distinct: Option<(RowConverter, Rows)>,
-    /// The number of each key by its hash, or by the next free one after a collision.
-    ids: FastMap<u64, u32>,
-    /// Bytes of all keys.
-    key_bytes: usize,
+    /// The distinct keys; `None` without key columns.
+    distinct: Option<KeyNumbers>,
     /// Slots of each key.
     places: Vec<KeySlots>,
     /// Key of each slot. A slot is one group; `starts` has the start of its bucket.
@@ -64,15 +59,24 @@ pub struct GroupStates {
 struct KeySlots {
     /// Bucket of the last look-up, and its slot.
     last: Option<(i64, u32)>,
+    /// All buckets, if there are several.
+    all: Option<Box<BucketSlots>>,
+}
+
+struct BucketSlots {
     /// Buckets in ascending order, as most of them arrive.
     sorted: Vec<(i64, u32)>,
     /// Buckets that came too far out of order.
     late: FastMap<i64, u32>,
 }
 
-impl KeySlots {
+impl BucketSlots {
     /// The slot of a bucket, which becomes `next` if it is new.
     fn find_or_add(&mut self, start: i64, next: u32) -> u32 {
+        if self.sorted.last().is_none_or(|(latest, _)| *latest < start) {
+            self.sorted.push((start, next));
+            return next;
+        }
         match self.sorted.binary_search_by_key(&start, |(known, _)| *known) {
             Ok(at) => self.sorted[at].1,
             // The later buckets only become more, so a late one is always sought here.
@@ -118,8 +122,7 @@ impl BucketGroups {
         Self {
             measures: measures.to_vec(),
             distinct: None,
-            ids: FastMap::default(),
-            key_bytes: 0,
+
             places: Vec::new(),
             keys: Vec::new(),
             starts: Vec::new(),
@@ -136,7 +139,7 @@ impl BucketGroups {
     /// be twice as long as their contents, and each group's key is written out at the end.
     pub fn bytes_with(&self, keys: usize, key_bytes: usize, groups: usize) -> usize {
         let (keys, groups) = (self.places.len() + keys, self.len() + groups);
-        let key_bytes = self.key_bytes + key_bytes;
+        let key_bytes = self.distinct.as_ref().map_or(0, KeyNumbers::key_bytes) + key_bytes;
         let of_group = 2 * (GROUP_BYTES + MEASURE_BYTES * self.measures.len()) + key_bytes / keys.max(1);
         keys * KEY_BYTES + key_bytes + groups.saturating_mul(of_group)
     }
@@ -149,33 +152,9 @@ impl BucketGroups {
             }
             return Ok(vec![0; count]);
         }
-        let (converter, distinct) = match &mut self.distinct {
-            Some(known) => known,
-            None => {
-                let fields = columns.iter().map(|column| SortField::new(column.data_type().clone())).collect();
-                let converter = RowConverter::new(fields)?;
-                let rows = converter.empty_rows(count, 0);
-                self.distinct.insert((converter, rows))
-            }
-        };
-        let rows = converter.convert_columns(columns)?;
-        let mut ids = Vec::with_capacity(count);
-        self.ids.reserve(count.saturating_sub(self.ids.len()));
-        for row in &rows {
-            let (mut hash, next) = (xxh3_64(row.data()), self.places.len() as u32);
-            ids.push(loop {
-                match *self.ids.entry(hash).or_insert(next) {
-                    id if id == next => {
-                        distinct.push(row);
-                        self.key_bytes += row.data().len();
-                        self.places.push(KeySlots::default());
-                        break id;
-                    }
-                    id if distinct.row(id as usize) == row => break id,
-                    _ => hash = hash.wrapping_add(1),
-                }
-            });
-        }
+        let distinct = self.distinct.get_or_insert_default();
+        let ids = distinct.number(columns, count, usize::MAX)?;
+        self.places.resize_with(distinct.len(), KeySlots::default);
         Ok(ids)
     }
 
@@ -195,12 +174,13 @@ impl BucketGroups {
             return slot as usize;
         }
         let next = self.keys.len() as u32;
-        // A key with a single bucket needs no table.
         let slot = places.last.map_or(next, |last| {
-            if places.sorted.is_empty() {
-                places.sorted.push(last);
-            }
-            places.find_or_add(start, next)
+            let all = places.all.get_or_insert_with(|| {
+                let mut sorted = Vec::with_capacity(4);
+                sorted.push(last);
+                Box::new(BucketSlots { sorted, late: FastMap::default() })
+            });
+            all.find_or_add(start, next)
         });
         places.last = Some((start, slot));
         if slot == next {
@@ -246,9 +226,9 @@ impl BucketGroups {
     }
 
     /// Key columns with one row per slot.
-    fn key_columns(&self) -> Result<Vec<ArrayRef>, ArrowError> {
-        let Some((converter, distinct)) = &self.distinct else { return Ok(Vec::new()) };
-        let distinct = converter.convert_rows(distinct)?;
+    fn key_columns(&mut self) -> Result<Vec<ArrayRef>, ArrowError> {
+        let Some(distinct) = self.distinct.take() else { return Ok(Vec::new()) };
+        let distinct = distinct.into_columns()?;
         if self.keys.iter().copied().eq(0..self.places.len() as u32) {
             return Ok(distinct);
         }
@@ -446,6 +426,7 @@ fn nulls_within(nulls: Option<&NullBuffer>, rows: &Range<usize>) -> usize {
 }
 
 /// `None` when no row of the range is NULL.
+#[inline]
 fn nulls_of(nulls: Option<&NullBuffer>, rows: &Range<usize>) -> Option<NullBuffer> {
     nulls.map(|nulls| nulls.slice(rows.start, rows.len())).filter(|nulls| nulls.null_count() > 0)
 }
@@ -597,7 +578,7 @@ mod tests {
     use super::*;
 
     fn floats(values: &[Option<f64>]) -> Option<MeasureValues> {
-        Some(MeasureValues::Float(Arc::new(values.iter().copied().collect::<Float64Array>())))
+        Some(MeasureValues::Float(values.iter().copied().collect()))
     }
 
     fn hosts(names: &[Option<&str>]) -> Vec<ArrayRef> {

@@ -1,10 +1,10 @@
 //! Input of the measures: values of rows, or of series blocks that stand for their rows. Every array has one entry for
 //! each.
 
-use arrow::array::{Array, ArrayRef, AsArray, Int64Array};
+use arrow::array::{Array, ArrayRef, AsArray, Decimal128Array, Float64Array, Int64Array};
 use arrow::buffer::NullBuffer;
 use arrow::compute::cast;
-use arrow::datatypes::{DataType, Decimal128Type, Float64Type, Int64Type};
+use arrow::datatypes::DataType;
 
 use super::runs::integers;
 use crate::error::{EngineError, flaw};
@@ -21,9 +21,9 @@ pub(super) struct MeasureInput {
 
 /// A column's values as numbers.
 pub(super) enum MeasureValues {
-    Int(ArrayRef),
-    Float(ArrayRef),
-    Decimal(ArrayRef),
+    Int(Int64Array),
+    Float(Float64Array),
+    Decimal(Decimal128Array),
     /// Number of rows, or of values that are not NULL, in each series block.
     Counts(Int64Array),
     /// Values of another type, of which only NULLs matter.
@@ -67,16 +67,16 @@ impl MeasureInput {
 impl MeasureValues {
     pub fn of(array: &ArrayRef) -> Result<Self, EngineError> {
         Ok(match array.data_type() {
-            DataType::Float64 => Self::Float(ArrayRef::clone(array)),
-            DataType::Float32 => Self::Float(cast(array, &DataType::Float64).map_err(flaw)?),
-            DataType::Decimal128(..) => Self::Decimal(ArrayRef::clone(array)),
-            DataType::Int64 => Self::Int(ArrayRef::clone(array)),
+            DataType::Float64 => Self::Float(array.as_primitive().clone()),
+            DataType::Float32 => Self::Float(cast(array, &DataType::Float64).map_err(flaw)?.as_primitive().clone()),
+            DataType::Decimal128(..) => Self::Decimal(array.as_primitive().clone()),
+            DataType::Int64 => Self::Int(array.as_primitive().clone()),
             DataType::Int16 | DataType::Int32 | DataType::Timestamp(..) | DataType::Time64(_) => {
-                Self::Int(cast(array, &DataType::Int64).map_err(flaw)?)
+                Self::Int(cast(array, &DataType::Int64).map_err(flaw)?.as_primitive().clone())
             }
             DataType::Date32 => {
                 let days = cast(array, &DataType::Int32).map_err(flaw)?;
-                Self::Int(cast(&days, &DataType::Int64).map_err(flaw)?)
+                Self::Int(cast(&days, &DataType::Int64).map_err(flaw)?.as_primitive().clone())
             }
             _ => Self::Other(ArrayRef::clone(array)),
         })
@@ -84,22 +84,26 @@ impl MeasureValues {
 
     pub fn nulls(&self) -> Option<&NullBuffer> {
         let nulls = match self {
-            Self::Int(array) | Self::Float(array) | Self::Decimal(array) | Self::Other(array) => array.nulls(),
+            Self::Int(array) => array.nulls(),
+            Self::Float(array) => array.nulls(),
+            Self::Decimal(array) => array.nulls(),
+            Self::Other(array) => array.nulls(),
+
             Self::Counts(_) => None,
         };
         nulls.filter(|nulls| nulls.null_count() > 0)
     }
 
     pub fn ints(&self) -> &[i64] {
-        if let Self::Int(array) = self { array.as_primitive::<Int64Type>().values() } else { &[] }
+        if let Self::Int(array) = self { array.values() } else { &[] }
     }
 
     pub fn decimals(&self) -> &[i128] {
-        if let Self::Decimal(array) = self { array.as_primitive::<Decimal128Type>().values() } else { &[] }
+        if let Self::Decimal(array) = self { array.values() } else { &[] }
     }
 
     pub fn floats(&self) -> &[f64] {
-        if let Self::Float(array) = self { array.as_primitive::<Float64Type>().values() } else { &[] }
+        if let Self::Float(array) = self { array.values() } else { &[] }
     }
 }
 

@@ -47,7 +47,7 @@ pub struct NumberedBatch {
 pub struct MemoryScan {
     pub index: Rc<RefCell<SeriesIndex>>,
     /// All batches that the index lacked when the read began.
-    pub unindexed: Vec<NumberedBatch>,
+    pub unindexed: Rc<[NumberedBatch]>,
     /// The batches of which the reader sees every row, in order.
     pub visible: Vec<NumberedBatch>,
     /// A range with the times of the visible batches, each with both ends.
@@ -117,8 +117,9 @@ impl MemoryScan {
         if row_count < self.index.borrow().series_count().max(1) {
             return Ok(MemoryAnswer::default());
         }
-        let hull = self.times.iter().fold((i64::MAX, i64::MIN), |all, times| (all.0.min(times.0), all.1.max(times.1)));
-        let scan = IndexedScan::select(&self.index, batches, request).await.map_err(flaw)?;
+        let hull = self.hull();
+        let mut scan = IndexedScan::select(&self.index, batches, request).await.map_err(flaw)?;
+
         if let ReadStrategy::Buckets(search) = request.want
             && let Some(rows_examined) = scan.add_buckets(search, hull, row_count).await?
         {
@@ -129,7 +130,10 @@ impl MemoryScan {
             ReadStrategy::Series(search) if scan.is_exact && scan.places_in_key(&search.series.key).is_some() => {
                 scan.ends(search, rows_max).await.map_err(flaw)?
             }
-            _ => scan.rows(rows_max).await,
+            _ => {
+                scan.times = (scan.times.0.max(hull.0), scan.times.1.min(hull.1));
+                scan.rows(rows_max).await
+            }
         };
         let Some(mut places) = places else { return Ok(MemoryAnswer::default()) };
         // Rows keep their order of arrival, as without the index.
@@ -138,10 +142,28 @@ impl MemoryScan {
         Ok(MemoryAnswer { batch_count: batches.len(), rows, rows_examined: places.len() })
     }
 
+    /// A range with the times of all visible batches.
+    #[must_use]
+    pub fn hull(&self) -> (i64, i64) {
+        self.times.iter().fold((i64::MAX, i64::MIN), |all, times| (all.0.min(times.0), all.1.max(times.1)))
+    }
+
+    /// Moves the visible batches from `at` on into a scan of their own.
+    #[must_use]
+    pub fn split_off(&mut self, at: usize) -> Self {
+        Self {
+            index: Rc::clone(&self.index),
+            unindexed: Rc::clone(&self.unindexed),
+            visible: self.visible.split_off(at),
+            times: self.times.split_off(at),
+            ..*self
+        }
+    }
+
     /// Other readers may add the same rows between two pauses. Very short series fill the index early.
     async fn catch_up(&self) {
         let bytes_max = INDEX_BYTES_MIN.max(self.row_bytes * self.row_count);
-        for batch in &self.unindexed {
+        for batch in self.unindexed.iter() {
             while self.index.borrow().row_count() < batch.end() {
                 let next = self.index.borrow().row_count();
                 let rows = batch.rows.slice(next - batch.first, INDEXED_ROWS_MAX.min(batch.end() - next));
@@ -248,12 +270,15 @@ impl<'a> IndexedScan<'a> {
     /// The postings that the reader sees. The next row of a series mostly lies in the same batch, or in the next.
     fn visible<'p>(&self, postings: impl Iterator<Item = &'p SeriesPosting>) -> impl Iterator<Item = (i64, RowPlace)> {
         let mut at = self.numbers.len() - 1;
+        let mut numbers = self.numbers[at].clone();
         postings.filter_map(move |&SeriesPosting { time, row }| {
-            let has_row = |at: usize| self.numbers.get(at).is_some_and(|numbers| numbers.contains(&row));
-            if !has_row(at) {
-                at = if has_row(at + 1) { at + 1 } else { self.numbers.partition_point(|numbers| numbers.end <= row) };
+            if !numbers.contains(&row) {
+                let is_next = self.numbers.get(at + 1).is_some_and(|next| next.contains(&row));
+                let found = if is_next { at + 1 } else { self.numbers.partition_point(|numbers| numbers.end <= row) };
+                numbers = self.numbers.get(found).filter(|numbers| numbers.start <= row)?.clone();
+                at = found;
             }
-            has_row(at).then(|| (time, (at, (row - self.numbers[at].start) as usize)))
+            Some((time, (at, (row - numbers.start) as usize)))
         })
     }
 
@@ -278,6 +303,7 @@ impl<'a> IndexedScan<'a> {
     async fn ends(&self, search: &SeriesSearch, rows_max: usize) -> Result<Option<Vec<RowPlace>>, ArrowError> {
         let (mut places, key) = (Vec::new(), self.places_in_key(&search.series.key).unwrap_or_default());
         for (block, selected) in &self.series {
+            self.index.borrow().prefetch_newest(selected.set_indices().map(|series| block.ids.start + series));
             let last_times = selected
                 .set_indices()
                 .map(|series| self.add_ends(block.ids.start + series, search.series.ends, &mut places));
@@ -337,10 +363,10 @@ impl<'a> IndexedScan<'a> {
             return Ok(None);
         }
         let mut added = 0;
+        let (mut row_times, mut places, mut runs) = (Vec::new(), Vec::new(), Vec::new());
         for ((block, selected), keys) in self.series.iter().zip(keys) {
             self.index.borrow().prefetch_newest(selected.set_indices().map(|series| block.ids.start + series));
             let groups = search.key_ids(&keys, selected.count_set_bits())?;
-            let (mut row_times, mut places, mut runs) = (Vec::new(), Vec::new(), Vec::new());
             for (run, series) in selected.set_indices().enumerate() {
                 let start = places.len();
                 self.visible(self.index.borrow_mut().rows_of(block.ids.start + series, times).iter()).for_each(
@@ -352,10 +378,11 @@ impl<'a> IndexedScan<'a> {
                 runs.push((run, start..places.len()));
                 if places.len() >= BATCH_ROWS_MAX || run + 1 == groups.len() {
                     added += places.len();
-                    let measured = self.measured(search, &row_times, &places)?;
+                    let measured = self.measured(search, &row_times, &places, runs.len())?;
                     row_times.clear();
                     places.clear();
-                    search.add_rows(&groups, &std::mem::take(&mut runs), (i64::MIN, i64::MAX), &measured).await;
+                    search.add_rows(&groups, &runs, (i64::MIN, i64::MAX), &measured).await;
+                    runs.clear();
                     breathe().await;
                 }
             }
@@ -363,11 +390,20 @@ impl<'a> IndexedScan<'a> {
         Ok(Some(added))
     }
 
-    fn measured(&self, search: &BucketSearch, times: &[i64], places: &[RowPlace]) -> Result<MeasureInput, EngineError> {
-        let mut columns = vec![None; self.request.schema.columns.len()];
+    fn measured(
+        &self,
+        search: &BucketSearch,
+        times: &[i64],
+        places: &[RowPlace],
+        series_count: usize,
+    ) -> Result<MeasureInput, EngineError> {
+        let mut columns: Vec<Option<ArrayRef>> = vec![None; self.request.schema.columns.len()];
         for at in search.buckets.measures.iter().filter_map(|measure| measure.column()) {
             if columns[at].is_none() {
-                columns[at] = Some(self.column(at, places).map_err(flaw)?);
+                columns[at] = Some(match self.doubles(at).filter(|_| series_count > 1) {
+                    Some(doubles) => Arc::new(gather_across_series(&doubles, places, series_count)),
+                    None => self.column(at, places).map_err(flaw)?,
+                });
             }
         }
         let times: ArrayRef = Arc::new(Int64Array::from(times.to_vec()));
@@ -400,6 +436,20 @@ impl<'a> IndexedScan<'a> {
         let columns: Vec<&dyn Array> = self.batches.iter().map(|batch| batch.rows.column(at).as_ref()).collect();
         interleave(&columns, places)
     }
+}
+
+/// Reads the first rows of all series, then their second ones, and so on: those have mostly arrived side by side.
+fn gather_across_series(batches: &[&[f64]], places: &[RowPlace], series_count: usize) -> Float64Array {
+    let mut values = vec![0.0; places.len()];
+    let length = places.len().div_ceil(series_count);
+    for first in 0..length {
+        let mut at = first;
+        while let Some((batch, row)) = places.get(at) {
+            values[at] = batches[*batch][*row];
+            at += length;
+        }
+    }
+    values.into()
 }
 
 fn selected_keys(block: &KeyBlock, places: &[usize], selected: &BooleanBuffer) -> Result<Vec<ArrayRef>, ArrowError> {

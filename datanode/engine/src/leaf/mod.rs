@@ -8,6 +8,7 @@ use crate::scan::SeriesEndsQuery;
 use crate::statistics::SummaryAggregate;
 
 mod hasher;
+mod key_numbers;
 mod ranges;
 mod runs;
 mod key_directory;

@@ -2,9 +2,8 @@
 
 use arrow::array::{ArrayRef, AsArray};
 use arrow::datatypes::Int64Type;
-use arrow::row::{RowConverter, Rows, SortField};
 
-use super::hasher::FastMap;
+use super::key_numbers::KeyNumbers;
 
 /// Most series that are remembered: 1 Mi of 60 bytes each are 60 MiB, for the length of one query. Further series are
 /// read.
@@ -13,54 +12,30 @@ const SERIES_MAX: usize = 1 << 20;
 /// Newest times found so far, which grow from chunk to chunk of a search.
 #[derive(Default)]
 pub struct NewestBySeries {
-    converter: Option<RowConverter>,
-    times: FastMap<Box<[u8]>, i64>,
+    keys: KeyNumbers,
+    /// The time of each key, by its number.
+    times: Vec<i64>,
 }
 
 impl NewestBySeries {
     /// Whether a later time than `upto` was found for all these series.
     #[must_use]
     pub fn has_all_after(&mut self, keys: &[ArrayRef], series: usize, upto: i64) -> bool {
-        if self.times.is_empty() {
-            return false;
-        }
-        let Some(rows) = self.rows(keys) else { return false };
-        let is_later = |key: &[u8]| self.times.get(key).is_some_and(|time| *time > upto);
-        match rows {
-            Some(rows) => rows.iter().all(|row| is_later(row.as_ref())),
-            None => series == 0 || is_later(&[]),
-        }
+        let is_later = |number: &u32| self.times.get(*number as usize).is_some_and(|time| *time > upto);
+        !self.times.is_empty() && self.keys.number(keys, series, 0).is_ok_and(|numbers| numbers.iter().all(is_later))
     }
 
     /// Notes that rows of these series were found at these times.
     pub fn note(&mut self, keys: &[ArrayRef], times: &ArrayRef) {
         let Some(times) = super::runs::integers(times) else { return };
         let times = times.as_primitive::<Int64Type>().values();
-        let Some(rows) = self.rows(keys) else { return };
-        for (row, time) in times.iter().enumerate() {
-            let row = rows.as_ref().map(|rows| rows.row(row));
-            let key: &[u8] = row.as_ref().map_or(&[], AsRef::as_ref);
-            if let Some(known) = self.times.get_mut(key) {
+        let Ok(numbers) = self.keys.number(keys, times.len(), SERIES_MAX) else { return };
+        self.times.resize(self.keys.len(), i64::MIN);
+        for (number, time) in numbers.into_iter().zip(times) {
+            if let Some(known) = self.times.get_mut(number as usize) {
                 *known = (*known).max(*time);
-            } else if self.times.len() < SERIES_MAX {
-                self.times.insert(key.into(), *time);
             }
         }
-    }
-
-    /// Keys as bytes; the inner `None` when there are no key columns, the outer one when they cannot be converted.
-    fn rows(&mut self, keys: &[ArrayRef]) -> Option<Option<Rows>> {
-        if keys.is_empty() {
-            return Some(None);
-        }
-        let converter = match &self.converter {
-            Some(converter) => converter,
-            None => {
-                let fields = keys.iter().map(|key| SortField::new(key.data_type().clone())).collect();
-                self.converter.insert(RowConverter::new(fields).ok()?)
-            }
-        };
-        converter.convert_columns(keys).ok().map(Some)
     }
 }
 

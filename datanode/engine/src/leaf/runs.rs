@@ -4,10 +4,10 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, UInt32Array};
+use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Int64Array, UInt32Array};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::{cast, filter, partition, take};
-use arrow::datatypes::{DataType, Int64Type};
+use arrow::datatypes::{DataType, Int64Type, TimeUnit, TimestampMicrosecondType};
 use arrow::error::ArrowError;
 use meridian_proto::row_hash::numbers_of_times;
 
@@ -153,6 +153,9 @@ pub fn integers(times: &ArrayRef) -> Option<ArrayRef> {
     }
     match times.data_type() {
         DataType::Int64 => Some(Arc::clone(times)),
+        DataType::Timestamp(TimeUnit::Microsecond, _) => {
+            Some(Arc::new(Int64Array::new(times.as_primitive::<TimestampMicrosecondType>().values().clone(), None)))
+        }
         DataType::FixedSizeBinary(16) => Some(Arc::new(numbers_of_times(times).ok()?)),
         DataType::Date32 => cast(&cast(times, &DataType::Int32).ok()?, &DataType::Int64).ok(),
         DataType::Timestamp(..) | DataType::Int16 | DataType::Int32 => cast(times, &DataType::Int64).ok(),

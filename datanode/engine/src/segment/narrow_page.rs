@@ -20,7 +20,7 @@ pub struct NarrowPage {
     offsets: Offsets,
     nulls: Option<NullBuffer>,
     meaning: Meaning,
-    data_type: DataType,
+    pub(super) data_type: DataType,
 }
 
 /// Some rows of a page.

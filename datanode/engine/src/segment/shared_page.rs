@@ -154,6 +154,23 @@ impl SharedPage {
         }
     }
 
+    /// All rows, with the type of their column instead of a compact form.
+    pub fn decode_all(&self) -> Result<ArrayRef, EngineError> {
+        let rows = 0..self.row_count;
+        match (&self.narrow, &self.stored) {
+            (Some(narrow), _) if narrow.data_type == self.column.sql_type.arrow() => {
+                Ok(narrow.decode(&PageRows::Range(rows)))
+            }
+            (_, Some((_, page))) => decode_rows(
+                page,
+                &self.column.sql_type,
+                &PageSelection::new(self.row_count, std::slice::from_ref(&rows)),
+            )
+            .map_err(|flaw| self.damage(&flaw)),
+            (_, None) => self.column.missing_values(self.row_count).map_err(flaw),
+        }
+    }
+
     /// Some rows, after [`Self::decode_whole`] has returned `None`.
     pub fn decode_part(&self, rows: &[Range<usize>]) -> Result<ArrayRef, EngineError> {
         let selection = PageSelection::new(self.row_count, rows);

@@ -10,7 +10,6 @@ mod rows;
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
-use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -34,7 +33,8 @@ use super::open_row_group::OpenRowGroup;
 use super::stream::{row_bytes, rows as flaw};
 use crate::disk::{Disk, LocalDisk};
 use crate::error::EngineError;
-use crate::leaf::{ReadStrategy, ScanCache, SeriesPredicate, SortedBy};
+use crate::leaf::{MemoryScan, ReadStrategy, ScanCache, SeriesPredicate, SortedBy};
+use crate::memtable::VisibleRows;
 use crate::order::SortKeyEncoder;
 use crate::pace::{self, breathe};
 use crate::scan::{BATCH_ROWS_MAX, ScanSpec, ScanStatistics, SortColumn};
@@ -43,18 +43,17 @@ use crate::segment::ReadAhead;
 /// Memory of the decoded rows that wait in all sources together, about. 16 MiB are 40 Ki rows of 400 bytes.
 const WAITING_BYTES_MAX: usize = 16 << 20;
 /// Rows that a source reads at once: few at first, for queries that want few rows, then twice as many each time.
-const LOAD_ROWS_MIN: usize = 1024;
+const LOAD_ROWS_MIN: usize = 256;
 const LOAD_ROWS_MAX: usize = 64 << 10;
-/// Least number of rows read at once, however short memory is.
-const LOAD_ROWS_LEAST: usize = 256;
-/// Rows of the first batch; later batches are longer.
-const FIRST_ROWS: usize = 1024;
+
+/// Rows at which the first batch is complete, since a last point needs no more. Later batches are longer.
+const FIRST_ROWS: usize = 1;
 /// Most rows of a batch while somebody waits for a write: the plan's work on a longer batch would delay the write.
 const ROWS_BESIDE_WRITES: usize = 2048;
 /// Reads without a result after which an empty batch is returned: some 10 ms.
 const STEPS_MAX: usize = 16;
 /// Read-ahead begins when a source loads this many rows at a time. A query that wanted few rows has ended by then.
-const AHEAD_ROWS_MIN: usize = 4 * LOAD_ROWS_MIN;
+const AHEAD_ROWS_MIN: usize = 16 * LOAD_ROWS_MIN;
 
 /// A scan of several chunks in one order.
 pub struct SortedScan {
@@ -114,7 +113,8 @@ enum UnreadRows<D: Disk> {
     RowGroup(Rc<ScannedChunk<D>>, OpenRowGroup<D>),
     Series(Box<SeriesRows<D>>),
     Loose(Box<UnsortedSource<D>>),
-    Memory(Rc<ScannedChunk<D>>, Range<usize>),
+    Indexed(Rc<ScannedChunk<D>>, Box<MemoryScan>),
+    Memory(Rc<ScannedChunk<D>>, Vec<VisibleRows>),
     Fresh(Box<MemtableSource>),
 }
 
@@ -180,9 +180,10 @@ impl<D: Disk> SortedStream<D> {
 
     async fn advance(&mut self) -> Option<Result<RecordBatch, Refusal>> {
         for part in std::mem::take(&mut self.unopened) {
-            if let Err(refusal) = self.add_part(part).await {
+            if let Err(refusal) = self.add_part(part) {
                 return Some(Err(self.give_up(refusal)));
             }
+            breathe().await;
         }
         let mut steps = 0;
         loop {
@@ -216,8 +217,8 @@ impl<D: Disk> SortedStream<D> {
         self.reading.statistics
     }
 
-    async fn add_part(&mut self, mut part: ScannedChunk<D>) -> Result<(), Refusal> {
-        part.read_indexes(&ReadStrategy::Rows(Rc::clone(&self.reading.predicates))).await?;
+    fn add_part(&mut self, mut part: ScannedChunk<D>) -> Result<(), Refusal> {
+        let memory = std::mem::take(&mut part.memory);
         let part = &Rc::new(part);
         self.reading.parts.push(Rc::clone(part));
         let (segments, unseen) = part.segments();
@@ -226,8 +227,17 @@ impl<D: Disk> SortedStream<D> {
             let bound = part.least_key(segment.stored.time, &self.reading.sorted_by)?;
             self.add(bound, UnreadRows::Segment(Rc::clone(part), segment));
         }
-        self.reading.statistics.rows_scanned += part.rows_in_memory;
-        for (bound, batches) in part.memory_sources(&self.reading.sorted_by)? {
+        // Indexed rows count once their index has returned them.
+        let indexed = memory.indexed.iter().flat_map(|scan| &scan.visible).map(|batch| batch.rows.num_rows() as u64);
+        self.reading.statistics.rows_scanned += part.rows_in_memory - indexed.sum::<u64>();
+        for (bound, scan) in part.indexed_sources(memory.indexed, &self.reading.sorted_by)? {
+            self.add(bound, UnreadRows::Indexed(Rc::clone(part), Box::new(scan)));
+        }
+        self.add_memory(part, memory.plain)
+    }
+
+    fn add_memory(&mut self, part: &Rc<ScannedChunk<D>>, batches: Vec<VisibleRows>) -> Result<(), Refusal> {
+        for (bound, batches) in part.memory_sources(batches, &self.reading.sorted_by)? {
             self.add(bound, UnreadRows::Memory(Rc::clone(part), batches));
         }
         Ok(())
@@ -264,7 +274,7 @@ impl<D: Disk> SortedStream<D> {
     fn put_together(&mut self) -> Result<(), EngineError> {
         let taken = std::mem::take(&mut self.taken);
         self.taken_rows = 0;
-        self.target_rows = (self.target_rows * 2).min(self.batch_rows);
+        self.target_rows = (self.target_rows * 2).max(LOAD_ROWS_MIN).min(self.batch_rows);
         self.ready.extend(gathered(&self.reading.projected, &taken).map_err(flaw)?);
         Ok(())
     }
@@ -345,8 +355,14 @@ impl<D: Disk> SortedStream<D> {
                 self.sources[at].rest = self.reading.open_row_group(part, group).await?;
                 Ok(())
             }
+            UnreadRows::Indexed(part, scan) => {
+                let batches = part.read_index(*scan, &ReadStrategy::Rows(Rc::clone(&self.reading.predicates))).await?;
+                self.reading.statistics.rows_scanned +=
+                    batches.iter().map(|rows| rows.batch.num_rows() as u64).sum::<u64>();
+                self.add_memory(&part, batches)
+            }
             UnreadRows::Memory(part, batches) => {
-                self.sources[at].rest = UnreadRows::Fresh(Box::new(MemtableSource::new(part.memory(batches).await?)));
+                self.sources[at].rest = UnreadRows::Fresh(Box::new(MemtableSource::new(part.memory(&batches).await?)));
                 Ok(())
             }
             mut rest => {
@@ -357,6 +373,7 @@ impl<D: Disk> SortedStream<D> {
                     UnreadRows::Nothing
                     | UnreadRows::Segment(..)
                     | UnreadRows::RowGroup(..)
+                    | UnreadRows::Indexed(..)
                     | UnreadRows::Memory(..) => Vec::new(),
                 };
                 self.reading.waiting_bytes += stretches.iter().map(|stretch| stretch.bytes).sum::<usize>();
@@ -378,7 +395,7 @@ impl<D: Disk> Source<D> {
         }
         match &self.rest {
             UnreadRows::Nothing => None,
-            UnreadRows::Segment(..) | UnreadRows::RowGroup(..) | UnreadRows::Memory(..) => {
+            UnreadRows::Segment(..) | UnreadRows::RowGroup(..) | UnreadRows::Indexed(..) | UnreadRows::Memory(..) => {
                 Some(SortKeyBytes::default())
             }
             UnreadRows::Series(series) => series.bound(),
@@ -432,7 +449,7 @@ impl<D: Disk> SortedContext<D> {
         let part = WAITING_BYTES_MAX / (self.waiting_sources + 2);
         let wanted = self.load_rows.min(left.min(part) / self.row_bytes);
         self.load_rows = (self.load_rows * 2).min(LOAD_ROWS_MAX);
-        Ok(wanted.max(LOAD_ROWS_LEAST))
+        Ok(wanted.max(LOAD_ROWS_MIN))
     }
 
     fn note_memory(&mut self) {

@@ -1,6 +1,5 @@
 //! A chunk's part in a sorted scan: its visible contents as of the beginning of the scan.
 
-use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -22,13 +21,16 @@ use super::stretch::SortKeyBytes;
 use crate::disk::Disk;
 use crate::error::EngineError;
 use crate::index::IndexLookup;
-use crate::leaf::{MemoryRequest, ReadStrategy, RowGroupScan, ScanCache, SortedBy, within};
+use crate::leaf::{MemoryRequest, MemoryScan, ReadStrategy, RowGroupScan, ScanCache, SortedBy, within};
 use crate::memtable::{MemoryRows, VisibleRows};
 use crate::pace::breathe;
 use crate::replica::ANY_TIME;
 use crate::scan::{ScanSpec, ScanStatistics, SortColumn, ValueBound};
 use crate::segment::SegmentReader;
 use crate::visibility::ReaderView;
+
+/// The nearest 1 / 16 of a memtable's batches is searched first. Each further part would select the series again.
+const NEAREST_PART: usize = 16;
 
 pub(in crate::shard) struct ScannedChunk<D: Disk> {
     pub chunk: Rc<ShardChunk<D>>,
@@ -44,7 +46,7 @@ pub(in crate::shard) struct ScannedChunk<D: Disk> {
     segments: Vec<Rc<LiveSegment<D::File>>>,
     tombstones: ChunkTombstones,
     /// Visible rows in memory, with all columns of the table, before any bound is applied.
-    memory: MemoryRows,
+    pub memory: MemoryRows,
     pub rows_in_memory: u64,
 }
 
@@ -87,12 +89,33 @@ impl<D: Disk> ScannedChunk<D> {
         })
     }
 
-    /// Narrows the rows in memory to the wanted series. It must precede [`Self::memory_sources`].
-    pub async fn read_indexes(&mut self, want: &ReadStrategy) -> Result<(), EngineError> {
+    /// The indexed memtables, each with a lower bound of its keys. In an order by time the nearest batches are a source
+    /// of their own, so that the first rows need no others.
+    pub fn indexed_sources(
+        &self,
+        scans: Vec<MemoryScan>,
+        wanted: &SortedBy,
+    ) -> Result<Vec<(SortKeyBytes, MemoryScan)>, EngineError> {
+        let mut sources = Vec::new();
+        for mut scan in scans {
+            let count = scan.visible.len();
+            let near = count.div_ceil(NEAREST_PART);
+            let by_time = self.leading_time(wanted).filter(|_| near < count);
+            let later = by_time.map(|by| scan.split_off(if by.descending { count - near } else { near }));
+            for scan in [scan].into_iter().chain(later) {
+                sources.push((self.least_key(Some(scan.hull()).filter(|times| *times != ANY_TIME), wanted)?, scan));
+            }
+        }
+        Ok(sources)
+    }
+
+    /// Narrows an indexed source to the wanted series.
+    pub async fn read_index(&self, scan: MemoryScan, want: &ReadStrategy) -> Result<Vec<VisibleRows>, EngineError> {
         let all: Vec<usize> = (0..self.schema.columns.len()).collect();
         let request = MemoryRequest { schema: &self.schema, columns: &all, bounds: &self.bounds, want };
-        self.rows_in_memory -= Box::pin(self.memory.read_indexes(request)).await?.1 as u64;
-        Ok(())
+        let mut rows = MemoryRows { plain: Vec::new(), indexed: vec![scan] };
+        Box::pin(rows.read_indexes(request)).await?;
+        Ok(rows.plain)
     }
 
     /// Segments that may have visible rows, and the number of the others.
@@ -105,26 +128,28 @@ impl<D: Disk> ScannedChunk<D> {
         (seen, unseen as u64)
     }
 
-    /// Ranges of the batches in memory, each with a lower bound of its keys. In an order by time each range is twice as
-    /// long as the one before, so that the first rows need few batches and all rows few sources.
-    pub fn memory_sources(&self, wanted: &SortedBy) -> Result<Vec<(SortKeyBytes, Range<usize>)>, EngineError> {
-        let (count, by_time) = (self.memory.plain.len(), self.leading_time(wanted));
-        let (mut sources, mut taken) = (Vec::new(), 0);
-        while taken < count {
-            let end = if by_time.is_some() { count.min(2 * taken + 1) } else { count };
-            let batches = if by_time.is_some_and(|by| by.descending) { count - end..count - taken } else { taken..end };
-            let times = self.memory.plain[batches.clone()]
-                .iter()
-                .map(|rows| rows.times)
-                .reduce(|all, times| (all.0.min(times.0), all.1.max(times.1)));
+    /// Groups of batches, each with a lower bound of its keys. In an order by time each group is twice as long as the one
+    /// before, so that the first rows need few batches and all rows few sources.
+    pub fn memory_sources(
+        &self,
+        mut rest: Vec<VisibleRows>,
+        wanted: &SortedBy,
+    ) -> Result<Vec<(SortKeyBytes, Vec<VisibleRows>)>, EngineError> {
+        let by_time = self.leading_time(wanted);
+        let mut sources = Vec::new();
+        while !rest.is_empty() {
+            let count = by_time.map_or(rest.len(), |_| rest.len().min(1 << sources.len()));
+            let first = if by_time.is_some_and(|by| by.descending) { rest.len() - count } else { 0 };
+            let batches: Vec<_> = rest.drain(first..first + count).collect();
+            let times =
+                batches.iter().map(|rows| rows.times).reduce(|all, times| (all.0.min(times.0), all.1.max(times.1)));
             sources.push((self.least_key(times.filter(|times| *times != ANY_TIME), wanted)?, batches));
-            taken = end;
         }
         Ok(sources)
     }
 
     /// The rows of these batches in memory that lie within the bounds, projected.
-    pub async fn memory(&self, batches: Range<usize>) -> Result<Vec<RecordBatch>, EngineError> {
+    pub async fn memory(&self, batches: &[VisibleRows]) -> Result<Vec<RecordBatch>, EngineError> {
         let within = |batch: &RecordBatch| {
             let mut rows = BooleanBuffer::new_set(batch.num_rows());
             // NULL meets a bound that has neither end.
@@ -137,7 +162,7 @@ impl<D: Disk> ScannedChunk<D> {
             filter_record_batch(&projected, &BooleanArray::new(rows, None))
         };
         let mut found = Vec::new();
-        for VisibleRows { batch, .. } in &self.memory.plain[batches] {
+        for VisibleRows { batch, .. } in batches {
             self.chunk.state.borrow().memtable.note_read(batch.num_rows());
             found.extend(Some(within(batch).map_err(flaw)?).filter(|batch| batch.num_rows() > 0));
             breathe().await;
