@@ -75,6 +75,9 @@ impl ExecutionPlan for EachSlotExec {
         _options: ReplaceChildrenOptions,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let [input] = children.as_slice() else { return internal_err!("slots are read for one input") };
+        if Arc::ptr_eq(input.properties(), self.input.properties()) {
+            return Ok(Arc::new(Self { input: Arc::clone(input), properties: Arc::clone(&self.properties) }));
+        }
         Ok(Arc::new(Self::new(Arc::clone(input))))
     }
 

@@ -1,4 +1,4 @@
-//! `Join` describes a join apart from its inputs and from the operator that runs it.
+//! `InMemoryJoin` describes a join apart from its inputs and from the operator that runs it.
 
 use std::sync::Arc;
 

@@ -4,7 +4,7 @@
 //! A gateway builds a plan over a [`ChunkScanExec`], adds the operators that [`is_pushable`] allows, and [`encode`]s
 //! it. A data node [`decode`]s it once per execution, since a plan with dynamic filters can run only once. It executes
 //! the plan with [`task_context`], whose [`ChunkSource`] supplies the leaf's rows. A data node in the gateway's own
-//! process gets most plans as objects, without encoding ([`SharedFragment`]). Gateway and data node check the plan
+//! process gets plans as objects, without encoding ([`SharedFragment`]). Gateway and data node check the plan
 //! against the same list of allowed operators, and look up functions in the same list of names.
 //!
 //! Modules in order; each uses only those above it.
@@ -39,6 +39,7 @@ mod functions;
 mod account;
 mod windows;
 mod portable_windows;
+mod distinct_groups;
 mod paced_exec;
 mod each_slot;
 mod series_join;
@@ -69,6 +70,7 @@ pub use buckets::{BucketAggregateExec, KeyPredicate, any_of, key_predicate, row_
 pub use choose::choose_leaf;
 pub use codec::{decode, encode};
 pub use deferred_errors::{ErrorDeferral, is_data_exception};
+pub use distinct_groups::{finish_single_batch, finishes_buckets};
 pub use each_slot::EachSlotExec;
 pub use first_rows::{FirstRowsExec, FirstRowsMode, KeySort};
 pub use fit_numeric::FIT_NUMERIC;
@@ -80,7 +82,7 @@ pub use memory_pool::OperatorPool;
 pub use metadata::MetadataAggregateExec;
 pub use once::plan_of;
 pub use paced::{finishes_slots, is_one_step, paced};
-pub use pipeline::{ArrayMerge, aggregate_batches, can_aggregate_batches, execute, merge_in_array};
+pub use pipeline::{MergeOutcome, aggregate_batches, can_aggregate_batches, execute, merge_in_array};
 pub use scan_strategy::{
     BucketLimit, BucketMeasure, BucketQuery, ScanStrategy, SeriesEndsQuery, SeriesOrder, SortColumn, SummaryAggregate,
     TimeGrid,

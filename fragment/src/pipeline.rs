@@ -57,8 +57,8 @@ pub(crate) struct PipelineExec {
     pub cutoff: Option<JoinExprRef>,
 }
 
-/// The result of [`merge_in_array`].
-pub enum ArrayMerge {
+/// The result of a fast path for the last step of an aggregate.
+pub enum MergeOutcome {
     Finished(SendableRecordBatchStream),
     /// States that stand for the whole input, for an operator that can spill.
     Unfinished(SendableRecordBatchStream),
@@ -170,11 +170,11 @@ pub async fn merge_in_array(
     node: &AggregateExec,
     mut states: SendableRecordBatchStream,
     context: &TaskContext,
-) -> Result<ArrayMerge> {
+) -> Result<MergeOutcome> {
     let aggregate = (node.group_expr().expr().len() == 1 && VectorAggregate::supports(node))
         .then(|| VectorAggregate::try_new(node, context));
     let Some(mut aggregate) = aggregate.transpose()?.filter(VectorAggregate::may_use_array) else {
-        return Ok(ArrayMerge::Unfinished(states));
+        return Ok(MergeOutcome::Unfinished(states));
     };
     let schema = states.schema();
     while let Some(batch) = states.try_next().await? {
@@ -183,14 +183,14 @@ pub async fn merge_in_array(
         }
         if aggregate.reserve().is_err() || !aggregate.may_use_array() {
             let merged = aggregate.finish(&schema, AggregateOutputMode::Partial)?;
-            return Ok(ArrayMerge::Unfinished(Box::pin(RecordBatchStreamAdapter::new(
+            return Ok(MergeOutcome::Unfinished(Box::pin(RecordBatchStreamAdapter::new(
                 schema,
                 slices(merged, context).chain(states),
             ))));
         }
     }
     let groups = slices(aggregate.finish(&node.schema(), AggregateOutputMode::Final)?, context);
-    Ok(ArrayMerge::Finished(Box::pin(RecordBatchStreamAdapter::new(node.schema(), groups))))
+    Ok(MergeOutcome::Finished(Box::pin(RecordBatchStreamAdapter::new(node.schema(), groups))))
 }
 
 /// Returns the operator below the steps.
@@ -248,7 +248,7 @@ fn slices(
     }))
 }
 
-fn over(operator: &ExecPlanRef, input: ExecPlanRef) -> Result<ExecPlanRef> {
+pub(crate) fn over(operator: &ExecPlanRef, input: ExecPlanRef) -> Result<ExecPlanRef> {
     Arc::clone(operator).replace_children(vec![input], ReplaceChildrenOptions::new(ChildrenPropertiesMode::Keep))
 }
 

@@ -1,6 +1,7 @@
 //! A sort with a limit tightens its bound with every batch. Its leaf asks for the current bound
 //! before it reads further.
 
+use std::cell::RefCell;
 use std::sync::Arc;
 
 use datafusion::logical_expr::Operator;
@@ -10,6 +11,7 @@ use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::sorts::sort::SortExec;
 
 use crate::bound::{ScanBound, bounds_of};
+use crate::join::JoinExprRef;
 use crate::trace::{source_of, trace};
 
 /// The first column of a sort with a limit. It is never NULL.
@@ -20,6 +22,8 @@ pub struct TopRows {
     /// Position in the sort's input.
     place: usize,
     filter: Arc<dyn PhysicalExpr>,
+    /// The last state of the filter, with its bound. A leaf asks several times for each change.
+    last: RefCell<Option<(JoinExprRef, Option<ScanBound>)>>,
 }
 
 /// The first sort column of a fragment that keeps only the first rows of its leaf, perhaps after a filter.
@@ -43,7 +47,7 @@ pub fn top_rows(fragment: &Arc<dyn ExecutionPlan>) -> Option<TopRows> {
         return None;
     }
     let filter = sort.dynamic_expressions_produced().into_iter().next()?;
-    Some(TopRows { column, is_descending: first.options.descending, place, filter })
+    Some(TopRows { column, is_descending: first.options.descending, place, filter, last: RefCell::default() })
 }
 
 impl TopRows {
@@ -51,9 +55,17 @@ impl TopRows {
     #[must_use]
     pub fn bound(&self) -> Option<ScanBound> {
         let current = self.filter.downcast_ref::<DynamicFilterPhysicalExpr>()?.current().ok()?;
+        if let Some((known, bound)) = &*self.last.borrow()
+            && Arc::ptr_eq(known, &current)
+        {
+            return bound.clone();
+        }
         let mut positions = vec![usize::MAX; self.place];
         positions.push(self.column);
-        bounds_of(&without_null(&current), &positions).into_iter().find(|bound| bound.column == self.column)
+        let bound =
+            bounds_of(&without_null(&current), &positions).into_iter().find(|bound| bound.column == self.column);
+        self.last.replace(Some((current, bound.clone())));
+        bound
     }
 }
 

@@ -25,10 +25,15 @@ pub(crate) fn bound(
     }
 }
 
-/// Whether an expression is a literal, or an operator between a column and a literal. Most bound ones are.
+/// Whether an expression is a literal, or a conjunction of operators between a column and a literal. Most are.
 fn is_simple(expr: &Arc<dyn PhysicalExpr>) -> bool {
-    let is_on_column = |binary: &BinaryExpr| binary.left().is::<Column>() && binary.right().is::<Literal>();
-    expr.is::<Literal>() || expr.downcast_ref().is_some_and(is_on_column)
+    fn is_on_columns(expr: &Arc<dyn PhysicalExpr>) -> bool {
+        expr.downcast_ref::<BinaryExpr>().is_some_and(|binary| {
+            binary.left().is::<Column>() && binary.right().is::<Literal>()
+                || *binary.op() == Operator::And && is_on_columns(binary.left()) && is_on_columns(binary.right())
+        })
+    }
+    expr.is::<Literal>() || is_on_columns(expr)
 }
 
 /// Replaces plan parameters by literals; `None` if the expression has no plan parameters.

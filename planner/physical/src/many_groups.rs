@@ -23,9 +23,12 @@ use datafusion::physical_plan::{
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use meridian_fragment::{
-    ArrayMerge, aggregate_batches, can_aggregate_batches, merge_in_array, operator_methods, plan_of,
+    MergeOutcome, aggregate_batches, can_aggregate_batches, finish_single_batch, finishes_buckets, merge_in_array,
+    operator_methods, plan_of,
 };
 use meridian_proto::rows::batch_bytes;
+
+use crate::remote_scan::RemoteScanExec;
 
 type Plan = Arc<dyn ExecutionPlan>;
 type Rows = BoxStream<'static, Result<RecordBatch>>;
@@ -143,10 +146,17 @@ struct SpilledBlocks {
 
 impl AggregatePartition {
     async fn run(self, mut input: SendableRecordBatchStream) -> Result<Rows> {
-        if let Some(node) = self.aggregate.downcast_ref() {
+        if let Some(node) = self.aggregate.downcast_ref::<AggregateExec>() {
+            if node.input().downcast_ref::<RemoteScanExec>().is_some_and(|scan| finishes_buckets(node, scan.fragment()))
+            {
+                input = match finish_single_batch(node, input).await? {
+                    MergeOutcome::Finished(groups) => return Ok(make_cooperative(groups).boxed()),
+                    MergeOutcome::Unfinished(states) => states,
+                };
+            }
             input = match merge_in_array(node, input, &self.context).await? {
-                ArrayMerge::Finished(groups) => return Ok(make_cooperative(groups).boxed()),
-                ArrayMerge::Unfinished(states) => states,
+                MergeOutcome::Finished(groups) => return Ok(make_cooperative(groups).boxed()),
+                MergeOutcome::Unfinished(states) => states,
             };
         }
         let memory = MemoryConsumer::new("buckets of groups").with_can_spill(true).register(self.context.memory_pool());

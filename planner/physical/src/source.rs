@@ -108,7 +108,7 @@ impl SendableFragment for PlannedFragment {
     }
 
     fn object(&self) -> Option<PlanObject> {
-        SharedFragment::of(&self.plan).map(|shared| Arc::new(shared) as PlanObject)
+        Some(Arc::new(SharedFragment::of(&self.plan)))
     }
 
     fn encoded(&self) -> Result<Bytes, Refusal> {

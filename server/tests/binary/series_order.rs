@@ -117,6 +117,42 @@ async fn assert_newest_rows(sql: &SqlClient) {
 }
 
 #[tokio::test]
+async fn first_rows_and_top_groups_span_batches_segments_and_shards() {
+    let node = ServerNode::start();
+    let sql = node.connect().await;
+    sql.run("CREATE TABLE plain (time timestamptz NOT NULL, device text, v float8); CREATE TABLE t (LIKE plain)").await;
+    sql.run("SELECT create_hypertable('t', 'time', 'device', 2)").await;
+    sql.run("ALTER TABLE t SET (timescaledb.compress, timescaledb.compress_segmentby = 'device')").await;
+    // Each batch is too long to be merged with the next. The newest and the oldest rows arrive in the middle.
+    for batch in [3, 4, 7, 0, 1, 2, 5, 6] {
+        let rows = format!(
+            "SELECT {ALL_DIFFERENT}, nullif(repeat('x', i % 20), 'x'), i % 1009 \
+             FROM generate_series({batch} * 5000, {batch} * 5000 + 4999) i"
+        );
+        sql.run(&format!("INSERT INTO t {rows}; INSERT INTO plain {rows}")).await;
+        if batch == 4 {
+            sql.run("SELECT compress_chunk(c) FROM show_chunks('t') c").await;
+        }
+    }
+    // A batch with a deleted row reaches the aggregate beside the leaf's groups.
+    for deleted in [-1, 1008] {
+        sql.run(&format!("DELETE FROM t WHERE v = {deleted}; DELETE FROM plain WHERE v = {deleted}")).await;
+        for query in [
+            "SELECT * FROM t WHERE device = '' ORDER BY time DESC LIMIT 1",
+            "SELECT * FROM t WHERE device = 'xx' ORDER BY time LIMIT 700",
+            "SELECT * FROM t ORDER BY v DESC, time LIMIT 50",
+            "SELECT device, sum(v), count(*) FROM t GROUP BY 1 ORDER BY 2, 1 LIMIT 15",
+            "SELECT DISTINCT ON (device) * FROM t ORDER BY device, time DESC",
+            "SELECT time_bucket('7 min', time), sum(v) FROM t WHERE device = 'xx' GROUP BY 1 ORDER BY 1",
+            "SELECT time_bucket('7 min', time), device, max(v) FROM t GROUP BY 1, 2 ORDER BY 1, 2",
+        ] {
+            assert_same(&sql, query).await;
+        }
+    }
+    node.assert_no_panic();
+}
+
+#[tokio::test]
 async fn label_index_matches_a_scan() {
     let node = ServerNode::start();
     let sql = node.connect().await;

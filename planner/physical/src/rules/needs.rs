@@ -1,4 +1,4 @@
-//! `Needs` are the order and partitions that operators rely on. DataFusion has fitted these to one another before
+//! The order and partitions that operators rely on. DataFusion has fitted these to one another before
 //! our rules run, so a rule that replaces a part must give back those that are needed.
 
 use std::sync::Arc;
