@@ -182,14 +182,21 @@ def disturbed(run: Run) -> Figures:
 
 
 def growth(run: Run) -> Figures:
-    """ten times the rows, which outgrow the caches"""
-    times = []
-    for devices in (run.scaled(1500), 10 * run.scaled(1500)):
-        with run.meridian() as node:
-            load(node, devices, is_tuned=False)
-            times.append(answers(partial(ask, node), QUERIES))
-    for name in QUERIES:
-        yield f"{name}, large over small", times[1][name][0] / times[0][name][0]
+    """ten times the rows, with the default page cache and with one that holds neither table"""
+    for cache, settings in [("default cache", []), ("small cache", ["data.page_cache=8MiB"])]:
+        times = []
+        for devices in (run.scaled(1500), 10 * run.scaled(1500)):
+            with Meridian(run.port, run.binary, settings) as node:
+                load(node, devices, is_tuned=False)
+                # The first queries may cause a flush, which would slow only one of the two tables.
+                answers(partial(ask, node), QUERIES)
+                node.wait_until_idle()
+                times.append(answers(partial(ask, node), QUERIES))
+        small, large = times
+        ratios = {name: large[name][0] / small[name][0] for name in QUERIES}
+        for name, ratio in ratios.items():
+            yield f"{cache}, {name} ({1000 * large[name][0]:.2f} ms), large over small", ratio
+        yield f"{cache}, geometric mean", statistics.geometric_mean(ratios.values())
 
 
 def readings(devices: int, rows: range) -> str:
