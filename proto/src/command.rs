@@ -1,27 +1,35 @@
 //! Commands to the catalog, the content of Raft entries. Meta answers each with a [`CommandReply`] or a rejection.
+//!
+//! Commands and objects are mutually recursive: pending DDL is a [`CatalogObject`] that holds commands, and the
+//! commands of a restore or a standby hold objects.
 
-use crate::catalog::{CatalogObject, ChunkCell, Dimension, NodeRole, NodeState, Table};
+use crate::chunk::{Chunk, ChunkCell, IntentChunks, PlacementGroup};
 use crate::compression::CompressionChange;
 use crate::constraint::{Constraint, Generated};
 use crate::continuous::RefreshState;
 use crate::database::{Database, DatabaseChange, SchemaRename};
 use crate::ids::{
-    ChunkId, ColumnId, DatabaseId, Epoch, GroupId, JobId, NodeId, ProducerId, RoleId, SchemaVersion, TableId, Ts,
+    ChunkId, ColumnId, DatabaseId, Epoch, GroupId, Incarnation, JobId, NodeId, ProducerId, RoleId, SchemaVersion,
+    TableId, Ts,
 };
 use crate::job::{Job, JobSchedule, UserAction};
+use crate::node::{Node, NodeRole, NodeState};
 use crate::object::{ObjectComment, ObjectKind, SchemaObject, SequenceRange};
+use crate::object_key::CatalogObjectKey;
 use crate::packed::PackedType;
-use crate::pending_ddl::PendingDdlStep;
 use crate::placement::PlacementCommand;
 use crate::release::{ClusterVersion, Release};
 use crate::replicas::LogEnd;
-use crate::role::{AccessChange, ObjectName, READ_SERVER_FILES, Role, WRITE_SERVER_FILES};
+use crate::role::{AccessChange, ObjectAcl, ObjectName, READ_SERVER_FILES, Role, WRITE_SERVER_FILES};
 use crate::schema::Column;
 use crate::series::SeriesReason;
+use crate::setting::ClusterSetting;
 use crate::start::ProcessStart;
+use crate::table::{Dimension, Table, TableFence};
+use crate::table_lock::TableLock;
 use crate::time::TimeUs;
 use crate::time_index::TimeIndexEntry;
-use crate::transfer::{CatalogReplay, TransferStep};
+use crate::transfer_state::{BackupTransfer, CounterFloors, TransferKind, TransferProgress};
 use crate::types::SqlType;
 
 /// A change of the catalog. Applying it is synchronous and total. A rejected command is an ordinary answer.
@@ -436,4 +444,149 @@ pub enum CommandReply {
     Job(JobId),
     Oid(u32),
     Batch(Vec<CommandReply>),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PendingDdlEntry {
+    pub oid: u32,
+    /// The database whose objects the prepared DDL names.
+    pub database: DatabaseId,
+    /// Access node of the owner. Other nodes end the pending DDL once this incarnation is gone.
+    pub node: NodeId,
+    pub incarnation: Incarnation,
+    pub fences: Vec<TableFence>,
+    /// The transaction's requests for strong locks, granted or not.
+    pub locks: Vec<TableLock>,
+    /// DDL that waits for the decision. The catalog rejects every change that would make this DDL fail.
+    pub prepared: Vec<MetaCommand>,
+    /// The transaction's rows; `None` until the DDL is prepared.
+    pub intents: Option<IntentChunks>,
+    /// Commit timestamp of the rows, once the DDL is applied.
+    pub commit: Option<Ts>,
+    /// The backup or restore that this entry is for.
+    pub transfer: Option<BackupTransfer>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PendingDdlStep {
+    /// Sets the stored columns of a table. The fence carries the schema version that it replaces.
+    Fence(TableFence),
+    /// Queues requests for strong locks. The catalog sets their places.
+    Lock(Vec<TableLock>),
+    /// Removes the requests with these numbers.
+    Unlock(Vec<u64>),
+    /// Prepares the DDL for the commit. Without intents there is no commit record, and the DDL is applied at once.
+    Prepare {
+        commands: Vec<MetaCommand>,
+        stages: Option<IntentChunks>,
+    },
+    /// Applies the prepared DDL. Idempotent.
+    Commit(Ts),
+    Transfer(TransferStep),
+    /// Drops the private schema and releases the fences and locks. Idempotent.
+    Close {
+        /// Whether the transaction was aborted, or all participants have logged its commit. Prepared DDL is not closed
+        /// otherwise.
+        is_resolved: bool,
+    },
+}
+
+impl PendingDdlEntry {
+    #[must_use]
+    pub fn is_interrupted_restore(&self) -> bool {
+        self.transfer.as_ref().is_some_and(|transfer| transfer.kind == TransferKind::Interrupted)
+    }
+
+    #[must_use]
+    pub fn fence(&self, table: TableId) -> Option<&TableFence> {
+        self.fences.iter().find(|claim| claim.table == table)
+    }
+
+    /// The write intents whose commit record the DDL waits for.
+    #[must_use]
+    pub fn in_doubt(&self) -> Option<&IntentChunks> {
+        self.intents.as_ref().filter(|_| self.commit.is_none())
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TransferStep {
+    /// A transfer that writes to the store gets a new number, above the one that it names.
+    Begin(BackupTransfer, CounterFloors),
+    /// Also proves that the pending DDL is still there.
+    Report(TransferProgress),
+    /// Keeps the chunks that are dropped from now on, or releases them.
+    KeepDropped(bool),
+    /// Notes a complete backup, with the time of its snapshot.
+    Complete(TimeUs),
+    /// Creates the tables in the pending DDL's private schema, without their constraints.
+    AddTables(Vec<Table>),
+    /// Creates chunks with one replica each, and answers their ids. Each cell comes with its time of creation.
+    AddChunks(Vec<(ChunkCell, Option<TimeUs>)>),
+    /// Gives the tables their names and constraints, and creates the other objects.
+    Publish(Vec<CatalogObject>),
+    /// Drops chunks of the pending DDL's tables.
+    DropChunks(Vec<ChunkId>),
+    /// Ends the pending DDL of a restore, and leaves nothing to resume.
+    Discard,
+    /// Makes a restore leave nothing to resume. Its chunks are about to get more than their backup's rows.
+    EndResumption,
+}
+
+impl TransferStep {
+    /// Whether the step belongs to restores that resume, skip chunks or bring one database, which 0.2.0 lacks.
+    #[must_use]
+    pub fn extends_restores(&self) -> bool {
+        match self {
+            Self::Begin(transfer, _) => transfer.resumption.is_some() || transfer.kind == TransferKind::DatabaseRestore,
+            step => matches!(step, Self::DropChunks(_) | Self::Discard | Self::EndResumption),
+        }
+    }
+}
+
+/// The changes of its source's catalog that a standby applies (R56).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CatalogReplay {
+    pub floors: CounterFloors,
+    /// Keys of the objects that go first. Chunks have the standby's ids.
+    pub removed: Vec<CatalogObjectKey>,
+    /// New and changed objects. A chunk stands for its cell, which gets a chunk unless it has one.
+    pub changed: Vec<CatalogObject>,
+}
+
+/// One object of the catalog, as delivered to views.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CatalogObject {
+    Table(Table),
+    Group(PlacementGroup),
+    Chunk(Chunk),
+    Node(Node),
+    Setting(ClusterSetting),
+    Object(SchemaObject),
+    Role(Role),
+    Access(ObjectAcl),
+    Job(Job),
+    PendingDdl(PendingDdlEntry),
+    Comment(ObjectComment),
+    Database(Database),
+}
+
+impl CatalogObject {
+    #[must_use]
+    pub fn key(&self) -> CatalogObjectKey {
+        match self {
+            Self::Table(table) => CatalogObjectKey::Table(table.id),
+            Self::Group(group) => CatalogObjectKey::Group(group.id),
+            Self::Chunk(chunk) => CatalogObjectKey::Chunk(chunk.id),
+            Self::Node(node) => CatalogObjectKey::Node(node.id),
+            Self::Setting(setting) => CatalogObjectKey::Setting(setting.name.clone()),
+            Self::Object(object) => CatalogObjectKey::Object(object.oid),
+            Self::Role(role) => CatalogObjectKey::Role(role.id),
+            Self::Access(access) => CatalogObjectKey::Access(access.object),
+            Self::PendingDdl(pending_ddl) => CatalogObjectKey::PendingDdl(pending_ddl.oid),
+            Self::Comment(comment) => CatalogObjectKey::Comment(comment.object, comment.column),
+            Self::Job(job) => CatalogObjectKey::Job(job.id),
+            Self::Database(database) => CatalogObjectKey::Database(database.id),
+        }
+    }
 }

@@ -10,6 +10,9 @@
 //! the times of uuids. `timeline` tells a cluster from the copies of its directories. `missing` has the value of an
 //! added column in older rows. `time_cover` sums up the times of changed rows. `series` has the columns by which
 //! segments are sorted.
+//!
+//! Modules in order; each uses only those above it. `catalog`, `transfer` and `pending_ddl` also export the types of
+//! their subjects that `command` needs, which are defined in it or above it.
 
 pub mod ids;
 pub mod time_cover;
@@ -34,10 +37,15 @@ pub mod table_lock;
 pub mod time_index;
 mod node;
 pub mod job;
-pub mod catalog;
+mod chunk;
+mod table;
+mod setting;
+mod object_key;
+mod transfer_state;
 pub mod renumbering;
-pub mod transfer;
 pub mod command;
+pub mod catalog;
+pub mod transfer;
 pub mod pending_ddl;
 pub mod convert;
 pub mod timeline;

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::catalog::Table;
 use crate::constraint::{Constraint, ConstraintKind};
 use crate::ids::TableId;
 use crate::modifier::{ARRAY_OID_BIT, TypeModifier};
 use crate::object::{ObjectKind, SchemaObject};
 use crate::schema::Column;
+use crate::table::Table;
 
 /// The OIDs of the copies, by those of the originals.
 pub struct OidMapping(pub BTreeMap<u32, u32>);
