@@ -1,5 +1,6 @@
-//! From a text to a [`statement::Statement`]. `parse` tells the statements apart, and `statements` has a parser for
-//! each family. Queries and expressions stay sqlparser's trees. This crate knows no catalog and no plan.
+//! From a text to a [`statement::Statement`]. `parts` and `statement` define the syntax tree. `parse` tells the
+//! statements apart, and `routines` and `statements` have a parser for each family. Queries and expressions stay
+//! sqlparser's trees. This crate knows no catalog and no plan.
 //!
 //! Modules in order; each uses only those above it.
 
@@ -24,14 +25,16 @@ pub mod output_names;
 mod foreign_clauses;
 pub mod trees;
 pub mod type_names;
-pub mod statement;
-pub mod statements;
 pub mod literals;
+mod parts;
+pub mod statement;
+pub mod routines;
+pub mod statements;
 pub mod own_columns;
 pub mod relation_names;
 pub mod policy_texts;
 pub mod qualifying;
 pub mod calls;
-pub mod routines;
+mod scoped;
 pub mod parse;
 pub mod positions;

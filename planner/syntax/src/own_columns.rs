@@ -9,9 +9,9 @@ use meridian_proto::schema::TableSchema;
 use sqlparser::ast::{AccessExpr, Expr, Ident};
 
 use crate::name::identifier;
+use crate::parts::constraints::IndexShape;
 use crate::printing::sql_text;
 use crate::statements::constraints::{columns_in, renamed};
-use crate::statements::indexes::IndexShape;
 use crate::trees::parse_expression;
 use crate::walk::visit_expressions_mut;
 

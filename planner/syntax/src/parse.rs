@@ -19,11 +19,12 @@ use crate::foreign_clauses::check_clauses;
 use crate::grammar::is_legacy;
 use crate::ignored_clauses::{clear_ignored, has_ignored, ignore, note_ignored};
 use crate::name::{QualifiedName, identifier, object_name};
-use crate::routines::statement::{CallStatement, ROUTINE_WORDS, RoutineStatement};
-use crate::statement::{
-    CreateObject, CreateTableAs, DeclareCursor, DropObjects, NewObject, OnCommit, QueryStatement, SchemaObjectKind,
-    Statement,
-};
+use crate::parts::objects::{CreateObject, DropObjects, NewObject, SchemaObjectKind};
+use crate::parts::queries::{DeclareCursor, ExplainOptions, PreparedBody, QueryStatement};
+use crate::parts::routines::CallStatement;
+use crate::parts::tables::{CreateTableAs, OnCommit};
+use crate::routines::statement::ROUTINE_WORDS;
+use crate::statement::{RoutineStatement, Statement};
 use crate::statements::columns::user_type;
 use crate::statements::compression_settings::alter_table;
 use crate::statements::continuous::{is_about_aggregate, materialized_view};
@@ -32,12 +33,10 @@ use crate::statements::cursors::{close, fetch};
 use crate::statements::definitions::{alter_object, changes_owner, comment_on, create_type};
 use crate::statements::discard::discard;
 use crate::statements::domains::create_domain;
-use crate::statements::explain::ExplainOptions;
 use crate::statements::extensions::{create_extension, drop_extensions};
 use crate::statements::lock_table::lock;
 use crate::statements::notifications::{listen, notify, unlisten};
 use crate::statements::policies::parse_policy;
-use crate::statements::prepare::PreparedBody;
 use crate::statements::repeated::{ShapeLookup, read_directly, with_shape};
 use crate::statements::savepoints::{release, rollback_to, savepoint};
 use crate::statements::set::{parameter_name, set, single_value, transaction_modes};

@@ -14,7 +14,6 @@ pub mod trigger;
 pub mod calls;
 pub mod reach;
 pub mod statement;
-mod scoped;
 
 pub use self::conditions::sqlstate_of;
 pub use self::reading::{literal, qualified};

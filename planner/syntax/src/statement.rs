@@ -1,35 +1,37 @@
 //! The statements that a session can execute. Queries and expressions are stored as sqlparser's trees, since they are
 //! planned later. Everything else is parsed completely.
+//!
+//! The tree of PL/pgSQL is mutually recursive with [`Statement`]: DO holds a [`PlProgram`], which holds statements.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use meridian_pgtypes::copy::CopyOptions;
 use meridian_planner_base::copy_file::CopyFile;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::notifications::ListenChange;
-use meridian_proto::constraint::Generated;
-use meridian_proto::object::{Sequence, ViewOptions};
-use meridian_proto::schema::Column;
+use meridian_proto::SqlType;
 use meridian_proto::table_lock::LockMode;
-use meridian_proto::{ColumnId, SqlType};
 use sqlparser::ast;
 
-use crate::fingerprint::Fingerprint;
+use crate::grammar::SqlGrammar;
 use crate::name::QualifiedName;
-use crate::routines::statement::{CallStatement, RoutineStatement};
-use crate::statements::alter_table::TableAction;
-use crate::statements::alter_table::TableChange;
-use crate::statements::columns::ColumnValue;
-use crate::statements::constraints::WrittenConstraint;
-use crate::statements::continuous::ContinuousStatement;
-use crate::statements::databases::DatabaseStatement;
-use crate::statements::explain::ExplainOptions;
-use crate::statements::insert::InsertStatement;
-use crate::statements::prepare::PreparedBody;
-use crate::statements::roles::{RoleSpec, RoleStatement};
-use crate::statements::sequences::SequenceChange;
-use crate::statements::writes::WriteStatement;
+use crate::parts::continuous::ContinuousStatement;
+use crate::parts::databases::DatabaseStatement;
+pub use crate::parts::hypertables::{
+    AlterCompression, ChunkInterval, CompressionOptions, DimensionMethod, HypertableCall, SpaceCall,
+};
+pub use crate::parts::objects::{
+    AlterObject, CommentTarget, CreateObject, DropObjects, NewObject, ObjectChange, SchemaObjectKind,
+};
+pub use crate::parts::queries::{CursorDirection, DeclareCursor, QueryStatement};
+use crate::parts::queries::{ExplainOptions, PreparedBody};
+use crate::parts::roles::RoleStatement;
+use crate::parts::routines::{CallStatement, RoutineDdl};
+pub use crate::parts::settings::{SetValue, SqlIsolation, TransactionModes};
+pub use crate::parts::table_changes::OptionChange;
+use crate::parts::table_changes::TableChange;
+pub use crate::parts::tables::{CreateTable, CreateTableAs, LikeClause, OnCommit};
+use crate::parts::writes::{InsertStatement, WriteStatement};
 
 /// One statement of a client.
 #[derive(Clone, Debug)]
@@ -208,47 +210,6 @@ pub struct LockTables {
     pub waits: bool,
 }
 
-/// A query as text, with its syntax tree. The text is parsed only when the tree is needed. A query with a cached plan
-/// never needs it.
-#[derive(Clone, Debug)]
-pub struct QueryStatement {
-    /// The text, split into shape and constants. `None` if the text has no shape; such a query is planned each time.
-    fingerprint: Option<Arc<Fingerprint>>,
-    pub tree: Arc<OnceLock<Arc<ast::Query>>>,
-}
-
-impl QueryStatement {
-    /// `text` must be the text of this query alone.
-    pub(crate) fn read(text: &str, tree: Arc<ast::Query>) -> Self {
-        Self { fingerprint: Fingerprint::of(text).map(Arc::new), tree: Arc::new(OnceLock::from(tree)) }
-    }
-
-    /// A query that has no text of its own.
-    pub fn of_tree(tree: Arc<ast::Query>) -> Self {
-        Self { fingerprint: None, tree: Arc::new(OnceLock::from(tree)) }
-    }
-
-    /// A query whose text was not parsed. A query of the same shape must have been parsed before, which proves the
-    /// syntax valid.
-    pub fn unread(fingerprint: Fingerprint) -> Self {
-        Self { fingerprint: Some(Arc::new(fingerprint)), tree: Arc::default() }
-    }
-
-    pub(crate) fn in_scope(&self, key: &str) -> Self {
-        let fingerprint = self.fingerprint.as_ref().map(|fingerprint| fingerprint.in_scope(key).into());
-        Self { fingerprint, tree: Arc::clone(&self.tree) }
-    }
-
-    /// The syntax tree, if the text was parsed already.
-    pub fn parsed(&self) -> Option<&Arc<ast::Query>> {
-        self.tree.get()
-    }
-
-    pub fn fingerprint(&self) -> Option<&Arc<Fingerprint>> {
-        self.fingerprint.as_ref()
-    }
-}
-
 #[derive(Clone, Debug)]
 pub struct CopyFrom {
     pub table: QualifiedName,
@@ -279,324 +240,208 @@ impl CopyTo {
     }
 }
 
-/// CREATE TABLE AS and SELECT INTO.
-#[derive(Clone, Debug)]
-pub struct CreateTableAs {
-    pub table: QualifiedName,
-    /// Names of the columns; empty for those of the query.
-    pub columns: Vec<String>,
-    pub query: Arc<ast::Query>,
-    pub has_rows: bool,
-    pub on_commit: OnCommit,
-    pub if_not_exists: bool,
+#[derive(Debug)]
+pub enum RoutineStatement {
+    Do(PlProgram),
+    Call(CallStatement),
+    /// `CALL run_job(id)`
+    RunJob(CallStatement),
+    Define {
+        tag: String,
+        change: Box<RoutineDdl>,
+    },
 }
 
-#[derive(Clone, Debug, Default)]
-pub struct CreateTable {
-    pub table: QualifiedName,
-    pub columns: Vec<Column>,
-    pub constraints: Vec<WrittenConstraint>,
-    /// Defaults and generation expressions, by the name of their column.
-    pub values: Vec<(String, ColumnValue)>,
-    /// Sequences of the columns, with the ids that the columns will get.
-    pub sequences: Vec<(ColumnId, Sequence, Option<String>)>,
-    /// The identity columns.
-    pub generated: Vec<Generated>,
-    /// Names of the types that are not built in, by the position of their column.
-    pub user_types: Vec<(usize, QualifiedName)>,
-    /// The table whose columns come first.
-    pub like: Option<LikeClause>,
-    /// The WITH options of a hypertable; empty for a plain table.
-    pub options: BTreeMap<String, String>,
-    pub on_commit: OnCommit,
-    pub if_not_exists: bool,
+#[derive(Debug, Default)]
+pub struct PlProgram {
+    pub on_conflict: OnConflict,
+    pub block: PlBlock,
+    /// Whether a FETCH or MOVE may go back. Cursors then keep their rows, unless they are declared NO SCROLL.
+    pub moves_backward: bool,
 }
 
-/// The effect of a commit on a temporary table.
+/// The meaning of a name that is both a variable and a column.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum OnCommit {
+pub enum OnConflict {
     #[default]
-    PreserveRows,
-    DeleteRows,
-    Drop,
+    Error,
+    Variable,
+    Column,
 }
 
-/// `LIKE table INCLUDING ...`
-#[derive(Clone, Debug)]
-pub struct LikeClause {
-    pub table: QualifiedName,
-    /// Options such as `defaults` or `all` in their order, each with whether it is included.
-    pub options: Vec<(String, bool)>,
+/// A statement of SQL. An expression is the SELECT that computes it.
+#[derive(Debug)]
+pub struct EmbeddedSql {
+    /// Key of the statement in caches.
+    pub id: u64,
+    pub text: String,
+    /// The grammar that was active when the statement was made.
+    pub grammar: SqlGrammar,
+    pub(crate) parsed: OnceLock<Box<ParsedSql>>,
 }
 
-impl LikeClause {
-    pub fn includes(&self, what: &str) -> bool {
-        self.options.iter().rev().find(|(option, _)| option == what || option == "all").is_some_and(|(_, is_on)| *is_on)
-    }
+#[derive(Debug)]
+pub struct ParsedSql {
+    /// Only the text of an EXECUTE can have several.
+    pub statements: Vec<Statement>,
+    /// The dotted names, each of which may begin with a variable.
+    pub names: Vec<Vec<String>>,
 }
 
-/// ALTER VIEW, SEQUENCE, TYPE or INDEX.
-#[derive(Clone, Debug)]
-pub struct AlterObject {
-    pub kind: SchemaObjectKind,
-    pub name: QualifiedName,
-    pub if_exists: bool,
-    pub change: ObjectChange,
+#[derive(Debug, Default)]
+pub struct PlBlock {
+    pub label: Option<String>,
+    pub declarations: Vec<PlDeclaration>,
+    pub body: Vec<PlLine>,
+    pub handlers: Vec<ExceptionHandler>,
 }
 
-#[derive(Clone, Debug)]
-pub enum ObjectChange {
-    Rename(String),
-    Own(RoleSpec),
-    /// Storage parameters or the tablespace of an index, which have no effect.
-    Tune,
-    Sequence(SequenceChange),
-    /// A change of a domain, as one of its column.
-    Domain(Vec<TableAction>),
-    /// Changes of a composite type's attributes, as those of columns.
-    Attributes(Vec<TableAction>),
-    /// SET SCHEMA
-    Move(String),
-    ViewOptions(Vec<OptionChange>),
-    AddLabel {
-        label: String,
-        if_not_exists: bool,
-        /// The neighbour, and whether the new label comes after it.
-        beside: Option<(String, bool)>,
+#[derive(Debug)]
+pub enum PlDeclaration {
+    Variable { name: String, type_name: String, is_constant: bool, not_null: bool, value: Option<EmbeddedSql> },
+    Alias { name: String, of: PlTarget },
+    Cursor { name: String, definition: Arc<CursorDefinition> },
+}
+
+/// The declaration of a bound cursor.
+#[derive(Debug)]
+pub struct CursorDefinition {
+    pub scrolls: Option<bool>,
+    /// Names and types.
+    pub parameters: Vec<(String, String)>,
+    pub query: EmbeddedSql,
+}
+
+#[derive(Debug)]
+pub struct OpenCursor {
+    pub variable: PlTarget,
+    pub scrolls: Option<bool>,
+    pub query: CursorQuery,
+}
+
+#[derive(Debug)]
+pub enum CursorQuery {
+    /// The arguments have the order of the parameters.
+    Bound(Arc<CursorDefinition>, Vec<EmbeddedSql>),
+    Unbound(PlQuery),
+}
+
+#[derive(Debug)]
+pub enum CursorMotion {
+    Fixed(CursorDirection),
+    Counted(fn(i64) -> CursorDirection, EmbeddedSql),
+}
+
+#[derive(Debug)]
+pub struct ExceptionHandler {
+    /// SQLSTATEs and their classes; `None` for OTHERS.
+    pub conditions: Vec<Option<String>>,
+    pub body: Vec<PlLine>,
+}
+
+#[derive(Debug)]
+pub struct PlLine {
+    pub number: u64,
+    pub step: PlStatement,
+}
+
+/// The parts of a name such as `label.record.field`.
+pub type PlTarget = Vec<String>;
+
+#[derive(Debug)]
+pub enum PlStatement {
+    Block(PlBlock),
+    Assign {
+        target: PlTarget,
+        index: Option<EmbeddedSql>,
+        /// With an index: the target's whole new value, for a target that is no array.
+        whole: Option<EmbeddedSql>,
+        value: EmbeddedSql,
+    },
+    /// IF and CASE. Conditions name the subject as `program::SUBJECT`. Without `otherwise`, one of them must hold.
+    Choose {
+        subject: Option<EmbeddedSql>,
+        branches: Vec<(EmbeddedSql, Vec<PlLine>)>,
+        otherwise: Option<Vec<PlLine>>,
+    },
+    Loop {
+        label: Option<String>,
+        over: LoopKind,
+        body: Vec<PlLine>,
+    },
+    /// EXIT and CONTINUE.
+    Leave {
+        continues: bool,
+        label: Option<String>,
+        condition: Option<EmbeddedSql>,
+    },
+    Return(Option<EmbeddedSql>),
+    ReturnNext(Option<EmbeddedSql>),
+    ReturnQuery(PlQuery),
+    Raise(PlRaise),
+    /// RAISE without arguments.
+    RaiseAgain,
+    Assert {
+        condition: EmbeddedSql,
+        message: Option<EmbeddedSql>,
+    },
+    Perform(EmbeddedSql),
+    Run {
+        source: PlQuery,
+        into: Option<IntoClause>,
+    },
+    /// `targets` has an entry for each argument, with its name if it is a plain one.
+    Call {
+        call: EmbeddedSql,
+        targets: Vec<Option<PlTarget>>,
+    },
+    Open(OpenCursor),
+    /// MOVE has no targets.
+    Fetch {
+        variable: PlTarget,
+        motion: CursorMotion,
+        targets: Option<Vec<PlTarget>>,
+    },
+    Close(PlTarget),
+    Diagnostics(Vec<(PlTarget, String)>),
+    EndTransaction {
+        commits: bool,
     },
 }
 
-/// One option of a view in SET or RESET.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OptionChange {
-    pub name: String,
-    /// The checked value; `None` for RESET.
-    pub value: Option<String>,
+#[derive(Debug)]
+pub enum LoopKind {
+    While(Option<EmbeddedSql>),
+    Range { name: String, is_reverse: bool, from: EmbeddedSql, to: EmbeddedSql, by: Option<EmbeddedSql> },
+    Rows { targets: Vec<PlTarget>, source: PlQuery },
+    Elements { targets: Vec<PlTarget>, array: EmbeddedSql },
+    Cursor { record: String, open: OpenCursor },
 }
 
-#[derive(Clone, Debug)]
-pub enum CommentTarget {
-    Table(QualifiedName),
-    Object(SchemaObjectKind, QualifiedName),
-    Column(QualifiedName, String),
-    Constraint(QualifiedName, String),
-    Policy(QualifiedName, String),
-    Materialized(QualifiedName),
-    Database(String),
-}
-
-/// CREATE VIEW, SEQUENCE or SCHEMA.
-#[derive(Clone, Debug)]
-pub struct CreateObject {
-    pub name: QualifiedName,
-    pub kind: NewObject,
-    pub replaces: bool,
-    pub if_not_exists: bool,
-}
-
-#[derive(Clone, Debug)]
-pub enum NewObject {
-    /// A view. `columns` is empty if the names are those of the query.
-    View {
-        query: Arc<ast::Query>,
-        columns: Vec<String>,
-        options: ViewOptions,
+#[derive(Debug)]
+pub enum PlQuery {
+    Static(EmbeddedSql),
+    /// EXECUTE
+    Dynamic {
+        text: EmbeddedSql,
+        using: Vec<EmbeddedSql>,
     },
-    Sequence {
-        sequence: Sequence,
-        owner: Option<(QualifiedName, String)>,
-    },
-    Schema {
-        owner: Option<RoleSpec>,
-    },
-    Enum(Vec<String>),
-    /// A domain, as a table with one column.
-    Domain(Box<CreateTable>),
-    /// A composite type, as a table with its attributes for columns.
-    Composite(Box<CreateTable>),
 }
 
-/// DROP VIEW, SEQUENCE, SCHEMA or INDEX.
-#[derive(Clone, Debug)]
-pub struct DropObjects {
-    pub kind: SchemaObjectKind,
-    pub names: Vec<QualifiedName>,
-    pub if_exists: bool,
-    pub cascade: bool,
+/// INTO
+#[derive(Debug)]
+pub struct IntoClause {
+    pub is_strict: bool,
+    pub targets: Vec<PlTarget>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SchemaObjectKind {
-    View,
-    Sequence,
-    Schema,
-    Index,
-    Type,
-    Domain,
-    Function,
-    Trigger,
-}
-
-impl SchemaObjectKind {
-    /// The word for this kind of object in statements and messages.
-    #[must_use]
-    pub fn word(self) -> &'static str {
-        match self {
-            Self::View => "view",
-            Self::Sequence => "sequence",
-            Self::Schema => "schema",
-            Self::Index => "index",
-            Self::Type => "type",
-            Self::Domain => "domain",
-            Self::Function => "function",
-            Self::Trigger => "trigger",
-        }
-    }
-
-    #[must_use]
-    pub fn parse(word: &str) -> Option<Self> {
-        [Self::View, Self::Sequence, Self::Schema, Self::Index, Self::Type, Self::Domain]
-            .into_iter()
-            .find(|kind| kind.word() == word)
-    }
-}
-
-/// `ALTER TABLE ... SET (timescaledb.compress ...)`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AlterCompression {
-    pub table: QualifiedName,
-    pub if_exists: bool,
-    pub options: CompressionOptions,
-}
-
-/// TimescaleDB's options of a hypertable, as written. An option that is `None` stays as it is.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct CompressionOptions {
-    pub compress: Option<bool>,
-    pub segment_by: Option<String>,
-    pub order_by: Option<String>,
-    /// The columns of `sparse_index`.
-    pub indexed: Option<Vec<String>>,
-    pub is_direct: Option<bool>,
-    pub chunk_interval: Option<ChunkInterval>,
-    /// Whether this is a RESET, which does not enable compression.
-    pub is_reset: bool,
-}
-
-/// A call of `create_hypertable` or `create_distributed_hypertable`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HypertableCall {
-    /// Name of the called function.
-    pub function: &'static str,
-    /// Whether the call has the form with `by_range`, which returns only (hypertable_id, created).
-    pub generalized: bool,
-    pub table: QualifiedName,
-    pub time_column: String,
-    /// Columns for partitioning by hash, each with its number of partitions if that was given.
-    pub space: Vec<(String, Option<u32>)>,
-    pub interval: Option<ChunkInterval>,
-    pub replication_factor: Option<i64>,
-    pub data_nodes: Vec<String>,
-    pub if_not_exists: bool,
-    pub migrate_data: bool,
-    pub create_default_indexes: bool,
-}
-
-/// A call of `add_dimension` or `set_number_partitions`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SpaceCall {
-    pub function: &'static str,
-    /// Whether the call has the form with `by_hash` or `by_range`, which returns only (dimension_id, created).
-    pub generalized: bool,
-    pub table: QualifiedName,
-    /// Column of the new dimension; `None` for `set_number_partitions`.
-    pub added: Option<String>,
-    /// Dimension that gets another number of partitions; `None` for the only one.
-    pub dimension: Option<String>,
-    pub partitioning: DimensionMethod,
-    pub if_not_exists: bool,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DimensionMethod {
-    /// Number of partitions.
-    Hash(u32),
-    Range(ChunkInterval),
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ChunkInterval {
-    /// An INTERVAL, in microseconds.
-    Us(i64),
-    /// An integer: microseconds for a timestamp dimension, the column's own units for an integer dimension.
-    Integer(i64),
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TransactionModes {
-    pub isolation: Option<SqlIsolation>,
-    pub read_only: Option<bool>,
-    /// Text of AS OF SYSTEM TIME: a timestamp, an interval, or the name of a restore point.
-    pub as_of: Option<String>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SqlIsolation {
-    ReadUncommitted,
-    ReadCommitted,
-    RepeatableRead,
-    Serializable,
-}
-
-impl SqlIsolation {
-    /// The name that `SHOW transaction_isolation` prints.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::ReadUncommitted => "read uncommitted",
-            Self::ReadCommitted => "read committed",
-            Self::RepeatableRead => "repeatable read",
-            Self::Serializable => "serializable",
-        }
-    }
-
-    #[must_use]
-    pub fn parse(name: &str) -> Option<Self> {
-        [Self::ReadUncommitted, Self::ReadCommitted, Self::RepeatableRead, Self::Serializable]
-            .into_iter()
-            .find(|level| level.name().eq_ignore_ascii_case(name.trim()))
-    }
-
-    /// Whether all statements of a transaction read its first snapshot.
-    #[must_use]
-    pub fn keeps_snapshot(self) -> bool {
-        matches!(self, Self::RepeatableRead | Self::Serializable)
-    }
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum SetValue {
-    Default,
-    Value(String),
-}
-
-#[derive(Clone, Debug)]
-pub struct DeclareCursor {
-    pub name: String,
-    /// Whether the cursor can move backwards.
-    pub scrolls: bool,
-    /// Whether the cursor outlives its transaction.
-    pub holds: bool,
-    pub query: QueryStatement,
-}
-
-/// The movement of a cursor, which determines the rows that it returns.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CursorDirection {
-    /// Moves by that number of rows, and returns all of them. Negative numbers move backwards.
-    Forward(i64),
-    /// Moves to the row with that number, and returns it. Negative numbers count from the end.
-    Absolute(i64),
-    /// Moves to the row at that distance, and returns it.
-    Relative(i64),
+#[derive(Debug)]
+pub struct PlRaise {
+    pub severity: &'static str,
+    /// Name or SQLSTATE of the condition.
+    pub condition: Option<String>,
+    /// The message, split at the places of the arguments.
+    pub message_parts: Vec<String>,
+    pub arguments: Vec<EmbeddedSql>,
+    pub options: Vec<(String, EmbeddedSql)>,
 }

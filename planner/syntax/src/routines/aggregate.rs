@@ -7,25 +7,12 @@ use sqlparser::tokenizer::Token;
 use super::reading::{list, literal, name, qualified, text_until};
 use crate::ignored_clauses::note_ignored;
 use crate::name::QualifiedName;
+pub use crate::parts::routines::AggregateOptions;
 use crate::tokens::TokenCursor;
 
 /// Options that only let PostgreSQL find the same result faster.
 const HINTS: &str = "combinefunc deserialfunc finalfunc_modify mfinalfunc mfinalfunc_extra mfinalfunc_modify minitcond \
                      minvfunc msfunc msspace mstype parallel serialfunc sortop sspace";
-
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AggregateOptions {
-    /// SFUNC
-    pub step: QualifiedName,
-    /// STYPE
-    pub state_type: String,
-    /// FINALFUNC
-    pub finish: Option<QualifiedName>,
-    /// FINALFUNC_EXTRA
-    pub finish_takes_arguments: bool,
-    /// INITCOND
-    pub initial: Option<String>,
-}
 
 impl AggregateOptions {
     /// Reads the list in parentheses. Also returns the BASETYPE of the old syntax.

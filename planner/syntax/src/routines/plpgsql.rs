@@ -10,12 +10,13 @@ use meridian_proto::sqlstate::{STATEMENT_TOO_COMPLEX, SYNTAX_ERROR};
 use sqlparser::tokenizer::Token;
 
 use super::conditions::sqlstate_of;
-use super::program::{
-    ASSIGNED, CursorDefinition, EmbeddedSql, ExceptionHandler, IntoClause, LoopKind, OnConflict, PlBlock,
-    PlDeclaration, PlLine, PlProgram, PlQuery, PlRaise, PlStatement, PlTarget, SUBJECT,
-};
+use super::program::{ASSIGNED, SUBJECT};
 use super::reading::{ahead, enclosed, list, name, spelling, string, text_of, text_until, until};
 use crate::grammar::is_legacy;
+use crate::statement::{
+    CursorDefinition, EmbeddedSql, ExceptionHandler, IntoClause, LoopKind, OnConflict, PlBlock, PlDeclaration, PlLine,
+    PlProgram, PlQuery, PlRaise, PlStatement, PlTarget,
+};
 use crate::tokens::{TokenCursor, offset_of, split, tokenize};
 
 /// Deepest nesting of statements. The parser and the interpreter recurse on the stack.

@@ -5,8 +5,8 @@ use std::ops::ControlFlow;
 use sqlparser::ast::{self, ObjectName, Visitor};
 
 use super::calls::calls_any;
-use super::program::{EmbeddedSql, LoopKind, PlBlock, PlDeclaration, PlLine, PlQuery, PlStatement};
 use crate::name::object_name;
+use crate::statement::{EmbeddedSql, LoopKind, PlBlock, PlDeclaration, PlLine, PlQuery, PlStatement};
 use crate::tokens::tokenize;
 use crate::trees::parse_sql;
 use crate::walk::AstWalk;

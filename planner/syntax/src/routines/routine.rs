@@ -6,67 +6,17 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::{INVALID_FUNCTION_DEFINITION, INVALID_NAME};
 use sqlparser::tokenizer::Token;
 
-use super::aggregate::{AggregateOptions, no_ordered_sets};
+use super::aggregate::no_ordered_sets;
 use super::reading::{ahead, enclosed, list, literal, name, qualified, string, text_until, until};
 use crate::grammar::SqlGrammar;
 use crate::ignored_clauses::{ignore, note_ignored};
-use crate::name::QualifiedName;
+use crate::parts::routines::AggregateOptions;
+pub use crate::parts::routines::{ParameterMode, RoutineDefinition, RoutineName, RoutineParameter};
 use crate::tokens::{TokenCursor, tokenize};
 
 /// The last line of a stored definition in the current grammar. To earlier releases it is a comment.
 const GRAMMAR_MARKER: &str = "-- grammar 2";
 const AGGREGATE_START: &str = "CREATE OR REPLACE AGGREGATE";
-
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RoutineDefinition {
-    pub name: QualifiedName,
-    pub is_procedure: bool,
-    pub aggregate: Option<Box<AggregateOptions>>,
-    pub parameters: Vec<RoutineParameter>,
-    /// Name of the result's type; `None` if the parameters determine it.
-    pub returns: Option<String>,
-    pub returns_set: bool,
-    pub language: String,
-    pub body: String,
-    /// `STABLE` or `IMMUTABLE`; `None` for a volatile routine.
-    pub stability: Option<&'static str>,
-    pub is_strict: bool,
-    /// Whether the routine runs with its owner's privileges.
-    pub is_definer: bool,
-    /// Parameters of the session that have other values during a call.
-    pub settings: Vec<(String, String)>,
-    /// The grammar of the body and the defaults.
-    pub grammar: SqlGrammar,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RoutineParameter {
-    pub mode: ParameterMode,
-    pub name: Option<String>,
-    pub type_name: String,
-    pub default: Option<String>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ParameterMode {
-    In,
-    Out,
-    InOut,
-    Variadic,
-    /// A column of RETURNS TABLE.
-    Table,
-}
-
-/// A routine as DROP, ALTER, GRANT and COMMENT name it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RoutineName {
-    /// `None` for ROUTINE.
-    pub is_procedure: Option<bool>,
-    pub is_aggregate: bool,
-    pub name: QualifiedName,
-    /// Types of the input parameters; `None` if the name must be unique.
-    pub types: Option<Vec<String>>,
-}
 
 /// Words that begin an option, and so end the type of the result.
 const OPTIONS: [&str; 22] = [

@@ -5,74 +5,15 @@ use sqlparser::ast;
 
 use super::names::lone_expression;
 use super::plpgsql::parse_program;
-use super::program::PlProgram;
 use super::reading::{ahead, list, name, string, text_until};
-use super::routine::{RoutineDefinition, RoutineName, language};
-use super::trigger::CreateTrigger;
+use super::routine::language;
 use crate::ignored_clauses::ignore;
-use crate::name::{QualifiedName, object_name};
+use crate::name::object_name;
+pub use crate::parts::routines::{CallStatement, RoutineChange, RoutineDdl, TriggerChange};
+use crate::parts::routines::{CreateTrigger, RoutineDefinition, RoutineName};
+use crate::statement::PlProgram;
+pub use crate::statement::RoutineStatement;
 use crate::tokens::TokenCursor;
-
-#[derive(Debug)]
-pub enum RoutineStatement {
-    Do(PlProgram),
-    Call(CallStatement),
-    /// `CALL run_job(id)`
-    RunJob(CallStatement),
-    Define {
-        tag: String,
-        change: Box<RoutineDdl>,
-    },
-}
-
-#[derive(Clone, Debug)]
-pub struct CallStatement {
-    pub name: QualifiedName,
-    pub arguments: Vec<ast::FunctionArg>,
-}
-
-#[derive(Debug)]
-pub enum RoutineDdl {
-    CreateRoutine {
-        routine: RoutineDefinition,
-        replaces: bool,
-    },
-    AlterRoutine(RoutineName, RoutineChange),
-    DropRoutines {
-        names: Vec<RoutineName>,
-        if_exists: bool,
-        cascade: bool,
-    },
-    CreateTrigger(CreateTrigger),
-    /// `name` is `None` for all triggers of the table.
-    AlterTriggers {
-        table: QualifiedName,
-        name: Option<String>,
-        change: TriggerChange,
-    },
-}
-
-#[derive(Debug)]
-pub enum RoutineChange {
-    Rename(String),
-    Move(String),
-    Options(String),
-    Comment(String),
-}
-
-#[derive(Debug)]
-pub enum TriggerChange {
-    Enable {
-        is_on: bool,
-        /// Whether ALL was written, which includes the checks and actions of foreign keys.
-        is_all: bool,
-    },
-    Rename(String),
-    Comment(String),
-    Drop {
-        if_exists: bool,
-    },
-}
 
 pub(crate) const ROUTINE_WORDS: [&str; 4] = ["function", "procedure", "aggregate", "routine"];
 

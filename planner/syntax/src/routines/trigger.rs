@@ -6,17 +6,8 @@ use sqlparser::tokenizer::Token;
 
 use super::reading::{enclosed, list, name, text_of};
 use super::routine::constant;
-use crate::name::QualifiedName;
+pub use crate::parts::routines::CreateTrigger;
 use crate::tokens::TokenCursor;
-
-#[derive(Clone, Debug)]
-pub struct CreateTrigger {
-    /// The trigger without the ids of the names below.
-    pub trigger: Trigger,
-    pub table: QualifiedName,
-    pub function: QualifiedName,
-    pub replaces: bool,
-}
 
 impl CreateTrigger {
     /// Reads the statement after the word TRIGGER.

@@ -5,14 +5,8 @@ use meridian_proto::sqlstate::SYNTAX_ERROR;
 use sqlparser::ast::{self, AccessExpr, Expr};
 
 use crate::name::identifier;
+pub use crate::parts::writes::AssignedColumn;
 use crate::spellings::SUBSCRIPTED;
-
-/// A column, and the fields and subscripts that lead to the assigned part.
-#[derive(Clone, Debug, PartialEq)]
-pub struct AssignedColumn {
-    pub name: String,
-    pub path: Vec<AccessExpr>,
-}
 
 pub enum SetItem<'a> {
     Value(AssignedColumn, &'a Expr),

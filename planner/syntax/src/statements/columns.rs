@@ -3,45 +3,22 @@
 
 use meridian_planner_base::error::SqlError;
 use meridian_proto::constraint::{Generated, GeneratedKind};
-use meridian_proto::object::Sequence;
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{DATATYPE_MISMATCH, DUPLICATE_COLUMN, SYNTAX_ERROR, UNDEFINED_OBJECT};
 use meridian_proto::{ColumnId, SqlType};
 use sqlparser::ast::{self, ColumnOption, CreateTableOptions, Expr};
 
 use super::constraints;
-use super::constraints::WrittenConstraint;
 use super::sequences::{of_type, serial_type, with_options};
 use crate::grammar::is_legacy;
 use crate::ignored_clauses::note_ignored;
 use crate::name::{QualifiedName, identifier, object_name};
+use crate::parts::tables::CreateTable;
+pub use crate::parts::tables::{ColumnValue, NewColumn};
 use crate::spellings::SEQUENCE_QUOTE;
-use crate::statement::CreateTable;
 use crate::trees::bare;
 use crate::types::{element_type, has_foreign_schema, is_bytewise, modifier, sql_type};
 use crate::unbuilt::{INHERITANCE, PARTITIONING, unbuilt};
-
-#[derive(Clone, Debug)]
-pub struct NewColumn {
-    pub column: Column,
-    pub constraints: Vec<WrittenConstraint>,
-    pub sequence: Option<Sequence>,
-    /// SEQUENCE NAME of an identity column.
-    pub sequence_name: Option<String>,
-    pub value: Option<ColumnValue>,
-    /// `None` unless this is an identity column.
-    pub generated: Option<GeneratedKind>,
-    /// Name of the type, unless it is built in.
-    pub user_type: Option<QualifiedName>,
-    pub if_not_exists: bool,
-}
-
-#[derive(Clone, Debug, PartialEq)]
-pub enum ColumnValue {
-    Default(Expr),
-    /// GENERATED ALWAYS AS (...) STORED
-    Generated(Expr),
-}
 
 pub(crate) fn create_table(table: &ast::CreateTable) -> Result<CreateTable, SqlError> {
     reject_unsupported_forms(table)?;

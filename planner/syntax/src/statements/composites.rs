@@ -6,11 +6,12 @@ use sqlparser::ast;
 use sqlparser::keywords::Keyword;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use super::alter_table::{TableAction, alter_table};
+use super::alter_table::alter_table;
 use super::columns::create_table;
 use super::domains::within;
+use crate::parts::objects::{NewObject, ObjectChange};
+use crate::parts::table_changes::TableAction;
 use crate::spellings::keyword;
-use crate::statement::{NewObject, ObjectChange};
 use crate::tokens::TokenCursor;
 
 /// The list after `CREATE TYPE name AS`.

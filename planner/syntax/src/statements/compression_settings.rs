@@ -7,14 +7,14 @@ use meridian_proto::sqlstate::{AMBIGUOUS_FUNCTION, INVALID_PARAMETER_VALUE, SYNT
 use sqlparser::ast;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use super::alter_table;
-use super::alter_table::{TableAction, TableChange};
 use super::hypertable::chunk_interval;
-use super::in_sync_min;
 use super::tuning::{self, tuning_action};
+use super::{alter_table, in_sync_min};
 use crate::ignored_clauses::note_ignored;
 use crate::name::QualifiedName;
-use crate::statement::{AlterCompression, CompressionOptions, Statement};
+use crate::parts::hypertables::{AlterCompression, CompressionOptions};
+use crate::parts::table_changes::{TableAction, TableChange};
+use crate::statement::Statement;
 use crate::tokens::{TokenCursor, tokenize};
 use crate::trees::parse_sql;
 

@@ -10,9 +10,11 @@ use meridian_proto::sqlstate::SYNTAX_ERROR;
 use sqlparser::ast::{self, ColumnOption, TableConstraint};
 use sqlparser::tokenizer::Token;
 
-use super::indexes::{IndexShape, plain_column};
+use super::indexes::plain_column;
 use crate::ignored_clauses::ignore;
 use crate::name::{QualifiedName, ident, identifier, object_name};
+use crate::parts::constraints::IndexShape;
+pub use crate::parts::constraints::{ConstraintSpec, SpecKind, WrittenConstraint};
 use crate::printing::sql_text;
 use crate::spellings::SET_COLUMNS;
 use crate::statement::Statement;
@@ -20,52 +22,6 @@ use crate::tokens::{TokenCursor, offset_of, slice, tokenize};
 use crate::trees::{bare, parse_expression};
 use crate::type_names::field_places;
 use crate::walk::{visit_expressions, visit_expressions_mut};
-
-/// A constraint or an index of a statement.
-#[derive(Clone, Debug)]
-pub enum WrittenConstraint {
-    /// PRIMARY KEY, UNIQUE or REFERENCES, which have no expression.
-    OfColumns(ConstraintSpec),
-    Check {
-        name: Option<String>,
-        condition: Box<ast::Expr>,
-    },
-    Index {
-        name: Option<String>,
-        shape: Box<IndexShape<ast::Expr>>,
-        is_unique: bool,
-        nulls_equal: bool,
-    },
-}
-
-/// A constraint with the catalog's SQL for its expressions, but with columns and tables by name.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ConstraintSpec {
-    /// Name of the constraint; `None` derives it from the table and its columns.
-    pub name: Option<String>,
-    pub columns: Vec<String>,
-    pub kind: SpecKind,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum SpecKind {
-    Key(Key),
-    /// SQL text of the condition.
-    Check(String),
-    Foreign {
-        table: QualifiedName,
-        /// Referenced columns; empty for the other table's primary key.
-        columns: Vec<String>,
-        on_delete: ReferenceAction,
-        on_update: ReferenceAction,
-        timing: Timing,
-        is_full: bool,
-        /// The columns that ON DELETE sets; empty for all.
-        set_on_delete: Vec<String>,
-    },
-    /// An index that does not enforce uniqueness.
-    Index(String),
-}
 
 /// Names of all columns in an expression.
 pub fn columns_in(expr: &ast::Expr) -> BTreeSet<String> {

@@ -3,68 +3,20 @@
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
-use meridian_proto::TimeRange;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
 use sqlparser::ast;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use super::alter_table::TableAction;
 use super::compression_settings::{StorageParameter, alter_table, boolean, compression_options, definitions};
 use super::create_table::{column_names, without_data};
 use super::definitions::qualified;
 use super::hypertable::chunk_interval;
 use crate::ignored_clauses::{ignore, note_ignored};
-use crate::name::QualifiedName;
-use crate::statement::{ChunkInterval, CompressionOptions, CreateTableAs, OnCommit, Statement};
+pub use crate::parts::continuous::{AggregateChange, ContinuousStatement, NewAggregate, RefreshCall};
+use crate::parts::tables::{CreateTableAs, OnCommit};
+use crate::statement::Statement;
 use crate::tokens::TokenCursor;
 use crate::trees::parse_query;
-
-#[derive(Clone, Debug)]
-pub enum ContinuousStatement {
-    Create(NewAggregate),
-    Alter {
-        name: QualifiedName,
-        if_exists: bool,
-        change: AggregateChange,
-    },
-    Drop {
-        names: Vec<QualifiedName>,
-        if_exists: bool,
-        cascade: bool,
-    },
-    /// The work of `refresh_continuous_aggregate` or of a policy, with evaluated arguments.
-    Refresh(RefreshCall),
-}
-
-#[derive(Clone, Debug)]
-pub struct NewAggregate {
-    pub name: QualifiedName,
-    /// Names of the first columns.
-    pub columns: Vec<String>,
-    pub query: Arc<ast::Query>,
-    /// Name of an existing table for the rows.
-    pub materialization: Option<String>,
-    pub chunk_interval: Option<ChunkInterval>,
-    pub is_real_time: bool,
-    pub has_rows: bool,
-    pub if_not_exists: bool,
-}
-
-#[derive(Clone, Debug)]
-pub enum AggregateChange {
-    Options { is_real_time: Option<bool>, compression: Option<CompressionOptions> },
-    Actions(Vec<TableAction>),
-}
-
-#[derive(Clone, Copy, Debug)]
-pub struct RefreshCall {
-    /// OID of the aggregate.
-    pub view: u32,
-    /// Whole buckets.
-    pub window: TimeRange,
-    /// Whether buckets are computed again even if their source has not changed.
-    pub is_forced: bool,
-}
 
 /// How a refresh is cut into transactions.
 #[derive(Clone, Copy, Debug)]

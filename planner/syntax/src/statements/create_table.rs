@@ -10,7 +10,8 @@ use super::columns::create_table;
 use super::table_options;
 use crate::ignored_clauses::{ignore, note_ignored};
 use crate::name::{QualifiedName, TEMPORARY};
-use crate::statement::{CreateTable, CreateTableAs, LikeClause, OnCommit, Statement};
+use crate::parts::tables::{CreateTable, CreateTableAs, LikeClause, OnCommit};
+use crate::statement::Statement;
 use crate::tokens::TokenCursor;
 use crate::trees::{parse_query, parse_sql};
 

@@ -3,7 +3,8 @@
 use meridian_planner_base::error::SqlError;
 use sqlparser::tokenizer::Token;
 
-use crate::statement::{CursorDirection, Statement};
+use crate::parts::queries::CursorDirection;
+use crate::statement::Statement;
 use crate::tokens::TokenCursor;
 
 /// `FETCH [direction] [FROM | IN] name`; MOVE has the same syntax.

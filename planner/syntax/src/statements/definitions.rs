@@ -6,15 +6,14 @@ use sqlparser::tokenizer::Token;
 
 use super::composites::{attribute_changes, attributes};
 use super::domains::domain_change;
-use super::roles::RoleSpec;
 use super::sequences::sequence_change;
 use super::tuning::{skips_options, tuning_action};
 use super::views::{changes_options, option_changes};
 use crate::ignored_clauses::note_ignored;
 use crate::name::QualifiedName;
-use crate::statement::{
-    AlterObject, CommentTarget, CreateObject, NewObject, ObjectChange, SchemaObjectKind, Statement,
-};
+use crate::parts::objects::{AlterObject, CommentTarget, CreateObject, NewObject, ObjectChange, SchemaObjectKind};
+use crate::parts::roles::RoleSpec;
+use crate::statement::Statement;
 use crate::tokens::TokenCursor;
 
 /// `CREATE TYPE name AS ENUM ('label', ...)` and `CREATE TYPE name AS (attribute type, ...)`

@@ -6,11 +6,14 @@ use meridian_proto::object::Domain;
 use meridian_proto::sqlstate::SYNTAX_ERROR;
 use sqlparser::ast;
 
-use super::alter_table::{TableAction, alter_table};
-use super::columns::{ColumnValue, create_table};
-use super::constraints::WrittenConstraint;
+use super::alter_table::alter_table;
+use super::columns::create_table;
 use crate::name::QualifiedName;
-use crate::statement::{CreateObject, NewObject, ObjectChange, Statement};
+use crate::parts::constraints::WrittenConstraint;
+use crate::parts::objects::{CreateObject, NewObject, ObjectChange};
+use crate::parts::table_changes::TableAction;
+use crate::parts::tables::ColumnValue;
+use crate::statement::Statement;
 use crate::tokens::TokenCursor;
 use crate::trees::parse_within;
 

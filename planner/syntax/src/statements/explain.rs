@@ -5,26 +5,7 @@ use meridian_planner_base::settings::parse_bool;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
 
 use crate::ignored_clauses::note_ignored;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ExplainOptions {
-    pub analyze: bool,
-    pub verbose: bool,
-    pub costs: bool,
-    pub timing: bool,
-    pub summary: bool,
-    pub buffers: bool,
-    pub settings: bool,
-    pub format: ExplainFormat,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ExplainFormat {
-    Text,
-    Json,
-    Yaml,
-    Xml,
-}
+pub use crate::parts::queries::{ExplainFormat, ExplainOptions};
 
 impl ExplainOptions {
     /// Reads the options as written, each with its value if it has one. The last duplicate wins.

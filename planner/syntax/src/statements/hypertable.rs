@@ -6,7 +6,7 @@ use meridian_proto::sqlstate::{DATETIME_FIELD_OVERFLOW, INVALID_PARAMETER_VALUE}
 use meridian_proto::time::US_PER_DAY;
 use sqlparser::ast::{self, Expr, FunctionArg, FunctionArgExpr, SelectItem, TableFactor};
 
-use crate::statement::ChunkInterval;
+use crate::parts::hypertables::ChunkInterval;
 
 pub const FUNCTIONS: [&str; 4] =
     ["create_hypertable", "create_distributed_hypertable", "add_dimension", "set_number_partitions"];

@@ -6,31 +6,10 @@ use sqlparser::ast;
 
 use crate::grammar::SqlGrammar;
 use crate::name::identifier;
+pub use crate::parts::constraints::{IndexPart, IndexShape};
 use crate::printing::sql_text;
 use crate::tokens::tokenize;
 use crate::trees::{bare, parse_sql};
-
-/// `E` is the form of the expressions: trees in a statement, and SQL in the catalog.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct IndexShape<E = String> {
-    pub method: String,
-    pub parts: Vec<IndexPart<E>>,
-    /// The columns of INCLUDE.
-    pub included: Vec<String>,
-    pub condition: Option<E>,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct IndexPart<E = String> {
-    /// The column or the expression.
-    pub value: E,
-    /// `None` for an expression.
-    pub column: Option<String>,
-    /// The operator class, if the statement names one.
-    pub class: Option<String>,
-    pub is_descending: bool,
-    pub nulls_first: bool,
-}
 
 impl IndexShape<ast::Expr> {
     pub(crate) fn of_statement(create: &ast::CreateIndex) -> Self {

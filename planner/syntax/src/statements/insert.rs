@@ -6,63 +6,12 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::SYNTAX_ERROR;
 use sqlparser::ast;
 
-use super::assignments::AssignedColumn;
-use super::insert_values::ValuesList;
-use super::update_delete::{WriteTarget, any_expression, foreign_form, has_query, parameter_number};
-use crate::fingerprint::Fingerprint;
+use super::update_delete::{any_expression, foreign_form, has_query, parameter_number};
 use crate::name::{QualifiedName, identifier, object_name};
+use crate::parts::writes::{AssignedColumn, ValuesList, WriteTarget};
+pub use crate::parts::writes::{ConflictTarget, InsertColumns, InsertSource, InsertStatement, OnConflict};
 use crate::spellings::CONDITION_QUOTE;
 use crate::write_spellings::{NO_COLUMNS, OVERRIDING_SYSTEM, OVERRIDING_USER};
-
-#[derive(Clone, Debug)]
-pub struct InsertStatement {
-    pub with: Option<ast::With>,
-    pub target: WriteTarget,
-    pub columns: InsertColumns,
-    pub source: InsertSource,
-    pub conflict: Option<OnConflict>,
-    pub returning: Option<Vec<ast::SelectItem>>,
-    /// The key of the source's cached plan; `None` for VALUES.
-    pub fingerprint: Option<Arc<Fingerprint>>,
-    /// The text without the constants of VALUES, which is the key of the cached binding.
-    pub shape: Option<String>,
-    /// Whether the trees are those of an earlier text, to which their positions refer.
-    pub is_from_cache: bool,
-}
-
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct InsertColumns {
-    /// Columns in the order of the values; empty for all columns in table order.
-    pub listed: Vec<AssignedColumn>,
-    /// OVERRIDING SYSTEM VALUE: identity columns take the given values.
-    pub overrides: bool,
-    /// OVERRIDING USER VALUE: identity columns take their defaults in place of the given values.
-    pub discards: bool,
-}
-
-#[derive(Clone, Debug)]
-pub enum InsertSource {
-    /// VALUES with their own WITH clause, or DEFAULT VALUES as one row without cells.
-    Values(Arc<ValuesList>, Option<ast::With>),
-    Query(Arc<ast::Query>),
-}
-
-/// The action for rows whose key exists already.
-#[derive(Clone, Debug, PartialEq)]
-pub struct OnConflict {
-    pub target: ConflictTarget,
-    /// `None` for DO NOTHING.
-    pub update: Option<ast::DoUpdate>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ConflictTarget {
-    /// A conflict with any key of the table.
-    Any,
-    /// The SQL of a key's columns and expressions, and of the WHERE that admits partial keys.
-    Parts(Vec<String>, Option<String>),
-    Constraint(String),
-}
 
 impl InsertStatement {
     pub fn try_new(insert: ast::Insert, with: Option<ast::With>) -> Result<Self, SqlError> {

@@ -3,8 +3,8 @@
 //! The shape has the text around the rows, and the expressions that all rows repeat. Unlike a fingerprint, it depends
 //! neither on the number of rows nor on the signs and the NULLs among their constants.
 
-use super::insert::{InsertSource, InsertStatement};
-use super::insert_values::{ScannedRows, ValuesList};
+use super::insert_values::ScannedRows;
+use crate::parts::writes::{InsertSource, InsertStatement, ValuesList};
 
 /// Length of the longest shape. A statement with a longer one is parsed and bound each time.
 const SHAPE_BYTES_MAX: usize = 16 << 10;

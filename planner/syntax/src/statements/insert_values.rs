@@ -12,6 +12,7 @@ use sqlparser::ast::{self, UnaryOperator, Value};
 
 use super::assignments::is_default;
 use super::update_delete::{has_query, parameter_number};
+pub use crate::parts::writes::{ValuesCell, ValuesList};
 use crate::routines::names::parameter_name;
 use crate::trees::parse_expression;
 
@@ -20,40 +21,12 @@ const CAST_BYTES_MAX: usize = 27;
 /// Number of cells between two checkpoints.
 const CHECKPOINT_CELLS: usize = 1024;
 
-#[derive(Clone, Debug, Default)]
-pub struct ValuesList {
-    pub rows: usize,
-    pub width: usize,
-    /// Whether an expression reads tables.
-    pub has_query: bool,
-    /// Cells, row by row.
-    cells: Vec<ValuesCell>,
-    /// Characters of all strings and numbers, without quotes.
-    text: String,
-    /// For each column, the type that all its constants and parameters are cast to.
-    casts: Vec<Option<SqlType>>,
-    /// The type of each parameter, if the parameters are a routine's variables.
-    variable_types: Option<Vec<Option<SqlType>>>,
-}
-
 /// A cell that is a variable of a routine.
 pub struct VariableCell {
     /// Position among the statement's parameters.
     pub index: usize,
     /// The type of the columns that take the parameter's value as it is.
     pub sql_type: Option<SqlType>,
-}
-
-#[derive(Clone, Debug)]
-pub enum ValuesCell {
-    Default,
-    Null,
-    Bool(bool),
-    Text(Range<u32>),
-    Number(Range<u32>),
-    /// A parameter, counted from 1.
-    Parameter(usize),
-    Expression(Arc<ast::Expr>),
 }
 
 /// Rows whose expressions are not parsed yet.
@@ -70,12 +43,6 @@ struct ScannedColumn<'a> {
     cast: Option<&'a str>,
     /// The expression that all rows have.
     expression: Option<&'a str>,
-}
-
-impl ValuesCell {
-    pub fn is_computed(&self) -> bool {
-        matches!(self, Self::Default | Self::Expression(_))
-    }
 }
 
 impl ScannedRows<'_> {

@@ -5,9 +5,9 @@ use meridian_proto::row_security::PolicyCommand;
 use sqlparser::ast;
 use sqlparser::tokenizer::Token;
 
-use super::alter_table::{PolicyChange, PolicyClauses, TableAction, TableChange};
 use super::roles::{list, role};
 use crate::name::QualifiedName;
+use crate::parts::table_changes::{PolicyChange, PolicyClauses, TableAction, TableChange};
 use crate::statement::Statement;
 use crate::tokens::TokenCursor;
 use crate::trees::parse_within;

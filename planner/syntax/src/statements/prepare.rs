@@ -10,19 +10,12 @@ use super::update_delete::parameter_number;
 use super::writes::{classify, writes_or_locks};
 use crate::name::ident;
 use crate::output_names::column_name;
+pub use crate::parts::queries::PreparedBody;
+use crate::parts::queries::QueryStatement;
 use crate::printing::sql_text;
-use crate::statement::{QueryStatement, Statement};
+use crate::statement::Statement;
 use crate::tokens::{TokenCursor, tokenize};
 use crate::walk::AstWalkMut;
-
-#[derive(Debug)]
-pub struct PreparedBody {
-    /// The declared type of each parameter; `None` for one that needs no cast.
-    pub user_types: Vec<Option<DataType>>,
-    pub(crate) tree: ast::Statement,
-    /// The key of the cached plan, together with the types.
-    pub(crate) text: String,
-}
 
 impl PreparedBody {
     /// `types` are [`Self::user_types`] with their schemas.

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use super::insert::InsertSource;
 use super::insert_text::InsertText;
 use super::writes::parse_write;
 use crate::fingerprint::Fingerprint;
 use crate::ignored_clauses::has_ignored;
-use crate::statement::{Statement, TransactionModes};
+use crate::parts::settings::TransactionModes;
+use crate::parts::writes::InsertSource;
+use crate::statement::Statement;
 use crate::tokens::{TokenCursor, split, tokenize};
 
 /// Finds an earlier statement of a shape. That statement proves the syntax of the whole shape valid.

@@ -10,22 +10,11 @@ use sqlparser::tokenizer::Token;
 use crate::current_database::check_database;
 use crate::ignored_clauses::ignore;
 use crate::name::{QualifiedName, identifier};
-use crate::statement::{CreateObject, NewObject, Statement};
+use crate::parts::objects::{CreateObject, NewObject};
+pub use crate::parts::table_changes::SequenceChange;
+use crate::statement::Statement;
 use crate::tokens::TokenCursor;
 use crate::trees::parse_expression;
-
-/// The options of a sequence, as written.
-#[derive(Clone, Debug, Default)]
-pub struct SequenceChange {
-    sql_type: Option<SqlType>,
-    options: Vec<SequenceOptions>,
-    /// OWNED BY a table's column, or by NONE.
-    pub owner: Option<Option<(QualifiedName, String)>>,
-    /// RESTART, with or without a value.
-    pub restart: Option<Option<i64>>,
-    /// SEQUENCE NAME of an identity column.
-    pub name: Option<String>,
-}
 
 impl SequenceChange {
     /// A new sequence, of this type unless the options name another.

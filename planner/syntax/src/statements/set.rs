@@ -4,7 +4,8 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::SYNTAX_ERROR;
 use sqlparser::tokenizer::Token;
 
-use crate::statement::{SetValue, SqlIsolation, Statement, TransactionModes};
+use crate::parts::settings::{SetValue, SqlIsolation, TransactionModes};
+use crate::statement::Statement;
 use crate::tokens::TokenCursor;
 
 pub(crate) fn transaction_modes(cursor: &mut TokenCursor) -> Result<TransactionModes, SqlError> {

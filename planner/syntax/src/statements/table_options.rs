@@ -19,9 +19,10 @@ use super::hypertable::{chunk_interval, partition_count};
 use super::in_sync_min;
 use crate::ignored_clauses::ignore;
 use crate::name::QualifiedName;
-use crate::statement::{
-    AlterCompression, ChunkInterval, CompressionOptions, DimensionMethod, HypertableCall, SpaceCall, Statement,
+use crate::parts::hypertables::{
+    AlterCompression, ChunkInterval, CompressionOptions, DimensionMethod, HypertableCall, SpaceCall,
 };
+use crate::statement::Statement;
 use crate::tokens::TokenCursor;
 
 const NAMES: [&str; 7] = [

@@ -6,7 +6,8 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::sqlstate::SYNTAX_ERROR;
 use sqlparser::ast;
 
-use crate::name::{QualifiedName, identifier, object_name};
+use crate::name::{identifier, object_name};
+pub use crate::parts::writes::WriteTarget;
 use crate::spellings::is_only;
 use crate::statement::Statement;
 use crate::tokens::TokenCursor;
@@ -23,15 +24,6 @@ pub struct ChangeClauses<'a> {
     /// `None` for DELETE.
     pub assignments: Option<&'a [ast::Assignment]>,
     pub returning: Option<&'a [ast::SelectItem]>,
-}
-
-/// The table that a statement writes to.
-#[derive(Clone, Debug, PartialEq)]
-pub struct WriteTarget {
-    pub name: QualifiedName,
-    pub alias: Option<String>,
-    /// ONLY, which excludes all rows of a hypertable.
-    pub is_only: bool,
 }
 
 impl WriteTarget {

@@ -5,13 +5,14 @@ use meridian_proto::object::ViewOptions;
 use meridian_proto::sqlstate::SYNTAX_ERROR;
 use sqlparser::tokenizer::{Token, TokenWithSpan};
 
-use super::alter_table::{TableAction, TableChange};
 use super::compression_settings::{StorageParameter, boolean, definitions, invalid};
 use super::create_table::{column_names, placed};
 use crate::grammar::is_legacy;
 use crate::ignored_clauses::{ignore, note_ignored};
 use crate::name::QualifiedName;
-use crate::statement::{CreateObject, NewObject, OptionChange, Statement};
+use crate::parts::objects::{CreateObject, NewObject};
+use crate::parts::table_changes::{OptionChange, TableAction, TableChange};
+use crate::statement::Statement;
 use crate::tokens::TokenCursor;
 use crate::trees::parse_query;
 

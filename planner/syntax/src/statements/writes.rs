@@ -8,25 +8,15 @@ use meridian_planner_base::supervision::interruptible;
 use sqlparser::ast;
 use sqlparser::tokenizer::Token;
 
-use super::insert::{InsertSource, InsertStatement};
 use super::update_delete::ChangeClauses;
 use crate::fingerprint::Fingerprint;
 use crate::ignored_clauses::has_ignored;
+pub use crate::parts::writes::WriteStatement;
+use crate::parts::writes::{InsertSource, InsertStatement};
 use crate::statement::Statement;
 use crate::tokens::TokenCursor;
 use crate::trees::{parse_client_statement, parse_sql};
 use crate::walk::AstWalk;
-
-/// A statement that writes or locks rows, other than a single INSERT.
-#[derive(Clone, Debug)]
-pub struct WriteStatement {
-    tree: OnceLock<Box<ast::Statement>>,
-    /// The key of the cached plan.
-    pub fingerprint: Option<Fingerprint>,
-    pub has_returning: bool,
-    /// The shape of a whole UPDATE or DELETE, which is the key of its cached binding.
-    pub(crate) shape: Option<Arc<str>>,
-}
 
 impl WriteStatement {
     /// A query that has row locks, or a write in WITH.

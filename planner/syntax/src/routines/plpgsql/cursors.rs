@@ -6,12 +6,12 @@ use meridian_planner_base::error::SqlError;
 use sqlparser::tokenizer::Token;
 
 use super::{Parser, dynamic, expression, syntax, target};
-use crate::routines::program::{
+use crate::parts::queries::CursorDirection;
+use crate::routines::reading::{ahead, enclosed, list, text_until};
+use crate::statement::{
     CursorDefinition, CursorMotion, CursorQuery, EmbeddedSql, LoopKind, OpenCursor, PlDeclaration, PlQuery,
     PlStatement, PlTarget,
 };
-use crate::routines::reading::{ahead, enclosed, list, text_until};
-use crate::statement::CursorDirection;
 
 impl Parser<'_> {
     /// `name [[NO] SCROLL] CURSOR [(parameter type, ...)] FOR query`; `None` for another declaration.

@@ -4,11 +4,8 @@ use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
 
-use super::statement::RoutineStatement;
-use crate::statement::Statement;
-use crate::statements::insert::{InsertSource, InsertStatement};
-use crate::statements::insert_values::ValuesList;
-use crate::statements::writes::WriteStatement;
+use crate::parts::writes::{InsertSource, InsertStatement, ValuesList, WriteStatement};
+use crate::statement::{RoutineStatement, Statement};
 
 impl Statement {
     pub fn takes_variables(&self) -> bool {

@@ -1,0 +1,91 @@
+//! Definitions of new tables and columns.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use meridian_proto::ColumnId;
+use meridian_proto::constraint::{Generated, GeneratedKind};
+use meridian_proto::object::Sequence;
+use meridian_proto::schema::Column;
+use sqlparser::ast::{self, Expr};
+
+use super::constraints::WrittenConstraint;
+use crate::name::QualifiedName;
+
+/// CREATE TABLE AS and SELECT INTO.
+#[derive(Clone, Debug)]
+pub struct CreateTableAs {
+    pub table: QualifiedName,
+    /// Names of the columns; empty for those of the query.
+    pub columns: Vec<String>,
+    pub query: Arc<ast::Query>,
+    pub has_rows: bool,
+    pub on_commit: OnCommit,
+    pub if_not_exists: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct CreateTable {
+    pub table: QualifiedName,
+    pub columns: Vec<Column>,
+    pub constraints: Vec<WrittenConstraint>,
+    /// Defaults and generation expressions, by the name of their column.
+    pub values: Vec<(String, ColumnValue)>,
+    /// Sequences of the columns, with the ids that the columns will get.
+    pub sequences: Vec<(ColumnId, Sequence, Option<String>)>,
+    /// The identity columns.
+    pub generated: Vec<Generated>,
+    /// Names of the types that are not built in, by the position of their column.
+    pub user_types: Vec<(usize, QualifiedName)>,
+    /// The table whose columns come first.
+    pub like: Option<LikeClause>,
+    /// The WITH options of a hypertable; empty for a plain table.
+    pub options: BTreeMap<String, String>,
+    pub on_commit: OnCommit,
+    pub if_not_exists: bool,
+}
+
+/// The effect of a commit on a temporary table.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum OnCommit {
+    #[default]
+    PreserveRows,
+    DeleteRows,
+    Drop,
+}
+
+/// `LIKE table INCLUDING ...`
+#[derive(Clone, Debug)]
+pub struct LikeClause {
+    pub table: QualifiedName,
+    /// Options such as `defaults` or `all` in their order, each with whether it is included.
+    pub options: Vec<(String, bool)>,
+}
+
+impl LikeClause {
+    pub fn includes(&self, what: &str) -> bool {
+        self.options.iter().rev().find(|(option, _)| option == what || option == "all").is_some_and(|(_, is_on)| *is_on)
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct NewColumn {
+    pub column: Column,
+    pub constraints: Vec<WrittenConstraint>,
+    pub sequence: Option<Sequence>,
+    /// SEQUENCE NAME of an identity column.
+    pub sequence_name: Option<String>,
+    pub value: Option<ColumnValue>,
+    /// `None` unless this is an identity column.
+    pub generated: Option<GeneratedKind>,
+    /// Name of the type, unless it is built in.
+    pub user_type: Option<QualifiedName>,
+    pub if_not_exists: bool,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub enum ColumnValue {
+    Default(Expr),
+    /// GENERATED ALWAYS AS (...) STORED
+    Generated(Expr),
+}
