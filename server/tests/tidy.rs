@@ -180,25 +180,18 @@ const UPSTREAM: &[&str] = &[
     "worker_threads",
 ];
 
-/// Directories with modules that use one another in a circle, and those modules. The list may only shrink: a module
-/// that has left its circle must be taken out, and none is added.
-const CIRCLES: &[(&str, &[&str])] = &[
-    // `Session` owns the state of the others, which add methods to it. Statements run routines, which run statements.
-    ("planner/session/src", &["ddl", "dispatch", "dml", "query", "routines", "session", "settings", "transaction"]),
-    // Recursive types: DO is a `Statement` with a `Program`, which holds statements. Parsers define its other parts.
-    ("planner/syntax/src", &["routines", "statement", "statements"]),
-    // Recursive types: pending DDL is a `CatalogObject` that holds commands, and a `Command` can hold such objects.
-    ("proto/src", &["catalog", "command", "pending_ddl"]),
-];
-
 const LINES_MAX: usize = 1000;
 
 /// Directories that run bound statements, and the names that their code must not contain.
 const BOUND_CODE: &[(&str, &[&str])] = &[
-    ("planner/session/src/dml", &["sqlparser", "ast", "trees", "parse", "tokenize", "ddl", "routines", "dispatch"]),
+    ("planner/session/src/dml", FORBIDDEN_IN_WRITES),
+    ("planner/session/src/write/", FORBIDDEN_IN_WRITES),
+    ("planner/session/src/state/write_state.rs", FORBIDDEN_IN_WRITES),
     ("planner/session/src/routines", &["sqlparser", "ast"]),
     ("planner/plpgsql", &["sqlparser", "ast"]),
 ];
+
+const FORBIDDEN_IN_WRITES: &[&str] = &["sqlparser", "ast", "trees", "parse", "tokenize", "ddl", "routines", "dispatch"];
 
 /// Width of comments, which rustfmt leaves as they are; that of code is in `rustfmt.toml`.
 const COLUMNS_MAX: usize = 120;
@@ -401,7 +394,7 @@ fn modules_use_only_those_declared_before_them() {
     let name = |path: &PathBuf| path.strip_prefix(root()).unwrap().to_str().unwrap().to_owned();
     let files =
         source_files().iter().map(|path| (name(path), std::fs::read_to_string(path).unwrap())).collect::<Vec<_>>();
-    let faults = wrong_orders(&files, CIRCLES);
+    let faults = wrong_orders(&files);
     assert!(faults.is_empty(), "{} faults:\n{}", faults.len(), faults.join("\n"));
 }
 
@@ -415,8 +408,8 @@ fn bound_statements_run_without_their_syntax() {
     });
 }
 
-/// Uses of later modules outside of the known circles, and known circles that are none.
-fn wrong_orders(files: &[(String, String)], circles: &[(&str, &[&str])]) -> Vec<String> {
+/// Uses of later modules. Every import cycle among sibling modules has one.
+fn wrong_orders(files: &[(String, String)]) -> Vec<String> {
     let mut orders: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let mut uses: BTreeMap<String, BTreeSet<(String, String)>> = BTreeMap::new();
     for (file, text) in files.iter().filter(|(file, _)| file.contains("/src/") && !file.contains("tests")) {
@@ -434,29 +427,10 @@ fn wrong_orders(files: &[(String, String)], circles: &[(&str, &[&str])]) -> Vec<
     for (folder, pairs) in &uses {
         let place = |name: &String| orders.get(folder)?.iter().position(|declared| declared == name);
         for (user, used) in pairs.iter().filter(|(user, used)| place(user).is_some() && place(user) < place(used)) {
-            let has_both = |members: &[&str]| members.contains(&user.as_str()) && members.contains(&used.as_str());
-            if !circles.iter().any(|(of, members)| of == folder && has_both(members)) {
-                faults.push(format!("{folder}: `{user}` uses the later module `{used}`"));
-            }
-        }
-    }
-    for (folder, members) in circles {
-        let pairs = uses.get(*folder).cloned().unwrap_or_default();
-        for member in members.iter().filter(|member| !members.iter().all(|other| reaches(&pairs, member, other))) {
-            faults.push(format!("{folder}: `{member}` has left its circle"));
+            faults.push(format!("{folder}: `{user}` uses the later module `{used}`"));
         }
     }
     faults
-}
-
-/// Whether a chain of uses leads from one module to the other.
-fn reaches(pairs: &BTreeSet<(String, String)>, from: &str, to: &str) -> bool {
-    let (mut seen, mut next) = (BTreeSet::new(), vec![from]);
-    while let Some(module) = next.pop() {
-        let used = pairs.iter().filter(|(user, _)| user == module).map(|(_, used)| used.as_str());
-        next.extend(used.filter(|used| seen.insert(*used)));
-    }
-    seen.contains(to)
 }
 
 /// The package's source directory, then the path of the module that a file holds.
@@ -780,26 +754,25 @@ mod planted {
 
     #[test]
     fn a_wrong_order_is_found_in_every_directory() {
-        let check = |a: &str, b: &str, circles| {
+        let check = |a: &str, b: &str| {
             let files = [
                 ("x/src/lib.rs", "mod f;"),
                 ("x/src/f.rs", "mod a;\nmod b;"),
                 ("x/src/f/a/c.rs", a),
                 ("x/src/f/b.rs", b),
             ];
-            wrong_orders(&files.map(|(name, text)| (name.to_owned(), text.to_owned())), circles)
+            wrong_orders(&files.map(|(name, text)| (name.to_owned(), text.to_owned())))
         };
-        let (later, circle) = (["x/src/f: `a` uses the later module `b`"], &[("x/src/f", &["a", "b"][..])]);
-        assert!(check("", "use super::a::A;", &[]).is_empty());
-        assert!(check("// crate::f::b\n#[cfg(test)]\nmod tests {\n    use crate::f::b;\n}", "", &[]).is_empty());
+        let later = ["x/src/f: `a` uses the later module `b`"];
+        assert!(check("", "use super::a::A;").is_empty());
+        assert!(check("// crate::f::b\n#[cfg(test)]\nmod tests {\n    use crate::f::b;\n}", "").is_empty());
         for a in [
             "use super::super::b;",
             "pub use crate::f::{\n    a::A,\n    b::{B, C},\n};",
             "let b = crate::f::b::new();",
         ] {
-            assert_eq!(check(a, "", &[]), later, "{a}");
-            assert!(check(a, "use super::a::A;", circle).is_empty());
-            assert!(check(a, "", circle)[0].ends_with("has left its circle"));
+            assert_eq!(check(a, ""), later, "{a}");
+            assert_eq!(check(a, "use super::a::A;"), later, "{a}");
         }
     }
 

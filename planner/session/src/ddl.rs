@@ -54,15 +54,11 @@ use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{DUPLICATE_TABLE, INTERNAL_ERROR, UNDEFINED_COLUMN, UNDEFINED_OBJECT};
 use tokio_util::sync::CancellationToken;
 
-use crate::dml::constraint_checker::KeyTracker;
-use crate::dml::rows::RowMaker;
 use crate::session::Session;
 use crate::statement_snapshot::meta_deadline;
 use crate::stream::check;
-
-pub(crate) fn done(tag: &str) -> StatementOutcome {
-    StatementOutcome::Done { tag: tag.to_owned() }
-}
+use crate::write::rows::RowMaker;
+use crate::write::writer::KeyTracker;
 
 /// Changes definitions within the transaction of a session, and brings existing rows in line with them.
 pub(crate) struct DdlExecutor<'s> {

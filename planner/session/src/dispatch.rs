@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::stream::cancellable;
 use datafusion::scalar::ScalarValue;
 use futures::FutureExt;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_base::outcome::{OutputColumn, StatementOutcome};
+use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_binder::session_calls::LoneCall;
 use meridian_planner_syntax::calls::{REFRESH, REFRESH_POLICY, called_procedure};
 use meridian_planner_syntax::name::QualifiedName;
@@ -19,13 +18,12 @@ use meridian_proto::sqlstate::{ACTIVE_SQL_TRANSACTION, SUCCESSFUL_COMPLETION};
 use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
-use crate::query::explain::plan_column;
+use crate::explain::plan_column;
+use crate::results::StatementDescription;
 use crate::routines::{RoutineExecutor, describe_routine_statement};
 use crate::session::Session;
 use crate::settings::{is_role, show_all_columns, show_columns};
-
-/// The types of a statement's parameters, and the columns of its result if it has one.
-pub(crate) type StatementDescription = (Vec<SqlType>, Option<Vec<OutputColumn>>);
+use crate::stream::cancellable;
 
 impl Session {
     pub(crate) async fn dispatch(
@@ -256,8 +254,4 @@ impl Session {
             _ => (plain, None),
         })
     }
-}
-
-pub(crate) fn default_to_text(known: Vec<Option<SqlType>>) -> Vec<SqlType> {
-    known.into_iter().map(|known| known.unwrap_or(SqlType::Text)).collect()
 }

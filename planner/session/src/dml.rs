@@ -2,24 +2,15 @@
 //! [`executor::WriteExecutor`] runs them from their bound form, within the transaction of a session. It knows no DDL,
 //! and reaches triggers and functions only through [`routine_host::RoutineHost`].
 
-pub(crate) mod table_keys;
-mod copy_condition;
-mod after_events;
-mod pending_rows;
-pub(crate) mod write_state;
 pub(crate) mod routine_host;
 pub(crate) mod executor;
-mod shippable;
 mod policy_checker;
-pub(crate) mod rows;
-mod compiled_conflict;
 mod generic_write;
 mod cached_binding;
 pub(crate) mod write_context;
 mod returning;
 mod row_feed;
 mod row_results;
-pub(crate) mod row_identity;
 pub(crate) mod constraint_checker;
 pub(crate) mod table_writer;
 pub(crate) mod update_delete;

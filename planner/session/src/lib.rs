@@ -2,25 +2,34 @@
 //! statement to `query`, `dml`, `ddl` or `routines`, within a `transaction`. DDL and routines use `dml`, and
 //! routines use `ddl`. Each borrows the session for its transaction. This crate knows no wire protocol.
 //!
-//! Modules in order; each uses only those above it.
+//! `write` and `state` define the data that a session owns, and the modules after `session` add its methods. Those
+//! methods can call one another in both directions, since statements run routines and routines run statements.
+//!
+//! Modules in order; each imports only those above it.
 
 pub mod plan_cache;
 mod write_cache;
 pub mod context;
 pub mod stream;
 mod statement_snapshot;
-mod dml;
+mod results;
+mod write;
+mod state;
 pub mod session;
 mod transaction;
+mod settings;
 mod query;
+mod dml;
+mod explain;
 mod ddl;
 mod routines;
-mod settings;
 mod dispatch;
 mod audit;
+mod requests;
 
 #[cfg(test)]
 pub(crate) mod tests;
 
 pub use dml::copy_parquet::{ParquetEncoder, SpoolFile};
+pub use dml::executor::WriteExecutor;
 pub use session::{AnalyzedStatement, Session, TransactionStatus};

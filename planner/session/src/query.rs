@@ -5,8 +5,6 @@ mod sent_rows;
 pub(crate) mod lazy;
 mod binary_form;
 pub(crate) mod cursors;
-pub(crate) mod columns;
-pub(crate) mod explain;
 
 use std::sync::{Arc, Mutex};
 
@@ -26,6 +24,7 @@ use meridian_planner_catalog::backups::BackupAccess;
 use meridian_planner_catalog::origins::traced_columns;
 use meridian_planner_catalog::statement_catalog::{AsOfState, CatalogOverlay, PolicySubject, StatementCatalog};
 use meridian_planner_catalog::system::is_system_name;
+use meridian_planner_generic::generic_scan::GenericCatalog;
 use meridian_planner_logical::functions::identifiers::keep_oids;
 use meridian_planner_logical::functions::session::clock_us;
 use meridian_planner_logical::plan::StatementPlanner;
@@ -42,22 +41,19 @@ use meridian_planner_syntax::statement::{QueryStatement, Statement};
 use meridian_planner_syntax::statements::writes::WriteSyntax;
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_planner_syntax::types::VARCHAR_LENGTH_MAX;
-use meridian_proto::sqlstate::{INVALID_TEXT_REPRESENTATION, SYNTAX_ERROR};
+use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_TEXT_REPRESENTATION, SYNTAX_ERROR};
 use meridian_proto::{SqlType, TableId};
 use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use self::lazy::LazyStart;
-use crate::dispatch::{StatementDescription, default_to_text};
-use crate::dml::write_statement::syntax_of;
-use crate::plan_cache::has_join;
-use crate::plan_cache::{CachedDescription, PlanLookup, PlanRequest, PlanTables, PlanTemplate};
+use crate::plan_cache::{CachedDescription, PlanLookup, PlanRequest, PlanTables, PlanTemplate, has_join};
+use crate::results::{StatementDescription, default_to_text};
 use crate::session::Session;
+use crate::state::temporary::TemporaryTables;
 use crate::statement_snapshot::{StatementSnapshot, meta_deadline};
 use crate::stream::{cancellable, check, collect, start};
-use crate::transaction::temporary::TemporaryTables;
-use meridian_planner_generic::generic_scan::GenericCatalog;
 
 /// A query that is ready to be executed.
 pub(crate) struct PlannedQuery {
@@ -639,4 +635,8 @@ pub(crate) fn learn_of(planning: &StatementPlanner, known: &mut Vec<Option<SqlTy
 pub(crate) fn learn(known: &mut Vec<Option<SqlType>>, number: usize, sql_type: &SqlType) {
     known.resize(known.len().max(number), None);
     known[number - 1].get_or_insert_with(|| sql_type.clone());
+}
+
+pub(crate) fn syntax_of(statement: &Statement) -> Result<WriteSyntax<'_>, SqlError> {
+    statement.as_write().ok_or_else(|| SqlError::new(INTERNAL_ERROR, "the statement writes no rows"))
 }

@@ -18,4 +18,3 @@ mod define_trigger;
 
 pub(crate) use self::executor::RoutineExecutor;
 pub(crate) use self::invoke::describe_routine_statement;
-pub(crate) use self::state::RoutineState;

@@ -1,53 +1,50 @@
 //! State of one connection: settings, prepared statements, the open transaction. Every protocol front end executes its
 //! statements through a session, one at a time.
 //!
+//! [`RoutineState`] is mutually recursive with [`Session`]: a function in a plan runs its SQL in a borrowing session.
+//!
 //! Public methods return boxed futures. An `async fn` is compiled in the crate that awaits it, with all that it awaits.
 
+use std::any::Any;
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use datafusion::execution::memory_pool::MemoryPool;
-use datafusion::scalar::ScalarValue;
-use futures::future::BoxFuture;
 use meridian_pgtypes::{FormatSettings, TextEncoding};
 use meridian_planner_base::activity::{ClientRegistration, ConnectionLink, ListedStatement, ListedStatementKind};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::evaluation::SharedEvaluation;
 use meridian_planner_base::notifications::SessionNotifications;
-use meridian_planner_base::outcome::{OutputColumn, SharedNotices, SqlNotice, StatementOutcome};
-use meridian_planner_base::panics::caught;
+use meridian_planner_base::outcome::{OutputColumn, SharedNotices, SqlNotice};
 use meridian_planner_base::role_memory::limit_kib;
 use meridian_planner_base::settings::{DATA_DIRECTORY, ROLE_MEMORY, SessionSettings};
 use meridian_planner_catalog::actor::EffectiveRole;
 use meridian_planner_catalog::statement_catalog::NamedTables;
 use meridian_planner_logical::functions::session::clock_us;
-use meridian_planner_syntax::current_database::within_database;
-use meridian_planner_syntax::fingerprint::Fingerprint;
-use meridian_planner_syntax::ignored_clauses::with_ignored_clauses;
-use meridian_planner_syntax::parse::parse_repeated;
-use meridian_planner_syntax::statement::{QueryStatement, Statement};
+use meridian_planner_physical::source::FragmentSource;
+use meridian_planner_syntax::statement::Statement;
 use meridian_proto::database::Database;
 use meridian_proto::sqlstate::{
-    DUPLICATE_PREPARED_STATEMENT, INVALID_SQL_STATEMENT_NAME, PROTOCOL_VIOLATION, SUCCESSFUL_COMPLETION,
+    DUPLICATE_PREPARED_STATEMENT, INSUFFICIENT_PRIVILEGE, INVALID_SQL_STATEMENT_NAME, SUCCESSFUL_COMPLETION,
 };
-use meridian_proto::{CatalogVersion, DatabaseId, SqlType};
+use meridian_proto::{CatalogVersion, DatabaseId, SqlType, TableId};
 use tokio_util::sync::CancellationToken;
 
 use crate::context::GatewayContext;
-use crate::dml::copy::CopyState;
-pub use crate::dml::copy_points::{RejectedPoint, is_about_row};
-pub use crate::dml::executor::WriteExecutor;
-pub use crate::dml::insert::batch::BatchValues;
-pub use crate::dml::insert::bound_rows::RawParameters;
-use crate::query::cursors::{CursorLocks, SessionCursors};
-use crate::query::explain::ObservedPlans;
-use crate::routines::RoutineState;
+use crate::state::cursor_locks::CursorLocks;
+use crate::state::cursors::{SessionCursors, WeakCursors};
+use crate::state::nesting::{NestingLevel, RoutineCaches};
+use crate::state::observed_plans::ObservedPlans;
+use crate::state::open_transaction::OpenTransaction;
+use crate::state::temporary::TemporaryTables;
+use crate::state::write_state::WriteState;
 pub use crate::statement_snapshot::meta_deadline;
-use crate::transaction::open::OpenTransaction;
-use crate::transaction::temporary::TemporaryTables;
+pub use crate::write::bound_rows::{BatchValues, RawParameters};
+pub use crate::write::rejections::{RejectedPoint, is_about_row};
+use crate::write::writer::CopyState;
 
 /// Transaction status, as PostgreSQL's message ReadyForQuery reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -257,91 +254,6 @@ impl Session {
         settings
     }
 
-    /// Parses the text of a simple Query message, which may have several statements or none, or of a Parse message.
-    ///
-    /// A statement with a cached plan or binding is not parsed, since both are found by the text.
-    pub fn parse(&self, sql: &str) -> Result<Vec<Statement>, SqlError> {
-        let uses_caches = self.caches_plans();
-        if uses_caches
-            && let Some(fingerprint) =
-                Fingerprint::of(sql).filter(|fingerprint| self.gateway.plans.has_plans_of(fingerprint))
-        {
-            return Ok(vec![Statement::Query(QueryStatement::unread(fingerprint))]);
-        }
-        let earlier = |shape: &str| if uses_caches { self.cached_syntax(shape) } else { None };
-        let (statements, ignored) =
-            with_ignored_clauses(|| within_database(&self.database, || parse_repeated(sql, &earlier)));
-        for clause in ignored.iter().filter(|_| statements.is_ok()) {
-            self.notice("NOTICE", SUCCESSFUL_COMPLETION, format!("{clause} has no effect"));
-        }
-        statements
-    }
-
-    /// Analyses a statement. `parameter_types` are the types that the client declared for `$1`, `$2`, ...
-    pub fn prepare<'a>(
-        &'a mut self,
-        statement: Statement,
-        parameter_types: &'a [Option<SqlType>],
-    ) -> BoxFuture<'a, Result<AnalyzedStatement, SqlError>> {
-        Box::pin(async move {
-            self.check_not_failed(&statement)?;
-            let (parameters, columns) = caught(self.describe(&statement, parameter_types)).await?;
-            Ok(AnalyzedStatement { statement, parameters, columns })
-        })
-    }
-
-    /// Executes a statement. The returned rows must be read before the next call.
-    pub fn execute<'a>(
-        &'a mut self,
-        prepared: &'a AnalyzedStatement,
-        parameters: Vec<ScalarValue>,
-        cancel: CancellationToken,
-    ) -> BoxFuture<'a, Result<StatementOutcome, SqlError>> {
-        Box::pin(async move {
-            let binary_columns = std::mem::take(&mut self.binary_columns);
-            self.check_not_failed(&prepared.statement)?;
-            if parameters.len() != prepared.parameters.len() {
-                let (given, wanted) = (parameters.len(), prepared.parameters.len());
-                let message =
-                    format!("bind message supplies {given} parameters, but prepared statement requires {wanted}");
-                return Err(SqlError::new(PROTOCOL_VIOLATION, message));
-            }
-            self.settings().end_autocommit(true);
-            self.binary_columns = binary_columns;
-            let outcome = caught(self.run_statement(&prepared.statement, &parameters, &cancel)).await;
-            self.binary_columns.clear();
-            self.conclude(&prepared.statement, outcome)
-        })
-    }
-
-    /// Prepares and executes a statement with a single timestamp, for the simple protocol.
-    pub fn run(
-        &mut self,
-        statement: Statement,
-        cancel: CancellationToken,
-    ) -> BoxFuture<'_, Result<StatementOutcome, SqlError>> {
-        Box::pin(async move {
-            self.check_not_failed(&statement)?;
-            self.settings().end_autocommit(true);
-            let outcome = caught(self.run_statement(&statement, &[], &cancel)).await;
-            self.conclude(&statement, outcome)
-        })
-    }
-
-    fn conclude(
-        &self,
-        statement: &Statement,
-        outcome: Result<StatementOutcome, SqlError>,
-    ) -> Result<StatementOutcome, SqlError> {
-        // The next transaction may begin before the session rests.
-        if matches!(statement, Statement::Commit { .. } | Statement::Rollback { .. }) {
-            self.gateway.locks.end(self.pid, true);
-        }
-        self.audit(statement, None, &outcome);
-        self.log_statement(statement);
-        outcome
-    }
-
     /// Saves a named prepared statement. Parse messages and SQL's PREPARE share one namespace. Fails with 42P05 if the
     /// name is taken.
     pub fn save_prepared(
@@ -430,19 +342,6 @@ impl Session {
         self.notices.lock().unwrap_or_else(PoisonError::into_inner).push(notice);
     }
 
-    /// Ends the session. An open transaction is aborted.
-    pub fn close(mut self) -> BoxFuture<'static, ()> {
-        Box::pin(async move {
-            self.log_duration();
-            self.copy = None;
-            self.rollback().await;
-            self.notifications.unlisten_all();
-            self.gateway.locks.end(self.pid, false);
-            self.gateway.table_locks.end(self.pid);
-            self.gateway.sequences.end_session(self.pid);
-        })
-    }
-
     /// Notes that the session waits for the client's next request. Outside of a transaction this releases everything
     /// that a transaction holds, such as its advisory locks and local settings.
     pub fn become_idle(&mut self) {
@@ -474,5 +373,140 @@ impl Session {
         let sqlstate = if error.message.ends_with("already exists") { &error.sqlstate } else { SUCCESSFUL_COMPLETION };
         self.notice("NOTICE", sqlstate, format!("{}, skipping", error.message));
         Ok(())
+    }
+}
+
+pub(crate) struct RoutineState {
+    pub(crate) host: Arc<SessionHost>,
+    /// The hosts that wait while the queries of cursors start.
+    detached_hosts: Vec<Arc<SessionHost>>,
+    pub(crate) level: NestingLevel,
+    pub(crate) running: InnermostStatement,
+    pub(crate) cache: RoutineCaches,
+    /// Source of the calling statement, in a session that only reads for a function.
+    pub(crate) source: Option<Arc<dyn FragmentSource>>,
+}
+
+/// State of the innermost running statement.
+#[derive(Default)]
+pub(crate) struct InnermostStatement {
+    /// Whether the statement fires triggers. The rewrite of a table by ALTER TABLE does not.
+    pub may_fire: bool,
+    /// Whether the transaction was opened for the statement's routines, and ends with the statement.
+    pub owns_transaction: bool,
+    pub has_run_routine: bool,
+    pub writes: WriteState,
+    /// For the host of a constraint checker: the host of the functions that its statement has compiled.
+    pub forked_from: Option<Arc<SessionHost>>,
+}
+
+/// A session that holds the transaction of another one, while that one waits for a plan.
+pub(crate) type BorrowingSession = tokio::sync::Mutex<Option<Session>>;
+
+/// The part of a session that the functions in its plans can reach.
+pub(crate) struct SessionHost {
+    pub gateway: Arc<GatewayContext>,
+    pub expects_writes: AtomicBool,
+    pub cursors: WeakCursors,
+    caller: Mutex<RoutineCaller>,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct RoutineCaller {
+    pub cancel: CancellationToken,
+    pub level: NestingLevel,
+    pub borrower: Weak<BorrowingSession>,
+}
+
+impl SessionHost {
+    pub fn caller(&self) -> MutexGuard<'_, RoutineCaller> {
+        self.caller.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl RoutineState {
+    /// Whether an enclosing statement is about to write rows of a table.
+    pub(crate) fn is_changing(&self, table: TableId) -> bool {
+        self.level.targets.contains(&table) || self.level.pending.iter().any(|(changed, _)| *changed == table)
+    }
+
+    pub(crate) fn new(gateway: &Arc<GatewayContext>, cursors: &SessionCursors) -> Self {
+        let host = SessionHost {
+            gateway: Arc::clone(gateway),
+            expects_writes: false.into(),
+            cursors: cursors.downgrade(),
+            caller: Mutex::default(),
+        };
+        Self {
+            host: Arc::new(host),
+            detached_hosts: Vec::new(),
+            level: NestingLevel::default(),
+            running: InnermostStatement::default(),
+            cache: RoutineCaches::default(),
+            source: None,
+        }
+    }
+
+    /// Whether the statement at hand changes rows.
+    pub(crate) fn is_in_write(&self) -> bool {
+        self.running.may_fire
+    }
+
+    /// Forgets routines that an error or a dropped future has left unfinished.
+    pub(crate) fn reset(&mut self) {
+        (self.level, self.running, self.cache) = Default::default();
+        self.detached_hosts.truncate(1);
+        self.attach_host();
+        *self.host.caller() = RoutineCaller::default();
+    }
+
+    /// Whether the running statement is one of a routine or a DO block.
+    pub(crate) fn is_nested(&self) -> bool {
+        self.level.depth > 0
+    }
+
+    pub(crate) fn check_may_set_role(&self, name: &str) -> Result<(), SqlError> {
+        let refusal = || {
+            SqlError::new(
+                INSUFFICIENT_PRIVILEGE,
+                format!("cannot set parameter \"{name}\" within security-definer function"),
+            )
+        };
+        if self.level.is_in_definer { Err(refusal()) } else { Ok(()) }
+    }
+
+    pub(crate) fn cancel(&self) -> CancellationToken {
+        self.host.caller().cancel.clone()
+    }
+
+    pub(crate) fn variables(&self) -> Option<Arc<dyn Any + Send + Sync>> {
+        self.level.variables.clone()
+    }
+
+    /// Gives the next plans a host of their own. The functions in a cursor's query outlast its statement, and must not
+    /// get the token or the transaction of a later one.
+    pub(crate) fn detach_host(&mut self, stop: &CancellationToken) {
+        let host = SessionHost {
+            gateway: Arc::clone(&self.host.gateway),
+            expects_writes: false.into(),
+            cursors: WeakCursors::default(),
+            caller: Mutex::new(RoutineCaller {
+                cancel: stop.clone(),
+                level: self.level.clone(),
+                ..RoutineCaller::default()
+            }),
+        };
+        self.detached_hosts.push(std::mem::replace(&mut self.host, Arc::new(host)));
+    }
+
+    pub(crate) fn attach_host(&mut self) {
+        if let Some(host) = self.detached_hosts.pop() {
+            self.host = host;
+        }
+    }
+
+    /// Shows the current level to the functions in plans.
+    pub(crate) fn publish(&self) {
+        self.host.caller().level.clone_from(&self.level);
     }
 }

@@ -2,7 +2,6 @@
 
 use std::sync::{Arc, PoisonError};
 
-use arrow::array::{ArrayRef, RecordBatch, StringArray};
 use meridian_cluster::CatalogView;
 use meridian_planner_base::environment::RoleSwitch;
 use meridian_planner_base::error::SqlError;
@@ -13,9 +12,8 @@ use meridian_planner_syntax::statement::SetValue;
 use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, NO_ACTIVE_SQL_TRANSACTION};
 
 use crate::context::GatewayContext;
-use crate::query::columns::{schema_of, text_column};
+use crate::results::{text_column, text_result};
 use crate::session::Session;
-use crate::stream::ready;
 
 impl Session {
     pub(crate) fn set(&mut self, name: &str, value: &SetValue, local: bool) -> Result<StatementOutcome, SqlError> {
@@ -160,18 +158,4 @@ pub(crate) fn show_columns(name: &str) -> Vec<OutputColumn> {
 
 pub(crate) fn show_all_columns() -> Vec<OutputColumn> {
     vec![text_column("name"), text_column("setting"), text_column("description")]
-}
-
-/// A result whose columns are strings.
-pub(crate) fn text_result(
-    columns: Vec<OutputColumn>,
-    rows: Vec<Vec<String>>,
-    tag: &'static str,
-) -> Result<StatementOutcome, SqlError> {
-    let schema = Arc::new(schema_of(&columns));
-    let array =
-        |index: usize| -> ArrayRef { Arc::new(StringArray::from_iter_values(rows.iter().map(|row| &row[index]))) };
-    let arrays = (0..columns.len()).map(array).collect();
-    let batch = RecordBatch::try_new(Arc::clone(&schema), arrays)?;
-    Ok(StatementOutcome::Rows { columns, schema, rows: ready(batch), tag })
 }

@@ -257,7 +257,7 @@ impl QueryHarness {
     /// The answer of `EXPLAIN (COSTS OFF)`.
     fn explain(&self, sql: &str) -> ExplainDocument {
         let (_, plan) = self.plan(sql).unwrap();
-        let text_of = |value: &_, of: &_| crate::query::explain::text_of(value, of, &self.environment.format);
+        let text_of = |value: &_, of: &_| crate::explain::text_of(value, of, &self.environment.format);
         let root = ExplainBuilder::new(&self.catalog.view, ExplainSections::default(), &text_of, &[&plan]).query(&plan);
         ExplainDocument { root, ..ExplainDocument::default() }
     }

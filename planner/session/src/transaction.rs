@@ -1,15 +1,13 @@
 //! The open transaction of a session: its snapshot, its writes, its DDL, and its end.
 
 pub(crate) mod seals;
-pub(crate) mod saved_state;
-pub(crate) mod open;
 pub(crate) mod pending_ddl;
 pub(crate) mod savepoints;
 mod as_of;
 mod shared_snapshots;
 mod dropped_chunks;
 mod empty_tables;
-mod table_locks;
+pub(crate) mod table_locks;
 mod notifications;
 pub(crate) mod temporary;
 mod abandoned;
@@ -33,8 +31,8 @@ use meridian_proto::sqlstate::{
 use meridian_proto::{CommandId, Refusal};
 use tokio_util::sync::CancellationToken;
 
-use self::open::{OpenTransaction, TransactionExtent, TransactionHealth, end_pending};
 use crate::session::{Session, TransactionStatus};
+use crate::state::open_transaction::{OpenTransaction, TransactionExtent, TransactionHealth, end_pending};
 use crate::statement_snapshot::{StatementSnapshot, meta_deadline};
 use crate::stream::cancellable;
 

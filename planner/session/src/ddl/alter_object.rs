@@ -18,11 +18,12 @@ use meridian_proto::role::{AccessChange, ObjectName};
 use meridian_proto::sqlstate::{DUPLICATE_OBJECT, INSUFFICIENT_PRIVILEGE, INVALID_PARAMETER_VALUE, WRONG_OBJECT_TYPE};
 use tokio_util::sync::CancellationToken;
 
+use super::DdlExecutor;
 use super::alter_table::with_constraint_renamed;
 use super::constraints::find_index;
 use super::create_table::relation_name;
 use super::objects::{no_object, owned_object, owning_column, storable_options};
-use super::{DdlExecutor, done};
+use crate::results::done;
 
 impl DdlExecutor<'_> {
     pub(super) async fn alter_object(

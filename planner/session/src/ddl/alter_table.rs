@@ -28,9 +28,10 @@ use super::create_table::relation_name;
 use super::definitions::name_of;
 use super::object_kinds::kind_of;
 use super::roles::own_sequences;
-use super::{DdlExecutor, done, named_column, no_constraint};
-use crate::dml::table_keys::referring;
+use super::{DdlExecutor, named_column, no_constraint};
+use crate::results::done;
 use crate::transaction::pending_ddl::path;
+use crate::write::table_keys::referring;
 
 impl DdlExecutor<'_> {
     pub(super) async fn alter_table(

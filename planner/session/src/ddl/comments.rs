@@ -17,7 +17,8 @@ use tokio_util::sync::CancellationToken;
 use super::constraints::find_index;
 use super::objects::{no_object, owned_object};
 use super::policies::find_policy;
-use super::{DdlExecutor, done, named_column, no_column, no_constraint};
+use super::{DdlExecutor, named_column, no_column, no_constraint};
+use crate::results::done;
 
 impl DdlExecutor<'_> {
     pub(super) async fn comment(

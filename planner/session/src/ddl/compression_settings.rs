@@ -19,7 +19,8 @@ use meridian_proto::table_lock::LockMode;
 use tokio_util::sync::CancellationToken;
 
 use super::hypertable::interval_of;
-use super::{DdlExecutor, done, named_column};
+use super::{DdlExecutor, named_column};
+use crate::results::done;
 use crate::stream::cancellable;
 
 /// The method of the indexes that `sparse_index` stands for.

@@ -9,7 +9,6 @@ use meridian_planner_catalog::new_objects::relation_exists;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::statements::constraints::{ConstraintSpec, SpecKind};
-use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ConstraintKind, ForeignKey, Key};
 use meridian_proto::pending_ddl::pending_ddl_of;
@@ -18,9 +17,9 @@ use meridian_proto::sqlstate::{
     DATATYPE_MISMATCH, DUPLICATE_COLUMN, DUPLICATE_OBJECT, INVALID_COLUMN_REFERENCE, INVALID_FOREIGN_KEY,
     INVALID_TABLE_DEFINITION, UNDEFINED_COLUMN, UNDEFINED_OBJECT,
 };
-use meridian_proto::{ColumnId, TableId};
+use meridian_proto::{ColumnId, SqlType, TableId};
 
-use crate::dml::table_keys::check_one_spelling;
+use crate::write::table_keys::check_one_spelling;
 
 /// Maximum length of a name in bytes, as in PostgreSQL.
 const NAME_BYTES_MAX: usize = 63;

@@ -21,8 +21,9 @@ use meridian_proto::sqlstate::{ACTIVE_SQL_TRANSACTION, UNDEFINED_TABLE, WRONG_OB
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::alter::check_materialization_kept;
+use super::DdlExecutor;
 use super::materialized::plain_materialized;
-use super::{DdlExecutor, done};
+use crate::results::done;
 
 impl DdlExecutor<'_> {
     pub(super) async fn continuous(

@@ -28,11 +28,11 @@ use meridian_proto::sqlstate::{DUPLICATE_TABLE, SYNTAX_ERROR};
 use meridian_proto::{CatalogVersion, ColumnId, GroupId, Refusal, SchemaVersion, SqlType, TableId};
 use tokio_util::sync::CancellationToken;
 
+use super::DdlExecutor;
 use super::column_names::check_column_name;
 use super::constraints::add_constraints;
-use super::{DdlExecutor, done};
-use crate::dml::table_writer::TableWriter;
-use crate::query::columns::modifier_of;
+use crate::results::{done, modifier_of};
+use crate::write::writer::TableWriter;
 
 impl DdlExecutor<'_> {
     pub(super) async fn create_table(

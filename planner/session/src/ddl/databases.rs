@@ -21,8 +21,9 @@ use meridian_proto::{CommandId, DatabaseId, RoleId};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::DdlExecutor;
 use super::roles::{TRIES_MAX, permission_denied};
-use super::{DdlExecutor, done};
+use crate::results::done;
 use crate::statement_snapshot::{StatementSnapshot, meta_deadline};
 use crate::stream::check;
 

@@ -18,8 +18,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::DdlExecutor;
 use super::object_kinds::kind_of;
-use crate::dml::table_keys::referring;
 use crate::transaction::pending_ddl::{path, sequence_owner};
+use crate::write::table_keys::referring;
 
 impl DdlExecutor<'_> {
     pub(crate) async fn remove_tables(

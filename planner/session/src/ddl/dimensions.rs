@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use super::definitions::name_of;
 use super::hypertable::{check_range_type, interval_of};
 use super::{DdlExecutor, named_column};
-use crate::query::columns::{creation_row, single_row};
+use crate::results::{creation_row, single_row};
 use crate::statement_snapshot::StatementSnapshot;
 use crate::transaction::pending_ddl::path;
 use crate::transaction::seals::SealedChunks;

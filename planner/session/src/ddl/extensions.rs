@@ -12,7 +12,8 @@ use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::{DUPLICATE_OBJECT, UNDEFINED_OBJECT};
 use tokio_util::sync::CancellationToken;
 
-use super::{DdlExecutor, done};
+use super::DdlExecutor;
+use crate::results::done;
 
 /// The extensions that every database has.
 const ALWAYS: [&str; 3] = [EXTENSION, "timescaledb_toolkit", "plpgsql"];

@@ -26,11 +26,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::DdlExecutor;
 use super::constraints::{foreign_to_hypertable, ids};
-use crate::dml::table_keys::referring;
-use crate::query::columns::creation_row;
+use crate::results::creation_row;
 use crate::statement_snapshot::meta_deadline;
 use crate::stream::check;
 use crate::transaction::seals::SealedChunks;
+use crate::write::table_keys::referring;
 
 /// Maximum number of attempts to seal the chunks of a table that is being written to.
 const SEAL_TRIES_MAX: u32 = 5;

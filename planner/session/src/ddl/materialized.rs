@@ -9,8 +9,7 @@ use meridian_planner_catalog::actor::role_name;
 use meridian_planner_catalog::statement_catalog::{PUBLIC, StatementCatalog};
 use meridian_planner_syntax::name::QualifiedName;
 use meridian_planner_syntax::relation_names::with_column_names;
-use meridian_planner_syntax::statement::QueryStatement;
-use meridian_planner_syntax::statement::{CreateObject, CreateTableAs, NewObject};
+use meridian_planner_syntax::statement::{CreateObject, CreateTableAs, NewObject, QueryStatement};
 use meridian_planner_syntax::trees::parse_query_text;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::MetaCommand;
@@ -20,9 +19,10 @@ use meridian_proto::sqlstate::INTERNAL_ERROR;
 use meridian_proto::table_lock::LockMode;
 use tokio_util::sync::CancellationToken;
 
-use super::{DdlExecutor, done};
-use crate::dml::table_writer::TableWriter;
+use super::DdlExecutor;
+use crate::results::done;
 use crate::transaction::pending_ddl::path;
+use crate::write::writer::TableWriter;
 
 const CREATE: &str = "CREATE MATERIALIZED VIEW";
 const REFRESH: &str = "REFRESH MATERIALIZED VIEW";

@@ -33,8 +33,9 @@ use super::constraints::find_index;
 use super::create_table::relation_name;
 use super::definitions::within_view;
 use super::dependents::check_no_cycle;
-use super::{DdlExecutor, done, named_column};
-use crate::ddl::object_kinds::kind_of;
+use super::object_kinds::kind_of;
+use super::{DdlExecutor, named_column};
+use crate::results::done;
 
 impl DdlExecutor<'_> {
     pub(super) async fn create_object(

@@ -32,7 +32,8 @@ use meridian_proto::{RoleId, SqlType, TableId, TimeUs};
 use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
-use super::{DdlExecutor, done};
+use super::DdlExecutor;
+use crate::results::done;
 
 /// Attempts to change a role or a database that others change at the same time.
 pub(super) const TRIES_MAX: u32 = 5;

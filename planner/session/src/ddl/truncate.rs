@@ -13,9 +13,10 @@ use meridian_proto::sqlstate::{SUCCESSFUL_COMPLETION, WRONG_OBJECT_TYPE};
 use meridian_proto::table_lock::LockMode;
 use tokio_util::sync::CancellationToken;
 
-use super::{DdlExecutor, done};
-use crate::dml::table_keys::referring;
+use super::DdlExecutor;
+use crate::results::done;
 use crate::transaction::pending_ddl::path;
+use crate::write::table_keys::referring;
 
 impl DdlExecutor<'_> {
     pub(super) async fn truncate(

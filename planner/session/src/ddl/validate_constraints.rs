@@ -10,8 +10,8 @@ use meridian_proto::{ColumnId, SqlType, TableId};
 use tokio_util::sync::CancellationToken;
 
 use super::DdlExecutor;
-use crate::dml::table_keys::MIXED_NULLS;
 use crate::transaction::pending_ddl::path;
+use crate::write::table_keys::MIXED_NULLS;
 
 impl DdlExecutor<'_> {
     pub(super) async fn validate_not_null(

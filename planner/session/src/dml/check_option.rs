@@ -10,8 +10,8 @@ use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::WITH_CHECK_OPTION_VIOLATION;
 
 use super::executor::WriteExecutor;
-use super::rows::RowMaker;
 use super::write_context::WriteContext;
+use crate::write::rows::RowMaker;
 
 impl WriteExecutor<'_> {
     pub(super) async fn check_views(

@@ -11,7 +11,7 @@ use meridian_proto::constraint::ReferenceAction::{Cascade, SetDefault, SetNull};
 
 use super::executor::WriteExecutor;
 use super::routine_host::{RoutineEffects, RoutineHost, RowRoutine};
-use super::table_keys::{keys_of, referring};
+use crate::write::table_keys::{keys_of, referring};
 
 impl WriteExecutor<'_> {
     /// Gives the checkers of such an operation a transaction that they can lend.

@@ -2,13 +2,12 @@
 //! looked up in the latest state. So earlier writes of a key are visible, and no other transaction can write it before
 //! this one ends (R21).
 
-mod unique;
 mod deferral;
-mod replaced;
 mod conversion;
 mod tombstones;
 mod row_triggers;
 mod change_sequence;
+mod related_locks;
 mod foreign;
 mod upsert;
 mod conflicts;
@@ -33,22 +32,21 @@ use meridian_proto::{CommandId, Ts};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::change_sequence::ChangeSequence;
-pub(crate) use self::deferral::{ConstraintModes, DeferredConstraints};
 pub(crate) use self::foreign::has_references;
-pub(crate) use self::keys::{AdmittedRows, KeyTracker};
-pub(crate) use self::points::PointMerge;
-pub(crate) use self::replaced::{ReplacedFilter, ReplacedRows};
+pub(crate) use self::keys::AdmittedRows;
 pub(crate) use self::row_triggers::{PassedRows, all_passed};
 pub(crate) use self::tombstones::{may_have_duplicates, splits_duplicates};
-pub(crate) use self::unique::KeyHashSet;
-pub(crate) use self::upsert::CompiledUpsert;
-use super::after_events::{AfterEvent, enqueue};
 use super::executor::WriteExecutor;
-use super::routine_host::{PendingRows, RoutineHost};
+use super::routine_host::RoutineHost;
 use crate::context::GatewayContext;
 use crate::session::Session;
 use crate::statement_snapshot::{StatementSnapshot, meta_deadline};
 use crate::stream::{cancellable, start};
+use crate::write::after_events::{AfterEvent, enqueue};
+use crate::write::deferred::DeferredConstraints;
+use crate::write::pending_rows::PendingRows;
+use crate::write::replaced::ReplacedRows;
+use crate::write::unique::KeyHashSet;
 
 pub(crate) struct ConstraintChecker {
     pub gateway: Arc<GatewayContext>,
@@ -80,7 +78,7 @@ pub(crate) struct ConstraintChecker {
     pub replaced: Option<ReplacedRows>,
     /// The events of the checker's writes, which go to the statement's queue.
     events: VecDeque<AfterEvent>,
-    /// These two are the statement's, as in [`super::write_state::WriteState`].
+    /// These two are the statement's, as in [`crate::state::write_state::WriteState`].
     queues_foreign_keys: bool,
     has_changing_parts: bool,
     /// The rows that enclosing statements are about to replace.

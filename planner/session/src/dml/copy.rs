@@ -11,8 +11,7 @@ use meridian_planner_base::outcome::{CopyIn, StatementOutcome};
 use meridian_planner_binder::table_columns::{positions, why_generated};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::plan::StatementPlanner;
-use meridian_planner_syntax::statement::QueryStatement;
-use meridian_planner_syntax::statement::{CopyFrom, CopySource, CopyTo};
+use meridian_planner_syntax::statement::{CopyFrom, CopySource, CopyTo, QueryStatement};
 use meridian_proto::catalog::Table;
 use meridian_proto::object::TriggerEvent;
 use meridian_proto::role::Privileges;
@@ -20,25 +19,14 @@ use meridian_proto::row_security::PolicyCommand;
 use meridian_proto::sqlstate::{INVALID_COLUMN_REFERENCE, PROTOCOL_VIOLATION, QUERY_CANCELED};
 use tokio_util::sync::CancellationToken;
 
-use super::copy_condition::CopyCondition;
 use super::executor::WriteExecutor;
-use super::policy_checker::PolicyChecker;
 use super::routine_host::{RoutineHost, RowRoutine};
-use super::rows::RowMaker;
-use super::table_keys::refers_to_itself;
-use super::table_writer::TableWriter;
 use crate::stream::check;
-
-/// State of a COPY FROM STDIN between its batches.
-pub(crate) struct CopyState {
-    pub(super) writer: TableWriter,
-    pub(super) maker: RowMaker,
-    pub(super) statement: Box<CopyFrom>,
-    /// Whether a volatile function of a default or of WHERE reads the table.
-    pub(super) reads_table: bool,
-    /// Whether an error ends the COPY. A loader may instead repeat the batch without its bad rows.
-    is_whole: bool,
-}
+use crate::write::copy_condition::CopyCondition;
+use crate::write::policies::PolicyChecker;
+use crate::write::rows::RowMaker;
+use crate::write::table_keys::refers_to_itself;
+use crate::write::writer::{CopyState, TableWriter};
 
 impl WriteExecutor<'_> {
     pub(super) async fn start_copy(&mut self, copy: &CopyFrom, cancel: &CancellationToken) -> Result<CopyIn, SqlError> {

@@ -9,15 +9,13 @@ use meridian_proto::catalog::Table;
 use meridian_proto::object::TriggerEvent;
 use meridian_proto::role::Privileges;
 use meridian_proto::row_security::PolicyCommand::{Select, Update};
-use meridian_proto::sqlstate::RAISE_EXCEPTION;
 
-use super::constraint_checker::PointMerge;
-use super::copy::{CopyState, no_copy};
+use super::copy::no_copy;
 use super::executor::WriteExecutor;
-use crate::dml::table_keys::keys_of;
-
-/// A skipped row, by its position in the batch.
-pub type RejectedPoint = (usize, SqlError);
+use crate::write::rejections::{RejectedPoint, is_about_row};
+use crate::write::table_keys::keys_of;
+use crate::write::upsert::PointMerge;
+use crate::write::writer::CopyState;
 
 /// Gives a client's rows the types of the COPY's columns.
 pub type PointConversion<'a> = &'a (dyn Fn(&RecordBatch) -> Result<Vec<ArrayRef>, SqlError> + Sync);
@@ -148,12 +146,6 @@ impl WriteExecutor<'_> {
         rejected.extend(refused.map(|(row, error)| (positions[row], error)));
         Ok(rejected)
     }
-}
-
-/// Whether an error is a data exception, a violated constraint, or raised by a trigger.
-#[must_use]
-pub fn is_about_row(error: &SqlError) -> bool {
-    error.sqlstate.starts_with("22") || error.sqlstate.starts_with("23") || error.sqlstate == RAISE_EXCEPTION
 }
 
 /// `None` for a table without a key. A field that is part of a key tells points apart, like a tag.

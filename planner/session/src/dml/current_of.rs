@@ -14,10 +14,10 @@ use meridian_planner_physical::look_up::rows_like;
 use meridian_proto::catalog::Table;
 
 use super::executor::WriteExecutor;
-use super::row_identity::hashes_of_rows;
-use super::table_keys::keys_of;
 use super::write_context::WriteContext;
 use crate::stream::start;
+use crate::write::row_identity::hashes_of_rows;
+use crate::write::table_keys::keys_of;
 
 impl WriteExecutor<'_> {
     /// The change that reads only the current row of a cursor.

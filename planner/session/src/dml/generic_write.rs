@@ -20,8 +20,8 @@ use meridian_planner_syntax::statements::writes::WriteSyntax;
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 
-use super::compiled_conflict::CompiledConflict;
-use super::rows::{RowMaker, evaluate};
+use crate::write::compiled_conflict::CompiledConflict;
+use crate::write::rows::{RowMaker, evaluate};
 
 pub(crate) struct GenericWrite {
     /// An INSERT without its rows, or an UPDATE or DELETE without its query, whose plan is in the plan cache.

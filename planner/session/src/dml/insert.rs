@@ -2,7 +2,6 @@
 
 mod values;
 mod single_rows;
-pub(crate) mod bound_rows;
 pub(crate) mod run;
 pub(crate) mod batch;
 
@@ -20,16 +19,16 @@ use meridian_planner_syntax::statement::QueryStatement;
 use meridian_planner_syntax::statements::insert::InsertStatement;
 use meridian_proto::object::TriggerEvent;
 
-use super::constraint_checker::CompiledUpsert;
 use super::executor::WriteExecutor;
 use super::returning::with_update_field;
 use super::routine_host::RoutineHost;
-use super::rows::RowMaker;
-use super::table_keys::{keys_of, referring, refers_to_itself};
-use super::table_writer::TableWriter;
 use super::write_context::WriteContext;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::check;
+use crate::write::rows::RowMaker;
+use crate::write::table_keys::{keys_of, referring, refers_to_itself};
+use crate::write::upsert::CompiledUpsert;
+use crate::write::writer::TableWriter;
 
 /// Number of rows of a VALUES list that are sent in one batch.
 const BATCH_ROWS: usize = 65_536;

@@ -23,13 +23,13 @@ use super::constraint_checker::ConstraintChecker;
 use super::executor::WriteExecutor;
 use super::routine_host::RoutineHost;
 use super::row_feed::RowFeed;
-use super::row_identity::whole_rows;
 use super::table_writer::commit_own;
 use super::write_context::WriteContext;
 use crate::query::PlannedQuery;
-use crate::query::cursors::LockedRows;
+use crate::state::cursor_locks::LockedRows;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::{collect, ready, ready_within};
+use crate::write::row_identity::whole_rows;
 
 /// The rows of a query, each followed by the rows of the tables to lock.
 struct Candidates {

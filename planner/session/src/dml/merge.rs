@@ -19,12 +19,12 @@ use meridian_proto::sqlstate::CARDINALITY_VIOLATION;
 
 use super::constraint_checker::may_have_duplicates;
 use super::executor::WriteExecutor;
-use super::pending_rows::PendingSet;
 use super::routine_host::RoutineHost;
-use super::row_identity::hashes_of_rows;
 use super::write_context::WriteContext;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::cancellable;
+use crate::write::pending_rows::PendingSet;
+use crate::write::row_identity::hashes_of_rows;
 
 impl WriteExecutor<'_> {
     pub(super) async fn merge(

@@ -1,58 +1,17 @@
-//! Checks the rows of a write against policies, after BEFORE triggers and before keys. Unlike in CHECK, NULL fails.
+//! Compiles the policies of a write to a [`PolicyChecker`].
 
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch};
-use arrow::buffer::BooleanBuffer;
-use arrow::datatypes::{DataType, Field, Int64Type, Schema};
-use datafusion::physical_expr::PhysicalExpr;
-use futures::TryStreamExt;
-use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::output::OutputQuery;
 use meridian_planner_binder::statement::{PolicyCheck, WritePolicies};
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::plan::StatementPlanner;
 use meridian_planner_logical::row_expressions::loose_columns;
-use meridian_planner_logical::spool::{StoredRows, in_memory};
-use meridian_planner_physical::joins::{JoinStageOptions, prepare};
 use meridian_proto::catalog::Table;
-use meridian_proto::sqlstate::INSUFFICIENT_PRIVILEGE;
 use tokio_util::sync::CancellationToken;
 
 use super::executor::WriteExecutor;
-use crate::context::GatewayContext;
-use crate::stream::{cancellable, start};
-
-/// The policies of one write. It has none for a role that is exempt.
-#[derive(Clone, Default)]
-pub(crate) struct PolicyChecker {
-    pub old_rows: PolicyChecks,
-    pub new_rows: PolicyChecks,
-}
-
-#[derive(Clone, Default)]
-pub(crate) struct PolicyChecks(Vec<Arc<CompiledCheck>>);
-
-struct CompiledCheck {
-    violation: String,
-    condition: Condition,
-}
-
-enum Condition {
-    /// An expression that is never NULL.
-    Scalar(Arc<dyn PhysicalExpr>),
-    Queried(Box<PolicyQuery>),
-}
-
-/// A condition with subqueries. It runs once for each batch, at the statement's snapshot.
-struct PolicyQuery {
-    passing: OutputQuery,
-    gateway: Arc<GatewayContext>,
-    catalog: StatementCatalog,
-    environment: Arc<StatementEnvironment>,
-    options: JoinStageOptions,
-}
+use crate::write::policies::{CompiledCheck, PolicyChecker, PolicyChecks, PolicyCondition, PolicyQuery};
 
 impl WriteExecutor<'_> {
     pub(super) fn policy_checker(
@@ -67,9 +26,9 @@ impl WriteExecutor<'_> {
             let condition = if passing.is_scalar() {
                 let (columns, _) = loose_columns(table)?;
                 let condition = planning.output_expressions(passing, &columns)?.remove(0);
-                Condition::Scalar(planning.compile(condition.is_true(), &columns)?)
+                PolicyCondition::Scalar(planning.compile(condition.is_true(), &columns)?)
             } else {
-                Condition::Queried(Box::new(PolicyQuery {
+                PolicyCondition::Queried(Box::new(PolicyQuery {
                     passing: passing.clone(),
                     gateway: Arc::clone(&self.session.gateway),
                     catalog: catalog.clone(),
@@ -84,86 +43,4 @@ impl WriteExecutor<'_> {
             new_rows: PolicyChecks(policies.new_rows.iter().map(compile).collect::<Result<_, _>>()?),
         })
     }
-}
-
-impl PolicyChecks {
-    pub(super) async fn check(&self, rows: &RecordBatch) -> Result<(), SqlError> {
-        if rows.num_rows() > 0 {
-            for check in &self.0 {
-                check.require(&check.passing(rows).await?)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Like [`Self::check`], without the conditions that have subqueries.
-    pub(super) fn check_scalars(&self, rows: &RecordBatch) -> Result<(), SqlError> {
-        self.0.iter().try_for_each(|check| match &check.condition {
-            Condition::Scalar(condition) => check.require(&evaluate(condition, rows)?),
-            Condition::Queried(_) => Ok(()),
-        })
-    }
-
-    /// For each row, whether it passes all checks.
-    pub(super) async fn passing(&self, rows: &RecordBatch) -> Result<BooleanBuffer, SqlError> {
-        let mut passing = BooleanBuffer::new_set(rows.num_rows());
-        if rows.num_rows() > 0 {
-            for check in &self.0 {
-                passing = &passing & &check.passing(rows).await?;
-            }
-        }
-        Ok(passing)
-    }
-
-    pub(super) fn scalars(&self) -> impl Iterator<Item = Arc<dyn PhysicalExpr>> {
-        self.0.iter().filter_map(|check| match &check.condition {
-            Condition::Scalar(condition) => Some(Arc::clone(condition)),
-            Condition::Queried(_) => None,
-        })
-    }
-}
-
-impl CompiledCheck {
-    async fn passing(&self, rows: &RecordBatch) -> Result<BooleanBuffer, SqlError> {
-        match &self.condition {
-            Condition::Scalar(condition) => evaluate(condition, rows),
-            Condition::Queried(query) => Box::pin(query.passing(rows)).await,
-        }
-    }
-
-    fn require(&self, passing: &BooleanBuffer) -> Result<(), SqlError> {
-        if passing.count_set_bits() < passing.len() {
-            return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, self.violation.clone()));
-        }
-        Ok(())
-    }
-}
-
-impl PolicyQuery {
-    async fn passing(&self, rows: &RecordBatch) -> Result<BooleanBuffer, SqlError> {
-        let (base, cancel) = (&self.gateway.base, &self.options.cancel);
-        let stored = StoredRows::default().with_input(in_memory(&numbered(rows)?)?);
-        let plan = {
-            let planning = StatementPlanner::new(base, Arc::clone(&self.environment), &self.catalog);
-            planning.optimize(planning.output(&self.passing, &stored)?)?
-        };
-        let plan = cancellable(cancel, base.query_planner().create_physical_plan(&plan, &**base)).await?;
-        let mut numbers = start(prepare(plan, self.options.clone())?, &self.gateway, cancel)?;
-        let mut passing = vec![false; rows.num_rows()];
-        while let Some(batch) = numbers.try_next().await? {
-            batch.column(0).as_primitive::<Int64Type>().values().iter().for_each(|row| passing[*row as usize] = true);
-        }
-        Ok(passing.into())
-    }
-}
-
-fn evaluate(condition: &Arc<dyn PhysicalExpr>, rows: &RecordBatch) -> Result<BooleanBuffer, SqlError> {
-    Ok(condition.evaluate(rows)?.into_array(rows.num_rows())?.as_boolean().values().clone())
-}
-
-fn numbered(rows: &RecordBatch) -> Result<RecordBatch, SqlError> {
-    let number = [Arc::new(Field::new("number", DataType::Int64, false))];
-    let schema = Schema::new([&rows.schema_ref().fields()[..], &number].concat());
-    let numbers: ArrayRef = Arc::new(Int64Array::from_iter_values(0..rows.num_rows() as i64));
-    Ok(RecordBatch::try_new(Arc::new(schema), [rows.columns(), &[numbers]].concat())?)
 }

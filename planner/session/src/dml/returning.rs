@@ -12,7 +12,7 @@ use meridian_planner_logical::spool::in_memory;
 
 use super::executor::WriteExecutor;
 use super::write_context::WriteContext;
-use crate::query::columns::stored_column;
+use crate::results::stored_column;
 use crate::stream::ready;
 
 impl WriteExecutor<'_> {

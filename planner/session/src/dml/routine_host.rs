@@ -13,8 +13,8 @@ use meridian_proto::catalog::Table;
 use meridian_proto::object::{Trigger, TriggerEvent};
 use tokio_util::sync::CancellationToken;
 
-use super::pending_rows::PendingSet;
-use super::write_state::WriteState;
+use crate::state::write_state::WriteState;
+use crate::write::pending_rows::PendingRows;
 
 pub(crate) trait RoutineHost {
     type Loan;
@@ -83,9 +83,6 @@ pub(crate) enum RowRoutine<'a> {
     /// A stored default or check.
     Expression(&'a str),
 }
-
-/// The rows that a statement has read and is about to replace; `None` for any row of the table.
-pub(crate) type PendingRows = (TableId, Option<Arc<PendingSet>>);
 
 /// The routines around the running statement, and within it.
 pub(crate) struct RoutineContext<'a> {

@@ -13,52 +13,19 @@ use meridian_proto::catalog::Table;
 use meridian_proto::release::ClusterVersion;
 use tokio_util::sync::CancellationToken;
 
-use super::constraint_checker::{AdmittedRows, CompiledUpsert, ConstraintChecker, KeyHashSet, KeyTracker, PointMerge};
+use super::constraint_checker::{AdmittedRows, ConstraintChecker};
 use super::executor::WriteExecutor;
-use super::policy_checker::PolicyChecks;
 use super::returning::with_update_flags;
 use super::routine_host::RoutineHost;
-use crate::dml::table_keys::{keys_of, refers_to_itself};
 use crate::statement_snapshot::StatementSnapshot;
+use crate::write::policies::PolicyChecks;
+use crate::write::table_keys::{keys_of, refers_to_itself};
+use crate::write::unique::KeyHashSet;
+use crate::write::upsert::CompiledUpsert;
+use crate::write::writer::{KeyTracker, TableWriter};
 
 /// Most referenced keys that are remembered as existing, 16 bytes each.
 const REFERENCED_MAX: usize = 1 << 20;
-
-/// Destination of a statement's rows, with its progress.
-pub(crate) struct TableWriter {
-    pub table: Arc<Table>,
-    pub snapshot: StatementSnapshot,
-    pub catalog: StatementCatalog,
-    pub cancel: CancellationToken,
-    /// Rows that were inserted or updated.
-    pub rows: u64,
-    /// All written rows; `None` without RETURNING and CHECK OPTION.
-    pub returned: Option<Vec<RecordBatch>>,
-    /// Whether RETURNING or a CHECK OPTION evaluates expressions, which must not run for a row with a taken key.
-    pub evaluates_returned: bool,
-    /// Whether each returned row is followed by the flag from which RETURNING computes `xmax`.
-    pub returns_xmax: bool,
-    /// Positions among the written rows of the last guarded batch of those that DO UPDATE has changed.
-    updated: Vec<usize>,
-    /// Checked rows that are not sent yet. The last rows of a transaction may be written and committed in one phase.
-    pub held: Vec<RecordBatch>,
-    /// The first batch of a statement that is its whole transaction. If no other follows, its write checks its keys.
-    unchecked: Option<RecordBatch>,
-    /// Unchecked rows that wait until the number of their chunks is known.
-    sparse: SparseRowBuffer,
-    /// Transaction of this statement; `None` inside an open transaction, and before the first rows are sent.
-    own: Option<Transaction>,
-    /// For each row of the last guarded batch, whether it was inserted or has updated a row.
-    pub is_written: Vec<bool>,
-    /// The table's keys, from the first rows on.
-    key_tracker: Option<KeyTracker>,
-    pub upsert: Option<CompiledUpsert>,
-    pub(super) policies: PolicyChecks,
-    /// `None` unless the rows are points, which are merged into known ones.
-    pub merging: Option<PointMerge>,
-    /// Referenced keys that exist; `None` for a table without foreign keys.
-    referenced: Option<KeyHashSet>,
-}
 
 impl TableWriter {
     pub(crate) fn new(

@@ -16,18 +16,18 @@ use meridian_proto::rows::batch_bytes;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
 use tokio_util::sync::CancellationToken;
 
-use super::after_events::{AfterEvent, ChangedRows, enqueue, event_of, precedes_foreign_keys};
 use super::constraint_checker::{PassedRows, all_passed, splits_duplicates};
 use super::executor::WriteExecutor;
-use super::pending_rows::PendingSet;
-use super::routine_host::{PendingRows, RoutineHost, RowRoutine, TriggerCall, TriggerRows};
-use super::row_identity::hashes_of_rows;
-use super::rows::RowMaker;
-use super::table_writer::TableWriter;
+use super::routine_host::{RoutineHost, RowRoutine, TriggerCall, TriggerRows};
 use super::update_delete::RowChanges;
 use super::write_context::WriteContext;
-use super::write_state::{ActiveTriggers, TriggerTiming, WriteState};
+use crate::state::write_state::{ActiveTriggers, TriggerTiming, WriteState};
 use crate::statement_snapshot::StatementSnapshot;
+use crate::write::after_events::{AfterEvent, ChangedRows, enqueue, event_of, precedes_foreign_keys};
+use crate::write::pending_rows::{PendingRows, PendingSet};
+use crate::write::row_identity::hashes_of_rows;
+use crate::write::rows::RowMaker;
+use crate::write::writer::TableWriter;
 
 /// Size of the queued rows at which AFTER triggers fire before their statement's end. A COPY may be of any size.
 const QUEUE_BYTES_MAX: usize = 32 << 20;

@@ -34,17 +34,18 @@ use meridian_proto::rows::batch_bytes;
 use tokio_util::sync::CancellationToken;
 
 use self::pushed::PushdownDecision;
-use super::constraint_checker::{ReplacedFilter, has_references, may_have_duplicates};
+use super::constraint_checker::{has_references, may_have_duplicates};
 use super::executor::WriteExecutor;
-use super::policy_checker::PolicyChecker;
 use super::routine_host::RoutineHost;
-use super::rows::RowMaker;
 use super::table_writer::commit_own;
 use super::write_context::{CacheLookup, WriteContext};
-use crate::dml::row_identity::hashes_of_rows;
-use crate::dml::table_keys::referring;
-use crate::query::explain::ChangePlan;
+use crate::state::observed_plans::ChangePlan;
 use crate::statement_snapshot::StatementSnapshot;
+use crate::write::policies::PolicyChecker;
+use crate::write::replaced::ReplacedFilter;
+use crate::write::row_identity::hashes_of_rows;
+use crate::write::rows::RowMaker;
+use crate::write::table_keys::referring;
 
 /// Size at which found rows are written while the query runs. It keeps a write batch below a message's limit.
 const PORTION_BYTES: usize = 16 << 20;

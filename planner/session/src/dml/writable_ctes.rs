@@ -15,13 +15,13 @@ use meridian_planner_physical::operators::StringLength;
 use meridian_planner_physical::rules::cte_inputs::for_buffer;
 use meridian_proto::TableId;
 
-use super::after_events::enqueue;
-use super::constraint_checker::ReplacedRows;
 use super::executor::WriteExecutor;
 use super::routine_host::RoutineHost;
 use super::write_context::WriteContext;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::{cancellable, collect, ready_within};
+use crate::write::after_events::enqueue;
+use crate::write::replaced::ReplacedRows;
 
 impl WriteExecutor<'_> {
     /// Runs a MERGE, or a statement with parts that write or lock rows. Each row is replaced at most once.

@@ -22,12 +22,12 @@ use tracing::debug;
 
 use super::executor::WriteExecutor;
 use super::generic_write::GenericWrite;
-use super::policy_checker::PolicyChecker;
 use super::routine_host::RoutineHost;
 use crate::plan_cache::PlanRequest;
 use crate::query::PlannedQuery;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::check;
+use crate::write::policies::PolicyChecker;
 
 pub(crate) struct WriteContext<'a> {
     pub catalog: &'a StatementCatalog,

@@ -17,7 +17,7 @@ use meridian_planner_syntax::statements::update_delete::foreign_form;
 use meridian_planner_syntax::statements::writes::{WriteStatement, WriteSyntax, has_write};
 use meridian_proto::catalog::Table;
 use meridian_proto::role::Privileges;
-use meridian_proto::sqlstate::{INTERNAL_ERROR, WITH_CHECK_OPTION_VIOLATION};
+use meridian_proto::sqlstate::WITH_CHECK_OPTION_VIOLATION;
 use meridian_proto::table_lock::LockMode;
 use tokio_util::sync::CancellationToken;
 
@@ -26,6 +26,7 @@ use super::executor::WriteExecutor;
 use super::locking::limit_rows;
 use super::routine_host::RoutineHost;
 use super::write_context::{CacheLookup, LockedWrite, WriteContext};
+use crate::query::syntax_of;
 use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
 
@@ -272,10 +273,6 @@ impl WriteExecutor<'_> {
             None => Ok(outcome),
         }
     }
-}
-
-pub(crate) fn syntax_of(statement: &Statement) -> Result<WriteSyntax<'_>, SqlError> {
-    statement.as_write().ok_or_else(|| SqlError::new(INTERNAL_ERROR, "the statement writes no rows"))
 }
 
 /// The detail of a violation quotes stored values, which the role may have no other way to read.

@@ -19,6 +19,7 @@ use meridian_proto::sqlstate::{
 use super::sent_rows::SentRows;
 use super::spool::BatchSpool;
 use crate::session::Session;
+use crate::state::saved::EffectMarker;
 
 /// Bytes of a speculative plan's first rows that are held back. Most results end within them, and need no hashes.
 const HELD_BYTES_MAX: usize = 256 << 10;
@@ -27,12 +28,6 @@ const OVERFLOWS: [&str; 4] =
 
 /// Starts the lazy plan of a query, at the snapshot of its ordinary one.
 pub(super) type LazyStart = BoxFuture<'static, Result<RowStream, SqlError>>;
-
-/// The state before a statement, as far as no rollback restores it.
-pub(crate) struct EffectMarker {
-    notices: (usize, usize),
-    pub cursors: u64,
-}
 
 impl Session {
     pub(crate) fn mark_effects(&self) -> EffectMarker {

@@ -34,12 +34,13 @@ use meridian_proto::sqlstate::{
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
-use super::state::{NestingLevel, changes_rows};
-use crate::query::cursors::CursorLocks;
+use super::state::changes_rows;
 use crate::session::Session;
+use crate::state::cursor_locks::CursorLocks;
+use crate::state::nesting::NestingLevel;
+use crate::state::open_transaction::TransactionExtent;
+use crate::state::saved::RollbackPoint;
 use crate::stream::{cancellable, check, forwarding, with_cancel};
-use crate::transaction::open::TransactionExtent;
-use crate::transaction::saved_state::RollbackPoint;
 
 pub(crate) struct RoutineExecutor<'s> {
     pub(super) session: &'s mut Session,

@@ -17,8 +17,8 @@ use tokio_util::sync::CancellationToken;
 use super::host::TransactionLoan;
 use super::reach::{effects_of, may_reach, reads_table};
 use crate::dml::routine_host::{RoutineContext, RoutineEffects, RoutineHost, RowRoutine, TriggerCall, TriggerRows};
-use crate::dml::write_state::WriteState;
 use crate::session::Session;
+use crate::state::write_state::WriteState;
 
 impl RoutineHost for Session {
     type Loan = TransactionLoan;

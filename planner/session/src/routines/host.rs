@@ -30,13 +30,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::executor::RoutineExecutor;
 use super::reach::effects_of;
-use super::state::{BorrowingSession, RoutineCaller, RoutineState, SessionHost};
 use crate::dml::routine_host::{RoutineEffects, RowRoutine};
-use crate::query::cursors::SessionCursors;
-use crate::session::Session;
+use crate::session::{BorrowingSession, RoutineCaller, RoutineState, Session, SessionHost};
+use crate::state::cursors::SessionCursors;
+use crate::state::open_transaction::OpenTransaction;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::start;
-use crate::transaction::open::OpenTransaction;
 
 /// Limits the calls that block a thread at once. Tokio has 512 spare threads, and stalls without one.
 pub(super) static BLOCKING_CALLS: Semaphore = Semaphore::const_new(400);

@@ -17,8 +17,8 @@ use meridian_planner_syntax::statement::{QueryStatement, Statement};
 use meridian_proto::SqlType;
 
 use super::executor::{RoutineExecutor, check_nested, interpreter};
-use crate::dispatch::{StatementDescription, default_to_text};
 use crate::query::learn_of;
+use crate::results::{StatementDescription, default_to_text};
 use crate::stream::{collect, ready_within};
 
 impl RoutineExecutor<'_> {

@@ -22,10 +22,8 @@ use meridian_proto::SqlType;
 use tokio_util::sync::CancellationToken;
 
 use super::executor::{RoutineExecutor, interpreter};
-use crate::ddl::done;
-use crate::dispatch::{StatementDescription, default_to_text};
-use crate::query::columns::{column, schema_of};
 use crate::query::learn_of;
+use crate::results::{StatementDescription, column, default_to_text, done, schema_of};
 use crate::session::Session;
 use crate::stream::ready;
 

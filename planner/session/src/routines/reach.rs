@@ -14,7 +14,7 @@ use meridian_proto::constraint::{ConstraintKind, GeneratedKind};
 use meridian_proto::object::{ObjectKind, Trigger};
 
 use crate::dml::routine_host::{RoutineEffects, RowRoutine};
-use crate::dml::table_keys::referring;
+use crate::write::table_keys::referring;
 
 /// Whether a trigger or its condition may read or write a table.
 pub(super) fn may_reach(trigger: &Trigger, table: &Table, catalog: &StatementCatalog) -> bool {

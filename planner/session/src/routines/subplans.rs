@@ -26,8 +26,8 @@ use meridian_proto::sqlstate::INSUFFICIENT_RESOURCES;
 use tokio::sync::SemaphorePermit;
 
 use super::host::BLOCKING_CALLS;
-use super::state::SessionHost;
 use crate::plan_cache::has_join;
+use crate::session::SessionHost;
 use crate::stream::cancellable;
 
 thread_local! {

@@ -5,9 +5,9 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::Refusal;
 use meridian_proto::sqlstate::{ADMIN_SHUTDOWN, DATABASE_DROPPED, TRANSACTION_RESOLUTION_UNKNOWN};
 
-use super::open::TransactionExtent;
-use super::temporary::TemporaryTables;
 use crate::session::Session;
+use crate::state::open_transaction::TransactionExtent;
+use crate::state::temporary::TemporaryTables;
 
 impl Session {
     /// Fails if pending DDL was aborted. A view that was obtained before a successful check has all of it.

@@ -18,8 +18,8 @@ use meridian_proto::time_index::{RESTORE_POINT_PREFIX, TimeIndexEntry, TimeIndex
 use meridian_proto::{SqlType, TimeUs};
 use tokio_util::sync::CancellationToken;
 
-use super::open::OpenTransaction;
 use crate::session::Session;
+use crate::state::open_transaction::OpenTransaction;
 use crate::statement_snapshot::{StatementSnapshot, meta_deadline};
 use crate::stream::cancellable;
 

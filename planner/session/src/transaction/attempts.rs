@@ -21,9 +21,9 @@ use meridian_proto::sqlstate::{
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::open::{OpenTransaction, TransactionExtent};
-use crate::query::lazy::EffectMarker;
 use crate::session::Session;
+use crate::state::open_transaction::{OpenTransaction, TransactionExtent};
+use crate::state::saved::EffectMarker;
 use crate::stream::cancellable;
 
 /// Most attempts of a statement. Each writer of a contended row may win before this one does.

@@ -2,19 +2,17 @@
 //! transaction until then. A later write may need their times again, so before it they are emptied as by TRUNCATE.
 //! A chunk that has got new rows since then stays.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meridian_planner_base::error::SqlError;
 use meridian_planner_catalog::statement_catalog::DroppedChunk;
 use meridian_planner_syntax::statement::Statement;
 use meridian_planner_syntax::statements::writes::has_write;
-use meridian_proto::command::MetaCommand;
 use meridian_proto::{ChunkId, TableId};
 use tokio_util::sync::CancellationToken;
 
-use super::open::OpenTransaction;
 use crate::session::Session;
+use crate::state::open_transaction::OpenTransaction;
 use crate::stream::cancellable;
 
 impl Session {
@@ -73,50 +71,5 @@ impl Session {
             open.absorb_deferred();
             open.overlay.dropped_chunks.values().any(|of| of.is_hidden)
         })
-    }
-}
-
-impl OpenTransaction {
-    pub(crate) fn hide_chunks(&mut self, table: TableId, chunks: Vec<ChunkId>) {
-        for chunk in chunks {
-            let hidden = DroppedChunk { table, is_hidden: true, write_batch_count: self.write_batch_count(chunk) };
-            Arc::make_mut(&mut self.overlay.dropped_chunks).insert(chunk, hidden);
-        }
-    }
-
-    /// Counts the write batches of hidden chunks anew, since undone batches keep their numbers.
-    pub(crate) fn hide_chunks_again(&mut self) {
-        for (table, chunks) in self.dropped_by_table(|_, of| of.is_hidden) {
-            self.hide_chunks(table, chunks);
-        }
-    }
-
-    /// Adds the drops to the DDL of the commit. All rows must have been sent.
-    pub(crate) fn drop_chunks_at_commit(&mut self) -> Result<(), SqlError> {
-        if self
-            .overlay
-            .dropped_chunks
-            .iter()
-            .any(|(chunk, of)| of.is_hidden && of.write_batch_count != self.write_batch_count(*chunk))
-        {
-            return Err(SqlError::unsupported(
-                "a statement cannot write into a chunk that its own trigger or function has dropped",
-            ));
-        }
-        let unused = self.dropped_by_table(|chunk, of| of.write_batch_count == self.write_batch_count(chunk));
-        self.ddl.extend(unused.into_iter().map(|(table, chunks)| MetaCommand::DropChunks { table, chunks }));
-        Ok(())
-    }
-
-    fn write_batch_count(&self, chunk: ChunkId) -> u32 {
-        self.writes.as_ref().map_or(0, |writes| writes.batches_of(chunk))
-    }
-
-    fn dropped_by_table(&self, is_wanted: impl Fn(ChunkId, &DroppedChunk) -> bool) -> BTreeMap<TableId, Vec<ChunkId>> {
-        let mut tables: BTreeMap<TableId, Vec<ChunkId>> = BTreeMap::new();
-        for (chunk, of) in self.overlay.dropped_chunks.iter().filter(|(chunk, of)| is_wanted(**chunk, of)) {
-            tables.entry(of.table).or_default().push(*chunk);
-        }
-        tables
     }
 }

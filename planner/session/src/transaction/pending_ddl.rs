@@ -13,52 +13,14 @@ use meridian_proto::object::{ObjectKind, SchemaObject};
 use meridian_proto::pending_ddl::{PendingDdlStep, TableFence};
 use meridian_proto::schema::{Column, HIDDEN_PREFIX, TableSchema};
 use meridian_proto::sqlstate::INTERNAL_ERROR;
-use meridian_proto::{ChunkId, ColumnId, Refusal, SchemaVersion, TableId, Ts};
+use meridian_proto::{ChunkId, ColumnId, Refusal, TableId, Ts};
 use tokio_util::sync::CancellationToken;
 
-use super::open::OpenTransaction;
 use super::seals::seals_of;
 use crate::session::Session;
+use crate::state::open_transaction::OpenTransaction;
 use crate::statement_snapshot::meta_deadline;
 use crate::stream::cancellable;
-
-impl OpenTransaction {
-    /// Adds a command to those that are proposed at the commit, and shows its effect to later statements.
-    pub(crate) fn push(&mut self, view: &CatalogView, mut command: MetaCommand) {
-        let overlay = &mut self.overlay;
-        match &mut command {
-            MetaCommand::AlterTable { table, from } => {
-                if overlay.created.contains(&table.id) || self.fenced.contains(&table.id) {
-                    *from = SchemaVersion(0);
-                }
-                table.schema.columns.retain(|column| !column.is_hidden());
-                let mut shown = Table::clone(table);
-                let before = overlay.altered.get(&table.id).into_iter().flat_map(|before| &before.schema.columns);
-                shown.schema.columns.extend(before.filter(|column| column.is_hidden()).cloned());
-                overlay.altered.insert(table.id, Arc::new(shown));
-            }
-            MetaCommand::DropTable { namespace, name, .. } => {
-                if let Some(table) = overlay.find(view, namespace, name) {
-                    let owned = overlay.objects_of(view).filter(|object| object.owning_table() == Some(table.id));
-                    let owned: Vec<u32> = owned.map(|object| object.oid).collect();
-                    overlay.dropped_objects.extend(owned);
-                    overlay.dropped.push(table.id);
-                }
-            }
-            MetaCommand::CreateObject { object, .. } | MetaCommand::AlterObject(object) => {
-                overlay.objects.retain(|other| other.oid != object.oid);
-                overlay.objects.push(Arc::new(object.clone()));
-            }
-            MetaCommand::DropObject { oid } => overlay.dropped_objects.push(*oid),
-            MetaCommand::SetProgress { view, progress, .. } => drop(overlay.refreshed.insert(*view, progress.clone())),
-            MetaCommand::SetComment(comment) => overlay.comments.push(comment.clone()),
-            MetaCommand::ChangeDatabase(change) => overlay.database_changes.push(change.clone()),
-            MetaCommand::ChangeAccess { object, change } => overlay.note_access(view, object, *change),
-            _ => {}
-        }
-        self.ddl.push(command);
-    }
-}
 
 impl Session {
     /// Keeps a command for the commit.

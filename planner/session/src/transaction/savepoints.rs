@@ -7,10 +7,10 @@ use meridian_planner_base::table_locks::next_number;
 use meridian_proto::sqlstate::{INVALID_SAVEPOINT_SPECIFICATION, NO_ACTIVE_SQL_TRANSACTION};
 use meridian_proto::{CommandId, Refusal};
 
-use super::open::{OpenTransaction, TransactionHealth, end_pending};
-use crate::dml::constraint_checker::ReplacedRows;
 use crate::session::Session;
-use crate::transaction::saved_state::{RollbackPoint, Savepoint};
+use crate::state::open_transaction::{OpenTransaction, TransactionHealth, end_pending};
+use crate::state::saved::{RollbackPoint, SavepointState};
+use crate::write::replaced::ReplacedRows;
 
 fn outside(what: &str) -> SqlError {
     SqlError::new(NO_ACTIVE_SQL_TRANSACTION, format!("{what} can only be used in transaction blocks"))
@@ -24,7 +24,8 @@ impl Session {
     pub(crate) fn savepoint(&mut self, name: &str) -> Result<StatementOutcome, SqlError> {
         let (settings, cursors) = (self.settings().clone(), self.cursors.mark());
         let open = self.block("SAVEPOINT")?;
-        let savepoint = Savepoint { name: name.to_owned(), rollback_point: open.rollback_point(), settings, cursors };
+        let savepoint =
+            SavepointState { name: name.to_owned(), rollback_point: open.rollback_point(), settings, cursors };
         open.savepoints.push(savepoint);
         Ok(StatementOutcome::Done { tag: "SAVEPOINT".to_owned() })
     }

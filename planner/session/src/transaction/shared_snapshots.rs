@@ -8,7 +8,7 @@ use meridian_proto::sqlstate::{ACTIVE_SQL_TRANSACTION, INVALID_PARAMETER_VALUE};
 use meridian_proto::time_index::TimeIndexEntry;
 use meridian_proto::{CatalogVersion, TimeUs, Ts};
 
-use crate::ddl::done;
+use crate::results::done;
 use crate::session::Session;
 
 impl Session {

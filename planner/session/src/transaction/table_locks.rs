@@ -26,7 +26,6 @@ use meridian_proto::table_lock::{LockMode, TableLock};
 use meridian_proto::{Refusal, TableId};
 use tokio_util::sync::CancellationToken;
 
-use crate::dml::constraint_checker::ConstraintChecker;
 use crate::session::Session;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::cancellable;
@@ -308,32 +307,13 @@ impl Session {
     }
 }
 
-impl ConstraintChecker {
-    /// Locks a table to which a foreign key has led the statement.
-    ///
-    /// # Errors
-    /// 40001 if the statement would write to the table by an outdated definition. It then runs again.
-    pub(crate) async fn lock_related(&self, table: &Table, writes: bool) -> Result<(), SqlError> {
-        let (locks, pid) = (&self.gateway.table_locks, self.environment.pid);
-        let mode = if writes { LockMode::RowExclusive } else { LockMode::RowShare };
-        if !is_shared(&self.catalog.view, table.id) || locks.holds(pid, table.id, mode) {
-            return Ok(());
-        }
-        cancellable(&self.cancel, locks.take(pid, table.id, mode, self.wait)).await?;
-        if writes && !is_defined_alike(&self.catalog.view, &self.gateway.cluster.catalog.current(), table.id) {
-            return Err(changed(table));
-        }
-        Ok(())
-    }
-}
-
 /// Whether other sessions can see a table. Temporary tables and those of open transactions need no locks.
-fn is_shared(view: &CatalogView, table: TableId) -> bool {
+pub(crate) fn is_shared(view: &CatalogView, table: TableId) -> bool {
     view.table(table).is_some_and(|stored| pending_ddl_of(&stored.namespace).is_none())
 }
 
 /// Whether two views have a table with the same definition and triggers.
-fn is_defined_alike(one: &CatalogView, other: &CatalogView, table: TableId) -> bool {
+pub(crate) fn is_defined_alike(one: &CatalogView, other: &CatalogView, table: TableId) -> bool {
     let is_trigger = |object: &&Arc<SchemaObject>| matches!(&object.kind, ObjectKind::Trigger(of) if of.table == table);
     let definition = |view: &CatalogView| view.table(table).map(|table| table.definition());
     one.has_definitions_of(other)
@@ -341,7 +321,7 @@ fn is_defined_alike(one: &CatalogView, other: &CatalogView, table: TableId) -> b
             && one.objects().filter(is_trigger).eq(other.objects().filter(is_trigger))
 }
 
-fn changed(table: &Table) -> SqlError {
+pub(crate) fn changed(table: &Table) -> SqlError {
     Refusal::Conflict(format!("table \"{}\" was changed", table.name)).into()
 }
 

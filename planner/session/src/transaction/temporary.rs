@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use meridian_cluster::PendingDdlGuard;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
@@ -10,30 +9,12 @@ use meridian_planner_syntax::name::{QualifiedName, TEMPORARY};
 use meridian_planner_syntax::statement::OnCommit;
 use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
-use meridian_proto::pending_ddl::private_namespace;
 use meridian_proto::role::Privileges;
 use tokio_util::sync::CancellationToken;
 
-use crate::ddl::done;
+use crate::results::done;
 use crate::session::Session;
-
-/// The pending DDL is shared with the sessions that run routines, so it outlasts an aborted routine.
-#[derive(Clone)]
-pub(crate) struct TemporaryTables {
-    pending_ddl: Arc<PendingDdlGuard>,
-    /// Tables that are emptied or dropped at a commit.
-    on_commit: Vec<(TableId, OnCommit)>,
-}
-
-impl TemporaryTables {
-    pub(crate) fn namespace(&self) -> String {
-        private_namespace(self.pending_ddl.oid())
-    }
-
-    pub(crate) fn is_taken(&self) -> bool {
-        self.pending_ddl.is_taken()
-    }
-}
+use crate::state::temporary::TemporaryTables;
 
 impl Session {
     /// The catalog for the creation of a relation. The first temporary one creates their schema.

@@ -12,7 +12,8 @@ use meridian_proto::{SqlType, TimeRange, TimeUs};
 use tokio_util::sync::CancellationToken;
 
 use super::refresh::find;
-use crate::ddl::{DdlExecutor, done};
+use crate::ddl::DdlExecutor;
+use crate::results::done;
 
 /// Mean length of a month: 365.2425 days / 12.
 const US_PER_MONTH: i64 = 2_629_746_000_000;

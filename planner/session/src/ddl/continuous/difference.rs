@@ -22,8 +22,8 @@ use sqlparser::ast;
 use tokio_util::sync::CancellationToken;
 
 use crate::ddl::DdlExecutor;
-use crate::dml::row_identity::{hashes_of_rows, whole_rows};
 use crate::stream::start;
+use crate::write::row_identity::{hashes_of_rows, whole_rows};
 
 /// Numbers of rows.
 #[derive(Default)]

@@ -12,10 +12,10 @@ use meridian_proto::sqlstate::UNIQUE_VIOLATION;
 
 use super::ConstraintChecker;
 use super::tombstones::may_have_duplicates;
-use crate::dml::after_events::ChangedRows;
-use crate::dml::pending_rows::PendingSet;
-use crate::dml::row_identity::hashes_of_rows;
 use crate::statement_snapshot::StatementSnapshot;
+use crate::write::after_events::ChangedRows;
+use crate::write::pending_rows::PendingSet;
+use crate::write::row_identity::hashes_of_rows;
 
 pub(crate) struct ChangeSequence {
     pub table: Arc<Table>,

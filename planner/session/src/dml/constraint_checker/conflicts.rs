@@ -18,9 +18,9 @@ use meridian_proto::schema::nullable_schema;
 use meridian_proto::{ChunkId, Refusal, Ts, wire};
 
 use super::ConstraintChecker;
-use super::unique::{KeyHashSet, RowKeys, UniqueKey};
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::cancellable;
+use crate::write::unique::{KeyHashSet, RowKeys, UniqueKey};
 
 /// One key of some new rows.
 #[derive(Clone, Copy)]

@@ -1,8 +1,6 @@
 //! Deferred foreign keys. Each statement checks them like others, but only notes the keys that dangle. COMMIT looks at
 //! those keys again, so a note whose rows were rolled back does no harm.
 
-use std::collections::BTreeMap;
-
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_catalog::statement_catalog::StatementCatalog;
@@ -10,39 +8,9 @@ use meridian_planner_syntax::name::QualifiedName;
 use meridian_proto::sqlstate::{NO_ACTIVE_SQL_TRANSACTION, UNDEFINED_OBJECT, WRONG_OBJECT_TYPE};
 use tokio_util::sync::CancellationToken;
 
-use crate::dml::after_events::DanglingKeys;
 use crate::dml::executor::WriteExecutor;
-
-#[derive(Default)]
-pub(crate) struct DeferredConstraints {
-    pub modes: ConstraintModes,
-    dangling: Vec<DanglingKeys>,
-}
-
-/// The effects of SET CONSTRAINTS, which a rollback to a savepoint undoes.
-#[derive(Clone, Default)]
-pub(crate) struct ConstraintModes {
-    defers_all: Option<bool>,
-    by_oid: BTreeMap<u32, bool>,
-}
-
-impl DeferredConstraints {
-    pub fn is_empty(&self) -> bool {
-        self.dangling.is_empty()
-    }
-
-    /// Notes keys for a later check. Returns false if their constraint is immediate.
-    pub(super) fn defer(&mut self, keys: &DanglingKeys) -> bool {
-        let defers = self.defers(keys);
-        self.dangling.extend(defers.then(|| keys.clone()));
-        defers
-    }
-
-    fn defers(&self, keys: &DanglingKeys) -> bool {
-        let chosen = self.modes.by_oid.get(&keys.constraint).copied().or(self.modes.defers_all);
-        keys.timing.is_deferrable && chosen.unwrap_or(keys.timing.is_deferred)
-    }
-}
+use crate::write::after_events::DanglingKeys;
+use crate::write::deferred::ConstraintModes;
 
 impl WriteExecutor<'_> {
     pub(crate) async fn set_constraints(

@@ -23,15 +23,15 @@ use meridian_proto::{SqlType, Ts};
 
 use super::conversion::{assigned_values, equal_values};
 use super::tombstones::splits_duplicates;
-use super::unique::key_text;
-use super::{ConstraintChecker, KeyHashSet, LatestSnapshot};
-use crate::dml::after_events::{AfterEvent, ChangedRows, DanglingKeys, event_of, precedes_foreign_keys};
+use super::{ConstraintChecker, LatestSnapshot};
 use crate::dml::routine_host::RoutineHost;
-use crate::dml::rows::RowMaker;
-use crate::dml::table_keys::{MIXED_NULLS, referring};
-use crate::dml::write_state::TriggerTiming;
+use crate::state::write_state::TriggerTiming;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::cancellable;
+use crate::write::after_events::{AfterEvent, ChangedRows, DanglingKeys, event_of, precedes_foreign_keys};
+use crate::write::rows::RowMaker;
+use crate::write::table_keys::{MIXED_NULLS, referring};
+use crate::write::unique::{KeyHashSet, key_text};
 
 /// A foreign key, with its columns in the order of the key that it refers to.
 struct Reference {

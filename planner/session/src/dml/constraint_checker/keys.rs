@@ -12,12 +12,14 @@ use meridian_proto::catalog::Table;
 use meridian_proto::key_hash::{PrehashedState, as_referenced};
 use meridian_proto::sqlstate::SERIALIZATION_FAILURE;
 
+use super::ConstraintChecker;
 use super::conflicts::{KeyConflicts, KeyProbe, StoredMatches};
-use super::unique::{KeyHashSet, RowKeys, UniqueKey};
 use super::upsert::twice;
-use super::{CompiledUpsert, ConstraintChecker};
-use crate::dml::table_keys::keys_of;
 use crate::statement_snapshot::StatementSnapshot;
+use crate::write::table_keys::keys_of;
+use crate::write::unique::{KeyHashSet, RowKeys, UniqueKey};
+use crate::write::upsert::CompiledUpsert;
+use crate::write::writer::KeyTracker;
 
 /// Maximum number of keys that a statement remembers of its own rows. Beyond that, its own rows are looked up like
 /// others.
@@ -53,13 +55,6 @@ struct Verdict {
     /// For each key, the values of the rows that are inserted.
     taken: Vec<KeyHashSet>,
     error: Option<SqlError>,
-}
-
-/// The keys of a table, and the values that the current statement has written.
-pub(crate) struct KeyTracker {
-    pub(super) keys: Vec<UniqueKey>,
-    /// The written values of each key.
-    seen: Vec<KeyHashSet>,
 }
 
 impl KeyTracker {

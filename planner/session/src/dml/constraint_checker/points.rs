@@ -14,27 +14,12 @@ use meridian_proto::key_hash::PrehashedState;
 use meridian_proto::sqlstate::UNIQUE_VIOLATION;
 
 use super::ConstraintChecker;
-use super::keys::{AdmittedRows, KeyTracker};
-use super::unique::RowKeys;
-use crate::dml::policy_checker::{PolicyChecker, PolicyChecks};
-use crate::dml::rows::RowMaker;
+use super::keys::AdmittedRows;
 use crate::statement_snapshot::StatementSnapshot;
-
-/// The rules for merging a statement's rows into stored ones.
-#[derive(Default)]
-pub(crate) struct PointMerge {
-    /// Positions of the columns in which the rows of one point agree.
-    pub identity: Vec<usize>,
-    /// Positions of the columns that a later row of a point sets.
-    pub fields: Vec<usize>,
-    /// Whether the role may change stored rows.
-    pub may_update: bool,
-    /// The policies of SELECT. A point that meets a hidden row is rejected, whether or not their values are equal.
-    pub visible: PolicyChecks,
-    pub update_policies: PolicyChecker,
-    /// Rows of the last batch that have the key of another point, or would make a change that is not allowed.
-    pub rejected: Vec<(usize, SqlError)>,
-}
+use crate::write::rows::RowMaker;
+use crate::write::unique::RowKeys;
+use crate::write::upsert::PointMerge;
+use crate::write::writer::KeyTracker;
 
 /// The outcome for a batch. Rows are numbered consecutively: the stored ones, then the offered ones.
 #[derive(Default)]

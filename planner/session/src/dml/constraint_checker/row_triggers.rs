@@ -11,14 +11,14 @@ use meridian_proto::object::TriggerEvent;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
 
 use super::ConstraintChecker;
-use crate::dml::after_events::AfterEvent;
 use crate::dml::executor::WriteExecutor;
-use crate::dml::pending_rows::{PendingSet, changed_twice};
 use crate::dml::routine_host::RoutineHost;
-use crate::dml::row_identity::hashes_of_rows;
-use crate::dml::write_state::ActiveTriggers;
 use crate::session::Session;
+use crate::state::write_state::ActiveTriggers;
 use crate::statement_snapshot::StatementSnapshot;
+use crate::write::after_events::AfterEvent;
+use crate::write::pending_rows::{PendingSet, changed_twice};
+use crate::write::row_identity::hashes_of_rows;
 
 /// The rows that BEFORE triggers have let pass, with their old and new versions.
 pub(crate) type PassedRows = (BooleanArray, RecordBatch, RecordBatch);

@@ -13,8 +13,8 @@ use meridian_planner_base::error::SqlError;
 use meridian_proto::catalog::Table;
 
 use super::ConstraintChecker;
-use crate::dml::row_identity::hashes_of_rows;
 use crate::statement_snapshot::StatementSnapshot;
+use crate::write::row_identity::hashes_of_rows;
 
 impl ConstraintChecker {
     /// Writes the tombstones of rows that were read at `snapshot`, and the new rows.

@@ -6,56 +6,22 @@ use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Int64Array, RecordBat
 use arrow::compute::{concat_batches, filter_record_batch, sort_to_indices, take_record_batch};
 use arrow::datatypes::{DataType, Field, Int64Type, Schema};
 use futures::TryStreamExt;
-use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
-use meridian_planner_binder::output::OutputQuery;
 use meridian_planner_binder::statement::{BoundConflict, ConflictUpdate};
-use meridian_planner_catalog::statement_catalog::StatementCatalog;
 use meridian_planner_logical::plan::StatementPlanner;
-use meridian_planner_logical::spool::{StoredRows, in_memory};
+use meridian_planner_logical::spool::in_memory;
 use meridian_planner_physical::rules::distribute;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::TriggerEvent;
 use meridian_proto::sqlstate::CARDINALITY_VIOLATION;
 
 use super::ConstraintChecker;
-use crate::dml::compiled_conflict::{CompiledConflict, ConflictValues};
 use crate::dml::executor::WriteExecutor;
-use crate::dml::policy_checker::{PolicyChecker, PolicyChecks};
-use crate::dml::rows::RowMaker;
 use crate::dml::write_context::WriteContext;
 use crate::stream::{cancellable, start};
-
-/// A compiled ON CONFLICT clause.
-pub(crate) struct CompiledUpsert {
-    /// Names of the keys whose conflicts the clause handles.
-    pub arbiters: Vec<String>,
-    update: Option<Update>,
-    pub(super) policies: PolicyChecker,
-}
-
-struct Update {
-    /// Positions of the changed columns.
-    given: Vec<usize>,
-    values: NewValues,
-    has_condition: bool,
-    visible: PolicyChecks,
-    maker: RowMaker,
-}
-
-enum NewValues {
-    Compiled(ConflictValues),
-    /// For a clause with subqueries.
-    Queried(Box<UpsertQuery>),
-}
-
-struct UpsertQuery {
-    rows: OutputQuery,
-    /// The statement's catalog, with its snapshot and its role.
-    catalog: StatementCatalog,
-    environment: Arc<StatementEnvironment>,
-    stored: StoredRows,
-}
+use crate::write::compiled_conflict::{CompiledConflict, ConflictValues};
+use crate::write::policies::PolicyChecker;
+use crate::write::upsert::{CompiledUpsert, UpsertQuery, UpsertSource, UpsertUpdate};
 
 /// A mask of the rows that satisfy the condition, and their new values.
 type UpsertValues = (BooleanArray, Vec<ArrayRef>);
@@ -78,9 +44,9 @@ impl CompiledUpsert {
         };
         let has_condition = rows.query.condition.is_some();
         let values = if let Some(compiled) = values {
-            NewValues::Compiled(compiled)
+            UpsertSource::Compiled(compiled)
         } else {
-            NewValues::Queried(Box::new(UpsertQuery {
+            UpsertSource::Queried(Box::new(UpsertQuery {
                 rows: rows.clone(),
                 catalog: context.catalog.clone(),
                 environment: Arc::clone(planning.environment()),
@@ -93,16 +59,8 @@ impl CompiledUpsert {
         Ok(Self {
             arbiters,
             policies,
-            update: Some(Update { given: assigned.clone(), values, has_condition, visible, maker }),
+            update: Some(UpsertUpdate { given: assigned.clone(), values, has_condition, visible, maker }),
         })
-    }
-
-    pub(crate) fn changes_rows(&self) -> bool {
-        self.update.is_some()
-    }
-
-    pub(super) fn has_condition(&self) -> bool {
-        self.update.as_ref().is_some_and(|update| update.has_condition)
     }
 
     /// A mask of the existing rows that change, those rows, and their new versions. `offered` has the new row for each
@@ -119,8 +77,8 @@ impl CompiledUpsert {
         // PostgreSQL evaluates WHERE first, which lets it probe a hidden row.
         update.visible.check(old).await?;
         let (chosen, values) = match &update.values {
-            NewValues::Compiled(compiled) => compiled.evaluate(old, offered)?,
-            NewValues::Queried(queried) => Box::pin(queried.evaluate(checker, old, offered)).await?,
+            UpsertSource::Compiled(compiled) => compiled.evaluate(old, offered)?,
+            UpsertSource::Queried(queried) => Box::pin(queried.evaluate(checker, old, offered)).await?,
         };
         let gone = filter_record_batch(old, &chosen)?;
         self.policies.old_rows.check(&gone).await?;

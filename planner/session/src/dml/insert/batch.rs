@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, RecordBatch};
+use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use datafusion::scalar::ScalarValue;
 use futures::future::BoxFuture;
@@ -19,24 +19,16 @@ use meridian_planner_syntax::statements::writes::WriteSyntax;
 use meridian_proto::sqlstate::{DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE, QUERY_CANCELED};
 use tokio_util::sync::CancellationToken;
 
-use super::run::InsertRun;
 use super::values::ComputedCells;
 use crate::dml::executor::WriteExecutor;
-use crate::dml::rows::RowMaker;
-use crate::dml::table_writer::TableWriter;
-use crate::dml::write_context::LockedWrite;
-use crate::dml::write_context::WriteContext;
+use crate::dml::write_context::{LockedWrite, WriteContext};
 use crate::session::AnalyzedStatement;
+use crate::write::bound_rows::BatchValues;
+use crate::write::rows::RowMaker;
+use crate::write::writer::{InsertRun, TableWriter};
 
 /// Errors that end a wait: a deadlock, `lock_timeout`, a cancel request. Another attempt would wait again.
 const AFTER_WAIT: [&str; 3] = [DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE, QUERY_CANCELED];
-
-/// The values of a batch's executions.
-pub enum BatchValues {
-    Parameters(Vec<ScalarValue>),
-    /// From [`WriteExecutor::columns_of_batch`].
-    Columns(Vec<ArrayRef>),
-}
 
 impl WriteExecutor<'_> {
     /// Whether [`Self::execute_batch`] is worth a try. Rows that need no lookup gain nothing by it.

@@ -7,65 +7,33 @@
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, RecordBatch};
-use meridian_planner_binder::statement::{BoundInsert, BoundOperation};
-use meridian_planner_catalog::statement_catalog::StatementCatalog;
-use meridian_planner_syntax::statements::insert::InsertStatement;
-
 use datafusion::scalar::ScalarValue;
 use meridian_cluster::CatalogView;
-use meridian_pgtypes::FormatSettings;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::StatementOutcome;
 use meridian_planner_base::panics::caught;
+use meridian_planner_binder::statement::{BoundInsert, BoundOperation};
 use meridian_planner_syntax::statement::Statement;
+use meridian_planner_syntax::statements::insert::InsertStatement;
 use meridian_planner_syntax::statements::insert_values::ValuesList;
 use meridian_planner_syntax::statements::writes::WriteSyntax;
 use meridian_proto::Refusal;
 use meridian_proto::sqlstate::UNIQUE_VIOLATION;
 use tokio_util::sync::CancellationToken;
 
-use super::bound_rows::{BadParameter, BoundRows, RawParameters};
 use crate::dml::executor::WriteExecutor;
-use crate::dml::rows::RowMaker;
-use crate::dml::table_writer::TableWriter;
 use crate::dml::write_context::WriteContext;
 use crate::session::AnalyzedStatement;
+use crate::state::open_transaction::{OpenTransaction, TransactionExtent};
 use crate::statement_snapshot::meta_deadline;
-use crate::transaction::open::{OpenTransaction, TransactionExtent};
+use crate::write::bound_rows::{BadParameter, BoundRows, RawParameters};
+use crate::write::rows::RowMaker;
+use crate::write::writer::{InsertRun, TableWriter};
 
 /// Memory of held rows at which they are sent. Each session may hold this much.
 const HELD_BYTES_MAX: usize = 2 << 20;
 /// Most rows of a statement in a run. A longer one is a batch by itself.
 const STATEMENT_ROWS_MAX: usize = 4096;
-
-pub(crate) struct InsertRun {
-    first: Arc<InsertStatement>,
-    pub(super) first_bound: Arc<BoundInsert>,
-    /// Whether the first statement's binding has none of its values, and so serves all statements without expressions.
-    is_binding_generic: bool,
-    catalog: Arc<StatementCatalog>,
-    pub(super) writer: TableWriter,
-    pub(super) maker: RowMaker,
-    format: FormatSettings,
-    /// The newest rows, if they were read straight from their parameters. `None` if rows need further checks.
-    bound: Option<BoundRows>,
-    /// Positions of the unique columns, which are checked before a row joins the bound ones.
-    keys: Vec<usize>,
-    /// Whether the keys of the next bound row were found free.
-    is_admitted: bool,
-    pub(super) held_bytes: usize,
-}
-
-/// The state of a transaction's latest INSERTs.
-#[derive(Default)]
-pub(crate) struct InsertRunState {
-    /// Rows of consecutive INSERTs that are not sent yet.
-    pub run: Option<Box<InsertRun>>,
-    /// Whether the last statement was an INSERT.
-    pub has_inserted: bool,
-    /// Whether the rows of the last INSERT were checked against other rows.
-    pub was_guarded: bool,
-}
 
 impl WriteExecutor<'_> {
     /// Whether an INSERT looks like the start of a batch: it has parameters, or follows another one. One that

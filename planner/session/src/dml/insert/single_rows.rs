@@ -12,15 +12,15 @@ use meridian_planner_syntax::statements::insert_values::ValuesList;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::ConstraintKind;
 
-use crate::dml::constraint_checker::CompiledUpsert;
 use crate::dml::executor::WriteExecutor;
 use crate::dml::routine_host::{RoutineEffects, RoutineHost, RowRoutine};
 use crate::dml::row_feed::RowFeed;
 use crate::dml::row_results::ResultClauses;
-use crate::dml::rows::RowMaker;
-use crate::dml::table_writer::TableWriter;
 use crate::dml::write_context::WriteContext;
 use crate::stream::{check, start_on_demand};
+use crate::write::rows::RowMaker;
+use crate::write::upsert::CompiledUpsert;
+use crate::write::writer::TableWriter;
 
 enum RowSource {
     /// A plan that makes the calls for a row when that is asked for; `None` after the last row.

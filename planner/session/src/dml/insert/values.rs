@@ -26,9 +26,9 @@ use meridian_proto::sqlstate::{INTERNAL_ERROR, UNDEFINED_PARAMETER};
 
 use crate::dml::executor::WriteExecutor;
 use crate::dml::routine_host::RoutineHost;
-use crate::dml::rows::RowMaker;
 use crate::dml::write_context::WriteContext;
 use crate::stream::{cancellable, check};
+use crate::write::rows::RowMaker;
 
 /// Values of the cells that are expressions, by row and column.
 pub(super) type ComputedCells = HashMap<(usize, usize), ScalarValue>;

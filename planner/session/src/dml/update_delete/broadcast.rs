@@ -20,7 +20,7 @@ use meridian_planner_physical::operators::facts_of;
 use meridian_planner_physical::remote_scan::RemoteScanExec;
 use meridian_planner_physical::rules::push_down::for_shards;
 
-use crate::dml::shippable::{column, project};
+use crate::write::shippable::{column, project};
 
 /// Most broadcast rows on which a join's filter is tried for one row. A shard notices a cancellation between batches.
 const CANDIDATES_MAX: usize = 1024;

@@ -34,11 +34,11 @@ use crate::dml::constraint_checker::ConstraintChecker;
 use crate::dml::executor::WriteExecutor;
 use crate::dml::returning::returned_columns;
 use crate::dml::routine_host::RoutineHost;
-use crate::dml::table_keys::{keys_of, referring};
 use crate::dml::table_writer::commit_own;
 use crate::dml::write_context::WriteContext;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::{cancellable, start};
+use crate::write::table_keys::{keys_of, referring};
 
 /// Limits of a statement's broadcast rows. Every shard gets a copy, and builds a hash table of some 80 bytes a row.
 const BROADCAST_ROWS_MAX: usize = 100_000;

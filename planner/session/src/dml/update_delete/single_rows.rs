@@ -15,11 +15,11 @@ use super::{RowChanges, SearchPlan};
 use crate::dml::constraint_checker::ChangeSequence;
 use crate::dml::executor::WriteExecutor;
 use crate::dml::routine_host::RoutineHost;
-use crate::dml::row_identity::hashes_of_rows;
-use crate::dml::rows::RowMaker;
 use crate::dml::write_context::WriteContext;
 use crate::statement_snapshot::StatementSnapshot;
 use crate::stream::ready;
+use crate::write::row_identity::hashes_of_rows;
+use crate::write::rows::RowMaker;
 
 impl WriteExecutor<'_> {
     pub(super) fn needs_single_rows(

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use arrow::datatypes::{DataType, Schema};
 use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{Result, ScalarValue};
-use datafusion::physical_expr::expressions::Column;
-use datafusion::physical_expr::expressions::lit;
+use datafusion::physical_expr::expressions::{Column, lit};
 use datafusion::physical_expr::{PhysicalExpr, ScalarFunctionExpr};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::projection::ProjectionExec;
@@ -43,12 +42,12 @@ fn converted(call: &ScalarFunctionExpr) -> Option<&Expression> {
     call.fun().inner().downcast_ref::<TextConversion>().and(call.args().first())
 }
 
-pub(super) fn column(plan: &Arc<dyn ExecutionPlan>, position: usize) -> Expression {
+pub(crate) fn column(plan: &Arc<dyn ExecutionPlan>, position: usize) -> Expression {
     Arc::new(Column::new(plan.schema().field(position).name(), position))
 }
 
 /// A projection for shards. Columns beyond `names` are numbered.
-pub(super) fn project(
+pub(crate) fn project(
     input: &Arc<dyn ExecutionPlan>,
     values: Vec<Expression>,
     names: &[String],

@@ -1,6 +1,8 @@
-//! Columns of results that the session makes itself, without a plan.
+//! Results that the session makes itself, without a plan, and their descriptions.
 
-use arrow::array::RecordBatch;
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, RecordBatch, StringArray};
 use arrow::datatypes::{DataType, Field, Schema};
 use meridian_planner_base::error::SqlError;
 use meridian_planner_base::outcome::{OutputColumn, StatementOutcome};
@@ -83,4 +85,29 @@ pub(crate) fn single_row(values: Vec<Datum>) -> Result<StatementOutcome, SqlErro
     let columns = values.iter().map(|value| column("", value.of.sql.clone())).collect();
     let row = RecordBatch::try_from_iter(values.into_iter().map(|value| ("", value.values)))?;
     Ok(StatementOutcome::Rows { columns, schema: row.schema(), rows: ready(row), tag: "SELECT" })
+}
+
+/// A result whose columns are strings.
+pub(crate) fn text_result(
+    columns: Vec<OutputColumn>,
+    rows: Vec<Vec<String>>,
+    tag: &'static str,
+) -> Result<StatementOutcome, SqlError> {
+    let schema = Arc::new(schema_of(&columns));
+    let array =
+        |index: usize| -> ArrayRef { Arc::new(StringArray::from_iter_values(rows.iter().map(|row| &row[index]))) };
+    let arrays = (0..columns.len()).map(array).collect();
+    let batch = RecordBatch::try_new(Arc::clone(&schema), arrays)?;
+    Ok(StatementOutcome::Rows { columns, schema, rows: ready(batch), tag })
+}
+
+pub(crate) fn done(tag: &str) -> StatementOutcome {
+    StatementOutcome::Done { tag: tag.to_owned() }
+}
+
+/// The types of a statement's parameters, and the columns of its result if it has one.
+pub(crate) type StatementDescription = (Vec<SqlType>, Option<Vec<OutputColumn>>);
+
+pub(crate) fn default_to_text(known: Vec<Option<SqlType>>) -> Vec<SqlType> {
+    known.into_iter().map(|known| known.unwrap_or(SqlType::Text)).collect()
 }

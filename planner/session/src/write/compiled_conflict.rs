@@ -16,7 +16,7 @@ use meridian_proto::catalog::Table;
 
 use super::rows::RowMaker;
 
-pub(super) struct CompiledConflict {
+pub(crate) struct CompiledConflict {
     /// Names of the keys whose conflicts the clause handles.
     pub arbiters: Vec<String>,
     /// `None` for DO NOTHING, and for a clause with subqueries.
@@ -26,7 +26,7 @@ pub(super) struct CompiledConflict {
 }
 
 /// Expressions over the columns of the existing row, followed by those of the offered one.
-pub(super) struct ConflictValues {
+pub(crate) struct ConflictValues {
     pub values: Vec<Arc<dyn PhysicalExpr>>,
     pub condition: Option<Arc<dyn PhysicalExpr>>,
     pub schema: SchemaRef,

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use datafusion::physical_plan::ExecutionPlan;
 use datafusion::scalar::ScalarValue;
 use futures::TryStreamExt;
 use meridian_pgtypes::FormatSettings;
@@ -27,14 +26,12 @@ use meridian_proto::role::Privileges;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::PlannedQuery;
-use super::columns::column;
 use crate::dml::write_context::WriteContext;
+use crate::query::PlannedQuery;
+use crate::results::{column, text_result};
 use crate::session::Session;
-use crate::settings::text_result;
+use crate::state::observed_plans::{ChangePlan, ExplainedPart, ExplainedWrite, ObservedPlans, SharedPlan};
 use crate::stream::{collect, ready_within};
-
-type Plan = Arc<dyn ExecutionPlan>;
 
 /// The plans of a statement, and its metrics if it has run.
 struct ExplainedStatement {
@@ -44,85 +41,6 @@ struct ExplainedStatement {
     /// `None` for VALUES that were inserted, which have no plan.
     planning: Option<Duration>,
     execution: Option<Duration>,
-}
-
-/// A statement, or one of its parts.
-enum ExplainedPart {
-    Query(Plan),
-    /// A query whose rows are sent to all shards.
-    Broadcast(Plan),
-    /// A query with FOR UPDATE or FOR SHARE.
-    Locked(Plan),
-    /// The number of rows of VALUES.
-    Values(usize),
-    Write(Write),
-    /// The main operation, and the parts that write or lock rows.
-    Steps(Box<ExplainedPart>, Vec<ExplainedPart>),
-}
-
-struct Write {
-    operation: &'static str,
-    table: String,
-    details: Vec<(&'static str, String)>,
-    sources: Vec<ExplainedPart>,
-    actual: Option<OperatorActuals>,
-}
-
-/// The plan of an UPDATE or DELETE.
-pub(crate) struct ChangePlan {
-    /// The query for the rows to change.
-    pub rows: Plan,
-    /// The queries whose rows are broadcast.
-    pub sides: Vec<Plan>,
-    /// Why the rows pass through the gateway; `None` if they stay on their data nodes.
-    pub pushdown_blocker: Option<&'static str>,
-    /// Whether the plan came from the plan cache.
-    pub was_cached: bool,
-}
-
-/// The queries that a statement under EXPLAIN ANALYZE has started, in their order.
-#[derive(Default)]
-pub(crate) struct ObservedPlans {
-    /// `None` for any other statement.
-    plans: Option<Vec<Plan>>,
-    first_started: Option<Instant>,
-    /// The plan of the running UPDATE or DELETE.
-    change: Option<ChangePlan>,
-    /// The finished operations, the main one first.
-    operations: Vec<(ExplainedPart, bool)>,
-    /// Whether the statement is under EXPLAIN, with or without ANALYZE.
-    pub is_explained: bool,
-}
-
-impl ObservedPlans {
-    /// `None` unless the operation is measured.
-    pub(crate) fn start_operation(&self) -> Option<Instant> {
-        self.plans.as_ref().map(|_| Instant::now())
-    }
-
-    pub(crate) fn note_planned(&mut self) {
-        self.first_started = self.first_started.or_else(|| self.start_operation());
-    }
-
-    pub(crate) fn note_change(&mut self, plan: ChangePlan) {
-        self.change = self.plans.as_ref().map(|_| plan);
-    }
-
-    /// Notes that the last operation was the main one.
-    pub(crate) fn note_main(&mut self) {
-        if !self.operations.is_empty() {
-            self.operations.rotate_right(1);
-        }
-    }
-
-    /// The plan to run in place of this one.
-    pub(crate) fn note(&mut self, plan: Plan) -> Result<Plan, SqlError> {
-        let Some(plans) = &mut self.plans else { return Ok(plan) };
-        self.first_started.get_or_insert_with(Instant::now);
-        let plan = measured(&plan)?;
-        plans.push(Arc::clone(&plan));
-        Ok(plan)
-    }
 }
 
 impl Session {
@@ -272,7 +190,7 @@ impl Session {
         let (was_kept, mut part) = match (operation, self.observed_plans.change.take()) {
             (BoundOperation::Change(change), Some(mut plan)) => {
                 plan.rows = first.unwrap_or(plan.rows);
-                (plan.was_cached, ExplainedPart::Write(Write::of_change(change, plan)))
+                (plan.was_cached, ExplainedPart::Write(ExplainedWrite::of_change(change, plan)))
             }
             _ => (false, ExplainedPart::of_operation(operation, first)?),
         };
@@ -294,7 +212,7 @@ impl Session {
             BoundOperation::Change(change) => {
                 let plan = self.dml().plan_of_change(change, context).await?;
                 let was_kept = plan.was_cached;
-                return Ok((ExplainedPart::Write(Write::of_change(change, plan)), was_kept));
+                return Ok((ExplainedPart::Write(ExplainedWrite::of_change(change, plan)), was_kept));
             }
             BoundOperation::Query(rows) => Some(rows),
             BoundOperation::Lock(lock) => Some(&lock.rows),
@@ -362,12 +280,12 @@ impl Session {
 
 impl ExplainedPart {
     /// `plan` is that of the operation's first query.
-    fn of_operation(operation: &BoundOperation, plan: Option<Plan>) -> Result<Self, SqlError> {
+    fn of_operation(operation: &BoundOperation, plan: Option<SharedPlan>) -> Result<Self, SqlError> {
         match (operation, plan) {
             (BoundOperation::Query(_), Some(plan)) => Ok(Self::Query(plan)),
             (BoundOperation::Lock(_), Some(plan)) => Ok(Self::Locked(plan)),
-            (BoundOperation::Insert(insert), plan) => Ok(Self::Write(Write::of_insert(insert, plan))),
-            (BoundOperation::Merge(merge), Some(join)) => Ok(Self::Write(Write::of_merge(merge, join))),
+            (BoundOperation::Insert(insert), plan) => Ok(Self::Write(ExplainedWrite::of_insert(insert, plan))),
+            (BoundOperation::Merge(merge), Some(join)) => Ok(Self::Write(ExplainedWrite::of_merge(merge, join))),
             _ => Err(not_explained()),
         }
     }
@@ -377,7 +295,7 @@ impl ExplainedPart {
         !matches!(self, Self::Query(plan) if !plan.is::<StagedExec>())
     }
 
-    fn plans(&self) -> Vec<&Plan> {
+    fn plans(&self) -> Vec<&SharedPlan> {
         match self {
             Self::Query(plan) | Self::Broadcast(plan) | Self::Locked(plan) => vec![plan],
             Self::Values(_) => Vec::new(),
@@ -405,7 +323,7 @@ impl ExplainedPart {
     }
 }
 
-impl Write {
+impl ExplainedWrite {
     fn new(operation: &'static str, table: &str, sources: Vec<ExplainedPart>) -> Self {
         Self { operation, table: table.to_owned(), details: Vec::new(), sources, actual: None }
     }
@@ -423,7 +341,7 @@ impl Write {
         Self { details, ..Self::of_rows(change, sources) }
     }
 
-    fn of_insert(insert: &BoundInsert, query: Option<Plan>) -> Self {
+    fn of_insert(insert: &BoundInsert, query: Option<SharedPlan>) -> Self {
         let source = match &insert.source {
             BoundSource::Values(values, _) => Some(ExplainedPart::Values(values.rows)),
             BoundSource::Query(_) => query.map(ExplainedPart::Query),
@@ -441,7 +359,7 @@ impl Write {
         write
     }
 
-    fn of_merge(merge: &BoundMerge, join: Plan) -> Self {
+    fn of_merge(merge: &BoundMerge, join: SharedPlan) -> Self {
         let changes = merge.matched.iter().map(|change| Self::of_rows(change, Vec::new()));
         let actions = changes.chain(merge.unmatched.iter().map(|insert| Self::of_insert(insert, None)));
         Self::new(

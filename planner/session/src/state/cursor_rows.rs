@@ -13,9 +13,7 @@ use meridian_planner_syntax::statement::CursorDirection;
 use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::FetchRows;
-
-pub(super) struct CursorRows {
+pub(crate) struct CursorRows {
     /// Stream of the query's rows; `None` when all are read.
     source: Option<RowStream>,
     /// Kept batches, none of them empty, each with the number of its first row, counted from 1.
@@ -35,7 +33,7 @@ pub(super) struct CursorRows {
 }
 
 impl CursorRows {
-    pub(super) fn new(source: RowStream, stop: CancellationToken, scrolls: bool, pool: &Arc<dyn MemoryPool>) -> Self {
+    pub(crate) fn new(source: RowStream, stop: CancellationToken, scrolls: bool, pool: &Arc<dyn MemoryPool>) -> Self {
         Self {
             source: Some(source),
             kept: VecDeque::new(),
@@ -49,7 +47,7 @@ impl CursorRows {
     }
 
     /// Reads all remaining rows, so that the query ends.
-    pub(super) async fn hold(&mut self) -> Result<(), SqlError> {
+    pub(crate) async fn hold(&mut self) -> Result<(), SqlError> {
         while self.read_batch(true).await? {}
         Ok(())
     }
@@ -84,12 +82,12 @@ impl CursorRows {
     }
 
     /// The index of the current row; `None` before the first and after the last.
-    pub(super) fn current(&self) -> Option<usize> {
+    pub(crate) fn current(&self) -> Option<usize> {
         usize::try_from(self.place - 1).ok().filter(|_| self.place <= self.read)
     }
 
     /// Starts a FETCH.
-    pub(super) async fn begin(&mut self, direction: CursorDirection) -> Result<FetchRows, SqlError> {
+    pub(crate) async fn begin(&mut self, direction: CursorDirection) -> Result<FetchRows, SqlError> {
         if self.has_failed {
             return Err(SqlError::new(OBJECT_NOT_IN_PREREQUISITE_STATE, "the query of the cursor has failed"));
         }
@@ -108,7 +106,7 @@ impl CursorRows {
     }
 
     /// The next rows of a FETCH; `None` at its end.
-    pub(super) async fn step(&mut self, way: &mut FetchRows) -> Result<Option<RecordBatch>, SqlError> {
+    pub(crate) async fn step(&mut self, way: &mut FetchRows) -> Result<Option<RecordBatch>, SqlError> {
         let left = match way {
             FetchRows::Ready(batches) => return Ok(batches.pop_front()),
             FetchRows::Forward(0) => return Ok(None),
@@ -186,6 +184,14 @@ impl CursorRows {
         Err(SqlError::new(OBJECT_NOT_IN_PREREQUISITE_STATE, "cursor can only scan forward")
             .with_hint("Declare it with SCROLL option to enable backward scan."))
     }
+}
+
+/// The remaining rows of a FETCH.
+pub(crate) enum FetchRows {
+    /// Number of rows to read from the cursor's position on.
+    Forward(i64),
+    /// Rows that were read already.
+    Ready(VecDeque<RecordBatch>),
 }
 
 #[cfg(test)]

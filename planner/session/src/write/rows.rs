@@ -5,8 +5,9 @@ mod shipped;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use arrow::array::StructArray;
-use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, RecordBatchOptions, StringArray, new_null_array};
+use arrow::array::{
+    Array, ArrayRef, AsArray, RecordBatch, RecordBatchOptions, StringArray, StructArray, new_null_array,
+};
 use arrow::compute::concat;
 use arrow::datatypes::{Schema, SchemaRef};
 use datafusion::physical_expr::PhysicalExpr;
@@ -17,10 +18,8 @@ use meridian_planner_base::environment::StatementEnvironment;
 use meridian_planner_base::error::SqlError;
 use meridian_planner_binder::output::OutputQuery;
 use meridian_planner_binder::side_effects::StateAccess;
-use meridian_planner_binder::statement::BoundSource;
-use meridian_planner_binder::statement::{BoundChange, BoundInsert, WritePolicies};
-use meridian_planner_binder::types::EnumType;
-use meridian_planner_binder::types::EnumTypes;
+use meridian_planner_binder::statement::{BoundChange, BoundInsert, BoundSource, WritePolicies};
+use meridian_planner_binder::types::{EnumType, EnumTypes};
 use meridian_planner_generic::clocks::ClockParameters;
 use meridian_planner_logical::checks::RowCheck;
 use meridian_planner_logical::functions::session;
@@ -29,15 +28,14 @@ use meridian_planner_logical::row_expressions::{compile_default, compile_generat
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::GeneratedKind;
-use meridian_proto::modifier::ARRAY_OID_BIT;
-use meridian_proto::modifier::TypeModifier;
+use meridian_proto::modifier::{ARRAY_OID_BIT, TypeModifier};
 use meridian_proto::schema::Column;
 use meridian_proto::sqlstate::{CHECK_VIOLATION, NOT_NULL_VIOLATION};
 use meridian_proto::types::RecordField;
 use meridian_proto::uuidv7::Uuid;
 
 use super::copy_condition::CopyCondition;
-use super::policy_checker::PolicyChecks;
+use super::policies::PolicyChecks;
 
 /// Builds whole rows of a table from the columns that a statement provides.
 pub(crate) struct RowMaker {
@@ -122,7 +120,7 @@ impl RowMaker {
     }
 
     /// The maker of an UPDATE's new rows; `None` for DELETE.
-    pub(super) fn for_change(change: &BoundChange, planning: &StatementPlanner) -> Result<Option<Self>, SqlError> {
+    pub(crate) fn for_change(change: &BoundChange, planning: &StatementPlanner) -> Result<Option<Self>, SqlError> {
         let Some(assigned) = &change.assigned else { return Ok(None) };
         let all = 0..change.table.schema.columns.len();
         let given = all.filter(|position| !assigned.contains(position) || change.computed.contains(position));
@@ -130,7 +128,7 @@ impl RowMaker {
     }
 
     /// A copy of a cached maker, with the times of one statement.
-    pub(super) fn for_statement(
+    pub(crate) fn for_statement(
         &self,
         clocks: &ClockParameters,
         environment: &StatementEnvironment,
@@ -205,7 +203,7 @@ impl RowMaker {
         self.is_draft
     }
 
-    pub(super) fn under(self, policies: &PolicyChecks) -> Self {
+    pub(crate) fn under(self, policies: &PolicyChecks) -> Self {
         Self { policies: policies.clone(), ..self }
     }
 
@@ -335,7 +333,7 @@ impl RowMaker {
     }
 
     /// The detail of an error about a whole row.
-    pub(super) fn failing(&self, arrays: &[ArrayRef], row: usize) -> String {
+    pub(crate) fn failing(&self, arrays: &[ArrayRef], row: usize) -> String {
         let value = |((array, of), _): ((&ArrayRef, &SqlType), &Column)| {
             let text = to_text(of, array, row, &self.format);
             text.map_or_else(|| "null".to_owned(), |text| cut(&text))
@@ -405,7 +403,7 @@ fn fit_text(array: ArrayRef, sql_type: &SqlType) -> Result<ArrayRef, SqlError> {
     Ok(Arc::new(fitted.into_iter().collect::<StringArray>()))
 }
 
-pub(super) fn evaluate(expr: &Arc<dyn PhysicalExpr>, rows: usize) -> Result<ArrayRef, SqlError> {
+pub(crate) fn evaluate(expr: &Arc<dyn PhysicalExpr>, rows: usize) -> Result<ArrayRef, SqlError> {
     let options = RecordBatchOptions::new().with_row_count(Some(rows));
     let batch = RecordBatch::try_new_with_options(Arc::new(Schema::empty()), vec![], &options)?;
     Ok(expr.evaluate(&batch)?.into_array(rows)?)

@@ -1,50 +1,53 @@
-//! The state of an open transaction. Only the files of this directory see its fields.
+//! The state of an open transaction. Modules other than `transaction` use its methods, not its fields.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meridian_cluster::{CatalogView, PendingDdlGuard, Transaction};
-use meridian_planner_catalog::statement_catalog::{AsOfState, CatalogOverlay, DeferredCommands};
+use meridian_planner_base::error::SqlError;
+use meridian_planner_catalog::statement_catalog::{AsOfState, CatalogOverlay, DeferredCommands, DroppedChunk};
 use meridian_proto::catalog::Table;
 use meridian_proto::command::MetaCommand;
 use meridian_proto::object::ObjectKind;
-use meridian_proto::{CatalogVersion, CommandId, TableId, Ts};
+use meridian_proto::{CatalogVersion, ChunkId, CommandId, SchemaVersion, TableId, Ts};
 
-use super::saved_state::Savepoint;
+use super::saved::SavepointState;
 use crate::context::GatewayContext;
-use crate::dml::constraint_checker::{DeferredConstraints, ReplacedRows};
-use crate::dml::insert::run::InsertRunState;
 use crate::statement_snapshot::StatementSnapshot;
+use crate::write::deferred::DeferredConstraints;
+use crate::write::replaced::ReplacedRows;
+use crate::write::writer::InsertRunState;
 
 #[derive(Default)]
 pub(crate) struct OpenTransaction {
-    pub(super) extent: TransactionExtent,
-    pub(super) health: TransactionHealth,
+    pub extent: TransactionExtent,
+    pub health: TransactionHealth,
     started_us: i64,
     /// Transaction on the data nodes; started by the first write.
-    pub(super) writes: Option<Transaction>,
+    pub writes: Option<Transaction>,
     /// Number of the next statement.
-    pub(super) command: u32,
+    pub command: u32,
     /// Snapshot of the first statement, which REPEATABLE READ keeps.
-    pub(super) snapshot: Option<(Ts, CatalogVersion)>,
+    pub snapshot: Option<(Ts, CatalogVersion)>,
     /// Catalog of the previous statement in REPEATABLE READ.
-    pub(super) last_view: Option<Arc<CatalogView>>,
+    pub last_view: Option<Arc<CatalogView>>,
     /// The catalog at that snapshot.
-    pub(super) first_view: Option<Arc<CatalogView>>,
+    pub first_view: Option<Arc<CatalogView>>,
     /// Set by AS OF SYSTEM TIME.
-    pub(super) past: Option<AsOfState>,
+    pub past: Option<AsOfState>,
 
-    pub(super) ddl: Vec<MetaCommand>,
+    pub ddl: Vec<MetaCommand>,
     /// Changes by functions of the last statement.
-    pub(super) deferred: DeferredCommands,
-    pub(super) overlay: CatalogOverlay,
-    pub(super) pending_ddl: Option<PendingDdlGuard>,
+    pub deferred: DeferredCommands,
+    pub overlay: CatalogOverlay,
+    pub pending_ddl: Option<PendingDdlGuard>,
     /// Existing tables that the pending DDL has fenced.
-    pub(super) fenced: Vec<TableId>,
-    pub(super) savepoints: Vec<Savepoint>,
+    pub fenced: Vec<TableId>,
+    pub savepoints: Vec<SavepointState>,
     inserts: InsertRunState,
-    pub(super) deferral: DeferredConstraints,
+    pub deferral: DeferredConstraints,
     /// The snapshot at which all steps of the running statement read.
-    pub(super) pinned: Option<StatementSnapshot>,
+    pub pinned: Option<StatementSnapshot>,
     /// Rows that the steps or WHEN clauses of the running statement have replaced.
     replaced: Option<ReplacedRows>,
 }
@@ -62,7 +65,7 @@ pub(crate) enum TransactionExtent {
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum TransactionHealth {
+pub(crate) enum TransactionHealth {
     #[default]
     Active,
     /// A statement has failed, so nothing runs before a rollback.
@@ -70,7 +73,7 @@ pub(super) enum TransactionHealth {
 }
 
 impl OpenTransaction {
-    pub(super) fn new(extent: TransactionExtent, started_us: i64) -> Self {
+    pub(crate) fn new(extent: TransactionExtent, started_us: i64) -> Self {
         Self { extent, started_us, ..Self::default() }
     }
 
@@ -127,7 +130,7 @@ impl OpenTransaction {
         self.first_view.clone()
     }
 
-    pub(super) fn past(&self) -> Option<&AsOfState> {
+    pub(crate) fn past(&self) -> Option<&AsOfState> {
         self.past.as_ref()
     }
 
@@ -191,7 +194,7 @@ impl OpenTransaction {
     }
 
     /// Forgets the state of a statement that has failed.
-    pub(super) fn drop_statement(&mut self) {
+    pub(crate) fn drop_statement(&mut self) {
         (self.inserts.run, self.pinned, self.replaced) = (None, None, None);
     }
 
@@ -201,7 +204,7 @@ impl OpenTransaction {
     }
 
     /// Aborts the rows and the DDL.
-    pub(super) async fn discard(&mut self, gateway: &GatewayContext) {
+    pub(crate) async fn discard(&mut self, gateway: &GatewayContext) {
         end_pending(gateway, &mut std::mem::take(&mut self.ddl));
         self.overlay = CatalogOverlay::default();
         self.deferred.take();
@@ -232,7 +235,7 @@ impl OpenTransaction {
 }
 
 /// Saves the current values of sequences that the transaction created, so that they continue from there.
-pub(super) fn end_pending(gateway: &GatewayContext, ddl: &mut [MetaCommand]) {
+pub(crate) fn end_pending(gateway: &GatewayContext, ddl: &mut [MetaCommand]) {
     for command in ddl {
         if let MetaCommand::CreateObject { object, .. } = command
             && let ObjectKind::Sequence(sequence) = &mut object.kind
@@ -240,5 +243,91 @@ pub(super) fn end_pending(gateway: &GatewayContext, ddl: &mut [MetaCommand]) {
         {
             sequence.next = left.next;
         }
+    }
+}
+
+impl OpenTransaction {
+    /// Adds a command to those that are proposed at the commit, and shows its effect to later statements.
+    pub(crate) fn push(&mut self, view: &CatalogView, mut command: MetaCommand) {
+        let overlay = &mut self.overlay;
+        match &mut command {
+            MetaCommand::AlterTable { table, from } => {
+                if overlay.created.contains(&table.id) || self.fenced.contains(&table.id) {
+                    *from = SchemaVersion(0);
+                }
+                table.schema.columns.retain(|column| !column.is_hidden());
+                let mut shown = Table::clone(table);
+                let before = overlay.altered.get(&table.id).into_iter().flat_map(|before| &before.schema.columns);
+                shown.schema.columns.extend(before.filter(|column| column.is_hidden()).cloned());
+                overlay.altered.insert(table.id, Arc::new(shown));
+            }
+            MetaCommand::DropTable { namespace, name, .. } => {
+                if let Some(table) = overlay.find(view, namespace, name) {
+                    let owned = overlay.objects_of(view).filter(|object| object.owning_table() == Some(table.id));
+                    let owned: Vec<u32> = owned.map(|object| object.oid).collect();
+                    overlay.dropped_objects.extend(owned);
+                    overlay.dropped.push(table.id);
+                }
+            }
+            MetaCommand::CreateObject { object, .. } | MetaCommand::AlterObject(object) => {
+                overlay.objects.retain(|other| other.oid != object.oid);
+                overlay.objects.push(Arc::new(object.clone()));
+            }
+            MetaCommand::DropObject { oid } => overlay.dropped_objects.push(*oid),
+            MetaCommand::SetProgress { view, progress, .. } => drop(overlay.refreshed.insert(*view, progress.clone())),
+            MetaCommand::SetComment(comment) => overlay.comments.push(comment.clone()),
+            MetaCommand::ChangeDatabase(change) => overlay.database_changes.push(change.clone()),
+            MetaCommand::ChangeAccess { object, change } => overlay.note_access(view, object, *change),
+            _ => {}
+        }
+        self.ddl.push(command);
+    }
+}
+
+impl OpenTransaction {
+    pub(crate) fn hide_chunks(&mut self, table: TableId, chunks: Vec<ChunkId>) {
+        for chunk in chunks {
+            let hidden = DroppedChunk { table, is_hidden: true, write_batch_count: self.write_batch_count(chunk) };
+            Arc::make_mut(&mut self.overlay.dropped_chunks).insert(chunk, hidden);
+        }
+    }
+
+    /// Counts the write batches of hidden chunks anew, since undone batches keep their numbers.
+    pub(crate) fn hide_chunks_again(&mut self) {
+        for (table, chunks) in self.dropped_by_table(|_, of| of.is_hidden) {
+            self.hide_chunks(table, chunks);
+        }
+    }
+
+    /// Adds the drops to the DDL of the commit. All rows must have been sent.
+    pub(crate) fn drop_chunks_at_commit(&mut self) -> Result<(), SqlError> {
+        if self
+            .overlay
+            .dropped_chunks
+            .iter()
+            .any(|(chunk, of)| of.is_hidden && of.write_batch_count != self.write_batch_count(*chunk))
+        {
+            return Err(SqlError::unsupported(
+                "a statement cannot write into a chunk that its own trigger or function has dropped",
+            ));
+        }
+        let unused = self.dropped_by_table(|chunk, of| of.write_batch_count == self.write_batch_count(chunk));
+        self.ddl.extend(unused.into_iter().map(|(table, chunks)| MetaCommand::DropChunks { table, chunks }));
+        Ok(())
+    }
+
+    fn write_batch_count(&self, chunk: ChunkId) -> u32 {
+        self.writes.as_ref().map_or(0, |writes| writes.batches_of(chunk))
+    }
+
+    pub(crate) fn dropped_by_table(
+        &self,
+        is_wanted: impl Fn(ChunkId, &DroppedChunk) -> bool,
+    ) -> BTreeMap<TableId, Vec<ChunkId>> {
+        let mut tables: BTreeMap<TableId, Vec<ChunkId>> = BTreeMap::new();
+        for (chunk, of) in self.overlay.dropped_chunks.iter().filter(|(chunk, of)| is_wanted(**chunk, of)) {
+            tables.entry(of.table).or_default().push(*chunk);
+        }
+        tables
     }
 }

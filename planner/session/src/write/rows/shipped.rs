@@ -20,7 +20,7 @@ use meridian_proto::sqlstate::CHECK_VIOLATION;
 use meridian_proto::{Refusal, SqlType, wire};
 
 use super::{RowMaker, Source, fit};
-use crate::dml::shippable::{column, project};
+use crate::write::shippable::{column, project};
 
 type Plan = Arc<dyn ExecutionPlan>;
 type Expression = Arc<dyn PhysicalExpr>;

@@ -25,7 +25,7 @@ pub(crate) struct LockedRows {
 
 /// The result of a change through a cursor.
 #[derive(Clone)]
-pub(super) struct RowVersion {
+pub(crate) struct RowVersion {
     /// The place among the session's cursors, by which a rollback finds the version.
     pub number: u64,
     /// The row's index in the cursor's result.
@@ -42,7 +42,7 @@ impl CursorLocks {
 }
 
 impl LockedRows {
-    pub(super) fn of_table(&self, cursor: &str, table: &Table) -> Result<&RecordBatch, SqlError> {
+    pub(crate) fn of_table(&self, cursor: &str, table: &Table) -> Result<&RecordBatch, SqlError> {
         let mut found = self.tables.iter().filter(|(locked, _)| locked.id == table.id);
         match (found.next(), found.next()) {
             (Some((locked, rows)), None) if locked.schema.columns == table.schema.columns => Ok(rows),

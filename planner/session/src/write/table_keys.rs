@@ -34,6 +34,6 @@ pub(crate) fn check_one_spelling(of: &SqlType) -> Result<(), SqlError> {
         .with_hint("Create a unique index on the fields, such as ((c).a)."))
 }
 
-pub(super) fn refers_to_itself(table: &Table) -> bool {
+pub(crate) fn refers_to_itself(table: &Table) -> bool {
     table.constraints.iter().filter_map(Constraint::foreign).any(|foreign| foreign.table == table.id)
 }

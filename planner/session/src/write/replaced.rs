@@ -11,7 +11,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::key_hash::PrehashedState;
 use meridian_proto::sqlstate::TRIGGERED_DATA_CHANGE_VIOLATION;
 
-use crate::dml::row_identity::hashes_of_rows;
+use super::row_identity::hashes_of_rows;
 
 #[derive(Default)]
 pub(crate) struct ReplacedRows {
@@ -41,7 +41,7 @@ struct ReplacedDuplicates {
 }
 
 impl ReplacedRows {
-    pub(super) fn note(&mut self, table: &Table, rows: &RecordBatch, is_repointed: bool) -> Result<(), SqlError> {
+    pub(crate) fn note(&mut self, table: &Table, rows: &RecordBatch, is_repointed: bool) -> Result<(), SqlError> {
         self.batches.push(ReplacedBatch { table: table.id, hashes: hashes_of_rows(table, rows)?, is_repointed });
         Ok(())
     }
@@ -60,7 +60,7 @@ impl ReplacedRows {
         self.batches.truncate(batch_count);
     }
 
-    pub(super) fn note_spared(&mut self, table: &Table) {
+    pub(crate) fn note_spared(&mut self, table: &Table) {
         self.spared.insert(table.id);
     }
 

@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, NullArray};
 use bytes::Bytes;
+use datafusion::scalar::ScalarValue;
 use meridian_pgtypes::{ColumnBuilder, FormatSettings, ValueError};
 use meridian_planner_syntax::statements::insert::InsertStatement;
 use meridian_planner_syntax::statements::insert_values::{ValuesCell, ValuesList};
 use meridian_proto::SqlType;
 
-use crate::dml::rows::RowMaker;
+use super::rows::RowMaker;
 
 /// Initial capacity of a column.
 const ROWS_EXPECTED: usize = 128;
@@ -160,4 +161,11 @@ fn sources(values: &ValuesList, types: &[SqlType], oids: &[u32], maker: &RowMake
 /// A signed big-endian integer of at most 8 bytes.
 fn integer(bytes: &[u8]) -> i64 {
     bytes.iter().fold(-i64::from(bytes[0] >> 7), |high, byte| (high << 8) | i64::from(*byte))
+}
+
+/// The values of a batch's executions.
+pub enum BatchValues {
+    Parameters(Vec<ScalarValue>),
+    /// From `WriteExecutor::columns_of_batch`.
+    Columns(Vec<ArrayRef>),
 }

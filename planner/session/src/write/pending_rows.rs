@@ -2,9 +2,10 @@
 //! two changes would leave two new rows for one.
 
 use std::collections::HashSet;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use meridian_planner_base::error::SqlError;
+use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::TRIGGERED_DATA_CHANGE_VIOLATION;
 
@@ -32,10 +33,13 @@ impl PendingSet {
     }
 }
 
-pub(super) fn changed_twice(table: &Table) -> SqlError {
+pub(crate) fn changed_twice(table: &Table) -> SqlError {
     let message = format!(
         "a trigger or function changes rows of table \"{}\" that the current command is about to change",
         table.name
     );
     SqlError::new(TRIGGERED_DATA_CHANGE_VIOLATION, message).with_hint("Use an AFTER trigger.")
 }
+
+/// The rows that a statement has read and is about to replace; `None` for any row of the table.
+pub(crate) type PendingRows = (TableId, Option<Arc<PendingSet>>);

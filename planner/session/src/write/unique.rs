@@ -18,15 +18,15 @@ use meridian_proto::constraint::{Constraint, Key};
 use meridian_proto::key_hash::{PrehashedState, key_hashes};
 use meridian_proto::sqlstate::UNIQUE_VIOLATION;
 
-use crate::dml::table_keys::check_one_spelling;
+use super::table_keys::check_one_spelling;
 
 /// The hash of each row's key; `None` for a row that the key does not cover.
-pub(super) type RowKeys = Vec<Option<u128>>;
+pub(crate) type RowKeys = Vec<Option<u128>>;
 
 /// A set of keys by their hashes, which are not hashed again.
 pub(crate) type KeyHashSet = HashSet<u128, PrehashedState>;
 
-pub(super) struct UniqueKey {
+pub(crate) struct UniqueKey {
     pub name: String,
     pub nulls_equal: bool,
     /// Positions of the parts that are columns.
@@ -131,7 +131,7 @@ impl UniqueKeyPart {
 }
 
 /// The text of a key in error messages: `Key (a, b)=(1, x)`.
-pub(super) fn key_text<'a>(
+pub(crate) fn key_text<'a>(
     parts: impl Iterator<Item = (&'a str, &'a SqlType, &'a ArrayRef)>,
     row: usize,
     format: &FormatSettings,

@@ -9,23 +9,23 @@ use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::{Trigger, TriggerEvent};
 
-use super::after_events::AfterEvent;
-use super::pending_rows::PendingSet;
-use crate::transaction::saved_state::RollbackPoint;
+use super::saved::RollbackPoint;
+use crate::write::after_events::AfterEvent;
+use crate::write::pending_rows::PendingSet;
 
 #[derive(Default)]
 pub(crate) struct WriteState {
     /// `None` if no trigger can fire.
-    pub(super) triggers: Option<Box<ActiveTriggers>>,
-    pub(super) queue: VecDeque<AfterEvent>,
+    pub triggers: Option<Box<ActiveTriggers>>,
+    pub queue: VecDeque<AfterEvent>,
     /// Size of the inserted rows that wait for their triggers.
-    pub(super) queued_bytes: usize,
+    pub queued_bytes: usize,
     /// Whether foreign keys wait in the queue. Otherwise nothing can come between a write and its foreign keys.
-    pub(super) queues_foreign_keys: bool,
+    pub queues_foreign_keys: bool,
     /// Whether one of several parts replaces rows, so that a key which exists now may be gone at the end.
-    pub(super) has_changing_parts: bool,
+    pub has_changing_parts: bool,
     /// Whether ON CONFLICT or the action of a foreign key may call a function that writes.
-    pub(super) checker_calls_write: bool,
+    pub checker_calls_write: bool,
     /// The table of the running operation.
     pub target: Option<TableId>,
     /// The table whose rows DDL rewrites, whatever its policies hide.
@@ -33,10 +33,10 @@ pub(crate) struct WriteState {
     /// The rows of an operation that changes them one at a time. Its functions may change all others.
     pub pending: Option<(TableId, Arc<PendingSet>)>,
     /// The results so far of a RETURNING that is evaluated after each row.
-    pub(super) row_results: Vec<RecordBatch>,
+    pub row_results: Vec<RecordBatch>,
 }
 
-pub(super) struct ActiveTriggers {
+pub(crate) struct ActiveTriggers {
     pub catalog: StatementCatalog,
     pub start: RollbackPoint,
     /// The tables and events whose BEFORE STATEMENT triggers have fired.
@@ -51,7 +51,7 @@ pub(super) struct ActiveTriggers {
 }
 
 #[derive(Clone, Copy)]
-pub(super) enum TriggerTiming {
+pub(crate) enum TriggerTiming {
     BeforeStatement,
     BeforeRow,
     AfterRow,

@@ -11,7 +11,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::constraint::Timing;
 use meridian_proto::object::{Trigger, TriggerEvent};
 
-pub(super) enum AfterEvent {
+pub(crate) enum AfterEvent {
     /// Rows of a referenced table, with the memory that they take while other parts of the statement run.
     Actions(ChangedRows, Option<Arc<MemoryReservation>>),
     References(DanglingKeys),
@@ -21,7 +21,7 @@ pub(super) enum AfterEvent {
 
 /// Old rows and their new versions. An INSERT has none of the former, a DELETE none of the latter.
 #[derive(Clone)]
-pub(super) struct ChangedRows {
+pub(crate) struct ChangedRows {
     pub table: Arc<Table>,
     pub deleted: RecordBatch,
     pub inserted: RecordBatch,
@@ -29,7 +29,7 @@ pub(super) struct ChangedRows {
 
 /// Keys that rows refer to, and that the referenced table may lack.
 #[derive(Clone)]
-pub(super) struct DanglingKeys {
+pub(crate) struct DanglingKeys {
     /// The referring table, and the OID of its foreign key.
     pub table: TableId,
     pub constraint: u32,
@@ -48,7 +48,7 @@ impl ChangedRows {
 }
 
 /// Statement triggers that are queued again fire once, at the later place.
-pub(super) fn enqueue(queue: &mut VecDeque<AfterEvent>, events: impl IntoIterator<Item = AfterEvent>) {
+pub(crate) fn enqueue(queue: &mut VecDeque<AfterEvent>, events: impl IntoIterator<Item = AfterEvent>) {
     for event in events {
         if let AfterEvent::StatementTriggers(table, kind, _) = &event {
             queue.retain(|earlier| !matches!(earlier, AfterEvent::StatementTriggers(other, same, _) if other.id == table.id && same == kind));
@@ -58,11 +58,11 @@ pub(super) fn enqueue(queue: &mut VecDeque<AfterEvent>, events: impl IntoIterato
 }
 
 /// Whether a trigger fires before the foreign keys of its row, which PostgreSQL sorts among the triggers by this name.
-pub(super) fn precedes_foreign_keys(trigger: &Trigger) -> bool {
+pub(crate) fn precedes_foreign_keys(trigger: &Trigger) -> bool {
     trigger.name.as_str() < "RI_ConstraintTrigger"
 }
 
-pub(super) fn event_of(deleted: &RecordBatch, inserted: &RecordBatch) -> TriggerEvent {
+pub(crate) fn event_of(deleted: &RecordBatch, inserted: &RecordBatch) -> TriggerEvent {
     match (deleted.num_rows(), inserted.num_rows()) {
         (0, _) => TriggerEvent::Insert,
         (_, 0) => TriggerEvent::Delete,

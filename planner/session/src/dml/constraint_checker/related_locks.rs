@@ -1,0 +1,28 @@
+//! The locks of tables that a write reaches through foreign keys (R32).
+
+use meridian_planner_base::error::SqlError;
+use meridian_proto::catalog::Table;
+use meridian_proto::table_lock::LockMode;
+
+use super::ConstraintChecker;
+use crate::stream::cancellable;
+use crate::transaction::table_locks::{changed, is_defined_alike, is_shared};
+
+impl ConstraintChecker {
+    /// Locks a table to which a foreign key has led the statement.
+    ///
+    /// # Errors
+    /// 40001 if the statement would write to the table by an outdated definition. It then runs again.
+    pub(crate) async fn lock_related(&self, table: &Table, writes: bool) -> Result<(), SqlError> {
+        let (locks, pid) = (&self.gateway.table_locks, self.environment.pid);
+        let mode = if writes { LockMode::RowExclusive } else { LockMode::RowShare };
+        if !is_shared(&self.catalog.view, table.id) || locks.holds(pid, table.id, mode) {
+            return Ok(());
+        }
+        cancellable(&self.cancel, locks.take(pid, table.id, mode, self.wait)).await?;
+        if writes && !is_defined_alike(&self.catalog.view, &self.gateway.cluster.catalog.current(), table.id) {
+            return Err(changed(table));
+        }
+        Ok(())
+    }
+}

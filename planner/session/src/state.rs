@@ -1,0 +1,13 @@
+//! The state that a session owns. No type here knows the session.
+//!
+//! Modules in order; each uses only those above it.
+
+pub(crate) mod saved;
+pub(crate) mod open_transaction;
+pub(crate) mod temporary;
+pub(crate) mod write_state;
+pub(crate) mod cursor_locks;
+pub(crate) mod cursor_rows;
+pub(crate) mod cursors;
+pub(crate) mod observed_plans;
+pub(crate) mod nesting;

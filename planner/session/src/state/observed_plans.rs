@@ -1,0 +1,90 @@
+//! The plans that a statement records for EXPLAIN while it runs.
+
+use std::sync::Arc;
+
+use datafusion::physical_plan::ExecutionPlan;
+use meridian_planner_base::error::SqlError;
+use meridian_planner_physical::explain::OperatorActuals;
+use meridian_planner_physical::joins::measured;
+use tokio::time::Instant;
+
+pub(crate) type SharedPlan = Arc<dyn ExecutionPlan>;
+
+/// A statement, or one of its parts.
+pub(crate) enum ExplainedPart {
+    Query(SharedPlan),
+    /// A query whose rows are sent to all shards.
+    Broadcast(SharedPlan),
+    /// A query with FOR UPDATE or FOR SHARE.
+    Locked(SharedPlan),
+    /// The number of rows of VALUES.
+    Values(usize),
+    Write(ExplainedWrite),
+    /// The main operation, and the parts that write or lock rows.
+    Steps(Box<ExplainedPart>, Vec<ExplainedPart>),
+}
+
+pub(crate) struct ExplainedWrite {
+    pub operation: &'static str,
+    pub table: String,
+    pub details: Vec<(&'static str, String)>,
+    pub sources: Vec<ExplainedPart>,
+    pub actual: Option<OperatorActuals>,
+}
+
+/// The plan of an UPDATE or DELETE.
+pub(crate) struct ChangePlan {
+    /// The query for the rows to change.
+    pub rows: SharedPlan,
+    /// The queries whose rows are broadcast.
+    pub sides: Vec<SharedPlan>,
+    /// Why the rows pass through the gateway; `None` if they stay on their data nodes.
+    pub pushdown_blocker: Option<&'static str>,
+    /// Whether the plan came from the plan cache.
+    pub was_cached: bool,
+}
+
+/// The queries that a statement under EXPLAIN ANALYZE has started, in their order.
+#[derive(Default)]
+pub(crate) struct ObservedPlans {
+    /// `None` for any other statement.
+    pub plans: Option<Vec<SharedPlan>>,
+    pub first_started: Option<Instant>,
+    /// The plan of the running UPDATE or DELETE.
+    pub change: Option<ChangePlan>,
+    /// The finished operations, the main one first.
+    pub operations: Vec<(ExplainedPart, bool)>,
+    /// Whether the statement is under EXPLAIN, with or without ANALYZE.
+    pub is_explained: bool,
+}
+
+impl ObservedPlans {
+    /// `None` unless the operation is measured.
+    pub(crate) fn start_operation(&self) -> Option<Instant> {
+        self.plans.as_ref().map(|_| Instant::now())
+    }
+
+    pub(crate) fn note_planned(&mut self) {
+        self.first_started = self.first_started.or_else(|| self.start_operation());
+    }
+
+    pub(crate) fn note_change(&mut self, plan: ChangePlan) {
+        self.change = self.plans.as_ref().map(|_| plan);
+    }
+
+    /// Notes that the last operation was the main one.
+    pub(crate) fn note_main(&mut self) {
+        if !self.operations.is_empty() {
+            self.operations.rotate_right(1);
+        }
+    }
+
+    /// The plan to run in place of this one.
+    pub(crate) fn note(&mut self, plan: SharedPlan) -> Result<SharedPlan, SqlError> {
+        let Some(plans) = &mut self.plans else { return Ok(plan) };
+        self.first_started.get_or_insert_with(Instant::now);
+        let plan = measured(&plan)?;
+        plans.push(Arc::clone(&plan));
+        Ok(plan)
+    }
+}

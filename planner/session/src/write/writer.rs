@@ -1,0 +1,104 @@
+//! The state of a write to one table, which lasts over its batches or over consecutive INSERTs.
+
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use meridian_cluster::Transaction;
+use meridian_cluster::chunk_limit::SparseRowBuffer;
+use meridian_pgtypes::FormatSettings;
+use meridian_planner_binder::statement::BoundInsert;
+use meridian_planner_catalog::statement_catalog::StatementCatalog;
+use meridian_planner_syntax::statement::CopyFrom;
+use meridian_planner_syntax::statements::insert::InsertStatement;
+use meridian_proto::catalog::Table;
+use tokio_util::sync::CancellationToken;
+
+use super::bound_rows::BoundRows;
+use super::policies::PolicyChecks;
+use super::rows::RowMaker;
+use super::unique::{KeyHashSet, UniqueKey};
+use super::upsert::{CompiledUpsert, PointMerge};
+use crate::statement_snapshot::StatementSnapshot;
+
+/// Destination of a statement's rows, with its progress.
+pub(crate) struct TableWriter {
+    pub table: Arc<Table>,
+    pub snapshot: StatementSnapshot,
+    pub catalog: StatementCatalog,
+    pub cancel: CancellationToken,
+    /// Rows that were inserted or updated.
+    pub rows: u64,
+    /// All written rows; `None` without RETURNING and CHECK OPTION.
+    pub returned: Option<Vec<RecordBatch>>,
+    /// Whether RETURNING or a CHECK OPTION evaluates expressions, which must not run for a row with a taken key.
+    pub evaluates_returned: bool,
+    /// Whether each returned row is followed by the flag from which RETURNING computes `xmax`.
+    pub returns_xmax: bool,
+    /// Positions among the written rows of the last guarded batch of those that DO UPDATE has changed.
+    pub updated: Vec<usize>,
+    /// Checked rows that are not sent yet. The last rows of a transaction may be written and committed in one phase.
+    pub held: Vec<RecordBatch>,
+    /// The first batch of a statement that is its whole transaction. If no other follows, its write checks its keys.
+    pub unchecked: Option<RecordBatch>,
+    /// Unchecked rows that wait until the number of their chunks is known.
+    pub sparse: SparseRowBuffer,
+    /// Transaction of this statement; `None` inside an open transaction, and before the first rows are sent.
+    pub own: Option<Transaction>,
+    /// For each row of the last guarded batch, whether it was inserted or has updated a row.
+    pub is_written: Vec<bool>,
+    /// The table's keys, from the first rows on.
+    pub key_tracker: Option<KeyTracker>,
+    pub upsert: Option<CompiledUpsert>,
+    pub policies: PolicyChecks,
+    /// `None` unless the rows are points, which are merged into known ones.
+    pub merging: Option<PointMerge>,
+    /// Referenced keys that exist; `None` for a table without foreign keys.
+    pub referenced: Option<KeyHashSet>,
+}
+
+/// The keys of a table, and the values that the current statement has written.
+pub(crate) struct KeyTracker {
+    pub keys: Vec<UniqueKey>,
+    /// The written values of each key.
+    pub seen: Vec<KeyHashSet>,
+}
+
+/// State of a COPY FROM STDIN between its batches.
+pub(crate) struct CopyState {
+    pub writer: TableWriter,
+    pub maker: RowMaker,
+    pub statement: Box<CopyFrom>,
+    /// Whether a volatile function of a default or of WHERE reads the table.
+    pub reads_table: bool,
+    /// Whether an error ends the COPY. A loader may instead repeat the batch without its bad rows.
+    pub is_whole: bool,
+}
+
+pub(crate) struct InsertRun {
+    pub first: Arc<InsertStatement>,
+    pub first_bound: Arc<BoundInsert>,
+    /// Whether the first statement's binding has none of its values, and so serves all statements without expressions.
+    pub is_binding_generic: bool,
+    pub catalog: Arc<StatementCatalog>,
+    pub writer: TableWriter,
+    pub maker: RowMaker,
+    pub format: FormatSettings,
+    /// The newest rows, if they were read straight from their parameters. `None` if rows need further checks.
+    pub bound: Option<BoundRows>,
+    /// Positions of the unique columns, which are checked before a row joins the bound ones.
+    pub keys: Vec<usize>,
+    /// Whether the keys of the next bound row were found free.
+    pub is_admitted: bool,
+    pub held_bytes: usize,
+}
+
+/// The state of a transaction's latest INSERTs.
+#[derive(Default)]
+pub(crate) struct InsertRunState {
+    /// Rows of consecutive INSERTs that are not sent yet.
+    pub run: Option<Box<InsertRun>>,
+    /// Whether the last statement was an INSERT.
+    pub has_inserted: bool,
+    /// Whether the rows of the last INSERT were checked against other rows.
+    pub was_guarded: bool,
+}
