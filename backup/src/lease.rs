@@ -101,6 +101,6 @@ impl TransferLease {
 }
 
 pub(crate) fn lost() -> Refusal {
-    let causes = "this access node was taken for dead, or a data node has lost its disk";
+    let causes = "this access node was declared dead, or a data node has lost its disk";
     Refusal::Unavailable(format!("the backup or restore was ended: {causes}"))
 }

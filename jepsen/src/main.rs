@@ -47,7 +47,7 @@ enum Command {
     /// Make one run for each nemesis and one with all of them, and print a table
     Table(RunArgs),
     /// Check the history in a run's directory again
-    Check { folder: PathBuf },
+    Check { directory: PathBuf },
 }
 
 #[derive(Args)]
@@ -69,7 +69,7 @@ fn main() -> ExitCode {
     let is_valid = match Command::parse() {
         Command::Run(args) => args.run(args.settings(), PrivateNamespace::enter()).map(|report| report.is_valid()),
         Command::Table(args) => table(&args),
-        Command::Check { folder: directory } => check(&directory),
+        Command::Check { directory } => check(&directory),
     };
     match is_valid {
         Ok(is_valid) => ExitCode::from(u8::from(!is_valid)),

@@ -107,7 +107,7 @@ impl Database {
         of(EVERYBODY).chain(role.settings.iter().cloned()).chain(of(role.id)).collect()
     }
 
-    /// As in TimescaleDB, the jobs of a template do not run.
+    /// Whether this database's jobs run. A template's jobs do not, as in TimescaleDB.
     #[must_use]
     pub fn runs_jobs(&self) -> bool {
         self.allows_connections && !self.is_template && self.builder.is_none()

@@ -87,7 +87,7 @@ pub enum TriggerEvent {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ObjectComment {
-    /// OID of a table, a constraint or an [`SchemaObject`].
+    /// OID of a table, a constraint or a [`SchemaObject`].
     pub object: u32,
     /// Column of the object; 0 for the object itself.
     pub column: ColumnId,

@@ -206,15 +206,15 @@ const RULES: &str = "docs/internals/protocol.md";
 
 #[test]
 fn packages_have_only_allowed_dependencies() {
-    for (folder, allowed) in ARROWS.iter().chain([&FUZZING]) {
-        let text = std::fs::read_to_string(root().join(folder).join("Cargo.toml")).unwrap();
+    for (directory, allowed) in ARROWS.iter().chain([&FUZZING]) {
+        let text = std::fs::read_to_string(root().join(directory).join("Cargo.toml")).unwrap();
         let wrong = wrong_arrows(&text, allowed);
-        assert!(wrong.is_empty(), "{folder} may not depend on {wrong:?}");
+        assert!(wrong.is_empty(), "{directory} may not depend on {wrong:?}");
     }
     let workspace: toml::Table = std::fs::read_to_string(root().join("Cargo.toml")).unwrap().parse().unwrap();
     let members: BTreeSet<_> =
         workspace["workspace"]["members"].as_array().unwrap().iter().map(|m| m.as_str().unwrap()).collect();
-    assert_eq!(members, ARROWS.iter().map(|(folder, _)| *folder).collect(), "every package has its row");
+    assert_eq!(members, ARROWS.iter().map(|(directory, _)| *directory).collect(), "every package has its row");
 }
 
 #[test]
@@ -364,23 +364,27 @@ fn every_file_belongs_to_a_module() {
     check_all(|path, _| {
         let path = Path::new(path);
         let stem = path.file_stem().unwrap().to_str().unwrap();
-        let folder = path.parent().unwrap();
+        let directory = path.parent().unwrap();
         let is_root = matches!(stem, "lib" | "main" | "build")
-            || ["tests", "benches", "examples", "bin"].iter().any(|f| folder.ends_with(f));
+            || ["tests", "benches", "examples", "bin"].iter().any(|f| directory.ends_with(f));
         if is_root {
             return vec![];
         }
         // `a/mod.rs` is module `a` of the directory above; `a/b.rs` is module `b` of `a`.
-        let (module, folder) = if stem == "mod" {
-            (folder.file_name().unwrap().to_str().unwrap(), folder.parent().unwrap())
+        let (module, directory) = if stem == "mod" {
+            (directory.file_name().unwrap().to_str().unwrap(), directory.parent().unwrap())
         } else {
-            (stem, folder)
+            (stem, directory)
         };
-        let parents =
-            [folder.join("mod.rs"), folder.join("lib.rs"), folder.join("main.rs"), folder.with_extension("rs")];
+        let parents = [
+            directory.join("mod.rs"),
+            directory.join("lib.rs"),
+            directory.join("main.rs"),
+            directory.with_extension("rs"),
+        ];
         // A directory of a package's `tests/` is a module of the test files beside it.
-        let beside = std::fs::read_dir(root().join(folder)).into_iter().flatten().flatten();
-        let tests = beside.map(|entry| folder.join(entry.file_name())).filter(|_| folder.ends_with("tests"));
+        let beside = std::fs::read_dir(root().join(directory)).into_iter().flatten().flatten();
+        let tests = beside.map(|entry| directory.join(entry.file_name())).filter(|_| directory.ends_with("tests"));
         let declared = parents.into_iter().chain(tests).any(|parent| {
             let text = std::fs::read_to_string(root().join(&parent)).unwrap_or_default();
             text.lines().any(|line| line.trim_end().ends_with(&format!("mod {module};")))
@@ -424,10 +428,10 @@ fn wrong_orders(files: &[(String, String)]) -> Vec<String> {
         }
     }
     let mut faults = Vec::new();
-    for (folder, pairs) in &uses {
-        let place = |name: &String| orders.get(folder)?.iter().position(|declared| declared == name);
+    for (directory, pairs) in &uses {
+        let place = |name: &String| orders.get(directory)?.iter().position(|declared| declared == name);
         for (user, used) in pairs.iter().filter(|(user, used)| place(user).is_some() && place(user) < place(used)) {
-            faults.push(format!("{folder}: `{user}` uses the later module `{used}`"));
+            faults.push(format!("{directory}: `{user}` uses the later module `{used}`"));
         }
     }
     faults
@@ -502,13 +506,14 @@ fn root() -> PathBuf {
 
 fn source_files() -> Vec<PathBuf> {
     let mut files = Vec::new();
-    let mut folders: Vec<PathBuf> = ARROWS.iter().chain([&FUZZING]).map(|(folder, _)| root().join(folder)).collect();
-    while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(folder).unwrap() {
+    let mut directories: Vec<PathBuf> =
+        ARROWS.iter().chain([&FUZZING]).map(|(directory, _)| root().join(directory)).collect();
+    while let Some(directory) = directories.pop() {
+        for entry in std::fs::read_dir(directory).unwrap() {
             let path = entry.unwrap().path();
             let is_package = path.join("Cargo.toml").exists();
             if path.is_dir() && !is_package && !path.ends_with("target") {
-                folders.push(path);
+                directories.push(path);
             } else if path.extension().is_some_and(|extension| extension == "rs") {
                 files.push(path);
             }

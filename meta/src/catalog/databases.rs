@@ -47,7 +47,7 @@ impl Catalog {
             return Err(Refusal::Conflict(format!("the owner of database \"{}\" was dropped", database.name)));
         }
         if database.builder.is_some_and(|pending_ddl| !self.pending_ddls.contains_key(&pending_ddl)) {
-            return Err(Refusal::Aborted("its access node was taken for dead".to_owned()));
+            return Err(Refusal::Aborted("its access node was declared dead".to_owned()));
         }
         let id = DatabaseId(self.next_oid());
         self.store_initial_databases();

@@ -98,7 +98,7 @@ impl Catalog {
         else {
             return match step {
                 PendingDdlStep::Commit(_) | PendingDdlStep::Close { .. } => Ok(CommandReply::Done),
-                _ => Err(Refusal::Aborted("its access node was taken for dead".to_owned())),
+                _ => Err(Refusal::Aborted("its access node was declared dead".to_owned())),
             };
         };
         match (step, pending_ddl.intents.is_some()) {

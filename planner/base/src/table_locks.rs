@@ -159,7 +159,7 @@ impl TableLocks {
         let Some(first) = locks.first() else { return Ok(LockWaitOutcome::Granted) };
         let strong = || view.pending_ddls().flat_map(|pending_ddl| &pending_ddl.locks);
         if first.mode.is_strong() && !strong().any(|listed| listed == first) {
-            return Err(Refusal::Aborted("its access node was taken for dead".to_owned()));
+            return Err(Refusal::Aborted("its access node was declared dead".to_owned()));
         }
         let (mut blockers, mut turn) = (self.blockers(locks, strong()), LockWaitOutcome::Granted);
         if blockers.is_empty() && first.mode.conflicts(LockMode::RowExclusive) {

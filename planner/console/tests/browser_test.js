@@ -98,7 +98,7 @@ async function shoot(name) {
   for (const colorScheme of /** @type {const} */ (["dark", "light"])) {
     await page.emulateMedia({ colorScheme });
     await page.screenshot({
-      path: join(process.env.SCREENSHOTS ?? cluster.folder, `${name}-${colorScheme}.png`),
+      path: join(process.env.SCREENSHOTS ?? cluster.directory, `${name}-${colorScheme}.png`),
       fullPage: true,
     });
   }
@@ -315,7 +315,7 @@ test("another site can neither post to the console, nor frame it, nor lend it it
 });
 
 test("a node with certificates wants TLS and the password, and a role keeps its privileges", async () => {
-  const certs = join(cluster.folder, "certs");
+  const certs = join(cluster.directory, "certs");
   await run(BINARY, ["cert", "setup", `--dir=${certs}`, "--node=secure=127.0.0.1"]);
   const node = await cluster.add("secure", `--certs=${join(certs, "secure")}`);
   await ready(node);

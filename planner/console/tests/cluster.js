@@ -37,13 +37,13 @@ const SCHEMA = [
 ];
 
 export class Cluster {
-  folder = mkdtempSync(join(tmpdir(), "meridian-console-"));
+  directory = mkdtempSync(join(tmpdir(), "meridian-console-"));
   /** @type {Record<string, Node>} */
   nodes = {};
   isRunning = true;
 
   async start() {
-    mkdirSync(join(this.folder, "backups"));
+    mkdirSync(join(this.directory, "backups"));
     const { cluster } = await this.add("an1", "--role=access");
     await run(BINARY, ["cluster", "init", "--replication-factor=2", `--cluster=${cluster}`]);
     for (const name of ["an2", "an3"]) await this.add(name, "--role=access", `--join=${cluster}`);
@@ -58,10 +58,10 @@ export class Cluster {
    * @param {...string} flags
    */
   async add(name, ...flags) {
-    const common = [`--name=${name}`, `--data-dir=${join(this.folder, name)}`, "--shards=1", "--repair-after=8s"];
+    const common = [`--name=${name}`, `--data-dir=${join(this.directory, name)}`, "--shards=1", "--repair-after=8s"];
     const ports = ["sql", "cluster", "admin"].map((port) => `--${port}-listen=127.0.0.1:0`);
-    const stores = ["backup", "tier"].map((key) => `--set=${key}.url=file://${this.folder}/backups`);
-    const log = openSync(join(this.folder, `${name}.log`), "a");
+    const stores = ["backup", "tier"].map((key) => `--set=${key}.url=file://${this.directory}/backups`);
+    const log = openSync(join(this.directory, `${name}.log`), "a");
     const child = spawn(BINARY, ["start", "--json", ...stores, ...common, ...ports, ...flags], {
       stdio: ["ignore", "pipe", log],
     });
@@ -97,7 +97,7 @@ export class Cluster {
     this.isRunning = false;
     const live = Object.values(this.nodes).filter(({ child }) => child.kill("SIGKILL"));
     await Promise.all(live.map(({ child }) => once(child, "exit")));
-    rmSync(this.folder, { recursive: true });
+    rmSync(this.directory, { recursive: true });
   }
 }
 

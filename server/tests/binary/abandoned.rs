@@ -1,4 +1,4 @@
-//! Sessions of an access node that was taken for dead. Those that have lost tables end, and touch no lasting table.
+//! Sessions of an access node that was declared dead. Those that have lost tables end, and touch no lasting table.
 
 use nix::sys::signal::Signal;
 

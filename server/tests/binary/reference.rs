@@ -16,7 +16,7 @@ const TOPICS: [(&str, &str); 14] = [
     ("operator_functions", "Steps for CREATE AGGREGATE"),
     ("times", "Dates and times"),
     ("numbers", "Numbers"),
-    ("texts", "Texts and bytes"),
+    ("texts", "Strings and bytes"),
     ("containers", "Arrays and jsonb"),
     ("json", "json"),
     ("packed", "Networks and ranges"),

@@ -23,7 +23,7 @@ impl Session {
         }
         // A statement that is its own transaction has lost nothing that its client knows of, and is run again.
         if has_lost_transaction {
-            return Err(Refusal::Conflict("the access node was taken for dead".to_owned()).into());
+            return Err(Refusal::Conflict("the access node was declared dead".to_owned()).into());
         }
         Ok(())
     }
@@ -53,7 +53,7 @@ impl Session {
             return Some(SqlError::new(DATABASE_DROPPED, "terminating connection because its database was dropped"));
         }
         self.is_abandoned.then(|| {
-            SqlError::new(ADMIN_SHUTDOWN, "terminating connection because its access node was taken for dead")
+            SqlError::new(ADMIN_SHUTDOWN, "terminating connection because its access node was declared dead")
                 .with_detail("The session's temporary tables and uncommitted schema changes were dropped.")
                 .with_hint("Connect again.")
         })

@@ -207,7 +207,7 @@ impl Session {
         let step = PendingDdlStep::Lock(tables.iter().map(|table| locks.enter(self.pid, *table, mode)).collect());
         let turn = async {
             let (_, view) = self.propose_private(MetaCommand::PendingDdl { oid, step }).await?;
-            let lost = || Refusal::Aborted("its access node was taken for dead".to_owned());
+            let lost = || Refusal::Aborted("its access node was declared dead".to_owned());
             let listed = view.pending_ddl(oid).ok_or_else(lost)?.locks.iter();
             let queued: Vec<TableLock> = listed.filter(|lock| lock.number > mark).copied().collect();
             cancellable(cancel, locks.wait(&queued, wait)).await

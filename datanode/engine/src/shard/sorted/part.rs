@@ -128,8 +128,8 @@ impl<D: Disk> ScannedChunk<D> {
         (seen, unseen as u64)
     }
 
-    /// Groups of batches, each with a lower bound of its keys. In an order by time each group is twice as long as the one
-    /// before, so that the first rows need few batches and all rows few sources.
+    /// Groups of batches, each with a lower bound of its keys. In an order by time each group is twice as long as the
+    /// one before, so that the first rows need few batches and all rows few sources.
     pub fn memory_sources(
         &self,
         mut rest: Vec<VisibleRows>,
