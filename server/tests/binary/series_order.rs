@@ -153,6 +153,23 @@ async fn first_rows_and_top_groups_span_batches_segments_and_shards() {
 }
 
 #[tokio::test]
+async fn a_cached_top_n_reads_past_negative_zero() {
+    let node = ServerNode::start();
+    let sql = node.connect().await;
+    sql.run("CREATE TABLE t (time timestamptz NOT NULL, k float8, id int); SELECT create_hypertable('t', 'time')")
+        .await;
+    sql.run(
+        "INSERT INTO t SELECT '2024-01-01', (CASE i WHEN 2 THEN '-0' ELSE '0' END)::float8, i \
+         FROM generate_series(2, 3000) i",
+    )
+    .await;
+    sql.run("INSERT INTO t VALUES ('2024-01-01', 0, 1)").await;
+    for _ in 0..4 {
+        assert_eq!(sql.one("SELECT id FROM t WHERE k = 0 ORDER BY k, id LIMIT 1").await, "1");
+    }
+}
+
+#[tokio::test]
 async fn label_index_matches_a_scan() {
     let node = ServerNode::start();
     let sql = node.connect().await;

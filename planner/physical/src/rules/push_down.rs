@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use datafusion::common::Result;
 use datafusion::common::tree_node::{Transformed, TransformedResult};
+use datafusion::physical_expr::LexOrdering;
 use datafusion::physical_plan::execution_plan::ChildrenPropertiesMode;
 use datafusion::physical_plan::filter::{FilterExec, FilterExecBuilder};
 use datafusion::physical_plan::projection::ProjectionExec;
@@ -81,10 +82,23 @@ pub fn absorbed(
     }
     let options = ReplaceChildrenOptions::new(mode);
     let fragment = Arc::clone(plan).replace_children(vec![Arc::clone(scan.fragment())], options)?;
+    let fragment = without_constant_floats(&fragment).unwrap_or(fragment);
     if check_allowed(&fragment).is_err() {
         return Ok(None);
     }
     Ok(Some(Arc::new(scan.with_fragment(fragment)?)))
+}
+
+/// A sort without its float keys that have one value. A top-N stops once such a key changes, as it does from -0 to 0.
+fn without_constant_floats(plan: &Arc<dyn ExecutionPlan>) -> Option<Arc<dyn ExecutionPlan>> {
+    let sort = plan.downcast_ref::<SortExec>()?;
+    let known = sort.input().properties().equivalence_properties();
+    let keys = sort.expr().iter().filter(|key| {
+        !key.expr.data_type(known.schema()).is_ok_and(|key| key.is_floating())
+            || known.is_expr_constant(&key.expr).is_none()
+    });
+    let keys = LexOrdering::new(keys.cloned()).filter(|keys| keys.len() < sort.expr().len())?;
+    Some(Arc::new(SortExec::new(keys, Arc::clone(sort.input())).with_fetch(sort.fetch())))
 }
 
 /// Whether an operator should run on shards. A sort without a limit would need memory for a whole chunk there; a top-N
