@@ -33,6 +33,8 @@ const INDEXED_ROWS_MAX: usize = 2048;
 const GATHERED_PART: usize = 4;
 /// Size of the rows that a reader may gather. No budget counts them.
 const GATHERED_BYTES_MAX: usize = 8 << 20;
+/// Series from which their doubles are gathered side by side. Fewer do not fill a cache line.
+const SIDE_BY_SIDE_MIN: usize = 8;
 /// Size that an index may reach even if its rows are smaller.
 const INDEX_BYTES_MIN: usize = 1 << 20;
 
@@ -400,7 +402,7 @@ impl<'a> IndexedScan<'a> {
         let mut columns: Vec<Option<ArrayRef>> = vec![None; self.request.schema.columns.len()];
         for at in search.buckets.measures.iter().filter_map(|measure| measure.column()) {
             if columns[at].is_none() {
-                columns[at] = Some(match self.doubles(at).filter(|_| series_count > 1) {
+                columns[at] = Some(match self.doubles(at).filter(|_| series_count >= SIDE_BY_SIDE_MIN) {
                     Some(doubles) => Arc::new(gather_across_series(&doubles, places, series_count)),
                     None => self.column(at, places).map_err(flaw)?,
                 });
