@@ -183,7 +183,9 @@ def disturbed(run: Run) -> Figures:
 
 def growth(run: Run) -> Figures:
     """ten times the rows, with the default page cache and with one that holds neither table"""
-    for cache, settings in [("default cache", []), ("small cache", ["data.page_cache=8MiB"])]:
+    # Without the flush, two fifths of the small table would stay in memory.
+    uncached = ["data.page_cache=8MiB", "data.flush_after=2s"]
+    for cache, settings in [("default cache", []), ("small cache", uncached)]:
         times = []
         for devices in (run.scaled(1500), 10 * run.scaled(1500)):
             with Meridian(run.port, run.binary, settings) as node:
