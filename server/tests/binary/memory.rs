@@ -118,7 +118,11 @@ async fn shared_ctes_spill_beyond_the_budget() {
 async fn locked_rows_and_results_of_steps_are_counted() {
     let small = SmallNode::start().await;
     small.sql.run("CREATE TABLE big (id int, x text)").await;
-    small.sql.run("INSERT INTO big SELECT g, lpad(g::text, 200) FROM generate_series(1, 200000) g").await;
+    // On a busy machine, one INSERT of all rows can exceed this small budget.
+    for first in (1..200_000).step_by(20_000) {
+        let rows = format!("SELECT g, lpad(g::text, 200) FROM generate_series({first}, {first} + 19999) g");
+        small.sql.run(&format!("INSERT INTO big {rows}")).await;
+    }
     small.check("SELECT count(x) FROM (SELECT * FROM big FOR UPDATE) y", "53200").await;
     small.check("SELECT id FROM big FOR SHARE", "53200").await;
     small.check("WITH d AS (DELETE FROM small) SELECT x FROM big", "53200").await;
