@@ -59,7 +59,7 @@ mod tests {
     fn stuck_component_makes_node_not_ready() {
         let health = ProcessHealth::default();
         health.watch_data(|| Some("shard 1 does not answer".to_owned()));
-        assert_eq!(health.reason_not_ready().as_deref(), Some("starting: the process starts"));
+        assert_eq!(health.reason_not_ready().as_deref(), Some("starting: the process is starting"));
         health.set(ProcessPhase::Serving);
         assert_eq!(health.reason_not_ready().as_deref(), Some("shard 1 does not answer"));
         health.set(ProcessPhase::Draining);
