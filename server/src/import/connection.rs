@@ -68,6 +68,14 @@ impl SqlEndpoint {
         self
     }
 
+    /// Uses this password unless the URL has one.
+    pub fn or_password(mut self, password: Option<String>) -> Self {
+        if let Some(password) = password.filter(|_| self.config.get_password().is_none()) {
+            self.config.password(password);
+        }
+        self
+    }
+
     pub async fn connect(&self) -> Result<Client, tokio_postgres::Error> {
         self.connect_with(drop).await
     }

@@ -58,7 +58,7 @@ async fn load(args: &LoadArgs) -> Result<(), CommandFailure> {
 }
 
 async fn connect(url: &str, options: &LoadOptions) -> Result<Client, CommandFailure> {
-    let server = SqlEndpoint::parse("--to", url)?.named("meridian load");
+    let server = SqlEndpoint::parse("--to", url)?.named("meridian load").or_password(std::env::var("PGPASSWORD").ok());
     let client = server.connect().await.tried("connect (is `meridian start` running? --to names another node)")?;
     let zone = literal(options.format.time_zone.name());
     let settings = format!("RESET search_path; RESET row_security; SET datestyle = 'ISO, MDY'; SET timezone = {zone}");

@@ -18,6 +18,22 @@ struct LoadSite {
     directory: TempDir,
 }
 
+#[test]
+fn the_password_comes_from_the_url_or_the_environment() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("password");
+    std::fs::write(&file, "secret").unwrap();
+    std::fs::write(directory.path().join("levels.csv"), CLEAN).unwrap();
+    let node = ServerNode::start_with(&["--set", &format!("sql.password_file={}", file.display())]);
+    for (in_url, variable, loads) in [("", "wrong", false), ("", "secret", true), (":secret", "wrong", true)] {
+        let url = format!("postgresql://meridian{in_url}@127.0.0.1:{}/meridian", node.sql_port());
+        let mut command = binary();
+        command.args(["load", "levels.csv", "--again", "--to", &url]).env("PGPASSWORD", variable);
+        let output = command.current_dir(&directory).output().unwrap();
+        assert_eq!(output.status.success(), loads, "{output:?}");
+    }
+}
+
 #[tokio::test]
 async fn messy_files_load_like_clean_ones() {
     let site = LoadSite::start().await;
